@@ -21,7 +21,7 @@ LONGPKGS  = $(shell grep -rl --include='*_test.go' --exclude-dir=scripts 'testin
 SIM      := ./node/nodetest
 SIMTESTS := ^Test(Simulation|Rejections)$$
 # Packages with switches for negative tests.
-FAULTS   := ./raftify ./raftify/core ./raftify/raftifytest ./raftify/raftifytest/explore ./blockstore ./node/chain ./node/fairshare ./node/api ./node/replication ./node/execution ./node/nodetest
+FAULTS   := ./raftify ./raftify/driver ./raftify/core ./raftify/raftifytest ./raftify/raftifytest/explore ./blockstore ./node/chain ./node/fairshare ./node/api ./node/replication ./node/execution ./node/nodetest
 # Everything that can happen to three nodes: one goroutine as well, and too long under the detector.
 EXPLORE  := ./raftify/raftifytest/explore
 # How long `make sim-long` goes on with each simulator.
@@ -99,7 +99,7 @@ race-test: ## the tests that `make test` shortens, under the race detector at fu
 
 faults-test: ## the negative twins: with a rule switched off, the checkers must name the broken invariant
 	$(GO) vet -tags faults $(FAULTS)
-	$(GO) test -tags faults -timeout 20m -run 'Negative|Fault' ./raftify ./raftify/raftifytest $(EXPLORE) ./node/nodetest ./node/execution ./node
+	$(GO) test -tags faults -timeout 20m -run 'Negative|Fault' ./raftify ./raftify/driver ./raftify/raftifytest $(EXPLORE) ./node/nodetest ./node/execution ./node
 	$(GO) test -tags faults -timeout 20m -run '^TestNegative' ./blockstore ./node/chain ./node/api ./node/simtest
 
 sim-test: ## the simulations over their fixed seeds, and the store's crash tests at every disk operation, without the race detector

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/growth"
-	"github.com/baton-ha/baton/raftify"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // Config is the config.json of one node. Make one with [DefaultConfig] or [Program.Load]. It is a plain value; copies
@@ -409,14 +409,14 @@ func (c *Config) Paths() Paths {
 // RaftTiming returns the durations of the election: those of raftify.performance, overridden by the timing section,
 // with short leases.
 func (c *Config) RaftTiming() core.Timing {
-	t := raftify.TimingOf(c.Raftify.Performance)
+	t := driver.TimingOf(c.Raftify.Performance)
 	if c.Timing.Heartbeat != 0 {
 		t.Heartbeat = c.Timing.Heartbeat.Std()
 	}
 	if c.Timing.ElectionTimeout != 0 {
 		t.MinElection = c.Timing.ElectionTimeout.Std()
 	}
-	return raftify.ShortLease(t)
+	return driver.ShortLease(t)
 }
 
 // GossipPeers returns the ids of Peer.Peers with the gossip addresses of Raftify.PeerList. Both lists have the same

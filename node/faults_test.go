@@ -13,8 +13,8 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/cluster"
 	"github.com/baton-ha/baton/node/execution"
-	"github.com/baton-ha/baton/raftify"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // New refuses a folder of another chain or key, and one that a running node uses.
@@ -65,7 +65,7 @@ func TestFailureWhileBeingMade(t *testing.T) {
 			var told error
 			fails(func() { n.fail(full) }, func() {
 				var err error
-				if n.raft, err = raftify.New(raftify.Options{
+				if n.raft, err = driver.New(driver.Options{
 					Config: c.cfgs[0].Raftify, Store: electionStore{store},
 					Net: c.cfgs[0].Machine.Net, Clock: c.cfgs[0].Machine.Clock,
 				}); err != nil {

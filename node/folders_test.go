@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/raftify"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // A node refuses to start with an old backup of its data folder, also after several attempts. With an empty folder it
@@ -32,7 +32,7 @@ func TestRestoredBackupIsRefused(t *testing.T) {
 			if err == nil {
 				_ = n.Close()
 			}
-			if !errors.Is(err, raftify.ErrStaleFolder) || !strings.Contains(err.Error(), backup) ||
+			if !errors.Is(err, driver.ErrStaleFolder) || !strings.Contains(err.Error(), backup) ||
 				!strings.Contains(err.Error(), "empty it") {
 				t.Fatalf("error %v", err)
 			}
@@ -98,7 +98,7 @@ func TestCopyOfTheNewestRunIsRefused(t *testing.T) {
 				c.cfgs[copied].DataDir, c.cfgs[copied].StateDir, "restored from a backup",
 				"empty it",
 			} {
-				if !errors.Is(err, raftify.ErrStaleFolder) || !strings.Contains(err.Error(), part) {
+				if !errors.Is(err, driver.ErrStaleFolder) || !strings.Contains(err.Error(), part) {
 					t.Fatalf("error %v", err)
 				}
 			}
@@ -182,7 +182,7 @@ func TestRestoredDataAndStateAreFound(t *testing.T) {
 		}
 		for range 3 {
 			for _, part := range []string{c.cfgs[who].DataDir, "restored from a backup", "empty it"} {
-				if !errors.Is(err, raftify.ErrStaleFolder) || !strings.Contains(err.Error(), part) {
+				if !errors.Is(err, driver.ErrStaleFolder) || !strings.Contains(err.Error(), part) {
 					t.Fatalf("error %v", err)
 				}
 			}

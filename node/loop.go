@@ -15,8 +15,8 @@ import (
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/node/submit"
 	"github.com/baton-ha/baton/node/trace"
-	"github.com/baton-ha/baton/raftify"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // ownerLoop has the replication core, and is the only user of it. It carries out what the core wants, after each step
@@ -33,7 +33,7 @@ type ownerLoop struct {
 	tasks   *tasks
 	metrics *metrics
 
-	raft   *raftify.Node
+	raft   *driver.Node
 	store  *blockstore.Store
 	client *peerapi.Client
 	engine *execution.Engine

@@ -2,15 +2,15 @@ package node
 
 import (
 	"github.com/baton-ha/baton/blockstore"
-	"github.com/baton-ha/baton/raftify"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // Machine is the machine that a node runs on. Fields that are nil are those of the real one. Tests replace them, to run
 // whole nodes in virtual time and with faults; node/simtest does that. With another network a node has no admin socket.
 type Machine struct {
-	Net   raftify.Network
+	Net   driver.Network
 	Disk  blockstore.FS
-	Clock raftify.Clock
+	Clock driver.Clock
 	// Rand returns a number in [0, n) for election timeouts and the waits between redials. It must be safe for
 	// concurrent use.
 	Rand func(n int64) int64
@@ -23,15 +23,15 @@ func (m Machine) withDefaults() Machine {
 		m.Disk = blockstore.Disk()
 	}
 	if m.Clock == nil {
-		m.Clock = raftify.SystemClock()
+		m.Clock = driver.SystemClock()
 	}
 	return m
 }
 
 // network returns the network of the machine.
-func (n *Node) network() raftify.Network {
+func (n *Node) network() driver.Network {
 	if n.cfg.Machine.Net != nil {
 		return n.cfg.Machine.Net
 	}
-	return raftify.SystemNetwork()
+	return driver.SystemNetwork()
 }

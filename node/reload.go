@@ -10,12 +10,12 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/peer"
-	"github.com/baton-ha/baton/raftify"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // ErrOtherPeers is returned by SetPeers when the peers are not those that the node was started with.
-var ErrOtherPeers = raftify.ErrOtherPeers
+var ErrOtherPeers = driver.ErrOtherPeers
 
 // Reload implements api.AdminBackend with Config.Reload.
 func (n *Node) Reload(ctx context.Context, req wire.ReloadRequest) (wire.Reloaded, error) {
@@ -26,7 +26,7 @@ func (n *Node) Reload(ctx context.Context, req wire.ReloadRequest) (wire.Reloade
 }
 
 // SetPeers changes the addresses of the peers while the node runs: those of their links, and those of their gossip, as
-// in raftify.Config. It returns ErrOtherPeers, and changes nothing, if the ids or keys of the peers or this node's own
+// in driver.Config. It returns ErrOtherPeers, and changes nothing, if the ids or keys of the peers or this node's own
 // address differ. Connections stay; a new address is used for the next one. An address that was given with `member add`
 // takes precedence. Safe for concurrent use.
 func (n *Node) SetPeers(links []peer.Peer, gossip []core.Peer, list []string) error {
@@ -50,7 +50,7 @@ func (n *Node) SetPeers(links []peer.Peer, gossip []core.Peer, list []string) er
 	return nil
 }
 
-// SetGossipKeys replaces the keys of the gossip, see raftify.Node.SetKeys. It returns an error before Run.
+// SetGossipKeys replaces the keys of the gossip, see driver.Node.SetKeys. It returns an error before Run.
 func (n *Node) SetGossipKeys(keys [][]byte) error {
 	n.reload.Lock()
 	defer n.reload.Unlock()

@@ -14,8 +14,8 @@ import (
 	"github.com/baton-ha/baton/node/peer"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/replication"
-	"github.com/baton-ha/baton/raftify"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // ErrStateDamaged is returned by Run when stored state cannot be read any more (PROTOCOL R25). The node has transferred
@@ -120,7 +120,7 @@ func (n *Node) askGenesis() (*block.Block, error) {
 
 // hasVote reports whether the node was a voter when it stopped.
 func hasVote(store *blockstore.Store) bool {
-	hs, err := raftify.DecodeState(store.Election())
+	hs, err := driver.DecodeState(store.Election())
 	return err == nil && hs.Cfg.IsVoter(hs.ID)
 }
 
@@ -167,7 +167,7 @@ func unfounded(store *blockstore.Store) bool {
 	if raw == nil {
 		return true
 	}
-	hs, err := raftify.DecodeState(raw)
+	hs, err := driver.DecodeState(raw)
 	return err == nil && hs.Cfg.Version.Ver == 0 && hs.Promise == (core.ClusterID{})
 }
 

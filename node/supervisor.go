@@ -3,14 +3,14 @@ package node
 import (
 	"context"
 
-	"github.com/baton-ha/baton/raftify"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // DeathNotice returns a message that tells the other nodes that this run of this node has ended, signed with the node's
 // own key (PROTOCOL R23a). It is for a supervisor, which sends it in one UDP packet to each of NoticeTargets after it
 // has seen this process exit. Until then it is a secret.
 func (n *Node) DeathNotice() []byte {
-	return raftify.SignExitNotice(n.cfg.Peer.Key, n.raft.ExitNotice())
+	return driver.SignExitNotice(n.cfg.Peer.Key, n.raft.ExitNotice())
 }
 
 // NoticeTargets returns the gossip addresses, host:port, of all other nodes that this one knows.

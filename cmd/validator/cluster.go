@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/cmd/validator/signstate"
-	"github.com/baton-ha/baton/raftify"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 const (
@@ -24,17 +24,17 @@ type updateRegister func(ctx context.Context, request []byte) ([]byte, error)
 
 // cluster decides together with the signers of the other machines.
 type cluster struct {
-	node   *raftify.Node
+	node   *driver.Node
 	update updateRegister
 	events broadcast
 }
 
 // openCluster starts this machine's part. It does not wait for the other machines.
-func openCluster(cfg *config, opt raftify.Options) (*cluster, error) {
+func openCluster(cfg *config, opt driver.Options) (*cluster, error) {
 	c := &cluster{}
 	opt.ChangeRegister = signstate.Change
 	opt.OnEvent = func(core.Event) { c.events.send() }
-	node, err := raftify.New(opt)
+	node, err := driver.New(opt)
 	if err != nil {
 		return nil, err
 	}

@@ -15,20 +15,20 @@ import (
 	cmtjson "github.com/cometbft/cometbft/libs/json"
 
 	"github.com/baton-ha/baton/cmd/validator/signstate"
-	"github.com/baton-ha/baton/raftify"
+	"github.com/baton-ha/baton/raftify/driver"
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
 
 // config is the config of one machine. Paths are relative to the folder of the file.
 type config struct {
-	// Raftify is a raftify.json (raftify.ParseConfig).
+	// Raftify is a raftify.json (driver.ParseConfig).
 	Raftify json.RawMessage `json:"raftify"`
 	DataDir string          `json:"data_dir"`
 	// Metrics is the address at which Prometheus can read /metrics. "": none.
 	Metrics string        `json:"metrics"`
 	Chains  []chainConfig `json:"chains"`
 
-	raftify raftify.Config
+	raftify driver.Config
 }
 
 type chainConfig struct {
@@ -61,7 +61,7 @@ func (c *config) complete(dir string) error {
 	var errs []error
 	add := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	var err error
-	if c.raftify, err = raftify.ParseConfig(c.Raftify, dir); err != nil {
+	if c.raftify, err = driver.ParseConfig(c.Raftify, dir); err != nil {
 		add("raftify: %w", err)
 	}
 	if c.DataDir == "" {

@@ -16,7 +16,7 @@ import (
 	"github.com/cometbft/cometbft/proto/tendermint/privval"
 	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/raftify"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 const (
@@ -133,7 +133,7 @@ func (c *connection) answer(ctx context.Context, m *privval.Message) (*privval.M
 	default:
 		return nil, fmt.Errorf("the node has sent an unknown request %T", r)
 	}
-	if errors.Is(err, raftify.ErrClosed) {
+	if errors.Is(err, driver.ErrClosed) {
 		return nil, err
 	}
 	if text := fmt.Sprint(err); err != nil && text != c.said {

@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/cmd/validator/signstate"
-	"github.com/baton-ha/baton/raftify"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 const (
@@ -91,7 +91,7 @@ func (c *control) handler() http.Handler {
 		node := c.cluster.node
 		err := node.Transfer(ctx, core.NodeID(r.To))
 		leader := string(node.Leader())
-		if errors.Is(err, raftify.ErrNotLeader) && leader != "" {
+		if errors.Is(err, driver.ErrNotLeader) && leader != "" {
 			if r.To == "" || r.To == leader {
 				return leader, nil // another machine leads already
 			}

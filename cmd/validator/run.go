@@ -12,7 +12,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/cmd/validator/signstate"
-	"github.com/baton-ha/baton/raftify"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 const (
@@ -24,7 +24,7 @@ const (
 
 // run signs until ctx ends, or until this machine cannot go on.
 func run(ctx context.Context, cfg *config, log zerolog.Logger) (err error) {
-	store, err := raftify.OpenFileStore(cfg.DataDir)
+	store, err := driver.OpenFileStore(cfg.DataDir)
 	if err != nil {
 		return err
 	}
@@ -38,7 +38,7 @@ func run(ctx context.Context, cfg *config, log zerolog.Logger) (err error) {
 		}
 	}
 	//nolint:contextcheck // it runs until Shutdown
-	c, err := openCluster(cfg, raftify.Options{Config: cfg.raftify, Store: store, Logger: log, Fatal: fail})
+	c, err := openCluster(cfg, driver.Options{Config: cfg.raftify, Store: store, Logger: log, Fatal: fail})
 	if err != nil {
 		return err
 	}
@@ -93,7 +93,7 @@ func run(ctx context.Context, cfg *config, log zerolog.Logger) (err error) {
 }
 
 // noteMissingLeader logs once if the machines do not find each other.
-func noteMissingLeader(ctx context.Context, node *raftify.Node, log zerolog.Logger) {
+func noteMissingLeader(ctx context.Context, node *driver.Node, log zerolog.Logger) {
 	first, cancel := context.WithTimeout(ctx, waitNote)
 	defer cancel()
 	if _, err := node.WaitLeader(first); err == nil || ctx.Err() != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/cometbft/cometbft/types"
 
 	"github.com/baton-ha/baton/cmd/validator/signstate"
-	"github.com/baton-ha/baton/raftify"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // patience is how long a request waits for a decision. CometBFT closes the connection after 5 seconds without an
@@ -63,7 +63,7 @@ func (s *signer) agree(ctx context.Context, want signstate.Entry) (signstate.Ent
 	switch {
 	case err == nil:
 		s.report(signed, time.Since(start))
-	case errors.Is(err, raftify.ErrClosed): // the node asks again
+	case errors.Is(err, driver.ErrClosed): // the node asks again
 	case ctx.Err() != nil:
 		s.report(missed, time.Since(start))
 	default:

@@ -13,7 +13,7 @@ import (
 	"github.com/cometbft/cometbft/types"
 
 	"github.com/baton-ha/baton/cmd/validator/signstate"
-	"github.com/baton-ha/baton/raftify"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 const chain = "test-1"
@@ -138,10 +138,10 @@ func TestMissedAndClosed(t *testing.T) {
 		t.Error("signed without a decision")
 	}
 	s[0].decide = func(context.Context, signstate.Entry) (signstate.Entry, error) {
-		return signstate.Entry{}, raftify.ErrClosed
+		return signstate.Entry{}, driver.ErrClosed
 	}
 	if err := s[0].signVote(t.Context(), vote(cmtproto.PrevoteType, 5, block(1), 100)); !errors.Is(err,
-		raftify.ErrClosed) {
+		driver.ErrClosed) {
 		t.Errorf("after the end: %v", err)
 	}
 	if !slices.Equal(*results, []result{missed}) {

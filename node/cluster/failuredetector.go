@@ -13,7 +13,7 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// Suspecter is the part of raftify.Node that a FailureDetector needs.
+// Suspecter is the part of driver.Node that a FailureDetector needs.
 type Suspecter interface {
 	Status() core.Status
 	// Suspect reports that the host of a node refused a connection.

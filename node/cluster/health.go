@@ -44,7 +44,7 @@ type HealthConfig struct {
 	Logger zerolog.Logger
 }
 
-// FitnessSetter is the part of raftify.Node that Health needs.
+// FitnessSetter is the part of driver.Node that Health needs.
 type FitnessSetter interface {
 	SetFitness(f core.Fitness) bool
 	AwaitLoop(ctx context.Context) error

@@ -12,8 +12,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore"
-	"github.com/baton-ha/baton/raftify"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // Marker owns a file outside the data folder. The file records that the node was once a member of a cluster (PROTOCOL
@@ -51,7 +51,7 @@ func (m *Marker) Exists() bool {
 	return err == nil
 }
 
-// CheckFolder returns raftify.ErrStaleFolder if the stored state of the election and the stored chain are older than
+// CheckFolder returns driver.ErrStaleFolder if the stored state of the election and the stored chain are older than
 // the marker. election is nil for an empty folder, which belongs to a node that joins; position is the promised
 // position of the stored chain. CheckFolder must be called before the boot number of this run is stored: otherwise an
 // old copy would catch up with the marker after enough starts.
@@ -59,7 +59,7 @@ func (m *Marker) CheckFolder(election []byte, position core.Position) error {
 	if m.path == "" || election == nil {
 		return nil
 	}
-	hs, err := raftify.DecodeState(election)
+	hs, err := driver.DecodeState(election)
 	if err != nil {
 		return fmt.Errorf("stored election state: %w", err)
 	}
@@ -69,7 +69,7 @@ func (m *Marker) CheckFolder(election []byte, position core.Position) error {
 	}
 	now := core.Shown{ID: hs.ID, Inc: hs.Inc, Boot: hs.Boot + 1, Term: hs.Term, Cfg: hs.Cfg.Version, Pos: position}
 	if missing := now.Lacks(*recorded); missing != "" {
-		return fmt.Errorf("%w (%s, as %s says)", raftify.ErrStaleFolder, missing, m.path)
+		return fmt.Errorf("%w (%s, as %s says)", driver.ErrStaleFolder, missing, m.path)
 	}
 	return nil
 }
@@ -85,9 +85,9 @@ func (m *Marker) read() (*core.Shown, error) {
 	}
 	_, line, _ := strings.Cut(string(raw), "\n")
 	statement, hexErr := hex.DecodeString(strings.TrimSpace(line))
-	s, err := raftify.ParseStatement(statement)
-	if errors.Is(err, raftify.ErrNewerFormat) {
-		return nil, fmt.Errorf("%s: %w", m.path, raftify.ErrNewerFormat)
+	s, err := driver.ParseStatement(statement)
+	if errors.Is(err, driver.ErrNewerFormat) {
+		return nil, fmt.Errorf("%s: %w", m.path, driver.ErrNewerFormat)
 	}
 	if err = errors.Join(hexErr, err); err != nil {
 		return nil,
@@ -104,7 +104,7 @@ func (m *Marker) Write(s core.Shown) error {
 		return nil
 	}
 	if err := blockstore.ReplaceFile(m.disk, m.path,
-		fmt.Sprintf("%s\n%x\n", m.text, raftify.EncodeStatement(core.Statement{Shown: s}))); err != nil {
+		fmt.Sprintf("%s\n%x\n", m.text, driver.EncodeStatement(core.Statement{Shown: s}))); err != nil {
 		return fmt.Errorf("record what this node has shown: %w", err)
 	}
 	m.written = s

@@ -11,14 +11,14 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore"
-	"github.com/baton-ha/baton/raftify"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // storedElection returns the state that a data folder holds after its run with the given boot number.
 func storedElection(t *testing.T, boot uint64, term core.Term) []byte {
 	t.Helper()
-	raw, err := raftify.EncodeState(core.HardState{
+	raw, err := driver.EncodeState(core.HardState{
 		ID: "node1", Inc: core.Inc{1}, Boot: boot, Term: term,
 		Vote: core.Vote{Kind: core.VoteNone}, Cfg: testConfiguration(1),
 	})
@@ -53,7 +53,7 @@ func TestMarker(t *testing.T) {
 		"an older run":               {storedElection(t, 3, 3), true},
 		"an older term":              {storedElection(t, 5, 2), true},
 	} {
-		if err := m.CheckFolder(x.election, core.Position{}); errors.Is(err, raftify.ErrStaleFolder) != x.old ||
+		if err := m.CheckFolder(x.election, core.Position{}); errors.Is(err, driver.ErrStaleFolder) != x.old ||
 			!x.old && err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -69,7 +69,7 @@ func TestMarker(t *testing.T) {
 		fmt.Appendf(nil, "node1\n%x\n", "baton/shown/v2\nmore of it"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := m.CheckFolder(storedElection(t, 5, 3), core.Position{}); !errors.Is(err, raftify.ErrNewerFormat) ||
+	if err := m.CheckFolder(storedElection(t, 5, 3), core.Position{}); !errors.Is(err, driver.ErrNewerFormat) ||
 		strings.Contains(err.Error(), "damaged") {
 		t.Errorf("the marker of a newer program: %v", err)
 	}

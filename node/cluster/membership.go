@@ -11,17 +11,17 @@ import (
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/replication"
-	"github.com/baton-ha/baton/raftify"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// Election is the part of raftify.Node that a Membership needs.
+// Election is the part of driver.Node that a Membership needs.
 type Election interface {
 	Status() core.Status
-	Members() []raftify.Member
-	InviteMember(ctx context.Context, id core.NodeID, info string, checks ...raftify.Check) error
-	RemoveMember(ctx context.Context, id core.NodeID, checks ...raftify.Check) error
-	LeaveMember(ctx context.Context, id core.NodeID, checks ...raftify.Check) error
+	Members() []driver.Member
+	InviteMember(ctx context.Context, id core.NodeID, info string, checks ...driver.Check) error
+	RemoveMember(ctx context.Context, id core.NodeID, checks ...driver.Check) error
+	LeaveMember(ctx context.Context, id core.NodeID, checks ...driver.Check) error
 	PromoteMember(ctx context.Context, id core.NodeID) error
 	Transfer(ctx context.Context, to core.NodeID) error
 }
@@ -161,7 +161,7 @@ func (m *Membership) checkAddable(cfg core.Configuration, req wire.MemberRequest
 }
 
 func (m *Membership) alive(id string) bool {
-	return slices.ContainsFunc(m.cfg.Election.Members(), func(x raftify.Member) bool {
+	return slices.ContainsFunc(m.cfg.Election.Members(), func(x driver.Member) bool {
 		return string(x.ID) == id && x.Alive
 	})
 }
@@ -215,7 +215,7 @@ func (m *Membership) explain(req wire.MemberRequest, err error) error {
 		return rejected("%v", err)
 	case errors.Is(err, core.ErrReconfiguring):
 		return unavailable("a majority has not acknowledged the change; it may still come about")
-	case errors.Is(err, core.ErrNotLeader), errors.Is(err, raftify.ErrClosed):
+	case errors.Is(err, core.ErrNotLeader), errors.Is(err, driver.ErrClosed):
 		return unavailable(err.Error())
 	}
 	return err

@@ -13,8 +13,8 @@ import (
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/replication"
-	"github.com/baton-ha/baton/raftify"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // fakeElection carries out changes immediately, after the checks of the caller.
@@ -29,15 +29,15 @@ type fakeElection struct {
 
 func (e *fakeElection) Status() core.Status { return core.Status{Cfg: e.cfg} }
 
-func (e *fakeElection) Members() []raftify.Member {
-	var out []raftify.Member
+func (e *fakeElection) Members() []driver.Member {
+	var out []driver.Member
 	for _, m := range e.cfg.Members {
-		out = append(out, raftify.Member{ID: m.ID, Voter: m.Voter, Alive: m.ID != "node3"})
+		out = append(out, driver.Member{ID: m.ID, Voter: m.Voter, Alive: m.ID != "node3"})
 	}
 	return out
 }
 
-func (e *fakeElection) change(call string, id core.NodeID, checks []raftify.Check) error {
+func (e *fakeElection) change(call string, id core.NodeID, checks []driver.Check) error {
 	if e.meanwhile != nil {
 		e.meanwhile()
 	}
@@ -52,15 +52,15 @@ func (e *fakeElection) change(call string, id core.NodeID, checks []raftify.Chec
 	return e.err
 }
 
-func (e *fakeElection) InviteMember(_ context.Context, id core.NodeID, _ string, checks ...raftify.Check) error {
+func (e *fakeElection) InviteMember(_ context.Context, id core.NodeID, _ string, checks ...driver.Check) error {
 	return e.change("invite", id, checks)
 }
 
-func (e *fakeElection) RemoveMember(_ context.Context, id core.NodeID, checks ...raftify.Check) error {
+func (e *fakeElection) RemoveMember(_ context.Context, id core.NodeID, checks ...driver.Check) error {
 	return e.change("remove", id, checks)
 }
 
-func (e *fakeElection) LeaveMember(_ context.Context, id core.NodeID, checks ...raftify.Check) error {
+func (e *fakeElection) LeaveMember(_ context.Context, id core.NodeID, checks ...driver.Check) error {
 	return e.change("leave", id, checks)
 }
 
@@ -278,7 +278,7 @@ func TestRequestsGoToTheLeader(t *testing.T) {
 func TestTransferErrors(t *testing.T) {
 	for cause, status := range map[error]int{
 		core.ErrNotVoter: 422, core.ErrUnfit: 422, core.ErrUnreachable: 503, core.ErrTransferring: 503,
-		raftify.ErrTransferFailed: 503,
+		driver.ErrTransferFailed: 503,
 	} {
 		m, election, _, _ := newMembership(3)
 		election.err = cause

@@ -11,7 +11,7 @@ import (
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/peerapi"
-	"github.com/baton-ha/baton/raftify"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 const (
@@ -27,7 +27,7 @@ type StatusConfig struct {
 	// Status returns what this node knows without asking a peer.
 	Status func() wire.Status
 	// Members returns the members and whether they are alive.
-	Members func() []raftify.Member
+	Members func() []driver.Member
 	// Leader returns the id of the leader, "" while none is known.
 	Leader func() string
 	// Lease is the length of a full lease.

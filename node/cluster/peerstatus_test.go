@@ -8,7 +8,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/peerapi"
-	"github.com/baton-ha/baton/raftify"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // statusPeer answers only the question for its status.
@@ -36,9 +36,9 @@ func TestPeerStatus(t *testing.T) {
 				},
 			}
 		},
-		Members: func() []raftify.Member { // only called by Run
+		Members: func() []driver.Member { // only called by Run
 			alive = !alive
-			return []raftify.Member{{ID: "node2", Alive: alive}}
+			return []driver.Member{{ID: "node2", Alive: alive}}
 		},
 		Leader: func() string { return "node2" }, Lease: 200 * time.Millisecond, Publish: func(e wire.Event) {
 			select {

@@ -8,8 +8,8 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/peerapi"
-	"github.com/baton-ha/baton/raftify"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // TransferLeadership transfers the leadership to the voter to, "" for the best one, and returns when another node
@@ -34,7 +34,7 @@ func (m *Membership) TransferLeadership(ctx context.Context, to string) error {
 	case errors.Is(err, core.ErrUnreachable):
 		return unavailable(fmt.Sprintf("%q does not answer the leader", to))
 	case errors.Is(err, core.ErrTransferring), errors.Is(err, core.ErrNotLeader),
-		errors.Is(err, raftify.ErrTransferFailed):
+		errors.Is(err, driver.ErrTransferFailed):
 		return unavailable(err.Error())
 	}
 	return err

@@ -14,7 +14,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/node/repair"
-	"github.com/baton-ha/baton/raftify"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // Config configures a Replica. Start from DefaultConfig.
@@ -43,7 +43,7 @@ type Config struct {
 	Logger        zerolog.Logger
 	// Net and Disk replace the network and the disk of the machine. Tests use that to run a replica in virtual time;
 	// with another network it has no admin socket. Both may be nil.
-	Net  raftify.Network
+	Net  driver.Network
 	Disk blockstore.FS
 }
 

@@ -29,8 +29,8 @@ import (
 	"github.com/baton-ha/baton/node/repair"
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/node/statesync"
-	"github.com/baton-ha/baton/raftify"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 var (
@@ -406,7 +406,7 @@ func (r *Replica) listenForReaders(ctx context.Context) (serve func(context.Cont
 	}
 	network := r.cfg.Net
 	if network == nil {
-		network = raftify.SystemNetwork()
+		network = driver.SystemNetwork()
 	}
 	l, err := network.Listen(ctx, "tcp", addr)
 	if err != nil {

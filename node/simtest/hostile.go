@@ -8,7 +8,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/baton-ha/baton/raftify"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // attackEvery is the time between two attempts of a hostile client.
@@ -35,7 +35,7 @@ func (c *cluster) attack(f *Fault, _, _ *machine) {
 			gossip := netip.AddrPortFrom(m.addr, 7000)
 			if rng.IntN(4) == 0 {
 				// may fail when the host is killed
-				_, _ = datagrams.(raftify.DatagramConn).WriteToUDPAddrPort(noise(rng, 1500), gossip)
+				_, _ = datagrams.(driver.DatagramConn).WriteToUDPAddrPort(noise(rng, 1500), gossip)
 				continue
 			}
 			text, to := hostileText(rng),

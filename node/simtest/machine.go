@@ -13,8 +13,8 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/simtest/simulated"
 	"github.com/baton-ha/baton/node/trace"
-	"github.com/baton-ha/baton/raftify"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // machine has a disk, clocks, an address and at most one running node.
@@ -123,7 +123,7 @@ func (m *machine) execute(ctx context.Context, p *process) {
 	m.mu.Lock()
 	restored := m.restored
 	m.mu.Unlock()
-	old := errors.Is(err, raftify.ErrStaleFolder)
+	old := errors.Is(err, driver.ErrStaleFolder)
 	if failed || old && restored {
 		m.c.logf("%s ends because of its disk: %v", m.id, err)
 	} else {

@@ -25,7 +25,7 @@ type Timing struct {
 }
 
 // DefaultTiming returns the timings of a performance level, 1 being the fastest, for simulated machines that always
-// run their processes in time. For real machines see raftify.TimingOf.
+// run their processes in time. For real machines see driver.TimingOf.
 func DefaultTiming(performance int) Timing {
 	p := time.Duration(max(performance, 1))
 	return Timing{

@@ -12,6 +12,6 @@
 // until. Both are nanoseconds of the wall clock. No two lines of different processes may cover the same instant.
 // main_test.go checks that while it kills, pauses and terminates processes.
 //
-// See main.go: raftify.Run calls the job each time this process becomes the leader. Before each effect the job calls
+// See main.go: driver.Run calls the job each time this process becomes the leader. Before each effect the job calls
 // Leadership.Left or Err, which read the clock.
 package main

@@ -14,8 +14,8 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/raftify"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // line is one step of the job.
@@ -51,18 +51,18 @@ func run(ctx context.Context, args []string, stderr io.Writer) error {
 	if *data == "" || *out == "" {
 		return errors.New("-data and -out are required")
 	}
-	cfg, err := raftify.LoadConfig(*config)
+	cfg, err := driver.LoadConfig(*config)
 	if err != nil {
 		return err
 	}
 	logger := zerolog.New(stderr).With().Timestamp().Str("node", string(cfg.ID)).Logger()
-	return raftify.Run(ctx, *data, raftify.Options{Config: cfg, Logger: logger}, func(lead *raftify.Leadership) error {
+	return driver.Run(ctx, *data, driver.Options{Config: cfg, Logger: logger}, func(lead *driver.Leadership) error {
 		return job(lead, cfg.ID, *out, *every)
 	})
 }
 
 // job runs while this process leads.
-func job(lead *raftify.Leadership, id core.NodeID, out string, every time.Duration) error {
+func job(lead *driver.Leadership, id core.NodeID, out string, every time.Duration) error {
 	f, err := os.OpenFile(out, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/baton-ha/baton/raftify"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 	"github.com/baton-ha/baton/raftify/raftifytest"
 )
 
@@ -26,7 +26,7 @@ func (r *register) write(t core.Term) error {
 
 // writer is an embedder's application. It writes to the register when it becomes the leader.
 type writer struct {
-	raftify.BasicHook
+	driver.BasicHook
 	reg *register
 	bad *error
 }

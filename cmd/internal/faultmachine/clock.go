@@ -4,19 +4,19 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/baton-ha/baton/raftify"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
-func newClock(path string) raftify.Clock { return shiftedClock{raftify.SystemClock(), path} }
+func newClock(path string) driver.Clock { return shiftedClock{driver.SystemClock(), path} }
 
 // shiftedClock adds the numbers in a file to the machine's clocks.
 type shiftedClock struct {
-	machine raftify.Clock
+	machine driver.Clock
 	path    string
 }
 
-// Now implements raftify.Clock. It reads the file each time, so that a process that was paused notices a jump at once.
+// Now implements driver.Clock. It reads the file each time, so that a process that was paused notices a jump at once.
 // Without the file the clocks are right.
 func (c shiftedClock) Now() core.Instant {
 	now := c.machine.Now()

@@ -26,7 +26,7 @@ func NewClock(ppm int64) *Clock {
 	}
 }
 
-// Now implements raftify.Clock.
+// Now implements driver.Clock.
 func (c *Clock) Now() core.Instant {
 	c.mu.Lock()
 	frozen := c.frozen

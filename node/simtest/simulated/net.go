@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/baton-ha/baton/raftify"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // Network is a network in memory. Each pair of hosts has two routes, one for each direction. A stream keeps the data
@@ -90,7 +90,7 @@ type Host struct {
 	conns     []*conn
 }
 
-var _ raftify.Network = (*Host)(nil)
+var _ driver.Network = (*Host)(nil)
 
 const firstPort = 30000
 
@@ -252,7 +252,7 @@ func (n *Network) handshake(ctx context.Context, d direction) error {
 // connectTimeout is the time after which the kernel gives up.
 const connectTimeout = 127 * time.Second
 
-// DialContext implements raftify.Network.
+// DialContext implements driver.Network.
 func (h *Host) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
@@ -307,7 +307,7 @@ type packetConn struct {
 	changed        *sync.Cond
 }
 
-var _ raftify.DatagramConn = (*packetConn)(nil)
+var _ driver.DatagramConn = (*packetConn)(nil)
 
 type packet struct {
 	b    []byte

@@ -1,0 +1,202 @@
+package driver
+
+import (
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/strictjson"
+)
+
+const (
+	maxConfigBytes = 1 << 20
+	maxKeyBytes    = 4 << 10
+)
+
+// LoadConfig reads a raftify.json. See ParseConfig. Paths of key files are relative to the folder of the file.
+func LoadConfig(path string) (Config, error) {
+	data, err := readSmall(path, maxConfigBytes)
+	if err != nil {
+		return Config{}, fmt.Errorf("load config: %w", err)
+	}
+	c, err := ParseConfig(data, filepath.Dir(path))
+	if err != nil {
+		return Config{}, fmt.Errorf("load config %s: %w", path, err)
+	}
+	return c, nil
+}
+
+// ParseConfig reads the text of a raftify.json and checks it with Validate. Keys that are missing have the values of
+// DefaultConfig. Unknown and duplicate keys are refused, and the error names all problems. The keys are
+//
+//	id              the node's name
+//	max_nodes       see Config.MaxNodes
+//	expect          see Config.Expect
+//	encrypt         the gossip key, in hex or as file:PATH (relative to dir); or a list of keys: the first one encrypts,
+//	                the others are accepted from nodes that still use them
+//	performance     see TimingOf
+//	log_level       DEBUG, INFO, WARN or ERROR
+//	bind_addr, bind_port, advertise_addr
+//	peer_list       the gossip addresses of all nodes, this one included, either each as ID@HOST:PORT or each as HOST:PORT
+//	kick_after      a duration such as "10m"; "0" or "off": never
+//
+// If peer_list has no ids, the address of a node is also its id in the cluster. Config.ID is then this node's address
+// in the list, and the key id has no effect.
+func ParseConfig(data []byte, dir string) (Config, error) {
+	c := DefaultConfig()
+	f := configFile{
+		ID: string(c.ID), MaxNodes: c.MaxNodes, Expect: c.Expect, Performance: c.Performance, LogLevel: c.LogLevel,
+		BindAddr: c.BindAddr, BindPort: c.BindPort, AdvertiseAddr: c.AdvertiseAddr, KickAfter: duration(c.DemoteAfter),
+	}
+	if err := strictjson.Decode(data, &f); err != nil {
+		return Config{}, err
+	}
+	c.ID, c.MaxNodes, c.Expect, c.Performance, c.LogLevel = core.NodeID(f.ID), f.MaxNodes, f.Expect, f.Performance,
+		f.LogLevel
+	c.BindAddr, c.BindPort, c.AdvertiseAddr, c.DemoteAfter = f.BindAddr, f.BindPort, f.AdvertiseAddr,
+		time.Duration(f.KickAfter)
+	if err := errors.Join(c.setKeys(f.Encrypt, dir), c.setPeers(f.PeerList)); err != nil {
+		return Config{}, err
+	}
+	if err := c.Validate(); err != nil {
+		return Config{}, err
+	}
+	return c, nil
+}
+
+// configFile has the keys of a raftify.json.
+type configFile struct {
+	ID            string   `json:"id"`
+	MaxNodes      int      `json:"max_nodes"`
+	Expect        int      `json:"expect"`
+	Encrypt       keyTexts `json:"encrypt"`
+	Performance   int      `json:"performance"`
+	LogLevel      string   `json:"log_level"`
+	BindAddr      string   `json:"bind_addr"`
+	BindPort      int      `json:"bind_port"`
+	AdvertiseAddr string   `json:"advertise_addr"`
+	PeerList      []string `json:"peer_list"`
+	KickAfter     duration `json:"kick_after"`
+}
+
+// duration is a [time.Duration] in the format of [time.ParseDuration]. "off" is 0.
+type duration time.Duration
+
+func (duration) JSONTypeName() string { return `a duration such as "10m"` }
+
+func (d *duration) UnmarshalText(text []byte) error {
+	if string(text) == "off" {
+		*d = 0
+		return nil
+	}
+	v, err := time.ParseDuration(string(text))
+	if err != nil {
+		return fmt.Errorf(`%q is not a duration such as "10m"`, text)
+	}
+	*d = duration(v)
+	return nil
+}
+
+// keyTexts is one text or a list of texts.
+type keyTexts []string
+
+func (k *keyTexts) UnmarshalJSON(data []byte) error {
+	var one string
+	if json.Unmarshal(data, &one) == nil {
+		*k = keyTexts{one}
+	} else if json.Unmarshal(data, (*[]string)(k)) != nil {
+		return errors.New("encrypt: want a key or a list of keys, in hex or as file:PATH")
+	}
+	return nil
+}
+
+// setKeys sets the gossip keys. Its errors never contain a key.
+func (c *Config) setKeys(texts keyTexts, dir string) error {
+	var errs []error
+	for i, text := range texts {
+		key, err := loadGossipKey(text, dir)
+		switch {
+		case err != nil:
+			errs = append(errs, err)
+		case i == 0:
+			c.Encrypt = key
+		default:
+			c.EncryptAlso = append(c.EncryptAlso, key)
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// loadGossipKey decodes a key in hex, or the content of the file after "file:".
+func loadGossipKey(text, dir string) ([]byte, error) {
+	if path, ok := strings.CutPrefix(text, "file:"); ok {
+		if !filepath.IsAbs(path) {
+			path = filepath.Join(dir, path)
+		}
+		b, err := readSmall(path, maxKeyBytes)
+		if err != nil {
+			return nil, fmt.Errorf("encrypt: %w", err)
+		}
+		text = strings.TrimSpace(string(b))
+	}
+	key, err := hex.DecodeString(text)
+	if err != nil {
+		return nil, errors.New("encrypt: must be 32, 48 or 64 hex digits, or file:PATH of a file that holds them")
+	}
+	return key, nil
+}
+
+// setPeers sets the peers, and this node's id if the list has no ids.
+func (c *Config) setPeers(list []string) error {
+	withID := 0
+	for _, entry := range list {
+		id, addr, ok := strings.Cut(entry, "@")
+		if ok {
+			withID++
+		} else {
+			id, addr = entry, entry
+		}
+		c.Peers = append(c.Peers, core.Peer{ID: core.NodeID(id), Addr: addr})
+		c.PeerList = append(c.PeerList, addr)
+	}
+	if withID > 0 && withID < len(list) {
+		return errors.New("peer_list: either all entries have the form ID@HOST:PORT or none")
+	}
+	if withID > 0 || len(list) == 0 {
+		return nil
+	}
+	own := net.JoinHostPort(c.BindAddr, strconv.Itoa(c.BindPort))
+	if c.AdvertiseAddr != "" {
+		own = c.advertised()
+	}
+	if !slices.Contains(list, own) {
+		return fmt.Errorf("peer_list: this node's own address %s must be in it", own)
+	}
+	c.ID = core.NodeID(own)
+	return nil
+}
+
+func readSmall(path string, limit int64) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	b, err := io.ReadAll(io.LimitReader(f, limit+1))
+	if err = errors.Join(err, f.Close()); err != nil {
+		return nil, err
+	}
+	if int64(len(b)) > limit {
+		return nil, fmt.Errorf("%s has more than %d bytes", path, limit)
+	}
+	return b, nil
+}

@@ -1,0 +1,164 @@
+package driver
+
+import (
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// subscriberBuffer is how many events a slow subscriber may have unread.
+const subscriberBuffer = 256
+
+// Events returns a channel with all events from now on, in order, and a function that ends the subscription. The
+// election never waits for a subscriber: if 256 events are unread, the oldest one is dropped and counted in
+// Stats.LostEvents. To act on leadership use Leadership, which misses nothing. The channel is closed when the
+// subscription or the node ends.
+func (n *Node) Events() (<-chan core.Event, func()) { return n.subs.add() }
+
+type subscribers struct {
+	mu     sync.Mutex
+	chans  map[chan core.Event]bool
+	closed bool
+}
+
+func (s *subscribers) add() (<-chan core.Event, func()) {
+	ch := make(chan core.Event, subscriberBuffer)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		close(ch)
+		return ch, func() {}
+	}
+	if s.chans == nil {
+		s.chans = map[chan core.Event]bool{}
+	}
+	s.chans[ch] = true
+	return ch, func() { s.remove(ch) }
+}
+
+func (s *subscribers) remove(ch chan core.Event) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.chans[ch] {
+		delete(s.chans, ch)
+		close(ch)
+	}
+}
+
+func (s *subscribers) publish(e core.Event) (lost uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for ch := range s.chans {
+		for sent := false; !sent; { // there is no other sender, so the free place stays free
+			select {
+			case ch <- e:
+				sent = true
+			default:
+				select {
+				case <-ch:
+					lost++
+				default:
+				}
+			}
+		}
+	}
+	return lost
+}
+
+func (s *subscribers) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closed = true
+	for ch := range s.chans {
+		close(ch)
+	}
+	s.chans = nil
+}
+
+// publishEvents passes events to waiting reads, the log, the application and the subscribers.
+func (n *Node) publishEvents(events []core.Event) {
+	for _, e := range events {
+		if e.Kind == core.EventRound {
+			n.rounds.onAnswered(e.Term, e.Seq)
+		}
+		if e.Kind == core.EventStale {
+			n.fail(fmt.Errorf("%w (%s)", ErrStaleFolder, e.Detail))
+		}
+		n.logEvent(e)
+		if n.opt.OnEvent != nil {
+			n.opt.OnEvent(e)
+		}
+		if lost := n.subs.publish(e); lost > 0 {
+			n.counters.lostEvents.Add(lost)
+		}
+	}
+}
+
+func (n *Node) logEvent(e core.Event) {
+	level := zerolog.InfoLevel
+	switch e.Kind {
+	case core.EventRound:
+		return
+	case core.EventVoteRefused, core.EventVoteGranted, core.EventTerm, core.EventRole, core.EventRegister:
+		level = zerolog.DebugLevel
+	case core.EventAlarm:
+		level = zerolog.ErrorLevel
+		if !n.alarms.allow(e.Detail) {
+			return
+		}
+	case core.EventLeader, core.EventElected, core.EventLeading, core.EventStepDown, core.EventConfig,
+		core.EventBootstrapped, core.EventTransfer, core.EventReconfigured, core.EventJoined, core.EventExitNotice,
+		core.EventSuspected,
+		core.EventFitness, core.EventLeave:
+	case core.EventStale:
+		level = zerolog.ErrorLevel
+	case core.EventJoinRefused:
+		level = zerolog.WarnLevel
+		if !n.alarms.allow(string(e.Peer) + e.Detail) {
+			return
+		}
+	}
+	l := n.log.WithLevel(level).Uint64("term", uint64(e.Term)).Stringer("role", e.Role)
+	if e.Peer != "" {
+		l = l.Str("peer", string(e.Peer))
+	}
+	if e.Cfg != (core.ConfigVersion{}) {
+		l = l.Uint64("cterm", uint64(e.Cfg.CTerm)).Uint64("version", e.Cfg.Ver)
+	}
+	if e.Detail != "" {
+		l = l.Str("detail", e.Detail)
+	}
+	l.Msg("election: " + e.Kind.String())
+}
+
+// limiter lets each text pass only once in a while, so that an alarm that every message raises does not fill the log.
+type limiter struct {
+	mu    sync.Mutex
+	every time.Duration
+	last  map[string]time.Time
+}
+
+// maxLimited is how many texts a limiter remembers.
+const maxLimited = 256
+
+func newLimiter(every time.Duration) *limiter {
+	return &limiter{every: every, last: map[string]time.Time{}}
+}
+
+func (l *limiter) allow(text string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now := time.Now()
+	if at, ok := l.last[text]; ok && now.Sub(at) < l.every {
+		return false
+	}
+	if len(l.last) >= maxLimited {
+		clear(l.last)
+	}
+	l.last[text] = now
+	return true
+}

@@ -1,0 +1,208 @@
+package driver
+
+import (
+	"bytes"
+	"crypto/ed25519"
+	"errors"
+	"net"
+	"net/netip"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// testKey returns the node key of an id.
+func testKey(id core.NodeID) ed25519.PrivateKey {
+	seed := make([]byte, ed25519.SeedSize)
+	copy(seed, id)
+	return ed25519.NewKeyFromSeed(seed)
+}
+
+func testPeerKey(id core.NodeID) ed25519.PublicKey {
+	return testKey(id).Public().(ed25519.PublicKey)
+}
+
+func sampleExitNotice() *core.ExitNotice {
+	d, err := ParseExitNotice(SignExitNotice(testKey("c"),
+		core.ExitNotice{ID: "c", Inc: core.Inc{3, 2, 1}, Boot: 7, Session: 1<<64 - 2}))
+	if err != nil {
+		panic(err)
+	}
+	return &d
+}
+
+func TestExitNoticeRoundTrip(t *testing.T) {
+	for _, id := range []core.NodeID{"a", core.NodeID(strings.Repeat("x", maxIDBytes))} {
+		want := core.ExitNotice{ID: id, Inc: core.Inc{1}, Boot: 1 << 40, Session: 3}
+		b := SignExitNotice(testKey(id), want)
+		got, err := ParseExitNotice(b)
+		if err != nil || !VerifyExitNotice(testPeerKey(id), got) {
+			t.Fatalf("%s: %v, verified %v", id, err, VerifyExitNotice(testPeerKey(id), got))
+		}
+		want.Sig = got.Sig
+		if !reflect.DeepEqual(got, want) || !bytes.Equal(SignExitNotice(testKey(id), got), b) {
+			t.Errorf("got %+v, want %+v", got, want)
+		}
+		// No bit can be changed, and no byte can be removed or added.
+		for i := range b {
+			bad := bytes.Clone(b)
+			bad[i] ^= 1
+			if d, err := ParseExitNotice(bad); err == nil && VerifyExitNotice(testPeerKey(id), d) {
+				t.Fatalf("accepted with byte %d changed", i)
+			}
+			if _, err := ParseExitNotice(b[:i]); !errors.Is(err, ErrMalformed) {
+				t.Fatalf("accepted when cut to %d bytes: %v", i, err)
+			}
+		}
+		if _, err := ParseExitNotice(append(bytes.Clone(b), 0)); !errors.Is(err, ErrMalformed) {
+			t.Errorf("accepted with a trailing byte: %v", err)
+		}
+		if VerifyExitNotice(testPeerKey("other"), got) || VerifyExitNotice(nil, got) {
+			t.Error("verified with another key")
+		}
+	}
+}
+
+func FuzzParseExitNotice(f *testing.F) {
+	f.Add(SignExitNotice(testKey("a"), core.ExitNotice{ID: "a", Inc: core.Inc{1}, Boot: 2, Session: 3}))
+	f.Add([]byte(noticePrefix))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		d, err := ParseExitNotice(b)
+		if err != nil {
+			return
+		}
+		if again := append(encodeExitNotice(d), d.Sig...); !bytes.Equal(again, b) {
+			t.Fatalf("accepted %x, encodes as %x", b, again)
+		}
+	})
+}
+
+func TestExitNoticesAreVerified(t *testing.T) {
+	cfg := core.NewConfig(core.ConfigVersion{Ver: 1},
+		[]core.Member{{ID: "a", Inc: core.Inc{1}}, {ID: "c", Inc: core.Inc{3, 2, 1}}})
+	asked := 0
+	v := exitNoticeVerifier{key: func(id core.NodeID) ed25519.PublicKey {
+		asked++
+		return testPeerKey(id)
+	}}
+	good := *sampleExitNotice()
+	forged, other, unknown := good, good, good
+	forged.Boot++
+	other.Inc[0]++
+	unknown.ID = "z"
+	for name, d := range map[string]core.ExitNotice{"forged": forged, "other incarnation": other, "unknown": unknown} {
+		if v.verify(cfg, d) {
+			t.Errorf("the notice \"%s\" was accepted", name)
+		}
+	}
+	if asked != 1 {
+		t.Errorf("%d signatures were verified, want only the forged one", asked)
+	}
+	for range 2 { // the second time the notice is already verified
+		if !v.verify(cfg, good) || asked != 2 {
+			t.Errorf("a valid notice: %d signatures were verified", asked)
+		}
+	}
+	unsigned := good
+	unsigned.Sig = make([]byte, ed25519.SignatureSize)
+	if v.verify(cfg, unsigned) {
+		t.Error("accepted without its signature after it was accepted with it")
+	}
+	if (&exitNoticeVerifier{}).verify(cfg, good) {
+		t.Error("accepted without keys")
+	}
+}
+
+// sendNotice sends a packet to a node's gossip port like a supervisor, without a gossip key.
+func (g *gossipCluster) sendNotice(to core.NodeID, b []byte) {
+	g.t.Helper()
+	for i, id := range g.ids {
+		if id != to {
+			continue
+		}
+		conn, err := net.DialUDP("udp", nil,
+			net.UDPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(g.host), uint16(g.ports[i]))))
+		if err != nil {
+			g.t.Fatal(err)
+		}
+		if _, err := conn.Write(b); err != nil {
+			g.t.Fatal(err)
+		}
+		_ = conn.Close()
+	}
+}
+
+// TestExitNoticeOverGossip uses a very long election timeout, so only the exit notice can replace the leader.
+func TestExitNoticeOverGossip(t *testing.T) {
+	g := newGossipCluster(t)
+	tm := core.Timing{
+		Heartbeat: 200 * time.Millisecond, MinElection: 4 * time.Second, Lease: 4 * time.Second,
+		MaxBackoff: 30 * time.Second, Drift: 0.01,
+	}
+	type seen struct {
+		at core.NodeID
+		e  core.Event
+	}
+	events := make(chan seen, 1024)
+	for _, id := range g.ids {
+		cfg := g.config(id)
+		cfg.Timing = &tm
+		n := g.startWith(id, cfg, func(o *Options) {
+			o.PeerKey = testPeerKey
+			o.Logger = zerolog.Nop()
+		})
+		ch, end := n.Events()
+		defer end()
+		go func() {
+			for e := range ch {
+				events <- seen{id, e}
+			}
+		}()
+	}
+	leader := g.leader()
+	will := g.nodes[leader].ExitNotice()
+	var others []core.NodeID
+	for _, id := range g.ids {
+		if id != leader {
+			others = append(others, id)
+		}
+	}
+	// Notices that the leader has not signed have no effect.
+	before := g.nodes[others[0]].Stats()
+	g.sendNotice(others[0], SignExitNotice(testKey("somebody"), will))
+	g.sendNotice(others[0], []byte(noticePrefix+"nonsense"))
+	eventually(t, "both are counted", func() bool {
+		s := g.nodes[others[0]].Stats()
+		return s.Unproven > before.Unproven && s.Malformed > before.Malformed
+	})
+	if s := g.nodes[others[0]].Status(); s.Leader != leader {
+		t.Errorf("a false notice replaced the leader %s", leader)
+	}
+
+	g.kill(leader)
+	// one node is enough: its vote request has the notice for the other one
+	g.sendNotice(others[1], SignExitNotice(testKey(leader), will))
+	accepted := map[core.NodeID]bool{}
+	limit := time.NewTimer(patience)
+	defer limit.Stop()
+	for campaigned := false; !campaigned || len(accepted) < 2; {
+		select {
+		case s := <-events:
+			accepted[s.at] = accepted[s.at] || s.e.Kind == core.EventExitNotice
+			if !accepted[s.at] {
+				delete(accepted, s.at)
+			}
+			campaigned = campaigned || s.e.Kind == core.EventRole && s.e.Detail == "the leader has exited"
+		case <-limit.C:
+			t.Fatalf("accepted by %v, campaigned: %v", accepted, campaigned)
+		}
+	}
+	if next := g.leader(); next == leader {
+		t.Errorf("%s leads", next)
+	}
+}

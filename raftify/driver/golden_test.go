@@ -1,0 +1,165 @@
+package driver
+
+import (
+	"bytes"
+	"errors"
+	"flag"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/raftifytest/golden"
+)
+
+var update = flag.Bool("update", false, "rewrite the recorded messages in testdata")
+
+// The bytes on the gossip port are those of the release before (PROTOCOL U11). Long messages and memberlist's packets
+// travel inside.
+func TestGoldenMessages(t *testing.T) {
+	var all []golden.Entry
+	types := map[core.MessageType]bool{}
+	for i, m := range sampleMessages() {
+		b, err := EncodeMessage(&m)
+		if err != nil {
+			t.Fatal(err)
+		}
+		types[m.Type] = true
+		all = append(all, golden.Entry{Name: fmt.Sprintf("%d-%v", i, m.Type), Bytes: b})
+	}
+	for typ := core.MessageType(1); !strings.HasPrefix(typ.String(), "MessageType("); typ++ {
+		if types[typ] {
+			continue
+		}
+		m := core.Message{Type: typ, Header: core.Header{
+			ClusterID: core.ClusterID{1}, From: "a", To: "b",
+			Inc: core.Inc{2}, Boot: 3, Session: 4, Term: 5,
+		}, Seq: 6, OK: true}
+		b, err := EncodeMessage(&m)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, golden.Entry{Name: typ.String(), Bytes: b})
+	}
+	notice := SignExitNotice(testKey("c"), *sampleExitNotice())
+	all = append(all, golden.Entry{Name: "exit-notice", Bytes: notice},
+		golden.Entry{Name: "statement", Bytes: EncodeStatement(sampleStatement("a"))})
+
+	sessions := nodePairs(t, "a", testPeerKey)
+	to, _, err := sessions.secretsWith("b")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, kind := range []byte{kindMessage, kindGossip, kindChallenge} {
+		h := datagramHeader{kind: kind, session: sessionID{1, 2, 3}, number: 4, peerChallenge: 5, challenge: 6}
+		a, err := to[0].cipher(datagramPurpose, h.session[:])
+		if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, golden.Entry{
+			Name:  fmt.Sprintf("datagram-%d", kind),
+			Bytes: sessions.datagram(a, h, []byte("payload")),
+		})
+	}
+	golden.Check(t, "testdata/messages.golden", *update, all)
+}
+
+// A node of a newer release may send messages of types that this program does not know. They are well-formed, and the
+// election ignores them.
+func TestUnknownMessageTypeIsNotMalformed(t *testing.T) {
+	m := core.Message{Type: 200, Header: core.Header{From: "a", To: "b"}, Seq: 1}
+	b, err := EncodeMessage(&m)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := DecodeMessage(b); err != nil || !reflect.DeepEqual(got, m) {
+		t.Errorf("%+v, %v", got, err)
+	}
+}
+
+// The vote files of all formats so far can be opened: testdata/vote-1 is the first one, with a register.
+func TestOldVoteFiles(t *testing.T) {
+	want := core.HardState{
+		ID: "a", Inc: core.Inc{1}, Boot: 7, Term: 12, Vote: core.Vote{Kind: core.VoteFor, ID: "b"},
+		Cfg: *sampleConfig(3), ClusterID: core.ClusterID{4},
+		Statements: []core.Statement{sampleStatement("b")},
+	}
+	want.Cfg.Register = []byte("register")
+	if *update { // for a new format, under a new name
+		state, err := EncodeState(want)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile("testdata/vote-1", seal(state), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	files, err := filepath.Glob("testdata/vote-*")
+	if err != nil || len(files) == 0 {
+		t.Fatal(files, err)
+	}
+	for _, file := range files {
+		raw, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		dir := t.TempDir()
+		if err := os.WriteFile(filepath.Join(dir, voteFile), raw, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		s := openStore(t, dir)
+		state, err := s.Load()
+		if err != nil {
+			t.Fatalf("%s: %v", file, err)
+		}
+		got, err := DecodeState(state)
+		if err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: %+v, %v", file, got, err)
+		}
+		if err := saveWait(s, state); err != nil {
+			t.Error(err)
+		}
+		if now, err := os.ReadFile(filepath.Join(dir, voteFile)); err != nil ||
+			!strings.HasPrefix(string(now), voteMagic) {
+			t.Errorf("%s: the next write has %.20q, %v", file, now, err)
+		}
+	}
+}
+
+// The vote file of a newer program is refused with a line that says so, and nothing in the folder changes. A damaged
+// one is damaged.
+func TestNewerVoteFile(t *testing.T) {
+	for head, newer := range map[string]bool{
+		"baton/vote/v2\n": true, "baton/vote/v11\n": true,
+		"baton/vote/x2\n": false, "baton/vote/vx\n": false, "": false,
+	} {
+		dir := t.TempDir()
+		content := append([]byte(head), "anything"...)
+		if err := os.WriteFile(filepath.Join(dir, voteFile), content, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		s, err := OpenFileStore(dir)
+		if errors.Is(err, ErrNewerFormat) != newer {
+			t.Errorf("%q: %v", head, err)
+		}
+		if err == nil {
+			_, err = s.Load()
+			if damage, ok := errors.AsType[*CorruptionError](err); !ok {
+				t.Errorf("%q: %v", head, damage)
+			}
+			if err := s.Close(); err != nil {
+				t.Error(err)
+			}
+			continue
+		}
+		left, err := fs.Glob(os.DirFS(dir), "*")
+		now, readErr := os.ReadFile(filepath.Join(dir, voteFile))
+		if err != nil || readErr != nil || len(left) != 1 || !bytes.Equal(now, content) {
+			t.Errorf("%q: the folder has %v, %q", head, left, now)
+		}
+	}
+}

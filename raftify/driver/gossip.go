@@ -1,0 +1,431 @@
+package driver
+
+import (
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+const (
+	// maxPacketBytes is the longest message that is sent as one datagram. With its header it fits an Ethernet frame.
+	// Longer messages take a TCP connection each.
+	maxPacketBytes = 1300
+	sendQueue      = 1024
+	longQueue      = 16 // for each node
+	// for each node: a long message takes two round trips, which may be more than a heartbeat interval
+	longSenders = 4
+	tcpTimeout  = 2 * time.Second
+	rejoinEvery = 2 * time.Second
+)
+
+// gossip is the default transport. It shares one port with memberlist. Everything is encrypted and authenticated for
+// the two nodes that exchange it. Memberlist shows which nodes seem to be alive, and decides nothing.
+type gossip struct {
+	id           core.NodeID
+	expected     int // number of nodes in the configuration
+	deliver      func(core.Message)
+	count        *counters
+	log          zerolog.Logger
+	list         *memberlist.Memberlist
+	ring         *memberlist.Keyring
+	ringMu       sync.Mutex // held while the ring is changed
+	sessions     *peerSessions
+	sockets      *gossipTransport
+	names        *resolver
+	packets      chan outgoing // datagrams that may have to wait
+	ctx          context.Context
+	cancel       context.CancelFunc
+	wg           sync.WaitGroup
+	unknownNodes *limiter                      // limits log lines about unknown nodes
+	long         map[core.NodeID]chan outgoing // used by sendLoop alone
+
+	mu         sync.Mutex
+	alive      map[core.NodeID]bool
+	peers      []core.Peer
+	otherAddrs []string // addresses in peer_list that belong to no known peer
+}
+
+type outgoing struct {
+	to   core.NodeID
+	addr string
+	b    []byte
+	ap   netip.AddrPort // of a datagram that is already encrypted
+}
+
+// nodeKeys holds Options.NodeKey and Options.PeerKey.
+type nodeKeys struct {
+	own  ed25519.PrivateKey
+	peer func(core.NodeID) ed25519.PublicKey
+}
+
+func openGossip(cfg *Config, keys nodeKeys, network Network, deliver func(core.Message), count *counters,
+	l zerolog.Logger,
+) (*gossip, error) {
+	ctx, cancel := context.WithCancel(context.Background())
+	g := &gossip{
+		id: cfg.ID, deliver: deliver, count: count, log: l, names: newResolver(ctx),
+		packets: make(chan outgoing, sendQueue), ctx: ctx, cancel: cancel,
+		unknownNodes: newLimiter(time.Minute),
+		alive:        map[core.NodeID]bool{}, long: map[core.NodeID]chan outgoing{},
+	}
+	g.setPeers(cfg)
+	g.expected = max(len(cfg.PeerList), len(g.peers)+1)
+	if network == nil {
+		network = SystemNetwork()
+	}
+	mc, err := g.memberlistConfig(cfg, keys, network)
+	if err != nil {
+		cancel()
+		return nil, err
+	}
+	if g.list, err = memberlist.Create(mc); err != nil {
+		cancel()
+		return nil, errors.Join(err, mc.Transport.Shutdown())
+	}
+	g.wg.Go(g.sendLoop)
+	g.wg.Go(g.joinLoop)
+	return g, nil
+}
+
+// setPeers replaces the peers to look for.
+func (g *gossip) setPeers(cfg *Config) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	known := map[string]bool{cfg.addr(): true, cfg.bindAddrPort(): true}
+	g.peers, g.otherAddrs = nil, nil
+	for _, p := range cfg.peers() {
+		known[p.Addr] = true
+		if p.ID != cfg.ID {
+			g.peers = append(g.peers, p)
+		}
+	}
+	for _, a := range cfg.PeerList {
+		if !known[a] {
+			g.otherAddrs = append(g.otherAddrs, a)
+		}
+	}
+}
+
+// configured returns the operator's address of a node, or the zero value.
+func (g *gossip) configured(id core.NodeID) netip.AddrPort {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, p := range g.peers {
+		if p.ID == id {
+			ap, _ := g.names.resolve(p.Addr)
+			return ap
+		}
+	}
+	return netip.AddrPort{}
+}
+
+func (g *gossip) memberlistConfig(cfg *Config, keys nodeKeys, network Network) (*memberlist.Config, error) {
+	bind, err := lookupOne(g.ctx, cfg.BindAddr, g.names.lookup)
+	if err != nil {
+		return nil, fmt.Errorf("bind_addr: %w", err)
+	}
+	mc := memberlist.DefaultLANConfig()
+	mc.Name = string(cfg.ID)
+	mc.BindAddr, mc.BindPort = bind.String(), cfg.BindPort
+	mc.AdvertisePort = cfg.BindPort
+	// Memberlist uses its advertised address only for its own probes. Messages go to the configured addresses.
+	host, port, err := net.SplitHostPort(cfg.addr())
+	if err == nil {
+		if ip, err := lookupOne(g.ctx, host, g.names.lookup); err == nil && !ip.IsUnspecified() {
+			p, err := net.DefaultResolver.LookupPort(g.ctx, "tcp", port)
+			if err != nil {
+				return nil, fmt.Errorf("advertise_addr: %w", err)
+			}
+			mc.AdvertiseAddr, mc.AdvertisePort = ip.String(), p
+		} else if err != nil {
+			g.log.Warn().Err(err).Str("addr", cfg.addr()).Msg("this node's own address cannot be resolved")
+		}
+	}
+	bound, ok := netip.AddrFromSlice(net.ParseIP(mc.BindAddr))
+	if !ok {
+		return nil, fmt.Errorf("bind_addr %s is not an IP address", mc.BindAddr)
+	}
+	if g.ring, err = memberlist.NewKeyring(cfg.EncryptAlso, cfg.Encrypt); err != nil {
+		return nil, fmt.Errorf("encrypt: %w", err)
+	}
+	who, err := newAuthority(cfg.ID, g.ring, keys.own, keys.peer)
+	if err != nil {
+		return nil, err
+	}
+	g.sessions = newPeerSessions(who)
+	if who.hasNodeKey() {
+		// inside of what the node keys authenticate; without node keys the outer layer uses the same key
+		mc.Keyring = g.ring
+	}
+	mc.EnableCompression = false
+	mc.UDPBufferSize = maxPacketBytes
+	mc.Logger = newGossipLog(g.log)
+	mc.Delegate, mc.Events, mc.Conflict = g, g, g
+	mc.TCPTimeout = tcpTimeout
+	mc.GossipInterval = 500 * time.Millisecond
+	mc.GossipNodes = 2
+	mc.PushPullInterval = time.Minute
+	mc.DeadNodeReclaimTime = 10 * time.Second // a node may come back with another address
+	h := handlers{message: g.message, notice: g.notice, refused: g.refused, addr: g.configured}
+	if g.sockets, err = listen(g.ctx, network, netip.AddrPortFrom(bound.Unmap(), uint16(cfg.BindPort)), g.sessions, h,
+		mc.Logger); err != nil {
+		return nil, err
+	}
+	mc.Transport = g.sockets
+	return mc, nil
+}
+
+// Send implements Transport. A datagram leaves before Send returns.
+func (g *gossip) Send(to core.NodeID, addr string, m core.Message) {
+	b, err := EncodeMessage(&m)
+	if err != nil {
+		g.count.sendErrors.Add(1)
+		g.log.Error().Err(err).Stringer("type", m.Type).Msg("the message exceeds a limit of the wire format")
+		return
+	}
+	o := outgoing{to: to, addr: addr, b: b}
+	if len(b) > maxPacketBytes {
+		g.queue(g.packets, o)
+		return
+	}
+	var ok bool
+	if o.ap, ok = g.names.resolve(addr); !ok {
+		g.count.noAddress.Add(1)
+		return
+	}
+	if o.b, err = g.sessions.seal(to, kindMessage, b, o.ap); err == nil {
+		ok, err = g.sockets.send(o.b, o.ap)
+	}
+	switch {
+	case err != nil:
+		g.count.sendErrors.Add(1)
+	case !ok:
+		g.queue(g.packets, o)
+	}
+}
+
+// queue drops the oldest message if the queue is full.
+func (g *gossip) queue(ch chan outgoing, o outgoing) {
+	for {
+		select {
+		case ch <- o:
+			return
+		default:
+		}
+		select {
+		case <-ch:
+			g.count.overflow.Add(1)
+		default:
+		}
+	}
+}
+
+func (g *gossip) sendLoop() {
+	for {
+		select {
+		case <-g.ctx.Done():
+			return
+		case o := <-g.packets:
+			g.sendOne(o)
+		}
+	}
+}
+
+func (g *gossip) sendOne(o outgoing) {
+	if !o.ap.IsValid() {
+		g.queue(g.streamQueue(o.to), o)
+		return
+	}
+	if err := g.sockets.wait(o.b, o.ap); err != nil {
+		g.count.sendErrors.Add(1)
+	}
+}
+
+// streamQueue returns the queue of long messages to a node. Each node has its own senders, so a node that hangs does
+// not delay the others. There are at most as many queues as nodes with a known address.
+func (g *gossip) streamQueue(to core.NodeID) chan outgoing {
+	ch, ok := g.long[to]
+	if !ok {
+		ch = make(chan outgoing, longQueue)
+		g.long[to] = ch
+		for range longSenders {
+			g.wg.Go(func() {
+				for {
+					select {
+					case <-g.ctx.Done():
+						return
+					case o := <-ch:
+						g.sendLong(o)
+					}
+				}
+			})
+		}
+	}
+	return ch
+}
+
+func (g *gossip) sendLong(o outgoing) {
+	ap, ok := g.names.resolve(o.addr)
+	if !ok {
+		g.count.noAddress.Add(1)
+		return
+	}
+	if err := g.sockets.sendLong(o.to, ap, o.b); err != nil {
+		g.count.sendErrors.Add(1)
+	}
+}
+
+// joinLoop connects memberlist to configured peers that it does not know, or has forgotten.
+func (g *gossip) joinLoop() {
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-g.ctx.Done():
+			return
+		case <-timer.C:
+		}
+		for _, addr := range g.missing() {
+			if g.ctx.Err() != nil {
+				return
+			}
+			if _, err := g.list.Join([]string{addr.String()}); err != nil {
+				g.log.Debug().Err(err).Stringer("addr", addr).Msg("peer does not answer")
+			}
+		}
+		timer.Reset(rejoinEvery + rand.N(rejoinEvery/2))
+	}
+}
+
+func (g *gossip) missing() []netip.AddrPort {
+	g.mu.Lock()
+	var names []string
+	for _, p := range g.peers {
+		if !g.alive[p.ID] {
+			names = append(names, p.Addr)
+		}
+	}
+	if len(g.alive)+1 < g.expected {
+		names = append(names, g.otherAddrs...)
+	}
+	g.mu.Unlock()
+	var out []netip.AddrPort
+	for _, a := range names {
+		if ap, ok := g.names.resolve(a); ok {
+			out = append(out, ap)
+		}
+	}
+	return out
+}
+
+// Alive implements Liveness.
+func (g *gossip) Alive(id core.NodeID) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.alive[id]
+}
+
+// Close implements Transport. It does not leave the cluster, because a node that stops is still a member.
+func (g *gossip) Close() error {
+	g.cancel()
+	var err error
+	if e := g.list.Shutdown(); e != nil {
+		err = errors.Join(err, fmt.Errorf("close gossip: %w", e))
+	}
+	g.wg.Wait()
+	g.names.wg.Wait()
+	return err
+}
+
+// message handles a message of another node.
+func (g *gossip) message(from core.NodeID, b []byte) {
+	if g.ctx.Err() != nil {
+		return
+	}
+	m, err := DecodeMessage(b)
+	if err == nil && m.From != from {
+		err = fmt.Errorf("%w: a message of %q from %q", ErrMalformed, m.From, from)
+	}
+	if err != nil {
+		g.count.malformed.Add(1)
+		g.log.Debug().Err(err).Msg("message dropped")
+		return
+	}
+	g.deliver(m)
+}
+
+// refused handles a datagram or connection that did not count.
+func (g *gossip) refused(err error) {
+	if errors.Is(err, errOldSession) || errors.Is(err, errRepeated) {
+		g.count.replayed.Add(1)
+		return
+	}
+	g.count.malformed.Add(1)
+	if errors.Is(err, errNoSecret) && g.unknownNodes.allow("") {
+		g.log.Warn().Err(err).Msg("refused an unknown node: it was removed, or was not added yet")
+	}
+}
+
+// notice handles a packet with the prefix of an exit notice.
+func (g *gossip) notice(b []byte) {
+	d, err := ParseExitNotice(b)
+	if err != nil {
+		g.count.malformed.Add(1)
+		return
+	}
+	g.deliver(core.Message{Type: core.MsgExitNotice, Header: core.Header{From: d.ID, To: g.id}, ExitNotice: &d})
+}
+
+// NodeMeta implements memberlist.Delegate. There is no metadata.
+func (g *gossip) NodeMeta(int) []byte { return nil }
+
+// NotifyMsg implements memberlist.Delegate. Messages do not use memberlist.
+func (g *gossip) NotifyMsg([]byte) {}
+
+// GetBroadcasts implements memberlist.Delegate. There are no broadcasts.
+func (g *gossip) GetBroadcasts(int, int) [][]byte { return nil }
+
+// LocalState implements memberlist.Delegate. There is no state to exchange.
+func (g *gossip) LocalState(bool) []byte { return nil }
+
+// MergeRemoteState implements memberlist.Delegate.
+func (g *gossip) MergeRemoteState([]byte, bool) {}
+
+// NotifyJoin implements memberlist.EventDelegate. It is called under memberlist's lock.
+func (g *gossip) NotifyJoin(n *memberlist.Node) { g.setAlive(n.Name, true) }
+
+// NotifyLeave implements memberlist.EventDelegate. It is called under memberlist's lock.
+func (g *gossip) NotifyLeave(n *memberlist.Node) { g.setAlive(n.Name, false) }
+
+// NotifyUpdate implements memberlist.EventDelegate.
+func (g *gossip) NotifyUpdate(*memberlist.Node) {}
+
+// NotifyConflict implements memberlist.ConflictDelegate. It is called when two nodes have the same id.
+func (g *gossip) NotifyConflict(existing, other *memberlist.Node) {
+	g.log.Error().Str("id", existing.Name).Stringer("addr", existing.Addr).Stringer("other", other.Addr).
+		Msg("two nodes use the same id")
+}
+
+func (g *gossip) setAlive(name string, alive bool) {
+	id := core.NodeID(name)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch {
+	case id == g.id:
+	case alive:
+		g.alive[id] = true
+	default:
+		delete(g.alive, id)
+	}
+}

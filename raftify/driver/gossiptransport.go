@@ -1,0 +1,315 @@
+package driver
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"net"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-sockaddr"
+	"github.com/hashicorp/memberlist"
+
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+const (
+	packetBufferBytes = 64 << 10
+	receiveQueueBytes = 2 << 20 // requested from the kernel, which may give less
+	acceptRetry       = 50 * time.Millisecond
+)
+
+// gossipTransport is the port, UDP and TCP, for the election and for memberlist. Memberlist exits the process on some
+// inputs, and allocates as much memory as a message declares. So it receives only data that a member has sent.
+type gossipTransport struct {
+	network  Network
+	tcp      net.Listener
+	udp      DatagramConn
+	packets  chan *memberlist.Packet
+	streams  chan net.Conn
+	sessions *peerSessions
+	handlers handlers
+	incoming incomingConns
+	sender   *sender // nil if the system or the network does not support it
+	log      *log.Logger
+	done     chan struct{}
+	once     sync.Once
+	wg       sync.WaitGroup
+}
+
+// handlers receive everything that is not for memberlist. Any goroutine of the transport may call them. They may use
+// the bytes only during the call.
+type handlers struct {
+	message func(from core.NodeID, b []byte)
+	notice  func(b []byte) // not authenticated
+	refused func(error)    // called for a datagram or a connection that did not count
+	// addr returns the configured address of a node, or the zero value.
+	addr func(core.NodeID) netip.AddrPort
+}
+
+var _ memberlist.NodeAwareTransport = (*gossipTransport)(nil)
+
+func listen(ctx context.Context, network Network, addr netip.AddrPort, p *peerSessions, h handlers,
+	l *log.Logger,
+) (*gossipTransport, error) {
+	s := &gossipTransport{
+		network: network, packets: make(chan *memberlist.Packet, 64), streams: make(chan net.Conn), sessions: p,
+		handlers: h, log: l,
+		done: make(chan struct{}),
+	}
+	var err error
+	if s.tcp, err = network.Listen(ctx, "tcp", addr.String()); err != nil {
+		return nil, err
+	}
+	packets, err := network.ListenPacket(ctx, "udp", addr.String())
+	if err != nil {
+		return nil, errors.Join(err, s.tcp.Close())
+	}
+	var ok bool
+	if s.udp, ok = packets.(DatagramConn); !ok {
+		return nil, errors.Join(fmt.Errorf("a %T is no DatagramConn", packets), packets.Close(), s.tcp.Close())
+	}
+	if udp, ok := packets.(*net.UDPConn); ok {
+		if s.sender, err = newSender(udp); err != nil {
+			return nil, errors.Join(err, s.udp.Close(), s.tcp.Close())
+		}
+		for size := receiveQueueBytes; size > 0; size /= 2 {
+			if udp.SetReadBuffer(size) == nil {
+				break
+			}
+		}
+	}
+	s.wg.Go(s.read)
+	s.wg.Go(s.accept)
+	return s, nil
+}
+
+func (s *gossipTransport) read() {
+	buf := make([]byte, packetBufferBytes)
+	for {
+		n, from, err := s.udp.ReadFromUDPAddrPort(buf)
+		if err != nil {
+			if s.waitOrClosed(acceptRetry) {
+				return
+			}
+			continue
+		}
+		if bytes.HasPrefix(buf[:n], []byte(noticePrefix)) {
+			s.handlers.notice(buf[:n])
+			continue
+		}
+		s.receive(buf[:n], from)
+	}
+}
+
+// receive handles a datagram. The caller may reuse b afterwards.
+func (s *gossipTransport) receive(b []byte, from netip.AddrPort) {
+	o, err := s.sessions.open(b)
+	if o.answer != nil {
+		// The datagram may have come through a device that passes no answers.
+		s.trySend(o.answer, from)
+		if addr := s.handlers.addr(o.from); addr.IsValid() && addr != from {
+			s.trySend(o.answer, addr)
+		}
+	}
+	if o.repeat != nil {
+		s.trySend(o.repeat, o.addr)
+	}
+	switch {
+	case err != nil:
+		s.handlers.refused(err)
+	case o.kind == kindMessage:
+		s.handlers.message(o.from, o.payload)
+	case o.kind == kindGossip:
+		select {
+		case s.packets <- &memberlist.Packet{
+			Buf: bytes.Clone(o.payload), From: net.UDPAddrFromAddrPort(from),
+			Timestamp: time.Now(),
+		}:
+		default: // memberlist is slow; the election does not wait for it
+		}
+	}
+}
+
+// trySend sends a datagram that may be lost.
+func (s *gossipTransport) trySend(b []byte, to netip.AddrPort) {
+	if ok, _ := s.send(b, to); !ok {
+		_ = s.wait(b, to)
+	}
+}
+
+// send sends a datagram without waiting. If ok is false, the caller has to use wait.
+func (s *gossipTransport) send(b []byte, to netip.AddrPort) (ok bool, err error) {
+	return s.sender.send(b, to)
+}
+
+// wait sends a datagram and waits for room in the socket's buffer.
+func (s *gossipTransport) wait(b []byte, to netip.AddrPort) error {
+	_, err := s.udp.WriteToUDPAddrPort(b, to)
+	return err
+}
+
+func (s *gossipTransport) accept() {
+	for {
+		conn, err := s.tcp.Accept()
+		if err != nil {
+			if s.waitOrClosed(acceptRetry) {
+				return
+			}
+			s.log.Printf("[ERR] raftify: accept: %v", err)
+			continue
+		}
+		v := s.incoming.add(conn)
+		s.wg.Go(func() {
+			defer s.incoming.done(v)
+			if err := s.serve(conn, v); err != nil {
+				_ = conn.Close()
+				s.handlers.refused(err)
+			}
+		})
+	}
+}
+
+// serve authenticates a connection. It reads a message from it, or passes it to memberlist.
+func (s *gossipTransport) serve(conn net.Conn, v *incomingConn) error {
+	if err := conn.SetDeadline(time.Now().Add(tcpTimeout)); err != nil {
+		return err
+	}
+	stream, kind, err := s.sessions.accept(conn)
+	if err != nil {
+		return err
+	}
+	s.incoming.authenticated(v)
+	if kind == kindMessage {
+		b, err := stream.readRecord(conn)
+		if err != nil {
+			return err
+		}
+		s.handlers.message(stream.peer, b)
+		return conn.Close()
+	}
+	select {
+	case s.streams <- stream: // memberlist sets its own deadlines and closes it
+	case <-s.done:
+		return conn.Close()
+	}
+	return nil
+}
+
+// dial opens a stream to an address. The deadline applies until the caller sets another one.
+func (s *gossipTransport) dial(addr string, kind byte, timeout time.Duration) (*stream, error) {
+	deadline := time.Now().Add(timeout)
+	ctx, cancel := context.WithDeadline(context.Background(), deadline) // memberlist passes no context
+	defer cancel()
+	conn, err := s.network.DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	if err = conn.SetDeadline(deadline); err == nil {
+		var stream *stream
+		if stream, err = s.sessions.connect(conn, kind); err == nil {
+			return stream, nil
+		}
+	}
+	return nil, errors.Join(err, conn.Close())
+}
+
+// sendLong sends a message that does not fit a datagram.
+func (s *gossipTransport) sendLong(to core.NodeID, addr netip.AddrPort, b []byte) error {
+	stream, err := s.dial(addr.String(), kindMessage, tcpTimeout)
+	if err != nil {
+		return err
+	}
+	if stream.peer != to {
+		err = fmt.Errorf("%s is the address of %s, not of %s", addr, stream.peer, to)
+	} else {
+		err = stream.writeRecord(b)
+	}
+	return errors.Join(err, stream.Close())
+}
+
+// waitOrClosed waits after an error, and reports whether the transport was closed meanwhile.
+func (s *gossipTransport) waitOrClosed(wait time.Duration) bool {
+	t := time.NewTimer(wait)
+	defer t.Stop()
+	select {
+	case <-s.done:
+		return true
+	case <-t.C:
+		return false
+	}
+}
+
+// FinalAdvertiseAddr implements memberlist.Transport.
+func (s *gossipTransport) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error) {
+	if ip != "" {
+		a, err := netip.ParseAddr(ip)
+		if err != nil {
+			return nil, 0, fmt.Errorf("advertised address: %w", err)
+		}
+		return a.Unmap().AsSlice(), port, nil
+	}
+	bound := s.tcp.Addr().(*net.TCPAddr)
+	if !bound.IP.IsUnspecified() {
+		return bound.IP, bound.Port, nil
+	}
+	private, err := sockaddr.GetPrivateIP()
+	if err != nil || private == "" {
+		return nil, 0, errors.Join(errors.New("no private address found: set advertise_addr"), err)
+	}
+	return net.ParseIP(private), bound.Port, nil
+}
+
+// WriteTo implements memberlist.Transport.
+func (s *gossipTransport) WriteTo(b []byte, addr string) (time.Time, error) {
+	return s.WriteToAddress(b, memberlist.Address{Addr: addr})
+}
+
+// WriteToAddress implements memberlist.NodeAwareTransport.
+func (s *gossipTransport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
+	to, err := netip.ParseAddrPort(a.Addr)
+	if err != nil {
+		return time.Time{}, fmt.Errorf("address of %q: %w", a.Name, err)
+	}
+	if b, err = s.sessions.seal(core.NodeID(a.Name), kindGossip, b, to); err != nil {
+		return time.Time{}, err
+	}
+	return time.Now(), s.wait(b, to)
+}
+
+// PacketCh implements memberlist.Transport.
+func (s *gossipTransport) PacketCh() <-chan *memberlist.Packet { return s.packets }
+
+// StreamCh implements memberlist.Transport.
+func (s *gossipTransport) StreamCh() <-chan net.Conn { return s.streams }
+
+// DialTimeout implements memberlist.Transport.
+func (s *gossipTransport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
+	return s.DialAddressTimeout(memberlist.Address{Addr: addr}, timeout)
+}
+
+// DialAddressTimeout implements memberlist.NodeAwareTransport.
+func (s *gossipTransport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
+	stream, err := s.dial(a.Addr, kindGossip, timeout)
+	if err != nil {
+		return nil, err
+	}
+	return stream, nil
+}
+
+// Shutdown implements memberlist.Transport. It waits for the readers.
+func (s *gossipTransport) Shutdown() error {
+	var err error
+	s.once.Do(func() {
+		close(s.done)
+		err = errors.Join(s.tcp.Close(), s.udp.Close())
+		s.incoming.close()
+		s.wg.Wait()
+		err = errors.Join(err, s.sender.Close()) // the readers use the sender
+	})
+	return err
+}

@@ -1,0 +1,110 @@
+package driver
+
+import (
+	"bytes"
+	"fmt"
+
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// The hard state is one version byte and a canonical msgpack array, like a message (see wire.go). A folder that must
+// not be used again has another version byte, so that older versions of this program refuse it too.
+const (
+	stateVersion = 1
+	staleVersion = 2
+	stateFields  = 9
+	// MaxStateBytes is the largest length of an encoded hard state.
+	MaxStateBytes = 92 << 10
+)
+
+// EncodeState returns the encoded form of a hard state.
+func EncodeState(hs core.HardState) ([]byte, error) {
+	if err := checkID(hs.ID); err != nil {
+		return nil, err
+	}
+	if len(hs.Vote.ID) > maxIDBytes {
+		return nil, fmt.Errorf("vote for an id of %d bytes, at most %d", len(hs.Vote.ID), maxIDBytes)
+	}
+	if err := validateConfiguration(&hs.Cfg); err != nil {
+		return nil, err
+	}
+	if len(hs.Statements) > maxMembers {
+		return nil, fmt.Errorf("%d statements, at most %d", len(hs.Statements), maxMembers)
+	}
+	for _, s := range hs.Statements {
+		if err := validateStatement(&s); err != nil {
+			return nil, err
+		}
+	}
+	return appendState(&hs), nil
+}
+
+func appendState(hs *core.HardState) []byte {
+	version := byte(stateVersion)
+	if hs.Stale {
+		version = staleVersion
+	}
+	f := newEncoder(version, stateFields)
+	f.bytes(hs.ClusterID[:])
+	f.id(hs.ID)
+	f.bytes(hs.Inc[:])
+	f.uint(hs.Boot)
+	f.uint(uint64(hs.Term))
+	f.array(2)
+	f.uint(uint64(hs.Vote.Kind))
+	f.id(hs.Vote.ID)
+	f.cfg(&hs.Cfg)
+	f.bytes(hs.Promise[:])
+	f.array(len(hs.Statements))
+	for _, s := range hs.Statements {
+		f.statement(&s)
+	}
+	return f.buf.Bytes()
+}
+
+// DecodeState reads what EncodeState has written, and returns ErrMalformed for everything else.
+func DecodeState(b []byte) (core.HardState, error) {
+	if len(b) == 0 || len(b) > MaxStateBytes || b[0] != stateVersion && b[0] != staleVersion {
+		return core.HardState{}, fmt.Errorf("%w: %d bytes, or not version %d or %d", ErrMalformed, len(b), stateVersion,
+			staleVersion)
+	}
+	d := newDecoder(b[1:], stateFields)
+	hs := core.HardState{Stale: b[0] == staleVersion}
+	d.Fixed(hs.ClusterID[:])
+	hs.ID = d.id()
+	d.Fixed(hs.Inc[:])
+	hs.Boot = d.Uint()
+	hs.Term = d.term()
+	d.Fields(2)
+	kind := d.Uint()
+	hs.Vote.ID = d.id()
+	switch {
+	case kind < uint64(core.VoteNone) || kind > uint64(core.VoteClosed):
+		d.Fail("vote kind %d", kind)
+	case (core.VoteKind(kind) == core.VoteFor) != (hs.Vote.ID != ""):
+		d.Fail("vote kind %d with id %q", kind, hs.Vote.ID)
+	}
+	hs.Vote.Kind = core.VoteKind(kind)
+	if cfg := d.cfg(); cfg != nil {
+		hs.Cfg = *cfg
+	}
+	d.Fixed(hs.Promise[:])
+	for i := range d.Array(maxMembers) {
+		st := d.statement()
+		if d.Err() != nil || st == nil || i > 0 && st.ID <= hs.Statements[i-1].ID {
+			d.Fail("statements are not sorted by id, or one is empty")
+			break
+		}
+		hs.Statements = append(hs.Statements, *st)
+	}
+	if err := d.End(); err != nil {
+		return core.HardState{}, err
+	}
+	if hs.Inc == (core.Inc{}) || hs.Boot == 0 || checkID(hs.ID) != nil {
+		return core.HardState{}, fmt.Errorf("%w: no incarnation, boot number or id", ErrMalformed)
+	}
+	if !bytes.Equal(appendState(&hs), b) {
+		return core.HardState{}, fmt.Errorf("%w: not the canonical form", ErrMalformed)
+	}
+	return hs, nil
+}

@@ -1,0 +1,140 @@
+package driver
+
+import (
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// handClock is moved by a test, and counts how often it was read.
+type handClock struct{ now, looks atomic.Int64 }
+
+func (c *handClock) Now() core.Instant {
+	c.looks.Add(1)
+	t := c.now.Load()
+	return core.Instant{Mono: t, Boot: t, Real: t}
+}
+
+func (c *handClock) instant() core.Instant {
+	t := c.now.Load()
+	return core.Instant{Mono: t, Boot: t, Real: t}
+}
+
+func (c *handClock) add(d time.Duration) { c.now.Add(int64(d)) }
+
+// TestHeartbeatIsRepeated: the thread repeats a heartbeat when the loop is late, as long as the loop has run recently
+// and the node leads.
+func TestHeartbeatIsRepeated(t *testing.T) {
+	const after, maxLag = 10 * time.Millisecond, 45 * time.Millisecond
+	w, err := newThreadWaiter()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var clock handClock
+	var failed atomic.Bool
+	var repeated, sent, asked atomic.Int64
+	var last atomic.Uint64
+	p := &heartbeatRepeater{
+		clock: &clock, after: after, maxLoopLag: maxLag, count: func() { repeated.Add(1) }, log: zerolog.Nop(),
+		waiter: w, done: make(chan struct{}),
+		stopped: func() bool {
+			asked.Add(1)
+			return failed.Load()
+		},
+		send: func(o addressed) {
+			sent.Add(1)
+			last.Store(o.m.Seq)
+		},
+	}
+	go p.runThread()
+	defer p.end()
+	// looks waits until the thread has read the clock twice, so it has made one full pass after the call.
+	looks := func() {
+		t.Helper()
+		from := clock.looks.Load()
+		eventually(t, "another look", func() bool { return clock.looks.Load() >= from+2 })
+	}
+	expect := func(what string, want int64) {
+		t.Helper()
+		looks()
+		if got := repeated.Load(); got != want {
+			t.Fatalf("%s: repeated %d times, want %d", what, got, want)
+		}
+	}
+	beat := func(seq uint64) {
+		for _, to := range []core.NodeID{"b", "c"} {
+			p.note(clock.instant(), core.Message{Type: core.MsgHB, Seq: seq, Header: core.Header{To: to}}, string(to))
+		}
+	}
+	clock.add(time.Hour)
+	p.lastTurn.store(clock.instant())
+	beat(1)
+	expect("the loop is on time", 0)
+	clock.add(after)
+	expect("the loop is late", 1)
+	clock.add(after)
+	expect("it is still late", 2)
+	if sent.Load() != 4 || last.Load() != 1 {
+		t.Errorf("%d messages, the last number %d", sent.Load(), last.Load())
+	}
+	p.lastTurn.store(clock.instant())
+	beat(2)
+	expect("the loop has run", 2)
+	clock.add(after)
+	expect("the loop is late again", 3)
+	if last.Load() != 2 {
+		t.Errorf("repeated heartbeat %d", last.Load())
+	}
+	clock.add(maxLag - after)
+	expect("the loop hangs", 3)
+	clock.add(time.Hour)
+	expect("the loop still hangs", 3)
+	p.lastTurn.store(clock.instant())
+	expect("the loop runs again, and the next heartbeat is overdue", 4)
+	failed.Store(true)
+	before := asked.Load() // from now on the thread checks this before it sends
+	clock.add(after)
+	p.lastTurn.store(clock.instant())
+	eventually(t, "another question", func() bool {
+		w.wake()
+		return asked.Load() >= before+2
+	})
+	if got := repeated.Load(); got != 4 {
+		t.Errorf("after a write failed: repeated %d times, want 4", got)
+	}
+	p.stop()
+	failed.Store(false)
+	beat(3)
+	expect("the node leads again", 4)
+	clock.add(after)
+	expect("the new leader is late", 5)
+}
+
+// TestHungLoopIsReplaced: the heartbeats of a leader whose owner loop hangs are repeated for half an election timeout
+// at most. Then it is replaced.
+func TestHungLoopIsReplaced(t *testing.T) {
+	c := newCluster(t, "a", "b", "c")
+	c.checkI1()
+	old := c.leader()
+	n := c.node(old)
+	hang, hung := make(chan struct{}), make(chan struct{})
+	defer close(hang)
+	var before uint64
+	if !n.Post(func(core.Instant, *core.Core) {
+		before = n.Stats().Repeated // the loop may have been late before, and some heartbeats repeated
+		close(hung)
+		<-hang
+	}) {
+		t.Fatal("refused")
+	}
+	<-hung
+	c.leader(old)
+	// The interval between two repeats limits their number.
+	if got, most := n.Stats().Repeated-before, uint64(n.repeater.maxLoopLag/n.repeater.after)+1; got > most {
+		t.Errorf("%d heartbeats were repeated, at most %d can be", got, most)
+	}
+}

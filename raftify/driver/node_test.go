@@ -1,0 +1,477 @@
+package driver
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+func TestSingleNodeLeadsWithoutNetworkOrKey(t *testing.T) {
+	cfg := DefaultConfig()
+	cfg.ID, cfg.Timing, cfg.BindAddr = "only", testTiming(), "does.not.resolve.invalid"
+	n, err := New(Options{Config: cfg, Store: newMemStore(t)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = n.Close() }()
+	if err := n.Start(); err != nil {
+		t.Fatal(err)
+	}
+	ctx := bounded(t)
+	if id, err := n.WaitLeader(ctx); err != nil || id != "only" {
+		t.Fatalf("%q, %v", id, err)
+	}
+	if err := n.Round(ctx); err != nil {
+		t.Error(err)
+	}
+	if m := n.Members(); len(m) != 1 || !m[0].Self || !m[0].Alive || !m[0].Voter {
+		t.Errorf("%+v", m)
+	}
+	if err := n.Transfer(ctx, ""); !errors.Is(err, core.ErrUnreachable) {
+		t.Errorf("transfer of a single node: %v", err)
+	}
+	if err := n.Start(); !errors.Is(err, ErrStarted) {
+		t.Errorf("second start: %v", err)
+	}
+	if err := n.Shutdown(ctx); err != nil {
+		t.Error(err)
+	}
+	if n.Leading() || n.Status().Role == core.RoleLeader || n.Post(func(core.Instant, *core.Core) {}) {
+		t.Error("a closed node leads, or accepts functions")
+	}
+	for what, err := range map[string]error{
+		"round": n.Round(ctx), "transfer": n.Transfer(ctx, ""),
+		"start": n.Start(),
+	} {
+		if !errors.Is(err, ErrClosed) {
+			t.Errorf("%s of a closed node: %v", what, err)
+		}
+	}
+	if err := n.Close(); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestRefusals(t *testing.T) {
+	cfg := DefaultConfig()
+	cfg.ID = "a"
+	store := newMemStore(t)
+	if _, err := New(Options{Config: cfg}); err == nil {
+		t.Error("a node without a store")
+	}
+	n, err := New(Options{Config: cfg, Store: store})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := n.Close(); err != nil {
+		t.Error(err)
+	}
+	other := cfg
+	other.ID = "b"
+	if _, err := New(Options{Config: other, Store: store}); !errors.Is(err, ErrWrongID) {
+		t.Errorf("the store of another node: %v", err)
+	}
+	store.breakDown()
+	if _, err := New(Options{Config: cfg, Store: store}); !errors.Is(err, ErrStoreFailed) || !errors.Is(err, errDisk) {
+		t.Errorf("boot number on a broken disk: %v", err)
+	}
+	store.state = store.state[1:]
+	if _, err := New(Options{Config: cfg, Store: store}); !errors.Is(err, ErrMalformed) {
+		t.Errorf("damaged state: %v", err)
+	}
+	cfg.BindPort = -1
+	if _, err := New(Options{Config: cfg, Store: newMemStore(t)}); err == nil ||
+		!strings.Contains(err.Error(), "bind_port") {
+		t.Errorf("bad config: %v", err)
+	}
+}
+
+// TestBootNumber: the boot number rises with every start, and is durable before New returns.
+func TestBootNumber(t *testing.T) {
+	cfg := DefaultConfig()
+	cfg.ID = "a"
+	store := newMemStore(t)
+	var inc core.Inc
+	for boot := uint64(1); boot <= 3; boot++ {
+		n, err := New(Options{Config: cfg, Store: store})
+		if err != nil {
+			t.Fatal(err)
+		}
+		raw, _ := store.Load()
+		hs, err := DecodeState(raw)
+		if err != nil || hs.Boot != boot || hs.Inc == (core.Inc{}) || boot > 1 && hs.Inc != inc {
+			t.Errorf("boot %d: %+v, %v", boot, hs, err)
+		}
+		inc = hs.Inc
+		if err := n.Close(); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+func TestLeaderIsCutOffAndReplaced(t *testing.T) {
+	c := newCluster(t, "a", "b", "c")
+	c.checkI1()
+	stop := checkLeases(t, c.holders)
+	for range 4 {
+		old := c.leader()
+		c.net.isolate(old, true)
+		next := c.leader(old)
+		if next == old {
+			t.Fatal("the node that was cut off leads")
+		}
+		c.net.isolate(old, false)
+		eventually(t, "the old leader follows", func() bool {
+			s := c.node(old).Status()
+			return s.Role == core.RoleFollower && s.Leader != "" && s.Leader != old
+		})
+	}
+	if seen := stop(); seen == 0 {
+		t.Error("the checker never saw a lease")
+	}
+}
+
+// TestStalledLeaderLosesLease: a leader whose process was paused has no valid lease when it continues, whatever its
+// last snapshot was.
+func TestStalledLeaderLosesLease(t *testing.T) {
+	c := newCluster(t, "a", "b", "c")
+	c.checkI1()
+	stop := checkLeases(t, c.holders)
+	old := c.leader()
+	frozen, thaw := make(chan struct{}), make(chan struct{})
+	c.node(old).Post(func(core.Instant, *core.Core) { close(frozen); <-thaw })
+	release := sync.OnceFunc(func() { close(thaw) })
+	t.Cleanup(release) // runs before the nodes are closed, since cleanup functions run in reverse order
+	<-frozen
+	c.leader(old)
+	if s := c.node(old).Status(); s.Role != core.RoleLeader || !s.Lease.Valid {
+		t.Errorf("the frozen loop published something: %+v", s)
+	}
+	if c.node(old).Lease() != 0 {
+		t.Error("the frozen leader shows a lease")
+	}
+	release()
+	eventually(t, "the old leader follows", func() bool { return c.node(old).Status().Role == core.RoleFollower })
+	stop()
+}
+
+type fakeHolder struct {
+	term core.Term
+	on   func() bool
+}
+
+func (f fakeHolder) held() (core.Term, bool) { return f.term, f.on() }
+
+// TestLeaseCheckCanFail is the negative twin of checkLeases: it detects two leases at the same time, and accepts two
+// in turn.
+func TestLeaseCheckCanFail(t *testing.T) {
+	yes := func() bool { return true }
+	if !overlap(fakeHolder{1, yes}, fakeHolder{2, yes}) {
+		t.Error("two leases at once were not noticed")
+	}
+	calls := 0
+	first := func() bool { calls++; return calls == 1 }
+	if overlap(fakeHolder{1, first}, fakeHolder{2, yes}) {
+		t.Error("leases one after the other were called an overlap")
+	}
+}
+
+func TestTransfer(t *testing.T) {
+	c := newCluster(t, "a", "b", "c")
+	c.leader()
+	// When TimeoutNow leaves, no reader may see the lease that it gives up (R22).
+	c.net.mu.Lock()
+	c.net.watch = func(from core.NodeID, m core.Message) {
+		if m.Type == core.MsgTimeoutNow && c.node(from).Leading() {
+			t.Errorf("%s hands over with a lease in force", from)
+		}
+	}
+	c.net.mu.Unlock()
+	c.checkI1()
+	stop := checkLeases(t, c.holders)
+	ctx := bounded(t)
+	for range 3 {
+		old := c.leader()
+		to := c.ids[(slices.Index(c.ids, old)+1)%3]
+		if err := c.node(to).Transfer(ctx, ""); !errors.Is(err, ErrNotLeader) {
+			t.Errorf("transfer by a follower: %v", err)
+		}
+		if err := c.node(old).Transfer(ctx, "nobody"); !errors.Is(err, core.ErrNotVoter) {
+			t.Errorf("transfer to nobody: %v", err)
+		}
+		// On a slow machine a transfer may fail. Then there still is a leader, and the test tries again.
+		if err := c.node(old).Transfer(ctx, to); err != nil && !errors.Is(err, ErrTransferFailed) &&
+			!errors.Is(err, core.ErrUnreachable) {
+			t.Fatal(err)
+		} else if err == nil && c.node(old).Status().Leader == old {
+			t.Error("after the handover the old leader still leads")
+		}
+	}
+	stop()
+}
+
+// TestTransferToUnreachableNode: the target does not receive TimeoutNow. The old leader must end without a lease in
+// that term, and return an error.
+func TestTransferToUnreachableNode(t *testing.T) {
+	c := newCluster(t, "a", "b", "c")
+	ctx := bounded(t)
+	var old core.NodeID
+	var term core.Term
+	// A transfer cannot begin if the target has not answered recently, or the node does not lead any more.
+	eventually(t, "a handover begins", func() bool {
+		old = c.leader()
+		term = c.node(old).Status().Term
+		to := c.ids[(slices.Index(c.ids, old)+1)%3]
+		deaf := func(on bool) {
+			c.net.mu.Lock()
+			defer c.net.mu.Unlock()
+			c.net.cut[[2]core.NodeID{old, to}] = on
+		}
+		deaf(true)
+		err := c.node(old).Transfer(ctx, to)
+		if errors.Is(err, core.ErrUnreachable) || errors.Is(err, ErrNotLeader) {
+			deaf(false)
+			return false
+		}
+		t.Logf("the handover ended with %v", err)
+		return true
+	})
+	if s := c.node(old).Status(); s.Term == term && s.Role == core.RoleLeader && c.node(old).Leading() {
+		t.Error("a lease of the term that was handed over")
+	}
+}
+
+func TestShutdownHandsOver(t *testing.T) {
+	c := newCluster(t, "a", "b", "c")
+	stop := checkLeases(t, c.holders)
+	ctx := bounded(t)
+	var old core.NodeID
+	var n *Node
+	// On a slow machine the node may not lead any more, or have no voter that has answered recently.
+	eventually(t, "a leader hands over", func() bool {
+		old = c.leader()
+		before := c.net.count(old, core.MsgTimeoutNow)
+		if err := c.node(old).Shutdown(ctx); err != nil {
+			t.Fatal(err)
+		}
+		c.leader(old)
+		tried := c.net.count(old, core.MsgTimeoutNow) > before
+		n = c.start(old, nil) //nolint:contextcheck // as the same member; a node runs until it is closed
+		return tried
+	})
+	stop()
+	eventually(t, "the node is back", func() bool { s := n.Status(); return s.Leader != "" && s.Cfg.IsVoter(old) })
+	if s := n.Status(); len(s.Cfg.Voters()) != 3 {
+		t.Errorf("a shutdown counted as a leave: %+v", s.Cfg)
+	}
+}
+
+// makeLead transfers leadership to id, and repeats that if necessary.
+func (c *cluster) makeLead(ctx context.Context, id core.NodeID) {
+	c.t.Helper()
+	eventually(c.t, string(id)+" leads", func() bool {
+		for _, other := range c.ids {
+			if other != id && c.node(other).Leading() {
+				_ = c.node(other).Transfer(ctx, id)
+			}
+		}
+		return c.node(id).Leading()
+	})
+}
+
+func TestStoreFailureStopsTheNode(t *testing.T) {
+	c := newCluster(t, "a", "b", "c")
+	victim := c.leader()
+	if err := c.node(victim).Close(); err != nil {
+		t.Fatal(err)
+	}
+	c.leader(victim)
+	fatal := make(chan error, 10)
+	n := c.start(victim, func(o *Options) { o.Fatal = func(err error) { fatal <- err } })
+	ctx := bounded(t)
+	if _, err := n.WaitLeader(ctx); err != nil {
+		t.Fatal(err)
+	}
+	// The node leads first, so that the test can see its heartbeats stop. Then its disk fails, and it has to write.
+	c.makeLead(ctx, victim)
+	c.stores[victim].breakDown()
+	c.net.isolate(victim, true)
+	c.leader(victim)
+	c.net.isolate(victim, false) // now it receives a higher term, and must write that
+	select {
+	case err := <-fatal:
+		if !errors.Is(err, ErrStoreFailed) || !errors.Is(err, errDisk) {
+			t.Errorf("Fatal got %v", err)
+		}
+	case <-ctx.Done():
+		t.Fatal("a failed write was not reported")
+	}
+	<-n.Stopped()
+	if n.Leading() || n.Status().Leader != "" {
+		t.Error("a node whose disk failed claims something")
+	}
+	before := c.net.count(victim, core.MsgHB) + c.net.count(victim, core.MsgHBAck)
+	live := c.node(c.leader(victim))
+	for range 3 {
+		if err := live.Round(ctx); err != nil && !errors.Is(err, ErrLeadershipLost) && !errors.Is(err, ErrNotLeader) {
+			t.Fatal(err)
+		}
+	}
+	if after := c.net.count(victim, core.MsgHB) + c.net.count(victim, core.MsgHBAck); after != before {
+		t.Errorf("%d messages after the failure", after-before)
+	}
+	if err := n.Close(); err != nil {
+		t.Error(err)
+	}
+	if len(fatal) != 0 {
+		t.Error("Fatal was called twice")
+	}
+}
+
+// TestFailStopsALeader: the owner of the store may notice a failure first. After Fail a leader sends nothing.
+func TestFailStopsALeader(t *testing.T) {
+	c := newCluster(t, "a", "b", "c")
+	fatal := make(chan error, 2)
+	id := c.leader()
+	if err := c.node(id).Close(); err != nil {
+		t.Fatal(err)
+	}
+	n := c.start(id, func(o *Options) {
+		o.Fatal = func(err error) {
+			_ = c.node(id).Close() // Fatal may call Close
+			fatal <- err
+		}
+	})
+	ctx := bounded(t)
+	c.makeLead(ctx, id)
+	// Fail is called while the loop is blocked. After that the loop must not send anything.
+	frozen, thaw := make(chan struct{}), make(chan struct{})
+	release := sync.OnceFunc(func() { close(thaw) })
+	t.Cleanup(release)
+	n.Post(func(now core.Instant, co *core.Core) {
+		close(frozen)
+		<-thaw
+		_, _ = co.RequestRound(now) // this sends heartbeats
+	})
+	<-frozen
+	// The heartbeat repeater is tested in TestHeartbeatIsRepeated, so its messages do not count.
+	before, repeated := c.net.count(id, core.MsgHB), n.Stats().Repeated
+	n.Fail(errDisk)
+	n.Fail(errors.New("later"))
+	release()
+	if err := <-fatal; !errors.Is(err, errDisk) {
+		t.Error(err)
+	}
+	if n.Leading() {
+		t.Error("still leading")
+	}
+	said, again := c.net.count(id, core.MsgHB)-before, int(n.Stats().Repeated-repeated)*2
+	if said > again {
+		t.Errorf("%d heartbeats after the failure, of which the pulse may have said %d", said, again)
+	}
+	c.leader(id)
+}
+
+func TestReadRound(t *testing.T) {
+	c := newCluster(t, "a", "b", "c")
+	ctx := bounded(t)
+	// On a machine that pauses for an election timeout the leader changes during the test.
+	var id core.NodeID
+	eventually(t, "a leader reads, a follower does not", func() bool {
+		id = c.leader()
+		if err := c.node(c.ids[(slices.Index(c.ids, id)+1)%3]).Round(ctx); !errors.Is(err, ErrNotLeader) {
+			return false
+		}
+		noted := false
+		err := c.node(id).ReadRound(ctx, func(_ core.Instant, co *core.Core) {
+			noted = co.Status().Role == core.RoleLeader
+		})
+		return err == nil && noted
+	})
+	n := c.node(id)
+	// Concurrent reads share rounds. Separate rounds would need 2 x 400 heartbeats.
+	before := c.net.count(id, core.MsgHB)
+	thaw := make(chan struct{})
+	n.Post(func(core.Instant, *core.Core) { <-thaw })
+	release := sync.OnceFunc(func() { close(thaw) })
+	t.Cleanup(release) // runs before the nodes are closed, since cleanup functions run in reverse order
+	errs := make(chan error, 400)
+	for range 400 {
+		go func() { errs <- n.Round(ctx) }()
+	}
+	eventually(t, "the reads are queued", func() bool {
+		n.inbox.mu.Lock()
+		defer n.inbox.mu.Unlock()
+		return n.inbox.posts.len() >= 400-batchPosts // the current batch has the rest
+	})
+	release()
+	for range 400 {
+		// On a slow machine the node may lose its leadership meanwhile.
+		if err := <-errs; err != nil && !errors.Is(err, ErrLeadershipLost) && !errors.Is(err, ErrNotLeader) {
+			t.Error(err)
+		}
+	}
+	if sent := c.net.count(id, core.MsgHB) - before; sent > 400 {
+		t.Errorf("400 reads at once sent %d heartbeats", sent)
+	}
+	// A leader that is cut off cannot finish a round.
+	c.net.isolate(id, true)
+	if err := n.Round(ctx); !errors.Is(err, ErrLeadershipLost) && !errors.Is(err, ErrNotLeader) {
+		t.Errorf("round of a leader that is cut off: %v", err)
+	}
+}
+
+func TestMembersAndEvents(t *testing.T) {
+	c := newCluster(t, "a", "b", "c")
+	id := c.leader()
+	n := c.node(id)
+	eventually(t, "all members are heard", func() bool {
+		ms := n.Members()
+		for _, m := range ms {
+			if !m.Alive || !m.Voter || m.Self != (m.ID == id) {
+				return false
+			}
+		}
+		return len(ms) == 3
+	})
+	dead := c.ids[(slices.Index(c.ids, id)+1)%3]
+	if err := c.node(dead).Close(); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the dead one is noticed", func() bool {
+		for _, m := range n.Members() {
+			if m.ID == dead {
+				return !m.Alive && m.Heard && m.LastHeard > 0
+			}
+		}
+		return false
+	})
+	if !n.Suspect(dead) {
+		t.Error("suspicion was not taken")
+	}
+	// A machine that pauses for an election timeout changes the leader.
+	ctx := bounded(t)
+	eventually(t, "a round is told as an event", func() bool {
+		leader := c.node(c.leader())
+		events, end := leader.Events()
+		defer end()
+		if leader.Round(ctx) != nil {
+			return false
+		}
+		for {
+			select {
+			case e := <-events:
+				if e.Kind == core.EventRound {
+					return true
+				}
+			case <-ctx.Done():
+				return false
+			}
+		}
+	})
+}

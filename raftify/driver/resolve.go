@@ -1,0 +1,115 @@
+package driver
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"strconv"
+	"sync"
+	"time"
+)
+
+const (
+	refreshAfter   = 15 * time.Second // an older address is resolved again, and used until then
+	resolveTimeout = 3 * time.Second
+	retryAfter     = time.Second
+)
+
+// resolver resolves host:port to ip:port and never blocks its caller. A name that was not resolved yet has no
+// address. If the name server stops answering, the last address stays valid.
+type resolver struct {
+	ctx    context.Context
+	wg     sync.WaitGroup
+	lookup func(ctx context.Context, host string) ([]netip.Addr, error)
+
+	mu    sync.Mutex
+	hosts map[string]*hostEntry
+}
+
+type hostEntry struct {
+	ip    netip.Addr
+	asked time.Time
+	busy  bool
+}
+
+func newResolver(ctx context.Context) *resolver {
+	return &resolver{
+		ctx: ctx, hosts: map[string]*hostEntry{},
+		lookup: func(ctx context.Context, host string) ([]netip.Addr, error) {
+			return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+		},
+	}
+}
+
+// resolve returns the address. ok is false while it is unknown.
+func (r *resolver) resolve(addr string) (ap netip.AddrPort, ok bool) {
+	if ap, err := netip.ParseAddrPort(addr); err == nil {
+		return ap, true
+	}
+	host, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		return netip.AddrPort{}, false
+	}
+	p, err := strconv.ParseUint(port, 10, 16)
+	if err != nil {
+		return netip.AddrPort{}, false
+	}
+	ip := r.host(host)
+	return netip.AddrPortFrom(ip, uint16(p)), ip.IsValid()
+}
+
+func (r *resolver) host(host string) netip.Addr {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	e := r.hosts[host]
+	if e == nil {
+		if len(r.hosts) >= 4*maxMembers {
+			clear(r.hosts)
+		}
+		e = &hostEntry{}
+		r.hosts[host] = e
+	}
+	age := refreshAfter
+	if !e.ip.IsValid() {
+		age = retryAfter
+	}
+	if !e.busy && r.ctx.Err() == nil && (e.asked.IsZero() || time.Since(e.asked) > age) {
+		e.busy, e.asked = true, time.Now()
+		r.wg.Go(func() { r.refresh(host, e) })
+	}
+	return e.ip
+}
+
+func (r *resolver) refresh(host string, e *hostEntry) {
+	ip, err := lookupOne(r.ctx, host, r.lookup)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	e.busy = false
+	if err == nil {
+		e.ip = ip
+	}
+}
+
+// lookupOne returns the first address of host. It prefers IPv4, so that all nodes use the same family.
+func lookupOne(ctx context.Context, host string,
+	lookup func(context.Context, string) ([]netip.Addr, error),
+) (netip.Addr, error) {
+	if ip, err := netip.ParseAddr(host); err == nil {
+		return ip, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
+	defer cancel()
+	ips, err := lookup(ctx, host)
+	if err != nil {
+		return netip.Addr{}, err
+	}
+	for _, ip := range ips {
+		if ip.Unmap().Is4() {
+			return ip.Unmap(), nil
+		}
+	}
+	if len(ips) == 0 {
+		return netip.Addr{}, &net.DNSError{Err: "no address", Name: host, IsNotFound: true}
+	}
+	return ips[0], nil
+}

@@ -1,0 +1,17 @@
+//go:build faults
+
+package driver
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// TestFalseClaims_Negative: if claims count without evidence, two datagrams stop a cluster.
+func TestFalseClaims_Negative(t *testing.T) {
+	if err := falseClaims(t, func(c *core.Core) { c.Break(core.FaultAnyClaim) }); !errors.Is(err, ErrStaleFolder) {
+		t.Errorf("the node did not give up its folder: %v", err)
+	}
+}

@@ -1,0 +1,171 @@
+package driver
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// statusKey holds the parts of the status whose changes wake waiting readers.
+type statusKey struct {
+	term                 core.Term
+	role                 core.Role
+	leader               core.NodeID
+	cfg                  core.ConfigVersion
+	taking, transferring bool
+}
+
+func statusKeyOf(s *core.Status) statusKey {
+	return statusKey{s.Term, s.Role, s.Leader, s.Cfg.Version, s.TakingOver, s.Transferring}
+}
+
+// publish makes the core's status visible and wakes the readers that wait for a change. It is called in the owner
+// loop, or before that starts.
+func (n *Node) publish() {
+	s := n.core.Status()
+	n.status.Store(&s)
+	key := statusKeyOf(&s)
+	if key == n.lastPublished {
+		return
+	}
+	n.lastPublished = key
+	n.mu.Lock()
+	close(n.changed)
+	n.changed = make(chan struct{})
+	n.mu.Unlock()
+}
+
+// watch returns the newest status, and a channel that is closed when the status changes.
+func (n *Node) watch() (*core.Status, <-chan struct{}) {
+	n.mu.Lock()
+	ch := n.changed
+	n.mu.Unlock()
+	return n.status.Load(), ch
+}
+
+// Status returns the newest snapshot. Its slices are shared and must not be modified. It may be outdated when it is
+// returned. For the lease use Lease.
+func (n *Node) Status() core.Status { return *n.status.Load() }
+
+// Lease returns how long this node's lease is still valid, or 0. Each call reads the clock (R21). A lease that was
+// given up for a leadership transfer is not valid any more.
+func (n *Node) Lease() time.Duration {
+	for {
+		s := n.status.Load()
+		left := s.Lease.Left(n.clock.Now())
+		if left == 0 || n.status.Load() == s {
+			return left
+		}
+	}
+}
+
+// Leading reports whether this node holds a valid lease at the moment of the call.
+func (n *Node) Leading() bool { return n.Lease() > 0 }
+
+// WaitLeader waits until a leader is known, and returns its id. This node counts as the leader once its takeover is
+// done.
+func (n *Node) WaitLeader(ctx context.Context) (core.NodeID, error) {
+	for {
+		s, changed := n.watch()
+		if s.Leader != "" && !s.TakingOver {
+			return s.Leader, nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return "", fmt.Errorf("wait for a leader: %w", ctx.Err())
+		case <-n.stopped:
+			return "", ErrClosed
+		}
+	}
+}
+
+// Member describes a node from the view of this one.
+type Member struct {
+	ID    core.NodeID
+	Addr  string
+	Voter bool
+	Self  bool
+	// Alive is this node's estimate. A leader uses the messages of the last two election timeouts. Other nodes use
+	// those, or else memberlist.
+	Alive bool
+	// Heard reports whether a message of the member has counted since the start. LastHeard is the age of the newest
+	// one.
+	Heard     bool
+	LastHeard time.Duration
+}
+
+// Members returns the members of the configuration, sorted by id. Without a configuration it returns the configured
+// peers, none of which is a voter.
+func (n *Node) Members() []Member {
+	s := n.status.Load()
+	members := s.Cfg.Members
+	if s.Cfg.Version.Ver == 0 {
+		var peers []core.Member
+		for _, p := range n.cfg.peers() {
+			peers = append(peers, core.Member{ID: p.ID, Addr: p.Addr})
+		}
+		members = core.NewConfig(core.ConfigVersion{}, peers).Members
+	}
+	now := n.clock.Now()
+	heard := n.lastHeard.all()
+	live, _ := n.liveness()
+	out := make([]Member, 0, len(members))
+	for _, m := range members {
+		v := Member{ID: m.ID, Addr: m.Addr, Voter: m.Voter, Self: m.ID == n.cfg.ID}
+		if at, ok := heard[m.ID]; ok {
+			v.Heard, v.LastHeard = true, now.SinceMin(at)
+		}
+		v.Alive = v.Self || v.Heard && v.LastHeard < 2*n.timing.MinElection
+		if !v.Alive && s.Role != core.RoleLeader && live != nil {
+			v.Alive = live.Alive(m.ID)
+		}
+		out = append(out, v)
+	}
+	return out
+}
+
+// Addr returns the gossip address of a member: the operator's, or else the one in the cluster's configuration. It
+// returns "" for an unknown id.
+func (n *Node) Addr(id core.NodeID) string {
+	if addr, ok := (*n.peers.Load())[id]; ok {
+		return addr
+	}
+	m, _ := n.status.Load().Cfg.Member(id)
+	return m.Addr
+}
+
+func (n *Node) liveness() (Liveness, bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.closing {
+		return nil, false
+	}
+	l, ok := n.transport.(Liveness)
+	return l, ok
+}
+
+// lastHeard records when a message of each node last counted.
+type lastHeard struct {
+	mu sync.Mutex
+	at map[core.NodeID]core.Instant
+}
+
+func (h *lastHeard) note(id core.NodeID, now core.Instant) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.at == nil {
+		h.at = map[core.NodeID]core.Instant{}
+	}
+	h.at[id] = now
+}
+
+func (h *lastHeard) all() map[core.NodeID]core.Instant {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return maps.Clone(h.at)
+}

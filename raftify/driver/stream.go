@@ -1,0 +1,203 @@
+package driver
+
+import (
+	"bytes"
+	"crypto/cipher"
+	"crypto/rand"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"net"
+
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// A long message, or an exchange of memberlist, takes a TCP connection of its own. The connection begins with a
+// handshake:
+//
+//	caller   "baton/call/v1\n", kind, 16 random bytes, length of its id, its id
+//	callee   16 random bytes, length of its id, its id
+//	caller   an empty record
+//
+// Records follow: 4 bytes of length, big-endian, and AES-256-GCM, numbered in each direction. The key is derived from
+// the secret of the two nodes and from the handshake. So a recorded connection is useless, and the callee reads only
+// about 120 bytes before the caller has proven its identity.
+const (
+	streamPrefix   = "baton/call/v1\n"
+	streamPurpose  = "stream\n"
+	maxRecordBytes = maxMessageBytes
+	greetingBytes  = 16 + 1 // random bytes and the length of the id
+	// emptyRecordBytes is the length of an empty record: its authentication tag.
+	emptyRecordBytes = 16
+)
+
+// stream is an authenticated, encrypted connection. One goroutine may read and another one may write.
+type stream struct {
+	net.Conn
+	peer           core.NodeID
+	out, in        cipher.AEAD
+	sent, received uint64
+	rest           []byte // decrypted, not read yet
+}
+
+// greeting returns random bytes and the id of this node.
+func (a *authority) greeting() []byte {
+	b := make([]byte, 16, greetingBytes+len(a.id))
+	_, _ = rand.Read(b) // cannot fail
+	return append(append(b, byte(len(a.id))), a.id...)
+}
+
+// readGreeting reads a greeting, and returns its bytes and the id in it.
+func readGreeting(r io.Reader) ([]byte, core.NodeID, error) {
+	b := make([]byte, greetingBytes, greetingBytes+maxIDBytes)
+	if _, err := io.ReadFull(r, b); err != nil {
+		return nil, "", err
+	}
+	n := int(b[greetingBytes-1])
+	if n == 0 || n > maxIDBytes {
+		return nil, "", fmt.Errorf("%w: an id of %d bytes", ErrMalformed, n)
+	}
+	b = b[:greetingBytes+n]
+	_, err := io.ReadFull(r, b[greetingBytes:])
+	return b, core.NodeID(b[greetingBytes:]), err
+}
+
+// connect makes a stream of a connection that this node has opened. The caller sets the deadline.
+func (p *peerSessions) connect(conn net.Conn, kind byte) (*stream, error) {
+	hello := append(append([]byte(streamPrefix), kind), p.greeting()...)
+	if _, err := conn.Write(hello); err != nil {
+		return nil, err
+	}
+	answer, peer, err := readGreeting(conn)
+	if err != nil {
+		return nil, err
+	}
+	to, from, err := p.secretsWith(peer)
+	if err != nil {
+		return nil, err
+	}
+	s, err := newStream(conn, peer, to[0], from[0], hello, answer)
+	if err != nil {
+		return nil, err
+	}
+	return s, s.writeRecord(nil)
+}
+
+// accept makes a stream of a connection that another node has opened, once that node has proven its identity. The
+// caller sets the deadline.
+func (p *peerSessions) accept(conn net.Conn) (s *stream, kind byte, err error) {
+	first := make([]byte, len(streamPrefix)+1)
+	if _, err := io.ReadFull(conn, first); err != nil {
+		return nil, 0, err
+	}
+	kind = first[len(streamPrefix)]
+	if string(first[:len(streamPrefix)]) != streamPrefix || kind != kindMessage && kind != kindGossip {
+		return nil, 0, fmt.Errorf("%w: a connection with the prefix %q", ErrMalformed, first)
+	}
+	greeting, peer, err := readGreeting(conn)
+	if err != nil {
+		return nil, 0, err
+	}
+	to, from, err := p.secretsWith(peer)
+	if err != nil {
+		return nil, 0, err
+	}
+	answer := p.greeting()
+	if _, err := conn.Write(answer); err != nil {
+		return nil, 0, err
+	}
+	proof := make([]byte, 4+emptyRecordBytes)
+	if _, err := io.ReadFull(conn, proof); err != nil {
+		return nil, 0, err
+	}
+	if n := binary.BigEndian.Uint32(proof); n != emptyRecordBytes { // memory for more only after the authentication
+		return nil, 0, fmt.Errorf("%w: a first record of %d bytes", ErrMalformed, n)
+	}
+	for i := range from {
+		s, err := newStream(conn, peer, to[i], from[i], append(first, greeting...), answer)
+		if err != nil {
+			return nil, 0, err
+		}
+		if b, err := s.readRecord(bytes.NewReader(proof)); err == nil && len(b) == 0 {
+			return s, kind, nil
+		}
+	}
+	return nil, 0, fmt.Errorf("%w: a connection that is not from %s", ErrMalformed, peer)
+}
+
+func newStream(conn net.Conn, peer core.NodeID, to, from secret, hello, answer []byte) (*stream, error) {
+	s := &stream{Conn: conn, peer: peer}
+	var err error
+	if s.out, err = to.cipher(streamPurpose, hello, answer); err != nil {
+		return nil, err
+	}
+	s.in, err = from.cipher(streamPurpose, hello, answer)
+	return s, err
+}
+
+func recordNonce(number uint64) []byte {
+	return binary.BigEndian.AppendUint64(make([]byte, 4, 12), number)
+}
+
+func (s *stream) writeRecord(b []byte) error {
+	out := binary.BigEndian.AppendUint32(make([]byte, 0, 4+len(b)+s.out.Overhead()), uint32(len(b)+s.out.Overhead()))
+	out = s.out.Seal(out, recordNonce(s.sent), b, nil)
+	s.sent++
+	_, err := s.Conn.Write(out)
+	return err
+}
+
+// readRecord returns io.EOF if there are no more records.
+func (s *stream) readRecord(r io.Reader) ([]byte, error) {
+	var length [4]byte
+	if _, err := io.ReadFull(r, length[:]); err != nil {
+		return nil, err
+	}
+	n := binary.BigEndian.Uint32(length[:])
+	if n < uint32(s.in.Overhead()) || n > uint32(maxRecordBytes+s.in.Overhead()) {
+		return nil, fmt.Errorf("%w: a record of %d bytes", ErrMalformed, n)
+	}
+	b := make([]byte, n)
+	if _, err := io.ReadFull(r, b); err != nil {
+		return nil, noEOF(err)
+	}
+	b, err := s.in.Open(b[:0], recordNonce(s.received), b, nil)
+	if err != nil {
+		return nil, fmt.Errorf("%w: a record that is not from %s", ErrMalformed, s.peer)
+	}
+	s.received++
+	return b, nil
+}
+
+func noEOF(err error) error {
+	if err == io.EOF { //nolint:errorlint // io returns it unwrapped
+		return io.ErrUnexpectedEOF
+	}
+	return err
+}
+
+// Read implements net.Conn.
+func (s *stream) Read(p []byte) (int, error) {
+	for len(s.rest) == 0 && len(p) > 0 {
+		b, err := s.readRecord(s.Conn)
+		if err != nil {
+			return 0, err
+		}
+		s.rest = b
+	}
+	n := copy(p, s.rest)
+	s.rest = s.rest[n:]
+	return n, nil
+}
+
+// Write implements net.Conn.
+func (s *stream) Write(p []byte) (int, error) {
+	for n := 0; n < len(p); {
+		part := p[n:min(n+maxRecordBytes, len(p))]
+		if err := s.writeRecord(part); err != nil {
+			return n, err
+		}
+		n += len(part)
+	}
+	return len(p), nil
+}

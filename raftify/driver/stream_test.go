@@ -1,0 +1,269 @@
+package driver
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// connect connects two nodes in memory. The connection ends by itself if one of them hangs.
+func connect(t *testing.T, from, to *peerSessions, kind byte) (caller, callee *stream, err error) {
+	t.Helper()
+	near, far := net.Pipe()
+	t.Cleanup(func() { _, _ = near.Close(), far.Close() })
+	for _, c := range []net.Conn{near, far} {
+		if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		if caller, err = from.connect(near, kind); err != nil {
+			_ = near.Close()
+		}
+		done <- err
+	}()
+	callee, got, err := to.accept(far)
+	if err != nil {
+		_ = far.Close()
+	} else if got != kind {
+		t.Errorf("kind %d, was called with %d", got, kind)
+	}
+	return caller, callee, errors.Join(err, <-done)
+}
+
+func TestStream(t *testing.T) {
+	const old, next = "0123456789abcdef", "ABCDEFGHIJKLMNOP"
+	for name, p := range map[string][2]*peerSessions{
+		"node keys":   {nodePairs(t, "a", testPeerKey), nodePairs(t, "b", testPeerKey)},
+		"gossip key":  {gossipPairs(t, "a", old), gossipPairs(t, "b", old)},
+		"another one": {gossipPairs(t, "a", old), gossipPairs(t, "b", next, old)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a, b, err := connect(t, p[0], p[1], kindGossip)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if a.peer != "b" || b.peer != "a" {
+				t.Errorf("%s and %s are connected", a.peer, b.peer)
+			}
+			long := strings.Repeat("0123456789", maxRecordBytes/8) // longer than a record
+			for _, way := range [][2]*stream{{a, b}, {b, a}, {a, b}} {
+				go func() { _, _ = io.Copy(way[0], strings.NewReader(long)) }()
+				got := make([]byte, len(long))
+				if _, err := io.ReadFull(way[1], got); err != nil || string(got) != long {
+					t.Fatalf("other bytes arrived: %v", err)
+				}
+			}
+			_ = a.Close()
+			if _, err := b.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
+				t.Errorf("at the end: %v", err)
+			}
+		})
+	}
+}
+
+func TestStreamOfOthers(t *testing.T) {
+	b := nodePairs(t, "b", testPeerKey)
+	thief, err := newAuthority("a", nil, testKey("c"), testPeerKey)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, p := range map[string]*peerSessions{
+		"a node's key, another's name": newPeerSessions(thief),
+		"the gossip key":               gossipPairs(t, "a", "0123456789abcdef"),
+		"itself":                       nodePairs(t, "b", testPeerKey),
+		"no kind":                      nil,
+	} {
+		kind := kindMessage
+		if p == nil {
+			p, kind = nodePairs(t, "a", testPeerKey), kindChallenge
+		}
+		if _, s, err := connect(t, p, b, kind); err == nil || s != nil {
+			t.Errorf("%s was accepted (%v)", name, err)
+		}
+	}
+}
+
+// TestFirstRecordHasOneLength: a caller that is not authenticated yet cannot make this node allocate memory for a long
+// record.
+func TestFirstRecordHasOneLength(t *testing.T) {
+	b := nodePairs(t, "b", testPeerKey)
+	caller, callee := net.Pipe()
+	defer caller.Close() //nolint:errcheck // of a test
+	go func() {
+		hello := append(append([]byte(streamPrefix), kindMessage), nodePairs(t, "a", testPeerKey).greeting()...)
+		_, _ = caller.Write(hello)
+		_, _, _ = readGreeting(caller)
+		_, _ = caller.Write(binary.BigEndian.AppendUint32(make([]byte, 0, 20), maxRecordBytes)[:20])
+	}()
+	if _, _, err := b.accept(callee); !errors.Is(err, ErrMalformed) || !strings.Contains(err.Error(), "first record") {
+		t.Errorf("a first record of %d bytes: %v", maxRecordBytes, err)
+	}
+}
+
+// recorder records what is written to a connection.
+type recorder struct {
+	net.Conn
+	wrote bytes.Buffer
+}
+
+func (r *recorder) Write(b []byte) (int, error) {
+	r.wrote.Write(b)
+	return r.Conn.Write(b)
+}
+
+// TestRecordedStreamOpensNothing: a complete recording of a node's connection does not authenticate anybody.
+func TestRecordedStreamOpensNothing(t *testing.T) {
+	a, b := nodePairs(t, "a", testPeerKey), nodePairs(t, "b", testPeerKey)
+	near, far := net.Pipe()
+	recorded := &recorder{Conn: near}
+	go func() {
+		if s, err := a.connect(recorded, kindMessage); err == nil {
+			_ = s.writeRecord([]byte("a vote"))
+		}
+	}()
+	s, _, err := b.accept(far)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := s.readRecord(far); err != nil || string(got) != "a vote" {
+		t.Fatalf("%q, %v", got, err)
+	}
+	near, far = net.Pipe()
+	go func() { _, _ = io.Copy(io.Discard, near) }()
+	go func() { _, _ = near.Write(recorded.wrote.Bytes()) }()
+	if _, _, err := b.accept(far); !errors.Is(err, ErrMalformed) {
+		t.Errorf("the recording was accepted: %v", err)
+	}
+	_, _ = near.Close(), far.Close()
+}
+
+// script is a connection whose other side has already written everything.
+type script struct {
+	net.Conn
+	r io.Reader
+}
+
+func (s script) Read(b []byte) (int, error)  { return s.r.Read(b) }
+func (s script) Write(b []byte) (int, error) { return len(b), nil }
+
+// FuzzStream connects to a node with any bytes. No connection is accepted, and the node reads only a few bytes of it.
+func FuzzStream(f *testing.F) {
+	p := nodePairs(f, "b", testPeerKey)
+	f.Add([]byte(streamPrefix))
+	f.Add(append(append([]byte(streamPrefix), kindMessage),
+		append(make([]byte, 16), "\x01a\x00\x00\x00\x10................"...)...))
+	f.Fuzz(func(t *testing.T, in []byte) {
+		r := bytes.NewReader(in)
+		if _, _, err := p.accept(script{r: r}); err == nil {
+			t.Errorf("%x was accepted", in)
+		}
+		if n := len(in) - r.Len(); n > len(streamPrefix)+1+greetingBytes+maxIDBytes+4+16 {
+			t.Errorf("%d bytes of an unauthenticated connection were read", n)
+		}
+		s, err := newStream(script{r: bytes.NewReader(in)}, "a", make(secret, 32), make(secret, 32), nil, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if b, err := io.ReadAll(s); err == nil && len(b) > 0 {
+			t.Errorf("%x was accepted as a record", in)
+		}
+	})
+}
+
+// visit is a connection from an address. It records whether it was closed.
+type visit struct {
+	net.Conn
+	from   string
+	closed bool
+}
+
+func (v *visit) RemoteAddr() net.Addr { a, _ := net.ResolveTCPAddr("tcp", v.from); return a }
+func (v *visit) Close() error         { v.closed = true; return nil }
+
+// TestUnauthenticatedConnectionsAreBounded: if there are too many connections, the address with the most of them loses
+// its oldest one. No other address loses any.
+func TestUnauthenticatedConnectionsAreBounded(t *testing.T) {
+	var v incomingConns
+	enter := func(from string) *visit {
+		c := &visit{from: from}
+		v.add(c)
+		return c
+	}
+	honest := enter("192.0.2.1:5")
+	member := &visit{from: "[2001:db8::1]:5"}
+	v.authenticated(v.add(member))
+	var flood []*visit
+	for range 3 * maxUnauthenticated {
+		flood = append(flood, enter("[2001:db8::2]:5"), enter("[2001:db8::3]:6")) // one network
+	}
+	late := enter("192.0.2.2:5")
+	open := 0
+	for i, c := range flood {
+		if !c.closed {
+			open++
+		} else if i > 0 && !flood[i-1].closed {
+			t.Errorf("connection %d was closed before an older one", i)
+		}
+	}
+	if open != maxUnauthenticated-2 || honest.closed || member.closed || late.closed {
+		t.Errorf("%d connections of the flood are open; closed: honest %v, member %v, late %v", open, honest.closed,
+			member.closed, late.closed)
+	}
+	v.close()
+	if after := enter("192.0.2.3:5"); !honest.closed || !member.closed || !after.closed {
+		t.Error("open after the end")
+	}
+}
+
+// TestLongMessagesOverlap: a long message does not wait for the previous one. Otherwise long heartbeats would queue
+// up if two round trips take longer than the heartbeat interval.
+func TestLongMessagesOverlap(t *testing.T) {
+	a, b := nodePairs(t, "a", testPeerKey), nodePairs(t, "b", testPeerKey)
+	l, err := net.Listen("tcp", "127.0.0.1:0") //nolint:noctx // closed below
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close() //nolint:errcheck // a test's
+	ctx, cancel := context.WithCancel(t.Context())
+	g := &gossip{
+		ctx: ctx, count: &counters{}, names: newResolver(ctx),
+		sockets: &gossipTransport{network: SystemNetwork(), sessions: a}, long: map[core.NodeID]chan outgoing{},
+	}
+	defer g.wg.Wait()
+	defer cancel()
+	for range 5 { // a slow machine may exceed the deadline of a connection
+		var conns [2]net.Conn
+		for range conns {
+			g.queue(g.streamQueue("b"), outgoing{to: "b", addr: l.Addr().String(), b: []byte("long")})
+		}
+		for i := range conns {
+			if conns[i], err = l.Accept(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		arrived := 0
+		for _, conn := range conns { // both connections are open
+			if s, _, err := b.accept(conn); err == nil {
+				if m, err := s.readRecord(conn); err == nil && string(m) == "long" {
+					arrived++
+				}
+			}
+			_ = conn.Close()
+		}
+		if arrived == len(conns) {
+			return
+		}
+	}
+	t.Error("the second message is sent when the first has ended")
+}

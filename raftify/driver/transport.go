@@ -1,0 +1,53 @@
+package driver
+
+import (
+	"sync/atomic"
+
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// Transport sends messages between nodes. It may lose, repeat, delay and reorder them. It must not change them, and
+// must deliver only messages of authenticated members.
+type Transport interface {
+	// Send sends a message to a node at an address, without a guarantee. It must not block. It is called in the owner
+	// loop, and maybe at the same time by the thread that repeats heartbeats. The message is not modified afterwards.
+	Send(to core.NodeID, addr string, m core.Message)
+	// Close stops the delivery, releases the port and waits for the transport's goroutines.
+	Close() error
+}
+
+// Liveness is a Transport that can tell which nodes seem to be alive. This is shown to users and decides nothing.
+type Liveness interface {
+	Alive(id core.NodeID) bool
+}
+
+// Stats counts events since New.
+type Stats struct {
+	Sent       uint64 // messages passed to the transport
+	Received   uint64 // decoded messages
+	Malformed  uint64 // inputs that were no message of an authenticated node
+	Replayed   uint64 // repeated datagrams, and first datagrams of a session without the right challenge
+	Dropped    uint64 // messages that did not count (core.ErrDropped)
+	Unproven   uint64 // exit notices and statements with a wrong signature
+	Overflow   uint64 // messages dropped because a queue was full
+	NoAddress  uint64 // messages to a node without a known address
+	SendErrors uint64 // messages that the network refused
+	Repeated   uint64 // heartbeats that were repeated because the owner loop was late
+	LostEvents uint64 // events that a slow subscriber has missed
+}
+
+type counters struct {
+	sent, received, malformed, replayed, unproven, dropped, overflow, noAddress, sendErrors, repeated,
+	lostEvents atomic.Uint64
+}
+
+// Stats returns the counters. It is safe for concurrent use.
+func (n *Node) Stats() Stats {
+	c := &n.counters
+	return Stats{
+		Sent: c.sent.Load(), Received: c.received.Load(), Malformed: c.malformed.Load(), Replayed: c.replayed.Load(),
+		Unproven: c.unproven.Load(), Dropped: c.dropped.Load(),
+		Overflow: c.overflow.Load(), NoAddress: c.noAddress.Load(), SendErrors: c.sendErrors.Load(),
+		Repeated: c.repeated.Load(), LostEvents: c.lostEvents.Load(),
+	}
+}

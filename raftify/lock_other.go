@@ -1,8 +1,0 @@
-//go:build !unix
-
-package raftify
-
-import "os"
-
-// lockFile does nothing on systems without flock. The operator must not start a node twice.
-func lockFile(*os.File) error { return nil }
