@@ -66,7 +66,7 @@ contract-check: ## check that the committed code is what the contract compiles t
 evm-test: ## the bridge's contract, its client and devchain on go-ethereum
 	$(GO) -C scripts/evmtest test -count=1 -v ./...
 
-guide-test: ## run every command of scripts/OPERATING.md (root: machines of network namespaces)
+guide-test: ## run every command of the operators' guides (root: machines of network namespaces)
 	$(GO) -C scripts/chaos test -count=1 -v ./guide
 
 validator: ## bin/baton-validator, a module of its own

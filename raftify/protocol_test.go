@@ -62,20 +62,35 @@ func checkNames(part string, tests map[string]bool) (wrong []string) {
 	return wrong
 }
 
-// TestProtocolNamesExist checks that each rule and invariant of PROTOCOL.md names its code and tests, and that these
-// exist.
+// TestProtocolNamesExist checks that each rule and invariant of the protocol documents names its code and tests, and
+// that these exist.
 func TestProtocolNamesExist(t *testing.T) {
-	text, err := os.ReadFile("PROTOCOL.md")
-	if err != nil {
-		t.Fatal(err)
+	var text []byte
+	for _, folder := range []string{"raftify", "node/chain", "node/bridge"} {
+		document, err := os.ReadFile(filepath.Join(repository, folder, "PROTOCOL.md"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		text = append(append(text, document...), '\n')
 	}
 	tests, err := functions(repository)
 	if err != nil {
 		t.Fatal(err)
 	}
 	starts := ruleStart.FindAllStringSubmatchIndex(string(text), -1)
-	if want := 27 + 3 + 11 + 12 + 20; len(starts) != want {
-		t.Errorf("found %d rules and invariants, want %d", len(starts), want)
+	// A rule whose title is not recognised leaves a gap in the numbers.
+	numbers := map[string]bool{}
+	for _, title := range ruleStart.FindAllString(string(text), -1) {
+		numbers[strings.Trim(title, "-* ")] = true
+	}
+	inSequence := 0
+	for _, letter := range "RTUBI" {
+		for n := 1; n == 1 || numbers[fmt.Sprintf("%c%d", letter, n)]; n++ {
+			inSequence++
+		}
+	}
+	if inSequence != len(starts) {
+		t.Errorf("a number is missing or used twice: %d titles, %d in sequence", len(starts), inSequence)
 	}
 	for _, at := range starts {
 		part, _, _ := strings.Cut(string(text[at[0]:]), "\n\n")

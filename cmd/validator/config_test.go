@@ -34,7 +34,7 @@ func keyJSON(t *testing.T, private crypto.PrivKey, public crypto.PubKey) string 
 // guideConfig returns the config in the operator's guide.
 func guideConfig(t *testing.T) string {
 	t.Helper()
-	guide, err := os.ReadFile("../../scripts/OPERATING.md")
+	guide, err := os.ReadFile("OPERATING.md")
 	if err != nil {
 		t.Fatal(err)
 	}

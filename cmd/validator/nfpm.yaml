@@ -23,7 +23,7 @@ contents:
     dst: /usr/lib/systemd/system/baton-validator.service
   - src: cmd/validator/README.md
     dst: /usr/share/doc/baton-validator/README.md
-  - src: scripts/OPERATING.md
+  - src: cmd/validator/OPERATING.md
     dst: /usr/share/doc/baton-validator/OPERATING.md
   - src: LICENSE
     dst: /usr/share/doc/baton-validator/copyright

@@ -53,7 +53,9 @@ for script in postinst prerm postrm; do
 done
 
 doc=$usr/share/doc/$DEB_NAME
-put_renamed 644 scripts/OPERATING.md "share/doc/$DEB_NAME/OPERATING.md"
+for file in scripts/docs/*.md; do
+	put_renamed 644 "$file" "share/doc/$DEB_NAME/${file##*/}"
+done
 for file in README.md:README.md LICENSE:copyright CHANGELOG.md:changelog; do
 	[ ! -e "$module/${file%:*}" ] || put 644 "$module/${file%:*}" "share/doc/$DEB_NAME/${file#*:}"
 done

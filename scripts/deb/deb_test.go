@@ -76,7 +76,7 @@ func TestPackage(t *testing.T) {
 		"./usr/share/man/man1/baton-member-add.1.gz\n", "./usr/share/bash-completion/completions/baton\n",
 		"./usr/share/zsh/vendor-completions/_baton\n",
 		"./usr/share/fish/vendor_completions.d/baton.fish\n", "./usr/share/doc/baton/OPERATING.md\n",
-		"./usr/share/doc/baton/examples/config.json\n",
+		"./usr/share/doc/baton/PROBLEMS.md\n", "./usr/share/doc/baton/examples/config.json\n",
 		"./usr/share/doc/baton/copyright\n",
 	} {
 		if !strings.Contains(list, want) {

@@ -13,7 +13,7 @@ import (
 
 const stateFile = "priv_validator_state.json"
 
-// guide runs the blocks about validators in scripts/OPERATING.md. It has its own meaning for the commands that are not
+// guide runs the blocks of ../OPERATING.md. It has its own meaning for the commands that are not
 // baton-validator: services are processes of the test, and machines are folders.
 type guide struct {
 	net       *testnet
@@ -27,7 +27,7 @@ var blockPattern = regexp.MustCompile("(?s)```sh on=(old|validators?)\n(.*?)```"
 
 func readGuide(t *testing.T, n *testnet) *guide {
 	t.Helper()
-	text, err := os.ReadFile("../../../scripts/OPERATING.md")
+	text, err := os.ReadFile("../OPERATING.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 // TestThird: the chain stands still without a validator that has a third of the voting power or more. The test does
-// what scripts/OPERATING.md says about such validators.
+// what ../OPERATING.md says about such validators.
 func TestThird(t *testing.T) {
 	t.Parallel()
 	n := newTestnet(t, "kvstore", build(t, signer))

@@ -23,7 +23,7 @@ type Entry struct {
 
 const rule = "The bytes of a message never change: nodes of the release before could not read it, or this program could not read theirs. " +
 	"Give the new content a new kind of message, which old nodes answer with an error, and leave the old kind as it " +
-	"is (raftify/PROTOCOL.md, U11)."
+	"is (node/chain/PROTOCOL.md, U11)."
 
 // Check compares entries with those in a file of the test's folder. With update it writes the file instead. That is
 // right for a new message, and for all others only as long as nothing is released.

@@ -22,7 +22,10 @@ import (
 )
 
 const (
-	guidePath = "../../OPERATING.md"
+	firstGuide     = "../../docs/OPERATING.md"
+	validatorGuide = "../../../cmd/validator/OPERATING.md"
+	// guideEnv is an environment variable with the path of the guide that runs in the sandbox.
+	guideEnv = "BATON_GUIDE"
 	// packageEnv is an environment variable with the path of the Debian package. It marks the process that enters the
 	// sandbox.
 	packageEnv = "BATON_GUIDE_PACKAGE"
@@ -37,7 +40,7 @@ const (
 func TestMain(m *testing.M) {
 	switch {
 	case sandbox.Inside():
-		err := inside(os.Stdout)
+		err := inside(os.Stdout, os.Getenv(guideEnv))
 		switch {
 		case errors.Is(err, sandbox.ErrUnavailable):
 			fmt.Println("unavailable:", err)
@@ -46,6 +49,7 @@ func TestMain(m *testing.M) {
 			fmt.Println("FAILED:", err)
 			os.Exit(1)
 		}
+		fmt.Println("the guide passed")
 		os.Exit(0)
 	case os.Getenv(packageEnv) != "":
 		code, err := sandbox.Enter(context.Background())
@@ -60,25 +64,45 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-func guide(t *testing.T) (string, []Block) {
+// guides returns the paths of all documents that have blocks for machines.
+func guides(t *testing.T) []string {
 	t.Helper()
-	text, err := os.ReadFile(guidePath)
+	paths, err := filepath.Glob("../../docs/*.md")
 	if err != nil {
 		t.Fatal(err)
+	}
+	paths = slices.DeleteFunc(paths, func(path string) bool {
+		text, err := os.ReadFile(path)
+		return err == nil && !bytes.Contains(text, []byte("```sh"))
+	})
+	return append(paths, validatorGuide)
+}
+
+// read returns the text and the blocks of a guide.
+func read(path string) (string, []Block, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return "", nil, err
 	}
 	blocks, err := Parse(string(text))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text), blocks
+	return string(text), blocks, err
 }
 
 func TestNothingIsLeftOut(t *testing.T) {
-	text, blocks := guide(t)
-	if len(blocks) < 20 {
-		t.Errorf("the guide has only %d blocks", len(blocks))
+	var texts []string
+	var all []Block
+	for _, path := range guides(t) {
+		text, blocks, err := read(path)
+		if err != nil {
+			t.Fatalf("%s: %v", path, err)
+		}
+		texts = append(texts, text)
+		all = append(all, blocks...)
 	}
-	if left := Unrun(text, blocks); len(left) > 0 {
+	if len(all) < 40 {
+		t.Errorf("the guides have only %d blocks", len(all))
+	}
+	if left := Unrun(strings.Join(texts, "\n"), all); len(left) > 0 {
 		t.Errorf("commands that are in no block: %q", left)
 	}
 	for _, bad := range []string{
@@ -98,23 +122,24 @@ func TestNothingIsLeftOut(t *testing.T) {
 	}
 }
 
-// TestGuide runs every command of the guide on three machines, and on a fourth one that joins and leaves.
-func TestGuide(t *testing.T) {
-	guide(t)
-	skip := func(format string, args ...any) {
-		t.Helper()
-		if os.Getenv("CI") == "true" && os.Getuid() == 0 &&
-			exec.CommandContext(t.Context(), "unshare", "--net", "--pid", "--mount", "--fork", "true").Run() == nil {
-			t.Fatalf(format+": CI has to support this test", args...)
-		}
-		t.Skipf(format, args...)
+// skip skips a test that this machine cannot run. In CI on a machine with namespaces, it fails the test.
+func skip(t *testing.T, format string, args ...any) {
+	t.Helper()
+	if os.Getenv("CI") == "true" && os.Getuid() == 0 &&
+		exec.CommandContext(t.Context(), "unshare", "--net", "--pid", "--mount", "--fork", "true").Run() == nil {
+		t.Fatalf(format+": CI has to support this test", args...)
 	}
+	t.Skipf(format, args...)
+}
+
+// TestGuide runs each guide on four fresh machines. -run TestGuide/PROBLEMS selects one guide.
+func TestGuide(t *testing.T) {
 	if os.Getuid() != 0 {
-		skip("needs root")
+		skip(t, "needs root")
 	}
 	for _, tool := range []string{"dpkg", "setpriv", "setsid", "curl"} {
 		if _, err := exec.LookPath(tool); err != nil {
-			skip("%v", err)
+			skip(t, "%v", err)
 		}
 	}
 	build := exec.CommandContext(t.Context(), "../../deb/build.sh", t.TempDir())
@@ -123,17 +148,30 @@ func TestGuide(t *testing.T) {
 	if err != nil {
 		t.Fatalf("build the package: %v", err)
 	}
-	validator := filepath.Join(t.TempDir(), "baton-validator")
-	build = exec.CommandContext(t.Context(), "go", "-C", "../../../cmd/validator", "build", "-buildvcs=false", "-o",
-		validator, ".")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build baton-validator: %v\n%s", err, out)
+	for _, path := range guides(t) {
+		t.Run(filepath.Base(filepath.Dir(path))+"-"+filepath.Base(path), func(t *testing.T) {
+			runInSandbox(t, path, strings.TrimSpace(string(deb)))
+		})
 	}
+}
+
+// runInSandbox starts this program again, to run one guide with the given Debian package.
+func runInSandbox(t *testing.T, path, deb string) {
+	t.Helper()
 	cmd := exec.CommandContext(t.Context(), os.Args[0])
-	cmd.Env = append(os.Environ(), packageEnv+"="+strings.TrimSpace(string(deb)), validatorEnv+"="+validator)
+	cmd.Env = append(os.Environ(), guideEnv+"="+path, packageEnv+"="+deb)
+	if path == validatorGuide {
+		program := filepath.Join(t.TempDir(), "baton-validator")
+		build := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-o", program, ".")
+		build.Dir = filepath.Dir(path)
+		if out, err := build.CombinedOutput(); err != nil {
+			t.Fatalf("build baton-validator: %v\n%s", err, out)
+		}
+		cmd.Env = append(cmd.Env, validatorEnv+"="+program)
+	}
 	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState.ExitCode() == exitUnavailable {
-		skip("%s", out)
+		skip(t, "%s", out)
 	}
 	if err != nil || !strings.HasSuffix(string(out), "the guide passed\n") {
 		t.Fatalf("%v\n%s", err, out)
@@ -150,35 +188,52 @@ type machine struct {
 	host *sandbox.Host
 }
 
-// inside runs the guide in the sandbox.
-func inside(out io.Writer) error {
+// inside runs a guide in the sandbox.
+func inside(out io.Writer, path string) error {
 	if err := sandbox.Prepare(); err != nil {
 		return err
 	}
-	text, err := os.ReadFile(guidePath)
+	text, blocks, err := read(path)
 	if err != nil {
 		return err
 	}
-	blocks, err := Parse(string(text))
-	if err != nil {
-		return err
+	places := [][]string{{"node1", "each"}, {"node2", "each"}, {"node3", "each"}, {"node4"}}
+	if path == validatorGuide {
+		places = [][]string{{"validator", "validators"}, {"b", "validators"}, {"c", "validators"}, {"old"}}
 	}
-	machines, err := makeMachines("baton", []string{"node1", "each"}, []string{"node2", "each"},
-		[]string{"node3", "each"}, []string{"node4"})
+	machines, err := makeMachines(places)
 	if err != nil {
 		return err
 	}
 	defer connect(machines).Close() //nolint:errcheck // the sandbox ends with this process
-	others, err := makeMachines("validator", []string{"validator", "validators"}, []string{"b", "validators"},
-		[]string{"c", "validators"}, []string{"old"})
+	switch {
+	case path == validatorGuide:
+		err = furnishValidator(text, machines)
+	case !strings.Contains(text, "\nbaton init --systemd"):
+		err = startCluster(machines)
+	}
+	if err != nil {
+		return fmt.Errorf("prepare the machines: %w", err)
+	}
+	return runBlocks(out, blocks, machines)
+}
+
+// startCluster runs the first guide up to the end of its chapter "Start a cluster".
+func startCluster(machines []*machine) error {
+	text, blocks, err := read(firstGuide)
 	if err != nil {
 		return err
 	}
-	defer connect(others).Close() //nolint:errcheck // the sandbox ends with this process
-	if err := furnishValidator(string(text), others); err != nil {
-		return err
+	start, _, found := strings.Cut(text, "\n## Daily operation\n")
+	if !found {
+		return errors.New(firstGuide + ` has no chapter "Daily operation"`)
 	}
-	machines = append(machines, others...)
+	lines := strings.Count(start, "\n")
+	return runBlocks(io.Discard, slices.DeleteFunc(blocks, func(b Block) bool { return b.Line > lines }), machines)
+}
+
+// runBlocks runs blocks in order, and compares what they print.
+func runBlocks(out io.Writer, blocks []Block, machines []*machine) error {
 	printed := ""
 	for _, b := range blocks {
 		if b.Kind == "text" {
@@ -186,6 +241,9 @@ func inside(out io.Writer) error {
 				return fmt.Errorf("line %d: %q was not printed; the output is\n%s", b.Line, left, printed)
 			}
 			continue
+		}
+		if !slices.ContainsFunc(machines, func(m *machine) bool { return slices.Contains(m.on, b.On) }) {
+			return fmt.Errorf("line %d: this guide has no machine %s", b.Line, b.On)
 		}
 		printed = ""
 		for _, m := range machines {
@@ -203,7 +261,6 @@ func inside(out io.Writer) error {
 			}
 		}
 	}
-	fmt.Fprintln(out, "the guide passed") //nolint:errcheck // output of a test
 	return nil
 }
 
@@ -258,8 +315,8 @@ func (m *machine) run(script string) (string, error) {
 
 // makeMachines creates machines with the addresses 10.0.0.1 and so on, in a network of their own. Each starts with the
 // files of this computer and keeps its changes in memory.
-func makeMachines(network string, on ...[]string) ([]*machine, error) {
-	base := filepath.Join("/mnt", network)
+func makeMachines(on [][]string) ([]*machine, error) {
+	const base = "/mnt/baton"
 	if err := os.MkdirAll(base, 0o755); err != nil {
 		return nil, err
 	}

@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// furnishValidator installs what the guide expects before its chapter about validators: on the three machines
+// furnishValidator installs what the guide for validators expects at its start: on the three machines
 // baton-validator with its files, on the fourth one the state of the validator, and on all a program that stands in for
 // a CometBFT node.
 func furnishValidator(guide string, machines []*machine) error {
