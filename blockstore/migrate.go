@@ -25,8 +25,8 @@ import (
 type migration struct {
 	// from and to are the range of keys that change, without to.
 	from, to []byte
-	// change writes the new form of one entry to b, and deletes the old one if the key changes. Of the range, it must
-	// not write keys above this one: they would be changed again.
+	// change writes the new form of one entry to b, and deletes the old one if the key changes. Within the range it may
+	// write this key or smaller keys. A greater key would be migrated a second time.
 	change func(b *pebble.Batch, key, value []byte) error
 }
 

@@ -42,7 +42,7 @@ func (s *Store) SignerRecord() (block.Height, block.Hash) {
 	return r.height, r.hash
 }
 
-// Base returns the lowest height from which on all blocks are stored, 0 if none was pruned. Genesis is always stored.
+// Base returns the first height of the gapless range of stored blocks, 0 if none was pruned. Genesis is always stored.
 func (s *Store) Base() block.Height { return s.summary.Load().base.blocks }
 
 // ReceiptBase returns the lowest height whose transactions [Store.Lookup] finds.

@@ -91,7 +91,7 @@ func (r *Reader) Empty() bool { return !r.state.hasGenesis }
 // Committed returns the newest commit.
 func (r *Reader) Committed() Commit { return r.state.commit }
 
-// Base returns the lowest height from which on all blocks are stored, 0 if none was pruned.
+// Base returns the first height of the gapless range of stored blocks, 0 if none was pruned.
 func (r *Reader) Base() block.Height { return r.state.base.blocks }
 
 // Checkpoints returns all readable checkpoints, oldest first.

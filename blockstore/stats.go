@@ -7,8 +7,7 @@ import (
 
 // Stats holds counters since Open, for metrics.
 type Stats struct {
-	// Batches is the number of written batches, Groups that of the groups with them, and Syncs that of the groups with
-	// an fdatasync.
+	// Batches counts the written batches, Groups the written groups, and Syncs the groups with an fdatasync.
 	Batches, Groups, Syncs uint64
 	// LogSyncs is the number of background syncs of Pebble's log.
 	LogSyncs uint64

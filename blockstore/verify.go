@@ -27,12 +27,12 @@ type Report struct {
 	Signed, Unsigned uint64
 	// Transactions is the number of transactions in committed blocks, from Base on.
 	Transactions uint64
-	// Base is the lowest height from which on all blocks are stored, 0 if none was pruned.
+	// Base is the first height of the gapless range of stored blocks, 0 if none was pruned.
 	Base block.Height
 	// Checkpoint is the newest checkpoint, nil if there is none. StateEntries is the number of its entries.
 	Checkpoint   *Checkpoint
 	StateEntries uint64
-	// StateNodes is the number of nodes of the newest checkpoint, StaleNodes that of the nodes that only older ones
+	// StateNodes counts the nodes of the newest checkpoint. StaleNodes counts the nodes that only older checkpoints
 	// have.
 	StateNodes, StaleNodes uint64
 	// Problems holds the first 100 problems. MoreProblems is set if there are more.

@@ -9,8 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// maxGroupBytes is the size from which on a group takes no further batch. It bounds the memory of a group and keeps its
-// log record below Pebble's threshold for large batches, unless a single batch is larger.
+// maxGroupBytes is the size at which a group takes no further batch. It bounds the memory of a group and keeps its log
+// record below Pebble's threshold for large batches, unless a single batch is larger.
 const maxGroupBytes = 8 << 20
 
 // write is the writer goroutine. It merges the queued batches into groups and writes each group with at most one

@@ -19,7 +19,7 @@ import (
 type BridgeOptions struct {
 	// Dir is the folder that [Program.Init] has written. No node of it may have run.
 	Dir string
-	// Bridge is the new bridge. Contract and Start follow from Deploy. A zero FeeAccount is that of the processor.
+	// Bridge is the new bridge. Contract and Start follow from Deploy. A zero FeeAccount means the processor's account.
 	Bridge chain.BridgeConfig
 	// Link is the way to the external chain, for the configs of the roles.
 	Link Bridge

@@ -30,9 +30,9 @@ type JoinResult struct {
 	Peer      string `json:"peer_addr"`
 }
 
-// Join writes the files of a node that joins an existing cluster: a config like that of Like's node with the new node
-// among the peers, a new node key, and copies of genesis, processor key and gossip keys. Encrypted keys stay encrypted.
-// Join returns an error for a folder that is not empty. After an error it removes what it wrote.
+// Join writes the files of a node that joins an existing cluster: a copy of Like's config with the new node among the
+// peers, a new node key, and copies of genesis, processor key and gossip keys. Encrypted keys stay encrypted. Join
+// returns an error for a folder that is not empty. After an error it removes what it wrote.
 func (p Program) Join(opts JoinOptions) (*JoinResult, error) {
 	like, err := p.Load(opts.Like)
 	if err != nil {

@@ -259,7 +259,7 @@ type Upgrade struct {
 // ObjectStore is the object_store section: a store with the S3 API. Missing values come from the standard AWS
 // environment.
 type ObjectStore struct {
-	// Endpoint is the URL of the store. The default scheme is https, and the default store that of Amazon.
+	// Endpoint is the URL of the store. The default scheme is https, and the default store is Amazon S3.
 	Endpoint string `json:"endpoint"`
 	// Region is the region of the bucket.
 	Region string `json:"region"`

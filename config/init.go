@@ -36,7 +36,7 @@ type InitOptions struct {
 	Nodes int
 	// ChainID is the chain id. The default is the name of the program and 8 random hex digits.
 	ChainID string
-	// ChainVersion is the code version that executes block 1. The default is that of the built-in ledger.
+	// ChainVersion is the code version that executes block 1. The default is the version of the built-in ledger.
 	ChainVersion string
 	// Hosts has one address or host name for each node. By default all nodes are on 127.0.0.1.
 	Hosts []string

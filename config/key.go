@@ -115,7 +115,7 @@ func decodeKeyFile(data []byte, typ string) (keyPair, error) {
 	return keyPair{public, private}, nil
 }
 
-// privateKeyBytes is the length of a private key of both types. That of an Ed25519 key is its seed.
+// privateKeyBytes is the length of a private key of both types. A private Ed25519 key is stored as its seed.
 const privateKeyBytes = 32
 
 func encodeKeyFile(typ string, public, private []byte) []byte {

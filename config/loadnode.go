@@ -101,7 +101,7 @@ func certificate(s *secrets, paths Paths) (*tls.Certificate, error) {
 // maxCertBytes bounds a certificate with its chain.
 const maxCertBytes = 1 << 20
 
-// CheckProcessorKey returns an error if n's processor key is not that of the genesis file. If data_dir has a chain, the
+// CheckProcessorKey returns an error if n's processor key does not match the genesis file. If data_dir has a chain, the
 // chain determines the key, and the node checks it.
 func (n *Node) CheckProcessorKey() error {
 	if got := PublicKey(n.ProcessorKey); !bytes.Equal(got, n.Genesis.Processor.PublicKey[:]) {

@@ -177,7 +177,7 @@ func (n *Node) selfStatus() wire.NodeReport {
 }
 
 // apiURL returns the URL of this node's API for other hosts, "" before the API listens. If it listens on all addresses,
-// the host is that of the peer link.
+// the URL has the host of the peer link.
 func (n *Node) apiURL() string {
 	host, port, err := net.SplitHostPort(n.APIAddr())
 	if err != nil {

@@ -4,9 +4,10 @@
 //
 // # Promise
 //
-// No two different blocks of one height are ever signed, and no acknowledged transaction is ever lost, whatever pauses,
-// clocks, crashes, disks and networks do (raftify/PROTOCOL.md, I1 to I18). The final answer to a transaction never
-// changes, on any node.
+// No two different blocks of one height are ever signed, and no acknowledged transaction is ever lost. This holds
+// through crashes, pauses, wrong clocks and broken networks, if a majority of the disks survives, the machines are
+// honest, and nobody restores old disks or runs a second cluster with the key (scripts/docs/SAFETY.md). The final
+// answer to a transaction never changes, on any node.
 //
 // # Structure
 //

@@ -21,7 +21,7 @@ type followLog struct {
 
 const followLogEvery = time.Second
 
-// synced records that the own chain is that of the leader of a term, up to ref.
+// synced records that the own chain equals the chain of the leader of a term, up to ref.
 func (s *followLog) synced(ref replication.Ref, term core.Term, now time.Time) {
 	s.last = ref
 	s.count++

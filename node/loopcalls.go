@@ -10,8 +10,8 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// This file has the methods of ownerLoop for other goroutines. Each has a function run in one step of the owner loop.
-// What that function checks still holds when the core acts on it (PROTOCOL R1, R8).
+// This file has the methods of ownerLoop for other goroutines. Each method runs a function in one step of the owner
+// loop. The conditions that the function checks still hold when the core acts (PROTOCOL R1, R8).
 
 var _ execution.Loop = (*ownerLoop)(nil)
 
@@ -99,8 +99,8 @@ func (l *ownerLoop) commitTerm(ctx context.Context, ref replication.Ref) (core.T
 	}
 }
 
-// readIndex returns the height that a linearizable read must include. The leader notes its commit, at least that of the
-// takeover, and then proves by a heartbeat round that it still leads (PROTOCOL R20).
+// readIndex returns the height that a linearizable read must include. The leader notes its commit, at least the height
+// of the takeover, and then proves by a heartbeat round that it still leads (PROTOCOL R20).
 func (l *ownerLoop) readIndex(ctx context.Context) (block.Height, error) {
 	var h block.Height
 	ok := false

@@ -30,7 +30,7 @@ func (n *Node) parseClientTx(raw *block.Tx) (*chain.Tx, error) {
 	return tx, err
 }
 
-// newTracker connects the tracker of transactions to the other parts. status is that of this run.
+// newTracker connects the tracker of transactions to the other parts. status belongs to this run.
 func (n *Node) newTracker(status core.Status) *submit.Tracker {
 	return submit.New(submit.Config{
 		ID: n.cfg.ID, Inc: status.Inc, Boot: status.Boot,

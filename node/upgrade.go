@@ -82,8 +82,8 @@ type upgradeWatch struct {
 	at   time.Time // when last became final
 }
 
-// next returns the events of the block after which st is the state. If the block is the first of a version, pause is
-// the time since the one before it, otherwise 0.
+// next returns the events of the block that led to the state st. If the block is the first of a version, pause is the
+// time since the previous block, otherwise 0.
 func (w *upgradeWatch) next(st *chain.State) (events []wire.UpgradeEvent, pause time.Duration) {
 	last, at, now := w.last, w.at, time.Now()
 	w.last, w.at = st, now

@@ -34,7 +34,7 @@ type Worker interface {
 const (
 	// workRetry is how long an application that failed waits for its next attempt.
 	workRetry = 3 * time.Second
-	// versionPoll is how often the node checks whether the work is that of the chain's version.
+	// versionPoll is how often the node checks whether the work belongs to the chain's version.
 	versionPoll = time.Second
 )
 

@@ -53,7 +53,7 @@ func SignTx(key ed25519.PrivateKey, payload []byte) *Tx {
 	return &Tx{Payload: payload, Signature: Signature(sign(key, txSignedBytes(payload)))}
 }
 
-// VerifyWallet reports whether Signature is that of an external wallet: the key of an Ethereum address has signed the
+// VerifyWallet reports whether Signature comes from an external wallet: the key of an Ethereum address has signed the
 // same bytes as a text (personal_sign).
 func (t *Tx) VerifyWallet(a ethsig.Address) bool {
 	by, ok := ethsig.Recover(ethsig.PersonalDigest(txSignedBytes(t.Payload)), t.Signature)

@@ -10,7 +10,7 @@ import (
 // the cache are part of a segment.
 //
 // Children's ids follow the bytes that the hash covers, as differences to id. A stored node has the ids of all
-// children. A new node has those of its stored children, and id is that of the node that it replaces.
+// children. A new node has the ids of its stored children, and id names the node that it replaces.
 type encodedNode struct {
 	bytes       []byte
 	id          NodeID // the children's ids are relative to it

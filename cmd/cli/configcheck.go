@@ -56,8 +56,8 @@ func newConfigCheckCmd(p *program) *cobra.Command {
 }
 
 // openNode loads a config with its files and validates all of them. If the node has no chain yet, the processor key
-// must be that of the genesis file, and the program needs the code for the chain's first version or other nodes that
-// have block 0.
+// must match the genesis file, and the program needs the code for the chain's first version or other nodes that have
+// block 0.
 func (p *program) openNode(file string) (*config.Node, error) {
 	n, err := p.Open(file)
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 // replaces it.
 type Commander interface{ Commands() []*cobra.Command }
 
-// program is what the commands know about the program that they belong to.
+// program describes the program that the commands belong to.
 type program struct {
 	config.Program             // its name
 	version        string      // set by the linker, or ""
@@ -94,9 +94,8 @@ func (p *program) givenGenesis(g *chain.Genesis, text string) (block.Hash, error
 	return given, err
 }
 
-// storedGenesis returns the hash of block 0 in a data folder, which must be that of the genesis file. A program that
-// cannot make the block compares what it can without the code, which is everything but the application's part of the
-// state.
+// storedGenesis returns the hash of block 0 in a data folder, which must match the genesis file. A program that cannot
+// make the block compares what it can without the code, which is everything but the application's part of the state.
 func (p *program) storedGenesis(r *blockstore.Reader, g *chain.Genesis) (block.Hash, error) {
 	if r.Empty() {
 		return block.Hash{}, errors.New("the folder has no chain")

@@ -67,10 +67,10 @@ type Backend interface {
 	StateEntry(ctx context.Context, key []byte, local, proof bool) (StateEntry, error)
 	// Events returns the events that the application emitted in a final block, nil if there are none.
 	Events(ctx context.Context, h block.Height) (*block.Events, error)
-	// Query returns the JSON with which the application answers a query, from a state like that of Account. An [*Error]
-	// names the reason of a refusal.
+	// Query returns the JSON with which the application answers a query. It chooses the state as Account does. An
+	// [*Error] names the reason of a refusal.
 	Query(ctx context.Context, path string, args url.Values, local bool) ([]byte, error)
-	// Bridges returns all bridges of the chain, from a state like that of Account.
+	// Bridges returns all bridges of the chain. It chooses the state as Account does.
 	Bridges(ctx context.Context, local bool) (wire.Bridges, error)
 	// Withdrawals returns open withdrawals of a bridge, and Withdrawal one of any state. An [*Error] names the reason
 	// of a refusal.
@@ -104,7 +104,7 @@ type Backend interface {
 
 // AdminBackend is the part of a node that the admin socket uses. All methods are called concurrently.
 type AdminBackend interface {
-	// Status is that of [Backend].
+	// Status is the same as [Backend.Status].
 	Status() Status
 	// LeaderTransfer transfers leadership to the voter to, or to the best voter if to is empty. It may be called on any
 	// node, and returns when another node leads. An [*Error] names the reason of a refusal.
@@ -114,11 +114,11 @@ type AdminBackend interface {
 	// is already in effect is no error. A leader transfers leadership before it leaves. An [*Error] names the reason of
 	// a refusal.
 	MemberChange(ctx context.Context, req wire.MemberRequest) error
-	// UpgradeStatus is that of [Backend].
+	// UpgradeStatus is the same as [Backend.UpgradeStatus].
 	UpgradeStatus(ctx context.Context) (wire.Upgrade, error)
-	// ProposeUpgrade proposes a code version, for which force has the chain wait only for a majority of the voters.
-	// CancelUpgrade removes the proposal. Both may be called on any node, and return when that is final. An [*Error]
-	// names the reason of a refusal.
+	// ProposeUpgrade proposes a code version. The chain switches when all voters have it, or with force when a majority
+	// has it. CancelUpgrade removes the proposal. Both may be called on any node, and return when that is final. An
+	// [*Error] names the reason of a refusal.
 	ProposeUpgrade(ctx context.Context, version string, force bool) error
 	CancelUpgrade(ctx context.Context) error
 	// RehearseUpgrade executes the newest blocks with another code version, and returns how the result differs. An

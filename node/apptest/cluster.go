@@ -32,8 +32,8 @@ import (
 // patience bounds every wait: the machine may be slow, and the race detector on.
 const patience = 2 * time.Minute
 
-// Cluster runs nodes with an application in this process, with folders and ports of their own. Nodes are counted from
-// 0. All its methods fail the test if something goes wrong that they do not return. It is for one goroutine.
+// Cluster runs nodes with an application in this process, with folders and ports of their own. The first node has the
+// index 0. The methods fail the test on each error that they do not return. It is for one goroutine.
 type Cluster struct {
 	t       testing.TB
 	app     chain.App

@@ -24,8 +24,8 @@
 // # Import
 //
 // The importer executes a file that starts at height 1 block by block. For a file with a state it verifies the state
-// against the root in the signed header, and executes the later blocks. Every block must be signed and must link to the
-// one before it.
+// against the root in the signed header, and executes the later blocks. Every block must be signed and must link to its
+// parent.
 //
 // An interrupted import continues when it is run again with the same chain. Until it is complete, nodes refuse the
 // folder ([blockstore.ErrImporting]). After that the folder has blocks and a state, but no vote (PROTOCOL.md R26). It

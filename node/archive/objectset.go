@@ -119,7 +119,7 @@ func (x *index) sort() {
 	}
 }
 
-// add adds an object to the index. It returns false if the name is not that of an archive.
+// add adds an object to the index. It returns false if the name is no archive's name.
 func (x *index) add(name string) bool {
 	m := namePattern.FindStringSubmatch(name)
 	if m == nil || (m[1] == "state") != (m[3] == "") {

@@ -107,7 +107,7 @@ func approved(w *chain.Withdrawal, sets *chain.BridgeSets) bool {
 	return sets.Approvals(w) >= sets.ApproverQuorum
 }
 
-// unpaid returns the withdrawals that the contract has not paid. One that it has paid is normal if it was approved
+// unpaid returns the withdrawals that the contract has not paid. A paid withdrawal is normal if it was approved
 // meanwhile, or by approvers that a rotation has replaced. Otherwise the chain has lost blocks and uses the number
 // again: unpaid returns [ErrDiverged]. That is judged on a state that includes everything before the question, because
 // this node may be behind.

@@ -15,7 +15,7 @@ import (
 // Audit compares the assets on the chain with what the contract of a bridge holds (PROTOCOL B1).
 type Audit struct {
 	Bridge string `json:"bridge"`
-	// Height is that of the chain, and Block that of the external chain.
+	// Height is the height of this chain, and Block the height of the external chain.
 	Height uint64 `json:"height"`
 	Block  uint64 `json:"block"`
 	// Executed is the newest event that the chain has executed, and Events the newest one of the contract.

@@ -62,7 +62,7 @@ func (l *listener) step(ctx context.Context, b *chain.Bridge, st *chain.State) (
 	return next, err
 }
 
-// sameHistory returns [ErrDiverged] if the contract's running hash of all events is not that of the chain, and
+// sameHistory returns [ErrDiverged] if the contract's running hash of all events differs from the chain's hash, and
 // [evm.ErrNotFinal] if the provider does not have the chain's newest event yet.
 func sameHistory(ctx context.Context, link *Link, b *chain.Bridge) error {
 	history, err := link.External.History(ctx, b.Events, b.At)

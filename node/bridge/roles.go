@@ -27,7 +27,7 @@ type Chain interface {
 	WaitHeight(ctx context.Context, h block.Height) (*chain.State, error)
 	// ConsistentState returns a state that includes everything that was final on any node before the call.
 	ConsistentState(ctx context.Context) (*chain.State, error)
-	// Withdrawals returns open withdrawals. Those that are ready have the signed call for the contract.
+	// Withdrawals returns open withdrawals. Ready withdrawals have the signed call for the contract.
 	Withdrawals(ctx context.Context, bridge string, q wire.WithdrawalQuery, local bool) (wire.Withdrawals, error)
 }
 
@@ -50,7 +50,7 @@ type External interface {
 
 // Link is the way to the contract of one bridge.
 type Link struct {
-	// Name is that of the bridge in the genesis file.
+	// Name is the name of the bridge in the genesis file.
 	Name     string
 	External External
 	// Poll is the time between two questions for new events.

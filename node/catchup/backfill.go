@@ -24,7 +24,7 @@ const (
 	blockCost = 8 << 10
 )
 
-// BackfillConfig is what a Backfill uses of the node.
+// BackfillConfig has the settings and dependencies of a Backfill.
 type BackfillConfig struct {
 	Store *blockstore.Store
 	// Lowest returns the lowest height that retention keeps, at least 1.

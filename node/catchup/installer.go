@@ -34,7 +34,7 @@ const (
 	commitTermTimeout = 5 * time.Second
 )
 
-// Deps is what an Installer uses of the node. The functions are called concurrently.
+// Deps has the settings and dependencies of an Installer. The functions are called concurrently.
 type Deps struct {
 	Store *blockstore.Store
 	// States finds and fetches states. *statesync.Client implements it.
@@ -52,7 +52,7 @@ type Deps struct {
 	// AwaitElected blocks until this node is elected, AwaitFollower until it neither leads nor campaigns. They return
 	// false if ctx ends first.
 	AwaitElected, AwaitFollower func(ctx context.Context) bool
-	// PauseFetch sets whether the replication protocol fetches no blocks, because a state is on its way.
+	// PauseFetch(true) stops the fetching of blocks while a state is transferred. PauseFetch(false) starts it again.
 	PauseFetch func(on bool)
 	// CommitTerm returns the term in a commit certificate of a block that this node has received, 0 for none.
 	CommitTerm func(ctx context.Context, ref replication.Ref) (core.Term, error)

@@ -13,7 +13,8 @@ import (
 
 // OldEvents fetches the events of the blocks that an installed snapshot has skipped, the newest first. This node has
 // not executed these blocks, and when all machines have been replaced one after another, nobody else has. The state has
-// the hash of the newest events, and each events have that of the ones before, so no member can invent or omit any.
+// the hash of the newest events, and the events of each block have the hash of the previous events. So no member can
+// invent or omit events.
 type OldEvents struct {
 	Store *blockstore.Store
 	// Newest returns the height and the hash of the newest events in the final state.

@@ -61,7 +61,7 @@ const (
 	EventConfigured = "configured"
 )
 
-// BridgeEvent is an event of a bridge's contract. Its JSON is that of the message "attest".
+// BridgeEvent is an event of a bridge's contract. Its JSON is the form that the message "attest" uses.
 type BridgeEvent struct {
 	// ID numbers the events of the contract without gaps. The first one is 1.
 	ID uint64

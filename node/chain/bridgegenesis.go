@@ -191,9 +191,9 @@ func (b *BridgeConfig) sets(processor PublicKey, listeners, approvers *SignerSet
 	return s
 }
 
-// BridgeSets returns the sets for the contract of a bridge. Of the bridge it needs only the fields Name, PayGas and
-// Assets, so that the contract can be deployed before its address is in the genesis file. It returns false if there is
-// no such bridge.
+// BridgeSets returns the sets for the contract of a bridge. It needs only the bridge's fields Name, PayGas and Assets,
+// so that the contract can be deployed before its address is in the genesis file. It returns false if there is no such
+// bridge.
 func (g *Genesis) BridgeSets(name string) (BridgeSets, bool) {
 	b := g.Bridge(name)
 	if b == nil {

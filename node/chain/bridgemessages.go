@@ -32,7 +32,7 @@ func bridgeTypes() []ownType {
 	}
 }
 
-// WithdrawMessage starts a withdrawal. The JSON of this and the following types is that of the message.
+// WithdrawMessage starts a withdrawal. This type and the following types encode to the JSON of their messages.
 type WithdrawMessage struct {
 	Bridge string         `json:"bridge"`
 	To     ethsig.Address `json:"to"`

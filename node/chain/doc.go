@@ -132,9 +132,9 @@
 //	{"type":"activate_upgrade","version":"2"}                   the first transaction of the first new block: [Migrator]
 //
 // If the chain has listeners or approvers, the quorum of one of the two sets has to confirm. The name of a version is
-// used once. A program needs the code of the chain's version, and that of the next one before the switch. All nodes
-// store the states around a switch, so they never execute older blocks again. A program without the first version
-// cannot make block 0: its node takes that block from others.
+// used once. A program needs the code of the chain's version, and before the switch also the code of the next version.
+// All nodes store the states around a switch, so they never execute older blocks again. A program without the first
+// version cannot make block 0: its node takes that block from others.
 //
 // # State
 //

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// maxEventBytes bounds the events of a transaction. The size of an event is that of its type and fields, and
+	// maxEventBytes bounds the events of a transaction. An event counts with the bytes of its type and fields, plus
 	// eventCost.
 	maxEventBytes = 64 << 10
 	eventCost     = 16

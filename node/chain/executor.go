@@ -15,7 +15,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/merkle"
 )
 
-// verifiedGeneration limits the number of remembered signatures: at most twice as many, about 100 bytes each.
+// verifiedGeneration limits the number of remembered signatures to twice this value. They take about 100 bytes each.
 const verifiedGeneration = 1 << 15
 
 // rememberedSenders is the number of accounts whose signatures take less time.

@@ -95,7 +95,7 @@ func (o *overlay) begin() {
 	}
 }
 
-// maxBlockEventBytes is the size of the events of a block from which on no transaction is added.
+// maxBlockEventBytes closes a block: once its events have this size, no transaction is added.
 const maxBlockEventBytes = 4 << 20
 
 // full reports whether the leader has to end the block, so that the others can execute and store it within a reasonable

@@ -90,7 +90,7 @@ func decodeUpgrade(typ string, f *Fields) (*UpgradeMessage, error) {
 // Proposal is a version that the chain may switch to.
 type Proposal struct {
 	Version string
-	// Height is that of the block with the proposal.
+	// Height is the height of the block with the proposal.
 	Height block.Height
 	// Confirmed are the listeners and approvers that have confirmed it, in the order of their transactions.
 	Confirmed []PublicKey

@@ -8,7 +8,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// ErrOtherChain is returned when a node serves another chain than that of [Options.Chain].
+// ErrOtherChain is returned when a node serves a chain other than [Options.Chain].
 var ErrOtherChain = errors.New("the node serves another chain")
 
 // Chain identifies the chain for which a transaction is signed.

@@ -69,7 +69,7 @@ type Options struct {
 	// StreamSilence is the time without data after which an event stream counts as broken. The default is 30 s, which
 	// is three heartbeats of a node.
 	StreamSilence time.Duration
-	// Rand returns a random number in [0, n) for the waits. It must be safe for concurrent use. The default is that of
+	// Rand returns a random number in [0, n) for the waits. It must be safe for concurrent use. The default uses
 	// math/rand/v2.
 	Rand func(n int64) int64
 }

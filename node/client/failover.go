@@ -135,7 +135,8 @@ func (r *call[T]) onResult(got result[T]) bool {
 }
 
 // finalError joins ErrEarlierAttempt to a rejection that depends on the state or on the node's program, if another node
-// may still have the transaction. What is malformed for one version of the application may be valid for the next.
+// may still have the transaction. A transaction that is malformed for one version of the application may be valid for
+// the next version.
 func (r *call[T]) finalError(err error) error {
 	depends := IsCode(err, wire.CodeRejected) || IsCode(err, wire.CodeBadNonce) || IsCode(err, wire.CodeMalformed)
 	if depends && (r.maybeProposed || r.busy > 0) {

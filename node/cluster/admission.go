@@ -72,7 +72,7 @@ func (p *PeerList) Start(cfg core.Configuration) error {
 	return p.apply()
 }
 
-// Update sets a new configuration and returns the one before. changed is false if cfg is not new.
+// Update sets a new configuration and returns the previous configuration. changed is false if cfg is not new.
 func (p *PeerList) Update(cfg core.Configuration) (old core.Configuration, changed bool) {
 	if cfg.Version == p.current.Version {
 		return cfg, false
@@ -196,8 +196,8 @@ func (p *PeerList) admission(cfg core.Configuration, req wire.MemberRequest) (pe
 	return a, nil
 }
 
-// peerAddrFromGossip returns the address of a node's peer link if it was set up by `baton init`: the port after that of
-// the gossip.
+// peerAddrFromGossip returns the address of a node's peer link if it was set up by `baton init`: the gossip port plus
+// one.
 func peerAddrFromGossip(addr string) (string, error) {
 	host, text, err := net.SplitHostPort(addr)
 	if err != nil || host == "" {

@@ -29,7 +29,7 @@ var errLowSpace = errors.New("little free space")
 // ErrNoSpace is the result of a check that found less free space than the reserve.
 var ErrNoSpace = errors.New("no free space in reserve")
 
-// HealthConfig is what a Health checks.
+// HealthConfig has the settings and dependencies of a Health.
 type HealthConfig struct {
 	// DataDir is the folder whose disk must accept writes.
 	DataDir string

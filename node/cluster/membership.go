@@ -26,7 +26,7 @@ type Election interface {
 	Transfer(ctx context.Context, to core.NodeID) error
 }
 
-// MembershipConfig is what a Membership needs.
+// MembershipConfig has the settings and dependencies of a Membership.
 type MembershipConfig struct {
 	ID       string // of this node
 	Election Election

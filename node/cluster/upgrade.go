@@ -30,7 +30,7 @@ const (
 	notReadyLogEvery = time.Minute
 )
 
-// UpgradeConfig is what an Upgrades uses of the node.
+// UpgradeConfig has the settings and dependencies of an Upgrades.
 type UpgradeConfig struct {
 	ID      string
 	Members func() core.Configuration
@@ -38,7 +38,7 @@ type UpgradeConfig struct {
 	Leading func() bool
 	// State returns the newest final state.
 	State func() *chain.State
-	// TryMigrate is that of the engine, for this node. Client asks the others.
+	// TryMigrate tries the migration on this node's engine. Client asks the other nodes to try it.
 	TryMigrate func(ctx context.Context, on replication.Ref, version string) (peerapi.Trial, error)
 	Client     MigrationTester
 	// Initiate has this leader switch the chain to the proposed version.

@@ -33,7 +33,7 @@ func upgradeStateOf(st *chain.State) upgradeState {
 	return s
 }
 
-// SharedStatus is Status for any number of callers. What it says of the chain is new, what it says of the voters is a
+// SharedStatus is Status for any number of callers. The data about the chain is current. The data about the voters is a
 // few seconds old at most.
 func (u *Upgrades) SharedStatus(ctx context.Context) (wire.Upgrade, error) {
 	s := &u.shared

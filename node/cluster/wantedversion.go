@@ -19,7 +19,7 @@ const (
 	wantedRetry = 5 * time.Second
 )
 
-// WantedVersionConfig is what a WantedVersion uses of the node.
+// WantedVersionConfig has the settings and dependencies of a WantedVersion.
 type WantedVersionConfig struct {
 	// Leading reports whether this node leads.
 	Leading func() bool

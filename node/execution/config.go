@@ -19,8 +19,8 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// Config is what an Engine is made of. Restore needs only the fields up to Logger. The functions are safe for
-// concurrent use.
+// Config has the settings and dependencies of an Engine. Restore needs only the fields up to Logger. The functions are
+// safe for concurrent use.
 type Config struct {
 	// ID is the name of this node, the proposer of the blocks that it builds.
 	ID string

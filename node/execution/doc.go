@@ -32,5 +32,5 @@
 // # Generations
 //
 // A snapshot install replaces the state that everything is built on. It starts a new generation of the state cache. All
-// work carries the generation that it began in, and ends without a result when that is over.
+// work carries the generation that it began in, and ends without a result when that generation has ended.
 package execution

@@ -254,8 +254,8 @@ func (e *Engine) Committed(h block.Height) []time.Time {
 	return at
 }
 
-// Finalize hands the blocks up to ref, which is committed, to the finalizer. term is that of the commit certificate.
-// blockAt returns the blocks of the own chain that are in memory. Owner loop.
+// Finalize hands the blocks up to ref, which is committed, to the finalizer. term is the term of the commit
+// certificate. blockAt returns the blocks of the own chain that are in memory. Owner loop.
 func (e *Engine) Finalize(ref replication.Ref, term core.Term, blockAt func(block.Height) (*block.Block, bool)) {
 	generation := e.states.currentGeneration()
 	var tasks []finalTask

@@ -15,6 +15,6 @@ func (e *Engine) Break(rules ...Fault) {
 	e.states.faults = e.cfg.faults
 }
 
-// CheckpointWaits reports whether a state waits because the one before it is still being written. Present only in
+// CheckpointWaits reports whether a state waits because the previous state is still being written. Present only in
 // builds with the tag `faults`.
 func (e *Engine) CheckpointWaits() bool { return len(e.checkpointer.todo) > 0 }

@@ -47,11 +47,13 @@ func (f *inflightBlocks) release(h block.Height, waiting int, now time.Time) []t
 }
 
 const (
-	// fewTxs is the most transactions in flight for which the next block waits for no more than as many.
+	// With up to fewTxs transactions in flight, the next block waits for the same number of transactions. With more, it
+	// waits for twice that number.
 	fewTxs = 8
-	// fewClients is the most clients that do not wait for each other.
+	// With up to fewClients clients, no block waits for the clients that were just answered.
 	fewClients = 3
-	// farAway is the round trip from which on a block costs little compared with the wait for the one before.
+	// If a round trip takes farAway or longer, the next block does not wait for more clients: waiting would cost more
+	// than an additional block.
 	farAway = 8 * time.Millisecond
 	// maxBuildDelay limits how long a block waits for the clients that were just answered.
 	maxBuildDelay = farAway / 4
@@ -62,8 +64,8 @@ const (
 // buildDelay returns how long the next block waits when the pool has ready transactions. 0: build it now.
 //
 // Each block costs an fsync, a signature and a round of messages on every node. So while blocks are in flight, the next
-// one waits until the pool has as many transactions as they have, and under load twice as many: blocks grow with the
-// load. A commit ends the wait.
+// block waits until the pool has as many transactions as are in flight, and under load twice that number: blocks grow
+// with the load. A commit ends the wait.
 //
 // Most clients send their next transaction when the last one was answered. If the nodes are near each other, one block
 // for all of them is faster than several that overtake each other. So the next block then waits for the commit, and

@@ -122,9 +122,9 @@ func restoreStates(cfg *Config) (*stateCache, *block.Block, error) {
 	return states, genesis, nil
 }
 
-// checkCode returns [chain.ErrNoCode] if this program has neither the code of the newest checkpoint's own block nor
-// that of the next one: then it is older than the chain (PROTOCOL U3), or it is newer and the node has a vote (PROTOCOL
-// U4).
+// checkCode returns [chain.ErrNoCode] if this program has neither the code of the newest checkpoint's own block nor the
+// code of the next block: then the program is older than the chain (PROTOCOL U3), or it is newer and the node has a
+// vote (PROTOCOL U4).
 func checkCode(cfg *Config, st *chain.State) error {
 	ex := cfg.Executor
 	if st.Height() == 0 || ex.HasCode(st.ChainVersion()) || cfg.MayObserve && ex.Observes(st) {
@@ -169,8 +169,8 @@ func restoreEvents(store *blockstore.Store, e *block.Events) error {
 }
 
 // restoreGenesis returns block 0, which it makes durable in an empty store, and the state after it. Where there is a
-// checkpoint it returns no state, since that of a genesis with many accounts takes long to build. For that, a folder
-// with a checkpoint records which content its block 0 was made of, and a large genesis is stored as the first
+// checkpoint it returns no state, since the state of a genesis with many accounts takes long to build. For that, a
+// folder with a checkpoint records which content its block 0 was made of, and a large genesis is stored as the first
 // checkpoint. It returns [ErrWrongChain] if the store has another block 0.
 func restoreGenesis(cfg *Config, opts []merkle.Option) (*block.Block, *chain.State, error) {
 	store, ex := cfg.Store, cfg.Executor
@@ -217,7 +217,8 @@ func restoreGenesis(cfg *Config, opts []merkle.Option) (*block.Block, *chain.Sta
 	return genesis, st, nil
 }
 
-// adoptGenesis returns the stored block 0, or that of the other nodes, and a state that stands for the one after it.
+// adoptGenesis returns the stored block 0, or else the other nodes' block 0, and a placeholder for the state after that
+// block.
 func adoptGenesis(cfg *Config) (*block.Block, *chain.State, error) {
 	var genesis *block.Block
 	var err error

@@ -140,8 +140,8 @@ func (e *Engine) proposeOwn(
 // TryMigrate runs the migration to a code version on the state after a recent block, as a trial. A node that observes
 // has no such state, and takes its newest one. It waits until the block is final here, or ctx ends. An error says why
 // this node is not ready for that version. A migration that does not end cannot keep the node from stopping, and there
-// is no other trial beside it. One that ends the process, such as an endless recursion, is not tried again by the next
-// process: otherwise all nodes would die again and again.
+// is no other trial beside it. A migration that ends the process, such as an endless recursion, is not tried again by
+// the next process: otherwise all nodes would die again and again.
 func (e *Engine) TryMigrate(ctx context.Context, on replication.Ref, version string) (peerapi.Trial, error) {
 	if !e.cfg.Executor.HasCode(version) {
 		return peerapi.Trial{}, fmt.Errorf("the program has %s", strings.Join(e.cfg.Executor.CodeVersions(), ", "))

@@ -193,8 +193,8 @@ func (p *Pool) Take(maxTxs, maxBytes int) []*chain.Tx {
 }
 
 // Resolve processes the results of taken transactions, one result each. Included and rejected transactions and those
-// with a low nonce are deleted, even if they were returned meanwhile. Transactions with a high nonce wait. Those that
-// did not fit the block are ready again and come first.
+// with a low nonce are deleted, even if they were returned meanwhile. Transactions with a high nonce wait. Transactions
+// that did not fit the block are ready again and come first.
 //
 // It returns the transactions that should stay but cannot: those above MaxPerAccountAhead, and those taken before a
 // [Pool.Clear].

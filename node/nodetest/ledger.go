@@ -15,7 +15,7 @@ const maxAccounts = 8
 type state struct {
 	next [maxAccounts]uint64
 	root block.Hash
-	// version is that of the next block. since is the last block of the version before, 0 if there is none.
+	// version is the version of the next block. since is the last block of the version before, 0 if there is none.
 	version uint8
 	since   block.Height
 }

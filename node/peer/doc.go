@@ -12,7 +12,7 @@
 // # Keys
 //
 // There is no certificate authority, and certificates do not expire. Each node makes a self-signed certificate for its
-// key when it starts. A server accepts the key of any configured peer, a client only that of the peer that it dials.
+// key when it starts. A server accepts the key of any configured peer, a client only the key of the peer that it dials.
 //
 // # Connections
 //

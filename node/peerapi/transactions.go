@@ -102,7 +102,7 @@ func decodeHeld(b []byte) (term core.Term, hashes []block.Hash, err error) {
 // Rejection is a leader's rejection of one copy of a transaction.
 type Rejection struct {
 	Hash block.Hash
-	// Number is that of the message that carried the copy, see [Stamp].
+	// Number identifies the message that carried the copy, see [Stamp].
 	Number uint64
 	Err    chain.TxError
 	// DecidedOn is the block on whose state the leader decided. The rejection counts once that block is final.
@@ -133,7 +133,8 @@ func decodeRejection(b []byte) (Rejection, error) {
 	return r, d.End()
 }
 
-// ReceiptAnswer is what a member knows of a transaction: its receipt, or that it is in no block from Base to Height.
+// ReceiptAnswer is a member's answer about a transaction: the receipt, or that the transaction is in no block from Base
+// to Height.
 type ReceiptAnswer struct {
 	Receipt wire.Receipt
 	Found   bool

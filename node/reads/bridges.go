@@ -151,7 +151,7 @@ func eachWithdrawal(st *chain.State, bridge string, after uint64, fn func(w *cha
 	}
 }
 
-// Withdrawals returns open withdrawals of a bridge. Those that are ready have their orders.
+// Withdrawals returns open withdrawals of a bridge. Ready withdrawals have their orders.
 func (r *Reader) Withdrawals(ctx context.Context, bridge string, q wire.WithdrawalQuery, local bool) (wire.Withdrawals,
 	error,
 ) {

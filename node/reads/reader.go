@@ -25,7 +25,7 @@ const (
 	indexRetry = 10 * time.Millisecond
 )
 
-// Config is what a Reader uses of the node. Its functions are called concurrently.
+// Config has the settings and dependencies of a Reader. Its functions are called concurrently.
 type Config struct {
 	Store    *blockstore.Store
 	Final    *execution.FinalChain

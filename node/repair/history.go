@@ -23,7 +23,7 @@ const (
 	remoteTimeout = 2 * time.Second
 )
 
-// HistoryConfig is what a History uses of the node, besides what its Repairer uses. Its functions are called
+// HistoryConfig has the settings and dependencies of a History, in addition to its Repairer's. Its functions are called
 // concurrently.
 type HistoryConfig struct {
 	// Height returns the height of this node's newest final block.
@@ -120,7 +120,8 @@ func (h *History) Events(ctx context.Context, height block.Height) (*block.Event
 	return nil, nil
 }
 
-// LookUp looks for a transaction in the final blocks of this node. One that is not found may be in a block below base.
+// LookUp looks for a transaction in the final blocks of this node. A transaction that is not found may be in a block
+// below base.
 func (h *History) LookUp(tx block.Hash) (rec api.Receipt, ok bool, base block.Height, err error) {
 	store := h.repairer.cfg.Store
 	base = store.ReceiptBase()

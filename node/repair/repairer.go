@@ -30,7 +30,7 @@ const (
 	maxWanted = 1 << 16
 )
 
-// Config is what a Repairer uses of the node. Its functions are called concurrently.
+// Config has the settings and dependencies of a Repairer. Its functions are called concurrently.
 type Config struct {
 	Store *blockstore.Store
 	// Key is the processor's key. A repaired block is signed again, which gives the same bytes (PROTOCOL R12). A

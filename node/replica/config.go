@@ -24,7 +24,7 @@ type Config struct {
 	Genesis *chain.Genesis
 	// Apps are the code versions that this node can execute. None stands for the built-in ledger.
 	Apps []chain.App
-	// Upstream are the URLs of the APIs of processors. One that works is enough.
+	// Upstream are the URLs of the APIs of processors. One working URL is enough.
 	Upstream []string
 	// Sync.Sources are the URLs of the processors' read-only listeners for states and blocks.
 	Sync      catchup.Config

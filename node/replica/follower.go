@@ -20,7 +20,7 @@ const (
 	// fetchRetry is the first pause after the next block could not be fetched. It doubles up to longestRetry. A new
 	// height ends it.
 	fetchRetry, longestRetry = 2 * time.Millisecond, time.Second
-	// baseAfter is the pause from which on the follower checks whether the processors still have the next block.
+	// baseAfter is the pause after which the follower checks whether the processors still have the next block.
 	baseAfter = 100 * time.Millisecond
 )
 
@@ -29,7 +29,8 @@ type follower struct {
 	chain *execution.Follower
 	// blocks returns verified final blocks, ascending: statesync.Client.Blocks.
 	blocks func(ctx context.Context, from, to block.Height) iter.Seq2[block.Final, error]
-	// base returns the lowest block that the processors have, and pruned is told when the next block is below.
+	// base returns the lowest block that the processors have, and pruned is called when the next block is below that
+	// height.
 	base   func(ctx context.Context) (block.Height, error)
 	pruned func(base block.Height, peer string)
 	// problem returns why this program cannot execute the next block, nil if it can.

@@ -25,7 +25,7 @@ const (
 	viewRetry = 100 * time.Millisecond
 )
 
-// view is what a processor knows of the cluster.
+// view is the state of the cluster as a processor reports it.
 type view struct {
 	wire.Cluster
 	at      time.Time    // when it arrived
@@ -152,7 +152,7 @@ func (u *upstream) receive(e wire.Event) {
 // view returns the newest view of the cluster. It is old if no processor answers.
 func (u *upstream) view() *view { return u.newest.Load() }
 
-// base returns the lowest height from which on a processor has all blocks.
+// base returns the first height of a processor's gapless range of blocks.
 func (u *upstream) base(ctx context.Context) (block.Height, error) {
 	s, err := u.reads.Status(ctx)
 	return s.Base, err

@@ -19,7 +19,7 @@ var (
 
 // PrunedError is the answer to a Fetch if the peer has pruned the first block of the request.
 type PrunedError struct {
-	// Base is the lowest height from which on the peer has all blocks.
+	// Base is the first height of the peer's gapless range of blocks.
 	Base block.Height
 }
 

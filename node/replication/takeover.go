@@ -108,7 +108,7 @@ func (c *Chain) Elected(now core.Instant, term core.Term, reports []core.Report)
 	for _, r := range reports {
 		rep, lost, err := decodePosition(r.Attachment)
 		if err != nil {
-			// Without this position the greatest one might not be that of a majority (I5).
+			// Without this position the chosen position might not be the greatest position of a majority (I5).
 			c.alarm("the vote of %s has no valid position: %v", r.From, err)
 			c.giveUp("a vote has no valid position")
 			return

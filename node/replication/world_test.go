@@ -465,7 +465,7 @@ func (n *testNode) answer(fail bool) {
 	n.drain()
 }
 
-// base returns the lowest height from which on the node has all blocks.
+// base returns the first height of the node's gapless range of blocks.
 func (n *testNode) base() block.Height {
 	for h := len(n.chain) - 1; h > 0; h-- {
 		if n.chain[h].blk == nil {

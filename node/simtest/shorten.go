@@ -3,7 +3,7 @@ package simtest
 import "slices"
 
 // Shorten returns a part of the faults of a failed run that still makes it fail. None of them can be left out alone.
-// fails runs a part; it may return false when the time for that is over.
+// fails runs a part; it may return false when its time limit has passed.
 func Shorten(ids []int, fails func(part []int) bool) []int {
 	for size := len(ids); size > 0; {
 		before := len(ids)

@@ -160,9 +160,9 @@ func (c *Client) UrgentBlock(ctx context.Context, h block.Height) (block.Final, 
 	return block.Final{}, err
 }
 
-// Blocks yields the final blocks of a range in ascending order. Each block is signed by the processor and links to the
-// one before. After an error the sequence ends, and the caller may continue with a new call. CTerm is 0 unless a member
-// of the same cluster reported it.
+// Blocks yields the final blocks of a range in ascending order. Each block is signed by the processor and links to its
+// parent. After an error the sequence ends, and the caller may continue with a new call. CTerm is 0 unless a member of
+// the same cluster reported it.
 func (c *Client) Blocks(ctx context.Context, from, to block.Height) iter.Seq2[block.Final, error] {
 	return c.blocks(ctx, nil, blockRequest{path: pathBlocks}, from, to)
 }

@@ -15,8 +15,8 @@ import (
 // Offer is a state that peers have. Its block is verified: the chain, the processor's signature, and the link to the
 // trusted block.
 type Offer struct {
-	// Final is the block whose state it is. CTerm is the greatest term that a member reported for its certificate, or
-	// 0. The terms of other peers are ignored.
+	// Final is the block of the offered state. CTerm is the greatest term that a member reported for its certificate,
+	// or 0. The terms of other peers are ignored.
 	Final block.Final
 	// TipHeight is the highest signed height that any peer reported.
 	TipHeight block.Height

@@ -19,8 +19,8 @@ type pending struct {
 	tx    *chain.Tx
 	since time.Duration // uptime at the submission
 
-	// term is the leadership that the newest copy was made for, and number that of the message that carries it. Zero
-	// means that a new copy is wanted, and that no rejection of an older one counts.
+	// The newest copy went to the leader of this term, in the message with this number. Zero: send a new copy, and
+	// ignore rejections of older copies.
 	term       core.Term
 	number     uint64
 	queued     bool          // in Tracker.queue

@@ -18,7 +18,7 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// Config is what a Tracker is made of. The functions are safe for concurrent use.
+// Config has the settings and dependencies of a Tracker. The functions are safe for concurrent use.
 type Config struct {
 	// ID is this node. Inc and Boot are its incarnation and the boot number of this run.
 	ID   string
@@ -69,7 +69,7 @@ type Chain struct {
 	State func() *chain.State
 	// HashAt returns the hash of the final block at h, blockstore.ErrPruned if it is not here any more.
 	HashAt func(h block.Height) (block.Hash, error)
-	// Lookup finds a transaction in the final blocks that are here. One that is not found may be below base.
+	// Lookup finds a transaction in the final blocks that are here. A transaction that is not found may be below base.
 	Lookup func(tx block.Hash) (r api.Receipt, found bool, base block.Height, err error)
 	// Receipt finds a transaction in all final blocks. The error is api.UnknownOutcome while the members that may know
 	// do not answer.

@@ -237,7 +237,7 @@ func (t *Writer) Stepped(now core.Instant, l core.Lease, commit replication.Ref)
 	t.add(Event{Kind: KindLease, Term: l.Term, Left: left})
 }
 
-// minLeaseGrowth is the growth from which on a longer lease is recorded. It exceeds the time between two reads of the
+// minLeaseGrowth is the smallest extension of a lease that is recorded. It exceeds the time between two reads of the
 // clocks.
 const minLeaseGrowth = 100 * time.Microsecond
 

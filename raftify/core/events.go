@@ -32,7 +32,7 @@ const (
 	EventFitness // this node's fitness to lead changed; Detail
 	// this folder is an old copy and is not used any more, durably; Detail has the reason
 	EventStale
-	// Cfg, with another register than the one before, was installed (on the leader) or adopted
+	// Cfg, with a changed register, was installed (on the leader) or adopted
 	EventRegister
 )
 

@@ -51,8 +51,8 @@ type Hook interface {
 	MayReconfigure() bool
 	// CaughtUp reports whether id, which may be a learner, has nearly everything that this leader has (R17).
 	CaughtUp(id NodeID) bool
-	// Outdated reports whether id, a member that answers, cannot take part in anything new. Its vote counts as that of
-	// a silent voter (R16).
+	// Outdated reports whether id, a member that answers, cannot take part in anything new. It counts as a silent voter
+	// (R16).
 	Outdated(id NodeID) bool
 	// AwaitsVoters reports whether the application stands still until other members have votes. Then they get them at
 	// once (R17).

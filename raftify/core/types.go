@@ -36,8 +36,8 @@ type Instant struct {
 	Mono, Boot, Real int64
 }
 
-// SinceMax returns the largest time that any of the clocks shows since earlier, never less than 0. Leaders use it: to
-// believe a lease older than it is does no harm (R21).
+// SinceMax returns the largest time that any of the clocks shows since earlier, never less than 0. Leaders use it for
+// their lease. If a clock jumps ahead, the lease ends too early, which is safe (R21).
 func (t Instant) SinceMax(earlier Instant) time.Duration {
 	return time.Duration(max(t.Mono-earlier.Mono, t.Boot-earlier.Boot, t.Real-earlier.Real, 0))
 }

@@ -15,7 +15,7 @@ var (
 	// ErrBlockSignature is returned when a block is not signed by the processor.
 	ErrBlockSignature = errors.New("the block's signature is not the processor's")
 	// ErrUnsigned is returned when a block has no signature. Only genesis (height 0) is unsigned: compare its hash with
-	// that of your own genesis file.
+	// the hash that your own genesis file gives.
 	ErrUnsigned = errors.New("the block is not signed")
 	// ErrBadBlock is returned when JSON cannot be a block: it has invalid hex or exceeds a limit.
 	ErrBadBlock = errors.New("not a block")

@@ -27,7 +27,7 @@ type Bridge struct {
 	// events up to it.
 	Events  uint64     `json:"events"`
 	History block.Hash `json:"history"`
-	// At is the external block of that event, or that of the contract's deployment.
+	// At is the external block of that event, or the block in which the contract was deployed.
 	At uint64 `json:"at"`
 	// Open is the number of open withdrawals.
 	Open      int              `json:"open"`

@@ -53,7 +53,7 @@ type NodeReport struct {
 	LeaseMs int64 `json:"lease_ms"`
 	Syncing bool  `json:"syncing"`
 	Ready   bool  `json:"ready"`
-	// Health is that of [Status].
+	// Health is the same as [Status.Health].
 	Health   string `json:"health"`
 	UptimeMs int64  `json:"uptime_ms"`
 	// API is the URL of the node's own API. It is empty until the API listens.

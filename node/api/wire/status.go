@@ -12,7 +12,7 @@ const (
 	StatePreCandidate State = "pre_candidate"
 	StateCandidate    State = "candidate"
 	StateLearner      State = "learner"
-	// StateReplica is that of a node that is no member.
+	// StateReplica is the state of a node that is no member.
 	StateReplica State = "replica"
 )
 
@@ -24,7 +24,7 @@ type Status struct {
 	Term   uint64       `json:"term"`
 	Leader string       `json:"leader"` // empty if none is known
 	Height block.Height `json:"height"`
-	// Base is the lowest height from which on the node has all blocks; 0 and 1 mean that it has all. After installing a
+	// Base is the first height of the node's gapless range of blocks; 0 and 1 mean that it has all. After installing a
 	// snapshot, a node fetches the older blocks in the background.
 	Base         block.Height `json:"base"`
 	TipHash      block.Hash   `json:"tip_hash"`
@@ -49,7 +49,7 @@ type Status struct {
 	// Syncing is true while the node fetches missing blocks or a state. Sync has the progress of a state transfer.
 	Syncing bool        `json:"syncing"`
 	Sync    *SyncStatus `json:"sync,omitempty"`
-	// PID is the process id of the worker and SupervisorPID that of its supervisor, or 0 without one.
+	// PID is the process id of the worker. SupervisorPID is the process id of its supervisor, or 0 without one.
 	PID           int `json:"pid"`
 	SupervisorPID int `json:"supervisor_pid"`
 	// Health is "ok" or the reason why this node should not lead. Such a node leads only if no other node can.

@@ -96,8 +96,8 @@ type Rehearsal struct {
 	// RejectedCount is the number of transactions that the version rejects, Rejected has the first of them.
 	RejectedCount int                  `json:"rejected_count"`
 	Rejected      []RehearsalRejection `json:"rejected"`
-	// Different is the number of entries of the state that differ, and Prefixes that of each part of the state.
-	// Differences has the first of them.
+	// Different is the number of entries of the state that differ. Prefixes has this number for each part of the state.
+	// Differences has the first of these entries.
 	Different   int                   `json:"different"`
 	Prefixes    map[string]int        `json:"prefixes"`
 	Differences []RehearsalDifference `json:"differences"`

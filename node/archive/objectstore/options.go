@@ -18,8 +18,8 @@ func IsURL(text string) bool { return strings.HasPrefix(text, scheme) }
 
 // Options name the object store and the credentials.
 type Options struct {
-	// Endpoint is the store's URL, such as https://s3.example.com:9000. The default scheme is https. The default
-	// endpoint is that of Amazon for the region.
+	// Endpoint is the store's URL, such as https://s3.example.com:9000. The default scheme is https. The default is
+	// Amazon's endpoint for the region.
 	Endpoint string
 	// Region is the region of the bucket. The default is us-east-1.
 	Region string

@@ -175,8 +175,8 @@ func (c *Client) refresh(ctx context.Context) error {
 	})
 }
 
-// tend sends transactions again that need it: the oldest one, which all others wait for, and that of the task. It
-// returns the hash of the latter, and false if there is none.
+// tend sends transactions again that need it: the oldest transaction, which all others wait for, and the task's
+// transaction. It returns the hash of the task's transaction, and false if there is none.
 func (c *Client) tend(ctx context.Context, t task) (ethwire.Hash, bool, error) {
 	o := &c.outbox
 	o.mu.Lock()

@@ -145,7 +145,7 @@ func decodeAnswer(text []byte, status int, id uint64, result any) error {
 	return nil
 }
 
-// refusal returns a [RefusedError] if the error is that of an executed call.
+// refusal returns a [RefusedError] if the error comes from an executed call.
 func refusal(e *rpcError) error {
 	var returned ethwire.Data
 	if json.Unmarshal(e.Data, &returned) == nil {

@@ -75,9 +75,9 @@ func (c *Client) Version(ctx context.Context) (version uint64, err error) {
 	return version, err
 }
 
-// Check returns an error if the contract is not that of the bridge: if it has wrong code, or other sets than the baton
-// chain. While a rotation is on its way, the contract may have a later version of the sets than b. Then the sets are
-// not compared.
+// Check returns an error if the contract does not belong to the bridge: if it has wrong code, or other sets than the
+// baton chain. While a rotation is on its way, the contract may have a later version of the sets than b. Then the sets
+// are not compared.
 func (c *Client) Check(ctx context.Context, b *chain.Bridge, sets chain.BridgeSets) error {
 	return c.try(ctx, func(p *provider) error {
 		var code ethwire.Data

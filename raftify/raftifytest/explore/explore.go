@@ -400,7 +400,7 @@ func (s *search) grow() {
 	}
 }
 
-// hashOf determines the place in the table. Equality is that of the states.
+// hashOf determines the place in the table. Two entries are equal if their states are equal.
 func hashOf(st *state) uint64 {
 	h := uint64(st.time) + 0x9e3779b97f4a7c15
 	for _, x := range st.at {

@@ -1,7 +1,7 @@
 // Package golden compares encoded messages and files with recorded ones. Only tests use it.
 //
-// Nodes of neighbouring releases work together while a cluster is upgraded, and each release opens the folders of the
-// ones before. So the recorded bytes stay as they are (PROTOCOL U11).
+// Nodes of neighbouring releases work together while a cluster is upgraded, and each release opens the folders of
+// earlier releases. So the recorded bytes stay as they are (PROTOCOL U11).
 package golden
 
 import (

@@ -71,7 +71,7 @@ func start(ctx context.Context, o options) (err error) {
 	return nil
 }
 
-// chain stores blocks without executing them, and a checkpoint at the last one. The state of the checkpoint is that of
+// chain stores blocks without executing them, and a checkpoint at the last one. The checkpoint has the state of
 // genesis.
 func (w *testChain) chain(ctx context.Context, blocks int) error {
 	tip, st, err := w.genesis()

@@ -43,8 +43,8 @@ type Options struct {
 	Level int
 	// Env is added to the environment of each node.
 	Env []string
-	// Versions are the names under which the nodes have the application, the newest first. The last one is that of the
-	// genesis file.
+	// Versions are the names under which the nodes have the application, the newest first. The genesis file has the
+	// last name.
 	Versions []string
 }
 

@@ -121,7 +121,8 @@ func (w *Watcher) Status(i int) client.Status {
 	return w.status[i]
 }
 
-// History returns the samples of each node. A sample that differs from the one before only in its height is left out.
+// History returns the samples of each node. A sample that differs from the previous sample only in its height is left
+// out.
 func (w *Watcher) History() [][]Sample {
 	w.mu.Lock()
 	defer w.mu.Unlock()
