@@ -12,8 +12,8 @@
 //
 // # One write path
 //
-//	Enqueue ──> queue ──> writer: merges queued batches into a group ──┬──> journal: write, fdatasync ─────┬──> publishes the new
-//	                                                                   └──> Pebble's log, not synced ──────┘    summary, calls done
+//	Enqueue ──> queue ──> writer: merges queued ──┬──> journal: write, fdatasync ──┬──> publishes the new
+//	                      batches into a group    └──> Pebble's log, not synced ───┘    summary, calls done
 //
 // While one group waits for its fdatasync, the next one gathers in the queue. A group in which every batch has NoSync
 // is written without an fdatasync. The next synced group makes it durable too.
@@ -26,21 +26,31 @@
 //
 // A key is one letter followed by a big-endian number or a hash:
 //
-//	b height     -> block hash || encoded block (package block)   h height   -> block hash
-//	i block hash -> height                                        t tx hash  -> height || u32 index, committed only
-//	s height     -> signature                                     c height   -> u64 cterm of its commit certificate
-//	n u64 id     -> state node (package merkle)                   k u64 seq  -> checkpoint, encoded like mcheckpoint
+//	b height     -> block hash || encoded block (package block)
+//	h height     -> block hash
+//	i block hash -> height
+//	t tx hash    -> height || u32 index, committed only
+//	s height     -> signature
+//	c height     -> u64 cterm of its commit certificate
+//	n u64 id     -> state node (package merkle)
+//	k u64 seq    -> checkpoint, encoded like mcheckpoint
 //	p position   -> hash || u64 id range || u64 node || u8 top only: a subtree of an unfinished snapshot
 //	o u64 seq || u32 chunk -> ids of the nodes that checkpoint seq retired, ascending, as differences, uvarints
-//	e height     -> events of the block (package block), if any    mevents   -> first height from which on events are complete
-//	x height     -> hashes of a pruned block's transactions       mbase      -> first height with blocks || with receipts
-//	mformat      -> u64 format                                    melection  -> opaque
-//	mcommit      -> height || hash || cterm || from               mnacked    -> u64 term
-//	msigner      -> height || hash                                mcheckpoint-> height || u64 seq || block hash ||
-//	                                                                            state root || u64 root node || u64 next node
-//	mmigration -> the first key that a running migration has not changed yet (migrate.go)
-//	mimport      -> u8 [ImportState]                              mdamage    -> u8 1: stored state is damaged
-//	mfolder      -> 16 random bytes, made with the folder         mgenesis   -> SHA-256 of the genesis source || block hash
+//	e height     -> events of the block (package block), if any
+//	x height     -> hashes of a pruned block's transactions
+//	mevents      -> first height of the gapless range of events
+//	mbase        -> first height with blocks || with receipts
+//	mformat      -> u64 format
+//	melection    -> opaque
+//	mcommit      -> height || hash || cterm || from
+//	mnacked      -> u64 term
+//	msigner      -> height || hash
+//	mcheckpoint  -> height || u64 seq || block hash || state root || u64 root node || u64 next node
+//	mmigration   -> the first key that a running migration has not changed yet (migrate.go)
+//	mimport      -> u8 [ImportState]
+//	mdamage      -> u8 1: stored state is damaged
+//	mfolder      -> 16 random bytes, made with the folder
+//	mgenesis     -> SHA-256 of the genesis source || block hash
 //	mposition    -> u64 seq || u64 first unsynced seq || position || u8 1 and promised position, or zeros ||
 //	                8 bytes of the SHA-256 of all before
 //

@@ -120,13 +120,11 @@ func (k formats) check(f folderFormat) error {
 	case f.to > k.newest:
 		return fmt.Errorf(
 			"data folder has format %s, this program knows %s: install the newer program, or empty the folder and "+
-				"the node comes back "+
-				"as a newcomer", f, known)
+				"the node comes back as a newcomer", f, known)
 	case f.from < k.oldest():
 		return fmt.Errorf(
 			"data folder has format %s, this program knows %s: run a program between the two first, or empty the "+
-				"folder and the node "+
-				"comes back as a newcomer", f, known)
+				"folder and the node comes back as a newcomer", f, known)
 	}
 	return nil
 }

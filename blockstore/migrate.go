@@ -12,11 +12,12 @@ import (
 
 // How to change the format of the data folder:
 //
-//  1. Prefer records that say themselves what layout they have, and read both layouts: then there is nothing to migrate. Entries of the
-//     application's state belong to the chain and are never migrated.
-//  2. Otherwise raise formatVersion, and add a migration from the old number to knownFormats. Recovery (recovery.go) runs before the
-//     migration, so the records that it reads must be readable in both formats.
-//  3. Run `make fixture`. It adds a folder of the new format to node/apptest/testdata. Never delete an old one: the tests open all.
+//  1. Prefer records that say themselves what layout they have, and read both layouts: then there is nothing to
+//     migrate. Entries of the application's state belong to the chain and are never migrated.
+//  2. Otherwise raise formatVersion, and add a migration from the old number to knownFormats. Recovery
+//     (recovery.go) runs before the migration, so the records that it reads must be readable in both formats.
+//  3. Run `make fixture`. It adds a folder of the new format to node/apptest/testdata. Never delete an old one: the
+//     tests open all.
 //
 // A migration rewrites a range of keys, in writes of bounded size that also store how far it is. So it goes on after a
 // crash. The file `format` keeps older programs away from the first write on. There is no way back.

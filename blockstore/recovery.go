@@ -17,9 +17,11 @@ import (
 //	newest journal record damaged in both mirrors          it was never acknowledged: use the one before
 //	newest journal record damaged in one mirror            log a warning, use the other copy
 //	log ends before the journal, journal has the groups    write the groups back and flush them
-//	log ends before the journal, a group has no copy       keep the promises, [Store.MissingTail] names the missing blocks
+//	log ends before the journal, a group has no copy       keep the promises, [Store.MissingTail] names the missing
+//	                                                       blocks
 //	the same, but the log had synced these groups          [*CorruptionError]
-//	log continues after the journal                        a crash between the two writes, or unsynced groups: keep them
+//	log continues after the journal                        a crash between the two writes, or unsynced groups: keep
+//	                                                       them
 //	log continues too far after the journal                [*CorruptionError]: the journal is an old copy
 //	hard state differs at the same group                   [*CorruptionError]: Pebble lost data from its middle
 //	no readable record, a short file, another folder       [*CorruptionError]

@@ -31,7 +31,7 @@ const (
 // SnapshotWriter writes a state that was fetched from other nodes. The chain and the stored states stay as they are
 // until the state is complete; then a [SnapshotInstall] uses it.
 //
-//	NewSnapshotWriter ──> Subtree: Want, Add or Link, Commit (several at a time) ──> Finish ──> Batch.Install, or Close
+//	NewSnapshotWriter ──> Subtree: Want, Add or Link, Commit (concurrent) ──> Finish ──> Batch.Install, or Close
 //
 // Each subtree is written by one goroutine, from its top down to its leaves, into an id range of its own. A committed
 // subtree is recorded and soon durable. A crash loses the others. The next SnapshotWriter continues with the recorded

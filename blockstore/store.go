@@ -191,8 +191,8 @@ func (s *Store) open() error {
 }
 
 // newFolderHint is part of each error about a folder that lost acknowledged data.
-const newFolderHint = "this folder has lost data that this node acknowledged: empty it, and the node rejoins as a new one " +
-	"and fetches everything from the others"
+const newFolderHint = "this folder has lost data that this node acknowledged: empty it, " +
+	"and the node rejoins as a new one and fetches everything from the others"
 
 // openBoth opens Pebble and the journal, and migrates the folder if its format is older.
 func openBoth(popts *pebble.Options, o *Options) (*pebble.DB, *journal, error) {

@@ -178,8 +178,10 @@ func TestAddBridgeRefuses(t *testing.T) {
 }
 
 func TestBridgeConfig(t *testing.T) {
-	const good = `{"id":"r1","roles":["approver"],"upstream":["http://10.0.0.1:7002"],"sync":{"mode":"block","sources":["http://10.0.0.1:7003"]},` +
-		`"keys":{"approver":"keys/a.json"},"bridges":[{"name":"eth","rpc":["https://user:secret@rpc.example/v1?key=secret"]}]}`
+	const good = `{"id":"r1","roles":["approver"],"upstream":["http://10.0.0.1:7002"],"sync":{"mode":"block",` +
+		`"sources":["http://10.0.0.1:7003"]},` +
+		`"keys":{"approver":"keys/a.json"},"bridges":[{"name":"eth",` +
+		`"rpc":["https://user:secret@rpc.example/v1?key=secret"]}]}`
 	c, err := baton.Parse([]byte(good), "/etc/baton", nil)
 	if err != nil || !c.Replica() || c.Bridges[0].Finality != "finalized" || c.Bridges[0].Poll != defaultPoll {
 		t.Fatalf("%+v %v", c, err)

@@ -6,7 +6,8 @@ import (
 )
 
 func TestReplicaConfig(t *testing.T) {
-	const good = `{"id":"r1","roles":["api"],"upstream":["http://10.0.0.1:7002"],"sync":{"sources":["http://10.0.0.1:7003"]}}`
+	const good = `{"id":"r1","roles":["api"],"upstream":["http://10.0.0.1:7002"],` +
+		`"sync":{"sources":["http://10.0.0.1:7003"]}}`
 	c, err := baton.Parse([]byte(good), "/etc/baton", nil)
 	if err != nil || !c.Replica() {
 		t.Fatalf("%+v %v", c, err)

@@ -39,10 +39,9 @@ func divideFiles(limit uint64, cfg *Config) (openFiles, error) {
 	f.peers = min(cfg.Peer.MaxConns, max(all/8, f.strange+2*max(len(cfg.Peer.Peers), cfg.Raftify.MaxNodes)))
 	f.clients = min(cfg.API.MaxConns, all-f.store-f.peers-f.readers-min(otherFiles, all/4))
 	if f.clients < min(leastClients, cfg.API.MaxConns) {
-		return f,
-			fmt.Errorf(
-				"the process may open %d files, too few for a node: allow at least 1024 (ulimit -n, or LimitNOFILE= "+
-					"in its unit)", limit)
+		return f, fmt.Errorf(
+			"the process may open %d files, too few for a node: allow at least 1024 (ulimit -n, or LimitNOFILE= "+
+				"in its unit)", limit)
 	}
 	return f, nil
 }

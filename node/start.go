@@ -107,13 +107,12 @@ func (n *Node) askGenesis() (*block.Block, error) {
 		select {
 		case <-time.After(askGenesisEvery):
 		case <-ctx.Done():
-			return nil,
-				fmt.Errorf(
-					"%w: this program has %s, and the chain begins with %s, so this node needs block 0 of another "+
-						"one, and none has "+
-						"answered for %v: start the others first, and add this node with `member add`", chain.ErrNoCode,
-					strings.Join(n.ex.CodeVersions(), ", "),
-					n.cfg.Genesis.ChainVersion, askGenesisFor)
+			return nil, fmt.Errorf(
+				"%w: this program has %s, and the chain begins with %s, so this node needs block 0 of another "+
+					"one, and none has "+
+					"answered for %v: start the others first, and add this node with `member add`", chain.ErrNoCode,
+				strings.Join(n.ex.CodeVersions(), ", "),
+				n.cfg.Genesis.ChainVersion, askGenesisFor)
 		}
 	}
 }

@@ -51,7 +51,8 @@ func (n noted) Decode(typ string, fields *chain.Fields) (any, error) {
 func (c *testCluster) selfTransfer(user int, nonce uint64, note, white int) *block.Tx {
 	self := pub(c.users[user])
 	return block.SignTx(c.users[user], fmt.Appendf(nil,
-		`{"chain_id":"test","public_key":"%s","nonce":%d,"messages":[{"type":"transfer","to":"%[1]s","asset":"native","amount":"1","note":"%[3]s"}]%[4]s}`,
+		`{"chain_id":"test","public_key":"%s","nonce":%d,"messages":[{"type":"transfer","to":"%[1]s",`+
+			`"asset":"native","amount":"1","note":"%[3]s"}]%[4]s}`,
 		self, nonce, strings.Repeat("x", note), strings.Repeat(" ", white)))
 }
 
@@ -165,7 +166,8 @@ func TestTransactionsNameTheGenesisBlock(t *testing.T) {
 		forged := &block.Tx{Signature: block.Signature{0: 1}}
 		for i := 0; forged.Payload == nil || !forged.Verify(none[:]); i++ {
 			forged = &block.Tx{Signature: forged.Signature, Payload: fmt.Appendf(nil,
-				`{"chain_id":"test","public_key":"%s","nonce":%d,"messages":[{"type":"transfer","to":"%s","asset":"native","amount":"1"}]}`, none, i, to)}
+				`{"chain_id":"test","public_key":"%s","nonce":%d,"messages":[{"type":"transfer","to":"%s",`+
+					`"asset":"native","amount":"1"}]}`, none, i, to)}
 		}
 		if status, e := c.post(0, forged); status != 401 || !strings.Contains(e.Message, "anybody") {
 			t.Errorf("from the key of zeros: %d %+v", status, e)

@@ -38,9 +38,8 @@ func (n *Node) ProposeUpgrade(ctx context.Context, version string, force bool) e
 // there.
 func (n *Node) RehearseUpgrade(ctx context.Context, req wire.RehearsalRequest) (wire.Rehearsal, error) {
 	if n.Leading() && !req.Force {
-		return wire.Rehearsal{},
-			api.Rejected(
-				"this node leads, and a rehearsal would slow all clients down: ask another node, or add --force")
+		return wire.Rehearsal{}, api.Rejected(
+			"this node leads, and a rehearsal would slow all clients down: ask another node, or add --force")
 	}
 	out, err := n.engine.Rehearse(ctx, req.Version, req.Blocks)
 	if err != nil {
@@ -52,11 +51,9 @@ func (n *Node) RehearseUpgrade(ctx context.Context, req wire.RehearsalRequest) (
 // CancelUpgrade removes the open proposal, and returns when that is final.
 func (n *Node) CancelUpgrade(ctx context.Context) error {
 	if p := n.finals.State().Proposal(); p != nil && p.Version == n.wanted.Get() {
-		return api.Rejected(
-			fmt.Sprintf(
-				"the setting upgrade.to has version %s, so the leader would propose it again: change the setting on "+
-					"all nodes, "+
-					"reload them, and then cancel", p.Version))
+		return api.Rejected(fmt.Sprintf(
+			"the setting upgrade.to has version %s, so the leader would propose it again: change the setting on "+
+				"all nodes, reload them, and then cancel", p.Version))
 	}
 	return n.submitUpgrade(ctx, chain.UpgradeMessage{Type: chain.CancelUpgrade})
 }

@@ -167,5 +167,5 @@ func printReport(cmd *cobra.Command, dir string, r *blockstore.Report, asJSON, e
 }
 
 // repairHint tells the operator what to do with a damaged folder.
-const repairHint = "start the node: it fetches the damaged data from other nodes, or logs why it cannot; if it does not start, " +
-	"empty the folder, and it joins as a new node"
+const repairHint = "start the node: it fetches the damaged data from other nodes, " +
+	"or logs why it cannot; if it does not start, empty the folder, and it joins as a new node"

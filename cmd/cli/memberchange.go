@@ -81,10 +81,9 @@ func (c *memberChange) await(ctx context.Context) (wire.Members, error) {
 		select {
 		case <-again.C:
 		case <-limit.C:
-			return members,
-				fmt.Errorf(
-					"%s is no voter after %v; the cluster continues to try. Check that the node runs, and its log",
-					c.req.ID, c.wait)
+			return members, fmt.Errorf(
+				"%s is no voter after %v; the cluster continues to try. Check that the node runs, and its log",
+				c.req.ID, c.wait)
 		case <-ctx.Done():
 			return members, ctx.Err()
 		}

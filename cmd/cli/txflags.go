@@ -43,7 +43,8 @@ func (f *txFlags) add(cmd *cobra.Command, p *program) {
 	addJSON(cmd, &f.asJSON)
 }
 
-const txLong = "The transaction is executed at most once. After a lost connection or a change of the leader, the same signed\n" +
+const txLong = "The transaction is executed at most once. After a lost connection or a change of the " +
+	"leader, the same signed\n" +
 	"transaction is sent to the next node until it is final. The receipt names its block."
 
 // send signs a transaction with message, sends it until it is final and prints the receipt.

@@ -197,7 +197,8 @@ func (s *statusAnswer) print(to io.Writer) error {
 	}
 	if s.Leader == "" {
 		b.WriteString(
-			"no machine leads, so nothing is signed: less than a majority is running, or they cannot reach each other\n")
+			"no machine leads, so nothing is signed: less than a majority is running, " +
+				"or they cannot reach each other\n")
 	}
 	for _, c := range s.Chains {
 		state := "last signed " + c.Last

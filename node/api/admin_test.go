@@ -101,7 +101,8 @@ func TestAdmin(t *testing.T) {
 		Force: true,
 	}
 	if a := admin(t, dir, "POST", "/members",
-		`{"op":"add","id":"node4","key":"00","addr":"10.0.0.4:7000","peer_addr":"10.0.0.4:7001","force":true}`); a.status != 200 {
+		`{"op":"add","id":"node4","key":"00","addr":"10.0.0.4:7000",`+
+			`"peer_addr":"10.0.0.4:7001","force":true}`); a.status != 200 {
 		t.Errorf("add: %d %s", a.status, a.body)
 	}
 	want := []wire.MemberRequest{{Op: "remove", ID: "node3"}, {Op: "remove", ID: b.Status().ID}, whole}

@@ -19,7 +19,8 @@ func TestBridges(t *testing.T) {
 	b.withdrawals[1].Order = &wire.Order{To: "0x01", Data: []byte{0xab}}
 	url := serve(t, b, nil)
 	for path, want := range map[string]string{
-		"/v1/bridges": `{"height":4,"version":0,"bridges":[{"name":"eth","chain_id":0,"contract":"","version":0,"events":7,` +
+		"/v1/bridges": `{"height":4,"version":0,"bridges":[{"name":"eth","chain_id":0,"contract":"",` +
+			`"version":0,"events":7,` +
 			`"history":"` + (block.Hash{}).String() +
 			`","at":0,"open":0,"assets":null,"listeners":null,"approvers":null}]}`,
 		"/v1/bridges/eth/withdrawals/2": `{"id":2,"state":"ready","tx":"01` + (block.Hash{}).String()[2:] +

@@ -132,7 +132,8 @@ func TestGiveWayIsAnswered(t *testing.T) {
 	tx := requestOf(t, block.SignTx(userKey, []byte("{}")))
 	waiting := fmt.Sprintf("POST /v1/transactions HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s", len(tx),
 		tx)
-	const sending = "POST /v1/transactions HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: 100\r\n\r\n"
+	const sending = "POST /v1/transactions HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\n" +
+		"Content-Length: 100\r\n\r\n"
 	for _, c := range []struct {
 		request, begins string
 		status          int

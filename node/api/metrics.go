@@ -20,7 +20,8 @@ func newMetrics(s *Server) *metrics {
 		registry: prometheus.NewRegistry(),
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "baton_api_requests_total",
-			Help: "Requests answered, by path, method and status; status 0: the connection was closed before an answer.",
+			Help: "Requests answered, by path, method and status; status 0: " +
+				"the connection was closed before an answer.",
 		}, []string{"path", "method", "status"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "baton_api_request_seconds",

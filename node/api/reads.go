@@ -263,11 +263,10 @@ func (s *Server) getState(w http.ResponseWriter, r *http.Request) error {
 	text := r.PathValue("key")
 	key, err := hex.DecodeString(text)
 	if err != nil || len(key) == 0 || len(key) > merkle.MaxKeyBytes {
-		return Malformed(
-			fmt.Sprintf(
-				"key: must be the state key's bytes in hex, 1 to %d bytes; an account's is 612f (\"a/\") and its "+
-					"public key",
-				merkle.MaxKeyBytes))
+		return Malformed(fmt.Sprintf(
+			"key: must be the state key's bytes in hex, 1 to %d bytes; an account's is 612f (\"a/\") and its "+
+				"public key",
+			merkle.MaxKeyBytes))
 	}
 	local, proof, err := readOptions(r)
 	if err != nil {

@@ -8,8 +8,8 @@
 //	file    = "baton/archive/1\n" frame...
 //	frame   = u8 kind, u32 number from 0 on, u32 length, u32 compressed length, zstd data,
 //	          first 8 bytes of the SHA-256 of all of that
-//	kinds   1 header   u16 length || chain id || genesis hash || u64 first height || u64 last height || u8 1 with state ||
-//	                   encoded block 0 (package block)
+//	kinds   1 header   u16 length || chain id || genesis hash || u64 first height || u64 last height || u8 1 with
+//	                   state || encoded block 0 (package block)
 //	        2 blocks   (u32 length || encoded block (package block) || signature)...
 //	        3 state    (u32 length || node (package merkle), in pre-order)...
 //	        4 end      u64 number of blocks || u64 number of state nodes

@@ -88,11 +88,10 @@ func newPlan(src Source, r Range) (p plan, err error) {
 	case p.head.From < base && r.From > 0:
 		return p, fmt.Errorf("block %d: the first stored block is %d: %w", r.From, base, blockstore.ErrPruned)
 	case p.head.From < base:
-		return p,
-			fmt.Errorf(
-				"blocks below %d are pruned, and the later ones cannot be executed without them; export with the "+
-					"state (--state): %w",
-				base, blockstore.ErrPruned)
+		return p, fmt.Errorf(
+			"blocks below %d are pruned, and the later ones cannot be executed without them; export with the "+
+				"state (--state): %w",
+			base, blockstore.ErrPruned)
 	}
 	if p.head.To < p.head.From {
 		return p, fmt.Errorf("%w: from %d to %d", ErrNothing, p.head.From, p.head.To)

@@ -286,11 +286,11 @@ func (im *Importer) readSnapshot(ctx context.Context, a *Reader, e Entry) error 
 	if _, err := part.Commit(); err != nil {
 		return err
 	}
-	jump, err := t.Finish(block.Final{Block: e.Block, Signature: e.Signature})
+	snapshot, err := t.Finish(block.Final{Block: e.Block, Signature: e.Signature})
 	if err != nil {
 		return err
 	}
-	return im.install(jump)
+	return im.install(snapshot)
 }
 
 // readState reads the nodes of the state.

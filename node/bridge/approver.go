@@ -86,7 +86,8 @@ func (a *approver) sameHistories(ctx context.Context, st *chain.State) error {
 		at := slices.IndexFunc(a.links, func(l Link) bool { return l.Name == b.Name })
 		if at < 0 {
 			return fmt.Errorf(
-				"there is no way to the external chain of bridge %s, and an approver compares the events of all bridges", b.Name)
+				"there is no way to the external chain of bridge %s, "+
+					"and an approver compares the events of all bridges", b.Name)
 		}
 		if err := sameHistory(ctx, &a.links[at], b); err != nil {
 			return fmt.Errorf("bridge %s: %w", b.Name, err)

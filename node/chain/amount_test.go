@@ -86,7 +86,8 @@ func TestParseAmount(t *testing.T) {
 		"": false, "-1": false, "+1": false, " 1": false, "1 ": false, "01": false, "00": false, "1e3": false,
 		"1.0":   false,
 		"1_000": false, "0x1": false, "٣": false, "9" + largest: false,
-		"1000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000": false,
+		"1000000000000000000000000000000000000000000000000000000000000000" +
+			"000000000000000000000000000000000000000": false,
 	} {
 		a, err := ParseAmount(text)
 		if (err == nil) != good || (good && a.String() != text) {

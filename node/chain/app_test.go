@@ -171,7 +171,8 @@ func TestRefusedAppWritesAreUndone(t *testing.T) {
 		ws[0].messages(1, 0, `{"type":"add"}`),
 	)
 	bad := mustParse(t, e, ws[1].messages(0, 0,
-		`{"type":"put","key":"x","value":"2"},{"type":"put","key":"z","value":"3"},{"type":"add"},{"type":"pay"},{"type":"fail"}`))
+		`{"type":"put","key":"x","value":"2"},{"type":"put","key":"z","value":"3"},{"type":"add"},`+
+			`{"type":"pay"},{"type":"fail"}`))
 	_, want, _ := mustBuild(t, e, s, good...)
 	_, got, results := mustBuild(t, e, s, good[0], bad[0], good[1])
 	if results[1].Outcome != OutcomeRejected {

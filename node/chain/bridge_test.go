@@ -214,10 +214,12 @@ func TestBridgeDecoding(t *testing.T) {
 		`{"type":"attest","bridge":"eth","events":[{"id":1,"at":1,"kind":"done","withdrawal":1}]}`,
 		`{"type":"attest","bridge":"eth","events":[{"id":1,"at":1,"kind":"done","withdrawal":1,"paid":true,"more":1}]}`,
 		`{"type":"attest","bridge":"eth","events":[{"id":1,"at":1,"kind":"x"}]}`,
-		`{"type":"attest","bridge":"eth","events":[{"id":1,"at":1,"kind":"done","withdrawal":1,"paid":true},{"id":3,"at":1,"kind":"done","withdrawal":1,"paid":true}]}`,
+		`{"type":"attest","bridge":"eth","events":[{"id":1,"at":1,"kind":"done","withdrawal":1,"paid":true},{"id":3,` +
+			`"at":1,"kind":"done","withdrawal":1,"paid":true}]}`,
 		`{"type":"approve","bridge":"eth","withdrawals":[]}`,
 		`{"type":"approve","bridge":"eth","withdrawals":[{"id":1,"signature":"00"}]}`,
-		`{"type":"withdraw","bridge":"eth","to":"0xAa00000000000000000000000000000000000000","asset":"ETH","amount":"0"}`,
+		`{"type":"withdraw","bridge":"eth","to":"0xAa00000000000000000000000000000000000000",` +
+			`"asset":"ETH","amount":"0"}`,
 		`{"type":"withdraw","bridge":"eth","to":"00","asset":"ETH","amount":"1"}`,
 		`{"type":"rotate","version":2}`,
 	} {

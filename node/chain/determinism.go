@@ -100,7 +100,8 @@ func (e *NondeterminismError) Error() string {
 		what = e.Key
 	}
 	return fmt.Sprintf(
-		"the application is not deterministic: in two executions of transaction %s (block %d, index %d) %s is %s and %s",
+		"the application is not deterministic: in two executions of transaction %s (block %d, "+
+			"index %d) %s is %s and %s",
 		e.Tx, e.Height, e.Index, what, e.First, e.Second)
 }
 

@@ -43,7 +43,8 @@
 //
 //	wanted                                     use
 //	state, in byte order                       [Context] Get, Set, Delete, Range
-//	assets                                     [Context] Balance, Transfer, Mint, Burn; [Purse] for an escrow or a treasury
+//	assets                                     [Context] Balance, Transfer, Mint, Burn; [Purse] for an escrow or a
+//	                                           treasury
 //	what happened, for clients                 [Context] Emit: receipts, and GET /v1/events?type=…&account=…
 //	settings in the genesis file               [Genesis.AppFields] with [ReadFields]
 //	GET /v1/app/… on every node                [Querier]
@@ -80,14 +81,21 @@
 // An App has no message of these types. The section "Versions" has those that change the code. A chain whose genesis
 // file has bridges (PROTOCOL B1 to B12) also has:
 //
-//	{"type":"withdraw","bridge":"eth","to":"0x<40 hex>","asset":"ETH","amount":"5"}     pay from the sender's account to an external address
-//	{"type":"attest","bridge":"eth","events":[                                          a listener has seen these events of the contract
-//	    {"id":1,"at":900,"kind":"configured","version":1,"sets":"<64 hex>"},            ids have no gap; at is the external block
+//	Pay from the sender's account to an external address:
+//	{"type":"withdraw","bridge":"eth","to":"0x<40 hex>","asset":"ETH","amount":"5"}
+//
+//	A listener has seen these events of the contract. The ids have no gap, and "at" is the external block:
+//	{"type":"attest","bridge":"eth","events":[
+//	    {"id":1,"at":900,"kind":"configured","version":1,"sets":"<64 hex>"},
 //	    {"id":2,"at":901,"kind":"deposit","account":"<64 hex>","token":"0x…","amount":"5"},
 //	    {"id":3,"at":905,"kind":"done","withdrawal":7,"paid":true}]}
-//	{"type":"approve","bridge":"eth","withdrawals":[{"id":7,"signature":"<128 hex>"}]}  an approver has signed [State.WithdrawalDigest]
+//
+//	An approver has signed [State.WithdrawalDigest]:
+//	{"type":"approve","bridge":"eth","withdrawals":[{"id":7,"signature":"<128 hex>"}]}
+//
+//	A vote for new keys, with [State.RotateDigest]:
 //	{"type":"rotate","version":2,"processor":"<64 hex>","listeners":{…},"approvers":{…},
-//	 "signatures":[{"bridge":"eth","signature":"<128 hex>"}]}                           a vote for new keys, with [State.RotateDigest]
+//	 "signatures":[{"bridge":"eth","signature":"<128 hex>"}]}
 //
 // Attest and approve have 1 to 256 elements. Attest, approve and rotate are alone in their transaction. A message that
 // changes nothing is rejected.
@@ -125,11 +133,13 @@
 // App (PROTOCOL U1), and without that App there is [ErrNoCode]. These messages, each alone in its transaction, change
 // the version:
 //
-//	{"type":"propose_upgrade","version":"2"}                    the processor proposes a version; "force":true is optional
+//	{"type":"propose_upgrade","version":"2"}                    the processor proposes a version; "force":true is
+//	                                                            optional
 //	{"type":"cancel_upgrade"}                                   the processor withdraws it
-//	{"type":"confirm_upgrade","version":"2","proposed_at":812}  a listener or approver agrees to the proposal in block 812
+//	{"type":"confirm_upgrade","version":"2","proposed_at":812}  a listener or approver agrees to the proposal
 //	{"type":"initiate_upgrade","version":"2"}                   the last transaction of the last old block
-//	{"type":"activate_upgrade","version":"2"}                   the first transaction of the first new block: [Migrator]
+//	{"type":"activate_upgrade","version":"2"}                   the first transaction of the first new block:
+//	                                                            [Migrator]
 //
 // If the chain has listeners or approvers, the quorum of one of the two sets has to confirm. The name of a version is
 // used once. A program needs the code of the chain's version, and before the switch also the code of the next version.
@@ -151,32 +161,39 @@
 //	                    u8 1 (layout version) || u64 nonce || u16 number of holdings ||
 //	                    for each, sorted by asset: short asset || short amount without leading zeros, above zero
 //	"s/" || asset       short amount: the issued total of the asset. An asset without an entry is unknown.
-//	"e/"                only if there were events: u8 1 (layout version) || u64 height of the newest block with events ||
-//	                    their hash, 32 bytes
+//	"e/"                only if there were events: u8 1 (layout version) || u64 height of the newest block with
+//	                    events || their hash, 32 bytes
 //	"c/tx_accesses"     only if the genesis file has it: u64
 //	"c/upgrade"         only while a version is proposed: u8 1, or 2 if it is forced || short version || u64 height ||
 //	                    u16 number of confirmations || their public keys, 32 bytes each
 //	"c/switch"          only in the state after the last block of a version: that version
 //	"c/was/" || version u64 height of the last block of an earlier version
-//	"c/app"             only if the genesis file has the section "app": its JSON without white space, with sorted fields
+//	"c/app"             only if the genesis file has the section "app": its JSON without white space, with sorted
+//	                    fields
 //	"x/" || name || 0 || key    the value that the App of this name stored under key
 //
 // A chain with bridges also has these. All begin with u8 1 (layout version), except for the first. An address has 20
 // bytes.
 //
 //	"c/bridges"             the section "bridges" of the genesis file: its JSON without white space
-//	"c/bridge_processor"    the account of the processor's bridge key, 32 bytes || u64 version of the keys of all bridges
-//	"c/rotate/" || account || u8 n    vote n of this account for new keys: u32 length || keys || a signature for each bridge, 64 bytes each
-//	                        keys: processor, 32 bytes || u32 length || listeners || u32 length || approvers, both as in "c/listeners"
-//	"b/" || name            u64 newest executed event || u64 its external block || the contract's hash of all events, 32 bytes ||
-//	                        u64 next withdrawal || u64 version of the contract's keys
-//	"b/" || name || "/e/" || u64 event        a pending event: each content that has votes, with the addresses of its listeners:
+//	"c/bridge_processor"    the account of the processor's bridge key, 32 bytes || u64 version of the keys of all
+//	                        bridges
+//	"c/rotate/" || account || u8 n    vote n of this account for new keys: u32 length || keys || a signature for each
+//	                                  bridge, 64 bytes each
+//	                        keys: processor, 32 bytes || u32 length || listeners || u32 length || approvers, both as
+//	                        in "c/listeners"
+//	"b/" || name            u64 newest executed event || u64 its external block || the contract's hash of all events,
+//	                        32 bytes || u64 next withdrawal || u64 version of the contract's keys
+//	"b/" || name || "/e/" || u64 event        a pending event: each content that has votes, with the addresses of its
+//	                                          listeners:
 //	                        u64 external block || u8 kind || the fields || u16 number of votes || addresses
-//	                        kind 1: account, 32 bytes || token, address || amount, 32 bytes; 2: u64 withdrawal || u8 paid;
-//	                        3: u64 version || hash of the sets, 32 bytes
-//	"b/" || name || "/w/" || u64 withdrawal   an open withdrawal: account, 32 bytes || receiver, address || transaction, 32 bytes ||
-//	                        u64 height || short asset || short amount || for each approval, sorted: address || signature, 64 bytes
-//	"b/" || name || "/c/" || u64 version      keys that the contract does not have yet, as a vote, with one signature of each voter
+//	                        kind 1: account, 32 bytes || token, address || amount, 32 bytes; 2: u64 withdrawal || u8
+//	                        paid; 3: u64 version || hash of the sets, 32 bytes
+//	"b/" || name || "/w/" || u64 withdrawal   an open withdrawal: account, 32 bytes || receiver, address ||
+//	                        transaction, 32 bytes || u64 height || short asset || short amount || for each approval,
+//	                        sorted: address || signature, 64 bytes
+//	"b/" || name || "/c/" || u64 version      keys that the contract does not have yet, as a vote, with one signature
+//	                                          of each voter
 //
 // These entries contain the whole genesis file, so the state root of block 0, and with it the genesis hash, covers the
 // file's content (but not the order of its keys or the case of its hex digits). Mint and Burn change the total under

@@ -14,7 +14,8 @@ import (
 // fields. A field with omitzero or omitempty may be absent, and then has its zero value. The types are
 //
 //	string, bool, uint8, uint16, uint32, uint64, uint    as in JSON
-//	PublicKey, Amount                                    as [Fields.PublicKey] and [Fields.Amount]; an optional Amount may be 0
+//	PublicKey, Amount                                    as [Fields.PublicKey] and [Fields.Amount]; an optional Amount
+//	                                                     may be 0
 //	types with UnmarshalText, such as block.Hash         a string
 //	structs and slices of these types
 //

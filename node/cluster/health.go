@@ -166,8 +166,7 @@ func (h *Health) logSpace(full bool) {
 			"the disk of data_dir has less free space than the reserve. This node campaigns last, and as the leader " +
 				"it answers new " +
 				"transactions with 507 no_space; reads go on. Free space on that disk, enlarge it, or lower " +
-				"limits.free_bytes, of which " +
-				"a quarter is the reserve")
+				"limits.free_bytes, of which a quarter is the reserve")
 }
 
 // report passes a change of the fitness to the election.

@@ -90,10 +90,9 @@ func (m *Marker) read() (*core.Shown, error) {
 		return nil, fmt.Errorf("%s: %w", m.path, driver.ErrNewerFormat)
 	}
 	if err = errors.Join(hexErr, err); err != nil {
-		return nil,
-			fmt.Errorf(
-				"%s is damaged; delete it, and only the other nodes notice whether the data folder is an old copy: %w",
-				m.path, err)
+		return nil, fmt.Errorf(
+			"%s is damaged; delete it, and only the other nodes notice whether the data folder is an old copy: %w",
+			m.path, err)
 	}
 	return &s.Shown, nil
 }

@@ -90,11 +90,9 @@ func (m *Membership) changeAsLeader(ctx context.Context, req wire.MemberRequest)
 	case wire.MemberRemove, wire.MemberLeave:
 		_, isMember := m.cfg.Election.Status().Cfg.Member(id)
 		if req.Op == wire.MemberRemove && isMember && !req.Force && m.cfg.LacksBlocks() {
-			return api.Rejected(
-				fmt.Sprintf(
-					"the leader %s still fetches old blocks, and %s may be the only one that has them: try again "+
-						"later, "+
-						"or use --force if they may be lost", m.cfg.ID, req.ID))
+			return api.Rejected(fmt.Sprintf(
+				"the leader %s still fetches old blocks, and %s may be the only one that has them: try again "+
+					"later, or use --force if they may be lost", m.cfg.ID, req.ID))
 		}
 		// The election checks again when the change has its turn: other members may be gone by then (PROTOCOL R14).
 		check := func(cfg core.Configuration) error { return checkRemovable(cfg, req) }
@@ -150,11 +148,9 @@ func (m *Membership) checkAddable(cfg core.Configuration, req wire.MemberRequest
 		// A member that is connected may only be slow to answer the election.
 		if p.ID == req.ID && !p.PublicKey.Equal(a.Key) &&
 			(m.alive(req.ID) || slices.Contains(m.cfg.Client.Connected(), req.ID)) {
-			return a,
-				api.Rejected(
-					fmt.Sprintf(
-						"%s is a member that answers, with key %x: remove it first, or use --force if it is to "+
-							"be locked out at once", req.ID, []byte(p.PublicKey)))
+			return a, api.Rejected(fmt.Sprintf(
+				"%s is a member that answers, with key %x: remove it first, or use --force if it is to "+
+					"be locked out at once", req.ID, []byte(p.PublicKey)))
 		}
 	}
 	return a, nil
@@ -180,10 +176,9 @@ func checkRemovable(cfg core.Configuration, req wire.MemberRequest) error {
 		if string(left) == req.ID {
 			left = voters[1]
 		}
-		return api.Rejected(
-			fmt.Sprintf(
-				"only %s would be left to vote, and all would be lost with its disk: use --force if that is meant",
-				left))
+		return api.Rejected(fmt.Sprintf(
+			"only %s would be left to vote, and all would be lost with its disk: use --force if that is meant",
+			left))
 	}
 	return nil
 }

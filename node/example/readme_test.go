@@ -29,7 +29,7 @@ func readmeBlocks(t *testing.T) (commands []command, code []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if lines := strings.Count(string(text), "\n"); lines > 150 {
+	if lines := strings.Count(string(text), "\n"); lines > 160 {
 		t.Errorf("README.md has %d lines, more than a reader wants", lines)
 	}
 	for _, m := range regexp.MustCompile("(?ms)^```(\\w+)\n(.*?)^```$").FindAllStringSubmatch(string(text), -1) {

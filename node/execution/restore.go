@@ -147,8 +147,7 @@ func wrongProgram(ex *chain.Executor, st *chain.State, h block.Height, version s
 	}
 	return fmt.Errorf(
 		"%w: block %d has version %s, this program has only %s: install one that has %s too, or empty the folder, "+
-			"and the node comes "+
-			"back as a newcomer when the chain has switched", chain.ErrNoCode, h, version,
+			"and the node comes back as a newcomer when the chain has switched", chain.ErrNoCode, h, version,
 		strings.Join(ex.CodeVersions(), ", "), version)
 }
 

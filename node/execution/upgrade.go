@@ -148,10 +148,9 @@ func (e *Engine) TryMigrate(ctx context.Context, on replication.Ref, version str
 	}
 	id := trialHash(version)
 	if e.suspects.find(id) != "" {
-		return peerapi.Trial{},
-			errors.New(
-				"the program ended in an earlier trial of the migration: install a corrected one, or restart the " +
-					"service to try again")
+		return peerapi.Trial{}, errors.New(
+			"the program ended in an earlier trial of the migration: install a corrected one, or restart the " +
+				"service to try again")
 	}
 	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
 	defer cancel()
@@ -215,9 +214,8 @@ func (e *Engine) tryMigrate(ctx context.Context, on replication.Ref, version str
 		e.unstable = version // sooner or later all nodes would get the same result by chance
 	}
 	if e.unstable == version {
-		return peerapi.Trial{},
-			errors.New(
-				"the migration is not deterministic, its results differ on one state: install a corrected program")
+		return peerapi.Trial{}, errors.New(
+			"the migration is not deterministic, its results differ on one state: install a corrected program")
 	}
 	return peerapi.Trial{On: on, Root: root}, nil
 }

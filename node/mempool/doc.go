@@ -4,7 +4,8 @@
 // # Use
 //
 //	p := mempool.New(mempool.DefaultLimits())
-//	err := p.Add(tx, now)                        // from any goroutine; ErrFull, ErrDuplicate, ErrTooManyAhead, ErrChainLimit
+//	err := p.Add(tx, now)                        // from any goroutine; ErrFull, ErrDuplicate, ErrTooManyAhead,
+//	                                             // ErrChainLimit
 //
 //	<-p.Ready()                                  // the goroutine that builds blocks
 //	txs := p.Take(maxTxs, maxBytes)

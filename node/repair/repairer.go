@@ -342,8 +342,7 @@ func (r *Repairer) ClientError(err error) error {
 	case errors.Is(err, ErrHistoryUnavailable):
 		return unavailable(
 			"this needs an old part of the chain that is not on this node yet, and the nodes that have it do not " +
-				"answer: " +
-				"try again, or ask another node")
+				"answer: try again, or ask another node")
 	}
 	return err
 }

@@ -33,7 +33,8 @@ var update = flag.Bool("update", false, "rewrite the transcripts in testdata")
 //	fsync 2               makes all queued writes durable
 //	exec 2 [ok|bad]       reports one result of an execution
 //	answer 2 | fail 2     ends a fetch
-//	switch after 3        higher blocks have version 2; "outdate 2": the program of node 2 has no code for it, "update 2": it has
+//	switch after 3        higher blocks have version 2; "outdate 2": the program of node 2 has no code for it, "update
+//	                      2": it has
 //	damage 2 | repair 2   the executor computes wrong state roots, or correct ones again
 //	crash 2 | restart 2   a crash loses the writes that are not durable
 //	lose 2 3              the block at height 3 becomes unreadable

@@ -150,7 +150,8 @@ func (k EventKind) String() string {
 		EventCommitted: "committed", EventAppended: "appended", EventCut: "cut", EventSynced: "synced",
 		EventTakeover: "takeover", EventNacked: "nacked", EventAlarm: "alarm", EventTip: "tip",
 		EventRepaired:          "repaired",
-		EventSnapshotInstalled: "jumped", EventVoterChainSkipped: "left_out", EventPruned: "pruned",
+		EventSnapshotInstalled: "snapshot_installed",
+		EventVoterChainSkipped: "left_out", EventPruned: "pruned",
 	}
 	if k > 0 && int(k) < len(names) {
 		return names[k]

@@ -27,9 +27,9 @@
 //
 //	GET /sync/v1/state/{hash}?root=HASH&pos=NIBBLES&from=NIBBLES
 //	    (u32 length || node (package merkle))..., in pre-order
-//	    The subtree whose top node has this hash, from a position on, about 1 MiB. If nodes are left, the header Baton-Next has the
-//	    position to continue from. root and pos locate the top node, because nodes are not stored by hash. The answer never changes,
-//	    so that caches may keep it.
+//	    The subtree whose top node has this hash, from a position on, about 1 MiB. If nodes are left, the header
+//	    Baton-Next has the position to continue from. root and pos locate the top node, because nodes are not stored
+//	    by hash. The answer never changes, so that caches may keep it.
 //
 //	POST /sync/v1/nodes?root=HASH, with up to 2048 positions, one a line
 //	    The nodes at these positions, in the same order, as many as fit. For clients that have most of the state.
@@ -39,17 +39,18 @@
 //	GET /sync/v1/headers?from=HEIGHT&to=HEIGHT
 //	    (u32 length || header)..., as many as fit. For checking a trusted block.
 //	GET /sync/v1/events?below=HEIGHT
-//	    u64 height || encoded events: the newest events of the application below a height. Not verified here: the state and the next
-//	    events have their hash.
+//	    u64 height || encoded events: the newest events of the application below a height. Not verified here: the
+//	    state and the next events have their hash.
 //	GET /sync/v1/repair?from=HEIGHT&to=HEIGHT
-//	    The same as blocks, only on the peer port, and without the limits of the server. For a member whose work waits for a block.
+//	    The same as blocks, only on the peer port, and without the limits of the server. For a member whose work waits
+//	    for a block.
 //
 // A position is the path from the root to a node, one hex digit for each nibble. 404 means that the server does not
 // have the data or has pruned it, 503 that it is overloaded, and 500 that its copy is damaged.
 //
 // # Transfer
 //
-//	Newest ──> Offer ──> Transfer: stack of subtrees ──> workers, several a peer ──> SubtreeWriter (package blockstore)
+//	Newest ──> Offer ──> Transfer: stack of subtrees ──> workers, several a peer ──> blockstore.SubtreeWriter
 //	                        ^  split into children            │
 //	                        └─────────────────────────────────┘
 //
@@ -79,7 +80,8 @@
 //
 //	wrong hash, signature or chain, malformed or too long data   the peer is not used for 10 minutes
 //	connection failed, 500, timeout                              the peer is not used for 250 ms, doubled up to 15 s
-//	404                                                          other peers are used; if none has the data, a newer state
+//	404                                                          other peers are used; if none has the data, a newer
+//	                                                             state
 //	                                                             is fetched ([ErrGone])
 //	two signed blocks of one height                              [ErrForked]: nothing is accepted
 //	no progress for ClientConfig.Patience                        [ErrNoPeer]

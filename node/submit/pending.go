@@ -84,9 +84,8 @@ func (t *Tracker) start(raw *block.Tx) (*pending, error) {
 		return p, nil
 	}
 	if t.cfg.RequireGenesis && !tx.NamesGenesis() {
-		return nil,
-			api.Malformed(
-				`the payload has no "genesis", the hash of block 0, which this node requires (api.require_genesis)`)
+		return nil, api.Malformed(
+			`the payload has no "genesis", the hash of block 0, which this node requires (api.require_genesis)`)
 	}
 	known, err := t.add(p)
 	if err != nil || known != p {

@@ -203,8 +203,7 @@ func (b *bootstrap) unpromised(c *Core, h Header, cfg Configuration) error {
 			Kind: EventAlarm, Peer: h.From, Seq: h.Boot,
 			Detail: "this data folder is older than the cluster that counts it " +
 				"as a voter: restored from a backup? This node takes no part until the folder is emptied; then it " +
-				"joins " +
-				"as a new one",
+				"joins as a new one",
 		})
 	}
 	return dropped("configuration of a cluster that this node did not promise to join")

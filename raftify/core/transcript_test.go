@@ -28,7 +28,8 @@ var update = flag.Bool("update", false, "rewrite the transcripts in testdata")
 //	backup 3, restore 3  copies the folder; restores the copy from the next restart on
 //	rand 2 100ms         sets the random delay of node 2
 //	tick 40ms [1 2]      lets time pass in steps of 10ms, and ticks the nodes; delivers nothing
-//	deliver [Vote 1->2]  delivers all messages and those that follow from them; or only messages of these types or links
+//	deliver [Vote 1->2]  delivers all messages and those that follow from them; or only messages of these types or
+//	                     links
 //	run 400ms            alternates tick and deliver; does not show heartbeats and their answers
 //	silent 300ms         is run without output, and then status
 //	drop 2->3 [Vote]     loses messages in flight
@@ -38,7 +39,8 @@ var update = flag.Bool("update", false, "rewrite the transcripts in testdata")
 //	nosync 2             stops fsyncs; fsync 2 does one, autosync 2 resumes them
 //	pause 1, resume 1    pauses a node, which then does nothing
 //	transfer 1 [2], suspect 3 1, round 1
-//	request 2 x [7]      node 2 asks for x in the register, a set of letters, as request 7 (default 1); - only reads, ! is refused
+//	request 2 x [7]      node 2 asks for x in the register, a set of letters, as request 7 (default 1); - only reads,
+//	                     ! is refused
 //	exit 3 1 [boot=1 session=9 inc=7]     sends 3 an exit notice for the present or last run of 1, or for another run
 //	clock 1 boot+1s real-1h               steps clocks of a node; stop 1 mono stops one, start 1 mono starts it
 //	send 2->1 HBAck boot=1 session=9 term=3    sends a forged message

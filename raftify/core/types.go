@@ -251,8 +251,9 @@ type Header struct {
 // Message is one message of the election. Its Type determines the fields that count besides the header:
 //
 //	PreVote      NextTerm, Seq (round), Cfg, ExitNotice     VoteResp  OK, Attachment (of the Hook)
-//	PreVoteResp  NextTerm, Seq (round), OK                  HB        Seq, Cfg (nil: unchanged), Attachment (of the Hook)
-//	Vote         Cfg, TransferOf, ExitNotice                HBAck     Seq, CfgVersion, OK (Reachable is valid), Reachable, Fitness
+//	PreVoteResp  NextTerm, Seq (round), OK                  Vote      Cfg, TransferOf, ExitNotice
+//	HB           Seq, Cfg (nil: unchanged), Attachment (of the Hook)
+//	HBAck        Seq, CfgVersion, OK (Reachable is valid), Reachable, Fitness
 //	TimeoutNow   -                                          Term      Cfg
 //	BootProbe    -                                          BootInfo  Addr, Seq (ticket)
 //	BootPropose  Cfg, Seq (ticket), Attachment (number)     BootPromise  Promise, Attachment (number)

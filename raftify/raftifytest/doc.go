@@ -8,10 +8,11 @@
 // to the earliest one, and lets that part Step.
 //
 //	Rand     the only source of randomness of a run: a seed determines all faults and their rates
-//	Net[M]   a network for messages of any type: loss, delay, reordering, repetition, and links that are cut in one or both
-//	         directions
+//	Net[M]   a network for messages of any type: loss, delay, reordering, repetition, and links that are cut in one
+//	         or both directions
 //	Clock    the clocks of a node: they drift within the bound, stop, or are stepped by an operator
-//	Disk[W]  a queue of writes of any type with group commit: a crash loses some of the newest writes that are not fsynced
+//	Disk[W]  a queue of writes of any type with group commit: a crash loses some of the newest writes that are not
+//	         fsynced
 //	Checker  checks what nodes write, send and report, and names the broken invariant
 //	Cluster  several core.Core on these parts, with methods for single faults, and Faults for random ones
 //

@@ -59,7 +59,8 @@ func TestSeeds(t *testing.T) {
 				mu.Unlock()
 				if err != nil {
 					t.Errorf(
-						"seed %d: %v\nreplay: go test ./raftify/raftifytest -run 'TestSeeds$' -args -seeds %d-%d -trace", seed, err, seed, seed)
+						"seed %d: %v\nreplay: go test ./raftify/raftifytest -run 'TestSeeds$' "+
+							"-args -seeds %d-%d -trace", seed, err, seed, seed)
 				}
 			}
 		})

@@ -25,7 +25,8 @@ type item struct {
 
 func TestDecode(t *testing.T) {
 	var got target
-	text := `{"name":"é","count":-3,"big":18446744073709551615,"on":true,"at":"2026-01-02T03:04:05Z","list":[{"key":"a"},{}],"map":{"Any":1}}`
+	text := `{"name":"é","count":-3,"big":18446744073709551615,"on":true,"at":"2026-01-02T03:04:05Z",` +
+		`"list":[{"key":"a"},{}],"map":{"Any":1}}`
 	if err := Decode([]byte(text), &got); err != nil {
 		t.Fatal(err)
 	}

@@ -241,7 +241,8 @@ func TestSharedChain(t *testing.T) {
 	conf, err := os.ReadFile(w.config())
 	must(t, err)
 	section := fmt.Sprintf(
-		`{"object_store":{"endpoint":%q,"region":"us-east-1","access_key":%q,"secret_key":"file:keys/s3","ca_file":%q},`,
+		`{"object_store":{"endpoint":%q,"region":"us-east-1","access_key":%q,`+
+			`"secret_key":"file:keys/s3","ca_file":%q},`,
 		w.store.endpoint, accessKey, w.store.ca)
 	must(t, os.WriteFile(w.config(), append([]byte(section), bytes.TrimSpace(conf)[1:]...), 0o600))
 	w.must("block", "import", "--in", chainURL, "--config", w.config(), "--data-dir", w.path("byconfig"))

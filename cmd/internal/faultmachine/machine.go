@@ -3,8 +3,10 @@
 //
 // The environment variables name files, which may change at any time:
 //
-//	BATON_CLOCK  two numbers of nanoseconds, added to the wall clock and to the clock that runs on while the machine sleeps
-//	BATON_DISK   a fault: fsync-error, write-error, hang (until the file changes), or slow with a duration, such as slow 120ms
+//	BATON_CLOCK  two numbers of nanoseconds, added to the wall clock and to the clock that runs on while the machine
+//	             sleeps
+//	BATON_DISK   a fault: fsync-error, write-error, hang (until the file changes), or slow with a duration, such as
+//	             slow 120ms
 package faultmachine
 
 import (

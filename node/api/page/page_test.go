@@ -81,7 +81,8 @@ var (
 	reference = regexp.MustCompile(`(?:src|href)="([^"#]+)"|(?:from|import) '([^']+)'`)
 	// Constructs that a policy without 'unsafe-inline' forbids, or that create HTML from text.
 	forbidden = regexp.MustCompile(
-		`(?i)<script>|<style|\sstyle=|\son[a-z]+="|javascript:|innerHTML|outerHTML|insertAdjacentHTML|document\.write|\beval\(|https?://[^w]`)
+		`(?i)<script>|<style|\sstyle=|\son[a-z]+="|javascript:|innerHTML|outerHTML|insertAdjacentHTML|` +
+			`document\.write|\beval\(|https?://[^w]`)
 )
 
 // The page refers only to its own files, and all of them exist.

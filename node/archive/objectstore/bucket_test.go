@@ -91,7 +91,8 @@ func (s *store) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "begin":
 		s.parts[key] = map[int][]byte{}
 		_, _ = fmt.Fprintf(w,
-			"<InitiateMultipartUploadResult><Bucket>bucket</Bucket><Key>%s</Key><UploadId>id</UploadId></InitiateMultipartUploadResult>", key)
+			"<InitiateMultipartUploadResult><Bucket>bucket</Bucket><Key>%s</Key>"+
+				"<UploadId>id</UploadId></InitiateMultipartUploadResult>", key)
 	case "part":
 		n, _ := strconv.Atoi(q.Get("partNumber"))
 		s.parts[key][n] = body
@@ -117,7 +118,8 @@ func (s *store) complete(w http.ResponseWriter, key string) {
 	s.objects[key] = all
 	delete(s.parts, key)
 	_, _ = fmt.Fprintf(w,
-		"<CompleteMultipartUploadResult><Bucket>bucket</Bucket><Key>%s</Key><ETag>%s</ETag></CompleteMultipartUploadResult>", key, etag(all))
+		"<CompleteMultipartUploadResult><Bucket>bucket</Bucket><Key>%s</Key>"+
+			"<ETag>%s</ETag></CompleteMultipartUploadResult>", key, etag(all))
 }
 
 func (s *store) get(w http.ResponseWriter, r *http.Request, key string) {

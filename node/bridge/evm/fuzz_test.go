@@ -10,7 +10,8 @@ import (
 func FuzzAnswer(f *testing.F) {
 	f.Add(
 		[]byte(
-			`{"jsonrpc":"2.0","id":1,"result":[{"address":"0x0000000000000000000000000000000000000001","topics":["0x01"],"data":"0x","blockNumber":"0x1"}]}`))
+			`{"jsonrpc":"2.0","id":1,"result":[{"address":"0x0000000000000000000000000000000000000001",` +
+				`"topics":["0x01"],"data":"0x","blockNumber":"0x1"}]}`))
 	f.Add([]byte(`{"id":1,"error":{"code":3,"message":"execution reverted","data":"0x4e487b71"}}`))
 	f.Add([]byte(`{"id":1,"result":null}`))
 	f.Fuzz(func(t *testing.T, text []byte) {

@@ -20,8 +20,8 @@
 //	I2   for each incarnation: the term never falls, one vote a term, also across restarts
 //	I4   the report in a vote is read when the vote is durable
 //	I5   a winner has such reports from a majority of the voters of its own configuration
-//	I11  a version identifies one configuration, which differs from the previous one by at most one voter; an incarnation
-//	     never acknowledges an older one than before
+//	I11  a version identifies one configuration, which differs from the previous one by at most one voter; an
+//	     incarnation never acknowledges an older one than before
 //	R14  a leader replaces a configuration only when a majority of its voters has acknowledged it in that term
 //	R9   leadership is not resumed in a term
 //	I15  no two leases are valid at one instant (with Config.Timed)

@@ -21,7 +21,8 @@ type Entry struct {
 	Bytes []byte
 }
 
-const rule = "The bytes of a message never change: nodes of the release before could not read it, or this program could not read theirs. " +
+const rule = "The bytes of a message never change: nodes of the release before could not read it, " +
+	"or this program could not read theirs. " +
 	"Give the new content a new kind of message, which old nodes answer with an error, and leave the old kind as it " +
 	"is (node/chain/PROTOCOL.md, U11)."
 

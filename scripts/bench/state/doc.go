@@ -2,7 +2,7 @@
 //
 //	go -C scripts/bench build -o ../../bin/bench-state ./state
 //	bin/bench-state --accounts 10000,1000000                   # one process for each size, ratios to the first size
-//	bin/bench-state --accounts 10000,10000000 --txs 100000     # the fill takes 2 minutes of CPU time and 1.1 GB of disk
+//	bin/bench-state --accounts 10000,10000000 --txs 100000     # takes 2 minutes of CPU time and 1.1 GB of disk
 //	bin/bench-state --blocks 1000000                           # start of a node with that many stored blocks
 //	bin/bench-state --genesis 100000                           # start of a node with a genesis of that many accounts
 //

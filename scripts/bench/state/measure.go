@@ -199,7 +199,8 @@ func (w *testChain) transfers(n int, to func() chain.PublicKey) ([]*chain.Tx, er
 	for i := range txs {
 		s := i % senders
 		payloads[i] = fmt.Appendf(nil,
-			`{"chain_id":"bench","public_key":"%s","nonce":%d,"messages":[{"type":"transfer","to":"%s","asset":"native","amount":"1"}]}`,
+			`{"chain_id":"bench","public_key":"%s","nonce":%d,"messages":[{"type":"transfer","to":"%s",`+
+				`"asset":"native","amount":"1"}]}`,
 			public(w.keys[s]), w.nonces[s], to())
 		w.nonces[s]++
 	}

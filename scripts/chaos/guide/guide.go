@@ -33,10 +33,9 @@ func Parse(text string) ([]Block, error) {
 			on, _ := strings.CutPrefix(place, "on=")
 			open = &Block{Line: n, Kind: kind, On: on}
 			if kind != "text" && (kind != "sh" || !placePattern.MatchString(on)) {
-				return nil,
-					fmt.Errorf(
-						"line %d: block %q cannot be run; want sh with on=node1 to node4, on=each or a machine of "+
-							"the validator, or text", n, fence)
+				return nil, fmt.Errorf(
+					"line %d: block %q cannot be run; want sh with on=node1 to node4, on=each or a machine of "+
+						"the validator, or text", n, fence)
 			}
 			if kind == "text" && (len(out) == 0 || out[len(out)-1].Kind != "sh") {
 				return nil, fmt.Errorf("line %d: a text block must follow a sh block", n)
