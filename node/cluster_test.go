@@ -77,12 +77,10 @@ func newCluster(t *testing.T, size int, tune func(*Config)) *testCluster {
 	}
 	var peers []peer.Peer
 	var gossip []core.Peer
-	var list []string
 	for i := range size {
 		id, host := fmt.Sprintf("node%d", i+1), address(i)
 		peers = append(peers, peer.Peer{ID: id, Addr: host + ":7001", PublicKey: pubKey(testKey(byte(i + 1)))})
 		gossip = append(gossip, core.Peer{ID: core.NodeID(id), Addr: host + ":7000"})
-		list = append(list, host+":7000")
 	}
 	for i, p := range peers {
 		cfg := DefaultConfig()
@@ -91,7 +89,7 @@ func newCluster(t *testing.T, size int, tune func(*Config)) *testCluster {
 		cfg.Genesis, cfg.ProcessorKey = c.genesis, c.proc
 		cfg.Peer.ID, cfg.Peer.Listen, cfg.Peer.Key, cfg.Peer.Peers = p.ID, p.Addr, testKey(byte(i+1)), peers
 		cfg.Raftify.ID, cfg.Raftify.BindAddr, cfg.Raftify.BindPort = core.NodeID(p.ID), address(i), 7000
-		cfg.Raftify.Peers, cfg.Raftify.PeerList = gossip, list
+		cfg.Raftify.Peers = gossip
 		cfg.Raftify.MaxNodes, cfg.Raftify.Expect, cfg.Raftify.Encrypt = size, size, make([]byte, 32)
 		cfg.API.Listen = address(i) + ":7002"
 		cfg.Logger = zerolog.Nop()

@@ -182,14 +182,15 @@ func unknownFourthNode(t *testing.T) *testCluster {
 			return
 		}
 		cfg.Peer.Peers, cfg.Raftify.Peers = cfg.Peer.Peers[:3], cfg.Raftify.Peers[:3]
-		cfg.Raftify.PeerList, cfg.Raftify.MaxNodes, cfg.Raftify.Expect = cfg.Raftify.PeerList[:3], 3, 2
+		cfg.Raftify.MaxNodes = 3
+		cfg.Raftify.Expect = 2
 	})
 }
 
 func (c *testCluster) addRequest(i int) wire.MemberRequest {
 	return wire.MemberRequest{
 		Op: wire.MemberAdd, ID: c.cfgs[i].ID, Key: hex.EncodeToString(pubKey(c.cfgs[i].Peer.Key)),
-		Addr: c.cfgs[i].Raftify.PeerList[len(c.cfgs[i].Raftify.PeerList)-1], PeerAddr: c.cfgs[i].Peer.Listen,
+		Addr: c.cfgs[i].Raftify.Peers[len(c.cfgs[i].Raftify.Peers)-1].Addr, PeerAddr: c.cfgs[i].Peer.Listen,
 	}
 }
 
@@ -249,15 +250,15 @@ func TestMemberAddWhileAnAddedMemberLeads(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) {
 			var links []peer.Peer
 			var gossip []core.Peer
-			var list []string
 			for i, p := range cfg.Peer.Peers {
 				if i == 0 || p.ID == cfg.ID {
-					links, gossip, list = append(links, p), append(gossip, cfg.Raftify.Peers[i]),
-						append(list, cfg.Raftify.PeerList[i])
+					links = append(links, p)
+					gossip = append(gossip, cfg.Raftify.Peers[i])
 				}
 			}
-			cfg.Peer.Peers, cfg.Raftify.Peers, cfg.Raftify.PeerList = links, gossip, list
-			cfg.Raftify.MaxNodes, cfg.Raftify.Expect = len(list), len(list)
+			cfg.Peer.Peers = links
+			cfg.Raftify.Peers = gossip
+			cfg.Raftify.MaxNodes, cfg.Raftify.Expect = len(gossip), len(gossip)
 		})
 		c.start(0)
 		c.leader()

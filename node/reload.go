@@ -29,7 +29,7 @@ func (n *Node) Reload(ctx context.Context, req wire.ReloadRequest) (wire.Reloade
 // in driver.Config. It returns ErrOtherPeers, and changes nothing, if the ids or keys of the peers or this node's own
 // address differ. Connections stay; a new address is used for the next one. An address that was given with `member add`
 // takes precedence. Safe for concurrent use.
-func (n *Node) SetPeers(links []peer.Peer, gossip []core.Peer, list []string) error {
+func (n *Node) SetPeers(links []peer.Peer, gossip []core.Peer) error {
 	n.reload.Lock()
 	defer n.reload.Unlock()
 	old := n.peers.Configured()
@@ -42,7 +42,7 @@ func (n *Node) SetPeers(links []peer.Peer, gossip []core.Peer, list []string) er
 			return fmt.Errorf("set peers: %s: %w", p.ID, ErrOtherPeers)
 		}
 	}
-	if err := n.raft.SetPeers(gossip, list); err != nil {
+	if err := n.raft.SetPeers(gossip); err != nil {
 		return err
 	}
 	n.peers.SetConfigured(slices.Clone(links))

@@ -130,23 +130,23 @@ func TestPeersAreMoved(t *testing.T) {
 		stranger := slices.Clone(before.Peer.Peers)
 		stranger[2].PublicKey = pubKey(testKey(77))
 		for name, links := range map[string][]peer.Peer{"fewer": before.Peer.Peers[:2], "another key": stranger} {
-			if err := c.nodes[0].SetPeers(links, before.Raftify.Peers, before.Raftify.PeerList); !errors.Is(err,
+			if err := c.nodes[0].SetPeers(links, before.Raftify.Peers); !errors.Is(err,
 				ErrOtherPeers) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
 
 		c.stop(2)
-		links, gossip, list := slices.Clone(before.Peer.Peers), slices.Clone(before.Raftify.Peers),
-			slices.Clone(before.Raftify.PeerList)
+		links := slices.Clone(before.Peer.Peers)
+		gossip := slices.Clone(before.Raftify.Peers)
 		links[2].Addr = address(2) + ":7011"
-		list[2] = address(2) + ":7010"
-		gossip[2] = core.Peer{ID: "node3", Addr: list[2]}
+		gossip[2] = core.Peer{ID: "node3", Addr: address(2) + ":7010"}
 		moved := &c.cfgs[2]
 		moved.Peer.Listen, moved.Peer.Peers = links[2].Addr, links
-		moved.Raftify.BindPort, moved.Raftify.Peers, moved.Raftify.PeerList = 7010, gossip, list
+		moved.Raftify.BindPort = 7010
+		moved.Raftify.Peers = gossip
 		for i := range 2 {
-			if err := c.nodes[i].SetPeers(links, gossip, list); err != nil {
+			if err := c.nodes[i].SetPeers(links, gossip); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -26,7 +26,8 @@ func nodeConfig(files *config.Node, log zerolog.Logger) (node.Config, error) {
 	cfg.Logger = log
 
 	r := &cfg.Raftify
-	r.ID, r.Peers, r.PeerList = core.NodeID(c.ID), c.GossipPeers(), c.Raftify.PeerList
+	r.ID = core.NodeID(c.ID)
+	r.Peers = c.GossipPeers()
 	r.BindAddr, r.BindPort, r.AdvertiseAddr = c.Raftify.BindAddr, c.Raftify.BindPort, c.Raftify.AdvertiseAddr
 	r.MaxNodes, r.Expect = c.Raftify.MaxNodes, c.Raftify.Expect
 	if len(files.GossipKeys) > 0 {

@@ -128,7 +128,7 @@ func (r *reloader) apply(req wire.ReloadRequest) (wire.Reloaded, error) {
 		applied(keyLevel)
 	}
 	if restart[keyPeers] || restart[keyPeerList] {
-		err := r.n.SetPeers(cfg.Peer.Peers, cfg.Raftify.Peers, cfg.Raftify.PeerList)
+		err := r.n.SetPeers(cfg.Peer.Peers, cfg.Raftify.Peers)
 		switch {
 		case err == nil:
 			r.now.Config.Peer.Peers, r.now.Config.Raftify.PeerList = next.Config.Peer.Peers,

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"sync"
 	"time"
@@ -38,7 +39,9 @@ func run(ctx context.Context, cfg *config, log zerolog.Logger) (err error) {
 		}
 	}
 	//nolint:contextcheck // it runs until Shutdown
-	c, err := openCluster(cfg, driver.Options{Config: cfg.raftify, Store: store, Logger: log, Fatal: fail})
+	c, err := openCluster(cfg, driver.Options{
+		Config: cfg.raftify, Store: store, Logger: slog.New(zerolog.NewSlogHandler(log)), Fatal: fail,
+	})
 	if err != nil {
 		return err
 	}

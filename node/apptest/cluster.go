@@ -117,12 +117,10 @@ func (c *Cluster) configure(g *chain.Genesis, change func(*node.Config)) {
 	addrs := c.addresses()
 	var peers []peer.Peer
 	var gossip []core.Peer
-	var list []string
 	for i, a := range addrs {
 		id := fmt.Sprintf("node%d", i+1)
 		peers = append(peers, peer.Peer{ID: id, Addr: a.peer.String(), PublicKey: Key(id).Public().(ed25519.PublicKey)})
 		gossip = append(gossip, core.Peer{ID: core.NodeID(id), Addr: a.gossip.String()})
-		list = append(list, a.gossip.String())
 	}
 	dir := c.t.TempDir()
 	for i, p := range peers {
@@ -132,7 +130,7 @@ func (c *Cluster) configure(g *chain.Genesis, change func(*node.Config)) {
 		cfg.Peer.ID, cfg.Peer.Listen, cfg.Peer.Key, cfg.Peer.Peers = p.ID, p.Addr, Key(p.ID), peers
 		cfg.Raftify.ID, cfg.Raftify.BindAddr, cfg.Raftify.BindPort = core.NodeID(p.ID), addrs[i].gossip.Addr().String(),
 			int(addrs[i].gossip.Port())
-		cfg.Raftify.Peers, cfg.Raftify.PeerList = gossip, list
+		cfg.Raftify.Peers = gossip
 		cfg.Raftify.MaxNodes, cfg.Raftify.Expect, cfg.Raftify.Encrypt = len(peers), len(peers), make([]byte, 32)
 		cfg.API.Listen = addrs[i].api.String()
 		if c.net != nil {

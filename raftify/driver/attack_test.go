@@ -7,13 +7,12 @@ import (
 	"crypto/ed25519"
 	"encoding/binary"
 	"fmt"
+	"log/slog"
 	"net"
 	"slices"
 	"sync"
 	"testing"
 	"time"
-
-	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -112,7 +111,7 @@ func TestClusterElectsUnderAttack(t *testing.T) {
 	start := func(id core.NodeID) *Node {
 		return g.startWith(id, g.config(id), func(o *Options) {
 			o.NodeKey, o.PeerKey = testKey(id), func(id core.NodeID) ed25519.PublicKey { return keys[id] }
-			o.Logger = zerolog.Nop()
+			o.Logger = slog.New(slog.DiscardHandler)
 		})
 	}
 	for _, id := range g.ids {
@@ -184,7 +183,7 @@ func TestGossipKeyHolderEndsNoProcess(t *testing.T) {
 		var err error
 		if open[i], err = openGossip(&cfg, nodeKeys{}, nil, func(m core.Message) {
 			got <- m
-		}, &count[i], zerolog.Nop()); err != nil {
+		}, &count[i], slog.New(slog.DiscardHandler)); err != nil {
 			t.Fatal(err)
 		}
 		defer open[i].Close() //nolint:errcheck // a test's

@@ -3,12 +3,11 @@ package driver
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
-
-	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -250,7 +249,7 @@ func (c *cluster) start(id core.NodeID, change func(*Options)) *Node {
 	c.t.Helper()
 	opt := Options{
 		Config: c.config(id), Store: c.stores[id], Transport: c.net.open(id), ChangeRegister: choose,
-		Logger: zerolog.New(zerolog.NewTestWriter(c.t)).With().Str("node", string(id)).Logger(),
+		Logger: slog.New(slog.NewTextHandler(c.t.Output(), nil)).With("node", id),
 	}
 	if change != nil {
 		change(&opt)

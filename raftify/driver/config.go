@@ -3,12 +3,11 @@ package driver
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -33,7 +32,6 @@ type Config struct {
 	// AdvertiseAddr is the address at which other nodes reach this one, as host or host:port. "": this node's address
 	// in Peers, or else the bind address.
 	AdvertiseAddr string
-	PeerList      []string // gossip addresses of all nodes as host:port, this node included
 	// Peers are the ids and gossip addresses of the nodes in the operator's peer list, this node included. If the
 	// cluster's configuration has another address of a node, messages go to both. If it has another address of this
 	// node, the leader changes it. Empty: this node is alone.
@@ -87,11 +85,6 @@ func (c *Config) Validate() error {
 			add("advertise_addr: %w", err)
 		}
 	}
-	for i, a := range c.PeerList {
-		if err := checkAddr(a); err != nil {
-			add("peer_list[%d]: %w", i, err)
-		}
-	}
 	errs = append(errs, c.validatePeers()...)
 	n := max(len(c.Peers), 1)
 	if c.MaxNodes < n || c.MaxNodes > maxMembers {
@@ -103,7 +96,7 @@ func (c *Config) Validate() error {
 	switch {
 	case len(c.Encrypt) == 0:
 		if c.manyPeers() {
-			add("encrypt is empty with %d peers: %w", max(n, len(c.PeerList)), ErrNoKey)
+			add("encrypt is empty with %d peers: %w", n, ErrNoKey)
 		}
 	case !keySize(len(c.Encrypt)):
 		add("encrypt has %d bytes: must be 16, 24 or 32", len(c.Encrypt))
@@ -149,14 +142,14 @@ func (c *Config) validatePeers() []error {
 	if len(c.Peers) > 0 && !seen[c.ID] {
 		errs = append(errs, fmt.Errorf("peers: this node, %q, must be among them", c.ID))
 	}
-	if len(c.PeerList) > maxMembers {
-		errs = append(errs, fmt.Errorf("peer_list has %d entries: must be at most %d", len(c.PeerList), maxMembers))
+	if len(c.Peers) > maxMembers {
+		errs = append(errs, fmt.Errorf("peer_list has %d entries: must be at most %d", len(c.Peers), maxMembers))
 	}
 	return errs
 }
 
 // manyPeers reports whether the configuration names other nodes.
-func (c *Config) manyPeers() bool { return max(len(c.Peers), len(c.PeerList)) > 1 }
+func (c *Config) manyPeers() bool { return len(c.Peers) > 1 }
 
 // needsGossip reports whether the node opens its port. A single node may have a key, so that the cluster can grow.
 func (c *Config) needsGossip() bool { return c.manyPeers() || len(c.Encrypt) > 0 }
@@ -220,16 +213,16 @@ func checkAddr(addr string) error {
 }
 
 // parseLevel converts the log level of a raftify.json.
-func parseLevel(s string) (zerolog.Level, error) {
+func parseLevel(s string) (slog.Level, error) {
 	switch strings.ToUpper(s) {
 	case "DEBUG":
-		return zerolog.DebugLevel, nil
+		return slog.LevelDebug, nil
 	case "INFO":
-		return zerolog.InfoLevel, nil
+		return slog.LevelInfo, nil
 	case "", "WARN":
-		return zerolog.WarnLevel, nil
+		return slog.LevelWarn, nil
 	case "ERR", "ERROR":
-		return zerolog.ErrorLevel, nil
+		return slog.LevelError, nil
 	}
-	return zerolog.NoLevel, fmt.Errorf("log_level is %q: must be DEBUG, INFO, WARN or ERROR", s)
+	return 0, fmt.Errorf("log_level is %q: must be DEBUG, INFO, WARN or ERROR", s)
 }

@@ -17,7 +17,6 @@ func threePeers() Config {
 		{ID: "b", Addr: "10.0.0.2:7000"},
 		{ID: "c", Addr: "10.0.0.3:7000"},
 	}
-	c.PeerList = []string{"10.0.0.1:7000", "10.0.0.2:7000", "10.0.0.3:7000"}
 	c.Expect = 3
 	c.Encrypt = make([]byte, 32)
 	return c
@@ -42,7 +41,6 @@ func TestValidate(t *testing.T) {
 		"bind address":    {func(c *Config) { c.BindAddr = "" }, "bind_addr"},
 		"bind port":       {func(c *Config) { c.BindPort = 0 }, "bind_port"},
 		"advertise":       {func(c *Config) { c.AdvertiseAddr = "x y" }, "advertise_addr"},
-		"peer list":       {func(c *Config) { c.PeerList = append(c.PeerList, "nohost") }, "peer_list[3]"},
 		"peer address":    {func(c *Config) { c.Peers[1].Addr = "b:0" }, "peers[1]"},
 		"twice":           {func(c *Config) { c.Peers[1].ID = "c" }, "is a duplicate"},
 		"not among them":  {func(c *Config) { c.ID = "z" }, "must be among"},
@@ -71,11 +69,6 @@ func TestValidate(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v does not name %s", err, want)
 		}
-	}
-	listed := alone
-	listed.PeerList = []string{"h:1", "i:1"}
-	if err := listed.Validate(); !errors.Is(err, ErrNoKey) {
-		t.Errorf("no key with a peer list of two: %v", err)
 	}
 }
 

@@ -167,7 +167,6 @@ func (c *Config) setPeers(list []string) error {
 			id, addr = entry, entry
 		}
 		c.Peers = append(c.Peers, core.Peer{ID: core.NodeID(id), Addr: addr})
-		c.PeerList = append(c.PeerList, addr)
 	}
 	if withID > 0 && withID < len(list) {
 		return errors.New("peer_list: either all entries have the form ID@HOST:PORT or none")

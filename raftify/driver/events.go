@@ -1,11 +1,11 @@
 package driver
 
 import (
+	"context"
 	"fmt"
+	"log/slog"
 	"sync"
 	"time"
-
-	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -99,14 +99,14 @@ func (n *Node) publishEvents(events []core.Event) {
 }
 
 func (n *Node) logEvent(e core.Event) {
-	level := zerolog.InfoLevel
+	level := slog.LevelInfo
 	switch e.Kind {
 	case core.EventRound:
 		return
 	case core.EventVoteRefused, core.EventVoteGranted, core.EventTerm, core.EventRole, core.EventRegister:
-		level = zerolog.DebugLevel
+		level = slog.LevelDebug
 	case core.EventAlarm:
-		level = zerolog.ErrorLevel
+		level = slog.LevelError
 		if !n.alarms.allow(e.Detail) {
 			return
 		}
@@ -115,24 +115,27 @@ func (n *Node) logEvent(e core.Event) {
 		core.EventSuspected,
 		core.EventFitness, core.EventLeave:
 	case core.EventStale:
-		level = zerolog.ErrorLevel
+		level = slog.LevelError
 	case core.EventJoinRefused:
-		level = zerolog.WarnLevel
+		level = slog.LevelWarn
 		if !n.alarms.allow(string(e.Peer) + e.Detail) {
 			return
 		}
 	}
-	l := n.log.WithLevel(level).Uint64("term", uint64(e.Term)).Stringer("role", e.Role)
+	if !n.log.Enabled(context.Background(), level) {
+		return
+	}
+	attrs := []any{"term", uint64(e.Term), "role", e.Role.String()}
 	if e.Peer != "" {
-		l = l.Str("peer", string(e.Peer))
+		attrs = append(attrs, "peer", string(e.Peer))
 	}
 	if e.Cfg != (core.ConfigVersion{}) {
-		l = l.Uint64("cterm", uint64(e.Cfg.CTerm)).Uint64("version", e.Cfg.Ver)
+		attrs = append(attrs, "cterm", uint64(e.Cfg.CTerm), "version", e.Cfg.Ver)
 	}
 	if e.Detail != "" {
-		l = l.Str("detail", e.Detail)
+		attrs = append(attrs, "detail", e.Detail)
 	}
-	l.Msg("election: " + e.Kind.String())
+	n.log.Log(context.Background(), level, "election: "+e.Kind.String(), attrs...)
 }
 
 // limiter lets each text pass only once in a while, so that an alarm that every message raises does not fill the log.

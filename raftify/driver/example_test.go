@@ -37,8 +37,8 @@ func ExampleRun() {
 func ExampleParseConfig() {
 	_, err := driver.ParseConfig([]byte(`{"id": "a", "max_node": 3, "bind_port": "7000"}`), ".")
 	fmt.Println(err)
-	// Output: max_node: unknown key; the keys here are id, max_nodes, expect, encrypt, performance, log_level,
-	// bind_addr, bind_port, advertise_addr, peer_list, kick_after bind_port: want a whole number, got the text "7000"
+	// Output: max_node: unknown key; the keys here are id, max_nodes, expect, encrypt, performance, log_level, bind_addr, bind_port, advertise_addr, peer_list, kick_after
+	// bind_port: want a whole number, got the text "7000"
 }
 
 // Open returns a node for programs that need more than Run.

@@ -4,14 +4,13 @@ import (
 	"bytes"
 	"crypto/ed25519"
 	"errors"
+	"log/slog"
 	"net"
 	"net/netip"
 	"reflect"
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -154,7 +153,7 @@ func TestExitNoticeOverGossip(t *testing.T) {
 		cfg.Timing = &tm
 		n := g.startWith(id, cfg, func(o *Options) {
 			o.PeerKey = testPeerKey
-			o.Logger = zerolog.Nop()
+			o.Logger = slog.New(slog.DiscardHandler)
 		})
 		ch, end := n.Events()
 		defer end()

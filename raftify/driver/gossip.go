@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"net"
 	"net/netip"
@@ -12,7 +13,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
-	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -33,10 +33,9 @@ const (
 // the two nodes that exchange it. Memberlist shows which nodes seem to be alive, and decides nothing.
 type gossip struct {
 	id           core.NodeID
-	expected     int // number of nodes in the configuration
 	deliver      func(core.Message)
 	count        *counters
-	log          zerolog.Logger
+	log          *slog.Logger
 	list         *memberlist.Memberlist
 	ring         *memberlist.Keyring
 	ringMu       sync.Mutex // held while the ring is changed
@@ -50,10 +49,9 @@ type gossip struct {
 	unknownNodes *limiter                      // limits log lines about unknown nodes
 	long         map[core.NodeID]chan outgoing // used by sendLoop alone
 
-	mu         sync.Mutex
-	alive      map[core.NodeID]bool
-	peers      []core.Peer
-	otherAddrs []string // addresses in peer_list that belong to no known peer
+	mu    sync.Mutex
+	alive map[core.NodeID]bool
+	peers []core.Peer
 }
 
 type outgoing struct {
@@ -70,7 +68,7 @@ type nodeKeys struct {
 }
 
 func openGossip(cfg *Config, keys nodeKeys, network Network, deliver func(core.Message), count *counters,
-	l zerolog.Logger,
+	l *slog.Logger,
 ) (*gossip, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	g := &gossip{
@@ -80,7 +78,6 @@ func openGossip(cfg *Config, keys nodeKeys, network Network, deliver func(core.M
 		alive:        map[core.NodeID]bool{}, long: map[core.NodeID]chan outgoing{},
 	}
 	g.setPeers(cfg)
-	g.expected = max(len(cfg.PeerList), len(g.peers)+1)
 	if network == nil {
 		network = SystemNetwork()
 	}
@@ -102,17 +99,10 @@ func openGossip(cfg *Config, keys nodeKeys, network Network, deliver func(core.M
 func (g *gossip) setPeers(cfg *Config) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	known := map[string]bool{cfg.addr(): true, cfg.bindAddrPort(): true}
-	g.peers, g.otherAddrs = nil, nil
+	g.peers = nil
 	for _, p := range cfg.peers() {
-		known[p.Addr] = true
 		if p.ID != cfg.ID {
 			g.peers = append(g.peers, p)
-		}
-	}
-	for _, a := range cfg.PeerList {
-		if !known[a] {
-			g.otherAddrs = append(g.otherAddrs, a)
 		}
 	}
 }
@@ -149,7 +139,7 @@ func (g *gossip) memberlistConfig(cfg *Config, keys nodeKeys, network Network) (
 			}
 			mc.AdvertiseAddr, mc.AdvertisePort = ip.String(), p
 		} else if err != nil {
-			g.log.Warn().Err(err).Str("addr", cfg.addr()).Msg("this node's own address cannot be resolved")
+			g.log.Warn("this node's own address cannot be resolved", "error", err, "addr", cfg.addr())
 		}
 	}
 	bound, ok := netip.AddrFromSlice(net.ParseIP(mc.BindAddr))
@@ -191,7 +181,7 @@ func (g *gossip) Send(to core.NodeID, addr string, m core.Message) {
 	b, err := EncodeMessage(&m)
 	if err != nil {
 		g.count.sendErrors.Add(1)
-		g.log.Error().Err(err).Stringer("type", m.Type).Msg("the message exceeds a limit of the wire format")
+		g.log.Error("the message exceeds a limit of the wire format", "error", err, "type", m.Type.String())
 		return
 	}
 	o := outgoing{to: to, addr: addr, b: b}
@@ -301,7 +291,7 @@ func (g *gossip) joinLoop() {
 				return
 			}
 			if _, err := g.list.Join([]string{addr.String()}); err != nil {
-				g.log.Debug().Err(err).Stringer("addr", addr).Msg("peer does not answer")
+				g.log.Debug("peer does not answer", "error", err, "addr", addr.String())
 			}
 		}
 		timer.Reset(rejoinEvery + rand.N(rejoinEvery/2))
@@ -315,9 +305,6 @@ func (g *gossip) missing() []netip.AddrPort {
 		if !g.alive[p.ID] {
 			names = append(names, p.Addr)
 		}
-	}
-	if len(g.alive)+1 < g.expected {
-		names = append(names, g.otherAddrs...)
 	}
 	g.mu.Unlock()
 	var out []netip.AddrPort
@@ -359,7 +346,7 @@ func (g *gossip) message(from core.NodeID, b []byte) {
 	}
 	if err != nil {
 		g.count.malformed.Add(1)
-		g.log.Debug().Err(err).Msg("message dropped")
+		g.log.Debug("message dropped", "error", err)
 		return
 	}
 	g.deliver(m)
@@ -373,7 +360,7 @@ func (g *gossip) refused(err error) {
 	}
 	g.count.malformed.Add(1)
 	if errors.Is(err, errNoSecret) && g.unknownNodes.allow("") {
-		g.log.Warn().Err(err).Msg("refused an unknown node: it was removed, or was not added yet")
+		g.log.Warn("refused an unknown node: it was removed, or was not added yet", "error", err)
 	}
 }
 
@@ -413,8 +400,8 @@ func (g *gossip) NotifyUpdate(*memberlist.Node) {}
 
 // NotifyConflict implements memberlist.ConflictDelegate. It is called when two nodes have the same id.
 func (g *gossip) NotifyConflict(existing, other *memberlist.Node) {
-	g.log.Error().Str("id", existing.Name).Stringer("addr", existing.Addr).Stringer("other", other.Addr).
-		Msg("two nodes use the same id")
+	g.log.Error("two nodes use the same id",
+		"id", existing.Name, "addr", existing.Addr.String(), "other", other.Addr.String())
 }
 
 func (g *gossip) setAlive(name string, alive bool) {

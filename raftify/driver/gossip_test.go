@@ -3,13 +3,12 @@ package driver
 import (
 	"bytes"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"net"
 	"path/filepath"
 	"sync"
 	"testing"
-
-	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -73,7 +72,6 @@ func (g *gossipCluster) config(id core.NodeID) Config {
 			cfg.BindAddr, cfg.BindPort = g.host, g.ports[i]
 		}
 		cfg.Peers = append(cfg.Peers, core.Peer{ID: p, Addr: addr})
-		cfg.PeerList = append(cfg.PeerList, addr)
 	}
 	return cfg
 }
@@ -93,7 +91,7 @@ func (g *gossipCluster) startWith(id core.NodeID, cfg Config, change func(*Optio
 	var n *Node
 	opt := Options{
 		Config: cfg, Store: store,
-		Logger: zerolog.New(zerolog.NewTestWriter(g.t)).With().Str("node", string(id)).Logger(),
+		Logger: slog.New(slog.NewTextHandler(g.t.Output(), nil)).With("node", id),
 	}
 	change(&opt)
 	if g.hears != nil {
@@ -285,7 +283,7 @@ func TestGossipTransport(t *testing.T) {
 		cfg := g.config(id)
 		cfg.BindAddr = "localhost" // a host name
 		eventually(t, "the port is free", func() bool {
-			tr, err := openGossip(&cfg, nodeKeys{}, nil, func(m core.Message) { got <- m }, &count[i], zerolog.Nop())
+			tr, err := openGossip(&cfg, nodeKeys{}, nil, func(m core.Message) { got <- m }, &count[i], slog.New(slog.DiscardHandler))
 			open[i] = tr
 			return err == nil
 		})

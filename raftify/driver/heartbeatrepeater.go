@@ -1,12 +1,11 @@
 package driver
 
 import (
+	"log/slog"
 	"runtime"
 	"slices"
 	"sync/atomic"
 	"time"
-
-	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -26,7 +25,7 @@ type heartbeatRepeater struct {
 	stopped    func() bool   // the node has stopped, and nothing may be sent
 	send       func(addressed)
 	count      func() // counts repeated heartbeats
-	log        zerolog.Logger
+	log        *slog.Logger
 	waiter     waiter
 
 	lastTurn  atomicInstant                 // when the owner loop ran last
@@ -131,11 +130,11 @@ func (p *heartbeatRepeater) end() {
 func (p *heartbeatRepeater) runThread() {
 	runtime.LockOSThread() // forever: the thread has its own priority, and ends with this goroutine
 	if how, err := raiseThreadPriority(); err != nil {
-		p.log.Info().Err(err).Msg(
-			"the heartbeat thread has no priority over other programs: this needs CAP_SYS_NICE or a limit on " +
-				"real-time priority (LimitRTPRIO=1)")
+		p.log.Info("the heartbeat thread has no priority over other programs: this needs CAP_SYS_NICE or a limit on "+
+			"real-time priority (LimitRTPRIO=1)",
+			"error", err)
 	} else {
-		p.log.Debug().Str("priority", how).Msg("the heartbeat thread has priority over other programs")
+		p.log.Debug("the heartbeat thread has priority over other programs", "priority", how)
 	}
 	p.run()
 }

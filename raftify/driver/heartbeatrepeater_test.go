@@ -1,11 +1,10 @@
 package driver
 
 import (
+	"log/slog"
 	"sync/atomic"
 	"testing"
 	"time"
-
-	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -39,7 +38,7 @@ func TestHeartbeatIsRepeated(t *testing.T) {
 	var repeated, sent, asked atomic.Int64
 	var last atomic.Uint64
 	p := &heartbeatRepeater{
-		clock: &clock, after: after, maxLoopLag: maxLag, count: func() { repeated.Add(1) }, log: zerolog.Nop(),
+		clock: &clock, after: after, maxLoopLag: maxLag, count: func() { repeated.Add(1) }, log: slog.New(slog.DiscardHandler),
 		waiter: w, done: make(chan struct{}),
 		stopped: func() bool {
 			asked.Add(1)

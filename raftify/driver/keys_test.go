@@ -159,7 +159,7 @@ func TestPeersMove(t *testing.T) {
 		"own":       append([]core.Peer{{ID: "a", Addr: "127.0.0.1:1"}}, was.Peers[1:]...),
 		"malformed": append(slices.Clone(was.Peers[:2]), core.Peer{ID: "c", Addr: "nowhere"}),
 	} {
-		if err := a.SetPeers(peers, was.PeerList); err == nil {
+		if err := a.SetPeers(peers); err == nil {
 			t.Errorf("%s was accepted", name)
 		}
 		if addr := a.Addr("c"); addr != was.Peers[2].Addr {
@@ -170,7 +170,7 @@ func TestPeersMove(t *testing.T) {
 	g.ports[2] = freePorts(t, g.host, 1)[0]
 	for _, id := range []core.NodeID{"a", "b"} {
 		now := g.config(id)
-		if err := g.nodes[id].SetPeers(now.Peers, now.PeerList); err != nil {
+		if err := g.nodes[id].SetPeers(now.Peers); err != nil {
 			t.Fatal(err)
 		}
 		if addr := g.nodes[id].Addr("c"); addr != now.Peers[2].Addr {

@@ -23,7 +23,7 @@ func (n *Node) runLoop() {
 	err := n.fatalErr
 	n.mu.Unlock()
 	if err != nil {
-		n.log.Error().Err(err).Msg("the node stopped")
+		n.log.Error("the node stopped", "error", err)
 		if n.opt.Fatal != nil {
 			n.opt.Fatal(err)
 		}
@@ -97,7 +97,7 @@ func (n *Node) process(msgs []core.Message, posts []input) (now core.Instant, ok
 	for _, m := range msgs {
 		if err := n.core.Step(now, m); err != nil {
 			n.counters.dropped.Add(1)
-			n.log.Debug().Err(err).Str("from", string(m.From)).Stringer("type", m.Type).Msg("message dropped")
+			n.log.Debug("message dropped", "error", err, "from", string(m.From), "type", m.Type.String())
 		} else {
 			n.lastHeard.note(m.From, now)
 			if m.Type == core.MsgJoinResp && n.opt.OnJoinAnswer != nil {
@@ -135,9 +135,8 @@ func (n *Node) tick(now core.Instant) bool {
 		return !n.stopping()
 	}
 	if gap > n.timing.MinElection && n.alarms.allow("pause") {
-		n.log.Warn().Dur("gap",
-			gap).Msg(
-			"the election loop did not run for longer than an election timeout: the machine is overloaded or was paused")
+		n.log.Warn("the election loop did not run for longer than an election timeout: "+
+			"the machine is overloaded or was paused", "gap", gap)
 	}
 	if n.core.WasStalled(now, n.lastTick) {
 		n.core.Stalled(now)

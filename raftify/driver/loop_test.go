@@ -175,8 +175,8 @@ func goroutines() string {
 	buf := make([]byte, 1<<20)
 	var out []string
 	for g := range strings.SplitSeq(string(buf[:runtime.Stack(buf, true)]), "\n\n") {
-		if strings.Contains(g, "hashicorp/memberlist") || strings.Contains(g, "raftify.(*Node)") ||
-			strings.Contains(g, "raftify.(*gossip)") || strings.Contains(g, "raftify.(*FileStore)") {
+		if strings.Contains(g, "hashicorp/memberlist") || strings.Contains(g, "driver.(*Node)") ||
+			strings.Contains(g, "driver.(*gossip)") || strings.Contains(g, "driver.(*FileStore)") {
 			out = append(out, g)
 		}
 	}

@@ -7,12 +7,11 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"log/slog"
 	mrand "math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -35,8 +34,9 @@ type Options struct {
 	// Store keeps the hard state. The caller closes it after the node.
 	Store Store
 	// Hook is the replicated part of an application. It is called in the owner loop. May be nil.
-	Hook   core.Hook
-	Logger zerolog.Logger
+	Hook core.Hook
+	// Logger is also called in the owner loop, so it should not block. Nil: slog.Default().
+	Logger *slog.Logger
 	// AfterStep is called in the owner loop after each input: after the hard state was passed to Store.Save, and
 	// before messages leave. The application queues its own writes and messages in it, so that they keep that order.
 	// It may use the core and must not block. May be nil.
@@ -86,7 +86,7 @@ type Node struct {
 	opt         Options
 	cfg         Config
 	timing      core.Timing
-	log         zerolog.Logger
+	log         *slog.Logger
 	clock       Clock
 	inbox       *inbox
 	counters    counters
@@ -155,7 +155,7 @@ func New(opt Options) (*Node, error) {
 	}
 	n := &Node{
 		opt: opt, cfg: cfg, timing: cfg.Timings(), clock: opt.Clock, inbox: newInbox(),
-		log:    opt.Logger.Level(max(level, opt.Logger.GetLevel())),
+		log:    withLevel(opt.Logger, level),
 		alarms: newLimiter(10 * time.Second),
 		stop:   make(chan struct{}), stopped: make(chan struct{}), closed: make(chan struct{}),
 		changed: make(chan struct{}),
@@ -313,7 +313,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 	if s := n.Status(); s.Role == core.RoleLeader && !s.TakingOver && len(s.Cfg.Voters()) > 1 {
 		limit, cancel := context.WithTimeout(ctx, 4*n.timing.MinElection+time.Second)
 		if err := n.Transfer(limit, ""); err != nil {
-			n.log.Warn().Err(err).Msg("shutting down without a leadership transfer")
+			n.log.Warn("shutting down without a leadership transfer", "error", err)
 		}
 		cancel()
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"log/slog"
 	"net/netip"
 	"slices"
 	"strings"
@@ -11,8 +12,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -128,15 +127,15 @@ func TestResolverNeverWaits(t *testing.T) {
 
 func TestGossipLog(t *testing.T) {
 	var out bytes.Buffer
-	l := newGossipLog(zerolog.New(&out).Level(zerolog.WarnLevel))
-	l.Print("[DEBUG] memberlist: chatter")
+	l := newGossipLog(withLevel(slog.New(slog.NewJSONHandler(&out, nil)), slog.LevelWarn))
+	l.Print("[INFO] memberlist: chatter")
 	l.Print("[WARN] memberlist: look here")
 	for range 5 {
 		l.Print("[ERR] memberlist: Decrypt packet failed: No installed keys could decrypt the message")
 	}
 	got := strings.Split(strings.TrimSpace(out.String()), "\n")
-	if len(got) != 2 || !strings.Contains(got[0], `"level":"warn"`) || !strings.Contains(got[0], `"look here"`) ||
-		!strings.Contains(got[1], `"level":"error"`) {
+	if len(got) != 2 || !strings.Contains(got[0], `"level":"WARN"`) || !strings.Contains(got[0], `"look here"`) ||
+		!strings.Contains(got[1], `"level":"ERROR"`) {
 		t.Errorf("%q", got)
 	}
 }

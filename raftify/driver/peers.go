@@ -12,12 +12,12 @@ import (
 // address of this node.
 var ErrOtherPeers = errors.New("the peers are not those that the node was started with")
 
-// SetPeers changes the addresses of the peers of a running node (Config.Peers and Config.PeerList). The ids of the
+// SetPeers changes the addresses of the peers of a running node (Config.Peers). The ids of the
 // peers and this node's own address must stay the same. The cluster's configuration does not change. If it has
 // another address of a member, messages go to both.
-func (n *Node) SetPeers(peers []core.Peer, peerList []string) error {
+func (n *Node) SetPeers(peers []core.Peer) error {
 	next := n.cfg
-	next.Peers, next.PeerList = slices.Clone(peers), slices.Clone(peerList)
+	next.Peers = slices.Clone(peers)
 	if err := errors.Join(next.validatePeers()...); err != nil {
 		return fmt.Errorf("set peers: %w", err)
 	}

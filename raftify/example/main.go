@@ -12,8 +12,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/rs/zerolog"
-
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
@@ -55,8 +53,7 @@ func run(ctx context.Context, args []string, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	logger := zerolog.New(stderr).With().Timestamp().Str("node", string(cfg.ID)).Logger()
-	return driver.Run(ctx, *data, driver.Options{Config: cfg, Logger: logger}, func(lead *driver.Leadership) error {
+	return driver.Run(ctx, *data, driver.Options{Config: cfg}, func(lead *driver.Leadership) error {
 		return job(lead, cfg.ID, *out, *every)
 	})
 }

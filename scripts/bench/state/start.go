@@ -119,7 +119,7 @@ func (w *testChain) nodeConfig() node.Config {
 	cfg.Peer.Peers = []peer.Peer{{ID: "node1", Addr: "127.0.0.1:1", PublicKey: pub[:]}}
 	cfg.Raftify.ID, cfg.Raftify.BindAddr, cfg.Raftify.BindPort = "node1", "127.0.0.1", gossip
 	addr := fmt.Sprintf("127.0.0.1:%d", gossip)
-	cfg.Raftify.Peers, cfg.Raftify.PeerList = []core.Peer{{ID: "node1", Addr: addr}}, []string{addr}
+	cfg.Raftify.Peers = []core.Peer{{ID: "node1", Addr: addr}}
 	cfg.Raftify.MaxNodes, cfg.Raftify.Expect, cfg.Raftify.Encrypt = 1, 1, make([]byte, 32)
 	cfg.API.Listen = "127.0.0.1:0"
 	return cfg

@@ -1,0 +1,68 @@
+package driver
+
+import (
+	"cmp"
+	"context"
+	"log"
+	"log/slog"
+	"strings"
+	"time"
+)
+
+// Logger returns Options.Logger, restricted to Config.LogLevel.
+func (n *Node) Logger() *slog.Logger { return n.log }
+
+// withLevel returns a logger that drops records below a level. A nil logger stands for the default one.
+func withLevel(l *slog.Logger, least slog.Level) *slog.Logger {
+	return slog.New(levelHandler{cmp.Or(l, slog.Default()).Handler(), least})
+}
+
+type levelHandler struct {
+	slog.Handler
+	least slog.Level
+}
+
+func (l levelHandler) Enabled(ctx context.Context, level slog.Level) bool {
+	return level >= l.least && l.Handler.Enabled(ctx, level)
+}
+
+func (l levelHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return levelHandler{l.Handler.WithAttrs(attrs), l.least}
+}
+
+func (l levelHandler) WithGroup(name string) slog.Handler {
+	return levelHandler{l.Handler.WithGroup(name), l.least}
+}
+
+// gossipLog converts the log lines of memberlist ("[WARN] memberlist: text"). It limits lines with the same
+// beginning, because anybody who can reach the port can cause some of them.
+type gossipLog struct {
+	log   *slog.Logger
+	limit *limiter
+}
+
+func newGossipLog(l *slog.Logger) *log.Logger {
+	return log.New(&gossipLog{log: l, limit: newLimiter(10 * time.Second)}, "", 0)
+}
+
+// Write implements io.Writer for one line.
+func (g *gossipLog) Write(line []byte) (int, error) {
+	text := strings.TrimSpace(string(line))
+	level := slog.LevelInfo
+	if tag, rest, ok := strings.Cut(text, "] "); ok && strings.HasPrefix(tag, "[") {
+		text = rest
+		switch tag[1:] {
+		case "DEBUG":
+			level = slog.LevelDebug
+		case "WARN":
+			level = slog.LevelWarn
+		case "ERR", "ERROR":
+			level = slog.LevelError
+		}
+	}
+	text = strings.TrimPrefix(text, "memberlist: ")
+	if g.log.Enabled(context.Background(), level) && g.limit.allow(text[:min(len(text), 40)]) {
+		g.log.Log(context.Background(), level, text, "part", "gossip")
+	}
+	return len(line), nil
+}
