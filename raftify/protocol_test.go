@@ -117,7 +117,7 @@ func TestProtocolNamesExist(t *testing.T) {
 func TestProtocolCheckCanFail(t *testing.T) {
 	tests := map[string]bool{"TestA": true}
 	if wrong := checkNames(
-		"`core/vote.go` `Core.stepVote`, `newer`; `loop.go` `Node.fail`; `none.go`. `TestA`, `TestB`",
+		"`core/vote.go` `Core.stepVote`, `newer`; `driver/loop.go` `Node.fail`; `none.go`. `TestA`, `TestB`",
 		tests); len(wrong) != 3 {
 		t.Errorf("found %q", wrong)
 	}

@@ -34,7 +34,7 @@ const (
 	// may join, also after a removal, and is promoted although there are MaxVoters; becomes AdmissionMember then
 	AdmissionInvited AdmissionState = iota + 1
 	AdmissionMember                 // joined by invitation, and may join again with an empty folder
-	AdmissionNoVote                 // has left: is not promoted automatically
+	AdmissionNoVote                 // an operator took its vote: is not promoted automatically
 	AdmissionRemoved                // was removed: may join only after another invitation
 )
 

@@ -73,6 +73,7 @@ type ackState struct {
 	reachableKnown bool // the node keeps track of reachable members; otherwise it sends no list
 	reachable      []NodeID
 	fitness        Fitness
+	lease          time.Duration // the longest lease that the stickiness of the node protects
 }
 
 type transfer struct {

@@ -22,6 +22,7 @@ const (
 	FaultLeaseUnacked        Fault = "R21-unacked"  // a leader has a lease without an acknowledgement
 	FaultLeaseMonoOnly       Fault = "R21-mono"     // the leader reads only the monotonic clock
 	FaultLeaseRealOnly       Fault = "R21-real"     // the leader reads only the wall clock
+	FaultLeaseOwnTiming      Fault = "R21-timing"   // the leader ignores that voters have shorter timings
 	FaultResumeLease         Fault = "R22-resume"   // the lease survives a leadership transfer
 	FaultNoTermAnswer        Fault = "R2-answer"    // messages of a lower term get no answer
 	FaultNoQuorumCheck       Fault = "R18-quorum"   // the leader does not check its quorum
@@ -37,6 +38,7 @@ const (
 	FaultUnsafeChange    Fault = "R14-unsafe"
 	FaultDemoteReachable Fault = "R16-reachable" // a voter is demoted that other voters can reach
 	FaultDemoteToTwo     Fault = "R16-floor"     // silent voters are demoted down to two
+	FaultLeaveToOne      Fault = "R16-one"       // one of two voters may leave
 	FaultForgetLeave     Fault = "R16-held"      // a node that has left is promoted after it lost its disk
 	FaultPromoteBehind   Fault = "R17-level"     // a learner is promoted before it has caught up
 	FaultOldRights       Fault = "R3-inc"        // any incarnation of a member counts

@@ -302,6 +302,7 @@ func (f fingerprinter) members(c *Core) {
 		f.follower(c.lastContact, 4*minET)
 	}
 	f.grants(m.configured)
+	f.flag(m.leaving)
 	f.num(uint64(len(m.announced)))
 	for _, id := range sortedKeys(m.announced) {
 		g := m.announced[id]
@@ -399,7 +400,7 @@ func (f fingerprinter) lead(c *Core) {
 		f.leader(a.sent)
 		f.flag(a.reachableKnown)
 		f.ids(a.reachable)
-		f.num(uint64(a.fitness))
+		f.num(uint64(a.fitness), uint64(a.lease))
 	}
 	f.num(uint64(len(c.readRounds)))
 	f.num(c.readRounds...)

@@ -2,6 +2,7 @@ package core
 
 import (
 	"cmp"
+	"encoding/binary"
 	"math"
 	"slices"
 	"time"
@@ -84,9 +85,18 @@ func (c *Core) stepHBAck(now Instant, m Message) {
 		received: true, sent: c.sent[m.Seq-c.sent[0].seq].at, seq: m.Seq, cfgKey: m.CfgVersion, reachableKnown: m.OK,
 		reachable: m.Reachable,
 		fitness:   m.Fitness,
+		lease:     c.protectedLease(m),
 	}
 	c.finishRounds()
 	c.finishLeaves(now)
+}
+
+// protectedLease returns the lease duration by the timings of the sender of an HBAck (R21).
+func (c *Core) protectedLease(ack Message) time.Duration {
+	if len(ack.Attachment) != 8 || c.broken(FaultLeaseOwnTiming) {
+		return c.timing.LeaseDuration()
+	}
+	return max(time.Duration(binary.BigEndian.Uint64(ack.Attachment)), 0)
 }
 
 // majoritySent returns the quorum time: the majority-th newest send time of acknowledged heartbeats among the voters.
@@ -138,7 +148,8 @@ func (c *Core) lease() Lease {
 	if c.role != RoleLeader || c.takingOver || c.timing.Lease == 0 || c.leaseGivenUp && !c.broken(FaultResumeLease) {
 		return Lease{}
 	}
-	l := Lease{Valid: true, Term: c.hs.Term, Start: c.lastHB, D: c.timing.LeaseDuration()}
+	own := c.timing.LeaseDuration()
+	l := Lease{Valid: true, Term: c.hs.Term, Start: c.lastHB, D: own}
 	switch {
 	case c.broken(FaultLeaseCached):
 		l.D = 1 << 62
@@ -156,6 +167,11 @@ func (c *Core) lease() Lease {
 		return Lease{}
 	}
 	l.Start = at
+	for id, a := range c.acks {
+		if a.lease < min(l.D, own) && c.hs.Cfg.IsVoter(id) && a.seq >= c.answeredRound() {
+			l.D = a.lease // the lease rests on a voter with shorter timings
+		}
+	}
 	return l
 }
 

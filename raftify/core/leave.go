@@ -1,62 +1,95 @@
 package core
 
-import "errors"
+import (
+	"errors"
+	"slices"
+)
+
+// ErrSingleVoter is returned when a Leave would leave fewer than two voters.
+var ErrSingleVoter = errors.New("fewer than two voters would remain")
 
 // The reasons for the refusal of a Leave, in LeaveResp.Seq.
 const (
 	leaveUnsafe = iota + 1
-	leaveTooMany
+	leaveSingleVoter
 )
 
-// Leave asks the leader to demote this node to a learner that is not promoted automatically (R16). An EventLeave
-// reports the answer. The caller repeats Leave until then, since a message may be lost, and the leader may have to
-// finish an earlier change first. It returns ErrSelf on the leader and ErrNotMember on a node that is no member.
-func (c *Core) Leave(now Instant) error {
+// Leave asks the leader to demote this node to a learner for the rest of this run (R16). The leader refuses the step
+// from two voters to one, unless toOne is set. An EventLeave reports the answer. The caller repeats Leave until then,
+// since a message may be lost, and the leader may have to finish an earlier change first.
+//
+// Leave returns ErrNotMember on a node that is no member. On the leader it returns ErrSelf, or ErrSingleVoter if a
+// successor would refuse the request.
+func (c *Core) Leave(now Instant, toOne bool) error {
 	if _, ok := c.hs.Cfg.Member(c.hs.ID); !ok {
 		return ErrNotMember
 	}
 	if c.role == RoleLeader {
+		if c.tooFewToLeave(toOne) && !c.promotionIsDue(now) {
+			return ErrSingleVoter
+		}
 		return ErrSelf
 	}
+	c.mem.leaving = true
 	if c.leader != "" {
-		c.sendDurable(c.leader, Message{Type: MsgLeave, CfgVersion: c.hs.Cfg.Version}, false)
+		c.sendDurable(c.leader, Message{Type: MsgLeave, CfgVersion: c.hs.Cfg.Version, OK: toOne}, false)
 	}
 	c.runCommands(now)
 	return nil
 }
 
+// reportedFitness returns the fitness for an HBAck. A run that has left reports Leaving, which keeps every leader from
+// promoting it. The next run of the node is an ordinary learner.
+func (c *Core) reportedFitness() Fitness {
+	if c.mem.leaving && !c.selfVoter() {
+		return Leaving
+	}
+	return c.fitness
+}
+
+// tooFewToLeave reports whether the number of voters forbids a Leave of one of them.
+func (c *Core) tooFewToLeave(toOne bool) bool {
+	voters := len(c.hs.Cfg.Voters())
+	return voters < 2 || voters == 2 && !toOne && !c.broken(FaultLeaveToOne)
+}
+
+// promotionIsDue reports whether a learner has caught up and will be promoted automatically.
+func (c *Core) promotionIsDue(now Instant) bool {
+	return c.opt.Membership != nil && slices.ContainsFunc(c.hs.Cfg.Members, func(m Member) bool {
+		return !m.Voter && c.wantedAsVoter(m.ID) && c.isCaughtUp(now, m.ID)
+	})
+}
+
 // stepLeave demotes a member at its own request. A request from before the newest change of the members is outdated:
 // the node may have been promoted since. The answer is sent once the demotion is settled, so that no change of the
-// leader can undo it.
+// leader can undo it. The node repeats a request that gets no answer.
 func (c *Core) stepLeave(now Instant, m Message) error {
 	if c.role != RoleLeader || c.takingOver {
 		return dropped("leave of %s, this node does not lead", m.From)
 	}
-	mem, _ := c.hs.Cfg.Member(m.From)
-	admission, _ := c.hs.Cfg.Admission(m.From)
-	if left := !mem.Voter && admission.State == AdmissionNoVote; left && c.membersFirst(now, c.settled()) == nil {
-		c.sendDurable(m.From, Message{Type: MsgLeaveResp, OK: true}, false)
+	if !c.hs.Cfg.IsVoter(m.From) {
+		if c.acks[m.From].fitness == Leaving && c.Settled(now) == nil {
+			c.sendDurable(m.From, Message{Type: MsgLeaveResp, OK: true}, false)
+		}
 		return nil
-	} else if left {
-		return nil // the node will repeat its request
 	}
 	if m.CfgVersion.Compare(c.mem.since) < 0 {
 		return dropped("leave of %s with other members", m.From)
 	}
-	why := uint64(0)
-	switch err := c.ReconfigureConfirmed(now, Change{Kind: ChangeLeave, Member: Member{ID: m.From, Inc: m.Inc}}); {
-	case errors.Is(err, ErrUnsafe):
-		why = leaveUnsafe
-	case errors.Is(err, ErrTooManyAdmissions):
-		why = leaveTooMany
-	default: // it was started, or must be repeated
-		if w, ok := c.mem.removals[m.From]; ok {
-			w.requestedByMember = true
-			c.mem.removals[m.From] = w
+	if c.tooFewToLeave(m.OK) {
+		// In a rolling restart the previous node is about to get its vote back. A new leader cannot judge that yet.
+		if !c.promotionIsDue(now) && now.SinceMin(c.electedAt) >= c.timing.MinElection {
+			c.sendDurable(m.From, Message{Type: MsgLeaveResp, Seq: leaveSingleVoter}, false)
 		}
 		return nil
 	}
-	c.sendDurable(m.From, Message{Type: MsgLeaveResp, Seq: why}, false)
+	err := c.ReconfigureConfirmed(now, Change{Kind: ChangeDemote, Member: Member{ID: m.From, Inc: m.Inc}})
+	if errors.Is(err, ErrUnsafe) {
+		c.sendDurable(m.From, Message{Type: MsgLeaveResp, Seq: leaveUnsafe}, false)
+	} else if w, ok := c.mem.removals[m.From]; ok {
+		w.requestedByMember = true
+		c.mem.removals[m.From] = w
+	}
 	return nil
 }
 
@@ -69,11 +102,12 @@ func (c *Core) stepLeaveResp(m Message) error {
 	case m.OK:
 	case m.Seq == leaveUnsafe:
 		e.Detail = ErrUnsafe.Error()
-	case m.Seq == leaveTooMany:
-		e.Detail = ErrTooManyAdmissions.Error()
+	case m.Seq == leaveSingleVoter:
+		e.Detail = ErrSingleVoter.Error()
 	default:
 		return dropped("answer %d to a leave", m.Seq)
 	}
+	c.mem.leaving = c.mem.leaving && m.OK
 	c.event(e)
 	return nil
 }

@@ -104,6 +104,7 @@ type members struct {
 	pingSent   Instant
 	configured map[NodeID]bool          // the peer list
 	announced  map[NodeID]announcedAddr // addresses from Joins that are not in the configuration
+	leaving    bool                     // this run has asked to leave, and was neither refused nor promoted since
 	// For a joining node: when it last sent Joins, the addresses that it learned, and the token for each node.
 	joinSent     Instant
 	learnedAddrs map[NodeID]string
@@ -138,6 +139,9 @@ func (m *members) clone() members {
 // this node did not listen for it before. An announced address is dropped when the configuration has new data of that
 // node.
 func (c *Core) noteMembers(now Instant, old Configuration) {
+	if c.selfVoter() && !old.IsVoter(c.hs.ID) {
+		c.mem.leaving = false
+	}
 	for _, m := range c.hs.Cfg.Members {
 		if o, _ := old.Member(m.ID); o.Inc != m.Inc || o.Addr != m.Addr {
 			delete(c.mem.announced, m.ID)
@@ -460,12 +464,17 @@ func (c *Core) changeAutomatically(now Instant) {
 	}
 }
 
-// mayPromote reports whether a learner that is caught up may be promoted (R17). MaxVoters does not limit members that
-// an operator has invited.
+// mayPromote reports whether a learner that is caught up may be promoted (R17).
 func (c *Core) mayPromote(now Instant, id NodeID) bool {
+	return c.wantedAsVoter(id) && now.SinceMin(c.mem.caughtUp[id]) >= c.promoteAfter()
+}
+
+// wantedAsVoter reports whether a learner is promoted once it has caught up. MaxVoters does not limit members that an
+// operator has invited.
+func (c *Core) wantedAsVoter(id NodeID) bool {
 	admission, _ := c.hs.Cfg.Admission(id)
 	wanted := admission.State == AdmissionMember || len(c.hs.Cfg.Voters()) < c.opt.Membership.MaxVoters
-	return wanted && admission.State != AdmissionNoVote && now.SinceMin(c.mem.caughtUp[id]) >= c.promoteAfter()
+	return wanted && admission.State != AdmissionNoVote && c.acks[id].fitness != Leaving
 }
 
 // promoteAfter returns how long a learner must have been caught up before its promotion.

@@ -76,7 +76,7 @@ func (c *Core) confirmRemoval(now Instant, ch Change, next Configuration) error 
 func (c *Core) finishLeaves(now Instant) {
 	for _, id := range sortedKeys(c.mem.removals) {
 		if a := c.mem.removals[id]; a.requestedByMember && now.SinceMin(a.at) <= c.timing.MinElection &&
-			c.ReconfigureConfirmed(now, Change{Kind: ChangeLeave, Member: Member{ID: id}}) == nil {
+			c.ReconfigureConfirmed(now, Change{Kind: ChangeDemote, Member: Member{ID: id}}) == nil {
 			return
 		}
 	}

@@ -2,6 +2,7 @@ package core
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"slices"
 )
@@ -321,7 +322,10 @@ func (c *Core) acknowledge(now Instant) {
 		return
 	}
 	c.heartbeat.acked = true
-	ack := Message{Type: MsgHBAck, Seq: c.heartbeat.seq, CfgVersion: c.durableCfg.Version, Fitness: c.fitness}
+	ack := Message{
+		Type: MsgHBAck, Seq: c.heartbeat.seq, CfgVersion: c.durableCfg.Version, Fitness: c.reportedFitness(),
+		Attachment: binary.BigEndian.AppendUint64(nil, uint64(c.timing.LeaseDuration())),
+	}
 	ack.Reachable, ack.OK = c.reachable(now)
 	c.send(c.leader, ack)
 	if c.durableCfg.Version == c.hs.Cfg.Version {

@@ -3,11 +3,12 @@ package core
 import (
 	"errors"
 	"fmt"
+	"math"
 	"time"
 )
 
-// Timing has the durations of the election. All nodes of a cluster must use the same. Nodes that differ in
-// MinElection or Drift may break the lease promise (I15), but never the chain.
+// Timing has the durations of the election. All nodes of a cluster should use the same. If they differ, a lease
+// follows the shortest timings among the voters that it rests on (R21).
 type Timing struct {
 	Heartbeat   time.Duration // between two heartbeats of a leader
 	MinElection time.Duration // minET: the shortest election timeout, and how long a voter is sticky
@@ -55,7 +56,10 @@ func (t Timing) Validate() error {
 	if t.Heartbeat <= 0 {
 		errs = append(errs, fmt.Errorf("heartbeat is %v: must be positive", t.Heartbeat))
 	}
-	if t.Drift < 0 || t.Drift > 0.5 {
+	if t.Epsilon < 0 {
+		errs = append(errs, fmt.Errorf("epsilon is %v: must not be negative", t.Epsilon))
+	}
+	if t.Drift < 0 || t.Drift > 0.5 || math.IsNaN(t.Drift) {
 		errs = append(errs, fmt.Errorf("drift is %v: must be within [0, 0.5]", t.Drift))
 	}
 	if d := t.QuorumTimeout(); d < 2*t.Heartbeat {

@@ -261,8 +261,10 @@ type Header struct {
 //	Ping         Seq (session if the sender wants a Pong, or 0), Statement (of the sender)
 //	Pong         Seq (of the Ping)
 //	ExitNotice   ExitNotice                                 Stale     Statement, ExitNotice (both of the receiver)
-//	Leave        CfgVersion                                 LeaveResp OK, Seq (reason)
+//	Leave        CfgVersion, OK (one voter may remain)      LeaveResp OK, Seq (reason)
 //	Register     Seq (of the request), Attachment           RegisterResp  Seq (of the Register), Attachment (value)
+//
+// The Attachment of an HBAck is the sender's Timing.LeaseDuration: nanoseconds, 8 bytes, big-endian.
 type Message struct {
 	Type MessageType
 	Header

@@ -9,28 +9,26 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// Leave gives up this node's vote, so that the others need one voter less for a majority (R16). Call it before
-// Shutdown when a node is taken out of the cluster. A leader transfers leadership first. Leave repeats its request
-// until the leader answers, and returns once no change of the leader can undo it. The node is then a learner that is
-// not promoted automatically. On the leader, PromoteMember and InviteMember undo that, and RemoveMember removes the
-// node from the cluster.
+// Leave gives up the vote of this run, so that the others need fewer voters for a majority (R16). A leader transfers
+// leadership first. Leave repeats its request until the leader answers, and returns once no change of the leader can
+// undo it. The node is then a learner. Its next run is promoted like any other learner. LeaveMember takes a vote away
+// for good.
 //
-// Leave protects the majority, not the number of copies. If two voters answer, one of them may leave. Then the disk of
-// the other one has the only copy of the membership, and of everything that the application replicates only to voters.
-// A program that needs more copies calls LeaveMember on the leader with a Check, which gets the configuration before
-// the change.
-//
-// It returns core.ErrUnsafe if the remaining voters that answer would be no majority, core.ErrTooManyAdmissions if
-// the configuration has no room for the decision, core.ErrNotMember if this node is no member, an error of Transfer,
-// or the error of ctx. In the last case the demotion may still happen.
-func (n *Node) Leave(ctx context.Context) error {
+// Leave returns core.ErrSingleVoter if this node is the only voter, or without toOne one of two: the disk of a single
+// voter has the only copy of all that is replicated to voters. It returns core.ErrUnsafe if the remaining voters that
+// answer would be no majority, core.ErrNotMember if this node is no member, an error of Transfer, or the error of ctx.
+// In the last case the demotion may still happen.
+func (n *Node) Leave(ctx context.Context, toOne bool) error {
+	if err := ctx.Err(); err != nil {
+		return fmt.Errorf("leave: %w", err)
+	}
 	events, end := n.Events()
 	defer end()
 	again := time.NewTicker(n.timing.Heartbeat)
 	defer again.Stop()
 	for {
 		var err error
-		if called := n.call(ctx, func(now core.Instant, c *core.Core) { err = c.Leave(now) }); called != nil {
+		if called := n.call(ctx, func(now core.Instant, c *core.Core) { err = c.Leave(now, toOne) }); called != nil {
 			return fmt.Errorf("leave: %w", called)
 		}
 		if errors.Is(err, core.ErrSelf) {
@@ -61,7 +59,7 @@ func (n *Node) awaitLeave(ctx context.Context, events <-chan core.Event, again <
 			case e.Detail == core.ErrUnsafe.Error():
 				return false, fmt.Errorf("leave: %w", core.ErrUnsafe)
 			default:
-				return false, fmt.Errorf("leave: %w", core.ErrTooManyAdmissions)
+				return false, fmt.Errorf("leave: %w", core.ErrSingleVoter)
 			}
 		case <-again:
 			return false, nil

@@ -19,7 +19,7 @@ func (c *cluster) leave(id core.NodeID) {
 	c.t.Helper()
 	ctx := bounded(c.t)
 	eventually(c.t, string(id)+" leaves", func() bool {
-		err := c.node(id).Leave(ctx)
+		err := c.node(id).Leave(ctx, true)
 		if err != nil && !errors.Is(err, core.ErrUnsafe) && !errors.Is(err, core.ErrUnreachable) &&
 			!errors.Is(err, ErrTransferFailed) {
 			c.t.Fatal(err)
@@ -41,11 +41,8 @@ func TestLeave(t *testing.T) {
 	for _, id := range c.ids {
 		c.voters(id, others...)
 	}
-	if admission, _ := c.node(follower).Status().Cfg.Admission(follower); admission.State != core.AdmissionNoVote {
-		t.Errorf("after the leave its admission is %v", admission.State)
-	}
 	eventually(t, "a learner", func() bool { return c.node(follower).Status().Role == core.RoleLearner })
-	if err := c.node(follower).Leave(bounded(t)); err != nil {
+	if err := c.node(follower).Leave(bounded(t), true); err != nil {
 		t.Errorf("a second leave: %v", err)
 	}
 	// The leader leaves next, after a transfer. Then one voter is left, and it cannot leave.
@@ -58,7 +55,7 @@ func TestLeave(t *testing.T) {
 	if got := c.leader(); got != last {
 		t.Errorf("%s leads, %s is the only voter", got, last)
 	}
-	if err := c.node(last).Leave(bounded(t)); err == nil {
+	if err := c.node(last).Leave(bounded(t), true); err == nil {
 		t.Error("the last voter left")
 	}
 }
@@ -83,7 +80,7 @@ func TestLeaveUnsafe(t *testing.T) {
 	// The leader may change. With two of three voters left, neither may leave.
 	ctx := bounded(t)
 	eventually(t, "a refusal to leave", func() bool {
-		err := c.node(others[1]).Leave(ctx)
+		err := c.node(others[1]).Leave(ctx, true)
 		if err == nil {
 			t.Error("left")
 		}

@@ -29,6 +29,8 @@ type Config struct {
 	RepeatFor time.Duration
 	// Timing of every node. Zero: core.DefaultTiming(1).
 	Timing core.Timing
+	// Timings replaces Timing for single nodes.
+	Timings map[core.NodeID]core.Timing
 	// Net and Disk are the initial rates. Zero: 1 to 3 ms for a message, 1 to 4 ms for an fsync.
 	Net  NetRates
 	Disk DiskRates

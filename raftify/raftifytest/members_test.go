@@ -456,7 +456,7 @@ func TestLateLeave(t *testing.T) {
 	voter := func() bool { return r.Node("1").Core().Status().Cfg.IsVoter("3") }
 	ask := func() {
 		r.Do("3", func(k *core.Core, now core.Instant) {
-			if err := k.Leave(now); err != nil {
+			if err := k.Leave(now, false); err != nil {
 				t.Error(err)
 			}
 		})

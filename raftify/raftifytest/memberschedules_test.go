@@ -168,7 +168,7 @@ func leaveDuringFailure(t *testing.T, off func(*core.Core)) error {
 			return err
 		}
 		for range 3 * minET / beat { // repeated until there is an answer
-			r.Do("3", func(k *core.Core, now core.Instant) { _ = k.Leave(now) })
+			r.Do("3", func(k *core.Core, now core.Instant) { _ = k.Leave(now, false) })
 			if err := r.Run(beat); err != nil {
 				return err
 			}
@@ -184,3 +184,78 @@ func leaveDuringFailure(t *testing.T, off func(*core.Core)) error {
 }
 
 func TestLeaveDuringFailure(t *testing.T) { pass(t, leaveDuringFailure) }
+
+// leave repeats the Leave of some nodes for long enough that the leader has decided.
+func (r *run) leave(ids ...core.NodeID) error {
+	for range 6 * minET / beat {
+		for _, id := range ids {
+			r.Do(id, func(k *core.Core, now core.Instant) { _ = k.Leave(now, false) })
+		}
+		if err := r.Run(beat); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// twoLeave: two of three voters leave at the same time. One of them must stay.
+func twoLeave(t *testing.T, off func(*core.Core)) error {
+	t.Helper()
+	r := newRun(off, raftifytest.Config{Seed: 1, Membership: automatic(3)})
+	r.lead(t)
+	r.arm()
+	if r.leave("2", "3") == nil && len(r.voters()) != 2 {
+		r.Checker.Fail(r.Now(), "R16", "the voters are %v", r.voters())
+	}
+	return r.Err()
+}
+
+func TestLeaveKeepsTwoVoters(t *testing.T) { pass(t, twoLeave) }
+
+// TestLeaveLastsForOneRun: no leader promotes the run that has left. The next run is promoted, unless an operator has
+// taken the vote away.
+func TestLeaveLastsForOneRun(t *testing.T) {
+	r := newRun(nil, raftifytest.Config{Seed: 1, Membership: automatic(3)})
+	restart := func(id core.NodeID, voters int) {
+		t.Helper()
+		r.Crash(id)
+		r.Start(id)
+		if err := r.Run(20 * minET); err != nil {
+			t.Fatal(err)
+		}
+		r.lead(t)
+		if len(r.voters()) != voters {
+			t.Fatalf("after the restart of %s the voters are %v, want %d", id, r.voters(), voters)
+		}
+	}
+	r.lead(t)
+	if err := r.leave("3"); err != nil {
+		t.Fatal(err)
+	}
+	restart("1", 2)
+	restart("3", 3)
+	r.change(t, core.ChangeLeave, "3")
+	if err := r.leave("3"); err != nil {
+		t.Fatal(err)
+	}
+	restart("3", 2)
+}
+
+// slowerLeader: the leader has a higher performance level than its voters, and is cut off. They elect another leader
+// long before a lease by the leader's own timings would end.
+func slowerLeader(t *testing.T, off func(*core.Core)) error {
+	t.Helper()
+	r := newRun(off, raftifytest.Config{Seed: 1, Timings: map[core.NodeID]core.Timing{"1": core.DefaultTiming(4)}})
+	r.arm()
+	if err := r.Run(10 * minET); err != nil {
+		return err
+	}
+	r.lead(t)
+	r.cutBoth([2]core.NodeID{"1", "2"}, [2]core.NodeID{"1", "3"})
+	if err := r.Run(5 * minET); err != nil {
+		return err
+	}
+	return r.demand(10 * minET)
+}
+
+func TestLeaseWithMixedTimings(t *testing.T) { pass(t, slowerLeader) }

@@ -30,7 +30,7 @@ func (c *Cluster) Start(id core.NodeID) {
 	k, err := core.New(core.Options{
 		State: n.durable, Session: n.session, Addr: cmp.Or(n.addr, addr(id)), Peers: peers, Expect: c.cfg.Expect,
 		Membership: c.cfg.Membership,
-		Timing:     c.timing, Hook: hook, Rand: c.Rand.Int64N, Now: n.Clock.Now(c.now),
+		Timing:     cmp.Or(c.cfg.Timings[id], c.timing), Hook: hook, Rand: c.Rand.Int64N, Now: n.Clock.Now(c.now),
 		Sign: func(core.Shown) []byte { return signature }, ChangeRegister: changeRegister,
 	})
 	if err != nil {

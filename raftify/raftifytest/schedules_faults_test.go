@@ -55,6 +55,14 @@ func TestSchedule13DemoteToTwo_Negative(t *testing.T) {
 	mustBreak(t, schedule13, []string{"I14"}, core.FaultDemoteToTwo)
 }
 
+func TestLeaveKeepsTwoVoters_Negative(t *testing.T) {
+	mustBreak(t, twoLeave, []string{"R16"}, core.FaultLeaveToOne)
+}
+
+func TestLeaseWithMixedTimings_Negative(t *testing.T) {
+	mustBreak(t, slowerLeader, []string{"I15"}, core.FaultLeaseOwnTiming)
+}
+
 func TestSchedule14OneLinkCut_Negative(t *testing.T) {
 	mustBreak(t, schedule14, []string{"R16"}, core.FaultDemoteReachable)
 }
