@@ -5,6 +5,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime/debug"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -56,4 +58,15 @@ func TestModuleOfSomebodyElse(t *testing.T) {
 	if got := run("bin/counter", "tx", "add", "--help"); !strings.Contains(got, "--number N") {
 		t.Errorf("help of the message:\n%s", got)
 	}
+}
+
+// goEnv returns the environment for go commands. They use the race detector if this test does: then most packages are
+// compiled already.
+func goEnv() []string {
+	env := os.Environ()
+	info, ok := debug.ReadBuildInfo()
+	if ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+		env = append(env, "GOFLAGS="+os.Getenv("GOFLAGS")+" -race")
+	}
+	return env
 }

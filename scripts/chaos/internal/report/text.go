@@ -54,17 +54,16 @@ func (r *Result) WriteSummary(path string) error {
 	var b bytes.Buffer
 	word := "passed"
 	if !r.OK {
-		word = "FAILED"
+		word = "FAILED (add a paragraph `Cause:` on top before you commit this file)"
 	}
 	minutes := 0.0
 	for _, c := range r.Clusters {
 		minutes += c.Duration / 60
 	}
 	fmt.Fprintf(&b,
-		"# Summary of a chaos run\n\nbaton-chaos wrote this file. Do not edit it.\n\n- command: `%s`\n- program: %s\n"+
+		"# Summary of a chaos run\n\nbaton-chaos wrote this file.\n\n- command: `%s`\n- program: %s\n"+
 			"- machine: %s\n- started %s, %.0f minutes under load: %s\n", r.Command, r.Version, r.Machine, r.Began,
-		minutes,
-		word)
+		minutes, word)
 	var errs []error
 	for _, c := range r.Clusters {
 		fmt.Fprintf(&b, "\n## %d nodes\n\n```text", c.Nodes)

@@ -1,0 +1,166 @@
+package docs
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime/debug"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// command is a command of a console block with the output that it must have. In the output, … stands for any text.
+type command struct{ text, output string }
+
+// matches reports whether the command has printed what its document shows.
+func (c command) matches(printed string) bool {
+	want := c.output
+	if c.text == "make run\n" { // its numbers differ from run to run, except for the zeros
+		number := regexp.MustCompile(` *[1-9][0-9.,]*`)
+		want = number.ReplaceAllString(want, "N")
+		printed = number.ReplaceAllString(printed, "N")
+	}
+	pattern := strings.ReplaceAll(regexp.QuoteMeta(strings.TrimSpace(want)), "…", ".*")
+	return regexp.MustCompile("(?s)^" + pattern + "$").MatchString(strings.TrimSpace(printed))
+}
+
+// blocks returns the contents of a document's fenced blocks of one kind. There must be at least one.
+func blocks(t *testing.T, document, kind string) (out []string) {
+	t.Helper()
+	for _, m := range findAll(t, document, "(?ms)^```"+kind+"\n(.*?)^```$") {
+		out = append(out, m[1])
+	}
+	return out
+}
+
+// commandsOf returns the commands of all console blocks of a document.
+func commandsOf(t *testing.T, document string) (commands []command) {
+	t.Helper()
+	for line := range strings.Lines(strings.Join(blocks(t, document, "console"), "")) {
+		if text, is := strings.CutPrefix(line, "$ "); is {
+			commands = append(commands, command{text: text})
+		} else if text, is := strings.CutPrefix(line, "> "); is {
+			commands[len(commands)-1].text += text
+		} else {
+			commands[len(commands)-1].output += line
+		}
+	}
+	return commands
+}
+
+// The code in the walk-through is the code of the example.
+func TestExampleCode(t *testing.T) {
+	for _, block := range blocks(t, "node/example/README.md", "go") {
+		if !strings.Contains(read(t, "node/example/shop/trade.go"), block) {
+			t.Errorf("shop/trade.go does not have this code:\n%s", block)
+		}
+	}
+}
+
+// The commands of each document work in one shell, with real nodes, and print what the document shows.
+func TestCommands(t *testing.T) {
+	// A folder stands in for the reader's clone. There make does not build the program again.
+	const clone = `go build -o ~/clone/bin/baton ./cmd/baton; cp Makefile ~/clone; cd ~/clone
+make() { command make --old-file=build "$@"; }`
+	for _, c := range []struct{ name, document, prepare, findTools string }{
+		{"readme", "README.md", clone, "hash curl make"},
+		{"api", "scripts/docs/API.md", clone, "hash curl jq && openssl version | grep '^OpenSSL [3-9]'"},
+		{"example", "node/example/README.md", "cd node/example", "hash curl sed"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			err := exec.CommandContext(t.Context(), "bash", "-c", c.findTools).Run()
+			if err != nil && os.Getenv("CI") == "true" {
+				t.Fatalf("%s: %v: CI needs these programs", c.findTools, err)
+			} else if err != nil {
+				t.Skipf("%s: %v", c.findTools, err)
+			}
+			run(t, c.prepare, commandsOf(t, c.document))
+		})
+	}
+}
+
+// prelude begins each script. The shell gets a home folder of its own, its first argument, and Go keeps its caches and
+// settings. curl tries again when a busy machine has no leader for a moment.
+const prelude = `trap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT
+for name in GOCACHE GOMODCACHE GOPATH GOENV; do export "$name=$(go env $name)"; done
+export HOME=$1
+printf 'retry = 30\nretry-delay = 1\nretry-connrefused\n' >~/.curlrc
+`
+
+// run runs prepare and then the commands, and compares their output. It moves the ports 7000 to 7099 to free ones.
+func run(t *testing.T, prepare string, commands []command) {
+	t.Helper()
+	const mark = "=== next command\n"
+	var all strings.Builder
+	for _, c := range commands {
+		fmt.Fprintf(&all, "printf '%s'\n%s", mark, c.text)
+	}
+	base := freePorts(t)
+	script := prelude + prepare + "\n" + regexp.MustCompile(`\b70\d\d\b`).ReplaceAllStringFunc(all.String(),
+		func(port string) string {
+			n, _ := strconv.Atoi(port)
+			return strconv.Itoa(base + n - 7000)
+		})
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	defer cancel()
+	home := t.TempDir()
+	cmd := exec.CommandContext(ctx, "bash", "-e", "-o", "pipefail", "-c", script, "bash", home)
+	cmd.Dir = repository
+	// Programs are built with the race detector if this test is: then most packages are compiled already.
+	race := debug.BuildSetting{Key: "-race", Value: "true"}
+	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, race) {
+		cmd.Env = append(cmd.Environ(), "GOFLAGS="+os.Getenv("GOFLAGS")+" -race")
+	}
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	cmd.WaitDelay = 30 * time.Second
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Errorf("%v: %s", err, stderr.String())
+	}
+	outputs := strings.Split(string(out), mark)[1:]
+	for i, got := range outputs {
+		if !commands[i].matches(got) {
+			t.Errorf("$ %s\nprinted\n%s\nwant\n%s", commands[i].text, got, commands[i].output)
+		}
+	}
+	if len(outputs) != len(commands) {
+		t.Errorf("%d of %d commands were run", len(outputs), len(commands))
+	}
+	if t.Failed() {
+		logs, _ := filepath.Glob(filepath.Join(home, "*/cluster/node*/log"))
+		for _, log := range logs {
+			text, _ := os.ReadFile(log)
+			t.Logf("%s:\n%s", log, text)
+		}
+	}
+}
+
+// freePorts returns a first port for three nodes.
+func freePorts(t *testing.T) int {
+	t.Helper()
+	for range 100 {
+		base, free := 20000+30*rand.IntN(300), true
+		for i := 0; i < 9 && free; i++ {
+			l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", fmt.Sprintf("127.0.0.1:%d", base+i/3*10+i%3))
+			if free = err == nil; free {
+				free = l.Close() == nil
+			}
+		}
+		if free {
+			return base
+		}
+	}
+	t.Fatal("no free ports")
+	return 0
+}

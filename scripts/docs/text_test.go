@@ -1,0 +1,135 @@
+// Package docs tests the documents of the whole repository: their form, their claims and their commands. The commands
+// for operators need several machines, and are tested in scripts/chaos/guide.
+package docs
+
+import (
+	"io/fs"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"unicode/utf8"
+)
+
+// repository is the root of the repository. All other paths begin there.
+const repository = "../.."
+
+func read(t *testing.T, file string) string {
+	t.Helper()
+	text, err := os.ReadFile(path.Join(repository, file))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// findAll returns the matches of a pattern in a file. There must be at least one.
+func findAll(t *testing.T, file, pattern string) [][]string {
+	t.Helper()
+	matches := regexp.MustCompile(pattern).FindAllStringSubmatch(read(t, file), -1)
+	if len(matches) == 0 {
+		t.Fatalf("%s has nothing like %s", file, pattern)
+	}
+	return matches
+}
+
+// files returns the files below a folder whose names end with suffix, except in generated folders.
+func files(t *testing.T, folder, suffix string) (out []string) {
+	t.Helper()
+	generated := []string{".git", "bin", "dist", "chaos-report", "node_modules", "testdata"}
+	err := fs.WalkDir(os.DirFS(repository), folder, func(file string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && file != folder && slices.Contains(generated, d.Name()):
+			return fs.SkipDir
+		case strings.HasSuffix(file, suffix):
+			out = append(out, file)
+		}
+		return nil
+	})
+	if err != nil || len(out) == 0 {
+		t.Fatalf("%d files *%s in %s: %v", len(out), suffix, folder, err)
+	}
+	return out
+}
+
+// checkWidth reports a line that is too wide. A tab counts as four columns.
+func checkWidth(t *testing.T, file string, index int, line string, limit int) {
+	t.Helper()
+	if width := utf8.RuneCountInString(line) + 3*strings.Count(line, "\t"); width > limit {
+		t.Errorf("%s:%d: %d columns, want at most %d", file, index+1, width, limit)
+	}
+}
+
+func TestWidthOfDocuments(t *testing.T) {
+	for _, file := range files(t, ".", ".md") {
+		fenced := false
+		for i, line := range strings.Split(read(t, file), "\n") {
+			switch {
+			case strings.HasPrefix(line, "```"):
+				fenced = !fenced
+			case fenced || strings.HasPrefix(line, "    "):
+				checkWidth(t, file, i, line, 120)
+			case !strings.HasPrefix(line, "|"):
+				checkWidth(t, file, i, line, 100)
+			}
+		}
+	}
+}
+
+// The documents that a new reader sees first stay short.
+func TestLength(t *testing.T) {
+	for file, limit := range map[string]int{"README.md": 115, "node/example/README.md": 160} {
+		if lines := strings.Count(read(t, file), "\n"); lines > limit {
+			t.Errorf("%s has %d lines, want at most %d", file, lines, limit)
+		}
+	}
+}
+
+// Each link within the repository leads to a file, and to a heading if it names one.
+func TestLinks(t *testing.T) {
+	link := regexp.MustCompile(`\]\(([^():#\s]*)(?:#([^)]+))?\)`)
+	punctuation := regexp.MustCompile(`[^\w -]`)
+	for _, file := range files(t, ".", ".md") {
+		for _, m := range link.FindAllStringSubmatch(read(t, file), -1) {
+			target := file
+			if m[1] != "" {
+				target = path.Join(path.Dir(file), m[1])
+			}
+			isAnchor := func(heading []string) bool {
+				words := punctuation.ReplaceAllString(strings.ToLower(heading[1]), "")
+				return strings.ReplaceAll(words, " ", "-") == m[2]
+			}
+			if _, err := os.Stat(path.Join(repository, target)); err != nil {
+				t.Errorf("%s: %v", file, err)
+			} else if m[2] != "" && !slices.ContainsFunc(findAll(t, target, `(?m)^#+ (.*)`), isAnchor) {
+				t.Errorf("%s: %s has no heading %s", file, target, m[2])
+			}
+		}
+	}
+}
+
+// The tests and the targets of make that documents name exist.
+func TestNamesExist(t *testing.T) {
+	var tests strings.Builder
+	for _, file := range files(t, ".", "_test.go") {
+		tests.WriteString(read(t, file))
+	}
+	makefile := read(t, "Makefile")
+	name := regexp.MustCompile("`(?:(Test\\w+)`|make\\s([a-z0-9\\s-]+))")
+	for _, file := range files(t, ".", ".md") {
+		for _, m := range name.FindAllStringSubmatch(read(t, file), -1) {
+			if m[1] != "" && !strings.Contains(tests.String(), "func "+m[1]+"(") {
+				t.Errorf("%s: there is no test %s", file, m[1])
+			}
+			for target := range strings.FieldsSeq(m[2]) {
+				if !strings.Contains(makefile, "\n"+target+":") {
+					t.Errorf("%s: make has no target %s", file, target)
+				}
+			}
+		}
+	}
+}
