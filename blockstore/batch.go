@@ -30,6 +30,11 @@ type Batch struct {
 	Signed []Signed
 	// Events stores the events of committed blocks. They are deleted together with the receipts.
 	Events []*block.Events
+	// Recovery is the opaque state of package node/recovery.
+	Recovery []byte
+	// Recertify replaces the certificates of all blocks that are committed now by certificates of this term. It is for
+	// the founders of a recovered cluster, whose blocks have certificates of another cluster or none.
+	Recertify uint64
 	// NoSync skips the fdatasync. done is called when the batch is applied, and a crash may lose the batch together
 	// with everything after it. The next synced batch makes it durable. A NoSync batch that has only Commit, Signed and
 	// Events is applied together with the next batch, after 20 ms at the latest; reads do not see it before.
@@ -75,8 +80,7 @@ type Checkpoint struct {
 // batch holds only commits, signatures and events.
 func (b *Batch) canWait() bool {
 	return b.NoSync && b.Election == nil && b.Cut == nil && len(b.Append) == 0 && b.Install == nil && b.Synced == nil &&
-		b.Nacked == nil &&
-		b.background == nil
+		b.Nacked == nil && b.Recovery == nil && b.Recertify == 0 && b.background == nil
 }
 
 // clone copies the pointers' targets, so that the caller may reuse its variables.

@@ -83,12 +83,43 @@ func TestCrash(t *testing.T) {
 				if crashed == nil {
 					break
 				}
+				checkReader(t, crashed, k)
 				seen[checkCrashed(t, crashed, acked, want, k)] = true
 			}
 			if step == 1 && len(seen) < 5 { // the script waits for six syncs
 				t.Errorf("crashes left only these numbers of batches: %v", seen)
 			}
 		})
+	}
+}
+
+// checkReader checks that a Reader finds in a crashed folder what Open finds in a copy of it.
+func checkReader(t *testing.T, crashed *vfs.MemFS, k int64) {
+	t.Helper()
+	s, err := Open(testOptions(crashed.CrashClone(vfs.CrashCloneCfg{
+		UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1)),
+	})))
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := s.summary.Load()
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if !want.hasGenesis {
+		return
+	}
+	r, err := OpenReader(crashed, testDir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = r.Block(want.position.height)
+	if got := r.state; err != nil || got.position != want.position || got.commit != want.commit ||
+		got.signer != want.signer || !bytes.Equal(got.election, want.election) {
+		t.Errorf("crash at %d: the reader has %+v, the store %+v: %v", k, got, want, err)
+	}
+	if err := r.Close(); err != nil {
+		t.Fatal(err)
 	}
 }
 

@@ -51,6 +51,8 @@
 //	mdamage      -> u8 1: stored state is damaged
 //	mfolder      -> 16 random bytes, made with the folder
 //	mgenesis     -> SHA-256 of the genesis source || block hash
+//	mrecovery    -> opaque
+//	mrecertified -> certificate of all blocks up to its height, encoded like mcommit
 //	mposition    -> u64 seq || u64 first unsynced seq || position || u8 1 and promised position, or zeros ||
 //	                8 bytes of the SHA-256 of all before
 //

@@ -1,8 +1,11 @@
 package blockstore
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+
+	"github.com/baton-ha/baton/blockstore/block"
 )
 
 // ErrImporting is returned by programs that open a folder with an incomplete import.
@@ -19,8 +22,6 @@ const (
 	Importing
 	// ImportedJoins means that the chain was imported and must not be used to found a cluster.
 	ImportedJoins
-	// ImportedFounds means that the chain was imported and may be used to found a cluster.
-	ImportedFounds
 )
 
 // Import returns the import state of the folder.
@@ -40,8 +41,42 @@ func (g *group) setImport(i ImportState) error {
 }
 
 func decodeImport(b []byte) (ImportState, error) {
-	if len(b) != 1 || b[0] > byte(ImportedFounds) {
+	if len(b) != 1 || b[0] > byte(ImportedJoins) {
 		return 0, errRecord
 	}
 	return ImportState(b[0]), nil
+}
+
+// Recovery returns a copy of the value of [Batch.Recovery] that was written last, nil if there is none.
+func (s *Store) Recovery() []byte { return bytes.Clone(s.summary.Load().recovery) }
+
+// addRecovery applies the fields Recovery and Recertify of a batch.
+func (g *group) addRecovery(b Batch) error {
+	if b.Recovery != nil {
+		g.next.recovery = bytes.Clone(b.Recovery)
+		if err := g.set([]byte(metaRecovery), b.Recovery); err != nil {
+			return err
+		}
+	}
+	if b.Recertify == 0 || g.next.commit.Height == 0 {
+		return nil
+	}
+	c := Commit{Height: g.next.commit.Height, Hash: g.next.commit.Hash, CTerm: b.Recertify, From: g.next.commit.Height}
+	g.next.recertified = c
+	return errors.Join(g.setCommit(c), g.set([]byte(metaRecertified), c.encode()))
+}
+
+// Replacing returns the batch that puts consecutive blocks above the commit into the chain. The batch skips the blocks
+// that the chain has, and cuts the chain at the first block that differs. Nothing else may write in between.
+func (s *Store) Replacing(blocks []*block.Block) (Batch, error) {
+	for i, b := range blocks {
+		have, err := s.HashAt(b.Header.Height)
+		if err != nil && !errors.Is(err, ErrNotFound) {
+			return Batch{}, err
+		}
+		if have != b.Hash() {
+			return Batch{Cut: new(b.Header.Height - 1), Append: blocks[i:]}, nil
+		}
+	}
+	return Batch{}, nil
 }

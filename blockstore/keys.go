@@ -28,20 +28,22 @@ const (
 )
 
 const (
-	metaFormat     = "mformat"
-	metaMigration  = "mmigration" // the first key that a migration has not changed yet
-	metaElection   = "melection"
-	metaNacked     = "mnacked"
-	metaCommit     = "mcommit"
-	metaSigner     = "msigner"
-	metaCheckpoint = "mcheckpoint"
-	metaFolder     = "mfolder"
-	metaPosition   = "mposition"
-	metaBase       = "mbase"
-	metaImport     = "mimport"
-	metaDamage     = "mdamage"
-	metaGenesis    = "mgenesis"
-	metaEvents     = "mevents" // the lowest height from which on all events are stored
+	metaFormat      = "mformat"
+	metaMigration   = "mmigration" // the first key that a migration has not changed yet
+	metaElection    = "melection"
+	metaNacked      = "mnacked"
+	metaCommit      = "mcommit"
+	metaSigner      = "msigner"
+	metaCheckpoint  = "mcheckpoint"
+	metaFolder      = "mfolder"
+	metaPosition    = "mposition"
+	metaBase        = "mbase"
+	metaImport      = "mimport"
+	metaDamage      = "mdamage"
+	metaGenesis     = "mgenesis"
+	metaRecovery    = "mrecovery"
+	metaRecertified = "mrecertified"
+	metaEvents      = "mevents" // the lowest height from which on all events are stored
 )
 
 var errRecord = errors.New("malformed record")

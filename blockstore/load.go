@@ -50,6 +50,9 @@ func optional[T any](db database, op, key string, decode func([]byte) (T, error)
 	return v, err == nil, err
 }
 
+// opaque decodes a record whose content this package does not read.
+func opaque(b []byte) ([]byte, error) { return b, nil }
+
 // checkFormat checks the format that the database itself has. Unlike the file, it changes together with the data.
 func checkFormat(db database, known formats) error {
 	format, err := read(db, "load format", []byte(metaFormat), decodeUint64)
@@ -66,9 +69,13 @@ func checkFormat(db database, known formats) error {
 func loadSummary(db database) (*summary, error) {
 	var err error
 	st := &summary{}
-	if st.election, _, err = optional(db, "load election", metaElection, func(b []byte) ([]byte, error) {
-		return b, nil
-	}); err != nil {
+	if st.election, _, err = optional(db, "load election", metaElection, opaque); err != nil {
+		return nil, err
+	}
+	if st.recovery, _, err = optional(db, "load recovery", metaRecovery, opaque); err != nil {
+		return nil, err
+	}
+	if st.recertified, _, err = optional(db, "load certificate", metaRecertified, decodeCommit); err != nil {
 		return nil, err
 	}
 	if st.nacked, _, err = optional(db, "load nacked", metaNacked, decodeUint64); err != nil {

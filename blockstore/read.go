@@ -177,6 +177,9 @@ func (s *Store) Signature(h block.Height) (block.Signature, error) {
 
 // CTermAt returns the term of the certificate stored for a height, 0 if there is none.
 func (s *Store) CTermAt(h block.Height) (uint64, error) {
+	if c := s.summary.Load().recertified; h > 0 && h <= c.Height {
+		return c.CTerm, nil
+	}
 	term, err := read(s.db, "read certificate", heightKey(spaceCTerm, h), decodeUint64)
 	if errors.Is(err, ErrNotFound) {
 		return 0, nil

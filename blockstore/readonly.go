@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -16,11 +17,16 @@ import (
 
 var _ merkle.NodeStore = (*Reader)(nil)
 
-// Reader reads a data folder that no node has open. It changes nothing. Its methods are safe for concurrent use.
+// Reader reads a data folder that no node has open. It sees what [Open] would see, including the writes that a crash
+// has left only in the journal, but it changes nothing. It is not safe for concurrent use.
 type Reader struct {
-	db    *pebble.DB
+	files *pebble.DB
+	db    *pebble.Batch // files with the writes of the journal on top; it is never committed
 	lock  *pebble.Lock
 	state *summary
+
+	journalDamage []error // damaged records, which a start survives
+	unusable      error   // why Open would refuse the folder
 }
 
 // OpenReader opens a folder for reading. A nil fs means the disk. It returns [ErrInUse] when the folder is already
@@ -38,8 +44,10 @@ func openReader(fs vfs.FS, dir string) (_ *Reader, err error) {
 	if fs == nil {
 		fs = vfs.Default
 	}
-	if _, err := fs.Stat(dir); err != nil {
+	if names, err := fs.List(dir); err != nil {
 		return nil, err
+	} else if !slices.ContainsFunc(names, func(name string) bool { return name != "lost+found" }) {
+		return nil, fmt.Errorf("the folder is empty: %w", os.ErrNotExist)
 	}
 	if err := knownFormats().checkReadable(fs, dir); err != nil {
 		return nil, err
@@ -61,29 +69,74 @@ func openReader(fs vfs.FS, dir string) (_ *Reader, err error) {
 	defer cache.Unref()
 	opts := pebbleOptions(fs, cache, zerolog.Nop(), func(error) {})
 	opts.ReadOnly, opts.ErrorIfNotExists, opts.Lock = true, true, lock
-	if r.db, err = pebble.Open(dir, opts); err != nil {
+	if r.files, err = pebble.Open(dir, opts); err != nil {
 		if pebble.IsCorruptionError(err) {
 			err = &CorruptionError{Op: "open", Err: err}
 		}
 		return nil, err
 	}
+	r.db = r.files.NewIndexedBatch()
 	if err := checkFormat(r.db, knownFormats()); err != nil {
 		return nil, err
 	}
+	found, err := scanJournal(fs, dir)
+	if err != nil {
+		return nil, err
+	}
+	r.journalDamage = found.damage
+	r.unusable = r.replay(found)
 	if r.state, err = loadSummary(r.db); err != nil {
 		return nil, err
 	}
+	_, err = checkTail(r.db, r.state)
+	r.unusable = errors.Join(r.unusable, err)
 	return r, nil
+}
+
+// replay adds the writes that only the journal has.
+func (r *Reader) replay(found *journalScan) error {
+	plan, err := compareJournal(r.db, found)
+	if err != nil {
+		return err
+	}
+	if err := plan.apply(r.db); err != nil {
+		return err
+	}
+	return plan.checkPromises(r.db)
 }
 
 // Close closes the folder.
 func (r *Reader) Close() error {
 	var err error
-	if r.db != nil {
-		err = r.db.Close()
+	if r.files != nil {
+		err = errors.Join(r.db.Close(), r.files.Close())
 	}
 	return errors.Join(err, r.lock.Close())
 }
+
+// Unusable returns the damage for which [Open] refuses the folder, or nil. The blocks that can be read are intact in
+// either case.
+func (r *Reader) Unusable() error { return r.unusable }
+
+// Tip returns the highest readable block, committed or not; see [Store.Tip].
+func (r *Reader) Tip() (block.Height, block.Hash) {
+	return r.state.position.height, r.state.position.tip
+}
+
+// Signed returns the highest signed height.
+func (r *Reader) Signed() block.Height { return r.state.signer.height }
+
+// Position returns the promised position; see [Store.Position].
+func (r *Reader) Position() (synced uint64, height block.Height, tip block.Hash) {
+	p := r.state.promisedPosition()
+	return p.syncedTerm, p.height, p.tip
+}
+
+// Election returns the election's hard state, nil if there is none.
+func (r *Reader) Election() []byte { return r.state.election }
+
+// Recovery returns the value of [Batch.Recovery] that was written last, nil if there is none.
+func (r *Reader) Recovery() []byte { return r.state.recovery }
 
 // Empty reports whether the folder has no chain, not even genesis.
 func (r *Reader) Empty() bool { return !r.state.hasGenesis }
@@ -94,18 +147,21 @@ func (r *Reader) Committed() Commit { return r.state.commit }
 // Base returns the first height of the gapless range of stored blocks, 0 if none was pruned.
 func (r *Reader) Base() block.Height { return r.state.base.blocks }
 
+// Checkpoint returns the newest checkpoint and whether there is one.
+func (r *Reader) Checkpoint() (Checkpoint, bool) { return r.state.checkpoint, r.state.hasCheckpoint }
+
 // Checkpoints returns all readable checkpoints, oldest first.
 func (r *Reader) Checkpoints() ([]Checkpoint, error) { return checkpoints(r.db, math.MaxInt) }
 
 // Node returns a stored state node; see [Store.Node].
 func (r *Reader) Node(id merkle.NodeID) ([]byte, error) { return dbNodes{r.db}.Node(id) }
 
-// Block returns a committed block. It returns [ErrNotFinal] above the commit, [ErrPruned] below the base, and a
+// Block returns a block, committed or not. It returns [ErrNotFound] above the tip, [ErrPruned] below the base, and a
 // [*CorruptionError] for a damaged block.
 func (r *Reader) Block(h block.Height) (*block.Block, error) {
 	switch {
-	case !r.state.hasGenesis || h > r.state.commit.Height:
-		return nil, fmt.Errorf("block %d: %w", h, ErrNotFinal)
+	case !r.state.hasGenesis || h > r.state.position.height:
+		return nil, fmt.Errorf("block %d: %w", h, ErrNotFound)
 	case h > 0 && h < r.state.base.blocks:
 		return nil, fmt.Errorf("block %d: %w", h, ErrPruned)
 	}
@@ -117,8 +173,11 @@ func (r *Reader) Block(h block.Height) (*block.Block, error) {
 }
 
 // Final returns a committed and signed block; its CTerm is 0. Its errors are those of Block, and [ErrNotFinal] for a
-// block without a signature.
+// block above the commit or without a signature.
 func (r *Reader) Final(h block.Height) (block.Final, error) {
+	if !r.state.hasGenesis || h > r.state.commit.Height {
+		return block.Final{}, fmt.Errorf("block %d: %w", h, ErrNotFinal)
+	}
 	b, err := r.Block(h)
 	if err != nil {
 		return block.Final{}, err

@@ -42,6 +42,22 @@ type recoveryPlan struct {
 	incomplete bool        // the log lost a group that the journal does not have
 }
 
+// compareJournal returns the plan for a database and its journal.
+func compareJournal(db database, found *journalScan) (recoveryPlan, error) {
+	folder, err := read(db, "load folder id", []byte(metaFolder), decodeFolder)
+	if errors.Is(err, ErrNotFound) {
+		return recoveryPlan{}, corrupt("load folder id", 0, "%w", err)
+	}
+	if err != nil {
+		return recoveryPlan{}, err
+	}
+	pos, _, err := optional(db, "load position", metaPosition, decodeGroupRecord)
+	if err != nil {
+		return recoveryPlan{}, err
+	}
+	return planRecovery(found, folder, pos)
+}
+
 // planRecovery compares the journal of a folder with the newest group of its database.
 func planRecovery(found *journalScan, folder folderID, pos groupRecord) (recoveryPlan, error) {
 	n := found.newest
@@ -114,18 +130,7 @@ func openConsistent(db *pebble.DB, fs vfs.FS, dir string, found *journalScan, o 
 	if err := checkFormat(db, o.formats); err != nil {
 		return nil, err
 	}
-	folder, err := read(db, "load folder id", []byte(metaFolder), decodeFolder)
-	if errors.Is(err, ErrNotFound) {
-		return nil, corrupt("load folder id", 0, "%w", err)
-	}
-	if err != nil {
-		return nil, err
-	}
-	pos, _, err := optional(db, "load position", metaPosition, decodeGroupRecord)
-	if err != nil {
-		return nil, err
-	}
-	f, err := planRecovery(found, folder, pos)
+	f, err := compareJournal(db, found)
 	if err != nil {
 		return nil, err
 	}
@@ -164,25 +169,38 @@ func initialize(db *pebble.DB, fs vfs.FS, dir string, o *Options) (*journal, err
 	return m, nil
 }
 
-// restore writes the lost groups back. For groups without a copy it keeps at least the promises.
-func (f *recoveryPlan) restore(db *pebble.DB, log zerolog.Logger) error {
-	if !f.incomplete && len(f.replay) == 0 {
-		return nil
-	}
+// apply adds the lost groups to an indexed batch. For groups without a copy it keeps at least the promises.
+func (f *recoveryPlan) apply(b *pebble.Batch) error {
 	for _, c := range f.replay {
-		b := db.NewBatch()
-		err := b.SetRepr(bytes.Clone(c.batch))
+		var group pebble.Batch
+		err := group.SetRepr(c.batch)
 		if err == nil {
-			err = b.Commit(pebble.NoSync)
+			err = b.Apply(&group, nil)
 		}
-		if err = errors.Join(err, b.Close()); err != nil {
+		if err != nil {
 			return fmt.Errorf("restore group %d: %w", c.seq, err)
 		}
 	}
 	if f.incomplete {
-		if err := f.keepPromises(db); err != nil {
+		if err := f.keepPromises(b); err != nil {
 			return fmt.Errorf("keep the promises of group %d: %w", f.newest.seq, err)
 		}
+	}
+	return nil
+}
+
+// restore writes the lost groups back.
+func (f *recoveryPlan) restore(db *pebble.DB, log zerolog.Logger) error {
+	if !f.incomplete && len(f.replay) == 0 {
+		return nil
+	}
+	b := db.NewIndexedBatch()
+	err := f.apply(b)
+	if err == nil {
+		err = b.Commit(pebble.NoSync)
+	}
+	if err = errors.Join(err, b.Close()); err != nil {
+		return err
 	}
 	log.Warn().Uint64("group", f.newest.seq).Int("restored", len(f.replay)).Uint64("height",
 		uint64(f.newest.position.height)).
@@ -204,7 +222,7 @@ func (f *recoveryPlan) checkPromises(db database) error {
 	if err != nil || pos.seq != f.newest.seq {
 		return err
 	}
-	election, _, err := optional(db, "load election", metaElection, func(b []byte) ([]byte, error) { return b, nil })
+	election, _, err := optional(db, "load election", metaElection, opaque)
 	if err != nil {
 		return err
 	}
@@ -221,12 +239,11 @@ func (f *recoveryPlan) checkPromises(db database) error {
 }
 
 // keepPromises writes the hard state and the promised position of groups whose blocks are lost.
-func (f *recoveryPlan) keepPromises(db *pebble.DB) error {
-	pos, _, err := optional(db, "load position", metaPosition, decodeGroupRecord)
+func (f *recoveryPlan) keepPromises(b *pebble.Batch) error {
+	pos, _, err := optional(b, "load position", metaPosition, decodeGroupRecord)
 	if err != nil {
 		return err
 	}
-	b := db.NewBatch()
 	p := groupRecord{seq: f.newest.seq, from: f.newest.seq + 1, position: pos.position}
 	if pos.position.less(f.newest.position) {
 		p.promised = &f.newest.position
@@ -237,10 +254,7 @@ func (f *recoveryPlan) keepPromises(db *pebble.DB) error {
 	if err == nil && f.newest.election != nil {
 		err = b.Set([]byte(metaElection), f.newest.election, nil)
 	}
-	if err == nil {
-		err = b.Commit(pebble.Sync)
-	}
-	return errors.Join(err, b.Close())
+	return err
 }
 
 // renew writes a record for the content of the database, all of which is durable. The older records are obsolete

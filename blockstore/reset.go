@@ -17,7 +17,7 @@ func (s *Store) MarkStateDamaged() error {
 
 // StateDamaged reports whether MarkStateDamaged was called after the last ResetState. It reads the disk.
 func (s *Store) StateDamaged() (bool, error) {
-	_, marked, err := optional(s.db, "load damage", metaDamage, func(b []byte) ([]byte, error) { return b, nil })
+	_, marked, err := optional(s.db, "load damage", metaDamage, opaque)
 	return marked, err
 }
 

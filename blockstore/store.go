@@ -309,6 +309,13 @@ func (s *Store) Enqueue(b Batch, done func(error)) {
 	}
 }
 
+// Write is Enqueue, but blocks until the batch is acknowledged.
+func (s *Store) Write(b Batch) error {
+	done := make(chan error, 1)
+	s.Enqueue(b, func(err error) { done <- err })
+	return <-done
+}
+
 // maxBatchDelay bounds how long a batch waits for others when nobody waits for it, see Batch.canWait.
 const maxBatchDelay = 20 * time.Millisecond
 

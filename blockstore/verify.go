@@ -22,6 +22,8 @@ type Report struct {
 	Tip       block.Height
 	TipHash   block.Hash
 	Committed block.Height
+	// Final is the highest signed block.
+	Final block.Height
 	// Signed counts the committed blocks with a valid signature. Unsigned counts those without one, which is no fault:
 	// a follower need not receive every signature.
 	Signed, Unsigned uint64
@@ -56,9 +58,6 @@ func (r *Report) problem(err error) {
 // with a zero genesisHash the hash of genesis. Damage goes into the report. An error means that the folder could not be
 // checked, for example [ErrInUse].
 func VerifyDir(fs vfs.FS, dir string, pub ed25519.PublicKey, genesisHash block.Hash) (rep Report, err error) {
-	if fs == nil {
-		fs = vfs.Default
-	}
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("verify %s: %w", dir, err)
@@ -69,30 +68,26 @@ func VerifyDir(fs vfs.FS, dir string, pub ed25519.PublicKey, genesisHash block.H
 		return rep, err
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
-	found, err := scanJournal(fs, dir)
-	if err != nil {
-		return rep, err
+	if r.unusable != nil {
+		rep.problem(r.unusable)
+	}
+	for _, err := range r.journalDamage {
+		rep.problem(&CorruptionError{Op: "verify journal", Err: err})
 	}
 	v := verifier{db: r.db, pub: pub, genesis: genesisHash, rep: &rep}
-	return rep, v.run(r.state, found)
+	return rep, v.run(r.state)
 }
 
 // verifier is the state of one VerifyDir.
 type verifier struct {
-	db        *pebble.DB
+	db        pebble.Reader
 	pub       ed25519.PublicKey
 	genesis   block.Hash
 	rep       *Report
 	prunedTxs uint64 // transactions of pruned blocks that still have receipts
 }
 
-func (v *verifier) run(st *summary, found *journalScan) error {
-	if err := v.checkJournal(found); err != nil {
-		return err
-	}
-	if _, err := checkTail(v.db, st); err != nil {
-		v.rep.problem(err)
-	}
+func (v *verifier) run(st *summary) error {
 	if l := st.missingTail; l != nil {
 		if l.cause != nil {
 			v.rep.problem(l.cause)
@@ -104,6 +99,7 @@ func (v *verifier) run(st *summary, found *journalScan) error {
 		return nil
 	}
 	v.rep.Tip, v.rep.TipHash, v.rep.Committed = st.position.height, st.position.tip, st.commit.Height
+	v.rep.Final = st.signer.height
 	v.rep.Base = st.base.blocks
 	var below *block.Block
 	for h := block.Height(0); h <= st.position.height; h++ {
@@ -134,34 +130,6 @@ func (v *verifier) run(st *summary, found *journalScan) error {
 	}
 	if st.hasCheckpoint {
 		return v.checkState(st.checkpoint)
-	}
-	return nil
-}
-
-// checkJournal compares the journal with the database. A crash may leave the newest group in only one of them, which is
-// no fault.
-func (v *verifier) checkJournal(found *journalScan) error {
-	folder, err := read(v.db, "load folder id", []byte(metaFolder), decodeFolder)
-	if err != nil {
-		return err
-	}
-	pos, _, err := optional(v.db, "load position", metaPosition, decodeGroupRecord)
-	if err != nil {
-		return err
-	}
-	f, err := planRecovery(found, folder, pos)
-	if err != nil {
-		v.rep.problem(err)
-		return nil
-	}
-	if err := f.checkPromises(v.db); err != nil {
-		v.rep.problem(err)
-	}
-	for _, err := range found.damage {
-		v.rep.problem(&CorruptionError{Op: "verify journal", Err: err})
-	}
-	if f.incomplete {
-		v.rep.problem(corrupt("verify journal", f.newest.position.height, "the newest group is lost"))
 	}
 	return nil
 }
@@ -416,7 +384,7 @@ func (v *verifier) checkRetired(c Checkpoint) (err error) {
 }
 
 // dbNodes reads state nodes from a database without a Store.
-type dbNodes struct{ db *pebble.DB }
+type dbNodes struct{ db pebble.Reader }
 
 func (n dbNodes) Node(id merkle.NodeID) ([]byte, error) {
 	return get(n.db, OpReadNode, seqKey(spaceNode, uint64(id)))

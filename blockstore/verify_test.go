@@ -210,7 +210,8 @@ func TestDamagedMeta(t *testing.T) {
 		if _, err := Open(testOptions(fs)); !errors.As(err, &corruption) {
 			t.Errorf("%s: %v", key, err)
 		}
-		if _, err := VerifyDir(fs, testDir, nil, block.Hash{}); !errors.As(err, &corruption) {
+		rep, err := VerifyDir(fs, testDir, nil, block.Hash{})
+		if !errors.As(errors.Join(append(rep.Problems, err)...), &corruption) {
 			t.Errorf("%s: VerifyDir: %v", key, err)
 		}
 	}

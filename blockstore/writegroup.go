@@ -26,6 +26,8 @@ type summary struct {
 	hasCheckpoint bool
 	base          bases
 	imported      ImportState
+	recovery      []byte
+	recertified   Commit // certificate of all blocks up to its height, see Batch.Recertify
 }
 
 // group merges queued batches into one Pebble batch, and computes the summary after it.
@@ -151,6 +153,9 @@ func (g *group) addState(b Batch) error {
 		if err := g.addEvents(e); err != nil {
 			return err
 		}
+	}
+	if err := g.addRecovery(b); err != nil {
+		return err
 	}
 	if b.background != nil {
 		return g.applyBackground(b.background)

@@ -31,7 +31,7 @@ type JoinResult struct {
 }
 
 // Join writes the files of a node that joins an existing cluster: a copy of Like's config with the new node among the
-// peers, a new node key, and copies of genesis, processor key and gossip keys. Encrypted keys stay encrypted. Join
+// peers, a new node key, and copies of genesis and of all shared keys. Encrypted keys stay encrypted. Join
 // returns an error for a folder that is not empty. After an error it removes what it wrote.
 func (p Program) Join(opts JoinOptions) (*JoinResult, error) {
 	like, err := p.Load(opts.Like)
@@ -102,6 +102,15 @@ func (c *Config) join(opts JoinOptions) (*JoinResult, error) {
 	if path, ok := strings.CutPrefix(c.Raftify.Encrypt, filePrefix); ok {
 		next.Raftify.Encrypt = filePrefix + "keys/gossip.key"
 		copies[c.Resolve(path)] = filepath.Join(keys, "gossip.key")
+	}
+	if _, port, err := net.SplitHostPort(c.Sync.Listen); err == nil {
+		next.Sync.Listen = net.JoinHostPort(opts.Host, port)
+	}
+	for name, path := range map[string]*string{bridgeKeyFile: &next.Keys.Bridge, "keys/app.json": &next.Keys.App} {
+		if _, err := os.Stat(c.Resolve(*path)); err == nil && *path != "" {
+			copies[c.Resolve(*path)] = filepath.Join(opts.Out, name)
+			*path = name
+		}
 	}
 	if err := next.Validate(); err != nil {
 		return nil, err

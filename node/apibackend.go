@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -63,6 +64,7 @@ func (n *Node) Status() api.Status {
 		ConfigVersion: s.Cfg.Version.Ver, Quorum: s.Cfg.Majority(), LeaseMs: n.raft.Lease().Milliseconds(),
 		PID: os.Getpid(), SupervisorPID: n.cfg.SupervisorPID, Members: []api.Member{},
 	}
+	out.DurableHeight, _ = n.store.Tip()
 	if s.TakingOver {
 		out.State = wire.StateCandidate // it leads when its takeover is done
 	}
@@ -108,7 +110,7 @@ func (n *Node) Ready() error {
 	h := n.finals.Height()
 	switch {
 	case v.Leader == "" || v.Leader == n.cfg.ID && !v.Leading:
-		return errors.New("no contact with a leader")
+		return errors.New(cmp.Or(n.awaitedCluster(), "no contact with a leader"))
 	case n.genesisCheck.Mismatch(v.Leader) != "":
 		return errors.New(n.genesisCheck.Mismatch(v.Leader))
 	case n.missingCode() != nil:

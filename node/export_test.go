@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/rs/zerolog"
 
@@ -35,7 +37,7 @@ func (c *testCluster) importInto(i int, data []byte, finish bool) (base block.He
 		err = im.Read(c.t.Context(), bytes.NewReader(data))
 	}
 	if err == nil && finish {
-		_, err = im.Finish(false)
+		_, err = im.Finish()
 	}
 	base = store.Base()
 	if err := errors.Join(err, store.Close()); err != nil {
@@ -122,26 +124,10 @@ func TestImportedNodeFoundsNothing(t *testing.T) {
 		file := c.export(0, false)
 		c.stop(0)
 		c.importInto(0, file, true)
-		n, err := New(c.cfgs[0])
-		if err != nil {
-			t.Fatal(err)
-		}
-		if n.store.Import() != blockstore.ImportedJoins || n.finals.Height() != 1 {
-			t.Errorf("import %d, height %d", n.store.Import(), n.finals.Height())
-		}
-		if err := n.Close(); err != nil {
-			t.Fatal(err)
-		}
-		// It founds a cluster only if the import was made for that.
-		store, err := blockstore.Open(blockstore.Options{Dir: c.cfgs[0].DataDir, FS: c.disk, Logger: zerolog.Nop()})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := errors.Join(store.SetImport(blockstore.ImportedFounds), store.Close()); err != nil {
-			t.Fatal(err)
-		}
 		c.start(0)
-		c.leader()
-		c.pay(0, 1)
+		<-time.After(time.Minute) // of virtual time
+		if err := c.nodes[0].Ready(); err == nil || !strings.Contains(err.Error(), "its chain was imported") {
+			t.Errorf("it waits with: %v", err)
+		}
 	})
 }

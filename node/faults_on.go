@@ -32,6 +32,7 @@ func (m disabledRules) broken(rule string) bool { return slices.Contains(m.rules
 // builds with the tag `faults`, for chaos runs that must notice.
 func (n *Node) Break(rules ...string) {
 	n.mutant.rules = append(n.mutant.rules, rules...)
+	n.agent.Break(rules...)
 	for _, rule := range rules {
 		n.loop.chain.Break(replication.Fault(rule))
 		n.engine.Break(execution.Fault(rule))

@@ -28,6 +28,18 @@ func (m Machine) withDefaults() Machine {
 	return m
 }
 
+// useMachine passes the machine on to the settings of the parts.
+func (c *Config) useMachine() {
+	c.Machine = c.Machine.withDefaults()
+	if network := c.Machine.Net; network != nil {
+		c.Peer.Net = network
+		c.API.ListenFunc = network.Listen
+	}
+	if draw := c.Machine.Rand; draw != nil {
+		c.Peer.Rand = func(n int) int { return int(draw(int64(n))) }
+	}
+}
+
 // network returns the network of the machine.
 func (n *Node) network() driver.Network {
 	if n.cfg.Machine.Net != nil {

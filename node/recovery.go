@@ -2,175 +2,86 @@ package node
 
 import (
 	"context"
-	"encoding/hex"
-	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore"
-	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/catchup"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/execution"
-	"github.com/baton-ha/baton/node/peer"
-	"github.com/baton-ha/baton/node/repair"
-	"github.com/baton-ha/baton/node/replication"
-	"github.com/baton-ha/baton/node/statesync"
-	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/node/recovery"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// recoveryParts repair damaged data, and bring this node to where the others are.
-type recoveryParts struct {
-	repairer  *repair.Repairer
-	scrubber  *repair.Scrubber
-	history   *repair.History
-	installer *catchup.Installer
-	backfill  *catchup.Backfill
-	oldEvents *catchup.OldEvents
-	members   *statesync.Members
-	oldBlocks *statesync.Client // see connectOldBlocks
-}
-
-// newRepairer is called before the stored state is restored, which may need it.
-func (n *Node) newRepairer() *repair.Repairer {
-	return repair.New(repair.Config{
-		Store: n.store, Key: n.cfg.ProcessorKey, Signer: n.signer[:], Logger: n.log,
-		Genesis: func() (*block.Block, error) {
-			b, _, err := n.ex.Genesis(nil)
-			if errors.Is(err, chain.ErrNoCode) {
-				return n.askGenesis()
-			}
-			return b, err
-		},
-		Final: func(h block.Height) (block.Final, error) { return n.finals.Final(h) },
-		SignedHeight: func() block.Height {
-			if n.finals == nil {
-				return 0
-			}
-			return n.finals.Stored()
-		},
-		Fetch: func(ctx context.Context, h block.Height) (block.Final, error) {
-			return n.oldBlocks.UrgentBlock(ctx, h)
-		},
-		StateLost: func(cause error) { n.stateLost <- errors.Join(ErrStateDamaged, cause) },
-	})
-}
-
-// connectOldBlocks makes the client for old blocks. It asks the peers that are connected at the moment, and
-// sync.sources. The client for states is another one: a transfer must remember peers that are away for a while.
-func (n *Node) connectOldBlocks(link *peer.Link, genesis block.Hash) *statesync.Members {
-	members := statesync.NewMembers(link.Dial)
-	n.oldBlocks = n.newSyncClient(genesis, func() []statesync.Peer {
-		return append(members.Peers(link.Connected()), statesync.Sources(n.cfg.Sync.Sources)...)
-	})
-	return members
-}
-
-func (n *Node) newSyncClient(genesis block.Hash, peers func() []statesync.Peer) *statesync.Client {
-	cfg := statesync.ClientConfig{
-		ChainID: n.cfg.Genesis.ChainID, Genesis: genesis, Cluster: n.clusterName, Key: n.signer[:],
-		Trusted: n.cfg.Sync.Pin, Peers: peers,
-		Logger: n.log.With().Str("part", "sync").Logger(),
+// Recovery returns the settings for package recovery. The error is about the genesis.
+func (c Config) Recovery() (recovery.Config, error) {
+	c.useMachine()
+	ex, err := c.newExecutor()
+	if err != nil {
+		return recovery.Config{}, err
 	}
-	if network := n.cfg.Machine.Net; network != nil {
-		cfg.Dial = network.DialContext
-	}
-	return statesync.NewClient(cfg)
+	return c.recovery(ex), nil
 }
 
-// clusterName returns the id of this node's cluster in hex, "" while it belongs to none.
-func (n *Node) clusterName() string {
-	if n.raft == nil {
-		return "" // before the start
+func (c *Config) recovery(ex *chain.Executor) recovery.Config {
+	r := recovery.Config{
+		ID: c.ID, ChainID: c.Genesis.ChainID, DataDir: c.DataDir, StateDir: c.StateDir, Disk: c.Machine.Disk,
+		Executor: ex, ProcessorKey: c.ProcessorKey, Limits: c.Limits, SyncMode: c.Sync.Mode, Peer: c.Peer, API: c.API,
+		Logger: c.Logger,
 	}
-	id := n.raft.Status().ClusterID
-	if id == (core.ClusterID{}) {
-		return ""
+	if r.Peer.Net == nil {
+		r.Peer.Net = driver.SystemNetwork()
 	}
-	return hex.EncodeToString(id[:])
-}
-
-// makeRecovery makes the parts that need the final chain and the peer link.
-func (n *Node) makeRecovery() {
-	genesis := n.finals.Genesis().Hash()
-	n.members = n.connectOldBlocks(n.link, genesis)
-	n.scrubber = repair.NewScrubber(n.cfg.Scrub, n.repairer, genesis, n.engine.HoldStates)
-	n.history = repair.NewHistory(n.historyConfig(), n.repairer)
-	n.installer = catchup.NewInstaller(n.cfg.Sync, n.installerDeps())
-	n.backfill = catchup.NewBackfill(catchup.BackfillConfig{
-		Store: n.store, Fetch: n.oldBlocks.MemberBlocks,
-		Lowest:  func() block.Height { return n.cfg.Retention.LowestBlock(n.finals.Height()) },
-		Damaged: n.repairer.Report, Fail: n.fail, Logger: n.log,
-	})
-	n.oldEvents = &catchup.OldEvents{
-		Store: n.store, Newest: func() (block.Height, block.Hash, error) { return n.finals.State().NewestEvents() },
-		Members: n.otherMembers, Ask: n.client.EventsBelow, Damaged: n.repairer.Report, Logger: n.log,
-	}
-}
-
-func (n *Node) historyConfig() repair.HistoryConfig {
-	return repair.HistoryConfig{
-		Height: n.finals.Height, Receipt: n.finals.Receipt, Others: n.otherMembers, AskReceipt: n.client.Receipt,
-		Fetch:  n.oldBlocks.Block,
-		Events: n.finals.Events, AskEvents: n.client.Events,
-	}
-}
-
-func (n *Node) otherMembers() []string {
-	var ids []string
-	for _, m := range n.raft.Status().Cfg.Members {
-		if id := string(m.ID); id != n.cfg.ID {
-			ids = append(ids, id)
+	for _, p := range c.Raftify.Peers {
+		if string(p.ID) == c.ID {
+			r.GossipAddr = p.Addr
 		}
 	}
-	return ids
+	return r
 }
 
-func (n *Node) installerDeps() catchup.Deps {
-	return catchup.Deps{
-		Store: n.store, Members: n.client, CheckpointEvery: n.cfg.Limits.CheckpointEvery,
-		States: n.newSyncClient(n.finals.Genesis().Hash(), n.syncPeers),
-		Height: n.finals.Height, HighestPeer: n.highestPeer, View: n.loop.view.Load,
-		AwaitElected: func(ctx context.Context) bool {
-			elected := n.loop.view.Wait(ctx, func(v *replication.View) bool { return v.Role == core.RoleLeader })
-			return elected && !n.mutant.broken(syncWhileLeading)
-		},
-		AwaitFollower: func(ctx context.Context) bool {
-			return n.loop.view.Wait(ctx, func(v *replication.View) bool { return mayAwait(v.Role) })
-		},
-		PauseFetch: n.loop.pauseFetch, CommitTerm: n.loop.commitTerm, HasCode: n.ex.HasCode,
-		Observes: func() bool {
-			return n.ex.Observes(n.finals.State())
-		}, Install: n.installSnapshot, Fail: n.fail, Logger: n.log,
-	}
-}
-
-// syncPeers returns the other members, connected or not, and sync.sources.
-func (n *Node) syncPeers() []statesync.Peer {
-	var ids []string
-	for _, p := range n.peers.Allowed() {
-		if p.ID != n.cfg.ID {
-			ids = append(ids, p.ID)
-		}
-	}
-	return append(n.members.Peers(ids), statesync.Sources(n.cfg.Sync.Sources)...)
-}
-
-// highestPeer returns the greatest final height that any other node is known to have.
-func (n *Node) highestPeer() block.Height {
-	h := n.loop.view.Load().LeaderHeight
-	for _, p := range n.peers.Allowed() {
-		h = max(h, n.peerStatus.Report(p.ID).Height)
-	}
-	return h
-}
-
-// installSnapshot installs a state that is stored. A node that cannot sign on that state stops.
-func (n *Node) installSnapshot(ctx context.Context, s *blockstore.SnapshotInstall) error {
-	snapshot, err := n.engine.OpenSnapshot(s)
-	if errors.Is(err, execution.ErrWrongKey) {
+// watchClusters stops the node when it meets another cluster of its chain (PROTOCOL F4).
+func (n *Node) watchClusters(ctx context.Context) {
+	if err := n.agent.Watch(ctx); err != nil {
 		n.fail(err)
 	}
-	if err != nil {
-		return err
+}
+
+// awaitedCluster returns what a node without a cluster waits for (PROTOCOL R26), and "" for a member.
+func (n *Node) awaitedCluster() string {
+	if n.raft.Status().Cfg.Version.Ver > 0 {
+		return ""
 	}
-	return n.engine.InstallSnapshot(ctx, snapshot)
+	const joins = "waiting to join a cluster that has a leader; this node founds none, because %s; if the majority " +
+		"is lost for good, use `recover start`"
+	var founders []string
+	for _, p := range n.cfg.Raftify.Peers {
+		founders = append(founders, string(p.ID))
+	}
+	slices.Sort(founders)
+	founders = founders[:min(n.cfg.Raftify.Expect, len(founders))]
+	switch {
+	case n.store.Import() == blockstore.ImportedJoins:
+		return fmt.Sprintf(joins, "its chain was imported")
+	case n.marker.Exists():
+		return fmt.Sprintf(joins, n.cfg.ID+".member in state_dir records that it was a member")
+	}
+	return fmt.Sprintf("waiting to join a cluster that has a leader, or until all of %s run with new data folders "+
+		"and found one (raftify.expect is %d)", strings.Join(founders, ", "), n.cfg.Raftify.Expect)
+}
+
+// logAwaitedCluster logs what the node waits for, until it is a member or ctx ends.
+func (n *Node) logAwaitedCluster(ctx context.Context) {
+	for pause := 3 * time.Second; ; pause = 30 * time.Second {
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return
+		}
+		why := n.awaitedCluster()
+		if why == "" {
+			return
+		}
+		n.log.Warn().Strs("connected", n.link.Connected()).Msg(why)
+	}
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"path/filepath"
 	"time"
@@ -39,7 +38,7 @@ func newBlockExportCmd(p *program) *cobra.Command {
 		Long: "export writes the final blocks with their signatures to a file for `baton block import`. The\n" +
 			"node may run: the command then uses its admin socket. With --state the file starts at a stored\n" +
 			"state, by default the newest one, and does not need the earlier blocks. export verifies all\n" +
-			"data.\n\n" +
+			"data. It names on stderr the blocks that are on the disk and not known to be final.\n\n" +
 			"With s3:// it adds the missing blocks to a bucket, as objects that are each such a file. Several\n" +
 			"nodes may export to the same bucket. With --from it stores existing blocks again. " +
 			bucketHelp,
@@ -47,6 +46,9 @@ func newBlockExportCmd(p *program) *cobra.Command {
 			r.From, r.To = block.Height(from), block.Height(to)
 			dir, g, err := folder.open()
 			if err != nil {
+				return err
+			}
+			if err := p.warnUnsignedIn(cmd, dir); err != nil {
 				return err
 			}
 			if objectstore.IsURL(out) {
@@ -126,9 +128,7 @@ func (p *program) export(ctx context.Context, w io.Writer, dataDir string, g *ch
 
 // runningGenesis asks the node that uses a data folder for the hash of block 0.
 func runningGenesis(ctx context.Context, dataDir string) (block.Hash, error) {
-	var status wire.Status
-	err := askAdmin(ctx, "the running node", dataDir, http.MethodGet, "/status", http.NoBody,
-		into("the running node", &status))
+	status, err := runningStatus(ctx, dataDir)
 	if err == nil && status.Genesis.IsZero() {
 		err = errors.New("the running node has an older program: restart it")
 	}

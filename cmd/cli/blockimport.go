@@ -20,10 +20,10 @@ import (
 
 func newBlockImportCmd(p *program) *cobra.Command {
 	var (
-		folder               folderFlags
-		bucket               bucketFlags
-		in, genesisHash      string
-		found, state, asJSON bool
+		folder          folderFlags
+		bucket          bucketFlags
+		in, genesisHash string
+		state, asJSON   bool
 	)
 	cmd := &cobra.Command{
 		Use: "import --in FILE|s3://BUCKET/PREFIX --config FILE | --data-dir DIR --genesis FILE", Args: cobra.NoArgs,
@@ -31,9 +31,8 @@ func newBlockImportCmd(p *program) *cobra.Command {
 		Long: "import fills an empty data folder. It verifies chain, signatures, links and state roots. The\n" +
 			"node then starts with that chain, joins its cluster as a new node and becomes a voter when it\n" +
 			"has caught up. An interrupted import continues when it is run again. A program that lacks the\n" +
-			"chain's first version starts with a stored state, and needs --genesis-hash. With --found the\n" +
-			"node may found a new cluster with that chain. Import the same file on all nodes first, because a\n" +
-			"majority without it would start another chain.\n\n" +
+			"chain's first version starts with a stored state, and needs --genesis-hash. If no cluster is\n" +
+			"left to join, use `baton recover start --from` instead.\n\n" +
 			"With s3:// it imports this chain from a bucket: from block 1 on, or from the newest stored state\n" +
 			"on if that leads further or --state is given. It skips a damaged object if another one has the\n" +
 			"same blocks. " +
@@ -53,7 +52,7 @@ func newBlockImportCmd(p *program) *cobra.Command {
 					return err
 				}
 				var damaged []string
-				s, err := p.importFrom(cmd.Context(), dir, g, genesis, found, func(im *archive.Importer) error {
+				s, err := p.importFrom(cmd.Context(), dir, g, genesis, func(im *archive.Importer) error {
 					damaged, err = archive.NewSet(objects, im.Genesis(), bucket.log(cmd)).Import(cmd.Context(), im,
 						state)
 					return err
@@ -73,7 +72,7 @@ func newBlockImportCmd(p *program) *cobra.Command {
 				return fmt.Errorf("--in: %w", err)
 			}
 			defer f.Close() //nolint:errcheck // only read from
-			s, err := p.importFrom(cmd.Context(), dir, g, genesis, found, func(im *archive.Importer) error {
+			s, err := p.importFrom(cmd.Context(), dir, g, genesis, func(im *archive.Importer) error {
 				return im.Read(cmd.Context(), bufio.NewReaderSize(f, 1<<20))
 			})
 			if err != nil {
@@ -89,7 +88,6 @@ func newBlockImportCmd(p *program) *cobra.Command {
 	cobra.CheckErr(cmd.MarkFlagRequired("in"))
 	cmd.Flags().StringVar(&genesisHash, "genesis-hash", "",
 		"hash of block 0, for a program without the chain's first version")
-	cmd.Flags().BoolVar(&found, "found", false, "the node may found a new cluster with this chain")
 	addJSON(cmd, &asJSON)
 	return cmd
 }
@@ -104,7 +102,7 @@ func importLimits(c *config.Config) archive.Limits {
 
 // importFrom fills a data folder. genesis is the result of givenGenesis. read passes the data to the importer.
 func (p *program) importFrom(
-	ctx context.Context, dataDir string, g *chain.Genesis, genesis block.Hash, found bool,
+	ctx context.Context, dataDir string, g *chain.Genesis, genesis block.Hash,
 	read func(*archive.Importer) error,
 ) (s archive.Summary, err error) {
 	executor, err := chain.New(g, p.apps...)
@@ -115,7 +113,7 @@ func (p *program) importFrom(
 	if err != nil {
 		return s, err
 	}
-	defer func() { err = errors.Join(err, store.Close()) }()
+	defer func() { err = errors.Join(err, store.Close(), restoreOwner(dataDir)) }()
 	c := config.DefaultConfig()
 	im, err := archive.NewImporter(ctx, store, executor, importLimits(&c))
 	if err != nil {
@@ -129,5 +127,5 @@ func (p *program) importFrom(
 		}
 		return s, err
 	}
-	return im.Finish(found)
+	return im.Finish()
 }

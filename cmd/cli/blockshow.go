@@ -40,6 +40,11 @@ func newBlockShowCmd(p *program) *cobra.Command {
 			}
 			defer done()
 			b, err := fetchBlock(ctx, c, height)
+			if height == nil && err == nil || client.IsCode(err, wire.CodeNotFound) {
+				if s, err := c.Status(ctx); err == nil {
+					p.warnUnsignedOf(cmd, &s)
+				}
+			}
 			if err != nil {
 				return err
 			}

@@ -76,6 +76,9 @@ func newBlockVerifyCmd(p *program) *cobra.Command {
 					report.Problems = append(report.Problems, err)
 				}
 			}
+			if report.OK() {
+				p.warnUnsigned(cmd, report.Final, report.Tip)
+			}
 			return printReport(cmd, dataDir, &report, asJSON, execute)
 		},
 	}

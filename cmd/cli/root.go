@@ -58,7 +58,7 @@ func newRoot(p *program) *cobra.Command {
 			newBlockExportCmd(p), newBlockImportCmd(p)),
 		group("proof", "Verify proofs of the state", newProofVerifyCmd(p)),
 		group("leader", "Show or transfer leadership", newLeaderShowCmd(p), newLeaderTransferCmd(p)),
-		newUpgradeCmd(p), newBridgeCmd(p), newDevchainCmd(),
+		newRecoverCmd(p), newUpgradeCmd(p), newBridgeCmd(p), newDevchainCmd(),
 		group("member", "List or change the members of the cluster", newMemberListCmd(p), newMemberLayoutCmd(p),
 			newMemberAddCmd(p),
 			newMemberRemoveCmd(p), newMemberPromoteCmd(p), newMemberLeaveCmd(p)),

@@ -23,6 +23,7 @@ import (
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/recovery"
 	"github.com/baton-ha/baton/node/trace"
 )
 
@@ -74,7 +75,13 @@ func newRunCmd(p *program) *cobra.Command {
 			if n.Config.Replica() {
 				return p.runReplica(cmd, file, n, parent, hangups)
 			}
-			return p.runNode(cmd, file, n, parent, traceFile, hangups)
+			cmd.SetContext(parent.Context(cmd.Context()))
+			for err == nil && cmd.Context().Err() == nil {
+				if err = p.runNode(cmd, file, n, parent, traceFile, hangups); errors.Is(err, recovery.ErrStandby) {
+					n, err = p.standBy(cmd, file, parent)
+				}
+			}
+			return err
 		},
 	}
 	addConfig(cmd, &file)
@@ -192,20 +199,45 @@ func (p *program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	if err := errors.Join(parent.Hello(hello), parent.Targets(n.NoticeTargets())); err != nil {
 		return errors.Join(err, n.Close())
 	}
-	ctx, ended := context.WithCancel(parent.Context(cmd.Context()))
+	ctx, ended := context.WithCancelCause(cmd.Context())
 	var reports sync.WaitGroup
 	defer reports.Wait()
-	defer ended()
 	reports.Go(func() { report(ctx, parent, n.Started(), func(ctx context.Context) { checkLoop(ctx, n, parent) }) })
 	reports.Go(func() { parent.EndIfStuck(ctx, stuckAfter) })
 	reports.Go(func() { reloadOnSignal(ctx, hangups, parent, reload.reload) })
 	reports.Go(func() { roles(ctx) })
 	err = n.Run(ctx)
+	ended(err)
 	if errors.Is(err, node.ErrStateDamaged) && parent.PID() > 0 {
 		cfg.Logger.Error().Err(err).Msg("restarting")
 		return exitError(statusRestart)
 	}
 	return err
+}
+
+// standBy runs in the place of a node until that may run again, and returns the node's files.
+func (p *program) standBy(cmd *cobra.Command, file string, parent *supervise.Parent) (*config.Node, error) {
+	files, cfg, err := p.openRecovery(file)
+	if err != nil {
+		return nil, err
+	}
+	cfg.Logger = newLogger(cmd.ErrOrStderr(), files.Config.Log)
+	s, err := recovery.NewStandby(cmd.Context(), cfg)
+	if err != nil {
+		return nil, err
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- s.Run(cmd.Context()) }()
+	_ = parent.Ready() // a missing supervisor ends the context
+	for {
+		_ = errors.Join(parent.Status(s.Waiting()), parent.Watchdog())
+		select {
+		case <-time.After(reportInterval):
+		case err := <-ended:
+			_ = parent.Status("running")
+			return files, err
+		}
+	}
 }
 
 // longStart returns a function for the progress of a long start: the service manager gets it, and from then on the log
@@ -277,7 +309,9 @@ func report(ctx context.Context, parent *supervise.Parent, started <-chan struct
 		case <-tick.C:
 			check(ctx)
 		case <-ctx.Done():
-			_ = parent.Stopping()
+			if !errors.Is(context.Cause(ctx), recovery.ErrStandby) { // then the process goes on
+				_ = parent.Stopping()
+			}
 			return
 		}
 	}

@@ -93,7 +93,7 @@ func (p *program) fill(ctx context.Context, files *config.Node, from []string, s
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, store.Close()) }()
+	defer func() { err = errors.Join(err, store.Close(), restoreOwner(dir)) }()
 	if err := archive.ResumeImport(store); err != nil {
 		return err
 	}
@@ -148,7 +148,7 @@ func (f *offlineSync) run(ctx context.Context, sync catchup.Config) error {
 			return err
 		}
 	}
-	sum, err := f.im.Finish(false)
+	sum, err := f.im.Finish()
 	if err != nil {
 		return err
 	}

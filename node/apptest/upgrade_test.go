@@ -13,13 +13,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/archive"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/recovery"
 )
 
 // tally counts payments. Version 2 counts each of them twice, and notes at its start how many there were.
@@ -260,27 +259,23 @@ func TestOldProgramAfterTheSwitch(t *testing.T) {
 	})
 }
 
-// fill imports an archive into the folder of a node, which may found a cluster with it.
+// fill recovers a cluster of one node from an archive.
 func fill(t *testing.T, cfg *node.Config, zero block.Hash, saved *bytes.Buffer) {
 	t.Helper()
-	ex, err := chain.New(cfg.Genesis, cfg.Apps...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	s, err := blockstore.Open(blockstore.Options{Dir: cfg.DataDir, FS: cfg.Machine.Disk})
-	if err != nil {
-		t.Fatal(err)
-	}
-	im, err := archive.NewImporter(t.Context(), s, ex, archive.Limits{CheckpointEvery: 10, CheckpointBytes: 1 << 20})
-	if err != nil {
-		t.Fatal(err)
-	}
-	im.TrustGenesis(zero)
-	err = im.Read(t.Context(), saved)
+	r, err := cfg.Recovery()
 	if err == nil {
-		_, err = im.Finish(true)
+		_, err = recovery.Start(t.Context(), r, recovery.Options{
+			Nodes: []string{cfg.ID}, Sources: []recovery.Source{{Archive: saved}}, Genesis: zero,
+		})
 	}
-	if err = errors.Join(err, s.Close()); err != nil {
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := recovery.NewStandby(t.Context(), r)
+	if err == nil {
+		err = s.Run(t.Context())
+	}
+	if err != nil {
 		t.Fatal(err)
 	}
 }

@@ -60,7 +60,7 @@ func (im *Importer) InstallSnapshot(j *blockstore.SnapshotInstall) error {
 
 // install writes a snapshot installation and loads the installed state.
 func (im *Importer) install(j *blockstore.SnapshotInstall) error {
-	if err := im.write(blockstore.Batch{Install: j}); err != nil {
+	if err := im.store.Write(blockstore.Batch{Install: j}); err != nil {
 		return err
 	}
 	h := j.Final.Block.Header.Height

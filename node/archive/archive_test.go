@@ -148,7 +148,7 @@ func importAll(tb testing.TB, fs vfs.FS, archives ...[]byte) (Summary, error) {
 			return Summary{}, err
 		}
 	}
-	return im.Finish(false)
+	return im.Finish()
 }
 
 // verified verifies a folder and checks that it ends at height h with the same hash as src.
@@ -397,7 +397,7 @@ func TestImportSurvivesCrashes(t *testing.T) {
 				})
 			}}
 			if err = im.Read(t.Context(), crash); err == nil {
-				_, err = im.Finish(false)
+				_, err = im.Finish()
 			}
 			if err != nil {
 				t.Fatal(err)

@@ -29,7 +29,7 @@
 //
 // An interrupted import continues when it is run again with the same chain. Until it is complete, nodes refuse the
 // folder ([blockstore.ErrImporting]). After that the folder has blocks and a state, but no vote (PROTOCOL.md R26). It
-// cannot found a cluster unless it was imported for that purpose.
+// joins a cluster, and founds one only through package recovery.
 //
 // # Several files
 //

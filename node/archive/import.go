@@ -37,7 +37,8 @@ type Limits struct {
 }
 
 // Importer imports archives into an empty store, or into a store whose import was interrupted. Call Read for each
-// archive, then Finish. The importer has exclusive use of the store. It is not safe for concurrent use.
+// archive, then Finish. Uncommitted blocks of the store stay unless an archive has other blocks in their place. The
+// importer has exclusive use of the store. It is not safe for concurrent use.
 type Importer struct {
 	store   *blockstore.Store
 	ex      *chain.Executor
@@ -45,6 +46,7 @@ type Importer struct {
 	limits  Limits
 	opts    []merkle.Option
 	trusted block.Hash // see TrustGenesis
+	skips   bool       // see AllowSkip
 
 	genesis    *block.Block // nil until the first archive, if this program cannot make it
 	st         *chain.State // after the last executed block
@@ -72,6 +74,9 @@ func NewImporter(ctx context.Context, store *blockstore.Store, ex *chain.Executo
 // block 0, and takes the one in the archive if that has this hash. Without the hash, nothing would tell whether a file
 // with a state is of this chain.
 func (im *Importer) TrustGenesis(hash block.Hash) { im.trusted = hash }
+
+// AllowSkip lets an archive that starts with a later state replace the blocks in the store. Otherwise it is refused.
+func (im *Importer) AllowSkip() { im.skips = true }
 
 // Genesis returns the hash of block 0. It is the one of TrustGenesis while the importer has no block 0.
 func (im *Importer) Genesis() block.Hash {
@@ -111,7 +116,7 @@ func (im *Importer) begin(ctx context.Context) error {
 		return nil
 	}
 	if empty {
-		return im.write(blockstore.Batch{Append: []*block.Block{zero}})
+		return im.store.Write(blockstore.Batch{Append: []*block.Block{zero}})
 	}
 	have, err := im.store.HashAt(0)
 	if err != nil {
@@ -120,7 +125,7 @@ func (im *Importer) begin(ctx context.Context) error {
 	if have != zero.Hash() {
 		return fmt.Errorf("%w: the folder's genesis is %v, the genesis file's is %v", ErrRefused, have, zero.Hash())
 	}
-	return im.resume(ctx, tip)
+	return im.resume(ctx, im.store.Committed().Height)
 }
 
 // adopt begins with block 0 of an archive.
@@ -139,17 +144,17 @@ func (im *Importer) adopt(zero *block.Block) error {
 		return fmt.Errorf("%w: %w", ErrRefused, err)
 	}
 	im.genesis, im.st, im.key = zero, st, st.ProcessorKey()
-	return im.write(blockstore.Batch{Append: []*block.Block{zero}})
+	return im.store.Write(blockstore.Batch{Append: []*block.Block{zero}})
 }
 
-// resume restores the state after the stored tip.
-func (im *Importer) resume(ctx context.Context, tip block.Height) error {
+// resume restores the state after the newest committed block.
+func (im *Importer) resume(ctx context.Context, commit block.Height) error {
 	if cp, ok := im.store.Checkpoint(); ok {
 		if err := im.load(cp); err != nil {
 			return err
 		}
 	}
-	for h := im.st.Height() + 1; h <= tip; h++ {
+	for h := im.st.Height() + 1; h <= commit; h++ {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
@@ -173,12 +178,6 @@ func (im *Importer) load(cp blockstore.Checkpoint) (err error) {
 	im.st, err = chain.LoadState(im.store, cp.Root, cp.RootNode, cp.Height, cp.Hash, b.Header.TimeMs, im.opts...)
 	im.saved = cp.Height
 	return err
-}
-
-func (im *Importer) write(b blockstore.Batch) error {
-	done := make(chan error, 1)
-	im.store.Enqueue(b, func(err error) { done <- err })
-	return <-done
 }
 
 // needsState reports whether the importer cannot execute block 1, because the program lacks the chain's first version.
@@ -270,7 +269,7 @@ func (im *Importer) readSnapshot(ctx context.Context, a *Reader, e Entry) error 
 	if h <= im.st.Height() {
 		return im.checkStored(e.Block)
 	}
-	if im.st.Height() > 0 {
+	if im.st.Height() > 0 && !im.skips {
 		return fmt.Errorf("%w: the archive starts with the state of block %d, but the folder has blocks up to %d",
 			ErrRefused, h, im.st.Height())
 	}
@@ -379,10 +378,14 @@ func (im *Importer) execute(ctx context.Context, e Entry) error {
 func (im *Importer) flush(ctx context.Context) error {
 	if len(im.blocks) > 0 {
 		last := im.signatures[len(im.signatures)-1]
-		if err := im.write(blockstore.Batch{
-			Append: im.blocks, Commit: &blockstore.Commit{Height: last.Height, Hash: last.Hash}, Signed: im.signatures,
-			Events: im.events,
-		}); err != nil {
+		batch, err := im.store.Replacing(im.blocks)
+		if err != nil {
+			return err
+		}
+		batch.Commit = &blockstore.Commit{Height: last.Height, Hash: last.Hash}
+		batch.Signed = im.signatures
+		batch.Events = im.events
+		if err := im.store.Write(batch); err != nil {
 			return err
 		}
 		im.blocks, im.signatures, im.events, im.bytes = nil, nil, nil, 0
@@ -400,9 +403,8 @@ func (im *Importer) save(ctx context.Context, m *merkle.Map) error {
 	return err
 }
 
-// Finish saves the state of the last block and marks the import as complete. With founds, the folder may be used to
-// found a cluster. All founders must then have imported the same chain.
-func (im *Importer) Finish(founds bool) (Summary, error) {
+// Finish saves the state of the last block and marks the import as complete.
+func (im *Importer) Finish() (Summary, error) {
 	if im.Height() == 0 {
 		return im.sum, fmt.Errorf("import: %w", ErrNothing)
 	}
@@ -414,11 +416,7 @@ func (im *Importer) Finish(founds bool) (Summary, error) {
 			return im.sum, fmt.Errorf("import: %w", err)
 		}
 	}
-	as := blockstore.ImportedJoins
-	if founds {
-		as = blockstore.ImportedFounds
-	}
-	if err := im.store.SetImport(as); err != nil {
+	if err := im.store.SetImport(blockstore.ImportedJoins); err != nil {
 		return im.sum, fmt.Errorf("import: %w", err)
 	}
 	im.sum.Header = Header{

@@ -125,7 +125,7 @@ func importSet(tb testing.TB, s *Set, fs vfs.FS, state bool) (Summary, error) {
 	if _, err := s.Import(tb.Context(), im, state); err != nil {
 		return Summary{}, err
 	}
-	return im.Finish(false)
+	return im.Finish()
 }
 
 // Each export adds the missing blocks, and the set gives a complete folder, from block 1 or from a state on.

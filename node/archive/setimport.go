@@ -44,7 +44,7 @@ type downloader struct {
 
 func (d *downloader) run(ctx context.Context, x *index, state bool) error {
 	goal := x.end()
-	if have := d.im.Height(); have == 0 {
+	if have := d.im.Height(); have == 0 || d.im.skips && x.reach(have) < goal {
 		if err := d.importState(ctx, x, state); err != nil {
 			return err
 		}
@@ -80,14 +80,15 @@ func (d *downloader) importState(ctx context.Context, x *index, wanted bool) err
 	if wanted && len(states) == 0 {
 		return ErrNoState
 	}
+	have := d.im.Height()
 	for _, h := range states {
-		if !wanted && x.reach(h) <= x.reach(0) {
+		if !wanted && x.reach(h) <= x.reach(have) {
 			return nil
 		}
 		if err := d.importObject(ctx, d.set.stateName(h), h); err != nil {
 			return err
 		}
-		if d.im.Height() > 0 {
+		if d.im.Height() > have {
 			return nil
 		}
 	}

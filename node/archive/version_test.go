@@ -89,7 +89,7 @@ func TestImportWithoutTheFirstVersion(t *testing.T) {
 		if have, err := s.HashAt(0); err != nil || have != zero || im.Height() != 3 {
 			t.Errorf("the folder has %v, %v up to %d", have, err, im.Height())
 		}
-		_, err = im.Finish(false)
+		_, err = im.Finish()
 		return err
 	}
 	file := func(archive []byte) func(*Importer) error {

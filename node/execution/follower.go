@@ -15,6 +15,10 @@ import (
 var ErrNotReproduced = errors.New(
 	"this node cannot reproduce a signed block: compare its program with that of the processors, and check its memory")
 
+// ErrOtherHistory is returned when the processors have signed a block that contradicts the final chain of this node.
+var ErrOtherHistory = errors.New("the processors have another history, as after a recovery without this node's " +
+	"newest blocks: move its data folder away, and keep it as the record of what was lost")
+
 // Follower extends the final chain of a node that has no vote and signs nothing. It executes blocks that the processors
 // have committed and signed, so there are no forks. Add and Install are for one goroutine at a time.
 type Follower struct {
@@ -73,6 +77,9 @@ func (f *Follower) Add(ctx context.Context, b block.Final) error {
 	if err := f.cfg.CheckFinal(h, hash); err != nil {
 		return err
 	}
+	if own := f.final.State(); h == own.Height()+1 && b.Block.Header.Parent != own.BlockHash() {
+		return fmt.Errorf("block %d: %w", h-1, ErrOtherHistory)
+	}
 	st, err := f.cfg.Executor.Apply(f.final.State(), b.Block)
 	if errors.Is(err, chain.ErrNoCode) {
 		return tooOld(f.cfg.Executor, h, b.Block.Header.ChainVersion)
@@ -117,7 +124,7 @@ func (f *Follower) Install(s *blockstore.SnapshotInstall) error {
 	if err != nil {
 		return fmt.Errorf("open the state of block %d: %w", cp.Height, err)
 	}
-	if err := write(f.cfg.Store, blockstore.Batch{Install: s}); err != nil {
+	if err := f.cfg.Store.Write(blockstore.Batch{Install: s}); err != nil {
 		return fmt.Errorf("install the state of block %d: %w", cp.Height, err)
 	}
 	f.final.install(s.Final, st)

@@ -20,6 +20,9 @@ type Restored struct {
 	states *stateCache
 }
 
+// Executed reports whether Restore has reproduced the state after the newest committed block or a later one.
+func (r *Restored) Executed(hash block.Hash) bool { return r.states.get(hash) != nil }
+
 // Restore brings the state after the stored tip into memory, signs the committed blocks whose signatures were lost in a
 // crash, and makes block 0 durable in an empty store. It returns ErrWrongChain, ErrWrongKey, ErrRolledBack, or an error
 // about damaged data.
@@ -164,7 +167,7 @@ func restoreEvents(store *blockstore.Store, e *block.Events) error {
 	if have, err := store.Events(e.Height); err == nil && have != nil {
 		return nil
 	}
-	return write(store, blockstore.Batch{Events: []*block.Events{e}, NoSync: true})
+	return store.Write(blockstore.Batch{Events: []*block.Events{e}, NoSync: true})
 }
 
 // restoreGenesis returns block 0, which it makes durable in an empty store, and the state after it. Where there is a
@@ -192,7 +195,7 @@ func restoreGenesis(cfg *Config, opts []merkle.Option) (*block.Block, *chain.Sta
 		return nil, nil, fmt.Errorf("make genesis: %w", err)
 	}
 	if tip, tipHash := store.Tip(); tip == 0 && tipHash.IsZero() {
-		if err := write(store, blockstore.Batch{Append: []*block.Block{genesis}}); err != nil {
+		if err := store.Write(blockstore.Batch{Append: []*block.Block{genesis}}); err != nil {
 			return nil, nil, fmt.Errorf("store genesis: %w", err)
 		}
 	}
@@ -264,15 +267,8 @@ func signMissing(cfg *Config, committed block.Height) error {
 		return nil
 	}
 	slices.Reverse(missing)
-	if err := write(store, blockstore.Batch{Signed: missing}); err != nil {
+	if err := store.Write(blockstore.Batch{Signed: missing}); err != nil {
 		return fmt.Errorf("store signatures: %w", err)
 	}
 	return nil
-}
-
-// write writes a batch and returns when it is stored.
-func write(store *blockstore.Store, b blockstore.Batch) error {
-	done := make(chan error, 1)
-	store.Enqueue(b, func(err error) { done <- err })
-	return <-done
 }

@@ -77,6 +77,18 @@ func NewChecker(genesis *block.Block) *Checker {
 	}
 }
 
+// Recovered returns the checker of the cluster that a recovery has founded in a term. It knows the same blocks, and
+// takes those up to final for committed.
+func (c *Checker) Recovered(term core.Term, final replication.Ref) *Checker {
+	next := NewChecker(c.blocks[c.genesis.Hash])
+	next.blocks = c.blocks
+	next.takes[term] = c.genesis
+	if final.Height > 0 {
+		next.Committed("the recovery", final, term)
+	}
+	return next
+}
+
 // Violations returns all violations in the order in which they were found.
 func (c *Checker) Violations() []string { return c.violations }
 

@@ -67,6 +67,8 @@ type replayed struct {
 	writes         []queuedWrite
 	lease          Holder
 	until          int64
+	// early has the certificate of a single voter, which is traced before the takeover of the same step.
+	early []replication.CommitRecord
 }
 
 type queuedWrite struct {
@@ -120,6 +122,10 @@ func (r *replay) event(e *trace.Event) error {
 		c.Chain(replication.Message{Type: replication.MsgAck, Header: n.header(e), Ref: ref})
 	case trace.KindTakeover:
 		c.Takeover(e.Node, e.Term, ref, n.beforeTakeover)
+		for _, rec := range n.early {
+			c.Certified(e.Node, rec)
+		}
+		n.early = nil
 	case trace.KindCommitted:
 		r.committed(n, e)
 	case trace.KindCommit:
@@ -205,7 +211,12 @@ func (n *replayed) elected(c *Checker, e *trace.Event) {
 
 func (r *replay) write(n *replayed, e *trace.Event) {
 	if e.Commit != nil {
-		r.c.Certified(n.run.node, replication.CommitRecord{Ref: e.Commit.Ref(), CTerm: e.CTerm, From: e.From})
+		rec := replication.CommitRecord{Ref: e.Commit.Ref(), CTerm: e.CTerm, From: e.From}
+		if _, done := r.c.takes[e.CTerm]; !done && r.c.leaders[e.CTerm] == e.Node && len(n.cfgs[0].Voters()) == 1 {
+			n.early = append(n.early, rec)
+		} else {
+			r.c.Certified(n.run.node, rec)
+		}
 	}
 	if e.Synced != nil {
 		if e.Lead {

@@ -70,6 +70,11 @@ func (l *Link) serve(raw net.Conn, pending *fairshare.Place) {
 		}
 		return
 	}
+	if r == nil {
+		defer context.AfterFunc(l.ctx, func() { _ = raw.Close() })()
+		l.cfg.Shared.server.ServeConn(l.ctx, conn)
+		return
+	}
 	if proto := conn.ConnectionState().NegotiatedProtocol; proto != Proto {
 		stop := context.AfterFunc(r.ctx, func() { _ = raw.Close() })
 		defer stop()
@@ -104,7 +109,7 @@ func (l *Link) serve(raw net.Conn, pending *fairshare.Place) {
 	}
 }
 
-// authenticate does the TLS handshake and returns the peer whose key was proved.
+// authenticate does the TLS handshake and returns the peer whose key was proved, nil for the shared key.
 func (l *Link) authenticate(raw net.Conn) (*remote, *tls.Conn, error) {
 	if err := raw.SetDeadline(time.Now().Add(l.cfg.HandshakeTimeout)); err != nil {
 		return nil, nil, err
@@ -112,6 +117,9 @@ func (l *Link) authenticate(raw net.Conn) (*remote, *tls.Conn, error) {
 	conn := tls.Server(newNonblockingConn(raw), l.server)
 	if err := conn.HandshakeContext(l.ctx); err != nil {
 		return nil, nil, err
+	}
+	if l.cfg.Shared != nil && conn.ConnectionState().NegotiatedProtocol == l.cfg.Shared.name {
+		return nil, conn, nil
 	}
 	key, err := leafKey(conn.ConnectionState())
 	if err != nil {

@@ -40,6 +40,9 @@ type Config struct {
 	// closes the connection and waits for the function. The map must not change after New.
 	ALPN map[string]func(conn net.Conn, peerID string)
 
+	// Shared is a protocol of the listener for all holders of one key, peers or not. It may be nil.
+	Shared *SharedProtocol
+
 	MaxFrameBytes int // longest frame with its header
 	QueueBytes    int // most bytes in the queue of a connection; at least MaxFrameBytes and a little
 	QueueFrames   int // most frames in the queue of a connection

@@ -91,6 +91,9 @@ func New(cfg Config, h Handler, log zerolog.Logger) (*Link, error) {
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	protos := append([]string{Proto}, sortedKeys(cfg.ALPN)...)
 	l.server = serverTLS(cert, protos, func(key ed25519.PublicKey) bool { return l.remoteOf(key) != nil })
+	if cfg.Shared != nil {
+		l.server.GetConfigForClient = cfg.Shared.serverTLS
+	}
 	l.setPeersLocked(cfg.Peers)
 	return l, nil
 }

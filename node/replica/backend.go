@@ -60,6 +60,8 @@ func (r *Replica) Ready() error {
 		return errors.New("cut off from the processors")
 	case v.Leader == "":
 		return errors.New("the processors have no leader")
+	case r.contradicted():
+		return execution.ErrOtherHistory
 	case v.highest > own+readyLag:
 		return fmt.Errorf("%d blocks behind the processors", v.highest-own)
 	}

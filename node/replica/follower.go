@@ -99,7 +99,8 @@ func (f *follower) run(ctx context.Context) {
 			case ctx.Err() != nil:
 				return
 			case errors.Is(err, execution.ErrNotReproduced), errors.Is(err, statesync.ErrUntrusted),
-				errors.Is(err, blockstore.ErrFailed), blockstore.IsStateUnusable(err):
+				errors.Is(err, execution.ErrOtherHistory), errors.Is(err, blockstore.ErrFailed),
+				blockstore.IsStateUnusable(err):
 				f.fail(err)
 				return
 			}

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/execution"
 )
 
 // indexTimeout bounds one request for a read index.
@@ -64,4 +66,23 @@ func (x *readIndex) askAll(ctx context.Context) {
 		cancel()
 		close(round.done)
 	}
+}
+
+// askIndex asks the leader for a read index. It refuses reads of blocks that the leader's chain does not have.
+func (r *Replica) askIndex(ctx context.Context) (block.Height, error) {
+	own := r.State().Height()
+	h, err := r.upstream.reads.ReadIndex(ctx)
+	r.follower.want(h)
+	if err == nil && (h < own || r.contradicted()) {
+		err = api.Unavailable(execution.ErrOtherHistory.Error())
+	}
+	return h, err
+}
+
+// contradicted reports whether this replica has another block in the place of a processor's newest final block
+// (PROTOCOL F5). The processor's word is not signed, so the replica only stops serving while that lasts.
+func (r *Replica) contradicted() bool {
+	v := r.upstream.view()
+	own, err := r.store.HashAt(v.Height)
+	return err == nil && v.Height > 0 && own != v.TipHash
 }

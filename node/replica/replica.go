@@ -172,13 +172,9 @@ func (r *Replica) makeParts() (err error) {
 	if r.upstream, err = newUpstream(cfg.Upstream, identity, requests, r.log); err != nil {
 		return err
 	}
-	r.makeRecovery(r.newSource(identity))
+	r.makeRepairParts(r.newSource(identity))
 	r.upstream.publish, r.upstream.final, r.upstream.viewed = r.events.Publish, r.follower.want, r.viewed
-	r.index.ask = func(ctx context.Context) (block.Height, error) {
-		h, err := r.upstream.reads.ReadIndex(ctx)
-		r.follower.want(h)
-		return h, err
-	}
+	r.index.ask = r.askIndex
 	r.reader = reads.New(reads.Config{
 		Store: r.store, Final: r.chain.Final(), History: r.history, Executor: r.ex,
 		Signer: cfg.Genesis.Processor.PublicKey, ReadIndex: r.index.get,
@@ -263,8 +259,8 @@ func (r *Replica) newSource(chain client.Chain) *statesync.Client {
 	})
 }
 
-// makeRecovery makes the parts that bring the chain to where the processors are, and repair it.
-func (r *Replica) makeRecovery(source *statesync.Client) {
+// makeRepairParts makes the parts that bring the chain to where the processors are, and repair it.
+func (r *Replica) makeRepairParts(source *statesync.Client) {
 	cfg, final := &r.cfg, r.chain.Final()
 	r.source = source
 	r.follower = &follower{

@@ -137,7 +137,17 @@ var bridgeKinds = []faultKind{
 	}},
 }
 
-func allKinds() []faultKind { return slices.Concat(faultKinds, bridgeKinds) }
+// recoveryKinds are the kinds that may end with a recovery. Only the plans of DrawOperatorPlan have them.
+var recoveryKinds = []faultKind{
+	{"recover", []int{30}, 0, 3 * time.Second, (*cluster).loseMachines},
+	{"recover-beside-old", []int{10}, 0, time.Second, (*cluster).recoverBesideOld},
+	{"recover-needlessly", []int{5}, 0, time.Second, (*cluster).recoverNeedlessly},
+}
+
+// operatorKinds are the names of the other kinds in which a person acts or errs.
+var operatorKinds = []string{"emptied-disk", "restored-disk", "remove", "transfer"}
+
+func allKinds() []faultKind { return slices.Concat(faultKinds, bridgeKinds, recoveryKinds) }
 
 // of returns the part of d that the force of the fault gives.
 func (f *Fault) of(d time.Duration) time.Duration { return time.Duration(f.Force * float64(d)) }

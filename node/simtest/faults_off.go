@@ -2,7 +2,5 @@
 
 package simtest
 
-import "github.com/baton-ha/baton/node"
-
 // breakRules needs the build tag `faults`.
-func (c *cluster) breakRules(*node.Node) {}
+func (c *cluster) breakRules(any) {}

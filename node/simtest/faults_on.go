@@ -2,7 +2,5 @@
 
 package simtest
 
-import "github.com/baton-ha/baton/node"
-
 // breakRules switches the rules of Options.Break off.
-func (c *cluster) breakRules(n *node.Node) { n.Break(c.breaks...) }
+func (c *cluster) breakRules(n interface{ Break(rules ...string) }) { n.Break(c.breaks...) }

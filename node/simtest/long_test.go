@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"flag"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -17,7 +18,7 @@ var flagLong = flag.Duration("long", 0, "go on with the seeds of testdata/long.j
 func longRuns(t *testing.T) *long.Suite {
 	t.Helper()
 	rare := []string{"leaders", "installs", "restores", "deposits", "withdrawals"}
-	for _, k := range allKinds() {
+	for _, k := range slices.Concat(faultKinds, bridgeKinds) {
 		rare = append(rare, k.name)
 	}
 	return &long.Suite{

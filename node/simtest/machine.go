@@ -6,11 +6,16 @@ import (
 	"errors"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/recovery"
+	"github.com/baton-ha/baton/node/simtest/judge"
 	"github.com/baton-ha/baton/node/simtest/simulated"
 	"github.com/baton-ha/baton/node/trace"
 	"github.com/baton-ha/baton/raftify/core"
@@ -19,10 +24,14 @@ import (
 
 // machine has a disk, clocks, an address and at most one running node.
 type machine struct {
-	c    *cluster
-	id   string
-	addr netip.Addr
-	open func(*process) (server, error)
+	c       *cluster
+	id      string
+	addr    netip.Addr
+	open    func(*process) (server, error)
+	config  *node.Config   // nil for a replica
+	history *judge.History // of the cluster that its next process belongs to
+	// otherHistory is set while its folder has blocks that the cluster lacks.
+	otherHistory atomic.Bool
 
 	mu       sync.Mutex
 	apps     []chain.App // the code versions of its program, the newest first
@@ -30,7 +39,7 @@ type machine struct {
 	clock    *simulated.Clock
 	run      *process // nil while no node runs
 	random   uint64   // seed of the node's random numbers
-	traces   []*bytes.Buffer
+	traces   map[*judge.History][]*bytes.Buffer
 	starts   int
 	restored bool // its data are an old copy, and the node has to notice that
 	restores []trace.Event
@@ -44,20 +53,23 @@ type server interface {
 	Ready() error
 	Latest(ctx context.Context) block.Height
 	State() *chain.State
+	ConsistentState(ctx context.Context) (*chain.State, error)
+	Status() api.Status
 }
 
 // process is one run of a node.
 type process struct {
-	m      *machine
-	number int // of the machine's runs, from 1
-	apps   []chain.App
-	host   *simulated.Host
-	disk   *simulated.Disk
-	clock  *simulated.Clock
-	trace  *bytes.Buffer
-	cancel context.CancelFunc
-	ended  chan struct{} // closed when Run has returned
-	err    error         // of Run
+	m       *machine
+	number  int // of the machine's runs, from 1
+	apps    []chain.App
+	host    *simulated.Host
+	disk    *simulated.Disk
+	clock   *simulated.Clock
+	trace   *bytes.Buffer
+	cancel  context.CancelFunc
+	ended   chan struct{}                    // closed when Run has returned
+	err     error                            // of Run
+	standby atomic.Pointer[recovery.Standby] // runs in the place of the node
 
 	mu     sync.Mutex
 	server server // nil while the node opens its folder
@@ -74,14 +86,35 @@ func (m *machine) start() {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	m.starts++
-	p := &process{
-		m: m, number: m.starts, apps: m.apps, host: m.c.net.NewHost(m.id, m.addr), disk: m.disk, clock: m.clock,
-		trace:  &bytes.Buffer{},
-		cancel: cancel, ended: make(chan struct{}),
-	}
-	m.run, m.traces = p, append(m.traces, p.trace)
+	p := m.newProcess()
+	p.cancel = cancel
+	m.run = p
+	m.traces[m.history] = append(m.traces[m.history], p.trace)
 	m.c.logf("%s starts", m.id)
 	go m.execute(ctx, p)
+}
+
+func (m *machine) newProcess() *process {
+	return &process{
+		m: m, number: m.starts, apps: m.apps, host: m.c.net.NewHost(m.id, m.addr), disk: m.disk, clock: m.clock,
+		trace: &bytes.Buffer{}, ended: make(chan struct{}),
+	}
+}
+
+// serve runs the node or replica of a process once.
+func (m *machine) serve(ctx context.Context, p *process) error {
+	n, err := m.open(p)
+	if err != nil {
+		return err
+	}
+	p.mu.Lock()
+	p.server = n
+	dead := p.dead
+	p.mu.Unlock()
+	if dead {
+		return n.Close()
+	}
+	return n.Run(ctx)
 }
 
 // Write writes to the trace file. A dead process writes nothing.
@@ -97,18 +130,7 @@ func (p *process) Write(b []byte) (int, error) {
 // execute runs the node until ctx ends or the node fails. A node that fails is started again, as its supervisor does.
 func (m *machine) execute(ctx context.Context, p *process) {
 	defer close(p.ended)
-	n, err := m.open(p)
-	if err == nil {
-		p.mu.Lock()
-		p.server = n
-		dead := p.dead
-		p.mu.Unlock()
-		if dead {
-			p.err = n.Close()
-			return
-		}
-		err = n.Run(ctx)
-	}
+	err := m.serveOrStandBy(ctx, p)
 	p.err = err
 	failed := err != nil && p.disk.Failed()
 	if failed {
@@ -117,7 +139,8 @@ func (m *machine) execute(ctx context.Context, p *process) {
 	p.mu.Lock()
 	unexpected := err != nil && !p.dead
 	p.mu.Unlock()
-	if !unexpected {
+	refused := errors.Is(err, execution.ErrOtherHistory) || errors.Is(err, recovery.ErrForeignImport)
+	if !unexpected || refused && m.otherHistory.Load() {
 		return
 	}
 	m.mu.Lock()

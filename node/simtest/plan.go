@@ -54,7 +54,7 @@ func DrawPlan(seed uint64, d time.Duration) *Plan {
 	}
 	kinds := faultKinds
 	if p.Bridge {
-		kinds = allKinds()
+		kinds = slices.Concat(faultKinds, bridgeKinds)
 	}
 	total, weights := 0, make([]int, len(kinds))
 	for i, k := range kinds {
@@ -68,19 +68,51 @@ func DrawPlan(seed uint64, d time.Duration) *Plan {
 			pick -= weights[i]
 			i++
 		}
-		k := &kinds[i]
-		f := Fault{
-			ID: len(p.Faults) + 1, At: at, Kind: k.name, On: rng.IntN(p.Nodes + p.Replicas),
-			Other: 1 + rng.IntN(p.Nodes-1),
-			For:   between(rng, k.shortest, max(k.longest, k.shortest+1)), Force: rng.Float64(),
-		}
-		if rng.IntN(3) == 0 {
-			f.On = atLeader
-		}
-		p.Faults = append(p.Faults, f)
+		p.add(rng, &kinds[i], at)
 	}
 	p.Rate = oneOf(rng, 5.0, 5, 10, 10, 20, 60)
 	return p
+}
+
+// DrawOperatorPlan returns a short plan with what people do by hand: one or two recoveries or other acts, each right
+// after an ordinary fault.
+func DrawOperatorPlan(seed uint64) *Plan {
+	rng := rand.New(rand.NewPCG(seed, 4))
+	p := &Plan{
+		Nodes: oneOf(rng, 3, 3, 3, 5), Replicas: oneOf(rng, 0, 0, 1), Distance: between(rng, 0, 20*time.Millisecond),
+		Away: 2 * time.Second, Sync: 200 * time.Millisecond, Down: 1, Rate: oneOf(rng, 5.0, 10, 20),
+	}
+	var ordinary, acts []faultKind
+	for _, k := range faultKinds {
+		if slices.Contains(operatorKinds, k.name) {
+			acts = append(acts, slices.Repeat([]faultKind{k}, 5)...)
+		} else {
+			ordinary = append(ordinary, k)
+		}
+	}
+	for _, k := range recoveryKinds {
+		acts = append(acts, slices.Repeat([]faultKind{k}, k.weights[0])...)
+	}
+	for range oneOf(rng, 1, 1, 2) {
+		for _, kinds := range [][]faultKind{ordinary, acts} {
+			p.For += between(rng, 0, time.Second)
+			p.add(rng, &kinds[rng.IntN(len(kinds))], p.For)
+		}
+	}
+	p.For += 2 * time.Second
+	return p
+}
+
+// add draws a fault of a kind.
+func (p *Plan) add(rng *rand.Rand, k *faultKind, at time.Duration) {
+	f := Fault{
+		ID: len(p.Faults) + 1, At: at, Kind: k.name, On: rng.IntN(p.Nodes + p.Replicas), Other: 1 + rng.IntN(p.Nodes-1),
+		For: between(rng, k.shortest, max(k.longest, k.shortest+1)), Force: rng.Float64(),
+	}
+	if rng.IntN(3) == 0 {
+		f.On = atLeader
+	}
+	p.Faults = append(p.Faults, f)
 }
 
 func oneOf[T any](rng *rand.Rand, of ...T) T { return of[rng.IntN(len(of))] }

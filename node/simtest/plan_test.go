@@ -34,7 +34,7 @@ func TestDrawPlan(t *testing.T) {
 		if p.String() != DrawPlan(seed, *virtual).String() {
 			t.Errorf("seed %d has two plans", seed)
 		}
-		for _, f := range p.Faults {
+		for _, f := range append(p.Faults, DrawOperatorPlan(seed).Faults...) {
 			kinds[f.Kind] = true
 		}
 	}

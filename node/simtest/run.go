@@ -36,6 +36,7 @@ type Report struct {
 	Leaders     int // elected nodes
 	Installs    int // snapshots that replaced a node's chain
 	Restores    int // old copies that took the place of a node's data
+	Recoveries  int // new clusters
 	Deposits    int // that a bridge has credited
 	Withdrawals int // that a bridge has paid
 	Time        time.Duration
@@ -65,16 +66,12 @@ const (
 // Run runs a cluster and its clients in a bubble of testing/synctest, and checks what they did. Goroutines of killed
 // nodes may be left when it returns.
 func Run(o Options) (*Report, error) {
-	l := load.New(load.Config{
-		Groups: groups, Members: members, Readers: 2, Bursts: members, Rate: o.Plan.Rate,
-		Seed: o.Seed,
-	})
-	c, err := newCluster(o, l.Fund())
+	clients, fund := newTraffic(o)
+	c, err := newCluster(o, fund)
 	if err != nil {
 		return nil, err
 	}
-	c.load = l
-	l.UseHTTP(c.http)
+	c.traffic = clients
 	c.logf("seed %d: %v", o.Seed, o.Plan)
 	for _, a := range c.all() {
 		for _, b := range c.all() {
@@ -89,31 +86,29 @@ func Run(o Options) (*Report, error) {
 		recovered.Fail("I14: no leader after %v", recoveryLimit)
 	}
 	ctx := context.Background()
-	if err := l.Start(ctx, chainID, c.urls()); err != nil {
-		return nil, err
-	}
+	c.beginLoad(c.all())
 	if err := c.startUsers(ctx); err != nil {
 		return nil, err
 	}
 	c.injectFaults()
 	last, cancel := context.WithTimeout(ctx, recoveryLimit)
-	l.Finish(last)
+	c.load.Finish(last)
 	if last.Err() != nil {
 		recovered.Fail("I14: clients got no answer within %v after the last fault", recoveryLimit)
 	}
 	c.endUsers(last)
 	cancel()
-	if slices.ContainsFunc(l.Ops(), func(o load.Op) bool { return o.Outcome == load.Unknown }) {
+	if slices.ContainsFunc(c.load.Ops(), func(o load.Op) bool { return o.Outcome == load.Unknown }) {
 		// until then a node may still send the transaction to the leader
 		<-time.After(api.DefaultConfig().SubmitTimeout)
 	}
-	r := &Report{Acks: l.Acks(), Time: c.now()}
+	r := &Report{Recoveries: len(c.histories) - 1, Time: c.now()}
 	sums := c.checkFunds(ctx, r) // before the last block: listeners may still have to report events
 	if !c.until(recoveryLimit, c.settled()) {
 		recovered.Fail("I14: the nodes did not reach the same height within %v after the last fault: %s", recoveryLimit,
 			c.heights())
 	}
-	r.Verdicts = append([]*judge.Verdict{recovered, sums}, c.judge(ctx, l, r)...)
+	r.Verdicts = append([]*judge.Verdict{recovered, sums}, c.judge(ctx, r)...)
 	for _, text := range c.problems {
 		recovered.Fail("%s", text)
 	}
@@ -133,14 +128,14 @@ func (c *cluster) heights() (text string) {
 		if n := m.server(); n != nil {
 			text += fmt.Sprintf("%s at %d (%v) ", m.id, n.Latest(context.Background()), n.Ready())
 		} else {
-			text += m.id + " does not run "
+			text += m.id + " does not run " + m.waiting()
 		}
 	}
 	return text
 }
 
 // judge checks the chains, the answers of the clients and the traces. It stops the nodes.
-func (c *cluster) judge(ctx context.Context, l *load.Load, r *Report) []*judge.Verdict {
+func (c *cluster) judge(ctx context.Context, r *Report) []*judge.Verdict {
 	complete := judge.NewVerdict("all nodes return their chains and stop", "I14")
 	all := []*judge.Verdict{complete}
 	var nodes []judge.Source
@@ -160,13 +155,13 @@ func (c *cluster) judge(ctx context.Context, l *load.Load, r *Report) []*judge.V
 	} else {
 		r.Height = uint64(chain.Height)
 		all = append(all, vs...)
-		money, err := chain.CheckBalances(limited, l.Fund(), nodes)
+		money, err := chain.CheckBalances(limited, c.fund, nodes)
 		if err != nil {
 			complete.Fail("%v", err)
 		} else {
 			all = append(all, money)
 		}
-		all = append(all, chain.CheckReceipts(l.Ops(), l.Violations()), chain.CheckOrder(l.Ops(), l.Accounts, l.Fund()))
+		all = append(all, c.checkTraffic(chain, r)...)
 	}
 	for _, m := range c.all() {
 		if err := m.stop(); err != nil {
@@ -177,34 +172,41 @@ func (c *cluster) judge(ctx context.Context, l *load.Load, r *Report) []*judge.V
 		c.external.stop()
 	}
 	all = append(all, c.checkLeaks())
-	var traces [][]trace.Event
-	digest := sha256.New()
-	for _, m := range c.machines {
-		var events []trace.Event
-		for _, run := range m.traces {
-			digest.Write(run.Bytes())
-			e, err := trace.Read(bytes.NewReader(run.Bytes()))
-			if err != nil {
-				complete.Fail("trace of %s: %v", m.id, err)
-			}
-			events = append(events, e...)
-		}
-		for i := range events {
-			if events[i].Kind == trace.KindElected {
-				r.Leaders++
-			}
-			if events[i].Install != nil {
-				r.Installs++
-			}
-		}
-		r.Restores += len(m.restores)
-		events = append(events, m.restores...)
-		traces = append(traces, events)
+	if err = c.readTraces(r); err == nil {
+		vs, err = judge.CheckHistories(c.genesis, c.histories, chain, c.apps()...)
 	}
-	r.Digest = hex.EncodeToString(digest.Sum(nil)[:6])
-	vs, err = judge.CheckTraces(c.genesis, traces, chain, c.apps()...)
 	if err != nil {
 		complete.Fail("%v", err)
 	}
 	return append(all, vs...)
+}
+
+// readTraces adds the traces of all processors to the histories, and counts their events.
+func (c *cluster) readTraces(r *Report) error {
+	digest := sha256.New()
+	for _, m := range c.machines {
+		r.Restores += len(m.restores)
+		for _, h := range c.histories {
+			var events []trace.Event
+			for _, run := range m.traces[h] {
+				digest.Write(run.Bytes())
+				e, err := trace.Read(bytes.NewReader(run.Bytes()))
+				if err != nil {
+					return fmt.Errorf("trace of %s: %w", m.id, err)
+				}
+				events = append(events, e...)
+			}
+			for i := range events {
+				if events[i].Kind == trace.KindElected {
+					r.Leaders++
+				}
+				if events[i].Install != nil {
+					r.Installs++
+				}
+			}
+			h.Traces = append(h.Traces, append(events, m.restores...))
+		}
+	}
+	r.Digest = hex.EncodeToString(digest.Sum(nil)[:6])
+	return nil
 }

@@ -43,9 +43,7 @@ func (c *cluster) upgrade(f *Fault, _, _ *machine) {
 }
 
 func (c *cluster) restart(m *machine) {
-	if err := m.stop(); err != nil {
-		c.problem("%s stops with %v", m.id, err)
-	}
+	c.halt(m)
 	m.start()
 }
 

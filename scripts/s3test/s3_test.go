@@ -48,7 +48,8 @@ func newTestCluster(t *testing.T) *testCluster {
 	pub := strings.TrimSpace(w.must("key", "new", "--out", w.key))
 	port := freePorts(t)
 	w.api = fmt.Sprintf("http://127.0.0.1:%d", port+2)
-	w.must("init", "--nodes", "1", "--base-port", fmt.Sprint(port), "--out", w.path("cluster"), "--fund", pub+"=100000")
+	w.must("init", "--nodes", "1", "--base-port", fmt.Sprint(port), "--out", w.path("cluster"), "--fund", pub+"=100000",
+		"--chain-id", "shared")
 	// Short chains need frequent checkpoints to have a stored state.
 	conf, err := os.ReadFile(w.config())
 	must(t, err)
@@ -276,12 +277,7 @@ func TestSharedChain(t *testing.T) {
 
 	// A node without data starts from the store and adds blocks.
 	must(t, os.RemoveAll(w.path("cluster/node1/data")))
-	markers, err := filepath.Glob(w.path("cluster/node1/*.member"))
-	must(t, err)
-	for _, marker := range markers {
-		must(t, os.Remove(marker))
-	}
-	w.must("block", "import", "--in", chainURL, "--config", w.config(), "--found", "--state")
+	w.must("recover", "start", "--config", w.config(), "--nodes", "node1", "--chain-id", "shared", "--from", chainURL)
 	w.startNode()
 	w.grow(1)
 	w.export()

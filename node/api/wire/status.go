@@ -24,6 +24,8 @@ type Status struct {
 	Term   uint64       `json:"term"`
 	Leader string       `json:"leader"` // empty if none is known
 	Height block.Height `json:"height"`
+	// DurableHeight is the height of the newest block on the disk of a processor, final or not.
+	DurableHeight block.Height `json:"durable_height,omitempty"`
 	// Base is the first height of the node's gapless range of blocks; 0 and 1 mean that it has all. After installing a
 	// snapshot, a node fetches the older blocks in the background.
 	Base         block.Height `json:"base"`

@@ -5,7 +5,6 @@ import (
 	"os"
 	"strings"
 
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/nodetest"
 	"github.com/baton-ha/baton/node/trace"
@@ -55,21 +54,7 @@ var traceInvariants = []struct {
 // CheckTraces checks the traces of all nodes with the checker of the simulator. c may be nil if the chain is unknown.
 // apps are as in [CheckChains].
 func CheckTraces(g *chain.Genesis, traces [][]trace.Event, c *Chain, apps ...chain.App) ([]*Verdict, error) {
-	replayed, err := newReplay(g, apps...)
-	if err != nil {
-		return nil, err
-	}
-	checker := nodetest.NewChecker(replayed.genesis)
-	checker.Valid = func(b *block.Block) bool {
-		h := b.Header.Height
-		return c != nil && int(h) < len(c.hashes) && c.hashes[h] == b.Hash()
-	}
-	events := trace.Merge(traces...)
-	count, err := nodetest.Replay(checker, events)
-	if err != nil {
-		return nil, fmt.Errorf("replay the traces: %w", err)
-	}
-	return byInvariant(checker.Violations(), count), nil
+	return CheckHistories(g, []*History{{Traces: traces}}, c, apps...)
 }
 
 // ReadTraces reads the trace files of all nodes.

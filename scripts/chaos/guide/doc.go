@@ -1,9 +1,9 @@
 // Package guide tests the commands of the operators' guides: each document in scripts/docs that has a block of the kind
 // sh, and cmd/validator/OPERATING.md.
 //
-// Each guide runs by itself on four fresh machines. Unless it runs `baton init --systemd` itself, it begins where the
-// chapter "Start a cluster" of OPERATING.md ends: node1 to node3 run, block 1 is final, node1 has me.json, and node4
-// has only the file baton.deb. To run one guide:
+// Each guide runs by itself on six fresh machines. Unless it runs `baton init --systemd` itself, it begins where the
+// chapter "Start a cluster" of OPERATING.md ends: node1 to node3 run, block 1 is final, node1 has me.json, and the
+// others have only the file baton.deb. To run one guide:
 //
 //	go -C scripts/chaos test -v -run TestGuide/PROBLEMS ./guide
 //

@@ -10,7 +10,7 @@ import (
 type Block struct {
 	Line int    // line number of the opening fence
 	Kind string // sh or text
-	On   string // machines of a sh block: node1 to node4, or each; for a validator old, validator or validators
+	On   string // machines of a sh block: some of node1 to node6, or each; for a validator old, validator or validators
 	Text string
 }
 
@@ -34,7 +34,7 @@ func Parse(text string) ([]Block, error) {
 			open = &Block{Line: n, Kind: kind, On: on}
 			if kind != "text" && (kind != "sh" || !placePattern.MatchString(on)) {
 				return nil, fmt.Errorf(
-					"line %d: block %q cannot be run; want sh with on=node1 to node4, on=each or a machine of "+
+					"line %d: block %q cannot be run; want sh with on=node1 to node6, on=each or a machine of "+
 						"the validator, or text", n, fence)
 			}
 			if kind == "text" && (len(out) == 0 || out[len(out)-1].Kind != "sh") {
@@ -51,7 +51,7 @@ func Parse(text string) ([]Block, error) {
 }
 
 var (
-	placePattern  = regexp.MustCompile(`^(node[1-4]|each|old|validators?)$`)
+	placePattern  = regexp.MustCompile(`^(node[1-6](,node[1-6])*|each|old|validators?)$`)
 	inlinePattern = regexp.MustCompile("`((?:baton|systemctl|journalctl|dpkg) [^`]*)`")
 )
 

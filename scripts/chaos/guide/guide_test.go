@@ -132,7 +132,7 @@ func skip(t *testing.T, format string, args ...any) {
 	t.Skipf(format, args...)
 }
 
-// TestGuide runs each guide on four fresh machines. -run TestGuide/PROBLEMS selects one guide.
+// TestGuide runs each guide on fresh machines. -run TestGuide/PROBLEMS selects one guide.
 func TestGuide(t *testing.T) {
 	if os.Getuid() != 0 {
 		skip(t, "needs root")
@@ -188,6 +188,11 @@ type machine struct {
 	host *sandbox.Host
 }
 
+// runs reports whether a block is for this machine.
+func (m *machine) runs(b Block) bool {
+	return slices.ContainsFunc(strings.Split(b.On, ","), func(place string) bool { return slices.Contains(m.on, place) })
+}
+
 // inside runs a guide in the sandbox.
 func inside(out io.Writer, path string) error {
 	if err := sandbox.Prepare(); err != nil {
@@ -197,7 +202,7 @@ func inside(out io.Writer, path string) error {
 	if err != nil {
 		return err
 	}
-	places := [][]string{{"node1", "each"}, {"node2", "each"}, {"node3", "each"}, {"node4"}}
+	places := [][]string{{"node1", "each"}, {"node2", "each"}, {"node3", "each"}, {"node4"}, {"node5"}, {"node6"}}
 	if path == validatorGuide {
 		places = [][]string{{"validator", "validators"}, {"b", "validators"}, {"c", "validators"}, {"old"}}
 	}
@@ -242,12 +247,12 @@ func runBlocks(out io.Writer, blocks []Block, machines []*machine) error {
 			}
 			continue
 		}
-		if !slices.ContainsFunc(machines, func(m *machine) bool { return slices.Contains(m.on, b.On) }) {
+		if !slices.ContainsFunc(machines, func(m *machine) bool { return m.runs(b) }) {
 			return fmt.Errorf("line %d: this guide has no machine %s", b.Line, b.On)
 		}
 		printed = ""
 		for _, m := range machines {
-			if !slices.Contains(m.on, b.On) {
+			if !m.runs(b) {
 				continue
 			}
 			begun := time.Now()

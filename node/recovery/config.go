@@ -1,0 +1,88 @@
+package recovery
+
+import (
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/catchup"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/peer"
+)
+
+// Config has the settings of a node that a recovery needs. node.Config.Recovery returns it.
+type Config struct {
+	ID           string
+	ChainID      string
+	DataDir      string
+	StateDir     string // folder of the marker and the report; "" keeps neither
+	Disk         blockstore.FS
+	Executor     *chain.Executor
+	ProcessorKey ed25519.PrivateKey // nil for a replica, which can only call Show
+	Limits       execution.Limits
+	SyncMode     catchup.Mode
+	GossipAddr   string      // host:port of this node's election for the others
+	Peer         peer.Config // Peer.Net must be set
+	API          api.Config
+	Logger       zerolog.Logger
+
+	faults
+}
+
+// Rules that only builds with the tag `faults` can switch off.
+const (
+	faultAskNobody = "F1-ask-nobody" // a recovery goes on beside the old cluster
+	faultFinalOnly = "F2-final-only" // the durable blocks above the final ones are dropped
+	faultOwnChain  = "F3-own-chain"  // each founder keeps the chain that it has
+	faultNoCert    = "F3-no-cert"    // the recovered blocks get no certificate
+	faultNoHalt    = "F4-no-halt"    // nodes ignore another cluster
+	faultAnyImport = "F5-any-import" // a node joins with blocks that the cluster lacks
+)
+
+func (c *Config) openStore() (*blockstore.Store, error) {
+	return blockstore.Open(blockstore.Options{
+		Dir: c.DataDir, FS: c.Disk, Logger: c.Logger, CacheBytes: c.Limits.CacheBytes,
+	})
+}
+
+// self returns this node as the others reach it.
+func (c *Config) self() Node {
+	n := Node{ID: c.ID, GossipAddr: c.GossipAddr}
+	for _, p := range c.Peer.Peers {
+		if p.ID == c.ID {
+			n.PeerAddr = p.Addr
+			n.Key = chain.PublicKey(p.PublicKey)
+		}
+	}
+	return n
+}
+
+// ReportFile returns the path of the file with the reports of all recoveries of this node.
+func (c *Config) ReportFile() string { return filepath.Join(c.StateDir, c.ID+".recovery.txt") }
+
+// report adds a text to the report file.
+func (c *Config) report(text string) error {
+	if c.StateDir == "" {
+		return nil
+	}
+	earlier, err := blockstore.ReadFile(c.Disk, c.ReportFile())
+	if errors.Is(err, os.ErrNotExist) {
+		err = c.Disk.MkdirAll(c.StateDir, 0o700)
+	}
+	if err == nil {
+		now := time.Now().UTC().Format(time.RFC3339)
+		err = blockstore.ReplaceFile(c.Disk, c.ReportFile(), fmt.Sprintf("%s%s\n%s\n", earlier, now, text))
+	}
+	if err != nil {
+		return fmt.Errorf("write the report: %w", err)
+	}
+	return nil
+}

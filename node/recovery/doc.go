@@ -1,0 +1,35 @@
+// Package recovery founds a new cluster when the majority of the old one is lost for good, and stops both clusters if
+// that majority returns. The rules are F1 to F5 of PROTOCOL.md, and scripts/docs/RECOVERY.md is the guide.
+//
+// # Promise
+//
+//   - The new cluster has every final block that a founder or one of the given sources has. Above those it has the
+//     blocks that an election among the founders would choose.
+//   - No founder votes before all founders have the same chain on disk.
+//   - A node that has learned of a second cluster of its chain signs nothing, unless its own cluster is the chosen one.
+//
+// # The states of a data folder
+//
+//	          Start                 all founders have the best chain
+//	any ───────────────> ordered ─────────────────────────────────────> member <─────┐
+//	                    (Standby)                                   (Agent.Watch)    │ Keep
+//	                                                  another cluster │              │
+//	                                                                  └─────────> halted
+//	                                                                             (Standby)
+//
+// No node runs on a folder that is ordered or halted. [Standby] runs in its place: it has no election and no signer.
+//
+// # Surveys
+//
+// All decisions follow from [Survey] values, which nodes exchange on the peer port. Both sides prove a key that is
+// derived from the processor key and the genesis file. So the nodes of two clusters recognize each other, although
+// neither has the other's node key, and nobody else can halt them.
+//
+// # Durable data
+//
+// [State] is one record of the block store. A founder writes it together with the hard state of the new cluster.
+//
+// # Limits
+//
+// Two clusters that cannot reach each other both sign. Only the operator can make sure that the old one is gone.
+package recovery

@@ -1,0 +1,240 @@
+package recovery
+
+import (
+	"bufio"
+	"context"
+	"crypto/ed25519"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/archive"
+	"github.com/baton-ha/baton/node/peer"
+)
+
+// A connection carries one request and one answer, each a JSON object. An archive follows the answer to opExport.
+const (
+	protocolName = "baton-recovery/1"
+
+	opSurvey = "survey" // exchange surveys; a command sends none
+	opBlocks = "blocks" // stored blocks of a range, final or not
+	opExport = "export" // an archive of a range
+	opKeep   = "keep"   // see Keep
+
+	maxMessageBytes = 64 << 20
+	dialTimeout     = 1500 * time.Millisecond // allows for one lost packet
+	surveyTimeout   = 4 * time.Second
+	silenceTimeout  = time.Minute // ends a transfer
+)
+
+type request struct {
+	Op     string        `json:"op"`
+	Survey *Survey       `json:"survey,omitempty"`
+	Range  archive.Range `json:"range,omitzero"`
+}
+
+type answer struct {
+	Error  string   `json:"error,omitempty"`
+	Survey *Survey  `json:"survey,omitempty"`
+	Blocks [][]byte `json:"blocks,omitempty"`
+}
+
+// errUnreachable is returned when nothing accepts a connection at an address.
+var errUnreachable = errors.New("no answer")
+
+// stream is a connection that fails after silenceTimeout without progress.
+type stream struct{ net.Conn }
+
+func (s stream) Read(p []byte) (int, error) {
+	_ = s.SetDeadline(time.Now().Add(silenceTimeout)) // the read reports a closed connection
+	return s.Conn.Read(p)
+}
+
+func (s stream) Write(p []byte) (int, error) {
+	_ = s.SetDeadline(time.Now().Add(silenceTimeout))
+	return s.Conn.Write(p)
+}
+
+func writeMessage(w io.Writer, message any) error {
+	raw, err := json.Marshal(message)
+	if err == nil {
+		_, err = w.Write(raw)
+	}
+	return err
+}
+
+// readMessage decodes a message, and returns a reader of the bytes after it.
+func readMessage(r io.Reader, message any) (rest io.Reader, err error) {
+	d := json.NewDecoder(io.LimitReader(r, maxMessageBytes))
+	err = d.Decode(message)
+	return io.MultiReader(d.Buffered(), r), err
+}
+
+// client sends requests to other processors of the chain.
+type client struct {
+	net      peer.Network
+	protocol *peer.SharedProtocol
+}
+
+func newClient(c *Config) (*client, error) {
+	genesis := c.Executor.GenesisSource()
+	seed := sha256.Sum256(slices.Concat([]byte(protocolName), c.ProcessorKey.Seed(), genesis[:]))
+	protocol, err := peer.NewSharedProtocol(protocolName, ed25519.NewKeyFromSeed(seed[:]))
+	return &client{c.Peer.Net, protocol}, err
+}
+
+// call sends a request. It passes the archive after the answer to im, if that is not nil.
+func (c *client) call(ctx context.Context, addr string, q request, im *archive.Importer) (a answer, err error) {
+	dialling, cancel := context.WithTimeout(ctx, dialTimeout)
+	raw, err := c.net.DialContext(dialling, "tcp", addr)
+	cancel()
+	if err != nil {
+		return a, fmt.Errorf("%w: %w", errUnreachable, err)
+	}
+	defer raw.Close() //nolint:errcheck // the answer is complete
+	defer context.AfterFunc(ctx, func() { _ = raw.Close() })()
+	conn := stream{c.protocol.Client(raw)}
+	var rest io.Reader
+	if err = writeMessage(conn, q); err == nil {
+		rest, err = readMessage(conn, &a)
+	}
+	switch {
+	case ctx.Err() != nil:
+		return a, ctx.Err()
+	case err != nil:
+		return a, err
+	case a.Error != "":
+		return a, errors.New(a.Error)
+	case im != nil:
+		return a, im.Read(ctx, bufio.NewReader(rest))
+	}
+	return a, nil
+}
+
+// exchange sends own, which may be nil, and returns the survey of the node at an address.
+func (c *client) exchange(ctx context.Context, addr string, own *Survey) (*Survey, error) {
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	a, err := c.call(ctx, addr, request{Op: opSurvey, Survey: own}, nil)
+	if err != nil {
+		return nil, err
+	}
+	if a.Survey == nil {
+		return nil, errors.New("the answer has no survey")
+	}
+	return a.Survey, nil
+}
+
+// Reply is the result of asking one address.
+type Reply struct {
+	Addr string `json:"addr"`
+	// Survey is nil if there was no answer. Error then has the reason.
+	Survey *Survey `json:"survey,omitempty"`
+	Error  string  `json:"error,omitempty"`
+	// Listens is set if something accepts connections at the address.
+	Listens bool `json:"listens"`
+}
+
+// askAll asks all addresses that own knows, and those that the answers name. With introduce it sends own to them.
+func (c *client) askAll(ctx context.Context, own *Survey, introduce bool) (all []Reply) {
+	var sent *Survey
+	if introduce {
+		sent = own
+	}
+	asked := []string{own.PeerAddr}
+	for known := own.Addresses; ; {
+		next := slices.DeleteFunc(union(known), func(addr string) bool { return slices.Contains(asked, addr) })
+		if len(next) == 0 {
+			return all
+		}
+		replies := make([]Reply, len(next))
+		var requests sync.WaitGroup
+		for i, addr := range next {
+			requests.Go(func() {
+				s, err := c.exchange(ctx, addr, sent)
+				replies[i] = Reply{Addr: addr, Survey: s, Listens: !errors.Is(err, errUnreachable)}
+				if err != nil {
+					replies[i].Error = err.Error()
+				}
+			})
+		}
+		requests.Wait()
+		for _, r := range replies {
+			if r.Survey != nil {
+				known = union(known, r.Survey.Addresses)
+			}
+		}
+		asked = append(asked, next...)
+		all = append(all, replies...)
+	}
+}
+
+// chainSource has the blocks of a chain: a [remote] node or a [local] folder.
+type chainSource interface {
+	// blocks is readBlocks.
+	blocks(ctx context.Context, from, to block.Height) ([]*block.Block, error)
+	// export passes an archive of a range to im.
+	export(ctx context.Context, r archive.Range, im *archive.Importer) error
+}
+
+// remote is the node at an address.
+type remote struct {
+	client *client
+	addr   string
+}
+
+func (r remote) blocks(ctx context.Context, from, to block.Height) ([]*block.Block, error) {
+	a, err := r.client.call(ctx, r.addr, request{Op: opBlocks, Range: archive.Range{From: from, To: to}}, nil)
+	if err != nil {
+		return nil, err
+	}
+	blocks := make([]*block.Block, len(a.Blocks))
+	for i, raw := range a.Blocks {
+		if blocks[i], err = block.Decode(raw); err != nil {
+			return nil, err
+		}
+	}
+	return blocks, nil
+}
+
+func (r remote) export(ctx context.Context, of archive.Range, im *archive.Importer) error {
+	_, err := r.client.call(ctx, r.addr, request{Op: opExport, Range: of}, im)
+	return err
+}
+
+// local is a folder of this machine, whose blocks are signed by key.
+type local struct {
+	folder folder
+	key    ed25519.PublicKey
+}
+
+func (c *Config) local(f folder) local { return local{f, c.ProcessorKey.Public().(ed25519.PublicKey)} }
+
+func (l local) blocks(_ context.Context, from, to block.Height) ([]*block.Block, error) {
+	return readBlocks(l.folder, from, to)
+}
+
+func (l local) export(ctx context.Context, of archive.Range, im *archive.Importer) error {
+	r, err := archive.Pipe(l.folder, l.key)(ctx, of)
+	if err != nil {
+		return err
+	}
+	return errors.Join(im.Read(ctx, bufio.NewReader(r)), r.Close())
+}
+
+// differAt reports whether two chains both have a block at a height, and the blocks differ.
+func differAt(ctx context.Context, a, b chainSource, h block.Height) (bool, error) {
+	first, err := a.blocks(ctx, h, h)
+	if len(first) == 0 {
+		return false, err
+	}
+	second, err := b.blocks(ctx, h, h)
+	return len(second) > 0 && first[0].Hash() != second[0].Hash(), err
+}

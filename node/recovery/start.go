@@ -1,0 +1,334 @@
+package recovery
+
+import (
+	"bufio"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/archive"
+	"github.com/baton-ha/baton/node/catchup"
+	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// ErrRefused is returned by Start when the old cluster may still be alive. The folder is unchanged.
+var ErrRefused = errors.New("recovery refused")
+
+// Options are an operator's choices for [Start].
+type Options struct {
+	// Nodes are the ids of all founders, this node included.
+	Nodes []string
+	// Sources are read in their order.
+	Sources []Source
+	// Genesis is the hash of block 0. Only a program without the chain's first version needs it, for an empty folder.
+	Genesis block.Hash
+	// Force ignores addresses that accept a connection and give no survey.
+	Force bool
+}
+
+// Source is a copy of the chain beside the folders of the founders. It has a name and one of the other fields.
+type Source struct {
+	Name    string
+	Folder  *blockstore.Reader
+	Archive io.Reader
+	Objects archive.Objects
+}
+
+// Report is the result of [Start]. The founders that have not answered can only make the loss smaller.
+type Report struct {
+	ID      string   `json:"id"`
+	ChainID string   `json:"chain_id"`
+	Nodes   []string `json:"nodes"`
+	// Final and Tip are those of the best chain so far, as in [Founding].
+	Final Ref `json:"final"`
+	Tip   Ref `json:"tip"`
+	// LostFrom is the lowest height that may be lost.
+	LostFrom block.Height `json:"possibly_lost_from"`
+	// Silent are the addresses that have not answered.
+	Silent []string `json:"silent"`
+}
+
+// String returns the report in several lines.
+func (r *Report) String() string {
+	text := fmt.Sprintf("%s has left its old cluster, to recover chain %s with %s.\n", r.ID, r.ChainID,
+		strings.Join(r.Nodes, ", "))
+	if len(r.Silent) > 0 {
+		text += fmt.Sprintf("No answer from %s.\n", strings.Join(r.Silent, ", "))
+	}
+	text += lossText(r.Final, r.Tip)
+	if len(r.Nodes) > 1 {
+		text += "The other founders may have more: the report of the founding has the final figures.\n"
+	}
+	return text
+}
+
+// Start orders a stopped node to found a new cluster with others, and reads the sources into its folder. From then on
+// the folder has no part in its old cluster. The founding happens in [Standby]. Start may be repeated, and must be
+// after an error in a source. It returns [ErrRefused] and [blockstore.ErrInUse], among other errors.
+func Start(ctx context.Context, cfg Config, o Options) (_ *Report, err error) {
+	nodes := union(o.Nodes)
+	if !slices.Contains(nodes, cfg.ID) || nodes[0] == "" || len(nodes) > core.MaxMembers {
+		return nil, fmt.Errorf("the founders are %q: want up to %d ids, with this node's own, %s",
+			strings.Join(o.Nodes, ","), core.MaxMembers, cfg.ID)
+	}
+	store, err := cfg.openStore()
+	if err != nil {
+		return nil, cfg.explainDamage(err)
+	}
+	defer func() { err = errors.Join(err, store.Close()) }()
+	a, err := newAgent(cfg, store)
+	if err != nil {
+		return nil, err
+	}
+	own, err := a.Survey()
+	if err != nil {
+		return nil, err
+	}
+	replies := a.client.askAll(ctx, own, false)
+	if err := errors.Join(ctx.Err(), cfg.refusal(nodes, replies, o.Force)); err != nil {
+		return nil, err
+	}
+	if err := a.prepare(ctx, own, nodes, &o); err != nil {
+		return nil, err
+	}
+	if own, err = a.Survey(); err != nil {
+		return nil, err
+	}
+	r := &Report{ID: cfg.ID, ChainID: cfg.ChainID, Nodes: nodes, Silent: []string{}}
+	all := []*Survey{own}
+	for _, reply := range replies {
+		if reply.Survey == nil {
+			r.Silent = append(r.Silent, reply.Addr)
+		} else {
+			all = append(all, reply.Survey)
+		}
+	}
+	final, chosen := best(all)
+	r.Final = final
+	r.Tip = chosen.Position.Tip
+	r.LostFrom = final.Height + 1
+	return r, cfg.report(r.String())
+}
+
+// refusal returns ErrRefused if a reply shows that the old cluster is not gone (PROTOCOL F1).
+func (c *Config) refusal(founders []string, replies []Reply, force bool) error {
+	if c.broken(faultAskNobody) {
+		return nil
+	}
+	for _, r := range replies {
+		if s := r.Survey; s != nil && s.Leader != "" {
+			return fmt.Errorf("%w: %s at %s belongs to a cluster that has a leader, %s; a node with an empty data "+
+				"folder joins that cluster by itself", ErrRefused, s.ID, r.Addr, s.Leader)
+		}
+	}
+	for _, r := range replies {
+		switch s := r.Survey; {
+		case s != nil && !slices.Contains(founders, s.ID):
+			return fmt.Errorf("%w: %s answers at %s and is not among the founders: add it to --nodes, or stop it for "+
+				"good", ErrRefused, s.ID, r.Addr)
+		case s == nil && r.Listens && !force:
+			return fmt.Errorf("%w: something listens at %s and does not answer (%s): it may be a paused node; stop "+
+				"it, or use --force if it is no node of this chain", ErrRefused, r.Addr, r.Error)
+		}
+	}
+	return nil
+}
+
+// explainDamage replaces the usual advice for a damaged folder, which is to empty it.
+func (c *Config) explainDamage(err error) error {
+	if damage, ok := errors.AsType[*blockstore.CorruptionError](err); ok {
+		return fmt.Errorf("data folder %s: %w; move the folder away, and name its new place with --from", c.DataDir,
+			damage)
+	}
+	return err
+}
+
+// prepare writes the order and reads the sources.
+func (a *Agent) prepare(ctx context.Context, own *Survey, nodes []string, o *Options) error {
+	end, err := a.execute()
+	if err != nil {
+		return err
+	}
+	order := Order{Nodes: nodes, Position: own.Position}
+	if own.Order != nil && slices.Equal(own.Order.Nodes, nodes) {
+		order.Nonce = own.Order.Nonce // another founder may have counted it
+	} else {
+		_, _ = rand.Read(order.Nonce[:]) // never fails
+	}
+	first := blockstore.Batch{Cut: &end}
+	if missing := a.store.MissingTail(); missing != nil {
+		first.Synced = new(missing.SyncedTerm + 1) // ends the promise to the old cluster to repair these blocks
+	}
+	if err := a.writeOrder(first, order); err != nil {
+		return err
+	}
+	for _, s := range o.Sources {
+		if err := a.read(ctx, s, o.Genesis); err != nil {
+			return fmt.Errorf("%s: %w; the node does not start until `recover start` has succeeded", s.Name, err)
+		}
+		if end, err = a.execute(); err != nil {
+			return err
+		}
+		if err := a.store.Write(blockstore.Batch{Cut: &end}); err != nil {
+			return err
+		}
+	}
+	order = *a.state.Order
+	order.Complete = true
+	return a.writeOrder(blockstore.Batch{}, order)
+}
+
+// writeOrder writes a batch together with the order.
+func (a *Agent) writeOrder(b blockstore.Batch, o Order) error {
+	if tip, _ := a.store.Tip(); tip == 0 {
+		b.Cut = nil // the store may be empty
+	}
+	a.mu.Lock()
+	a.state = State{Order: &o, Founding: a.state.Founding}
+	b.Recovery = a.state.encode()
+	a.mu.Unlock()
+	return a.store.Write(b)
+}
+
+// execute checks the folder as the start of a node does, and returns the height up to which its blocks can be
+// reproduced. An election ignores the others, too (PROTOCOL R6).
+func (a *Agent) execute() (block.Height, error) {
+	end, _ := a.store.Tip()
+	if end == 0 {
+		return 0, nil
+	}
+	damaged, err := a.store.StateDamaged()
+	if damaged {
+		err = execution.RollBackState(a.store, a.cfg.Logger, nil)
+	}
+	if err != nil {
+		return 0, err
+	}
+	restored, err := execution.Restore(execution.Config{
+		ProcessorKey: a.cfg.ProcessorKey, Store: a.store, Executor: a.cfg.Executor, Limits: a.cfg.Limits,
+		Logger: a.cfg.Logger,
+	})
+	if err != nil {
+		return 0, a.cfg.explainDamage(fmt.Errorf("data folder %s: %w", a.cfg.DataDir, err))
+	}
+	for ; end > a.store.Committed().Height; end-- {
+		if hash, err := a.store.HashAt(end); err != nil || restored.Executed(hash) && !a.cfg.broken(faultFinalOnly) {
+			return end, err
+		}
+	}
+	return end, nil
+}
+
+// read adds the blocks of a source that the folder lacks.
+func (a *Agent) read(ctx context.Context, s Source, genesis block.Hash) error {
+	if s.Folder == nil {
+		return a.importing(ctx, genesis, func(im *archive.Importer) error {
+			if s.Archive != nil {
+				return im.Read(ctx, bufio.NewReader(s.Archive))
+			}
+			_, err := archive.NewSet(s.Objects, im.Genesis(), a.cfg.Logger).Import(ctx, im, false)
+			return err
+		})
+	}
+	own, err := a.Survey()
+	if err != nil {
+		return err
+	}
+	other, err := surveyOf(s.Folder)
+	if err != nil {
+		return err
+	}
+	if other.Position.Tip.Height == 0 {
+		return errors.New("the folder has no blocks")
+	}
+	from := a.cfg.local(s.Folder)
+	if _, chosen := best([]*Survey{own, other}); chosen == other {
+		return a.adopt(ctx, own, other, from)
+	}
+	return a.adoptFinal(ctx, own, other, from)
+}
+
+// importing lets read add final blocks to the folder.
+func (a *Agent) importing(ctx context.Context, genesis block.Hash, read func(*archive.Importer) error) error {
+	if err := a.store.SetImport(blockstore.Importing); err != nil {
+		return err
+	}
+	l := a.cfg.Limits
+	im, err := archive.NewImporter(ctx, a.store, a.cfg.Executor, archive.Limits{
+		CheckpointEvery: int(l.CheckpointEvery), CheckpointBytes: l.CheckpointBytes, StateCacheBytes: l.StateCacheBytes,
+	})
+	if err != nil {
+		return err
+	}
+	im.TrustGenesis(genesis)
+	im.AllowSkip()
+	if err := read(im); err != nil || im.Height() == 0 {
+		return err
+	}
+	_, err = im.Finish()
+	return err
+}
+
+// adoptFinal adds the final blocks of another chain that are not final in the folder.
+func (a *Agent) adoptFinal(ctx context.Context, own, other *Survey, from chainSource) error {
+	h := min(own.Final.Height, other.Final.Height)
+	differs, err := differAt(ctx, a.cfg.local(a.store), from, h)
+	if err != nil {
+		return err
+	}
+	if differs {
+		return fmt.Errorf("its block %d differs from the final one here, so there are two histories: compare them "+
+			"with `recover show`, and recover without the data of one", h)
+	}
+	if other.Final.Height <= own.Final.Height && !own.Genesis.IsZero() {
+		return nil
+	}
+	return a.importing(ctx, other.Genesis, func(im *archive.Importer) error {
+		if other.Final.Height == 0 {
+			return nil // the importer has written block 0
+		}
+		// A state replaces the older blocks of the folder, so it is the first choice only for an empty one.
+		if other.Base > own.Final.Height+1 ||
+			own.Final.Height == 0 && other.Stored > 0 && a.cfg.SyncMode == catchup.ModeState {
+			return from.export(ctx, archive.Range{State: true}, im)
+		}
+		return from.export(ctx, archive.Range{From: own.Final.Height + 1}, im)
+	})
+}
+
+// adopt makes the folder's chain equal to another one, which best has chosen. The blocks above the final ones stay
+// unsigned: the first leader of the new cluster commits them by its takeover (PROTOCOL R12).
+func (a *Agent) adopt(ctx context.Context, own, other *Survey, from chainSource) error {
+	if err := a.adoptFinal(ctx, own, other, from); err != nil {
+		return err
+	}
+	commit := a.store.Committed()
+	end := Ref{commit.Height, commit.Hash}
+	var tail []*block.Block
+	for tip := other.Position.Tip; end != tip; {
+		page, err := from.blocks(ctx, end.Height+1, tip.Height)
+		if err != nil {
+			return err
+		}
+		before := end
+		for _, b := range page {
+			if b.Header.Height == end.Height+1 && b.Header.Parent == end.Hash {
+				end = Ref{b.Header.Height, b.Hash()}
+				tail = append(tail, b)
+			}
+		}
+		if end == before {
+			return fmt.Errorf("its chain does not continue block %d of this folder", end.Height)
+		}
+	}
+	order := *own.Order
+	order.Position = other.Position
+	return a.writeOrder(blockstore.Batch{Cut: &commit.Height, Append: tail}, order)
+}

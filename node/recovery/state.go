@@ -1,0 +1,246 @@
+package recovery
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/peerapi"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// State is what a data folder stores about recoveries. Its values are replaced, never modified.
+type State struct {
+	// Order is set from [Start] until the new cluster is founded.
+	Order *Order `json:"order,omitempty"`
+	// Founding is set if a recovery has founded the cluster of this folder.
+	Founding *Founding `json:"founding,omitempty"`
+	// Disputes has one entry for each other cluster of the chain that this cluster has met.
+	Disputes []Dispute `json:"disputes,omitempty"`
+}
+
+func decodeState(raw []byte) (s State, err error) {
+	if raw == nil {
+		return s, nil
+	}
+	if err := json.Unmarshal(raw, &s); err != nil {
+		return s, fmt.Errorf("stored state of the recovery: %w", err)
+	}
+	return s, nil
+}
+
+func (s *State) encode() []byte {
+	raw, _ := json.Marshal(s) // cannot fail for these types
+	return raw
+}
+
+// Order is an operator's order to found a new cluster with this folder.
+type Order struct {
+	// Nodes are the ids of all founders, sorted.
+	Nodes []string `json:"nodes"`
+	// Nonce is random. It determines the folder's incarnation in the new cluster.
+	Nonce block.Hash `json:"nonce"`
+	// Position ranks the folder's chain for as long as the chain ends with Position.Tip.
+	Position Position `json:"position"`
+	// Complete is false until Start has read all sources.
+	Complete bool `json:"complete"`
+}
+
+// Node is a processor with its addresses, each host:port, and its node key.
+type Node struct {
+	ID         string          `json:"id"`
+	PeerAddr   string          `json:"peer_addr,omitempty"`
+	GossipAddr string          `json:"gossip_addr,omitempty"`
+	Key        chain.PublicKey `json:"key,omitzero"`
+}
+
+// Founder is a node of a [Founding], with the nonce of its order.
+type Founder struct {
+	Node
+	Nonce block.Hash `json:"nonce"`
+}
+
+// Founding describes how a recovery has founded a cluster. The founder with the smallest id makes it.
+type Founding struct {
+	Cluster  block.Hash `json:"cluster"`
+	Founders []Founder  `json:"founders"`
+	// Term is above all terms that the founders know. The first leader has a later one.
+	Term core.Term `json:"term"`
+	// Final is the newest final block that was left. Acknowledged blocks above it may be lost.
+	Final Ref `json:"final"`
+	// Tip is the end of the chain that all founders have.
+	Tip Ref `json:"tip"`
+	// Removed are the ids that an operator had removed from the old cluster.
+	Removed []string `json:"removed,omitempty"`
+	// Addresses are the peer addresses that any founder knew. The new cluster watches them.
+	Addresses []string `json:"addresses"`
+}
+
+// The id of a recovered cluster ends with recoveredMark and the term of its founding. So each member can order two
+// clusters by their ids alone.
+const recoveredMark = "recovery"
+
+// clusterID returns the id of the cluster, which depends on all other fields.
+func (f *Founding) clusterID() block.Hash {
+	id := sha256.Sum256((&State{Founding: f}).encode())
+	copy(id[16:], recoveredMark)
+	binary.BigEndian.PutUint64(id[24:], uint64(f.Term))
+	return id
+}
+
+// foundedIn returns the term in which a recovery has founded a cluster, 0 for the first cluster of a chain.
+func foundedIn(cluster block.Hash) core.Term {
+	if string(cluster[16:24]) != recoveredMark {
+		return 0
+	}
+	return core.Term(binary.BigEndian.Uint64(cluster[24:]))
+}
+
+// hardState returns the first hard state of a founder. All founders are voters. Their admissions carry keys and
+// addresses, so no config file has to list the new machines.
+func (f *Founding) hardState(id string) core.HardState {
+	var members []core.Member
+	var admissions []core.Admission
+	for _, n := range f.Founders {
+		id := core.NodeID(n.ID)
+		info := peerapi.Admission{Key: n.Key[:], PeerAddr: n.PeerAddr, GossipAddr: n.GossipAddr}
+		members = append(members, core.Member{ID: id, Inc: core.Inc(n.Nonce[:]), Addr: n.GossipAddr, Voter: true})
+		admissions = append(admissions, core.Admission{ID: id, State: core.AdmissionMember, Info: info.Encode()})
+	}
+	for _, id := range f.Removed[:min(len(f.Removed), core.MaxAdmissions-len(admissions))] {
+		admissions = append(admissions, core.Admission{ID: core.NodeID(id), State: core.AdmissionRemoved})
+	}
+	cfg := core.NewConfig(core.ConfigVersion{CTerm: f.Term, Ver: 1}, members, admissions...)
+	self, _ := cfg.Member(core.NodeID(id))
+	return core.HardState{
+		ClusterID: core.ClusterID(f.Cluster), ID: self.ID, Inc: self.Inc, Boot: 1, Term: f.Term,
+		Vote: core.Vote{Kind: core.VoteClosed}, Cfg: cfg,
+	}
+}
+
+// String returns the report of the founding, in several lines.
+func (f *Founding) String() string {
+	var ids []string
+	for _, n := range f.Founders {
+		ids = append(ids, n.ID)
+	}
+	return fmt.Sprintf("Cluster %v was founded by %s.\n%s", core.ClusterID(f.Cluster), strings.Join(ids, ", "),
+		lossText(f.Final, f.Tip))
+}
+
+// lossText names what a recovery keeps and what it can lose.
+func lossText(final, tip Ref) string {
+	text := "Kept: no block so far.\n"
+	if final.Height > 0 {
+		text = fmt.Sprintf("Kept: the final blocks up to %d (%v).\n", final.Height, final.Hash)
+	}
+	if tip.Height > final.Height {
+		text += fmt.Sprintf("Kept as well: blocks %d to %d, which are on a disk and not known to be final.\n",
+			final.Height+1, tip.Height)
+	}
+	return text + fmt.Sprintf("Possibly lost: blocks from height %d on that only the lost disks had.\n", final.Height+1)
+}
+
+// Dispute records which of two clusters of one chain may sign. Nodes of both clusters exchange it, and the greater
+// round wins.
+type Dispute struct {
+	// With is the other cluster.
+	With  block.Hash `json:"with"`
+	Round uint64     `json:"round"`
+	// Keep is the cluster that may sign. It is zero while an operator has to decide: then neither signs.
+	Keep block.Hash `json:"keep,omitzero"`
+}
+
+// The rounds that nodes decide by themselves. Operators decide the later ones.
+const (
+	roundRecovered = 1 // the later cluster stays, as the recovery has ordered
+	roundAlarm     = 2 // the earlier cluster has a majority, or neither is later
+)
+
+// judge returns the dispute of the cluster own with another one, before any operator has decided it. alive is whether
+// the other cluster has a leader, or a majority of its voters answers.
+func judge(own, other block.Hash, alive bool) Dispute {
+	switch {
+	case foundedIn(other) > foundedIn(own):
+		return Dispute{With: other, Round: roundRecovered, Keep: other}
+	case foundedIn(other) < foundedIn(own) && !alive:
+		return Dispute{With: other, Round: roundRecovered, Keep: own}
+	}
+	return Dispute{With: other, Round: roundAlarm}
+}
+
+// merge adds a dispute and reports whether the state has changed. Two different decisions of one round cancel each
+// other: operators on both sides of a cut network have each kept their own cluster.
+func (s *State) merge(d Dispute) bool {
+	i := slices.IndexFunc(s.Disputes, func(have Dispute) bool { return have.With == d.With })
+	if i < 0 {
+		s.Disputes = append(slices.Clone(s.Disputes), d)
+		return true
+	}
+	have := s.Disputes[i]
+	if d == have || d.Round < have.Round {
+		return false
+	}
+	if d.Round == have.Round {
+		d = Dispute{With: d.With, Round: d.Round + 1}
+	}
+	s.Disputes = slices.Clone(s.Disputes)
+	s.Disputes[i] = d
+	return true
+}
+
+// learn merges the state of another node, and reports whether the state of this node of the cluster own has changed.
+func (s *State) learn(own block.Hash, from *Survey, alive bool) (changed bool) {
+	same := from.Cluster == own
+	if same && s.Founding == nil && from.Founding != nil {
+		s.Founding = from.Founding
+		changed = true
+	}
+	for _, d := range from.Disputes {
+		if d.With == own {
+			d.With = from.Cluster
+		} else if !same {
+			continue
+		}
+		changed = s.merge(d) || changed
+	}
+	return !same && s.merge(judge(own, from.Cluster, alive)) || changed
+}
+
+// keep decides all open disputes for the cluster own, and reports whether there was one.
+func (s *State) keep(own block.Hash) (changed bool) {
+	for _, d := range s.Disputes {
+		if d.Keep.IsZero() {
+			changed = s.merge(Dispute{With: d.With, Round: d.Round + 1, Keep: own}) || changed
+		}
+	}
+	return changed
+}
+
+// idle returns why no node may run on the folder, or "".
+func (s *State) idle() string {
+	if s.Order != nil {
+		return "this node is to found a new cluster with " + strings.Join(s.Order.Nodes, ",")
+	}
+	const rejoin = "`recover show` lists the blocks that only this node has; stop it and move its data folder away, " +
+		"then it can join as a new node"
+	why := ""
+	for _, d := range s.Disputes {
+		other := core.ClusterID(d.With)
+		switch {
+		case d.Keep == d.With && d.Round == roundRecovered:
+			return fmt.Sprintf("this node is refused: a recovery has replaced its cluster by %v; %s", other, rejoin)
+		case d.Keep == d.With:
+			return fmt.Sprintf("this node is refused: an operator has kept cluster %v instead; %s", other, rejoin)
+		case d.Keep.IsZero():
+			why = fmt.Sprintf("this chain has two histories: cluster %v runs it too, so neither cluster signs; compare "+
+				"them with `recover show`, then run `recover keep` on a node of the cluster that stays", other)
+		}
+	}
+	return why
+}
