@@ -122,7 +122,7 @@ func TestUpgradeMistakes(t *testing.T) {
 
 	stop := u.start(t, u.newer)
 	u.await(t, "version shop-1 since block 1", "upgrade", "status")
-	u.await(t, "leads", "leader", "show")
+	u.await(t, `"state": "leader"`, "status", "--json") // its takeover is done
 	rehearse := []string{"upgrade", "rehearse", "--config", u.conf, "--to", "shop-2"}
 	mistake("this node leads", rehearse)
 	if code, stdout, stderr := u.newer.run(t, append(rehearse, "--force")...); code != 0 ||
