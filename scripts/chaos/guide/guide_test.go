@@ -342,6 +342,10 @@ func makeMachines(on [][]string) ([]*machine, error) {
 				return nil, err
 			}
 		}
+		// A whiteout hides this computer's /root at once. Removing it, with the caches of Go, would take minutes.
+		if err := unix.Mknod(filepath.Join(dir, "upper/root"), unix.S_IFCHR, 0); err != nil {
+			return nil, fmt.Errorf("%w: whiteout: %w", sandbox.ErrUnavailable, err)
+		}
 		layers := fmt.Sprintf("lowerdir=/,upperdir=%s/upper,workdir=%s/work", dir, dir)
 		if err := unix.Mount("overlay", m.root, "overlay", 0, layers); err != nil {
 			return nil, fmt.Errorf("%w: overlay: %w", sandbox.ErrUnavailable, err)
@@ -363,16 +367,8 @@ func makeMachines(on [][]string) ([]*machine, error) {
 func (m *machine) furnish(all []*machine, deb []byte) error {
 	in := func(path string) string { return filepath.Join(m.root, path) }
 	// Without var/lib/man-db/auto-update, dpkg does not rebuild the index of the manual pages, which is slow.
-	for _, path := range []string{"etc/baton", "var/lib/baton", "root", "usr/bin/baton", "var/lib/man-db/auto-update"} {
-		// Other programs may add files to the lower layer, which is this computer, at the same time. Then RemoveAll
-		// fails.
-		var err error
-		for range 20 {
-			if err = os.RemoveAll(in(path)); err == nil {
-				break
-			}
-		}
-		if err != nil {
+	for _, path := range []string{"etc/baton", "var/lib/baton", "usr/bin/baton", "var/lib/man-db/auto-update"} {
+		if err := os.RemoveAll(in(path)); err != nil {
 			return err
 		}
 	}
