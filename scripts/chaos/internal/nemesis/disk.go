@@ -1,10 +1,12 @@
 package nemesis
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"time"
 
 	"github.com/baton-ha/baton/scripts/chaos/internal/cluster"
@@ -51,13 +53,22 @@ func fullDisk(leader bool) injector {
 			Heal: func(ctx context.Context) error {
 				defer w.release(i)
 				err := n.FreeDisk()
-				// Writes that started on the full disk may still fail. The node may exit until they have ended.
-				wait(ctx, 500*time.Millisecond)
-				n.AllowExit(false)
+				w.awaitDiskExit(ctx, n)
 				return errors.Join(err, w.start(i))
 			},
 		}, nil
 	}
+}
+
+// awaitDiskExit ends the time in which a node may exit because of a disk fault that has just ended. A node whose write
+// has failed first answers its clients, which takes some seconds.
+func (w *World) awaitDiskExit(ctx context.Context, n *cluster.Node) {
+	wait(ctx, 500*time.Millisecond) // writes that started before may still fail
+	log, _ := os.ReadFile(n.Log)
+	if bytes.LastIndex(log, []byte("store: write failed")) > bytes.LastIndex(log, []byte("node started")) {
+		_ = w.until(ctx, 30*time.Second, func() bool { return !n.Running() }) // a later exit counts as unexpected
+	}
+	n.AllowExit(false)
 }
 
 // historyTimeout is how long a disk fault waits until the other nodes have all old blocks.

@@ -57,8 +57,7 @@ func diskFault(leader, mustExit bool, fault string) injector {
 				}
 			}
 			err := n.InjectDiskFault("")
-			wait(ctx, 500*time.Millisecond)
-			n.AllowExit(false)
+			w.awaitDiskExit(ctx, n)
 			return errors.Join(err, w.start(i))
 		}}, nil
 	}
