@@ -16,6 +16,7 @@ func (n *Node) electionEvent(e core.Event) {
 	case core.EventJoinRefused:
 		// raftify logs a warning, at a limited rate
 		log.Debug().Str("member", string(e.Peer)).Str("why", e.Detail).Msg("request to join refused")
+	case core.EventAwaitsMembers: // raftify logs a warning
 	case core.EventAlarm:
 		n.metrics.alarms.Inc()
 		log.Error().Msg(e.Detail)

@@ -1,11 +1,13 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/raftify/core"
@@ -198,5 +200,58 @@ func TestRestoredDataAndStateAreFound(t *testing.T) {
 		})
 		c.pay(who, 1)
 		c.settled()
+	})
+}
+
+// twoRestoredMachines restores both folders of two nodes from snapshots that lack five blocks. The third node has the
+// blocks, and is silent for two seconds after the others have started. The result reports whether they signed another
+// block 2 in that time. If not, they must give their folders up when the third node answers.
+func twoRestoredMachines(t *testing.T, tune func(*Node)) (forked bool) {
+	t.Helper()
+	c, third := running(t, 3, nil)
+	c.pay(third, 1)
+	c.settled()
+	restored := []int{(third + 1) % 3, (third + 2) % 3}
+	silence := func(on bool) {
+		for _, i := range restored {
+			c.cut(third, i, on)
+			c.cut(i, third, on)
+		}
+	}
+	for _, i := range restored {
+		c.copyFolder(c.cfgs[i].StateDir, "/backup"+c.cfgs[i].ID) // it contains the data folder
+	}
+	c.pay(third, 5)
+	c.settled()
+	<-time.After(2 * time.Second) // statements are sent once a second
+	for _, i := range restored {
+		c.stop(i)
+		c.copyFolder("/backup"+c.cfgs[i].ID, c.cfgs[i].StateDir)
+	}
+	silence(true)
+	for _, i := range restored {
+		c.startWith(i, tune)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+	defer cancel()
+	if _, err := finally(ctx, c.nodes[restored[0]], c.transfer(4, 0, pub(c.users[5]), "9")); err == nil {
+		return true
+	}
+	silence(false)
+	for _, i := range restored {
+		c.until("the restored node stops", func() bool { return len(c.nodes[i].done) > 0 })
+		if err := <-c.nodes[i].done; !errors.Is(err, driver.ErrStaleFolder) {
+			t.Errorf("node%d stopped with %v", i+1, err)
+		}
+		c.nodes[i] = nil
+	}
+	return false
+}
+
+func TestTwoRestoredMachines(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		if twoRestoredMachines(t, func(*Node) {}) {
+			t.Error("two blocks 2 are signed")
+		}
 	})
 }

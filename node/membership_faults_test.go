@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/raftify/core"
 )
 
 func TestTwoMembersRemovedAtOnce_Negative(t *testing.T) {
@@ -14,6 +15,22 @@ func TestTwoMembersRemovedAtOnce_Negative(t *testing.T) {
 		_, voters := removeTwoAtOnce(t, wire.MemberLeave, func(n *Node) { n.Break(checkEarly) })
 		if len(voters) != 1 {
 			t.Errorf("voters %v, want one: both requests were checked before either was carried out", voters)
+		}
+	})
+}
+
+func TestRemovedMemberReturnsWithItsFolder_Negative(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		if addedAgain(t, false, func(n *Node) { n.Break(string(core.FaultVoterNeverJoins)) }) {
+			t.Error("node4 votes again without a Join")
+		}
+	})
+}
+
+func TestTwoRestoredMachines_Negative(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		if !twoRestoredMachines(t, func(n *Node) { n.Break(string(core.FaultNoColdStart)) }) {
+			t.Error("the restored nodes sign no second block 2, although they do not wait")
 		}
 	})
 }

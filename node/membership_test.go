@@ -330,3 +330,47 @@ func TestLeaveAndPromote(t *testing.T) {
 		})
 	})
 }
+
+// addedAgain removes a voter that is in no config file of the others, and adds it again with its folder. With restart
+// the node is stopped in between. The result reports whether the same incarnation votes again.
+func addedAgain(t *testing.T, restart bool, tune func(*Node)) bool {
+	t.Helper()
+	c := unknownFourthNode(t)
+	change := func(req wire.MemberRequest) {
+		if err := c.change(0, req); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.start(0, 1, 2)
+	c.untilVoters(0, 1, 2)
+	change(c.addRequest(3))
+	c.startWith(3, tune)
+	c.untilVoters(0, 1, 2, 3)
+	c.pay(3, 1)
+	inc := c.nodes[3].raft.Status().Inc
+	change(wire.MemberRequest{Op: wire.MemberRemove, ID: "node4"})
+	c.pay(0, 3)
+	if restart {
+		c.stop(3)
+		c.startWith(3, tune)
+	}
+	change(c.addRequest(3))
+	<-time.After(30 * c.cfgs[0].Raftify.Timings().MinElection)
+	if m, _ := c.config().Member("node4"); !m.Voter || m.Inc != inc {
+		return false
+	}
+	c.lead(3)
+	c.pay(3, 1)
+	c.settled()
+	return true
+}
+
+func TestRemovedMemberReturnsWithItsFolder(t *testing.T) {
+	for _, restart := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			if !addedAgain(t, restart, func(*Node) {}) {
+				t.Errorf("node4 does not vote again; restarted: %v", restart)
+			}
+		})
+	}
+}

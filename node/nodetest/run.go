@@ -117,7 +117,7 @@ func (s *sim) recover() time.Duration {
 	s.set.quiet = false
 	began, height := s.now, s.decided()
 	s.tracef("HEAL %d nodes: %v", len(q), ids(q))
-	limit := s.resumeLimit(q)
+	limit := s.resumeLimit(q) + s.coldStartTime(q)
 	s.until(limit, func() bool { return s.decided() > height })
 	took := time.Duration(s.now - began)
 	if s.violation != "" {
@@ -196,6 +196,16 @@ func (s *sim) resumeLimit(q []*node) time.Duration {
 		}
 	}
 	return limit + s.fetchTime() + s.unfitTime(q)
+}
+
+// coldStartTime returns how long nodes that have all just started may wait for a missing member (R3).
+func (s *sim) coldStartTime(q []*node) time.Duration {
+	for _, n := range q {
+		if n.el != nil && !n.el.Status().CheckingFolder {
+			return 0
+		}
+	}
+	return s.tm.ColdStart()
 }
 
 // fetchTime returns the extra time that a new leader may need to fetch missing blocks, one batch after another. A

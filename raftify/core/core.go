@@ -47,8 +47,7 @@ type Options struct {
 	Hook           Hook                // nil: none
 	Rand           func(n int64) int64 // returns a random number in [0, n)
 	// Sign signs a statement with this node's own key. It is called at startup, and then about once a second. Nil:
-	// the statements have no signature, so other nodes can ignore an old copy of this folder and cannot prove to it
-	// that it is one.
+	// the statements have no signature, and count as evidence without one (R3).
 	Sign func(Shown) []byte
 	Now  Instant
 }
@@ -113,7 +112,7 @@ type Core struct {
 	// What runs have shown (R3).
 	seen              map[NodeID]memory
 	statementsChanged bool      // statements of other members are not in hs yet
-	shownAtStart      Shown     // what the folder had shown when this run began
+	firstStatement    Statement // what the folder had shown when this run began
 	ownStatement      Statement // the newest one of this run
 	statementSent     Instant   // when ownStatement was sent last
 	startupCheck      startupCheck
@@ -198,8 +197,8 @@ func New(opt Options) (*Core, error) {
 	for _, s := range opt.State.Statements {
 		c.seen[s.ID] = memory{Shown: s.Shown, statement: s}
 	}
-	c.shownAtStart = c.Shown()
-	c.ownStatement = c.signStatement(c.shownAtStart)
+	c.firstStatement = c.signStatement(c.Shown())
+	c.ownStatement = c.firstStatement
 	c.role = c.idleRole()
 	c.resetTimer(opt.Now)
 	c.boot.init(c)

@@ -482,7 +482,7 @@ func TestMembersAreBounded(t *testing.T) {
 		Membership: &core.Membership{}, Peers: []core.Peer{{ID: "z", Addr: "z:1"}},
 	})
 	s.must(err)
-	s.tick(200 * time.Millisecond) // the check of the folder has ended
+	s.tick(core.DefaultTiming(1).ColdStart()) // the check of the folder has ended
 	s.tick(200 * time.Millisecond)
 	s.durable(s.seq)
 	s.durable(s.seq)

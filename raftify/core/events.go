@@ -34,6 +34,8 @@ const (
 	EventStale
 	// Cfg, with a changed register, was installed (on the leader) or adopted
 	EventRegister
+	// the check of this folder takes longer than MinElection, because members are missing (R3); Detail
+	EventAwaitsMembers
 )
 
 var eventNames = [...]string{
@@ -44,6 +46,7 @@ var eventNames = [...]string{
 	EventReconfigured: "reconfigured", EventJoined: "joined", EventJoinRefused: "join_refused",
 	EventExitNotice: "died", EventSuspected: "suspected",
 	EventFitness: "fitness", EventLeave: "leave", EventStale: "stale", EventRegister: "register",
+	EventAwaitsMembers: "awaits_members",
 }
 
 // String returns the name for logs.

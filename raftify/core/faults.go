@@ -48,6 +48,11 @@ const (
 	FaultAnyClaim        Fault = "R3-evidence"   // a node gives its folder up without evidence
 	FaultNoStaleAnswer   Fault = "R3-stale"      // a run that does not count receives no evidence
 	FaultNoStartupCheck  Fault = "R3-ask"        // a run uses its rights before it has asked the members
+	FaultNoColdStart     Fault = "R3-cold"       // nodes that have all just started do not wait for a missing member
+	FaultAskOnce         Fault = "R3-late"       // a member that was missing at startup is never asked
+	FaultNoObjection     Fault = "R3-objection"  // a run ignores a member that refuses it without evidence
+	FaultOnlySigned      Fault = "R3-unsigned"   // a cluster without node keys has no evidence
+	FaultVoterNeverJoins Fault = "R26-rejoin"    // a voter without a leader sends no Join
 	// a configuration counts only if a member of the old one sends it
 	FaultJudgeFirst    Fault = "R3-adopt"
 	FaultAnyBoot       Fault = "R23-boot"           // an exit notice counts for every run of its node

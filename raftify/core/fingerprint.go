@@ -59,7 +59,7 @@ func (c *Core) Fingerprint(now Instant) [16]byte {
 	f.flag(c.statementsChanged)
 	f.num(max(c.dirtySeq, c.durable)-c.durable, uint64(c.durableTerm))
 	if c.opt.Membership != nil {
-		f.shown(c.shownAtStart)
+		f.statement(&c.firstStatement)
 		f.statement(&c.ownStatement)
 		f.follower(c.statementSent, stateEvery)
 	}
@@ -67,8 +67,14 @@ func (c *Core) Fingerprint(now Instant) [16]byte {
 	if c.startupCheck.on {
 		f.follower(c.startupCheck.start, c.timing.MinElection)
 		f.follower(c.startupCheck.last, c.timing.Heartbeat)
-		f.grants(c.startupCheck.answered)
+		f.follower(c.startupCheck.coldStart.start, c.startupCheck.coldStart.after)
+		f.num(uint64(c.startupCheck.coldStart.after))
+		f.flag(c.startupCheck.vouched)
+		f.flag(c.startupCheck.objected)
+		f.flag(c.startupCheck.reported)
 	}
+	f.flag(c.startupCheck.answered != nil)
+	f.grants(c.startupCheck.answered)
 	f.num(uint64(c.fitness), uint64(c.transferTries.tries))
 	if c.transferTries.tries > 0 {
 		f.follower(c.transferTries.at, maxTransferWait*c.timing.MinElection)

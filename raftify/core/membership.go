@@ -408,8 +408,7 @@ func (c *Core) tickMembers(now Instant) {
 	if leads {
 		c.changeAutomatically(now)
 	}
-	if now.SinceMin(c.mem.joinSent) >= 2*c.timing.MinElection &&
-		(c.hasMoved() || !c.selfVoter() && now.SinceMin(c.lastContact) >= 4*c.timing.MinElection) {
+	if now.SinceMin(c.mem.joinSent) >= 2*c.timing.MinElection && (c.hasMoved() || c.mayBeRemoved(now)) {
 		c.mem.joinSent = now
 		c.sendJoins()
 	}

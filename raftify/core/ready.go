@@ -37,12 +37,20 @@ func (c *Core) header(to NodeID) Header {
 // Header returns the header of an application message to a peer, in the current term.
 func (c *Core) Header(to NodeID) Header { return c.header(to) }
 
+// addressed completes a message for its receiver.
+func (c *Core) addressed(to NodeID, m Message) Message {
+	m.Header = c.header(to)
+	if m.Cfg != nil && c.stillAsks(to) { // see checkConfigSender
+		m.Statement = c.question().Statement
+	}
+	return m
+}
+
 func (c *Core) send(to NodeID, m Message) {
 	if c.hs.Stale {
 		return
 	}
-	m.Header = c.header(to)
-	c.out = append(c.out, m)
+	c.out = append(c.out, c.addressed(to, m))
 }
 
 // pendingWrite returns the number of the write that has all changes so far, except for statements of other members.
@@ -78,8 +86,7 @@ func (c *Core) sendAfter(seq uint64, to NodeID, m Message, report bool) {
 	if c.hs.Stale {
 		return
 	}
-	m.Header = c.header(to)
-	h := heldMessage{seq: seq, term: c.hs.Term, msg: m, report: report}
+	h := heldMessage{seq: seq, term: c.hs.Term, msg: c.addressed(to, m), report: report}
 	if report && c.broken(FaultEarlyReport) {
 		h.msg.Attachment, h.report = c.hook.Report(), false
 	}

@@ -44,7 +44,7 @@ func (s Shown) run() run { return run{s.Boot, s.Session} }
 
 // Lacks compares a run that has shown s with what its incarnation has shown before, o. It returns what is missing in
 // s, or "". All checks for old copies of a folder use it: with the node's own records, with the memory of its peers,
-// and with signed evidence.
+// and with evidence.
 func (s Shown) Lacks(o Shown) string {
 	switch {
 	case s.ID != o.ID || s.Inc != o.Inc || s.run() == o.run():
@@ -250,7 +250,11 @@ func (c *Core) tickStatement(now Instant) {
 	}
 	mine := c.ownStatement
 	for _, m := range c.hs.Cfg.Members {
-		if m.ID != c.hs.ID {
+		switch {
+		case m.ID == c.hs.ID:
+		case c.stillAsks(m.ID):
+			c.sendAfter(c.voteWrite(), m.ID, c.question(), false)
+		default:
 			c.sendAfter(c.voteWrite(), m.ID, Message{Type: MsgPing, Statement: &mine}, false)
 		}
 	}

@@ -28,6 +28,9 @@ func (c *Core) step(now Instant, m Message) error {
 	if m.To != c.hs.ID || m.From == c.hs.ID || m.From == "" {
 		return dropped("addressed to %q from %q", m.To, m.From)
 	}
+	if err := c.checkConfigSender(m); err != nil {
+		return err
+	}
 	switch m.Type {
 	case MsgBootProbe, MsgBootInfo, MsgBootPropose, MsgBootPromise:
 		return c.boot.step(c, now, m)
@@ -167,6 +170,7 @@ func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, answer boo
 	if c.opt.Membership != nil {
 		c.mem.heard[h.From] = heardFrom{h.Inc, now}
 	}
+	c.beginColdStart(now)
 	return nil
 }
 
@@ -317,8 +321,7 @@ func (c *Core) acknowledge(now Instant) {
 	if c.heartbeat.seq == 0 || c.heartbeat.term != c.hs.Term || c.leader == "" || c.role == RoleLeader {
 		return
 	}
-	if c.voteWrite() > c.durable && !c.broken(FaultNoPersist) || c.startupCheck.on &&
-		!c.startupCheck.answered[c.leader] {
+	if c.voteWrite() > c.durable && !c.broken(FaultNoPersist) || c.startupCheck.withholdsAck(c.leader) {
 		return
 	}
 	c.heartbeat.acked = true

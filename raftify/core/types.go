@@ -259,8 +259,9 @@ type Header struct {
 //	BootPropose  Cfg, Seq (ticket), Attachment (number)     BootPromise  Promise, Attachment (number)
 //	Join         Addr, Seq (token)                          JoinResp  Cfg, Seq (token)
 //	Ping         Seq (session if the sender wants a Pong, or 0), Statement (of the sender)
-//	Pong         Seq (of the Ping)
-//	ExitNotice   ExitNotice                                 Stale     Statement, ExitNotice (both of the receiver)
+//	Pong         Seq (of the Ping), OK (the sender still checks its own folder)
+//	ExitNotice   ExitNotice
+//	Stale        Statement, ExitNotice (both of the receiver), Seq (session of the run that does not count)
 //	Leave        CfgVersion, OK (one voter may remain)      LeaveResp OK, Seq (reason)
 //	Register     Seq (of the request), Attachment           RegisterResp  Seq (of the Register), Attachment (value)
 //
@@ -282,7 +283,8 @@ type Message struct {
 	// ExitNotice, in a PreVote or Vote, tells the receiver why it need not be sticky any more. The driver has
 	// verified it.
 	ExitNotice *ExitNotice
-	// Statement describes the sender, or in MsgStale the receiver. The driver has verified it.
+	// Statement describes the sender, or in MsgStale the receiver. The driver has verified it. Each message with Cfg
+	// has the first statement of the run, until the receiver has answered that one.
 	Statement *Statement
 }
 

@@ -90,6 +90,8 @@ func (c *Core) stepPreVote(now Instant, m Message) error {
 		c.sendTerm(m.From)
 	case c.sticky(now) && (m.From != c.leader || c.leader == ""):
 		c.refused(m.From, "pre-vote while %s", c.stickyReason())
+	case c.startupCheck.on:
+		c.refused(m.From, "pre-vote during the check of this folder")
 	default:
 		grant = true
 		c.yieldToSmallerID(now, m.From)

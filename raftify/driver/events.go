@@ -114,6 +114,8 @@ func (n *Node) logEvent(e core.Event) {
 		core.EventBootstrapped, core.EventTransfer, core.EventReconfigured, core.EventJoined, core.EventExitNotice,
 		core.EventSuspected,
 		core.EventFitness, core.EventLeave:
+	case core.EventAwaitsMembers:
+		level = slog.LevelWarn
 	case core.EventStale:
 		level = slog.LevelError
 	case core.EventJoinRefused:

@@ -54,8 +54,8 @@ type Options struct {
 	// another node nor a holder of the gossip key can send in this node's name. It also signs statements. Either all
 	// nodes of a cluster have one, or none.
 	//
-	// Nil: the gossip key authenticates, and whoever has it can send in the name of any node. An old copy of this
-	// node's folder is then ignored by peers that remember more, but it does not detect this itself.
+	// Nil: the gossip key authenticates, and whoever has it can send in the name of any node. That includes the
+	// evidence with which a node gives its folder up as an old copy.
 	NodeKey ed25519.PrivateKey
 	// PeerKey returns the public key of another node, or nil. With a NodeKey, messages of a node without a public key
 	// are refused at once. The key verifies exit notices and statements (R23, R3). Any goroutine may call PeerKey,

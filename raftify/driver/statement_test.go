@@ -216,15 +216,19 @@ func TestEvidenceOfAnOldFolder(t *testing.T) {
 			t.Fatalf("%q does not convince the node", name)
 		}
 	}
-	// Without its own key a node accepts no evidence. Its peers ignore it.
-	n, deliver, _ := accused(t, nil, nil)
+	// In a cluster without node keys a statement needs no signature.
+	_, deliver, fatal := accused(t, nil, nil)
 	s := has
 	s.Boot = 100
 	deliver(core.Message{
-		Type: core.MsgStale, Header: core.Header{From: "b", To: "a"},
-		Statement: &core.Statement{Shown: s, Sig: signer(testKey("a"))(s)},
+		Type: core.MsgStale, Header: core.Header{From: "b", To: "a"}, Statement: &core.Statement{Shown: s},
 	})
-	if err := n.AwaitLoop(bounded(t)); err != nil {
-		t.Error(err)
+	select {
+	case err := <-fatal:
+		if !errors.Is(err, ErrStaleFolder) {
+			t.Error(err)
+		}
+	case <-bounded(t).Done():
+		t.Fatal("a node without a key ignores the evidence")
 	}
 }

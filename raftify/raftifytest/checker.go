@@ -87,6 +87,9 @@ func (k *Checker) Fail(at time.Duration, invariant, format string, args ...any) 
 // campaign or lead (R3).
 func (k *Checker) Restored(inc core.Inc) { k.restored[inc] = true }
 
+// Undetected is called for an old copy that R3 could not detect in time. It may use its rights, and be given up later.
+func (k *Checker) Undetected(inc core.Inc) { k.restored[inc] = false }
+
 // Started is called with the durable state of a node that starts (I2).
 func (k *Checker) Started(at time.Duration, hs core.HardState) {
 	if k.restored[hs.Inc] {
@@ -253,7 +256,7 @@ func (k *Checker) Happened(at time.Duration, id core.NodeID, inc core.Inc, boot 
 	case core.EventRound:
 		k.roundDone(at, id, e)
 	case core.EventAlarm:
-		if e.Peer != "" { // a late message of an earlier run
+		if e.Peer != "" || k.restored[inc] { // a late message of an earlier run, or a true objection
 			return
 		}
 		k.Fail(at, "alarm", "%s: %s", id, e.Detail)

@@ -25,6 +25,8 @@ type Config struct {
 	Arrives func(m *core.Message)
 	// Membership of every node. Nil: only Reconfigure changes the configuration.
 	Membership *core.Membership
+	// NoNodeKeys leaves statements unsigned, as in a cluster without node keys.
+	NoNodeKeys bool
 	// RepeatFor is how long the heartbeats of a stalled leader are repeated (see Stall). 0: half a MinElection (R23).
 	RepeatFor time.Duration
 	// Timing of every node. Zero: core.DefaultTiming(1).

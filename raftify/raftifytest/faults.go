@@ -370,7 +370,7 @@ func (c *Cluster) settle() (done bool, err error) {
 		}
 	}
 	limit := 10 * c.timing.MinElection
-	if err := c.Run(limit); err != nil || c.Holder() == "" {
+	if err := c.Run(limit + c.coldStart(hub)); err != nil || c.Holder() == "" {
 		return false, err
 	}
 	c.trace("%s leads", c.Holder())
@@ -379,6 +379,14 @@ func (c *Cluster) settle() (done bool, err error) {
 		return false, err
 	}
 	return c.elected == before, nil
+}
+
+// coldStart returns how long a majority around hub may wait for missing members before it elects a leader (R3).
+func (c *Cluster) coldStart(hub core.NodeID) time.Duration {
+	if s := c.Node(hub).core.Status(); s.CheckingFolder || s.Cfg.Version.Ver == 0 {
+		return c.timing.ColdStart()
+	}
+	return 0
 }
 
 // newest returns the newest configuration on any disk.

@@ -26,12 +26,16 @@ func (c *Cluster) Start(id core.NodeID) {
 			peers = append(peers, core.Peer{ID: p.ID, Addr: addr(p.ID)})
 		}
 	}
+	sign := func(core.Shown) []byte { return signature }
+	if c.cfg.NoNodeKeys {
+		sign = nil
+	}
 	c.Checker.Started(c.now, n.durable)
 	k, err := core.New(core.Options{
 		State: n.durable, Session: n.session, Addr: cmp.Or(n.addr, addr(id)), Peers: peers, Expect: c.cfg.Expect,
 		Membership: c.cfg.Membership,
 		Timing:     cmp.Or(c.cfg.Timings[id], c.timing), Hook: hook, Rand: c.Rand.Int64N, Now: n.Clock.Now(c.now),
-		Sign: func(core.Shown) []byte { return signature }, ChangeRegister: changeRegister,
+		Sign: sign, ChangeRegister: changeRegister,
 	})
 	if err != nil {
 		panic(fmt.Sprintf("raftifytest: %v", err))

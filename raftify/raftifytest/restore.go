@@ -27,7 +27,7 @@ func (c *Cluster) Restore(id core.NodeID) {
 // folderGivenUp ends a process that has learned that its folder is an old copy.
 func (c *Cluster) folderGivenUp(n *Node) {
 	c.Count["restored folder found"]++
-	if !c.Checker.restored[n.durable.Inc] {
+	if _, old := c.Checker.restored[n.durable.Inc]; !old {
 		c.Checker.Fail(c.now, "R3", "%s gives up a folder that nobody restored", n.ID)
 	}
 	c.Crash(n.ID)

@@ -29,6 +29,7 @@ func oldFolder(t *testing.T, off func(*core.Core), noticed bool) *run {
 		t.Fatalf("nobody leads: %v", r.Err())
 	}
 	if r.Holder() == "3" {
+		r.spend(t, beat) // 2 gets the configuration of this term
 		r.Do("3", func(k *core.Core, now core.Instant) { _ = k.Transfer(now, "2") })
 		if !r.RunUntil(5*minET, func() bool { return r.Holder() == "2" }) {
 			t.Fatalf("2 does not lead: %v", r.Err())
@@ -237,7 +238,7 @@ func folderFromBeforeBootstrap(promised bool) func(t *testing.T, off func(*core.
 				r.Crash(id)
 				r.Start(id)
 			}
-			if err := r.demand(10 * minET); err != nil {
+			if err := r.demand(coldStart + 10*minET); err != nil {
 				return err
 			}
 		}

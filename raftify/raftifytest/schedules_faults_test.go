@@ -99,6 +99,22 @@ func TestCopyOfNewestRun_Negative(t *testing.T) {
 	mustBreak(t, copyOfNewestRun, []string{"R3"}, core.FaultNoMemory)
 }
 
+func TestRestoredMajorityWaits_Negative(t *testing.T) {
+	mustBreak(t, restoredMajority, []string{"R3"}, core.FaultNoColdStart)
+}
+
+func TestRestoredWithoutNodeKeys_Negative(t *testing.T) {
+	mustBreak(t, restoredWithoutKeys, []string{"R3"}, core.FaultOnlySigned)
+}
+
+func TestObjectionWithoutEvidence_Negative(t *testing.T) {
+	mustBreak(t, restoredWithoutEvidence, []string{"R3"}, core.FaultNoObjection)
+}
+
+func TestLateWitness_Negative(t *testing.T) {
+	mustBreak(t, lateWitness, []string{"R3"}, core.FaultAskOnce)
+}
+
 func TestUnsafeChange_Negative(t *testing.T) {
 	mustBreak(t, unsafeChange, []string{"I14"}, core.FaultUnsafeChange)
 	mustBreak(t, leaveDuringFailure, []string{"I14"}, core.FaultUnsafeChange)

@@ -1,0 +1,179 @@
+package core
+
+import (
+	"fmt"
+	"maps"
+	"time"
+)
+
+// coldStartTimeouts is Timing.ColdStart in election timeouts.
+const coldStartTimeouts = 10
+
+// ColdStart returns how long nodes that have all just started wait for a missing member (R3).
+func (t Timing) ColdStart() time.Duration { return coldStartTimeouts * t.MinElection }
+
+// startupCheck asks all members whether they remember more of this node's incarnation than its folder has (R3). Until
+// it ends, the node does not vote, campaign or acknowledge. A quorum of answers would prove nothing, since the member
+// that remembers may be the missing one. To wait for all members would let one failed node and one restart stop the
+// cluster. So the check ends in three ways:
+//
+//   - All members have answered.
+//   - A member has answered whose own check is over, and MinElection has passed, in which the node could not vote
+//     anyway (R4). That member was not restored together with this node.
+//   - ColdStart has passed since the first contact with a member. The time before does not count: the network of a
+//     restored machine may come up long after the node.
+//
+// Members that have not answered by then are asked for the rest of the run.
+type startupCheck struct {
+	on        bool
+	start     Instant
+	last      Instant         // when the question was sent last
+	answered  map[NodeID]bool // members that remember no more than the folder has; nil: this run asks nobody
+	vouched   bool            // one of them had finished its own check
+	coldStart timer           // zero before the first contact
+	objected  bool            // a member remembers more and has no evidence: the check never ends
+	reported  bool            // EventAwaitsMembers was published
+}
+
+func (a *startupCheck) clone() startupCheck {
+	d := *a
+	d.answered = maps.Clone(a.answered)
+	return d
+}
+
+// awaits reports whether the answer of a member is still missing.
+func (a *startupCheck) awaits(id NodeID) bool { return a.answered != nil && !a.answered[id] }
+
+// withholdsAck reports whether the heartbeats of a leader must stay unanswered.
+func (a *startupCheck) withholdsAck(leader NodeID) bool {
+	return a.objected || a.on && a.awaits(leader)
+}
+
+// beginStartupCheck is called when a node with a configuration starts, and when a node without one adopts its first.
+// A node without automatic membership could not join again with an empty folder, so it does not ask.
+func (c *Core) beginStartupCheck(now Instant) {
+	if c.opt.Membership == nil || len(c.hs.Cfg.Members) < 2 {
+		return
+	}
+	c.startupCheck = startupCheck{on: true, start: now, answered: map[NodeID]bool{}}
+	if c.selfVoter() && c.hs.Cfg.Majority() == 1 { // the only voter does not depend on a contact
+		c.beginColdStart(now)
+	}
+}
+
+// beginColdStart starts the wait for missing members, unless it runs already.
+func (c *Core) beginColdStart(now Instant) {
+	if a := &c.startupCheck; a.on && a.coldStart.after == 0 {
+		a.coldStart = timer{now, c.timing.ColdStart()}
+	}
+}
+
+func (c *Core) endStartupCheck(now Instant) {
+	if c.startupCheck.on {
+		c.startupCheck = startupCheck{answered: c.startupCheck.answered}
+		c.observe(now)
+	}
+}
+
+// unanswered returns the members that have not answered the question of this run.
+func (c *Core) unanswered() []NodeID {
+	var ids []NodeID
+	for _, m := range c.hs.Cfg.Members {
+		if m.ID != c.hs.ID && c.startupCheck.awaits(m.ID) {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
+
+// tickStartupCheck ends the check when its time is over, and repeats the question until then.
+func (c *Core) tickStartupCheck(now Instant) {
+	a := &c.startupCheck
+	if !a.on || a.objected {
+		return
+	}
+	if now.SinceMin(a.start) >= c.timing.MinElection {
+		if a.vouched || a.coldStart.after > 0 && a.coldStart.expired(now) || c.broken(FaultNoColdStart) {
+			c.endStartupCheck(now)
+			return
+		}
+		if !a.reported {
+			a.reported = true
+			c.event(Event{Kind: EventAwaitsMembers, Detail: fmt.Sprintf("%v may remember more than this folder has: "+
+				"no election before they answer, or until %v after the first contact with a member",
+				c.unanswered(), c.timing.ColdStart())})
+		}
+	}
+	if a.last != (Instant{}) && now.SinceMin(a.last) < c.timing.Heartbeat/2 {
+		return
+	}
+	a.last = now
+	for _, m := range c.hs.Cfg.Members {
+		// A member that has answered during its own check may have finished that since.
+		if m.ID != c.hs.ID && (a.awaits(m.ID) || !a.vouched) {
+			c.sendDurable(m.ID, c.question(), false)
+		}
+	}
+}
+
+// question returns the message that asks a member whether it remembers more than this run began with.
+func (c *Core) question() Message {
+	s := c.firstStatement
+	return Message{Type: MsgPing, Seq: c.opt.Session, Statement: &s}
+}
+
+// stillAsks reports whether a member has yet to compare the beginning of this run with its memory. Later statements
+// would hide an old copy: restored nodes that elect a leader soon have a higher term than the member remembers.
+func (c *Core) stillAsks(id NodeID) bool { return c.startupCheck.awaits(id) && !c.broken(FaultAskOnce) }
+
+// checkConfigSender judges the statement that comes with a configuration, before the configuration is adopted. A
+// configuration that restored nodes have made must not replace the one of a member that remembers more.
+func (c *Core) checkConfigSender(m Message) error {
+	sender, ok := c.hs.Cfg.Member(m.From)
+	if m.Cfg == nil || m.Statement == nil || !ok || sender.Inc != m.Inc || m.ClusterID != c.hs.ClusterID {
+		return nil
+	}
+	return c.stepStatement(m.Header, *m.Statement)
+}
+
+// stepPing handles the sender's statement and answers its question, if there are any. A run that asks gets an answer
+// only if its statement shows at least as much as this node remembers.
+func (c *Core) stepPing(m Message) error {
+	switch {
+	case m.Statement != nil:
+		if err := c.stepStatement(m.Header, *m.Statement); err != nil || m.Seq == 0 {
+			return err
+		}
+	case m.Seq != 0:
+		return dropped("%s asks without a statement", m.From)
+	}
+	c.sendAfter(c.voteWrite(), m.From, Message{Type: MsgPong, Seq: m.Seq, OK: c.startupCheck.on}, false)
+	return nil
+}
+
+// stepPong notes that a member counts this run, so it knows of no later one.
+func (c *Core) stepPong(now Instant, m Message) {
+	a := &c.startupCheck
+	if a.answered == nil || a.objected || m.Seq != c.opt.Session {
+		return
+	}
+	a.answered[m.From] = true
+	a.vouched = a.on && (a.vouched || !m.OK)
+	if len(c.unanswered()) == 0 {
+		c.endStartupCheck(now)
+	}
+}
+
+// stepObjection handles a member's refusal of this run that comes without evidence. The member has seen messages that
+// are newer than the last statement. The folder stays usable, but this run never ends its check.
+func (c *Core) stepObjection(m Message) error {
+	a := &c.startupCheck
+	sender, ok := c.hs.Cfg.Member(m.From)
+	if !a.on || a.objected || m.Seq != c.opt.Session || !ok || sender.Inc != m.Inc || c.broken(FaultNoObjection) {
+		return dropped("%s claims without evidence that this folder is an old copy", m.From)
+	}
+	a.objected = true
+	c.alarm("%s remembers more of this node than its data folder has, so this node does not vote. "+
+		"If the folder was restored or copied: stop the node, empty the folder and start it again", m.From)
+	return nil
+}

@@ -1,0 +1,157 @@
+package raftifytest_test
+
+import (
+	"bytes"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/raftifytest"
+)
+
+const coldStart = 10 * minET
+
+// spend lets time pass in a part of a schedule that must not break an invariant.
+func (r *run) spend(t *testing.T, d time.Duration) {
+	t.Helper()
+	if err := r.Run(d); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// backedUpMajority returns a cluster of three. Its register has changed after the backups of 2 and 3.
+func backedUpMajority(t *testing.T, off func(*core.Core), cfg raftifytest.Config) *run {
+	t.Helper()
+	cfg.Seed = 1
+	cfg.Membership = automatic(3)
+	r := newRun(off, cfg)
+	r.lead(t)
+	r.arm()
+	r.Backup("2")
+	r.Backup("3")
+	r.ChangeRegister("1")
+	r.spend(t, minET)
+	return r
+}
+
+func (r *run) restoreMajority() {
+	r.Restore("2")
+	r.Restore("3")
+	r.Start("2")
+	r.Start("3")
+}
+
+// demandGivenUp heals the network, and fails R3 unless 2 and 3 give their folders up.
+func (r *run) demandGivenUp() error {
+	r.Net.Heal(r.Now())
+	if !r.RunUntil(2*coldStart, func() bool { return r.Count["restored folder found"] == 2 }) && r.Err() == nil {
+		r.Checker.Fail(r.Now(), "R3", "an old copy of a folder is still in use")
+	}
+	return r.Err()
+}
+
+// restoredMajority: 2 and 3 are restored, and have no network for a long time. Then they reach each other, and only
+// some seconds later 1, which remembers more.
+func restoredMajority(t *testing.T, off func(*core.Core)) error {
+	t.Helper()
+	r := backedUpMajority(t, off, raftifytest.Config{})
+	r.cutBoth([2]core.NodeID{"1", "2"}, [2]core.NodeID{"1", "3"}, [2]core.NodeID{"2", "3"})
+	r.restoreMajority()
+	r.spend(t, 3*coldStart)
+	r.Net.Mend(r.Now(), "2", "3")
+	r.Net.Mend(r.Now(), "3", "2")
+	if err := r.Run(coldStart - minET); err != nil {
+		return err
+	}
+	return r.demandGivenUp()
+}
+
+func TestRestoredMajorityWaits(t *testing.T) { pass(t, restoredMajority) }
+
+// restoredWithoutKeys: 2 and 3 are restored in a cluster without node keys.
+func restoredWithoutKeys(t *testing.T, off func(*core.Core)) error {
+	t.Helper()
+	r := backedUpMajority(t, off, raftifytest.Config{NoNodeKeys: true})
+	r.restoreMajority()
+	return r.demandGivenUp()
+}
+
+func TestRestoredWithoutNodeKeys(t *testing.T) { pass(t, restoredWithoutKeys) }
+
+// restoredWithoutEvidence: 1 has the acknowledgements that the copies of 2 and 3 lack, but no statement with them.
+func restoredWithoutEvidence(t *testing.T, off func(*core.Core)) error {
+	t.Helper()
+	r := backedUpMajority(t, off, raftifytest.Config{Arrives: func(m *core.Message) {
+		if m.Type == core.MsgPing && m.Seq == 0 {
+			m.Statement = nil
+		}
+	}})
+	r.restoreMajority()
+	err := r.Run(3 * coldStart)
+	if r.Count["restored folder found"] > 0 {
+		t.Error("a folder was given up without evidence")
+	}
+	return err
+}
+
+func TestObjectionWithoutEvidence(t *testing.T) { pass(t, restoredWithoutEvidence) }
+
+// lateWitness: 1 is away until the restored nodes have elected a leader. R3 cannot prevent that, so a second
+// cluster with a new checker begins at the restore. 1 must keep its register, and 2 and 3 must give their folders up.
+func lateWitness(t *testing.T, off func(*core.Core)) error {
+	t.Helper()
+	before := newRun(off, raftifytest.Config{Seed: 1, Membership: automatic(3)})
+	before.lead(t)
+	disks := map[core.NodeID]core.HardState{"2": before.Node("2").Durable(), "3": before.Node("3").Durable()}
+	before.ChangeRegister("1")
+	before.spend(t, 3*time.Second) // statements are written about once a second
+	disks["1"] = before.Node("1").Durable()
+
+	r := newRun(off, raftifytest.Config{
+		Seed: 2, Membership: automatic(3), State: func(id core.NodeID) core.HardState { return disks[id] },
+	})
+	r.arm()
+	r.Crash("1")
+	if err := r.demand(2 * coldStart); err != nil {
+		t.Fatal(err)
+	}
+	r.spend(t, 2*time.Second)
+	r.Start("1")
+	r.Checker.Undetected(disks["2"].Inc)
+	r.Checker.Undetected(disks["3"].Inc)
+	err := r.demandGivenUp()
+	if err == nil && !bytes.Equal(r.Node("1").Durable().Cfg.Register, disks["1"].Cfg.Register) {
+		t.Error("1 has adopted the register of the restored nodes")
+	}
+	return err
+}
+
+func TestLateWitness(t *testing.T) { pass(t, lateWitness) }
+
+// TestOnlyAColdStartWaits measures the time to a leader after restarts with intact folders.
+func TestOnlyAColdStartWaits(t *testing.T) {
+	for _, x := range []struct {
+		name         string
+		crash, start []core.NodeID
+		wait         time.Duration
+	}{
+		{"all start", []core.NodeID{"1", "2", "3"}, []core.NodeID{"1", "2", "3"}, 0},
+		{"the leader dies during a restart", []core.NodeID{"1", "2"}, []core.NodeID{"2"}, 0},
+		{"a restart beside the leader, the third is dead", []core.NodeID{"2", "3"}, []core.NodeID{"2"}, 0},
+		{"all start but one", []core.NodeID{"1", "2", "3"}, []core.NodeID{"2", "3"}, coldStart},
+	} {
+		r := newRun(nil, raftifytest.Config{Seed: 1, Membership: automatic(3)})
+		r.lead(t)
+		for _, id := range x.crash {
+			r.Crash(id)
+		}
+		for _, id := range x.start {
+			r.Start(id)
+		}
+		began := r.Now()
+		r.RunUntil(2*coldStart, func() bool { return r.Holder() != "" && !r.Node("2").Core().Status().CheckingFolder })
+		if took := r.Now() - began; took < x.wait || took > x.wait+2*minET+beat || r.Err() != nil {
+			t.Errorf("%s: a leader after %v, want %v and an election: %v", x.name, took, x.wait, r.Err())
+		}
+	}
+}
