@@ -101,6 +101,7 @@ faults-test: ## the negative twins: with a rule switched off, the checkers must 
 	$(GO) vet -tags faults $(FAULTS)
 	$(GO) test -tags faults -timeout 20m -run 'Negative|Fault' ./raftify ./raftify/driver ./raftify/raftifytest $(EXPLORE) ./node/nodetest ./node/execution ./node
 	$(GO) test -tags faults -timeout 20m -run '^TestNegative' ./blockstore ./node/chain ./node/api ./node/simtest
+	$(GO) -C cmd/validator test -run Negative ./signstate
 
 sim-test: ## the simulations over their fixed seeds, and the store's crash tests at every disk operation, without the race detector
 	$(GO) test -timeout 20m -run '$(SIMTESTS)' $(SIM)

@@ -32,6 +32,10 @@ type cluster struct {
 // openCluster starts this machine's part. It does not wait for the other machines.
 func openCluster(cfg *config, opt driver.Options) (*cluster, error) {
 	c := &cluster{}
+	if cfg.nodeKey != nil {
+		opt.NodeKey = cfg.nodeKey
+		opt.PeerKey = cfg.peerKey
+	}
 	opt.ChangeRegister = signstate.Change
 	opt.OnEvent = func(core.Event) { c.events.send() }
 	node, err := driver.New(opt)
@@ -51,16 +55,11 @@ func (c *cluster) decide(ctx context.Context, chain string, key signstate.Key, w
 	error,
 ) {
 	c.letLeaderBegin(ctx, chain, want.Place)
-	state, err := c.update(ctx, signstate.SignRequest(chain, key, want))
+	state, err := c.update(ctx, signstate.SignRequest(chain, key, signstate.MachineOf(string(c.node.ID())), want))
 	if err != nil {
 		return signstate.Entry{}, err
 	}
-	found, _ := signstate.Find(state, chain)
-	entry, ok := found.Find(want.Place)
-	if !ok {
-		panic("invariant: the register was updated, but lacks the entry")
-	}
-	return entry, nil
+	return signstate.Decided(state, chain, want.Place)
 }
 
 // letLeaderBegin waits on other machines until the leader has installed an entry for the place, for leaderFirst at

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"crypto/ed25519"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,6 +17,7 @@ import (
 	cmtjson "github.com/cometbft/cometbft/libs/json"
 
 	"github.com/baton-ha/baton/cmd/validator/signstate"
+	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
@@ -23,12 +26,18 @@ import (
 type config struct {
 	// Raftify is a raftify.json (driver.ParseConfig).
 	Raftify json.RawMessage `json:"raftify"`
-	DataDir string          `json:"data_dir"`
+	// NodeKey is the path of this machine's own key: an Ed25519 seed in hex. A cluster of one machine needs none.
+	NodeKey string `json:"node_key"`
+	// PeerKeys has the public key of each machine in hex, by its id.
+	PeerKeys map[string]string `json:"peer_keys"`
+	DataDir  string            `json:"data_dir"`
 	// Metrics is the address at which Prometheus can read /metrics. "": none.
 	Metrics string        `json:"metrics"`
 	Chains  []chainConfig `json:"chains"`
 
-	raftify driver.Config
+	raftify  driver.Config
+	nodeKey  ed25519.PrivateKey
+	peerKeys map[core.NodeID]ed25519.PublicKey
 }
 
 type chainConfig struct {
@@ -63,6 +72,8 @@ func (c *config) complete(dir string) error {
 	var err error
 	if c.raftify, err = driver.ParseConfig(c.Raftify, dir); err != nil {
 		add("raftify: %w", err)
+	} else if len(c.raftify.Peers) > 1 || c.NodeKey != "" {
+		errs = append(errs, c.loadNodeKeys(dir))
 	}
 	if c.DataDir == "" {
 		add("data_dir is missing")
@@ -88,12 +99,48 @@ func (c *config) complete(dir string) error {
 			add("chains[%d]: node is %q: must be the node's priv_validator_laddr, such as tcp://127.0.0.1:26659", i,
 				ch.Node)
 		}
-		if ch.key, err = loadKey(within(dir, ch.Key)); err != nil {
+		ch.Key = within(dir, ch.Key)
+		if ch.key, err = loadKey(ch.Key); err != nil {
 			add("chains[%d]: key: %w", i, err)
 		}
 	}
 	return errors.Join(errs...)
 }
+
+// loadNodeKeys reads the keys with which the machines authenticate each other (R3). Its errors never contain a key.
+func (c *config) loadNodeKeys(dir string) error {
+	if c.NodeKey == "" {
+		return errors.New("node_key is missing: `baton-validator init` writes the keys and configs of all machines")
+	}
+	text, err := os.ReadFile(within(dir, c.NodeKey))
+	if err != nil {
+		return fmt.Errorf("node_key: %w", err)
+	}
+	seed, err := hex.DecodeString(strings.TrimSpace(string(text)))
+	if err != nil || len(seed) != ed25519.SeedSize {
+		return fmt.Errorf("node_key: %s must have 64 hex digits", c.NodeKey)
+	}
+	c.nodeKey = ed25519.NewKeyFromSeed(seed)
+	c.peerKeys = map[core.NodeID]ed25519.PublicKey{}
+	for id, text := range c.PeerKeys {
+		key, err := hex.DecodeString(text)
+		if err != nil || len(key) != ed25519.PublicKeySize {
+			return fmt.Errorf("peer_keys: the key of %q must have 64 hex digits", id)
+		}
+		c.peerKeys[core.NodeID(id)] = key
+	}
+	for _, p := range c.raftify.Peers {
+		if c.peerKey(p.ID) == nil {
+			return fmt.Errorf("peer_keys has no key of %q", p.ID)
+		}
+	}
+	if public := c.nodeKey.Public(); !c.peerKey(c.raftify.ID).Equal(public) {
+		return fmt.Errorf("node_key has the public key %x, but peer_keys has another one for %q", public, c.raftify.ID)
+	}
+	return nil
+}
+
+func (c *config) peerKey(id core.NodeID) ed25519.PublicKey { return c.peerKeys[id] }
 
 func within(dir, path string) string {
 	if filepath.IsAbs(path) {

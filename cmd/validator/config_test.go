@@ -1,6 +1,9 @@
 package main
 
 import (
+	_ "embed"
+	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -11,6 +14,9 @@ import (
 	"github.com/cometbft/cometbft/crypto/ed25519"
 	cmtjson "github.com/cometbft/cometbft/libs/json"
 )
+
+//go:embed OPERATING.md
+var guide string
 
 func write(t *testing.T, path, text string) {
 	t.Helper()
@@ -31,29 +37,68 @@ func keyJSON(t *testing.T, private crypto.PrivKey, public crypto.PubKey) string 
 	return string(data)
 }
 
-// guideConfig returns the config in the operator's guide.
-func guideConfig(t *testing.T) string {
+// initAsInGuide runs the guide's init command in a new working folder, with further arguments.
+func initAsInGuide(t *testing.T, key crypto.PrivKey, more ...string) error {
 	t.Helper()
-	guide, err := os.ReadFile("OPERATING.md")
-	if err != nil {
+	line := regexp.MustCompile(`\n    baton-validator (init .*)\\\n(.*)`).FindStringSubmatch(guide)
+	if line == nil {
+		t.Fatal("the guide has no init command")
+	}
+	t.Chdir(t.TempDir())
+	write(t, validatorKeyFile, keyJSON(t, key, key.PubKey()))
+	cmd := command()
+	cmd.SetOut(io.Discard)
+	cmd.SetArgs(append(strings.Fields(line[1]+line[2]), more...))
+	return cmd.ExecuteContext(t.Context())
+}
+
+func TestInit(t *testing.T) {
+	key := ed25519.GenPrivKey()
+	if err := initAsInGuide(t, key); err != nil {
 		t.Fatal(err)
 	}
-	text := regexp.MustCompile(`(?s)\n    \{\n      "raftify".*?\n    \}\n`).FindString(string(guide))
-	if text == "" {
-		t.Fatal("the guide has no config")
+	a, errA := loadConfig("machines/a/config.json")
+	c, errC := loadConfig("machines/c/config.json")
+	if err := errors.Join(errA, errC); err != nil {
+		t.Fatal(err)
 	}
-	return text
+	if a.nodeKey.Equal(c.nodeKey) || !a.peerKey("c").Equal(c.nodeKey.Public()) || c.raftify.BindAddr != "10.0.0.3" {
+		t.Errorf("the machines do not fit each other: %+v and %+v", a, c)
+	}
+	for _, name := range []string{gossipKeyFile, nodeKeyFile, validatorKeyFile} {
+		if info, err := os.Stat("machines/b/" + name); err != nil || info.Mode() != 0o600 {
+			t.Errorf("%s: %v, %v", name, info, err)
+		}
+	}
+	for flag, want := range map[string]string{
+		"--out=.":            "must be a new folder",
+		"--hosts=10.0.0.4":   "must have 3 or 5",
+		"--hosts=10.0.0.4,x": "no IP address",
+		"--chain-id=":        "chain_id",
+	} {
+		if err := initAsInGuide(t, key, flag); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("with %s: %v, want %q", flag, err, want)
+		}
+		if left, _ := filepath.Glob("*"); len(left) != 1 {
+			t.Errorf("with %s the folder has %v", flag, left)
+		}
+	}
 }
 
 func TestConfig(t *testing.T) {
-	dir := t.TempDir()
-	path, good := filepath.Join(dir, "config.json"), guideConfig(t)
 	key := ed25519.GenPrivKey()
-	write(t, filepath.Join(dir, "gossip.key"), strings.Repeat("5c", 32)+"\n")
-	write(t, filepath.Join(dir, "priv_validator_key.json"), keyJSON(t, key, key.PubKey()))
+	if err := initAsInGuide(t, key); err != nil {
+		t.Fatal(err)
+	}
+	const dir = "machines/a"
+	path := filepath.Join(dir, configFile)
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	good := string(text)
 	write(t, filepath.Join(dir, "mixed.json"), keyJSON(t, key, ed25519.GenPrivKey().PubKey()))
 	write(t, filepath.Join(dir, "empty.json"), "{}")
-	write(t, path, good)
 	if c, err := loadConfig(path); err != nil || c.raftify.ID != "a" || !c.Chains[0].key.Equals(key) {
 		t.Fatalf("the config of the guide: %+v, %v", c, err)
 	}
@@ -62,6 +107,11 @@ func TestConfig(t *testing.T) {
 		{`"expect": 3`, `"expect": 1`, "expect is 1"},
 		{`"data_dir": "/var/lib/baton-validator"`, `"data_dir": ""`, "data_dir is missing"},
 		{`tcp://127.0.0.1:26659`, `127.0.0.1:26659`, "priv_validator_laddr"},
+		{`"node.key"`, `""`, "node_key is missing"},
+		{`"node.key"`, `"empty.json"`, "64 hex digits"},
+		{`"node.key"`, `"../b/node.key"`, `another one for "a"`},
+		{`"b": "`, `"x": "`, `no key of "b"`},
+		{`"b": "`, `"b": "00`, `the key of "b"`},
 		{`"cosmoshub-4"`, `""`, "chain_id"},
 		{`priv_validator_key.json`, `none.json`, "no such file"},
 		{`priv_validator_key.json`, `empty.json`, "empty.json is no priv_validator_key.json"},

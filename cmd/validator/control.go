@@ -79,6 +79,11 @@ func (c *control) handler() http.Handler {
 			return signstate.Place{},
 				fmt.Errorf("the running signer has no chain %q: restart it with the present config", r.Chain)
 		}
+		if asked := c.connections[i].signer.latest().Height; asked > 0 {
+			if err := signstate.CheckImport(r.Last.Height, asked); err != nil {
+				return signstate.Place{}, err
+			}
+		}
 		key := keyOf(c.connections[i].signer.key)
 		return c.change(ctx, r.Chain, func(state []byte) []byte {
 			return signstate.ImportRequest(state, r.Chain, key, r.Last)

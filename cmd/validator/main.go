@@ -40,7 +40,7 @@ func command() *cobra.Command {
 	path := root.PersistentFlags().StringP("config", "c", "/etc/baton-validator/config.json",
 		"config file of this machine")
 	load := func() (*config, error) { return loadConfig(*path) }
-	root.AddCommand(runCommand(load), statusCommand(load), importCommand(load), exportCommand(load),
+	root.AddCommand(initCommand(), runCommand(load), statusCommand(load), importCommand(load), exportCommand(load),
 		transferCommand(load))
 	return root
 }
@@ -91,7 +91,7 @@ func importCommand(load func() (*config, error)) *cobra.Command {
 		Short: "begin to sign a chain, above the last place that was signed elsewhere",
 		Long: "Stop the node that has signed until now, and make sure that it cannot start again. Then import\n" +
 			"its priv_validator_state.json on one of the machines. Nothing is signed at or below the place in\n" +
-			"the file.",
+			"the file. A file that is more than 1,000 blocks from the height of the node is refused.",
 	}
 	return stateCommand(load, cmd, "priv_validator_state.json of the node that has signed until now",
 		func(ctx context.Context, cfg *config, chain chainConfig, file string) (string, error) {
@@ -110,7 +110,8 @@ func exportCommand(load func() (*config, error)) *cobra.Command {
 		Use:   "export --state priv_validator_state.json",
 		Short: "end the signing of a chain, and write the state for its next signer",
 		Long: "After this command no machine of the cluster signs the chain, until the next import. The file is\n" +
-			"the priv_validator_state.json with which another signer can go on. The command can be repeated.",
+			"the priv_validator_state.json with which another signer can go on. The command can be repeated.\n" +
+			"That signer also needs the validator's key before it starts.",
 	}
 	return stateCommand(load, cmd, "file to write",
 		func(ctx context.Context, cfg *config, chain chainConfig, file string) (string, error) {
@@ -118,16 +119,22 @@ func exportCommand(load func() (*config, error)) *cobra.Command {
 			if err := ask(ctx, cfg, "export", exportRequest{Chain: chain.ID}, &last); err != nil {
 				return "", err
 			}
+			if have, err := readState(file, chain); err == nil && have.Compare(last) > 0 {
+				return "", fmt.Errorf("nothing is signed here any more, but %s has the later place %v: keep that file",
+					file, have)
+			}
 			if err := writeState(file, last); err != nil {
 				return "",
 					fmt.Errorf("nothing is signed any more, but the state was not written; repeat the command: %w", err)
 			}
-			return fmt.Sprintf("%s is not signed here any more; the last signature was at height/round/step %v",
-				chain.ID, last), nil
+			return fmt.Sprintf("%s is not signed here any more; the last signature was at height/round/step %v\n"+
+				"The next signer needs two files before it starts: %s and %s.\n"+
+				"Without the key CometBFT makes a new one, and resets the state to height 0.",
+				chain.ID, last, file, chain.Key), nil
 		})
 }
 
-// stateCommand completes a command that is for one chain and a priv_validator_state.json. do returns the line to print.
+// stateCommand completes a command that is for one chain and a priv_validator_state.json. do returns the text to print.
 func stateCommand(
 	load func() (*config, error), cmd *cobra.Command, usage string,
 	do func(ctx context.Context, cfg *config, chain chainConfig, file string) (string, error),

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"math"
 	"net"
 	"path/filepath"
 	"strings"
@@ -159,6 +160,12 @@ func TestSeveralChains(t *testing.T) {
 	fails("is no priv_validator_state.json", "import", "--chain-id", chain, "--state", path)
 	fails(`no chain "x"`, "export", "--chain-id", "x", "--state", "x")
 	fails("nothing may be signed before an import", "export", "--chain-id", chain, "--state", "x")
+	ahead := filepath.Join(dir, "ahead.json")
+	write(t, ahead, `{"height": "7000", "round": 0, "step": 3}`)
+	fails("it has height 7000, and the node asked for 7", "import", "--chain-id", chain, "--state", ahead)
+	node.vote(t, chain, vote(cmtproto.PrevoteType, 5000, block(1), 100))
+	fails("it has height 7, and the node asks for 5000", "import", "--chain-id", chain, "--state", state(key, chain))
+	node.vote(t, chain, last)
 	if out, err := do("import", "--chain-id", chain, "--state", state(key, chain)); err != nil ||
 		!strings.Contains(out, "above height/round/step 7/0/3") {
 		t.Fatalf("import: %s, %v", out, err)
@@ -166,6 +173,12 @@ func TestSeveralChains(t *testing.T) {
 	v, failed := node.vote(t, chain, vote(cmtproto.PrevoteType, 8, block(1), 100))
 	if failed != nil || !key.PubKey().VerifySignature(types.VoteSignBytes(chain, v), v.Signature) {
 		t.Errorf("after the import: %v", failed)
+	}
+	for _, height := range []int64{math.MaxInt64, 500} {
+		if _, failed := node.vote(t, chain, vote(cmtproto.PrevoteType, height, block(1), 100)); failed == nil ||
+			!strings.Contains(failed.Description, "far above the last signature") {
+			t.Errorf("a jump to %d: %v", height, failed)
+		}
 	}
 	if out, err := do("status"); err != nil ||
 		!strings.Contains(out, "chain "+chain+": last signed 8/0/2, its node is connected") ||
@@ -175,12 +188,13 @@ func TestSeveralChains(t *testing.T) {
 	}
 	exported := filepath.Join(dir, "exported.json")
 	if out, err := do("export", "--chain-id", chain, "--state", exported); err != nil ||
-		!strings.Contains(out, "8/0/2") {
+		!strings.Contains(out, "8/0/2") || !strings.Contains(out, filepath.Join(dir, "key.json")) {
 		t.Errorf("export: %s, %v", out, err)
 	}
 	if _, failed := node.vote(t, chain, vote(cmtproto.PrecommitType, 8, block(1), 100)); failed == nil {
 		t.Error("signed after the export")
 	}
+	fails("keep that file", "export", "--chain-id", chain, "--state", ahead)
 	fails("older than the last one", "import", "--chain-id", chain, "--state", state(key, chain))
 	if _, err := do("import", "--chain-id", chain, "--state", exported); err != nil {
 		t.Error(err)

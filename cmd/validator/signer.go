@@ -28,7 +28,7 @@ type signer struct {
 	report func(result, time.Duration)
 
 	mu    sync.Mutex
-	asked signstate.Place // the newest place that the node of this machine has asked for
+	asked signstate.Place // of the last request of this machine's node; not the highest one, which may be false
 }
 
 // result is how a request ended.
@@ -52,9 +52,7 @@ func (s *signer) latest() signstate.Place {
 // agree returns the entry that was decided for the place of want. It has the hash of want, but maybe another time.
 func (s *signer) agree(ctx context.Context, want signstate.Entry) (signstate.Entry, error) {
 	s.mu.Lock()
-	if want.Compare(s.asked) > 0 {
-		s.asked = want.Place
-	}
+	s.asked = want.Place
 	s.mu.Unlock()
 	start := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, patience)

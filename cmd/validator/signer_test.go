@@ -32,14 +32,12 @@ func machines(t *testing.T, n int) ([]*signer, *[]result) {
 		out[i] = &signer{
 			chain: chain, key: key, report: func(r result, _ time.Duration) { results = append(results, r) },
 			decide: func(_ context.Context, want signstate.Entry) (signstate.Entry, error) {
-				next, err := signstate.Change(state, signstate.SignRequest(chain, keyOf(key), want))
+				next, err := signstate.Change(state, signstate.SignRequest(chain, keyOf(key), 1, want))
 				if err != nil {
 					return signstate.Entry{}, err
 				}
 				state = next
-				c, _ := signstate.Find(state, chain)
-				e, _ := c.Find(want.Place)
-				return e, nil
+				return signstate.Decided(state, chain, want.Place)
 			},
 		}
 	}

@@ -30,7 +30,9 @@ var (
 const kept = 3
 
 // Change returns the state after a request. It implements raftify's ChangeRegister.
-func Change(state, request []byte) ([]byte, error) {
+func Change(state, request []byte) ([]byte, error) { return rules{}.change(state, request) }
+
+func (r rules) change(state, request []byte) ([]byte, error) {
 	chains, err := Parse(state)
 	if err != nil {
 		return nil, err
@@ -54,7 +56,7 @@ func Change(state, request []byte) ([]byte, error) {
 		return appendState(nil, slices.Insert(chains, i, ask)), nil
 	}
 	change := map[operation]func(*Chain, Chain) error{
-		opSign: (*Chain).sign, opImport: (*Chain).doImport,
+		opSign: r.sign, opImport: (*Chain).doImport,
 		opExport: (*Chain).export,
 	}[op]
 	if err := change(&chains[i], ask); err != nil {
@@ -63,7 +65,7 @@ func Change(state, request []byte) ([]byte, error) {
 	return appendState(nil, chains), nil
 }
 
-func (c *Chain) sign(ask Chain) error {
+func (r rules) sign(c *Chain, ask Chain) error {
 	want, newest := ask.Entries[0], c.Entries[0]
 	switch {
 	case !c.Open():
@@ -71,6 +73,10 @@ func (c *Chain) sign(ask Chain) error {
 	case c.Key != ask.Key:
 		return fmt.Errorf("%w: %v instead of %v", ErrKey, c.Key, ask.Key)
 	case want.Compare(newest.Place) > 0:
+		if ok, err := r.mayAdvance(c, want.Place, ask.Claim.By); !ok {
+			return err
+		}
+		c.Claim = Claim{}
 		c.Entries = slices.Insert(c.Entries, 0, want)
 		c.Entries = c.Entries[:min(len(c.Entries), kept)]
 		return nil
@@ -99,7 +105,7 @@ func (c *Chain) doImport(ask Chain) error {
 	case last.Compare(newest) < 0:
 		return fmt.Errorf("%w: %v is below %v", ErrOld, last, newest)
 	default:
-		c.Moves, c.Key = ask.Moves, ask.Key
+		*c = ask
 	}
 	return nil
 }

@@ -15,9 +15,10 @@ var ErrMalformed = errors.New("malformed sign state")
 //	length of the id (1 byte), id
 //	key (8 bytes)
 //	number of imports and exports (uvarint)
+//	claim: height, round, machine (uvarint)
 //	number of entries (1 byte)
 //	each entry: height, round (uvarint), step (1 byte), hash (32 bytes), time (8 bytes, big-endian)
-const stateVersion = 1
+const stateVersion = 2
 
 // operation is the first byte of a request.
 type operation byte
@@ -35,9 +36,9 @@ const (
 	MaxChains = 16
 )
 
-// SignRequest asks for an entry of a chain.
-func SignRequest(chain string, key Key, want Entry) []byte {
-	return request(opSign, Chain{ID: chain, Key: key, Entries: []Entry{want}})
+// SignRequest asks for an entry of a chain. Decided returns the result.
+func SignRequest(chain string, key Key, by Machine, want Entry) []byte {
+	return request(opSign, Chain{ID: chain, Key: key, Claim: Claim{By: by}, Entries: []Entry{want}})
 }
 
 // ImportRequest opens a chain. last is the last place that the key has signed elsewhere; only later ones are signed
@@ -101,6 +102,9 @@ func appendChain(b []byte, c Chain) []byte {
 	b = append(append(b, byte(len(c.ID))), c.ID...)
 	b = append(b, c.Key[:]...)
 	b = binary.AppendUvarint(b, uint64(c.Moves))
+	b = binary.AppendUvarint(b, uint64(c.Claim.Height))
+	b = binary.AppendUvarint(b, uint64(c.Claim.Round))
+	b = binary.AppendUvarint(b, uint64(c.Claim.By))
 	b = append(b, byte(len(c.Entries)))
 	for _, e := range c.Entries {
 		b = binary.AppendUvarint(b, uint64(e.Height))
@@ -116,6 +120,9 @@ func parseChain(b []byte) (c Chain, rest []byte, err error) {
 	c.ID = string(r.take(int(r.byte())))
 	copy(c.Key[:], r.take(len(c.Key)))
 	c.Moves = uint32(r.uvarint(math.MaxUint32))
+	c.Claim.Height = int64(r.uvarint(math.MaxInt64))
+	c.Claim.Round = int32(r.uvarint(math.MaxInt32))
+	c.Claim.By = Machine(r.uvarint(math.MaxUint32))
 	n := int(r.byte())
 	if c.ID == "" || len(c.ID) > MaxChainID || n < 1 || n > kept {
 		r.bad = true

@@ -36,7 +36,7 @@ func (p Place) valid() bool { return p.Height >= 0 && p.Round >= 0 && p.Step <= 
 // Entry is the message that is signed at a place.
 type Entry struct {
 	Place
-	// Hash identifies the message. The hash of a vote leaves out its time.
+	// Hash identifies the message. The hash of a vote leaves out its time. An imported entry has none.
 	Hash [32]byte
 	// Time is the time of a vote in Unix nanoseconds. All signers use the time of the entry, so their signatures are
 	// equal.
@@ -50,6 +50,8 @@ type Chain struct {
 	Key Key
 	// Moves is the number of imports and exports so far. It is odd while the chain is signed here.
 	Moves uint32
+	// Claim waits for the node of a second machine (M9), or is zero. In a request it has only the sender.
+	Claim Claim
 	// Entries are the newest entries, newest first. There is always one.
 	Entries []Entry
 }

@@ -11,7 +11,10 @@ import (
 	"testing"
 )
 
-const stateFile = "priv_validator_state.json"
+const (
+	stateFile    = "priv_validator_state.json"
+	validatorKey = "priv_validator_key.json"
+)
 
 // guide runs the blocks of ../OPERATING.md. It has its own meaning for the commands that are not
 // baton-validator: services are processes of the test, and machines are folders.
@@ -64,6 +67,7 @@ func (g *guide) next(t *testing.T) {
 func (g *guide) run(t *testing.T, args []string, m *machine) {
 	t.Helper()
 	old := filepath.Join(g.net.home(validators-1), "data")
+	oldKey := filepath.Join(g.net.home(validators-1), "config", validatorKey)
 	services := map[string]*service{"gaiad": g.net.alone}
 	if m != nil {
 		services = map[string]*service{"gaiad": m.node, "baton-validator": m.signer}
@@ -81,6 +85,12 @@ func (g *guide) run(t *testing.T, args []string, m *machine) {
 		copyFile(t, filepath.Join(old, stateFile), filepath.Join(g.validator.dir, stateFile))
 	case command == "scp "+stateFile+" root@old:.gaia/data/" && m != nil:
 		copyFile(t, filepath.Join(m.dir, stateFile), filepath.Join(old, stateFile))
+	case command == "rm .gaia/config/"+validatorKey && m == nil:
+		if err := os.Remove(oldKey); err != nil {
+			t.Fatal(err)
+		}
+	case command == "scp /etc/baton-validator/"+validatorKey+" root@old:.gaia/config/" && m != nil:
+		copyFile(t, filepath.Join(m.dir, validatorKey), oldKey)
 	default:
 		t.Fatalf("the test cannot run the command %q of the guide", command)
 	}

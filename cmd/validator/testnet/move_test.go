@@ -3,6 +3,7 @@
 package testnet
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -31,6 +32,7 @@ func (n *testnet) moveIn(t *testing.T) *guide {
 	g.next(t) // stop the old one
 	g.next(t) // import its state
 	n.signs(t, "after the import")
+	g.next(t) // delete the key on the old one
 	return g
 }
 
@@ -119,12 +121,42 @@ func TestValidator(t *testing.T) {
 
 	n.allVote(t)
 	n.latencies(t)
+	n.restoreTwo(t)
 	n.loseAllFolders(t)
 	n.moveOut(t, g)
 	if !slices.ContainsFunc(slices.Collect(maps.Values(n.witness.extensions)), func(e map[string]bool) bool {
 		return len(e) > 1
 	}) {
 		t.Error("no precommit was signed with different extensions")
+	}
+}
+
+// restoreTwo: two machines come back from snapshots, and must give their folders up.
+func (n *testnet) restoreTwo(t *testing.T) {
+	t.Helper()
+	_, restored := n.roles(t)
+	for _, m := range restored {
+		m.signer.end(syscall.SIGKILL)
+		copyFile(t, filepath.Join(m.data(), "vote"), filepath.Join(m.dir, "snapshot"))
+		m.signer.start(t)
+		n.allVote(t)
+	}
+	n.signs(t, "after the snapshots")
+	for _, m := range restored {
+		m.signer.end(syscall.SIGKILL)
+		copyFile(t, filepath.Join(m.dir, "snapshot"), filepath.Join(m.data(), "vote"))
+		if err := os.Truncate(m.signer.log, 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, m := range restored {
+		m.signer.start(t)
+	}
+	for _, m := range restored {
+		until(t, m.id+" gives its folder up", func() bool {
+			log, _ := os.ReadFile(m.signer.log)
+			return bytes.Contains(log, []byte("the data folder is an old copy"))
+		})
 	}
 }
 

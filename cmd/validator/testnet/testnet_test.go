@@ -4,6 +4,7 @@ package testnet
 
 import (
 	"context"
+	"crypto/ed25519"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -101,7 +102,7 @@ func newTestnet(t *testing.T, app, signer string, env ...string) *testnet {
 	}
 	n.alone = n.node(t, validators-1, peers)
 
-	keyFile := filepath.Join(n.home(validators-1), "config", "priv_validator_key.json")
+	keyFile := filepath.Join(n.home(validators-1), "config", validatorKey)
 	var key struct {
 		Address string        `json:"address"`
 		PubKey  crypto.PubKey `json:"pub_key"`
@@ -198,16 +199,26 @@ func writeJSON(t *testing.T, path string, v any) {
 	}
 }
 
-// configure writes the config of the signer. election has its address and those of its peers.
+// configure writes the config and the keys of the signer. election has its address and those of its peers.
 func (m *machine) configure(t *testing.T, chain, node, keyFile string, election map[string]any) {
 	t.Helper()
 	if err := os.MkdirAll(m.dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	maps.Copy(election, map[string]any{"id": m.id, "max_nodes": 3, "expect": 3, "encrypt": strings.Repeat("5c", 32)})
+	seed := func(id string) []byte { return []byte(strings.Repeat(id, ed25519.SeedSize)) }
+	peerKeys := map[string]string{}
+	for _, id := range []string{"a", "b", "c"} {
+		peerKeys[id] = fmt.Sprintf("%x", ed25519.NewKeyFromSeed(seed(id)).Public())
+	}
+	if err := os.WriteFile(filepath.Join(m.dir, "node.key"), fmt.Appendf(nil, "%x", seed(m.id)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	copyFile(t, keyFile, filepath.Join(m.dir, validatorKey))
 	writeJSON(t, m.config(), map[string]any{
+		"node_key": "node.key", "peer_keys": peerKeys,
 		"raftify": election, "data_dir": "data", "metrics": m.ip + ":9464",
-		"chains": []any{map[string]any{"chain_id": chain, "node": node, "key": keyFile}},
+		"chains": []any{map[string]any{"chain_id": chain, "node": node, "key": validatorKey}},
 	})
 }
 

@@ -1,0 +1,100 @@
+package signstate
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+)
+
+var (
+	// ErrJump is returned for a place that is too far above the newest one to be signed on the word of one node (M9).
+	ErrJump = errors.New("the place is far above the last signature")
+	// ErrImportDistance is returned when an imported place is far from the height that a node asks for (M10).
+	ErrImportDistance = errors.New("the imported state does not fit the height of the chain")
+)
+
+const (
+	// maxStep is how many heights, and how many rounds, the node of one machine may skip.
+	maxStep = 100
+	// maxJump is how many heights the nodes of two machines may skip: three years at ten blocks a second.
+	maxJump = 1_000_000_000
+	// maxImportDistance is how many blocks a chain may make between the last signature elsewhere and the import.
+	maxImportDistance = 1000
+)
+
+// rules has the rules that negative tests switch off. Change uses the zero value.
+type rules struct {
+	anyJump   bool // M9
+	anyImport bool // M10
+}
+
+// Machine identifies the machine that makes a request. Zero is none.
+type Machine uint32
+
+// MachineOf returns the Machine with an id.
+func MachineOf(id string) Machine {
+	sum := sha256.Sum256([]byte(id))
+	return Machine(binary.BigEndian.Uint32(sum[:]) | 1)
+}
+
+// Claim is a height and round far above the newest entry, which the node of one machine has asked for.
+type Claim struct {
+	Height int64
+	Round  int32
+	By     Machine
+}
+
+// skips reports whether to is more than maxStep heights or rounds above from.
+func skips(from, to Place) bool {
+	if to.Height == from.Height {
+		return to.Round-from.Round > maxStep
+	}
+	return to.Height-from.Height > maxStep || to.Round > maxStep
+}
+
+// CheckImport returns ErrImportDistance if a state with the height last cannot be the newest one of a validator whose
+// node asks for the height asked.
+func CheckImport(last, asked int64) error {
+	switch {
+	case asked-last > maxImportDistance:
+		return fmt.Errorf(`%w: it has height %d, and the node asks for %d. Import the newest file. If there is none, `+
+			`see "The state is lost or too old" in the guide`, ErrImportDistance, last, asked)
+	case last-asked > maxImportDistance:
+		return fmt.Errorf("%w: it has height %d, and the node asked for %d last. Check the file. If it is right, "+
+			"let the node catch up and restart this signer", ErrImportDistance, last, asked)
+	}
+	return nil
+}
+
+// mayAdvance reports whether want, which is above the newest entry, may become an entry. Every entry ends the signing
+// of all places below it, so a jump needs the nodes of two machines. For the first of them mayAdvance records a claim.
+func (r rules) mayAdvance(c *Chain, want Place, by Machine) (bool, error) {
+	newest := c.Entries[0]
+	if imported := newest.Hash == [32]byte{}; imported && !r.anyImport {
+		if err := CheckImport(newest.Height, want.Height); err != nil {
+			return false, err
+		}
+	}
+	claimed := Place{Height: c.Claim.Height, Round: c.Claim.Round}
+	switch {
+	case !skips(newest.Place, want) || r.anyJump:
+		return true, nil
+	case want.Height-newest.Height > maxJump:
+		return false, fmt.Errorf("%w: no chain gets from %v to %v", ErrJump, newest.Place, want)
+	case c.Claim.By != 0 && c.Claim.By != by && !skips(claimed, want) && !skips(want, claimed):
+		return true, nil
+	}
+	c.Claim = Claim{want.Height, want.Round, by}
+	return false, nil
+}
+
+// Decided returns the entry at a place, from the state after a SignRequest for it. It returns ErrJump if the request
+// has only left a claim.
+func Decided(state []byte, chain string, p Place) (Entry, error) {
+	c, _ := Find(state, chain)
+	if e, ok := c.Find(p); ok {
+		return e, nil
+	}
+	return Entry{}, fmt.Errorf("%s: %w: %v is signed when the node of a second machine is there, too", chain, ErrJump, p)
+}
