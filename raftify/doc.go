@@ -1,92 +1,67 @@
-// Package raftify elects one leader among a few nodes and gives it a lease. It has no log and needs no other server.
-// Use it alone for a job that must run on one node at a time, or below an application that replicates its own data
-// (core.Hook).
+// Package raftify runs a job on exactly one of a few instances of a program. The instances elect a leader among
+// themselves, and need no other server. If the leader fails, another instance takes over in less than a second. Three
+// instances survive one failure, and five survive two.
 //
 // # A complete program
 //
-// Each of three machines has a raftify.json. ParseConfig lists the keys.
-//
-//	{ "id": "a", "max_nodes": 3, "expect": 3, "encrypt": "file:gossip.key",
-//	  "bind_addr": "10.0.0.1", "bind_port": 7000,
-//	  "peer_list": ["a@10.0.0.1:7000", "b@10.0.0.2:7000", "c@10.0.0.3:7000"] }
-//
-// All three run the same program:
+// All instances run this code, each with its own id and its own folder:
 //
 //	func main() {
-//		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+//		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 //		defer stop()
-//		cfg, err := raftify.LoadConfig("raftify.json")
+//		key, err := hex.DecodeString(os.Getenv("KEY")) // from `openssl rand -hex 32`, the same for all
 //		if err != nil {
 //			log.Fatal(err)
 //		}
-//		err = raftify.Run(ctx, "data", raftify.Options{Config: cfg}, func(lead *raftify.Leadership) error {
-//			for lead.Err() == nil { // reads the clock: is the lease still valid?
-//				step(lead, lead.Term) // a context that ends with the lease, and a fencing token
-//			}
-//			return nil
-//		})
-//		if err != nil {
+//		cfg := raftify.Config{
+//			ID:      os.Getenv("ID"),
+//			Peers:   map[string]string{"a": "10.0.0.1:7000", "b": "10.0.0.2:7000", "c": "10.0.0.3:7000"},
+//			Encrypt: key,
+//		}
+//		if err := raftify.Run(ctx, "data-"+cfg.ID, raftify.Options{Config: cfg}, job); err != nil {
 //			log.Fatal(err)
 //		}
 //	}
 //
-// Package example is such a program. Its test kills and pauses real processes.
+//	func job(ctx context.Context) error { // ctx ends when this instance stops leading
+//		for ctx.Err() == nil {
+//			if err := payNext(ctx, raftify.FromContext(ctx).Token()); err != nil {
+//				return err // is logged, and the job starts again, here or elsewhere
+//			}
+//		}
+//		return nil
+//	}
+//
+// The very first start needs all instances. From then on a majority is enough. [LoadConfig] reads the settings from a
+// file instead. [Open] returns a [Node], which has the status, the current leader and an HTTP handler, also on
+// instances that do not lead. For unit tests of a job see [github.com/baton-ha/baton/raftify/raftifytest.Leadership].
+// The folder example has a program that pays invoices.
 //
 // # Promise
 //
-//   - At most one node leads a term. Terms only grow, also across restarts.
-//   - At no instant do two nodes hold a valid lease, whatever messages, crashes and pauses do, as long as no clock of
-//     the cluster is faster or slower than Timing.Drift allows.
-//   - While a majority of the voters can reach each other, one of them is elected soon.
+//   - At no instant do two instances have a valid [Leadership], whatever the network, crashes and pauses do, as long as
+//     no clock runs more than 1 % fast or slow. The clocks need not show the same time.
+//   - Each Leadership has a greater token than all before it, whatever the clocks do.
+//   - While a majority of the voters can reach each other, one of them runs the job soon.
 //
-// A process may be paused after it has checked its lease and before it acts. If an effect must not happen then, send
-// the term with it, and let the receiver refuse a term that is smaller than one that it has seen.
+// # Effects that must not happen twice
 //
-// To decide something once for the whole cluster, whatever pauses and clocks do, use Node.UpdateRegister: a majority
-// has the decision on disk before the program acts on it.
+// A process may be paused between the check of its leadership and the effect, and a request may be delayed on its way.
+// No election can prevent that. There are two remedies:
 //
-// # Parts
+//   - Send [Leadership.Token] with each request, also with reads. The receiver refuses a token that is smaller than
+//     one that it has seen.
+//   - Record the decision with [Node.UpdateRegister] first, and act afterwards. Each later leader finds it.
 //
-//	the program ── Run, Leadership, Round, Transfer ──▶ Node ── Step, Tick ──▶ core.Core, the rules of PROTOCOL.md
-//	                                                    │  │
-//	         Store: the hard state, fsynced first ◀─────┘  └─────▶ Transport: messages, on one UDP and TCP port
+// # The folder
 //
-// One goroutine at a time, the owner loop, uses the core (loop.go). It never waits for the disk or the network.
-//
-// # Durable state
-//
-// A Store keeps core.HardState: the node's id and incarnation, boot number, term, vote, configuration, and what other
-// members have shown. FileStore keeps it in one file. Nothing is sent that depends on a write before the write is
-// fsynced. After a failed write the node stops for good and calls Options.Fatal. New returns an error if the file is
-// damaged, because the node may have voted. Empty the folder then: the node joins again as a new member.
-//
-// # Who may send messages
-//
-// The port encrypts and authenticates everything except exit notices, which are signed. A recorded message does not
-// count again (PROTOCOL R3). With Options.NodeKey each node proves its identity with its own key. Without it, as with a
-// raftify.json, the gossip key authenticates: whoever has that key can send messages in the name of any node. Replace a
-// leaked key at once (Node.InstallKey).
+// The folder has the votes of an instance, and the register. It must survive restarts. Never copy it, and never restore
+// it from a backup. To replace a machine or a damaged folder, start the instance with the same id and an empty folder,
+// one instance at a time. Without a majority of the folders there is no leader. If all are emptied, the instances found
+// a new cluster: its register is empty, and its tokens begin anew.
 //
 // # Limits
 //
-// 64 members, ids of 64 bytes, addresses of 256 bytes, attachments of 4 KiB. All nodes must use the same timings. The
-// first configuration needs all of its Config.Expect members at the same time. Only an operator can repair the loss of
-// a majority. Members are not Byzantine.
-//
-// # If you know hashicorp/raft
-//
-//	raft.NewRaft, BootstrapCluster      Open; the first Config.Expect nodes found the cluster together
-//	raft.LeaderCh                       Node.Leadership, a context for each leadership
-//	raft.VerifyLeader                   Node.Round; or Node.Lease, without a message
-//	raft.State, Leader, Stats           Node.State, Leader, Members, Status, Stats
-//	raft.RegisterObserver               Node.Events
-//	raft.LeadershipTransfer             Node.Transfer
-//	raft.AddVoter, DemoteVoter,         Node.InviteMember, PromoteMember, DemoteMember, RemoveMember; configured peers join
-//	RemoveServer                        and are promoted automatically
-//	raft.Shutdown                       Node.Shutdown, which transfers leadership first
-//	raft.StableStore                    Store
-//	raft.Apply, FSM, LogStore           Node.UpdateRegister for one small value; there is no log
-//
-// The rules (R1...) and invariants (I1...) in the comments are those of PROTOCOL.md. COMPARISON.md names the papers
-// that they come from. Package raftifytest runs applications under simulated faults.
+// A cluster has at most 64 instances. Each uses one port, for UDP and TCP. Messages are encrypted, and any holder of the
+// key can act as any instance. Programs that replicate their own data, or that remove members, use package driver.
 package raftify

@@ -94,7 +94,7 @@ func TestSeveralChains(t *testing.T) {
 	node, missing := newFakeNode(t), newFakeNode(t)
 	_ = missing.l.Close()
 	data, err := json.Marshal(map[string]any{
-		"raftify": map[string]any{"id": "a"}, "data_dir": "data",
+		"raftify": map[string]any{"id": "a", "max_nodes": 1}, "data_dir": "data",
 		"chains": []any{
 			map[string]any{"chain_id": chain, "node": "tcp://" + node.l.Addr().String(), "key": "key.json"},
 			map[string]any{"chain_id": "idle-1", "node": "tcp://" + missing.l.Addr().String(), "key": "key.json"},

@@ -1,10 +1,12 @@
 package driver
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
+	"net/netip"
 	"strconv"
 	"strings"
 	"time"
@@ -15,6 +17,12 @@ import (
 // ErrNoKey is returned by Validate when there is more than one peer and no key for the transport. Without a key
 // anybody who reaches the port could depose the leader.
 var ErrNoKey = errors.New("more than one peer needs an encrypt key")
+
+// ErrOtherCluster is returned by New when the stored members do not match the peers. See Config.ListedOnly.
+var ErrOtherCluster = errors.New("the folder belongs to another cluster")
+
+// defaultPort is that of memberlist and of the original Raftify.
+const defaultPort = 7946
 
 // Limits of a configuration. The decoder refuses everything beyond them.
 const (
@@ -44,11 +52,14 @@ type Config struct {
 	// Node.InstallKey.
 	EncryptAlso [][]byte
 	Performance int // performance level, 1 is the fastest; see TimingOf
-	// Timing replaces the durations that follow from Performance, if it is not nil. It must be the same on all nodes.
+	// Timing replaces the durations that follow from Performance, if it is not nil. It should be the same on all nodes.
 	Timing         *core.Timing
 	DemoteAfter    time.Duration // how long a voter is silent before it is demoted (R16); 0: never
 	NeverBootstrap bool          // this node was in a cluster before, and must join one instead of founding it (R26)
-	LogLevel       string        // the lowest level that is logged: DEBUG, INFO, WARN or ERROR
+	// ListedOnly declares that the cluster consists of the nodes in Peers, and does not grow by invitations. Two
+	// mistakes are refused then: a node that is alone although MaxNodes is not 1, and a folder of other nodes' cluster.
+	ListedOnly bool
+	LogLevel   string // the lowest level that is logged: DEBUG, INFO, WARN or ERROR
 }
 
 // DefaultConfig returns the configuration of a single node on the loopback address. The caller sets ID.
@@ -87,16 +98,21 @@ func (c *Config) Validate() error {
 	}
 	errs = append(errs, c.validatePeers()...)
 	n := max(len(c.Peers), 1)
-	if c.MaxNodes < n || c.MaxNodes > maxMembers {
+	if c.ListedOnly && n == 1 && c.MaxNodes != 1 {
+		add("peer_list names no other node, so this one would lead whatever others do: " +
+			"list all nodes, or set max_nodes to 1 to run alone")
+	} else if c.MaxNodes < n || c.MaxNodes > maxMembers {
 		add("max_nodes is %d: must be within [%d, %d], the peers and what the wire carries", c.MaxNodes, n, maxMembers)
 	}
 	if 2*c.Expect <= n || c.Expect > n {
-		add("expect is %d: must be more than half of the %d peers and at most all", c.Expect, n)
+		add("expect is %d: must be more than half of the %d peers and at most all, so that only one cluster can be "+
+			"founded: write %d", c.Expect, n, n)
 	}
 	switch {
 	case len(c.Encrypt) == 0:
 		if c.manyPeers() {
-			add("encrypt is empty with %d peers: %w", n, ErrNoKey)
+			add("encrypt is empty with %d peers: %w: give all nodes the same one, from `openssl rand -hex 32`",
+				n, ErrNoKey)
 		}
 	case !keySize(len(c.Encrypt)):
 		add("encrypt has %d bytes: must be 16, 24 or 32", len(c.Encrypt))
@@ -121,6 +137,57 @@ func (c *Config) Validate() error {
 	return errors.Join(errs...)
 }
 
+// Complete gives the fields that are zero their defaults, sets ListedOnly, and calls Validate. The node listens on the
+// port of its own address, or 7946, and on all interfaces, unless its address is a loopback one. All peers found the
+// cluster and vote. DemoteAfter is not changed.
+func (c *Config) Complete() error {
+	c.ListedOnly = true
+	host, port, _ := net.SplitHostPort(c.addr()) // Validate reports an invalid address
+	ownPort, _ := strconv.Atoi(port)
+	if _, listed, err := net.SplitHostPort((*addresses(c.Peers))[c.ID]); err == nil && ownPort == 0 {
+		ownPort, _ = strconv.Atoi(listed) // AdvertiseAddr has no port
+	}
+	c.BindAddr = cmp.Or(c.BindAddr, defaultBindAddr(host))
+	c.BindPort = cmp.Or(c.BindPort, ownPort, defaultPort)
+	c.Expect = cmp.Or(c.Expect, len(c.Peers), 1)
+	c.Performance = cmp.Or(c.Performance, 1)
+	if c.manyPeers() {
+		c.MaxNodes = cmp.Or(c.MaxNodes, len(c.Peers))
+	}
+	return c.Validate()
+}
+
+// defaultBindAddr returns the address to listen on for a node that others reach at host.
+func defaultBindAddr(host string) string {
+	ip, _ := netip.ParseAddr(host)
+	switch {
+	case host == "":
+		return "127.0.0.1"
+	case host == "localhost" || ip.IsLoopback():
+		return host
+	case ip.Is6():
+		return "::"
+	}
+	return "0.0.0.0"
+}
+
+// checkMembers refuses a stored configuration that has at most half of the peers (R26). The other peers could have a
+// cluster of their own: three nodes that each ran alone once would all lead. Removed peers count as part of the cluster.
+func (c *Config) checkMembers(stored core.Configuration) error {
+	known := 0
+	for _, p := range c.peers() {
+		_, member := stored.Member(p.ID)
+		if _, admitted := stored.Admission(p.ID); member || admitted {
+			known++
+		}
+	}
+	if !c.ListedOnly || stored.Version.Ver == 0 || 2*known > len(c.peers()) {
+		return nil
+	}
+	return fmt.Errorf("%w: it has only %d of the %d nodes in peer_list, and the others could elect a second leader: "+
+		"add fewer nodes at a time, or use an empty folder", ErrOtherCluster, known, len(c.peers()))
+}
+
 // keySize reports whether n is a valid length of a gossip key: AES-128, -192 or -256.
 func keySize(n int) bool { return n == 16 || n == 24 || n == 32 }
 
@@ -140,7 +207,7 @@ func (c *Config) validatePeers() []error {
 		seen[p.ID] = true
 	}
 	if len(c.Peers) > 0 && !seen[c.ID] {
-		errs = append(errs, fmt.Errorf("peers: this node, %q, must be among them", c.ID))
+		errs = append(errs, fmt.Errorf("peers: this node, %q, must be among them: list all nodes", c.ID))
 	}
 	if len(c.Peers) > maxMembers {
 		errs = append(errs, fmt.Errorf("peer_list has %d entries: must be at most %d", len(c.Peers), maxMembers))

@@ -50,6 +50,7 @@ func TestValidate(t *testing.T) {
 		"key size":        {func(c *Config) { c.Encrypt = make([]byte, 5) }, "16, 24 or 32"},
 		"performance":     {func(c *Config) { c.Performance = 0 }, "performance"},
 		"timing":          {func(c *Config) { c.Timing = &core.Timing{} }, "timing"},
+		"epsilon":         {func(c *Config) { c.Timing = &core.Timing{Epsilon: -1} }, "epsilon"},
 		"kick after":      {func(c *Config) { c.DemoteAfter = -time.Second }, "kick_after"},
 		"log level":       {func(c *Config) { c.LogLevel = "LOUD" }, "log_level"},
 	} {

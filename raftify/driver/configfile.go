@@ -1,6 +1,7 @@
 package driver
 
 import (
+	"cmp"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -10,7 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -36,39 +36,22 @@ func LoadConfig(path string) (Config, error) {
 	return c, nil
 }
 
-// ParseConfig reads the text of a raftify.json and checks it with Validate. Keys that are missing have the values of
-// DefaultConfig. Unknown and duplicate keys are refused, and the error names all problems. The keys are
-//
-//	id              the node's name
-//	max_nodes       see Config.MaxNodes
-//	expect          see Config.Expect
-//	encrypt         the gossip key, in hex or as file:PATH (relative to dir); or a list of keys: the first one encrypts,
-//	                the others are accepted from nodes that still use them
-//	performance     see TimingOf
-//	log_level       DEBUG, INFO, WARN or ERROR
-//	bind_addr, bind_port, advertise_addr
-//	peer_list       the gossip addresses of all nodes, this one included, either each as ID@HOST:PORT or each as HOST:PORT
-//	kick_after      a duration such as "10m"; "0" or "off": never
-//
-// If peer_list has no ids, the address of a node is also its id in the cluster. Config.ID is then this node's address
-// in the list, and the key id has no effect.
+// ParseConfig reads the text of a raftify.json, and calls Config.Complete. Unknown and duplicate keys are refused. Key
+// files are relative to dir. The keys are documented at raftify.LoadConfig.
 func ParseConfig(data []byte, dir string) (Config, error) {
-	c := DefaultConfig()
-	f := configFile{
-		ID: string(c.ID), MaxNodes: c.MaxNodes, Expect: c.Expect, Performance: c.Performance, LogLevel: c.LogLevel,
-		BindAddr: c.BindAddr, BindPort: c.BindPort, AdvertiseAddr: c.AdvertiseAddr, KickAfter: duration(c.DemoteAfter),
-	}
+	f := configFile{KickAfter: duration(DefaultConfig().DemoteAfter)}
 	if err := strictjson.Decode(data, &f); err != nil {
 		return Config{}, err
 	}
-	c.ID, c.MaxNodes, c.Expect, c.Performance, c.LogLevel = core.NodeID(f.ID), f.MaxNodes, f.Expect, f.Performance,
-		f.LogLevel
-	c.BindAddr, c.BindPort, c.AdvertiseAddr, c.DemoteAfter = f.BindAddr, f.BindPort, f.AdvertiseAddr,
-		time.Duration(f.KickAfter)
+	c := Config{
+		ID: core.NodeID(f.ID), MaxNodes: f.MaxNodes, Expect: f.Expect, Performance: f.Performance, LogLevel: f.LogLevel,
+		BindAddr: f.BindAddr, BindPort: f.BindPort, AdvertiseAddr: f.AdvertiseAddr,
+		DemoteAfter: time.Duration(f.KickAfter),
+	}
 	if err := errors.Join(c.setKeys(f.Encrypt, dir), c.setPeers(f.PeerList)); err != nil {
 		return Config{}, err
 	}
-	if err := c.Validate(); err != nil {
+	if err := c.Complete(); err != nil {
 		return Config{}, err
 	}
 	return c, nil
@@ -174,12 +157,18 @@ func (c *Config) setPeers(list []string) error {
 	if withID > 0 || len(list) == 0 {
 		return nil
 	}
-	own := net.JoinHostPort(c.BindAddr, strconv.Itoa(c.BindPort))
+	if _, _, err := net.SplitHostPort(c.AdvertiseAddr); err != nil {
+		c.BindPort = cmp.Or(c.BindPort, defaultPort)
+	}
+	own := c.bindAddrPort()
 	if c.AdvertiseAddr != "" {
 		own = c.advertised()
+	} else if c.BindAddr == "" || net.ParseIP(c.BindAddr).IsUnspecified() {
+		return errors.New("peer_list: bind_addr does not show which entry is this node: " +
+			"set advertise_addr to that entry, or write all entries as ID@HOST:PORT")
 	}
 	if !slices.Contains(list, own) {
-		return fmt.Errorf("peer_list: this node's own address %s must be in it", own)
+		return fmt.Errorf("peer_list must have all nodes, this one included: add %q, or correct bind_port", own)
 	}
 	c.ID = core.NodeID(own)
 	return nil

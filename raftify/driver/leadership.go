@@ -2,37 +2,97 @@ package driver
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// Leadership is a context that lives as long as this node's lease. Use it for work that only one node may do at a
-// time.
-//
-// Err reads the clock at each call and returns ErrLeadershipLost from the end of the lease on (R21), also in a
-// process that was paused. Call it right before each effect. Done is closed by a goroutine, so after a pause it may
-// be closed a moment late. If an effect must not happen twice even when the process is paused between Err and the
-// effect, send Term with it as a fencing token. The receiver refuses a smaller term than it has seen. Terms grow, and
-// each has one leader (I1).
-//
-// A Leadership that has ended never becomes valid again. It is safe for concurrent use.
-type Leadership struct {
-	// Term is the term that this node leads.
-	Term core.Term
+// ErrLeadershipLost is the error of a Leadership whose lease has ended. ReadRound returns it when this node stopped
+// leading before a majority had answered. For errors.Is it is also a context.Canceled.
+var ErrLeadershipLost = fmt.Errorf("leadership was lost: %w", context.Canceled)
 
-	node   *Node
-	parent context.Context
-	done   chan struct{}
+// tokensPerTerm separates the two parts of a fencing token: the term, and the number of the leadership in this run.
+// Terms grow, and only one run leads a term (I1).
+const tokensPerTerm = 1_000_000_000
 
-	mu  sync.Mutex
-	err error
+// Lease is the source of a Leadership.
+type Lease interface {
+	// Left reads the clock, and returns how long the lease is still valid, or 0. Any goroutine may call it.
+	Left() time.Duration
 }
 
-// Leadership waits until this node holds a lease. The result ends with that lease, with ctx, or with the node. If ctx
-// or the node ends before there is a lease, Leadership returns the error of ctx or ErrClosed.
+// Leadership is a context that lives as long as a lease. It never becomes valid again, and is safe for concurrent use.
+//
+// All methods of the context read the clock (R21). If the lease has ended, they cancel all derived contexts before they
+// return. So a process that was paused does not depend on the goroutine that watches the lease.
+type Leadership struct {
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	lease  Lease
+	token  uint64
+}
+
+// NewLeadership returns a Leadership for test doubles. No goroutine watches its lease. Programs use Node.Leadership.
+func NewLeadership(parent context.Context, lease Lease, token uint64) *Leadership {
+	ctx, cancel := context.WithCancelCause(parent)
+	return &Leadership{ctx: ctx, cancel: cancel, lease: lease, token: token}
+}
+
+type leadershipKey struct{}
+
+// LeadershipOf returns the Leadership that ctx is derived from, or nil.
+func LeadershipOf(ctx context.Context) *Leadership {
+	l, _ := ctx.Value(leadershipKey{}).(*Leadership)
+	return l
+}
+
+// Token returns the fencing token. It is greater than that of every earlier Leadership of the cluster.
+func (l *Leadership) Token() uint64 { return l.token }
+
+// Left returns how long the lease is still valid if it is not renewed, or 0 if the Leadership has ended.
+func (l *Leadership) Left() time.Duration {
+	if left := l.lease.Left(); left > 0 && l.ctx.Err() == nil {
+		return left
+	}
+	l.cancel(ErrLeadershipLost) // also waits for another goroutine that is cancelling the derived contexts
+	return 0
+}
+
+// checked returns the inner context, after it was cancelled if that is due.
+func (l *Leadership) checked() context.Context {
+	l.Left()
+	return l.ctx
+}
+
+// Deadline implements context.Context. It is that of the parent context, because heartbeats renew the lease.
+func (l *Leadership) Deadline() (time.Time, bool) { return l.checked().Deadline() }
+
+// Done implements context.Context.
+func (l *Leadership) Done() <-chan struct{} { return l.checked().Done() }
+
+// Value implements context.Context.
+func (l *Leadership) Value(key any) any {
+	ctx := l.checked()
+	if key == (leadershipKey{}) {
+		return l
+	}
+	return ctx.Value(key)
+}
+
+// Err implements context.Context. It returns nil while the lease is valid, then ErrLeadershipLost, or the error of the
+// parent context.
+func (l *Leadership) Err() error {
+	err := l.checked().Err()
+	if err != nil && errors.Is(context.Cause(l.ctx), ErrLeadershipLost) {
+		return ErrLeadershipLost
+	}
+	return err
+}
+
+// Leadership waits until this node holds a lease and is not transferring it. The result ends with that lease, with
+// ctx, or with the node. If ctx or the node ends first, Leadership returns the error of ctx or ErrClosed.
 func (n *Node) Leadership(ctx context.Context) (*Leadership, error) {
 	poll := time.NewTicker(n.timing.Heartbeat / 2) // a lease begins with an acknowledgement, which wakes no reader
 	defer poll.Stop()
@@ -41,9 +101,13 @@ func (n *Node) Leadership(ctx context.Context) (*Leadership, error) {
 			return nil, fmt.Errorf("wait for leadership: %w", err)
 		}
 		s, changed := n.watch()
-		if s.Role == core.RoleLeader && !s.TakingOver && n.leaseLeft(s.Term) > 0 {
-			l := &Leadership{Term: s.Term, node: n, parent: ctx, done: make(chan struct{})}
-			go l.watch()
+		if lease := (termLease{n, s.Term}); !s.Transferring && lease.Left() > 0 {
+			number := n.leaderships.Add(1)
+			if number >= tokensPerTerm {
+				return nil, errors.New("this run has used all of its fencing tokens: restart the node")
+			}
+			l := NewLeadership(ctx, lease, uint64(s.Term)*tokensPerTerm+number)
+			go n.watchLease(l)
 			return l, nil
 		}
 		wait := poll.C
@@ -54,74 +118,39 @@ func (n *Node) Leadership(ctx context.Context) (*Leadership, error) {
 		case <-changed:
 		case <-wait:
 		case <-ctx.Done():
-			return nil, fmt.Errorf("wait for leadership: %w", ctx.Err())
 		case <-n.stopped:
 			return nil, fmt.Errorf("wait for leadership: %w", ErrClosed)
 		}
 	}
 }
 
-// leaseLeft returns how long this node's lease of a term is still valid.
-func (n *Node) leaseLeft(t core.Term) time.Duration {
-	if n.Term() != t {
-		return 0
-	}
-	left := n.Lease()
-	if n.Term() != t { // the lease may belong to the other term
-		return 0
-	}
-	return left
-}
-
-// watch ends the leadership when its lease has ended.
-func (l *Leadership) watch() {
-	timer := time.NewTimer(0)
-	defer timer.Stop()
-	for l.Err() == nil {
-		timer.Reset(max(l.node.leaseLeft(l.Term), time.Microsecond))
-		_, changed := l.node.watch()
+// watchLease ends a leadership when its lease has ended.
+func (n *Node) watchLease(l *Leadership) {
+	for {
+		_, changed := n.watch()
+		left := l.Left()
+		if left == 0 {
+			return
+		}
 		select {
-		case <-timer.C:
+		case <-time.After(min(left, n.timing.Heartbeat)): // timers stand still while the machine sleeps
 		case <-changed:
-		case <-l.parent.Done():
-		case <-l.node.stopped:
-		case <-l.done:
+		case <-l.ctx.Done():
+		case <-n.stopped:
 		}
 	}
 }
 
-// Deadline implements context.Context. It is that of the parent context, because heartbeats renew the lease.
-func (l *Leadership) Deadline() (time.Time, bool) { return l.parent.Deadline() }
-
-// Done implements context.Context.
-func (l *Leadership) Done() <-chan struct{} { return l.done }
-
-// Value implements context.Context.
-func (l *Leadership) Value(key any) any { return l.parent.Value(key) }
-
-// Err implements context.Context. It returns nil while the lease is valid by this node's clocks, then
-// ErrLeadershipLost, or the error of the context that was passed to Node.Leadership.
-func (l *Leadership) Err() error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.err != nil {
-		return l.err
-	}
-	if err := l.parent.Err(); err != nil {
-		l.err = err
-	} else if l.node.leaseLeft(l.Term) <= 0 {
-		l.err = ErrLeadershipLost
-	}
-	if l.err != nil {
-		close(l.done)
-	}
-	return l.err
+// termLease is a node's lease of one term.
+type termLease struct {
+	node *Node
+	term core.Term
 }
 
-// Left returns how long the lease is still valid if it is not renewed.
-func (l *Leadership) Left() time.Duration {
-	if l.Err() != nil {
+func (t termLease) Left() time.Duration {
+	left := t.node.Lease()
+	if t.node.Term() != t.term { // terms only grow, so the lease may belong to a later one
 		return 0
 	}
-	return l.node.leaseLeft(l.Term)
+	return left
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// TestLeadershipEndsWithTheLease: a leader that is cut off loses its Leadership before another node gets one. Terms
+// TestLeadershipEndsWithTheLease: a leader that is cut off loses its Leadership before another node gets one. Tokens
 // grow.
 func TestLeadershipEndsWithTheLease(t *testing.T) {
 	c := newCluster(t, "a", "b", "c")
@@ -55,8 +55,8 @@ func TestLeadershipEndsWithTheLease(t *testing.T) {
 		for _, other := range c.ids {
 			if other != id && c.node(other).Leading() {
 				if err := l.Err(); !errors.Is(err, ErrLeadershipLost) {
-					t.Errorf("%s leads term %d and %s still has a leadership of term %d: %v", other,
-						c.node(other).Term(), id, l.Term, err)
+					t.Errorf("%s leads term %d and %s still has the token %d: %v", other,
+						c.node(other).Term(), id, l.Token(), err)
 				}
 				var cancel context.CancelFunc
 				next, cancel = leadership(other)
@@ -67,8 +67,8 @@ func TestLeadershipEndsWithTheLease(t *testing.T) {
 		return false
 	})
 	<-l.Done()
-	if l.Left() != 0 || next.Term <= l.Term {
-		t.Errorf("%v left; term %d after %d", l.Left(), next.Term, l.Term)
+	if l.Left() != 0 || next.Token() <= l.Token() {
+		t.Errorf("%v left; token %d after %d", l.Left(), next.Token(), l.Token())
 	}
 	c.net.isolate(id, false)
 	if err := l.Err(); !errors.Is(err, ErrLeadershipLost) {
@@ -132,7 +132,7 @@ func TestOpen(t *testing.T) {
 
 // voteHook attaches its name to votes, and records the reports that a winner gets.
 type voteHook struct {
-	BasicHook
+	core.BasicHook
 	name   string
 	elects chan []core.Report
 }

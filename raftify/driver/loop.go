@@ -19,10 +19,7 @@ const (
 func (n *Node) runLoop() {
 	n.loop()
 	n.cleanUp()
-	n.mu.Lock()
-	err := n.fatalErr
-	n.mu.Unlock()
-	if err != nil {
+	if err := n.Err(); err != nil {
 		n.log.Error("the node stopped", "error", err)
 		if n.opt.Fatal != nil {
 			n.opt.Fatal(err)

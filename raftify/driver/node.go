@@ -95,7 +95,8 @@ type Node struct {
 	exitNotices exitNoticeVerifier
 	repeater    *heartbeatRepeater
 
-	register registerCalls
+	register    registerCalls
+	leaderships atomic.Uint64 // how many this run has begun
 
 	// Only the owner loop uses these, once the node is started.
 	core          *core.Core
@@ -151,6 +152,9 @@ func New(opt Options) (*Node, error) {
 	}
 	hs, err := loadState(opt.Store, cfg.ID)
 	if err != nil {
+		return nil, err
+	}
+	if err := cfg.checkMembers(hs.Cfg); err != nil {
 		return nil, err
 	}
 	n := &Node{
@@ -312,7 +316,11 @@ func (n *Node) SetFitness(f core.Fitness) bool {
 func (n *Node) Shutdown(ctx context.Context) error {
 	if s := n.Status(); s.Role == core.RoleLeader && !s.TakingOver && len(s.Cfg.Voters()) > 1 {
 		limit, cancel := context.WithTimeout(ctx, 4*n.timing.MinElection+time.Second)
-		if err := n.Transfer(limit, ""); err != nil {
+		err := n.Transfer(limit, "")
+		if errors.Is(err, core.ErrTransferring) {
+			err = n.awaitTransfer(limit, s.Term, "")
+		}
+		if err != nil && !errors.Is(err, ErrNotLeader) {
 			n.log.Warn("shutting down without a leadership transfer", "error", err)
 		}
 		cancel()
@@ -352,3 +360,10 @@ func (n *Node) Close() error {
 
 // Stopped returns a channel that is closed when the owner loop has ended, after Close or a failed write.
 func (n *Node) Stopped() <-chan struct{} { return n.stopped }
+
+// Err returns the failure that has stopped the node, or nil. See Options.Fatal.
+func (n *Node) Err() error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.fatalErr
+}

@@ -2,15 +2,10 @@ package driver
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/baton-ha/baton/raftify/core"
 )
-
-// ErrLeadershipLost is returned by ReadRound when this node stopped leading before a majority had answered. It is
-// also the error of a Leadership whose lease has ended.
-var ErrLeadershipLost = errors.New("leadership was lost")
 
 // readWaiter is one waiting read. Its channel has room for the one result.
 type readWaiter struct {

@@ -47,6 +47,12 @@ func (n *Node) watch() (*core.Status, <-chan struct{}) {
 	return n.status.Load(), ch
 }
 
+// Changed returns a channel that is closed at the next change of term, role, leader or configuration.
+func (n *Node) Changed() <-chan struct{} {
+	_, changed := n.watch()
+	return changed
+}
+
 // Status returns the newest snapshot. Its slices are shared and must not be modified. It may be outdated when it is
 // returned. For the lease use Lease.
 func (n *Node) Status() core.Status { return *n.status.Load() }

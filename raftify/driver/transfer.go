@@ -29,6 +29,11 @@ func (n *Node) Transfer(ctx context.Context, to core.NodeID) error {
 	if err != nil {
 		return fmt.Errorf("transfer to %q: %w", to, err)
 	}
+	return n.awaitTransfer(ctx, term, to)
+}
+
+// awaitTransfer waits for the end of a leadership transfer that began in term.
+func (n *Node) awaitTransfer(ctx context.Context, term core.Term, to core.NodeID) error {
 	for {
 		s, changed := n.watch()
 		switch {

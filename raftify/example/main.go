@@ -1,3 +1,15 @@
+// Command example pays invoices 1, 2, 3... from three machines, each invoice exactly once.
+//
+//	example -serve-bank -bank 127.0.0.1:8000                     once; prints each payment
+//	example -config a.json -data a -bank 127.0.0.1:8000          likewise for b and c
+//
+// a.json is a raftify.json. The others differ in the id. The key comes from `openssl rand -hex 32 > cluster.key`.
+//
+//	{ "id": "a", "encrypt": "file:cluster.key",
+//	  "peer_list": ["a@127.0.0.1:7001", "b@127.0.0.1:7002", "c@127.0.0.1:7003"] }
+//
+// Kill, pause and restart the payers as you like. The bank does not detect repeated invoices. It only refuses old
+// fencing tokens, and that is enough.
 package main
 
 import (
@@ -6,82 +18,87 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"io"
+	"log"
+	"net/http"
+	"net/url"
 	"os"
 	"os/signal"
 	"syscall"
 	"time"
 
-	"github.com/baton-ha/baton/raftify/core"
-	"github.com/baton-ha/baton/raftify/driver"
+	"github.com/baton-ha/baton/raftify"
 )
 
-// line is one step of the job.
-type line struct {
-	ID    core.NodeID `json:"id"`
-	Term  core.Term   `json:"term"`
-	Step  int         `json:"step"`
-	At    int64       `json:"at"`    // Unix nanoseconds
-	Until int64       `json:"until"` // end of the lease, unless it was given up for a leadership transfer
-	End   bool        `json:"end"`   // not a step: the job has noticed the end of its leadership
-}
-
 func main() {
+	var p payer
+	flag.StringVar(&p.bank, "bank", "127.0.0.1:8000", "address of the bank")
+	flag.DurationVar(&p.every, "every", 200*time.Millisecond, "time between two payments")
+	flag.DurationVar(&p.linger, "linger", 0, "time that the job needs to end, to try a slow one")
+	config := flag.String("config", "raftify.json", "the payer's raftify.json")
+	data := flag.String("data", "", "the payer's folder")
+	serveBank := flag.Bool("serve-bank", false, "be the bank")
+	flag.Parse()
+	if *serveBank {
+		log.Fatal(http.ListenAndServe(p.bank, &bank{statement: os.Stdout}))
+	}
+	if err := p.run(*config, *data); err != nil {
+		log.Fatal(err)
+	}
+}
+
+type payer struct {
+	id     string
+	bank   string
+	every  time.Duration
+	linger time.Duration
+}
+
+func (p *payer) run(config, dir string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := run(ctx, os.Args[1:], os.Stderr)
-	stop()
+	defer stop()
+	cfg, err := raftify.LoadConfig(config)
 	if err != nil {
-		_, _ = fmt.Fprintln(os.Stderr, "example:", err)
-		os.Exit(1)
+		return err
 	}
+	p.id = cfg.ID
+	return raftify.Run(ctx, dir, raftify.Options{Config: cfg}, p.pay)
 }
 
-func run(ctx context.Context, args []string, stderr io.Writer) error {
-	fs := flag.NewFlagSet("example", flag.ContinueOnError)
-	fs.SetOutput(stderr)
-	config := fs.String("config", "raftify.json", "the node's raftify.json")
-	data := fs.String("data", "", "folder for the node's vote")
-	out := fs.String("out", "", "file that the job writes to")
-	every := fs.Duration("every", 5*time.Millisecond, "time between two steps of the job")
-	if err := fs.Parse(args); err != nil {
-		return err
-	}
-	if *data == "" || *out == "" {
-		return errors.New("-data and -out are required")
-	}
-	cfg, err := driver.LoadConfig(*config)
-	if err != nil {
-		return err
-	}
-	return driver.Run(ctx, *data, driver.Options{Config: cfg}, func(lead *driver.Leadership) error {
-		return job(lead, cfg.ID, *out, *every)
-	})
-}
-
-// job runs while this process leads.
-func job(lead *driver.Leadership, id core.NodeID, out string, every time.Duration) error {
-	f, err := os.OpenFile(out, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	defer f.Close() //nolint:errcheck // the reader detects an incomplete line
-	lines := json.NewEncoder(f)
-	tick := time.NewTicker(every)
-	defer tick.Stop()
-	for step := 1; ; step++ {
+// pay is the job. Its first request fences off all earlier jobs, so the last invoice in the answer stays the last one.
+// After an error it is unknown whether a payment has arrived, or still will. So pay never repeats one: it returns, and
+// the next job asks the bank with a new token.
+func (p *payer) pay(ctx context.Context) error {
+	defer func() { <-time.After(p.linger) }()
+	last, err := p.request(ctx, http.MethodGet, 0)
+	for err == nil {
 		select {
-		case <-lead.Done():
-		case <-tick.C:
-		}
-		// The wall clock is read before the lease. Time that passes in between makes the claim shorter.
-		at := time.Now()
-		left := lead.Left()
-		l := line{
-			ID: id, Term: lead.Term, Step: step, At: at.UnixNano(), Until: at.Add(left).UnixNano(),
-			End: left == 0,
-		}
-		if err := lines.Encode(l); err != nil || l.End {
-			return err
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(p.every):
+			last, err = p.request(ctx, http.MethodPost, last+1)
 		}
 	}
+	return err
+}
+
+// request sends a request with the fencing token, and returns the last invoice that was paid.
+func (p *payer) request(ctx context.Context, method string, invoice int) (last int, err error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	address := fmt.Sprintf("http://%s/?payer=%s&token=%d&invoice=%d",
+		p.bank, url.QueryEscape(p.id), raftify.FromContext(ctx).Token(), invoice)
+	req, err := http.NewRequestWithContext(ctx, method, address, nil)
+	if err != nil {
+		return 0, err
+	}
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return 0, err
+	}
+	defer resp.Body.Close() //nolint:errcheck // only read from
+	if resp.StatusCode != http.StatusOK {
+		return 0, errors.New("bank: " + resp.Status)
+	}
+	err = json.NewDecoder(resp.Body).Decode(&last)
+	return last, err
 }

@@ -1,20 +1,21 @@
+//go:build unix
+
 package main
 
 import (
-	"bytes"
-	"encoding/json"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
+	"runtime"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
-
-	"github.com/baton-ha/baton/raftify/core"
 )
 
 // asProgram makes the test binary run the program instead of the tests.
@@ -46,245 +47,188 @@ func eventually(t *testing.T, what string, cond func() bool) {
 	}
 }
 
-// cluster runs three processes.
+// cluster runs three payers as processes. It is also the network between them and the bank.
 type cluster struct {
-	t   *testing.T
-	dir string
-	ids []string
-	run map[string]*exec.Cmd
-	log map[string]*bytes.Buffer
+	t         *testing.T
+	dir       string
+	addr      string
+	payers    map[string]*exec.Cmd
+	bank      bank
+	statement strings.Builder // guarded by bank.mu
+
+	dropTokens atomic.Bool        // the bank gets the token 0 with all requests
+	hold       chan *http.Request // a receiver takes the next payment off the network
 }
 
 func newCluster(t *testing.T) *cluster {
 	t.Helper()
-	c := &cluster{
-		t: t, dir: t.TempDir(), ids: []string{"a", "b", "c"}, run: map[string]*exec.Cmd{},
-		log: map[string]*bytes.Buffer{},
+	c := &cluster{t: t, dir: t.TempDir(), payers: map[string]*exec.Cmd{}, hold: make(chan *http.Request)}
+	c.bank.statement = &c.statement
+	server := httptest.NewServer(c)
+	t.Cleanup(server.Close)
+	c.addr = server.Listener.Addr().String()
+	host := "127.0.0.1"
+	if runtime.GOOS == "linux" { // nobody else uses a port on this address
+		host = fmt.Sprintf("127.%d.%d.%d", 10+rand.IntN(200), rand.IntN(250), 1+rand.IntN(250))
 	}
-	// Each test has its own loopback address, so nobody else uses a port there.
-	host := fmt.Sprintf("127.%d.%d.%d", 10+rand.IntN(200), rand.IntN(250), 1+rand.IntN(250))
-	const firstPort = 7000
-	var list []string
-	for i, id := range c.ids {
-		list = append(list, fmt.Sprintf("%s@%s:%d", id, host, firstPort+i))
-	}
-	for i, id := range c.ids {
-		text, err := json.Marshal(map[string]any{
-			"id": id, "max_nodes": 3, "expect": 3, "encrypt": strings.Repeat("5c", 32), "performance": 2,
-			"log_level": "INFO",
-			"bind_addr": host, "bind_port": firstPort + i, "peer_list": list,
-		})
-		if err != nil {
+	for _, id := range []string{"a", "b", "c"} {
+		text := fmt.Sprintf(`{"id": %q, "encrypt": %q, "peer_list": ["a@%[3]s:7101", "b@%[3]s:7102", "c@%[3]s:7103"]}`,
+			id, strings.Repeat("5c", 32), host)
+		if err := os.WriteFile(filepath.Join(c.dir, id+".json"), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(c.path(id, "json"), text, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		c.start(id, 0)
+		t.Cleanup(func() { c.kill(id) })
 	}
-	t.Cleanup(func() {
-		for _, id := range c.ids {
-			c.kill(id)
-		}
-		if t.Failed() {
-			for _, id := range c.ids {
-				t.Logf("log of %s\n%s", id, c.log[id])
-			}
-		}
-	})
 	return c
 }
 
-func (c *cluster) path(id, ext string) string { return filepath.Join(c.dir, id+"."+ext) }
+func (c *cluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if c.dropTokens.Load() {
+		r.URL.RawQuery = "token=0&" + r.URL.RawQuery
+		c.bank.mu.Lock()
+		c.bank.token = 0
+		c.bank.mu.Unlock()
+	}
+	if r.Method == http.MethodPost {
+		select {
+		case c.hold <- r.Clone(r.Context()):
+			w.WriteHeader(http.StatusGatewayTimeout)
+			return
+		default:
+		}
+	}
+	c.bank.ServeHTTP(w, r)
+}
 
-func (c *cluster) start(id string) {
+func (c *cluster) start(id string, linger time.Duration) {
 	c.t.Helper()
 	exe, err := os.Executable()
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	//nolint:noctx // killed by the test
-	cmd := exec.Command(exe, "-config", c.path(id, "json"), "-data", c.path(id, "data"), "-out", c.path(id, "out"))
-	cmd.Env = append(os.Environ(), asProgram+"=1")
-	if c.log[id] == nil {
-		c.log[id] = &bytes.Buffer{}
-	}
-	cmd.Stderr = c.log[id]
+	cmd := exec.CommandContext(c.t.Context(), exe, "-config", id+".json", "-data", id, "-bank", c.addr,
+		"-every", "5ms", "-linger", linger.String())
+	cmd.Dir = c.dir
+	cmd.Env = append(os.Environ(), asProgram+"=1", "GORACE=halt_on_error=1 atexit_sleep_ms=0")
+	cmd.Stderr = c.t.Output()
 	if err := cmd.Start(); err != nil {
 		c.t.Fatal(err)
 	}
-	c.run[id] = cmd
+	c.payers[id] = cmd
 }
 
-// kill ends a process with SIGKILL.
+func (c *cluster) signal(id string, sig syscall.Signal) {
+	c.t.Helper()
+	if err := c.payers[id].Process.Signal(sig); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
 func (c *cluster) kill(id string) {
-	if cmd := c.run[id]; cmd != nil {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
-		delete(c.run, id)
+	cmd := c.payers[id]
+	_ = cmd.Process.Kill()
+	if err := cmd.Wait(); cmd.ProcessState.Exited() {
+		c.t.Errorf("%s has ended by itself: %v", id, err)
 	}
 }
 
-func (c *cluster) lines(id string) (out []line) {
+// payments returns the lines of the bank's statement.
+func (c *cluster) payments() []string {
+	c.bank.mu.Lock()
+	defer c.bank.mu.Unlock()
+	lines := strings.Split(c.statement.String(), "\n")
+	return lines[:len(lines)-1]
+}
+
+// payer waits for some more payments, and returns the payer of the last one.
+func (c *cluster) payer() string {
 	c.t.Helper()
-	b, err := os.ReadFile(c.path(id, "out"))
-	if err != nil {
-		return nil
-	}
-	for _, text := range bytes.SplitAfter(b, []byte("\n")) {
-		var l line
-		if bytes.HasSuffix(text, []byte("\n")) { // the last line may be incomplete
-			if err := json.Unmarshal(text, &l); err != nil {
-				c.t.Errorf("%s wrote %q: %v", id, text, err)
-			}
-			out = append(out, l)
-		}
-	}
-	return out
+	last := len(c.payments()) + 5
+	eventually(c.t, "more payments", func() bool { return len(c.payments()) > last })
+	return strings.Fields(c.payments()[last])[4]
 }
 
-// runner waits until a process has done some more steps, and returns it.
-func (c *cluster) runner() (id string) {
+// delayPayment delivers one payment after later ones.
+func (c *cluster) delayPayment() {
 	c.t.Helper()
-	before := map[string]int{}
-	for _, i := range c.ids {
-		before[i] = len(c.lines(i))
-	}
-	eventually(c.t, "a process runs the job", func() bool {
-		for _, i := range c.ids {
-			if len(c.lines(i)) >= before[i]+5 {
-				id = i
-				return true
-			}
-		}
-		return false
-	})
-	return id
-}
-
-// judge fails if two processes held a lease at the same time, or if terms do not grow.
-func (c *cluster) judge() {
-	c.t.Helper()
-	var all []line
-	for _, id := range c.ids {
-		all = append(all, c.lines(id)...)
-	}
-	if err := overlap(all); err != "" {
-		c.t.Error(err)
+	select {
+	case r := <-c.hold:
+		c.payer()
+		c.ServeHTTP(httptest.NewRecorder(), r)
+	case <-time.After(patience):
+		c.t.Fatal("no payment")
 	}
 }
 
-// overlap returns a description of two conflicting lines, or "". A lease that was given up for a leadership transfer
-// counts only until its last step.
-func overlap(all []line) string {
-	slices.SortStableFunc(all, func(x, y line) int { return int(x.At - y.At) })
-	type lead struct {
-		id   core.NodeID
-		term core.Term
-	}
-	last, ended := map[lead]line{}, map[lead]bool{}
-	var steps []line
-	for _, x := range all {
-		k := lead{x.ID, x.Term}
-		if !x.End {
-			last[k] = x
-			steps = append(steps, x)
-		} else if x.At < last[k].Until {
-			ended[k] = true
+// audit returns an error unless the statement has the invoices 1, 2, 3...
+func (c *cluster) audit() error {
+	for i, line := range c.payments() {
+		if !strings.HasPrefix(line, fmt.Sprintf("invoice %d ", i+1)) {
+			return fmt.Errorf("payment %d is: %s", i+1, line)
 		}
 	}
-	for i, x := range steps {
-		until := x.Until
-		if k := (lead{x.ID, x.Term}); ended[k] {
-			until = min(until, last[k].At)
-		}
-		for _, y := range steps[i+1:] {
-			if y.Term < x.Term {
-				return fmt.Sprintf("%s acts in term %d after %s did in term %d", y.ID, y.Term, x.ID, x.Term)
-			}
-			if x.ID != y.ID && y.At < until {
-				return fmt.Sprintf("%s in term %d holds until %d, and %s in term %d acts at %d", x.ID, x.Term, until,
-					y.ID, y.Term, y.At)
-			}
-			if y.At > until {
-				break
-			}
-		}
-	}
-	return ""
+	return nil
 }
 
-// TestOverlapIsDetected: overlap finds conflicts.
-func TestOverlapIsDetected(t *testing.T) {
-	good := []line{
-		{ID: "a", Term: 1, At: 0, Until: 10},
-		{ID: "a", Term: 1, At: 5, Until: 15},
-		{ID: "b", Term: 2, At: 15, Until: 20},
-	}
-	if s := overlap(good); s != "" {
-		t.Error(s)
-	}
-	if overlap(append(good, line{ID: "c", Term: 3, At: 14, Until: 15})) == "" {
-		t.Error("two processes at a time were not detected")
-	}
-	early := []line{{ID: "a", Term: 1, At: 0, Until: 10}, {ID: "b", Term: 2, At: 4, Until: 14}}
-	if overlap(slices.Clone(early)) == "" {
-		t.Error("an overlap with a valid lease was not detected")
-	}
-	if s := overlap(append(early, line{ID: "a", Term: 1, At: 5, Until: 5, End: true})); s != "" {
-		t.Errorf("a leadership transfer: %s", s)
-	}
-	if overlap(append(good, line{ID: "b", Term: 1, At: 16, Until: 17})) == "" {
-		t.Error("a falling term was not detected")
-	}
-}
-
-// TestOneProcessRunsTheJob runs real processes. The one that runs the job is killed, paused, and terminated. At no time
-// do two of them run it.
-func TestOneProcessRunsTheJob(t *testing.T) {
+// TestEachInvoiceIsPaidOnce injects each fault once, in random order. Without -short it repeats that for a minute.
+func TestEachInvoiceIsPaidOnce(t *testing.T) {
+	seed := rand.Uint64()
+	t.Log("seed", seed)
+	random := rand.New(rand.NewPCG(seed, 0))
+	upTo := func(d time.Duration) time.Duration { return time.Duration(random.Int64N(int64(d))) }
 	c := newCluster(t)
-	for _, id := range c.ids {
-		c.start(id)
+	faults := []func(payer string){
+		func(string) { c.delayPayment() },
+		func(payer string) { // killed
+			c.kill(payer)
+			c.payer()
+			c.start(payer, 0)
+		},
+		func(payer string) { // paused until it was replaced
+			c.signal(payer, syscall.SIGSTOP)
+			eventually(t, "another payer", func() bool { return c.payer() != payer })
+			c.signal(payer, syscall.SIGCONT)
+		},
+		func(payer string) { // paused for about a lease
+			c.signal(payer, syscall.SIGSTOP)
+			<-time.After(upTo(600 * time.Millisecond))
+			c.signal(payer, syscall.SIGCONT)
+		},
+		func(payer string) { // restarted
+			c.signal(payer, syscall.SIGTERM)
+			if err := c.payers[payer].Wait(); err != nil {
+				t.Errorf("%s after SIGTERM: %v", payer, err)
+			}
+			c.start(payer, 0)
+		},
+		func(string) { // all are killed, and return with jobs that end slowly
+			for _, id := range []string{"a", "b", "c"} {
+				c.kill(id)
+				c.start(id, upTo(2*time.Second))
+			}
+		},
 	}
-	first := c.runner()
+	end := time.Now().Add(time.Minute)
+	rounds := 0
+	for ; rounds == 0 || !testing.Short() && time.Now().Before(end); rounds++ {
+		for _, i := range random.Perm(len(faults)) {
+			faults[i](c.payer())
+		}
+	}
+	c.payer()
+	if err := c.audit(); err != nil {
+		t.Error(err)
+	}
+	t.Logf("%d faults, %d payments", rounds*len(faults), len(c.payments()))
+}
 
-	c.kill(first)
-	second := c.runner()
-	if second == first {
-		t.Fatalf("%s runs the job although it was killed", first)
+// TestWithoutTokensAnInvoiceIsPaidTwice shows that the election alone is not enough, and that the audit can fail.
+func TestWithoutTokensAnInvoiceIsPaidTwice(t *testing.T) {
+	c := newCluster(t)
+	c.dropTokens.Store(true)
+	c.delayPayment()
+	if c.audit() == nil {
+		t.Error("the audit finds nothing")
 	}
-	c.start(first)
-
-	// A paused process cannot know that its lease has ended. When it continues, it must notice.
-	third := c.runner()
-	if err := c.run[third].Process.Signal(syscall.SIGSTOP); err != nil {
-		t.Fatal(err)
-	}
-	// On a busy machine its threads go on for a while after the signal.
-	var status syscall.WaitStatus
-	if _, err := syscall.Wait4(c.run[third].Process.Pid, &status, syscall.WUNTRACED, nil); err != nil ||
-		!status.Stopped() {
-		t.Fatalf("%s does not stop: %v, status %x", third, err, status)
-	}
-	fourth := c.runner()
-	if fourth == third {
-		t.Fatalf("%s runs the job although it is paused", third)
-	}
-	if err := c.run[third].Process.Signal(syscall.SIGCONT); err != nil {
-		t.Fatal(err)
-	}
-
-	// After SIGTERM a process transfers leadership and exits without an error.
-	fifth := c.runner()
-	if err := c.run[fifth].Process.Signal(syscall.SIGTERM); err != nil {
-		t.Fatal(err)
-	}
-	if err := c.run[fifth].Wait(); err != nil {
-		t.Errorf("%s was terminated: %v", fifth, err)
-	}
-	delete(c.run, fifth)
-	c.runner()
-	for _, id := range c.ids {
-		c.kill(id)
-	}
-	c.judge()
 }

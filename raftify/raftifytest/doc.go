@@ -1,5 +1,7 @@
-// Package raftifytest simulates time, networks and disks, and checks the invariants of the election. It is exported so
-// that a program that embeds raftify can test its own application under the same faults.
+// Package raftifytest helps to test programs that embed raftify. Unit tests of a job need only [Leadership].
+//
+// The rest simulates time, networks and disks, and checks the invariants of the election. A program that replicates
+// data with package driver can test its core.Hook under the same faults.
 //
 // # Parts
 //

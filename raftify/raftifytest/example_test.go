@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/raftify/core"
-	"github.com/baton-ha/baton/raftify/driver"
 	"github.com/baton-ha/baton/raftify/raftifytest"
 )
 
@@ -26,7 +25,7 @@ func (r *register) write(t core.Term) error {
 
 // writer is an embedder's application. It writes to the register when it becomes the leader.
 type writer struct {
-	driver.BasicHook
+	core.BasicHook
 	reg *register
 	bad *error
 }

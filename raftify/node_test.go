@@ -1,0 +1,183 @@
+package raftify
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/raftify/driver"
+)
+
+func (c *cluster) wantVoters(want int) {
+	c.t.Helper()
+	if got := c.nodes[c.active()].driver.Status().Cfg.Voters(); len(got) != want {
+		c.t.Fatalf("the voters are %v, want %d", got, want)
+	}
+}
+
+// TestRollingRestartWithLeave: each node leaves before the previous one has its vote back.
+func TestRollingRestartWithLeave(t *testing.T) {
+	inCluster(t, "abc", func(t *testing.T, c *cluster) {
+		c.start(work, c.ids...)
+		c.active()
+		for _, id := range c.ids {
+			if err := c.nodes[id].Leave(t.Context()); err != nil {
+				t.Fatalf("%s: %v", id, err)
+			}
+			c.close(id)
+			c.start(work, id)
+			c.after(400 * time.Millisecond)
+		}
+		c.wantVoters(3)
+	})
+}
+
+func TestLeaveToOneVoterMustBeAskedFor(t *testing.T) {
+	inCluster(t, "abc", func(t *testing.T, c *cluster) {
+		leave := func(id string, want error, voters int, options ...LeaveOption) {
+			if err := c.nodes[id].Leave(t.Context(), options...); !errors.Is(err, want) {
+				t.Fatalf("%s: %v, want %v", id, err, want)
+			}
+			c.wantVoters(voters)
+		}
+		c.start(work, c.ids...)
+		c.active()
+		leave("a", nil, 2)
+		leave("b", ErrSingleVoter, 2)
+		leave("c", ErrSingleVoter, 2)
+		leave("b", nil, 1, AllowSingleVoter)
+		leave("c", ErrSingleVoter, 1, AllowSingleVoter)
+	})
+}
+
+func TestLastNodeDoesNotLead(t *testing.T) {
+	inCluster(t, "abc", func(t *testing.T, c *cluster) {
+		c.start(work, c.ids...)
+		c.active()
+		c.close("a", "b")
+		if id, _ := c.after(settle); id != "" {
+			t.Errorf("%s runs the job", id)
+		}
+		c.wantLog("no leader: an election needs a majority")
+		if err := c.nodes["c"].Leave(t.Context()); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Leave without a leader: %v", err)
+		}
+	})
+}
+
+func TestFolderOfASingleNodeIsRefusedInACluster(t *testing.T) {
+	inCluster(t, "a", func(t *testing.T, c *cluster) {
+		c.start(work, "a")
+		c.active()
+		c.close("a")
+		c.ids = []string{"a", "b", "c"}
+		if _, err := c.open("a"); !errors.Is(err, driver.ErrOtherCluster) {
+			t.Fatal(err)
+		}
+	})
+}
+
+func TestClusterGrows(t *testing.T) {
+	inCluster(t, "abcde", func(_ *testing.T, c *cluster) {
+		all := c.ids
+		c.ids = all[2:]
+		c.start(work, c.ids...)
+		c.wantVoters(3)
+		c.ids = all
+		c.close(all...)
+		c.start(work, all...)
+		c.wantVoters(5)
+	})
+}
+
+func TestFlappingLinkKeepsTheLeader(t *testing.T) {
+	inCluster(t, "abc", func(t *testing.T, c *cluster) {
+		c.start(work, c.ids...)
+		leader := c.active()
+		_, before := c.after(0)
+		for i := range 10 {
+			c.cut([]string{leader}, c.others(leader)[:1], i%2 == 0)
+			if id, turns := c.after(2 * time.Second); id != leader || turns != before {
+				t.Fatalf("%q runs the job, after %d more leaderships", id, turns-before)
+			}
+		}
+	})
+}
+
+func TestPartitionOfFive(t *testing.T) {
+	inCluster(t, "abcde", func(t *testing.T, c *cluster) {
+		c.start(work, c.ids...)
+		old := c.active()
+		small := []string{old, c.others(old)[0]}
+		c.cut(small, c.others(old)[1:], true)
+		next := c.active()
+		for _, id := range small {
+			if s := c.nodes[id].Status(); s.State != "pre_candidate" || s.Leader != "" {
+				t.Errorf("on the small side: %+v", s)
+			}
+		}
+		c.cut(c.ids, c.ids, false)
+		if c.active() != next || c.nodes[old].Status().Leader != next {
+			t.Errorf("%s does not lead all nodes after the partition", next)
+		}
+	})
+}
+
+func TestFollowerHasLeaderAndRegister(t *testing.T) {
+	inCluster(t, "abc", func(t *testing.T, c *cluster) {
+		c.start(work, "a", "b")
+		c.start(nil, "c")
+		var seen atomic.Value
+		c.nodes["c"].OnLeader(func(id string) { seen.Store(id) })
+		for range 2 {
+			leader := c.active()
+			if seen.Load() != leader {
+				t.Errorf("OnLeader has reported %q, want %s", seen.Load(), leader)
+			}
+			if _, err := c.nodes[leader].UpdateRegister(t.Context(), []byte(leader)); err != nil {
+				t.Fatal(err)
+			}
+			if got, err := c.nodes["c"].ReadRegister(t.Context()); err != nil || string(got) != leader {
+				t.Errorf("register %q, %v", got, err)
+			}
+			c.close(leader)
+		}
+		if c.after(settle); seen.Load() != "" {
+			t.Errorf("without a leader OnLeader has reported %q", seen.Load())
+		}
+	})
+}
+
+func TestHandler(t *testing.T) {
+	inCluster(t, "abc", func(t *testing.T, c *cluster) {
+		get := func(id, path string, code int, text string) {
+			w := httptest.NewRecorder()
+			c.nodes[id].ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, path, nil))
+			if w.Code != code || !strings.Contains(w.Body.String(), text) {
+				t.Errorf("%s of %s: %d %s, want %d %s", path, id, w.Code, w.Body, code, text)
+			}
+		}
+		c.start(work, "a")
+		c.after(settle)
+		c.wantLog(`unreachable="[b@b.test:1 c@c.test:1]"`)
+		get("a", "/healthz", 200, "ok")
+		get("a", "/readyz", 503, "no leader")
+		c.start(nil, "b", "c")
+		c.active()
+		get("b", "/readyz", 200, "ok")
+		get("a", "/raftify/leader", 200, "ok")
+		get("b", "/raftify/leader", 503, "does not lead")
+		get("b", "/raftify/leadr", 404, "/leader")
+		get("b", "/raftify/", 200, `"state":"follower","leader":"a"`)
+		get("a", "/status", 200, `"job_running":true`)
+		get("a", "/metrics", 200, "# TYPE raftify_voters_alive gauge\nraftify_voters_alive 3\n")
+		get("b", "/metrics", 200, "\nraftify_is_leader 0\n")
+		c.close("a")
+		get("a", "/healthz", 503, "stopped")
+	})
+}

@@ -1,0 +1,167 @@
+package raftify
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"path"
+	"time"
+)
+
+// warnEvery is the time between two warnings about a lasting problem.
+const warnEvery = 5 * time.Second
+
+// Status is a node's view of the cluster. It may be outdated when it is read, so it gives no right to act: only a
+// [Leadership] does.
+type Status struct {
+	ID         string   `json:"id"`
+	State      string   `json:"state"`       // leader, follower, pre_candidate, candidate, or learner (has no vote)
+	Leader     string   `json:"leader"`      // id of the current leader; "" if unknown
+	Term       uint64   `json:"term"`        // grows with each election
+	JobRunning bool     `json:"job_running"` // the job was called on this node and has not returned yet
+	Members    []Member `json:"members"`     // sorted by id, this node included
+}
+
+// Member is a node of the cluster.
+type Member struct {
+	ID    string `json:"id"`
+	Addr  string `json:"addr"`
+	Voter bool   `json:"voter"`
+	Alive bool   `json:"alive"` // an estimate, which may be several seconds old on followers
+}
+
+// Status returns this node's view of the cluster, with the current leader. It does not wait.
+func (n *Node) Status() Status {
+	d := n.driver.Status()
+	s := Status{
+		ID: string(n.driver.ID()), State: d.Role.String(), Leader: string(d.Leader), Term: uint64(d.Term),
+		JobRunning: n.jobRunning.Load(),
+	}
+	for _, m := range n.driver.Members() {
+		s.Members = append(s.Members, Member{ID: string(m.ID), Addr: m.Addr, Voter: m.Voter, Alive: m.Alive})
+	}
+	return s
+}
+
+// OnLeader calls f with the id of the current leader, and again after each change, until the node is closed. The id is
+// "" while no leader is known. Use it to forward requests, and use [Node.Run] to act as the leader.
+//
+// OnLeader returns at once. The calls come from one goroutine. A slow f delays nothing else, and skips to the newest id.
+func (n *Node) OnLeader(f func(id string)) {
+	go func() {
+		last := n.driver.Leader()
+		f(string(last))
+		for {
+			changed := n.driver.Changed()
+			if leader := n.driver.Leader(); leader != last {
+				last = leader
+				f(string(leader))
+			}
+			select {
+			case <-changed:
+			case <-n.driver.Stopped():
+				return
+			}
+		}
+	}()
+}
+
+// warnWithoutLeader logs why nothing happens. A wrong key or address has no other symptom.
+func (n *Node) warnWithoutLeader() {
+	for {
+		select {
+		case <-n.driver.Stopped():
+			return
+		case <-time.After(max(warnEvery, 10*n.electionTimeout)):
+		}
+		s := n.Status()
+		if s.Leader != "" {
+			continue
+		}
+		var silent []string
+		for _, m := range s.Members {
+			if !m.Alive {
+				silent = append(silent, m.ID+"@"+m.Addr)
+			}
+		}
+		needs := "an election needs a majority of the voters"
+		if s.Term == 0 {
+			needs = "the first start needs all expected nodes, with the same peers and the same key"
+		}
+		n.log.Warn("no leader: "+needs, "id", s.ID, "unreachable", silent)
+	}
+}
+
+// ServeHTTP makes the node an http.Handler that only reads. It uses the last element of the path, so it works under any
+// prefix: http.Handle("/raftify/", node).
+//
+//	status    the Status as JSON; also for a path that ends in a slash
+//	healthz   200 until the node has stopped, then 503
+//	readyz    200 while the node knows a leader, otherwise 503
+//	leader    200 while this node leads, otherwise 503; for load balancers
+//	metrics   metrics in the text format of Prometheus, named raftify_*
+func (n *Node) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Cache-Control", "no-store")
+	switch _, name := path.Split(r.URL.Path); name {
+	case "", "status":
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(n.Status()) // fails only if the client has gone
+	case "healthz":
+		answerProbe(w, !n.stopped(), "the node has stopped")
+	case "readyz":
+		answerProbe(w, n.driver.Leader() != "", "no leader is known")
+	case "leader":
+		answerProbe(w, n.driver.Leading(), "this node does not lead")
+	case "metrics":
+		w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
+		n.writeMetrics(w)
+	default:
+		http.Error(w, "the paths end in /status, /healthz, /readyz, /leader or /metrics", http.StatusNotFound)
+	}
+}
+
+func (n *Node) stopped() bool {
+	select {
+	case <-n.driver.Stopped():
+		return true
+	default:
+		return false
+	}
+}
+
+func answerProbe(w http.ResponseWriter, ok bool, problem string) {
+	if !ok {
+		http.Error(w, problem, http.StatusServiceUnavailable)
+		return
+	}
+	_, _ = io.WriteString(w, "ok\n")
+}
+
+func (n *Node) writeMetrics(w io.Writer) {
+	write := func(name, kind, help string, value uint64) {
+		_, _ = fmt.Fprintf(w, "# HELP %[1]s %[2]s\n# TYPE %[1]s %[3]s\n%[1]s %[4]d\n", "raftify_"+name, help, kind, value)
+	}
+	s := n.Status()
+	var voters, alive uint64
+	for _, m := range s.Members {
+		voters += oneIf(m.Voter)
+		alive += oneIf(m.Voter && m.Alive)
+	}
+	write("is_leader", "gauge", "1 while this node leads.", oneIf(n.driver.Leading()))
+	write("has_leader", "gauge", "1 while this node knows a leader.", oneIf(s.Leader != ""))
+	write("term", "gauge", "The term, which grows with each election.", s.Term)
+	write("voters", "gauge", "Members with a vote.", voters)
+	write("voters_alive", "gauge", "Voters that seem to be alive.", alive)
+	write("job_running", "gauge", "1 while the job runs on this node.", oneIf(s.JobRunning))
+	write("job_starts_total", "counter", "Calls of the job.", n.jobStarts.Load())
+	write("job_failures_total", "counter", "Errors of the job during its leadership.", n.jobFailures.Load())
+	write("refused_packets_total", "counter", "Packets with a wrong key or format.", n.driver.Stats().Malformed)
+}
+
+func oneIf(b bool) uint64 {
+	if b {
+		return 1
+	}
+	return 0
+}
