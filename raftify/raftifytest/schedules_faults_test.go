@@ -68,7 +68,8 @@ func TestSchedule14OneLinkCut_Negative(t *testing.T) {
 }
 
 func TestSchedule32AllKnownMembersReplaced_Negative(t *testing.T) {
-	mustBreak(t, schedule32, []string{"I14"}, core.FaultJudgeFirst)
+	// The answer to a Join is a second way to the configuration.
+	mustBreak(t, schedule32, []string{"I14"}, core.FaultJudgeFirst, core.FaultVoterNeverJoins)
 }
 
 func TestSchedule35RestoredFolder_Negative(t *testing.T) {
