@@ -107,6 +107,7 @@ sim-test: ## the simulations over their fixed seeds, and the store's crash tests
 	$(GO) test -timeout 20m -run '$(SIMTESTS)' $(SIM)
 	$(GO) test -timeout 20m -run '^TestSeeds$$' ./raftify/raftifytest
 	$(GO) test -timeout 20m ./node/simtest -seeds 1-40
+	$(GO) test -timeout 20m -run '^TestSimulation$$' ./node/simtest -operator -seeds 1-40
 	$(GO) test -timeout 20m ./node/simtest/judge ./node/simtest/simulated
 	$(GO) test -timeout 20m ./blockstore
 
@@ -136,6 +137,7 @@ sim-long: ## go on with the seeds of all simulators for LONG each; the records a
 	$(GO) test -timeout 0 -count=1 -run '^TestLong$$' -v ./raftify/raftifytest -long $(LONG)
 	$(GO) test -timeout 0 -count=1 -run '^TestLong$$' -v $(SIM) -long $(LONG)
 	$(NODESIM) -run '^TestLong$$' -for 35s -long $(LONG)
+	$(NODESIM) -run '^TestLong$$' -operator -long $(LONG)
 
 lint: ## golangci-lint at the version of scripts/lint/go.mod
 	$(LINT) run $(LINTARGS) ./...

@@ -232,6 +232,11 @@ func (r *replay) write(n *replayed, e *trace.Event) {
 	if e.Install != nil {
 		n.queued.Tip = e.Install.Ref()
 	}
+	if term := n.queued.SyncedTerm; e.Synced == nil && r.c.leaders[term] == e.Node && len(n.cfgs[0].Voters()) == 1 {
+		for _, b := range e.Append { // a single voter may have nobody to send proposals to
+			r.c.proposed[termHeight{term, b.Ref().Height}] = b.Ref().Hash
+		}
+	}
 	if k := len(e.Append); k > 0 {
 		n.queued.Tip = e.Append[k-1].Ref()
 	}

@@ -21,6 +21,9 @@
 // another one. So when a seed fails, the test runs it again with fewer faults, until none can be left out, and prints
 // these with the command that repeats the run.
 //
+// With -operator a seed is a short story of what people do by hand ([DrawOperatorPlan], testdata/operator.json). Only
+// these runs have recoveries: from any set of survivors, old copies, archives and replicas, and beside the old cluster.
+//
 // # Checks
 //
 // Package judge checks each run: the invariants that traces show, one chain on all nodes, reproducible state roots,

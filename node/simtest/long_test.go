@@ -15,23 +15,33 @@ import (
 
 var flagLong = flag.Duration("long", 0, "go on with the seeds of testdata/long.json for so long")
 
-func longRuns(t *testing.T) *long.Suite {
+func longRuns(t *testing.T, operator bool) *long.Suite {
 	t.Helper()
 	rare := []string{"leaders", "installs", "restores", "deposits", "withdrawals"}
 	for _, k := range slices.Concat(faultKinds, bridgeKinds) {
 		rare = append(rare, k.name)
 	}
+	file := "testdata/long.json"
+	about := "whole nodes: simtest.Run"
+	if operator {
+		file = "testdata/operator.json"
+		about = "whole nodes, and what people do by hand: simtest.DrawOperatorPlan"
+		rare = append([]string{"recoveries", "restores"}, operatorKinds...)
+		for _, k := range recoveryKinds {
+			rare = append(rare, k.name)
+		}
+	}
 	return &long.Suite{
-		File: "testdata/long.json", About: "whole nodes: simtest.Run", Target: 100_000, Workers: runtime.GOMAXPROCS(0),
+		File: file, About: about, Target: 100_000, Workers: runtime.GOMAXPROCS(0),
 		Rare: rare, Enough: 100,
 		Run: func(seed uint64) long.Outcome {
-			text, failed := run{seed: seed}.output(t.Context())
+			text, failed := run{seed: seed, operator: operator}.output(t.Context())
 			o := outcome(text)
 			if failed != "" {
 				_, o.Violation, _ = strings.Cut(text, "\n  FAIL ")
 				o.Violation, _, _ = strings.Cut(o.Violation, "\n")
 				o.Violation = cmp.Or(o.Violation, failed) // a run that has ended without a report
-				t.Logf("%s\nrepeat it: %v", text, run{seed: seed})
+				t.Logf("%s\nrepeat it: %v", text, run{seed: seed, operator: operator})
 			}
 			return o
 		},
@@ -39,9 +49,12 @@ func longRuns(t *testing.T) *long.Suite {
 }
 
 // TestLong runs only with -long (make sim-long).
-func TestLong(t *testing.T) { longRuns(t).Continue(t, *flagLong) }
+func TestLong(t *testing.T) { longRuns(t, *operator).Continue(t, *flagLong) }
 
-func TestLongRecord(t *testing.T) { longRuns(t).Check(t) }
+func TestLongRecord(t *testing.T) {
+	longRuns(t, false).Check(t)
+	longRuns(t, true).Check(t)
+}
 
 // outcome reads the numbers of a report: the height, the virtual time, and what has a name, such as the faults by kind.
 func outcome(text string) long.Outcome {
