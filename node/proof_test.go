@@ -99,3 +99,41 @@ func (c *testCluster) genesisHash() block.Hash {
 	}
 	return b.Hash()
 }
+
+// A client refuses the proofs, events and blocks of another chain, although chain id and processor key are the same.
+func TestAnswersOfAnotherChain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := running(t, 1, nil)
+		c.pay(0, 1)
+		key := pubKey(c.proc)
+		final, err := c.nodes[0].Final(t.Context(), 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		own := c.nodes[0].finals.Genesis().Hash()
+		for wanted, want := range map[client.Chain]error{
+			{ID: "test", Genesis: own}:           nil,
+			{ID: "test", Genesis: block.Hash{1}}: client.ErrOtherChain,
+			{ID: "other"}:                        client.ErrOtherChain,
+		} {
+			cl, err := client.New([]string{c.url(0)}, client.Options{HTTP: c.http, Chain: wanted})
+			if err != nil {
+				t.Fatal(err)
+			}
+			got := map[string]error{}
+			_, got["account"] = cl.ProvenAccount(t.Context(), pubKey(c.users[0]), key)
+			_, got["state"] = cl.State(t.Context(), []byte("nothing"), key)
+			_, got["block"] = cl.Block(t.Context(), 1)
+			_, got["blocks"] = cl.Blocks(t.Context(), 0, 2)
+			got["signed block"] = client.VerifyBlock(wire.NewBlock(final, pub(c.proc)), wanted.Genesis, key)
+			if want != nil {
+				got["events"] = cl.VerifyEvents(t.Context(), &client.BlockEvents{Height: 1}, key)
+			}
+			for name, err := range got {
+				if !errors.Is(err, want) {
+					t.Errorf("%s for %+v: %v, want %v", name, wanted, err, want)
+				}
+			}
+		}
+	})
+}

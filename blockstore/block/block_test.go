@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -158,7 +159,7 @@ func TestDecodeRefuses(t *testing.T) {
 		"trailing":         {append(append([]byte(nil), enc...), 0), block.ErrMalformed},
 		"cut":              {enc[:len(enc)-1], block.ErrMalformed},
 		"encoding version": {edit(func(b []byte) []byte { b[0] = 2; return b }), block.ErrMalformed},
-		"header version":   {edit(func(b []byte) []byte { b[1] = 2; return b }), block.ErrMalformed},
+		"header version":   {edit(func(b []byte) []byte { b[1] = 3; return b }), block.ErrMalformed},
 		"text length":      {huge, block.ErrTooLarge},
 		"count":            {count, block.ErrMalformed},
 		"not UTF-8":        {edit(func(b []byte) []byte { b[4] = 0xff; return b }), block.ErrMalformed},
@@ -292,5 +293,26 @@ func BenchmarkDecode(b *testing.B) {
 		if _, err := block.Decode(enc); err != nil {
 			b.Fatal(err)
 		}
+	}
+}
+
+// Layout 2 is layout 1 with the hash of block 0 after the version, and no header has both encodings.
+func TestHeaderWithGenesis(t *testing.T) {
+	h := sample().Header
+	plain := h.Encode()
+	h.Genesis = genesis().Hash()
+	want := slices.Concat([]byte{2}, h.Genesis[:], plain[1:])
+	if got := h.Encode(); !bytes.Equal(got, want) {
+		t.Errorf("encoded %x, want %x", got, want)
+	}
+	if got, err := block.DecodeHeader(want); err != nil || got != h {
+		t.Errorf("decoded %+v, %v", got, err)
+	}
+	if b := block.New(h, nil); b.Size() != len(b.Encode()) {
+		t.Errorf("size %d of %d bytes", b.Size(), len(b.Encode()))
+	}
+	clear(want[1 : 1+block.HashBytes])
+	if _, err := block.DecodeHeader(want); !errors.Is(err, block.ErrMalformed) {
+		t.Errorf("a zero genesis: %v", err)
 	}
 }

@@ -3,8 +3,8 @@
 //
 // # Promise
 //
-//   - The bytes described here never change. A new layout gets a new version byte and a new domain line, and the old
-//     layout stays readable. Golden tests fix the present one.
+//   - The bytes described here never change. A new layout gets a new version byte, and the old layout stays readable.
+//     Golden tests fix the present ones.
 //   - Every value has exactly one encoding: [Block.Encode] returns exactly the bytes that [Decode] accepted.
 //   - Decoders check each declared length before they allocate, and refuse trailing bytes.
 //
@@ -28,7 +28,8 @@
 //	hash      = SHA-256("baton/header/v1\n" || header)
 //	signature = Ed25519 by the processor key over "baton/block/v1\n" || hash (32)
 //
-//	header = u8   1                 layout version
+//	header = u8   2                 layout version; 1 for height 0
+//	         32   genesis           hash of block 0, never zero; only in layout 2
 //	         text chain_id
 //	         u64  height
 //	         32   parent_hash       zero for height 0

@@ -9,10 +9,13 @@ import (
 )
 
 const (
-	headerDomain  = "baton/header/v1\n"
-	headerVersion = 1
+	headerDomain = "baton/header/v1\n"
 
-	// headerFixedBytes is the size of an encoded header without the bytes of its three texts.
+	// The layouts of a header. Block 0 cannot have its own hash.
+	layoutPlain       = 1
+	layoutWithGenesis = 2
+
+	// headerFixedBytes is the size of an encoded header without Genesis and the bytes of its three texts.
 	headerFixedBytes = 1 + 3*2 + 8 + HashBytes + 8 + HashBytes + 8 + HashBytes + 4
 )
 
@@ -40,6 +43,9 @@ var (
 type Header struct {
 	// ChainID names the chain.
 	ChainID string
+	// Genesis is the hash of block 0, zero in block 0 itself. It makes a signature valid for one chain only, even if
+	// another one has the same id and the same processor key.
+	Genesis Hash
 	// Height is the block's position.
 	Height Height
 	// Parent is the hash of the previous block, zero for genesis.
@@ -82,12 +88,20 @@ func DecodeHeader(data []byte) (h Header, err error) {
 }
 
 func (h *Header) size() int {
-	return headerFixedBytes + len(h.ChainID) + len(h.ChainVersion) + len(h.Proposer)
+	size := headerFixedBytes + len(h.ChainID) + len(h.ChainVersion) + len(h.Proposer)
+	if !h.Genesis.IsZero() {
+		size += HashBytes
+	}
+	return size
 }
 
 // append appends the encoded header to buf. The texts must not exceed their limit.
 func (h *Header) append(buf []byte) []byte {
-	buf = append(buf, headerVersion)
+	if h.Genesis.IsZero() {
+		buf = append(buf, layoutPlain)
+	} else {
+		buf = append(append(buf, layoutWithGenesis), h.Genesis[:]...)
+	}
 	buf = appendText(buf, h.ChainID)
 	buf = binary.BigEndian.AppendUint64(buf, uint64(h.Height))
 	buf = append(buf, h.Parent[:]...)
@@ -124,7 +138,12 @@ func (h *Header) check() error {
 }
 
 func (h *Header) decode(r *reader) error {
-	if v := r.u8(); r.err == nil && v != headerVersion {
+	switch v := r.u8(); {
+	case v == layoutWithGenesis:
+		if h.Genesis = r.hash(); r.err == nil && h.Genesis.IsZero() {
+			return fmt.Errorf("header version %d without a genesis: %w", v, ErrMalformed)
+		}
+	case r.err == nil && v != layoutPlain:
 		return fmt.Errorf("header version %d: %w", v, ErrMalformed)
 	}
 	h.ChainID = r.text()

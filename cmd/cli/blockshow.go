@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"strconv"
@@ -19,18 +18,19 @@ func newBlockShowCmd(p *program) *cobra.Command {
 	var (
 		api     apiFlags
 		genesis string
+		hash    string
 		asJSON  bool
 	)
 	cmd := &cobra.Command{
 		Use: "show HEIGHT|latest --config FILE | --api URL", Short: "Show a final block", Args: cobra.ExactArgs(1),
 		Long: "show prints a block and verifies its hash. With --config or --genesis it also verifies the\n" +
-			"signature under the processor key of that genesis file.",
+			"signature under the processor key of that genesis file, and that the block is of its chain.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			height, err := parseHeight(args[0])
 			if err != nil {
 				return err
 			}
-			pub, err := p.trustedKey(genesis, api.config)
+			trust, err := p.openTrust(genesis, api.config, hash)
 			if err != nil {
 				return err
 			}
@@ -48,17 +48,19 @@ func newBlockShowCmd(p *program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := checkBlock(b, pub); err != nil {
+			if err := trust.checkBlock(b); err != nil {
 				return err
 			}
 			if asJSON {
 				return printJSON(cmd, b)
 			}
-			return printBlock(cmd, b, pub != nil && b.Height > 0)
+			return errors.Join(printBlock(cmd, b, trust.processor != nil && b.Height > 0),
+				trust.printUnbound(cmd, b.ChainGenesis()))
 		},
 	}
 	api.add(cmd, p, true, 10*time.Second)
 	cmd.Flags().StringVar(&genesis, "genesis", "", "genesis.json with the processor key for the signature")
+	addGenesisHash(cmd, &hash)
 	addJSON(cmd, &asJSON)
 	return cmd
 }
@@ -90,13 +92,17 @@ func fetchBlock(ctx context.Context, c *client.Client, height *block.Height) (*c
 	return b, err
 }
 
-// checkBlock verifies b's hash, and its signature under pub unless pub is nil. Genesis has no signature.
-func checkBlock(b *client.Block, pub ed25519.PublicKey) error {
-	if pub == nil || b.Height == 0 {
-		_, err := b.Recompute()
+// checkBlock verifies b's hash, and its signature and chain as far as they are known. Genesis has no signature.
+func (t trust) checkBlock(b *client.Block) (err error) {
+	if t.processor == nil || b.Height == 0 {
+		_, err = b.Recompute()
+	} else {
+		err = b.Verify(b.Genesis, t.processor)
+	}
+	if err != nil {
 		return err
 	}
-	return client.VerifyBlock(b, pub)
+	return t.checkChain(b.ChainID, b.ChainGenesis())
 }
 
 func printBlock(cmd *cobra.Command, b *client.Block, verified bool) error {

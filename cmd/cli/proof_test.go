@@ -33,6 +33,7 @@ func provenFiles(t *testing.T) (dir, genesis, account, absent, zero string) {
 	}
 	h := first.Header
 	h.Height = 1
+	h.Genesis = first.Hash()
 	b := block.New(h, nil)
 	signed := block.Final{Block: b, Signature: block.Sign(files.ProcessorKey, b.Hash())}
 	prove := func(f block.Final, key []byte) *wire.StateProof {
@@ -83,6 +84,7 @@ func TestProofVerify(t *testing.T) {
 		t.Fatal(err)
 	}
 	key := files.Genesis.Processor.PublicKey.String()
+	mustHave(t, good(t, "proof", "verify", account, "--processor-key", key), "use --genesis-hash")
 	var out proven
 	readJSON(t, good(t, "proof", "verify", account, "--processor-key", key, "--json"), &out)
 	if !out.OK || out.Height != 1 || !out.Present || out.Account == nil || out.Account.Balances["native"] != "77" {
@@ -124,6 +126,14 @@ func TestProofVerify(t *testing.T) {
 		"header": {
 			[]string{edit(account, `"term":0`, `"term":1`), "--genesis", genesis},
 			"do not match its hash",
+		},
+		"another genesis file with this key and id": {
+			[]string{account, "--genesis", edit(genesis, `"77"`, `"78"`)},
+			"another chain",
+		},
+		"another genesis hash": {
+			[]string{account, "--processor-key", key, "--genesis-hash", block.Hash{1}.String()},
+			"another chain",
 		},
 		"genesis by a key":  {[]string{zero, "--processor-key", key}, "not signed"},
 		"another key":       {[]string{account, "--processor-key", strings.Repeat("01", 32)}, "not the processor's"},

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"io"
@@ -12,7 +11,6 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 )
 
@@ -23,6 +21,7 @@ const maxProofBytes = 16 << 20
 type proven struct {
 	OK        bool         `json:"ok"`
 	ChainID   string       `json:"chain_id"`
+	Genesis   block.Hash   `json:"genesis"`
 	Height    block.Height `json:"height"`
 	BlockHash block.Hash   `json:"block_hash"`
 	Key       wire.Hex     `json:"key"`
@@ -34,35 +33,44 @@ type proven struct {
 
 func newProofVerifyCmd(p *program) *cobra.Command {
 	var (
-		genesis, configFile, processor string
-		asJSON                         bool
+		genesis, hash, configFile, processor string
+		asJSON                               bool
 	)
 	cmd := &cobra.Command{
 		Use:   "verify FILE|- --genesis FILE | --config FILE | --processor-key HEX",
 		Short: "Verify a proof of the state offline",
 		Long: "verify reads an answer of GET /v1/state/{key}?proof=1 or GET /v1/accounts/{pubkey}?proof=1 from\n" +
 			"a file or, with -, from stdin. It verifies that the key had that value, or none, after a block\n" +
-			"that the processor signed. It needs no connection and trusts only the processor's public key,\n" +
-			"which is given directly or by a genesis file.",
+			"that the processor signed. It needs no connection and trusts only the processor's public key\n" +
+			"and the hash of block 0, which are given directly or by a genesis file.",
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			data, err := readProofFile(cmd, args[0])
 			if err != nil {
 				return err
 			}
-			trust, err := p.openTrust(genesis, configFile, processor)
+			trust, err := p.openTrust(genesis, configFile, hash)
 			if err != nil {
 				return err
+			}
+			if processor != "" {
+				if trust.processor, err = config.ParsePublicKey(processor); err != nil {
+					return fmt.Errorf("--processor-key: %w", err)
+				}
 			}
 			p, err := trust.verify(data)
 			if err != nil {
 				return fmt.Errorf("%s is no valid proof: %w", args[0], err)
 			}
-			return printProven(cmd, p, asJSON)
+			if asJSON {
+				return printJSON(cmd, p)
+			}
+			return errors.Join(printProven(cmd, p), trust.printUnbound(cmd, p.Genesis))
 		},
 	}
 	cmd.Flags().StringVar(&genesis, "genesis", "", "genesis.json of the chain (default: the config's)")
 	cmd.Flags().StringVar(&processor, "processor-key", "", "public key of the processor, 64 hex digits")
+	addGenesisHash(cmd, &hash)
 	addConfig(cmd, &configFile)
 	cmd.MarkFlagsOneRequired("genesis", "config", "processor-key")
 	cmd.MarkFlagsMutuallyExclusive("genesis", "config", "processor-key")
@@ -90,31 +98,6 @@ func readProofFile(cmd *cobra.Command, path string) ([]byte, error) {
 	return data, nil
 }
 
-// trust has the trusted values for a proof.
-type trust struct {
-	processor ed25519.PublicKey
-	genesis   block.Hash // zero if unknown
-}
-
-func (p *program) openTrust(genesis, configFile, processor string) (trust, error) {
-	if processor != "" {
-		key, err := config.ParsePublicKey(processor)
-		if err != nil {
-			return trust{}, fmt.Errorf("--processor-key: %w", err)
-		}
-		return trust{processor: key}, nil
-	}
-	g, err := p.openGenesis(genesis, configFile)
-	if err != nil {
-		return trust{}, err
-	}
-	hash, err := p.genesisHash(g)
-	if err != nil && !errors.Is(err, chain.ErrNoCode) { // only proofs of block 0 need it
-		return trust{}, err
-	}
-	return trust{processor: g.Processor.PublicKey[:], genesis: hash}, nil
-}
-
 // verify verifies a proof, and compares the answer that contains it.
 func (t trust) verify(data []byte) (*proven, error) {
 	p, account, entry, err := wire.ReadProof(data)
@@ -129,12 +112,10 @@ func (t trust) verify(data []byte) (*proven, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = p.Verify(t.processor)
-	if errors.Is(err, wire.ErrUnsigned) && p.Header.Height == 0 && !t.genesis.IsZero() {
-		// Genesis is not signed, but its hash is known.
-		if err = nil; p.BlockHash != t.genesis {
-			err = fmt.Errorf("block 0 is %s, but the genesis file's is %s", p.BlockHash, t.genesis)
-		}
+	err = p.Verify(p.ChainGenesis(), t.processor)
+	// Block 0 is not signed, but its hash may be known.
+	if err == nil || errors.Is(err, wire.ErrUnsigned) && p.Header.Height == 0 && !t.genesis.IsZero() {
+		err = t.checkChain(p.Header.ChainID, p.ChainGenesis())
 	}
 	if err != nil {
 		return nil, err
@@ -144,15 +125,11 @@ func (t trust) verify(data []byte) (*proven, error) {
 	}
 	return &proven{
 		OK: true, ChainID: p.Header.ChainID, Height: p.Header.Height, BlockHash: p.BlockHash, Key: p.Key,
-		Present: p.Present,
-		Value:   p.Value, Account: account,
+		Genesis: p.ChainGenesis(), Present: p.Present, Value: p.Value, Account: account,
 	}, nil
 }
 
-func printProven(cmd *cobra.Command, p *proven, asJSON bool) error {
-	if asJSON {
-		return printJSON(cmd, p)
-	}
+func printProven(cmd *cobra.Command, p *proven) error {
 	err := printf(cmd, "proven: after block %d (%s) of chain %s\n", p.Height, p.BlockHash, p.ChainID)
 	switch {
 	case p.Account != nil && p.Present:

@@ -196,8 +196,7 @@ func signedChain(t *testing.T, dir string) (genesis *block.Block, first block.Fi
 	}
 	b := block.New(block.Header{
 		ChainID: n.Genesis.ChainID, Height: 1, Parent: genesis.Hash(), TimeMs: genesis.Header.TimeMs + 1,
-		ChainVersion: "1",
-		Proposer:     "node1", Term: 1,
+		ChainVersion: "1", Genesis: genesis.Hash(), Proposer: "node1", Term: 1,
 	}, []*block.Tx{block.SignTx(n.NodeKey, []byte(`{"chain_id":"x"}`))})
 	return genesis, block.Final{Block: b, Signature: block.Sign(n.ProcessorKey, b.Hash())},
 		config.PublicKey(n.ProcessorKey)
@@ -230,6 +229,8 @@ func TestBlockShow(t *testing.T) {
 	other, _ := cluster(t)
 	mustHave(t, refused(t, "block", "show", "1", "--api", url, "--genesis", filepath.Join(other, "genesis.json")),
 		"signature")
+	mustHave(t, refused(t, "block", "show", "1", "--api", url, "--genesis-hash", block.Hash{1}.String()),
+		"another chain")
 	t.Setenv("BATON_API_LISTEN", strings.TrimPrefix(url, "http://"))
 	mustHave(t, good(t, "block", "show", "1", "--config", conf), "(verified)")
 	shown.Proposer = "node2"

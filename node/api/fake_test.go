@@ -88,6 +88,7 @@ func (b *backend) grow() block.Final {
 	var txs []*block.Tx
 	var f block.Final
 	if h.Height > 0 {
+		h.Genesis = b.chain[0].Block.Hash()
 		h.Parent = b.chain[h.Height-1].Block.Hash()
 		h.Proposer, h.Term = "node1", 3
 		txs = []*block.Tx{block.SignTx(userKey, fmt.Appendf(nil, `{"n":%d,"html":"<&>"}`, h.Height))}

@@ -43,7 +43,7 @@ func TestBlock(t *testing.T) {
 		if got.Height != height || got.Hash != want.Block.Hash() || got.ParentHash != want.Block.Header.Parent {
 			t.Errorf("%s: %s", path, a.body)
 		}
-		err := got.Verify(pub)
+		err := got.Verify(b.chain[0].Block.Hash(), pub)
 		if height == 0 {
 			if !errors.Is(err, wire.ErrUnsigned) ||
 				!strings.Contains(a.body, `"transactions":[],"signature":"","signer":""`) {
@@ -57,8 +57,8 @@ func TestBlock(t *testing.T) {
 	f := b.chain[1]
 	tx := f.Block.Txs[0]
 	signer := processorPub()
-	want := fmt.Sprintf(`{"height":1,"hash":"%s","parent_hash":"%s","time":1001,"chain_id":"test","chain_version":"1",`+
-		`"state_root":"%s","proposer":"node1","term":3,"transactions":[{"hash":"%s",`+
+	want := fmt.Sprintf(`{"height":1,"hash":"%s","parent_hash":"%s","time":1001,"chain_id":"test","genesis":"%[2]s",`+
+		`"chain_version":"1","state_root":"%s","proposer":"node1","term":3,"transactions":[{"hash":"%s",`+
 		`"payload":"{\"n\":1,\"html\":\"<&>\"}","signature":"%s"}],"signature":"%s","signer":"%x"}`+"\n",
 		f.Block.Hash(), b.chain[0].Block.Hash(), block.Hash{}, tx.Hash(), tx.Signature, f.Signature, signer[:])
 	if a := do(t, "GET", base+"/v1/blocks/1", ""); a.body != want {

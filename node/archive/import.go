@@ -254,7 +254,7 @@ func (im *Importer) read(ctx context.Context, a *Reader) error {
 // checkSignature returns an error if the processor did not sign the block.
 func (im *Importer) checkSignature(e Entry) error {
 	b := e.Block
-	if b.Header.ChainID != im.genesis.Header.ChainID || !block.VerifySignature(im.key, b.Hash(), e.Signature) {
+	if b.Header.Genesis != im.genesis.Hash() || !block.VerifySignature(im.key, b.Hash(), e.Signature) {
 		return fmt.Errorf("%w: block %d is not signed by the processor of this chain", ErrRefused, b.Header.Height)
 	}
 	return nil

@@ -36,6 +36,13 @@ func (e *Executor) apply(
 	if err != nil {
 		return nil, fmt.Errorf("apply block %d: %w", h.Height, err)
 	}
+	genesis, err := e.genesisHash()
+	if err != nil {
+		return nil, fmt.Errorf("apply block %d: %w", h.Height, err)
+	}
+	if h.Genesis != genesis {
+		return nil, fmt.Errorf("block %d: %w: genesis %s, expected %s", h.Height, ErrInvalidBlock, h.Genesis, genesis)
+	}
 	txs, at, fault := parseAll(b.Txs, parse)
 	if fault != nil {
 		return nil, fmt.Errorf("block %d: %w: transaction %d: %w", h.Height, ErrInvalidBlock, at, fault)
@@ -67,7 +74,7 @@ func (e *Executor) apply(
 	return next, nil
 }
 
-// checkHeader checks all fields of a header except for the state root.
+// checkHeader checks all fields of a header except for the genesis and the state root.
 func checkHeader(parent *State, b *block.Block) error {
 	h := &b.Header
 	switch {

@@ -71,6 +71,9 @@ func (e *Executor) Build(
 	if err != nil {
 		return nil, nil, nil, fmt.Errorf("build block %d: %w", header.Height, err)
 	}
+	if header.Genesis, err = e.genesisHash(); err != nil {
+		return nil, nil, nil, fmt.Errorf("build block %d: %w", header.Height, err)
+	}
 	a := &blockBuilder{execution: r, refuse: spec.Refuse, executing: spec.Executing, left: limitsFor(spec, header)}
 	results := make([]TxResult, len(candidates))
 	err = r.forEach(len(candidates), func(i int) (err error) {

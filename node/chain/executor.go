@@ -127,8 +127,8 @@ func (e *Executor) GenesisSource() [32]byte {
 	return [32]byte(h.Sum(nil))
 }
 
-// SetGenesisHash sets the hash of block 0, which payloads may contain. Without it the first such payload builds block
-// 0, which takes long for a genesis with many accounts.
+// SetGenesisHash sets the hash of block 0, which headers and payloads contain. Without it the first of them builds
+// block 0, which takes long for a genesis with many accounts.
 func (e *Executor) SetGenesisHash(h block.Hash) { e.genesisBlockHash.Store(&h) }
 
 func (e *Executor) genesisHash() (block.Hash, error) {

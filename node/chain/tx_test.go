@@ -276,7 +276,7 @@ func TestGenesisHashBindsATransaction(t *testing.T) {
 	// A block with the transaction is refused too.
 	b := block.New(block.Header{
 		ChainID: "test", Height: 1, Parent: s.BlockHash(), TimeMs: s.TimeMs(),
-		ChainVersion: LedgerVersion,
+		ChainVersion: LedgerVersion, Genesis: s.BlockHash(),
 	}, []*block.Tx{tx})
 	if _, err := other.Apply(s, b); !errors.Is(err, ErrInvalidBlock) || !strings.Contains(err.Error(), "wrong_chain") {
 		t.Errorf("in a block: %v", err)

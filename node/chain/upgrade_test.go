@@ -209,6 +209,10 @@ func TestOrderOfASwitch(t *testing.T) {
 	_, s = step(t, e, s, listener[1], UpgradeMessage{Type: ConfirmUpgrade, Version: "b", ProposedAt: 1})
 	initiate := upgradeTx(t, e, s, processor, UpgradeMessage{Type: InitiateUpgrade, Version: "b"})
 	add := mustParse(t, e, ws[0].messages(0, 0, `{"type":"add"}`))[0]
+	genesis, err := e.genesisHash()
+	if err != nil {
+		t.Fatal(err)
+	}
 	forge := func(s *State, txs ...*Tx) *block.Block {
 		raw := make([]*block.Tx, len(txs))
 		for i := range txs {
@@ -216,7 +220,7 @@ func TestOrderOfASwitch(t *testing.T) {
 		}
 		return block.New(block.Header{
 			ChainID: s.ChainID(), Height: s.Height() + 1, Parent: s.BlockHash(), TimeMs: s.TimeMs(),
-			ChainVersion: s.ChainVersion(),
+			ChainVersion: s.ChainVersion(), Genesis: genesis,
 		}, raw)
 	}
 	for _, c := range []struct {

@@ -2,14 +2,14 @@ package client
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api/wire"
 )
 
-// ErrOtherChain is returned when a node serves a chain other than [Options.Chain].
-var ErrOtherChain = errors.New("the node serves another chain")
+// ErrOtherChain is returned when a block or a proof belongs to another chain than that of [Client.Chain].
+var ErrOtherChain = wire.ErrOtherChain
 
 // Chain identifies the chain for which a transaction is signed.
 type Chain struct {
@@ -24,7 +24,8 @@ type Chain struct {
 // that answers, and keeps them.
 //
 // The client trusts that node. A malicious node could name another chain, on which the next transactions would then be
-// valid. Users with accounts on several chains of the same ID should therefore set Options.Chain from the genesis file.
+// valid, and whose proofs the client would accept if the same key signs them. So set Options.Chain from the genesis
+// file.
 func (c *Client) Chain(ctx context.Context) (Chain, error) {
 	if known := c.chain.Load(); known != nil {
 		return *known, nil
@@ -42,9 +43,26 @@ func (c *Client) Chain(ctx context.Context) (Chain, error) {
 		return Chain{}, fmt.Errorf("read the genesis block: %w", err)
 	}
 	got := Chain{ID: zero.ChainID, Genesis: hash}
-	if zero.Height != 0 || want.ID != "" && want.ID != got.ID || !want.Genesis.IsZero() && want.Genesis != got.Genesis {
-		return Chain{}, fmt.Errorf("%w: %q with genesis block %s", ErrOtherChain, got.ID, got.Genesis)
+	if zero.Height != 0 {
+		return Chain{}, fmt.Errorf("%w: its first block has height %d", ErrOtherChain, zero.Height)
 	}
 	c.chain.CompareAndSwap(nil, &got)
 	return *c.chain.Load(), nil
+}
+
+// checkChain returns ErrOtherChain if a block names another chain than the client's, as far as that is known.
+func (c *Client) checkChain(blocks ...*Block) error {
+	want := c.opts.Chain
+	if known := c.chain.Load(); known != nil {
+		want = *known
+	}
+	for _, b := range blocks {
+		if b == nil {
+			return wire.ErrBadBlock
+		}
+		if want.ID != "" && want.ID != b.ChainID || !want.Genesis.IsZero() && want.Genesis != b.ChainGenesis() {
+			return fmt.Errorf("%w: %q with genesis block %s", ErrOtherChain, b.ChainID, b.ChainGenesis())
+		}
+	}
+	return nil
 }

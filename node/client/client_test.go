@@ -313,7 +313,7 @@ func TestSubmitAsync(t *testing.T) {
 }
 
 func TestReads(t *testing.T) {
-	built := block.New(block.Header{ChainID: "test", Height: 4, Proposer: "n"},
+	built := block.New(block.Header{ChainID: "test", Genesis: block.Hash{7}, Height: 4, Proposer: "n"},
 		[]*block.Tx{block.SignTx(key(2), []byte("x"))})
 	shown := wire.NewBlock(block.Final{Block: built, Signature: block.Sign(key(1), built.Hash())}, [32]byte(pub(1)))
 	receipt := wire.Receipt{Hash: block.Hash{1}, Height: 4}
@@ -354,10 +354,10 @@ func TestReads(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := client.VerifyBlock(got, pub(1)); err != nil {
+	if err := client.VerifyBlock(got, block.Hash{7}, pub(1)); err != nil {
 		t.Errorf("block: %v", err)
 	}
-	if err := client.VerifyBlock(got, pub(2)); !errors.Is(err, wire.ErrBlockSignature) {
+	if err := client.VerifyBlock(got, block.Hash{7}, pub(2)); !errors.Is(err, wire.ErrBlockSignature) {
 		t.Errorf("block under another key: %v", err)
 	}
 	if got, err := c.LatestBlock(ctx); err != nil || got.Hash != built.Hash() {

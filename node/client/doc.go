@@ -25,8 +25,9 @@
 // from a node unless [Options.Chain] has it.
 //
 // The client trusts the nodes' answers, with these exceptions: it compares receipts with the sent transaction, and
-// [VerifyBlock], [Client.ProvenAccount] and [Client.State] verify signatures under a key that the caller has from a
-// trusted source.
+// [VerifyBlock], [Client.VerifyEvents], [Client.ProvenAccount] and [Client.State] verify signatures under a key that
+// the caller has from a trusted source. A signature covers the hash of the genesis block, so they also refuse the
+// answers of another chain with the same key.
 //
 // # Concurrency
 //

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 )
@@ -20,7 +21,8 @@ type (
 )
 
 // State returns one entry of the state and verifies its proof under the processor's public key pub, which must come
-// from a trusted source, such as the genesis file. node/chain lists the keys.
+// from a trusted source, such as the genesis file. The proof must be of the chain of [Client.Chain]. node/chain lists
+// the keys.
 //
 // The proof shows that the state after block Height had this entry. Only the node's word shows that the block is
 // recent. Before the first signed block the error is [wire.ErrUnsigned].
@@ -35,7 +37,16 @@ func (c *Client) State(ctx context.Context, key []byte, pub ed25519.PublicKey) (
 	if err := e.Check(); err != nil {
 		return StateEntry{}, err
 	}
-	return e, e.Proof.Verify(pub)
+	return e, c.verify(ctx, e.Proof, pub)
+}
+
+// verify verifies a proof for the client's chain.
+func (c *Client) verify(ctx context.Context, p *StateProof, pub ed25519.PublicKey) error {
+	own, err := c.Chain(ctx)
+	if err != nil {
+		return fmt.Errorf("read chain: %w", err)
+	}
+	return p.Verify(own.Genesis, pub)
 }
 
 // ProvenAccount returns an account like [Client.Account] and verifies it like [Client.State].
@@ -48,16 +59,19 @@ func (c *Client) ProvenAccount(ctx context.Context, account, pub ed25519.PublicK
 		return Account{}, fmt.Errorf("account %x: the answer is for %s: %w", []byte(account), a.PublicKey,
 			wire.ErrBadProof)
 	}
-	return a, VerifyAccount(&a, pub)
+	if err := CheckAccount(&a); err != nil {
+		return Account{}, err
+	}
+	return a, c.verify(ctx, a.Proof, pub)
 }
 
-// VerifyAccount verifies an account with its proof under the processor's public key pub. The errors are those of
+// VerifyAccount verifies an account with its proof. genesis, pub and the errors are those of
 // [wire.StateProof.Verify]. A missing proof is [wire.ErrBadProof].
-func VerifyAccount(a *Account, pub ed25519.PublicKey) error {
+func VerifyAccount(a *Account, genesis block.Hash, pub ed25519.PublicKey) error {
 	if err := CheckAccount(a); err != nil {
 		return err
 	}
-	return a.Proof.Verify(pub)
+	return a.Proof.Verify(genesis, pub)
 }
 
 // CheckAccount returns [wire.ErrBadProof] if an account differs from its proof. It does not verify the proof.

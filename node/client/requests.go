@@ -121,12 +121,23 @@ func (c *Client) ReadIndex(ctx context.Context) (block.Height, error) {
 // Block returns the final block of height h. If the answering node has none, the error is an [*APIError] with the code
 // not_found.
 func (c *Client) Block(ctx context.Context, h block.Height) (*Block, error) {
-	return get[*Block](ctx, c, "/v1/blocks/"+formatHeight(h), blockAnswerBytes)
+	return c.block(ctx, formatHeight(h))
 }
 
 // LatestBlock returns the newest final block of the answering node.
 func (c *Client) LatestBlock(ctx context.Context) (*Block, error) {
-	return get[*Block](ctx, c, "/v1/blocks/latest", blockAnswerBytes)
+	return c.block(ctx, "latest")
+}
+
+func (c *Client) block(ctx context.Context, name string) (*Block, error) {
+	b, err := get[*Block](ctx, c, "/v1/blocks/"+name, blockAnswerBytes)
+	if err == nil {
+		err = c.checkChain(b)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return b, nil
 }
 
 // Blocks returns up to limit final blocks from height from on, in ascending order. It returns at most 1000 blocks, and
@@ -134,7 +145,13 @@ func (c *Client) LatestBlock(ctx context.Context) (*Block, error) {
 func (c *Client) Blocks(ctx context.Context, from block.Height, limit int) ([]*Block, error) {
 	path := "/v1/blocks?from=" + formatHeight(from) + "&limit=" + strconv.Itoa(limit)
 	blocks, err := get[wire.Blocks](ctx, c, path, blockAnswerBytes)
-	return blocks.Blocks, err
+	if err == nil {
+		err = c.checkChain(blocks.Blocks...)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return blocks.Blocks, nil
 }
 
 // Status returns the status of any node.
@@ -157,10 +174,12 @@ func (c *Client) StatusOf(ctx context.Context, url string) (Status, error) {
 	return status, nil
 }
 
-// VerifyBlock verifies b's hash and its signature under the processor's public key pub, which must come from a trusted
-// source, such as the genesis file. The error matches [wire.ErrBlockHash], [wire.ErrBlockSignature], [wire.ErrUnsigned]
-// (height 0) or [wire.ErrBadBlock].
-func VerifyBlock(b *Block, pub ed25519.PublicKey) error { return b.Verify(pub) }
+// VerifyBlock verifies b's hash, its chain and its signature. genesis is the hash of block 0, and pub the processor's
+// public key. Both must come from a trusted source, such as the genesis file. The errors are those of
+// [wire.Block.Verify].
+func VerifyBlock(b *Block, genesis block.Hash, pub ed25519.PublicKey) error {
+	return b.Verify(genesis, pub)
+}
 
 // get sends a GET request to any node.
 func get[T any](ctx context.Context, c *Client, path string, maxBytes int64) (T, error) {

@@ -12,7 +12,7 @@ import (
 // VerifyEvents verifies all events of one block, as [Client.AppEvents] returns them without a filter, under the
 // processor's public key pub. The key must come from a trusted source, such as the genesis file. VerifyEvents reads one
 // proof from the state, and the events of later blocks. The error matches [wire.ErrBadProof] if a node has changed,
-// added or removed an event.
+// added or removed an event, and [ErrOtherChain] if the proof is not of the chain of [Client.Chain].
 func (c *Client) VerifyEvents(ctx context.Context, e *BlockEvents, pub ed25519.PublicKey) error {
 	entry, err := c.State(ctx, chain.EventsKey(), pub)
 	if err != nil {

@@ -229,7 +229,8 @@ func (c *Client) fetchVerified(
 func (c *Client) verify(f block.Final, below block.Hash) error {
 	h := &f.Block.Header
 	switch {
-	case h.ChainID != c.cfg.ChainID || !block.VerifySignature(c.cfg.Key, f.Block.Hash(), f.Signature):
+	case h.ChainID != c.cfg.ChainID, !c.cfg.Genesis.IsZero() && h.Genesis != c.cfg.Genesis,
+		!block.VerifySignature(c.cfg.Key, f.Block.Hash(), f.Signature):
 		return protocolViolation("block %d is not signed by the processor of this chain", h.Height)
 	case !below.IsZero() && h.Parent != below, h.Height == 1 && !c.cfg.Genesis.IsZero() && h.Parent != c.cfg.Genesis:
 		return protocolViolation("block %d does not link to the block below it", h.Height)

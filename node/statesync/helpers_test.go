@@ -64,6 +64,7 @@ func (w *world) tip() *block.Block { return w.blocks[len(w.blocks)-1] }
 func (w *world) add(changes []merkle.Change, save ...int) *block.Block {
 	w.tb.Helper()
 	head := w.tip().Header
+	head.Genesis = w.blocks[0].Hash()
 	head.Parent, head.Height, head.TimeMs, head.Proposer = w.tip().Hash(), head.Height+1, head.TimeMs+1, "node1"
 	for _, n := range w.nodes {
 		m, err := n.m.Update(changes)

@@ -335,7 +335,8 @@ func (s *source) fetchStates(ctx context.Context, c *ClientConfig, at block.Heig
 	}
 	for i := range all {
 		h := &all[i]
-		if h.ChainID != c.ChainID || h.Height == 0 || !block.VerifySignature(c.Key, h.hash, h.sig) {
+		if h.ChainID != c.ChainID || h.Genesis != c.Genesis || h.Height == 0 ||
+			!block.VerifySignature(c.Key, h.hash, h.sig) {
 			return stateList{}, protocolViolation("block %d (%v) is not signed by the processor of this chain",
 				h.Height, h.hash)
 		}

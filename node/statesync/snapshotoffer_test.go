@@ -260,3 +260,23 @@ func TestNoState(t *testing.T) {
 		t.Error("an empty offer was transferred")
 	}
 }
+
+// A peer names the right chain, and offers states and blocks of one with the same id and key but another block 0.
+func TestOfferOfAnotherGenesis(t *testing.T) {
+	w := newWorld(t, 1)
+	w.add(accounts(10, 1, 0))
+	zero := w.blocks[0]
+	w.blocks[0] = block.New(block.Header{ChainID: testChain, TimeMs: 1}, nil)
+	w.add(accounts(10, 1, 1), 0)
+	w.blocks[0] = zero
+	cfg := w.config(w.peer("a", w.server(0)))
+	if _, err := NewClient(cfg).Block(t.Context(), 1); err != nil {
+		t.Errorf("a block of the right chain: %v", err)
+	}
+	if _, err := NewClient(cfg).Block(t.Context(), 2); !errors.Is(err, ErrNoPeer) {
+		t.Errorf("block: %v", err)
+	}
+	if _, err := NewClient(cfg).Tip(t.Context()); !errors.Is(err, ErrNoPeer) {
+		t.Errorf("list of states: %v", err)
+	}
+}

@@ -246,6 +246,9 @@ func makeStates(ctx context.Context, dir string, n int) (stateBytes uint64, err 
 		}
 		m = m.Freeze()
 		head := tip.Header
+		if head.Height == 0 {
+			head.Genesis = tip.Hash()
+		}
 		head.Height, head.Parent, head.StateRoot = head.Height+1, tip.Hash(), m.Root()
 		tip = block.New(head, nil)
 		if err := enqueue(s, blockstore.Batch{

@@ -147,7 +147,7 @@ func (b *expectation) inspectBlock(c *Chain, f *findings, bl *client.Block) {
 			f.add("%s: block 0 is not that of the genesis file", c.ID)
 		}
 	} else {
-		if err := client.VerifyBlock(bl, b.pub); err != nil {
+		if err := client.VerifyBlock(bl, b.block0, b.pub); err != nil {
 			f.add("%s: %v", c.ID, err)
 		} else {
 			c.Signatures++

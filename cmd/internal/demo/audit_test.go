@@ -51,6 +51,7 @@ func (f *fakeChain) add(txs ...*block.Tx) {
 		Term: 1,
 	}
 	if len(f.blocks) > 0 {
+		h.Genesis = f.blocks[0].Hash()
 		h.Parent = f.blocks[len(f.blocks)-1].Hash()
 	}
 	f.blocks = append(f.blocks, block.New(h, txs))

@@ -14,6 +14,8 @@ var (
 	ErrBlockHash = errors.New("the block's contents do not match its hash")
 	// ErrBlockSignature is returned when a block is not signed by the processor.
 	ErrBlockSignature = errors.New("the block's signature is not the processor's")
+	// ErrOtherChain is returned when a block or a proof belongs to a chain with another block 0.
+	ErrOtherChain = errors.New("the answer belongs to another chain")
 	// ErrUnsigned is returned when a block has no signature. Only genesis (height 0) is unsigned: compare its hash with
 	// the hash that your own genesis file gives.
 	ErrUnsigned = errors.New("the block is not signed")
@@ -28,6 +30,7 @@ type Block struct {
 	ParentHash   block.Hash   `json:"parent_hash"`
 	Time         int64        `json:"time"` // Unix milliseconds
 	ChainID      string       `json:"chain_id"`
+	Genesis      block.Hash   `json:"genesis"` // hash of block 0; zero in block 0
 	ChainVersion string       `json:"chain_version"`
 	StateRoot    block.Hash   `json:"state_root"`
 	Proposer     string       `json:"proposer"`
@@ -56,7 +59,7 @@ func NewBlock(f block.Final, signer [ed25519.PublicKeySize]byte) *Block {
 	h := &f.Block.Header
 	b := &Block{
 		Height: h.Height, Hash: f.Block.Hash(), ParentHash: h.Parent, Time: h.TimeMs, ChainID: h.ChainID,
-		ChainVersion: h.ChainVersion, StateRoot: h.StateRoot, Proposer: h.Proposer, Term: h.Term,
+		ChainVersion: h.ChainVersion, StateRoot: h.StateRoot, Proposer: h.Proposer, Term: h.Term, Genesis: h.Genesis,
 		Transactions: make([]Tx, len(f.Block.Txs)),
 	}
 	for i, tx := range f.Block.Txs {
@@ -84,7 +87,7 @@ func (b *Block) Recompute() (block.Hash, error) {
 	header := Header{
 		Height: b.Height, ParentHash: b.ParentHash, Time: b.Time, ChainID: b.ChainID, ChainVersion: b.ChainVersion,
 		StateRoot: b.StateRoot, Proposer: b.Proposer, Term: b.Term, TxRoot: block.TxRoot(txs),
-		TxCount: uint32(len(txs)),
+		TxCount: uint32(len(txs)), Genesis: b.Genesis,
 	}
 	got, err := header.Hash()
 	if err != nil {
@@ -97,15 +100,34 @@ func (b *Block) Recompute() (block.Hash, error) {
 	return got, nil
 }
 
-// Verify checks the block's hash and its signature under the processor's public key. The caller must have the key from
-// a trusted source, such as the genesis file. The error matches [ErrBadBlock], [ErrBlockHash], [ErrUnsigned] or
-// [ErrBlockSignature].
-func (b *Block) Verify(pub ed25519.PublicKey) error {
+// Verify checks the block's hash, that its chain has the block 0 with the hash genesis, and its signature under the
+// processor's public key. The caller must have both from a trusted source, such as the genesis file. The error matches
+// [ErrBadBlock], [ErrBlockHash], [ErrOtherChain], [ErrUnsigned] or [ErrBlockSignature].
+func (b *Block) Verify(genesis block.Hash, pub ed25519.PublicKey) error {
 	hash, err := b.Recompute()
 	if err != nil {
 		return err
 	}
+	if err := checkGenesis(b.Height, b.ChainID, b.ChainGenesis(), genesis); err != nil {
+		return err
+	}
 	return verifySignature(pub, b.Height, hash, b.Signature, b.Signer)
+}
+
+// ChainGenesis returns the stated hash of block 0 of the block's chain.
+func (b *Block) ChainGenesis() block.Hash {
+	if b.Height == 0 {
+		return b.Hash
+	}
+	return b.Genesis
+}
+
+// checkGenesis compares the chain of a block with the wanted one. The hash of block 0 covers the chain id.
+func checkGenesis(height block.Height, chainID string, have, want block.Hash) error {
+	if have != want {
+		return fmt.Errorf("block %d: %w: %q with genesis %s, not %s", height, ErrOtherChain, chainID, have, want)
+	}
+	return nil
 }
 
 // verifySignature checks the signature of a block under the processor's public key.

@@ -21,6 +21,7 @@ type Header struct {
 	ParentHash   block.Hash   `json:"parent_hash"`
 	Time         int64        `json:"time"` // Unix milliseconds
 	ChainID      string       `json:"chain_id"`
+	Genesis      block.Hash   `json:"genesis"` // hash of block 0; zero in block 0
 	ChainVersion string       `json:"chain_version"`
 	StateRoot    block.Hash   `json:"state_root"`
 	Proposer     string       `json:"proposer"`
@@ -34,6 +35,7 @@ func NewHeader(h *block.Header) Header {
 	return Header{
 		Height: h.Height, ParentHash: h.Parent, Time: h.TimeMs, ChainID: h.ChainID, ChainVersion: h.ChainVersion,
 		StateRoot: h.StateRoot, Proposer: h.Proposer, Term: h.Term, TxRoot: h.TxRoot, TxCount: h.TxCount,
+		Genesis: h.Genesis,
 	}
 }
 
@@ -49,6 +51,7 @@ func (h *Header) Hash() (block.Hash, error) {
 	header := block.Header{
 		ChainID: h.ChainID, Height: h.Height, Parent: h.ParentHash, TimeMs: h.Time, ChainVersion: h.ChainVersion,
 		StateRoot: h.StateRoot, Proposer: h.Proposer, Term: h.Term, TxRoot: h.TxRoot, TxCount: h.TxCount,
+		Genesis: h.Genesis,
 	}
 	return header.Hash(), nil
 }
@@ -85,7 +88,7 @@ type StateEntry struct {
 }
 
 // StateProof proves that the state after a signed block had an entry, or had no entry with that key.
-// [StateProof.Verify] needs only the processor's public key.
+// [StateProof.Verify] needs only the hash of block 0 and the processor's public key.
 type StateProof struct {
 	Key     Hex  `json:"key"`
 	Present bool `json:"present"`
@@ -142,18 +145,29 @@ func (p *StateProof) Recompute() (block.Hash, error) {
 	return hash, nil
 }
 
-// Verify checks the proof and the block's signature under the processor's public key. The caller must have the key from
-// a trusted source, such as the genesis file.
+// Verify checks the proof, that its chain has the block 0 with the hash genesis, and the block's signature under the
+// processor's public key. The caller must have both from a trusted source, such as the genesis file.
 //
-// If it returns nil, Key had Value (or no value, if Present is false) after the block Header.Height of the chain
-// Header.ChainID. The error matches one of [StateProof.Recompute], [ErrBlockSignature] or [ErrUnsigned]. ErrUnsigned
-// means height 0: compare BlockHash with the hash of your own genesis file.
-func (p *StateProof) Verify(pub ed25519.PublicKey) error {
+// If it returns nil, Key had Value (or no value, if Present is false) after the block Header.Height of that chain. The
+// error matches one of [StateProof.Recompute], [ErrOtherChain], [ErrBlockSignature] or [ErrUnsigned]. A proof of
+// height 0 is always unsigned.
+func (p *StateProof) Verify(genesis block.Hash, pub ed25519.PublicKey) error {
 	hash, err := p.Recompute()
 	if err != nil {
 		return err
 	}
+	if err := checkGenesis(p.Header.Height, p.Header.ChainID, p.ChainGenesis(), genesis); err != nil {
+		return err
+	}
 	return verifySignature(pub, p.Header.Height, hash, p.Signature, p.Signer)
+}
+
+// ChainGenesis returns the stated hash of block 0 of the proof's chain.
+func (p *StateProof) ChainGenesis() block.Hash {
+	if p.Header.Height == 0 {
+		return p.BlockHash
+	}
+	return p.Header.Genesis
 }
 
 // Check returns [ErrBadProof] if the entry has no proof or differs from it. [StateProof.Verify] verifies the proof

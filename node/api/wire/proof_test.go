@@ -31,7 +31,9 @@ func proofOf(tb testing.TB, key string, height block.Height) *StateProof {
 		tb.Fatal(err)
 	}
 	txs := []*block.Tx{block.SignTx(proofKey, []byte("x"))}
-	b := block.New(block.Header{ChainID: "test", Height: height, StateRoot: m.Root(), Proposer: "n", Term: 3}, txs)
+	b := block.New(block.Header{
+		Genesis: block.Hash{7}, ChainID: "test", Height: height, StateRoot: m.Root(), Proposer: "n", Term: 3,
+	}, txs)
 	nodes, err := m.Prove([]byte(key))
 	if err != nil {
 		tb.Fatal(err)
@@ -54,10 +56,11 @@ func TestStateProof(t *testing.T) {
 		if err != nil || account != nil || entry != nil {
 			t.Fatal(err)
 		}
-		if err := p.Verify(publicOf(proofKey)); err != nil || string(p.Value) != want || p.Present != (want != "") {
+		if err := p.Verify(block.Hash{7}, publicOf(proofKey)); err != nil || string(p.Value) != want ||
+			p.Present != (want != "") {
 			t.Errorf("%s: %q %t %v", key, p.Value, p.Present, err)
 		}
-		if err := p.Verify(publicOf(otherSeed)); !errors.Is(err, ErrBlockSignature) {
+		if err := p.Verify(block.Hash{7}, publicOf(otherSeed)); !errors.Is(err, ErrBlockSignature) {
 			t.Errorf("%s under another key: %v", key, err)
 		}
 	}
@@ -94,11 +97,12 @@ func TestStateProofIsBound(t *testing.T) {
 	} {
 		p := proofOf(t, "k7", 5)
 		c.edit(p)
-		if err := p.Verify(publicOf(proofKey)); !errors.Is(err, c.want) {
+		if err := p.Verify(block.Hash{7}, publicOf(proofKey)); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", name, err, c.want)
 		}
 	}
-	if err := proofOf(t, "k7", 0).Verify(publicOf(proofKey)); !errors.Is(err, ErrUnsigned) {
+	zero := proofOf(t, "k7", 0)
+	if err := zero.Verify(zero.BlockHash, publicOf(proofKey)); !errors.Is(err, ErrUnsigned) {
 		t.Errorf("genesis: %v", err)
 	}
 }
@@ -159,7 +163,7 @@ func FuzzStateProof(f *testing.F) {
 			}
 			return
 		}
-		if p.Verify(publicOf(proofKey)) != nil {
+		if p.Verify(block.Hash{7}, publicOf(proofKey)) != nil {
 			return
 		}
 		want := proofOf(t, string(p.Key), 5)

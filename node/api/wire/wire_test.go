@@ -22,7 +22,7 @@ func sample(t *testing.T, height block.Height) *wire.Block {
 	t.Helper()
 	built := block.New(block.Header{
 		ChainID: "test", Height: height, Parent: block.Hash{1}, TimeMs: 1700000000123, ChainVersion: "1",
-		StateRoot: block.Hash{2}, Proposer: "node1", Term: 9,
+		StateRoot: block.Hash{2}, Proposer: "node1", Term: 9, Genesis: block.Hash{7},
 	}, []*block.Tx{block.SignTx(key(3), []byte("{\"a\":\"<é\u2028\"}")), block.SignTx(key(3), []byte("b"))})
 	data, err := json.Marshal(wire.NewBlock(block.Final{
 		Block: built, Signature: block.Sign(key(1), built.Hash()),
@@ -38,13 +38,14 @@ func sample(t *testing.T, height block.Height) *wire.Block {
 }
 
 func TestVerify(t *testing.T) {
-	if err := sample(t, 5).Verify(pub(1)); err != nil {
+	if err := sample(t, 5).Verify(block.Hash{7}, pub(1)); err != nil {
 		t.Fatal(err)
 	}
-	if err := sample(t, 5).Verify(pub(2)); !errors.Is(err, wire.ErrBlockSignature) {
+	if err := sample(t, 5).Verify(block.Hash{7}, pub(2)); !errors.Is(err, wire.ErrBlockSignature) {
 		t.Errorf("another key: %v", err)
 	}
-	if err := sample(t, 0).Verify(pub(1)); !errors.Is(err, wire.ErrUnsigned) {
+	zero := sample(t, 0)
+	if err := zero.Verify(zero.Hash, pub(1)); !errors.Is(err, wire.ErrUnsigned) {
 		t.Errorf("genesis: %v", err)
 	}
 	changes := map[string]struct {
@@ -56,6 +57,7 @@ func TestVerify(t *testing.T) {
 		"parent":       {func(b *wire.Block) { b.ParentHash[0]++ }, wire.ErrBlockHash},
 		"time":         {func(b *wire.Block) { b.Time++ }, wire.ErrBlockHash},
 		"chain":        {func(b *wire.Block) { b.ChainID = "other" }, wire.ErrBlockHash},
+		"genesis":      {func(b *wire.Block) { b.Genesis[0]++ }, wire.ErrBlockHash},
 		"version":      {func(b *wire.Block) { b.ChainVersion = "2" }, wire.ErrBlockHash},
 		"state root":   {func(b *wire.Block) { b.StateRoot[0]++ }, wire.ErrBlockHash},
 		"proposer":     {func(b *wire.Block) { b.Proposer = "node2" }, wire.ErrBlockHash},
@@ -78,12 +80,12 @@ func TestVerify(t *testing.T) {
 	for name, c := range changes {
 		b := sample(t, 5)
 		c.change(b)
-		if err := b.Verify(pub(1)); !errors.Is(err, c.want) {
+		if err := b.Verify(block.Hash{7}, pub(1)); !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)
 		}
 	}
 	// The changes above cover every field of the JSON.
-	if fields := reflect.TypeFor[wire.Block]().NumField(); fields != 12 {
+	if fields := reflect.TypeFor[wire.Block]().NumField(); fields != 13 {
 		t.Errorf("a block has %d fields now: does its hash cover the new one?", fields)
 	}
 }

@@ -19,6 +19,7 @@ func Chain(n int) []*block.Block {
 	for len(blocks) <= n {
 		below := blocks[len(blocks)-1]
 		head := below.Header
+		head.Genesis = blocks[0].Hash()
 		head.Parent, head.Height, head.Proposer = below.Hash(), head.Height+1, "node1"
 		tx := block.SignTx(Key(2), binary.BigEndian.AppendUint64(nil, uint64(head.Height)))
 		blocks = append(blocks, block.New(head, []*block.Tx{tx}))

@@ -73,7 +73,7 @@ func CheckChains(ctx context.Context, g *chain.Genesis, nodes []Source, apps ...
 					b.Hash, n.ID)
 			}
 			if b.Height > 0 {
-				if err := client.VerifyBlock(b, g.Processor.PublicKey[:]); err != nil {
+				if err := client.VerifyBlock(b, replayed.genesis.Hash(), g.Processor.PublicKey[:]); err != nil {
 					oneChain.Fail("I10: %s: %v", n.ID, err)
 				}
 				signed++
@@ -219,7 +219,7 @@ func (r *replay) apply(v *Verdict, w *client.Block) {
 	}
 	b := block.New(block.Header{
 		ChainID: w.ChainID, Height: w.Height, Parent: w.ParentHash, TimeMs: w.Time, ChainVersion: w.ChainVersion,
-		StateRoot: w.StateRoot, Proposer: w.Proposer, Term: w.Term,
+		StateRoot: w.StateRoot, Proposer: w.Proposer, Term: w.Term, Genesis: w.Genesis,
 	}, txs)
 	st, err := r.ex.Apply(r.st, b)
 	if err != nil {
