@@ -37,7 +37,7 @@
 //	p position   -> hash || u64 id range || u64 node || u8 top only: a subtree of an unfinished snapshot
 //	o u64 seq || u32 chunk -> ids of the nodes that checkpoint seq retired, ascending, as differences, uvarints
 //	e height     -> events of the block (package block), if any
-//	x height     -> hashes of a pruned block's transactions
+//	x height     -> time of a pruned block, and the hashes of its transactions
 //	mevents      -> first height of the gapless range of events
 //	mbase        -> first height with blocks || with receipts
 //	mformat      -> u64 format

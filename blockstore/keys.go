@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
+	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
@@ -24,7 +25,7 @@ const (
 	spaceSubtree    = 'p' // position of a subtree of an unfinished snapshot -> where it is stored
 	spaceSignature  = 's' // height -> signature
 	spaceTx         = 't' // transaction hash -> height || u32 index
-	spaceTxs        = 'x' // height of a pruned block -> hashes of its transactions
+	spaceTxs        = 'x' // height of a pruned block -> u64 time || hashes of its transactions
 )
 
 const (
@@ -104,24 +105,29 @@ func decodeBases(b []byte) (bases, error) {
 	return bases{block.Height(binary.BigEndian.Uint64(b)), block.Height(binary.BigEndian.Uint64(b[8:]))}, nil
 }
 
-// encodeHashes concatenates hashes.
-func encodeHashes(hashes []block.Hash) []byte {
-	b := make([]byte, 0, len(hashes)*block.HashBytes)
-	for _, h := range hashes {
+// prunedBlock is the part of a pruned block that stays as long as its receipts.
+type prunedBlock struct {
+	timeMs int64
+	txs    []block.Hash
+}
+
+func (p prunedBlock) encode() []byte {
+	b := binary.BigEndian.AppendUint64(make([]byte, 0, 8+len(p.txs)*block.HashBytes), uint64(p.timeMs))
+	for _, h := range p.txs {
 		b = append(b, h[:]...)
 	}
 	return b
 }
 
-func decodeHashes(b []byte) ([]block.Hash, error) {
-	if len(b)%block.HashBytes != 0 {
-		return nil, errRecord
+func decodePrunedBlock(b []byte) (prunedBlock, error) {
+	if len(b)%block.HashBytes != 8 {
+		return prunedBlock{}, errRecord
 	}
-	hashes := make([]block.Hash, 0, len(b)/block.HashBytes)
-	for ; len(b) > 0; b = b[block.HashBytes:] {
-		hashes = append(hashes, block.Hash(b))
+	p := prunedBlock{timeMs: int64(binary.BigEndian.Uint64(b)), txs: make([]block.Hash, 0, len(b)/block.HashBytes)}
+	for h := range slices.Chunk(b[8:], block.HashBytes) {
+		p.txs = append(p.txs, block.Hash(h))
 	}
-	return hashes, nil
+	return p, nil
 }
 
 // keyHeight returns the height in a key that ends with one.

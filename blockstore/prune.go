@@ -92,6 +92,28 @@ func (s *Store) PruneBlocks(blocks, receipts block.Height) (more bool, err error
 	return more, nil
 }
 
+// ReceiptsSince returns the lowest height whose receipts must stay if those from a time on, in Unix milliseconds, are
+// kept. Only pruned blocks can lose their receipts, so the result is not above the lowest stored block after genesis.
+func (s *Store) ReceiptsSince(timeMs int64) (block.Height, error) {
+	s.maintenance.Lock()
+	defer s.maintenance.Unlock()
+	base := s.summary.Load().base
+	low := max(base.receipts, 1)
+	for high := base.blocks; low < high; { // the times of blocks never decrease
+		h := low + (high-low)/2
+		pruned, err := read(s.db, "read pruned block", heightKey(spaceTxs, h), decodePrunedBlock)
+		switch {
+		case err != nil:
+			return 0, missingAsDamage(h, err)
+		case pruned.timeMs < timeMs:
+			low = h + 1
+		default:
+			high = h
+		}
+	}
+	return low, nil
+}
+
 func (s *Store) pruneBlocks(from, to bases) (bool, error) {
 	w, size, next := &backgroundWrite{}, 0, from
 	for next.blocks = max(next.blocks, 1); next.blocks < to.blocks && size < pruneBytes; next.blocks++ {
@@ -106,7 +128,7 @@ func (s *Store) pruneBlocks(from, to bases) (bool, error) {
 		for _, tx := range b.Txs {
 			hashes = append(hashes, tx.Hash())
 		}
-		w.set = append(w.set, pair{heightKey(spaceTxs, h), encodeHashes(hashes)})
+		w.set = append(w.set, pair{heightKey(spaceTxs, h), prunedBlock{b.Header.TimeMs, hashes}.encode()})
 		size += b.Size() + 200
 	}
 	// Receipts are deleted in a separate step: it reads the lists that an earlier step has written.
@@ -115,15 +137,15 @@ func (s *Store) pruneBlocks(from, to bases) (bool, error) {
 		for next.receipts = max(next.receipts, 1); next.receipts < min(to.receipts, from.blocks) &&
 			size < pruneBytes; next.receipts++ {
 			h := next.receipts
-			hashes, err := read(s.db, "read pruned transactions", heightKey(spaceTxs, h), decodeHashes)
+			pruned, err := read(s.db, "read pruned transactions", heightKey(spaceTxs, h), decodePrunedBlock)
 			if err != nil {
 				return false, missingAsDamage(h, err)
 			}
 			w.del = append(w.del, heightKey(spaceTxs, h), heightKey(spaceHash, h), heightKey(spaceEvents, h))
-			for _, hash := range hashes {
+			for _, hash := range pruned.txs {
 				w.del = append(w.del, hashKey(spaceTx, hash))
 			}
-			size += 300*len(hashes) + 200
+			size += 300*len(pruned.txs) + 200
 		}
 	}
 	if len(w.del) == 0 {

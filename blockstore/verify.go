@@ -248,12 +248,12 @@ func count(db pebble.Reader, from, to []byte) (n uint64, err error) {
 
 // checkReceipts checks the remaining data of a pruned block.
 func (v *verifier) checkReceipts(h block.Height) {
-	hashes, err := read(v.db, "verify receipts", heightKey(spaceTxs, h), decodeHashes)
+	pruned, err := read(v.db, "verify receipts", heightKey(spaceTxs, h), decodePrunedBlock)
 	if err != nil {
 		v.rep.problem(missingAsDamage(h, err))
 		return
 	}
-	for i, hash := range hashes {
+	for i, hash := range pruned.txs {
 		v.prunedTxs++
 		r, err := read(v.db, "verify receipts", hashKey(spaceTx, hash), decodeTxRef)
 		if err != nil {

@@ -237,8 +237,8 @@ type State struct {
 type Retention struct {
 	// Blocks is the number of newest blocks that are kept, with their signatures.
 	Blocks int `json:"blocks"`
-	// Receipts is the number of newest blocks whose transactions can be looked up. It must not be less than Blocks.
-	Receipts int `json:"receipts"`
+	// Receipts is how long the transactions of a removed block can still be looked up, at least "24h". "off" keeps all.
+	Receipts Duration `json:"receipts"`
 }
 
 // Scrub is the scrub section.

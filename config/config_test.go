@@ -213,7 +213,7 @@ func TestParseRefuses(t *testing.T) {
 		{"state.archive", 1, "state.archive"},
 		{"state.checkpoint_bytes", 5, "state.checkpoint_bytes is 5"},
 		{"retention.blocks", 10, "retention.blocks is 10: want 1000"},
-		{"retention.receipts", 5000, "retention.receipts is 5000: want 0"},
+		{"retention.receipts", "23h", "at least 24h"},
 		{"api.hosts", []any{"node1.example.com", "10.0.0.1"}, ""},
 		{"api.hosts", []any{"node1.example.com:7002"}, "api.hosts[0] is"},
 		{"api.hosts", "node1", "api.hosts"},

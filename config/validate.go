@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/archive/objectstore"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/execution"
 )
 
 const (
@@ -340,8 +341,8 @@ func (r *Retention) validate(p *problems) {
 	if r.Blocks != 0 {
 		p.inRange("retention.blocks", r.Blocks, minRetention, math.MaxInt32)
 	}
-	if r.Receipts != 0 && (r.Blocks == 0 || r.Receipts < r.Blocks) {
-		p.add("retention.receipts", r.Receipts, "0, for all, or no fewer than retention.blocks (%d)", r.Blocks)
+	if r.Receipts != 0 && (r.Blocks == 0 || r.Receipts.Std() < execution.MinReceipts) {
+		p.add("retention.receipts", r.Receipts.Std(), "off, for all, or at least 24h together with retention.blocks")
 	}
 }
 

@@ -253,7 +253,7 @@ func TestStateSyncOfOldFolder(t *testing.T) {
 		// Receipts that all nodes have pruned are not available any more.
 		var bad *api.Error
 		if _, err := n.Submit(within(t), c.transfer(0, 3, pub(c.users[1]), "1")); !errors.As(err, &bad) ||
-			bad.Status != 409 {
+			bad.Status != 410 {
 			t.Errorf("a transaction of which nobody has the receipt: %v", err)
 		}
 		c.stop(away)

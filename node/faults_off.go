@@ -6,6 +6,7 @@ package node
 const (
 	signEarly        = "R12-early"
 	syncWhileLeading = "R11-sync-while-leading"
+	goneIsBadNonce   = "T4-gone"
 	checkEarly       = "R14-turn"
 	anyFolder        = "R3-folder"
 )

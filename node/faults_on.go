@@ -17,6 +17,8 @@ const (
 	signEarly = "R12-early"
 	// syncWhileLeading has a node that is elected go on with its state transfer.
 	syncWhileLeading = "R11-sync-while-leading"
+	// goneIsBadNonce has a node answer bad_nonce for a transaction whose receipt may be gone.
+	goneIsBadNonce = "T4-gone"
 	// checkEarly has a leader check whether a member may go before the change waits for its turn, and not again.
 	checkEarly = "R14-turn"
 	// anyFolder has a node start with whatever its data folder is, though StateDir records more.

@@ -28,3 +28,11 @@ func TestRejected422StaysOut_Negative(t *testing.T) {
 		}
 	})
 }
+
+func TestLateClientPaysOnce_Negative(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		if paid, err := payLate(t, func(cfg *Config) { cfg.mutant.rules = []string{goneIsBadNonce} }); paid != "14" {
+			t.Errorf("without the rule a payment of 7 gave the receiver %s: %v", paid, err)
+		}
+	})
+}

@@ -47,13 +47,21 @@ func (n *Node) newTracker(status core.Status) *submit.Tracker {
 		},
 		Chain: submit.Chain{
 			State: n.finals.State, HashAt: n.finals.HashAt, Lookup: n.history.LookUp, ClientError: n.ClientError,
-			Receipt: func(ctx context.Context, tx block.Hash) (api.Receipt, bool, error) {
-				r, found, err := n.history.Receipt(ctx, tx)
-				if errors.Is(err, repair.ErrHistoryUnavailable) {
-					err = api.UnknownOutcome() // the members that have the receipt may have answered it before
-				}
-				return r, found, err
-			},
+			Receipt: n.receiptOfUsedNonce,
 		},
 	})
+}
+
+// receiptOfUsedNonce looks for a transaction on all members. Its errors are answers for the client.
+func (n *Node) receiptOfUsedNonce(ctx context.Context, tx block.Hash) (api.Receipt, bool, error) {
+	r, found, err := n.history.Receipt(ctx, tx)
+	switch {
+	case errors.Is(err, repair.ErrHistoryUnavailable):
+		err = api.UnknownOutcome() // the members that have the receipt may have answered it before
+	case errors.Is(err, repair.ErrReceiptGone) && n.mutant.broken(goneIsBadNonce):
+		err = nil
+	case errors.Is(err, repair.ErrReceiptGone):
+		err = api.ReceiptGone()
+	}
+	return r, found, err
 }

@@ -72,7 +72,7 @@ func nodeConfig(files *config.Node, log zerolog.Logger) (node.Config, error) {
 	cfg.Scrub = repair.ScrubConfig{Every: c.Scrub.Interval.Std(), BytesPerSecond: c.Scrub.BytesPerSecond}
 	cfg.Retention = execution.Retention{
 		Checkpoints: c.State.Keep, Blocks: block.Height(c.Retention.Blocks),
-		Receipts: block.Height(c.Retention.Receipts),
+		Receipts: c.Retention.Receipts.Std(),
 	}
 	if c.State.Archive {
 		cfg.Retention.Checkpoints = 0

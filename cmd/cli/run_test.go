@@ -198,7 +198,7 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 	t.Setenv("BATON_STATE_CHECKPOINT_BLOCKS", "82")
 	t.Setenv("BATON_STATE_CHECKPOINT_BYTES", "2000003")
 	t.Setenv("BATON_RETENTION_BLOCKS", "2000")
-	t.Setenv("BATON_RETENTION_RECEIPTS", "3000")
+	t.Setenv("BATON_RETENTION_RECEIPTS", "30h")
 	t.Setenv("BATON_SYNC_MODE", "from:83")
 	t.Setenv("BATON_SYNC_PIN_HEIGHT", "84")
 	t.Setenv("BATON_SYNC_PIN_HASH", strings.Repeat("85", 32))
@@ -250,7 +250,7 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 		l.CheckpointBytes != 2000003 {
 		t.Errorf("limits = %+v", cfg.Limits)
 	}
-	if cfg.Retention != (execution.Retention{Checkpoints: 81, Blocks: 2000, Receipts: 3000}) ||
+	if cfg.Retention != (execution.Retention{Checkpoints: 81, Blocks: 2000, Receipts: 30 * time.Hour}) ||
 		cfg.Retention.Validate() != nil {
 		t.Errorf("retention = %+v", cfg.Retention)
 	}

@@ -135,6 +135,8 @@ func (f *txFlags) withHint(err error) error {
 	switch {
 	case errors.Is(err, client.ErrUnknownOutcome):
 		return fmt.Errorf("%w; repeat the same command with --nonce %d to learn the outcome", err, f.nonce)
+	case client.IsCode(err, wire.CodeReceiptGone):
+		return fmt.Errorf("%w; look at the balances, or for nonce %d in an export of the old blocks", err, f.nonce)
 	case client.IsCode(err, wire.CodeBadNonce):
 		return fmt.Errorf("%w; another transaction of this account has used nonce %d, or an earlier one is missing",
 			err, f.nonce)

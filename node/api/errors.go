@@ -39,6 +39,15 @@ func BadNonce(expected uint64) *Error {
 	}
 }
 
+// ReceiptGone is the answer to a transaction whose nonce is used, when no node has all receipts: 410.
+func ReceiptGone() *Error {
+	return &Error{
+		Status: http.StatusGone, Code: wire.CodeReceiptGone,
+		Message: "the nonce is used, and old receipts are gone: this transaction may have been executed, so do not " +
+			"sign it again with another nonce",
+	}
+}
+
 // TooLarge is the answer to a body of more than limitBytes: 413.
 func TooLarge(limitBytes int64) *Error {
 	return &Error{

@@ -24,9 +24,9 @@ var (
 	// ErrUnknownOutcome is returned when ctx ended before a final answer, but a node may have accepted the transaction.
 	// It may or may not become final. Submit the same transaction again to get the result.
 	ErrUnknownOutcome = errors.New("the outcome of the transaction is unknown: submit the same transaction again")
-	// ErrEarlierAttempt is joined to an [*APIError] (rejected, bad_nonce or malformed) when another node, which did not
-	// answer, may still have the transaction. If the state changes, that copy could still be executed, until its nonce
-	// is used or its max_height has passed.
+	// ErrEarlierAttempt is joined to an [*APIError] (rejected, bad_nonce, malformed or wrong_chain) when another node,
+	// which did not answer, may still have the transaction. That copy could still be executed, until its nonce is used
+	// or its max_height has passed.
 	ErrEarlierAttempt = errors.New("a node that did not answer may still hold the transaction")
 )
 

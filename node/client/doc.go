@@ -18,6 +18,7 @@
 // # Nonces
 //
 // A [Sender] counts the nonces of one account. It sends nothing new while the outcome of a transaction is unknown.
+// It signs messages again only after bad_nonce, which proves that they were not executed, and never after receipt_gone.
 //
 // # Trust
 //

@@ -138,7 +138,8 @@ func (r *call[T]) onResult(got result[T]) bool {
 // may still have the transaction. A transaction that is malformed for one version of the application may be valid for
 // the next version.
 func (r *call[T]) finalError(err error) error {
-	depends := IsCode(err, wire.CodeRejected) || IsCode(err, wire.CodeBadNonce) || IsCode(err, wire.CodeMalformed)
+	depends := IsCode(err, wire.CodeRejected) || IsCode(err, wire.CodeBadNonce) || IsCode(err, wire.CodeMalformed) ||
+		IsCode(err, wire.CodeWrongChain) // one of the addresses may belong to another cluster
 	if depends && (r.maybeProposed || r.busy > 0) {
 		return fmt.Errorf("%w; %w", err, ErrEarlierAttempt)
 	}

@@ -32,7 +32,8 @@ const (
 // Submit sends tx until it is final or rejected. It returns the receipt or an [*APIError]: malformed, wrong_chain,
 // bad_signature, bad_nonce, too_large or rejected. [ErrEarlierAttempt] may be joined to a rejection. If ctx ends first,
 // Submit returns [ErrUnavailable] or [ErrUnknownOutcome]. It returns [ErrBadMessage] for a payload that is not UTF-8.
-// The same transaction may be submitted again at any time, and always has the same receipt.
+// The same transaction may be submitted again at any time, and always has the same receipt. When the nodes have
+// removed that receipt the code is receipt_gone. It is no rejection: the transaction may have been executed.
 func (c *Client) Submit(ctx context.Context, tx *block.Tx) (Receipt, error) {
 	return submit(ctx, c, tx, "", func(r Receipt) block.Hash { return r.Hash })
 }
@@ -70,7 +71,7 @@ func submit[T any](ctx context.Context, c *Client, tx *block.Tx, query string, h
 }
 
 // Receipt returns the receipt of a final transaction. If the answering node has none, the error is an [*APIError] with
-// the code not_found. The transaction may still become final.
+// the code not_found. The transaction may still become final, or be older than the receipts that the nodes keep.
 func (c *Client) Receipt(ctx context.Context, hash block.Hash) (Receipt, error) {
 	return get[Receipt](ctx, c, "/v1/transactions/"+hash.String(), smallAnswerBytes)
 }

@@ -13,7 +13,8 @@ import (
 // Sender sends transactions of one account one after the other and counts their nonces. Make one with
 // [Client.NewSender]. It is safe for concurrent use. A call that waits for another one returns when its context ends.
 //
-// If other programs use the same key, Sender continues with the account's new nonce.
+// If other programs use the same key, Sender continues with the account's new nonce. On a cluster without old receipts
+// the call that meets a used nonce fails with receipt_gone first.
 type Sender struct {
 	c   *Client
 	key PrivateKey
@@ -43,9 +44,13 @@ func (s *Sender) Transfer(ctx context.Context, transfers ...Transfer) (Receipt, 
 // Send sends messages as one transaction and returns when it is final.
 //
 // After [ErrUnknownOutcome] the sender keeps the transaction. The next call, or [Sender.Resolve], first determines its
-// outcome. Sending the messages again in another way could execute them twice. After any other error the messages were
-// not executed and never will be, except as [ErrEarlierAttempt] describes; the sender's next transaction uses the same
-// nonce and excludes that too.
+// outcome. Sending the messages again in another way could execute them twice.
+//
+// After the code receipt_gone the transaction may have been executed, and the cluster cannot find that out any more.
+// Look at the state or at an archive before you send the messages again. The sender drops the transaction.
+//
+// After any other error the messages were not executed and never will be, except as [ErrEarlierAttempt] describes; the
+// sender's next transaction uses the same nonce and excludes that too.
 func (s *Sender) Send(ctx context.Context, messages ...json.RawMessage) (Receipt, error) {
 	if err := s.lock(ctx); err != nil {
 		return Receipt{}, err
@@ -53,8 +58,9 @@ func (s *Sender) Send(ctx context.Context, messages ...json.RawMessage) (Receipt
 	defer s.unlock()
 	if s.pending != nil {
 		// Only the outcome matters here. A rejection also frees the nonce.
-		if _, err := s.submit(ctx, s.pending); s.pending != nil {
-			return Receipt{}, fmt.Errorf("earlier transaction %s: %w: %w", s.pending.Hash(), errHeldBack, err)
+		earlier := s.pending
+		if _, err := s.submit(ctx, earlier); s.pending != nil || IsCode(err, wire.CodeReceiptGone) {
+			return Receipt{}, fmt.Errorf("earlier transaction %s: %w: %w", earlier.Hash(), errHeldBack, err)
 		}
 	}
 	chain, err := s.c.Chain(ctx)
@@ -127,6 +133,9 @@ func (s *Sender) submit(ctx context.Context, tx *block.Tx) (Receipt, error) {
 		// Nothing was proposed. A transaction that was pending before remains pending.
 	case errors.As(err, &answer):
 		s.pending = nil
+		if answer.Code == wire.CodeReceiptGone {
+			s.known = false
+		}
 		if answer.Code == wire.CodeBadNonce {
 			s.known = answer.ExpectedNonce != nil && *answer.ExpectedNonce > s.next
 			if s.known {

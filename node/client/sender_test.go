@@ -231,3 +231,19 @@ func TestSenderTurn(t *testing.T) {
 	}
 	wg.Wait()
 }
+
+// The caller learns that the receipt of an earlier transaction is gone before anything new is signed.
+func TestSenderReportsGoneReceipt(t *testing.T) {
+	l, s, _ := newSender(t, nil)
+	if _, err := s.Transfer(l.doubt(t, true), pay("1")); !errors.Is(err, client.ErrUnknownOutcome) {
+		t.Fatal(err)
+	}
+	l.set(func() { l.mute = refuse(http.StatusGone, wire.CodeReceiptGone) })
+	if _, err := s.Transfer(t.Context(), pay("1")); !client.IsCode(err, wire.CodeReceiptGone) || l.count() != 1 {
+		t.Fatalf("%d payments: %v", l.count(), err)
+	}
+	l.set(func() { l.mute = nil })
+	if _, err := s.Transfer(t.Context(), pay("1")); err != nil || l.count() != 2 {
+		t.Errorf("%d payments after a new one: %v", l.count(), err)
+	}
+}

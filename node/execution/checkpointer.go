@@ -104,19 +104,29 @@ func (c *checkpointer) prune(ctx context.Context) error {
 			return err
 		}
 	}
-	receipts := block.Height(0)
-	if keep.Receipts > 0 {
-		receipts = heightBelow(final, keep.Receipts-1)
-	}
 	for more := keep.Blocks > 0; more && mayGoOn(); {
 		var err error
-		if more, err = store.PruneBlocks(keep.LowestBlock(final), receipts); c.cfg.Repairer.Report(err) {
+		if more, err = c.pruneBlocks(); c.cfg.Repairer.Report(err) {
 			return nil // the next checkpoint continues
 		} else if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// pruneBlocks takes one step. The age of receipts is measured by the chain's time, not by this machine's clock, which
+// may be wrong.
+func (c *checkpointer) pruneBlocks() (more bool, err error) {
+	keep := c.cfg.Retention
+	st := c.final.State()
+	var receipts block.Height
+	if keep.Receipts > 0 {
+		if receipts, err = c.cfg.Store.ReceiptsSince(st.TimeMs() - keep.Receipts.Milliseconds()); err != nil {
+			return false, err
+		}
+	}
+	return c.cfg.Store.PruneBlocks(keep.LowestBlock(st.Height()), receipts)
 }
 
 // hold keeps stored states from being pruned until release is called. A step that has begun may still end.

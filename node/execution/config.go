@@ -203,10 +203,13 @@ type Retention struct {
 	// Blocks is how many of the newest blocks stay with their bodies and signatures. 0 keeps all. A node that was away
 	// for longer than all others keep them can come back only by a snapshot.
 	Blocks block.Height
-	// Receipts is of how many of the newest blocks the transactions can be looked up, at least Blocks. 0 keeps all. A
-	// transaction that is submitted again after that is answered bad_nonce.
-	Receipts block.Height
+	// Receipts is how long the transactions of a removed block can still be looked up, from the time of that block. 0
+	// keeps all. A transaction that is submitted again after that is answered receipt_gone.
+	Receipts time.Duration
 }
+
+// MinReceipts is the least value of Retention.Receipts: a client that was offline for a night still gets its answer.
+const MinReceipts = 24 * time.Hour
 
 // minBlocks is the least value of Retention.Blocks: nodes that were away for a moment need these blocks.
 const minBlocks = 1000
@@ -224,10 +227,9 @@ func (r Retention) Validate() error {
 		errs = append(errs, fmt.Errorf("retention of %d blocks: must be at least %d, or 0 for all", r.Blocks,
 			minBlocks))
 	}
-	if r.Receipts > 0 && (r.Blocks == 0 || r.Receipts < r.Blocks) {
-		errs = append(errs,
-			fmt.Errorf("retention of the receipts of %d blocks: must be at least that of blocks (%d), or 0 for all",
-				r.Receipts, r.Blocks))
+	if r.Receipts != 0 && (r.Blocks == 0 || r.Receipts < MinReceipts) {
+		errs = append(errs, fmt.Errorf("retention of receipts for %v: must be 0 for all, or at least %v if blocks "+
+			"are removed", r.Receipts, MinReceipts))
 	}
 	return errors.Join(errs...)
 }

@@ -120,6 +120,9 @@ func (r *Reader) ClientError(st *chain.State, err error) error {
 // Receipt returns the receipt of a final transaction, false if there is none.
 func (r *Reader) Receipt(ctx context.Context, hash block.Hash) (api.Receipt, bool, error) {
 	receipt, ok, err := r.cfg.History.Receipt(ctx, hash)
+	if errors.Is(err, repair.ErrReceiptGone) {
+		return api.Receipt{}, false, nil // a hash does not show whether the transaction is old or on its way
+	}
 	if err != nil || !ok {
 		return receipt, ok, r.cfg.ClientError(err)
 	}

@@ -17,6 +17,10 @@ import (
 var ErrHistoryUnavailable = errors.New(
 	"an old part of the chain is not on this node, and those that have it do not answer")
 
+// ErrReceiptGone is returned when no member has the receipt of a transaction, and none has all receipts. The
+// transaction may have been executed (PROTOCOL T4).
+var ErrReceiptGone = errors.New("no member has the receipts of the oldest blocks")
+
 const (
 	// remoteSlots bounds the look-ups on other members at a time, remoteTimeout each of them.
 	remoteSlots   = 32
@@ -77,8 +81,8 @@ func (h *History) Final(ctx context.Context, height block.Height) (block.Final, 
 	return f, nil
 }
 
-// Receipt returns the receipt of a final transaction, and false if it is in no block whose receipts anybody still has.
-// It returns ErrHistoryUnavailable if that cannot be found out: the answer to a transaction must never change.
+// Receipt returns the receipt of a final transaction, and false if it is certainly in no final block. It returns
+// ErrHistoryUnavailable if that cannot be found out now, and ErrReceiptGone if it cannot be found out any more.
 func (h *History) Receipt(ctx context.Context, tx block.Hash) (api.Receipt, bool, error) {
 	own := h.cfg.Height()
 	rec, ok, base, err := h.LookUp(tx)
@@ -189,5 +193,5 @@ func (h *History) askOthers(ctx context.Context, tx block.Hash, own block.Height
 	if unknown {
 		return api.Receipt{}, false, ErrHistoryUnavailable
 	}
-	return api.Receipt{}, false, nil // retention has removed the missing receipts everywhere
+	return api.Receipt{}, false, ErrReceiptGone
 }

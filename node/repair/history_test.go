@@ -43,7 +43,7 @@ func TestReceiptOfOthers(t *testing.T) {
 		"found":              {map[string]peerapi.ReceiptAnswer{"node2": cut, "node3": found}, true, nil},
 		"found by the last":  {map[string]peerapi.ReceiptAnswer{"node3": found}, true, nil},
 		"nowhere":            {map[string]peerapi.ReceiptAnswer{"node3": all}, false, nil},
-		"pruned everywhere":  {map[string]peerapi.ReceiptAnswer{"node2": cut, "node3": cut}, false, nil},
+		"pruned everywhere":  {map[string]peerapi.ReceiptAnswer{"node2": cut, "node3": cut}, false, ErrReceiptGone},
 		"one does not reply": {map[string]peerapi.ReceiptAnswer{"node2": cut}, false, ErrHistoryUnavailable},
 		"one is behind": {
 			map[string]peerapi.ReceiptAnswer{"node2": cut, "node3": behind},

@@ -41,7 +41,8 @@ func New(cfg Config) *Sender { return &Sender{cfg: cfg} }
 var ErrNoKey = errors.New("the node has no key for these transactions")
 
 // Send signs one transaction with these messages, and returns when it is final. After an error with the code
-// unknown_outcome the transaction may still become final; the next call first finds out.
+// unknown_outcome the transaction may still become final; the next call first finds out. After receipt_gone it may
+// have been executed: read the state before you send the messages again.
 func (s *Sender) Send(ctx context.Context, messages ...json.RawMessage) (wire.Receipt, error) {
 	if s.cfg.Key == nil {
 		return wire.Receipt{}, ErrNoKey
@@ -52,10 +53,9 @@ func (s *Sender) Send(ctx context.Context, messages ...json.RawMessage) (wire.Re
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.pending != nil {
-		if _, err := s.trySubmit(ctx, s.pending); s.pending != nil {
-			return wire.Receipt{}, fmt.Errorf("the outcome of transaction %s is still unknown: %w", s.pending.Hash(),
-				err)
+	if earlier := s.pending; earlier != nil {
+		if _, err := s.trySubmit(ctx, earlier); s.pending != nil || client.IsCode(err, wire.CodeReceiptGone) {
+			return wire.Receipt{}, fmt.Errorf("the outcome of transaction %s is unknown: %w", earlier.Hash(), err)
 		}
 	}
 	for {
@@ -89,7 +89,7 @@ func (s *Sender) trySubmit(ctx context.Context, tx *block.Tx) (wire.Receipt, err
 	case !ok || refused.Code == wire.CodeUnknownOutcome:
 		s.pending = tx
 	case refused.Status < 500 && refused.Code != wire.CodeOverloaded:
-		s.pending = nil // a rejection; after any other answer an earlier attempt counts as before
+		s.pending = nil // the answer is final; after any other answer an earlier attempt counts as before
 	}
 	return r, err
 }

@@ -66,6 +66,13 @@ func TestSend(t *testing.T) {
 	if fmt.Sprint(f.submitted) != "[0 0 0 0 0 0]" || s.pending != nil {
 		t.Errorf("submitted %v, pending %v", f.submitted, s.pending)
 	}
+	// Nothing is signed again after receipt_gone, neither for a new transaction nor for an earlier one.
+	*f = fakeChain{t: t, answers: []error{api.ReceiptGone(), api.UnknownOutcome(), api.ReceiptGone(), nil}}
+	for i, want := range f.answers {
+		if _, err := s.Send(t.Context(), message); !errors.Is(err, want) || len(f.submitted) != i+1 {
+			t.Fatalf("call %d: %v after %d submissions", i, err, len(f.submitted))
+		}
+	}
 	cfg.Key = nil
 	if _, err := New(cfg).Send(t.Context(), message); !errors.Is(err, ErrNoKey) {
 		t.Errorf("without a key: %v", err)

@@ -18,6 +18,8 @@ import (
 type pending struct {
 	tx    *chain.Tx
 	since time.Duration // uptime at the submission
+	// unusedAt is a final height at which the nonce was unused. The transaction can only be in a later block.
+	unusedAt block.Height
 
 	// The newest copy went to the leader of this term, in the message with this number. Zero: send a new copy, and
 	// ignore rejections of older copies.
@@ -87,6 +89,7 @@ func (t *Tracker) start(raw *block.Tx) (*pending, error) {
 		return nil, api.Malformed(
 			`the payload has no "genesis", the hash of block 0, which this node requires (api.require_genesis)`)
 	}
+	p.unusedAt = before.Height()
 	known, err := t.add(p)
 	if err != nil || known != p {
 		return known, err
@@ -142,8 +145,8 @@ func (t *Tracker) enqueue(p *pending) {
 }
 
 // usedNonce reports whether the state of a final block has used the transaction's nonce. Then the transaction is final,
-// with this receipt, or impossible. A nonce that is not used needs no look-up. Where this node lacks old receipts,
-// usedNonce asks other members and waits for them.
+// with this receipt, or the error is its answer. A nonce that is not used needs no look-up. Where this node lacks old
+// receipts, usedNonce asks other members and waits for them.
 func (t *Tracker) usedNonce(tx *chain.Tx, st *chain.State) (bool, api.Receipt, error) {
 	acc, err := st.Account(tx.Sender())
 	if err != nil {

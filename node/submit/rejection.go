@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/peerapi"
 )
@@ -57,7 +58,7 @@ func (t *Tracker) settle(r *peerapi.Rejection) {
 	case p == nil || p.rejection != r: // answered since, or rejected again
 	case included:
 		t.finish(p, receipt, nil)
-	case hash == r.DecidedOn.Hash && r.Err.Kind == chain.BadNonce && base > 1:
+	case hash == r.DecidedOn.Hash && r.Err.Kind == chain.BadNonce && base > p.unusedAt+1:
 		// The transaction itself may have used the nonce, in a block that is not here. Other members are asked, once.
 		delete(t.rejected, r.Hash)
 		t.wg.Go(func() { t.askReceipt(p, r) })
@@ -84,17 +85,22 @@ const askAgainAfter = 300 * time.Millisecond
 func (t *Tracker) askReceipt(p *pending, r *peerapi.Rejection) {
 	for {
 		receipt, included, err := t.cfg.Chain.Receipt(t.ctx, r.Hash)
+		answer, _ := errors.AsType[*api.Error](err)
+		gone := answer != nil && answer.Code == wire.CodeReceiptGone
+		decided := err == nil || gone
 		t.mu.Lock()
 		waiting := t.pending[r.Hash] == p && p.rejection == r
 		switch {
-		case !waiting || err != nil:
+		case !waiting || !decided:
+		case gone && p.tx.Nonce() < r.Err.ExpectedNonce:
+			t.finish(p, api.Receipt{}, err)
 		case included:
 			t.finish(p, receipt, nil)
 		default:
 			t.finish(p, api.Receipt{}, ClientError(&r.Err))
 		}
 		t.mu.Unlock()
-		if !waiting || err == nil {
+		if !waiting || decided {
 			return
 		}
 		select {

@@ -199,3 +199,31 @@ func TestTooManyAhead(t *testing.T) {
 	b.full = mempool.ErrTooManyAhead
 	b.want(b.submit(0, 7), wire.CodeBadNonce)
 }
+
+// Where old receipts are gone, a rejection for the nonce stays bad_nonce only if the transaction cannot be among them.
+func TestRejectedNonceWithoutOldReceipts(t *testing.T) {
+	for name, test := range map[string]struct {
+		base     block.Height // the nonce 5 was unused at height 1
+		expected uint64
+		want     wire.Code
+	}{
+		"used, and a later block is gone":     {3, 6, wire.CodeReceiptGone},
+		"used, and all later blocks are here": {2, 6, wire.CodeBadNonce},
+		"too high":                            {3, 4, wire.CodeBadNonce},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := newBench(t)
+			b.receipts = func(block.Hash) (api.Receipt, bool, error) { return api.Receipt{}, false, api.ReceiptGone() }
+			b.lead("node1", 1)
+			b.finalize(b.raw(1, 0))
+			p := b.submit(0, 5)
+			b.finalize(b.raw(1, 1))
+			b.finalize(b.raw(1, 2))
+			r := b.rejection(p)
+			r.Err = chain.TxError{Kind: chain.BadNonce, ExpectedNonce: test.expected}
+			b.base = test.base
+			b.ReceiveRejection(r)
+			b.want(p, test.want)
+		})
+	}
+}

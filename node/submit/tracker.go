@@ -72,7 +72,7 @@ type Chain struct {
 	// Lookup finds a transaction in the final blocks that are here. A transaction that is not found may be below base.
 	Lookup func(tx block.Hash) (r api.Receipt, found bool, base block.Height, err error)
 	// Receipt finds a transaction in all final blocks. The error is api.UnknownOutcome while the members that may know
-	// do not answer.
+	// do not answer, and api.ReceiptGone if no member has all receipts.
 	Receipt func(ctx context.Context, tx block.Hash) (r api.Receipt, found bool, err error)
 	// ClientError returns what a client is answered when reading st has failed with err, nil for nil.
 	ClientError func(st *chain.State, err error) error

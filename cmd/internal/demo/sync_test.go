@@ -133,7 +133,7 @@ func TestNewNodeAmongPrunedNodes(t *testing.T) {
 	}
 	t.Setenv("BATON_STATE_CHECKPOINT_BLOCKS", "100")
 	t.Setenv("BATON_RETENTION_BLOCKS", "1000")
-	t.Setenv("BATON_RETENTION_RECEIPTS", "1000")
+	t.Setenv("BATON_RETENTION_RECEIPTS", "24h")
 	r := newRig(t, 6)
 	r.t.start(r.ctx)
 	r.grow(1300)

@@ -20,6 +20,9 @@ const (
 	CodeNotFound Code = "not_found"
 	// CodeGone (410): the block is pruned.
 	CodeGone Code = "gone"
+	// CodeReceiptGone (410): the nonce is used, and no node has the receipts that show by which transaction. This one
+	// may have been executed: never sign its messages again with another nonce.
+	CodeReceiptGone Code = "receipt_gone"
 	// CodeMethodNotAllowed (405): the path does not support the method.
 	CodeMethodNotAllowed Code = "method_not_allowed"
 	// CodeSlowRequest (408): the client sent its request too slowly.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/bridge/evm"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
@@ -123,6 +124,9 @@ func (u *User) send(ctx context.Context, message json.RawMessage) error {
 	_, err := u.sender.Send(ctx, message)
 	for errors.Is(err, client.ErrUnknownOutcome) && ctx.Err() == nil {
 		_, err = u.sender.Resolve(ctx)
+	}
+	if client.IsCode(err, wire.CodeReceiptGone) {
+		return nil // only this user has the key, so the message itself has used the nonce
 	}
 	return err
 }

@@ -1,0 +1,70 @@
+package node
+
+import (
+	"errors"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+)
+
+// lostAnswer loses the answer to the first transaction, after the client has been offline until online is closed.
+type lostAnswer struct {
+	http.RoundTripper
+	lost   atomic.Bool
+	online chan struct{}
+}
+
+func (l *lostAnswer) RoundTrip(r *http.Request) (*http.Response, error) {
+	resp, err := l.RoundTripper.RoundTrip(r)
+	if err != nil || r.Method != http.MethodPost || l.lost.Swap(true) {
+		return resp, err
+	}
+	<-l.online
+	return nil, errors.Join(errors.New("the connection broke"), resp.Body.Close())
+}
+
+// payLate has a client ask once for a payment of 7. It is offline until all nodes have pruned the receipt. payLate
+// returns the balance of the receiver and the error of the client.
+func payLate(t *testing.T, tune func(*Config)) (string, error) {
+	t.Helper()
+	c, lead := running(t, 3, tune)
+	network := &lostAnswer{RoundTripper: c.http.Transport, online: make(chan struct{})}
+	cl, err := client.New([]string{c.url(lead)}, client.Options{HTTP: &http.Client{Transport: network}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	to := pubKey(testKey(77))
+	done := make(chan error, 1)
+	go func() {
+		_, err := cl.NewSender(c.users[3]).Transfer(t.Context(), client.Transfer{To: to, Amount: "7"})
+		done <- err
+	}()
+	c.until("the payment is final", network.lost.Load)
+	c.pay(lead, 15)
+	for _, n := range c.nodes {
+		c.until("a state is stored", func() bool { cp, _ := n.store.Checkpoint(); return cp.Height > 5 })
+	}
+	c.stopAll() // the restart clears the blocks in memory
+	c.startAll()
+	c.pruneBelow(5, 0, 1, 2)
+	close(network.online)
+	answer := <-done
+	account, err := cl.Account(within(t), to)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return account.Balances[chain.NativeAsset], answer
+}
+
+func TestLateClientPaysOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		if paid, err := payLate(t, nil); paid != "7" || !client.IsCode(err, wire.CodeReceiptGone) {
+			t.Errorf("a payment of 7 gave the receiver %s: %v", paid, err)
+		}
+	})
+}
