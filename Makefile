@@ -99,7 +99,7 @@ race-test: ## the tests that `make test` shortens, under the race detector at fu
 
 faults-test: ## the negative twins: with a rule switched off, the checkers must name the broken invariant
 	$(GO) vet -tags faults $(FAULTS)
-	$(GO) test -tags faults -timeout 20m -run 'Negative|Fault' ./raftify ./raftify/driver ./raftify/raftifytest $(EXPLORE) ./node/nodetest ./node/execution ./node
+	$(GO) test -tags faults -timeout 20m -run 'Negative|Fault' ./raftify ./raftify/driver ./raftify/raftifytest $(EXPLORE) ./node/nodetest ./node/execution ./node/bridge ./node
 	$(GO) test -tags faults -timeout 20m -run '^TestNegative' ./blockstore ./node/chain ./node/api ./node/simtest
 	$(GO) -C cmd/validator test -run Negative ./signstate
 

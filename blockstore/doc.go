@@ -38,6 +38,8 @@
 //	o u64 seq || u32 chunk -> ids of the nodes that checkpoint seq retired, ascending, as differences, uvarints
 //	e height     -> events of the block (package block), if any
 //	x height     -> time of a pruned block, and the hashes of its transactions
+//	minstalled   -> height of the newest installed snapshot
+//	mtrusted     -> height up to which the operator trusts the chain
 //	mevents      -> first height of the gapless range of events
 //	mbase        -> first height with blocks || with receipts
 //	mformat      -> u64 format

@@ -86,6 +86,9 @@ func (g *group) install(j *SnapshotInstall) error {
 	if err := g.set([]byte(metaEvents), encodeUint64(uint64(h+1))); err != nil {
 		return err
 	}
+	if err := g.set([]byte(metaInstalled), encodeUint64(uint64(h))); err != nil {
+		return err
+	}
 	if err := g.applyBackground(j.state); err != nil {
 		return err
 	}
@@ -93,4 +96,28 @@ func (g *group) install(j *SnapshotInstall) error {
 		return err
 	}
 	return g.setBase(bases{blocks: h, receipts: h}, false)
+}
+
+// UntrustedSnapshot returns the height of the newest installed snapshot, or 0 if there is none above the height of
+// [Store.TrustUpTo]. The blocks up to a snapshot were not executed here, even if they were added later.
+func (s *Store) UntrustedSnapshot() (block.Height, error) {
+	installed, found, err := optional(s.db, "read installed height", metaInstalled, decodeHeight)
+	if err != nil || !found {
+		return 0, err
+	}
+	trusted, _, err := optional(s.db, "read trusted height", metaTrusted, decodeHeight)
+	if err != nil || installed <= trusted {
+		return 0, err
+	}
+	return installed, nil
+}
+
+// TrustUpTo records that the operator trusts the stored chain up to a committed height. It blocks until the record is
+// durable.
+func (s *Store) TrustUpTo(h block.Height) error {
+	w := &backgroundWrite{set: []pair{{[]byte(metaTrusted), encodeUint64(uint64(h))}}}
+	if err := s.writeBackground(w, true); err != nil {
+		return fmt.Errorf("record the trusted height: %w", err)
+	}
+	return nil
 }

@@ -45,6 +45,9 @@ const (
 	metaRecovery    = "mrecovery"
 	metaRecertified = "mrecertified"
 	metaEvents      = "mevents" // the lowest height from which on all events are stored
+
+	metaInstalled = "minstalled" // the height of the newest installed snapshot
+	metaTrusted   = "mtrusted"   // the height up to which the operator trusts the chain
 )
 
 var errRecord = errors.New("malformed record")

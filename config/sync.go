@@ -19,7 +19,8 @@ type Sync struct {
 	// "state" installs the newest state that others have, and executes the blocks after it.
 	// "block" executes every block from genesis on.
 	// "archive" is like "block", and keeps all blocks and states.
-	// "from:HEIGHT" installs the state at that height, and executes the blocks after it.
+	// "from:HEIGHT" installs the state at that height, and executes the blocks after it. If no node has that state it
+	// takes another one, but none that is above both HEIGHT and the block in sync.pin.
 	Mode string `json:"mode"`
 	// Pin is a block that the operator knows to be on the chain. Chains without it are rejected.
 	Pin TrustedBlock `json:"pin"`

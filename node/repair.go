@@ -174,3 +174,8 @@ func (n *Node) installSnapshot(ctx context.Context, s *blockstore.SnapshotInstal
 	}
 	return n.engine.InstallSnapshot(ctx, snapshot)
 }
+
+// CheckExecuted returns nil if this node has computed its final state of a height itself, see catchup.CheckExecuted.
+func (n *Node) CheckExecuted(h block.Height) error {
+	return catchup.CheckExecuted(n.store, n.cfg.Sync.Pin, h)
+}

@@ -26,6 +26,9 @@ type approver struct {
 }
 
 func (a *approver) step(ctx context.Context, b *chain.Bridge, st *chain.State) (pause, error) {
+	if err := a.chain.CheckExecuted(st.Height()); err != nil && !a.link.faults.broken(FaultAnyState) {
+		return pause{}, fmt.Errorf("nothing is approved: %w", err)
+	}
 	sets, err := st.BridgeSets(b.Name)
 	if err == nil {
 		err = a.voter.check("approver", sets.Approvers)

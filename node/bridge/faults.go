@@ -8,4 +8,6 @@ const (
 	FaultAnyHistory Fault = "B6-history"
 	// FaultPaidNumber has approvers sign withdrawals whose number the contract has paid already (PROTOCOL B6).
 	FaultPaidNumber Fault = "B6-number"
+	// FaultAnyState has approvers sign on a state that their node took from others (PROTOCOL B13).
+	FaultAnyState Fault = "B13-state"
 )

@@ -39,3 +39,12 @@ func TestPaidNumberIsNotApprovedAgain_Negative(t *testing.T) {
 		t.Errorf("without the rule: %+v, %v", list, err)
 	}
 }
+
+// If approvers sign on a state of others, invented balances leave the contract.
+func TestInventedStateIsNotApproved_Negative(t *testing.T) {
+	w := newWorld(t)
+	w.faults = faults{FaultAnyState}
+	if stolen := w.stealInSnapshot(); stolen != "90" {
+		t.Errorf("the thief has %s without the rule", stolen)
+	}
+}

@@ -44,7 +44,8 @@ type world struct {
 	approvers []*ethsig.PrivateKey
 	user      *ethsig.PrivateKey
 
-	submitted int
+	submitted  int
+	unexecuted error // the result of CheckExecuted
 
 	finality string // of the clients, the default if empty
 	faults   faults // rules that new roles do not keep
@@ -154,7 +155,7 @@ func (w *world) clientOf(contract ethsig.Address, payer *ethsig.PrivateKey) *evm
 	return c
 }
 
-// State, WaitHeight, ConsistentState, Ready and Withdrawals implement [Chain].
+// State, WaitHeight, ConsistentState, Ready, CheckExecuted and Withdrawals implement [Chain].
 func (w *world) State() *chain.State { return w.st }
 
 func (w *world) WaitHeight(ctx context.Context, h block.Height) (*chain.State, error) {
@@ -166,6 +167,8 @@ func (w *world) WaitHeight(ctx context.Context, h block.Height) (*chain.State, e
 }
 
 func (w *world) ConsistentState(context.Context) (*chain.State, error) { return w.st, nil }
+
+func (w *world) CheckExecuted(block.Height) error { return w.unexecuted }
 
 func (w *world) Ready() error { return nil }
 

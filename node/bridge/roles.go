@@ -23,6 +23,9 @@ type Chain interface {
 	Ready() error
 	// State returns the state after the newest final block of the node.
 	State() *chain.State
+	// CheckExecuted returns nil if the node has computed its state of this height itself, from genesis or from a block
+	// that its operator trusts.
+	CheckExecuted(h block.Height) error
 	// WaitHeight returns the state when the node has a final block of this height or above.
 	WaitHeight(ctx context.Context, h block.Height) (*chain.State, error)
 	// ConsistentState returns a state that includes everything that was final on any node before the call.

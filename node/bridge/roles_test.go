@@ -10,12 +10,16 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/blockstore/merkle"
 	"github.com/baton-ha/baton/node/bridge/devchain"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
 // Every step is done by a process that has just started. Funds get in and out once.
@@ -465,4 +469,52 @@ func TestLoopWaits(t *testing.T) {
 			t.Errorf("%d failures, the last is %q", n, l.failing)
 		}
 	})
+}
+
+// stealInSnapshot has the node of the approvers take a state in which a thief has a copy of the user's account. The
+// history of the contract is right. It returns how much of a withdrawal of 90 the thief receives.
+func (w *world) stealInSnapshot() string {
+	w.Helper()
+	w.deposit(ethsig.Address{}, 100)
+	w.settle(w.approvers...)
+	thief := testKey(w.T, 66)
+	funds, _, err := w.st.Map().Get(chain.AccountKey(chain.EVMAccount(w.user.Address())))
+	if err != nil {
+		w.Fatal(err)
+	}
+	key := chain.AccountKey(chain.EVMAccount(thief.Address()))
+	forged, err := w.st.Map().Update([]merkle.Change{{Key: key, Value: funds}})
+	if err != nil {
+		w.Fatal(err)
+	}
+	store := storetest.Open(w.T, vfs.NewMem())
+	zero := block.New(block.Header{StateRoot: forged.Root()}, nil)
+	storetest.Write(w.T, store, blockstore.Batch{Append: []*block.Block{zero}})
+	cp, err := store.SaveState(w.Context(), forged.Freeze(), 0, zero.Hash())
+	if err != nil {
+		w.Fatal(err)
+	}
+	if w.st, err = chain.LoadState(store, cp.Root, cp.RootNode, w.st.Height(), cp.Hash, w.st.TimeMs()); err != nil {
+		w.Fatal(err)
+	}
+	w.unexecuted = errors.New("the state is from a snapshot")
+	w.must(thief, chain.WithdrawMessage{
+		Bridge: testBridge, To: thief.Address(), Asset: "ETH", Amount: chain.NewAmount(90),
+	})
+	for _, k := range w.approvers[:quorum] {
+		if err := w.step(w.role("approver", k)); err != nil && !errors.Is(err, w.unexecuted) {
+			w.Fatal(err)
+		}
+	}
+	for range 3 {
+		w.try(w.role("submitter", devchain.Key(3)))
+		w.mine()
+	}
+	return w.held(ethsig.Address{}, thief.Address())
+}
+
+func TestInventedStateIsNotApproved(t *testing.T) {
+	if stolen := newWorld(t).stealInSnapshot(); stolen != "0" {
+		t.Errorf("the thief has %s", stolen)
+	}
 }

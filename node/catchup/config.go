@@ -24,7 +24,7 @@ const (
 	// ModeArchive is ModeBlock, and keeps all blocks and all states.
 	ModeArchive
 	// ModeFrom installs the state of a given height and executes every block after it. If no other node has that state,
-	// it is the newest one below, or else the first one above.
+	// it is the newest one below, or else the first one above. With a Pin, a state above must not be above the Pin.
 	ModeFrom
 )
 

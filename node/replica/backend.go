@@ -10,8 +10,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/catchup"
 	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -48,6 +50,11 @@ func (r *Replica) outdated() error {
 // observes reports whether this program has only code for later blocks. Then it installs each newer state (PROTOCOL
 // U4).
 func (r *Replica) observes() bool { return r.ex.Observes(r.State()) }
+
+// CheckExecuted returns nil if this replica has computed its state of a height itself, see catchup.CheckExecuted.
+func (r *Replica) CheckExecuted(h block.Height) error {
+	return catchup.CheckExecuted(r.store, r.cfg.Sync.Pin, h)
+}
 
 // Ready returns nil if this replica has caught up with a cluster that has a leader.
 func (r *Replica) Ready() error {

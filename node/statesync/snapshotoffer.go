@@ -44,7 +44,8 @@ type candidate struct {
 func (c *Client) Newest(ctx context.Context) (Offer, error) { return c.offer(ctx, 0) }
 
 // At returns the state after the block at height, if a peer has it. Otherwise it returns the newest state below it,
-// from which blocks lead to height, or else the first state above it. The errors are those of Newest.
+// from which blocks lead to height, or else the first state above it. With a trusted block it returns no state
+// that is above both: the blocks between would be neither executed nor trusted. The errors are those of Newest.
 func (c *Client) At(ctx context.Context, height block.Height) (Offer, error) {
 	return c.offer(ctx, max(height, 1))
 }
@@ -75,6 +76,13 @@ func (c *Client) findOffer(ctx context.Context, at block.Height) (Offer, error) 
 	all, tip, err := c.candidates(ctx, at)
 	if err != nil {
 		return Offer{}, err
+	}
+	if limit := max(at, c.cfg.Trusted.Height); at > 0 && c.cfg.Trusted.Height > 0 && len(all) > 0 {
+		oldest := all[len(all)-1].Height
+		if all = slices.DeleteFunc(all, func(cand *candidate) bool { return cand.Height > limit }); len(all) == 0 {
+			return Offer{}, fmt.Errorf("%w: the oldest state is that of block %d, above the trusted block %d",
+				ErrNoPeer, oldest, c.cfg.Trusted.Height)
+		}
 	}
 	var untrusted error
 	for len(all) > 0 {

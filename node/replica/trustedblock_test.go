@@ -1,0 +1,71 @@
+package replica
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/catchup"
+	"github.com/baton-ha/baton/node/statesync"
+)
+
+// pinnedWorld returns a world that offers states from block 9 on at the earliest, and its 25 blocks by height.
+func pinnedWorld(t *testing.T) (*world, []statesync.TrustedBlock) {
+	t.Helper()
+	w := newWorld(t, 1)
+	blocks := []statesync.TrustedBlock{{}}
+	for range 25 {
+		r := w.pay()
+		blocks = append(blocks, statesync.TrustedBlock{Height: r.Height, Hash: r.BlockHash})
+		synctest.Wait() // no checkpoint is skipped
+	}
+	w.until("a state is offered", func() bool { return w.offersState(w.sources[0]) })
+	return w, blocks
+}
+
+// A replica that begins at a trusted block installs no later state. Without another one it executes all blocks.
+func TestNoStateAboveTheTrustedBlock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, blocks := pinnedWorld(t)
+		for pin, installs := range map[int]bool{3: false, 15: true} {
+			cfg := w.config("replica")
+			cfg.Sync.Mode = catchup.ModeFrom
+			cfg.Sync.From = 3
+			cfg.Sync.Pin = blocks[pin]
+			r := w.start(cfg)
+			w.until("it has caught up", func() bool { return r.store.Committed().Height == 25 })
+			if err := r.CheckExecuted(25); err != nil || (r.chain.Final().Installs() > 0) != installs {
+				t.Errorf("pin %d: %d installs, %v", pin, r.chain.Final().Installs(), err)
+			}
+		}
+	})
+}
+
+// A folder remembers that its state came from others, also when it has all blocks again and the mode has changed.
+func TestFolderWithAStateOfOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, blocks := pinnedWorld(t)
+		cfg := w.config("replica")
+		r := w.start(cfg)
+		w.until("it has all blocks", func() bool { return r.store.Committed().Height == 25 && r.store.Base() <= 1 })
+		cfg.Sync.Mode = catchup.ModeBlock
+		for i, step := range []struct {
+			pin  statesync.TrustedBlock
+			want error
+		}{
+			{blocks[0], catchup.ErrNotExecuted},
+			{blocks[3], catchup.ErrNotExecuted},
+			{statesync.TrustedBlock{Height: 26, Hash: block.Hash{1}}, catchup.ErrNotExecuted},
+			{blocks[24], nil},
+			{blocks[0], nil}, // the folder has recorded the comparison
+		} {
+			r.stop()
+			cfg.Sync.Pin = step.pin
+			r = w.start(cfg)
+			if err := r.CheckExecuted(25); !errors.Is(err, step.want) {
+				t.Errorf("step %d with pin %d: %v, want %v", i, step.pin.Height, err, step.want)
+			}
+		}
+	})
+}
