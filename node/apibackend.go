@@ -174,7 +174,7 @@ func (n *Node) selfStatus() wire.NodeReport {
 		LeaseMs: s.LeaseMs,
 		Syncing: s.Syncing, Ready: n.Ready() == nil, Health: s.Health, UptimeMs: n.uptime().Milliseconds(),
 		API:          n.apiURL(),
-		CodeVersions: s.CodeVersions,
+		CodeVersions: s.CodeVersions, ClockMs: n.clocks.OwnMs(),
 	}
 }
 

@@ -18,6 +18,7 @@ type clusterParts struct {
 	membership    *cluster.Membership
 	peerStatus    *cluster.PeerStatus
 	leaderHistory *cluster.LeaderHistory
+	clocks        *cluster.Clocks
 	health        *cluster.Health
 	failures      *cluster.FailureDetector
 	genesisCheck  *cluster.GenesisCheck
@@ -36,15 +37,19 @@ func (n *Node) makeClusterParts() {
 		LacksBlocks: func() bool { return n.backfill.Missing() },
 		CheckOnce:   func() bool { return n.mutant.broken(checkEarly) },
 	})
+	n.clocks = cluster.NewClocks(cluster.ClocksConfig{
+		ID: cfg.ID, Clock: cfg.Machine.Clock, Election: n.raft, Chain: n.finals, Alarms: n.metrics.alarms,
+		Logger: n.log,
+	})
 	n.peerStatus = cluster.NewPeerStatus(cluster.StatusConfig{
 		Self: n.selfStatus, Status: n.Status, Members: n.raft.Members, Leader: func() string {
 			return n.loop.view.Load().Leader
 		},
-		Lease: timings.LeaseDuration(), Publish: n.events.Publish,
+		Lease: timings.LeaseDuration(), Clocks: n.clocks, Publish: n.events.Publish,
 	}, n.client)
 	n.health = cluster.NewHealth(cluster.HealthConfig{
 		Disk: cfg.Machine.Disk, DataDir: cfg.DataDir, FreeBytes: cfg.Limits.FreeBytes, Code: n.missingCode,
-		App: cfg.Health, Logger: n.log,
+		Clock: (*nodeClock)(n), App: cfg.Health, Logger: n.log,
 	}, n.raft)
 	n.upgrades = cluster.NewUpgrades(cluster.UpgradeConfig{
 		ID: cfg.ID, Members: func() core.Configuration { return n.raft.Status().Cfg }, Leading: func() bool {
@@ -59,6 +64,25 @@ func (n *Node) makeClusterParts() {
 	})
 	n.failures = cluster.NewFailureDetector(n.raft, n.client, n.peers.Allowed, timings, n.network().DialContext)
 	n.genesisCheck = cluster.NewGenesisCheck(n.chainIdentity(), n.client, n.log, n.metrics.alarms.Inc)
+}
+
+// nodeClock connects the engine, which is made first, and the health checks to the clocks.
+type nodeClock Node
+
+// BlockTimeMs implements execution.Clock.
+func (n *nodeClock) BlockTimeMs() (int64, bool) {
+	if n.mutant.broken(ownClock) {
+		return n.clocks.OwnMs(), true
+	}
+	return n.clocks.BlockTimeMs()
+}
+
+// Check returns an error if this node should not lead because of a clock.
+func (n *nodeClock) Check() error {
+	if n.mutant.broken(ownClock) {
+		return nil
+	}
+	return n.clocks.Check()
 }
 
 // missingCode returns why this program cannot execute the next block, nil if it can.

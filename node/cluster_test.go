@@ -67,7 +67,7 @@ func newCluster(t *testing.T, size int, tune func(*Config)) *testCluster {
 	}
 	c.http = client.NewHTTP(c.machine("client", "127.0.1.1").Net.DialContext)
 	c.genesis = &chain.Genesis{
-		ChainID: "test", ChainVersion: chain.LedgerVersion, Created: time.Unix(1_700_000_000, 0).UTC(),
+		ChainID: "test", ChainVersion: chain.LedgerVersion, Created: time.Unix(1, 0).UTC(),
 		Processor: chain.Processor{PublicKey: pub(c.proc)}, Balances: map[chain.PublicKey]map[string]chain.Amount{},
 	}
 	for i := range 8 {

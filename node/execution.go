@@ -19,7 +19,7 @@ func (n *Node) engineConfig() execution.Config {
 		Backpressure: n.cfg.backpressure, Growth: &n.growth, Trace: n.cfg.Trace,
 		Uptime: n.uptime, Leadership: n.loop.view.Load, CheckFinal: n.cfg.Sync.Pin.Check, Stopping: n.tasks.ctx.Done(),
 		Fail:     n.fail,
-		Observer: (*engineObserver)(n), Repairer: n.repairer, Loop: n.loop,
+		Observer: (*engineObserver)(n), Repairer: n.repairer, Loop: n.loop, Clock: (*nodeClock)(n),
 	}
 }
 

@@ -7,6 +7,7 @@ const (
 	signEarly        = "R12-early"
 	syncWhileLeading = "R11-sync-while-leading"
 	goneIsBadNonce   = "T4-gone"
+	ownClock         = "T5-own-clock"
 	checkEarly       = "R14-turn"
 	anyFolder        = "R3-folder"
 )

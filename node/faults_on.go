@@ -19,6 +19,8 @@ const (
 	syncWhileLeading = "R11-sync-while-leading"
 	// goneIsBadNonce has a node answer bad_nonce for a transaction whose receipt may be gone.
 	goneIsBadNonce = "T4-gone"
+	// ownClock has a node trust its wall clock without a comparison.
+	ownClock = "T5-own-clock"
 	// checkEarly has a leader check whether a member may go before the change waits for its turn, and not again.
 	checkEarly = "R14-turn"
 	// anyFolder has a node start with whatever its data folder is, though StateDir records more.

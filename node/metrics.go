@@ -114,6 +114,9 @@ func (n *Node) collect(ch chan<- prometheus.Metric) {
 		prometheus.GaugeValue, 1, n.finals.State().ChainVersion())
 	gauge("code_missing", "1 while this program lacks the code of the next block: install the newer one.",
 		truth(n.missingCode() != nil))
+	if offset, known := n.clocks.Offset(); known {
+		gauge("clock_offset_seconds", "How far this machine's clock is ahead of the cluster's time.", offset.Seconds())
+	}
 	waiting, waitingBytes := n.engine.PoolSize()
 	gauge("mempool_transactions", "Transactions that wait for a block.", float64(waiting))
 	gauge("mempool_bytes", "Bytes of the transactions that wait for a block.", float64(waitingBytes))

@@ -119,6 +119,7 @@ func (n *peerHandler) ChangeMember(ctx context.Context, req wire.MemberRequest) 
 func (n *peerHandler) PeerUp(id string) {
 	n.log.Debug().Str("peer", id).Msg("peer link up")
 	n.loop.peerUp(id)
+	n.peerStatus.Poll() // a leader may wait for this clock
 }
 
 func (n *peerHandler) PeerDown(id string) {

@@ -6,7 +6,9 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
@@ -65,6 +67,31 @@ func TestLateClientPaysOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if paid, err := payLate(t, nil); paid != "7" || !client.IsCode(err, wire.CodeReceiptGone) {
 			t.Errorf("a payment of 7 gave the receiver %s: %v", paid, err)
+		}
+	})
+}
+
+// Receipts stay for their time, however many blocks follow.
+func TestReceiptsAreKeptForATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := running(t, 1, func(cfg *Config) {
+			cfg.Retention.Blocks = 1000
+			cfg.Retention.Receipts = 24 * time.Hour
+		})
+		store := c.nodes[0].store
+		for _, step := range []struct {
+			later  time.Duration
+			blocks int
+			oldest block.Height // with receipts
+		}{{0, 7, 1}, {23 * time.Hour, 1030, 1}, {2 * time.Hour, 20, 8}} {
+			c.moveClock(0, step.later)
+			for range step.blocks {
+				c.pay(0, 1)
+				synctest.Wait() // the checkpointer has pruned
+			}
+			if got := max(store.ReceiptBase(), 1); got != step.oldest {
+				t.Fatalf("%+v: receipts begin at %d, blocks at %d", step, got, store.Base())
+			}
 		}
 	})
 }

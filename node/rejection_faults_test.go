@@ -36,3 +36,21 @@ func TestLateClientPaysOnce_Negative(t *testing.T) {
 		}
 	})
 }
+
+func trustOwnClock(cfg *Config) { cfg.mutant.rules = []string{ownClock} }
+
+func TestLeaderWithWrongClock_Negative(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		if ahead := leadWithWrongClock(t, tenYears, trustOwnClock); ahead < tenYears/2 {
+			t.Errorf("without the rule the block is only %v ahead", ahead)
+		}
+	})
+}
+
+func TestGenesisInTheFuture_Negative(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		if _, err := payBeforeGenesis(t, trustOwnClock); err != nil {
+			t.Errorf("without the rule no block of the future was signed: %v", err)
+		}
+	})
+}

@@ -50,7 +50,7 @@ type Header struct {
 	Height Height
 	// Parent is the hash of the previous block, zero for genesis.
 	Parent Hash
-	// TimeMs is the proposer's clock in Unix milliseconds. It is never below the parent's.
+	// TimeMs is the time at which the block was built, in Unix milliseconds. It is never below the parent's.
 	TimeMs int64
 	// ChainVersion is the version of the code that executed the block.
 	ChainVersion string

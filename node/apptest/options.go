@@ -55,6 +55,9 @@ func (o *Options) genesis(tb testing.TB, app chain.App) *chain.Genesis {
 		Processor: chain.Processor{PublicKey: Account(processor)},
 		Balances:  map[chain.PublicKey]map[string]chain.Amount{},
 	}
+	if now := time.Now(); o.Virtual && now.Before(g.Created) {
+		g.Created = now.UTC() // virtual time begins in 2000, and nodes make no block before the genesis
+	}
 	for name, assets := range o.Balances {
 		amounts := map[string]chain.Amount{}
 		for asset, n := range assets {

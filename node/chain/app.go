@@ -98,7 +98,9 @@ func (c *Context) TxHash() block.Hash {
 // Height returns the height of the new block.
 func (c *Context) Height() block.Height { return c.height }
 
-// TimeMs returns the time of the new block in Unix milliseconds. It is never below the parent's.
+// TimeMs returns the time of the new block in Unix milliseconds. It is never below the parent's, and may be equal.
+// A minority of wrong clocks cannot move it ahead by more than 5 s. It can be behind, and it does not advance without
+// transactions. Rule T5 of raftify/PROTOCOL.md has the promise for deadlines.
 func (c *Context) TimeMs() int64 { return c.timeMs }
 
 // Get returns a copy of the App's value for key, and false if there is none. The App must return an error unchanged,

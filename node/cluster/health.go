@@ -39,6 +39,8 @@ type HealthConfig struct {
 	FreeBytes uint64
 	// Code returns why this program cannot execute the next block, nil if it can. It is nil for no check.
 	Code func() error
+	// Clock checks the wall clock, see Clocks.Check. It is nil for no check.
+	Clock interface{ Check() error }
 	// App is the application's own check, nil for none.
 	App    func(ctx context.Context) error
 	Logger zerolog.Logger
@@ -107,11 +109,14 @@ func (h *Health) Run(ctx context.Context) {
 	defer disk.finish()
 	for {
 		space := checkFreeSpace(h.cfg.Disk, h.cfg.DataDir, h.cfg.FreeBytes)
-		var code error
+		var code, clock error
+		if h.cfg.Clock != nil {
+			clock = h.cfg.Clock.Check()
+		}
 		if h.cfg.Code != nil {
 			code = h.cfg.Code()
 		}
-		h.set(errors.Join(code, space, disk.poll(ctx), app.poll(ctx)))
+		h.set(errors.Join(code, clock, space, disk.poll(ctx), app.poll(ctx)))
 		select {
 		case <-tick.C:
 		case <-h.wake:

@@ -17,7 +17,7 @@ import (
 const (
 	pollEvery        = time.Second
 	pollWatchedEvery = 100 * time.Millisecond // while there are subscribers
-	pollTimeout      = time.Second
+	pollTimeout      = 3 * time.Second
 )
 
 // StatusConfig gives a PeerStatus access to its own node.
@@ -30,6 +30,8 @@ type StatusConfig struct {
 	Members func() []driver.Member
 	// Leader returns the id of the leader, "" while none is known.
 	Leader func() string
+	// Clocks receives the clocks of the peers.
+	Clocks *Clocks
 	// Lease is the length of a full lease.
 	Lease time.Duration
 	// Publish publishes an event about a member.
@@ -37,7 +39,7 @@ type StatusConfig struct {
 }
 
 // PeerStatus owns the status of all other members: what each answered last when it was asked. It is for operators.
-// Nothing is decided by it except whether to look for a snapshot.
+// Nothing is decided by it except whether to look for a snapshot, and the cluster's time.
 type PeerStatus struct {
 	cfg      StatusConfig
 	client   *peerapi.Client
@@ -122,6 +124,9 @@ func (p *PeerStatus) poll(ctx context.Context, id string) {
 	start := time.Now()
 	status, err := p.client.Status(ctx, id)
 	now, own := time.Now(), p.cfg.Status().Height
+	if err == nil && now.Sub(start) <= pollTimeout { // this process may have been paused
+		p.cfg.Clocks.record(id, status.ClockMs, now)
+	}
 	p.mu.Lock()
 	delete(p.inFlight, id)
 	if err == nil {

@@ -27,7 +27,8 @@ func TestPeerStatus(t *testing.T) {
 	events := make(chan wire.Event, 10)
 	alive := true
 	p := NewPeerStatus(StatusConfig{
-		Self: func() wire.NodeReport { return wire.NodeReport{State: wire.StateFollower, Height: 95} },
+		Clocks: NewClocks(ClocksConfig{}),
+		Self:   func() wire.NodeReport { return wire.NodeReport{State: wire.StateFollower, Height: 95} },
 		Status: func() wire.Status {
 			return wire.Status{
 				ID: "node1", State: wire.StateFollower, Leader: "node2", Height: 95,

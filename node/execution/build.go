@@ -13,7 +13,7 @@ import (
 )
 
 // buildOn builds one block on t and proposes it. It returns false if there was nothing to do.
-func (e *Engine) buildOn(t target) (bool, error) {
+func (e *Engine) buildOn(t target, nowMs int64) (bool, error) {
 	limits := &e.cfg.Limits
 	txs := e.pool.take(limits.MaxBlockTxs, limits.MaxBlockBytes)
 	if len(txs) == 0 {
@@ -30,7 +30,7 @@ func (e *Engine) buildOn(t target) (bool, error) {
 		return false, nil
 	}
 	b, next, results, err := e.cfg.Executor.Build(parent, chain.BuildSpec{
-		Proposer: e.cfg.ID, Term: uint64(t.term), NowMs: time.Now().UnixMilli(),
+		Proposer: e.cfg.ID, Term: uint64(t.term), NowMs: nowMs,
 		MaxBytes: limits.MaxBlockBytes, MaxTxs: limits.MaxBlockTxs, Refuse: e.suspects.refuse(),
 		Executing: e.cfg.Executing,
 	}, txs)

@@ -66,8 +66,15 @@ type Config struct {
 	Observer Observer
 	Repairer Repairer
 	Loop     Loop
+	Clock    Clock
 
 	faults faults // see Engine.Break
+}
+
+// Clock gives new blocks their time.
+type Clock interface {
+	// BlockTimeMs returns the time in Unix milliseconds, or false if no block may be built now (PROTOCOL T5).
+	BlockTimeMs() (int64, bool)
 }
 
 // Observer receives what was decided.

@@ -143,6 +143,9 @@ func (e *Engine) run(ctx context.Context) {
 	}
 }
 
+// clockRetry is the pause of a leader that has no time for a block yet.
+const clockRetry = 10 * time.Millisecond
+
 // runPending resolves what was built and executes what was requested, until nothing is left. Then it builds one block
 // at a time, as long as there is something to build. If delay is positive, it has to be called again after that time.
 func (e *Engine) runPending(ctx context.Context) (delay time.Duration, err error) {
@@ -169,13 +172,17 @@ func (e *Engine) runPending(ctx context.Context) (delay time.Duration, err error
 		if t == nil || !e.waitForFinalizer(ctx, t.tip.Height+1) {
 			return 0, nil
 		}
-		if delay, done, err := e.buildUpgrade(*t); done || err != nil {
+		nowMs, known := e.cfg.Clock.BlockTimeMs()
+		if !known {
+			return clockRetry, nil
+		}
+		if delay, done, err := e.buildUpgrade(*t, nowMs); done || err != nil {
 			return delay, err
 		}
 		if delay := e.buildDelay(); delay != 0 {
 			return delay, nil
 		}
-		if more, err := e.buildOn(*t); err != nil || !more {
+		if more, err := e.buildOn(*t, nowMs); err != nil || !more {
 			return 0, err
 		}
 	}

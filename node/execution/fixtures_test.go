@@ -135,9 +135,11 @@ func (w *world) config(r *recorder) Config {
 		Growth: &growth.Limiter{}, Uptime: func() time.Duration { return 0 }, Leadership: r.view.Load,
 		CheckFinal: func(block.Height, block.Hash) error {
 			return nil
-		}, Fail: r.fail, Observer: r, Repairer: r, Loop: r,
+		}, Fail: r.fail, Observer: r, Repairer: r, Loop: r, Clock: r,
 	}
 }
+
+func (*recorder) BlockTimeMs() (int64, bool) { return time.Now().UnixMilli(), true }
 
 // engine returns an Engine that does not run. Its final chain ends with the state final, and its cache has these
 // states.

@@ -100,7 +100,7 @@ func TestUndeterministicApplicationIsNamed(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if _, err := e.buildOn(target{tip: replication.Ref{Hash: st.BlockHash()}, term: 2}); err != nil {
+			if _, err := e.buildOn(target{tip: replication.Ref{Hash: st.BlockHash()}, term: 2}, 0); err != nil {
 				t.Fatal(err)
 			}
 			if proposed == nil || len(proposed.Txs) != 1 || proposed.Txs[0].Hash() != good.Hash() {

@@ -57,7 +57,7 @@ func (e *Engine) CodeAfter(h block.Hash) replication.NextCode {
 
 // buildUpgrade builds the two blocks of a switch, which have one transaction of this leader each: the last one of the
 // old version and the first one of the new version. done means that no other block may be built now.
-func (e *Engine) buildUpgrade(t target) (delay time.Duration, done bool, err error) {
+func (e *Engine) buildUpgrade(t target, nowMs int64) (delay time.Duration, done bool, err error) {
 	parent := e.states.get(t.tip.Hash)
 	if parent == nil {
 		return 0, false, nil
@@ -86,13 +86,13 @@ func (e *Engine) buildUpgrade(t target) (delay time.Duration, done bool, err err
 	} else if wait := time.Until(e.migrateAt); wait > 0 {
 		return wait, true, nil // transactions of clients wake the engine, too
 	}
-	return e.buildOwn(t, parent, m)
+	return e.buildOwn(t, parent, m, nowMs)
 }
 
 // buildOwn builds a block with one upgrade message of this leader, and proposes it.
-func (e *Engine) buildOwn(t target, parent *chain.State, m chain.UpgradeMessage) (delay time.Duration, done bool,
-	err error,
-) {
+func (e *Engine) buildOwn(
+	t target, parent *chain.State, m chain.UpgradeMessage, nowMs int64,
+) (delay time.Duration, done bool, err error) {
 	generation := e.states.currentGeneration()
 	tx, err := e.cfg.Executor.SignUpgrade(parent, e.cfg.ProcessorKey, m)
 	if err == nil {
@@ -100,7 +100,7 @@ func (e *Engine) buildOwn(t target, parent *chain.State, m chain.UpgradeMessage)
 		var next *chain.State
 		var results []chain.TxResult
 		b, next, results, err = e.cfg.Executor.Build(parent, chain.BuildSpec{
-			Proposer: e.cfg.ID, Term: uint64(t.term), NowMs: time.Now().UnixMilli(),
+			Proposer: e.cfg.ID, Term: uint64(t.term), NowMs: nowMs,
 		}, []*chain.Tx{tx})
 		if err == nil {
 			return e.proposeOwn(t, m, b, next, results[0], generation)

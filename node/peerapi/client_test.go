@@ -42,8 +42,8 @@ var (
 	testBlock   = block.New(block.Header{Height: 3}, nil)
 	testStatus  = wire.NodeReport{
 		State: wire.StateLeader, Term: 3, Leader: "node1", Height: 9, Tip: 11, LeaseMs: 200, Ready: true, Health: "ok",
-		UptimeMs: 5000,
-		API:      "http://10.0.0.1:7002", CodeVersions: []string{"shop-2", "shop-1"},
+		UptimeMs: 5000, ClockMs: 1_700_000_000_000,
+		API: "http://10.0.0.1:7002", CodeVersions: []string{"shop-2", "shop-1"},
 	}
 	testReceipt = ReceiptAnswer{Receipt: wire.Receipt{
 		Hash: block.Hash{5}, Height: 4, Index: 1,

@@ -126,11 +126,11 @@ func encodeStatus(s wire.NodeReport) []byte {
 	return encode(uint64(state), s.Term, shorten(s.Leader, maxStatusText), uint64(s.Height), uint64(s.Tip),
 		uint64(max(s.LeaseMs, 0)), flags, shorten(s.Health, maxStatusText), uint64(max(s.UptimeMs, 0)),
 		shorten(s.API, maxStatusText),
-		shorten(strings.Join(s.CodeVersions, versionSeparator), maxVersionsText))
+		shorten(strings.Join(s.CodeVersions, versionSeparator), maxVersionsText), uint64(max(s.ClockMs, 0)))
 }
 
 func decodeStatus(b []byte) (wire.NodeReport, error) {
-	d := newReader(b, 11)
+	d := newReader(b, 12)
 	var s wire.NodeReport
 	state := d.Uint()
 	s.Term, s.Leader = d.Uint(), string(d.Bytes(maxStatusText))
@@ -142,15 +142,17 @@ func decodeStatus(b []byte) (wire.NodeReport, error) {
 	if text := string(d.Bytes(maxVersionsText)); text != "" {
 		s.CodeVersions = strings.Split(text, versionSeparator)
 	}
+	clock := d.Uint()
 	if err := d.End(); err != nil {
 		return wire.NodeReport{}, err
 	}
 	if state < 1 || state > uint64(len(roles)) || flags > flagSyncing|flagReady || lease > maxJSONNumber ||
-		uptime > maxJSONNumber {
+		uptime > maxJSONNumber || clock > maxJSONNumber {
 		return wire.NodeReport{}, fmt.Errorf("%w: status of a peer", ErrMalformed)
 	}
 	s.State = wire.State(roles[state-1].String())
 	s.LeaseMs, s.UptimeMs = int64(lease), int64(uptime)
+	s.ClockMs = int64(clock)
 	s.Syncing, s.Ready = flags&flagSyncing != 0, flags&flagReady != 0
 	return s, nil
 }

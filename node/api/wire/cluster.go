@@ -56,6 +56,8 @@ type NodeReport struct {
 	// Health is the same as [Status.Health].
 	Health   string `json:"health"`
 	UptimeMs int64  `json:"uptime_ms"`
+	// ClockMs is the node's wall clock at the time of the report, in Unix milliseconds.
+	ClockMs int64 `json:"clock_ms"`
 	// API is the URL of the node's own API. It is empty until the API listens.
 	API string `json:"api"`
 	// CodeVersions are those of [Status].

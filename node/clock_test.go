@@ -1,0 +1,109 @@
+package node
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/baton-ha/baton/node/simtest/simulated"
+)
+
+const tenYears = 10 * 365 * 24 * time.Hour
+
+func (c *testCluster) moveClock(i int, by time.Duration) {
+	c.cfgs[i].Machine.Clock.(*simulated.Clock).Jump(by)
+}
+
+// nextBlockAhead makes a block, and returns how far its time is ahead of the true one.
+func (c *testCluster) nextBlockAhead(i int) time.Duration {
+	c.t.Helper()
+	c.pay(i, 1)
+	return time.Until(time.UnixMilli(c.nodes[i].State().TimeMs()))
+}
+
+// clockMetrics returns the offset of the clock of node i, and its number of alarms.
+func (c *testCluster) clockMetrics(i int) (offset time.Duration, alarms float64) {
+	c.t.Helper()
+	all, err := c.nodes[i].metrics.reg.Gather()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	for _, m := range all {
+		switch m.GetName() {
+		case "baton_clock_offset_seconds":
+			offset = time.Duration(m.GetMetric()[0].GetGauge().GetValue()) * time.Second
+		case "baton_alarms_total":
+			alarms = m.GetMetric()[0].GetCounter().GetValue()
+		}
+	}
+	return offset, alarms
+}
+
+// leadWithWrongClock has a node lead with a wrong clock, while the others are unfit and cannot replace it. It returns
+// the result of nextBlockAhead.
+func leadWithWrongClock(t *testing.T, by time.Duration, tune func(*Config)) time.Duration {
+	t.Helper()
+	c := newCluster(t, 3, tune)
+	for _, i := range []int{1, 2} {
+		c.cfgs[i].Limits.FreeBytes = 1 << 62
+	}
+	c.moveClock(0, by)
+	c.startAll()
+	c.until("it leads and has all clocks", func() bool {
+		n := c.nodes[0]
+		return n.Leading() && n.peerStatus.Report("node2").ClockMs > 0 && n.peerStatus.Report("node3").ClockMs > 0
+	})
+	return c.nextBlockAhead(0)
+}
+
+func TestLeaderWithWrongClock(t *testing.T) {
+	for _, by := range []time.Duration{tenYears, -tenYears} {
+		synctest.Test(t, func(t *testing.T) {
+			if ahead := leadWithWrongClock(t, by, nil); ahead.Abs() > time.Second {
+				t.Errorf("with a clock that is %v ahead, the block is %v ahead", by, ahead)
+			}
+		})
+	}
+}
+
+// The clock of the leader jumps. Already its next block has the right time. It reports the problem and gives way.
+func TestClockAheadIsUnfit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, wrong := running(t, 3, nil)
+		c.pay(wrong, 1)
+		c.moveClock(wrong, tenYears)
+		if ahead := c.nextBlockAhead(wrong); ahead > time.Second {
+			t.Errorf("the block is %v ahead", ahead)
+		}
+		c.until("it is unfit, and another node leads", func() bool {
+			return strings.Contains(c.nodes[wrong].Status().Health, "87600h0m0s ahead") && c.leader() != wrong
+		})
+		if offset, alarms := c.clockMetrics(wrong); offset.Round(time.Minute) != tenYears || alarms != 1 {
+			t.Errorf("offset %v, %v alarms", offset, alarms)
+		}
+		c.moveClock(wrong, -tenYears)
+		c.until("it is healthy", func() bool { return c.nodes[wrong].Status().Health == "ok" })
+	})
+}
+
+// payBeforeGenesis submits a payment to a chain whose genesis is ten years ahead.
+func payBeforeGenesis(t *testing.T, tune func(*Config)) (*testCluster, error) {
+	t.Helper()
+	c := newCluster(t, 1, tune)
+	c.genesis.Created = time.Now().Add(tenYears)
+	c.startAll()
+	_, err := c.nodes[c.leader()].Submit(within(t), c.transfer(1, 0, pub(c.users[2]), "1"))
+	return c, err
+}
+
+func TestGenesisInTheFuture(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, err := payBeforeGenesis(t, nil)
+		if s := c.nodes[0].Status(); err == nil || s.Height > 0 || !strings.Contains(s.Health, `"created"`) {
+			t.Errorf("height %d, health %q: %v", s.Height, s.Health, err)
+		}
+		c.moveClock(0, tenYears)
+		c.pay(0, 1)
+	})
+}
