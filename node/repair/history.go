@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
@@ -54,6 +55,7 @@ type History struct {
 	cfg      HistoryConfig
 	repairer *Repairer
 	slots    chan struct{}
+	hidden   atomic.Uint64 // see HideReceipts
 }
 
 // NewHistory returns a History of the store of r.
@@ -130,9 +132,17 @@ func (h *History) LookUp(tx block.Hash) (rec api.Receipt, ok bool, base block.He
 	store := h.repairer.cfg.Store
 	base = store.ReceiptBase()
 	rec, ok, err = h.cfg.Receipt(tx)
+	hidden := block.Height(h.hidden.Load())
+	if rec.Height < hidden {
+		rec = api.Receipt{}
+		ok = false
+	}
 	// During the look-up a snapshot install may have raised the base, or backfill lowered it.
-	return rec, ok, max(base, store.ReceiptBase()), err
+	return rec, ok, max(base, store.ReceiptBase(), hidden), err
 }
+
+// HideReceipts has look-ups treat the receipts below a height as pruned. It is for tests.
+func (h *History) HideReceipts(below block.Height) { h.hidden.Store(uint64(below)) }
 
 // Answer returns what this node itself has of a transaction, for another member.
 func (h *History) Answer(tx block.Hash) (peerapi.ReceiptAnswer, error) {

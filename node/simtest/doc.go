@@ -40,6 +40,7 @@
 //   - Computing takes no virtual time, so nothing here tests speed.
 //   - The database's log and the fsyncs of folders are never slow: with the ordinary runtime, virtual time stands still
 //     while a goroutine waits for a mutex.
+//   - No run lasts as long as a retention. For a late client the nodes hide old receipts instead of pruning them.
 //   - A frozen process stops when it reads its clocks or receives something, not in between.
 //   - Kernels, real disks, signals and the admin socket are tested by scripts/chaos.
 package simtest

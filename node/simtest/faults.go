@@ -77,6 +77,7 @@ var faultKinds = []faultKind{
 	{"clock-jump", []int{0, 5}, 0, 0, func(_ *cluster, f *Fault, m, _ *machine) {
 		m.clock.Jump(f.of(2*time.Hour) - time.Hour)
 	}},
+	{"clock-years-ahead", []int{0, 5}, time.Second, 4 * time.Second, (*cluster).setClockAhead},
 
 	// Disks.
 	{
@@ -122,6 +123,7 @@ var faultKinds = []faultKind{
 	{"large", []int{0, 0, 10}, 0, 0, func(c *cluster, f *Fault, _, _ *machine) {
 		c.load.Burst(4, int(f.Force*f.Force*900_000))
 	}},
+	{"late-client", []int{0, 5}, 500 * time.Millisecond, 2 * time.Second, (*cluster).payLate},
 	{"hostile", []int{0, 0, 10}, 100 * time.Millisecond, 5 * time.Second, (*cluster).attack},
 }
 
@@ -145,7 +147,7 @@ var recoveryKinds = []faultKind{
 }
 
 // operatorKinds are the names of the other kinds in which a person acts or errs.
-var operatorKinds = []string{"emptied-disk", "restored-disk", "remove", "transfer"}
+var operatorKinds = []string{"emptied-disk", "restored-disk", "remove", "transfer", "clock-years-ahead", "late-client"}
 
 func allKinds() []faultKind { return slices.Concat(faultKinds, bridgeKinds, recoveryKinds) }
 

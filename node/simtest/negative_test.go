@@ -46,3 +46,11 @@ func TestNegativeRecovery(t *testing.T) {
 		})
 	}
 }
+
+func TestNegativeTimeFaults(t *testing.T) {
+	for _, f := range timeFaults {
+		if text := violationsOf(t, f.kind, f.rule); !strings.Contains(text, f.broken) {
+			t.Errorf("%s: want %q, got %q", f.kind, f.broken, text)
+		}
+	}
+}

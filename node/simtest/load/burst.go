@@ -24,19 +24,30 @@ const NoteType = "note"
 // note with some bytes, 0 for none. Burst returns at once, and does nothing while no account of Config.Bursts is idle.
 // Finish waits for the answers. Call it between Start and Finish.
 func (l *Load) Burst(payments, noteBytes int) {
+	if b := l.takeIdle(); b != nil {
+		l.writers.Go(func() {
+			defer b.release()
+			b.send(payments, noteBytes)
+		})
+	}
+}
+
+// takeIdle returns an account of Config.Bursts that sends nothing, nil if there is none.
+func (l *Load) takeIdle() *burstAccount {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.idle) == 0 {
-		return
+		return nil
 	}
 	b := l.idle[0]
 	l.idle = l.idle[1:]
-	l.writers.Go(func() {
-		b.send(payments, noteBytes)
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.idle = append(l.idle, b)
-	})
+	return b
+}
+
+func (b *burstAccount) release() {
+	b.l.mu.Lock()
+	defer b.l.mu.Unlock()
+	b.l.idle = append(b.l.idle, b)
 }
 
 // burstAccount sends bursts.
@@ -98,6 +109,9 @@ func (b *burstAccount) pay(op *Op, node, noteBytes int) {
 		cancel()
 		if err == nil {
 			op.Outcome = Done
+			return
+		}
+		if l.expired(err) {
 			return
 		}
 		if answer, ok := errors.AsType[*client.APIError](err); ok && answer.Code != wire.CodeBadNonce {

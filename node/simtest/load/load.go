@@ -100,6 +100,7 @@ type Load struct {
 	writers sync.WaitGroup
 	readers sync.WaitGroup
 	acks    atomic.Int64
+	late    atomic.Bool // receipts may be gone, see PayLate
 
 	mu         sync.Mutex
 	ops        []Op
@@ -314,7 +315,7 @@ func (l *Load) write(ctx context.Context, account int, cl *client.Client, interv
 		if !overspend && op.Outcome == Rejected {
 			return // pay has reported the violation; the next nonce is unknown
 		}
-		if op.Outcome == Done {
+		if op.Outcome != Rejected {
 			nonce++
 		}
 	}
@@ -360,6 +361,10 @@ func (l *Load) pay(ctx context.Context, cl *client.Client, chain client.Chain, o
 			}
 			return true
 		case errors.Is(err, client.ErrUnknownOutcome), errors.Is(err, client.ErrUnavailable):
+		case l.expired(err): // the nonce is used, and the position stays unknown
+			op.Return = l.now()
+			l.record(*op)
+			return true
 		case errors.As(err, &answer):
 			op.Return, op.Outcome = l.now(), Rejected
 			l.record(*op)
