@@ -53,12 +53,13 @@ func (n *Node) boundFiles() error {
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
 		return fmt.Errorf("limit of open files: %w", err)
 	}
-	files, err := divideFiles(limit.Cur, &n.cfg)
+	allowed := uint64(limit.Cur) //nolint:unconvert // signed on FreeBSD
+	files, err := divideFiles(allowed, &n.cfg)
 	if err != nil {
 		return err
 	}
 	if files.clients < n.cfg.API.MaxConns {
-		n.log.Warn().Uint64("limit", limit.Cur).Int("connections", files.clients).Int("configured", n.cfg.API.MaxConns).
+		n.log.Warn().Uint64("limit", allowed).Int("connections", files.clients).Int("configured", n.cfg.API.MaxConns).
 			Msg("the limit of open files allows fewer API connections than limits.connections")
 	}
 	n.files = files

@@ -2,13 +2,7 @@
 
 package launch
 
-import (
-	"os"
-	"os/exec"
-)
+import "syscall"
 
-// ownGroup does nothing: only Linux ends a child with its parent.
-func ownGroup(*exec.Cmd) {}
-
-// killGroup kills a child. Its own children end when they notice that.
-func killGroup(p *os.Process) { _ = p.Kill() }
+// endWithParent does nothing on this system. The child outlives a parent that is killed.
+func endWithParent(*syscall.SysProcAttr) {}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -31,7 +30,7 @@ type Admin struct {
 	router  *router
 	http    *httpserver.Server
 	conns   fairshare.Listener
-	dir     *os.File // keeps the short path of the folder valid
+	dir     *socketDir // keeps the short path of the folder valid
 }
 
 // NewAdmin returns the admin server of the node whose data folder is dataDir. It does not listen yet.

@@ -8,6 +8,8 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"path/filepath"
+	"runtime"
 	"syscall"
 )
 
@@ -26,42 +28,55 @@ var (
 	ErrAdminInUse = errors.New("another process serves the admin socket")
 )
 
-// listenAdmin listens on the socket in dir. The socket has its final mode from the start.
-func listenAdmin(ctx context.Context, dir *os.File) (net.Listener, error) {
-	path := socketPath(dir)
-	lc := net.ListenConfig{Control: func(_, _ string, conn syscall.RawConn) error {
-		// On Linux the file gets the mode of the socket. Changing the file after bind would leave a moment in which
-		// others could connect.
-		var chmodErr error
-		if err := conn.Control(func(fd uintptr) { chmodErr = syscall.Fchmod(int(fd), adminMode) }); err != nil {
-			return err
-		}
-		return chmodErr
-	}}
-	l, err := lc.Listen(ctx, "unix", path)
-	if errors.Is(err, syscall.EADDRINUSE) {
+// listenAdmin listens on the socket in dir. The socket has its final mode before it accepts connections. Package net
+// has no step between bind and listen for that.
+func listenAdmin(ctx context.Context, dir *socketDir) (net.Listener, error) {
+	syscall.ForkLock.RLock()
+	fd, err := syscall.Socket(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
+	if err == nil {
+		syscall.CloseOnExec(fd)
+	}
+	syscall.ForkLock.RUnlock()
+	if err != nil {
+		return nil, fmt.Errorf("socket: %w", err)
+	}
+	file := os.NewFile(uintptr(fd), AdminSocket)
+	defer file.Close() //nolint:errcheck // the listener has its own descriptor
+	// On Linux the file gets this mode from the start. Other systems refuse the call.
+	_ = file.Chmod(adminMode)
+	addr := &syscall.SockaddrUnix{Name: dir.socket}
+	if err = syscall.Bind(fd, addr); errors.Is(err, syscall.EADDRINUSE) {
 		if err := removeStale(ctx, dir); err != nil {
 			return nil, err
 		}
-		l, err = lc.Listen(ctx, "unix", path)
+		err = syscall.Bind(fd, addr)
 	}
+	if err != nil {
+		return nil, fmt.Errorf("bind: %w", err)
+	}
+	if err := os.Chmod(dir.socket, adminMode); err != nil {
+		return nil, err
+	}
+	// Check the mode, in case the file system ignores it.
+	if info, err := os.Lstat(dir.socket); err != nil {
+		return nil, err
+	} else if info.Mode() != fs.ModeSocket|adminMode {
+		return nil, fmt.Errorf("mode is %s, must be %s", info.Mode(), fs.ModeSocket|adminMode)
+	}
+	if err := syscall.Listen(fd, syscall.SOMAXCONN); err != nil {
+		return nil, fmt.Errorf("listen: %w", err)
+	}
+	l, err := net.FileListener(file)
 	if err != nil {
 		return nil, err
 	}
-	// Check the mode, in case the kernel behaves differently.
-	info, err := os.Lstat(path)
-	if err == nil && info.Mode() != fs.ModeSocket|adminMode {
-		err = fmt.Errorf("mode is %s, must be %s", info.Mode(), fs.ModeSocket|adminMode)
-	}
-	if err != nil {
-		return nil, errors.Join(err, l.Close())
-	}
+	l.(*net.UnixListener).SetUnlinkOnClose(true)
 	return l, nil
 }
 
 // removeStale removes the socket of a dead process. It returns an error for anything else.
-func removeStale(ctx context.Context, dir *os.File) error {
-	path := socketPath(dir)
+func removeStale(ctx context.Context, dir *socketDir) error {
+	path := dir.socket
 	info, err := os.Lstat(path)
 	if err != nil {
 		return err
@@ -116,16 +131,52 @@ func AdminClient(dataDir string) *http.Client {
 	}}
 }
 
-func dialAdmin(ctx context.Context, dir *os.File) (net.Conn, error) {
+func dialAdmin(ctx context.Context, dir *socketDir) (net.Conn, error) {
 	var d net.Dialer
-	return d.DialContext(ctx, "unix", socketPath(dir))
+	return d.DialContext(ctx, "unix", dir.socket)
 }
 
-// openDir opens a folder. socketPath uses it to get a short path.
-func openDir(path string) (*os.File, error) {
-	return os.OpenFile(path, os.O_RDONLY|syscall.O_DIRECTORY, 0)
+// socketDir provides a path of the admin socket that is short enough for a socket address. It is valid until Close.
+type socketDir struct {
+	socket string
+	file   *os.File // the data folder, if the path leads through /proc
+	temp   string   // a folder with a link to the data folder, if the path leads through that
 }
 
-func socketPath(dir *os.File) string {
-	return fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), AdminSocket)
+func openDir(path string) (*socketDir, error) {
+	if runtime.GOOS != "linux" {
+		return linkDir(path)
+	}
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_DIRECTORY, 0)
+	if err != nil {
+		return nil, err
+	}
+	return &socketDir{socket: fmt.Sprintf("/proc/self/fd/%d/%s", f.Fd(), AdminSocket), file: f}, nil
+}
+
+// linkDir is openDir for systems without /proc.
+func linkDir(path string) (*socketDir, error) {
+	path, err := filepath.Abs(path)
+	if err != nil {
+		return nil, err
+	}
+	if socket := filepath.Join(path, AdminSocket); len(socket) < len(syscall.RawSockaddrUnix{}.Path) {
+		return &socketDir{socket: socket}, nil
+	}
+	temp, err := os.MkdirTemp("/tmp", "baton") // $TMPDIR may be too long as well
+	if err != nil {
+		return nil, err
+	}
+	link := filepath.Join(temp, "data")
+	if err := os.Symlink(path, link); err != nil {
+		return nil, errors.Join(err, os.Remove(temp))
+	}
+	return &socketDir{socket: filepath.Join(link, AdminSocket), temp: temp}, nil
+}
+
+func (s *socketDir) Close() error {
+	if s.file != nil {
+		return s.file.Close()
+	}
+	return os.RemoveAll(s.temp) // does not follow the link, and ignores ""
 }

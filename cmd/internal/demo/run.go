@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -260,7 +261,7 @@ func (r *run) failover(ctx context.Context, all bool) error {
 	acked := r.t.firstAfter(killed)
 	if all {
 		n.process().Kill()
-	} else if err := killProcess(pid); err != nil {
+	} else if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		return fmt.Errorf("kill %s, pid %d: %w", id, pid, err)
 	}
 	f.AtMs = ms(killed.Sub(r.screen.start))

@@ -83,7 +83,7 @@ func takeStderr() error {
 	if os.Getenv(stderrVariable) != fmt.Sprint(workerStderr) {
 		return nil // the supervisor is another version of the program
 	}
-	if err := unix.Dup3(workerStderr, 2, 0); err != nil {
+	if err := unix.Dup2(workerStderr, 2); err != nil {
 		return fmt.Errorf("take over stderr: %w", err)
 	}
 	return unix.Close(workerStderr)
