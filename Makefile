@@ -14,7 +14,7 @@ LINTARGS := --config scripts/lint/golangci.yml
 # What `make test` tests.
 PKG      ?= ./...
 # The packages with tests that -short shortens. All others run at full length in `make test`.
-LONGPKGS  = $(shell grep -rl --include='*_test.go' --exclude-dir=scripts 'testing\.Short()' . | xargs -n 1 dirname | sort -u)
+LONGPKGS  = $(shell grep -rl --include='*_test.go' --exclude-dir=scripts --exclude-dir=dist 'testing\.Short()' . | xargs -n 1 dirname | sort -u)
 
 # The whole-cluster simulation is single-threaded and long: the race detector finds nothing in it and makes it ten
 # times slower, so it runs on its own (sim-test). Everything else runs under the detector.
@@ -32,7 +32,7 @@ SEEDS    ?= 1-200
 FUZZTIME ?= 30s
 
 .PHONY: help setup build run validator validator-deb validator-test validator-gaia-test deb deb-test s3-test contract contract-check evm-test guide-test test race-test \
-	faults-test sim-test test-full fixture fuzz sim sim-long \
+	cross raftify-module raftify-module-test faults-test sim-test test-full fixture fuzz sim sim-long \
 	explore explore-deep lint fmt bench bench-failover bench-busy bench-handover bench-upgrade bench-bridge bench-sync bench-validator \
 	page-test chaos chaos-build chaos-short chaos-long chaos-injected chaos-mutants clean
 
@@ -44,6 +44,18 @@ setup: ## bring in what is missing: the C compiler of the race detector, the mod
 
 build: ## bin/baton
 	$(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/baton ./cmd/baton
+
+PLATFORMS ?= linux/arm64 darwin/arm64 freebsd/amd64
+cross: ## check that baton and raftify build for other systems (PLATFORMS)
+	for p in $(PLATFORMS); do \
+		CGO_ENABLED=0 GOOS=$${p%/*} GOARCH=$${p#*/} $(GO) build -trimpath ./cmd/baton ./raftify/example || exit; \
+	done
+
+raftify-module: ## dist/raftify: the election as a module of its own, without baton's dependencies
+	scripts/raftifymodule/build.sh dist
+
+raftify-module-test: ## test that module, also in one program with hashicorp/raft
+	GO="$(GO)" scripts/raftifymodule/test.sh
 
 deb: ## a Debian package, in dist/; NAME and MAIN (its main package) select another program
 	@GO="$(GO)" scripts/deb/build.sh dist

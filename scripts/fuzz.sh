@@ -5,7 +5,7 @@ cd "$(dirname "$0")/.."
 time=${1:-30s}
 
 # A search in the source finds the targets. `go test -list` would have to build the tests of all packages.
-mapfile -t found < <(grep -rHo --include='*_test.go' --exclude-dir=scripts '^func Fuzz[A-Za-z0-9_]*' . | sort)
+mapfile -t found < <(grep -rHo --include='*_test.go' --exclude-dir=scripts --exclude-dir=dist '^func Fuzz[A-Za-z0-9_]*' . | sort)
 ((${#found[@]} > 0)) || { echo "no fuzz targets" >&2; exit 1; }
 for line in "${found[@]}"; do
 	pkg=$(dirname "${line%%:*}")

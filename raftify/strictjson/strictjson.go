@@ -216,7 +216,8 @@ func nameOf(path string) string {
 
 // fieldByKey returns the type of the struct field whose key is exactly key.
 func fieldByKey(typ reflect.Type, key string) (reflect.Type, bool) {
-	for f := range typ.Fields() {
+	for i := range typ.NumField() { //nolint:modernize // raftify builds with Go 1.25
+		f := typ.Field(i)
 		if f.IsExported() && KeyOf(f) == key {
 			return f.Type, true
 		}
@@ -226,7 +227,8 @@ func fieldByKey(typ reflect.Type, key string) (reflect.Type, bool) {
 
 func keysOf(typ reflect.Type) []string {
 	var keys []string
-	for f := range typ.Fields() {
+	for i := range typ.NumField() { //nolint:modernize // raftify builds with Go 1.25
+		f := typ.Field(i)
 		if f.IsExported() {
 			keys = append(keys, KeyOf(f))
 		}
