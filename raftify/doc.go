@@ -62,6 +62,6 @@
 //
 // # Limits
 //
-// A cluster has at most 64 instances. Each uses one port, for UDP and TCP. Messages are encrypted, and any holder of the
-// key can act as any instance. Programs that replicate their own data, or that remove members, use package driver.
+// A cluster has at most 64 instances. Each uses one port, for UDP and TCP. Messages are encrypted, and any holder of
+// the key can act as any instance. Programs that replicate their own data, or that remove members, use package driver.
 package raftify

@@ -40,6 +40,7 @@ func Run(ctx context.Context, dir string, opt Options, job func(ctx context.Cont
 //     others. It is ready again after a second, which doubles up to 30 seconds with each failure in a row.
 //   - A job that is slow to return does not block the cluster: another node starts the job meanwhile. One node never
 //     runs the job twice at a time. At a planned stop the other nodes wait up to a second for the job.
+//   - A job that hangs while its node leads is not detected. Give its requests a timeout.
 //   - A panic of the job ends the process.
 func (n *Node) Run(ctx context.Context, job func(ctx context.Context) error) error {
 	select {

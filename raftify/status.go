@@ -47,7 +47,7 @@ func (n *Node) Status() Status {
 // OnLeader calls f with the id of the current leader, and again after each change, until the node is closed. The id is
 // "" while no leader is known. Use it to forward requests, and use [Node.Run] to act as the leader.
 //
-// OnLeader returns at once. The calls come from one goroutine. A slow f delays nothing else, and skips to the newest id.
+// OnLeader returns at once. The calls come from one goroutine. A slow f delays nothing else, and may skip ids.
 func (n *Node) OnLeader(f func(id string)) {
 	go func() {
 		last := n.driver.Leader()
@@ -140,7 +140,8 @@ func answerProbe(w http.ResponseWriter, ok bool, problem string) {
 
 func (n *Node) writeMetrics(w io.Writer) {
 	write := func(name, kind, help string, value uint64) {
-		_, _ = fmt.Fprintf(w, "# HELP %[1]s %[2]s\n# TYPE %[1]s %[3]s\n%[1]s %[4]d\n", "raftify_"+name, help, kind, value)
+		_, _ = fmt.Fprintf(w, "# HELP %[1]s %[2]s\n# TYPE %[1]s %[3]s\n%[1]s %[4]d\n",
+			"raftify_"+name, help, kind, value)
 	}
 	s := n.Status()
 	var voters, alive uint64

@@ -172,7 +172,7 @@ func defaultBindAddr(host string) string {
 }
 
 // checkMembers refuses a stored configuration that has at most half of the peers (R26). The other peers could have a
-// cluster of their own: three nodes that each ran alone once would all lead. Removed peers count as part of the cluster.
+// cluster of their own: three nodes that each ran alone once would all lead. Removed peers count, too.
 func (c *Config) checkMembers(stored core.Configuration) error {
 	known := 0
 	for _, p := range c.peers() {

@@ -95,3 +95,37 @@ func TestOwnAddress(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+// leadsWithoutItsPeers runs a node alone, and then with the same store as one of three. The other two do not run.
+func leadsWithoutItsPeers(t *testing.T, listedOnly bool) error {
+	t.Helper()
+	alone := DefaultConfig()
+	alone.ID = "a"
+	three := threePeers()
+	three.ListedOnly = listedOnly
+	store := newMemStore(t)
+	for _, cfg := range []Config{alone, three} {
+		n, err := Open(bounded(t), Options{Config: cfg, Store: store, Transport: newTestNet().open("a")})
+		if err != nil {
+			return err
+		}
+		_, err = n.Leadership(bounded(t))
+		if err := errors.Join(err, n.Close()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func TestFolderOfAnotherCluster(t *testing.T) {
+	if err := leadsWithoutItsPeers(t, true); !errors.Is(err, ErrOtherCluster) {
+		t.Error(err)
+	}
+}
+
+// TestFolderOfAnotherCluster_Negative: Config.ListedOnly is the switch of the rule.
+func TestFolderOfAnotherCluster_Negative(t *testing.T) {
+	if err := leadsWithoutItsPeers(t, false); err != nil {
+		t.Errorf("the test does not detect that the rule is off: %v", err)
+	}
+}

@@ -283,7 +283,8 @@ func TestGossipTransport(t *testing.T) {
 		cfg := g.config(id)
 		cfg.BindAddr = "localhost" // a host name
 		eventually(t, "the port is free", func() bool {
-			tr, err := openGossip(&cfg, nodeKeys{}, nil, func(m core.Message) { got <- m }, &count[i], slog.New(slog.DiscardHandler))
+			tr, err := openGossip(&cfg, nodeKeys{}, nil, func(m core.Message) { got <- m }, &count[i],
+				slog.New(slog.DiscardHandler))
 			open[i] = tr
 			return err == nil
 		})

@@ -38,7 +38,8 @@ func TestHeartbeatIsRepeated(t *testing.T) {
 	var repeated, sent, asked atomic.Int64
 	var last atomic.Uint64
 	p := &heartbeatRepeater{
-		clock: &clock, after: after, maxLoopLag: maxLag, count: func() { repeated.Add(1) }, log: slog.New(slog.DiscardHandler),
+		clock: &clock, after: after, maxLoopLag: maxLag, count: func() { repeated.Add(1) },
+		log:    slog.New(slog.DiscardHandler),
 		waiter: w, done: make(chan struct{}),
 		stopped: func() bool {
 			asked.Add(1)
