@@ -52,6 +52,7 @@ const (
 	FaultAskOnce         Fault = "R3-late"       // a member that was missing at startup is never asked
 	FaultNoObjection     Fault = "R3-objection"  // a run ignores a member that refuses it without evidence
 	FaultOnlySigned      Fault = "R3-unsigned"   // a cluster without node keys has no evidence
+	FaultReplacedFollows Fault = "R3-replaced"   // a replaced incarnation follows the leader
 	FaultVoterNeverJoins Fault = "R26-rejoin"    // a voter without a leader sends no Join
 	// a configuration counts only if a member of the old one sends it
 	FaultJudgeFirst    Fault = "R3-adopt"

@@ -139,6 +139,7 @@ func (m *members) clone() members {
 // this node did not listen for it before. An announced address is dropped when the configuration has new data of that
 // node.
 func (c *Core) noteMembers(now Instant, old Configuration) {
+	c.noteReplaced(old)
 	if c.selfVoter() && !old.IsVoter(c.hs.ID) {
 		c.mem.leaving = false
 	}

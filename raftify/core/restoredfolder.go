@@ -76,3 +76,23 @@ func (c *Core) giveUpFolder(now Instant, why string) {
 	c.endStartupCheck(now)
 	c.observe(now)
 }
+
+// replacedIn reports whether a configuration has another incarnation under this node's id. The leader's messages for
+// that one arrive here. A node that followed them would look healthy, although none of its acknowledgements counts.
+func (c *Core) replacedIn(cfg Configuration) bool {
+	m, ok := cfg.Member(c.hs.ID)
+	return ok && m.Inc != c.hs.Inc && !c.broken(FaultReplacedFollows) && !c.broken(FaultOldRights)
+}
+
+// noteReplaced raises an alarm and forgets the leader, if this incarnation was replaced after the configuration old.
+func (c *Core) noteReplaced(old Configuration) {
+	if !c.replacedIn(c.hs.Cfg) || c.replacedIn(old) {
+		return
+	}
+	c.leader = ""
+	c.event(Event{
+		Kind: EventAlarm, Peer: c.hs.ID, Seq: c.hs.Boot,
+		Detail: "another data folder has replaced this one in the cluster: restored from a backup? This node takes " +
+			"no part until the folder is emptied",
+	})
+}

@@ -264,8 +264,12 @@ func (c *Core) admit(now Instant, h Header, fromLeader bool) bool {
 	return true
 }
 
-// acceptLeader notes the leader of the current term. It returns false if the term already has another one.
+// acceptLeader notes the leader of the current term. It returns false if the term already has another one, or if this
+// incarnation was replaced.
 func (c *Core) acceptLeader(now Instant, id NodeID) bool {
+	if c.replacedIn(c.hs.Cfg) {
+		return false
+	}
 	if c.role == RoleLeader {
 		c.alarm("I1: %s claims to lead term %d, which this node leads", id, c.hs.Term)
 		return false
@@ -293,7 +297,7 @@ func (c *Core) acceptLeader(now Instant, id NodeID) bool {
 
 func (c *Core) stepHB(now Instant, m Message) error {
 	if !c.acceptLeader(now, m.From) {
-		return dropped("another leader of term %d", m.Term)
+		return dropped("this node does not follow %s in term %d", m.From, m.Term)
 	}
 	c.noteLeaderContact(now, m.Header)
 	c.resetTimer(now)

@@ -128,6 +128,24 @@ func lateWitness(t *testing.T, off func(*core.Core)) error {
 
 func TestLateWitness(t *testing.T) { pass(t, lateWitness) }
 
+// replacedFolder: 3 starts from a backup of the disk that it had before its present one.
+func replacedFolder(t *testing.T, off func(*core.Core)) error {
+	t.Helper()
+	r := backedUpMajority(t, off, raftifytest.Config{})
+	r.LoseDisk("3")
+	r.Start("3")
+	r.spend(t, 20*minET)
+	r.Restore("3")
+	r.Start("3")
+	r.spend(t, 2*coldStart)
+	if leader := r.Node("3").Core().Status().Leader; leader != "" {
+		r.Checker.Fail(r.Now(), "R3", "the replaced incarnation of 3 follows %s", leader)
+	}
+	return r.Err()
+}
+
+func TestReplacedFolderFollowsNobody(t *testing.T) { pass(t, replacedFolder) }
+
 // TestOnlyAColdStartWaits measures the time to a leader after restarts with intact folders.
 func TestOnlyAColdStartWaits(t *testing.T) {
 	for _, x := range []struct {

@@ -116,6 +116,10 @@ func TestLateWitness_Negative(t *testing.T) {
 	mustBreak(t, lateWitness, []string{"R3"}, core.FaultAskOnce)
 }
 
+func TestReplacedFolderFollowsNobody_Negative(t *testing.T) {
+	mustBreak(t, replacedFolder, []string{"R3"}, core.FaultReplacedFollows)
+}
+
 func TestUnsafeChange_Negative(t *testing.T) {
 	mustBreak(t, unsafeChange, []string{"I14"}, core.FaultUnsafeChange)
 	mustBreak(t, leaveDuringFailure, []string{"I14"}, core.FaultUnsafeChange)
