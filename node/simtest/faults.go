@@ -105,7 +105,7 @@ var faultKinds = []faultKind{
 			})
 		}
 	}},
-	{"restored-disk", []int{0, 0, 10}, 2 * time.Second, 10 * time.Second, (*cluster).restoreDisk},
+	{restoredDisk, []int{0, 0, 10}, 0, 8 * time.Second, (*cluster).restoreOne},
 
 	// Operators.
 	{"transfer", []int{0, 10}, 0, 0, func(c *cluster, _ *Fault, m, _ *machine) {
@@ -116,6 +116,7 @@ var faultKinds = []faultKind{
 		}
 	}},
 	{"remove", []int{0, 0, 10}, 0, 5 * time.Second, (*cluster).removeAndAdd},
+	{"returned-member", []int{0, 0, 5}, 0, 5 * time.Second, (*cluster).returnWithFolder},
 	{"upgrade", []int{0, 0, 10}, 0, 3 * time.Second, (*cluster).upgrade},
 
 	// Clients.
@@ -144,10 +145,11 @@ var recoveryKinds = []faultKind{
 	{"recover", []int{30}, 0, 3 * time.Second, (*cluster).loseMachines},
 	{"recover-beside-old", []int{10}, 0, time.Second, (*cluster).recoverBesideOld},
 	{"recover-needlessly", []int{5}, 0, time.Second, (*cluster).recoverNeedlessly},
+	{restoredTwo, []int{15}, 0, 3 * time.Second, (*cluster).restoreTwo},
 }
 
 // operatorKinds are the names of the other kinds in which a person acts or errs.
-var operatorKinds = []string{"emptied-disk", "restored-disk", "remove", "transfer", "clock-years-ahead", "late-client"}
+var operatorKinds = []string{"emptied-disk", restoredDisk, "remove", "transfer", "clock-years-ahead", "late-client"}
 
 func allKinds() []faultKind { return slices.Concat(faultKinds, bridgeKinds, recoveryKinds) }
 
@@ -257,30 +259,6 @@ func (c *cluster) takeDown(f *Fault, m *machine, end func()) {
 	c.after(50*time.Millisecond+f.of(c.plan.Away), m.start)
 }
 
-// restoreDisk copies the data of a machine and puts the copy in the place of its data later, as an operator does who
-// restores a backup, or a whole machine. The node has to notice that, and then the operator empties the folder.
-//
-// The other nodes must be able to answer when it starts, and may have lost nothing themselves. Otherwise PROTOCOL.md R3
-// promises nothing.
-func (c *cluster) restoreDisk(f *Fault, m, _ *machine) {
-	m.mu.Lock()
-	copies := []*simulated.Backup{m.disk.Backup(dataDir), m.disk.Backup(stateDir)}
-	m.mu.Unlock()
-	<-time.After(f.For)
-	if !c.until(c.plan.Away+10*time.Second, func() bool { return c.active.Load() == 0 && c.allVote() }) {
-		c.logf("%s keeps its data: the cluster has not recovered", m.id)
-		return
-	}
-	<-time.After(2 * time.Second) // the node tells the others once a second how much it has acknowledged
-	m.kill(true)
-	if f.Force < 0.5 {
-		copies = copies[:1] // without the marker
-	}
-	m.restore(copies...)
-	m.start()
-	<-time.After(3 * time.Second)
-}
-
 // removeAndAdd removes a member and adds it again, as an operator does who repeats a command until it succeeds. The
 // machine may get a new disk meanwhile.
 func (c *cluster) removeAndAdd(f *Fault, m, _ *machine) {
@@ -290,33 +268,39 @@ func (c *cluster) removeAndAdd(f *Fault, m, _ *machine) {
 	c.active.Add(1)
 	go func() {
 		defer c.active.Add(-1)
-		if c.changeMember(wire.MemberRemove, m) == nil && !c.isMember(m) && f.Force < 0.5 && m.node() != nil {
+		err := c.changeMember(wire.MemberRequest{Op: wire.MemberRemove, ID: m.id})
+		if err == nil && !c.isMember(m) && f.Force < 0.5 && m.node() != nil {
 			m.kill(true)
 			m.empty()
 			m.start()
 		}
 		<-time.After(f.For)
-		for end := time.Now().Add(recoveryLimit); time.Now().Before(end); <-time.After(time.Second) {
-			if _ = c.changeMember(wire.MemberAdd, m); c.isMember(m) { // a member cannot be added
-				return
-			}
-		}
-		c.problem("%s did not become a member again", m.id)
+		c.insist(wire.MemberRequest{Op: wire.MemberAdd, ID: m.id}, func() bool { return c.isMember(m) })
 	}()
+}
+
+// insist repeats a change of the members until it has had its effect.
+func (c *cluster) insist(req wire.MemberRequest, done func() bool) {
+	for end := time.Now().Add(recoveryLimit); time.Now().Before(end); <-time.After(time.Second) {
+		if _ = c.changeMember(req); done() { // a repeated change is refused
+			return
+		}
+	}
+	c.problem("%s of %s has no effect", req.Op, req.ID)
 }
 
 var errNoLeader = errors.New("no node leads")
 
 // changeMember asks the leader for a change.
-func (c *cluster) changeMember(op string, m *machine) error {
+func (c *cluster) changeMember(req wire.MemberRequest) error {
 	leader := c.leader()
 	if leader == nil {
 		return errNoLeader
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	err := leader.node().MemberChange(ctx, wire.MemberRequest{Op: op, ID: m.id})
-	c.logf("%s of %s by %s: %v", op, m.id, leader.id, err)
+	err := leader.node().MemberChange(ctx, req)
+	c.logf("%s of %s by %s: %v", req.Op, req.ID, leader.id, err)
 	return err
 }
 
@@ -341,6 +325,7 @@ func (c *cluster) injectFaults() {
 			collectGarbage()
 		}
 		c.logf("%v", f)
+		c.takeSnapshots(c.plan.Faults[i:])
 		m := c.leader()
 		if f.On != atLeader {
 			m = c.all()[f.On]

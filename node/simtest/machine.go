@@ -32,6 +32,7 @@ type machine struct {
 	history *judge.History // of the cluster that its next process belongs to
 	// otherHistory is set while its folder has blocks that the cluster lacks.
 	otherHistory atomic.Bool
+	snapshots    []snapshot // the oldest first
 
 	mu       sync.Mutex
 	apps     []chain.App // the code versions of its program, the newest first
@@ -143,11 +144,8 @@ func (m *machine) execute(ctx context.Context, p *process) {
 	if !unexpected || refused && m.otherHistory.Load() {
 		return
 	}
-	m.mu.Lock()
-	restored := m.restored
-	m.mu.Unlock()
 	old := errors.Is(err, driver.ErrStaleFolder)
-	if failed || old && restored {
+	if failed || old && m.isRestored() {
 		m.c.logf("%s ends because of its disk: %v", m.id, err)
 	} else {
 		m.c.problem("%s ends: %v", m.id, err)

@@ -3,6 +3,7 @@
 package simtest
 
 import (
+	"slices"
 	"strings"
 	"testing"
 )
@@ -38,7 +39,7 @@ func TestNegativeSimulation(t *testing.T) {
 }
 
 func TestNegativeRecovery(t *testing.T) {
-	for _, r := range recoveries {
+	for _, r := range slices.Concat(recoveries, restores) {
 		t.Run(r.rule, func(t *testing.T) {
 			if problems := problemsOf(t, r.tell, r.rule); !strings.Contains(problems, r.broken) {
 				t.Errorf("want %q, got %q", r.broken, problems)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -54,7 +55,7 @@ func problemsOf(t *testing.T, tell func(p *payer, a, b, c *machine), breaks ...s
 }
 
 func TestRecovery(t *testing.T) {
-	for _, r := range recoveries {
+	for _, r := range slices.Concat(recoveries, restores) {
 		t.Run(r.name, func(t *testing.T) {
 			if problems := problemsOf(t, r.tell); problems != "" {
 				t.Error(problems)
