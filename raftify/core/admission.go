@@ -135,7 +135,7 @@ func (c *Core) nextAdmissions(ch Change) ([]Admission, error) {
 // joinRefusal returns why a node must not join, or "" if it may (R26).
 func (c *Core) joinRefusal(m Message) string {
 	admission, _ := c.hs.Cfg.Admission(m.From)
-	_, member := c.hs.Cfg.Member(m.From)
+	present, member := c.hs.Cfg.Member(m.From)
 	switch {
 	case admission.State == AdmissionRemoved:
 		return "it was removed: an operator must add it again"
@@ -144,6 +144,7 @@ func (c *Core) joinRefusal(m Message) string {
 			len(c.hs.Cfg.Members))
 	case admission.State == 0 && !c.mem.configured[m.From]:
 		return "it is neither a configured peer nor added by an operator"
+	case member && !present.Voter: // the configuration that added the sender may have been lost with its leader
 	case m.ClusterID != (ClusterID{}) && admission.State != AdmissionInvited:
 		return fmt.Sprintf("incarnation %v was replaced: an operator must add it again, or its folder be emptied",
 			m.Inc)

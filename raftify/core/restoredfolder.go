@@ -92,7 +92,7 @@ func (c *Core) noteReplaced(old Configuration) {
 	c.leader = ""
 	c.event(Event{
 		Kind: EventAlarm, Peer: c.hs.ID, Seq: c.hs.Boot,
-		Detail: "another data folder has replaced this one in the cluster: restored from a backup? This node takes " +
-			"no part until the folder is emptied",
+		Detail: "another data folder has replaced this one in the cluster: restored from a backup? If this node " +
+			"does not join again by itself, empty the folder",
 	})
 }

@@ -173,3 +173,30 @@ func TestOnlyAColdStartWaits(t *testing.T) {
 		}
 	}
 }
+
+// TestLostAdmission: the leader replaces the old incarnation of 5 by a new one, and fails when only that one has the
+// configuration. The next leader still has the old incarnation, so the new one has to join again.
+func TestLostAdmission(t *testing.T) {
+	r := newRun(nil, raftifytest.Config{Seed: 1, Nodes: 5, Membership: automatic(5)})
+	r.lead(t)
+	r.LoseDisk("5")
+	r.Start("5")
+	inc := r.Node("5").Durable().Inc
+	admittedAt := func(id core.NodeID) {
+		if !r.RunUntil(40*minET, func() bool {
+			m, _ := r.Node(id).Core().Status().Cfg.Member("5")
+			return m.Inc == inc
+		}) {
+			t.Fatalf("%s does not have the new incarnation: %v", id, r.Err())
+		}
+	}
+	admittedAt("1")
+	for _, id := range []core.NodeID{"2", "3", "4"} {
+		r.cutBoth([2]core.NodeID{"1", id}, [2]core.NodeID{"5", id})
+	}
+	admittedAt("5")
+	r.Crash("1")
+	r.spend(t, 10*minET)
+	r.Net.Heal(r.Now())
+	admittedAt("2")
+}
