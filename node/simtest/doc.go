@@ -23,6 +23,7 @@
 //
 // With -operator a seed is a short story of what people do by hand ([DrawOperatorPlan], testdata/operator.json). Only
 // these runs have recoveries: from any set of survivors, old copies, archives and replicas, and beside the old cluster.
+// They also restore two machines at once from snapshots, and add a removed member again with its folder.
 //
 // # Checks
 //

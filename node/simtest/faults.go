@@ -116,7 +116,6 @@ var faultKinds = []faultKind{
 		}
 	}},
 	{"remove", []int{0, 0, 10}, 0, 5 * time.Second, (*cluster).removeAndAdd},
-	{"returned-member", []int{0, 0, 5}, 0, 5 * time.Second, (*cluster).returnWithFolder},
 	{"upgrade", []int{0, 0, 10}, 0, 3 * time.Second, (*cluster).upgrade},
 
 	// Clients.
@@ -140,12 +139,13 @@ var bridgeKinds = []faultKind{
 	}},
 }
 
-// recoveryKinds are the kinds that may end with a recovery. Only the plans of DrawOperatorPlan have them.
+// recoveryKinds are the kinds that bring back a majority or a member. Only the plans of DrawOperatorPlan have them.
 var recoveryKinds = []faultKind{
 	{"recover", []int{30}, 0, 3 * time.Second, (*cluster).loseMachines},
 	{"recover-beside-old", []int{10}, 0, time.Second, (*cluster).recoverBesideOld},
 	{"recover-needlessly", []int{5}, 0, time.Second, (*cluster).recoverNeedlessly},
 	{restoredTwo, []int{15}, 0, 3 * time.Second, (*cluster).restoreTwo},
+	{"returned-member", []int{10}, 0, 5 * time.Second, (*cluster).returnWithFolder},
 }
 
 // operatorKinds are the names of the other kinds in which a person acts or errs.

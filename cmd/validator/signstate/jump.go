@@ -96,5 +96,5 @@ func Decided(state []byte, chain string, p Place) (Entry, error) {
 	if e, ok := c.Find(p); ok {
 		return e, nil
 	}
-	return Entry{}, fmt.Errorf("%s: %w: %v is signed when the node of a second machine is there, too", chain, ErrJump, p)
+	return Entry{}, fmt.Errorf("%s: %w: %v needs the node of a second machine", chain, ErrJump, p)
 }
