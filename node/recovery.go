@@ -52,6 +52,10 @@ func (n *Node) awaitedCluster() string {
 	if n.raft.Status().Cfg.Version.Ver > 0 {
 		return ""
 	}
+	if s := n.agent.Stranger(); s != nil {
+		return fmt.Sprintf("waiting to join the cluster of %s at %s, which is not in this node's config; if that "+
+			"lasts, write new files for this machine with `member layout` there", s.ID, s.PeerAddr)
+	}
 	const joins = "waiting to join a cluster that has a leader; this node founds none, because %s; if the majority " +
 		"is lost for good, use `recover start`"
 	var founders []string

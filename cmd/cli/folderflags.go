@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"net/http"
 	"os"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 )
@@ -110,6 +112,9 @@ func (p *program) warnUnsignedIn(cmd *cobra.Command, dir string) error {
 	r, err := blockstore.OpenReader(nil, dir)
 	if errors.Is(err, blockstore.ErrInUse) {
 		s, err := runningStatus(cmd.Context(), dir)
+		if errors.Is(err, api.ErrNoAdmin) {
+			return fmt.Errorf("%s is in use by a node that starts or stands by: stop it first", dir)
+		}
 		p.warnUnsignedOf(cmd, &s)
 		return err
 	}

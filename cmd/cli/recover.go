@@ -241,7 +241,8 @@ func newRecoverStartCmd(p *program) *cobra.Command {
 	cmd.Flags().StringArrayVar(&from, "from", nil, "data folder, exported file or s3://BUCKET/PREFIX; may be repeated")
 	cmd.Flags().StringVar(&genesisHash, "genesis-hash", "",
 		"hash of block 0, for a program without the chain's first version")
-	cmd.Flags().BoolVar(&o.Force, "force", false, "ignore addresses at which another program listens")
+	cmd.Flags().BoolVar(&o.Force, "force", false,
+		"ignore addresses at which another program listens, and drop blocks that cannot be reproduced")
 	addJSON(cmd, &asJSON)
 	return cmd
 }

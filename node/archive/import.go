@@ -46,7 +46,9 @@ type Importer struct {
 	limits  Limits
 	opts    []merkle.Option
 	trusted block.Hash // see TrustGenesis
-	skips   bool       // see AllowSkip
+	// Blocks above the height lostAbove need a term above lostTerm, see RefuseLost.
+	lostAbove block.Height
+	lostTerm  uint64
 
 	genesis    *block.Block // nil until the first archive, if this program cannot make it
 	st         *chain.State // after the last executed block
@@ -75,8 +77,11 @@ func NewImporter(ctx context.Context, store *blockstore.Store, ex *chain.Executo
 // with a state is of this chain.
 func (im *Importer) TrustGenesis(hash block.Hash) { im.trusted = hash }
 
-// AllowSkip lets an archive that starts with a later state replace the blocks in the store. Otherwise it is refused.
-func (im *Importer) AllowSkip() { im.skips = true }
+// RefuseLost refuses the blocks that a recovery has lost: it has ended the chain at a height, in a term.
+func (im *Importer) RefuseLost(height block.Height, term uint64) {
+	im.lostAbove = height
+	im.lostTerm = term
+}
 
 // Genesis returns the hash of block 0. It is the one of TrustGenesis while the importer has no block 0.
 func (im *Importer) Genesis() block.Hash {
@@ -251,11 +256,14 @@ func (im *Importer) read(ctx context.Context, a *Reader) error {
 	return im.flush(ctx)
 }
 
-// checkSignature returns an error if the processor did not sign the block.
+// checkSignature returns an error if the processor did not sign the block, or a recovery has lost it.
 func (im *Importer) checkSignature(e Entry) error {
 	b := e.Block
 	if b.Header.Genesis != im.genesis.Hash() || !block.VerifySignature(im.key, b.Hash(), e.Signature) {
 		return fmt.Errorf("%w: block %d is not signed by the processor of this chain", ErrRefused, b.Header.Height)
+	}
+	if im.lostTerm > 0 && b.Header.Height > im.lostAbove && b.Header.Term <= im.lostTerm {
+		return fmt.Errorf("%w: block %d is of the history that an earlier recovery has ended", ErrRefused, b.Header.Height)
 	}
 	return nil
 }
@@ -269,7 +277,7 @@ func (im *Importer) readSnapshot(ctx context.Context, a *Reader, e Entry) error 
 	if h <= im.st.Height() {
 		return im.checkStored(e.Block)
 	}
-	if im.st.Height() > 0 && !im.skips {
+	if im.st.Height() > 0 {
 		return fmt.Errorf("%w: the archive starts with the state of block %d, but the folder has blocks up to %d",
 			ErrRefused, h, im.st.Height())
 	}

@@ -181,6 +181,30 @@ func TestSetGrows(t *testing.T) {
 	verified(t, fs, src, 45)
 }
 
+// otherEnd is a chain whose block 12 is another one, as after a recovery.
+type otherEnd struct{ Source }
+
+func (o otherEnd) Final(h block.Height) (block.Final, error) {
+	f, err := o.Source.Final(h)
+	if err == nil && h == 12 {
+		header := f.Block.Header
+		header.Term++
+		f.Block = block.New(header, f.Block.Txs)
+		f.Signature = block.Sign(processor, f.Block.Hash())
+	}
+	return f, err
+}
+
+func TestSetKeepsOneHistory(t *testing.T) {
+	src, b := source(t, 20), newBucket()
+	s := setOf(t, src, b, objectBytes)
+	s.mustExport(t, otherEnd{src}, Range{To: 12})
+	if _, err := s.Export(t.Context(), Pipe(src, processorKey), processorKey, Range{}); !errors.Is(err, ErrRefused) {
+		t.Errorf("another history continues the set: %v", err)
+	}
+	b.has(t, "blocks-1-12")
+}
+
 // A long chain has several objects. After a failure of the store the next export continues.
 func TestSetExportContinues(t *testing.T) {
 	src, b := source(t, 42), newBucket()

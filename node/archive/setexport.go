@@ -70,6 +70,7 @@ func (s *Set) Export(ctx context.Context, open Open, key ed25519.PublicKey, r Ra
 	}
 	u := &uploader{set: s, ctx: ctx, key: key}
 	u.sum.Genesis = s.genesis
+	u.stored = x.blocks
 	if u.enc, err = zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(false)); err != nil {
 		return Summary{}, fmt.Errorf("compress: %w", err)
 	}
@@ -107,6 +108,7 @@ type uploader struct {
 	enc *zstd.Encoder
 	sum Summary
 
+	stored []span // the objects with blocks that the set had before
 	head   Header // of the archive that is being read
 	parent block.Hash
 }
@@ -143,6 +145,32 @@ func (u *uploader) check(e Entry) error {
 	}
 	u.parent = b.Hash()
 	return nil
+}
+
+// continues reports false if an object ends right below a block, with a signed block that is not its parent. An
+// unreadable object proves nothing.
+func (u *uploader) continues(b *block.Block) bool {
+	below := b.Header.Height - 1
+	i := slices.IndexFunc(u.stored, func(r span) bool { return r.to == below })
+	if i < 0 {
+		return true
+	}
+	body, err := u.set.objects.Open(u.ctx, u.set.blocksName(u.stored[i]))
+	if err != nil {
+		return true
+	}
+	defer body.Close() //nolint:errcheck // only read from
+	a, err := NewReader(bufio.NewReaderSize(body, frameBytes))
+	if err != nil {
+		return true
+	}
+	defer a.Close()
+	for e, err := a.Next(); err == nil && e.Block != nil; e, err = a.Next() {
+		if hash := e.Block.Hash(); e.Block.Header.Height == below {
+			return hash == b.Header.Parent || !block.VerifySignature(u.key, hash, e.Signature)
+		}
+	}
+	return true
 }
 
 // exporter returns an exporter whose first frame has number n.
@@ -189,6 +217,10 @@ func (u *uploader) blocks(open Open, r Range) error {
 		}
 		if next.Block == nil {
 			return malformed("unexpected state")
+		}
+		if last == 0 && !u.continues(next.Block) {
+			return fmt.Errorf("%w: the set has another block %d, of a history that a recovery has ended: export to "+
+				"a new prefix", ErrRefused, next.Block.Header.Height-1)
 		}
 		if err := u.check(next); err != nil {
 			return err

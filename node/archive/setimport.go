@@ -35,6 +35,12 @@ func (s *Set) Import(ctx context.Context, im *Importer, state bool) (damaged []s
 	return slices.Sorted(maps.Keys(d.damaged)), err
 }
 
+// End returns the highest height that an import into an empty folder can reach.
+func (s *Set) End(ctx context.Context) (block.Height, error) {
+	x, err := s.index(ctx)
+	return x.end(), err
+}
+
 type downloader struct {
 	set     *Set
 	im      *Importer
@@ -44,7 +50,7 @@ type downloader struct {
 
 func (d *downloader) run(ctx context.Context, x *index, state bool) error {
 	goal := x.end()
-	if have := d.im.Height(); have == 0 || d.im.skips && x.reach(have) < goal {
+	if have := d.im.Height(); have == 0 {
 		if err := d.importState(ctx, x, state); err != nil {
 			return err
 		}
@@ -80,15 +86,14 @@ func (d *downloader) importState(ctx context.Context, x *index, wanted bool) err
 	if wanted && len(states) == 0 {
 		return ErrNoState
 	}
-	have := d.im.Height()
 	for _, h := range states {
-		if !wanted && x.reach(h) <= x.reach(have) {
+		if !wanted && x.reach(h) <= x.reach(0) {
 			return nil
 		}
 		if err := d.importObject(ctx, d.set.stateName(h), h); err != nil {
 			return err
 		}
-		if d.im.Height() > have {
+		if d.im.Height() > 0 {
 			return nil
 		}
 	}

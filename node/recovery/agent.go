@@ -107,12 +107,26 @@ func (a *Agent) Survey() (*Survey, error) {
 	defer a.mu.Unlock()
 	s.Disputes = a.state.Disputes // they count before they are durable
 	s.Waiting = s.idle()
+	s.Time = time.Now().Unix()
 	s.Addresses = union(s.Addresses, slices.Collect(maps.Keys(a.sightings)))
 	if s.Order != nil && a.waiting != "" {
 		s.Waiting = a.waiting
 		s.Ready = a.ready
 	}
 	return s, nil
+}
+
+// Stranger returns a node that has a leader and is not in this node's config, or nil if none has answered lately.
+func (a *Agent) Stranger() *Node {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, s := range a.sightings {
+		known := slices.ContainsFunc(a.cfg.Peer.Peers, func(p peer.Peer) bool { return p.ID == s.ID })
+		if !known && s.Leader != "" && time.Since(s.at) < sightingLasts {
+			return &s.Node
+		}
+	}
+	return nil
 }
 
 // ServeConn implements peer.ConnServer.
@@ -313,7 +327,7 @@ func (a *Agent) checkImport(ctx context.Context, own, other *Survey, from chainS
 	if err != nil {
 		return err
 	}
-	if f := other.Founding; differs || f != nil && own.Final.Height > f.Tip.Height && own.Position.Synced <= f.Term {
+	if differs || other.Founding.lost(own) {
 		return fmt.Errorf("%w: block %d is not in the chain of %s; `recover show` lists such blocks; move the folder "+
 			"away, then the node joins as a new one", ErrForeignImport, own.Final.Height, other.ID)
 	}

@@ -2,9 +2,7 @@ package recovery
 
 import (
 	"crypto/ed25519"
-	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"time"
 
@@ -65,21 +63,17 @@ func (c *Config) self() Node {
 	return n
 }
 
-// ReportFile returns the path of the file with the reports of all recoveries of this node.
+// ReportFile returns the path of the file with the report of this node's last recovery.
 func (c *Config) ReportFile() string { return filepath.Join(c.StateDir, c.ID+".recovery.txt") }
 
-// report adds a text to the report file.
+// report replaces the report file.
 func (c *Config) report(text string) error {
 	if c.StateDir == "" {
 		return nil
 	}
-	earlier, err := blockstore.ReadFile(c.Disk, c.ReportFile())
-	if errors.Is(err, os.ErrNotExist) {
-		err = c.Disk.MkdirAll(c.StateDir, 0o700)
-	}
+	err := c.Disk.MkdirAll(c.StateDir, 0o700)
 	if err == nil {
-		now := time.Now().UTC().Format(time.RFC3339)
-		err = blockstore.ReplaceFile(c.Disk, c.ReportFile(), fmt.Sprintf("%s%s\n%s\n", earlier, now, text))
+		err = blockstore.ReplaceFile(c.Disk, c.ReportFile(), time.Now().UTC().Format(time.RFC3339)+"\n"+text)
 	}
 	if err != nil {
 		return fmt.Errorf("write the report: %w", err)

@@ -214,17 +214,27 @@ func founders(own *Survey, replies []Reply) ([]*Survey, error) {
 		return nil, fmt.Errorf("each founder must be started after `recover start --nodes %s`; waiting for %s",
 			strings.Join(own.Order.Nodes, ","), strings.Join(missing, ", "))
 	}
+	for _, s := range all {
+		if i := slices.IndexFunc(all, s.Founding.lost); i >= 0 {
+			return nil, fmt.Errorf("%s has the history that an earlier recovery of %s has ended: move the data folder "+
+				"of one of them away, and run `recover start` there again", all[i].ID, s.ID)
+		}
+	}
 	return all, nil
 }
 
 func newFounding(all []*Survey, final Ref, chosen *Survey) *Founding {
 	f := &Founding{Final: final, Tip: chosen.Position.Tip}
+	var clocks []int64
 	for _, s := range all {
+		clocks = append(clocks, s.Time)
 		f.Founders = append(f.Founders, Founder{s.Node, s.Order.Nonce})
 		f.Term = max(f.Term, s.Term+1)
 		f.Addresses = union(f.Addresses, s.Addresses)
 		f.Removed = union(f.Removed, s.Removed)
 	}
+	slices.Sort(clocks)
+	f.Term = max(f.Term, core.Term(max(clocks[(len(clocks)-1)/2], 0)))
 	f.Removed = slices.DeleteFunc(f.Removed, func(id string) bool { return slices.Contains(chosen.Order.Nodes, id) })
 	f.Cluster = f.clusterID()
 	return f

@@ -29,7 +29,8 @@ type Options struct {
 	Sources []Source
 	// Genesis is the hash of block 0. Only a program without the chain's first version needs it, for an empty folder.
 	Genesis block.Hash
-	// Force ignores addresses that accept a connection and give no survey.
+	// Force ignores addresses that accept a connection and give no survey, and drops durable blocks above the commit
+	// that this program cannot reproduce.
 	Force bool
 }
 
@@ -152,7 +153,7 @@ func (c *Config) explainDamage(err error) error {
 
 // prepare writes the order and reads the sources.
 func (a *Agent) prepare(ctx context.Context, own *Survey, nodes []string, o *Options) error {
-	end, err := a.execute()
+	end, err := a.execute(o.Force)
 	if err != nil {
 		return err
 	}
@@ -173,7 +174,7 @@ func (a *Agent) prepare(ctx context.Context, own *Survey, nodes []string, o *Opt
 		if err := a.read(ctx, s, o.Genesis); err != nil {
 			return fmt.Errorf("%s: %w; the node does not start until `recover start` has succeeded", s.Name, err)
 		}
-		if end, err = a.execute(); err != nil {
+		if end, err = a.execute(o.Force); err != nil {
 			return err
 		}
 		if err := a.store.Write(blockstore.Batch{Cut: &end}); err != nil {
@@ -198,8 +199,8 @@ func (a *Agent) writeOrder(b blockstore.Batch, o Order) error {
 }
 
 // execute checks the folder as the start of a node does, and returns the height up to which its blocks can be
-// reproduced. An election ignores the others, too (PROTOCOL R6).
-func (a *Agent) execute() (block.Height, error) {
+// reproduced. An election ignores the others (PROTOCOL R6). Here they may be the last copy, so that needs force.
+func (a *Agent) execute(force bool) (block.Height, error) {
 	end, _ := a.store.Tip()
 	if end == 0 {
 		return 0, nil
@@ -218,9 +219,20 @@ func (a *Agent) execute() (block.Height, error) {
 	if err != nil {
 		return 0, a.cfg.explainDamage(fmt.Errorf("data folder %s: %w", a.cfg.DataDir, err))
 	}
-	for ; end > a.store.Committed().Height; end-- {
-		if hash, err := a.store.HashAt(end); err != nil || restored.Executed(hash) && !a.cfg.broken(faultFinalOnly) {
-			return end, err
+	commit := a.store.Committed().Height
+	if a.cfg.broken(faultFinalOnly) {
+		return commit, nil
+	}
+	for h := commit + 1; h <= end; h++ {
+		switch hash, err := a.store.HashAt(h); {
+		case err != nil:
+			return 0, err
+		case restored.Executed(hash):
+		case force:
+			return h - 1, nil
+		default:
+			return 0, fmt.Errorf("this program cannot reproduce the durable blocks %d to %d: use the program that "+
+				"made them, or drop them with --force", h, end)
 		}
 	}
 	return end, nil
@@ -233,7 +245,14 @@ func (a *Agent) read(ctx context.Context, s Source, genesis block.Hash) error {
 			if s.Archive != nil {
 				return im.Read(ctx, bufio.NewReader(s.Archive))
 			}
-			_, err := archive.NewSet(s.Objects, im.Genesis(), a.cfg.Logger).Import(ctx, im, false)
+			set := archive.NewSet(s.Objects, im.Genesis(), a.cfg.Logger)
+			if _, err := set.Import(ctx, im, false); err != nil {
+				return err
+			}
+			end, err := set.End(ctx)
+			if end > im.Height() {
+				return unlinked(end, im.Height())
+			}
 			return err
 		})
 	}
@@ -268,7 +287,9 @@ func (a *Agent) importing(ctx context.Context, genesis block.Hash, read func(*ar
 		return err
 	}
 	im.TrustGenesis(genesis)
-	im.AllowSkip()
+	if f := a.state.Founding; f != nil {
+		im.RefuseLost(f.Tip.Height, uint64(f.Term))
+	}
 	if err := read(im); err != nil || im.Height() == 0 {
 		return err
 	}
@@ -290,17 +311,25 @@ func (a *Agent) adoptFinal(ctx context.Context, own, other *Survey, from chainSo
 	if other.Final.Height <= own.Final.Height && !own.Genesis.IsZero() {
 		return nil
 	}
+	if own.Final.Height > 0 && other.Base > own.Final.Height+1 {
+		return unlinked(other.Final.Height, own.Final.Height)
+	}
 	return a.importing(ctx, other.Genesis, func(im *archive.Importer) error {
 		if other.Final.Height == 0 {
 			return nil // the importer has written block 0
 		}
-		// A state replaces the older blocks of the folder, so it is the first choice only for an empty one.
-		if other.Base > own.Final.Height+1 ||
-			own.Final.Height == 0 && other.Stored > 0 && a.cfg.SyncMode == catchup.ModeState {
+		if own.Final.Height == 0 && (other.Base > 1 || other.Stored > 0 && a.cfg.SyncMode == catchup.ModeState) {
 			return from.export(ctx, archive.Range{State: true}, im)
 		}
 		return from.export(ctx, archive.Range{From: own.Final.Height + 1}, im)
 	})
+}
+
+// unlinked is the error for a longer chain that lacks the blocks above the folder's. Its state does not replace the
+// folder, because nothing shows that both have one history.
+func unlinked(theirs, own block.Height) error {
+	return fmt.Errorf("it ends with block %d, but lacks blocks that link it to block %d of this folder: move this "+
+		"folder away, keep it, and run `recover start` again", theirs, own)
 }
 
 // adopt makes the folder's chain equal to another one, which best has chosen. The blocks above the final ones stay

@@ -69,7 +69,8 @@ type Founder struct {
 type Founding struct {
 	Cluster  block.Hash `json:"cluster"`
 	Founders []Founder  `json:"founders"`
-	// Term is above all terms that the founders know. The first leader has a later one.
+	// Term is above all terms that the founders know, and at least the median of their clocks in Unix seconds. So it is
+	// also above the terms that only lost machines knew, and a later recovery has a greater one.
 	Term core.Term `json:"term"`
 	// Final is the newest final block that was left. Acknowledged blocks above it may be lost.
 	Final Ref `json:"final"`
@@ -99,6 +100,11 @@ func foundedIn(cluster block.Hash) core.Term {
 		return 0
 	}
 	return core.Term(binary.BigEndian.Uint64(cluster[24:]))
+}
+
+// lost reports whether a chain has final blocks of the history that the founding has ended. f may be nil.
+func (f *Founding) lost(s *Survey) bool {
+	return f != nil && s.Final.Height > f.Tip.Height && s.Position.Synced <= f.Term
 }
 
 // hardState returns the first hard state of a founder. All founders are voters. Their admissions carry keys and

@@ -57,6 +57,8 @@ type Survey struct {
 	Problems []string `json:"problems,omitempty"`
 	State
 
+	// Time is the clock of a running node, in Unix seconds.
+	Time int64 `json:"time,omitempty"`
 	// Leader is the leader that a running node follows.
 	Leader string `json:"leader,omitempty"`
 	// Waiting is why the node takes no part in a cluster.

@@ -215,8 +215,13 @@ func oldMachinesReturn(p *payer, a, b, c *machine) {
 	p.pay(a, 1)
 }
 
+// The lost blocks have a term that the founder has never seen.
 func importWithLostBlocks(p *payer, a, b, _ *machine) {
 	shorter := p.export(a, false)
+	for range 2 {
+		p.restart(p.leader())
+		p.await("another node leads", p.settled())
+	}
 	p.pay(a, 2)
 	longer := p.export(a, false)
 	lose(p.machines...)
@@ -246,4 +251,45 @@ func importWithLostBlocks(p *payer, a, b, _ *machine) {
 		p.problem("I8: %s serves block %d, and its cluster ends with block %d", b.id, b.height(), a.height())
 	}
 	b.kill(false)
+}
+
+// A second recovery takes nothing of the history that the first one has ended, and is the later one although its
+// founder knows nothing of the first.
+func TestSecondRecovery(t *testing.T) {
+	problems := problemsOf(t, func(p *payer, a, b, c *machine) {
+		early := p.export(a, false)
+		p.halt(c)
+		p.pay(a, 45)
+		p.machines = []*machine{a, b}
+		lost := [][]byte{p.export(a, false), p.export(a, true)}
+		p.machines = []*machine{a, b, c}
+		lose(a)
+		p.halt(b)
+		p.recoverAlone(c)
+		p.halt(c)
+		for _, file := range lost {
+			o := recovery.Options{Nodes: []string{c.id}, Sources: []recovery.Source{{Archive: bytes.NewReader(file)}}}
+			if _, err := c.recoverStart(o); !errors.Is(err, archive.ErrRefused) || c.show().FinalHeight != 3 {
+				p.problem("an archive with lost blocks: %v", err)
+			}
+		}
+		for _, m := range []*machine{b, c} {
+			p.order(m, []*machine{b, c})
+		}
+		p.await("the old node is no source", func() bool { return strings.Contains(c.waiting(), "earlier recovery") })
+		lose(b)
+		p.order(b, []*machine{b, c})
+		p.await("the two go on", func() bool { return allReady([]*machine{b, c}) })
+
+		lose(b)
+		p.halt(c)
+		p.recoverAlone(a, early)
+		c.start()
+		p.await("the earlier cluster is refused", func() bool { return strings.Contains(c.waiting(), "has replaced") })
+		p.nonce = 3
+		p.pay(a, 1)
+	})
+	if problems != "" {
+		t.Error(problems)
+	}
 }
