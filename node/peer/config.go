@@ -64,6 +64,16 @@ type Config struct {
 	Rand func(n int) int
 }
 
+// Self returns this node's entry in Peers, or the zero value.
+func (c *Config) Self() Peer {
+	for _, p := range c.Peers {
+		if p.ID == c.ID {
+			return p
+		}
+	}
+	return Peer{}
+}
+
 // Network opens connections. The methods are those of [net.ListenConfig] and [net.Dialer].
 type Network interface {
 	Listen(ctx context.Context, network, address string) (net.Listener, error)

@@ -57,6 +57,9 @@ func (l *Link) dialLoop(r *remote, role role) {
 			l.logOutgoing(r, role, err, "connection to peer lost")
 		} else {
 			l.logOutgoing(r, role, err, "no connection to peer")
+			if l.directory != nil && role == roleStream {
+				r.tryOther(l.directory.ServiceAddr(r.id))
+			}
 		}
 		timer := time.NewTimer(wait.next())
 		select {

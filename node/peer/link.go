@@ -47,6 +47,8 @@ type Link struct {
 	count   counters
 	warn    logLimiter
 
+	directory Directory // may be nil
+
 	ctx    context.Context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // all goroutines; Add only under mu while not closed, or from a counted goroutine
@@ -97,6 +99,16 @@ func New(cfg Config, h Handler, log zerolog.Logger) (*Link, error) {
 	l.setPeersLocked(cfg.Peers)
 	return l, nil
 }
+
+// Directory knows where peers say that they listen. It is called concurrently.
+type Directory interface {
+	// ServiceAddr returns host:port, or "" if the peer has announced none.
+	ServiceAddr(id string) string
+}
+
+// Follow lets the link find peers that have moved: when a configured address fails, it tries the announced one. Call it
+// before Start.
+func (l *Link) Follow(d Directory) { l.directory = d }
 
 // Start starts to accept and to dial. Further calls have no effect.
 func (l *Link) Start() {

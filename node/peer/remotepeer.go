@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"sync"
@@ -18,6 +19,7 @@ type remote struct {
 
 	mu       sync.Mutex
 	addr     string
+	moved    string // is dialled instead of addr, see Link.Follow
 	stream   *frameConn
 	rpc      *rpcClient
 	changed  chan struct{} // closed and replaced when stream or rpc changes
@@ -56,7 +58,17 @@ func newRemote(ctx context.Context, p Peer, s *peerSlots) *remote {
 func (r *remote) address() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.addr
+	return cmp.Or(r.moved, r.addr)
+}
+
+// tryOther switches between the configured address and the one that the peer has announced, which may be "".
+func (r *remote) tryOther(announced string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.moved != "" || announced == r.addr {
+		announced = ""
+	}
+	r.moved = announced
 }
 
 // setAddress changes the address for future dials. A working connection is kept.

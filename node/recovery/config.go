@@ -53,13 +53,9 @@ func (c *Config) openStore() (*blockstore.Store, error) {
 
 // self returns this node as the others reach it.
 func (c *Config) self() Node {
-	n := Node{ID: c.ID, GossipAddr: c.GossipAddr}
-	for _, p := range c.Peer.Peers {
-		if p.ID == c.ID {
-			n.PeerAddr = p.Addr
-			n.Key = chain.PublicKey(p.PublicKey)
-		}
-	}
+	self := c.Peer.Self()
+	n := Node{ID: c.ID, GossipAddr: c.GossipAddr, PeerAddr: self.Addr}
+	copy(n.Key[:], self.PublicKey)
 	return n
 }
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -288,6 +289,39 @@ func TestSecondRecovery(t *testing.T) {
 		p.await("the earlier cluster is refused", func() bool { return strings.Contains(c.waiting(), "has replaced") })
 		p.nonce = 3
 		p.pay(a, 1)
+	})
+	if problems != "" {
+		t.Error(problems)
+	}
+}
+
+// A node that has moved is found by gossip, although only its own config has changed.
+func TestMovedNode(t *testing.T) {
+	problems := problemsOf(t, func(p *payer, a, b, c *machine) {
+		p.halt(c)
+		i := slices.Index(p.machines, c)
+		c.addr = netip.MustParseAddr("10.0.0.99")
+		cfg := c.config
+		cfg.Peer.Peers = slices.Clone(cfg.Peer.Peers)
+		cfg.Raftify.Peers = slices.Clone(cfg.Raftify.Peers)
+		cfg.Raftify.BindAddr = "10.0.0.99"
+		cfg.Raftify.Peers[i].Addr = "10.0.0.99:7000"
+		cfg.Peer.Listen = "10.0.0.99:7001"
+		cfg.Peer.Peers[i].Addr = cfg.Peer.Listen
+		cfg.API.Listen = c.apiAddr()
+		cfg.Sync.Listen = c.readersAddr()
+		c.start()
+		for range 2 { // a restart forgets the address
+			p.await("the others reach its peer port", func() bool {
+				return !slices.ContainsFunc([]*machine{a, b}, func(m *machine) bool {
+					n := m.node()
+					return n == nil || n.Cluster().Members[i].API != "http://"+c.apiAddr()
+				})
+			})
+			p.halt(b)
+			p.pay(a, 1)
+			b.start()
+		}
 	})
 	if problems != "" {
 		t.Error(problems)

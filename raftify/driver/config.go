@@ -40,6 +40,9 @@ type Config struct {
 	// AdvertiseAddr is the address at which other nodes reach this one, as host or host:port. "": this node's address
 	// in Peers, or else the bind address.
 	AdvertiseAddr string
+	// ServiceAddr is the host:port of the program's own service. Gossip spreads it, so the other nodes find this one
+	// after it has moved; see Node.ServiceAddr. It may be empty.
+	ServiceAddr string
 	// Peers are the ids and gossip addresses of the nodes in the operator's peer list, this node included. If the
 	// cluster's configuration has another address of a node, messages go to both. If it has another address of this
 	// node, the leader changes it. Empty: this node is alone.

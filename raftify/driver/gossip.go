@@ -30,9 +30,10 @@ const (
 )
 
 // gossip is the default transport. It shares one port with memberlist. Everything is encrypted and authenticated for
-// the two nodes that exchange it. Memberlist shows which nodes seem to be alive, and decides nothing.
+// the two nodes that exchange it. Memberlist shows which nodes seem to be alive, and spreads their addresses.
 type gossip struct {
 	id           core.NodeID
+	serviceAddr  string
 	deliver      func(core.Message)
 	count        *counters
 	log          *slog.Logger
@@ -49,10 +50,14 @@ type gossip struct {
 	unknownNodes *limiter                      // limits log lines about unknown nodes
 	long         map[core.NodeID]chan outgoing // used by sendLoop alone
 
-	mu    sync.Mutex
-	alive map[core.NodeID]bool
-	peers []core.Peer
+	mu        sync.Mutex
+	alive     map[core.NodeID]bool
+	announced map[core.NodeID]addrs // the newest, also if memberlist still has older ones
+	peers     []core.Peer
 }
+
+// addrs are the addresses of a node, each host:port.
+type addrs struct{ gossip, service string }
 
 type outgoing struct {
 	to   core.NodeID
@@ -72,10 +77,10 @@ func openGossip(cfg *Config, keys nodeKeys, network Network, deliver func(core.M
 ) (*gossip, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	g := &gossip{
-		id: cfg.ID, deliver: deliver, count: count, log: l, names: newResolver(ctx),
+		id: cfg.ID, serviceAddr: cfg.ServiceAddr, deliver: deliver, count: count, log: l, names: newResolver(ctx),
 		packets: make(chan outgoing, sendQueue), ctx: ctx, cancel: cancel,
-		unknownNodes: newLimiter(time.Minute),
-		alive:        map[core.NodeID]bool{}, long: map[core.NodeID]chan outgoing{},
+		unknownNodes: newLimiter(time.Minute), announced: map[core.NodeID]addrs{},
+		alive: map[core.NodeID]bool{}, long: map[core.NodeID]chan outgoing{},
 	}
 	g.setPeers(cfg)
 	if network == nil {
@@ -166,7 +171,7 @@ func (g *gossip) memberlistConfig(cfg *Config, keys nodeKeys, network Network) (
 	mc.GossipInterval = 500 * time.Millisecond
 	mc.GossipNodes = 2
 	mc.PushPullInterval = time.Minute
-	mc.DeadNodeReclaimTime = 10 * time.Second // a node may come back with another address
+	mc.DeadNodeReclaimTime = time.Second // a node may come back with another address
 	h := handlers{message: g.message, notice: g.notice, refused: g.refused, addr: g.configured}
 	if g.sockets, err = listen(g.ctx, network, netip.AddrPortFrom(bound.Unmap(), uint16(cfg.BindPort)), g.sessions, h,
 		mc.Logger); err != nil {
@@ -304,6 +309,9 @@ func (g *gossip) missing() []netip.AddrPort {
 	for _, p := range g.peers {
 		if !g.alive[p.ID] {
 			names = append(names, p.Addr)
+			if moved := g.announced[p.ID].gossip; moved != "" && moved != p.Addr {
+				names = append(names, moved)
+			}
 		}
 	}
 	g.mu.Unlock()
@@ -321,6 +329,13 @@ func (g *gossip) Alive(id core.NodeID) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.alive[id]
+}
+
+// ServiceAddr implements Liveness.
+func (g *gossip) ServiceAddr(id core.NodeID) string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.announced[id].service
 }
 
 // Close implements Transport. It does not leave the cluster, because a node that stops is still a member.
@@ -374,8 +389,10 @@ func (g *gossip) notice(b []byte) {
 	g.deliver(core.Message{Type: core.MsgExitNotice, Header: core.Header{From: d.ID, To: g.id}, ExitNotice: &d})
 }
 
-// NodeMeta implements memberlist.Delegate. There is no metadata.
-func (g *gossip) NodeMeta(int) []byte { return nil }
+// NodeMeta implements memberlist.Delegate.
+func (g *gossip) NodeMeta(limit int) []byte {
+	return []byte(g.serviceAddr[:min(len(g.serviceAddr), limit)])
+}
 
 // NotifyMsg implements memberlist.Delegate. Messages do not use memberlist.
 func (g *gossip) NotifyMsg([]byte) {}
@@ -390,28 +407,32 @@ func (g *gossip) LocalState(bool) []byte { return nil }
 func (g *gossip) MergeRemoteState([]byte, bool) {}
 
 // NotifyJoin implements memberlist.EventDelegate. It is called under memberlist's lock.
-func (g *gossip) NotifyJoin(n *memberlist.Node) { g.setAlive(n.Name, true) }
+func (g *gossip) NotifyJoin(n *memberlist.Node) { g.setAlive(n, true) }
 
 // NotifyLeave implements memberlist.EventDelegate. It is called under memberlist's lock.
-func (g *gossip) NotifyLeave(n *memberlist.Node) { g.setAlive(n.Name, false) }
+func (g *gossip) NotifyLeave(n *memberlist.Node) { g.setAlive(n, false) }
 
 // NotifyUpdate implements memberlist.EventDelegate.
-func (g *gossip) NotifyUpdate(*memberlist.Node) {}
+func (g *gossip) NotifyUpdate(n *memberlist.Node) { g.setAlive(n, true) }
 
 // NotifyConflict implements memberlist.ConflictDelegate. It is called when two nodes have the same id.
 func (g *gossip) NotifyConflict(existing, other *memberlist.Node) {
-	g.log.Error("two nodes use the same id",
+	g.log.Error("two nodes use the same id, or one has moved",
 		"id", existing.Name, "addr", existing.Addr.String(), "other", other.Addr.String())
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.announced[core.NodeID(other.Name)] = addrs{other.Address(), string(other.Meta)}
 }
 
-func (g *gossip) setAlive(name string, alive bool) {
-	id := core.NodeID(name)
+func (g *gossip) setAlive(n *memberlist.Node, alive bool) {
+	id := core.NodeID(n.Name)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch {
 	case id == g.id:
 	case alive:
 		g.alive[id] = true
+		g.announced[id] = addrs{n.Address(), string(n.Meta)}
 	default:
 		delete(g.alive, id)
 	}

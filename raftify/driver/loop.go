@@ -265,3 +265,10 @@ func (n *Node) transmit(p addressed) {
 	n.counters.sent.Add(1)
 	n.transport.Send(p.m.To, p.addr, p.m)
 }
+
+// invariant panics if this package's own code has broken a promise. It never judges input.
+func invariant(ok bool, format string, args ...any) {
+	if !ok {
+		panic(fmt.Sprintf("raftify: invariant broken: "+format, args...))
+	}
+}

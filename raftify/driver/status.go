@@ -145,6 +145,15 @@ func (n *Node) Addr(id core.NodeID) string {
 	return m.Addr
 }
 
+// ServiceAddr returns the Config.ServiceAddr that another node has announced last, or "".
+// It is a hint: the caller must authenticate the node that answers there.
+func (n *Node) ServiceAddr(id string) string {
+	if live, ok := n.liveness(); ok {
+		return live.ServiceAddr(core.NodeID(id))
+	}
+	return ""
+}
+
 func (n *Node) liveness() (Liveness, bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -1,6 +1,9 @@
 package driver
 
 import (
+	"context"
+	"net"
+	"net/netip"
 	"sync/atomic"
 
 	"github.com/baton-ha/baton/raftify/core"
@@ -16,9 +19,11 @@ type Transport interface {
 	Close() error
 }
 
-// Liveness is a Transport that can tell which nodes seem to be alive. This is shown to users and decides nothing.
+// Liveness is a Transport that can tell which nodes seem to be alive, and where. No vote depends on it.
 type Liveness interface {
 	Alive(id core.NodeID) bool
+	// ServiceAddr returns the Config.ServiceAddr that a node has announced last, or "".
+	ServiceAddr(id core.NodeID) string
 }
 
 // Stats counts events since New.
@@ -50,4 +55,27 @@ func (n *Node) Stats() Stats {
 		Overflow: c.overflow.Load(), NoAddress: c.noAddress.Load(), SendErrors: c.sendErrors.Load(),
 		Repeated: c.repeated.Load(), LostEvents: c.lostEvents.Load(),
 	}
+}
+
+// Network opens the sockets of a node. The methods are those of [net.ListenConfig] and [net.Dialer].
+type Network interface {
+	Listen(ctx context.Context, network, address string) (net.Listener, error)
+	// ListenPacket returns a connection that has the methods of [DatagramConn], like a *net.UDPConn.
+	ListenPacket(ctx context.Context, network, address string) (net.PacketConn, error)
+	DialContext(ctx context.Context, network, address string) (net.Conn, error)
+}
+
+// DatagramConn is the part of a [net.UDPConn] that the gossip port uses.
+type DatagramConn interface {
+	ReadFromUDPAddrPort(b []byte) (n int, from netip.AddrPort, err error)
+	WriteToUDPAddrPort(b []byte, to netip.AddrPort) (int, error)
+	Close() error
+}
+
+// SystemNetwork returns the network of this machine.
+func SystemNetwork() Network { return &systemNetwork{} }
+
+type systemNetwork struct {
+	net.ListenConfig
+	net.Dialer
 }
