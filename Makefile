@@ -37,7 +37,12 @@ FUZZTIME ?= 30s
 	page-test chaos chaos-build chaos-short chaos-long chaos-injected chaos-mutants clean
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "%-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@echo 'A small mend needs these. The times are rough, for two cores; a first run also compiles for some minutes.'
+	@echo '  make test PKG=./node/submit/...   the folder that you have changed: a minute or less for most'
+	@echo '  make lint                         a minute or two'
+	@echo '  make test                         a few minutes'
+	@echo '.github/CONTRIBUTING.md says which change needs more. All targets:'
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-20s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 setup: ## bring in what is missing: the C compiler of the race detector, the modules
 	@GO="$(GO)" scripts/setup.sh
@@ -131,8 +136,8 @@ fixture: ## after a change of the format on disk: record a data folder of the ne
 fuzz: ## every fuzz target for FUZZTIME
 	scripts/fuzz.sh '$(FUZZTIME)'
 
-# Whole nodes in virtual time. The changed runtime has each seed take the same course each time. Its first build takes minutes, because Go's
-# library is built again.
+# Whole nodes in virtual time. The changed runtime has each seed take the same course each time. Its first build takes
+# minutes, because Go's library is built again.
 NODESIM = $(GO) run ./scripts/virtual bin/_virtual && CGO_ENABLED=0 $(GO) test -overlay bin/_virtual/overlay.json -count=1 -timeout 0 -v ./node/simtest -patched
 
 sim: ## the simulation over other seeds: make sim SEEDS=FROM-TO (flags: SIMFLAGS, such as '-for 60s -log')
@@ -165,8 +170,8 @@ bench: build ## compare baton with a peer on hashicorp/raft; BENCHFLAGS adds fla
 page-test: build ## test the status page in Chromium; screenshots go to page-shots/; root installs missing programs
 	scripts/page-test/run.sh
 
-# These targets need Linux and either root or user namespaces. CHAOSFLAGS adds flags, such as --seed 7; `bin/baton-chaos --help`
-# lists them.
+# These targets need Linux and either root or user namespaces. CHAOSFLAGS adds flags, such as --seed 7; `bin/baton-chaos
+# --help` lists them.
 DURATION ?= 2h
 chaos: chaos-build ## inject faults into real clusters for 15 minutes; the report goes to chaos-report/
 	bin/baton chaos --duration 15m $(CHAOSFLAGS)

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs three minutes of chaos. If no sandbox can be created, the run counts as skipped. It counts as failed for root on a CI
-# machine whose kernel allows namespaces.
+# Runs three minutes of chaos. If no sandbox can be created, the run counts as skipped. It counts as failed for root on
+# a CI machine whose kernel allows namespaces.
 set -uo pipefail
 cd "$(dirname "$0")/../.."
 bin/baton-chaos --short --duration 3m --out chaos-report "$@"

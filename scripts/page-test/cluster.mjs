@@ -31,7 +31,8 @@ const isFree = (port) => new Promise((resolve) => {
   server.listen(port, '127.0.0.1', () => server.close(() => resolve(true)));
 });
 
-// findBasePort returns a base port for which the ports of all nodes are free. They are below the range for outgoing connections.
+// findBasePort returns a base port for which the ports of all nodes are free. They are below the range for outgoing
+// connections.
 async function findBasePort(nodes) {
   for (let i = 0; i < 200; i++) {
     const base = 12_000 + 100 * Math.floor(Math.random() * 190);
@@ -72,7 +73,8 @@ export class Cluster {
     await log.close();
   }
 
-  // enableTLS creates a self-signed certificate for the API of a stopped node. The node uses HTTPS after its next start.
+  // enableTLS creates a self-signed certificate for the API of a stopped node. The node uses HTTPS after its next
+  // start.
   async enableTLS(node) {
     const { stdout: root } = await run('go', ['env', 'GOROOT']);
     const tool = path.join(root.trim(), 'src/crypto/tls/generate_cert.go');
@@ -107,7 +109,8 @@ export class Cluster {
     });
   }
 
-  // otherLeader waits until another node than `node` leads, and returns its ID. If `node` leads, it transfers the leadership.
+  // otherLeader waits until another node than `node` leads, and returns its ID. If `node` leads, it transfers the
+  // leadership.
   async otherLeader(node) {
     return until(`another node than ${node.id} leads`, async () => {
       const leader = await this.leader();
@@ -134,4 +137,3 @@ export class Cluster {
     await rm(this.dir, { recursive: true, force: true });
   }
 }
-

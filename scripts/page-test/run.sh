@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Tests the status page of real nodes in Chromium. bin/baton must exist. The script installs the packages in package-lock.json
-# and, as root on Debian, missing programs: Chromium, Node and npm. If it cannot install them, the test counts as skipped, or as
-# failed with CI=true.
+# Tests the status page of real nodes in Chromium. bin/baton must exist. The script installs the packages in
+# package-lock.json and, as root on Debian, missing programs: Chromium, Node and npm. If it cannot install them, the
+# test counts as skipped, or as failed with CI=true.
 set -uo pipefail
 cd "$(dirname "$0")"
 

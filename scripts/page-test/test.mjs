@@ -1,6 +1,6 @@
-// Tests the status page of a real cluster of three processes in Chromium. The test checks what the page shows during normal
-// operation, after a leader was killed and after a lost connection. It checks the page on a small screen, in dark mode and with
-// the keyboard. Transactions with HTML must appear as text. Screenshots go to page-shots/.
+// Tests the status page of a real cluster of three processes in Chromium. The test checks what the page shows during
+// normal operation, after a leader was killed and after a lost connection. It checks the page on a small screen, in
+// dark mode and with the keyboard. Transactions with HTML must appear as text. Screenshots go to page-shots/.
 import assert from 'node:assert/strict';
 import { mkdir } from 'node:fs/promises';
 import path from 'node:path';
@@ -33,8 +33,8 @@ async function step(name, body) {
 
 // observe runs in the page before its own scripts. It records violations of the content policy and layout shifts.
 function observe() {
-  // As defined for Cumulative Layout Shift, shifts are added up in windows of at most five seconds. A window ends after a second
-  // without a shift.
+  // As defined for Cumulative Layout Shift, shifts are added up in windows of at most five seconds. A window ends after
+  // a second without a shift.
   window.seen = { violations: [], shift: 0, shifted: [], userInput: [] };
   const now = { sum: 0, first: -Infinity, last: -Infinity, sources: [] };
   document.addEventListener('securitypolicyviolation', (e) => window.seen.violations.push(`${e.violatedDirective} ${e.blockedURI}`));
@@ -68,8 +68,8 @@ const waitForText = (page, id, want) => until(`#${id} shows ${want}`, async () =
   throw new Error(`the text is ${JSON.stringify(is)}`);
 }, timeoutMs);
 
-// userInput performs an action of a user. Layout shifts during the action do not count. The browser itself ignores only those in
-// the first half second, which is too short on a busy machine.
+// userInput performs an action of a user. Layout shifts during the action do not count. The browser itself ignores only
+// those in the first half second, which is too short on a busy machine.
 async function userInput(page, body) {
   const i = await page.evaluate(() => window.seen.userInput.push([performance.now(), Infinity]) - 1);
   const result = await body();

@@ -1,6 +1,6 @@
 #!/bin/bash
-# Runs as the first process of new namespaces. It mounts an overlay in memory over the root $1 and continues there. $2 is the
-# folder with the packages. The exit status is 77 if no overlay can be mounted.
+# Runs as the first process of new namespaces. It mounts an overlay in memory over the root $1 and continues there. $2
+# is the folder with the packages. The exit status is 77 if no overlay can be mounted.
 set -euo pipefail
 if [ "${3:-}" = "" ]; then
 	mount -t tmpfs -o size=1g tmpfs /mnt || exit 77

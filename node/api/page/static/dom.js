@@ -10,7 +10,8 @@ export function clean(value) {
   );
 }
 
-// put sets the text of a node only if it differs, so that browsers do not redraw it and screen readers do not repeat it.
+// put sets the text of a node only if it differs, so that browsers do not redraw it and screen readers do not repeat
+// it.
 export function put(node, value) {
   const text = clean(value);
   if (node.textContent !== text) node.textContent = text;
@@ -29,7 +30,8 @@ export function el(tag, attributes = {}, ...children) {
   return node;
 }
 
-// table adds a fixed number of rows to a table body. Updates change only the text of the rows, so the layout does not move.
+// table adds a fixed number of rows to a table body. Updates change only the text of the rows, so the layout does not
+// move.
 export function table(body, rows, columns) {
   const cells = [];
   for (let i = 0; i < rows; i++) {
