@@ -28,7 +28,7 @@ type Config struct {
 
 	// BindAddr is the host to listen on. Default: all interfaces, unless this node's address is a loopback one.
 	BindAddr string
-	// BindPort is the port to listen on, for UDP and TCP. Default: that of this node's address.
+	// BindPort is the port to listen on, for UDP and TCP. Default: the port of this node's address.
 	BindPort int
 	// AdvertiseAddr is this node's address, as host or host:port. Default: its entry in Peers.
 	AdvertiseAddr string
@@ -36,7 +36,7 @@ type Config struct {
 	// Expect is the number of nodes that found the cluster at the very first start: those with the smallest ids. It
 	// must be more than half of Peers. If all of these nodes lose their folders, they found a new one. Default: all.
 	Expect int
-	// MaxNodes is the largest number of voters, at least that of Peers. Default: that of Peers.
+	// MaxNodes is the largest number of voters, at least the number of Peers, which is also the default.
 	MaxNodes int
 	// Performance multiplies the election timeout of 300 ms. Raise it for machines that are overloaded or far apart,
 	// on all nodes. To lower it, keep each node stopped for its old timeout. Default: 1.

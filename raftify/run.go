@@ -169,8 +169,8 @@ func (l Leadership) Err() error {
 	return l.lead.Err()
 }
 
-// Token returns the fencing token. It is greater than that of every earlier leadership of the cluster, also of the same
-// node. Tokens have gaps, and need 64 bits. That of the zero value is 0.
+// Token returns the fencing token. It is greater than the token of every earlier leadership of the cluster, also of the
+// same node. Tokens have gaps, and need 64 bits. The zero value has the token 0.
 func (l Leadership) Token() uint64 {
 	if l.lead == nil {
 		return 0

@@ -248,7 +248,9 @@ func newRecoverStartCmd(p *program) *cobra.Command {
 }
 
 // openSource opens the value of a flag --from.
-func openSource(cmd *cobra.Command, name string, bucket *bucketFlags, config string) (recovery.Source, io.Closer, error) {
+func openSource(
+	cmd *cobra.Command, name string, bucket *bucketFlags, config string,
+) (recovery.Source, io.Closer, error) {
 	if objectstore.IsURL(name) {
 		objects, err := bucket.open(cmd, name, config)
 		return recovery.Source{Name: name, Objects: objects}, http.NoBody, err

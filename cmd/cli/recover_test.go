@@ -26,7 +26,8 @@ func crashedFolder(t *testing.T, host string) (conf, data, crashed string) {
 	for range 3 {
 		good(t, "tx", "transfer", "--api", at(host), "--key", me, "--to", strings.Repeat("1", 64), "--amount", "1")
 	}
-	mustHave(t, refused(t, "recover", "start", "--config", conf, "--nodes", "node1", "--chain-id", "mine"), "stop the node")
+	mustHave(t, refused(t, "recover", "start", "--config", conf, "--nodes", "node1", "--chain-id", "mine"),
+		"stop the node")
 	mustHave(t, refused(t, "recover", "keep", "--config", conf, "--chain-id", "mine"), "nothing to decide")
 	mustHave(t, good(t, "recover", "show", "--config", conf), "node1, running", "durable height  3", "led by node1")
 	node.wait(t)
@@ -80,7 +81,8 @@ func TestRecoverFromCrashedFolder(t *testing.T) {
 	}
 
 	node := start(t, conf)
-	awaitStatus(t, at(host), "the last block is final", func(s wire.Status) bool { return s.TipHash == report.Tip.Hash })
+	awaitStatus(t, at(host), "the last block is final",
+		func(s wire.Status) bool { return s.TipHash == report.Tip.Hash })
 	if code, log := node.wait(t); code != 0 {
 		t.Errorf("status %d: %s", code, log)
 	}

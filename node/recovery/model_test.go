@@ -155,7 +155,8 @@ func TestModelOfDisputes(t *testing.T) {
 		return &State{Disputes: []Dispute{d}}
 	}
 	receive := func(n nodes, to, from int, alive bool) nodes {
-		if s := state(n[to]); s.learn(clusters[to/2], &Survey{Cluster: clusters[from/2], State: *state(n[from])}, alive) {
+		survey := &Survey{Cluster: clusters[from/2], State: *state(n[from])}
+		if s := state(n[to]); s.learn(clusters[to/2], survey, alive) {
 			n[to] = s.Disputes[0]
 		}
 		return n

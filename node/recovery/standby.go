@@ -49,7 +49,8 @@ func NewStandby(ctx context.Context, cfg Config) (_ *Standby, err error) {
 		return nil, fmt.Errorf("data folder %s: `recover start` has not succeeded: run it again", cfg.DataDir)
 	}
 	cfg.Peer.Shared = s.agent.Protocol()
-	if s.link, err = peer.New(cfg.Peer, peer.NoopHandler{}, zerolog.Nop()); err != nil { //nolint:contextcheck // see Run
+	s.link, err = peer.New(cfg.Peer, peer.NoopHandler{}, zerolog.Nop()) //nolint:contextcheck // see Run
+	if err != nil {
 		return nil, fmt.Errorf("peer link: %w", err)
 	}
 	if s.api, err = api.StartPlaceholder(ctx, cfg.API, s, cfg.Logger); err != nil {

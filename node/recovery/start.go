@@ -153,7 +153,7 @@ func (c *Config) explainDamage(err error) error {
 
 // prepare writes the order and reads the sources.
 func (a *Agent) prepare(ctx context.Context, own *Survey, nodes []string, o *Options) error {
-	end, err := a.execute(o.Force)
+	end, err := a.execute(o.Force) //nolint:contextcheck // its writes are not interrupted
 	if err != nil {
 		return err
 	}
@@ -174,7 +174,7 @@ func (a *Agent) prepare(ctx context.Context, own *Survey, nodes []string, o *Opt
 		if err := a.read(ctx, s, o.Genesis); err != nil {
 			return fmt.Errorf("%s: %w; the node does not start until `recover start` has succeeded", s.Name, err)
 		}
-		if end, err = a.execute(o.Force); err != nil {
+		if end, err = a.execute(o.Force); err != nil { //nolint:contextcheck // its writes are not interrupted
 			return err
 		}
 		if err := a.store.Write(blockstore.Batch{Cut: &end}); err != nil {
@@ -293,7 +293,7 @@ func (a *Agent) importing(ctx context.Context, genesis block.Hash, read func(*ar
 	if err := read(im); err != nil || im.Height() == 0 {
 		return err
 	}
-	_, err = im.Finish()
+	_, err = im.Finish() //nolint:contextcheck // its writes are not interrupted
 	return err
 }
 

@@ -244,7 +244,8 @@ func (s *State) idle() string {
 		case d.Keep == d.With:
 			return fmt.Sprintf("this node is refused: an operator has kept cluster %v instead; %s", other, rejoin)
 		case d.Keep.IsZero():
-			why = fmt.Sprintf("this chain has two histories: cluster %v runs it too, so neither cluster signs; compare "+
+			why = fmt.Sprintf("this chain has two histories: "+
+				"cluster %v runs it too, so neither cluster signs; compare "+
 				"them with `recover show`, then run `recover keep` on a node of the cluster that stays", other)
 		}
 	}

@@ -21,7 +21,7 @@ var ErrNoKey = errors.New("more than one peer needs an encrypt key")
 // ErrOtherCluster is returned by New when the stored members do not match the peers. See Config.ListedOnly.
 var ErrOtherCluster = errors.New("the folder belongs to another cluster")
 
-// defaultPort is that of memberlist and of the original Raftify.
+// defaultPort is the default port of memberlist and of the original Raftify.
 const defaultPort = 7946
 
 // Limits of a configuration. The decoder refuses everything beyond them.

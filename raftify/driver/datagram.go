@@ -21,8 +21,8 @@ import (
 //	1         kind
 //	16, 8     the sender's session and the number of the datagram in it, big-endian
 //	1 + n     length of the sender's id, the id
-//	8, 8      challenge of the receiver, challenge of the sender   | AES-256-GCM; the key is derived from the secret of
-//	          payload                                              | the two nodes and from the session; everything
+//	8, 8      challenge of the receiver, challenge of the sender   | AES-256-GCM; the key is derived from the secret
+//	          payload                                              | of the two nodes and from the session; everything
 //	16        tag                                                  | before it is authenticated as well
 //
 // A receiver accepts each number of a session once. It accepts a new session of a sender only with the challenge, a
@@ -117,8 +117,8 @@ func newPeerSessions(a *authority) *peerSessions {
 	return &peerSessions{authority: a, all: map[core.NodeID]*peerSession{}}
 }
 
-// session returns the session with a node. One that was made for the datagram of an unknown sender is kept only once
-// that is verified: see keep.
+// session returns the session with a node. A session that was made for the datagram of an unknown sender is kept only
+// once the datagram is verified: see keep.
 func (p *peerSessions) session(id core.NodeID) (*peerSession, error) {
 	x := p.all[id]
 	if x != nil && p.current(id, x.roots) {

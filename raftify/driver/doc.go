@@ -21,8 +21,8 @@
 //
 // The port encrypts and authenticates everything except exit notices, which are signed. A recorded message does not
 // count again (PROTOCOL R3). With Options.NodeKey each node proves its identity with its own key. Without it, as with a
-// raftify.json, the gossip key authenticates: whoever has that key can send messages in the name of any node. Replace a
-// leaked key at once (Node.InstallKey).
+// raftify.json, the gossip key authenticates: any holder of that key can send messages in the name of any node. Replace
+// a leaked key at once (Node.InstallKey).
 //
 // # Limits
 //

@@ -48,7 +48,7 @@ func LeadershipOf(ctx context.Context) *Leadership {
 	return l
 }
 
-// Token returns the fencing token. It is greater than that of every earlier Leadership of the cluster.
+// Token returns the fencing token. It is greater than the token of every earlier Leadership of the cluster.
 func (l *Leadership) Token() uint64 { return l.token }
 
 // Left returns how long the lease is still valid if it is not renewed, or 0 if the Leadership has ended.
@@ -66,7 +66,8 @@ func (l *Leadership) checked() context.Context {
 	return l.ctx
 }
 
-// Deadline implements context.Context. It is that of the parent context, because heartbeats renew the lease.
+// Deadline implements context.Context. It returns the deadline of the parent context, because heartbeats renew the
+// lease.
 func (l *Leadership) Deadline() (time.Time, bool) { return l.checked().Deadline() }
 
 // Done implements context.Context.

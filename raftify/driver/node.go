@@ -54,13 +54,13 @@ type Options struct {
 	// another node nor a holder of the gossip key can send in this node's name. It also signs statements. Either all
 	// nodes of a cluster have one, or none.
 	//
-	// Nil: the gossip key authenticates, and whoever has it can send in the name of any node. That includes the
+	// Nil: the gossip key authenticates, and any holder of it can send in the name of any node. That includes the
 	// evidence with which a node gives its folder up as an old copy.
 	NodeKey ed25519.PrivateKey
 	// PeerKey returns the public key of another node, or nil. With a NodeKey, messages of a node without a public key
-	// are refused at once. The key verifies exit notices and statements (R23, R3). Any goroutine may call PeerKey,
-	// and it must not block. It may be nil only without a NodeKey. Exit notices are then ignored, and statements
-	// count without a signature, so whoever can send election messages can have a node ignored.
+	// are refused at once. The key verifies exit notices and statements (R23, R3). Any goroutine may call PeerKey, and
+	// it must not block. It may be nil only without a NodeKey. Exit notices are then ignored, and statements count
+	// without a signature, so any sender of election messages can have a node ignored.
 	PeerKey func(core.NodeID) ed25519.PublicKey
 	// OnJoinAnswer is called in the owner loop with the configuration in the answer to this node's Join. The node may
 	// have to learn the keys of its members before it can reach them. The node does not adopt the configuration at

@@ -15,7 +15,8 @@ import (
 //	15 bytes  "baton/shown/v1\n": no other use of a node key signs bytes with this prefix
 //	1 + n     length of the id, the id
 //	16        incarnation
-//	7 x 8     boot number, session, term, configuration version (cterm, ver), position (synced term, height), big-endian
+//	7 x 8     boot number, session, term, configuration version (cterm, ver), position (synced term, height),
+//	          big-endian
 //	64        Ed25519 signature with the node's own key over all bytes before it; missing if the node has no key
 const (
 	statementPrefix = "baton/shown/v1\n"

@@ -64,6 +64,18 @@ func checkWidth(t *testing.T, file string, index int, line string, limit int) {
 	}
 }
 
+func TestWidthOfCode(t *testing.T) {
+	for _, file := range files(t, ".", ".go") {
+		output := false // the output of an example cannot be wrapped
+		for i, line := range strings.Split(read(t, file), "\n") {
+			output = strings.HasPrefix(line, "\t// Output:") || output && line != "}"
+			if !output {
+				checkWidth(t, file, i, line, 120)
+			}
+		}
+	}
+}
+
 func TestWidthOfDocuments(t *testing.T) {
 	for _, file := range files(t, ".", ".md") {
 		fenced := false

@@ -197,6 +197,9 @@ linters:
       - path: ^(cmd/|scripts/|raftify/example/)
         linters: [forbidigo]
         text: only cmd prints and exits
+      # These functions are the bodies of tests, not helpers.
+      - linters: [thelper]
+        source: inCluster\(t,
       # Those of vfs.FS are documented there.
       - path: ^node/simtest/simulated/
         linters: [revive]

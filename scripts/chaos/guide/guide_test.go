@@ -190,7 +190,8 @@ type machine struct {
 
 // runs reports whether a block is for this machine.
 func (m *machine) runs(b Block) bool {
-	return slices.ContainsFunc(strings.Split(b.On, ","), func(place string) bool { return slices.Contains(m.on, place) })
+	places := strings.Split(b.On, ",")
+	return slices.ContainsFunc(places, func(place string) bool { return slices.Contains(m.on, place) })
 }
 
 // inside runs a guide in the sandbox.
