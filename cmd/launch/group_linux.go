@@ -2,5 +2,5 @@ package launch
 
 import "syscall"
 
-// endWithParent lets the child end with the thread that starts it.
+// endWithParent asks the kernel to kill the child when the thread that started it ends.
 func endWithParent(attr *syscall.SysProcAttr) { attr.Pdeathsig = syscall.SIGKILL }

@@ -4,5 +4,5 @@ package launch
 
 import "syscall"
 
-// endWithParent does nothing on this system. The child outlives a parent that is killed.
+// endWithParent does nothing: only Linux ends a child with its parent.
 func endWithParent(*syscall.SysProcAttr) {}

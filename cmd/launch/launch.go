@@ -1,5 +1,6 @@
-// Package launch starts child processes, such as nodes, and ends them. The demo, the benchmarks and the chaos runs use
-// it.
+// Package launch runs clusters of processes for the demo, the benchmarks and the chaos runs. A [Cluster] has the files
+// and records unexpected exits, a [Node] starts and ends one node, and a [Watcher] polls their status. A [Launcher]
+// starts any other child.
 //
 // On Linux no child outlives the program that started it, not even when that program is killed.
 package launch
@@ -19,14 +20,28 @@ import (
 
 // Launcher starts processes from one thread. Linux ends a child with the thread that started it, and Go ends threads at
 // any time.
-type Launcher struct{ work chan func() }
+type Launcher struct{ thread thread }
+
+// thread is the [Host] of this program.
+type thread chan func()
+
+func (t thread) Start(cmd *exec.Cmd) error {
+	if cmd.SysProcAttr == nil {
+		cmd.SysProcAttr = &syscall.SysProcAttr{}
+	}
+	cmd.SysProcAttr.Setpgid = !cmd.SysProcAttr.Setsid // a new session has a new group
+	endWithParent(cmd.SysProcAttr)
+	started := make(chan error, 1)
+	t <- func() { started <- cmd.Start() }
+	return <-started
+}
 
 // New returns a Launcher. Close ends its thread.
 func New() *Launcher {
-	l := &Launcher{work: make(chan func())}
+	l := &Launcher{thread: make(thread)}
 	go func() {
 		runtime.LockOSThread() // never unlocked: the thread ends with this goroutine
-		for f := range l.work {
+		for f := range l.thread {
 			f()
 		}
 	}()
@@ -34,42 +49,18 @@ func New() *Launcher {
 }
 
 // Close ends the thread, and with it all children that still run.
-func (l *Launcher) Close() { close(l.work) }
+func (l *Launcher) Close() { close(l.thread) }
 
 // Start starts cmd in a process group of its own, or in a session of its own if cmd.SysProcAttr asks for one. onExit
-// may be nil; see [Follow].
+// may be nil. It is called in a goroutine of its own, before Ended is closed.
 func (l *Launcher) Start(cmd *exec.Cmd, onExit func(*Process)) (*Process, error) {
-	ownGroup(cmd)
-	started := make(chan error, 1)
-	l.work <- func() { started <- cmd.Start() }
-	if err := <-started; err != nil {
+	return start(l.thread, cmd, onExit)
+}
+
+func start(h Host, cmd *exec.Cmd, onExit func(*Process)) (*Process, error) {
+	if err := h.Start(cmd); err != nil {
 		return nil, fmt.Errorf("start %s: %w", cmd.Path, err)
 	}
-	return Follow(cmd, onExit), nil
-}
-
-// StartLogged is Start with stdout and stderr appended to a file.
-func (l *Launcher) StartLogged(cmd *exec.Cmd, file string, onExit func(*Process)) (*Process, error) {
-	log, err := os.OpenFile(file, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		return nil, err
-	}
-	defer log.Close() //nolint:errcheck // the child has its own copy of the descriptor
-	cmd.Stdout, cmd.Stderr = log, log
-	return l.Start(cmd, onExit)
-}
-
-// Process is a started process. Its methods may be called by any goroutine.
-type Process struct {
-	cmd      *exec.Cmd
-	expected atomic.Bool
-	ended    chan struct{}
-	err      error // valid once ended is closed, and in onExit
-}
-
-// Follow waits for the exit of a command that was started already. It calls onExit, unless that is nil, in a goroutine
-// of its own and before Ended is closed.
-func Follow(cmd *exec.Cmd, onExit func(*Process)) *Process {
 	p := &Process{cmd: cmd, ended: make(chan struct{})}
 	go func() {
 		p.err = cmd.Wait()
@@ -78,7 +69,30 @@ func Follow(cmd *exec.Cmd, onExit func(*Process)) *Process {
 		}
 		close(p.ended)
 	}()
-	return p
+	return p, nil
+}
+
+// StartLogged is Start with stdout and stderr appended to a file.
+func (l *Launcher) StartLogged(cmd *exec.Cmd, file string, onExit func(*Process)) (*Process, error) {
+	return startLogged(l.thread, cmd, file, onExit)
+}
+
+func startLogged(h Host, cmd *exec.Cmd, file string, onExit func(*Process)) (*Process, error) {
+	log, err := os.OpenFile(file, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	defer log.Close() //nolint:errcheck // the child has its own copy of the descriptor
+	cmd.Stdout, cmd.Stderr = log, log
+	return start(h, cmd, onExit)
+}
+
+// Process is a started process. Its methods may be called by any goroutine.
+type Process struct {
+	cmd      *exec.Cmd
+	expected atomic.Bool
+	ended    chan struct{}
+	err      error // valid once ended is closed, and in onExit
 }
 
 // PID returns the process id.
@@ -103,15 +117,18 @@ func (p *Process) Running() bool {
 // Expect marks the end of the process as expected. Kill and Terminate do so, too.
 func (p *Process) Expect() { p.expected.Store(true) }
 
-// Expected reports whether somebody has asked the process to end.
+// Expected reports whether Expect was called.
 func (p *Process) Expected() bool { return p.expected.Load() }
 
 // Kill ends the process and its process group with SIGKILL, and returns when the process has ended.
 func (p *Process) Kill() {
 	p.Expect()
-	killGroup(p.cmd.Process)
+	p.signalGroup(syscall.SIGKILL)
 	<-p.ended
 }
+
+// signalGroup sends a signal to the process group. The only possible error is that its processes have ended.
+func (p *Process) signalGroup(sig syscall.Signal) { _ = syscall.Kill(-p.PID(), sig) }
 
 // Terminate asks the process to end with SIGTERM. It returns how long that took, and the error of the exit. A process
 // that takes longer than patience is killed.

@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/simtest/judge"
+	"github.com/baton-ha/baton/node/simtest/judge/histories"
 	"github.com/baton-ha/baton/node/simtest/load"
 	"github.com/baton-ha/baton/node/simtest/simulated"
 	"github.com/baton-ha/baton/node/trace"
@@ -173,7 +174,7 @@ func (c *cluster) judge(ctx context.Context, r *Report) []*judge.Verdict {
 	}
 	all = append(all, c.checkLeaks())
 	if err = c.readTraces(r); err == nil {
-		vs, err = judge.CheckHistories(c.genesis, c.histories, chain, c.apps()...)
+		vs, err = histories.CheckTraces(c.genesis, c.histories, chain, c.apps()...)
 	}
 	if err != nil {
 		complete.Fail("%v", err)

@@ -9,7 +9,6 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"strconv"
@@ -23,10 +22,9 @@ import (
 )
 
 type options struct {
-	baton, before, dir, json, clients string
-	noPeer, keep                      bool
-	rounds, basePort                  int
-	warm, measure                     time.Duration
+	json, clients string
+	rounds        int
+	warm, measure time.Duration
 }
 
 // report has all measurements of a run.
@@ -46,7 +44,7 @@ type report struct {
 	Problems []string `json:"wrong"`
 }
 
-func bench(ctx context.Context, o options) (err error) {
+func bench(ctx context.Context, bed *testbed, o options) error {
 	var clients []int
 	for text := range strings.SplitSeq(o.clients, ",") {
 		n, err := strconv.Atoi(text)
@@ -58,26 +56,11 @@ func bench(ctx context.Context, o options) (err error) {
 	if o.rounds < 1 || o.measure <= 0 {
 		return errors.New("--rounds and --measure must be above 0")
 	}
-	dir := o.dir
-	if dir == "" {
-		if dir, err = os.MkdirTemp("", "baton-bench-"); err != nil {
-			return err
-		}
-		if !o.keep {
-			defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-		}
-	}
-	l := launch.New()
-	systems, err := start(ctx, l, o, dir)
-	defer func() {
-		for _, s := range systems {
-			s.stop()
-		}
-	}()
-	if err != nil {
+	if err := bed.startAll(ctx, peerRaft); err != nil {
 		return err
 	}
-	gen, err := startLoad(l)
+	systems := bed.systems
+	gen, err := startLoad(bed.launcher)
 	if err != nil {
 		return err
 	}
@@ -90,14 +73,11 @@ func bench(ctx context.Context, o options) (err error) {
 		r.Systems = append(r.Systems, s.name)
 		r.Runs[s.name] = map[int][]*load.Result{}
 	}
-	if err := r.measure(ctx, o, dir, systems, clients, gen); err != nil {
+	if err := r.measure(ctx, o, bed.dir, systems, clients, gen); err != nil {
 		return err
 	}
 	for _, s := range systems {
 		if err := s.check(ctx, r.nonces(s.name)); err != nil {
-			r.Problems = append(r.Problems, err.Error())
-		}
-		if err := s.exitError(); err != nil {
 			r.Problems = append(r.Problems, err.Error())
 		}
 	}
@@ -115,36 +95,6 @@ func bench(ctx context.Context, o options) (err error) {
 		return errors.New(strings.Join(r.Problems, "\n"))
 	}
 	return nil
-}
-
-func start(ctx context.Context, l *launch.Launcher, o options, dir string) ([]*system, error) {
-	var systems []*system
-	add := func(s *system, err error) error {
-		if s != nil {
-			systems = append(systems, s)
-		}
-		return err
-	}
-	if err := add(startBaton(l, "baton", o.baton, filepath.Join(dir, "baton"), o.basePort)); err != nil {
-		return systems, err
-	}
-	if o.before != "" {
-		if err := add(startBaton(l, "before", o.before, filepath.Join(dir, "before"), o.basePort+30)); err != nil {
-			return systems, err
-		}
-	}
-	if !o.noPeer {
-		genesis := filepath.Join(dir, "baton", "genesis.json")
-		if err := add(startPeer(l, peerRaft, filepath.Join(dir, "peer"), genesis, o.basePort+60)); err != nil {
-			return systems, err
-		}
-	}
-	for _, s := range systems {
-		if _, err := s.leader(ctx); err != nil {
-			return systems, err
-		}
-	}
-	return systems, nil
 }
 
 // measure runs all rounds. The order of the systems is reversed after each round.
@@ -196,7 +146,7 @@ func settle(systems []*system, gen *generator) error {
 	for _, s := range systems {
 		fmt.Fprintf(os.Stderr, "\r%s, load before the first round        ", s.name)
 		if _, err := gen.run(load.Window{
-			System: s.name, ChainID: chainID, Addrs: s.addrs, Clients: clients,
+			System: s.name, ChainID: chainID, Addrs: s.addrs(), Clients: clients,
 			Measure: duration,
 		}); err != nil {
 			return err
@@ -209,11 +159,11 @@ func settle(systems []*system, gen *generator) error {
 func (r *report) idle(ctx context.Context, o options, systems []*system) error {
 	var pids []int
 	for _, s := range systems {
-		own, err := s.pids(ctx)
+		st, err := s.state(ctx)
 		if err != nil {
 			return err
 		}
-		pids = append(pids, own...)
+		pids = append(pids, st.pids...)
 	}
 	before, err := proc.Read(pids)
 	if err != nil {
@@ -231,54 +181,34 @@ func (r *report) idle(ctx context.Context, o options, systems []*system) error {
 }
 
 func (r *report) window(ctx context.Context, o options, s *system, n int, gen *generator) (*load.Result, error) {
-	leader, err := s.leader(ctx)
+	first, err := s.await(ctx, false)
 	if err != nil {
 		return nil, err
 	}
 	// The leader comes first, so that the results of a node can be compared between rounds.
-	turn := func(i int) int { return (leader + i) % len(s.addrs) }
+	k := first.leader.Index
 	w := load.Window{
 		System: s.name, ChainID: chainID, Clients: n, Spread: n == 1, Warm: o.warm, Measure: o.measure,
+		Addrs: slices.Concat(s.addrs()[k:], s.addrs()[:k]), PIDs: slices.Concat(first.pids[k:], first.pids[:k]),
 	}
-	pids, err := s.pids(ctx)
-	if err != nil {
-		return nil, err
-	}
-	for i := range s.addrs {
-		w.Addrs, w.PIDs = append(w.Addrs, s.addrs[turn(i)]), append(w.PIDs, pids[turn(i)])
-	}
-	first, term, err := s.height(ctx)
-	if err != nil {
-		return nil, err
-	}
-	had := sumOf(r.nonces(s.name))
+	had := sum(r.nonces(s.name))
 	res, err := gen.run(w)
 	if err != nil {
 		return nil, err
 	}
-	last, newTerm, err := s.height(ctx)
+	last, err := s.state(ctx)
 	if err != nil {
 		return nil, err
 	}
-	now, err := s.pids(ctx)
-	if err != nil {
-		return nil, err
+	if !slices.Equal(first.pids, last.pids) {
+		return nil, fmt.Errorf("%s: a node was restarted: its processes are %v, but were %v", s.name,
+			last.pids, first.pids)
 	}
-	if !slices.Equal(pids, now) {
-		return nil, fmt.Errorf("%s: a node was restarted: its processes are %v, but were %v", s.name, now, pids)
-	}
-	res.Elections = int(newTerm - term)
-	if last > first {
-		res.PerBlock = float64(sumOf(res.Nonces)-had) / float64(last-first)
+	res.Elections = int(last.term - first.term)
+	if last.height > first.height {
+		res.PerBlock = float64(sum(res.Nonces)-had) / float64(last.height-first.height)
 	}
 	return res, nil
-}
-
-func sumOf(v []uint64) (total uint64) {
-	for _, n := range v {
-		total += n
-	}
-	return total
 }
 
 // nonces returns the number of acknowledged transactions of each account.
@@ -299,10 +229,9 @@ func (r *report) nonces(system string) []uint64 {
 
 // generator is the process that sends the load.
 type generator struct {
-	p    *launch.Process
-	in   io.WriteCloser
-	out  *json.Decoder
-	lost error
+	p   *launch.Process
+	in  io.WriteCloser
+	out *json.Decoder
 }
 
 func startLoad(l *launch.Launcher) (*generator, error) {

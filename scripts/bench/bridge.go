@@ -5,11 +5,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
-	"net"
-	"net/http"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -31,19 +27,14 @@ import (
 
 // bridgeOptions are the flags of `bench bridge`.
 type bridgeOptions struct {
-	baton    string
-	dir      string
-	basePort int
-	keep     bool
-	count    int
-	period   time.Duration
-	measure  time.Duration
-	rounds   int
+	baton   string
+	count   int
+	period  time.Duration
+	measure time.Duration
+	rounds  int
 }
 
 const (
-	bridgeName = "eth"
-	bridgeCoin = "ETH"
 	// bridgeUnit is what each account deposits and withdraws.
 	bridgeUnit = 10
 	bridgePoll = 200 * time.Millisecond
@@ -54,97 +45,44 @@ const (
 // bridgeBench is a cluster with a bridge to a chain in this process.
 type bridgeBench struct {
 	bridgeOptions
-	launcher *launch.Launcher
 	cluster  *system
 	api      *client.Client
 	contract *evm.Client
 	final    *evm.Client // reads final blocks only
 	wallets  []*ethsig.PrivateKey
-	roles    map[string]string // path of the config of each role
-	start    uint64            // block of the contract
+	start    uint64 // block of the contract
 }
 
 // runBridge measures deposits, withdrawals and the cost of wallets' signatures. There is one listener, one approver and
 // one submitter.
-func runBridge(ctx context.Context, args []string) (err error) {
-	b := &bridgeBench{launcher: launch.New(), roles: map[string]string{}}
-	fs := flag.NewFlagSet("bench bridge", flag.ContinueOnError)
+func runBridge(ctx context.Context, bed *testbed, args []string) error {
+	b := &bridgeBench{}
+	fs := bed.flags("bench bridge", 17400)
 	fs.StringVar(&b.baton, "baton", "bin/baton", "baton binary to measure")
 	fs.IntVar(&b.count, "count", 500, "number of deposits, and of withdrawals")
 	fs.DurationVar(&b.period, "period", time.Second, "time between two blocks of the external chain")
 	fs.DurationVar(&b.measure, "measure", 3*time.Second, "duration of one measurement of signatures")
 	fs.IntVar(&b.rounds, "rounds", 3, "number of these measurements; the report has their medians")
-	fs.IntVar(&b.basePort, "base-port", 17400, "first of the 70 used ports")
-	fs.StringVar(&b.dir, "dir", "", "folder for the data, on the disk to measure (default: a temporary folder)")
-	fs.BoolVar(&b.keep, "keep", false, "keep the data folder")
-	if err := fs.Parse(args); err != nil {
-		if errors.Is(err, flag.ErrHelp) {
-			return nil
-		}
+	if err := bed.open(fs, args); err != nil {
 		return err
 	}
-	done, err := dataFolder(&b.dir, "baton-bridge-", b.keep)
-	if err != nil {
+	if err := b.startAll(ctx, bed); err != nil {
 		return err
 	}
-	defer func() { err = done(err) }()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	if err := b.startAll(ctx); err != nil {
-		return err
-	}
-	defer b.cluster.stop()
 	for _, measure := range []func(context.Context) error{b.deposits, b.withdrawals, b.signatures, b.audit} {
 		if err := measure(ctx); err != nil {
 			return err
 		}
 	}
-	return b.cluster.exitError()
+	return b.cluster.Err()
 }
 
 // startAll starts the external chain, the processors, a listener and an approver.
-func (b *bridgeBench) startAll(ctx context.Context) error {
-	external, err := devchain.New(devchain.Config{Period: b.period})
+func (b *bridgeBench) startAll(ctx context.Context, bed *testbed) error {
+	rpc, err := launch.ServeDevchain(ctx, b.period)
 	if err != nil {
 		return err
 	}
-	l, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
-	if err != nil {
-		return err
-	}
-	server := &http.Server{Handler: external, ReadHeaderTimeout: time.Minute}
-	go func() { _ = server.Serve(l) }()
-	go func() {
-		_ = external.Run(ctx) // without a file it does not fail
-		_ = server.Close()
-	}()
-	rpc := []string{"http://" + l.Addr().String()}
-	if err := b.createFiles(ctx, rpc); err != nil {
-		return err
-	}
-	if _, err := b.cluster.leader(ctx); err != nil {
-		return err
-	}
-	for _, role := range []string{config.RoleListener, config.RoleApprover} {
-		if err := b.startRole(role); err != nil {
-			return err
-		}
-	}
-	urls := make([]string, len(b.cluster.addrs))
-	for i, addr := range b.cluster.addrs {
-		urls[i] = "http://" + addr
-	}
-	b.api, err = client.New(urls[:nodes], client.Options{})
-	return err
-}
-
-func (b *bridgeBench) startRole(role string) error {
-	file := b.roles[role]
-	return b.cluster.start(b.launcher, filepath.Join(filepath.Dir(file), "log"),
-		append(strings.Fields(b.baton), "run", "--no-supervise", "--config", file)...)
-}
-
-func (b *bridgeBench) createFiles(ctx context.Context, rpc []string) error {
 	one := config.KofN{K: 1, N: 1}
 	fund := funds()
 	for range b.count {
@@ -155,37 +93,16 @@ func (b *bridgeBench) createFiles(ctx context.Context, rpc []string) error {
 		b.wallets = append(b.wallets, key)
 		fund[accountHex(key)] = map[string]string{chain.NativeAsset: fmt.Sprint(startBalance)}
 	}
-	files, err := config.Program("baton").Init(config.InitOptions{
-		Out: b.dir, Nodes: nodes, BasePort: b.basePort, ChainID: chainID, Fund: fund, Listeners: one, Approvers: one,
-		Submitters: 1,
-	})
-	if err != nil {
-		return fmt.Errorf("create the files of the cluster: %w", err)
+	files := config.InitOptions{Out: bed.dir, Fund: fund, Listeners: one, Approvers: one, Submitters: 1}
+	if b.cluster, err = bed.addBaton("baton", b.baton, files); err != nil {
+		return err
 	}
-	cfg := evm.Config{URLs: rpc, ChainID: devchain.ChainID, Chain: chainID, Finality: "latest", Key: devchain.Key(0)}
-	added, err := config.Program("baton").AddBridge(config.BridgeOptions{
-		Dir: b.dir,
-		Bridge: chain.BridgeConfig{
-			Name: bridgeName, ChainID: devchain.ChainID, PayGas: 300_000,
-			Assets: []chain.BridgeAsset{{Asset: bridgeCoin, MinWithdraw: chain.NewAmount(1)}},
-		},
-		Link: config.Bridge{RPC: rpc, Poll: config.Duration(bridgePoll)},
-		Deploy: func(_ string, sets chain.BridgeSets) (ethsig.Address, uint64, error) {
-			deployer, err := evm.New(cfg)
-			if err != nil {
-				return ethsig.Address{}, 0, err
-			}
-			defer deployer.Close()
-			cfg.Contract, b.start, err = deployer.Deploy(ctx, sets)
-			return cfg.Contract, b.start, err
-		},
-	})
+	link := config.Bridge{RPC: []string{rpc}, Poll: config.Duration(bridgePoll)}
+	cfg, start, err := b.cluster.AddBridge(ctx, "baton", strings.Fields(b.baton), link, devchain.Key(0))
 	if err != nil {
 		return err
 	}
-	for _, path := range added.Configs {
-		b.roles[strings.TrimRight(filepath.Base(filepath.Dir(path)), "0123456789")] = path
-	}
+	b.start = start
 	if b.contract, err = evm.New(cfg); err != nil {
 		return err
 	}
@@ -193,9 +110,16 @@ func (b *bridgeBench) createFiles(ctx context.Context, rpc []string) error {
 	if b.final, err = evm.New(cfg); err != nil {
 		return err
 	}
-	b.cluster, err = startCluster(b.launcher, "baton", b.baton, files)
-	return err
+	if b.api, err = b.cluster.Client(0); err != nil {
+		return err
+	}
+	if err := b.cluster.start(ctx); err != nil {
+		return err
+	}
+	return errors.Join(b.startRole(config.RoleListener), b.startRole(config.RoleApprover))
 }
+
+func (b *bridgeBench) startRole(role string) error { return launch.Start(b.cluster.WithRole(role)...) }
 
 func accountHex(key *ethsig.PrivateKey) string {
 	account := chain.EVMAccount(key.Address())
@@ -220,21 +144,8 @@ func (b *bridgeBench) each(f func(i int) error) error {
 
 // until polls until ready returns true, and returns the time.
 func until(ctx context.Context, what string, ready func() (bool, error)) (time.Time, error) {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
-	defer cancel()
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		ok, err := ready()
-		if ok && err == nil {
-			return time.Now(), nil
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return time.Time{}, fmt.Errorf("wait for %s: %w", what, errors.Join(ctx.Err(), err))
-		}
-	}
+	err := launch.Await(ctx, 5*time.Minute, what, ready)
+	return time.Now(), err
 }
 
 // deposits measures the time from final deposits to credits.
@@ -276,14 +187,13 @@ func (b *bridgeBench) deposits(ctx context.Context) error {
 	return nil
 }
 
-func ms(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
-
 // withdrawals measures how many external blocks the payments of many open withdrawals take.
 func (b *bridgeBench) withdrawals(ctx context.Context) error {
 	begin := time.Now()
 	err := b.each(func(i int) error {
 		text, err := json.Marshal(chain.WithdrawMessage{
-			Bridge: bridgeName, To: b.wallets[i].Address(), Asset: bridgeCoin, Amount: chain.NewAmount(bridgeUnit),
+			Bridge: launch.BridgeName, To: b.wallets[i].Address(), Asset: launch.BridgeAsset,
+			Amount: chain.NewAmount(bridgeUnit),
 		})
 		if err != nil {
 			return err
@@ -296,7 +206,7 @@ func (b *bridgeBench) withdrawals(ctx context.Context) error {
 	}
 	opened := time.Now()
 	approved, err := until(ctx, "approvals", func() (bool, error) {
-		list, err := b.api.Withdrawals(ctx, bridgeName, wire.WithdrawalQuery{Limit: b.count})
+		list, err := b.api.Withdrawals(ctx, launch.BridgeName, wire.WithdrawalQuery{Limit: b.count})
 		return err == nil && !slices.ContainsFunc(list.Withdrawals, func(w wire.Withdrawal) bool {
 			return w.State != wire.WithdrawalReady
 		}), err
@@ -333,7 +243,7 @@ func (b *bridgeBench) withdrawals(ctx context.Context) error {
 
 // signatures compares transactions of wallets with those of Ed25519 keys.
 func (b *bridgeBench) signatures(ctx context.Context) error {
-	pids, err := b.cluster.pids(ctx)
+	st, err := b.cluster.state(ctx)
 	if err != nil {
 		return err
 	}
@@ -347,22 +257,20 @@ func (b *bridgeBench) signatures(ctx context.Context) error {
 					keys[i] = b.wallets[i]
 				}
 			}
-			if rate[kind], cpu[kind], err = b.pay(ctx, keys, pids); err != nil {
+			if rate[kind], cpu[kind], err = b.pay(ctx, keys, st.pids); err != nil {
 				return err
 			}
 		}
 		perSecond, perTx = append(perSecond, rate[1]/rate[0]), append(perTx, cpu[1]/cpu[0])
 	}
-	slices.Sort(perSecond)
-	slices.Sort(perTx)
 	fmt.Printf(
 		"signatures    transactions of wallets need %.2f of the CPU time of those of Ed25519 keys, and %d clients "+
 			"get %.2f of the throughput\n",
-		perTx[len(perTx)/2], bridgeClients, perSecond[len(perSecond)/2])
+		median(perTx), bridgeClients, median(perSecond))
 	return nil
 }
 
-// pay has each key send payments. It returns the transactions a second, and the CPU seconds of the processors for each.
+// pay sends payments with each key. It returns the transactions a second, and the processors' CPU seconds for each.
 func (b *bridgeBench) pay(ctx context.Context, keys []client.PrivateKey, pids []int) (perSecond, perTx float64,
 	err error,
 ) {
@@ -398,7 +306,7 @@ func (b *bridgeBench) pay(ctx context.Context, keys []client.PrivateKey, pids []
 
 // audit returns an error if the contract does not hold what the chain has.
 func (b *bridgeBench) audit(ctx context.Context) error {
-	a, err := bridge.NewAudit(ctx, b.api, bridgeName, b.contract)
+	a, err := bridge.NewAudit(ctx, b.api, launch.BridgeName, b.contract)
 	if err == nil && !a.Backed {
 		err = fmt.Errorf("the contract holds too little: %+v", a)
 	}

@@ -1,18 +1,13 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
-	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"runtime"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -21,27 +16,22 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/baton-ha/baton/cmd/launch"
-	"github.com/baton-ha/baton/scripts/bench/internal/load"
-	"github.com/baton-ha/baton/scripts/bench/internal/proc"
 )
 
 // busyOptions are the flags of `bench busy`.
 type busyOptions struct {
 	batons   []string
-	dir      string
 	loops    int
 	sessions bool
 	length   time.Duration
 	every    time.Duration
-	basePort int
-	keep     bool
 }
 
 // runBusy runs clusters next to programs that never sleep. It reports how often each cluster changed its leader. No
 // node is killed, so every change is unnecessary. All clusters run at the same time, under the same load.
-func runBusy(ctx context.Context, args []string) (err error) {
+func runBusy(ctx context.Context, bed *testbed, args []string) error {
 	var o busyOptions
-	fs := flag.NewFlagSet("bench busy", flag.ContinueOnError)
+	fs := bed.flags("bench busy", 17700)
 	fs.Func("baton",
 		"command to measure, such as bin/baton or 'nice -n 5 bin/baton'; can be repeated to compare several",
 		func(s string) error {
@@ -56,48 +46,25 @@ func runBusy(ctx context.Context, args []string) (err error) {
 		"start each of these programs in its own session; many kernels then give each one its own share of the CPU")
 	fs.DurationVar(&o.length, "for", 5*time.Minute, "duration of the measurement")
 	fs.DurationVar(&o.every, "every", 50*time.Millisecond, "pause of each client between two transactions")
-	fs.IntVar(&o.basePort, "base-port", 17700, "first of the used ports; each cluster uses 30")
-	fs.StringVar(&o.dir, "dir", "", "folder for the data, on the disk to measure (default: a temporary folder)")
-	fs.BoolVar(&o.keep, "keep", false, "keep the data folder")
-	if err := fs.Parse(args); err != nil {
-		if errors.Is(err, flag.ErrHelp) {
-			return nil
-		}
+	if err := bed.open(fs, args); err != nil {
 		return err
 	}
 	if len(o.batons) == 0 {
 		o.batons = []string{"bin/baton"}
 	}
-	done, err := dataFolder(&o.dir, "baton-busy-", o.keep)
-	if err != nil {
-		return err
-	}
-	defer func() { err = done(err) }()
-	l := launch.New()
-	var clusters []*system
 	for i, command := range o.batons {
-		s, err := startBaton(l, command, command, filepath.Join(o.dir, fmt.Sprintf("cluster%d", i+1)), o.basePort+30*i)
-		if s != nil {
-			defer s.stop()
-		}
-		if err != nil {
-			return err
-		}
-		clusters = append(clusters, s)
-	}
-	for _, s := range clusters {
-		if _, err := s.leader(ctx); err != nil {
+		if err := bed.startBaton(ctx, command, command, fmt.Sprint("cluster", i+1)); err != nil {
 			return err
 		}
 	}
-	loops, err := startLoops(l, o)
+	loops, err := startLoops(bed.launcher, o)
 	for _, p := range loops {
 		defer stopProcess(p)
 	}
 	if err != nil {
 		return err
 	}
-	return o.watch(ctx, clusters)
+	return o.watch(ctx, bed.systems)
 }
 
 // startLoops starts the programs that never sleep.
@@ -132,12 +99,10 @@ func spin(ctx context.Context) {
 func (o busyOptions) watch(ctx context.Context, clusters []*system) error {
 	late := watchLateness()
 	begin := time.Now()
-	stop, cancel := context.WithDeadline(ctx, begin.Add(o.length))
-	defer cancel()
 	var wg sync.WaitGroup
 	reports, errs := make([]string, len(clusters)), make([]error, len(clusters))
 	for i, s := range clusters {
-		wg.Go(func() { reports[i], errs[i] = o.measure(ctx, stop, s) })
+		wg.Go(func() { reports[i], errs[i] = o.measure(ctx, s) })
 	}
 	wg.Wait()
 	longest := late.end()
@@ -147,8 +112,8 @@ func (o busyOptions) watch(ctx context.Context, clusters []*system) error {
 	fmt.Printf(
 		"%v next to %d busy loops, load average at the end %s; a thread with the highest priority was late by %.1f "+
 			"ms (p99.9), %.1f (max)\n",
-		time.Since(begin).Round(time.Second), o.loops, loadAverage(), milliseconds(longest[0]),
-		milliseconds(longest[1]))
+		time.Since(begin).Round(time.Second), o.loops, loadAverage(), ms(longest[0]),
+		ms(longest[1]))
 	for _, r := range reports {
 		fmt.Println(r)
 	}
@@ -156,124 +121,40 @@ func (o busyOptions) watch(ctx context.Context, clusters []*system) error {
 }
 
 // measure measures one cluster and returns a line for the report.
-func (o busyOptions) measure(ctx, stop context.Context, s *system) (string, error) {
+func (o busyOptions) measure(ctx context.Context, s *system) (string, error) {
 	before, err := elections(ctx, s)
 	if err != nil {
 		return "", err
 	}
-	_, term, err := s.height(ctx)
+	nonces := make([]uint64, nodes)
+	seen, err := s.observe(ctx, nonces, o.every, func() error { return launch.Sleep(ctx, o.length) })
 	if err != nil {
 		return "", err
-	}
-	pids, err := s.pids(ctx)
-	if err != nil {
-		return "", err
-	}
-	start, err := proc.Read(pids)
-	if err != nil {
-		return "", err
-	}
-	var wg sync.WaitGroup
-	var mu sync.Mutex
-	var took []time.Duration
-	nonces, errs := make([]uint64, nodes), make([]error, nodes)
-	for i, addr := range s.addrs {
-		wg.Go(func() {
-			nonces[i], errs[i] = o.client(ctx, stop, i, addr, func(d time.Duration) {
-				mu.Lock()
-				defer mu.Unlock()
-				took = append(took, d)
-			})
-		})
-	}
-	wg.Wait()
-	end, err := proc.Read(pids)
-	if err := errors.Join(append(errs, err)...); err != nil {
-		return "", err
-	}
-	use := 0.0
-	for _, c := range end.Since(start).PIDs {
-		use += c
 	}
 	after, err := elections(ctx, s)
-	if err != nil {
-		return "", err
-	}
-	_, last, err := s.height(ctx)
 	if err != nil {
 		return "", err
 	}
 	if err := s.check(ctx, nonces); err != nil {
 		return "", err
 	}
-	slices.Sort(took)
-	at := func(share float64) float64 { return milliseconds(took[int(share*float64(len(took)-1))]) }
+	at := func(p int) float64 { return percentile(seen.took, p) }
 	return fmt.Sprintf(
 		"%s: %d leader changes, %d terms; %d transactions, median %.1f ms, p99 %.1f, max %.1f; %.2f cores",
-		s.name, after-before, last-term, len(took), at(0.5), at(0.99), at(1), use), nil
-}
-
-// client sends transactions to a node until stop ends. It returns the number of acknowledged transactions.
-func (o busyOptions) client(ctx, stop context.Context, i int, addr string, note func(time.Duration)) (uint64, error) {
-	p, err := load.NewProbe(chainID, i, addr, 0)
-	if err != nil {
-		return 0, err
-	}
-	defer p.Close()
-	err = sendSteadily(ctx, stop, p, o.every, func(_ time.Time, took time.Duration) { note(took) })
-	return p.Nonce(), err
-}
-
-// sendSteadily sends one transaction after the other until stop ends, with a pause after each.
-func sendSteadily(ctx, stop context.Context, p *load.Probe, pause time.Duration,
-	note func(begun time.Time, took time.Duration),
-) error {
-	for {
-		begun := time.Now()
-		at, err := p.Send(ctx)
-		if err != nil {
-			return err
-		}
-		note(begun, at.Sub(begun))
-		select {
-		case <-time.After(pause):
-		case <-stop.Done():
-			return nil
-		}
-	}
+		s.name, after-before, seen.terms, len(seen.took), at(50), at(99), at(100), seen.cores), nil
 }
 
 // elections returns the number of elections that the nodes have won since their start.
 func elections(ctx context.Context, s *system) (int, error) {
 	sum := 0
-	for _, addr := range s.addrs {
-		n, err := metric(ctx, addr, "elections_won_total")
+	for _, node := range s.Nodes {
+		n, err := node.Metric(ctx, "elections_won_total")
 		if err != nil {
 			return 0, err
 		}
 		sum += n
 	}
 	return sum, nil
-}
-
-// metric returns the value of a counter without labels. name may leave out the common prefix of all metrics.
-func metric(ctx context.Context, addr, name string) (n int, err error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/metrics", nil)
-	if err != nil {
-		return 0, err
-	}
-	r, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return 0, err
-	}
-	defer func() { err = errors.Join(err, r.Body.Close()) }()
-	lines := bufio.NewScanner(r.Body)
-	for lines.Scan() {
-		if full, value, ok := strings.Cut(lines.Text(), " "); ok && strings.HasSuffix(full, name) && full[0] != '#' {
-			return strconv.Atoi(value)
-		}
-	}
-	return 0, errors.Join(lines.Err(), fmt.Errorf("%s has no metric %s", addr, name))
 }
 
 func loadAverage() string {

@@ -6,7 +6,7 @@
 // and applies the transfer. But it hashes no state, signs no block and does not encrypt the traffic between its nodes.
 // The ratios include this extra work of baton.
 //
-// The load generator is a process of its own, so that its CPU time can be told from that of the nodes. It measures one
+// The load generator is a process of its own, so that its CPU time is separate from that of the nodes. It measures one
 // system after the other. The order alternates between rounds (A B, B A, ...), so that other load on the machine
 // affects both systems alike. The report has the medians of all rounds.
 //

@@ -2,8 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -12,13 +10,11 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/cmd/launch"
-	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/scripts/bench/internal/load"
 )
 
 // failoverOptions are the flags of `bench failover`.
 type failoverOptions struct {
-	clusterOptions
 	how   string
 	kills int
 }
@@ -32,30 +28,23 @@ const (
 
 // runFailover kills the leader of each cluster repeatedly. It reports the time until another node acknowledges a
 // transaction that was sent after the kill.
-func runFailover(ctx context.Context, args []string) (err error) {
+func runFailover(ctx context.Context, bed *testbed, args []string) error {
 	var o failoverOptions
-	fs := flag.NewFlagSet("bench failover", flag.ContinueOnError)
-	o.register(fs, 17600)
+	fs := bed.comparisonFlags("bench failover", 17600)
 	fs.StringVar(&o.how, "how", killAll, "kind of kill: worker, all or freeze")
 	fs.IntVar(&o.kills, "kills", 20, "number of kills for each cluster")
-	if err := fs.Parse(args); err != nil {
-		if errors.Is(err, flag.ErrHelp) {
-			return nil
-		}
+	if err := bed.open(fs, args); err != nil {
 		return err
 	}
 	if !slices.Contains([]string{killWorker, killAll, killFreeze}, o.how) {
 		return fmt.Errorf("--how is %q; want worker, all or freeze", o.how)
 	}
-	l := launch.New()
-	systems, stop, err := o.start(l)
-	defer func() { err = stop(err) }()
-	if err != nil {
+	if err := bed.startAll(ctx, peerEtcd); err != nil {
 		return err
 	}
 	var all []*failover
-	for _, s := range systems {
-		all = append(all, &failover{how: o.how, l: l, s: s, nonces: make([]uint64, nodes)})
+	for _, s := range bed.systems {
+		all = append(all, &failover{how: o.how, s: s, nonces: make([]uint64, nodes)})
 	}
 	for kill := range o.kills {
 		for i := range all { // the order is reversed after each round
@@ -68,7 +57,7 @@ func runFailover(ctx context.Context, args []string) (err error) {
 				return fmt.Errorf("%s, kill %d: %w", f.s.name, kill+1, err)
 			}
 			f.took = append(f.took, d)
-			fmt.Fprintf(os.Stderr, "%d, %s: %.1f ms\n", kill+1, f.s.name, milliseconds(d))
+			fmt.Fprintf(os.Stderr, "%d, %s: %.1f ms\n", kill+1, f.s.name, ms(d))
 		}
 	}
 	for _, f := range all {
@@ -90,11 +79,8 @@ func runFailover(ctx context.Context, args []string) (err error) {
 	return nil
 }
 
-func milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
-
 type failover struct {
 	how    string
-	l      *launch.Launcher
 	s      *system
 	nonces []uint64 // next nonce of each node's probe
 	took   []time.Duration
@@ -103,18 +89,14 @@ type failover struct {
 // measure waits until all nodes have caught up, kills the leader and starts it again. It returns the time until the
 // first acknowledgement.
 func (f *failover) measure(ctx context.Context) (time.Duration, error) {
-	at, err := f.s.settled(ctx)
+	st, err := f.s.await(ctx, true)
 	if err != nil {
 		return 0, err
 	}
-	var st wire.Status
-	if err := get(ctx, f.s.addrs[at], "/v1/status", &st); err != nil {
-		return 0, err
-	}
+	leader := st.leader
 	var probes []*load.Probe
-	var accounts []int
-	for i, addr := range f.s.addrs {
-		if i == at {
+	for i, addr := range f.s.addrs() {
+		if i == leader.Index {
 			continue
 		}
 		p, err := load.NewProbe(chainID, i, addr, f.nonces[i])
@@ -125,27 +107,31 @@ func (f *failover) measure(ctx context.Context) (time.Duration, error) {
 		if _, err := p.Send(ctx); err != nil {
 			return 0, fmt.Errorf("before the kill: %w", err)
 		}
-		probes, accounts = append(probes, p), append(accounts, i)
+		probes = append(probes, p)
+		f.nonces[i] += 2 // one transaction before the kill, and one after it
 	}
-	select { // a random moment between two heartbeats
-	case <-time.After(200*time.Millisecond + rand.N(100*time.Millisecond)):
-	case <-ctx.Done():
-		return 0, ctx.Err()
+	// The kill comes at a random moment between two heartbeats.
+	if err := launch.Sleep(ctx, 200*time.Millisecond+rand.N(100*time.Millisecond)); err != nil {
+		return 0, err
 	}
 	type ack struct {
 		at  time.Time
 		err error
 	}
 	acks := make(chan ack, len(probes))
-	leader := f.s.procs[at].PID()
+	worker := st.pids[leader.Index]
+	how := f.how
+	if how == killWorker && worker == leader.Process().PID() {
+		how = killAll // etcd has no supervisor that restarts it
+	}
 	begin := time.Now()
-	switch f.how {
+	switch how {
 	case killWorker:
-		err = syscall.Kill(st.PID, syscall.SIGKILL)
+		err = syscall.Kill(worker, syscall.SIGKILL)
 	case killAll:
-		err = syscall.Kill(-leader, syscall.SIGKILL)
+		leader.SignalKill()
 	case killFreeze:
-		err = syscall.Kill(-leader, syscall.SIGSTOP)
+		err = leader.Signal(syscall.SIGSTOP)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("kill the leader: %w", err)
@@ -166,15 +152,12 @@ func (f *failover) measure(ctx context.Context) (time.Duration, error) {
 			first = a.at
 		}
 	}
-	for i, p := range probes {
-		f.nonces[accounts[i]] = p.Nonce()
-	}
-	switch {
-	case f.how == killFreeze:
-		err = syscall.Kill(-leader, syscall.SIGCONT)
-	case f.how == killAll || st.PID == leader: // etcd has no supervisor that restarts it
-		<-f.s.procs[at].Ended()
-		err = f.s.restart(f.l, at)
+	switch how {
+	case killFreeze:
+		err = leader.Signal(syscall.SIGCONT)
+	case killAll:
+		<-leader.Process().Ended()
+		err = leader.Start()
 	}
 	return first.Sub(begin), err
 }

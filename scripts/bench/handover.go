@@ -2,12 +2,9 @@ package main
 
 import (
 	"context"
-	"errors"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"sync"
 	"syscall"
 	"time"
 
@@ -18,7 +15,6 @@ import (
 
 // handoverOptions are the flags of `bench handover`.
 type handoverOptions struct {
-	clusterOptions
 	rounds, clients int
 }
 
@@ -38,30 +34,23 @@ type transferTimes struct {
 
 // runHandover transfers the leadership of loaded clusters repeatedly. It reports how long the clients of the other
 // nodes waited.
-func runHandover(ctx context.Context, args []string) (err error) {
+func runHandover(ctx context.Context, bed *testbed, args []string) error {
 	var o handoverOptions
-	fs := flag.NewFlagSet("bench handover", flag.ContinueOnError)
-	o.register(fs, 17700)
+	fs := bed.comparisonFlags("bench handover", 17700)
 	fs.IntVar(&o.rounds, "rounds", 10, "number of transfers with each method")
 	fs.IntVar(&o.clients, "clients", 8, "number of clients of each node")
-	if err := fs.Parse(args); err != nil {
-		if errors.Is(err, flag.ErrHelp) {
-			return nil
-		}
+	if err := bed.open(fs, args); err != nil {
 		return err
 	}
 	if o.rounds < 1 || o.clients < 1 || o.clients*nodes > load.Accounts {
 		return fmt.Errorf("--rounds %d, --clients %d: want at least 1, and at most %d clients", o.rounds, o.clients,
 			load.Accounts/nodes)
 	}
-	l := launch.New()
-	systems, stop, err := o.start(l)
-	defer func() { err = stop(err) }()
-	if err != nil {
+	if err := bed.startAll(ctx, peerEtcd); err != nil {
 		return err
 	}
 	var all []*transferTimes
-	for _, s := range systems {
+	for _, s := range bed.systems {
 		all = append(all, &transferTimes{
 			s: s, pause: map[string][]time.Duration{},
 			first: map[string][]time.Duration{},
@@ -71,7 +60,7 @@ func runHandover(ctx context.Context, args []string) (err error) {
 	for round := range o.rounds {
 		for _, method := range []string{byRequest, bySIGTERM} {
 			for _, t := range order {
-				if err := t.measure(ctx, l, method, o.clients); err != nil {
+				if err := t.measure(ctx, method, o.clients); err != nil {
 					return fmt.Errorf("%s, round %d, %s: %w", t.s.name, round+1, method, err)
 				}
 			}
@@ -104,84 +93,59 @@ func runHandover(ctx context.Context, args []string) (err error) {
 	return nil
 }
 
-func percentile(all []time.Duration, p int) float64 {
-	all = slices.Sorted(slices.Values(all))
-	return milliseconds(all[max(0, (len(all)*p+99)/100-1)])
-}
-
 // window is the time for which acknowledgements are recorded before a transfer, and again after the election of the new
 // leader.
 const window = 300 * time.Millisecond
 
-// acked is an acknowledged transaction.
-type acked struct{ sent, at time.Time }
-
 // measure transfers the leadership once while all nodes have clients. It restarts the old leader if that has exited.
-func (t *transferTimes) measure(ctx context.Context, l *launch.Launcher, method string, clients int) error {
-	leader, err := t.s.settled(ctx)
+func (t *transferTimes) measure(ctx context.Context, method string, clients int) error {
+	st, err := t.s.await(ctx, true)
 	if err != nil {
 		return err
 	}
+	leader := st.leader
+	nonces := make([]uint64, nodes*clients)
+	for i := range nonces {
+		var acc wire.Account
+		if err := leader.GetJSON(ctx, requestTimeout, "/v1/accounts/"+publicHex(i), &acc); err != nil {
+			return err
+		}
+		nonces[i] = acc.Nonce
+	}
 	sending, stop := context.WithCancel(ctx)
 	defer stop()
-	var mu sync.Mutex
-	var acks []acked
-	var wg sync.WaitGroup
-	for i, addr := range t.s.addrs {
-		for k := range clients {
-			account := i*clients + k
-			var acc wire.Account
-			if err := get(ctx, t.s.addrs[leader], "/v1/accounts/"+publicHex(account), &acc); err != nil {
-				return err
-			}
-			p, err := load.NewProbe(chainID, account, addr, acc.Nonce)
-			if err != nil {
-				return err
-			}
-			wg.Go(func() {
-				defer p.Close()
-				for sending.Err() == nil {
-					sent := time.Now()
-					at, err := p.Send(sending)
-					if err != nil {
-						return // the node has stopped, or the round is over
-					}
-					if i != leader {
-						mu.Lock()
-						acks = append(acks, acked{sent, at})
-						mu.Unlock()
-					}
-				}
-			})
-		}
-	}
-	pause := func(d time.Duration) {
-		select {
-		case <-time.After(d):
-		case <-ctx.Done():
-		}
-	}
+	traffic := t.s.send(sending, nonces, 0)
+	pause := func(d time.Duration) { _ = launch.Sleep(ctx, d) }
 	pause(window + rand.N(100*time.Millisecond))
 	idle := time.Now()
 	pause(window)
 	begin := time.Now()
 	switch method {
 	case byRequest:
-		err = t.s.transferLeadership(ctx, leader)
+		err = transferLeadership(ctx, leader)
 	case bySIGTERM:
-		err = syscall.Kill(t.s.procs[leader].PID(), syscall.SIGTERM)
+		leader.Process().Expect()
+		err = syscall.Kill(leader.Process().PID(), syscall.SIGTERM)
 	}
 	if err != nil {
 		return err
 	}
-	if err := t.waitNewLeader(ctx, leader); err != nil {
+	if err := launch.Await(ctx, startTimeout, "another leader", func() (bool, error) {
+		return slices.ContainsFunc(t.s.Nodes, func(n *launch.Node) bool {
+			if n == leader {
+				return false
+			}
+			st, err := status(ctx, n)
+			return err == nil && st.State == wire.StateLeader
+		}), nil
+	}); err != nil {
 		return err
 	}
 	pause(window)
 	end := time.Now()
 	stop()
-	wg.Wait()
-	slices.SortFunc(acks, func(a, b acked) int { return a.at.Compare(b.at) })
+	acks, _ := traffic.finish() // clients fail when their node stops, or when the round is over
+	acks = slices.DeleteFunc(acks, func(a acked) bool { return a.node == leader.Index })
 	t.pause[method] = append(t.pause[method], longest(acks, begin, end))
 	t.idle = append(t.idle, longest(acks, idle, begin))
 	first := end
@@ -193,30 +157,12 @@ func (t *transferTimes) measure(ctx context.Context, l *launch.Launcher, method 
 	}
 	t.first[method] = append(t.first[method], first.Sub(begin))
 	if method == bySIGTERM {
-		<-t.s.procs[leader].Ended()
-		if err := t.s.restart(l, leader); err != nil {
+		<-leader.Process().Ended()
+		if err := leader.Start(); err != nil {
 			return err
 		}
 	}
 	return ctx.Err()
-}
-
-// waitNewLeader waits until another node leads.
-func (t *transferTimes) waitNewLeader(ctx context.Context, leader int) error {
-	for limit := time.Now().Add(startTimeout); time.Now().Before(limit); {
-		for i, addr := range t.s.addrs {
-			var st wire.Status
-			if i != leader && get(ctx, addr, "/v1/status", &st) == nil && st.State == wire.StateLeader {
-				return nil
-			}
-		}
-		select {
-		case <-time.After(5 * time.Millisecond):
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-	return errors.New("no other node became the leader")
 }
 
 // longest returns the longest time without an acknowledgement between from and to. acks must be in order.

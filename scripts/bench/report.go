@@ -6,7 +6,9 @@ import (
 	"slices"
 	"strings"
 	"text/tabwriter"
+	"time"
 
+	simload "github.com/baton-ha/baton/node/simtest/load"
 	"github.com/baton-ha/baton/scripts/bench/internal/load"
 )
 
@@ -153,10 +155,16 @@ func noise(v []float64) float64 {
 	return 0
 }
 
-func sum(v []float64) float64 {
-	total := 0.0
+func sum[T float64 | uint64](v []T) (total T) {
 	for _, x := range v {
 		total += x
 	}
 	return total
+}
+
+func ms(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
+
+// percentile returns the p-th percentile in milliseconds.
+func percentile(all []time.Duration, p int) float64 {
+	return ms(simload.Percentile(slices.Sorted(slices.Values(all)), p))
 }

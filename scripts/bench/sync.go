@@ -1,11 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -34,26 +34,22 @@ const (
 
 // syncOptions are the flags of `bench sync`.
 type syncOptions struct {
-	dir      string
 	accounts string
 	only     string
 	mbits    int
 	rounds   int
-	keep     bool
 	latency  latencyOptions
 }
 
 // runSync measures how long the transfer of a state takes, and how much it slows down the transactions of a cluster.
-func runSync(ctx context.Context, args []string) (err error) {
+func runSync(ctx context.Context, bed *testbed, args []string) error {
 	var o syncOptions
-	fs := flag.NewFlagSet("bench sync", flag.ContinueOnError)
+	fs := bed.flags("bench sync", 17800)
 	fs.StringVar(&o.accounts, "accounts", "100000,1000000", "numbers of accounts, separated by commas")
 	fs.StringVar(&o.only, "only", "",
 		"copy: measure only the duration of a sync; latency: measure only the transaction latency of a cluster")
 	fs.IntVar(&o.mbits, "mbits", 1000, "copy: speed of the link in megabits per second; 0 means no limit")
 	fs.IntVar(&o.rounds, "rounds", 3, "copy: number of rounds; the report has their medians")
-	fs.StringVar(&o.dir, "dir", "", "folder for the data, on the disk to measure (default: a temporary folder)")
-	fs.BoolVar(&o.keep, "keep", false, "keep the data folder")
 	fs.StringVar(&o.latency.baton, "baton", "bin/baton", "latency: baton binary to measure")
 	fs.StringVar(&o.latency.before, "before", "", "latency: second baton binary, measured in the same rounds")
 	fs.IntVar(&o.latency.rounds, "latency-rounds", 6, "latency: number of rounds")
@@ -63,11 +59,7 @@ func runSync(ctx context.Context, args []string) (err error) {
 	fs.DurationVar(&o.latency.pause, "pause", 20*time.Millisecond,
 		"latency: pause of each client between two transactions")
 	fs.IntVar(&o.latency.rate, "rate", config.DefaultConfig().Sync.Rate, "latency: sync.rate of each node")
-	fs.IntVar(&o.latency.basePort, "base-port", 17800, "latency: first of the 60 used ports")
-	if err := fs.Parse(args); err != nil {
-		if errors.Is(err, flag.ErrHelp) {
-			return nil
-		}
+	if err := bed.open(fs, args); err != nil {
 		return err
 	}
 	switch {
@@ -78,25 +70,19 @@ func runSync(ctx context.Context, args []string) (err error) {
 	case o.latency.clients < 1 || o.latency.clients*nodes > load.Accounts:
 		return fmt.Errorf("--clients %d: want 1 to %d", o.latency.clients, load.Accounts/nodes)
 	}
-	done, err := dataFolder(&o.dir, "baton-sync-", o.keep)
-	if err != nil {
-		return err
-	}
-	defer func() { err = done(err) }()
-	l := launch.New()
 	for text := range strings.SplitSeq(o.accounts, ",") {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 100 {
 			return fmt.Errorf("--accounts %q: want numbers of at least 100", text)
 		}
-		home := filepath.Join(o.dir, text)
+		home := filepath.Join(bed.dir, text)
 		if o.only != onlyLatency {
-			if err := benchSync(ctx, l, &o, home, n); err != nil {
+			if err := benchSync(ctx, bed.launcher, &o, home, n); err != nil {
 				return err
 			}
 		}
 		if o.only != onlyCopy {
-			if err := o.latency.run(ctx, l, home, n); err != nil {
+			if err := o.latency.run(ctx, bed, home, n); err != nil {
 				return err
 			}
 		}
@@ -179,15 +165,7 @@ func benchSync(ctx context.Context, l *launch.Launcher, o *syncOptions, home str
 }
 
 func medianStats(all []transferStats) transferStats {
-	slices.SortFunc(all, func(a, b transferStats) int {
-		switch {
-		case a.Seconds < b.Seconds:
-			return -1
-		case a.Seconds > b.Seconds:
-			return 1
-		}
-		return 0
-	})
+	slices.SortFunc(all, func(a, b transferStats) int { return cmp.Compare(a.Seconds, b.Seconds) })
 	m := all[len(all)/2]
 	for _, other := range all {
 		m.PeakKiB = max(m.PeakKiB, other.PeakKiB)

@@ -87,14 +87,14 @@ func fetchState(ctx context.Context, url, dir string, h block.Height) (m transfe
 	if err != nil {
 		return m, err
 	}
-	t, jump, err := c.Transfer(ctx, s, o)
+	t, snapshot, err := c.Transfer(ctx, s, o)
 	if err != nil {
 		return m, err
 	}
 	defer t.Close()
 	p := c.Progress()
 	m.Bytes, m.Nodes = p.Bytes, p.Nodes
-	return m, enqueue(s, blockstore.Batch{Install: jump})
+	return m, enqueue(s, blockstore.Batch{Install: snapshot})
 }
 
 // cpuSeconds returns the CPU time of this process.

@@ -6,25 +6,24 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/scripts/bench/internal/load"
-	"github.com/baton-ha/baton/scripts/bench/internal/proc"
 )
 
 // latencyOptions are the flags for the latency of a cluster while new nodes sync.
 type latencyOptions struct {
 	baton, before   string
 	rounds, clients int
-	basePort, rate  int
+	rate            int
 	window, pause   time.Duration
 	accounts        int
 }
@@ -42,12 +41,9 @@ func lowPriority() []string { return []string{"nice", "-n", "19"} }
 
 // sample has the measurements of one window.
 type sample struct {
-	begun     []time.Time // start of each transaction, in the order of took
-	took      []time.Duration
-	cores     float64 // used by the three nodes
-	elections uint64
-	syncs     []time.Duration
-	bytes     uint64 // bytes of state in all syncs
+	observation
+	syncs []time.Duration
+	bytes uint64 // bytes of state in all syncs
 }
 
 // target is a cluster that is measured.
@@ -64,8 +60,9 @@ type target struct {
 }
 
 // run measures the transaction latency of a cluster with n accounts in each situation.
-func (o latencyOptions) run(ctx context.Context, l *launch.Launcher, home string, n int) error {
+func (o latencyOptions) run(ctx context.Context, bed *testbed, home string, n int) error {
 	o.accounts = n
+	defer bed.stopSystems()
 	var all []*target
 	for _, t := range []*target{
 		{name: "baton", binary: strings.Fields(o.baton)},
@@ -75,11 +72,11 @@ func (o latencyOptions) run(ctx context.Context, l *launch.Launcher, home string
 			continue
 		}
 		t.o, t.home, t.samples = &o, filepath.Join(home, t.name), map[string][]sample{}
-		stop, err := t.start(ctx, l, o.basePort+30*len(all))
-		defer stop()
+		server, err := t.start(ctx, bed)
 		if err != nil {
 			return fmt.Errorf("%s: %w", t.name, err)
 		}
+		defer stopProcess(server)
 		all = append(all, t)
 	}
 	order := []string{syncFromCluster, syncFromOthers}
@@ -105,104 +102,78 @@ func (o latencyOptions) run(ctx context.Context, l *launch.Launcher, home string
 }
 
 // start starts the cluster, creates the accounts, and starts a server outside the cluster that has the same chain.
-func (t *target) start(ctx context.Context, l *launch.Launcher, basePort int) (stop func(), err error) {
-	var ends []func()
-	stop = func() {
-		for _, end := range slices.Backward(ends) {
-			end()
-		}
+func (t *target) start(ctx context.Context, bed *testbed) (server *launch.Process, err error) {
+	files := config.InitOptions{Out: filepath.Join(t.home, "cluster"), Fund: funds()}
+	if t.s, err = bed.addBaton(t.name, strings.Join(t.binary, " "), files); err != nil {
+		return nil, err
 	}
-	files, err := createFiles(t.name, filepath.Join(t.home, "cluster"), basePort)
-	if err != nil {
-		return stop, err
+	if err := t.writeSyncConfig(); err != nil {
+		return nil, err
 	}
 	t.sources = map[string][]string{}
-	for i, file := range files.Configs {
-		listen := fmt.Sprintf("127.0.0.1:%d", basePort+10*i+3)
-		if err := t.configure(file, listen); err != nil {
-			return stop, err
+	for i, addr := range t.s.addrs() {
+		listen := fmt.Sprint("127.0.0.1:", netip.MustParseAddrPort(addr).Port()+1)
+		if err := t.s.Nodes[i].Configure("", "sync", map[string]any{"listen": listen, "rate": t.o.rate}); err != nil {
+			return nil, err
 		}
 		t.sources[syncFromCluster] = append(t.sources[syncFromCluster], "http://"+listen)
 	}
-	if t.s, err = startCluster(l, t.name, strings.Join(t.binary, " "), files); t.s != nil {
-		ends = append(ends, t.s.stop)
+	if err := t.s.start(ctx); err != nil {
+		return nil, err
 	}
-	if err != nil {
-		return stop, err
+	if t.nonces, err = load.Fill(ctx, chainID, t.s.addrs(), t.o.accounts); err != nil {
+		return nil, err
 	}
-	if _, err := t.s.leader(ctx); err != nil {
-		return stop, err
-	}
-	if t.nonces, err = load.Fill(ctx, chainID, t.s.addrs, t.o.accounts); err != nil {
-		return stop, err
+	for len(t.nonces) < nodes*t.o.clients {
+		t.nonces = append(t.nonces, 0)
 	}
 	folder := filepath.Join(t.home, "elsewhere")
 	if err := t.waitForCheckpoint(ctx, folder); err != nil {
-		return stop, err
+		return nil, err
 	}
-	p, urls, err := startServe(l, lowPriority(), folder, t.o.rate*8/1e6, nodes)
-	if err != nil {
-		return stop, err
-	}
-	ends = append(ends, func() { stopProcess(p) })
-	t.sources[syncFromOthers] = urls
-	return stop, nil
+	server, t.sources[syncFromOthers], err = startServe(bed.launcher, lowPriority(), folder, t.o.rate*8/1e6, nodes)
+	return server, err
 }
 
-// configure makes a node serve syncs. For the first node it also writes the config file of new nodes. Such a node knows
-// no other nodes, so it uses only those on its command line.
-func (t *target) configure(file, listen string) error {
-	text, err := os.ReadFile(file)
+// writeSyncConfig writes the config file of new nodes. It lists no other node, so that a new node uses only those on
+// its command line.
+func (t *target) writeSyncConfig() error {
+	first := t.s.Nodes[0]
+	text, err := os.ReadFile(first.Config)
 	if err != nil {
 		return err
 	}
-	var c map[string]any
-	if err := json.Unmarshal(text, &c); err != nil {
-		return err
-	}
-	c["sync"] = map[string]any{"listen": listen, "rate": t.o.rate}
-	if text, err = json.Marshal(c); err != nil {
-		return err
-	}
-	if err := os.WriteFile(file, text, 0o600); err != nil || t.syncConfig != "" {
-		return err
-	}
-	cfg, err := config.Program("baton").Load(file)
+	cfg, err := config.Program("baton").Load(first.Config)
 	if err != nil {
 		return err
 	}
-	raftify, peer := cfg.Raftify, cfg.Peer
-	raftify.MaxNodes, raftify.Expect, raftify.PeerList, peer.Peers = 1, 1, raftify.PeerList[:1], peer.Peers[:1]
-	c["raftify"], c["peer"] = raftify, peer
-	delete(c, "sync")
-	if text, err = json.Marshal(c); err != nil {
-		return err
-	}
-	t.syncConfig = filepath.Join(filepath.Dir(file), "reader.json")
-	return os.WriteFile(t.syncConfig, text, 0o600)
+	t.syncConfig = filepath.Join(first.Dir, "reader.json")
+	n := launch.Node{Config: t.syncConfig}
+	cfg.Raftify.MaxNodes = 1
+	cfg.Raftify.Expect = 1
+	cfg.Raftify.PeerList = cfg.Raftify.PeerList[:1]
+	return errors.Join(
+		os.WriteFile(n.Config, text, 0o600),
+		n.Configure("", "raftify", cfg.Raftify),
+		n.Configure("peer", "peers", cfg.Peer.Peers[:1]),
+		n.Configure("", "sync", map[string]any{}),
+	)
 }
 
 // waitForCheckpoint sends transactions until a new node can fetch a state with all accounts. It leaves that node's data
 // in folder.
 func (t *target) waitForCheckpoint(ctx context.Context, folder string) error {
 	for {
-		first, _, err := t.s.height(ctx)
+		first, err := t.s.state(ctx)
 		if err != nil {
 			return err
 		}
-		grown := first + uint64(config.DefaultConfig().State.CheckpointBlocks)
-		if _, err := t.watch(ctx, 0, func(ctx context.Context) error {
-			for h := first; h < grown; {
-				select {
-				case <-time.After(100 * time.Millisecond):
-				case <-ctx.Done():
-					return ctx.Err()
-				}
-				if h, _, err = t.s.height(ctx); err != nil {
-					return err
-				}
-			}
-			return nil
+		grown := first.height + uint64(config.DefaultConfig().State.CheckpointBlocks)
+		if _, err := t.s.observe(ctx, t.nonces[:nodes*t.o.clients], 0, func() error {
+			return launch.Await(ctx, time.Hour, "a checkpoint", func() (bool, error) {
+				st, err := t.s.state(ctx)
+				return st.height >= grown || err != nil, nil // observe reports a node that does not answer
+			})
 		}); err != nil {
 			return err
 		}
@@ -227,14 +198,10 @@ func (t *target) window(ctx context.Context, situation string) error {
 	var syncs []time.Duration
 	var bytes uint64
 	var folders []string
-	w, err := t.watch(ctx, t.o.pause, func(ctx context.Context) error {
+	w, err := t.s.observe(ctx, t.nonces[:nodes*t.o.clients], t.o.pause, func() error {
 		begun := time.Now()
 		if situation == noSync {
-			select {
-			case <-time.After(t.o.window):
-			case <-ctx.Done():
-			}
-			return ctx.Err()
+			return launch.Sleep(ctx, t.o.window)
 		}
 		for time.Since(begun) < t.o.window {
 			folder := filepath.Join(t.home, fmt.Sprint("newcomer", len(folders)))
@@ -257,79 +224,10 @@ func (t *target) window(ctx context.Context, situation string) error {
 	if len(w.took) == 0 {
 		return errors.New("no transaction was acknowledged in the window")
 	}
-	w.syncs, w.bytes = syncs, bytes
-	t.samples[situation] = append(t.samples[situation], w)
+	t.samples[situation] = append(t.samples[situation], sample{w, syncs, bytes})
 	fmt.Fprintf(os.Stderr, "%s, %s: %d transactions, p50 %.2f ms, p99 %.2f, %d syncs, load %s\n",
 		t.name, situation, len(w.took), percentile(w.took, 50), percentile(w.took, 99), len(syncs), loadAverage())
-	return t.s.exitError()
-}
-
-// warmUp is how long clients send before the measurement starts.
-const warmUp = 500 * time.Millisecond
-
-// watch measures the transactions of all clients while during runs.
-func (t *target) watch(ctx context.Context, pause time.Duration, during func(context.Context) error) (w sample,
-	err error,
-) {
-	pids, err := t.s.pids(ctx)
-	if err != nil {
-		return w, err
-	}
-	_, term, err := t.s.height(ctx)
-	if err != nil {
-		return w, err
-	}
-	stop, end := context.WithCancel(ctx)
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	clients := nodes * t.o.clients
-	for len(t.nonces) < clients {
-		t.nonces = append(t.nonces, 0)
-	}
-	errs := make([]error, clients)
-	for i := range clients {
-		wg.Go(func() {
-			p, err := load.NewProbe(chainID, i, t.s.addrs[i%nodes], t.nonces[i])
-			if err != nil {
-				errs[i] = err
-				return
-			}
-			defer p.Close()
-			errs[i] = sendSteadily(ctx, stop, p, pause, func(begun time.Time, took time.Duration) {
-				mu.Lock()
-				defer mu.Unlock()
-				w.begun, w.took = append(w.begun, begun), append(w.took, took)
-			})
-			t.nonces[i] = p.Nonce()
-		})
-	}
-	select {
-	case <-time.After(warmUp):
-	case <-ctx.Done():
-	}
-	before, err := proc.Read(pids)
-	if err == nil {
-		err = during(ctx)
-	}
-	after, takeErr := proc.Read(pids)
-	end()
-	wg.Wait()
-	if err := errors.Join(append(errs, err, takeErr)...); err != nil {
-		return w, err
-	}
-	_, now, err := t.s.height(ctx)
-	w.elections = now - term
-	for _, c := range after.Since(before).PIDs {
-		w.cores += c
-	}
-	kept := w.took[:0]
-	for i, took := range w.took {
-		if w.begun[i].After(before.At) && w.begun[i].Before(after.At) {
-			kept = append(kept, took)
-		}
-	}
-	w.took, w.begun = kept, nil
-	return w, err
+	return t.s.Err()
 }
 
 // sync runs `baton sync` with a new data folder. It returns the number of bytes of state that were fetched.
@@ -392,7 +290,7 @@ func (t *target) rounds(situation string) (whole, first, second []sample) {
 		first, second = append(first, pair[0]), append(second, pair[1])
 		both := pair[0]
 		both.took = slices.Concat(both.took, pair[1].took)
-		both.cores, both.elections = (both.cores+pair[1].cores)/2, both.elections+pair[1].elections
+		both.cores, both.terms = (both.cores+pair[1].cores)/2, both.terms+pair[1].terms
 		whole = append(whole, both)
 	}
 	return whole, first, second
@@ -403,7 +301,7 @@ func (t *target) line(situation string, samples []sample) {
 	elections := uint64(0)
 	for _, w := range samples {
 		p50, p99 = append(p50, percentile(w.took, 50)), append(p99, percentile(w.took, 99))
-		cores, elections = append(cores, w.cores), elections+w.elections
+		cores, elections = append(cores, w.cores), elections+w.terms
 		total := 0.0
 		for _, d := range w.syncs {
 			seconds, total = append(seconds, d.Seconds()), total+d.Seconds()

@@ -14,9 +14,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/simtest/judge"
+	"github.com/baton-ha/baton/node/simtest/judge/histories"
 	"github.com/baton-ha/baton/node/simtest/load"
 	"github.com/baton-ha/baton/scripts/chaos/internal/cluster"
 	"github.com/baton-ha/baton/scripts/chaos/internal/fabric"
@@ -136,15 +137,14 @@ func joinInts(ns []int) string {
 
 // testbed is one cluster under test with its load, its network and its hosts.
 type testbed struct {
-	s       *settings
-	dir     string
-	load    *load.Load
-	cl      *cluster.Cluster
-	fabric  *fabric.Fabric
-	watch   *cluster.Watcher
-	world   *nemesis.World
-	hosts   []*sandbox.Host
-	tracing bool
+	s      *settings
+	dir    string
+	load   *load.Load
+	cl     *cluster.Cluster
+	fabric *fabric.Fabric
+	watch  *launch.Watcher
+	world  *nemesis.World
+	hosts  []*sandbox.Host
 }
 
 const (
@@ -222,14 +222,7 @@ func (b *testbed) setUp(ctx context.Context, seed uint64, nodes, i int) error {
 	}); err != nil {
 		return err
 	}
-	b.tracing = b.cl.HasFlag(ctx, "run", "trace")
-	b.cl.Trace(b.tracing)
-	for _, n := range b.cl.Nodes {
-		if err := n.Start(); err != nil {
-			return err
-		}
-	}
-	return nil
+	return launch.Start(b.cl.Cluster.Nodes...)
 }
 
 // versions returns the names under which the nodes have the application, the newest first. A run has fewer upgrades
@@ -262,12 +255,8 @@ func (b *testbed) close(keep string) error {
 func (b *testbed) test(ctx context.Context, seed uint64) (*report.Run, error) {
 	// The checks at the end also run if the user interrupts the faults.
 	after := context.WithoutCancel(ctx)
-	watching, stopWatching := context.WithCancel(after)
-	defer stopWatching()
-	var err error
-	if b.watch, err = cluster.Watch(watching, b.cl); err != nil {
-		return nil, err
-	}
+	b.watch = b.cl.Watch(100*time.Millisecond, 500*time.Millisecond)
+	defer b.watch.Close()
 	b.world = &nemesis.World{
 		Cluster: b.cl, Watcher: b.watch, Fabric: b.fabric, Load: b.load, Home: len(b.cl.Nodes), Injected: b.s.injected,
 		Log: func(format string, args ...any) { fmt.Printf(format+"\n", args...) },
@@ -322,19 +311,6 @@ func (b *testbed) test(ctx context.Context, seed uint64) (*report.Run, error) {
 	return r, nil
 }
 
-// sources returns one client for each node. The clients have the default timeouts, which are long.
-func (b *testbed) sources() ([]judge.Source, error) {
-	var out []judge.Source
-	for _, n := range b.cl.Nodes {
-		cl, err := client.New([]string{n.API}, client.Options{})
-		if err != nil {
-			return nil, err
-		}
-		out = append(out, judge.Source{ID: n.ID, Client: cl})
-	}
-	return out, nil
-}
-
 // verdicts runs all checks. A node that does not answer is a failure too.
 func (b *testbed) verdicts(ctx context.Context, r *report.Run) []*judge.Verdict {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
@@ -346,13 +322,10 @@ func (b *testbed) verdicts(ctx context.Context, r *report.Run) []*judge.Verdict 
 		v.Fail("%v", err)
 		return append(all, v)
 	}
-	catchingUp, cancelCatchingUp := context.WithTimeout(ctx, recoveryLimit)
-	err := b.waitCaughtUp(catchingUp)
-	cancelCatchingUp()
-	if err != nil {
+	if err := b.watch.AwaitSameHeight(ctx, recoveryLimit); err != nil {
 		return failed(err)
 	}
-	nodes, err := b.sources()
+	nodes, err := b.cl.Sources()
 	if err != nil {
 		return failed(err)
 	}
@@ -369,32 +342,9 @@ func (b *testbed) verdicts(ctx context.Context, r *report.Run) []*judge.Verdict 
 	limit := min(max(30*time.Second, time.Duration(r.Duration/10)*time.Second), 5*time.Minute)
 	all = append(all, blocks.CheckReceipts(ops, b.load.Violations()), money,
 		blocks.CheckOrder(ops, b.load.Accounts, b.load.Fund()),
-		judge.CheckLinearizable(ops, groups, members, blocks, limit))
+		histories.CheckLinearizable(ops, groups, members, blocks, limit))
 	all = append(all, b.checkDataFolders(ctx)) // stops the nodes, which completes their traces
 	return append(all, b.checkTraces(blocks)...)
-}
-
-// waitCaughtUp waits until all nodes have the same height. The load must have ended.
-func (b *testbed) waitCaughtUp(ctx context.Context) error {
-	tick := time.NewTicker(100 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		last := b.watch.Last()
-		same := true
-		text := make([]string, len(last))
-		for i, s := range last {
-			same = same && s.Up && time.Since(s.At) < time.Second && s.Height == last[0].Height
-			text[i] = fmt.Sprintf("%s at height %d (answers: %v)", b.cl.Nodes[i].ID, s.Height, s.Up)
-		}
-		if same {
-			return nil
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return fmt.Errorf("the nodes did not reach the same height: %s", strings.Join(text, ", "))
-		}
-	}
 }
 
 // checkProcesses checks that no process exited without a reason and that the cluster recovered after each fault.
@@ -402,7 +352,7 @@ func (b *testbed) checkProcesses() *judge.Verdict {
 	v := judge.NewVerdict("the cluster recovered after each fault, and no process exited unexpectedly", "I14 R24")
 	allowed := 0
 	for _, e := range b.cl.Exits() {
-		if e.ExitAllowed {
+		if e.Allowed {
 			allowed++
 			continue
 		}
@@ -430,19 +380,14 @@ func (b *testbed) checkLeaders() *judge.Verdict {
 
 // checkTraces checks the traces that the nodes wrote.
 func (b *testbed) checkTraces(c *judge.Chain) []*judge.Verdict {
-	if !b.tracing {
-		v := judge.NewVerdict("traces", "I1 to I18")
-		v.Result = judge.Skip
-		return []*judge.Verdict{v.Describe("the tested baton has no flag --trace")}
-	}
 	var files []string
 	for _, n := range b.cl.Nodes {
 		files = append(files, n.Trace)
 	}
-	traces, err := judge.ReadTraces(files)
+	traces, err := histories.ReadTraces(files)
 	var vs []*judge.Verdict
 	if err == nil {
-		vs, err = judge.CheckTraces(b.cl.Genesis, traces, c)
+		vs, err = histories.CheckTraces(b.cl.Genesis, []*judge.History{{Traces: traces}}, c)
 	}
 	if err != nil {
 		v := judge.NewVerdict("traces", "I1 to I18")
@@ -456,7 +401,7 @@ func (b *testbed) checkTraces(c *judge.Chain) []*judge.Verdict {
 func (b *testbed) checkDataFolders(ctx context.Context) *judge.Verdict {
 	v := judge.NewVerdict("every data folder is intact after its node has stopped", "R24 R25")
 	for _, n := range b.cl.Nodes {
-		if _, err := n.Terminate(time.Minute); err != nil {
+		if _, err := n.Terminate(ctx, time.Minute); err != nil {
 			v.Fail("%v", err)
 		}
 	}
@@ -483,11 +428,12 @@ func (b *testbed) addObservations(r *report.Run, end time.Duration) {
 			if i+1 < len(history) {
 				to = since(history[i+1].At)
 			}
-			state := "silent"
+			span := report.Span{From: since(s.At), To: to, State: "silent", Lease: s.Leads()}
 			if s.Up {
-				state = string(s.State)
+				span.State = string(s.State)
+				span.Term = s.Term
 			}
-			spans = append(spans, report.Span{From: since(s.At), To: to, State: state, Term: s.Term, Lease: s.Lease})
+			spans = append(spans, span)
 		}
 		r.Spans = append(r.Spans, spans)
 	}

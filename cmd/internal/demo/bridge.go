@@ -4,15 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
-	"net/http"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/bridge"
 	"github.com/baton-ha/baton/node/bridge/devchain"
@@ -64,12 +62,9 @@ type BridgeReport struct {
 }
 
 const (
-	bridgeName  = "eth"
-	bridgeAsset = "ETH"
 	// Each of the three sets has so many members, of which two must agree.
 	partiesOfSet = 3
 	submitters   = 2
-	roleCount    = 2*partiesOfSet + submitters
 	processors   = 3
 	// gasFund is what each submitter gets: 1 Ether.
 	gasFund = "1000000000000000000"
@@ -82,9 +77,7 @@ type bridgeRun struct {
 	dir    string
 	report *BridgeReport
 
-	c        *cluster
-	w        *watcher
-	roles    []*node
+	*cluster
 	contract *evm.Client // reads the newest blocks
 	users    []*funds.User
 }
@@ -125,143 +118,47 @@ func RunBridge(ctx context.Context, opts BridgeOptions, screen *Screen) (*Bridge
 	return r.report, err
 }
 
-func (r *bridgeRun) do(parent context.Context) error {
-	ctx, cancel := context.WithCancelCause(parent)
-	defer cancel(nil)
-	var background sync.WaitGroup
-	defer background.Wait()
-	defer cancel(nil)
+func (r *bridgeRun) do(ctx context.Context) (err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	r.screen.line(r.screen.paint(bold,
 		fmt.Sprintf(
 			"%s demo: %d processors, %d of %d listeners and approvers, %d submitters, %v of deposits and withdrawals",
 			r.opts.Program, processors, partiesOfSet-1, partiesOfSet, submitters, r.opts.Duration)))
 	if r.opts.RPC == "" {
-		if err := r.startDevchain(ctx, &background); err != nil {
+		if r.opts.RPC, err = launch.ServeDevchain(ctx, 0); err != nil {
+			return err
+		}
+		r.opts.Payer = devchain.Key(0)
+		r.screen.event(plain, "a small external chain runs at %s", r.opts.RPC)
+	}
+	set := config.KofN{K: partiesOfSet - 1, N: partiesOfSet}
+	files := config.InitOptions{Out: r.dir, Nodes: processors, Listeners: set, Approvers: set, Submitters: submitters}
+	if r.cluster, err = newCluster(ctx, r.opts.Options, files); err != nil {
+		return err
+	}
+	defer r.close()
+	r.report.ChainID = r.Genesis.ChainID
+	for _, step := range []func(context.Context) error{r.deploy, r.fundSubmitters, r.startAll, r.moveFunds, r.verify} {
+		if err := r.Guard(ctx, step); err != nil {
 			return err
 		}
 	}
-	if err := r.layOut(ctx); err != nil {
-		return err
-	}
-	defer r.c.close()
-	background.Go(func() {
-		select {
-		case err := <-r.c.died:
-			cancel(err)
-		case <-ctx.Done():
-		}
-	})
-	w, join, err := r.c.watch(ctx)
-	if err != nil {
-		return err
-	}
-	r.w = w
-	background.Go(join)
-	if err := r.startAll(ctx); err != nil {
-		return cause(ctx, err)
-	}
-	if err := r.moveFunds(ctx); err != nil {
-		return cause(ctx, err)
-	}
-	return cause(ctx, r.verify(ctx))
-}
-
-// startDevchain runs an external chain in this process.
-func (r *bridgeRun) startDevchain(ctx context.Context, background *sync.WaitGroup) error {
-	c, err := devchain.New(devchain.Config{})
-	if err != nil {
-		return err
-	}
-	l, err := new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort(loopback, "0"))
-	if err != nil {
-		return err
-	}
-	server := &http.Server{Handler: c, ReadHeaderTimeout: time.Minute}
-	background.Go(func() { _ = server.Serve(l) }) // ends with Close
-	background.Go(func() {
-		_ = c.Run(ctx) // only writes to a file can fail
-		_ = server.Close()
-	})
-	r.opts.RPC, r.opts.Payer = "http://"+l.Addr().String(), devchain.Key(0)
-	r.screen.event(plain, "a small external chain runs at %s", r.opts.RPC)
 	return nil
 }
 
-// layOut writes the files of all nodes, and creates the contract.
-func (r *bridgeRun) layOut(ctx context.Context) error {
-	base := r.opts.BasePort
-	var err error
-	if base == 0 {
-		base, err = findPorts(ctx, processors+roleCount)
-	} else {
-		err = portsFree(ctx, base, processors+roleCount)
-	}
+// deploy creates the contract and writes the files of the roles.
+func (r *bridgeRun) deploy(ctx context.Context) error {
+	cfg, start, err := r.AddBridge(ctx, r.opts.Program, []string{r.opts.Binary}, config.Bridge{
+		RPC: []string{r.opts.RPC}, Poll: config.Duration(100 * time.Millisecond),
+		Patience: config.Duration(3 * time.Second),
+	}, r.opts.Payer)
 	if err != nil {
 		return err
 	}
-	set := config.KofN{K: partiesOfSet - 1, N: partiesOfSet}
-	files, err := r.opts.Program.Init(config.InitOptions{
-		Out: r.dir, Nodes: processors, ChainVersion: r.opts.App.CodeVersion(), App: r.opts.Section, BasePort: base,
-		Listeners: set, Approvers: set,
-		Submitters: submitters,
-	})
-	if err != nil {
-		return fmt.Errorf("write the files of the cluster: %w", err)
-	}
-	chainID, err := evm.ChainID(ctx, []string{r.opts.RPC})
-	if err != nil {
-		return fmt.Errorf("external chain: %w", err)
-	}
-	payer := func(contract ethsig.Address, name string) (*evm.Client, error) {
-		return evm.New(evm.Config{
-			URLs: []string{r.opts.RPC}, ChainID: chainID, Chain: name, Contract: contract, Finality: "latest",
-			Key: r.opts.Payer,
-		})
-	}
-	added, err := r.opts.Program.AddBridge(config.BridgeOptions{
-		Dir: r.dir,
-		Bridge: chain.BridgeConfig{
-			Name: bridgeName, ChainID: chainID, PayGas: 300_000,
-			Assets: []chain.BridgeAsset{{Asset: bridgeAsset, MinWithdraw: chain.NewAmount(1)}},
-		},
-		Link: config.Bridge{
-			RPC: []string{r.opts.RPC}, Poll: config.Duration(100 * time.Millisecond),
-			Patience: config.Duration(3 * time.Second),
-		},
-		Deploy: func(name string, sets chain.BridgeSets) (ethsig.Address, uint64, error) {
-			c, err := payer(ethsig.Address{}, name)
-			if err != nil {
-				return ethsig.Address{}, 0, err
-			}
-			defer c.Close()
-			return c.Deploy(ctx, sets)
-		},
-	})
-	if err != nil {
-		return err
-	}
-	r.screen.event(plain, "the contract %s is in block %d of the external chain", added.Contract, added.Start)
-	r.c = &cluster{binary: r.opts.Binary, dir: r.dir, basePort: base, died: make(chan error, 1)}
-	for i, path := range files.Configs {
-		r.c.nodes = append(r.c.nodes, newNode(path, files.APIURLs[i]))
-	}
-	if err := r.c.prepare(r.opts.App, r.opts.Clients); err != nil {
-		return err
-	}
-	for _, path := range added.Configs {
-		cfg, err := r.opts.Program.Load(path)
-		if err != nil {
-			return err
-		}
-		n := newNode(path, "http://"+cfg.API.Listen)
-		n.flags = []string{"--no-supervise"} // this program restarts them
-		r.roles = append(r.roles, n)
-	}
-	r.report.ChainID = r.c.genesis.ChainID
-	if r.contract, err = payer(r.c.genesis.Bridges[0].Contract, r.c.genesis.ChainID); err != nil {
-		return err
-	}
-	return r.fundSubmitters(ctx)
+	r.screen.event(plain, "the contract %s is in block %d of the external chain", cfg.Contract, start)
+	r.contract, err = evm.New(cfg)
+	return err
 }
 
 // fundSubmitters gives each submitter Ether for gas.
@@ -287,33 +184,29 @@ func (r *bridgeRun) fundSubmitters(ctx context.Context) error {
 }
 
 func (r *bridgeRun) startAll(ctx context.Context) error {
-	for _, n := range slices.Concat(r.c.nodes, r.roles) {
-		if _, err := r.c.start(n); err != nil {
-			return err
-		}
+	if err := launch.Start(slices.Concat(r.Nodes, r.Roles)...); err != nil {
+		return err
 	}
-	id, _, err := r.w.awaitLeader(ctx, 0)
+	leader, _, err := r.awaitLeader(ctx, 0)
 	if err != nil {
 		return err
 	}
-	for _, n := range r.roles {
-		if err := r.w.awaitReady(ctx, n); err != nil {
-			return err
-		}
+	if err := r.awaitReady(ctx, r.Roles...); err != nil {
+		return err
 	}
-	r.screen.event(green, "%s leads, and all %d roles follow the chain", id, len(r.roles))
+	r.screen.event(green, "%s leads, and all %d roles follow the chain", leader.ID, len(r.Roles))
 	return nil
 }
 
-// moveFunds has the users move funds, and kills a node at a time meanwhile. All withdrawals are paid when it returns.
+// moveFunds runs the users, and kills one node at a time meanwhile. All withdrawals are paid when it returns.
 func (r *bridgeRun) moveFunds(ctx context.Context) error {
 	for i := range r.opts.Clients {
-		c, err := r.c.client(i % len(r.c.nodes))
+		c, err := r.Client(i)
 		if err != nil {
 			return err
 		}
 		u, err := funds.NewUser(funds.Config{
-			API: c, Contract: r.contract, Bridge: bridgeName, Asset: bridgeAsset,
+			API: c, Contract: r.contract, Bridge: launch.BridgeName, Asset: launch.BridgeAsset,
 			Limit: waitTimeout, Poll: pollEvery,
 		})
 		if err != nil {
@@ -360,35 +253,30 @@ func (r *bridgeRun) killOneByOne(ctx context.Context, begin time.Time) error {
 		if err != nil {
 			return err
 		}
-		victim.process().Kill()
-		r.report.Kills = append(r.report.Kills, victim.id)
-		r.screen.event(red, "kill -9 %s", victim.id)
-		if _, err := r.c.start(victim); err != nil {
+		victim.Kill()
+		r.report.Kills = append(r.report.Kills, victim.ID)
+		r.screen.event(red, "kill -9 %s", victim.ID)
+		if err := victim.Start(); err != nil {
 			return err
 		}
 	}
 }
 
 // victim returns the node that is killed k-th.
-func (r *bridgeRun) victim(ctx context.Context, k int) (*node, error) {
+func (r *bridgeRun) victim(ctx context.Context, k int) (*launch.Node, error) {
 	kinds := []string{"", config.RoleListener, config.RoleApprover, config.RoleSubmitter}
 	kind := kinds[k%len(kinds)]
 	if kind == "" {
-		id, _, err := r.w.awaitLeader(ctx, 0)
-		return r.c.byID(id), err
+		leader, _, err := r.awaitLeader(ctx, 0)
+		return leader, err
 	}
-	var all []*node
-	for _, n := range r.roles {
-		if strings.HasPrefix(n.id, kind) {
-			all = append(all, n)
-		}
-	}
+	all := r.WithRole(kind)
 	return all[k/len(kinds)%len(all)], nil
 }
 
-// verify compares the two chains with each other, and with what the users know.
+// verify compares the two chains with each other, and with the users' records.
 func (r *bridgeRun) verify(ctx context.Context) error {
-	c, err := r.c.client(0)
+	c, err := r.Client(0)
 	if err != nil {
 		return err
 	}
@@ -414,12 +302,12 @@ func (r *bridgeRun) verify(ctx context.Context) error {
 	}
 	r.report.Deposits, r.report.DepositMs = len(deposits), latencyOf(deposits)
 	r.report.Withdrawals, r.report.WithdrawMs = len(withdrawals), latencyOf(withdrawals)
-	for _, n := range r.roles {
-		if _, err := n.process().Terminate(ctx, waitTimeout); err != nil {
-			r.report.Problems = append(r.report.Problems, fmt.Sprintf("stop %s: %v", n.id, err))
+	for _, n := range r.Roles {
+		if _, err := n.Terminate(ctx, waitTimeout); err != nil {
+			r.report.Problems = append(r.report.Problems, err.Error())
 		}
 	}
-	if err := r.c.stopAll(ctx, r.w.leaderNow); err != nil {
+	if err := r.stopAll(ctx); err != nil {
 		return err
 	}
 	r.screen.event(plain, "all nodes exited with status 0 after SIGTERM")
@@ -430,18 +318,13 @@ func (r *bridgeRun) verify(ctx context.Context) error {
 func (r *bridgeRun) finalAudit(parent context.Context, c *client.Client) (*bridge.Audit, error) {
 	ctx, cancel := context.WithTimeout(parent, waitTimeout)
 	defer cancel()
-	tick := time.NewTicker(pollEvery)
-	defer tick.Stop()
-	for {
-		audit, err := bridge.NewAudit(ctx, c, bridgeName, r.contract)
-		if err == nil && audit.Executed == audit.Events && audit.Assets[0].Open == "0" {
-			return audit, nil
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return nil, fmt.Errorf("wait until the chain has executed all events of the contract: %+v: %w", audit,
-				errors.Join(ctx.Err(), err))
-		}
+	var audit *bridge.Audit
+	err := launch.Await(ctx, waitTimeout, "the execution of all events of the contract", func() (_ bool, err error) {
+		audit, err = bridge.NewAudit(ctx, c, launch.BridgeName, r.contract)
+		return err == nil && audit.Executed == audit.Events && audit.Assets[0].Open == "0", err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("%w: %+v", err, audit)
 	}
+	return audit, nil
 }

@@ -11,9 +11,7 @@ import (
 // Three processors, and a process for each of three listeners, three approvers and two submitters. Funds move while the
 // leader and one of each kind are killed.
 func TestBridge(t *testing.T) {
-	if testing.Short() {
-		t.Skip("11 nodes take too long under the race detector")
-	}
+	long(t)
 	const kills = 6
 	dir := filepath.Join(t.TempDir(), "cluster")
 	r := command(t, "demo", "--bridge", "--json", "--duration", "13s", "--kill-every", "2s", "--clients", "2", "--dir",
@@ -42,5 +40,5 @@ func TestBridge(t *testing.T) {
 	if len(got.Kills) != kills {
 		t.Errorf("%d kills, want %d", len(got.Kills), kills)
 	}
-	assertNoRace(t, dir, processors+roleCount)
+	assertNoRace(t, dir, processors+2*partiesOfSet+submitters)
 }

@@ -1,11 +1,12 @@
 package demo
 
 import (
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/baton-ha/baton/cmd/launch"
+	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/client"
 )
 
@@ -21,80 +22,82 @@ func assertCleanLog(t *testing.T, path, text string) {
 // All processes of the cluster are killed repeatedly during the payments. No acknowledged payment is lost, because a
 // majority has written it.
 func TestNothingIsLostWhenAllNodesAreKilledAtOnce(t *testing.T) {
+	long(t)
 	r := newRig(t, 6)
-	r.t.start(r.ctx)
-	for range rounds(5) {
+	for range 5 {
 		r.awaitAcks(30)
-		before := r.w.height()
-		r.c.killAll()
+		before := r.watcher.Height()
+		launch.Kill(r.Nodes...)
 		restarted := time.Now()
-		acked := r.t.firstAfter(restarted)
-		r.ok(r.c.startAll())
-		t.Logf("acknowledged again after %v", r.awaitFirst(restarted, acked))
-		r.awaitHigher(before) // the chain goes on above what it was, and what that was settle judges
+		r.ok(launch.Start(r.Nodes...))
+		t.Logf("acknowledged again after %v", r.awaitFirst(restarted))
+		r.awaitHigher(before)
 	}
 	r.settle()
-	r.ok(r.c.stopAll(r.ctx, r.w.leaderNow))
-	r.ok(r.c.verifyFolders())
+	r.ok(r.stopAll(r.ctx))
+	r.ok(r.verifyFolders(r.opts.App))
 }
 
 // After SIGTERM the leader transfers leadership and exits with status 0. Clients notice only a pause.
 func TestTerminatedLeaderTransfers(t *testing.T) {
+	long(t)
 	r := newRig(t, 6)
-	r.t.start(r.ctx)
 	var height client.Height
-	for range rounds(2) {
+	for range 2 {
 		r.awaitAcks(20)
-		id, term, err := r.w.awaitLeader(r.ctx, 0)
+		n, term, err := r.awaitLeader(r.ctx, 0)
 		r.ok(err)
-		n, told := r.c.byID(id), time.Now()
-		acked := r.t.firstAfter(told)
-		took, err := n.running().Terminate(r.ctx, waitTimeout)
+		asked := time.Now()
+		took, err := n.Terminate(r.ctx, waitTimeout)
 		if err != nil {
-			t.Errorf("%s: %v", id, err)
+			t.Error(err)
 		}
-		gap := r.awaitFirst(told, acked)
-		next, _, err := r.w.awaitLeader(r.ctx, term)
+		gap := r.awaitFirst(asked)
+		next, _, err := r.awaitLeader(r.ctx, term)
 		r.ok(err)
 		t.Logf("%s ended after %v, %s leads, first new payment acknowledged after %v, longest pause %v",
-			id, took, next, gap, r.t.longestPause(told, told.Add(gap)))
-		if next == id {
-			t.Errorf("%s leads and was ended", id)
+			n.ID, took, next.ID, gap, r.load.LongestPause(asked, asked.Add(gap)))
+		if next == n {
+			t.Errorf("%s leads and was ended", n.ID)
 		}
-		height = r.w.height()
+		height = r.watcher.Height()
 		started := time.Now()
-		_, err = r.c.start(n)
-		r.ok(err)
-		r.ok(r.w.awaitHeight(r.ctx, n, height, started))
+		r.ok(n.Start())
+		r.ok(r.awaitHeight(r.ctx, n, height, started))
 	}
 	r.settle()
 }
 
 // A restarted cluster continues with the next block of the same chain, and with the next nonces.
 func TestRestartContinuesFromTheLastBlock(t *testing.T) {
+	long(t)
 	r := newRig(t, 4)
-	r.t.start(r.ctx)
 	r.awaitAcks(30)
-	before := r.settle().chains[0]
-	r.ok(r.c.stopAll(r.ctx, r.w.leaderNow))
-	r.ok(r.c.verifyFolders())
+	before := r.settle().Chains[0]
+	r.ok(r.stopAll(r.ctx))
+	r.ok(r.verifyFolders(r.opts.App))
 
-	started := time.Now()
-	r.ok(r.c.startAll())
-	r.ok(r.w.awaitSameTip(r.ctx, started))
-	if _, _, err := r.w.awaitLeader(r.ctx, 0); err != nil {
+	r.ok(launch.Start(r.Nodes...))
+	r.ok(r.watcher.AwaitSameHeight(r.ctx, waitTimeout))
+	if _, _, err := r.awaitLeader(r.ctx, 0); err != nil {
 		t.Fatal(err)
 	}
-	if h := r.w.height(); h != before.Height {
+	if h := r.watcher.Height(); h != before.Height {
 		t.Errorf("height was %d before the restart and is %d after it", before.Height, h)
 	}
-	r.t.reset()
-	r.t.start(r.ctx)
-	r.awaitAcks(10)
-	after := r.settle().chains[0]
-	if after.Height <= before.Height || !slices.Equal(after.hashes[:len(before.hashes)], before.hashes) {
-		t.Errorf("the chain of height %d is not a continuation of that of height %d", after.Height, before.Height)
+	if got := r.settle().Chains[0]; *got != *before {
+		t.Errorf("the chain was %+v before the restart and is %+v after it", before, got)
 	}
-	r.ok(r.c.stopAll(r.ctx, r.w.leaderNow))
-	r.ok(r.c.verifyFolders())
+	c, err := r.Client(0)
+	r.ok(err)
+	payment := client.Transfer{To: config.PublicKey(r.load.Accounts[1].Key), Amount: "1"}
+	receipt, err := c.NewSender(r.load.Accounts[0].Key).Transfer(r.ctx, payment)
+	r.ok(err)
+	next, err := c.Block(r.ctx, receipt.Height)
+	r.ok(err)
+	if next.ParentHash != before.TipHash {
+		t.Errorf("block %d does not continue the chain of height %d", next.Height, before.Height)
+	}
+	r.ok(r.stopAll(r.ctx))
+	r.ok(r.verifyFolders(r.opts.App))
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
 )
@@ -67,7 +68,7 @@ func (o Options) Validate() error {
 	if o.Clients < 2 || o.Clients > 1000 {
 		errs = append(errs, fmt.Errorf("--clients is %d: want 2 to 1000", o.Clients))
 	}
-	if most := 65535 - portStep*5; o.BasePort != 0 && (o.BasePort < 1024 || o.BasePort > most) {
+	if most := 65535 - launch.PortStep*5; o.BasePort != 0 && (o.BasePort < 1024 || o.BasePort > most) {
 		errs = append(errs, fmt.Errorf("--base-port is %d: want 1024 to %d", o.BasePort, most))
 	}
 	return errors.Join(errs...)

@@ -15,12 +15,18 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/baton-ha/baton/cmd/launch"
 )
 
 // `make run` succeeds, and its report is consistent.
 func TestDemo(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "cluster")
-	r := command(t, "demo", "--json", "--duration", "3s", "--kills", "2", "--clients", "6", "--dir", dir)
+	duration := "3s"
+	if testing.Short() {
+		duration = "1s"
+	}
+	r := command(t, "demo", "--json", "--duration", duration, "--kills", "2", "--clients", "6", "--dir", dir)
 	if err := r.wait(t); err != nil {
 		t.Fatalf("%v: %s\n%s", err, r.stderr.String(), r.text())
 	}
@@ -73,7 +79,7 @@ func TestDemo(t *testing.T) {
 	for _, id := range killed {
 		if !strings.Contains(events.String(), "kill -9 "+id) ||
 			!strings.Contains(events.String(), id+" started again") {
-			t.Errorf("events do not tell of the kill of %s:\n%s", id, events.String())
+			t.Errorf("events do not mention the kill of %s:\n%s", id, events.String())
 		}
 	}
 	if got.Dir != dir {
@@ -136,11 +142,11 @@ func TestDeathOfANodeIsReported(t *testing.T) {
 }
 
 func TestPortThatIsTaken(t *testing.T) {
-	base, err := findPorts(t.Context(), 3)
+	base, err := launch.FindPorts(t.Context(), 3)
 	if err != nil {
 		t.Fatal(err)
 	}
-	taken := net.JoinHostPort(loopback, strconv.Itoa(base+12))
+	taken := net.JoinHostPort("127.0.0.1", strconv.Itoa(base+12))
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", taken)
 	if err != nil {
 		t.Fatal(err)

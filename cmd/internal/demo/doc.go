@@ -9,13 +9,8 @@
 //
 // # Audit
 //
-// After the payments all nodes must have the same tip. The audit then fetches all blocks of all nodes. It uses only the
-// genesis file and the clients' records to verify that:
-//
-//   - hashes, signatures and parents are valid, and all nodes have the same blocks;
-//   - every receipt names the position of its transaction, on every node;
-//   - every transaction is in the chain once and was sent by a client;
-//   - balances and nonces match the payments.
+// The payments come from package load, and package judge audits them, as in simulations and chaos runs. The audit
+// fetches all blocks and accounts of all nodes. It trusts only the genesis file and the clients' records.
 //
 // # Processes
 //

@@ -15,21 +15,19 @@ import (
 // binary is the path of this test binary, which runs as baton in other processes.
 var binary = os.Args[0]
 
-// rig is a running cluster with a watcher and a traffic that is not started.
+// rig is a running cluster with traffic.
 type rig struct {
 	*testing.T
+	*run
 	ctx context.Context
-	c   *cluster
-	w   *watcher
-	t   *traffic
 }
 
-// rounds returns the number of repetitions of a test: n, or a third of it with -short.
-func rounds(n int) int {
+// long skips a test under -short. `make test-full` runs it.
+func long(t *testing.T) {
+	t.Helper()
 	if testing.Short() {
-		return (n + 2) / 3
+		t.Skip("too long for -short")
 	}
-	return n
 }
 
 // newRig starts a cluster of three nodes. It is stopped with the test, which also checks the nodes' logs.
@@ -41,46 +39,29 @@ func newRig(t *testing.T, users int) *rig {
 // newRigOf is like newRig, with another number of nodes.
 func newRigOf(t *testing.T, nodes, users int) *rig {
 	t.Helper()
-	ctx, cancel := context.WithCancelCause(t.Context())
+	ctx := t.Context()
 	r := &run{
 		opts:   Options{Program: "baton", Binary: binary, App: chain.Ledger{}, Nodes: nodes, Clients: users},
-		screen: &Screen{Out: testWriter{t}}, report: &Report{}, dir: t.TempDir(),
+		screen: &Screen{Out: t.Output()}, report: &Report{}, dir: t.TempDir(),
 	}
 	r.screen.begin()
 	if err := r.startCluster(ctx); err != nil {
-		cancel(nil)
 		t.Fatal(err)
 	}
-	w, join, err := r.c.watch(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	traffic, err := r.c.newTraffic()
-	if err != nil {
-		t.Fatal(err)
-	}
-	died := make(chan struct{})
-	go func() {
-		defer close(died)
-		select {
-		case err := <-r.c.died:
-			t.Error(err)
-			cancel(err)
-		case <-ctx.Done():
-		}
-	}()
 	t.Cleanup(func() {
-		cancel(nil)
-		traffic.finish()
-		join()
-		<-died
-		r.c.close()
-		for _, line := range r.c.logErrors(maxProblems) {
+		r.close()
+		if err := r.Err(); err != nil {
+			t.Error(err)
+		}
+		for _, line := range r.logErrors() {
 			t.Log(line)
 		}
 		assertNoRace(t, r.dir, nodes)
 	})
-	return &rig{T: t, ctx: ctx, c: r.c, w: w, t: traffic}
+	if err := r.load.Start(ctx, r.Genesis.ChainID, r.URLs()); err != nil {
+		t.Fatal(err)
+	}
+	return &rig{T: t, run: r, ctx: ctx}
 }
 
 // assertNoRace searches the logs of the nodes for reports of the race detector.
@@ -102,9 +83,6 @@ func assertNoRace(t *testing.T, dir string, nodes int) {
 func (r *rig) ok(err error) {
 	r.Helper()
 	if err != nil {
-		if cause := context.Cause(r.ctx); cause != nil {
-			err = cause
-		}
 		r.Fatal(err)
 	}
 }
@@ -112,66 +90,45 @@ func (r *rig) ok(err error) {
 // awaitAcks waits for n more acknowledged payments.
 func (r *rig) awaitAcks(n int64) {
 	r.Helper()
-	want := r.t.count.Load() + n
-	r.ok(r.w.wait(r.ctx, fmt.Sprintf("%d acknowledged payments", want), func(map[string]view) bool {
-		return r.t.count.Load() >= want
+	want := r.load.Acks() + n
+	r.ok(r.await(r.ctx, fmt.Sprintf("%d acknowledged payments", want), func() bool {
+		return r.load.Acks() >= want
 	}))
 }
 
 // awaitHigher waits until a node reports a height above h.
 func (r *rig) awaitHigher(h client.Height) {
 	r.Helper()
-	r.ok(r.w.wait(r.ctx, fmt.Sprintf("a height above %d", h), func(views map[string]view) bool {
-		for _, v := range views {
-			if v.err == nil && v.status.Height > h {
-				return true
-			}
-		}
-		return false
-	}))
+	r.ok(r.await(r.ctx, fmt.Sprintf("a height above %d", h), func() bool { return r.watcher.Height() > h }))
 }
 
 // awaitFirst returns the time from after to the first acknowledgement of a payment that was sent later.
-func (r *rig) awaitFirst(after time.Time, acked <-chan time.Time) time.Duration {
+func (r *rig) awaitFirst(after time.Time) time.Duration {
 	r.Helper()
-	select {
-	case at := <-acked:
-		return at.Sub(after)
-	case <-time.After(waitTimeout):
-		r.Fatalf("nothing was acknowledged within %v; %s", waitTimeout, r.w)
-	case <-r.ctx.Done():
-		r.Fatal(context.Cause(r.ctx))
-	}
-	return 0
+	at, err := r.awaitAck(r.ctx, after)
+	r.ok(err)
+	return at.Sub(after)
 }
 
 // settle ends the traffic, waits until all nodes have the same tip and audits them. There must be no problem.
-func (r *rig) settle() *verdict {
+func (r *rig) settle() *Report {
 	r.Helper()
-	r.t.finish()
-	r.ok(r.t.errs())
-	r.ok(r.w.awaitSameTip(r.ctx, time.Now()))
-	v, err := r.c.audit(r.ctx, r.t)
+	r.ok(r.finishPayments(r.ctx))
+	r.ok(r.watcher.AwaitSameHeight(r.ctx, waitTimeout))
+	nodes, err := r.Sources()
 	r.ok(err)
-	if len(v.problems) > 0 || !v.oneChain {
-		r.Errorf("one chain: %v; problems: %q", v.oneChain, v.problems)
+	got := &Report{}
+	r.ok(r.audit(r.ctx, got, nodes, r.load.Ops()))
+	if len(got.Problems) > 0 || !got.OneChain {
+		r.Errorf("one chain: %v; problems: %q", got.OneChain, got.Problems)
 	}
-	for _, c := range v.chains {
-		if int64(c.Transactions) != r.t.count.Load() || c.Signatures != int(c.Height) {
-			r.Errorf("%s has %d transactions and %d signatures at height %d, clients have %d receipts",
-				c.ID, c.Transactions, c.Signatures, c.Height, r.t.count.Load())
+	for _, c := range got.Chains {
+		if int64(c.Transactions) != r.load.Acks() || c.Signatures != int(c.Height) {
+			r.Errorf("the clients have %d receipts, and a chain is %+v", r.load.Acks(), c)
 		}
 	}
-	if _, both := r.w.led(); len(both) > 0 {
+	if _, both := r.watcher.Terms(); len(both) > 0 {
 		r.Errorf("%q", both)
 	}
-	return v
-}
-
-// testWriter writes to the log of a test.
-type testWriter struct{ t *testing.T }
-
-func (w testWriter) Write(p []byte) (int, error) {
-	w.t.Log(string(p))
-	return len(p), nil
+	return got
 }

@@ -19,5 +19,9 @@ func TestMain(m *testing.M) {
 	if err := os.Setenv(asBaton, "1"); err != nil {
 		panic(err)
 	}
+	// Under the race detector, each process would sleep for a second before it exits.
+	if err := os.Setenv("GORACE", "atexit_sleep_ms=0 "+os.Getenv("GORACE")); err != nil {
+		panic(err)
+	}
 	m.Run()
 }

@@ -1,9 +1,14 @@
 package demo
 
 import (
+	"context"
 	"math"
 	"slices"
 	"time"
+
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/simtest/judge"
+	"github.com/baton-ha/baton/node/simtest/load"
 )
 
 // Report is the result of a run. Times are in milliseconds. Those of events count from the start of the run.
@@ -31,10 +36,10 @@ type Report struct {
 	// LeaderChangesWithoutFault counts the terms that did not follow the start or a kill.
 	LeaderChangesWithoutFault int `json:"leader_changes_without_fault"`
 
-	Chains         []*Chain `json:"chains"`
-	OneChain       bool     `json:"one_chain"`
-	MoneyConserved bool     `json:"money_conserved"`
-	NoncesAgree    bool     `json:"nonces_agree"`
+	Chains         []*judge.Summary `json:"chains"`
+	OneChain       bool             `json:"one_chain"`
+	MoneyConserved bool             `json:"money_conserved"`
+	NoncesAgree    bool             `json:"nonces_agree"`
 	// FoldersGood is true if the data folders were verified after the nodes had stopped.
 	FoldersGood bool `json:"folders_good"`
 	// LogErrors are the lines of the nodes' logs that report errors. They are no problems by themselves.
@@ -46,14 +51,7 @@ type Report struct {
 type Transactions struct {
 	Acknowledged int     `json:"acknowledged"`
 	PerSecond    float64 `json:"per_second"`
-	// Lost payments were acknowledged but are missing on a node. Duplicated ones are in the chain twice. Misplaced ones
-	// have another position than in their receipt. Strangers are in the chain but were never acknowledged, although all
-	// outcomes are known. Refused ones are in the chain although the cluster had rejected them.
-	Lost       int `json:"lost"`
-	Duplicated int `json:"duplicated"`
-	Misplaced  int `json:"misplaced"`
-	Strangers  int `json:"strangers"`
-	Refused    int `json:"refused"`
+	judge.Counts
 }
 
 // Latency is the time from sending a payment to its receipt.
@@ -106,42 +104,50 @@ func newReport(o Options) *Report {
 func ms(d time.Duration) float64 { return math.Round(float64(d)/float64(time.Microsecond)) / 1000 }
 
 // measure sets the fields that follow from the payments.
-func (r *Report) measure(t *traffic, begin, end time.Time) {
-	var took []time.Duration
-	for _, a := range t.accounts {
-		for _, p := range a.payments {
-			took = append(took, p.acked.Sub(p.sent))
-		}
-	}
+func (r *Report) measure(l *load.Load, begin, end time.Time) {
+	took := load.Latencies(l.Ops())
 	r.TrafficMs = ms(end.Sub(begin))
 	r.Transactions.Acknowledged = len(took)
 	if d := end.Sub(begin).Seconds(); d > 0 {
 		r.Transactions.PerSecond = math.Round(float64(len(took))/d*10) / 10
 	}
 	r.LatencyMs = latencyOf(took)
-	r.LongestPauseMs = ms(t.longestPause(begin, end))
+	r.LongestPauseMs = ms(l.LongestPause(begin, end))
 }
 
 // latencyOf sorts times and returns their percentiles.
 func latencyOf(took []time.Duration) Latency {
 	slices.Sort(took)
-	return Latency{P50: ms(percentile(took, 50)), P99: ms(percentile(took, 99)), Max: ms(percentile(took, 100))}
-}
-
-// percentile returns the p-th percentile of sorted values, or 0 if there are none.
-func percentile(sorted []time.Duration, p int) time.Duration {
-	if len(sorted) == 0 {
-		return 0
+	return Latency{
+		P50: ms(load.Percentile(took, 50)), P99: ms(load.Percentile(took, 99)), Max: ms(load.Percentile(took, 100)),
 	}
-	return sorted[max(0, (len(sorted)*p+99)/100-1)]
 }
 
-// judge sets the fields that follow from an audit.
-func (r *Report) judge(v *verdict) {
-	r.Transactions.Lost, r.Transactions.Duplicated = v.lost, v.duplicated
-	r.Transactions.Misplaced, r.Transactions.Strangers = v.misplaced, v.strangers
-	r.Transactions.Refused = v.refused
-	r.Chains, r.OneChain = v.chains, v.oneChain
-	r.MoneyConserved, r.NoncesAgree = !v.wrongBalance, !v.wrongNonce
-	r.Problems = append(r.Problems, v.problems...)
+// audit compares the chains and accounts of the nodes with the clients' operations, and adds the findings to a report.
+// The traffic must have ended.
+func (r *run) audit(ctx context.Context, report *Report, nodes []judge.Source, ops []load.Op) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(len(nodes))*(waitTimeout+time.Since(r.load.StartedAt)))
+	defer cancel()
+	apps := []chain.App{r.opts.App}
+	if r.opts.Upgrades > 0 {
+		apps = chain.Renamed(r.opts.App, r.opts.versions())
+	}
+	c, verdicts, err := judge.CheckChains(ctx, r.Genesis, nodes, apps...)
+	if err != nil {
+		return err
+	}
+	balances, err := c.CheckBalances(ctx, r.load.Fund(), nodes)
+	if err != nil {
+		return err
+	}
+	verdicts = append(verdicts, c.CheckReceipts(ops, nil), balances, c.CheckOrder(ops, r.load.Accounts, r.load.Fund()))
+	for _, v := range verdicts {
+		report.Problems = append(report.Problems, v.Violations...)
+	}
+	report.Transactions.Counts = c.Counts
+	report.Chains = c.Nodes
+	report.OneChain = c.ForkAt == 0
+	report.MoneyConserved = !c.WrongBalance
+	report.NoncesAgree = !c.WrongNonce
+	return nil
 }

@@ -4,12 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/baton-ha/baton/cmd/launch"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/simtest/load"
 )
 
 // run is one run of the demo. Only the goroutine of do uses it.
@@ -19,17 +25,14 @@ type run struct {
 	dir    string
 	report *Report
 
-	c *cluster
-	w *watcher
-	t *traffic
-	// known has the expected terms: the first one, and one after each kill.
-	known map[uint64]bool
+	*cluster
+	load *load.Load
+	// known has the leaders of the expected terms: the first term, and one after each kill.
+	known map[uint64]string
 }
 
 // do is the whole run. No process and no goroutine is left when it returns.
-func (r *run) do(parent context.Context) error {
-	ctx, cancel := context.WithCancelCause(parent)
-	defer cancel(nil)
+func (r *run) do(ctx context.Context) error {
 	faults := fmt.Sprintf("the leader killed with SIGKILL %d times", r.opts.Kills)
 	if r.opts.Upgrades > 0 {
 		faults = "a new version of the application"
@@ -39,43 +42,29 @@ func (r *run) do(parent context.Context) error {
 	if err := r.startCluster(ctx); err != nil {
 		return err
 	}
-	defer r.c.close()
-
-	var background sync.WaitGroup
-	defer background.Wait()
-	defer cancel(nil)
-	background.Go(func() {
-		select {
-		case err := <-r.c.died:
-			cancel(err)
-		case <-ctx.Done():
-		}
-	})
-	if err := r.payAndKill(ctx, &background); err != nil {
-		return cause(ctx, err)
+	defer r.close()
+	if err := r.Guard(ctx, r.payAndKill); err != nil {
+		return err
 	}
-	return cause(ctx, r.verify(ctx))
-}
-
-// cause returns the unexpected exit of a node instead of an error that it has caused.
-func cause(ctx context.Context, err error) error {
-	if died := context.Cause(ctx); err != nil && errors.Is(died, errDied) {
-		return died
-	}
-	return err
+	return r.Guard(ctx, r.verify)
 }
 
 // startCluster creates the cluster's files, starts all nodes and waits for a leader. If another program takes one of
 // the chosen ports, it tries other ports.
-func (r *run) startCluster(ctx context.Context) error {
+func (r *run) startCluster(ctx context.Context) (err error) {
+	r.load = load.New(load.Config{Groups: 1, Members: r.opts.Clients, Seed: rand.Uint64(), Balance: startBalance})
+	files := config.InitOptions{Out: r.dir, Nodes: r.opts.Nodes, Fund: map[string]map[string]string{}}
+	for key, amount := range r.load.Fund() {
+		files.Fund[key] = map[string]string{chain.NativeAsset: fmt.Sprint(amount)}
+	}
 	for try := 1; ; try++ {
-		err := r.tryStartCluster(ctx)
-		if err == nil {
+		if r.cluster, err = newCluster(ctx, r.opts, files); err != nil {
+			return err
+		}
+		if err = r.Guard(ctx, r.startNodes); err == nil {
 			return nil
 		}
-		if r.c != nil {
-			r.c.close()
-		}
+		r.close()
 		if r.opts.BasePort != 0 || try == 3 || !strings.Contains(err.Error(), "address already in use") {
 			return err
 		}
@@ -86,106 +75,86 @@ func (r *run) startCluster(ctx context.Context) error {
 	}
 }
 
-func (r *run) tryStartCluster(ctx context.Context) error {
-	base := r.opts.BasePort
-	var err error
-	if base == 0 {
-		base, err = findPorts(ctx, r.opts.Nodes)
-	} else if err = portsFree(ctx, base, r.opts.Nodes); err != nil {
-		err = fmt.Errorf("--base-port %d: %w; use another port, or omit --base-port to select free ports", base, err)
-	}
-	if err != nil {
-		return err
-	}
-	if r.c, err = layOut(r.opts, r.dir, base); err != nil {
-		return err
-	}
-	r.report.ChainID, r.report.BasePort = r.c.genesis.ChainID, base
-	r.screen.event(plain, "files of chain %s written to %s", r.c.genesis.ChainID, r.dir)
-	for _, n := range r.c.nodes {
+// startNodes starts all nodes and waits until they are ready.
+func (r *run) startNodes(ctx context.Context) error {
+	r.report.ChainID = r.Genesis.ChainID
+	r.report.BasePort = r.basePort
+	r.screen.event(plain, "files of chain %s written to %s", r.Genesis.ChainID, r.dir)
+	for _, n := range r.Nodes {
 		if err := r.start(n, "started"); err != nil {
 			return err
 		}
 	}
-	return r.firstLeader(ctx)
+	started := time.Now()
+	leader, term, err := r.awaitLeader(ctx, 0)
+	if err != nil {
+		return err
+	}
+	r.screen.event(green, "%s leads, term %d, %.0f ms after the start", leader.ID, term, ms(time.Since(started)))
+	return r.awaitReady(ctx, r.Nodes...)
 }
 
-func (r *run) start(n *node, verb string) error {
-	p, err := r.c.start(n)
+func (r *run) start(n *launch.Node, verb string) error {
+	err := n.Start()
 	if err == nil {
-		r.screen.event(plain, "%s %s: pid %d, %s", n.id, verb, p.PID(), n.url)
+		r.screen.event(plain, "%s %s: pid %d, %s", n.ID, verb, n.Process().PID(), n.URL)
 	}
 	return err
 }
 
-// firstLeader waits until all nodes are ready. It returns an error if one of them dies.
-func (r *run) firstLeader(parent context.Context) error {
-	ctx, cancel := context.WithCancelCause(parent)
-	defer cancel(nil)
-	w, join, err := r.c.watch(ctx)
-	if err != nil {
-		return err
+// expectTerms marks all terms so far as expected.
+func (r *run) expectTerms() { r.known, _ = r.watcher.Terms() }
+
+// awaitAck returns when the first payment that was sent after the given time was acknowledged.
+func (r *run) awaitAck(ctx context.Context, after time.Time) (first time.Time, err error) {
+	err = r.await(ctx, "the acknowledgement of a new payment", func() bool {
+		first = r.load.FirstAck(after)
+		return !first.IsZero()
+	})
+	return first, err
+}
+
+// finishPayments waits for the running payments. It returns an error if one has no answer, or a wrong one.
+func (r *run) finishPayments(ctx context.Context) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
+	defer cancel()
+	if r.load.Finish(ctx); ctx.Err() != nil {
+		err = fmt.Errorf("wait for the last payments: %w", ctx.Err())
 	}
-	defer join()
-	defer cancel(nil)
-	started := time.Now()
-	go func() {
-		select {
-		case err := <-r.c.died:
-			cancel(err)
-		case <-ctx.Done():
-		}
-	}()
-	id, term, err := w.awaitLeader(ctx, 0)
-	if err != nil {
-		return cause(ctx, err)
+	for _, text := range r.load.Violations() {
+		err = errors.Join(err, errors.New(text))
 	}
-	r.screen.event(green, "%s leads, term %d, %.0f ms after the start", id, term, ms(time.Since(started)))
-	for _, n := range r.c.nodes {
-		if err := w.awaitReady(ctx, n); err != nil {
-			return cause(ctx, err)
-		}
-	}
-	return nil
+	return err
 }
 
 // payAndKill sends payments through all nodes and kills the leader r.opts.Kills times. The payments have ended when it
 // returns.
-func (r *run) payAndKill(ctx context.Context, background *sync.WaitGroup) (err error) {
-	w, join, err := r.c.watch(ctx)
+func (r *run) payAndKill(ctx context.Context) (err error) {
+	leader, _, err := r.awaitLeader(ctx, 0)
 	if err != nil {
 		return err
 	}
-	r.w = w
-	background.Go(join)
-	id, term, err := w.awaitLeader(ctx, 0)
-	if err != nil {
-		return err
-	}
-	r.known = map[uint64]bool{term: true}
-	if r.t, err = r.c.newTraffic(); err != nil {
-		return err
-	}
+	r.expectTerms()
 	paying, stop := context.WithCancel(ctx)
-	begin := time.Now()
-	r.t.start(paying)
-	r.screen.event(plain, "%d accounts pay each other through all %d nodes at once, %s leads", len(r.t.accounts),
-		len(r.c.nodes), id)
-	showing, hide := context.WithCancel(ctx)
-	background.Go(func() { r.show(showing, begin) })
+	defer stop()
+	r.load.UseHTTP(r.HTTP)
+	if err := r.load.Start(paying, r.Genesis.ChainID, r.URLs()); err != nil {
+		return err
+	}
+	begin := r.load.StartedAt
+	r.screen.event(plain, "%d accounts pay each other through all %d nodes at once, %s leads", r.opts.Clients,
+		len(r.Nodes), leader.ID)
+	var showing sync.WaitGroup
+	showing.Go(func() { r.show(paying, begin) })
 
 	defer func() {
-		// The running payments may end, unless that takes too long.
-		late := time.AfterFunc(waitTimeout, stop)
 		if err != nil {
 			stop()
 		}
-		r.t.finish()
-		late.Stop()
+		err = errors.Join(err, r.finishPayments(context.WithoutCancel(ctx)))
 		stop()
-		hide()
-		r.report.measure(r.t, begin, time.Now())
-		err = errors.Join(err, r.t.errs())
+		showing.Wait()
+		r.report.measure(r.load, begin, time.Now())
 		if err == nil {
 			r.screen.event(plain, "end of the payments: all %s have receipts",
 				group(r.report.Transactions.Acknowledged))
@@ -208,14 +177,7 @@ func (r *run) payAndKill(ctx context.Context, background *sync.WaitGroup) (err e
 }
 
 // until waits until the given time or the end of ctx.
-func until(ctx context.Context, at time.Time) error {
-	select {
-	case <-time.After(time.Until(at)):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
+func until(ctx context.Context, at time.Time) error { return launch.Sleep(ctx, time.Until(at)) }
 
 // show updates the status line.
 func (r *run) show(ctx context.Context, begin time.Time) {
@@ -227,14 +189,14 @@ func (r *run) show(ctx context.Context, begin time.Time) {
 		case <-ctx.Done():
 			return
 		case now := <-tick.C:
-			n := r.t.count.Load()
+			n := r.load.Acks()
 			rate := float64(n-last) / now.Sub(lastAt).Seconds()
 			leads := "no leader"
-			if id := r.w.leaderNow(); id != "" {
-				leads = id + " leads"
+			if leader := r.watcher.Leader(); leader != nil {
+				leads = leader.ID + " leads"
 			}
 			r.screen.status(fmt.Sprintf("%s acknowledged, %s a second, height %s, %s",
-				group(int(n)), group(int(rate)), group(int(r.w.height())), leads))
+				group(int(n)), group(int(rate)), group(int(r.watcher.Height())), leads))
 			if now.Sub(lastAt) >= time.Second {
 				last, lastAt = n, now
 			}
@@ -246,21 +208,21 @@ func (r *run) show(ctx context.Context, begin time.Time) {
 // killed node to catch up. If all is true, it also kills the node's supervisor and then starts the node again.
 // Otherwise the supervisor notifies the other nodes and restarts the worker.
 func (r *run) failover(ctx context.Context, all bool) error {
-	id, term, err := r.w.awaitLeader(ctx, 0)
+	n, term, err := r.awaitLeader(ctx, 0)
 	if err != nil {
 		return err
 	}
-	n, pid := r.c.byID(id), r.w.pid(id)
-	before := r.t.count.Load()
+	id := n.ID
+	pid := r.watcher.Status(n.Index).PID
+	before := r.load.Acks()
 	f := Failover{Killed: id, Supervisor: all}
 	what := fmt.Sprintf("kill -9 %s, pid %d", id, pid)
 	if all {
 		what = fmt.Sprintf("kill -9 %s and its supervisor", id)
 	}
 	killed := time.Now()
-	acked := r.t.firstAfter(killed)
 	if all {
-		n.process().Kill()
+		n.Kill()
 	} else if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		return fmt.Errorf("kill %s, pid %d: %w", id, pid, err)
 	}
@@ -268,45 +230,47 @@ func (r *run) failover(ctx context.Context, all bool) error {
 	r.screen.eventAt(killed, red, "%s: the leader of term %d, with %s payments acknowledged", what, term,
 		group(int(before)))
 
-	if f.Leader, f.Term, err = r.w.awaitLeader(ctx, term); err != nil {
+	next, term, err := r.awaitLeader(ctx, term)
+	if err != nil {
 		return err
 	}
-	r.known[f.Term] = true
+	f.Leader = next.ID
+	f.Term = term
+	r.known[term] = next.ID
 	seen := time.Now()
-	var first time.Time
-	select {
-	case first = <-acked:
-	case <-time.After(waitTimeout):
-		return fmt.Errorf("no payment sent after the kill of %s was acknowledged within %v (%s)", id, waitTimeout, r.w)
-	case <-ctx.Done():
-		return context.Cause(ctx)
+	first, err := r.awaitAck(ctx, killed)
+	if err != nil {
+		return err
 	}
 	if seen.After(first) {
 		seen = first // the node that acknowledges is the leader; the poll was later
 	}
 	f.LeaderMs, f.GapMs = ms(seen.Sub(killed)), ms(first.Sub(killed))
 	r.screen.eventAt(seen, green, "%s leads, term %d, %.0f ms after the kill", f.Leader, f.Term, f.LeaderMs)
-	f.PauseMs = ms(r.t.longestPause(killed, first))
+	f.PauseMs = ms(r.load.LongestPause(killed, first))
 	r.screen.eventAt(first, green,
 		"first payment sent after the kill acknowledged after %.0f ms; longest pause %.0f ms", f.GapMs, f.PauseMs)
 
-	target, started := r.w.height(), killed
+	target, started := r.watcher.Height(), killed
 	if all {
 		started = time.Now()
 		if err := r.start(n, "started again"); err != nil {
 			return err
 		}
 	} else {
-		again, err := r.w.awaitOtherPID(ctx, n, pid)
-		if err != nil {
+		var again int
+		if err := r.await(ctx, id+" in another process", func() bool {
+			again = r.watcher.Status(n.Index).PID
+			return again != pid
+		}); err != nil {
 			return err
 		}
 		r.screen.event(plain, "%s started again by its supervisor: pid %d", id, again)
 	}
-	if err := r.w.awaitHeight(ctx, n, target, started); err != nil {
+	if err := r.awaitHeight(ctx, n, target, started); err != nil {
 		return err
 	}
-	if err := r.w.awaitReady(ctx, n); err != nil {
+	if err := r.awaitReady(ctx, n); err != nil {
 		return err
 	}
 	f.CaughtUpMs = ms(time.Since(started))
@@ -323,34 +287,36 @@ func (r *run) failover(ctx context.Context, all bool) error {
 // verify audits the cluster after the payments, stops it and verifies the data folders.
 func (r *run) verify(ctx context.Context) error {
 	r.screen.hint("waiting until all nodes have the same tip")
-	if err := r.w.awaitSameTip(ctx, time.Now()); err != nil {
+	if err := r.watcher.AwaitSameHeight(ctx, waitTimeout); err != nil {
 		return err
 	}
 	r.screen.event(plain, "all nodes have the same tip: fetching and verifying all blocks of all nodes")
 	r.screen.hint("fetching")
-	v, err := r.c.audit(ctx, r.t)
+	nodes, err := r.Sources()
 	if err != nil {
 		return err
 	}
-	r.report.judge(v)
+	if err := r.audit(ctx, r.report, nodes, r.load.Ops()); err != nil {
+		return err
+	}
 	r.screen.event(plain, "verified: hashes, parents, signatures, receipts, balances, nonces")
-	led, both := r.w.led()
+	led, both := r.watcher.Terms()
 	r.report.Problems = append(r.report.Problems, both...)
-	for _, term := range led {
-		if !r.known[term] {
+	for term := range led {
+		if r.known[term] == "" {
 			r.report.LeaderChangesWithoutFault++
 		}
 	}
-	if err := r.c.stopAll(ctx, r.w.leaderNow); err != nil {
+	if err := r.stopAll(ctx); err != nil {
 		return err
 	}
 	r.screen.event(plain, "all nodes exited with status 0 after SIGTERM")
-	if err := r.c.verifyFolders(); err != nil {
+	if err := r.verifyFolders(r.opts.App); err != nil {
 		return err
 	}
 	r.report.FoldersGood = true
 	r.screen.event(plain, "all data folders verified")
-	r.report.LogErrors = append(r.report.LogErrors, r.c.logErrors(maxProblems)...)
+	r.report.LogErrors = append(r.report.LogErrors, r.logErrors()...)
 	return nil
 }
 

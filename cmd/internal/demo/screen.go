@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/baton-ha/baton/node/simtest/load"
 )
 
 // Screen prints a run while it happens. It is safe for concurrent use.
@@ -161,7 +163,7 @@ func (s *Screen) summary(r *Report) {
 		slices.Sort(pauses)
 		row("upgrades",
 			"%d switches of version under load: no payment was acknowledged for %s (median), %.0f ms at most", n,
-			s.paint(bold, fmt.Sprintf("%.0f ms", ms(percentile(pauses, 50)))), ms(pauses[n-1]))
+			s.paint(bold, fmt.Sprintf("%.0f ms", ms(load.Percentile(pauses, 50)))), ms(pauses[n-1]))
 	}
 	if n := r.LeaderChangesWithoutFault; n > 0 {
 		row("", "%s", s.paint(yellow, fmt.Sprintf("the leader changed %d times without a kill", n)))

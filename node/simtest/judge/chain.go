@@ -1,11 +1,12 @@
 package judge
 
 import (
+	"cmp"
 	"context"
+	"crypto/ed25519"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -19,7 +20,34 @@ import (
 // Source is a node whose chain is checked.
 type Source struct {
 	ID     string
-	Client *client.Client
+	Client Reader
+}
+
+// Reader is the part of [client.Client] that the checks use.
+type Reader interface {
+	Blocks(ctx context.Context, from block.Height, limit int) ([]*client.Block, error)
+	Account(ctx context.Context, key ed25519.PublicKey) (client.Account, error)
+}
+
+// Summary describes the chain of one node.
+type Summary struct {
+	ID        string       `json:"id"`
+	Height    block.Height `json:"height"`
+	TipHash   block.Hash   `json:"tip_hash"`
+	StateRoot block.Hash   `json:"state_root"`
+	// Transactions leaves out those about the chain version or a bridge.
+	Transactions int `json:"transactions"`
+	// Signatures is the number of blocks with a valid signature of the processor.
+	Signatures int `json:"signatures_verified"`
+}
+
+// Counts are the numbers of wrong payments.
+type Counts struct {
+	Lost       int `json:"lost"`       // acknowledged, but missing on a node
+	Duplicated int `json:"duplicated"` // in the chain twice
+	Misplaced  int `json:"misplaced"`  // at another position than in the receipt
+	Strangers  int `json:"strangers"`  // sent by no client
+	Refused    int `json:"refused"`    // rejected, but in the chain
 }
 
 // position is the place of a transaction in the chain.
@@ -32,9 +60,36 @@ type position struct {
 type Chain struct {
 	hashes []block.Hash // by height
 	txs    map[block.Hash]position
-	order  []entry // all payments in the order of the chain
+	others map[block.Hash]bool // transactions about the chain version or a bridge
+	order  []entry             // all payments in the order of the chain
 	Height block.Height
 	Txs    int
+	Nodes  []*Summary
+
+	// The checks set the following fields. Their verdicts have the details.
+	Counts
+	ForkAt                   block.Height // first height at which the nodes differ, 0 for none
+	WrongBalance, WrongNonce bool
+}
+
+// Has reports whether a transaction is in the chain.
+func (c *Chain) Has(tx block.Hash) bool {
+	_, found := c.txs[tx]
+	return found
+}
+
+func (c *Chain) recordFork(at block.Height) { c.ForkAt = min(cmp.Or(c.ForkAt, at), at) }
+
+// summarize adds a block to the summary of a node.
+func (c *Chain) summarize(s *Summary, b *client.Block) {
+	s.Height = b.Height
+	s.TipHash = b.Hash
+	s.StateRoot = b.StateRoot
+	for _, tx := range b.Transactions {
+		if !c.others[tx.Hash] {
+			s.Transactions++
+		}
+	}
 }
 
 // entry is one payment in the chain.
@@ -53,14 +108,15 @@ type entry struct {
 func CheckChains(ctx context.Context, g *chain.Genesis, nodes []Source, apps ...chain.App) (*Chain, []*Verdict, error) {
 	oneChain := NewVerdict("all nodes have the same chain, with a valid signature on each block", "I8 I10")
 	roots := NewVerdict("executing the chain again gives the same state roots", "I17")
-	c := &Chain{txs: map[block.Hash]position{}}
+	c := &Chain{txs: map[block.Hash]position{}, others: map[block.Hash]bool{}}
 	signed := 0
 	for i, n := range nodes {
 		replayed, err := newReplay(g, apps...)
 		if err != nil {
 			return nil, nil, err
 		}
-		count := block.Height(0)
+		s := &Summary{ID: n.ID}
+		c.Nodes = append(c.Nodes, s)
 		err = forEachBlock(ctx, n, func(b *client.Block) {
 			if i == 0 {
 				c.add(oneChain, b)
@@ -69,22 +125,28 @@ func CheckChains(ctx context.Context, g *chain.Genesis, nodes []Source, apps ...
 			if int(b.Height) >= len(c.hashes) {
 				oneChain.Fail("I8: %s has block %d, %s does not", n.ID, b.Height, nodes[0].ID)
 			} else if c.hashes[b.Height] != b.Hash {
+				c.recordFork(b.Height)
 				oneChain.Fail("I8: block %d is %s on %s and %s on %s", b.Height, c.hashes[b.Height], nodes[0].ID,
 					b.Hash, n.ID)
 			}
 			if b.Height > 0 {
 				if err := client.VerifyBlock(b, replayed.genesis.Hash(), g.Processor.PublicKey[:]); err != nil {
 					oneChain.Fail("I10: %s: %v", n.ID, err)
+				} else {
+					s.Signatures++
 				}
-				signed++
+			} else if hash, err := b.Recompute(); err != nil || hash != replayed.genesis.Hash() {
+				oneChain.Fail("I8: block 0 of %s is not that of the genesis file", n.ID)
 			}
-			count = b.Height
+			c.summarize(s, b)
 		})
 		if err != nil {
 			return nil, nil, err
 		}
-		if count != c.Height {
-			oneChain.Fail("I8: %s ends at height %d, %s at %d", nodes[0].ID, c.Height, n.ID, count)
+		signed += s.Signatures
+		if s.Height != c.Height {
+			c.recordFork(min(s.Height, c.Height) + 1)
+			oneChain.Fail("I8: %s ends at height %d, %s at %d", nodes[0].ID, c.Height, n.ID, s.Height)
 		}
 	}
 	oneChain.Describe("%d blocks with %d transactions on %d nodes, %d signatures verified", c.Height, c.Txs, len(nodes),
@@ -138,15 +200,18 @@ func (c *Chain) add(v *Verdict, b *client.Block) {
 	for i, tx := range b.Transactions {
 		at := position{b.Height, uint32(i)}
 		if old, twice := c.txs[tx.Hash]; twice {
+			c.Duplicated++
 			v.Fail("I16: transaction %s is in blocks %d and %d", tx.Hash, old.height, b.Height)
 		}
 		c.txs[tx.Hash] = at
 		c.Txs++
 		e, err := parsePayment([]byte(tx.Payload))
 		if errors.Is(err, errOther) {
+			c.others[tx.Hash] = true
 			continue
 		}
 		if err != nil {
+			c.Strangers++
 			v.Fail("I16: block %d has a transaction that no client sent: %v: %.100s", b.Height, err, tx.Payload)
 			continue
 		}
@@ -209,6 +274,15 @@ func newReplay(g *chain.Genesis, apps ...chain.App) (*replay, error) {
 	return &replay{ex, st, genesis}, nil
 }
 
+// GenesisBlock returns block 0 of a chain. apps are as in [CheckChains].
+func GenesisBlock(g *chain.Genesis, apps ...chain.App) (*block.Block, error) {
+	r, err := newReplay(g, apps...)
+	if err != nil {
+		return nil, err
+	}
+	return r.genesis, nil
+}
+
 func (r *replay) apply(v *Verdict, w *client.Block) {
 	if w.Height == 0 || r.st == nil {
 		return
@@ -269,6 +343,7 @@ func (c *Chain) CheckBalances(ctx context.Context, fund map[string]uint64, nodes
 		have += l.balance[key]
 	}
 	if have != want {
+		c.WrongBalance = true
 		v.Fail("I16: the accounts have %d together, genesis gave them %d", have, want)
 	}
 	for _, n := range nodes {
@@ -281,7 +356,11 @@ func (c *Chain) CheckBalances(ctx context.Context, fund map[string]uint64, nodes
 			if err != nil {
 				return nil, fmt.Errorf("account %.8s of %s: %w", key, n.ID, err)
 			}
-			if acc.Nonce != l.nonce[key] || acc.Balances[client.NativeAsset] != strconv.FormatInt(l.balance[key], 10) {
+			wrongNonce := acc.Nonce != l.nonce[key]
+			wrongBalance := acc.Balances[client.NativeAsset] != strconv.FormatInt(l.balance[key], 10)
+			if wrongNonce || wrongBalance {
+				c.WrongNonce = c.WrongNonce || wrongNonce
+				c.WrongBalance = c.WrongBalance || wrongBalance
 				v.Fail("I17: on %s, %.8s has the balance %s and the nonce %d; the chain gives %d and %d",
 					n.ID, key, acc.Balances[client.NativeAsset], acc.Nonce, l.balance[key], l.nonce[key])
 			}
@@ -293,13 +372,8 @@ func (c *Chain) CheckBalances(ctx context.Context, fund map[string]uint64, nodes
 
 // compare returns a negative number if p is before o, 0 if both are equal, and a positive number otherwise.
 func (p position) compare(o position) int {
-	if p.height != o.height {
-		return int(min(max(int64(p.height)-int64(o.height), -1), 1))
-	}
-	return int(int64(p.index) - int64(o.index))
+	return cmp.Or(cmp.Compare(p.height, o.height), cmp.Compare(p.index, o.index))
 }
-
-func sortBy[T any](s []T, cmp func(a, b T) int) { slices.SortStableFunc(s, cmp) }
 
 // emptyStore is a store without state nodes. The replay keeps all state in memory.
 type emptyStore struct{}

@@ -1,5 +1,6 @@
-// Package judge checks whether the cluster kept its promise during a simulation or a chaos run. It does not trust the
-// nodes, and it checks the same history with several independent methods:
+// Package judge checks whether the cluster kept its promise during a demo, a simulation or a chaos run. It does not
+// trust the nodes, and it checks the same history with several independent methods. The last two are in package
+// histories:
 //
 //	input                                          check                                                    invariants
 //	the chain of every node, fetched over HTTP     one hash and one valid signature for each height         I8, I10

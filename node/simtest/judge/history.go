@@ -1,14 +1,10 @@
 package judge
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/nodetest"
 	"github.com/baton-ha/baton/node/recovery"
-	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/node/simtest/load"
 	"github.com/baton-ha/baton/node/trace"
 )
@@ -48,41 +44,7 @@ func (h *History) Binding(ops []load.Op, c *Chain) []load.Op {
 	return ops
 }
 
-// CheckHistories is [CheckTraces] for several clusters of one chain. All invariants hold within each cluster. Across
-// them, each committed or signed block is in the chain c, unless it was named as possibly lost.
-func CheckHistories(g *chain.Genesis, all []*History, c *Chain, apps ...chain.App) ([]*Verdict, error) {
-	replayed, err := newReplay(g, apps...)
-	if err != nil {
-		return nil, err
-	}
-	var violations []string
-	total := nodetest.Coverage{}
-	checker := nodetest.NewChecker(replayed.genesis)
-	for _, h := range all {
-		if f := h.Founding; f != nil {
-			checker = checker.Recovered(f.Term, replication.Ref(f.Final))
-		}
-		stays := func(at block.Height, hash block.Hash) bool {
-			return h.mayLose(at) || c != nil && int(at) < len(c.hashes) && c.hashes[at] == hash
-		}
-		checker.Valid = func(b *block.Block) bool { return stays(b.Header.Height, b.Hash()) }
-		events := trace.Merge(h.Traces...)
-		count, err := nodetest.Replay(checker, events)
-		if err != nil {
-			return nil, fmt.Errorf("replay the traces: %w", err)
-		}
-		for kind, n := range count {
-			total[kind] += n
-		}
-		violations = append(violations, checker.Violations()...)
-		for i := range events {
-			e := &events[i]
-			name := map[trace.Kind]string{trace.KindCommitted: "I8", trace.KindSigned: "I10"}[e.Kind]
-			if ref := e.Ref.Ref(); len(all) > 1 && name != "" && !stays(ref.Height, ref.Hash) {
-				violations = append(violations, fmt.Sprintf("%s: %v was %s on %s, and a recovery has lost it silently",
-					name, ref, e.Kind, e.Node))
-			}
-		}
-	}
-	return byInvariant(violations, total), nil
+// Kept reports whether a block of the cluster is in the chain c, or was named as possibly lost. c may be nil.
+func (h *History) Kept(c *Chain, at block.Height, hash block.Hash) bool {
+	return h.mayLose(at) || c != nil && int(at) < len(c.hashes) && c.hashes[at] == hash
 }

@@ -1,4 +1,4 @@
-package judge
+package judge_test
 
 import (
 	"strings"
@@ -6,7 +6,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/simtest/judge"
+	"github.com/baton-ha/baton/node/simtest/judge/histories"
 	"github.com/baton-ha/baton/node/simtest/load"
 )
 
@@ -15,12 +16,12 @@ import (
 type scene struct {
 	accounts []load.Account
 	fund     map[string]uint64
-	chain    *Chain
+	chain    *judge.Chain
 	ops      []load.Op
 }
 
 func newScene() *scene {
-	s := &scene{fund: map[string]uint64{}, chain: &Chain{txs: map[block.Hash]position{}, hashes: []block.Hash{{}}}}
+	s := &scene{fund: map[string]uint64{}, chain: judge.NewChain()}
 	for _, name := range []string{"aaaaaaaa", "bbbbbbbb"} {
 		s.accounts = append(s.accounts, load.Account{Pub: name})
 		s.fund[name] = load.StartBalance
@@ -31,17 +32,10 @@ func newScene() *scene {
 // pay adds a block with a payment of 1 from account 0 to account 1. The client sent it at call and received the answer
 // at end.
 func (s *scene) pay(call, end time.Duration) *load.Op {
-	n := len(s.chain.order)
-	hash := block.Hash{byte(n + 1)}
-	at := position{block.Height(n + 1), 0}
-	s.chain.hashes = append(s.chain.hashes, block.Hash{0xff, byte(n + 1)})
-	s.chain.txs[hash] = at
-	s.chain.order = append(s.chain.order, entry{at, hash, s.accounts[0].Pub, s.accounts[1].Pub, 1, uint64(n)})
-	s.chain.Height = at.height
+	r := s.chain.Pay(s.accounts[0].Pub, s.accounts[1].Pub)
 	s.ops = append(s.ops, load.Op{
-		Kind: load.Transfer, To: 1, Amount: 1, Nonce: uint64(n), Hash: hash, Call: call, Return: end,
-		Outcome: load.Done,
-		Receipt: client.Receipt{Hash: hash, Height: at.height, BlockHash: s.chain.hashes[at.height]},
+		Kind: load.Transfer, To: 1, Amount: 1, Nonce: uint64(r.Height - 1), Hash: r.Hash, Call: call, Return: end,
+		Outcome: load.Done, Receipt: r,
 	})
 	return &s.ops[len(s.ops)-1]
 }
@@ -55,11 +49,11 @@ func (s *scene) read(call, end time.Duration, height uint64) *load.Op {
 	return &s.ops[len(s.ops)-1]
 }
 
-func (s *scene) verdicts() map[string]*Verdict {
-	return map[string]*Verdict{
+func (s *scene) verdicts() map[string]*judge.Verdict {
+	return map[string]*judge.Verdict{
 		"receipts":  s.chain.CheckReceipts(s.ops, nil),
 		"witness":   s.chain.CheckOrder(s.ops, s.accounts, s.fund),
-		"porcupine": CheckLinearizable(s.ops, 1, 2, s.chain, 10*time.Second),
+		"porcupine": histories.CheckLinearizable(s.ops, 1, 2, s.chain, 10*time.Second),
 	}
 }
 
@@ -67,7 +61,8 @@ func (s *scene) verdicts() map[string]*Verdict {
 func (s *scene) caught(t *testing.T, want ...string) {
 	t.Helper()
 	for name, v := range s.verdicts() {
-		if got := v.Result == Fail; got != strings.Contains(strings.Join(want, " "), name) || v.Result == Incomplete {
+		failed := v.Result == judge.Fail
+		if failed != strings.Contains(strings.Join(want, " "), name) || v.Result == judge.Incomplete {
 			t.Errorf("%s: %s %q", name, v.Result, v.Violations)
 		}
 	}
@@ -85,9 +80,8 @@ func TestAnHonestHistoryPasses(t *testing.T) {
 
 func TestALostPaymentIsFound(t *testing.T) {
 	s := newScene()
-	op := s.pay(0, 10)
-	delete(s.chain.txs, op.Hash)
-	s.chain.order = nil
+	s.pay(0, 10)
+	s.chain = judge.NewChain()
 	s.caught(t, "receipts")
 }
 
@@ -159,14 +153,4 @@ func TestAPaymentWithoutAnAnswer(t *testing.T) {
 	s.read(30, 40, 1)
 	s.read(50, 60, 2)
 	s.caught(t)
-}
-
-func TestOverspendingAndNoncesAreFound(t *testing.T) {
-	v := NewVerdict("", "")
-	l := newLedger(map[string]uint64{"a": 5})
-	l.apply(v, entry{from: "a", to: "b", amount: 6})
-	l.apply(v, entry{from: "a", to: "b", amount: 0, nonce: 7})
-	if len(v.Violations) != 3 { // the second payment leaves the balance negative too
-		t.Errorf("violations are %q", v.Violations)
-	}
 }

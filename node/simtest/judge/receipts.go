@@ -1,6 +1,8 @@
 package judge
 
 import (
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -34,14 +36,19 @@ func (c *Chain) CheckReceipts(ops []load.Op, violations []string) *Verdict {
 			acked++
 			switch {
 			case !found:
+				c.Lost++
 				v.Fail("I16: payment %s was acknowledged in block %d, but is in no block", op.Hash, op.Receipt.Height)
 			case at != (position{op.Receipt.Height, op.Receipt.Index}) || c.hashes[at.height] != op.Receipt.BlockHash:
+				c.Misplaced++
 				v.Fail("I16: payment %s was acknowledged at %d/%d in %s, but is at %d/%d in %s", op.Hash,
 					op.Receipt.Height, op.Receipt.Index, op.Receipt.BlockHash, at.height, at.index, c.hashes[at.height])
+			case c.ForkAt > 0 && at.height >= c.ForkAt:
+				c.Lost++ // on another node; CheckChains has reported the block
 			}
 		case load.Rejected:
 			refused++
 			if found && last[op.Hash] < op.Return {
+				c.Refused++
 				v.Fail("I18: payment %s was rejected, but is in block %d", op.Hash, at.height)
 			}
 		case load.Unknown:
@@ -50,6 +57,7 @@ func (c *Chain) CheckReceipts(ops []load.Op, violations []string) *Verdict {
 	}
 	for _, e := range c.order {
 		if !sent[e.hash] {
+			c.Strangers++
 			v.Fail("I16: block %d has payment %s, which no client sent", e.at.height, e.hash)
 		}
 	}
@@ -86,7 +94,7 @@ func (c *Chain) CheckOrder(ops []load.Op, accounts []load.Account, fund map[stri
 			steps = append(steps, step{at: position{block.Height(op.GotHeight), ^uint32(0)}, op: op})
 		}
 	}
-	sortBy(steps, func(a, b step) int { return a.at.compare(b.at) })
+	slices.SortStableFunc(steps, func(a, b step) int { return a.at.compare(b.at) })
 	checkRealTime(v, steps)
 	c.checkReads(v, steps, accounts, fund)
 	return v.Describe("%d payments and %d reads in the order of the chain", len(steps)-reads, reads)
@@ -136,11 +144,9 @@ func (c *Chain) checkReads(v *Verdict, steps []step, accounts []load.Account, fu
 }
 
 func describe(s *step) string {
+	when := fmt.Sprintf("(%v to %v)", s.op.Call.Round(time.Millisecond), s.op.Return.Round(time.Millisecond))
 	if s.op.Kind == load.Read {
-		return "the read of account " + number(s.op.Account) + " at height " + number(int(s.op.GotHeight)) +
-			" (" + s.op.Call.Round(time.Millisecond).String() + " to " + s.op.Return.Round(time.Millisecond).String() +
-			")"
+		return fmt.Sprintf("the read of account %d at height %d %s", s.op.Account, s.op.GotHeight, when)
 	}
-	return "payment " + s.op.Hash.String()[:12] + " in block " + number(int(s.at.height)) +
-		" (" + s.op.Call.Round(time.Millisecond).String() + " to " + s.op.Return.Round(time.Millisecond).String() + ")"
+	return fmt.Sprintf("payment %.12s in block %d %s", s.op.Hash, s.at.height, when)
 }

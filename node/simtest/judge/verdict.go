@@ -40,7 +40,7 @@ func (v *Verdict) Fail(format string, args ...any) {
 	}
 }
 
-// Describe sets the detail text, which tells operators how much was checked.
+// Describe sets the detail text, which shows how much was checked.
 func (v *Verdict) Describe(format string, args ...any) *Verdict {
 	v.Detail = fmt.Sprintf(format, args...)
 	return v

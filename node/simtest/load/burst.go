@@ -20,7 +20,7 @@ const maxWaiting = 64
 // NoteType is the type of a message that has a text and pays nothing. Only applications for tests have it.
 const NoteType = "note"
 
-// Burst has an account of its own send payments at once, each through a random node, until all are final. Each has a
+// Burst sends payments of a separate account at once, each through a random node, until all are final. Each has a
 // note with some bytes, 0 for none. Burst returns at once, and does nothing while no account of Config.Bursts is idle.
 // Finish waits for the answers. Call it between Start and Finish.
 func (l *Load) Burst(payments, noteBytes int) {

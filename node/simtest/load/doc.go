@@ -1,5 +1,5 @@
-// Package load is the traffic of a simulation or a chaos run. Many clients send payments and read accounts through all
-// nodes. The package records each operation and its answer, and package judge checks this history.
+// Package load is the traffic of a demo, a simulation or a chaos run. Many clients send payments and read accounts
+// through all nodes. The package records each operation and its answer, and package judge checks this history.
 //
 // # Accounts
 //

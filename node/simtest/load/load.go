@@ -1,6 +1,7 @@
 package load
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/sha256"
@@ -27,9 +28,12 @@ type Config struct {
 	Members int // accounts in each group
 	Readers int // readers in each group
 	Bursts  int // accounts for Burst, which are a group of their own: 0, or at least 2
-	// Rate is the number of operations per second that all clients attempt together.
+	// Rate is the number of operations per second that all clients attempt together. 0 is for measurements: the clients
+	// never pause, have the default timeouts, and send no payment early or twice.
 	Rate float64
 	Seed uint64
+	// Balance replaces StartBalance, unless it is 0.
+	Balance uint64
 }
 
 // StartBalance is the balance of every account at genesis.
@@ -104,13 +108,14 @@ type Load struct {
 
 	mu         sync.Mutex
 	ops        []Op
-	ackAt      []time.Duration // times of acknowledgements, ascending
+	ackAt      []time.Duration // times of acknowledgements
 	violations []string
 	idle       []*burstAccount
 }
 
 // New creates the accounts of a load. Genesis must give them the balances of Fund.
 func New(s Config) *Load {
+	s.Balance = cmp.Or(s.Balance, StartBalance)
 	l := &Load{cfg: s, stop: make(chan struct{})}
 	for i := range s.Groups*s.Members + s.Bursts {
 		var seed [16]byte
@@ -139,7 +144,7 @@ func (l *Load) UseHTTP(c *http.Client) { l.http = c }
 func (l *Load) Fund() map[string]uint64 {
 	fund := map[string]uint64{}
 	for _, a := range l.Accounts {
-		fund[a.Pub] = StartBalance
+		fund[a.Pub] = l.cfg.Balance
 	}
 	return fund
 }
@@ -149,7 +154,10 @@ func (l *Load) Start(ctx context.Context, chainID string, urls []string) error {
 	l.chainID, l.urls, l.StartedAt = chainID, urls, time.Now()
 	s := l.cfg
 	clients := s.Groups * (s.Members + s.Readers)
-	interval := time.Duration(float64(clients) / s.Rate * float64(time.Second))
+	var interval time.Duration
+	if s.Rate > 0 {
+		interval = time.Duration(float64(clients) / s.Rate * float64(time.Second))
+	}
 	for i := range s.Bursts {
 		l.idle = append(l.idle, &burstAccount{l: l, ctx: ctx, account: s.Groups*s.Members + i})
 	}
@@ -170,13 +178,16 @@ func (l *Load) Start(ctx context.Context, chainID string, urls []string) error {
 	return nil
 }
 
-// client returns a client that knows all nodes and starts with node i.
+// client returns a client of all nodes that starts with node i.
 func (l *Load) client(i int) (*client.Client, error) {
 	k := i % len(l.urls)
 	return client.New(append(append([]string(nil), l.urls[k:]...), l.urls[:k]...), l.options())
 }
 
 func (l *Load) options() client.Options {
+	if l.cfg.Rate == 0 {
+		return client.Options{HTTP: l.http, Chain: client.Chain{ID: l.chainID}}
+	}
 	return client.Options{
 		HTTP: l.http, Chain: client.Chain{ID: l.chainID}, Hedge: 700 * time.Millisecond,
 		AttemptTimeout: 10 * time.Second,
@@ -202,16 +213,6 @@ func (l *Load) Finish(ctx context.Context) {
 
 // Acks returns the number of acknowledged payments.
 func (l *Load) Acks() int64 { return l.acks.Load() }
-
-// LastAck returns the time of the newest acknowledgement of a payment.
-func (l *Load) LastAck() time.Time {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if len(l.ackAt) == 0 {
-		return l.StartedAt
-	}
-	return l.StartedAt.Add(l.ackAt[len(l.ackAt)-1])
-}
 
 // Ops returns the history so far, in the order in which the operations ended.
 func (l *Load) Ops() []Op {
@@ -286,7 +287,7 @@ func (l *Load) write(ctx context.Context, account int, cl *client.Client, interv
 			Client: account, Group: group, Kind: Transfer, Account: account, To: to, Amount: 1 + rng.Uint64N(maxAmount),
 			Nonce: nonce,
 		}
-		if early == nil && rng.IntN(30) == 0 {
+		if interval > 0 && early == nil && rng.IntN(30) == 0 {
 			next := op
 			next.Nonce++
 			early = l.payEarly(ctx, rng.IntN(len(l.urls)), chain, next)
@@ -303,9 +304,9 @@ func (l *Load) write(ctx context.Context, account int, cl *client.Client, interv
 			early, overspend = nil, false
 		}
 		if overspend { // more than the whole group has, so it must be rejected in any state
-			op.Amount = StartBalance*uint64(l.cfg.Members) + 1
+			op.Amount = l.cfg.Balance*uint64(l.cfg.Members) + 1
 		}
-		duplicate := rng.IntN(20) == 0
+		duplicate := interval > 0 && rng.IntN(20) == 0
 		if !l.pay(ctx, cl, chain, &op, duplicate) {
 			return
 		}

@@ -83,6 +83,33 @@ func Gaps(ops []Op, end, least time.Duration) []Gap {
 	return gaps
 }
 
+// FirstAck returns when the first payment that was sent after the given time was acknowledged, or the zero time.
+func (l *Load) FirstAck(after time.Time) (first time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	since := after.Sub(l.StartedAt)
+	for i := len(l.ops) - 1; i >= 0 && l.ops[i].Return > since; i-- {
+		if op := &l.ops[i]; op.Kind == Transfer && op.Outcome == Done && op.Call > since {
+			first = l.StartedAt.Add(op.Return)
+		}
+	}
+	return first
+}
+
+// LongestPause returns the longest time between two consecutive acknowledgements that overlaps with a period.
+func (l *Load) LongestPause(from, to time.Time) (longest time.Duration) {
+	l.mu.Lock()
+	at := slices.Clone(l.ackAt)
+	l.mu.Unlock()
+	slices.Sort(at) // clients read the clock before they take the lock
+	for i := len(at) - 1; i > 0 && at[i] > from.Sub(l.StartedAt); i-- {
+		if at[i-1] < to.Sub(l.StartedAt) {
+			longest = max(longest, at[i]-at[i-1])
+		}
+	}
+	return longest
+}
+
 // Percentile returns the smallest value that is not exceeded by p percent of the sorted values. It returns 0 if there
 // are none.
 func Percentile(sorted []time.Duration, p int) time.Duration {

@@ -11,10 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Data returns the node's data folder. It is on a tmpfs of limited size, which exists only in the sandbox.
-func (n *Node) Data() string { return filepath.Join(n.disk, "data") }
-
-// mount creates the node's disk and sets data_dir in its config file.
+// mount creates the node's disk, a tmpfs that exists only in the sandbox, and sets data_dir in its config file.
 func (n *Node) mount(sizeBytes int64) error {
 	n.disk, n.size = filepath.Join(n.Dir, "disk"), sizeBytes
 	if err := os.MkdirAll(n.disk, 0o700); err != nil {
@@ -23,7 +20,8 @@ func (n *Node) mount(sizeBytes int64) error {
 	if err := unix.Mount("tmpfs", n.disk, "tmpfs", 0, fmt.Sprintf("size=%d,mode=0700", sizeBytes)); err != nil {
 		return fmt.Errorf("mount the disk of %s: %w", n.ID, err)
 	}
-	return n.SetConfigKey("data_dir", n.Data())
+	n.Data = filepath.Join(n.disk, "data")
+	return n.Configure("", "data_dir", n.Data)
 }
 
 // unmount removes the node's disk. If dir is not empty, it first copies the data folder there.
@@ -33,8 +31,8 @@ func (n *Node) unmount(dir string) error {
 	}
 	var err error
 	if dir != "" {
-		_ = os.Remove(filepath.Join(n.Data(), "admin.sock")) // a socket cannot be copied
-		err = os.CopyFS(filepath.Join(dir, n.ID+"-data"), os.DirFS(n.Data()))
+		_ = os.Remove(filepath.Join(n.Data, "admin.sock")) // a socket cannot be copied
+		err = os.CopyFS(filepath.Join(dir, n.ID+"-data"), os.DirFS(n.Data))
 	}
 	return errors.Join(err, unix.Unmount(n.disk, unix.MNT_DETACH))
 }
@@ -69,9 +67,9 @@ func (n *Node) resize(sizeBytes int64) error {
 // WipeData deletes the data folder. The node must not run.
 func (n *Node) WipeData() error {
 	if n.Running() {
-		return fmt.Errorf("wipe %s: %w", n.ID, ErrRunning)
+		return fmt.Errorf("wipe %s: the node is running", n.ID)
 	}
-	return os.RemoveAll(n.Data())
+	return os.RemoveAll(n.Data)
 }
 
 // FlipBits flips one to three bits in the node's files and returns their positions. The node must not run.
@@ -81,7 +79,7 @@ func (n *Node) FlipBits(rng *rand.Rand) (string, error) {
 		size int64
 	}
 	var files []place
-	err := filepath.WalkDir(n.Data(), func(path string, d fs.DirEntry, err error) error {
+	err := filepath.WalkDir(n.Data, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {
 			return err
 		}

@@ -13,7 +13,6 @@ import (
 )
 
 func diskKinds() []Kind {
-	rejoins := func(ctx context.Context, w *World) bool { return w.Cluster.HasCommand(ctx, "member", "leave") }
 	return []Kind{
 		{
 			Name: "full-disk", Class: Disk, MinNodes: 3, Short: true,
@@ -24,11 +23,11 @@ func diskKinds() []Kind {
 			Text: "a follower's disk is full", inject: fullDisk(false),
 		},
 		{
-			Name: "wiped-disk", Class: Disk, MinNodes: 3, Exclusive: true, Short: true, needs: rejoins,
+			Name: "wiped-disk", Class: Disk, MinNodes: 3, Exclusive: true, Short: true,
 			Text: "a follower loses its data folder and joins again", inject: wipe,
 		},
 		{
-			Name: "bit-rot", Class: Disk, MinNodes: 3, Exclusive: true, needs: rejoins,
+			Name: "bit-rot", Class: Disk, MinNodes: 3, Exclusive: true,
 			Text: "a follower starts with flipped bits in its files; later it gets an empty disk", inject: flipBits,
 		},
 	}
@@ -149,7 +148,7 @@ func flipBits(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
 		if err := n.WipeData(); err != nil {
 			return fmt.Errorf("replace the disk: %w", err)
 		}
-		if err := w.start(i); err != nil && !errors.Is(err, cluster.ErrRunning) {
+		if err := w.start(i); err != nil {
 			return err
 		}
 		return nil

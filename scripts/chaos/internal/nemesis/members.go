@@ -9,9 +9,6 @@ import (
 )
 
 func memberKinds() []Kind {
-	can := func(words ...string) func(context.Context, *World) bool {
-		return func(ctx context.Context, w *World) bool { return w.Cluster.HasCommand(ctx, words...) }
-	}
 	return []Kind{
 		{
 			Name: "transfer", Class: Members, MinNodes: 3, Short: true, Momentary: true,
@@ -22,15 +19,15 @@ func memberKinds() []Kind {
 			Text: "an operator proposes the next version of the application", inject: upgrade,
 		},
 		{
-			Name: "member-leave", Class: Members, MinNodes: 3, Short: true, needs: can("member", "leave"),
+			Name: "member-leave", Class: Members, MinNodes: 3, Short: true,
 			Text: "a follower leaves the voters and is promoted again later", inject: leave(false),
 		},
 		{
-			Name: "leader-leave", Class: Members, MinNodes: 3, needs: can("member", "leave"),
+			Name: "leader-leave", Class: Members, MinNodes: 3,
 			Text: "the leader leaves the voters and is promoted again later", inject: leave(true),
 		},
 		{
-			Name: "member-remove", Class: Members, MinNodes: 3, needs: can("member", "add"),
+			Name: "member-remove", Class: Members, MinNodes: 3,
 			Text: "a follower is removed, loses its data folder and is added again later", inject: remove,
 		},
 	}

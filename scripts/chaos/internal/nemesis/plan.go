@@ -245,11 +245,8 @@ func (w *World) WaitHealthy(ctx context.Context, limit time.Duration) error {
 			why = "no payment is acknowledged"
 			return false
 		}
-		top := uint64(0)
+		top := w.Watcher.Height()
 		last := w.Watcher.Last()
-		for _, s := range last {
-			top = max(top, s.Height)
-		}
 		for i, s := range last {
 			if voters := w.voters(); voters != len(last) {
 				why = fmt.Sprintf("%d of %d nodes are voters", voters, len(last))

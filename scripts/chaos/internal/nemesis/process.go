@@ -199,7 +199,7 @@ func terminate(leader bool) injector {
 		if err != nil {
 			return nil, err
 		}
-		took, err := w.Cluster.Nodes[i].Terminate(terminateTimeout)
+		took, err := w.Cluster.Nodes[i].Terminate(context.Background(), terminateTimeout)
 		if err != nil {
 			w.reportViolation("SIGTERM: %v", err)
 		}

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/node/simtest/load"
 	"github.com/baton-ha/baton/scripts/chaos/internal/cluster"
 	"github.com/baton-ha/baton/scripts/chaos/internal/fabric"
@@ -18,7 +19,7 @@ import (
 // World is the system that faults act on: the cluster, its network and its load.
 type World struct {
 	Cluster *cluster.Cluster
-	Watcher *cluster.Watcher
+	Watcher *launch.Watcher
 	Fabric  *fabric.Fabric
 	Load    *load.Load
 	// Home is the index of this program's own device in the fabric. All clients use it.
@@ -269,38 +270,18 @@ func (w *World) follower(ctx context.Context, rng *rand.Rand) (int, error) {
 
 // until waits until ok returns true. It returns an error if that takes longer than limit.
 func (w *World) until(ctx context.Context, limit time.Duration, ok func() bool) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-	return nil
+	return w.Watcher.Await(ctx, limit, "the cluster", ok)
 }
 
 // wait waits for d or until ctx ends.
-func wait(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
-}
+func wait(ctx context.Context, d time.Duration) { _ = launch.Sleep(ctx, d) }
 
 // start starts those of the nodes that do not run. This includes nodes that exited by themselves; systemd would restart
 // them too.
 func (w *World) start(is ...int) error {
 	var errs []error
 	for _, i := range is {
-		if err := w.Cluster.Nodes[i].Start(); err != nil && !errors.Is(err, cluster.ErrRunning) {
-			errs = append(errs, err)
-		}
+		errs = append(errs, w.Cluster.Nodes[i].Start())
 	}
 	return errors.Join(errs...)
 }

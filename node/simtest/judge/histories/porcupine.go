@@ -1,16 +1,14 @@
-package judge
+package histories
 
 import (
 	"fmt"
-	"strconv"
 	"time"
 
 	"github.com/anishathalye/porcupine"
 
+	"github.com/baton-ha/baton/node/simtest/judge"
 	"github.com/baton-ha/baton/node/simtest/load"
 )
-
-func number(n int) string { return strconv.Itoa(n) }
 
 // maxMembers is the largest number of accounts in a group. The state is an array, because porcupine compares and hashes
 // it.
@@ -74,8 +72,8 @@ func model(members int) porcupine.Model {
 //
 // Rejected payments have no effect and are left out. A payment without an answer may have taken effect at any later
 // time or never. The chain shows whether it did.
-func CheckLinearizable(ops []load.Op, groups, members int, c *Chain, limit time.Duration) *Verdict {
-	v := NewVerdict("the history is linearizable, without use of the chain (porcupine)", "I13 I16")
+func CheckLinearizable(ops []load.Op, groups, members int, c *judge.Chain, limit time.Duration) *judge.Verdict {
+	v := judge.NewVerdict("the history is linearizable, without use of the chain (porcupine)", "I13 I16")
 	byGroup := make([][]porcupine.Operation, groups)
 	count := 0
 	for _, op := range ops {
@@ -87,7 +85,7 @@ func CheckLinearizable(ops []load.Op, groups, members int, c *Chain, limit time.
 		case op.Outcome == load.Rejected:
 			continue
 		case op.Outcome == load.Unknown:
-			if _, found := c.txs[op.Hash]; !found {
+			if !c.Has(op.Hash) {
 				continue
 			}
 			p.Return = int64(1<<62 - 1)
@@ -113,8 +111,8 @@ func CheckLinearizable(ops []load.Op, groups, members int, c *Chain, limit time.
 			v.Fail("I13: the history of group %d (%d operations) has no linearization", g, len(history))
 			done++
 		case porcupine.Unknown:
-			if v.Result == Pass {
-				v.Result = Incomplete
+			if v.Result == judge.Pass {
+				v.Result = judge.Incomplete
 			}
 		}
 	}

@@ -1,12 +1,17 @@
-package judge
+// Package histories has the checks of package judge that must not be linked into the program: that of the nodes'
+// traces needs the simulator, and that of linearizability needs porcupine.
+package histories
 
 import (
 	"fmt"
 	"os"
 	"strings"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/nodetest"
+	"github.com/baton-ha/baton/node/replication"
+	"github.com/baton-ha/baton/node/simtest/judge"
 	"github.com/baton-ha/baton/node/trace"
 )
 
@@ -51,10 +56,41 @@ var traceInvariants = []struct {
 	{"I17", "all nodes return the committed blocks", []trace.Kind{trace.KindCommitted}},
 }
 
-// CheckTraces checks the traces of all nodes with the checker of the simulator. c may be nil if the chain is unknown.
-// apps are as in [CheckChains].
-func CheckTraces(g *chain.Genesis, traces [][]trace.Event, c *Chain, apps ...chain.App) ([]*Verdict, error) {
-	return CheckHistories(g, []*History{{Traces: traces}}, c, apps...)
+// CheckTraces checks the traces of all clusters of one chain with the checker of the simulator. All invariants hold
+// within each cluster. Across them, each committed or signed block is in the chain c, unless it was named as possibly
+// lost. c may be nil if the chain is unknown. apps are as in [judge.CheckChains].
+func CheckTraces(g *chain.Genesis, all []*judge.History, c *judge.Chain, apps ...chain.App) ([]*judge.Verdict, error) {
+	genesis, err := judge.GenesisBlock(g, apps...)
+	if err != nil {
+		return nil, err
+	}
+	var violations []string
+	total := nodetest.Coverage{}
+	checker := nodetest.NewChecker(genesis)
+	for _, h := range all {
+		if f := h.Founding; f != nil {
+			checker = checker.Recovered(f.Term, replication.Ref(f.Final))
+		}
+		checker.Valid = func(b *block.Block) bool { return h.Kept(c, b.Header.Height, b.Hash()) }
+		events := trace.Merge(h.Traces...)
+		count, err := nodetest.Replay(checker, events)
+		if err != nil {
+			return nil, fmt.Errorf("replay the traces: %w", err)
+		}
+		for kind, n := range count {
+			total[kind] += n
+		}
+		violations = append(violations, checker.Violations()...)
+		for i := range events {
+			e := &events[i]
+			name := map[trace.Kind]string{trace.KindCommitted: "I8", trace.KindSigned: "I10"}[e.Kind]
+			if ref := e.Ref.Ref(); len(all) > 1 && name != "" && !h.Kept(c, ref.Height, ref.Hash) {
+				violations = append(violations, fmt.Sprintf("%s: %v was %s on %s, and a recovery has lost it silently",
+					name, ref, e.Kind, e.Node))
+			}
+		}
+	}
+	return byInvariant(violations, total), nil
 }
 
 // ReadTraces reads the trace files of all nodes.
@@ -84,11 +120,11 @@ func readTrace(path string) ([]trace.Event, error) {
 }
 
 // byInvariant returns one verdict for each invariant and a last one for all other violations.
-func byInvariant(violations []string, count nodetest.Coverage) []*Verdict {
-	var out []*Verdict
-	known := map[string]*Verdict{}
+func byInvariant(violations []string, count nodetest.Coverage) []*judge.Verdict {
+	var out []*judge.Verdict
+	known := map[string]*judge.Verdict{}
 	for _, o := range traceInvariants {
-		v := NewVerdict("traces: "+o.text, o.name)
+		v := judge.NewVerdict("traces: "+o.text, o.name)
 		var seen []string
 		for _, k := range o.needs {
 			if count[k] == 0 {
@@ -100,7 +136,7 @@ func byInvariant(violations []string, count nodetest.Coverage) []*Verdict {
 		known[o.name] = v
 		out = append(out, v)
 	}
-	rest := NewVerdict("traces: no other errors", "alarms")
+	rest := judge.NewVerdict("traces: no other errors", "alarms")
 	for _, text := range violations {
 		name, _, _ := strings.Cut(text, ":")
 		if v := known[name]; v != nil {

@@ -1,0 +1,91 @@
+package launch
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/bridge/devchain"
+	"github.com/baton-ha/baton/node/bridge/evm"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// Names of the bridge that [Cluster.AddBridge] adds, and of its asset.
+const (
+	BridgeName  = "eth"
+	BridgeAsset = "ETH"
+)
+
+// ServeDevchain runs an external chain in this process until ctx ends, and returns its URL. period is the time between
+// two blocks, 0 for the default.
+func ServeDevchain(ctx context.Context, period time.Duration) (string, error) {
+	c, err := devchain.New(devchain.Config{Period: period})
+	if err != nil {
+		return "", err
+	}
+	l, err := new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort(loopback, "0"))
+	if err != nil {
+		return "", err
+	}
+	server := &http.Server{Handler: c, ReadHeaderTimeout: time.Minute}
+	go func() { _ = server.Serve(l) }() // ends with Close
+	go func() {
+		_ = c.Run(ctx) // only writes to a file can fail
+		_ = server.Close()
+	}()
+	return "http://" + l.Addr().String(), nil
+}
+
+// AddBridge deploys a contract, adds its bridge to the files that Init wrote, and sets Roles. The roles run without a
+// supervisor. AddBridge returns the config of payer's client of the contract, and the contract's block.
+func (c *Cluster) AddBridge(
+	ctx context.Context, program config.Program, binary []string, link config.Bridge, payer *ethsig.PrivateKey,
+) (contract evm.Config, start uint64, err error) {
+	contract = evm.Config{URLs: link.RPC, Chain: c.Genesis.ChainID, Finality: "latest", Key: payer}
+	if contract.ChainID, err = evm.ChainID(ctx, link.RPC); err != nil {
+		return contract, 0, fmt.Errorf("external chain: %w", err)
+	}
+	deployer, err := evm.New(contract)
+	if err != nil {
+		return contract, 0, err
+	}
+	defer deployer.Close()
+	dir := filepath.Dir(c.Nodes[0].Dir)
+	added, err := program.AddBridge(config.BridgeOptions{
+		Dir: dir,
+		Bridge: chain.BridgeConfig{
+			Name: BridgeName, ChainID: contract.ChainID, PayGas: 300_000,
+			Assets: []chain.BridgeAsset{{Asset: BridgeAsset, MinWithdraw: chain.NewAmount(1)}},
+		},
+		Link: link,
+		Deploy: func(_ string, sets chain.BridgeSets) (ethsig.Address, uint64, error) {
+			contract.Contract, start, err = deployer.Deploy(ctx, sets)
+			return contract.Contract, start, err
+		},
+	})
+	if err != nil {
+		return contract, 0, err
+	}
+	for _, path := range added.Configs {
+		cfg, err := program.Load(path)
+		if err != nil {
+			return contract, 0, err
+		}
+		command := slices.Concat(binary, []string{"run", "--no-supervise", "--config", path})
+		c.Roles = append(c.Roles, c.newNode(path, "http://"+cfg.API.Listen, command))
+	}
+	c.Genesis, err = config.LoadGenesis(filepath.Join(dir, "genesis.json"))
+	return contract, start, err
+}
+
+// WithRole returns the nodes of a role, such as [config.RoleListener].
+func (c *Cluster) WithRole(role string) []*Node {
+	return slices.DeleteFunc(slices.Clone(c.Roles), func(n *Node) bool { return !strings.HasPrefix(n.ID, role) })
+}

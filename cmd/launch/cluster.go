@@ -1,0 +1,179 @@
+package launch
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/simtest/judge"
+)
+
+// Cluster is a set of nodes, each of which is a process. Add all nodes before other goroutines use the cluster.
+type Cluster struct {
+	// Nodes are the processors. Roles are the listeners, approvers and submitters of a bridge.
+	Nodes, Roles []*Node
+	Genesis      *chain.Genesis
+	// HTTP sends the requests of the cluster's clients.
+	HTTP *http.Client
+
+	launcher *Launcher
+	died     chan struct{} // closed at the first exit
+
+	mu    sync.Mutex
+	exits []*Exit
+}
+
+// NewCluster returns a cluster without nodes. The caller must call Close.
+func NewCluster() *Cluster {
+	return &Cluster{
+		HTTP:     &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 1024, IdleConnTimeout: time.Minute}},
+		launcher: New(),
+		died:     make(chan struct{}),
+	}
+}
+
+// Init writes the files of a new chain and adds its nodes. It starts nothing. binary is the command that runs the
+// program.
+func (c *Cluster) Init(program config.Program, binary []string, opts config.InitOptions) error {
+	files, err := program.Init(opts)
+	if err != nil {
+		return fmt.Errorf("write the files of the cluster: %w", err)
+	}
+	for i, path := range files.Configs {
+		c.Add(path, files.APIURLs[i], slices.Concat(binary, []string{"run", "--config", path})...)
+	}
+	c.Genesis, err = config.LoadGenesis(filepath.Join(opts.Out, "genesis.json"))
+	return err
+}
+
+// Add adds a processor. Its ID is the name of the folder that has its config file.
+func (c *Cluster) Add(configFile, url string, command ...string) *Node {
+	n := c.newNode(configFile, url, command)
+	n.Index = len(c.Nodes)
+	c.Nodes = append(c.Nodes, n)
+	return n
+}
+
+func (c *Cluster) newNode(configFile, url string, command []string) *Node {
+	dir := filepath.Dir(configFile)
+	return &Node{
+		ID: filepath.Base(dir), Dir: dir, Config: configFile, Log: filepath.Join(dir, "log"),
+		Data: filepath.Join(dir, "data"), URL: url, Command: command, cluster: c,
+	}
+}
+
+// URLs returns the API addresses of the processors.
+func (c *Cluster) URLs() (urls []string) {
+	for _, n := range c.Nodes {
+		urls = append(urls, n.URL)
+	}
+	return urls
+}
+
+// Client returns a client of all processors. It uses processor i first, modulo their number.
+func (c *Cluster) Client(i int) (*client.Client, error) {
+	urls := c.URLs()
+	i %= len(urls)
+	return client.New(slices.Concat(urls[i:], urls[:i]), client.Options{HTTP: c.HTTP})
+}
+
+// Sources returns the processors as the input of an audit.
+func (c *Cluster) Sources() (all []judge.Source, err error) {
+	for _, n := range c.Nodes {
+		cl, err := client.New([]string{n.URL}, client.Options{HTTP: c.HTTP})
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, judge.Source{ID: n.ID, Client: cl})
+	}
+	return all, nil
+}
+
+// Start starts those of the nodes that do not run.
+func Start(nodes ...*Node) (err error) {
+	for _, n := range nodes {
+		err = errors.Join(err, n.Start())
+	}
+	return err
+}
+
+// Kill kills the nodes at the same time, and waits until they have ended.
+func Kill(nodes ...*Node) {
+	for _, n := range nodes {
+		n.SignalKill()
+	}
+	for _, n := range nodes {
+		if p := n.Process(); p != nil {
+			<-p.Ended()
+		}
+	}
+}
+
+// Close kills all nodes.
+func (c *Cluster) Close() {
+	Kill(slices.Concat(c.Nodes, c.Roles)...)
+	c.launcher.Close()
+	c.HTTP.CloseIdleConnections()
+}
+
+// Exit describes a process that ended although nothing stopped it.
+type Exit struct {
+	At   time.Time
+	Node string
+	PID  int
+	// Why has the exit status and the last lines of the log.
+	Why string
+	// Allowed is set by [Node.AllowExit].
+	Allowed bool
+}
+
+func (e *Exit) Error() string {
+	return fmt.Sprintf("%s (pid %d) ended unexpectedly: %s", e.Node, e.PID, e.Why)
+}
+
+func (c *Cluster) recordExit(e *Exit) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.exits = append(c.exits, e); len(c.exits) == 1 {
+		close(c.died)
+	}
+}
+
+// Exits returns all unexpected exits.
+func (c *Cluster) Exits() []*Exit {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Clone(c.exits)
+}
+
+// Err returns the first unexpected exit, or nil.
+func (c *Cluster) Err() error {
+	if exits := c.Exits(); len(exits) > 0 {
+		return exits[0]
+	}
+	return nil
+}
+
+// Guard calls f with a context that ends at the first unexpected exit. It returns that exit, or else the error of f.
+func (c *Cluster) Guard(ctx context.Context, f func(context.Context) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		select {
+		case <-c.died:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	err := f(ctx)
+	return cmp.Or(c.Err(), err)
+}

@@ -1,0 +1,200 @@
+package launch
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+)
+
+// Host starts a command elsewhere, such as in a network namespace. The command must get a process group of its own.
+type Host interface {
+	Start(cmd *exec.Cmd) error
+}
+
+// Node is one node of a cluster. Its fields may change while it does not run. Any goroutine may call its methods.
+type Node struct {
+	ID    string
+	Index int    // in Cluster.Nodes
+	URL   string // of its API
+	// Paths of its folder, its config file, its log and its data folder.
+	Dir, Config, Log, Data string
+	Command                []string
+	Env                    []string // added to the environment
+	Host                   Host     // nil for the host of this program
+
+	cluster *Cluster
+
+	mu          sync.Mutex
+	process     *Process
+	starts      int
+	exitAllowed bool
+}
+
+// ErrStopped is returned when a method needs a running node.
+var ErrStopped = errors.New("the node is not running")
+
+// Start starts the node, unless it runs.
+func (n *Node) Start() error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.process != nil && n.process.Running() {
+		return nil
+	}
+	cmd := exec.Command(n.Command[0], n.Command[1:]...) //nolint:noctx // the process outlives the call
+	cmd.Env = append(os.Environ(), n.Env...)
+	p, err := startLogged(cmp.Or[Host](n.Host, n.cluster.launcher.thread), cmd, n.Log, n.exited)
+	if err != nil {
+		return fmt.Errorf("%s: %w", n.ID, err)
+	}
+	n.process = p
+	n.starts++
+	return nil
+}
+
+func (n *Node) exited(p *Process) {
+	if p.Expected() {
+		return
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.cluster.recordExit(&Exit{
+		At: time.Now(), Node: n.ID, PID: p.PID(), Allowed: n.exitAllowed,
+		Why: fmt.Sprintf("%v; its log ends with: %s", p.cmd.ProcessState, Tail(n.Log, 8)),
+	})
+}
+
+// AllowExit sets whether the node has a reason to exit by itself, such as a disk fault (R24).
+func (n *Node) AllowExit(on bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.exitAllowed = on
+}
+
+// Process returns the node's last process, or nil before the first start.
+func (n *Node) Process() *Process {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.process
+}
+
+// Starts returns how many times the node was started.
+func (n *Node) Starts() int {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.starts
+}
+
+// Running reports whether the node's process exists. A process that SIGSTOP has stopped counts as running.
+func (n *Node) Running() bool {
+	p := n.Process()
+	return p != nil && p.Running()
+}
+
+// Kill sends SIGKILL to the node's worker and supervisor, and waits until the supervisor has ended.
+func (n *Node) Kill() { Kill(n) }
+
+// SignalKill is Kill without the wait. A process that is blocked in a disk operation ends only after that operation.
+func (n *Node) SignalKill() {
+	if n.Running() {
+		n.Process().Expect()
+		_ = n.Signal(syscall.SIGKILL) // fails only if the node has ended
+	}
+}
+
+// Signal sends a signal to the node's worker and supervisor.
+func (n *Node) Signal(sig syscall.Signal) error {
+	if !n.Running() {
+		return fmt.Errorf("%v to %s: %w", sig, n.ID, ErrStopped)
+	}
+	n.Process().signalGroup(sig)
+	return nil
+}
+
+// Terminate is [Process.Terminate] for the node's process.
+func (n *Node) Terminate(ctx context.Context, patience time.Duration) (time.Duration, error) {
+	if !n.Running() {
+		return 0, fmt.Errorf("stop %s: %w", n.ID, ErrStopped)
+	}
+	took, err := n.Process().Terminate(ctx, patience)
+	if err != nil {
+		err = fmt.Errorf("stop %s: %w; its log ends with: %s", n.ID, err, Tail(n.Log, 2))
+	}
+	return took, err
+}
+
+// Get returns the body of the node's answer to a GET request. A status other than 200 is an error.
+func (n *Node) Get(ctx context.Context, path string) ([]byte, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, n.URL+path, nil)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := n.cluster.HTTP.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close() //nolint:errcheck // only read from
+	if resp.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("GET %s: %s", req.URL, resp.Status)
+	}
+	return io.ReadAll(resp.Body)
+}
+
+// GetJSON is Get with a timeout. It decodes the answer.
+func (n *Node) GetJSON(ctx context.Context, timeout time.Duration, path string, answer any) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	body, err := n.Get(ctx, path)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(body, answer)
+}
+
+// Metric returns the value of an integer metric without labels. name may leave out the prefix.
+func (n *Node) Metric(ctx context.Context, name string) (int, error) {
+	body, err := n.Get(ctx, "/metrics")
+	if err != nil {
+		return 0, err
+	}
+	for line := range strings.Lines(string(body)) {
+		if f := strings.Fields(line); len(f) == 2 && strings.HasSuffix(f[0], name) {
+			return strconv.Atoi(f[1])
+		}
+	}
+	return 0, fmt.Errorf("%s has no metric %s", n.ID, name)
+}
+
+// Configure sets a key in the node's config file. The section of a top-level key is "".
+func (n *Node) Configure(section, key string, value any) error {
+	data, err := os.ReadFile(n.Config)
+	if err != nil {
+		return err
+	}
+	var file map[string]any
+	if err := json.Unmarshal(data, &file); err != nil {
+		return fmt.Errorf("%s: %w", n.Config, err)
+	}
+	switch keys, found := file[section].(map[string]any); {
+	case section == "":
+		file[key] = value
+	case found:
+		keys[key] = value
+	default:
+		file[section] = map[string]any{key: value}
+	}
+	if data, err = json.MarshalIndent(file, "", "  "); err != nil {
+		return err
+	}
+	return os.WriteFile(n.Config, data, 0o600)
+}

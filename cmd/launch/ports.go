@@ -1,0 +1,57 @@
+package launch
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"strconv"
+)
+
+const (
+	// PortStep is the distance between the ports of two nodes, as `baton init` assigns them.
+	PortStep = 10
+	loopback = "127.0.0.1"
+	// These ports are below those that Linux uses for outgoing connections, so that no other program takes them while a
+	// node is down.
+	firstPort = 20000
+	lastPort  = 32000
+)
+
+// FindPorts returns a base port for which all ports of n nodes are free.
+func FindPorts(ctx context.Context, n int) (int, error) {
+	var err error
+	for range 100 {
+		base := firstPort + rand.IntN((lastPort-firstPort)/PortStep-n)*PortStep
+		if err = CheckPorts(ctx, base, n); err == nil {
+			return base, nil
+		}
+	}
+	return 0, fmt.Errorf("no free ports between %d and %d: %w", firstPort, lastPort, err)
+}
+
+// CheckPorts returns an error if one of the ports of n nodes is in use: gossip (TCP and UDP), peer, API and the
+// listener for replicas.
+func CheckPorts(ctx context.Context, base, n int) error {
+	var lc net.ListenConfig
+	for i := range n {
+		for offset := range 4 {
+			port := base + PortStep*i + offset
+			addr := net.JoinHostPort(loopback, strconv.Itoa(port))
+			l, err := lc.Listen(ctx, "tcp", addr)
+			if err != nil {
+				return fmt.Errorf("port %d is in use: %w", port, err)
+			}
+			_ = l.Close()
+			if offset > 0 {
+				continue
+			}
+			p, err := lc.ListenPacket(ctx, "udp", addr)
+			if err != nil {
+				return fmt.Errorf("port %d is in use: %w", port, err)
+			}
+			_ = p.Close()
+		}
+	}
+	return nil
+}

@@ -1,0 +1,163 @@
+package main
+
+import (
+	"context"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/cmd/launch"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/scripts/bench/internal/baseline"
+	"github.com/baton-ha/baton/scripts/bench/internal/load"
+)
+
+// testbed has the folder, the clusters and the other processes of a benchmark.
+type testbed struct {
+	baton, before, dir string
+	noPeer, keep       bool
+	basePort           int
+
+	launcher  *launch.Launcher
+	systems   []*system
+	temporary bool // dir was not given
+}
+
+// flags returns the flags that all benchmarks have.
+func (t *testbed) flags(name string, basePort int) *flag.FlagSet {
+	fs := flag.NewFlagSet(name, flag.ContinueOnError)
+	fs.IntVar(&t.basePort, "base-port", basePort, "first of the used ports; each node uses 10")
+	fs.StringVar(&t.dir, "dir", "", "folder for the data, on the disk to measure (default: a temporary folder)")
+	fs.BoolVar(&t.keep, "keep", false, "keep the data folder")
+	return fs
+}
+
+// comparisonFlags is flags with those of startAll.
+func (t *testbed) comparisonFlags(name string, basePort int) *flag.FlagSet {
+	fs := t.flags(name, basePort)
+	fs.StringVar(&t.baton, "baton", "bin/baton", "baton binary to measure")
+	fs.StringVar(&t.before, "before", "", "second baton binary, measured in the same rounds")
+	fs.BoolVar(&t.noPeer, "no-peer", false, "do not measure the peer")
+	return fs
+}
+
+// open parses the flags and creates the folder.
+func (t *testbed) open(fs *flag.FlagSet, args []string) (err error) {
+	if err := fs.Parse(args); err != nil {
+		return err
+	}
+	t.launcher = launch.New()
+	if t.temporary = t.dir == ""; t.temporary {
+		t.dir, err = os.MkdirTemp("", "baton-bench-")
+	}
+	return err
+}
+
+// close stops all clusters and deletes a temporary folder. It keeps the logs of a failed run.
+func (t *testbed) close(failed bool) error {
+	t.stopSystems()
+	if !t.temporary {
+		return nil
+	}
+	if files, _ := os.ReadDir(t.dir); len(files) > 0 && (t.keep || failed) {
+		fmt.Fprintln(os.Stderr, "the files are in", t.dir)
+		return nil
+	}
+	return os.RemoveAll(t.dir)
+}
+
+func (t *testbed) stopSystems() {
+	for _, s := range t.systems {
+		var wg sync.WaitGroup
+		for _, n := range slices.Concat(s.Nodes, s.Roles) {
+			if n.Running() {
+				wg.Go(func() { stopProcess(n.Process()) })
+			}
+		}
+		wg.Wait()
+		s.Close()
+	}
+	t.systems = nil
+}
+
+// stopProcess ends a process. It kills a process that takes longer than 5 seconds.
+func stopProcess(p *launch.Process) { _, _ = p.Terminate(context.Background(), 5*time.Second) }
+
+func funds() map[string]map[string]string {
+	fund := map[string]map[string]string{}
+	for i := range load.Accounts {
+		fund[publicHex(i)] = map[string]string{chain.NativeAsset: fmt.Sprint(startBalance)}
+	}
+	return fund
+}
+
+func publicHex(i int) string { return hex.EncodeToString(config.PublicKey(load.Key(i))) }
+
+// add returns a new system without nodes, and its first port.
+func (t *testbed) add(name string) (*system, int) {
+	s := &system{Cluster: launch.NewCluster(), name: name}
+	t.systems = append(t.systems, s)
+	return s, t.basePort + (len(t.systems)-1)*nodes*launch.PortStep
+}
+
+// addBaton writes the files of a cluster. binary may be a whole command, such as "nice -n 5 baton".
+func (t *testbed) addBaton(name, binary string, files config.InitOptions) (s *system, err error) {
+	s, files.BasePort = t.add(name)
+	files.Nodes = nodes
+	files.ChainID = chainID
+	return s, s.Init("baton", strings.Fields(binary), files)
+}
+
+func (t *testbed) startBaton(ctx context.Context, name, binary, folder string) error {
+	s, err := t.addBaton(name, binary, config.InitOptions{Out: filepath.Join(t.dir, folder), Fund: funds()})
+	if err != nil {
+		return err
+	}
+	return s.start(ctx)
+}
+
+// startAll starts baton, and then the systems that it is compared with. peer is peerRaft or peerEtcd.
+func (t *testbed) startAll(ctx context.Context, peer string) error {
+	err := t.startBaton(ctx, "baton", t.baton, "baton")
+	if err == nil && t.before != "" {
+		err = t.startBaton(ctx, "before", t.before, "before")
+	}
+	if err == nil && !t.noPeer {
+		err = t.startPeer(ctx, peer)
+	}
+	return err
+}
+
+// startPeer starts a cluster of a peer system, which uses baton's genesis file.
+func (t *testbed) startPeer(ctx context.Context, name string) error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	s, port := t.add(name)
+	var members []baseline.Member
+	for i := range nodes {
+		addr := func(k int) string { return fmt.Sprintf("127.0.0.1:%d", port+launch.PortStep*i+k) }
+		m := baseline.Member{ID: fmt.Sprint("node", i+1), Raft: addr(0), Forward: addr(1), API: addr(2)}
+		members = append(members, m)
+		file := filepath.Join(t.dir, name, m.ID, "config.json")
+		s.Add(file, "http://"+m.API, self, name, file)
+	}
+	genesis := filepath.Join(t.dir, "baton", "genesis.json")
+	for _, n := range s.Nodes {
+		text, err := json.Marshal(baseline.Config{ID: n.ID, DataDir: n.Data, Genesis: genesis, Members: members})
+		if err := errors.Join(err, os.MkdirAll(n.Data, 0o700), os.WriteFile(n.Config, text, 0o600)); err != nil {
+			return err
+		}
+	}
+	return s.start(ctx)
+}
