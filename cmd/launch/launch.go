@@ -83,7 +83,8 @@ func startLogged(h Host, cmd *exec.Cmd, file string, onExit func(*Process)) (*Pr
 		return nil, err
 	}
 	defer log.Close() //nolint:errcheck // the child has its own copy of the descriptor
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout = log
+	cmd.Stderr = log
 	return start(h, cmd, onExit)
 }
 

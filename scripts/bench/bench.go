@@ -118,7 +118,9 @@ func (r *report) measure(ctx context.Context, o options, dir string, systems []*
 		if err != nil {
 			return err
 		}
-		verify, sign, fsync = append(verify, v), append(sign, s), append(fsync, f)
+		verify = append(verify, v)
+		sign = append(sign, s)
+		fsync = append(fsync, f)
 		for _, n := range clients {
 			for _, s := range order {
 				fmt.Fprintf(os.Stderr, "\rround %d/%d: %s, %d clients        ", round+1, o.rounds, s.name, n)
@@ -135,14 +137,17 @@ func (r *report) measure(ctx context.Context, o options, dir string, systems []*
 		slices.Reverse(order)
 	}
 	fmt.Fprint(os.Stderr, "\r                                              \r")
-	r.VerifyUs, r.SignUs, r.FsyncMs = median(verify), median(sign), median(fsync)
+	r.VerifyUs = median(verify)
+	r.SignUs = median(sign)
+	r.FsyncMs = median(fsync)
 	return nil
 }
 
 // settle puts load on all systems, one after the other, until their processes reuse memory. While a process that has
 // just started gets new memory from the kernel, a transaction of a single client takes about 5 % more CPU time.
 func settle(systems []*system, gen *generator) error {
-	const clients, duration = 64, 4 * time.Second
+	const clients = 64
+	const duration = 4 * time.Second
 	for _, s := range systems {
 		fmt.Fprintf(os.Stderr, "\r%s, load before the first round        ", s.name)
 		if _, err := gen.run(load.Window{

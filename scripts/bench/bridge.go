@@ -261,7 +261,8 @@ func (b *bridgeBench) signatures(ctx context.Context) error {
 				return err
 			}
 		}
-		perSecond, perTx = append(perSecond, rate[1]/rate[0]), append(perTx, cpu[1]/cpu[0])
+		perSecond = append(perSecond, rate[1]/rate[0])
+		perTx = append(perTx, cpu[1]/cpu[0])
 	}
 	fmt.Printf(
 		"signatures    transactions of wallets need %.2f of the CPU time of those of Ed25519 keys, and %d clients "+
@@ -300,7 +301,8 @@ func (b *bridgeBench) pay(ctx context.Context, keys []client.PrivateKey, pids []
 	if err != nil {
 		return 0, 0, err
 	}
-	use, n := now.Since(before), float64(count.Load())
+	use := now.Since(before)
+	n := float64(count.Load())
 	return n / use.Seconds, sum(use.PIDs) * use.Seconds / n, nil
 }
 

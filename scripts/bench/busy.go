@@ -100,7 +100,8 @@ func (o busyOptions) watch(ctx context.Context, clusters []*system) error {
 	late := watchLateness()
 	begin := time.Now()
 	var wg sync.WaitGroup
-	reports, errs := make([]string, len(clusters)), make([]error, len(clusters))
+	reports := make([]string, len(clusters))
+	errs := make([]error, len(clusters))
 	for i, s := range clusters {
 		wg.Go(func() { reports[i], errs[i] = o.measure(ctx, s) })
 	}
@@ -194,12 +195,12 @@ func watchLateness() *lateness {
 }
 
 // end stops the measurement and returns the 99.9th percentile and the maximum.
-func (p *lateness) end() [2]time.Duration {
-	close(p.stop)
-	<-p.done
-	slices.Sort(p.late)
-	if len(p.late) == 0 {
+func (l *lateness) end() [2]time.Duration {
+	close(l.stop)
+	<-l.done
+	slices.Sort(l.late)
+	if len(l.late) == 0 {
 		return [2]time.Duration{}
 	}
-	return [2]time.Duration{p.late[len(p.late)*999/1000], p.late[len(p.late)-1]}
+	return [2]time.Duration{l.late[len(l.late)*999/1000], l.late[len(l.late)-1]}
 }

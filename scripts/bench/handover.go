@@ -72,7 +72,8 @@ func runHandover(ctx context.Context, bed *testbed, args []string) error {
 			"other nodes\n", o.rounds, o.clients)
 	for _, method := range []string{byRequest, bySIGTERM} {
 		for i, t := range all {
-			pause, first := t.pause[method], t.first[method]
+			pause := t.pause[method]
+			first := t.first[method]
 			fmt.Printf(
 				"  %s, %s: first acknowledgement after the request: median %.1f ms, p90 %.1f; longest pause: median "+
 					"%.1f, p90 %.1f, max %.1f",
@@ -167,10 +168,12 @@ func (t *transferTimes) measure(ctx context.Context, method string, clients int)
 
 // longest returns the longest time without an acknowledgement between from and to. acks must be in order.
 func longest(acks []acked, from, to time.Time) time.Duration {
-	worst, last := time.Duration(0), from
+	worst := time.Duration(0)
+	last := from
 	for _, a := range acks {
 		if a.at.After(from) && !a.at.After(to) {
-			worst, last = max(worst, a.at.Sub(last)), a.at
+			worst = max(worst, a.at.Sub(last))
+			last = a.at
 		}
 	}
 	return max(worst, to.Sub(last))

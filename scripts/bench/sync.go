@@ -153,7 +153,9 @@ func benchSync(ctx context.Context, l *launch.Launcher, o *syncOptions, home str
 			return err
 		}
 	}
-	p, w, c := medianStats(plain), medianStats(full), medianStats(changed)
+	p := medianStats(plain)
+	w := medianStats(full)
+	c := medianStats(changed)
 	fmt.Printf("%d accounts, %.1f MB of state, link of %d Mbit/s, medians of %d rounds\n", n, float64(stateBytes)/1e6,
 		o.mbits, o.rounds)
 	fmt.Printf("  plain copy        %7.2f s\n", p.Seconds)
@@ -227,7 +229,9 @@ func makeStates(ctx context.Context, dir string, n int) (stateBytes uint64, err 
 		if head.Height == 0 {
 			head.Genesis = tip.Hash()
 		}
-		head.Height, head.Parent, head.StateRoot = head.Height+1, tip.Hash(), m.Root()
+		head.Height = head.Height + 1
+		head.Parent = tip.Hash()
+		head.StateRoot = m.Root()
 		tip = block.New(head, nil)
 		if err := enqueue(s, blockstore.Batch{
 			Append: []*block.Block{tip}, Commit: &blockstore.Commit{Height: head.Height, Hash: tip.Hash()},

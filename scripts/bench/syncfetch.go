@@ -41,7 +41,8 @@ func fetchSync(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	m.PeakKiB, m.CPU = peakMemory(), cpuSeconds()
+	m.PeakKiB = peakMemory()
+	m.CPU = cpuSeconds()
 	return json.NewEncoder(os.Stdout).Encode(m)
 }
 
@@ -93,7 +94,8 @@ func fetchState(ctx context.Context, url, dir string, h block.Height) (m transfe
 	}
 	defer t.Close()
 	p := c.Progress()
-	m.Bytes, m.Nodes = p.Bytes, p.Nodes
+	m.Bytes = p.Bytes
+	m.Nodes = p.Nodes
 	return m, enqueue(s, blockstore.Batch{Install: snapshot})
 }
 

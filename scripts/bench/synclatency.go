@@ -71,7 +71,9 @@ func (o latencyOptions) run(ctx context.Context, bed *testbed, home string, n in
 		if len(t.binary) == 0 {
 			continue
 		}
-		t.o, t.home, t.samples = &o, filepath.Join(home, t.name), map[string][]sample{}
+		t.o = &o
+		t.home = filepath.Join(home, t.name)
+		t.samples = map[string][]sample{}
 		server, err := t.start(ctx, bed)
 		if err != nil {
 			return fmt.Errorf("%s: %w", t.name, err)
@@ -211,7 +213,8 @@ func (t *target) window(ctx context.Context, situation string) error {
 			if err != nil {
 				return err
 			}
-			syncs, bytes = append(syncs, time.Since(start)), bytes+n
+			syncs = append(syncs, time.Since(start))
+			bytes = bytes + n
 		}
 		return nil
 	})
@@ -287,10 +290,12 @@ func (t *target) rounds(situation string) (whole, first, second []sample) {
 		return t.samples[situation], nil, nil
 	}
 	for pair := range slices.Chunk(t.samples[situation], 2) {
-		first, second = append(first, pair[0]), append(second, pair[1])
+		first = append(first, pair[0])
+		second = append(second, pair[1])
 		both := pair[0]
 		both.took = slices.Concat(both.took, pair[1].took)
-		both.cores, both.terms = (both.cores+pair[1].cores)/2, both.terms+pair[1].terms
+		both.cores = (both.cores + pair[1].cores) / 2
+		both.terms = both.terms + pair[1].terms
 		whole = append(whole, both)
 	}
 	return whole, first, second
@@ -300,11 +305,14 @@ func (t *target) line(situation string, samples []sample) {
 	var p50, p99, cores, seconds, rate []float64
 	elections := uint64(0)
 	for _, w := range samples {
-		p50, p99 = append(p50, percentile(w.took, 50)), append(p99, percentile(w.took, 99))
-		cores, elections = append(cores, w.cores), elections+w.terms
+		p50 = append(p50, percentile(w.took, 50))
+		p99 = append(p99, percentile(w.took, 99))
+		cores = append(cores, w.cores)
+		elections = elections + w.terms
 		total := 0.0
 		for _, d := range w.syncs {
-			seconds, total = append(seconds, d.Seconds()), total+d.Seconds()
+			seconds = append(seconds, d.Seconds())
+			total = total + d.Seconds()
 		}
 		rate = append(rate, float64(w.bytes)/1e6/total)
 	}

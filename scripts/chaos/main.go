@@ -29,7 +29,7 @@ func main() {
 	os.Exit(code)
 }
 
-// exitUnavailable is the exit status if this machine cannot create a sandbox. A CI script can tell it from a failure.
+// exitUnavailable is the exit status if this machine cannot create a sandbox. It differs from that of a failure.
 const exitUnavailable = 77
 
 // settings are the values of the command line.

@@ -55,14 +55,19 @@ func runMutants(ctx context.Context, s *settings) (bool, error) {
 	for i, m := range append(mutants(),
 		mutant{text: "all rules are active", kinds: []string{"kill-all", "stop-leader", "transfer", "clock-jump"}}) {
 		mine := *s
-		mine.nodes, mine.only, mine.rule = []int{3}, m.kinds, m.rule
-		mine.injected, mine.short, mine.duration = true, true, min(s.duration, 40*time.Second)
+		mine.nodes = []int{3}
+		mine.only = m.kinds
+		mine.rule = m.rule
+		mine.injected = true
+		mine.short = true
+		mine.duration = min(s.duration, 40*time.Second)
 		mine.overlap = 0
 		r, err := testCluster(ctx, &mine, i, 3)
 		if ctx.Err() != nil {
 			return false, errors.Join(err, ctx.Err())
 		}
-		found, other := "", 0
+		found := ""
+		other := 0
 		if r != nil {
 			for _, v := range r.Verdicts {
 				if v.Result != judge.Fail {

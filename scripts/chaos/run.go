@@ -194,7 +194,7 @@ func testCluster(ctx context.Context, s *settings, i, nodes int) (*report.Run, e
 }
 
 // setUp creates the hosts, the network and the cluster, and starts all nodes.
-func (b *testbed) setUp(ctx context.Context, seed uint64, nodes, i int) error {
+func (t *testbed) setUp(ctx context.Context, seed uint64, nodes, i int) error {
 	addr := func(k int) netip.Addr { return netip.AddrFrom4([4]byte{10, 99, byte(i), byte(k)}) }
 	var devices []*sandbox.Device
 	for k := range nodes {
@@ -202,27 +202,27 @@ func (b *testbed) setUp(ctx context.Context, seed uint64, nodes, i int) error {
 		if err != nil {
 			return err
 		}
-		b.hosts = append(b.hosts, h)
+		t.hosts = append(t.hosts, h)
 		devices = append(devices, h.Device())
 	}
 	own, err := sandbox.OwnDevice(addr(clientsHost))
 	if err != nil {
 		return err
 	}
-	b.fabric = fabric.New(seed, b.s.rtt, nodes, append(devices, own)...)
-	b.load = load.New(load.Config{Groups: groups, Members: members, Readers: readers, Rate: b.s.rate, Seed: seed})
+	t.fabric = fabric.New(seed, t.s.rtt, nodes, append(devices, own)...)
+	t.load = load.New(load.Config{Groups: groups, Members: members, Readers: readers, Rate: t.s.rate, Seed: seed})
 	var env []string
-	if b.s.rule != "" {
-		env = append(env, "BATON_BREAK="+b.s.rule)
+	if t.s.rule != "" {
+		env = append(env, "BATON_BREAK="+t.s.rule)
 	}
-	if b.cl, err = cluster.New(ctx, cluster.Options{
-		Binary: b.s.binary, Dir: b.dir, Hosts: b.hosts, Fund: b.load.Fund(), DiskBytes: diskBytes,
-		Level: b.s.performance, Env: env,
+	if t.cl, err = cluster.New(ctx, cluster.Options{
+		Binary: t.s.binary, Dir: t.dir, Hosts: t.hosts, Fund: t.load.Fund(), DiskBytes: diskBytes,
+		Level: t.s.performance, Env: env,
 		Versions: versions(),
 	}); err != nil {
 		return err
 	}
-	return launch.Start(b.cl.Cluster.Nodes...)
+	return launch.Start(t.cl.Cluster.Nodes...)
 }
 
 // versions returns the names under which the nodes have the application, the newest first. A run has fewer upgrades
@@ -237,65 +237,65 @@ func versions() []string {
 
 // close stops all nodes and removes hosts and disks. If keep is not empty, it first copies the nodes' data folders
 // there.
-func (b *testbed) close(keep string) error {
+func (t *testbed) close(keep string) error {
 	var errs []error
-	if b.cl != nil {
-		errs = append(errs, b.cl.Close(keep))
+	if t.cl != nil {
+		errs = append(errs, t.cl.Close(keep))
 	}
-	if b.fabric != nil {
-		errs = append(errs, b.fabric.Close())
+	if t.fabric != nil {
+		errs = append(errs, t.fabric.Close())
 	}
-	for _, h := range b.hosts {
+	for _, h := range t.hosts {
 		h.Close()
 	}
 	return errors.Join(errs...)
 }
 
 // test runs load and faults and returns the result with its verdicts.
-func (b *testbed) test(ctx context.Context, seed uint64) (*report.Run, error) {
+func (t *testbed) test(ctx context.Context, seed uint64) (*report.Run, error) {
 	// The checks at the end also run if the user interrupts the faults.
 	after := context.WithoutCancel(ctx)
-	b.watch = b.cl.Watch(100*time.Millisecond, 500*time.Millisecond)
-	defer b.watch.Close()
-	b.world = &nemesis.World{
-		Cluster: b.cl, Watcher: b.watch, Fabric: b.fabric, Load: b.load, Home: len(b.cl.Nodes), Injected: b.s.injected,
+	t.watch = t.cl.Watch(100*time.Millisecond, 500*time.Millisecond)
+	defer t.watch.Close()
+	t.world = &nemesis.World{
+		Cluster: t.cl, Watcher: t.watch, Fabric: t.fabric, Load: t.load, Home: len(t.cl.Nodes), Injected: t.s.injected,
 		Log: func(format string, args ...any) { fmt.Printf(format+"\n", args...) },
 	}
 	loading, stopLoading := context.WithCancel(after)
 	defer stopLoading()
-	if err := b.load.Start(loading, b.cl.Genesis.ChainID, b.cl.URLs()); err != nil {
+	if err := t.load.Start(loading, t.cl.Genesis.ChainID, t.cl.URLs()); err != nil {
 		return nil, err
 	}
-	if err := b.world.WaitHealthy(ctx, recoveryLimit); err != nil {
-		return nil, fmt.Errorf("start the cluster: %w; logs are in %s", err, b.dir)
+	if err := t.world.WaitHealthy(ctx, recoveryLimit); err != nil {
+		return nil, fmt.Errorf("start the cluster: %w; logs are in %s", err, t.dir)
 	}
-	kinds := nemesis.Possible(ctx, b.world, b.s.short)
-	if len(b.s.only) > 0 {
-		kinds = slices.DeleteFunc(nemesis.Possible(ctx, b.world, false), func(k nemesis.Kind) bool {
-			return !slices.Contains(b.s.only, k.Name)
+	kinds := nemesis.Possible(ctx, t.world, t.s.short)
+	if len(t.s.only) > 0 {
+		kinds = slices.DeleteFunc(nemesis.Possible(ctx, t.world, false), func(k nemesis.Kind) bool {
+			return !slices.Contains(t.s.only, k.Name)
 		})
 	}
 	if len(kinds) == 0 {
 		return nil, errors.New("none of the chosen kinds of faults is possible in a cluster of this size")
 	}
 	plan := nemesis.Plan{
-		Seed: seed, Kinds: kinds, Duration: b.s.duration / time.Duration(len(b.s.nodes)),
-		HoldMin: min(time.Second, b.s.hold/2), HoldMax: b.s.hold, Overlap: b.s.overlap, RecoveryLimit: recoveryLimit,
+		Seed: seed, Kinds: kinds, Duration: t.s.duration / time.Duration(len(t.s.nodes)),
+		HoldMin: min(time.Second, t.s.hold/2), HoldMax: t.s.hold, Overlap: t.s.overlap, RecoveryLimit: recoveryLimit,
 	}
-	if b.s.short {
+	if t.s.short {
 		plan.HoldMax = min(plan.HoldMax, 2500*time.Millisecond)
 	}
-	fmt.Printf("\n%d nodes, seed %d: injecting %d kinds of faults for %v\n", len(b.cl.Nodes), seed, len(kinds),
+	fmt.Printf("\n%d nodes, seed %d: injecting %d kinds of faults for %v\n", len(t.cl.Nodes), seed, len(kinds),
 		plan.Duration)
-	out := nemesis.Run(ctx, b.world, plan)
-	end := time.Since(b.load.StartedAt)
+	out := nemesis.Run(ctx, t.world, plan)
+	end := time.Since(t.load.StartedAt)
 	finishing, cancel := context.WithTimeout(after, recoveryLimit)
-	b.load.Finish(finishing)
+	t.load.Finish(finishing)
 	cancel()
 	stopLoading()
-	r := &report.Run{Nodes: len(b.cl.Nodes), Seed: seed, Faults: out.Injected, Network: b.fabric.Stats()}
-	r.Measure(b.load.Ops(), end, kinds)
-	b.addObservations(r, end)
+	r := &report.Run{Nodes: len(t.cl.Nodes), Seed: seed, Faults: out.Injected, Network: t.fabric.Stats()}
+	r.Measure(t.load.Ops(), end, kinds)
+	t.addObservations(r, end)
 	r.Problems = append(r.Problems, out.Errors...)
 	if ctx.Err() != nil {
 		r.Problems = append(r.Problems, "the run was interrupted")
@@ -307,71 +307,71 @@ func (b *testbed) test(ctx context.Context, seed uint64) (*report.Run, error) {
 		r.Problems = append(r.Problems, "the leader never changed, so the run tested nothing")
 	}
 	fmt.Println("checking the history and the chains")
-	r.Verdicts = b.verdicts(after, r)
+	r.Verdicts = t.verdicts(after, r)
 	return r, nil
 }
 
 // verdicts runs all checks. A node that does not answer is a failure too.
-func (b *testbed) verdicts(ctx context.Context, r *report.Run) []*judge.Verdict {
+func (t *testbed) verdicts(ctx context.Context, r *report.Run) []*judge.Verdict {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
-	ops := b.load.Ops()
-	all := []*judge.Verdict{b.checkProcesses(), b.checkLeaders()}
+	ops := t.load.Ops()
+	all := []*judge.Verdict{t.checkProcesses(), t.checkLeaders()}
 	failed := func(err error) []*judge.Verdict {
 		v := judge.NewVerdict("all nodes return their chains", "I14")
 		v.Fail("%v", err)
 		return append(all, v)
 	}
-	if err := b.watch.AwaitSameHeight(ctx, recoveryLimit); err != nil {
+	if err := t.watch.AwaitSameHeight(ctx, recoveryLimit); err != nil {
 		return failed(err)
 	}
-	nodes, err := b.cl.Sources()
+	nodes, err := t.cl.Sources()
 	if err != nil {
 		return failed(err)
 	}
-	blocks, vs, err := judge.CheckChains(ctx, b.cl.Genesis, nodes, chain.Renamed(chain.Ledger{}, versions())...)
+	blocks, vs, err := judge.CheckChains(ctx, t.cl.Genesis, nodes, chain.Renamed(chain.Ledger{}, versions())...)
 	if err != nil {
 		return failed(err)
 	}
 	r.Height = uint64(blocks.Height)
 	all = append(all, vs...)
-	money, err := blocks.CheckBalances(ctx, b.load.Fund(), nodes)
+	money, err := blocks.CheckBalances(ctx, t.load.Fund(), nodes)
 	if err != nil {
 		return failed(err)
 	}
 	limit := min(max(30*time.Second, time.Duration(r.Duration/10)*time.Second), 5*time.Minute)
-	all = append(all, blocks.CheckReceipts(ops, b.load.Violations()), money,
-		blocks.CheckOrder(ops, b.load.Accounts, b.load.Fund()),
+	all = append(all, blocks.CheckReceipts(ops, t.load.Violations()), money,
+		blocks.CheckOrder(ops, t.load.Accounts, t.load.Fund()),
 		histories.CheckLinearizable(ops, groups, members, blocks, limit))
-	all = append(all, b.checkDataFolders(ctx)) // stops the nodes, which completes their traces
-	return append(all, b.checkTraces(blocks)...)
+	all = append(all, t.checkDataFolders(ctx)) // stops the nodes, which completes their traces
+	return append(all, t.checkTraces(blocks)...)
 }
 
 // checkProcesses checks that no process exited without a reason and that the cluster recovered after each fault.
-func (b *testbed) checkProcesses() *judge.Verdict {
+func (t *testbed) checkProcesses() *judge.Verdict {
 	v := judge.NewVerdict("the cluster recovered after each fault, and no process exited unexpectedly", "I14 R24")
 	allowed := 0
-	for _, e := range b.cl.Exits() {
+	for _, e := range t.cl.Exits() {
 		if e.Allowed {
 			allowed++
 			continue
 		}
-		v.Fail("%s exited unexpectedly after %.1fs of load: %s", e.Node, e.At.Sub(b.load.StartedAt).Seconds(), e.Why)
+		v.Fail("%s exited unexpectedly after %.1fs of load: %s", e.Node, e.At.Sub(t.load.StartedAt).Seconds(), e.Why)
 	}
-	for _, text := range b.world.Violations() {
+	for _, text := range t.world.Violations() {
 		v.Fail("%s", text)
 	}
 	starts := 0
-	for _, n := range b.cl.Nodes {
+	for _, n := range t.cl.Nodes {
 		starts += n.Starts()
 	}
-	return v.Describe("%d starts of %d nodes, %d exits because of disk faults", starts, len(b.cl.Nodes), allowed)
+	return v.Describe("%d starts of %d nodes, %d exits because of disk faults", starts, len(t.cl.Nodes), allowed)
 }
 
 // checkLeaders checks that no two nodes reported to lead the same term.
-func (b *testbed) checkLeaders() *judge.Verdict {
+func (t *testbed) checkLeaders() *judge.Verdict {
 	v := judge.NewVerdict("at most one node reported to lead each term", "I1")
-	terms, twice := b.watch.Terms()
+	terms, twice := t.watch.Terms()
 	for _, text := range twice {
 		v.Fail("I1: %s", text)
 	}
@@ -379,15 +379,15 @@ func (b *testbed) checkLeaders() *judge.Verdict {
 }
 
 // checkTraces checks the traces that the nodes wrote.
-func (b *testbed) checkTraces(c *judge.Chain) []*judge.Verdict {
+func (t *testbed) checkTraces(c *judge.Chain) []*judge.Verdict {
 	var files []string
-	for _, n := range b.cl.Nodes {
+	for _, n := range t.cl.Nodes {
 		files = append(files, n.Trace)
 	}
 	traces, err := histories.ReadTraces(files)
 	var vs []*judge.Verdict
 	if err == nil {
-		vs, err = histories.CheckTraces(b.cl.Genesis, []*judge.History{{Traces: traces}}, c)
+		vs, err = histories.CheckTraces(t.cl.Genesis, []*judge.History{{Traces: traces}}, c)
 	}
 	if err != nil {
 		v := judge.NewVerdict("traces", "I1 to I18")
@@ -398,30 +398,30 @@ func (b *testbed) checkTraces(c *judge.Chain) []*judge.Verdict {
 }
 
 // checkDataFolders stops all nodes and verifies each data folder with `baton block verify`.
-func (b *testbed) checkDataFolders(ctx context.Context) *judge.Verdict {
+func (t *testbed) checkDataFolders(ctx context.Context) *judge.Verdict {
 	v := judge.NewVerdict("every data folder is intact after its node has stopped", "R24 R25")
-	for _, n := range b.cl.Nodes {
+	for _, n := range t.cl.Nodes {
 		if _, err := n.Terminate(ctx, time.Minute); err != nil {
 			v.Fail("%v", err)
 		}
 	}
-	for _, n := range b.cl.Nodes {
-		if _, err := b.cl.Baton(ctx, "block", "verify", "--config", n.Config); err != nil {
+	for _, n := range t.cl.Nodes {
+		if _, err := t.cl.Baton(ctx, "block", "verify", "--config", n.Config); err != nil {
 			v.Fail("%s: %v", n.ID, err)
 		}
 	}
-	return v.Describe("%d folders verified with baton block verify", len(b.cl.Nodes))
+	return v.Describe("%d folders verified with baton block verify", len(t.cl.Nodes))
 }
 
 // addObservations adds the watcher's samples to the report.
-func (b *testbed) addObservations(r *report.Run, end time.Duration) {
-	terms, _ := b.watch.Terms()
+func (t *testbed) addObservations(r *report.Run, end time.Duration) {
+	terms, _ := t.watch.Terms()
 	r.LeaderChanges = max(0, len(terms)-1)
-	for _, n := range b.cl.Nodes {
+	for _, n := range t.cl.Nodes {
 		r.Restarts += n.Starts() - 1
 	}
-	since := func(t time.Time) float64 { return max(0, t.Sub(b.load.StartedAt).Seconds()) }
-	for _, history := range b.watch.History() {
+	since := func(at time.Time) float64 { return max(0, at.Sub(t.load.StartedAt).Seconds()) }
+	for _, history := range t.watch.History() {
 		spans := []report.Span{}
 		for i, s := range history {
 			to := end.Seconds()

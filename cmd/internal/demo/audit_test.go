@@ -136,7 +136,8 @@ func TestScreen(t *testing.T) {
 		t.Errorf("plain: %q", text)
 	}
 	out.Reset()
-	s.Terminal, s.Colour = true, true
+	s.Terminal = true
+	s.Colour = true
 	s.status("three")
 	s.event(red, "four")
 	if text := out.String(); !strings.Contains(text, "three\x1b[0m\r\x1b[K") ||

@@ -102,7 +102,8 @@ func RunBridge(ctx context.Context, opts BridgeOptions, screen *Screen) (*Bridge
 	if err != nil {
 		r.report.Problems = append(r.report.Problems, err.Error())
 	}
-	r.report.OK, r.report.Events = len(r.report.Problems) == 0, screen.history()
+	r.report.OK = len(r.report.Problems) == 0
+	r.report.Events = screen.history()
 	err = errors.Join(err, opts.removeFolder(ctx, dir, r.report.OK, &r.report.Dir))
 	switch {
 	case ctx.Err() != nil:
@@ -298,10 +299,13 @@ func (r *bridgeRun) verify(ctx context.Context) error {
 			return err
 		}
 		r.report.Problems = append(r.report.Problems, problems...)
-		deposits, withdrawals = append(deposits, u.Deposits...), append(withdrawals, u.Withdrawals...)
+		deposits = append(deposits, u.Deposits...)
+		withdrawals = append(withdrawals, u.Withdrawals...)
 	}
-	r.report.Deposits, r.report.DepositMs = len(deposits), latencyOf(deposits)
-	r.report.Withdrawals, r.report.WithdrawMs = len(withdrawals), latencyOf(withdrawals)
+	r.report.Deposits = len(deposits)
+	r.report.DepositMs = latencyOf(deposits)
+	r.report.Withdrawals = len(withdrawals)
+	r.report.WithdrawMs = latencyOf(withdrawals)
 	for _, n := range r.Roles {
 		if _, err := n.Terminate(ctx, waitTimeout); err != nil {
 			r.report.Problems = append(r.report.Problems, err.Error())

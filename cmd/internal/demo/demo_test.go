@@ -193,7 +193,8 @@ func command(t *testing.T, args ...string) *running {
 	r := &running{cmd: exec.Command(binary, args...), tmp: t.TempDir(), ended: make(chan struct{})}
 	r.stdout.changed = make(chan struct{})
 	r.cmd.Env = append(os.Environ(), "TMPDIR="+r.tmp)
-	r.cmd.Stdout, r.cmd.Stderr = &r.stdout, &r.stderr
+	r.cmd.Stdout = &r.stdout
+	r.cmd.Stderr = &r.stderr
 	if err := r.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}

@@ -24,7 +24,8 @@ func (r *rig) survivors() (out []*launch.Node) {
 // awaitVoters waits until all running nodes report n voters.
 func (r *rig) awaitVoters(n int) {
 	r.Helper()
-	asked, running := time.Now(), r.survivors()
+	asked := time.Now()
+	running := r.survivors()
 	r.ok(r.await(r.ctx, fmt.Sprintf("%d voters", n), func() bool {
 		for _, node := range running {
 			v := r.watcher.Status(node.Index)
@@ -103,7 +104,8 @@ func TestThreeOfFiveDieAtOnce(t *testing.T) {
 		count = r.load.Acks()
 		<-time.After(time.Second)
 	}
-	count, height := r.load.Acks(), r.watcher.Height()
+	count := r.load.Acks()
+	height := r.watcher.Height()
 	<-time.After(3 * time.Second) // three times kick_after
 	if n := r.load.Acks(); n != count {
 		t.Errorf("%d payments were acknowledged by two of five", n-count)

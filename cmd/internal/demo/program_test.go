@@ -2,6 +2,8 @@ package demo_test
 
 import (
 	"os"
+	"os/exec"
+	"strings"
 	"testing"
 
 	"github.com/baton-ha/baton/cmd/cli"
@@ -24,4 +26,17 @@ func TestMain(m *testing.M) {
 		panic(err)
 	}
 	m.Run()
+}
+
+// The demo shares its traffic and its audit with the simulations, but must not bring them into the program.
+func TestProgramHasNoSimulator(t *testing.T) {
+	list, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "../../baton").CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %s", err, list)
+	}
+	for _, name := range []string{"raftifytest", "nodetest", "simtest", "simulated", "histories", "porcupine"} {
+		if strings.Contains(string(list), "/"+name+"\n") {
+			t.Errorf("the program imports %s", name)
+		}
+	}
 }

@@ -183,7 +183,8 @@ func until(ctx context.Context, at time.Time) error { return launch.Sleep(ctx, t
 func (r *run) show(ctx context.Context, begin time.Time) {
 	tick := time.NewTicker(r.screen.statusEvery())
 	defer tick.Stop()
-	last, lastAt := int64(0), begin
+	last := int64(0)
+	lastAt := begin
 	for {
 		select {
 		case <-ctx.Done():
@@ -198,7 +199,8 @@ func (r *run) show(ctx context.Context, begin time.Time) {
 			r.screen.status(fmt.Sprintf("%s acknowledged, %s a second, height %s, %s",
 				group(int(n)), group(int(rate)), group(int(r.watcher.Height())), leads))
 			if now.Sub(lastAt) >= time.Second {
-				last, lastAt = n, now
+				last = n
+				lastAt = now
 			}
 		}
 	}
@@ -245,13 +247,15 @@ func (r *run) failover(ctx context.Context, all bool) error {
 	if seen.After(first) {
 		seen = first // the node that acknowledges is the leader; the poll was later
 	}
-	f.LeaderMs, f.GapMs = ms(seen.Sub(killed)), ms(first.Sub(killed))
+	f.LeaderMs = ms(seen.Sub(killed))
+	f.GapMs = ms(first.Sub(killed))
 	r.screen.eventAt(seen, green, "%s leads, term %d, %.0f ms after the kill", f.Leader, f.Term, f.LeaderMs)
 	f.PauseMs = ms(r.load.LongestPause(killed, first))
 	r.screen.eventAt(first, green,
 		"first payment sent after the kill acknowledged after %.0f ms; longest pause %.0f ms", f.GapMs, f.PauseMs)
 
-	target, started := r.watcher.Height(), killed
+	target := r.watcher.Height()
+	started := killed
 	if all {
 		started = time.Now()
 		if err := r.start(n, "started again"); err != nil {

@@ -58,7 +58,8 @@ func (s *Screen) event(c style, format string, args ...any) {
 func (s *Screen) eventAt(at time.Time, c style, format string, args ...any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	since, text := at.Sub(s.start), fmt.Sprintf(format, args...)
+	since := at.Sub(s.start)
+	text := fmt.Sprintf(format, args...)
 	s.events = append(s.events, Event{AtMs: ms(since), Text: text})
 	s.print(s.paint(dim, clock(since)) + "  " + s.paint(c, text) + "\n")
 }

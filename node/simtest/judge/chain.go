@@ -215,7 +215,8 @@ func (c *Chain) add(v *Verdict, b *client.Block) {
 			v.Fail("I16: block %d has a transaction that no client sent: %v: %.100s", b.Height, err, tx.Payload)
 			continue
 		}
-		e.at, e.hash = at, tx.Hash
+		e.at = at
+		e.hash = tx.Hash
 		c.order = append(c.order, e)
 	}
 }

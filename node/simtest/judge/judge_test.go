@@ -101,10 +101,13 @@ func TestARejectedPaymentInTheChainIsFound(t *testing.T) {
 func TestARejectedPaymentMayBeSubmittedAgain(t *testing.T) {
 	s := newScene()
 	op := *s.pay(30, 40)
-	op.Call, op.Return, op.Outcome = 0, 20, load.Rejected
+	op.Call = 0
+	op.Return = 20
+	op.Outcome = load.Rejected
 	s.ops = append(s.ops, op)
 	s.caught(t)
-	s.ops[1].Call, s.ops[1].Return = 50, 60
+	s.ops[1].Call = 50
+	s.ops[1].Return = 60
 	s.caught(t, "receipts")
 }
 

@@ -24,7 +24,9 @@ func (c *Chain) CheckReceipts(ops []load.Op, violations []string) *Verdict {
 			last[op.Hash] = max(last[op.Hash], op.Call)
 		}
 	}
-	acked, refused, unknown := 0, 0, 0
+	acked := 0
+	refused := 0
+	unknown := 0
 	for _, op := range ops {
 		if op.Kind != load.Transfer {
 			continue

@@ -151,7 +151,9 @@ func (l *Load) Fund() map[string]uint64 {
 
 // Start starts all clients. They run until Finish is called.
 func (l *Load) Start(ctx context.Context, chainID string, urls []string) error {
-	l.chainID, l.urls, l.StartedAt = chainID, urls, time.Now()
+	l.chainID = chainID
+	l.urls = urls
+	l.StartedAt = time.Now()
 	s := l.cfg
 	clients := s.Groups * (s.Members + s.Readers)
 	var interval time.Duration
@@ -296,12 +298,14 @@ func (l *Load) write(ctx context.Context, account int, cl *client.Client, interv
 		if early != nil && early.Nonce == nonce {
 			// The early payment is next. If its outcome is unknown, the same bytes must be sent again.
 			if open := early.Outcome == Unknown; open || rng.IntN(2) == 0 {
-				op.To, op.Amount = early.To, early.Amount
+				op.To = early.To
+				op.Amount = early.Amount
 				if open {
 					op.Call = early.Call
 				}
 			}
-			early, overspend = nil, false
+			early = nil
+			overspend = false
 		}
 		if overspend { // more than the whole group has, so it must be rejected in any state
 			op.Amount = l.cfg.Balance*uint64(l.cfg.Members) + 1
@@ -328,7 +332,8 @@ const retryEvery = 15 * time.Second
 // pay sends a payment until its outcome is known. It returns false if ctx ends first. If duplicate is set, it also
 // sends the payment through another node.
 func (l *Load) pay(ctx context.Context, cl *client.Client, chain client.Chain, op *Op, duplicate bool) bool {
-	from, to := l.Accounts[op.Account], l.Accounts[op.To]
+	from := l.Accounts[op.Account]
+	to := l.Accounts[op.To]
 	tx, err := client.BuildTransfer(chain, from.Key, op.Nonce, client.Transfer{
 		To: to.Key.Public().(ed25519.PublicKey), Amount: strconv.FormatUint(op.Amount, 10),
 	})
@@ -352,7 +357,9 @@ func (l *Load) pay(ctx context.Context, cl *client.Client, chain client.Chain, o
 		var answer *client.APIError
 		switch {
 		case err == nil:
-			op.Return, op.Outcome, op.Receipt = l.now(), Done, receipt
+			op.Return = l.now()
+			op.Outcome = Done
+			op.Receipt = receipt
 			l.record(*op)
 			if copyReceipt != nil {
 				if otherReceipt := <-copyReceipt; otherReceipt != (client.Receipt{}) && otherReceipt != receipt {
@@ -367,7 +374,8 @@ func (l *Load) pay(ctx context.Context, cl *client.Client, chain client.Chain, o
 			l.record(*op)
 			return true
 		case errors.As(err, &answer):
-			op.Return, op.Outcome = l.now(), Rejected
+			op.Return = l.now()
+			op.Outcome = Rejected
 			l.record(*op)
 			if answer.Code != wire.CodeRejected {
 				l.reportViolation(
@@ -400,7 +408,8 @@ func (l *Load) payEarly(ctx context.Context, node int, chain client.Chain, op Op
 		l.reportViolation("client of one node: %v", err)
 		return nil
 	}
-	from, to := l.Accounts[op.Account], l.Accounts[op.To]
+	from := l.Accounts[op.Account]
+	to := l.Accounts[op.To]
 	tx, err := client.BuildTransfer(chain, from.Key, op.Nonce, client.Transfer{
 		To: to.Key.Public().(ed25519.PublicKey), Amount: strconv.FormatUint(op.Amount, 10),
 	})
@@ -408,7 +417,9 @@ func (l *Load) payEarly(ctx context.Context, node int, chain client.Chain, op Op
 		l.reportViolation("build a payment: %v", err)
 		return nil
 	}
-	op.Hash, op.Call, op.Tries = tx.Hash(), l.now(), 1
+	op.Hash = tx.Hash()
+	op.Call = l.now()
+	op.Tries = 1
 	ctx, cancel := context.WithTimeout(ctx, retryEvery/3) // the node may be unreachable
 	defer cancel()
 	_, err = cl.Submit(ctx, tx)
@@ -463,7 +474,10 @@ func (l *Load) read(ctx context.Context, id, group int, cl *client.Client, inter
 			l.reportViolation("I16: account %s has the balance %q", acc.PublicKey, acc.Balances[client.NativeAsset])
 			continue
 		}
-		op.Outcome, op.GotNonce, op.GotBalance, op.GotHeight = Done, acc.Nonce, balance, uint64(acc.Height)
+		op.Outcome = Done
+		op.GotNonce = acc.Nonce
+		op.GotBalance = balance
+		op.GotHeight = uint64(acc.Height)
 		l.record(op)
 	}
 }

@@ -37,7 +37,8 @@ func Seconds(ops []Op, end time.Duration) []Second {
 	}
 	for i, t := range took {
 		slices.Sort(t)
-		out[i].P50, out[i].P99 = ms(Percentile(t, 50)), ms(Percentile(t, 99))
+		out[i].P50 = ms(Percentile(t, 50))
+		out[i].P99 = ms(Percentile(t, 99))
 	}
 	return out
 }

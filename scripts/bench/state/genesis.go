@@ -36,13 +36,16 @@ func startGenesis(ctx context.Context, o options) (err error) {
 	runtime.GC()
 	fmt.Printf("genesis of %d accounts, %d MB\n", len(w.gen.Balances), len(file)>>20)
 	once := func(what string, change func(*chain.Genesis), want error) error {
-		cpu, t := cpuSeconds(), time.Now()
+		cpu := cpuSeconds()
+		t := time.Now()
 		if w.gen, err = chain.ParseGenesis(file); err != nil {
 			return err
 		}
-		parsed, parsedCPU := secondsSince(t), cpuSeconds()-cpu
+		parsed := secondsSince(t)
+		parsedCPU := cpuSeconds() - cpu
 		change(w.gen)
-		cpu, t = cpuSeconds(), time.Now()
+		cpu = cpuSeconds()
+		t = time.Now()
 		n, err := node.New(w.nodeConfig())
 		if !errors.Is(err, want) {
 			return fmt.Errorf("%s: %w", what, err)
@@ -73,22 +76,22 @@ func startGenesis(ctx context.Context, o options) (err error) {
 
 // checkpoint stores the state of genesis, unless the start of the node has done so. A running node stores a checkpoint
 // after a while.
-func (w *testChain) checkpoint(ctx context.Context) (err error) {
-	if err := w.open(); err != nil {
+func (t *testChain) checkpoint(ctx context.Context) (err error) {
+	if err := t.open(); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, w.store.Close()) }()
-	if _, ok := w.store.Checkpoint(); ok {
+	defer func() { err = errors.Join(err, t.store.Close()) }()
+	if _, ok := t.store.Checkpoint(); ok {
 		return nil
 	}
-	ex, err := chain.New(w.gen, chain.Ledger{})
+	ex, err := chain.New(t.gen, chain.Ledger{})
 	if err != nil {
 		return err
 	}
-	genesisBlock, st, err := ex.Genesis(w.store, w.mapOptions()...)
+	genesisBlock, st, err := ex.Genesis(t.store, t.mapOptions()...)
 	if err != nil {
 		return err
 	}
-	_, err = w.store.SaveState(ctx, st.Map().Freeze(), 0, genesisBlock.Hash())
+	_, err = t.store.SaveState(ctx, st.Map().Freeze(), 0, genesisBlock.Hash())
 	return err
 }

@@ -62,7 +62,8 @@ func newTestChain(o options) (*testChain, error) {
 		return nil, err
 	}
 	w := &testChain{dir: dir, proc: seeded(1, 0), limits: execution.DefaultLimits()}
-	w.limits.CacheBytes, w.limits.StateCacheBytes = o.cache<<20, o.stateCache<<20
+	w.limits.CacheBytes = o.cache << 20
+	w.limits.StateCacheBytes = o.stateCache << 20
 	w.gen = &chain.Genesis{
 		ChainID: "bench", ChainVersion: chain.LedgerVersion, Created: time.Unix(1_700_000_000, 0).UTC(),
 		Processor: chain.Processor{PublicKey: public(w.proc)}, Balances: map[chain.PublicKey]map[string]chain.Amount{},
@@ -79,24 +80,24 @@ func newTestChain(o options) (*testChain, error) {
 	return w, w.open()
 }
 
-func (w *testChain) open() (err error) {
-	w.store, err = blockstore.Open(blockstore.Options{
-		Dir: filepath.Join(w.dir, "data"), Logger: zerolog.Nop(),
-		CacheBytes: w.limits.CacheBytes,
+func (t *testChain) open() (err error) {
+	t.store, err = blockstore.Open(blockstore.Options{
+		Dir: filepath.Join(t.dir, "data"), Logger: zerolog.Nop(),
+		CacheBytes: t.limits.CacheBytes,
 	})
 	return err
 }
 
-func (w *testChain) mapOptions() []merkle.Option {
+func (t *testChain) mapOptions() []merkle.Option {
 	return []merkle.Option{
-		merkle.WithCacheBytes(w.limits.StateCacheBytes),
-		merkle.WithFreezeEvery(int(w.limits.CheckpointEvery), w.limits.CheckpointBytes),
+		merkle.WithCacheBytes(t.limits.StateCacheBytes),
+		merkle.WithFreezeEvery(int(t.limits.CheckpointEvery), t.limits.CheckpointBytes),
 	}
 }
 
-func (w *testChain) enqueue(b blockstore.Batch) error {
+func (t *testChain) enqueue(b blockstore.Batch) error {
 	done := make(chan error, 1)
-	w.store.Enqueue(b, func(err error) { done <- err })
+	t.store.Enqueue(b, func(err error) { done <- err })
 	return <-done
 }
 
@@ -110,22 +111,22 @@ func account(i uint64) (p chain.PublicKey) {
 }
 
 // genesis stores block 0.
-func (w *testChain) genesis() (*block.Block, *chain.State, error) {
-	genesisBlock, st, err := w.ex.Genesis(w.store, w.mapOptions()...)
+func (t *testChain) genesis() (*block.Block, *chain.State, error) {
+	genesisBlock, st, err := t.ex.Genesis(t.store, t.mapOptions()...)
 	if err != nil {
 		return nil, nil, err
 	}
-	return genesisBlock, st, w.enqueue(blockstore.Batch{Append: []*block.Block{genesisBlock}})
+	return genesisBlock, st, t.enqueue(blockstore.Batch{Append: []*block.Block{genesisBlock}})
 }
 
 // fill adds n accounts to the state after genesis and writes checkpoints on the way.
-func (w *testChain) fill(ctx context.Context, n int, cold bool) error {
-	genesisBlock, st, err := w.genesis()
+func (t *testChain) fill(ctx context.Context, n int, cold bool) error {
+	genesisBlock, st, err := t.genesis()
 	if err != nil {
 		return err
 	}
 	m := st.Map()
-	value, ok, err := m.Get(chain.AccountKey(public(w.keys[0])))
+	value, ok, err := m.Get(chain.AccountKey(public(t.keys[0])))
 	if err != nil || !ok {
 		return fmt.Errorf("no account to copy: %w", err)
 	}
@@ -148,67 +149,68 @@ func (w *testChain) fill(ctx context.Context, n int, cold bool) error {
 			m = m.Freeze()
 		}
 		if m.Frozen() {
-			if _, err := w.store.SaveState(ctx, m, 0, genesisBlock.Hash()); err != nil {
+			if _, err := t.store.SaveState(ctx, m, 0, genesisBlock.Hash()); err != nil {
 				return err
 			}
-			if err := w.prune(1); err != nil {
+			if err := t.prune(1); err != nil {
 				return err
 			}
 		}
 	}
-	if err := w.store.Close(); err != nil {
+	if err := t.store.Close(); err != nil {
 		return err
 	}
-	if err := w.open(); err != nil {
+	if err := t.open(); err != nil {
 		return err
 	}
-	if err := w.load(); err != nil || cold {
+	if err := t.load(); err != nil || cold {
 		return err
 	}
-	return w.st.Map().Prefetch(func() error { return ctx.Err() })
+	return t.st.Map().Prefetch(func() error { return ctx.Err() })
 }
 
-func (w *testChain) prune(keep int) error {
+func (t *testChain) prune(keep int) error {
 	for more := true; more; {
 		var err error
-		if more, err = w.store.PruneState(keep, w.store.Committed().Height); err != nil {
+		if more, err = t.store.PruneState(keep, t.store.Committed().Height); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (w *testChain) load() error {
-	cp, ok := w.store.Checkpoint()
+func (t *testChain) load() error {
+	cp, ok := t.store.Checkpoint()
 	if !ok {
 		return errors.New("no checkpoint")
 	}
-	b, err := w.store.Block(cp.Height)
+	b, err := t.store.Block(cp.Height)
 	if err != nil {
 		return err
 	}
-	w.st, err = chain.LoadState(w.store, cp.Root, cp.RootNode, cp.Height, cp.Hash, b.Header.TimeMs, w.mapOptions()...)
+	t.st, err = chain.LoadState(t.store, cp.Root, cp.RootNode, cp.Height, cp.Hash, b.Header.TimeMs, t.mapOptions()...)
 	return err
 }
 
 // transfers creates and parses the next n transactions. Parse verifies the signatures, so that Build does not do it
 // later.
-func (w *testChain) transfers(n int, to func() chain.PublicKey) ([]*chain.Tx, error) {
-	txs, errs := make([]*chain.Tx, n), make([]error, n)
+func (t *testChain) transfers(n int, to func() chain.PublicKey) ([]*chain.Tx, error) {
+	txs := make([]*chain.Tx, n)
+	errs := make([]error, n)
 	payloads := make([][]byte, n)
 	for i := range txs {
 		s := i % senders
 		payloads[i] = fmt.Appendf(nil,
 			`{"chain_id":"bench","public_key":"%s","nonce":%d,"messages":[{"type":"transfer","to":"%s",`+
 				`"asset":"native","amount":"1"}]}`,
-			public(w.keys[s]), w.nonces[s], to())
-		w.nonces[s]++
+			public(t.keys[s]), t.nonces[s], to())
+		t.nonces[s]++
 	}
 	var wg sync.WaitGroup
 	for part := range 2 {
 		wg.Go(func() {
 			for i := part; i < n; i += 2 {
-				txs[i], errs[i] = w.ex.Parse(block.SignTx(w.keys[i%senders], payloads[i]))
+				txs[i], errs[i] = t.ex.Parse(block.SignTx(t.keys[i%senders], payloads[i]))
 			}
 		})
 	}
@@ -217,21 +219,22 @@ func (w *testChain) transfers(n int, to func() chain.PublicKey) ([]*chain.Tx, er
 }
 
 // build executes and appends one block. It calls answered after the fsync.
-func (w *testChain) build(txs []*chain.Tx, answered func(error)) (*chain.State, error) {
-	b, next, _, err := w.ex.Build(w.st, chain.BuildSpec{Proposer: "node1", Term: 1, NowMs: time.Now().UnixMilli()}, txs)
+func (t *testChain) build(txs []*chain.Tx, answered func(error)) (*chain.State, error) {
+	b, next, _, err := t.ex.Build(t.st, chain.BuildSpec{Proposer: "node1", Term: 1, NowMs: time.Now().UnixMilli()}, txs)
 	if err != nil {
 		return nil, err
 	}
 	if b == nil || len(b.Txs) != len(txs) {
 		return nil, errors.New("a transaction was rejected")
 	}
-	h, hash := b.Header.Height, b.Hash()
-	w.store.Enqueue(blockstore.Batch{Append: []*block.Block{b}}, nil)
-	w.store.Enqueue(blockstore.Batch{
+	h := b.Header.Height
+	hash := b.Hash()
+	t.store.Enqueue(blockstore.Batch{Append: []*block.Block{b}}, nil)
+	t.store.Enqueue(blockstore.Batch{
 		Commit: &blockstore.Commit{Height: h, Hash: hash, CTerm: 1, From: h},
-		Signed: []blockstore.Signed{{Height: h, Hash: hash, Signature: block.Sign(w.proc, hash)}}, NoSync: true,
+		Signed: []blockstore.Signed{{Height: h, Hash: hash, Signature: block.Sign(t.proc, hash)}}, NoSync: true,
 	}, answered)
-	w.st = next
+	t.st = next
 	return next, nil
 }
 
@@ -243,7 +246,8 @@ func measure(ctx context.Context, o options, n int) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, w.store.Close(), os.RemoveAll(w.dir)) }()
-	r, t := &result{}, time.Now()
+	r := &result{}
+	t := time.Now()
 	if err := w.fill(ctx, n, o.cold); err != nil {
 		return err
 	}
@@ -264,13 +268,13 @@ func measure(ctx context.Context, o options, n int) (err error) {
 }
 
 // serve executes the commands from stdin.
-func (e *measurement) serve(ctx context.Context, o options, out *json.Encoder) error {
+func (m *measurement) serve(ctx context.Context, o options, out *json.Encoder) error {
 	for in := bufio.NewScanner(os.Stdin); in.Scan() && in.Text() != "end"; {
 		txs, err := strconv.Atoi(in.Text())
 		if err != nil {
 			return err
 		}
-		s, err := e.slice(ctx, txs, o.blockTxs)
+		s, err := m.slice(ctx, txs, o.blockTxs)
 		if err != nil {
 			return err
 		}
@@ -300,24 +304,27 @@ func newMeasurement(w *testChain, n int) *measurement {
 }
 
 // slice executes txs transactions and measures them.
-func (e *measurement) slice(ctx context.Context, txs, blockTxs int) (s slice, err error) {
-	all, err := e.w.transfers(txs, e.to)
+func (m *measurement) slice(ctx context.Context, txs, blockTxs int) (s slice, err error) {
+	all, err := m.w.transfers(txs, m.to)
 	if err != nil {
 		return s, err
 	}
 	runtime.GC() // removes the garbage of the signing
-	if !e.started {
-		e.started, e.parts = true, e.w.store.Written()
-		if e.disk, err = written(); err != nil {
+	if !m.started {
+		m.started = true
+		m.parts = m.w.store.Written()
+		if m.disk, err = written(); err != nil {
 			return s, err
 		}
 	}
-	cpu, t := cpuSeconds(), time.Now()
-	if err := e.execute(ctx, all, blockTxs); err != nil {
+	cpu := cpuSeconds()
+	t := time.Now()
+	if err := m.execute(ctx, all, blockTxs); err != nil {
 		return s, err
 	}
-	s.Wall, s.Txs = secondsSince(t), len(all)
-	e.txs += len(all)
+	s.Wall = secondsSince(t)
+	s.Txs = len(all)
+	m.txs += len(all)
 	const step = 20 * time.Millisecond
 	for before := cpuSeconds(); ; before = cpuSeconds() { // compactions continue for a while
 		time.Sleep(step)
@@ -329,14 +336,15 @@ func (e *measurement) slice(ctx context.Context, txs, blockTxs int) (s slice, er
 	return s, nil
 }
 
-func (e *measurement) execute(ctx context.Context, txs []*chain.Tx, blockTxs int) error {
-	checkpoints, failed := make(chan *chain.State, 1), make(chan error, 1)
+func (m *measurement) execute(ctx context.Context, txs []*chain.Tx, blockTxs int) error {
+	checkpoints := make(chan *chain.State, 1)
+	failed := make(chan error, 1)
 	go func() {
 		defer close(failed)
 		for st := range checkpoints {
-			_, err := e.w.store.SaveState(ctx, st.Map(), st.Height(), st.BlockHash())
+			_, err := m.w.store.SaveState(ctx, st.Map(), st.Height(), st.BlockHash())
 			if err == nil {
-				err = e.w.prune(4)
+				err = m.w.prune(4)
 			}
 			if err != nil {
 				failed <- err
@@ -346,11 +354,11 @@ func (e *measurement) execute(ctx context.Context, txs []*chain.Tx, blockTxs int
 	}()
 	for ; len(txs) > 0; txs = txs[min(blockTxs, len(txs)):] {
 		select {
-		case e.inFlight <- struct{}{}:
+		case m.inFlight <- struct{}{}:
 		case err := <-failed:
 			return err
 		}
-		st, err := e.w.build(txs[:min(blockTxs, len(txs))], func(error) { <-e.inFlight })
+		st, err := m.w.build(txs[:min(blockTxs, len(txs))], func(error) { <-m.inFlight })
 		if err != nil {
 			return err
 		}
@@ -363,17 +371,17 @@ func (e *measurement) execute(ctx context.Context, txs []*chain.Tx, blockTxs int
 		}
 	}
 	close(checkpoints)
-	for range cap(e.inFlight) {
-		e.inFlight <- struct{}{}
+	for range cap(m.inFlight) {
+		m.inFlight <- struct{}{}
 	}
-	for range cap(e.inFlight) {
-		<-e.inFlight
+	for range cap(m.inFlight) {
+		<-m.inFlight
 	}
 	return <-failed
 }
 
 // report sets the results of all slices together.
-func (e *measurement) report(r *result) (err error) {
+func (m *measurement) report(r *result) (err error) {
 	if r.PeakMB, err = peakMB(); err != nil {
 		return err
 	}
@@ -381,27 +389,31 @@ func (e *measurement) report(r *result) (err error) {
 	if err != nil {
 		return err
 	}
-	u, err := e.w.store.DiskUsage()
+	u, err := m.w.store.DiskUsage()
 	if err != nil {
 		return err
 	}
-	r.StoreMB, r.CacheMB = float64(u.StoreBytes)/(1<<20), float64(e.w.st.Map().CachedBytes())/(1<<20)
-	r.DiskPerTx = float64(disk-e.disk) / float64(e.txs)
-	parts := e.w.store.Written()
-	perTx := func(now, before uint64) float64 { return float64(now-before) / float64(e.txs) }
-	r.LogPerTx, r.MarkPerTx = perTx(parts.Log, e.parts.Log), perTx(parts.Journal, e.parts.Journal)
-	r.FlushPerTx, r.CompactPerTx = perTx(parts.Flushed, e.parts.Flushed), perTx(parts.Compacted, e.parts.Compacted)
+	r.StoreMB = float64(u.StoreBytes) / (1 << 20)
+	r.CacheMB = float64(m.w.st.Map().CachedBytes()) / (1 << 20)
+	r.DiskPerTx = float64(disk-m.disk) / float64(m.txs)
+	parts := m.w.store.Written()
+	perTx := func(now, before uint64) float64 { return float64(now-before) / float64(m.txs) }
+	r.LogPerTx = perTx(parts.Log, m.parts.Log)
+	r.MarkPerTx = perTx(parts.Journal, m.parts.Journal)
+	r.FlushPerTx = perTx(parts.Flushed, m.parts.Flushed)
+	r.CompactPerTx = perTx(parts.Compacted, m.parts.Compacted)
 	return nil
 }
 
 // proofs creates and verifies proofs of random accounts.
-func (w *testChain) proofs(n int, r *result) error {
+func (t *testChain) proofs(n int, r *result) error {
 	const count = 2000
 	rng := rand.New(rand.NewPCG(3, uint64(n)))
-	m, root := w.st.Map(), w.st.Map().Root()
+	m := t.st.Map()
+	root := t.st.Map().Root()
 	all := make([][][]byte, count)
 	keys := make([][]byte, count)
-	t := time.Now()
+	begun := time.Now()
 	for i := range all {
 		var err error
 		keys[i] = chain.AccountKey(account(rng.Uint64N(uint64(n))))
@@ -409,15 +421,15 @@ func (w *testChain) proofs(n int, r *result) error {
 			return err
 		}
 	}
-	r.ProveMicros = 1e6 * secondsSince(t) / count
-	t = time.Now()
+	r.ProveMicros = 1e6 * secondsSince(begun) / count
+	begun = time.Now()
 	for i, p := range all {
 		if _, ok, err := merkle.VerifyProof(root, keys[i], p); err != nil || !ok {
 			return fmt.Errorf("proof %d: %t %w", i, ok, err)
 		}
 		r.ProofBytes += float64(len(bytes.Join(p, nil))) / count
 	}
-	r.CheckMicros = 1e6 * secondsSince(t) / count
+	r.CheckMicros = 1e6 * secondsSince(begun) / count
 	return nil
 }
 

@@ -73,8 +73,8 @@ func start(ctx context.Context, o options) (err error) {
 
 // chain stores blocks without executing them, and a checkpoint at the last one. The checkpoint has the state of
 // genesis.
-func (w *testChain) chain(ctx context.Context, blocks int) error {
-	tip, st, err := w.genesis()
+func (t *testChain) chain(ctx context.Context, blocks int) error {
+	tip, st, err := t.genesis()
 	if err != nil {
 		return err
 	}
@@ -84,7 +84,10 @@ func (w *testChain) chain(ctx context.Context, blocks int) error {
 		for range min(group, blocks-h) {
 			h++
 			header := tip.Header
-			header.Height, header.Parent, header.Proposer, header.Term = block.Height(h), tip.Hash(), "node1", 1
+			header.Height = block.Height(h)
+			header.Parent = tip.Hash()
+			header.Proposer = "node1"
+			header.Term = 1
 			payload := fmt.Appendf(nil, `{"chain_id":"bench","number":%d,"padding":"%0160d"}`, h, h)
 			tip = block.New(header, []*block.Tx{{Payload: payload, Signature: block.Signature{1}}})
 			b.Append = append(b.Append, tip)
@@ -97,30 +100,40 @@ func (w *testChain) chain(ctx context.Context, blocks int) error {
 			Height: block.Height(h), Hash: tip.Hash(), CTerm: 1,
 			From: b.Append[0].Header.Height,
 		}
-		if err := w.enqueue(b); err != nil {
+		if err := t.enqueue(b); err != nil {
 			return err
 		}
 	}
-	if _, err := w.store.SaveState(ctx, st.Map().Freeze(), block.Height(blocks), tip.Hash()); err != nil {
+	if _, err := t.store.SaveState(ctx, st.Map().Freeze(), block.Height(blocks), tip.Hash()); err != nil {
 		return err
 	}
-	return w.load()
+	return t.load()
 }
 
 // nodeConfig returns the config of a single node that uses the store.
-func (w *testChain) nodeConfig() node.Config {
+func (t *testChain) nodeConfig() node.Config {
 	cfg := node.DefaultConfig()
-	cfg.ID, cfg.DataDir, cfg.Genesis, cfg.ProcessorKey = "node1", filepath.Join(w.dir, "data"), w.gen, w.proc
-	cfg.Limits, cfg.Logger = w.limits, zerolog.Nop()
+	cfg.ID = "node1"
+	cfg.DataDir = filepath.Join(t.dir, "data")
+	cfg.Genesis = t.gen
+	cfg.ProcessorKey = t.proc
+	cfg.Limits = t.limits
+	cfg.Logger = zerolog.Nop()
 	key := seeded(3, 0)
 	gossip := freePort()
-	cfg.Peer.ID, cfg.Peer.Listen, cfg.Peer.Key = "node1", "127.0.0.1:0", key
+	cfg.Peer.ID = "node1"
+	cfg.Peer.Listen = "127.0.0.1:0"
+	cfg.Peer.Key = key
 	pub := public(key)
 	cfg.Peer.Peers = []peer.Peer{{ID: "node1", Addr: "127.0.0.1:1", PublicKey: pub[:]}}
-	cfg.Raftify.ID, cfg.Raftify.BindAddr, cfg.Raftify.BindPort = "node1", "127.0.0.1", gossip
+	cfg.Raftify.ID = "node1"
+	cfg.Raftify.BindAddr = "127.0.0.1"
+	cfg.Raftify.BindPort = gossip
 	addr := fmt.Sprintf("127.0.0.1:%d", gossip)
 	cfg.Raftify.Peers = []core.Peer{{ID: "node1", Addr: addr}}
-	cfg.Raftify.MaxNodes, cfg.Raftify.Expect, cfg.Raftify.Encrypt = 1, 1, make([]byte, 32)
+	cfg.Raftify.MaxNodes = 1
+	cfg.Raftify.Expect = 1
+	cfg.Raftify.Encrypt = make([]byte, 32)
 	cfg.API.Listen = "127.0.0.1:0"
 	return cfg
 }

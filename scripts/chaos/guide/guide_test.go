@@ -305,7 +305,8 @@ func (m *machine) run(script string) (string, error) {
 	}
 	defer os.Remove(log.Name()) //nolint:errcheck // the sandbox's file system goes anyway
 	defer log.Close()           //nolint:errcheck // only read from
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout = log
+	cmd.Stderr = log
 	if err := m.host.Start(cmd); err != nil {
 		return "", err
 	}

@@ -44,7 +44,8 @@ func model(members int) porcupine.Model {
 			return b
 		},
 		Step: func(state, in, out any) (bool, any) {
-			b, i := state.(groupState), in.(input)
+			b := state.(groupState)
+			i := in.(input)
 			if i.read {
 				o := out.(output)
 				return b.balance[i.from] == o.balance && b.nonce[i.from] == o.nonce, b
@@ -81,7 +82,8 @@ func CheckLinearizable(ops []load.Op, groups, members int, c *judge.Chain, limit
 		first := op.Group * members
 		switch {
 		case op.Kind == load.Read:
-			p.Input, p.Output = input{read: true, from: op.Account - first}, output{int64(op.GotBalance), op.GotNonce}
+			p.Input = input{read: true, from: op.Account - first}
+			p.Output = output{int64(op.GotBalance), op.GotNonce}
 		case op.Outcome == load.Rejected:
 			continue
 		case op.Outcome == load.Unknown:

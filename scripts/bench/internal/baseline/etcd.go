@@ -52,9 +52,12 @@ func RunEtcd(ctx context.Context, cfg Config) error {
 	}
 	n := &Etcd{ex: ex, backend: backend{cfg.ID, prometheus.NewRegistry()}}
 	ecfg := embed.NewConfig()
-	ecfg.Name, ecfg.Dir = cfg.ID, filepath.Join(cfg.DataDir, "etcd")
-	ecfg.TickMs, ecfg.ElectionMs = etcdHeartbeatMs, etcdElectionMs
-	ecfg.LogLevel, ecfg.LogOutputs = "warn", []string{"stderr"}
+	ecfg.Name = cfg.ID
+	ecfg.Dir = filepath.Join(cfg.DataDir, "etcd")
+	ecfg.TickMs = etcdHeartbeatMs
+	ecfg.ElectionMs = etcdElectionMs
+	ecfg.LogLevel = "warn"
+	ecfg.LogOutputs = []string{"stderr"}
 	var cluster []string
 	for _, m := range cfg.Members {
 		cluster = append(cluster, m.ID+"=http://"+m.Raft)
@@ -63,9 +66,12 @@ func RunEtcd(ctx context.Context, cfg Config) error {
 		}
 	}
 	ecfg.InitialCluster = strings.Join(cluster, ",")
-	peer, client := []url.URL{{Scheme: "http", Host: n.self.Raft}}, []url.URL{{Scheme: "http", Host: n.self.Forward}}
-	ecfg.ListenPeerUrls, ecfg.AdvertisePeerUrls = peer, peer
-	ecfg.ListenClientUrls, ecfg.AdvertiseClientUrls = client, client
+	peer := []url.URL{{Scheme: "http", Host: n.self.Raft}}
+	client := []url.URL{{Scheme: "http", Host: n.self.Forward}}
+	ecfg.ListenPeerUrls = peer
+	ecfg.AdvertisePeerUrls = peer
+	ecfg.ListenClientUrls = client
+	ecfg.AdvertiseClientUrls = client
 	if n.etcd, err = embed.StartEtcd(ecfg); err != nil {
 		return fmt.Errorf("etcd: %w", err)
 	}
@@ -89,15 +95,15 @@ func RunEtcd(ctx context.Context, cfg Config) error {
 }
 
 // Submit implements api.Backend.
-func (n *Etcd) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
-	parsed, err := n.ex.Parse(tx)
+func (e *Etcd) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
+	parsed, err := e.ex.Parse(tx)
 	if err != nil {
 		return api.Receipt{}, api.Malformed(err.Error())
 	}
 	sender := parsed.Sender()
 	put := &etcdserverpb.PutRequest{Key: sender[:], Value: binary.BigEndian.AppendUint64(nil, parsed.Nonce()+1)}
 	for {
-		revision, err := n.put(ctx, put)
+		revision, err := e.put(ctx, put)
 		if err == nil {
 			return api.Receipt{Hash: tx.Hash(), Height: block.Height(revision)}, nil
 		}
@@ -111,10 +117,10 @@ var errNewLeader = errors.New("the leader has changed")
 
 // put makes one attempt. It ends when the leader changes. Otherwise it would wait for seconds, because etcd does not
 // repeat a proposal that the old leader has lost.
-func (n *Etcd) put(ctx context.Context, r *etcdserverpb.PutRequest) (revision int64, err error) {
+func (e *Etcd) put(ctx context.Context, r *etcdserverpb.PutRequest) (revision int64, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	changed := n.etcd.Server.LeaderChangedNotify()
+	changed := e.etcd.Server.LeaderChangedNotify()
 	go func() {
 		select {
 		case <-changed:
@@ -122,11 +128,11 @@ func (n *Etcd) put(ctx context.Context, r *etcdserverpb.PutRequest) (revision in
 		case <-ctx.Done():
 		}
 	}()
-	if n.etcd.Server.Lead() == 0 {
+	if e.etcd.Server.Lead() == 0 {
 		<-ctx.Done()
 		return 0, context.Cause(ctx)
 	}
-	resp, err := n.etcd.Server.Put(ctx, r)
+	resp, err := e.etcd.Server.Put(ctx, r)
 	if err != nil {
 		return 0, err
 	}
@@ -134,19 +140,19 @@ func (n *Etcd) put(ctx context.Context, r *etcdserverpb.PutRequest) (revision in
 }
 
 // SubmitAsync implements api.Backend.
-func (n *Etcd) SubmitAsync(ctx context.Context, tx *block.Tx) (block.Hash, error) {
-	go func() { _, _ = n.Submit(context.WithoutCancel(ctx), tx) }()
+func (e *Etcd) SubmitAsync(ctx context.Context, tx *block.Tx) (block.Hash, error) {
+	go func() { _, _ = e.Submit(context.WithoutCancel(ctx), tx) }()
 	return tx.Hash(), nil
 }
 
 // Latest implements api.Backend.
-func (n *Etcd) Latest(context.Context) block.Height {
-	return block.Height(n.etcd.Server.AppliedIndex())
+func (e *Etcd) Latest(context.Context) block.Height {
+	return block.Height(e.etcd.Server.AppliedIndex())
 }
 
 // Account implements api.Backend. The accounts have a nonce but no balance.
-func (n *Etcd) Account(ctx context.Context, pub [32]byte, local bool) (api.Account, error) {
-	r, err := n.etcd.Server.Range(ctx, &etcdserverpb.RangeRequest{Key: pub[:], Serializable: local})
+func (e *Etcd) Account(ctx context.Context, pub [32]byte, local bool) (api.Account, error) {
+	r, err := e.etcd.Server.Range(ctx, &etcdserverpb.RangeRequest{Key: pub[:], Serializable: local})
 	if err != nil {
 		return api.Account{}, fmt.Errorf("read an account: %w", err)
 	}
@@ -157,9 +163,9 @@ func (n *Etcd) Account(ctx context.Context, pub [32]byte, local bool) (api.Accou
 	return a, nil
 }
 
-func (n *Etcd) leader() string {
-	for _, m := range n.etcd.Server.Cluster().Members() {
-		if m.ID == n.etcd.Server.Leader() {
+func (e *Etcd) leader() string {
+	for _, m := range e.etcd.Server.Cluster().Members() {
+		if m.ID == e.etcd.Server.Leader() {
 			return m.Name
 		}
 	}
@@ -167,38 +173,38 @@ func (n *Etcd) leader() string {
 }
 
 // Status implements api.Backend.
-func (n *Etcd) Status() api.Status {
+func (e *Etcd) Status() api.Status {
 	s := api.Status{
-		ID: n.id, State: wire.StateFollower, Term: n.etcd.Server.Term(), Leader: n.leader(),
-		Height: block.Height(n.etcd.Server.AppliedIndex()), PID: os.Getpid(), Members: []api.Member{},
+		ID: e.id, State: wire.StateFollower, Term: e.etcd.Server.Term(), Leader: e.leader(),
+		Height: block.Height(e.etcd.Server.AppliedIndex()), PID: os.Getpid(), Members: []api.Member{},
 	}
-	if n.Leading() {
+	if e.Leading() {
 		s.State = wire.StateLeader
 	}
 	return s
 }
 
 // Ready implements api.Backend.
-func (n *Etcd) Ready() error {
-	if n.etcd.Server.Lead() == 0 {
+func (e *Etcd) Ready() error {
+	if e.etcd.Server.Lead() == 0 {
 		return errors.New("no leader")
 	}
 	return nil
 }
 
 // Leading reports whether this node leads.
-func (n *Etcd) Leading() bool { return n.etcd.Server.Leader() == n.etcd.Server.MemberID() }
+func (e *Etcd) Leading() bool { return e.etcd.Server.Leader() == e.etcd.Server.MemberID() }
 
 // HoldsLease implements api.Backend.
-func (n *Etcd) HoldsLease(context.Context) bool { return n.Leading() }
+func (e *Etcd) HoldsLease(context.Context) bool { return e.Leading() }
 
 // LeaderTransfer implements api.AdminBackend. It works only on the leader and ignores the chosen successor.
-func (n *Etcd) LeaderTransfer(ctx context.Context, _ string) error {
+func (e *Etcd) LeaderTransfer(ctx context.Context, _ string) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	for _, m := range n.etcd.Server.Cluster().Members() {
-		if m.ID != n.etcd.Server.MemberID() {
-			return n.etcd.Server.MoveLeader(ctx, n.etcd.Server.Lead(), uint64(m.ID))
+	for _, m := range e.etcd.Server.Cluster().Members() {
+		if m.ID != e.etcd.Server.MemberID() {
+			return e.etcd.Server.MoveLeader(ctx, e.etcd.Server.Lead(), uint64(m.ID))
 		}
 	}
 	return errors.New("no other member")
@@ -207,25 +213,25 @@ func (n *Etcd) LeaderTransfer(ctx context.Context, _ string) error {
 var errNotOffered = errors.New("the peer does not support this request")
 
 // MemberChange implements api.AdminBackend.
-func (n *Etcd) MemberChange(context.Context, wire.MemberRequest) error { return errNotOffered }
+func (e *Etcd) MemberChange(context.Context, wire.MemberRequest) error { return errNotOffered }
 
 // ProposeUpgrade implements api.AdminBackend.
-func (n *Etcd) ProposeUpgrade(context.Context, string, bool) error { return errNotOffered }
+func (e *Etcd) ProposeUpgrade(context.Context, string, bool) error { return errNotOffered }
 
 // CancelUpgrade implements api.AdminBackend.
-func (n *Etcd) CancelUpgrade(context.Context) error { return errNotOffered }
+func (e *Etcd) CancelUpgrade(context.Context) error { return errNotOffered }
 
 // RehearseUpgrade implements api.AdminBackend.
-func (n *Etcd) RehearseUpgrade(context.Context, wire.RehearsalRequest) (wire.Rehearsal, error) {
+func (e *Etcd) RehearseUpgrade(context.Context, wire.RehearsalRequest) (wire.Rehearsal, error) {
 	return wire.Rehearsal{}, errNotOffered
 }
 
 // Reload implements api.AdminBackend.
-func (n *Etcd) Reload(context.Context, wire.ReloadRequest) (wire.Reloaded, error) {
+func (e *Etcd) Reload(context.Context, wire.ReloadRequest) (wire.Reloaded, error) {
 	return wire.Reloaded{}, errNotOffered
 }
 
 // Export implements api.AdminBackend.
-func (n *Etcd) Export(context.Context, io.Writer, block.Height, block.Height, bool) error {
+func (e *Etcd) Export(context.Context, io.Writer, block.Height, block.Height, bool) error {
 	return errNotOffered
 }

@@ -111,12 +111,14 @@ func (f *forwarder) forward(ctx context.Context, data []byte) ([]byte, error) {
 			f.mu.Unlock()
 			return nil, fmt.Errorf("dial the leader: %w", err)
 		}
-		f.out, f.waiting = newStream(conn), map[uint64]chan []byte{}
+		f.out = newStream(conn)
+		f.waiting = map[uint64]chan []byte{}
 		go f.read(f.out, conn)
 	}
 	out := f.out
 	f.last++
-	id, answer := f.last, make(chan []byte, 1)
+	id := f.last
+	answer := make(chan []byte, 1)
 	f.waiting[id] = answer
 	f.mu.Unlock()
 	out.send(id, data)
@@ -153,7 +155,8 @@ func (f *forwarder) read(s *stream, conn net.Conn) {
 	for _, answer := range f.waiting {
 		close(answer)
 	}
-	f.out, f.waiting = nil, nil
+	f.out = nil
+	f.waiting = nil
 }
 
 // accept serves the connections of other nodes.

@@ -78,7 +78,8 @@ func (l *ledger) Apply(e *raft.Log) any { return l.ApplyBatch([]*raft.Log{e})[0]
 // before.
 func (l *ledger) ApplyBatch(entries []*raft.Log) []any {
 	const perWorker = 8 // the same as in baton
-	txs, errs := make([]*chain.Tx, len(entries)), make([]error, len(entries))
+	txs := make([]*chain.Tx, len(entries))
+	errs := make([]error, len(entries))
 	var next atomic.Int64
 	work := func() {
 		for {
@@ -170,7 +171,8 @@ func (l *ledger) Restore(r io.ReadCloser) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.accounts, l.applied = s.Accounts, s.Applied
+	l.accounts = s.Accounts
+	l.applied = s.Applied
 	return nil
 }
 

@@ -102,7 +102,8 @@ func loadGenesis(path string) (*chain.Executor, *chain.Genesis, error) {
 // serve serves the HTTP API of a node until ctx ends or the node fails.
 func serve(ctx context.Context, listen string, b api.Backend, log zerolog.Logger, failed <-chan error) error {
 	cfg := api.DefaultConfig()
-	cfg.Listen, cfg.Page = listen, false
+	cfg.Listen = listen
+	cfg.Page = false
 	server, err := api.New(cfg, b, log)
 	if err != nil {
 		return err
@@ -146,9 +147,11 @@ func (n *Node) startRaft() (stop func(), err error) {
 		return nil, fmt.Errorf("transport: %w", err)
 	}
 	cfg := raft.DefaultConfig()
-	cfg.LocalID, cfg.Logger = raft.ServerID(n.cfg.ID), log
+	cfg.LocalID = raft.ServerID(n.cfg.ID)
+	cfg.Logger = log
 	// These settings are the fastest for this load: one fsync and one message cover all waiting entries.
-	cfg.MaxAppendEntries, cfg.BatchApplyCh = 1024, true
+	cfg.MaxAppendEntries = 1024
+	cfg.BatchApplyCh = true
 	n.raft, err = raft.NewRaft(cfg, n.ledger, store, store, snaps, trans)
 	if err != nil {
 		return nil, fmt.Errorf("raft: %w", err)
@@ -219,9 +222,11 @@ func (n *Node) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
 		case err != nil:
 			return api.Receipt{}, api.UnknownOutcome()
 		case len(a) == 9 && (a[0] == replyDone || a[0] == replyNonce):
-			kind, number = a[0], binary.BigEndian.Uint64(a[1:])
+			kind = a[0]
+			number = binary.BigEndian.Uint64(a[1:])
 		case len(a) > 0:
-			kind, text = a[0], string(a[1:])
+			kind = a[0]
+			text = string(a[1:])
 		}
 	}
 	switch kind {

@@ -1,3 +1,11 @@
+// Package load is the load generator. It runs in its own process, so that its CPU time is not counted for the nodes. It
+// reads one JSON object a line from stdin, each of which describes a [Window], and writes a [Result] for each to
+// stdout.
+//
+// In a window, each client has its own account and connection. It sends the next transaction after the last one is
+// final. The transactions are signed before the window starts. The HTTP client does as little as possible: it writes
+// each request at once and reads the answer up to its content length. The clients of node/simtest/load would take
+// too much CPU time from the nodes.
 package load
 
 import (
@@ -80,7 +88,8 @@ func Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 	for i := range Accounts {
 		g.keys = append(g.keys, Key(i))
 	}
-	lines, answers := json.NewDecoder(bufio.NewReader(in)), json.NewEncoder(out)
+	lines := json.NewDecoder(bufio.NewReader(in))
+	answers := json.NewEncoder(out)
 	for {
 		var w Window
 		if err := lines.Decode(&w); errors.Is(err, io.EOF) {
@@ -204,8 +213,10 @@ func collect(clients []*client, before, after proc.Sample) *Result {
 			r.Errors = append(r.Errors, fmt.Sprintf("client %d, nonce %d: %v", c.index, c.nonce, c.err))
 		}
 	}
-	r.Done, r.PerSecond = len(all), float64(len(all))/use.Seconds
-	r.P50, r.P99 = quantile(all, 0.5), quantile(all, 0.99)
+	r.Done = len(all)
+	r.PerSecond = float64(len(all)) / use.Seconds
+	r.P50 = quantile(all, 0.5)
+	r.P99 = quantile(all, 0.99)
 	r.SleepsPerTx = float64(use.Sleeps) / float64(max(len(all), 1))
 	for _, some := range byNode {
 		r.NodeP50 = append(r.NodeP50, quantile(some, 0.5))

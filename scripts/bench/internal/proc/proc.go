@@ -36,7 +36,8 @@ func Read(pids []int) (Sample, error) {
 		if err != nil {
 			return s, err
 		}
-		s.pids, s.sleeps = append(s.pids, used), append(s.sleeps, sleeps)
+		s.pids = append(s.pids, used)
+		s.sleeps = append(s.sleeps, sleeps)
 	}
 	var ru syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &ru); err != nil {

@@ -100,7 +100,8 @@ func New(ctx context.Context, o Options) (*Cluster, error) {
 func (c *Cluster) Baton(ctx context.Context, args ...string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, c.opts.Binary, args...)
 	var out, stderr bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &stderr
+	cmd.Stdout = &out
+	cmd.Stderr = &stderr
 	if err := cmd.Run(); err != nil {
 		return nil, fmt.Errorf("baton %s: %w: %s", strings.Join(args, " "), err, strings.TrimSpace(stderr.String()))
 	}

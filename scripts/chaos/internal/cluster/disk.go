@@ -13,7 +13,8 @@ import (
 
 // mount creates the node's disk, a tmpfs that exists only in the sandbox, and sets data_dir in its config file.
 func (n *Node) mount(sizeBytes int64) error {
-	n.disk, n.size = filepath.Join(n.Dir, "disk"), sizeBytes
+	n.disk = filepath.Join(n.Dir, "disk")
+	n.size = sizeBytes
 	if err := os.MkdirAll(n.disk, 0o700); err != nil {
 		return err
 	}
@@ -98,7 +99,8 @@ func (n *Node) FlipBits(rng *rand.Rand) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		off, b := rng.Int64N(at.size), make([]byte, 1)
+		off := rng.Int64N(at.size)
+		b := make([]byte, 1)
 		_, err = f.ReadAt(b, off)
 		b[0] ^= 1 << rng.IntN(8)
 		if err == nil {

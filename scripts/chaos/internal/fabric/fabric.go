@@ -234,15 +234,15 @@ type delayedPacket struct {
 
 type delayQueue []delayedPacket
 
-func (h delayQueue) Len() int           { return len(h) }
-func (h delayQueue) Less(i, j int) bool { return h[i].at.Before(h[j].at) }
-func (h delayQueue) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
-func (h *delayQueue) Push(x any)        { *h = append(*h, x.(delayedPacket)) }
-func (h *delayQueue) Pop() any {
-	old := *h
+func (d delayQueue) Len() int           { return len(d) }
+func (d delayQueue) Less(i, j int) bool { return d[i].at.Before(d[j].at) }
+func (d delayQueue) Swap(i, j int)      { d[i], d[j] = d[j], d[i] }
+func (d *delayQueue) Push(x any)        { *d = append(*d, x.(delayedPacket)) }
+func (d *delayQueue) Pop() any {
+	old := *d
 	x := old[len(old)-1]
 	old[len(old)-1] = delayedPacket{}
-	*h = old[:len(old)-1]
+	*d = old[:len(old)-1]
 	return x
 }
 

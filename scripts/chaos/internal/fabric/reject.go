@@ -89,7 +89,8 @@ func portUnreachable(ip []byte, ihl int) []byte {
 	quoted := ip[:min(len(ip), ihl+udpHeader)]
 	out := newReply(ip, protoICMP, icmpHeader+len(quoted))
 	c := out[ipHeader:]
-	c[0], c[1] = 3, 3
+	c[0] = 3
+	c[1] = 3
 	copy(c[icmpHeader:], quoted)
 	binary.BigEndian.PutUint16(c[2:4], checksum(c))
 	return out
@@ -98,7 +99,9 @@ func portUnreachable(ip []byte, ihl int) []byte {
 // newReply returns an IPv4 packet to the sender of ip, with size bytes after the header.
 func newReply(ip []byte, proto byte, size int) []byte {
 	out := make([]byte, ipHeader+size)
-	out[0], out[8], out[9] = 0x45, 64, proto
+	out[0] = 0x45
+	out[8] = 64
+	out[9] = proto
 	binary.BigEndian.PutUint16(out[2:4], uint16(len(out)))
 	copy(out[12:16], ip[16:20])
 	copy(out[16:20], ip[12:16])

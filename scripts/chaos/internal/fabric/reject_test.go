@@ -8,7 +8,9 @@ import (
 // packet returns an IPv4 packet from 10.0.0.1 to 10.0.0.2.
 func packet(proto byte, body []byte) []byte {
 	p := make([]byte, ipHeader+len(body))
-	p[0], p[8], p[9] = 0x45, 64, proto
+	p[0] = 0x45
+	p[8] = 64
+	p[9] = proto
 	binary.BigEndian.PutUint16(p[2:4], uint16(len(p)))
 	copy(p[12:16], []byte{10, 0, 0, 1})
 	copy(p[16:20], []byte{10, 0, 0, 2})
@@ -22,7 +24,8 @@ func segment(flags byte, seq, ack uint32, data int) []byte {
 	binary.BigEndian.PutUint16(s[2:4], 7001)
 	binary.BigEndian.PutUint32(s[4:8], seq)
 	binary.BigEndian.PutUint32(s[8:12], ack)
-	s[12], s[13] = tcpHeader/4<<4, flags
+	s[12] = tcpHeader / 4 << 4
+	s[13] = flags
 	return s
 }
 

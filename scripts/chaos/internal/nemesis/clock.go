@@ -41,7 +41,8 @@ func jumpClock(leader bool) injector {
 		if err != nil {
 			return nil, err
 		}
-		n, d := w.Cluster.Nodes[i], offset(rng)
+		n := w.Cluster.Nodes[i]
+		d := offset(rng)
 		if err := n.ShiftClock(d, max(0, d/2)); err != nil {
 			w.release(i)
 			return nil, err

@@ -39,7 +39,8 @@ func diskFault(leader, mustExit bool, fault string) injector {
 		if err != nil {
 			return nil, err
 		}
-		n, text := w.Cluster.Nodes[i], fault
+		n := w.Cluster.Nodes[i]
+		text := fault
 		if fault == "slow" {
 			text += fmt.Sprintf(" %dms", 50+rng.IntN(250))
 		}

@@ -125,13 +125,17 @@ func partition(leaderInMinority bool) injector {
 		}
 		rest := w.others(rng, lead)
 		small := (len(rest) + 1 - 1) / 2 // the size of the largest minority
-		a, b := rest[:small], append(rest[small:], lead)
+		a := rest[:small]
+		b := append(rest[small:], lead)
 		if leaderInMinority {
-			a, b = append(rest[:small-1:small-1], lead), rest[small-1:]
+			a = append(rest[:small-1:small-1], lead)
+			b = rest[small-1:]
 		}
-		cut, how := fabric.Drop, "dropped"
+		cut := fabric.Drop
+		how := "dropped"
 		if rng.IntN(3) == 0 {
-			cut, how = fabric.Reject, "rejected"
+			cut = fabric.Reject
+			how = "rejected"
 		}
 		return w.linkFault(fmt.Sprintf("%s | %s, %s", w.name(a...), w.name(b...), how), a,
 			bothWays(a, b, fabric.Rule{Cut: cut})), nil
@@ -235,8 +239,10 @@ func constrainedElection(ctx context.Context, w *World, rng *rand.Rand) (*Active
 
 func bridge(_ context.Context, w *World, rng *rand.Rand) (*Active, error) {
 	all := w.others(rng)
-	mid, rest := all[0], all[1:]
-	a, b := rest[:len(rest)/2], rest[len(rest)/2:]
+	mid := all[0]
+	rest := all[1:]
+	a := rest[:len(rest)/2]
+	b := rest[len(rest)/2:]
 	return w.linkFault(fmt.Sprintf("%s | %s, %s is connected to both", w.name(a...), w.name(b...), w.name(mid)), all,
 		bothWays(a, b, fabric.Rule{Cut: fabric.Drop})), nil
 }
@@ -264,7 +270,8 @@ func flapping(_ context.Context, w *World, rng *rand.Rand) (*Active, error) {
 		}
 	}
 	seed := rng.Uint64()
-	stop, done := make(chan struct{}), make(chan struct{})
+	stop := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		rng := rand.New(rand.NewPCG(seed, 0))

@@ -164,7 +164,8 @@ func stopRepeatedly(ctx context.Context, w *World, rng *rand.Rand) (*Active, err
 	}
 	n := w.Cluster.Nodes[i]
 	seed := rng.Uint64()
-	end, done := make(chan struct{}), make(chan error, 1)
+	end := make(chan struct{})
+	done := make(chan error, 1)
 	go func() {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		for {
@@ -213,7 +214,8 @@ func restartRepeatedly(_ context.Context, w *World, rng *rand.Rand) (*Active, er
 		return nil, ErrNoVictim
 	}
 	seed := rng.Uint64()
-	end, done := make(chan struct{}), make(chan struct{})
+	end := make(chan struct{})
+	done := make(chan struct{})
 	kills := 0
 	var errs []error
 	go func() {

@@ -146,7 +146,8 @@ func (w *World) reserve(is ...int) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.victims == nil {
-		w.victims, w.paused = map[int]bool{}, map[int]bool{}
+		w.victims = map[int]bool{}
+		w.paused = map[int]bool{}
 	}
 	for _, i := range is {
 		if w.victims[i] {
@@ -203,7 +204,8 @@ func (w *World) majority() bool {
 	w.mu.Unlock()
 	alive := func(i int) bool { return w.Cluster.Nodes[i].Running() && !paused[i] }
 	whole := func(i, j int) bool {
-		a, b := w.Fabric.Get(i, j), w.Fabric.Get(j, i)
+		a := w.Fabric.Get(i, j)
+		b := w.Fabric.Get(j, i)
 		return a.Cut == fabric.Connected && b.Cut == fabric.Connected && a.MaxBytes == 0 && b.MaxBytes == 0
 	}
 	for i := range n {

@@ -57,7 +57,8 @@ func TestMeasure(t *testing.T) {
 func TestSummary(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s.md")
 	r := failed()
-	r.Command, r.Machine = "baton-chaos --seed 7", "2 cores"
+	r.Command = "baton-chaos --seed 7"
+	r.Machine = "2 cores"
 	if err := r.WriteSummary(path); err != nil {
 		t.Fatal(err)
 	}

@@ -1,8 +1,12 @@
+// Package report writes the result of a chaos run: JSON, JUnit XML for CI systems, an HTML page, and a text for the
+// terminal.
 package report
 
 import (
 	"cmp"
+	_ "embed"
 	"encoding/json"
+	"html/template"
 	"os"
 	"slices"
 	"time"
@@ -99,7 +103,9 @@ func (r *Run) Measure(ops []load.Op, end time.Duration, kinds []nemesis.Kind) {
 		}
 	}
 	took := load.Latencies(ops)
-	r.P50, r.P99, r.Worst = ms(load.Percentile(took, 50)), ms(load.Percentile(took, 99)), ms(load.Percentile(took, 100))
+	r.P50 = ms(load.Percentile(took, 50))
+	r.P99 = ms(load.Percentile(took, 99))
+	r.Worst = ms(load.Percentile(took, 100))
 	r.Seconds = load.Seconds(ops, end)
 	for _, g := range load.Gaps(ops, end, 500*time.Millisecond) {
 		r.Gaps = append(r.Gaps, Gap{g.From.Seconds(), g.To.Seconds()})
@@ -122,7 +128,8 @@ func (r *Run) Measure(ops []load.Op, end time.Duration, kinds []nemesis.Kind) {
 		}
 		if s.Count > 0 {
 			slices.Sort(gaps)
-			s.GapMedian, s.GapWorst = gaps[(len(gaps)-1)/2], gaps[len(gaps)-1]
+			s.GapMedian = gaps[(len(gaps)-1)/2]
+			s.GapWorst = gaps[len(gaps)-1]
 		}
 		r.Kinds = append(r.Kinds, s)
 	}
@@ -134,7 +141,8 @@ func (r *Run) Measure(ops []load.Op, end time.Duration, kinds []nemesis.Kind) {
 func longestGap(gaps []load.Gap, f nemesis.Injected) float64 {
 	w := 0.0
 	for _, g := range gaps {
-		from, to := g.From.Seconds(), g.To.Seconds()
+		from := g.From.Seconds()
+		to := g.To.Seconds()
 		if to < f.Start || from > f.Recovered {
 			continue
 		}
@@ -161,3 +169,27 @@ func (r *Result) WriteJSON(path string) error {
 }
 
 func ms(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
+
+//go:embed page.html
+var page string
+
+// WriteHTML writes the result as an HTML page that loads no other file.
+func (r *Result) WriteHTML(path string) error {
+	t, err := template.New("page").Parse(page)
+	if err != nil {
+		return err
+	}
+	data, err := json.Marshal(r) // escapes <, > and &, so the text is safe in a script element
+	if err != nil {
+		return err
+	}
+	f, err := os.Create(path)
+	if err != nil {
+		return err
+	}
+	if err := t.Execute(f, map[string]any{"Result": r, "Data": template.JS(data)}); err != nil {
+		_ = f.Close()
+		return err
+	}
+	return f.Close()
+}

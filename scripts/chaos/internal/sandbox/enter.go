@@ -32,7 +32,9 @@ func Enter(ctx context.Context) (int, error) {
 	}
 	cmd := exec.Command(self, os.Args[1:]...) //nolint:noctx // gets SIGTERM, not SIGKILL, when ctx ends
 	cmd.Env = append(os.Environ(), insideEnv+"=1")
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
+	cmd.Stdin = os.Stdin
+	cmd.Stdout = os.Stdout
+	cmd.Stderr = os.Stderr
 	cmd.SysProcAttr = attributes()
 	// The kernel kills the process when this thread ends.
 	runtime.LockOSThread()
