@@ -120,7 +120,11 @@ func Kill(nodes ...*Node) {
 
 // Close kills all nodes.
 func (c *Cluster) Close() {
-	Kill(slices.Concat(c.Nodes, c.Roles)...)
+	for _, n := range slices.Concat(c.Nodes, c.Roles) {
+		if p := n.Process(); p != nil {
+			p.Kill() // even if it has ended: a worker can outlive its supervisor
+		}
+	}
 	c.launcher.Close()
 	c.HTTP.CloseIdleConnections()
 }

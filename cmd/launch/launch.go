@@ -170,15 +170,3 @@ func Tail(path string, lines int) string {
 	all := strings.Split(string(bytes.TrimRight(buf, "\n")), "\n")
 	return strings.Join(all[max(0, len(all)-lines):], "\n")
 }
-
-// ownGroup puts the child into a process group of its own.
-func ownGroup(cmd *exec.Cmd) {
-	if cmd.SysProcAttr == nil {
-		cmd.SysProcAttr = &syscall.SysProcAttr{}
-	}
-	cmd.SysProcAttr.Setpgid = !cmd.SysProcAttr.Setsid // a new session has a new group
-	endWithParent(cmd.SysProcAttr)
-}
-
-// killGroup kills a child and everything in its process group. The only possible error is that they have ended.
-func killGroup(p *os.Process) { _ = syscall.Kill(-p.Pid, syscall.SIGKILL) }
