@@ -77,7 +77,7 @@ func bench(ctx context.Context, bed *testbed, o options) error {
 		return err
 	}
 	for _, s := range systems {
-		if err := s.check(ctx, r.nonces(s.name)); err != nil {
+		if err := s.check(ctx, s.nonces); err != nil {
 			r.Problems = append(r.Problems, err.Error())
 		}
 	}
@@ -150,7 +150,7 @@ func settle(systems []*system, gen *generator) error {
 	const duration = 4 * time.Second
 	for _, s := range systems {
 		fmt.Fprintf(os.Stderr, "\r%s, load before the first round        ", s.name)
-		if _, err := gen.run(load.Window{
+		if _, err := gen.run(s, load.Window{
 			System: s.name, ChainID: chainID, Addrs: s.addrs(), Clients: clients,
 			Measure: duration,
 		}); err != nil {
@@ -196,8 +196,8 @@ func (r *report) window(ctx context.Context, o options, s *system, n int, gen *g
 		System: s.name, ChainID: chainID, Clients: n, Spread: n == 1, Warm: o.warm, Measure: o.measure,
 		Addrs: slices.Concat(s.addrs()[k:], s.addrs()[:k]), PIDs: slices.Concat(first.pids[k:], first.pids[:k]),
 	}
-	had := sum(r.nonces(s.name))
-	res, err := gen.run(w)
+	had := sum(s.nonces)
+	res, err := gen.run(s, w)
 	if err != nil {
 		return nil, err
 	}
@@ -214,22 +214,6 @@ func (r *report) window(ctx context.Context, o options, s *system, n int, gen *g
 		res.PerBlock = float64(sum(res.Nonces)-had) / float64(last.height-first.height)
 	}
 	return res, nil
-}
-
-// nonces returns the number of acknowledged transactions of each account.
-func (r *report) nonces(system string) []uint64 {
-	var longest []uint64
-	for _, results := range r.Runs[system] {
-		for _, res := range results {
-			for i, n := range res.Nonces {
-				if i == len(longest) {
-					longest = append(longest, 0)
-				}
-				longest[i] = max(longest[i], n)
-			}
-		}
-	}
-	return longest
 }
 
 // generator is the process that sends the load.
@@ -264,7 +248,7 @@ func startLoad(l *launch.Launcher) (*generator, error) {
 	return &generator{p: p, in: in, out: json.NewDecoder(r)}, nil
 }
 
-func (g *generator) run(w load.Window) (*load.Result, error) {
+func (g *generator) run(s *system, w load.Window) (*load.Result, error) {
 	if err := json.NewEncoder(g.in).Encode(w); err != nil {
 		return nil, fmt.Errorf("load generator: %w", err)
 	}
@@ -272,6 +256,7 @@ func (g *generator) run(w load.Window) (*load.Result, error) {
 	if err := g.out.Decode(&r); err != nil {
 		return nil, fmt.Errorf("load generator: %w", err)
 	}
+	s.nonces = r.Nonces
 	return &r, nil
 }
 

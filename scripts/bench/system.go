@@ -31,7 +31,8 @@ const (
 // system is a cluster of three nodes. Nothing polls it in the background, because that would cost CPU time.
 type system struct {
 	*launch.Cluster
-	name string
+	name   string
+	nonces []uint64 // the load generator's acknowledged transactions, by account
 }
 
 // addrs returns the host and port of each node's API.
