@@ -85,11 +85,12 @@ func (c *cluster) processor(m *machine) *machine {
 	return c.machines[max(slices.Index(c.machines, m), 0)]
 }
 
-// mayRecover waits until no other fault lasts. The users of a bridge cannot bear the loss of blocks.
+// mayRecover waits until no other fault lasts, and no node is about to end because of its disk. The users of a bridge
+// cannot bear the loss of blocks.
 func (c *cluster) mayRecover() bool {
 	return c.external == nil && c.until(c.plan.Away+10*time.Second, func() bool {
 		return c.active.Load() == 0 && c.allVote() &&
-			!slices.ContainsFunc(c.machines, func(m *machine) bool { return m.height() < 2 })
+			!slices.ContainsFunc(c.machines, func(m *machine) bool { return m.height() < 2 || m.disk.Failed() })
 	})
 }
 
