@@ -415,7 +415,7 @@ func TestRequestsAreJudgedOnce(t *testing.T) {
 func TestUnexpectedMessagesAreDropped(t *testing.T) {
 	s := newSolo(t, "123", nil)
 	s.lead()
-	before := s.c.Fingerprint(s.now())
+	before := s.c.Clone(nil)
 	for typ := range core.MessageType(40) {
 		for _, h := range []core.Header{
 			{},
@@ -437,7 +437,7 @@ func TestUnexpectedMessagesAreDropped(t *testing.T) {
 			s.c.Ready()
 		}
 	}
-	if s.c.Fingerprint(s.now()) != before {
+	if !core.SameState(s.c, before) {
 		t.Error("an unexpected message changed the core")
 	}
 }

@@ -30,7 +30,7 @@
 //
 // # Why it is exhaustive
 //
-// The core is deterministic, and its Fingerprint determines its future. So each state of a single node is stored once,
+// The core is deterministic, and its fingerprint determines its future. So each state of a single node is stored once,
 // each of its transitions is computed once, and a state of the cluster is a few numbers. The state of a node contains
 // all messages that it has sent, so messages in flight need no place of their own.
 //

@@ -2,10 +2,7 @@ package explore
 
 import (
 	"bytes"
-	"crypto/sha256"
-	"encoding/binary"
 	"fmt"
-	"hash"
 	"slices"
 	"time"
 
@@ -367,82 +364,4 @@ func (l *local) derive() {
 		l.wonMask |= 1 << t
 	}
 	l.lease = l.core != nil && l.core.Status().Lease.Left(l.now) > 0
-}
-
-// key identifies a local: two with the same key have the same future and the same history.
-func (l *local) key() (sum [16]byte) {
-	p := printer{sha256.New()}
-	fp := l.core.Fingerprint(l.now)
-	p.h.Write(fp[:])
-	p.num(uint64(l.node), uint64(l.gen), uint64(l.rounds), uint64(l.app.Leads()), uint64(len(l.violation)))
-	p.hardState(l.disk())
-	p.num(uint64(len(l.writes)))
-	for _, w := range l.writes {
-		p.hardState(&w.hs)
-	}
-	for _, o := range l.out {
-		p.num(uint64(len(o)))
-		for _, id := range o {
-			p.num(uint64(id))
-		}
-	}
-	h := &l.hist
-	p.num(uint64(h.term), uint64(len(h.votes)))
-	for _, v := range h.votes {
-		p.num(uint64(v.term), uint64(v.who[0]))
-	}
-	p.num(uint64(len(h.acked)))
-	for _, a := range h.acked {
-		p.num(uint64(a.term), uint64(a.key.CTerm), a.key.Ver)
-	}
-	p.num(uint64(len(h.won)))
-	for _, t := range h.won {
-		p.num(uint64(t))
-	}
-	p.num(uint64(len(h.installed)))
-	for _, c := range h.installed {
-		p.cfg(c)
-	}
-	p.num(uint64(len(h.answered)))
-	for _, a := range h.answered {
-		p.num(uint64(a.term), uint64(len(a.value)))
-		p.h.Write([]byte(a.value))
-	}
-	s := l.spent
-	p.num(uint64(s.crashes), uint64(s.wipes), uint64(s.reconfigs), uint64(s.registers), uint64(s.transfers))
-	copy(sum[:], p.h.Sum(nil))
-	return sum
-}
-
-type printer struct{ h hash.Hash }
-
-func (p printer) num(ns ...uint64) {
-	b := make([]byte, 0, 64)
-	for _, n := range ns {
-		b = binary.BigEndian.AppendUint64(b, n)
-	}
-	p.h.Write(b)
-}
-
-func (p printer) cfg(c core.Configuration) {
-	h := c.Hash()
-	p.num(uint64(c.Version.CTerm), c.Version.Ver)
-	p.h.Write(h[:])
-	for _, admission := range c.Admissions {
-		_, _ = fmt.Fprint(p.h, admission)
-	}
-	p.num(uint64(len(c.Register)))
-	p.h.Write(c.Register)
-}
-
-func (p printer) hardState(hs *core.HardState) {
-	who := uint64(0)
-	if hs.Vote.ID != "" {
-		who = uint64(hs.Vote.ID[0])
-	}
-	p.num(hs.Boot, uint64(hs.Term), uint64(hs.Vote.Kind), who)
-	p.h.Write(hs.ClusterID[:])
-	p.h.Write(hs.Promise[:])
-	p.h.Write(hs.Inc[:])
-	p.cfg(hs.Cfg)
 }

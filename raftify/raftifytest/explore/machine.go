@@ -42,14 +42,15 @@ func keyOf(msg core.Message) msgKey {
 
 // machine stores the locals and messages, and computes transitions.
 type machine struct {
-	cfg    Config
-	locals []*local
-	byKey  map[[16]byte]uint32
-	msgs   []core.Message
-	ord    []uint32 // number of each message among those for its receiver
-	perTo  [maxNodes]uint32
-	byMsg  map[msgKey]uint32
-	log    func(format string, args ...any) // set while a trace is printed
+	cfg         Config
+	fingerprint *fingerprinter
+	locals      []*local
+	byKey       map[[16]byte]uint32
+	msgs        []core.Message
+	ord         []uint32 // number of each message among those for its receiver
+	perTo       [maxNodes]uint32
+	byMsg       map[msgKey]uint32
+	log         func(format string, args ...any) // set while a trace is printed
 
 	group    []perm
 	roots    [maxNodes]uint32
@@ -57,7 +58,9 @@ type machine struct {
 }
 
 func newMachine(cfg Config) *machine {
-	return &machine{cfg: cfg, group: cfg.group(), byKey: map[[16]byte]uint32{}, byMsg: map[msgKey]uint32{}}
+	return &machine{
+		fingerprint: newFingerprinter(cfg.timing()),
+		cfg:         cfg, group: cfg.group(), byKey: map[[16]byte]uint32{}, byMsg: map[msgKey]uint32{}}
 }
 
 func (m *machine) logf(format string, args ...any) {
@@ -160,7 +163,7 @@ func (m *machine) intern(l *local, from uint32, by action) uint32 {
 		}
 	}
 	l.derive()
-	k := l.key()
+	k := m.fingerprint.of(l)
 	if id, ok := m.byKey[k]; ok {
 		return id
 	}

@@ -1,0 +1,268 @@
+package explore
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// A fingerprint is a hash of all fields of a node and its core. The fields are found by reflection, so a new one is
+// included without a change here. Instants are hashed as their age, and all expired timers are equal.
+//
+// A field that has no effect any more would separate states with the same future, and an age without a limit makes
+// their number infinite. So some fields have a rule. A missing rule only costs time. A wrong rule hides states.
+
+// phase is a set of situations of a core.
+type phase uint8
+
+const (
+	always phase = 1 << iota
+	preCandidate
+	candidate
+	leader
+	checkingFolder
+	bootstrapping
+	never
+)
+
+// rule limits the part of a field that matters.
+type rule struct {
+	during phase         // in other phases the field is set again before it is read; 0: always
+	maxAge time.Duration // of an instant: all greater ages have the same effect; 0: no limit
+	write  bool          // the field is the number of a write, which matters only until the write is durable
+}
+
+// rules returns the rules by the names of type and field. They hold for the cores of an exploration, which have no
+// Options.Membership and do not delay their campaigns.
+func rules(t core.Timing) map[string]rule {
+	all := map[string]rule{
+		"Core.voteSeq":       {write: true},
+		"Core.dirtySeq":      {write: true},
+		"Core.lastContact":   {maxAge: t.MinElection},
+		"Core.roundStart":    {maxAge: t.MinElection, during: preCandidate},
+		"Core.resend":        {maxAge: t.Heartbeat, during: preCandidate | candidate | leader},
+		"startupCheck.start": {maxAge: t.MinElection, during: checkingFolder},
+		"startupCheck.last":  {maxAge: t.Heartbeat, during: checkingFolder},
+		"heardFrom.at":       {maxAge: t.MinElection},
+		"members.pingSent":   {maxAge: t.MinElection},
+		"members.joinSent":   {maxAge: 2 * t.MinElection},
+		"pendingRemoval.at":  {maxAge: 2 * t.MinElection},
+	}
+	only := func(during phase, typ string, fields ...string) {
+		for _, field := range fields {
+			all[typ+"."+field] = rule{during: during}
+		}
+	}
+	only(never, "Core", "opt", "timing", "flt")                            // constant
+	only(never, "Core", "hook")                                            // see identity
+	only(never, "Core", "firstStatement", "ownStatement", "statementSent") // need Options.Membership
+	only(never, "registerRequest", "judged", "changes")                    // a cache
+	only(bootstrapping, "Core", "boot")
+	only(checkingFolder, "startupCheck", "coldStart", "vouched", "objected", "reported")
+	only(preCandidate, "Core", "grants", "yielded")
+	only(candidate, "Core", "candidacyTimer", "candidacyLimit", "voteRefused", "transferOf")
+	only(candidate|leader, "Core", "votes")
+	only(leader, "Core", "wantsMoreVotes", "votesReported", "takingOver", "leaseGivenUp", "electedAt", "progressAt",
+		"lastHB", "sent", "acks", "readRounds", "transfer")
+	only(leader, "members", "since")
+	return all
+}
+
+// identity is the part of a local that determines its future and its history.
+type identity struct {
+	core            *core.Core
+	disk            *core.HardState
+	writes          []write
+	out             [maxNodes][]uint32
+	hist            history
+	spent           spent
+	leads           core.Term
+	node, violation int
+	gen, rounds     uint8
+}
+
+// layout describes how the values of one type are hashed.
+type layout struct {
+	rule
+
+	instant, timer bool
+	parts          []layout // the fields of a struct, the key and the value of a map, or the element
+}
+
+// newLayout panics if it cannot hash a part of t. It deletes the rules that it applies from unused.
+func newLayout(t reflect.Type, r rule, all, unused map[string]rule) layout {
+	r.during = cmp.Or(r.during, always)
+	l := layout{rule: r, instant: t == reflect.TypeFor[core.Instant](), timer: t.String() == "core.timer"}
+	switch kind := t.Kind(); {
+	case r.during == never, kind >= reflect.Bool && kind <= reflect.Uint64, kind == reflect.String:
+	case kind == reflect.Struct:
+		for field := range t.Fields() {
+			name := t.Name() + "." + field.Name
+			delete(unused, name)
+			l.parts = append(l.parts, newLayout(field.Type, all[name], all, unused))
+		}
+	case kind == reflect.Map:
+		l.parts = []layout{newLayout(t.Key(), rule{}, all, unused), newLayout(t.Elem(), r, all, unused)}
+	case kind == reflect.Pointer, kind == reflect.Slice, kind == reflect.Array:
+		l.parts = []layout{newLayout(t.Elem(), r, all, unused)}
+	default:
+		panic(fmt.Sprintf("explore: a field of type %v needs a rule", t))
+	}
+	return l
+}
+
+// fingerprinter computes fingerprints. It is not safe for concurrent use.
+type fingerprinter struct {
+	layout layout
+	buf    []byte
+
+	// These describe the core that is being hashed.
+	now     int64 // the three clocks of a node move together
+	phase   phase
+	durable uint64
+}
+
+// newFingerprinter panics if the rules do not fit the fields of the core.
+func newFingerprinter(t core.Timing) *fingerprinter {
+	unused := rules(t)
+	f := &fingerprinter{layout: newLayout(reflect.TypeFor[identity](), rule{}, rules(t), unused)}
+	if len(unused) > 0 {
+		panic(fmt.Sprintf("explore: rules for fields that do not exist: %v", slices.Sorted(maps.Keys(unused))))
+	}
+	return f
+}
+
+// of returns the fingerprint of a local. Two with the same one have the same future and the same history.
+func (f *fingerprinter) of(l *local) [16]byte {
+	f.now = l.now.Mono
+	f.phase = phaseOf(l.core.Status())
+	f.durable = reflect.ValueOf(l.core).Elem().FieldByName("durable").Uint()
+	f.buf = f.buf[:0]
+	f.add(&f.layout, reflect.ValueOf(identity{
+		core: l.core, disk: l.disk(), writes: l.writes, out: l.out, hist: l.hist, spent: l.spent,
+		leads: l.app.Leads(), node: l.node, violation: len(l.violation), gen: l.gen, rounds: l.rounds,
+	}))
+	sum := sha256.Sum256(f.buf)
+	return [16]byte(sum[:])
+}
+
+func phaseOf(s core.Status) phase {
+	p := always
+	switch s.Role {
+	case core.RolePreCandidate:
+		p |= preCandidate
+	case core.RoleCandidate:
+		p |= candidate
+	case core.RoleLeader:
+		p |= leader
+	default:
+	}
+	if s.CheckingFolder {
+		p |= checkingFolder
+	}
+	if s.Cfg.Version.Ver == 0 {
+		p |= bootstrapping
+	}
+	return p
+}
+
+func (f *fingerprinter) number(n uint64) { f.buf = binary.AppendUvarint(f.buf, n) }
+
+// flag appends b and returns it.
+func (f *fingerprinter) flag(b bool) bool {
+	if b {
+		f.number(1)
+	} else {
+		f.number(0)
+	}
+	return b
+}
+
+// add appends a value, so that different values give different bytes.
+func (f *fingerprinter) add(l *layout, v reflect.Value) {
+	switch v.Kind() {
+	case reflect.Struct:
+		f.addStruct(l, v)
+	case reflect.Bool:
+		f.flag(v.Bool())
+	case reflect.String:
+		f.number(uint64(v.Len()))
+		f.buf = append(f.buf, v.String()...)
+	case reflect.Pointer:
+		if f.flag(!v.IsNil()) {
+			f.add(&l.parts[0], v.Elem())
+		}
+	case reflect.Map:
+		if f.flag(!v.IsNil()) {
+			f.addMap(l, v)
+		}
+	case reflect.Slice, reflect.Array:
+		f.addList(l, v)
+	case reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64:
+		f.number(uint64(v.Int()))
+	default:
+		if l.write {
+			f.number(max(v.Uint(), f.durable))
+		} else {
+			f.number(v.Uint())
+		}
+	}
+}
+
+func (f *fingerprinter) age(instant reflect.Value) int64 { return f.now - instant.Field(0).Int() }
+
+func (f *fingerprinter) addStruct(l *layout, v reflect.Value) {
+	switch {
+	case l.instant && l.maxAge > 0:
+		f.number(uint64(min(f.age(v), int64(l.maxAge))))
+	case l.instant:
+		if f.flag(!v.IsZero()) {
+			f.number(uint64(f.age(v)))
+		}
+	case l.timer && f.flag(f.age(v.Field(0)) >= v.Field(1).Int()): // expired
+	default:
+		for i := range l.parts {
+			if field := &l.parts[i]; field.during&f.phase != 0 {
+				f.add(field, v.Field(i))
+			}
+		}
+	}
+}
+
+func (f *fingerprinter) addList(l *layout, v reflect.Value) {
+	switch {
+	case f.flag(v.Len() == 0 || v.IsZero()):
+	case v.CanAddr() && v.Index(0).Kind() == reflect.Uint8:
+		f.number(uint64(v.Len()))
+		f.buf = append(f.buf, v.Bytes()...)
+	default:
+		f.number(uint64(v.Len()))
+		for i := range v.Len() {
+			f.add(&l.parts[0], v.Index(i))
+		}
+	}
+}
+
+// addMap appends the entries of a map, sorted by their bytes.
+func (f *fingerprinter) addMap(l *layout, v reflect.Value) {
+	f.number(uint64(v.Len()))
+	start := len(f.buf)
+	entries := make([]string, 0, maxNodes)
+	for it := v.MapRange(); it.Next(); {
+		f.add(&l.parts[0], it.Key())
+		f.add(&l.parts[1], it.Value())
+		entries = append(entries, string(f.buf[start:]))
+		f.buf = f.buf[:start]
+	}
+	slices.Sort(entries)
+	for _, e := range entries {
+		f.buf = append(f.buf, e...)
+	}
+}
