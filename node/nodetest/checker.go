@@ -4,26 +4,27 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/raftifytest"
 )
 
-// Checker checks the invariants of PROTOCOL.md against what the nodes of a cluster send, write and decide. Its methods
-// must be called in an order that respects true time. Each violation begins with the number of its invariant, such as
-// "I8:". The checker does not depend on the simulator and also accepts traces of real processes. It is not safe for
-// concurrent use.
+// Checker checks the invariants of PROTOCOL.md that concern the chain, against what the nodes of a cluster send, write
+// and decide. It contains a raftifytest.Checker for the election. Its methods must be called in an order that respects
+// true time. Each violation begins with the number of its invariant, such as "I8:". The checker also accepts traces of
+// real processes (see [Replay]). It is not safe for concurrent use.
 type Checker struct {
 	// Valid executes a block with a reference implementation. The ancestors of the block were passed before. If it is
 	// nil, I17 is not checked.
 	Valid func(*block.Block) bool
 
-	violations []string
-	genesis    replication.Ref
-	blocks     map[block.Hash]*block.Block
+	election *raftifytest.Checker // has the violations of both parts
+	genesis  replication.Ref
+	blocks   map[block.Hash]*block.Block
 
-	leaders   map[core.Term]core.NodeID
 	nodes     map[core.Inc]*history
 	proposed  map[termHeight]block.Hash
 	takes     map[core.Term]replication.Ref
@@ -34,9 +35,6 @@ type Checker struct {
 	signed    map[block.Height]block.Hash
 	applied   map[string]block.Height
 	rejected  map[string]bool
-	configs   map[core.ConfigVersion]core.ClusterID
-	restored  map[core.Inc]bool
-	forgot    map[core.Inc]bool
 }
 
 type termHeight struct {
@@ -44,24 +42,20 @@ type termHeight struct {
 	height block.Height
 }
 
-// history is everything that the checker knows of one incarnation, across restarts.
+// history is the acknowledgements and commits of one incarnation, across restarts.
 type history struct {
-	id       core.NodeID
-	term     core.Term // the greatest term in any message or hard state
-	votes    map[core.Term]core.NodeID
 	answered core.Term // the greatest term of an Ack or a granted vote
 	acked    replication.Position
 	firstAck map[core.Term]bool
 	commit   block.Height // of the running process
-	hard     core.HardState
 }
 
 // NewChecker returns a checker for chains that start at genesis.
 func NewChecker(genesis *block.Block) *Checker {
 	return &Checker{
+		election:  raftifytest.NewChecker(),
 		genesis:   replication.Ref{Height: genesis.Header.Height, Hash: genesis.Hash()},
 		blocks:    map[block.Hash]*block.Block{genesis.Hash(): genesis},
-		leaders:   map[core.Term]core.NodeID{},
 		nodes:     map[core.Inc]*history{},
 		proposed:  map[termHeight]block.Hash{},
 		takes:     map[core.Term]replication.Ref{},
@@ -71,9 +65,6 @@ func NewChecker(genesis *block.Block) *Checker {
 		signed:    map[block.Height]block.Hash{},
 		applied:   map[string]block.Height{},
 		rejected:  map[string]bool{},
-		configs:   map[core.ConfigVersion]core.ClusterID{},
-		restored:  map[core.Inc]bool{},
-		forgot:    map[core.Inc]bool{},
 	}
 }
 
@@ -90,16 +81,30 @@ func (c *Checker) Recovered(term core.Term, final replication.Ref) *Checker {
 }
 
 // Violations returns all violations in the order in which they were found.
-func (c *Checker) Violations() []string { return c.violations }
-
-func (c *Checker) fail(format string, args ...any) {
-	c.violations = append(c.violations, fmt.Sprintf(format, args...))
+func (c *Checker) Violations() (all []string) {
+	for _, v := range c.election.Violations() {
+		all = append(all, v.Invariant+": "+v.Detail)
+	}
+	return all
 }
 
-func (c *Checker) node(inc core.Inc, id core.NodeID) *history {
+// fail records a violation whose text begins with the invariant and a colon.
+func (c *Checker) fail(format string, args ...any) {
+	invariant, detail, _ := strings.Cut(fmt.Sprintf(format, args...), ": ")
+	c.election.Fail(invariant, "%s", detail)
+}
+
+// alarm records a violation if the text of a core's alarm begins with the number of an invariant.
+func (c *Checker) alarm(id core.NodeID, text string) {
+	if len(text) > 2 && text[0] == 'I' && text[1] >= '1' && text[1] <= '9' {
+		c.fail("%s (alarm of %s)", text, id)
+	}
+}
+
+func (c *Checker) node(inc core.Inc) *history {
 	n := c.nodes[inc]
 	if n == nil {
-		n = &history{id: id, votes: map[core.Term]core.NodeID{}, firstAck: map[core.Term]bool{}}
+		n = &history{firstAck: map[core.Term]bool{}}
 		c.nodes[inc] = n
 	}
 	return n
@@ -113,120 +118,41 @@ func (c *Checker) at(ref replication.Ref, h block.Height) (replication.Ref, bool
 	return ancestor(c.blocks, ref, h)
 }
 
-// Restored records that the disk of an incarnation was replaced by an old copy. The incarnation may no longer vote,
-// campaign, lead or acknowledge (R3).
-func (c *Checker) Restored(inc core.Inc) { c.restored[inc] = true }
-
 // shownMore reports whether the incarnation has shown more than this durable state.
 func (c *Checker) shownMore(hs core.HardState, rep replication.Position) bool {
-	n := c.node(hs.Inc, hs.ID)
-	return hs.Term < n.term || rep.Less(n.acked)
+	return hs.Term < c.election.ShownTerm(hs.Inc) || rep.Less(c.node(hs.Inc).acked)
 }
 
-// Forget removes the history of an incarnation whose disk was replaced by an old copy. Unlike after Restored, its
-// messages are accepted: some schedules check the consequences.
+// Forget removes the history of an incarnation whose disk was replaced by an old copy, and accepts its messages.
 func (c *Checker) Forget(inc core.Inc) {
 	delete(c.nodes, inc)
-	c.forgot[inc] = true
+	c.election.Forget(inc)
 }
 
-// replaced reports whether the disk of an incarnation is an old copy.
-func (c *Checker) replaced(inc core.Inc) bool { return c.restored[inc] || c.forgot[inc] }
-
-// fromRestored reports whether the sender runs on a restored disk. In that case the message must not be a vote, a
-// candidacy, a leader's message or an acknowledgement, which uses reports.
-func (c *Checker) fromRestored(h core.Header, uses bool, what any) bool {
-	if c.restored[h.Inc] && uses {
-		c.fail("R3: %s, whose disk is an old one, sends %v in term %d", h.From, what, h.Term)
-	}
-	return c.restored[h.Inc]
-}
-
-// Started records that a process starts with this durable state.
-func (c *Checker) Started(hs core.HardState, rep replication.Position, commit replication.Ref) {
-	n := c.node(hs.Inc, hs.ID)
-	if c.restored[hs.Inc] {
-		n.commit, n.hard = commit.Height, hs
-		return
-	}
-	if hs.Term < n.term {
-		c.fail("I2: %s starts in term %d after it spoke in term %d", hs.ID, hs.Term, n.term)
-	}
-	if rep.Less(n.acked) {
-		c.fail("I4: %s starts with (%d, %v) after it acknowledged (%d, %v)", hs.ID, rep.SyncedTerm, rep.Tip,
+// Started records that a process starts with this durable chain.
+func (c *Checker) Started(id core.NodeID, inc core.Inc, rep replication.Position, commit replication.Ref) {
+	n := c.node(inc)
+	n.commit = commit.Height
+	if c.election.HasRights(inc) && rep.Less(n.acked) {
+		c.fail("I4: %s starts with (%d, %v) after it acknowledged (%d, %v)", id, rep.SyncedTerm, rep.Tip,
 			n.acked.SyncedTerm, n.acked.Tip)
 	}
-	if who, ok := n.votes[hs.Term]; ok && hs.Vote != (core.Vote{Kind: core.VoteFor, ID: who}) {
-		c.fail("I2: %s starts in term %d with vote %v after it voted for %s", hs.ID, hs.Term, hs.Vote, who)
-	}
-	n.commit = commit.Height
-	n.hard = hs
 }
 
-// HardState records that a node writes hs.
-func (c *Checker) HardState(hs core.HardState) {
-	if c.restored[hs.Inc] {
+// Election records that a node sends an election message. Only the report in a vote concerns the chain.
+func (c *Checker) Election(m *core.Message) {
+	if m.Type != core.MsgVoteResp || !m.OK || !c.election.HasRights(m.Inc) {
 		return
 	}
-	n := c.node(hs.Inc, hs.ID)
-	old := n.hard
-	n.hard = hs
-	switch {
-	case hs.Term < old.Term:
-		c.fail("I2: term of %s falls from %d to %d", hs.ID, old.Term, hs.Term)
-	case hs.Term > old.Term:
-	case old.Vote.Kind == core.VoteFor && hs.Vote != old.Vote, old.Vote.Kind == core.VoteClosed &&
-		hs.Vote.Kind != core.VoteClosed:
-		c.fail("I2: vote of %s in term %d changes from %v to %v", hs.ID, hs.Term, old.Vote, hs.Vote)
+	n := c.node(m.Inc)
+	n.answered = max(n.answered, m.Term)
+	rep, err := replication.DecodePosition(m.Attachment)
+	if err != nil {
+		c.fail("I4: vote of %s in term %d without a report: %v", m.From, m.Term, err)
+	} else if rep.Less(n.acked) {
+		c.fail("I4: %s reports (%d, %v) in term %d after it acknowledged (%d, %v)",
+			m.From, rep.SyncedTerm, rep.Tip, m.Term, n.acked.SyncedTerm, n.acked.Tip)
 	}
-	if hs.Cfg.Version.Compare(old.Cfg.Version) < 0 {
-		c.fail("I11: configuration of %s falls from %+v to %+v", hs.ID, old.Cfg.Version, hs.Cfg.Version)
-	}
-	want, ok := c.configs[hs.Cfg.Version]
-	got := hs.Cfg.Hash()
-	if ok && want != got {
-		c.fail("I11: two configurations %+v", hs.Cfg.Version)
-	}
-	c.configs[hs.Cfg.Version] = got
-}
-
-// sender returns the history of a message's sender, updated by the message's term.
-func (c *Checker) sender(h core.Header) *history {
-	n := c.node(h.Inc, h.From)
-	n.term = max(n.term, h.Term)
-	return n
-}
-
-// Election records that a node sends an election message.
-func (c *Checker) Election(m core.Message) {
-	if c.fromRestored(m.Header, m.Type == core.MsgVote || m.Type == core.MsgVoteResp && m.OK ||
-		m.Type == core.MsgHB, m.Type) {
-		return
-	}
-	n := c.sender(m.Header)
-	switch {
-	case m.Type == core.MsgVote:
-		c.vote(n, m.Term, m.From)
-	case m.Type == core.MsgVoteResp && m.OK:
-		c.vote(n, m.Term, m.To)
-		n.answered = max(n.answered, m.Term)
-		rep, err := replication.DecodePosition(m.Attachment)
-		if err != nil {
-			c.fail("I4: vote of %s in term %d without a report: %v", m.From, m.Term, err)
-			return
-		}
-		if rep.Less(n.acked) {
-			c.fail("I4: %s reports (%d, %v) in term %d after it acknowledged (%d, %v)",
-				m.From, rep.SyncedTerm, rep.Tip, m.Term, n.acked.SyncedTerm, n.acked.Tip)
-		}
-	}
-}
-
-func (c *Checker) vote(n *history, t core.Term, to core.NodeID) {
-	if old, ok := n.votes[t]; ok && old != to {
-		c.fail("I2: %s votes for %s and for %s in term %d", n.id, old, to, t)
-	}
-	n.votes[t] = to
 }
 
 // Chain records that a node sends a replication message.
@@ -234,13 +160,16 @@ func (c *Checker) Chain(m replication.Message) {
 	if m.Type == replication.MsgCommitted {
 		return // a certificate asserts nothing about its sender
 	}
-	if c.fromRestored(m.Header, m.Type == replication.MsgAck || m.Type == replication.MsgProp, m.Type) {
+	if !c.election.HasRights(m.Inc) {
+		if m.Type == replication.MsgAck || m.Type == replication.MsgProp {
+			c.fail("R3: %s, whose folder is an old copy, sends %v in term %d", m.From, m.Type, m.Term)
+		}
 		return
 	}
-	n := c.sender(m.Header)
+	c.election.SentPayload(m.Header)
 	switch m.Type {
 	case replication.MsgProp:
-		c.leads(m.Term, m.From)
+		c.election.Leads(m.From, m.Term)
 		key := termHeight{m.Term, m.Block.Header.Height}
 		if old, ok := c.proposed[key]; ok && old != m.Block.Hash() {
 			c.fail("I6: %s proposes %x at height %d of term %d after %x", m.From, hash4(m.Block), key.height, m.Term,
@@ -248,7 +177,7 @@ func (c *Checker) Chain(m replication.Message) {
 		}
 		c.proposed[key] = m.Block.Hash()
 	case replication.MsgAck:
-		c.ack(n, m)
+		c.ack(c.node(m.Inc), m)
 	default: // checked by their effects
 	}
 }
@@ -280,14 +209,6 @@ func (c *Checker) ack(n *history, m replication.Message) {
 	}
 }
 
-func (c *Checker) leads(t core.Term, id core.NodeID) {
-	if old, ok := c.leaders[t]; ok && old != id {
-		c.fail("I1: %s and %s lead term %d", old, id, t)
-		return
-	}
-	c.leaders[t] = id
-}
-
 // electorate holds the reports that the winner of a term received with its votes.
 type electorate struct {
 	majority int
@@ -307,7 +228,7 @@ func (e electorate) greatest(rep replication.Position) bool {
 
 // Elected records that id won term t with these votes. It is called again when further votes arrive.
 func (c *Checker) Elected(id core.NodeID, t core.Term, reports []core.Report) {
-	c.leads(t, id)
+	c.election.Leads(id, t)
 	e := electorate{majority: c.elected[t].majority}
 	if e.majority == 0 {
 		e.majority = len(reports)
@@ -323,7 +244,7 @@ func (c *Checker) Elected(id core.NodeID, t core.Term, reports []core.Report) {
 // Takeover records that id completed its takeover of term t at block take. before is id's position just before it wrote
 // the takeover. Certificates may have advanced it beyond all reports (R11).
 func (c *Checker) Takeover(id core.NodeID, t core.Term, take replication.Ref, before replication.Position) {
-	c.leads(t, id)
+	c.election.Leads(id, t)
 	e := c.elected[t]
 	own := take == before.Tip && e.greatest(before)
 	if !own && !slices.ContainsFunc(e.reports, func(r replication.Position) bool {
@@ -432,7 +353,7 @@ func (c *Checker) decide(ref replication.Ref) {
 
 // CommitOf records the newest commit of a running process. It is called after each step.
 func (c *Checker) CommitOf(id core.NodeID, inc core.Inc, ref replication.Ref) {
-	n := c.node(inc, id)
+	n := c.node(inc)
 	if ref.Height < n.commit {
 		c.fail("I12: commit of %s falls from %d to %v", id, n.commit, ref)
 	}
@@ -489,17 +410,4 @@ func (c *Checker) Rejected(tx *block.Tx) {
 		c.fail("I18: transaction %x is rejected, and is in block %d", key, h)
 	}
 	c.rejected[key] = true
-}
-
-// Holder is a node whose lease is valid at this instant according to its own clocks.
-type Holder struct {
-	ID   core.NodeID
-	Term core.Term
-}
-
-// Leases records the current holders of valid leases.
-func (c *Checker) Leases(holders []Holder) {
-	if len(holders) > 1 {
-		c.fail("I15: two leases: %v", holders)
-	}
 }

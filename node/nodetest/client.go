@@ -23,7 +23,7 @@ func (c *client) loop() {
 		c.next++
 		c.submit(c.next - 1)
 	}
-	s.after(s.jitter(s.set.think), c.loop)
+	s.After(s.jitter(s.set.think), c.loop)
 }
 
 // submit submits the transaction to random nodes until it is final.
@@ -37,10 +37,10 @@ func (c *client) submit(nonce uint64) {
 		nodes = s.serving
 	}
 	n := nodes[s.rng.IntN(len(nodes))]
-	s.after(s.jitter(ms), func() {
-		n.do(func(now core.Instant) { n.accept(now, ledgerTx{account: c.account, nonce: nonce}) })
+	s.After(s.jitter(ms), func() {
+		n.Input(func(now core.Instant) { n.accept(now, ledgerTx{account: c.account, nonce: nonce}) })
 	})
-	s.after(100*ms+s.rng.Int64N(100*ms), func() { c.submit(nonce) })
+	s.After(100*ms+s.rng.Between(0, 100*ms), func() { c.submit(nonce) })
 }
 
 // final records that the client's transaction is in the committed and signed block ref.
@@ -48,7 +48,7 @@ func (c *client) final(nonce uint64, ref replication.Ref) {
 	c.s.chk.Acknowledged(ledgerTx{account: c.account, nonce: nonce}.tx(), ref)
 	if nonce+1 > c.done {
 		c.done = nonce + 1
-		c.s.count.acked++
+		c.s.acked++
 	}
 }
 
@@ -108,19 +108,19 @@ func (n *node) forward(gen int) {
 		return
 	}
 	s := n.s
-	if !n.paused {
-		leader := s.byID[n.status.Leader]
+	if !n.Paused() {
+		leader := s.byID[n.Status.Leader]
 		if all := n.pending(); len(all) > 0 && leader != nil && leader != n {
-			s.net.send(&packet{from: n, to: leader, name: "Transactions", fn: func(now core.Instant) {
+			s.send(&packet{from: n, to: leader, name: "Transactions", fn: func(now core.Instant) {
 				for _, p := range all {
 					leader.accept(now, p)
 				}
 			}})
 		}
 		n.maybeFetchSnapshot()
-		n.do(n.tryBuild)
+		n.Input(n.tryBuild)
 	}
-	s.after(s.jitter(30*ms), func() { n.forward(gen) })
+	s.After(s.jitter(30*ms), func() { n.forward(gen) })
 }
 
 // tryBuild builds a block from the pending transactions. The execution time passes outside the owner loop.
@@ -136,26 +136,23 @@ func (n *node) tryBuild(core.Instant) {
 		return
 	}
 	b := s.led.build(block.Header{
-		ChainID: "sim", Height: tip.Height + 1, Parent: tip.Hash, TimeMs: s.now / ms,
+		ChainID: "sim", Height: tip.Height + 1, Parent: tip.Hash, TimeMs: s.Now().Milliseconds(),
 		ChainVersion: versionNames[parent.version],
-		Proposer:     string(n.id), Term: uint64(n.status.Term),
+		Proposer:     string(n.ID), Term: uint64(n.Status.Term),
 	}, slices.Concat(n.pending(), n.submissions.proposable(), end), s.set.blockTxs, n.exec.damaged)
 	if b == nil {
 		return
 	}
 	n.building = true
-	gen := n.gen
-	s.after(s.jitter(s.set.exec), func() {
-		n.doFor(gen, func(now core.Instant) {
-			n.building = false
-			n.exec.known[b.Hash()] = true
-			s.chk.Block(b)
-			if n.ch.Propose(now, b) != nil {
-				s.count.reached("block built on an old tip")
-			}
-			n.el.Process(now)
-			n.tryBuild(now)
-		})
+	n.After(s.jitter(s.set.exec), func(now core.Instant) {
+		n.building = false
+		n.exec.known[b.Hash()] = true
+		s.chk.Block(b)
+		if n.ch.Propose(now, b) != nil {
+			s.reached("block built on an old tip")
+		}
+		n.Core().Process(now)
+		n.tryBuild(now)
 	})
 }
 
@@ -176,7 +173,7 @@ func (c *client) readLoop() {
 	s := c.s
 	if s.set.reads > 0 {
 		n := s.nodes[s.rng.IntN(len(s.nodes))]
-		s.after(s.jitter(s.set.reads), c.readLoop)
+		s.After(s.jitter(s.set.reads), c.readLoop)
 		n.read()
 	}
 }
@@ -185,11 +182,11 @@ func (c *client) readLoop() {
 func (n *node) read() {
 	s := n.s
 	began := s.decided()
-	n.do(func(now core.Instant) {
+	n.Input(func(now core.Instant) {
 		serve := func(h block.Height) {
 			n.waits = append(n.waits, wait{h, func() {
-				s.count.reached("read served")
-				s.chk.Read(n.id, began, n.ch.Commit().Height)
+				s.reached("read served")
+				s.chk.Read(n.ID, began, n.ch.Commit().Height)
 			}})
 		}
 		if n.ch.Leading() {
@@ -200,15 +197,15 @@ func (n *node) read() {
 			serve(n.ch.Commit().Height)
 			return
 		}
-		leader, gen := s.byID[n.status.Leader], n.gen
+		leader, gen := s.byID[n.Status.Leader], n.gen
 		if leader == nil || leader == n {
 			return
 		}
-		s.net.send(&packet{from: n, to: leader, name: "ReadIndex", fn: func(now core.Instant) {
+		s.send(&packet{from: n, to: leader, name: "ReadIndex", fn: func(now core.Instant) {
 			leader.lead(now, func(h block.Height) {
-				s.net.send(&packet{from: leader, to: n, name: "ReadIndexResp", fn: func(core.Instant) {
+				s.send(&packet{from: leader, to: n, name: "ReadIndexResp", fn: func(core.Instant) {
 					if gen == n.gen {
-						s.count.reached("follower read")
+						s.reached("follower read")
 						serve(h)
 					}
 				}})
@@ -224,11 +221,11 @@ func (n *node) lead(now core.Instant, fn func(h block.Height)) {
 	if !ok {
 		return
 	}
-	seq, err := n.el.RequestRound(now)
+	seq, err := n.Core().RequestRound(now)
 	if err != nil {
 		return
 	}
-	n.rounds = append(n.rounds, round{seq, n.status.Term, func() { fn(h) }})
+	n.rounds = append(n.rounds, round{seq, n.Status.Term, func() { fn(h) }})
 }
 
 func (n *node) roundDone(seq uint64) {

@@ -1,34 +1,20 @@
 package nodetest
 
 import (
-	"math/rand/v2"
-	"slices"
-
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/replication"
 )
 
-// drawRot enables disk corruption in some runs. It uses its own random source, so that the histories of other runs do
-// not change.
-func (s *sim) drawRot(seed uint64) {
-	r := rand.New(rand.NewPCG(seed, 0x2075))
-	if r.IntN(4) > 0 {
-		return
-	}
-	s.set.faults = append(s.set.faults, faultRot, faultRot)
-	s.count.drawn["disks that rot"]++
-}
-
 // rot stops a node and makes a block above its commit unreadable. It returns false if there is no such block. Only one
 // disk is damaged at a time, and only if the members can do without it, since a block is lost when all copies are lost.
 func (s *sim) rot(n *node) bool {
-	if s.rotten() != nil || s.set.members != nil && !s.mayWipe(n) {
+	if s.rotten() != nil || s.set.members != nil && !s.MayLoseDisk(n.ID) {
 		return false
 	}
-	n.stop(len(n.disk.queue) + len(n.disk.unsynced))
-	im := &n.disk.im
-	if s.extraRng.IntN(2) == 0 && im.loseLastWrite(!s.opt.ruleOff(driverCutRot)) {
-		s.count.reached("last write of a chain lost")
+	n.stop(n.Disk.Pending())
+	im := &n.disk
+	if s.rng.IntN(2) == 0 && im.loseLastWrite(!s.opt.ruleOff(driverCutRot)) {
+		s.reached("last write of a chain lost")
 		return true
 	}
 	uncommitted := im.tip().Height - im.commit.Ref.Height
@@ -36,14 +22,14 @@ func (s *sim) rot(n *node) bool {
 		return false
 	}
 	im.rot(im.commit.Ref.Height+1+block.Height(s.rng.Uint64N(uint64(uncommitted))), !s.opt.ruleOff(driverCutRot))
-	s.count.reached("acknowledged block rots")
+	s.reached("acknowledged block rots")
 	return true
 }
 
 // rotten returns a node that lacks blocks which it acknowledged, or nil.
 func (s *sim) rotten() *node {
 	for _, n := range s.nodes {
-		if n.disk.im.promised != nil {
+		if n.disk.promised != nil {
 			return n
 		}
 	}
@@ -78,9 +64,7 @@ func (im *image) savePrevious(w *replication.Write) {
 	}
 	im.previous = nil
 	if w.Install == nil && im.promised == nil {
-		before := *im
-		before.blocks = slices.Clone(im.blocks)
-		im.previous = &before
+		im.previous = im.clone()
 	}
 }
 

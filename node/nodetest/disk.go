@@ -16,9 +16,8 @@ type stored struct {
 	cterm core.Term
 }
 
-// image is the content of a disk.
+// image is the chain's data on a disk.
 type image struct {
-	hs     core.HardState
 	blocks []stored // by height, genesis at 0; pruned entries have no block
 	synced core.Term
 	nacked core.Term
@@ -52,22 +51,86 @@ func (im *image) holds(r replication.Ref) bool {
 	return ok && h == r.Hash
 }
 
-// record is one entry of a node's write queue: a hard state of the election layer or a change of the chain.
-type record struct {
-	hs     *core.HardState
-	seq    uint64
-	w      *replication.Write
-	signer replication.Ref // newest signed block, stored with any write
+func (im *image) clone() *image {
+	c := *im
+	c.blocks = slices.Clone(im.blocks)
+	return &c
 }
 
-func (r *record) noSync() bool { return r.hs == nil && r.w.NoSync }
+// Backup implements raftifytest.Application.
+func (n *node) Backup() core.Position {
+	n.backup = n.disk.clone()
+	pos := n.backup.promisedPosition()
+	return core.Position{Synced: pos.SyncedTerm, Height: uint64(pos.Tip.Height)}
+}
 
-// apply changes the image. A write without an fsync may be lost later, so apply returns a function that reverts it.
-func (im *image) apply(r *record) (undo func(), err error) {
-	if r.hs != nil {
-		im.hs = *r.hs
-		return nil, nil
+// Restore implements raftifytest.Application.
+func (n *node) Restore() { n.disk = *n.backup.clone() }
+
+// Erase implements raftifytest.Application.
+func (n *node) Erase() {
+	zero := n.s.led.zero
+	n.disk = image{
+		blocks:       []stored{{blk: n.s.led.blocks[zero.Hash], hash: zero.Hash}},
+		commit:       replication.CommitRecord{Ref: zero, From: 1},
+		keepPrevious: slices.Contains(n.s.set.faults, faultRot),
 	}
+}
+
+// failFsync makes the next fsync fail. A driver that retries it sees a success, but a crash loses all later writes.
+func (n *node) failFsync() {
+	if n.s.opt.ruleOff(driverRetryFsync) {
+		n.afterCrash = n.disk.clone()
+	} else {
+		n.Disk.FailNext = true
+	}
+}
+
+// record is a change of the chain in the disk's queue. It implements raftifytest.Record.
+type record struct {
+	n      *node
+	w      *replication.Write
+	signer replication.Ref // newest signed block, stored with any write
+	before *commitState    // set when a commit was applied
+}
+
+// commitState is the part of an image that a write without an fsync changes.
+type commitState struct {
+	commit replication.CommitRecord
+	signer replication.Ref
+	from   block.Height
+	cterms []core.Term // of the blocks that begin at from
+}
+
+func (r *record) NeedsSync() bool { return !r.w.NoSync }
+
+func (r *record) Apply() {
+	if err := r.n.disk.apply(r); err != nil {
+		r.n.s.violate("%v (%s)", err, r.n.ID)
+	}
+}
+
+func (r *record) Done(now core.Instant) {
+	r.n.ch.Durable(now, r.w.Seq)
+	r.n.Core().Process(now)
+}
+
+func (r *record) Lost() {
+	if r.w.Install != nil {
+		r.n.s.reached("snapshot lost in a crash")
+	}
+	if b := r.before; b != nil {
+		disk := &r.n.disk
+		disk.commit = b.commit
+		disk.signer = b.signer
+		for k, t := range b.cterms {
+			disk.blocks[b.from+block.Height(k)].cterm = t
+		}
+	}
+}
+
+// apply changes the image. The error names the rule that the write breaks.
+func (im *image) apply(r *record) error {
 	im.savePrevious(r.w)
 	w, signer := r.w, im.signer
 	if r.signer != (replication.Ref{}) {
@@ -75,23 +138,23 @@ func (im *image) apply(r *record) (undo func(), err error) {
 	}
 	if w.Cut != nil {
 		if *w.Cut < im.commit.Ref.Height {
-			return nil, fmt.Errorf("I12: cut to %d below the commit %v", *w.Cut, im.commit.Ref)
+			return fmt.Errorf("I12: cut to %d below the commit %v", *w.Cut, im.commit.Ref)
 		}
 		if int(*w.Cut) >= len(im.blocks) {
-			return nil, fmt.Errorf("R7: cut to %d of %d blocks", *w.Cut, len(im.blocks))
+			return fmt.Errorf("R7: cut to %d of %d blocks", *w.Cut, len(im.blocks))
 		}
 		im.blocks = im.blocks[:*w.Cut+1]
 	}
 	if w.Install != nil {
 		if w.Install.Header.Height <= im.commit.Ref.Height {
-			return nil, fmt.Errorf("I12: jump to %d, the commit is %v", w.Install.Header.Height, im.commit.Ref)
+			return fmt.Errorf("I12: snapshot at %d, the commit is %v", w.Install.Header.Height, im.commit.Ref)
 		}
 		im.install(w.Install)
 	}
 	for _, b := range w.Append {
 		tip := im.tip()
 		if b.Header.Height != tip.Height+1 || b.Header.Parent != tip.Hash {
-			return nil, fmt.Errorf("R8: block %d/%x written on %v", b.Header.Height, hash4(b), tip)
+			return fmt.Errorf("R8: block %d/%x written on %v", b.Header.Height, hash4(b), tip)
 		}
 		im.blocks = append(im.blocks, stored{blk: b, hash: b.Hash()})
 	}
@@ -103,89 +166,22 @@ func (im *image) apply(r *record) (undo func(), err error) {
 	}
 	im.clearPromised()
 	if w.Commit == nil {
-		return nil, nil
+		return nil
 	}
 	c := *w.Commit
 	if !im.holds(c.Ref) {
-		return nil, fmt.Errorf("I8: commit %v written where the chain has %v", c.Ref, im.tip())
+		return fmt.Errorf("I8: commit %v written where the chain has %v", c.Ref, im.tip())
 	}
 	if c.Ref.Height < im.commit.Ref.Height {
-		return nil, fmt.Errorf("I12: commit written as %v after %v", c.Ref, im.commit.Ref)
+		return fmt.Errorf("I12: commit written as %v after %v", c.Ref, im.commit.Ref)
 	}
-	old, from := im.commit, max(c.From, 1)
-	var before []core.Term
-	for h := from; h <= c.Ref.Height; h++ {
-		before = append(before, im.blocks[h].cterm)
+	r.before = &commitState{commit: im.commit, signer: signer, from: max(c.From, 1)}
+	for h := r.before.from; h <= c.Ref.Height; h++ {
+		r.before.cterms = append(r.before.cterms, im.blocks[h].cterm)
 		im.blocks[h].cterm = c.CTerm
 	}
 	im.commit = c
-	return func() {
-		im.commit, im.signer = old, signer
-		for i, t := range before {
-			im.blocks[from+block.Height(i)].cterm = t
-		}
-	}, nil
-}
-
-// diskFault describes how a disk handles fsync.
-type diskFault struct {
-	latency int64 // mean duration of an fsync
-	hung    bool  // fsyncs do not return
-	fail    bool  // the next fsync fails
-}
-
-// disk is a node's storage with its ordered write queue. One fsync covers all writes that were queued before it
-// started.
-type disk struct {
-	im       image
-	queue    []*record
-	unsynced []unsynced // applied without an fsync; lost in a crash
-	busy     bool
-	flushes  int    // number of fsyncs started
-	finish   func() // completes the running fsync, or nil
-	fault    diskFault
-	// afterCrash is set when a failed fsync was retried and seemed to succeed (schedule 16). A crash then restores this
-	// image and loses all later writes.
-	afterCrash *image
-}
-
-type unsynced struct {
-	r    *record
-	undo func()
-}
-
-func (d *disk) enqueue(r *record) { d.queue = append(d.queue, r) }
-
-// stopPersisting makes all later writes seem durable although a crash loses them.
-func (d *disk) stopPersisting() {
-	im := d.im
-	im.blocks = slices.Clone(im.blocks)
-	d.afterCrash = &im
-}
-
-// crash keeps the first keep records that no fsync covered and loses the others. It returns the number of lost records.
-func (d *disk) crash(keep int) (lost int, err error) {
-	n := len(d.unsynced)
-	for i := len(d.unsynced) - 1; i >= 0 && i >= keep; i-- {
-		if u := d.unsynced[i].undo; u != nil {
-			u()
-		}
-		lost++
-	}
-	for i, r := range d.queue {
-		if d.afterCrash != nil || n+i >= keep {
-			lost++
-			continue
-		}
-		if _, err := d.im.apply(r); err != nil {
-			return lost, err
-		}
-	}
-	if d.afterCrash != nil {
-		d.im = *d.afterCrash
-	}
-	d.queue, d.unsynced, d.busy, d.finish, d.afterCrash = nil, nil, false, nil, nil
-	return lost, nil
+	return nil
 }
 
 func hash4(b *block.Block) []byte {

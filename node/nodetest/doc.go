@@ -1,6 +1,7 @@
-// Package nodetest simulates a complete cluster, elections and chain, in one goroutine and in virtual time. It runs the
-// production cores (raftify/core, node/replication) with faults of networks, disks, clocks and executors. A checker
-// verifies the invariants of PROTOCOL.md after each step.
+// Package nodetest simulates a complete cluster, elections and chain, in one goroutine and in virtual time. Package
+// raftifytest provides the machines: network, disks, clocks and the election. This package adds the chain as their
+// application: the production core of node/replication, an executor and clients. A checker verifies the invariants of
+// PROTOCOL.md after each step.
 //
 // # A run
 //
@@ -15,13 +16,9 @@
 //
 // # Real and simulated parts
 //
-// The simulated driver keeps the order of the real one. After each input the hard state and then the chain's writes
-// enter one FIFO queue, the status with the lease is published, and only then are messages sent. An fsync covers the
-// writes that were queued before it started. A crash loses an arbitrary suffix of the writes that no fsync has covered,
-// including commit marks that were written without an fsync.
+// After each input the hard state and then the chain's writes enter the queue of one raftifytest.Disk, as in the real
+// driver. A crash may also lose commits that were written without an fsync.
 //
-//   - Clocks: each node has three clocks with their own rates. A paused node's clocks continue; the monotonic clock of
-//     a sleeping machine stops.
 //   - Network: messages are lost, delayed, duplicated and reordered, even where TCP would preserve the order.
 //   - Executor: a small ledger in which each transaction is valid exactly once.
 //   - Versions: in some runs the chain switches to a second version of the ledger, and nodes restart with programs that
@@ -31,10 +28,10 @@
 //
 // # The checker
 //
-// [Checker] does not depend on the simulator. It receives the messages, writes, commits, signatures, reads and leases
-// of all nodes in the order of true time, and it also accepts a trace of real processes. A violation begins with the
-// number of its invariant: "I8: ...". Panics of a core's own assertions and alarms that name an invariant are
-// violations too.
+// [Checker] adds the invariants of the chain to those of raftifytest.Checker. It receives the messages, writes,
+// commits, signatures and reads of all nodes in the order of true time, and it also accepts a trace of real processes.
+// A violation begins with the number of its invariant: "I8: ...". Panics of a core's own assertions and alarms that
+// name an invariant are violations too.
 //
 // # Schedules
 //
@@ -42,7 +39,7 @@
 // cover restored disks (36, 41), snapshots (37, 38), followers that reach only other followers (39) and a follower that
 // waits for a snapshot (40). All except 41 have a negative twin, TestScheduleNN_Negative, under the build tag faults:
 // with the rule disabled, the checker must report an invariant by its number. A crash, a timeout or another panic does
-// not count.
+// not count. The schedules that elections alone can show are in raftifytest.
 //
 //	go test ./node/nodetest -run TestSimulation                        # 2,000 seeds
 //	go test ./node/nodetest -run TestSimulation -seeds 5000-6000       # others

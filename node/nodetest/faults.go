@@ -8,79 +8,6 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// settings holds the sizes and rates of one run, drawn from its seed. Durations are in nanoseconds, rates are per
-// packet.
-type settings struct {
-	nodes    int
-	voters   int              // in the first configuration; 0 means all nodes
-	members  *core.Membership // nil means that the configuration does not change
-	inflight int              // limit of proposed but uncommitted blocks
-	keep     int              // number of blocks that the chain keeps in memory
-	batch    int              // blocks in one response to Fetch
-	blockTxs int
-	clients  int
-	window   int   // limit of a client's pending transactions
-	think    int64 // between a client's transactions
-	reads    int64 // between a client's reads; 0 means no reads
-	quiet    bool  // clients submit nothing new
-	refusals bool  // hosts refuse connections
-
-	fsync, exec, delay int64 // mean durations
-	loss, dup, spike   float64
-	late               int64   // maximum extra delay of a late packet, in election timeouts
-	drift              float64 // share of Timing.Drift
-
-	every        int64 // mean time between two faults
-	length       int64 // mean duration of a fault
-	faults       []fault
-	chaos        int64 // duration of the phase with faults
-	snapshotTime int64 // mean duration of a snapshot transfer
-	// fitness enables changes of the nodes' fitness to lead.
-	fitness bool
-	program program // of all nodes at first; 0 means both versions
-}
-
-// faultFree returns settings without random faults, for directed schedules.
-func faultFree(nodes int) settings {
-	return settings{
-		nodes: nodes, inflight: 8, keep: 16, batch: 8, blockTxs: 4, clients: 2, window: 2, think: 20 * ms, reads: 0,
-		fsync: ms / 2, exec: ms / 5, delay: ms / 2, late: 4,
-	}
-}
-
-func (s *sim) draw() {
-	r := s.rng
-	pick := func(v ...float64) float64 { return v[r.IntN(len(v))] }
-	d := func(v ...float64) int64 { return int64(pick(v...) * float64(ms)) }
-	s.set = settings{
-		nodes: 3, inflight: 1 << r.IntN(5), keep: 1 << r.IntN(6), batch: 1 << r.IntN(6), blockTxs: 1 + r.IntN(4),
-		clients: 1 + r.IntN(4), window: 1 + r.IntN(4), think: d(5, 20, 60), reads: d(60, 150, 400),
-		fsync: d(.2, 1, 5, 20), exec: d(.1, .5, 3), delay: d(.2, 1, 5, 20),
-		loss: pick(0, 0, .01, .05, .2), dup: pick(0, .01, .1), spike: pick(0, 0, .003, .02),
-		late: 4, drift: pick(0, 1, 1), every: d(100, 300, 700), length: d(50, 250, 700), chaos: d(2500, 4000, 6000),
-	}
-	if r.IntN(3) == 0 {
-		s.set.nodes = 5
-	}
-	for f := range faultEnd {
-		if r.IntN(2) == 0 {
-			s.set.faults = append(s.set.faults, f)
-		}
-	}
-	s.count.drawn["nodes"] += s.set.nodes
-	s.count.drawn["lossy"] += btoi(s.set.loss > 0)
-	s.count.drawn["repeating"] += btoi(s.set.dup > 0)
-	s.count.drawn["late packets"] += btoi(s.set.spike > 0)
-	s.count.drawn["drifting clocks"] += btoi(s.set.drift > 0)
-}
-
-func btoi(b bool) int {
-	if b {
-		return 1
-	}
-	return 0
-}
-
 // fault is a kind of fault that the simulator injects.
 type fault int
 
@@ -130,18 +57,18 @@ var faultNames = [...]string{
 }
 
 // nemesis injects faults until the instant end.
-func (s *sim) nemesis(end int64) {
-	if s.now >= end || len(s.set.faults) == 0 {
+func (s *sim) nemesis(end time.Duration) {
+	if s.Now() >= end || len(s.set.faults) == 0 {
 		return
 	}
-	if s.now < s.noFaultsUntil {
-		s.after(s.noFaultsUntil-s.now, func() { s.nemesis(end) })
+	if s.Now() < s.NoFaultsBefore() {
+		s.After(s.NoFaultsBefore()-s.Now(), func() { s.nemesis(end) })
 		return
 	}
 	f := s.set.faults[s.rng.IntN(len(s.set.faults))]
-	s.count.drawn[faultNames[f]]++
+	s.drawn[faultNames[f]]++
 	s.apply(f)
-	s.after(s.jitter(s.set.every), func() { s.nemesis(end) })
+	s.After(s.jitter(s.set.every), func() { s.nemesis(end) })
 }
 
 func (s *sim) anyNode() *node { return s.nodes[s.rng.IntN(len(s.nodes))] }
@@ -157,26 +84,18 @@ func (s *sim) target() *node {
 func (s *sim) apply(f fault) {
 	n := s.target()
 	d := s.jitter(s.set.length)
-	s.tracef("FAULT %s at %s for %v", faultNames[f], n.id, time.Duration(d))
+	s.Tracef("FAULT %s at %s for %v", faultNames[f], n.ID, d)
 	switch f {
-	case faultCrash, faultKill:
-		k := len(n.disk.queue) + len(n.disk.unsynced)
-		switch s.rng.IntN(3) {
-		case 0:
-			k = 0
-		case 1:
-			k = s.rng.IntN(k + 1)
-		}
-		if f == faultKill {
-			n.kill(k)
-		} else {
-			n.stop(k)
-			s.ended(n)
-		}
-		s.after(d, n.revive)
+	case faultCrash:
+		s.Crash(n.ID)
+		s.refuseConnections(n)
+		s.After(d, n.start)
+	case faultKill:
+		s.Kill(n.ID)
+		s.After(d, n.start)
 	case faultRot:
 		s.rot(n)
-		s.after(d, n.revive)
+		s.After(d, n.start)
 	case faultPrune:
 		n.prune()
 	case faultSnapshot:
@@ -184,65 +103,58 @@ func (s *sim) apply(f fault) {
 	case faultFitness:
 		n.setFitness(s.anyFitness(core.Leaving))
 	case faultNotice:
-		s.strayNotice(n)
+		s.StrayNotice(n.ID)
 	case faultRefused:
 		for _, o := range s.nodes {
-			if o != n && s.extraRng.IntN(3) > 0 {
-				o.refusedBy(n.id)
+			if o != n && s.rng.IntN(3) > 0 {
+				s.Refuse(n.ID, o.ID)
 			}
 		}
 	case faultProgram:
 		s.changeProgram(n, d)
 	case faultPause, faultSleep:
-		gen := n.gen
-		n.pause(f == faultSleep)
-		s.after(d, func() {
-			if gen == n.gen {
-				n.resume()
-			}
-		})
+		n.pause(d, f == faultSleep)
 	case faultClockStep:
-		by := int64(time.Hour)
+		by := time.Hour
 		if s.rng.IntN(2) == 0 {
 			by = s.jitter(100 * ms)
 		}
 		if s.rng.IntN(2) == 0 {
 			by = -by
 		}
-		n.clk.step(s.now, by)
+		s.StepClock(n.ID, by)
 	case faultSlowDisk:
-		n.disk.fault.latency = s.rng.Int64N(3 * int64(s.tm.MinElection))
-		s.after(4*d, func() { n.disk.fault.latency = s.set.fsync })
+		n.Disk.Rates = diskRates(s.rng.Between(0, 3*s.tm.MinElection))
+		s.After(4*d, func() { n.Disk.Rates = diskRates(s.set.fsync) })
 	case faultHungDisk:
-		n.disk.fault.hung = true
-		s.after(2*d, n.unhang)
+		n.Disk.Hang(true)
+		s.After(2*d, func() { n.Disk.Hang(false) })
 	case faultFsync:
-		n.disk.fault.fail = true
+		n.failFsync()
 	case faultExec:
 		s.wrongRoots(n, 2*d)
 	case faultTransfer:
 		s.transfer()
 	case faultLinkUp:
-		s.net.reconnect(n)
+		s.reconnect(n)
 	case faultBlocksLost:
-		s.net.blocksLost[n.i] = true
-		s.after(2*d, func() { s.net.blocksLost[n.i] = false })
+		n.blocksLost = true
+		s.After(2*d, func() { n.blocksLost = false })
 	case faultWipe:
-		if s.mayWipe(n) && s.rotten() == nil { // a damaged block and a lost disk would be two losses
-			s.count.reached("lost disk")
-			n.wipe()
-			s.after(d, n.revive)
+		if s.MayLoseDisk(n.ID) && s.rotten() == nil { // a damaged block and a lost disk would be two losses
+			s.LoseDisk(n.ID)
+			s.After(d, n.start)
 		}
 	case faultMember:
-		s.changeMembers()
+		s.ChangeMembers()
 	default:
 		s.partition(f, n, d)
 	}
 }
 
-// wrongRoots makes an executor compute wrong state roots for d nanoseconds. Each run damages only one executor: the
+// wrongRoots makes an executor compute wrong state roots for the time d. Each run damages only one executor: the
 // cluster cannot recover when blocks of two damaged leaders are inherited (R13).
-func (s *sim) wrongRoots(n *node, d int64) {
+func (s *sim) wrongRoots(n *node, d time.Duration) {
 	if s.damagedNode == nil {
 		s.damagedNode = n
 	}
@@ -251,13 +163,34 @@ func (s *sim) wrongRoots(n *node, d int64) {
 		return
 	}
 	n.exec.damaged, n.exec.sticky = true, s.rng.IntN(2) == 0
-	s.after(d, func() { n.exec.damaged, n.exec.sticky = false, false })
+	s.After(d, func() { n.exec.damaged, n.exec.sticky = false, false })
 }
 
-func (n *node) unhang() {
-	n.disk.fault.hung = false
-	if n.disk.finish != nil {
-		n.s.after(ms, n.disk.finish)
+// pause pauses a running process for the time d. On a machine that is asleep, the monotonic clock stops as well.
+func (n *node) pause(d time.Duration, asleep bool) {
+	if n.Up() && !n.Paused() {
+		n.s.Pause(n.ID)
+		n.Clock.Suspend(n.s.Now(), asleep)
+	}
+	gen := n.gen
+	n.s.After(d, func() {
+		if gen == n.gen {
+			n.resume()
+		}
+	})
+}
+
+func (n *node) resume() {
+	n.Clock.Suspend(n.s.Now(), false)
+	n.s.Resume(n.ID)
+}
+
+// refuseConnections makes the host of a stopped process refuse the connections of the other nodes, in some runs.
+func (s *sim) refuseConnections(n *node) {
+	for _, o := range s.nodes {
+		if s.set.refusals && o != n {
+			s.After(s.rng.Between(0, s.tm.Heartbeat), func() { s.Refuse(n.ID, o.ID) })
+		}
 	}
 }
 
@@ -265,35 +198,18 @@ func (s *sim) transfer() {
 	if l := s.leader(); l != nil {
 		to := core.NodeID("")
 		if o := s.anyNode(); o != l && s.rng.IntN(2) == 0 {
-			to = o.id
+			to = o.ID
 		}
-		l.do(func(now core.Instant) {
-			if l.el.Transfer(now, to) == nil {
-				s.count.reached("transfer begun")
-				s.deserted(to)
+		l.Input(func(now core.Instant) {
+			if l.Core().Transfer(now, to) == nil && to != "" && s.rng.IntN(3) == 0 {
+				s.byID[to].pause(2*s.tm.MinElection, false) // until the leader has given up the transfer
 			}
 		})
 	}
 }
 
-// deserted sometimes pauses the target of a leadership transfer until the leader has given up the transfer.
-func (s *sim) deserted(to core.NodeID) {
-	i := slices.IndexFunc(s.nodes, func(n *node) bool { return n.id == to })
-	if i < 0 || s.extraRng.IntN(3) > 0 {
-		return
-	}
-	n := s.nodes[i]
-	gen := n.gen
-	n.pause(false)
-	s.after(2*int64(s.tm.MinElection), func() {
-		if gen == n.gen {
-			n.resume()
-		}
-	})
-}
-
 // partition cuts links and later restores the same links.
-func (s *sim) partition(f fault, n *node, d int64) {
+func (s *sim) partition(f fault, n *node, d time.Duration) {
 	type pair struct{ a, b *node }
 	var cuts []pair
 	for _, a := range s.nodes {
@@ -308,11 +224,11 @@ func (s *sim) partition(f fault, n *node, d int64) {
 		cuts = []pair{{n, o}}
 	}
 	for _, p := range cuts {
-		s.net.setCut(p.a, p.b, true)
+		s.setCut(p.a, p.b, true)
 	}
-	s.after(2*d, func() {
+	s.After(2*d, func() {
 		for _, p := range cuts {
-			s.net.setCut(p.a, p.b, false)
+			s.setCut(p.a, p.b, false)
 		}
 	})
 }
@@ -340,25 +256,9 @@ func (s *sim) cuts(f fault, n, a, b *node) bool {
 
 // heal repairs and connects the nodes of a random majority and returns them. Faults of the other nodes remain.
 func (s *sim) heal() []*node {
-	order := s.rng.Perm(len(s.nodes))
-	size := len(s.nodes)/2 + 1
-	if s.rng.IntN(3) == 0 || s.wrongBlocks() || s.rotten() != nil {
-		size = len(s.nodes)
-	}
-	var q []*node
-	for _, i := range order[:size] {
-		q = append(q, s.nodes[i])
-	}
-	if s.set.members != nil {
-		if q = s.majority(size == len(s.nodes)); q == nil {
-			return nil
-		}
-		order, size = nil, 0
-		for i, n := range s.nodes {
-			if !slices.Contains(q, n) {
-				order = append(order, i)
-			}
-		}
+	q := s.majority(s.rng.IntN(3) == 0 || s.wrongBlocks() || s.rotten() != nil)
+	if q == nil {
+		return nil
 	}
 	for _, n := range q {
 		n.upgradeAll()
@@ -373,24 +273,26 @@ func (s *sim) heal() []*node {
 	for _, a := range q {
 		for _, b := range q {
 			if a != b {
-				s.net.setCut(a, b, false)
-				s.net.reliable[a.i][b.i] = true
+				s.setCut(a, b, false)
+				s.Net.SetReliable(a.ID, b.ID, true)
 			}
 		}
 	}
 	// Each outsider is stopped, left as it is, or repaired and cut off. In the last case some of its messages may still
 	// arrive.
-	for _, i := range order[size:] {
-		o := s.nodes[i]
+	for _, o := range s.nodes {
+		if slices.Contains(q, o) {
+			continue
+		}
 		switch s.rng.IntN(3) {
 		case 0:
 			o.stop(0)
 		case 1:
 			o.mend()
 			for _, n := range q {
-				s.net.setCutBoth(o, n, true)
+				s.setCutBoth(o, n, true)
 				if s.rng.IntN(2) == 0 {
-					s.net.setCut(o, n, false) // messages from o arrive, messages to o do not
+					s.setCut(o, n, false) // messages from o arrive, messages to o do not
 				}
 			}
 		}
@@ -400,12 +302,14 @@ func (s *sim) heal() []*node {
 
 // mend repairs a node's disk and executor and starts or resumes its process.
 func (n *node) mend() {
-	n.disk.fault = diskFault{latency: min(n.s.set.fsync, 2*ms)}
-	n.unhang()
+	n.Disk.Rates = diskRates(min(n.s.set.fsync, 2*ms))
+	n.Disk.FailNext = false
+	n.Disk.Hang(false)
+	n.Disk.FinishIn(ms)
 	n.exec.damaged, n.exec.sticky = false, false
-	n.s.net.blocksLost[n.i] = false
+	n.blocksLost = false
 	n.resume()
-	n.revive()
+	n.start()
 }
 
 // wrongBlocks reports whether any chain holds a block with a wrong state root. The other voters then need a majority
@@ -414,13 +318,14 @@ func (s *sim) wrongBlocks() bool { return slices.ContainsFunc(s.nodes, s.wrongBl
 
 // wrongBlock reports whether a node's chain holds a block with a wrong state root.
 func (s *sim) wrongBlock(n *node) bool {
-	for _, b := range n.disk.im.blocks {
+	for _, b := range n.disk.blocks {
 		if b.blk != nil && !s.led.valid[b.hash] {
 			return true
 		}
 	}
-	for _, r := range n.disk.queue {
-		if r.w != nil && slices.ContainsFunc(r.w.Append, func(b *block.Block) bool { return !s.led.valid[b.Hash()] }) {
+	for _, queued := range n.Disk.Queued() {
+		r, ok := queued.(*record)
+		if ok && slices.ContainsFunc(r.w.Append, func(b *block.Block) bool { return !s.led.valid[b.Hash()] }) {
 			return true
 		}
 	}

@@ -1,24 +1,10 @@
 package nodetest
 
 import (
-	"math/rand/v2"
-
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/raftify/core"
 )
-
-// drawSnapshots lets nodes of some runs prune old blocks and install snapshots, whether or not they need one. It uses
-// its own random source, so that the histories of other runs do not change.
-func (s *sim) drawSnapshots(seed uint64) {
-	r := rand.New(rand.NewPCG(seed, 0x1a9))
-	if r.IntN(3) > 0 {
-		return
-	}
-	s.set.faults = append(s.set.faults, faultPrune, faultPrune, faultSnapshot)
-	s.set.snapshotTime = []int64{5 * ms, 50 * ms, 300 * ms}[r.IntN(3)]
-	s.count.drawn["snapshots"]++
-}
 
 // base returns the lowest height from which the image has all blocks, or 0 if no block is missing.
 func (im *image) base() block.Height {
@@ -48,27 +34,27 @@ func (im *image) install(b *block.Block) {
 // prune removes some committed blocks of a node. It keeps blocks that a damaged node may still have to fetch; a real
 // store keeps a thousand blocks.
 func (n *node) prune() {
-	im := &n.disk.im
-	if len(n.disk.queue)+len(n.disk.unsynced) > 0 {
+	im := &n.disk
+	if n.Disk.Pending() > 0 {
 		return
 	}
 	to := im.commit.Ref.Height
 	if r := n.s.rotten(); r != nil {
-		to = min(to, r.disk.im.commit.Ref.Height)
+		to = min(to, r.disk.commit.Ref.Height)
 	}
 	if to <= im.base() {
 		return
 	}
 	to -= block.Height(n.s.rng.Uint64N(min(uint64(to-im.base()), 4)))
 	im.prune(to)
-	n.s.count.reached("blocks pruned")
-	n.s.tracef("%s prunes blocks below %d", n.id, to)
+	n.s.reached("blocks pruned")
+	n.s.Tracef("%s prunes blocks below %d", n.ID, to)
 }
 
 // pruned reports whether any node has pruned blocks above the given height. A damaged node would have to fetch them.
 func (s *sim) pruned(above block.Height) bool {
 	for _, o := range s.nodes {
-		if o.disk.im.base() > above {
+		if o.disk.base() > above {
 			return true
 		}
 	}
@@ -78,7 +64,7 @@ func (s *sim) pruned(above block.Height) bool {
 // offer returns the node's newest block with a certificate, whose state it can send. With the rule disabled it returns
 // its tip.
 func (n *node) offer() (b *block.Block, cterm core.Term) {
-	im := &n.disk.im
+	im := &n.disk
 	if n.s.opt.ruleOff(driverOfferTip) {
 		return im.blocks[im.tip().Height].blk, im.synced
 	}
@@ -101,7 +87,7 @@ func (n *node) maybeFetchSnapshot() {
 // fetchSnapshot asks all other nodes for a snapshot and installs the first suitable one after the transfer time.
 func (n *node) fetchSnapshot() {
 	s, gen := n.s, n.gen
-	if n.fetchingSnapshot || !n.up || len(s.nodes) < 2 {
+	if n.fetchingSnapshot || !n.Up() || len(s.nodes) < 2 {
 		return
 	}
 	n.fetchingSnapshot = true
@@ -109,21 +95,21 @@ func (n *node) fetchSnapshot() {
 		if n.fetchingSnapshot {
 			n.fetchingSnapshot = false
 			n.ch.PauseFetch(now, false)
-			n.el.Process(now)
+			n.Core().Process(now)
 		}
 	}
-	n.do(func(now core.Instant) { n.ch.PauseFetch(now, true) })
+	n.Input(func(now core.Instant) { n.ch.PauseFetch(now, true) })
 	offered := false
 	for _, peer := range s.nodes {
 		if peer == n {
 			continue
 		}
-		s.net.send(&packet{from: n, to: peer, name: "want a state", fn: func(core.Instant) {
+		s.send(&packet{from: n, to: peer, name: "want a state", fn: func(core.Instant) {
 			b, cterm := peer.offer()
 			if b == nil {
 				return
 			}
-			s.net.send(&packet{from: peer, to: n, name: "Offer", fn: func(core.Instant) {
+			s.send(&packet{from: peer, to: n, name: "Offer", fn: func(core.Instant) {
 				if gen != n.gen || !n.fetchingSnapshot || offered {
 					return
 				}
@@ -131,18 +117,16 @@ func (n *node) fetchSnapshot() {
 					return // usually the node waits for a newer snapshot
 				}
 				offered = true
-				s.after(s.jitter(s.set.snapshotTime), func() {
-					n.doFor(gen, func(now core.Instant) {
-						n.installSnapshot(now, b, cterm)
-						done(now)
-					})
+				n.After(s.jitter(s.set.snapshotTime), func(now core.Instant) {
+					n.installSnapshot(now, b, cterm)
+					done(now)
 				})
 			}})
 		}})
 	}
-	s.after(int64(s.tm.MinElection)/2, func() {
+	n.After(s.tm.MinElection/2, func(now core.Instant) {
 		if !offered {
-			n.doFor(gen, done)
+			done(now)
 		}
 	})
 }
@@ -150,40 +134,40 @@ func (n *node) fetchSnapshot() {
 // installSnapshot installs the snapshot at block b. Sometimes the node crashes during the installation.
 func (n *node) installSnapshot(now core.Instant, b *block.Block, cterm core.Term) {
 	if !n.mayInstall(b) {
-		n.s.count.reached("snapshot above the node's code")
+		n.s.reached("snapshot above the node's code")
 		return
 	}
 	tail := n.queued.Tip.Height > n.ch.Commit().Height
 	switch err := n.ch.InstallSnapshot(now, b, cterm, nil); {
 	case err == nil:
-		n.s.count.reached("snapshot installed")
+		n.s.reached("snapshot installed")
 		if tail {
-			n.s.count.reached("snapshot replaced own blocks")
+			n.s.reached("snapshot replaced own blocks")
 		}
 		n.exec.known = map[block.Hash]bool{b.Hash(): true}
 		n.exec.queue = nil
 		n.exec.epoch++
-		if n.s.rng.IntN(8) == 0 && n.s.now < n.s.set.chaos {
+		if n.s.rng.IntN(8) == 0 && n.s.Now() < n.s.set.chaos {
 			gen := n.gen
-			n.s.after(n.s.rng.Int64N(n.disk.fault.latency+1), func() {
+			n.s.After(n.s.rng.Between(0, n.Disk.Rates.Max), func() {
 				if gen == n.gen {
-					n.stop(n.s.rng.IntN(len(n.disk.queue) + len(n.disk.unsynced) + 1))
-					n.s.after(n.s.jitter(n.s.set.length), n.revive)
+					n.s.Crash(n.ID)
+					n.s.After(n.s.jitter(n.s.set.length), n.start)
 				}
 			})
 		}
-	case n.status.Role == core.RoleLeader || n.status.Role == core.RoleCandidate:
-		n.s.count.reached("snapshot ignored by leader or candidate")
+	case n.Status.Role == core.RoleLeader || n.Status.Role == core.RoleCandidate:
+		n.s.reached("snapshot ignored by leader or candidate")
 	default:
-		n.s.count.reached("snapshot not newer than the commit")
+		n.s.reached("snapshot not newer than the commit")
 	}
-	n.el.Process(now)
+	n.Core().Process(now)
 }
 
 // snapshotInstalled completes an installation as the driver does. The state and the signature of its block come from
 // another node.
 func (n *node) snapshotInstalled(e replication.Event) {
-	n.s.chk.Committed(n.id, e.Ref, e.CTerm)
+	n.s.chk.Committed(n.ID, e.Ref, e.CTerm)
 	n.signed = max(n.signed, e.Ref.Height)
 	n.signer = e.Ref
 	n.finalize()

@@ -7,7 +7,7 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// schedule37: b has acknowledged five blocks and knows only some of the commits. It is offered a snapshot of a later
+// schedule37: b has acknowledged five blocks and has not received their commit. It is offered a snapshot of an early
 // block. Then the leader fails. b must still report all blocks that it acknowledged.
 func schedule37(opt Options) *script {
 	s := newScript(3, "a", opt)
@@ -15,16 +15,18 @@ func schedule37(opt Options) *script {
 	s.run(s.tm.MinElection)
 	a, b, c := s.n('a'), s.n('b'), s.n('c')
 	s.isolate(c, true)
-	s.drop(func(p *packet) bool { return p.to == b && p.ch != nil && p.ch.Type == replication.MsgCommitted })
+	s.drop(func(p message) bool { return p.to == b && p.ch != nil && p.ch.Type == replication.MsgCommitted })
+	a.Disk.Hang(true) // so that the proposals carry no commit
 	s.give(a, 5)
-	s.committedAt(5)
 	s.tipAt(b, 5)
+	a.Disk.Hang(false)
+	s.committedAt(5)
 	h := b.ch.Commit().Height + 1
 	if h >= 5 {
 		s.violate("schedule: b knows that all is committed")
 		return s
 	}
-	b.do(func(now core.Instant) { b.installSnapshot(now, a.disk.im.blocks[h].blk, a.status.Term) })
+	b.Input(func(now core.Instant) { b.installSnapshot(now, a.disk.blocks[h].blk, a.Status.Term) })
 	s.run(s.tm.Heartbeat / 8)
 	a.stop(0)
 	s.isolate(c, false)
@@ -44,10 +46,10 @@ func schedule37Tip(opt Options) *script {
 	s.give(a, 3)
 	s.tipAt(a, 3)
 	if b, cterm := a.offer(); b != nil {
-		c.do(func(now core.Instant) { c.installSnapshot(now, b, cterm) })
+		c.Input(func(now core.Instant) { c.installSnapshot(now, b, cterm) })
 	}
-	s.run(s.tm.Heartbeat)
 	s.isolate(c, true)
+	s.run(s.tm.Heartbeat)
 	s.candidates = "b"
 	s.leads('b')
 	s.demand(40 * s.tm.MinElection)
@@ -79,22 +81,22 @@ func schedule38(opt Options) *script {
 	s.run(s.tm.MinElection)
 	b.stop(0)
 	a.stop(0)
-	a.disk.im.prune(a.disk.im.commit.Ref.Height)
-	a.revive()
+	a.disk.prune(a.disk.commit.Ref.Height)
+	a.start()
 	s.candidates = "c"
 	campaigned := false
 	// c must campaign before it installs a snapshot
-	s.drop(func(p *packet) bool { return !campaigned && p.to == c && p.name == "Offer" })
+	s.drop(func(p message) bool { return !campaigned && p.to == c && p.name == "Offer" })
 	s.isolate(c, false)
-	s.expect(20, "c wins", func() bool { return c.status.Role == core.RoleLeader })
-	s.expect(20, "c gives up", func() bool { return c.status.Role != core.RoleLeader })
+	s.expect(20, "c wins", func() bool { return c.Status.Role == core.RoleLeader })
+	s.expect(20, "c gives up", func() bool { return c.Status.Role != core.RoleLeader })
 	campaigned = true
 	s.candidates = "ac"
 	s.demand(40 * s.tm.MinElection)
 	s.expect(20, "c follows from where it jumped to", func() bool {
-		return c.disk.im.base() > 1 && c.ch.Commit().Height >= s.decided()
+		return c.disk.base() > 1 && c.ch.Commit().Height >= s.decided()
 	})
-	if s.violation == "" && s.count.branches["snapshot installed"] == 0 {
+	if s.Err() == nil && s.Count["snapshot installed"] == 0 {
 		s.violate("schedule: nobody jumped")
 	}
 	return s
@@ -114,13 +116,13 @@ func schedule38Unable(opt Options) *script {
 	s.run(s.tm.MinElection)
 	b.stop(0)
 	a.stop(0)
-	a.disk.im.prune(a.disk.im.commit.Ref.Height)
+	a.disk.prune(a.disk.commit.Ref.Height)
 	a.setFitness(core.Unable)
-	a.revive()
+	a.start()
 	s.candidates = "ac"
-	s.drop(func(p *packet) bool { return p.to == c && p.name == "Offer" })
+	s.drop(func(p message) bool { return p.to == c && p.name == "Offer" })
 	s.isolate(c, false)
-	s.expect(20, "c wins", func() bool { return c.status.Role == core.RoleLeader })
+	s.expect(20, "c wins", func() bool { return c.Status.Role == core.RoleLeader })
 	if !s.until(40*s.tm.MinElection, a.ch.Leading) {
 		s.violate("I14: a node that cannot take over wins each election")
 	}

@@ -12,11 +12,11 @@ import (
 // starve drops all replication messages and blocks to some nodes until the returned function is called.
 func (s *script) starve(letters string) (feed func()) {
 	on := true
-	s.drop(func(p *packet) bool {
-		if on && p.el != nil && p.el.Type == core.MsgHB && strings.Contains(letters, string(p.to.id)) {
+	s.drop(func(p message) bool {
+		if on && p.el != nil && p.el.Type == core.MsgHB && strings.Contains(letters, string(p.to.ID)) {
 			p.el.Attachment = nil
 		}
-		return on && strings.Contains(letters, string(p.to.id)) && (p.ch != nil || p.name == "Blocks")
+		return on && strings.Contains(letters, string(p.to.ID)) && (p.ch != nil || p.name == "Blocks")
 	})
 	return func() { on = false }
 }
@@ -25,9 +25,9 @@ func (s *script) starve(letters string) (feed func()) {
 // accepted.
 func (s *script) change(n *node, kind core.ChangeKind, who core.NodeID) bool {
 	done := false
-	for end := s.now + int64(5*s.tm.MinElection); s.now < end && !done && s.violation == ""; {
-		n.do(func(now core.Instant) {
-			done = n.el.Reconfigure(now, core.Change{Kind: kind, Member: core.Member{ID: who}}) == nil
+	for end := s.Now() + 5*s.tm.MinElection; s.Now() < end && !done && s.Err() == nil; {
+		n.Input(func(now core.Instant) {
+			done = n.Core().Reconfigure(now, core.Change{Kind: kind, Member: core.Member{ID: who}}) == nil
 		})
 		s.run(s.tm.Heartbeat)
 	}
@@ -56,7 +56,7 @@ func schedule2(opt Options) *script {
 	s.candidates = "de"
 	s.run(20 * s.tm.MinElection)
 	for _, l := range "abc" {
-		s.n(l).revive()
+		s.n(l).start()
 	}
 	s.candidates = "abcde"
 	s.demand(20 * s.tm.MinElection)
@@ -71,7 +71,7 @@ func schedule3(opt Options) *script {
 	s := newGrowing(4, 3, "a", opt)
 	s.leads('a')
 	a := s.n('a')
-	s.expect(30, "d joins", func() bool { _, ok := a.status.Cfg.Member("d"); return ok })
+	s.expect(30, "d joins", func() bool { _, ok := a.Status.Cfg.Member("d"); return ok })
 	s.run(2 * s.tm.MinElection)
 	feed := s.starve("cd")
 	s.give(a, 1)
@@ -85,7 +85,7 @@ func schedule3(opt Options) *script {
 	feed()
 	s.candidates = "cd"
 	s.run(20 * s.tm.MinElection)
-	a.revive()
+	a.start()
 	s.candidates = "acd"
 	s.demand(20 * s.tm.MinElection)
 	return s
@@ -105,12 +105,12 @@ func schedule33(opt Options) *script {
 	s.give(a, 1)
 	s.committedAt(1)
 	s.run(s.tm.MinElection)
-	b.wipe()
+	s.LoseDisk(b.ID)
 	fed := s.starve("b")
-	b.revive()
+	b.start()
 	s.expect(30, "b joins as a learner", func() bool {
-		m, _ := b.status.Cfg.Member("b")
-		return m.Inc == b.inc && !m.Voter
+		m, _ := b.Status.Cfg.Member("b")
+		return m.Inc == b.Inc() && !m.Voter
 	})
 	s.run(2 * s.tm.MinElection)
 	if s.change(a, core.ChangePromote, "b") && s.change(a, core.ChangeRemove, "c") {
@@ -137,29 +137,27 @@ func schedule36(opt Options) *script {
 	s.give(a, 1)
 	s.committedAt(1)
 	s.run(s.tm.MinElection)
-	c.backUp()
+	s.Backup(c.ID)
 	s.isolate(b, true)
 	s.give(a, 2)
 	s.committedAt(3)
 	s.run(1100 * time.Millisecond) // c reports its acknowledged position once a second
-	s.drop(func(p *packet) bool { return a.up && p.to == c && (p.ch != nil || p.name != "") })
+	s.drop(func(p message) bool { return a.Up() && p.to == c && (p.ch != nil || p.name != "") })
 	acks := 0
-	s.drop(func(p *packet) bool {
+	s.drop(func(p message) bool {
 		acks += btoi(p.from == c && p.ch != nil && p.ch.Type == replication.MsgAck)
 		return false
 	})
-	n := *c.backup
-	c.stop(0)
-	c.disk.im = n
-	s.chk.Forget(c.inc)
-	c.revive()
-	s.expect(20, "c acknowledges, or ends", func() bool { return acks > 0 || !c.up })
+	s.Restore(c.ID)
+	s.chk.Forget(c.Inc())
+	c.start()
+	s.expect(20, "c acknowledges, or ends", func() bool { return acks > 0 || !c.Up() })
 	s.run(s.tm.MinElection)
 	a.stop(0)
 	s.isolate(b, false)
 	s.candidates = "b"
 	s.run(20 * s.tm.MinElection)
-	if s.violation == "" && c.up {
+	if s.Err() == nil && c.Up() {
 		s.violate("R3: c runs on its old disk")
 	}
 	return s
@@ -180,18 +178,18 @@ func TestFreshDiskCatchesUp(t *testing.T) {
 	if s.leader() == n {
 		n = s.n('b')
 	}
-	n.wipe()
-	n.revive()
+	s.LoseDisk(n.ID)
+	n.start()
 	s.expect(40, "promotion", func() bool {
-		m, _ := n.status.Cfg.Member(n.id)
-		return m.Voter && m.Inc == n.inc
+		m, _ := n.Status.Cfg.Member(n.ID)
+		return m.Voter && m.Inc == n.Inc()
 	})
-	if h := n.ch.Tip().Height; s.violation == "" && h+64 < s.decided() {
+	if h := n.ch.Tip().Height; s.Err() == nil && h+64 < s.decided() {
 		t.Errorf("promoted at height %d of %d", h, s.decided())
 	}
 	s.demand(10 * s.tm.MinElection)
-	if s.violation != "" {
-		t.Fatal(s.violation)
+	if s.Err() != nil {
+		t.Fatal(s.violation())
 	}
 }
 
@@ -204,10 +202,10 @@ func TestOwnConfigurationCountsWhenDurable(t *testing.T) {
 	s.give(a, 1)
 	s.committedAt(1)
 	s.run(s.tm.MinElection)
-	a.disk.fault.hung = true
-	s.drop(func(p *packet) bool { return p.from.id == "d" && p.ch != nil })
-	a.do(func(now core.Instant) {
-		if err := a.el.Reconfigure(now,
+	a.Disk.Hang(true)
+	s.drop(func(p message) bool { return p.from.ID == "d" && p.ch != nil })
+	a.Input(func(now core.Instant) {
+		if err := a.Core().Reconfigure(now,
 			core.Change{Kind: core.ChangeDemote, Member: core.Member{ID: "d"}}); err != nil {
 			t.Error(err)
 		}
@@ -219,10 +217,10 @@ func TestOwnConfigurationCountsWhenDurable(t *testing.T) {
 	if h := s.decided(); h != 1 {
 		t.Errorf("height %d is committed by two of four voters", h)
 	}
-	a.unhang()
+	a.Disk.Hang(false)
 	s.committedAt(2)
-	if s.violation != "" {
-		t.Error(s.violation)
+	if s.Err() != nil {
+		t.Error(s.violation())
 	}
 }
 
@@ -235,21 +233,21 @@ func schedule41(opt Options) *script {
 	s.leads('a')
 	s.run(s.tm.MinElection)
 	a, b, c := s.n('a'), s.n('b'), s.n('c')
-	b.backUp()
+	s.Backup(b.ID)
 	b.stop(0)
 	s.isolate(b, true)
-	b.revive()
+	b.start()
 	s.run(s.tm.MinElection)
-	b.kill(0)
+	s.Kill(b.ID)
 	a.stop(0)
 	s.isolate(b, false)
-	s.notify(c, s.exitNotices[0])
+	s.Notify(c.ID, s.ExitNotices()[0])
 	s.run(s.tm.Heartbeat)
-	b.rollBack()
-	b.revive()
+	s.Restore(b.ID)
+	b.start()
 	s.candidates = "c"
 	s.run(10 * s.tm.MinElection)
-	if s.violation == "" && b.up {
+	if s.Err() == nil && b.Up() {
 		s.violate("R3: b runs on its old disk")
 	}
 	return s

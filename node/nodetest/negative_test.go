@@ -29,9 +29,9 @@ func driverRule(f driverFault) Options { return Options{driverFaults: map[driver
 func (sc schedule) caught(t *testing.T, opt Options, want ...string) {
 	t.Helper()
 	if testing.Verbose() {
-		opt.Trace = func(line string) { t.Log(line) }
+		opt.Trace = t.Output()
 	}
-	got := sc.play(opt).violation
+	got := sc.play(opt).violation()
 	for _, w := range want {
 		if strings.HasPrefix(got, w+":") {
 			return
@@ -76,10 +76,6 @@ func TestRestoredDisk_Negative(t *testing.T) {
 	caughtBySeeds(t, without(nil, core.FaultAnyRun), 60, "R3")
 }
 
-func TestPreVoteGrantedInALowerTerm_Negative(t *testing.T) {
-	schedule{lowerTermGrant}.caught(t, without(nil, core.FaultDropGrant), "I14")
-}
-
 func TestSchedule05_Negative(t *testing.T) {
 	schedule{schedule5}.caught(t, chainRule(replication.FaultEarlySync), "I7")
 	schedule{schedule5Tail}.caught(t, chainRule(replication.FaultNoCut), "I7")
@@ -102,14 +98,6 @@ func TestSchedule08_Negative(t *testing.T) {
 	schedule{schedule8}.caught(t, chainRule(replication.FaultCommitAnyHash), "I8")
 	caughtBySeeds(t, chainRule(replication.FaultCountHolders), 60, "I7", "I4", "I9")
 	caughtBySeeds(t, chainRule(replication.FaultSelfAckEarly), 60, "I10", "I9")
-}
-
-func TestSchedule10_Negative(t *testing.T) {
-	schedule{schedule10}.caught(t, without(nil, core.FaultLeaseCached), "I15")
-}
-
-func TestSchedule12_Negative(t *testing.T) {
-	schedule{schedule12}.caught(t, without(nil, core.FaultResumeLease), "I15")
 }
 
 func TestSchedule15_Negative(t *testing.T) {
@@ -143,10 +131,6 @@ func TestSchedule20_Negative(t *testing.T) {
 	schedule{schedule20}.caught(t, without(nil, core.FaultNoTakeoverLimit), "I14")
 	schedule{schedule20Unable}.caught(t, without(nil, core.FaultNoBackoff), "I14")
 	schedule{schedule20Far}.caught(t, chainRule(replication.FaultWaitForBest), "I14")
-}
-
-func TestSchedule21_Negative(t *testing.T) {
-	schedule{schedule21}.caught(t, without(nil, core.FaultNoTermAnswer), "I14")
 }
 
 func TestSchedule24_Negative(t *testing.T) {

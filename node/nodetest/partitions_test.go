@@ -16,7 +16,7 @@ func newFive(t *testing.T) *script {
 	s.n('f').stop(0) // f only enables automatic membership
 	for _, n := range s.nodes[:5] {
 		n.stop(0)
-		n.revive()
+		n.start()
 	}
 	s.expect(20, "leader", func() bool { return s.leader() != nil })
 	s.give(s.leader(), 3)
@@ -30,7 +30,7 @@ func (s *script) onlyLinks(linked func(a, b *node) bool) {
 	for _, a := range s.nodes {
 		for _, b := range s.nodes {
 			if a != b {
-				s.net.setCut(a, b, !linked(a, b) && !linked(b, a))
+				s.setCut(a, b, !linked(a, b) && !linked(b, a))
 			}
 		}
 	}
@@ -46,7 +46,7 @@ func TestPartialPartitions(t *testing.T) {
 		},
 		// Each node reaches only the hub, which must fetch the newest blocks before it can lead.
 		"constrained election": func(s *script, lead, hub *node) {
-			feed := s.starve(string(hub.id))
+			feed := s.starve(string(hub.ID))
 			s.give(lead, 3)
 			s.committedAt(6)
 			s.onlyLinks(func(a, _ *node) bool { return a == hub })
@@ -57,7 +57,7 @@ func TestPartialPartitions(t *testing.T) {
 			s.onlyLinks(func(a, b *node) bool { return a.i+1 == b.i })
 		},
 		// Only the link between the hub and the leader is cut. The hub must neither replace the leader nor be demoted.
-		"one link": func(s *script, lead, hub *node) { s.net.setCutBoth(lead, hub, true) },
+		"one link": func(s *script, lead, hub *node) { s.setCutBoth(lead, hub, true) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newFive(t)
@@ -76,15 +76,15 @@ func TestPartialPartitions(t *testing.T) {
 			s.run(10 * s.tm.MinElection)
 			s.demand(10 * s.tm.MinElection)
 			s.run(10 * s.tm.MinElection)
-			if s.violation != "" {
-				t.Fatal(s.violation)
+			if s.Err() != nil {
+				t.Fatal(s.violation())
 			}
 			for _, n := range s.nodes[:5] {
 				if c := n.ch.Commit().Height; c != s.decided() {
-					t.Errorf("%s has committed %d of %d", n.id, c, s.decided())
+					t.Errorf("%s has committed %d of %d", n.ID, c, s.decided())
 				}
 			}
-			if name == "one link" && s.count.branches["change: demote"] > 0 {
+			if name == "one link" && s.Count["change: demote"] > 0 {
 				t.Error("a voter that others reach was demoted")
 			}
 		})
@@ -99,25 +99,25 @@ func TestFlappingLink(t *testing.T) {
 	if other == lead {
 		other = s.n('b')
 	}
-	term := lead.status.Term
+	term := lead.Status.Term
 	for i := range 60 {
-		s.net.setCutBoth(lead, other, i%2 == 0)
+		s.setCutBoth(lead, other, i%2 == 0)
 		s.run(s.tm.MinElection / time.Duration(1+i%3))
 		if i%10 == 0 {
 			s.demand(2 * s.tm.MinElection)
 			s.nonce += 2
 		}
 	}
-	if s.violation != "" {
-		t.Fatal(s.violation)
+	if s.Err() != nil {
+		t.Fatal(s.violation())
 	}
-	if l := s.leader(); l != lead || l.status.Term != term {
-		t.Errorf("term %d of %s became term %d of %s", term, lead.id, l.status.Term, l.id)
+	if l := s.leader(); l != lead || l.Status.Term != term {
+		t.Errorf("term %d of %s became term %d of %s", term, lead.ID, l.Status.Term, l.ID)
 	}
-	if v := lead.status.Cfg.Voters(); len(v) != 5 || !lead.status.Cfg.IsVoter(other.id) {
+	if v := lead.Status.Cfg.Voters(); len(v) != 5 || !lead.Status.Cfg.IsVoter(other.ID) {
 		t.Errorf("voters %v", v)
 	}
-	if r := lead.status.Role; r != core.RoleLeader {
+	if r := lead.Status.Role; r != core.RoleLeader {
 		t.Errorf("role %v", r)
 	}
 }

@@ -2,6 +2,7 @@ package nodetest
 
 import (
 	"slices"
+	"time"
 
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/replication"
@@ -35,10 +36,10 @@ func (b *rivalClient) loop() {
 	s := b.s
 	if !s.set.quiet {
 		b.tries++
-		b.submit(s.nodes[s.extraRng.IntN(len(s.nodes))],
-			ledgerTx{account: b.account, nonce: b.next + s.extraRng.Uint64N(3), try: b.tries})
+		b.submit(s.nodes[s.rng.IntN(len(s.nodes))],
+			ledgerTx{account: b.account, nonce: b.next + s.rng.Uint64N(3), try: b.tries})
 	}
-	s.after(10*ms+s.extraRng.Int64N(40*ms), b.loop)
+	s.After(10*ms+s.rng.Between(0, 40*ms), b.loop)
 }
 
 // submit submits a transaction to n. It repeats the submission if n restarts before it answers.
@@ -48,13 +49,13 @@ func (b *rivalClient) submit(n *node, p ledgerTx) {
 	serial := b.serial
 	b.open[p] = serial
 	s.chk.Submitted(p.tx())
-	n.do(func(core.Instant) {
+	n.Input(func(core.Instant) {
 		n.submissions.submitted = append(n.submissions.submitted,
-			&submission{ledgerTx: p, rivalClient: b, since: s.now})
+			&submission{ledgerTx: p, rivalClient: b, since: s.Now()})
 	})
-	s.after(400*ms, func() {
-		if n.up && n.gen != gen && b.open[p] == serial {
-			s.count.reached("submitted again after a restart")
+	s.After(400*ms, func() {
+		if n.Up() && n.gen != gen && b.open[p] == serial {
+			s.reached("submitted again after a restart")
 			b.submit(n, p)
 		}
 	})
@@ -66,22 +67,22 @@ func (b *rivalClient) answered(p ledgerTx, executed bool) {
 	delete(b.open, p)
 	if executed {
 		b.next = max(b.next, p.nonce+1)
-		s.count.reached("executed")
+		s.reached("executed")
 		return
 	}
-	s.count.reached("rejected")
+	s.reached("rejected")
 	s.chk.Rejected(p.tx())
-	if s.extraRng.IntN(4) == 0 {
-		s.count.reached("submitted again after a rejection")
-		b.submit(s.nodes[s.extraRng.IntN(len(s.nodes))], p)
+	if s.rng.IntN(4) == 0 {
+		s.reached("submitted again after a rejection")
+		b.submit(s.nodes[s.rng.IntN(len(s.nodes))], p)
 	}
 }
 
 // timedOut is called when n does not know the outcome of a transaction in time. The client may submit it there again.
 func (b *rivalClient) timedOut(n *node, p ledgerTx) {
 	delete(b.open, p)
-	if b.s.extraRng.IntN(2) == 0 {
-		b.s.count.reached("submitted again without an answer")
+	if b.s.rng.IntN(2) == 0 {
+		b.s.reached("submitted again without an answer")
 		b.submit(n, p)
 	}
 }
@@ -103,8 +104,8 @@ type submissions struct {
 type submission struct {
 	ledgerTx
 	rivalClient *rivalClient
-	since       int64
-	sent        int64
+	since       time.Duration
+	sent        time.Duration
 	term        core.Term // term of the latest copy sent to a leader
 	number      uint64
 	open        bool // the message with the latest copy is neither answered nor abandoned
@@ -115,7 +116,7 @@ type submission struct {
 // pooledTx is a transaction in the leader's pool with the copies that were received.
 type pooledTx struct {
 	ledgerTx
-	since  int64
+	since  time.Duration
 	copies []copyOf
 }
 
@@ -134,7 +135,7 @@ func (n *node) startSubmissions() {
 	if !n.s.opt.Rejections {
 		return
 	}
-	st := n.el.Status()
+	st := n.Core().Status()
 	n.submissions = submissions{sender: submit.NewSender(st.Inc, st.Boot), windows: map[core.NodeID]*submit.Window{}}
 	n.runSubmissions(n.gen)
 }
@@ -143,14 +144,14 @@ func (n *node) runSubmissions(gen int) {
 	if gen != n.gen {
 		return
 	}
-	n.do(func(now core.Instant) {
+	n.Input(func(now core.Instant) {
 		n.leadership()
 		n.rejectInvalid()
 		n.answerSubmissions()
 		n.sendCopies()
 		n.tryBuild(now)
 	})
-	n.s.after(5*ms+n.s.extraRng.Int64N(10*ms), func() { n.runSubmissions(gen) })
+	n.s.After(5*ms+n.s.rng.Between(0, 10*ms), func() { n.runSubmissions(gen) })
 }
 
 // proposable returns the transactions of the pool in nonce order.
@@ -167,7 +168,7 @@ func (d *submissions) proposable() []ledgerTx {
 func (n *node) leadership() {
 	term := core.Term(0)
 	if n.ch.Leading() {
-		term = n.status.Term
+		term = n.Status.Term
 	}
 	if d := &n.submissions; term != d.leads {
 		d.leads, d.pool, d.unsent = term, nil, nil
@@ -177,7 +178,7 @@ func (n *node) leadership() {
 // sendCopies sends the leader one message with all transactions that it may lack.
 func (n *node) sendCopies() {
 	s, d := n.s, &n.submissions
-	leader, term, gen := s.byID[n.status.Leader], n.status.Term, n.gen
+	leader, term, gen := s.byID[n.Status.Leader], n.Status.Term, n.gen
 	if leader == nil || leader == n && d.leads == 0 {
 		return
 	}
@@ -186,7 +187,7 @@ func (n *node) sendCopies() {
 		if o.term != term { // a rejection by an earlier leader is void
 			o.number, o.decidedOn = 0, nil
 		}
-		if !o.open && o.decidedOn == nil && (o.term != term || s.now-o.sent > copyTimeout) {
+		if !o.open && o.decidedOn == nil && (o.term != term || s.Now()-o.sent > copyTimeout) {
 			batch = append(batch, o)
 		}
 	}
@@ -196,7 +197,7 @@ func (n *node) sendCopies() {
 	m := d.sender.Next(term)
 	var copies []ledgerTx
 	for _, o := range batch {
-		o.term, o.number, o.open, o.sent = term, m.Number, true, s.now
+		o.term, o.number, o.open, o.sent = term, m.Number, true, s.Now()
 		copies = append(copies, o.ledgerTx)
 	}
 	done := func(core.Instant) {
@@ -212,15 +213,15 @@ func (n *node) sendCopies() {
 		done(core.Instant{})
 		return
 	}
-	s.net.send(&packet{from: n, to: leader, name: "Copies", fn: func(core.Instant) {
+	s.send(&packet{from: n, to: leader, name: "Copies", fn: func(core.Instant) {
 		leader.receiveCopies(n, m, copies)
-		s.net.send(&packet{from: leader, to: n, name: "Copies taken", fn: func(now core.Instant) {
+		s.send(&packet{from: leader, to: n, name: "Copies taken", fn: func(now core.Instant) {
 			if gen == n.gen {
 				done(now)
 			}
 		}})
 	}})
-	s.after(copyTimeout, func() { n.doFor(gen, done) })
+	n.After(copyTimeout, done)
 }
 
 // receiveCopies adds transactions from a node to the leader's pool.
@@ -228,20 +229,20 @@ func (n *node) receiveCopies(origin *node, m peerapi.Stamp, copies []ledgerTx) {
 	s, d := n.s, &n.submissions
 	n.leadership()
 	if d.leads == 0 || m.Term != d.leads {
-		s.count.reached("copies for another term")
+		s.reached("copies for another term")
 		return
 	}
-	if member, ok := n.status.Cfg.Member(origin.id); !ok || member.Inc != m.Inc {
+	if member, ok := n.Status.Cfg.Member(origin.ID); !ok || member.Inc != m.Inc {
 		return
 	}
 	if origin != n {
-		w := d.windows[origin.id]
+		w := d.windows[origin.ID]
 		if w == nil {
 			w = &submit.Window{}
-			d.windows[origin.id] = w
+			d.windows[origin.ID] = w
 		}
 		if !w.Admit(m) && !s.opt.ruleOff(driverAnyMessage) {
-			s.count.reached("copies of an abandoned message")
+			s.reached("copies of an abandoned message")
 			return
 		}
 	}
@@ -249,7 +250,7 @@ func (n *node) receiveCopies(origin *node, m peerapi.Stamp, copies []ledgerTx) {
 		i := slices.IndexFunc(d.pool, func(x *pooledTx) bool { return x.ledgerTx == p })
 		if i < 0 {
 			i = len(d.pool)
-			d.pool = append(d.pool, &pooledTx{ledgerTx: p, since: s.now})
+			d.pool = append(d.pool, &pooledTx{ledgerTx: p, since: s.Now()})
 		}
 		x := d.pool[i]
 		x.copies = append(slices.DeleteFunc(x.copies, func(c copyOf) bool {
@@ -269,7 +270,7 @@ func (n *node) rejectInvalid() {
 	st := s.led.after[tip.Hash]
 	d.pool = slices.DeleteFunc(d.pool, func(x *pooledTx) bool {
 		next := st.next[x.account]
-		if x.nonce == next || x.nonce > next && s.now-x.since < aheadWait {
+		if x.nonce == next || x.nonce > next && s.Now()-x.since < aheadWait {
 			return false
 		}
 		for _, c := range x.copies {
@@ -285,7 +286,7 @@ func (n *node) rejectInvalid() {
 			n.receiveRejection(r)
 			continue
 		}
-		s.net.send(&packet{from: n, to: r.origin, name: "Rejection", fn: func(core.Instant) {
+		s.send(&packet{from: n, to: r.origin, name: "Rejection", fn: func(core.Instant) {
 			r.origin.receiveRejection(r)
 		}})
 	}
@@ -319,7 +320,7 @@ func (n *node) answerSubmissions() {
 			}
 			o.decidedOn, o.term, o.number = nil, 0, 0 // the block was not committed
 		}
-		if s.now-o.since < submissionTimeout {
+		if s.Now()-o.since < submissionTimeout {
 			return false
 		}
 		if o.open { // the client may submit the transaction again at once

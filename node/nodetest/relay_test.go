@@ -12,22 +12,22 @@ import (
 // demandFollowers commits blocks for the duration d. Each node must have every block at most lag after its commit.
 func (s *script) demandFollowers(d, lag time.Duration) {
 	type mark struct {
-		at     int64
+		at     time.Duration
 		height block.Height
 	}
 	var past []mark
-	for end := s.now + int64(d); s.now < end && s.violation == ""; {
+	for end := s.Now() + d; s.Now() < end && s.Err() == nil; {
 		if l := s.leader(); l != nil {
 			s.give(l, 1)
 		}
 		s.run(s.tm.Heartbeat / 2)
-		past = append(past, mark{s.now, s.decided()})
-		for len(past) > 1 && past[1].at <= s.now-int64(lag) {
+		past = append(past, mark{s.Now(), s.decided()})
+		for len(past) > 1 && past[1].at <= s.Now()-lag {
 			past = past[1:]
 		}
 		for _, n := range s.nodes {
-			if n.up && past[0].at <= s.now-int64(lag) && n.ch.Commit().Height < past[0].height {
-				s.violate("R11: %s holds block %d, and %d was committed %v ago", n.id, n.ch.Commit().Height,
+			if n.Up() && past[0].at <= s.Now()-lag && n.ch.Commit().Height < past[0].height {
+				s.violate("R11: %s holds block %d, and %d was committed %v ago", n.ID, n.ch.Commit().Height,
 					past[0].height, lag)
 			}
 		}
@@ -47,7 +47,7 @@ func schedule39(linked func(a, b *node) bool) func(opt Options) *script {
 		s.onlyLinks(linked)
 		s.run(2 * s.tm.MinElection)
 		s.demandFollowers(20*s.tm.MinElection, s.tm.MinElection)
-		if l := s.leader(); s.violation == "" && (l != s.n('b') || int(s.decided()) < 100) {
+		if l := s.leader(); s.Err() == nil && (l != s.n('b') || int(s.decided()) < 100) {
 			s.violate("schedule: %v leads at height %d", l, s.decided())
 		}
 		return s
@@ -57,9 +57,9 @@ func schedule39(linked func(a, b *node) bool) func(opt Options) *script {
 // relayed holds the remaining links for schedule 39, each in either direction. b is the leader.
 var relayed = map[string]func(a, b *node) bool{
 	"line":     func(a, b *node) bool { return a.i+1 == b.i },
-	"one link": func(a, b *node) bool { return a.i < b.i && (a.id != "b" || b.id != "e") },
+	"one link": func(a, b *node) bool { return a.i < b.i && (a.ID != "b" || b.ID != "e") },
 	"two groups": func(a, b *node) bool {
-		return a.i <= 2 && b.i <= 2 || a.id == "a" && b.id == "d" || a.id == "c" && b.id == "e"
+		return a.i <= 2 && b.i <= 2 || a.ID == "a" && b.ID == "d" || a.ID == "c" && b.ID == "e"
 	},
 }
 
@@ -74,9 +74,9 @@ func TestSchedule39_CertificatesTravelOn(t *testing.T) {
 func TestRelayIsFree(t *testing.T) {
 	s := newScript(5, "a", Options{})
 	s.leads('a')
-	s.run(s.tm.MinElection)
+	s.run(3 * s.tm.MinElection) // requests for certificates from the time without a leader expire
 	sent := map[replication.MessageType]int{}
-	s.drop(func(p *packet) bool {
+	s.drop(func(p message) bool {
 		if p.ch != nil {
 			sent[p.ch.Type]++
 		}
@@ -88,8 +88,8 @@ func TestRelayIsFree(t *testing.T) {
 		s.committedAt(i + 1)
 		s.run(s.tm.Heartbeat)
 	}
-	if s.violation != "" {
-		t.Fatal(s.violation)
+	if s.Err() != nil {
+		t.Fatal(s.violation())
 	}
 	t.Logf("messages for %d blocks: %v", blocks, sent)
 	if want := 4 * blocks; sent[replication.MsgProp] != want || sent[replication.MsgCommitted] != want {
@@ -111,7 +111,7 @@ func schedule40(opt Options) *script {
 	s.expect(60, "commit", func() bool { return s.decided() == 41 })
 	s.run(s.tm.MinElection)
 	s.n('c').stop(0)
-	b.do(func(now core.Instant) { b.ch.PauseFetch(now, true) })
+	b.Input(func(now core.Instant) { b.ch.PauseFetch(now, true) })
 	s.isolate(b, false)
 	s.demand(10 * s.tm.MinElection)
 	return s

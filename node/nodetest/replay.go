@@ -2,11 +2,13 @@ package nodetest
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/node/trace"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/raftifytest"
 )
 
 // Coverage counts the replayed events by kind. A trace without events of a kind proves nothing about it.
@@ -65,7 +67,7 @@ type replayed struct {
 	queued         replication.Position // position after all queued writes
 	beforeTakeover replication.Position // queued position before the takeover's record
 	writes         []queuedWrite
-	lease          Holder
+	leaseTerm      core.Term
 	until          int64
 	// early has the certificate of a single voter, which is traced before the takeover of the same step.
 	early []replication.CommitRecord
@@ -135,9 +137,7 @@ func (r *replay) event(e *trace.Event) error {
 	case trace.KindLease:
 		r.leaseOf(n, e)
 	case trace.KindAlarm:
-		if len(e.Text) > 2 && e.Text[0] == 'I' && e.Text[1] >= '1' && e.Text[1] <= '9' {
-			c.fail("%s (alarm of %s)", e.Text, e.Node)
-		}
+		c.alarm(e.Node, e.Text)
 	case trace.KindStart, trace.KindRestored:
 	default:
 		return fmt.Errorf("%w: kind %q", trace.ErrMalformed, e.Kind)
@@ -155,9 +155,10 @@ func (r *replay) start(e *trace.Event) error {
 	}
 	rep := replication.Position{SyncedTerm: *e.Synced, Tip: e.Ref.Ref()}
 	if r.restored[e.Node] && r.c.shownMore(hs, rep) {
-		r.c.Restored(hs.Inc)
+		r.c.election.Restored(hs.Inc)
 	}
-	r.c.Started(hs, rep, e.Commit.Ref())
+	r.c.election.Started(hs)
+	r.c.Started(hs.ID, hs.Inc, rep, e.Commit.Ref())
 	r.nodes[e.Node] = &replayed{
 		run: runOf(e), inc: hs.Inc, cfgs: [2]core.Configuration{hs.Cfg, hs.Cfg}, durable: rep.Tip, queued: rep,
 	}
@@ -172,7 +173,7 @@ func (r *replay) hard(n *replayed, e *trace.Event) error {
 	if hs.Cfg.Version != n.cfgs[0].Version {
 		n.cfgs = [2]core.Configuration{hs.Cfg, n.cfgs[0]}
 	}
-	r.c.HardState(hs)
+	r.c.election.Wrote(hs)
 	return nil
 }
 
@@ -197,7 +198,8 @@ func (r *replay) send(n *replayed, e *trace.Event) error {
 		}
 		m.Attachment = replication.EncodePosition(e.Position.Position())
 	}
-	r.c.Election(m)
+	r.c.election.Sent(m)
+	r.c.Election(&m)
 	return nil
 }
 
@@ -212,7 +214,8 @@ func (n *replayed) elected(c *Checker, e *trace.Event) {
 func (r *replay) write(n *replayed, e *trace.Event) {
 	if e.Commit != nil {
 		rec := replication.CommitRecord{Ref: e.Commit.Ref(), CTerm: e.CTerm, From: e.From}
-		if _, done := r.c.takes[e.CTerm]; !done && r.c.leaders[e.CTerm] == e.Node && len(n.cfgs[0].Voters()) == 1 {
+		_, done := r.c.takes[e.CTerm]
+		if !done && r.c.election.Leader(e.CTerm) == e.Node && len(n.cfgs[0].Voters()) == 1 {
 			n.early = append(n.early, rec)
 		} else {
 			r.c.Certified(n.run.node, rec)
@@ -232,7 +235,7 @@ func (r *replay) write(n *replayed, e *trace.Event) {
 	if e.Install != nil {
 		n.queued.Tip = e.Install.Ref()
 	}
-	if term := n.queued.SyncedTerm; e.Synced == nil && r.c.leaders[term] == e.Node && len(n.cfgs[0].Voters()) == 1 {
+	if term := n.queued.SyncedTerm; e.Synced == nil && r.c.election.Leader(term) == e.Node && len(n.cfgs[0].Voters()) == 1 {
 		for _, b := range e.Append { // a single voter may have nobody to send proposals to
 			r.c.proposed[termHeight{term, b.Ref().Height}] = b.Ref().Hash
 		}
@@ -250,7 +253,7 @@ func (r *replay) write(n *replayed, e *trace.Event) {
 func (r *replay) committed(n *replayed, e *trace.Event) {
 	ref := e.Ref.Ref()
 	if ref.Height > r.c.Decided() {
-		if who := r.c.leaders[e.Term]; who != n.run.node {
+		if who := r.c.election.Leader(e.Term); who != n.run.node {
 			r.c.fail("I10: %s takes %v for committed before %q, the leader of term %d, counted it", n.run.node, ref,
 				who, e.Term)
 		}
@@ -283,14 +286,17 @@ func (r *replay) holders(cfg core.Configuration, ref replication.Ref) (holders, 
 
 // leaseOf checks I15: leases of two nodes must not overlap. A lease ends at the latest with the process's last event.
 func (r *replay) leaseOf(n *replayed, e *trace.Event) {
-	n.lease, n.until = Holder{n.run.node, e.Term}, min(e.At+e.Left, r.last[n.run])
+	n.leaseTerm = e.Term
+	n.until = min(e.At+e.Left, r.last[n.run])
 	if e.Left == 0 {
 		n.until = 0
 		return
 	}
 	for _, o := range r.nodes {
 		if o != n && o.until > e.At {
-			r.c.Leases([]Holder{o.lease, n.lease})
+			r.c.election.Leases(
+				raftifytest.Lease{ID: o.run.node, Term: o.leaseTerm, Left: time.Duration(o.until - e.At)},
+				raftifytest.Lease{ID: n.run.node, Term: e.Term, Left: time.Duration(e.Left)})
 		}
 	}
 }

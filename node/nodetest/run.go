@@ -1,6 +1,7 @@
 package nodetest
 
 import (
+	"io"
 	"slices"
 	"time"
 
@@ -11,7 +12,7 @@ import (
 // Options vary a run. The zero value is the normal one.
 type Options struct {
 	// Trace, if not nil, receives one readable line for each event.
-	Trace func(line string)
+	Trace io.Writer
 	// OnStart is called for each process before its first input. Negative tests disable protocol rules here.
 	OnStart func(id core.NodeID, el *core.Core, ch *replication.Chain)
 	// Panic lets a panic of a core reach the caller, which shows its stack. By default the panic is a violation.
@@ -58,69 +59,67 @@ type Result struct {
 func Run(seed uint64, opt Options) Result {
 	s := newSim(seed, opt)
 	s.draw()
-	s.drawMembers(seed)
-	s.drawSupervisors(seed)
-	s.drawRot(seed)
-	s.drawRefused(seed)
-	s.drawSnapshots(seed)
-	s.drawFitness(seed)
-	s.drawLate(seed)
-	s.drawVersions(seed)
+	s.boot()
 	if set := s.set; set.members == nil {
-		s.tracef("seed %d: %+v", seed, set)
+		s.Tracef("seed %d: %+v", seed, set)
 	} else {
 		set.members = nil // %v would print the pointer
-		s.tracef("seed %d: %+v, members change: %+v", seed, set, *s.set.members)
+		s.Tracef("seed %d: %+v, members change: %+v", seed, set, *s.set.members)
 	}
-	s.boot()
-	s.drawRestore(seed)
-	s.after(s.jitter(s.set.every), func() { s.nemesis(s.set.chaos) })
-	s.runUntil(s.set.chaos)
+	if s.set.restore {
+		s.planRestore()
+	}
+	s.After(s.jitter(s.set.every), func() { s.nemesis(s.set.chaos) })
+	s.run(s.set.chaos)
 	took := s.recovery()
+	if s.Err() != nil {
+		s.Tracef("VIOLATION %s", s.violation())
+		s.dump()
+	}
 	return Result{
-		Seed: seed, Violation: s.violation, VirtualTime: time.Duration(s.now), Events: s.count.events,
-		Acknowledged: s.count.acked, Height: uint64(s.decided()), Recovery: took,
-		Faults: s.count.drawn, Branches: s.count.branches,
+		Seed: seed, Violation: s.violation(), VirtualTime: s.Now(), Events: int(s.Steps),
+		Acknowledged: s.acked, Height: uint64(s.decided()), Recovery: took,
+		Faults: s.drawn, Branches: s.Count,
 	}
 }
 
 // recovery heals a majority and requires that it commits new blocks (I14), that all its nodes catch up and that every
 // pending transaction becomes final. It returns the time until the first commit.
 func (s *sim) recovery() time.Duration {
-	if s.violation != "" {
+	if s.Err() != nil {
 		return 0
 	}
-	began := s.now
+	began := s.Now()
 	for range 3 {
-		ver := s.newest().Version.Ver
+		ver := s.NewestConfig().Version.Ver
 		took := s.recover()
 		if took >= 0 {
 			return took
 		}
-		if s.newest().Version.Ver == ver {
+		if s.NewestConfig().Version.Ver == ver {
 			break
 		}
 		// The configuration changed during the heal, so another set of nodes may be needed for a majority.
-		s.count.reached("healed again")
+		s.reached("healed again")
 	}
 	s.violate("I14: no commit in a majority that is whole and connected")
-	return time.Duration(s.now - began)
+	return s.Now() - began
 }
 
 // recover is one attempt of recovery. It returns a negative duration if the attempt failed and may be repeated.
 func (s *sim) recover() time.Duration {
 	q := s.heal()
 	if q == nil {
-		s.count.reached("more disks lost than the protocol survives")
+		s.reached("more disks lost than the protocol survives")
 		return 0
 	}
 	s.set.quiet = false
-	began, height := s.now, s.decided()
-	s.tracef("HEAL %d nodes: %v", len(q), ids(q))
+	began, height := s.Now(), s.decided()
+	s.Tracef("HEAL %d nodes: %v", len(q), ids(q))
 	limit := s.resumeLimit(q) + s.coldStartTime(q)
 	s.until(limit, func() bool { return s.decided() > height })
-	took := time.Duration(s.now - began)
-	if s.violation != "" {
+	took := s.Now() - began
+	if s.Err() != nil {
 		return took
 	}
 	if s.decided() == height && s.progressImpossible(q) {
@@ -137,13 +136,13 @@ func (s *sim) recover() time.Duration {
 	s.set.quiet = true
 	s.set.reads = 0
 	s.until(20*s.tm.MinElection, func() bool { return s.settled(q) })
-	if s.violation == "" && !s.settled(q) && s.progressImpossible(q) {
+	if s.Err() == nil && !s.settled(q) && s.progressImpossible(q) {
 		return took
 	}
-	if s.violation == "" && !s.settled(q) && s.set.members != nil {
+	if s.Err() == nil && !s.settled(q) && s.set.members != nil {
 		return -1
 	}
-	if s.violation == "" && !s.settled(q) {
+	if s.Err() == nil && !s.settled(q) {
 		s.violate("I14: %v do not all hold the committed chain up to %d with every transaction in it after %v",
 			ids(q), s.decided(), 20*s.tm.MinElection)
 	}
@@ -157,16 +156,16 @@ func (s *sim) progressImpossible(q []*node) bool {
 	if s.set.members == nil && !damaged || !s.majorityDamaged() {
 		return false
 	}
-	s.count.reached("two disks lost or damaged")
+	s.reached("two disks lost or damaged")
 	return true
 }
 
 // settled reports whether all members in q have the committed chain and no transaction is pending. Nodes that were
 // removed from the configuration are ignored: they do not follow a leader until an operator adds them again.
 func (s *sim) settled(q []*node) bool {
-	cfg := s.newest()
+	cfg := s.NewestConfig()
 	for _, n := range q {
-		if m, _ := cfg.Member(n.id); m.Inc == n.inc && n.ch.Commit().Height < s.decided() {
+		if m, _ := cfg.Member(n.ID); m.Inc == n.Inc() && n.ch.Commit().Height < s.decided() {
 			return false
 		}
 	}
@@ -184,14 +183,14 @@ func (s *sim) settled(q []*node) bool {
 func (s *sim) resumeLimit(q []*node) time.Duration {
 	limit := 10 * s.tm.MinElection
 	if s.wrongBlocks() {
-		s.count.reached("wrong block inherited")
+		s.reached("wrong block inherited")
 		return 3 * limit
 	}
 	for _, n := range q {
-		if n.disk.im.nacked == n.disk.im.hs.Term && n.disk.im.nacked > 0 {
+		if n.disk.nacked == n.Durable().Term && n.disk.nacked > 0 {
 			// The node sends no acknowledgement in this term. The leader's watchdog must end the term, possibly after a
 			// back-off.
-			s.count.reached("refused before the heal")
+			s.reached("refused before the heal")
 			return 4 * limit
 		}
 	}
@@ -201,7 +200,7 @@ func (s *sim) resumeLimit(q []*node) time.Duration {
 // coldStartTime returns how long nodes that have all just started may wait for a missing member (R3).
 func (s *sim) coldStartTime(q []*node) time.Duration {
 	for _, n := range q {
-		if n.el != nil && !n.el.Status().CheckingFolder {
+		if n.Core() != nil && !n.Core().Status().CheckingFolder {
 			return 0
 		}
 	}
@@ -214,10 +213,10 @@ func (s *sim) coldStartTime(q []*node) time.Duration {
 func (s *sim) fetchTime() time.Duration {
 	behind := 0
 	for _, n := range s.nodes {
-		behind = max(behind, int(s.decided())-int(n.disk.im.commit.Ref.Height))
+		behind = max(behind, int(s.decided())-int(n.disk.commit.Ref.Height))
 	}
 	if answers := behind / s.set.batch; answers > 8 {
-		s.count.reached("far behind at the heal")
+		s.reached("far behind at the heal")
 		return time.Duration(answers) * s.tm.MinElection / 4
 	}
 	return 0
@@ -226,7 +225,7 @@ func (s *sim) fetchTime() time.Duration {
 func ids(q []*node) []core.NodeID {
 	var out []core.NodeID
 	for _, n := range q {
-		out = append(out, n.id)
+		out = append(out, n.ID)
 	}
 	return out
 }

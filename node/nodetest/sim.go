@@ -1,87 +1,75 @@
 package nodetest
 
 import (
-	"fmt"
-	"math/rand/v2"
+	"cmp"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/raftifytest"
 )
 
 const (
-	ms = int64(time.Millisecond)
-	// maxEvents ends a run whose virtual time does not advance.
-	maxEvents = 4_000_000
+	ms = time.Millisecond
+	// tail is the probability that a duration is several times as long as its mean.
+	tail = 1.0 / 16
 )
 
-// sim is one simulated cluster. All events run in the caller's goroutine, in the order of true time.
+// sim is a simulated cluster whose nodes replicate a chain.
 type sim struct {
-	opt           Options
-	rng           *rand.Rand
-	extraRng      *rand.Rand // for options added later, so that existing seeds keep their histories
-	now           int64      // true time, nanoseconds
-	events        eventQueue
-	nodes         []*node
-	byID          map[core.NodeID]*node
-	tm            core.Timing
-	led           *ledger
-	chk           *Checker
-	net           network
-	clients       []*client
-	cfg           core.Configuration
-	cluster       core.ClusterID
-	count         counters
-	set           settings
-	exitNotices   []core.ExitNotice // all notices that supervisors have sent
-	violation     string            // the first violation, "" if there is none
-	damagedNode   *node             // the only node whose executor may be damaged
-	noFaultsUntil int64             // true time before which no new fault starts
-	switchAt      int64             // true time from which the chain switches to the second version; 0 means never
-	serving       []*node           // nodes that receive client requests; nil means all
+	*raftifytest.Cluster // nil before boot
+
+	seed        uint64
+	opt         Options
+	set         settings
+	tm          core.Timing
+	rng         *raftifytest.Rand
+	nodes       []*node
+	byID        map[core.NodeID]*node
+	led         *ledger
+	chk         *Checker
+	clients     []*client
+	acked       int            // number of acknowledged transactions
+	drawn       map[string]int // injected faults by name
+	damagedNode *node          // the only node whose executor may be damaged
+	switchAt    time.Duration  // true time from which the chain switches to the second version; 0 means never
+	serving     []*node        // nodes that receive client requests; nil means all
 }
 
 func newSim(seed uint64, opt Options) *sim {
-	s := &sim{
-		opt: opt, rng: rand.New(rand.NewPCG(seed, 0xba70)), extraRng: rand.New(rand.NewPCG(seed, 0xba71)),
-		byID: map[core.NodeID]*node{},
-		tm:   core.DefaultTiming(1), led: newLedger(), count: newCounters(),
+	return &sim{
+		seed: seed, opt: opt, tm: core.DefaultTiming(1), rng: raftifytest.NewRand(^seed),
+		byID: map[core.NodeID]*node{}, led: newLedger(), drawn: map[string]int{},
 	}
-	s.chk = NewChecker(s.led.blocks[s.led.zero.Hash])
-	s.chk.Valid = s.led.execute
-	return s
 }
 
 // boot creates and starts the cluster that s.set describes.
 func (s *sim) boot() {
-	var members []core.Member
-	for i := range s.set.nodes {
-		n := &node{s: s, i: i, id: core.NodeID(rune('a' + i)), inc: core.Inc{byte(i + 1)}, program: s.set.program}
-		if n.program == 0 {
-			n.program = bothPrograms
+	set := &s.set
+	s.Cluster = raftifytest.NewCluster(raftifytest.Config{
+		Seed: s.seed, Nodes: set.nodes, FirstID: 'a', Stopped: true, Voters: set.voters, Membership: set.members,
+		Timing: s.tm, Disk: diskRates(set.fsync), Trace: s.opt.Trace,
+		Net: raftifytest.NetRates{
+			Loss: set.loss, Dup: set.dup, MinDelay: set.delay / 2, MaxDelay: 3 * set.delay / 2, Tail: tail,
+			Slow: set.spike, MaxSlow: time.Duration(set.late) * s.tm.MinElection,
+		},
+	})
+	s.Net.Filter = s
+	s.chk = NewChecker(s.led.blocks[s.led.zero.Hash])
+	s.chk.election = s.Checker
+	s.chk.Valid = s.led.execute
+	for i, machine := range s.Nodes() {
+		n := &node{Node: machine, s: s, i: i, program: cmp.Or(set.program, bothPrograms)}
+		n.App = n
+		n.Erase()
+		if !set.drift {
+			n.Clock.SetRates(0, 1, 1)
 		}
 		s.nodes = append(s.nodes, n)
-		s.byID[n.id] = n
-		if s.set.voters > 0 && i >= s.set.voters {
-			continue
-		}
-		members = append(members, core.Member{ID: n.id, Inc: n.inc, Addr: string(n.id), Voter: true})
+		s.byID[n.ID] = n
 	}
-	s.cfg = core.NewConfig(core.ConfigVersion{Ver: 1}, members)
-	s.cluster = s.cfg.Hash()
-	s.net.init(s)
 	for _, n := range s.nodes {
-		n.disk.im = n.empty()
-		if s.cfg.IsVoter(n.id) {
-			hs := &n.disk.im.hs
-			hs.ClusterID, hs.Cfg, hs.Promise = s.cluster, s.cfg, s.cluster
-		}
-		n.disk.fault.latency = s.set.fsync
-		n.clk = clocks{
-			monoRate: 1 + s.drift(), realRate: 1 + s.drift(), mono: s.rng.Int64N(1 << 40), boot: 1 << 41,
-			real: 1 << 60,
-		}
 		n.start()
 	}
 	for i := range s.set.clients {
@@ -97,116 +85,60 @@ func (s *sim) boot() {
 	}
 }
 
-// drift returns the error of a clock's rate. The rates of any two clocks differ by at most Timing.Drift.
-func (s *sim) drift() float64 { return s.tm.Drift * (s.rng.Float64() - 0.5) * s.set.drift }
-
-// after schedules fn to run d nanoseconds from now.
-func (s *sim) after(d int64, fn func()) { s.events.push(s.now+max(d, 0), fn) }
-
-// jitter returns a random duration, usually near mean and sometimes several times as long.
-func (s *sim) jitter(mean int64) int64 {
-	if mean <= 0 {
-		return 0
-	}
-	d := mean/2 + s.rng.Int64N(mean)
-	if s.rng.IntN(16) == 0 {
-		d *= 1 + s.rng.Int64N(6)
-	}
-	return d
+// diskRates returns the rates of a disk with the given mean duration of an fsync.
+func diskRates(mean time.Duration) raftifytest.DiskRates {
+	return raftifytest.DiskRates{Min: mean / 2, Max: 3 * mean / 2, Tail: tail}
 }
 
-func (s *sim) chance(p float64) bool { return p > 0 && s.rng.Float64() < p }
+// jitter returns a random duration, usually near mean and sometimes several times as long.
+func (s *sim) jitter(mean time.Duration) time.Duration {
+	return s.rng.Stretch(s.rng.Between(mean/2, 3*mean/2), tail)
+}
 
-func (s *sim) violate(format string, args ...any) {
-	if s.violation == "" {
-		s.violation = fmt.Sprintf(format, args...)
-		s.tracef("VIOLATION %s", s.violation)
-		if s.tracing() {
-			s.dump()
-		}
+// reached counts one passage through a named branch.
+func (s *sim) reached(branch string) { s.Count[branch]++ }
+
+func (s *sim) violate(format string, args ...any) { s.chk.fail(format, args...) }
+
+// violation returns the first violation, or "".
+func (s *sim) violation() string {
+	if s.Err() == nil {
+		return ""
 	}
+	return s.chk.Violations()[0]
 }
 
 // dump traces the state of all nodes and clients.
 func (s *sim) dump() {
 	for _, n := range s.nodes {
-		s.tracef("%v; durable (%d, %v), %d writes queued, building=%v, pool %v, state %v",
-			n, n.disk.im.synced, n.disk.im.tip(), len(n.disk.queue), n.building, n.pool[:s.set.clients],
+		s.Tracef("%v; durable (%d, %v), %d writes queued, building=%v, pool %v, state %v",
+			n, n.disk.synced, n.disk.tip(), len(n.Disk.Queued()), n.building, n.pool[:s.set.clients],
 			n.committed().next)
 	}
 	for _, c := range s.clients {
-		s.tracef("client %d: %d sent, %d done", c.account, c.next, c.done)
+		s.Tracef("client %d: %d sent, %d done", c.account, c.next, c.done)
 	}
 }
 
-// step runs the next event and records the first violation. It returns false when the run is over.
-func (s *sim) step() bool {
-	if len(s.events.heap) == 0 || s.violation != "" {
-		return false
-	}
-	h := s.events.pop()
-	s.now = h.at
-	s.count.events++
-	if s.count.events > maxEvents {
-		s.violate("stuck: %d events by %v", s.count.events, time.Duration(s.now))
-		return false
-	}
-	s.runEvent(h.fn)
-	if v := s.chk.Violations(); len(v) > 0 {
-		s.violate("%s", v[0])
-	}
-	return s.violation == ""
+// run lets d of true time pass, or less after a violation.
+func (s *sim) run(d time.Duration) {
+	defer s.catchPanic()
+	_ = s.Run(d) // the checker keeps the error
 }
-
-// runEvent runs fn and turns a panic into a violation.
-func (s *sim) runEvent(fn func()) {
-	defer func() {
-		if r := recover(); r != nil {
-			if s.opt.Panic {
-				panic(r)
-			}
-			s.violate("panic: %v", r)
-		}
-	}()
-	fn()
-}
-
-// runUntil runs all events up to the instant t.
-func (s *sim) runUntil(t int64) {
-	for len(s.events.heap) > 0 && s.events.heap[0].at <= t {
-		if !s.step() {
-			return
-		}
-	}
-	s.now = max(s.now, t)
-}
-
-func (s *sim) run(d time.Duration) { s.runUntil(s.now + int64(d)) }
 
 // until runs events until cond holds, for at most d. It returns false if cond did not hold in time.
 func (s *sim) until(d time.Duration, cond func() bool) bool {
-	end := s.now + int64(d)
-	for !cond() {
-		if len(s.events.heap) == 0 || s.events.heap[0].at > end || !s.step() {
-			return false
-		}
-	}
-	return true
+	defer s.catchPanic()
+	return s.RunUntil(d, cond)
 }
 
-// checkLeases checks I15 at the current instant of true time. Paused nodes count too.
-func (s *sim) checkLeases() {
-	var first *node
-	for _, n := range s.nodes {
-		if !n.up || !n.status.Lease.Valid || n.status.Lease.Left(n.clk.read(s.now)) <= 0 {
-			continue
-		}
-		s.count.reached("lease")
-		if first != nil {
-			s.chk.Leases([]Holder{{first.id, first.status.Lease.Term}, {n.id, n.status.Lease.Term}})
-			return
-		}
-		first = n
+// catchPanic turns a panic into a violation. It must be deferred.
+func (s *sim) catchPanic() {
+	if s.opt.Panic {
+		return
+	}
+	if r := recover(); r != nil {
+		s.violate("panic: %v", r)
 	}
 }
 
@@ -223,9 +155,9 @@ func (n *node) held(im *image, ref replication.Ref) bool {
 func (s *sim) holders(ref replication.Ref) int {
 	k := 0
 	for _, n := range s.nodes {
-		im := &n.disk.im
-		if n.disk.afterCrash != nil {
-			im = n.disk.afterCrash
+		im := &n.disk
+		if n.afterCrash != nil {
+			im = n.afterCrash
 		}
 		held := n.held(im, ref)
 		if c := im.promised; c != nil && !held {
@@ -243,7 +175,7 @@ func (s *sim) holders(ref replication.Ref) int {
 func (s *sim) leader() *node {
 	var best *node
 	for _, n := range s.nodes {
-		if n.up && n.ch.Leading() && (best == nil || n.status.Term > best.status.Term) {
+		if n.Up() && n.ch.Leading() && (best == nil || n.Status.Term > best.Status.Term) {
 			best = n
 		}
 	}

@@ -2,10 +2,8 @@ package nodetest
 
 import (
 	"flag"
-	"fmt"
 	"os"
 	"runtime/debug"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -52,7 +50,7 @@ func TestSimulation(t *testing.T) {
 	from, to := seedRange(t)
 	opt := Options{}
 	if from == to && testing.Verbose() {
-		opt.Trace = func(line string) { _, _ = fmt.Fprintln(t.Output(), line) }
+		opt.Trace = t.Output()
 		opt.Panic = true
 	}
 	begun := time.Now()
@@ -96,10 +94,10 @@ func TestSimulation(t *testing.T) {
 // Two runs of one seed must have the same trace.
 func TestDeterminism(t *testing.T) {
 	for seed := uint64(1); seed <= 5; seed++ {
-		var a, b []string
-		Run(seed, Options{Trace: func(line string) { a = append(a, line) }})
-		Run(seed, Options{Trace: func(line string) { b = append(b, line) }})
-		if !slices.Equal(a, b) {
+		var a, b strings.Builder
+		Run(seed, Options{Trace: &a})
+		Run(seed, Options{Trace: &b})
+		if a.String() != b.String() {
 			t.Errorf("seed %d: two runs differ", seed)
 		}
 	}

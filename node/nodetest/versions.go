@@ -1,7 +1,7 @@
 package nodetest
 
 import (
-	"math/rand/v2"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/replication"
@@ -27,26 +27,13 @@ func (p program) has(version uint8) bool { return p&(1<<version) != 0 }
 // switchAccount is the account of the transaction that ends the first version. It is the last one of its block.
 const switchAccount = 0xff
 
-// drawVersions enables the switch in some runs. It uses its own random source, so that the histories of other runs do
-// not change.
-func (s *sim) drawVersions(seed uint64) {
-	r := rand.New(rand.NewPCG(seed, 0x7e5))
-	if r.IntN(4) > 0 {
-		return
-	}
-	s.set.program = oldProgram
-	s.set.faults = append(s.set.faults, faultProgram, faultProgram, faultProgram)
-	s.switchAt = s.set.chaos / 4 * r.Int64N(4)
-	s.count.drawn["versions"]++
-}
-
 // stateAfter returns the state after a block that the node has executed, installed or stored.
 func (n *node) stateAfter(h block.Hash) (state, bool) {
 	b := n.s.led.blocks[h]
 	if b == nil {
 		return state{}, false
 	}
-	if stored, ok := n.disk.im.HashAt(b.Header.Height); !n.exec.known[h] && (!ok || stored != h) {
+	if stored, ok := n.disk.HashAt(b.Header.Height); !n.exec.known[h] && (!ok || stored != h) {
 		return state{}, false
 	}
 	return n.s.led.after[h], true
@@ -68,14 +55,14 @@ func (n *node) mayBuild(parent state, tip replication.Ref) (end []ledgerTx, ok b
 	if !n.program.has(parent.version) || parent.since > 0 && parent.since == tip.Height && !n.ch.MayActivate() {
 		return nil, false
 	}
-	if s.switchAt == 0 || s.now < s.switchAt || parent.version > 0 {
+	if s.switchAt == 0 || s.Now() < s.switchAt || parent.version > 0 {
 		return nil, true
 	}
 	ready := 0
 	for _, o := range s.nodes {
-		ready += btoi(o.up && o.program.has(1))
+		ready += btoi(o.Up() && o.program.has(1))
 	}
-	if ready >= len(n.status.Cfg.Voters()) {
+	if ready >= len(n.Status.Cfg.Voters()) {
 		end = []ledgerTx{{account: switchAccount}}
 	}
 	return end, true
@@ -85,15 +72,15 @@ func (n *node) mayBuild(parent state, tip replication.Ref) (end []ledgerTx, ok b
 func (n *node) checkAppended(b *block.Block) {
 	parent := n.s.led.after[b.Header.Parent]
 	if want := versionNames[parent.version]; b.Header.ChainVersion != want {
-		n.s.violate("I20: %s appends block %d of version %s, its parent's state names %s", n.id, b.Header.Height,
+		n.s.violate("I20: %s appends block %d of version %s, its parent's state names %s", n.ID, b.Header.Height,
 			b.Header.ChainVersion, want)
 	}
 	if !n.program.has(parent.version) {
-		n.s.violate("I20: %s appends block %d of version %s, and has no code for it", n.id, b.Header.Height,
+		n.s.violate("I20: %s appends block %d of version %s, and has no code for it", n.ID, b.Header.Height,
 			b.Header.ChainVersion)
 	}
 	if parent.version > 0 {
-		n.s.count.reached("block of the second version")
+		n.s.reached("block of the second version")
 	}
 }
 
@@ -111,23 +98,23 @@ func (n *node) mayInstall(b *block.Block) bool {
 // runWith restarts a node with another program. An operator cannot start an old program on a folder with later blocks
 // (U3), and gives a program with only the new code to nodes that need no other.
 func (n *node) runWith(p program) {
-	tip := n.disk.im.tip()
+	tip := n.disk.tip()
 	b := n.s.led.blocks[tip.Hash]
 	if b == nil || b.Header.Height > 0 && n.s.led.after[b.Header.Parent].version > 0 && !p.has(1) ||
-		n.s.led.after[n.disk.im.commit.Ref.Hash].version == 0 && !p.has(0) {
+		n.s.led.after[n.disk.commit.Ref.Hash].version == 0 && !p.has(0) {
 		return
 	}
 	n.program = p
-	n.s.tracef("%s has program %02b now", n.id, p)
+	n.s.Tracef("%s has program %02b now", n.ID, p)
 }
 
 // changeProgram restarts a node with a random program.
-func (s *sim) changeProgram(n *node, d int64) {
+func (s *sim) changeProgram(n *node, d time.Duration) {
 	n.stop(0)
-	s.ended(n)
-	p := []program{oldProgram, bothPrograms, bothPrograms, newProgram}[s.extraRng.IntN(4)]
+	s.refuseConnections(n)
+	p := []program{oldProgram, bothPrograms, bothPrograms, newProgram}[s.rng.IntN(4)]
 	n.runWith(p)
-	s.after(d, n.revive)
+	s.After(d, n.start)
 }
 
 // upgradeAll gives a node both versions.

@@ -27,7 +27,7 @@ func (s *script) goOn() {
 
 // switchNow has the leader end the first version with its next block, and waits until that block is committed.
 func (s *script) switchNow() {
-	s.switchAt = s.now
+	s.switchAt = s.Now()
 	s.goOn()
 	s.expect(20, "the chain switches", func() bool { return s.led.after[s.chk.committed[s.decided()]].version == 1 })
 }
@@ -36,7 +36,7 @@ func (s *script) switchNow() {
 func (s *script) observed() {
 	s.expect(40, "the new nodes have a state", func() bool {
 		for _, n := range s.nodes[3:] {
-			if m, ok := n.status.Cfg.Member(n.id); !ok || m.Voter || n.ch.Commit().Height < 1 {
+			if m, ok := n.Status.Cfg.Member(n.ID); !ok || m.Voter || n.ch.Commit().Height < 1 {
 				return false
 			}
 		}
@@ -53,7 +53,7 @@ func parallelNodes(opt Options) *script {
 	s.observed()
 	s.switchNow()
 	s.goOn()
-	if l := s.leader(); s.violation == "" && (l == nil || l.program != newProgram) {
+	if l := s.leader(); s.Err() == nil && (l == nil || l.program != newProgram) {
 		s.violate("schedule: the leader has the old program")
 	}
 	return s
@@ -120,14 +120,14 @@ func removedCode(opt Options) *script {
 	s.committedAt(1)
 	s.switchNow()
 	s.goOn()
-	for end := s.now + int64(5*s.tm.MinElection); s.now < end && s.violation == ""; s.run(s.tm.Heartbeat) {
+	for end := s.Now() + 5*s.tm.MinElection; s.Now() < end && s.Err() == nil; s.run(s.tm.Heartbeat) {
 		if l := s.leader(); l != nil {
-			l.do(func(now core.Instant) {
+			l.Input(func(now core.Instant) {
 				who := core.NodeID("a")
-				if l.id == who {
+				if l.ID == who {
 					who = "b"
 				}
-				_ = l.el.ReconfigureConfirmed(now, core.Change{Kind: core.ChangeRemove, Member: core.Member{ID: who}})
+				_ = l.Core().ReconfigureConfirmed(now, core.Change{Kind: core.ChangeRemove, Member: core.Member{ID: who}})
 			})
 		}
 	}

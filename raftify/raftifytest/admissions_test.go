@@ -177,7 +177,7 @@ func leaveAndLoseDisk(t *testing.T, off func(*core.Core)) error {
 		return err
 	}
 	if v := r.voters(); len(v) != 3 {
-		r.Checker.Fail(r.Now(), "R16", "4 left, nobody promoted it, and the voters are %v", v)
+		r.Checker.Fail("R16", "4 left, nobody promoted it, and the voters are %v", v)
 		return r.Err()
 	}
 	r.change(t, core.ChangePromote, "4")

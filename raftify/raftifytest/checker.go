@@ -20,15 +20,29 @@ func (v *Violation) Error() string {
 	return fmt.Sprintf("%s broken at %v: %s", v.Invariant, v.At, v.Detail)
 }
 
-type incTerm struct {
-	inc  core.Inc
-	term core.Term
+// incarnation is the history of one folder, across restarts.
+type incarnation struct {
+	written    *core.HardState                  // the newest one; nil before the first start
+	votes      map[core.Term]core.NodeID        // votes that it has sent
+	sentTerm   core.Term                        // the highest term in a message of the election
+	shownTerm  core.Term                        // the highest term in any message
+	version    core.ConfigVersion               // the newest configuration that it has acknowledged
+	acked      map[core.Term]core.ConfigVersion // the same for each term
+	installing bool                             // it has installed a configuration, and not written it yet
+	isCopy     bool                             // the folder was replaced by an old copy
+	noRights   bool                             // the copy must not use the rights of the folder
+}
+
+// configKey identifies a configuration. Only the first configurations of two clusters may have the same version.
+type configKey struct {
+	version core.ConfigVersion
+	cluster core.ClusterID // of a first configuration
 }
 
 type leadership struct {
 	id      core.NodeID
 	inc     core.Inc
-	boot    uint64
+	boot    uint64        // 0: there was no event of its election
 	leading time.Duration // when its takeover was done; -1: not yet
 	over    bool
 }
@@ -43,123 +57,147 @@ type round struct {
 // Checker checks the elections of a cluster: what nodes write, send and report, and their leases. Call its methods in
 // the order of true time. It is not safe for concurrent use.
 type Checker struct {
-	violations  []*Violation
-	register    registerChecker
-	leaders     map[core.Term]*leadership
-	votes       map[incTerm]core.NodeID         // votes that were sent
-	highestTerm map[core.Inc]core.Term          // the highest term that each has sent
-	versions    map[core.Inc]core.ConfigVersion // the newest configuration that each has acknowledged
-	members     map[core.ConfigVersion]configIdentity
-	written     map[core.Inc]core.HardState
-	rounds      []round
-	acked       map[incTerm]core.ConfigVersion // the newest configuration that each acknowledged in each term
-	restored    map[core.Inc]bool              // these run on an old copy of a folder, and must not use its rights
-	installing  map[core.Inc]bool              // these have installed a configuration that they have not written yet
+	// Now is the true time of the following calls. A Cluster sets it.
+	Now time.Duration
+
+	violations   []*Violation
+	register     registerChecker
+	leaders      map[core.Term]*leadership
+	incarnations map[core.Inc]*incarnation
+	configs      map[configKey]core.Configuration
+	rounds       []round
 }
 
 // NewChecker returns an empty checker.
 func NewChecker() *Checker {
 	return &Checker{
-		leaders: map[core.Term]*leadership{}, votes: map[incTerm]core.NodeID{}, highestTerm: map[core.Inc]core.Term{},
-		versions: map[core.Inc]core.ConfigVersion{}, members: map[core.ConfigVersion]configIdentity{},
-		written: map[core.Inc]core.HardState{},
-		acked:   map[incTerm]core.ConfigVersion{}, installing: map[core.Inc]bool{}, restored: map[core.Inc]bool{},
+		leaders:      map[core.Term]*leadership{},
+		incarnations: map[core.Inc]*incarnation{},
+		configs:      map[configKey]core.Configuration{},
 	}
+}
+
+func (c *Checker) of(inc core.Inc) *incarnation {
+	n := c.incarnations[inc]
+	if n == nil {
+		n = &incarnation{votes: map[core.Term]core.NodeID{}, acked: map[core.Term]core.ConfigVersion{}}
+		c.incarnations[inc] = n
+	}
+	return n
 }
 
 // Err returns the first violation, or nil.
-func (k *Checker) Err() error {
-	if len(k.violations) == 0 {
+func (c *Checker) Err() error {
+	if len(c.violations) == 0 {
 		return nil
 	}
-	return k.violations[0]
+	return c.violations[0]
 }
 
 // Violations returns all violations in the order of time.
-func (k *Checker) Violations() []*Violation { return slices.Clone(k.violations) }
+func (c *Checker) Violations() []*Violation { return slices.Clone(c.violations) }
 
 // Fail records a violation that another checker has found.
-func (k *Checker) Fail(at time.Duration, invariant, format string, args ...any) {
-	k.violations = append(k.violations, &Violation{invariant, at, fmt.Sprintf(format, args...)})
+func (c *Checker) Fail(invariant, format string, args ...any) {
+	c.violations = append(c.violations, &Violation{invariant, c.Now, fmt.Sprintf(format, args...)})
 }
 
 // Restored is called when the folder of an incarnation was replaced by an old copy. From then on it must not vote,
 // campaign or lead (R3).
-func (k *Checker) Restored(inc core.Inc) { k.restored[inc] = true }
+func (c *Checker) Restored(inc core.Inc) {
+	c.of(inc).isCopy = true
+	c.of(inc).noRights = true
+}
 
 // Undetected is called for an old copy that R3 could not detect in time. It may use its rights, and be given up later.
-func (k *Checker) Undetected(inc core.Inc) { k.restored[inc] = false }
+func (c *Checker) Undetected(inc core.Inc) {
+	c.of(inc).isCopy = true
+	c.of(inc).noRights = false
+}
+
+// Forget is Undetected, and also removes the history of the incarnation. A schedule can then show the consequences.
+func (c *Checker) Forget(inc core.Inc) {
+	delete(c.incarnations, inc)
+	c.Undetected(inc)
+}
+
+// IsCopy reports whether the folder of an incarnation was replaced by an old copy.
+func (c *Checker) IsCopy(inc core.Inc) bool { return c.of(inc).isCopy }
+
+// HasRights reports whether an incarnation may vote, campaign and lead (see Restored).
+func (c *Checker) HasRights(inc core.Inc) bool { return !c.of(inc).noRights }
+
+// ShownTerm returns the highest term in the messages of an incarnation.
+func (c *Checker) ShownTerm(inc core.Inc) core.Term { return c.of(inc).shownTerm }
 
 // Started is called with the durable state of a node that starts (I2).
-func (k *Checker) Started(at time.Duration, hs core.HardState) {
-	if k.restored[hs.Inc] {
+func (c *Checker) Started(hs core.HardState) {
+	n := c.of(hs.Inc)
+	if n.noRights {
 		return
 	}
-	if sent := k.highestTerm[hs.Inc]; hs.Term < sent {
-		k.Fail(at, "I2", "%s restarts in term %d, but sent term %d before", hs.ID, hs.Term, sent)
+	if sent := n.shownTerm; hs.Term < sent {
+		c.Fail("I2", "%s restarts in term %d, but sent term %d before", hs.ID, hs.Term, sent)
 	}
-	if who, ok := k.votes[incTerm{hs.Inc, hs.Term}]; ok && hs.Vote != (core.Vote{Kind: core.VoteFor, ID: who}) {
-		k.Fail(at, "I2", "%s restarts in term %d with vote %v, but voted for %s before", hs.ID, hs.Term, hs.Vote, who)
+	if who, ok := n.votes[hs.Term]; ok && hs.Vote != (core.Vote{Kind: core.VoteFor, ID: who}) {
+		c.Fail("I2", "%s restarts in term %d with vote %v, but voted for %s before", hs.ID, hs.Term, hs.Vote, who)
 	}
-	if key := k.versions[hs.Inc]; hs.Cfg.Version.Compare(key) < 0 {
-		k.Fail(at, "I11", "%s restarts with configuration %v, but acknowledged %v before", hs.ID, hs.Cfg.Version, key)
+	if key := n.version; hs.Cfg.Version.Compare(key) < 0 {
+		c.Fail("I11", "%s restarts with configuration %v, but acknowledged %v before", hs.ID, hs.Cfg.Version, key)
 	}
 	if hs.Vote.Kind == 0 {
 		hs.Vote.Kind = core.VoteNone // a new folder
 	}
-	k.written[hs.Inc] = hs
+	n.written = &hs
 }
 
 // Wrote is called with each hard state that a node writes (I2, I11).
-func (k *Checker) Wrote(at time.Duration, hs core.HardState) {
-	if k.restored[hs.Inc] {
+func (c *Checker) Wrote(hs core.HardState) {
+	n := c.of(hs.Inc)
+	if n.noRights {
 		return
 	}
-	was, ok := k.written[hs.Inc]
-	k.written[hs.Inc] = hs
-	k.config(at, hs.Cfg)
-	if !ok {
+	was := n.written
+	n.written = &hs
+	c.config(hs.ClusterID, hs.Cfg)
+	if was == nil {
 		return
 	}
-	if k.installing[hs.Inc] {
-		delete(k.installing, hs.Inc)
-		k.installed(at, was.Cfg, hs)
+	if n.installing {
+		n.installing = false
+		c.installed(was.Cfg, hs)
 	}
 	if hs.Term < was.Term {
-		k.Fail(at, "I2", "%s writes term %d after %d", hs.ID, hs.Term, was.Term)
+		c.Fail("I2", "%s writes term %d after %d", hs.ID, hs.Term, was.Term)
 	}
 	if hs.Term == was.Term && was.Vote.Kind != core.VoteNone && hs.Vote != was.Vote {
-		k.Fail(at, "I2", "%s changes its vote of term %d from %v to %v", hs.ID, hs.Term, was.Vote, hs.Vote)
+		c.Fail("I2", "%s changes its vote of term %d from %v to %v", hs.ID, hs.Term, was.Vote, hs.Vote)
 	}
 	if hs.Cfg.Version.Compare(was.Cfg.Version) < 0 {
-		k.Fail(at, "I11", "%s goes back from configuration %v to %v", hs.ID, was.Cfg.Version, hs.Cfg.Version)
+		c.Fail("I11", "%s goes back from configuration %v to %v", hs.ID, was.Cfg.Version, hs.Cfg.Version)
 	}
 }
 
-// configIdentity holds the parts that two configurations with one version must share.
-type configIdentity struct {
-	members    core.ClusterID
-	admissions string
-	register   string
-}
-
-// config checks that a version identifies one configuration (I11) of a cluster.
-func (k *Checker) config(at time.Duration, c core.Configuration) {
-	if c.Version.CTerm == 0 {
-		return // bootstrap: proposals of several clusters may have the same version
+// config checks that a version identifies one configuration of a cluster (I11).
+func (c *Checker) config(cluster core.ClusterID, cfg core.Configuration) {
+	key := configKey{version: cfg.Version}
+	if cfg.Version.CTerm == 0 {
+		key.cluster = cluster
 	}
-	h := configIdentity{c.Hash(), fmt.Sprint(c.Admissions), string(c.Register)}
-	if was, ok := k.members[c.Version]; ok && was != h {
-		k.Fail(at, "I11", "two configurations have the version %v", c.Version)
+	was, ok := c.configs[key]
+	if !ok {
+		c.configs[key] = cfg
+	} else if !slices.Equal(was.Members, cfg.Members) || !slices.Equal(was.Admissions, cfg.Admissions) ||
+		!slices.Equal(was.Register, cfg.Register) {
+		c.Fail("I11", "two configurations have the version %v", cfg.Version)
 	}
-	k.members[c.Version] = h
 }
 
 // installed checks a leader's change of the configuration (I11, R14).
-func (k *Checker) installed(at time.Duration, old core.Configuration, hs core.HardState) {
+func (c *Checker) installed(old core.Configuration, hs core.HardState) {
 	next := hs.Cfg
 	if next.Version != (core.ConfigVersion{CTerm: hs.Term, Ver: old.Version.Ver + 1}) || old.Version.CTerm != hs.Term {
-		k.Fail(at, "I11", "%s installs %v after %v in term %d", hs.ID, next.Version, old.Version, hs.Term)
+		c.Fail("I11", "%s installs %v after %v in term %d", hs.ID, next.Version, old.Version, hs.Term)
 	}
 	apart := 0
 	for _, pair := range [][2]core.Configuration{{old, next}, {next, old}} {
@@ -170,114 +208,140 @@ func (k *Checker) installed(at time.Duration, old core.Configuration, hs core.Ha
 		}
 	}
 	if apart > 1 || !next.IsVoter(hs.ID) {
-		k.Fail(at, "I11", "%s installs %v, whose voters %v differ from %v by %d", hs.ID, next.Version, next.Voters(),
+		c.Fail("I11", "%s installs %v, whose voters %v differ from %v by %d", hs.ID, next.Version, next.Voters(),
 			old.Voters(), apart)
 	}
 	have := 0
 	for _, m := range old.Members {
-		if m.Voter && (m.Inc == hs.Inc || k.acked[incTerm{m.Inc, hs.Term}] == old.Version) {
+		if m.Voter && (m.Inc == hs.Inc || c.of(m.Inc).acked[hs.Term] == old.Version) {
 			have++
 		}
 	}
 	if have < old.Majority() {
-		k.Fail(at, "R14", "%s installs %v when %d of the voters %v have acknowledged %v in term %d", hs.ID,
+		c.Fail("R14", "%s installs %v when %d of the voters %v have acknowledged %v in term %d", hs.ID,
 			next.Version, have,
 			old.Voters(), old.Version, hs.Term)
 	}
 }
 
 // Sent is called with each message when it leaves its node (I2, I11).
-func (k *Checker) Sent(at time.Duration, m core.Message) {
-	if k.restored[m.Inc] {
+func (c *Checker) Sent(m core.Message) {
+	n := c.of(m.Inc)
+	if n.noRights {
 		if m.Type == core.MsgVote || m.Type == core.MsgVoteResp && m.OK || m.Type == core.MsgHB {
-			k.Fail(at, "R3", "%s, whose folder is an old copy, sends %v in term %d", m.From, m.Type, m.Term)
+			c.Fail("R3", "%s, whose folder is an old copy, sends %v in term %d", m.From, m.Type, m.Term)
 		}
 		return
 	}
-	if sent := k.highestTerm[m.Inc]; m.Term < sent {
-		k.Fail(at, "I2", "%s sends %v of term %d after term %d", m.From, m.Type, m.Term, sent)
+	if sent := n.sentTerm; m.Term < sent {
+		c.Fail("I2", "%s sends %v of term %d after term %d", m.From, m.Type, m.Term, sent)
 	}
-	k.highestTerm[m.Inc] = max(k.highestTerm[m.Inc], m.Term)
+	n.sentTerm = max(n.sentTerm, m.Term)
+	n.shownTerm = max(n.shownTerm, m.Term)
 	switch {
 	case m.Type == core.MsgVote:
-		k.voted(at, m, m.From)
+		c.voted(m, m.From)
 	case m.Type == core.MsgVoteResp && m.OK:
-		k.voted(at, m, m.To)
+		c.voted(m, m.To)
 	case m.Type == core.MsgHBAck:
-		if key := k.versions[m.Inc]; m.CfgVersion.Compare(key) < 0 {
-			k.Fail(at, "I11", "%s acknowledges configuration %v after %v", m.From, m.CfgVersion, key)
+		if key := n.version; m.CfgVersion.Compare(key) < 0 {
+			c.Fail("I11", "%s acknowledges configuration %v after %v", m.From, m.CfgVersion, key)
 		}
-		k.versions[m.Inc] = m.CfgVersion
-		k.acked[incTerm{m.Inc, m.Term}] = m.CfgVersion
+		n.version = m.CfgVersion
+		n.acked[m.Term] = m.CfgVersion
 	}
-	if m.Cfg != nil {
-		k.config(at, *m.Cfg)
+	if m.Cfg != nil && m.Cfg.Version.CTerm > 0 { // the proposals of a bootstrap may differ
+		c.config(m.ClusterID, *m.Cfg)
 	}
 }
 
-func (k *Checker) voted(at time.Duration, m core.Message, who core.NodeID) {
-	key := incTerm{m.Inc, m.Term}
-	if was, ok := k.votes[key]; ok && was != who {
-		k.Fail(at, "I2", "%s votes for %s and for %s in term %d", m.From, was, who, m.Term)
+func (c *Checker) voted(m core.Message, who core.NodeID) {
+	votes := c.of(m.Inc).votes
+	if was, ok := votes[m.Term]; ok && was != who {
+		c.Fail("I2", "%s votes for %s and for %s in term %d", m.From, was, who, m.Term)
 	}
-	k.votes[key] = who
+	votes[m.Term] = who
+}
+
+// SentPayload is called with the header of each message of an application. Its term must survive a restart (I2).
+func (c *Checker) SentPayload(h core.Header) {
+	n := c.of(h.Inc)
+	n.shownTerm = max(n.shownTerm, h.Term)
+}
+
+// Leads is called when a node acts as the leader of a term (I1).
+func (c *Checker) Leads(id core.NodeID, term core.Term) {
+	if was, ok := c.leaders[term]; !ok {
+		c.leaders[term] = &leadership{id: id, leading: -1}
+	} else if was.id != id {
+		c.Fail("I1", "%s and %s both lead term %d", was.id, id, term)
+	}
+}
+
+// Leader returns the leader of a term, or "".
+func (c *Checker) Leader(term core.Term) core.NodeID {
+	if l, ok := c.leaders[term]; ok {
+		return l.id
+	}
+	return ""
 }
 
 // Happened is called with each event of a node (I1, R9, I13 and alarms).
-func (k *Checker) Happened(at time.Duration, id core.NodeID, inc core.Inc, boot uint64, e core.Event) {
+func (c *Checker) Happened(id core.NodeID, inc core.Inc, boot uint64, e core.Event) {
 	switch e.Kind {
 	case core.EventElected:
-		if was, ok := k.leaders[e.Term]; ok {
+		c.Leads(id, e.Term)
+		if was := c.leaders[e.Term]; was.id == id && was.boot > 0 {
 			if was.inc != inc {
-				k.Fail(at, "I1", "%s (%v) and %s (%v) both lead term %d", was.id, was.inc, id, inc, e.Term)
+				c.Fail("I1", "%s (%v) and %s (%v) both lead term %d", was.id, was.inc, id, inc, e.Term)
 			} else {
-				k.Fail(at, "R9", "%s leads term %d a second time", id, e.Term)
+				c.Fail("R9", "%s leads term %d a second time", id, e.Term)
 			}
 		}
-		k.leaders[e.Term] = &leadership{id: id, inc: inc, boot: boot, leading: -1}
+		c.leaders[e.Term] = &leadership{id: id, inc: inc, boot: boot, leading: -1}
 	case core.EventLeading:
-		l, ok := k.leaders[e.Term]
+		l, ok := c.leaders[e.Term]
 		if !ok || l.inc != inc || l.boot != boot || l.over {
-			k.Fail(at, "R9", "%s resumes leading term %d", id, e.Term)
+			c.Fail("R9", "%s resumes leading term %d", id, e.Term)
 			return
 		}
-		l.leading = at
+		l.leading = c.Now
 	case core.EventStepDown:
-		for _, l := range k.leaders {
+		for _, l := range c.leaders {
 			if l.inc == inc && l.boot == boot {
 				l.over = true
 			}
 		}
-		k.rounds = slices.DeleteFunc(k.rounds, func(r round) bool { return r.id == id })
+		c.rounds = slices.DeleteFunc(c.rounds, func(r round) bool { return r.id == id })
 	case core.EventReconfigured:
-		k.installing[inc] = true
+		c.of(inc).installing = true
 	case core.EventRegister:
-		k.installing[inc] = e.Role == core.RoleLeader // others adopt it
+		c.of(inc).installing = e.Role == core.RoleLeader // others adopt it
 	case core.EventRound:
-		k.roundDone(at, id, e)
+		c.roundDone(id, e)
 	case core.EventAlarm:
-		if e.Peer != "" || k.restored[inc] { // a late message of an earlier run, or a true objection
+		if e.Peer != "" || !c.HasRights(inc) { // a late message of an earlier run, or a true objection
 			return
 		}
-		k.Fail(at, "alarm", "%s: %s", id, e.Detail)
+		c.Fail("alarm", "%s: %s", id, e.Detail)
 	default:
 	}
 }
 
 // RoundAsked is called when a node starts heartbeat round seq of a term for a read.
-func (k *Checker) RoundAsked(at time.Duration, id core.NodeID, term core.Term, seq uint64) {
-	k.rounds = append(k.rounds, round{id, term, seq, at})
+func (c *Checker) RoundAsked(id core.NodeID, term core.Term, seq uint64) {
+	c.rounds = append(c.rounds, round{id, term, seq, c.Now})
 }
 
 // roundDone checks a read (I13): no later leader may have led before the read began.
-func (k *Checker) roundDone(at time.Duration, id core.NodeID, e core.Event) {
-	k.rounds = slices.DeleteFunc(k.rounds, func(r round) bool {
+func (c *Checker) roundDone(id core.NodeID, e core.Event) {
+	c.rounds = slices.DeleteFunc(c.rounds, func(r round) bool {
 		if r.id != id || r.term != e.Term || r.seq > e.Seq {
 			return false
 		}
-		for t, l := range k.leaders {
+		for t, l := range c.leaders {
 			if t > r.term && l.leading >= 0 && l.leading < r.requested {
-				k.Fail(at, "I13", "%s serves a read in term %d that began at %v, when %s already led term %d",
+				c.Fail("I13", "%s serves a read in term %d that began at %v, when %s already led term %d",
 					id, r.term, r.requested, l.id, t)
 			}
 		}
@@ -292,19 +356,10 @@ type Lease struct {
 	Left time.Duration
 }
 
-// Leases is called with the leases of all running nodes at one instant, paused ones included (I15).
-func (k *Checker) Leases(at time.Duration, ls ...Lease) {
-	holder := -1
-	for i, l := range ls {
-		if l.Left <= 0 {
-			continue
-		}
-		if holder >= 0 {
-			h := ls[holder]
-			k.Fail(at, "I15", "%s holds the lease of term %d for another %v, and %s that of term %d for another %v",
-				h.ID, h.Term, h.Left, l.ID, l.Term, l.Left)
-			return
-		}
-		holder = i
+// Leases is called with the leases of two nodes at one instant. Paused nodes count too (I15).
+func (c *Checker) Leases(a, b Lease) {
+	if a.Left > 0 && b.Left > 0 {
+		c.Fail("I15", "%s holds the lease of term %d for another %v, and %s that of term %d for another %v",
+			a.ID, a.Term, a.Left, b.ID, b.Term, b.Left)
 	}
 }

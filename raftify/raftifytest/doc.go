@@ -6,17 +6,18 @@
 // # Parts
 //
 // Everything runs in one goroutine, in simulated true time: a time.Duration since the start of the simulation. The
-// nodes see only their own clocks. Each part can be used alone. A simulator asks each part for its Next instant, moves
-// to the earliest one, and lets that part Step.
+// nodes see only their own clocks.
 //
-//	Rand     the only source of randomness of a run: a seed determines all faults and their rates
-//	Net[M]   a network for messages of any type: loss, delay, reordering, repetition, and links that are cut in one
-//	         or both directions
-//	Clock    the clocks of a node: they drift within the bound, stop, or are stepped by an operator
-//	Disk[W]  a queue of writes of any type with group commit: a crash loses some of the newest writes that are not
-//	         fsynced
-//	Checker  checks what nodes write, send and report, and names the broken invariant
-//	Cluster  several core.Core on these parts, with methods for single faults, and Faults for random ones
+//	Cluster      the queue of events, methods for single faults, and Inject for random ones
+//	Node         a core.Core and its driver: each input is one turn, whose output goes to the disk and the network
+//	Application  the layer above the election, with its own messages and data; optional
+//	Net          loss, delay, reordering, repetition, and links that are cut in one or both directions
+//	Disk         a queue of writes with group commit: a crash loses some of the newest writes that are not fsynced
+//	Clock        the clocks of a node: they drift within the bound, stop, or are stepped by an operator
+//	Rand         the only source of randomness of a run: a seed determines all faults and their rates
+//	Checker      checks what nodes write, send and report, and names the broken invariant
+//
+// Package node/nodetest runs the block chain as an Application.
 //
 // # Invariants
 //
@@ -25,6 +26,5 @@
 //
 // # Limits
 //
-// The fsync of the boot number at a start takes no time. Cluster runs elections without an application. The simulator
-// of the chain is node/nodetest.
+// Turns and the fsync of the boot number at a start take no time.
 package raftifytest

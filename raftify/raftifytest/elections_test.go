@@ -28,8 +28,8 @@ func lateProposal(t *testing.T, off func(*core.Core)) error {
 	t.Helper()
 	r := newRun(off, raftifytest.Config{Seed: 1, Expect: 3})
 	r.arm()
-	var old []raftifytest.Envelope[core.Message]
-	toTwo := func(e raftifytest.Envelope[core.Message]) bool {
+	var old []raftifytest.Packet
+	toTwo := func(e raftifytest.Packet) bool {
 		return e.Msg.Type == core.MsgBootPropose && e.To == "2"
 	}
 	if !r.RunUntil(minET, func() bool { old = r.Net.Take(toTwo); return len(old) > 0 }) {
@@ -43,9 +43,9 @@ func lateProposal(t *testing.T, off func(*core.Core)) error {
 	if r.Node("2").Durable().Cfg.Version.Ver > 0 {
 		t.Fatal("2 has the configuration already: the test shows nothing")
 	}
-	r.Do("2", func(k *core.Core, now core.Instant) { _ = k.Step(now, old[0].Msg) })
+	r.Do("2", func(k *core.Core, now core.Instant) { _ = k.Step(now, *old[0].Msg) })
 	if !r.RunUntil(10*minET, func() bool { return r.Node("2").Durable().Cfg.Version.Ver == 1 }) && r.Err() == nil {
-		r.Checker.Fail(r.Now(), "I14", "2 stays outside")
+		r.Checker.Fail("I14", "2 stays outside")
 	}
 	if r.Err() != nil {
 		return r.Err()
@@ -92,64 +92,5 @@ func TestFailover(t *testing.T) {
 	t.Logf("mean %v, worst %v", sum/n, worst)
 	if sum/n > 2*minET {
 		t.Errorf("a failover takes %v on average", sum/n)
-	}
-}
-
-// TestDrawnPartsKeepTheirPromises tests the simulated parts.
-func TestDrawnPartsKeepTheirPromises(t *testing.T) {
-	r := raftifytest.NewRand(1)
-	for range 200 {
-		c := raftifytest.NewClock(r, 0.01)
-		a, b := c.Now(time.Second), c.Now(3*time.Second)
-		for _, d := range []int64{b.Mono - a.Mono, b.Boot - a.Boot, b.Real - a.Real} {
-			if d < 1979*1e6 || d > 2021*1e6 {
-				t.Fatalf("a clock saw %v in 2s", time.Duration(d))
-			}
-		}
-		c.Suspend(3*time.Second, true)
-		c.StepReal(4*time.Second, -time.Hour)
-		e := c.Now(4 * time.Second)
-		if e.Mono != b.Mono || e.Boot <= b.Boot || e.Real >= b.Real {
-			t.Fatalf("%+v after %+v asleep and stepped back", e, b)
-		}
-	}
-
-	lost := map[int]int{}
-	for range 500 {
-		d := raftifytest.NewDisk[int](r, raftifytest.DiskRates{Min: time.Millisecond, Max: time.Millisecond})
-		for i := range 3 {
-			d.Write(0, i)
-		}
-		if got := d.Step(time.Millisecond); len(got) != 1 || got[0] != 0 {
-			t.Fatalf("the first fsync covers %v", got)
-		}
-		if d.Pending() != 2 {
-			t.Fatal("two writes should wait")
-		}
-		left := d.Crash()
-		for i, w := range left {
-			if w != i+1 {
-				t.Fatalf("%v survived: not a prefix", left)
-			}
-		}
-		lost[2-len(left)]++
-	}
-	if len(lost) != 3 {
-		t.Errorf("lost %v: every suffix should come up", lost)
-	}
-
-	n := raftifytest.NewNet[string](r, raftifytest.NetRates{Keep: 1})
-	n.Cut("a", "b")
-	n.Send(0, "a", "b", "kept")
-	n.Send(0, "b", "a", "through")
-	if e, ok := n.Step(0); !ok || e.Msg != "through" {
-		t.Fatalf("%v %v", e, ok)
-	}
-	if e, ok := n.Step(0); ok {
-		t.Fatalf("%v came over a cut link", e)
-	}
-	n.Heal(time.Second)
-	if e, ok := n.Step(time.Second); !ok || e.Msg != "kept" {
-		t.Fatalf("%v %v", e, ok)
 	}
 }

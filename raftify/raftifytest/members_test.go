@@ -264,7 +264,7 @@ func TestDemotedLeader(t *testing.T) {
 	r.cutBoth([2]core.NodeID{"1", "2"}, [2]core.NodeID{"1", "3"}, [2]core.NodeID{"1", "4"})
 	r.untilVoters(t, 30*minET, "2", "3", "4")
 	term := r.Node(r.Holder()).Core().Status().Term
-	r.Net.Heal(r.Now())
+	r.Net.Heal()
 	r.untilVoters(t, 30*minET, "1", "2", "3", "4")
 	if err := r.demand(10 * minET); err != nil {
 		t.Fatal(err)

@@ -59,7 +59,7 @@ func schedule9(_ *testing.T, off func(*core.Core)) error {
 		if err := r.Run(minET + minET/10); err != nil {
 			return err
 		}
-		r.Net.Mend(r.Now(), "2", "3")
+		r.Net.Mend("2", "3")
 		return r.Run(5 * minET)
 	})
 }
@@ -97,7 +97,7 @@ func schedule14(t *testing.T, off func(*core.Core)) error {
 		return err
 	}
 	if n := r.Count["change: demote"]; n > 0 {
-		r.Checker.Fail(r.Now(), "R16", "%d voters that others reach were demoted", n)
+		r.Checker.Fail("R16", "%d voters that others reach were demoted", n)
 	}
 	return r.Err()
 }
@@ -120,7 +120,7 @@ func schedule32(t *testing.T, off func(*core.Core)) error {
 	r.arm()
 	r.Start("3")
 	if !r.RunUntil(10*minET, func() bool { return r.Node("3").Core().Status().Leader == "4" }) && r.Err() == nil {
-		r.Checker.Fail(r.Now(), "I14", "3 does not find the cluster that it is a member of")
+		r.Checker.Fail("I14", "3 does not find the cluster that it is a member of")
 	}
 	return r.Err()
 }
@@ -205,7 +205,7 @@ func twoLeave(t *testing.T, off func(*core.Core)) error {
 	r.lead(t)
 	r.arm()
 	if r.leave("2", "3") == nil && len(r.voters()) != 2 {
-		r.Checker.Fail(r.Now(), "R16", "the voters are %v", r.voters())
+		r.Checker.Fail("R16", "the voters are %v", r.voters())
 	}
 	return r.Err()
 }

@@ -1,166 +1,193 @@
 package raftifytest
 
 import (
-	"cmp"
-	"container/heap"
-	"slices"
+	"fmt"
 	"time"
 
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// NetRates determine what the network does with messages. With the zero value it delivers each one at once and in
+// NetRates determine what the network does with packets. With the zero value it delivers each one at once and in
 // order.
 type NetRates struct {
-	Loss, Dup          float64 // probability for each message
+	Loss, Dup          float64 // probability for each packet
 	MinDelay, MaxDelay time.Duration
-	Slow               float64       // probability of a delay of up to MaxSlow
-	MaxSlow            time.Duration // also the largest delay of kept messages after a link was repaired
-	Keep               float64       // probability that a message on a cut link is kept until the link is repaired
+	Tail               float64 // probability that a delay is up to six times as long
+	Slow               float64 // probability of a delay of up to MaxSlow
+	MaxSlow            time.Duration
+	Keep               float64 // probability that a packet on a cut link is kept until the link is repaired
 }
 
-// Envelope is a message in flight.
-type Envelope[M any] struct {
+// Payload is a message of an Application.
+type Payload interface {
+	// Receive is called in a turn of the receiving node.
+	Receive(now core.Instant)
+	// String describes the message in the trace.
+	String() string
+}
+
+// Packet is a message in flight.
+type Packet struct {
 	From, To core.NodeID
-	Sent, At time.Duration
-	Msg      M
-	seq      uint64
+	At       time.Duration // of its arrival
+	Msg      *core.Message // a message of the election, or nil
+	Payload  Payload       // set if Msg is nil
+	link     *link
 }
 
-type link struct{ from, to core.NodeID }
-
-// Net carries messages of type M between nodes. It is not safe for concurrent use.
-type Net[M any] struct {
-	Rates  NetRates // may be changed at any time
-	rand   *Rand
-	flight flight[M]
-	parked map[link][]Envelope[M]
-	cut    map[link]bool
-	seq    uint64
+// String describes the packet in the trace.
+func (p *Packet) String() string {
+	m := p.Msg
+	if m == nil {
+		return p.Payload.String()
+	}
+	s := fmt.Sprintf("%v term %d", m.Type, m.Term)
+	switch m.Type {
+	case core.MsgPreVote, core.MsgPreVoteResp:
+		s += fmt.Sprintf(" next %d %v", m.NextTerm, m.OK)
+	case core.MsgVote:
+		if m.TransferOf > 0 {
+			s += fmt.Sprintf(" transfer of %d", m.TransferOf)
+		}
+	case core.MsgVoteResp:
+		s += fmt.Sprintf(" %v", m.OK)
+	case core.MsgHB, core.MsgHBAck:
+		s += fmt.Sprintf(" seq %d", m.Seq)
+	default:
+	}
+	return s
 }
 
-// NewNet returns a network without cut links.
-func NewNet[M any](r *Rand, rates NetRates) *Net[M] {
-	return &Net[M]{Rates: rates, rand: r, parked: map[link][]Envelope[M]{}, cut: map[link]bool{}}
+// run ends the flight of a packet. On a cut link it is lost or kept.
+func (p *Packet) run() {
+	l := p.link
+	switch c := l.to.c; {
+	case !l.cut:
+		l.to.receive(p)
+	case c.Rand.Chance(c.Net.Rates.Keep):
+		l.kept = append(l.kept, *p)
+	}
 }
 
-// Send sends a message at true time now.
-func (n *Net[M]) Send(now time.Duration, from, to core.NodeID, m M) {
-	if n.rand.Chance(n.Rates.Loss) {
+// Filter selects packets that are lost when they are sent.
+type Filter interface{ Drops(p Packet) bool }
+
+// link is one direction between two nodes.
+type link struct {
+	to       *Node
+	cut      bool
+	reliable bool
+	kept     []Packet
+}
+
+// Net is the network of a Cluster. It loses, delays, repeats and reorders packets. Its fields may be changed at any
+// time.
+type Net struct {
+	Rates  NetRates
+	Filter Filter // may be nil
+	c      *Cluster
+	links  []link // by sender, then by receiver
+}
+
+func newNet(c *Cluster) *Net {
+	n := &Net{Rates: c.cfg.Net, c: c}
+	for range c.nodes {
+		for _, to := range c.nodes {
+			n.links = append(n.links, link{to: to})
+		}
+	}
+	return n
+}
+
+func (n *Net) link(from, to core.NodeID) *link {
+	return &n.links[n.c.Node(from).index*len(n.c.nodes)+n.c.Node(to).index]
+}
+
+func (n *Net) rates(l *link) NetRates {
+	if l.reliable {
+		return NetRates{MinDelay: time.Millisecond / 4, MaxDelay: time.Millisecond}
+	}
+	return n.Rates
+}
+
+// Send sends a packet. It ignores p.At.
+func (n *Net) Send(p Packet) {
+	p.link = n.link(p.From, p.To)
+	rates := n.rates(p.link)
+	lost := n.Filter != nil && n.Filter.Drops(p) || n.c.Rand.Chance(rates.Loss)
+	if n.c.Tracing() {
+		n.c.Tracef("%s -> %s %s, lost: %v", p.From, p.To, p.String(), lost)
+	}
+	if lost {
 		return
 	}
-	e := Envelope[M]{From: from, To: to, Sent: now, Msg: m}
-	n.post(now, e)
-	if n.rand.Chance(n.Rates.Dup) {
-		n.post(now, e)
+	n.post(p)
+	if n.c.Rand.Chance(rates.Dup) {
+		n.post(p)
 	}
 }
 
-func (n *Net[M]) post(now time.Duration, e Envelope[M]) {
-	e.At = now + n.rand.Between(n.Rates.MinDelay, n.Rates.MaxDelay)
-	if n.rand.Chance(n.Rates.Slow) {
-		e.At = now + n.rand.Between(n.Rates.MaxDelay, n.Rates.MaxSlow)
+func (n *Net) sendMessage(m core.Message) { n.Send(Packet{From: m.From, To: m.To, Msg: &m}) }
+
+func (n *Net) post(p Packet) {
+	r := n.c.Rand
+	rates := n.rates(p.link)
+	p.At = n.c.now + r.Stretch(r.Between(rates.MinDelay, rates.MaxDelay), rates.Tail)
+	if r.Chance(rates.Slow) {
+		p.At = n.c.now + r.Between(rates.MaxDelay, rates.MaxSlow)
 	}
-	n.seq++
-	e.seq = n.seq
-	heap.Push(&n.flight, e)
+	n.Put(p)
 }
 
-// Next returns when the next message arrives. ok is false if there is none.
-func (n *Net[M]) Next() (at time.Duration, ok bool) {
-	if len(n.flight) == 0 {
-		return 0, false
-	}
-	return n.flight[0].At, true
-}
-
-// Step removes and returns one message that has arrived. ok is false if there is none. Messages on a cut link are
-// lost or kept.
-func (n *Net[M]) Step(now time.Duration) (e Envelope[M], ok bool) {
-	for len(n.flight) > 0 && n.flight[0].At <= now {
-		e = heap.Pop(&n.flight).(Envelope[M])
-		l := link{e.From, e.To}
-		if !n.cut[l] {
-			return e, true
+// Take removes the packets in flight that match, and returns them in the order of their arrival.
+func (n *Net) Take(match func(Packet) bool) (taken []Packet) {
+	n.c.events.remove(func(t task) bool {
+		p, ok := t.(*Packet)
+		if !ok || !match(*p) {
+			return false
 		}
-		if n.rand.Chance(n.Rates.Keep) {
-			n.parked[l] = append(n.parked[l], e)
-		}
-	}
-	return Envelope[M]{}, false
+		taken = append(taken, *p)
+		return true
+	})
+	return taken
 }
+
+// Put puts back a packet that Take has returned. It arrives at p.At.
+func (n *Net) Put(p Packet) { n.c.events.push(p.At, &p) }
 
 // Cut cuts a link in one direction.
-func (n *Net[M]) Cut(from, to core.NodeID) { n.cut[link{from, to}] = true }
+func (n *Net) Cut(from, to core.NodeID) { n.link(from, to).cut = true }
 
 // CutBoth cuts a link in both directions.
-func (n *Net[M]) CutBoth(a, b core.NodeID) {
+func (n *Net) CutBoth(a, b core.NodeID) {
 	n.Cut(a, b)
 	n.Cut(b, a)
 }
 
-// Mend repairs a link in one direction. Kept messages arrive after a while.
-func (n *Net[M]) Mend(now time.Duration, from, to core.NodeID) {
-	l := link{from, to}
-	delete(n.cut, l)
-	for _, e := range n.parked[l] {
-		n.post(now, e)
-	}
-	delete(n.parked, l)
-}
+// Mend repairs a link in one direction. Kept packets arrive after a while.
+func (n *Net) Mend(from, to core.NodeID) { n.mend(n.link(from, to)) }
 
 // Heal repairs all links.
-func (n *Net[M]) Heal(now time.Duration) {
-	links := make([]link, 0, len(n.cut))
-	for l := range n.cut {
-		links = append(links, l)
+func (n *Net) Heal() {
+	for i := range n.links {
+		n.mend(&n.links[i])
 	}
-	slices.SortFunc(links, func(a, b link) int { return cmp.Or(cmp.Compare(a.from, b.from), cmp.Compare(a.to, b.to)) })
-	for _, l := range links {
-		n.Mend(now, l.from, l.to)
+}
+
+func (n *Net) mend(l *link) {
+	l.cut = false
+	for _, p := range l.kept {
+		n.post(p)
 	}
+	l.kept = nil
 }
 
 // Connected reports whether a link works in one direction.
-func (n *Net[M]) Connected(from, to core.NodeID) bool { return !n.cut[link{from, to}] }
+func (n *Net) Connected(from, to core.NodeID) bool { return !n.link(from, to).cut }
 
-// Take removes the messages in flight that match, and returns them in the order of their arrival. The caller may Put
-// them back later.
-func (n *Net[M]) Take(match func(Envelope[M]) bool) []Envelope[M] {
-	var out []Envelope[M]
-	n.flight = slices.DeleteFunc(n.flight, func(e Envelope[M]) bool {
-		if match(e) {
-			out = append(out, e)
-			return true
-		}
-		return false
-	})
-	heap.Init(&n.flight)
-	slices.SortFunc(out, Envelope[M].before)
-	return out
-}
-
-// Put adds a message that arrives at e.At.
-func (n *Net[M]) Put(e Envelope[M]) {
-	n.seq++
-	e.seq = n.seq
-	heap.Push(&n.flight, e)
-}
-
-func (e Envelope[M]) before(o Envelope[M]) int {
-	return cmp.Or(cmp.Compare(e.At, o.At), cmp.Compare(e.seq, o.seq))
-}
-
-// flight is a heap, ordered by the time of arrival.
-type flight[M any] []Envelope[M]
-
-func (f flight[M]) Len() int           { return len(f) }
-func (f flight[M]) Less(i, j int) bool { return f[i].before(f[j]) < 0 }
-func (f flight[M]) Swap(i, j int)      { f[i], f[j] = f[j], f[i] }
-func (f *flight[M]) Push(x any)        { *f = append(*f, x.(Envelope[M])) }
-func (f *flight[M]) Pop() any {
-	old := *f
-	e := old[len(old)-1]
-	*f = old[:len(old)-1]
-	return e
+// SetReliable exempts both directions of a link from Rates, or ends that. Unless a reliable link is cut, it delivers
+// each packet once and within a millisecond.
+func (n *Net) SetReliable(a, b core.NodeID, on bool) {
+	n.link(a, b).reliable = on
+	n.link(b, a).reliable = on
 }

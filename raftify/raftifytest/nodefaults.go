@@ -3,6 +3,8 @@ package raftifytest
 import (
 	"cmp"
 	"fmt"
+	"slices"
+	"time"
 
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -15,11 +17,6 @@ func (c *Cluster) Start(id core.NodeID) {
 		return
 	}
 	n.durable.Boot++
-	n.session = c.Rand.Uint64()
-	hook := NewApp(nil)
-	if c.cfg.Hook != nil {
-		hook = c.cfg.Hook(id)
-	}
 	var peers []core.Peer
 	for _, p := range c.nodes {
 		if c.cfg.Knows == nil || c.cfg.Knows(id, p.ID) {
@@ -30,48 +27,49 @@ func (c *Cluster) Start(id core.NodeID) {
 	if c.cfg.NoNodeKeys {
 		sign = nil
 	}
-	c.Checker.Started(c.now, n.durable)
+	c.Checker.Started(n.durable)
 	k, err := core.New(core.Options{
-		State: n.durable, Session: n.session, Addr: cmp.Or(n.addr, addr(id)), Peers: peers, Expect: c.cfg.Expect,
+		State: n.durable, Session: c.Rand.Uint64(), Addr: cmp.Or(n.addr, addr(id)), Peers: peers, Expect: c.cfg.Expect,
 		Membership: c.cfg.Membership,
-		Timing:     cmp.Or(c.cfg.Timings[id], c.timing), Hook: hook, Rand: c.Rand.Int64N, Now: n.Clock.Now(c.now),
+		Timing:     cmp.Or(c.cfg.Timings[id], c.timing), Hook: n.App.Open(n.now()), Rand: c.Rand.Int64N, Now: n.now(),
 		Sign: sign, ChangeRegister: changeRegister,
 	})
 	if err != nil {
 		panic(fmt.Sprintf("raftifytest: %v", err))
 	}
-	n.core, n.paused, n.inbox, n.fsynced, n.lease, n.ticked = k, false, nil, 0, core.Lease{}, n.Clock.Now(c.now)
-	n.turned, n.heartbeat = n.ticked, nil
-	will := k.ExitNotice()
-	will.Sig = signature
-	n.exitNotice = &will
+	n.process = process{core: k, lastTick: n.now(), lastTurn: n.now()}
+	n.Status = k.Status()
 	if c.cfg.OnCore != nil {
 		c.cfg.OnCore(k)
 	}
-	c.trace("%s starts: boot %d, term %d, vote %v, configuration %v", id, n.durable.Boot, n.durable.Term,
+	c.Tracef("%s starts: boot %d, term %d, vote %v, configuration %v", id, n.durable.Boot, n.durable.Term,
 		n.durable.Vote, n.durable.Cfg.Version)
-	n.tick = c.now
+	n.startTicker()
+	n.App.Started()
 }
 
-// Crash stops a node and its machine. Some of the newest writes that are not durable are lost.
+// Crash stops a node and its machine. None, some or all of the pending writes are lost.
 func (c *Cluster) Crash(id core.NodeID) {
+	pending := c.Node(id).Disk.Pending()
+	c.CrashKeeping(id, []int{0, c.Rand.IntN(pending + 1), pending}[c.Rand.IntN(3)])
+}
+
+// CrashKeeping is a Crash that keeps the given number of the oldest pending writes, at most Disk.Pending.
+func (c *Cluster) CrashKeeping(id core.NodeID, keep int) {
 	n := c.Node(id)
 	if n.core == nil {
 		return
 	}
-	pending := n.Disk.Pending()
-	left := n.Disk.Crash()
-	if len(left) > 0 {
-		n.durable = left[len(left)-1].hs
-	}
-	if len(left) < pending {
+	c.Tracef("%s crashes, %d of %d writes survive", id, keep, n.Disk.Pending())
+	if keep < n.Disk.Pending() {
 		c.Count["crash loses writes"]++
 	}
-	if n.lease.Left(n.Clock.Now(c.now)) > 0 {
+	if n.leaseLeft() > 0 {
 		c.Count["crash of a lease holder"]++
 	}
-	n.core, n.paused, n.inbox, n.lease, n.exitNotice = nil, false, nil, core.Lease{}, nil
-	c.trace("%s crashes, %d of %d writes survive", id, len(left), pending)
+	n.Disk.crash(keep)
+	n.process = process{}
+	n.App.Stopped()
 }
 
 // Kill ends a node's process. Its supervisor sees that and sends an exit notice to all others (R23). Writes are lost
@@ -81,27 +79,31 @@ func (c *Cluster) Kill(id core.NodeID) {
 	if n.core == nil {
 		return
 	}
-	will, leads := *n.exitNotice, n.core.Status().Role == core.RoleLeader
+	notice := n.core.ExitNotice()
+	notice.Sig = signature
 	c.Crash(id)
-	c.notices = append(c.notices, will)
+	c.notices = append(c.notices, notice)
 	c.Count["killed"]++
-	if leads {
+	if n.Status.Role == core.RoleLeader {
 		c.Count["killed a leader"]++
 	}
 	for _, o := range c.nodes {
 		if o != n {
-			c.Notify(o.ID, will)
+			c.Notify(o.ID, notice)
 		}
 	}
 }
+
+// ExitNotices returns all notices that supervisors have sent.
+func (c *Cluster) ExitNotices() []core.ExitNotice { return slices.Clone(c.notices) }
 
 // Notify sends an exit notice to a node, from the host of the node that it names.
 func (c *Cluster) Notify(to core.NodeID, d core.ExitNotice) {
 	if to == d.ID {
 		return
 	}
-	c.trace("an exit notice for %v is sent to %s", d, to)
-	c.Net.Send(c.now, d.ID, to, core.Message{
+	c.Tracef("an exit notice for %v is sent to %s", d, to)
+	c.Net.sendMessage(core.Message{
 		Type: core.MsgExitNotice, Header: core.Header{From: d.ID, To: to},
 		ExitNotice: &d,
 	})
@@ -111,9 +113,10 @@ func (c *Cluster) Notify(to core.NodeID, d core.ExitNotice) {
 func (c *Cluster) LoseDisk(id core.NodeID) {
 	c.Crash(id)
 	n := c.Node(id)
-	n.folderReplaced = n.folderReplaced || n.durable.Cfg.Version.Ver > 0
 	n.durable = core.HardState{ID: id, Inc: c.newInc()}
-	c.trace("%s loses its disk", id)
+	n.App.Erase()
+	c.Count["disk lost"]++
+	c.Tracef("%s loses its disk", id)
 }
 
 // Pause stops a node's process. Its lease can still be read, and messages wait.
@@ -123,10 +126,10 @@ func (c *Cluster) Pause(id core.NodeID) {
 		return
 	}
 	n.paused = true
-	if n.lease.Left(n.Clock.Now(c.now)) > 0 {
+	if n.leaseLeft() > 0 {
 		c.Count["pause of a lease holder"]++
 	}
-	c.trace("%s is paused", id)
+	c.Tracef("%s is paused", id)
 }
 
 // Stall is Pause, but the thread that repeats a leader's heartbeats runs on for a while (R23).
@@ -136,22 +139,22 @@ func (c *Cluster) Stall(id core.NodeID) {
 		return
 	}
 	c.Pause(id)
-	session, every, limit := n.session, c.timing.Heartbeat*5/4, cmp.Or(c.cfg.RepeatFor, c.timing.MinElection/2)
-	turned := n.turned
-	var pulse func()
-	pulse = func() {
-		if n.core == nil || n.session != session || !n.paused || n.turned != turned ||
-			n.Clock.Now(c.now).SinceMax(turned) >= limit {
+	every := c.timing.Heartbeat * 5 / 4
+	limit := cmp.Or(c.cfg.RepeatFor, c.timing.MinElection/2)
+	stalled := n.process
+	var repeat func()
+	repeat = func() {
+		if n.core != stalled.core || !n.paused || n.lastTurn != stalled.lastTurn ||
+			n.now().SinceMax(n.lastTurn) >= limit {
 			return
 		}
 		for _, m := range n.heartbeat {
-			c.trace("%s -> %s %v, again", m.From, m.To, show(m))
 			c.Count["heartbeat repeated"]++
-			c.Net.Send(c.now, m.From, m.To, m)
+			c.Net.sendMessage(m)
 		}
-		c.After(every, pulse)
+		c.After(every, repeat)
 	}
-	c.After(every, pulse)
+	c.After(every, repeat)
 }
 
 // Resume continues a paused node. Whether it ticks or handles messages first is random.
@@ -161,23 +164,24 @@ func (c *Cluster) Resume(id core.NodeID) {
 		return
 	}
 	n.paused = false
-	c.trace("%s resumes", id)
+	c.Tracef("%s resumes", id)
 	if c.Rand.Chance(0.5) {
-		c.tick(n)
+		n.Input(n.tick)
 	}
-	in := n.inbox
+	inbox := n.inbox
 	n.inbox = nil
-	for _, m := range in {
-		c.Do(id, func(k *core.Core, now core.Instant) { _ = k.Step(now, m) })
-	}
-	if n.fsynced > 0 {
-		seq := n.fsynced
-		n.fsynced = 0
-		c.Do(id, func(k *core.Core, now core.Instant) { k.Durable(now, seq) })
+	for _, fn := range inbox {
+		n.Input(fn)
 	}
 }
 
 // Refuse makes the host of a node refuse a connection of another one. The node may be running, as behind a firewall.
 func (c *Cluster) Refuse(host, to core.NodeID) {
 	c.Do(to, func(k *core.Core, now core.Instant) { k.Suspect(now, host) })
+}
+
+// StepClock steps the wall clock of a node. by may be negative.
+func (c *Cluster) StepClock(id core.NodeID, by time.Duration) {
+	c.Node(id).Clock.StepReal(c.now, by)
+	c.checkLeases()
 }

@@ -12,7 +12,7 @@ type Rand struct{ *rand.Rand }
 func NewRand(seed uint64) *Rand { return &Rand{rand.New(rand.NewPCG(seed, 0x6261746f6e))} }
 
 // Chance returns true with probability p.
-func (r *Rand) Chance(p float64) bool { return r.Float64() < p }
+func (r *Rand) Chance(p float64) bool { return p > 0 && r.Float64() < p }
 
 // Between returns a duration in [lo, hi).
 func (r *Rand) Between(lo, hi time.Duration) time.Duration {
@@ -25,4 +25,40 @@ func (r *Rand) Between(lo, hi time.Duration) time.Duration {
 // Every returns the time until the next random event, at a mean rate of perSecond.
 func (r *Rand) Every(perSecond float64) time.Duration {
 	return time.Duration(r.ExpFloat64() / perSecond * float64(time.Second))
+}
+
+// Stretch returns d, or with probability p up to six times d.
+func (r *Rand) Stretch(d time.Duration, p float64) time.Duration {
+	if r.Chance(p) {
+		return d * time.Duration(1+r.IntN(6))
+	}
+	return d
+}
+
+// DrawNet returns random rates for a network.
+func DrawNet(r *Rand) NetRates {
+	some := func(p float64) float64 {
+		if r.Chance(0.5) {
+			return 0
+		}
+		return p * r.Float64()
+	}
+	lo := r.Between(0, 10*time.Millisecond)
+	return NetRates{
+		Loss: some(0.2), Dup: some(0.1), MinDelay: lo, MaxDelay: lo + r.Between(0, 30*time.Millisecond),
+		Slow: some(0.1), MaxSlow: r.Between(50*time.Millisecond, 2*time.Second), Keep: some(1),
+	}
+}
+
+// DrawDisk returns random rates for a disk.
+func DrawDisk(r *Rand) DiskRates {
+	lo := r.Between(0, 5*time.Millisecond)
+	d := DiskRates{
+		Min: lo, Max: lo + r.Between(0, 20*time.Millisecond),
+		MaxSlow: r.Between(50*time.Millisecond, time.Second),
+	}
+	if r.Chance(0.5) {
+		d.Slow = 0.1 * r.Float64()
+	}
+	return d
 }

@@ -74,8 +74,8 @@ type registerChecker struct {
 }
 
 // RegisterAsked is called before request seq is made.
-func (k *Checker) RegisterAsked(seq uint64) {
-	r := &k.register
+func (c *Checker) RegisterAsked(seq uint64) {
+	r := &c.register
 	if r.asked == nil {
 		r.decided, r.asked, r.answered = map[uint64]uint64{}, map[uint64]uint64{}, map[uint64]bool{}
 	}
@@ -84,14 +84,14 @@ func (k *Checker) RegisterAsked(seq uint64) {
 
 // RegisterAnswered checks an answer (I19): no decided value may get lost or change, and the answer must be as new as
 // the request.
-func (k *Checker) RegisterAnswered(at time.Duration, id core.NodeID, a core.RegisterAnswer) {
-	r := &k.register
+func (c *Checker) RegisterAnswered(id core.NodeID, a core.RegisterAnswer) {
+	r := &c.register
 	n, hash, _ := parseRegister(a.Value)
 	if was, ok := r.decided[n]; ok && was != hash {
-		k.Fail(at, "I19", "%s answers request %d with another value %d of the register than was decided", id, a.Seq, n)
+		c.Fail("I19", "%s answers request %d with another value %d of the register than was decided", id, a.Seq, n)
 	}
 	if n < r.asked[a.Seq] {
-		k.Fail(at, "I19", "%s answers request %d with value %d of the register, but %d was decided before the request",
+		c.Fail("I19", "%s answers request %d with value %d of the register, but %d was decided before the request",
 			id, a.Seq, n, r.asked[a.Seq])
 	}
 	r.decided[n], r.newest, r.answered[a.Seq] = hash, max(r.newest, n), true
@@ -101,7 +101,7 @@ func (k *Checker) RegisterAnswered(at time.Duration, id core.NodeID, a core.Regi
 func (c *Cluster) settleRegister() error {
 	seq := c.ChangeRegister(c.Holder())
 	if !c.RunUntil(10*c.timing.MinElection, func() bool { return c.Checker.register.answered[seq] }) && c.Err() == nil {
-		c.Checker.Fail(c.now, "I14", "no answer to a request for the register in a healed majority")
+		c.Checker.Fail("I14", "no answer to a request for the register in a healed majority")
 	}
 	return c.Err()
 }

@@ -29,7 +29,7 @@ func registerLeaderLostOnce(t *testing.T, off func(*core.Core), seed uint64) err
 		return err
 	}
 	for _, id := range []core.NodeID{"2", "3"} {
-		r.Node(id).Disk.Hang(r.Now(), true)
+		r.Node(id).Disk.Hang(true)
 	}
 	r.ChangeRegister("1")
 	if err := r.Run(5 * beat); err != nil {
@@ -39,7 +39,7 @@ func registerLeaderLostOnce(t *testing.T, off func(*core.Core), seed uint64) err
 		r.Crash(id)
 	}
 	for _, id := range []core.NodeID{"2", "3"} {
-		r.Node(id).Disk.Hang(r.Now(), false)
+		r.Node(id).Disk.Hang(false)
 		r.Start(id)
 	}
 	if err := r.Run(10 * minET); err != nil {

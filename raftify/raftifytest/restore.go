@@ -6,12 +6,18 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
+// backup is a copy of a folder. The Application keeps its own part.
+type backup struct {
+	core.HardState
+	pos core.Position
+}
+
 // Backup copies the present folder of a node. The node may be running.
 func (c *Cluster) Backup(id core.NodeID) {
 	n := c.Node(id)
 	hs := n.durable
-	n.backup = &hs
-	c.trace("%s is backed up: boot %d, term %d, vote %v", id, hs.Boot, hs.Term, hs.Vote)
+	n.backup = &backup{hs, n.App.Backup()}
+	c.Tracef("%s is backed up: boot %d, term %d, vote %v", id, hs.Boot, hs.Term, hs.Vote)
 }
 
 // Restore crashes a node and replaces its folder by its last backup. From then on the checker fails if the node uses
@@ -19,54 +25,65 @@ func (c *Cluster) Backup(id core.NodeID) {
 func (c *Cluster) Restore(id core.NodeID) {
 	n := c.Node(id)
 	c.Crash(id)
-	n.durable, n.restored = *n.backup, true
+	n.durable = n.backup.HardState
+	n.restored = true
+	n.App.Restore()
 	c.Checker.Restored(n.durable.Inc)
-	c.trace("%s is restored: boot %d, term %d, vote %v", id, n.durable.Boot, n.durable.Term, n.durable.Vote)
+	c.Tracef("%s is restored: boot %d, term %d, vote %v", id, n.durable.Boot, n.durable.Term, n.durable.Vote)
 }
 
 // folderGivenUp ends a process that has learned that its folder is an old copy.
 func (c *Cluster) folderGivenUp(n *Node) {
 	c.Count["restored folder found"]++
-	if _, old := c.Checker.restored[n.durable.Inc]; !old {
-		c.Checker.Fail(c.now, "R3", "%s gives up a folder that nobody restored", n.ID)
+	if !c.Checker.IsCopy(n.Inc()) {
+		c.Checker.Fail("R3", "%s gives up a folder that nobody restored", n.ID)
 	}
 	c.Crash(n.ID)
 }
 
-// mayRestore reports whether R3 must detect the backup, and whether the cluster can do without the disk. A member
+// MayRestore reports whether R3 must detect the backup, and whether the cluster can do without the disk. A member
 // that the backup names must run, be able to answer at once, and have evidence that the node has shown more than the
 // backup has.
-func (c *Cluster) mayRestore(n *Node) bool {
+func (c *Cluster) MayRestore(id core.NodeID) bool {
+	n := c.Node(id)
 	b := n.backup
-	if b.Inc != n.durable.Inc || n.restored || b.Cfg.Version.Ver == 0 || !c.mayWipe(n) {
+	if b == nil || b.Inc != n.durable.Inc || n.restored || b.Cfg.Version.Ver == 0 || !c.MayLoseDisk(n.ID) {
 		return false
 	}
 	return c.witness(n) != nil
 }
 
+// witness returns the member that MayRestore requires, or nil.
 func (c *Cluster) witness(n *Node) *Node {
 	for _, o := range c.nodes {
-		if _, named := n.backup.Cfg.Member(o.ID); o == n || o.core == nil || o.Disk.Pending() > 0 || !named {
+		if _, named := n.backup.Cfg.Member(o.ID); o == n || o.core == nil || len(o.Disk.queue) > 0 || !named {
 			continue
 		}
 		if m, _ := o.core.Status().Cfg.Member(n.ID); m.Inc != n.backup.Inc {
 			continue
 		}
-		if o.core.Proves(shownByNextRun(*n.backup)) != "" {
+		if m, _ := o.Status.Cfg.Member(o.ID); m.Inc != o.Inc() {
+			continue // o is not a member yet, so n ignores its answer
+		}
+		if o.core.Proves(n.backup.shown()) != "" {
 			return o
 		}
 	}
 	return nil
 }
 
-// shownByNextRun returns what the next run on a folder shows.
-func shownByNextRun(hs core.HardState) core.Shown {
-	return core.Shown{ID: hs.ID, Inc: hs.Inc, Boot: hs.Boot + 1, Term: hs.Term, Cfg: hs.Cfg.Version}
+// shown returns the state that the next run on the backup shows.
+func (b *backup) shown() core.Shown {
+	return core.Shown{ID: b.ID, Inc: b.Inc, Boot: b.Boot + 1, Term: b.Term, Cfg: b.Cfg.Version, Pos: b.pos}
 }
 
-// restore replaces a node's folder by a backup while a member with evidence can answer. No other fault begins until
-// the node has checked its folder. Then it does what an operator must do: it empties the folder.
-func (c *Cluster) restore(n *Node) {
+// NoFaultsBefore returns the true time before which no new fault may begin (see RestoreWithWitness).
+func (c *Cluster) NoFaultsBefore() time.Duration { return c.noFaultsBefore }
+
+// RestoreWithWitness starts a node from its backup while a member with evidence can answer. MayRestore must hold. No
+// other fault may begin until the node has checked its folder. Then the folder is emptied, as an operator must do.
+func (c *Cluster) RestoreWithWitness(id core.NodeID) {
+	n := c.Node(id)
 	c.Count["restored folder"]++
 	o := c.witness(n)
 	if n.backup.Boot == n.durable.Boot {
@@ -74,21 +91,20 @@ func (c *Cluster) restore(n *Node) {
 	}
 	c.repair(o)
 	c.repair(n)
-	rates := c.Net.Rates
-	c.Net.Rates.Loss, c.Net.Rates.Slow, c.Net.Rates.MaxDelay = 0, 0, min(rates.MaxDelay, c.timing.MinElection/10)
-	c.Net.Mend(c.now, o.ID, n.ID)
-	c.Net.Mend(c.now, n.ID, o.ID)
+	c.Net.SetReliable(o.ID, n.ID, true)
+	c.Net.Mend(o.ID, n.ID)
+	c.Net.Mend(n.ID, o.ID)
 	c.Restore(n.ID)
 	wait := 2 * c.timing.MinElection
 	c.noFaultsBefore = c.now + wait
 	c.Start(n.ID)
 	c.After(wait, func() {
-		c.Net.Rates = rates
+		c.Net.SetReliable(o.ID, n.ID, false)
 		// The removal of n may have been in progress. A member whose configuration does not have n neither answers n
 		// nor counts its messages (R3), so n may run on.
 		m, _ := o.durable.Cfg.Member(n.ID)
 		if member := m.Inc == n.durable.Inc; n.core != nil && member {
-			c.Checker.Fail(c.now, "R3",
+			c.Checker.Fail("R3",
 				"%s still runs on an old copy of its folder %v after its start, although %s has evidence", n.ID, wait,
 				o.ID)
 			return

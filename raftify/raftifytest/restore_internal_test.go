@@ -45,7 +45,7 @@ func restoreThird(t *testing.T, remove bool) *Cluster {
 			return !in
 		})
 	}
-	if !c.mayRestore(c.Node("3")) {
+	if !c.MayRestore("3") {
 		t.Fatal("no node remembers the run of 3 that the copy lacks")
 	}
 	return c
@@ -58,7 +58,7 @@ func TestRestoredFolderOfRemovedMember(t *testing.T) {
 	if w := c.witness(c.Node("3")); w.ID != "2" {
 		t.Fatalf("the node with the evidence is %s", w.ID)
 	}
-	c.restore(c.Node("3"))
+	c.RestoreWithWitness("3")
 	if err := c.Run(3 * c.timing.MinElection); err != nil {
 		t.Error(err)
 	}
@@ -71,13 +71,13 @@ func TestRestoredFolderOfRemovedMember(t *testing.T) {
 // simulator reports it.
 func TestRestoredFolderOfMember(t *testing.T) {
 	c := restoreThird(t, false)
-	c.restore(c.Node("3"))
+	c.RestoreWithWitness("3")
 	if err := c.Run(3 * c.timing.MinElection); err != nil || c.Count["restored folder found"] != 1 {
 		t.Errorf("the old copy was not detected: %v", err)
 	}
 
 	c = restoreThird(t, false)
-	c.restore(c.Node("3"))
+	c.RestoreWithWitness("3")
 	for _, id := range []core.NodeID{"1", "2", "4"} {
 		c.Net.CutBoth(id, "3")
 	}

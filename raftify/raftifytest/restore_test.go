@@ -47,15 +47,15 @@ func schedule35(t *testing.T, off func(*core.Core)) error {
 	r := oldFolder(t, off, true)
 	r.arm()
 	r.armStarts()
-	r.Net.Mend(r.Now(), "1", "3")
-	r.Net.Mend(r.Now(), "3", "1")
+	r.Net.Mend("1", "3")
+	r.Net.Mend("3", "1")
 	r.cutBoth([2]core.NodeID{"2", "3"})
 	r.Start("3")
 	if err := r.Run(10 * minET); err != nil {
 		return err
 	}
 	if r.Node("3").Up() {
-		r.Checker.Fail(r.Now(), "R3", "3 runs on its old folder")
+		r.Checker.Fail("R3", "3 runs on its old folder")
 	}
 	return r.Err()
 }
@@ -73,7 +73,7 @@ func TestSchedule35RestoredFolder(t *testing.T) {
 		core.ErrStaleFolder) {
 		t.Errorf("the next start: %v", err)
 	}
-	r.Net.Heal(r.Now())
+	r.Net.Heal()
 	r.LoseDisk("3")
 	r.Start("3")
 	r.untilVoters(t, 40*minET, "1", "2", "3")
@@ -84,8 +84,8 @@ func TestSchedule35RestoredFolder(t *testing.T) {
 func restoredVote(t *testing.T, off func(*core.Core)) error {
 	t.Helper()
 	r := oldFolder(t, off, false)
-	r.Net.Mend(r.Now(), "1", "3")
-	r.Net.Mend(r.Now(), "3", "1")
+	r.Net.Mend("1", "3")
+	r.Net.Mend("3", "1")
 	r.cutBoth([2]core.NodeID{"2", "3"}) // until 3 could have voted
 	r.armStarts()
 	r.Start("3")
@@ -93,8 +93,8 @@ func restoredVote(t *testing.T, off func(*core.Core)) error {
 	cfg := r.Node("1").Core().Status().Cfg
 	for i := range 20 {
 		if i == 4 {
-			r.Net.Mend(r.Now(), "2", "3")
-			r.Net.Mend(r.Now(), "3", "2")
+			r.Net.Mend("2", "3")
+			r.Net.Mend("3", "2")
 		}
 		if !r.Node("3").Up() {
 			return r.Err()
@@ -107,7 +107,7 @@ func restoredVote(t *testing.T, off func(*core.Core)) error {
 			return err
 		}
 	}
-	r.Checker.Fail(r.Now(), "R3", "3 runs on its old folder")
+	r.Checker.Fail("R3", "3 runs on its old folder")
 	return r.Err()
 }
 
@@ -141,7 +141,7 @@ func copyOfNewestRun(t *testing.T, off func(*core.Core)) error {
 		return err
 	}
 	if r.Node("3").Up() {
-		r.Checker.Fail(r.Now(), "R3", "3 runs on a copy of its newest run's folder")
+		r.Checker.Fail("R3", "3 runs on a copy of its newest run's folder")
 	}
 	return r.Err()
 }
@@ -165,7 +165,7 @@ func killedRun(t *testing.T, off func(*core.Core)) error {
 	if err := r.Run(beat); err != nil { // messages in flight are lost
 		return err
 	}
-	r.Net.Heal(r.Now())
+	r.Net.Heal()
 	r.Notify("1", notice)
 	r.Notify("2", notice)
 	if err := r.Run(beat); err != nil {
@@ -177,7 +177,7 @@ func killedRun(t *testing.T, off func(*core.Core)) error {
 		return err
 	}
 	if r.Node("3").Up() {
-		r.Checker.Fail(r.Now(), "R3", "3 runs on its folder of run 1")
+		r.Checker.Fail("R3", "3 runs on its folder of run 1")
 	}
 	return r.Err()
 }

@@ -43,9 +43,9 @@ func (r *run) restoreMajority() {
 
 // demandGivenUp heals the network, and fails R3 unless 2 and 3 give their folders up.
 func (r *run) demandGivenUp() error {
-	r.Net.Heal(r.Now())
+	r.Net.Heal()
 	if !r.RunUntil(2*coldStart, func() bool { return r.Count["restored folder found"] == 2 }) && r.Err() == nil {
-		r.Checker.Fail(r.Now(), "R3", "an old copy of a folder is still in use")
+		r.Checker.Fail("R3", "an old copy of a folder is still in use")
 	}
 	return r.Err()
 }
@@ -58,8 +58,8 @@ func restoredMajority(t *testing.T, off func(*core.Core)) error {
 	r.cutBoth([2]core.NodeID{"1", "2"}, [2]core.NodeID{"1", "3"}, [2]core.NodeID{"2", "3"})
 	r.restoreMajority()
 	r.spend(t, 3*coldStart)
-	r.Net.Mend(r.Now(), "2", "3")
-	r.Net.Mend(r.Now(), "3", "2")
+	r.Net.Mend("2", "3")
+	r.Net.Mend("3", "2")
 	if err := r.Run(coldStart - minET); err != nil {
 		return err
 	}
@@ -139,7 +139,7 @@ func replacedFolder(t *testing.T, off func(*core.Core)) error {
 	r.Start("3")
 	r.spend(t, 2*coldStart)
 	if leader := r.Node("3").Core().Status().Leader; leader != "" {
-		r.Checker.Fail(r.Now(), "R3", "the replaced incarnation of 3 follows %s", leader)
+		r.Checker.Fail("R3", "the replaced incarnation of 3 follows %s", leader)
 	}
 	return r.Err()
 }
@@ -197,6 +197,6 @@ func TestLostAdmission(t *testing.T) {
 	admittedAt("5")
 	r.Crash("1")
 	r.spend(t, 10*minET)
-	r.Net.Heal(r.Now())
+	r.Net.Heal()
 	admittedAt("2")
 }

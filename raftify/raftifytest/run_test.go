@@ -78,7 +78,7 @@ func (r *run) lead(t *testing.T) {
 // demand fails I14 if no node leads with a lease within limit.
 func (r *run) demand(limit time.Duration) error {
 	if !r.RunUntil(limit, func() bool { return r.Holder() != "" }) && r.Err() == nil {
-		r.Checker.Fail(r.Now(), "I14", "no leader within %v", limit)
+		r.Checker.Fail("I14", "no leader within %v", limit)
 	}
 	return r.Err()
 }
@@ -110,7 +110,7 @@ func pass(t *testing.T, schedule func(t *testing.T, off func(*core.Core)) error)
 func (r *run) demandThird() error {
 	const limit = 10 * minET
 	if !r.RunUntil(limit, func() bool { return r.Holder() == "3" }) && r.Err() == nil {
-		r.Checker.Fail(r.Now(), "I14", "3 does not lead within %v", limit)
+		r.Checker.Fail("I14", "3 does not lead within %v", limit)
 	}
 	return r.Err()
 }

@@ -53,7 +53,7 @@ func schedule1(_ *testing.T, off func(*core.Core)) error {
 		if err := r.Run(minET + minET/20); err != nil { // 3 is not sticky any more
 			return err
 		}
-		r.Net.Heal(r.Now())
+		r.Net.Heal()
 		return r.Run(2 * minET)
 	})
 }
@@ -117,9 +117,9 @@ func schedule12(t *testing.T, off func(*core.Core)) error {
 			t.Fatal(err)
 		}
 	})
-	var late []raftifytest.Envelope[core.Message]
+	var late []raftifytest.Packet
 	for end := r.Now() + 3*minET/2; r.Now() < end; {
-		late = append(late, r.Net.Take(func(e raftifytest.Envelope[core.Message]) bool {
+		late = append(late, r.Net.Take(func(e raftifytest.Packet) bool {
 			return e.Msg.Type == core.MsgTimeoutNow
 		})...)
 		if err := r.Run(time.Millisecond / 2); err != nil {
@@ -130,7 +130,7 @@ func schedule12(t *testing.T, off func(*core.Core)) error {
 		t.Fatal("no TimeoutNow was sent")
 	}
 	r.cutBoth([2]core.NodeID{"1", "2"}, [2]core.NodeID{"1", "3"})
-	r.Do("2", func(k *core.Core, now core.Instant) { _ = k.Step(now, late[0].Msg) })
+	r.Do("2", func(k *core.Core, now core.Instant) { _ = k.Step(now, *late[0].Msg) })
 	if err := r.Run(2 * minET); err != nil {
 		return err
 	}
@@ -231,7 +231,7 @@ func schedule29(t *testing.T, off func(*core.Core)) error {
 	r := newRun(off, raftifytest.Config{Seed: 1})
 	r.lead(t)
 	r.Kill("1")
-	notices := r.Net.Take(func(e raftifytest.Envelope[core.Message]) bool { return e.Msg.Type == core.MsgExitNotice })
+	notices := r.Net.Take(func(e raftifytest.Packet) bool { return e.Msg.Type == core.MsgExitNotice })
 	if len(notices) != 2 {
 		t.Fatalf("%d notices were sent", len(notices))
 	}
@@ -240,7 +240,7 @@ func schedule29(t *testing.T, off func(*core.Core)) error {
 	r.arm()
 	r.cutBoth([2]core.NodeID{"1", "2"}, [2]core.NodeID{"1", "3"})
 	for _, e := range notices {
-		r.Do(e.To, func(k *core.Core, now core.Instant) { _ = k.Step(now, e.Msg) })
+		r.Do(e.To, func(k *core.Core, now core.Instant) { _ = k.Step(now, *e.Msg) })
 	}
 	if err := r.Run(2 * minET); err != nil {
 		return err
@@ -258,7 +258,7 @@ func TestExitNotice(t *testing.T) {
 		r.lead(t)
 		r.Kill("1")
 		if seed%4 > 1 { // one of them is lost
-			r.Net.Take(func(e raftifytest.Envelope[core.Message]) bool {
+			r.Net.Take(func(e raftifytest.Packet) bool {
 				return e.Msg.Type == core.MsgExitNotice && e.To == core.NodeID("23"[seed%2:seed%2+1])
 			})
 		}
@@ -349,7 +349,7 @@ func oneWay(t *testing.T, off func(*core.Core), cut func(r *run, other core.Node
 		return err
 	}
 	if h := r.Holder(); h != "2" && h != "3" {
-		r.Checker.Fail(r.Now(), "I14", "the leader is not replaced")
+		r.Checker.Fail("I14", "the leader is not replaced")
 	}
 	return r.Err()
 }
@@ -376,9 +376,9 @@ func schedule23(t *testing.T, off func(*core.Core)) error {
 	t.Helper()
 	r := newRun(off, raftifytest.Config{Seed: 1, Expect: 3})
 	r.arm()
-	var info []raftifytest.Envelope[core.Message]
-	bootInfoOf := func(from core.NodeID) func(e raftifytest.Envelope[core.Message]) bool {
-		return func(e raftifytest.Envelope[core.Message]) bool {
+	var info []raftifytest.Packet
+	bootInfoOf := func(from core.NodeID) func(e raftifytest.Packet) bool {
+		return func(e raftifytest.Packet) bool {
 			return e.Msg.Type == core.MsgBootInfo && e.From == from
 		}
 	}
@@ -388,7 +388,7 @@ func schedule23(t *testing.T, off func(*core.Core)) error {
 	for _, e := range info {
 		r.Net.Put(e)
 	}
-	proposed := func(e raftifytest.Envelope[core.Message]) bool {
+	proposed := func(e raftifytest.Packet) bool {
 		return e.Msg.Type == core.MsgBootPropose && e.To == "3"
 	}
 	if !r.RunUntil(minET, func() bool { return len(r.Net.Take(proposed)) > 0 }) {
@@ -399,13 +399,13 @@ func schedule23(t *testing.T, off func(*core.Core)) error {
 	r.cutBoth([2]core.NodeID{"1", "2"})
 	r.LoseDisk("1")
 	r.Start("1")
-	r.Net.Mend(r.Now(), "1", "3")
-	r.Net.Mend(r.Now(), "3", "1")
-	r.Do("1", func(k *core.Core, now core.Instant) { _ = k.Step(now, info[0].Msg) })
+	r.Net.Mend("1", "3")
+	r.Net.Mend("3", "1")
+	r.Do("1", func(k *core.Core, now core.Instant) { _ = k.Step(now, *info[0].Msg) })
 	if err := r.Run(20 * minET); err != nil {
 		return err
 	}
-	r.Net.Heal(r.Now())
+	r.Net.Heal()
 	return r.Run(10 * minET)
 }
 
@@ -447,19 +447,20 @@ func schedule27(_ *testing.T, off func(*core.Core)) error {
 		r.sendTimeoutNow("1")
 		r.sendTimeoutNow("3")
 		r.Net.Cut("3", "2")
-		granted := func(e raftifytest.Envelope[core.Message]) bool { return e.Msg.Type == core.MsgVoteResp && e.Msg.OK }
-		var vote []raftifytest.Envelope[core.Message]
+		granted := func(e raftifytest.Packet) bool { return e.Msg.Type == core.MsgVoteResp && e.Msg.OK }
+		var vote []raftifytest.Packet
 		if !r.RunUntil(minET, func() bool { vote = r.Net.Take(granted); return len(vote) > 0 }) {
 			return r.Err()
 		}
+		r.Net.Cut("1", "2") // no heartbeat makes 2 sticky
 		vote[0].At = 9 * minET / 10
 		r.Net.Put(vote[0])
 		if !r.RunUntil(minET, func() bool { return r.Leader() == "1" }) {
 			return r.Err()
 		}
 		r.cutBoth([2]core.NodeID{"1", "2"})
-		r.Net.Mend(r.Now(), "3", "2")
-		r.Net.Take(func(e raftifytest.Envelope[core.Message]) bool { return e.From == "1" })
+		r.Net.Mend("3", "2")
+		r.Net.Take(func(e raftifytest.Packet) bool { return e.From == "1" })
 		return r.Run(10 * minET)
 	})
 }
@@ -507,7 +508,7 @@ func voterCrash(_ *testing.T, off func(*core.Core)) error {
 	return seeds(20, func(seed uint64) error {
 		r := newRun(off, raftifytest.Config{Seed: seed, Disk: raftifytest.DiskRates{Min: beat / 2, Max: beat}})
 		r.arm()
-		granted := func(e raftifytest.Envelope[core.Message]) bool { return e.Msg.Type == core.MsgVoteResp && e.Msg.OK }
+		granted := func(e raftifytest.Packet) bool { return e.Msg.Type == core.MsgVoteResp && e.Msg.OK }
 		var who core.NodeID
 		r.RunUntil(10*minET, func() bool {
 			for _, e := range r.Net.Take(granted) {
@@ -540,7 +541,7 @@ func lowerTermGrant(passive func(r *run)) func(t *testing.T, off func(*core.Core
 			r.arm()
 			passive(r)
 			r.Crash("1")
-			vote := func(e raftifytest.Envelope[core.Message]) bool { return e.Msg.Type == core.MsgVote }
+			vote := func(e raftifytest.Packet) bool { return e.Msg.Type == core.MsgVote }
 			for failed := r.Node("3").Core().Backoff(); r.Node("3").Core().Backoff() == failed; {
 				r.Net.Take(vote)
 				if err := r.Run(time.Millisecond / 4); err != nil {

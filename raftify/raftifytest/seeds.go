@@ -60,7 +60,7 @@ func RunSeed(seed uint64, trace io.Writer, onCore func(*core.Core)) (*Cluster, e
 		c.endFaults()
 		if !c.RunUntil(20*cfg.timing().MinElection, func() bool { return c.Holder() != "" }) {
 			if c.Err() == nil {
-				c.Checker.Fail(c.now, "I14", "the bootstrap does not succeed")
+				c.Checker.Fail("I14", "the bootstrap does not succeed")
 			}
 			return c, c.Err()
 		}
@@ -84,8 +84,8 @@ func (c Config) timing() core.Timing {
 
 // endFaults ends all faults.
 func (c *Cluster) endFaults() {
-	c.actions = nil
-	c.Net.Heal(c.now)
+	c.cancelActions()
+	c.Net.Heal()
 	for _, n := range c.nodes {
 		c.repair(n)
 		c.Start(n.ID)

@@ -35,7 +35,7 @@ func standStill(t *testing.T, off func(*core.Core)) error {
 				return err
 			}
 			if s := r.Node("1").Core().Status(); s.Term != term || r.Holder() != "1" {
-				r.Checker.Fail(r.Now(), "R18", "term %d and leader %q, it was term %d of 1", s.Term, r.Holder(), term)
+				r.Checker.Fail("R18", "term %d and leader %q, it was term %d of 1", s.Term, r.Holder(), term)
 				return r.Err()
 			}
 		}
@@ -130,7 +130,7 @@ func (r *run) demandOther(id core.NodeID, limit time.Duration) error {
 		return h != "" && h != id
 	}
 	if !r.RunUntil(limit, other) && r.Err() == nil {
-		r.Checker.Fail(r.Now(), "I14", "nobody but %s leads within %v", id, limit)
+		r.Checker.Fail("I14", "nobody but %s leads within %v", id, limit)
 	}
 	return r.Err()
 }
