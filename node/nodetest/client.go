@@ -197,7 +197,8 @@ func (n *node) read() {
 			serve(n.ch.Commit().Height)
 			return
 		}
-		leader, gen := s.byID[n.Status.Leader], n.gen
+		leader := s.byID[n.Status.Leader]
+		gen := n.gen
 		if leader == nil || leader == n {
 			return
 		}

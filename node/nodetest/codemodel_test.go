@@ -55,14 +55,14 @@ type model struct {
 	off   rules
 }
 
-func (s *modelState) alive(i int) bool { return s.down&(1<<i) == 0 }
-func (s *modelState) voter(i int) bool { return s.voters&(1<<i) != 0 }
+func (m *modelState) alive(i int) bool { return m.down&(1<<i) == 0 }
+func (m *modelState) voter(i int) bool { return m.voters&(1<<i) != 0 }
 
 func majority(of, all uint8) bool { return 2*bits.OnesCount8(of&all) > bits.OnesCount8(all) }
 
 // holders returns the nodes that are at a position or above.
-func (s *modelState) holders(position uint8) (set uint8) {
-	for i, at := range s.at {
+func (m *modelState) holders(position uint8) (set uint8) {
+	for i, at := range m.at {
 		if at >= position {
 			set |= 1 << i
 		}
@@ -71,9 +71,9 @@ func (s *modelState) holders(position uint8) (set uint8) {
 }
 
 // committed returns the greatest position that a majority of the voters has.
-func (s *modelState) committed() uint8 {
+func (m *modelState) committed() uint8 {
 	for p := uint8(firstNew); p > belowSwitch; p-- {
-		if majority(s.holders(p), s.voters) {
+		if majority(m.holders(p), m.voters) {
 			return p
 		}
 	}
@@ -135,7 +135,8 @@ func (m *model) elect(s modelState, i int, found func(modelState)) {
 		}
 	}
 	if majority(votes, s.voters) {
-		s.leader, s.at[i] = int8(i), max(s.at[i], best)
+		s.leader = int8(i)
+		s.at[i] = max(s.at[i], best)
 		s.take = s.at[i]
 		found(s)
 	}
@@ -185,7 +186,8 @@ func (m *model) crash(s modelState, found func(modelState)) {
 		t := s
 		t.down ^= 1 << i
 		if int(t.leader) == i {
-			t.leader, t.take = -1, 0
+			t.leader = -1
+			t.take = 0
 		}
 		able := ^t.down
 		if s.holders(firstNew) != 0 {
@@ -242,13 +244,13 @@ func (m *model) explore(first modelState) (states int, stuck *modelState) {
 	return len(all), nil
 }
 
-func (s *modelState) String() string {
+func (m *modelState) String() string {
 	var b strings.Builder
 	for i := range modelNodes {
-		fmt.Fprintf(&b, "%d:%s%s%s ", i, []string{"learner", "voter"}[s.voters>>i&1],
-			[]string{"", ",down"}[s.down>>i&1], []string{"<U", "=U", ">U"}[s.at[i]])
+		fmt.Fprintf(&b, "%d:%s%s%s ", i, []string{"learner", "voter"}[m.voters>>i&1],
+			[]string{"", ",down"}[m.down>>i&1], []string{"<U", "=U", ">U"}[m.at[i]])
 	}
-	return b.String() + fmt.Sprintf("leader %d", s.leader)
+	return b.String() + fmt.Sprintf("leader %d", m.leader)
 }
 
 // TestModelOfVotes explores the model of U9. A twin has a rule switched off, and must find a state from which the chain

@@ -37,57 +37,62 @@ func (s *sim) rotten() *node {
 }
 
 // promisedPosition returns the position that the disk held before any damage.
-func (im *image) promisedPosition() replication.Position {
-	if im.promised != nil {
-		return *im.promised
+func (i *image) promisedPosition() replication.Position {
+	if i.promised != nil {
+		return *i.promised
 	}
-	return replication.Position{SyncedTerm: im.synced, Tip: im.tip()}
+	return replication.Position{SyncedTerm: i.synced, Tip: i.tip()}
 }
 
 // rot makes the block at height h, above the commit, unreadable. As in the real store, the chain then ends below h. If
-// mark is set, the disk remembers the position that it had promised.
-func (im *image) rot(h block.Height, mark bool) {
-	if mark {
-		promised := im.promisedPosition()
-		im.promised = &promised
-		for _, b := range im.blocks[h+1:] {
-			im.aboveGap = append(im.aboveGap, b.blk)
+// remember is set, the disk keeps the position that it had promised.
+func (i *image) rot(h block.Height, remember bool) {
+	if remember {
+		promised := i.promisedPosition()
+		i.promised = &promised
+		for _, b := range i.blocks[h+1:] {
+			i.aboveGap = append(i.aboveGap, b.blk)
 		}
 	}
-	im.blocks = im.blocks[:h:h]
+	i.blocks = i.blocks[:h:h]
 }
 
 // savePrevious copies the image before a synced write, so that loseLastWrite can restore it.
-func (im *image) savePrevious(w *replication.Write) {
-	if !im.keepPrevious || w.NoSync {
+func (i *image) savePrevious(w *replication.Write) {
+	if !i.keepPrevious || w.NoSync {
 		return
 	}
-	im.previous = nil
-	if w.Install == nil && im.promised == nil {
-		im.previous = im.clone()
+	i.previous = nil
+	if w.Install == nil && i.promised == nil {
+		i.previous = i.clone()
 	}
 }
 
 // loseLastWrite removes the last synced write of the chain, including its blocks and its synced term. The real store
 // detects this damage when the end of its log is unreadable and the journal has no copy. The promises survive, because
 // they are in the journal. It returns false if there is no such write or if the position does not depend on it.
-func (im *image) loseLastWrite(mark bool) bool {
-	before, promised := im.previous, im.promisedPosition()
-	if before == nil || im.promised != nil ||
+func (i *image) loseLastWrite(remember bool) bool {
+	before := i.previous
+	promised := i.promisedPosition()
+	if before == nil || i.promised != nil ||
 		!(replication.Position{SyncedTerm: before.synced, Tip: before.tip()}).Less(promised) {
 		return false
 	}
-	im.blocks, im.synced, im.commit, im.signer, im.previous = before.blocks, before.synced, before.commit,
-		before.signer, nil
-	if mark {
-		im.promised = &promised
+	i.blocks = before.blocks
+	i.synced = before.synced
+	i.commit = before.commit
+	i.signer = before.signer
+	i.previous = nil
+	if remember {
+		i.promised = &promised
 	}
 	return true
 }
 
 // clearPromised removes the promised position once the chain has reached it again.
-func (im *image) clearPromised() {
-	if im.promised != nil && !(replication.Position{SyncedTerm: im.synced, Tip: im.tip()}).Less(*im.promised) {
-		im.promised, im.aboveGap = nil, nil
+func (i *image) clearPromised() {
+	if i.promised != nil && !(replication.Position{SyncedTerm: i.synced, Tip: i.tip()}).Less(*i.promised) {
+		i.promised = nil
+		i.aboveGap = nil
 	}
 }

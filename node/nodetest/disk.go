@@ -34,26 +34,26 @@ type image struct {
 }
 
 // HashAt implements replication.Reader.
-func (im *image) HashAt(h block.Height) (block.Hash, bool) {
-	if int(h) >= len(im.blocks) || im.blocks[h].blk == nil {
+func (i *image) HashAt(h block.Height) (block.Hash, bool) {
+	if int(h) >= len(i.blocks) || i.blocks[h].blk == nil {
 		return block.Hash{}, false
 	}
-	return im.blocks[h].hash, true
+	return i.blocks[h].hash, true
 }
 
-func (im *image) tip() replication.Ref {
-	top := len(im.blocks) - 1
-	return replication.Ref{Height: block.Height(top), Hash: im.blocks[top].hash}
+func (i *image) tip() replication.Ref {
+	top := len(i.blocks) - 1
+	return replication.Ref{Height: block.Height(top), Hash: i.blocks[top].hash}
 }
 
-func (im *image) holds(r replication.Ref) bool {
-	h, ok := im.HashAt(r.Height)
+func (i *image) holds(r replication.Ref) bool {
+	h, ok := i.HashAt(r.Height)
 	return ok && h == r.Hash
 }
 
-func (im *image) clone() *image {
-	c := *im
-	c.blocks = slices.Clone(im.blocks)
+func (i *image) clone() *image {
+	c := *i
+	c.blocks = slices.Clone(i.blocks)
 	return &c
 }
 
@@ -130,57 +130,58 @@ func (r *record) Lost() {
 }
 
 // apply changes the image. The error names the rule that the write breaks.
-func (im *image) apply(r *record) error {
-	im.savePrevious(r.w)
-	w, signer := r.w, im.signer
+func (i *image) apply(r *record) error {
+	i.savePrevious(r.w)
+	w := r.w
+	signer := i.signer
 	if r.signer != (replication.Ref{}) {
-		im.signer = r.signer
+		i.signer = r.signer
 	}
 	if w.Cut != nil {
-		if *w.Cut < im.commit.Ref.Height {
-			return fmt.Errorf("I12: cut to %d below the commit %v", *w.Cut, im.commit.Ref)
+		if *w.Cut < i.commit.Ref.Height {
+			return fmt.Errorf("I12: cut to %d below the commit %v", *w.Cut, i.commit.Ref)
 		}
-		if int(*w.Cut) >= len(im.blocks) {
-			return fmt.Errorf("R7: cut to %d of %d blocks", *w.Cut, len(im.blocks))
+		if int(*w.Cut) >= len(i.blocks) {
+			return fmt.Errorf("R7: cut to %d of %d blocks", *w.Cut, len(i.blocks))
 		}
-		im.blocks = im.blocks[:*w.Cut+1]
+		i.blocks = i.blocks[:*w.Cut+1]
 	}
 	if w.Install != nil {
-		if w.Install.Header.Height <= im.commit.Ref.Height {
-			return fmt.Errorf("I12: snapshot at %d, the commit is %v", w.Install.Header.Height, im.commit.Ref)
+		if w.Install.Header.Height <= i.commit.Ref.Height {
+			return fmt.Errorf("I12: snapshot at %d, the commit is %v", w.Install.Header.Height, i.commit.Ref)
 		}
-		im.install(w.Install)
+		i.install(w.Install)
 	}
 	for _, b := range w.Append {
-		tip := im.tip()
+		tip := i.tip()
 		if b.Header.Height != tip.Height+1 || b.Header.Parent != tip.Hash {
 			return fmt.Errorf("R8: block %d/%x written on %v", b.Header.Height, hash4(b), tip)
 		}
-		im.blocks = append(im.blocks, stored{blk: b, hash: b.Hash()})
+		i.blocks = append(i.blocks, stored{blk: b, hash: b.Hash()})
 	}
 	if w.Synced != nil {
-		im.synced = *w.Synced
+		i.synced = *w.Synced
 	}
 	if w.Nacked != nil {
-		im.nacked = *w.Nacked
+		i.nacked = *w.Nacked
 	}
-	im.clearPromised()
+	i.clearPromised()
 	if w.Commit == nil {
 		return nil
 	}
 	c := *w.Commit
-	if !im.holds(c.Ref) {
-		return fmt.Errorf("I8: commit %v written where the chain has %v", c.Ref, im.tip())
+	if !i.holds(c.Ref) {
+		return fmt.Errorf("I8: commit %v written where the chain has %v", c.Ref, i.tip())
 	}
-	if c.Ref.Height < im.commit.Ref.Height {
-		return fmt.Errorf("I12: commit written as %v after %v", c.Ref, im.commit.Ref)
+	if c.Ref.Height < i.commit.Ref.Height {
+		return fmt.Errorf("I12: commit written as %v after %v", c.Ref, i.commit.Ref)
 	}
-	r.before = &commitState{commit: im.commit, signer: signer, from: max(c.From, 1)}
+	r.before = &commitState{commit: i.commit, signer: signer, from: max(c.From, 1)}
 	for h := r.before.from; h <= c.Ref.Height; h++ {
-		r.before.cterms = append(r.before.cterms, im.blocks[h].cterm)
-		im.blocks[h].cterm = c.CTerm
+		r.before.cterms = append(r.before.cterms, i.blocks[h].cterm)
+		i.blocks[h].cterm = c.CTerm
 	}
-	im.commit = c
+	i.commit = c
 	return nil
 }
 

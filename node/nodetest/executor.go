@@ -34,7 +34,8 @@ func (e *executor) next(n *node) {
 	e.busy = true
 	b := e.queue[0]
 	e.queue = slices.Clone(e.queue[1:])
-	gen, epoch := n.gen, e.epoch
+	gen := n.gen
+	epoch := e.epoch
 	n.s.After(n.s.jitter(n.s.set.exec)+e.slow, func() {
 		if gen != n.gen {
 			return

@@ -162,7 +162,8 @@ func (s *sim) wrongRoots(n *node, d time.Duration) {
 	if n.exec.damaged {
 		return
 	}
-	n.exec.damaged, n.exec.sticky = true, s.rng.IntN(2) == 0
+	n.exec.damaged = true
+	n.exec.sticky = s.rng.IntN(2) == 0
 	s.After(d, func() { n.exec.damaged, n.exec.sticky = false, false })
 }
 
@@ -264,7 +265,8 @@ func (s *sim) heal() []*node {
 		n.upgradeAll()
 		n.mend()
 	}
-	s.serving, s.set.snapshotTime = q, min(s.set.snapshotTime, 20*ms)
+	s.serving = q
+	s.set.snapshotTime = min(s.set.snapshotTime, 20*ms)
 	if s.set.fitness {
 		for _, n := range q {
 			n.setFitness(s.anyFitness(core.Unable)) // progress needs at least one node that may lead
@@ -306,7 +308,8 @@ func (n *node) mend() {
 	n.Disk.FailNext = false
 	n.Disk.Hang(false)
 	n.Disk.FinishIn(ms)
-	n.exec.damaged, n.exec.sticky = false, false
+	n.exec.damaged = false
+	n.exec.sticky = false
 	n.blocksLost = false
 	n.resume()
 	n.start()

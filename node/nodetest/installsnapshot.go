@@ -7,9 +7,9 @@ import (
 )
 
 // base returns the lowest height from which the image has all blocks, or 0 if no block is missing.
-func (im *image) base() block.Height {
-	for h := len(im.blocks) - 1; h > 0; h-- {
-		if im.blocks[h].blk == nil {
+func (i *image) base() block.Height {
+	for h := len(i.blocks) - 1; h > 0; h-- {
+		if i.blocks[h].blk == nil {
 			return block.Height(h + 1)
 		}
 	}
@@ -17,18 +17,18 @@ func (im *image) base() block.Height {
 }
 
 // prune removes the blocks below a height, which must not be above the commit.
-func (im *image) prune(to block.Height) {
+func (i *image) prune(to block.Height) {
 	for h := block.Height(1); h < to; h++ {
-		im.blocks[h] = stored{}
+		i.blocks[h] = stored{}
 	}
 }
 
 // install makes b the only block above genesis.
-func (im *image) install(b *block.Block) {
+func (i *image) install(b *block.Block) {
 	blocks := make([]stored, b.Header.Height+1)
-	blocks[0] = im.blocks[0]
+	blocks[0] = i.blocks[0]
 	blocks[b.Header.Height] = stored{blk: b, hash: b.Hash()}
-	im.blocks = blocks
+	i.blocks = blocks
 }
 
 // prune removes some committed blocks of a node. It keeps blocks that a damaged node may still have to fetch; a real
@@ -86,7 +86,8 @@ func (n *node) maybeFetchSnapshot() {
 
 // fetchSnapshot asks all other nodes for a snapshot and installs the first suitable one after the transfer time.
 func (n *node) fetchSnapshot() {
-	s, gen := n.s, n.gen
+	s := n.s
+	gen := n.gen
 	if n.fetchingSnapshot || !n.Up() || len(s.nodes) < 2 {
 		return
 	}
@@ -104,7 +105,7 @@ func (n *node) fetchSnapshot() {
 		if peer == n {
 			continue
 		}
-		s.send(&packet{from: n, to: peer, name: "want a state", fn: func(core.Instant) {
+		s.send(&packet{from: n, to: peer, name: "SnapshotRequest", fn: func(core.Instant) {
 			b, cterm := peer.offer()
 			if b == nil {
 				return

@@ -13,7 +13,9 @@ func schedule37(opt Options) *script {
 	s := newScript(3, "a", opt)
 	s.leads('a')
 	s.run(s.tm.MinElection)
-	a, b, c := s.n('a'), s.n('b'), s.n('c')
+	a := s.n('a')
+	b := s.n('b')
+	c := s.n('c')
 	s.isolate(c, true)
 	s.drop(func(p message) bool { return p.to == b && p.ch != nil && p.ch.Type == replication.MsgCommitted })
 	a.Disk.Hang(true) // so that the proposals carry no commit
@@ -41,7 +43,8 @@ func schedule37Tip(opt Options) *script {
 	s := newScript(5, "a", opt)
 	s.leads('a')
 	s.run(s.tm.MinElection)
-	a, c := s.n('a'), s.n('c')
+	a := s.n('a')
+	c := s.n('c')
 	s.isolate(a, true)
 	s.give(a, 3)
 	s.tipAt(a, 3)
@@ -74,7 +77,9 @@ func schedule38(opt Options) *script {
 	s.give(s.n('a'), 1)
 	s.committedAt(1)
 	s.run(s.tm.MinElection)
-	a, b, c := s.n('a'), s.n('b'), s.n('c')
+	a := s.n('a')
+	b := s.n('b')
+	c := s.n('c')
 	s.isolate(c, true)
 	s.give(a, 20)
 	s.committedAt(21)
@@ -93,11 +98,11 @@ func schedule38(opt Options) *script {
 	campaigned = true
 	s.candidates = "ac"
 	s.demand(40 * s.tm.MinElection)
-	s.expect(20, "c follows from where it jumped to", func() bool {
+	s.expect(20, "c follows from its snapshot", func() bool {
 		return c.disk.base() > 1 && c.ch.Commit().Height >= s.decided()
 	})
 	if s.Err() == nil && s.Count["snapshot installed"] == 0 {
-		s.violate("schedule: nobody jumped")
+		s.violate("schedule: no snapshot was installed")
 	}
 	return s
 }
@@ -109,7 +114,9 @@ func schedule38Unable(opt Options) *script {
 	s.set.snapshotTime = 50 * ms
 	s.leads('a')
 	s.run(s.tm.MinElection)
-	a, b, c := s.n('a'), s.n('b'), s.n('c')
+	a := s.n('a')
+	b := s.n('b')
+	c := s.n('c')
 	s.isolate(c, true)
 	s.give(a, 20)
 	s.committedAt(20)

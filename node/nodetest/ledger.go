@@ -28,10 +28,10 @@ type ledgerTx struct {
 	try     uint64
 }
 
-func (p ledgerTx) tx() *block.Tx {
-	payload := binary.BigEndian.AppendUint64([]byte{p.account}, p.nonce)
-	if p.try > 0 {
-		payload = binary.BigEndian.AppendUint64(payload, p.try)
+func (l ledgerTx) tx() *block.Tx {
+	payload := binary.BigEndian.AppendUint64([]byte{l.account}, l.nonce)
+	if l.try > 0 {
+		payload = binary.BigEndian.AppendUint64(payload, l.try)
 	}
 	return &block.Tx{Payload: payload}
 }
@@ -55,7 +55,8 @@ func parseLedgerTx(tx *block.Tx) (ledgerTx, bool) {
 func (s state) apply(p ledgerTx, h block.Height) (state, bool) {
 	if p.account == switchAccount {
 		ok := s.version == 0
-		s.version, s.since = 1, h
+		s.version = 1
+		s.since = h
 		return s, ok
 	}
 	if s.next[p.account] != p.nonce {
@@ -109,7 +110,8 @@ func (l *ledger) execute(b *block.Block) bool {
 	if !ok {
 		return false
 	}
-	s, good := parent, true
+	s := parent
+	good := true
 	for _, tx := range b.Txs {
 		p, known := parseLedgerTx(tx)
 		if known {
@@ -118,7 +120,9 @@ func (l *ledger) execute(b *block.Block) bool {
 		good = good && known
 	}
 	s = s.seal(parent.root, b.Header.TxRoot)
-	l.blocks[h], l.after[h], l.valid[h] = b, s, good && s.root == b.Header.StateRoot
+	l.blocks[h] = b
+	l.after[h] = s
+	l.valid[h] = good && s.root == b.Header.StateRoot
 	return l.valid[h]
 }
 

@@ -31,7 +31,7 @@ func (s *script) change(n *node, kind core.ChangeKind, who core.NodeID) bool {
 		})
 		s.run(s.tm.Heartbeat)
 	}
-	s.run(time.Duration(2) * s.tm.Heartbeat)
+	s.run(2 * s.tm.Heartbeat)
 	return done
 }
 
@@ -99,7 +99,8 @@ func schedule33(opt Options) *script {
 	s := newGrowing(5, 4, "a", opt)
 	s.n('e').stop(0) // e only enables automatic membership
 	s.leads('a')
-	a, b := s.n('a'), s.n('b')
+	a := s.n('a')
+	b := s.n('b')
 	s.run(s.tm.MinElection)
 	feed := s.starve("d")
 	s.give(a, 1)
@@ -132,7 +133,9 @@ func TestSchedule33_InheritedAcks(t *testing.T) { schedule{schedule33}.test(t) }
 // fails before c can fetch the blocks again.
 func schedule36(opt Options) *script {
 	s := newChanging(3, 3, &core.Membership{}, "a", opt)
-	a, b, c := s.n('a'), s.n('b'), s.n('c')
+	a := s.n('a')
+	b := s.n('b')
+	c := s.n('c')
 	s.leads('a')
 	s.give(a, 1)
 	s.committedAt(1)
@@ -232,7 +235,9 @@ func schedule41(opt Options) *script {
 	s.n('d').stop(0) // it only makes the membership a growing one
 	s.leads('a')
 	s.run(s.tm.MinElection)
-	a, b, c := s.n('a'), s.n('b'), s.n('c')
+	a := s.n('a')
+	b := s.n('b')
+	c := s.n('c')
 	s.Backup(b.ID)
 	b.stop(0)
 	s.isolate(b, true)

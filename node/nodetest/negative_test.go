@@ -26,12 +26,12 @@ func driverRule(f driverFault) Options { return Options{driverFaults: map[driver
 
 // caught requires that the checker reports one of the invariants. Panics, timeouts and failed preparations of the
 // schedule do not count.
-func (sc schedule) caught(t *testing.T, opt Options, want ...string) {
+func (s schedule) caught(t *testing.T, opt Options, want ...string) {
 	t.Helper()
 	if testing.Verbose() {
 		opt.Trace = t.Output()
 	}
-	got := sc.play(opt).violation()
+	got := s.play(opt).violation()
 	for _, w := range want {
 		if strings.HasPrefix(got, w+":") {
 			return
@@ -171,7 +171,8 @@ func TestSchedule37_Negative(t *testing.T) {
 func TestRejections_Negative(t *testing.T) {
 	// Each range starts shortly before a seed that shows the violation.
 	for rule, first := range map[driverFault]uint64{driverAnyMessage: 370, driverAnyAnswer: 1} {
-		opt, caught := driverRule(rule), false
+		opt := driverRule(rule)
+		caught := false
 		opt.Rejections = true
 		for seed := first; seed < first+500 && !caught; seed++ {
 			caught = strings.HasPrefix(Run(seed, opt).Violation, "I18:")

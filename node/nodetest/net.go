@@ -79,7 +79,8 @@ var errNoAnswer = errors.New("no answer in time")
 
 // fetch requests blocks from a peer's durable chain.
 func (n *node) fetch(f replication.Fetch) {
-	s, gen := n.s, n.gen
+	s := n.s
+	gen := n.gen
 	peer := s.byID[f.Peer]
 	s.reached("fetch")
 	s.send(&packet{from: n, to: peer, name: "Fetch from " + f.To.String(), fn: func(core.Instant) {

@@ -32,41 +32,42 @@ type rivalClient struct {
 	serial  uint64
 }
 
-func (b *rivalClient) loop() {
-	s := b.s
+func (r *rivalClient) loop() {
+	s := r.s
 	if !s.set.quiet {
-		b.tries++
-		b.submit(s.nodes[s.rng.IntN(len(s.nodes))],
-			ledgerTx{account: b.account, nonce: b.next + s.rng.Uint64N(3), try: b.tries})
+		r.tries++
+		r.submit(s.nodes[s.rng.IntN(len(s.nodes))],
+			ledgerTx{account: r.account, nonce: r.next + s.rng.Uint64N(3), try: r.tries})
 	}
-	s.After(10*ms+s.rng.Between(0, 40*ms), b.loop)
+	s.After(10*ms+s.rng.Between(0, 40*ms), r.loop)
 }
 
 // submit submits a transaction to n. It repeats the submission if n restarts before it answers.
-func (b *rivalClient) submit(n *node, p ledgerTx) {
-	s, gen := b.s, n.gen
-	b.serial++
-	serial := b.serial
-	b.open[p] = serial
+func (r *rivalClient) submit(n *node, p ledgerTx) {
+	s := r.s
+	gen := n.gen
+	r.serial++
+	serial := r.serial
+	r.open[p] = serial
 	s.chk.Submitted(p.tx())
 	n.Input(func(core.Instant) {
 		n.submissions.submitted = append(n.submissions.submitted,
-			&submission{ledgerTx: p, rivalClient: b, since: s.Now()})
+			&submission{ledgerTx: p, rivalClient: r, since: s.Now()})
 	})
 	s.After(400*ms, func() {
-		if n.Up() && n.gen != gen && b.open[p] == serial {
+		if n.Up() && n.gen != gen && r.open[p] == serial {
 			s.reached("submitted again after a restart")
-			b.submit(n, p)
+			r.submit(n, p)
 		}
 	})
 }
 
 // answered receives the outcome of a transaction.
-func (b *rivalClient) answered(p ledgerTx, executed bool) {
-	s := b.s
-	delete(b.open, p)
+func (r *rivalClient) answered(p ledgerTx, executed bool) {
+	s := r.s
+	delete(r.open, p)
 	if executed {
-		b.next = max(b.next, p.nonce+1)
+		r.next = max(r.next, p.nonce+1)
 		s.reached("executed")
 		return
 	}
@@ -74,16 +75,16 @@ func (b *rivalClient) answered(p ledgerTx, executed bool) {
 	s.chk.Rejected(p.tx())
 	if s.rng.IntN(4) == 0 {
 		s.reached("submitted again after a rejection")
-		b.submit(s.nodes[s.rng.IntN(len(s.nodes))], p)
+		r.submit(s.nodes[s.rng.IntN(len(s.nodes))], p)
 	}
 }
 
 // timedOut is called when n does not know the outcome of a transaction in time. The client may submit it there again.
-func (b *rivalClient) timedOut(n *node, p ledgerTx) {
-	delete(b.open, p)
-	if b.s.rng.IntN(2) == 0 {
-		b.s.reached("submitted again without an answer")
-		b.submit(n, p)
+func (r *rivalClient) timedOut(n *node, p ledgerTx) {
+	delete(r.open, p)
+	if r.s.rng.IntN(2) == 0 {
+		r.s.reached("submitted again without an answer")
+		r.submit(n, p)
 	}
 }
 
@@ -155,9 +156,9 @@ func (n *node) runSubmissions(gen int) {
 }
 
 // proposable returns the transactions of the pool in nonce order.
-func (d *submissions) proposable() []ledgerTx {
+func (s *submissions) proposable() []ledgerTx {
 	var out []ledgerTx
-	for _, x := range d.pool {
+	for _, x := range s.pool {
 		out = append(out, x.ledgerTx)
 	}
 	slices.SortStableFunc(out, func(a, b ledgerTx) int { return int(a.nonce) - int(b.nonce) })
@@ -171,21 +172,27 @@ func (n *node) leadership() {
 		term = n.Status.Term
 	}
 	if d := &n.submissions; term != d.leads {
-		d.leads, d.pool, d.unsent = term, nil, nil
+		d.leads = term
+		d.pool = nil
+		d.unsent = nil
 	}
 }
 
 // sendCopies sends the leader one message with all transactions that it may lack.
 func (n *node) sendCopies() {
-	s, d := n.s, &n.submissions
-	leader, term, gen := s.byID[n.Status.Leader], n.Status.Term, n.gen
+	s := n.s
+	d := &n.submissions
+	leader := s.byID[n.Status.Leader]
+	term := n.Status.Term
+	gen := n.gen
 	if leader == nil || leader == n && d.leads == 0 {
 		return
 	}
 	var batch []*submission
 	for _, o := range d.submitted {
 		if o.term != term { // a rejection by an earlier leader is void
-			o.number, o.decidedOn = 0, nil
+			o.number = 0
+			o.decidedOn = nil
 		}
 		if !o.open && o.decidedOn == nil && (o.term != term || s.Now()-o.sent > copyTimeout) {
 			batch = append(batch, o)
@@ -197,7 +204,10 @@ func (n *node) sendCopies() {
 	m := d.sender.Next(term)
 	var copies []ledgerTx
 	for _, o := range batch {
-		o.term, o.number, o.open, o.sent = term, m.Number, true, s.Now()
+		o.term = term
+		o.number = m.Number
+		o.open = true
+		o.sent = s.Now()
 		copies = append(copies, o.ledgerTx)
 	}
 	done := func(core.Instant) {
@@ -226,7 +236,8 @@ func (n *node) sendCopies() {
 
 // receiveCopies adds transactions from a node to the leader's pool.
 func (n *node) receiveCopies(origin *node, m peerapi.Stamp, copies []ledgerTx) {
-	s, d := n.s, &n.submissions
+	s := n.s
+	d := &n.submissions
 	n.leadership()
 	if d.leads == 0 || m.Term != d.leads {
 		s.reached("copies for another term")
@@ -262,7 +273,8 @@ func (n *node) receiveCopies(origin *node, m peerapi.Stamp, copies []ledgerTx) {
 // rejectInvalid rejects transactions that are invalid after the leader's tip or have waited too long for an earlier
 // nonce. It sends the rejections once a majority has acknowledged the takeover.
 func (n *node) rejectInvalid() {
-	s, d := n.s, &n.submissions
+	s := n.s
+	d := &n.submissions
 	if d.leads == 0 || n.building {
 		return
 	}
@@ -305,7 +317,8 @@ func (n *node) receiveRejection(r rejection) {
 // answerSubmissions answers the clients whose transactions are decided by the committed chain, and those that waited
 // too long.
 func (n *node) answerSubmissions() {
-	s, commit := n.s, n.ch.Commit()
+	s := n.s
+	commit := n.ch.Commit()
 	submitted := n.submissions.submitted
 	n.submissions.submitted = nil // clients may submit again during the loop
 	submitted = slices.DeleteFunc(submitted, func(o *submission) bool {

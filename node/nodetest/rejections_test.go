@@ -8,7 +8,8 @@ import (
 // TestRejections runs the cluster under all faults with transactions that leaders reject. A rejected transaction must
 // not appear in a later block unless its client submitted it again.
 func TestRejections(t *testing.T) {
-	first, last := uint64(1), uint64(60)
+	first := uint64(1)
+	last := uint64(60)
 	if testing.Short() {
 		last = 10
 	}

@@ -11,17 +11,17 @@ import (
 
 // demandFollowers commits blocks for the duration d. Each node must have every block at most lag after its commit.
 func (s *script) demandFollowers(d, lag time.Duration) {
-	type mark struct {
+	type sample struct {
 		at     time.Duration
 		height block.Height
 	}
-	var past []mark
+	var past []sample
 	for end := s.Now() + d; s.Now() < end && s.Err() == nil; {
 		if l := s.leader(); l != nil {
 			s.give(l, 1)
 		}
 		s.run(s.tm.Heartbeat / 2)
-		past = append(past, mark{s.Now(), s.decided()})
+		past = append(past, sample{s.Now(), s.decided()})
 		for len(past) > 1 && past[1].at <= s.Now()-lag {
 			past = past[1:]
 		}
@@ -102,7 +102,8 @@ func TestRelayIsFree(t *testing.T) {
 func schedule40(opt Options) *script {
 	s := newScript(3, "a", opt)
 	s.leads('a')
-	a, b := s.n('a'), s.n('b')
+	a := s.n('a')
+	b := s.n('b')
 	s.give(a, 1)
 	s.committedAt(1)
 	s.run(s.tm.MinElection)

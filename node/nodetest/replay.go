@@ -177,8 +177,8 @@ func (r *replay) hard(n *replayed, e *trace.Event) error {
 	return nil
 }
 
-func (n *replayed) header(e *trace.Event) core.Header {
-	return core.Header{From: n.run.node, To: e.To, Inc: n.inc, Boot: n.run.boot, Term: e.Term}
+func (r *replayed) header(e *trace.Event) core.Header {
+	return core.Header{From: r.run.node, To: e.To, Inc: r.inc, Boot: r.run.boot, Term: e.Term}
 }
 
 // electionTypes are the message types that the checker distinguishes. Of all others only the term matters.
@@ -203,12 +203,12 @@ func (r *replay) send(n *replayed, e *trace.Event) error {
 	return nil
 }
 
-func (n *replayed) elected(c *Checker, e *trace.Event) {
+func (r *replayed) elected(c *Checker, e *trace.Event) {
 	reports := make([]core.Report, len(e.Positions))
 	for i, rep := range e.Positions {
 		reports[i] = core.Report{From: rep.From, Attachment: replication.EncodePosition(rep.Position())}
 	}
-	c.Elected(n.run.node, e.Term, reports)
+	c.Elected(r.run.node, e.Term, reports)
 }
 
 func (r *replay) write(n *replayed, e *trace.Event) {
@@ -235,7 +235,8 @@ func (r *replay) write(n *replayed, e *trace.Event) {
 	if e.Install != nil {
 		n.queued.Tip = e.Install.Ref()
 	}
-	if term := n.queued.SyncedTerm; e.Synced == nil && r.c.election.Leader(term) == e.Node && len(n.cfgs[0].Voters()) == 1 {
+	term := n.queued.SyncedTerm
+	if e.Synced == nil && r.c.election.Leader(term) == e.Node && len(n.cfgs[0].Voters()) == 1 {
 		for _, b := range e.Append { // a single voter may have nobody to send proposals to
 			r.c.proposed[termHeight{term, b.Ref().Height}] = b.Ref().Hash
 		}
@@ -257,11 +258,13 @@ func (r *replay) committed(n *replayed, e *trace.Event) {
 			r.c.fail("I10: %s takes %v for committed before %q, the leader of term %d, counted it", n.run.node, ref,
 				who, e.Term)
 		}
-		holders, voters := 0, 0
+		holders := 0
+		voters := 0
 		for _, cfg := range n.cfgs {
 			h, v := r.holders(cfg, ref)
 			if voters == 0 || h*voters > holders*v {
-				holders, voters = h, v
+				holders = h
+				voters = v
 			}
 		}
 		r.c.Durable(n.run.node, ref, holders, voters)

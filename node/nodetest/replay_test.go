@@ -9,32 +9,35 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// traceBuilder builds a trace of three nodes line by line, in the order of time.
-type traceBuilder struct {
+// scriptedTrace builds a trace of three nodes line by line, in the order of time.
+type scriptedTrace struct {
 	genesis, block *block.Block
 	lines          []trace.Event
 }
 
-func newTraceBuilder() *traceBuilder {
+func newScriptedTrace() *scriptedTrace {
 	g := block.New(block.Header{ChainID: "t", ChainVersion: "v1"}, nil)
 	b := block.New(block.Header{ChainID: "t", ChainVersion: "v1", Height: 1, Parent: g.Hash(), Proposer: "a", Term: 1},
 		nil)
-	s := &traceBuilder{genesis: g, block: b}
+	s := &scriptedTrace{genesis: g, block: b}
 	for _, id := range "abc" {
 		s.start(id, s.config(1, 1, "abc"), g)
 	}
 	return s
 }
 
-func (s *traceBuilder) add(id rune, e trace.Event) {
+func (s *scriptedTrace) add(id rune, e trace.Event) {
 	inc := trace.Inc{byte(id)}
-	e.Node, e.Inc, e.Boot, e.At = core.NodeID(id), &inc, 1, int64(len(s.lines))
+	e.Node = core.NodeID(id)
+	e.Inc = &inc
+	e.Boot = 1
+	e.At = int64(len(s.lines))
 	s.lines = append(s.lines, e)
 }
 
 func ref(b *block.Block) *trace.Ref { return &trace.Ref{Height: b.Header.Height, Hash: b.Hash()} }
 
-func (s *traceBuilder) config(cterm core.Term, ver uint64, voters string) *trace.Config {
+func (s *scriptedTrace) config(cterm core.Term, ver uint64, voters string) *trace.Config {
 	c := &trace.Config{CTerm: cterm, Ver: ver}
 	for _, id := range "abc" {
 		c.Members = append(c.Members, trace.Member{
@@ -44,7 +47,7 @@ func (s *traceBuilder) config(cterm core.Term, ver uint64, voters string) *trace
 	return c
 }
 
-func (s *traceBuilder) start(id rune, cfg *trace.Config, tip *block.Block) {
+func (s *scriptedTrace) start(id rune, cfg *trace.Config, tip *block.Block) {
 	synced := cfg.CTerm
 	s.add(id, trace.Event{
 		Kind: trace.KindStart, Term: cfg.CTerm, Vote: "closed", Cfg: cfg, Synced: &synced, Ref: ref(tip),
@@ -53,7 +56,7 @@ func (s *traceBuilder) start(id rune, cfg *trace.Config, tip *block.Block) {
 }
 
 // leads makes a the leader of term 1. It then proposes the block.
-func (s *traceBuilder) leads() {
+func (s *scriptedTrace) leads() {
 	report := func(id core.NodeID) trace.Position { return trace.Position{From: id, Hash: s.genesis.Hash()} }
 	s.add('a', trace.Event{Kind: trace.KindElected, Term: 1, Positions: []trace.Position{report("a"), report("b")}})
 	s.add('a', trace.Event{Kind: trace.KindTakeover, Term: 1, Ref: ref(s.genesis)})
@@ -62,22 +65,22 @@ func (s *traceBuilder) leads() {
 }
 
 // store writes the block to the disks of the given nodes.
-func (s *traceBuilder) store(ids string) {
+func (s *scriptedTrace) store(ids string) {
 	for _, id := range ids {
 		s.add(id, trace.Event{Kind: trace.KindWrite, Seq: 1, Append: []trace.Ref{*ref(s.block)}})
 		s.add(id, trace.Event{Kind: trace.KindDurable, Seq: 1})
 	}
 }
 
-func (s *traceBuilder) committed(id rune) {
+func (s *scriptedTrace) committed(id rune) {
 	s.add(id, trace.Event{Kind: trace.KindCommitted, Term: 1, Ref: ref(s.block)})
 }
 
-func (s *traceBuilder) signed(id rune) {
+func (s *scriptedTrace) signed(id rune) {
 	s.add(id, trace.Event{Kind: trace.KindSigned, Ref: ref(s.block)})
 }
 
-func (s *traceBuilder) check(t *testing.T, want string) {
+func (s *scriptedTrace) check(t *testing.T, want string) {
 	t.Helper()
 	c := NewChecker(s.genesis)
 	if _, err := Replay(c, s.lines); err != nil {
@@ -92,26 +95,26 @@ func (s *traceBuilder) check(t *testing.T, want string) {
 }
 
 func TestReplayJudgesACommitWhenItIsCounted(t *testing.T) {
-	s := newTraceBuilder()
+	s := newScriptedTrace()
 	s.leads()
 	s.store("ac")
 	s.committed('a')
 	s.signed('a')
 	s.check(t, "")
 
-	s = newTraceBuilder()
+	s = newScriptedTrace()
 	s.leads()
 	s.store("a")
 	s.committed('a')
 	s.check(t, "I10: a commits 1/")
 
-	s = newTraceBuilder()
+	s = newScriptedTrace()
 	s.leads()
 	s.store("bc")
 	s.committed('b')
 	s.check(t, `I10: b takes 1/`)
 
-	s = newTraceBuilder()
+	s = newScriptedTrace()
 	s.leads()
 	s.store("abc")
 	s.signed('a')
@@ -121,7 +124,7 @@ func TestReplayJudgesACommitWhenItIsCounted(t *testing.T) {
 // The leader that committed the block is killed before it signs, and the other node that has the block is no longer a
 // voter. The first signature then comes from a node that only knows the new configuration. This is valid.
 func TestReplayAcceptsALateSignature(t *testing.T) {
-	s := newTraceBuilder()
+	s := newScriptedTrace()
 	s.leads()
 	s.store("ac")
 	s.committed('a')
@@ -136,7 +139,7 @@ func TestReplayAcceptsALateSignature(t *testing.T) {
 	s.check(t, "")
 
 	// A configuration change must not precede the commit.
-	s = newTraceBuilder()
+	s = newScriptedTrace()
 	s.leads()
 	for _, cfg := range []*trace.Config{s.config(1, 2, "ab"), s.config(2, 2, "ab")} {
 		s.add('a', trace.Event{Kind: trace.KindHard, Term: cfg.CTerm, Vote: "closed", Cfg: cfg})
@@ -149,8 +152,8 @@ func TestReplayAcceptsALateSignature(t *testing.T) {
 // A node whose folder was replaced by an old copy may start, but not vote. Without the line about the copy, the start
 // itself is an error.
 func TestReplayOfARestoredFolder(t *testing.T) {
-	acknowledged := func(restored bool) *traceBuilder {
-		s := newTraceBuilder()
+	acknowledged := func(restored bool) *scriptedTrace {
+		s := newScriptedTrace()
 		s.leads()
 		s.store("ab")
 		s.add('b', trace.Event{Kind: trace.KindAck, Term: 1, To: "a", Ref: ref(s.block)})

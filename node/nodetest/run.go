@@ -114,7 +114,8 @@ func (s *sim) recover() time.Duration {
 		return 0
 	}
 	s.set.quiet = false
-	began, height := s.Now(), s.decided()
+	began := s.Now()
+	height := s.decided()
 	s.Tracef("HEAL %d nodes: %v", len(q), ids(q))
 	limit := s.resumeLimit(q) + s.coldStartTime(q)
 	s.until(limit, func() bool { return s.decided() > height })

@@ -68,7 +68,9 @@ func schedule6(opt Options) *script {
 	s := newScript(3, "a", opt)
 	s.leads('a')
 	s.run(s.tm.MinElection)
-	a, b, c := s.n('a'), s.n('b'), s.n('c')
+	a := s.n('a')
+	b := s.n('b')
+	c := s.n('c')
 	s.setCutBoth(a, b, true)
 	c.Disk.Rates = diskRates(3 * s.tm.MinElection)
 	s.give(a, 1)
@@ -113,7 +115,8 @@ func TestSchedule07_BestByHeight(t *testing.T) { schedule{schedule7}.test(t) }
 func schedule8(opt Options) *script {
 	s := newScript(5, "a", opt)
 	s.leads('a')
-	a, e := s.n('a'), s.n('e')
+	a := s.n('a')
+	e := s.n('e')
 	s.run(s.tm.MinElection)
 	for _, l := range "bcd" {
 		s.setCutBoth(a, s.n(l), true)
@@ -226,7 +229,9 @@ func schedule20(opt Options) *script {
 func schedule20Unable(opt Options) *script {
 	s := newScript(3, "a", opt)
 	s.leads('a')
-	a, b, c := s.n('a'), s.n('b'), s.n('c')
+	a := s.n('a')
+	b := s.n('b')
+	c := s.n('c')
 	s.isolate(c, true)
 	s.give(a, 3)
 	s.committedAt(3)
@@ -250,7 +255,9 @@ func schedule20Far(opt Options) *script {
 	s := newScript(3, "a", opt)
 	s.leads('a')
 	s.run(s.tm.MinElection)
-	a, b, c := s.n('a'), s.n('b'), s.n('c')
+	a := s.n('a')
+	b := s.n('b')
+	c := s.n('c')
 	s.drop(func(p message) bool { return p.from == a && p.large() })
 	s.give(a, 3)
 	s.tipAt(a, 3)
@@ -305,7 +312,9 @@ func TestSchedule24_CertificateOfWrongTerm(t *testing.T) { schedule{schedule24}.
 func schedule25(opt Options) *script {
 	s := newScript(3, "a", opt)
 	s.leads('a')
-	a, b, c := s.n('a'), s.n('b'), s.n('c')
+	a := s.n('a')
+	b := s.n('b')
+	c := s.n('c')
 	s.give(a, 1)
 	s.expect(10, "all follow", func() bool { return b.ch.Commit().Height == 1 && c.ch.Commit().Height == 1 })
 	c.exec.slow = 8 * s.tm.MinElection
@@ -498,7 +507,9 @@ func schedule15OlderTerm(opt Options) *script {
 	s.set.batch = 1
 	s.leads('b')
 	s.run(s.tm.MinElection)
-	a, b, c := s.n('a'), s.n('b'), s.n('c')
+	a := s.n('a')
+	b := s.n('b')
+	c := s.n('c')
 	s.drop(func(p message) bool { return p.to == a && p.ch != nil && p.ch.Type == replication.MsgCommitted })
 	s.drop(func(p message) bool { // a commits nothing in term 2
 		return p.to == a && p.ch != nil && p.ch.Type == replication.MsgAck
@@ -547,7 +558,9 @@ func refusedBeforeElection(opt Options) *script {
 	s := newScript(3, "a", opt)
 	s.leads('a')
 	s.run(s.tm.MinElection)
-	a, b, c := s.n('a'), s.n('b'), s.n('c')
+	a := s.n('a')
+	b := s.n('b')
+	c := s.n('c')
 	s.isolate(b, true)
 	s.give(a, 3)
 	s.committedAt(3)

@@ -38,8 +38,11 @@ func newGrowing(n, voters int, candidates string, opt Options) *script {
 func newChanging(n, voters int, members *core.Membership, candidates string, opt Options) *script {
 	s := &script{sim: newSim(7, opt), candidates: candidates}
 	s.set = faultFree(n)
-	s.set.clients, s.set.quiet, s.set.blockTxs = 1, true, 1
-	s.set.voters, s.set.members = voters, members
+	s.set.clients = 1
+	s.set.quiet = true
+	s.set.blockTxs = 1
+	s.set.voters = voters
+	s.set.members = members
 	s.boot()
 	s.Net.Filter = s
 	return s
@@ -137,13 +140,13 @@ type schedule struct {
 	play func(opt Options) *script
 }
 
-func (sc schedule) test(t *testing.T) {
+func (s schedule) test(t *testing.T) {
 	t.Helper()
 	opt := Options{}
 	if testing.Verbose() {
 		opt.Trace = t.Output()
 	}
-	if s := sc.play(opt); s.Err() != nil {
-		t.Fatal(s.violation())
+	if v := s.play(opt).violation(); v != "" {
+		t.Fatal(v)
 	}
 }

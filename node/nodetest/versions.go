@@ -91,7 +91,8 @@ func (n *node) observes() bool {
 
 // mayInstall reports whether a node may install the state after b (U3, U4).
 func (n *node) mayInstall(b *block.Block) bool {
-	before, after := n.s.led.after[b.Header.Parent].version, n.s.led.after[b.Hash()].version
+	before := n.s.led.after[b.Header.Parent].version
+	after := n.s.led.after[b.Hash()].version
 	return n.program.has(before) || n.program.has(after) || n.program == newProgram
 }
 

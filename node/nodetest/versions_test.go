@@ -127,7 +127,8 @@ func removedCode(opt Options) *script {
 				if l.ID == who {
 					who = "b"
 				}
-				_ = l.Core().ReconfigureConfirmed(now, core.Change{Kind: core.ChangeRemove, Member: core.Member{ID: who}})
+				change := core.Change{Kind: core.ChangeRemove, Member: core.Member{ID: who}}
+				_ = l.Core().ReconfigureConfirmed(now, change)
 			})
 		}
 	}

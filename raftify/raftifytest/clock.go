@@ -61,7 +61,8 @@ func (c *Clock) rebase(t time.Duration) {
 // SetRates changes the rates of the oscillator, for the monotonic and the boot clock, and of the wall clock.
 func (c *Clock) SetRates(t time.Duration, oscillator, wall float64) {
 	c.rebase(t)
-	c.oscillator, c.wall = oscillator, wall
+	c.oscillator = oscillator
+	c.wall = wall
 }
 
 // Suspend stops or starts the monotonic clock, as on a sleeping machine. The other clocks run on.

@@ -105,7 +105,8 @@ func NewCluster(cfg Config) *Cluster {
 	first := c.firstConfig()
 	for _, n := range c.nodes {
 		if _, in := first.Member(n.ID); cfg.Expect == 0 && in {
-			n.durable.Cfg, n.durable.ClusterID = first, first.Hash()
+			n.durable.Cfg = first
+			n.durable.ClusterID = first.Hash()
 		}
 		if cfg.State != nil {
 			n.durable = cfg.State(n.ID)
@@ -167,7 +168,8 @@ func (c *Cluster) Leader() core.NodeID {
 			continue
 		}
 		if s := &n.Status; s.Role == core.RoleLeader && !s.TakingOver && s.Term > term {
-			id, term = n.ID, s.Term
+			id = n.ID
+			term = s.Term
 		}
 	}
 	return id

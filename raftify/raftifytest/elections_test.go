@@ -87,7 +87,8 @@ func TestFailover(t *testing.T) {
 		if err := r.demand(10 * minET); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
-		worst, sum = max(worst, r.Now()-from), sum+r.Now()-from
+		worst = max(worst, r.Now()-from)
+		sum = sum + r.Now() - from
 	}
 	t.Logf("mean %v, worst %v", sum/n, worst)
 	if sum/n > 2*minET {

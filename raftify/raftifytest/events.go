@@ -43,7 +43,8 @@ type eventQueue struct {
 }
 
 func (e *eventQueue) less(i, j int) bool {
-	a, b := &e.heap[i], &e.heap[j]
+	a := &e.heap[i]
+	b := &e.heap[j]
 	return a.at < b.at || a.at == b.at && a.seq < b.seq
 }
 

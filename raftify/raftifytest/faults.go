@@ -99,7 +99,8 @@ func (c *Cluster) Inject(f Faults, until time.Duration) {
 	})
 	every(f.StepClock, func() { c.StepClock(c.victim().ID, r.Between(-time.Hour, time.Hour)) })
 	every(f.SlowDisk, func() {
-		n, was := c.victim(), c.cfg.Disk
+		n := c.victim()
+		was := c.cfg.Disk
 		n.Disk.Rates = DiskRates{Min: was.Max, Max: was.Max + r.Between(0, 5*c.timing.MinElection)}
 		c.After(r.Between(0, 5*time.Second), func() { n.Disk.Rates = was })
 	})
@@ -153,7 +154,8 @@ func (c *Cluster) victim() *Node {
 // ChangeMembers asks the leader for a random change of the configuration that the cluster survives.
 func (c *Cluster) ChangeMembers() {
 	r := c.Rand
-	kind, who := core.ChangePromote+core.ChangeKind(r.IntN(3)), c.anyNode().ID
+	kind := core.ChangePromote + core.ChangeKind(r.IntN(3))
+	who := c.anyNode().ID
 	c.Do(c.Leader(), func(k *core.Core, now core.Instant) {
 		cfg := k.Status().Cfg
 		if kind != core.ChangePromote &&
@@ -260,7 +262,8 @@ func (c *Cluster) injectCuts(f Faults, every func(float64, func())) {
 	})
 	every(f.Isolate, func() { // receives nothing, sends nothing, or both
 		n := c.victim()
-		in, out := r.Chance(0.6), r.Chance(0.6)
+		in := r.Chance(0.6)
+		out := r.Chance(0.6)
 		for _, m := range c.nodes {
 			if m != n && in {
 				cut(m.ID, n.ID, false)

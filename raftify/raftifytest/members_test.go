@@ -282,7 +282,8 @@ func TestMissingReachableListPreventsDemotion(t *testing.T) {
 			Seed: 1, Nodes: 4, Membership: automatic(5),
 			Arrives: func(m *core.Message) {
 				if m.Type == core.MsgHBAck && old {
-					m.OK, m.Reachable = false, nil
+					m.OK = false
+					m.Reachable = nil
 				}
 			},
 		})
@@ -353,7 +354,9 @@ func TestTwoNodesOfOneID(t *testing.T) {
 	for seq := range uint64(10) {
 		r.Do("1", func(k *core.Core, now core.Instant) {
 			h := r.Node("3").Core().Header("1")
-			h.Inc, h.ClusterID, h.Term = core.Inc{0x77}, core.ClusterID{}, 0
+			h.Inc = core.Inc{0x77}
+			h.ClusterID = core.ClusterID{}
+			h.Term = 0
 			_ = k.Step(now, core.Message{Type: core.MsgJoin, Header: h, Addr: "other:1", Seq: seq})
 			evs = append(evs, k.Ready().Events...)
 		})

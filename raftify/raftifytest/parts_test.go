@@ -13,7 +13,8 @@ func TestClockStaysWithinItsDrift(t *testing.T) {
 	r := raftifytest.NewRand(1)
 	for range 200 {
 		c := raftifytest.NewClock(r, 0.01)
-		a, b := c.Now(time.Second), c.Now(3*time.Second)
+		a := c.Now(time.Second)
+		b := c.Now(3 * time.Second)
 		for _, d := range []int64{b.Mono - a.Mono, b.Boot - a.Boot, b.Real - a.Real} {
 			if d < 1979*1e6 || d > 2021*1e6 {
 				t.Fatalf("a clock saw %v in 2s", time.Duration(d))
@@ -56,7 +57,8 @@ func wantLog(t *testing.T, c *raftifytest.Cluster, log *[]string, want string) {
 }
 
 func TestCrashLosesTheNewestWrites(t *testing.T) {
-	for keep, want := range []string{"lost d, lost c, lost b", "lost d, lost c", "lost d, apply c", "apply c, apply d"} {
+	byKept := []string{"lost d, lost c, lost b", "lost d, lost c", "lost d, apply c", "apply c, apply d"}
+	for keep, want := range byKept {
 		c := raftifytest.NewCluster(raftifytest.Config{Stopped: true})
 		c.Start("1")
 		n := c.Node("1")

@@ -77,7 +77,9 @@ type registerChecker struct {
 func (c *Checker) RegisterAsked(seq uint64) {
 	r := &c.register
 	if r.asked == nil {
-		r.decided, r.asked, r.answered = map[uint64]uint64{}, map[uint64]uint64{}, map[uint64]bool{}
+		r.decided = map[uint64]uint64{}
+		r.asked = map[uint64]uint64{}
+		r.answered = map[uint64]bool{}
 	}
 	r.asked[seq] = r.newest
 }
@@ -94,7 +96,9 @@ func (c *Checker) RegisterAnswered(id core.NodeID, a core.RegisterAnswer) {
 		c.Fail("I19", "%s answers request %d with value %d of the register, but %d was decided before the request",
 			id, a.Seq, n, r.asked[a.Seq])
 	}
-	r.decided[n], r.newest, r.answered[a.Seq] = hash, max(r.newest, n), true
+	r.decided[n] = hash
+	r.newest = max(r.newest, n)
+	r.answered[a.Seq] = true
 }
 
 // settleRegister requires that a leader of a healed majority answers a request (I14).

@@ -10,7 +10,7 @@ import (
 )
 
 // oldFolder returns a cluster of three in which 3 is about to start from a backup. After the backup 3 has started
-// once more and has voted for 2, which leads without 1. noticed is whether 1 has heard of that start.
+// once more and has voted for 2, which leads without 1. noticed is whether 1 has learned of that start.
 func oldFolder(t *testing.T, off func(*core.Core), noticed bool) *run {
 	t.Helper()
 	r := newRun(off, raftifytest.Config{Seed: 1, Membership: automatic(3)})
@@ -190,7 +190,8 @@ func TestCopiedFolder(t *testing.T) {
 	r := newRun(nil, raftifytest.Config{Seed: 1, Membership: automatic(3)})
 	r.lead(t)
 	copied := r.Node("3").Core().Header("1")
-	copied.Boot, copied.Session = copied.Boot+1, copied.Session+1
+	copied.Boot = copied.Boot + 1
+	copied.Session = copied.Session + 1
 	r.Checker.Restored(copied.Inc) // each of the two has less than both have shown
 	began := core.Statement{Sig: []byte("signed"), Shown: core.Shown{
 		ID: "3", Inc: copied.Inc, Boot: copied.Boot, Session: copied.Session, Term: copied.Term,

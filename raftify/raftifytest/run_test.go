@@ -122,18 +122,18 @@ type stuckApp struct {
 	stuck *core.NodeID
 }
 
-func (a *stuckApp) HeartbeatAttachment() []byte { return nil }
+func (s *stuckApp) HeartbeatAttachment() []byte { return nil }
 
-func (a *stuckApp) TakeoverDurable(_ core.Instant, term core.Term) {
-	a.Command(core.Command{Kind: core.CmdTakeoverDone, Term: term})
+func (s *stuckApp) TakeoverDurable(_ core.Instant, term core.Term) {
+	s.Command(core.Command{Kind: core.CmdTakeoverDone, Term: term})
 }
 
-func (a *stuckApp) Elected(now core.Instant, term core.Term, reports []core.Report) {
-	if *a.stuck == "" {
-		*a.stuck = a.id
+func (s *stuckApp) Elected(now core.Instant, term core.Term, reports []core.Report) {
+	if *s.stuck == "" {
+		*s.stuck = s.id
 	}
-	if *a.stuck != a.id {
-		a.BasicHook.Elected(now, term, reports)
+	if *s.stuck != s.id {
+		s.BasicHook.Elected(now, term, reports)
 	}
 }
 

@@ -85,7 +85,7 @@ func schedule10(t *testing.T, off func(*core.Core)) error {
 func TestSchedule10SleepingLeader(t *testing.T) { pass(t, schedule10) }
 
 // schedule11: a voter acknowledges a heartbeat, crashes, and restarts before the lease ends. A node that has not
-// heard the leader for long asks for its vote.
+// had a heartbeat for long asks for its vote.
 func schedule11(t *testing.T, off func(*core.Core)) error {
 	t.Helper()
 	r := newRun(off, raftifytest.Config{Seed: 1})
@@ -299,7 +299,7 @@ func schedule21(_ *testing.T, off func(*core.Core)) error {
 
 func TestSchedule21LowerTermsAreAnswered(t *testing.T) { pass(t, schedule21) }
 
-// schedule22chained: only 3 does not hear the leader, and it reaches a voter that does.
+// schedule22chained: only 3 receives no heartbeats, and it reaches a voter that does.
 func schedule22chained(t *testing.T, off func(*core.Core)) error {
 	t.Helper()
 	return seeds(10, func(seed uint64) error {
@@ -563,7 +563,7 @@ type voterApp struct {
 	id core.NodeID
 }
 
-func (a *voterApp) CanCampaign() bool { return a.id != "2" }
+func (v *voterApp) CanCampaign() bool { return v.id != "2" }
 
 func nobodyElse(*run) {}
 

@@ -24,7 +24,8 @@ var (
 func TestSeeds(t *testing.T) {
 	// The many small clusters make much garbage. Rare collections save a third of the time.
 	defer debug.SetGCPercent(debug.SetGCPercent(800))
-	from, to := uint64(1), uint64(defaultSeeds)
+	from := uint64(1)
+	to := uint64(defaultSeeds)
 	if testing.Short() {
 		to = 20
 	}

@@ -43,10 +43,13 @@ func (c *Cluster) settle() (done bool, err error) {
 		quorum[id] = true
 	}
 	c.ExtendQuorum(quorum)
-	hub, star := voters[0], r.Chance(0.5)
+	hub := voters[0]
+	star := r.Chance(0.5)
 	c.Tracef("a majority is healed around %s: %v, star: %v", hub, quorum, star)
 	c.Net.Heal()
-	c.Net.Rates.Loss, c.Net.Rates.Slow, c.Net.Rates.Dup = 0, 0, 0
+	c.Net.Rates.Loss = 0
+	c.Net.Rates.Slow = 0
+	c.Net.Rates.Dup = 0
 	c.Net.Rates.MaxDelay = min(c.Net.Rates.MaxDelay, c.timing.MinElection/10)
 	for i, a := range c.nodes {
 		c.repair(a)
@@ -135,7 +138,8 @@ func (c *Cluster) ExtendQuorum(quorum map[core.NodeID]bool) {
 			}
 			for _, id := range c.IntactVoters(cfg, "") {
 				if in < cfg.Majority() && !quorum[id] {
-					quorum[id], again = true, true
+					quorum[id] = true
+					again = true
 					in++
 				}
 			}

@@ -173,7 +173,8 @@ func TestShortStallsKeepTheLeader(t *testing.T) {
 		}
 		return n
 	}
-	with, without := lost(0), lost(time.Nanosecond)
+	with := lost(0)
+	without := lost(time.Nanosecond)
 	t.Logf("leaders lost in 40 runs: %d with the thread, %d without", with, without)
 	if 2*with >= without {
 		t.Errorf("%d leaders lost with the thread, %d without", with, without)

@@ -29,7 +29,8 @@ func leasesFor(steps int) *Timed {
 // refused is leases that end at the third step, with refused connections at any time.
 func refused(steps int, rates ...float64) *Timed {
 	t := leases(rates...)
-	t.Steps, t.Refused = steps, true
+	t.Steps = steps
+	t.Refused = true
 	return t
 }
 

@@ -93,8 +93,10 @@ func Run(cfg Config, progress io.Writer) (*Result, error) {
 		s.res.Complete = i+1 == len(s.states)
 	}
 	s.res.Complete = s.res.Complete && s.res.Violation == ""
-	s.res.States, s.res.Locals, s.res.Messages, s.res.Elapsed = len(s.states), len(s.locals), len(s.msgs),
-		time.Since(began)
+	s.res.States = len(s.states)
+	s.res.Locals = len(s.locals)
+	s.res.Messages = len(s.msgs)
+	s.res.Elapsed = time.Since(began)
 	s.classify()
 	return s.res, nil
 }
@@ -114,7 +116,8 @@ func (s *search) noMoreLeases(st *state) bool {
 	if s.cfg.Timed == nil {
 		return false
 	}
-	leaders, won := 0, uint32(0)
+	leaders := 0
+	won := uint32(0)
 	for a := range s.cfg.Nodes {
 		l := s.locals[st.at[a]]
 		won |= l.wonMask
@@ -155,14 +158,16 @@ func (s *search) expand(i uint32) {
 			next.at[a] = s.laterOf(st.at[a])
 		}
 		next.time++
-		next.parent, next.act = i, action{kind: actTime}
+		next.parent = i
+		next.act = action{kind: actTime}
 		s.found(next)
 	}
 }
 
 // delivered returns the state of a node after a message.
 func (s *search) delivered(from, id uint32) uint32 {
-	l, ord := s.locals[from], s.ord[id]
+	l := s.locals[from]
+	ord := s.ord[id]
 	if int(ord) < len(l.next) && l.next[ord] > 0 {
 		return l.next[ord] - 1
 	}
@@ -277,7 +282,10 @@ func (s *search) checkReconfigure(i uint32, st state, a int, x step) bool {
 		}
 	}
 	if have < was.Cfg.Majority() && s.res.Violation == "" {
-		st.at[a], st.parent, st.act, st.perm = x.to, i, x.act, 0
+		st.at[a] = x.to
+		st.parent = i
+		st.act = x.act
+		st.perm = 0
 		s.violated(st,
 			fmt.Sprintf("R14: %s replaces configuration %v when %d of the voters %v have acknowledged it in term %d",
 				was.Cfg.Members[a].ID, was.Cfg.Version, have, was.Cfg.Voters(), was.Term))
@@ -287,7 +295,9 @@ func (s *search) checkReconfigure(i uint32, st state, a int, x step) bool {
 }
 
 func (s *search) move(i uint32, st state, a int, to uint32, act action) {
-	st.at[a], st.parent, st.act = to, i, act
+	st.at[a] = to
+	st.parent = i
+	st.act = act
 	s.found(st)
 }
 

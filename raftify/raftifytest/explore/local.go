@@ -117,7 +117,12 @@ func (l *local) clone() *local {
 	d := *l
 	d.app = l.app.clone()
 	d.core = l.core.Clone(d.app)
-	d.next, d.steps, d.expanded, d.later, d.violation, d.images = nil, nil, false, 0, "", nil
+	d.next = nil
+	d.steps = nil
+	d.expanded = false
+	d.later = 0
+	d.violation = ""
+	d.images = nil
 	return &d
 }
 
@@ -165,7 +170,9 @@ func (m *machine) start(l *local) {
 	}
 	hs.Boot = 1 // not raised: messages of earlier runs count, which is more than R3 allows
 	l.app.BasicHook = core.BasicHook{}
-	l.writes, l.rounds, l.peers = nil, 0, [maxNodes]nodeRun{}
+	l.writes = nil
+	l.rounds = 0
+	l.peers = [maxNodes]nodeRun{}
 	opt := core.Options{
 		State: *hs, Session: sessionOf(l.node, l.gen, hs.Boot), Addr: addrOf(l.id()), Timing: m.cfg.timing(),
 		Hook: l.app, Rand: func(int64) int64 { return 0 }, Now: l.now,
@@ -246,11 +253,13 @@ func (l *local) reach(msg core.Message) {
 // answer returns the header of an answer to a message of this node.
 func (l *local) answer(msg core.Message) core.Header {
 	h := msg.Header
-	h.From, h.To = msg.To, msg.From
+	h.From = msg.To
+	h.To = msg.From
 	member, _ := l.core.Status().Cfg.Member(h.From)
 	h.Inc = member.Inc
 	from := l.knownRun(indexOf(h.From))
-	h.Boot, h.Session = from.boot, from.session
+	h.Boot = from.boot
+	h.Session = from.session
 	return h
 }
 
@@ -295,7 +304,8 @@ func (l *local) onEvent(e core.Event) {
 
 // installed notes a configuration that this leader has installed (I11).
 func (l *local) installed() {
-	cfg, was := l.core.Status().Cfg, l.app.prev
+	cfg := l.core.Status().Cfg
+	was := l.app.prev
 	apart := 0
 	for _, pair := range [][2]core.Configuration{{was, cfg}, {cfg, was}} {
 		for _, x := range pair[0].Members {

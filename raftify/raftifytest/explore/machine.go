@@ -31,8 +31,9 @@ func keyOf(msg core.Message) msgKey {
 		fitness: msg.Fitness,
 	}
 	if msg.Cfg != nil {
-		k.cfg, k.cfgHash, k.more = msg.Cfg.Version, msg.Cfg.Hash(),
-			fmt.Sprint(msg.Cfg.Admissions, string(msg.Cfg.Register))
+		k.cfg = msg.Cfg.Version
+		k.cfgHash = msg.Cfg.Hash()
+		k.more = fmt.Sprint(msg.Cfg.Admissions, string(msg.Cfg.Register))
 	}
 	if len(msg.Reachable) > 0 || msg.ExitNotice != nil {
 		k.more += fmt.Sprint(msg.Reachable, msg.ExitNotice)
@@ -140,7 +141,9 @@ func (m *machine) first() (at [maxNodes]uint32) {
 	for i := range m.cfg.Nodes {
 		l := &local{node: i, app: &probe{id: idOf(i)}, now: epoch()}
 		l.app.disk = core.HardState{ID: idOf(i), Inc: incOf(i, 0), Vote: core.Vote{Kind: core.VoteNone}}
-		l.app.disk.Cfg, l.app.disk.ClusterID, l.app.cfg = cfg, cfg.Hash(), cfg
+		l.app.disk.Cfg = cfg
+		l.app.disk.ClusterID = cfg.Hash()
+		l.app.cfg = cfg
 		m.start(l)
 		m.settle(l)
 		at[i] = m.intern(l, 0, action{})
@@ -167,7 +170,8 @@ func (m *machine) intern(l *local, from uint32, by action) uint32 {
 	if id, ok := m.byKey[k]; ok {
 		return id
 	}
-	l.from, l.by = from, by
+	l.from = from
+	l.by = by
 	id := uint32(len(m.locals))
 	m.locals = append(m.locals, l)
 	m.byKey[k] = id
@@ -182,7 +186,8 @@ func (m *machine) apply(id uint32, act action) (to uint32) {
 	l := was.clone()
 	defer func() {
 		if r := recover(); r != nil { // a broken invariant of the core
-			l.core, l.app = was.core, was.app
+			l.core = was.core
+			l.app = was.app
 			l.fail("panic: %v", r)
 			to = m.intern(l, id, act)
 		}

@@ -34,7 +34,8 @@ func (p *probe) clone() *probe {
 
 func (p *probe) Observe(_ core.Instant, s core.Status) {
 	if s.Cfg.Version != p.cfg.Version {
-		p.prev, p.cfg = p.cfg, s.Cfg
+		p.prev = p.cfg
+		p.cfg = s.Cfg
 	}
 }
 

@@ -110,7 +110,8 @@ func (m *machine) renamed(p perm, id uint32) uint32 {
 	from := indexOf(msg.From)
 	msg.Session = msg.Session - uint64(from) + uint64(p[from])
 	msg.Inc[0] = p[from] + 1
-	msg.From, msg.To = p.of(msg.From), p.of(msg.To)
+	msg.From = p.of(msg.From)
+	msg.To = p.of(msg.To)
 	if msg.Cfg != nil {
 		cfg := renamedConfig(p, *msg.Cfg)
 		msg.Cfg = &cfg
@@ -142,17 +143,20 @@ func (m *machine) canonical(st *state) {
 	if len(m.group) == 1 {
 		return
 	}
-	best, by := st.at, 0
+	best := st.at
+	by := 0
 	for g := 1; g < len(m.group); g++ {
 		var at [maxNodes]uint32
 		for a := range m.cfg.Nodes {
 			at[m.group[g][a]] = m.image(g, st.at[a])
 		}
 		if slices.Compare(at[:], best[:]) < 0 {
-			best, by = at, g
+			best = at
+			by = g
 		}
 	}
-	st.at, st.perm = best, uint8(by)
+	st.at = best
+	st.perm = uint8(by)
 }
 
 // orbit returns the number of states that a canonical one stands for.

@@ -101,7 +101,7 @@ func (s *search) trace(last state) []string {
 
 // classify counts states of some kinds, so that a test can detect a run that reaches too little.
 func (s *search) classify() {
-	mark := func(l *local) (names []string) {
+	kindsOf := func(l *local) (names []string) {
 		st := l.core.Status()
 		if st.Role == core.RoleLeader && !st.TakingOver {
 			names = append(names, fmt.Sprintf("leads term %d", st.Term))
@@ -135,7 +135,7 @@ func (s *search) classify() {
 	byLocal := make([][]string, len(s.locals))
 	for i, l := range s.locals {
 		if l.core != nil {
-			byLocal[i] = mark(l)
+			byLocal[i] = kindsOf(l)
 		}
 	}
 	for i := range s.states {

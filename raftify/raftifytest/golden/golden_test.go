@@ -6,7 +6,8 @@ import (
 )
 
 func TestCompare(t *testing.T) {
-	a, b := Entry{"a", []byte{1}}, Entry{"b", []byte{2}}
+	a := Entry{"a", []byte{1}}
+	b := Entry{"b", []byte{2}}
 	for name, c := range map[string]struct {
 		recorded string
 		entries  []Entry

@@ -68,12 +68,14 @@ func Load(path string) (*Record, error) {
 
 // check returns an error if there is a gap between the ranges, or if the totals are wrong.
 func (r *Record) check() error {
-	next, steps := uint64(1), uint64(0)
+	next := uint64(1)
+	steps := uint64(0)
 	for _, x := range r.Ranges {
 		if x.From != next || x.To < x.From {
 			return fmt.Errorf("record: range %d-%d does not follow %d", x.From, x.To, next-1)
 		}
-		next, steps = x.To+1, steps+x.Steps
+		next = x.To + 1
+		steps = steps + x.Steps
 	}
 	if r.Seeds != next-1 || r.Steps != steps {
 		return fmt.Errorf("record: %d seeds and %d steps, its ranges have %d and %d", r.Seeds, r.Steps, next-1, steps)
@@ -102,7 +104,8 @@ func Continue(ctx context.Context, path, about string, target uint64, limit time
 	if err != nil {
 		return nil, err
 	}
-	r.About, r.Target = about, target
+	r.About = about
+	r.Target = target
 	part := Range{From: r.Seeds + 1, Commit: commit(ctx, filepath.Dir(path)), Workers: workers, Go: runtime.Version()}
 	began := time.Now()
 	var mu sync.Mutex
@@ -139,7 +142,8 @@ func Continue(ctx context.Context, path, about string, target uint64, limit time
 	if next == part.From {
 		return r, ctx.Err()
 	}
-	part.To, part.Seconds = next-1, int(time.Since(began).Seconds())
+	part.To = next - 1
+	part.Seconds = int(time.Since(began).Seconds())
 	slices.Sort(broken)
 	r.Ranges = append(r.Ranges, part)
 	r.Seeds = part.To

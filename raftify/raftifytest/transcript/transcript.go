@@ -66,7 +66,8 @@ func play(w World, script string) string {
 }
 
 func firstDifference(want, got string) string {
-	w, g := strings.Split(want, "\n"), strings.Split(got, "\n")
+	w := strings.Split(want, "\n")
+	g := strings.Split(got, "\n")
 	for i := range min(len(w), len(g)) {
 		if w[i] != g[i] {
 			return fmt.Sprintf("Line %d:\n-%s\n+%s", i+1, w[i], g[i])

@@ -25,12 +25,12 @@ func TestPlay(t *testing.T) {
 }
 
 func TestFirstDifference(t *testing.T) {
-	for _, c := range []struct{ want, got, say string }{
+	for _, c := range []struct{ want, got, text string }{
 		{"a\nb\n", "a\nc\n", "Line 2:\n-b\n+c"},
 		{"a", "a\nb", "2 lines instead of 1"},
 	} {
-		if say := firstDifference(c.want, c.got); say != c.say {
-			t.Errorf("%q, %q: %q", c.want, c.got, say)
+		if text := firstDifference(c.want, c.got); text != c.text {
+			t.Errorf("%q, %q: %q", c.want, c.got, text)
 		}
 	}
 }
