@@ -63,8 +63,8 @@ func TestJobMovesToTheNodeThatCanRunIt(t *testing.T) {
 	})
 }
 
-// TestSlowJobDoesNotBlockTheCluster: the node with the old job wins the next election, because the others have just
-// started. It has to pass the leadership on.
+// TestSlowJobDoesNotBlockTheCluster: the next election takes place while no other node can run the job. The node with
+// the old job must not keep the leadership when such a node starts.
 func TestSlowJobDoesNotBlockTheCluster(t *testing.T) {
 	inCluster(t, "abc", func(t *testing.T, c *cluster) {
 		release := make(chan struct{})
@@ -75,7 +75,9 @@ func TestSlowJobDoesNotBlockTheCluster(t *testing.T) {
 		c.after(settle)
 		c.close(c.others(old)...)
 		c.cut(c.ids, c.ids, false)
-		c.start(work, c.others(old)...) // they wait for an election timeout before they campaign
+		c.start(nil, c.others(old)[0])
+		c.after(settle)
+		c.start(work, c.others(old)[1])
 		if c.active() == old {
 			t.Errorf("%s runs the job twice", old)
 		}
