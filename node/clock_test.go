@@ -25,7 +25,7 @@ func (c *testCluster) nextBlockAhead(i int) time.Duration {
 // clockMetrics returns the offset of the clock of node i, and its number of alarms.
 func (c *testCluster) clockMetrics(i int) (offset time.Duration, alarms float64) {
 	c.t.Helper()
-	all, err := c.nodes[i].metrics.reg.Gather()
+	all, err := c.nodes[i].base.Metrics.Gather()
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -6,9 +6,7 @@ package node
 const (
 	signEarly        = "R12-early"
 	syncWhileLeading = "R11-sync-while-leading"
-	goneIsBadNonce   = "T4-gone"
 	ownClock         = "T5-own-clock"
-	checkEarly       = "R14-turn"
 	anyFolder        = "R3-folder"
 )
 
@@ -16,3 +14,5 @@ const (
 type disabledRules struct{}
 
 func (disabledRules) broken(string) bool { return false }
+
+func (*Node) breakParts(disabledRules) {}

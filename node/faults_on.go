@@ -18,7 +18,7 @@ const (
 	// syncWhileLeading has a node that is elected go on with its state transfer.
 	syncWhileLeading = "R11-sync-while-leading"
 	// goneIsBadNonce has a node answer bad_nonce for a transaction whose receipt may be gone.
-	goneIsBadNonce = "T4-gone"
+	goneIsBadNonce = string(submit.FaultGoneIsBadNonce)
 	// ownClock has a node trust its wall clock without a comparison.
 	ownClock = "T5-own-clock"
 	// checkEarly has a leader check whether a member may go before the change waits for its turn, and not again.
@@ -36,15 +36,23 @@ func (m disabledRules) broken(rule string) bool { return slices.Contains(m.rules
 // builds with the tag `faults`, for chaos runs that must notice.
 func (n *Node) Break(rules ...string) {
 	n.mutant.rules = append(n.mutant.rules, rules...)
+	n.breakParts(n.mutant)
 	n.agent.Break(rules...)
 	for _, rule := range rules {
 		n.loop.chain.Break(replication.Fault(rule))
 		n.engine.Break(execution.Fault(rule))
-		n.submit.Break(submit.Fault(rule))
 	}
 	n.raft.Post(func(_ core.Instant, c *core.Core) {
 		for _, rule := range rules {
 			c.Break(core.Fault(rule))
 		}
 	})
+}
+
+// breakParts passes rules on to the tracker and the membership.
+func (n *Node) breakParts(m disabledRules) {
+	n.membership.CheckOnce = m.broken(checkEarly)
+	for _, rule := range m.rules {
+		n.submit.Break(submit.Fault(rule))
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/base"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/cluster"
 	"github.com/baton-ha/baton/node/execution"
@@ -61,9 +62,16 @@ func TestFailureWhileBeingMade(t *testing.T) {
 				<-done
 			},
 		} {
-			n := &Node{cfg: c.cfgs[0], fatal: make(chan error, 1)}
+			cfg := c.cfgs[0].Config
+			cfg.DataDir += name
+			b, err := base.Open(&cfg, base.Files{}, nil, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = b.Store.Close() })
+			n := &Node{base: b}
 			var told error
-			fails(func() { n.fail(full) }, func() {
+			fails(func() { n.base.Fail(full) }, func() {
 				var err error
 				if n.raft, err = driver.New(driver.Options{
 					Config: c.cfgs[0].Raftify, Store: electionStore{store},
@@ -71,7 +79,7 @@ func TestFailureWhileBeingMade(t *testing.T) {
 				}); err != nil {
 					t.Fatal(err)
 				}
-				told = n.armFail()
+				told = b.SetElection(n.raft)
 			})
 			if name == "before" && told == nil || name == "after" && told != nil || told != nil &&
 				!errors.Is(told, full) {
@@ -229,7 +237,7 @@ func TestStoreFailureStopsTheNode(t *testing.T) {
 		n := c.nodes[0]
 		c.nodes[0] = nil
 		want := errors.New("disk on fire")
-		n.fail(want)
+		n.base.Fail(want)
 		select {
 		case err := <-n.done:
 			if !errors.Is(err, want) {

@@ -20,7 +20,7 @@ func TestNegativeLeaderGoesOnWithItsTransfer(t *testing.T) {
 		c.startWith(0, func(n *Node) {
 			n.Break(syncWhileLeading)
 			go func() {
-				ended <- n.hangingInstaller().Install(n.tasks.ctx,
+				ended <- n.hangingInstaller().Install(n.base.Context(),
 					statesync.Offer{Final: block.Final{Block: n.finals.Genesis()}})
 			}()
 		})

@@ -28,7 +28,7 @@ func (t transfer) Transfer(ctx context.Context, into *blockstore.Store, o states
 
 // hangingInstaller returns an Installer whose transfer occupies the store, and receives nothing until its context ends.
 func (n *Node) hangingInstaller() *catchup.Installer {
-	deps := n.installerDeps()
+	deps := n.base.CatchupDeps()
 	deps.States = transfer{deps.States, func(ctx context.Context, _ catchup.States, into *blockstore.Store,
 		_ statesync.Offer,
 	) (*blockstore.SnapshotWriter, *blockstore.SnapshotInstall, error) {
@@ -47,7 +47,7 @@ func (n *Node) hangingInstaller() *catchup.Installer {
 func (n *Node) awaiting() (role core.Role, awaits bool) {
 	answer := make(chan struct{})
 	n.raft.Post(func(_ core.Instant, c *core.Core) {
-		role, awaits = c.Status().Role, n.loop.awaits
+		role, awaits = c.Status().Role, n.loop.fetchPaused
 		close(answer)
 	})
 	<-answer
@@ -65,7 +65,7 @@ func TestElectedDuringTransfer(t *testing.T) {
 		n := c.nodes[i]
 		ended := make(chan error, 1)
 		go func() {
-			ended <- n.hangingInstaller().Install(n.tasks.ctx,
+			ended <- n.hangingInstaller().Install(n.base.Context(),
 				statesync.Offer{Final: block.Final{Block: n.finals.Genesis()}})
 		}()
 		c.until("the follower waits for a state", func() bool { _, awaits := n.awaiting(); return awaits })
@@ -73,7 +73,7 @@ func TestElectedDuringTransfer(t *testing.T) {
 		if err := <-ended; !errors.Is(err, catchup.ErrElected) {
 			t.Errorf("the transfer ended with %v", err)
 		}
-		n.loop.pauseFetch(true) // for another state
+		n.loop.SetSnapshotPending(true) // for another state
 		c.until("the leader fetches blocks", func() bool {
 			role, awaits := n.awaiting()
 			if role == core.RoleLeader && awaits {
@@ -109,7 +109,7 @@ func TestInstallOnSlowDisk(t *testing.T) {
 		c.until("a state is stored", func() bool { cp, _ := c.nodes[lead].store.Checkpoint(); return cp.Height >= 20 })
 		fetched, slow := make(chan *blockstore.SnapshotWriter, 1), make(chan struct{})
 		c.startWith(away, func(n *Node) {
-			deps := n.installerDeps()
+			deps := n.base.CatchupDeps()
 			deps.States = transfer{
 				deps.States,
 				func(ctx context.Context, states catchup.States, into *blockstore.Store,
@@ -123,7 +123,7 @@ func TestInstallOnSlowDisk(t *testing.T) {
 					return w, s, err
 				},
 			}
-			n.installer = catchup.NewInstaller(n.cfg.Sync, deps)
+			n.base.Installer = catchup.NewInstaller(n.cfg.Sync, deps)
 		})
 		n := c.nodes[away]
 		tr := <-fetched
@@ -134,7 +134,7 @@ func TestInstallOnSlowDisk(t *testing.T) {
 			t.Errorf("the node shows the state of block %d before it is durable", old.Height())
 		}
 		go func() {
-			_, err := n.store.SaveState(n.tasks.ctx, old.Map().Freeze(), old.Height(), old.BlockHash())
+			_, err := n.store.SaveState(n.base.Context(), old.Map().Freeze(), old.Height(), old.BlockHash())
 			saved <- err
 		}()
 		close(slow)

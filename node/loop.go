@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -9,55 +10,38 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/node/internal/pubsub"
-	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/replication"
-	"github.com/baton-ha/baton/node/submit"
 	"github.com/baton-ha/baton/node/trace"
 	"github.com/baton-ha/baton/raftify/core"
-	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // ownerLoop has the replication core, and is the only user of it. It carries out what the core wants, after each step
 // of raftify's owner loop, and returns the results to the core. So the conditions for a block and this node's own role
 // are checked in one step (PROTOCOL R1).
 //
-// The methods in this file run in the owner loop. They never wait, neither for I/O nor for another goroutine. Those in
-// loopcalls.go are for all other goroutines.
+// afterStep and the methods below it run in the owner loop. They never wait, neither for I/O nor for another goroutine.
 type ownerLoop struct {
-	id      string
-	log     zerolog.Logger
-	trace   *trace.Writer          // nil records nothing
-	broken  func(rule string) bool // whether a negative test has switched a rule off
-	tasks   *tasks
-	metrics *metrics
+	node  *Node
+	log   zerolog.Logger
+	trace *trace.Writer // nil records nothing
 
-	raft   *driver.Node
-	store  *blockstore.Store
-	client *peerapi.Client
-	engine *execution.Engine
-	submit *submit.Tracker
-
-	// These receive the changes that they are named after.
-	configuration func(core.Configuration) // after each step, changed or not
-	leader        func(*replication.View)
-	leaderEvent   func(*replication.View) // only if subscribers are to know
-	pruned        func(base block.Height, peer string)
-
-	view        pubsub.Value[replication.View] // for all goroutines
-	fetchPaused atomic.Bool                    // see pauseFetch
+	view            pubsub.Value[replication.View] // for all goroutines
+	snapshotPending atomic.Bool                    // see SetSnapshotPending
 
 	// Of the owner loop alone.
-	chain     *replication.Chain
-	awaits    bool // the core fetches no blocks, since a state is on its way
-	followLog followLog
+	chain       *replication.Chain
+	fetchPaused bool // the core fetches no blocks, since a state is on its way
+	followLog   followLog
 }
 
 // afterStep carries out what the replication core wants. raftify calls it after each input, when the hard state that
 // the input caused is queued for writing already: there is one order for both layers (PROTOCOL R1).
 func (l *ownerLoop) afterStep(now core.Instant, c *core.Core) {
-	l.awaitState(now, c)
+	l.pauseFetching(now, c)
 	for l.chain.HasReady() {
 		r := l.chain.Ready()
 		l.traceChain(c, &r)
@@ -70,7 +54,7 @@ func (l *ownerLoop) afterStep(now core.Instant, c *core.Core) {
 		}
 		l.send(c, r.Messages)
 		for _, x := range r.Execs {
-			l.engine.Execute(x.Block)
+			l.node.engine.Execute(x.Block)
 		}
 		for _, f := range r.Fetches {
 			l.fetch(f)
@@ -80,27 +64,13 @@ func (l *ownerLoop) afterStep(now core.Instant, c *core.Core) {
 	l.traceStep(now, c)
 }
 
-// awaitState has the core fetch no blocks while a state is on its way here. A node that leads or campaigns fetches them
-// in any case: others wait for it.
-func (l *ownerLoop) awaitState(now core.Instant, c *core.Core) {
-	on := l.fetchPaused.Load() && (mayAwait(c.Status().Role) || l.broken(syncWhileLeading))
-	if on != l.awaits {
-		l.awaits = on
-		l.chain.PauseFetch(now, on)
-		c.Process(now)
-	}
-}
-
-// mayAwait reports whether a node may wait for a state, and install it: leaders and candidates do not (R11).
-func mayAwait(role core.Role) bool { return role == core.RoleFollower || role == core.RoleLearner }
-
 // write queues one atomic change of the chain. The core learns in a later step that it is durable.
 func (l *ownerLoop) write(w replication.Write) {
 	b := blockstore.Batch{Append: w.Append, Cut: w.Cut, NoSync: w.NoSync}
 	var snapshot *execution.Snapshot
 	if w.Install != nil {
 		snapshot = w.Snapshot.(*execution.Snapshot)
-		b.Install = l.engine.BeginInstall(snapshot)
+		b.Install = l.node.engine.BeginInstall(snapshot)
 	}
 	if w.Synced != nil {
 		t := uint64(*w.Synced)
@@ -114,14 +84,14 @@ func (l *ownerLoop) write(w replication.Write) {
 		b.Commit = &blockstore.Commit{Height: r.Ref.Height, Hash: r.Ref.Hash, CTerm: uint64(r.CTerm), From: r.From}
 	}
 	seq := w.Seq
-	l.store.Enqueue(b, func(err error) {
+	l.node.store.Enqueue(b, func(err error) {
 		if err != nil {
 			return // the store stops the node
 		}
 		if snapshot != nil {
 			snapshot.Written()
 		}
-		l.raft.Post(func(now core.Instant, c *core.Core) {
+		l.node.raft.Post(func(now core.Instant, c *core.Core) {
 			l.trace.Durable(seq)
 			l.chain.Durable(now, seq)
 			c.Process(now)
@@ -144,29 +114,29 @@ func (l *ownerLoop) send(c *core.Core, ms []replication.Message) {
 	}
 	l.trace.Flush()
 	for i := range ms[:k] {
-		if err := l.client.SendChain(&ms[i]); err != nil {
-			l.metrics.dropped.Inc()
+		if err := l.node.client.SendChain(&ms[i]); err != nil {
+			l.node.metrics.dropped.Inc()
 		}
 	}
 }
 
 // fetch asks a member for blocks on a goroutine of its own. The core gets the answer, or an error, in any case.
 func (l *ownerLoop) fetch(q replication.Fetch) {
-	l.tasks.Go(func(ctx context.Context) {
+	l.node.base.Go(func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, max(time.Second, q.Within))
 		defer cancel()
-		blocks, err := l.client.Fetch(ctx, string(q.Peer), q)
+		blocks, err := l.node.client.Fetch(ctx, string(q.Peer), q)
 		if err != nil {
 			l.log.Debug().Err(err).Str("peer", string(q.Peer)).Uint64("from", uint64(q.From)).Msg("fetch blocks")
 		}
-		l.raft.Post(func(now core.Instant, c *core.Core) {
+		l.node.raft.Post(func(now core.Instant, c *core.Core) {
 			l.chain.Fetched(now, q.ID, blocks, err)
 			c.Process(now)
 		})
 	})
 }
 
-// publish publishes the state after a step, and tells the parts what has changed. A new leader takes copies of
+// publish publishes the state after a step, and passes the changes to the parts. A new leader takes copies of
 // transactions before others can see that it leads.
 func (l *ownerLoop) publish(c *core.Core) {
 	s := c.Status()
@@ -176,28 +146,38 @@ func (l *ownerLoop) publish(c *core.Core) {
 		TakeoverAcked: l.chain.TakeoverAcked(), Tip: l.chain.Tip(),
 		LeaderHeight: l.chain.LeaderHeight(), Members: len(s.Cfg.Members), MayActivate: l.chain.MayActivate(),
 	}
-	l.configuration(s.Cfg)
+	l.node.membership.Observe(s.Cfg)
 	if v == *old {
 		return
 	}
 	if v.Leading && (!old.Leading || v.Term != old.Term) {
-		l.submit.Lead(v.Term)
+		l.node.submit.Lead(v.Term)
 	}
 	l.view.Store(&v)
 	if old.Leading && !v.Leading {
-		l.submit.Lead(0)
-		l.engine.EndLeadership()
+		l.node.submit.Lead(0)
+		l.node.engine.EndLeadership()
 	}
 	if v.Leader != old.Leader || v.Leading != old.Leading || v.Term != old.Term {
-		l.submit.LeaderChanged(&v)
-		l.leader(&v)
+		l.node.submit.LeaderChanged(&v)
+		l.recordLeader(&v)
 	}
 	if v.TakeoverAcked && (!old.TakeoverAcked || v.Term != old.Term) {
-		l.submit.TakeoverAcked()
+		l.node.submit.TakeoverAcked()
 	}
-	if v.Leader != old.Leader && (v.Leader != l.id || v.Leading) || v.Leading != old.Leading {
-		l.leaderEvent(&v)
+	if v.Leader != old.Leader && (v.Leader != l.node.cfg.ID || v.Leading) || v.Leading != old.Leading {
+		l.node.base.Events.Publish(api.Event{Leader: &wire.LeaderEvent{Leader: v.Leader, Term: uint64(v.Term)}})
 	}
+}
+
+// recordLeader records who leads. A node that was elected leads from the end of its takeover on.
+func (l *ownerLoop) recordLeader(v *replication.View) {
+	leader := v.Leader
+	if leader == l.node.cfg.ID && !v.Leading {
+		leader = ""
+	}
+	l.node.base.Leaders.Record(leader, v.Term, time.Now())
+	l.node.peerStatus.Poll()
 }
 
 // event acts on an event of the core, or logs it.
@@ -207,20 +187,20 @@ func (l *ownerLoop) event(e replication.Event) {
 	}
 	switch e.Kind {
 	case replication.EventCommitted:
-		for _, at := range l.engine.Committed(e.Ref.Height) {
-			l.metrics.commit.Observe(time.Since(at).Seconds())
+		for _, at := range l.node.engine.Committed(e.Ref.Height) {
+			l.node.metrics.commit.Observe(time.Since(at).Seconds())
 		}
-		l.engine.Finalize(e.Ref, e.CTerm, l.chain.BlockAt)
+		l.node.engine.Finalize(e.Ref, e.CTerm, l.chain.BlockAt)
 	case replication.EventTip:
 		if l.chain.CanPropose() && l.chain.Tip() == e.Ref {
-			l.engine.BuildOn(e.Ref, l.view.Load().Term)
+			l.node.engine.BuildOn(e.Ref, l.view.Load().Term)
 		}
 	case replication.EventAppended:
-		if l.broken(signEarly) {
-			l.engine.Finalize(e.Ref, e.CTerm, l.chain.BlockAt)
+		if l.node.mutant.broken(signEarly) {
+			l.node.engine.Finalize(e.Ref, e.CTerm, l.chain.BlockAt)
 		}
 		if !l.chain.Leading() {
-			l.engine.StopBuilding()
+			l.node.engine.StopBuilding()
 		}
 		l.followLog.appended()
 	case replication.EventCut:
@@ -236,15 +216,85 @@ func (l *ownerLoop) event(e replication.Event) {
 		about(l.log.Error()).Str("leader", string(e.Peer)).
 			Msg("this node cannot reproduce the leader's block: it acknowledges nothing more in this term")
 	case replication.EventSnapshotInstalled:
-		about(l.log.Info()).Uint64("term",
-			uint64(e.CTerm)).Msg("snapshot installed: the own chain begins at a committed block")
+		about(l.log.Info()).Uint64("term", uint64(e.CTerm)).
+			Msg("snapshot installed: the own chain begins at a committed block")
 	case replication.EventPruned:
-		l.pruned(e.Ref.Height, string(e.Peer))
+		l.node.base.Installer.Pruned(e.Ref.Height, string(e.Peer))
 	case replication.EventRepaired:
-		about(l.log.Warn()).Uint64("term",
-			uint64(e.CTerm)).Msg("damaged blocks of the own chain are back, or a later leader's took their place")
+		about(l.log.Warn()).Uint64("term", uint64(e.CTerm)).
+			Msg("damaged blocks of the own chain are back, or a later leader's took their place")
 	case replication.EventAlarm:
-		l.metrics.alarms.Inc()
+		l.node.metrics.alarms.Inc()
 		about(l.log.Error()).Msg(e.Detail)
 	}
+}
+
+// The methods from here on are for other goroutines. Each method runs a function in one step of the owner
+// loop. The conditions that the function checks still hold when the core acts (PROTOCOL R1, R8).
+
+var _ execution.Loop = (*ownerLoop)(nil)
+
+// begin gives the core the stored state of the election. It is called once, before raftify starts.
+func (l *ownerLoop) begin() {
+	l.node.raft.Post(func(now core.Instant, c *core.Core) {
+		l.chain.Observe(now, c.Status())
+		c.Process(now)
+	})
+}
+
+// Propose implements execution.Loop.
+func (l *ownerLoop) Propose(b *block.Block, proposed func(error)) bool {
+	return l.node.raft.Post(func(now core.Instant, c *core.Core) {
+		err := l.chain.Propose(now, b)
+		c.Process(now)
+		proposed(err)
+	})
+}
+
+// Executed implements execution.Loop.
+func (l *ownerLoop) Executed(b block.Hash, result func() execution.Result) bool {
+	return l.node.raft.Post(func(now core.Instant, c *core.Core) {
+		switch r := result(); r {
+		case execution.ResultNone:
+			l.chain.NotExecuted(now, b)
+		case execution.ResultReproduced, execution.ResultMismatch:
+			l.chain.Executed(now, b, r == execution.ResultReproduced)
+		}
+		c.Process(now)
+	})
+}
+
+// receive gives the core a message of another member. A small block is executed at once: on an idle node a change of
+// goroutine costs more than the work.
+func (l *ownerLoop) receive(m replication.Message) {
+	reproduced := m.Type == replication.MsgProp && l.node.engine.TryExecuteInline(m.Block)
+	l.node.raft.Post(func(now core.Instant, c *core.Core) {
+		if reproduced && l.node.engine.HasState(m.Ref.Hash) { // a snapshot may have been installed since
+			l.chain.Executed(now, m.Ref.Hash, true)
+		}
+		replication.Deliver(now, c, l.chain, m)
+	})
+}
+
+// peerUp reports that a member is connected, so that the core sends it what it may have missed.
+func (l *ownerLoop) peerUp(id string) {
+	l.node.raft.Post(func(now core.Instant, c *core.Core) {
+		l.chain.PeerUp(now, core.NodeID(id))
+		c.Process(now)
+	})
+}
+
+// readIndex returns the height that a linearizable read must include. The leader notes its commit, at least the height
+// of the takeover, and then proves by a heartbeat round that it still leads (PROTOCOL R20).
+func (l *ownerLoop) readIndex(ctx context.Context) (block.Height, error) {
+	var h block.Height
+	ok := false
+	err := l.node.raft.ReadRound(ctx, func(core.Instant, *core.Core) { h, ok = l.chain.ReadHeight() })
+	if err != nil {
+		return 0, fmt.Errorf("read index: %w", err)
+	}
+	if !ok {
+		return 0, fmt.Errorf("read index: this node does not lead")
+	}
+	return h, nil
 }

@@ -7,13 +7,12 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/base"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// metrics owns the counters and histograms that the parts of a node update, and the registry of the node. Several nodes
-// in one process do not share a registry.
+// metrics owns the counters and histograms that the parts of a node update.
 type metrics struct {
-	reg          *prometheus.Registry
 	blocks       prometheus.Counter
 	txs          prometheus.Counter
 	submit       prometheus.Histogram
@@ -23,11 +22,10 @@ type metrics struct {
 	malformed    prometheus.Counter
 	alarms       prometheus.Counter
 	elected      prometheus.Counter
-	syncSent     prometheus.Counter
 	upgradePause prometheus.Gauge
 }
 
-func newMetrics() *metrics {
+func newMetrics(reg *prometheus.Registry) *metrics {
 	counter := func(name, help string) prometheus.Counter {
 		return prometheus.NewCounter(prometheus.CounterOpts{Namespace: "baton", Name: name, Help: help})
 	}
@@ -37,7 +35,6 @@ func newMetrics() *metrics {
 		})
 	}
 	m := &metrics{
-		reg:    prometheus.NewRegistry(),
 		blocks: counter("blocks_final_total", "Blocks that became final on this node since it started."),
 		txs:    counter("transactions_final_total", "Transactions in those blocks."),
 		dropped: counter("peer_messages_dropped_total",
@@ -45,7 +42,6 @@ func newMetrics() *metrics {
 		malformed: counter("peer_messages_malformed_total", "Malformed messages and answers of peers."),
 		alarms:    counter("alarms_total", "Events that an operator must look at; see the log."),
 		elected:   counter("elections_won_total", "Elections that this node won since it started."),
-		syncSent:  counter("sync_sent_bytes_total", "Bytes of snapshots and blocks sent to nodes that catch up."),
 		submit:    histogram("submit_seconds", "Time from a client's transaction to its final answer.", 0.0005, 16),
 		commit: histogram("commit_seconds", "Time from the proposal of a block by this node to its commit.", 0.0005,
 			16),
@@ -56,8 +52,8 @@ func newMetrics() *metrics {
 				"this run has not seen both.",
 		}),
 	}
-	m.reg.MustRegister(m.blocks, m.txs, m.submit, m.commit, m.blockTxs, m.dropped, m.malformed, m.alarms, m.elected,
-		m.syncSent, m.upgradePause)
+	reg.MustRegister(m.blocks, m.txs, m.submit, m.commit, m.blockTxs, m.dropped, m.malformed, m.alarms, m.elected,
+		m.upgradePause)
 	return m
 }
 
@@ -69,51 +65,22 @@ func (m *metrics) finalized(b *block.Block) {
 
 func (m *metrics) submitted(since time.Time) { m.submit.Observe(time.Since(since).Seconds()) }
 
-// collector collects the metrics whose values the parts of a node keep themselves. It reads them when they are
-// requested.
-type collector func(ch chan<- prometheus.Metric)
-
-// Describe sends nothing, which makes this an unchecked collector: its metrics are described when they are collected.
-func (collector) Describe(chan<- *prometheus.Desc) {}
-
-// Collect implements prometheus.Collector.
-func (c collector) Collect(ch chan<- prometheus.Metric) { c(ch) }
-
-func desc(name, help string, labels ...string) *prometheus.Desc {
-	return prometheus.NewDesc("baton_"+name, help, labels, nil)
-}
-
 // collect is the collector of this node.
-func (n *Node) collect(ch chan<- prometheus.Metric) {
-	gauge := func(name, help string, v float64) {
-		ch <- prometheus.MustNewConstMetric(desc(name, help), prometheus.GaugeValue, v)
-	}
-	counter := func(name, help string, v uint64) {
-		ch <- prometheus.MustNewConstMetric(desc(name, help), prometheus.CounterValue, float64(v))
-	}
-	truth := func(ok bool) float64 {
-		if ok {
-			return 1
-		}
-		return 0
-	}
+func (n *Node) collect(ch base.Samples) {
+	gauge := ch.Gauge
+	counter := ch.Counter
 	s, v := n.raft.Status(), n.loop.view.Load()
 	gauge("term", "Election term.", float64(s.Term))
 	for role := core.RoleFollower; role <= core.RoleLearner; role++ {
-		ch <- prometheus.MustNewConstMetric(desc("role", "1 for the node's role in the election.", "role"),
-			prometheus.GaugeValue, truth(role == s.Role), role.String())
+		ch <- prometheus.MustNewConstMetric(base.Desc("role", "1 for the node's role in the election.", "role"),
+			prometheus.GaugeValue, base.Truth(role == s.Role), role.String())
 	}
-	gauge("leading", "1 while this node leads under a valid lease.", truth(n.raft.Leading()))
+	gauge("leading", "1 while this node leads under a valid lease.", base.Truth(n.raft.Leading()))
 	gauge("lease_seconds", "Remaining time of this node's lease.", n.raft.Lease().Seconds())
-	gauge("ready", "1 while the node is caught up and in contact with a leader.", truth(n.Ready() == nil))
-	gauge("height", "Newest final height.", float64(n.finals.Height()))
 	gauge("tip_height", "Newest height of this node's chain, final or not.", float64(v.Tip.Height))
-	gauge("leader_height", "Newest final height that the leader is known to have.", float64(v.LeaderHeight))
-	ch <- prometheus.MustNewConstMetric(desc("chain_version_info",
+	ch <- prometheus.MustNewConstMetric(base.Desc("chain_version_info",
 		"1 for the version of the application that executes the next block.", "version"),
 		prometheus.GaugeValue, 1, n.finals.State().ChainVersion())
-	gauge("code_missing", "1 while this program lacks the code of the next block: install the newer one.",
-		truth(n.missingCode() != nil))
 	if offset, known := n.clocks.Offset(); known {
 		gauge("clock_offset_seconds", "How far this machine's clock is ahead of the cluster's time.", offset.Seconds())
 	}
@@ -162,28 +129,25 @@ func (n *Node) collect(ch chan<- prometheus.Metric) {
 	for i, bound := range blockstore.SyncBounds() {
 		buckets[bound.Seconds()] = d.SyncBuckets[i]
 	}
-	ch <- prometheus.MustNewConstHistogram(desc("fsync_seconds", "How long a group of changes waited for its fsync."),
+	ch <- prometheus.MustNewConstHistogram(
+		base.Desc("fsync_seconds", "How long a group of changes waited for its fsync."),
 		d.Syncs, d.TotalSync.Seconds(), buckets)
 	if cp, ok := n.store.Checkpoint(); ok {
 		gauge("checkpoint_height", "Height of the newest stored state: a restart executes what came after it.",
 			float64(cp.Height))
 	}
-	p, syncing := n.installer.Progress()
-	counter("sync_states_total", "States of other nodes that this one went on from.", n.finals.Installs())
-	gauge("syncing", "1 while the state of another node is being taken over.", truth(syncing))
-	gauge("sync_height", "Block whose state is, or was last, being taken over.", float64(p.Height))
+	counter("sync_sent_bytes_total", "Bytes of snapshots and blocks sent to nodes that catch up.", n.base.Sync.Sent())
+	p, syncing := n.base.Installer.Progress()
+	counter("sync_states_total", "Snapshots that this node has installed.", n.finals.Installs())
+	gauge("syncing", "1 while a snapshot is being transferred.", base.Truth(syncing))
+	gauge("sync_height", "Block whose state is, or was last, being transferred.", float64(p.Height))
 	gauge("sync_done", "How much of that state is here, 0 to 1.", p.Done)
 	gauge("sync_pieces", "Pieces of that state that are stored.", float64(p.Pieces))
 	gauge("sync_bytes_per_second", "Rate at which it arrives.", p.BytesPerSecond)
 	gauge("sync_remaining_seconds", "What is left at this pace.", p.Remaining.Seconds())
 	counter("sync_received_bytes_total", "Bytes of the state received, of the transfer under way or last.", p.Bytes)
-	counter("damaged_total", "Blocks and states of this node that were found damaged.", n.repairer.Damaged())
-	counter("repaired_total", "Damaged blocks that were repaired.", n.repairer.Repaired())
-	counter("scrub_passes_total", "Passes over all that is stored, to find damage.", n.scrubber.Passes())
-	counter("scrub_bytes_total", "Bytes that these have read, about.", n.scrubber.Bytes())
-	gauge("base_height", "Lowest height from which on all blocks are stored.", float64(n.store.Base()))
-	if u, err := n.store.DiskUsage(); err == nil {
-		gauge("disk_store_bytes", "Bytes that the data folder takes.", float64(u.StoreBytes))
-		gauge("disk_free_bytes", "Bytes that are free on its file system.", float64(u.FreeBytes))
-	}
+	counter("damaged_total", "Blocks and states of this node that were found damaged.", n.base.Repairer.Damaged())
+	counter("repaired_total", "Damaged blocks that were repaired.", n.base.Repairer.Repaired())
+	counter("scrub_passes_total", "Passes over all that is stored, to find damage.", n.base.Scrubber.Passes())
+	counter("scrub_bytes_total", "Bytes that these have read, about.", n.base.Scrubber.Bytes())
 }

@@ -24,49 +24,49 @@ type peerHandler Node
 
 // HandleMessage counts a malformed message and drops it. It also drops messages of a kind that only newer programs
 // know.
-func (n *peerHandler) HandleMessage(from string, kind byte, payload []byte) {
-	err := peerapi.Receive(n, from, kind, payload)
+func (p *peerHandler) HandleMessage(from string, kind byte, payload []byte) {
+	err := peerapi.Receive(p, from, kind, payload)
 	switch {
 	case errors.Is(err, peerapi.ErrUnknownKind):
-		n.log.Debug().Err(err).Str("peer", from).Msg("message of a newer program dropped")
+		p.log.Debug().Err(err).Str("peer", from).Msg("message of a newer program dropped")
 	case err != nil:
-		n.metrics.malformed.Inc()
-		n.log.Warn().Err(err).Str("peer", from).Msg("malformed message dropped")
+		p.metrics.malformed.Inc()
+		p.log.Warn().Err(err).Str("peer", from).Msg("malformed message dropped")
 	}
 }
 
-func (n *peerHandler) HandleRequest(ctx context.Context, from string, kind byte, payload []byte) ([]byte, error) {
-	return peerapi.Serve(ctx, n, from, kind, payload)
+func (p *peerHandler) HandleRequest(ctx context.Context, from string, kind byte, payload []byte) ([]byte, error) {
+	return peerapi.Serve(ctx, p, from, kind, payload)
 }
 
-func (n *peerHandler) ReceiveChain(m replication.Message) { n.loop.receive(m) }
+func (p *peerHandler) ReceiveChain(m replication.Message) { p.loop.receive(m) }
 
-func (n *peerHandler) ReceiveRejection(r peerapi.Rejection) {
-	n.submit.ReceiveRejection(r)
+func (p *peerHandler) ReceiveRejection(r peerapi.Rejection) {
+	p.submit.ReceiveRejection(r)
 }
 
-func (n *peerHandler) ClusterID() core.ClusterID { return n.raft.Status().ClusterID }
+func (p *peerHandler) ClusterID() core.ClusterID { return p.raft.Status().ClusterID }
 
-func (n *peerHandler) Forward(ctx context.Context, from string, s peerapi.Stamp, txs []*block.Tx) ([]byte, error) {
-	return n.submit.Forward(ctx, from, s, txs), nil
+func (p *peerHandler) Forward(ctx context.Context, from string, s peerapi.Stamp, txs []*block.Tx) ([]byte, error) {
+	return p.submit.Forward(ctx, from, s, txs), nil
 }
 
-func (n *peerHandler) Held(from string, term core.Term, hashes []block.Hash) []byte {
-	return n.submit.Held(from, term, hashes)
+func (p *peerHandler) Held(from string, term core.Term, hashes []block.Hash) []byte {
+	return p.submit.Held(from, term, hashes)
 }
 
 // fetchOverhead is the part of a frame that an answer to Fetch needs besides its blocks.
 const fetchOverhead = 64
 
-func (n *peerHandler) Fetch(q replication.Fetch) ([]replication.Certified, error) {
-	blocks, err := peerapi.ReadChain(n.store, q, n.cfg.Peer.MaxPayloadBytes()-fetchOverhead)
-	n.repairer.Report(err) // the peer asks another one
+func (p *peerHandler) Fetch(q replication.Fetch) ([]replication.Certified, error) {
+	blocks, err := peerapi.ReadChain(p.store, q, p.cfg.Peer.MaxPayloadBytes()-fetchOverhead)
+	p.base.Repairer.Report(err) // the peer asks another one
 	return blocks, err
 }
 
 // CommitTerm returns the term in the certificate of a committed block.
-func (n *peerHandler) CommitTerm(ref replication.Ref) (core.Term, error) {
-	store := n.store
+func (p *peerHandler) CommitTerm(ref replication.Ref) (core.Term, error) {
+	store := p.store
 	// The hash and the certificate are read one after the other. They certainly match only up to the commit.
 	if ref.Height > store.Committed().Height {
 		return 0, fmt.Errorf("block %d is not committed here", ref.Height)
@@ -82,49 +82,53 @@ func (n *peerHandler) CommitTerm(ref replication.Ref) (core.Term, error) {
 	return core.Term(term), err
 }
 
-func (n *peerHandler) Receipt(tx block.Hash) (peerapi.ReceiptAnswer, error) {
-	return n.history.Answer(tx)
+func (p *peerHandler) Receipt(tx block.Hash) (peerapi.ReceiptAnswer, error) {
+	return p.base.History.Answer(tx)
 }
 
-func (n *peerHandler) Events(h block.Height) (*block.Events, error) {
-	return n.finals.Events(h)
+func (p *peerHandler) Events(h block.Height) (*block.Events, error) {
+	return p.finals.Events(h)
 }
 
-func (n *peerHandler) EventsBelow(h block.Height) (*block.Events, error) {
-	return n.store.EventsBelow(h)
+func (p *peerHandler) EventsBelow(h block.Height) (*block.Events, error) {
+	return p.store.EventsBelow(h)
 }
 
-func (n *peerHandler) ReadIndex(ctx context.Context) (block.Height, error) {
-	return n.loop.readIndex(ctx)
+func (p *peerHandler) ReadIndex(ctx context.Context) (block.Height, error) {
+	return p.loop.readIndex(ctx)
 }
 
-func (n *peerHandler) TryMigrate(ctx context.Context, on replication.Ref, version string) (peerapi.Trial, error) {
-	return n.engine.TryMigrate(ctx, on, version)
+func (p *peerHandler) TryMigrate(ctx context.Context, on replication.Ref, version string) (peerapi.Trial, error) {
+	return p.engine.TryMigrate(ctx, on, version)
 }
 
-func (n *peerHandler) Genesis() *block.Block { return n.finals.Genesis() }
+func (p *peerHandler) Genesis() *block.Block { return p.finals.Genesis() }
 
-func (n *peerHandler) PeerStatus() wire.NodeReport { return (*Node)(n).selfStatus() }
+func (p *peerHandler) PeerStatus() wire.NodeReport { return (*Node)(p).selfStatus() }
 
-func (n *peerHandler) ChainIdentity() peerapi.ChainIdentity { return (*Node)(n).chainIdentity() }
+func (p *peerHandler) Status() wire.Status { return (*Node)(p).Status() }
 
-func (n *peerHandler) TransferLeadership(ctx context.Context, to string) error {
-	return n.membership.TransferForPeer(ctx, to)
+func (p *peerHandler) ChainIdentity() peerapi.ChainIdentity {
+	return peerapi.ChainIdentity{ChainID: p.cfg.Genesis.ChainID, Genesis: p.finals.Genesis().Hash()}
 }
 
-func (n *peerHandler) ChangeMember(ctx context.Context, req wire.MemberRequest) error {
-	return n.membership.ChangeForPeer(ctx, req)
+func (p *peerHandler) TransferLeadership(ctx context.Context, to string) error {
+	return p.membership.TransferForPeer(ctx, to)
 }
 
-func (n *peerHandler) PeerUp(id string) {
-	n.log.Debug().Str("peer", id).Msg("peer link up")
-	n.loop.peerUp(id)
-	n.peerStatus.Poll() // a leader may wait for this clock
+func (p *peerHandler) ChangeMember(ctx context.Context, req wire.MemberRequest) error {
+	return p.membership.ChangeForPeer(ctx, req)
 }
 
-func (n *peerHandler) PeerDown(id string) {
-	n.log.Debug().Str("peer", id).Msg("peer link down")
-	if n.tasks.ctx.Err() == nil {
-		n.tasks.Go(func(ctx context.Context) { n.failures.ConnectionLost(ctx, id) })
+func (p *peerHandler) PeerUp(id string) {
+	p.log.Debug().Str("peer", id).Msg("peer link up")
+	p.loop.peerUp(id)
+	p.peerStatus.Poll() // a leader may wait for this clock
+}
+
+func (p *peerHandler) PeerDown(id string) {
+	p.log.Debug().Str("peer", id).Msg("peer link down")
+	if p.base.Context().Err() == nil {
+		p.base.Go(func(ctx context.Context) { p.failures.ConnectionLost(ctx, id) })
 	}
 }

@@ -10,6 +10,8 @@ import (
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/reads"
+	"github.com/baton-ha/baton/node/repair"
 )
 
 // folder opens the data folder of the first node without starting the node. It is closed when the test ends.
@@ -38,13 +40,14 @@ func TestReadOfAStateThatWasPruned(t *testing.T) {
 			t.Fatal(err)
 		}
 		st := old
-		n := &Node{cfg: c.cfgs[0]}
-		n.repairer = n.newRepairer()
+		reader := func() *reads.Reader {
+			final := execution.NewFinalChain(nil, genesis, st)
+			return reads.New(reads.Config{Final: final, Repairer: repair.New(repair.Config{})})
+		}
 		for nonce := range uint64(20) {
 			missing := fmt.Errorf("read state: %w", blockstore.ErrNotFound)
 			if nonce < 2 {
-				n.finals = execution.NewFinalChain(nil, genesis, st)
-				n.reader = n.newReader()
+				n := reader()
 				if told := n.ClientError(old, missing); !errors.Is(told, missing) {
 					t.Errorf("at height %d: %v", st.Height(), told)
 				}
@@ -59,8 +62,7 @@ func TestReadOfAStateThatWasPruned(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		n.finals = execution.NewFinalChain(nil, genesis, st)
-		n.reader = n.newReader()
+		n := reader()
 		wantAPIError(t, n.ClientError(old, fmt.Errorf("read state: %w", blockstore.ErrNotFound)), 503,
 			wire.CodeUnavailable)
 	})

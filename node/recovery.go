@@ -16,7 +16,7 @@ import (
 // Recovery returns the settings for package recovery. The error is about the genesis.
 func (c Config) Recovery() (recovery.Config, error) {
 	c.useMachine()
-	ex, err := c.newExecutor()
+	ex, err := c.NewExecutor()
 	if err != nil {
 		return recovery.Config{}, err
 	}
@@ -43,7 +43,7 @@ func (c *Config) recovery(ex *chain.Executor) recovery.Config {
 // watchClusters stops the node when it meets another cluster of its chain (PROTOCOL F4).
 func (n *Node) watchClusters(ctx context.Context) {
 	if err := n.agent.Watch(ctx); err != nil {
-		n.fail(err)
+		n.base.Fail(err)
 	}
 }
 

@@ -43,7 +43,7 @@ func (n *testNode) whole(t *testing.T) bool {
 	committed := n.store.Committed()
 	want := committed.Hash
 	for h := committed.Height; ; h-- {
-		b, err := n.store.CheckBlock(h, want, n.signer[:])
+		b, err := n.store.CheckBlock(h, want, n.cfg.Genesis.Processor.PublicKey[:])
 		if err != nil {
 			return false
 		}
@@ -79,10 +79,10 @@ func TestScrubRepairs(t *testing.T) {
 		})
 		c.start(who)
 		n := c.nodes[who]
-		c.until("all of it is repaired", func() bool { return n.repairer.Repaired() >= 9 && n.whole(t) })
-		passes := n.scrubber.Passes()
-		c.until("it is looked through again", func() bool { return n.scrubber.Passes() > passes+1 })
-		if got := n.repairer.Repaired(); got != 9 {
+		c.until("all of it is repaired", func() bool { return n.base.Repairer.Repaired() >= 9 && n.whole(t) })
+		passes := n.base.Scrubber.Passes()
+		c.until("it is looked through again", func() bool { return n.base.Scrubber.Passes() > passes+1 })
+		if got := n.base.Repairer.Repaired(); got != 9 {
 			t.Errorf("%d repairs", got)
 		}
 		c.settled()
@@ -116,7 +116,7 @@ func TestDamagedBlockIsNeverServed(t *testing.T) {
 		c.until("it says that it cannot repair it", func() bool {
 			return strings.Contains(n.Status().Health, "no peer gave it")
 		})
-		if n.whole(t) || n.repairer.Repaired() > 0 {
+		if n.whole(t) || n.base.Repairer.Repaired() > 0 {
 			t.Error("it was repaired from nothing")
 		}
 		for i := range 3 {
@@ -150,7 +150,7 @@ func TestScrubTriesAgain(t *testing.T) {
 		c.damage(who, func(db *pebble.DB) error { return db.Set(at('b', 3), []byte("nonsense"), pebble.Sync) })
 		c.start(who)
 		n := c.nodes[who]
-		if err := n.scrubber.Pass(t.Context()); !blockstore.IsDamage(err) {
+		if err := n.base.Scrubber.Pass(t.Context()); !blockstore.IsDamage(err) {
 			t.Fatalf("a pass over a damaged block: %v", err)
 		}
 		for i := range 3 {
@@ -214,8 +214,8 @@ func TestDamagedStateIsMadeAnew(t *testing.T) {
 					if st := n.State(); st.Root() != want.Root() || st.Height() != want.Height() {
 						t.Errorf("state %v at %d", st.Root(), st.Height())
 					}
-					passed := n.scrubber.Passes()
-					for n.scrubber.Passes() < passed+2 && len(ended) == 0 {
+					passed := n.base.Scrubber.Passes()
+					for n.base.Scrubber.Passes() < passed+2 && len(ended) == 0 {
 						<-time.After(time.Millisecond)
 					}
 					cancel()

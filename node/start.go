@@ -1,19 +1,16 @@
 package node
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"strings"
-	"time"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/node/peer"
-	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/replication"
+	"github.com/baton-ha/baton/node/statesync"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
@@ -24,7 +21,7 @@ var ErrStateDamaged = execution.ErrStateDamaged
 
 // restoreOrRepair restores what is stored. If damage prevents that, it repairs blocks with the help of peers, before
 // this node takes part in anything, and replaces a damaged state by an older one.
-func (n *Node) restoreOrRepair() (*execution.Restored, error) {
+func (n *Node) restoreOrRepair(cfg execution.Config) (*execution.Restored, error) {
 	rolledBack, err := n.store.StateDamaged()
 	if err != nil {
 		return nil, err
@@ -36,7 +33,7 @@ func (n *Node) restoreOrRepair() (*execution.Restored, error) {
 	}
 	repaired := map[block.Height]bool{}
 	for {
-		restored, err := execution.Restore(n.engineConfig())
+		restored, err := execution.Restore(cfg)
 		if err == nil {
 			return restored, nil
 		}
@@ -59,7 +56,7 @@ func (n *Node) restoreOrRepair() (*execution.Restored, error) {
 // repairBeforeStart repairs a block over a peer link of its own, which serves no requests.
 func (n *Node) repairBeforeStart(damage *blockstore.CorruptionError) error {
 	n.log.Warn().Err(damage).Msg("a block that the start needs is damaged: asking the other nodes for it")
-	link, err := peer.New(n.cfg.Peer, peer.NoopHandler{}, n.log.With().Str("part", "peer").Logger())
+	link, err := peer.New(n.cfg.Peer, peer.NoopHandler{}, n.base.Logger("peer"))
 	if err != nil {
 		return fmt.Errorf("peer link: %w", err)
 	}
@@ -68,53 +65,13 @@ func (n *Node) repairBeforeStart(damage *blockstore.CorruptionError) error {
 	if hashErr != nil {
 		genesis = block.Hash{} // damaged as well; the wanted block is known by its own hash
 	}
-	members := n.connectOldBlocks(link, genesis)
-	if !n.repairer.RepairNow(n.tasks.ctx, damage) {
-		err = errors.Join(damage, n.repairer.Failure())
+	members := statesync.NewMembers(link)
+	n.base.Repairer.Connect(nil, n.base.NewSyncClient(genesis, connectedPeers{link, members, n.cfg.Sync.Sources}))
+	if !n.base.Repairer.RepairNow(n.base.Context(), damage) {
+		err = errors.Join(damage, n.base.Repairer.Failure())
 	}
 	members.Close()
 	return errors.Join(err, link.Close())
-}
-
-const (
-	// askGenesisFor is how long a new node waits for another one that has block 0, and askGenesisEvery the time between
-	// its attempts.
-	askGenesisFor   = 30 * time.Second
-	askGenesisEvery = 100 * time.Millisecond
-)
-
-// askGenesis asks the peers for block 0 over a link of its own, which serves no requests. A program without the code of
-// the chain's first version cannot make it. Other nodes with another genesis.json are found later, by
-// cluster.GenesisCheck.
-func (n *Node) askGenesis() (*block.Block, error) {
-	link, err := peer.New(n.cfg.Peer, peer.NoopHandler{}, n.log.With().Str("part", "peer").Logger())
-	if err != nil {
-		return nil, fmt.Errorf("peer link: %w", err)
-	}
-	defer link.Close() //nolint:errcheck // it has served
-	link.Start()
-	client := peerapi.NewClient(link, func() core.ClusterID { return core.ClusterID{} }, n.metrics.malformed.Inc)
-	ctx, cancel := context.WithTimeout(n.tasks.ctx, askGenesisFor)
-	defer cancel()
-	for {
-		for _, id := range client.Connected() {
-			b, err := client.Genesis(ctx, id)
-			if err == nil {
-				return b, nil
-			}
-			n.log.Debug().Err(err).Str("peer", id).Msg("ask for block 0")
-		}
-		select {
-		case <-time.After(askGenesisEvery):
-		case <-ctx.Done():
-			return nil, fmt.Errorf(
-				"%w: this program has %s, and the chain begins with %s, so this node needs block 0 of another "+
-					"one, and none has "+
-					"answered for %v: start the others first, and add this node with `member add`", chain.ErrNoCode,
-				strings.Join(n.ex.CodeVersions(), ", "),
-				n.cfg.Genesis.ChainVersion, askGenesisFor)
-		}
-	}
 }
 
 // hasVote reports whether the node was a voter when it stopped.

@@ -82,7 +82,9 @@ type upgradeWatch struct {
 // next returns the events of the block that led to the state st. If the block is the first of a version, pause is the
 // time since the previous block, otherwise 0.
 func (w *upgradeWatch) next(st *chain.State) (events []wire.UpgradeEvent, pause time.Duration) {
-	last, at, now := w.last, w.at, time.Now()
+	last := w.last
+	at := w.at
+	now := time.Now()
 	w.last, w.at = st, now
 	add := func(change, version string) {
 		events = append(events, wire.UpgradeEvent{Change: change, Version: version, Height: st.Height()})
@@ -111,7 +113,7 @@ func (w *upgradeWatch) next(st *chain.State) (events []wire.UpgradeEvent, pause 
 func (n *Node) watchUpgrade() {
 	events, pause := n.upgradeWatch.next(n.finals.State())
 	for i := range events {
-		n.events.Publish(api.Event{Upgrade: &events[i]})
+		n.base.Events.Publish(api.Event{Upgrade: &events[i]})
 	}
 	if pause > 0 {
 		n.metrics.upgradePause.Set(pause.Seconds())

@@ -12,6 +12,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/submit"
 )
 
 // After the last block of its chain version, an old program leaves unknown transactions to other nodes.
@@ -39,7 +40,7 @@ func TestOldProgramRefusesNothingAsMalformed(t *testing.T) {
 	}
 	parse := func(raw *block.Tx) error {
 		n.finals = execution.NewFinalChain(nil, genesis, st)
-		_, err := n.parseClientTx(raw)
+		_, err := submit.Parse(n.ex, n.finals, raw)
 		return err
 	}
 	for _, typ := range []string{chain.ProposeUpgrade, chain.InitiateUpgrade} {

@@ -46,11 +46,22 @@ type worker struct {
 	retry   time.Duration
 	sender  *sender.Sender
 
-	// version returns the code version of the application's state. It is asked every poll.
-	version func() string
-	poll    time.Duration
-	// leadership waits for a lease. The result ends with the lease.
-	leadership func(ctx context.Context) (context.Context, error)
+	node workNode
+	poll time.Duration // how often the version is checked
+}
+
+// workNode is the Node of a worker.
+type workNode interface {
+	appVersion() string
+	awaitLease(ctx context.Context) (context.Context, error)
+}
+
+// appVersion returns the code version of the application's state.
+func (n *Node) appVersion() string { return n.finals.State().AppVersion() }
+
+// awaitLease waits for a lease. The result ends with the lease.
+func (n *Node) awaitLease(ctx context.Context) (context.Context, error) {
+	return n.raft.Leadership(ctx)
 }
 
 func (n *Node) newWorker() *worker {
@@ -60,18 +71,8 @@ func (n *Node) newWorker() *worker {
 	}
 	return &worker{
 		apps: n.cfg.Apps, section: n.cfg.AppSection, log: n.log, retry: workRetry, poll: versionPoll,
-		sender:     n.NewSender(key),
-		version:    func() string { return n.finals.State().AppVersion() },
-		leadership: func(ctx context.Context) (context.Context, error) { return n.raft.Leadership(ctx) },
+		sender: n.NewSender(key), node: n,
 	}
-}
-
-// NewSender returns a sender of transactions of the key's account. key may be nil.
-func (n *Node) NewSender(key client.PrivateKey) *sender.Sender {
-	return sender.New(sender.Config{
-		Key: key, Chain: client.Chain{ID: n.cfg.Genesis.ChainID, Genesis: n.finals.Genesis().Hash()},
-		State: n.ConsistentState, Submit: n.Submit,
-	})
 }
 
 // workEnd is how long a node that stops waits for the application's work, whose context has ended.
@@ -92,7 +93,7 @@ func (w *worker) run(ctx context.Context) {
 		return
 	}
 	for {
-		lease, err := w.leadership(ctx)
+		lease, err := w.node.awaitLease(ctx)
 		if err != nil {
 			return // the node stops
 		}
@@ -105,7 +106,7 @@ func (w *worker) run(ctx context.Context) {
 // work calls the Worker once, and returns when it may be called again.
 func (w *worker) work(lease context.Context) {
 	var err error
-	version := w.version()
+	version := w.node.appVersion()
 	ctx, cancel := context.WithCancel(lease)
 	defer cancel()
 	go w.endWithVersion(ctx, cancel, version)
@@ -147,7 +148,7 @@ func (w *worker) sendFor(app chain.App) func(ctx context.Context, messages ...an
 func (w *worker) endWithVersion(ctx context.Context, end func(), version string) {
 	tick := time.NewTicker(w.poll)
 	defer tick.Stop()
-	for w.version() == version {
+	for w.node.appVersion() == version {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():

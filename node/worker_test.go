@@ -36,6 +36,8 @@ func (f feed) Work(ctx context.Context, section json.RawMessage,
 func TestWorkerRunsWithTheLease(t *testing.T) {
 	calls, attempts := make(chan string, 10), 0
 	leases := make(chan context.Context)
+	n := &leaseGiver{leases: leases}
+	n.version.Store("1")
 	ctx, stop := context.WithCancel(t.Context())
 	w := &worker{
 		apps: []chain.App{
@@ -53,15 +55,7 @@ func TestWorkerRunsWithTheLease(t *testing.T) {
 				return ctx.Err()
 			}},
 		},
-		log: zerolog.Nop(), version: func() string { return "1" }, poll: time.Hour,
-		leadership: func(ctx context.Context) (context.Context, error) {
-			select {
-			case lease := <-leases:
-				return lease, nil
-			case <-ctx.Done():
-				return nil, ctx.Err()
-			}
-		},
+		log: zerolog.Nop(), poll: time.Hour, node: n,
 	}
 	done := make(chan struct{})
 	go func() { w.run(ctx); close(done) }()
@@ -91,22 +85,39 @@ func TestWorkerFollowsTheVersion(t *testing.T) {
 		<-ctx.Done()
 		return ctx.Err()
 	}
-	var version atomic.Value
-	version.Store("1")
+	n := &leaseGiver{leases: make(chan context.Context)}
+	n.version.Store("1")
 	w := &worker{
 		apps: []chain.App{feed{version: "2", calls: calls, do: work}, feed{version: "1", calls: calls, do: work}},
-		log:  zerolog.Nop(), version: func() string { return version.Load().(string) }, poll: time.Millisecond,
-		leadership: func(ctx context.Context) (context.Context, error) { return ctx, ctx.Err() },
+		log:  zerolog.Nop(), poll: time.Millisecond, node: n,
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	go func() { w.run(ctx); close(done) }()
+	n.leases <- ctx
 	for _, want := range []string{"1", "2"} {
-		version.Store(want)
+		n.version.Store(want)
 		if v := <-calls; v != want {
 			t.Errorf("the work of version %s runs, want %s", v, want)
 		}
 	}
 	stop()
 	<-done
+}
+
+// leaseGiver is a node whose leases and version a test sets.
+type leaseGiver struct {
+	leases  chan context.Context
+	version atomic.Value
+}
+
+func (l *leaseGiver) appVersion() string { return l.version.Load().(string) }
+
+func (l *leaseGiver) awaitLease(ctx context.Context) (context.Context, error) {
+	select {
+	case lease := <-l.leases:
+		return lease, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
 }

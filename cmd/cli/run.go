@@ -16,7 +16,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/blockstore"
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/cmd/internal/supervise"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
@@ -193,7 +192,7 @@ func (p *program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	breakRules(n)
 	reload.n = n
 	hello := supervise.Hello{
-		Notice: n.DeathNotice(), LogLevel: files.Config.Log.Level,
+		Notice: n.ExitNotice(), LogLevel: files.Config.Log.Level,
 		LogFormat: files.Config.Log.Format,
 	}
 	if err := errors.Join(parent.Hello(hello), parent.Targets(n.NoticeTargets())); err != nil {
@@ -259,11 +258,7 @@ func watchApps(cfg *node.Config, parent *supervise.Parent) {
 	if !slices.ContainsFunc(cfg.Apps, func(a chain.App) bool { _, builtIn := a.(chain.Ledger); return !builtIn }) {
 		return
 	}
-	cfg.Executing = func(tx block.Hash) { parent.Executing(tx) }
-	cfg.Trying = func(migration block.Hash) { parent.Trying(migration) }
-	for _, tx := range parent.Culprits() {
-		cfg.Culprits = append(cfg.Culprits, tx)
-	}
+	cfg.Supervisor = parent
 }
 
 // statusRestart is the exit status of a worker that requests a restart.
@@ -321,7 +316,7 @@ func report(ctx context.Context, parent *supervise.Parent, started <-chan struct
 func checkLoop(ctx context.Context, n *node.Node, parent *supervise.Parent) {
 	turned, cancel := context.WithTimeout(ctx, reportInterval)
 	defer cancel()
-	if n.Turned(turned) == nil {
+	if n.CheckLoop(turned) == nil {
 		_ = parent.Watchdog()
 	}
 	_ = parent.Targets(n.NoticeTargets())

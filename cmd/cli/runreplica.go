@@ -22,11 +22,7 @@ import (
 // replicaConfig returns the replica's settings from its files.
 func replicaConfig(files *config.Node, log zerolog.Logger) (replica.Config, error) {
 	n, err := nodeConfig(files, log)
-	return replica.Config{
-		ID: n.ID, DataDir: n.DataDir, Genesis: n.Genesis, Upstream: files.Config.Upstream, Sync: n.Sync, API: n.API,
-		Limits:    n.Limits,
-		Retention: n.Retention, Scrub: n.Scrub, Logger: n.Logger,
-	}, err
+	return replica.Config{Config: n.Config, Upstream: files.Config.Upstream}, err
 }
 
 // runReplica runs a node with the role api. Its supervisor only restarts it: nobody has to learn of its exit.

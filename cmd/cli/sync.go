@@ -116,7 +116,7 @@ func (p *program) fill(ctx context.Context, files *config.Node, from []string, s
 	}
 	f := offlineSync{store: store, im: im, show: show, client: statesync.NewClient(statesync.ClientConfig{
 		ChainID: files.Genesis.ChainID, Genesis: zero, Key: files.Genesis.Processor.PublicKey[:],
-		Trusted: sync.Pin, Peers: func() []statesync.Peer { return peers }, Logger: show.logger(files.Config.Log),
+		Trusted: sync.Pin, Peers: statesync.FixedPeers(peers), Logger: show.logger(files.Config.Log),
 	})}
 	if err := f.run(ctx, sync); err != nil {
 		show.end()
@@ -236,7 +236,7 @@ func syncPeers(files *config.Node, urls []string) (peers []statesync.Peer, end f
 			ids = append(ids, p.ID)
 		}
 	}
-	members := statesync.NewMembers(link.Dial)
+	members := statesync.NewMembers(link)
 	return append(members.Peers(ids), statesync.Sources(urls)...), func() {
 		members.Close()
 		_ = link.Close()

@@ -3,12 +3,8 @@ package catchup
 import (
 	"context"
 	"errors"
-	"iter"
 	"time"
 
-	"github.com/rs/zerolog"
-
-	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/statesync"
 )
@@ -24,29 +20,15 @@ const (
 	blockCost = 8 << 10
 )
 
-// BackfillConfig has the settings and dependencies of a Backfill.
-type BackfillConfig struct {
-	Store *blockstore.Store
-	// Lowest returns the lowest height that retention keeps, at least 1.
-	Lowest func() block.Height
-	// Fetch returns verified final blocks of the members, ascending: statesync.Client.MemberBlocks.
-	Fetch func(ctx context.Context, from, to block.Height) iter.Seq2[block.Final, error]
-	// Damaged receives the errors of the store, which may be about damage.
-	Damaged func(err error) bool
-	// Fail stops the node.
-	Fail   func(err error)
-	Logger zerolog.Logger
-}
-
 // Backfill fetches the blocks below an installed snapshot, the newest first, at a bounded rate. The store accepts only
 // blocks that lead up to its lowest one. They are durable soon, and the next run goes on from there.
 type Backfill struct {
-	cfg   BackfillConfig
+	deps  Deps
 	batch block.Height // size of the next batch
 }
 
 // NewBackfill returns a Backfill.
-func NewBackfill(cfg BackfillConfig) *Backfill { return &Backfill{cfg: cfg, batch: batchBlocks} }
+func NewBackfill(deps Deps) *Backfill { return &Backfill{deps: deps, batch: batchBlocks} }
 
 // Run fetches blocks while some are missing, until ctx ends.
 func (b *Backfill) Run(ctx context.Context) {
@@ -59,11 +41,11 @@ func (b *Backfill) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		pause, store := backfillCheck, b.cfg.Store
+		pause, store := backfillCheck, b.deps.Store
 		if base, lowest, missing := b.missing(); missing {
 			if !active {
-				b.cfg.Logger.Info().Uint64("from", uint64(base)).Uint64("down_to",
-					uint64(lowest)).Msg("fetching the blocks below the installed snapshot")
+				b.deps.Logger.Info().Uint64("from", uint64(base)).Uint64("down_to", uint64(lowest)).
+					Msg("fetching the blocks below the installed snapshot")
 			}
 			bytes, err := b.step(ctx, base, lowest)
 			switch {
@@ -72,17 +54,17 @@ func (b *Backfill) Run(ctx context.Context) {
 			case ctx.Err() != nil:
 				return
 			case errors.Is(err, statesync.ErrUntrusted):
-				b.cfg.Fail(err)
+				b.deps.Owner.Fail(err)
 				return
 			default:
-				b.cfg.Damaged(err)
-				b.cfg.Logger.Debug().Err(err).Uint64("base", uint64(base)).Msg("fetch older blocks")
+				b.deps.Repairer.Report(err)
+				b.deps.Logger.Debug().Err(err).Uint64("base", uint64(base)).Msg("fetch older blocks")
 				pause = backfillRetry
 			}
 			active = store.Base() > lowest
 			if !active {
-				b.cfg.Logger.Info().Uint64("base",
-					uint64(store.Base())).Msg("the blocks below the installed snapshot are here")
+				b.deps.Logger.Info().Uint64("base", uint64(store.Base())).
+					Msg("the blocks below the installed snapshot are here")
 			}
 		}
 		timer.Reset(pause)
@@ -97,9 +79,10 @@ func (b *Backfill) Missing() bool {
 
 // missing returns the lowest block here, and the lowest one that retention keeps.
 func (b *Backfill) missing() (base, lowest block.Height, missing bool) {
-	base, lowest = b.cfg.Store.Base(), b.cfg.Lowest()
+	base = b.deps.Store.Base()
+	lowest = b.deps.Retention.LowestBlock(b.deps.Chain.Height())
 	// A store whose receipts begin lower has lost its blocks to retention, not to an install.
-	return base, lowest, b.cfg.Store.ReceiptBase() == base && base > lowest
+	return base, lowest, b.deps.Store.ReceiptBase() == base && base > lowest
 }
 
 // step stores one batch below base, and returns its size.
@@ -111,7 +94,7 @@ func (b *Backfill) step(ctx context.Context, base, lowest block.Height) (bytes i
 			if bytes < batchBytes/2 {
 				b.batch = min(2*b.batch, batchBlocks)
 			}
-			return bytes, b.cfg.Store.PrependBlocks(finals)
+			return bytes, b.deps.Store.PrependBlocks(finals)
 		}
 		if count == 1 || ctx.Err() != nil || errors.Is(err, statesync.ErrUntrusted) {
 			return 0, err
@@ -125,7 +108,7 @@ var errTooLarge = errors.New("too many bytes for one batch")
 
 // fetch returns all blocks of a range, and their size.
 func (b *Backfill) fetch(ctx context.Context, from, to block.Height) (finals []block.Final, bytes int, err error) {
-	for f, err := range b.cfg.Fetch(ctx, from, to) {
+	for f, err := range b.deps.Archive.OldBlocks(ctx, from, to) {
 		if err != nil {
 			return nil, 0, err
 		}

@@ -7,8 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/rs/zerolog"
-
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/replication"
@@ -18,7 +16,7 @@ import (
 
 const (
 	// checkEvery is how often a node compares its height with the others. A new node fetches no blocks during its first
-	// checks after it knows a leader, since a state may be better.
+	// checks after it has found a leader, since a state may be better.
 	checkEvery  = 500 * time.Millisecond
 	firstChecks = 2
 	// observeEvery is the same for a node that observes: when the chain switches it stands still until such nodes have
@@ -33,55 +31,6 @@ const (
 	commitTermRetry   = 200 * time.Millisecond
 	commitTermTimeout = 5 * time.Second
 )
-
-// Deps has the settings and dependencies of an Installer. The functions are called concurrently.
-type Deps struct {
-	Store *blockstore.Store
-	// States finds and fetches states. *statesync.Client implements it.
-	States States
-	// Members sends requests to the other members. *peerapi.Client implements it. It is nil on a replica: without a
-	// vote the commit certificate of a block has no use.
-	Members Members
-	// CheckpointEvery is how many blocks a restart executes at most. A node that is further behind installs a snapshot.
-	CheckpointEvery block.Height
-	// Height returns the height of this node's newest final block, HighestPeer the greatest that any other node is
-	// known to have.
-	Height, HighestPeer func() block.Height
-	// View returns this node's part in the election.
-	View func() *replication.View
-	// AwaitElected blocks until this node is elected, AwaitFollower until it neither leads nor campaigns. They return
-	// false if ctx ends first.
-	AwaitElected, AwaitFollower func(ctx context.Context) bool
-	// PauseFetch(true) stops the fetching of blocks while a state is transferred. PauseFetch(false) starts it again.
-	PauseFetch func(on bool)
-	// CommitTerm returns the term in a commit certificate of a block that this node has received, 0 for none.
-	CommitTerm func(ctx context.Context, ref replication.Ref) (core.Term, error)
-	// HasCode reports whether this program has the code of a chain version, and Observes whether it has only code for
-	// later blocks. Then it installs each newer state (PROTOCOL U4). If they are nil, the program has all code.
-	HasCode  func(version string) bool
-	Observes func() bool
-	// Install replaces the chain by a state that is stored, and returns when that is durable. It returns
-	// replication.ErrLeaderOrCandidate while this node leads or campaigns.
-	Install func(ctx context.Context, s *blockstore.SnapshotInstall) error
-	// Fail stops the node.
-	Fail   func(err error)
-	Logger zerolog.Logger
-}
-
-// States finds and fetches the states that other nodes offer, see statesync.Client.
-type States interface {
-	Newest(ctx context.Context) (statesync.Offer, error)
-	At(ctx context.Context, h block.Height) (statesync.Offer, error)
-	Transfer(ctx context.Context, into *blockstore.Store, o statesync.Offer) (*blockstore.SnapshotWriter,
-		*blockstore.SnapshotInstall, error)
-	Progress() statesync.Progress
-}
-
-// Members are the other members of the cluster, see peerapi.Client.
-type Members interface {
-	Connected() []string
-	CommitTerm(ctx context.Context, id string, ref replication.Ref) (core.Term, error)
-}
 
 var (
 	// ErrElected is returned by Install when this node was elected during the transfer.
@@ -141,15 +90,15 @@ func (i *Installer) Pruned(base block.Height, peer string) {
 
 // mayInstall reports whether the mode allows a snapshot at the present height.
 func (i *Installer) mayInstall() bool {
-	return i.cfg.Mode == ModeState || i.cfg.Mode == ModeFrom && i.deps.Height() == 0
+	return i.cfg.Mode == ModeState || i.cfg.Mode == ModeFrom && i.deps.Chain.Height() == 0
 }
 
 // Run installs snapshots when they are wanted, until ctx ends.
 func (i *Installer) Run(ctx context.Context) {
-	// A new node fetches no blocks until it knows whether a state is better.
-	waiting, checks := i.deps.Height() == 0 && i.mayInstall(), 0
+	// A new node fetches no blocks until it has checked whether a state is better.
+	waiting, checks := i.deps.Chain.Height() == 0 && i.mayInstall(), 0
 	if waiting {
-		i.deps.PauseFetch(true)
+		i.deps.Follower.SetSnapshotPending(true)
 	}
 	retry := firstRetry
 	timer := time.NewTimer(checkEvery)
@@ -165,12 +114,12 @@ func (i *Installer) Run(ctx context.Context) {
 		if i.observes() {
 			pause, retry = observeEvery, observeEvery
 		}
-		if i.deps.View().Leader != "" {
+		if i.deps.Follower.View().Leader != "" {
 			checks++
 		}
 		if wanted || checks > firstChecks {
 			if waiting && !wanted {
-				i.deps.PauseFetch(false)
+				i.deps.Follower.SetSnapshotPending(false)
 			}
 			waiting = false
 		}
@@ -182,7 +131,7 @@ func (i *Installer) Run(ctx context.Context) {
 			case ctx.Err() != nil:
 				return
 			case errors.Is(err, statesync.ErrUntrusted), errors.Is(err, blockstore.ErrFailed):
-				i.deps.Fail(err)
+				i.deps.Owner.Fail(err)
 				return
 			case errors.Is(err, ErrElected):
 				i.deps.Logger.Info().Err(err).Msg("sync: the transfer of a state has ended")
@@ -197,23 +146,26 @@ func (i *Installer) Run(ctx context.Context) {
 	}
 }
 
-func (i *Installer) observes() bool { return i.deps.Observes != nil && i.deps.Observes() }
+// observes reports whether this program has only code for later blocks. Then it installs each newer state (U4).
+func (i *Installer) observes() bool {
+	return i.deps.Executor != nil && i.deps.Executor.Observes(i.deps.Chain.State())
+}
 
 // wanted reports whether a snapshot may be better than blocks: this node follows others, and lacks more blocks than a
 // restart executes, or some that another node has pruned.
 func (i *Installer) wanted() bool {
-	v := i.deps.View()
+	v := i.deps.Follower.View()
 	if i.observes() {
-		return v.Members > 1 && i.deps.HighestPeer() > i.deps.Height()
+		return v.Members > 1 && i.deps.Follower.HighestPeer() > i.deps.Chain.Height()
 	}
 	if v.Role == core.RoleLeader || v.Members < 2 || !i.mayInstall() {
 		return false
 	}
 	if i.cfg.Mode == ModeFrom {
-		return i.deps.HighestPeer() >= i.cfg.From
+		return i.deps.Follower.HighestPeer() >= i.cfg.From
 	}
-	own := i.deps.Height()
-	return i.lacksPruned(own) || i.deps.HighestPeer() > own+i.deps.CheckpointEvery
+	own := i.deps.Chain.Height()
+	return i.lacksPruned(own) || i.deps.Follower.HighestPeer() > own+i.deps.CheckpointEvery
 }
 
 // lacksPruned reports whether another node has pruned blocks that follow the final height own.
@@ -225,7 +177,7 @@ func (i *Installer) lacksPruned(own block.Height) bool {
 
 // tryInstall installs a snapshot that others offer, if that is better than blocks.
 func (i *Installer) tryInstall(ctx context.Context) error {
-	defer i.deps.PauseFetch(false) // a new node has paused it before
+	defer i.deps.Follower.SetSnapshotPending(false) // a new node has paused it before
 	offer, err := i.offer(ctx)
 	if err != nil {
 		return fmt.Errorf("look for a state: %w", err)
@@ -234,7 +186,7 @@ func (i *Installer) tryInstall(ctx context.Context) error {
 	if err := i.checkWorth(header.Height); err != nil {
 		return err
 	}
-	if i.deps.HasCode != nil && !i.deps.HasCode(header.ChainVersion) && !i.observes() { // PROTOCOL U3
+	if ex := i.deps.Executor; ex != nil && !ex.HasCode(header.ChainVersion) && !i.observes() { // PROTOCOL U3
 		return fmt.Errorf(
 			"the state of block %d has version %s, which this program does not have: install the newer one",
 			header.Height, header.ChainVersion)
@@ -256,7 +208,7 @@ func (i *Installer) offer(ctx context.Context) (statesync.Offer, error) {
 // tree for each missed transaction, without bodies and signatures. That is less than the blocks, except after a large
 // genesis, which is a checkpoint itself.
 func (i *Installer) checkWorth(h block.Height) error {
-	own := i.deps.Height()
+	own := i.deps.Chain.Height()
 	switch {
 	case h <= i.deps.Store.Committed().Height:
 		return fmt.Errorf("%w: the newest state that is offered is that of block %d, this node is at %d",
@@ -283,15 +235,17 @@ func (i *Installer) Install(ctx context.Context, offer statesync.Offer) (err err
 		}
 	}()
 	wg.Go(func() {
-		if i.deps.AwaitElected(ctx) {
+		if i.deps.Election != nil && i.deps.Election.AwaitElected(ctx) {
 			cancel(ErrElected)
 		}
 	})
 	wg.Go(func() { i.logProgress(ctx) })
 
-	log, h, began := i.deps.Logger, uint64(offer.Final.Block.Header.Height), time.Now()
-	log.Info().Uint64("height", h).Uint64("own_height", uint64(i.deps.Height())).Strs("from",
-		offer.Peers).Msg("sync: fetching a state")
+	log := i.deps.Logger
+	h := uint64(offer.Final.Block.Header.Height)
+	began := time.Now()
+	log.Info().Uint64("height", h).Uint64("own_height", uint64(i.deps.Chain.Height())).Strs("from", offer.Peers).
+		Msg("sync: fetching a state")
 	writer, snapshot, err := i.deps.States.Transfer(ctx, i.deps.Store, offer)
 	if err != nil {
 		return fmt.Errorf("transfer the state of block %d: %w", h, err)
@@ -301,9 +255,9 @@ func (i *Installer) Install(ctx context.Context, offer statesync.Offer) (err err
 		return err
 	}
 	p := i.deps.States.Progress()
-	log.Info().Uint64("height", uint64(snapshot.Final.Block.Header.Height)).Uint64("bytes", p.Bytes).Uint64("nodes",
-		p.Nodes).
-		Dur("took", time.Since(began)).Msg("sync: snapshot installed, following by blocks from here")
+	log.Info().Uint64("height", uint64(snapshot.Final.Block.Header.Height)).Uint64("bytes", p.Bytes).
+		Uint64("nodes", p.Nodes).Dur("took", time.Since(began)).
+		Msg("sync: snapshot installed, following by blocks from here")
 	return nil
 }
 
@@ -311,7 +265,7 @@ func (i *Installer) setBusy(on bool) {
 	i.mu.Lock()
 	i.busy = on
 	i.mu.Unlock()
-	i.deps.PauseFetch(on)
+	i.deps.Follower.SetSnapshotPending(on)
 }
 
 // logProgress logs the progress of a transfer until ctx ends.
@@ -340,8 +294,8 @@ func (i *Installer) installFetched(ctx context.Context, s *blockstore.SnapshotIn
 	}
 	s.Final.CTerm = uint64(term)
 	for {
-		err := i.deps.Install(ctx, s)
-		if !errors.Is(err, replication.ErrLeaderOrCandidate) || !i.deps.AwaitFollower(ctx) {
+		err := i.deps.Follower.ReplaceChain(ctx, s)
+		if !errors.Is(err, replication.ErrLeaderOrCandidate) || !i.deps.Election.AwaitFollower(ctx) {
 			return err
 		}
 	}
@@ -357,7 +311,7 @@ func (i *Installer) commitTerm(ctx context.Context, ref replication.Ref) (core.T
 	ctx, cancel := context.WithTimeout(ctx, commitTermTimeout)
 	defer cancel()
 	for {
-		best, err := i.deps.CommitTerm(ctx, ref)
+		best, err := i.deps.Election.CommitTerm(ctx, ref)
 		if err != nil {
 			return 0, err
 		}

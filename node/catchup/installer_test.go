@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
@@ -60,6 +59,9 @@ func (o *others) CommitTerm(_ context.Context, id string, _ replication.Ref) (co
 
 // node is what the Installer of a test does with its node.
 type node struct {
+	Chain
+	highest block.Height
+
 	mu       sync.Mutex
 	paused   []bool
 	installs []blockstore.SnapshotInstall
@@ -75,39 +77,43 @@ func newInstaller(t *testing.T, cfg Config, o *others) (*Installer, *node) {
 	s := storetest.Open(t, vfs.NewMem())
 	storetest.WriteChain(t, s, o.blocks[:1])
 	n := &node{
-		elected: make(chan struct{}), failed: make(chan error, 1),
+		elected: make(chan struct{}), failed: make(chan error, 1), highest: block.Height(len(o.blocks) - 1),
 		view: replication.View{Role: core.RoleFollower, Members: 3, Leader: "node2"},
 	}
-	wait := func(ctx context.Context, ch chan struct{}) bool {
-		select {
-		case <-ch:
-			return true
-		case <-ctx.Done():
-			return false
-		}
-	}
 	return NewInstaller(cfg, Deps{
-		Store: s, States: o, Members: o, CheckpointEvery: 10, Logger: zerolog.Nop(),
-		Height:        func() block.Height { return n.height },
-		HighestPeer:   func() block.Height { return block.Height(len(o.blocks) - 1) },
-		View:          func() *replication.View { return &n.view },
-		AwaitElected:  func(ctx context.Context) bool { return wait(ctx, n.elected) },
-		AwaitFollower: func(context.Context) bool { return true },
-		PauseFetch: func(on bool) {
-			n.mu.Lock()
-			defer n.mu.Unlock()
-			n.paused = append(n.paused, on)
-		},
-		CommitTerm: func(context.Context, replication.Ref) (core.Term, error) { return 3, nil },
-		Install: func(_ context.Context, s *blockstore.SnapshotInstall) error {
-			n.installs = append(n.installs, *s)
-			if len(n.installs) == 1 {
-				return replication.ErrLeaderOrCandidate // a candidate
-			}
-			return nil
-		},
-		Fail: func(err error) { n.failed <- err },
+		Store: s, States: o, Members: o, CheckpointEvery: 10, Chain: n, Follower: n, Election: n, Owner: n,
 	}), n
+}
+
+func (n *node) Height() block.Height             { return n.height }
+func (n *node) HighestPeer() block.Height        { return n.highest }
+func (n *node) View() *replication.View          { return &n.view }
+func (n *node) Fail(err error)                   { n.failed <- err }
+func (*node) AwaitFollower(context.Context) bool { return true }
+
+func (*node) CommitTerm(context.Context, replication.Ref) (core.Term, error) { return 3, nil }
+
+func (n *node) AwaitElected(ctx context.Context) bool {
+	select {
+	case <-n.elected:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+func (n *node) SetSnapshotPending(on bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.paused = append(n.paused, on)
+}
+
+func (n *node) ReplaceChain(_ context.Context, s *blockstore.SnapshotInstall) error {
+	n.installs = append(n.installs, *s)
+	if len(n.installs) == 1 {
+		return replication.ErrLeaderOrCandidate // a candidate
+	}
+	return nil
 }
 
 func TestWanted(t *testing.T) {

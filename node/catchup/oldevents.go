@@ -5,9 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/rs/zerolog"
-
-	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
@@ -15,18 +12,7 @@ import (
 // not executed these blocks, and when all machines have been replaced one after another, nobody else has. The state has
 // the hash of the newest events, and the events of each block have the hash of the previous events. So no member can
 // invent or omit events.
-type OldEvents struct {
-	Store *blockstore.Store
-	// Newest returns the height and the hash of the newest events in the final state.
-	Newest func() (block.Height, block.Hash, error)
-	// Members returns the other members.
-	Members func() []string
-	// Ask asks a member for the newest events below a height that it has, nil if it has none.
-	Ask func(ctx context.Context, id string, below block.Height) (*block.Events, error)
-	// Damaged receives the errors of the store, which may be about damage.
-	Damaged func(err error) bool
-	Logger  zerolog.Logger
-}
+type OldEvents struct{ Deps }
 
 // Run fetches events while some are missing, until ctx ends.
 func (o *OldEvents) Run(ctx context.Context) {
@@ -43,7 +29,7 @@ func (o *OldEvents) Run(ctx context.Context) {
 		case ctx.Err() != nil:
 			return
 		case err != nil:
-			o.Damaged(err)
+			o.Repairer.Report(err)
 			o.Logger.Debug().Err(err).Msg("fetch older events")
 		}
 		pause := backfillRetry
@@ -66,7 +52,7 @@ func (o *OldEvents) step(ctx context.Context) (bytes int, err error) {
 	if oldest != nil {
 		want = oldest.Previous
 	} else {
-		newest, hash, err := o.Newest()
+		newest, hash, err := o.Chain.NewestEvents()
 		if err != nil || newest >= below {
 			return 0, err // the store is about to get newer ones
 		}
@@ -76,9 +62,9 @@ func (o *OldEvents) step(ctx context.Context) (bytes int, err error) {
 		return 0, o.Store.PrependEvents(below, nil)
 	}
 	problem := errNoOlderEvents
-	for _, id := range o.Members() {
+	for _, id := range o.Archive.EventSources() {
 		asking, cancel := context.WithTimeout(ctx, askTimeout)
-		e, err := o.Ask(asking, id, below)
+		e, err := o.Archive.EventsBelow(asking, id, below)
 		cancel()
 		if err == nil && e != nil && e.Height < below && e.Hash() == want {
 			return len(e.Encode()) + blockCost, o.Store.PrependEvents(below, e)

@@ -36,10 +36,9 @@ func TestOldEvents(t *testing.T) {
 	s = storetest.Open(t, fs)
 
 	asked := 0
-	o := &OldEvents{
-		Store: s, Newest: func() (block.Height, block.Hash, error) { return 95, newest, nil },
-		Members: func() []string { return []string{"away", "liar", "good"} },
-		Ask: func(_ context.Context, id string, below block.Height) (*block.Events, error) {
+	members := oldEvents{
+		newest: newest,
+		ask: func(id string, below block.Height) (*block.Events, error) {
 			asked++
 			switch id {
 			case "away":
@@ -55,6 +54,7 @@ func TestOldEvents(t *testing.T) {
 			return nil, nil
 		},
 	}
+	o := &OldEvents{Deps{Store: s, Chain: members, Archive: members}}
 	if _, err := s.Events(95); !errors.Is(err, blockstore.ErrNoEvents) {
 		t.Fatalf("events before the test: %v", err)
 	}
@@ -81,4 +81,20 @@ func TestOldEvents(t *testing.T) {
 	if want := 4 * 3; asked != want { // the last answer is below the blocks of this node
 		t.Errorf("%d questions, want %d", asked, want)
 	}
+}
+
+// oldEvents is a chain whose newest events are in block 95, and three members.
+type oldEvents struct {
+	Chain
+	Archive
+	newest block.Hash
+	ask    func(id string, below block.Height) (*block.Events, error)
+}
+
+func (o oldEvents) NewestEvents() (block.Height, block.Hash, error) { return 95, o.newest, nil }
+
+func (oldEvents) EventSources() []string { return []string{"away", "liar", "good"} }
+
+func (o oldEvents) EventsBelow(_ context.Context, id string, below block.Height) (*block.Events, error) {
+	return o.ask(id, below)
 }

@@ -140,8 +140,8 @@ func (p *PeerList) in(cfg core.Configuration) []peer.Peer {
 		}
 		info, err := peerapi.DecodeAdmission(a.Info)
 		if err != nil {
-			p.log.Error().Err(err).Str("member",
-				string(a.ID)).Msg("the key of a member is not readable: it cannot connect")
+			p.log.Error().Err(err).Str("member", string(a.ID)).
+				Msg("the key of a member is not readable: it cannot connect")
 			continue
 		}
 		out = append(out, peer.Peer{ID: string(a.ID), Addr: info.PeerAddr, PublicKey: info.Key})

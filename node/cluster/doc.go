@@ -1,4 +1,4 @@
-// Package cluster holds what a node knows about the other members of its cluster, what it tells them about itself, and
+// Package cluster holds a node's view of the other members of its cluster, the status that it gives them, and
 // the changes that an operator makes to the membership. Nothing here takes part in an election or in replication;
 // raftify and node/replication do.
 //

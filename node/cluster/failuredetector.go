@@ -3,14 +3,13 @@ package cluster
 import (
 	"context"
 	"errors"
-	"net"
 	"slices"
 	"syscall"
 	"time"
 
-	"github.com/baton-ha/baton/node/peer"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // Suspecter is the part of driver.Node that a FailureDetector needs.
@@ -25,20 +24,16 @@ type Suspecter interface {
 type FailureDetector struct {
 	election Suspecter
 	client   *peerapi.Client
-	peers    func() []peer.Peer
+	peers    *PeerList
 	timings  core.Timing
-	dial     DialFunc
+	network  driver.Network
 }
 
-// DialFunc opens a connection, as [net.Dialer.DialContext] does.
-type DialFunc func(ctx context.Context, network, address string) (net.Conn, error)
-
-// NewFailureDetector returns a detector that reports to election. peers returns the nodes that may connect, and dial
-// connects to them.
-func NewFailureDetector(election Suspecter, client *peerapi.Client, peers func() []peer.Peer, timings core.Timing,
-	dial DialFunc,
+// NewFailureDetector returns a detector that reports to election.
+func NewFailureDetector(election Suspecter, client *peerapi.Client, peers *PeerList, timings core.Timing,
+	network driver.Network,
 ) *FailureDetector {
-	return &FailureDetector{election: election, client: client, peers: peers, timings: timings, dial: dial}
+	return &FailureDetector{election: election, client: client, peers: peers, timings: timings, network: network}
 }
 
 // ConnectionLost is called when the connection to a peer was lost. If the peer leads, ConnectionLost connects to its
@@ -65,11 +60,11 @@ func (d *FailureDetector) ConnectionLost(ctx context.Context, id string) {
 
 // refuses reports whether a peer's host refuses connections to the port of its peer link.
 func (d *FailureDetector) refuses(ctx context.Context, id string) bool {
-	for _, p := range d.peers() {
+	for _, p := range d.peers.Allowed() {
 		if p.ID != id {
 			continue
 		}
-		conn, err := d.dial(ctx, "tcp", p.Addr)
+		conn, err := d.network.DialContext(ctx, "tcp", p.Addr)
 		if err == nil {
 			_ = conn.Close()
 		}

@@ -6,8 +6,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/baton-ha/baton/node/peer"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // suspects is an election that node2 leads. It calls the function for each suspicion.
@@ -25,9 +28,8 @@ func TestFailureDetector(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	peers := func() []peer.Peer {
-		return []peer.Peer{{ID: "node2", Addr: ln.Addr().String()}, {ID: "node3", Addr: "127.0.0.1:1"}}
-	}
+	peers := NewPeerList("node1",
+		[]peer.Peer{{ID: "node2", Addr: ln.Addr().String()}, {ID: "node3", Addr: "127.0.0.1:1"}}, nil, zerolog.Nop())
 	timings := core.Timing{Heartbeat: 4 * time.Millisecond, MinElection: time.Minute}
 	var link testLink
 
@@ -35,10 +37,10 @@ func TestFailureDetector(t *testing.T) {
 	defer cancel()
 	NewFailureDetector(suspects(func(id core.NodeID) {
 		t.Errorf("%s accepts connections", id)
-	}), link.client(), peers, timings, new(net.Dialer).DialContext).ConnectionLost(ctx, "node2")
+	}), link.client(), peers, timings, driver.SystemNetwork()).ConnectionLost(ctx, "node2")
 	NewFailureDetector(suspects(func(id core.NodeID) {
 		t.Errorf("%s does not lead", id)
-	}), link.client(), peers, timings, new(net.Dialer).DialContext).ConnectionLost(t.Context(), "node3")
+	}), link.client(), peers, timings, driver.SystemNetwork()).ConnectionLost(t.Context(), "node3")
 
 	if err := ln.Close(); err != nil {
 		t.Fatal(err)
@@ -50,7 +52,7 @@ func TestFailureDetector(t *testing.T) {
 		if refused++; refused == 3 {
 			cancel()
 		}
-	}), link.client(), peers, timings, new(net.Dialer).DialContext).ConnectionLost(ctx, "node2")
+	}), link.client(), peers, timings, driver.SystemNetwork()).ConnectionLost(ctx, "node2")
 	if refused < 3 {
 		t.Errorf("suspected %d times", refused)
 	}

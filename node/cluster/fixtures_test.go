@@ -6,8 +6,12 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/peer"
 	"github.com/baton-ha/baton/node/peerapi"
+	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -45,7 +49,7 @@ type testLink struct {
 
 // client returns a client of node1.
 func (l *testLink) client() *peerapi.Client {
-	return peerapi.NewClient(l, func() core.ClusterID { return core.ClusterID{1} }, func() {})
+	return peerapi.NewClient(l, nil, counter(func() {}))
 }
 
 func (l *testLink) set(id string, s peerapi.Service) {
@@ -83,4 +87,57 @@ func (l *testLink) Connected() []string {
 		}
 	}
 	return ids
+}
+
+// counter calls itself for each count.
+type counter func()
+
+func (c counter) Inc() { c() }
+
+type publisher func(wire.Event)
+
+func (p publisher) Publish(e wire.Event) { p(e) }
+
+func viewOf(v *replication.View) *pubsub.Value[replication.View] {
+	var out pubsub.Value[replication.View]
+	out.Store(v)
+	return &out
+}
+
+// upgradeNode is the node n1 around an Upgrades or a WantedVersion.
+type upgradeNode struct {
+	st       *chain.State
+	view     replication.View
+	answers  trials
+	onTrial  func()
+	switched int // to version 2
+	proposed []string
+	refusal  error // of proposals
+}
+
+func (u *upgradeNode) config(members core.Configuration) UpgradeConfig {
+	return UpgradeConfig{
+		ID: "n1", Election: &fakeElection{cfg: members}, View: viewOf(&u.view), Client: u.answers,
+		Chain: u, Engine: u, Proposer: u,
+	}
+}
+
+func (u *upgradeNode) State() *chain.State { return u.st }
+
+func (u *upgradeNode) TryMigrate(ctx context.Context, on replication.Ref, v string) (peerapi.Trial, error) {
+	if u.onTrial != nil {
+		u.onTrial()
+	}
+	return u.answers.TryMigrate(ctx, "n1", on, v)
+}
+
+func (u *upgradeNode) Initiate(p *chain.Proposal) {
+	if p.Version == "2" {
+		u.switched++
+	}
+}
+
+func (u *upgradeNode) ProposeUpgrade(_ context.Context, v string, _ bool) error {
+	u.proposed = append(u.proposed, v)
+	return u.refusal
 }

@@ -26,18 +26,17 @@ type GenesisCheck struct {
 	own    peerapi.ChainIdentity
 	client *peerapi.Client
 	log    zerolog.Logger
-	alarm  func()
+	alarms peerapi.Counter
 
 	mu         sync.Mutex
 	mismatches map[string]string // by peer; "" for a peer that runs the same chain
 }
 
-// NewGenesisCheck returns a check for a node that runs the chain own. alarm is called for each peer that runs another
-// one.
+// NewGenesisCheck returns a check for a node that runs the chain own. alarms counts the peers that run another one.
 func NewGenesisCheck(own peerapi.ChainIdentity, client *peerapi.Client, log zerolog.Logger,
-	alarm func(),
+	alarms peerapi.Counter,
 ) *GenesisCheck {
-	return &GenesisCheck{own: own, client: client, log: log, alarm: alarm, mismatches: map[string]string{}}
+	return &GenesisCheck{own: own, client: client, log: log, alarms: alarms, mismatches: map[string]string{}}
 }
 
 // Mismatch returns the difference between a peer's chain and this node's, "" if there is none or the peer has not
@@ -87,7 +86,7 @@ func (g *GenesisCheck) ask(ctx context.Context, id string) bool {
 	g.mismatches[id] = mismatch
 	g.mu.Unlock()
 	if mismatch != "" {
-		g.alarm()
+		g.alarms.Inc()
 		g.log.Error().Str("peer", id).Msg(mismatch)
 	}
 	return true

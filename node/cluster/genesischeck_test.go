@@ -28,11 +28,11 @@ func TestGenesisCheck(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	alarms := 0
-	g := NewGenesisCheck(own, link.client(), zerolog.Nop(), func() {
+	g := NewGenesisCheck(own, link.client(), zerolog.Nop(), counter(func() {
 		if alarms++; alarms == 2 {
 			cancel() // each of the two is reported
 		}
-	})
+	}))
 	g.Run(ctx)
 	for id, want := range map[string]string{"node2": "chain id", "node4": "genesis block"} {
 		if got := g.Mismatch(id); !strings.Contains(got, want) || !strings.Contains(got, id) {

@@ -38,7 +38,7 @@ type HealthConfig struct {
 	// FreeBytes is how much free space that disk should have; 0 is not checked.
 	FreeBytes uint64
 	// Code returns why this program cannot execute the next block, nil if it can. It is nil for no check.
-	Code func() error
+	Code interface{ MissingCode() error }
 	// Clock checks the wall clock, see Clocks.Check. It is nil for no check.
 	Clock interface{ Check() error }
 	// App is the application's own check, nil for none.
@@ -59,11 +59,11 @@ type Health struct {
 	cfg      HealthConfig
 	election FitnessSetter
 	wake     chan struct{} // holds one element while a check is due at once
-	stopping atomic.Bool   // this node must not be elected again, whatever the checks say
+	stopping atomic.Bool   // this node must not be elected again, even if all checks pass
 	noSpace  atomic.Bool
 
 	mu       sync.Mutex
-	reported core.Fitness // the newest that the election knows
+	reported core.Fitness // the newest that the election has received
 	problem  string       // "" if all checks passed
 }
 
@@ -72,7 +72,7 @@ func NewHealth(cfg HealthConfig, election FitnessSetter) *Health {
 	return &Health{cfg: cfg, election: election, wake: make(chan struct{}, 1)}
 }
 
-// CheckNow has Run check immediately, because something has changed.
+// CheckNow starts a check immediately, because something has changed.
 func (h *Health) CheckNow() {
 	select {
 	case h.wake <- struct{}{}:
@@ -114,7 +114,7 @@ func (h *Health) Run(ctx context.Context) {
 			clock = h.cfg.Clock.Check()
 		}
 		if h.cfg.Code != nil {
-			code = h.cfg.Code()
+			code = h.cfg.Code.MissingCode()
 		}
 		h.set(errors.Join(code, clock, space, disk.poll(ctx), app.poll(ctx)))
 		select {
@@ -127,7 +127,7 @@ func (h *Health) Run(ctx context.Context) {
 }
 
 // RefuseLeadership makes sure that a node that is about to stop is not elected any more: the cluster would lose its
-// leader again immediately. It returns when the election knows, or when ctx ends. The node still votes and
+// leader again immediately. It returns when the election has received that, or when ctx ends. The node still votes and
 // acknowledges. A leader that nobody can replace keeps leading.
 func (h *Health) RefuseLeadership(ctx context.Context) {
 	h.stopping.Store(true)
@@ -152,8 +152,8 @@ func (h *Health) set(err error) {
 	h.problem = problem
 	h.mu.Unlock()
 	if changed && err != nil {
-		h.cfg.Logger.Warn().Str("why",
-			problem).Msg("this node should not lead: it transfers the leadership to a healthy node, and campaigns late")
+		h.cfg.Logger.Warn().Str("why", problem).
+			Msg("this node should not lead: it transfers the leadership to a healthy node, and campaigns late")
 	} else if changed {
 		h.cfg.Logger.Info().Msg("this node is healthy again")
 	}

@@ -110,19 +110,25 @@ func (m *Marker) Write(s core.Shown) error {
 	return nil
 }
 
-// Run writes shown() about once a second, and a last time when stopped is closed. No acknowledgement waits for the
+// MarkerSource is the part of driver.Node that a Marker needs.
+type MarkerSource interface {
+	Shown() core.Shown
+	Stopped() <-chan struct{}
+}
+
+// Run writes the file about once a second, and a last time when the election stops. No acknowledgement waits for the
 // file. An old copy that lacks less than a second of work is found by the other nodes.
-func (m *Marker) Run(shown func() core.Shown, stopped <-chan struct{}, log zerolog.Logger) {
+func (m *Marker) Run(election MarkerSource, log zerolog.Logger) {
 	tick := time.NewTicker(markerEvery)
 	defer tick.Stop()
 	failed := false
 	for running := true; running; {
 		select {
 		case <-tick.C:
-		case <-stopped:
+		case <-election.Stopped():
 			running = false
 		}
-		err := m.Write(shown())
+		err := m.Write(election.Shown())
 		if err != nil && !failed {
 			log.Error().Err(err).Msg("an old copy of the data folder may not be noticed")
 		}

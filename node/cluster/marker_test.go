@@ -36,9 +36,7 @@ func TestMarker(t *testing.T) {
 		t.Fatalf("a node that is no member has a marker (%v)", err)
 	}
 	shown.Cfg = testConfiguration(1).Version
-	stopped := make(chan struct{})
-	close(stopped)
-	m.Run(func() core.Shown { return shown }, stopped, zerolog.Nop())
+	m.Run(stoppedElection(shown), zerolog.Nop())
 
 	m = NewMarker(blockstore.Disk(), dir, "node1", "test") // the next run
 	if !m.Exists() {
@@ -83,4 +81,14 @@ func TestNoMarker(t *testing.T) {
 	if err := m.CheckFolder([]byte("anything"), core.Position{}); err != nil {
 		t.Error(err)
 	}
+}
+
+type stoppedElection core.Shown
+
+func (s stoppedElection) Shown() core.Shown { return core.Shown(s) }
+
+func (stoppedElection) Stopped() <-chan struct{} {
+	stopped := make(chan struct{})
+	close(stopped)
+	return stopped
 }

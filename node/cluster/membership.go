@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/raftify/core"
@@ -32,28 +33,29 @@ type MembershipConfig struct {
 	Election Election
 	Client   *peerapi.Client
 	Peers    *PeerList
-	// View returns who leads.
-	View func() *replication.View
-	// LacksBlocks reports whether this node still fetches old blocks from the others.
-	LacksBlocks func() bool
-	// Publish publishes an event about a member.
-	Publish func(e wire.Event)
-	// CheckOnce reports whether a request is checked only before it waits for its turn. Only negative tests set it: nil
-	// means never.
-	CheckOnce func() bool
+	View     *pubsub.Value[replication.View] // of the owner loop
+	Backfill interface{ Missing() bool }     // *catchup.Backfill
+	Events   Publisher
 }
+
+// Publisher publishes events to the subscribers of the API.
+type Publisher interface{ Publish(e wire.Event) }
 
 // Membership makes the changes that an operator asks for: of the members and of the leader. Any node accepts a request
 // and passes it to the leader. It owns no state; the members are in the election's configuration.
-type Membership struct{ cfg MembershipConfig }
+type Membership struct {
+	cfg MembershipConfig
+	// CheckOnce checks a request only before it waits for its turn. Only negative tests set it.
+	CheckOnce bool
+}
 
 // NewMembership returns a Membership.
-func NewMembership(cfg MembershipConfig) *Membership { return &Membership{cfg} }
+func NewMembership(cfg MembershipConfig) *Membership { return &Membership{cfg: cfg} }
 
 // Change makes one change of the members and returns when a majority has it. A leader that is to be removed transfers
 // its leadership first. An error for the operator is a *wire.Error.
 func (m *Membership) Change(ctx context.Context, req wire.MemberRequest) error {
-	v := m.cfg.View()
+	v := m.cfg.View.Load()
 	if v.Leader == "" {
 		return api.NoLeader(0)
 	}
@@ -64,7 +66,7 @@ func (m *Membership) Change(ctx context.Context, req wire.MemberRequest) error {
 		if err := m.TransferLeadership(ctx, ""); err != nil {
 			return err
 		}
-		if v = m.cfg.View(); v.Leading || v.Leader == "" {
+		if v = m.cfg.View.Load(); v.Leading || v.Leader == "" {
 			return api.NoLeader(0)
 		}
 	}
@@ -76,7 +78,7 @@ func (m *Membership) Change(ctx context.Context, req wire.MemberRequest) error {
 
 // ChangeForPeer is Change for another node. It fails if this node does not lead: a request is passed on once only.
 func (m *Membership) ChangeForPeer(ctx context.Context, req wire.MemberRequest) error {
-	if !m.cfg.View().Leading {
+	if !m.cfg.View.Load().Leading {
 		return fmt.Errorf("%s does not lead", m.cfg.ID)
 	}
 	return m.Change(ctx, req)
@@ -89,14 +91,14 @@ func (m *Membership) changeAsLeader(ctx context.Context, req wire.MemberRequest)
 		return m.add(ctx, req)
 	case wire.MemberRemove, wire.MemberLeave:
 		_, isMember := m.cfg.Election.Status().Cfg.Member(id)
-		if req.Op == wire.MemberRemove && isMember && !req.Force && m.cfg.LacksBlocks() {
+		if req.Op == wire.MemberRemove && isMember && !req.Force && m.cfg.Backfill.Missing() {
 			return api.Rejected(fmt.Sprintf(
 				"the leader %s still fetches old blocks, and %s may be the only one that has them: try again "+
 					"later, or use --force if they may be lost", m.cfg.ID, req.ID))
 		}
 		// The election checks again when the change has its turn: other members may be gone by then (PROTOCOL R14).
 		check := func(cfg core.Configuration) error { return checkRemovable(cfg, req) }
-		if m.cfg.CheckOnce != nil && m.cfg.CheckOnce() {
+		if m.CheckOnce {
 			if err := check(m.cfg.Election.Status().Cfg); err != nil {
 				return err
 			}
@@ -238,7 +240,7 @@ func (m *Membership) Observe(cfg core.Configuration) {
 	}
 	for _, e := range memberEvents(old, cfg) {
 		e.Alive = m.alive(e.ID)
-		m.cfg.Publish(wire.Event{Member: &e})
+		m.cfg.Events.Publish(wire.Event{Member: &e})
 	}
 }
 
@@ -268,4 +270,51 @@ func memberEvents(old, now core.Configuration) []wire.MemberEvent {
 		}
 	}
 	return out
+}
+
+// TransferLeadership transfers the leadership to the voter to, "" for the best one, and returns when another node
+// leads. An error for the operator is a *wire.Error.
+func (m *Membership) TransferLeadership(ctx context.Context, to string) error {
+	v := m.cfg.View.Load()
+	switch {
+	case v.Leader == "":
+		return api.NoLeader(0)
+	case v.Leader == to:
+		return nil
+	case !v.Leading:
+		return leaderAnswer(v.Leader, m.cfg.Client.TransferLeadership(ctx, v.Leader, to))
+	}
+	err := m.cfg.Election.Transfer(ctx, core.NodeID(to))
+	switch {
+	case errors.Is(err, core.ErrNotVoter):
+		return api.Rejected(fmt.Sprintf("%q is not another voter of the cluster; the voters are %s", to,
+			join(m.cfg.Election.Status().Cfg.Voters())))
+	case errors.Is(err, core.ErrUnfit):
+		return api.Rejected(fmt.Sprintf("%q says that it is not fit to lead: see its status", to))
+	case errors.Is(err, core.ErrUnreachable):
+		return unavailable(fmt.Sprintf("%q does not answer the leader", to))
+	case errors.Is(err, core.ErrTransferring), errors.Is(err, core.ErrNotLeader),
+		errors.Is(err, driver.ErrTransferFailed):
+		return unavailable(err.Error())
+	}
+	return err
+}
+
+// TransferForPeer is TransferLeadership for another node. It fails if this node does not lead.
+func (m *Membership) TransferForPeer(ctx context.Context, to string) error {
+	if !m.cfg.View.Load().Leading {
+		return fmt.Errorf("%s does not lead", m.cfg.ID)
+	}
+	return m.TransferLeadership(ctx, to)
+}
+
+// leaderAnswer converts the result of a request to the leader into one for the operator.
+func leaderAnswer(leader string, err error) error {
+	if _, refused := errors.AsType[*wire.Error](err); err == nil || refused {
+		return err
+	}
+	if errors.Is(err, peerapi.ErrMalformed) {
+		return fmt.Errorf("answer of the leader %s: %w", leader, err)
+	}
+	return unavailable(fmt.Sprintf("ask the leader %s: %v", leader, err))
 }

@@ -93,16 +93,18 @@ func (p *leadingPeer) TransferLeadership(_ context.Context, to string) error {
 	return p.err
 }
 
+type backfill bool
+
+func (b backfill) Missing() bool { return bool(b) }
+
 // newMembership returns the Membership of node1, which leads a cluster of n voters.
 func newMembership(n int) (*Membership, *fakeElection, *replication.View, *testLink) {
 	election, view, link := &fakeElection{cfg: testConfiguration(n)}, &replication.View{Leader: "node1", Leading: true},
 		&testLink{}
 	peers := NewPeerList("node1", testPeers(n), &peerSetter{}, zerolog.Nop())
 	return NewMembership(MembershipConfig{
-		ID: "node1", Election: election, Client: link.client(), Peers: peers, View: func() *replication.View {
-			return view
-		},
-		LacksBlocks: func() bool { return false },
+		ID: "node1", Election: election, Client: link.client(), Peers: peers, View: viewOf(view),
+		Backfill: backfill(false),
 	}), election, view, link
 }
 
@@ -205,7 +207,7 @@ func TestLeaderChangesMembers(t *testing.T) {
 // force.
 func TestOldBlocksAreNotRemoved(t *testing.T) {
 	m, election, _, _ := newMembership(3)
-	m.cfg.LacksBlocks = func() bool { return true }
+	m.cfg.Backfill = backfill(true)
 	req := wire.MemberRequest{Op: wire.MemberRemove, ID: "node2"}
 	wantStatus(t, m.Change(t.Context(), req), 422, "node2 may be the only one that has them")
 	req.Force = true
@@ -218,7 +220,7 @@ func TestOldBlocksAreNotRemoved(t *testing.T) {
 func removeWhileAnotherLeaves(t *testing.T, checkOnce bool) (*fakeElection, error) {
 	t.Helper()
 	m, election, _, _ := newMembership(3)
-	m.cfg.CheckOnce = func() bool { return checkOnce }
+	m.CheckOnce = checkOnce
 	election.meanwhile = func() { election.cfg.Members[2].Voter = false }
 	return election, m.Change(t.Context(), wire.MemberRequest{Op: wire.MemberRemove, ID: "node2"})
 }
@@ -289,7 +291,7 @@ func TestTransferErrors(t *testing.T) {
 func TestObservePublishesDifferences(t *testing.T) {
 	m, election, _, _ := newMembership(3)
 	var got []wire.MemberEvent
-	m.cfg.Publish = func(e wire.Event) { got = append(got, *e.Member) }
+	m.cfg.Events = publisher(func(e wire.Event) { got = append(got, *e.Member) })
 	m.Observe(election.cfg)
 	got = nil
 	next := testConfiguration(4)

@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/peerapi"
+	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
@@ -22,20 +23,22 @@ const (
 
 // StatusConfig gives a PeerStatus access to its own node.
 type StatusConfig struct {
-	// Self returns the status that this node gives to its peers.
-	Self func() wire.NodeReport
-	// Status returns what this node knows without asking a peer.
-	Status func() wire.Status
-	// Members returns the members and whether they are alive.
-	Members func() []driver.Member
-	// Leader returns the id of the leader, "" while none is known.
-	Leader func() string
+	Self     Self
+	Election interface{ Members() []driver.Member } // *driver.Node
+	View     *pubsub.Value[replication.View]        // of the owner loop
 	// Clocks receives the clocks of the peers.
 	Clocks *Clocks
 	// Lease is the length of a full lease.
-	Lease time.Duration
-	// Publish publishes an event about a member.
-	Publish func(e wire.Event)
+	Lease  time.Duration
+	Events Publisher
+}
+
+// Self is the node of a PeerStatus.
+type Self interface {
+	// PeerStatus returns the status that this node gives to its peers.
+	PeerStatus() wire.NodeReport
+	// Status returns the status for clients, without a request to a peer.
+	Status() wire.Status
 }
 
 // PeerStatus owns the status of all other members: what each answered last when it was asked. It is for operators.
@@ -83,7 +86,7 @@ func (p *PeerStatus) Run(ctx context.Context) {
 			return
 		}
 		alive = p.publishLiveness(alive)
-		if !slices.Contains(p.pollAll(ctx), p.cfg.Leader()) {
+		if !slices.Contains(p.pollAll(ctx), p.cfg.View.Load().Leader) {
 			p.publish() // otherwise the leader's answer publishes, with its newest lease
 		}
 		if p.watchers.Active() {
@@ -123,7 +126,7 @@ func (p *PeerStatus) poll(ctx context.Context, id string) {
 	defer cancel()
 	start := time.Now()
 	status, err := p.client.Status(ctx, id)
-	now, own := time.Now(), p.cfg.Status().Height
+	now, own := time.Now(), p.cfg.Self.Status().Height
 	if err == nil && now.Sub(start) <= pollTimeout { // this process may have been paused
 		p.cfg.Clocks.record(id, status.ClockMs, now)
 	}
@@ -133,7 +136,7 @@ func (p *PeerStatus) poll(ctx context.Context, id string) {
 		p.answers[id] = statusAnswer{status, now, now.Sub(start), own}
 	}
 	p.mu.Unlock()
-	if id == p.cfg.Leader() {
+	if id == p.cfg.View.Load().Leader {
 		p.publish()
 	}
 }
@@ -165,7 +168,9 @@ func (p *PeerStatus) publish() {
 
 // Cluster returns the status of all members.
 func (p *PeerStatus) Cluster() wire.Cluster {
-	s, self, now := p.cfg.Status(), p.cfg.Self(), time.Now()
+	s := p.cfg.Self.Status()
+	self := p.cfg.Self.PeerStatus()
+	now := time.Now()
 	out := wire.Cluster{
 		Node: s.ID, Time: now.UnixMilli(), ChainID: s.ChainID, ChainVersion: s.ChainVersion, Term: s.Term,
 		Leader: s.Leader,
@@ -189,9 +194,13 @@ func (p *PeerStatus) Cluster() wire.Cluster {
 		a, ok := p.answers[m.ID]
 		switch {
 		case m.ID == s.ID:
-			v.HeardMs, v.NodeReport, v.Lag = 0, self, ownLag
+			v.HeardMs = 0
+			v.NodeReport = self
+			v.Lag = ownLag
 		case ok:
-			v.HeardMs, v.RTTMicros, v.NodeReport = now.Sub(a.at).Milliseconds(), a.rtt.Microseconds(), a.status
+			v.HeardMs = now.Sub(a.at).Milliseconds()
+			v.RTTMicros = a.rtt.Microseconds()
+			v.NodeReport = a.status
 			v.Lag = lag(ownLag+a.own, a.status.Height)
 		}
 		out.Members = append(out.Members, v)
@@ -205,7 +214,7 @@ func lag(leader, h block.Height) block.Height { return max(leader, h) - h }
 
 // publishLiveness publishes which members have stopped or started to answer since the last call, whose result is last.
 func (p *PeerStatus) publishLiveness(last map[string]bool) map[string]bool {
-	members := p.cfg.Members()
+	members := p.cfg.Election.Members()
 	alive := make(map[string]bool, len(members))
 	for _, m := range members {
 		id := string(m.ID)
@@ -215,8 +224,9 @@ func (p *PeerStatus) publishLiveness(last map[string]bool) map[string]bool {
 			if m.Alive {
 				change = "alive"
 			}
-			p.cfg.Publish(wire.Event{Member: &wire.MemberEvent{
-				ID: id, Change: change, Voter: m.Voter, Alive: m.Alive, ConfigVersion: p.cfg.Status().ConfigVersion,
+			p.cfg.Events.Publish(wire.Event{Member: &wire.MemberEvent{
+				ID: id, Change: change, Voter: m.Voter, Alive: m.Alive,
+				ConfigVersion: p.cfg.Self.Status().ConfigVersion,
 			}})
 		}
 	}

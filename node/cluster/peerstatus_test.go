@@ -8,6 +8,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/peerapi"
+	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
@@ -19,34 +20,41 @@ type statusPeer struct {
 
 func (p statusPeer) PeerStatus() wire.NodeReport { return p.status }
 
+// statusNode is node1. node2 is alive in every second look at the members.
+type statusNode struct{ alive bool }
+
+func (*statusNode) PeerStatus() wire.NodeReport {
+	return wire.NodeReport{State: wire.StateFollower, Height: 95}
+}
+
+func (*statusNode) Status() wire.Status {
+	return wire.Status{
+		ID: "node1", State: wire.StateFollower, Leader: "node2", Height: 95,
+		Members: []wire.Member{{ID: "node4"}, {ID: "node3"}, {ID: "node2"}, {ID: "node1"}},
+	}
+}
+
+func (s *statusNode) Members() []driver.Member { // only called by Run
+	s.alive = !s.alive
+	return []driver.Member{{ID: "node2", Alive: s.alive}}
+}
+
 // node1 has 95 blocks, and its leader node2 has 100. node3 has 90. node4 does not answer.
 func TestPeerStatus(t *testing.T) {
 	var link testLink
 	link.set("node2", statusPeer{status: wire.NodeReport{State: wire.StateLeader, Height: 100}})
 	link.set("node3", statusPeer{status: wire.NodeReport{State: wire.StateFollower, Height: 90}})
 	events := make(chan wire.Event, 10)
-	alive := true
+	self := &statusNode{alive: true}
 	p := NewPeerStatus(StatusConfig{
 		Clocks: NewClocks(ClocksConfig{}),
-		Self:   func() wire.NodeReport { return wire.NodeReport{State: wire.StateFollower, Height: 95} },
-		Status: func() wire.Status {
-			return wire.Status{
-				ID: "node1", State: wire.StateFollower, Leader: "node2", Height: 95,
-				Members: []wire.Member{
-					{ID: "node4"}, {ID: "node3"}, {ID: "node2"}, {ID: "node1"},
-				},
-			}
-		},
-		Members: func() []driver.Member { // only called by Run
-			alive = !alive
-			return []driver.Member{{ID: "node2", Alive: alive}}
-		},
-		Leader: func() string { return "node2" }, Lease: 200 * time.Millisecond, Publish: func(e wire.Event) {
+		Self:   self, Election: self, View: viewOf(&replication.View{Leader: "node2"}), Lease: 200 * time.Millisecond,
+		Events: publisher(func(e wire.Event) {
 			select {
 			case events <- e:
 			default:
 			}
-		},
+		}),
 	}, link.client())
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/raftify/core"
@@ -30,20 +31,22 @@ const (
 	notReadyLogEvery = time.Minute
 )
 
-// UpgradeConfig has the settings and dependencies of an Upgrades.
+// UpgradeConfig has the settings and dependencies of an Upgrades and a WantedVersion.
 type UpgradeConfig struct {
-	ID      string
-	Members func() core.Configuration
-	// Leading reports whether this node leads.
-	Leading func() bool
-	// State returns the newest final state.
-	State func() *chain.State
-	// TryMigrate tries the migration on this node's engine. Client asks the other nodes to try it.
-	TryMigrate func(ctx context.Context, on replication.Ref, version string) (peerapi.Trial, error)
-	Client     MigrationTester
-	// Initiate has this leader switch the chain to the proposed version.
-	Initiate func(*chain.Proposal)
+	ID       string
+	Election interface{ Status() core.Status } // *driver.Node
+	View     *pubsub.Value[replication.View]   // of the owner loop
+	Chain    interface{ State() *chain.State } // *execution.FinalChain
+	Engine   Engine
+	Client   MigrationTester
+	Proposer Proposer
 	Logger   zerolog.Logger
+}
+
+// Engine is the part of execution.Engine that an Upgrades needs.
+type Engine interface {
+	TryMigrate(ctx context.Context, on replication.Ref, version string) (peerapi.Trial, error)
+	Initiate(p *chain.Proposal)
 }
 
 // MigrationTester is the part of peerapi.Client that an Upgrades needs.
@@ -51,7 +54,8 @@ type MigrationTester interface {
 	TryMigrate(ctx context.Context, id string, on replication.Ref, version string) (peerapi.Trial, error)
 }
 
-// Upgrades has the leader switch the chain to a proposed code version as soon as all voters are ready (PROTOCOL U7).
+// Upgrades runs on the leader. It switches the chain to a proposed code version as soon as all voters are ready
+// (PROTOCOL U7).
 type Upgrades struct {
 	cfg    UpgradeConfig
 	logged time.Time // when the voters that are not ready were last logged
@@ -75,8 +79,8 @@ func (u *Upgrades) Run(ctx context.Context) {
 			return
 		}
 		began := time.Now()
-		st := u.cfg.State()
-		if p := st.Proposal(); p != nil && u.cfg.Leading() && st.ProposalProblem() == "" {
+		st := u.cfg.Chain.State()
+		if p := st.Proposal(); p != nil && u.cfg.View.Load().Leading && st.ProposalProblem() == "" {
 			u.switchIfReady(ctx, st, p)
 		}
 		timer.Reset(min(max(readyEvery, trialShare*time.Since(began)), longestPause))
@@ -85,11 +89,11 @@ func (u *Upgrades) Run(ctx context.Context) {
 
 func (u *Upgrades) switchIfReady(ctx context.Context, st *chain.State, p *chain.Proposal) {
 	ready, missing := u.Ready(ctx, st, p.Version)
-	if !u.cfg.Leading() {
+	if !u.cfg.View.Load().Leading {
 		return // the next leader asks again
 	}
 	if u.enough(ready, p.Force) {
-		u.cfg.Initiate(p)
+		u.cfg.Engine.Initiate(p)
 		return
 	}
 	if ctx.Err() == nil && (u.about != p.Height || time.Since(u.logged) >= notReadyLogEvery) {
@@ -105,7 +109,7 @@ func (u *Upgrades) switchIfReady(ctx context.Context, st *chain.State, p *chain.
 // votes follow the code (PROTOCOL U7, U9). A learner that has left does not count, because it gets no vote (PROTOCOL
 // R16).
 func (u *Upgrades) enough(ready []string, force bool) bool {
-	cfg, have := u.cfg.Members(), 0
+	cfg, have := u.cfg.Election.Status().Cfg, 0
 	for _, id := range ready {
 		if a, _ := cfg.Admission(core.NodeID(id)); a.State != core.AdmissionNoVote {
 			have++
@@ -134,13 +138,13 @@ func (u *Upgrades) Ready(ctx context.Context, st *chain.State, version string) (
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	on := replication.Ref{Height: st.Height(), Hash: st.BlockHash()}
-	members := u.cfg.Members().Members // sorted by id
+	members := u.cfg.Election.Status().Cfg.Members // sorted by id
 	trials, errs := make([]peerapi.Trial, len(members)), make([]error, len(members))
 	var wg sync.WaitGroup
 	for i, m := range members {
 		wg.Go(func() {
 			if string(m.ID) == u.cfg.ID {
-				trials[i], errs[i] = u.cfg.TryMigrate(ctx, on, version)
+				trials[i], errs[i] = u.cfg.Engine.TryMigrate(ctx, on, version)
 			} else {
 				trials[i], errs[i] = u.cfg.Client.TryMigrate(ctx, string(m.ID), on, version)
 			}
@@ -175,7 +179,7 @@ func (u *Upgrades) Ready(ctx context.Context, st *chain.State, version string) (
 
 // Status returns the versions of the chain and the open proposal. It asks all voters whether they are ready.
 func (u *Upgrades) Status(ctx context.Context) (wire.Upgrade, error) {
-	st := u.cfg.State()
+	st := u.cfg.Chain.State()
 	out := wire.Upgrade{ChainVersion: st.ChainVersion()}
 	versions, err := st.Versions()
 	if err != nil {
@@ -211,15 +215,61 @@ func (u *Upgrades) Status(ctx context.Context) (wire.Upgrade, error) {
 	return out, nil
 }
 
-// noStateYet is why a new node that observes is not ready. The block of a proposal has all nodes store their state,
+// noStateYet is why a new node that observes is not ready. At the block of a proposal all nodes store their state,
 // which it can install.
 const noStateYet = "it has the code, and no state of the chain yet"
 
 // CheckProposal returns why a version should not be proposed, nil if some node has its code.
 func (u *Upgrades) CheckProposal(ctx context.Context, version string) error {
-	ready, missing := u.Ready(ctx, u.cfg.State(), version)
+	ready, missing := u.Ready(ctx, u.cfg.Chain.State(), version)
 	if len(ready) == 0 && !slices.ContainsFunc(missing, func(m wire.NotReady) bool { return m.Why == noStateYet }) {
 		return fmt.Errorf("no node has code %s: install it first; %s", version, describeMissing(missing))
 	}
 	return nil
+}
+
+// sharedUpgradeStatus is the newest status that callers of SharedStatus got. All of them may use it for a while,
+// because every voter runs trials of the migration for each new one.
+type sharedUpgradeStatus struct {
+	turn   chan struct{} // holds one element while a caller asks the voters
+	about  upgradeState
+	status wire.Upgrade
+	until  time.Time // when the next caller asks again
+}
+
+// upgradeState is the part of a chain's state that an upgrade changes.
+type upgradeState struct {
+	version, switchFrom string
+	proposed            block.Height
+	confirmed           int
+}
+
+func upgradeStateOf(st *chain.State) upgradeState {
+	s := upgradeState{version: st.ChainVersion(), switchFrom: st.SwitchFrom()}
+	if p := st.Proposal(); p != nil {
+		s.proposed, s.confirmed = p.Height, len(p.Confirmed)
+	}
+	return s
+}
+
+// SharedStatus is Status for any number of callers. The data about the chain is current. The data about the voters is a
+// few seconds old at most.
+func (u *Upgrades) SharedStatus(ctx context.Context) (wire.Upgrade, error) {
+	s := &u.shared
+	select {
+	case s.turn <- struct{}{}:
+	case <-ctx.Done():
+		return wire.Upgrade{}, ctx.Err()
+	}
+	defer func() { <-s.turn }()
+	if about := upgradeStateOf(u.cfg.Chain.State()); about != s.about || !time.Now().Before(s.until) {
+		began := time.Now()
+		status, err := u.Status(ctx)
+		if err != nil || ctx.Err() != nil { // an answer of voters that had no time is of no use to others
+			return status, err
+		}
+		s.about, s.status = about, status
+		s.until = time.Now().Add(min(max(readyEvery, trialShare*time.Since(began)), longestPause))
+	}
+	return s.status, nil
 }

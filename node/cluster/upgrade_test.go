@@ -9,8 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/rs/zerolog"
-
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/peerapi"
@@ -60,14 +58,8 @@ func TestObserversAreReady(t *testing.T) {
 		},
 		"one instead": {trials{"n1": 1, "n2": old, "n3": 1, "n4": 1}, 3, "n2: " + old, true},
 	} {
-		u := NewUpgrades(UpgradeConfig{
-			ID: "n1", Members: func() core.Configuration { return cfg }, State: func() *chain.State {
-				return plainState(t)
-			}, Client: c.answers,
-			TryMigrate: func(ctx context.Context, on replication.Ref, v string) (peerapi.Trial, error) {
-				return c.answers.TryMigrate(ctx, "n1", on, v)
-			},
-		})
+		n := &upgradeNode{st: plainState(t), answers: c.answers}
+		u := NewUpgrades(n.config(cfg))
 		ready, missing := u.Ready(t.Context(), plainState(t), "2")
 		if len(ready) != c.ready || !strings.Contains(describeMissing(missing), c.missing) ||
 			u.enough(ready, false) != c.enough {
@@ -88,7 +80,7 @@ func TestNodeThatHasLeftIsNotReady(t *testing.T) {
 		enough     bool
 	}{{nil, true}, {[]core.Admission{left}, false}} {
 		cfg := core.NewConfig(core.ConfigVersion{Ver: 1}, members, c.admissions...)
-		u := NewUpgrades(UpgradeConfig{Members: func() core.Configuration { return cfg }})
+		u := NewUpgrades(UpgradeConfig{Election: &fakeElection{cfg: cfg}})
 		for _, force := range []bool{false, true} {
 			if got := u.enough([]string{"n1", "n3"}, force); got != c.enough {
 				t.Errorf("admissions %v, force %t: enough is %t", c.admissions, force, got)
@@ -180,30 +172,18 @@ func TestSwitchWaitsForAllVoters(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				switched, deposed, st := 0, false, waiting
+				st := waiting
 				if c.force {
 					st = forced
 				}
-				u := NewUpgrades(UpgradeConfig{
-					ID: "n1", Members: func() core.Configuration { return cfg }, Leading: func() bool {
-						return c.leads && !deposed
-					},
-					State: func() *chain.State { return st }, Client: c.answers, Logger: zerolog.Nop(),
-					TryMigrate: func(ctx context.Context, on replication.Ref, v string) (peerapi.Trial, error) {
-						deposed = c.deposed
-						return c.answers.TryMigrate(ctx, "n1", on, v)
-					},
-					Initiate: func(p *chain.Proposal) {
-						if p.Version == "2" {
-							switched++
-						}
-					},
-				})
+				n := &upgradeNode{st: st, answers: c.answers, view: replication.View{Leading: c.leads}}
+				n.onTrial = func() { n.view.Leading = c.leads && !c.deposed }
+				u := NewUpgrades(n.config(cfg))
 				ctx, cancel := context.WithTimeout(t.Context(), 3*readyEvery)
 				defer cancel()
 				u.Run(ctx)
-				if (switched > 0) != (c.missing == "") {
-					t.Errorf("initiated %d times", switched)
+				if (n.switched > 0) != (c.missing == "") {
+					t.Errorf("initiated %d times", n.switched)
 				}
 				_, missing := u.Ready(t.Context(), st, "2")
 				if got := describeMissing(missing); c.leads && !c.deposed && !c.force &&

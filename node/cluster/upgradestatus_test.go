@@ -1,19 +1,12 @@
 package cluster
 
 import (
-	"context"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/rs/zerolog"
-
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/peerapi"
-	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -21,18 +14,13 @@ import (
 // at once.
 func TestSharedStatus(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		st, asked := proposedState(t), 0
+		asked := 0
 		cfg := core.NewConfig(core.ConfigVersion{Ver: 1}, []core.Member{{ID: "n1", Voter: true}})
-		u := NewUpgrades(UpgradeConfig{
-			ID: "n1", Members: func() core.Configuration { return cfg }, State: func() *chain.State {
-				return st
-			}, Logger: zerolog.Nop(),
-			TryMigrate: func(context.Context, replication.Ref, string) (peerapi.Trial, error) {
-				asked++
-				<-time.After(10 * time.Millisecond)
-				return peerapi.Trial{Root: block.Hash{1}}, nil
-			},
-		})
+		n := &upgradeNode{st: proposedState(t), answers: trials{"n1": 1}, onTrial: func() {
+			asked++
+			<-time.After(10 * time.Millisecond)
+		}}
+		u := NewUpgrades(n.config(cfg))
 		ask := func(want wire.UpgradePhase) {
 			t.Helper()
 			var wg sync.WaitGroup
@@ -55,7 +43,7 @@ func TestSharedStatus(t *testing.T) {
 		if asked != 2 {
 			t.Errorf("%d trials: the readiness is never looked up again", asked)
 		}
-		st = plainState(t)
+		n.st = plainState(t)
 		if s, err := u.SharedStatus(t.Context()); err != nil || s.Proposal != nil {
 			t.Errorf("after the proposal was withdrawn: %+v, %v", s, err)
 		}

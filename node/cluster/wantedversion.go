@@ -6,10 +6,6 @@ import (
 	"fmt"
 	"sync/atomic"
 	"time"
-
-	"github.com/rs/zerolog"
-
-	"github.com/baton-ha/baton/node/chain"
 )
 
 const (
@@ -19,26 +15,20 @@ const (
 	wantedRetry = 5 * time.Second
 )
 
-// WantedVersionConfig has the settings and dependencies of a WantedVersion.
-type WantedVersionConfig struct {
-	// Leading reports whether this node leads.
-	Leading func() bool
-	// State returns the newest final state.
-	State func() *chain.State
-	// Propose proposes a version, and returns when that is final.
-	Propose func(ctx context.Context, version string) error
-	Logger  zerolog.Logger
+// Proposer proposes a version, and returns when that is final: *node.Node.
+type Proposer interface {
+	ProposeUpgrade(ctx context.Context, version string, force bool) error
 }
 
-// WantedVersion has the leader propose the code version of the setting upgrade.to by itself.
+// WantedVersion proposes the code version of the setting upgrade.to while this node leads.
 type WantedVersion struct {
-	cfg    WantedVersionConfig
+	cfg    UpgradeConfig
 	to     atomic.Pointer[string]
 	logged string // the last problem that was logged
 }
 
 // NewWantedVersion returns a WantedVersion for the setting to, "" for none. It does nothing before Run.
-func NewWantedVersion(to string, cfg WantedVersionConfig) *WantedVersion {
+func NewWantedVersion(to string, cfg UpgradeConfig) *WantedVersion {
 	w := &WantedVersion{cfg: cfg}
 	w.Set(to)
 	return w
@@ -62,7 +52,7 @@ func (w *WantedVersion) Run(ctx context.Context) {
 		}
 		pause := wantedEvery
 		if w.proposes() {
-			if err := w.cfg.Propose(ctx, w.Get()); err != nil && ctx.Err() == nil {
+			if err := w.cfg.Proposer.ProposeUpgrade(ctx, w.Get(), false); err != nil && ctx.Err() == nil {
 				pause = wantedRetry
 				w.problem(err.Error())
 			}
@@ -73,8 +63,8 @@ func (w *WantedVersion) Run(ctx context.Context) {
 
 // proposes reports whether this node has to propose the wanted version now.
 func (w *WantedVersion) proposes() bool {
-	to, st := w.Get(), w.cfg.State()
-	if to == "" || to == st.ChainVersion() || !w.cfg.Leading() {
+	to, st := w.Get(), w.cfg.Chain.State()
+	if to == "" || to == st.ChainVersion() || !w.cfg.View.Load().Leading {
 		w.logged = ""
 		return false
 	}
@@ -95,6 +85,6 @@ func (w *WantedVersion) problem(why string) {
 		return
 	}
 	w.logged = why
-	w.cfg.Logger.Warn().Str("version", w.Get()).Str("why",
-		why).Msg("the version in the setting upgrade.to cannot be proposed")
+	w.cfg.Logger.Warn().Str("version", w.Get()).Str("why", why).
+		Msg("the version in the setting upgrade.to cannot be proposed")
 }

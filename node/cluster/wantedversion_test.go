@@ -11,6 +11,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/replication"
+	"github.com/baton-ha/baton/raftify/core"
 )
 
 // The leader, and no other node, proposes the version of the setting if the chain has neither that version nor another
@@ -39,20 +41,15 @@ func TestWantedVersion(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var log bytes.Buffer
-				var proposed []string
-				w := NewWantedVersion("", WantedVersionConfig{
-					Leading: func() bool { return c.leads }, State: func() *chain.State {
-						return c.st
-					}, Logger: zerolog.New(&log),
-					Propose: func(_ context.Context, v string) error {
-						proposed = append(proposed, v)
-						return c.err
-					},
-				})
+				n := &upgradeNode{st: c.st, view: replication.View{Leading: c.leads}, refusal: c.err}
+				cfg := n.config(core.Configuration{})
+				cfg.Logger = zerolog.New(&log)
+				w := NewWantedVersion("", cfg)
 				w.Set(c.to)
 				ctx, cancel := context.WithTimeout(t.Context(), 10*wantedEvery+wantedEvery/2)
 				defer cancel()
 				w.Run(ctx)
+				proposed := n.proposed
 				if len(proposed) != c.proposed || len(proposed) > 0 && proposed[0] != c.to {
 					t.Errorf("proposed %q", proposed)
 				}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
@@ -18,9 +17,6 @@ type checkpointer struct {
 	final   *FinalChain
 	todo    chan *chain.State
 	skipped int64 // bytes of new state since the last state in todo; of the finalizer's goroutine
-
-	mu    sync.Mutex
-	holds int // readers of stored states
 }
 
 func newCheckpointer(cfg *Config, final *FinalChain) *checkpointer {
@@ -59,14 +55,14 @@ func (c *checkpointer) offer(ctx context.Context, st *chain.State) {
 
 func (c *checkpointer) run(ctx context.Context) {
 	if err := c.prune(ctx); err != nil {
-		c.cfg.Fail(err)
+		c.cfg.Owner.Fail(err)
 		return
 	}
 	for {
 		select {
 		case st := <-c.todo:
 			if err := c.write(ctx, st); err != nil && ctx.Err() == nil {
-				c.cfg.Fail(err)
+				c.cfg.Owner.Fail(err)
 				return
 			}
 		case <-ctx.Done():
@@ -95,7 +91,7 @@ func (c *checkpointer) prune(ctx context.Context) error {
 	mayGoOn := func() bool { return ctx.Err() == nil && len(c.todo) == 0 }
 	// The states in memory read their nodes from the store.
 	readable := heightBelow(final, keepStates)
-	for more := keep.Checkpoints > 0; more && mayGoOn() && !c.held(); {
+	for more := keep.Checkpoints > 0; more && mayGoOn() && c.final.holds.Load() == 0; {
 		var err error
 		if more, err = store.PruneState(keep.Checkpoints, readable); blockstore.IsDamage(err) {
 			c.cfg.Repairer.StateDamaged(err)
@@ -127,22 +123,4 @@ func (c *checkpointer) pruneBlocks() (more bool, err error) {
 		}
 	}
 	return c.cfg.Store.PruneBlocks(keep.LowestBlock(st.Height()), receipts)
-}
-
-// hold keeps stored states from being pruned until release is called. A step that has begun may still end.
-func (c *checkpointer) hold() (release func()) {
-	c.addHolds(1)
-	return sync.OnceFunc(func() { c.addHolds(-1) })
-}
-
-func (c *checkpointer) addHolds(n int) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.holds += n
-}
-
-func (c *checkpointer) held() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.holds > 0
 }

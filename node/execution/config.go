@@ -13,14 +13,15 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/growth"
+	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/mempool"
 	"github.com/baton-ha/baton/node/replication"
+	"github.com/baton-ha/baton/node/statesync"
 	"github.com/baton-ha/baton/node/trace"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// Config has the settings and dependencies of an Engine. Restore needs only the fields up to Logger. The functions are
-// safe for concurrent use.
+// Config has the settings and dependencies of an Engine. Restore needs only the fields up to Logger.
 type Config struct {
 	// ID is the name of this node, the proposer of the blocks that it builds.
 	ID string
@@ -31,18 +32,13 @@ type Config struct {
 	Limits       Limits
 	Logger       zerolog.Logger
 
-	// Executing, if not nil, is called with each transaction of a block that this node builds, before the application
-	// executes it, and with zeros after the last one. Culprits are transactions in which earlier runs of this node
-	// died: it rejects them as a leader.
-	Executing func(tx block.Hash)
-	Culprits  []block.Hash
-	// Trying is the same for the trials of a migration, which run beside the transactions. Culprits has those as well.
-	Trying func(migration block.Hash)
+	// Supervisor is nil without one.
+	Supervisor Supervisor
 
 	// MayObserve means that this node has no vote, so its program may lack the code of the present blocks (PROTOCOL
 	// U4). Genesis asks the other nodes for block 0, which such a program cannot make.
 	MayObserve bool
-	Genesis    func() (*block.Block, error)
+	Genesis    GenesisSource
 
 	Retention Retention
 	// Backpressure bounds how far execution runs ahead of the finalizer. The zero value stands for DefaultBackpressure.
@@ -52,23 +48,42 @@ type Config struct {
 	// Trace records signatures, nil records nothing.
 	Trace *trace.Writer
 
-	// Uptime is the clock of the pool.
-	Uptime func() time.Duration
-	// Leadership returns the newest state of the owner loop.
-	Leadership func() *replication.View
-	// CheckFinal returns an error if the chain must not have this block at this height.
-	CheckFinal func(block.Height, block.Hash) error
+	// View is the newest state of the owner loop.
+	View *pubsub.Value[replication.View]
+	// Trusted is a block that the chain must have.
+	Trusted statesync.TrustedBlock
 	// Stopping is closed when the node stops.
 	Stopping <-chan struct{}
-	// Fail stops the node with an error.
-	Fail func(error)
 
+	Owner    Owner
 	Observer Observer
 	Repairer Repairer
 	Loop     Loop
 	Clock    Clock
 
 	faults faults // see Engine.Break
+}
+
+// Owner is the node that runs the engine: *base.Base.
+type Owner interface {
+	// Fail stops the node with an error.
+	Fail(err error)
+}
+
+// GenesisSource asks other nodes for block 0.
+type GenesisSource interface {
+	AskGenesis() (*block.Block, error)
+}
+
+// Supervisor outlives the process of a node, and remembers the work in which earlier processes ended.
+type Supervisor interface {
+	// Executing is called with each transaction of a block that this node builds, before the application executes it,
+	// and with zeros after the last one.
+	Executing(tx [32]byte)
+	// Trying is the same for the trials of a migration, which run beside the transactions.
+	Trying(migration [32]byte)
+	// Culprits returns the transactions and migrations in which earlier processes ended. A leader rejects them.
+	Culprits() [][32]byte
 }
 
 // Clock gives new blocks their time.
@@ -126,7 +141,7 @@ const (
 )
 
 var (
-	// ErrWrongChain is returned by Restore when the data folder holds another chain than the genesis says.
+	// ErrWrongChain is returned by Restore when the data folder holds another chain than the genesis file.
 	ErrWrongChain = errors.New("data folder belongs to another chain")
 	// ErrWrongKey is returned when the processor key is not the one in the chain's state.
 	ErrWrongKey = errors.New("processor key is not the chain's")

@@ -26,6 +26,7 @@ type Engine struct {
 	finalizer    *finalizer
 	checkpointer *checkpointer
 	wake         chan struct{}
+	start        time.Time
 
 	queuedFinal block.Height // the newest height that was handed to the finalizer; of the owner loop
 	refused     *mismatch    // the block that reproduce has just refused, nil if none; of the engine's goroutine
@@ -79,13 +80,15 @@ func New(cfg Config, r *Restored) *Engine {
 	}
 	e := &Engine{
 		cfg: cfg, states: r.states, final: r.Final, wake: make(chan struct{}, 1), queuedFinal: r.Final.Height(),
-		unexplained: make(chan *mismatch, 1), trial: make(chan struct{}, 1),
+		unexplained: make(chan *mismatch, 1), trial: make(chan struct{}, 1), start: time.Now(),
 	}
-	for _, tx := range cfg.Culprits {
-		e.suspects.add(tx, "this node died or did not finish when it executed this transaction")
+	if cfg.Supervisor != nil {
+		for _, tx := range cfg.Supervisor.Culprits() {
+			e.suspects.add(tx, "this node died or did not finish when it executed this transaction")
+		}
 	}
 	limits := cfg.Limits.Pool
-	limits.Admits = func(size, held int) bool { return cfg.Growth.Admits(time.Now(), size, held) }
+	limits.Growth = growthNow{cfg.Growth}
 	e.pool = newTxPool(limits)
 	e.checkpointer = newCheckpointer(&e.cfg, e.final)
 	e.finalizer = newFinalizer(&e.cfg, e.states, e.final, e.checkpointer)
@@ -114,16 +117,16 @@ func (e *Engine) run(ctx context.Context) {
 			if blockstore.IsStateUnusable(err) {
 				e.cfg.Repairer.StateDamaged(err)
 			} else {
-				e.cfg.Fail(err)
+				e.cfg.Owner.Fail(err)
 			}
 			return
 		}
-		for _, x := range e.pool.expire(e.cfg.Uptime()) {
+		for _, x := range e.pool.expire(e.Uptime()) {
 			e.rejectNonce(x)
 		}
 		// Only resolve lets a transaction wait that is to expire before all others, and this goroutine calls it.
 		if at, waits := e.pool.nextExpiry(); waits {
-			late.Reset(at - e.cfg.Uptime())
+			late.Reset(at - e.Uptime())
 		} else {
 			late.Stop()
 		}
@@ -284,5 +287,95 @@ func (e *Engine) Finalize(ref replication.Ref, term core.Term, blockAt func(bloc
 // HasState reports whether the state after a block is in memory, so that its state root was reproduced.
 func (e *Engine) HasState(b block.Hash) bool { return e.states.get(b) != nil }
 
-// HoldStates keeps stored states from being pruned until release is called. A step that has begun may still end.
-func (e *Engine) HoldStates() (release func()) { return e.checkpointer.hold() }
+// inflightBlocks are the blocks that this node proposed as the leader and that are not committed yet, and what its
+// clients will probably do after the last commit. The Engine's lock protects them.
+type inflightBlocks struct {
+	blocks []inflightBlock
+	txs    int // in all of them
+
+	committed time.Time     // time of the last commit
+	expected  int           // transactions that were committed, in flight or waiting then
+	roundTrip time.Duration // from a proposal to its commit, smoothed
+}
+
+type inflightBlock struct {
+	height   block.Height
+	txs      int
+	proposed time.Time
+}
+
+func (i *inflightBlocks) add(b *block.Block, now time.Time) {
+	i.blocks = append(i.blocks, inflightBlock{b.Header.Height, len(b.Txs), now})
+	i.txs += len(b.Txs)
+}
+
+// release removes all blocks up to h and returns when each was proposed. waiting is the number of transactions in the
+// pool.
+func (i *inflightBlocks) release(h block.Height, waiting int, now time.Time) []time.Time {
+	var proposed []time.Time
+	for len(i.blocks) > 0 && i.blocks[0].height <= h {
+		b := i.blocks[0]
+		proposed = append(proposed, b.proposed)
+		i.txs -= b.txs
+		waiting += b.txs
+		i.roundTrip += (now.Sub(b.proposed) - i.roundTrip) / 8
+		i.blocks = i.blocks[1:]
+	}
+	if len(proposed) > 0 {
+		i.committed, i.expected = now, waiting+i.txs
+	}
+	return proposed
+}
+
+const (
+	// With up to fewTxs transactions in flight, the next block waits for the same number of transactions. With more, it
+	// waits for twice that number.
+	fewTxs = 8
+	// With up to fewClients clients, no block waits for the clients that were just answered.
+	fewClients = 3
+	// If a round trip takes farAway or longer, the next block does not wait for more clients: waiting would cost more
+	// than an additional block.
+	farAway = 8 * time.Millisecond
+	// maxBuildDelay limits how long a block waits for the clients that were just answered.
+	maxBuildDelay = farAway / 4
+	// untilSignal is the delay of a block that waits for a commit or for more transactions, however long.
+	untilSignal time.Duration = -1
+)
+
+// buildDelay returns how long the next block waits when the pool has ready transactions. 0: build it now.
+//
+// Each block costs an fsync, a signature and a round of messages on every node. So while blocks are in flight, the next
+// block waits until the pool has as many transactions as are in flight, and under load twice that number: blocks grow
+// with the load. A commit ends the wait.
+//
+// Most clients send their next transaction when the last one was answered. If the nodes are near each other, one block
+// for all of them is faster than several that overtake each other. So the next block then waits for the commit, and
+// after it, for a moment, for three quarters of the expected transactions. A client that stays away is not expected
+// again.
+func (i *inflightBlocks) buildDelay(ready, maxTxs int, now time.Time) time.Duration {
+	together := i.expected > fewClients && i.roundTrip < farAway
+	want := i.txs
+	if want > fewTxs || together {
+		want *= 2
+	}
+	switch {
+	case ready == 0:
+		return untilSignal
+	case ready >= maxTxs:
+		return 0
+	case ready < want || together && want > 0 && ready <= fewTxs:
+		return untilSignal
+	case !together || want > 0 || ready >= i.expected-i.expected/4:
+		return 0
+	}
+	return max(0, min(i.roundTrip/4, maxBuildDelay)-now.Sub(i.committed))
+}
+
+// buildDelay returns how long the next block waits. The engine checks again at each commit and for each new
+// transaction.
+func (e *Engine) buildDelay() time.Duration {
+	ready := e.pool.readyLen()
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.inflight.buildDelay(ready, e.cfg.Limits.MaxBlockTxs, time.Now())
+}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
@@ -18,6 +19,7 @@ import (
 type FinalChain struct {
 	store   *blockstore.Store
 	genesis *block.Block
+	holds   atomic.Int64 // readers of stored states
 
 	mu     sync.RWMutex
 	tip    *chain.State // after the newest final block
@@ -80,7 +82,9 @@ func (f *FinalChain) add(b block.Final, st *chain.State) {
 func (f *FinalChain) install(b block.Final, st *chain.State) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.recent, f.places, f.bytes = map[block.Height]block.Final{}, map[block.Hash]place{}, 0
+	f.recent = map[block.Height]block.Final{}
+	f.places = map[block.Hash]place{}
+	f.bytes = 0
 	f.remember(b)
 	f.events, f.executed = map[block.Height]*block.Events{}, st.Height()+1
 	f.lowest, f.stored = st.Height(), st.Height()
@@ -224,7 +228,9 @@ func (f *FinalChain) Receipt(tx block.Hash) (wire.Receipt, bool, error) {
 // retention has removed them.
 func (f *FinalChain) Events(h block.Height) (*block.Events, error) {
 	f.mu.RLock()
-	e, known, tip := f.events[h], h >= max(f.lowest, f.executed), f.tip
+	e := f.events[h]
+	known := h >= max(f.lowest, f.executed)
+	tip := f.tip
 	f.mu.RUnlock()
 	switch {
 	case h > tip.Height():
@@ -247,4 +253,15 @@ func (f *FinalChain) Events(h block.Height) (*block.Events, error) {
 func (f *FinalChain) Outdated(st *chain.State, err error) bool {
 	return st != nil && !blockstore.IsDamage(err) && errors.Is(err, blockstore.ErrNotFound) &&
 		st.Height() < heightBelow(f.Height(), keepStates)
+}
+
+// NewestEvents returns the height and the hash of the newest events in the final state.
+func (f *FinalChain) NewestEvents() (block.Height, block.Hash, error) {
+	return f.State().NewestEvents()
+}
+
+// HoldStates keeps stored states from being pruned until release is called. A step that has begun may still end.
+func (f *FinalChain) HoldStates() (release func()) {
+	f.holds.Add(1)
+	return sync.OnceFunc(func() { f.holds.Add(-1) })
 }

@@ -5,7 +5,6 @@ import (
 	"crypto/ed25519"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/growth"
+	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/internal/storetest"
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/raftify/core"
@@ -132,10 +132,7 @@ func (w *world) config(r *recorder) Config {
 	return Config{
 		ID: "node1", ProcessorKey: w.key, Store: w.store, Executor: w.ex, Limits: DefaultLimits(),
 		Logger: zerolog.Nop(),
-		Growth: &growth.Limiter{}, Uptime: func() time.Duration { return 0 }, Leadership: r.view.Load,
-		CheckFinal: func(block.Height, block.Hash) error {
-			return nil
-		}, Fail: r.fail, Observer: r, Repairer: r, Loop: r, Clock: r,
+		Growth: &growth.Limiter{}, View: &r.view, Owner: r, Observer: r, Repairer: r, Loop: r, Clock: r,
 	}
 }
 
@@ -170,7 +167,7 @@ func child(of *block.Block, root byte) *block.Block {
 
 // recorder stands for the other parts of a node, and records what they are told. It repairs nothing.
 type recorder struct {
-	view    atomic.Pointer[replication.View]
+	view    pubsub.Value[replication.View]
 	propose func(b *block.Block, proposed func(error))
 	install func(s *Snapshot, start func() bool, done func(error))
 
@@ -216,7 +213,7 @@ func (r *recorder) StateDamaged(cause error) {
 	r.damaged = append(r.damaged, cause)
 }
 
-func (r *recorder) fail(err error) {
+func (r *recorder) Fail(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.failed = append(r.failed, err)

@@ -35,7 +35,7 @@ const (
 	blockOverhead = 64 << 10
 )
 
-// NewFollower restores the state after the newest stored block. It uses the fields of Config that say nothing about
+// NewFollower restores the state after the newest stored block. It uses the fields of Config that are not about
 // leading and signing. It returns ErrWrongChain, or an error about damaged data.
 func NewFollower(cfg Config) (*Follower, error) {
 	states, genesis, err := restoreStates(&cfg)
@@ -58,9 +58,6 @@ func NewFollower(cfg Config) (*Follower, error) {
 // Final returns the chain that the Follower extends.
 func (f *Follower) Final() *FinalChain { return f.final }
 
-// HoldStates keeps stored states from being pruned until release is called.
-func (f *Follower) HoldStates() (release func()) { return f.checkpointer.hold() }
-
 // Run writes checkpoints until ctx ends.
 func (f *Follower) Run(ctx context.Context) {
 	var parts sync.WaitGroup
@@ -74,7 +71,7 @@ func (f *Follower) Run(ctx context.Context) {
 // block has no fsync of its own: after a crash it is fetched again.
 func (f *Follower) Add(ctx context.Context, b block.Final) error {
 	h, hash := b.Block.Header.Height, b.Block.Hash()
-	if err := f.cfg.CheckFinal(h, hash); err != nil {
+	if err := f.cfg.Trusted.Check(h, hash); err != nil {
 		return err
 	}
 	if own := f.final.State(); h == own.Height()+1 && b.Block.Header.Parent != own.BlockHash() {

@@ -25,7 +25,7 @@ type Snapshot struct {
 	step installStep
 }
 
-// installStep says whether an install can still be cancelled: only until the owner loop has started it.
+// installStep records whether an install can still be cancelled: only until the owner loop has started it.
 type installStep uint8
 
 const (

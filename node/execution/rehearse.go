@@ -39,7 +39,7 @@ func (e *Engine) Rehearse(ctx context.Context, version string, blocks block.Heig
 	case <-ctx.Done():
 		return wire.Rehearsal{}, errors.New("an earlier trial of a migration has not ended")
 	}
-	defer e.HoldStates()()
+	defer e.final.HoldStates()()
 	end := e.final.State()
 	if problem, err := end.VersionProblem(version); err != nil || problem != "" {
 		return wire.Rehearsal{}, errors.Join(err, errors.New(problem))

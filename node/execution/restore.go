@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
+
+	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
@@ -60,7 +63,7 @@ func mapOptions(limits Limits) []merkle.Option {
 // genesis, and executes the blocks since.
 //
 // A damaged executor may have left an uncommitted block that cannot be reproduced. It does not keep the node from
-// starting: the node builds on nothing above it, and the next leader has it cut (PROTOCOL R7, R13).
+// starting: the node builds on nothing above it, and the next leader cuts it (PROTOCOL R7, R13).
 func restoreStates(cfg *Config) (*stateCache, *block.Block, error) {
 	store, opts := cfg.Store, mapOptions(cfg.Limits)
 	genesis, st, err := restoreGenesis(cfg, opts)
@@ -95,8 +98,8 @@ func restoreStates(cfg *Config) (*stateCache, *block.Block, error) {
 		}
 		next, err := apply(st, b)
 		if h > committed && isRefusal(err) {
-			cfg.Logger.Error().Err(err).Uint64("height",
-				uint64(h)).Msg("an uncommitted block of the own chain cannot be reproduced")
+			cfg.Logger.Error().Err(err).Uint64("height", uint64(h)).
+				Msg("an uncommitted block of the own chain cannot be reproduced")
 			break
 		}
 		if errors.Is(err, chain.ErrNoCode) {
@@ -227,7 +230,7 @@ func adoptGenesis(cfg *Config) (*block.Block, *chain.State, error) {
 	if tip, hash := cfg.Store.Tip(); tip > 0 || !hash.IsZero() {
 		genesis, err = cfg.Store.Block(0)
 	} else if cfg.Genesis != nil {
-		genesis, err = cfg.Genesis()
+		genesis, err = cfg.Genesis.AskGenesis()
 	} else {
 		err = chain.ErrNoCode
 	}
@@ -271,4 +274,55 @@ func signMissing(cfg *Config, committed block.Height) error {
 		return fmt.Errorf("store signatures: %w", err)
 	}
 	return nil
+}
+
+// ErrStateDamaged is returned when stored state cannot be read any more (PROTOCOL R25). RollBackState goes back to an
+// older one.
+var ErrStateDamaged = errors.New("stored state is damaged: the next start makes it anew")
+
+// RollBackState makes the newest intact state the current one, or genesis if all blocks are stored. Restore then
+// executes the blocks after it.
+func RollBackState(store *blockstore.Store, log zerolog.Logger, cause error) error {
+	all, err := store.Checkpoints()
+	if err != nil {
+		all = nil
+	}
+	for _, cp := range slices.Backward(all) {
+		if cp.Height < store.Base() {
+			break
+		}
+		if err := store.CheckState(cp); err != nil {
+			log.Warn().Err(err).Uint64("height", uint64(cp.Height)).Msg("a stored state is damaged")
+			continue
+		}
+		log.Warn().AnErr("cause", cause).Uint64("height", uint64(cp.Height)).
+			Msg("damaged state dropped: going on from an older one")
+		return store.ResetState(&cp)
+	}
+	if store.Base() > 1 {
+		return fmt.Errorf(
+			"no stored state is intact, and the blocks below %d are gone: this folder cannot be repaired, empty it, "+
+				"and the node comes back as a newcomer: %w", store.Base(), errors.Join(ErrStateDamaged, cause))
+	}
+	log.Warn().AnErr("cause", cause).Msg("damaged state dropped: all blocks are executed again")
+	return store.ResetState(nil)
+}
+
+// prefetch reads the state of the startup into memory, as far as its cache allows, so that the first blocks do not wait
+// for each of its nodes. It pauses for as long as it reads. It ends when all is read, when ctx ends, or when that state
+// was pruned. Damage is left to those who need the data.
+func prefetch(ctx context.Context, final *FinalChain, log zerolog.Logger) {
+	last := time.Now()
+	err := final.State().Map().Prefetch(func() error {
+		select {
+		case <-time.After(time.Since(last)):
+			last = time.Now()
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	})
+	if err != nil && ctx.Err() == nil && !errors.Is(err, blockstore.ErrNotFound) {
+		log.Warn().Err(err).Msg("the state could not be read ahead")
+	}
 }

@@ -61,7 +61,7 @@ const (
 )
 
 // explain finds out whether the application is the reason why this node cannot reproduce a block: it executes the block
-// again and compares the results. Before this node can build a block, it knows the transaction.
+// again and compares the results. Before this node can build a block, it has found the transaction.
 func (e *Engine) explain(m *mismatch) {
 	var err error
 	if m.first, err = e.cfg.Executor.Record(m.parent, m.block); err != nil {
@@ -91,10 +91,9 @@ func (e *Engine) compare(m *mismatch) bool {
 		return false
 	}
 	e.suspects.add(d.Tx, "the application is not deterministic: nodes would get different results for this transaction")
-	e.cfg.Logger.Error().Uint64("height", uint64(d.Height)).Stringer("tx", d.Tx).Str("key", d.Key).Str("first",
-		d.First).
-		Str("second",
-			d.Second).Msg("the application is not deterministic: two executions of a transaction on this node differ")
+	e.cfg.Logger.Error().Uint64("height", uint64(d.Height)).Stringer("tx", d.Tx).Str("key", d.Key).
+		Str("first", d.First).Str("second", d.Second).
+		Msg("the application is not deterministic: two executions of a transaction on this node differ")
 	return true
 }
 

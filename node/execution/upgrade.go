@@ -25,7 +25,7 @@ const (
 	trialEnd     = time.Second
 )
 
-// Initiate has this leader switch the chain to a proposed version with its next block. The caller has checked that
+// Initiate switches the chain to a proposed version with this leader's next block. The caller has checked that
 // enough voters have the code (PROTOCOL U7). It has no effect if the proposal has changed, or when this leadership has
 // ended.
 func (e *Engine) Initiate(p *chain.Proposal) {
@@ -79,7 +79,7 @@ func (e *Engine) buildUpgrade(t target, nowMs int64) (delay time.Duration, done 
 		}
 		e.initiate.CompareAndSwap(wanted, nil)
 		m = chain.UpgradeMessage{Type: chain.InitiateUpgrade, Version: open.Version}
-	} else if e.final.Height() < parent.Height() || !e.cfg.Leadership().MayActivate {
+	} else if e.final.Height() < parent.Height() || !e.cfg.View.Load().MayActivate {
 		// nobody builds on the last old block before it is committed (PROTOCOL U5), and before enough voters have the
 		// code (U9)
 		return switchPoll, true, nil
@@ -138,10 +138,10 @@ func (e *Engine) proposeOwn(
 }
 
 // TryMigrate runs the migration to a code version on the state after a recent block, as a trial. A node that observes
-// has no such state, and takes its newest one. It waits until the block is final here, or ctx ends. An error says why
-// this node is not ready for that version. A migration that does not end cannot keep the node from stopping, and there
-// is no other trial beside it. A migration that ends the process, such as an endless recursion, is not tried again by
-// the next process: otherwise all nodes would die again and again.
+// has no such state, and takes its newest one. It waits until the block is final here, or ctx ends. An error explains
+// why this node is not ready for that version. A migration that does not end cannot keep the node from stopping, and
+// there is no other trial beside it. A migration that ends the process, such as an endless recursion, is not tried
+// again by the next process: otherwise all nodes would die again and again.
 func (e *Engine) TryMigrate(ctx context.Context, on replication.Ref, version string) (peerapi.Trial, error) {
 	if !e.cfg.Executor.HasCode(version) {
 		return peerapi.Trial{}, fmt.Errorf("the program has %s", strings.Join(e.cfg.Executor.CodeVersions(), ", "))
@@ -166,9 +166,9 @@ func (e *Engine) TryMigrate(ctx context.Context, on replication.Ref, version str
 	done := make(chan result, 1)
 	go func() {
 		defer func() { <-e.trial }()
-		if e.cfg.Trying != nil {
-			e.cfg.Trying(id)
-			defer e.cfg.Trying(block.Hash{})
+		if e.cfg.Supervisor != nil {
+			e.cfg.Supervisor.Trying(id)
+			defer e.cfg.Supervisor.Trying(block.Hash{})
 		}
 		trial, err := e.tryMigrate(ctx, on, version)
 		done <- result{trial, err}
@@ -186,7 +186,7 @@ func (e *Engine) TryMigrate(ctx context.Context, on replication.Ref, version str
 	}
 }
 
-// trialHash stands for the migration to a version in Config.Culprits.
+// trialHash stands for the migration to a version in Supervisor.Culprits.
 func trialHash(version string) block.Hash { return sha256.Sum256([]byte("baton/trial/" + version)) }
 
 func (e *Engine) tryMigrate(ctx context.Context, on replication.Ref, version string) (peerapi.Trial, error) {

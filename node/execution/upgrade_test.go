@@ -203,18 +203,19 @@ func TestStateOfASwitchIsStored(t *testing.T) {
 func TestDeadlyMigrationIsNotTriedAgain(t *testing.T) {
 	w, st, migrations := upgradeWorld(t)
 	cfg := w.config(newRecorder())
-	var trying []block.Hash
-	cfg.Trying = func(h block.Hash) { trying = append(trying, h) }
+	s := &supervisor{}
+	cfg.Supervisor = s
 	on := replication.Ref{Height: st.Height(), Hash: st.BlockHash()}
 	e := w.engineWith(cfg, st, st)
 	if _, err := e.TryMigrate(t.Context(), on, "next"); err == nil || !strings.Contains(err.Error(), "as asked") {
 		t.Error(err)
 	}
 	e.trial <- struct{}{} // the trial has ended
+	trying := s.tried
 	if len(trying) != 2 || trying[0].IsZero() || !trying[1].IsZero() {
 		t.Fatalf("tried %v", trying)
 	}
-	cfg.Culprits = trying[:1]
+	s.culprits = [][32]byte{trying[0]}
 	if _, err := w.engineWith(cfg, st, st).TryMigrate(t.Context(), on, "next"); err == nil ||
 		!strings.Contains(err.Error(), "ended in an earlier trial") {
 		t.Error(err)
@@ -223,3 +224,13 @@ func TestDeadlyMigrationIsNotTriedAgain(t *testing.T) {
 		t.Errorf("%d trials", *migrations)
 	}
 }
+
+// supervisor records the trials of migrations.
+type supervisor struct {
+	tried    []block.Hash
+	culprits [][32]byte
+}
+
+func (*supervisor) Executing([32]byte)     {}
+func (s *supervisor) Trying(h [32]byte)    { s.tried = append(s.tried, h) }
+func (s *supervisor) Culprits() [][32]byte { return s.culprits }

@@ -38,5 +38,5 @@
 // # Limits
 //
 // MaxTxs and MaxBytes cover all three states. An account can have at most MaxPerAccountAhead waiting transactions,
-// those with the lowest nonces, and each waits at most AheadWait. Limits.Admits applies the growth limit of the chain.
+// those with the lowest nonces, and each waits at most AheadWait. Limits.Growth applies the growth limit of the chain.
 package mempool

@@ -15,7 +15,7 @@ import (
 var (
 	// ErrFull is returned when the pool has reached its limits.
 	ErrFull = errors.New("mempool is full")
-	// ErrChainLimit is returned when [Limits.Admits] does not admit the transaction.
+	// ErrChainLimit is returned when [Limits.Growth] does not admit the transaction.
 	ErrChainLimit = errors.New("the growth limit of the chain does not allow a transaction of this size now")
 	// ErrDuplicate is returned when the pool has the transaction already.
 	ErrDuplicate = errors.New("the transaction is already in the mempool")
@@ -34,9 +34,9 @@ type Limits struct {
 	MaxPerAccountAhead int
 	// AheadWait is the maximal time from the arrival of a transaction for which it waits for an earlier nonce.
 	AheadWait time.Duration
-	// Admits reports whether the chain may grow by a transaction of this size, in addition to the bytes that the pool
+	// Growth reports whether the chain may grow by a transaction of this size, in addition to the bytes that the pool
 	// holds. Nil admits everything. It is called with the pool locked.
-	Admits func(bytes, held int) bool
+	Growth interface{ Admits(bytes, held int) bool }
 }
 
 // DefaultLimits returns the limits for production.
@@ -149,7 +149,7 @@ func (p *Pool) Add(tx *chain.Tx, now time.Duration) error {
 		len(a.waiting) >= p.limits.MaxPerAccountAhead {
 		return ErrTooManyAhead
 	}
-	if p.limits.Admits != nil && !p.limits.Admits(tx.Size(), p.bytes) {
+	if p.limits.Growth != nil && !p.limits.Growth.Admits(tx.Size(), p.bytes) {
 		return ErrChainLimit
 	}
 	p.arrivals++
@@ -312,7 +312,10 @@ func (p *Pool) Clear() []*chain.Tx {
 	held := p.byArrival()
 	clear(p.entries)
 	clear(p.accounts)
-	p.bytes, p.taken, p.takenBytes, p.waiting = 0, 0, 0, nil
+	p.bytes = 0
+	p.taken = 0
+	p.takenBytes = 0
+	p.waiting = nil
 	p.roundRobin.Init()
 	return held
 }

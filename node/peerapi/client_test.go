@@ -229,7 +229,7 @@ func TestRequests(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			member := &fakeMember{}
-			c := NewClient(loopback{member}, func() core.ClusterID { return testCluster }, nil)
+			c := NewClient(loopback{member}, inCluster(testCluster), nil)
 			got, err := x.call(t.Context(), c)
 			if text := fmt.Sprint(err); x.err == "" && err != nil || x.err != "" && text != x.err {
 				t.Errorf("error %v, want %q", err, x.err)
@@ -246,7 +246,7 @@ func TestRequests(t *testing.T) {
 
 func TestMalformedAnswerIsCounted(t *testing.T) {
 	malformed := 0
-	c := NewClient(loopback{&fakeMember{}}, nil, func() { malformed++ })
+	c := NewClient(loopback{&fakeMember{}}, nil, counter(func() { malformed++ }))
 	if _, err := c.Held(t.Context(), "node2", 5, make([]block.Hash, 2)); !errors.Is(err, ErrMalformed) ||
 		malformed != 1 {
 		t.Errorf("one code for two transactions: %v, counted %d times", err, malformed)
@@ -254,7 +254,7 @@ func TestMalformedAnswerIsCounted(t *testing.T) {
 }
 
 func TestPrunedChain(t *testing.T) {
-	c := NewClient(loopback{&fakeMember{pruned: true}}, func() core.ClusterID { return testCluster }, nil)
+	c := NewClient(loopback{&fakeMember{pruned: true}}, inCluster(testCluster), nil)
 	_, err := c.Fetch(t.Context(), "node2", replication.Fetch{From: 1})
 	if pruned, ok := errors.AsType[*replication.PrunedError](err); !ok || pruned.Base != 8 {
 		t.Errorf("error %v, want the height from which on there are blocks", err)
@@ -265,7 +265,7 @@ func TestPrunedChain(t *testing.T) {
 func TestOtherClusterIsRefused(t *testing.T) {
 	for _, id := range []core.ClusterID{{}, {8}} {
 		member := &fakeMember{}
-		c := NewClient(loopback{member}, func() core.ClusterID { return id }, nil)
+		c := NewClient(loopback{member}, inCluster(id), nil)
 		if _, err := c.Fetch(t.Context(), "node2", replication.Fetch{From: 1}); err == nil {
 			t.Errorf("cluster %v received blocks", id)
 		}
@@ -302,3 +302,12 @@ func TestMessages(t *testing.T) {
 		t.Errorf("unknown kind: %v", err)
 	}
 }
+
+// counter calls itself for each count.
+type counter func()
+
+func (c counter) Inc() { c() }
+
+type inCluster core.ClusterID
+
+func (i inCluster) ClusterID() core.ClusterID { return core.ClusterID(i) }

@@ -38,9 +38,7 @@ func (r recorder) Request(ctx context.Context, to string, kind byte, payload []b
 // The requests between members and their answers are those of the release before (PROTOCOL U11).
 func TestGoldenMessages(t *testing.T) {
 	var all []golden.Entry
-	c := NewClient(recorder{loopback{&fakeMember{}}, &all}, func() core.ClusterID {
-		return core.ClusterID{4}
-	}, func() {})
+	c := NewClient(recorder{loopback{&fakeMember{}}, &all}, inCluster(core.ClusterID{4}), counter(func() {}))
 	ref := replication.Ref{Height: 3, Hash: block.Hash{2}}
 	txs := []*block.Tx{block.SignTx(testKey(1), []byte("{}")), block.SignTx(testKey(2), []byte(`{"a":1}`))}
 	ctx := t.Context()

@@ -15,29 +15,30 @@ import (
 
 // Orders returns the signed calls of the contract for approved withdrawals, by id. The withdrawals are sorted by id,
 // and all of one bridge.
-type Orders func(ctx context.Context, st *chain.State, b *chain.Bridge, approved []chain.Withdrawal) (map[uint64][]byte,
-	error)
+type Orders interface {
+	Calls(ctx context.Context, st *chain.State, b *chain.Bridge, approved []chain.Withdrawal) (map[uint64][]byte, error)
+}
 
 // SignOrders returns the Orders of a processor with this key, which may be nil. The result is a pure function of the
 // state, so all processors return the same bytes (PROTOCOL B7).
-func SignOrders(key *ethsig.PrivateKey) Orders {
-	signer := &paymentSigner{PrivateKey: key}
-	return func(_ context.Context, st *chain.State, b *chain.Bridge, approved []chain.Withdrawal) (map[uint64][]byte,
-		error,
-	) {
-		if key == nil {
-			return nil, errors.New("this processor has no key for bridges")
-		}
-		calls := make(map[uint64][]byte, len(approved))
-		for i := range approved {
-			order, ok := st.PaymentOrder(b, &approved[i], signer)
-			if !ok {
-				return nil, errors.New("the chain has replaced this processor's key for bridges")
-			}
-			calls[order.ID] = contract.Withdraw(order)
-		}
-		return calls, nil
+func SignOrders(key *ethsig.PrivateKey) Orders { return &paymentSigner{PrivateKey: key} }
+
+// Calls implements Orders.
+func (s *paymentSigner) Calls(
+	_ context.Context, st *chain.State, b *chain.Bridge, approved []chain.Withdrawal,
+) (map[uint64][]byte, error) {
+	if s.PrivateKey == nil {
+		return nil, errors.New("this processor has no key for bridges")
 	}
+	calls := make(map[uint64][]byte, len(approved))
+	for i := range approved {
+		order, ok := st.PaymentOrder(b, &approved[i], s)
+		if !ok {
+			return nil, errors.New("the chain has replaced this processor's key for bridges")
+		}
+		calls[order.ID] = contract.Withdraw(order)
+	}
+	return calls, nil
 }
 
 // rememberedSignatures bounds the memory of a paymentSigner to about 2 MB.
@@ -234,7 +235,7 @@ func (r *Reader) withdrawals(ctx context.Context, st *chain.State, b *chain.Brid
 	if len(approved) == 0 {
 		return out, nil
 	}
-	calls, err := r.cfg.Orders(ctx, st, b, approved)
+	calls, err := r.cfg.Orders.Calls(ctx, st, b, approved)
 	if err != nil {
 		r.cfg.Logger.Warn().Err(err).Str("bridge", b.Name).Msg("no signed payments")
 		return nil, api.Unavailable("no processor has signed the payment: " + err.Error())

@@ -16,7 +16,7 @@ import (
 // stored state is pruned in the meantime.
 func (r *Reader) Export(ctx context.Context, w io.Writer, from, to block.Height, state bool) error {
 	if state {
-		defer r.cfg.HoldStates()()
+		defer r.cfg.Final.HoldStates()()
 	}
 	started := &startedWriter{w: w}
 	_, err := archive.Export(ctx, started, r.cfg.Store, r.cfg.Signer[:],

@@ -13,8 +13,8 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// Query has the application answer a query from a final state. Unless local is set, that state includes everything that
-// was final before the call. The application cannot delay the node: Query returns when ctx ends.
+// Query returns the application's answer to a query from a final state. Unless local is set, that state includes
+// everything that was final before the call. The application cannot delay the node: Query returns when ctx ends.
 func (r *Reader) Query(ctx context.Context, path string, args url.Values, local bool) ([]byte, error) {
 	st, err := r.readable(ctx, local)
 	if err != nil {
@@ -40,8 +40,8 @@ func (r *Reader) Query(ctx context.Context, path string, args url.Values, local 
 	case err := <-done:
 		return answer, r.queryError(st, path, err)
 	case <-ctx.Done():
-		r.cfg.Logger.Warn().Str("path",
-			path).Msg("a query of the application took too long: it ends when it next reads the state")
+		r.cfg.Logger.Warn().Str("path", path).
+			Msg("a query of the application took too long: it ends when it next reads the state")
 		return nil, ctx.Err()
 	}
 }
@@ -67,8 +67,8 @@ func (r *Reader) EndQueries() {
 // queryError returns the answer to a client for an error of a query, nil for nil.
 func (r *Reader) queryError(st *chain.State, path string, err error) error {
 	if p, ok := errors.AsType[*chain.QueryPanicError](err); ok {
-		r.cfg.Logger.Error().Str("path", path).Str("panic", p.Text).Bytes("stack",
-			p.Stack).Msg("the application panicked in a query")
+		r.cfg.Logger.Error().Str("path", path).Str("panic", p.Text).Bytes("stack", p.Stack).
+			Msg("the application panicked in a query")
 		return &api.Error{
 			Status: http.StatusInternalServerError, Code: wire.CodeInternal,
 			Message: "the application failed; see the node's log",

@@ -1,3 +1,8 @@
+// Package reads answers the reads of the API from the final chain of a node: blocks, receipts, accounts, proofs, and
+// the queries of the application. A processor and a replica both embed a Reader.
+//
+// A read is linearizable unless the client asks for a local one: the Reader first gets a height that includes
+// everything that was final on any node before the call, waits until this node has it, and reads that state.
 package reads
 
 import (
@@ -25,23 +30,24 @@ const (
 	indexRetry = 10 * time.Millisecond
 )
 
-// Config has the settings and dependencies of a Reader. Its functions are called concurrently.
+// Config has the settings and dependencies of a Reader.
 type Config struct {
 	Store    *blockstore.Store
 	Final    *execution.FinalChain
 	History  *repair.History
 	Executor *chain.Executor
 	// Signer is the public key of the processors.
-	Signer [32]byte
+	Signer   [32]byte
+	Repairer *repair.Repairer
+	Leader   Leader
+	Orders   Orders
+	Logger   zerolog.Logger
+}
+
+// Leader is the way to the leader, which may be this node.
+type Leader interface {
 	// ReadIndex returns a height that includes everything that was final on any node before the call (PROTOCOL R20).
-	ReadIndex func(ctx context.Context) (block.Height, error)
-	// ClientError replaces an error about damage by the answer for a client, and starts the repair.
-	ClientError func(err error) error
-	// HoldStates keeps stored states from being pruned until release is called.
-	HoldStates func() (release func())
-	// Orders returns the signed payments of approved withdrawals.
-	Orders Orders
-	Logger zerolog.Logger
+	ReadIndex(ctx context.Context) (block.Height, error)
 }
 
 // Reader answers reads. Make one with New. It is safe for concurrent use.
@@ -69,7 +75,7 @@ func (r *Reader) ReadIndex(ctx context.Context) (block.Height, error) {
 	ctx, cancel := context.WithTimeout(ctx, readWait)
 	defer cancel()
 	for {
-		h, err := r.cfg.ReadIndex(ctx)
+		h, err := r.cfg.Leader.ReadIndex(ctx)
 		if err == nil {
 			return h, nil
 		}
@@ -114,7 +120,7 @@ func (r *Reader) ClientError(st *chain.State, err error) error {
 			Message: "the state that this was to be read from was pruned meanwhile: try again",
 		}
 	}
-	return r.cfg.ClientError(err)
+	return r.cfg.Repairer.ClientError(err)
 }
 
 // Receipt returns the receipt of a final transaction, false if there is none.
@@ -124,7 +130,7 @@ func (r *Reader) Receipt(ctx context.Context, hash block.Hash) (api.Receipt, boo
 		return api.Receipt{}, false, nil // a hash does not show whether the transaction is old or on its way
 	}
 	if err != nil || !ok {
-		return receipt, ok, r.cfg.ClientError(err)
+		return receipt, ok, r.cfg.Repairer.ClientError(err)
 	}
 	e, err := r.Events(ctx, receipt.Height)
 	receipt.Events = wire.NewTxEvents(e, receipt.Index)
@@ -134,7 +140,7 @@ func (r *Reader) Receipt(ctx context.Context, hash block.Hash) (api.Receipt, boo
 // Events returns the events of a final block, nil if it has none.
 func (r *Reader) Events(ctx context.Context, h block.Height) (*block.Events, error) {
 	e, err := r.cfg.History.Events(ctx, h)
-	return e, r.cfg.ClientError(err)
+	return e, r.cfg.Repairer.ClientError(err)
 }
 
 // Final returns a final block, api.ErrNotFound above the newest.
@@ -143,7 +149,7 @@ func (r *Reader) Final(ctx context.Context, h block.Height) (block.Final, error)
 	if errors.Is(err, blockstore.ErrNotFound) || errors.Is(err, blockstore.ErrNotFinal) {
 		return f, api.ErrNotFound
 	}
-	return f, r.cfg.ClientError(err)
+	return f, r.cfg.Repairer.ClientError(err)
 }
 
 // Signer returns the processor key that signs height h.

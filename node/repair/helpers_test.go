@@ -10,10 +10,10 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
@@ -39,21 +39,6 @@ func overwrite(db *pebble.DB, key []byte) error { return db.Set(key, []byte("non
 
 var errNoPeer = errors.New("no peer is connected")
 
-// config has a peer with all blocks.
-func config(s *blockstore.Store, blocks []*block.Block) Config {
-	return Config{
-		Store: s, Key: storetest.Processor, Signer: storetest.Processor.Public().(ed25519.PublicKey),
-		Logger:       zerolog.Nop(),
-		Genesis:      func() (*block.Block, error) { return blocks[0], nil },
-		Final:        s.Final,
-		SignedHeight: func() block.Height { return blocks[len(blocks)-1].Header.Height },
-		Fetch: func(_ context.Context, h block.Height) (block.Final, error) {
-			return storetest.Final(blocks[h]), nil
-		},
-		StateLost: func(error) {},
-	}
-}
-
 // intact reports whether the store has every block without damage.
 func intact(s *blockstore.Store, blocks []*block.Block) bool {
 	for h, b := range blocks {
@@ -73,4 +58,45 @@ func until(t *testing.T, what string, ok func() bool) {
 		}
 		time.Sleep(time.Millisecond) //nolint:forbidigo // polls a condition
 	}
+}
+
+// world is the chain of a node and its peers. Tests replace the functions.
+type world struct {
+	*blockstore.Store
+	blocks []*block.Block
+	fetch  func(context.Context, block.Height) (block.Final, error)
+	events func() (*block.Events, error)
+}
+
+// newWorld has a peer with all blocks.
+func newWorld(s *blockstore.Store, blocks []*block.Block) *world {
+	return &world{Store: s, blocks: blocks, fetch: func(_ context.Context, h block.Height) (block.Final, error) {
+		return storetest.Final(blocks[h]), nil
+	}}
+}
+
+func (w *world) repairer() *Repairer {
+	key := storetest.Processor
+	r := New(Config{Store: w.Store, Key: key, Signer: key.Public().(ed25519.PublicKey), Genesis: w})
+	r.Connect(w, w)
+	return r
+}
+
+func (w *world) MakeGenesis() (*block.Block, error)         { return w.blocks[0], nil }
+func (w *world) Height() block.Height                       { return block.Height(len(w.blocks) - 1) }
+func (w *world) Stored() block.Height                       { return w.Height() }
+func (w *world) Events(block.Height) (*block.Events, error) { return w.events() }
+func (*world) HoldStates() func()                           { return func() {} }
+
+func (w *world) Receipt(tx block.Hash) (api.Receipt, bool, error) {
+	height, index, ok, err := w.Lookup(tx)
+	return api.Receipt{Hash: tx, Height: height, Index: index}, ok, err
+}
+
+func (w *world) Block(ctx context.Context, h block.Height) (block.Final, error) {
+	return w.fetch(ctx, h)
+}
+
+func (w *world) UrgentBlock(ctx context.Context, h block.Height) (block.Final, error) {
+	return w.fetch(ctx, h)
 }

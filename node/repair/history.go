@@ -28,45 +28,32 @@ const (
 	remoteTimeout = 2 * time.Second
 )
 
-// HistoryConfig has the settings and dependencies of a History, in addition to its Repairer's. Its functions are called
-// concurrently.
-type HistoryConfig struct {
-	// Height returns the height of this node's newest final block.
-	Height func() block.Height
-	// Receipt looks up a transaction in the final blocks of this node.
-	Receipt func(tx block.Hash) (api.Receipt, bool, error)
-	// Others returns the ids of the other members.
-	Others func() []string
-	// AskReceipt asks a member for a transaction, see peerapi.Client.Receipt.
-	AskReceipt func(ctx context.Context, id string, tx block.Hash) (peerapi.ReceiptAnswer, error)
-	// Fetch returns the final block of a height from a peer, within the limits for all who catch up: any client can
-	// cause such requests. It has verified the signature.
-	Fetch func(ctx context.Context, h block.Height) (block.Final, error)
-	// Events returns the events of a final block of this node, see execution.FinalChain.
-	Events func(h block.Height) (*block.Events, error)
-	// AskEvents asks a member for the events of a final block.
-	AskEvents func(ctx context.Context, id string, h block.Height) (*block.Events, error)
+// Others are the other members, see peerapi.Client. For a replica they are the processors.
+type Others interface {
+	IDs() []string
+	Receipt(ctx context.Context, id string, tx block.Hash) (peerapi.ReceiptAnswer, error)
+	Events(ctx context.Context, id string, h block.Height) (*block.Events, error)
 }
 
 // History looks up final blocks and receipts, and asks the other members for those that this node lacks: all below an
 // installed snapshot until they are filled in, and all that retention has removed. Make one with NewHistory. It is safe
 // for concurrent use.
 type History struct {
-	cfg      HistoryConfig
+	others   Others
 	repairer *Repairer
 	slots    chan struct{}
 	hidden   atomic.Uint64 // see HideReceipts
 }
 
 // NewHistory returns a History of the store of r.
-func NewHistory(cfg HistoryConfig, r *Repairer) *History {
-	return &History{cfg: cfg, repairer: r, slots: make(chan struct{}, remoteSlots)}
+func NewHistory(others Others, r *Repairer) *History {
+	return &History{others: others, repairer: r, slots: make(chan struct{}, remoteSlots)}
 }
 
 // Final returns a final block. It returns ErrHistoryUnavailable if no peer gives a block that is not here.
 func (h *History) Final(ctx context.Context, height block.Height) (block.Final, error) {
 	f, err := h.repairer.Final(ctx, height)
-	if !errors.Is(err, blockstore.ErrPruned) || len(h.cfg.Others()) == 0 {
+	if !errors.Is(err, blockstore.ErrPruned) || len(h.others.IDs()) == 0 {
 		return f, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, remoteTimeout)
@@ -76,7 +63,7 @@ func (h *History) Final(ctx context.Context, height block.Height) (block.Final, 
 		return block.Final{}, err
 	}
 	defer release()
-	if f, err = h.cfg.Fetch(ctx, height); err != nil {
+	if f, err = h.repairer.blocks.Block(ctx, height); err != nil {
 		h.repairer.cfg.Logger.Debug().Err(err).Uint64("height", uint64(height)).Msg("ask a peer for an old block")
 		return block.Final{}, ErrHistoryUnavailable
 	}
@@ -86,7 +73,7 @@ func (h *History) Final(ctx context.Context, height block.Height) (block.Final, 
 // Receipt returns the receipt of a final transaction, and false if it is certainly in no final block. It returns
 // ErrHistoryUnavailable if that cannot be found out now, and ErrReceiptGone if it cannot be found out any more.
 func (h *History) Receipt(ctx context.Context, tx block.Hash) (api.Receipt, bool, error) {
-	own := h.cfg.Height()
+	own := h.repairer.chain.Height()
 	rec, ok, base, err := h.LookUp(tx)
 	if ok || err != nil || base <= 1 {
 		return rec, ok, err
@@ -98,7 +85,7 @@ func (h *History) Receipt(ctx context.Context, tx block.Hash) (api.Receipt, bool
 // ErrHistoryUnavailable if that cannot be found out. The block may be newer than this node's newest one, since receipts
 // come from other members too.
 func (h *History) Events(ctx context.Context, height block.Height) (*block.Events, error) {
-	e, err := h.cfg.Events(height)
+	e, err := h.repairer.chain.Events(height)
 	if !errors.Is(err, blockstore.ErrNoEvents) && !errors.Is(err, blockstore.ErrPruned) &&
 		!errors.Is(err, blockstore.ErrNotFinal) {
 		return e, err
@@ -111,14 +98,14 @@ func (h *History) Events(ctx context.Context, height block.Height) (*block.Event
 	}
 	defer release()
 	unknown := false
-	for _, id := range h.cfg.Others() {
-		e, err := h.cfg.AskEvents(ctx, id, height)
+	for _, id := range h.others.IDs() {
+		e, err := h.others.Events(ctx, id, height)
 		if err == nil {
 			return e, nil
 		}
 		unknown = unknown || !errors.Is(err, blockstore.ErrNoEvents)
-		h.repairer.cfg.Logger.Debug().Err(err).Uint64("height", uint64(height)).Str("member",
-			id).Msg("ask another member for events")
+		h.repairer.cfg.Logger.Debug().Err(err).Uint64("height", uint64(height)).Str("member", id).
+			Msg("ask another member for events")
 	}
 	if unknown {
 		return nil, ErrHistoryUnavailable
@@ -131,7 +118,7 @@ func (h *History) Events(ctx context.Context, height block.Height) (*block.Event
 func (h *History) LookUp(tx block.Hash) (rec api.Receipt, ok bool, base block.Height, err error) {
 	store := h.repairer.cfg.Store
 	base = store.ReceiptBase()
-	rec, ok, err = h.cfg.Receipt(tx)
+	rec, ok, err = h.repairer.chain.Receipt(tx)
 	hidden := block.Height(h.hidden.Load())
 	if rec.Height < hidden {
 		rec = api.Receipt{}
@@ -141,12 +128,12 @@ func (h *History) LookUp(tx block.Hash) (rec api.Receipt, ok bool, base block.He
 	return rec, ok, max(base, store.ReceiptBase(), hidden), err
 }
 
-// HideReceipts has look-ups treat the receipts below a height as pruned. It is for tests.
+// HideReceipts hides the receipts below a height, as if they were pruned. It is for tests.
 func (h *History) HideReceipts(below block.Height) { h.hidden.Store(uint64(below)) }
 
 // Answer returns what this node itself has of a transaction, for another member.
 func (h *History) Answer(tx block.Hash) (peerapi.ReceiptAnswer, error) {
-	height := h.cfg.Height() // before the look-up, which may miss blocks that become final during it
+	height := h.repairer.chain.Height() // before the look-up, which may miss blocks that become final during it
 	rec, ok, base, err := h.LookUp(tx)
 	if err != nil {
 		return peerapi.ReceiptAnswer{}, h.repairer.ClientError(err)
@@ -178,11 +165,11 @@ func (h *History) askOthers(ctx context.Context, tx block.Hash, own block.Height
 		peerapi.ReceiptAnswer
 		err error
 	}
-	others := h.cfg.Others()
+	others := h.others.IDs()
 	results := make(chan result, len(others))
 	for _, id := range others {
 		wg.Go(func() {
-			a, err := h.cfg.AskReceipt(ctx, id, tx)
+			a, err := h.others.Receipt(ctx, id, tx)
 			results <- result{a, err}
 		})
 	}
@@ -195,7 +182,7 @@ func (h *History) askOthers(ctx context.Context, tx block.Hash, own block.Height
 		case a.Found:
 			return a.Receipt, true, nil
 		case a.Base <= 1 && a.Height >= own:
-			return api.Receipt{}, false, nil // this member has every block that this node knows to be final
+			return api.Receipt{}, false, nil // this member has every block that is final on this node
 		case a.Height < own:
 			unknown = true
 		}

@@ -52,20 +52,8 @@ func TestReceiptOfOthers(t *testing.T) {
 		},
 		"nobody replies": {nil, false, ErrHistoryUnavailable},
 	} {
-		h := NewHistory(HistoryConfig{
-			Height: func() block.Height { return 8 },
-			Receipt: func(tx block.Hash) (api.Receipt, bool, error) {
-				height, index, ok, err := s.Lookup(tx)
-				return api.Receipt{Hash: tx, Height: height, Index: index}, ok, err
-			},
-			Others: func() []string { return []string{"node2", "node3"} },
-			AskReceipt: func(_ context.Context, id string, _ block.Hash) (peerapi.ReceiptAnswer, error) {
-				if a, ok := test.answers[id]; ok {
-					return a, nil
-				}
-				return peerapi.ReceiptAnswer{}, errNoPeer
-			},
-		}, New(config(s, blocks)))
+		h := NewHistory(&members{ids: []string{"node2", "node3"}, receipts: test.answers},
+			newWorld(s, blocks).repairer())
 		rec, ok, err := h.Receipt(t.Context(), tx)
 		if ok != test.want || !errors.Is(err, test.err) || ok && rec != found.Receipt {
 			t.Errorf("%s: %+v, %v, %v", name, rec, ok, err)
@@ -83,13 +71,13 @@ func TestReceiptOfOthers(t *testing.T) {
 func TestFinalOfOthers(t *testing.T) {
 	blocks := storetest.Chain(8)
 	s := pruned(t, blocks, 5)
-	cfg := config(s, blocks)
+	w := newWorld(s, blocks)
 	var fetchErr error
-	fetch := func(_ context.Context, h block.Height) (block.Final, error) {
+	w.fetch = func(_ context.Context, h block.Height) (block.Final, error) {
 		return storetest.Final(blocks[h]), fetchErr
 	}
-	others := []string{"node2"}
-	h := NewHistory(HistoryConfig{Others: func() []string { return others }, Fetch: fetch}, New(cfg))
+	others := &members{ids: []string{"node2"}}
+	h := NewHistory(others, w.repairer())
 	for height := block.Height(1); height <= 8; height++ {
 		if f, err := h.Final(t.Context(), height); err != nil || f.Block.Hash() != blocks[height].Hash() {
 			t.Errorf("block %d: %v", height, err)
@@ -97,10 +85,10 @@ func TestFinalOfOthers(t *testing.T) {
 	}
 	fetchErr = errNoPeer
 	if _, err := h.Final(t.Context(), 2); !errors.Is(err, ErrHistoryUnavailable) ||
-		!isUnavailable(New(cfg).ClientError(err)) {
+		!isUnavailable(w.repairer().ClientError(err)) {
 		t.Errorf("no peer has it: %v", err)
 	}
-	others = nil
+	others.ids = nil
 	if _, err := h.Final(t.Context(), 2); !errors.Is(err, blockstore.ErrPruned) {
 		t.Errorf("a single node: %v", err)
 	}
@@ -141,15 +129,34 @@ func TestEventsOfOthers(t *testing.T) {
 			}
 			return some, nil
 		}
-		h := NewHistory(HistoryConfig{
-			Events: func(block.Height) (*block.Events, error) { return answer(test.own) },
-			Others: func() []string { return []string{"node2", "node3"} },
-			AskEvents: func(_ context.Context, id string, _ block.Height) (*block.Events, error) {
-				return answer(test.answers[id])
-			},
-		}, New(config(s, blocks)))
+		w := newWorld(s, blocks)
+		w.events = func() (*block.Events, error) { return answer(test.own) }
+		h := NewHistory(&members{
+			ids:    []string{"node2", "node3"},
+			events: func(id string) (*block.Events, error) { return answer(test.answers[id]) },
+		}, w.repairer())
 		if got, err := h.Events(t.Context(), 1); got != test.want || !errors.Is(err, test.err) {
 			t.Errorf("%s: %+v %v", name, got, err)
 		}
 	}
+}
+
+// members are the other members. A member without an entry in receipts does not answer.
+type members struct {
+	ids      []string
+	receipts map[string]peerapi.ReceiptAnswer
+	events   func(id string) (*block.Events, error)
+}
+
+func (m *members) IDs() []string { return m.ids }
+
+func (m *members) Receipt(_ context.Context, id string, _ block.Hash) (peerapi.ReceiptAnswer, error) {
+	if a, ok := m.receipts[id]; ok {
+		return a, nil
+	}
+	return peerapi.ReceiptAnswer{}, errNoPeer
+}
+
+func (m *members) Events(_ context.Context, id string, _ block.Height) (*block.Events, error) {
+	return m.events(id)
 }

@@ -1,3 +1,12 @@
+// Package repair brings back what a node has lost of its chain, and answers for the old blocks and receipts that only
+// other nodes still have.
+//
+//	Repairer   repairs damaged blocks of the committed chain (PROTOCOL R25)
+//	Scrubber   reads all that is stored, slowly, to find damage before somebody needs the block
+//	History    looks up blocks and receipts: here, then on the other members
+//
+// A damaged block is written again from its own other records, or from a peer. Only the block that the chain above it
+// names is accepted. Damaged state is not repaired here: the node stops, and executes its blocks again when it starts.
 package repair
 
 import (
@@ -30,7 +39,7 @@ const (
 	maxWanted = 1 << 16
 )
 
-// Config has the settings and dependencies of a Repairer. Its functions are called concurrently.
+// Config has the settings and dependencies of a Repairer.
 type Config struct {
 	Store *blockstore.Store
 	// Key is the processor's key. A repaired block is signed again, which gives the same bytes (PROTOCOL R12). A
@@ -38,45 +47,67 @@ type Config struct {
 	Key ed25519.PrivateKey
 	// Signer is the public part of that key.
 	Signer ed25519.PublicKey
-	// Genesis makes block 0 from the genesis file.
-	Genesis func() (*block.Block, error)
-	// Final returns a final block of this node.
-	Final func(h block.Height) (block.Final, error)
-	// SignedHeight returns the height up to which the store must have all signatures, 0 if that is not known.
-	SignedHeight func() block.Height
-	// Fetch returns the final block of a height from a peer, as fast as possible: work waits for it. It has verified
-	// the signature.
-	Fetch func(ctx context.Context, h block.Height) (block.Final, error)
-	// StateLost is called once, by Run, when stored state cannot be used any more. The store has recorded that.
-	StateLost func(cause error)
-	Logger    zerolog.Logger
+	// Genesis makes block 0: *base.Base.
+	Genesis interface{ MakeGenesis() (*block.Block, error) }
+	Logger  zerolog.Logger
+}
+
+// Chain is the final chain of this node, see execution.FinalChain.
+type Chain interface {
+	Height() block.Height
+	Stored() block.Height
+	Final(h block.Height) (block.Final, error)
+	Receipt(tx block.Hash) (api.Receipt, bool, error)
+	Events(h block.Height) (*block.Events, error)
+	HoldStates() (release func())
+}
+
+// Blocks fetches final blocks from peers and verifies their signatures, see statesync.Client.
+type Blocks interface {
+	// Block keeps the limits for all who catch up: any client can cause such requests.
+	Block(ctx context.Context, h block.Height) (block.Final, error)
+	// UrgentBlock is as fast as possible: work waits for it.
+	UrgentBlock(ctx context.Context, h block.Height) (block.Final, error)
 }
 
 // Repairer repairs damaged blocks of the committed chain. It leaves blocks above the commit to the replication
 // protocol. Make one with New. Its methods are safe for concurrent use.
 type Repairer struct {
 	cfg    Config
+	chain  Chain
+	blocks Blocks
 	signal chan struct{} // wanted has a new height
 
 	damaged, repaired atomic.Uint64
 
 	writing sync.Mutex // one repair is written at a time
 
-	stateOnce sync.Once
-	stateLost chan error
+	stateOnce   sync.Once
+	stateDamage chan error
+	stateLost   chan error
 
 	mu     sync.Mutex
 	wanted map[block.Height]struct{}
 	failed error // see Failure
 }
 
-// New returns a Repairer. RepairNow works at once, everything else while Run runs.
+// New returns a Repairer. RepairNow works after Connect, everything else while Run runs.
 func New(cfg Config) *Repairer {
 	return &Repairer{
-		cfg:    cfg,
+		cfg: cfg, stateDamage: make(chan error, 1),
 		signal: make(chan struct{}, 1), stateLost: make(chan error, 1), wanted: map[block.Height]struct{}{},
 	}
 }
+
+// Connect sets the final chain and the source of blocks. It must not be called concurrently with other methods. chain
+// is nil for repairs before the chain is restored.
+func (r *Repairer) Connect(chain Chain, blocks Blocks) {
+	r.chain = chain
+	r.blocks = blocks
+}
+
+// StateLost receives the cause, once, when stored state cannot be used any more. The store has recorded that.
+func (r *Repairer) StateLost() <-chan error { return r.stateLost }
 
 // Damaged returns how many blocks and states were found damaged.
 func (r *Repairer) Damaged() uint64 { return r.damaged.Load() }
@@ -127,7 +158,7 @@ func (r *Repairer) Report(err error) bool {
 func (r *Repairer) StateDamaged(cause error) {
 	r.stateOnce.Do(func() {
 		r.damaged.Add(1)
-		r.stateLost <- cause
+		r.stateDamage <- cause
 	})
 }
 
@@ -155,13 +186,13 @@ func (r *Repairer) Run(ctx context.Context) {
 // goroutine may be one that the store's writer waits for.
 func (r *Repairer) awaitStateLost(ctx context.Context) {
 	select {
-	case cause := <-r.stateLost:
+	case cause := <-r.stateDamage:
 		if ctx.Err() != nil {
 			return // the node stops already; the next run finds the damage again
 		}
 		r.cfg.Logger.Error().Err(cause).Msg(
 			"stored state is damaged: this node stops, and executes its blocks again when it starts")
-		r.cfg.StateLost(errors.Join(cause, r.cfg.Store.MarkStateDamaged()))
+		r.stateLost <- errors.Join(cause, r.cfg.Store.MarkStateDamaged())
 	case <-ctx.Done():
 	}
 }
@@ -243,8 +274,8 @@ func (r *Repairer) check(ctx context.Context, h block.Height, want block.Hash) e
 	}
 	r.repaired.Add(1)
 	r.setFailure(nil)
-	r.cfg.Logger.Warn().Err(damage).Uint64("height", uint64(h)).Stringer("hash", want).Str("from",
-		from).Msg("damaged block repaired")
+	r.cfg.Logger.Warn().Err(damage).Uint64("height", uint64(h)).Stringer("hash", want).Str("from", from).
+		Msg("damaged block repaired")
 	return nil
 }
 
@@ -253,7 +284,7 @@ func (r *Repairer) check(ctx context.Context, h block.Height, want block.Hash) e
 func (r *Repairer) findDamage(h block.Height, want block.Hash) (*block.Block, error) {
 	store := r.cfg.Store
 	b, err := store.CheckBlock(h, want, r.cfg.Signer)
-	if err != nil || h == 0 || h > r.cfg.SignedHeight() {
+	if err != nil || h == 0 || r.chain == nil || h > r.chain.Stored() {
 		return b, err
 	}
 	if _, err := store.Signature(h); !errors.Is(err, blockstore.ErrNotFound) {
@@ -274,7 +305,7 @@ func (r *Repairer) intact(ctx context.Context, h block.Height, want block.Hash, 
 	case b != nil && (h == 0 || r.cfg.Key != nil):
 		return block.Final{Block: b}, "its own other records", nil
 	case h == 0:
-		if b, err = r.cfg.Genesis(); err != nil {
+		if b, err = r.cfg.Genesis.MakeGenesis(); err != nil {
 			return f, "", fmt.Errorf("the genesis file does not give it: %w", err)
 		}
 		return block.Final{Block: b}, "the genesis file", nil
@@ -289,7 +320,7 @@ func (r *Repairer) intact(ctx context.Context, h block.Height, want block.Hash, 
 func (r *Repairer) fetch(ctx context.Context, h block.Height, want block.Hash) (block.Final, error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	f, err := r.cfg.Fetch(ctx, h)
+	f, err := r.blocks.UrgentBlock(ctx, h)
 	if err != nil {
 		return block.Final{}, err
 	}
@@ -322,7 +353,7 @@ func (r *Repairer) RepairNow(ctx context.Context, err error) bool {
 
 // Final returns a final block for a client. If the block is damaged here, it comes from a peer.
 func (r *Repairer) Final(ctx context.Context, h block.Height) (block.Final, error) {
-	f, err := r.cfg.Final(h)
+	f, err := r.chain.Final(h)
 	if !r.Report(err) {
 		return f, err
 	}

@@ -32,7 +32,7 @@ func TestRepairNow(t *testing.T) {
 		return errors.Join(db.DeleteRange(record('b', 3), record('b', 6), pebble.Sync),
 			db.DeleteRange(record('h', 3), record('h', 6), pebble.Sync))
 	})
-	r := New(config(s, blocks))
+	r := newWorld(s, blocks).repairer()
 	_, err := s.Block(3)
 	if !r.RepairNow(t.Context(), err) || !intact(s, blocks) || r.Repaired() != 3 || r.Failure() != nil {
 		t.Errorf("%v: %d repaired, %v", err, r.Repaired(), r.Failure())
@@ -49,9 +49,9 @@ func TestRepairNow(t *testing.T) {
 func TestReportedBlockIsRepairedLater(t *testing.T) {
 	blocks := storetest.Chain(5)
 	s := damaged(t, blocks, func(db *pebble.DB) error { return overwrite(db, record('b', 2)) })
-	cfg := config(s, blocks)
+	w := newWorld(s, blocks)
 	peer := make(chan struct{})
-	cfg.Fetch = func(_ context.Context, h block.Height) (block.Final, error) {
+	w.fetch = func(_ context.Context, h block.Height) (block.Final, error) {
 		select {
 		case <-peer:
 			return storetest.Final(blocks[h]), nil
@@ -59,7 +59,7 @@ func TestReportedBlockIsRepairedLater(t *testing.T) {
 			return block.Final{}, errNoPeer
 		}
 	}
-	r := New(cfg)
+	r := w.repairer()
 	run(t, r)
 	if f, err := r.Final(t.Context(), 2); !isUnavailable(err) {
 		t.Errorf("without a peer: %+v, %v", f, err)
@@ -76,10 +76,10 @@ func TestReportedBlockIsRepairedLater(t *testing.T) {
 func TestRepairedDuringTheFetch(t *testing.T) {
 	blocks := storetest.Chain(5)
 	s := damaged(t, blocks, func(db *pebble.DB) error { return overwrite(db, record('b', 2)) })
-	cfg := config(s, blocks)
+	w := newWorld(s, blocks)
 	var r *Repairer
 	first := true
-	cfg.Fetch = func(ctx context.Context, h block.Height) (block.Final, error) {
+	w.fetch = func(ctx context.Context, h block.Height) (block.Final, error) {
 		if first {
 			first = false
 			if err := r.check(ctx, h, blocks[h].Hash()); err != nil {
@@ -88,7 +88,7 @@ func TestRepairedDuringTheFetch(t *testing.T) {
 		}
 		return storetest.Final(blocks[h]), nil
 	}
-	r = New(cfg)
+	r = w.repairer()
 	if err := r.check(t.Context(), 2, blocks[2].Hash()); err != nil || r.Repaired() != 1 || !intact(s, blocks) {
 		t.Errorf("%d repairs, %v", r.Repaired(), err)
 	}
@@ -103,9 +103,9 @@ func isUnavailable(err error) bool {
 func TestAnotherBlockIsRefused(t *testing.T) {
 	blocks := storetest.Chain(5)
 	s := damaged(t, blocks, func(db *pebble.DB) error { return overwrite(db, record('b', 2)) })
-	cfg := config(s, blocks)
-	cfg.Fetch = func(context.Context, block.Height) (block.Final, error) { return storetest.Final(blocks[3]), nil }
-	r := New(cfg)
+	w := newWorld(s, blocks)
+	w.fetch = func(context.Context, block.Height) (block.Final, error) { return storetest.Final(blocks[3]), nil }
+	r := w.repairer()
 	if err := r.check(t.Context(), 2, blocks[2].Hash()); err == nil || r.Repaired() > 0 {
 		t.Errorf("repaired: %v", err)
 	}
@@ -118,10 +118,9 @@ func TestAnotherBlockIsRefused(t *testing.T) {
 func TestStateLost(t *testing.T) {
 	blocks := storetest.Chain(1)
 	s := damaged(t, blocks, func(*pebble.DB) error { return nil })
-	cfg := config(s, blocks)
-	lost := make(chan error, 2)
-	cfg.StateLost = func(cause error) { lost <- cause }
-	r := New(cfg)
+	w := newWorld(s, blocks)
+	r := w.repairer()
+	lost := r.StateLost()
 	cause := &merkle.CorruptionError{}
 	for range 2 {
 		if !r.Report(cause) {

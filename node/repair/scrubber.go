@@ -49,13 +49,12 @@ const (
 	maxSpend    = spendAtOnce + block.MaxBlockBytes + blockCost
 )
 
-// Scrubber reads all committed blocks and the newest stored state, slowly, and has damage repaired. Make one with
+// Scrubber reads all committed blocks and the newest stored state, slowly, and repairs damage. Make one with
 // NewScrubber.
 type Scrubber struct {
 	cfg      ScrubConfig
 	repairer *Repairer
 	genesis  block.Hash
-	hold     func() (release func())
 
 	passes, bytes atomic.Uint64
 
@@ -63,11 +62,10 @@ type Scrubber struct {
 	unpaid int           // bytes that were read and not yet passed to rate; of Run alone
 }
 
-// NewScrubber returns a Scrubber of the store of r. genesis is the hash of block 0. hold keeps stored states from being
-// pruned until release is called.
-func NewScrubber(cfg ScrubConfig, r *Repairer, genesis block.Hash, hold func() (release func())) *Scrubber {
+// NewScrubber returns a Scrubber of the store of r. genesis is the hash of block 0.
+func NewScrubber(cfg ScrubConfig, r *Repairer, genesis block.Hash) *Scrubber {
 	return &Scrubber{
-		cfg: cfg, repairer: r, genesis: genesis, hold: hold,
+		cfg: cfg, repairer: r, genesis: genesis,
 		rate: rate.NewLimiter(rate.Limit(cfg.BytesPerSecond), maxSpend),
 	}
 }
@@ -106,7 +104,7 @@ func (s *Scrubber) Run(ctx context.Context) {
 	}
 }
 
-// Pass reads everything once. It repairs damaged blocks. Its error says what is left damaged. Not for use while Run
+// Pass reads everything once. It repairs damaged blocks. Its error names the damage that is left. Not for use while Run
 // runs, unless cfg.Every is 0.
 func (s *Scrubber) Pass(ctx context.Context) error {
 	return errors.Join(s.scrubBlocks(ctx), s.scrubState(ctx))
@@ -149,7 +147,7 @@ func (s *Scrubber) scrubBlocks(ctx context.Context) error {
 
 // scrubState reads the newest stored state.
 func (s *Scrubber) scrubState(ctx context.Context) error {
-	defer s.hold()()
+	defer s.repairer.chain.HoldStates()()
 	store := s.repairer.cfg.Store
 	cp, ok := store.Checkpoint()
 	if !ok {

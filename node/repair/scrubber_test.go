@@ -13,8 +13,6 @@ import (
 	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
-func noHold() func() { return func() {} }
-
 // A pass finds damage of every kind and repairs it. What it cannot repair is left to the Repairer.
 func TestScrub(t *testing.T) {
 	blocks := storetest.Chain(12)
@@ -27,16 +25,16 @@ func TestScrub(t *testing.T) {
 			db.Delete(record('s', 11), pebble.Sync),
 		)
 	})
-	cfg := config(s, blocks)
+	w := newWorld(s, blocks)
 	connected := false
-	cfg.Fetch = func(_ context.Context, h block.Height) (block.Final, error) {
+	w.fetch = func(_ context.Context, h block.Height) (block.Final, error) {
 		if !connected {
 			return block.Final{}, errNoPeer
 		}
 		return storetest.Final(blocks[h]), nil
 	}
-	r := New(cfg)
-	scrubber := NewScrubber(ScrubConfig{BytesPerSecond: 1 << 30}, r, blocks[0].Hash(), noHold)
+	r := w.repairer()
+	scrubber := NewScrubber(ScrubConfig{BytesPerSecond: 1 << 30}, r, blocks[0].Hash())
 	if err := scrubber.Pass(t.Context()); !errors.Is(err, errNoPeer) || r.Repaired() != 5 {
 		t.Errorf("without a peer: %v, %d repaired", err, r.Repaired())
 	}
@@ -51,7 +49,7 @@ func TestScrub(t *testing.T) {
 // A pass reads as fast as it may, whatever the size of what it reads.
 func TestScrubRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := NewScrubber(ScrubConfig{BytesPerSecond: 1 << 20}, nil, block.Hash{}, noHold)
+		s := NewScrubber(ScrubConfig{BytesPerSecond: 1 << 20}, nil, block.Hash{})
 		spend := func(size, total int) time.Duration {
 			begun := time.Now()
 			for range total / size {

@@ -117,7 +117,7 @@ func (w *world) config(id string) Config {
 	cfg := DefaultConfig()
 	cfg.ID, cfg.DataDir, cfg.Genesis = id, filepath.Join(w.t.TempDir(), "data"), w.genesis
 	machine, ip := w.machine()
-	cfg.Net, cfg.Disk = machine.Net, machine.Disk
+	cfg.Machine = machine
 	cfg.Upstream, cfg.Sync.Sources, cfg.API.Listen = w.urls, w.sources, w.address(ip, 7002)
 	cfg.Limits.CheckpointEvery = 10
 	cfg.Logger = zerolog.New(zerolog.NewTestWriter(w.t)).Level(zerolog.WarnLevel).With().Str("replica", id).Logger()
@@ -225,7 +225,7 @@ func TestReadsAreLinearizable(t *testing.T) {
 			}
 		}
 		b, err := replicas[0].api.LatestBlock(t.Context())
-		if err != nil || b.Verify(replicas[0].chain.Final().Genesis().Hash(), w.genesis.Processor.PublicKey[:]) != nil {
+		if err != nil || b.Verify(replicas[0].base.Final.Genesis().Hash(), w.genesis.Processor.PublicKey[:]) != nil {
 			t.Errorf("newest block: %+v %v", b, err)
 		}
 	})
@@ -264,14 +264,14 @@ func TestFollow(t *testing.T) {
 		cfg := w.config("replica1")
 		r := w.start(cfg)
 		w.until("it has caught up", func() bool { return r.State().Height() >= 45 })
-		if r.chain.Final().Installs() == 0 {
+		if r.base.Final.Installs() == 0 {
 			t.Error("it has executed all blocks instead of installing a snapshot")
 		}
-		w.until("the older blocks are here", func() bool { return r.store.Base() <= 1 })
+		w.until("the older blocks are here", func() bool { return r.base.Store.Base() <= 1 })
 		r.stop()
 		w.pay()
 		r = w.start(cfg)
-		if h := r.State().Height(); h == 0 || r.chain.Final().Installs() != 0 {
+		if h := r.State().Height(); h == 0 || r.base.Final.Installs() != 0 {
 			t.Errorf("after a restart it begins at height %d", h)
 		}
 		last := w.pay()

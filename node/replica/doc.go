@@ -13,7 +13,7 @@
 //	upstream    what is known of the cluster: a processor streams it
 //	follower    which height is wanted; it fetches, verifies and executes the blocks up to there
 //	readIndex   the reads that wait for an answer of the leader: one request for all of them
-//	execution.Follower, catchup, repair, reads   the final chain, as on a processor
+//	base.Base   the store, the final chain, reads, repair, catch-up and the API, as on a processor
 //
 // # Flow of data
 //

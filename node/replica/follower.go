@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"sync"
 	"time"
 
@@ -12,8 +11,14 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/base"
+	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/node/statesync"
+	"github.com/baton-ha/baton/raftify/core"
 )
 
 const (
@@ -26,22 +31,16 @@ const (
 
 // follower brings the chain of this node to the height that is wanted.
 type follower struct {
-	chain *execution.Follower
-	// blocks returns verified final blocks, ascending: statesync.Client.Blocks.
-	blocks func(ctx context.Context, from, to block.Height) iter.Seq2[block.Final, error]
-	// base returns the lowest block that the processors have, and pruned is called when the next block is below that
-	// height.
-	base   func(ctx context.Context) (block.Height, error)
-	pruned func(base block.Height, peer string)
-	// problem returns why this program cannot execute the next block, nil if it can.
-	problem func() error
-	fail    func(error)
-	log     zerolog.Logger
-	signal  chan struct{} // wanted or paused has changed
+	chain    *execution.Follower
+	base     *base.Base
+	source   *statesync.Client // of blocks and states
+	upstream *upstream
+	log      zerolog.Logger
+	signal   chan struct{} // wanted or snapshotPending has changed
 
-	mu     sync.Mutex
-	wanted block.Height
-	paused bool // a snapshot is on its way
+	mu              sync.Mutex
+	wanted          block.Height
+	snapshotPending bool
 
 	extending sync.Mutex // held while the chain is extended or replaced
 }
@@ -57,10 +56,10 @@ func (f *follower) want(h block.Height) {
 	}
 }
 
-// pause sets whether no blocks are fetched, because a snapshot is on its way.
-func (f *follower) pause(on bool) {
+// SetSnapshotPending implements catchup.Follower.
+func (f *follower) SetSnapshotPending(on bool) {
 	f.mu.Lock()
-	f.paused = on
+	f.snapshotPending = on
 	f.mu.Unlock()
 	f.wake()
 }
@@ -77,7 +76,7 @@ func (f *follower) next() (from, to block.Height, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	own := f.chain.Final().Height()
-	return own + 1, f.wanted, f.wanted > own && !f.paused && f.problem() == nil
+	return own + 1, f.wanted, f.wanted > own && !f.snapshotPending && f.outdated() == nil
 }
 
 // run extends the chain until ctx ends.
@@ -85,7 +84,7 @@ func (f *follower) run(ctx context.Context) {
 	pause, outdated := fetchRetry, false
 	for {
 		var retry <-chan time.Time
-		if err := f.problem(); err != nil && !outdated {
+		if err := f.outdated(); err != nil && !outdated {
 			outdated = true
 			f.log.Error().Err(err).Msg(
 				"this replica stays at the last block that its program can execute, and goes on serving reads")
@@ -101,7 +100,7 @@ func (f *follower) run(ctx context.Context) {
 			case errors.Is(err, execution.ErrNotReproduced), errors.Is(err, statesync.ErrUntrusted),
 				errors.Is(err, execution.ErrOtherHistory), errors.Is(err, blockstore.ErrFailed),
 				blockstore.IsStateUnusable(err):
-				f.fail(err)
+				f.base.Fail(err)
 				return
 			}
 			f.log.Debug().Err(err).Uint64("height", uint64(from)).Msg("fetch the next block")
@@ -122,7 +121,7 @@ func (f *follower) run(ctx context.Context) {
 
 // fetch extends the chain by the blocks of a range. It ends early without an error when a snapshot is installed.
 func (f *follower) fetch(ctx context.Context, from, to block.Height) error {
-	for b, err := range f.blocks(ctx, from, to) {
+	for b, err := range f.source.Blocks(ctx, from, to) {
 		if err != nil {
 			return err
 		}
@@ -143,8 +142,8 @@ func (f *follower) extend(ctx context.Context, b block.Final) (more bool, err er
 	return true, f.chain.Add(ctx, b)
 }
 
-// install replaces the chain by a snapshot that is stored.
-func (f *follower) install(_ context.Context, s *blockstore.SnapshotInstall) error {
+// ReplaceChain replaces the chain by a snapshot that is stored.
+func (f *follower) ReplaceChain(_ context.Context, s *blockstore.SnapshotInstall) error {
 	f.extending.Lock()
 	defer f.extending.Unlock()
 	if h := s.Final.Block.Header.Height; h <= f.chain.Final().Height() {
@@ -157,7 +156,38 @@ func (f *follower) install(_ context.Context, s *blockstore.SnapshotInstall) err
 func (f *follower) checkPruned(ctx context.Context, next block.Height) {
 	ctx, cancel := context.WithTimeout(ctx, indexTimeout)
 	defer cancel()
-	if base, err := f.base(ctx); err == nil && base > next {
-		f.pruned(base, "upstream")
+	if s, err := f.upstream.reads.Status(ctx); err == nil && s.Base > next {
+		f.base.Installer.Pruned(s.Base, "upstream")
 	}
 }
+
+// outdated returns why this program cannot follow the chain any further, nil if it can (PROTOCOL U3).
+func (f *follower) outdated() error {
+	err := f.base.MissingCode()
+	if err != nil && !f.base.Executor.Observes(f.base.Final.State()) {
+		return fmt.Errorf("%w; replicas are upgraded first, before the processors", err)
+	}
+	return err
+}
+
+// HighestPeer implements catchup.Follower.
+func (f *follower) HighestPeer() block.Height { return f.upstream.view().highest }
+
+// View implements catchup.Follower. A replica counts as one more member, which always follows.
+func (f *follower) View() *replication.View {
+	v := f.upstream.view()
+	return &replication.View{
+		Role: core.RoleFollower, Leader: v.Leader, LeaderHeight: v.highest, Members: 1 + len(v.Members),
+	}
+}
+
+// Finalized implements execution.Observer.
+func (f *follower) Finalized(b *block.Block) {
+	f.base.Events.Publish(api.Event{Block: wire.NewBlockEvent(b)})
+}
+
+// Installed implements execution.Observer.
+func (f *follower) Installed(b *block.Block, _ *chain.State) { f.Finalized(b) }
+
+// Rejected implements execution.Observer. Only leaders reject.
+func (*follower) Rejected(core.Term, []execution.Rejection) {}

@@ -20,15 +20,19 @@ import (
 	"github.com/baton-ha/baton/node/client"
 )
 
+type indexFunc func(context.Context) (block.Height, error)
+
+func (i indexFunc) askIndex(ctx context.Context) (block.Height, error) { return i(ctx) }
+
 // Reads that wait together share a request, but none uses a request that was sent before the read began.
 func TestReadIndexIsShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		answers := make(chan block.Height)
 		requests := 0
-		x := readIndex{ask: func(context.Context) (block.Height, error) {
+		x := readIndex{leader: indexFunc(func(context.Context) (block.Height, error) {
 			requests++
 			return <-answers, nil
-		}}
+		})}
 		var reads sync.WaitGroup
 		read := func(want block.Height) {
 			reads.Go(func() {
@@ -114,7 +118,7 @@ func TestLyingProcessor(t *testing.T) {
 		if _, err := r.Submit(t.Context(), tx); !client.IsCode(err, wire.CodeUnknownOutcome) {
 			t.Errorf("the lie was passed on: %v", err)
 		}
-		if answer, err := r.upstream.receipt(t.Context(), liar, tx.Hash(), r.history.Final); err == nil &&
+		if answer, err := (*processors)(r.Replica).Receipt(t.Context(), liar, tx.Hash()); err == nil &&
 			answer.Found {
 			t.Errorf("the receipt was believed: %+v", answer)
 		}

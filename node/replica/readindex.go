@@ -16,7 +16,9 @@ const indexTimeout = time.Second
 // readIndex asks a processor for the height that linearizable reads must include. All reads that wait at the same time
 // share one request. A read never uses a request that was sent before the read began. Safe for concurrent use.
 type readIndex struct {
-	ask func(ctx context.Context) (block.Height, error)
+	leader interface {
+		askIndex(ctx context.Context) (block.Height, error)
+	}
 
 	mu     sync.Mutex
 	asking bool
@@ -31,17 +33,17 @@ type indexRound struct {
 }
 
 // get returns a height that includes everything that was final on any node before the call.
-func (x *readIndex) get(ctx context.Context) (block.Height, error) {
-	x.mu.Lock()
-	if x.next == nil {
-		x.next = &indexRound{done: make(chan struct{})}
+func (r *readIndex) get(ctx context.Context) (block.Height, error) {
+	r.mu.Lock()
+	if r.next == nil {
+		r.next = &indexRound{done: make(chan struct{})}
 	}
-	round := x.next
-	if !x.asking {
-		x.asking = true
-		go x.askAll(context.WithoutCancel(ctx))
+	round := r.next
+	if !r.asking {
+		r.asking = true
+		go r.askAll(context.WithoutCancel(ctx))
 	}
-	x.mu.Unlock()
+	r.mu.Unlock()
 	select {
 	case <-round.done:
 		return round.height, round.err
@@ -51,18 +53,18 @@ func (x *readIndex) get(ctx context.Context) (block.Height, error) {
 }
 
 // askAll sends one request after the other while reads wait.
-func (x *readIndex) askAll(ctx context.Context) {
+func (r *readIndex) askAll(ctx context.Context) {
 	for {
-		x.mu.Lock()
-		round := x.next
-		x.next = nil
-		x.asking = round != nil
-		x.mu.Unlock()
+		r.mu.Lock()
+		round := r.next
+		r.next = nil
+		r.asking = round != nil
+		r.mu.Unlock()
 		if round == nil {
 			return
 		}
 		bounded, cancel := context.WithTimeout(ctx, indexTimeout)
-		round.height, round.err = x.ask(bounded)
+		round.height, round.err = r.leader.askIndex(bounded)
 		cancel()
 		close(round.done)
 	}
@@ -83,6 +85,6 @@ func (r *Replica) askIndex(ctx context.Context) (block.Height, error) {
 // (PROTOCOL F5). The processor's word is not signed, so the replica only stops serving while that lasts.
 func (r *Replica) contradicted() bool {
 	v := r.upstream.view()
-	own, err := r.store.HashAt(v.Height)
+	own, err := r.base.Store.HashAt(v.Height)
 	return err == nil && v.Height > 0 && own != v.TipHash
 }

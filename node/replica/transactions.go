@@ -8,19 +8,18 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/sender"
 	"github.com/baton-ha/baton/node/submit"
 )
 
 // check refuses a transaction that no processor would accept.
 func (r *Replica) check(tx *block.Tx) error {
-	if _, err := r.ex.Parse(tx); err != nil {
+	if _, err := r.base.Executor.Parse(tx); err != nil {
 		return submit.ClientError(err)
 	}
 	return nil
 }
 
-// SubmitAsync has a processor accept a transaction.
+// SubmitAsync returns when a processor has accepted a transaction.
 func (r *Replica) SubmitAsync(ctx context.Context, tx *block.Tx) (block.Hash, error) {
 	if err := r.check(tx); err != nil {
 		return block.Hash{}, err
@@ -31,7 +30,7 @@ func (r *Replica) SubmitAsync(ctx context.Context, tx *block.Tx) (block.Hash, er
 	return tx.Hash(), nil
 }
 
-// Submit has the processors execute a transaction, and returns when its block is on this node. It tries other
+// Submit sends a transaction to the processors, and returns when its block is on this node. It tries other
 // processors while some do not answer. Each gives the same answer, since the nonce lets a transaction take effect only
 // once.
 func (r *Replica) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
@@ -45,19 +44,11 @@ func (r *Replica) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error)
 	return r.confirm(ctx, got)
 }
 
-// NewSender returns a sender of transactions of the key's account.
-func (r *Replica) NewSender(key client.PrivateKey) *sender.Sender {
-	return sender.New(sender.Config{
-		Key: key, Chain: client.Chain{ID: r.cfg.Genesis.ChainID, Genesis: r.chain.Final().Genesis().Hash()},
-		State: r.ConsistentState, Submit: r.Submit,
-	})
-}
-
 // confirm returns the receipt of a transaction that a processor has answered as final, as soon as its signed block is
 // on this node.
 func (r *Replica) confirm(ctx context.Context, got api.Receipt) (api.Receipt, error) {
 	r.follower.want(got.Height)
-	if _, err := r.chain.Final().Wait(ctx, got.Height); err != nil {
+	if _, err := r.base.Final.Wait(ctx, got.Height); err != nil {
 		return api.Receipt{}, api.UnknownOutcome()
 	}
 	own, found, err := r.Receipt(ctx, got.Hash)

@@ -34,9 +34,11 @@ func TestNoStateAboveTheTrustedBlock(t *testing.T) {
 			cfg.Sync.From = 3
 			cfg.Sync.Pin = blocks[pin]
 			r := w.start(cfg)
-			w.until("it has caught up", func() bool { return r.store.Committed().Height == 25 })
-			if err := r.CheckExecuted(25); err != nil || (r.chain.Final().Installs() > 0) != installs {
-				t.Errorf("pin %d: %d installs, %v", pin, r.chain.Final().Installs(), err)
+			w.until("it has caught up", func() bool {
+				return r.base.Store.Committed().Height == 25
+			})
+			if err := r.CheckExecuted(25); err != nil || (r.base.Final.Installs() > 0) != installs {
+				t.Errorf("pin %d: %d installs, %v", pin, r.base.Final.Installs(), err)
 			}
 		}
 	})
@@ -48,7 +50,9 @@ func TestFolderWithAStateOfOthers(t *testing.T) {
 		w, blocks := pinnedWorld(t)
 		cfg := w.config("replica")
 		r := w.start(cfg)
-		w.until("it has all blocks", func() bool { return r.store.Committed().Height == 25 && r.store.Base() <= 1 })
+		w.until("it has all blocks", func() bool {
+			return r.base.Store.Committed().Height == 25 && r.base.Store.Base() <= 1
+		})
 		cfg.Sync.Mode = catchup.ModeBlock
 		for i, step := range []struct {
 			pin  statesync.TrustedBlock

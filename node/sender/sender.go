@@ -20,10 +20,15 @@ type Config struct {
 	// Key is the key of the account. It may be nil, then Send returns [ErrNoKey].
 	Key   client.PrivateKey
 	Chain client.Chain
-	// State returns a state that includes everything that was final before the call.
-	State func(ctx context.Context) (*chain.State, error)
+	Node  Node
+}
+
+// Node is a processor or a replica.
+type Node interface {
+	// ConsistentState returns a state that includes everything that was final before the call.
+	ConsistentState(ctx context.Context) (*chain.State, error)
 	// Submit submits a transaction, and returns when it is final.
-	Submit func(ctx context.Context, tx *block.Tx) (wire.Receipt, error)
+	Submit(ctx context.Context, tx *block.Tx) (wire.Receipt, error)
 }
 
 // Sender sends transactions of one account, one at a time. It is safe for concurrent use.
@@ -59,7 +64,7 @@ func (s *Sender) Send(ctx context.Context, messages ...json.RawMessage) (wire.Re
 		}
 	}
 	for {
-		st, err := s.cfg.State(ctx)
+		st, err := s.cfg.Node.ConsistentState(ctx)
 		if err != nil {
 			return wire.Receipt{}, err
 		}
@@ -81,7 +86,7 @@ func (s *Sender) Send(ctx context.Context, messages ...json.RawMessage) (wire.Re
 
 // trySubmit submits a transaction and remembers it if its outcome is unknown.
 func (s *Sender) trySubmit(ctx context.Context, tx *block.Tx) (wire.Receipt, error) {
-	r, err := s.cfg.Submit(ctx, tx)
+	r, err := s.cfg.Node.Submit(ctx, tx)
 	refused, ok := errors.AsType[*api.Error](err)
 	switch {
 	case err == nil:

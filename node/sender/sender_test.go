@@ -20,11 +20,14 @@ import (
 // fakeChain answers a Sender and executes nothing.
 type fakeChain struct {
 	t         *testing.T
+	st        *chain.State
 	submitted []uint64
 	answers   []error
 }
 
-func (f *fakeChain) submit(_ context.Context, tx *block.Tx) (wire.Receipt, error) {
+func (f *fakeChain) ConsistentState(context.Context) (*chain.State, error) { return f.st, nil }
+
+func (f *fakeChain) Submit(_ context.Context, tx *block.Tx) (wire.Receipt, error) {
 	var payload struct{ Nonce uint64 }
 	if err := json.Unmarshal(tx.Payload, &payload); err != nil {
 		f.t.Error(err)
@@ -52,10 +55,10 @@ func TestSend(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := &fakeChain{t: t, answers: []error{api.BadNonce(0), nil, api.UnknownOutcome(), context.Canceled, nil, nil}}
+	f := &fakeChain{t: t, st: st}
+	f.answers = []error{api.BadNonce(0), nil, api.UnknownOutcome(), context.Canceled, nil, nil}
 	cfg := Config{
-		Key: testKey(2), Chain: client.Chain{ID: "test"}, Submit: f.submit,
-		State: func(context.Context) (*chain.State, error) { return st, nil },
+		Key: testKey(2), Chain: client.Chain{ID: "test"}, Node: f,
 	}
 	s, message := New(cfg), json.RawMessage(`{"type":"x"}`)
 	for i, good := range []bool{true, false, false, true} {
@@ -67,7 +70,7 @@ func TestSend(t *testing.T) {
 		t.Errorf("submitted %v, pending %v", f.submitted, s.pending)
 	}
 	// Nothing is signed again after receipt_gone, neither for a new transaction nor for an earlier one.
-	*f = fakeChain{t: t, answers: []error{api.ReceiptGone(), api.UnknownOutcome(), api.ReceiptGone(), nil}}
+	*f = fakeChain{t: t, st: st, answers: []error{api.ReceiptGone(), api.UnknownOutcome(), api.ReceiptGone(), nil}}
 	for i, want := range f.answers {
 		if _, err := s.Send(t.Context(), message); !errors.Is(err, want) || len(f.submitted) != i+1 {
 			t.Fatalf("call %d: %v after %d submissions", i, err, len(f.submitted))

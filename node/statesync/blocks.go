@@ -17,7 +17,7 @@ func rangeQuery(from, to block.Height) url.Values {
 	return url.Values{"from": {fmt.Sprint(uint64(from))}, "to": {fmt.Sprint(uint64(to))}}
 }
 
-// blockRequest says how a source is asked for final blocks.
+// blockRequest sets how a source is asked for final blocks.
 type blockRequest struct {
 	path string // pathBlocks or pathRepair
 	// certified refuses an answer whose commit certificates do not count.
@@ -144,7 +144,9 @@ func (c *Client) UrgentBlock(ctx context.Context, h block.Height) (block.Final, 
 		var next <-chan time.Time // never, if all were asked
 		if len(peers) > 0 {
 			s := peers[0]
-			peers, waiting, next = peers[1:], waiting+1, time.After(nextPeerAfter)
+			peers = peers[1:]
+			waiting = waiting + 1
+			next = time.After(nextPeerAfter)
 			requests.Go(func() { ask(s) })
 		}
 		select {

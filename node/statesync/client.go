@@ -65,24 +65,38 @@ type ClientConfig struct {
 	// but no states.
 	ChainID string
 	Genesis block.Hash
-	// Cluster returns the id of the cluster whose commit certificates count (PROTOCOL R3), "" for none. It may be nil.
-	Cluster func() string
+	// Cluster is the cluster whose commit certificates count (PROTOCOL R3). It may be nil.
+	Cluster Cluster
 	// Key is the processor's public key, from the genesis file.
 	Key ed25519.PublicKey
 	// Trusted is the trusted block. The client accepts only blocks that are linked to it by headers.
 	Trusted TrustedBlock
-	// Peers returns the current peers. It is called often.
-	Peers func() []Peer
-	// Dial opens the connections to peers without a client. Nil means connections of this machine, through the
+	Peers   PeerList
+	// Net opens the connections to peers without a client. Nil means connections of this machine, through the
 	// configured proxy.
-	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	Net Dialer
 	// Streams is the number of concurrent requests to one peer. The default is 4.
 	Streams int
 	// Patience is how long the client continues without progress. The default is 30 seconds.
 	Patience time.Duration
 	Logger   zerolog.Logger
-	// Received is called with the size of each received body. It is called concurrently and may be nil.
-	Received func(bytes int)
+}
+
+// Cluster returns the id of the cluster that this node belongs to, "" for none.
+type Cluster interface{ ClusterName() string }
+
+// PeerList returns the current peers. It is asked often.
+type PeerList interface{ Peers() []Peer }
+
+// FixedPeers is a PeerList that never changes.
+type FixedPeers []Peer
+
+// Peers implements PeerList.
+func (f FixedPeers) Peers() []Peer { return f }
+
+// Dialer opens connections, as [net.Dialer] does.
+type Dialer interface {
+	DialContext(ctx context.Context, network, address string) (net.Conn, error)
 }
 
 // maxStreams bounds the concurrent requests to all peers together.
@@ -106,11 +120,13 @@ func NewClient(cfg ClientConfig) *Client {
 	orDefault(&cfg.Streams, 4)
 	orDefault(&cfg.Patience, 30*time.Second)
 	t := &http.Transport{
-		DialContext: cfg.Dial, ForceAttemptHTTP2: true, DisableCompression: true, MaxIdleConnsPerHost: cfg.Streams,
+		ForceAttemptHTTP2: true, DisableCompression: true, MaxIdleConnsPerHost: cfg.Streams,
 		IdleConnTimeout: time.Minute,
 	}
-	if cfg.Dial == nil {
+	if cfg.Net == nil {
 		t.Proxy = http.ProxyFromEnvironment
+	} else {
+		t.DialContext = cfg.Net.DialContext
 	}
 	return &Client{
 		cfg: cfg, sources: map[string]*source{}, trusted: cfg.Trusted, sizes: sizes{pieceBytes, partBytes},
@@ -127,7 +143,7 @@ func (c *Client) currentSources() []*source {
 	defer c.mu.Unlock()
 	var out []*source
 	names := map[string]bool{}
-	for _, p := range c.cfg.Peers() {
+	for _, p := range c.cfg.Peers.Peers() {
 		if names[p.Name] {
 			continue
 		}
@@ -139,7 +155,7 @@ func (c *Client) currentSources() []*source {
 		if s == nil || s.Peer != p {
 			client := *p.Client
 			client.CheckRedirect = noRedirects
-			s = &source{Peer: p, client: &client, cluster: c.cfg.Cluster, log: c.cfg.Logger, received: c.cfg.Received}
+			s = &source{Peer: p, client: &client, cluster: c.cfg.Cluster, log: c.cfg.Logger}
 			c.sources[p.Name] = s
 		}
 		out = append(out, s)

@@ -17,11 +17,11 @@ func TestCloseWaitsForReaders(t *testing.T) {
 	reading, read := make(chan struct{}), make(chan struct{})
 	s := NewServer(ServerConfig{
 		Store: storetest.Open(t, vfs.NewMem()), Logger: zerolog.Nop(),
-		Final: func(block.Height) (block.Final, error) {
+		Chain: finalFunc(func(block.Height) (block.Final, error) {
 			close(reading)
 			<-read
 			return block.Final{}, statusErrorf(http.StatusNotFound, "none")
-		},
+		}),
 	})
 	get := func() int {
 		w := httptest.NewRecorder()
@@ -51,3 +51,8 @@ func TestCloseWaitsForReaders(t *testing.T) {
 		t.Errorf("a later request gets %d", code)
 	}
 }
+
+type finalFunc func(block.Height) (block.Final, error)
+
+func (f finalFunc) Final(h block.Height) (block.Final, error) { return f(h) }
+func (finalFunc) HoldStates() func()                          { return func() {} }

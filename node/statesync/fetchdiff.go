@@ -40,33 +40,33 @@ func (n nodeSet) below(pos position) nodeSet {
 
 // fetchDiff fetches the nodes of a subtree that differ from the local state, level by level. Below a node with the same
 // hash as the local one it fetches nothing.
-func (r *scheduler) fetchDiff(a *attempt) error {
+func (s *scheduler) fetchDiff(a *attempt) error {
 	task := a.task
-	r.mu.Lock()
+	s.mu.Lock()
 	nodes := maps.Clone(task.nodes)
-	r.mu.Unlock()
+	s.mu.Unlock()
 	if nodes == nil {
 		nodes = nodeSet{}
 	}
 	have := map[string]merkle.NodeID{}
 	for {
-		missing, linked, err := r.planDiff(task, nodes, have)
+		missing, linked, err := s.planDiff(task, nodes, have)
 		if err != nil {
 			return err
 		}
 		if len(missing) == 0 {
-			r.c.progress.change(func(p *Progress) { p.Linked += linked * task.weight })
+			s.c.progress.change(func(p *Progress) { p.Linked += linked * task.weight })
 			break
 		}
-		if len(nodes) > 1 && nodes.size() > r.c.sizes.piece {
-			return r.splitDiff(a, nodes, have)
+		if len(nodes) > 1 && nodes.size() > s.c.sizes.piece {
+			return s.splitDiff(a, nodes, have)
 		}
-		err = r.fetchNodes(a, missing[:min(len(missing), maxPositions)], nodes)
-		r.mu.Lock()
+		err = s.fetchNodes(a, missing[:min(len(missing), maxPositions)], nodes)
+		s.mu.Lock()
 		if len(nodes) > len(task.nodes) {
 			task.nodes = maps.Clone(nodes)
 		}
-		r.mu.Unlock()
+		s.mu.Unlock()
 		if err != nil {
 			return err
 		}
@@ -76,11 +76,11 @@ func (r *scheduler) fetchDiff(a *attempt) error {
 			return storeError(err)
 		}
 	}
-	a.part = r.t.Subtree(task.pos, task.hash, false)
+	a.part = s.t.Subtree(task.pos, task.hash, false)
 	for {
 		pos, _, more := a.part.Want()
 		if !more {
-			return r.commit(a)
+			return s.commit(a)
 		}
 		err := error(nil)
 		if enc, ok := nodes[string(pos)]; ok {
@@ -96,7 +96,7 @@ func (r *scheduler) fetchDiff(a *attempt) error {
 
 // planDiff returns the missing nodes of a subtree, parents first, and the share of the subtree that is stored locally.
 // It adds the local nodes to have.
-func (r *scheduler) planDiff(task *subtreeTask, nodes nodeSet, have map[string]merkle.NodeID) (missing []nodeRef,
+func (s *scheduler) planDiff(task *subtreeTask, nodes nodeSet, have map[string]merkle.NodeID) (missing []nodeRef,
 	linked float64, err error,
 ) {
 	type place struct {
@@ -111,7 +111,7 @@ func (r *scheduler) planDiff(task *subtreeTask, nodes nodeSet, have map[string]m
 		if !ok {
 			id, ok := have[string(at.pos)]
 			if !ok {
-				if id, ok, err = r.findLocal(at.pos, at.hash); err != nil {
+				if id, ok, err = s.findLocal(at.pos, at.hash); err != nil {
 					return nil, 0, err
 				}
 			}
@@ -136,20 +136,20 @@ func (r *scheduler) planDiff(task *subtreeTask, nodes nodeSet, have map[string]m
 
 // splitDiff makes a task of each child of a subtree in which much is missing. The tasks keep the nodes that were
 // already fetched.
-func (r *scheduler) splitDiff(a *attempt, nodes nodeSet, have map[string]merkle.NodeID) error {
+func (s *scheduler) splitDiff(a *attempt, nodes nodeSet, have map[string]merkle.NodeID) error {
 	task := a.task
 	enc := nodes[string(task.pos)]
 	node, err := merkle.ReadNode(enc, len(task.pos))
 	if err != nil {
 		return storeError(err)
 	}
-	if !r.claim(a) {
+	if !s.claim(a) {
 		return nil
 	}
 	var left []*subtreeTask
-	for _, k := range r.split(task, enc, &node) {
+	for _, k := range s.split(task, enc, &node) {
 		if id, ok := have[string(k.pos)]; ok {
-			if err := r.onSubtreeStored(k, id, true); err != nil {
+			if err := s.onSubtreeStored(k, id, true); err != nil {
 				return err
 			}
 			continue
@@ -157,12 +157,12 @@ func (r *scheduler) splitDiff(a *attempt, nodes nodeSet, have map[string]merkle.
 		k.nodes = nodes.below(k.pos)
 		left = append(left, k)
 	}
-	r.push(left...)
+	s.push(left...)
 	return nil
 }
 
 // fetchNodes fetches single nodes in the order of list. It gets at least one and as many as fit into an answer.
-func (r *scheduler) fetchNodes(a *attempt, list []nodeRef, nodes nodeSet) error {
+func (s *scheduler) fetchNodes(a *attempt, list []nodeRef, nodes nodeSet) error {
 	var body strings.Builder
 	for i, w := range list {
 		if body.Len()+len(w.pos)+1 > maxPositionsBytes {
@@ -172,7 +172,7 @@ func (r *scheduler) fetchNodes(a *attempt, list []nodeRef, nodes nodeSet) error 
 		body.WriteString(w.pos.String())
 		body.WriteByte('\n')
 	}
-	ans, err := a.src.request(a.ctx, pathNodes, url.Values{"root": {r.root.String()}}, body.String(),
+	ans, err := a.src.request(a.ctx, pathNodes, url.Values{"root": {s.root.String()}}, body.String(),
 		pieceBytes+maxNodeBytes)
 	if err != nil {
 		return err
@@ -181,9 +181,9 @@ func (r *scheduler) fetchNodes(a *attempt, list []nodeRef, nodes nodeSet) error 
 	defer func() {
 		ans.Close()
 		if took > 0 {
-			r.noteProgress(took)
+			s.noteProgress(took)
 		}
-		r.c.progress.change(func(p *Progress) { p.Bytes += uint64(ans.bytes) })
+		s.c.progress.change(func(p *Progress) { p.Bytes += uint64(ans.bytes) })
 	}()
 	for _, w := range list {
 		enc, err := f.next(maxNodeBytes)

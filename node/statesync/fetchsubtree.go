@@ -14,7 +14,7 @@ import (
 
 // nodeStream reads the nodes of an answer, which come in pre-order.
 type nodeStream struct {
-	r         *scheduler
+	scheduler *scheduler
 	answer    *answer
 	frames    *frames
 	resumeAt  position // position after the last node if the answer is incomplete, otherwise nil; not verified
@@ -24,8 +24,8 @@ type nodeStream struct {
 }
 
 // requestSubtree requests the nodes of a subtree, from the position from below pos on.
-func (r *scheduler) requestSubtree(a *attempt, pos, from position, hash merkle.Hash) (*nodeStream, error) {
-	q := url.Values{"root": {r.root.String()}, "pos": {pos.String()}}
+func (s *scheduler) requestSubtree(a *attempt, pos, from position, hash merkle.Hash) (*nodeStream, error) {
+	q := url.Values{"root": {s.root.String()}, "pos": {pos.String()}}
 	if len(from) > 0 {
 		q.Set("from", from.String())
 	}
@@ -33,7 +33,7 @@ func (r *scheduler) requestSubtree(a *attempt, pos, from position, hash merkle.H
 	if err != nil {
 		return nil, err
 	}
-	st := &nodeStream{r: r, answer: ans, frames: newFrames(ans)}
+	st := &nodeStream{scheduler: s, answer: ans, frames: newFrames(ans)}
 	if ans.next != "" {
 		rel, err := parsePosition(ans.next)
 		if err != nil || len(pos)+len(rel) > maxNibbles {
@@ -45,43 +45,43 @@ func (r *scheduler) requestSubtree(a *attempt, pos, from position, hash merkle.H
 	return st, nil
 }
 
-func (st *nodeStream) close() {
-	st.answer.Close()
-	if st.nodes > 0 {
-		st.r.noteProgress(st.nodes)
+func (n *nodeStream) close() {
+	n.answer.Close()
+	if n.nodes > 0 {
+		n.scheduler.noteProgress(n.nodes)
 	}
-	st.r.c.progress.change(func(p *Progress) { p.Bytes += uint64(st.answer.bytes) })
+	n.scheduler.c.progress.change(func(p *Progress) { p.Bytes += uint64(n.answer.bytes) })
 }
 
 // peek returns the next node, or io.EOF at the end.
-func (st *nodeStream) peek() ([]byte, error) {
-	if st.node == nil {
-		enc, err := st.frames.next(maxNodeBytes)
+func (n *nodeStream) peek() ([]byte, error) {
+	if n.node == nil {
+		enc, err := n.frames.next(maxNodeBytes)
 		if err == io.EOF { //nolint:errorlint // the end of the answer
 			return nil, err
 		}
 		if err != nil {
 			return nil, readError("read node: %w", err)
 		}
-		st.node = enc
+		n.node = enc
 	}
-	return st.node, nil
+	return n.node, nil
 }
 
-func (st *nodeStream) advance() {
-	st.bytesRead += 4 + len(st.node)
-	st.node = nil
-	st.nodes++
+func (n *nodeStream) advance() {
+	n.bytesRead += 4 + len(n.node)
+	n.node = nil
+	n.nodes++
 }
 
 // feed adds nodes to a part until the part is complete or the answer ends.
-func (st *nodeStream) feed(part *blockstore.SubtreeWriter) (complete bool, err error) {
+func (n *nodeStream) feed(part *blockstore.SubtreeWriter) (complete bool, err error) {
 	for {
 		pos, _, more := part.Want()
 		if !more {
 			return true, nil
 		}
-		enc, err := st.peek()
+		enc, err := n.peek()
 		if err != nil {
 			if err == io.EOF { //nolint:errorlint // the end of the answer
 				err = nil
@@ -93,24 +93,24 @@ func (st *nodeStream) feed(part *blockstore.SubtreeWriter) (complete bool, err e
 		} else if err != nil {
 			return false, storeError(err)
 		}
-		st.advance()
+		n.advance()
 	}
 }
 
 // fetchSubtree fetches a subtree that has no local nodes. If the subtree turns out to be large, fetchSubtree splits it
 // and keeps what has arrived.
-func (r *scheduler) fetchSubtree(a *attempt) error {
+func (s *scheduler) fetchSubtree(a *attempt) error {
 	task := a.task
 	for {
 		if a.part == nil {
-			a.part = r.t.Subtree(task.pos, task.hash, false)
+			a.part = s.t.Subtree(task.pos, task.hash, false)
 		}
 		want, _, more := a.part.Want()
 		if !more {
-			return r.commit(a)
+			return s.commit(a)
 		}
 		fresh := len(want) == len(task.pos)
-		st, err := r.requestSubtree(a, task.pos, want[len(task.pos):], task.hash)
+		st, err := s.requestSubtree(a, task.pos, want[len(task.pos):], task.hash)
 		if err != nil {
 			return err
 		}
@@ -118,8 +118,8 @@ func (r *scheduler) fetchSubtree(a *attempt) error {
 			node, large, err := st.large(task)
 			if err == nil && large {
 				a.part = nil
-				if r.claim(a) {
-					err = r.splitAtCut(st, task, &node)
+				if s.claim(a) {
+					err = s.splitAtCut(st, task, &node)
 				}
 			}
 			if err != nil || large {
@@ -140,8 +140,8 @@ func (r *scheduler) fetchSubtree(a *attempt) error {
 }
 
 // commit completes a part, unless another attempt was faster.
-func (r *scheduler) commit(a *attempt) error {
-	if !r.claim(a) {
+func (s *scheduler) commit(a *attempt) error {
+	if !s.claim(a) {
 		return nil // releaseAttempt aborts the part
 	}
 	part := a.part
@@ -150,13 +150,13 @@ func (r *scheduler) commit(a *attempt) error {
 	if err != nil {
 		return storeError(err)
 	}
-	return r.onSubtreeStored(a.task, id, false)
+	return s.onSubtreeStored(a.task, id, false)
 }
 
 // large estimates whether the next subtree of an incomplete answer is too large for one part. It also returns the
 // subtree's top node.
-func (st *nodeStream) large(task *subtreeTask) (merkle.NodeHeader, bool, error) {
-	enc, err := st.peek()
+func (n *nodeStream) large(task *subtreeTask) (merkle.NodeHeader, bool, error) {
+	enc, err := n.peek()
 	if err == io.EOF { //nolint:errorlint // the end of the answer
 		return merkle.NodeHeader{}, false, nil
 	}
@@ -167,7 +167,7 @@ func (st *nodeStream) large(task *subtreeTask) (merkle.NodeHeader, bool, error) 
 	if err != nil {
 		return merkle.NodeHeader{}, false, err
 	}
-	rest := st.resumeAt[len(task.pos):]
+	rest := n.resumeAt[len(task.pos):]
 	if len(rest) <= len(node.Path) {
 		return node, false, nil
 	}
@@ -176,14 +176,14 @@ func (st *nodeStream) large(task *subtreeTask) (merkle.NodeHeader, bool, error) 
 		here += float64(nibble) * part
 		part /= 16
 	}
-	size := st.r.c.sizes
-	return node, float64(size.piece-st.bytesRead) > here*float64(size.part), nil
+	size := n.scheduler.c.sizes
+	return node, float64(size.piece-n.bytesRead) > here*float64(size.part), nil
 }
 
 // splitAtCut splits the subtree in which the answer ends. It stores the children that the answer has completely, starts
 // or splits the one in which the answer ends, and leaves the others for later.
-func (r *scheduler) splitAtCut(st *nodeStream, task *subtreeTask, node *merkle.NodeHeader) error {
-	children := r.split(task, bytes.Clone(st.node), node)
+func (s *scheduler) splitAtCut(st *nodeStream, task *subtreeTask, node *merkle.NodeHeader) error {
+	children := s.split(task, bytes.Clone(st.node), node)
 	st.advance()
 	here := len(children)
 	for i, k := range children {
@@ -192,10 +192,10 @@ func (r *scheduler) splitAtCut(st *nodeStream, task *subtreeTask, node *merkle.N
 			break
 		}
 	}
-	r.push(children[here:]...)
+	s.push(children[here:]...)
 	for i, k := range children[:here] {
-		if err := r.storeFromAnswer(st, k); err != nil {
-			r.push(children[i+1 : here]...)
+		if err := s.storeFromAnswer(st, k); err != nil {
+			s.push(children[i+1 : here]...)
 			return err
 		}
 	}
@@ -203,36 +203,36 @@ func (r *scheduler) splitAtCut(st *nodeStream, task *subtreeTask, node *merkle.N
 }
 
 // storeFromAnswer stores as much of a new task as the answer has, and leaves the rest for later.
-func (r *scheduler) storeFromAnswer(st *nodeStream, task *subtreeTask) error {
+func (s *scheduler) storeFromAnswer(st *nodeStream, task *subtreeTask) error {
 	if st.resumeAt != nil && bytes.HasPrefix(st.resumeAt, task.pos) && len(st.resumeAt) > len(task.pos) {
 		node, large, err := st.large(task)
 		if err != nil {
-			r.push(task)
+			s.push(task)
 			return err
 		}
 		if large {
-			return r.splitAtCut(st, task, &node)
+			return s.splitAtCut(st, task, &node)
 		}
 	}
-	part := r.t.Subtree(task.pos, task.hash, false)
+	part := s.t.Subtree(task.pos, task.hash, false)
 	complete, err := st.feed(part)
 	if !complete {
 		task.part = part
-		r.push(task)
+		s.push(task)
 		return err
 	}
 	id, err := part.Commit()
 	if err != nil {
 		return storeError(err)
 	}
-	return r.onSubtreeStored(task, id, false)
+	return s.onSubtreeStored(task, id, false)
 }
 
 // fetchTopNode splits a subtree of which parts are already stored. It fetches only the top node.
-func (r *scheduler) fetchTopNode(a *attempt) error {
+func (s *scheduler) fetchTopNode(a *attempt) error {
 	task := a.task
 	nodes := nodeSet{}
-	if err := r.fetchNodes(a, []nodeRef{{task.pos, task.hash}}, nodes); err != nil {
+	if err := s.fetchNodes(a, []nodeRef{{task.pos, task.hash}}, nodes); err != nil {
 		return err
 	}
 	enc := nodes[string(task.pos)]
@@ -240,12 +240,12 @@ func (r *scheduler) fetchTopNode(a *attempt) error {
 	if err != nil {
 		return err
 	}
-	if !r.claim(a) {
+	if !s.claim(a) {
 		return nil
 	}
 	if len(node.Children) == 0 {
 		return fmt.Errorf("%w: stored parts below a node without children", errStore)
 	}
-	r.push(r.split(task, enc, &node)...)
+	s.push(s.split(task, enc, &node)...)
 	return nil
 }

@@ -141,7 +141,7 @@ func (w *world) smallClient(cfg ClientConfig) *Client {
 func (w *world) server(i int) *Server {
 	s := NewServer(ServerConfig{
 		Store: w.nodes[i].store, ChainID: testChain, Genesis: w.blocks[0].Hash(),
-		Cluster: inTestCluster, Logger: zerolog.Nop(),
+		Cluster: inTestCluster{}, Logger: zerolog.Nop(),
 	})
 	w.tb.Cleanup(func() {
 		if err := s.Close(); err != nil {
@@ -160,8 +160,8 @@ func (w *world) peer(name string, h http.Handler) Peer {
 
 func (w *world) config(peers ...Peer) ClientConfig {
 	return ClientConfig{
-		ChainID: testChain, Genesis: w.blocks[0].Hash(), Cluster: inTestCluster, Key: public(processor),
-		Peers:    func() []Peer { return peers },
+		ChainID: testChain, Genesis: w.blocks[0].Hash(), Cluster: inTestCluster{}, Key: public(processor),
+		Peers:    FixedPeers(peers),
 		Patience: 5 * time.Second, Logger: zerolog.Nop(),
 	}
 }
@@ -246,4 +246,6 @@ func rewritten(
 	})
 }
 
-func inTestCluster() string { return testCluster }
+type inTestCluster struct{}
+
+func (inTestCluster) ClusterName() string { return testCluster }

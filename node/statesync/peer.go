@@ -46,10 +46,9 @@ func protocolViolation(format string, args ...any) error {
 // source is a peer with its recent faults and its speed. It is safe for concurrent use.
 type source struct {
 	Peer
-	client   *http.Client
-	cluster  func() string // ClientConfig.Cluster
-	log      zerolog.Logger
-	received func(int)
+	client  *http.Client
+	cluster Cluster
+	log     zerolog.Logger
 
 	mu          sync.Mutex
 	fault       error     // the last fault
@@ -96,8 +95,8 @@ func (s *source) onFailure(err error, now time.Time) {
 	switch {
 	case errors.Is(err, errProtocolViolation):
 		if !s.banned {
-			s.log.Warn().Err(err).Str("peer", s.Name).Dur("for",
-				banFor).Msg("sync: peer sent wrong data and is not used for a while")
+			s.log.Warn().Err(err).Str("peer", s.Name).Dur("for", banFor).
+				Msg("sync: peer sent wrong data and is not used for a while")
 		}
 		s.banned, s.pausedUntil = true, now.Add(banFor)
 	case errors.Is(err, errNotFound):
@@ -110,8 +109,8 @@ func (s *source) onFailure(err error, now time.Time) {
 		wait := min(longestPause, firstPause<<min(s.faults, 10))
 		s.faults++
 		s.pausedUntil = now.Add(wait)
-		s.log.Warn().Err(err).Str("peer", s.Name).Dur("pause",
-			wait).Msg("sync: peer failed and is not used for a while")
+		s.log.Warn().Err(err).Str("peer", s.Name).Dur("pause", wait).
+			Msg("sync: peer failed and is not used for a while")
 	}
 }
 
@@ -204,9 +203,6 @@ func (s *source) roundTrip(ctx context.Context, path string, q url.Values, body 
 func (a *answer) Close() {
 	a.cancel()
 	a.discard()
-	if a.src.received != nil {
-		a.src.received(a.bytes)
-	}
 	a.src.measureRate(a.bytes, time.Since(a.begun))
 }
 
@@ -265,7 +261,7 @@ func (c *countingReader) Read(b []byte) (int, error) {
 
 // certifies returns true if the commit certificates of a cluster count that this source sends.
 func (s *source) certifies(cluster string) bool {
-	return s.Member && s.cluster != nil && cluster != "" && cluster == s.cluster()
+	return s.Member && s.cluster != nil && cluster != "" && cluster == s.cluster.ClusterName()
 }
 
 // decompressor returns a protocol violation for invalid compressed data, but the original error if the connection
@@ -275,11 +271,11 @@ type decompressor struct {
 	from *countingReader
 }
 
-func (u *decompressor) Read(b []byte) (int, error) {
-	n, err := u.r.Read(b)
+func (d *decompressor) Read(b []byte) (int, error) {
+	n, err := d.r.Read(b)
 	if err != nil && err != io.EOF {
-		if u.from.err != nil {
-			return n, u.from.err
+		if d.from.err != nil {
+			return n, d.from.err
 		}
 		return n, protocolViolation("decompress: %w", err)
 	}
@@ -292,16 +288,16 @@ type limitedReader struct {
 	left int64
 }
 
-func (b *limitedReader) Read(buf []byte) (int, error) {
-	if b.left <= 0 {
+func (l *limitedReader) Read(buf []byte) (int, error) {
+	if l.left <= 0 {
 		var one [1]byte
-		if n, err := io.ReadFull(b.r, one[:]); n == 0 {
+		if n, err := io.ReadFull(l.r, one[:]); n == 0 {
 			return 0, err
 		}
 		return 0, protocolViolation("the answer is too long")
 	}
-	n, err := b.r.Read(buf[:min(int64(len(buf)), b.left)])
-	b.left -= int64(n)
+	n, err := l.r.Read(buf[:min(int64(len(buf)), l.left)])
+	l.left -= int64(n)
 	return n, err
 }
 

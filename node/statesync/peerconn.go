@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"github.com/baton-ha/baton/node/peer"
 )
 
 // ALPN is the protocol name of the peer port under which [Server.ServeConn] is registered and which [LinkClient] uses.
@@ -26,15 +28,15 @@ func LinkClient(dial func(ctx context.Context) (net.Conn, error)) *http.Client {
 // Members makes the [Peer] of each node that a peer link reaches, and keeps its connections. It is safe for concurrent
 // use.
 type Members struct {
-	dial func(ctx context.Context, id, proto string) (net.Conn, error)
+	link *peer.Link
 
 	mu      sync.Mutex
 	clients map[string]*http.Client // by id
 }
 
-// NewMembers returns Members over the Dial of a peer link. Close it before the link.
-func NewMembers(dial func(ctx context.Context, id, proto string) (net.Conn, error)) *Members {
-	return &Members{dial: dial, clients: map[string]*http.Client{}}
+// NewMembers returns Members over a peer link. Close it before the link.
+func NewMembers(link *peer.Link) *Members {
+	return &Members{link: link, clients: map[string]*http.Client{}}
 }
 
 // Peers returns the peers with these ids.
@@ -44,7 +46,9 @@ func (m *Members) Peers(ids []string) []Peer {
 	out := make([]Peer, 0, len(ids))
 	for _, id := range ids {
 		if m.clients[id] == nil {
-			m.clients[id] = LinkClient(func(ctx context.Context) (net.Conn, error) { return m.dial(ctx, id, ALPN) })
+			m.clients[id] = LinkClient(func(ctx context.Context) (net.Conn, error) {
+				return m.link.Dial(ctx, id, ALPN)
+			})
 		}
 		out = append(out, Peer{Name: id, URL: "https://peer", Client: m.clients[id], Member: true})
 	}
@@ -61,7 +65,7 @@ func (m *Members) Close() {
 }
 
 // Sources returns the peers with these URLs, which are no members.
-func Sources(urls []string) []Peer {
+func Sources(urls []string) FixedPeers {
 	out := make([]Peer, 0, len(urls))
 	for _, url := range urls {
 		out = append(out, Peer{Name: url, URL: url})
@@ -73,16 +77,14 @@ func Sources(urls []string) []Peer {
 type connListener struct {
 	incoming chan net.Conn
 	closed   chan struct{}
-	close    func()
+	closing  sync.Once
 
 	mu   sync.Mutex
 	done map[net.Conn]chan struct{} // closed when the server has closed the connection
 }
 
 func newConnListener() *connListener {
-	c := &connListener{incoming: make(chan net.Conn), closed: make(chan struct{}), done: map[net.Conn]chan struct{}{}}
-	c.close = sync.OnceFunc(func() { close(c.closed) })
-	return c
+	return &connListener{incoming: make(chan net.Conn), closed: make(chan struct{}), done: map[net.Conn]chan struct{}{}}
 }
 
 func (c *connListener) Accept() (net.Conn, error) {
@@ -95,7 +97,7 @@ func (c *connListener) Accept() (net.Conn, error) {
 }
 
 func (c *connListener) Close() error {
-	c.close()
+	c.closing.Do(func() { close(c.closed) })
 	return nil
 }
 

@@ -42,7 +42,9 @@ func (p *progress) begin(h block.Height, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.now = Progress{Height: h, Running: true, Known: 1}
-	p.begun, p.sample, p.bytes = now, now, 0
+	p.begun = now
+	p.sample = now
+	p.bytes = 0
 }
 
 func (p *progress) end(now time.Time) {

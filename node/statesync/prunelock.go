@@ -8,7 +8,7 @@ import (
 // pruneLock prevents the pruning of stored states while clients fetch them. It ends after the time idle without a
 // request, and after the time max in any case.
 type pruneLock struct {
-	take      func() (release func()) // may be nil
+	chain     Chain
 	idle, max time.Duration
 
 	mu      sync.Mutex
@@ -21,50 +21,50 @@ type pruneLock struct {
 }
 
 // renew is called for each request that reads a stored state.
-func (h *pruneLock) renew(now time.Time) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.take == nil || h.closed {
+func (p *pruneLock) renew(now time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.closed {
 		return
 	}
-	h.last = now
-	if h.release != nil || now.Before(h.pause) {
+	p.last = now
+	if p.release != nil || now.Before(p.pause) {
 		return
 	}
-	h.release, h.since = h.take(), now
-	h.timer = time.AfterFunc(min(h.idle, h.max), h.expire)
+	p.release, p.since = p.chain.HoldStates(), now
+	p.timer = time.AfterFunc(min(p.idle, p.max), p.expire)
 }
 
 // expire ends the lock if it is no longer needed or has lasted too long.
-func (h *pruneLock) expire() {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.release == nil {
+func (p *pruneLock) expire() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.release == nil {
 		return
 	}
 	now := time.Now()
-	left := min(h.idle-now.Sub(h.last), h.max-now.Sub(h.since))
+	left := min(p.idle-now.Sub(p.last), p.max-now.Sub(p.since))
 	if left > 0 {
-		h.timer.Reset(left)
+		p.timer.Reset(left)
 		return
 	}
-	if now.Sub(h.since) >= h.max {
-		h.pause = now.Add(h.idle)
+	if now.Sub(p.since) >= p.max {
+		p.pause = now.Add(p.idle)
 	}
-	h.releaseLocked()
+	p.releaseLocked()
 }
 
-func (h *pruneLock) releaseLocked() {
-	if h.release != nil {
-		h.timer.Stop()
-		h.release()
-		h.release = nil
+func (p *pruneLock) releaseLocked() {
+	if p.release != nil {
+		p.timer.Stop()
+		p.release()
+		p.release = nil
 	}
 }
 
-func (h *pruneLock) close() {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.closed = true
-	h.releaseLocked()
+func (p *pruneLock) close() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.closed = true
+	p.releaseLocked()
 }

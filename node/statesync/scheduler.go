@@ -83,11 +83,11 @@ func newScheduler(c *Client, t *blockstore.SnapshotWriter, root block.Hash) *sch
 }
 
 // close stops the workers, waits for them and aborts unfinished parts.
-func (r *scheduler) close() {
-	r.finish(context.Canceled)
-	r.wg.Wait()
-	r.c.peak = r.peak
-	for _, task := range r.todo {
+func (s *scheduler) close() {
+	s.finish(context.Canceled)
+	s.wg.Wait()
+	s.c.peak = s.peak
+	for _, task := range s.todo {
 		if task.part != nil {
 			_ = task.part.Abort() // the next transfer removes it in any case
 		}
@@ -95,96 +95,97 @@ func (r *scheduler) close() {
 }
 
 // finish ends the transfer with err. Later calls have no effect.
-func (r *scheduler) finish(err error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.done {
+func (s *scheduler) finish(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.done {
 		return
 	}
-	r.done, r.err = true, err
-	close(r.finished)
-	for _, task := range r.busy {
+	s.done, s.err = true, err
+	close(s.finished)
+	for _, task := range s.busy {
 		for _, a := range task.attempts {
 			a.cancel()
 		}
 	}
-	r.signal()
+	s.signal()
 }
 
-func (r *scheduler) signal() {
-	close(r.changed)
-	r.changed = make(chan struct{})
+func (s *scheduler) signal() {
+	close(s.changed)
+	s.changed = make(chan struct{})
 }
 
 // setSources sets the current sources.
-func (r *scheduler) setSources(all []*source) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.sources = all
+func (s *scheduler) setSources(all []*source) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.sources = all
 }
 
 // result reports whether the transfer is over, and its error. It also ends a transfer that cannot make progress.
-func (r *scheduler) result(now time.Time) (over bool, err error) {
-	r.mu.Lock()
-	over, err = r.done, r.err
-	allBanned := !slices.ContainsFunc(r.sources, func(s *source) bool { return !s.isBanned() }) && len(r.sources) > 0
-	stuck := now.Sub(r.lastProgress) > r.c.cfg.Patience && r.localReads == 0
-	r.mu.Unlock()
+func (s *scheduler) result(now time.Time) (over bool, err error) {
+	s.mu.Lock()
+	over, err = s.done, s.err
+	allBanned := !slices.ContainsFunc(s.sources, func(src *source) bool { return !src.isBanned() }) &&
+		len(s.sources) > 0
+	stuck := now.Sub(s.lastProgress) > s.c.cfg.Patience && s.localReads == 0
+	s.mu.Unlock()
 	if !over && (allBanned || stuck) {
-		return true, r.c.noPeerError()
+		return true, s.c.noPeerError()
 	}
 	return over, err
 }
 
 // noteProgress records that useful data arrived.
-func (r *scheduler) noteProgress(nodes int) {
-	r.mu.Lock()
-	r.lastProgress = time.Now()
-	r.mu.Unlock()
-	r.c.progress.change(func(p *Progress) { p.Nodes += uint64(nodes) })
+func (s *scheduler) noteProgress(nodes int) {
+	s.mu.Lock()
+	s.lastProgress = time.Now()
+	s.mu.Unlock()
+	s.c.progress.change(func(p *Progress) { p.Nodes += uint64(nodes) })
 }
 
 // findLocal searches the local store for a subtree.
-func (r *scheduler) findLocal(pos position, hash merkle.Hash) (merkle.NodeID, bool, error) {
-	r.countLocalReads(1)
-	id, ok, err := r.t.Find(pos, hash)
-	r.countLocalReads(-1)
+func (s *scheduler) findLocal(pos position, hash merkle.Hash) (merkle.NodeID, bool, error) {
+	s.countLocalReads(1)
+	id, ok, err := s.t.Find(pos, hash)
+	s.countLocalReads(-1)
 	return id, ok, storeError(err)
 }
 
-func (r *scheduler) countLocalReads(change int) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.localReads += change
-	r.lastProgress = time.Now()
+func (s *scheduler) countLocalReads(change int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.localReads += change
+	s.lastProgress = time.Now()
 }
 
 // next waits for the next task for a source. It returns nil when the transfer or ctx ends.
-func (r *scheduler) next(ctx context.Context, s *source) *attempt {
+func (s *scheduler) next(ctx context.Context, src *source) *attempt {
 	for {
 		now := time.Now()
-		wait := s.pauseLeft(now)
-		r.mu.Lock()
-		if r.done || ctx.Err() != nil {
-			r.mu.Unlock()
+		wait := src.pauseLeft(now)
+		s.mu.Lock()
+		if s.done || ctx.Err() != nil {
+			s.mu.Unlock()
 			return nil
 		}
 		if wait <= 0 {
 			wait = raceAfter / 4
-			if task := r.chooseTask(s, now); task != nil {
-				a := &attempt{task: task, src: s, begun: now}
+			if task := s.chooseTask(src, now); task != nil {
+				a := &attempt{task: task, src: src, begun: now}
 				a.ctx, a.cancel = context.WithCancel(ctx)
 				if len(task.attempts) == 0 {
-					r.busy = append(r.busy, task)
+					s.busy = append(s.busy, task)
 					a.part, task.part = task.part, nil
 				}
 				task.attempts = append(task.attempts, a)
-				r.mu.Unlock()
+				s.mu.Unlock()
 				return a
 			}
 		}
-		changed := r.changed
-		r.mu.Unlock()
+		changed := s.changed
+		s.mu.Unlock()
 		t := time.NewTimer(wait)
 		select {
 		case <-changed:
@@ -197,16 +198,16 @@ func (r *scheduler) next(ctx context.Context, s *source) *attempt {
 
 // chooseTask returns the next task that the source may have. If there is none, it returns a task that another source is
 // slow with.
-func (r *scheduler) chooseTask(s *source, now time.Time) *subtreeTask {
-	for i, task := range slices.Backward(r.todo) {
-		if !task.missingAt[s] {
-			r.todo = slices.Delete(r.todo, i, i+1)
+func (s *scheduler) chooseTask(src *source, now time.Time) *subtreeTask {
+	for i, task := range slices.Backward(s.todo) {
+		if !task.missingAt[src] {
+			s.todo = slices.Delete(s.todo, i, i+1)
 			return task
 		}
 	}
-	expected := max(raceAfter, s.estimate(r.c.sizes.piece))
-	for _, task := range r.busy {
-		if task.missingAt[s] || task.claimed || len(task.attempts) != 1 || task.attempts[0].src == s {
+	expected := max(raceAfter, src.estimate(s.c.sizes.piece))
+	for _, task := range s.busy {
+		if task.missingAt[src] || task.claimed || len(task.attempts) != 1 || task.attempts[0].src == src {
 			continue
 		}
 		if now.Sub(task.attempts[0].begun) > expected {
@@ -217,20 +218,20 @@ func (r *scheduler) chooseTask(s *source, now time.Time) *subtreeTask {
 }
 
 // push adds tasks. They are taken in the order of items.
-func (r *scheduler) push(items ...*subtreeTask) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (s *scheduler) push(items ...*subtreeTask) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for _, task := range slices.Backward(items) {
-		r.todo = append(r.todo, task)
+		s.todo = append(s.todo, task)
 	}
-	r.peak = max(r.peak, len(r.todo))
-	r.signal()
+	s.peak = max(s.peak, len(s.todo))
+	s.signal()
 }
 
 // claim reports whether a is the first attempt to finish its task. It cancels the other attempts.
-func (r *scheduler) claim(a *attempt) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (s *scheduler) claim(a *attempt) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	if a.task.claimed {
 		return false
 	}
@@ -244,9 +245,9 @@ func (r *scheduler) claim(a *attempt) bool {
 }
 
 // childStored records a stored child of a split node. It reports whether all children are stored.
-func (r *scheduler) childStored(up *splitNode, i int, id merkle.NodeID) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (s *scheduler) childStored(up *splitNode, i int, id merkle.NodeID) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	invariant(up.ids[i] == 0, "child %d of node %v was stored twice", i, up.pos)
 	up.ids[i] = id
 	up.missing--
@@ -254,11 +255,11 @@ func (r *scheduler) childStored(up *splitNode, i int, id merkle.NodeID) bool {
 }
 
 // releaseAttempt ends an attempt. The next attempt continues with its unfinished part.
-func (r *scheduler) releaseAttempt(a *attempt, err error) {
+func (s *scheduler) releaseAttempt(a *attempt, err error) {
 	lost := a.ctx.Err() != nil // it was cancelled
 	a.cancel()
 	task, left := a.task, a.part
-	r.mu.Lock()
+	s.mu.Lock()
 	task.attempts = slices.DeleteFunc(task.attempts, func(other *attempt) bool { return other == a })
 	if !task.claimed && left != nil && task.part == nil {
 		task.part, left = left, nil
@@ -269,17 +270,17 @@ func (r *scheduler) releaseAttempt(a *attempt, err error) {
 		}
 		task.missingAt[a.src] = true
 	}
-	gone := !task.claimed && len(task.missingAt) > 0 && !slices.ContainsFunc(r.sources, func(s *source) bool {
-		return !task.missingAt[s] && !s.isBanned()
+	gone := !task.claimed && len(task.missingAt) > 0 && !slices.ContainsFunc(s.sources, func(src *source) bool {
+		return !task.missingAt[src] && !src.isBanned()
 	})
 	if len(task.attempts) == 0 {
-		r.busy = slices.DeleteFunc(r.busy, func(other *subtreeTask) bool { return other == task })
+		s.busy = slices.DeleteFunc(s.busy, func(other *subtreeTask) bool { return other == task })
 		if !task.claimed {
-			r.todo = append(r.todo, task)
+			s.todo = append(s.todo, task)
 		}
 	}
-	r.signal()
-	r.mu.Unlock()
+	s.signal()
+	s.mu.Unlock()
 	if left != nil {
 		if abortErr := left.Abort(); abortErr != nil {
 			err = errors.Join(err, storeError(abortErr))
@@ -287,7 +288,7 @@ func (r *scheduler) releaseAttempt(a *attempt, err error) {
 	}
 	switch {
 	case errors.Is(err, errStore):
-		r.finish(err)
+		s.finish(err)
 	case lost:
 	case err == nil:
 		a.src.onSuccess()
@@ -295,6 +296,6 @@ func (r *scheduler) releaseAttempt(a *attempt, err error) {
 		a.src.onFailure(err, time.Now())
 	}
 	if gone {
-		r.finish(fmt.Errorf("%w: %v of %v", ErrGone, task.pos, r.root))
+		s.finish(fmt.Errorf("%w: %v of %v", ErrGone, task.pos, s.root))
 	}
 }

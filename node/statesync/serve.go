@@ -233,7 +233,7 @@ func (s *Server) serveBlocks(r *http.Request, _ http.Header, buf []byte) (reply,
 		return reply{}, err
 	}
 	for h := from; h <= to && r.Context().Err() == nil; h++ {
-		f, err := s.cfg.Final(h)
+		f, err := s.cfg.Chain.Final(h)
 		if errors.Is(err, blockstore.ErrNotFinal) || errors.Is(err, blockstore.ErrPruned) {
 			break
 		}

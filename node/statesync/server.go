@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
@@ -27,20 +28,15 @@ import (
 type ServerConfig struct {
 	// Store is the store to read from. The caller keeps ownership.
 	Store *blockstore.Store
-	// Final returns a final block, as Store.Final does, but may know the newest ones earlier. The default is
-	// Store.Final.
-	Final func(h block.Height) (block.Final, error)
-	// Cluster returns the id of the cluster that this node belongs to, "" for none. Members receive it with each
-	// answer. It may be nil.
-	Cluster func() string
+	// Chain may have the newest blocks earlier than the store. Nil stands for a store whose states are never pruned.
+	Chain Chain
+	// Cluster is named to members in each answer. It may be nil.
+	Cluster Cluster
 	// ChainID and Genesis identify the chain. Genesis is the hash of block 0.
 	ChainID string
 	Genesis block.Hash
-	// Hold prevents the pruning of stored states until release is called. The server calls it when a client starts to
-	// fetch a state. Nil means that states are never pruned.
-	Hold func() (release func())
-	// HoldIdle is how long after the last request the server calls release. The default is a minute. HoldMax bounds the
-	// whole time. The default is an hour. After HoldMax the server does not call Hold again for HoldIdle, so that old
+	// HoldIdle is how long after the last request states may be pruned. The default is a minute. HoldMax bounds the
+	// whole time. The default is an hour. After HoldMax the server holds no states for HoldIdle, so that old
 	// states can be pruned.
 	HoldIdle, HoldMax time.Duration
 	// Rate bounds the bytes a second for all clients together. 0 means no limit. Repairs of members are not limited.
@@ -49,12 +45,21 @@ type ServerConfig struct {
 	// are answered 503. The default is 8.
 	MaxRequests int
 	Logger      zerolog.Logger
-	// Sent is called with the number of body bytes of each answer. It is called concurrently and may be nil.
-	Sent func(bytes int)
-	// Damaged is called with errors that contain a *blockstore.CorruptionError or a *merkle.CorruptionError. It is
-	// called concurrently. If it is nil, such errors are only logged.
-	Damaged func(err error)
+	// Repairer receives the errors about damage: *repair.Repairer. If it is nil, they are only logged.
+	Repairer interface{ Report(err error) bool }
 }
+
+// Chain is the final chain of a node, see execution.FinalChain.
+type Chain interface {
+	Final(h block.Height) (block.Final, error)
+	// HoldStates is called when a client starts to fetch a state.
+	HoldStates() (release func())
+}
+
+// storedChain is the Chain of a store without a node.
+type storedChain struct{ *blockstore.Store }
+
+func (storedChain) HoldStates() (release func()) { return func() {} }
 
 const (
 	// A client must read an answer with at least minRate bytes a second, after grace for the first bytes.
@@ -86,7 +91,8 @@ type Server struct {
 
 	conns *connListener
 	http  *http.Server
-	start func()
+	start sync.Once
+	sent  atomic.Uint64
 	wg    sync.WaitGroup
 }
 
@@ -95,8 +101,8 @@ func NewServer(cfg ServerConfig) *Server {
 	orDefault(&cfg.HoldIdle, time.Minute)
 	orDefault(&cfg.HoldMax, time.Hour)
 	orDefault(&cfg.MaxRequests, 8)
-	if cfg.Final == nil {
-		cfg.Final = cfg.Store.Final
+	if cfg.Chain == nil {
+		cfg.Chain = storedChain{cfg.Store}
 	}
 	zip, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(2),
 		zstd.WithWindowSize(maxWindow))
@@ -104,7 +110,7 @@ func NewServer(cfg ServerConfig) *Server {
 	s := &Server{
 		cfg: cfg, mux: http.NewServeMux(), rate: newRate(cfg.Rate),
 		members: fairshare.NewPool(int64(cfg.MaxRequests)), others: fairshare.NewPool(int64(cfg.MaxRequests)),
-		pruneLock: &pruneLock{take: cfg.Hold, idle: cfg.HoldIdle, max: cfg.HoldMax},
+		pruneLock: &pruneLock{chain: cfg.Chain, idle: cfg.HoldIdle, max: cfg.HoldMax},
 		cache:     &stateCache{store: cfg.Store}, encoder: zip, conns: newConnListener(), maxAnswer: pieceBytes,
 		bodyTimeout: grace,
 		bodies:      sync.Pool{New: func() any { return new([]byte) }},
@@ -118,7 +124,7 @@ func NewServer(cfg ServerConfig) *Server {
 	repair := s.answer(s.serveRepair)
 	fromMember := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if cfg.Cluster != nil {
-			w.Header().Set(headerCluster, cfg.Cluster())
+			w.Header().Set(headerCluster, cfg.Cluster.ClusterName())
 		}
 		if r.URL.Path == pathRepair {
 			handle(repair, w, r)
@@ -132,14 +138,13 @@ func NewServer(cfg ServerConfig) *Server {
 		MaxHeaderBytes: 16 << 10,
 		ErrorLog:       httpserver.ErrorLog(cfg.Logger),
 	}
-	s.start = sync.OnceFunc(func() {
-		s.wg.Go(func() {
-			if err := s.http.Serve(s.conns); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
-				s.cfg.Logger.Error().Err(err).Msg("sync: server for members stopped")
-			}
-		})
-	})
 	return s
+}
+
+func (s *Server) serveMembers() {
+	if err := s.http.Serve(s.conns); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
+		s.cfg.Logger.Error().Err(err).Msg("sync: server for members stopped")
+	}
 }
 
 func orDefault[T comparable](v *T, def T) {
@@ -181,18 +186,20 @@ func handle(h http.Handler, w http.ResponseWriter, r *http.Request) {
 // ServeConn serves a connection of a member that has negotiated [ALPN]. It returns when the connection is closed, as
 // peer.Config.ALPN requires.
 func (s *Server) ServeConn(conn net.Conn, _ string) {
-	s.start()
+	s.start.Do(func() { s.wg.Go(s.serveMembers) })
 	s.conns.serve(conn)
 }
+
+// Sent returns the bytes in the bodies of all answers.
+func (s *Server) Sent() uint64 { return s.sent.Load() }
 
 // SetRate changes ServerConfig.Rate.
 func (s *Server) SetRate(bytesPerSecond int64) { s.rate.set(bytesPerSecond) }
 
-// Close closes the connections of ServeConn and calls release of Hold. After it no request reads the store. It does not
+// Close closes the connections of ServeConn and releases the states. After it no request reads the store. It does not
 // wait until the answers to requests of ServeHTTP are sent.
 func (s *Server) Close() error {
-	s.conns.close()
-	err := s.http.Close()
+	err := errors.Join(s.conns.Close(), s.http.Close())
 	s.wg.Wait()
 	s.reading.Lock() // http.Server.Close does not wait for requests
 	s.closed = true
@@ -286,8 +293,8 @@ func (s *Server) writeError(w http.ResponseWriter, r *http.Request, err error) {
 	_, blockDamage := errors.AsType[*blockstore.CorruptionError](err)
 	_, stateDamage := errors.AsType[*merkle.CorruptionError](err)
 	switch {
-	case (blockDamage || stateDamage) && s.cfg.Damaged != nil:
-		s.cfg.Damaged(err)
+	case (blockDamage || stateDamage) && s.cfg.Repairer != nil:
+		s.cfg.Repairer.Report(err)
 	default:
 		s.cfg.Logger.Error().Err(err).Str("path", r.URL.Path).Msg("sync: request failed")
 	}
@@ -323,11 +330,7 @@ func (s *Server) send(w http.ResponseWriter, r *http.Request, out reply) {
 func (s *Server) write(ctx context.Context, w http.ResponseWriter, body []byte, urgent bool) {
 	control := http.NewResponseController(w)
 	sent := 0
-	defer func() {
-		if s.cfg.Sent != nil && sent > 0 {
-			s.cfg.Sent(sent)
-		}
-	}()
+	defer func() { s.sent.Add(uint64(sent)) }()
 	const step = 64 << 10
 	for len(body) > 0 {
 		part := body[:min(step, len(body))]
@@ -372,4 +375,10 @@ func readAtMost(r io.Reader, limit int) ([]byte, error) {
 		err = malformed("more than %d bytes", limit)
 	}
 	return b, err
+}
+
+func invariant(ok bool, format string, args ...any) {
+	if !ok {
+		panic("statesync: invariant broken: " + fmt.Sprintf(format, args...))
+	}
 }

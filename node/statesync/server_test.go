@@ -23,6 +23,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
 	"github.com/baton-ha/baton/node/fairshare"
@@ -237,10 +238,7 @@ func TestRepairsAreNotLimited(t *testing.T) {
 func TestPruneLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var held atomic.Int64
-		h := &pruneLock{idle: time.Minute, max: 10 * time.Minute, take: func() func() {
-			held.Add(1)
-			return func() { held.Add(-1) }
-		}}
+		h := &pruneLock{idle: time.Minute, max: 10 * time.Minute, chain: heldChain{held: &held}}
 		after := func(d time.Duration, want int64) {
 			t.Helper()
 			time.Sleep(d) //nolint:forbidigo // the clock is a fake one
@@ -279,10 +277,7 @@ func TestServerLocksPruning(t *testing.T) {
 	var held atomic.Int64
 	s := NewServer(ServerConfig{
 		Store: w.nodes[0].store, ChainID: testChain, Logger: zerolog.Nop(),
-		Hold: func() func() {
-			held.Add(1)
-			return func() { held.Add(-1) }
-		},
+		Chain: heldChain{w.nodes[0].store, &held},
 	})
 	get(t, s, http.MethodGet, pathStates, "")
 	get(t, s, http.MethodGet, pathBlocks+"?from=1&to=1", "")
@@ -327,11 +322,7 @@ func TestDamageIsNotServed(t *testing.T) {
 	var told atomic.Int64
 	s := NewServer(ServerConfig{
 		Store: h.store, ChainID: testChain, Genesis: w.blocks[0].Hash(), Logger: zerolog.Nop(),
-		Damaged: func(err error) {
-			if _, ok := errors.AsType[*merkle.CorruptionError](err); ok {
-				told.Add(1)
-			}
-		},
+		Repairer: damageCounter{&told},
 	})
 	defer s.Close() //nolint:errcheck // nothing is open
 	got := get(t, s, http.MethodGet, fmt.Sprintf("%s%s?root=%s", pathState, b.Header.StateRoot, b.Header.StateRoot), "")
@@ -425,4 +416,26 @@ func TestSlowRequest(t *testing.T) {
 	if got := get(t, s, http.MethodGet, pathStates, ""); got.Code != http.StatusOK {
 		t.Errorf("the next one: %d", got.Code)
 	}
+}
+
+// heldChain counts the holds of its states.
+type heldChain struct {
+	*blockstore.Store
+	held *atomic.Int64
+}
+
+func (h heldChain) HoldStates() func() {
+	h.held.Add(1)
+	return func() { h.held.Add(-1) }
+}
+
+// damageCounter counts the reports of damaged state.
+type damageCounter struct{ *atomic.Int64 }
+
+func (d damageCounter) Report(err error) bool {
+	_, ok := errors.AsType[*merkle.CorruptionError](err)
+	if ok {
+		d.Add(1)
+	}
+	return ok
 }

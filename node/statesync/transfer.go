@@ -110,13 +110,13 @@ func (c *Client) fetch(ctx context.Context, t *blockstore.SnapshotWriter, o Offe
 }
 
 // work fetches one task after the other from a source.
-func (r *scheduler) work(ctx context.Context, s *source) {
+func (s *scheduler) work(ctx context.Context, src *source) {
 	for {
-		a := r.next(ctx, s)
+		a := s.next(ctx, src)
 		if a == nil {
 			return
 		}
-		r.releaseAttempt(a, r.process(a))
+		s.releaseAttempt(a, s.process(a))
 	}
 }
 
@@ -131,34 +131,34 @@ func storeError(err error) error {
 }
 
 // process stores a subtree or splits it.
-func (r *scheduler) process(a *attempt) error {
+func (s *scheduler) process(a *attempt) error {
 	task := a.task
-	id, ok, err := r.findLocal(task.pos, task.hash)
+	id, ok, err := s.findLocal(task.pos, task.hash)
 	if err != nil {
 		return err
 	}
 	if ok {
-		if r.claim(a) {
-			return r.onSubtreeStored(task, id, true)
+		if s.claim(a) {
+			return s.onSubtreeStored(task, id, true)
 		}
 		return nil
 	}
-	local, recorded, err := r.t.AnyBelow(task.pos)
+	local, recorded, err := s.t.AnyBelow(task.pos)
 	if err != nil {
 		return storeError(err)
 	}
 	switch {
 	case local:
-		return r.fetchDiff(a)
+		return s.fetchDiff(a)
 	case recorded:
-		return r.fetchTopNode(a)
+		return s.fetchTopNode(a)
 	}
-	return r.fetchSubtree(a)
+	return s.fetchSubtree(a)
 }
 
 // onSubtreeStored records a stored subtree at the node above it. It stores that node if all of its children are stored.
-func (r *scheduler) onSubtreeStored(task *subtreeTask, id merkle.NodeID, linked bool) error {
-	r.c.progress.change(func(p *Progress) {
+func (s *scheduler) onSubtreeStored(task *subtreeTask, id merkle.NodeID, linked bool) error {
+	s.c.progress.change(func(p *Progress) {
 		p.Pieces++
 		p.Done += task.weight
 		if linked {
@@ -167,13 +167,13 @@ func (r *scheduler) onSubtreeStored(task *subtreeTask, id merkle.NodeID, linked 
 	})
 	for up, i := task.parent, task.index; ; up, i = up.parent, up.index {
 		if up == nil {
-			r.finish(nil)
+			s.finish(nil)
 			return nil
 		}
-		if !r.childStored(up, i, id) {
+		if !s.childStored(up, i, id) {
 			return nil
 		}
-		part := r.t.Subtree(up.pos, up.hash, true)
+		part := s.t.Subtree(up.pos, up.hash, true)
 		if err := part.Add(up.enc); err != nil {
 			return storeError(err)
 		}
@@ -190,7 +190,7 @@ func (r *scheduler) onSubtreeStored(task *subtreeTask, id merkle.NodeID, linked 
 }
 
 // split returns tasks for the children of a verified node.
-func (r *scheduler) split(task *subtreeTask, enc []byte, node *merkle.NodeHeader) []*subtreeTask {
+func (s *scheduler) split(task *subtreeTask, enc []byte, node *merkle.NodeHeader) []*subtreeTask {
 	up := &splitNode{
 		pos: task.pos, hash: task.hash, enc: enc, ids: make([]merkle.NodeID, len(node.Children)),
 		missing: len(node.Children),
@@ -203,7 +203,7 @@ func (r *scheduler) split(task *subtreeTask, enc []byte, node *merkle.NodeHeader
 			index: i,
 		}
 	}
-	r.c.progress.change(func(p *Progress) { p.Known += uint64(len(children)); p.Pieces++ })
+	s.c.progress.change(func(p *Progress) { p.Known += uint64(len(children)); p.Pieces++ })
 	return children
 }
 

@@ -37,7 +37,7 @@ func TestTransfer(t *testing.T) {
 			}
 			var received atomic.Int64
 			cfg := w.config(w.peer("a", count(0)), w.peer("b", count(1)))
-			cfg.Received = func(n int) { received.Add(int64(n)) }
+			countBytes(cfg, &received)
 			c := w.smallClient(cfg)
 			fs := vfs.NewMem()
 			s := w.newStore(fs)
@@ -175,7 +175,7 @@ func TestTransferSurvivesCrashes(t *testing.T) {
 	clean := func() (*Client, *atomic.Int64) {
 		var got atomic.Int64
 		cfg := w.config(w.peer("a", server))
-		cfg.Received = func(n int) { got.Add(int64(n)) }
+		countBytes(cfg, &got)
 		return w.smallClient(cfg), &got
 	}
 	c, got := clean()
@@ -245,7 +245,8 @@ func TestTransferContinues(t *testing.T) {
 			}
 			server.ServeHTTP(rw, r)
 		})))
-		cfg.Received, cfg.Streams = func(n int) { got.Add(int64(n)) }, 1
+		countBytes(cfg, &got)
+		cfg.Streams = 1
 		return w.smallClient(cfg), &got
 	}
 	c, got := client()
@@ -322,4 +323,24 @@ func TestTransferIsBounded(t *testing.T) {
 	if most := 16 * maxStreams; peak[many] > most || peak[many] == 0 {
 		t.Errorf("%v pieces were known at a time, want at most %d", peak, most)
 	}
+}
+
+// countBytes counts the bytes in the bodies of the answers of all peers.
+func countBytes(cfg ClientConfig, bytes *atomic.Int64) {
+	for _, p := range cfg.Peers.Peers() {
+		p.Client.Transport = countingTransport{p.Client.Transport, bytes}
+	}
+}
+
+type countingTransport struct {
+	next  http.RoundTripper
+	bytes *atomic.Int64
+}
+
+func (c countingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	resp, err := c.next.RoundTrip(r)
+	if err == nil {
+		c.bytes.Add(resp.ContentLength)
+	}
+	return resp, err
 }

@@ -166,7 +166,9 @@ func decodeSigned(frame []byte) (h signedHeader, err error) {
 	if h.Header, err = block.DecodeHeader(enc); err != nil {
 		return signedHeader{}, fmt.Errorf("%w: %w", errMalformed, err)
 	}
-	h.hash, h.sig, h.cterm = h.Hash(), sig, cterm
+	h.hash = h.Hash()
+	h.sig = sig
+	h.cterm = cterm
 	return h, nil
 }
 

@@ -4,42 +4,29 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/node/mempool"
 	"github.com/baton-ha/baton/node/peerapi"
+	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/raftify/core"
 )
-
-// Pool holds the transactions that wait for a block while this node leads, with the copies that brought them.
-type Pool struct {
-	// Lead empties the pool. From then on it takes copies for the leadership of term, 0 for none.
-	Lead func(term core.Term)
-	// Add takes a copy that arrived at the uptime now. Its errors are those of mempool.Pool.Add. A second copy of a
-	// transaction is no error, and replaces an earlier one of the same node.
-	Add func(tx *chain.Tx, c execution.Copy, now time.Duration) error
-	// Holds reports whether the pool has a copy of a transaction that node sent for the leadership of term.
-	Holds func(node string, term core.Term, tx block.Hash) bool
-	// RejectNonce rejects a transaction that waits for too many earlier nonces, if its nonce is still too high.
-	RejectNonce func(tx *chain.Tx, term core.Term, c execution.Copy)
-	// RejectSize rejects a transaction by which the chain may not grow now, see mempool.ErrChainLimit.
-	RejectSize func(tx *chain.Tx, term core.Term, c execution.Copy)
-}
 
 // maxHeldRejections bounds the rejections that wait until a takeover is acknowledged. The origins of the others ask.
 const maxHeldRejections = 65536
 
-// Lead begins to take copies for the leadership of a term, with an empty pool. 0 ends it. Copies that came before were
+// Lead empties the pool and accepts copies for term. Term 0 accepts none. Copies that came before were
 // for an earlier leadership: their origins send the transactions to the present leader (PROTOCOL T2). The owner loop
 // calls it.
 func (t *Tracker) Lead(term core.Term) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.cfg.Pool.Lead(term)
-	t.leads, t.acked, t.heldRejections = term, false, nil
+	t.leads = term
+	t.acked = false
+	t.heldRejections = nil
 }
 
 // TakeoverAcked sends the rejections that waited until a majority had acknowledged the takeover. The owner loop calls
@@ -56,11 +43,12 @@ func (t *Tracker) TakeoverAcked() {
 
 // Forward takes the copies in a message of another member, and returns a code for each.
 func (t *Tracker) Forward(ctx context.Context, from string, s peerapi.Stamp, raw []*block.Tx) []byte {
-	t.cfg.AwaitTakeover(ctx)
+	// Other members learn of an election before the takeover is done.
+	t.cfg.View.Wait(ctx, func(v *replication.View) bool { return v.Leading || v.Role != core.RoleLeader })
 	txs := make([]*chain.Tx, len(raw))
 	for i, r := range raw {
 		var err error
-		if txs[i], err = t.cfg.Parse(r); err != nil {
+		if txs[i], err = Parse(t.cfg.Executor, t.cfg.Chain, r); err != nil {
 			txs[i] = nil
 			t.cfg.Logger.Warn().Err(err).Str("peer", from).Msg("a peer forwarded a transaction that does not parse")
 		}
@@ -90,14 +78,14 @@ func (t *Tracker) admit(from string, s peerapi.Stamp, txs []*chain.Tx) []byte {
 	code := byte(0)
 	if !t.admits(from, s) {
 		code = peerapi.ForwardNotLeader
-	} else if !t.cfg.HasSpace() {
+	} else if t.cfg.Health.NoSpace() {
 		code = peerapi.ForwardNoSpace
 	}
 	if code != 0 {
 		t.mu.Unlock()
 		return slices.Repeat([]byte{code}, len(txs))
 	}
-	term, now := t.leads, t.cfg.Uptime()
+	term, now := t.leads, t.cfg.Pool.Uptime()
 	c := execution.Copy{Node: from, Number: s.Number}
 	for i, tx := range txs {
 		codes[i] = peerapi.ForwardOverloaded
@@ -141,7 +129,7 @@ func (t *Tracker) admits(from string, s peerapi.Stamp) bool {
 	if from == t.cfg.ID {
 		return true // admit compares each copy with what is pending here
 	}
-	if m, ok := t.cfg.Members().Member(core.NodeID(from)); !ok || m.Inc != s.Inc {
+	if m, ok := t.cfg.Election.Status().Cfg.Member(core.NodeID(from)); !ok || m.Inc != s.Inc {
 		return false
 	}
 	w := t.windows[from]
@@ -184,4 +172,37 @@ func (t *Tracker) deliver(rejections []execution.Rejection) {
 			}
 		}
 	}
+}
+
+// Window is what a leader remembers of the messages of one origin. The zero value has seen none. It is for one
+// goroutine.
+type Window struct {
+	inc    core.Inc
+	newest uint64
+	open   []uint64 // earlier messages that did not arrive and that the origin waited for when it sent the newest
+}
+
+// Admit reports whether the copies in a message may be taken. It returns true at most once for each message, and never
+// for one that the origin had given up when it sent another that was admitted. The caller has checked the term, and
+// that the incarnation is the one that the configuration has for the origin.
+func (w *Window) Admit(m peerapi.Stamp) bool {
+	if m.Inc != w.inc {
+		*w = Window{inc: m.Inc}
+	}
+	if m.Number > w.newest {
+		var open []uint64
+		for _, n := range m.Open {
+			if n > w.newest || slices.Contains(w.open, n) {
+				open = append(open, n)
+			}
+		}
+		w.newest, w.open = m.Number, open
+		return true
+	}
+	i := slices.Index(w.open, m.Number)
+	if i < 0 {
+		return false
+	}
+	w.open = slices.Delete(w.open, i, i+1)
+	return true
 }

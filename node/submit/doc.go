@@ -18,10 +18,9 @@
 // One [Tracker] plays both parts: the origin for its own clients, and the leader while this node leads. Nothing here is
 // durable, and an accepted transaction costs no further message.
 //
-//	tracker.go    the state, and what happens when the leader or the chain changes
+//	tracker.go    the state, and what happens when the leader changes or time passes
 //	pending.go    a transaction from its submission to its answer; the limits that answer 429
-//	forward.go    messages to the leader, when they are repeated
+//	forward.go    messages to the leader, their numbers, when they are repeated
 //	admission.go  the leader's part: which copies enter the pool, when rejections are sent
 //	rejection.go  the origin's part: when a rejection is the client's answer
-//	copies.go     numbers of messages, and which of them a leader takes
 package submit

@@ -6,3 +6,6 @@ type Fault string
 // FaultAnyCopy has a leader take every copy of a transaction, and an origin send copies as long as it receives no
 // answer, and believe every rejection (PROTOCOL T1 to T3).
 const FaultAnyCopy Fault = "T-any-copy"
+
+// FaultGoneIsBadNonce answers bad_nonce for a transaction whose receipt may be gone (PROTOCOL T4).
+const FaultGoneIsBadNonce Fault = "T4-gone"

@@ -2,6 +2,7 @@ package submit
 
 import (
 	"context"
+	"encoding/binary"
 	"slices"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/replication"
+	"github.com/baton-ha/baton/raftify/core"
 )
 
 const (
@@ -31,10 +33,39 @@ type forward struct {
 	batch  []*pending
 }
 
+// Run sends queued transactions to the leader, and checks pending ones while there are any, until ctx ends.
+func (t *Tracker) Run(ctx context.Context) {
+	defer t.cancel()
+	sweep := time.NewTimer(sweepEvery)
+	defer sweep.Stop()
+	for {
+		t.sendQueued() //nolint:contextcheck // requests end with the Tracker, or with the leader's time
+		select {
+		case <-t.wake:
+			if wait := t.nextSweep(); wait > 0 {
+				sweep.Reset(wait)
+			}
+		case <-sweep.C:
+			if t.sweep() { //nolint:contextcheck // the same
+				sweep.Reset(sweepEvery)
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (t *Tracker) signal() {
+	select {
+	case t.wake <- struct{}{}:
+	default:
+	}
+}
+
 // sendQueued sends what is queued, as far as there is a leader, and room for another message.
 func (t *Tracker) sendQueued() {
 	for {
-		f := t.nextForward(t.cfg.Leadership())
+		f := t.nextForward(t.cfg.View.Load())
 		if f == nil {
 			return
 		}
@@ -90,7 +121,10 @@ func (t *Tracker) newForward(v *replication.View, batch []*pending) *forward {
 		t.wg.Add(1)
 	}
 	for _, p := range batch {
-		p.forwarding, p.held, p.term, p.number = true, false, v.Term, f.stamp.Number
+		p.forwarding = true
+		p.held = false
+		p.term = v.Term
+		p.number = f.stamp.Number
 	}
 	return f
 }
@@ -152,8 +186,8 @@ func (t *Tracker) onAnswer(f *forward, codes []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.sender.Done(f.stamp.Number)
-	now := t.cfg.Uptime()
-	v := t.cfg.Leadership()
+	now := t.cfg.Pool.Uptime()
+	v := t.cfg.View.Load()
 	for i, p := range f.batch {
 		p.forwarding, p.confirmed = false, now
 		if v.Leader != "" && v.Term != f.stamp.Term && codes[i] != peerapi.ForwardOverloaded &&
@@ -181,7 +215,7 @@ func (t *Tracker) onAnswer(f *forward, codes []byte) {
 	}
 }
 
-// retryLater has the next sweep make a new copy of p, and brings that sweep forward. The caller holds the lock.
+// retryLater marks p for a new copy in the next sweep, and brings that sweep forward. The caller holds the lock.
 func (t *Tracker) retryLater(p *pending) {
 	p.term, t.retrySoon = 0, true
 	t.signal()
@@ -219,7 +253,7 @@ func (t *Tracker) ask(v *replication.View, silent []question) {
 			if t.pending[hashes[i]] != q.pending || q.number != q.copy || q.forwarding || q.rejection != nil {
 				continue
 			}
-			if q.confirmed = t.cfg.Uptime(); held[i] == 0 {
+			if q.confirmed = t.cfg.Pool.Uptime(); held[i] == 0 {
 				t.enqueue(q.pending)
 			}
 		}
@@ -229,4 +263,32 @@ func (t *Tracker) ask(v *replication.View, silent []question) {
 	t.mu.Lock()
 	t.asking = false
 	t.mu.Unlock()
+}
+
+// runBits is how many numbers one run of a node has. It begins somewhere in the first half of them.
+const runBits = 40
+
+// Sender numbers the messages of one run of an origin. It is for one goroutine.
+type Sender struct {
+	inc  core.Inc
+	last uint64
+	open []uint64
+}
+
+// NewSender returns the Sender of the run with the given boot number.
+func NewSender(inc core.Inc, boot uint64) Sender {
+	return Sender{inc: inc, last: boot<<runBits | uint64(binary.BigEndian.Uint32(inc[:4]))<<(runBits-1-32)}
+}
+
+// Next returns the stamp of the next message. Done must be called with its number.
+func (s *Sender) Next(term core.Term) peerapi.Stamp {
+	s.last++
+	m := peerapi.Stamp{Inc: s.inc, Term: term, Number: s.last, Open: slices.Clone(s.open)}
+	s.open = append(s.open, s.last)
+	return m
+}
+
+// Done ends the wait for a message: it was answered, or the origin gave it up.
+func (s *Sender) Done(number uint64) {
+	s.open = slices.DeleteFunc(s.open, func(n uint64) bool { return n == number })
 }

@@ -10,11 +10,19 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/node/peerapi"
+	"github.com/baton-ha/baton/node/repair"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
 // pending is a transaction of a client of this node that is neither final nor impossible yet.
+//
+//	queued -> forwarding -> held -> in a final block: answered
+//	   ^          |          | \--> rejection -> its block is final: answered
+//	   +----------+----------+----------+   another leader, a lost copy, or a rejection on a lost block
+//
+// proposed is independent of these steps, and is never reset.
 type pending struct {
 	tx    *chain.Tx
 	since time.Duration // uptime at the submission
@@ -73,14 +81,14 @@ func (p *pending) wait(ctx context.Context) (api.Receipt, error) {
 
 // start checks a transaction and starts it on its way. The error is the final answer.
 func (t *Tracker) start(raw *block.Tx) (*pending, error) {
-	tx, err := t.cfg.Parse(raw)
+	tx, err := Parse(t.cfg.Executor, t.cfg.Chain, raw)
 	if err != nil {
 		return nil, ClientError(err)
 	}
-	p := &pending{tx: tx, since: t.cfg.Uptime(), done: make(chan struct{})}
+	p := &pending{tx: tx, since: t.cfg.Pool.Uptime(), done: make(chan struct{})}
 	before := t.cfg.Chain.State()
 	if used, r, err := t.usedNonce(tx, before); err != nil {
-		return nil, t.cfg.Chain.ClientError(before, err)
+		return nil, t.cfg.Reader.ClientError(before, err)
 	} else if used {
 		p.resolve(r, nil)
 		return p, nil
@@ -105,6 +113,24 @@ func (t *Tracker) start(raw *block.Tx) (*pending, error) {
 	return p, nil
 }
 
+// Parse parses a transaction of a client. It refuses those that only the leader makes (PROTOCOL U5, U6). A
+// program that is older than the chain refuses none as malformed: the transaction may be valid, or in the chain
+// already.
+func Parse(ex *chain.Executor, final Chain, raw *block.Tx) (*chain.Tx, error) {
+	tx, err := ex.Parse(raw)
+	if fault, ok := errors.AsType[*chain.TxError](err); ok && fault.Kind == chain.Malformed {
+		if old := execution.MissingCode(ex, final.State()); old != nil {
+			other := api.NoLeader(0)
+			other.Message = "send this to another node: " + old.Error()
+			return nil, other
+		}
+	}
+	if err == nil && tx.LeaderOnly() {
+		return nil, &chain.TxError{Kind: chain.Rejected, Message: "only the leader sends " + tx.Upgrade().Type}
+	}
+	return tx, err
+}
+
 // add makes p pending and queues it for the leader. If its transaction is pending already, add returns the earlier
 // record.
 func (t *Tracker) add(p *pending) (known *pending, err error) {
@@ -127,7 +153,7 @@ func (t *Tracker) add(p *pending) (known *pending, err error) {
 	return p, nil
 }
 
-// enqueue has p sent to a leader. The queue holds each transaction once. Without a leader nothing leaves the queue, so
+// enqueue queues p for the leader. The queue holds each transaction once. Without a leader nothing leaves the queue, so
 // answered transactions are removed when they are the larger part of it. The caller holds the lock.
 func (t *Tracker) enqueue(p *pending) {
 	if p.queued {
@@ -155,11 +181,54 @@ func (t *Tracker) usedNonce(tx *chain.Tx, st *chain.State) (bool, api.Receipt, e
 	if tx.Nonce() >= acc.Nonce {
 		return false, api.Receipt{}, nil
 	}
-	r, found, err := t.cfg.Chain.Receipt(t.ctx, tx.Hash())
+	r, found, err := t.receiptOfUsedNonce(tx.Hash())
 	if err == nil && !found {
 		err = api.BadNonce(acc.Nonce)
 	}
 	return true, r, err
+}
+
+// receiptOfUsedNonce looks for a transaction on all members. Its errors are answers for the client.
+func (t *Tracker) receiptOfUsedNonce(tx block.Hash) (api.Receipt, bool, error) {
+	r, found, err := t.cfg.History.Receipt(t.ctx, tx)
+	switch {
+	case errors.Is(err, repair.ErrHistoryUnavailable):
+		err = api.UnknownOutcome() // the members that have the receipt may have answered it before
+	case errors.Is(err, repair.ErrReceiptGone) && t.faults.broken(FaultGoneIsBadNonce):
+		err = nil
+	case errors.Is(err, repair.ErrReceiptGone):
+		err = api.ReceiptGone()
+	}
+	return r, found, err
+}
+
+// Finalized answers the transactions in a new final block, and the rejections that were decided on its state.
+func (t *Tracker) Finalized(b *block.Block) {
+	for _, r := range t.answer(b) {
+		t.settle(r)
+	}
+}
+
+// answer answers the transactions in b. It returns the rejections that were decided on a state up to b.
+func (t *Tracker) answer(b *block.Block) []*peerapi.Rejection {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.pending) == 0 {
+		return nil
+	}
+	for i, tx := range b.Txs {
+		if p := t.pending[tx.Hash()]; p != nil {
+			t.finish(p, api.Receipt{Hash: tx.Hash(), Height: b.Header.Height, Index: uint32(i), BlockHash: b.Hash()},
+				nil)
+		}
+	}
+	var decided []*peerapi.Rejection
+	for _, p := range t.rejected {
+		if p.rejection != nil && p.rejection.DecidedOn.Height <= b.Header.Height {
+			decided = append(decided, p.rejection)
+		}
+	}
+	return decided
 }
 
 // giveUp answers a client without knowing the end of the transaction. The caller holds the lock.
@@ -186,8 +255,17 @@ func (t *Tracker) finish(p *pending, r api.Receipt, err error) {
 	t.bytes -= int64(p.tx.Size())
 	p.resolve(r, err)
 	if err != nil {
-		t.cfg.Failed(h, err)
+		t.publishFailure(h, err)
 	}
+}
+
+func (t *Tracker) publishFailure(hash block.Hash, err error) {
+	e := wire.TxFailedEvent{Hash: hash, Code: wire.CodeInternal, Message: err.Error()}
+	if refused, ok := errors.AsType[*api.Error](err); ok {
+		e.Code, e.Message = refused.Code, refused.Message
+	}
+	e.Message = e.Message[:min(len(e.Message), peerapi.MaxMessageBytes)] // bounds the memory for slow subscribers
+	t.cfg.Events.Publish(api.Event{TxFailed: &e})
 }
 
 // ClientError returns what a client is answered for an error of the executor.

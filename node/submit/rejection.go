@@ -36,7 +36,7 @@ func (t *Tracker) settle(r *peerapi.Rejection) {
 	if errors.Is(err, blockstore.ErrPruned) {
 		t.mu.Lock()
 		if p := t.pending[r.Hash]; p != nil && p.rejection == r {
-			t.sendAgain(p)
+			t.resubmit(p)
 			t.signal()
 		}
 		t.mu.Unlock()
@@ -46,7 +46,7 @@ func (t *Tracker) settle(r *peerapi.Rejection) {
 		t.cfg.Logger.Error().Err(err).Msg("cannot compare a rejection with the chain")
 		return
 	}
-	receipt, included, base, err := t.cfg.Chain.Lookup(r.Hash)
+	receipt, included, base, err := t.cfg.History.LookUp(r.Hash)
 	if err != nil {
 		t.cfg.Logger.Error().Err(err).Msg("cannot look up a rejected transaction")
 		return
@@ -63,16 +63,18 @@ func (t *Tracker) settle(r *peerapi.Rejection) {
 		delete(t.rejected, r.Hash)
 		t.wg.Go(func() { t.askReceipt(p, r) })
 	case hash != r.DecidedOn.Hash:
-		t.sendAgain(p) // the block lost: the leader judges again
+		t.resubmit(p) // the block lost: the leader judges again
 		t.signal()
 	default:
 		t.finish(p, api.Receipt{}, ClientError(&r.Err))
 	}
 }
 
-// sendAgain has the leader judge a transaction again. The caller holds the lock.
-func (t *Tracker) sendAgain(p *pending) {
-	p.rejection, p.term, p.number = nil, 0, 0
+// resubmit sends a transaction to the leader again. The caller holds the lock.
+func (t *Tracker) resubmit(p *pending) {
+	p.rejection = nil
+	p.term = 0
+	p.number = 0
 	delete(t.rejected, p.tx.Hash())
 	t.enqueue(p)
 }
@@ -84,7 +86,7 @@ const askAgainAfter = 300 * time.Millisecond
 // members have.
 func (t *Tracker) askReceipt(p *pending, r *peerapi.Rejection) {
 	for {
-		receipt, included, err := t.cfg.Chain.Receipt(t.ctx, r.Hash)
+		receipt, included, err := t.receiptOfUsedNonce(r.Hash)
 		answer, _ := errors.AsType[*api.Error](err)
 		gone := answer != nil && answer.Code == wire.CodeReceiptGone
 		decided := err == nil || gone

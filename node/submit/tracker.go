@@ -13,12 +13,13 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// Config has the settings and dependencies of a Tracker. The functions are safe for concurrent use.
+// Config has the settings and dependencies of a Tracker.
 type Config struct {
 	// ID is this node. Inc and Boot are its incarnation and the boot number of this run.
 	ID   string
@@ -37,23 +38,43 @@ type Config struct {
 	RequireGenesis bool
 	Logger         zerolog.Logger
 
-	// Uptime is the clock of the pool.
-	Uptime func() time.Duration
-	// Leadership returns who leads, as this node knows it.
-	Leadership func() *replication.View
-	// AwaitTakeover returns when this node is not taking over any more, or when ctx ends.
-	AwaitTakeover func(ctx context.Context) bool
-	// Members returns the newest configuration.
-	Members func() core.Configuration
-	// HasSpace reports whether the disk has its reserve of free space (PROTOCOL R24).
-	HasSpace func() bool
-	// Failed is called, under a lock, for each transaction that is answered with an error.
-	Failed func(tx block.Hash, err error)
+	View     *pubsub.Value[replication.View] // of the owner loop
+	Events   *pubsub.Topic[api.Event]        // receives the transactions that are answered with an error
+	Executor *chain.Executor
+	Election interface{ Status() core.Status } // *driver.Node
+	Health   interface{ NoSpace() bool }       // *cluster.Health
+	Peers    Peers
+	Pool     Pool
+	Chain    Chain
+	History  History
+	Reader   Reader
+}
 
-	Parse func(*block.Tx) (*chain.Tx, error)
-	Peers Peers
-	Pool  Pool
-	Chain Chain
+// Pool holds the transactions that wait for a block while this node leads, see [execution.Engine].
+type Pool interface {
+	Uptime() time.Duration
+	Lead(term core.Term)
+	Add(tx *chain.Tx, c execution.Copy, now time.Duration) error
+	Holds(node string, term core.Term, tx block.Hash) bool
+	RejectNonce(tx *chain.Tx, term core.Term, c execution.Copy)
+	RejectSize(tx *chain.Tx, term core.Term, c execution.Copy)
+}
+
+// Chain is the final chain, see [execution.FinalChain].
+type Chain interface {
+	State() *chain.State
+	HashAt(h block.Height) (block.Hash, error)
+}
+
+// History finds final transactions, see [repair.History]. Only Receipt asks other members.
+type History interface {
+	LookUp(tx block.Hash) (r api.Receipt, found bool, base block.Height, err error)
+	Receipt(ctx context.Context, tx block.Hash) (r api.Receipt, found bool, err error)
+}
+
+// Reader turns the error of a read into the answer for a client, see reads.Reader.
+type Reader interface {
+	ClientError(st *chain.State, err error) error
 }
 
 // Peers sends to other members. *peerapi.Client implements it.
@@ -61,21 +82,6 @@ type Peers interface {
 	Forward(ctx context.Context, leader string, s peerapi.Stamp, txs []*block.Tx) ([]byte, error)
 	Held(ctx context.Context, leader string, term core.Term, hashes []block.Hash) ([]byte, error)
 	SendRejection(to string, r peerapi.Rejection) error
-}
-
-// Chain reads the final chain. Only Receipt may ask other members.
-type Chain struct {
-	// State returns the state after the newest final block.
-	State func() *chain.State
-	// HashAt returns the hash of the final block at h, blockstore.ErrPruned if it is not here any more.
-	HashAt func(h block.Height) (block.Hash, error)
-	// Lookup finds a transaction in the final blocks that are here. A transaction that is not found may be below base.
-	Lookup func(tx block.Hash) (r api.Receipt, found bool, base block.Height, err error)
-	// Receipt finds a transaction in all final blocks. The error is api.UnknownOutcome while the members that may know
-	// do not answer, and api.ReceiptGone if no member has all receipts.
-	Receipt func(ctx context.Context, tx block.Hash) (r api.Receipt, found bool, err error)
-	// ClientError returns what a client is answered when reading st has failed with err, nil for nil.
-	ClientError func(st *chain.State, err error) error
 }
 
 // Tracker follows the transactions of this node's clients until they are final or impossible. While this node leads, it
@@ -139,28 +145,6 @@ func New(cfg Config) *Tracker {
 	return t
 }
 
-// Run sends queued transactions to the leader, and checks pending ones while there are any, until ctx ends.
-func (t *Tracker) Run(ctx context.Context) {
-	defer t.cancel()
-	sweep := time.NewTimer(sweepEvery)
-	defer sweep.Stop()
-	for {
-		t.sendQueued() //nolint:contextcheck // requests end with the Tracker, or with the leader's time
-		select {
-		case <-t.wake:
-			if wait := t.nextSweep(); wait > 0 {
-				sweep.Reset(wait)
-			}
-		case <-sweep.C:
-			if t.sweep() { //nolint:contextcheck // the same
-				sweep.Reset(sweepEvery)
-			}
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
 // Stop answers all clients and takes no more transactions.
 func (t *Tracker) Stop() {
 	t.mu.Lock()
@@ -171,11 +155,13 @@ func (t *Tracker) Stop() {
 	}
 }
 
-// Close stops the Tracker, ends all requests to other members, and returns when their goroutines have ended.
-func (t *Tracker) Close() {
+// Close stops the Tracker, ends all requests to other members, and returns when their goroutines have ended. It never
+// fails.
+func (t *Tracker) Close() error {
 	t.Stop()
 	t.cancel()
 	t.wg.Wait()
+	return nil
 }
 
 // Load is how much a Tracker has to do.
@@ -190,13 +176,6 @@ func (t *Tracker) Load() Load {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return Load{Transactions: len(t.pending), Bytes: t.bytes, Forwards: t.forwards}
-}
-
-func (t *Tracker) signal() {
-	select {
-	case t.wake <- struct{}{}:
-	default:
-	}
 }
 
 // nextSweep returns when the next sweep is due if that has changed: the sweeps had ended, or one is wanted soon. 0
@@ -224,8 +203,8 @@ func (t *Tracker) nextSweep() time.Duration {
 func (t *Tracker) sweep() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	now := t.cfg.Uptime()
-	v := t.cfg.Leadership()
+	now := t.cfg.Pool.Uptime()
+	v := t.cfg.View.Load()
 	var silent []question
 	for _, p := range t.pending {
 		age := now - p.since
@@ -285,35 +264,6 @@ func (t *Tracker) LeaderChanged(v *replication.View) {
 	t.signal()
 }
 
-// Finalized answers the transactions in a new final block, and the rejections that were decided on its state.
-func (t *Tracker) Finalized(b *block.Block) {
-	for _, r := range t.answer(b) {
-		t.settle(r)
-	}
-}
-
-// answer answers the transactions in b. It returns the rejections that were decided on a state up to b.
-func (t *Tracker) answer(b *block.Block) []*peerapi.Rejection {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if len(t.pending) == 0 {
-		return nil
-	}
-	for i, tx := range b.Txs {
-		if p := t.pending[tx.Hash()]; p != nil {
-			t.finish(p, api.Receipt{Hash: tx.Hash(), Height: b.Header.Height, Index: uint32(i), BlockHash: b.Hash()},
-				nil)
-		}
-	}
-	var decided []*peerapi.Rejection
-	for _, p := range t.rejected {
-		if p.rejection != nil && p.rejection.DecidedOn.Height <= b.Header.Height {
-			decided = append(decided, p.rejection)
-		}
-	}
-	return decided
-}
-
 // SnapshotInstalled is called when this node has continued with the state st and lacks the blocks below it. A pending
 // transaction whose nonce st has used is in one of them, or never will be in a block: other members know which. The
 // others wait on, and the leader judges again what it rejected on a block that this node lacks.
@@ -327,7 +277,7 @@ func (t *Tracker) SnapshotInstalled(st *chain.State) {
 	for _, p := range t.pending {
 		waiting = append(waiting, p)
 		if p.rejection != nil && p.rejection.DecidedOn.Height <= st.Height() {
-			t.sendAgain(p)
+			t.resubmit(p)
 		}
 	}
 	t.signal()

@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/peer"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/replication"
@@ -34,7 +35,7 @@ type bench struct {
 
 	mu     sync.Mutex
 	now    time.Duration
-	view   replication.View
+	view   pubsub.Value[replication.View]
 	states []*chain.State // after each final block
 	final  []*block.Block
 	base   block.Height // lowest block that is here
@@ -79,31 +80,14 @@ func newBench(t *testing.T) *bench {
 		t.Fatal(err)
 	}
 	b.states, b.final = []*chain.State{st}, []*block.Block{zero}
+	b.view.Store(&replication.View{})
 	b.Tracker = New(Config{
 		ID: "node1", Inc: core.Inc{1}, Boot: 1, MaxPending: 10_000, MaxPendingBytes: 1 << 20,
 		PendingFor: 30 * time.Second,
-		Logger:     zerolog.Nop(), Uptime: b.uptime, Leadership: b.leadership,
-		AwaitTakeover: func(context.Context) bool {
-			return true
-		},
-		Members: func() core.Configuration {
-			return core.Configuration{Members: []core.Member{
-				{ID: "node1", Inc: core.Inc{1}},
-				{ID: "node2", Inc: core.Inc{2}},
-			}}
-		},
-		HasSpace: func() bool { return true }, Failed: func(block.Hash, error) {},
-		Parse: b.exec.Parse, Peers: peers{b},
-		Pool: Pool{
-			Lead: b.poolLead, Add: b.poolAdd, Holds: b.poolHolds, RejectNonce: b.reject(chain.BadNonce),
-			RejectSize: b.reject(chain.ChainLimit),
-		},
-		Chain: Chain{
-			State: b.state, HashAt: b.hashAt, Lookup: b.lookup, Receipt: b.receipt,
-			ClientError: func(_ *chain.State, err error) error { return err },
-		},
+		Logger:     zerolog.Nop(), View: &b.view, Events: &pubsub.Topic[api.Event]{}, Executor: b.exec,
+		Election: b, Health: b, Peers: peers{b}, Pool: pool{b}, Chain: b, History: b, Reader: b,
 	})
-	t.Cleanup(b.Close)
+	t.Cleanup(func() { _ = b.Close() })
 	return b
 }
 
@@ -116,17 +100,10 @@ func (b *bench) raw(user int, nonce uint64) *block.Tx {
 		`{"type":"transfer","to":"%s","asset":"native","amount":"1"}]}`, b.pub(user), nonce, b.pub(0)))
 }
 
-func (b *bench) uptime() time.Duration {
+func (b *bench) Uptime() time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.now
-}
-
-func (b *bench) leadership() *replication.View {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	v := b.view
-	return &v
 }
 
 // pass lets time pass, and then has pending transactions checked.
@@ -141,10 +118,8 @@ func (b *bench) pass(d time.Duration) {
 // lead has a node lead a term, with its takeover done and acknowledged.
 func (b *bench) lead(leader string, term core.Term) {
 	v := replication.View{Leader: leader, Term: term, Leading: leader == "node1", TakeoverAcked: leader == "node1"}
-	b.mu.Lock()
-	was := b.view
-	b.view = v
-	b.mu.Unlock()
+	was := b.view.Load()
+	b.view.Store(&v)
 	if was.Leading {
 		b.Lead(0)
 	}
@@ -277,6 +252,27 @@ func (p peers) SendRejection(_ string, r peerapi.Rejection) error {
 	return nil
 }
 
+func (*bench) Status() core.Status {
+	members := []core.Member{{ID: "node1", Inc: core.Inc{1}}, {ID: "node2", Inc: core.Inc{2}}}
+	return core.Status{Cfg: core.Configuration{Members: members}}
+}
+
+func (*bench) NoSpace() bool                               { return false }
+func (*bench) ClientError(_ *chain.State, err error) error { return err }
+
+// pool is the bench as a Pool. The Tracker has a method Lead, too.
+type pool struct{ *bench }
+
+func (p pool) Lead(term core.Term) { p.poolLead(term) }
+
+func (p pool) RejectNonce(tx *chain.Tx, term core.Term, c execution.Copy) {
+	p.reject(chain.BadNonce)(tx, term, c)
+}
+
+func (p pool) RejectSize(tx *chain.Tx, term core.Term, c execution.Copy) {
+	p.reject(chain.ChainLimit)(tx, term, c)
+}
+
 func (b *bench) poolLead(term core.Term) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -284,7 +280,7 @@ func (b *bench) poolLead(term core.Term) {
 	clear(b.pool)
 }
 
-func (b *bench) poolAdd(tx *chain.Tx, c execution.Copy, _ time.Duration) error {
+func (b *bench) Add(tx *chain.Tx, c execution.Copy, _ time.Duration) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.full != nil {
@@ -294,7 +290,7 @@ func (b *bench) poolAdd(tx *chain.Tx, c execution.Copy, _ time.Duration) error {
 	return nil
 }
 
-func (b *bench) poolHolds(node string, term core.Term, tx block.Hash) bool {
+func (b *bench) Holds(node string, term core.Term, tx block.Hash) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return term == b.term && slices.ContainsFunc(b.pool[tx], func(c execution.Copy) bool { return c.Node == node })
@@ -303,7 +299,7 @@ func (b *bench) poolHolds(node string, term core.Term, tx block.Hash) bool {
 // reject returns a function of the pool that rejects a transaction for a reason.
 func (b *bench) reject(reason chain.ErrorKind) func(*chain.Tx, core.Term, execution.Copy) {
 	return func(tx *chain.Tx, term core.Term, c execution.Copy) {
-		st := b.state()
+		st := b.State()
 		b.Rejected(term, []execution.Rejection{{
 			Tx: tx.Hash(), Err: chain.TxError{Kind: reason}, Copies: []execution.Copy{c},
 			DecidedOn: replication.Ref{Height: st.Height(), Hash: st.BlockHash()},
@@ -311,13 +307,13 @@ func (b *bench) reject(reason chain.ErrorKind) func(*chain.Tx, core.Term, execut
 	}
 }
 
-func (b *bench) state() *chain.State {
+func (b *bench) State() *chain.State {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.states[len(b.states)-1]
 }
 
-func (b *bench) hashAt(h block.Height) (block.Hash, error) {
+func (b *bench) HashAt(h block.Height) (block.Hash, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if h < b.base {
@@ -326,7 +322,7 @@ func (b *bench) hashAt(h block.Height) (block.Hash, error) {
 	return b.final[h].Hash(), nil
 }
 
-func (b *bench) lookup(hash block.Hash) (api.Receipt, bool, block.Height, error) {
+func (b *bench) LookUp(hash block.Hash) (api.Receipt, bool, block.Height, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, blk := range b.final[b.base:] {
@@ -340,8 +336,8 @@ func (b *bench) lookup(hash block.Hash) (api.Receipt, bool, block.Height, error)
 	return api.Receipt{}, false, b.base, nil
 }
 
-func (b *bench) receipt(_ context.Context, hash block.Hash) (api.Receipt, bool, error) {
-	r, found, base, err := b.lookup(hash)
+func (b *bench) Receipt(_ context.Context, hash block.Hash) (api.Receipt, bool, error) {
+	r, found, base, err := b.LookUp(hash)
 	if found || base <= 1 {
 		return r, found, err
 	}

@@ -80,9 +80,7 @@ func fetchState(ctx context.Context, url, dir string, h block.Height) (m transfe
 	defer func() { m.Seconds = time.Since(begun).Seconds() }()
 	c := statesync.NewClient(statesync.ClientConfig{
 		ChainID: syncChain, Genesis: syncGenesis().Hash(), Key: syncKey().Public().(ed25519.PublicKey),
-		Peers: func() []statesync.Peer {
-			return []statesync.Peer{{Name: "server", URL: url}}
-		}, Logger: zerolog.New(os.Stderr),
+		Peers: statesync.FixedPeers{{Name: "server", URL: url}}, Logger: zerolog.New(os.Stderr),
 	})
 	o, err := c.At(ctx, h)
 	if err != nil {

@@ -98,42 +98,7 @@ linters:
           deny:
             - pkg: github.com/baton-ha/baton/node$
               desc: "parts of a node do not know the whole"
-        replication:
-          list-mode: lax
-          files: ["**/node/replication/**.go"]
-          deny: &above-replication
-            - pkg: github.com/baton-ha/baton/node/chain
-              desc: "data flows down: api, mempool, chain, replication, blockstore"
-            - pkg: github.com/baton-ha/baton/node/mempool
-              desc: "data flows down: api, mempool, chain, replication, blockstore"
-            - pkg: github.com/baton-ha/baton/node/api
-              desc: "data flows down: api, mempool, chain, replication, blockstore"
-        chain:
-          list-mode: lax
-          files: ["**/node/chain/**.go"]
-          deny:
-            - pkg: github.com/baton-ha/baton/node/mempool
-              desc: "data flows down: api, mempool, chain, replication, blockstore"
-            - pkg: github.com/baton-ha/baton/node/api
-              desc: "data flows down: api, mempool, chain, replication, blockstore"
-        mempool:
-          list-mode: lax
-          files: ["**/node/mempool/**.go"]
-          deny:
-            - pkg: github.com/baton-ha/baton/node/api
-              desc: "data flows down: api, mempool, chain, replication, blockstore"
-        execution:
-          list-mode: lax
-          files: ["**/node/execution/*.go"]
-          deny:
-            - pkg: github.com/baton-ha/baton/node/submit
-              desc: "data flows down: submit, catchup, cluster, repair, execution, replication"
-            - pkg: github.com/baton-ha/baton/node/catchup
-              desc: "data flows down: submit, catchup, cluster, repair, execution, replication"
-            - pkg: github.com/baton-ha/baton/node/cluster
-              desc: "data flows down: submit, catchup, cluster, repair, execution, replication"
-            - pkg: github.com/baton-ha/baton/node/repair
-              desc: "data flows down: submit, catchup, cluster, repair, execution, replication"
+        # TestImportsRunDownwards in package node checks the order of its parts.
         config:
           list-mode: lax
           files: ["**/config/*.go"]
@@ -188,7 +153,7 @@ linters:
     generated: strict
     rules:
       # Drivers: what owns goroutines, sockets and the clock. The pure cores, the store and node/chain are not among them.
-      - path: ^(raftify/[^/]+\.go|raftify/(driver|example)/|raftify/raftifytest/(explore|long)/|node/[^/]+\.go|node/(api|apptest|archive/objectstore|bridge|catchup|client|cluster|execution|peer|recovery|repair|replica|simtest|statesync)/|cmd/|config/init\.go|scripts/)
+      - path: ^(raftify/[^/]+\.go|raftify/(driver|example)/|raftify/raftifytest/(explore|long)/|node/[^/]+\.go|node/(api|apptest|archive/objectstore|base|bridge|catchup|client|cluster|execution|peer|recovery|repair|replica|simtest|statesync)/|cmd/|config/init\.go|scripts/)
         linters: [forbidigo]
         text: time\.Now
       # cobra hands the context over inside the command.

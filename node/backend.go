@@ -6,25 +6,24 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
-	"strings"
+	"slices"
 	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/base"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/peer"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 var (
 	_ api.Backend      = (*Node)(nil)
 	_ api.AdminBackend = (*Node)(nil)
 )
-
-// readyLag is how many blocks a ready node may be behind the leader.
-const readyLag = 50
 
 // Submit brings tx to the leader and returns when it is final or impossible, see [submit.Tracker].
 func (n *Node) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
@@ -34,7 +33,7 @@ func (n *Node) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
 		return r, err
 	}
 	n.metrics.submitted(start)
-	e, err := n.history.Events(ctx, r.Height)
+	e, err := n.base.History.Events(ctx, r.Height)
 	if err != nil {
 		n.log.Debug().Err(err).Stringer("tx", r.Hash).Msg("no events for a receipt")
 		return api.Receipt{}, api.UnknownOutcome() // every answer has the same events, so the client asks again
@@ -55,37 +54,27 @@ func (n *Node) SubmitAsync(_ context.Context, tx *block.Tx) (block.Hash, error) 
 func (n *Node) Status() api.Status {
 	s := n.raft.Status()
 	st := n.finals.State()
-	out := api.Status{
-		ID: n.cfg.ID, State: wire.State(s.Role.String()), Term: uint64(s.Term), Leader: string(s.Leader),
-		Height: st.Height(), Base: n.store.Base(), TipHash: st.BlockHash(), StateRoot: st.Root(), ChainID: st.ChainID(),
-		Genesis: n.finals.Genesis().Hash(), ChainVersion: st.ChainVersion(),
-		CodeVersion: strings.Join(n.ex.CodeVersions(), ","), CodeVersions: n.ex.CodeVersions(),
-		Observing:     n.ex.Observes(st),
-		ConfigVersion: s.Cfg.Version.Ver, Quorum: s.Cfg.Majority(), LeaseMs: n.raft.Lease().Milliseconds(),
-		PID: os.Getpid(), SupervisorPID: n.cfg.SupervisorPID, Members: []api.Member{},
-	}
+	out := n.base.Status(st, n.health.Status())
+	out.State = wire.State(s.Role.String())
+	out.Term = uint64(s.Term)
+	out.Leader = string(s.Leader)
+	out.ConfigVersion = s.Cfg.Version.Ver
+	out.Quorum = s.Cfg.Majority()
+	out.LeaseMs = n.raft.Lease().Milliseconds()
+	out.Observing = n.ex.Observes(st)
 	out.DurableHeight, _ = n.store.Tip()
 	if s.TakingOver {
 		out.State = wire.StateCandidate // it leads when its takeover is done
 	}
-	v := n.loop.view.Load()
-	if p, busy := n.installer.Progress(); busy {
-		out.Syncing = true
-		out.Sync = &wire.SyncStatus{
-			Height: p.Height, Done: p.Done, Bytes: p.Bytes, Pieces: p.Pieces,
-			BytesPerSecond: int64(p.BytesPerSecond), RemainingMs: p.Remaining.Milliseconds(),
-		}
-	}
-	out.Syncing = out.Syncing || v.LeaderHeight > st.Height()+readyLag
 	for _, m := range n.raft.Members() {
 		r := n.peerStatus.Report(string(m.ID))
 		if string(m.ID) == n.cfg.ID {
 			r.Height, r.CodeVersions = st.Height(), out.CodeVersions
 		}
-		pin, _ := s.Cfg.Admission(m.ID)
+		admission, _ := s.Cfg.Admission(m.ID)
 		out.Members = append(out.Members, api.Member{
-			ID: string(m.ID), Voter: m.Voter, Alive: m.Alive, Height: r.Height, Held: pin.State == core.AdmissionNoVote,
-			CodeVersions: r.CodeVersions,
+			ID: string(m.ID), Voter: m.Voter, Alive: m.Alive, Height: r.Height, CodeVersions: r.CodeVersions,
+			Held: admission.State == core.AdmissionNoVote,
 		})
 	}
 	for _, p := range s.Cfg.Admissions {
@@ -96,10 +85,6 @@ func (n *Node) Status() api.Status {
 			out.Removed = append(out.Removed, string(p.ID))
 		case core.AdmissionMember, core.AdmissionNoVote:
 		}
-	}
-	out.Health = n.health.Status()
-	if err := n.repairer.Failure(); err != nil {
-		out.Health = err.Error()
 	}
 	return out
 }
@@ -113,9 +98,9 @@ func (n *Node) Ready() error {
 		return errors.New(cmp.Or(n.awaitedCluster(), "no contact with a leader"))
 	case n.genesisCheck.Mismatch(v.Leader) != "":
 		return errors.New(n.genesisCheck.Mismatch(v.Leader))
-	case n.missingCode() != nil:
-		return n.missingCode()
-	case v.LeaderHeight > h+readyLag:
+	case n.base.MissingCode() != nil:
+		return n.base.MissingCode()
+	case v.LeaderHeight > h+base.ReadyLag:
 		return fmt.Errorf("%d blocks behind the leader", v.LeaderHeight-h)
 	}
 	return nil
@@ -136,17 +121,6 @@ func (n *Node) HoldsLease(ctx context.Context) bool {
 	return n.raft.Round(ctx) == nil && n.raft.Leading()
 }
 
-// Subscribe returns the events from now on.
-func (n *Node) Subscribe(ctx context.Context) <-chan api.Event {
-	return n.events.Subscribe(ctx, subscriberBuffer)
-}
-
-// Gatherer returns this node's metrics.
-func (n *Node) Gatherer() prometheus.Gatherer { return n.metrics.reg }
-
-// AddMetrics adds the metrics of something else in this process.
-func (n *Node) AddMetrics(c prometheus.Collector) error { return n.metrics.reg.Register(c) }
-
 // LeaderTransfer implements api.AdminBackend.
 func (n *Node) LeaderTransfer(ctx context.Context, to string) error {
 	return n.membership.TransferLeadership(ctx, to)
@@ -163,16 +137,13 @@ func (n *Node) Cluster() api.Cluster { return n.peerStatus.Cluster() }
 // WatchCluster returns the same several times a second.
 func (n *Node) WatchCluster(ctx context.Context) <-chan *api.Cluster { return n.peerStatus.Watch(ctx) }
 
-// Leaders returns who led when, as this node has seen it since it started.
-func (n *Node) Leaders() api.Leaders { return n.leaderHistory.Leaders(n.cfg.ID, time.Now()) }
-
 // selfStatus returns the status that this node gives to its peers.
 func (n *Node) selfStatus() wire.NodeReport {
 	s := n.Status()
 	return wire.NodeReport{
 		State: s.State, Term: s.Term, Leader: s.Leader, Height: s.Height, Tip: n.loop.view.Load().Tip.Height,
 		LeaseMs: s.LeaseMs,
-		Syncing: s.Syncing, Ready: n.Ready() == nil, Health: s.Health, UptimeMs: n.uptime().Milliseconds(),
+		Syncing: s.Syncing, Ready: n.Ready() == nil, Health: s.Health, UptimeMs: time.Since(n.start).Milliseconds(),
 		API:          n.apiURL(),
 		CodeVersions: s.CodeVersions, ClockMs: n.clocks.OwnMs(),
 	}
@@ -202,3 +173,83 @@ func (n *Node) apiURL() string {
 	}
 	return scheme + net.JoinHostPort(host, port)
 }
+
+// engineObserver is the Node as the engine sees it: it passes decisions of the engine to the parts that need them.
+type engineObserver Node
+
+var _ execution.Observer = (*engineObserver)(nil)
+
+// Finalized implements execution.Observer.
+func (e *engineObserver) Finalized(b *block.Block) {
+	e.metrics.finalized(b)
+	e.checkCode()
+	e.submit.Finalized(b)
+	e.base.Events.Publish(api.Event{Block: wire.NewBlockEvent(b)})
+	(*Node)(e).watchUpgrade()
+}
+
+// checkCode tells the election at once whether this node can build the first block of another version: the chain
+// stands still meanwhile.
+func (e *engineObserver) checkCode() {
+	if st := e.finals.State(); st.LastSwitch() == st.Height() && st.Height() > 0 {
+		e.health.CheckNow()
+	}
+}
+
+// Installed implements execution.Observer.
+func (e *engineObserver) Installed(b *block.Block, st *chain.State) {
+	e.checkCode()
+	e.submit.Finalized(b)
+	e.submit.SnapshotInstalled(st)
+	e.base.Events.Publish(api.Event{Block: wire.NewBlockEvent(b)})
+	(*Node)(e).watchUpgrade()
+}
+
+// Rejected implements execution.Observer.
+func (e *engineObserver) Rejected(term core.Term, rejections []execution.Rejection) {
+	e.submit.Rejected(term, rejections)
+}
+
+// ErrOtherPeers is returned by SetPeers when the peers are not those that the node was started with.
+var ErrOtherPeers = driver.ErrOtherPeers
+
+// SetPeers changes the addresses of the peers while the node runs: those of their links, and those of their gossip, as
+// in driver.Config. It returns ErrOtherPeers, and changes nothing, if the ids or keys of the peers or this node's own
+// address differ. Connections stay; a new address is used for the next one. An address that was given with `member add`
+// takes precedence. Safe for concurrent use.
+func (n *Node) SetPeers(links []peer.Peer, gossip []core.Peer) error {
+	n.reload.Lock()
+	defer n.reload.Unlock()
+	old := n.peers.Configured()
+	if len(old) != len(links) {
+		return fmt.Errorf("set peers: %w", ErrOtherPeers)
+	}
+	for _, p := range links {
+		i := slices.IndexFunc(old, func(q peer.Peer) bool { return q.ID == p.ID })
+		if i < 0 || !old[i].PublicKey.Equal(p.PublicKey) || p.ID == n.cfg.ID && p.Addr != old[i].Addr {
+			return fmt.Errorf("set peers: %s: %w", p.ID, ErrOtherPeers)
+		}
+	}
+	if err := n.raft.SetPeers(gossip); err != nil {
+		return err
+	}
+	n.peers.SetConfigured(slices.Clone(links))
+	n.raft.Post(func(core.Instant, *core.Core) { n.peers.Refresh() })
+	return nil
+}
+
+// SetGossipKeys replaces the keys of the gossip, see driver.Node.SetKeys. It returns an error before Run.
+func (n *Node) SetGossipKeys(keys [][]byte) error {
+	n.reload.Lock()
+	defer n.reload.Unlock()
+	return n.raft.SetKeys(keys)
+}
+
+// SetChainLimit changes how fast the chain may grow while this node leads: Limits.ChainBytes and ChainBurst.
+func (n *Node) SetChainLimit(bytesPerSecond, burst int) {
+	n.growth.Set(time.Now(), bytesPerSecond, burst)
+}
+
+// SetSyncRate changes how many bytes a second this node sends to nodes that catch up, all together. 0 is no limit. The
+// rate of answers that are being sent changes too.
+func (n *Node) SetSyncRate(bytesPerSecond int) { n.base.Sync.SetRate(int64(bytesPerSecond)) }

@@ -1,0 +1,174 @@
+package base
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/catchup"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/reads"
+	"github.com/baton-ha/baton/node/sender"
+)
+
+const (
+	// ReadyLag is how many blocks a ready node may be behind the leader.
+	ReadyLag = 50
+	// subscriberBuffer is how many events a subscriber may fall behind. Then its channel is closed.
+	subscriberBuffer = 256
+)
+
+// Backend has the public methods that a processor and a replica share. Both embed it.
+type Backend struct {
+	*reads.Reader
+	base *Base
+}
+
+// Kill stops the node as a crash does: it does not transfer the leadership. It is for tests of applications.
+func (b *Backend) Kill() { b.base.Fail(ErrKilled) }
+
+// Started returns a channel that is closed when Run has started everything and the API listens.
+func (b *Backend) Started() <-chan struct{} { return b.base.up }
+
+// APIAddr returns the address that the API listens on, "" before Started.
+func (b *Backend) APIAddr() string {
+	select {
+	case <-b.base.up:
+		return b.base.server.Addr().String()
+	default:
+		return ""
+	}
+}
+
+// ReadersAddr returns the address of the listener for nodes that are no members, nil while there is none.
+func (b *Backend) ReadersAddr() net.Addr {
+	if a := b.base.readersAddr.Load(); a != nil {
+		return *a
+	}
+	return nil
+}
+
+// Subscribe returns the events from now on.
+func (b *Backend) Subscribe(ctx context.Context) <-chan api.Event {
+	return b.base.Events.Subscribe(ctx, subscriberBuffer)
+}
+
+// Gatherer returns this node's metrics.
+func (b *Backend) Gatherer() prometheus.Gatherer { return b.base.Metrics }
+
+// AddMetrics adds the metrics of something else in this process.
+func (b *Backend) AddMetrics(c prometheus.Collector) error { return b.base.Metrics.Register(c) }
+
+// Leaders returns who led when, as this node has seen it since it started.
+func (b *Backend) Leaders() api.Leaders { return b.base.Leaders.Leaders(b.base.cfg.ID, time.Now()) }
+
+// Reload implements api.AdminBackend with Config.Reload.
+func (b *Backend) Reload(ctx context.Context, req wire.ReloadRequest) (wire.Reloaded, error) {
+	if b.base.cfg.Reload == nil {
+		return wire.Reloaded{}, api.NotReloadable("this node has no configuration to read again")
+	}
+	return b.base.cfg.Reload(ctx, req)
+}
+
+// SetRateLimit changes how many requests a second the API accepts from one address, see api.Config.
+func (b *Backend) SetRateLimit(perSecond, burst int) { b.base.server.SetRateLimit(perSecond, burst) }
+
+// SetCertificate replaces the API's certificate; api.ErrNoTLS when it was started without one.
+func (b *Backend) SetCertificate(cert tls.Certificate) error {
+	return b.base.server.SetCertificate(cert)
+}
+
+// CheckExecuted returns nil if this node has computed its final state of a height itself, see catchup.CheckExecuted.
+func (b *Backend) CheckExecuted(h block.Height) error {
+	return catchup.CheckExecuted(b.base.Store, b.base.cfg.Sync.Pin, h)
+}
+
+// NewSender returns a sender of transactions of the key's account. key may be nil.
+func (b *Backend) NewSender(key client.PrivateKey) *sender.Sender {
+	return sender.New(sender.Config{
+		Key: key, Chain: client.Chain{ID: b.base.cfg.Genesis.ChainID, Genesis: b.base.Final.Genesis().Hash()},
+		Node: b.base.head.Node,
+	})
+}
+
+// Status returns the part of the status that is about the own chain. st is a final state, and health the result of the
+// head's own checks.
+func (b *Base) Status(st *chain.State, health string) api.Status {
+	versions := b.Executor.CodeVersions()
+	out := api.Status{
+		ID: b.cfg.ID, Height: st.Height(), Base: b.Store.Base(), TipHash: st.BlockHash(), StateRoot: st.Root(),
+		ChainID: st.ChainID(), Genesis: b.Final.Genesis().Hash(), ChainVersion: st.ChainVersion(),
+		CodeVersion: strings.Join(versions, ","), CodeVersions: versions,
+		PID: os.Getpid(), SupervisorPID: b.cfg.SupervisorPID, Members: []api.Member{}, Health: health,
+		Syncing: b.head.Follower.View().LeaderHeight > st.Height()+ReadyLag,
+	}
+	if p, busy := b.Installer.Progress(); busy {
+		out.Syncing = true
+		out.Sync = &wire.SyncStatus{
+			Height: p.Height, Done: p.Done, Bytes: p.Bytes, Pieces: p.Pieces,
+			BytesPerSecond: int64(p.BytesPerSecond), RemainingMs: p.Remaining.Milliseconds(),
+		}
+	}
+	if err := b.Repairer.Failure(); err != nil {
+		out.Health = err.Error()
+	}
+	return out
+}
+
+// Collector collects the metrics whose values the parts keep themselves. It reads them when they are requested.
+type Collector func(Samples)
+
+// Describe sends nothing, which makes this an unchecked collector: its metrics are described when they are collected.
+func (Collector) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (c Collector) Collect(ch chan<- prometheus.Metric) { c(ch) }
+
+// Desc describes a metric of a Collector.
+func Desc(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc("baton_"+name, help, labels, nil)
+}
+
+// Samples receives the values of a Collector.
+type Samples chan<- prometheus.Metric
+
+// Gauge sends the value of a gauge.
+func (s Samples) Gauge(name, help string, v float64) {
+	s <- prometheus.MustNewConstMetric(Desc(name, help), prometheus.GaugeValue, v)
+}
+
+// Counter sends the value of a counter.
+func (s Samples) Counter(name, help string, v uint64) {
+	s <- prometheus.MustNewConstMetric(Desc(name, help), prometheus.CounterValue, float64(v))
+}
+
+// Truth returns the value of a gauge that is 1 while a condition holds.
+func Truth(ok bool) float64 {
+	if ok {
+		return 1
+	}
+	return 0
+}
+
+func (b *Base) collect(s Samples) {
+	s.Gauge("ready", "1 while the node is caught up and in contact with a leader.", Truth(b.head.Node.Ready() == nil))
+	s.Gauge("code_missing", "1 while this program lacks the code of the next block: install the newer one.",
+		Truth(b.MissingCode() != nil))
+	s.Gauge("height", "Newest final height.", float64(b.Final.Height()))
+	s.Gauge("leader_height", "Newest final height that the leader is known to have.",
+		float64(b.head.Follower.View().LeaderHeight))
+	s.Gauge("base_height", "Lowest height from which on all blocks are stored.", float64(b.Store.Base()))
+	if u, err := b.Store.DiskUsage(); err == nil {
+		s.Gauge("disk_store_bytes", "Bytes that the data folder takes.", float64(u.StoreBytes))
+		s.Gauge("disk_free_bytes", "Bytes that are free on its file system.", float64(u.FreeBytes))
+	}
+}

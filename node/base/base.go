@@ -1,0 +1,346 @@
+// Package base has the parts that every node has: the store, the executor, the final chain, reads, repair, catch-up and
+// the servers. A [Head] extends the chain: on a processor (package node) by election and replication, on a replica
+// (package replica) with the blocks that processors have signed.
+//
+// The owner of a Base calls Open, restores the final chain, and calls Connect. Then it calls StartTasks, Run, Drain
+// and Stop, and closes Store. Applications need only [Config] and the methods of [Backend].
+package base
+
+import (
+	"context"
+	"crypto/ed25519"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/catchup"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/cluster"
+	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/internal/pubsub"
+	"github.com/baton-ha/baton/node/reads"
+	"github.com/baton-ha/baton/node/repair"
+	"github.com/baton-ha/baton/node/sender"
+	"github.com/baton-ha/baton/node/statesync"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
+)
+
+// ErrKilled is returned by Run after Kill.
+var ErrKilled = errors.New("the node was killed")
+
+// Base is a node without its head. Its fields do not change once it runs.
+type Base struct {
+	// Open sets these.
+	Backend  *Backend
+	Store    *blockstore.Store
+	Executor *chain.Executor
+	Repairer *repair.Repairer
+	Events   pubsub.Topic[api.Event] // to the subscribers of the API
+	Leaders  *cluster.LeaderHistory
+	Metrics  *prometheus.Registry
+
+	// Connect sets these.
+	Final     *execution.FinalChain
+	History   *repair.History
+	Scrubber  *repair.Scrubber
+	Installer *catchup.Installer
+	Backfill  *catchup.Backfill
+	Sync      *statesync.Server
+	head      Head
+	server    *api.Server
+	admin     *api.Admin
+
+	cfg     *Config
+	files   Files
+	signer  [32]byte // the processors' public key
+	genesis execution.GenesisSource
+
+	ctx         context.Context // of all tasks
+	cancel      context.CancelFunc
+	tasks       sync.WaitGroup
+	up          chan struct{}               // closed when the API listens
+	fatal       chan error                  // the first error that stops the node
+	election    atomic.Pointer[driver.Node] // see SetElection
+	readersAddr atomic.Pointer[net.Addr]    // see serveReaders
+}
+
+// Head has the parts in which a processor and a replica differ.
+type Head struct {
+	// Node embeds Backend, and adds the methods that are missing there.
+	Node interface {
+		api.Backend
+		api.AdminBackend
+		sender.Node
+	}
+	Follower catchup.Follower
+	// Election and Members are nil on a replica.
+	Election catchup.Election
+	Members  catchup.Members
+	// Others are the other members, or the processors of a replica.
+	Others interface {
+		repair.Others
+		catchup.Archive
+		reads.Leader
+	}
+	Orders reads.Orders
+	// Blocks fetches single blocks, and States snapshots. NewSyncClient makes both.
+	Blocks, States *statesync.Client
+}
+
+// Open opens the data folder. key is the processors' key, nil on a replica. genesis is asked if this program cannot
+// make block 0. cfg must be valid; Open completes and keeps it.
+func Open(cfg *Config, files Files, key ed25519.PrivateKey, genesis execution.GenesisSource) (_ *Base, err error) {
+	if cfg.Sync.Mode == catchup.ModeArchive {
+		cfg.Retention.Checkpoints = 0
+	}
+	if cfg.Machine.Net != nil {
+		cfg.API.ListenFunc = cfg.Machine.Net.Listen
+	}
+	b := &Base{
+		Leaders: cluster.NewLeaderHistory(time.Now()), Metrics: prometheus.NewRegistry(),
+		cfg: cfg, files: files, signer: cfg.Genesis.Processor.PublicKey, genesis: genesis,
+		up: make(chan struct{}), fatal: make(chan error, 1),
+	}
+	b.Backend = &Backend{base: b}
+	if key != nil {
+		copy(b.signer[:], key.Public().(ed25519.PublicKey)) // execution.Restore compares it with the stored state
+	}
+	if b.Executor, err = cfg.NewExecutor(); err != nil {
+		return nil, err
+	}
+	b.Store, err = blockstore.Open(blockstore.Options{
+		Dir: cfg.DataDir, FS: cfg.Machine.Disk, CacheBytes: cfg.Limits.CacheBytes, OpenFiles: files.Store,
+		Fatal: b.Fail, Status: cfg.Status, Logger: cfg.Logger,
+	})
+	if err != nil {
+		return nil, b.FolderError(err)
+	}
+	b.Repairer = repair.New(repair.Config{
+		Store: b.Store, Key: key, Signer: b.signer[:], Genesis: b, Logger: cfg.Logger,
+	})
+	b.ctx, b.cancel = context.WithCancel(context.Background())
+	return b, nil
+}
+
+// FolderError adds the name of the data folder to err.
+func (b *Base) FolderError(err error) error {
+	return fmt.Errorf("data folder %s: %w", b.cfg.DataDir, err)
+}
+
+// Logger returns the logger of a part.
+func (b *Base) Logger(part string) zerolog.Logger {
+	return b.cfg.Logger.With().Str("part", part).Logger()
+}
+
+// MakeGenesis makes block 0 from the genesis file. A program without its code asks other nodes.
+func (b *Base) MakeGenesis() (*block.Block, error) {
+	genesis, _, err := b.Executor.Genesis(nil)
+	if errors.Is(err, chain.ErrNoCode) {
+		return b.genesis.AskGenesis()
+	}
+	return genesis, err
+}
+
+// ExecutionConfig returns the settings of a node that neither votes nor signs.
+func (b *Base) ExecutionConfig(o execution.Observer) execution.Config {
+	return execution.Config{
+		ID: b.cfg.ID, Limits: b.cfg.Limits, Retention: b.cfg.Retention, Trusted: b.cfg.Sync.Pin, MayObserve: true,
+		Store: b.Store, Executor: b.Executor, Repairer: b.Repairer, Genesis: b.genesis, Owner: b, Observer: o,
+		Stopping: b.ctx.Done(), Logger: b.cfg.Logger,
+	}
+}
+
+// NewSyncClient returns a client for the verified blocks and states of peers. genesis is the hash of block 0.
+func (b *Base) NewSyncClient(genesis block.Hash, peers statesync.PeerList) *statesync.Client {
+	return statesync.NewClient(statesync.ClientConfig{
+		ChainID: b.cfg.Genesis.ChainID, Genesis: genesis, Key: b.signer[:], Trusted: b.cfg.Sync.Pin,
+		Cluster: b, Peers: peers, Net: b.cfg.Machine.Net, Logger: b.Logger("sync"),
+	})
+}
+
+// Connect makes the parts that need the final chain or the head. Nothing runs yet.
+func (b *Base) Connect(final *execution.FinalChain, head Head) (err error) {
+	cfg, genesis := b.cfg, final.Genesis().Hash()
+	b.Final = final
+	b.head = head
+	b.Repairer.Connect(final, head.Blocks)
+	b.History = repair.NewHistory(head.Others, b.Repairer)
+	b.Scrubber = repair.NewScrubber(cfg.Scrub, b.Repairer, genesis)
+	b.Installer = catchup.NewInstaller(cfg.Sync, b.CatchupDeps())
+	b.Backfill = catchup.NewBackfill(b.CatchupDeps())
+	b.Backend.Reader = reads.New(reads.Config{
+		Store: b.Store, Final: final, History: b.History, Executor: b.Executor, Repairer: b.Repairer,
+		Signer: b.signer, Leader: head.Others, Orders: head.Orders, Logger: cfg.Logger,
+	})
+	b.Sync = statesync.NewServer(statesync.ServerConfig{
+		Store: b.Store, Chain: final, Cluster: b, Repairer: b.Repairer,
+		ChainID: cfg.Genesis.ChainID, Genesis: genesis, Rate: int64(cfg.Sync.Rate), Logger: b.Logger("sync"),
+	})
+	b.Metrics.MustRegister(Collector(b.collect))
+	if b.server, err = api.New(cfg.API, head.Node, b.Logger("api")); err != nil {
+		return fmt.Errorf("api: %w", err)
+	}
+	b.admin = api.NewAdmin(cfg.DataDir, head.Node, b.Logger("admin"))
+	return nil
+}
+
+// CatchupDeps returns the parts that package catchup uses.
+func (b *Base) CatchupDeps() catchup.Deps {
+	h := &b.head
+	return catchup.Deps{
+		Store: b.Store, Chain: b.Final, Executor: b.Executor, Repairer: b.Repairer, Owner: b,
+		Follower: h.Follower, Election: h.Election, Members: h.Members, States: h.States, Archive: h.Others,
+		CheckpointEvery: b.cfg.Limits.CheckpointEvery, Retention: b.cfg.Retention, Logger: b.cfg.Logger,
+	}
+}
+
+// SetElection sets the election of a processor. From now on, Fail also stops the election. SetElection returns an
+// earlier failure: the store may fail before all parts are made.
+func (b *Base) SetElection(e *driver.Node) error {
+	b.election.Store(e)
+	select {
+	case err := <-b.fatal:
+		return err
+	default:
+		return nil
+	}
+}
+
+// ClusterID returns the id of the cluster that this node is a member of, zeros for none.
+func (b *Base) ClusterID() core.ClusterID {
+	if e := b.election.Load(); e != nil {
+		return e.Status().ClusterID
+	}
+	return core.ClusterID{}
+}
+
+// ClusterName returns that id in hex, "" for none.
+func (b *Base) ClusterName() string {
+	if id := b.ClusterID(); id != (core.ClusterID{}) {
+		return hex.EncodeToString(id[:])
+	}
+	return ""
+}
+
+// MissingCode returns why this program cannot execute the next block, nil if it can.
+func (b *Base) MissingCode() error { return execution.MissingCode(b.Executor, b.Final.State()) }
+
+// Fail ends Run with err, and stops the election at once. The first error counts.
+func (b *Base) Fail(err error) {
+	if errors.Is(err, driver.ErrStaleFolder) {
+		err = b.FolderError(err)
+	}
+	select {
+	case b.fatal <- err:
+	default:
+	}
+	if e := b.election.Load(); e != nil {
+		e.Fail(err)
+	}
+}
+
+// Context returns the context of all tasks. Stop ends it.
+func (b *Base) Context() context.Context { return b.ctx }
+
+// Go runs each task on a goroutine of its own. Stop waits for them.
+func (b *Base) Go(tasks ...func(context.Context)) {
+	for _, task := range tasks {
+		b.tasks.Go(func() { task(b.ctx) })
+	}
+}
+
+// StartTasks starts repair and catch-up. Call it before Run.
+func (b *Base) StartTasks() {
+	oldEvents := &catchup.OldEvents{Deps: b.CatchupDeps()}
+	b.Go(b.Repairer.Run, b.Scrubber.Run, b.Installer.Run, b.Backfill.Run, oldEvents.Run)
+}
+
+// Run starts the servers, and returns nil when ctx ends. It returns an error if the node has to stop:
+// execution.ErrStateDamaged, or the error of a part. Everything runs on until Drain and Stop.
+func (b *Base) Run(ctx context.Context) error {
+	if err := b.serveReaders(ctx); err != nil {
+		return err
+	}
+	if b.cfg.Machine.Net == nil {
+		if err := b.admin.Start(ctx); err != nil {
+			return fmt.Errorf("admin socket: %w", err)
+		}
+	}
+	if err := b.server.Start(ctx); err != nil {
+		return fmt.Errorf("api: %w", err)
+	}
+	close(b.up)
+	b.cfg.Logger.Info().Str("api", b.Backend.APIAddr()).Uint64("height", uint64(b.Final.Height())).Msg("node started")
+	var err error
+	select {
+	case <-ctx.Done():
+	case cause := <-b.Repairer.StateLost():
+		err = errors.Join(execution.ErrStateDamaged, cause)
+	case err = <-b.fatal:
+	case err = <-b.server.Failed():
+	case err = <-b.admin.Failed():
+	}
+	return err
+}
+
+// serveReaders serves states and final blocks to clients that are no members, on a listener of its own, until the node
+// stops.
+func (b *Base) serveReaders(ctx context.Context) error {
+	addr := b.cfg.Sync.Listen
+	if addr == "" {
+		return nil
+	}
+	ln, err := b.cfg.Machine.Network().Listen(ctx, "tcp", addr)
+	if err != nil {
+		return fmt.Errorf("listen for readers on %s: %w", addr, err)
+	}
+	listening := ln.Addr()
+	b.readersAddr.Store(&listening)
+	readers := statesync.Readers{
+		Handler: api.CheckHosts(b.cfg.API, b.Sync), MaxConns: b.files.Readers, Certificate: b.cfg.API.Certificate,
+		Logger: b.cfg.Logger,
+	}
+	b.Go(func(ctx context.Context) {
+		if err := readers.Serve(ctx, ln); err != nil {
+			b.Fail(err)
+		}
+	})
+	return nil
+}
+
+// DrainTimeout is how long the requests of clients may take when the node stops.
+const DrainTimeout = 3 * time.Second
+
+// Drain closes the API and the admin socket. Requests that are left when ctx ends are cut off.
+func (b *Base) Drain(ctx context.Context) (err error) {
+	for _, late := range []error{b.server.Shutdown(ctx), b.admin.Shutdown(ctx)} {
+		if !errors.Is(late, ctx.Err()) {
+			err = errors.Join(err, late)
+		}
+	}
+	return err
+}
+
+// Stop ends the context of all tasks, closes the given parts in their order, and waits for the tasks and for the
+// queries of the application. The store stays open.
+func (b *Base) Stop(parts ...io.Closer) (err error) {
+	b.cancel()
+	for _, p := range parts {
+		err = errors.Join(err, p.Close())
+	}
+	b.tasks.Wait()
+	b.Backend.EndQueries()
+	return err
+}

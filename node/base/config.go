@@ -1,0 +1,105 @@
+package base
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"syscall"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/catchup"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/repair"
+	"github.com/baton-ha/baton/raftify/driver"
+)
+
+// Config has the settings that processors and replicas share. Start from DefaultConfig.
+type Config struct {
+	ID      string
+	DataDir string // all durable data; no other program may write there
+	Genesis *chain.Genesis
+	// Apps are the code versions that this node can execute. None stands for the built-in ledger.
+	Apps      []chain.App
+	API       api.Config
+	Limits    execution.Limits
+	Retention execution.Retention
+	Scrub     repair.ScrubConfig
+	Sync      catchup.Config
+	// Reload, if not nil, reads the config files again for the admin socket, and applies the changes with the Set
+	// methods of the node. It may be called concurrently.
+	Reload func(ctx context.Context, req wire.ReloadRequest) (wire.Reloaded, error)
+	// Status receives a text about the progress every two seconds while an older data folder is migrated. It may be
+	// nil.
+	Status func(string)
+	// SupervisorPID is the process that restarts this one, 0 for none. It is part of the status.
+	SupervisorPID int
+	Logger        zerolog.Logger
+	Machine       Machine
+}
+
+// DefaultConfig returns a Config without id, folder, genesis and addresses.
+func DefaultConfig() Config {
+	return Config{
+		API: api.DefaultConfig(), Limits: execution.DefaultLimits(), Retention: execution.DefaultRetention(),
+		Scrub: repair.DefaultScrubConfig(), Sync: catchup.DefaultConfig(), Logger: zerolog.Nop(),
+	}
+}
+
+// Validate reports every value that is out of bounds.
+func (c *Config) Validate() error {
+	return errors.Join(c.Limits.Validate(), c.Retention.Validate(), c.Scrub.Validate(), c.Sync.Validate())
+}
+
+// NewExecutor returns an executor of the genesis with the code of Apps.
+func (c *Config) NewExecutor() (*chain.Executor, error) {
+	apps := c.Apps
+	if len(apps) == 0 {
+		apps = []chain.App{chain.Ledger{}}
+	}
+	ex, err := chain.New(c.Genesis, apps...)
+	if err != nil {
+		return nil, fmt.Errorf("genesis: %w", err)
+	}
+	return ex, nil
+}
+
+// Machine is the machine that a node runs on. Fields that are nil are those of the real one. Tests replace them, to run
+// whole nodes in virtual time and with faults; node/simtest does that. With another network a node has no admin socket.
+type Machine struct {
+	Net   driver.Network
+	Disk  blockstore.FS
+	Clock driver.Clock
+	// Rand returns a number in [0, n) for election timeouts and the waits between redials. It must be safe for
+	// concurrent use.
+	Rand func(n int64) int64
+}
+
+// Network returns Net, or the network of the real machine.
+func (m Machine) Network() driver.Network { return cmp.Or(m.Net, driver.SystemNetwork()) }
+
+// Files is how many file descriptors the parts of a Base may use, besides API.MaxConns. Without such bounds anybody who
+// opens many connections could use them up. Then the database could not write, and the node would stop.
+type Files struct {
+	Store   int // files of the database
+	Readers int // connections of nodes that are no members
+}
+
+// ShareFiles returns the shares of a process that may open all files. Pebble's default is 1000.
+func ShareFiles(all int) Files { return Files{Store: min(1000, all/4), Readers: min(256, all/8)} }
+
+// FileLimit returns how many files the process may open. That is the hard limit: the Go runtime raises the soft limit
+// to it when a process starts.
+func FileLimit() (int, error) {
+	var limit syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
+		return 0, fmt.Errorf("limit of open files: %w", err)
+	}
+	return int(min(limit.Cur, math.MaxInt32)), nil
+}

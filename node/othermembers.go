@@ -1,0 +1,126 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"strings"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/peer"
+	"github.com/baton-ha/baton/node/peerapi"
+	"github.com/baton-ha/baton/node/statesync"
+)
+
+// otherMembers is the way from the base of a processor to the other members, see base.Head.
+type otherMembers Node
+
+func (o *otherMembers) Receipt(ctx context.Context, id string, tx block.Hash) (peerapi.ReceiptAnswer, error) {
+	return o.client.Receipt(ctx, id, tx)
+}
+
+func (o *otherMembers) Events(ctx context.Context, id string, h block.Height) (*block.Events, error) {
+	return o.client.Events(ctx, id, h)
+}
+
+func (o *otherMembers) EventsBelow(ctx context.Context, id string, h block.Height) (*block.Events, error) {
+	return o.client.EventsBelow(ctx, id, h)
+}
+
+func (o *otherMembers) OldBlocks(ctx context.Context, from, to block.Height) iter.Seq2[block.Final, error] {
+	return o.oldBlocks.MemberBlocks(ctx, from, to)
+}
+
+func (o *otherMembers) EventSources() []string { return o.IDs() }
+
+func (o *otherMembers) IDs() []string {
+	var ids []string
+	for _, m := range o.raft.Status().Cfg.Members {
+		if id := string(m.ID); id != o.cfg.ID {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// Peers returns the other members, connected or not, and sync.sources.
+func (o *otherMembers) Peers() []statesync.Peer {
+	var ids []string
+	for _, p := range o.peers.Allowed() {
+		if p.ID != o.cfg.ID {
+			ids = append(ids, p.ID)
+		}
+	}
+	return append(o.members.Peers(ids), statesync.Sources(o.cfg.Sync.Sources)...)
+}
+
+// ReadIndex gets the read index from the leader, which may be this node.
+func (o *otherMembers) ReadIndex(ctx context.Context) (block.Height, error) {
+	v := o.loop.view.Load()
+	switch {
+	case v.Leading:
+		return o.loop.readIndex(ctx)
+	case v.Leader == "" || v.Leader == o.cfg.ID:
+		return 0, fmt.Errorf("no leader is known")
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	h, err := o.client.ReadIndex(ctx, v.Leader)
+	if err != nil {
+		return 0, fmt.Errorf("ask %s: %w", v.Leader, err)
+	}
+	return h, nil
+}
+
+const (
+	// askGenesisFor is how long a new node waits for another one that has block 0, and askGenesisEvery the time between
+	// its attempts.
+	askGenesisFor   = 30 * time.Second
+	askGenesisEvery = 100 * time.Millisecond
+)
+
+// AskGenesis asks the peers for block 0 over a link of its own, which serves no requests. A program without the code of
+// the chain's first version cannot make it. Other nodes with another genesis.json are found later, by
+// cluster.GenesisCheck.
+func (o *otherMembers) AskGenesis() (*block.Block, error) {
+	link, err := peer.New(o.cfg.Peer, peer.NoopHandler{}, o.base.Logger("peer"))
+	if err != nil {
+		return nil, fmt.Errorf("peer link: %w", err)
+	}
+	defer link.Close() //nolint:errcheck // it has served
+	link.Start()
+	client := peerapi.NewClient(link, o.base, o.metrics.malformed)
+	ctx, cancel := context.WithTimeout(o.base.Context(), askGenesisFor)
+	defer cancel()
+	for {
+		for _, id := range client.Connected() {
+			b, err := client.Genesis(ctx, id)
+			if err == nil {
+				return b, nil
+			}
+			o.log.Debug().Err(err).Str("peer", id).Msg("ask for block 0")
+		}
+		select {
+		case <-time.After(askGenesisEvery):
+		case <-ctx.Done():
+			return nil, fmt.Errorf(
+				"%w: this program has %s, and the chain begins with %s, so this node needs block 0 of another "+
+					"one, and none has answered for %v: start the others first, and add this node with `member add`",
+				chain.ErrNoCode, strings.Join(o.ex.CodeVersions(), ", "), o.cfg.Genesis.ChainVersion, askGenesisFor)
+		}
+	}
+}
+
+// connectedPeers are the sources of single blocks: the peers that are connected at the moment, and sync.sources. States
+// come from otherMembers.Peers, because a transfer must remember peers that are away for a while.
+type connectedPeers struct {
+	link    *peer.Link
+	members *statesync.Members
+	sources []string
+}
+
+func (c connectedPeers) Peers() []statesync.Peer {
+	return append(c.members.Peers(c.link.Connected()), statesync.Sources(c.sources)...)
+}

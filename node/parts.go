@@ -1,0 +1,200 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"net"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/node/base"
+	"github.com/baton-ha/baton/node/catchup"
+	"github.com/baton-ha/baton/node/cluster"
+	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/peer"
+	"github.com/baton-ha/baton/node/peerapi"
+	"github.com/baton-ha/baton/node/reads"
+	"github.com/baton-ha/baton/node/recovery"
+	"github.com/baton-ha/baton/node/replication"
+	"github.com/baton-ha/baton/node/statesync"
+	"github.com/baton-ha/baton/node/submit"
+	"github.com/baton-ha/baton/raftify/driver"
+)
+
+// makeParts restores the chain, makes the parts that a processor has besides its base, and connects them. Nothing runs
+// yet.
+func (n *Node) makeParts() (err error) {
+	cfg, b := &n.cfg, n.base
+	n.Backend = b.Backend
+	n.store = b.Store
+	n.ex = b.Executor
+	n.metrics = newMetrics(b.Metrics)
+	n.loop = &ownerLoop{node: n, log: n.log, trace: cfg.Trace, followLog: followLog{log: n.log}}
+	n.loop.view.Store(&replication.View{})
+	n.growth.Set(n.start, cfg.Limits.ChainBytes, cfg.Limits.ChainBurst)
+	if n.agent, err = recovery.NewAgent(cfg.recovery(n.ex), n.store, n); err != nil {
+		return err
+	}
+	if err := n.makeEngine(); err != nil {
+		return b.FolderError(err)
+	}
+	if err := n.listenForPeers(); err != nil {
+		return err
+	}
+	if err := n.makeElection(); err != nil {
+		return err
+	}
+	genesis := n.finals.Genesis().Hash()
+	n.oldBlocks = b.NewSyncClient(genesis, connectedPeers{n.link, n.members, cfg.Sync.Sources})
+	others := (*otherMembers)(n)
+	err = b.Connect(n.finals, base.Head{
+		Node: n, Follower: n.loop, Election: n.loop, Members: n.client, Others: others,
+		Orders: reads.SignOrders(cfg.BridgeKey), Blocks: n.oldBlocks, States: b.NewSyncClient(genesis, others),
+	})
+	if err != nil {
+		return err
+	}
+	n.makeClusterParts()
+	run := n.raft.Status()
+	n.submit = submit.New(submit.Config{
+		ID: cfg.ID, Inc: run.Inc, Boot: run.Boot, RequireGenesis: cfg.RequireGenesis, Logger: n.log,
+		MaxPending: cfg.Limits.MaxPending, MaxPendingBytes: cfg.Limits.MaxPendingBytes,
+		PendingFor: cfg.Limits.PendingFor, AskAfter: cfg.askAfter,
+		View: &n.loop.view, Events: &b.Events, Executor: n.ex, Election: n.raft, Health: n.health,
+		Peers: n.client, Pool: n.engine, Chain: n.finals, History: b.History, Reader: n.Reader,
+	})
+	n.breakParts(n.mutant)
+	n.loop.traceStart(genesis)
+	b.Metrics.MustRegister(base.Collector(n.collect))
+	return b.SetElection(n.raft)
+}
+
+// makeEngine restores the chain from the store.
+func (n *Node) makeEngine() error {
+	if n.store.Import() == blockstore.Importing {
+		return blockstore.ErrImporting
+	}
+	cfg := n.base.ExecutionConfig((*engineObserver)(n))
+	cfg.ProcessorKey = n.cfg.ProcessorKey
+	cfg.MayObserve = !hasVote(n.store)
+	cfg.Supervisor = n.cfg.Supervisor
+	cfg.Backpressure = n.cfg.backpressure
+	cfg.Growth = &n.growth
+	cfg.Trace = n.cfg.Trace
+	cfg.View = &n.loop.view
+	cfg.Loop = n.loop
+	cfg.Clock = (*nodeClock)(n)
+	restored, err := n.restoreOrRepair(cfg)
+	if err != nil {
+		return err
+	}
+	n.engine = execution.New(cfg, restored)
+	n.finals = restored.Final
+	n.upgradeWatch = upgradeWatch{last: n.finals.State(), at: n.start}
+	return catchup.CheckStored(n.store, n.cfg.Sync.Pin)
+}
+
+// listenForPeers makes the link to the peers and the client over it, which the other parts need. Connections wait until
+// Run starts the link.
+func (n *Node) listenForPeers() (err error) {
+	cfg := n.cfg.Peer
+	cfg.Shared = n.agent.Protocol()
+	cfg.ALPN = map[string]func(net.Conn, string){statesync.ALPN: func(c net.Conn, peer string) {
+		n.base.Sync.ServeConn(c, peer)
+	}}
+	if n.link, err = peer.New(cfg, (*peerHandler)(n), n.base.Logger("peer")); err != nil {
+		return fmt.Errorf("peer link: %w", err)
+	}
+	n.client = peerapi.NewClient(n.link, n.base, n.metrics.malformed)
+	n.members = statesync.NewMembers(n.link)
+	return nil
+}
+
+// makeElection makes the two cores, and the driver that runs them.
+func (n *Node) makeElection() (err error) {
+	cfg, clock := &n.cfg, n.cfg.Machine.Clock
+	genesis := n.finals.Genesis().Hash()
+	if n.loop.chain, err = newChain(cfg, n.store, genesis, n.engine.CodeAfter, clock.Now()); err != nil {
+		return err
+	}
+	n.marker = cluster.NewMarker(cfg.Machine.Disk, cfg.StateDir, cfg.ID, cfg.Genesis.ChainID)
+	if !n.mutant.broken(anyFolder) {
+		if err := n.marker.CheckFolder(n.store.Election(), n.loop.chain.Position()); err != nil {
+			return n.base.FolderError(err)
+		}
+	}
+	n.peers = cluster.NewPeerList(cfg.ID, cfg.Peer.Peers, n.link, n.log)
+	rcfg := cfg.Raftify
+	rcfg.ServiceAddr = cfg.Peer.Self().Addr
+	rcfg.NeverBootstrap = rcfg.NeverBootstrap || unfounded(n.store) &&
+		(n.marker.Exists() || n.store.Import() == blockstore.ImportedJoins)
+	n.raft, err = driver.New(driver.Options{
+		Config: rcfg, Store: electionStore{n.store}, Hook: n.loop.hook(),
+		Logger:    electionLogger(n.log),
+		AfterStep: n.loop.afterStep, OnReady: n.loop.traceElection(), OnEvent: n.electionEvent, Fatal: n.base.Fail,
+		Clock: clock, Net: cfg.Machine.Net, Rand: cfg.Machine.Rand,
+		NodeKey: cfg.Peer.Key, PeerKey: n.peers.Key, OnJoinAnswer: n.peers.Offer,
+	})
+	if errors.Is(err, driver.ErrStaleFolder) {
+		return n.base.FolderError(err)
+	}
+	if err != nil {
+		return fmt.Errorf("election: %w", err)
+	}
+	n.link.Follow(n.raft)
+	if err := n.marker.Write(n.raft.Shown()); err != nil {
+		return err
+	}
+	if err := n.peers.Start(n.raft.Status().Cfg); err != nil {
+		return fmt.Errorf("peer link: %w", err)
+	}
+	return nil
+}
+
+// makeClusterParts makes the parts that watch the other members, and change them for an operator.
+func (n *Node) makeClusterParts() {
+	cfg, view := &n.cfg, &n.loop.view
+	timings := cfg.Raftify.Timings()
+	n.membership = cluster.NewMembership(cluster.MembershipConfig{
+		ID: cfg.ID, Election: n.raft, Client: n.client, Peers: n.peers, View: view, Events: &n.base.Events,
+		Backfill: n.base.Backfill,
+	})
+	n.clocks = cluster.NewClocks(cluster.ClocksConfig{
+		ID: cfg.ID, Clock: cfg.Machine.Clock, Election: n.raft, Chain: n.finals, Alarms: n.metrics.alarms,
+		Logger: n.log,
+	})
+	n.peerStatus = cluster.NewPeerStatus(cluster.StatusConfig{
+		Self: (*peerHandler)(n), Election: n.raft, View: view, Clocks: n.clocks, Events: &n.base.Events,
+		Lease: timings.LeaseDuration(),
+	}, n.client)
+	n.health = cluster.NewHealth(cluster.HealthConfig{
+		Disk: cfg.Machine.Disk, DataDir: cfg.DataDir, FreeBytes: cfg.Limits.FreeBytes, Code: n.base,
+		Clock: (*nodeClock)(n), App: cfg.Health, Logger: n.log,
+	}, n.raft)
+	upgrade := cluster.UpgradeConfig{
+		ID: cfg.ID, Election: n.raft, View: view, Chain: n.finals, Engine: n.engine, Client: n.client, Proposer: n,
+		Logger: n.log,
+	}
+	n.upgrades = cluster.NewUpgrades(upgrade)
+	n.wanted = cluster.NewWantedVersion(cfg.UpgradeTo, upgrade)
+	n.failures = cluster.NewFailureDetector(n.raft, n.client, n.peers, timings, cfg.Machine.Network())
+	n.genesisCheck = cluster.NewGenesisCheck((*peerHandler)(n).ChainIdentity(), n.client, n.log, n.metrics.alarms)
+}
+
+// nodeClock connects the engine, which is made first, and the health checks to the clocks.
+type nodeClock Node
+
+// BlockTimeMs implements execution.Clock.
+func (n *nodeClock) BlockTimeMs() (int64, bool) {
+	if n.mutant.broken(ownClock) {
+		return n.clocks.OwnMs(), true
+	}
+	return n.clocks.BlockTimeMs()
+}
+
+// Check returns an error if this node should not lead because of a clock.
+func (n *nodeClock) Check() error {
+	if n.mutant.broken(ownClock) {
+		return nil
+	}
+	return n.clocks.Check()
+}
