@@ -143,6 +143,16 @@ func TestModelOfTheChoice(t *testing.T) {
 	}
 }
 
+// A founder that has adopted the best chain by its state must not become the source for one that needs blocks.
+func TestChoiceHasTheOldBlocks(t *testing.T) {
+	d := disk{chain: "\x01\x01\x01", synced: 1, final: 3}
+	byState, whole := d.survey(), d.survey()
+	byState.Base = 3
+	if _, chosen := best([]*Survey{byState, whole}); chosen != whole {
+		t.Errorf("the chosen chain begins at block %d", chosen.Base)
+	}
+}
+
 // Two nodes of an old cluster and two of a new one exchange surveys in any order, and operators decide on any node.
 // Two nodes of different clusters never both sign after an exchange, and an operator can always end a halt of all.
 func TestModelOfDisputes(t *testing.T) {

@@ -193,12 +193,14 @@ func (s *Survey) has(r Ref) bool {
 }
 
 // best returns the newest final block of some chains, and the greatest position among the chains that contain this
-// block (PROTOCOL F2). Of equal chains it returns the one that is final furthest, and then the first one.
+// block (PROTOCOL F2). Of equal chains it returns the one with the most old blocks, which every founder can link to,
+// then the one that is final furthest, and then the first one.
 func best(all []*Survey) (final Ref, chosen *Survey) {
 	final = slices.MaxFunc(all, func(a, b *Survey) int { return cmp.Compare(a.Final.Height, b.Final.Height) }).Final
 	holders := slices.DeleteFunc(slices.Clone(all), func(s *Survey) bool { return !s.has(final) })
 	return final, slices.MaxFunc(holders, func(a, b *Survey) int {
-		return cmp.Or(a.Position.compare(b.Position), cmp.Compare(a.Final.Height, b.Final.Height))
+		return cmp.Or(a.Position.compare(b.Position), cmp.Compare(max(b.Base, 1), max(a.Base, 1)),
+			cmp.Compare(a.Final.Height, b.Final.Height))
 	})
 }
 
