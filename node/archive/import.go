@@ -263,7 +263,8 @@ func (im *Importer) checkSignature(e Entry) error {
 		return fmt.Errorf("%w: block %d is not signed by the processor of this chain", ErrRefused, b.Header.Height)
 	}
 	if im.lostTerm > 0 && b.Header.Height > im.lostAbove && b.Header.Term <= im.lostTerm {
-		return fmt.Errorf("%w: block %d is of the history that an earlier recovery has ended", ErrRefused, b.Header.Height)
+		return fmt.Errorf("%w: block %d is of the history that an "+
+			"earlier recovery has ended", ErrRefused, b.Header.Height)
 	}
 	return nil
 }
