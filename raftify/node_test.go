@@ -181,3 +181,19 @@ func TestHandler(t *testing.T) {
 		get("a", "/healthz", 503, "stopped")
 	})
 }
+
+// TestPeerIsReplacedByAnotherID: the vote of a machine that is gone must not keep its successor from voting.
+func TestPeerIsReplacedByAnotherID(t *testing.T) {
+	inCluster(t, "abcd", func(_ *testing.T, c *cluster) {
+		c.ids = []string{"a", "b", "c"}
+		c.start(work, c.ids...)
+		c.active()
+		c.close(c.ids...)
+		c.ids = []string{"a", "b", "d"}
+		c.start(work, c.ids...)
+		c.after(driver.DefaultConfig().DemoteAfter)
+		c.wantVoters(3)
+		c.close("a")
+		c.active()
+	})
+}

@@ -191,6 +191,19 @@ func (c *Config) checkMembers(stored core.Configuration) error {
 		"add fewer nodes at a time, or use an empty folder", ErrOtherCluster, known, len(c.peers()))
 }
 
+// maxVoters returns the number of voters at which automatic promotion ends. With ListedOnly, a stored member that is
+// no longer listed takes no place: the last three voters are never demoted, so its successor would never vote.
+func (c *Config) maxVoters(stored core.Configuration) int {
+	n := c.MaxNodes
+	listed := *addresses(c.peers())
+	for _, m := range stored.Members {
+		if c.ListedOnly && listed[m.ID] == "" {
+			n++
+		}
+	}
+	return n
+}
+
 // keySize reports whether n is a valid length of a gossip key: AES-128, -192 or -256.
 func keySize(n int) bool { return n == 16 || n == 24 || n == 32 }
 

@@ -170,8 +170,8 @@ func New(opt Options) (*Node, error) {
 	n.core, err = core.New(core.Options{
 		State: hs, Session: session, Addr: cfg.addr(), Peers: cfg.peers(), Expect: cfg.Expect,
 		NeverBootstrap: cfg.NeverBootstrap,
-		Membership:     &core.Membership{DemoteAfter: cfg.DemoteAfter, MaxVoters: cfg.MaxNodes}, Timing: n.timing,
-		Hook: opt.Hook, Rand: opt.Rand, Now: now,
+		Membership:     &core.Membership{DemoteAfter: cfg.DemoteAfter, MaxVoters: cfg.maxVoters(hs.Cfg)},
+		Timing:         n.timing, Hook: opt.Hook, Rand: opt.Rand, Now: now,
 		Sign: signer(opt.NodeKey), ChangeRegister: opt.ChangeRegister,
 	})
 	if err != nil {
