@@ -144,7 +144,7 @@ func (c *Core) joinRefusal(m Message) string {
 			len(c.hs.Cfg.Members))
 	case admission.State == 0 && !c.mem.configured[m.From]:
 		return "it is neither a configured peer nor added by an operator"
-	case member && !present.Voter: // the configuration that added the sender may have been lost with its leader
+	case !member || !present.Voter: // the configuration that added the sender may have been lost with its leader
 	case m.ClusterID != (ClusterID{}) && admission.State != AdmissionInvited:
 		return fmt.Sprintf("incarnation %v was replaced: an operator must add it again, or its folder be emptied",
 			m.Inc)

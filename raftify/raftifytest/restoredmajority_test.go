@@ -181,6 +181,20 @@ func TestLostAdmission(t *testing.T) {
 	r.lead(t)
 	r.LoseDisk("5")
 	r.Start("5")
+	loseAdmission(t, r)
+}
+
+// TestLostFirstAdmission is the same for a node of the peer list that has never been a member.
+func TestLostFirstAdmission(t *testing.T) {
+	r := newRun(nil, raftifytest.Config{Seed: 1, Nodes: 5, Voters: 4, Membership: automatic(5)})
+	r.LoseDisk("5")
+	r.lead(t)
+	r.Start("5")
+	loseAdmission(t, r)
+}
+
+func loseAdmission(t *testing.T, r *run) {
+	t.Helper()
 	inc := r.Node("5").Durable().Inc
 	admittedAt := func(id core.NodeID) {
 		if !r.RunUntil(40*minET, func() bool {
