@@ -156,7 +156,7 @@ func readBody(r io.Reader, limit int64, resize func(size int64) bool) ([]byte, e
 	return body, nil
 }
 
-// drain reads the could not read the rest of a body that is too large. It reads nothing from a client that waits for
+// drain reads the rest of a body that is too large. It reads nothing from a client that waits for
 // "100 Continue".
 func (s *Server) drain(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Connection", "close")

@@ -9,3 +9,6 @@ const FaultAnyCopy Fault = "T-any-copy"
 
 // FaultGoneIsBadNonce answers bad_nonce for a transaction whose receipt may be gone (PROTOCOL T4).
 const FaultGoneIsBadNonce Fault = "T4-gone"
+
+// FaultOldVersion has a node answer malformed for an executed transaction that it cannot parse (PROTOCOL T4).
+const FaultOldVersion Fault = "T4-old-version"

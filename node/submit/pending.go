@@ -83,7 +83,7 @@ func (p *pending) wait(ctx context.Context) (api.Receipt, error) {
 func (t *Tracker) start(raw *block.Tx) (*pending, error) {
 	tx, err := Parse(t.cfg.Executor, t.cfg.Chain, raw)
 	if err != nil {
-		return nil, ClientError(err)
+		return t.unparsed(raw, err)
 	}
 	p := &pending{tx: tx, since: t.cfg.Pool.Uptime(), done: make(chan struct{})}
 	before := t.cfg.Chain.State()
@@ -129,6 +129,25 @@ func Parse(ex *chain.Executor, final Chain, raw *block.Tx) (*chain.Tx, error) {
 		return nil, &chain.TxError{Kind: chain.Rejected, Message: "only the leader sends " + tx.Upgrade().Type}
 	}
 	return tx, err
+}
+
+// unparsed answers a transaction that Parse has refused. An earlier version of the application may have executed it,
+// and its client would sign the messages again in the new format (PROTOCOL T4).
+func (t *Tracker) unparsed(raw *block.Tx, refusal error) (*pending, error) {
+	fault, ok := errors.AsType[*chain.TxError](refusal)
+	if !ok || fault.Kind != chain.Malformed || t.faults.broken(FaultOldVersion) {
+		return nil, ClientError(refusal)
+	}
+	r, found, _, err := t.cfg.History.LookUp(raw.Hash())
+	if err != nil {
+		return nil, t.cfg.Reader.ClientError(t.cfg.Chain.State(), err)
+	}
+	if !found {
+		return nil, ClientError(refusal)
+	}
+	p := &pending{done: make(chan struct{})}
+	p.resolve(r, nil)
+	return p, nil
 }
 
 // add makes p pending and queues it for the leader. If its transaction is pending already, add returns the earlier

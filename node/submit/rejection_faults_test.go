@@ -23,3 +23,11 @@ func TestMessageThatWasGivenUp_Negative(t *testing.T) {
 		t.Error("the old message was refused")
 	}
 }
+
+func TestReceiptOfAnOldVersion_Negative(t *testing.T) {
+	b := newBench(t)
+	b.Break(FaultOldVersion)
+	if _, err := b.Submit(t.Context(), executeOldVersion(b)); err == nil {
+		t.Error("the executed transaction has its receipt without the rule")
+	}
+}

@@ -1,6 +1,7 @@
 package submit
 
 import (
+	"bytes"
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -225,5 +226,23 @@ func TestRejectedNonceWithoutOldReceipts(t *testing.T) {
 			b.ReceiveRejection(r)
 			b.want(p, test.want)
 		})
+	}
+}
+
+// executeOldVersion returns a transaction of block 1 whose messages the present program does not know.
+func executeOldVersion(b *bench) *block.Tx {
+	old := block.SignTx(b.keys[1], bytes.ReplaceAll(b.raw(1, 0).Payload, []byte("transfer"), []byte("pay")))
+	if _, err := b.Submit(b.t.Context(), old); err == nil {
+		b.t.Fatal("the transaction has a receipt before its block")
+	}
+	b.finalize(b.raw(1, 0))
+	b.final[1] = block.New(b.final[1].Header, []*block.Tx{old})
+	return old
+}
+
+func TestReceiptOfAnOldVersion(t *testing.T) {
+	b := newBench(t)
+	if r, err := b.Submit(t.Context(), executeOldVersion(b)); err != nil || r.Height != 1 {
+		t.Errorf("%+v, %v", r, err)
 	}
 }
