@@ -121,8 +121,8 @@ func (m *model) next(s modelState, found func(modelState)) {
 	}
 }
 
-// elect has a voter win an election. It ignores votes with blocks that it has no code for, if the others are a majority
-// (R6).
+// elect is the step in which a voter wins an election. It ignores votes with blocks that it has no code for, if the
+// others are a majority (R6).
 func (m *model) elect(s modelState, i int, found func(modelState)) {
 	if !s.voter(i) || int(s.leader) == i {
 		return
@@ -142,7 +142,7 @@ func (m *model) elect(s modelState, i int, found func(modelState)) {
 	}
 }
 
-// lead has the leader build a block or change the members.
+// lead is the step in which the leader builds a block or changes the members.
 func (m *model) lead(s modelState, l int, found func(modelState)) {
 	ready := bits.OnesCount8(m.codes.new &^ s.down)
 	enough := ready >= bits.OnesCount8(s.voters) || m.off.anyReadyOne && ready > 0
@@ -281,6 +281,9 @@ func TestModelOfVotes(t *testing.T) {
 			stuck: true,
 		},
 	} {
+		if testing.Short() && (x.codes.old&x.codes.new != 0 || x.off.keepVoters || x.off.anyVotes) {
+			continue // the first case and the smallest twin remain
+		}
 		m := &model{codes: x.codes, off: x.off}
 		states, stuck := m.explore(modelState{voters: first, leader: -1})
 		t.Logf("%s: %d states, stuck at %v", x.name, states, stuck)

@@ -47,6 +47,7 @@ func caughtBySeeds(t *testing.T, opt Options, last uint64, want ...string) {
 		got := Run(seed, opt).Violation
 		for _, w := range want {
 			if strings.HasPrefix(got, w+":") {
+				t.Logf("seed %d: %s", seed, got)
 				return
 			}
 		}
@@ -176,6 +177,9 @@ func TestRejections_Negative(t *testing.T) {
 		opt.Rejections = true
 		for seed := first; seed < first+500 && !caught; seed++ {
 			caught = strings.HasPrefix(Run(seed, opt).Violation, "I18:")
+			if caught {
+				t.Logf("%s: seed %d", rule, seed)
+			}
 		}
 		if !caught {
 			t.Errorf("%s: 500 seeds and no violation of I18", rule)

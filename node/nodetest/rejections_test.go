@@ -11,7 +11,7 @@ func TestRejections(t *testing.T) {
 	first := uint64(1)
 	last := uint64(60)
 	if testing.Short() {
-		last = 10
+		last = 3
 	}
 	if *flagSeeds != "" || os.Getenv("BATON_SIM_SEEDS") != "" {
 		first, last = seedRange(t)

@@ -24,7 +24,7 @@ func seedRange(t *testing.T) (from, to uint64) {
 	}
 	if text == "" {
 		if testing.Short() {
-			return 1, 10
+			return 1, 5
 		}
 		if raceEnabled {
 			return 1, 100
@@ -93,7 +93,11 @@ func TestSimulation(t *testing.T) {
 
 // Two runs of one seed must have the same trace.
 func TestDeterminism(t *testing.T) {
-	for seed := uint64(1); seed <= 5; seed++ {
+	last := uint64(5)
+	if testing.Short() {
+		last = 1
+	}
+	for seed := uint64(1); seed <= last; seed++ {
 		var a, b strings.Builder
 		Run(seed, Options{Trace: &a})
 		Run(seed, Options{Trace: &b})

@@ -25,7 +25,7 @@ func (s *script) goOn() {
 	s.nonce += 2
 }
 
-// switchNow has the leader end the first version with its next block, and waits until that block is committed.
+// switchNow ends the first version with the next block, and waits until that block is committed.
 func (s *script) switchNow() {
 	s.switchAt = s.Now()
 	s.goOn()

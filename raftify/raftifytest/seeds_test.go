@@ -27,7 +27,7 @@ func TestSeeds(t *testing.T) {
 	from := uint64(1)
 	to := uint64(defaultSeeds)
 	if testing.Short() {
-		to = 20
+		to = 10
 	}
 	if *seedsFlag != "" {
 		if _, err := fmt.Sscanf(*seedsFlag, "%d-%d", &from, &to); err != nil {
@@ -81,7 +81,11 @@ func TestSeeds(t *testing.T) {
 
 // TestSeedIsDeterministic runs a seed twice and compares everything that happened.
 func TestSeedIsDeterministic(t *testing.T) {
-	for seed := uint64(1); seed <= 5; seed++ {
+	last := uint64(5)
+	if testing.Short() {
+		last = 1
+	}
+	for seed := uint64(1); seed <= last; seed++ {
 		var a, b bytes.Buffer
 		if _, err := raftifytest.RunSeed(seed, &a, nil); err != nil {
 			t.Fatal(err)

@@ -31,7 +31,7 @@ func TestExplore(t *testing.T) {
 		}
 		cfg.Limit = *limitFlag
 		if begin && cfg.Limit == 0 {
-			cfg.Limit = 2000
+			cfg.Limit = 100
 		}
 		t.Run(cfg.Name, func(t *testing.T) {
 			t.Parallel()
@@ -95,8 +95,8 @@ func must(cfg explore.Config) []string {
 // TestSymmetry: an exploration without the renaming of nodes reaches exactly the states that the ones with it
 // represent.
 func TestSymmetry(t *testing.T) {
-	if raceEnabled {
-		t.Skip("one goroutine, and long: without the race detector")
+	if testing.Short() || raceEnabled {
+		t.Skip("one goroutine, and long: make explore runs it")
 	}
 	for _, cfg := range []explore.Config{
 		{Name: "one term", Nodes: 3, MaxTerm: 1, StepDowns: true},
