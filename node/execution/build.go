@@ -57,13 +57,13 @@ func (e *Engine) RejectSize(tx *chain.Tx, term core.Term, c Copy) {
 }
 
 // PoolSize returns how many transactions wait for a block, and their bytes.
-func (e *Engine) PoolSize() (txs, bytes int) { return e.pool.len(), e.pool.pool.Bytes() }
+func (e *Engine) PoolSize() (txs, bytes int) { return e.pool.txs.Len(), e.pool.txs.Bytes() }
 
 // txPool holds the transactions that wait for a block while this node leads, and the copies that brought them. A
 // transaction enters and leaves together with its copies, under one lock. So a rejection names exactly the copies that
 // can no longer be executed (PROTOCOL T3). Safe for concurrent use.
 type txPool struct {
-	pool *mempool.Pool
+	txs *mempool.Pool // Take and Return leave the copies as they are
 
 	mu     sync.Mutex
 	term   core.Term // of the leadership whose copies are taken, 0 for none
@@ -79,13 +79,13 @@ type removedTx struct {
 }
 
 func newTxPool(limits mempool.Limits) *txPool {
-	return &txPool{pool: mempool.New(limits), copies: map[block.Hash][]Copy{}}
+	return &txPool{txs: mempool.New(limits), copies: map[block.Hash][]Copy{}}
 }
 
 func (p *txPool) lead(term core.Term) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.pool.Clear()
+	p.txs.Clear()
 	clear(p.copies)
 	p.term = term
 }
@@ -93,7 +93,7 @@ func (p *txPool) lead(term core.Term) {
 func (p *txPool) add(tx *chain.Tx, c Copy, now time.Duration) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if err := p.pool.Add(tx, now); err != nil && !errors.Is(err, mempool.ErrDuplicate) {
+	if err := p.txs.Add(tx, now); err != nil && !errors.Is(err, mempool.ErrDuplicate) {
 		return err
 	}
 	h := tx.Hash()
@@ -115,10 +115,10 @@ func (p *txPool) resolve(term core.Term, txs []*chain.Tx, results []chain.TxResu
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if term != p.term {
-		p.pool.Return(txs)
+		p.txs.Return(txs)
 		return nil
 	}
-	dropped := p.pool.Resolve(txs, results)
+	dropped := p.txs.Resolve(txs, results)
 	var out []Rejection
 	for i, r := range results {
 		h := txs[i].Hash()
@@ -142,22 +142,13 @@ func (p *txPool) expire(now time.Duration) []removedTx {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var out []removedTx
-	for _, tx := range p.pool.Expire(now) {
+	for _, tx := range p.txs.Expire(now) {
 		h := tx.Hash()
 		out = append(out, removedTx{tx, p.term, p.copies[h]})
 		delete(p.copies, h)
 	}
 	return out
 }
-
-// take and giveBack are [mempool.Pool.Take] and [mempool.Pool.Return]. The copies stay.
-func (p *txPool) take(maxTxs, maxBytes int) []*chain.Tx { return p.pool.Take(maxTxs, maxBytes) }
-func (p *txPool) giveBack(txs []*chain.Tx)              { p.pool.Return(txs) }
-
-func (p *txPool) ready() <-chan struct{}            { return p.pool.Ready() }
-func (p *txPool) nextExpiry() (time.Duration, bool) { return p.pool.NextExpiry() }
-func (p *txPool) len() int                          { return p.pool.Len() }
-func (p *txPool) readyLen() int                     { return p.pool.ReadyLen() }
 
 // growthNow applies the growth limit at the present time. The pool itself has no clock.
 type growthNow struct{ limiter *growth.Limiter }
@@ -167,7 +158,7 @@ func (g growthNow) Admits(bytes, held int) bool { return g.limiter.Admits(time.N
 // buildOn builds one block on t and proposes it. It returns false if there was nothing to do.
 func (e *Engine) buildOn(t target, nowMs int64) (bool, error) {
 	limits := &e.cfg.Limits
-	txs := e.pool.take(limits.MaxBlockTxs, limits.MaxBlockBytes)
+	txs := e.pool.txs.Take(limits.MaxBlockTxs, limits.MaxBlockBytes)
 	if len(txs) == 0 {
 		return false, nil
 	}
@@ -176,7 +167,7 @@ func (e *Engine) buildOn(t target, nowMs int64) (bool, error) {
 	if parent == nil {
 		// This node cannot reproduce the tip, see Restore. Either the other voters refuse it too, or it becomes
 		// committed and the finalizer stops this node.
-		e.pool.giveBack(txs)
+		e.pool.txs.Return(txs)
 		e.clearTarget(t)
 		e.cfg.Logger.Error().Stringer("tip", t.tip).Msg("no state of the tip to build on")
 		return false, nil
@@ -194,7 +185,7 @@ func (e *Engine) buildOn(t target, nowMs int64) (bool, error) {
 		supervisor.Executing(block.Hash{})
 	}
 	if err != nil {
-		e.pool.giveBack(txs)
+		e.pool.txs.Return(txs)
 		if e.final.Outdated(parent, err) { // other nodes have led since
 			e.clearTarget(t)
 			return true, nil
@@ -209,7 +200,7 @@ func (e *Engine) buildOn(t target, nowMs int64) (bool, error) {
 	e.states.put(next, generation)
 	e.clearTarget(t)
 	if !e.cfg.Loop.Propose(b, func(err error) { e.proposed(p, err) }) {
-		e.pool.giveBack(txs)
+		e.pool.txs.Return(txs)
 	}
 	return true, nil
 }
@@ -224,7 +215,7 @@ func (e *Engine) proposed(p proposal, err error) {
 	e.built = append(e.built, p)
 	e.mu.Unlock()
 	// Without rejections and waiting transactions nobody needs the results now: the commit wakes the engine.
-	if err != nil || e.pool.len() > 0 || !allIncluded(p.results) {
+	if err != nil || e.pool.txs.Len() > 0 || !allIncluded(p.results) {
 		e.signal()
 	}
 }
@@ -241,7 +232,7 @@ const logPanicEvery = 10 * time.Second
 func (e *Engine) resolve(p proposal) {
 	if p.err != nil {
 		e.cfg.Logger.Debug().Err(p.err).Msg("a block that was built here was not proposed")
-		e.pool.giveBack(p.txs)
+		e.pool.txs.Return(p.txs)
 		return
 	}
 	decidedOn := p.on.tip

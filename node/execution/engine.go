@@ -125,7 +125,7 @@ func (e *Engine) run(ctx context.Context) {
 			e.rejectNonce(x)
 		}
 		// Only resolve lets a transaction wait that is to expire before all others, and this goroutine calls it.
-		if at, waits := e.pool.nextExpiry(); waits {
+		if at, waits := e.pool.txs.NextExpiry(); waits {
 			late.Reset(at - e.Uptime())
 		} else {
 			late.Stop()
@@ -138,7 +138,7 @@ func (e *Engine) run(ctx context.Context) {
 		select {
 		case <-e.wake:
 		case <-build.C:
-		case <-e.pool.ready():
+		case <-e.pool.txs.Ready():
 		case <-late.C:
 		case <-ctx.Done():
 			return
@@ -204,7 +204,7 @@ func (e *Engine) signalIfUseful() {
 	e.mu.Lock()
 	unresolved := len(e.built) > 0
 	e.mu.Unlock()
-	if unresolved || e.pool.readyLen() > 0 {
+	if unresolved || e.pool.txs.ReadyLen() > 0 {
 		e.signal()
 	}
 }
@@ -256,7 +256,7 @@ func (e *Engine) EndLeadership() {
 
 // Committed removes the blocks up to h from those in flight. It returns when each of them was proposed. Owner loop.
 func (e *Engine) Committed(h block.Height) []time.Time {
-	waiting := e.pool.readyLen()
+	waiting := e.pool.txs.ReadyLen()
 	e.mu.Lock()
 	at := e.inflight.release(h, waiting, time.Now())
 	e.mu.Unlock()
@@ -374,7 +374,7 @@ func (i *inflightBlocks) buildDelay(ready, maxTxs int, now time.Time) time.Durat
 // buildDelay returns how long the next block waits. The engine checks again at each commit and for each new
 // transaction.
 func (e *Engine) buildDelay() time.Duration {
-	ready := e.pool.readyLen()
+	ready := e.pool.txs.ReadyLen()
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.inflight.buildDelay(ready, e.cfg.Limits.MaxBlockTxs, time.Now())

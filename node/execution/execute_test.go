@@ -157,8 +157,8 @@ func TestWorkOnAStateThatWasPruned(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := e.buildOn(target{tip: tip}, 0); (err == nil) != outdated || err != nil &&
-			!blockstore.IsStateUnusable(err) || e.pool.len() != 1 {
-			t.Errorf("final %d: a block to build: %v, %d transactions are left", final, err, e.pool.len())
+			!blockstore.IsStateUnusable(err) || e.pool.txs.Len() != 1 {
+			t.Errorf("final %d: a block to build: %v, %d transactions are left", final, err, e.pool.txs.Len())
 		}
 		e.RejectNonce(waiting, 0, Copy{})
 		if lost := len(r.damaged) > 0; lost == outdated || len(r.failed) > 0 || len(r.rejected) > 0 {

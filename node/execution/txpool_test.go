@@ -36,14 +36,14 @@ func TestRejectionNamesTheCopiesThatAreGone(t *testing.T) {
 	}
 	no := []chain.TxResult{{Outcome: chain.OutcomeRejected, Err: &chain.TxError{Kind: chain.Rejected, Message: "no"}}}
 	at := replication.Ref{Height: 7}
-	taken := p.take(1, 1<<20)
+	taken := p.txs.Take(1, 1<<20)
 	if out := p.resolve(2, taken, no, at); len(out) > 0 || !p.holds("a", 3, taken[0].Hash()) &&
 		!p.holds("b", 3, taken[0].Hash()) {
 		t.Errorf("a result of an earlier leadership counts: %+v", out)
 	}
 	rejected := map[block.Hash]Rejection{}
 	for range 2 {
-		for _, r := range p.resolve(3, p.take(1, 1<<20), no, at) {
+		for _, r := range p.resolve(3, p.txs.Take(1, 1<<20), no, at) {
 			rejected[r.Tx] = r
 		}
 	}
@@ -54,8 +54,8 @@ func TestRejectionNamesTheCopiesThatAreGone(t *testing.T) {
 	if r := rejected[other.Hash()]; !slices.Equal(r.Copies, []Copy{{"b", 9}}) {
 		t.Errorf("%+v", r)
 	}
-	if p.holds("a", 3, tx.Hash()) || p.len() != 0 || len(p.copies) != 0 {
-		t.Errorf("%d transactions and the copies of %d are left", p.len(), len(p.copies))
+	if p.holds("a", 3, tx.Hash()) || p.txs.Len() != 0 || len(p.copies) != 0 {
+		t.Errorf("%d transactions and the copies of %d are left", p.txs.Len(), len(p.copies))
 	}
 }
 
@@ -69,7 +69,7 @@ func TestLeadershipBeginsWithAnEmptyPool(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.lead(2)
-	if p.len() != 0 || p.holds("a", 1, tx.Hash()) || p.holds("a", 2, tx.Hash()) {
+	if p.txs.Len() != 0 || p.holds("a", 1, tx.Hash()) || p.holds("a", 2, tx.Hash()) {
 		t.Error("a transaction of the earlier leadership is left")
 	}
 }
@@ -85,7 +85,7 @@ func TestExpiredTransactionsLeaveWithTheirCopies(t *testing.T) {
 		t.Fatal(err)
 	}
 	ahead := []chain.TxResult{{Outcome: chain.OutcomeNonceTooHigh, Err: &chain.TxError{Kind: chain.BadNonce}}}
-	if out := p.resolve(1, p.take(1, 1<<20), ahead, replication.Ref{}); len(out) > 0 || !p.holds("a", 1, tx.Hash()) {
+	if out := p.resolve(1, p.txs.Take(1, 1<<20), ahead, replication.Ref{}); len(out) > 0 || !p.holds("a", 1, tx.Hash()) {
 		t.Errorf("a transaction with a nonce that is too high does not wait: %+v", out)
 	}
 	if out := p.expire(limits.AheadWait - 1); len(out) > 0 {

@@ -22,7 +22,7 @@
 //	          ^               │ │
 //	          │<──Return──────┘ │                        block full
 //	          │                 v  Resolve               nonce too high
-//	          └──Advance──── waiting ──Expire──> deleted
+//	          └──Resolve──── waiting ──Expire──> deleted
 //
 // Add does not know the nonces of the accounts. So a new transaction is ready, unless another one of its account with
 // the same or a lower nonce is waiting. Build detects a nonce that is too high, and the transaction waits until an

@@ -252,15 +252,6 @@ func (p *Pool) Return(txs []*chain.Tx) {
 	p.notify()
 }
 
-// Advance reports the next nonce of an account. The waiting transaction with this nonce, and the consecutive ones after
-// it, become ready. Resolve does the same for its transactions.
-func (p *Pool) Advance(sender chain.PublicKey, next uint64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.advance(sender, next)
-	p.notify()
-}
-
 // Expire deletes the transactions that have waited too long for an earlier nonce, and returns them, oldest first.
 func (p *Pool) Expire(now time.Duration) []*chain.Tx {
 	p.mu.Lock()

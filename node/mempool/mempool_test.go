@@ -108,7 +108,7 @@ func TestAheadWaitsForTheGap(t *testing.T) {
 	if p.Len() != 2 {
 		t.Errorf("%d left", p.Len())
 	}
-	p.Advance(b.pub(0), 6) // 4 and 5 arrived in another block
+	p.advance(b.pub(0), 6) // 4 and 5 arrived in another block
 	wantTxs(t, "advanced", p.Take(10, 1<<20), n[6], n[7])
 }
 
