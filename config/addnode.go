@@ -83,8 +83,12 @@ func (c *Config) join(opts JoinOptions) (*JoinResult, error) {
 		Gossip: net.JoinHostPort(opts.Host, gossipPort), Peer: net.JoinHostPort(opts.Host, peerPort),
 	}
 	next := *c
-	next.ID, next.Raftify.ID, next.dir = opts.ID, opts.ID, ""
-	next.Raftify.BindAddr, next.Raftify.AdvertiseAddr, next.Peer.Advertise = opts.Host, "", ""
+	next.ID = opts.ID
+	next.Raftify.ID = opts.ID
+	next.dir = ""
+	next.Raftify.BindAddr = opts.Host
+	next.Raftify.AdvertiseAddr = ""
+	next.Peer.Advertise = ""
 	if next.Raftify.BindPort, err = strconv.Atoi(gossipPort); err != nil {
 		return nil, fmt.Errorf("gossip port: %w", err)
 	}
@@ -93,7 +97,9 @@ func (c *Config) join(opts JoinOptions) (*JoinResult, error) {
 	n := len(next.Peer.Peers)
 	next.Raftify.MaxNodes, next.Raftify.Expect = max(c.Raftify.MaxNodes, n), max(c.Raftify.Expect, n/2+1)
 	next.Peer.Listen, next.API.Listen = res.Peer, net.JoinHostPort(opts.Host, apiPort)
-	next.GenesisFile, next.Keys.Node, next.Keys.Processor = genesisName, "keys/node.json", "keys/processor.json"
+	next.GenesisFile = genesisName
+	next.Keys.Node = "keys/node.json"
+	next.Keys.Processor = "keys/processor.json"
 	keys := filepath.Join(opts.Out, "keys")
 	if err := os.Mkdir(keys, 0o700); err != nil {
 		return nil, err

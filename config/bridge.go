@@ -20,7 +20,7 @@ type Bridge struct {
 	// RPC are the URLs of nodes of the external chain. The first that works is used. Approvers should use other
 	// providers than listeners.
 	RPC []string `json:"rpc"`
-	// Finality says which external blocks count: "finalized", "safe", "latest", or a number of confirmations.
+	// Finality selects the external blocks that count: "finalized", "safe", "latest", or a number of confirmations.
 	Finality string `json:"finality"`
 	// Poll is the time between two questions for new events.
 	Poll Duration `json:"poll"`

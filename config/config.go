@@ -56,7 +56,7 @@ type Config struct {
 	Upgrade Upgrade `json:"upgrade"`
 	// App is for the application's work beside the chain, see [node.Worker]. It has no effect on the chain.
 	App Section `json:"app"`
-	// Bridges says how listeners, approvers and submitters reach the external chains.
+	// Bridges configures how listeners, approvers and submitters reach the external chains.
 	Bridges []Bridge `json:"bridges"`
 
 	dir string // absolute folder of config.json, or "" if the config does not come from a file

@@ -333,7 +333,9 @@ func (l *layout) writeNode(i int) (string, error) {
 		if len(l.Hosts) == 0 {
 			state = filepath.Join(state, nodeName(i))
 		}
-		cfg.GenesisFile, cfg.StateDir, cfg.DataDir = genesisName, state, filepath.Join(state, "data")
+		cfg.GenesisFile = genesisName
+		cfg.StateDir = state
+		cfg.DataDir = filepath.Join(state, "data")
 	}
 	if err := cfg.Validate(); err != nil {
 		return "", err

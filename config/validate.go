@@ -248,7 +248,9 @@ func (c *Config) validatePeers(p *problems) {
 	if n := len(c.Raftify.PeerList); len(c.Peer.Peers) != n {
 		p.add("peer.peers", fmt.Sprintf("%d nodes", len(c.Peer.Peers)), "the same %d nodes as raftify.peer_list", n)
 	}
-	ids, addrs, keys := map[string]bool{}, map[string]bool{}, map[string]bool{}
+	ids := map[string]bool{}
+	addrs := map[string]bool{}
+	keys := map[string]bool{}
 	for i, peer := range c.Peer.Peers {
 		field := fmt.Sprintf("peer.peers[%d]", i)
 		p.id(field+".id", peer.ID)
@@ -267,7 +269,9 @@ func (c *Config) validatePeers(p *problems) {
 		} else if keys[key] {
 			p.add(field+".public_key", peer.PublicKey, "each key once")
 		}
-		ids[peer.ID], addrs[canonicalAddr(peer.Addr)], keys[key] = true, true, true
+		ids[peer.ID] = true
+		addrs[canonicalAddr(peer.Addr)] = true
+		keys[key] = true
 	}
 	if !ids[c.ID] && c.ID != "" {
 		p.add("id", c.ID, "one of the ids in peer.peers")

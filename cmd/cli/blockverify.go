@@ -169,6 +169,6 @@ func printReport(cmd *cobra.Command, dir string, r *blockstore.Report, asJSON, e
 	return fmt.Errorf("%s is damaged: %w%s; %s", dir, r.Problems[0], more, repairHint)
 }
 
-// repairHint tells the operator what to do with a damaged folder.
+// repairHint returns the advice for a damaged folder.
 const repairHint = "start the node: it fetches the damaged data from other nodes, " +
 	"or logs why it cannot; if it does not start, empty the folder, and it joins as a new node"

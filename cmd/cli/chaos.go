@@ -44,7 +44,9 @@ func newChaosCmd() *cobra.Command {
 				}
 			}
 			run := exec.CommandContext(cmd.Context(), program, append([]string{"--baton", self}, args...)...)
-			run.Stdin, run.Stdout, run.Stderr = cmd.InOrStdin(), cmd.OutOrStdout(), cmd.ErrOrStderr()
+			run.Stdin = cmd.InOrStdin()
+			run.Stdout = cmd.OutOrStdout()
+			run.Stderr = cmd.ErrOrStderr()
 			// After SIGTERM the program stops the test and writes its report, which takes a while.
 			run.Cancel = func() error { return run.Process.Signal(syscall.SIGTERM) }
 			run.WaitDelay = 20 * time.Minute

@@ -71,7 +71,7 @@ func newDevchainCmd() *cobra.Command {
 	return cmd
 }
 
-// writeDevKeys writes the key files that dir does not have yet. Everybody knows these keys.
+// writeDevKeys writes the key files that dir does not have yet. These keys are public.
 func writeDevKeys(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("--keys: %w", err)

@@ -17,9 +17,13 @@ func newDocsConfigCmd(p *program) *cobra.Command {
 		Use: "config", Short: "Print a config.json with all keys and their defaults", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c := config.DefaultConfig()
-			c.ID, c.GenesisFile, c.StateDir, c.DataDir = "node1", "genesis.json", p.StateDir(),
-				filepath.Join(p.StateDir(), "data")
-			c.Raftify.MaxNodes, c.Raftify.Expect, c.Raftify.Encrypt = 3, 3, "file:keys/gossip.key"
+			c.ID = "node1"
+			c.GenesisFile = "genesis.json"
+			c.StateDir = p.StateDir()
+			c.DataDir = filepath.Join(p.StateDir(), "data")
+			c.Raftify.MaxNodes = 3
+			c.Raftify.Expect = 3
+			c.Raftify.Encrypt = "file:keys/gossip.key"
 			for i := range 3 {
 				host := "10.0.0." + strconv.Itoa(i+1)
 				c.Raftify.PeerList = append(c.Raftify.PeerList, net.JoinHostPort(host, "7000"))
@@ -28,7 +32,9 @@ func newDocsConfigCmd(p *program) *cobra.Command {
 					PublicKey: strings.Repeat(strconv.Itoa(i+1), 64),
 				})
 			}
-			c.Raftify.BindAddr, c.Peer.Listen, c.API.Listen = "10.0.0.1", "10.0.0.1:7001", "10.0.0.1:7002"
+			c.Raftify.BindAddr = "10.0.0.1"
+			c.Peer.Listen = "10.0.0.1:7001"
+			c.API.Listen = "10.0.0.1:7002"
 			if err := c.Validate(); err != nil {
 				return err
 			}

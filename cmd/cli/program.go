@@ -63,8 +63,7 @@ func (p *program) genesisHash(g *chain.Genesis) (block.Hash, error) {
 	return b.Hash(), nil
 }
 
-// whereGenesisIs tells the user of a program without the code of the chain's first version where the hash of block 0
-// is.
+// whereGenesisIs is a hint for the users of a program that cannot compute the hash of block 0.
 const whereGenesisIs = `which is "genesis" in /v1/status of each node`
 
 // givenGenesis returns the hash of block 0 that a user gives as text, or zero for no text. A program without the code

@@ -57,7 +57,7 @@ type step struct {
 }
 
 // transfer prints a client's progress until stop is called.
-func (m *progressWriter) transfer(c *statesync.Client) (stop func()) {
+func (w *progressWriter) transfer(c *statesync.Client) (stop func()) {
 	over := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -66,9 +66,9 @@ func (m *progressWriter) transfer(c *statesync.Client) (stop func()) {
 		for {
 			select {
 			case <-tick.C:
-				m.state(c.Progress(), false)
+				w.state(c.Progress(), false)
 			case <-over:
-				m.state(c.Progress(), true)
+				w.state(c.Progress(), true)
 				return
 			}
 		}
@@ -79,81 +79,81 @@ func (m *progressWriter) transfer(c *statesync.Client) (stop func()) {
 	}
 }
 
-func (m *progressWriter) state(p statesync.Progress, always bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.bytes = p.Bytes
-	text := fmt.Sprintf("state of block %d %s %3.0f%%  %s, %s/s, %d of %d pieces", p.Height, bar(p.Done, m.screen),
+func (w *progressWriter) state(p statesync.Progress, always bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.bytes = p.Bytes
+	text := fmt.Sprintf("state of block %d %s %3.0f%%  %s, %s/s, %d of %d pieces", p.Height, bar(p.Done, w.screen),
 		100*p.Done,
 		bytesText(float64(p.Bytes)), bytesText(p.BytesPerSecond), p.Pieces, p.Known)
 	if p.Running && p.Remaining > 0 {
 		text += fmt.Sprintf(", %v left", p.Remaining.Round(time.Second))
 	}
-	m.put(always, text, step{
+	w.put(always, text, step{
 		Phase: "state", Height: p.Height, Bytes: p.Bytes, Done: p.Done, Pieces: p.Pieces, Known: p.Known,
 		BytesPerSecond: p.BytesPerSecond, RemainingSeconds: p.Remaining.Seconds(),
 	})
 }
 
 // block prints that a block was executed.
-func (m *progressWriter) block(h, tip block.Height) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (w *progressWriter) block(h, tip block.Height) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	done := float64(h) / float64(max(tip, 1))
-	m.put(h == tip, fmt.Sprintf("block %d of %d %s", h, tip, bar(done, m.screen)),
+	w.put(h == tip, fmt.Sprintf("block %d of %d %s", h, tip, bar(done, w.screen)),
 		step{Phase: "blocks", Height: h, Target: tip, Done: done})
 }
 
 // put prints a line unless the last one is too recent.
-func (m *progressWriter) put(always bool, text string, s step) {
+func (w *progressWriter) put(always bool, text string, s step) {
 	now := time.Now()
-	if !always && now.Sub(m.last) < m.every {
+	if !always && now.Sub(w.last) < w.every {
 		return
 	}
-	m.last = now
-	to := m.cmd.OutOrStdout()
-	if m.asJSON {
+	w.last = now
+	to := w.cmd.OutOrStdout()
+	if w.asJSON {
 		_ = json.NewEncoder(to).Encode(s) // the last line reports the error
 		return
 	}
-	if !m.screen {
+	if !w.screen {
 		fmt.Fprintln(to, text) //nolint:errcheck // progress output may fail
 		return
 	}
-	fmt.Fprintf(to, "\r%-*s", m.width, text) //nolint:errcheck // progress output may fail
-	m.width = len(text)
+	fmt.Fprintf(to, "\r%-*s", w.width, text) //nolint:errcheck // progress output may fail
+	w.width = len(text)
 }
 
 // end moves to the next line after a bar.
-func (m *progressWriter) end() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.leave()
+func (w *progressWriter) end() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.leave()
 }
 
-func (m *progressWriter) leave() {
-	if m.screen && m.width > 0 {
-		fmt.Fprintln(m.cmd.OutOrStdout()) //nolint:errcheck // progress output may fail
-		m.width = 0
+func (w *progressWriter) leave() {
+	if w.screen && w.width > 0 {
+		fmt.Fprintln(w.cmd.OutOrStdout()) //nolint:errcheck // progress output may fail
+		w.width = 0
 	}
 }
 
 // done prints the result.
-func (m *progressWriter) done(h block.Height, sum *archive.Summary) error {
-	m.end()
-	if m.asJSON {
-		return json.NewEncoder(m.cmd.OutOrStdout()).Encode(step{Phase: "done", Height: h, Bytes: m.bytes, Done: 1})
+func (w *progressWriter) done(h block.Height, sum *archive.Summary) error {
+	w.end()
+	if w.asJSON {
+		return json.NewEncoder(w.cmd.OutOrStdout()).Encode(step{Phase: "done", Height: h, Bytes: w.bytes, Done: 1})
 	}
-	return printf(m.cmd, "the folder is at block %d: %s of state, %d blocks\n", h, bytesText(float64(m.bytes)),
+	return printf(w.cmd, "the folder is at block %d: %s of state, %d blocks\n", h, bytesText(float64(w.bytes)),
 		sum.Blocks)
 }
 
 // logger returns the logger for the client. Its lines do not damage the bar.
-func (m *progressWriter) logger(c config.Log) zerolog.Logger {
-	if m.asJSON {
+func (w *progressWriter) logger(c config.Log) zerolog.Logger {
+	if w.asJSON {
 		c.Format = "json"
 	}
-	return newLogger(meterLog{m}, c)
+	return newLogger(meterLog{w}, c)
 }
 
 // meterLog is the writer for log lines. It is safe for concurrent use.

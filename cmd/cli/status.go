@@ -72,7 +72,9 @@ func printMembers(cmd *cobra.Command, members []wire.Member, leader string, term
 	var text strings.Builder
 	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
 	for _, m := range members {
-		mark, role, alive := " ", "follower", "alive"
+		mark := " "
+		role := "follower"
+		alive := "alive"
 		switch {
 		case m.ID == leader:
 			mark, role = "*", "leader"

@@ -51,9 +51,9 @@ func (a *Admin) getExport(w http.ResponseWriter, r *http.Request) error {
 // deadlineWriter starts a new deadline for each write.
 type deadlineWriter struct{ w http.ResponseWriter }
 
-func (p *deadlineWriter) Write(b []byte) (int, error) {
-	resetDeadline(p.w, exportWriteTimeout)
-	return p.w.Write(b)
+func (d *deadlineWriter) Write(b []byte) (int, error) {
+	resetDeadline(d.w, exportWriteTimeout)
+	return d.w.Write(b)
 }
 
 // AdminExport requests an archive of final blocks from the node whose data folder is dataDir, with the state if state

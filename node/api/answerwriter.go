@@ -35,29 +35,31 @@ func requestOf(w http.ResponseWriter) *fairshare.Request { return w.(*answerWrit
 // the node.
 func resetDeadline(w http.ResponseWriter, stallTimeout time.Duration) {
 	t := w.(*answerWriter)
-	t.stallTimeout, t.begun, t.sent = stallTimeout, time.Time{}, 0
+	t.stallTimeout = stallTimeout
+	t.begun = time.Time{}
+	t.sent = 0
 }
 
 // WriteHeader implements [http.ResponseWriter].
-func (t *answerWriter) WriteHeader(status int) {
-	if t.status == 0 {
-		t.status = status
+func (a *answerWriter) WriteHeader(status int) {
+	if a.status == 0 {
+		a.status = status
 	}
-	t.ResponseWriter.WriteHeader(status)
+	a.ResponseWriter.WriteHeader(status)
 }
 
 // Write implements [http.ResponseWriter].
-func (t *answerWriter) Write(p []byte) (int, error) {
-	if t.status == 0 {
-		t.status = http.StatusOK
+func (a *answerWriter) Write(p []byte) (int, error) {
+	if a.status == 0 {
+		a.status = http.StatusOK
 	}
 	written := 0
 	for {
 		piece := p[written:min(len(p), written+pieceBytes)]
-		if err := t.setDeadline(len(piece)); err != nil {
+		if err := a.setDeadline(len(piece)); err != nil {
 			return written, err
 		}
-		n, err := t.ResponseWriter.Write(piece)
+		n, err := a.ResponseWriter.Write(piece)
 		written += n
 		if err != nil || written == len(p) {
 			return written, err
@@ -67,25 +69,25 @@ func (t *answerWriter) Write(p []byte) (int, error) {
 
 // setDeadline sets the deadline for the next n bytes. It replaces the deadline that started with the request, because a
 // handler that waits for consensus may have used it up.
-func (t *answerWriter) setDeadline(n int) error {
+func (a *answerWriter) setDeadline(n int) error {
 	now := time.Now()
-	if t.begun.IsZero() {
-		t.begun = now
+	if a.begun.IsZero() {
+		a.begun = now
 	}
-	t.sent += int64(n)
-	due := t.begun.Add(t.stallTimeout + time.Duration(t.sent/minRate)*time.Second)
-	if pause := now.Add(t.stallTimeout); pause.Before(due) {
+	a.sent += int64(n)
+	due := a.begun.Add(a.stallTimeout + time.Duration(a.sent/minRate)*time.Second)
+	if pause := now.Add(a.stallTimeout); pause.Before(due) {
 		due = pause
 	}
-	if err := t.control.SetWriteDeadline(due); err != nil && !errors.Is(err, http.ErrNotSupported) {
+	if err := a.control.SetWriteDeadline(due); err != nil && !errors.Is(err, http.ErrNotSupported) {
 		return err
 	}
 	// This check comes last: giving way ends the deadline that was just set.
-	if t.request != nil && t.request.GaveWay() {
+	if a.request != nil && a.request.GaveWay() {
 		return fairshare.ErrGaveWay
 	}
 	return nil
 }
 
 // Unwrap gives http.ResponseController access to the connection.
-func (t *answerWriter) Unwrap() http.ResponseWriter { return t.ResponseWriter }
+func (a *answerWriter) Unwrap() http.ResponseWriter { return a.ResponseWriter }

@@ -108,3 +108,20 @@ func TestDecodePlainTx(t *testing.T) {
 		}
 	}
 }
+
+// BenchmarkDecodeTx compares the fast decoder with the general one, on the body of a transfer.
+func BenchmarkDecodeTx(b *testing.B) {
+	payload := fmt.Sprintf(`{"chain_id":"baton","sender":%q,"nonce":7,"transfer":{"to":%[1]q,"amount":"5"}}`,
+		strings.Repeat("ab", 32))
+	body := fmt.Appendf(nil, ` {"payload":%q,"signature":%q}`, payload, strings.Repeat("cd", 64))
+	for name, body := range map[string][]byte{"plain": body[1:], "general": body} {
+		b.Run(name, func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				if _, err := decodeTx(body); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
+}

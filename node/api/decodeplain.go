@@ -7,7 +7,7 @@ import (
 
 // decodePlainTx is a fast decoder for the usual form of a transaction request: payload first, then signature, without
 // white space between them and without \u escapes. It returns false for any other body, which may still be valid. The
-// body must be UTF-8.
+// body must be UTF-8. BenchmarkDecodeTx shows the gain.
 func decodePlainTx(body []byte) (payload []byte, signature string, ok bool) {
 	rest, ok := bytes.CutPrefix(body, []byte(`{"payload":"`))
 	if !ok {

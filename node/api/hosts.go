@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/fairshare"
 )
 
 // checkHost protects a node on a loopback address from DNS rebinding: a web page whose host name resolves to 127.0.0.1
@@ -17,7 +18,7 @@ import (
 // accepted, because browsers always send one.
 func checkHost(r *http.Request, also []string) error {
 	local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
-	if local == nil || !addrPort(local.String()).Addr().IsLoopback() || r.Host == "" {
+	if local == nil || !fairshare.ParseAddr(local.String()).Addr().IsLoopback() || r.Host == "" {
 		return nil
 	}
 	host := r.Host

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/baton-ha/baton/node/fairshare"
 )
 
 // metrics has the metrics of the API in a registry of its own. /metrics joins it with the node's metrics.
@@ -30,22 +32,15 @@ func newMetrics(s *Server) *metrics {
 		}, []string{"path"}),
 	}
 	m.registry.MustRegister(m.requests, m.seconds)
-	for _, g := range []struct {
-		name, help string
-		value      func() float64
-	}{
-		{"baton_api_submits", "Transactions that clients wait for.", func() float64 {
-			return float64(s.submits.Used())
-		}},
-		{"baton_api_reads", "Running reads.", func() float64 { return float64(s.reads.Used()) }},
-		{"baton_api_streams", "Open event streams.", func() float64 { return float64(s.streams.Used()) }},
-		{"baton_api_connections", "Open connections.", func() float64 { return float64(s.conns.Pool.Used()) }},
-		{"baton_api_held_bytes", "Memory of request bodies and answers.", func() float64 {
-			return float64(s.memory.Used())
-		}},
-	} {
-		m.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: g.name, Help: g.help}, g.value))
+	gauge := func(name, help string, p *fairshare.Pool) {
+		used := func() float64 { return float64(p.Used()) }
+		m.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, used))
 	}
+	gauge("baton_api_submits", "Transactions that clients wait for.", s.submits)
+	gauge("baton_api_reads", "Running reads.", s.reads)
+	gauge("baton_api_streams", "Open event streams.", s.streams)
+	gauge("baton_api_connections", "Open connections.", s.conns.Pool)
+	gauge("baton_api_held_bytes", "Memory of request bodies and answers.", s.memory)
 	return m
 }
 

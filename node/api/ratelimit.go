@@ -15,8 +15,6 @@ const maxTracked = 32 << 10
 // address without an entry has used nothing. When a generation is full, the limiter drops the previous one, which can
 // only give clients more requests.
 type limiter struct {
-	now func() time.Time
-
 	mu       sync.Mutex
 	cost     time.Duration // time that one request uses up; 0 means no limit
 	burst    time.Duration // how far the stored instant may be ahead of now
@@ -25,8 +23,8 @@ type limiter struct {
 	previous map[netip.Addr]time.Time
 }
 
-func newLimiter(perSecond, burst int, now func() time.Time) *limiter {
-	l := &limiter{now: now, max: maxTracked}
+func newLimiter(perSecond, burst int) *limiter {
+	l := &limiter{max: maxTracked}
 	l.set(perSecond, burst)
 	return l
 }
@@ -49,13 +47,12 @@ func (l *limiter) set(perSecond, burst int) {
 }
 
 // allow counts one request of a client. If ok is false, the client may try again after wait.
-func (l *limiter) allow(addr netip.Addr) (wait time.Duration, ok bool) {
+func (l *limiter) allow(now time.Time, addr netip.Addr) (wait time.Duration, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.cost == 0 {
 		return 0, true
 	}
-	now := l.now()
 	due, known := l.current[addr]
 	if !known {
 		due, known = l.previous[addr]

@@ -14,7 +14,7 @@ func TestLimiterIsABucket(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	now := time.Unix(1000, 0)
 	const perSecond, burst = 10, 25
-	l := newLimiter(perSecond, burst, func() time.Time { return now })
+	l := newLimiter(perSecond, burst)
 	type bucket struct {
 		tokens float64
 		at     time.Time
@@ -32,7 +32,7 @@ func TestLimiterIsABucket(t *testing.T) {
 		}
 		b.tokens = min(burst, b.tokens+perSecond*now.Sub(b.at).Seconds())
 		b.at = now
-		wait, ok := l.allow(fairshare.ParseClient(client).Addr())
+		wait, ok := l.allow(now, fairshare.ParseClient(client).Addr())
 		if ok != (b.tokens > 1-1e-6) {
 			t.Fatalf("at %v: taken %v with %f tokens", now, ok, b.tokens)
 		}
@@ -52,7 +52,7 @@ func TestLimiterIsABucket(t *testing.T) {
 	}
 	l.set(0, 0)
 	for range 1000 {
-		if _, ok := l.allow(fairshare.ParseClient("10.0.0.1:1").Addr()); !ok {
+		if _, ok := l.allow(now, fairshare.ParseClient("10.0.0.1:1").Addr()); !ok {
 			t.Fatal("refused without a limit")
 		}
 	}
@@ -61,21 +61,21 @@ func TestLimiterIsABucket(t *testing.T) {
 // The number of stored addresses is bounded. An address over its limit stays over it while others come.
 func TestLimiterIsBounded(t *testing.T) {
 	now := time.Unix(1000, 0)
-	l := newLimiter(1, 1, func() time.Time { return now })
+	l := newLimiter(1, 1)
 	l.max = 100
 	for i := range 10_000 {
-		l.allow(fairshare.ParseClient(fmt.Sprintf("10.%d.%d.%d:1", i>>16, i>>8&255, i&255)).Addr())
+		l.allow(now, fairshare.ParseClient(fmt.Sprintf("10.%d.%d.%d:1", i>>16, i>>8&255, i&255)).Addr())
 		if n := len(l.current) + len(l.previous); n > 2*l.max {
 			t.Fatalf("%d addresses are remembered", n)
 		}
 	}
-	if _, ok := l.allow(fairshare.ParseClient("192.0.2.1:1").Addr()); !ok {
+	if _, ok := l.allow(now, fairshare.ParseClient("192.0.2.1:1").Addr()); !ok {
 		t.Fatal("the first request is refused")
 	}
 	for i := range l.max - 1 {
-		l.allow(fairshare.ParseClient(fmt.Sprintf("10.9.%d.%d:1", i>>8, i&255)).Addr())
+		l.allow(now, fairshare.ParseClient(fmt.Sprintf("10.9.%d.%d:1", i>>8, i&255)).Addr())
 	}
-	if _, ok := l.allow(fairshare.ParseClient("192.0.2.1:2").Addr()); ok {
+	if _, ok := l.allow(now, fairshare.ParseClient("192.0.2.1:2").Addr()); ok {
 		t.Error("a debt is forgotten though there is room")
 	}
 }

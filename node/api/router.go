@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/netip"
 	"runtime/debug"
 	"slices"
 	"strconv"
@@ -38,20 +37,16 @@ type router struct {
 	mux          *http.ServeMux
 	metrics      *metrics // may be nil
 	writeTimeout time.Duration
-	// client returns the client of a request.
-	client func(*http.Request) netip.AddrPort
+	proxies      fairshare.Proxies
 	// memory bounds the size of all answers that are being sent. It may be nil.
 	memory *fairshare.Pool
-	// admit is called before a request is handled. Its error is the answer. It may be nil.
-	admit func(r *fairshare.Request, path string) error
+	// server decides whether a request is handled, see Server.admit. With nil all are.
+	server *Server
 }
 
 // newRouter returns a router for the routes. GET routes also serve HEAD.
 func newRouter(log zerolog.Logger, m *metrics, writeTimeout time.Duration, routes []route) *router {
-	rt := &router{
-		log: log, mux: http.NewServeMux(), metrics: m, writeTimeout: writeTimeout,
-		client: func(r *http.Request) netip.AddrPort { return fairshare.ParseClient(r.RemoteAddr) },
-	}
+	rt := &router{log: log, mux: http.NewServeMux(), metrics: m, writeTimeout: writeTimeout}
 	byPath := make(map[string]map[string]route)
 	for _, r := range routes {
 		if byPath[r.path] == nil {
@@ -105,7 +100,7 @@ func (rt *router) ServeHTTP(w http.ResponseWriter, r *http.Request) { rt.mux.Ser
 // serve runs one handler, writes its error as the answer, and logs and counts the request.
 func (rt *router) serve(w http.ResponseWriter, r *http.Request, path string, h handler) {
 	begun := time.Now()
-	req := fairshare.NewRequest(w, r, rt.client(r))
+	req := fairshare.NewRequest(w, r, rt.proxies.Client(r))
 	defer req.End()
 	t := &answerWriter{
 		ResponseWriter: w, control: http.NewResponseController(w), request: req,
@@ -141,8 +136,8 @@ func (rt *router) serve(w http.ResponseWriter, r *http.Request, path string, h h
 		rt.readDeadline(t, time.Time{})
 	}
 	var err error
-	if rt.admit != nil {
-		err = rt.admit(req, path)
+	if rt.server != nil {
+		err = rt.server.admit(begun, req, path)
 	}
 	if err == nil {
 		err = h(t, req.Request)

@@ -51,7 +51,9 @@ func (im *Importer) InstallSnapshot(j *blockstore.SnapshotInstall) error {
 		return fmt.Errorf("import: %w: the state is that of block %d, but the folder has blocks up to %d", ErrRefused,
 			h, im.st.Height())
 	}
-	im.blocks, im.signatures, im.bytes = nil, nil, 0
+	im.blocks = nil
+	im.signatures = nil
+	im.bytes = 0
 	if err := im.install(j); err != nil {
 		return fmt.Errorf("import: %w", err)
 	}

@@ -79,7 +79,9 @@ func newPlan(src Source, r Range) (p plan, err error) {
 		found := false
 		for _, cp := range cps {
 			if cp.Height >= max(p.head.From, base) && cp.Height <= p.head.To && (!found || r.From == 0) {
-				p.state, p.head.From, found = cp, cp.Height, true
+				p.state = cp
+				p.head.From = cp.Height
+				found = true
 			}
 		}
 		if !found {

@@ -79,8 +79,9 @@ func decodeHeader(b []byte) (h Header, err error) {
 	}
 	h.ChainID, b = string(b[:n]), b[n:]
 	h.Genesis, b = block.Hash(b[:block.HashBytes]), b[block.HashBytes:]
-	h.From, h.To, h.State = block.Height(binary.BigEndian.Uint64(b)), block.Height(binary.BigEndian.Uint64(b[8:])),
-		b[16] == 1
+	h.From = block.Height(binary.BigEndian.Uint64(b))
+	h.To = block.Height(binary.BigEndian.Uint64(b[8:]))
+	h.State = b[16] == 1
 	if h.From == 0 || h.To < h.From {
 		return h, malformed("blocks %d to %d", h.From, h.To)
 	}
@@ -165,167 +166,170 @@ func NewReader(r io.Reader) (*Reader, error) {
 	return a, nil
 }
 
-func (a *Reader) open() error {
+func (r *Reader) open() error {
 	var got [len(magic)]byte
-	if err := a.readFull(got[:]); err != nil {
+	if err := r.readFull(got[:]); err != nil {
 		return err
 	}
 	if string(got[:]) != magic {
 		return malformed("unknown start or version")
 	}
-	if err := a.frame(); err != nil {
+	if err := r.frame(); err != nil {
 		return err
 	}
-	if a.kind != kindHeader {
-		return malformed("first frame has kind %d", a.kind)
+	if r.kind != kindHeader {
+		return malformed("first frame has kind %d", r.kind)
 	}
 	var err error
-	a.head, err = decodeHeader(a.rest)
-	a.rest, a.next = nil, a.head.From
+	r.head, err = decodeHeader(r.rest)
+	r.rest, r.next = nil, r.head.From
 	return err
 }
 
 // Close releases the reader's memory.
-func (a *Reader) Close() { a.dec.Close() }
+func (r *Reader) Close() { r.dec.Close() }
 
 // Header returns the archive's header.
-func (a *Reader) Header() Header { return a.head }
+func (r *Reader) Header() Header { return r.head }
 
-func (a *Reader) readFull(b []byte) error {
-	_, err := io.ReadFull(a.r, b)
+func (r *Reader) readFull(b []byte) error {
+	_, err := io.ReadFull(r.r, b)
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return malformed("truncated after block %d", max(a.next, 1)-1)
+		return malformed("truncated after block %d", max(r.next, 1)-1)
 	}
 	return err
 }
 
 // frame reads the next frame.
-func (a *Reader) frame() error {
+func (r *Reader) frame() error {
 	var head [headBytes]byte
-	if err := a.readFull(head[:]); err != nil {
+	if err := r.readFull(head[:]); err != nil {
 		return err
 	}
-	n, plain, packed := binary.BigEndian.Uint32(head[1:]), binary.BigEndian.Uint32(head[5:]),
-		binary.BigEndian.Uint32(head[9:])
+	n := binary.BigEndian.Uint32(head[1:])
+	plain := binary.BigEndian.Uint32(head[5:])
+	packed := binary.BigEndian.Uint32(head[9:])
 	switch {
-	case n != a.n:
-		return malformed("frame %d instead of frame %d", n, a.n)
+	case n != r.n:
+		return malformed("frame %d instead of frame %d", n, r.n)
 	case plain > maxFrameBytes || packed > maxFrameBytes:
 		return malformed("frame %d has %d bytes", n, max(plain, packed))
 	}
 	// The buffer grows with the received bytes, not with the declared length.
-	a.packed.Reset()
-	a.packed.Write(head[:])
-	if m, err := io.CopyN(&a.packed, a.r, int64(packed)+sumBytes); err != nil {
+	r.packed.Reset()
+	r.packed.Write(head[:])
+	if m, err := io.CopyN(&r.packed, r.r, int64(packed)+sumBytes); err != nil {
 		if errors.Is(err, io.EOF) {
 			return malformed("truncated in frame %d after %d bytes", n, m)
 		}
 		return err
 	}
-	data := a.packed.Bytes()
+	data := r.packed.Bytes()
 	body, sum := data[:len(data)-sumBytes], data[len(data)-sumBytes:]
 	if want := sha256.Sum256(body); !bytes.Equal(sum, want[:sumBytes]) {
 		return malformed("frame %d is damaged", n)
 	}
 	var err error
-	if a.plain, err = a.dec.DecodeAll(body[headBytes:], a.plain[:0]); err != nil || len(a.plain) != int(plain) {
+	if r.plain, err = r.dec.DecodeAll(body[headBytes:], r.plain[:0]); err != nil || len(r.plain) != int(plain) {
 		return malformed("frame %d cannot be decompressed", n)
 	}
-	a.n, a.kind, a.rest = n+1, head[0], a.plain
+	r.n = n + 1
+	r.kind = head[0]
+	r.rest = r.plain
 	return nil
 }
 
 // Next returns the next block or state node. It returns io.EOF after the last one if the archive is complete.
-func (a *Reader) Next() (Entry, error) {
-	if a.ended {
+func (r *Reader) Next() (Entry, error) {
+	if r.ended {
 		return Entry{}, io.EOF
 	}
-	for len(a.rest) == 0 {
-		if err := a.frame(); err != nil {
+	for len(r.rest) == 0 {
+		if err := r.frame(); err != nil {
 			return Entry{}, err
 		}
-		if a.kind == kindEnd {
-			return Entry{}, a.end()
+		if r.kind == kindEnd {
+			return Entry{}, r.end()
 		}
-		if len(a.rest) == 0 {
-			return Entry{}, malformed("frame %d is empty", a.n-1)
+		if len(r.rest) == 0 {
+			return Entry{}, malformed("frame %d is empty", r.n-1)
 		}
 	}
-	switch a.kind {
+	switch r.kind {
 	case kindBlocks:
-		return a.block()
+		return r.block()
 	case kindState:
-		return a.node()
+		return r.node()
 	default:
-		return Entry{}, malformed("frame %d has unknown kind %d", a.n-1, a.kind)
+		return Entry{}, malformed("frame %d has unknown kind %d", r.n-1, r.kind)
 	}
 }
 
-func (a *Reader) entry() ([]byte, error) {
-	if len(a.rest) < 4 {
-		return nil, malformed("frame %d is truncated", a.n-1)
+func (r *Reader) entry() ([]byte, error) {
+	if len(r.rest) < 4 {
+		return nil, malformed("frame %d is truncated", r.n-1)
 	}
-	n := binary.BigEndian.Uint32(a.rest)
-	if uint64(n) > uint64(len(a.rest)-4) {
-		return nil, malformed("frame %d is truncated", a.n-1)
+	n := binary.BigEndian.Uint32(r.rest)
+	if uint64(n) > uint64(len(r.rest)-4) {
+		return nil, malformed("frame %d is truncated", r.n-1)
 	}
-	b := a.rest[4 : 4+n]
-	a.rest = a.rest[4+n:]
+	b := r.rest[4 : 4+n]
+	r.rest = r.rest[4+n:]
 	return b, nil
 }
 
-func (a *Reader) block() (Entry, error) {
-	enc, err := a.entry()
+func (r *Reader) block() (Entry, error) {
+	enc, err := r.entry()
 	if err != nil {
 		return Entry{}, err
 	}
-	if len(a.rest) < block.SignatureBytes {
-		return Entry{}, malformed("frame %d is truncated", a.n-1)
+	if len(r.rest) < block.SignatureBytes {
+		return Entry{}, malformed("frame %d is truncated", r.n-1)
 	}
-	e := Entry{Signature: block.Signature(a.rest[:block.SignatureBytes])}
-	a.rest = a.rest[block.SignatureBytes:]
+	e := Entry{Signature: block.Signature(r.rest[:block.SignatureBytes])}
+	r.rest = r.rest[block.SignatureBytes:]
 	if e.Block, err = block.Decode(enc); err != nil {
-		return Entry{}, malformed("block %d: %v", a.next, err)
+		return Entry{}, malformed("block %d: %v", r.next, err)
 	}
-	if h := e.Block.Header.Height; h != a.next || h > a.head.To {
-		return Entry{}, malformed("block %d instead of block %d", h, a.next)
+	if h := e.Block.Header.Height; h != r.next || h > r.head.To {
+		return Entry{}, malformed("block %d instead of block %d", h, r.next)
 	}
-	if a.next > a.head.From {
-		a.afterState = true
-	} else if a.head.State && len(a.rest) > 0 {
+	if r.next > r.head.From {
+		r.afterState = true
+	} else if r.head.State && len(r.rest) > 0 {
 		return Entry{}, malformed("blocks before the state")
 	}
-	a.next++
+	r.next++
 	return e, nil
 }
 
-func (a *Reader) node() (Entry, error) {
-	if !a.head.State || a.afterState || a.next == a.head.From {
+func (r *Reader) node() (Entry, error) {
+	if !r.head.State || r.afterState || r.next == r.head.From {
 		return Entry{}, malformed("unexpected state")
 	}
-	enc, err := a.entry()
+	enc, err := r.entry()
 	if err != nil {
 		return Entry{}, err
 	}
-	a.nodes++
+	r.nodes++
 	return Entry{Node: enc}, nil
 }
 
 // end checks that the archive is complete and that nothing follows it. It returns io.EOF.
-func (a *Reader) end() error {
-	blocks := uint64(a.next - a.head.From)
-	if len(a.rest) != 16 || binary.BigEndian.Uint64(a.rest) != blocks ||
-		binary.BigEndian.Uint64(a.rest[8:]) != a.nodes {
+func (r *Reader) end() error {
+	blocks := uint64(r.next - r.head.From)
+	if len(r.rest) != 16 || binary.BigEndian.Uint64(r.rest) != blocks ||
+		binary.BigEndian.Uint64(r.rest[8:]) != r.nodes {
 		return malformed("blocks or state nodes are missing")
 	}
-	if a.next != a.head.To+1 {
-		return malformed("the last block is %d, not %d", a.next-1, a.head.To)
+	if r.next != r.head.To+1 {
+		return malformed("the last block is %d, not %d", r.next-1, r.head.To)
 	}
-	if n, err := io.ReadFull(a.r, make([]byte, 1)); n > 0 {
+	if n, err := io.ReadFull(r.r, make([]byte, 1)); n > 0 {
 		return malformed("data after the end")
 	} else if !errors.Is(err, io.EOF) {
 		return err
 	}
-	a.ended = true
+	r.ended = true
 	return io.EOF
 }

@@ -96,7 +96,9 @@ func (im *Importer) begin(ctx context.Context) error {
 	empty := tip == 0 && hash.IsZero()
 	zero, st, err := im.ex.Genesis(im.store, im.opts...)
 	if errors.Is(err, chain.ErrNoCode) {
-		zero, st, err = nil, nil, nil // the first archive has it
+		zero = nil
+		st = nil
+		err = nil // the first archive has it
 		if !empty {
 			if zero, err = im.store.Block(0); err == nil {
 				st, err = im.ex.AdoptGenesis(zero)
@@ -107,7 +109,9 @@ func (im *Importer) begin(ctx context.Context) error {
 		return err
 	}
 	if zero != nil {
-		im.genesis, im.st, im.key = zero, st, st.ProcessorKey()
+		im.genesis = zero
+		im.st = st
+		im.key = st.ProcessorKey()
 	}
 	if im.store.Import() != blockstore.Importing {
 		if tip > 0 || im.store.Election() != nil || im.store.Import() != blockstore.ImportNone {
@@ -148,7 +152,9 @@ func (im *Importer) adopt(zero *block.Block) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrRefused, err)
 	}
-	im.genesis, im.st, im.key = zero, st, st.ProcessorKey()
+	im.genesis = zero
+	im.st = st
+	im.key = st.ProcessorKey()
 	return im.store.Write(blockstore.Batch{Append: []*block.Block{zero}})
 }
 
@@ -397,7 +403,10 @@ func (im *Importer) flush(ctx context.Context) error {
 		if err := im.store.Write(batch); err != nil {
 			return err
 		}
-		im.blocks, im.signatures, im.events, im.bytes = nil, nil, nil, 0
+		im.blocks = nil
+		im.signatures = nil
+		im.events = nil
+		im.bytes = 0
 	}
 	if im.st.Map().Frozen() && im.st.Height() > im.saved {
 		return im.save(ctx, im.st.Map())

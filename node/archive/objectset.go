@@ -104,23 +104,23 @@ func (s *Set) index(ctx context.Context) (x index, err error) {
 	return x, nil
 }
 
-func (x *index) sort() {
-	slices.SortFunc(x.blocks, func(a, b span) int {
+func (ix *index) sort() {
+	slices.SortFunc(ix.blocks, func(a, b span) int {
 		return cmp.Or(cmp.Compare(a.from, b.from), cmp.Compare(b.to, a.to))
 	})
-	slices.Sort(x.states)
-	x.covered = nil
-	for _, r := range x.blocks {
-		if n := len(x.covered); n > 0 && r.from <= x.covered[n-1].to+1 {
-			x.covered[n-1].to = max(x.covered[n-1].to, r.to)
+	slices.Sort(ix.states)
+	ix.covered = nil
+	for _, r := range ix.blocks {
+		if n := len(ix.covered); n > 0 && r.from <= ix.covered[n-1].to+1 {
+			ix.covered[n-1].to = max(ix.covered[n-1].to, r.to)
 		} else {
-			x.covered = append(x.covered, r)
+			ix.covered = append(ix.covered, r)
 		}
 	}
 }
 
 // add adds an object to the index. It returns false if the name is no archive's name.
-func (x *index) add(name string) bool {
+func (ix *index) add(name string) bool {
 	m := namePattern.FindStringSubmatch(name)
 	if m == nil || (m[1] == "state") != (m[3] == "") {
 		return false
@@ -130,45 +130,45 @@ func (x *index) add(name string) bool {
 		return false
 	}
 	if m[1] == "state" {
-		x.states = append(x.states, block.Height(from))
+		ix.states = append(ix.states, block.Height(from))
 		return true
 	}
 	to, err := strconv.ParseUint(m[3], 10, 64)
 	if err != nil || to < from || to == 1<<64-1 {
 		return false
 	}
-	x.blocks = append(x.blocks, span{block.Height(from), block.Height(to)})
+	ix.blocks = append(ix.blocks, span{block.Height(from), block.Height(to)})
 	return true
 }
 
-func (x *index) empty() bool { return len(x.blocks) == 0 && len(x.states) == 0 }
+func (ix *index) empty() bool { return len(ix.blocks) == 0 && len(ix.states) == 0 }
 
 // reach returns the last height of the unbroken range of blocks that starts right above h, or h if block h+1 is
 // missing.
-func (x *index) reach(h block.Height) block.Height {
-	i, _ := slices.BinarySearchFunc(x.covered, h+1, func(r span, h block.Height) int { return cmp.Compare(r.to, h) })
-	if i < len(x.covered) && x.covered[i].from <= h+1 {
-		return x.covered[i].to
+func (ix *index) reach(h block.Height) block.Height {
+	i, _ := slices.BinarySearchFunc(ix.covered, h+1, func(r span, h block.Height) int { return cmp.Compare(r.to, h) })
+	if i < len(ix.covered) && ix.covered[i].from <= h+1 {
+		return ix.covered[i].to
 	}
 	return h
 }
 
 // end returns the highest height that an import can reach from block 1 or from any state, or 0.
-func (x *index) end() block.Height {
-	h := x.reach(0)
-	for _, state := range x.states {
-		h = max(h, x.reach(state))
+func (ix *index) end() block.Height {
+	h := ix.reach(0)
+	for _, state := range ix.states {
+		h = max(h, ix.reach(state))
 	}
 	return h
 }
 
 // next returns, among the objects that have block h and are not damaged, the one that reaches highest. It drops the
 // objects that end below h from the index.
-func (x *index) next(h block.Height, damaged map[string]bool, name func(span) string) (best span, ok bool) {
-	for len(x.blocks) > 0 && x.blocks[0].to < h {
-		x.blocks = x.blocks[1:]
+func (ix *index) next(h block.Height, damaged map[string]bool, name func(span) string) (best span, ok bool) {
+	for len(ix.blocks) > 0 && ix.blocks[0].to < h {
+		ix.blocks = ix.blocks[1:]
 	}
-	for _, r := range x.blocks {
+	for _, r := range ix.blocks {
 		if r.from > h {
 			break
 		}

@@ -115,7 +115,9 @@ func sumEvents(ctx context.Context, c *client.Client, b *wire.Bridge, contract *
 	held *evm.Holdings,
 ) (*aheadSums, error) {
 	sums := &aheadSums{deposited: map[ethsig.Address]chain.Amount{}, paid: map[string]chain.Amount{}}
-	history, last, at := [32]byte(b.History), b.Events, b.At
+	history := [32]byte(b.History)
+	last := b.Events
+	at := b.At
 	for last < held.Events {
 		events, err := contract.Events(ctx, last, at, int(min(batch, held.Events-last)))
 		if err != nil {
@@ -126,7 +128,9 @@ func sumEvents(ctx context.Context, c *client.Client, b *wire.Bridge, contract *
 		}
 		for i := range events {
 			e := &events[i]
-			history, last, at = e.Extend(history), e.ID, e.At
+			history = e.Extend(history)
+			last = e.ID
+			at = e.At
 			if err := sums.add(ctx, c, b.Name, e); err != nil {
 				return nil, err
 			}

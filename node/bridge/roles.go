@@ -140,7 +140,7 @@ type stepper interface {
 	step(ctx context.Context, b *chain.Bridge, st *chain.State) (pause, error)
 }
 
-// pause says when there may be more to do: as soon as one of its conditions holds. The zero value means at once.
+// pause is a wait for more work. It ends as soon as one of its conditions holds. The zero value means at once.
 type pause struct {
 	poll   bool   // after the link's poll interval
 	block  bool   // after the next block
@@ -291,7 +291,7 @@ type rejectedError struct{ cause *wire.Error }
 
 func (e *rejectedError) Error() string { return "the chain rejected the message: " + e.cause.Message }
 
-// redundant reports whether err says that the chain has everything that the message contained.
+// redundant reports whether err means that the chain has everything that the message contained.
 func redundant(err error) bool {
 	rejected, ok := errors.AsType[*rejectedError](err)
 	return ok && rejected.cause.Message == nothingNew

@@ -69,9 +69,6 @@ type Options struct {
 	// StreamSilence is the time without data after which an event stream counts as broken. The default is 30 s, which
 	// is three heartbeats of a node.
 	StreamSilence time.Duration
-	// Rand returns a random number in [0, n) for the waits. It must be safe for concurrent use. The default uses
-	// math/rand/v2.
-	Rand func(n int64) int64
 }
 
 // Client sends requests to the nodes of one cluster. Make one with [New].
@@ -103,9 +100,6 @@ func New(urls []string, opts Options) (*Client, error) {
 	c.opts.BackoffMin = orDefault(opts.BackoffMin, 100*time.Millisecond)
 	c.opts.BackoffMax = max(orDefault(opts.BackoffMax, 3*time.Second), c.opts.BackoffMin)
 	c.opts.StreamSilence = orDefault(opts.StreamSilence, 30*time.Second)
-	if c.opts.Rand == nil {
-		c.opts.Rand = rand.Int64N
-	}
 	if c.opts.HTTP == nil {
 		c.opts.HTTP = defaultHTTP()
 	}
@@ -207,11 +201,11 @@ func (c *Client) backoff(n int, err error) time.Duration {
 		wait = min(c.opts.BackoffMin<<n, c.opts.BackoffMax)
 	}
 	half := int64(wait / 2)
-	wait = time.Duration(half + c.opts.Rand(half+1))
+	wait = time.Duration(half + rand.Int64N(half+1))
 	var answer *APIError
 	if errors.As(err, &answer) && answer.RetryAfter > wait {
 		// A random addition spreads the clients that got the same Retry-After.
-		wait = answer.RetryAfter + time.Duration(c.opts.Rand(int64(c.opts.BackoffMin)+1))
+		wait = answer.RetryAfter + time.Duration(rand.Int64N(int64(c.opts.BackoffMin)+1))
 	}
 	return wait
 }

@@ -149,7 +149,9 @@ func (r *eventReader) read(ctx context.Context, base string) error {
 			if err := r.dispatch(id, wire.EventType(typ), data); err != nil || r.stopped {
 				return err
 			}
-			id, typ, data = "", "", nil
+			id = ""
+			typ = ""
+			data = nil
 			continue
 		}
 		field, value, _ := bytes.Cut(line, []byte(":"))

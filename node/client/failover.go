@@ -25,9 +25,8 @@ type result[T any] struct {
 
 // call is a request that is sent to one or more nodes until an answer is final. Only the goroutine of anyNode uses it.
 type call[T any] struct {
-	c       *Client
+	client  *Client
 	reads   bool // the request only reads
-	attempt func(ctx context.Context, base string) (T, error)
 	targets []*target
 	results chan result[T] // buffered for all targets, so that attempts never block
 	busy    int
@@ -48,7 +47,7 @@ func anyNode[T any](
 	running, cancel := context.WithCancel(ctx)
 	defer cancel() // cancels the remaining attempts
 
-	r := &call[T]{c: c, reads: reads, attempt: attempt, results: make(chan result[T], len(c.urls))}
+	r := &call[T]{client: c, reads: reads, results: make(chan result[T], len(c.urls))}
 	first := int(c.next.Load() % uint64(len(c.urls)))
 	for i := range c.urls {
 		r.targets = append(r.targets, &target{index: (first + i) % len(c.urls)})
@@ -56,7 +55,7 @@ func anyNode[T any](
 	for ctx.Err() == nil {
 		next, wait := r.nextTarget()
 		if next != nil && wait <= 0 {
-			r.start(running, next)
+			r.start(running, next, attempt)
 			continue
 		}
 		var wake <-chan time.Time // nil if all nodes are busy: wait for a result
@@ -84,9 +83,9 @@ func anyNode[T any](
 
 // nextTarget returns the idle node that is used next and the time until then, or nil if all are busy. The order of
 // targets decides between equal ones.
-func (r *call[T]) nextTarget() (*target, time.Duration) {
+func (c *call[T]) nextTarget() (*target, time.Duration) {
 	var best *target
-	for _, t := range r.targets {
+	for _, t := range c.targets {
 		if !t.busy && (best == nil || t.readyAt.Before(best.readyAt)) {
 			best = t
 		}
@@ -95,65 +94,65 @@ func (r *call[T]) nextTarget() (*target, time.Duration) {
 		return nil, 0
 	}
 	at := best.readyAt
-	if r.busy > 0 && at.Before(r.hedgeAt) {
-		at = r.hedgeAt // give the busy node time to answer
+	if c.busy > 0 && at.Before(c.hedgeAt) {
+		at = c.hedgeAt // give the busy node time to answer
 	}
 	return best, time.Until(at)
 }
 
 // start starts an attempt on t.
-func (r *call[T]) start(ctx context.Context, t *target) {
+func (c *call[T]) start(ctx context.Context, t *target, attempt func(context.Context, string) (T, error)) {
 	t.busy = true
 	t.tries++
-	r.busy++
-	r.hedgeAt = time.Now().Add(r.c.opts.Hedge)
+	c.busy++
+	c.hedgeAt = time.Now().Add(c.client.opts.Hedge)
 	go func() {
-		ctx, cancel := context.WithTimeout(ctx, r.c.opts.AttemptTimeout)
+		ctx, cancel := context.WithTimeout(ctx, c.client.opts.AttemptTimeout)
 		defer cancel()
-		value, err := r.attempt(ctx, r.c.urls[t.index])
-		r.results <- result[T]{t, value, err}
+		value, err := attempt(ctx, c.client.urls[t.index])
+		c.results <- result[T]{t, value, err}
 	}()
 }
 
 // onResult processes the result of an attempt and reports whether it is final.
-func (r *call[T]) onResult(got result[T]) bool {
+func (c *call[T]) onResult(got result[T]) bool {
 	t := got.target
 	t.busy = false
-	r.busy--
+	c.busy--
 	switch classify(got.err) {
 	case final:
-		r.c.next.Store(uint64(t.index))
+		c.client.next.Store(uint64(t.index))
 		return true
 	case unknown:
-		r.maybeProposed = !r.reads
+		c.maybeProposed = !c.reads
 	case notProposed:
 	}
-	r.last = fmt.Errorf("%s: %w", r.c.urls[t.index], got.err)
-	t.readyAt = time.Now().Add(r.c.backoff(t.tries-1, got.err))
-	r.hedgeAt = time.Now() // after a failure there is no reason to wait
+	c.last = fmt.Errorf("%s: %w", c.client.urls[t.index], got.err)
+	t.readyAt = time.Now().Add(c.client.backoff(t.tries-1, got.err))
+	c.hedgeAt = time.Now() // after a failure there is no reason to wait
 	return false
 }
 
 // finalError joins ErrEarlierAttempt to a rejection that depends on the state or on the node's program, if another node
 // may still have the transaction. A transaction that is malformed for one version of the application may be valid for
 // the next version.
-func (r *call[T]) finalError(err error) error {
+func (c *call[T]) finalError(err error) error {
 	depends := IsCode(err, wire.CodeRejected) || IsCode(err, wire.CodeBadNonce) || IsCode(err, wire.CodeMalformed) ||
 		IsCode(err, wire.CodeWrongChain) // one of the addresses may belong to another cluster
-	if depends && (r.maybeProposed || r.busy > 0) {
+	if depends && (c.maybeProposed || c.busy > 0) {
 		return fmt.Errorf("%w; %w", err, ErrEarlierAttempt)
 	}
 	return err
 }
 
 // timeoutError returns the error for a call that had no final answer when ctx ended.
-func (r *call[T]) timeoutError(ctxErr error) error {
+func (c *call[T]) timeoutError(ctxErr error) error {
 	kind := ErrUnavailable
-	if r.maybeProposed {
+	if c.maybeProposed {
 		kind = ErrUnknownOutcome
 	}
-	if r.last == nil {
+	if c.last == nil {
 		return fmt.Errorf("%w: %w", kind, ctxErr)
 	}
-	return fmt.Errorf("%w: %w; last: %w", kind, ctxErr, r.last)
+	return fmt.Errorf("%w: %w; last: %w", kind, ctxErr, c.last)
 }

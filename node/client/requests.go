@@ -248,7 +248,9 @@ func apiError(resp *http.Response, data []byte) *APIError {
 	e := &APIError{Status: resp.StatusCode}
 	var body wire.ErrorBody
 	if err := json.Unmarshal(data, &body); err == nil {
-		e.Code, e.Message, e.ExpectedNonce = body.Error.Code, body.Error.Message, body.Error.ExpectedNonce
+		e.Code = body.Error.Code
+		e.Message = body.Error.Message
+		e.ExpectedNonce = body.Error.ExpectedNonce
 	}
 	if e.Message == "" {
 		e.Message = http.StatusText(resp.StatusCode)

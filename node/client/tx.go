@@ -115,7 +115,7 @@ func Build(
 // PrivateKey is the key of an account: an [ed25519.PrivateKey], or an [*ethsig.PrivateKey] on chains with a bridge.
 type PrivateKey interface{ Public() crypto.PublicKey }
 
-// AccountOf returns the public key by which the chain knows the account of a key, or [ErrBadMessage].
+// AccountOf returns the public key that identifies the account of a key, or [ErrBadMessage].
 func AccountOf(key PrivateKey) (ed25519.PublicKey, error) {
 	account, _, err := signerOf(key)
 	return account, err

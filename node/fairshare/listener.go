@@ -13,8 +13,8 @@ import (
 type Listener struct {
 	net.Listener
 	Pool *Pool
-	// Client returns the client of a remote address. Nil means [ClientOf].
-	Client func(remote net.Addr) netip.AddrPort
+	// Proxies have many clients, so each of their connections counts as a client of its own.
+	Proxies Proxies
 	// WriteBuffer limits the memory that the system holds for a client that does not read, in bytes for each TCP
 	// connection. 0 means the system's default, up to 4 MB on Linux.
 	WriteBuffer int
@@ -31,12 +31,8 @@ func (l *Listener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, temporaryError{err}
 		}
-		id := ClientOf
-		if l.Client != nil {
-			id = l.Client
-		}
 		// Closing a TCP or Unix connection does not block.
-		place := l.Pool.Take(id(raw.RemoteAddr()), 1, func() { _ = raw.Close() })
+		place := l.Pool.Take(l.Proxies.holder(raw.RemoteAddr()), 1, func() { _ = raw.Close() })
 		if place == nil {
 			_ = raw.Close()
 			continue

@@ -168,13 +168,13 @@ func (pl *Place) remove() {
 // holderHeap is a heap of clients. The client that gives way first is on top.
 type holderHeap []*client
 
-func (o holderHeap) Len() int { return len(o) }
+func (hh holderHeap) Len() int { return len(hh) }
 
-func (o holderHeap) Less(i, j int) bool {
-	if o[i].held != o[j].held {
-		return o[i].held > o[j].held
+func (hh holderHeap) Less(i, j int) bool {
+	if hh[i].held != hh[j].held {
+		return hh[i].held > hh[j].held
 	}
-	a, b := o[i].first(), o[j].first()
+	a, b := hh[i].first(), hh[j].first()
 	if a == nil || b == nil {
 		return a != nil
 	}
@@ -184,24 +184,24 @@ func (o holderHeap) Less(i, j int) bool {
 	return a.serial < b.serial
 }
 
-func (o holderHeap) Swap(i, j int) {
-	o[i], o[j] = o[j], o[i]
-	o[i].index, o[j].index = i, j
+func (hh holderHeap) Swap(i, j int) {
+	hh[i], hh[j] = hh[j], hh[i]
+	hh[i].index, hh[j].index = i, j
 }
 
 // Push implements [heap.Interface].
-func (o *holderHeap) Push(x any) {
+func (hh *holderHeap) Push(x any) {
 	c := x.(*client)
-	c.index = len(*o)
-	*o = append(*o, c)
+	c.index = len(*hh)
+	*hh = append(*hh, c)
 }
 
 // Pop implements [heap.Interface].
-func (o *holderHeap) Pop() any {
-	last := len(*o) - 1
-	c := (*o)[last]
-	(*o)[last] = nil
-	*o = (*o)[:last]
+func (hh *holderHeap) Pop() any {
+	last := len(*hh) - 1
+	c := (*hh)[last]
+	(*hh)[last] = nil
+	*hh = (*hh)[:last]
 	return c
 }
 

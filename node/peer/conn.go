@@ -74,56 +74,56 @@ func newFrameConn(cfg *Config, count *counters, raw net.Conn, conn *tls.Conn) *f
 }
 
 // writeGreeting writes one frame of the greeting without the queue.
-func (w *frameConn) writeGreeting(c class, body []byte) error {
+func (fc *frameConn) writeGreeting(c class, body []byte) error {
 	f := newFrame(c, body)
 	whole := append(append(make([]byte, 0, f.size()), f.head[:f.headLen]...), body...)
-	if _, err := w.conn.Write(whole); err != nil {
+	if _, err := fc.conn.Write(whole); err != nil {
 		return err
 	}
-	w.countWritten(&f)
+	fc.countWritten(&f)
 	return nil
 }
 
 // next reads and counts one frame.
-func (w *frameConn) next() (class, []byte, error) {
-	c, body, err := w.in.next()
+func (fc *frameConn) next() (class, []byte, error) {
+	c, body, err := fc.in.next()
 	if err != nil {
 		return 0, nil, err
 	}
-	w.count.framesIn.Add(1)
-	w.count.bytesIn.Add(uint64(lengthBytes + 1 + len(body)))
+	fc.count.framesIn.Add(1)
+	fc.count.bytesIn.Add(uint64(lengthBytes + 1 + len(body)))
 	return c, body, nil
 }
 
-func (w *frameConn) countWritten(f *frame) {
-	w.count.framesOut.Add(1)
-	w.count.bytesOut.Add(uint64(f.size()))
+func (fc *frameConn) countWritten(f *frame) {
+	fc.count.framesOut.Add(1)
+	fc.count.bytesOut.Add(uint64(f.size()))
 }
 
 // finishGreeting allows frames of full length and replaces the handshake's deadline by the idle timeout.
-func (w *frameConn) finishGreeting(maxFrameBytes int) error {
-	w.in.max = maxFrameBytes
-	w.limit.idle = w.idle
-	return w.conn.SetDeadline(time.Time{})
+func (fc *frameConn) finishGreeting(maxFrameBytes int) error {
+	fc.in.max = maxFrameBytes
+	fc.limit.idle = fc.idle
+	return fc.conn.SetDeadline(time.Time{})
 }
 
 // run transfers frames until the connection ends, and returns the cause. It calls onFrame for every frame except pings,
 // one at a time and in order. An error of onFrame ends the connection. While onFrame blocks, run reads nothing more but
 // still sends pings, so the peer does not take this node for dead.
-func (w *frameConn) run(onFrame func(class, []byte) error) error {
+func (fc *frameConn) run(onFrame func(class, []byte) error) error {
 	var writer sync.WaitGroup
-	writer.Go(w.writeLoop)
-	w.close(w.readLoop(onFrame))
+	writer.Go(fc.writeLoop)
+	fc.close(fc.readLoop(onFrame))
 	writer.Wait()
-	if _, ok := errors.AsType[protocolError](w.cause); ok {
-		w.count.protocolError.Add(1)
+	if _, ok := errors.AsType[protocolError](fc.cause); ok {
+		fc.count.protocolError.Add(1)
 	}
-	return w.cause
+	return fc.cause
 }
 
-func (w *frameConn) readLoop(onFrame func(class, []byte) error) error {
+func (fc *frameConn) readLoop(onFrame func(class, []byte) error) error {
 	for {
-		c, body, err := w.next()
+		c, body, err := fc.next()
 		if err != nil {
 			return err
 		}
@@ -145,114 +145,114 @@ const maxInlineBytes = 16 << 10
 // send queues f. If nothing is waiting, it writes f directly, because waking the writer costs more than writing a short
 // frame. It never blocks: the writer sends what the socket does not accept immediately. The errors are those of the
 // queue.
-func (w *frameConn) send(f frame) error {
-	if f.size() > maxInlineBytes || !w.writeMu.TryLock() {
-		return w.out.push(f)
+func (fc *frameConn) send(f frame) error {
+	if f.size() > maxInlineBytes || !fc.writeMu.TryLock() {
+		return fc.out.push(f)
 	}
-	defer w.writeMu.Unlock()
-	if !w.writerRunning || w.socket == nil || w.socket.hasUnsent() {
-		return w.out.push(f)
+	defer fc.writeMu.Unlock()
+	if !fc.writerRunning || fc.socket == nil || fc.socket.hasUnsent() {
+		return fc.out.push(f)
 	}
-	if alone, err := w.out.tryBypass(&f); err != nil || !alone {
+	if alone, err := fc.out.tryBypass(&f); err != nil || !alone {
 		return err
 	}
-	w.scratch = append(append(w.scratch[:0], f.head[:f.headLen]...), f.payload...)
-	w.socket.nonblocking.Store(true)
-	_, err := w.conn.Write(w.scratch)
-	w.socket.nonblocking.Store(false)
-	w.countWritten(&f)
-	w.out.release(&f)
-	w.wroteSincePing = true
+	fc.scratch = append(append(fc.scratch[:0], f.head[:f.headLen]...), f.payload...)
+	fc.socket.nonblocking.Store(true)
+	_, err := fc.conn.Write(fc.scratch)
+	fc.socket.nonblocking.Store(false)
+	fc.countWritten(&f)
+	fc.out.release(&f)
+	fc.wroteSincePing = true
 	switch {
 	case err != nil:
-		w.close(err) // the frame is lost with the connection
-	case w.socket.hasUnsent():
-		w.out.signal()
+		fc.close(err) // the frame is lost with the connection
+	case fc.socket.hasUnsent():
+		fc.out.signal()
 	}
 	return nil
 }
 
 // sendWait is like send, but waits for room in the queue until ctx ends.
-func (w *frameConn) sendWait(ctx context.Context, f frame) error {
-	if err := w.send(f); !errors.Is(err, ErrQueueFull) {
+func (fc *frameConn) sendWait(ctx context.Context, f frame) error {
+	if err := fc.send(f); !errors.Is(err, ErrQueueFull) {
 		return err
 	}
-	return w.out.pushWait(ctx, f)
+	return fc.out.pushWait(ctx, f)
 }
 
 // writeLoop writes the queued frames. It combines many frames into one write and flushes when the queue is empty.
-func (w *frameConn) writeLoop() {
-	ping := time.NewTicker(max(w.idle/3, time.Millisecond))
+func (fc *frameConn) writeLoop() {
+	ping := time.NewTicker(max(fc.idle/3, time.Millisecond))
 	defer ping.Stop()
-	buffered := bufio.NewWriterSize(w.conn, 32<<10)
+	buffered := bufio.NewWriterSize(fc.conn, 32<<10)
 	var batch []frame
 	for {
 		var err error
-		if batch, err = w.writeQueued(buffered, batch); err != nil {
-			w.close(err)
+		if batch, err = fc.writeQueued(buffered, batch); err != nil {
+			fc.close(err)
 			return
 		}
 		select {
-		case <-w.out.wake:
+		case <-fc.out.wake:
 		case <-ping.C:
-			if w.idleSincePing() {
-				_ = w.out.push(newFrame(classPing, nil)) // with a full queue no ping is needed
+			if fc.idleSincePing() {
+				_ = fc.out.push(newFrame(classPing, nil)) // with a full queue no ping is needed
 			}
-		case <-w.done:
+		case <-fc.done:
 			return
 		}
 	}
 }
 
 // writeQueued writes and flushes until the queue is empty. batch is a buffer, which the caller passes in again.
-func (w *frameConn) writeQueued(buffered *bufio.Writer, batch []frame) ([]frame, error) {
-	w.writeMu.Lock()
-	defer w.writeMu.Unlock()
-	w.writerRunning = true
+func (fc *frameConn) writeQueued(buffered *bufio.Writer, batch []frame) ([]frame, error) {
+	fc.writeMu.Lock()
+	defer fc.writeMu.Unlock()
+	fc.writerRunning = true
 	for {
-		if batch = w.out.take(batch); len(batch) == 0 {
+		if batch = fc.out.take(batch); len(batch) == 0 {
 			break
 		}
-		w.wroteSincePing = true
+		fc.wroteSincePing = true
 		for i := range batch {
 			f := &batch[i]
 			if err := f.writeTo(buffered); err != nil {
 				return batch, err
 			}
-			w.countWritten(f)
-			w.out.release(f)
+			fc.countWritten(f)
+			fc.out.release(f)
 			f.payload = nil // releases the payload; the array is reused
 		}
 	}
-	if err := buffered.Flush(); err != nil || w.socket == nil {
+	if err := buffered.Flush(); err != nil || fc.socket == nil {
 		return batch, err
 	}
-	return batch, w.socket.flush()
+	return batch, fc.socket.flush()
 }
 
 // idleSincePing reports whether nothing was written since the last call.
-func (w *frameConn) idleSincePing() bool {
-	w.writeMu.Lock()
-	defer w.writeMu.Unlock()
-	was := w.wroteSincePing
-	w.wroteSincePing = false
+func (fc *frameConn) idleSincePing() bool {
+	fc.writeMu.Lock()
+	defer fc.writeMu.Unlock()
+	was := fc.wroteSincePing
+	fc.wroteSincePing = false
 	return !was
 }
 
 // close closes the connection. Only the first cause is kept. It does not block and sends no TLS close message, which is
 // not needed because every frame has a length.
-func (w *frameConn) close(cause error) {
-	w.once.Do(func() {
-		w.cause = cause
-		close(w.done)
-		_ = w.raw.Close()
-		w.count.drops.Add(uint64(w.out.close()))
+func (fc *frameConn) close(cause error) {
+	fc.once.Do(func() {
+		fc.cause = cause
+		close(fc.done)
+		_ = fc.raw.Close()
+		fc.count.drops.Add(uint64(fc.out.close()))
 	})
 }
 
-func (w *frameConn) closed() bool {
+func (fc *frameConn) closed() bool {
 	select {
-	case <-w.done:
+	case <-fc.done:
 		return true
 	default:
 		return false

@@ -20,8 +20,8 @@ func newConnLimiter(maxPending, maxOpen int) *connLimiter {
 }
 
 // enter returns a place for a new connection, or nil if there is none.
-func (g *connLimiter) enter(c net.Conn) *fairshare.Place {
-	place := g.pending.Take(fairshare.ClientOf(c.RemoteAddr()), 1, func() { _ = c.Close() }) // does not block
+func (l *connLimiter) enter(c net.Conn) *fairshare.Place {
+	place := l.pending.Take(fairshare.ClientOf(c.RemoteAddr()), 1, func() { _ = c.Close() }) // does not block
 	if place != nil {
 		place.SetIdle(true)
 	}
@@ -30,11 +30,11 @@ func (g *connLimiter) enter(c net.Conn) *fairshare.Place {
 
 // admit moves an authenticated connection to the second pool. It returns nil if the connection was displaced before or
 // the pool is full. The pool counts all peers as one client, so that no peer displaces another.
-func (g *connLimiter) admit(pending *fairshare.Place) *fairshare.Place {
+func (l *connLimiter) admit(pending *fairshare.Place) *fairshare.Place {
 	if !pending.Release() {
 		return nil
 	}
-	return g.authenticated.Take(netip.AddrPort{}, 1, func() {})
+	return l.authenticated.Take(netip.AddrPort{}, 1, func() {})
 }
 
-func (g *connLimiter) size() int64 { return g.pending.Used() + g.authenticated.Used() }
+func (l *connLimiter) size() int64 { return l.pending.Used() + l.authenticated.Used() }

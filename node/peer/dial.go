@@ -17,16 +17,15 @@ var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 15 * time.Second, Interv
 // backoff returns the waits between dial attempts. They double from least to most, with up to half of each random.
 type backoff struct {
 	least, most time.Duration
-	rand        func(n int) int
 	current     time.Duration
 }
 
-func (b *backoff) next() time.Duration {
+func (b *backoff) next(rand func(n int) int) time.Duration {
 	if b.current == 0 {
 		b.current = b.least
 	}
 	half := b.current / 2
-	wait := b.current - half + time.Duration(b.rand(int(half)+1))
+	wait := b.current - half + time.Duration(rand(int(half)+1))
 	b.current = min(2*b.current, b.most)
 	return wait
 }
@@ -41,7 +40,7 @@ func (l *Link) startDialling(r *remote) {
 }
 
 func (l *Link) dialLoop(r *remote, role role) {
-	wait := backoff{least: l.cfg.BackoffMin, most: l.cfg.BackoffMax, rand: l.cfg.Rand}
+	wait := backoff{least: l.cfg.BackoffMin, most: l.cfg.BackoffMax}
 	for r.ctx.Err() == nil {
 		select {
 		case <-r.redialNow[role]: // this attempt serves the pending request to redial
@@ -61,7 +60,7 @@ func (l *Link) dialLoop(r *remote, role role) {
 				r.tryOther(l.directory.ServiceAddr(r.id))
 			}
 		}
-		timer := time.NewTimer(wait.next())
+		timer := time.NewTimer(wait.next(l.cfg.Rand))
 		select {
 		case <-timer.C:
 		case <-r.redialNow[role]:

@@ -39,7 +39,7 @@ func (e protocolError) Error() string { return "protocol: " + string(e) }
 // refusal is the reason why a connection is refused although its data is valid.
 type refusal string
 
-func (e refusal) Error() string { return string(e) }
+func (r refusal) Error() string { return string(r) }
 
 // invariant panics if ok is false. It checks this package's own code, never data from outside.
 func invariant(ok bool, format string, args ...any) {

@@ -29,45 +29,45 @@ func newNonblockingConn(conn net.Conn) *nonblockingConn {
 }
 
 // Write writes p. While nonblocking is set it does not wait, and a nil error only means that p will be written later.
-func (o *nonblockingConn) Write(p []byte) (int, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if !o.nonblocking.Load() {
-		if err := o.flushLocked(); err != nil {
+func (c *nonblockingConn) Write(p []byte) (int, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.nonblocking.Load() {
+		if err := c.flushLocked(); err != nil {
 			return 0, err
 		}
-		return o.Conn.Write(p)
+		return c.Conn.Write(p)
 	}
 	n := 0
-	if len(o.unsent) == 0 && o.raw != nil {
+	if len(c.unsent) == 0 && c.raw != nil {
 		var err error
-		if n, err = writeNonblocking(o.raw, p); err != nil {
+		if n, err = writeNonblocking(c.raw, p); err != nil {
 			return n, err
 		}
 	}
-	o.unsent = append(o.unsent, p[n:]...)
+	c.unsent = append(c.unsent, p[n:]...)
 	return len(p), nil
 }
 
 // flush writes the remaining data and waits as long as necessary.
-func (o *nonblockingConn) flush() error {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.flushLocked()
+func (c *nonblockingConn) flush() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.flushLocked()
 }
 
-func (o *nonblockingConn) flushLocked() error {
-	if len(o.unsent) == 0 {
+func (c *nonblockingConn) flushLocked() error {
+	if len(c.unsent) == 0 {
 		return nil
 	}
-	_, err := o.Conn.Write(o.unsent)
-	o.unsent = nil
+	_, err := c.Conn.Write(c.unsent)
+	c.unsent = nil
 	return err
 }
 
 // hasUnsent reports whether data waits for a flush.
-func (o *nonblockingConn) hasUnsent() bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return len(o.unsent) > 0
+func (c *nonblockingConn) hasUnsent() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.unsent) > 0
 }

@@ -130,7 +130,9 @@ func (q *queue) close() int {
 	defer q.mu.Unlock()
 	lost := q.count
 	q.closed = true
-	q.frames, q.bytes, q.count = nil, 0, 0
+	q.frames = nil
+	q.bytes = 0
+	q.count = 0
 	q.wakeWaitersLocked()
 	return lost
 }

@@ -58,15 +58,15 @@ type logLimiter struct {
 }
 
 // allow reports whether to log now, and how many lines were suppressed since the last one.
-func (q *logLimiter) allow(now time.Time) (suppressed uint64, ok bool) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if now.Before(q.next) {
-		q.suppressed++
+func (l *logLimiter) allow(now time.Time) (suppressed uint64, ok bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if now.Before(l.next) {
+		l.suppressed++
 		return 0, false
 	}
-	suppressed = q.suppressed
-	q.suppressed = 0
-	q.next = now.Add(q.every)
+	suppressed = l.suppressed
+	l.suppressed = 0
+	l.next = now.Add(l.every)
 	return suppressed, true
 }

@@ -98,10 +98,10 @@ func TestBackoff(t *testing.T) {
 		{"least", func(int) int { return 0 }, []time.Duration{10, 20, 40, 80, 160, 320, 500, 500}},
 		{"most", func(n int) int { return n - 1 }, []time.Duration{20, 40, 80, 160, 320, 640, 1000, 1000}},
 	} {
-		b := backoff{least: 20 * time.Millisecond, most: time.Second, rand: c.rand}
+		b := backoff{least: 20 * time.Millisecond, most: time.Second}
 		for round := range 2 {
 			for i, want := range c.want {
-				if got := b.next(); got != want*time.Millisecond {
+				if got := b.next(c.rand); got != want*time.Millisecond {
 					t.Errorf("%s, round %d: wait %d is %v, want %v", c.name, round, i, got, want*time.Millisecond)
 				}
 			}

@@ -107,9 +107,9 @@ type Position struct {
 	Hash   block.Hash   `json:"hash"`
 }
 
-// Position returns r in the form of the replication core.
-func (r Position) Position() replication.Position {
-	return replication.Position{SyncedTerm: r.Synced, Tip: replication.Ref{Height: r.Height, Hash: r.Hash}}
+// Position returns p in the form of the replication core.
+func (p Position) Position() replication.Position {
+	return replication.Position{SyncedTerm: p.Synced, Tip: replication.Ref{Height: p.Height, Hash: p.Hash}}
 }
 
 // newPosition decodes the attachment of a vote. It returns nil if there is none.

@@ -49,65 +49,65 @@ func New(w io.Writer, log zerolog.Logger) *Writer {
 
 // SetClock replaces the clock of the lines, which all traces of a cluster must share. since returns the time from a
 // reading of the node's own clocks to now. Call it before the first line.
-func (t *Writer) SetClock(now func() int64, since func(core.Instant) time.Duration) {
-	t.clock, t.since = now, func(i core.Instant, _ int64) int64 { return max(int64(since(i)), 0) }
+func (tw *Writer) SetClock(now func() int64, since func(core.Instant) time.Duration) {
+	tw.clock, tw.since = now, func(i core.Instant, _ int64) int64 { return max(int64(since(i)), 0) }
 }
 
 // add adds a line. The caller holds mu.
-func (t *Writer) add(e Event) {
-	if t.failed {
+func (tw *Writer) add(e Event) {
+	if tw.failed {
 		return
 	}
-	e.At = t.clock()
-	if err := t.enc.Encode(e); err != nil {
-		t.failed = true
-		t.log.Error().Err(err).Msg("the trace ends here after a write error")
+	e.At = tw.clock()
+	if err := tw.enc.Encode(e); err != nil {
+		tw.failed = true
+		tw.log.Error().Err(err).Msg("the trace ends here after a write error")
 	}
 }
 
 // Flush writes all lines. Call it before any of the recorded actions can have an effect.
-func (t *Writer) Flush() {
-	if t == nil {
+func (tw *Writer) Flush() {
+	if tw == nil {
 		return
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.buf.Len() == 0 {
+	tw.mu.Lock()
+	defer tw.mu.Unlock()
+	if tw.buf.Len() == 0 {
 		return
 	}
-	if !t.failed {
-		if _, err := t.to.Write(t.buf.Bytes()); err != nil {
-			t.failed = true
-			t.log.Error().Err(err).Msg("the trace ends here after a write error")
+	if !tw.failed {
+		if _, err := tw.to.Write(tw.buf.Bytes()); err != nil {
+			tw.failed = true
+			tw.log.Error().Err(err).Msg("the trace ends here after a write error")
 		}
 	}
-	t.buf.Reset()
+	tw.buf.Reset()
 }
 
 // Start records the durable state at startup.
-func (t *Writer) Start(id core.NodeID, s core.Status, synced core.Term, tip, commit replication.Ref) {
-	if t == nil {
+func (tw *Writer) Start(id core.NodeID, s core.Status, synced core.Term, tip, commit replication.Ref) {
+	if tw == nil {
 		return
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	tw.mu.Lock()
+	defer tw.mu.Unlock()
 	inc := Inc(s.Inc)
-	t.add(Event{
+	tw.add(Event{
 		Kind: KindStart, Node: id, Inc: &inc, Boot: s.Boot, Term: s.Term, Vote: voteText(s.Vote), Cfg: newConfig(s.Cfg),
 		Synced: &synced, Ref: NewRef(tip), Commit: NewRef(commit),
 	})
-	t.commit = commit
+	tw.commit = commit
 }
 
 // Election records the actions of the election core.
-func (t *Writer) Election(rd core.Ready) {
-	if t == nil {
+func (tw *Writer) Election(rd core.Ready) {
+	if tw == nil {
 		return
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	tw.mu.Lock()
+	defer tw.mu.Unlock()
 	if hs := rd.HardState; hs != nil {
-		t.add(Event{Kind: KindHard, Boot: hs.Boot, Term: hs.Term, Vote: voteText(hs.Vote), Cfg: newConfig(hs.Cfg)})
+		tw.add(Event{Kind: KindHard, Boot: hs.Boot, Term: hs.Term, Vote: voteText(hs.Vote), Cfg: newConfig(hs.Cfg)})
 	}
 	for i := range rd.Messages {
 		m := &rd.Messages[i]
@@ -116,60 +116,60 @@ func (t *Writer) Election(rd core.Ready) {
 		case m.Type == core.MsgVote:
 		case m.Type == core.MsgVoteResp && m.OK:
 			e.Position = newPosition("", m.Attachment)
-		case m.Type == core.MsgPreVote || m.Type == core.MsgPreVoteResp || t.sentTerms[m.Type] >= m.Term:
+		case m.Type == core.MsgPreVote || m.Type == core.MsgPreVoteResp || tw.sentTerms[m.Type] >= m.Term:
 			continue
 		}
-		t.sentTerms[m.Type] = max(t.sentTerms[m.Type], m.Term)
-		t.add(e)
+		tw.sentTerms[m.Type] = max(tw.sentTerms[m.Type], m.Term)
+		tw.add(e)
 	}
 	for _, e := range rd.Events {
 		if e.Kind == core.EventAlarm {
-			t.add(Event{Kind: KindAlarm, Term: e.Term, To: e.Peer, Text: e.Detail})
+			tw.add(Event{Kind: KindAlarm, Term: e.Term, To: e.Peer, Text: e.Detail})
 		}
 	}
 }
 
 // Elected records that a majority elected this node, with the votes' positions.
-func (t *Writer) Elected(term core.Term, reports []core.Report) {
-	if t == nil {
+func (tw *Writer) Elected(term core.Term, reports []core.Report) {
+	if tw == nil {
 		return
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	tw.mu.Lock()
+	defer tw.mu.Unlock()
 	e := Event{Kind: KindElected, Term: term}
 	for _, r := range reports {
 		if rep := newPosition(r.From, r.Attachment); rep != nil {
 			e.Positions = append(e.Positions, *rep)
 		}
 	}
-	t.add(e)
+	tw.add(e)
 }
 
 // Chain records the actions of the replication core, in the order in which the simulator's checker expects them. id is
 // this node's id. Messages are recorded by Message when they are sent.
-func (t *Writer) Chain(id core.NodeID, lead bool, r *replication.Ready) {
-	if t == nil {
+func (tw *Writer) Chain(id core.NodeID, lead bool, r *replication.Ready) {
+	if tw == nil {
 		return
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	tw.mu.Lock()
+	defer tw.mu.Unlock()
 	for i := range r.Writes {
-		t.write(id, lead, &r.Writes[i])
+		tw.write(id, lead, &r.Writes[i])
 	}
 	for _, e := range r.Events {
 		switch e.Kind {
 		case replication.EventTakeover:
-			t.add(Event{Kind: KindTakeover, Term: e.CTerm, Ref: NewRef(e.Ref)})
+			tw.add(Event{Kind: KindTakeover, Term: e.CTerm, Ref: NewRef(e.Ref)})
 		case replication.EventCommitted, replication.EventSnapshotInstalled:
-			t.add(Event{Kind: KindCommitted, Term: e.CTerm, Ref: NewRef(e.Ref)})
+			tw.add(Event{Kind: KindCommitted, Term: e.CTerm, Ref: NewRef(e.Ref)})
 		case replication.EventAlarm:
-			t.add(Event{Kind: KindAlarm, Text: e.Detail})
+			tw.add(Event{Kind: KindAlarm, Text: e.Detail})
 		default: // the writes contain the others
 		}
 	}
 }
 
-func (t *Writer) write(id core.NodeID, lead bool, w *replication.Write) {
+func (tw *Writer) write(id core.NodeID, lead bool, w *replication.Write) {
 	e := Event{Kind: KindWrite, Seq: w.Seq, Lead: lead, Cut: w.Cut, Synced: w.Synced}
 	if w.Install != nil {
 		e.Install = &Ref{w.Install.Header.Height, w.Install.Hash()}
@@ -177,64 +177,66 @@ func (t *Writer) write(id core.NodeID, lead bool, w *replication.Write) {
 	for _, b := range w.Append {
 		ref := Ref{b.Header.Height, b.Hash()}
 		if b.Header.Proposer == string(id) {
-			t.add(Event{Kind: KindBlock, Ref: &ref, Body: b.Encode()})
+			tw.add(Event{Kind: KindBlock, Ref: &ref, Body: b.Encode()})
 		}
 		e.Append = append(e.Append, ref)
 	}
 	if c := w.Commit; c != nil {
-		e.Commit, e.CTerm, e.From = NewRef(c.Ref), c.CTerm, c.From
+		e.Commit = NewRef(c.Ref)
+		e.CTerm = c.CTerm
+		e.From = c.From
 	}
-	t.add(e)
+	tw.add(e)
 }
 
 // Message records that a message of the chain layer is sent.
-func (t *Writer) Message(m *replication.Message) {
-	if t == nil {
+func (tw *Writer) Message(m *replication.Message) {
+	if tw == nil {
 		return
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	tw.mu.Lock()
+	defer tw.mu.Unlock()
 	switch m.Type {
 	case replication.MsgProp:
-		t.add(Event{Kind: KindProp, To: m.To, Term: m.Term, Ref: &Ref{m.Block.Header.Height, m.Block.Hash()}})
+		tw.add(Event{Kind: KindProp, To: m.To, Term: m.Term, Ref: &Ref{m.Block.Header.Height, m.Block.Hash()}})
 	case replication.MsgAck:
-		t.add(Event{Kind: KindAck, To: m.To, Term: m.Term, Ref: NewRef(m.Ref)})
+		tw.add(Event{Kind: KindAck, To: m.To, Term: m.Term, Ref: NewRef(m.Ref)})
 	default: // the checker only needs their effects
 	}
 }
 
 // Durable records that the writes up to seq are durable.
-func (t *Writer) Durable(seq uint64) {
-	if t == nil {
+func (tw *Writer) Durable(seq uint64) {
+	if tw == nil {
 		return
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.add(Event{Kind: KindDurable, Seq: seq})
+	tw.mu.Lock()
+	defer tw.mu.Unlock()
+	tw.add(Event{Kind: KindDurable, Seq: seq})
 }
 
 // Stepped records the state after a step: the newest commit, and the lease at now.
-func (t *Writer) Stepped(now core.Instant, l core.Lease, commit replication.Ref) {
-	if t == nil {
+func (tw *Writer) Stepped(now core.Instant, l core.Lease, commit replication.Ref) {
+	if tw == nil {
 		return
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if commit != t.commit {
-		t.commit = commit
-		t.add(Event{Kind: KindCommit, Ref: NewRef(commit)})
+	tw.mu.Lock()
+	defer tw.mu.Unlock()
+	if commit != tw.commit {
+		tw.commit = commit
+		tw.add(Event{Kind: KindCommit, Ref: NewRef(commit)})
 	}
-	at := t.clock()
-	left := max(int64(l.Left(now))-t.since(now, at), 0) // the process may have been paused since now
+	at := tw.clock()
+	left := max(int64(l.Left(now))-tw.since(now, at), 0) // the process may have been paused since now
 	switch until := at + left; {
-	case left == 0 && t.lease.until > at, left > 0 && l.Term != t.lease.term:
-		t.lease = reportedLease{l.Term, until}
-	case left > 0 && until > t.lease.until+int64(minLeaseGrowth):
-		t.lease.until = until
+	case left == 0 && tw.lease.until > at, left > 0 && l.Term != tw.lease.term:
+		tw.lease = reportedLease{l.Term, until}
+	case left > 0 && until > tw.lease.until+int64(minLeaseGrowth):
+		tw.lease.until = until
 	default:
 		return
 	}
-	t.add(Event{Kind: KindLease, Term: l.Term, Left: left})
+	tw.add(Event{Kind: KindLease, Term: l.Term, Left: left})
 }
 
 // minLeaseGrowth is the smallest extension of a lease that is recorded. It exceeds the time between two reads of the
@@ -242,12 +244,12 @@ func (t *Writer) Stepped(now core.Instant, l core.Lease, commit replication.Ref)
 const minLeaseGrowth = 100 * time.Microsecond
 
 // Signed records that the node signed a block, and calls Flush.
-func (t *Writer) Signed(height block.Height, hash block.Hash) {
-	if t == nil {
+func (tw *Writer) Signed(height block.Height, hash block.Hash) {
+	if tw == nil {
 		return
 	}
-	t.mu.Lock()
-	t.add(Event{Kind: KindSigned, Ref: &Ref{height, hash}})
-	t.mu.Unlock()
-	t.Flush()
+	tw.mu.Lock()
+	tw.add(Event{Kind: KindSigned, Ref: &Ref{height, hash}})
+	tw.mu.Unlock()
+	tw.Flush()
 }

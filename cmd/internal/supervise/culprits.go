@@ -86,7 +86,7 @@ func (c *culprits) known() []hash {
 
 // blame is called when a worker has died. It returns what counts as the cause: a transaction, a trial, or nothing.
 // certain means that the program itself has failed. If somebody may have killed the worker instead, or both were
-// running, only the second death counts.
+// running, only the second exit counts.
 func (c *culprits) blame(deaths map[hash]int, certain bool) (found []hash) {
 	tx, trial := c.running.get(), c.trial.get()
 	c.running.set(hash{})

@@ -15,9 +15,9 @@
 //   - A worker does not outlive its supervisor. It receives SIGTERM from the kernel (Linux) and detects the end of a
 //     pipe. It then transfers leadership and exits.
 //
-//   - When a worker dies while the application executes a transaction, the next workers know the transaction and reject
+//   - When a worker dies while the application executes a transaction, the next workers get the transaction and reject
 //     it as leaders (PROTOCOL.md T3). So a transaction that exhausts the stack or never ends stops each node at most
-//     once. Where somebody may have killed the worker, only the second death in the same transaction counts.
+//     once. Where somebody may have killed the worker, only the second exit in the same transaction counts.
 //
 // # Pipes and memory
 //

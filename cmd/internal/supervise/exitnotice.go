@@ -26,21 +26,21 @@ type exitNotifier struct {
 	conns  map[string]net.Conn
 }
 
-func (w *exitNotifier) setNotice(notice []byte) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.notice = notice
+func (e *exitNotifier) setNotice(notice []byte) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.notice = notice
 }
 
 // setTargets opens sockets to new targets and closes those to old ones. It blocks during name lookups. Names that
 // cannot be resolved are tried again with the next call.
-func (w *exitNotifier) setTargets(ctx context.Context, targets []string) {
+func (e *exitNotifier) setTargets(ctx context.Context, targets []string) {
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
 	for _, t := range targets {
-		w.mu.Lock()
-		_, ok := w.conns[t]
-		w.mu.Unlock()
+		e.mu.Lock()
+		_, ok := e.conns[t]
+		e.mu.Unlock()
 		if ok {
 			continue
 		}
@@ -48,63 +48,65 @@ func (w *exitNotifier) setTargets(ctx context.Context, targets []string) {
 		if err != nil {
 			continue
 		}
-		w.mu.Lock()
-		if w.conns == nil {
-			w.conns = map[string]net.Conn{}
+		e.mu.Lock()
+		if e.conns == nil {
+			e.conns = map[string]net.Conn{}
 		}
-		w.conns[t] = c
-		w.mu.Unlock()
+		e.conns[t] = c
+		e.mu.Unlock()
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for t, c := range w.conns {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for t, c := range e.conns {
 		if !slices.Contains(targets, t) {
 			_ = c.Close()
-			delete(w.conns, t)
+			delete(e.conns, t)
 		}
 	}
 }
 
 // send sends the notice once to every target. It returns false if there is no notice.
-func (w *exitNotifier) send() bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if len(w.notice) == 0 {
+func (e *exitNotifier) send() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if len(e.notice) == 0 {
 		return false
 	}
-	for _, c := range w.conns {
-		if _, err := c.Write(w.notice); err != nil {
-			_, _ = c.Write(w.notice) // the first error can belong to an earlier packet
+	for _, c := range e.conns {
+		if _, err := c.Write(e.notice); err != nil {
+			_, _ = c.Write(e.notice) // the first error can belong to an earlier packet
 		}
 	}
 	return true
 }
 
-func (w *exitNotifier) close() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for _, c := range w.conns {
+func (e *exitNotifier) close() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, c := range e.conns {
 		_ = c.Close()
 	}
-	w.conns = nil
+	e.conns = nil
 }
 
 // publish sends the notice now, and again in the background. wait returns when the background task has ended, and ends
 // it when ctx ends.
-func (w *exitNotifier) publish() (wait func(ctx context.Context)) {
-	if !w.send() {
-		w.close()
+func (e *exitNotifier) publish() (wait func(ctx context.Context)) {
+	if !e.send() {
+		e.close()
 		return func(context.Context) {}
 	}
-	start, stop, done := time.Now(), make(chan struct{}), make(chan struct{})
+	start := time.Now()
+	stop := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		defer w.close()
+		defer e.close()
 		for _, at := range sendTimes[1:] {
 			t := time.NewTimer(time.Until(start.Add(at)))
 			select {
 			case <-t.C:
-				w.send()
+				e.send()
 			case <-stop:
 				t.Stop()
 				return

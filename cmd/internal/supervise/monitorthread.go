@@ -37,7 +37,9 @@ func setMonitorThread(cmd *exec.Cmd) (started func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	cmd.Stderr, cmd.Env, cmd.ExtraFiles = early, workerEnv(cmd.Env), append(cmd.ExtraFiles, stderr)
+	cmd.Stderr = early
+	cmd.Env = workerEnv(cmd.Env)
+	cmd.ExtraFiles = append(cmd.ExtraFiles, stderr)
 	return func() { _ = early.Close() }, nil
 }
 

@@ -67,7 +67,7 @@ type Withdrawals struct {
 	Withdrawals []Withdrawal `json:"withdrawals"`
 }
 
-// WithdrawalState says how far a withdrawal is.
+// WithdrawalState is the progress of a withdrawal.
 type WithdrawalState string
 
 // The states of a withdrawal.

@@ -32,7 +32,7 @@ type UpgradeProposal struct {
 	Missing []NotReady `json:"missing"`
 }
 
-// UpgradePhase says what an upgrade waits for.
+// UpgradePhase is the step that an upgrade waits for.
 type UpgradePhase string
 
 // The phases of an upgrade.

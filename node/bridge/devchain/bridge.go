@@ -193,7 +193,9 @@ func (b *bridge) configureTo(s chain.BridgeSets, failed bool) (func() ethwire.Lo
 	}
 	return func() ethwire.Log {
 		b.version++
-		b.sets, b.setsHash, b.roles = s, s.Hash(), roles
+		b.sets = s
+		b.setsHash = s.Hash()
+		b.roles = roles
 		return b.record(chain.BridgeEvent{Kind: chain.EventConfigured, Version: b.version, Sets: b.setsHash})
 	}, nil
 }
@@ -209,7 +211,7 @@ func (b *bridge) record(e chain.BridgeEvent) ethwire.Log {
 	return contract.EncodeLog(b.address, &e, b.history)
 }
 
-// signers returns who signed the digest. It returns false if a signature is nobody's.
+// signers returns the accounts that signed the digest. It returns false if a signature is invalid.
 func (b *bridge) signers(digest [32]byte, signatures []byte) ([]ethsig.Address, bool) {
 	if len(signatures)%ethsig.SignatureBytes != 0 {
 		return nil, false

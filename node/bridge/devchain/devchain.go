@@ -29,7 +29,7 @@ var (
 	Refuser = ethsig.Address{0: 0xee, 19: 1}
 )
 
-// Key returns the private key of funded account n, from 0 to [Keys]-1. Everybody knows these keys.
+// Key returns the private key of funded account n, from 0 to [Keys]-1. These keys are public.
 func Key(n int) *ethsig.PrivateKey {
 	if n < 0 || n >= Keys {
 		panic(fmt.Sprintf("devchain has no key %d", n))

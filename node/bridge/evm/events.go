@@ -147,7 +147,9 @@ func (s *sequence) add(logs []ethwire.Log) error {
 		if e.Extend(s.history) != history {
 			return fmt.Errorf("event %d does not match the contract's history", e.ID)
 		}
-		s.last, s.history, s.events = e.ID, history, append(s.events, e)
+		s.last = e.ID
+		s.history = history
+		s.events = append(s.events, e)
 	}
 	return nil
 }

@@ -113,7 +113,9 @@ func (o *outbox) add(t task, tx ethwire.Tx, patience time.Duration) (*transactio
 	if !o.unknown.IsZero() && now.Sub(o.unknown) < patience {
 		return nil, ErrEarlierRun
 	}
-	tx.Nonce, tx.Tip, tx.MaxFee = nonce, o.tip, o.fee
+	tx.Nonce = nonce
+	tx.Tip = o.tip
+	tx.MaxFee = o.fee
 	o.flight[nonce] = &transaction{task: t, tx: tx}
 	return o.flight[nonce], nil
 }

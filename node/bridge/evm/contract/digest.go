@@ -5,7 +5,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// Domain is the part of a signed message that says which contract it is for (EIP-712).
+// Domain is the part of a signed message that names its contract (EIP-712).
 type Domain struct {
 	ChainID   uint64
 	Contract  ethsig.Address

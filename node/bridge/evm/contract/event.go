@@ -50,7 +50,9 @@ func DecodeLog(l *ethwire.Log) (e chain.BridgeEvent, history [32]byte, err error
 	if len(l.Topics) < 3 || len(l.Data) != 64 {
 		return fail("length")
 	}
-	kind, topics, word := l.Topics[0], l.Topics[1:], [32]byte(l.Data[:32])
+	kind := l.Topics[0]
+	topics := l.Topics[1:]
+	word := [32]byte(l.Data[:32])
 	id, ok := ParseUint(topics[0])
 	if !ok || id == 0 {
 		return fail("id")
@@ -60,7 +62,9 @@ func DecodeLog(l *ethwire.Log) (e chain.BridgeEvent, history [32]byte, err error
 	switch kind {
 	case topicDeposit:
 		wantTopics = 3
-		e.Kind, e.Account, e.Amount = chain.EventDeposit, chain.PublicKey(topics[1]), chain.AmountFromBytes32(word)
+		e.Kind = chain.EventDeposit
+		e.Account = chain.PublicKey(topics[1])
+		e.Amount = chain.AmountFromBytes32(word)
 		if len(topics) == wantTopics {
 			e.Token, ok = ParseAddress(topics[2])
 		}

@@ -1,17 +1,15 @@
-package api
+package fairshare
 
 import (
 	"net"
 	"net/http"
 	"net/netip"
 	"testing"
-
-	"github.com/baton-ha/baton/node/fairshare"
 )
 
 // Clients behind a load balancer are identified by X-Forwarded-For. The header is ignored in other requests.
 func TestProxies(t *testing.T) {
-	p := proxies{
+	p := Proxies{
 		netip.MustParsePrefix("127.0.0.3/32"), netip.MustParsePrefix("10.1.0.0/16"),
 		netip.MustParsePrefix("2001:db8:1::/48"),
 	}
@@ -35,7 +33,7 @@ func TestProxies(t *testing.T) {
 		{"127.0.0.4:80", []string{"192.0.2.9"}, "127.0.0.4"},
 	} {
 		r := &http.Request{RemoteAddr: c.from, Header: http.Header{"X-Forwarded-For": c.forwarded}}
-		if got := p.client(r); got != fairshare.ParseClient(c.client) {
+		if got := p.Client(r); got != ParseClient(c.client) {
 			t.Errorf("%s for %q is %v, want %s", c.from, c.forwarded, got, c.client)
 		}
 	}
