@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -16,6 +17,33 @@ import (
 
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
+
+// Program is the name of a program that runs nodes, such as "baton". The environment variables and the folders of a
+// node are named after its program.
+type Program string
+
+// programName matches the names that are valid for a user, a systemd unit and, in capitals, an environment variable.
+var programName = regexp.MustCompile(`^[a-z][a-z0-9-]{0,30}$`)
+
+// Validate returns an error if p is no valid name.
+func (p Program) Validate() error {
+	if !programName.MatchString(string(p)) {
+		return fmt.Errorf(
+			"program name %q: want 1 to 31 lower-case letters, digits and hyphens, starting with a letter", string(p))
+	}
+	return nil
+}
+
+// EnvName returns the environment variable that overrides a key. key is a full key such as "api.listen".
+func (p Program) EnvName(key string) string {
+	return strings.ToUpper(strings.NewReplacer(".", "_", "-", "_").Replace(string(p) + "." + key))
+}
+
+// ConfigDir returns the folder in which the packaged service has its config: /etc/NAME.
+func (p Program) ConfigDir() string { return filepath.Join("/etc", string(p)) }
+
+// StateDir returns the StateDirectory of the packaged service: /var/lib/NAME.
+func (p Program) StateDir() string { return filepath.Join("/var/lib", string(p)) }
 
 // maxConfigBytes bounds the size of config.json.
 const maxConfigBytes = 1 << 20
@@ -160,3 +188,32 @@ func parseEnv(typ reflect.Type, text string) (any, error) {
 		return text, nil
 	}
 }
+
+// Section is a section whose keys the application defines, as JSON. The zero value is the empty section.
+type Section json.RawMessage
+
+// MarshalJSON returns the JSON object.
+func (s Section) MarshalJSON() ([]byte, error) {
+	if len(s) == 0 {
+		return []byte("{}"), nil
+	}
+	return s, nil
+}
+
+// UnmarshalJSON copies a JSON object.
+func (s *Section) UnmarshalJSON(text []byte) error { return s.UnmarshalText(text) }
+
+// UnmarshalText reads a JSON object, for example from an environment variable.
+func (s *Section) UnmarshalText(text []byte) error {
+	if err := strictjson.Check(text, nil); err != nil {
+		return err
+	}
+	if text = bytes.TrimSpace(text); text[0] != '{' {
+		return errors.New("want a JSON object")
+	}
+	*s = bytes.Clone(text)
+	return nil
+}
+
+// JSONTypeName implements [strictjson.TypeNamer].
+func (Section) JSONTypeName() string { return "an object" }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/archive"
@@ -230,4 +232,94 @@ func openRunning(dataDir string) archive.Open {
 			}
 		}
 	}
+}
+
+const bucketHelp = "The config's object_store\n" +
+	"section or the standard AWS environment variables configure the store and the credentials\n" +
+	"(AWS_ENDPOINT_URL_S3, AWS_REGION, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_PROFILE ...)."
+
+// bucketFlags select the object store of an s3:// URL.
+type bucketFlags struct {
+	program          *program
+	endpoint, region string
+	verbose          bool
+}
+
+func (f *bucketFlags) add(cmd *cobra.Command, p *program) {
+	f.program = p
+	cmd.Flags().StringVar(&f.endpoint, "endpoint", "",
+		"URL of the object store, such as https://s3.example.com:9000 (default: the config's)")
+	cmd.Flags().StringVar(&f.region, "region", "", "region of the bucket (default: the config's)")
+	cmd.Flags().BoolVar(&f.verbose, "verbose", false, "log stored and imported objects and failed requests to stderr")
+}
+
+func (f *bucketFlags) log(cmd *cobra.Command) zerolog.Logger {
+	if !f.verbose {
+		return zerolog.Nop()
+	}
+	return newLogger(cmd.ErrOrStderr(), config.Log{Level: "info", Format: "console"})
+}
+
+// open opens the bucket of a URL.
+func (f *bucketFlags) open(cmd *cobra.Command, url, configFile string) (*objectstore.Bucket, error) {
+	var cfg *config.Config
+	if configFile != "" {
+		var err error
+		if cfg, err = f.program.Load(configFile); err != nil {
+			return nil, err
+		}
+	}
+	o, err := config.ObjectStoreOptions(cfg, os.Getenv)
+	if err != nil {
+		return nil, err
+	}
+	if f.endpoint != "" {
+		o.Endpoint = f.endpoint
+	}
+	if f.region != "" {
+		o.Region = f.region
+	}
+	b, err := objectstore.Open(url, o, f.log(cmd))
+	if err != nil {
+		return nil, fmt.Errorf("object store: %w", err)
+	}
+	return b, nil
+}
+
+// transferResult is the JSON output of `block export` and `block import`.
+type transferResult struct {
+	File         string       `json:"file"`
+	ChainID      string       `json:"chain_id"`
+	From         block.Height `json:"from"`
+	To           block.Height `json:"to"`
+	Blocks       uint64       `json:"blocks"`
+	Transactions uint64       `json:"transactions"`
+	StateNodes   uint64       `json:"state_nodes"`
+	Bytes        int64        `json:"bytes,omitempty"`
+	Damaged      []string     `json:"damaged,omitempty"`
+}
+
+func newTransferResult(file string, s *archive.Summary) transferResult {
+	return transferResult{
+		File: file, ChainID: s.ChainID, From: s.From, To: s.To, Blocks: s.Blocks, Transactions: s.Transactions,
+		StateNodes: s.Nodes, Bytes: s.Bytes,
+	}
+}
+
+func printTransfer(cmd *cobra.Command, what string, m transferResult, asJSON bool) error {
+	if asJSON {
+		return printJSON(cmd, m)
+	}
+	if m.Blocks == 0 && objectstore.IsURL(m.File) {
+		return printf(cmd, "%s: nothing new\n", m.File)
+	}
+	state := ""
+	if m.StateNodes > 0 {
+		state = fmt.Sprintf(", the state of block %d", m.From)
+	}
+	if len(m.Damaged) > 0 {
+		state += ", without damaged objects: " + strings.Join(m.Damaged, ", ")
+	}
+	return printf(cmd, "%s: %s blocks %d to %d of %s, %d transactions%s\n", m.File, what, m.From, m.To, m.ChainID,
+		m.Transactions, state)
 }

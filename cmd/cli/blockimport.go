@@ -5,7 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"net/http"
 	"os"
+	"path/filepath"
+	"syscall"
 
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
@@ -13,6 +17,8 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/archive"
 	"github.com/baton-ha/baton/node/archive/objectstore"
 	"github.com/baton-ha/baton/node/chain"
@@ -128,4 +134,121 @@ func (p *program) importFrom(
 		return s, err
 	}
 	return im.Finish()
+}
+
+// folderFlags select a data folder and the genesis of its chain.
+type folderFlags struct {
+	program                  *program
+	dataDir, genesis, config string
+}
+
+func (f *folderFlags) add(cmd *cobra.Command, p *program) {
+	f.program = p
+	cmd.Flags().StringVar(&f.dataDir, "data-dir", "", "data folder (default: the config's)")
+	cmd.Flags().StringVar(&f.genesis, "genesis", "", "genesis.json of the chain (default: the config's)")
+	addConfig(cmd, &f.config)
+	cmd.MarkFlagsOneRequired("genesis", "config")
+}
+
+// open loads the genesis and returns the data folder.
+func (f *folderFlags) open() (dir string, g *chain.Genesis, err error) {
+	if g, err = f.program.openGenesis(f.genesis, f.config); err != nil {
+		return "", nil, err
+	}
+	if f.dataDir != "" {
+		return f.dataDir, g, nil
+	}
+	if f.config == "" {
+		return "", nil, errors.New("no data folder: use --data-dir DIR or --config FILE")
+	}
+	cfg, err := f.program.Load(f.config)
+	if err != nil {
+		return "", nil, err
+	}
+	return cfg.Paths().DataDir, g, nil
+}
+
+// restoreOwner gives a file or folder that root has written to the user of the node, who could not open it otherwise.
+// That user is the owner of the path itself, or else of the folder above it.
+func restoreOwner(path string) error {
+	if os.Geteuid() != 0 {
+		return nil
+	}
+	for _, model := range []string{path, filepath.Dir(path)} {
+		info, err := os.Stat(model)
+		if err != nil {
+			return nil //nolint:nilerr // nothing was written
+		}
+		if owner := info.Sys().(*syscall.Stat_t); owner.Uid != 0 {
+			return chownAll(model, path, int(owner.Uid), int(owner.Gid))
+		}
+	}
+	return nil
+}
+
+// chownAll changes the owner of path and all that is in it. It follows no link out of the folder within.
+func chownAll(within, path string, uid, gid int) error {
+	if info, err := os.Stat(within); err != nil || !info.IsDir() {
+		return err // the file has this owner already
+	}
+	root, err := os.OpenRoot(within)
+	if err != nil {
+		return err
+	}
+	defer root.Close() //nolint:errcheck // only a handle
+	top, err := filepath.Rel(within, path)
+	if err != nil {
+		return err
+	}
+	return fs.WalkDir(root.FS(), top, func(name string, _ fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		return root.Lchown(name, uid, gid)
+	})
+}
+
+// warnUnsigned names the durable blocks above the final ones on stderr. A client may have got a receipt for them.
+func (p *program) warnUnsigned(cmd *cobra.Command, final, durable block.Height) {
+	if durable > final {
+		cmd.PrintErrf("%s: warning: this node also has blocks %d to %d, which it does not know to be final; they may "+
+			"be acknowledged, and no export has them: keep the data folder until its cluster has a leader again, or "+
+			"give the folder to `%[1]s recover start`\n", p.Program, final+1, durable)
+	}
+}
+
+// warnUnsignedOf is warnUnsigned for a running node. With a leader such blocks are final a moment later.
+func (p *program) warnUnsignedOf(cmd *cobra.Command, s *wire.Status) {
+	if s.Leader == "" {
+		p.warnUnsigned(cmd, s.Height, s.DurableHeight)
+	}
+}
+
+// warnUnsignedIn is warnUnsigned for a data folder, which may be in use.
+func (p *program) warnUnsignedIn(cmd *cobra.Command, dir string) error {
+	r, err := blockstore.OpenReader(nil, dir)
+	if errors.Is(err, blockstore.ErrInUse) {
+		s, err := runningStatus(cmd.Context(), dir)
+		if errors.Is(err, api.ErrNoAdmin) {
+			return fmt.Errorf("%s is in use by a node that starts or stands by: stop it first", dir)
+		}
+		p.warnUnsignedOf(cmd, &s)
+		return err
+	}
+	if err != nil {
+		return err
+	}
+	if err := r.Unusable(); err != nil {
+		cmd.PrintErrf("%s: warning: the newest blocks may be missing: %s\n", p.Program, oneLine(err))
+	}
+	_, durable, _ := r.Position()
+	p.warnUnsigned(cmd, r.Signed(), durable)
+	return r.Close()
+}
+
+// runningStatus asks the node that uses a data folder for its status.
+func runningStatus(ctx context.Context, dir string) (s wire.Status, err error) {
+	const name = "the running node"
+	err = askAdmin(ctx, name, dir, http.MethodGet, "/status", http.NoBody, into(name, &s))
+	return s, err
 }

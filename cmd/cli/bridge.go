@@ -2,8 +2,10 @@ package cli
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"time"
 
@@ -12,8 +14,10 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/bridge"
 	"github.com/baton-ha/baton/node/bridge/evm"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/raftify/strictjson"
 )
 
 func newBridgeCmd(p *program) *cobra.Command {
@@ -264,4 +268,146 @@ func parseAssets(list []string, withdraws, fees map[string]string) ([]chain.Brid
 		return nil, fmt.Errorf("--fee: there is no --asset %s", name)
 	}
 	return assets, nil
+}
+
+func newBridgeAuditCmd(p *program) *cobra.Command {
+	var (
+		to     externalFlags
+		asJSON bool
+	)
+	cmd := &cobra.Command{
+		Use:   "audit --api URL[,URL..] | --config FILE --rpc URL",
+		Short: "Compare the assets on the chain with what the contract holds", Args: cobra.NoArgs,
+		Long: "audit reads both chains, and sums up the accounts, the open withdrawals and the events that the\n" +
+			"chain has not executed yet. The exit status is 1 if the contract holds too little of an asset,\n" +
+			"or has another history of events than the chain.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			ctx, c, b, done, err := to.open(cmd)
+			if err != nil {
+				return err
+			}
+			defer done()
+			contract, err := to.external(b, "", nil)
+			if err != nil {
+				return err
+			}
+			defer contract.Close()
+			a, err := bridge.NewAudit(ctx, c, b.Name, contract)
+			if err != nil {
+				return fmt.Errorf("audit: %w", err)
+			}
+			if asJSON {
+				err = printJSON(cmd, a)
+			} else {
+				err = printAudit(cmd, a)
+			}
+			if err == nil && !a.Backed {
+				err = fmt.Errorf("bridge %s: the contract holds too little", a.Bridge)
+			}
+			return err
+		},
+	}
+	to.add(cmd, p)
+	addJSON(cmd, &asJSON)
+	return cmd
+}
+
+func printAudit(cmd *cobra.Command, a *bridge.Audit) error {
+	if err := printf(cmd, "bridge %s: block %d of the chain has executed event %d of %d\n", a.Bridge, a.Height,
+		a.Executed, a.Events); err != nil {
+		return err
+	}
+	for _, x := range a.Assets {
+		result := "backed"
+		if x.Missing != "0" {
+			result = x.Missing + " are missing"
+		}
+		err := printf(cmd,
+			"  %s: the contract holds %s for %s in accounts, %s in open withdrawals, %s deposited and %s paid "+
+				"meanwhile: %s\n",
+			x.Asset, x.Held, x.Supply, x.Open, x.Deposited, x.Paid, result)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func newBridgeRotateCmd(p *program) *cobra.Command {
+	var (
+		tx   txFlags
+		sets string
+	)
+	cmd := &cobra.Command{
+		Use:   "rotate --api URL[,URL..] --genesis FILE --key FILE --sets FILE",
+		Short: "Vote to replace the keys of the bridges", Args: cobra.NoArgs,
+		Long: "rotate votes for new keys, as the processor (keys/bridge.json), a listener or an approver. They\n" +
+			"take effect when two of these three groups have voted for the same keys, and submitters then\n" +
+			"send them to the contracts. A vote cannot be taken back: it counts until some keys have taken\n" +
+			"effect. All voters use the same file:\n\n" +
+			`  {"processor":"<64 hex>","listeners":{"quorum":2,"public_keys":["<64 hex>",...]},"approvers":{...}}` +
+			"\n\n" +
+			txLong,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			g, err := config.LoadGenesis(tx.genesis)
+			if err != nil {
+				return fmt.Errorf("--genesis: %w", err)
+			}
+			m, err := readSets(sets)
+			if err != nil {
+				return err
+			}
+			key, err := p.LoadWalletKey(tx.key)
+			if err != nil {
+				return err
+			}
+			ctx, c, done, err := tx.api.open(cmd.Context())
+			if err != nil {
+				return err
+			}
+			now, err := c.Bridges(ctx)
+			done()
+			if err != nil {
+				return err
+			}
+			if len(now.Bridges) == 0 {
+				return errNoBridges
+			}
+			m.Version = now.Version + 1
+			for i := range g.Bridges {
+				name := g.Bridges[i].Name
+				digest, err := g.RotateDigest(name, m)
+				if err != nil {
+					return err
+				}
+				m.Signatures = append(m.Signatures, chain.RotateSignature{Bridge: name, Signature: key.Sign(digest)})
+			}
+			text, err := json.Marshal(m)
+			if err != nil {
+				return err
+			}
+			return tx.send(cmd, text)
+		},
+	}
+	tx.add(cmd, p)
+	cmd.Flags().StringVar(&sets, "sets", "", "file with the new keys (required)")
+	cobra.CheckErr(errors.Join(cmd.MarkFlagRequired("sets"), cmd.MarkFlagRequired("genesis")))
+	return cmd
+}
+
+// readSets reads the file of --sets.
+func readSets(path string) (*chain.RotateMessage, error) {
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return nil, fmt.Errorf("--sets: %w", err)
+	}
+	var file struct {
+		Processor chain.PublicKey `json:"processor"`
+		Listeners chain.SignerSet `json:"listeners"`
+		Approvers chain.SignerSet `json:"approvers"`
+	}
+	if err := strictjson.Decode(data, &file); err != nil {
+		return nil, fmt.Errorf("--sets %s: %w", path, err)
+	}
+	return &chain.RotateMessage{Processor: file.Processor, Listeners: file.Listeners, Approvers: file.Approvers}, nil
 }

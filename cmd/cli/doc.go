@@ -10,7 +10,7 @@
 //
 // # Commands
 //
-// Each command is one file with one constructor (newRunCmd in run.go). Files that several commands share have the flags
+// Each command has one constructor (newRunCmd in run.go), in the file of its subject. apiclient.go has the flags
 // and the clients for a node's API and admin socket. The commands only parse flags and print results; the work is done
 // by package config (files), node (a running node), node/client (the API), node/archive (exports) and node/statesync
 // (`baton sync`).

@@ -2,16 +2,37 @@ package cli
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"os/signal"
+	"runtime"
+	"runtime/debug"
 	"strings"
+	"syscall"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
 )
+
+// version is set by the linker: -X github.com/baton-ha/baton/cmd/cli.version=...
+var version string
+
+// Main runs the command line of this process and exits. name is the name of the program. versions are the code versions
+// of its application, newest first.
+func Main(name string, versions ...chain.App) {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	context.AfterFunc(ctx, stop) // a second signal ends the process immediately
+	p := &program{Program: config.Program(name), version: version, apps: versions}
+	code := p.execute(ctx, os.Args[1:], os.Stdout, os.Stderr)
+	stop()
+	os.Exit(code)
+}
 
 // execute runs one command line and returns its exit status. ctx ends when the process receives a signal to stop.
 func (p *program) execute(ctx context.Context, args []string, stdout, stderr io.Writer) int {
@@ -110,4 +131,80 @@ func group(use, short string, subs ...*cobra.Command) *cobra.Command {
 	}
 	g.AddCommand(subs...)
 	return g
+}
+
+// codeVersion returns the version that the linker set, or else the version of the main module.
+func codeVersion(linked string) string {
+	if linked != "" {
+		return linked
+	}
+	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Version != "" && info.Main.Version != "(devel)" {
+		return info.Main.Version
+	}
+	return "dev"
+}
+
+func newVersionCmd(p *program) *cobra.Command {
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use: "version", Short: "Print the version of this program", Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if asJSON {
+				return printJSON(cmd, map[string]string{
+					"version": codeVersion(p.version), "go": runtime.Version(), "os": runtime.GOOS,
+					"arch": runtime.GOARCH,
+				})
+			}
+			return printf(cmd, "%s %s (%s %s/%s)\n", p.Program, codeVersion(p.version), runtime.Version(), runtime.GOOS,
+				runtime.GOARCH)
+		},
+	}
+	addJSON(cmd, &asJSON)
+	return cmd
+}
+
+// addJSON adds the flag --json, which every command that prints data has.
+func addJSON(cmd *cobra.Command, asJSON *bool) {
+	cmd.Flags().BoolVar(asJSON, "json", false, "print JSON")
+}
+
+func addConfig(cmd *cobra.Command, file *string) {
+	cmd.Flags().StringVar(file, "config", "", "the node's config.json")
+}
+
+func addKey(cmd *cobra.Command, file *string) {
+	cmd.Flags().StringVar(file, "key", "", "key file (required)")
+	cobra.CheckErr(cmd.MarkFlagRequired("key"))
+}
+
+// addPassphrase adds the flag for the source of a passphrase. The passphrase itself is no flag, because other users
+// could see it in the list of processes.
+func addPassphrase(cmd *cobra.Command, p *program, from *string) {
+	cmd.Flags().StringVar(from, "passphrase-from", "",
+		"source of the passphrase: file:PATH, env:NAME or credential:NAME (default: $"+p.EnvName("keys.passphrase")+")")
+}
+
+// oneLine returns err's text on one line. It separates the parts of joined errors by semicolons.
+func oneLine(err error) string {
+	var parts []string
+	for line := range strings.Lines(err.Error()) {
+		if line = strings.Join(strings.Fields(line), " "); line != "" {
+			parts = append(parts, line)
+		}
+	}
+	return strings.Join(parts, "; ")
+}
+
+// printJSON prints v as one indented JSON value, without HTML escapes.
+func printJSON(cmd *cobra.Command, v any) error {
+	enc := json.NewEncoder(cmd.OutOrStdout())
+	enc.SetEscapeHTML(false)
+	enc.SetIndent("", "  ")
+	return enc.Encode(v)
+}
+
+// printf prints to stdout.
+func printf(cmd *cobra.Command, format string, args ...any) error {
+	_, err := fmt.Fprintf(cmd.OutOrStdout(), format, args...)
+	return err
 }

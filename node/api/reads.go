@@ -328,3 +328,47 @@ func (s *Server) getLeader(w http.ResponseWriter, r *http.Request) error {
 func leaderOf(status Status) wire.Leader {
 	return wire.Leader{Leader: status.Leader, Term: status.Term, LeaseMs: status.LeaseMs}
 }
+
+// getApp answers GET /v1/app/{path...} with what the application answers.
+func (s *Server) getApp(w http.ResponseWriter, r *http.Request) error {
+	args, err := parseQuery(r)
+	if err != nil {
+		return err
+	}
+	local, err := parseConsistency(args)
+	if err != nil {
+		return err
+	}
+	args.Del("consistency")
+	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.QueryTimeout)
+	defer cancel()
+	answer, err := s.backend.Query(ctx, r.PathValue("path"), args, local)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return Unavailable("the application took too long to answer")
+	}
+	if err != nil {
+		return err
+	}
+	s.router.writeBytes(w, http.StatusOK, bytes.NewBuffer(append(answer, '\n')))
+	return nil
+}
+
+// getCluster answers GET /v1/cluster.
+func (s *Server) getCluster(w http.ResponseWriter, _ *http.Request) error {
+	c := s.backend.Cluster()
+	if c.Members == nil {
+		c.Members = []wire.ClusterMember{}
+	}
+	s.router.writeJSON(w, http.StatusOK, c)
+	return nil
+}
+
+// getLeaders answers GET /v1/leaders.
+func (s *Server) getLeaders(w http.ResponseWriter, _ *http.Request) error {
+	l := s.backend.Leaders()
+	if l.Spans == nil {
+		l.Spans = []wire.LeaderSpan{}
+	}
+	s.router.writeJSON(w, http.StatusOK, l)
+	return nil
+}

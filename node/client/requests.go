@@ -279,3 +279,89 @@ func encode(v any) ([]byte, error) {
 }
 
 func formatHeight(h block.Height) string { return strconv.FormatUint(uint64(h), 10) }
+
+// Bridges returns all bridges of the chain.
+func (c *Client) Bridges(ctx context.Context) (wire.Bridges, error) {
+	return get[wire.Bridges](ctx, c, "/v1/bridges", stateAnswerBytes)
+}
+
+// Withdrawals returns open withdrawals of a bridge. The nodes return at most 1000 at a time.
+func (c *Client) Withdrawals(ctx context.Context, bridge string, q wire.WithdrawalQuery) (wire.Withdrawals, error) {
+	args := url.Values{}
+	if q.After > 0 {
+		args.Set("after", strconv.FormatUint(q.After, 10))
+	}
+	if q.Limit > 0 {
+		args.Set("limit", strconv.Itoa(q.Limit))
+	}
+	if q.Tx != nil {
+		args.Set("tx", q.Tx.String())
+	}
+	path := (&url.URL{Path: "/v1/bridges/" + bridge + "/withdrawals", RawQuery: args.Encode()}).String()
+	return get[wire.Withdrawals](ctx, c, path, stateAnswerBytes)
+}
+
+// Withdrawal returns one withdrawal. If the id was never assigned, the error is an [*APIError] with the code not_found.
+func (c *Client) Withdrawal(ctx context.Context, bridge string, id uint64) (wire.Withdrawal, error) {
+	path := (&url.URL{Path: "/v1/bridges/" + bridge + "/withdrawals/" + strconv.FormatUint(id, 10)}).String()
+	return get[wire.Withdrawal](ctx, c, path, smallAnswerBytes)
+}
+
+// ErrOtherChain is returned when a block or a proof belongs to another chain than that of [Client.Chain].
+var ErrOtherChain = wire.ErrOtherChain
+
+// Chain identifies the chain for which a transaction is signed.
+type Chain struct {
+	// ID is the chain id.
+	ID string
+	// Genesis is the hash of block 0. A transaction that names it is valid only on that chain. If it is zero, the
+	// transaction is valid on every chain with the same ID.
+	Genesis block.Hash
+}
+
+// Chain returns the chain of the cluster. It reads the parts that [Options.Chain] does not have from the first node
+// that answers, and keeps them.
+//
+// The client trusts that node. A malicious node could name another chain, on which the next transactions would then be
+// valid, and whose proofs the client would accept if the same key signs them. So set Options.Chain from the genesis
+// file.
+func (c *Client) Chain(ctx context.Context) (Chain, error) {
+	if known := c.chain.Load(); known != nil {
+		return *known, nil
+	}
+	want := c.opts.Chain
+	if want.ID != "" && !want.Genesis.IsZero() {
+		return want, nil
+	}
+	zero, err := c.Block(ctx, 0)
+	if err != nil {
+		return Chain{}, err
+	}
+	hash, err := zero.Recompute()
+	if err != nil {
+		return Chain{}, fmt.Errorf("read the genesis block: %w", err)
+	}
+	got := Chain{ID: zero.ChainID, Genesis: hash}
+	if zero.Height != 0 {
+		return Chain{}, fmt.Errorf("%w: its first block has height %d", ErrOtherChain, zero.Height)
+	}
+	c.chain.CompareAndSwap(nil, &got)
+	return *c.chain.Load(), nil
+}
+
+// checkChain returns ErrOtherChain if a block names another chain than the client's, as far as that is known.
+func (c *Client) checkChain(blocks ...*Block) error {
+	want := c.opts.Chain
+	if known := c.chain.Load(); known != nil {
+		want = *known
+	}
+	for _, b := range blocks {
+		if b == nil {
+			return wire.ErrBadBlock
+		}
+		if want.ID != "" && want.ID != b.ChainID || !want.Genesis.IsZero() && want.Genesis != b.ChainGenesis() {
+			return fmt.Errorf("%w: %q with genesis block %s", ErrOtherChain, b.ChainID, b.ChainGenesis())
+		}
+	}
+	return nil
+}

@@ -1,11 +1,18 @@
 package cli
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/cobra/doc"
 
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
@@ -77,4 +84,67 @@ func (p *program) openNode(file string) (*config.Node, error) {
 func isEmpty(dir string) bool {
 	entries, err := os.ReadDir(dir)
 	return err != nil || len(entries) == 0
+}
+
+func newDocsConfigCmd(p *program) *cobra.Command {
+	return &cobra.Command{
+		Use: "config", Short: "Print a config.json with all keys and their defaults", Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			c := config.DefaultConfig()
+			c.ID = "node1"
+			c.GenesisFile = "genesis.json"
+			c.StateDir = p.StateDir()
+			c.DataDir = filepath.Join(p.StateDir(), "data")
+			c.Raftify.MaxNodes = 3
+			c.Raftify.Expect = 3
+			c.Raftify.Encrypt = "file:keys/gossip.key"
+			for i := range 3 {
+				host := "10.0.0." + strconv.Itoa(i+1)
+				c.Raftify.PeerList = append(c.Raftify.PeerList, net.JoinHostPort(host, "7000"))
+				c.Peer.Peers = append(c.Peer.Peers, config.Peer{
+					ID: "node" + strconv.Itoa(i+1), Addr: net.JoinHostPort(host, "7001"),
+					PublicKey: strings.Repeat(strconv.Itoa(i+1), 64),
+				})
+			}
+			c.Raftify.BindAddr = "10.0.0.1"
+			c.Peer.Listen = "10.0.0.1:7001"
+			c.API.Listen = "10.0.0.1:7002"
+			if err := c.Validate(); err != nil {
+				return err
+			}
+			data, err := json.MarshalIndent(c, "", "  ")
+			if err != nil {
+				return err
+			}
+			return printf(cmd, "%s\n", data)
+		},
+	}
+}
+
+func newDocsManCmd(p *program) *cobra.Command {
+	var out string
+	cmd := &cobra.Command{
+		Use: "man --out DIR", Short: "Write the manual pages", Args: cobra.NoArgs,
+		Long: "man writes one page for each command. SOURCE_DATE_EPOCH sets their date.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			head := &doc.GenManHeader{
+				Section: "1", Source: string(p.Program) + " " + p.version,
+				Manual: string(p.Program),
+			}
+			if text := os.Getenv("SOURCE_DATE_EPOCH"); text != "" {
+				seconds, err := strconv.ParseInt(text, 10, 64)
+				if err != nil {
+					return fmt.Errorf("SOURCE_DATE_EPOCH is %q: want seconds", text)
+				}
+				date := time.Unix(seconds, 0).UTC()
+				head.Date = &date
+			}
+			root := cmd.Root()
+			root.DisableAutoGenTag = true
+			return doc.GenManTree(root, head, out)
+		},
+	}
+	cmd.Flags().StringVar(&out, "out", "", "folder to write (required)")
+	cobra.CheckErr(cmd.MarkFlagRequired("out"))
+	return cmd
 }

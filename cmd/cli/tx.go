@@ -1,0 +1,348 @@
+package cli
+
+import (
+	"context"
+	"crypto/ed25519"
+	"encoding"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/raftify/strictjson"
+)
+
+// newTxCmd returns the tx commands. There is one for each message type that the application describes.
+func newTxCmd(p *program) *cobra.Command {
+	send := newTxSendCmd(p)
+	cmds := []*cobra.Command{newTxWithdrawCmd(p)}
+	app, ok := p.apps[0].(chain.Describer)
+	if !ok {
+		if slices.Contains(p.apps[0].MessageTypes(), "transfer") { // as that of the built-in ledger
+			cmds = append(cmds, newTxTransferCmd(p))
+		}
+		return group("tx", "Send transactions", append(cmds, send)...)
+	}
+	transfer := chain.Handlers{chain.Transfers()}.Messages()[0]
+	for _, m := range app.Messages() {
+		if reflect.DeepEqual(m, transfer) {
+			cmds = append(cmds, newTxTransferCmd(p))
+			continue
+		}
+		name := m.Name
+		if name == send.Name() || name == cmds[0].Name() {
+			name = messagePrefix + name
+		}
+		cmds = append(cmds, newMessageCmd(p, name, m))
+	}
+	return group("tx", "Send transactions", append(cmds, send)...)
+}
+
+// messagePrefix is the prefix of a message type or field whose name another command or flag has.
+const messagePrefix = "message-"
+
+func newMessageCmd(p *program, name string, m chain.MessageType) *cobra.Command {
+	var tx txFlags
+	fields := map[string]*fieldFlag{}
+	cmd := &cobra.Command{
+		Use: name, Short: "Send a message of type " + m.Name, Args: cobra.NoArgs,
+		Long: fmt.Sprintf("%s signs and sends a transaction with one message of type %s.\n%s", name, m.Name, txLong),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			message := map[string]json.RawMessage{"type": fmt.Appendf(nil, "%q", m.Name)}
+			for field, f := range fields {
+				if f.value != nil {
+					message[field] = f.value
+				}
+			}
+			text, err := json.Marshal(message)
+			if err != nil {
+				return err
+			}
+			return tx.send(cmd, text)
+		},
+	}
+	tx.add(cmd, p)
+	use := []string{name, "--api URL[,URL..] --key FILE"}
+	for _, field := range m.Fields {
+		flag := strings.ReplaceAll(field.Name, "_", "-")
+		if cmd.Flags().Lookup(flag) != nil || flag == "help" {
+			flag = messagePrefix + flag
+		}
+		f := &fieldFlag{typ: field.Type}
+		fields[field.Name] = f
+		help := field.Help
+		if help == "" {
+			help = "the message's " + field.Name
+		}
+		isBool := field.Type.Kind() == reflect.Bool
+		if !isBool && !field.Optional {
+			help += " (required)"
+		}
+		cmd.Flags().Var(f, flag, help)
+		switch {
+		case isBool:
+			f.value = json.RawMessage("false")
+			cmd.Flags().Lookup(flag).NoOptDefVal = "true"
+			use = append(use, "[--"+flag+"]")
+		case field.Optional:
+			use = append(use, "[--"+flag+" "+f.Type()+"]")
+		default:
+			cobra.CheckErr(cmd.MarkFlagRequired(flag))
+			use = append(use, "--"+flag+" "+f.Type())
+		}
+	}
+	cmd.Use = strings.Join(use, " ")
+	return cmd
+}
+
+// fieldFlag is the flag of a message field. It accepts only texts that the field's Go type accepts.
+type fieldFlag struct {
+	typ   reflect.Type
+	value json.RawMessage // nil without the flag
+}
+
+// isText reports whether the field is a string in JSON.
+func (f *fieldFlag) isText() bool {
+	return f.typ.Kind() == reflect.String ||
+		reflect.PointerTo(f.typ).Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
+}
+
+func (f *fieldFlag) isUint() bool {
+	return f.typ.Kind() >= reflect.Uint && f.typ.Kind() <= reflect.Uint64
+}
+
+// Set implements [pflag.Value].
+func (f *fieldFlag) Set(text string) error {
+	value := json.RawMessage(text)
+	if f.isText() {
+		var err error
+		if value, err = json.Marshal(text); err != nil {
+			return err
+		}
+	}
+	err := json.Unmarshal(value, reflect.New(f.typ).Interface())
+	switch {
+	case err != nil && f.isText():
+		return err
+	case err != nil && f.isUint():
+		return fmt.Errorf("want a whole number below 2^%d", f.typ.Bits())
+	case err != nil:
+		return fmt.Errorf("want %s", strictjson.TypeName(f.typ))
+	}
+	f.value = value
+	return nil
+}
+
+// String implements [pflag.Value].
+func (f *fieldFlag) String() string { return "" }
+
+// Type implements [pflag.Value]. It returns the form of the values for the usage line.
+func (f *fieldFlag) Type() string {
+	switch {
+	case f.typ == reflect.TypeFor[chain.PublicKey]():
+		return "PUBKEYHEX"
+	case f.typ == reflect.TypeFor[chain.Amount](), f.isUint():
+		return "N"
+	case f.isText():
+		return "TEXT"
+	case f.typ.Kind() == reflect.Bool:
+		return "bool"
+	default:
+		return "JSON"
+	}
+}
+
+// txFlags are the common flags of the tx commands.
+type txFlags struct {
+	api       apiFlags
+	key       string
+	chainID   string
+	genesis   string
+	nonce     uint64
+	maxHeight uint64
+	asJSON    bool
+}
+
+func (f *txFlags) add(cmd *cobra.Command, p *program) {
+	f.api.add(cmd, p, false, time.Minute)
+	addKey(cmd, &f.key)
+	cmd.Flags().StringVar(&f.chainID, "chain-id", "", "id of the chain (default: that of the nodes)")
+	cmd.Flags().StringVar(&f.genesis, "genesis", "",
+		"genesis.json of the chain, or the hash of block 0 in hex; the transaction is valid only "+
+			"on that chain (default: the hash that the nodes report)")
+	cmd.Flags().Uint64Var(&f.nonce, "nonce", 0,
+		"nonce of the transaction (default: the account's next one); with a nonce, a repeated "+
+			"command sends the same transaction again")
+	cmd.Flags().Uint64Var(&f.maxHeight, "max-height", 0,
+		"last height at which the transaction may be executed (default: any)")
+	addJSON(cmd, &f.asJSON)
+}
+
+const txLong = "The transaction is executed at most once. After a lost connection or a change of the " +
+	"leader, the same signed\n" +
+	"transaction is sent to the next node until it is final. The receipt names its block."
+
+// send signs a transaction with message, sends it until it is final and prints the receipt.
+func (f *txFlags) send(cmd *cobra.Command, message json.RawMessage) error {
+	receipt, err := f.submit(cmd, message)
+	if err != nil {
+		return err
+	}
+	if f.asJSON {
+		return printJSON(cmd, receipt)
+	}
+	return printf(cmd, "final: transaction %s has index %d in block %d (%s)\n",
+		receipt.Hash, receipt.Index, receipt.Height, receipt.BlockHash)
+}
+
+// submit signs a transaction with message, and sends it until it is final.
+func (f *txFlags) submit(cmd *cobra.Command, message json.RawMessage) (client.Receipt, error) {
+	key, err := f.api.program.LoadAccountKey(f.key)
+	if err != nil {
+		return client.Receipt{}, err
+	}
+	account, err := client.AccountOf(key)
+	if err != nil {
+		return client.Receipt{}, err
+	}
+	if f.api.chain, err = f.chain(); err != nil {
+		return client.Receipt{}, err
+	}
+	ctx, c, done, err := f.api.open(cmd.Context())
+	if err != nil {
+		return client.Receipt{}, err
+	}
+	defer done()
+	signed, err := c.Chain(ctx)
+	if err != nil {
+		return client.Receipt{}, fmt.Errorf("read the chain id: %w", err)
+	}
+	if !cmd.Flags().Changed("nonce") {
+		if f.nonce, err = nextNonce(ctx, c, account); err != nil {
+			return client.Receipt{}, err
+		}
+	}
+	tx, err := client.Build(signed, key, f.nonce, block.Height(f.maxHeight), message)
+	if err != nil {
+		return client.Receipt{}, err
+	}
+	receipt, err := c.Submit(ctx, tx)
+	if err != nil {
+		return client.Receipt{}, f.withHint(err)
+	}
+	return receipt, nil
+}
+
+// chain returns the chain of the flags. The nodes are asked for missing parts.
+func (f *txFlags) chain() (client.Chain, error) {
+	known := client.Chain{ID: f.chainID}
+	if f.genesis == "" {
+		return known, nil
+	}
+	if hash, err := block.ParseHash(f.genesis); err == nil {
+		known.Genesis = hash
+		return known, nil
+	}
+	g, err := config.LoadGenesis(f.genesis)
+	if err != nil {
+		return known, fmt.Errorf("--genesis: %w", err)
+	}
+	if f.chainID != "" && f.chainID != g.ChainID {
+		return known, fmt.Errorf("--chain-id is %q, but the chain of %s is %q", f.chainID, f.genesis, g.ChainID)
+	}
+	known.ID = g.ChainID
+	if known.Genesis, err = f.api.program.genesisHash(g); errors.Is(err, chain.ErrNoCode) {
+		err = fmt.Errorf("--genesis %s: %w: give the hash of block 0 instead, %s", f.genesis, err, whereGenesisIs)
+	}
+	return known, err
+}
+
+func nextNonce(ctx context.Context, c *client.Client, pub ed25519.PublicKey) (uint64, error) {
+	account, err := c.Account(ctx, pub)
+	if err != nil {
+		return 0, fmt.Errorf("read the account's nonce: %w", err)
+	}
+	return account.Nonce, nil
+}
+
+// withHint adds a hint to an error.
+func (f *txFlags) withHint(err error) error {
+	switch {
+	case errors.Is(err, client.ErrUnknownOutcome):
+		return fmt.Errorf("%w; repeat the same command with --nonce %d to learn the outcome", err, f.nonce)
+	case client.IsCode(err, wire.CodeReceiptGone):
+		return fmt.Errorf("%w; look at the balances, or for nonce %d in an export of the old blocks", err, f.nonce)
+	case client.IsCode(err, wire.CodeBadNonce):
+		return fmt.Errorf("%w; another transaction of this account has used nonce %d, or an earlier one is missing",
+			err, f.nonce)
+	default:
+		return err
+	}
+}
+
+func newTxSendCmd(p *program) *cobra.Command {
+	var (
+		tx   txFlags
+		text string
+	)
+	cmd := &cobra.Command{
+		Use:   "send --api URL[,URL..] --key FILE --message JSON",
+		Short: "Send any message from the key's account",
+		Long: "send signs and sends a transaction with one message, a JSON object with a type.\n" +
+			txLong,
+		Example: `  baton tx send --api http://127.0.0.1:7002 --key me.json --message '{"type":"transfer",...}'`,
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			var message map[string]json.RawMessage
+			if err := json.Unmarshal([]byte(text), &message); err != nil || message["type"] == nil {
+				return fmt.Errorf("--message is %q: want a JSON object with a \"type\"", text)
+			}
+			return tx.send(cmd, json.RawMessage(text))
+		},
+	}
+	tx.add(cmd, p)
+	cmd.Flags().StringVar(&text, "message", "", "the message, a JSON object (required)")
+	cobra.CheckErr(cmd.MarkFlagRequired("message"))
+	return cmd
+}
+
+func newTxTransferCmd(p *program) *cobra.Command {
+	var (
+		tx                txFlags
+		to, asset, amount string
+	)
+	cmd := &cobra.Command{
+		Use:   "transfer --api URL[,URL..] --key FILE --to PUBKEYHEX --amount N [--asset native]",
+		Short: "Transfer an amount from the key's account",
+		Long: "transfer transfers an amount of an asset from the account of --key.\n" +
+			txLong,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			receiver, err := config.ParsePublicKey(to)
+			if err != nil {
+				return fmt.Errorf("--to: %w", err)
+			}
+			message, err := client.Transfer{To: receiver, Asset: asset, Amount: amount}.Message()
+			if err != nil {
+				return fmt.Errorf("--amount: %w", err)
+			}
+			return tx.send(cmd, message)
+		},
+	}
+	tx.add(cmd, p)
+	cmd.Flags().StringVar(&to, "to", "", "public key of the receiver, 64 hex digits (required)")
+	cmd.Flags().StringVar(&amount, "amount", "", "amount, a whole number (required)")
+	cmd.Flags().StringVar(&asset, "asset", client.NativeAsset, "asset to transfer")
+	cobra.CheckErr(errors.Join(cmd.MarkFlagRequired("to"), cmd.MarkFlagRequired("amount")))
+	return cmd
+}

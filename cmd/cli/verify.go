@@ -1,0 +1,418 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+)
+
+func newBlockShowCmd(p *program) *cobra.Command {
+	var (
+		api     apiFlags
+		genesis string
+		hash    string
+		asJSON  bool
+	)
+	cmd := &cobra.Command{
+		Use: "show HEIGHT|latest --config FILE | --api URL", Short: "Show a final block", Args: cobra.ExactArgs(1),
+		Long: "show prints a block and verifies its hash. With --config or --genesis it also verifies the\n" +
+			"signature under the processor key of that genesis file, and that the block is of its chain.",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			height, err := parseHeight(args[0])
+			if err != nil {
+				return err
+			}
+			trust, err := p.openTrust(genesis, api.config, hash)
+			if err != nil {
+				return err
+			}
+			ctx, c, done, err := api.open(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer done()
+			b, err := fetchBlock(ctx, c, height)
+			if height == nil && err == nil || client.IsCode(err, wire.CodeNotFound) {
+				if s, err := c.Status(ctx); err == nil {
+					p.warnUnsignedOf(cmd, &s)
+				}
+			}
+			if err != nil {
+				return err
+			}
+			if err := trust.checkBlock(b); err != nil {
+				return err
+			}
+			if asJSON {
+				return printJSON(cmd, b)
+			}
+			return errors.Join(printBlock(cmd, b, trust.processor != nil && b.Height > 0),
+				trust.printUnbound(cmd, b.ChainGenesis()))
+		},
+	}
+	api.add(cmd, p, true, 10*time.Second)
+	cmd.Flags().StringVar(&genesis, "genesis", "", "genesis.json with the processor key for the signature")
+	addGenesisHash(cmd, &hash)
+	addJSON(cmd, &asJSON)
+	return cmd
+}
+
+// parseHeight parses a height. It returns nil for latest.
+func parseHeight(text string) (*block.Height, error) {
+	if text == "latest" {
+		return nil, nil
+	}
+	n, err := strconv.ParseUint(text, 10, 64)
+	if err != nil {
+		return nil, fmt.Errorf("%q is no height: want a whole number or latest", text)
+	}
+	h := block.Height(n)
+	return &h, nil
+}
+
+func fetchBlock(ctx context.Context, c *client.Client, height *block.Height) (*client.Block, error) {
+	if height == nil {
+		return c.LatestBlock(ctx)
+	}
+	b, err := c.Block(ctx, *height)
+	if client.IsCode(err, wire.CodeNotFound) {
+		return nil, fmt.Errorf("no final block of height %d yet: %w", *height, err)
+	}
+	if err == nil && b.Height != *height {
+		return nil, fmt.Errorf("the node sent block %[2]d instead of block %[1]d", *height, b.Height)
+	}
+	return b, err
+}
+
+// checkBlock verifies b's hash, and its signature and chain as far as they are known. Genesis has no signature.
+func (t trust) checkBlock(b *client.Block) (err error) {
+	if t.processor == nil || b.Height == 0 {
+		_, err = b.Recompute()
+	} else {
+		err = b.Verify(b.Genesis, t.processor)
+	}
+	if err != nil {
+		return err
+	}
+	return t.checkChain(b.ChainID, b.ChainGenesis())
+}
+
+func printBlock(cmd *cobra.Command, b *client.Block, verified bool) error {
+	note := ""
+	if verified {
+		note = " (verified)"
+	}
+	err := printf(cmd, "height      %d\nhash        %s\nparent      %s\ntime        %s\nchain       %s, version %s\n"+
+		"state root  %s\nproposer    %s, term %d\nsigner      %s\nsignature   %s%s\n",
+		b.Height, b.Hash, b.ParentHash, time.UnixMilli(b.Time).UTC().Format("2006-01-02T15:04:05.000Z"),
+		b.ChainID, b.ChainVersion, b.StateRoot, b.Proposer, b.Term, b.Signer, b.Signature, note)
+	for i, tx := range b.Transactions {
+		err = errors.Join(err, printf(cmd, "tx %-8d %s %s\n", i, tx.Hash, tx.Payload))
+	}
+	return err
+}
+
+// verifyResult is the JSON output of `block verify`.
+type verifyResult struct {
+	OK           bool         `json:"ok"`
+	Height       block.Height `json:"height"`
+	Hash         block.Hash   `json:"hash"`
+	Committed    block.Height `json:"committed"`
+	Signed       uint64       `json:"signed"`
+	Unsigned     uint64       `json:"unsigned"`
+	Transactions uint64       `json:"transactions"`
+	StateHeight  block.Height `json:"state_height"`
+	StateEntries uint64       `json:"state_entries"`
+	Executed     bool         `json:"executed,omitempty"`
+	Problems     []string     `json:"problems"`
+}
+
+func newBlockVerifyCmd(p *program) *cobra.Command {
+	var (
+		dataDir, genesis, configFile string
+		asJSON, execute              bool
+	)
+	cmd := &cobra.Command{
+		Use:   "verify --data-dir DIR --genesis FILE | --config FILE",
+		Short: "Verify the data folder of a stopped node",
+		Long: "verify reads a whole data folder without changing it. It checks hashes, transactions and links\n" +
+			"of all blocks, signatures under the processor key of genesis, certificates, indexes, the\n" +
+			"promised position and all nodes of the stored states. With --execute it also executes all\n" +
+			"committed blocks again in memory, with this program's application. If the first blocks are\n" +
+			"pruned, it starts at the oldest stored state. The node must be stopped.",
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			g, err := p.openGenesis(genesis, configFile)
+			if err != nil {
+				return err
+			}
+			if dataDir == "" && configFile != "" {
+				cfg, err := p.Load(configFile)
+				if err != nil {
+					return err
+				}
+				dataDir = cfg.Paths().DataDir
+			}
+			if dataDir == "" {
+				return errors.New("no data folder: use --data-dir DIR or --config FILE")
+			}
+			hash, err := p.genesisHash(g)
+			if err != nil && !errors.Is(err, chain.ErrNoCode) { // without the code the hash of block 0 is not known
+				return err
+			}
+			report, err := blockstore.VerifyDir(nil, dataDir, g.Processor.PublicKey[:], hash)
+			switch {
+			case errors.Is(err, blockstore.ErrInUse):
+				return fmt.Errorf("%w; stop the node first", err)
+			case err != nil:
+				return err
+			}
+			if execute && report.OK() {
+				err := p.executeFolder(cmd.Context(), dataDir, g)
+				if errors.Is(err, chain.ErrNoCode) {
+					return err // this program is too old, and the folder may be good
+				}
+				if err != nil {
+					report.Problems = append(report.Problems, err)
+				}
+			}
+			if report.OK() {
+				p.warnUnsigned(cmd, report.Final, report.Tip)
+			}
+			return printReport(cmd, dataDir, &report, asJSON, execute)
+		},
+	}
+	cmd.Flags().StringVar(&dataDir, "data-dir", "", "data folder (default: the config's)")
+	cmd.Flags().StringVar(&genesis, "genesis", "", "genesis.json of the chain (default: the config's)")
+	addConfig(cmd, &configFile)
+	cmd.Flags().BoolVar(&execute, "execute", false, "also execute all blocks again")
+	cmd.MarkFlagsOneRequired("genesis", "config")
+	addJSON(cmd, &asJSON)
+	return cmd
+}
+
+// executeFolder executes the committed blocks of a folder again and compares the state roots.
+func (p *program) executeFolder(ctx context.Context, dataDir string, g *chain.Genesis) (err error) {
+	r, err := blockstore.OpenReader(nil, dataDir)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, r.Close()) }()
+	executor, err := p.executor(g)
+	if err != nil {
+		return err
+	}
+	_, st, err := executor.Genesis(nil)
+	if err != nil {
+		return err
+	}
+	if r.Base() > 1 {
+		cps, err := r.Checkpoints()
+		if err != nil {
+			return err
+		}
+		if len(cps) == 0 || cps[0].Height < r.Base() {
+			return fmt.Errorf("execute: no state is stored at or above block %d, the first stored block", r.Base())
+		}
+		cp := cps[0]
+		b, err := r.Block(cp.Height)
+		if err != nil {
+			return err
+		}
+		if st, err = chain.LoadState(r, cp.Root, cp.RootNode, cp.Height, cp.Hash, b.Header.TimeMs); err != nil {
+			return err
+		}
+	}
+	for h := st.Height() + 1; h <= r.Committed().Height; h++ {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		b, err := r.Block(h)
+		if err != nil {
+			return err
+		}
+		if st, err = executor.Apply(st, b); err != nil {
+			return fmt.Errorf("execute: %w", err)
+		}
+	}
+	return nil
+}
+
+// printReport prints the result and returns an error if the folder is damaged.
+func printReport(cmd *cobra.Command, dir string, r *blockstore.Report, asJSON, executed bool) error {
+	v := verifyResult{
+		Executed: executed && r.OK(),
+		OK:       r.OK(), Height: r.Tip, Hash: r.TipHash, Committed: r.Committed, Signed: r.Signed,
+		Unsigned:     r.Unsigned,
+		Transactions: r.Transactions, StateEntries: r.StateEntries, Problems: []string{},
+	}
+	if r.Checkpoint != nil {
+		v.StateHeight = r.Checkpoint.Height
+	}
+	for _, p := range r.Problems {
+		v.Problems = append(v.Problems, oneLine(p))
+	}
+	var err error
+	if asJSON {
+		err = printJSON(cmd, v)
+	} else if r.OK() {
+		err = printf(cmd, "%s is good: %d blocks up to %s, %d of them committed, %d signed, %d transactions\n",
+			dir, r.Tip, r.TipHash, r.Committed, r.Signed, r.Transactions)
+	}
+	if err != nil || r.OK() {
+		return err
+	}
+	more := ""
+	if n := len(r.Problems) - 1; n > 0 {
+		more = fmt.Sprintf(" (and %d more; --json lists them)", n)
+	}
+	return fmt.Errorf("%s is damaged: %w%s; %s", dir, r.Problems[0], more, repairHint)
+}
+
+// repairHint returns the advice for a damaged folder.
+const repairHint = "start the node: it fetches the damaged data from other nodes, " +
+	"or logs why it cannot; if it does not start, empty the folder, and it joins as a new node"
+
+// maxProofBytes bounds a file with a proof.
+const maxProofBytes = 16 << 20
+
+// proven is the JSON output of `proof verify`.
+type proven struct {
+	OK        bool         `json:"ok"`
+	ChainID   string       `json:"chain_id"`
+	Genesis   block.Hash   `json:"genesis"`
+	Height    block.Height `json:"height"`
+	BlockHash block.Hash   `json:"block_hash"`
+	Key       wire.Hex     `json:"key"`
+	Present   bool         `json:"present"`
+	Value     wire.Hex     `json:"value"`
+	// Account is set if the answer was that for an account.
+	Account *wire.Account `json:"account,omitempty"`
+}
+
+func newProofVerifyCmd(p *program) *cobra.Command {
+	var (
+		genesis, hash, configFile, processor string
+		asJSON                               bool
+	)
+	cmd := &cobra.Command{
+		Use:   "verify FILE|- --genesis FILE | --config FILE | --processor-key HEX",
+		Short: "Verify a proof of the state offline",
+		Long: "verify reads an answer of GET /v1/state/{key}?proof=1 or GET /v1/accounts/{pubkey}?proof=1 from\n" +
+			"a file or, with -, from stdin. It verifies that the key had that value, or none, after a block\n" +
+			"that the processor signed. It needs no connection and trusts only the processor's public key\n" +
+			"and the hash of block 0, which are given directly or by a genesis file.",
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			data, err := readProofFile(cmd, args[0])
+			if err != nil {
+				return err
+			}
+			trust, err := p.openTrust(genesis, configFile, hash)
+			if err != nil {
+				return err
+			}
+			if processor != "" {
+				if trust.processor, err = config.ParsePublicKey(processor); err != nil {
+					return fmt.Errorf("--processor-key: %w", err)
+				}
+			}
+			p, err := trust.verify(data)
+			if err != nil {
+				return fmt.Errorf("%s is no valid proof: %w", args[0], err)
+			}
+			if asJSON {
+				return printJSON(cmd, p)
+			}
+			return errors.Join(printProven(cmd, p), trust.printUnbound(cmd, p.Genesis))
+		},
+	}
+	cmd.Flags().StringVar(&genesis, "genesis", "", "genesis.json of the chain (default: the config's)")
+	cmd.Flags().StringVar(&processor, "processor-key", "", "public key of the processor, 64 hex digits")
+	addGenesisHash(cmd, &hash)
+	addConfig(cmd, &configFile)
+	cmd.MarkFlagsOneRequired("genesis", "config", "processor-key")
+	cmd.MarkFlagsMutuallyExclusive("genesis", "config", "processor-key")
+	addJSON(cmd, &asJSON)
+	return cmd
+}
+
+func readProofFile(cmd *cobra.Command, path string) ([]byte, error) {
+	in := cmd.InOrStdin()
+	if path != "-" {
+		f, err := os.Open(path)
+		if err != nil {
+			return nil, err
+		}
+		defer func() { _ = f.Close() }() // only read from
+		in = f
+	}
+	data, err := io.ReadAll(io.LimitReader(in, maxProofBytes+1))
+	if err != nil {
+		return nil, err
+	}
+	if len(data) > maxProofBytes {
+		return nil, fmt.Errorf("%s is larger than a proof can be", path)
+	}
+	return data, nil
+}
+
+// verify verifies a proof, and compares the answer that contains it.
+func (t trust) verify(data []byte) (*proven, error) {
+	p, account, entry, err := wire.ReadProof(data)
+	switch {
+	case err != nil:
+		return nil, err
+	case account != nil:
+		err = client.CheckAccount(account)
+	case entry != nil:
+		err = entry.Check()
+	}
+	if err != nil {
+		return nil, err
+	}
+	err = p.Verify(p.ChainGenesis(), t.processor)
+	// Block 0 is not signed, but its hash may be known.
+	if err == nil || errors.Is(err, wire.ErrUnsigned) && p.Header.Height == 0 && !t.genesis.IsZero() {
+		err = t.checkChain(p.Header.ChainID, p.ChainGenesis())
+	}
+	if err != nil {
+		return nil, err
+	}
+	if account != nil {
+		account.Proof = nil
+	}
+	return &proven{
+		OK: true, ChainID: p.Header.ChainID, Height: p.Header.Height, BlockHash: p.BlockHash, Key: p.Key,
+		Genesis: p.ChainGenesis(), Present: p.Present, Value: p.Value, Account: account,
+	}, nil
+}
+
+func printProven(cmd *cobra.Command, p *proven) error {
+	err := printf(cmd, "proven: after block %d (%s) of chain %s\n", p.Height, p.BlockHash, p.ChainID)
+	switch {
+	case p.Account != nil && p.Present:
+		err = errors.Join(err, printf(cmd, "account %s had nonce %d and balances %v\n", p.Account.PublicKey,
+			p.Account.Nonce, p.Account.Balances))
+	case p.Account != nil:
+		err = errors.Join(err, printf(cmd, "account %s did not exist\n", p.Account.PublicKey))
+	case p.Present:
+		err = errors.Join(err, printf(cmd, "key %s had the value %s\n", p.Key, p.Value))
+	default:
+		err = errors.Join(err, printf(cmd, "key %s had no value\n", p.Key))
+	}
+	return err
+}
