@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 // JoinOptions are the options of [Program.Join].
@@ -42,10 +43,12 @@ func (p Program) Join(opts JoinOptions) (*JoinResult, error) {
 		return nil, err
 	}
 	if _, taken := like.peerByID(opts.ID); taken {
-		return nil, &FieldError{Field: "id", Value: opts.ID, Want: "an id that no peer in " + opts.Like + " has"}
+		return nil, &settings.FieldError{
+			Field: "id", Value: opts.ID, Want: "an id that no peer in " + opts.Like + " has",
+		}
 	}
-	if !validHost(opts.Host) || isWildcard(opts.Host) {
-		return nil, &FieldError{
+	if !settings.ValidHost(opts.Host) || isWildcard(opts.Host) {
+		return nil, &settings.FieldError{
 			Field: "host", Value: opts.Host,
 			Want: "an IP address or host name that the other nodes can reach",
 		}
@@ -188,7 +191,7 @@ func (c *Config) replicaFile() any {
 		c.ID, c.Roles, c.Upstream, c.DataDir, c.GenesisFile,
 		keys{c.Keys.Listener, c.Keys.Approver, c.Keys.Submitter},
 		fileAPI{c.API.Listen},
-		fileSync{Mode: c.Sync.Mode, Sources: c.Sync.Sources},
+		fileSync{Mode: string(c.Sync.Mode), Sources: c.Sync.Sources},
 		c.Bridges, c.Log,
 	}
 }

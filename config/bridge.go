@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/url"
@@ -10,7 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
-	"github.com/baton-ha/baton/node/catchup"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 // Bridge is an entry of the bridges section: the way to the external chain of one bridge.
@@ -23,11 +24,11 @@ type Bridge struct {
 	// Finality selects the external blocks that count: "finalized", "safe", "latest", or a number of confirmations.
 	Finality string `json:"finality"`
 	// Poll is the time between two questions for new events.
-	Poll Duration `json:"poll"`
+	Poll settings.Duration `json:"poll"`
 	// Rank is the order in which submitters send a payment: one of rank N waits N times Patience.
 	Rank int `json:"rank"`
 	// Patience is the time after which a payment that is in no external block is sent again, with a higher fee.
-	Patience Duration `json:"patience"`
+	Patience settings.Duration `json:"patience"`
 	// MaxFeeGwei is the highest fee for a unit of gas that a submitter pays.
 	MaxFeeGwei int `json:"max_fee_gwei"`
 }
@@ -35,8 +36,8 @@ type Bridge struct {
 // The defaults of a [Bridge].
 const (
 	defaultFinality   = "finalized"
-	defaultPoll       = Duration(2 * time.Second)
-	defaultPatience   = Duration(time.Minute)
+	defaultPoll       = settings.Duration(2 * time.Second)
+	defaultPatience   = settings.Duration(time.Minute)
 	defaultMaxFeeGwei = 200
 
 	bridgeKeyFile = "keys/bridge.json"
@@ -44,18 +45,10 @@ const (
 
 // withDefaults returns b with the defaults in place of empty fields.
 func (b Bridge) withDefaults() Bridge {
-	if b.Finality == "" {
-		b.Finality = defaultFinality
-	}
-	if b.Poll == 0 {
-		b.Poll = defaultPoll
-	}
-	if b.Patience == 0 {
-		b.Patience = defaultPatience
-	}
-	if b.MaxFeeGwei == 0 {
-		b.MaxFeeGwei = defaultMaxFeeGwei
-	}
+	b.Finality = cmp.Or(b.Finality, defaultFinality)
+	b.Poll = cmp.Or(b.Poll, defaultPoll)
+	b.Patience = cmp.Or(b.Patience, defaultPatience)
+	b.MaxFeeGwei = cmp.Or(b.MaxFeeGwei, defaultMaxFeeGwei)
 	return b
 }
 
@@ -78,16 +71,16 @@ func (c *Config) bridgeRoles() []struct{ role, field, file string } {
 // maxConfirmations bounds bridges.finality.
 const maxConfirmations = 100_000
 
-func (c *Config) validateBridges(p *problems) {
+func (c *Config) validateBridges(p *settings.Problems) {
 	roles := c.bridgeRoles()
 	for _, r := range roles {
-		p.notEmpty(r.field, r.file, fmt.Sprintf("the path of the key file for the role %q", r.role))
+		p.NotEmpty(r.field, r.file, fmt.Sprintf("the path of the key file for the role %q", r.role))
 	}
 	if len(roles) > 0 && len(c.Bridges) == 0 {
-		p.add("bridges", c.Bridges, "at least one bridge, for the role %q", roles[0].role)
+		p.Add("bridges", c.Bridges, "at least one bridge, for the role %q", roles[0].role)
 	}
 	if c.HasRole(RoleApprover) && !c.executesAll() {
-		p.add("sync.mode", c.Sync.Mode,
+		p.Add("sync.mode", string(c.Sync.Mode),
 			"block or archive, or from:HEIGHT with a block at or above that height in sync.pin:"+
 				" an approver trusts no state of others")
 	}
@@ -95,7 +88,7 @@ func (c *Config) validateBridges(p *problems) {
 	for i := range c.Bridges {
 		c.Bridges[i].validate(p, fmt.Sprintf("bridges[%d]", i))
 		if name := c.Bridges[i].Name; seen[name] {
-			p.add(fmt.Sprintf("bridges[%d].name", i), name, "each bridge once")
+			p.Add(fmt.Sprintf("bridges[%d].name", i), name, "each bridge once")
 		}
 		seen[c.Bridges[i].Name] = true
 	}
@@ -104,44 +97,40 @@ func (c *Config) validateBridges(p *problems) {
 // executesAll reports whether the node executes every block itself, from the genesis block or from a state that the
 // operator trusts.
 func (c *Config) executesAll() bool {
-	switch mode, from, err := catchup.ParseMode(c.Sync.Mode); {
-	case err != nil:
-		return true // reported as an error of sync.mode
-	case mode == catchup.ModeFrom:
+	if from := c.Sync.Mode.From(); from > 0 {
 		return c.Sync.Pin.Height > 0 && block.Height(c.Sync.Pin.Height) >= from
-	default:
-		return mode != catchup.ModeState
 	}
+	return c.Sync.Mode != settings.ModeState
 }
 
-func (b *Bridge) validate(p *problems, field string) {
-	p.notEmpty(field+".name", b.Name, "the name of a bridge in the genesis file")
+func (b *Bridge) validate(p *settings.Problems, field string) {
+	p.NotEmpty(field+".name", b.Name, "the name of a bridge in the genesis file")
 	if len(b.RPC) == 0 {
-		p.add(field+".rpc", b.RPC, "the URL of at least one node of the external chain")
+		p.Add(field+".rpc", b.RPC, "the URL of at least one node of the external chain")
 	}
 	for i, url := range b.RPC {
 		if err := checkRPC(url); err != nil {
-			p.add(fmt.Sprintf("%s.rpc[%d]", field, i), "(hidden)", "%v", err) // it may contain a secret of the provider
+			p.Add(fmt.Sprintf("%s.rpc[%d]", field, i), "(hidden)", "%v", err) // it may contain a secret of the provider
 		}
 	}
 	switch b.Finality {
 	case "finalized", "safe", "latest":
 	default:
 		if n, err := strconv.Atoi(b.Finality); err != nil || n < 1 || n > maxConfirmations {
-			p.add(field+".finality", b.Finality, "finalized, safe, latest, or a number of confirmations up to %d",
+			p.Add(field+".finality", b.Finality, "finalized, safe, latest, or a number of confirmations up to %d",
 				maxConfirmations)
 		}
 	}
 	for _, d := range []struct {
 		name  string
-		value Duration
+		value settings.Duration
 	}{{".poll", b.Poll}, {".patience", b.Patience}} {
 		if d.value.Std() < 10*time.Millisecond || d.value.Std() > time.Hour {
-			p.add(field+d.name, d.value.Std(), "10ms to 1h")
+			p.Add(field+d.name, d.value.Std(), "10ms to 1h")
 		}
 	}
-	p.inRange(field+".rank", b.Rank, 0, 1000)
-	p.inRange(field+".max_fee_gwei", b.MaxFeeGwei, 1, 1_000_000)
+	p.InRange(field+".rank", b.Rank, 0, 1000)
+	p.InRange(field+".max_fee_gwei", b.MaxFeeGwei, 1, 1_000_000)
 }
 
 // checkRPC returns an error if text is not the URL of a JSON-RPC endpoint. Unlike other URLs it may have a query and a
@@ -178,7 +167,7 @@ func (n *Node) loadBridges(secrets *secrets) error {
 	}
 	for i := range c.Bridges {
 		if name := c.Bridges[i].Name; n.Genesis.Bridge(name) == nil {
-			errs = append(errs, &FieldError{
+			errs = append(errs, &settings.FieldError{
 				Field: fmt.Sprintf("bridges[%d].name", i), Value: name,
 				Want: "a bridge of the genesis file",
 			})
@@ -187,7 +176,7 @@ func (n *Node) loadBridges(secrets *secrets) error {
 	for i := range n.Genesis.Bridges {
 		name := n.Genesis.Bridges[i].Name
 		if c.HasRole(RoleApprover) && !slices.ContainsFunc(c.Bridges, func(b Bridge) bool { return b.Name == name }) {
-			errs = append(errs, &FieldError{
+			errs = append(errs, &settings.FieldError{
 				Field: "bridges", Value: "without " + name,
 				Want: "all bridges of the genesis file: an approver compares their events",
 			})

@@ -1,13 +1,11 @@
 package config
 
 import (
-	"fmt"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/baton-ha/baton/node/growth"
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
@@ -35,19 +33,19 @@ type Config struct {
 	// Peer configures the connections between members.
 	Peer PeerLink `json:"peer"`
 	// API configures the HTTP API.
-	API API `json:"api"`
+	API settings.API `json:"api"`
 	// Log configures the log on stderr.
 	Log Log `json:"log"`
 	// Limits bounds the resources for clients and peers.
-	Limits Limits `json:"limits"`
+	Limits settings.Limits `json:"limits"`
 	// State configures how the state is stored.
-	State State `json:"state"`
+	State settings.State `json:"state"`
 	// Retention configures how many blocks are kept.
-	Retention Retention `json:"retention"`
+	Retention settings.Retention `json:"retention"`
 	// Scrub configures the search for damaged data.
-	Scrub Scrub `json:"scrub"`
+	Scrub settings.Scrub `json:"scrub"`
 	// Sync configures how the node fetches data from others and serves it.
-	Sync Sync `json:"sync"`
+	Sync settings.Sync `json:"sync"`
 	// ObjectStore is the store for s3:// URLs of `baton block export` and `import`. The node itself does not use it.
 	ObjectStore ObjectStore `json:"object_store"`
 	// Timing overrides the durations that follow from Raftify.Performance.
@@ -125,7 +123,7 @@ type Raftify struct {
 	// PeerList has the gossip addresses of all nodes with their ports, in the order of Peer.Peers.
 	PeerList []string `json:"peer_list"`
 	// KickAfter is how long a voter must be silent before it may be demoted. "0" and "off" mean never.
-	KickAfter Duration `json:"kick_after"`
+	KickAfter settings.Duration `json:"kick_after"`
 }
 
 // PeerLink is the peer section: the TLS connections between members.
@@ -148,105 +146,12 @@ type Peer struct {
 	PublicKey string `json:"public_key"`
 }
 
-// API is the api section.
-type API struct {
-	// Listen is the address and port of the HTTP API.
-	Listen string `json:"listen"`
-	// Page enables the status page at / of that address.
-	Page bool `json:"page"`
-	// RequireGenesis rejects transactions that do not name the genesis block, because they would also be valid on other
-	// chains with the same id. It should be the same on all nodes: any node without it accepts such transactions.
-	RequireGenesis bool `json:"require_genesis"`
-	// TLSCert and TLSKey are the PEM files of the certificate chain and its key. Without them the API uses plain HTTP.
-	TLSCert string `json:"tls_cert"`
-	TLSKey  string `json:"tls_key"`
-	// RateLimit is how many requests a second one client address may make; 0 means no limit. Further requests are
-	// answered
-	// 429. Health checks, metrics and the files of the page do not count.
-	RateLimit int `json:"rate_limit"`
-	// RateBurst is how many requests a client may make at once after a pause. 0 means RateLimit.
-	RateBurst int `json:"rate_burst"`
-	// Hosts are additional host names, without ports, that requests to a loopback address may carry in their Host
-	// header. Loopback addresses and localhost are always accepted. Other names are answered 421.
-	Hosts []string `json:"hosts"`
-	// Proxies are the load balancers in front of the node, as IP addresses or networks such as 10.0.0.0/24. The node
-	// identifies clients behind them by X-Forwarded-For.
-	Proxies []string `json:"proxies"`
-}
-
 // Log is the log section.
 type Log struct {
 	// Level is the lowest level that is logged: trace, debug, info, warn or error.
 	Level string `json:"level"`
 	// Format is console or json.
 	Format string `json:"format"`
-}
-
-// Limits is the limits section. All values except ChainBytes must be at least 1, and caches at least 1 MiB.
-type Limits struct {
-	// BodyBytes is the largest request body in bytes. Larger ones are answered 413.
-	BodyBytes int `json:"body_bytes"`
-	// Connections bounds the open API connections. When this limit or one of the next three is reached, the client
-	// address that holds the most gives way to one that holds less, or is itself answered 429.
-	Connections int `json:"connections"`
-	// OpenRequests bounds the transactions that clients wait for.
-	OpenRequests int `json:"open_requests"`
-	// OpenReads bounds the other running requests.
-	OpenReads int `json:"open_reads"`
-	// EventStreams bounds the open /v1/events streams.
-	EventStreams int `json:"event_streams"`
-	// MempoolTxs bounds the transactions that wait to be proposed.
-	MempoolTxs int `json:"mempool_txs"`
-	// MempoolBytes bounds the size of the transactions that wait to be proposed.
-	MempoolBytes int `json:"mempool_bytes"`
-	// BlockTxs is the largest number of transactions in a block.
-	BlockTxs int `json:"block_txs"`
-	// BlockBytes is the largest size of the transactions in a block.
-	BlockBytes int `json:"block_bytes"`
-	// ChainBytes bounds the average growth of the chain in bytes a second, and ChainBurst the growth at once after a
-	// pause. Near the limit, transactions are answered 429, large ones first. ChainBytes 0 means no limit. See
-	// node/growth.
-	ChainBytes int `json:"chain_bytes"`
-	ChainBurst int `json:"chain_burst"`
-	// PeerQueue bounds the messages that wait to be sent to one peer.
-	PeerQueue int `json:"peer_queue"`
-	// FreeBytes is the free space that the disk of DataDir should have. With less, the node transfers leadership. With
-	// less than a quarter of it, a leader answers new transactions with 507.
-	FreeBytes int `json:"free_bytes"`
-	// StoreCacheBytes is the memory for recent blocks and for the cache of the database.
-	StoreCacheBytes int `json:"store_cache_bytes"`
-	// StateCacheBytes is the memory for state nodes that are also on the disk. New state since the last checkpoint is
-	// not included; see State.CheckpointBytes.
-	StateCacheBytes int `json:"state_cache_bytes"`
-}
-
-// State is the state section.
-type State struct {
-	// Keep is the number of stored states that remain readable. Older ones are deleted.
-	Keep int `json:"keep"`
-	// Archive keeps all stored states.
-	Archive bool `json:"archive"`
-	// CheckpointBlocks is the number of blocks after which the state is stored.
-	CheckpointBlocks int `json:"checkpoint_blocks"`
-	// CheckpointBytes is the amount of new state in memory after which the state is stored. A slow disk can make the
-	// node hold a few times as much.
-	CheckpointBytes int `json:"checkpoint_bytes"`
-}
-
-// Retention is the retention section. 0 means that everything is kept.
-type Retention struct {
-	// Blocks is the number of newest blocks that are kept, with their signatures.
-	Blocks int `json:"blocks"`
-	// Receipts is how long the transactions of a removed block can still be looked up, at least "24h". "off" keeps all.
-	Receipts Duration `json:"receipts"`
-}
-
-// Scrub is the scrub section.
-type Scrub struct {
-	// Interval is the time between two passes over all blocks and the newest stored state. "off" disables them.
-	Interval Duration `json:"interval"`
-	// BytesPerSecond bounds how much a pass reads.
-	BytesPerSecond int `json:"bytes_per_second"`
 }
 
 // Upgrade is the upgrade section.
@@ -275,49 +180,16 @@ type ObjectStore struct {
 // raftify.performance.
 type Timing struct {
 	// Heartbeat is the interval of the leader's heartbeats.
-	Heartbeat Duration `json:"heartbeat"`
+	Heartbeat settings.Duration `json:"heartbeat"`
 	// ElectionTimeout is the shortest time without a leader before a node campaigns. The duration of leases follows
 	// from it.
-	ElectionTimeout Duration `json:"election_timeout"`
+	ElectionTimeout settings.Duration `json:"election_timeout"`
 }
-
-// Duration is a [time.Duration] that is a text such as "150ms" in JSON. A bare number is an error.
-type Duration time.Duration
-
-// MarshalText returns the format of [time.Duration.String], but "10m" instead of "10m0s". It never fails.
-func (d Duration) MarshalText() ([]byte, error) {
-	text := time.Duration(d).String()
-	if strings.HasSuffix(text, "m0s") {
-		text = strings.TrimSuffix(text, "0s")
-	}
-	if strings.HasSuffix(text, "h0m") {
-		text = strings.TrimSuffix(text, "0m")
-	}
-	return []byte(text), nil
-}
-
-// JSONTypeName implements [strictjson.TypeNamer].
-func (Duration) JSONTypeName() string { return `a duration in quotes, such as "150ms"` }
-
-// UnmarshalText accepts the format of [time.ParseDuration]. "off" and the empty text are zero.
-func (d *Duration) UnmarshalText(text []byte) error {
-	if len(text) == 0 || string(text) == "off" {
-		*d = 0
-		return nil
-	}
-	v, err := time.ParseDuration(string(text))
-	if err != nil {
-		return fmt.Errorf("%q is not a duration such as \"150ms\" or \"10m\"", text)
-	}
-	*d = Duration(v)
-	return nil
-}
-
-// Std returns d as a [time.Duration].
-func (d Duration) Std() time.Duration { return time.Duration(d) }
 
 // DefaultConfig returns the defaults. The result is not valid, because ids, keys, addresses and peers have no defaults.
 func DefaultConfig() Config {
+	s := settings.Default()
+	s.API.Listen = "127.0.0.1:7002"
 	return Config{
 		Roles:       []string{RoleProcessor},
 		Upstream:    []string{},
@@ -331,34 +203,24 @@ func DefaultConfig() Config {
 			LogLevel:    "WARN",
 			BindAddr:    "127.0.0.1",
 			BindPort:    7000,
-			KickAfter:   Duration(10 * time.Minute),
+			KickAfter:   settings.Duration(10 * time.Minute),
 		},
-		Peer: PeerLink{Listen: "127.0.0.1:7001"},
-		API:  API{Listen: "127.0.0.1:7002", Page: true, Hosts: []string{}, Proxies: []string{}},
-		Log:  Log{Level: "info", Format: "console"},
-		Limits: Limits{
-			BodyBytes:    maxBodyBytes,
-			Connections:  8192,
-			OpenRequests: 4096,
-			OpenReads:    512,
-			EventStreams: 512,
-			MempoolTxs:   50_000,
-			MempoolBytes: 64 << 20,
-			BlockTxs:     4096,
-			BlockBytes:   2 << 20,
-			ChainBytes:   growth.DefaultBytesPerSecond,
-			ChainBurst:   growth.DefaultBurst,
-			PeerQueue:    4096,
-			FreeBytes:    256 << 20,
+		Peer:      PeerLink{Listen: "127.0.0.1:7001"},
+		API:       s.API,
+		Log:       Log{Level: "info", Format: "console"},
+		Limits:    s.Limits,
+		State:     s.State,
+		Retention: s.Retention,
+		Scrub:     s.Scrub,
+		Sync:      s.Sync,
+		Bridges:   []Bridge{},
+	}
+}
 
-			StoreCacheBytes: 64 << 20,
-			StateCacheBytes: 192 << 20,
-		},
-		State: State{Keep: 4, CheckpointBlocks: 1000, CheckpointBytes: 64 << 20},
-		Scrub: Scrub{Interval: Duration(24 * time.Hour), BytesPerSecond: 4 << 20},
-		Sync:  Sync{Mode: "state", Rate: 32 << 20, Sources: []string{}},
-
-		Bridges: []Bridge{},
+// Sections returns the sections that the parts of a node read.
+func (c *Config) Sections() settings.Sections {
+	return settings.Sections{
+		API: c.API, Limits: c.Limits, State: c.State, Retention: c.Retention, Scrub: c.Scrub, Sync: c.Sync,
 	}
 }
 
@@ -432,11 +294,4 @@ func (c *Config) GossipPeers() []core.Peer {
 }
 
 // Self returns this node's entry in Peer.Peers, and false if there is none.
-func (c *Config) Self() (Peer, bool) {
-	for _, p := range c.Peer.Peers {
-		if p.ID == c.ID {
-			return p, true
-		}
-	}
-	return Peer{}, false
-}
+func (c *Config) Self() (Peer, bool) { return c.peerByID(c.ID) }

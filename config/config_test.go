@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
 
@@ -91,7 +92,7 @@ func TestParseKeepsWhatInitWrote(t *testing.T) {
 	if cfg.Limits != DefaultConfig().Limits {
 		t.Errorf("limits = %+v", cfg.Limits)
 	}
-	if cfg.State != DefaultConfig().State || cfg.Retention != (Retention{}) {
+	if cfg.State != DefaultConfig().State || cfg.Retention != (settings.Retention{}) {
 		t.Errorf("state = %+v, retention = %+v", cfg.State, cfg.Retention)
 	}
 	want := Paths{
@@ -317,7 +318,7 @@ func TestValidateJoinsAllProblems(t *testing.T) {
 			t.Errorf("nothing about %s in %v", field, err)
 		}
 	}
-	var fe *FieldError
+	var fe *settings.FieldError
 	if !errors.As(err, &fe) || fe.Field != "id" || fe.Want == "" {
 		t.Errorf("first problem is %+v", fe)
 	}
@@ -407,7 +408,7 @@ func TestEnvironmentNamesAreUnique(t *testing.T) {
 	var walk func(typ reflect.Type, path string)
 	walk = func(typ reflect.Type, path string) {
 		for f := range typ.Fields() {
-			if !f.IsExported() {
+			if !strictjson.HasKey(f) {
 				continue
 			}
 			key := strings.TrimPrefix(path+"."+strictjson.KeyOf(f), ".")
@@ -459,8 +460,8 @@ func TestDurationText(t *testing.T) {
 		10 * time.Minute: "10m", time.Hour: "1h", 90 * time.Second: "1m30s", 150 * time.Millisecond: "150ms",
 		time.Second: "1s", 0: "0s", 10 * time.Hour: "10h", 100 * time.Second: "1m40s",
 	} {
-		text, _ := Duration(d).MarshalText()
-		var back Duration
+		text, _ := settings.Duration(d).MarshalText()
+		var back settings.Duration
 		if err := back.UnmarshalText(text); err != nil || back.Std() != d || string(text) != want {
 			t.Errorf("%v is written %s and read %v, %v", d, text, back.Std(), err)
 		}

@@ -12,8 +12,8 @@
 // # Validation
 //
 // Package strictjson rejects unknown and duplicate keys, wrong types and null. [Config.Validate] joins all problems,
-// each a [FieldError] with the full key, the value and the valid values. It reads no files. Durations are texts such as
-// "150ms".
+// each a [settings.FieldError] with the full key, the value and the valid values. It reads no files.
+// Durations are texts such as "150ms". Package node/settings has the sections that the parts of a node read.
 //
 // # Environment
 //

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 // ErrNotEmpty is returned by Init and Join for a folder that is not empty.
@@ -133,39 +134,39 @@ func (o InitOptions) complete(program Program) (InitOptions, error) {
 		}
 		o.ChainID = string(program) + "-" + hex.EncodeToString(suffix[:])
 	}
-	var p problems
-	p.notEmpty("out", o.Out, "a folder to write into")
-	p.inRange("nodes", o.Nodes, 1, maxNodes)
-	p.id("chain-id", o.ChainID)
+	var p settings.Problems
+	p.NotEmpty("out", o.Out, "a folder to write into")
+	p.InRange("nodes", o.Nodes, 1, maxNodes)
+	p.ID("chain-id", o.ChainID)
 	if len(o.Hosts) > 0 && len(o.Hosts) != o.Nodes {
-		p.add("hosts", strings.Join(o.Hosts, ","), "one host for each of the %d nodes", o.Nodes)
+		p.Add("hosts", strings.Join(o.Hosts, ","), "one host for each of the %d nodes", o.Nodes)
 	}
 	seen := map[string]bool{}
 	for _, host := range o.Hosts {
-		if !validHost(host) || isWildcard(host) {
-			p.add("hosts", host, "an IP address or host name that the other nodes can reach")
+		if !settings.ValidHost(host) || isWildcard(host) {
+			p.Add("hosts", host, "an IP address or host name that the other nodes can reach")
 		} else if seen[canonicalAddr(net.JoinHostPort(host, "1"))] {
-			p.add("hosts", host, "each host once")
+			p.Add("hosts", host, "each host once")
 		}
 		seen[canonicalAddr(net.JoinHostPort(host, "1"))] = true
 	}
-	p.inRange("replicas", o.Replicas, 0, maxNodes)
-	p.inRange("submitters", o.Submitters, 0, maxNodes)
+	p.InRange("replicas", o.Replicas, 0, maxNodes)
+	p.InRange("submitters", o.Submitters, 0, maxNodes)
 	if last := o.lastPort(); o.BasePort < 1 || last > 65535 {
-		p.add("base-port", o.BasePort, "1 to %d, so that the last port is at most 65535", 65535-(last-o.BasePort))
+		p.Add("base-port", o.BasePort, "1 to %d, so that the last port is at most 65535", 65535-(last-o.BasePort))
 	}
 	for _, key := range slices.Sorted(maps.Keys(o.Fund)) {
 		if _, err := ParsePublicKey(key); err != nil {
-			p.add("fund", key, "a public key of 64 hex digits before the =")
+			p.Add("fund", key, "a public key of 64 hex digits before the =")
 		}
 		for _, asset := range slices.Sorted(maps.Keys(o.Fund[key])) {
 			if amount, err := chain.ParseAmount(o.Fund[key][asset]); err != nil || amount.IsZero() {
-				p.add("fund", o.Fund[key][asset],
+				p.Add("fund", o.Fund[key][asset],
 					"an amount after the =: a decimal integer, more than 0 and less than 2^256")
 			}
 		}
 	}
-	return o, errors.Join(p.errs...)
+	return o, errors.Join(p...)
 }
 
 // others is the number of nodes that are no processors: the replicas, and the roles that a bridge adds.

@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
 
@@ -68,7 +69,9 @@ func DecodeWalletKey(data []byte) (*ethsig.PrivateKey, error) {
 	}
 	key, err := ethsig.NewPrivateKey(f.private)
 	if err != nil {
-		return nil, &FieldError{Field: "private_key", Value: "(hidden)", Want: "the 64 hex digits of a private key"}
+		return nil, &settings.FieldError{
+			Field: "private_key", Value: "(hidden)", Want: "the 64 hex digits of a private key",
+		}
 	}
 	if account := chain.EVMAccount(key.Address()); !bytes.Equal(f.public, account[:]) {
 		return nil, ErrKeyMismatch
@@ -102,15 +105,15 @@ func decodeKeyFile(data []byte, typ string) (keyPair, error) {
 		return keyPair{}, err
 	}
 	if f.Type != typ {
-		return keyPair{}, &FieldError{Field: "type", Value: f.Type, Want: typ}
+		return keyPair{}, &settings.FieldError{Field: "type", Value: f.Type, Want: typ}
 	}
 	private, err := hex.DecodeString(f.PrivateKey)
 	if err != nil || len(private) != privateKeyBytes {
-		return keyPair{}, &FieldError{Field: "private_key", Value: "(hidden)", Want: "64 hex digits"}
+		return keyPair{}, &settings.FieldError{Field: "private_key", Value: "(hidden)", Want: "64 hex digits"}
 	}
 	public, err := ParsePublicKey(f.PublicKey)
 	if err != nil {
-		return keyPair{}, &FieldError{Field: "public_key", Value: f.PublicKey, Want: "64 hex digits"}
+		return keyPair{}, &settings.FieldError{Field: "public_key", Value: f.PublicKey, Want: "64 hex digits"}
 	}
 	return keyPair{public, private}, nil
 }

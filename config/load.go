@@ -15,6 +15,7 @@ import (
 	"github.com/go-viper/mapstructure/v2"
 	"github.com/spf13/viper"
 
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
 
@@ -122,7 +123,7 @@ func decodeOptions(dc *mapstructure.DecoderConfig) {
 func (p Program) override(v *viper.Viper, typ reflect.Type, path string, getenv func(string) string) error {
 	var problems []error
 	for f := range typ.Fields() {
-		if !f.IsExported() {
+		if !strictjson.HasKey(f) {
 			continue
 		}
 		key := strictjson.KeyOf(f)
@@ -180,8 +181,8 @@ func parseEnv(typ reflect.Type, text string) (any, error) {
 		err := json.Unmarshal([]byte(text), &list)
 		return list, err
 	default:
-		if typ == reflect.TypeFor[Duration]() {
-			if err := new(Duration).UnmarshalText([]byte(text)); err != nil {
+		if typ == reflect.TypeFor[settings.Duration]() {
+			if err := new(settings.Duration).UnmarshalText([]byte(text)); err != nil {
 				return nil, err
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/archive/objectstore"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 // Node has the config of a node and the content of all files that the config names. A replica has only the keys of its
@@ -124,7 +125,7 @@ func checkFolder(field, path string) error {
 		return fmt.Errorf("%s: %w", field, err)
 	}
 	if !info.IsDir() {
-		return &FieldError{Field: field, Value: path, Want: "a folder"}
+		return &settings.FieldError{Field: field, Value: path, Want: "a folder"}
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/node/archive/objectstore"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 func TestObjectStoreIsChecked(t *testing.T) {
@@ -28,9 +29,9 @@ func TestObjectStoreIsChecked(t *testing.T) {
 		{ObjectStore{AccessKey: "who", SecretKey: "secret"}, "object_store.secret_key"},
 		{ObjectStore{AccessKey: "who", SecretKey: "file:"}, "object_store.secret_key"},
 	} {
-		var p problems
+		var p settings.Problems
 		c.store.validate(&p)
-		err := errors.Join(p.errs...)
+		err := errors.Join(p...)
 		if (err == nil) != (c.field == "") || err != nil &&
 			(!strings.HasPrefix(err.Error(), c.field+" ") || strings.Contains(err.Error(), "secret@") ||
 				strings.Contains(err.Error(), `"secret"`)) {

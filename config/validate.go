@@ -4,87 +4,34 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"fmt"
-	"math"
 	"net"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/archive/objectstore"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 const (
-	maxNodes      = 64
-	maxIDBytes    = 63
-	maxBodyBytes  = block.MaxPayloadBytes
-	maxBlockBytes = block.MaxBlockBytes
-	maxQueue      = 1 << 24
-	maxKickAfter  = 30 * 24 * time.Hour
-	filePrefix    = "file:"
-	minCacheBytes = 1 << 20
-	minRetention  = 1000 // blocks; nodes need them after a short absence
+	maxNodes     = 64
+	maxKickAfter = 30 * 24 * time.Hour
+	filePrefix   = "file:"
 )
 
-// FieldError is one problem of a config or a key file.
-type FieldError struct {
-	Field string // full key, such as "raftify.expect"
-	Value any    // invalid value
-	Want  string // description of valid values
-}
-
-// Error returns the field, its value and the valid values on one line.
-func (e *FieldError) Error() string {
-	if s, ok := e.Value.(string); ok {
-		return fmt.Sprintf("%s is %q: want %s", e.Field, s, e.Want)
-	}
-	return fmt.Sprintf("%s is %v: want %s", e.Field, e.Value, e.Want)
-}
-
-// problems collects field errors.
-type problems struct{ errs []error }
-
-func (p *problems) add(field string, value any, want string, args ...any) {
-	p.errs = append(p.errs, &FieldError{Field: field, Value: value, Want: fmt.Sprintf(want, args...)})
-}
-
-func (p *problems) inRange(field string, value, least, most int) {
-	if value < least || value > most {
-		p.add(field, value, "%d to %d", least, most)
-	}
-}
-
-func (p *problems) oneOf(field, value string, allowed ...string) {
-	if !slices.Contains(allowed, value) {
-		p.add(field, value, "one of %s", strings.Join(allowed, ", "))
-	}
-}
-
-func (p *problems) notEmpty(field, value, what string) {
-	if value == "" {
-		p.add(field, value, "%s", what)
-	}
-}
-
-func (p *problems) id(field, value string) {
-	if !validID(value) {
-		p.add(field, value, "1 to %d letters, digits, dots, dashes or underscores, a letter or digit first", maxIDBytes)
-	}
-}
-
-// Validate returns all problems of c, joined, each a [FieldError]. It does not read the files that c names;
+// Validate returns all problems of c, joined, each a [settings.FieldError]. It does not read the files that c names;
 // [Program.Open] does.
 func (c *Config) Validate() error {
-	var p problems
-	p.id("id", c.ID)
+	var p settings.Problems
+	p.ID("id", c.ID)
 	c.validateRoles(&p)
-	p.notEmpty("data_dir", c.DataDir, "a folder for the chain")
-	p.notEmpty("genesis_file", c.GenesisFile, "the path of genesis.json")
+	p.NotEmpty("data_dir", c.DataDir, "a folder for the chain")
+	p.NotEmpty("genesis_file", c.GenesisFile, "the path of genesis.json")
 	if !c.Keys.Passphrase.valid() {
-		p.add("keys.passphrase", string(c.Keys.Passphrase), "nothing, file:PATH, env:NAME or credential:NAME")
+		p.Add("keys.passphrase", string(c.Keys.Passphrase), "nothing, file:PATH, env:NAME or credential:NAME")
 	}
 	if c.Replica() {
 		c.validateReplica(&p)
@@ -92,143 +39,133 @@ func (c *Config) Validate() error {
 		c.validateProcessor(&p)
 	}
 	c.validateBridges(&p)
-	c.API.validate(&p)
-	p.oneOf("log.level", c.Log.Level, "trace", "debug", "info", "warn", "error")
-	p.oneOf("log.format", c.Log.Format, "console", "json")
-	c.Limits.validate(&p)
-	c.State.validate(&p)
-	c.Retention.validate(&p)
-	c.Scrub.validate(&p)
-	c.Sync.validate(&p)
+	p.OneOf("log.level", c.Log.Level, "trace", "debug", "info", "warn", "error")
+	p.OneOf("log.format", c.Log.Format, "console", "json")
+	sections := c.Sections()
+	p = append(p, sections.Validate())
 	c.ObjectStore.validate(&p)
 	if c.Upgrade.To != "" && chain.CheckVersion(c.Upgrade.To) != nil {
-		p.add("upgrade.to", c.Upgrade.To,
+		p.Add("upgrade.to", c.Upgrade.To,
 			"nothing, or the version of the application: 1 to 64 characters of A-Z a-z 0-9 . _ : / -")
 	}
-	return errors.Join(p.errs...)
+	return errors.Join(p...)
 }
 
-func (c *Config) validateProcessor(p *problems) {
-	p.notEmpty("keys.node", c.Keys.Node, "the path of the node's key file")
-	p.notEmpty("keys.processor", c.Keys.Processor, "the path of the processor key file")
+func (c *Config) validateProcessor(p *settings.Problems) {
+	p.NotEmpty("keys.node", c.Keys.Node, "the path of the node's key file")
+	p.NotEmpty("keys.processor", c.Keys.Processor, "the path of the processor key file")
 	if len(c.Upstream) > 0 {
-		p.add("upstream", c.Upstream, "nothing: only a node without the role %q has processors above it", RoleProcessor)
+		p.Add("upstream", c.Upstream, "nothing: only a node without the role %q has processors above it", RoleProcessor)
 	}
 	c.validateRaftify(p)
 	c.validatePeers(p)
 	c.validateListeners(p)
-	c.Sync.listeners(p, c)
 	c.validateTiming(p)
 }
 
-func (c *Config) validateReplica(p *problems) {
-	if err := checkAddr(c.API.Listen, false); err != nil {
-		p.add("api.listen", c.API.Listen, "%v", err)
-	}
+func (c *Config) validateReplica(p *settings.Problems) {
+	c.validateListeners(p)
 	if len(c.Upstream) == 0 {
-		p.add("upstream", c.Upstream, "the URL of the API of at least one processor, better of all")
+		p.Add("upstream", c.Upstream, "the URL of the API of at least one processor, better of all")
 	}
 	for i, url := range c.Upstream {
-		if err := CheckSource(url); err != nil {
-			p.add(fmt.Sprintf("upstream[%d]", i), url, "%v", err)
+		if err := settings.CheckSource(url); err != nil {
+			p.Add(fmt.Sprintf("upstream[%d]", i), url, "%v", err)
 		}
 	}
 	if len(c.Sync.Sources) == 0 {
-		p.add("sync.sources", c.Sync.Sources, "the URL of sync.listen of at least one processor, better of all")
-	}
-	if c.Sync.Listen != "" && overlap(c.Sync.Listen, c.API.Listen) {
-		p.add("sync.listen", c.Sync.Listen, "another port than api.listen")
+		p.Add("sync.sources", c.Sync.Sources, "the URL of sync.listen of at least one processor, better of all")
 	}
 }
 
-func (c *Config) validateRoles(p *problems) {
+func (c *Config) validateRoles(p *settings.Problems) {
 	if len(c.Roles) == 0 {
-		p.add("roles", c.Roles, "at least %q", RoleProcessor)
+		p.Add("roles", c.Roles, "at least %q", RoleProcessor)
 	}
 	seen := map[string]bool{}
 	for i, role := range c.Roles {
 		field := fmt.Sprintf("roles[%d]", i)
-		p.oneOf(field, role, RoleProcessor, RoleAPI, RoleListener, RoleApprover, RoleSubmitter)
+		p.OneOf(field, role, RoleProcessor, RoleAPI, RoleListener, RoleApprover, RoleSubmitter)
 		if seen[role] {
-			p.add(field, role, "each role once")
+			p.Add(field, role, "each role once")
 		}
 		seen[role] = true
 	}
 	if seen[RoleAPI] && seen[RoleProcessor] {
-		p.add("roles", c.Roles, "one of them: a processor serves the API, too")
+		p.Add("roles", c.Roles, "one of them: a processor serves the API, too")
 	}
 }
 
-func (c *Config) validateRaftify(p *problems) {
+func (c *Config) validateRaftify(p *settings.Problems) {
 	r := &c.Raftify
 	if r.ID != "" && r.ID != c.ID {
-		p.add("raftify.id", r.ID, "nothing, or the same as id (%q)", c.ID)
+		p.Add("raftify.id", r.ID, "nothing, or the same as id (%q)", c.ID)
 	}
-	p.inRange("raftify.max_nodes", r.MaxNodes, 1, maxNodes)
+	p.InRange("raftify.max_nodes", r.MaxNodes, 1, maxNodes)
 	n := len(r.PeerList)
 	if n > r.MaxNodes {
-		p.add("raftify.max_nodes", r.MaxNodes, "at least the %d nodes of raftify.peer_list", n)
+		p.Add("raftify.max_nodes", r.MaxNodes, "at least the %d nodes of raftify.peer_list", n)
 	}
 	if r.Expect <= n/2 || r.Expect > n {
-		p.add("raftify.expect", r.Expect,
+		p.Add("raftify.expect", r.Expect,
 			"more than half of the %d nodes of raftify.peer_list, and at most all (%d to %d)",
 			n, n/2+1, max(n, 1))
 	}
 	switch {
 	case r.Encrypt == "" && n > 1:
-		p.add("raftify.encrypt", "", "a key, since there is more than one peer: 32, 48 or 64 hex digits, or file:PATH")
+		p.Add("raftify.encrypt", "", "a key, since there is more than one peer: 32, 48 or 64 hex digits, or file:PATH")
 	case r.Encrypt == filePrefix:
-		p.add("raftify.encrypt", r.Encrypt, "a path after file:")
+		p.Add("raftify.encrypt", r.Encrypt, "a path after file:")
 	case r.Encrypt != "" && !strings.HasPrefix(r.Encrypt, filePrefix):
 		if _, err := parseGossipKeys(r.Encrypt); err != nil {
-			p.add("raftify.encrypt", "(hidden)",
+			p.Add("raftify.encrypt", "(hidden)",
 				"different keys of 32, 48 or 64 hex digits, separated by commas, or file:PATH")
 		}
 	}
-	p.inRange("raftify.performance", r.Performance, 1, 100)
-	p.oneOf("raftify.log_level", strings.ToUpper(r.LogLevel), "DEBUG", "INFO", "WARN", "ERR", "ERROR")
-	if !validHost(r.BindAddr) {
-		p.add("raftify.bind_addr", r.BindAddr, "an address or host name without a port")
+	p.InRange("raftify.performance", r.Performance, 1, 100)
+	p.OneOf("raftify.log_level", strings.ToUpper(r.LogLevel), "DEBUG", "INFO", "WARN", "ERR", "ERROR")
+	if !settings.ValidHost(r.BindAddr) {
+		p.Add("raftify.bind_addr", r.BindAddr, "an address or host name without a port")
 	}
-	p.inRange("raftify.bind_port", r.BindPort, 1, 65535)
+	p.InRange("raftify.bind_port", r.BindPort, 1, 65535)
 	if r.KickAfter < 0 || r.KickAfter.Std() > maxKickAfter {
-		p.add("raftify.kick_after", r.KickAfter.Std(), "0 (off) or at most %v", maxKickAfter)
+		p.Add("raftify.kick_after", r.KickAfter.Std(), "0 (off) or at most %v", maxKickAfter)
 	}
 	c.validatePeerList(p)
 }
 
-func (c *Config) validatePeerList(p *problems) {
+func (c *Config) validatePeerList(p *settings.Problems) {
 	r := &c.Raftify
 	if len(r.PeerList) == 0 {
-		p.add("raftify.peer_list", r.PeerList, "the gossip address of every node, this one included")
+		p.Add("raftify.peer_list", r.PeerList, "the gossip address of every node, this one included")
 		return
 	}
 	seen := map[string]bool{}
 	for i, addr := range r.PeerList {
 		field := fmt.Sprintf("raftify.peer_list[%d]", i)
 		if err := checkAddr(addr, true); err != nil {
-			p.add(field, addr, "%v", err)
+			p.Add(field, addr, "%v", err)
 		}
 		if seen[canonicalAddr(addr)] {
-			p.add(field, addr, "each address once")
+			p.Add(field, addr, "each address once")
 		}
 		seen[canonicalAddr(addr)] = true
 	}
-	if r.AdvertiseAddr != "" && !validHost(r.AdvertiseAddr) {
+	if r.AdvertiseAddr != "" && !settings.ValidHost(r.AdvertiseAddr) {
 		if err := checkAddr(r.AdvertiseAddr, true); err != nil {
-			p.add("raftify.advertise_addr", r.AdvertiseAddr, "an address, with or without a port")
+			p.Add("raftify.advertise_addr", r.AdvertiseAddr, "an address, with or without a port")
 			return
 		}
 	}
 	self := r.Gossip()
 	host, _, _ := net.SplitHostPort(self)
 	if isWildcard(host) {
-		p.add("raftify.advertise_addr", r.AdvertiseAddr,
+		p.Add("raftify.advertise_addr", r.AdvertiseAddr,
 			"the address that others reach this node at, since raftify.bind_addr is %q", r.BindAddr)
 		return
 	}
-	if validHost(r.BindAddr) && !seen[canonicalAddr(self)] {
-		p.add("raftify.peer_list", r.PeerList, "this node's own gossip address %s among them", self)
+	if settings.ValidHost(r.BindAddr) && !seen[canonicalAddr(self)] {
+		p.Add("raftify.peer_list", r.PeerList, "this node's own gossip address %s among them", self)
 	}
 }
 
@@ -244,166 +181,108 @@ func (r *Raftify) Gossip() string {
 	return net.JoinHostPort(host, strconv.Itoa(r.BindPort))
 }
 
-func (c *Config) validatePeers(p *problems) {
+func (c *Config) validatePeers(p *settings.Problems) {
 	if n := len(c.Raftify.PeerList); len(c.Peer.Peers) != n {
-		p.add("peer.peers", fmt.Sprintf("%d nodes", len(c.Peer.Peers)), "the same %d nodes as raftify.peer_list", n)
+		p.Add("peer.peers", fmt.Sprintf("%d nodes", len(c.Peer.Peers)), "the same %d nodes as raftify.peer_list", n)
 	}
 	ids := map[string]bool{}
 	addrs := map[string]bool{}
 	keys := map[string]bool{}
 	for i, peer := range c.Peer.Peers {
 		field := fmt.Sprintf("peer.peers[%d]", i)
-		p.id(field+".id", peer.ID)
+		p.ID(field+".id", peer.ID)
 		if ids[peer.ID] {
-			p.add(field+".id", peer.ID, "each id once")
+			p.Add(field+".id", peer.ID, "each id once")
 		}
 		if err := checkAddr(peer.Addr, true); err != nil {
-			p.add(field+".addr", peer.Addr, "%v", err)
+			p.Add(field+".addr", peer.Addr, "%v", err)
 		}
 		if addrs[canonicalAddr(peer.Addr)] {
-			p.add(field+".addr", peer.Addr, "each address once")
+			p.Add(field+".addr", peer.Addr, "each address once")
 		}
 		key := strings.ToLower(peer.PublicKey)
 		if _, err := ParsePublicKey(peer.PublicKey); err != nil {
-			p.add(field+".public_key", peer.PublicKey, "64 hex digits")
+			p.Add(field+".public_key", peer.PublicKey, "64 hex digits")
 		} else if keys[key] {
-			p.add(field+".public_key", peer.PublicKey, "each key once")
+			p.Add(field+".public_key", peer.PublicKey, "each key once")
 		}
 		ids[peer.ID] = true
 		addrs[canonicalAddr(peer.Addr)] = true
 		keys[key] = true
 	}
 	if !ids[c.ID] && c.ID != "" {
-		p.add("id", c.ID, "one of the ids in peer.peers")
+		p.Add("id", c.ID, "one of the ids in peer.peers")
 	}
 	c.validateOrder(p)
 }
 
 // validateOrder checks that this node has the same position in both lists. Because every node does this, the two lists
 // have the same order.
-func (c *Config) validateOrder(p *problems) {
+func (c *Config) validateOrder(p *settings.Problems) {
 	gossip := canonicalAddr(c.Raftify.Gossip())
 	inList := slices.IndexFunc(c.Raftify.PeerList, func(a string) bool { return canonicalAddr(a) == gossip })
 	inPeers := slices.IndexFunc(c.Peer.Peers, func(q Peer) bool { return q.ID == c.ID })
 	if inList >= 0 && inPeers >= 0 && inList != inPeers {
-		p.add(fmt.Sprintf("raftify.peer_list[%d]", inList), c.Raftify.PeerList[inList],
+		p.Add(fmt.Sprintf("raftify.peer_list[%d]", inList), c.Raftify.PeerList[inList],
 			"this node's gossip address at [%d], its position in peer.peers, because both lists have the same order",
 			inPeers)
 	}
 }
 
 // validateListeners checks the addresses to listen on. They must differ.
-func (c *Config) validateListeners(p *problems) {
-	if err := checkAddr(c.Peer.Listen, false); err != nil {
-		p.add("peer.listen", c.Peer.Listen, "%v", err)
+func (c *Config) validateListeners(p *settings.Problems) {
+	type listener struct{ key, addr string }
+	var taken []listener
+	check := func(key, addr, orElse string) {
+		if err := checkAddr(addr, false); err != nil {
+			p.Add(key, addr, "%v%s", err, orElse)
+		}
+		for _, other := range taken {
+			if overlap(addr, other.addr) {
+				p.Add(key, addr, "another port than %s", other.key)
+			}
+		}
+		taken = append(taken, listener{key, addr})
 	}
-	if c.Peer.Advertise != "" {
-		if err := checkAddr(c.Peer.Advertise, true); err != nil {
-			p.add("peer.advertise", c.Peer.Advertise, "%v", err)
+	if r := &c.Raftify; !c.Replica() {
+		taken = append(taken, listener{"raftify.bind_port", net.JoinHostPort(r.BindAddr, strconv.Itoa(r.BindPort))})
+		check("peer.listen", c.Peer.Listen, "")
+		if err := checkAddr(c.Peer.Advertise, true); err != nil && c.Peer.Advertise != "" {
+			p.Add("peer.advertise", c.Peer.Advertise, "%v", err)
 		}
 	}
-	if err := checkAddr(c.API.Listen, false); err != nil {
-		p.add("api.listen", c.API.Listen, "%v", err)
-	}
-	gossip := net.JoinHostPort(c.Raftify.BindAddr, strconv.Itoa(c.Raftify.BindPort))
-	if overlap(c.Peer.Listen, gossip) {
-		p.add("peer.listen", c.Peer.Listen, "another port than raftify.bind_port")
-	}
-	if overlap(c.API.Listen, gossip) {
-		p.add("api.listen", c.API.Listen, "another port than raftify.bind_port")
-	}
-	if overlap(c.API.Listen, c.Peer.Listen) {
-		p.add("api.listen", c.API.Listen, "another port than peer.listen")
+	check("api.listen", c.API.Listen, "")
+	if c.Sync.Listen != "" {
+		check("sync.listen", c.Sync.Listen, ", or nothing")
 	}
 }
 
-func (a *API) validate(p *problems) {
-	if (a.TLSCert == "") != (a.TLSKey == "") {
-		p.add("api.tls_cert", a.TLSCert, "both api.tls_cert and api.tls_key, or neither")
-	}
-	p.inRange("api.rate_limit", a.RateLimit, 0, maxQueue)
-	p.inRange("api.rate_burst", a.RateBurst, 0, maxQueue)
-	for i, host := range a.Hosts {
-		if !validHost(host) {
-			p.add(fmt.Sprintf("api.hosts[%d]", i), host, "a host name or IP address without a port")
-		}
-	}
-	for i, proxy := range a.Proxies {
-		if _, err := ParseNetwork(proxy); err != nil {
-			p.add(fmt.Sprintf("api.proxies[%d]", i), proxy, "an IP address, or a network such as 10.0.0.0/24")
-		}
-	}
-}
-
-func (s *State) validate(p *problems) {
-	p.inRange("state.keep", s.Keep, 1, 1<<20)
-	p.inRange("state.checkpoint_blocks", s.CheckpointBlocks, 1, 1<<20)
-	p.inRange("state.checkpoint_bytes", s.CheckpointBytes, minCacheBytes, math.MaxInt32)
-}
-
-func (r *Retention) validate(p *problems) {
-	if r.Blocks != 0 {
-		p.inRange("retention.blocks", r.Blocks, minRetention, math.MaxInt32)
-	}
-	if r.Receipts != 0 && (r.Blocks == 0 || r.Receipts.Std() < execution.MinReceipts) {
-		p.add("retention.receipts", r.Receipts.Std(), "off, for all, or at least 24h together with retention.blocks")
-	}
-}
-
-func (s *Scrub) validate(p *problems) {
-	if s.Interval != 0 && s.Interval < Duration(time.Second) {
-		p.add("scrub.interval", s.Interval.Std(), "at least 1s, or off")
-	}
-	p.inRange("scrub.bytes_per_second", s.BytesPerSecond, 1024, math.MaxInt32)
-}
-
-func (o *ObjectStore) validate(p *problems) {
+func (o *ObjectStore) validate(p *settings.Problems) {
 	if o.Endpoint != "" {
 		if _, err := objectstore.ParseEndpoint(o.Endpoint); err != nil {
-			p.add("object_store.endpoint", "(hidden)", "%s", strings.TrimPrefix(err.Error(), "must be "))
+			p.Add("object_store.endpoint", "(hidden)", "%s", strings.TrimPrefix(err.Error(), "must be "))
 		}
 	}
 	if err := objectstore.CheckRegion(o.Region); err != nil {
-		p.add("object_store.region", o.Region, "letters, digits and dashes")
+		p.Add("object_store.region", o.Region, "letters, digits and dashes")
 	}
 	switch path, isFile := strings.CutPrefix(o.SecretKey, filePrefix); {
 	case o.SecretKey != "" && (!isFile || path == ""):
-		p.add("object_store.secret_key", "(hidden)", "file:PATH, because a config must not contain the secret itself")
+		p.Add("object_store.secret_key", "(hidden)", "file:PATH, because a config must not contain the secret itself")
 	case (o.SecretKey == "") != (o.AccessKey == ""):
-		p.add("object_store.access_key", o.AccessKey,
+		p.Add("object_store.access_key", o.AccessKey,
 			"both object_store.access_key and object_store.secret_key, or neither")
 	}
 }
 
-func (l *Limits) validate(p *problems) {
-	p.inRange("limits.body_bytes", l.BodyBytes, 1024, maxBodyBytes)
-	p.inRange("limits.connections", l.Connections, 1, maxQueue)
-	p.inRange("limits.open_requests", l.OpenRequests, 1, maxQueue)
-	p.inRange("limits.open_reads", l.OpenReads, 1, maxQueue)
-	p.inRange("limits.event_streams", l.EventStreams, 1, maxQueue)
-	p.inRange("limits.mempool_txs", l.MempoolTxs, 1, maxQueue)
-	p.inRange("limits.mempool_bytes", l.MempoolBytes, maxBodyBytes, 1<<31-1)
-	p.inRange("limits.block_txs", l.BlockTxs, 1, block.MaxTxs)
-	p.inRange("limits.block_bytes", l.BlockBytes, maxBodyBytes, maxBlockBytes)
-	p.inRange("limits.chain_bytes", l.ChainBytes, 0, 1<<40)
-	p.inRange("limits.chain_burst", l.ChainBurst, 2*maxBlockBytes, 1<<50)
-	p.inRange("limits.peer_queue", l.PeerQueue, 16, maxQueue)
-	p.inRange("limits.free_bytes", l.FreeBytes, 1, 1<<50)
-	p.inRange("limits.store_cache_bytes", l.StoreCacheBytes, minCacheBytes, math.MaxInt32)
-	p.inRange("limits.state_cache_bytes", l.StateCacheBytes, minCacheBytes, math.MaxInt32)
-	if l.BodyBytes > l.BlockBytes && l.BlockBytes >= maxBodyBytes {
-		p.add("limits.body_bytes", l.BodyBytes, "at most limits.block_bytes (%d)", l.BlockBytes)
-	}
-}
-
-func (c *Config) validateTiming(p *problems) {
+func (c *Config) validateTiming(p *settings.Problems) {
 	ok := true
 	for _, d := range []struct {
 		field string
-		value Duration
+		value settings.Duration
 	}{{"timing.heartbeat", c.Timing.Heartbeat}, {"timing.election_timeout", c.Timing.ElectionTimeout}} {
 		if d.value != 0 && (d.value.Std() < time.Millisecond || d.value.Std() > time.Minute) {
-			p.add(d.field, d.value.Std(), "1ms to 1m0s, or nothing")
+			p.Add(d.field, d.value.Std(), "1ms to 1m0s, or nothing")
 			ok = false
 		}
 	}
@@ -411,7 +290,7 @@ func (c *Config) validateTiming(p *problems) {
 		return
 	}
 	if err := c.RaftTiming().Validate(); err != nil {
-		p.errs = append(p.errs, fmt.Errorf("timing: %w", err))
+		*p = append(*p, fmt.Errorf("timing: %w", err))
 	}
 }
 
@@ -424,17 +303,56 @@ func ParsePublicKey(text string) (ed25519.PublicKey, error) {
 	return key[:], nil
 }
 
-func validID(id string) bool {
-	if id == "" || len(id) > maxIDBytes {
+// checkAddr returns an error if addr is not host:port. If reachable is true, the host must not be empty or a wildcard.
+func checkAddr(addr string, reachable bool) error {
+	host, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		return errors.New("an address with its port, such as 10.0.0.1:7000")
+	}
+	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
+		return errors.New("a port from 1 to 65535")
+	}
+	if host == "" && !reachable {
+		return nil
+	}
+	if !settings.ValidHost(host) {
+		return errors.New("an IP address or host name before the port")
+	}
+	if reachable && isWildcard(host) {
+		return errors.New("an address that others can reach")
+	}
+	return nil
+}
+
+func isWildcard(host string) bool {
+	if host == "" {
+		return true
+	}
+	ip, err := netip.ParseAddr(host)
+	return err == nil && ip.IsUnspecified()
+}
+
+// canonicalAddr returns the same text for all spellings of an address.
+func canonicalAddr(addr string) string {
+	host, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		return addr
+	}
+	if ip, err := netip.ParseAddr(host); err == nil {
+		host = ip.Unmap().String()
+	}
+	if n, err := strconv.ParseUint(port, 10, 16); err == nil {
+		port = strconv.FormatUint(n, 10)
+	}
+	return net.JoinHostPort(strings.ToLower(host), port)
+}
+
+// overlap reports whether two listeners need the same port of the same address.
+func overlap(a, b string) bool {
+	hostA, portA, errA := net.SplitHostPort(canonicalAddr(a))
+	hostB, portB, errB := net.SplitHostPort(canonicalAddr(b))
+	if errA != nil || errB != nil || portA != portB {
 		return false
 	}
-	for i, r := range id {
-		switch {
-		case r >= 'a' && r <= 'z', r >= 'A' && r <= 'Z', r >= '0' && r <= '9':
-		case i > 0 && (r == '.' || r == '-' || r == '_'):
-		default:
-			return false
-		}
-	}
-	return true
+	return hostA == hostB || isWildcard(hostA) || isWildcard(hostB)
 }

@@ -13,8 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/catchup"
-	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/node/statesync"
 )
 
@@ -52,7 +51,7 @@ func (c *testCluster) caughtUp(i int, h block.Height) {
 	c.t.Helper()
 	c.follows(i, h)
 	mode, installs := c.cfgs[i].Sync.Mode, c.nodes[i].finals.Installs()
-	if (installs > 0) != (mode == catchup.ModeState) {
+	if (installs > 0) != (mode == settings.ModeState) {
 		c.t.Fatalf("%s, in mode %v, installed %d snapshots", c.cfgs[i].ID, mode, installs)
 	}
 }
@@ -157,7 +156,7 @@ func TestStateSync(t *testing.T) {
 // In mode block a node executes all missing blocks, even those that the others have only on their disks.
 func TestBlockSyncExecutesAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, lead := running(t, 3, func(cfg *Config) { cfg.Sync.Mode = catchup.ModeBlock })
+		c, lead := running(t, 3, func(cfg *Config) { cfg.Sync.Mode = settings.ModeBlock })
 		away, other := (lead+1)%3, (lead+2)%3
 		c.pay(lead, 1)
 		c.stop(away)
@@ -191,16 +190,16 @@ func TestPin(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.stop(0)
-		c.cfgs[0].Sync.Pin = statesync.TrustedBlock{Height: 2, Hash: block.Hash{2}}
+		c.cfgs[0].Sync.Pin = settings.Pin{Height: 2, Hash: block.Hash{2}.String()}
 		if _, err := New(c.cfgs[0]); !errors.Is(err, statesync.ErrUntrusted) {
 			t.Errorf("a stored block: %v", err)
 		}
-		c.cfgs[0].Sync.Pin = statesync.TrustedBlock{Height: 2, Hash: good.Block.Hash()}
+		c.cfgs[0].Sync.Pin = settings.Pin{Height: 2, Hash: good.Block.Hash().String()}
 		c.start(0)
 		c.leader()
 		c.pay(0, 1)
 		c.stop(0)
-		c.cfgs[0].Sync.Pin = statesync.TrustedBlock{Height: 5, Hash: block.Hash{2}}
+		c.cfgs[0].Sync.Pin = settings.Pin{Height: 5, Hash: block.Hash{2}.String()}
 		c.start(0)
 		c.leader()
 		n := c.nodes[0]
@@ -294,7 +293,7 @@ func TestSyncFrom(t *testing.T) {
 			return false
 		})
 		c.fresh(2)
-		c.cfgs[2].Sync.Mode, c.cfgs[2].Sync.From = catchup.ModeFrom, from
+		c.cfgs[2].Sync.Mode = settings.ModeFrom(from)
 		c.cfgs[2].Sync.Sources = []string{
 			"http://" + c.nodes[0].ReadersAddr().String(),
 			"http://" + c.nodes[1].ReadersAddr().String(),
@@ -340,7 +339,7 @@ func TestBlockModeWithoutBlocks(t *testing.T) {
 		}
 		c.pruneBelow(20, 0, 1)
 		log := &sink{}
-		c.cfgs[2].Sync.Mode, c.cfgs[2].Logger = catchup.ModeBlock, zerolog.New(log)
+		c.cfgs[2].Sync.Mode, c.cfgs[2].Logger = settings.ModeBlock, zerolog.New(log)
 		c.start(2)
 		c.until("it says what is wrong", func() bool {
 			return log.has("only sync.mode state can bring this node back")
@@ -349,7 +348,7 @@ func TestBlockModeWithoutBlocks(t *testing.T) {
 			t.Errorf("it is at height %d", h)
 		}
 		c.stop(2)
-		c.cfgs[2].Sync.Mode = catchup.ModeState
+		c.cfgs[2].Sync.Mode = settings.ModeState
 		c.start(2)
 		c.caughtUp(2, 45)
 	})
@@ -357,9 +356,9 @@ func TestBlockModeWithoutBlocks(t *testing.T) {
 
 func TestArchiveKeepsAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 1, func(cfg *Config) { cfg.Sync.Mode = catchup.ModeArchive })
+		c := newCluster(t, 1, func(cfg *Config) { cfg.Sync.Mode = settings.ModeArchive })
 		c.start(0)
-		if keep := c.nodes[0].cfg.Retention; keep != (execution.Retention{}) {
+		if keep := c.nodes[0].cfg.Sections; !keep.State.Archive || keep.Retention != (settings.Retention{}) {
 			t.Errorf("an archive keeps %+v", keep)
 		}
 		c.stop(0)

@@ -99,7 +99,7 @@ func newCluster(t *testing.T, size int, tune func(*Config)) *testCluster {
 				TimeFormat: "05.000",
 			}).With().Timestamp().Str("node", cfg.ID).Logger()
 		}
-		cfg.Limits.CheckpointEvery = 10
+		cfg.State.CheckpointBlocks = 10
 		if tune != nil {
 			tune(&cfg)
 		}

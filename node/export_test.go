@@ -31,8 +31,7 @@ func (c *testCluster) importInto(i int, data []byte, finish bool) (base block.He
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	im, err := archive.NewImporter(c.t.Context(), store, ex,
-		archive.Limits{CheckpointEvery: 10, CheckpointBytes: 1 << 20, StateCacheBytes: 1 << 20})
+	im, err := archive.NewImporter(c.t.Context(), store, ex, c.cfgs[0].Sections)
 	if err == nil {
 		err = im.Read(c.t.Context(), bytes.NewReader(data))
 	}

@@ -155,7 +155,7 @@ func TestRefusalsAreFinalOnEveryNode(t *testing.T) {
 // Transactions of one account that arrive in the wrong order wait for the missing ones.
 func TestNoncesAheadWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, _ := running(t, 3, func(cfg *Config) { cfg.Limits.Pool.AheadWait = patience })
+		c, _ := running(t, 3, func(cfg *Config) { cfg.Limits.AheadWait = patience })
 		ctx := within(t)
 		errs := make(chan error, 3)
 		for _, nonce := range []uint64{2, 1, 0} {

@@ -17,8 +17,11 @@ import (
 func TestClusterUnderFloods(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) {
-			cfg.API.MaxConns, cfg.API.MaxSubmits, cfg.API.MaxReads, cfg.API.MaxStreams = 48, 12, 12, 12
-			cfg.API.MaxHeldBytes = 2 * cfg.API.MaxBodyBytes
+			cfg.Limits.Connections = 48
+			cfg.Limits.OpenRequests = 12
+			cfg.Limits.OpenReads = 12
+			cfg.Limits.EventStreams = 12
+			cfg.Limits.HeldBytes = 2 * cfg.Limits.BodyBytes
 		})
 		for i := range c.cfgs {
 			c.cfgs[i].Sync.Listen = address(i) + ":7003"

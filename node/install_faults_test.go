@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/catchup"
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/node/statesync"
 )
 
@@ -15,7 +15,7 @@ import (
 // checkpoint.
 func TestNegativeLeaderGoesOnWithItsTransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 1, func(cfg *Config) { cfg.Limits.CheckpointEvery, cfg.Sync.Mode = 2, catchup.ModeBlock })
+		c := newCluster(t, 1, func(cfg *Config) { cfg.State.CheckpointBlocks, cfg.Sync.Mode = 2, settings.ModeBlock })
 		ended := make(chan error, 1)
 		c.startWith(0, func(n *Node) {
 			n.Break(syncWhileLeading)

@@ -9,6 +9,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/catchup"
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/node/statesync"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -59,7 +60,7 @@ func (n *Node) awaiting() (role core.Role, awaits bool) {
 func TestElectedDuringTransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		// only the test transfers
-		c := newCluster(t, 3, func(cfg *Config) { cfg.Limits.CheckpointEvery, cfg.Sync.Mode = 2, catchup.ModeBlock })
+		c := newCluster(t, 3, func(cfg *Config) { cfg.State.CheckpointBlocks, cfg.Sync.Mode = 2, settings.ModeBlock })
 		c.startAll()
 		i := (c.leader() + 1) % 3
 		n := c.nodes[i]

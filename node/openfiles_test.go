@@ -25,7 +25,7 @@ func TestFilesAreDivided(t *testing.T) {
 				f.Readers < 16 || f.clients < 16 {
 				t.Errorf("%d nodes, limit %d: %+v", nodes, limit, f)
 			}
-			if limit >= 65_536 && (f.clients != cfg.API.MaxConns || f.peers != cfg.Peer.MaxConns ||
+			if limit >= 65_536 && (f.clients != cfg.Limits.Connections || f.peers != cfg.Peer.MaxConns ||
 				f.unauthenticated != cfg.Peer.MaxHandshakes) {
 				t.Errorf("limit %d: %+v is less than configured", limit, f)
 			}

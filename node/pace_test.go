@@ -4,8 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/baton-ha/baton/node/catchup"
 	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 // The limits allow each node to be only one block ahead of its finalizer, and each state must be written before the
@@ -14,9 +14,9 @@ func TestPaceBlocksNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const blocks = 30
 		c := newCluster(t, 3, func(cfg *Config) {
-			cfg.Limits.CheckpointEvery, cfg.Limits.CheckpointBytes = 1, 1 // the finalizer waits for each state
-			cfg.backpressure = execution.Backpressure{Committed: 1, Live: 1}
-			cfg.Sync.Mode = catchup.ModeBlock
+			cfg.State.CheckpointBlocks = 1 // the finalizer waits for each state
+			cfg.backpressure = execution.Backpressure{Committed: 1, Live: 1, UnwrittenBytes: 4}
+			cfg.Sync.Mode = settings.ModeBlock
 		})
 		c.startAll()
 		lead := c.leader()

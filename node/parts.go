@@ -56,8 +56,8 @@ func (n *Node) makeParts() (err error) {
 	n.makeClusterParts()
 	run := n.raft.Status()
 	n.submit = submit.New(submit.Config{
-		ID: cfg.ID, Inc: run.Inc, Boot: run.Boot, RequireGenesis: cfg.RequireGenesis, Logger: n.log,
-		MaxPending: cfg.Limits.MaxPending, MaxPendingBytes: cfg.Limits.MaxPendingBytes,
+		ID: cfg.ID, Inc: run.Inc, Boot: run.Boot, RequireGenesis: cfg.API.RequireGenesis, Logger: n.log,
+		MaxPending: cfg.Limits.PendingTxs, MaxPendingBytes: int64(cfg.Limits.PendingBytes),
 		PendingFor: cfg.Limits.PendingFor, AskAfter: cfg.askAfter,
 		View: &n.loop.view, Events: &b.Events, Executor: n.ex, Election: n.raft, Health: n.health,
 		Peers: n.client, Pool: n.engine, Chain: n.finals, History: b.History, Reader: n.Reader,
@@ -90,7 +90,7 @@ func (n *Node) makeEngine() error {
 	n.engine = execution.New(cfg, restored)
 	n.finals = restored.Final
 	n.upgradeWatch = upgradeWatch{last: n.finals.State(), at: n.start}
-	return catchup.CheckStored(n.store, n.cfg.Sync.Pin)
+	return catchup.CheckStored(n.store, statesync.Pinned(n.cfg.Sync.Pin))
 }
 
 // listenForPeers makes the link to the peers and the client over it, which the other parts need. Connections wait until
@@ -167,7 +167,7 @@ func (n *Node) makeClusterParts() {
 		Lease: timings.LeaseDuration(),
 	}, n.client)
 	n.health = cluster.NewHealth(cluster.HealthConfig{
-		Disk: cfg.Machine.Disk, DataDir: cfg.DataDir, FreeBytes: cfg.Limits.FreeBytes, Code: n.base,
+		Disk: cfg.Machine.Disk, DataDir: cfg.DataDir, FreeBytes: uint64(cfg.Limits.FreeBytes), Code: n.base,
 		Clock: (*nodeClock)(n), App: cfg.Health, Logger: n.log,
 	}, n.raft)
 	upgrade := cluster.UpgradeConfig{

@@ -18,7 +18,7 @@ import (
 func TestStateIsProvenAndPruned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, func(cfg *Config) {
-			cfg.Limits.CheckpointEvery, cfg.Retention.Checkpoints = 3, 2
+			cfg.State.CheckpointBlocks, cfg.State.Keep = 3, 2
 		})
 		c.startAll()
 		c.leader()

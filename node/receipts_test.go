@@ -12,6 +12,7 @@ import (
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 // lostAnswer loses the answer to the first transaction, after the client has been offline until online is closed.
@@ -76,7 +77,7 @@ func TestReceiptsAreKeptForATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := running(t, 1, func(cfg *Config) {
 			cfg.Retention.Blocks = 1000
-			cfg.Retention.Receipts = 24 * time.Hour
+			cfg.Retention.Receipts = settings.Duration(24 * time.Hour)
 		})
 		store := c.nodes[0].store
 		for _, step := range []struct {

@@ -26,7 +26,7 @@ func (c Config) Recovery() (recovery.Config, error) {
 func (c *Config) recovery(ex *chain.Executor) recovery.Config {
 	r := recovery.Config{
 		ID: c.ID, ChainID: c.Genesis.ChainID, DataDir: c.DataDir, StateDir: c.StateDir, Disk: c.Machine.Disk,
-		Executor: ex, ProcessorKey: c.ProcessorKey, Limits: c.Limits, SyncMode: c.Sync.Mode, Peer: c.Peer, API: c.API,
+		Executor: ex, ProcessorKey: c.ProcessorKey, Sections: c.Sections, Peer: c.Peer,
 		Logger: c.Logger,
 	}
 	if r.Peer.Net == nil {

@@ -20,7 +20,7 @@ import (
 func quickRejections(t *testing.T, tune func(*Node)) *testCluster {
 	t.Helper()
 	c := newCluster(t, 3, func(cfg *Config) {
-		cfg.Limits.Pool.AheadWait, cfg.askAfter = 150*time.Millisecond, 20*time.Millisecond
+		cfg.Limits.AheadWait, cfg.askAfter = 150*time.Millisecond, 20*time.Millisecond
 	})
 	for i := range c.cfgs {
 		c.startWith(i, tune)

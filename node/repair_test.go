@@ -15,7 +15,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/storetest"
-	"github.com/baton-ha/baton/node/repair"
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -58,7 +58,7 @@ func (n *testNode) whole(t *testing.T) bool {
 func TestScrubRepairs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, who := filled(t, 3, 25, func(cfg *Config) {
-			cfg.Scrub = repair.ScrubConfig{Every: time.Second, BytesPerSecond: 1 << 30}
+			cfg.Scrub = settings.Scrub{Interval: settings.Duration(time.Second), BytesPerSecond: 1 << 30}
 		})
 		inc := c.nodes[who].raft.Status().Inc
 		b9, err := c.nodes[who].store.Block(9)
@@ -96,7 +96,7 @@ func TestScrubRepairs(t *testing.T) {
 // is 503, and the status contains the reason.
 func TestDamagedBlockIsNeverServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, who := filled(t, 3, 12, func(cfg *Config) { cfg.Scrub.Every = 0 })
+		c, who := filled(t, 3, 12, func(cfg *Config) { cfg.Scrub.Interval = 0 })
 		want, err := c.nodes[who].Final(t.Context(), 3)
 		if err != nil {
 			t.Fatal(err)
@@ -143,7 +143,7 @@ func TestDamagedBlockIsNeverServed(t *testing.T) {
 // Damage that is found while no peer is reachable is repaired as soon as a peer is back, without another pass.
 func TestScrubTriesAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, who := filled(t, 3, 12, func(cfg *Config) { cfg.Scrub = repair.ScrubConfig{BytesPerSecond: 1 << 30} })
+		c, who := filled(t, 3, 12, func(cfg *Config) { cfg.Scrub = settings.Scrub{BytesPerSecond: 1 << 30} })
 		for i := range 3 {
 			c.stop(i)
 		}
@@ -165,7 +165,7 @@ func TestScrubTriesAgain(t *testing.T) {
 // A damaged block that the node needs for its start is fetched before the node takes part in elections.
 func TestStartRepairsWhatItNeeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, who := filled(t, 3, 17, func(cfg *Config) { cfg.Limits.CheckpointEvery = 1000 })
+		c, who := filled(t, 3, 17, func(cfg *Config) { cfg.State.CheckpointBlocks = 1000 })
 		c.stop(who)
 		c.damage(who, func(db *pebble.DB) error {
 			return errors.Join(db.Set(at('b', 4), []byte("nonsense"), pebble.Sync),
@@ -191,7 +191,7 @@ func TestDamagedStateIsMadeAnew(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, who := filled(t, 1, 35, func(cfg *Config) {
-					cfg.Scrub = repair.ScrubConfig{Every: time.Second, BytesPerSecond: 1 << 30}
+					cfg.Scrub = settings.Scrub{Interval: settings.Duration(time.Second), BytesPerSecond: 1 << 30}
 				})
 				want := c.nodes[who].State()
 				stored := 0

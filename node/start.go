@@ -100,7 +100,7 @@ func newChain(
 			Ref: replication.Ref{Height: committed.Height, Hash: committed.Hash}, CTerm: core.Term(committed.CTerm),
 			From: committed.From,
 		},
-		MinElection: cfg.Raftify.Timings().MinElection, MaxInflight: cfg.Limits.MaxInflight, CodeAfter: code, Now: now,
+		MinElection: cfg.Raftify.Timings().MinElection, MaxInflight: cfg.Limits.Inflight, CodeAfter: code, Now: now,
 	}
 	if lost := store.MissingTail(); lost != nil {
 		opt.PromisedPosition = &replication.Position{

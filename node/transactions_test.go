@@ -63,8 +63,10 @@ func TestFloodOfSelfTransfers(t *testing.T) {
 		const burst, largest, least = 2 << 20, 100_000, 10_000
 		c, _ := running(t, 3, func(cfg *Config) {
 			cfg.Apps = []chain.App{noted{}}
-			cfg.Limits.ChainBytes, cfg.Limits.ChainBurst = 1, burst // the budget is not refilled during the test
 		})
+		for _, n := range c.nodes {
+			n.SetChainLimit(1, burst) // the budget is not refilled during the test
+		}
 		if status, e := c.post(0, c.selfTransfer(0, 0, 0, 1_000_000)); status != 400 || e.Code != wire.CodeMalformed {
 			t.Errorf("a megabyte of white space: %d %+v", status, e)
 		}
@@ -130,7 +132,7 @@ func TestTransactionsNameTheGenesisBlock(t *testing.T) {
 			t.Errorf("not required: %d %+v", status, e)
 		}
 		c.stop(0)
-		c.cfgs[0].RequireGenesis = true
+		c.cfgs[0].API.RequireGenesis = true
 		c.startAll()
 		c.leader()
 		if status, e := c.post(0, unbound); status != 200 {

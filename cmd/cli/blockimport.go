@@ -98,14 +98,6 @@ func newBlockImportCmd(p *program) *cobra.Command {
 	return cmd
 }
 
-// importLimits returns the limits that a node with this config has.
-func importLimits(c *config.Config) archive.Limits {
-	return archive.Limits{
-		CheckpointEvery: c.State.CheckpointBlocks, CheckpointBytes: int64(c.State.CheckpointBytes),
-		StateCacheBytes: int64(c.Limits.StateCacheBytes),
-	}
-}
-
 // importFrom fills a data folder. genesis is the result of givenGenesis. read passes the data to the importer.
 func (p *program) importFrom(
 	ctx context.Context, dataDir string, g *chain.Genesis, genesis block.Hash,
@@ -121,7 +113,7 @@ func (p *program) importFrom(
 	}
 	defer func() { err = errors.Join(err, store.Close(), restoreOwner(dataDir)) }()
 	c := config.DefaultConfig()
-	im, err := archive.NewImporter(ctx, store, executor, importLimits(&c))
+	im, err := archive.NewImporter(ctx, store, executor, c.Sections())
 	if err != nil {
 		return s, err
 	}

@@ -11,11 +11,15 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
 
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/peer"
+	"github.com/baton-ha/baton/raftify/core"
 )
 
 func newConfigCheckCmd(p *program) *cobra.Command {
@@ -147,4 +151,50 @@ func newDocsManCmd(p *program) *cobra.Command {
 	cmd.Flags().StringVar(&out, "out", "", "folder to write (required)")
 	cobra.CheckErr(cmd.MarkFlagRequired("out"))
 	return cmd
+}
+
+// nodeConfig returns the node's settings from its files, which are valid.
+func nodeConfig(files *config.Node, log zerolog.Logger) node.Config {
+	c, paths := files.Config, files.Config.Paths()
+	cfg := node.DefaultConfig()
+	cfg.ID = c.ID
+	cfg.DataDir = paths.DataDir
+	cfg.StateDir = paths.StateDir
+	cfg.Genesis = files.Genesis
+	cfg.ProcessorKey = files.ProcessorKey
+	cfg.BridgeKey = files.BridgeKey
+	cfg.UpgradeTo = c.Upgrade.To
+	cfg.AppSection, cfg.AppKey = json.RawMessage(c.App), files.AppKey
+	cfg.Sections = c.Sections()
+	cfg.API.Certificate = files.TLS
+	cfg.Logger = log
+
+	r := &cfg.Raftify
+	r.ID = core.NodeID(c.ID)
+	r.Peers = c.GossipPeers()
+	r.BindAddr = c.Raftify.BindAddr
+	r.BindPort = c.Raftify.BindPort
+	r.AdvertiseAddr = c.Raftify.AdvertiseAddr
+	r.MaxNodes, r.Expect = c.Raftify.MaxNodes, c.Raftify.Expect
+	if len(files.GossipKeys) > 0 {
+		r.Encrypt, r.EncryptAlso = files.GossipKeys[0], files.GossipKeys[1:]
+	}
+	r.Performance = c.Raftify.Performance
+	r.DemoteAfter = c.Raftify.KickAfter.Std()
+	r.LogLevel = c.Raftify.LogLevel
+	timing := c.RaftTiming()
+	r.Timing = &timing
+
+	cfg.Peer.ID = c.ID
+	cfg.Peer.Listen = c.Peer.Listen
+	cfg.Peer.Key = files.NodeKey
+	cfg.Peer.QueueFrames = c.Limits.PeerQueue
+	for _, p := range c.Peer.Peers {
+		key, _ := config.ParsePublicKey(p.PublicKey)
+		if p.ID == c.ID && c.Peer.Advertise != "" {
+			p.Addr = c.Peer.Advertise
+		}
+		cfg.Peer.Peers = append(cfg.Peer.Peers, peer.Peer{ID: p.ID, Addr: p.Addr, PublicKey: key})
+	}
+	return cfg
 }

@@ -31,10 +31,7 @@ func (p *program) openRecovery(file string) (*config.Node, recovery.Config, erro
 	if err != nil {
 		return nil, recovery.Config{}, err
 	}
-	cfg, err := nodeConfig(files, zerolog.Nop())
-	if err != nil {
-		return nil, recovery.Config{}, err
-	}
+	cfg := nodeConfig(files, zerolog.Nop())
 	cfg.Apps = p.apps
 	r, err := cfg.Recovery()
 	return files, r, err

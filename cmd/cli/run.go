@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"os"
@@ -12,17 +13,23 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/cmd/internal/supervise"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/bridge"
+	"github.com/baton-ha/baton/node/bridge/evm"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/node/recovery"
+	"github.com/baton-ha/baton/node/replica"
+	"github.com/baton-ha/baton/node/sender"
 	"github.com/baton-ha/baton/node/trace"
 )
 
@@ -70,9 +77,6 @@ func newRunCmd(p *program) *cobra.Command {
 			n, err := p.openNode(file)
 			if err != nil {
 				return err
-			}
-			if n.Config.Replica() {
-				return p.runReplica(cmd, file, n, parent, hangups)
 			}
 			cmd.SetContext(parent.Context(cmd.Context()))
 			for err == nil && cmd.Context().Err() == nil {
@@ -145,23 +149,58 @@ func hangups() (_ <-chan os.Signal, done func()) {
 	return ch, func() { signal.Stop(ch) }
 }
 
+// server is a processor or a replica.
+type server interface {
+	bridge.Chain
+	Run(ctx context.Context) error
+	Close() error
+	Started() <-chan struct{}
+	NewSender(key client.PrivateKey) *sender.Sender
+	AddMetrics(c prometheus.Collector) error
+	SetRateLimit(perSecond, burst int)
+	SetCertificate(cert tls.Certificate) error
+}
+
+// newServer opens the processor or the replica that the files describe.
+func newServer(files *config.Node, cfg node.Config) (server, error) {
+	if files.Config.Replica() {
+		return replica.New(replica.Config{Config: cfg.Config, Upstream: files.Config.Upstream})
+	}
+	n, err := node.New(cfg)
+	if errors.Is(err, execution.ErrWrongKey) {
+		// The error of CheckProcessorKey names the file, so it comes first.
+		err = errors.Join(files.CheckProcessorKey(), err)
+	}
+	if err == nil {
+		breakRules(n)
+	}
+	return n, err
+}
+
+// runNode runs a processor or a replica until it stops.
 func (p *program) runNode(cmd *cobra.Command, file string, files *config.Node, parent *supervise.Parent,
 	traceFile string, hangups <-chan os.Signal,
 ) error {
 	tuneGC()
 	held := &holdingWriter{to: cmd.ErrOrStderr()}
 	log, gate := newGatedLogger(held, files.Config.Log)
-	cfg, err := nodeConfig(files, log)
-	if err != nil {
-		return err
+	cfg := nodeConfig(files, log)
+	cfg.Apps = p.apps
+	cfg.SupervisorPID = parent.PID()
+	cfg.Status = func(text string) {
+		_ = held.release() // the log of a long start is written at once
+		_ = parent.Status(text)
 	}
-	cfg.Apps, cfg.SupervisorPID, cfg.Machine = p.apps, parent.PID(), machine()
-	cfg.Status = longStart(held, parent)
-	watchApps(&cfg, parent)
-	if err := os.MkdirAll(cfg.StateDir, 0o700); err != nil {
-		return fmt.Errorf("state_dir: %w", err)
+	if slices.ContainsFunc(p.apps, func(a chain.App) bool { _, builtIn := a.(chain.Ledger); return !builtIn }) {
+		cfg.Supervisor = parent // no transaction ends or blocks the built-in ledger
 	}
-	if traceFile != "" {
+	if !files.Config.Replica() {
+		cfg.Machine = machine()
+		if err := os.MkdirAll(cfg.StateDir, 0o700); err != nil {
+			return fmt.Errorf("state_dir: %w", err)
+		}
+	}
+	if traceFile != "" && !files.Config.Replica() {
 		f, err := os.OpenFile(traceFile, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 		if err != nil {
 			return fmt.Errorf("--trace: %w", err)
@@ -170,15 +209,11 @@ func (p *program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 		cfg.Trace = trace.New(f, cfg.Logger)
 	}
 	reload := &reloader{
-		program: p, file: file, gate: gate, log: log, parent: parent, now: files,
-		gossipKeys: files.GossipKeys,
+		program: p, file: file, gate: gate, log: log, parent: parent, files: *files,
+		values: valuesOf(files.Config), gossipKeys: files.GossipKeys,
 	}
 	cfg.Reload = reload.reload
-	n, err := openFolder(cmd.Context(), parent.PID() > 0, func() (*node.Node, error) { return node.New(cfg) })
-	if errors.Is(err, execution.ErrWrongKey) {
-		// The error of CheckProcessorKey names the file, so it comes first.
-		err = errors.Join(files.CheckProcessorKey(), err)
-	}
+	n, err := openServer(cmd.Context(), files, cfg)
 	if err != nil {
 		return err
 	}
@@ -189,25 +224,20 @@ func (p *program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	if err != nil {
 		return errors.Join(err, n.Close())
 	}
-	breakRules(n)
-	reload.n = n
-	hello := supervise.Hello{
-		Notice: n.ExitNotice(), LogLevel: files.Config.Log.Level,
-		LogFormat: files.Config.Log.Format,
-	}
-	if err := errors.Join(parent.Hello(hello), parent.Targets(n.NoticeTargets())); err != nil {
+	reload.server = n
+	if err := greet(parent, n, files.Config.Log); err != nil {
 		return errors.Join(err, n.Close())
 	}
 	ctx, ended := context.WithCancelCause(cmd.Context())
 	var reports sync.WaitGroup
 	defer reports.Wait()
-	reports.Go(func() { report(ctx, parent, n.Started(), func(ctx context.Context) { checkLoop(ctx, n, parent) }) })
+	reports.Go(func() { report(ctx, parent, n) })
 	reports.Go(func() { parent.EndIfStuck(ctx, stuckAfter) })
-	reports.Go(func() { reloadOnSignal(ctx, hangups, parent, reload.reload) })
+	reports.Go(func() { reload.onSignal(ctx, hangups) })
 	reports.Go(func() { roles(ctx) })
 	err = n.Run(ctx)
 	ended(err)
-	if errors.Is(err, node.ErrStateDamaged) && parent.PID() > 0 {
+	if errors.Is(err, execution.ErrStateDamaged) && parent.PID() > 0 {
 		cfg.Logger.Error().Err(err).Msg("restarting")
 		return exitError(statusRestart)
 	}
@@ -239,27 +269,9 @@ func (p *program) standBy(cmd *cobra.Command, file string, parent *supervise.Par
 	}
 }
 
-// longStart returns a function for the progress of a long start: the service manager gets it, and from then on the log
-// is written at once.
-func longStart(held *holdingWriter, parent *supervise.Parent) func(string) {
-	return func(text string) {
-		_ = held.release()
-		_ = parent.Status(text)
-	}
-}
-
 // stuckAfter is how long an application may execute one transaction. Its accesses to the state are limited, so it can
 // only be in an endless loop of its own.
 const stuckAfter = 30 * time.Second
-
-// watchApps has the supervisor know which transaction an application executes, and which migration it tries. The
-// built-in ledger needs no such care.
-func watchApps(cfg *node.Config, parent *supervise.Parent) {
-	if !slices.ContainsFunc(cfg.Apps, func(a chain.App) bool { _, builtIn := a.(chain.Ledger); return !builtIn }) {
-		return
-	}
-	cfg.Supervisor = parent
-}
 
 // statusRestart is the exit status of a worker that requests a restart.
 const statusRestart = 3
@@ -268,13 +280,13 @@ const statusRestart = 3
 // previous worker transfers leadership before it ends.
 const folderTimeout = 3 * time.Second
 
-// openFolder calls open. If wait is true, it waits for a data folder that is in use.
-func openFolder[T any](ctx context.Context, wait bool, open func() (T, error)) (T, error) {
+// openServer calls newServer. Under a supervisor it waits for a data folder that is in use.
+func openServer(ctx context.Context, files *config.Node, cfg node.Config) (server, error) {
 	ctx, cancel := context.WithTimeout(ctx, folderTimeout)
 	defer cancel()
 	for {
-		n, err := open()
-		if !wait || !errors.Is(err, blockstore.ErrInUse) {
+		n, err := newServer(files, cfg)
+		if cfg.SupervisorPID == 0 || !errors.Is(err, blockstore.ErrInUse) {
 			return n, err
 		}
 		again := time.NewTimer(10 * time.Millisecond)
@@ -287,13 +299,25 @@ func openFolder[T any](ctx context.Context, wait bool, open func() (T, error)) (
 	}
 }
 
+// greet sends the log settings to the supervisor, and the exit notice of a processor. A replica has none.
+func greet(parent *supervise.Parent, s server, log config.Log) error {
+	hello := supervise.Hello{LogLevel: log.Level, LogFormat: log.Format}
+	n, ok := s.(*node.Node)
+	if !ok {
+		return parent.Hello(hello)
+	}
+	hello.Notice = n.ExitNotice()
+	return errors.Join(parent.Hello(hello), parent.Targets(n.NoticeTargets()))
+}
+
 // reportInterval is how often a node reports that its owner loop runs, and the targets of its exit notice. The
 // watchdog's timeout must be several times as long.
 const reportInterval = time.Second
 
-// report sends the state of a node to the supervisor and the service manager until ctx ends. check is called once in
-// each reportInterval. It ignores errors: a missing supervisor is detected elsewhere.
-func report(ctx context.Context, parent *supervise.Parent, started <-chan struct{}, check func(context.Context)) {
+// report sends the state of a node to the supervisor and the service manager until ctx ends. It ignores errors:
+// a missing supervisor is detected elsewhere.
+func report(ctx context.Context, parent *supervise.Parent, s server) {
+	started := s.Started()
 	tick := time.NewTicker(reportInterval)
 	defer tick.Stop()
 	for {
@@ -302,7 +326,11 @@ func report(ctx context.Context, parent *supervise.Parent, started <-chan struct
 			started = nil
 			_ = parent.Ready()
 		case <-tick.C:
-			check(ctx)
+			if n, ok := s.(*node.Node); ok {
+				checkLoop(ctx, n, parent)
+			} else {
+				_ = parent.Watchdog()
+			}
 		case <-ctx.Done():
 			if !errors.Is(context.Cause(ctx), recovery.ErrStandby) { // then the process goes on
 				_ = parent.Stopping()
@@ -314,26 +342,65 @@ func report(ctx context.Context, parent *supervise.Parent, started <-chan struct
 
 // checkLoop reports that the owner loop of a node runs, and the targets of its exit notice.
 func checkLoop(ctx context.Context, n *node.Node, parent *supervise.Parent) {
-	turned, cancel := context.WithTimeout(ctx, reportInterval)
+	ctx, cancel := context.WithTimeout(ctx, reportInterval)
 	defer cancel()
-	if n.CheckLoop(turned) == nil {
+	if n.CheckLoop(ctx) == nil {
 		_ = parent.Watchdog()
 	}
 	_ = parent.Targets(n.NoticeTargets())
 }
 
-// reloadOnSignal calls reload for each SIGHUP and each request of the supervisor, until ctx ends. The results are only
-// logged.
-func reloadOnSignal(ctx context.Context, hangups <-chan os.Signal, parent *supervise.Parent,
-	reload func(context.Context, wire.ReloadRequest) (wire.Reloaded, error),
-) {
-	for {
-		select {
-		case <-hangups:
-		case <-parent.Reloads():
-		case <-ctx.Done():
-			return
+// newRoles returns a function that runs the node's roles for bridges until its context ends. Without such roles it
+// returns at once.
+func newRoles(files *config.Node, n server, log zerolog.Logger) (run func(context.Context), err error) {
+	c := files.Config
+	cfg := bridge.Config{Chain: n, Logger: log}
+	voter := func(key *ethsig.PrivateKey) *bridge.Voter {
+		if key == nil {
+			return nil
 		}
-		_, _ = reload(ctx, wire.ReloadRequest{})
+		return &bridge.Voter{Key: key, Sender: n.NewSender(key)}
 	}
+	cfg.Listener, cfg.Approver = voter(files.ListenerKey), voter(files.ApproverKey)
+	if files.SubmitterKey != nil {
+		payer := files.SubmitterKey.Address()
+		cfg.Submitter = &payer
+	}
+	if cfg.Listener == nil && cfg.Approver == nil && cfg.Submitter == nil {
+		return func(context.Context) {}, nil
+	}
+	for i := range c.Bridges {
+		b := &c.Bridges[i]
+		external, err := newExternal(files, b)
+		if err != nil {
+			return nil, err
+		}
+		cfg.Links = append(cfg.Links, bridge.Link{
+			Name: b.Name, External: external, Poll: b.Poll.Std(), Rank: b.Rank, Patience: b.Patience.Std(),
+		})
+	}
+	roles := bridge.New(cfg)
+	if err := n.AddMetrics(roles); err != nil {
+		return nil, fmt.Errorf("metrics of the roles: %w", err)
+	}
+	return func(ctx context.Context) {
+		select {
+		case <-n.Started():
+			roles.Run(ctx)
+		case <-ctx.Done():
+		}
+	}, nil
+}
+
+// newExternal returns the client for the contract of a bridge.
+func newExternal(files *config.Node, b *config.Bridge) (*evm.Client, error) {
+	at := files.Genesis.Bridge(b.Name)
+	if at == nil {
+		return nil, fmt.Errorf("the genesis file has no bridge %q", b.Name)
+	}
+	return evm.New(evm.Config{
+		URLs: b.RPC, ChainID: at.ChainID, Chain: files.Genesis.ChainID, Contract: at.Contract, Finality: b.Finality,
+		Key:        files.SubmitterKey,
+		MaxFeeGwei: uint64(b.MaxFeeGwei), Patience: b.Patience.Std(),
+	})
 }

@@ -17,9 +17,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/catchup"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 // ownHost returns a loopback address for this test only. On 127.0.0.1 another program could use a port, or take it
@@ -211,16 +210,12 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 		t.Fatal(err)
 	}
 	files.AppKey = files.NodeKey
-	cfg, err := nodeConfig(files, zerolog.Nop())
-	if err != nil {
-		t.Fatal(err)
-	}
+	cfg := nodeConfig(files, zerolog.Nop())
 	if string(cfg.AppSection) != `{"url":"x"}` || !cfg.AppKey.Equal(files.NodeKey) {
 		t.Errorf("section %s and key of the application", cfg.AppSection)
 	}
 	for what, err := range map[string]error{
-		"raftify": cfg.Raftify.Validate(), "peer": cfg.Peer.Validate(), "api": cfg.API.Validate(),
-		"limits": cfg.Limits.Validate(),
+		"raftify": cfg.Raftify.Validate(), "peer": cfg.Peer.Validate(), "sections": cfg.Validate(),
 	} {
 		if err != nil {
 			t.Errorf("%s: %v", what, err)
@@ -242,27 +237,27 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 		cfg.Peer.Peers[1].Addr != "192.0.2.2:9999" || cfg.Peer.QueueFrames != 80 {
 		t.Errorf("peer = %+v", cfg.Peer)
 	}
-	if cfg.API.Listen != "10.0.0.2:7002" || cfg.API.MaxReads != 77 || cfg.Limits.MaxBlockTxs != 78 ||
-		cfg.Limits.Pool.MaxTxs != 79 {
+	if cfg.API.Listen != "10.0.0.2:7002" || cfg.Limits.OpenReads != 77 || cfg.Limits.BlockTxs != 78 ||
+		cfg.Limits.MempoolTxs != 79 {
 		t.Errorf("api = %+v, limits = %+v", cfg.API, cfg.Limits)
 	}
-	if l := cfg.Limits; l.CacheBytes != 2000001 || l.StateCacheBytes != 2000002 || l.CheckpointEvery != 82 ||
-		l.CheckpointBytes != 2000003 {
+	if l := cfg.Limits; l.StoreCacheBytes != 2000001 || l.StateCacheBytes != 2000002 ||
+		cfg.State.CheckpointBlocks != 82 || cfg.State.CheckpointBytes != 2000003 {
 		t.Errorf("limits = %+v", cfg.Limits)
 	}
-	if cfg.Retention != (execution.Retention{Checkpoints: 81, Blocks: 2000, Receipts: 30 * time.Hour}) ||
-		cfg.Retention.Validate() != nil {
+	if cfg.Retention != (settings.Retention{Blocks: 2000, Receipts: settings.Duration(30 * time.Hour)}) ||
+		cfg.State.Keep != 81 {
 		t.Errorf("retention = %+v", cfg.Retention)
 	}
-	if s := cfg.Sync; s.Mode != catchup.ModeFrom || s.From != 83 || s.Pin.Height != 84 ||
-		s.Pin.Hash.String() != strings.Repeat("85", 32) ||
+	if s := cfg.Sync; s.Mode.From() != 83 || s.Pin.Height != 84 ||
+		s.Pin.Hash != strings.Repeat("85", 32) ||
 		s.Listen != "10.0.0.2:7003" || s.Rate != 860000 || len(s.Sources) != 2 ||
-		s.Sources[1] != "http://10.0.0.9:88" || s.Validate() != nil {
+		s.Sources[1] != "http://10.0.0.9:88" {
 		t.Errorf("sync = %+v", s)
 	}
 	files.Config.State.Archive = true
-	if cfg, err = nodeConfig(files, zerolog.Nop()); err != nil || cfg.Retention.Checkpoints != 0 {
-		t.Errorf("an archive: %+v, %v", cfg.Retention, err)
+	if cfg = nodeConfig(files, zerolog.Nop()); !cfg.State.Archive {
+		t.Errorf("an archive: %+v", cfg.State)
 	}
 }
 

@@ -14,9 +14,9 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/archive"
-	"github.com/baton-ha/baton/node/catchup"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/peer"
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/node/statesync"
 )
 
@@ -44,10 +44,13 @@ func newSyncCmd(p *program) *cobra.Command {
 				return fmt.Errorf("%s is the config of a replica, which catches up when it runs", file)
 			}
 			if mode != "" {
-				files.Config.Sync.Mode = mode
+				files.Config.Sync.Mode = settings.Mode(mode)
+				if err := files.Config.Validate(); err != nil {
+					return err
+				}
 			}
 			for _, url := range from {
-				if err := config.CheckSource(url); err != nil {
+				if err := settings.CheckSource(url); err != nil {
 					return fmt.Errorf("--from %s: want %w", url, err)
 				}
 			}
@@ -72,10 +75,7 @@ type offlineSync struct {
 }
 
 func (p *program) fill(ctx context.Context, files *config.Node, from []string, show *progressWriter) (err error) {
-	sync, err := files.Config.Sync.Node()
-	if err != nil {
-		return err
-	}
+	sync := files.Config.Sync
 	executor, err := p.executor(files.Genesis)
 	if errors.Is(err, chain.ErrNoCode) {
 		return fmt.Errorf("%w; start the node instead: `run` gets block 0 from the other nodes, and catches up", err)
@@ -97,7 +97,7 @@ func (p *program) fill(ctx context.Context, files *config.Node, from []string, s
 	if err := archive.ResumeImport(store); err != nil {
 		return err
 	}
-	im, err := archive.NewImporter(ctx, store, executor, importLimits(files.Config))
+	im, err := archive.NewImporter(ctx, store, executor, files.Config.Sections())
 	if errors.Is(err, archive.ErrNotEmpty) {
 		return fmt.Errorf(
 			"data_dir %s: a node has run in it: start the node, which then catches up, or empty the folder", dir)
@@ -116,7 +116,8 @@ func (p *program) fill(ctx context.Context, files *config.Node, from []string, s
 	}
 	f := offlineSync{store: store, im: im, show: show, client: statesync.NewClient(statesync.ClientConfig{
 		ChainID: files.Genesis.ChainID, Genesis: zero, Key: files.Genesis.Processor.PublicKey[:],
-		Trusted: sync.Pin, Peers: statesync.FixedPeers(peers), Logger: show.logger(files.Config.Log),
+		Trusted: statesync.Pinned(sync.Pin), Peers: statesync.FixedPeers(peers),
+		Logger: show.logger(files.Config.Log),
 	})}
 	if err := f.run(ctx, sync); err != nil {
 		show.end()
@@ -129,44 +130,44 @@ func (p *program) fill(ctx context.Context, files *config.Node, from []string, s
 }
 
 // run fetches everything that the other nodes have.
-func (f *offlineSync) run(ctx context.Context, sync catchup.Config) error {
-	tip, err := f.start(ctx, sync)
+func (s *offlineSync) run(ctx context.Context, sync settings.Sync) error {
+	tip, err := s.start(ctx, sync)
 	if err != nil {
 		return err
 	}
-	for h := f.im.Height(); h < tip; h = f.im.Height() {
-		if err := f.follow(ctx, tip); err != nil {
-			return errors.Join(err, f.im.Flush(context.WithoutCancel(ctx)))
+	for h := s.im.Height(); h < tip; h = s.im.Height() {
+		if err := s.follow(ctx, tip); err != nil {
+			return errors.Join(err, s.im.Flush(context.WithoutCancel(ctx)))
 		}
 		// The chain may have grown.
-		if now, err := f.client.Tip(ctx); err == nil {
+		if now, err := s.client.Tip(ctx); err == nil {
 			tip = max(tip, now)
 		}
 	}
 	if sync.Pin.Height > 0 {
-		if err := f.checkTrusted(sync.Pin); err != nil {
+		if err := s.checkTrusted(statesync.Pinned(sync.Pin)); err != nil {
 			return err
 		}
 	}
-	sum, err := f.im.Finish()
+	sum, err := s.im.Finish()
 	if err != nil {
 		return err
 	}
-	return f.show.done(f.im.Height(), &sum)
+	return s.show.done(s.im.Height(), &sum)
 }
 
 // start installs a state if sync selects one and it is newer than the folder. It returns the height of the other nodes.
-func (f *offlineSync) start(ctx context.Context, sync catchup.Config) (block.Height, error) {
-	tip, err := f.client.Tip(ctx)
+func (s *offlineSync) start(ctx context.Context, sync settings.Sync) (block.Height, error) {
+	tip, err := s.client.Tip(ctx)
 	if err != nil {
 		return 0, err
 	}
 	var o statesync.Offer
 	switch {
-	case sync.Mode == catchup.ModeState:
-		o, err = f.client.Newest(ctx)
-	case sync.Mode == catchup.ModeFrom && f.im.Height() == 0:
-		o, err = f.client.At(ctx, sync.From)
+	case sync.Mode == settings.ModeState:
+		o, err = s.client.Newest(ctx)
+	case sync.Mode.From() > 0 && s.im.Height() == 0:
+		o, err = s.client.At(ctx, sync.Mode.From())
 	default:
 		return tip, nil
 	}
@@ -176,43 +177,43 @@ func (f *offlineSync) start(ctx context.Context, sync catchup.Config) (block.Hei
 	if err != nil {
 		return 0, err
 	}
-	if o.Final.Block.Header.Height <= f.im.Height() {
+	if o.Final.Block.Header.Height <= s.im.Height() {
 		return tip, nil
 	}
-	stop := f.show.transfer(f.client)
-	t, install, err := f.client.Transfer(ctx, f.store, o)
+	stop := s.show.transfer(s.client)
+	t, install, err := s.client.Transfer(ctx, s.store, o)
 	stop()
 	if err != nil {
 		return 0, err
 	}
 	defer t.Close()
-	return tip, f.im.InstallSnapshot(install)
+	return tip, s.im.InstallSnapshot(install)
 }
 
 // follow fetches and executes blocks.
-func (f *offlineSync) follow(ctx context.Context, tip block.Height) error {
-	for b, err := range f.client.Blocks(ctx, f.im.Height()+1, tip) {
+func (s *offlineSync) follow(ctx context.Context, tip block.Height) error {
+	for b, err := range s.client.Blocks(ctx, s.im.Height()+1, tip) {
 		if err != nil {
 			return err
 		}
-		if err := f.im.Add(ctx, b); err != nil {
+		if err := s.im.Add(ctx, b); err != nil {
 			return err
 		}
-		f.show.block(b.Block.Header.Height, tip)
+		s.show.block(b.Block.Header.Height, tip)
 	}
 	return nil
 }
 
 // checkTrusted compares the trusted block with the folder's block of that height.
-func (f *offlineSync) checkTrusted(pin statesync.TrustedBlock) error {
+func (s *offlineSync) checkTrusted(pin statesync.TrustedBlock) error {
 	h := pin.Height
-	if h < f.store.Base() || h > f.im.Height() {
+	if h < s.store.Base() || h > s.im.Height() {
 		return nil
 	}
-	if err := f.im.Flush(context.Background()); err != nil {
+	if err := s.im.Flush(context.Background()); err != nil {
 		return err
 	}
-	have, err := f.store.HashAt(h)
+	have, err := s.store.HashAt(h)
 	if err != nil {
 		return err
 	}
@@ -221,10 +222,7 @@ func (f *offlineSync) checkTrusted(pin statesync.TrustedBlock) error {
 
 // syncPeers returns the members in the config, with clients for their peer ports, and the nodes at urls.
 func syncPeers(files *config.Node, urls []string) (peers []statesync.Peer, end func(), err error) {
-	cfg, err := nodeConfig(files, zerolog.Nop())
-	if err != nil {
-		return nil, nil, err
-	}
+	cfg := nodeConfig(files, zerolog.Nop())
 	cfg.Peer.Listen = "127.0.0.1:0" // the link only dials
 	link, err := peer.New(cfg.Peer, peer.NoopHandler{}, zerolog.Nop())
 	if err != nil {

@@ -2,128 +2,119 @@ package api
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"net/netip"
-	"time"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/fairshare"
+	"github.com/baton-ha/baton/node/internal/httpserver"
+	"github.com/baton-ha/baton/node/settings"
 )
 
-// Config configures the API and bounds the resources of its clients. Start from [DefaultConfig].
+// Config configures the API and bounds the resources of its clients.
 type Config struct {
-	// Listen is the TCP address to serve on, as host:port. Port 0 selects a free port.
-	Listen string
-	// ListenFunc opens that address. Nil means the network of this machine.
-	ListenFunc func(ctx context.Context, network, address string) (net.Listener, error)
-	// Page enables the status page at /.
-	Page bool
-	// Certificate enables HTTPS. It may be nil. See Server.SetCertificate.
-	Certificate *tls.Certificate
-	// RateLimit is how many requests a second one client address may make; 0 means no limit. RateBurst is how many it
-	// may make at once after a pause; 0 means RateLimit. Further requests are answered 429. Health checks, metrics and
-	// the files of the page do not count. See Server.SetRateLimit.
-	RateLimit, RateBurst int
-	// Proxies are the load balancers whose X-Forwarded-For header is trusted.
-	Proxies []netip.Prefix
-	// Hosts are additional names that a request to a loopback address may carry in its Host header. The machine's host
-	// name and the host in Listen are always accepted.
-	Hosts []string
-
-	// The bounds below apply to all clients together. When one is reached, the client that holds the most gives way to
-	// one that holds less (see package fairshare). If the client that holds the most makes the request, it is answered
-	// 429.
-
-	// MaxConns bounds the open connections. Connections without a request are closed first.
-	MaxConns int
-	// MaxSubmits bounds the transactions that clients wait for.
-	MaxSubmits int
-	// MaxReads bounds the other running requests.
-	MaxReads int
-	// MaxStreams bounds the open event streams.
-	MaxStreams int
-	// MaxBodyBytes bounds the body of a request. A larger body is answered 413.
-	MaxBodyBytes int64
-	// MaxHeldBytes bounds the memory for received bodies and for answers that are being sent.
-	MaxHeldBytes int64
-	// MaxHeaderBytes bounds the header of a request.
-	MaxHeaderBytes int
-
-	// HeaderTimeout is the time for sending the header of a request.
-	HeaderTimeout time.Duration
-	// BodyTimeout is the time for sending a request, header and body. After it the answer is 408.
-	BodyTimeout time.Duration
-	// WriteTimeout is how long a client may read nothing of an answer. On average it must read 64 KiB a second.
-	WriteTimeout time.Duration
-	// IdleTimeout is how long a connection may be idle between two requests.
-	IdleTimeout time.Duration
-	// SubmitTimeout is how long a client waits for a transaction before the answer is 504.
-	SubmitTimeout time.Duration
-	// QueryTimeout is how long a read may take before the answer is 503.
-	QueryTimeout time.Duration
-	// Heartbeat is the time between two comments on an idle event stream.
-	Heartbeat time.Duration
+	settings.API
+	settings.Limits
+	// Net opens the address Listen. Nil means the network of this machine.
+	Net Network
 }
 
-// DefaultConfig returns the defaults. Listen is empty.
-func DefaultConfig() Config {
-	return Config{
-		Page:           true,
-		MaxConns:       8192,
-		MaxSubmits:     4096,
-		MaxReads:       512,
-		MaxStreams:     512,
-		MaxBodyBytes:   1 << 20,
-		MaxHeldBytes:   128 << 20,
-		MaxHeaderBytes: 16 << 10,
-		HeaderTimeout:  5 * time.Second,
-		BodyTimeout:    15 * time.Second,
-		WriteTimeout:   15 * time.Second,
-		IdleTimeout:    2 * time.Minute,
-		SubmitTimeout:  30 * time.Second,
-		QueryTimeout:   10 * time.Second,
-		Heartbeat:      10 * time.Second,
-	}
+// Network opens listeners, as [net.ListenConfig] does.
+type Network interface {
+	Listen(ctx context.Context, network, address string) (net.Listener, error)
 }
 
 // Validate returns all problems of c, joined.
-func (c Config) Validate() error {
-	var errs []error
-	problem := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
-	if c.Listen == "" {
-		problem("api listen: no address")
+func (c *Config) Validate() error {
+	var p settings.Problems
+	p.NotEmpty("api.listen", c.Listen, "an address")
+	c.API.Check(&p)
+	c.Limits.Check(&p)
+	return errors.Join(p...)
+}
+
+// proxies returns the networks of a valid Config.
+func (c *Config) proxies() (list fairshare.Proxies) {
+	for _, text := range c.Proxies {
+		network, _ := settings.ParseNetwork(text)
+		list = append(list, network)
 	}
-	for _, f := range []struct {
-		name  string
-		value int64
-	}{
-		{"max_conns", int64(c.MaxConns)},
-		{"max_submits", int64(c.MaxSubmits)},
-		{"max_reads", int64(c.MaxReads)},
-		{"max_streams", int64(c.MaxStreams)},
-		{"max_body_bytes", c.MaxBodyBytes},
-		{"max_held_bytes", c.MaxHeldBytes},
-		{"max_header_bytes", int64(c.MaxHeaderBytes)},
-		{"header_timeout", int64(c.HeaderTimeout)},
-		{"body_timeout", int64(c.BodyTimeout)},
-		{"write_timeout", int64(c.WriteTimeout)},
-		{"idle_timeout", int64(c.IdleTimeout)},
-		{"submit_timeout", int64(c.SubmitTimeout)},
-		{"query_timeout", int64(c.QueryTimeout)},
-		{"heartbeat", int64(c.Heartbeat)},
-	} {
-		if f.value <= 0 {
-			problem("api %s: %d, must be greater than 0", f.name, f.value)
+	return list
+}
+
+func (c *Config) listen(ctx context.Context) (net.Listener, error) {
+	network := c.Net
+	if network == nil {
+		network = new(net.ListenConfig)
+	}
+	l, err := network.Listen(ctx, "tcp", c.Listen)
+	if err != nil {
+		return nil, fmt.Errorf("api: listen on %s: %w", c.Listen, err)
+	}
+	return l, nil
+}
+
+func (c *Config) timeouts() httpserver.Timeouts {
+	return httpserver.Timeouts{Header: c.HeaderTimeout, Read: c.BodyTimeout, Write: c.WriteTimeout, Idle: c.IdleTimeout}
+}
+
+// checkHost protects a node on a loopback address from DNS rebinding: a web page whose host name resolves to 127.0.0.1
+// could read the node's answers, but the browser sends the page's host name in Host. A request to a loopback address
+// must therefore name a loopback address, localhost or one of also (see [Config.hosts]). A request without Host is
+// accepted, because browsers always send one.
+func checkHost(r *http.Request, also []string) error {
+	local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
+	if local == nil || !fairshare.ParseAddr(local.String()).Addr().IsLoopback() || r.Host == "" {
+		return nil
+	}
+	host := r.Host
+	if name, _, err := net.SplitHostPort(host); err == nil {
+		host = name
+	}
+	if addr, err := netip.ParseAddr(strings.Trim(host, "[]")); err == nil && addr.Unmap().IsLoopback() {
+		return nil
+	}
+	host = strings.ToLower(strings.TrimSuffix(host, "."))
+	if host == "localhost" || strings.HasSuffix(host, ".localhost") ||
+		slices.ContainsFunc(also, func(name string) bool {
+			return strings.EqualFold(strings.TrimSuffix(name, "."), host)
+		}) {
+		return nil
+	}
+	return &Error{
+		Status: http.StatusMisdirectedRequest, Code: wire.CodeWrongHost,
+		Message: "the request is for host " + quote(r.Host) +
+			", but a loopback address serves only localhost; add the name to api.hosts",
+	}
+}
+
+// hosts returns the names that a request to a loopback address may carry in Host, apart from localhost: the configured
+// names, the one in Listen and the machine's own. Debian resolves the machine's name to 127.0.1.1.
+func (c Config) hosts() []string {
+	names := slices.Clone(c.Hosts)
+	if host, _, err := net.SplitHostPort(c.Listen); err == nil && host != "" {
+		names = append(names, host)
+	}
+	if name, err := os.Hostname(); err == nil && name != "" {
+		names = append(names, name)
+	}
+	return names
+}
+
+// CheckHosts returns a handler that applies the check of [Config.Hosts] to the requests of another listener.
+func CheckHosts(c Config, next http.Handler) http.Handler {
+	also := c.hosts()
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if err := checkHost(r, also); err != nil {
+			http.Error(w, err.Error(), http.StatusMisdirectedRequest)
+			return
 		}
-	}
-	if c.RateLimit < 0 || c.RateBurst < 0 {
-		problem("api rate_limit: %d, rate_burst %d: must not be negative", c.RateLimit, c.RateBurst)
-	}
-	if c.MaxHeldBytes < c.MaxBodyBytes {
-		problem("api max_held_bytes: %d, must be at least max_body_bytes = %d", c.MaxHeldBytes, c.MaxBodyBytes)
-	}
-	if c.HeaderTimeout > c.BodyTimeout {
-		problem("api header_timeout: %s, must be at most body_timeout = %s", c.HeaderTimeout, c.BodyTimeout)
-	}
-	return errors.Join(errs...)
+		next.ServeHTTP(w, r)
+	})
 }

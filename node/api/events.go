@@ -223,7 +223,7 @@ func (st *stream) send(e Event) error {
 	st.buf.Reset()
 	if e.App != nil {
 		if size := appEventsSize(e.App); size > smallAnswer {
-			place := requestOf(st.w).Hold(st.s.memory, min(int64(size), st.s.cfg.MaxHeldBytes))
+			place := requestOf(st.w).Hold(st.s.memory, min(int64(size), int64(st.s.cfg.HeldBytes)))
 			if place == nil {
 				return errStreamEnd
 			}

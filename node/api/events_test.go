@@ -159,7 +159,7 @@ func TestEventsHeartbeatAndLimit(t *testing.T) {
 	b := newBackend(0)
 	base := serve(t, b, func(c *api.Config) {
 		c.Heartbeat = 60 * time.Millisecond
-		c.MaxStreams = 1
+		c.EventStreams = 1
 		// These timeouts are shorter than the stream, and must not end it.
 		c.HeaderTimeout, c.BodyTimeout, c.WriteTimeout = 400*time.Millisecond, 400*time.Millisecond,
 			400*time.Millisecond

@@ -321,7 +321,7 @@ func serve(t *testing.T, b api.Backend, change func(*api.Config)) string {
 
 func start(t *testing.T, b api.Backend, change func(*api.Config)) (*api.Server, string) {
 	t.Helper()
-	cfg := api.DefaultConfig()
+	cfg := defaultConfig()
 	cfg.Listen = "127.0.0.1:0"
 	if change != nil {
 		change(&cfg)

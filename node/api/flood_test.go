@@ -109,8 +109,8 @@ func (a attack) begin(t *testing.T, base string) {
 
 // small makes a server full after a few clients.
 func small(c *api.Config) {
-	c.MaxConns, c.MaxSubmits, c.MaxReads, c.MaxStreams = 24, 8, 8, 8
-	c.MaxHeldBytes = 4 << 20
+	c.Connections, c.OpenRequests, c.OpenReads, c.EventStreams = 24, 8, 8, 8
+	c.HeldBytes = 4 << 20
 	c.HeaderTimeout, c.BodyTimeout, c.WriteTimeout, c.IdleTimeout = time.Minute, time.Minute, time.Minute, time.Minute
 }
 
@@ -149,7 +149,7 @@ func TestGiveWayIsAnswered(t *testing.T) {
 			<-ctx.Done()
 			return api.Receipt{}, ctx.Err()
 		}
-		base := serve(t, b, func(c *api.Config) { c.MaxSubmits = 2 })
+		base := serve(t, b, func(c *api.Config) { c.OpenRequests = 2 })
 		first := flood(t, base, 1, c.request, c.begins)[0]
 		if c.begins == "" {
 			wait(t, entered)
@@ -167,7 +167,7 @@ func TestGiveWayIsAnswered(t *testing.T) {
 	}
 }
 
-// The memory for answers is bounded: clients that read nothing hold at most MaxHeldBytes.
+// The memory for answers is bounded: clients that read nothing hold at most HeldBytes.
 func TestSlowReadersHoldLittle(t *testing.T) {
 	for _, path := range []string{"/v1/blocks", "/v1/events?app=1&from=1"} {
 		t.Run(path, func(t *testing.T) {
@@ -177,7 +177,7 @@ func TestSlowReadersHoldLittle(t *testing.T) {
 			}}}
 			base := serve(t, b, func(c *api.Config) {
 				small(c)
-				c.MaxConns, c.MaxReads, c.MaxStreams = 200, 100, 100
+				c.Connections, c.OpenReads, c.EventStreams = 200, 100, 100
 			})
 			flood(t, base, 50, "GET "+path+" HTTP/1.1\r\nHost: localhost\r\n\r\n", "HTTP/1.1 ")
 			held := heldBytes(t, base)

@@ -18,7 +18,7 @@ func TestNegativeFloods(t *testing.T) {
 	for name, f := range floods() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			cfg := api.DefaultConfig()
+			cfg := defaultConfig()
 			cfg.Listen = "127.0.0.1:0"
 			small(&cfg)
 			s, err := api.New(cfg, large(1<<20), zerolog.Nop())

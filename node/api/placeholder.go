@@ -59,7 +59,7 @@ func StartPlaceholder(ctx context.Context, cfg Config, waiter Waiter, log zerolo
 		return e
 	}
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { rt.serve(w, r, "other", answer) })
-	p := &Placeholder{httpserver.New(CheckHosts(cfg, handler), cfg.timeouts(), cfg.MaxHeaderBytes, log)}
+	p := &Placeholder{httpserver.New(CheckHosts(cfg, handler), cfg.timeouts(), cfg.HeaderBytes, log)}
 	var cert certificate
 	cert.p.Store(cfg.Certificate)
 	p.http.Start(&fairshare.Listener{Listener: l, Pool: fairshare.NewPool(placeholderConns)}, cert.config())

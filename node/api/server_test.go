@@ -14,20 +14,26 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/settings"
 )
 
+func defaultConfig() api.Config {
+	s := settings.Default()
+	return api.Config{API: s.API, Limits: s.Limits}
+}
+
 func TestConfig(t *testing.T) {
-	cfg := api.DefaultConfig()
+	cfg := defaultConfig()
 	cfg.Listen = "127.0.0.1:0"
 	if err := cfg.Validate(); err != nil {
 		t.Fatal(err)
 	}
-	cfg.Listen, cfg.MaxConns, cfg.Heartbeat, cfg.HeaderTimeout, cfg.MaxHeldBytes = "", -1, 0, time.Hour, 5
+	cfg.Listen, cfg.Connections, cfg.Heartbeat, cfg.HeaderTimeout, cfg.HeldBytes = "", -1, 0, time.Hour, 5
 	_, err := api.New(cfg, newBackend(0), zerolog.Nop())
 	if err == nil {
 		t.Fatal("accepted")
 	}
-	for _, want := range []string{"listen", "max_conns: -1", "heartbeat", "header_timeout: 1h", "max_held_bytes: 5"} {
+	for _, want := range []string{"listen", "connections is -1", "Heartbeat", "HeaderTimeout is 1h", "HeldBytes is 5"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("%q does not name %s", err, want)
 		}
@@ -36,7 +42,7 @@ func TestConfig(t *testing.T) {
 
 func TestAddressInUse(t *testing.T) {
 	s, _ := start(t, newBackend(0), nil)
-	cfg := api.DefaultConfig()
+	cfg := defaultConfig()
 	cfg.Listen = s.Addr().String()
 	second, err := api.New(cfg, newBackend(0), zerolog.Nop())
 	if err != nil {
@@ -81,8 +87,8 @@ func TestPanic(t *testing.T) {
 		return b.chain[h], nil
 	}
 	var logged syncBuffer
-	cfg := api.DefaultConfig()
-	cfg.Listen, cfg.MaxReads = "127.0.0.1:0", 1
+	cfg := defaultConfig()
+	cfg.Listen, cfg.OpenReads = "127.0.0.1:0", 1
 	s, err := api.New(cfg, b, zerolog.New(&logged))
 	if err != nil {
 		t.Fatal(err)

@@ -79,7 +79,7 @@ func (s *Server) submitError(r *http.Request, tx *block.Tx, err error) error {
 // readTx reads and decodes the request within the bounds of size, memory and time. The caller must call release when it
 // no longer needs the transaction.
 func (s *Server) readTx(w http.ResponseWriter, r *http.Request) (tx *block.Tx, release func(), err error) {
-	limit := s.cfg.MaxBodyBytes
+	limit := int64(s.cfg.BodyBytes)
 	if r.ContentLength > limit {
 		s.drain(w, r)
 		return nil, nil, TooLarge(limit)

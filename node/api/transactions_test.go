@@ -229,7 +229,7 @@ func TestSlowBody(t *testing.T) {
 func TestSubmitOverloaded(t *testing.T) {
 	b := newBackend(0)
 	entered, leave := b.gate()
-	base := serve(t, b, func(c *api.Config) { c.MaxSubmits = 2 })
+	base := serve(t, b, func(c *api.Config) { c.OpenRequests = 2 })
 	body := requestOf(t, block.SignTx(userKey, []byte("{}")))
 	var wg sync.WaitGroup
 	for range 2 {
@@ -264,7 +264,7 @@ func TestSubmitOverloaded(t *testing.T) {
 func TestHeldBytes(t *testing.T) {
 	b := newBackend(0)
 	entered, leave := b.gate()
-	base := serve(t, b, func(c *api.Config) { c.MaxBodyBytes, c.MaxHeldBytes = 3000, 5000 })
+	base := serve(t, b, func(c *api.Config) { c.BodyBytes, c.HeldBytes = 3000, 5000 })
 	body := requestOf(t, block.SignTx(userKey, bytes.Repeat([]byte("x"), 2600)))
 	var wg sync.WaitGroup
 	wg.Go(func() {

@@ -26,7 +26,7 @@ var makeFixture = flag.Bool("fixture", false, "add a folder of this program's fo
 func fixture(prepare func(cfg *node.Config)) Options {
 	return Options{Balances: Balances{"ann": {"native": 100}}, Node: func(cfg *node.Config) {
 		cfg.Apps = []chain.App{newTally("tally-2", 2), newTally("tally-1", 1)}
-		cfg.Limits.CheckpointEvery = 2
+		cfg.State.CheckpointBlocks = 2
 		prepare(cfg)
 	}}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/storetest"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 func pub(k ed25519.PrivateKey) (p chain.PublicKey) {
@@ -46,8 +47,12 @@ func executor(tb testing.TB, g *chain.Genesis) *chain.Executor {
 	return ex
 }
 
-func limits() Limits {
-	return Limits{CheckpointEvery: 10, CheckpointBytes: 1 << 20, StateCacheBytes: 1 << 20}
+func limits() settings.Sections {
+	s := settings.Default()
+	s.State.CheckpointBlocks = 10
+	s.State.CheckpointBytes = 1 << 20
+	s.Limits.StateCacheBytes = 1 << 20
+	return s
 }
 
 // closed releases the memory of a store before the test ends.

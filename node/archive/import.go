@@ -12,6 +12,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 var (
@@ -27,15 +28,6 @@ const (
 	batchCount = 256
 )
 
-// Limits bounds the memory of an import.
-type Limits struct {
-	// The importer writes a checkpoint after CheckpointEvery blocks, or after CheckpointBytes of new state.
-	CheckpointEvery int
-	CheckpointBytes int64
-	// StateCacheBytes is the size of the cache for state nodes.
-	StateCacheBytes int64
-}
-
 // Importer imports archives into an empty store, or into a store whose import was interrupted. Call Read for each
 // archive, then Finish. Uncommitted blocks of the store stay unless an archive has other blocks in their place. The
 // importer has exclusive use of the store. It is not safe for concurrent use.
@@ -43,7 +35,6 @@ type Importer struct {
 	store   *blockstore.Store
 	ex      *chain.Executor
 	key     ed25519.PublicKey
-	limits  Limits
 	opts    []merkle.Option
 	trusted block.Hash // see TrustGenesis
 	// Blocks above the height lostAbove need a term above lostTerm, see RefuseLost.
@@ -62,10 +53,10 @@ type Importer struct {
 
 // NewImporter marks the store as importing. If an earlier import was interrupted, NewImporter executes its blocks again
 // from the last checkpoint on, until ctx ends.
-func NewImporter(ctx context.Context, store *blockstore.Store, ex *chain.Executor, l Limits) (*Importer, error) {
-	im := &Importer{store: store, ex: ex, limits: l, opts: []merkle.Option{
-		merkle.WithCacheBytes(l.StateCacheBytes), merkle.WithFreezeEvery(l.CheckpointEvery, l.CheckpointBytes),
-	}}
+func NewImporter(
+	ctx context.Context, store *blockstore.Store, ex *chain.Executor, s settings.Sections,
+) (*Importer, error) {
+	im := &Importer{store: store, ex: ex, opts: s.MapOptions()}
 	if err := im.begin(ctx); err != nil {
 		return nil, fmt.Errorf("import: %w", err)
 	}

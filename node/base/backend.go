@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/reads"
 	"github.com/baton-ha/baton/node/sender"
+	"github.com/baton-ha/baton/node/statesync"
 )
 
 const (
@@ -89,7 +90,7 @@ func (b *Backend) SetCertificate(cert tls.Certificate) error {
 
 // CheckExecuted returns nil if this node has computed its final state of a height itself, see catchup.CheckExecuted.
 func (b *Backend) CheckExecuted(h block.Height) error {
-	return catchup.CheckExecuted(b.base.Store, b.base.cfg.Sync.Pin, h)
+	return catchup.CheckExecuted(b.base.Store, statesync.Pinned(b.base.cfg.Sync.Pin), h)
 }
 
 // NewSender returns a sender of transactions of the key's account. key may be nil.

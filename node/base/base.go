@@ -32,6 +32,7 @@ import (
 	"github.com/baton-ha/baton/node/reads"
 	"github.com/baton-ha/baton/node/repair"
 	"github.com/baton-ha/baton/node/sender"
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/node/statesync"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
@@ -102,11 +103,8 @@ type Head struct {
 // Open opens the data folder. key is the processors' key, nil on a replica. genesis is asked if this program cannot
 // make block 0. cfg must be valid; Open completes and keeps it.
 func Open(cfg *Config, files Files, key ed25519.PrivateKey, genesis execution.GenesisSource) (_ *Base, err error) {
-	if cfg.Sync.Mode == catchup.ModeArchive {
-		cfg.Retention.Checkpoints = 0
-	}
-	if cfg.Machine.Net != nil {
-		cfg.API.ListenFunc = cfg.Machine.Net.Listen
+	if cfg.Sync.Mode == settings.ModeArchive {
+		cfg.State.Archive = true
 	}
 	b := &Base{
 		Leaders: cluster.NewLeaderHistory(time.Now()), Metrics: prometheus.NewRegistry(),
@@ -121,7 +119,7 @@ func Open(cfg *Config, files Files, key ed25519.PrivateKey, genesis execution.Ge
 		return nil, err
 	}
 	b.Store, err = blockstore.Open(blockstore.Options{
-		Dir: cfg.DataDir, FS: cfg.Machine.Disk, CacheBytes: cfg.Limits.CacheBytes, OpenFiles: files.Store,
+		Dir: cfg.DataDir, FS: cfg.Machine.Disk, CacheBytes: int64(cfg.Limits.StoreCacheBytes), OpenFiles: files.Store,
 		Fatal: b.Fail, Status: cfg.Status, Logger: cfg.Logger,
 	})
 	if err != nil {
@@ -156,7 +154,7 @@ func (b *Base) MakeGenesis() (*block.Block, error) {
 // ExecutionConfig returns the settings of a node that neither votes nor signs.
 func (b *Base) ExecutionConfig(o execution.Observer) execution.Config {
 	return execution.Config{
-		ID: b.cfg.ID, Limits: b.cfg.Limits, Retention: b.cfg.Retention, Trusted: b.cfg.Sync.Pin, MayObserve: true,
+		ID: b.cfg.ID, Sections: b.cfg.Sections, Trusted: statesync.Pinned(b.cfg.Sync.Pin), MayObserve: true,
 		Store: b.Store, Executor: b.Executor, Repairer: b.Repairer, Genesis: b.genesis, Owner: b, Observer: o,
 		Stopping: b.ctx.Done(), Logger: b.cfg.Logger,
 	}
@@ -165,7 +163,7 @@ func (b *Base) ExecutionConfig(o execution.Observer) execution.Config {
 // NewSyncClient returns a client for the verified blocks and states of peers. genesis is the hash of block 0.
 func (b *Base) NewSyncClient(genesis block.Hash, peers statesync.PeerList) *statesync.Client {
 	return statesync.NewClient(statesync.ClientConfig{
-		ChainID: b.cfg.Genesis.ChainID, Genesis: genesis, Key: b.signer[:], Trusted: b.cfg.Sync.Pin,
+		ChainID: b.cfg.Genesis.ChainID, Genesis: genesis, Key: b.signer[:], Trusted: statesync.Pinned(b.cfg.Sync.Pin),
 		Cluster: b, Peers: peers, Net: b.cfg.Machine.Net, Logger: b.Logger("sync"),
 	})
 }
@@ -189,7 +187,7 @@ func (b *Base) Connect(final *execution.FinalChain, head Head) (err error) {
 		ChainID: cfg.Genesis.ChainID, Genesis: genesis, Rate: int64(cfg.Sync.Rate), Logger: b.Logger("sync"),
 	})
 	b.Metrics.MustRegister(Collector(b.collect))
-	if b.server, err = api.New(cfg.API, head.Node, b.Logger("api")); err != nil {
+	if b.server, err = api.New(cfg.apiConfig(), head.Node, b.Logger("api")); err != nil {
 		return fmt.Errorf("api: %w", err)
 	}
 	b.admin = api.NewAdmin(cfg.DataDir, head.Node, b.Logger("admin"))
@@ -202,7 +200,8 @@ func (b *Base) CatchupDeps() catchup.Deps {
 	return catchup.Deps{
 		Store: b.Store, Chain: b.Final, Executor: b.Executor, Repairer: b.Repairer, Owner: b,
 		Follower: h.Follower, Election: h.Election, Members: h.Members, States: h.States, Archive: h.Others,
-		CheckpointEvery: b.cfg.Limits.CheckpointEvery, Retention: b.cfg.Retention, Logger: b.cfg.Logger,
+		CheckpointEvery: block.Height(b.cfg.State.CheckpointBlocks), Retention: b.cfg.Retention,
+		Logger: b.cfg.Logger,
 	}
 }
 
@@ -309,8 +308,8 @@ func (b *Base) serveReaders(ctx context.Context) error {
 	listening := ln.Addr()
 	b.readersAddr.Store(&listening)
 	readers := statesync.Readers{
-		Handler: api.CheckHosts(b.cfg.API, b.Sync), MaxConns: b.files.Readers, Certificate: b.cfg.API.Certificate,
-		Logger: b.cfg.Logger,
+		Handler: api.CheckHosts(b.cfg.apiConfig(), b.Sync), MaxConns: b.files.Readers,
+		Certificate: b.cfg.API.Certificate, Logger: b.cfg.Logger,
 	}
 	b.Go(func(ctx context.Context) {
 		if err := readers.Serve(ctx, ln); err != nil {

@@ -3,7 +3,6 @@ package base
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"syscall"
@@ -13,10 +12,8 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/catchup"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/execution"
-	"github.com/baton-ha/baton/node/repair"
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
@@ -26,12 +23,8 @@ type Config struct {
 	DataDir string // all durable data; no other program may write there
 	Genesis *chain.Genesis
 	// Apps are the code versions that this node can execute. None stands for the built-in ledger.
-	Apps      []chain.App
-	API       api.Config
-	Limits    execution.Limits
-	Retention execution.Retention
-	Scrub     repair.ScrubConfig
-	Sync      catchup.Config
+	Apps []chain.App
+	settings.Sections
 	// Reload, if not nil, reads the config files again for the admin socket, and applies the changes with the Set
 	// methods of the node. It may be called concurrently.
 	Reload func(ctx context.Context, req wire.ReloadRequest) (wire.Reloaded, error)
@@ -46,15 +39,11 @@ type Config struct {
 
 // DefaultConfig returns a Config without id, folder, genesis and addresses.
 func DefaultConfig() Config {
-	return Config{
-		API: api.DefaultConfig(), Limits: execution.DefaultLimits(), Retention: execution.DefaultRetention(),
-		Scrub: repair.DefaultScrubConfig(), Sync: catchup.DefaultConfig(), Logger: zerolog.Nop(),
-	}
+	return Config{Sections: settings.Default(), Logger: zerolog.Nop()}
 }
 
-// Validate reports every value that is out of bounds.
-func (c *Config) Validate() error {
-	return errors.Join(c.Limits.Validate(), c.Retention.Validate(), c.Scrub.Validate(), c.Sync.Validate())
+func (c *Config) apiConfig() api.Config {
+	return api.Config{API: c.API, Limits: c.Limits, Net: c.Machine.Net}
 }
 
 // NewExecutor returns an executor of the genesis with the code of Apps.
@@ -84,7 +73,7 @@ type Machine struct {
 // Network returns Net, or the network of the real machine.
 func (m Machine) Network() driver.Network { return cmp.Or(m.Net, driver.SystemNetwork()) }
 
-// Files is how many file descriptors the parts of a Base may use, besides API.MaxConns. Without such bounds anybody who
+// Files is how many file descriptors the parts of a Base may use, besides the API. Without such bounds anybody who
 // opens many connections could use them up. Then the database could not write, and the node would stop.
 type Files struct {
 	Store   int // files of the database

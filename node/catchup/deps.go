@@ -3,7 +3,6 @@
 //	Installer   decides whether a snapshot is better than blocks, fetches the state and installs it
 //	Backfill    fetches the blocks below an installed snapshot, slowly, as far down as retention keeps them
 //	OldEvents   fetches the application's events of these blocks, which receipts contain
-//	Config      the sync section of the configuration
 //
 // A node that is only a little behind executes the missing blocks, which the replication protocol fetches.
 //
@@ -33,6 +32,7 @@ import (
 	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/node/repair"
 	"github.com/baton-ha/baton/node/replication"
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/node/statesync"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -53,7 +53,7 @@ type Deps struct {
 	Archive  Archive
 	// CheckpointEvery is how many blocks a restart executes at most. A node that is further behind installs a snapshot.
 	CheckpointEvery block.Height
-	Retention       execution.Retention
+	Retention       settings.Retention
 	Logger          zerolog.Logger
 }
 

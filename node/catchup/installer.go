@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/replication"
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/node/statesync"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -42,7 +43,7 @@ var (
 // Installer installs a snapshot when blocks would take too long, or when nobody has them any more. Make one with
 // NewInstaller. Its methods are safe for concurrent use, but only one Install may run at a time.
 type Installer struct {
-	cfg    Config
+	cfg    settings.Sync
 	deps   Deps
 	signal chan struct{} // prunedBelow has changed
 
@@ -53,7 +54,7 @@ type Installer struct {
 }
 
 // NewInstaller returns an Installer. It does nothing before Run.
-func NewInstaller(cfg Config, deps Deps) *Installer {
+func NewInstaller(cfg settings.Sync, deps Deps) *Installer {
 	return &Installer{cfg: cfg, deps: deps, signal: make(chan struct{}, 1)}
 }
 
@@ -77,7 +78,7 @@ func (i *Installer) Pruned(base block.Height, peer string) {
 	}
 	i.mu.Unlock()
 	if warn {
-		i.deps.Logger.Error().Str("peer", peer).Uint64("base", uint64(base)).Stringer("mode", i.cfg.Mode).
+		i.deps.Logger.Error().Str("peer", peer).Uint64("base", uint64(base)).Str("mode", string(i.cfg.Mode)).
 			Msg(
 				"blocks that this node needs are gone there; if all others have pruned them, only sync.mode state " +
 					"can bring this node back")
@@ -90,7 +91,7 @@ func (i *Installer) Pruned(base block.Height, peer string) {
 
 // mayInstall reports whether the mode allows a snapshot at the present height.
 func (i *Installer) mayInstall() bool {
-	return i.cfg.Mode == ModeState || i.cfg.Mode == ModeFrom && i.deps.Chain.Height() == 0
+	return i.cfg.Mode == settings.ModeState || i.cfg.Mode.From() > 0 && i.deps.Chain.Height() == 0
 }
 
 // Run installs snapshots when they are wanted, until ctx ends.
@@ -161,8 +162,8 @@ func (i *Installer) wanted() bool {
 	if v.Role == core.RoleLeader || v.Members < 2 || !i.mayInstall() {
 		return false
 	}
-	if i.cfg.Mode == ModeFrom {
-		return i.deps.Follower.HighestPeer() >= i.cfg.From
+	if i.cfg.Mode.From() > 0 {
+		return i.deps.Follower.HighestPeer() >= i.cfg.Mode.From()
 	}
 	own := i.deps.Chain.Height()
 	return i.lacksPruned(own) || i.deps.Follower.HighestPeer() > own+i.deps.CheckpointEvery
@@ -195,8 +196,8 @@ func (i *Installer) tryInstall(ctx context.Context) error {
 }
 
 func (i *Installer) offer(ctx context.Context) (statesync.Offer, error) {
-	if i.cfg.Mode == ModeFrom {
-		return i.deps.States.At(ctx, i.cfg.From)
+	if i.cfg.Mode.From() > 0 {
+		return i.deps.States.At(ctx, i.cfg.Mode.From())
 	}
 	return i.deps.States.Newest(ctx)
 }
@@ -213,7 +214,7 @@ func (i *Installer) checkWorth(h block.Height) error {
 	case h <= i.deps.Store.Committed().Height:
 		return fmt.Errorf("%w: the newest state that is offered is that of block %d, this node is at %d",
 			errBlocksAreBetter, h, own)
-	case i.observes() || i.lacksPruned(own) || i.cfg.Mode == ModeFrom || h > own+i.deps.CheckpointEvery:
+	case i.observes() || i.lacksPruned(own) || i.cfg.Mode.From() > 0 || h > own+i.deps.CheckpointEvery:
 		return nil
 	}
 	return errBlocksAreBetter

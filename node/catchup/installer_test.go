@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/storetest"
 	"github.com/baton-ha/baton/node/replication"
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/node/statesync"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -72,7 +73,7 @@ type node struct {
 }
 
 // newInstaller returns an Installer of a node that has genesis only.
-func newInstaller(t *testing.T, cfg Config, o *others) (*Installer, *node) {
+func newInstaller(t *testing.T, cfg settings.Sync, o *others) (*Installer, *node) {
 	t.Helper()
 	s := storetest.Open(t, vfs.NewMem())
 	storetest.WriteChain(t, s, o.blocks[:1])
@@ -117,28 +118,30 @@ func (n *node) ReplaceChain(_ context.Context, s *blockstore.SnapshotInstall) er
 }
 
 func TestWanted(t *testing.T) {
-	from := func(h block.Height) Config { return Config{Mode: ModeFrom, From: h} }
+	from := func(h block.Height) settings.Sync { return settings.Sync{Mode: settings.ModeFrom(h)} }
 	for name, test := range map[string]struct {
-		cfg    Config
+		cfg    settings.Sync
 		height block.Height // the others are at 20
 		pruned block.Height
 		change func(v *replication.View)
 		want   bool
 	}{
-		"new":                      {cfg: DefaultConfig(), want: true},
-		"far behind":               {cfg: DefaultConfig(), height: 9, want: true},
-		"a little behind":          {cfg: DefaultConfig(), height: 10},
-		"the next block is pruned": {cfg: DefaultConfig(), height: 10, pruned: 12, want: true},
-		"only older ones are":      {cfg: DefaultConfig(), height: 10, pruned: 11},
-		"mode block":               {cfg: Config{Mode: ModeBlock}, pruned: 12},
-		"mode archive":             {cfg: Config{Mode: ModeArchive}},
+		"new":                      {cfg: settings.Default().Sync, want: true},
+		"far behind":               {cfg: settings.Default().Sync, height: 9, want: true},
+		"a little behind":          {cfg: settings.Default().Sync, height: 10},
+		"the next block is pruned": {cfg: settings.Default().Sync, height: 10, pruned: 12, want: true},
+		"only older ones are":      {cfg: settings.Default().Sync, height: 10, pruned: 11},
+		"mode block":               {cfg: settings.Sync{Mode: settings.ModeBlock}, pruned: 12},
+		"mode archive":             {cfg: settings.Sync{Mode: settings.ModeArchive}},
 		"mode from":                {cfg: from(20), want: true},
 		"mode from, not there yet": {cfg: from(21)},
 		"mode from, has blocks":    {cfg: from(5), height: 1},
-		"a leader": {cfg: DefaultConfig(), change: func(v *replication.View) {
+		"a leader": {cfg: settings.Default().Sync, change: func(v *replication.View) {
 			v.Role = core.RoleLeader
 		}},
-		"a node that is on its own": {cfg: DefaultConfig(), change: func(v *replication.View) { v.Members = 1 }},
+		"a node that is on its own": {cfg: settings.Default().Sync, change: func(v *replication.View) {
+			v.Members = 1
+		}},
 	} {
 		i, n := newInstaller(t, test.cfg, &others{blocks: storetest.Chain(20)})
 		n.height = test.height
@@ -159,7 +162,7 @@ func TestInstall(t *testing.T) {
 		blocks: storetest.Chain(20), terms: map[string]core.Term{"node2": 2, "node4": 5},
 		fetch: func(context.Context) error { return nil },
 	}
-	i, n := newInstaller(t, DefaultConfig(), o)
+	i, n := newInstaller(t, settings.Default().Sync, o)
 	if err := i.tryInstall(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -178,7 +181,7 @@ func TestInstall(t *testing.T) {
 // A node that is elected ends its transfer.
 func TestTransferEndsWithElection(t *testing.T) {
 	o := &others{blocks: storetest.Chain(20)}
-	i, n := newInstaller(t, DefaultConfig(), o)
+	i, n := newInstaller(t, settings.Default().Sync, o)
 	o.fetch = func(ctx context.Context) error {
 		if _, busy := i.Progress(); !busy {
 			t.Error("not busy during a transfer")
@@ -195,7 +198,7 @@ func TestTransferEndsWithElection(t *testing.T) {
 // What contradicts the trusted block stops the node.
 func TestRunFails(t *testing.T) {
 	o := &others{blocks: storetest.Chain(20), fetch: func(context.Context) error { return statesync.ErrUntrusted }}
-	i, n := newInstaller(t, DefaultConfig(), o)
+	i, n := newInstaller(t, settings.Default().Sync, o)
 	i.Pruned(5, "node2") // Run checks at once
 	i.Run(t.Context())
 	if err := <-n.failed; !errors.Is(err, statesync.ErrUntrusted) {

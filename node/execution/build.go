@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/node/growth"
 	"github.com/baton-ha/baton/node/mempool"
 	"github.com/baton-ha/baton/node/replication"
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -78,8 +79,8 @@ type removedTx struct {
 	copies []Copy
 }
 
-func newTxPool(limits mempool.Limits) *txPool {
-	return &txPool{txs: mempool.New(limits), copies: map[block.Hash][]Copy{}}
+func newTxPool(limits settings.Limits, growth mempool.Growth) *txPool {
+	return &txPool{txs: mempool.New(limits, growth), copies: map[block.Hash][]Copy{}}
 }
 
 func (p *txPool) lead(term core.Term) {
@@ -158,7 +159,7 @@ func (g growthNow) Admits(bytes, held int) bool { return g.limiter.Admits(time.N
 // buildOn builds one block on t and proposes it. It returns false if there was nothing to do.
 func (e *Engine) buildOn(t target, nowMs int64) (bool, error) {
 	limits := &e.cfg.Limits
-	txs := e.pool.txs.Take(limits.MaxBlockTxs, limits.MaxBlockBytes)
+	txs := e.pool.txs.Take(limits.BlockTxs, limits.BlockBytes)
 	if len(txs) == 0 {
 		return false, nil
 	}
@@ -174,7 +175,7 @@ func (e *Engine) buildOn(t target, nowMs int64) (bool, error) {
 	}
 	spec := chain.BuildSpec{
 		Proposer: e.cfg.ID, Term: uint64(t.term), NowMs: nowMs,
-		MaxBytes: limits.MaxBlockBytes, MaxTxs: limits.MaxBlockTxs, Refuse: e.suspects.refuse(),
+		MaxBytes: limits.BlockBytes, MaxTxs: limits.BlockTxs, Refuse: e.suspects.refuse(),
 	}
 	supervisor := e.cfg.Supervisor
 	if supervisor != nil {

@@ -1,6 +1,7 @@
 package execution
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,7 +36,8 @@ func (c *checkpointer) offer(ctx context.Context, st *chain.State) {
 	if !m.Frozen() {
 		return
 	}
-	if c.skipped += m.NewBytes(); c.skipped > 4*c.cfg.Limits.CheckpointBytes || st.SwitchFrom() != "" {
+	most := cmp.Or(c.cfg.Backpressure.UnwrittenBytes, 4*int64(c.cfg.State.CheckpointBytes))
+	if c.skipped += m.NewBytes(); c.skipped > most || st.SwitchFrom() != "" {
 		select {
 		case c.todo <- st:
 			c.skipped = 0
@@ -91,9 +93,9 @@ func (c *checkpointer) prune(ctx context.Context) error {
 	mayGoOn := func() bool { return ctx.Err() == nil && len(c.todo) == 0 }
 	// The states in memory read their nodes from the store.
 	readable := heightBelow(final, keepStates)
-	for more := keep.Checkpoints > 0; more && mayGoOn() && c.final.holds.Load() == 0; {
+	for more := !c.cfg.State.Archive; more && mayGoOn() && c.final.holds.Load() == 0; {
 		var err error
-		if more, err = store.PruneState(keep.Checkpoints, readable); blockstore.IsDamage(err) {
+		if more, err = store.PruneState(c.cfg.State.Keep, readable); blockstore.IsDamage(err) {
 			c.cfg.Repairer.StateDamaged(err)
 			return nil
 		} else if err != nil {
@@ -118,7 +120,7 @@ func (c *checkpointer) pruneBlocks() (more bool, err error) {
 	st := c.final.State()
 	var receipts block.Height
 	if keep.Receipts > 0 {
-		if receipts, err = c.cfg.Store.ReceiptsSince(st.TimeMs() - keep.Receipts.Milliseconds()); err != nil {
+		if receipts, err = c.cfg.Store.ReceiptsSince(st.TimeMs() - keep.Receipts.Std().Milliseconds()); err != nil {
 			return false, err
 		}
 	}

@@ -4,8 +4,6 @@ import (
 	"context"
 	"crypto/ed25519"
 	"errors"
-	"fmt"
-	"time"
 
 	"github.com/rs/zerolog"
 
@@ -14,8 +12,8 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/growth"
 	"github.com/baton-ha/baton/node/internal/pubsub"
-	"github.com/baton-ha/baton/node/mempool"
 	"github.com/baton-ha/baton/node/replication"
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/node/statesync"
 	"github.com/baton-ha/baton/node/trace"
 	"github.com/baton-ha/baton/raftify/core"
@@ -23,13 +21,13 @@ import (
 
 // Config has the settings and dependencies of an Engine. Restore needs only the fields up to Logger.
 type Config struct {
+	settings.Sections
 	// ID is the name of this node, the proposer of the blocks that it builds.
 	ID string
 	// ProcessorKey signs the blocks.
 	ProcessorKey ed25519.PrivateKey
 	Store        *blockstore.Store
 	Executor     *chain.Executor
-	Limits       Limits
 	Logger       zerolog.Logger
 
 	// Supervisor is nil without one.
@@ -40,7 +38,6 @@ type Config struct {
 	MayObserve bool
 	Genesis    GenesisSource
 
-	Retention Retention
 	// Backpressure bounds how far execution runs ahead of the finalizer. The zero value stands for DefaultBackpressure.
 	Backpressure Backpressure
 	// Growth limits how fast the chain grows.
@@ -149,120 +146,6 @@ var (
 	// signatures.
 	ErrRolledBack = errors.New("the chain does not hold the last block that this node signed: rolled-back data folder?")
 )
-
-// Limits bound what a node holds in memory and how it cuts blocks.
-type Limits struct {
-	// MaxInflight is how many blocks may be proposed and not yet committed.
-	MaxInflight int
-	// MaxBlockBytes and MaxBlockTxs bound one block.
-	MaxBlockBytes int
-	MaxBlockTxs   int
-	// Pool bounds the transactions that wait for a block while this node leads.
-	Pool mempool.Limits
-	// ChainBytes is how many bytes the chain may grow by in a second while this node leads, and ChainBurst how many at
-	// once after a pause; see package growth. ChainBytes 0 means no limit.
-	ChainBytes, ChainBurst int
-	// MaxPending and MaxPendingBytes bound the transactions that this node took from clients and that are not final
-	// yet.
-	MaxPending      int
-	MaxPendingBytes int64
-	// PendingFor is how long such a transaction may wait for its answer.
-	PendingFor time.Duration
-	// A checkpoint of the state is written after CheckpointEvery blocks, or earlier when CheckpointBytes of the state
-	// are only in memory. A restart executes at most so many blocks, and those that came while the checkpoint was
-	// written.
-	CheckpointEvery block.Height
-	CheckpointBytes int64
-	// CacheBytes is for the caches of the store, and StateCacheBytes for nodes of the state that are stored.
-	CacheBytes      int64
-	StateCacheBytes int64
-	// FreeBytes is how much free space the disk of the data folder should have. With less, the node transfers its
-	// leadership. A quarter of it is the reserve: with less than that the node campaigns last, and accepts no new
-	// transactions as the leader (PROTOCOL R24). 0 turns the check off.
-	FreeBytes uint64
-}
-
-// DefaultLimits returns bounds for a machine with a few gigabytes of memory.
-func DefaultLimits() Limits {
-	return Limits{
-		MaxInflight: 4, MaxBlockBytes: 2 << 20, MaxBlockTxs: 4096,
-		Pool:       mempool.DefaultLimits(),
-		ChainBytes: growth.DefaultBytesPerSecond, ChainBurst: growth.DefaultBurst,
-		MaxPending: 16384, MaxPendingBytes: 64 << 20, PendingFor: 30 * time.Second,
-		CheckpointEvery: 1000, CheckpointBytes: 64 << 20, CacheBytes: 64 << 20, StateCacheBytes: 192 << 20,
-		FreeBytes: 256 << 20,
-	}
-}
-
-// Validate reports every bound that is out of range.
-func (l Limits) Validate() error {
-	var errs []error
-	positive := func(name string, v int64) {
-		if v < 1 {
-			errs = append(errs, fmt.Errorf("limit %s is %d: must be at least 1", name, v))
-		}
-	}
-	positive("max inflight", int64(l.MaxInflight))
-	positive("max block bytes", int64(l.MaxBlockBytes))
-	positive("max block txs", int64(l.MaxBlockTxs))
-	if l.ChainBytes > 0 {
-		positive("chain burst", int64(l.ChainBurst))
-	}
-	positive("max pending", int64(l.MaxPending))
-	positive("max pending bytes", l.MaxPendingBytes)
-	positive("checkpoint every", int64(l.CheckpointEvery))
-	positive("checkpoint bytes", l.CheckpointBytes)
-	positive("cache bytes", l.CacheBytes)
-	positive("state cache bytes", l.StateCacheBytes)
-	positive("pending for", int64(l.PendingFor))
-	return errors.Join(errs...)
-}
-
-// Retention bounds what stays on the disk. The zero value keeps everything.
-type Retention struct {
-	// Checkpoints is how many of the newest stored states stay readable. 0 keeps all, as an archive does.
-	Checkpoints int
-	// Blocks is how many of the newest blocks stay with their bodies and signatures. 0 keeps all. A node that was away
-	// for longer than all others keep them can come back only by a snapshot.
-	Blocks block.Height
-	// Receipts is how long the transactions of a removed block can still be looked up, from the time of that block. 0
-	// keeps all. A transaction that is submitted again after that is answered receipt_gone.
-	Receipts time.Duration
-}
-
-// MinReceipts is the least value of Retention.Receipts: a client that was offline for a night still gets its answer.
-const MinReceipts = 24 * time.Hour
-
-// minBlocks is the least value of Retention.Blocks: nodes that were away for a moment need these blocks.
-const minBlocks = 1000
-
-// DefaultRetention keeps all blocks and receipts, and a few states.
-func DefaultRetention() Retention { return Retention{Checkpoints: 4} }
-
-// Validate reports every bound that is out of range.
-func (r Retention) Validate() error {
-	var errs []error
-	if r.Checkpoints < 0 {
-		errs = append(errs, fmt.Errorf("retention of %d checkpoints: must be at least 0", r.Checkpoints))
-	}
-	if r.Blocks > 0 && r.Blocks < minBlocks {
-		errs = append(errs, fmt.Errorf("retention of %d blocks: must be at least %d, or 0 for all", r.Blocks,
-			minBlocks))
-	}
-	if r.Receipts != 0 && (r.Blocks == 0 || r.Receipts < MinReceipts) {
-		errs = append(errs, fmt.Errorf("retention of receipts for %v: must be 0 for all, or at least %v if blocks "+
-			"are removed", r.Receipts, MinReceipts))
-	}
-	return errors.Join(errs...)
-}
-
-// LowestBlock returns the lowest block that is kept when the newest final one is at the height final. It is at least 1.
-func (r Retention) LowestBlock(final block.Height) block.Height {
-	if r.Blocks == 0 {
-		return 1
-	}
-	return max(heightBelow(final, r.Blocks-1), 1)
-}
 
 // heightBelow returns the height n below h, 0 if there is none.
 func heightBelow(h, n block.Height) block.Height { return max(h, n) - n }

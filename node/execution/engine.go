@@ -87,9 +87,7 @@ func New(cfg Config, r *Restored) *Engine {
 			e.suspects.add(tx, "this node died or did not finish when it executed this transaction")
 		}
 	}
-	limits := cfg.Limits.Pool
-	limits.Growth = growthNow{cfg.Growth}
-	e.pool = newTxPool(limits)
+	e.pool = newTxPool(cfg.Limits, growthNow{cfg.Growth})
 	e.checkpointer = newCheckpointer(&e.cfg, e.final)
 	e.finalizer = newFinalizer(&e.cfg, e.states, e.final, e.checkpointer)
 	return e
@@ -377,5 +375,5 @@ func (e *Engine) buildDelay() time.Duration {
 	ready := e.pool.txs.ReadyLen()
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.inflight.buildDelay(ready, e.cfg.Limits.MaxBlockTxs, time.Now())
+	return e.inflight.buildDelay(ready, e.cfg.Limits.BlockTxs, time.Now())
 }

@@ -14,7 +14,7 @@ import (
 func TestEngineAlone(t *testing.T) {
 	w, r := newWorld(t), newRecorder()
 	cfg := w.config(r)
-	cfg.Limits.CheckpointEvery = 5
+	cfg.State.CheckpointBlocks = 5
 	restored, err := Restore(cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -123,7 +123,7 @@ func (l *leaving) Node(id merkle.NodeID) ([]byte, error) {
 func TestWorkOnAStateThatWasPruned(t *testing.T) {
 	w := newWorld(t)
 	cfg := w.config(newRecorder())
-	cfg.Limits.CheckpointEvery = 1
+	cfg.State.CheckpointBlocks = 1
 	all, genesis, err := restoreStates(&cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -224,6 +224,9 @@ type Backpressure struct {
 	// Live is the same for blocks that the leader has not committed either. It is larger, since the commit may wait for
 	// this node, which then holds back only to save its memory. Their bodies may have the same ratio to CommittedBytes.
 	Live block.Height
+	// UnwrittenBytes is how much new state may be only in memory before the finalizer waits for a checkpoint. 0 means
+	// four times state.checkpoint_bytes.
+	UnwrittenBytes int64
 }
 
 // DefaultBackpressure returns bounds for a machine with a few gigabytes of memory.

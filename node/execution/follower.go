@@ -117,7 +117,7 @@ func (f *Follower) Add(ctx context.Context, b block.Final) error {
 func (f *Follower) Install(s *blockstore.SnapshotInstall) error {
 	cp, b := s.Checkpoint(), s.Final.Block
 	st, err := chain.LoadState(f.cfg.Store, cp.Root, cp.RootNode, cp.Height, cp.Hash, b.Header.TimeMs,
-		mapOptions(f.cfg.Limits)...)
+		f.cfg.MapOptions()...)
 	if err != nil {
 		return fmt.Errorf("open the state of block %d: %w", cp.Height, err)
 	}

@@ -65,7 +65,7 @@ func (s *Snapshot) Written() { close(s.written) }
 func (e *Engine) OpenSnapshot(install *blockstore.SnapshotInstall) (*Snapshot, error) {
 	cp, b := install.Checkpoint(), install.Final.Block
 	st, err := chain.LoadState(e.cfg.Store, cp.Root, cp.RootNode, cp.Height, cp.Hash, b.Header.TimeMs,
-		mapOptions(e.cfg.Limits)...)
+		e.cfg.MapOptions()...)
 	if err != nil {
 		return nil, err
 	}

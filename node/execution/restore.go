@@ -51,21 +51,13 @@ func Restore(cfg Config) (*Restored, error) {
 	return &Restored{Final: NewFinalChain(cfg.Store, genesis, st), states: states}, nil
 }
 
-// mapOptions are the options of the state that this node works on.
-func mapOptions(limits Limits) []merkle.Option {
-	return []merkle.Option{
-		merkle.WithCacheBytes(limits.StateCacheBytes),
-		merkle.WithFreezeEvery(int(limits.CheckpointEvery), limits.CheckpointBytes),
-	}
-}
-
 // restoreStates returns the states after the stored blocks, and block 0. It starts from the newest checkpoint, or from
 // genesis, and executes the blocks since.
 //
 // A damaged executor may have left an uncommitted block that cannot be reproduced. It does not keep the node from
 // starting: the node builds on nothing above it, and the next leader cuts it (PROTOCOL R7, R13).
 func restoreStates(cfg *Config) (*stateCache, *block.Block, error) {
-	store, opts := cfg.Store, mapOptions(cfg.Limits)
+	store, opts := cfg.Store, cfg.MapOptions()
 	genesis, st, err := restoreGenesis(cfg, opts)
 	if err != nil {
 		return nil, nil, err
@@ -119,7 +111,7 @@ func restoreStates(cfg *Config) (*stateCache, *block.Block, error) {
 		// A usual restart has less to execute. Around a switch, nodes that observe wait for the stored state (PROTOCOL
 		// U4).
 		observed := h <= committed && (st.Proposal() != nil || st.SwitchFrom() != "")
-		if m := st.Map(); m.Frozen() && (observed || h+cfg.Limits.CheckpointEvery < committed) {
+		if m := st.Map(); m.Frozen() && (observed || h+block.Height(cfg.State.CheckpointBlocks) < committed) {
 			if _, err := store.SaveState(context.Background(), m, h, st.BlockHash()); err != nil {
 				return nil, nil, fmt.Errorf("store state of block %d: %w", h, err)
 			}

@@ -53,7 +53,7 @@ func TestRestoreExecutesOnlyWhatCameAfterTheCheckpoint(t *testing.T) {
 	app := countingApp{executed: &atomic.Int64{}, made: &atomic.Int64{}}
 	w.ex = w.executor(w.genesis, app)
 	cfg := w.config(newRecorder())
-	cfg.Limits.CheckpointEvery = 7
+	cfg.State.CheckpointBlocks = 7
 	st, err := w.restart(&cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -97,7 +97,7 @@ func TestRestoreExecutesOnlyWhatCameAfterTheCheckpoint(t *testing.T) {
 func TestRestoreKnowsItsGenesis(t *testing.T) {
 	w := newWorld(t)
 	cfg := w.config(newRecorder())
-	cfg.Limits.CheckpointBytes = 1 // even a small genesis is a checkpoint
+	cfg.State.CheckpointBytes = 1 // even a small genesis is a checkpoint
 	start := func(g *chain.Genesis, app chain.App) error {
 		t.Helper()
 		cfg.Executor = w.executor(g, app)

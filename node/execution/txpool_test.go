@@ -6,15 +6,15 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/mempool"
 	"github.com/baton-ha/baton/node/replication"
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
 // A rejection names the newest copy of each node that was in the pool, and these leave the pool with it (PROTOCOL T3).
 func TestRejectionNamesTheCopiesThatAreGone(t *testing.T) {
 	w := newWorld(t)
-	p := newTxPool(mempool.DefaultLimits())
+	p := newTxPool(settings.Default().Limits, nil)
 	p.lead(3)
 	tx, other := w.tx(0, 0), w.tx(1, 0)
 	for _, c := range []Copy{{"a", 1}, {"b", 9}, {"a", 2}} {
@@ -62,7 +62,7 @@ func TestRejectionNamesTheCopiesThatAreGone(t *testing.T) {
 // A leadership begins with an empty pool: transactions from before may have been answered by another leader since.
 func TestLeadershipBeginsWithAnEmptyPool(t *testing.T) {
 	w := newWorld(t)
-	p := newTxPool(mempool.DefaultLimits())
+	p := newTxPool(settings.Default().Limits, nil)
 	p.lead(1)
 	tx := w.tx(0, 0)
 	if err := p.add(tx, Copy{"a", 1}, 0); err != nil {
@@ -77,8 +77,8 @@ func TestLeadershipBeginsWithAnEmptyPool(t *testing.T) {
 // A transaction that has waited too long for an earlier nonce leaves the pool with its copies.
 func TestExpiredTransactionsLeaveWithTheirCopies(t *testing.T) {
 	w := newWorld(t)
-	limits := mempool.DefaultLimits()
-	p := newTxPool(limits)
+	limits := settings.Default().Limits
+	p := newTxPool(limits, nil)
 	p.lead(1)
 	tx := w.tx(0, 5)
 	if err := p.add(tx, Copy{"a", 1}, 0); err != nil {

@@ -98,7 +98,7 @@ func (p *Pool) moveToWaiting(e *entry) {
 func (p *Pool) dropExcess(sender chain.PublicKey) []*chain.Tx {
 	var over []*chain.Tx
 	a := p.accounts[sender]
-	for a != nil && len(a.waiting) > p.limits.MaxPerAccountAhead {
+	for a != nil && len(a.waiting) > p.limits.AheadTxs {
 		e := a.waiting[len(a.waiting)-1]
 		p.remove(e)
 		p.deleteEntry(e)

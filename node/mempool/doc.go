@@ -3,7 +3,7 @@
 //
 // # Use
 //
-//	p := mempool.New(mempool.DefaultLimits())
+//	p := mempool.New(settings.Default().Limits, nil)
 //	err := p.Add(tx, now)                        // from any goroutine; ErrFull, ErrDuplicate, ErrTooManyAhead,
 //	                                             // ErrChainLimit
 //
@@ -37,6 +37,6 @@
 //
 // # Limits
 //
-// MaxTxs and MaxBytes cover all three states. An account can have at most MaxPerAccountAhead waiting transactions,
-// those with the lowest nonces, and each waits at most AheadWait. Limits.Growth applies the growth limit of the chain.
+// MempoolTxs and MempoolBytes cover all three states. An account can have at most AheadTxs waiting transactions,
+// those with the lowest nonces, and each waits at most AheadWait. [Growth] applies the growth limit of the chain.
 package mempool

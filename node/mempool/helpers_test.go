@@ -144,7 +144,7 @@ func check(tb testing.TB, p *Pool) {
 		if n := len(a.ready); n > 0 && len(a.waiting) > 0 && a.ready[n-1].tx.Nonce() > a.waiting[0].tx.Nonce() {
 			tb.Fatal("something waits below what is ready")
 		}
-		if len(a.waiting) > p.limits.MaxPerAccountAhead {
+		if len(a.waiting) > p.limits.AheadTxs {
 			tb.Fatalf("%d wait", len(a.waiting))
 		}
 		if !slices.IsSortedFunc(a.ready, compareEntries) || !slices.IsSortedFunc(a.waiting, compareEntries) {
@@ -169,7 +169,7 @@ func check(tb testing.TB, p *Pool) {
 			taken, p.taken, takenSize, p.takenBytes, placed, len(p.entries), waiting, len(p.waiting), turns,
 			p.roundRobin.Len())
 	}
-	if len(p.entries) > p.limits.MaxTxs || size > p.limits.MaxBytes {
+	if len(p.entries) > p.limits.MempoolTxs || size > p.limits.MempoolBytes {
 		tb.Fatal("over the limits")
 	}
 }

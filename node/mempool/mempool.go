@@ -10,12 +10,13 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 var (
 	// ErrFull is returned when the pool has reached its limits.
 	ErrFull = errors.New("mempool is full")
-	// ErrChainLimit is returned when [Limits.Growth] does not admit the transaction.
+	// ErrChainLimit is returned when [Growth] does not admit the transaction.
 	ErrChainLimit = errors.New("the growth limit of the chain does not allow a transaction of this size now")
 	// ErrDuplicate is returned when the pool has the transaction already.
 	ErrDuplicate = errors.New("the transaction is already in the mempool")
@@ -24,43 +25,11 @@ var (
 	ErrTooManyAhead = errors.New("too many transactions of the account wait for an earlier nonce")
 )
 
-// Limits bounds a [Pool].
-type Limits struct {
-	// MaxTxs bounds the number of transactions, and MaxBytes their total size in encoded blocks. MaxBytes must be well
-	// above the largest transaction.
-	MaxTxs   int
-	MaxBytes int
-	// MaxPerAccountAhead bounds the transactions of one account that wait for an earlier nonce.
-	MaxPerAccountAhead int
-	// AheadWait is the maximal time from the arrival of a transaction for which it waits for an earlier nonce.
-	AheadWait time.Duration
-	// Growth reports whether the chain may grow by a transaction of this size, in addition to the bytes that the pool
-	// holds. Nil admits everything. It is called with the pool locked.
-	Growth interface{ Admits(bytes, held int) bool }
-}
-
-// DefaultLimits returns the limits for production.
-func DefaultLimits() Limits {
-	return Limits{MaxTxs: 50_000, MaxBytes: 64 << 20, MaxPerAccountAhead: 64, AheadWait: 2 * time.Second}
-}
-
-// Validate reports all limits that are not above zero, joined.
-func (l Limits) Validate() error {
-	var problems []error
-	for _, f := range []struct {
-		name  string
-		value int64
-	}{
-		{"MaxTxs", int64(l.MaxTxs)},
-		{"MaxBytes", int64(l.MaxBytes)},
-		{"MaxPerAccountAhead", int64(l.MaxPerAccountAhead)},
-		{"AheadWait", int64(l.AheadWait)},
-	} {
-		if f.value <= 0 {
-			problems = append(problems, fmt.Errorf("mempool: %s is %d, must be above 0", f.name, f.value))
-		}
-	}
-	return errors.Join(problems...)
+// Growth bounds the growth of the chain.
+type Growth interface {
+	// Admits reports whether the chain may grow by a transaction of this size, in addition to the bytes that the pool
+	// holds. It is called with the pool locked.
+	Admits(bytes, held int) bool
 }
 
 // Pool holds transactions until they are in a block or become invalid. It is safe for concurrent use. Take and Resolve
@@ -68,7 +37,8 @@ func (l Limits) Validate() error {
 //
 // Instants are durations since a fixed moment, on a clock that never goes back.
 type Pool struct {
-	limits Limits
+	limits settings.Limits
+	growth Growth
 	signal chan struct{}
 
 	mu         sync.Mutex
@@ -99,12 +69,10 @@ type entry struct {
 	heapIndex int // index in Pool.waiting
 }
 
-// New returns an empty pool. The limits must be valid.
-func New(limits Limits) *Pool {
-	err := limits.Validate()
-	invariant(err == nil, "%v", err)
+// New returns an empty pool. A nil growth admits everything.
+func New(limits settings.Limits, growth Growth) *Pool {
 	return &Pool{
-		limits: limits, signal: make(chan struct{}, 1),
+		limits: limits, growth: growth, signal: make(chan struct{}, 1),
 		entries: map[block.Hash]*entry{}, accounts: map[chain.PublicKey]*account{},
 	}
 }
@@ -142,14 +110,14 @@ func (p *Pool) Add(tx *chain.Tx, now time.Duration) error {
 	if _, ok := p.entries[hash]; ok {
 		return ErrDuplicate
 	}
-	if len(p.entries) >= p.limits.MaxTxs || p.bytes+tx.Size() > p.limits.MaxBytes {
+	if len(p.entries) >= p.limits.MempoolTxs || p.bytes+tx.Size() > p.limits.MempoolBytes {
 		return ErrFull
 	}
 	if a := p.accounts[tx.Sender()]; a != nil && a.mustWait(tx.Nonce()) &&
-		len(a.waiting) >= p.limits.MaxPerAccountAhead {
+		len(a.waiting) >= p.limits.AheadTxs {
 		return ErrTooManyAhead
 	}
-	if p.limits.Growth != nil && !p.limits.Growth.Admits(tx.Size(), p.bytes) {
+	if p.growth != nil && !p.growth.Admits(tx.Size(), p.bytes) {
 		return ErrChainLimit
 	}
 	p.arrivals++
@@ -196,7 +164,7 @@ func (p *Pool) Take(maxTxs, maxBytes int) []*chain.Tx {
 // with a low nonce are deleted, even if they were returned meanwhile. Transactions with a high nonce wait. Transactions
 // that did not fit the block are ready again and come first.
 //
-// It returns the transactions that should stay but cannot: those above MaxPerAccountAhead, and those taken before a
+// It returns the transactions that should stay but cannot: those above AheadTxs, and those taken before a
 // [Pool.Clear].
 func (p *Pool) Resolve(txs []*chain.Tx, results []chain.TxResult) []*chain.Tx {
 	invariant(len(txs) == len(results), "%d transactions, %d results", len(txs), len(results))

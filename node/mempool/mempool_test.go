@@ -3,16 +3,16 @@ package mempool
 import (
 	"errors"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 func TestTakeIsFairAndInNonceOrder(t *testing.T) {
 	b := newBench(t, 3)
-	p := New(DefaultLimits())
+	p := New(settings.Default().Limits, nil)
 	a0, a1, a2, b0, b1, c0 := b.pay(0, 0), b.pay(0, 1), b.pay(0, 2), b.pay(1, 0), b.pay(1, 1), b.pay(2, 0)
 	add(t, p, 0, a2, a0, a1, b1, b0, c0)
 	if p.Len() != 6 || p.Bytes() != a0.Size()+a1.Size()+a2.Size()+b0.Size()+b1.Size()+c0.Size() {
@@ -29,7 +29,7 @@ func TestTakeIsFairAndInNonceOrder(t *testing.T) {
 
 func TestTakeKeepsToBytes(t *testing.T) {
 	b := newBench(t, 3)
-	p := New(DefaultLimits())
+	p := New(settings.Default().Limits, nil)
 	small, large, other := b.pay(0, 0), b.tx(1, 0, 1, 5000), b.pay(2, 0)
 	add(t, p, 0, small, large, other)
 	wantTxs(t, "up to the large one", p.Take(10, small.Size()+large.Size()-1), small)
@@ -39,9 +39,9 @@ func TestTakeKeepsToBytes(t *testing.T) {
 
 func TestAddRefuses(t *testing.T) {
 	b := newBench(t, 2)
-	limits := DefaultLimits()
-	limits.MaxTxs = 3
-	p := New(limits)
+	limits := settings.Default().Limits
+	limits.MempoolTxs = 3
+	p := New(limits, nil)
 	txs := []*chain.Tx{b.pay(0, 0), b.pay(0, 1), b.pay(0, 2), b.pay(1, 0)}
 	add(t, p, 0, txs[:3]...)
 	if err := p.Add(txs[1], 0); !errors.Is(err, ErrDuplicate) {
@@ -62,9 +62,9 @@ func TestAddRefuses(t *testing.T) {
 	}
 	add(t, p, 0, txs[3])
 
-	limits = DefaultLimits()
-	limits.MaxBytes = txs[0].Size() + txs[1].Size()
-	p = New(limits)
+	limits = settings.Default().Limits
+	limits.MempoolBytes = txs[0].Size() + txs[1].Size()
+	p = New(limits, nil)
 	add(t, p, 0, txs[0], txs[1])
 	if err := p.Add(txs[2], 0); !errors.Is(err, ErrFull) {
 		t.Errorf("too many bytes: %v", err)
@@ -73,7 +73,7 @@ func TestAddRefuses(t *testing.T) {
 
 func TestAheadWaitsForTheGap(t *testing.T) {
 	b := newBench(t, 2)
-	p := New(DefaultLimits())
+	p := New(settings.Default().Limits, nil)
 	n := make([]*chain.Tx, 8)
 	for i := range n {
 		n[i] = b.pay(0, uint64(i))
@@ -114,7 +114,7 @@ func TestAheadWaitsForTheGap(t *testing.T) {
 
 func TestIncludedNonceReleasesWaiting(t *testing.T) {
 	b := newBench(t, 1)
-	p := New(DefaultLimits())
+	p := New(settings.Default().Limits, nil)
 	n0, n1, n2 := b.pay(0, 0), b.pay(0, 1), b.pay(0, 2)
 	add(t, p, 0, n1)
 	b.build(p, 0)
@@ -126,7 +126,7 @@ func TestIncludedNonceReleasesWaiting(t *testing.T) {
 	p.Return([]*chain.Tx{n0, n1})
 
 	// The nonce 1 is found too high while 0 is taken alone.
-	p = New(DefaultLimits())
+	p = New(settings.Default().Limits, nil)
 	add(t, p, 0, n1)
 	early := p.Take(9, 1<<20)
 	add(t, p, 0, n2)
@@ -143,7 +143,7 @@ func TestIncludedNonceReleasesWaiting(t *testing.T) {
 // A transaction is retried if the previous nonce arrived while its own was found too high.
 func TestGapFilledBetweenTakeAndResolve(t *testing.T) {
 	b := newBench(t, 1)
-	p := New(DefaultLimits())
+	p := New(settings.Default().Limits, nil)
 	n0, n1, n2 := b.pay(0, 0), b.pay(0, 1), b.pay(0, 2)
 	add(t, p, 0, n1, n2)
 	taken := p.Take(9, 1<<20)
@@ -166,7 +166,7 @@ func TestGapFilledBetweenTakeAndResolve(t *testing.T) {
 // With overlapping blocks the later nonce may be resolved first.
 func TestOverlappingTakes(t *testing.T) {
 	b := newBench(t, 1)
-	p := New(DefaultLimits())
+	p := New(settings.Default().Limits, nil)
 	n0, n1, n2 := b.pay(0, 0), b.pay(0, 1), b.pay(0, 2)
 	add(t, p, 0, n0, n1)
 	first, second := p.Take(1, 1<<20), p.Take(1, 1<<20)
@@ -180,7 +180,7 @@ func TestOverlappingTakes(t *testing.T) {
 
 func TestBlockFullComesFirstNextTime(t *testing.T) {
 	b := newBench(t, 4)
-	p := New(DefaultLimits())
+	p := New(settings.Default().Limits, nil)
 	a0, a1, b0, c0, d0 := b.pay(0, 0), b.pay(0, 1), b.pay(1, 0), b.pay(2, 0), b.pay(3, 0)
 	add(t, p, 0, a0, b0, c0, a1)
 	taken := p.Take(9, 1<<20)
@@ -204,7 +204,7 @@ func TestBlockFullComesFirstNextTime(t *testing.T) {
 
 func TestReturnKeepsOrder(t *testing.T) {
 	b := newBench(t, 3)
-	p := New(DefaultLimits())
+	p := New(settings.Default().Limits, nil)
 	a0, a1, b0, c0 := b.pay(0, 0), b.pay(0, 1), b.pay(1, 0), b.pay(2, 0)
 	add(t, p, 0, a0, b0, a1)
 	taken := p.Take(2, 1<<20)
@@ -217,9 +217,9 @@ func TestReturnKeepsOrder(t *testing.T) {
 
 func TestTooManyAhead(t *testing.T) {
 	b := newBench(t, 1)
-	limits := DefaultLimits()
-	limits.MaxPerAccountAhead = 3
-	p := New(limits)
+	limits := settings.Default().Limits
+	limits.AheadTxs = 3
+	p := New(limits, nil)
 	n := make([]*chain.Tx, 12)
 	for i := range n {
 		n[i] = b.pay(0, uint64(i))
@@ -246,7 +246,7 @@ func TestTooManyAhead(t *testing.T) {
 
 func TestExpire(t *testing.T) {
 	b := newBench(t, 3)
-	p := New(DefaultLimits())
+	p := New(settings.Default().Limits, nil)
 	const s = time.Second
 	if _, ok := p.NextExpiry(); ok {
 		t.Error("an empty pool expires")
@@ -274,7 +274,7 @@ func TestExpire(t *testing.T) {
 // The time limit counts from the arrival, independent of the number of tries.
 func TestRetryKeepsFirstArrival(t *testing.T) {
 	b := newBench(t, 1)
-	p := New(DefaultLimits())
+	p := New(settings.Default().Limits, nil)
 	n2, n3 := b.pay(0, 2), b.pay(0, 3)
 	add(t, p, time.Second, n3)
 	b.build(p, 0)
@@ -288,7 +288,7 @@ func TestRetryKeepsFirstArrival(t *testing.T) {
 
 func TestRivalsForOneNonce(t *testing.T) {
 	b := newBench(t, 1)
-	p := New(DefaultLimits())
+	p := New(settings.Default().Limits, nil)
 	first, second, next := b.tx(0, 1, 1, 0), b.tx(0, 1, 2, 0), b.pay(0, 2)
 	add(t, p, 0, first, second, next)
 	b.build(p, 0)
@@ -309,7 +309,7 @@ func TestRivalsForOneNonce(t *testing.T) {
 
 func TestClear(t *testing.T) {
 	b := newBench(t, 3)
-	p := New(DefaultLimits())
+	p := New(settings.Default().Limits, nil)
 	ahead, a0, b0, c0 := b.pay(1, 7), b.pay(0, 0), b.pay(1, 0), b.pay(2, 0)
 	add(t, p, 0, ahead)
 	b.build(p, 0)
@@ -335,7 +335,7 @@ func TestClear(t *testing.T) {
 func TestResolveDeletesReturned(t *testing.T) {
 	b := newBench(t, 1)
 	for _, kind := range []chain.TxOutcome{chain.OutcomeIncluded, chain.OutcomeRejected, chain.OutcomeNonceTooLow} {
-		p := New(DefaultLimits())
+		p := New(settings.Default().Limits, nil)
 		add(t, p, 0, b.pay(0, 0))
 		taken := p.Take(1, 1<<20)
 		p.Return(taken)
@@ -349,7 +349,7 @@ func TestResolveDeletesReturned(t *testing.T) {
 
 func TestDrop(t *testing.T) {
 	b := newBench(t, 1)
-	p := New(DefaultLimits())
+	p := New(settings.Default().Limits, nil)
 	n0, n1, n5 := b.pay(0, 0), b.pay(0, 1), b.pay(0, 5)
 	add(t, p, 0, n5)
 	b.build(p, 0)
@@ -361,21 +361,9 @@ func TestDrop(t *testing.T) {
 	wantTxs(t, "left", p.Take(9, 1<<20), n1)
 }
 
-func TestLimitsValidate(t *testing.T) {
-	if err := DefaultLimits().Validate(); err != nil {
-		t.Error(err)
-	}
-	err := Limits{MaxBytes: 1}.Validate()
-	for _, name := range []string{"MaxTxs", "MaxPerAccountAhead", "AheadWait"} {
-		if err == nil || !strings.Contains(err.Error(), name) {
-			t.Errorf("%s: %v", name, err)
-		}
-	}
-}
-
 func TestReadyLen(t *testing.T) {
 	b := newBench(t, 2)
-	p := New(DefaultLimits())
+	p := New(settings.Default().Limits, nil)
 	want := func(n int) {
 		t.Helper()
 		if got := p.ReadyLen(); got != n {

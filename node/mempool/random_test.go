@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 // TestRandom simulates a leader and senders that send out of order, twice and with gaps. Each transaction must end as
@@ -19,8 +20,8 @@ func TestRandom(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 7))
 			const accounts, nonces = 5, 40
 			b := newBench(t, accounts)
-			limits := Limits{MaxTxs: 60, MaxBytes: 30_000, MaxPerAccountAhead: 6, AheadWait: 40}
-			p := New(limits)
+			limits := settings.Limits{MempoolTxs: 60, MempoolBytes: 30_000, AheadTxs: 6, AheadWait: 40}
+			p := New(limits, nil)
 			var todo []*chain.Tx
 			for a := range accounts {
 				for n := range uint64(nonces) {
@@ -123,7 +124,7 @@ func TestRandom(t *testing.T) {
 // The test counts how often transactions that cannot be included are tried.
 func TestHighNonceIsNotRetriedInALoop(t *testing.T) {
 	b := newBench(t, 3)
-	p := New(DefaultLimits())
+	p := New(settings.Default().Limits, nil)
 	add(t, p, 0, b.pay(0, 3), b.pay(0, 4), b.pay(0, 9), b.pay(1, 1), b.pay(2, 0))
 	tries := 0
 	for range 100 {
@@ -143,7 +144,7 @@ func TestHighNonceIsNotRetriedInALoop(t *testing.T) {
 func TestConcurrentSenders(t *testing.T) {
 	const accounts, nonces = 6, 60
 	b := newBench(t, accounts)
-	p := New(DefaultLimits())
+	p := New(settings.Default().Limits, nil)
 	var senders, observer sync.WaitGroup
 	for a := range accounts {
 		var txs []*chain.Tx
@@ -219,7 +220,7 @@ func BenchmarkAddTakeSettle(b *testing.B) {
 	for i := range results {
 		results[i].Outcome = chain.OutcomeIncluded
 	}
-	p := New(DefaultLimits())
+	p := New(settings.Default().Limits, nil)
 	b.ReportAllocs()
 	for b.Loop() {
 		for _, tx := range txs {

@@ -1,9 +1,7 @@
 package peerapi
 
 import (
-	"bytes"
 	"crypto/ed25519"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -12,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/strictjson"
 )
 
 // ChainIdentity is what the genesis files of two nodes must have in common.
@@ -63,9 +62,7 @@ func decodeMemberRequest(b []byte) (req wire.MemberRequest, err error) {
 	if len(b) > maxMemberRequest {
 		return req, fmt.Errorf("%w: member request of %d bytes", ErrMalformed, len(b))
 	}
-	dec := json.NewDecoder(bytes.NewReader(b))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(&req); err != nil {
+	if err := strictjson.Decode(b, &req); err != nil {
 		return req, fmt.Errorf("%w: %w", ErrMalformed, err)
 	}
 	return req, nil

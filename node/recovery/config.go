@@ -9,15 +9,14 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore"
-	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/catchup"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/node/peer"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 // Config has the settings of a node that a recovery needs. node.Config.Recovery returns it.
 type Config struct {
+	settings.Sections
 	ID           string
 	ChainID      string
 	DataDir      string
@@ -25,11 +24,8 @@ type Config struct {
 	Disk         blockstore.FS
 	Executor     *chain.Executor
 	ProcessorKey ed25519.PrivateKey // nil for a replica, which can only call Show
-	Limits       execution.Limits
-	SyncMode     catchup.Mode
-	GossipAddr   string      // host:port of this node's election for the others
-	Peer         peer.Config // Peer.Net must be set
-	API          api.Config
+	GossipAddr   string             // host:port of this node's election for the others
+	Peer         peer.Config        // Peer.Net must be set
 	Logger       zerolog.Logger
 
 	faults
@@ -47,7 +43,7 @@ const (
 
 func (c *Config) openStore() (*blockstore.Store, error) {
 	return blockstore.Open(blockstore.Options{
-		Dir: c.DataDir, FS: c.Disk, Logger: c.Logger, CacheBytes: c.Limits.CacheBytes,
+		Dir: c.DataDir, FS: c.Disk, Logger: c.Logger, CacheBytes: int64(c.Limits.StoreCacheBytes),
 	})
 }
 

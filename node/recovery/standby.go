@@ -53,7 +53,8 @@ func NewStandby(ctx context.Context, cfg Config) (_ *Standby, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("peer link: %w", err)
 	}
-	if s.api, err = api.StartPlaceholder(ctx, cfg.API, s, cfg.Logger); err != nil {
+	listener := api.Config{API: cfg.API, Limits: cfg.Limits, Net: cfg.Peer.Net}
+	if s.api, err = api.StartPlaceholder(ctx, listener, s, cfg.Logger); err != nil {
 		return nil, errors.Join(err, s.link.Close())
 	}
 	return s, nil

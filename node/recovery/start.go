@@ -13,8 +13,8 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/archive"
-	"github.com/baton-ha/baton/node/catchup"
 	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -213,7 +213,7 @@ func (a *Agent) execute(force bool) (block.Height, error) {
 		return 0, err
 	}
 	restored, err := execution.Restore(execution.Config{
-		ProcessorKey: a.cfg.ProcessorKey, Store: a.store, Executor: a.cfg.Executor, Limits: a.cfg.Limits,
+		ProcessorKey: a.cfg.ProcessorKey, Store: a.store, Executor: a.cfg.Executor, Sections: a.cfg.Sections,
 		Logger: a.cfg.Logger,
 	})
 	if err != nil {
@@ -279,10 +279,7 @@ func (a *Agent) importing(ctx context.Context, genesis block.Hash, read func(*ar
 	if err := a.store.SetImport(blockstore.Importing); err != nil {
 		return err
 	}
-	l := a.cfg.Limits
-	im, err := archive.NewImporter(ctx, a.store, a.cfg.Executor, archive.Limits{
-		CheckpointEvery: int(l.CheckpointEvery), CheckpointBytes: l.CheckpointBytes, StateCacheBytes: l.StateCacheBytes,
-	})
+	im, err := archive.NewImporter(ctx, a.store, a.cfg.Executor, a.cfg.Sections)
 	if err != nil {
 		return err
 	}
@@ -318,7 +315,7 @@ func (a *Agent) adoptFinal(ctx context.Context, own, other *Survey, from chainSo
 		if other.Final.Height == 0 {
 			return nil // the importer has written block 0
 		}
-		if own.Final.Height == 0 && (other.Base > 1 || other.Stored > 0 && a.cfg.SyncMode == catchup.ModeState) {
+		if own.Final.Height == 0 && (other.Base > 1 || other.Stored > 0 && a.cfg.Sync.Mode == settings.ModeState) {
 			return from.export(ctx, archive.Range{State: true}, im)
 		}
 		return from.export(ctx, archive.Range{From: own.Final.Height + 1}, im)

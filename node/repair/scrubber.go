@@ -3,7 +3,6 @@ package repair
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -12,32 +11,8 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/node/settings"
 )
-
-// ScrubConfig says how often a node reads all that it has stored, to find damage.
-type ScrubConfig struct {
-	// Every is the time between two passes. 0: never.
-	Every time.Duration
-	// BytesPerSecond bounds the reads of a pass.
-	BytesPerSecond int
-}
-
-// DefaultScrubConfig returns one pass a day, at a rate that any disk can spare.
-func DefaultScrubConfig() ScrubConfig {
-	return ScrubConfig{Every: 24 * time.Hour, BytesPerSecond: 4 << 20}
-}
-
-// Validate reports every value that is out of bounds.
-func (c ScrubConfig) Validate() error {
-	var errs []error
-	if c.Every < 0 {
-		errs = append(errs, fmt.Errorf("scrub every %v: must be positive, or 0 for never", c.Every))
-	}
-	if c.Every > 0 && c.BytesPerSecond < 1 {
-		errs = append(errs, fmt.Errorf("scrub of %d bytes per second: must be at least 1", c.BytesPerSecond))
-	}
-	return errors.Join(errs...)
-}
 
 // A block and a state node cost random reads and hashing, a block also a signature. They count as bytes, so that a pass
 // over many small ones does not keep a processor busy.
@@ -52,7 +27,7 @@ const (
 // Scrubber reads all committed blocks and the newest stored state, slowly, and repairs damage. Make one with
 // NewScrubber.
 type Scrubber struct {
-	cfg      ScrubConfig
+	cfg      settings.Scrub
 	repairer *Repairer
 	genesis  block.Hash
 
@@ -63,7 +38,7 @@ type Scrubber struct {
 }
 
 // NewScrubber returns a Scrubber of the store of r. genesis is the hash of block 0.
-func NewScrubber(cfg ScrubConfig, r *Repairer, genesis block.Hash) *Scrubber {
+func NewScrubber(cfg settings.Scrub, r *Repairer, genesis block.Hash) *Scrubber {
 	return &Scrubber{
 		cfg: cfg, repairer: r, genesis: genesis,
 		rate: rate.NewLimiter(rate.Limit(cfg.BytesPerSecond), maxSpend),
@@ -76,13 +51,13 @@ func (s *Scrubber) Passes() uint64 { return s.passes.Load() }
 // Bytes returns about how much was read.
 func (s *Scrubber) Bytes() uint64 { return s.bytes.Load() }
 
-// Run makes a pass every cfg.Every until ctx ends.
+// Run makes a pass every cfg.Interval until ctx ends.
 func (s *Scrubber) Run(ctx context.Context) {
-	if s.cfg.Every == 0 {
+	if s.cfg.Interval == 0 {
 		return
 	}
 	log := s.repairer.cfg.Logger
-	timer := time.NewTimer(s.cfg.Every)
+	timer := time.NewTimer(s.cfg.Interval.Std())
 	defer timer.Stop()
 	for {
 		select {
@@ -100,12 +75,12 @@ func (s *Scrubber) Run(ctx context.Context) {
 			log.Debug().Msg("scrub: everything that is stored is intact")
 		}
 		s.passes.Add(1)
-		timer.Reset(s.cfg.Every)
+		timer.Reset(s.cfg.Interval.Std())
 	}
 }
 
 // Pass reads everything once. It repairs damaged blocks. Its error names the damage that is left. Not for use while Run
-// runs, unless cfg.Every is 0.
+// runs, unless cfg.Interval is 0.
 func (s *Scrubber) Pass(ctx context.Context) error {
 	return errors.Join(s.scrubBlocks(ctx), s.scrubState(ctx))
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/storetest"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 // A pass finds damage of every kind and repairs it. What it cannot repair is left to the Repairer.
@@ -34,7 +35,7 @@ func TestScrub(t *testing.T) {
 		return storetest.Final(blocks[h]), nil
 	}
 	r := w.repairer()
-	scrubber := NewScrubber(ScrubConfig{BytesPerSecond: 1 << 30}, r, blocks[0].Hash())
+	scrubber := NewScrubber(settings.Scrub{BytesPerSecond: 1 << 30}, r, blocks[0].Hash())
 	if err := scrubber.Pass(t.Context()); !errors.Is(err, errNoPeer) || r.Repaired() != 5 {
 		t.Errorf("without a peer: %v, %d repaired", err, r.Repaired())
 	}
@@ -49,7 +50,7 @@ func TestScrub(t *testing.T) {
 // A pass reads as fast as it may, whatever the size of what it reads.
 func TestScrubRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := NewScrubber(ScrubConfig{BytesPerSecond: 1 << 20}, nil, block.Hash{})
+		s := NewScrubber(settings.Scrub{BytesPerSecond: 1 << 20}, nil, block.Hash{})
 		spend := func(size, total int) time.Duration {
 			begun := time.Now()
 			for range total / size {
@@ -66,15 +67,4 @@ func TestScrubRate(t *testing.T) {
 			}
 		}
 	})
-}
-
-func TestScrubConfig(t *testing.T) {
-	for cfg, ok := range map[ScrubConfig]bool{
-		{}: true, DefaultScrubConfig(): true, {Every: -1}: false, {Every: 1}: false,
-		{Every: 1, BytesPerSecond: 1}: true,
-	} {
-		if err := cfg.Validate(); (err == nil) != ok {
-			t.Errorf("%+v: %v", cfg, err)
-		}
-	}
 }

@@ -60,7 +60,7 @@ func makeWorld(t *testing.T, processors int, virtual bool) *world {
 		Balances: balances, Virtual: virtual,
 		Node: func(cfg *node.Config) {
 			w.host, _, _ = net.SplitHostPort(cfg.API.Listen)
-			cfg.Sync.Listen, cfg.Limits.CheckpointEvery = w.address(w.host, 7003), 10
+			cfg.Sync.Listen, cfg.State.CheckpointBlocks = w.address(w.host, 7003), 10
 			w.sources, w.urls, w.genesis = append(w.sources, "http://"+cfg.Sync.Listen),
 				append(w.urls, "http://"+cfg.API.Listen), cfg.Genesis
 			w.node = *cfg
@@ -119,7 +119,7 @@ func (w *world) config(id string) Config {
 	machine, ip := w.machine()
 	cfg.Machine = machine
 	cfg.Upstream, cfg.Sync.Sources, cfg.API.Listen = w.urls, w.sources, w.address(ip, 7002)
-	cfg.Limits.CheckpointEvery = 10
+	cfg.State.CheckpointBlocks = 10
 	cfg.Logger = zerolog.New(zerolog.NewTestWriter(w.t)).Level(zerolog.WarnLevel).With().Str("replica", id).Logger()
 	return cfg
 }

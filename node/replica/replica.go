@@ -77,7 +77,7 @@ func New(cfg Config) (*Replica, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg.API.MaxConns = min(cfg.API.MaxConns, max(files/2, 1))
+	cfg.Limits.Connections = min(cfg.Limits.Connections, max(files/2, 1))
 	r := &Replica{cfg: cfg, log: cfg.Logger}
 	if r.base, err = base.Open(&r.cfg.Config, base.ShareFiles(files), nil, (*processors)(r)); err != nil {
 		return nil, err
@@ -106,7 +106,7 @@ func prepareStore(store *blockstore.Store, cfg *Config) error {
 			return err
 		}
 	}
-	return catchup.CheckStored(store, cfg.Sync.Pin)
+	return catchup.CheckStored(store, statesync.Pinned(cfg.Sync.Pin))
 }
 
 func (r *Replica) makeParts() (err error) {

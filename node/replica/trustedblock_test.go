@@ -7,17 +7,17 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/catchup"
-	"github.com/baton-ha/baton/node/statesync"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 // pinnedWorld returns a world that offers states from block 9 on at the earliest, and its 25 blocks by height.
-func pinnedWorld(t *testing.T) (*world, []statesync.TrustedBlock) {
+func pinnedWorld(t *testing.T) (*world, []settings.Pin) {
 	t.Helper()
 	w := newWorld(t, 1)
-	blocks := []statesync.TrustedBlock{{}}
+	blocks := []settings.Pin{{}}
 	for range 25 {
 		r := w.pay()
-		blocks = append(blocks, statesync.TrustedBlock{Height: r.Height, Hash: r.BlockHash})
+		blocks = append(blocks, settings.Pin{Height: int(r.Height), Hash: r.BlockHash.String()})
 		synctest.Wait() // no checkpoint is skipped
 	}
 	w.until("a state is offered", func() bool { return w.offersState(w.sources[0]) })
@@ -30,8 +30,7 @@ func TestNoStateAboveTheTrustedBlock(t *testing.T) {
 		w, blocks := pinnedWorld(t)
 		for pin, installs := range map[int]bool{3: false, 15: true} {
 			cfg := w.config("replica")
-			cfg.Sync.Mode = catchup.ModeFrom
-			cfg.Sync.From = 3
+			cfg.Sync.Mode = settings.ModeFrom(3)
 			cfg.Sync.Pin = blocks[pin]
 			r := w.start(cfg)
 			w.until("it has caught up", func() bool {
@@ -53,14 +52,14 @@ func TestFolderWithAStateOfOthers(t *testing.T) {
 		w.until("it has all blocks", func() bool {
 			return r.base.Store.Committed().Height == 25 && r.base.Store.Base() <= 1
 		})
-		cfg.Sync.Mode = catchup.ModeBlock
+		cfg.Sync.Mode = settings.ModeBlock
 		for i, step := range []struct {
-			pin  statesync.TrustedBlock
+			pin  settings.Pin
 			want error
 		}{
 			{blocks[0], catchup.ErrNotExecuted},
 			{blocks[3], catchup.ErrNotExecuted},
-			{statesync.TrustedBlock{Height: 26, Hash: block.Hash{1}}, catchup.ErrNotExecuted},
+			{settings.Pin{Height: 26, Hash: block.Hash{1}.String()}, catchup.ErrNotExecuted},
 			{blocks[24], nil},
 			{blocks[0], nil}, // the folder has recorded the comparison
 		} {

@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/node/archive"
 	"github.com/baton-ha/baton/node/recovery"
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/node/simtest/simulated"
 )
 
@@ -231,7 +232,7 @@ func importWithLostBlocks(p *payer, a, b, _ *machine) {
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	im, err := archive.NewImporter(p.t.Context(), store, a.recoveryConfig(a.run).Executor, archive.Limits{})
+	im, err := archive.NewImporter(p.t.Context(), store, a.recoveryConfig(a.run).Executor, settings.Default())
 	if err == nil {
 		err = im.Read(p.t.Context(), bytes.NewReader(longer))
 	}

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/node/simtest/judge"
 	"github.com/baton-ha/baton/node/simtest/judge/histories"
 	"github.com/baton-ha/baton/node/simtest/load"
@@ -101,7 +101,7 @@ func Run(o Options) (*Report, error) {
 	cancel()
 	if slices.ContainsFunc(c.load.Ops(), func(o load.Op) bool { return o.Outcome == load.Unknown }) {
 		// until then a node may still send the transaction to the leader
-		<-time.After(api.DefaultConfig().SubmitTimeout)
+		<-time.After(settings.Default().API.SubmitTimeout)
 	}
 	r := &Report{Recoveries: len(c.histories) - 1, Time: c.now()}
 	sums := c.checkFunds(ctx, r) // before the last block: listeners may still have to report events

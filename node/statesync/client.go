@@ -15,6 +15,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 var (
@@ -48,6 +49,12 @@ type Peer struct {
 type TrustedBlock struct {
 	Height block.Height
 	Hash   block.Hash
+}
+
+// Pinned returns the trusted block of a valid section sync.pin.
+func Pinned(pin settings.Pin) TrustedBlock {
+	hash, _ := block.ParseHash(pin.Hash) // empty without a pin
+	return TrustedBlock{block.Height(pin.Height), hash}
 }
 
 // Check compares a block of a chain with the trusted block. It returns ErrUntrusted if they are two blocks of one

@@ -218,7 +218,7 @@ func nameOf(path string) string {
 func fieldByKey(typ reflect.Type, key string) (reflect.Type, bool) {
 	for i := range typ.NumField() { //nolint:modernize // raftify builds with Go 1.25
 		f := typ.Field(i)
-		if f.IsExported() && KeyOf(f) == key {
+		if HasKey(f) && KeyOf(f) == key {
 			return f.Type, true
 		}
 	}
@@ -229,12 +229,15 @@ func keysOf(typ reflect.Type) []string {
 	var keys []string
 	for i := range typ.NumField() { //nolint:modernize // raftify builds with Go 1.25
 		f := typ.Field(i)
-		if f.IsExported() {
+		if HasKey(f) {
 			keys = append(keys, KeyOf(f))
 		}
 	}
 	return keys
 }
+
+// HasKey reports whether a struct field is part of the JSON: it is exported, and its tag is not "-".
+func HasKey(f reflect.StructField) bool { return f.IsExported() && KeyOf(f) != "-" }
 
 // KeyOf returns the key of a struct field, which is the name in its json tag.
 func KeyOf(f reflect.StructField) string {

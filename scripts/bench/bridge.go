@@ -21,6 +21,7 @@ import (
 	"github.com/baton-ha/baton/node/bridge/evm"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/scripts/bench/internal/load"
 	"github.com/baton-ha/baton/scripts/bench/internal/proc"
 )
@@ -97,7 +98,7 @@ func (b *bridgeBench) startAll(ctx context.Context, bed *testbed) error {
 	if b.cluster, err = bed.addBaton("baton", b.baton, files); err != nil {
 		return err
 	}
-	link := config.Bridge{RPC: []string{rpc}, Poll: config.Duration(bridgePoll)}
+	link := config.Bridge{RPC: []string{rpc}, Poll: settings.Duration(bridgePoll)}
 	cfg, start, err := b.cluster.AddBridge(ctx, "baton", strings.Fields(b.baton), link, devchain.Key(0))
 	if err != nil {
 		return err

@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/bridge/funds"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 // BridgeOptions configure [RunBridge]. Of Options it uses Program, Binary, App, Section, Dir, Keep, Duration, Clients
@@ -151,8 +152,8 @@ func (r *bridgeRun) do(ctx context.Context) (err error) {
 // deploy creates the contract and writes the files of the roles.
 func (r *bridgeRun) deploy(ctx context.Context) error {
 	cfg, start, err := r.AddBridge(ctx, r.opts.Program, []string{r.opts.Binary}, config.Bridge{
-		RPC: []string{r.opts.RPC}, Poll: config.Duration(100 * time.Millisecond),
-		Patience: config.Duration(3 * time.Second),
+		RPC: []string{r.opts.RPC}, Poll: settings.Duration(100 * time.Millisecond),
+		Patience: settings.Duration(3 * time.Second),
 	}, r.opts.Payer)
 	if err != nil {
 		return err

@@ -7,7 +7,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 type options struct {
@@ -34,9 +34,11 @@ func main() {
 	flag.IntVar(&o.blocks, "blocks", 0, "measure the start of a node with a store of this many blocks instead")
 	flag.IntVar(&o.genesis, "genesis", 0, "measure the start of a node with a genesis of this many accounts instead")
 	flag.StringVar(&o.dir, "dir", "", "folder for the stores (default: the folder for temporary files)")
-	limits := execution.DefaultLimits()
-	flag.Int64Var(&o.cache, "cache-mb", limits.CacheBytes>>20, "size of the store's cache in MiB")
-	flag.Int64Var(&o.stateCache, "state-cache-mb", limits.StateCacheBytes>>20, "size of the state's cache in MiB")
+	limits := settings.Default().Limits
+	flag.Int64Var(&o.cache, "cache-mb", int64(limits.StoreCacheBytes>>20),
+		"size of the store's cache in MiB")
+	flag.Int64Var(&o.stateCache, "state-cache-mb", int64(limits.StateCacheBytes>>20),
+		"size of the state's cache in MiB")
 	flag.BoolVar(&o.cold, "cold", false, "start the measurement with empty caches")
 	flag.IntVar(&o.blockTxs, "block-txs", 500, "number of transactions in a block")
 	flag.StringVar(&o.profile, "profile", "",

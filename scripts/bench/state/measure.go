@@ -26,22 +26,22 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 const senders = 512
 
 // testChain is a chain with a store.
 type testChain struct {
-	dir    string
-	keys   []ed25519.PrivateKey
-	nonces []uint64
-	proc   ed25519.PrivateKey
-	gen    *chain.Genesis
-	ex     *chain.Executor
-	store  *blockstore.Store
-	limits execution.Limits
-	st     *chain.State
+	dir      string
+	keys     []ed25519.PrivateKey
+	nonces   []uint64
+	proc     ed25519.PrivateKey
+	gen      *chain.Genesis
+	ex       *chain.Executor
+	store    *blockstore.Store
+	sections settings.Sections
+	st       *chain.State
 }
 
 func seeded(kind byte, i uint64) ed25519.PrivateKey {
@@ -61,9 +61,9 @@ func newTestChain(o options) (*testChain, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &testChain{dir: dir, proc: seeded(1, 0), limits: execution.DefaultLimits()}
-	w.limits.CacheBytes = o.cache << 20
-	w.limits.StateCacheBytes = o.stateCache << 20
+	w := &testChain{dir: dir, proc: seeded(1, 0), sections: settings.Default()}
+	w.sections.Limits.StoreCacheBytes = int(o.cache << 20)
+	w.sections.Limits.StateCacheBytes = int(o.stateCache << 20)
 	w.gen = &chain.Genesis{
 		ChainID: "bench", ChainVersion: chain.LedgerVersion, Created: time.Unix(1_700_000_000, 0).UTC(),
 		Processor: chain.Processor{PublicKey: public(w.proc)}, Balances: map[chain.PublicKey]map[string]chain.Amount{},
@@ -83,16 +83,13 @@ func newTestChain(o options) (*testChain, error) {
 func (t *testChain) open() (err error) {
 	t.store, err = blockstore.Open(blockstore.Options{
 		Dir: filepath.Join(t.dir, "data"), Logger: zerolog.Nop(),
-		CacheBytes: t.limits.CacheBytes,
+		CacheBytes: int64(t.sections.Limits.StoreCacheBytes),
 	})
 	return err
 }
 
 func (t *testChain) mapOptions() []merkle.Option {
-	return []merkle.Option{
-		merkle.WithCacheBytes(t.limits.StateCacheBytes),
-		merkle.WithFreezeEvery(int(t.limits.CheckpointEvery), t.limits.CheckpointBytes),
-	}
+	return t.sections.MapOptions()
 }
 
 func (t *testChain) enqueue(b blockstore.Batch) error {

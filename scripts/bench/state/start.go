@@ -27,7 +27,7 @@ func start(ctx context.Context, o options) (err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(w.dir)) }()
 	t := time.Now()
-	executed := int(w.limits.CheckpointEvery) / 2
+	executed := w.sections.State.CheckpointBlocks / 2
 	if err := w.chain(ctx, o.blocks-executed); err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func (t *testChain) nodeConfig() node.Config {
 	cfg.DataDir = filepath.Join(t.dir, "data")
 	cfg.Genesis = t.gen
 	cfg.ProcessorKey = t.proc
-	cfg.Limits = t.limits
+	cfg.Sections = t.sections
 	cfg.Logger = zerolog.Nop()
 	key := seeded(3, 0)
 	gossip := freePort()

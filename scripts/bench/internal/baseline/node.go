@@ -23,6 +23,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 // Member has the addresses of one node.
@@ -101,7 +102,8 @@ func loadGenesis(path string) (*chain.Executor, *chain.Genesis, error) {
 
 // serve serves the HTTP API of a node until ctx ends or the node fails.
 func serve(ctx context.Context, listen string, b api.Backend, log zerolog.Logger, failed <-chan error) error {
-	cfg := api.DefaultConfig()
+	defaults := settings.Default()
+	cfg := api.Config{API: defaults.API, Limits: defaults.Limits}
 	cfg.Listen = listen
 	cfg.Page = false
 	server, err := api.New(cfg, b, log)
