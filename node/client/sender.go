@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
@@ -122,6 +123,10 @@ func (s *Sender) Resolve(ctx context.Context) (Receipt, error) {
 // submit sends tx, which has nonce s.next, and updates next, known and pending.
 func (s *Sender) submit(ctx context.Context, tx *block.Tx) (Receipt, error) {
 	receipt, err := s.c.Submit(ctx, tx)
+	if tx == s.pending && (IsCode(err, wire.CodeMalformed) || IsCode(err, wire.CodeWrongChain)) {
+		// A node that cannot read the transaction does not know whether an earlier version has executed it.
+		err = &APIError{Status: http.StatusGone, Code: wire.CodeReceiptGone, Message: err.Error()}
+	}
 	var answer *APIError
 	switch {
 	case err == nil:

@@ -234,11 +234,17 @@ func TestSenderTurn(t *testing.T) {
 
 // The caller learns that the receipt of an earlier transaction is gone before anything new is signed.
 func TestSenderReportsGoneReceipt(t *testing.T) {
+	reportsGoneReceipt(t, http.StatusGone, wire.CodeReceiptGone)
+	reportsGoneReceipt(t, http.StatusBadRequest, wire.CodeMalformed) // after an upgrade
+}
+
+func reportsGoneReceipt(t *testing.T, status int, code wire.Code) {
+	t.Helper()
 	l, s, _ := newSender(t, nil)
 	if _, err := s.Transfer(l.doubt(t, true), pay("1")); !errors.Is(err, client.ErrUnknownOutcome) {
 		t.Fatal(err)
 	}
-	l.set(func() { l.mute = refuse(http.StatusGone, wire.CodeReceiptGone) })
+	l.set(func() { l.mute = refuse(status, code) })
 	if _, err := s.Transfer(t.Context(), pay("1")); !client.IsCode(err, wire.CodeReceiptGone) || l.count() != 1 {
 		t.Fatalf("%d payments: %v", l.count(), err)
 	}

@@ -63,11 +63,10 @@ func (r *Report) String() string {
 	if len(r.Silent) > 0 {
 		text += fmt.Sprintf("No answer from %s.\n", strings.Join(r.Silent, ", "))
 	}
-	text += lossText(r.Final, r.Tip)
 	if len(r.Nodes) > 1 {
-		text += "The other founders may have more: the report of the founding has the final figures.\n"
+		text += "This is the worst case so far. The other founders may have more, and the founding corrects it:\n"
 	}
-	return text
+	return text + lossText(r.Final, r.Tip)
 }
 
 // Start orders a stopped node to found a new cluster with others, and reads the sources into its folder. From then on
