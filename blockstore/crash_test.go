@@ -59,7 +59,7 @@ var crashKinds = []crashKind{
 	{name: "nothing", walDelay: time.Hour},
 	{name: "half", journalPercent: 50, otherPercent: 50, walDelay: time.Hour},
 	{name: "all", journalPercent: 100, otherPercent: 100, walDelay: time.Hour},
-	{name: "mark", journalPercent: 100, walDelay: time.Hour},
+	{name: "journal", journalPercent: 100, walDelay: time.Hour},
 	{name: "log", otherPercent: 100, walDelay: time.Hour},
 	{name: "torn journal", journalPercent: 50, walDelay: time.Hour},
 	{name: "log, torn journal", journalPercent: 50, otherPercent: 100, walDelay: time.Hour},

@@ -18,7 +18,7 @@
 // While one group waits for its fdatasync, the next one gathers in the queue. A group in which every batch has NoSync
 // is written without an fdatasync. The next synced group makes it durable too.
 //
-// The journal is the file "mark". Each record holds the promised position, the hard state and a copy of the groups that
+// The journal is a single file. Each record holds the promised position, the hard state and a copy of the groups that
 // Pebble's log has not synced yet. So an acknowledged group is in two files from the start, unless it is too large for
 // a record. journal.go describes the file, and recovery.go describes what [Open] does with it.
 //

@@ -136,7 +136,7 @@ func checkAfterFault(t *testing.T, d *faultyDisk, acked int, want []string, k in
 // A failed sync of either file is final, even if the disk works again at once (R24).
 func TestFailedSyncIsNotRetried(t *testing.T) {
 	t.Run("log", func(t *testing.T) { testFailedSync(t, false) })
-	t.Run("mark", func(t *testing.T) { testFailedSync(t, true) })
+	t.Run("journal", func(t *testing.T) { testFailedSync(t, true) })
 }
 
 func testFailedSync(t *testing.T, ofMark bool) {

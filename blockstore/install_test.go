@@ -76,7 +76,7 @@ func beginInstall(t *testing.T, rules faults) *queuedInstall {
 	return &queuedInstall{Store: s, l: l, mem: mem, old: m.Freeze(), release: func() {
 		t.Helper()
 		g.armed.Store(false)
-		close(g.mark)
+		close(g.journal)
 		if err := <-done; err != nil {
 			t.Errorf("install: %v", err)
 		}
@@ -109,7 +109,7 @@ var backgroundOperations = map[string]struct {
 			return err
 		}
 		defer tr.Close()
-		if tr.CheckpointState() == nil || block.Hash(tr.CheckpointState().Root()) != s.l.blocks[50].Header.StateRoot {
+		if tr.checkpoint == nil || block.Hash(tr.checkpoint.Root()) != s.l.blocks[50].Header.StateRoot {
 			return errors.New("it started with the old state")
 		}
 		return nil

@@ -23,18 +23,18 @@ type SnapshotInstall struct {
 
 // Checkpoint returns the checkpoint of the new state. Its nodes are readable already. [Store.Checkpoint] returns it
 // after the install.
-func (j *SnapshotInstall) Checkpoint() Checkpoint { return j.checkpoint }
+func (si *SnapshotInstall) Checkpoint() Checkpoint { return si.checkpoint }
 
 // queued takes the maintenance lock over from the writer, which ends. It returns the done function for the batch, which
 // releases the lock first. So no other operation modifies the store from the moment when the install is queued until it
 // is durable or has failed (R11).
-func (j *SnapshotInstall) queued(done func(error)) func(error) {
-	s := j.writer.s
+func (si *SnapshotInstall) queued(done func(error)) func(error) {
+	s := si.writer.s
 	if s.broken(faultReleaseEarly) {
 		return done
 	}
-	invariant(j.writer.end(), "R11: install of block %d is queued after its writer was closed",
-		j.Final.Block.Header.Height)
+	invariant(si.writer.end(), "R11: install of block %d is queued after its writer was closed",
+		si.Final.Block.Header.Height)
 	return func(err error) {
 		s.maintenance.Unlock()
 		done(err)

@@ -13,7 +13,7 @@ import (
 
 const (
 	// journalName is the journal's file name in the data folder.
-	journalName = "mark"
+	journalName = "journal"
 	// mirrorBytes is the size of one of the journal's two mirrors.
 	mirrorBytes = 4 << 20
 	// maxRecordShare limits a record to this fraction of a mirror, so that the newest record and the next one always
@@ -135,7 +135,9 @@ func (j *journal) buffer(seq uint64, repr []byte, electionBytes int) {
 // dropPending removes the pending groups, which are durable now.
 func (j *journal) dropPending() {
 	clear(j.pending)
-	j.pending, j.pendingBytes, j.overflow = j.pending[:0], 0, false
+	j.pending = j.pending[:0]
+	j.pendingBytes = 0
+	j.overflow = false
 }
 
 // reserve returns a free place for a record of the given size. Pebble's log has synced all groups up to logged. It

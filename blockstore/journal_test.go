@@ -139,7 +139,7 @@ func remove(t *testing.T, disk *vfs.MemFS, name string) {
 type gates struct {
 	armed         atomic.Bool
 	inLog, inMark chan struct{}
-	log, mark     chan struct{}
+	log, journal  chan struct{}
 }
 
 func (g *gates) fs(mem *vfs.MemFS) vfs.FS {
@@ -150,7 +150,7 @@ func (g *gates) fs(mem *vfs.MemFS) vfs.FS {
 		switch name := mem.PathBase(op.Path); {
 		case name == journalName:
 			signal(g.inMark)
-			<-g.mark
+			<-g.journal
 		case strings.HasSuffix(name, ".log"):
 			signal(g.inLog)
 			<-g.log
@@ -162,7 +162,7 @@ func (g *gates) fs(mem *vfs.MemFS) vfs.FS {
 func newGates() *gates {
 	return &gates{
 		inLog: make(chan struct{}, 1), inMark: make(chan struct{}, 1), log: make(chan struct{}),
-		mark: make(chan struct{}),
+		journal: make(chan struct{}),
 	}
 }
 
@@ -195,7 +195,7 @@ func TestSyncOrder(t *testing.T) {
 		if len(answer) > 0 {
 			t.Error("acknowledged before the journal was durable")
 		}
-		close(g.mark)
+		close(g.journal)
 		if err := <-answer; err != nil {
 			t.Error(err)
 		}
@@ -209,7 +209,7 @@ func TestSyncOrder(t *testing.T) {
 // that was acknowledged.
 func TestStuckLog(t *testing.T) {
 	mem, g := vfs.NewCrashableMem(), newGates()
-	close(g.mark)
+	close(g.journal)
 	o := testOptions(g.fs(mem))
 	o.walSyncDelay = time.Millisecond
 	s := mustOpenWith(t, o)

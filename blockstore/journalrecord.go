@@ -19,19 +19,19 @@ type chainPosition struct {
 }
 
 // less compares positions as votes do: by term, then by height.
-func (m chainPosition) less(o chainPosition) bool {
-	if m.syncedTerm != o.syncedTerm {
-		return m.syncedTerm < o.syncedTerm
+func (p chainPosition) less(o chainPosition) bool {
+	if p.syncedTerm != o.syncedTerm {
+		return p.syncedTerm < o.syncedTerm
 	}
-	return m.height < o.height
+	return p.height < o.height
 }
 
 const chainPositionBytes = 8 + 8 + 32
 
-func (m chainPosition) append(b []byte) []byte {
-	b = binary.BigEndian.AppendUint64(b, m.syncedTerm)
-	b = binary.BigEndian.AppendUint64(b, uint64(m.height))
-	return append(b, m.tip[:]...)
+func (p chainPosition) append(b []byte) []byte {
+	b = binary.BigEndian.AppendUint64(b, p.syncedTerm)
+	b = binary.BigEndian.AppendUint64(b, uint64(p.height))
+	return append(b, p.tip[:]...)
 }
 
 // decodeChainPosition decodes the first chainPositionBytes of b.
@@ -177,7 +177,10 @@ func decodeJournalRecord(b []byte) (*journalRecord, error) {
 	var r journalRecord
 	at += copy(r.folder[:], b[at:])
 	r.mirrorBytes, r.at = u32(), u32()
-	r.number, r.sessionStart, r.seq, r.firstUnsynced = u64(), u64(), u64(), u64()
+	r.number = u64()
+	r.sessionStart = u64()
+	r.seq = u64()
+	r.firstUnsynced = u64()
 	r.position = decodeChainPosition(b[at:])
 	at += chainPositionBytes
 	r.nacked = u64()

@@ -54,13 +54,13 @@ const maxJournalBytes = 64 << 20
 
 // readAll returns the content of the file, with zeros in place of unreadable pages. A bad sector must not hide the
 // rest.
-func (f *journalScan) readAll(file vfs.File) ([]byte, error) {
+func (s *journalScan) readAll(file vfs.File) ([]byte, error) {
 	info, err := file.Stat()
 	if err != nil {
 		return nil, err
 	}
-	f.bytes = int(min(info.Size(), maxJournalBytes))
-	all := make([]byte, f.bytes)
+	s.bytes = int(min(info.Size(), maxJournalBytes))
+	all := make([]byte, s.bytes)
 	const chunk = 64 * pageBytes
 	for at := 0; at < len(all); at += chunk {
 		part := all[at:min(at+chunk, len(all))]
@@ -71,7 +71,7 @@ func (f *journalScan) readAll(file vfs.File) ([]byte, error) {
 			page := part[i:min(i+pageBytes, len(part))]
 			if _, err := file.ReadAt(page, int64(at+i)); err != nil && !errors.Is(err, io.EOF) {
 				clear(page)
-				f.damage = append(f.damage, fmt.Errorf("journal at %d: %w", at+i, err))
+				s.damage = append(s.damage, fmt.Errorf("journal at %d: %w", at+i, err))
 			}
 		}
 	}
@@ -82,15 +82,15 @@ func (f *journalScan) readAll(file vfs.File) ([]byte, error) {
 type mirrored [2]*journalRecord
 
 // merged returns the record with all groups that are intact in at least one copy.
-func (t mirrored) merged() *journalRecord {
-	if t[0] == nil || t[1] == nil || t[0].complete() {
-		if t[0] == nil {
-			return t[1]
+func (m mirrored) merged() *journalRecord {
+	if m[0] == nil || m[1] == nil || m[0].complete() {
+		if m[0] == nil {
+			return m[1]
 		}
-		return t[0]
+		return m[0]
 	}
-	r := *t[0]
-	r.copies = slices.Concat(r.copies, t[1].copies)
+	r := *m[0]
+	r.copies = slices.Concat(r.copies, m[1].copies)
 	slices.SortFunc(r.copies, func(a, b groupCopy) int { return cmp.Compare(a.seq, b.seq) })
 	r.copies = slices.CompactFunc(r.copies, func(a, b groupCopy) bool { return a.seq == b.seq })
 	return &r
@@ -104,7 +104,7 @@ type recordKey struct {
 }
 
 // collect finds the records, which may begin on any page, and combines the copies from both mirrors.
-func (f *journalScan) collect(all []byte) {
+func (s *journalScan) collect(all []byte) {
 	found := map[recordKey]*mirrored{}
 	for at := 0; at < len(all); at += pageBytes {
 		if !looksLikeRecord(all[at:]) {
@@ -112,7 +112,7 @@ func (f *journalScan) collect(all []byte) {
 		}
 		r, err := decodeJournalRecord(all[at:])
 		if errors.Is(err, errVersion) {
-			f.damage = append(f.damage, err)
+			s.damage = append(s.damage, err)
 		}
 		mirror := 0
 		if err == nil && uint64(at) >= uint64(r.mirrorBytes) {
@@ -126,37 +126,37 @@ func (f *journalScan) collect(all []byte) {
 			found[p] = &mirrored{}
 		}
 		found[p][mirror] = r
-		f.highestNumber = max(f.highestNumber, r.number)
+		s.highestNumber = max(s.highestNumber, r.number)
 	}
 	for _, t := range found {
-		if r := t.merged(); r.complete() && (f.newest == nil || r.number > f.newest.number) {
-			f.newest = r
+		if r := t.merged(); r.complete() && (s.newest == nil || r.number > s.newest.number) {
+			s.newest = r
 		}
 	}
-	if f.newest == nil {
+	if s.newest == nil {
 		return
 	}
 	for _, t := range found {
 		for _, r := range t {
-			if r != nil && r.folder != f.newest.folder {
-				f.foreign = r
+			if r != nil && r.folder != s.newest.folder {
+				s.foreign = r
 			}
 		}
 		r := t.merged()
-		if r.number > f.newest.number || r.sessionStart != f.newest.sessionStart {
+		if r.number > s.newest.number || r.sessionStart != s.newest.sessionStart {
 			continue // never acknowledged, or from an earlier run and therefore in the database
 		}
 		for _, c := range r.copies {
-			f.copies[c.seq] = c
+			s.copies[c.seq] = c
 		}
 	}
-	f.compareMirrors(found)
+	s.compareMirrors(found)
 }
 
 // compareMirrors reports the records that are intact in one mirror only, except for those that may have been
 // overwritten.
-func (f *journalScan) compareMirrors(found map[recordKey]*mirrored) {
-	n := f.newest
+func (s *journalScan) compareMirrors(found map[recordKey]*mirrored) {
+	n := s.newest
 	// A crash may have interrupted the write of the next record. It is damaged in one mirror or in both.
 	share := int(n.mirrorBytes) / maxRecordShare
 	next := []extent{{at: int(n.at) + n.size(), size: share}, {size: share}}
@@ -170,7 +170,7 @@ func (f *journalScan) compareMirrors(found map[recordKey]*mirrored) {
 		}
 		for i := range t {
 			if t[i] == nil || !t[i].complete() {
-				f.damage = append(f.damage,
+				s.damage = append(s.damage,
 					fmt.Errorf("mirror %d of the journal is damaged at %d: %w", i, r.at, errJournalRecord))
 			}
 		}
@@ -178,13 +178,13 @@ func (f *journalScan) compareMirrors(found map[recordKey]*mirrored) {
 }
 
 // used reports whether the journal belongs to a folder that has data.
-func (f *journalScan) used() bool { return f.newest != nil && f.newest.seq > 0 }
+func (s *journalScan) used() bool { return s.newest != nil && s.newest.seq > 0 }
 
 // copiesAfter returns the copied groups after a number, up to the newest one. It stops at the first missing group and
 // then returns false.
-func (f *journalScan) copiesAfter(after uint64) (out []groupCopy, all bool) {
-	for seq := after + 1; seq <= f.newest.seq; seq++ {
-		c, ok := f.copies[seq]
+func (s *journalScan) copiesAfter(after uint64) (out []groupCopy, all bool) {
+	for seq := after + 1; seq <= s.newest.seq; seq++ {
+		c, ok := s.copies[seq]
 		if !ok {
 			return out, false
 		}
@@ -194,8 +194,8 @@ func (f *journalScan) copiesAfter(after uint64) (out []groupCopy, all bool) {
 }
 
 // logDamage logs the unreadable parts.
-func (f *journalScan) logDamage(log zerolog.Logger) {
-	for _, err := range f.damage {
+func (s *journalScan) logDamage(log zerolog.Logger) {
+	for _, err := range s.damage {
 		log.Warn().Err(err).Msg("store: a part of the journal is damaged; the other copy is complete")
 	}
 }

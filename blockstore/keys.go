@@ -154,15 +154,15 @@ type groupRecord struct {
 const groupRecordBytes = 8 + 8 + chainPositionBytes + 1 + chainPositionBytes + 8
 
 // encode appends a checksum, so that the record can be verified without the data that it describes.
-func (p groupRecord) encode() []byte {
+func (g groupRecord) encode() []byte {
 	b := make([]byte, 0, groupRecordBytes)
-	b = binary.BigEndian.AppendUint64(b, p.seq)
-	b = binary.BigEndian.AppendUint64(b, p.from)
-	b = p.position.append(b)
-	if p.promised == nil {
+	b = binary.BigEndian.AppendUint64(b, g.seq)
+	b = binary.BigEndian.AppendUint64(b, g.from)
+	b = g.position.append(b)
+	if g.promised == nil {
 		b = chainPosition{}.append(append(b, 0))
 	} else {
-		b = p.promised.append(append(b, 1))
+		b = g.promised.append(append(b, 1))
 	}
 	sum := sha256.Sum256(b)
 	return append(b, sum[:8]...)

@@ -44,7 +44,7 @@ func FuzzRecords(f *testing.F) {
 			for _, c := range m.copies {
 				n += copyHeaderBytes + len(c.batch)
 			}
-			same("mark", append(m.encode(nil)[:n], rec[n:]...), nil)
+			same("journal", append(m.encode(nil)[:n], rec[n:]...), nil)
 		}
 		c, err := decodeCommit(rec)
 		same("commit", c.encode(), err)

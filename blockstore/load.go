@@ -101,7 +101,9 @@ func loadSummary(db database) (*summary, error) {
 	if err != nil {
 		return nil, err
 	}
-	st.position, st.seq, st.durable = pos.position, pos.seq, pos.seq
+	st.position = pos.position
+	st.seq = pos.seq
+	st.durable = pos.seq
 	if pos.promised != nil {
 		st.missingTail = &missingTail{promised: *pos.promised}
 	}

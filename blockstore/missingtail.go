@@ -44,7 +44,7 @@ func (st *summary) truncateUnreadable(height block.Height, tip block.Hash, why e
 }
 
 // readAboveTip reads the index entries and the blocks above the tip.
-func (l *missingTail) readAboveTip(db pebble.Reader, tip block.Height) error {
+func (t *missingTail) readAboveTip(db pebble.Reader, tip block.Height) error {
 	hashes := map[block.Height]block.Hash{}
 	for _, space := range []byte{spaceHash, spaceBlock} { // the block record is more reliable
 		err := scan(db, heightKey(space, tip+1), []byte{space + 1}, func(key, value []byte) {
@@ -60,7 +60,7 @@ func (l *missingTail) readAboveTip(db pebble.Reader, tip block.Height) error {
 				return
 			}
 			if b, err := decodeBlock(h, value); err == nil {
-				l.blocksAboveTip = append(l.blocksAboveTip, b)
+				t.blocksAboveTip = append(t.blocksAboveTip, b)
 			}
 		})
 		if err != nil && !pebble.IsCorruptionError(err) {
@@ -68,9 +68,9 @@ func (l *missingTail) readAboveTip(db pebble.Reader, tip block.Height) error {
 		}
 	}
 	for h, hash := range hashes {
-		l.replacedIndex = append(l.replacedIndex, ref{h, hash})
+		t.replacedIndex = append(t.replacedIndex, ref{h, hash})
 	}
-	slices.SortFunc(l.replacedIndex, func(a, b ref) int { return cmp.Compare(a.height, b.height) })
+	slices.SortFunc(t.replacedIndex, func(a, b ref) int { return cmp.Compare(a.height, b.height) })
 	return nil
 }
 

@@ -115,7 +115,9 @@ func (s *Store) ReceiptsSince(timeMs int64) (block.Height, error) {
 }
 
 func (s *Store) pruneBlocks(from, to bases) (bool, error) {
-	w, size, next := &backgroundWrite{}, 0, from
+	w := &backgroundWrite{}
+	size := 0
+	next := from
 	for next.blocks = max(next.blocks, 1); next.blocks < to.blocks && size < pruneBytes; next.blocks++ {
 		b, err := s.storedBlock(next.blocks)
 		if err != nil {

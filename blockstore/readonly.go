@@ -68,7 +68,9 @@ func openReader(fs vfs.FS, dir string) (_ *Reader, err error) {
 	cache := pebble.NewCache(defaultCacheBytes)
 	defer cache.Unref()
 	opts := pebbleOptions(fs, cache, zerolog.Nop(), func(error) {})
-	opts.ReadOnly, opts.ErrorIfNotExists, opts.Lock = true, true, lock
+	opts.ReadOnly = true
+	opts.ErrorIfNotExists = true
+	opts.Lock = lock
 	if r.files, err = pebble.Open(dir, opts); err != nil {
 		if pebble.IsCorruptionError(err) {
 			err = &CorruptionError{Op: "open", Err: err}

@@ -105,11 +105,11 @@ func planRecovery(found *journalScan, folder folderID, pos groupRecord) (recover
 }
 
 // reason explains why there is no readable record.
-func (f *journalScan) reason() error {
-	if !f.exists {
+func (s *journalScan) reason() error {
+	if !s.exists {
 		return errors.New("the file is missing")
 	}
-	return errors.Join(append(f.damage, errJournalRecord)...)
+	return errors.Join(append(s.damage, errJournalRecord)...)
 }
 
 // openConsistent opens the journal. In a new folder it initializes both files. In an existing one it restores what
@@ -259,15 +259,15 @@ func (f *recoveryPlan) keepPromises(b *pebble.Batch) error {
 
 // renew writes a record for the content of the database, all of which is durable. The older records are obsolete
 // afterwards.
-func (m *journal) renew(db *pebble.DB) error {
+func (j *journal) renew(db *pebble.DB) error {
 	st, err := loadSummary(db)
 	if err != nil {
 		return err
 	}
-	at, ok := m.reserve(m.nextSize(len(st.election)), st.seq)
+	at, ok := j.reserve(j.nextSize(len(st.election)), st.seq)
 	invariant(ok, "no free place for a second record")
-	if err := m.encode(st, st.seq+1, at); err != nil {
+	if err := j.encode(st, st.seq+1, at); err != nil {
 		return err
 	}
-	return m.write()
+	return j.write()
 }

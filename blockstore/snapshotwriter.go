@@ -129,58 +129,55 @@ func (s *Store) newSnapshotWriter() (*SnapshotWriter, error) {
 }
 
 // unusedRanges returns the key ranges of the new node ids outside the given id ranges, which are ascending.
-func (t *SnapshotWriter) unusedRanges(lanes []uint64) (out [][2][]byte) {
-	from := t.base
+func (sw *SnapshotWriter) unusedRanges(lanes []uint64) (out [][2][]byte) {
+	from := sw.base
 	for _, lane := range lanes {
-		if start := t.rangeStart(lane); start > from {
+		if start := sw.rangeStart(lane); start > from {
 			out = append(out, [2][]byte{seqKey(spaceNode, uint64(from)), seqKey(spaceNode, uint64(start))})
 		}
-		from = t.rangeStart(lane + 1)
+		from = sw.rangeStart(lane + 1)
 	}
 	return append(out, [2][]byte{seqKey(spaceNode, uint64(from)), {spaceNode + 1}})
 }
 
-func (t *SnapshotWriter) rangeStart(lane uint64) merkle.NodeID {
-	return t.base + merkle.NodeID(lane<<idRangeBits)
+func (sw *SnapshotWriter) rangeStart(lane uint64) merkle.NodeID {
+	return sw.base + merkle.NodeID(lane<<idRangeBits)
 }
 
 // Close ends the writer. Recorded subtrees stay for the next one. All subtrees must have ended. After the install is
 // enqueued Close does nothing.
-func (t *SnapshotWriter) Close() {
-	if t.end() {
-		t.s.maintenance.Unlock()
+func (sw *SnapshotWriter) Close() {
+	if sw.end() {
+		sw.s.maintenance.Unlock()
 	}
 }
 
 // end stops all writes. The first call returns true: its caller must release the maintenance lock or pass it on.
-func (t *SnapshotWriter) end() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	first := !t.ended
-	t.ended = true
+func (sw *SnapshotWriter) end() bool {
+	sw.mu.Lock()
+	defer sw.mu.Unlock()
+	first := !sw.ended
+	sw.ended = true
 	return first
 }
 
 // writeBackground writes w through the store. It fails after end.
-func (t *SnapshotWriter) writeSide(w *backgroundWrite, sync bool) error {
-	t.mu.Lock()
-	if t.ended {
-		t.mu.Unlock()
+func (sw *SnapshotWriter) writeSide(w *backgroundWrite, sync bool) error {
+	sw.mu.Lock()
+	if sw.ended {
+		sw.mu.Unlock()
 		return errWriterEnded
 	}
-	done := t.s.enqueueBackground(w, sync) // with the lock held, so that nothing is queued behind the install
-	t.mu.Unlock()
+	done := sw.s.enqueueBackground(w, sync) // with the lock held, so that nothing is queued behind the install
+	sw.mu.Unlock()
 	return <-done
 }
 
-// CheckpointState returns the state of the newest checkpoint, nil if there is none. The snapshot shares nodes with it.
-func (t *SnapshotWriter) CheckpointState() *merkle.Map { return t.checkpoint }
-
 // Find looks for a subtree by position and hash, in the newest checkpoint and among the recorded subtrees. It reads and
 // verifies a subtree of an earlier run first, and drops a damaged one.
-func (t *SnapshotWriter) Find(pos []byte, hash merkle.Hash) (merkle.NodeID, bool, error) {
-	if t.checkpoint != nil {
-		h, id, ok, err := t.checkpoint.At(pos)
+func (sw *SnapshotWriter) Find(pos []byte, hash merkle.Hash) (merkle.NodeID, bool, error) {
+	if sw.checkpoint != nil {
+		h, id, ok, err := sw.checkpoint.At(pos)
 		if err != nil {
 			return 0, false, err
 		}
@@ -188,34 +185,34 @@ func (t *SnapshotWriter) Find(pos []byte, hash merkle.Hash) (merkle.NodeID, bool
 			return id, true, nil
 		}
 	}
-	r, ok, err := t.findRecord(pos)
+	r, ok, err := sw.findRecord(pos)
 	if err != nil || !ok || r.hash != hash {
 		return 0, false, err
 	}
-	t.mu.Lock()
-	known := t.checked[string(pos)]
-	t.mu.Unlock()
+	sw.mu.Lock()
+	known := sw.checked[string(pos)]
+	sw.mu.Unlock()
 	if known {
 		return r.id, true, nil
 	}
-	if err := merkle.Check(t.s, hash, r.id, len(pos)); err != nil {
-		t.s.opts.Logger.Warn().Err(err).Msg("store: dropped a damaged subtree that an earlier run had fetched")
-		return 0, false, t.drop(pos, r)
+	if err := merkle.Check(sw.s, hash, r.id, len(pos)); err != nil {
+		sw.s.opts.Logger.Warn().Err(err).Msg("store: dropped a damaged subtree that an earlier run had fetched")
+		return 0, false, sw.drop(pos, r)
 	}
-	t.markChecked(pos)
+	sw.markChecked(pos)
 	return r.id, true, nil
 }
 
 // AnyBelow reports whether the newest checkpoint, and whether the recorded subtrees, have any node below a position. If
 // neither has, Find finds nothing there.
-func (t *SnapshotWriter) AnyBelow(pos []byte) (local, recorded bool, err error) {
-	if t.checkpoint != nil {
+func (sw *SnapshotWriter) AnyBelow(pos []byte) (local, recorded bool, err error) {
+	if sw.checkpoint != nil {
 		from, to := bounds(pos)
-		if err := t.checkpoint.Range(from, to, func(_, _ []byte) bool { local = true; return false }); err != nil {
+		if err := sw.checkpoint.Range(from, to, func(_, _ []byte) bool { local = true; return false }); err != nil {
 			return false, false, err
 		}
 	}
-	n, err := countUpTo(t.s.db, append(subtreeKey(pos), 0), append(subtreeKey(pos), 0x10), 1)
+	n, err := countUpTo(sw.s.db, append(subtreeKey(pos), 0), append(subtreeKey(pos), 0x10), 1)
 	return local, n > 0, err
 }
 
@@ -240,17 +237,17 @@ func bounds(pos []byte) (from, to []byte) {
 	return pack(pos), nil
 }
 
-func (t *SnapshotWriter) markChecked(pos []byte) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if len(t.checked) > 1<<16 {
-		clear(t.checked) // they can be verified again
+func (sw *SnapshotWriter) markChecked(pos []byte) {
+	sw.mu.Lock()
+	defer sw.mu.Unlock()
+	if len(sw.checked) > 1<<16 {
+		clear(sw.checked) // they can be verified again
 	}
-	t.checked[string(pos)] = true
+	sw.checked[string(pos)] = true
 }
 
-func (t *SnapshotWriter) findRecord(pos []byte) (subtreeRecord, bool, error) {
-	r, err := read(t.s.db, "read subtree record", subtreeKey(pos), decodeSubtreeRecord)
+func (sw *SnapshotWriter) findRecord(pos []byte) (subtreeRecord, bool, error) {
+	r, err := read(sw.s.db, "read subtree record", subtreeKey(pos), decodeSubtreeRecord)
 	if errors.Is(err, ErrNotFound) {
 		return subtreeRecord{}, false, nil
 	}
@@ -258,55 +255,55 @@ func (t *SnapshotWriter) findRecord(pos []byte) (subtreeRecord, bool, error) {
 }
 
 // drop deletes a subtree and its record.
-func (t *SnapshotWriter) drop(pos []byte, r subtreeRecord) error {
-	return t.writeSide(&backgroundWrite{clear: [][2][]byte{t.rangeBounds(r.idRange)}, del: [][]byte{subtreeKey(pos)}},
+func (sw *SnapshotWriter) drop(pos []byte, r subtreeRecord) error {
+	return sw.writeSide(&backgroundWrite{clear: [][2][]byte{sw.rangeBounds(r.idRange)}, del: [][]byte{subtreeKey(pos)}},
 		false)
 }
 
-func (t *SnapshotWriter) rangeBounds(lane uint64) [2][]byte {
-	return [2][]byte{seqKey(spaceNode, uint64(t.rangeStart(lane))), seqKey(spaceNode, uint64(t.rangeStart(lane+1)))}
+func (sw *SnapshotWriter) rangeBounds(lane uint64) [2][]byte {
+	return [2][]byte{seqKey(spaceNode, uint64(sw.rangeStart(lane))), seqKey(spaceNode, uint64(sw.rangeStart(lane+1)))}
 }
 
 // Subtree starts to write the subtree with this hash at a position. End it with Commit or Abort. With topOnly, every
 // child of its root is linked.
-func (t *SnapshotWriter) Subtree(pos []byte, hash merkle.Hash, split bool) *SubtreeWriter {
+func (sw *SnapshotWriter) Subtree(pos []byte, hash merkle.Hash, split bool) *SubtreeWriter {
 	return &SubtreeWriter{
-		t: t, pos: slices.Clone(pos), hash: hash, topOnly: split,
+		t: sw, pos: slices.Clone(pos), hash: hash, topOnly: split,
 		pending: []wanted{{pos: slices.Clone(pos), hash: hash}},
 	}
 }
 
 // write writes part of the snapshot, with an fsync after every unsyncedBytes.
-func (t *SnapshotWriter) write(w *backgroundWrite, size int) error {
-	t.mu.Lock()
-	t.unsynced += size
-	sync := t.unsynced >= unsyncedBytes
+func (sw *SnapshotWriter) write(w *backgroundWrite, size int) error {
+	sw.mu.Lock()
+	sw.unsynced += size
+	sync := sw.unsynced >= unsyncedBytes
 	if sync {
-		t.unsynced = 0
+		sw.unsynced = 0
 	}
-	t.mu.Unlock()
-	return t.writeSide(w, sync)
+	sw.mu.Unlock()
+	return sw.writeSide(w, sync)
 }
 
 // Finish returns the install of a block whose state is complete. Pass it to [Store.Enqueue] once, or close the writer
 // to cancel it. It returns ErrIncomplete when part of the state is missing. All subtrees must have ended.
-func (t *SnapshotWriter) Finish(final block.Final) (*SnapshotInstall, error) {
-	j, err := t.finish(final)
+func (sw *SnapshotWriter) Finish(final block.Final) (*SnapshotInstall, error) {
+	j, err := sw.finish(final)
 	if err != nil {
 		return nil, fmt.Errorf("finish snapshot: %w", err)
 	}
 	return j, nil
 }
 
-func (t *SnapshotWriter) finish(final block.Final) (*SnapshotInstall, error) {
+func (sw *SnapshotWriter) finish(final block.Final) (*SnapshotInstall, error) {
 	header := &final.Block.Header
 	c := Checkpoint{
-		Seq: t.last.Seq + 1, Height: header.Height, Hash: final.Block.Hash(), Root: header.StateRoot,
-		NextNode: t.rangeStart(t.nextRange),
+		Seq: sw.last.Seq + 1, Height: header.Height, Hash: final.Block.Hash(), Root: header.StateRoot,
+		NextNode: sw.rangeStart(sw.nextRange),
 	}
 	var used []uint64
 	if root := merkle.Hash(c.Root); root != merkle.EmptyRoot() {
-		id, ok, err := t.Find(nil, root)
+		id, ok, err := sw.Find(nil, root)
 		if err != nil {
 			return nil, err
 		}
@@ -314,25 +311,25 @@ func (t *SnapshotWriter) finish(final block.Final) (*SnapshotInstall, error) {
 			return nil, ErrIncomplete
 		}
 		c.RootNode = id
-		if used, err = t.usedRanges(nil, root, nil); err != nil {
+		if used, err = sw.usedRanges(nil, root, nil); err != nil {
 			return nil, err
 		}
 	}
 	slices.Sort(used)
-	state := &backgroundWrite{clear: append(t.unusedRanges(used), [2][]byte{{spaceSubtree}, {spaceSubtree + 1}})}
-	if err := t.listRetired(c); err != nil {
+	state := &backgroundWrite{clear: append(sw.unusedRanges(used), [2][]byte{{spaceSubtree}, {spaceSubtree + 1}})}
+	if err := sw.listRetired(c); err != nil {
 		return nil, err
 	}
 	// The install requires that the state is durable.
-	if err := t.writeSide(&backgroundWrite{}, true); err != nil {
+	if err := sw.writeSide(&backgroundWrite{}, true); err != nil {
 		return nil, err
 	}
-	return &SnapshotInstall{Final: final, writer: t, checkpoint: c, state: state}, nil
+	return &SnapshotInstall{Final: final, writer: sw, checkpoint: c, state: state}, nil
 }
 
 // usedRanges appends the id ranges that hold the state at a position.
-func (t *SnapshotWriter) usedRanges(pos []byte, hash merkle.Hash, lanes []uint64) ([]uint64, error) {
-	r, ok, err := t.findRecord(pos)
+func (sw *SnapshotWriter) usedRanges(pos []byte, hash merkle.Hash, lanes []uint64) ([]uint64, error) {
+	r, ok, err := sw.findRecord(pos)
 	if err != nil || !ok || r.hash != hash {
 		return lanes, err // the checkpoint has it
 	}
@@ -340,7 +337,7 @@ func (t *SnapshotWriter) usedRanges(pos []byte, hash merkle.Hash, lanes []uint64
 	if !r.topOnly {
 		return lanes, nil
 	}
-	stored, err := t.s.Node(r.id)
+	stored, err := sw.s.Node(r.id)
 	if err != nil {
 		return nil, err
 	}
@@ -349,7 +346,7 @@ func (t *SnapshotWriter) usedRanges(pos []byte, hash merkle.Hash, lanes []uint64
 		return nil, err
 	}
 	for _, k := range node.Children {
-		if lanes, err = t.usedRanges(node.Below(pos, k), k.Hash, lanes); err != nil {
+		if lanes, err = sw.usedRanges(node.Below(pos, k), k.Hash, lanes); err != nil {
 			return nil, err
 		}
 	}
@@ -357,11 +354,11 @@ func (t *SnapshotWriter) usedRanges(pos []byte, hash merkle.Hash, lanes []uint64
 }
 
 // listRetired records which nodes of the last checkpoint the new state does not have.
-func (t *SnapshotWriter) listRetired(c Checkpoint) error {
-	if t.checkpoint == nil {
+func (sw *SnapshotWriter) listRetired(c Checkpoint) error {
+	if sw.checkpoint == nil {
 		return nil
 	}
-	next, err := merkle.Load(t.s, c.Root, c.RootNode, merkle.WithCacheBytes(4<<20))
+	next, err := merkle.Load(sw.s, c.Root, c.RootNode, merkle.WithCacheBytes(4<<20))
 	if err != nil {
 		return err
 	}
@@ -371,9 +368,9 @@ func (t *SnapshotWriter) listRetired(c Checkpoint) error {
 		slices.Sort(ids)
 		key, value := retiredKey(c.Seq, chunk), encodeIDs(ids)
 		chunk, ids = chunk+1, ids[:0]
-		return t.write(&backgroundWrite{set: []pair{{key, value}}}, len(value))
+		return sw.write(&backgroundWrite{set: []pair{{key, value}}}, len(value))
 	}
-	err = t.checkpoint.RetiredBy(next, func(id merkle.NodeID) error {
+	err = sw.checkpoint.RetiredBy(next, func(id merkle.NodeID) error {
 		if ids = append(ids, id); len(ids) < chunkIDs {
 			return nil
 		}

@@ -1,6 +1,7 @@
 package blockstore
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -160,16 +161,18 @@ func (s *Store) open() error {
 	defer s.cache.Unref()
 	fs := &failStopFS{FS: s.opts.FS, report: s.fail, failed: s.failed}
 	popts := pebbleOptions(fs, s.cache, s.opts.Logger, s.fail)
-	popts.Lock, popts.MaxOpenFiles, popts.MemTableSize = s.lock, s.opts.OpenFiles, s.opts.memTableBytes
+	popts.Lock = s.lock
+	popts.MaxOpenFiles = s.opts.OpenFiles
+	popts.MemTableSize = s.opts.memTableBytes
 	type result struct {
-		db   *pebble.DB
-		mark *journal
-		err  error
+		db      *pebble.DB
+		journal *journal
+		err     error
 	}
 	opened := make(chan result, 1)
 	go func() { // a failed write blocks this goroutine forever
-		db, mark, err := openBoth(popts, &s.opts)
-		opened <- result{db, mark, err}
+		db, j, err := openBoth(popts, &s.opts)
+		opened <- result{db, j, err}
 	}()
 	select {
 	case r := <-opened:
@@ -179,7 +182,7 @@ func (s *Store) open() error {
 			}
 			return errors.Join(r.err, s.lock.Close())
 		}
-		s.db, s.journal = r.db, r.mark
+		s.db, s.journal = r.db, r.journal
 	case <-s.failed:
 		return s.failure()
 	}
@@ -208,19 +211,19 @@ func openBoth(popts *pebble.Options, o *Options) (*pebble.DB, *journal, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	mark, err := openConsistent(db, fs, dir, found, o)
+	j, err := openConsistent(db, fs, dir, found, o)
 	if err != nil {
 		return nil, nil, errors.Join(err, db.Close())
 	}
 	if err := (&migrator{db: db, known: o.formats, log: o.Logger, status: o.Status}).run(); err != nil {
-		return nil, nil, errors.Join(err, mark.file.Close(), db.Close())
+		return nil, nil, errors.Join(err, j.file.Close(), db.Close())
 	}
 	if have, _, err := readFormat(fs, dir); err != nil || have.from != o.formats.newest {
 		if err = errors.Join(err, writeFormat(fs, dir, folderFormat{o.formats.newest, o.formats.newest})); err != nil {
-			return nil, nil, errors.Join(err, mark.file.Close(), db.Close())
+			return nil, nil, errors.Join(err, j.file.Close(), db.Close())
 		}
 	}
-	return db, mark, nil
+	return db, j, nil
 }
 
 // closeFolder closes the database, the journal and the lock. It does not wait for a failed file system.
@@ -379,5 +382,32 @@ func (s *Store) failure() error {
 		return s.failErr
 	default:
 		return nil
+	}
+}
+
+// maintenanceLock is a mutex that can be held for minutes, so a context can end the wait for it. It has the capacity 1.
+type maintenanceLock chan struct{}
+
+func (l maintenanceLock) Lock() { l <- struct{}{} }
+
+func (l maintenanceLock) Unlock() { <-l }
+
+// LockContext returns the error of ctx if ctx ends first.
+func (l maintenanceLock) LockContext(ctx context.Context) error {
+	select {
+	case l <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// TryLock reports whether it has taken the lock.
+func (l maintenanceLock) TryLock() bool {
+	select {
+	case l <- struct{}{}:
+		return true
+	default:
+		return false
 	}
 }

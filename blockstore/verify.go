@@ -98,7 +98,9 @@ func (v *verifier) run(st *summary) error {
 	if !st.hasGenesis {
 		return nil
 	}
-	v.rep.Tip, v.rep.TipHash, v.rep.Committed = st.position.height, st.position.tip, st.commit.Height
+	v.rep.Tip = st.position.height
+	v.rep.TipHash = st.position.tip
+	v.rep.Committed = st.commit.Height
 	v.rep.Final = st.signer.height
 	v.rep.Base = st.base.blocks
 	var below *block.Block

@@ -55,120 +55,120 @@ func signal(c chan struct{}) {
 }
 
 // onWritten records that the log has the groups up to seq.
-func (l *walSyncer) onWritten(seq uint64) {
-	l.mu.Lock()
-	first := l.written == l.synced
-	l.written = seq
-	l.mu.Unlock()
+func (w *walSyncer) onWritten(seq uint64) {
+	w.mu.Lock()
+	first := w.written == w.synced
+	w.written = seq
+	w.mu.Unlock()
 	if first {
-		signal(l.wake)
+		signal(w.wake)
 	}
 }
 
 // syncNow requests a sync without delay.
-func (l *walSyncer) syncNow() { signal(l.urgent) }
+func (w *walSyncer) syncNow() { signal(w.urgent) }
 
 // syncedGroup returns the newest group that the log has synced.
-func (l *walSyncer) syncedGroup() uint64 {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.synced
+func (w *walSyncer) syncedGroup() uint64 {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.synced
 }
 
 // syncCount returns the number of syncs.
-func (l *walSyncer) syncCount() uint64 {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.syncs
+func (w *walSyncer) syncCount() uint64 {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.syncs
 }
 
 // isStuck reports whether the running sync takes longer than walStuckAfter.
-func (l *walSyncer) isStuck() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return !l.syncStarted.IsZero() && time.Since(l.syncStarted) > walStuckAfter
+func (w *walSyncer) isStuck() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return !w.syncStarted.IsZero() && time.Since(w.syncStarted) > walStuckAfter
 }
 
 // nextSync returns a channel that is closed at the end of the next sync.
-func (l *walSyncer) nextSync() <-chan struct{} {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.done
+func (w *walSyncer) nextSync() <-chan struct{} {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.done
 }
 
 // run syncs the log until close is called.
-func (l *walSyncer) run() {
-	defer close(l.ended)
+func (w *walSyncer) run() {
+	defer close(w.ended)
 	for closing := false; !closing; {
 		select {
-		case <-l.wake:
-		case <-l.urgent:
-			l.sync()
+		case <-w.wake:
+		case <-w.urgent:
+			w.sync()
 			continue
-		case <-l.stop:
+		case <-w.stop:
 			closing = true
 		}
 		if !closing {
-			timer := time.NewTimer(l.delay)
+			timer := time.NewTimer(w.delay)
 			select {
 			case <-timer.C:
-			case <-l.urgent:
-			case <-l.stop:
+			case <-w.urgent:
+			case <-w.stop:
 				closing = true
 			}
 			timer.Stop()
 		}
-		l.sync()
+		w.sync()
 	}
 }
 
 // sync syncs all written groups. In a failed file system it does not return.
-func (l *walSyncer) sync() {
-	l.mu.Lock()
-	seq := l.written
-	if seq == l.synced {
-		l.mu.Unlock()
+func (w *walSyncer) sync() {
+	w.mu.Lock()
+	seq := w.written
+	if seq == w.synced {
+		w.mu.Unlock()
 		return
 	}
-	l.syncStarted = time.Now() //nolint:forbidigo // measures the disk
-	l.mu.Unlock()
-	if err := l.flush(); err != nil {
-		l.fail(err)
+	w.syncStarted = time.Now() //nolint:forbidigo // measures the disk
+	w.mu.Unlock()
+	if err := w.flush(); err != nil {
+		w.fail(err)
 		return
 	}
-	l.mu.Lock()
-	l.syncStarted = time.Time{}
-	l.syncs++
-	l.mu.Unlock()
-	l.setSynced(seq)
+	w.mu.Lock()
+	w.syncStarted = time.Time{}
+	w.syncs++
+	w.mu.Unlock()
+	w.setSynced(seq)
 }
 
 // flush syncs the log.
-func (l *walSyncer) flush() (err error) {
+func (w *walSyncer) flush() (err error) {
 	defer recoverTo(&err, "sync log")
-	if err := l.db.LogData(nil, pebble.Sync); err != nil {
+	if err := w.db.LogData(nil, pebble.Sync); err != nil {
 		return fmt.Errorf("sync log: %w", err)
 	}
 	return nil
 }
 
 // setSynced records that the log has synced the groups up to seq.
-func (l *walSyncer) setSynced(seq uint64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.written, l.synced = max(l.written, seq), max(l.synced, seq)
-	close(l.done)
-	l.done = make(chan struct{})
-	if l.written > l.synced {
-		signal(l.wake)
+func (w *walSyncer) setSynced(seq uint64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.written, w.synced = max(w.written, seq), max(w.synced, seq)
+	close(w.done)
+	w.done = make(chan struct{})
+	if w.written > w.synced {
+		signal(w.wake)
 	}
 }
 
 // close syncs the written groups and ends run. It does not wait for a failed file system.
-func (l *walSyncer) close() {
-	close(l.stop)
+func (w *walSyncer) close() {
+	close(w.stop)
 	select {
-	case <-l.ended:
-	case <-l.failed:
+	case <-w.ended:
+	case <-w.failed:
 	}
 }

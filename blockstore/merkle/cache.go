@@ -145,10 +145,10 @@ func (s *cacheShard) segmentOf(p place) *segment {
 }
 
 // entry returns the node at an offset.
-func (g *segment) entry(at int) []byte {
-	size := int(binary.BigEndian.Uint32(g.content[at+8:]))
+func (s *segment) entry(at int) []byte {
+	size := int(binary.BigEndian.Uint32(s.content[at+8:]))
 	from := at + entryHeaderBytes
-	return g.content[from : from+size : from+size]
+	return s.content[from : from+size : from+size]
 }
 
 func (s *cacheShard) bytes() int64 {
@@ -192,7 +192,7 @@ func (s *cacheShard) add(q *queue, id NodeID, rec []byte) {
 	s.index.set(id, p)
 }
 
-func (g *segment) cost() int64 { return int64(cap(g.content) + segmentHeaderBytes) }
+func (s *segment) cost() int64 { return int64(cap(s.content) + segmentHeaderBytes) }
 
 // evict drops the oldest segment of one queue, and moves its entries that should stay to the main queue. One call may
 // free nothing, but it clears the used flags, so repeated calls free memory. It returns false if there is no segment.

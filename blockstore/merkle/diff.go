@@ -25,7 +25,7 @@ func rootSpot(m *Map) spot {
 	return spot{}
 }
 
-func (p spot) empty() bool { return p.ref == nil && p.node == nil }
+func (s spot) empty() bool { return s.ref == nil && s.node == nil }
 
 // differ is the state of one Diff.
 type differ struct {
@@ -66,35 +66,35 @@ func (d *differ) compare(a, b spot) (bool, error) {
 }
 
 // read reads the node of a spot.
-func (p *spot) read(t *tree, depth int) error {
-	if p.ref == nil {
+func (s *spot) read(t *tree, depth int) error {
+	if s.ref == nil {
 		return nil
 	}
-	n, err := t.read(*p.ref, depth, skipCache)
-	p.ref, p.node = nil, &n
+	n, err := t.read(*s.ref, depth, skipCache)
+	s.ref, s.node = nil, &n
 	return err
 }
 
 // value returns the value at a spot that was read, nil if there is none.
-func (p spot) value() []byte {
-	if p.node == nil || p.used < int(p.node.pathLen) || !p.node.hasValue {
+func (s spot) value() []byte {
+	if s.node == nil || s.used < int(s.node.pathLen) || !s.node.hasValue {
 		return nil
 	}
-	return append([]byte{}, p.node.value()...)
+	return append([]byte{}, s.node.value()...)
 }
 
 // child returns the spot behind a nibble.
-func (p spot) child(nibble byte) spot {
-	if p.node == nil {
+func (s spot) child(nibble byte) spot {
+	if s.node == nil {
 		return spot{}
 	}
-	if p.used < int(p.node.pathLen) {
-		if own := p.node.path(); own.at(p.used) != nibble {
+	if s.used < int(s.node.pathLen) {
+		if own := s.node.path(); own.at(s.used) != nibble {
 			return spot{}
 		}
-		return spot{node: p.node, used: p.used + 1}
+		return spot{node: s.node, used: s.used + 1}
 	}
-	if r, ok := p.node.child(nibble); ok {
+	if r, ok := s.node.child(nibble); ok {
 		return spot{ref: &r}
 	}
 	return spot{}

@@ -82,7 +82,9 @@ func (m *Map) Get(key []byte) ([]byte, bool, error) {
 	if len(key) == 0 || len(key) > MaxKeyBytes || m.root == nil {
 		return nil, false, nil
 	}
-	r, at, end := ref{link: m.root}, 0, 2*len(key)
+	r := ref{link: m.root}
+	at := 0
+	end := 2 * len(key)
 	for {
 		n, err := m.tree.load(r, at)
 		if err != nil {

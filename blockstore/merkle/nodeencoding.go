@@ -26,32 +26,32 @@ type encodedNode struct {
 }
 
 // path returns a view of the node's path.
-func (r *encodedNode) path() path {
-	return path{packed: r.bytes[r.pathAt : int(r.pathAt)+(int(r.pathLen)+1)/2], len: r.pathLen}
+func (e *encodedNode) path() path {
+	return path{packed: e.bytes[e.pathAt : int(e.pathAt)+(int(e.pathLen)+1)/2], len: e.pathLen}
 }
 
 // value returns a view of the node's value.
-func (r *encodedNode) value() []byte {
-	return r.bytes[r.valueAt : r.valueAt+r.valueLen : r.valueAt+r.valueLen]
+func (e *encodedNode) value() []byte {
+	return e.bytes[e.valueAt : e.valueAt+e.valueLen : e.valueAt+e.valueLen]
 }
 
 // rank returns the index of the child for a nibble among the children in bitmap.
 func rank(bitmap uint16, nibble byte) int { return bits.OnesCount16(bitmap & (1<<nibble - 1)) }
 
 // idsAt returns the number of bytes that the hash covers. The children's ids follow them.
-func (r *encodedNode) idsAt() int { return int(r.childrenAt) + bits.OnesCount16(r.bitmap)*len(Hash{}) }
+func (e *encodedNode) idsAt() int { return int(e.childrenAt) + bits.OnesCount16(e.bitmap)*len(Hash{}) }
 
-func (r *encodedNode) hashOf(i int) []byte {
-	at := int(r.childrenAt) + i*len(Hash{})
-	return r.bytes[at : at+len(Hash{})]
+func (e *encodedNode) hashOf(i int) []byte {
+	at := int(e.childrenAt) + i*len(Hash{})
+	return e.bytes[at : at+len(Hash{})]
 }
 
 // storedChild returns the reference to a stored child. Its id is 0 if the encoding has no ids.
-func (r *encodedNode) storedChild(nibble byte) ref {
-	out := ref{hash: r.hashOf(rank(r.bitmap, nibble))}
-	if ids := r.bytes[r.idsAt():]; len(ids) > 0 {
-		below, _ := binary.Uvarint(ids[skipUvarints(ids, rank(r.bitmap&^r.newChildren, nibble)):])
-		out.id = r.id - NodeID(below)
+func (e *encodedNode) storedChild(nibble byte) ref {
+	out := ref{hash: e.hashOf(rank(e.bitmap, nibble))}
+	if ids := e.bytes[e.idsAt():]; len(ids) > 0 {
+		below, _ := binary.Uvarint(ids[skipUvarints(ids, rank(e.bitmap&^e.newChildren, nibble)):])
+		out.id = e.id - NodeID(below)
 	}
 	return out
 }

@@ -23,7 +23,9 @@ func (p path) cut(from, to int) path {
 
 // common returns the length of the common prefix of p and the rest of key from depth on.
 func (p path) common(key []byte, depth int) int {
-	i, off, n := 0, int(p.off), min(int(p.len), 2*len(key)-depth)
+	i := 0
+	off := int(p.off)
+	n := min(int(p.len), 2*len(key)-depth)
 	for i+2 <= n && byteAt(p.packed, off+i) == byteAt(key, depth+i) {
 		i += 2
 	}
@@ -35,7 +37,9 @@ func (p path) common(key []byte, depth int) int {
 
 // pack appends the nibbles, two per byte. A zero nibble fills the last byte.
 func (p path) pack(buf []byte) []byte {
-	i, off, n := 0, int(p.off), int(p.len)
+	i := 0
+	off := int(p.off)
+	n := int(p.len)
 	if off == 0 {
 		buf, i = append(buf, p.packed[:n/2]...), n-n%2
 	}

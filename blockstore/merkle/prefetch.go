@@ -30,29 +30,29 @@ type prefetcher struct {
 	reads  int
 }
 
-func (w *prefetcher) full() bool { return w.tree.cache.bytes() >= w.tree.cache.limit()/8*7 }
+func (p *prefetcher) full() bool { return p.tree.cache.bytes() >= p.tree.cache.limit()/8*7 }
 
-func (w *prefetcher) visit(r ref, depth, level int) error {
+func (p *prefetcher) visit(r ref, depth, level int) error {
 	k := skipCache
-	if level == w.level {
+	if level == p.level {
 		k = cacheInMain
 	}
-	n, err := w.tree.read(r, depth, k)
+	n, err := p.tree.read(r, depth, k)
 	if err != nil {
 		return err
 	}
-	if level == w.level {
-		w.deeper = w.deeper || n.bitmap != 0
-		if w.reads++; w.reads%readsPerPause == 0 {
-			return w.pace()
+	if level == p.level {
+		p.deeper = p.deeper || n.bitmap != 0
+		if p.reads++; p.reads%readsPerPause == 0 {
+			return p.pace()
 		}
 		return nil
 	}
 	for _, child := range n.children() {
-		if w.enough() {
+		if p.enough() {
 			break
 		}
-		if err := w.visit(child, depth+int(n.pathLen)+1, level+1); err != nil {
+		if err := p.visit(child, depth+int(n.pathLen)+1, level+1); err != nil {
 			return err
 		}
 	}
@@ -60,4 +60,4 @@ func (w *prefetcher) visit(r ref, depth, level int) error {
 }
 
 // enough returns full, but checks it only after every 16th read.
-func (w *prefetcher) enough() bool { return w.reads%16 == 0 && w.full() }
+func (p *prefetcher) enough() bool { return p.reads%16 == 0 && p.full() }

@@ -138,3 +138,35 @@ func (t *tree) eachNode(r ref, depth int, fn func(id NodeID) error) error {
 	}
 	return nil
 }
+
+// Walk reads and verifies the stored nodes of the map with this root hash and root id, parents first. It calls visit
+// before it reads a node, and skips the node's subtree if visit returns false. It stops at the first error. Memory is
+// bounded by the depth of the tree.
+func Walk(store NodeStore, root Hash, id NodeID, visit func(id NodeID, hash Hash) (bool, error)) error {
+	if root == EmptyRoot() {
+		return nil
+	}
+	w := walker{tree: newTree(store, []Option{WithCacheBytes(0)}), visit: visit}
+	return w.walk(ref{id: id, hash: root[:]}, 0)
+}
+
+type walker struct {
+	tree  *tree
+	visit func(id NodeID, hash Hash) (bool, error)
+}
+
+func (w *walker) walk(r ref, depth int) error {
+	if further, err := w.visit(r.id, Hash(r.hash)); err != nil || !further {
+		return err
+	}
+	n, err := w.tree.load(r, depth)
+	if err != nil {
+		return err
+	}
+	for _, k := range n.children() {
+		if err := w.walk(k, depth+int(n.pathLen)+1); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -26,9 +26,9 @@ type NodeHeader struct {
 }
 
 // Below returns the position of a child of the node at pos.
-func (o *NodeHeader) Below(pos []byte, c Child) []byte {
-	below := make([]byte, 0, len(pos)+len(o.Path)+1)
-	below = append(append(below, pos...), o.Path...)
+func (h *NodeHeader) Below(pos []byte, c Child) []byte {
+	below := make([]byte, 0, len(pos)+len(h.Path)+1)
+	below = append(append(below, pos...), h.Path...)
 	return append(below, c.Nibble)
 }
 

@@ -79,7 +79,9 @@ func (t *tree) stored(r ref, k cachePolicy) (encodedNode, error) {
 		if err != nil { // checked here, so that the arguments are not allocated on each call
 			invariant(false, "cached node %d: %v", r.id, err)
 		}
-		rec.bytes, rec.id, rec.shared = have, r.id, true
+		rec.bytes = have
+		rec.id = r.id
+		rec.shared = true
 		return rec, nil
 	}
 	if t.store == nil || r.id == 0 {
@@ -103,9 +105,9 @@ func (t *tree) stored(r ref, k cachePolicy) (encodedNode, error) {
 }
 
 // checkDepth checks that a node can be at this depth: keys consist of whole bytes and have a maximal length.
-func (r *encodedNode) checkDepth(depth int) error {
-	end := depth + int(r.pathLen)
-	if end > maxNibbles || (r.hasValue && (end%2 != 0 || end == 0)) || (r.bitmap != 0 && end == maxNibbles) {
+func (e *encodedNode) checkDepth(depth int) error {
+	end := depth + int(e.pathLen)
+	if end > maxNibbles || (e.hasValue && (end%2 != 0 || end == 0)) || (e.bitmap != 0 && end == maxNibbles) {
 		return fmt.Errorf("not possible at depth %d: %w", depth, errNode)
 	}
 	return nil

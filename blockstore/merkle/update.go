@@ -26,7 +26,9 @@ func (m *Map) Update(changes []Change) (*Map, error) {
 	}
 	next := &Map{tree: m.tree, epoch: m.epoch, updates: m.updates + 1, newBytes: m.newBytes, retired: m.retired}
 	if m.frozen {
-		next.epoch, next.updates, next.newBytes = m.epoch+1, 1, 0
+		next.epoch = m.epoch + 1
+		next.updates = 1
+		next.newBytes = 0
 	}
 	e := updater{tree: m.tree, epoch: next.epoch}
 	var changed bool
@@ -81,42 +83,44 @@ type updater struct {
 }
 
 // newLink encodes the node of a builder and returns a link to it.
-func (e *updater) newLink(d *nodeBuilder) *link {
-	buf, size := d.encode(append(e.buf[:0], nodeDomain...))
-	e.buf = buf
+func (u *updater) newLink(d *nodeBuilder) *link {
+	buf, size := d.encode(append(u.buf[:0], nodeDomain...))
+	u.buf = buf
 	enc := bytes.Clone(buf[len(nodeDomain):])
 	rec, _, err := parseNode(enc)
 	if err != nil {
 		invariant(false, "new node: %v", err)
 	}
-	rec.bytes, rec.id, rec.newChildren = enc, d.base.id, d.newChildren
+	rec.bytes = enc
+	rec.id = d.base.id
+	rec.newChildren = d.newChildren
 	n := &node{encodedNode: rec, links: d.newLinks()}
-	l := &link{epoch: e.epoch, hash: sha256.Sum256(buf[:size])}
+	l := &link{epoch: u.epoch, hash: sha256.Sum256(buf[:size])}
 	l.node.Store(n)
-	e.newBytes += n.cost()
+	u.newBytes += n.cost()
 	return l
 }
 
 // retire records that the new map does not have the node n of the reference r. A node of the same epoch was never
 // stored and never will be. An older node has an id, or gets one from a checkpoint that is still being written.
-func (e *updater) retire(r ref, n *node) {
+func (u *updater) retire(r ref, n *node) {
 	id := r.storedID()
 	switch {
 	case id != 0:
-		e.retired.ids = append(e.retired.ids, id)
-		e.tree.cache.forget(id)
-	case r.link.epoch < e.epoch:
+		u.retired.ids = append(u.retired.ids, id)
+		u.tree.cache.forget(id)
+	case r.link.epoch < u.epoch:
 		r.link.replaced.Store(true)
-		e.retired.links = append(e.retired.links, r.link)
+		u.retired.links = append(u.retired.links, r.link)
 	default:
-		e.newBytes -= n.cost()
+		u.newBytes -= n.cost()
 	}
 }
 
 // update applies sorted changes to the subtree of r, at a depth in nibbles. There is at least one change, and all their
 // keys lead to r. It returns the new link, nil if nothing is left, and whether anything changed.
-func (e *updater) update(r ref, changes []Change, depth int) (l *link, changed bool, err error) {
-	n, err := e.tree.load(r, depth)
+func (u *updater) update(r ref, changes []Change, depth int) (l *link, changed bool, err error) {
+	n, err := u.tree.load(r, depth)
 	if err != nil {
 		return nil, false, err
 	}
@@ -124,7 +128,7 @@ func (e *updater) update(r ref, changes []Change, depth int) (l *link, changed b
 	common := min(n.path().common(changes[0].Key, depth), n.path().common(changes[len(changes)-1].Key, depth))
 	var d nodeBuilder
 	if common < int(n.pathLen) {
-		e.split(&d, &n, common)
+		u.split(&d, &n, common)
 	} else {
 		d.replace(&n)
 	}
@@ -137,7 +141,7 @@ func (e *updater) update(r ref, changes []Change, depth int) (l *link, changed b
 		var nibble byte
 		var group []Change
 		nibble, group, changes = splitByNibble(changes, below)
-		other, err := e.updateChild(&d, nibble, group, below+1)
+		other, err := u.updateChild(&d, nibble, group, below+1)
 		if err != nil {
 			return nil, false, err
 		}
@@ -146,18 +150,18 @@ func (e *updater) update(r ref, changes []Change, depth int) (l *link, changed b
 	if !changed {
 		return nil, false, nil
 	}
-	e.retire(r, &n)
-	l, err = e.finish(&d, depth)
+	u.retire(r, &n)
+	l, err = u.finish(&d, depth)
 	return l, true, err
 }
 
 // updateChild applies changes to a child, which may not exist, and reports whether anything changed.
-func (e *updater) updateChild(d *nodeBuilder, nibble byte, changes []Change, depth int) (changed bool, err error) {
+func (u *updater) updateChild(d *nodeBuilder, nibble byte, changes []Change, depth int) (changed bool, err error) {
 	var l *link
 	if child, ok := d.child(nibble); ok {
-		l, changed, err = e.update(child, changes, depth)
+		l, changed, err = u.update(child, changes, depth)
 	} else {
-		l = e.build(changes, depth)
+		l = u.build(changes, depth)
 		changed = l != nil
 	}
 	if changed && err == nil {
@@ -167,39 +171,39 @@ func (e *updater) updateChild(d *nodeBuilder, nibble byte, changes []Change, dep
 }
 
 // split initializes d with the first common nibbles of n's path. The rest of n becomes its only child.
-func (e *updater) split(d *nodeBuilder, n *node, common int) {
+func (u *updater) split(d *nodeBuilder, n *node, common int) {
 	var lower nodeBuilder
 	lower.replace(n)
 	lower.path = lower.path.cut(common+1, int(n.pathLen))
 	d.path = n.path().cut(0, common)
-	d.set(n.path().at(common), e.newLink(&lower))
+	d.set(n.path().at(common), u.newLink(&lower))
 }
 
 // finish returns the link to the built node. It returns nil for an empty node, and merges a node without a value with
 // its only child.
-func (e *updater) finish(d *nodeBuilder, depth int) (*link, error) {
+func (u *updater) finish(d *nodeBuilder, depth int) (*link, error) {
 	count := bits.OnesCount16(d.bitmap)
 	if d.hasValue || count > 1 {
-		return e.newLink(d), nil
+		return u.newLink(d), nil
 	}
 	if count == 0 {
 		return nil, nil
 	}
 	nibble := byte(bits.TrailingZeros16(d.bitmap))
 	only, _ := d.child(nibble)
-	child, err := e.tree.load(only, depth+int(d.path.len)+1)
+	child, err := u.tree.load(only, depth+int(d.path.len)+1)
 	if err != nil {
 		return nil, err
 	}
-	e.retire(only, &child)
+	u.retire(only, &child)
 	var merged nodeBuilder
 	merged.replace(&child)
 	merged.path = join(d.path, nibble, merged.path)
-	return e.newLink(&merged), nil
+	return u.newLink(&merged), nil
 }
 
 // build returns a new subtree with the keys that changes set, nil if there are none.
-func (e *updater) build(changes []Change, depth int) *link {
+func (u *updater) build(changes []Change, depth int) *link {
 	if slices.ContainsFunc(changes, func(c Change) bool { return c.Delete }) {
 		kept := make([]Change, 0, len(changes))
 		for _, c := range changes {
@@ -224,9 +228,9 @@ func (e *updater) build(changes []Change, depth int) *link {
 		var nibble byte
 		var group []Change
 		nibble, group, changes = splitByNibble(changes, depth)
-		d.set(nibble, e.build(group, depth+1))
+		d.set(nibble, u.build(group, depth+1))
 	}
-	return e.newLink(&d)
+	return u.newLink(&d)
 }
 
 // splitByNibble splits off the changes at the front that have the same nibble at depth.

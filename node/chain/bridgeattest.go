@@ -53,21 +53,21 @@ func (m *AttestMessage) execute(r *execution, ctx *Context) error {
 }
 
 // vote sets a listener's vote for an event, in place of its earlier one. It returns false if that is the same.
-func (r *execution) vote(b *BridgeConfig, e BridgeEvent, listener ethsig.Address, listeners *SignerSet) (bool, error) {
+func (ex *execution) vote(b *BridgeConfig, e BridgeEvent, listener ethsig.Address, listeners *SignerSet) (bool, error) {
 	key := bridgeItemKey(b.Name, bridgeEvents, e.ID)
-	before, err := r.variants(key, e.ID)
+	before, err := ex.variants(key, e.ID)
 	if err != nil {
 		return false, err
 	}
 	var after []eventVariant
 	found := -1
 	for _, v := range before {
-		if v.event == e && slices.Contains(v.voters, listener) && !r.faults.broken(FaultRepeatedVote) {
+		if v.event == e && slices.Contains(v.voters, listener) && !ex.faults.broken(FaultRepeatedVote) {
 			return false, nil
 		}
 		// Without the votes of listeners that have left, the entry has at most one for each member.
 		v.voters = slices.DeleteFunc(v.voters, func(a ethsig.Address) bool {
-			return a == listener && !r.faults.broken(FaultRepeatedVote) || !listeners.hasAddress(a)
+			return a == listener && !ex.faults.broken(FaultRepeatedVote) || !listeners.hasAddress(a)
 		})
 		if v.event == e {
 			found = len(after)
@@ -81,12 +81,12 @@ func (r *execution) vote(b *BridgeConfig, e BridgeEvent, listener ethsig.Address
 		after = append(after, eventVariant{event: e})
 	}
 	after[found].voters = append(after[found].voters, listener)
-	return true, r.overlay.set(key, encodeVariants(after))
+	return true, ex.overlay.set(key, encodeVariants(after))
 }
 
 // variants returns the votes for an event, none if there is no entry.
-func (r *execution) variants(key []byte, id uint64) ([]eventVariant, error) {
-	data, ok, err := r.overlay.get(key)
+func (ex *execution) variants(key []byte, id uint64) ([]eventVariant, error) {
+	data, ok, err := ex.overlay.get(key)
 	if err != nil || !ok {
 		return nil, err
 	}
@@ -97,75 +97,77 @@ func (r *execution) variants(key []byte, id uint64) ([]eventVariant, error) {
 
 // executeBridgeEvents executes events in the order of their ids, as long as the next one has the votes of a quorum
 // (PROTOCOL B2).
-func (r *execution) executeBridgeEvents(ctx *Context, b *BridgeConfig, now *params) error {
-	p, err := r.overlay.bridgeProgress(b)
+func (ex *execution) executeBridgeEvents(ctx *Context, b *BridgeConfig, now *params) error {
+	p, err := ex.overlay.bridgeProgress(b)
 	if err != nil {
 		return err
 	}
 	before := p.events
 	for {
 		key := bridgeItemKey(b.Name, bridgeEvents, p.events+1)
-		variants, err := r.variants(key, p.events+1)
+		variants, err := ex.variants(key, p.events+1)
 		if err != nil {
 			return err
 		}
-		i := slices.IndexFunc(variants, func(v eventVariant) bool { return r.elected(&v, &now.listeners) })
+		i := slices.IndexFunc(variants, func(v eventVariant) bool { return ex.elected(&v, &now.listeners) })
 		if i < 0 {
 			if p.events == before {
 				return nil
 			}
-			return r.overlay.set(bridgeKey(b.Name), p.encode())
+			return ex.overlay.set(bridgeKey(b.Name), p.encode())
 		}
 		e := &variants[i].event
-		p.events, p.at, p.history = e.ID, e.At, e.Extend(p.history)
-		if err := r.overlay.set(key, nil); err != nil {
+		p.events = e.ID
+		p.at = e.At
+		p.history = e.Extend(p.history)
+		if err := ex.overlay.set(key, nil); err != nil {
 			return err
 		}
-		if err := r.executeBridgeEvent(ctx, b, p, e); err != nil {
+		if err := ex.executeBridgeEvent(ctx, b, p, e); err != nil {
 			return err
 		}
 	}
 }
 
-func (r *execution) elected(v *eventVariant, listeners *SignerSet) bool {
+func (ex *execution) elected(v *eventVariant, listeners *SignerSet) bool {
 	votes := 0
 	for _, a := range v.voters {
 		if listeners.hasAddress(a) {
 			votes++
 		}
 	}
-	return votes >= listeners.Quorum || r.faults.broken(FaultOneListener)
+	return votes >= listeners.Quorum || ex.faults.broken(FaultOneListener)
 }
 
 // executeBridgeEvent applies an event. Only an error of the store stops it: whatever the event contains, the events
 // behind it must not wait.
-func (r *execution) executeBridgeEvent(ctx *Context, b *BridgeConfig, p *bridgeProgress, e *BridgeEvent) error {
+func (ex *execution) executeBridgeEvent(ctx *Context, b *BridgeConfig, p *bridgeProgress, e *BridgeEvent) error {
 	switch e.Kind {
 	case EventDeposit:
 		fields := bridgeEventFields{Bridge: b.Name, ID: e.ID, Account: e.Account, Amount: e.Amount}
 		if asset := b.token(e.Token); asset != nil {
 			fields.Asset = asset.Asset
 		}
-		return r.credit(ctx, b, EventBridgeDeposit, fields, e.Token)
+		return ex.credit(ctx, b, EventBridgeDeposit, fields, e.Token)
 	case EventDone:
-		w, err := b.withdrawal(r.overlay.get, e.Withdrawal)
+		w, err := b.withdrawal(ex.overlay.get, e.Withdrawal)
 		if err != nil {
-			return r.overlay.fail(err)
+			return ex.overlay.fail(err)
 		}
 		if w == nil {
 			return nil
 		}
-		if err := r.overlay.set(bridgeItemKey(b.Name, bridgeWithdrawals, w.ID), nil); err != nil {
+		if err := ex.overlay.set(bridgeItemKey(b.Name, bridgeWithdrawals, w.ID), nil); err != nil {
 			return err
 		}
-		if e.Paid && !r.faults.broken(FaultReturnPaid) {
+		if e.Paid && !ex.faults.broken(FaultReturnPaid) {
 			ctx.emitOwn(EventBridgePaid, w.eventFields(b))
 			return nil
 		}
-		return r.credit(ctx, b, EventBridgeReturned, w.eventFields(b), w.Token)
+		return ex.credit(ctx, b, EventBridgeReturned, w.eventFields(b), w.Token)
 	case EventConfigured:
 		p.version = e.Version
-		return r.overlay.set(bridgeItemKey(b.Name, bridgeRotations, e.Version), nil)
+		return ex.overlay.set(bridgeItemKey(b.Name, bridgeRotations, e.Version), nil)
 	}
 	panic("chain: unknown event of a bridge: " + e.Kind)
 }
@@ -173,13 +175,13 @@ func (r *execution) executeBridgeEvent(ctx *Context, b *BridgeConfig, p *bridgeP
 // credit creates an amount in the account of an event, or else in the fee account: anybody can fill an account with
 // other assets, or deposit to a key that is no account. An amount that neither can receive stays in the contract as a
 // surplus.
-func (r *execution) credit(ctx *Context, b *BridgeConfig, typ string, fields bridgeEventFields,
+func (ex *execution) credit(ctx *Context, b *BridgeConfig, typ string, fields bridgeEventFields,
 	token ethsig.Address,
 ) error {
 	for _, to := range []PublicKey{fields.Account, b.FeeAccount} {
-		err := r.overlay.mint(to, fields.Asset, fields.Amount) // a token that is not of this bridge has no name
-		if r.overlay.err != nil {
-			return r.overlay.err
+		err := ex.overlay.mint(to, fields.Asset, fields.Amount) // a token that is not of this bridge has no name
+		if ex.overlay.err != nil {
+			return ex.overlay.err
 		}
 		if err == nil {
 			fields.Account = to

@@ -21,17 +21,6 @@ const (
 // vote for events that are so far ahead of the next one.
 const maxBridgeItems = 256
 
-// bridgeTypes returns the types of messages of a chain with bridges. Those of the validators are alone in their
-// transaction: otherwise a later message that fails could undo expensive ones, again and again.
-func bridgeTypes() []ownType {
-	return []ownType{
-		{name: withdrawType, decode: decodeWithdraw},
-		{name: attestType, alone: true, decode: decodeAttest},
-		{name: approveType, alone: true, decode: decodeApprove},
-		{name: rotateType, alone: true, decode: decodeRotate},
-	}
-}
-
 // WithdrawMessage starts a withdrawal. This type and the following types encode to the JSON of their messages.
 type WithdrawMessage struct {
 	Bridge string         `json:"bridge"`
@@ -188,7 +177,9 @@ func (f *Fields) text(name string, into encoding.TextUnmarshaler) {
 func decodeRotate(f *Fields) (ownMessage, error) {
 	m := &RotateMessage{Version: f.Uint64("version")}
 	f.text("processor", &m.Processor)
-	listeners, approvers, signatures := f.Object("listeners"), f.Object("approvers"), f.Objects("signatures")
+	listeners := f.Object("listeners")
+	approvers := f.Object("approvers")
+	signatures := f.Objects("signatures")
 	err := f.Err()
 	if err == nil {
 		m.Listeners, err = readSigners(listeners)

@@ -168,13 +168,13 @@ type rotateVote struct {
 }
 
 // rotateVoters returns the votes for the given keys, sorted by voter, and how many groups agree.
-func (r *execution) rotateVoters(groups [3]*SignerSet, keys []byte) (votes []rotateVote, agree int, err error) {
+func (ex *execution) rotateVoters(groups [3]*SignerSet, keys []byte) (votes []rotateVote, agree int, err error) {
 	for _, g := range groups {
 		before := len(votes)
 		for _, k := range g.PublicKeys {
-			all, err := rotateVotes(r.overlay.get, k)
+			all, err := rotateVotes(ex.overlay.get, k)
 			if err != nil {
-				return nil, 0, r.overlay.fail(err)
+				return nil, 0, ex.overlay.fail(err)
 			}
 			for _, vote := range all {
 				if bytes.Equal(vote.keys, keys) {
@@ -186,7 +186,7 @@ func (r *execution) rotateVoters(groups [3]*SignerSet, keys []byte) (votes []rot
 			agree++
 		}
 	}
-	if r.faults.broken(FaultOneGroup) {
+	if ex.faults.broken(FaultOneGroup) {
 		agree++
 	}
 	slices.SortFunc(votes, func(a, b rotateVote) int { return comparePublicKeys(a.voter, b.voter) })
@@ -194,14 +194,14 @@ func (r *execution) rotateVoters(groups [3]*SignerSet, keys []byte) (votes []rot
 }
 
 // rotate replaces the keys. The state keeps an order for each contract until that has the new sets too.
-func (r *execution) rotate(ctx *Context, m *RotateMessage, old *params, keys []byte, votes []rotateVote) error {
+func (ex *execution) rotate(ctx *Context, m *RotateMessage, old *params, keys []byte, votes []rotateVote) error {
 	for i := range old.bridges {
 		order := rotation{keys: keys}
 		for _, v := range votes {
 			order.signatures = append(order.signatures,
 				v.signatures[i*ethsig.SignatureBytes:][:ethsig.SignatureBytes]...)
 		}
-		if err := r.overlay.set(bridgeItemKey(old.bridges[i].Name, bridgeRotations, m.Version),
+		if err := ex.overlay.set(bridgeItemKey(old.bridges[i].Name, bridgeRotations, m.Version),
 			order.encode()); err != nil {
 			return err
 		}
@@ -209,28 +209,28 @@ func (r *execution) rotate(ctx *Context, m *RotateMessage, old *params, keys []b
 	for _, g := range old.groups() { // nobody else has voted
 		for _, k := range g.PublicKeys {
 			for n := range maxRotateVotes {
-				if err := r.overlay.set(rotateKey(k, n), nil); err != nil {
+				if err := ex.overlay.set(rotateKey(k, n), nil); err != nil {
 					return err
 				}
 			}
 		}
 	}
 	if err := errors.Join(
-		r.setParam(keyBridgeProcessor, encodeBridgeProcessor(m.Processor, m.Version)),
-		r.setParam(keyListeners, m.Listeners.encode()),
-		r.setParam(keyApprovers, m.Approvers.encode()),
+		ex.setParam(keyBridgeProcessor, encodeBridgeProcessor(m.Processor, m.Version)),
+		ex.setParam(keyListeners, m.Listeners.encode()),
+		ex.setParam(keyApprovers, m.Approvers.encode()),
 	); err != nil {
 		return err
 	}
 	ctx.emitOwn(EventBridgeRotated, struct {
 		Version uint64 `json:"version"`
 	}{m.Version})
-	now, err := r.params()
+	now, err := ex.params()
 	if err != nil {
 		return err
 	}
 	for i := range now.bridges { // events that had too few votes may have a quorum of the new listeners
-		if err := r.executeBridgeEvents(ctx, &now.bridges[i], now); err != nil {
+		if err := ex.executeBridgeEvents(ctx, &now.bridges[i], now); err != nil {
 			return err
 		}
 	}

@@ -144,14 +144,18 @@ func decodeVariants(id uint64, data []byte) ([]eventVariant, bool) {
 		e := BridgeEvent{ID: id, At: r.u64()}
 		switch r.take(1)[0] {
 		case kindDeposit:
-			e.Kind, e.Account, e.Token = EventDeposit, PublicKey(r.take(32)), ethsig.Address(r.take(20))
+			e.Kind = EventDeposit
+			e.Account = PublicKey(r.take(32))
+			e.Token = ethsig.Address(r.take(20))
 			e.Amount.n.SetBytes(r.take(32))
 		case kindDone:
 			e.Kind, e.Withdrawal = EventDone, r.u64()
 			paid := r.take(1)[0]
 			e.Paid, r.bad = paid == 1, r.bad || paid > 1
 		case kindConfigured:
-			e.Kind, e.Version, e.Sets = EventConfigured, r.u64(), [32]byte(r.take(32))
+			e.Kind = EventConfigured
+			e.Version = r.u64()
+			e.Sets = [32]byte(r.take(32))
 		default:
 			return nil, false
 		}
@@ -374,4 +378,36 @@ func (s *State) Votes(bridge string, listener PublicKey) (map[uint64]BridgeEvent
 		return true, ok
 	})
 	return votes, err
+}
+
+// Supply returns how much of an asset all accounts hold, zero for an unknown asset.
+func (s *State) Supply(asset string) (Amount, error) {
+	value, _, err := s.tree.Get([]byte(supplyPrefix + asset))
+	if err != nil {
+		return Amount{}, fmt.Errorf("read supply of %s: %w", asset, err)
+	}
+	return decodeSupply(value), nil
+}
+
+// Approvals returns how many of the approvers in the sets have signed a withdrawal.
+func (s *BridgeSets) Approvals(w *Withdrawal) int {
+	n := 0
+	for i := range w.Approvals {
+		for _, a := range s.Approvers {
+			if w.Approvals[i].Approver == a {
+				n++
+			}
+		}
+	}
+	return n
+}
+
+// RotateDigest is [State.RotateDigest] for a client that has no state.
+func (g *Genesis) RotateDigest(bridge string, m *RotateMessage) ([32]byte, error) {
+	b := g.Bridge(bridge)
+	if b == nil {
+		return [32]byte{}, fmt.Errorf("%w: %s", ErrNoBridge, quoted([]byte(bridge)))
+	}
+	sets := b.sets(m.Processor, &m.Listeners, &m.Approvers)
+	return b.configureDigest(g.ChainID, m.Version, &sets), nil
 }

@@ -74,7 +74,7 @@ func (e *Executor) Build(
 	if header.Genesis, err = e.genesisHash(); err != nil {
 		return nil, nil, nil, fmt.Errorf("build block %d: %w", header.Height, err)
 	}
-	a := &blockBuilder{execution: r, refuse: spec.Refuse, executing: spec.Executing, left: limitsFor(spec, header)}
+	a := &blockBuilder{execution: r, spec: spec, left: limitsFor(spec, header)}
 	results := make([]TxResult, len(candidates))
 	err = r.forEach(len(candidates), func(i int) (err error) {
 		results[i], err = a.add(candidates[i])
@@ -117,18 +117,17 @@ func limitsFor(spec BuildSpec, header block.Header) remaining {
 // blockBuilder collects the transactions of a new block.
 type blockBuilder struct {
 	execution *execution
-	refuse    func(tx block.Hash) string
-	executing func(tx block.Hash)
+	spec      BuildSpec
 	left      remaining
 	txs       []*block.Tx
 	closed    bool
 }
 
-func (a *blockBuilder) add(tx *Tx) (TxResult, error) {
-	if a.closed || a.execution.overlay.full() {
+func (b *blockBuilder) add(tx *Tx) (TxResult, error) {
+	if b.closed || b.execution.overlay.full() {
 		return TxResult{Outcome: OutcomeBlockFull}, nil
 	}
-	kind, fault, err := a.execution.check(tx)
+	kind, fault, err := b.execution.check(tx)
 	if err != nil {
 		return TxResult{}, err
 	}
@@ -138,25 +137,25 @@ func (a *blockBuilder) add(tx *Tx) (TxResult, error) {
 	if kind != OutcomeIncluded {
 		return TxResult{Outcome: kind, Err: fault}, nil
 	}
-	if a.refuse != nil {
-		if reason := a.refuse(tx.hash); reason != "" {
+	if b.spec.Refuse != nil {
+		if reason := b.spec.Refuse(tx.hash); reason != "" {
 			return TxResult{Outcome: OutcomeRejected, Err: txErrorf(Rejected, "%s", reason)}, nil
 		}
 	}
-	if tx.Size() > a.left.bytes || a.left.txs == 0 {
-		if len(a.txs) == 0 { // not even alone in a block
+	if tx.Size() > b.left.bytes || b.left.txs == 0 {
+		if len(b.txs) == 0 { // not even alone in a block
 			return TxResult{
 				Outcome: OutcomeRejected,
 				Err:     txErrorf(TooLarge, "the transaction is larger than a block"),
 			}, nil
 		}
-		a.closed = true
+		b.closed = true
 		return TxResult{Outcome: OutcomeBlockFull}, nil
 	}
-	if a.executing != nil {
-		a.executing(tx.hash)
+	if b.spec.Executing != nil {
+		b.spec.Executing(tx.hash)
 	}
-	fault, err = a.execution.execute(tx)
+	fault, err = b.execution.execute(tx)
 	if err != nil {
 		return TxResult{}, err
 	}
@@ -164,8 +163,8 @@ func (a *blockBuilder) add(tx *Tx) (TxResult, error) {
 		//nolint:nilerr // the fault is the result, not a failure to build
 		return TxResult{Outcome: OutcomeRejected, Err: fault}, nil
 	}
-	a.txs = append(a.txs, tx.raw)
-	a.left.bytes -= tx.Size()
-	a.left.txs--
-	return TxResult{Outcome: OutcomeIncluded, Index: len(a.txs) - 1}, nil
+	b.txs = append(b.txs, tx.raw)
+	b.left.bytes -= tx.Size()
+	b.left.txs--
+	return TxResult{Outcome: OutcomeIncluded, Index: len(b.txs) - 1}, nil
 }

@@ -125,7 +125,9 @@ func (r *Recording) Compare(other *Recording) *NondeterminismError {
 			x, inA := a.changes[key]
 			y, inB := b.changes[key]
 			if inA != inB || (x == nil) != (y == nil) || !bytes.Equal(x, y) {
-				d.Key, d.First, d.Second = describeKey(key), describeValue(x, inA), describeValue(y, inB)
+				d.Key = describeKey(key)
+				d.First = describeValue(x, inA)
+				d.Second = describeValue(y, inB)
 				return d
 			}
 		}

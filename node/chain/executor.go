@@ -314,24 +314,24 @@ func (e *Executor) start(parent *State, timeMs int64) (*execution, error) {
 }
 
 // params returns the chain parameters as the current transaction sees them.
-func (r *execution) params() (*params, error) {
-	if !r.paramsChanged {
-		return r.parent.params, nil
+func (ex *execution) params() (*params, error) {
+	if !ex.paramsChanged {
+		return ex.parent.params, nil
 	}
-	p, err := readParams(r.overlay.get)
+	p, err := readParams(ex.overlay.get)
 	if err != nil {
-		return nil, r.overlay.fail(err)
+		return nil, ex.overlay.fail(err)
 	}
 	return p, nil
 }
 
 // check checks a transaction's height limit and nonce. It returns OutcomeIncluded if the transaction can be executed
 // next, and OutcomeBlockFull if it belongs into a later block.
-func (r *execution) check(tx *Tx) (TxOutcome, *TxError, error) {
-	if why := r.waits(tx); why != "" {
+func (ex *execution) check(tx *Tx) (TxOutcome, *TxError, error) {
+	if why := ex.waits(tx); why != "" {
 		return OutcomeBlockFull, txErrorf(Rejected, "%s", why), nil
 	}
-	cell, err := r.overlay.account(tx.sender)
+	cell, err := ex.overlay.account(tx.sender)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -339,7 +339,7 @@ func (r *execution) check(tx *Tx) (TxOutcome, *TxError, error) {
 	switch next := cell.account.nonce; {
 	case tx.nonce < next: // checked first: this transaction may have used the nonce before max_height passed
 		kind = OutcomeNonceTooLow
-	case tx.maxHeight != 0 && r.height > tx.maxHeight:
+	case tx.maxHeight != 0 && ex.height > tx.maxHeight:
 		return OutcomeRejected, txErrorf(Rejected, "max_height %d has passed", tx.maxHeight), nil
 	case tx.nonce > next:
 		kind = OutcomeNonceTooHigh
@@ -352,28 +352,29 @@ func (r *execution) check(tx *Tx) (TxOutcome, *TxError, error) {
 }
 
 // execute executes a transaction that check has accepted. After a fault it has no effect.
-func (r *execution) execute(tx *Tx) (*TxError, error) {
-	messages, fault := tx.messagesFor(r.code)
+func (ex *execution) execute(tx *Tx) (*TxError, error) {
+	messages, fault := tx.messagesFor(ex.code)
 	if fault != nil {
 		return fault, nil
 	}
-	r.overlay.begin()
-	cell, err := r.overlay.account(tx.sender)
+	ex.overlay.begin()
+	cell, err := ex.overlay.account(tx.sender)
 	if err != nil {
 		return nil, err
 	}
 	invariant(cell.account.nonce == tx.nonce, "nonce %d executed at %d", tx.nonce, cell.account.nonce)
-	r.overlay.change(cell).nonce++
+	ex.overlay.change(cell).nonce++
 	ctx := Context{
-		overlay: r.overlay, app: r.code.app.Name(), tx: tx, txIndex: r.included, height: r.height, timeMs: r.timeMs,
+		overlay: ex.overlay, app: ex.code.app.Name(), tx: tx, txIndex: ex.included,
+		height: ex.height, timeMs: ex.timeMs,
 	}
 	for i, m := range messages {
-		err := r.call(&ctx, m)
-		if r.overlay.err != nil { // the store failed, which decides nothing about the transaction
-			return nil, r.overlay.err
+		err := ex.call(&ctx, m)
+		if ex.overlay.err != nil { // the store failed, which decides nothing about the transaction
+			return nil, ex.overlay.err
 		}
 		if err != nil {
-			r.overlay.rollback()
+			ex.overlay.rollback()
 			fault := txErrorf(Rejected, "%v", err)
 			if len(messages) > 1 {
 				fault = txErrorf(Rejected, "message %d: %v", i, err)
@@ -384,28 +385,28 @@ func (r *execution) execute(tx *Tx) (*TxError, error) {
 			return fault, nil
 		}
 	}
-	r.included++
+	ex.included++
 	return nil, nil
 }
 
 // finish returns the state after the block. The caller sets its block hash.
-func (r *execution) finish() (*State, error) {
-	events, err := r.overlay.sealEvents(r.height)
+func (ex *execution) finish() (*State, error) {
+	events, err := ex.overlay.sealEvents(ex.height)
 	if err != nil {
 		return nil, err
 	}
-	tree, err := r.overlay.commit()
+	tree, err := ex.overlay.commit()
 	if err != nil {
 		return nil, err
 	}
-	if r.upgrade {
+	if ex.upgrade {
 		tree = tree.Freeze()
 	}
-	p := r.parent.params
-	if r.paramsChanged {
+	p := ex.parent.params
+	if ex.paramsChanged {
 		if p, err = readTreeParams(tree); err != nil {
 			return nil, err
 		}
 	}
-	return &State{height: r.height, timeMs: r.timeMs, tree: tree, params: p, events: events}, nil
+	return &State{height: ex.height, timeMs: ex.timeMs, tree: tree, params: p, events: events}, nil
 }

@@ -137,7 +137,9 @@ func ParseGenesis(data []byte) (*Genesis, error) {
 	}
 	g := &Genesis{ChainID: f.String("chain_id"), ChainVersion: f.String("chain_version")}
 	created := f.String("created")
-	processor, listeners, approvers := f.Object("processor"), f.Object("listeners"), f.Object("approvers")
+	processor := f.Object("processor")
+	listeners := f.Object("listeners")
+	approvers := f.Object("approvers")
 	balances, _ := f.take("balances", kindObject)
 	if f.Has("tx_accesses") {
 		g.TxAccesses = f.Uint64("tx_accesses")

@@ -13,8 +13,7 @@ type Handler struct {
 	typ     string
 	message reflect.Type
 	layout  []fieldLayout
-	decode  func(f *Fields, layout []fieldLayout) (any, error)
-	execute func(ctx *Context, message any) error
+	handle  messageHandler
 	err     error // what is wrong with the Go type
 }
 
@@ -26,19 +25,27 @@ type Handler struct {
 // [New] returns [ErrBadApp] for a struct with other types of fields.
 func On[M any](typ string, execute func(ctx *Context, m M) error) Handler {
 	layout, err := layoutOf(reflect.TypeFor[M]())
-	return Handler{
-		typ: typ, message: reflect.TypeFor[M](), layout: layout, err: err,
-		decode: func(f *Fields, layout []fieldLayout) (any, error) {
-			var m M
-			readStruct(f, layout, reflect.ValueOf(&m).Elem())
-			return m, f.Err()
-		},
-		execute: func(ctx *Context, message any) error {
-			m, ok := message.(M)
-			invariant(ok, "message %s decoded as %T", typ, message)
-			return execute(ctx, m)
-		},
-	}
+	return Handler{typ: typ, message: reflect.TypeFor[M](), layout: layout, handle: handlerFunc[M](execute), err: err}
+}
+
+// messageHandler is a handlerFunc of any type.
+type messageHandler interface {
+	decode(f *Fields, layout []fieldLayout) (any, error)
+	execute(ctx *Context, m Message) error
+}
+
+type handlerFunc[M any] func(ctx *Context, m M) error
+
+func (handlerFunc[M]) decode(f *Fields, layout []fieldLayout) (any, error) {
+	var m M
+	readStruct(f, layout, reflect.ValueOf(&m).Elem())
+	return m, f.Err()
+}
+
+func (h handlerFunc[M]) execute(ctx *Context, m Message) error {
+	decoded, ok := m.Value.(M)
+	invariant(ok, "message %s decoded as %T", m.Type, m.Value)
+	return h(ctx, decoded)
 }
 
 // Handlers implements the methods MessageTypes, Decode and Execute of an [App]. Embed it:
@@ -63,7 +70,7 @@ func (h Handlers) Decode(typ string, fields *Fields) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return found.decode(fields, found.layout)
+	return found.handle.decode(fields, found.layout)
 }
 
 // Execute calls the function of the message's Handler.
@@ -72,7 +79,7 @@ func (h Handlers) Execute(ctx *Context, m Message) error {
 	if err != nil {
 		return err
 	}
-	return found.execute(ctx, m.Value)
+	return found.handle.execute(ctx, m)
 }
 
 func (h Handlers) find(typ string) (*Handler, error) {
@@ -123,7 +130,7 @@ func (h Handlers) Messages() []MessageType {
 func (h Handlers) problem() error {
 	var problems []error
 	for i := range h {
-		if h[i].decode == nil {
+		if h[i].handle == nil {
 			problems = append(problems, errors.New("a Handler was not made with On"))
 		} else if h[i].err != nil {
 			problems = append(problems, fmt.Errorf("message type %q: %w", h[i].typ, h[i].err))

@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"context"
 	"fmt"
 	"math"
 	"runtime"
@@ -37,8 +38,8 @@ type overlay struct {
 	accessLimit int    // of a transaction
 	accessEnd   int    // the number of accesses that ends the current transaction
 	exhausted   []byte // the stack where the App exceeded accessEnd, nil if it did not
-	// canceled ends a query. It is nil during an execution, which must end the same way on every node.
-	canceled func() bool
+	// ctx ends a query. It is nil during an execution, which must end the same way on every node.
+	ctx context.Context
 
 	// err is the first error of the store. It survives a rollback, because the block cannot be executed, whatever an
 	// App does with the error.
@@ -123,7 +124,7 @@ func (o *overlay) access() {
 }
 
 func (o *overlay) endIfCanceled() {
-	if o.canceled != nil && o.canceled() {
+	if o.ctx != nil && o.ctx.Err() != nil {
 		runtime.Goexit()
 	}
 }

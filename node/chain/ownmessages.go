@@ -11,17 +11,37 @@ type ownMessage interface {
 
 // ownType is a type of message of the chain itself. No App may have one of its name.
 type ownType struct {
-	name   string
-	alone  bool // it must be the only message of its transaction
-	decode func(f *Fields) (ownMessage, error)
+	name  string
+	alone bool // it must be the only message of its transaction
+}
+
+func (t *ownType) decode(f *Fields) (ownMessage, error) {
+	switch t.name {
+	case withdrawType:
+		return decodeWithdraw(f)
+	case attestType:
+		return decodeAttest(f)
+	case approveType:
+		return decodeApprove(f)
+	case rotateType:
+		return decodeRotate(f)
+	default:
+		return decodeUpgrade(t.name, f)
+	}
 }
 
 // ownTypes returns the types of the chain of a genesis file. A chain without bridges knows nothing of them (PROTOCOL
 // B12).
 func ownTypes(g *Genesis) []ownType {
-	types := upgradeTypes()
+	var types []ownType
+	for _, name := range []string{ProposeUpgrade, CancelUpgrade, ConfirmUpgrade, InitiateUpgrade, ActivateUpgrade} {
+		types = append(types, ownType{name: name, alone: true})
+	}
 	if len(g.Bridges) > 0 {
-		types = append(types, bridgeTypes()...)
+		types = append(types, ownType{name: withdrawType})
+		for _, name := range []string{attestType, approveType, rotateType} {
+			types = append(types, ownType{name: name, alone: true})
+		}
 	}
 	return types
 }

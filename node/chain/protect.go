@@ -69,18 +69,18 @@ func (c *appCode) callDecode(typ string, f *Fields) (decoded any, err error) {
 }
 
 // call executes one message.
-func (r *execution) call(ctx *Context, m Message) error {
+func (ex *execution) call(ctx *Context, m Message) error {
 	if m.own != nil {
-		return m.own.execute(r, ctx)
+		return m.own.execute(ex, ctx)
 	}
-	return r.callApp(func() error { return r.code.app.Execute(ctx, m) })
+	return ex.callApp(func() error { return ex.code.app.Execute(ctx, m) })
 }
 
 // callApp calls a method of the App that has a Context.
-func (r *execution) callApp(method func() error) error {
+func (ex *execution) callApp(method func() error) error {
 	returned := false
-	defer func() { r.appExited = !returned && !r.overlay.inContextCall }()
-	err := protect(r.overlay, method)
+	defer func() { ex.appExited = !returned && !ex.overlay.inContextCall }()
+	err := protect(ex.overlay, method)
 	returned = true
 	return err
 }
@@ -88,14 +88,14 @@ func (r *execution) callApp(method func() error) error {
 // forEach calls do for 0 to n-1 until it returns an error. An App can end the goroutine that calls it, so do runs on a
 // goroutine of its own. If that happens, the transaction has no effect, and forEach continues with the result of
 // exited.
-func (r *execution) forEach(n int, do func(i int) error, exited func(i int, fault *TxError) error) error {
+func (ex *execution) forEach(n int, do func(i int) error, exited func(i int, fault *TxError) error) error {
 	var err error
 	for i := 0; i < n && err == nil; i++ {
 		done := make(chan struct{})
 		go func() {
 			finished := false
 			defer func() {
-				if finished || r.appExited { // otherwise a panic ends the process
+				if finished || ex.appExited { // otherwise a panic ends the process
 					close(done)
 				}
 			}()
@@ -105,11 +105,11 @@ func (r *execution) forEach(n int, do func(i int) error, exited func(i int, faul
 			finished = true
 		}()
 		<-done
-		if r.appExited {
-			r.appExited = false
-			r.overlay.rollback()
-			if err = r.overlay.err; err == nil {
-				err = exited(i, r.exitFault())
+		if ex.appExited {
+			ex.appExited = false
+			ex.overlay.rollback()
+			if err = ex.overlay.err; err == nil {
+				err = exited(i, ex.exitFault())
 			}
 		}
 	}
@@ -117,13 +117,13 @@ func (r *execution) forEach(n int, do func(i int) error, exited func(i int, faul
 }
 
 // exitFault returns why the App's goroutine ended.
-func (r *execution) exitFault() *TxError {
-	stack := r.overlay.exhausted
+func (ex *execution) exitFault() *TxError {
+	stack := ex.overlay.exhausted
 	if stack == nil {
 		return txErrorf(Rejected, "%v", errAppExited)
 	}
-	r.overlay.exhausted = nil
-	fault := txErrorf(Rejected, "the transaction accesses the state more than %d times", r.overlay.accessLimit)
+	ex.overlay.exhausted = nil
+	fault := txErrorf(Rejected, "the transaction accesses the state more than %d times", ex.overlay.accessLimit)
 	fault.Stack = stack
 	return fault
 }

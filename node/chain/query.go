@@ -60,7 +60,7 @@ func (e *Executor) Query(ctx context.Context, s *State, path string, args url.Va
 	r := s.view(code.app.Name())
 	o := r.overlay
 	o.accessEnd = maxQueryReads
-	o.canceled = func() bool { return ctx.Err() != nil }
+	o.ctx = ctx
 	var answer json.RawMessage
 	err := errAppExited
 	done := make(chan struct{})

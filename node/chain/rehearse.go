@@ -61,7 +61,7 @@ func (e *Executor) rehearseBlock(ctx context.Context, b *block.Block, out *Rehea
 	if err != nil {
 		return err
 	}
-	r.overlay.canceled = func() bool { return ctx.Err() != nil }
+	r.overlay.ctx = ctx
 	rejected := func(i int, fault *TxError) error {
 		out.Rejected = append(out.Rejected,
 			RejectedTx{Height: b.Header.Height, Index: i, Hash: b.Txs[i].Hash(), Err: fault})
@@ -100,17 +100,17 @@ func (e *Executor) rehearseBlock(ctx context.Context, b *block.Block, out *Rehea
 }
 
 // useNonce counts a transaction that has no effect, so that the later ones of its account can be executed.
-func (r *execution) useNonce(raw *block.Tx) error {
+func (ex *execution) useNonce(raw *block.Tx) error {
 	env, fault := readEnvelope(raw.Payload)
 	if fault != nil {
 		return fault // it is in a block, so its payload was read before
 	}
-	r.overlay.begin()
-	cell, err := r.overlay.account(env.sender)
+	ex.overlay.begin()
+	cell, err := ex.overlay.account(env.sender)
 	if err != nil {
 		return err
 	}
-	r.overlay.change(cell).nonce++
-	r.included++
+	ex.overlay.change(cell).nonce++
+	ex.included++
 	return nil
 }

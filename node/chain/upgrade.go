@@ -31,16 +31,6 @@ const (
 	ActivateUpgrade = "activate_upgrade"
 )
 
-func upgradeTypes() []ownType {
-	var types []ownType
-	for _, name := range []string{ProposeUpgrade, CancelUpgrade, ConfirmUpgrade, InitiateUpgrade, ActivateUpgrade} {
-		types = append(types, ownType{name: name, alone: true, decode: func(f *Fields) (ownMessage, error) {
-			return decodeUpgrade(name, f)
-		}})
-	}
-	return types
-}
-
 // Migrator is an [App] that changes its state before its first block. Migrate runs once, in that block. from is the
 // version of the code before. It must be deterministic, as Execute. No transaction can commit while it runs, so it
 // should take a few milliseconds: a large state is better changed entry by entry, when Execute writes to it. If it
@@ -94,7 +84,7 @@ type Proposal struct {
 	Height block.Height
 	// Confirmed are the listeners and approvers that have confirmed it, in the order of their transactions.
 	Confirmed []PublicKey
-	// Force has the leader switch the chain as soon as a majority of the voters is ready (PROTOCOL U7). The others stop
+	// With Force the leader switches as soon as a majority of the voters is ready (PROTOCOL U7). The others stop
 	// at the last old block until they get the new program.
 	Force bool
 }
@@ -256,13 +246,13 @@ func (p *params) readUpgrade(get func(key []byte) ([]byte, bool, error)) error {
 
 // waits returns why a transaction cannot be the next of this block, whatever the App says: the first block of a version
 // begins with ActivateUpgrade (PROTOCOL U6), and InitiateUpgrade ends its block (PROTOCOL U5).
-func (r *execution) waits(tx *Tx) string {
+func (ex *execution) waits(tx *Tx) string {
 	switch {
-	case r.initiated && !r.faults.broken(FaultAfterInitiate):
+	case ex.initiated && !ex.faults.broken(FaultAfterInitiate):
 		return InitiateUpgrade + " ends its block"
-	case r.parent.params.switchFrom != "" && r.included == 0 && tx.messages[0].Type != ActivateUpgrade &&
-		!r.faults.broken(FaultNoActivate):
-		return fmt.Sprintf("the first block of version %s begins with %s", r.parent.params.chainVersion,
+	case ex.parent.params.switchFrom != "" && ex.included == 0 && tx.messages[0].Type != ActivateUpgrade &&
+		!ex.faults.broken(FaultNoActivate):
+		return fmt.Sprintf("the first block of version %s begins with %s", ex.parent.params.chainVersion,
 			ActivateUpgrade)
 	}
 	return ""
@@ -297,9 +287,9 @@ func (m *UpgradeMessage) execute(r *execution, ctx *Context) error {
 }
 
 // setParam changes a chain parameter, or deletes it if value is nil. finish reads all of them again.
-func (r *execution) setParam(key string, value []byte) error {
-	r.paramsChanged = true
-	return r.overlay.set([]byte(key), value)
+func (ex *execution) setParam(key string, value []byte) error {
+	ex.paramsChanged = true
+	return ex.overlay.set([]byte(key), value)
 }
 
 // VersionProblem returns why the chain cannot switch to a version now or later, "" if it can: the name of a version is
@@ -321,18 +311,18 @@ func (s *State) VersionProblem(version string) (string, error) {
 	return "", nil
 }
 
-func (r *execution) propose(m *UpgradeMessage) error {
-	problem, err := r.parent.VersionProblem(m.Version)
+func (ex *execution) propose(m *UpgradeMessage) error {
+	problem, err := ex.parent.VersionProblem(m.Version)
 	if err != nil {
-		return r.overlay.fail(err)
+		return ex.overlay.fail(err)
 	}
-	if problem != "" && !r.faults.broken(FaultReuseVersion) {
+	if problem != "" && !ex.faults.broken(FaultReuseVersion) {
 		return errors.New(problem)
 	}
-	return r.setParam(keyUpgrade, (&Proposal{Version: m.Version, Height: r.height, Force: m.Force}).encode())
+	return ex.setParam(keyUpgrade, (&Proposal{Version: m.Version, Height: ex.height, Force: m.Force}).encode())
 }
 
-func (r *execution) confirm(sender PublicKey, m *UpgradeMessage, now *params) error {
+func (ex *execution) confirm(sender PublicKey, m *UpgradeMessage, now *params) error {
 	open := now.proposal
 	switch {
 	case open == nil:
@@ -347,45 +337,45 @@ func (r *execution) confirm(sender PublicKey, m *UpgradeMessage, now *params) er
 	}
 	confirmed := *open
 	confirmed.Confirmed = append(slices.Clone(open.Confirmed), sender)
-	return r.setParam(keyUpgrade, confirmed.encode())
+	return ex.setParam(keyUpgrade, confirmed.encode())
 }
 
-func (r *execution) initiate(m *UpgradeMessage, now *params) error {
+func (ex *execution) initiate(m *UpgradeMessage, now *params) error {
 	if problem := (&State{params: now}).ProposalProblem(); problem != "" { // confirmations of this block count too
 		return errors.New(problem)
 	}
 	if open := now.proposal; open.Version != m.Version {
 		return fmt.Errorf("proposed is %s (block %d)", open.Version, open.Height)
 	}
-	old := r.parent.params.chainVersion
+	old := ex.parent.params.chainVersion
 	if err := errors.Join(
-		r.setParam(keyChainVersion, []byte(m.Version)),
-		r.setParam(keySwitch, []byte(old)),
-		r.setParam(keyWasPrefix+old, binary.BigEndian.AppendUint64(nil, uint64(r.height))),
-		r.setParam(keyUpgrade, nil),
+		ex.setParam(keyChainVersion, []byte(m.Version)),
+		ex.setParam(keySwitch, []byte(old)),
+		ex.setParam(keyWasPrefix+old, binary.BigEndian.AppendUint64(nil, uint64(ex.height))),
+		ex.setParam(keyUpgrade, nil),
 	); err != nil {
 		return err
 	}
-	r.initiated = true
+	ex.initiated = true
 	return nil
 }
 
-func (r *execution) activate(ctx *Context, m *UpgradeMessage) error {
-	p := r.parent.params
-	if p.switchFrom == "" || r.included > 0 || m.Version != p.chainVersion {
+func (ex *execution) activate(ctx *Context, m *UpgradeMessage) error {
+	p := ex.parent.params
+	if p.switchFrom == "" || ex.included > 0 || m.Version != p.chainVersion {
 		return fmt.Errorf("this is not the first block of version %s", m.Version)
 	}
-	if err := r.setParam(keySwitch, nil); err != nil {
+	if err := ex.setParam(keySwitch, nil); err != nil {
 		return err
 	}
-	migrator, ok := r.code.app.(Migrator)
+	migrator, ok := ex.code.app.(Migrator)
 	if !ok {
 		return nil
 	}
-	r.overlay.accessEnd = math.MaxInt // the limit is for what clients send
+	ex.overlay.accessEnd = math.MaxInt // the limit is for what clients send
 	own := *ctx
 	own.tx = nil // as in a trial
-	if err := r.callApp(func() error { return migrator.Migrate(&own, p.switchFrom) }); err != nil {
+	if err := ex.callApp(func() error { return migrator.Migrate(&own, p.switchFrom) }); err != nil {
 		return fmt.Errorf("the migration from %s failed: %w", p.switchFrom, err)
 	}
 	return nil
@@ -445,14 +435,16 @@ func (e *Executor) TryMigrate(ctx context.Context, s *State, version string) (bl
 // migrate runs the migration to a version on the state after a block.
 func (e *Executor) migrate(ctx context.Context, s *State, version string) (*execution, error) {
 	p := *s.params
-	p.chainVersion, p.switchFrom, p.proposal = version, s.params.chainVersion, nil
+	p.chainVersion = version
+	p.switchFrom = s.params.chainVersion
+	p.proposal = nil
 	after := *s
 	after.params = &p
 	r, err := e.start(&after, s.timeMs)
 	if err != nil {
 		return nil, err
 	}
-	r.overlay.canceled = func() bool { return ctx.Err() != nil }
+	r.overlay.ctx = ctx
 	var fault error
 	err = r.forEach(1, func(int) error {
 		r.overlay.begin()

@@ -166,10 +166,10 @@ type Chain struct {
 	fetchFailures       map[core.NodeID]core.Instant // peers whose last answer was useless, and when it came
 	fetchAt             core.Instant                 // time of the last failure
 	fetchWait           bool
-	fetchPaused         bool         // a snapshot is being fetched
+	snapshotPending     bool         // a snapshot is being fetched
 	lastHeartbeatAt     core.Instant // time of the last heartbeat, or of the startup
 	certificatesAskedAt core.Instant // last time that this node asked for certificates
-	listeners           map[core.NodeID]*listener
+	subscribers         map[core.NodeID]*subscriber
 
 	// Leader only.
 	leading        bool // the takeover is complete
@@ -231,7 +231,7 @@ func New(opt Options) (*Chain, error) {
 		durable: Position{opt.Synced, opt.Tip},
 		bodies:  map[block.Hash]*block.Block{}, executed: map[block.Hash]bool{},
 		notReproducible: map[block.Hash]core.Instant{}, executionRequested: map[block.Hash]bool{},
-		fetchFailures: map[core.NodeID]core.Instant{}, listeners: map[core.NodeID]*listener{},
+		fetchFailures: map[core.NodeID]core.Instant{}, subscribers: map[core.NodeID]*subscriber{},
 		now: opt.Now, lastHeartbeatAt: opt.Now, certificatesAskedAt: opt.Now,
 	}
 	if opt.Commit.From <= opt.Commit.Ref.Height {

@@ -87,8 +87,14 @@ func DecodeMessage(b []byte) (Message, error) {
 	d.Fixed(m.ClusterID[:])
 	m.From, m.To = core.NodeID(d.Bytes(maxIDBytes)), core.NodeID(d.Bytes(maxIDBytes))
 	d.Fixed(m.Inc[:])
-	m.Boot, m.Session, m.Term = d.Uint(), d.Uint(), core.Term(d.Uint())
-	m.Ref, m.CTerm, m.Resend, m.NoCode, m.Commit = d.ref(), core.Term(d.Uint()), d.Bool(), d.Bool(), d.ref()
+	m.Boot = d.Uint()
+	m.Session = d.Uint()
+	m.Term = core.Term(d.Uint())
+	m.Ref = d.ref()
+	m.CTerm = core.Term(d.Uint())
+	m.Resend = d.Bool()
+	m.NoCode = d.Bool()
+	m.Commit = d.ref()
 	m.Block = d.block()
 	if d.Err() == nil && (m.Block != nil) != (m.Type == MsgProp) {
 		d.Fail("%v with a block: %v", m.Type, m.Block != nil)
@@ -155,4 +161,33 @@ func DecodeCertified(b []byte) ([]Certified, error) {
 		return nil, err
 	}
 	return out, nil
+}
+
+// Address fills in the sender's part of a message header, which the election core provides for its current term. It
+// returns false if the term has changed since the message was created; the message must not be sent then (PROTOCOL R1).
+func (c *Chain) Address(h core.Header, m *Message) bool {
+	if m.Term != h.Term && !c.broken(FaultAckOldTerm) {
+		return false
+	}
+	h.Term = m.Term
+	m.Header = h
+	return true
+}
+
+// Deliver passes a message of the chain layer to both cores (PROTOCOL R1 to R3). A certificate counts from any node of
+// the cluster. Any other message counts only if the election core admits its header in the same step.
+func Deliver(now core.Instant, el *core.Core, ch *Chain, m Message) {
+	if m.Type == MsgCommitted {
+		if own := el.Header(m.From).ClusterID; own == (core.ClusterID{}) || m.ClusterID != own {
+			return
+		}
+		if ch.broken(FaultWrongCTerm) {
+			m.CTerm = m.Term
+		}
+		ch.Committed(now, m)
+	} else if el.Admit(now, m.Header, m.FromLeader()) &&
+		(m.Type != MsgAck || el.Acknowledged(m.Header, core.Position{Synced: m.Term, Height: uint64(m.Ref.Height)})) {
+		ch.Step(now, m)
+	}
+	el.Process(now)
 }

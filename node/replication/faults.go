@@ -31,11 +31,11 @@ const (
 	FaultInheritMatch     Fault = "R14-match" // a new incarnation inherits the acknowledgements of the old one
 	// a node that fetches a snapshot never fetches blocks, even if the majority needs it
 	FaultPauseAlways     Fault = "R11-await"
-	FaultInstallOlder    Fault = "R11-jump"   // a node installs a snapshot that is older than what it acknowledged
-	FaultReadOldCommit   Fault = "R20-take"   // a new leader serves reads below its takeover block
-	FaultNackNoCode      Fault = "U2"         // a node refuses a block that its program has no code for
-	FaultVoteWithoutCode Fault = "U9-learner" // a learner without the code of the next block gets a vote
-	FaultKeepOutdated    Fault = "U9-voter"   // a voter without the code of the next block keeps its vote
+	FaultInstallOlder    Fault = "R11-install" // a node installs a snapshot that is older than what it acknowledged
+	FaultReadOldCommit   Fault = "R20-take"    // a new leader serves reads below its takeover block
+	FaultNackNoCode      Fault = "U2"          // a node refuses a block that its program has no code for
+	FaultVoteWithoutCode Fault = "U9-learner"  // a learner without the code of the next block gets a vote
+	FaultKeepOutdated    Fault = "U9-voter"    // a voter without the code of the next block keeps its vote
 )
 
 // broken reports whether a negative test has switched the rule off.

@@ -29,7 +29,7 @@ func (c *Chain) Committed(now core.Instant, m Message) {
 		c.scheduleSync()
 		c.ack()
 	}
-	c.noteListener(m)
+	c.noteSubscriber(m)
 }
 
 // execTip returns the last block that is appended or under execution.
@@ -229,6 +229,8 @@ func (c *Chain) ack() {
 	if c.durable == c.acked && !c.ackDue {
 		return
 	}
-	c.acked, c.ackAt, c.ackDue = c.durable, c.now, false
+	c.acked = c.durable
+	c.ackAt = c.now
+	c.ackDue = false
 	c.sendInTerm(to, term, Message{Type: MsgAck, Ref: c.durable.Tip, NoCode: c.endsAt(c.durable.Tip.Hash)})
 }

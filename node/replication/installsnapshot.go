@@ -79,9 +79,15 @@ func (c *Chain) installSnapshot(b *block.Block, cert CommitRecord, snapshot any)
 		seq: c.seq, position: Position{syncedTerm, ref}, fork: ref.Height - 1,
 		at: c.now,
 	})
-	c.recent, c.base, c.snapshotHeight = []entry{{ref.Hash, b}}, ref.Height-1, ref.Height
+	c.recent = []entry{{ref.Hash, b}}
+	c.base = ref.Height - 1
+	c.snapshotHeight = ref.Height
 	c.bytes = b.Size()
-	c.tip, c.synced, c.commit, c.commitTerm, c.lastCommit = ref, syncedTerm, ref, cert.CTerm, c.now
+	c.tip = ref
+	c.synced = syncedTerm
+	c.commit = ref
+	c.commitTerm = cert.CTerm
+	c.lastCommit = c.now
 	c.highestTipSeen = max(c.highestTipSeen, ref.Height)
 
 	c.job, c.executing = nil, nil
@@ -113,7 +119,7 @@ func (c *Chain) forgetUpTo(h block.Height) {
 // new commit is announced, because then the majority may need its acknowledgement.
 func (c *Chain) PauseFetch(now core.Instant, on bool) {
 	c.now = now
-	if c.fetchPaused = on; !on {
+	if c.snapshotPending = on; !on {
 		c.scheduleSync()
 	}
 }
@@ -121,7 +127,7 @@ func (c *Chain) PauseFetch(now core.Instant, on bool) {
 // waitsForSnapshot reports whether fetching blocks is unnecessary: a snapshot is being fetched, and the leader commits
 // without this node.
 func (c *Chain) waitsForSnapshot() bool {
-	return c.fetchPaused && c.takeover == nil &&
+	return c.snapshotPending && c.takeover == nil &&
 		(c.now.SinceMin(c.leaderProgressAt) < c.opt.MinElection || c.broken(FaultPauseAlways))
 }
 

@@ -110,7 +110,9 @@ func (c *Chain) stepAck(m Message) {
 		p.noCode = m.NoCode
 	}
 	if !p.synced || m.Ref.Height > p.match.Height {
-		p.match, p.synced, p.at = m.Ref, true, c.now
+		p.match = m.Ref
+		p.synced = true
+		p.at = c.now
 	}
 	p.next = max(p.next, p.match.Height+1)
 	if m.Resend {

@@ -19,8 +19,8 @@ type certificate struct {
 	from core.NodeID // its sender, who can serve the block
 }
 
-// listener is a member that asked this node for certificates.
-type listener struct {
+// subscriber is a member that asked this node for certificates.
+type subscriber struct {
 	askedAt core.Instant
 	height  block.Height // of the newest certificate that it sent or was sent
 }
@@ -41,34 +41,34 @@ func (c *Chain) askMembers() {
 	}
 }
 
-// noteListener records which certificate the sender of a message has, and whether it asks for later ones.
-func (c *Chain) noteListener(m Message) {
-	l := c.listeners[m.From]
+// noteSubscriber records which certificate the sender of a message has, and whether it asks for later ones.
+func (c *Chain) noteSubscriber(m Message) {
+	s := c.subscribers[m.From]
 	if !m.Resend {
-		if l != nil {
-			l.height = max(l.height, m.Ref.Height)
+		if s != nil {
+			s.height = max(s.height, m.Ref.Height)
 		}
 		return
 	}
 	if _, ok := c.status.Cfg.Member(m.From); !ok {
 		return
 	}
-	c.listeners[m.From] = &listener{askedAt: c.now, height: m.Ref.Height}
-	c.sendToListeners()
+	c.subscribers[m.From] = &subscriber{askedAt: c.now, height: m.Ref.Height}
+	c.sendToSubscribers()
 }
 
-// sendToListeners sends the newest certificate to the listeners that lack it, once this node can serve the block. A
+// sendToSubscribers sends the newest certificate to the subscribers that lack it, once this node can serve the block. A
 // leader sends its certificates to all members anyway.
-func (c *Chain) sendToListeners() {
-	if len(c.listeners) == 0 || c.commitTerm == 0 || c.leading || c.durableCommon() < c.commit.Height {
+func (c *Chain) sendToSubscribers() {
+	if len(c.subscribers) == 0 || c.commitTerm == 0 || c.leading || c.durableCommon() < c.commit.Height {
 		return
 	}
-	for _, id := range slices.Sorted(maps.Keys(c.listeners)) {
-		l := c.listeners[id]
-		if c.now.SinceMin(l.askedAt) >= 2*c.opt.MinElection {
-			delete(c.listeners, id)
-		} else if l.height < c.commit.Height {
-			l.height = c.commit.Height
+	for _, id := range slices.Sorted(maps.Keys(c.subscribers)) {
+		s := c.subscribers[id]
+		if c.now.SinceMin(s.askedAt) >= 2*c.opt.MinElection {
+			delete(c.subscribers, id)
+		} else if s.height < c.commit.Height {
+			s.height = c.commit.Height
 			c.send(id, Message{Type: MsgCommitted, Ref: c.commit, CTerm: c.commitTerm})
 		}
 	}

@@ -13,7 +13,9 @@ func (c *Chain) Observe(now core.Instant, s core.Status) {
 	old := c.status
 	c.status, c.now = s, now
 	if s.Term != old.Term {
-		c.takeoverBlock, c.leaderTip, c.leaderCommit = nil, 0, 0
+		c.takeoverBlock = nil
+		c.leaderTip = 0
+		c.leaderCommit = 0
 		c.leaderCommitRef, c.leaderProgressAt = Ref{}, now
 		c.lastProposalAt = core.Instant{}
 		if !c.broken(FaultNoRecheck) {
@@ -54,10 +56,14 @@ func (c *Chain) endLeadership() {
 		c.leading = false
 		c.executing = nil
 	}
-	c.takeover, c.peers, c.nacks = nil, nil, nil
+	c.takeover = nil
+	c.peers = nil
+	c.nacks = nil
 	c.transferring = false
 	c.termCommit, c.takeoverAcked = Ref{}, false
-	c.best, c.sources, c.votes = Position{}, nil, nil
+	c.best = Position{}
+	c.sources = nil
+	c.votes = nil
 }
 
 // Report implements core.Hook.
@@ -171,7 +177,9 @@ func (c *Chain) greatestPosition(ignored map[Ref]bool) (usable int, available bo
 		}
 		switch {
 		case usable == 0 || better:
-			c.best, c.sources, available = v.position, nil, false
+			c.best = v.position
+			c.sources = nil
+			available = false
 		case v.position != c.best && v.position.SyncedTerm == c.best.SyncedTerm &&
 			v.position.Tip.Height == c.best.Tip.Height:
 			c.alarm("I5: %s reports %v where another voter reports %v", v.from, v.position.Tip, c.best.Tip)
@@ -394,5 +402,5 @@ func (c *Chain) Durable(now core.Instant, seq uint64) {
 	}
 	c.ack()
 	c.trim()
-	c.sendToListeners()
+	c.sendToSubscribers()
 }

@@ -24,12 +24,12 @@ type Position struct {
 	Tip        Ref
 }
 
-// Less reports whether r is smaller than o.
-func (r Position) Less(o Position) bool {
-	if r.SyncedTerm != o.SyncedTerm {
-		return r.SyncedTerm < o.SyncedTerm
+// Less reports whether p is smaller than o.
+func (p Position) Less(o Position) bool {
+	if p.SyncedTerm != o.SyncedTerm {
+		return p.SyncedTerm < o.SyncedTerm
 	}
-	return r.Tip.Height < o.Tip.Height
+	return p.Tip.Height < o.Tip.Height
 }
 
 // MessageType is the kind of a Message. Zero is invalid.
@@ -151,7 +151,7 @@ func (k EventKind) String() string {
 		EventTakeover: "takeover", EventNacked: "nacked", EventAlarm: "alarm", EventTip: "tip",
 		EventRepaired:          "repaired",
 		EventSnapshotInstalled: "snapshot_installed",
-		EventVoterChainSkipped: "left_out", EventPruned: "pruned",
+		EventVoterChainSkipped: "voter_chain_skipped", EventPruned: "pruned",
 	}
 	if k > 0 && int(k) < len(names) {
 		return names[k]
@@ -176,4 +176,25 @@ type Ready struct {
 	Execs    []Exec
 	Fetches  []Fetch
 	Events   []Event
+}
+
+// View is what the rest of a node sees of its election and its chain. The driver publishes a new View after each step
+// that changes one of the fields. A published View is never changed.
+type View struct {
+	Term core.Term
+	Role core.Role
+	// Leader is the id of the leader, "" while none is known. A node that was elected names itself before it leads.
+	Leader string
+	// Leading means that this node leads: its takeover is done.
+	Leading bool
+	// TakeoverAcked means that a majority has acknowledged this node's takeover.
+	TakeoverAcked bool
+	// MayActivate means that this leader may build the first block of another code version (PROTOCOL U9).
+	MayActivate bool
+	// Tip is the newest block of this node's chain, final or not.
+	Tip Ref
+	// LeaderHeight is the newest final height that the leader is known to have.
+	LeaderHeight block.Height
+	// Members is the number of members in the configuration.
+	Members int
 }

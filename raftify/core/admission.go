@@ -46,11 +46,11 @@ func (s AdmissionState) String() string {
 	case AdmissionMember:
 		return "member"
 	case AdmissionNoVote:
-		return "held"
+		return "no_vote"
 	case AdmissionRemoved:
-		return "barred"
+		return "removed"
 	}
-	return fmt.Sprintf("PinState(%d)", uint8(s))
+	return fmt.Sprintf("AdmissionState(%d)", uint8(s))
 }
 
 // Admission returns the admission of an id.

@@ -29,7 +29,9 @@ type bootstrap struct {
 
 func (b *bootstrap) clone() bootstrap {
 	d := *b
-	d.infos, d.promises, d.tickets = maps.Clone(b.infos), maps.Clone(b.promises), maps.Clone(b.tickets)
+	d.infos = maps.Clone(b.infos)
+	d.promises = maps.Clone(b.promises)
+	d.tickets = maps.Clone(b.tickets)
 	return d
 }
 

@@ -292,11 +292,20 @@ func (c *Core) setTerm(now Instant, t Term, why string) {
 }
 
 func (c *Core) clearRole() {
-	c.grants, c.votes, c.acks, c.sent, c.readRounds = nil, nil, nil, nil, nil
-	c.takingOver, c.leaseGivenUp, c.wantsMoreVotes, c.votesReported = false, false, false, 0
+	c.grants = nil
+	c.votes = nil
+	c.acks = nil
+	c.sent = nil
+	c.readRounds = nil
+	c.takingOver = false
+	c.leaseGivenUp = false
+	c.wantsMoreVotes = false
+	c.votesReported = 0
 	c.transfer = nil
 	c.transferOf = 0
-	c.mem.joinRequests, c.mem.caughtUp, c.mem.removals = nil, nil, nil
+	c.mem.joinRequests = nil
+	c.mem.caughtUp = nil
+	c.mem.removals = nil
 	c.register.requests = nil
 	c.clearStallGrace()
 }
@@ -444,7 +453,10 @@ func (c *Core) command(now Instant, cmd Command) {
 			invariant(c.durableCfg.Version.CTerm == c.hs.Term,
 				"R6: takeover of term %d done before its configuration %+v was durable",
 				c.hs.Term, c.durableCfg.Version)
-			c.takingOver, c.wantsMoreVotes, c.votesReported, c.votes = false, false, 0, nil
+			c.takingOver = false
+			c.wantsMoreVotes = false
+			c.votesReported = 0
+			c.votes = nil
 			c.mem.since = c.hs.Cfg.Version
 			c.event(Event{Kind: EventLeading})
 			c.event(Event{Kind: EventConfig, Cfg: c.hs.Cfg.Version})

@@ -44,7 +44,7 @@ var eventNames = [...]string{
 	EventVoteRefused: "vote_refused", EventAlarm: "alarm", EventRound: "round",
 	EventBootstrapped: "bootstrapped", EventTransfer: "transfer",
 	EventReconfigured: "reconfigured", EventJoined: "joined", EventJoinRefused: "join_refused",
-	EventExitNotice: "died", EventSuspected: "suspected",
+	EventExitNotice: "exited", EventSuspected: "suspected",
 	EventFitness: "fitness", EventLeave: "leave", EventStale: "stale", EventRegister: "register",
 	EventAwaitsMembers: "awaits_members",
 }
@@ -66,4 +66,11 @@ type Event struct {
 	Seq    uint64
 	Cfg    ConfigVersion
 	Detail string
+}
+
+// invariant panics if this package's own code has broken a promise. It never judges input.
+func invariant(ok bool, format string, args ...any) {
+	if !ok {
+		panic(fmt.Sprintf("raftify/core: invariant broken: "+format, args...))
+	}
 }

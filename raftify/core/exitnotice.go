@@ -17,7 +17,7 @@ type ExitNotice struct {
 }
 
 // String names the run, for logs.
-func (d ExitNotice) String() string { return fmt.Sprintf("run %d of %s (%v)", d.Boot, d.ID, d.Inc) }
+func (n ExitNotice) String() string { return fmt.Sprintf("run %d of %s (%v)", n.Boot, n.ID, n.Inc) }
 
 // nodeRun identifies one run of a node.
 type nodeRun struct {
@@ -27,8 +27,8 @@ type nodeRun struct {
 }
 
 // shown returns what a notice proves about its node: that the run existed.
-func (d ExitNotice) shown() Shown {
-	return Shown{ID: d.ID, Inc: d.Inc, Boot: d.Boot, Session: d.Session}
+func (n ExitNotice) shown() Shown {
+	return Shown{ID: n.ID, Inc: n.Inc, Boot: n.Boot, Session: n.Session}
 }
 
 // exitedRun is the newest run of a node that has an exit notice.
@@ -162,7 +162,9 @@ func (c *Core) Suspect(now Instant, id NodeID) {
 func (c *Core) noteLeaderContact(now Instant, h Header) {
 	c.lastContact = now
 	c.stickyTo = nodeRun{h.From, h.Inc, h.Boot, h.Session}
-	c.stickinessLifted, c.notice, c.unreachable = false, nil, false
+	c.stickinessLifted = false
+	c.notice = nil
+	c.unreachable = false
 }
 
 // fromExitedRun reports whether a message is from a run that has an exit notice. If such a run still sends messages

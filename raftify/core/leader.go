@@ -251,7 +251,9 @@ func (c *Core) Transfer(now Instant, to NodeID) error {
 // bestTarget prefers the fittest voter, then one that has caught up, then the one that answered last, then the
 // smallest id.
 func (c *Core) bestTarget(now Instant) NodeID {
-	best, bestReady, bestFitness := NodeID(""), false, Leaving
+	best := NodeID("")
+	bestReady := false
+	bestFitness := Leaving
 	var bestSeq uint64
 	for _, id := range c.hs.Cfg.Voters() {
 		a := c.acks[id]
@@ -264,7 +266,10 @@ func (c *Core) bestTarget(now Instant) NodeID {
 			better = a.fitness < bestFitness
 		}
 		if best == "" || better {
-			best, bestReady, bestFitness, bestSeq = id, ready, a.fitness, a.seq
+			best = id
+			bestReady = ready
+			bestFitness = a.fitness
+			bestSeq = a.seq
 		}
 	}
 	return best

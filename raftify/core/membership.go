@@ -130,8 +130,12 @@ func (m *members) init(c *Core) {
 func (m *members) clone() members {
 	d := *m
 	d.heard, d.configured = maps.Clone(m.heard), maps.Clone(m.configured)
-	d.announced, d.learnedAddrs, d.tokens = maps.Clone(m.announced), maps.Clone(m.learnedAddrs), maps.Clone(m.tokens)
-	d.joinRequests, d.caughtUp, d.removals = maps.Clone(m.joinRequests), maps.Clone(m.caughtUp), maps.Clone(m.removals)
+	d.announced = maps.Clone(m.announced)
+	d.learnedAddrs = maps.Clone(m.learnedAddrs)
+	d.tokens = maps.Clone(m.tokens)
+	d.joinRequests = maps.Clone(m.joinRequests)
+	d.caughtUp = maps.Clone(m.caughtUp)
+	d.removals = maps.Clone(m.removals)
 	return d
 }
 

@@ -186,7 +186,9 @@ func (c *Core) HasReady() bool {
 // Ready returns the work and removes it from the core.
 func (c *Core) Ready() Ready {
 	r := Ready{Messages: c.out, Events: c.events, Answers: c.register.answers}
-	c.out, c.events, c.register.answers = nil, nil, nil
+	c.out = nil
+	c.events = nil
+	c.register.answers = nil
 	if c.dirty || c.writeStatements {
 		c.hseq++
 		if c.dirty {
@@ -205,7 +207,9 @@ func (c *Core) Ready() Ready {
 		}
 		r.HardState, r.Seq = &hs, c.hseq
 		p := c.nextWrite
-		p.seq, p.cfg, p.term = c.hseq, c.hs.Cfg, c.hs.Term
+		p.seq = c.hseq
+		p.cfg = c.hs.Cfg
+		p.term = c.hs.Term
 		c.nextWrite = hardStateWrite{}
 		c.pending = append(c.pending, p)
 	}
@@ -226,10 +230,14 @@ func (c *Core) Clone(h Hook) *Core {
 	}
 	d.hook = h
 	d.flt = c.flt.clone()
-	d.pending, d.held, d.out, d.events = slices.Clone(c.pending), slices.Clone(c.held), slices.Clone(c.out),
-		slices.Clone(c.events)
-	d.seen, d.grants, d.votes, d.acks = maps.Clone(c.seen), maps.Clone(c.grants), maps.Clone(c.votes),
-		maps.Clone(c.acks)
+	d.pending = slices.Clone(c.pending)
+	d.held = slices.Clone(c.held)
+	d.out = slices.Clone(c.out)
+	d.events = slices.Clone(c.events)
+	d.seen = maps.Clone(c.seen)
+	d.grants = maps.Clone(c.grants)
+	d.votes = maps.Clone(c.votes)
+	d.acks = maps.Clone(c.acks)
 	d.exitedRuns = maps.Clone(c.exitedRuns)
 	d.sent, d.readRounds = slices.Clone(c.sent), slices.Clone(c.readRounds)
 	if c.transfer != nil {

@@ -38,7 +38,7 @@ type ChangeRegister func(value, request []byte) ([]byte, error)
 //
 // A request for which the function has a bug is refused. Otherwise it could stop one leader after the other, or a
 // leader would apply it for ever.
-func (f ChangeRegister) Apply(value, request []byte) (next []byte, err error) {
+func (c ChangeRegister) Apply(value, request []byte) (next []byte, err error) {
 	if len(request) == 0 {
 		return value, nil
 	}
@@ -47,14 +47,14 @@ func (f ChangeRegister) Apply(value, request []byte) (next []byte, err error) {
 			next, err = nil, fmt.Errorf("%w: panic: %v", ErrRegisterFunction, p)
 		}
 	}()
-	next, err = f(slices.Clip(value), request) // clipped, so the function may append to it
+	next, err = c(slices.Clip(value), request) // clipped, so the function may append to it
 	switch {
 	case err != nil || bytes.Equal(next, value):
 		return next, err
 	case len(next) > MaxRegisterBytes:
 		return nil, ErrRegisterTooLong
 	}
-	if again, err := f(slices.Clip(next), request); err != nil || !bytes.Equal(again, next) {
+	if again, err := c(slices.Clip(next), request); err != nil || !bytes.Equal(again, next) {
 		return nil, fmt.Errorf("%w: a request that was applied must leave the register unchanged", ErrRegisterFunction)
 	}
 	return next, nil
@@ -212,7 +212,9 @@ func (c *Core) installRegister(now Instant, value []byte) {
 	next := c.hs.Cfg
 	next.Version.Ver++
 	next.Register = value
-	c.hs.Cfg, c.dirty, c.nextWrite.installed = next, true, true
+	c.hs.Cfg = next
+	c.dirty = true
+	c.nextWrite.installed = true
 	c.event(Event{Kind: EventRegister, Cfg: next.Version})
 	c.observe(now)
 	c.runHookCommands(now)

@@ -72,7 +72,9 @@ func (c *Core) giveUpFolder(now Instant, why string) {
 	c.stepDown(now, "this folder is an old copy", 0)
 	c.hs.Stale, c.dirty = true, true
 	c.nextWrite.stale = why
-	c.out, c.held, c.leader = nil, nil, ""
+	c.out = nil
+	c.held = nil
+	c.leader = ""
 	c.endStartupCheck(now)
 	c.observe(now)
 }

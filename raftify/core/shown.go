@@ -120,7 +120,9 @@ func (c *Core) shownBy(h Header) Shown {
 		s = m.past
 		s.ID, s.Inc = h.From, h.Inc
 	}
-	s.Boot, s.Session, s.Term = h.Boot, h.Session, h.Term
+	s.Boot = h.Boot
+	s.Session = h.Session
+	s.Term = h.Term
 	return s
 }
 

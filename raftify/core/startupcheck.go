@@ -35,18 +35,18 @@ type startupCheck struct {
 	reported  bool            // EventAwaitsMembers was published
 }
 
-func (a *startupCheck) clone() startupCheck {
-	d := *a
-	d.answered = maps.Clone(a.answered)
+func (s *startupCheck) clone() startupCheck {
+	d := *s
+	d.answered = maps.Clone(s.answered)
 	return d
 }
 
 // awaits reports whether the answer of a member is still missing.
-func (a *startupCheck) awaits(id NodeID) bool { return a.answered != nil && !a.answered[id] }
+func (s *startupCheck) awaits(id NodeID) bool { return s.answered != nil && !s.answered[id] }
 
 // withholdsAck reports whether the heartbeats of a leader must stay unanswered.
-func (a *startupCheck) withholdsAck(leader NodeID) bool {
-	return a.objected || a.on && a.awaits(leader)
+func (s *startupCheck) withholdsAck(leader NodeID) bool {
+	return s.objected || s.on && s.awaits(leader)
 }
 
 // beginStartupCheck is called when a node with a configuration starts, and when a node without one adopts its first.

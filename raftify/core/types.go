@@ -38,14 +38,14 @@ type Instant struct {
 
 // SinceMax returns the largest time that any of the clocks shows since earlier, never less than 0. Leaders use it for
 // their lease. If a clock jumps ahead, the lease ends too early, which is safe (R21).
-func (t Instant) SinceMax(earlier Instant) time.Duration {
-	return time.Duration(max(t.Mono-earlier.Mono, t.Boot-earlier.Boot, t.Real-earlier.Real, 0))
+func (i Instant) SinceMax(earlier Instant) time.Duration {
+	return time.Duration(max(i.Mono-earlier.Mono, i.Boot-earlier.Boot, i.Real-earlier.Real, 0))
 }
 
 // SinceMin returns the smaller of the times that Mono and Boot show since earlier, never less than 0. Followers use
 // it: to be sticky for too long does no harm (R21).
-func (t Instant) SinceMin(earlier Instant) time.Duration {
-	return time.Duration(max(min(t.Mono-earlier.Mono, t.Boot-earlier.Boot), 0))
+func (i Instant) SinceMin(earlier Instant) time.Duration {
+	return time.Duration(max(min(i.Mono-earlier.Mono, i.Boot-earlier.Boot), 0))
 }
 
 // VoteKind is the state of a node's one vote in a term.
@@ -93,8 +93,8 @@ type ConfigVersion struct {
 }
 
 // Compare returns -1, 0 or +1.
-func (k ConfigVersion) Compare(o ConfigVersion) int {
-	return cmp.Or(cmp.Compare(k.CTerm, o.CTerm), cmp.Compare(k.Ver, o.Ver))
+func (v ConfigVersion) Compare(o ConfigVersion) int {
+	return cmp.Or(cmp.Compare(v.CTerm, o.CTerm), cmp.Compare(v.Ver, o.Ver))
 }
 
 // Configuration is the set of members. Ver 0 means that there is none yet. Members and Admissions are sorted by ID.

@@ -268,7 +268,9 @@ func (c *Core) countVotes(now Instant) {
 	}
 	votes, reports := c.votes, c.reports()
 	c.clearRole()
-	c.role, c.leader, c.takingOver = RoleLeader, c.hs.ID, true
+	c.role = RoleLeader
+	c.leader = c.hs.ID
+	c.takingOver = true
 	c.votes, c.votesReported = votes, len(votes)
 	c.electedAt, c.progressAt = now, now
 	c.acks = map[NodeID]ackState{}

@@ -58,7 +58,7 @@ func compare(ctx context.Context, o options) (err error) {
 	}
 	fmt.Printf("%10s %8s %6s %8s %6s %7s %8s %8s %9s %6s %6s %6s %7s %8s %8s %8s %8s\n", "accounts", "tx/s", "ratio",
 		"cpu/tx", "ratio", "fill s",
-		"peak MB", "cache MB", "B/tx disk", "log", "mark", "flush", "compact", "store MB", "proof B", "make us",
+		"peak MB", "cache MB", "B/tx disk", "log", "journal", "flush", "compact", "store MB", "proof B", "make us",
 		"check us")
 	first := all[0].sum
 	for _, c := range all {

@@ -19,8 +19,8 @@
 //   - transactions per second until they are durable, and the CPU time of one transaction with all background work;
 //     other load distorts the CPU time less;
 //   - the peak memory after the fill, and the size of the cached state;
-//   - the bytes written for each transaction: all bytes that the kernel counts, and the parts for the log, the mark
-//     file (a copy of the log, written twice), flushes of memory tables, and compactions;
+//   - the bytes written for each transaction: all bytes that the kernel counts, and the parts for the log, the
+//     journal (a copy of the log, written twice), flushes of memory tables, and compactions;
 //   - the size of the store;
 //   - the size of a proof of a random account, and the time to create and to verify it.
 //
@@ -28,7 +28,7 @@
 // compactions are rare and large. One more of them in a run adds hundreds of bytes for each transaction. A memory table
 // is flushed after 32 MB of log, which is after 40,000 transactions with checkpoints and 90,000 without. A checkpoint
 // is written after 64 MiB of new nodes, which is after 100,000 transactions with a million accounts. A compaction of
-// the first level rewrites most of the store. The figures for the log and the mark file vary only with the checkpoints
+// the first level rewrites most of the store. The figures for the log and the journal vary only with the checkpoints
 // in them.
 //
 // # Start of a node (--blocks, --genesis)
