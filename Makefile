@@ -14,14 +14,15 @@ LINTARGS := --config scripts/lint/golangci.yml
 # What `make test` tests.
 PKG      ?= ./...
 # The packages with tests that -short shortens. All others run at full length in `make test`.
-LONGPKGS  = $(shell grep -rl --include='*_test.go' --exclude-dir=scripts --exclude-dir=dist 'testing\.Short()' . | xargs -n 1 dirname | sort -u)
+LONGPKGS  = $(shell grep -rl --include='*_test.go' --exclude-dir=scripts --exclude-dir=dist --exclude-dir=bin 'testing\.Short()' . | xargs -n 1 dirname | sort -u)
 
 # The whole-cluster simulation is single-threaded and long: the race detector finds nothing in it and makes it ten
 # times slower, so it runs on its own (sim-test). Everything else runs under the detector.
 SIM      := ./node/nodetest
 SIMTESTS := ^Test(Simulation|Rejections)$$
-# Packages with switches for negative tests.
-FAULTS   := ./raftify ./raftify/driver ./raftify/core ./raftify/raftifytest ./raftify/raftifytest/explore ./blockstore ./node/chain ./node/fairshare ./node/api ./node/replication ./node/execution ./node/nodetest
+# The packages with negative tests, and the flags that build them with the switches of scripts/mutants.
+FAULTS   ?= $(shell grep -rlx --include='*_test.go' '//go:build faults' ./raftify ./blockstore ./node | xargs -n 1 dirname | sort -u)
+MUTANTS  := -tags faults -overlay '$(CURDIR)/bin/_mutants/overlay.json'
 # Everything that can happen to three nodes: one goroutine as well, and too long under the detector.
 EXPLORE  := ./raftify/raftifytest/explore
 # How long `make sim-long` goes on with each simulator.
@@ -32,7 +33,7 @@ SEEDS    ?= 1-200
 FUZZTIME ?= 30s
 
 .PHONY: help setup build run validator validator-deb validator-test validator-gaia-test deb deb-test s3-test contract contract-check evm-test guide-test test race-test \
-	cross raftify-module raftify-module-test faults-test sim-test test-full fixture fuzz sim sim-long \
+	cross raftify-module raftify-module-test mutants faults-test sim-test test-full fixture fuzz sim sim-long \
 	explore explore-deep lint fmt bench bench-failover bench-busy bench-handover bench-upgrade bench-bridge bench-sync bench-validator \
 	page-test chaos chaos-build chaos-short chaos-long chaos-injected chaos-mutants clean
 
@@ -114,10 +115,11 @@ test: setup ## all tests that need no root, under the race detector, the long on
 race-test: ## the tests that `make test` shortens, under the race detector at full length
 	$(GO) test -race -timeout 20m -skip '$(SIMTESTS)' $(LONGPKGS)
 
-faults-test: ## the negative twins: with a rule switched off, the checkers must name the broken invariant
-	$(GO) vet -tags faults $(FAULTS)
-	$(GO) test -tags faults -timeout 20m -run 'Negative|Fault' ./raftify ./raftify/driver ./raftify/raftifytest $(EXPLORE) ./node/nodetest ./node/execution ./node/bridge ./node
-	$(GO) test -tags faults -timeout 20m -run '^TestNegative' ./blockstore ./node/chain ./node/api ./node/simtest
+mutants: ## bin/_mutants: copies of the product's files with the switches for negative tests
+	$(GO) run ./scripts/mutants bin/_mutants
+
+faults-test: mutants ## the negative twins: with a rule switched off, the checkers must name the broken invariant
+	$(GO) test $(MUTANTS) -vet=off -timeout 20m -run Negative $(FAULTS)
 	$(GO) -C cmd/validator test -run Negative ./signstate
 
 sim-test: ## the simulations over their fixed seeds, and the store's crash tests at every disk operation, without the race detector
@@ -137,8 +139,10 @@ fuzz: ## every fuzz target for FUZZTIME
 	scripts/fuzz.sh '$(FUZZTIME)'
 
 # Whole nodes in virtual time. The changed runtime has each seed take the same course each time. Its first build takes
-# minutes, because Go's library is built again.
-NODESIM = $(GO) run ./scripts/virtual bin/_virtual && CGO_ENABLED=0 $(GO) test -overlay bin/_virtual/overlay.json -count=1 -timeout 0 -v ./node/simtest -patched
+# minutes, because Go's library is built again. With -break the mutants are added to the overlay.
+NODESIM = $(GO) run ./scripts/virtual bin/_virtual && \
+	$(if $(findstring -break,$(SIMFLAGS)),$(GO) run ./scripts/mutants bin/_virtual bin/_virtual/overlay.json &&) \
+	CGO_ENABLED=0 $(GO) test -overlay bin/_virtual/overlay.json -count=1 -timeout 0 -v ./node/simtest -patched
 
 sim: ## the simulation over other seeds: make sim SEEDS=FROM-TO (flags: SIMFLAGS, such as '-for 60s -log')
 	$(NODESIM) -run '^Test(SameCourse|Simulation)$$' -seeds '$(SEEDS)' $(SIMFLAGS)
@@ -156,9 +160,14 @@ sim-long: ## go on with the seeds of all simulators for LONG each; the records a
 	$(NODESIM) -run '^TestLong$$' -for 35s -long $(LONG)
 	$(NODESIM) -run '^TestLong$$' -operator -long $(LONG)
 
+# The linter reads no overlay, so it checks the negative tests in a copy of the tree.
 lint: ## golangci-lint at the version of scripts/lint/go.mod
 	$(LINT) run $(LINTARGS) ./...
-	$(LINT) run $(LINTARGS) --build-tags faults ./...
+	rm -rf bin/_lint && mkdir -p bin/_lint/scripts
+	cp -R go.mod go.sum blockstore cmd config node raftify bin/_lint && cp -R scripts/lint bin/_lint/scripts
+	$(GO) run ./scripts/mutants bin/_lint
+	cd bin/_lint && $(LINT) run $(LINTARGS) --build-tags faults $(FAULTS) ./cmd/cli
+	rm -rf bin/_lint
 
 fmt: ## format the tree as the linter wants it
 	$(LINT) fmt $(LINTARGS) ./...
@@ -182,13 +191,13 @@ chaos-long: chaos-build ## like chaos, for DURATION (default 2h)
 chaos-short: chaos-build ## like chaos, for 3 minutes; counts as skipped without namespaces
 	scripts/chaos/short.sh $(CHAOSFLAGS)
 
-# The tag `faults` adds clock and disk faults to the program, and rules that can be switched off.
-chaos-injected: chaos-build ## like chaos-short, with clock jumps and disk faults
-	$(GO) build -trimpath -tags faults -ldflags '$(LDFLAGS)' -o bin/baton-faults ./cmd/baton
+# scripts/mutants adds clock and disk faults to the program, and rules that can be switched off.
+chaos-injected: chaos-build mutants ## like chaos-short, with clock jumps and disk faults
+	$(GO) build -trimpath $(MUTANTS) -ldflags '$(LDFLAGS)' -o bin/baton-faults ./cmd/baton
 	bin/baton-chaos --baton bin/baton-faults --injected --short --duration 3m $(CHAOSFLAGS)
 
-chaos-mutants: chaos-build ## switch rules off and check that chaos runs report the broken invariants
-	$(GO) build -trimpath -tags faults -ldflags '$(LDFLAGS)' -o bin/baton-faults ./cmd/baton
+chaos-mutants: chaos-build mutants ## switch rules off and check that chaos runs report the broken invariants
+	$(GO) build -trimpath $(MUTANTS) -ldflags '$(LDFLAGS)' -o bin/baton-faults ./cmd/baton
 	bin/baton-chaos --baton bin/baton-faults --mutants $(CHAOSFLAGS)
 
 chaos-build: build

@@ -12,7 +12,7 @@ import (
 // new state.
 func TestNegativeInstallReleasesLockEarly(t *testing.T) {
 	for _, name := range []string{"checkpoint", "next transfer"} {
-		s := beginInstall(t, faults{faultReleaseEarly})
+		s := beginInstall(t, func(o *Options) { o.faults = faults{faultReleaseEarly} })
 		result := make(chan error, 1)
 		go func() { result <- backgroundOperations[name].do(s) }()
 		waitQueued(s.Store)
@@ -40,7 +40,7 @@ func waitQueued(s *Store) {
 
 // If the base is published late, readers report the deleted blocks as damaged or unknown.
 func TestNegativeBaseIsPublishedLate(t *testing.T) {
-	s := beginInstall(t, faults{faultBaseLate})
+	s := beginInstall(t, func(o *Options) { o.faults = faults{faultBaseLate} })
 	bad := errors.Join(s.wrongReads()...)
 	s.release()
 	if !IsDamage(bad) {

@@ -25,11 +25,13 @@ type queuedInstall struct {
 }
 
 // beginInstall also closes the snapshot writer, which is allowed after the install is queued.
-func beginInstall(t *testing.T, rules faults) *queuedInstall {
+func beginInstall(t *testing.T, changes ...func(*Options)) *queuedInstall {
 	t.Helper()
 	l, mem, g := newLedger(t, 50), vfs.NewCrashableMem(), newGates()
 	o := testOptions(g.fs(mem))
-	o.faults = rules
+	for _, change := range changes {
+		change(&o)
+	}
 	close(g.log)
 	s, err := Open(o)
 	if err != nil {
@@ -121,7 +123,7 @@ var backgroundOperations = map[string]struct {
 func TestInstallKeepsOthersOut(t *testing.T) {
 	for name, other := range backgroundOperations {
 		t.Run(name, func(t *testing.T) {
-			s := beginInstall(t, faults{})
+			s := beginInstall(t)
 			if s.maintenance.TryLock() {
 				t.Fatal("the store is free while an install is queued")
 			}
@@ -151,7 +153,7 @@ func (s *queuedInstall) checkInstalled(t *testing.T) {
 // The old blocks disappear from the database before the install is durable. Readers must then report them as pruned,
 // not as damaged or unknown.
 func TestReadsDuringInstall(t *testing.T) {
-	s := beginInstall(t, faults{})
+	s := beginInstall(t)
 	for _, err := range s.wrongReads() {
 		t.Error(err)
 	}

@@ -30,9 +30,6 @@ func (si *SnapshotInstall) Checkpoint() Checkpoint { return si.checkpoint }
 // is durable or has failed (R11).
 func (si *SnapshotInstall) queued(done func(error)) func(error) {
 	s := si.writer.s
-	if s.broken(faultReleaseEarly) {
-		return done
-	}
 	invariant(si.writer.end(), "R11: install of block %d is queued after its writer was closed",
 		si.Final.Block.Header.Height)
 	return func(err error) {

@@ -42,17 +42,7 @@ type Options struct {
 	formats       formats       // zero means those of this program
 	memTableBytes uint64        // 0 means the constant
 	walSyncDelay  time.Duration // 0 means the constant
-	faults        faults
 }
-
-// Rules that tests can switch off in builds with the tag `faults`.
-const (
-	// faultReleaseEarly lets Close of the snapshot writer release the maintenance lock while the install is still
-	// queued.
-	faultReleaseEarly = "R11-release-early"
-	// faultBaseLate publishes the new base only after the blocks below it are deleted.
-	faultBaseLate = "R11-base-late"
-)
 
 // Store holds the durable data of a node: blocks, their indexes, state nodes and the hard state of both layers. All
 // methods are safe for concurrent use. Writes go through Enqueue. Reads see a write when it is durable or, for a batch

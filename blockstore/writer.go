@@ -142,7 +142,7 @@ func (s *Store) writeGroup() bool {
 // of damage.
 func (s *Store) publishBase(b bases) {
 	st := *s.summary.Load()
-	if b.blocks <= st.base.blocks && b.receipts <= st.base.receipts || s.broken(faultBaseLate) {
+	if b.blocks <= st.base.blocks && b.receipts <= st.base.receipts {
 		return
 	}
 	st.base = b

@@ -196,9 +196,6 @@ func (l *ownerLoop) event(e replication.Event) {
 			l.node.engine.BuildOn(e.Ref, l.view.Load().Term)
 		}
 	case replication.EventAppended:
-		if l.node.mutant.broken(signEarly) {
-			l.node.engine.Finalize(e.Ref, e.CTerm, l.chain.BlockAt)
-		}
 		if !l.chain.Leading() {
 			l.node.engine.StopBuilding()
 		}

@@ -59,7 +59,7 @@ func (l *ownerLoop) SetSnapshotPending(on bool) {
 // pauseFetching stops block requests while a snapshot is being transferred. A node that leads or campaigns fetches
 // blocks in any case: others wait for it.
 func (l *ownerLoop) pauseFetching(now core.Instant, c *core.Core) {
-	on := l.snapshotPending.Load() && (mayInstall(c.Status().Role) || l.node.mutant.broken(syncWhileLeading))
+	on := l.snapshotPending.Load() && mayInstall(c.Status().Role)
 	if on != l.fetchPaused {
 		l.fetchPaused = on
 		l.chain.PauseFetch(now, on)
@@ -72,8 +72,7 @@ func mayInstall(role core.Role) bool { return role == core.RoleFollower || role 
 
 // AwaitElected implements catchup.Election.
 func (l *ownerLoop) AwaitElected(ctx context.Context) bool {
-	elected := l.view.Wait(ctx, func(v *replication.View) bool { return v.Role == core.RoleLeader })
-	return elected && !l.node.mutant.broken(syncWhileLeading)
+	return l.view.Wait(ctx, func(v *replication.View) bool { return v.Role == core.RoleLeader })
 }
 
 // AwaitFollower implements catchup.Election.

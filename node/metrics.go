@@ -121,7 +121,7 @@ func (n *Node) collect(ch base.Samples) {
 	counter("store_bytes_total", "Bytes written to the log.", d.Bytes)
 	w := n.store.Written()
 	counter("disk_log_bytes_total", "Bytes written to the log's files.", w.Log)
-	counter("disk_mark_bytes_total", "Bytes written to the mark file.", w.Journal)
+	counter("disk_journal_bytes_total", "Bytes written to the journal.", w.Journal)
 	counter("disk_flushed_bytes_total", "Bytes written to new tables.", w.Flushed)
 	counter("disk_compacted_bytes_total", "Bytes written by compactions.", w.Compacted)
 	gauge("store_queued_batches", "Changes that wait to be written.", float64(d.Queued))

@@ -62,7 +62,6 @@ func (n *Node) makeParts() (err error) {
 		View: &n.loop.view, Events: &b.Events, Executor: n.ex, Election: n.raft, Health: n.health,
 		Peers: n.client, Pool: n.engine, Chain: n.finals, History: b.History, Reader: n.Reader,
 	})
-	n.breakParts(n.mutant)
 	n.loop.traceStart(genesis)
 	b.Metrics.MustRegister(base.Collector(n.collect))
 	return b.SetElection(n.raft)
@@ -117,10 +116,8 @@ func (n *Node) makeElection() (err error) {
 		return err
 	}
 	n.marker = cluster.NewMarker(cfg.Machine.Disk, cfg.StateDir, cfg.ID, cfg.Genesis.ChainID)
-	if !n.mutant.broken(anyFolder) {
-		if err := n.marker.CheckFolder(n.store.Election(), n.loop.chain.Position()); err != nil {
-			return n.base.FolderError(err)
-		}
+	if err := n.marker.CheckFolder(n.store.Election(), n.loop.chain.Position()); err != nil {
+		return n.base.FolderError(err)
 	}
 	n.peers = cluster.NewPeerList(cfg.ID, cfg.Peer.Peers, n.link, n.log)
 	rcfg := cfg.Raftify
@@ -168,7 +165,7 @@ func (n *Node) makeClusterParts() {
 	}, n.client)
 	n.health = cluster.NewHealth(cluster.HealthConfig{
 		Disk: cfg.Machine.Disk, DataDir: cfg.DataDir, FreeBytes: uint64(cfg.Limits.FreeBytes), Code: n.base,
-		Clock: (*nodeClock)(n), App: cfg.Health, Logger: n.log,
+		Clock: n.clocks, App: cfg.Health, Logger: n.log,
 	}, n.raft)
 	upgrade := cluster.UpgradeConfig{
 		ID: cfg.ID, Election: n.raft, View: view, Chain: n.finals, Engine: n.engine, Client: n.client, Proposer: n,
@@ -180,21 +177,10 @@ func (n *Node) makeClusterParts() {
 	n.genesisCheck = cluster.NewGenesisCheck((*peerHandler)(n).ChainIdentity(), n.client, n.log, n.metrics.alarms)
 }
 
-// nodeClock connects the engine, which is made first, and the health checks to the clocks.
+// nodeClock connects the engine, which is made first, to the clocks.
 type nodeClock Node
 
 // BlockTimeMs implements execution.Clock.
 func (n *nodeClock) BlockTimeMs() (int64, bool) {
-	if n.mutant.broken(ownClock) {
-		return n.clocks.OwnMs(), true
-	}
 	return n.clocks.BlockTimeMs()
-}
-
-// Check returns an error if this node should not lead because of a clock.
-func (n *nodeClock) Check() error {
-	if n.mutant.broken(ownClock) {
-		return nil
-	}
-	return n.clocks.Check()
 }

@@ -171,9 +171,6 @@ func newServer(files *config.Node, cfg node.Config) (server, error) {
 		// The error of CheckProcessorKey names the file, so it comes first.
 		err = errors.Join(files.CheckProcessorKey(), err)
 	}
-	if err == nil {
-		breakRules(n)
-	}
 	return n, err
 }
 
@@ -195,7 +192,6 @@ func (p *program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 		cfg.Supervisor = parent // no transaction ends or blocks the built-in ledger
 	}
 	if !files.Config.Replica() {
-		cfg.Machine = machine()
 		if err := os.MkdirAll(cfg.StateDir, 0o700); err != nil {
 			return fmt.Errorf("state_dir: %w", err)
 		}

@@ -42,7 +42,8 @@ func openCluster(cfg *config, opt driver.Options) (*cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.node, c.update = node, withFaults(cfg, node.UpdateRegister)
+	c.node = node
+	c.update = node.UpdateRegister
 	if err := node.Start(); err != nil {
 		return nil, errors.Join(err, node.Close())
 	}

@@ -26,7 +26,7 @@ type approver struct {
 }
 
 func (a *approver) step(ctx context.Context, b *chain.Bridge, st *chain.State) (pause, error) {
-	if err := a.chain.CheckExecuted(st.Height()); err != nil && !a.link.faults.broken(FaultAnyState) {
+	if err := a.chain.CheckExecuted(st.Height()); err != nil {
 		return pause{}, fmt.Errorf("nothing is approved: %w", err)
 	}
 	sets, err := st.BridgeSets(b.Name)
@@ -124,7 +124,7 @@ func (a *approver) unpaid(ctx context.Context, b *chain.Bridge, list []chain.Wit
 	if err != nil {
 		return nil, fmt.Errorf("ask for payments: %w", err)
 	}
-	if !slices.ContainsFunc(ids, func(id uint64) bool { return paid[id] }) || a.link.faults.broken(FaultPaidNumber) {
+	if !slices.ContainsFunc(ids, func(id uint64) bool { return paid[id] }) {
 		return list, nil
 	}
 	now, err := a.chain.ConsistentState(ctx)

@@ -13,7 +13,7 @@ import (
 func TestInventedDepositsCannotLeave_Negative(t *testing.T) {
 	w := newWorld(t)
 	thief := w.invent()
-	w.faults = faults{FaultAnyHistory}
+	w.changeLink = func(l *Link) { l.faults = faults{FaultAnyHistory} }
 	for _, k := range w.approvers[:quorum] {
 		w.try(w.role("approver", k))
 	}
@@ -29,7 +29,7 @@ func TestInventedDepositsCannotLeave_Negative(t *testing.T) {
 // If approvers do not ask for paid numbers, the second withdrawal of a number is ready, and can never be paid.
 func TestPaidNumberIsNotApprovedAgain_Negative(t *testing.T) {
 	w := newWorld(t)
-	w.faults = faults{FaultPaidNumber}
+	w.changeLink = func(l *Link) { l.faults = faults{FaultPaidNumber} }
 	w.reuseNumber()
 	for _, k := range w.approvers[:quorum] {
 		w.try(w.role("approver", k))
@@ -43,7 +43,7 @@ func TestPaidNumberIsNotApprovedAgain_Negative(t *testing.T) {
 // If approvers sign on a state of others, invented balances leave the contract.
 func TestInventedStateIsNotApproved_Negative(t *testing.T) {
 	w := newWorld(t)
-	w.faults = faults{FaultAnyState}
+	w.changeLink = func(l *Link) { l.faults = faults{FaultAnyState} }
 	if stolen := w.stealInSnapshot(); stolen != "90" {
 		t.Errorf("the thief has %s without the rule", stolen)
 	}

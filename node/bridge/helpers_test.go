@@ -47,8 +47,8 @@ type world struct {
 	submitted  int
 	unexecuted error // the result of CheckExecuted
 
-	finality string // of the clients, the default if empty
-	faults   faults // rules that new roles do not keep
+	finality   string      // of the clients, the default if empty
+	changeLink func(*Link) // if not nil, changes the links of new roles
 }
 
 // testKey returns a key that depends only on n.
@@ -245,8 +245,10 @@ func (w *world) role(role string, key *ethsig.PrivateKey) *loop {
 		b := &w.genesis.Bridges[i]
 		cfg.Links = append(cfg.Links, Link{
 			Name: b.Name, Poll: time.Second, External: w.clientOf(b.Contract, payer),
-			faults: w.faults,
 		})
+		if w.changeLink != nil {
+			w.changeLink(&cfg.Links[i])
+		}
 	}
 	return New(cfg).loops[0]
 }

@@ -67,8 +67,6 @@ func (l *listener) step(ctx context.Context, b *chain.Bridge, st *chain.State) (
 func sameHistory(ctx context.Context, link *Link, b *chain.Bridge) error {
 	history, err := link.External.History(ctx, b.Events, b.At)
 	switch {
-	case link.faults.broken(FaultAnyHistory):
-		return nil
 	case errors.Is(err, evm.ErrNoEvent):
 		return fmt.Errorf("%w: event %d: %w", ErrDiverged, b.Events, err)
 	case err != nil:

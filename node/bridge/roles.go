@@ -64,7 +64,6 @@ type Link struct {
 	Patience time.Duration
 
 	counts *counts
-	faults faults
 }
 
 // Voter is a role with a vote on the chain.

@@ -29,10 +29,6 @@ func (m *AttestMessage) execute(r *execution, ctx *Context) error {
 	if last := m.Events[len(m.Events)-1].ID; last > next && last-next > maxBridgeItems {
 		return errors.New("more than 256 ahead of the next event")
 	}
-	if r.faults.broken(FaultSkipEvents) {
-		p.events = max(p.events, m.Events[0].ID-1)
-		_ = r.overlay.set(bridgeKey(b.Name), p.encode())
-	}
 	newVotes := 0
 	for _, e := range m.Events {
 		if e.ID < next {
@@ -62,12 +58,12 @@ func (ex *execution) vote(b *BridgeConfig, e BridgeEvent, listener ethsig.Addres
 	var after []eventVariant
 	found := -1
 	for _, v := range before {
-		if v.event == e && slices.Contains(v.voters, listener) && !ex.faults.broken(FaultRepeatedVote) {
+		if v.event == e && slices.Contains(v.voters, listener) {
 			return false, nil
 		}
 		// Without the votes of listeners that have left, the entry has at most one for each member.
 		v.voters = slices.DeleteFunc(v.voters, func(a ethsig.Address) bool {
-			return a == listener && !ex.faults.broken(FaultRepeatedVote) || !listeners.hasAddress(a)
+			return a == listener || !listeners.hasAddress(a)
 		})
 		if v.event == e {
 			found = len(after)
@@ -136,7 +132,7 @@ func (ex *execution) elected(v *eventVariant, listeners *SignerSet) bool {
 			votes++
 		}
 	}
-	return votes >= listeners.Quorum || ex.faults.broken(FaultOneListener)
+	return votes >= listeners.Quorum
 }
 
 // executeBridgeEvent applies an event. Only an error of the store stops it: whatever the event contains, the events
@@ -160,7 +156,7 @@ func (ex *execution) executeBridgeEvent(ctx *Context, b *BridgeConfig, p *bridge
 		if err := ex.overlay.set(bridgeItemKey(b.Name, bridgeWithdrawals, w.ID), nil); err != nil {
 			return err
 		}
-		if e.Paid && !ex.faults.broken(FaultReturnPaid) {
+		if e.Paid {
 			ctx.emitOwn(EventBridgePaid, w.eventFields(b))
 			return nil
 		}

@@ -186,9 +186,6 @@ func (ex *execution) rotateVoters(groups [3]*SignerSet, keys []byte) (votes []ro
 			agree++
 		}
 	}
-	if ex.faults.broken(FaultOneGroup) {
-		agree++
-	}
 	slices.SortFunc(votes, func(a, b rotateVote) int { return comparePublicKeys(a.voter, b.voter) })
 	return votes, agree, nil
 }

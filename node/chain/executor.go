@@ -33,7 +33,6 @@ type Executor struct {
 	signatures       *block.Verifier
 	genesisBlockHash atomic.Pointer[block.Hash] // nil until it is known
 	genesisMu        sync.Mutex                 // held while block 0 is built to compute its hash
-	faults           faults
 }
 
 // New returns an executor for the chain of genesis g, with one App for each code version. It copies g. It returns
@@ -295,22 +294,17 @@ type execution struct {
 	// the block has a message of an upgrade, so its state is stored soon: observers need it (PROTOCOL U4)
 	upgrade       bool
 	paramsChanged bool // a transaction may have changed a chain parameter
-	faults        faults
 }
 
 func (e *Executor) start(parent *State, timeMs int64) (*execution, error) {
 	c := e.codeFor(parent.params.chainVersion)
-	if e.faults.broken(FaultAnyCode) {
-		c = e.apps[0]
-	}
 	if c == nil {
 		return nil, fmt.Errorf("%w: %q", ErrNoCode, parent.params.chainVersion)
 	}
 	o := newOverlay(parent.tree)
 	o.limitAccesses(parent.params.txAccesses)
 	o.bridges = parent.params.bridges
-	return &execution{parent: parent, code: c, overlay: o, height: parent.height + 1, timeMs: timeMs, faults: e.faults},
-		nil
+	return &execution{parent: parent, code: c, overlay: o, height: parent.height + 1, timeMs: timeMs}, nil
 }
 
 // params returns the chain parameters as the current transaction sees them.

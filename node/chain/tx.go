@@ -96,7 +96,7 @@ func (e *Executor) parse(raw *block.Tx) (*Tx, *TxError) {
 
 // signed verifies a signature. Only on a chain with bridges do external wallets own accounts (PROTOCOL B12).
 func (e *Executor) signed(raw *block.Tx, sender PublicKey) bool {
-	if a, ok := sender.EVMAddress(); ok && (len(e.genesis.Bridges) > 0 || e.faults.broken(FaultWallets)) {
+	if a, ok := sender.EVMAddress(); ok && len(e.genesis.Bridges) > 0 {
 		return raw.VerifyWallet(a)
 	}
 	return e.signatures.Verify(raw, sender[:])
@@ -111,7 +111,7 @@ func (e *Executor) decode(raw *block.Tx) (*Tx, *TxError) {
 	if fault != nil {
 		return nil, fault
 	}
-	if env.padding > len(raw.Payload)/maxPaddingShare && !e.faults.broken(FaultPadding) {
+	if env.padding > len(raw.Payload)/maxPaddingShare {
 		return nil, txErrorf(Malformed,
 			"%d of the payload's %d bytes are white space or escaped letters and digits, at most half is allowed",
 			env.padding, len(raw.Payload))
@@ -122,12 +122,12 @@ func (e *Executor) decode(raw *block.Tx) (*Tx, *TxError) {
 	if env.genesis != nil {
 		if zero, err := e.genesisHash(); err != nil {
 			return nil, txErrorf(WrongChain, "the genesis block cannot be built here: %v", err)
-		} else if *env.genesis != zero && !e.faults.broken(FaultAnyGenesis) {
+		} else if *env.genesis != zero {
 			return nil, txErrorf(WrongChain, "this is another chain %q: its genesis block is %s", e.genesis.ChainID,
 				zero)
 		}
 	}
-	if !block.SafeKey(env.sender) && !e.faults.broken(FaultUnsafeSender) {
+	if !block.SafeKey(env.sender) {
 		return nil, txErrorf(BadSignature, "public_key is %s: anybody can sign for it", ErrUnsafeKey)
 	}
 	tx := &Tx{

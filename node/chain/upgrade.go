@@ -248,10 +248,9 @@ func (p *params) readUpgrade(get func(key []byte) ([]byte, bool, error)) error {
 // begins with ActivateUpgrade (PROTOCOL U6), and InitiateUpgrade ends its block (PROTOCOL U5).
 func (ex *execution) waits(tx *Tx) string {
 	switch {
-	case ex.initiated && !ex.faults.broken(FaultAfterInitiate):
+	case ex.initiated:
 		return InitiateUpgrade + " ends its block"
-	case ex.parent.params.switchFrom != "" && ex.included == 0 && tx.messages[0].Type != ActivateUpgrade &&
-		!ex.faults.broken(FaultNoActivate):
+	case ex.parent.params.switchFrom != "" && ex.included == 0 && tx.messages[0].Type != ActivateUpgrade:
 		return fmt.Sprintf("the first block of version %s begins with %s", ex.parent.params.chainVersion,
 			ActivateUpgrade)
 	}
@@ -316,7 +315,7 @@ func (ex *execution) propose(m *UpgradeMessage) error {
 	if err != nil {
 		return ex.overlay.fail(err)
 	}
-	if problem != "" && !ex.faults.broken(FaultReuseVersion) {
+	if problem != "" {
 		return errors.New(problem)
 	}
 	return ex.setParam(keyUpgrade, (&Proposal{Version: m.Version, Height: ex.height, Force: m.Force}).encode())

@@ -45,8 +45,6 @@ type Publisher interface{ Publish(e wire.Event) }
 // and passes it to the leader. It owns no state; the members are in the election's configuration.
 type Membership struct {
 	cfg MembershipConfig
-	// CheckOnce checks a request only before it waits for its turn. Only negative tests set it.
-	CheckOnce bool
 }
 
 // NewMembership returns a Membership.
@@ -98,12 +96,6 @@ func (m *Membership) changeAsLeader(ctx context.Context, req wire.MemberRequest)
 		}
 		// The election checks again when the change has its turn: other members may be gone by then (PROTOCOL R14).
 		check := func(cfg core.Configuration) error { return checkRemovable(cfg, req) }
-		if m.CheckOnce {
-			if err := check(m.cfg.Election.Status().Cfg); err != nil {
-				return err
-			}
-			check = func(core.Configuration) error { return nil }
-		}
 		if req.Op == wire.MemberLeave {
 			return m.cfg.Election.LeaveMember(ctx, id, check)
 		}

@@ -217,26 +217,20 @@ func TestOldBlocksAreNotRemoved(t *testing.T) {
 }
 
 // removeWhileAnotherLeaves has a voter removed while another one leaves. Each of both changes alone leaves two voters.
-func removeWhileAnotherLeaves(t *testing.T, checkOnce bool) (*fakeElection, error) {
+func removeWhileAnotherLeaves(t *testing.T, prepare func(*Membership)) (*fakeElection, error) {
 	t.Helper()
 	m, election, _, _ := newMembership(3)
-	m.CheckOnce = checkOnce
+	prepare(m)
 	election.meanwhile = func() { election.cfg.Members[2].Voter = false }
 	return election, m.Change(t.Context(), wire.MemberRequest{Op: wire.MemberRemove, ID: "node2"})
 }
 
 // A request is checked when the change has its turn (PROTOCOL R14).
 func TestMembersAreCheckedInTurn(t *testing.T) {
-	election, err := removeWhileAnotherLeaves(t, false)
+	election, err := removeWhileAnotherLeaves(t, func(*Membership) {})
 	wantStatus(t, err, 422, "only node1 would be left")
 	if len(election.calls) > 0 {
 		t.Errorf("carried out: %v", election.calls)
-	}
-}
-
-func TestMembersAreCheckedInTurn_Negative(t *testing.T) {
-	if election, err := removeWhileAnotherLeaves(t, true); err != nil || len(election.calls) != 1 {
-		t.Errorf("the test above does not depend on the check: %v, %v", err, election.calls)
 	}
 }
 

@@ -57,8 +57,6 @@ type Config struct {
 	Repairer Repairer
 	Loop     Loop
 	Clock    Clock
-
-	faults faults // see Engine.Break
 }
 
 // Owner is the node that runs the engine: *base.Base.

@@ -113,7 +113,7 @@ func (f *finalizer) sign(ctx context.Context, t finalTask) error {
 	if st == nil {
 		return errors.New("state of a committed block is not in memory")
 	}
-	if err := maySign(b, f.record, f.cfg.Store.HashAt); err != nil && !f.cfg.faults.broken(FaultSignRolledBack) {
+	if err := maySign(b, f.record, f.cfg.Store.HashAt); err != nil {
 		return err
 	}
 	if err := f.cfg.Trusted.Check(t.ref.Height, t.ref.Hash); err != nil {

@@ -10,8 +10,6 @@ import (
 // stateCache holds the state after each block that may still be built on: after the uncommitted blocks of all forks,
 // and after the newest committed ones. Safe for concurrent use.
 type stateCache struct {
-	faults faults
-
 	mu       sync.RWMutex
 	byHash   map[block.Hash]*chain.State
 	byHeight map[block.Height][]block.Hash
@@ -49,7 +47,7 @@ func (s *stateCache) currentGeneration() uint64 {
 // replaced reports whether a snapshot install has ended a generation. Work that began in it may lack blocks and states,
 // and ends without a result.
 func (s *stateCache) replaced(generation uint64) bool {
-	return generation != s.currentGeneration() && !s.faults.broken(FaultWorkOnReplaced)
+	return generation != s.currentGeneration()
 }
 
 // during calls fn if the generation has not ended, and returns whether it did. The generation does not end before fn

@@ -10,8 +10,7 @@ import (
 
 // Pool divides a number of units among clients. It is safe for concurrent use.
 type Pool struct {
-	max   int64
-	fault fault
+	max int64
 
 	mu      sync.Mutex
 	used    int64
@@ -83,7 +82,7 @@ func (p *Pool) reserve(c *client, n int64) bool {
 	for p.used > p.max {
 		most := p.order[0]
 		place := most.first()
-		if place == nil || place.list == &most.busy && most.held <= c.held || p.fault.nobodyGivesWay() {
+		if place == nil || place.list == &most.busy && most.held <= c.held {
 			p.add(c, -n)
 			return false
 		}

@@ -208,11 +208,11 @@ func TestEverySwitchHasATwin_Negative(t *testing.T) {
 		}
 		tests = append(tests, src...)
 	}
-	src, err := os.ReadFile("../replication/faults.go")
+	src, err := os.ReadFile("../../scripts/mutants/tables/node/replication.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
-	names := regexp.MustCompile(`(?m)^\t(Fault\w+)\s+Fault = `).FindAllStringSubmatch(string(src), -1)
+	names := regexp.MustCompile(`(?m)^rule (Fault\w+) `).FindAllStringSubmatch(string(src), -1)
 	if len(names) < 10 {
 		t.Fatalf("found %d switches only", len(names))
 	}

@@ -176,7 +176,7 @@ func (a *Agent) receive(own, other *Survey) {
 	defer a.mu.Unlock()
 	before := a.sightings[other.PeerAddr]
 	a.sightings[other.PeerAddr] = sighting{other, time.Now()}
-	if !own.inCluster() || !other.inCluster() || a.cfg.broken(faultNoHalt) {
+	if !own.inCluster() || !other.inCluster() {
 		return
 	}
 	if other.Cluster != own.Cluster && (before.Survey == nil || before.Cluster != other.Cluster) {
@@ -308,7 +308,7 @@ func (a *Agent) visit(ctx context.Context, addr string, own *Survey) error {
 		return err
 	}
 	a.receive(own, other)
-	if !a.unconfirmed(own) || a.cfg.broken(faultAnyImport) {
+	if !a.unconfirmed(own) {
 		return nil
 	}
 	return a.checkImport(ctx, own, other, remote{a.client, addr})

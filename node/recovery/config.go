@@ -27,19 +27,7 @@ type Config struct {
 	GossipAddr   string             // host:port of this node's election for the others
 	Peer         peer.Config        // Peer.Net must be set
 	Logger       zerolog.Logger
-
-	faults
 }
-
-// Rules that only builds with the tag `faults` can switch off.
-const (
-	faultAskNobody = "F1-ask-nobody" // a recovery goes on beside the old cluster
-	faultFinalOnly = "F2-final-only" // the durable blocks above the final ones are dropped
-	faultOwnChain  = "F3-own-chain"  // each founder keeps the chain that it has
-	faultNoCert    = "F3-no-cert"    // the recovered blocks get no certificate
-	faultNoHalt    = "F4-no-halt"    // nodes ignore another cluster
-	faultAnyImport = "F5-any-import" // a node joins with blocks that the cluster lacks
-)
 
 func (c *Config) openStore() (*blockstore.Store, error) {
 	return blockstore.Open(blockstore.Options{

@@ -176,7 +176,7 @@ func (a *Agent) step(ctx context.Context) (f *Founding, ready bool, waits error)
 }
 
 func (a *Agent) endsAt(s *Survey, tip Ref) bool {
-	return s.Position.Tip == tip || a.cfg.broken(faultOwnChain)
+	return s.Position.Tip == tip
 }
 
 // foundedWith reports whether a founding has counted this order and this chain.
@@ -252,9 +252,6 @@ func (a *Agent) become(f *Founding) error {
 		return err
 	}
 	b := blockstore.Batch{Election: hard, Synced: new(uint64(f.Term)), Recertify: uint64(f.Term)}
-	if a.cfg.broken(faultNoCert) {
-		b.Recertify = 0
-	}
 	a.mu.Lock()
 	a.state = State{Founding: f}
 	b.Recovery = a.state.encode()

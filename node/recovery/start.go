@@ -119,9 +119,6 @@ func Start(ctx context.Context, cfg Config, o Options) (_ *Report, err error) {
 
 // refusal returns ErrRefused if a reply shows that the old cluster is not gone (PROTOCOL F1).
 func (c *Config) refusal(founders []string, replies []Reply, force bool) error {
-	if c.broken(faultAskNobody) {
-		return nil
-	}
 	for _, r := range replies {
 		if s := r.Survey; s != nil && s.Leader != "" {
 			return fmt.Errorf("%w: %s at %s belongs to a cluster that has a leader, %s; a node with an empty data "+
@@ -219,9 +216,6 @@ func (a *Agent) execute(force bool) (block.Height, error) {
 		return 0, a.cfg.explainDamage(fmt.Errorf("data folder %s: %w", a.cfg.DataDir, err))
 	}
 	commit := a.store.Committed().Height
-	if a.cfg.broken(faultFinalOnly) {
-		return commit, nil
-	}
 	for h := commit + 1; h <= end; h++ {
 		switch hash, err := a.store.HashAt(h); {
 		case err != nil:

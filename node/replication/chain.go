@@ -100,7 +100,6 @@ const (
 // implements. One caller steps both.
 type Chain struct {
 	opt Options
-	flt faults
 
 	status core.Status // last status of the election core
 
@@ -320,9 +319,6 @@ func (c *Chain) ReadHeight() (block.Height, bool) {
 	if !c.leading {
 		return 0, false
 	}
-	if c.broken(FaultReadOldCommit) {
-		return c.commit.Height, true
-	}
 	return max(c.commit.Height, c.takeoverBlock.Height), true
 }
 
@@ -390,7 +386,7 @@ func (c *Chain) cutTo(h block.Height) {
 	if h >= c.tip.Height {
 		return
 	}
-	invariant(h >= c.commit.Height || c.broken(FaultCommitAnyHash), "I12: cut to %d below the commit %v", h, c.commit)
+	invariant(h >= c.commit.Height, "I12: cut to %d below the commit %v", h, c.commit)
 	hash, ok := c.hashAt(h)
 	invariant(ok, "own chain has no block %d", h)
 	for len(c.recent) > 0 && c.base+block.Height(len(c.recent)) > h {

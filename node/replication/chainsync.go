@@ -150,7 +150,7 @@ func (c *Chain) commitSyncJob(own Position) *syncJob {
 // lost reports whether this node has lost a committed block above its tip (PROTOCOL R25). The term of the certificate
 // may be older than the synced term, because the chain of the synced term's leader had the block at its takeover (I9).
 func (c *Chain) lost(committed Ref) bool {
-	return c.promised != nil && committed.Height > c.tip.Height && !c.broken(FaultOnlyNewer)
+	return c.promised != nil && committed.Height > c.tip.Height
 }
 
 // advanceSync advances the job. It returns true when the job is done and another one may be due.
@@ -204,11 +204,7 @@ func (c *Chain) writeSync(j *syncJob, fork block.Height, path []*block.Block) bo
 	syncedTerm := j.term
 	switch j.kind {
 	case jobTakeover:
-		if c.broken(FaultNoSync) {
-			c.takeover.writeSeq = c.write(Write{Append: path})
-		} else {
-			c.takeover.writeSeq = c.write(Write{Cut: cutAt(fork, c.tip.Height), Append: path, Synced: &syncedTerm})
-		}
+		c.takeover.writeSeq = c.write(Write{Cut: cutAt(fork, c.tip.Height), Append: path, Synced: &syncedTerm})
 		c.event(Event{Kind: EventSynced, Ref: c.tip, CTerm: syncedTerm})
 		c.command(core.CmdProgress, syncedTerm)
 		c.command(core.CmdTakeoverWriting, syncedTerm)
@@ -229,17 +225,9 @@ func (c *Chain) writeSync(j *syncJob, fork block.Height, path []*block.Block) bo
 	return true
 }
 
-// syncRecord queues a SYNC write. The faults are the mistakes of schedule 5 in PROTOCOL.md.
+// syncRecord queues a SYNC: the cut, the blocks and the synced term are one write (PROTOCOL R7).
 func (c *Chain) syncRecord(fork block.Height, path []*block.Block, syncedTerm core.Term) {
-	switch {
-	case c.broken(FaultEarlySync) && len(path) > 1:
-		c.write(Write{Cut: cutAt(fork, c.tip.Height), Append: path[:1], Synced: &syncedTerm})
-		c.write(Write{Append: path[1:]})
-	case c.broken(FaultNoCut) && len(path) == 0:
-		c.write(Write{Synced: &syncedTerm})
-	default:
-		c.write(Write{Cut: cutAt(fork, c.tip.Height), Append: path, Synced: &syncedTerm})
-	}
+	c.write(Write{Cut: cutAt(fork, c.tip.Height), Append: path, Synced: &syncedTerm})
 }
 
 func cutAt(h, tip block.Height) *block.Height {
@@ -432,7 +420,7 @@ func (c *Chain) setCommit(r CommitRecord) {
 		c.forgetUpTo(r.Ref.Height)
 		return
 	}
-	invariant(c.has(r.Ref) || c.broken(FaultCommitAnyHash), "I8: commit %v is not in the own chain", r.Ref)
+	invariant(c.has(r.Ref), "I8: commit %v is not in the own chain", r.Ref)
 	rec := r
 	if c.takeoverBlock != nil && r.CTerm == c.status.Term {
 		rec.From = max(c.takeoverBlock.Height, c.commit.Height+1)

@@ -32,7 +32,7 @@ func (c *Chain) codeAfter(h block.Hash) NextCode {
 
 // endsAt reports whether this node has no code for the blocks on top of a block.
 func (c *Chain) endsAt(h block.Hash) bool {
-	return c.codeAfter(h).Missing && !c.broken(FaultNackNoCode)
+	return c.codeAfter(h).Missing
 }
 
 // lacksCode reports whether this node has no code for b (PROTOCOL U2). That is no verdict on the block: the node sends
@@ -44,14 +44,14 @@ func (c *Chain) atEndOfCode() bool { return c.endsAt(c.commit.Hash) }
 
 // hasNext reports whether a follower is known to have the code of the block after the newest commit (PROTOCOL U9).
 func (c *Chain) hasNext(p *followerProgress) bool {
-	return !p.noCode && p.match.Height >= c.codeAfter(c.commit.Hash).Since || c.broken(FaultVoteWithoutCode)
+	return !p.noCode && p.match.Height >= c.codeAfter(c.commit.Hash).Since
 }
 
 // Outdated implements core.Hook (PROTOCOL U9). An uncommitted last block of a version may still be replaced, so it does
 // not count.
 func (c *Chain) Outdated(id core.NodeID) bool {
 	p := c.peers[id]
-	return c.leading && p != nil && p.noCode && p.match.Height <= c.commit.Height && !c.broken(FaultKeepOutdated)
+	return c.leading && p != nil && p.noCode && p.match.Height <= c.commit.Height
 }
 
 // atSwitch reports whether the tip is the last block of a version.

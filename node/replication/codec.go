@@ -166,7 +166,7 @@ func DecodeCertified(b []byte) ([]Certified, error) {
 // Address fills in the sender's part of a message header, which the election core provides for its current term. It
 // returns false if the term has changed since the message was created; the message must not be sent then (PROTOCOL R1).
 func (c *Chain) Address(h core.Header, m *Message) bool {
-	if m.Term != h.Term && !c.broken(FaultAckOldTerm) {
+	if m.Term != h.Term {
 		return false
 	}
 	h.Term = m.Term
@@ -180,9 +180,6 @@ func Deliver(now core.Instant, el *core.Core, ch *Chain, m Message) {
 	if m.Type == MsgCommitted {
 		if own := el.Header(m.From).ClusterID; own == (core.ClusterID{}) || m.ClusterID != own {
 			return
-		}
-		if ch.broken(FaultWrongCTerm) {
-			m.CTerm = m.Term
 		}
 		ch.Committed(now, m)
 	} else if el.Admit(now, m.Header, m.FromLeader()) &&

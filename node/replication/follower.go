@@ -105,10 +105,6 @@ func (c *Chain) Executed(now core.Instant, hash block.Hash, ok bool) {
 // NotExecuted reports that the executor could not start with a block, because it refused the parent, or does not have
 // the code. The block itself may be valid.
 func (c *Chain) NotExecuted(now core.Instant, hash block.Hash) {
-	if b := c.bodies[hash]; c.broken(FaultNackNoCode) && b != nil && c.codeAfter(b.Header.Parent).Missing {
-		c.Executed(now, hash, false)
-		return
-	}
 	c.now = now
 	delete(c.executionRequested, hash)
 	for i, b := range c.executing {
@@ -130,8 +126,7 @@ func (c *Chain) advance() {
 		}
 		ref := Ref{b.Header.Height, b.Hash()}
 		switch {
-		case !c.broken(FaultNoRecheck) && (c.synced != c.status.Term || c.status.Role == core.RoleLeader),
-			b.Header.Parent != c.tip.Hash:
+		case c.synced != c.status.Term || c.status.Role == core.RoleLeader, b.Header.Parent != c.tip.Hash:
 			c.executing = nil
 			return
 		case !reproduced && c.lacksCode(b):
@@ -142,7 +137,7 @@ func (c *Chain) advance() {
 			c.alarm("state root of proposed block %v cannot be reproduced here", ref)
 			c.nack(ref)
 			return
-		case !c.broken(FaultNoRecheck) && c.nacked == c.status.Term:
+		case c.nacked == c.status.Term:
 			c.executing = nil // also if the refused block was another one
 			return
 		}
@@ -201,20 +196,7 @@ func (c *Chain) ack() {
 		return
 	}
 	to, term := c.status.Leader, c.status.Term
-	switch {
-	case c.broken(FaultAckOldTerm):
-		term = c.durable.SyncedTerm
-		if m := c.status.Cfg.Voters(); to == "" && len(m) > 0 {
-			for _, id := range m {
-				if id != c.opt.ID && c.durable != c.acked {
-					c.sendInTerm(id, term, Message{Type: MsgAck, Ref: c.durable.Tip})
-				}
-			}
-			c.acked = c.durable
-			return
-		}
-	case c.broken(FaultCountHolders):
-	case c.durable.SyncedTerm != term:
+	if c.durable.SyncedTerm != term {
 		return
 	}
 	if to == "" || to == c.opt.ID || c.nacked == c.status.Term {

@@ -47,12 +47,12 @@ func (c *Chain) InstallSnapshot(now core.Instant, b *block.Block, cterm core.Ter
 		return fmt.Errorf("install snapshot of %v: %w", ref, ErrLeaderOrCandidate)
 	}
 	cert := CommitRecord{Ref: ref, CTerm: cterm, From: ref.Height}
-	if ref.Height <= c.commit.Height || c.has(ref) && !c.broken(FaultInstallOlder) {
+	if ref.Height <= c.commit.Height || c.has(ref) {
 		c.addCertificate(cert, "")
 		c.scheduleSync()
 		return fmt.Errorf("install snapshot of %v, commit is %v: %w", ref, c.commit, ErrNotNewer)
 	}
-	if !c.newer(Position{cterm, ref}) && !c.broken(FaultInstallOlder) {
+	if !c.newer(Position{cterm, ref}) {
 		return fmt.Errorf("install snapshot of (%d, %v) over (%d, %v): %w", cterm, ref, c.synced, c.tip, ErrNotNewer)
 	}
 	c.observeTerm(cterm)
@@ -127,8 +127,7 @@ func (c *Chain) PauseFetch(now core.Instant, on bool) {
 // waitsForSnapshot reports whether fetching blocks is unnecessary: a snapshot is being fetched, and the leader commits
 // without this node.
 func (c *Chain) waitsForSnapshot() bool {
-	return c.snapshotPending && c.takeover == nil &&
-		(c.now.SinceMin(c.leaderProgressAt) < c.opt.MinElection || c.broken(FaultPauseAlways))
+	return c.snapshotPending && c.takeover == nil && c.now.SinceMin(c.leaderProgressAt) < c.opt.MinElection
 }
 
 // CertificateOf returns the term of a known certificate for a block, 0 for none.

@@ -160,9 +160,6 @@ func (c *Chain) majorityAcked() (block.Height, bool) {
 			if c.durable.SyncedTerm == c.status.Term {
 				h, some = c.durable.Tip.Height, true
 			}
-			if c.broken(FaultSelfAckEarly) {
-				h, some = c.tip.Height, true
-			}
 		case p != nil && p.synced:
 			h, some = p.match.Height, true
 		}
@@ -222,14 +219,10 @@ func (c *Chain) stepNack(m Message) {
 		c.stepDown(reasonNacked)
 		return
 	}
-	if !c.broken(FaultNoNackCut) {
-		to := h - 1
-		c.write(Write{Cut: &to})
-	}
-	if !c.broken(FaultLeadAfterCut) { // R9
-		c.leading = false
-		c.stepDown(reasonNacked)
-	}
+	to := h - 1
+	c.write(Write{Cut: &to})
+	c.leading = false // R9
+	c.stepDown(reasonNacked)
 }
 
 const reasonNacked = "too many cannot reproduce this leader's block"
@@ -240,7 +233,7 @@ const reasonNacked = "too many cannot reproduce this leader's block"
 func (c *Chain) stepDown(why string) {
 	n := 2
 	for range c.status.Backoff {
-		if time.Duration(4*n)*c.opt.MinElection > maxBackoff || c.broken(FaultSameStayOut) {
+		if time.Duration(4*n)*c.opt.MinElection > maxBackoff {
 			break // a random timeout lasts up to twice MinElection
 		}
 		n *= 2
@@ -265,7 +258,7 @@ func (c *Chain) tickLeader() {
 	if len(c.writes) > 0 && c.now.SinceMax(c.writes[0].at) > limit {
 		stuck = "own disk does not answer"
 	}
-	if stuck != "" && !c.broken(FaultNoWatchdog) {
+	if stuck != "" {
 		c.stepDown(stuck)
 		return
 	}

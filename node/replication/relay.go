@@ -30,7 +30,7 @@ type subscriber struct {
 func (c *Chain) askMembers() {
 	half := c.opt.MinElection / 2
 	if c.status.Role == core.RoleLeader || c.now.SinceMin(c.lastHeartbeatAt) < 3*half ||
-		c.now.SinceMin(c.certificatesAskedAt) < half || c.broken(FaultNoRelay) {
+		c.now.SinceMin(c.certificatesAskedAt) < half {
 		return
 	}
 	c.certificatesAskedAt = c.now

@@ -18,11 +18,9 @@ func (c *Chain) Observe(now core.Instant, s core.Status) {
 		c.leaderCommit = 0
 		c.leaderCommitRef, c.leaderProgressAt = Ref{}, now
 		c.lastProposalAt = core.Instant{}
-		if !c.broken(FaultNoRecheck) {
-			c.executing = nil
-		}
+		c.executing = nil
 	}
-	if (s.Term != old.Term || s.Leader != old.Leader) && !c.broken(FaultOldRefusal) {
+	if s.Term != old.Term || s.Leader != old.Leader {
 		clear(c.notReproducible) // a temporary failure under one leader must not cause a Nack to the next
 		for hash := range c.executionRequested {
 			c.executionRequested[hash] = false
@@ -34,9 +32,6 @@ func (c *Chain) Observe(now core.Instant, s core.Status) {
 	if c.leading {
 		for id, p := range c.peers {
 			m, ok := s.Cfg.Member(id)
-			if ok && c.broken(FaultInheritMatch) {
-				p.inc = m.Inc
-			}
 			if !ok || m.Inc != p.inc {
 				delete(c.peers, id)
 				delete(c.nacks, id)
@@ -81,7 +76,7 @@ func (c *Chain) Position() core.Position {
 		return corePosition(*c.promised)
 	}
 	r := c.durable
-	if c.leading && r.SyncedTerm == c.status.Term && !c.broken(FaultShowTail) {
+	if c.leading && r.SyncedTerm == c.status.Term {
 		r.Tip.Height = min(r.Tip.Height, max(c.takeoverBlock.Height, c.commit.Height))
 	}
 	for _, w := range c.writes {
@@ -172,9 +167,6 @@ func (c *Chain) greatestPosition(ignored map[Ref]bool) (usable int, available bo
 			continue
 		}
 		better := c.best.Less(v.position)
-		if c.broken(FaultBestByHeight) {
-			better = c.best.Tip.Height < v.position.Tip.Height
-		}
 		switch {
 		case usable == 0 || better:
 			c.best = v.position
@@ -197,8 +189,7 @@ func (c *Chain) greatestPosition(ignored map[Ref]bool) (usable int, available bo
 func (c *Chain) checkFetchProgress() {
 	t := c.takeover
 	waits := c.job != nil && c.job.kind == jobTakeover && !c.has(c.best.Tip) && (c.fetching != 0 || c.fetchWait)
-	if t.writeSeq != 0 || t.awaitingVotes || !waits || c.now.SinceMin(t.progressAt) < c.opt.MinElection ||
-		c.broken(FaultWaitForBest) {
+	if t.writeSeq != 0 || t.awaitingVotes || !waits || c.now.SinceMin(t.progressAt) < c.opt.MinElection {
 		return
 	}
 	if t.unfetchable == nil {
@@ -306,12 +297,6 @@ func (c *Chain) onLeaderCommit(r Ref, term core.Term) {
 		return
 	}
 	c.leaderCommit = max(c.leaderCommit, r.Height)
-	if c.broken(FaultCommitAnyHash) {
-		if hash, ok := c.hashAt(r.Height); ok && r.Height > c.commit.Height {
-			c.setCommit(CommitRecord{Ref: Ref{r.Height, hash}, CTerm: term, From: r.Height})
-		}
-		return
-	}
 	c.addCertificate(CommitRecord{Ref: r, CTerm: term, From: r.Height}, c.status.Leader)
 }
 
@@ -361,9 +346,6 @@ func (c *Chain) TransferReady(id core.NodeID) bool {
 // MayReconfigure implements core.Hook (PROTOCOL R14). It reports whether a majority of the current configuration holds,
 // in this term, all blocks that were committed before.
 func (c *Chain) MayReconfigure() bool {
-	if c.broken(FaultReconfigureEarly) {
-		return true
-	}
 	if !c.leading {
 		return false
 	}

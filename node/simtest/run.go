@@ -26,7 +26,7 @@ type Options struct {
 	Plan  *Plan
 	Log   io.Writer          // receives the faults and the nodes' logs; may be nil
 	Tune  func(*node.Config) // changes the configuration of each node; may be nil
-	Break []string           // rules that are switched off, in builds with the tag `faults`
+	Break []string           // rules that are switched off, with the overlay of scripts/mutants
 }
 
 // Report is the result of a run.

@@ -120,9 +120,6 @@ func (t *Tracker) admit(from string, s peerapi.Stamp, txs []*chain.Tx) []byte {
 // admits reports whether the present leadership may execute the copies in a message: they were made for it, and no
 // later message of their origin has replaced them (PROTOCOL T2). The caller holds the lock.
 func (t *Tracker) admits(from string, s peerapi.Stamp) bool {
-	if t.faults.broken(FaultAnyCopy) {
-		return t.leads != 0
-	}
 	if t.leads == 0 || s.Term != t.leads {
 		return false
 	}

@@ -135,7 +135,7 @@ func Parse(ex *chain.Executor, final Chain, raw *block.Tx) (*chain.Tx, error) {
 // and its client would sign the messages again in the new format (PROTOCOL T4).
 func (t *Tracker) unparsed(raw *block.Tx, refusal error) (*pending, error) {
 	fault, ok := errors.AsType[*chain.TxError](refusal)
-	if !ok || fault.Kind != chain.Malformed || t.faults.broken(FaultOldVersion) {
+	if !ok || fault.Kind != chain.Malformed {
 		return nil, ClientError(refusal)
 	}
 	r, found, _, err := t.cfg.History.LookUp(raw.Hash())
@@ -213,8 +213,6 @@ func (t *Tracker) receiptOfUsedNonce(tx block.Hash) (api.Receipt, bool, error) {
 	switch {
 	case errors.Is(err, repair.ErrHistoryUnavailable):
 		err = api.UnknownOutcome() // the members that have the receipt may have answered it before
-	case errors.Is(err, repair.ErrReceiptGone) && t.faults.broken(FaultGoneIsBadNonce):
-		err = nil
 	case errors.Is(err, repair.ErrReceiptGone):
 		err = api.ReceiptGone()
 	}

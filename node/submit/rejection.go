@@ -16,7 +16,7 @@ import (
 func (t *Tracker) ReceiveRejection(r peerapi.Rejection) {
 	t.mu.Lock()
 	p := t.pending[r.Hash]
-	if p == nil || p.number != r.Number && !t.faults.broken(FaultAnyCopy) {
+	if p == nil || p.number != r.Number {
 		t.mu.Unlock()
 		return
 	}

@@ -92,7 +92,6 @@ type Tracker struct {
 	ctx    context.Context // of all requests to other members
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // of those requests; they begin under the lock, and not after stopped is set
-	faults faults
 
 	mu       sync.Mutex
 	pending  map[block.Hash]*pending
@@ -215,7 +214,7 @@ func (t *Tracker) sweep() bool {
 		case p.term != v.Term:
 			t.enqueue(p)
 		case now-p.confirmed <= t.cfg.AskAfter:
-		case p.held && !t.faults.broken(FaultAnyCopy):
+		case p.held:
 			silent = append(silent, question{p, p.number})
 		default:
 			t.enqueue(p)

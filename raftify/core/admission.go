@@ -93,7 +93,7 @@ func (c *Core) nextAdmissions(ch Change) ([]Admission, error) {
 	next := Admission{ID: id, State: old.State, Info: old.Info}
 	switch ch.Kind {
 	case ChangeAdd:
-		if next.State != AdmissionNoVote || c.broken(FaultForgetLeave) { // an empty disk does not cancel a leave
+		if next.State != AdmissionNoVote { // an empty disk does not cancel a leave
 			next = memberAdmission(next)
 		}
 	case ChangePromote:

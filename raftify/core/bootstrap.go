@@ -115,8 +115,7 @@ func (b *bootstrap) ownPromiseDurable(c *Core, now Instant, promise ClusterID) {
 }
 
 func (b *bootstrap) finish(c *Core, now Instant) {
-	if c.hs.Cfg.Version.Ver > 0 || b.proposal.Version.Ver == 0 || len(b.promises) < len(b.members) &&
-		!c.broken(FaultUnpromisedBootstrap) {
+	if c.hs.Cfg.Version.Ver > 0 || b.proposal.Version.Ver == 0 || len(b.promises) < len(b.members) {
 		return
 	}
 	c.hs.ClusterID = b.proposal.Hash()
@@ -183,7 +182,7 @@ func (b *bootstrap) stepPropose(c *Core, m Message) error {
 	if me, _ := cfg.Member(c.hs.ID); me.Inc != c.hs.Inc {
 		return dropped("proposal of %s has another incarnation of this node", m.From)
 	}
-	if m.Seq != b.ticket && !c.broken(FaultLateProposal) {
+	if m.Seq != b.ticket {
 		return dropped("proposal of %s is an old one", m.From)
 	}
 	b.ticket++

@@ -24,7 +24,7 @@ func SameState(a, b *Core) bool {
 // sharedByClones are never modified once the core has them.
 var sharedByClones = []string{
 	".Members", ".Admissions", ".Register", ".Value", ".body", ".Cfg.", ".Reachable", ".reachable", ".Attachment",
-	".ExitNotice", ".Statement", ".Sig", ".notice", ".opt.", ".votes", ".boot.members", ".boot.proposal", ".flt",
+	".ExitNotice", ".Statement", ".Sig", ".notice", ".opt.", ".votes", ".boot.members", ".boot.proposal",
 }
 
 // fill sets every field to a non-zero value: maps and slices have two entries.

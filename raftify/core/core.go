@@ -88,7 +88,6 @@ type Core struct {
 	opt    Options
 	timing Timing
 	hook   Hook
-	flt    faults
 
 	// The hard state and its writes.
 	hs              HardState
@@ -235,9 +234,6 @@ func (c *Core) Backoff() int { return c.failures }
 
 // withBackoff doubles d for each failure, up to MaxBackoff.
 func (c *Core) withBackoff(d time.Duration) time.Duration {
-	if c.broken(FaultNoBackoff) {
-		return d
-	}
 	for range min(c.failures, 20) {
 		d *= 2
 		if d >= c.timing.MaxBackoff {
@@ -335,9 +331,6 @@ func (c *Core) stepDown(now Instant, why string, stayOut int) {
 
 // sticky reports whether this node refuses votes because of its leader (R4).
 func (c *Core) sticky(now Instant) bool {
-	if c.broken(FaultNoSticky) {
-		return false
-	}
 	if c.role == RoleLeader {
 		return !c.lostQuorum(now)
 	}
@@ -350,8 +343,6 @@ func (c *Core) stickyFor(now Instant) time.Duration {
 	d := c.timing.MinElection
 	switch {
 	case c.stickinessLifted:
-		return 0
-	case c.unreachable && c.broken(FaultSuspectLifts):
 		return 0
 	case c.unreachable:
 		d = c.timing.Lease
@@ -490,7 +481,7 @@ func (c *Core) observeTerm(now Instant, t Term) {
 	if t > c.hs.Term {
 		c.setTerm(now, t, "learned of the term")
 	}
-	if t == c.hs.Term && c.hs.Vote.Kind == VoteNone && !c.broken(FaultNoClose) {
+	if t == c.hs.Term && c.hs.Vote.Kind == VoteNone {
 		c.setVote(Vote{Kind: VoteClosed})
 	}
 }

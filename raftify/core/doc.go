@@ -61,6 +61,5 @@
 // be reached remembers more than the folder has (R3). If the smallest id loses its disk during the bootstrap, after
 // others have adopted version 1, an operator has to help.
 //
-// With the build tag faults a Core has Break, which switches off single rules for negative tests. Clone is for
-// exploration.
+// Negative tests switch off single rules in a copy of this package, see scripts/mutants. Clone is for exploration.
 package core

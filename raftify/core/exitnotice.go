@@ -48,7 +48,7 @@ func (c *Core) endsRun(d ExitNotice, s nodeRun) bool {
 	if d.ID != s.id || d.Inc != s.inc {
 		return false
 	}
-	return d.Boot > s.boot || d.Boot == s.boot && d.Session == s.session || c.broken(FaultAnyBoot)
+	return d.Boot > s.boot || d.Boot == s.boot && d.Session == s.session
 }
 
 // onExitNotice handles a verified notice. With direct it arrived by itself, and this node may campaign at once.
@@ -70,8 +70,7 @@ func (c *Core) onExitNotice(now Instant, d ExitNotice, direct bool) error {
 		return dropped("exit notice for %v, which is no member", d)
 	}
 	last := c.memoryOf(d.ID, d.Inc)
-	if d.shown().Lacks(Shown{ID: d.ID, Inc: d.Inc, Boot: last.Boot, Session: last.Session}) != "" &&
-		!c.broken(FaultAnyBoot) {
+	if d.shown().Lacks(Shown{ID: d.ID, Inc: d.Inc, Boot: last.Boot, Session: last.Session}) != "" {
 		return dropped("exit notice for %v, which has started again since", d)
 	}
 	if g, ok := c.exitedRuns[d.ID]; !ok || g.Inc != d.Inc || g.Boot < d.Boot {
@@ -80,11 +79,9 @@ func (c *Core) onExitNotice(now Instant, d ExitNotice, direct bool) error {
 		}
 		c.exitedRuns[d.ID] = exitedRun{d, now}
 		c.event(Event{Kind: EventExitNotice, Peer: d.ID, Seq: d.Boot})
-		if !c.broken(FaultForgetShown) {
-			s := last.Shown
-			s.Boot, s.Session = d.Boot, d.Session
-			_ = c.checkRun(s) // remembers also a run that only its exit notice has shown
-		}
+		s := last.Shown
+		s.Boot, s.Session = d.Boot, d.Session
+		_ = c.checkRun(s) // remembers also a run that only its exit notice has shown
 	}
 	if c.stickinessLifted || !c.endsRun(d, c.stickyTo) {
 		return nil
@@ -105,7 +102,7 @@ func (c *Core) campaignAfterExit(now Instant, id NodeID, direct bool) {
 		return
 	}
 	c.timer = timer{now, time.Duration(c.campaignOrder(id)) * c.campaignStagger()}
-	if left := c.stickyFor(now); left > 0 && !c.broken(FaultSelfSticky) {
+	if left := c.stickyFor(now); left > 0 {
 		c.timer.after += left + c.timing.Epsilon // the others received the last heartbeat at about the same time
 	}
 	if !direct {

@@ -86,8 +86,7 @@ func (c *Core) fitnessDelay() time.Duration {
 // application could not finish a takeover. A leaving node campaigns only before the first term, because the others
 // learn the first configuration from the pre-vote of the node that made it.
 func (c *Core) mayCampaign() bool {
-	able := c.fitness != Leaving && (c.fitness != Unable || !c.broken(FaultNoSpaceNever))
-	return (able || c.hs.Term == 0) && !c.startupCheck.on && c.hook.CanCampaign()
+	return (c.fitness != Leaving || c.hs.Term == 0) && !c.startupCheck.on && c.hook.CanCampaign()
 }
 
 // transferIfUnfit transfers leadership to a voter that answers and is fitter than this leader.

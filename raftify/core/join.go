@@ -49,10 +49,7 @@ func (c *Core) hasMoved() bool {
 // mayBeRemoved reports whether this node has been without a leader for so long that it asks whether it is a member. A
 // voter asks as well: a removed node receives no further configuration, and the members may not have its address.
 func (c *Core) mayBeRemoved(now Instant) bool {
-	if c.role == RoleLeader || c.selfVoter() && c.broken(FaultVoterNeverJoins) {
-		return false
-	}
-	return now.SinceMin(c.lastContact) >= 4*c.timing.MinElection
+	return c.role != RoleLeader && now.SinceMin(c.lastContact) >= 4*c.timing.MinElection
 }
 
 // sendJoins sends a Join to every node that this one knows. A member without a leader sends it as well: it may have

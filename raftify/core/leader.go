@@ -15,8 +15,7 @@ func (c *Core) tickLeader(now Instant) {
 	} else if !lost {
 		c.stallGrace.spent = false
 	}
-	if c.takingOver && now.SinceMax(c.progressAt) > c.withBackoff(2*c.timing.MinElection) &&
-		!c.broken(FaultNoTakeoverLimit) {
+	if c.takingOver && now.SinceMax(c.progressAt) > c.withBackoff(2*c.timing.MinElection) {
 		c.failures++
 		c.stepDown(now, "takeover makes no progress", 1)
 		c.stayOut.after = c.withBackoff(c.stayOut.after) // otherwise it wins again before voters that campaign late
@@ -24,11 +23,8 @@ func (c *Core) tickLeader(now Instant) {
 	}
 	if c.transfer != nil && now.SinceMax(c.transfer.start) > c.timing.MinElection {
 		if c.transfer.sent {
-			if !c.broken(FaultResumeLease) {
-				c.stepDown(now, "the transfer target did not take over", 1)
-				return
-			}
-			c.leaseGivenUp = false
+			c.stepDown(now, "the transfer target did not take over", 1)
+			return
 		}
 		c.event(Event{Kind: EventTransfer, Detail: "target did not catch up: the transfer is cancelled"})
 		c.transfer = nil
@@ -93,7 +89,7 @@ func (c *Core) stepHBAck(now Instant, m Message) {
 
 // protectedLease returns the lease duration by the timings of the sender of an HBAck (R21).
 func (c *Core) protectedLease(ack Message) time.Duration {
-	if len(ack.Attachment) != 8 || c.broken(FaultLeaseOwnTiming) {
+	if len(ack.Attachment) != 8 {
 		return c.timing.LeaseDuration()
 	}
 	return max(time.Duration(binary.BigEndian.Uint64(ack.Attachment)), 0)
@@ -132,9 +128,6 @@ func (c *Core) majoritySent(now, floor Instant) (at Instant, ok bool) {
 // lostQuorum reports whether the quorum time is too old (R18). A leader that checks it in time steps down before
 // others can elect another one.
 func (c *Core) lostQuorum(now Instant) bool {
-	if c.broken(FaultNoQuorumCheck) {
-		return false
-	}
 	at, ever := c.majoritySent(now, c.electedAt)
 	limit := c.timing.QuorumTimeout()
 	if !ever {
@@ -145,25 +138,17 @@ func (c *Core) lostQuorum(now Instant) bool {
 
 // lease returns the lease of R21. The value has its own start, and each reader compares it with the clock.
 func (c *Core) lease() Lease {
-	if c.role != RoleLeader || c.takingOver || c.timing.Lease == 0 || c.leaseGivenUp && !c.broken(FaultResumeLease) {
+	if c.role != RoleLeader || c.takingOver || c.timing.Lease == 0 || c.leaseGivenUp {
 		return Lease{}
 	}
 	own := c.timing.LeaseDuration()
 	l := Lease{Valid: true, Term: c.hs.Term, Start: c.lastHB, D: own}
-	switch {
-	case c.broken(FaultLeaseCached):
-		l.D = 1 << 62
-	case c.broken(FaultLeaseMonoOnly):
-		l.clock = clockMono
-	case c.broken(FaultLeaseRealOnly):
-		l.clock = clockReal
-	}
 	if c.hs.Cfg.Majority() == 1 {
 		return l
 	}
 	// This node counts as newer than all acknowledgements. The time of the last heartbeat is enough for that.
 	at, ok := c.majoritySent(c.lastHB, c.electedAt)
-	if !ok && !c.broken(FaultLeaseUnacked) {
+	if !ok {
 		return Lease{}
 	}
 	l.Start = at

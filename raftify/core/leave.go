@@ -50,7 +50,7 @@ func (c *Core) reportedFitness() Fitness {
 // tooFewToLeave reports whether the number of voters forbids a Leave of one of them.
 func (c *Core) tooFewToLeave(toOne bool) bool {
 	voters := len(c.hs.Cfg.Voters())
-	return voters < 2 || voters == 2 && !toOne && !c.broken(FaultLeaveToOne)
+	return voters < 2 || voters == 2 && !toOne
 }
 
 // promotionIsDue reports whether a learner has caught up and will be promoted automatically.

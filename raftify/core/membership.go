@@ -212,7 +212,7 @@ func (c *Core) reconfigure(now Instant, ch Change) error {
 	}
 	next := NewConfig(ConfigVersion{c.hs.Term, c.hs.Cfg.Version.Ver + 1}, ms, admissions...)
 	next.Register = c.hs.Cfg.Register
-	if !c.broken(FaultUnsafeChange) && !c.majorityAnswers(now, next) {
+	if !c.majorityAnswers(now, next) {
 		return ErrUnsafe
 	}
 	c.install(now, next, ch)
@@ -243,7 +243,7 @@ func (c *Core) settled() error {
 			have++
 		}
 	}
-	if have < c.hs.Cfg.Majority() && !c.broken(FaultNoConfigQuorum) {
+	if have < c.hs.Cfg.Majority() {
 		return fmt.Errorf("%w: %d of %d voters have it", ErrReconfiguring, have, len(c.hs.Cfg.Voters()))
 	}
 	if !c.hook.MayReconfigure() {
@@ -302,7 +302,7 @@ func (c *Core) nextMembers(now Instant, ch Change) ([]Member, error) {
 		switch since, ok := c.mem.caughtUp[ms[i].ID]; {
 		case !c.isCaughtUp(now, ms[i].ID):
 			return nil, ErrNotCaughtUp
-		case (!ok || now.SinceMin(since) < c.promoteAfter()) && !c.broken(FaultPromoteBehind):
+		case !ok || now.SinceMin(since) < c.promoteAfter():
 			return nil, fmt.Errorf("%w: %s caught up only a moment ago", ErrReconfiguring, ms[i].ID)
 		}
 		ms[i].Voter = true
@@ -429,8 +429,7 @@ func (c *Core) tickMembers(now Instant) {
 
 // isCaughtUp reports whether a learner answers and has all but the newest blocks of this leader.
 func (c *Core) isCaughtUp(now Instant, id NodeID) bool {
-	return c.answers(now, id) && c.acks[id].cfgKey.Compare(c.mem.since) >= 0 &&
-		(c.hook.CaughtUp(id) || c.broken(FaultPromoteBehind))
+	return c.answers(now, id) && c.acks[id].cfgKey.Compare(c.mem.since) >= 0 && c.hook.CaughtUp(id)
 }
 
 // noteCaughtUp notes since when each learner has been caught up.
@@ -504,7 +503,7 @@ func (c *Core) voterToDemote(now Instant) NodeID {
 	if len(voters)%2 == 1 {
 		need = 2
 	}
-	if (len(voters) < 4 || len(silent) < need) && !c.broken(FaultDemoteToTwo) || len(silent) == 0 {
+	if len(voters) < 4 || len(silent) < need {
 		return ""
 	}
 	return slices.MinFunc(silent, func(a, b NodeID) int {
@@ -515,8 +514,7 @@ func (c *Core) voterToDemote(now Instant) NodeID {
 // isSilent reports whether a voter was silent for DemoteAfter, and no other voter can reach it.
 func (c *Core) isSilent(now Instant, id NodeID) bool {
 	k := c.opt.Membership.DemoteAfter
-	return k > 0 && c.silentSince(now, id) >= k &&
-		(c.broken(FaultDemoteReachable) || c.silentHere(now, id) && !c.reachedByVoter(now, id))
+	return k > 0 && c.silentSince(now, id) >= k && c.silentHere(now, id) && !c.reachedByVoter(now, id)
 }
 
 // reachedByVoter reports whether a voter that answers can reach id, or sends no list of reachable members.

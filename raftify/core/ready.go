@@ -87,10 +87,7 @@ func (c *Core) sendAfter(seq uint64, to NodeID, m Message, report bool) {
 		return
 	}
 	h := heldMessage{seq: seq, term: c.hs.Term, msg: c.addressed(to, m), report: report}
-	if report && c.broken(FaultEarlyReport) {
-		h.msg.Attachment, h.report = c.hook.Report(), false
-	}
-	if h.seq <= c.durable || c.broken(FaultNoPersist) {
+	if h.seq <= c.durable {
 		c.release(h)
 		return
 	}
@@ -202,9 +199,6 @@ func (c *Core) Ready() Ready {
 			c.hs.Statements, c.statementsChanged = c.statements(), false
 		}
 		hs := c.hs
-		if c.broken(FaultNoVotePersist) {
-			hs.Vote = Vote{Kind: VoteNone}
-		}
 		r.HardState, r.Seq = &hs, c.hseq
 		p := c.nextWrite
 		p.seq = c.hseq
@@ -229,7 +223,6 @@ func (c *Core) Clone(h Hook) *Core {
 		h = basic
 	}
 	d.hook = h
-	d.flt = c.flt.clone()
 	d.pending = slices.Clone(c.pending)
 	d.held = slices.Clone(c.held)
 	d.out = slices.Clone(c.out)

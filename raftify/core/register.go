@@ -156,7 +156,7 @@ func (c *Core) advanceRegister(now Instant) {
 		if c.hbSeq < r.round {
 			c.broadcastHB(now)
 		}
-		if c.answeredRound() >= r.round || c.broken(FaultRegisterUnconfirmed) {
+		if c.answeredRound() >= r.round {
 			c.answerRegister(r, value)
 		} else {
 			c.register.requests = append(c.register.requests, r)

@@ -34,7 +34,7 @@ func (c *Core) reconfigureConfirmed(now Instant, ch Change) error {
 		return err
 	}
 	voter := func(m Member) bool { return m.ID == ch.Member.ID && m.Voter }
-	if slices.ContainsFunc(c.hs.Cfg.Members, voter) && !slices.ContainsFunc(ms, voter) && !c.broken(FaultUnsafeChange) {
+	if slices.ContainsFunc(c.hs.Cfg.Members, voter) && !slices.ContainsFunc(ms, voter) {
 		if err := c.confirmRemoval(now, ch, NewConfig(c.hs.Cfg.Version, ms)); err != nil {
 			return err
 		}

@@ -17,7 +17,7 @@ func (c *Core) Proves(s Shown) string {
 // isEvidence reports whether a statement can prove that a folder is an old copy. In a cluster with node keys it needs a
 // signature. In one without them, a forger could send any other message in any node's name as well.
 func (c *Core) isEvidence(s *Statement) bool {
-	return s != nil && s.Boot > 0 && (len(s.Sig) > 0 || c.opt.Sign == nil && !c.broken(FaultOnlySigned))
+	return s != nil && s.Boot > 0 && (len(s.Sig) > 0 || c.opt.Sign == nil)
 }
 
 // evidence returns the statements about a member's runs, as a message to that member.
@@ -47,7 +47,7 @@ func (c *Core) contradicts(s Shown, m *Message) string {
 // sendEvidence sends the evidence against a run that does not count to that run. A run that has at least as much as
 // the evidence ignores it, so the message may arrive late.
 func (c *Core) sendEvidence(m memory) {
-	if e := c.evidence(m); (e.Statement != nil || e.ExitNotice != nil || e.Seq != 0) && !c.broken(FaultNoStaleAnswer) {
+	if e := c.evidence(m); e.Statement != nil || e.ExitNotice != nil || e.Seq != 0 {
 		c.sendAfter(c.voteWrite(), m.ID, e, false)
 	}
 }
@@ -56,9 +56,6 @@ func (c *Core) sendEvidence(m memory) {
 // only for evidence.
 func (c *Core) stepStale(now Instant, m Message) error {
 	why := c.contradicts(c.firstStatement.Shown, &m)
-	if c.broken(FaultAnyClaim) {
-		why = "a node claims it"
-	}
 	if why == "" {
 		return c.stepObjection(m)
 	}
@@ -83,7 +80,7 @@ func (c *Core) giveUpFolder(now Instant, why string) {
 // that one arrive here. A node that followed them would look healthy, although none of its acknowledgements counts.
 func (c *Core) replacedIn(cfg Configuration) bool {
 	m, ok := cfg.Member(c.hs.ID)
-	return ok && m.Inc != c.hs.Inc && !c.broken(FaultReplacedFollows) && !c.broken(FaultOldRights)
+	return ok && m.Inc != c.hs.Inc
 }
 
 // noteReplaced raises an alarm and forgets the leader, if this incarnation was replaced after the configuration old.

@@ -134,12 +134,8 @@ func (c *Core) checkRun(s Shown) error {
 	if present {
 		before = m.past
 	}
-	if c.broken(FaultForgetShown) {
-		before.Cfg, before.Pos = ConfigVersion{}, Position{}
-	}
 	why := s.Lacks(before)
 	switch {
-	case c.broken(FaultAnyRun):
 	case s.run() == m.refused:
 		c.sendEvidence(m)
 		return dropped("run %d of %s does not count", s.Boot, s.ID)

@@ -25,9 +25,6 @@ func (c *Core) WasStalled(now, last Instant) bool {
 
 // Stalled reports that the driver was stalled. Call it before Tick if WasStalled.
 func (c *Core) Stalled(now Instant) {
-	if c.broken(FaultNoStallGrace) {
-		return
-	}
 	p := &c.stallGrace
 	switch c.role {
 	case RoleLeader:

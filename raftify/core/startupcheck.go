@@ -93,7 +93,7 @@ func (c *Core) tickStartupCheck(now Instant) {
 		return
 	}
 	if now.SinceMin(a.start) >= c.timing.MinElection {
-		if a.vouched || a.coldStart.after > 0 && a.coldStart.expired(now) || c.broken(FaultNoColdStart) {
+		if a.vouched || a.coldStart.after > 0 && a.coldStart.expired(now) {
 			c.endStartupCheck(now)
 			return
 		}
@@ -124,7 +124,7 @@ func (c *Core) question() Message {
 
 // stillAsks reports whether a member has yet to compare the beginning of this run with its memory. Later statements
 // would hide an old copy: restored nodes that elect a leader soon have a higher term than the member remembers.
-func (c *Core) stillAsks(id NodeID) bool { return c.startupCheck.awaits(id) && !c.broken(FaultAskOnce) }
+func (c *Core) stillAsks(id NodeID) bool { return c.startupCheck.awaits(id) }
 
 // checkConfigSender judges the statement that comes with a configuration, before the configuration is adopted. A
 // configuration that restored nodes have made must not replace the one of a member that remembers more.
@@ -169,7 +169,7 @@ func (c *Core) stepPong(now Instant, m Message) {
 func (c *Core) stepObjection(m Message) error {
 	a := &c.startupCheck
 	sender, ok := c.hs.Cfg.Member(m.From)
-	if !a.on || a.objected || m.Seq != c.opt.Session || !ok || sender.Inc != m.Inc || c.broken(FaultNoObjection) {
+	if !a.on || a.objected || m.Seq != c.opt.Session || !ok || sender.Inc != m.Inc {
 		return dropped("%s claims without evidence that this folder is an old copy", m.From)
 	}
 	a.objected = true

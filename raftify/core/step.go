@@ -70,7 +70,7 @@ func (c *Core) step(now Instant, m Message) error {
 	}
 	// A pre-vote raises no term. So a voter may grant one while its term is lower than the candidate's. NextTerm and
 	// the round number identify the request (R4).
-	granted := m.Type == MsgPreVoteResp && m.OK && !c.broken(FaultDropGrant)
+	granted := m.Type == MsgPreVoteResp && m.OK
 	if m.Term < c.hs.Term && !granted {
 		switch m.Type {
 		case MsgHB, MsgTimeoutNow, MsgLeave, MsgRegister:
@@ -110,9 +110,6 @@ func (c *Core) step(now Instant, m Message) error {
 
 // sendTerm answers a message of a lower term with this node's term and configuration (R2).
 func (c *Core) sendTerm(to NodeID) {
-	if c.broken(FaultNoTermAnswer) {
-		return
-	}
 	cfg := c.durableCfg
 	m := Message{Type: MsgTerm}
 	if cfg.Version.Ver > 0 {
@@ -148,14 +145,11 @@ func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, answer boo
 		c.alarm("message from %s belongs to cluster %v, this is %v", h.From, h.ClusterID, c.hs.ClusterID)
 		return dropped("of cluster %v", h.ClusterID)
 	}
-	if _, ok := c.hs.Cfg.Member(h.From); !ok && c.broken(FaultJudgeFirst) {
-		return dropped("%s is no member", h.From)
-	}
 	if cfg != nil && cfg.Version.Compare(c.hs.Cfg.Version) > 0 {
 		c.adoptConfig(now, *cfg)
 	}
 	m, ok := c.hs.Cfg.Member(h.From)
-	if !ok || m.Inc != h.Inc && !c.broken(FaultOldRights) {
+	if !ok || m.Inc != h.Inc {
 		if answer {
 			c.sendTerm(h.From)
 		}
@@ -178,9 +172,6 @@ func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, answer boo
 // incarnation. It becomes a voter of a first configuration only by its own promise (R26).
 func (c *Core) invitedBy(h Header, cfg Configuration) bool {
 	m, ok := cfg.Member(c.hs.ID)
-	if c.broken(FaultOldRights) {
-		return ok && h.ClusterID != (ClusterID{})
-	}
 	return ok && m.Inc == c.hs.Inc && !m.Voter && cfg.Version.CTerm > 0 && h.ClusterID != (ClusterID{}) &&
 		c.opt.Membership != nil
 }
@@ -189,9 +180,7 @@ func (c *Core) invitedBy(h Header, cfg Configuration) bool {
 // what they remember of it, as on startup.
 func (c *Core) adoptFirst(now Instant, cfg Configuration) {
 	c.adoptConfig(now, cfg)
-	if !c.broken(FaultNoStartupCheck) {
-		c.beginStartupCheck(now)
-	}
+	c.beginStartupCheck(now)
 }
 
 // adoptConfig adopts a newer configuration (R15).
@@ -210,15 +199,11 @@ func (c *Core) adoptConfig(now Instant, cfg Configuration) {
 	if cfg.Version.CTerm > c.hs.Term {
 		c.setTerm(now, cfg.Version.CTerm, "configuration of a higher term")
 	}
-	if cfg.Version.CTerm == c.hs.Term && c.hs.Vote.Kind == VoteNone && cfg.Version.CTerm > 0 &&
-		!c.broken(FaultNoClose) {
+	if cfg.Version.CTerm == c.hs.Term && c.hs.Vote.Kind == VoteNone && cfg.Version.CTerm > 0 {
 		c.setVote(Vote{Kind: VoteClosed})
 	}
 	switch c.role {
 	case RolePreCandidate, RoleCandidate, RoleLeader:
-		if c.role == RoleCandidate && c.broken(FaultKeepCandidacy) {
-			break
-		}
 		c.stepDown(now, "another configuration was adopted", 0)
 	case RoleFollower, RoleLearner:
 		c.role = c.idleRole()
@@ -280,7 +265,7 @@ func (c *Core) acceptLeader(now Instant, id NodeID) bool {
 	}
 	changed := c.leader != id
 	c.leader = id
-	if c.hs.Vote.Kind == VoteNone && !c.broken(FaultNoLeaderVote) {
+	if c.hs.Vote.Kind == VoteNone {
 		c.setVote(Vote{Kind: VoteFor, ID: id})
 	}
 	if c.role == RolePreCandidate || c.role == RoleCandidate {
@@ -325,7 +310,7 @@ func (c *Core) acknowledge(now Instant) {
 	if c.heartbeat.seq == 0 || c.heartbeat.term != c.hs.Term || c.leader == "" || c.role == RoleLeader {
 		return
 	}
-	if c.voteWrite() > c.durable && !c.broken(FaultNoPersist) || c.startupCheck.withholdsAck(c.leader) {
+	if c.voteWrite() > c.durable || c.startupCheck.withholdsAck(c.leader) {
 		return
 	}
 	c.heartbeat.acked = true

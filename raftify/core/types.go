@@ -347,27 +347,12 @@ type Lease struct {
 	Term  Term
 	Start Instant // the quorum time: when the majority-th newest acknowledged heartbeat was sent
 	D     time.Duration
-	clock leaseClock // the clocks that count, for negative tests; zero: all
 }
-
-// leaseClock restricts a lease to one clock, for negative tests only.
-type leaseClock uint8
-
-const (
-	clockMono leaseClock = iota + 1
-	clockReal
-)
 
 // Left returns how long the lease is still valid at now, or 0.
 func (l Lease) Left(now Instant) time.Duration {
 	if !l.Valid {
 		return 0
-	}
-	switch l.clock {
-	case clockMono:
-		return max(l.D-time.Duration(now.Mono-l.Start.Mono), 0)
-	case clockReal:
-		return max(l.D-time.Duration(now.Real-l.Start.Real), 0)
 	}
 	return max(l.D-now.SinceMax(l.Start), 0)
 }

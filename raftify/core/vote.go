@@ -36,7 +36,7 @@ func (c *Core) preVoteRound(now Instant) {
 // sendPreVotes asks each voter that has not granted this round yet, this node included.
 func (c *Core) sendPreVotes(now Instant) {
 	c.resend = now
-	if !c.sticky(now) || c.broken(FaultSelfSticky) {
+	if !c.sticky(now) {
 		c.grants[c.hs.ID] = true
 	}
 	cfg := c.hs.Cfg
@@ -82,9 +82,6 @@ func (c *Core) stepPreVote(now Instant, m Message) error {
 	switch {
 	case m.NextTerm <= c.hs.Term:
 		c.refused(m.From, "pre-vote for term %d", m.NextTerm)
-		if c.broken(FaultNoTermAnswer) {
-			return nil
-		}
 	case m.Cfg == nil || m.Cfg.Version.Compare(c.hs.Cfg.Version) < 0:
 		c.refused(m.From, "pre-vote with an older configuration")
 		c.sendTerm(m.From)
@@ -133,7 +130,7 @@ func (c *Core) stepPreVoteResp(now Instant, m Message) {
 // campaign raises the term and votes for this node. The votes of others are requested when that is durable (R6).
 // transferOf is the term whose leader transfers leadership, or 0.
 func (c *Core) campaign(now Instant, transferOf Term) {
-	if c.sticky(now) && (transferOf == 0 || transferOf != c.hs.Term) && !c.broken(FaultSelfSticky) {
+	if c.sticky(now) && (transferOf == 0 || transferOf != c.hs.Term) {
 		return
 	}
 	c.setTerm(now, c.hs.Term+1, "campaigning")
@@ -191,14 +188,11 @@ func (c *Core) stepVote(now Instant, m Message) error {
 	}
 	// A vote that was given can be confirmed, sticky or not. If this node is sticky to a leader of the same term,
 	// that leader has won the term already and the sender cannot win it.
-	again := c.hs.Vote.Kind == VoteFor && c.hs.Vote.ID == m.From || c.broken(FaultTwoVotes)
+	again := c.hs.Vote.Kind == VoteFor && c.hs.Vote.ID == m.From
 	free := c.hs.Vote.Kind == VoteNone
 	switch {
 	case m.Term < c.hs.Term:
 		c.refused(m.From, "vote for old term %d", m.Term)
-		if c.broken(FaultNoTermAnswer) {
-			return nil
-		}
 	case m.Cfg.Version.Compare(c.hs.Cfg.Version) < 0:
 		c.refused(m.From, "vote with an older configuration")
 		c.sendTerm(m.From)

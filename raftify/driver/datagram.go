@@ -107,7 +107,6 @@ type keptMessage struct {
 // peerSessions encrypts and decrypts the datagrams of this node. It is safe for concurrent use.
 type peerSessions struct {
 	*authority
-	faults faults
 
 	mu  sync.Mutex
 	all map[core.NodeID]*peerSession
@@ -282,7 +281,7 @@ func (p *peerSessions) open(b []byte) (o openedDatagram, err error) {
 		// A datagram with a smaller number than the first one was overtaken by it if both have the same challenge. With
 		// another challenge it was sent to an earlier run of this node, which may have received it.
 		earlier := number < x.firstNumber && challenge != x.firstChallenge
-		if (earlier || !x.window.accept(number)) && !p.faults.broken(FaultReplay) {
+		if earlier || !x.window.accept(number) {
 			return o, errRepeated
 		}
 	case challenge == x.challenge:

@@ -4,11 +4,11 @@ package driver
 
 import "testing"
 
-func breakRules(_ *testing.T, p *peerSessions, rules []Fault) { p.faults = rules }
-
 // TestNegativeReplay: without the window a recorded heartbeat keeps the follower sticky.
 func TestNegativeReplay(t *testing.T) {
-	if campaignsDuringReplay(t, FaultReplay) {
+	follower := nodePairs(t, "b", testPeerKey)
+	follower.faults = faults{FaultReplay}
+	if campaignsDuringReplay(t, follower) {
 		t.Error("the test does not detect that the replay window is off")
 	}
 }

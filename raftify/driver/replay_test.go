@@ -10,10 +10,9 @@ import (
 
 // campaignsDuringReplay gives a follower, one of three voters, one heartbeat of its leader. Then the leader stops,
 // and an attacker sends a recording of the heartbeat again and again. It reports whether the follower campaigns.
-func campaignsDuringReplay(t *testing.T, switchedOff ...Fault) bool {
+func campaignsDuringReplay(t *testing.T, follower *peerSessions) bool {
 	t.Helper()
-	leader, follower := nodePairs(t, "a", testPeerKey), nodePairs(t, "b", testPeerKey)
-	breakRules(t, follower, switchedOff)
+	leader := nodePairs(t, "a", testPeerKey)
 	var members []core.Member
 	for _, id := range []core.NodeID{"a", "b", "c"} {
 		members = append(members, core.Member{ID: id, Inc: core.Inc{id[0]}, Voter: true})
@@ -72,7 +71,7 @@ func campaignsDuringReplay(t *testing.T, switchedOff ...Fault) bool {
 
 // TestRecordedHeartbeatKeepsNoDeadLeader tests the replay window (R3).
 func TestRecordedHeartbeatKeepsNoDeadLeader(t *testing.T) {
-	if !campaignsDuringReplay(t) {
+	if !campaignsDuringReplay(t, nodePairs(t, "b", testPeerKey)) {
 		t.Error("the follower stays sticky to a stopped leader whose heartbeat is replayed")
 	}
 }

@@ -229,7 +229,7 @@ func TestRegisterIsReadFromTheNewestLeader_Negative(t *testing.T) {
 
 // TestEveryFaultHasANegativeTest: each rule that can be switched off needs a test that detects it.
 func TestEveryFaultHasANegativeTest(t *testing.T) {
-	src, err := os.ReadFile("../core/faults.go")
+	src, err := os.ReadFile("../../scripts/mutants/tables/raftify/core.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -242,7 +242,7 @@ func TestEveryFaultHasANegativeTest(t *testing.T) {
 		"FaultPromoteBehind": "elections alone have nothing to catch up with: the simulator of the chain",
 		"FaultEarlyReport":   "elections alone have no report: the simulator of the chain",
 	}
-	names := regexp.MustCompile(`(?m)^\t(Fault\w+)\s+Fault = `).FindAllStringSubmatch(string(src), -1)
+	names := regexp.MustCompile(`(?m)^rule (Fault\w+) `).FindAllStringSubmatch(string(src), -1)
 	if len(names) < 15 {
 		t.Fatalf("found only %d switches", len(names))
 	}

@@ -61,7 +61,13 @@ var (
 		return filepath.Join(programs, "cometbft"), err
 	})
 	signer       program = sync.OnceValues(func() (string, error) { return buildSigner("baton-validator") })
-	faultySigner program = sync.OnceValues(func() (string, error) { return buildSigner("faulty", "-tags", "faults") })
+	faultySigner program = sync.OnceValues(func() (string, error) {
+		dir := filepath.Join(programs, "mutants")
+		if _, err := try("../../..", nil, "go", "run", "./scripts/mutants", dir); err != nil {
+			return "", err
+		}
+		return buildSigner("faulty", "-overlay", filepath.Join(dir, "overlay.json"))
+	})
 )
 
 func buildSigner(name string, flags ...string) (string, error) {

@@ -60,7 +60,7 @@ func rules(t core.Timing) map[string]rule {
 			all[typ+"."+field] = rule{during: during}
 		}
 	}
-	only(never, "Core", "opt", "timing", "flt")                            // constant
+	only(never, "Core", "opt", "timing")                                   // constant
 	only(never, "Core", "hook")                                            // see identity
 	only(never, "Core", "firstStatement", "ownStatement", "statementSent") // need Options.Membership
 	only(never, "registerRequest", "judged", "changes")                    // a cache

@@ -1,5 +1,0 @@
-//go:build !faults
-
-package main
-
-func withFaults(_ *config, update updateRegister) updateRegister { return update }

@@ -1,8 +1,0 @@
-//go:build !faults
-
-package execution
-
-// faults holds nothing in builds without the tag `faults`.
-type faults struct{}
-
-func (faults) broken(Fault) bool { return false }

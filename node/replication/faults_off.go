@@ -1,7 +1,0 @@
-//go:build !faults
-
-package replication
-
-type faults struct{}
-
-func (faults) broken(Fault) bool { return false }

@@ -1,6 +1,0 @@
-//go:build !faults
-
-package simtest
-
-// breakRules needs the build tag `faults`.
-func (c *cluster) breakRules(any) {}
