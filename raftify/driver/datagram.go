@@ -285,8 +285,12 @@ func (p *peerSessions) open(b []byte) (o openedDatagram, err error) {
 			return o, errRepeated
 		}
 	case challenge == x.challenge:
-		x.peerSession, x.open, x.challenge = session, a, newChallenge()
-		x.window, x.firstNumber, x.firstChallenge = window{top: number, seen: 1}, number, challenge
+		x.peerSession = session
+		x.open = a
+		x.challenge = newChallenge()
+		x.window = window{top: number, seen: 1}
+		x.firstNumber = number
+		x.firstChallenge = challenge
 	default:
 		o.answer, err = p.sendChallenge(x, key, b[sessionAt:idAt])
 		return o, errors.Join(errOldSession, err)

@@ -166,7 +166,9 @@ func (g *gossip) memberlistConfig(cfg *Config, keys nodeKeys, network Network) (
 	mc.EnableCompression = false
 	mc.UDPBufferSize = maxPacketBytes
 	mc.Logger = newGossipLog(g.log)
-	mc.Delegate, mc.Events, mc.Conflict = g, g, g
+	mc.Delegate = g
+	mc.Events = g
+	mc.Conflict = g
 	mc.TCPTimeout = tcpTimeout
 	mc.GossipInterval = 500 * time.Millisecond
 	mc.GossipNodes = 2

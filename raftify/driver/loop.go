@@ -32,7 +32,10 @@ func (n *Node) cleanUp() {
 	n.inbox.close()
 	n.repeater.stop()
 	s := *n.status.Load()
-	s.Lease, s.Leader, s.TakingOver, s.Transferring = core.Lease{}, "", false, false
+	s.Lease = core.Lease{}
+	s.Leader = ""
+	s.TakingOver = false
+	s.Transferring = false
 	if s.Role != core.RoleLearner {
 		s.Role = core.RoleFollower
 	}

@@ -220,7 +220,9 @@ func (n *Node) Start() error {
 		w.close()
 		return err
 	}
-	n.transport, n.repeater.waiter, n.started = t, w, true
+	n.transport = t
+	n.repeater.waiter = w
+	n.started = true
 	go repeat()
 	go n.runLoop()
 	return nil

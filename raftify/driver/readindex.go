@@ -73,7 +73,10 @@ func (r *readRounds) advance(now core.Instant, c *core.Core, s *core.Status) {
 	if err != nil {
 		answer(r.waiting, err)
 	} else {
-		r.inFlight, r.term, r.seq, r.active = r.waiting, s.Term, seq, true
+		r.inFlight = r.waiting
+		r.term = s.Term
+		r.seq = seq
+		r.active = true
 	}
 	r.waiting = nil
 }

@@ -103,7 +103,8 @@ func (a *authority) roots(id core.NodeID) [][]byte {
 
 // secrets returns the secrets for messages to a node and from it.
 func (a *authority) secrets(id core.NodeID, root []byte) (to, from secret, err error) {
-	shared, own, peer := root, []byte(nil), []byte(nil)
+	shared := root
+	var own, peer []byte
 	if a.hasNodeKey() {
 		own, peer = a.public, root
 		if shared, err = a.exchange(root); err != nil {

@@ -66,7 +66,9 @@ func ParseStatement(b []byte) (core.Statement, error) {
 		b = b[8:]
 		return v
 	}
-	s.Boot, s.Session, s.Term = u64(), u64(), core.Term(u64())
+	s.Boot = u64()
+	s.Session = u64()
+	s.Term = core.Term(u64())
 	s.Cfg = core.ConfigVersion{CTerm: core.Term(u64()), Ver: u64()}
 	s.Pos = core.Position{Synced: core.Term(u64()), Height: u64()}
 	if s.Boot == 0 || s.Inc == (core.Inc{}) {
