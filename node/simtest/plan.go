@@ -39,8 +39,8 @@ type Fault struct {
 const atLeader = -1
 
 // DrawPlan returns the plan of a seed, with faults for some time. A run has only some of the kinds of faults: with all
-// of them at once, all runs would be alike.
-func DrawPlan(seed uint64, d time.Duration) *Plan {
+// of them at once, all runs would be alike. without names kinds that take no part in the draw.
+func DrawPlan(seed uint64, d time.Duration, without ...string) *Plan {
 	rng := rand.New(rand.NewPCG(seed, 3))
 	p := &Plan{
 		Nodes: oneOf(rng, 3, 3, 3, 5), Replicas: oneOf(rng, 0, 0, 1), Distance: between(rng, 0, 20*time.Millisecond),
@@ -52,9 +52,11 @@ func DrawPlan(seed uint64, d time.Duration) *Plan {
 	if p.Bridge = oneOf(rng, false, false, false, true); p.Bridge {
 		p.Replicas = bridgeParties
 	}
-	kinds := faultKinds
+	kinds := slices.DeleteFunc(slices.Clone(faultKinds), func(k faultKind) bool {
+		return slices.Contains(without, k.name)
+	})
 	if p.Bridge {
-		kinds = slices.Concat(faultKinds, bridgeKinds)
+		kinds = append(kinds, bridgeKinds...)
 	}
 	total, weights := 0, make([]int, len(kinds))
 	for i, k := range kinds {
