@@ -75,7 +75,7 @@ func NewPeerStatus(cfg StatusConfig, client *peerapi.Client) *PeerStatus {
 func (p *PeerStatus) Run(ctx context.Context) {
 	defer p.watchers.Close()
 	defer p.requests.Wait()
-	timer := time.NewTimer(0)
+	timer := time.NewTimer(time.Nanosecond) // timers of 0 crash the race detector in testing/synctest (Go 1.26)
 	defer timer.Stop()
 	var alive map[string]bool
 	for {

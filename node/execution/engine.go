@@ -106,7 +106,8 @@ func (e *Engine) Run(ctx context.Context) {
 
 // run executes and builds until ctx ends or stored state turns out to be damaged.
 func (e *Engine) run(ctx context.Context) {
-	late, build := time.NewTimer(0), time.NewTimer(0)
+	late := time.NewTimer(time.Nanosecond) // timers of 0 crash the race detector in testing/synctest (Go 1.26)
+	build := time.NewTimer(time.Nanosecond)
 	defer late.Stop()
 	defer build.Stop()
 	for {

@@ -167,7 +167,7 @@ func (r *Repairer) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { r.awaitStateLost(ctx) })
-	retry := time.NewTimer(0)
+	retry := time.NewTimer(time.Nanosecond) // timers of 0 crash the race detector in testing/synctest (Go 1.26)
 	defer retry.Stop()
 	for {
 		select {

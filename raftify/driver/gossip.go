@@ -285,7 +285,7 @@ func (g *gossip) sendLong(o outgoing) {
 
 // joinLoop connects memberlist to configured peers that it does not know, or has forgotten.
 func (g *gossip) joinLoop() {
-	timer := time.NewTimer(0)
+	timer := time.NewTimer(time.Nanosecond) // timers of 0 crash the race detector in testing/synctest (Go 1.26)
 	defer timer.Stop()
 	for {
 		select {

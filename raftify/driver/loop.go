@@ -47,7 +47,7 @@ func (n *Node) cleanUp() {
 
 func (n *Node) loop() {
 	msgs, posts := make([]core.Message, 0, batchMessages), make([]input, 0, batchPosts)
-	timer := time.NewTimer(0)
+	timer := time.NewTimer(time.Nanosecond) // timers of 0 crash the race detector in testing/synctest (Go 1.26)
 	defer timer.Stop()
 	for {
 		select {
