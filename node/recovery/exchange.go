@@ -31,7 +31,8 @@ const (
 	maxMessageBytes = 64 << 20
 	dialTimeout     = 1500 * time.Millisecond // allows for one lost packet
 	surveyTimeout   = 4 * time.Second
-	silenceTimeout  = time.Minute // ends a transfer
+	readTimeout     = 15 * time.Second // the sender may have lost its power
+	writeTimeout    = time.Minute      // the receiver executes blocks meanwhile
 )
 
 type request struct {
@@ -49,16 +50,16 @@ type answer struct {
 // errUnreachable is returned when nothing accepts a connection at an address.
 var errUnreachable = errors.New("no answer")
 
-// stream is a connection that fails after silenceTimeout without progress.
+// stream is a connection that fails after some time without progress.
 type stream struct{ net.Conn }
 
 func (s stream) Read(p []byte) (int, error) {
-	_ = s.SetDeadline(time.Now().Add(silenceTimeout)) // the read reports a closed connection
+	_ = s.SetDeadline(time.Now().Add(readTimeout)) // the read reports a closed connection
 	return s.Conn.Read(p)
 }
 
 func (s stream) Write(p []byte) (int, error) {
-	_ = s.SetDeadline(time.Now().Add(silenceTimeout))
+	_ = s.SetDeadline(time.Now().Add(writeTimeout))
 	return s.Conn.Write(p)
 }
 

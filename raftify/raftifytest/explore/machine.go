@@ -61,7 +61,8 @@ type machine struct {
 func newMachine(cfg Config) *machine {
 	return &machine{
 		fingerprint: newFingerprinter(cfg.timing()),
-		cfg:         cfg, group: cfg.group(), byKey: map[[16]byte]uint32{}, byMsg: map[msgKey]uint32{}}
+		cfg:         cfg, group: cfg.group(), byKey: map[[16]byte]uint32{}, byMsg: map[msgKey]uint32{},
+	}
 }
 
 func (m *machine) logf(format string, args ...any) {
