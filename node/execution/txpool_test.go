@@ -85,7 +85,8 @@ func TestExpiredTransactionsLeaveWithTheirCopies(t *testing.T) {
 		t.Fatal(err)
 	}
 	ahead := []chain.TxResult{{Outcome: chain.OutcomeNonceTooHigh, Err: &chain.TxError{Kind: chain.BadNonce}}}
-	if out := p.resolve(1, p.txs.Take(1, 1<<20), ahead, replication.Ref{}); len(out) > 0 || !p.holds("a", 1, tx.Hash()) {
+	if out := p.resolve(1, p.txs.Take(1, 1<<20), ahead, replication.Ref{}); len(out) > 0 || !p.holds("a", 1,
+		tx.Hash()) {
 		t.Errorf("a transaction with a nonce that is too high does not wait: %+v", out)
 	}
 	if out := p.expire(limits.AheadWait - 1); len(out) > 0 {

@@ -54,12 +54,13 @@ var errUnreachable = errors.New("no answer")
 type stream struct{ net.Conn }
 
 func (s stream) Read(p []byte) (int, error) {
-	_ = s.SetDeadline(time.Now().Add(readTimeout)) // the read reports a closed connection
+	_ = s.SetReadDeadline(time.Now().Add(readTimeout)) // the read reports a closed connection
 	return s.Conn.Read(p)
 }
 
 func (s stream) Write(p []byte) (int, error) {
-	_ = s.SetDeadline(time.Now().Add(writeTimeout))
+	_ = s.SetReadDeadline(time.Now().Add(readTimeout)) // the first write does the handshake
+	_ = s.SetWriteDeadline(time.Now().Add(writeTimeout))
 	return s.Conn.Write(p)
 }
 
