@@ -41,7 +41,7 @@ help: ## list the targets
 	@echo 'A small mend needs these. The times are rough, for two cores; a first run also compiles for some minutes.'
 	@echo '  make test PKG=./node/submit/...   the folder that you have changed: a minute or less for most'
 	@echo '  make lint                         up to four minutes'
-	@echo '  make test                         a few minutes'
+	@echo '  make test                         five to ten minutes'
 	@echo '.github/CONTRIBUTING.md says which change needs more. All targets:'
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-20s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 

@@ -3,6 +3,7 @@ package base
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"syscall"
@@ -40,6 +41,18 @@ type Config struct {
 // DefaultConfig returns a Config without id, folder, genesis and addresses.
 func DefaultConfig() Config {
 	return Config{Sections: settings.Default(), Logger: zerolog.Nop()}
+}
+
+// Validate reports every problem of the settings.
+func (c *Config) Validate() error {
+	errs := []error{c.Sections.Validate()}
+	if c.Sync.Mode == settings.ModeArchive && c.Retention.Blocks > 0 {
+		errs = append(errs, errors.New("sync.mode archive keeps all blocks: retention.blocks must be 0"))
+	}
+	if c.API.TLSCert != "" && c.API.Certificate == nil { // the API would serve plain HTTP
+		errs = append(errs, errors.New("api.tls_cert names a file that was not loaded: set API.Certificate"))
+	}
+	return errors.Join(errs...)
 }
 
 func (c *Config) apiConfig() api.Config {
