@@ -50,6 +50,7 @@ func (e *executor) next(n *node) {
 			n.s.violate("R8: %s is to execute %d/%x before its parent", n.ID, b.Header.Height, hash4(b))
 			return
 		}
+		e.known[b.Hash()] = true // also without its code: a child may be requested before that result is known
 		if st := n.s.led.after[parent]; !n.program.has(st.version) {
 			n.s.reached("no code for a block")
 			n.Input(func(now core.Instant) {
@@ -62,7 +63,6 @@ func (e *executor) next(n *node) {
 			return
 		}
 		ok := n.s.led.execute(b) && !e.damaged || n.s.opt.ruleOff(driverAnyRoot)
-		e.known[b.Hash()] = true
 		n.Input(func(now core.Instant) {
 			if gen == n.gen && epoch == e.epoch {
 				n.ch.Executed(now, b.Hash(), ok)
