@@ -70,7 +70,7 @@ func TestExampleCode(t *testing.T) {
 func TestCommands(t *testing.T) {
 	// A folder stands in for the reader's clone. There make does not build the program again.
 	const clone = `go build -o ~/clone/bin/baton ./cmd/baton; cp Makefile ~/clone; cd ~/clone
-make() { command make --old-file=build "$@"; }`
+make() { command make --no-print-directory --old-file=build "$@"; }`
 	for _, c := range []struct{ name, document, prepare, findTools string }{
 		{"readme", "README.md", clone, "hash curl make"},
 		{"api", "scripts/docs/API.md", clone, "hash curl jq && openssl version | grep '^OpenSSL [3-9]'"},
