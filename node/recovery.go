@@ -27,7 +27,7 @@ func (c *Config) recovery(ex *chain.Executor) recovery.Config {
 	r := recovery.Config{
 		ID: c.ID, ChainID: c.Genesis.ChainID, DataDir: c.DataDir, StateDir: c.StateDir, Disk: c.Machine.Disk,
 		Executor: ex, ProcessorKey: c.ProcessorKey, Sections: c.Sections, Peer: c.Peer,
-		Logger: c.Logger,
+		MinElection: c.Raftify.Timings().MinElection, Logger: c.Logger,
 	}
 	if r.Peer.Net == nil {
 		r.Peer.Net = driver.SystemNetwork()

@@ -25,6 +25,7 @@ type Config struct {
 	Executor     *chain.Executor
 	ProcessorKey ed25519.PrivateKey // nil for a replica, which can only call Show
 	GossipAddr   string             // host:port of this node's election for the others
+	MinElection  time.Duration      // shortest election timeout
 	Peer         peer.Config        // Peer.Net must be set
 	Logger       zerolog.Logger
 }

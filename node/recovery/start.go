@@ -9,6 +9,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
@@ -91,7 +92,7 @@ func Start(ctx context.Context, cfg Config, o Options) (_ *Report, err error) {
 	if err != nil {
 		return nil, err
 	}
-	replies := a.client.askAll(ctx, own, false)
+	replies := a.awaitStepDown(ctx, own)
 	if err := errors.Join(ctx.Err(), cfg.refusal(nodes, replies, o.Force)); err != nil {
 		return nil, err
 	}
@@ -115,6 +116,27 @@ func Start(ctx context.Context, cfg Config, o Options) (_ *Report, err error) {
 	r.Tip = chosen.Position.Tip
 	r.LostFrom = final.Height + 1
 	return r, cfg.report(r.String())
+}
+
+// stepDownTimeouts is the number of election timeouts after which the nodes of a minority name no leader any more.
+const stepDownTimeouts = 8
+
+// awaitStepDown asks all nodes until none names a leader, or until the leader has outlasted a loss of its majority. The
+// survivors name their leader for a moment after that loss.
+func (a *Agent) awaitStepDown(ctx context.Context, own *Survey) []Reply {
+	end := time.Now().Add(stepDownTimeouts * a.cfg.MinElection)
+	for {
+		late := time.Now().After(end)
+		replies := a.client.askAll(ctx, own, false)
+		if late || !slices.ContainsFunc(replies, func(r Reply) bool { return r.Survey != nil && r.Survey.Leader != "" }) {
+			return replies
+		}
+		select {
+		case <-time.After(foundEvery):
+		case <-ctx.Done():
+			return replies
+		}
+	}
 }
 
 // refusal returns ErrRefused if a reply shows that the old cluster is not gone (PROTOCOL F1).

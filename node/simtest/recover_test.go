@@ -117,7 +117,6 @@ func oldClusterLives(p *payer, a, b, c *machine) {
 	p.halt(c)
 	refused("has a leader", a.id, b.id, c.id)
 	a.kill(true)
-	p.await("the leader is missed", func() bool { return b.node().Status().Leader == "" })
 	refused(b.id+" answers", c.id)
 	defer b.freeze()()
 	refused("a paused node", c.id)
