@@ -1,5 +1,5 @@
 // Package block defines the block and the transaction: their exact bytes, their hashes and their signatures. Of baton
-// it imports only package ethsig. It has no state and does no I/O.
+// it imports only package ethsig. It does no I/O, and only a [Verifier] has state.
 //
 // # Promise
 //
@@ -56,10 +56,17 @@
 //
 // # Valid signatures
 //
-// A signature R || S of message M by key A is valid exactly when crypto/ed25519 accepts it: A is a point of the curve
-// (a y coordinate of 2^255-19 or more is reduced), S is below the order L of the group, and R is, byte for byte, the
-// canonical encoding of [S]B - [SHA-512(R || A || M) mod L]A. The cofactor plays no part. testdata/signatures.txt has
+// The rule is ZIP-215. A signature R || S of message M by key A is valid exactly when A and R are encodings of points
+// of the curve, S is below the order L of the group, and
+//
+//	[8][S]B = [8]R + [8][SHA-512(R || A || M) mod L]A
+//
+// The encodings need not be canonical, and are hashed as they were sent. A signature that crypto/ed25519 or OpenSSL
+// accepts is valid, and the rules differ only for signatures that no honest signer makes. testdata/signatures.txt has
 // an example of every case in which implementations of Ed25519 differ.
+//
+// With the factor 8 a batch is valid exactly when each of its signatures is, except with a probability of 2^-128. So
+// nodes agree, however they divide the signatures into batches ([Verifier]).
 //
 // Under this rule anybody can sign for a key of small order. [SafeKey] excludes such keys.
 //

@@ -5,34 +5,15 @@ import (
 	"crypto/ed25519"
 
 	voi "github.com/oasisprotocol/curve25519-voi/primitives/ed25519"
-	"github.com/oasisprotocol/curve25519-voi/primitives/ed25519/extra/cache"
 )
 
-// verifyOptions selects the acceptance rule of crypto/ed25519. The rule is part of the consensus: a node with another
-// rule would refuse blocks that the others accept. So it must never become ZIP-215, which batch verification requires.
-var verifyOptions = &voi.Options{Verify: voi.VerifyOptionsStdLib}
+// verifyOptions selects the acceptance rule ZIP-215, see doc.go. The rule is part of the consensus: a node with another
+// rule would refuse blocks that the others accept. So it must never change.
+var verifyOptions = &voi.Options{Verify: voi.VerifyOptionsZIP_215}
 
-// verify returns the result of ed25519.Verify in half the time. It returns false for a key or a signature of the wrong
-// length.
+// verify reports whether a signature is valid. It returns false for a key or a signature of the wrong length.
 func verify(pub ed25519.PublicKey, message, sig []byte) bool {
 	return len(pub) == ed25519.PublicKeySize && voi.VerifyWithOptions(voi.PublicKey(pub), message, sig, verifyOptions)
-}
-
-// Verifier verifies the signatures of transactions. It remembers the accounts that have signed most recently, whose
-// signatures take a fifth less time. It is safe for concurrent use.
-type Verifier struct{ keys *cache.Verifier }
-
-// NewVerifier returns a Verifier that remembers up to n accounts, with about 1.6 KB for each.
-func NewVerifier(n int) *Verifier { return &Verifier{cache.NewVerifier(cache.NewLRUCache(n))} }
-
-// Verify returns the result of tx.Verify(pub).
-func (v *Verifier) Verify(tx *Tx, pub ed25519.PublicKey) bool {
-	return v.verify(pub, txSignedBytes(tx.Payload), tx.Signature[:])
-}
-
-func (v *Verifier) verify(pub ed25519.PublicKey, message, sig []byte) bool {
-	return len(pub) == ed25519.PublicKeySize &&
-		v.keys.VerifyWithOptions(voi.PublicKey(pub), message, sig, verifyOptions)
 }
 
 // sign returns the result of ed25519.Sign in half the time. The signature is the same one, because Ed25519 is

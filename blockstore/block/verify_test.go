@@ -6,6 +6,7 @@ import (
 	"crypto/sha512"
 	"encoding/binary"
 	"encoding/hex"
+	"errors"
 	"flag"
 	"fmt"
 	"math/big"
@@ -14,22 +15,22 @@ import (
 	"strings"
 	"testing"
 
+	"filippo.io/edwards25519"
 	"github.com/oasisprotocol/curve25519-voi/curve"
 	"github.com/oasisprotocol/curve25519-voi/curve/scalar"
-	voi "github.com/oasisprotocol/curve25519-voi/primitives/ed25519"
 )
 
 var update = flag.Bool("update", false, "rewrite testdata")
 
 // signatures.txt fixes the acceptance rule forever: if this test fails, the code is wrong, not the file. The expected
-// results come from crypto/ed25519.
+// results come from plainZIP215.
 func TestSignatureRuleIsGolden(t *testing.T) {
 	const file = "testdata/signatures.txt"
 	if *update {
 		var out bytes.Buffer
 		out.WriteString("# verdict, public key, message, signature: what is special\n")
 		for _, c := range edgeCases() {
-			fmt.Fprintf(&out, "%v %x %x %x: %s\n", ed25519.Verify(c.key, c.message, c.signature), c.key, c.message,
+			fmt.Fprintf(&out, "%v %x %x %x: %s\n", plainZIP215(c.key, c.message, c.signature), c.key, c.message,
 				c.signature, c.name)
 		}
 		if err := os.WriteFile(file, out.Bytes(), 0o600); err != nil {
@@ -41,8 +42,7 @@ func TestSignatureRuleIsGolden(t *testing.T) {
 		t.Fatal(err)
 	}
 	lines := strings.Split(strings.TrimSpace(string(data)), "\n")[1:]
-	v := NewVerifier(4) // fewer than there are keys
-	cofactored := 0
+	stricter := 0
 	for _, line := range lines {
 		fields, name, _ := strings.Cut(line, ": ")
 		f := strings.Fields(fields)
@@ -50,21 +50,36 @@ func TestSignatureRuleIsGolden(t *testing.T) {
 		if got := verify(key, message, signature); got != want {
 			t.Errorf("%s: verify returned %v", name, got)
 		}
-		for _, known := range []string{"new", "remembered"} {
-			if got := v.verify(key, message, signature); got != want {
-				t.Errorf("%s: with a %s key Verifier returned %v", name, known, got)
-			}
+		if got := plainZIP215(key, message, signature); got != want {
+			t.Errorf("%s: the plain implementation returned %v", name, got)
 		}
-		if got := ed25519.Verify(key, message, signature); got != want {
-			t.Errorf("%s: crypto/ed25519 returned %v", name, got)
-		}
-		if voi.VerifyWithOptions(key, message, signature, &voi.Options{Verify: voi.VerifyOptionsZIP_215}) != want {
-			cofactored++
+		switch std := ed25519.Verify(key, message, signature); {
+		case std && !want:
+			t.Errorf("%s: only crypto/ed25519 accepts it", name)
+		case want && !std:
+			stricter++
 		}
 	}
-	if len(lines) != len(edgeCases()) || cofactored < 4 {
-		t.Errorf("%d examples, of which the rule of ZIP-215 judges %d differently", len(lines), cofactored)
+	if len(lines) != len(edgeCases()) || stricter < 4 {
+		t.Errorf("%d examples, of which crypto/ed25519 judges %d differently", len(lines), stricter)
 	}
+}
+
+// plainZIP215 is the rule as doc.go has it, with the arithmetic of another library.
+func plainZIP215(key, message, signature []byte) bool {
+	if len(signature) != SignatureBytes {
+		return false
+	}
+	a, errA := new(edwards25519.Point).SetBytes(key)
+	r, errR := new(edwards25519.Point).SetBytes(signature[:32])
+	s, errS := edwards25519.NewScalar().SetCanonicalBytes(signature[32:])
+	if errors.Join(errA, errR, errS) != nil {
+		return false
+	}
+	hash := sha512.Sum512(slices.Concat(signature[:32], key, message))
+	k := must(edwards25519.NewScalar().SetUniformBytes(hash[:]))
+	rest := new(edwards25519.Point).VarTimeDoubleScalarBaseMult(k, a.Negate(a), s)
+	return rest.MultByCofactor(rest.Subtract(rest, r)).Equal(edwards25519.NewIdentityPoint()) == 1
 }
 
 func unhex(t *testing.T, text string) []byte {
@@ -203,32 +218,19 @@ func littleEndian(v *big.Int) []byte {
 	return b
 }
 
-// FuzzVerify compares verify, Verifier and sign with crypto/ed25519, for arbitrary bytes and for valid signatures with
-// components of small order and flipped bits.
+// FuzzVerify compares verify with plainZIP215, for arbitrary bytes and for valid signatures with components of small
+// order and flipped bits. It compares sign with crypto/ed25519.
 func FuzzVerify(f *testing.F) {
 	for i, c := range edgeCases() {
 		f.Add(c.key, c.message, c.signature, uint64(i), uint16(i))
 	}
-	v := NewVerifier(8)
 	f.Fuzz(func(t *testing.T, key, message, signature []byte, seed uint64, flip uint16) {
 		same := func(key, message, signature []byte) {
-			want := ed25519.Verify(key, message, signature)
-			if got := verify(key, message, signature); got != want {
-				t.Fatalf("verify returned %v, crypto/ed25519 %v: key %x, message %x, signature %x", got, want, key,
-					message, signature)
-			}
-			for range 2 { // the second time the key may be remembered
-				if v.verify(key, message, signature) != want {
-					t.Fatalf("Verifier does not return %v: key %x, message %x, signature %x", want, key, message,
-						signature)
-				}
+			if got := verify(key, message, signature); got != plainZIP215(key, message, signature) {
+				t.Fatalf("verify returned %v: key %x, message %x, signature %x", got, key, message, signature)
 			}
 		}
-		if len(key) == ed25519.PublicKeySize {
-			same(key, message, signature)
-		} else if verify(key, message, signature) || v.verify(key, message, signature) {
-			t.Fatal("a key of a wrong length was accepted")
-		}
+		same(key, message, signature)
 		forged := forger{number(seed), number(seed + 1), seed >> 3, seed}
 		e := forged.sign("", byte(seed), message)
 		same(e.key, e.message, e.signature)
@@ -285,24 +287,5 @@ func TestSafeKey(t *testing.T) {
 	}
 	if want := 2*len(smallOrderY) + 2*19; len(unsafe) != want {
 		t.Errorf("%d encodings are refused, want %d", len(unsafe), want)
-	}
-}
-
-func BenchmarkVerify(b *testing.B) {
-	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
-	tx := SignTx(key, make([]byte, 250))
-	pub := key.Public().(ed25519.PublicKey)
-	message := txSignedBytes(tx.Payload)
-	for _, c := range []struct {
-		name   string
-		verify func(ed25519.PublicKey, []byte, []byte) bool
-	}{{"crypto", ed25519.Verify}, {"block", verify}, {"remembered", NewVerifier(1).verify}} {
-		b.Run(c.name, func(b *testing.B) {
-			for b.Loop() {
-				if !c.verify(pub, message, tx.Signature[:]) {
-					b.Fatal("refused")
-				}
-			}
-		})
 	}
 }

@@ -2,9 +2,6 @@ package chain
 
 import (
 	"fmt"
-	"runtime"
-	"sync"
-	"sync/atomic"
 
 	"github.com/baton-ha/baton/blockstore/block"
 )
@@ -14,20 +11,18 @@ import (
 // returns [ErrInvalidBlock], [ErrRootMismatch] or [ErrNoCode]. Any other error comes from the node store and says
 // nothing about the block.
 //
-// It verifies signatures that [Executor.Parse] has not verified lately, on up to GOMAXPROCS goroutines.
+// It verifies signatures that [Executor.Parse] has not verified lately, as [Executor.ParseAll] does.
 func (e *Executor) Apply(parent *State, b *block.Block) (*State, error) {
-	return e.apply(parent, b, e.parse)
+	return e.apply(parent, b, verifyNow)
 }
 
 // Replay is Apply for a committed block from this node's own store. It does not verify the signatures again: the block
 // hash covers them, and they were verified before the block was stored.
 func (e *Executor) Replay(parent *State, b *block.Block) (*State, error) {
-	return e.apply(parent, b, e.decode)
+	return e.apply(parent, b, verifyNone)
 }
 
-func (e *Executor) apply(
-	parent *State, b *block.Block, parse func(*block.Tx) (*Tx, *TxError),
-) (*State, error) {
+func (e *Executor) apply(parent *State, b *block.Block, how verification) (*State, error) {
 	h := &b.Header
 	if err := checkHeader(parent, b); err != nil {
 		return nil, fmt.Errorf("block %d: %w: %w", h.Height, ErrInvalidBlock, err)
@@ -43,17 +38,19 @@ func (e *Executor) apply(
 	if h.Genesis != genesis {
 		return nil, fmt.Errorf("block %d: %w: genesis %s, expected %s", h.Height, ErrInvalidBlock, h.Genesis, genesis)
 	}
-	txs, at, fault := parseAll(b.Txs, parse)
-	if fault != nil {
-		return nil, fmt.Errorf("block %d: %w: transaction %d: %w", h.Height, ErrInvalidBlock, at, fault)
+	txs := e.parseAll(b.Txs, how)
+	for i, p := range txs {
+		if p.Fault != nil {
+			return nil, fmt.Errorf("block %d: %w: transaction %d: %w", h.Height, ErrInvalidBlock, i, p.Fault)
+		}
 	}
 	refused := func(i int, fault *TxError) error {
 		return fmt.Errorf("%w: transaction %d: %w", ErrInvalidBlock, i, fault)
 	}
 	err = r.forEach(len(txs), func(i int) error {
-		kind, fault, err := r.check(txs[i])
+		kind, fault, err := r.check(txs[i].Tx)
 		if err == nil && kind == OutcomeIncluded {
-			fault, err = r.execute(txs[i])
+			fault, err = r.execute(txs[i].Tx)
 		}
 		if err == nil && fault != nil {
 			err = refused(i, fault)
@@ -97,36 +94,4 @@ func checkHeader(parent *State, b *block.Block) error {
 		return fmt.Errorf("transactions hash to %s, header says %s", root, h.TxRoot)
 	}
 	return nil
-}
-
-// parseAll parses the transactions of a block in parallel. On a fault it returns the position of the first invalid one.
-func parseAll(raw []*block.Tx, parse func(*block.Tx) (*Tx, *TxError)) ([]*Tx, int, *TxError) {
-	const perWorker = 8 // fewer do not pay for a goroutine
-	txs := make([]*Tx, len(raw))
-	faults := make([]*TxError, len(raw))
-	var next atomic.Int64
-	var failed atomic.Bool
-	work := func() {
-		for !failed.Load() {
-			i := int(next.Add(1)) - 1 // each started one is finished, so the first fault is always found
-			if i >= len(raw) {
-				return
-			}
-			if txs[i], faults[i] = parse(raw[i]); faults[i] != nil {
-				failed.Store(true)
-			}
-		}
-	}
-	var wg sync.WaitGroup
-	for range min(runtime.GOMAXPROCS(0), len(raw)/perWorker) - 1 {
-		wg.Go(work)
-	}
-	work()
-	wg.Wait()
-	for i, fault := range faults {
-		if fault != nil {
-			return nil, i, fault
-		}
-	}
-	return txs, 0, nil
 }

@@ -68,41 +68,7 @@ func (t *Tx) Messages() []Message { return t.messages }
 // Size returns the size of the transaction in an encoded block.
 func (t *Tx) Size() int { return t.raw.Size() }
 
-// Parse checks a transaction without the state, the signature last. The first App that accepts the messages decodes
-// them, in the order of [New]. Every error is a [*TxError]. Parse is safe for concurrent use. It remembers valid
-// signatures, so that Apply does not verify them again.
-func (e *Executor) Parse(raw *block.Tx) (*Tx, error) {
-	tx, err := e.parse(raw)
-	if err != nil {
-		return nil, err
-	}
-	return tx, nil
-}
-
-func (e *Executor) parse(raw *block.Tx) (*Tx, *TxError) {
-	tx, fault := e.decode(raw)
-	if fault != nil {
-		return nil, fault
-	}
-	key := verifiedKey{tx.hash, raw.Signature}
-	if !e.verified.has(key) {
-		if !e.signed(raw, tx.sender) {
-			return nil, txErrorf(BadSignature, "the signature is not that of public_key over this payload")
-		}
-		e.verified.add(key)
-	}
-	return tx, nil
-}
-
-// signed verifies a signature. Only on a chain with bridges do external wallets own accounts (PROTOCOL B12).
-func (e *Executor) signed(raw *block.Tx, sender PublicKey) bool {
-	if a, ok := sender.EVMAddress(); ok && len(e.genesis.Bridges) > 0 {
-		return raw.VerifyWallet(a)
-	}
-	return e.signatures.Verify(raw, sender[:])
-}
-
-// decode is parse without the signature.
+// decode is Parse without the signature.
 func (e *Executor) decode(raw *block.Tx) (*Tx, *TxError) {
 	if len(raw.Payload) > block.MaxPayloadBytes {
 		return nil, txErrorf(TooLarge, "the payload has %d bytes, at most %d", len(raw.Payload), block.MaxPayloadBytes)

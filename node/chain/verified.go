@@ -13,6 +13,8 @@ type verifiedKey struct {
 	signature block.Signature
 }
 
+func (t *Tx) verifiedKey() verifiedKey { return verifiedKey{t.hash, t.raw.Signature} }
+
 // verifiedSet remembers the newest valid signatures. A node mostly sees a transaction twice: when it is submitted and
 // when its block is applied.
 //

@@ -1,0 +1,152 @@
+package block
+
+import (
+	"crypto/ed25519"
+	"runtime"
+	"slices"
+	"sync"
+
+	voi "github.com/oasisprotocol/curve25519-voi/primitives/ed25519"
+	"github.com/oasisprotocol/curve25519-voi/primitives/ed25519/extra/cache"
+)
+
+// MaxBatch is the number of signatures that a [Verifier] checks with one equation. Larger batches gain little more.
+const MaxBatch = 64
+
+// minBatch is the smallest batch that takes less time than single checks.
+const minBatch = 3
+
+// Check is one Ed25519 signature of the payload of a transaction. Several checks may have the same payload.
+type Check struct {
+	Key       [ed25519.PublicKeySize]byte
+	Payload   []byte // without the domain line
+	Signature Signature
+	// Valid is the result, which a [Verifier] sets. It never depends on the other checks of a call.
+	Valid bool
+}
+
+// Verifier verifies the signatures of transactions, many at a time. A signature in a batch of [MaxBatch] takes less
+// than half the time of a single one. The Verifier also remembers the keys that have signed most recently, whose
+// signatures take a fifth less time. It is safe for concurrent use.
+type Verifier struct {
+	keys *cache.Verifier
+
+	mu      sync.Mutex
+	free    int       // number of further shared batches that may run now
+	waiting []*waiter // oldest first; empty unless free is 0
+}
+
+// waiter is a call of VerifyShared that waits for its turn.
+type waiter struct {
+	checks []Check
+	wake   chan struct{} // closed when the checks are done, or when group is set
+	group  []*waiter     // the calls that this one verifies, itself first
+}
+
+// NewVerifier returns a Verifier that remembers up to n keys, with about 1.6 KB for each.
+func NewVerifier(n int) *Verifier {
+	// Shared batches get half of the cores. The other half reads the requests that fill the next batch.
+	return &Verifier{keys: cache.NewVerifier(cache.NewLRUCache(n)), free: max(1, runtime.GOMAXPROCS(0)/2)}
+}
+
+// Verify sets Valid in all checks, on the calling goroutine. An invalid signature makes its batch about three times as
+// slow, because the signatures of that batch are then verified one by one.
+func (v *Verifier) Verify(checks []Check) {
+	for batch := range slices.Chunk(checks, MaxBatch) {
+		v.verifyTogether(batch)
+	}
+}
+
+// VerifyShared is Verify for the few signatures of one client's request. Calls that arrive while others are verified
+// share the next batch. No call waits for further ones to arrive.
+func (v *Verifier) VerifyShared(checks []Check) {
+	if len(checks) == 0 || len(checks) > MaxBatch/4 {
+		v.Verify(checks) // sharing would gain little
+		return
+	}
+	w := v.enter(checks)
+	if w == nil {
+		v.verifyTogether(checks)
+		v.leave()
+		return
+	}
+	<-w.wake
+	if w.group == nil {
+		return
+	}
+	calls := make([][]Check, len(w.group))
+	for i, member := range w.group {
+		calls[i] = member.checks
+	}
+	v.verifyTogether(calls...)
+	for _, member := range w.group[1:] {
+		close(member.wake)
+	}
+	v.leave()
+}
+
+// enter takes a turn and returns nil, or queues the checks.
+func (v *Verifier) enter(checks []Check) *waiter {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.free > 0 {
+		v.free--
+		return nil
+	}
+	w := &waiter{checks: checks, wake: make(chan struct{})}
+	v.waiting = append(v.waiting, w)
+	return w
+}
+
+// leave passes a turn to the oldest waiting call, together with as many others as fit into a batch.
+func (v *Verifier) leave() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if len(v.waiting) == 0 {
+		v.free++
+		return
+	}
+	n, size := 0, 0
+	for n < len(v.waiting) && size+len(v.waiting[n].checks) <= MaxBatch {
+		size += len(v.waiting[n].checks)
+		n++
+	}
+	first := v.waiting[0]
+	first.group = slices.Clone(v.waiting[:n])
+	v.waiting = slices.Delete(v.waiting, 0, n)
+	close(first.wake)
+}
+
+// verifyTogether verifies the checks of all calls as one batch.
+func (v *Verifier) verifyTogether(calls ...[]Check) {
+	n := 0
+	for _, checks := range calls {
+		n += len(checks)
+	}
+	var batch *voi.BatchVerifier
+	if n >= minBatch {
+		batch = voi.NewBatchVerifierWithCapacity(n)
+	}
+	var message []byte // the library hashes it at once
+	for _, checks := range calls {
+		for i := range checks {
+			c := &checks[i]
+			message = append(append(message[:0], txDomain...), c.Payload...)
+			if batch == nil {
+				c.Valid = v.keys.VerifyWithOptions(c.Key[:], message, c.Signature[:], verifyOptions)
+			} else {
+				v.keys.AddWithOptions(batch, c.Key[:], message, c.Signature[:], verifyOptions)
+			}
+		}
+	}
+	if batch == nil {
+		return
+	}
+	_, valid := batch.Verify(nil) // nil: the coefficients come from crypto/rand
+	for _, checks := range calls {
+		for i := range checks {
+			checks[i].Valid = valid[i]
+		}
+		valid = valid[len(checks):]
+	}
+}

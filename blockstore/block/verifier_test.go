@@ -1,0 +1,160 @@
+package block
+
+import (
+	"crypto/ed25519"
+	"fmt"
+	"math/big"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+
+	"github.com/oasisprotocol/curve25519-voi/curve/scalar"
+)
+
+// Kinds of checks that drawCheck makes.
+const (
+	honest = iota
+	torsion
+	smallPoints
+	flippedBit
+	unreduced
+	raisedS
+	loweredS
+	kinds
+)
+
+// drawCheck returns a check of a kind. n selects the key, the payload and the details.
+func drawCheck(kind, n byte) Check {
+	f := forger{secret: number(uint64(n % 16)), nonce: number(1000 + uint64(n))}
+	if kind == torsion {
+		f.keyTorsion = uint64(n)
+		f.nonceTorsion = uint64(n >> 3)
+	}
+	payload := []byte{n}
+	message := txSignedBytes(payload)
+	e := f.sign("", message[0], message[1:])
+	c := Check{Key: [32]byte(e.key), Payload: payload, Signature: Signature(e.signature)}
+	addToS := func(d *big.Int) {
+		s := slices.Clone(c.Signature[32:])
+		slices.Reverse(s)
+		copy(c.Signature[32:], littleEndian(d.Add(d, new(big.Int).SetBytes(s))))
+	}
+	switch kind {
+	case smallPoints: // in canonical and other encodings, and one encoding that is no point
+		points := [][]byte{
+			encoding(1, true), modulusPlus(1, false), modulusPlus(1, true), modulusPlus(0, false), modulusPlus(0, true),
+			modulusPlus(-1, true), encoding(2, false),
+		}
+		for i := range uint64(8) {
+			points = append(points, point(scalar.New(), i))
+		}
+		c.Key = [32]byte(points[int(n)%len(points)])
+		c.Signature = Signature(slices.Concat(points[int(n)/len(points)%len(points)], make([]byte, 32)))
+	case flippedBit:
+		c.Signature[n%SignatureBytes] ^= 1 << (n >> 5)
+	case unreduced: // the equation holds, but S is too large
+		order, _ := new(big.Int).SetString("1000000000000000000000000000000014def9dea2f79cd65812631a5cf5d3ed", 16)
+		addToS(order)
+	case raisedS: // with loweredS the errors cancel in a sum without random coefficients
+		addToS(big.NewInt(1))
+	case loweredS:
+		addToS(big.NewInt(-1))
+	}
+	return c
+}
+
+func wantPlainResults(t *testing.T, checks []Check) {
+	t.Helper()
+	for i, c := range checks {
+		message := txSignedBytes(c.Payload)
+		want := plainZIP215(c.Key[:], message, c.Signature[:])
+		if single := verify(c.Key[:], message, c.Signature[:]); c.Valid != want || single != want {
+			t.Errorf("check %d of %d: %v in the batch, %v alone, want %v: %x", i, len(checks), c.Valid, single, want,
+				[][]byte{c.Key[:], c.Payload, c.Signature[:]})
+		}
+	}
+}
+
+// FuzzBatch compares each result in a batch with a single check and with plainZIP215. Two bytes describe a check.
+func FuzzBatch(f *testing.F) {
+	for kind := range byte(kinds) {
+		f.Add([]byte{kind, 9})
+		f.Add([]byte{honest, 1, kind, 77, torsion, 43, honest, 2})
+	}
+	f.Add([]byte{raisedS, 1, honest, 2, loweredS, 3})
+	for _, kind := range []byte{torsion, smallPoints} {
+		var all []byte
+		for n := range byte(225) {
+			all = append(all, kind, n)
+		}
+		f.Add(all)
+	}
+	v := NewVerifier(8) // fewer than there are keys
+	f.Fuzz(func(t *testing.T, plan []byte) {
+		var checks []Check
+		for i := 0; i+1 < min(len(plan), 500); i += 2 {
+			checks = append(checks, drawCheck(plan[i]%kinds, plan[i+1]))
+		}
+		v.Verify(checks)
+		wantPlainResults(t, checks)
+		// An invalid signature sends its batch to the single checks. Without those the equation of the batch decides.
+		valid := slices.DeleteFunc(checks, func(c Check) bool { return !c.Valid })
+		v.Verify(valid)
+		wantPlainResults(t, valid)
+	})
+}
+
+// Calls that wait share batches, and an invalid signature fails only its own check.
+func TestWaitingCallsShareBatches(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := NewVerifier(8)
+		v.free = 0 // another call has the only turn
+		calls := make([][]Check, 50)
+		var wg sync.WaitGroup
+		for i := range calls {
+			calls[i] = []Check{drawCheck(honest, byte(i)), drawCheck(byte(i%kinds), byte(i))}
+			wg.Go(func() { v.VerifyShared(calls[i]) })
+		}
+		synctest.Wait()
+		waiting := slices.Clone(v.waiting)
+		v.leave()
+		wg.Wait()
+		var sizes []int
+		for _, w := range waiting {
+			if w.group != nil {
+				sizes = append(sizes, 2*len(w.group))
+			}
+		}
+		if want := []int{MaxBatch, 2*len(calls) - MaxBatch}; !slices.Equal(sizes, want) {
+			t.Errorf("batches of %v signatures, want %v", sizes, want)
+		}
+		wantPlainResults(t, slices.Concat(calls...))
+
+		alone := []Check{drawCheck(honest, 1)}
+		v.VerifyShared(alone) // waits for nobody
+		if !alone[0].Valid || v.free != 1 {
+			t.Errorf("valid: %v, %d free turns", alone[0].Valid, v.free)
+		}
+	})
+}
+
+func BenchmarkVerify(b *testing.B) {
+	checks := make([]Check, MaxBatch)
+	for i := range checks {
+		key := ed25519.NewKeyFromSeed(slices.Repeat([]byte{byte(i)}, ed25519.SeedSize))
+		tx := SignTx(key, make([]byte, 250))
+		checks[i] = Check{Key: [32]byte(key.Public().(ed25519.PublicKey)), Payload: tx.Payload, Signature: tx.Signature}
+	}
+	v := NewVerifier(len(checks))
+	for _, n := range []int{1, minBatch, 8, 16, MaxBatch} {
+		b.Run(fmt.Sprint("batch of ", n), func(b *testing.B) {
+			for b.Loop() {
+				if v.Verify(checks[:n]); !checks[0].Valid {
+					b.Fatal("refused")
+				}
+			}
+			b.ReportMetric(float64(b.Elapsed().Microseconds())/float64(b.N*n), "us/signature")
+		})
+	}
+}

@@ -1,0 +1,114 @@
+package chain
+
+import (
+	"runtime"
+	"sync"
+	"sync/atomic"
+
+	"github.com/baton-ha/baton/blockstore/block"
+)
+
+// Parsed is the result of parsing one transaction. Exactly one field is set.
+type Parsed struct {
+	Tx    *Tx
+	Fault *TxError
+}
+
+// Parse checks a transaction without the state, the signature last. The first App that accepts the messages decodes
+// them, in the order of [New]. Every error is a [*TxError]. Parse is safe for concurrent use. It remembers valid
+// signatures, so that Apply does not verify them again.
+func (e *Executor) Parse(raw *block.Tx) (*Tx, error) {
+	p := e.ParseAll([]*block.Tx{raw})[0]
+	if p.Fault != nil {
+		return nil, p.Fault
+	}
+	return p.Tx, nil
+}
+
+// ParseAll returns the result of Parse for each transaction, in the same order. It verifies the signatures in batches,
+// on up to GOMAXPROCS goroutines.
+func (e *Executor) ParseAll(raw []*block.Tx) []Parsed { return e.parseAll(raw, verifyNow) }
+
+// ParseRequest is ParseAll for the transactions of one client's request. A few signatures share their batch with those
+// of concurrent requests, see [block.Verifier.VerifyShared].
+func (e *Executor) ParseRequest(raw []*block.Tx) []Parsed { return e.parseAll(raw, verifyShared) }
+
+// verification is how parseAll treats signatures.
+type verification int
+
+const (
+	verifyNow verification = iota
+	verifyShared
+	verifyNone
+)
+
+// parseAll divides the transactions into equal parts of at most one batch, and parses the parts in parallel.
+func (e *Executor) parseAll(raw []*block.Tx, how verification) []Parsed {
+	out := make([]Parsed, len(raw))
+	parts := (len(raw) + block.MaxBatch - 1) / block.MaxBatch
+	if parts <= 1 {
+		e.parsePart(raw, out, how)
+		return out
+	}
+	var next atomic.Int64
+	work := func() {
+		for i := int(next.Add(1)) - 1; i < parts; i = int(next.Add(1)) - 1 {
+			from, to := i*len(raw)/parts, (i+1)*len(raw)/parts
+			e.parsePart(raw[from:to], out[from:to], how)
+		}
+	}
+	var wg sync.WaitGroup
+	for range min(runtime.GOMAXPROCS(0), parts) - 1 {
+		wg.Go(work)
+	}
+	work()
+	wg.Wait()
+	return out
+}
+
+// parsePart sets out[i] to the result for raw[i].
+func (e *Executor) parsePart(raw []*block.Tx, out []Parsed, how verification) {
+	var checks []block.Check
+	var owners []*Parsed // of each check; a transaction needs all of its checks to be valid
+	for i, r := range raw {
+		p := &out[i]
+		p.Tx, p.Fault = e.decode(r)
+		if p.Fault != nil || how == verifyNone || e.verified.has(p.Tx.verifiedKey()) {
+			continue
+		}
+		// Only on a chain with bridges do external wallets own accounts (PROTOCOL B12).
+		if a, ok := p.Tx.sender.EVMAddress(); ok && len(e.genesis.Bridges) > 0 {
+			if r.VerifyWallet(a) {
+				e.verified.add(p.Tx.verifiedKey())
+			} else {
+				*p = badSignature()
+			}
+			continue
+		}
+		if checks == nil {
+			checks = make([]block.Check, 0, len(raw)-i)
+			owners = make([]*Parsed, 0, len(raw)-i)
+		}
+		checks = append(checks, block.Check{Key: p.Tx.sender, Payload: r.Payload, Signature: r.Signature})
+		owners = append(owners, p)
+	}
+	if how == verifyShared {
+		e.signatures.VerifyShared(checks)
+	} else {
+		e.signatures.Verify(checks)
+	}
+	for i, p := range owners {
+		if !checks[i].Valid {
+			*p = badSignature()
+		}
+	}
+	for _, p := range owners {
+		if p.Fault == nil {
+			e.verified.add(p.Tx.verifiedKey())
+		}
+	}
+}
+
+func badSignature() Parsed {
+	return Parsed{Fault: txErrorf(BadSignature, "the signature is not that of public_key over this payload")}
+}
