@@ -25,29 +25,40 @@ var (
 	_ api.AdminBackend = (*Node)(nil)
 )
 
-// Submit brings tx to the leader and returns when it is final or impossible, see [submit.Tracker].
+// Submit brings tx to the leader and returns when it is final or impossible, see [Node.SubmitAll].
 func (n *Node) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
-	start := time.Now()
-	r, err := n.submit.Submit(ctx, tx)
-	if err != nil {
-		return r, err
-	}
-	n.metrics.submitted(start)
-	e, err := n.base.History.Events(ctx, r.Height)
-	if err != nil {
-		n.log.Debug().Err(err).Stringer("tx", r.Hash).Msg("no events for a receipt")
-		return api.Receipt{}, api.UnknownOutcome() // every answer has the same events, so the client asks again
-	}
-	r.Events = wire.NewTxEvents(e, r.Index)
-	return r, nil
+	got := n.SubmitAll(ctx, []*block.Tx{tx}, wire.WaitFinal)[0]
+	return got.Receipt, got.Err
 }
 
-// SubmitAsync checks tx and returns when it is on its way to the leader.
-func (n *Node) SubmitAsync(_ context.Context, tx *block.Tx) (block.Hash, error) {
-	if err := n.submit.SubmitAsync(tx); err != nil {
-		return block.Hash{}, err
+// SubmitAll implements api.Backend, see [submit.Tracker.Submit].
+func (n *Node) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []api.Outcome {
+	start := time.Now()
+	out := n.submit.Submit(ctx, txs, wait)
+	if wait == wire.WaitAccepted {
+		return out
 	}
-	return tx.Hash(), nil
+	var height block.Height // of events and err; no transaction is in block 0
+	var events *block.Events
+	var err error
+	for i := range out {
+		if out[i].Err != nil {
+			continue
+		}
+		n.metrics.submitted(start)
+		r := &out[i].Receipt
+		if r.Height != height {
+			height = r.Height
+			events, err = n.base.History.Events(ctx, height)
+		}
+		if err != nil {
+			n.log.Debug().Err(err).Stringer("tx", r.Hash).Msg("no events for a receipt")
+			out[i] = api.Outcome{Err: api.UnknownOutcome()} // all answers have the same events: the client asks again
+			continue
+		}
+		r.Events = wire.NewTxEvents(events, r.Index)
+	}
+	return out
 }
 
 // Status returns the status of this node, without a question to any other.

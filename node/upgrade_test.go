@@ -40,8 +40,7 @@ func TestOldProgramRefusesNothingAsMalformed(t *testing.T) {
 	}
 	parse := func(raw *block.Tx) error {
 		n.finals = execution.NewFinalChain(nil, genesis, st)
-		_, err := submit.Parse(n.ex, n.finals, raw)
-		return err
+		return submit.Refusal(n.ex, n.finals, n.ex.ParseAll([]*block.Tx{raw})[0])
 	}
 	for _, typ := range []string{chain.ProposeUpgrade, chain.InitiateUpgrade} {
 		if fault, ok := errors.AsType[*chain.TxError](parse(unknown)); !ok || fault.Kind != chain.Malformed {

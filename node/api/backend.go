@@ -19,6 +19,8 @@ var ErrNotFound = errors.New("not found")
 type (
 	// Receipt is the position of a final transaction in the chain.
 	Receipt = wire.Receipt
+	// Outcome is the result of one submitted transaction.
+	Outcome = wire.Outcome
 	// Account is the state of an account.
 	Account = wire.Account
 	// StateEntry is one entry of the state, present or not.
@@ -40,12 +42,13 @@ type (
 // Backend is the part of a node that the API uses. All methods are called concurrently. An [*Error] in the error chain
 // is sent to the client; any other error is logged and hidden.
 type Backend interface {
-	// Submit forwards tx to the leader and returns when tx is final or rejected, also after leader changes, or when ctx
-	// ends. An [*Error] with [wire.CodeNoLeader] or [wire.CodeOverloaded] means that tx was never proposed. Any error
-	// that is no *Error means that the outcome is unknown.
-	Submit(ctx context.Context, tx *block.Tx) (Receipt, error)
-	// SubmitAsync checks tx without waiting, starts to forward it and returns. It promises nothing durable.
-	SubmitAsync(ctx context.Context, tx *block.Tx) (block.Hash, error)
+	// SubmitAll forwards up to [wire.MaxList] transactions to the leader, in their order, and returns an outcome for
+	// each. With [wire.WaitFinal] it returns when all are final or rejected, also after leader changes, or when ctx
+	// ends. With [wire.WaitAccepted] it only checks them and starts to forward them, which promises nothing durable.
+	//
+	// An [*Error] with [wire.CodeNoLeader] or [wire.CodeOverloaded] means that the transaction was never proposed. Any
+	// error that is no *Error means that the outcome is unknown.
+	SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []Outcome
 	// Receipt returns the receipt of a final transaction, or false if this node has none.
 	Receipt(ctx context.Context, hash block.Hash) (Receipt, bool, error)
 	// Final returns the final block of height h. Height 0 is genesis, which is unsigned. It returns [ErrNotFound] for

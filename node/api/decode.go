@@ -3,6 +3,7 @@ package api
 import (
 	"bytes"
 	"encoding/hex"
+	"encoding/json"
 	"fmt"
 	"strconv"
 	"strings"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
 
@@ -44,6 +46,67 @@ func decodeTx(body []byte) (*block.Tx, error) {
 			2*block.SignatureBytes, 2*walletSignatureBytes))
 	}
 	return &block.Tx{Payload: payload, Signature: sig}, nil
+}
+
+// jsonSpace has the white space of JSON.
+const jsonSpace = " \t\r\n"
+
+// isList reports whether a body starts as a JSON list.
+func isList(body []byte) bool { return bytes.HasPrefix(bytes.TrimLeft(body, jsonSpace), []byte("[")) }
+
+// listItem is one element of a list: a transaction, or the answer that refuses it.
+type listItem struct {
+	tx  *block.Tx
+	err error
+}
+
+// decodeList decodes a body for which isList is true. An element that is JSON but no transaction has an error of its
+// own. All errors are answers for the client.
+func decodeList(body []byte) ([]listItem, error) {
+	const notJSON = "the list is not valid JSON"
+	rest, closed := bytes.CutSuffix(bytes.Trim(body, jsonSpace)[1:], []byte("]"))
+	if !closed {
+		return nil, Malformed(notJSON)
+	}
+	var list []listItem
+	for more := len(bytes.TrimLeft(rest, jsonSpace)) > 0; more; {
+		if len(list) == wire.MaxList {
+			return nil, listTooLong()
+		}
+		var element []byte
+		element, rest, more = cutElement(rest)
+		tx, err := decodeTx(bytes.TrimLeft(element, jsonSpace))
+		if err != nil && !json.Valid(element) {
+			return nil, Malformed(notJSON)
+		}
+		list = append(list, listItem{tx, err})
+	}
+	return list, nil
+}
+
+// cutElement cuts the content of a JSON list at the first comma that is outside of strings, objects and lists. It does
+// not validate the JSON.
+func cutElement(in []byte) (element, rest []byte, found bool) {
+	depth := 0
+	for i := 0; i < len(in); i++ {
+		switch in[i] {
+		case '"':
+			for i++; i < len(in) && in[i] != '"'; i++ {
+				if in[i] == '\\' {
+					i++
+				}
+			}
+		case '{', '[':
+			depth++
+		case '}', ']':
+			depth--
+		case ',':
+			if depth == 0 {
+				return in[:i], in[i+1:], true
+			}
+		}
+	}
+	return in, nil, false
 }
 
 // walletSignatureBytes is the length of r || s || v. Wallets write 0x before the digits.
@@ -110,7 +173,7 @@ func decodePlainTx(body []byte) (payload []byte, signature string, ok bool) {
 		return nil, "", false
 	}
 	sig, rest, ok := cutPlainString(rest)
-	if !ok || len(rest) == 0 || rest[0] != '}' || len(bytes.TrimLeft(rest[1:], " \t\r\n")) > 0 {
+	if !ok || len(rest) == 0 || rest[0] != '}' || len(bytes.TrimLeft(rest[1:], jsonSpace)) > 0 {
 		return nil, "", false
 	}
 	return payload, string(sig), true

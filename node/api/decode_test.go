@@ -125,3 +125,32 @@ func BenchmarkDecodeTx(b *testing.B) {
 		})
 	}
 }
+
+// FuzzDecodeList compares the decoder with encoding/json and decodeTx.
+func FuzzDecodeList(f *testing.F) {
+	tx := `{"payload":"{\"a\":[1,\"\\\\\"]}","signature":"` + strings.Repeat("ab", 64) + `"}`
+	for _, seed := range []string{
+		"[]", " [ ] ", "[", "[,]", "[" + tx + "]", "[" + tx + ",]", "[" + tx + "]]", "[" + tx + tx + "]",
+		"[\n" + tx + " ,\t" + tx + "\n]\n", `[1,"a,\"",[2,3],{"a":{},"b":0},null,` + tx + "]", `["]`, "[1],[2]",
+	} {
+		f.Add([]byte(seed))
+	}
+	f.Fuzz(func(t *testing.T, body []byte) {
+		if !isList(body) || bytes.Count(body, []byte(",")) >= wire.MaxList || bytes.Count(body, []byte("[")) > 1000 {
+			return
+		}
+		var elements []json.RawMessage
+		naiveErr := json.Unmarshal(body, &elements)
+		list, err := decodeList(body)
+		if (err == nil) != (naiveErr == nil) || len(list) != len(elements) {
+			t.Fatalf("%d elements, %v; encoding/json has %d, %v", len(list), err, len(elements), naiveErr)
+		}
+		for i, item := range list {
+			tx, err := decodeTx(elements[i])
+			if (err == nil) != (item.err == nil) ||
+				err == nil && (tx.Hash() != item.tx.Hash() || tx.Signature != item.tx.Signature) {
+				t.Fatalf("element %d: %v, alone %v", i, item.err, err)
+			}
+		}
+	})
+}

@@ -8,7 +8,8 @@
 //
 // # Promise
 //
-//   - POST /v1/transactions answers 200 only for a final transaction.
+//   - POST /v1/transactions answers 200 only for a final transaction. A list of transactions is answered 200 with a
+//     list, in which each has its own receipt or error. It counts as many requests as it has elements.
 //   - 429, 503 and 507 mean that the transaction was never proposed.
 //   - 504 unknown_outcome means that the transaction may or may not become final. The client sends the same bytes
 //     again, to any node, and gets the final result.

@@ -56,6 +56,14 @@ func TooLarge(limitBytes int64) *Error {
 	}
 }
 
+// listTooLong is the answer to a list of more than wire.MaxList transactions: 413.
+func listTooLong() *Error {
+	return &Error{
+		Status: http.StatusRequestEntityTooLarge, Code: wire.CodeTooLarge,
+		Message: "the list has more than " + formatInt(wire.MaxList) + " transactions",
+	}
+}
+
 // Rejected is the answer to a transaction that the application rejects: 422.
 func Rejected(reason string) *Error {
 	return &Error{Status: http.StatusUnprocessableEntity, Code: wire.CodeRejected, Message: reason}

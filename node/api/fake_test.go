@@ -114,18 +114,19 @@ func (b *backend) publish(e api.Event) {
 	}
 }
 
-func (b *backend) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
-	if b.submit != nil {
-		return b.submit(ctx, tx)
+func (b *backend) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []api.Outcome {
+	out := make([]api.Outcome, len(txs))
+	for i, tx := range txs {
+		switch o := &out[i]; {
+		case wait == wire.WaitFinal && b.submit != nil:
+			o.Receipt, o.Err = b.submit(ctx, tx)
+		case wait == wire.WaitAccepted && b.submitAsync != nil:
+			o.Receipt.Hash, o.Err = b.submitAsync(ctx, tx)
+		default:
+			o.Receipt = api.Receipt{Hash: tx.Hash(), Height: 4, Index: 1, BlockHash: block.Hash{9}}
+		}
 	}
-	return api.Receipt{Hash: tx.Hash(), Height: 4, Index: 1, BlockHash: block.Hash{9}}, nil
-}
-
-func (b *backend) SubmitAsync(ctx context.Context, tx *block.Tx) (block.Hash, error) {
-	if b.submitAsync != nil {
-		return b.submitAsync(ctx, tx)
-	}
-	return tx.Hash(), nil
+	return out
 }
 
 func (b *backend) Receipt(_ context.Context, hash block.Hash) (api.Receipt, bool, error) {

@@ -170,14 +170,18 @@ func (rt *router) serve(w http.ResponseWriter, r *http.Request, path string, h h
 // writeError sends e as the answer.
 func (rt *router) writeError(w http.ResponseWriter, e *Error) {
 	if e.RetryAfter > 0 {
-		seconds := int64((e.RetryAfter + time.Second - 1) / time.Second)
-		w.Header().Set("Retry-After", strconv.FormatInt(seconds, 10))
+		w.Header().Set("Retry-After", strconv.Itoa(e.RetrySeconds()))
 	}
 	rt.writeJSON(w, e.Status, e.Body())
 }
 
 // writeJSON sends the JSON of v as the answer. It ignores clients that are gone.
 func (rt *router) writeJSON(w http.ResponseWriter, status int, v any) {
+	rt.writeBytes(w, status, rt.encode(v))
+}
+
+// encode returns the JSON of v.
+func (rt *router) encode(v any) *bytes.Buffer {
 	var buf bytes.Buffer
 	enc := json.NewEncoder(&buf)
 	enc.SetEscapeHTML(false) // the content type is JSON, so payloads need no HTML escapes
@@ -185,19 +189,26 @@ func (rt *router) writeJSON(w http.ResponseWriter, status int, v any) {
 		rt.log.Error().Err(err).Msg("cannot encode the answer")
 		panic(http.ErrAbortHandler)
 	}
-	rt.writeBytes(w, status, &buf)
+	return &buf
 }
 
 // smallAnswer is the size up to which an answer does not count as memory. The buffers of net/http hold as much.
 const smallAnswer = 4 << 10
 
-// writeBytes sends JSON as the answer. Its memory counts for the client until the client has read it.
+// writeBytes sends JSON as the answer, or 429 if there is no memory for it.
 func (rt *router) writeBytes(w http.ResponseWriter, status int, buf *bytes.Buffer) {
+	if !rt.tryWrite(w, status, buf) {
+		rt.writeError(w, Overloaded(0))
+	}
+}
+
+// tryWrite sends JSON as the answer. Its memory counts for the client until the client has read it. Without that memory
+// tryWrite sends nothing and returns false.
+func (rt *router) tryWrite(w http.ResponseWriter, status int, buf *bytes.Buffer) bool {
 	if req := requestOf(w); rt.memory != nil && req != nil && buf.Len() > smallAnswer {
 		place := req.Hold(rt.memory, int64(buf.Cap()))
 		if place == nil {
-			rt.writeError(w, Overloaded(0))
-			return
+			return false
 		}
 		defer place.Release()
 	}
@@ -207,6 +218,7 @@ func (rt *router) writeBytes(w http.ResponseWriter, status int, buf *bytes.Buffe
 	if _, err := w.Write(buf.Bytes()); err != nil {
 		rt.log.Debug().Err(err).Msg("client did not read the answer")
 	}
+	return true
 }
 
 // readDeadline sets the deadline for reading the request.

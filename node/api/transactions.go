@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -27,34 +28,119 @@ func (s *Server) postTransaction(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	async := false
-	switch query.Get("wait") {
-	case "", "final":
-	case "accepted":
-		async = true
-	default:
-		return Malformed("wait: " + quote(query.Get("wait")) + " is neither final nor accepted")
+	wait := cmp.Or(wire.Wait(query.Get("wait")), wire.WaitFinal)
+	if wait != wire.WaitFinal && wait != wire.WaitAccepted {
+		return Malformed("wait: " + quote(string(wait)) + " is neither final nor accepted")
 	}
-	tx, release, err := s.readTx(w, r)
+	memory := requestOf(w).Hold(s.memory, firstBytes)
+	if memory == nil {
+		return Overloaded(0)
+	}
+	defer memory.Release()
+	body, err := s.readTxBody(w, r, memory)
 	if err != nil {
 		return err
 	}
-	defer release()
 	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.SubmitTimeout)
 	defer cancel()
-	if async {
-		hash, err := s.backend.SubmitAsync(ctx, tx)
-		if err != nil {
-			return s.submitError(r, tx, err)
+	if isList(body) {
+		return s.submitList(ctx, w, r, body, wait)
+	}
+	tx, err := decodeTx(body)
+	if err != nil {
+		return err
+	}
+	memory.Resize(int64(len(tx.Payload))) // shrinking never fails
+	got := s.backend.SubmitAll(ctx, []*block.Tx{tx}, wait)[0]
+	switch {
+	case got.Err != nil:
+		return s.submitError(r, tx, got.Err)
+	case wait == wire.WaitAccepted:
+		return s.writeOutcome(w, http.StatusAccepted, wire.Accepted{Hash: got.Receipt.Hash})
+	}
+	return s.writeOutcome(w, http.StatusOK, got.Receipt)
+}
+
+// submitList answers a list of transactions.
+func (s *Server) submitList(
+	ctx context.Context, w http.ResponseWriter, r *http.Request, body []byte, wait wire.Wait,
+) error {
+	list, err := decodeList(body)
+	if err != nil {
+		return err
+	}
+	if places := s.admitList(requestOf(w), list); places != nil {
+		defer places.Release()
+	}
+	txs := make([]*block.Tx, 0, len(list))
+	for _, item := range list {
+		if item.err == nil {
+			txs = append(txs, item.tx)
 		}
-		s.router.writeJSON(w, http.StatusAccepted, wire.Accepted{Hash: hash})
+	}
+	outcomes := s.backend.SubmitAll(ctx, txs, wait)
+	if requestOf(w).GaveWay() {
+		return UnknownOutcome()
+	}
+	answers := make([]any, len(list))
+	for i, item := range list {
+		if item.err == nil {
+			got := &outcomes[0]
+			outcomes = outcomes[1:]
+			switch {
+			case got.Err != nil:
+				item.err = s.submitError(r, item.tx, got.Err)
+			case wait == wire.WaitAccepted:
+				answers[i] = wire.Accepted{Hash: got.Receipt.Hash}
+			default:
+				answers[i] = &got.Receipt
+			}
+		}
+		if refusal, ok := errors.AsType[*Error](item.err); ok {
+			answers[i] = refusal.ListBody()
+		} else if item.err != nil {
+			return item.err // the client closed the connection
+		}
+	}
+	return s.writeOutcome(w, http.StatusOK, answers)
+}
+
+// admitList counts each element of a list as a request: for the rate limit, and among the open requests. The router has
+// counted the first one. From the first element that exceeds a limit on, all get the error 429, so that the nonces of
+// an account have no gap. The caller must release the place, unless it is nil.
+func (s *Server) admitList(r *fairshare.Request, list []listItem) *fairshare.Place {
+	var places *fairshare.Place
+	var refusal *Error
+	now := time.Now()
+	take := func(n int) *Error {
+		if wait, ok := s.rates.allow(now, r.Client.Addr()); !ok {
+			return tooManyRequests(wait)
+		}
+		if n == 1 {
+			places = r.Hold(s.submits, 1)
+		}
+		if places == nil || !places.Resize(int64(n)) {
+			return Overloaded(0)
+		}
 		return nil
 	}
-	receipt, err := s.backend.Submit(ctx, tx)
-	if err != nil {
-		return s.submitError(r, tx, err)
+	for i := 1; i < len(list); i++ {
+		if refusal == nil {
+			refusal = take(i)
+		}
+		if refusal != nil {
+			list[i].err = refusal
+		}
 	}
-	s.router.writeJSON(w, http.StatusOK, receipt)
+	return places
+}
+
+// writeOutcome sends the answer for transactions that the backend has received. Without memory for it the answer is
+// 504, because 429 would promise that nothing was proposed.
+func (s *Server) writeOutcome(w http.ResponseWriter, status int, v any) error {
+	if !s.router.tryWrite(w, status, s.router.encode(v)) {
+		return UnknownOutcome()
+	}
 	return nil
 }
 
@@ -76,54 +162,39 @@ func (s *Server) submitError(r *http.Request, tx *block.Tx, err error) error {
 	return UnknownOutcome()
 }
 
-// readTx reads and decodes the request within the bounds of size, memory and time. The caller must call release when it
-// no longer needs the transaction.
-func (s *Server) readTx(w http.ResponseWriter, r *http.Request) (tx *block.Tx, release func(), err error) {
+// readTxBody reads the body of a request within the bounds of size, memory and time. memory grows with the body.
+func (s *Server) readTxBody(w http.ResponseWriter, r *http.Request, memory *fairshare.Place) ([]byte, error) {
 	limit := int64(s.cfg.BodyBytes)
 	if r.ContentLength > limit {
 		s.drain(w, r)
-		return nil, nil, TooLarge(limit)
+		return nil, TooLarge(limit)
 	}
-	memory := requestOf(w).Hold(s.memory, firstBytes)
-	if memory == nil {
-		return nil, nil, Overloaded(0)
-	}
-	defer func() {
-		if err != nil {
-			memory.Release()
-		}
-	}()
 	// The deadline of the body is the server's read timeout, which started with the request.
 	stop := context.AfterFunc(r.Context(), func() { s.router.readDeadline(w, time.Unix(1, 0)) })
 	body, err := readBody(r.Body, limit, memory.Resize)
 	stop()
 	switch {
 	case errors.Is(context.Cause(r.Context()), fairshare.ErrGaveWay):
-		return nil, nil, fairshare.ErrGaveWay
+		return nil, fairshare.ErrGaveWay
 	case errors.Is(err, errNoMemory):
 		w.Header().Set("Connection", "close")
-		return nil, nil, Overloaded(0)
+		return nil, Overloaded(0)
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		w.Header().Set("Connection", "close")
-		return nil, nil, &Error{
+		return nil, &Error{
 			Status: http.StatusRequestTimeout, Code: wire.CodeSlowRequest,
 			Message: "the request did not arrive within " + s.cfg.BodyTimeout.String(),
 		}
 	case err != nil:
 		w.Header().Set("Connection", "close")
-		return nil, nil, Malformed("the request's body is incomplete")
+		return nil, Malformed("the request's body is incomplete")
 	case int64(len(body)) > limit:
 		s.drain(w, r)
-		return nil, nil, TooLarge(limit)
+		return nil, TooLarge(limit)
 	}
 	// The read deadline would end the request's context, but consensus may take longer.
 	s.router.readDeadline(w, time.Time{})
-	tx, err = decodeTx(body)
-	if err != nil {
-		return nil, nil, err
-	}
-	memory.Resize(int64(len(tx.Payload))) // shrinking never fails
-	return tx, func() { memory.Release() }, nil
+	return body, nil
 }
 
 // firstBytes is the initial size of the buffer for a body.

@@ -150,7 +150,7 @@ func TestSubmitMalformed(t *testing.T) {
 	sig := strings.Repeat("ab", 64)
 	for name, body := range map[string]string{
 		"empty":              ``,
-		"no object":          `[]`,
+		"no object":          `7`,
 		"text":               `"x"`,
 		"null":               `null`,
 		"no fields":          `{}`,

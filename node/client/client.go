@@ -36,6 +36,8 @@ type (
 	Height = block.Height
 	// Receipt is the position of a final transaction in the chain.
 	Receipt = wire.Receipt
+	// Outcome is the result of one transaction of [Client.SubmitAll].
+	Outcome = wire.Outcome
 	// Account is the state of an account.
 	Account = wire.Account
 	// Status is a node's status and its view of the cluster.
@@ -77,6 +79,8 @@ type Client struct {
 	opts  Options
 	chain atomic.Pointer[Chain] // as reported by the nodes
 	next  atomic.Uint64         // index of the first node to use: the last one that gave a final answer
+
+	gatherers map[string]*gatherer // by the URL to which they post; never changed
 }
 
 // New returns a client for the nodes at urls, such as "http://10.0.0.1:7002". It does not connect yet.
@@ -84,7 +88,7 @@ func New(urls []string, opts Options) (*Client, error) {
 	if len(urls) == 0 {
 		return nil, errors.New("client: no API address")
 	}
-	c := &Client{opts: opts}
+	c := &Client{opts: opts, gatherers: map[string]*gatherer{}}
 	for _, text := range urls {
 		u, err := url.Parse(strings.TrimSpace(text))
 		if err != nil {
@@ -94,6 +98,12 @@ func New(urls []string, opts Options) (*Client, error) {
 			return nil, fmt.Errorf("client: API address %q: must look like http://host:port", text)
 		}
 		c.urls = append(c.urls, strings.TrimRight(u.String(), "/"))
+	}
+	for _, base := range c.urls {
+		for _, wait := range []wire.Wait{wire.WaitFinal, wire.WaitAccepted} {
+			to := submitURL(base, wait)
+			c.gatherers[to] = &gatherer{client: c, url: to}
+		}
 	}
 	c.opts.Hedge = orDefault(opts.Hedge, 3*time.Second)
 	c.opts.AttemptTimeout = orDefault(opts.AttemptTimeout, 40*time.Second)

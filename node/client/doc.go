@@ -15,6 +15,13 @@
 //
 // Reads work in the same way.
 //
+// # Many transactions
+//
+// Concurrent calls of Submit share requests, which costs the nodes half as much. While 8 requests to a node are
+// unanswered, further calls wait for at most a millisecond and then travel as one list. A list is answered when all of
+// its transactions are decided, so a transaction whose nonce is too high can delay the others by 2 s.
+// [Client.SubmitAll] sends its transactions in their order, and shares no request with other calls.
+//
 // # Nonces
 //
 // A [Sender] counts the nonces of one account. It sends nothing new while the outcome of a transaction is unknown.

@@ -78,7 +78,7 @@ func anyNode[T any](
 		}
 	}
 	var zero T
-	return zero, r.timeoutError(ctx.Err())
+	return zero, timeoutError(ctx.Err(), r.maybeProposed, r.last)
 }
 
 // nextTarget returns the idle node that is used next and the time until then, or nil if all are busy. The order of
@@ -133,26 +133,33 @@ func (c *call[T]) onResult(got result[T]) bool {
 	return false
 }
 
-// finalError joins ErrEarlierAttempt to a rejection that depends on the state or on the node's program, if another node
-// may still have the transaction. A transaction that is malformed for one version of the application may be valid for
-// the next version.
 func (c *call[T]) finalError(err error) error {
-	depends := IsCode(err, wire.CodeRejected) || IsCode(err, wire.CodeBadNonce) || IsCode(err, wire.CodeMalformed) ||
-		IsCode(err, wire.CodeWrongChain) // one of the addresses may belong to another cluster
-	if depends && (c.maybeProposed || c.busy > 0) {
+	return markEarlierAttempt(err, c.maybeProposed || c.busy > 0)
+}
+
+// markEarlierAttempt joins ErrEarlierAttempt to a rejection that depends on the state or on the node's program, if
+// another node may still have the transaction. A transaction that is malformed for one version of the application may
+// be valid for the next version.
+func markEarlierAttempt(err error, elsewhere bool) error {
+	if !elsewhere {
+		return err
+	}
+	if IsCode(err, wire.CodeRejected) || IsCode(err, wire.CodeBadNonce) || IsCode(err, wire.CodeMalformed) ||
+		IsCode(err, wire.CodeWrongChain) { // one of the addresses may belong to another cluster
 		return fmt.Errorf("%w; %w", err, ErrEarlierAttempt)
 	}
 	return err
 }
 
-// timeoutError returns the error for a call that had no final answer when ctx ended.
-func (c *call[T]) timeoutError(ctxErr error) error {
+// timeoutError returns the error for a request that had no final answer when ctx ended. last is the error of the last
+// attempt, if there was one.
+func timeoutError(ctxErr error, maybeProposed bool, last error) error {
 	kind := ErrUnavailable
-	if c.maybeProposed {
+	if maybeProposed {
 		kind = ErrUnknownOutcome
 	}
-	if c.last == nil {
+	if last == nil {
 		return fmt.Errorf("%w: %w", kind, ctxErr)
 	}
-	return fmt.Errorf("%w: %w; last: %w", kind, ctxErr, c.last)
+	return fmt.Errorf("%w: %w; last: %w", kind, ctxErr, last)
 }

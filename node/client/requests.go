@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math"
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
@@ -17,7 +18,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
-	"unicode/utf8"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
@@ -28,47 +28,6 @@ const (
 	blockAnswerBytes = 128 << 20
 	stateAnswerBytes = 8 << 20 // hex of a 1 MiB value, twice, and of its node
 )
-
-// Submit sends tx until it is final or rejected. It returns the receipt or an [*APIError]: malformed, wrong_chain,
-// bad_signature, bad_nonce, too_large or rejected. [ErrEarlierAttempt] may be joined to a rejection. If ctx ends first,
-// Submit returns [ErrUnavailable] or [ErrUnknownOutcome]. It returns [ErrBadMessage] for a payload that is not UTF-8.
-// The same transaction may be submitted again at any time, and always has the same receipt. When the nodes have
-// removed that receipt the code is receipt_gone. It is no rejection: the transaction may have been executed.
-func (c *Client) Submit(ctx context.Context, tx *block.Tx) (Receipt, error) {
-	return submit(ctx, c, tx, "", func(r Receipt) block.Hash { return r.Hash })
-}
-
-// SubmitAsync sends tx to the first node that accepts it and returns the hash. It promises nothing durable;
-// [Client.Receipt] shows when the transaction is final. The errors are those of [Client.Submit].
-func (c *Client) SubmitAsync(ctx context.Context, tx *block.Tx) (block.Hash, error) {
-	accepted, err := submit(ctx, c, tx, "?wait=accepted", func(a wire.Accepted) block.Hash { return a.Hash })
-	return accepted.Hash, err
-}
-
-// submit sends tx to any node. hashOf returns the transaction hash in an answer.
-func submit[T any](ctx context.Context, c *Client, tx *block.Tx, query string, hashOf func(T) block.Hash) (T, error) {
-	var zero T
-	want := tx.Hash()
-	if !utf8.Valid(tx.Payload) {
-		return zero, fmt.Errorf("submit %s: the payload is not UTF-8: %w", want, ErrBadMessage)
-	}
-	body, err := encode(wire.NewTxRequest(tx))
-	if err != nil {
-		return zero, fmt.Errorf("submit %s: %w", want, err)
-	}
-	value, err := anyNode(ctx, c, false, func(ctx context.Context, base string) (T, error) {
-		var value T
-		err := c.do(ctx, http.MethodPost, base+"/v1/transactions"+query, body, smallAnswerBytes, &value)
-		if err == nil && hashOf(value) != want {
-			err = fmt.Errorf("the answer is for transaction %s", hashOf(value))
-		}
-		return value, err
-	})
-	if err != nil {
-		return zero, fmt.Errorf("submit %s: %w", want, err)
-	}
-	return value, nil
-}
 
 // Receipt returns the receipt of a final transaction. If the answering node has none, the error is an [*APIError] with
 // the code not_found. The transaction may still become final, or be older than the receipts that the nodes keep.
@@ -245,13 +204,11 @@ func (c *Client) request(ctx context.Context, method, url string, body []byte, h
 
 // apiError decodes an error answer.
 func apiError(resp *http.Response, data []byte) *APIError {
-	e := &APIError{Status: resp.StatusCode}
 	var body wire.ErrorBody
-	if err := json.Unmarshal(data, &body); err == nil {
-		e.Code = body.Error.Code
-		e.Message = body.Error.Message
-		e.ExpectedNonce = body.Error.ExpectedNonce
+	if json.Unmarshal(data, &body) != nil {
+		body = wire.ErrorBody{}
 	}
+	e := errorOf(resp.StatusCode, &body.Error)
 	if e.Message == "" {
 		e.Message = http.StatusText(resp.StatusCode)
 	}
@@ -259,6 +216,13 @@ func apiError(resp *http.Response, data []byte) *APIError {
 		e.RetryAfter = time.Duration(seconds) * time.Second
 	}
 	return e
+}
+
+func errorOf(status int, d *wire.ErrorDetail) *APIError {
+	return &APIError{
+		Status: status, Code: d.Code, Message: d.Message, ExpectedNonce: d.ExpectedNonce,
+		RetryAfter: time.Duration(min(d.RetryAfter, math.MaxUint16)) * time.Second,
+	}
 }
 
 // IsCode reports whether err contains an error answer with this code.

@@ -335,6 +335,34 @@ func TestTransactions(t *testing.T) {
 	})
 }
 
+// A list keeps its order on the way through a replica, and a bad transaction fails alone.
+func TestList(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3)
+		r := w.start(w.config("replica1"))
+		w.ready(r)
+		const count = 150 // more than may wait for an earlier nonce
+		forged := w.transfer("ann", count)
+		forged.Signature[40] ^= 1
+		txs := []*block.Tx{forged, w.transfer("carol", 7)}
+		for i := range uint64(count) {
+			txs = append(txs, w.transfer("ann", i))
+		}
+		first := r.api.SubmitAll(t.Context(), txs, wire.WaitFinal)
+		again := w.Client().SubmitAll(t.Context(), txs, wire.WaitFinal)
+		for _, got := range [][]wire.Outcome{first, again} {
+			if !client.IsCode(got[0].Err, wire.CodeBadSignature) || !client.IsCode(got[1].Err, wire.CodeBadNonce) {
+				t.Errorf("the bad transactions: %v", got[:2])
+			}
+		}
+		for i := 2; i < len(txs); i++ {
+			if first[i].Err != nil || first[i].Receipt.Height == 0 || again[i] != first[i] {
+				t.Fatalf("transaction %d: %+v, again %+v", i, first[i], again[i])
+			}
+		}
+	})
+}
+
 // A replica that is cut off does not give old data for new.
 func TestCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

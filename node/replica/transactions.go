@@ -11,37 +11,40 @@ import (
 	"github.com/baton-ha/baton/node/submit"
 )
 
-// check refuses a transaction that no processor would accept.
-func (r *Replica) check(tx *block.Tx) error {
-	if _, err := r.base.Executor.Parse(tx); err != nil {
-		return submit.ClientError(err)
-	}
-	return nil
-}
-
-// SubmitAsync returns when a processor has accepted a transaction.
-func (r *Replica) SubmitAsync(ctx context.Context, tx *block.Tx) (block.Hash, error) {
-	if err := r.check(tx); err != nil {
-		return block.Hash{}, err
-	}
-	if _, err := r.upstream.txs.SubmitAsync(ctx, tx); err != nil {
-		return block.Hash{}, submitError(err)
-	}
-	return tx.Hash(), nil
-}
-
-// Submit sends a transaction to the processors, and returns when its block is on this node. It tries other
-// processors while some do not answer. Each gives the same answer, since the nonce lets a transaction take effect only
-// once.
+// Submit sends a transaction to the processors, and returns when its block is on this node, see [Replica.SubmitAll].
 func (r *Replica) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
-	if err := r.check(tx); err != nil {
-		return api.Receipt{}, err
+	got := r.SubmitAll(ctx, []*block.Tx{tx}, wire.WaitFinal)[0]
+	return got.Receipt, got.Err
+}
+
+// SubmitAll implements api.Backend. It refuses the transactions that no processor would accept, and sends the others to
+// the processors. It tries other processors while some do not answer. Each gives the same answer, since the nonce lets
+// a transaction take effect only once.
+//
+// Different clients never share a request to a processor: a gap in the nonces of one would delay them all.
+func (r *Replica) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []api.Outcome {
+	out := make([]api.Outcome, len(txs))
+	var valid []*block.Tx
+	var places []*api.Outcome
+	for i, p := range r.base.Executor.ParseRequest(txs) {
+		if p.Fault != nil {
+			out[i].Err = submit.ClientError(p.Fault)
+			continue
+		}
+		valid = append(valid, txs[i])
+		places = append(places, &out[i])
 	}
-	got, err := r.upstream.txs.Submit(ctx, tx)
-	if err != nil {
-		return api.Receipt{}, submitError(err)
+	for i, got := range r.upstream.txs.SubmitAll(ctx, valid, wait) {
+		switch o := places[i]; {
+		case got.Err != nil:
+			o.Err = submitError(got.Err)
+		case wait == wire.WaitAccepted:
+			*o = got
+		default:
+			o.Receipt, o.Err = r.confirm(ctx, got.Receipt)
+		}
 	}
-	return r.confirm(ctx, got)
+	return out
 }
 
 // confirm returns the receipt of a transaction that a processor has answered as final, as soon as its signed block is

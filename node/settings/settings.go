@@ -108,7 +108,7 @@ type API struct {
 	TLSCert string `json:"tls_cert"`
 	TLSKey  string `json:"tls_key"`
 	// RateLimit is how many requests a second one client address may make; 0 means no limit. Further requests are
-	// answered 429. Health checks, metrics and the files of the page do not count.
+	// answered 429. Each transaction of a list counts. Health checks, metrics and the files of the page do not.
 	RateLimit int `json:"rate_limit"`
 	// RateBurst is how many requests a client may make at once after a pause. 0 means RateLimit.
 	RateBurst int `json:"rate_burst"`

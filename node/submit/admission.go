@@ -46,12 +46,12 @@ func (t *Tracker) Forward(ctx context.Context, from string, s peerapi.Stamp, raw
 	// Other members learn of an election before the takeover is done.
 	t.cfg.View.Wait(ctx, func(v *replication.View) bool { return v.Leading || v.Role != core.RoleLeader })
 	txs := make([]*chain.Tx, len(raw))
-	for i, r := range raw {
-		var err error
-		if txs[i], err = Parse(t.cfg.Executor, t.cfg.Chain, r); err != nil {
-			txs[i] = nil
+	for i, p := range t.cfg.Executor.ParseAll(raw) {
+		if err := Refusal(t.cfg.Executor, t.cfg.Chain, p); err != nil {
 			t.cfg.Logger.Warn().Err(err).Str("peer", from).Msg("a peer forwarded a transaction that does not parse")
+			continue
 		}
+		txs[i] = p.Tx
 	}
 	return t.admit(from, s, txs)
 }

@@ -94,6 +94,9 @@ func (t *Tracker) nextForward(v *replication.View) *forward {
 	size, i := 0, 0
 	for ; i < len(t.queue) && len(batch) < maxForwardTxs && size < maxForwardBytes; i++ {
 		p := t.queue[i]
+		if len(batch) > 0 && len(batch)+p.rest >= maxForwardTxs {
+			break // a list travels in one message, because two messages may overtake each other
+		}
 		p.queued = false
 		if t.pending[p.tx.Hash()] != p || p.forwarding || p.rejection != nil {
 			continue

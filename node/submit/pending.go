@@ -28,6 +28,7 @@ type pending struct {
 	since time.Duration // uptime at the submission
 	// unusedAt is a final height at which the nonce was unused. The transaction can only be in a later block.
 	unusedAt block.Height
+	rest     int // in the first transaction of a list, the number of the others
 
 	// The newest copy went to the leader of this term, in the message with this number. Zero: send a new copy, and
 	// ignore rejections of older copies.
@@ -54,122 +55,152 @@ func (p *pending) resolve(r api.Receipt, err error) {
 	close(p.done)
 }
 
-// Submit brings a transaction to the leader and returns when it is final or impossible. When ctx ends before that, it
-// returns the error of ctx, and the transaction goes on.
-func (t *Tracker) Submit(ctx context.Context, raw *block.Tx) (api.Receipt, error) {
-	p, err := t.start(raw)
-	if err != nil {
-		return api.Receipt{}, err
+// Submit brings up to [wire.MaxList] transactions to the leader, in their order, and returns an outcome for each. With
+// [wire.WaitFinal] it returns when all are final or impossible. When ctx ends before that, the others have the error of
+// ctx, and go on. With [wire.WaitAccepted] it returns when they are on their way to the leader.
+func (t *Tracker) Submit(ctx context.Context, raw []*block.Tx, wait wire.Wait) []api.Outcome {
+	out := make([]api.Outcome, len(raw))
+	for i, s := range t.start(ctx, raw) {
+		switch {
+		case s.p == nil:
+			out[i] = s.answer
+		case wait == wire.WaitAccepted:
+			out[i].Receipt.Hash = raw[i].Hash()
+		default:
+			out[i].Receipt, out[i].Err = s.p.wait(ctx)
+		}
 	}
-	return p.wait(ctx)
+	return out
 }
 
-// SubmitAsync returns when a transaction is on its way to the leader.
-func (t *Tracker) SubmitAsync(raw *block.Tx) error {
-	_, err := t.start(raw)
-	return err
-}
-
+// wait returns the answer. An answer that is there counts even after the end of ctx.
 func (p *pending) wait(ctx context.Context) (api.Receipt, error) {
 	select {
 	case <-p.done:
-		return p.receipt, p.err
 	case <-ctx.Done():
+	}
+	select {
+	case <-p.done:
+		return p.receipt, p.err
+	default:
 		return api.Receipt{}, ctx.Err()
 	}
 }
 
-// start checks a transaction and starts it on its way. The error is the final answer.
-func (t *Tracker) start(raw *block.Tx) (*pending, error) {
-	tx, err := Parse(t.cfg.Executor, t.cfg.Chain, raw)
-	if err != nil {
-		return t.unparsed(raw, err)
-	}
-	p := &pending{tx: tx, since: t.cfg.Pool.Uptime(), done: make(chan struct{})}
-	before := t.cfg.Chain.State()
-	if used, r, err := t.usedNonce(tx, before); err != nil {
-		return nil, t.cfg.Reader.ClientError(before, err)
-	} else if used {
-		p.resolve(r, nil)
-		return p, nil
-	}
-	if t.cfg.RequireGenesis && !tx.NamesGenesis() {
-		return nil, api.Malformed(
-			`the payload has no "genesis", the hash of block 0, which this node requires (api.require_genesis)`)
-	}
-	p.unusedAt = before.Height()
-	known, err := t.add(p)
-	if err != nil || known != p {
-		return known, err
-	}
-	// The transaction may have become final after its nonce was looked up and before it was pending.
-	if st := t.cfg.Chain.State(); st != before {
-		if used, r, err := t.usedNonce(tx, st); used && err == nil {
-			t.mu.Lock()
-			t.finish(p, r, nil)
-			t.mu.Unlock()
-		}
-	}
-	return p, nil
+// started is a submitted transaction: its pending record, or else its answer.
+type started struct {
+	p      *pending
+	answer api.Outcome
 }
 
-// Parse parses a transaction of a client. It refuses those that only the leader makes (PROTOCOL U5, U6). A
-// program that is older than the chain refuses none as malformed: the transaction may be valid, or in the chain
-// already.
-func Parse(ex *chain.Executor, final Chain, raw *block.Tx) (*chain.Tx, error) {
-	tx, err := ex.Parse(raw)
-	if fault, ok := errors.AsType[*chain.TxError](err); ok && fault.Kind == chain.Malformed {
+// start checks transactions and starts them on their way.
+func (t *Tracker) start(ctx context.Context, raw []*block.Tx) []started {
+	list := make([]started, len(raw))
+	parsed := t.cfg.Executor.ParseRequest(raw)
+	now := t.cfg.Pool.Uptime()
+	before := t.cfg.Chain.State()
+	for i, result := range parsed {
+		s := &list[i]
+		if err := Refusal(t.cfg.Executor, t.cfg.Chain, result); err != nil {
+			s.answer.Receipt, s.answer.Err = t.unparsed(raw[i], err)
+			continue
+		}
+		used, r, err := t.usedNonce(ctx, result.Tx, before)
+		switch {
+		case err != nil:
+			s.answer.Err = t.cfg.Reader.ClientError(before, err)
+		case used:
+			s.answer.Receipt = r
+		case t.cfg.RequireGenesis && !result.Tx.NamesGenesis():
+			s.answer.Err = api.Malformed(
+				`the payload has no "genesis", the hash of block 0, which this node requires (api.require_genesis)`)
+		default:
+			s.p = &pending{tx: result.Tx, since: now, unusedAt: before.Height(), done: make(chan struct{})}
+		}
+	}
+	added := t.add(list)
+	// A transaction may have become final after its nonce was looked up and before it was pending.
+	if st := t.cfg.Chain.State(); st != before {
+		for _, p := range added {
+			//nolint:contextcheck // p outlives the request
+			if used, r, err := t.usedNonce(t.ctx, p.tx, st); used && err == nil {
+				t.mu.Lock()
+				t.finish(p, r, nil)
+				t.mu.Unlock()
+			}
+		}
+	}
+	return list
+}
+
+// Refusal returns why a parsed transaction of a client is refused, or nil. It refuses those that only the leader makes
+// (PROTOCOL U5, U6). A program that is older than the chain refuses none as malformed: the transaction may be valid, or
+// in the chain already.
+func Refusal(ex *chain.Executor, final Chain, p chain.Parsed) error {
+	if p.Fault == nil {
+		if p.Tx.LeaderOnly() {
+			return &chain.TxError{Kind: chain.Rejected, Message: "only the leader sends " + p.Tx.Upgrade().Type}
+		}
+		return nil
+	}
+	if p.Fault.Kind == chain.Malformed {
 		if old := execution.MissingCode(ex, final.State()); old != nil {
 			other := api.NoLeader(0)
 			other.Message = "send this to another node: " + old.Error()
-			return nil, other
+			return other
 		}
 	}
-	if err == nil && tx.LeaderOnly() {
-		return nil, &chain.TxError{Kind: chain.Rejected, Message: "only the leader sends " + tx.Upgrade().Type}
-	}
-	return tx, err
+	return p.Fault
 }
 
-// unparsed answers a transaction that Parse has refused. An earlier version of the application may have executed it,
-// and its client would sign the messages again in the new format (PROTOCOL T4).
-func (t *Tracker) unparsed(raw *block.Tx, refusal error) (*pending, error) {
+// unparsed answers a transaction that has a Refusal. An earlier version of the application may have executed it, and
+// its client would sign the messages again in the new format (PROTOCOL T4).
+func (t *Tracker) unparsed(raw *block.Tx, refusal error) (api.Receipt, error) {
 	fault, ok := errors.AsType[*chain.TxError](refusal)
 	if !ok || fault.Kind != chain.Malformed {
-		return nil, ClientError(refusal)
+		return api.Receipt{}, ClientError(refusal)
 	}
 	r, found, _, err := t.cfg.History.LookUp(raw.Hash())
 	if err != nil {
-		return nil, t.cfg.Reader.ClientError(t.cfg.Chain.State(), err)
+		return api.Receipt{}, t.cfg.Reader.ClientError(t.cfg.Chain.State(), err)
 	}
 	if !found {
-		return nil, ClientError(refusal)
+		return api.Receipt{}, ClientError(refusal)
 	}
-	p := &pending{done: make(chan struct{})}
-	p.resolve(r, nil)
-	return p, nil
+	return r, nil
 }
 
-// add makes p pending and queues it for the leader. If its transaction is pending already, add returns the earlier
-// record.
-func (t *Tracker) add(p *pending) (known *pending, err error) {
-	size := int64(p.tx.Size())
+// add makes the records in a list pending, queues them for the leader and returns them. It replaces a record by the
+// earlier one if its transaction is pending already, and by an answer if there is no room.
+func (t *Tracker) add(list []started) []*pending {
+	added := make([]*pending, 0, len(list))
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if known := t.pending[p.tx.Hash()]; known != nil {
-		return known, nil
+	for i := range list {
+		p := list[i].p
+		if p == nil {
+			continue
+		}
+		size := int64(p.tx.Size())
+		switch known := t.pending[p.tx.Hash()]; {
+		case known != nil:
+			list[i].p = known
+		case len(t.pending) >= t.cfg.MaxPending || t.bytes+size > t.cfg.MaxPendingBytes:
+			list[i] = started{answer: api.Outcome{Err: api.Overloaded(0)}}
+		case t.stopped:
+			list[i] = started{answer: api.Outcome{Err: api.NoLeader(0)}}
+		default:
+			t.pending[p.tx.Hash()] = p
+			t.bytes += size
+			t.enqueue(p)
+			added = append(added, p)
+		}
 	}
-	if len(t.pending) >= t.cfg.MaxPending || t.bytes+size > t.cfg.MaxPendingBytes {
-		return nil, api.Overloaded(0)
+	if len(added) > 0 {
+		added[0].rest = len(added) - 1
+		t.signal()
 	}
-	if t.stopped {
-		return nil, api.NoLeader(0)
-	}
-	t.pending[p.tx.Hash()] = p
-	t.bytes += size
-	t.enqueue(p)
-	t.signal()
-	return p, nil
+	return added
 }
 
 // enqueue queues p for the leader. The queue holds each transaction once. Without a leader nothing leaves the queue, so
@@ -192,7 +223,7 @@ func (t *Tracker) enqueue(p *pending) {
 // usedNonce reports whether the state of a final block has used the transaction's nonce. Then the transaction is final,
 // with this receipt, or the error is its answer. A nonce that is not used needs no look-up. Where this node lacks old
 // receipts, usedNonce asks other members and waits for them.
-func (t *Tracker) usedNonce(tx *chain.Tx, st *chain.State) (bool, api.Receipt, error) {
+func (t *Tracker) usedNonce(ctx context.Context, tx *chain.Tx, st *chain.State) (bool, api.Receipt, error) {
 	acc, err := st.Account(tx.Sender())
 	if err != nil {
 		return false, api.Receipt{}, err
@@ -200,7 +231,7 @@ func (t *Tracker) usedNonce(tx *chain.Tx, st *chain.State) (bool, api.Receipt, e
 	if tx.Nonce() >= acc.Nonce {
 		return false, api.Receipt{}, nil
 	}
-	r, found, err := t.receiptOfUsedNonce(tx.Hash())
+	r, found, err := t.receiptOfUsedNonce(ctx, tx.Hash())
 	if err == nil && !found {
 		err = api.BadNonce(acc.Nonce)
 	}
@@ -208,10 +239,10 @@ func (t *Tracker) usedNonce(tx *chain.Tx, st *chain.State) (bool, api.Receipt, e
 }
 
 // receiptOfUsedNonce looks for a transaction on all members. Its errors are answers for the client.
-func (t *Tracker) receiptOfUsedNonce(tx block.Hash) (api.Receipt, bool, error) {
-	r, found, err := t.cfg.History.Receipt(t.ctx, tx)
+func (t *Tracker) receiptOfUsedNonce(ctx context.Context, tx block.Hash) (api.Receipt, bool, error) {
+	r, found, err := t.cfg.History.Receipt(ctx, tx)
 	switch {
-	case errors.Is(err, repair.ErrHistoryUnavailable):
+	case errors.Is(err, repair.ErrHistoryUnavailable), err != nil && ctx.Err() != nil:
 		err = api.UnknownOutcome() // the members that have the receipt may have answered it before
 	case errors.Is(err, repair.ErrReceiptGone):
 		err = api.ReceiptGone()

@@ -86,7 +86,7 @@ const askAgainAfter = 300 * time.Millisecond
 // members have.
 func (t *Tracker) askReceipt(p *pending, r *peerapi.Rejection) {
 	for {
-		receipt, included, err := t.receiptOfUsedNonce(r.Hash)
+		receipt, included, err := t.receiptOfUsedNonce(t.ctx, r.Hash)
 		answer, _ := errors.AsType[*api.Error](err)
 		gone := answer != nil && answer.Code == wire.CodeReceiptGone
 		decided := err == nil || gone

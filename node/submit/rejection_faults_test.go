@@ -27,7 +27,7 @@ func TestMessageThatWasGivenUp_Negative(t *testing.T) {
 func TestReceiptOfAnOldVersion_Negative(t *testing.T) {
 	b := newBench(t)
 	b.Break(FaultOldVersion)
-	if _, err := b.Submit(t.Context(), executeOldVersion(b)); err == nil {
+	if _, err := b.submitOne(executeOldVersion(b)); err == nil {
 		t.Error("the executed transaction has its receipt without the rule")
 	}
 }

@@ -232,7 +232,7 @@ func TestRejectedNonceWithoutOldReceipts(t *testing.T) {
 // executeOldVersion returns a transaction of block 1 whose messages the present program does not know.
 func executeOldVersion(b *bench) *block.Tx {
 	old := block.SignTx(b.keys[1], bytes.ReplaceAll(b.raw(1, 0).Payload, []byte("transfer"), []byte("pay")))
-	if _, err := b.Submit(b.t.Context(), old); err == nil {
+	if _, err := b.submitOne(old); err == nil {
 		b.t.Fatal("the transaction has a receipt before its block")
 	}
 	b.finalize(b.raw(1, 0))
@@ -242,7 +242,7 @@ func executeOldVersion(b *bench) *block.Tx {
 
 func TestReceiptOfAnOldVersion(t *testing.T) {
 	b := newBench(t)
-	if r, err := b.Submit(t.Context(), executeOldVersion(b)); err != nil || r.Height != 1 {
+	if r, err := b.submitOne(executeOldVersion(b)); err != nil || r.Height != 1 {
 		t.Errorf("%+v, %v", r, err)
 	}
 }

@@ -282,7 +282,7 @@ func (t *Tracker) SnapshotInstalled(st *chain.State) {
 	t.signal()
 	t.wg.Go(func() {
 		for _, p := range waiting {
-			if used, r, err := t.usedNonce(p.tx, st); used && t.ctx.Err() == nil {
+			if used, r, err := t.usedNonce(t.ctx, p.tx, st); used && t.ctx.Err() == nil {
 				t.mu.Lock()
 				t.finish(p, r, err)
 				t.mu.Unlock()

@@ -136,7 +136,7 @@ func (b *bench) lead(leader string, term core.Term) {
 // submit starts a transaction of a client.
 func (b *bench) submit(user int, nonce uint64) *pending {
 	b.t.Helper()
-	p, err := b.start(b.raw(user, nonce))
+	p, err := b.startOne(b.raw(user, nonce))
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -355,7 +355,7 @@ func TestOneAnswerAcrossLeaders(t *testing.T) {
 	b.respond(b.next("node3", false), peerapi.ForwardAccepted)
 	b.ReceiveRejection(late)
 	b.wantOpen(p)
-	again, err := b.start(b.raw(0, 0))
+	again, err := b.startOne(b.raw(0, 0))
 	if err != nil || again != p {
 		t.Errorf("submitted again while it is pending: %v, %v", again, err)
 	}
@@ -364,7 +364,7 @@ func TestOneAnswerAcrossLeaders(t *testing.T) {
 	if p.receipt.Height != 1 || b.Load() != (Load{}) {
 		t.Errorf("receipt %+v, left %+v", p.receipt, b.Load())
 	}
-	after, err := b.start(b.raw(0, 0))
+	after, err := b.startOne(b.raw(0, 0))
 	if err != nil || after.receipt != p.receipt {
 		t.Errorf("submitted again: %+v, %v", after, err)
 	}
@@ -418,7 +418,7 @@ func TestGivingUp(t *testing.T) {
 	left := b.submit(2, 0)
 	b.Stop()
 	b.want(left, wire.CodeNoLeader)
-	if _, err := b.start(b.raw(2, 1)); err == nil {
+	if _, err := b.startOne(b.raw(2, 1)); err == nil {
 		t.Error("a stopped node takes a transaction")
 	}
 }
@@ -427,7 +427,7 @@ func TestLimits(t *testing.T) {
 	b := newBench(t)
 	b.cfg.MaxPending = 1
 	b.submit(0, 0)
-	_, err := b.start(b.raw(0, 1))
+	_, err := b.startOne(b.raw(0, 1))
 	if ae, ok := errors.AsType[*api.Error](err); !ok || ae.Status != 429 {
 		t.Errorf("one more than may be pending: %v", err)
 	}

@@ -81,6 +81,17 @@ func (e *Error) Body() ErrorBody {
 	return ErrorBody{Error: ErrorDetail{Code: e.Code, Message: e.Message, ExpectedNonce: e.ExpectedNonce}}
 }
 
+// ListBody returns the JSON form of e as an element of a list, which has no status and no headers of its own.
+func (e *Error) ListBody() ErrorBody {
+	body := e.Body()
+	body.Error.Status = e.Status
+	body.Error.RetryAfter = e.RetrySeconds()
+	return body
+}
+
+// RetrySeconds returns RetryAfter, rounded up to seconds.
+func (e *Error) RetrySeconds() int { return int((e.RetryAfter + time.Second - 1) / time.Second) }
+
 // ErrorBody is the body of an error answer.
 type ErrorBody struct {
 	Error ErrorDetail `json:"error"`
@@ -91,4 +102,7 @@ type ErrorDetail struct {
 	Code          Code    `json:"code"`
 	Message       string  `json:"message"`
 	ExpectedNonce *uint64 `json:"expected_nonce,omitempty"`
+	// Status and RetryAfter (in seconds) are set only in a list. They stand for the HTTP status and the header.
+	Status     int `json:"status,omitempty"`
+	RetryAfter int `json:"retry_after,omitempty"`
 }

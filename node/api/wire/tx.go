@@ -2,7 +2,29 @@ package wire
 
 import "github.com/baton-ha/baton/blockstore/block"
 
-// TxRequest is the body of POST /v1/transactions.
+// MaxList is the largest number of transactions in one request.
+const MaxList = 512
+
+// Wait is the parameter wait of POST /v1/transactions. It selects when a transaction is answered.
+type Wait string
+
+const (
+	// WaitFinal answers with a [Receipt] when the transaction is final. It is the default.
+	WaitFinal Wait = "final"
+	// WaitAccepted answers with [Accepted] when the transaction is on its way to the leader.
+	WaitAccepted Wait = "accepted"
+)
+
+// Outcome is the result of one transaction of a list.
+type Outcome struct {
+	// Receipt is valid if Err is nil. After [WaitAccepted] it has only the hash.
+	Receipt Receipt
+	Err     error
+}
+
+// TxRequest is the body of POST /v1/transactions. The body may also be a JSON list of up to [MaxList] of them. The
+// answer then has the status 200, and is a list in the same order: for each transaction what it would be answered
+// alone, or the body of [Error.ListBody].
 type TxRequest struct {
 	// Payload is the signed JSON text, byte for byte.
 	Payload string `json:"payload"`

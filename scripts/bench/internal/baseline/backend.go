@@ -3,6 +3,7 @@ package baseline
 import (
 	"context"
 	"net/url"
+	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -91,3 +92,29 @@ func (b backend) UpgradeStatus(context.Context) (wire.Upgrade, error) {
 
 // Gatherer implements api.Backend.
 func (b backend) Gatherer() prometheus.Gatherer { return b.reg }
+
+// submitter is a [Node] or an [Etcd].
+type submitter interface {
+	submit(ctx context.Context, tx *block.Tx) (api.Receipt, error)
+}
+
+// submitEach submits all transactions at the same time. It does not keep their order, so they must be of different
+// accounts.
+func submitEach(ctx context.Context, s submitter, txs []*block.Tx, wait wire.Wait) []api.Outcome {
+	out := make([]api.Outcome, len(txs))
+	var wg sync.WaitGroup
+	for i, tx := range txs {
+		one := func() { out[i].Receipt, out[i].Err = s.submit(ctx, tx) }
+		switch {
+		case wait == wire.WaitAccepted:
+			out[i].Receipt.Hash = tx.Hash()
+			go func() { _, _ = s.submit(context.WithoutCancel(ctx), tx) }()
+		case i == len(txs)-1:
+			one()
+		default:
+			wg.Go(one)
+		}
+	}
+	wg.Wait()
+	return out
+}

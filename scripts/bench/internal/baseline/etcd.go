@@ -94,8 +94,8 @@ func RunEtcd(ctx context.Context, cfg Config) error {
 	return serve(serving, n.self.API, n, log, n.etcd.Err())
 }
 
-// Submit implements api.Backend.
-func (e *Etcd) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
+// submit returns when a transaction is applied.
+func (e *Etcd) submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
 	parsed, err := e.ex.Parse(tx)
 	if err != nil {
 		return api.Receipt{}, api.Malformed(err.Error())
@@ -139,10 +139,9 @@ func (e *Etcd) put(ctx context.Context, r *etcdserverpb.PutRequest) (revision in
 	return resp.Header.Revision, nil
 }
 
-// SubmitAsync implements api.Backend.
-func (e *Etcd) SubmitAsync(ctx context.Context, tx *block.Tx) (block.Hash, error) {
-	go func() { _, _ = e.Submit(context.WithoutCancel(ctx), tx) }()
-	return tx.Hash(), nil
+// SubmitAll implements api.Backend.
+func (e *Etcd) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []api.Outcome {
+	return submitEach(ctx, e, txs, wait)
 }
 
 // Latest implements api.Backend.

@@ -202,8 +202,8 @@ func (n *Node) applyAsLeader(data []byte) (kind byte, number uint64, text string
 	return replyDone, o.index, ""
 }
 
-// Submit implements api.Backend.
-func (n *Node) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
+// submit returns when a transaction is applied.
+func (n *Node) submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
 	if _, err := n.ex.Parse(tx); err != nil {
 		return api.Receipt{}, api.Malformed(err.Error())
 	}
@@ -242,10 +242,9 @@ func (n *Node) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
 	return api.Receipt{}, api.UnknownOutcome()
 }
 
-// SubmitAsync implements api.Backend.
-func (n *Node) SubmitAsync(ctx context.Context, tx *block.Tx) (block.Hash, error) {
-	go func() { _, _ = n.Submit(context.WithoutCancel(ctx), tx) }()
-	return tx.Hash(), nil
+// SubmitAll implements api.Backend.
+func (n *Node) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []api.Outcome {
+	return submitEach(ctx, n, txs, wait)
 }
 
 // Latest implements api.Backend.

@@ -1,0 +1,225 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"unicode/utf8"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api/wire"
+)
+
+// maxListBytes is the largest body of a list. Nodes accept it unless limits.body_bytes is lowered.
+const maxListBytes = block.MaxPayloadBytes
+
+// Submit sends tx until it is final or rejected. It returns the receipt or an [*APIError]: malformed, wrong_chain,
+// bad_signature, bad_nonce, too_large or rejected. [ErrEarlierAttempt] may be joined to a rejection. If ctx ends first,
+// Submit returns [ErrUnavailable] or [ErrUnknownOutcome]. It returns [ErrBadMessage] for a payload that is not UTF-8.
+// The same transaction may be submitted again at any time, and always has the same receipt. When the nodes have
+// removed that receipt the code is receipt_gone. It is no rejection: the transaction may have been executed.
+//
+// Many concurrent calls share requests, see the package's documentation.
+func (c *Client) Submit(ctx context.Context, tx *block.Tx) (Receipt, error) {
+	return c.submit(ctx, tx, wire.WaitFinal)
+}
+
+// SubmitAsync sends tx to the first node that accepts it and returns the hash. It promises nothing durable;
+// [Client.Receipt] shows when the transaction is final. The errors are those of [Client.Submit].
+func (c *Client) SubmitAsync(ctx context.Context, tx *block.Tx) (block.Hash, error) {
+	r, err := c.submit(ctx, tx, wire.WaitAccepted)
+	return r.Hash, err
+}
+
+func (c *Client) submit(ctx context.Context, tx *block.Tx, wait wire.Wait) (Receipt, error) {
+	req, err := newTxRequest(tx)
+	if err != nil {
+		return Receipt{}, fmt.Errorf("submit %s: %w", tx.Hash(), err)
+	}
+	r, err := anyNode(ctx, c, false, func(ctx context.Context, base string) (Receipt, error) {
+		got := c.gatherers[submitURL(base, wait)].send(ctx, req)
+		return got.Receipt, got.Err
+	})
+	if err != nil {
+		return Receipt{}, fmt.Errorf("submit %s: %w", tx.Hash(), err)
+	}
+	return r, nil
+}
+
+// SubmitAll sends any number of transactions in their order, as lists, and returns the outcome of each in the same
+// order. An outcome is what [Client.Submit] returns, or with [wire.WaitAccepted] what [Client.SubmitAsync] returns. The
+// transactions do not depend on each other, except through the nonces of an account. Only those without a final answer
+// are sent again.
+func (c *Client) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []Outcome {
+	all := make([]*submission, len(txs))
+	for i, tx := range txs {
+		req, err := newTxRequest(tx)
+		all[i] = &submission{request: req, final: err != nil, outcome: Outcome{Err: err}}
+	}
+	for rest := all; len(rest) > 0; {
+		n, size := 0, 0
+		for n < len(rest) && fitsList(n, size, rest[n].request) {
+			size += len(rest[n].request.body)
+			n++
+		}
+		l := &listCall{client: c, wait: wait, list: rest[:n]}
+		l.run(ctx)
+		rest = rest[n:]
+	}
+	out := make([]Outcome, len(txs))
+	for i, s := range all {
+		if out[i] = s.outcome; s.outcome.Err != nil {
+			out[i] = Outcome{Err: fmt.Errorf("submit %s: %w", txs[i].Hash(), s.outcome.Err)}
+		}
+	}
+	return out
+}
+
+// submission is the state of one transaction of SubmitAll.
+type submission struct {
+	request       txRequest
+	outcome       Outcome // of the last attempt
+	final         bool    // outcome does not change any more
+	attempts      int     // that are running
+	maybeProposed bool
+}
+
+// listCall sends one list to one node after the other. Its attempts may run concurrently.
+type listCall struct {
+	client *Client
+	wait   wire.Wait
+
+	mu   sync.Mutex
+	list []*submission
+}
+
+// run returns when all submissions are final.
+func (l *listCall) run(ctx context.Context) {
+	_, _ = anyNode(ctx, l.client, false, l.attempt) // each submission has its own result
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, s := range l.list {
+		if !s.final {
+			s.final = true
+			s.outcome.Err = timeoutError(ctx.Err(), s.maybeProposed, s.outcome.Err)
+		}
+	}
+}
+
+// attempt sends the submissions that are not final to one node. It returns the error of one that is still not final.
+func (l *listCall) attempt(ctx context.Context, base string) (struct{}, error) {
+	l.mu.Lock()
+	open := slices.DeleteFunc(slices.Clone(l.list), func(s *submission) bool { return s.final })
+	requests := make([]txRequest, len(open))
+	for i, s := range open {
+		s.attempts++
+		requests[i] = s.request
+	}
+	l.mu.Unlock()
+	outcomes := l.client.post(ctx, submitURL(base, l.wait), requests)
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	var again error
+	for i, s := range open {
+		s.attempts--
+		if s.final {
+			continue // another node was faster
+		}
+		s.outcome = outcomes[i]
+		switch classify(s.outcome.Err) {
+		case final:
+			s.final = true
+			s.outcome.Err = markEarlierAttempt(s.outcome.Err, s.maybeProposed || s.attempts > 0)
+			continue
+		case unknown:
+			s.maybeProposed = true
+		case notProposed:
+		}
+		again = s.outcome.Err
+	}
+	return struct{}{}, again
+}
+
+// txRequest is an encoded wire.TxRequest.
+type txRequest struct {
+	hash block.Hash
+	body []byte
+}
+
+func newTxRequest(tx *block.Tx) (txRequest, error) {
+	if !utf8.Valid(tx.Payload) {
+		return txRequest{}, fmt.Errorf("the payload is not UTF-8: %w", ErrBadMessage)
+	}
+	body, err := encode(wire.NewTxRequest(tx))
+	return txRequest{hash: tx.Hash(), body: body}, err
+}
+
+// fitsList reports whether a list of n requests, whose bodies have size bytes, has room for another one.
+func fitsList(n, size int, next txRequest) bool {
+	return n == 0 || n < wire.MaxList && size+len(next.body)+n+len("[]") <= maxListBytes
+}
+
+func submitURL(base string, wait wire.Wait) string {
+	if wait == wire.WaitAccepted {
+		return base + "/v1/transactions?wait=accepted"
+	}
+	return base + "/v1/transactions"
+}
+
+// post sends transactions to one node and returns an outcome for each.
+func (c *Client) post(ctx context.Context, url string, requests []txRequest) []Outcome {
+	out := make([]Outcome, len(requests))
+	switch len(requests) {
+	case 0:
+	case 1:
+		out[0].Err = c.do(ctx, http.MethodPost, url, requests[0].body, smallAnswerBytes, &out[0].Receipt)
+	default:
+		err := c.postList(ctx, url, requests, out)
+		if err != nil && classify(err) == final {
+			// The node refuses the list as a whole, most likely for its size. That says nothing about a transaction.
+			half := len(requests) / 2
+			return append(c.post(ctx, url, requests[:half]), c.post(ctx, url, requests[half:])...)
+		}
+		if err != nil {
+			return slices.Repeat([]Outcome{{Err: err}}, len(requests))
+		}
+	}
+	for i, got := range out {
+		if got.Err == nil && got.Receipt.Hash != requests[i].hash {
+			out[i] = Outcome{Err: fmt.Errorf("the answer is for transaction %s", got.Receipt.Hash)}
+		}
+	}
+	return out
+}
+
+// postList sends a list and writes the outcomes to out. The error is that of the whole request.
+func (c *Client) postList(ctx context.Context, url string, requests []txRequest, out []Outcome) error {
+	bodies := make([][]byte, len(requests))
+	for i, r := range requests {
+		bodies[i] = r.body
+	}
+	body := slices.Concat([]byte("["), bytes.Join(bodies, []byte(",")), []byte("]"))
+	var answers []struct {
+		Receipt
+		Error *wire.ErrorDetail `json:"error"`
+	}
+	if err := c.do(ctx, http.MethodPost, url, body, int64(len(requests))*smallAnswerBytes, &answers); err != nil {
+		return err
+	}
+	if len(answers) != len(requests) {
+		return errors.New("the answer has another length than the list")
+	}
+	for i, a := range answers {
+		if a.Error != nil {
+			out[i].Err = errorOf(a.Error.Status, a.Error)
+		} else {
+			out[i].Receipt = a.Receipt
+		}
+	}
+	return nil
+}

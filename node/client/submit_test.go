@@ -1,0 +1,197 @@
+package client_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httptrace"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/client"
+)
+
+// listNodes is a transport that plays the nodes of a cluster, in virtual time.
+type listNodes struct {
+	delay    time.Duration          // of each answer
+	longest  int                    // longer lists are answered 413; 0 for no limit
+	refusals map[string]*wire.Error // by host and payload, such as "a/7"
+
+	mu    sync.Mutex
+	sizes []int    // of the requests
+	got   []string // host and payload of each transaction
+}
+
+func (n *listNodes) RoundTrip(r *http.Request) (*http.Response, error) {
+	httptrace.ContextClientTrace(r.Context()).GotConn(httptrace.GotConnInfo{})
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		return nil, err
+	}
+	single := body[0] != '['
+	if single {
+		body = slices.Concat([]byte("["), body, []byte("]"))
+	}
+	var list []wire.TxRequest
+	if err := json.NewDecoder(bytes.NewReader(body)).Decode(&list); err != nil {
+		return nil, err
+	}
+	w := httptest.NewRecorder()
+	if n.longest > 0 && len(list) > n.longest {
+		refuse(413, wire.CodeTooLarge)(w, r)
+		return w.Result(), nil
+	}
+	status := 200
+	var answers []any
+	n.mu.Lock()
+	n.sizes = append(n.sizes, len(list))
+	for _, req := range list {
+		name := r.URL.Host + "/" + req.Payload
+		n.got = append(n.got, name)
+		if e := n.refusals[name]; e != nil {
+			status = e.Status
+			answers = append(answers, e.ListBody())
+		} else {
+			answers = append(answers, wire.Receipt{Hash: (&block.Tx{Payload: []byte(req.Payload)}).Hash(), Height: 7})
+		}
+	}
+	n.mu.Unlock()
+	select {
+	case <-time.After(n.delay):
+	case <-r.Context().Done():
+		return nil, r.Context().Err()
+	}
+	if single {
+		answer(w, status, answers[0])
+	} else {
+		answer(w, 200, answers)
+	}
+	return w.Result(), nil
+}
+
+func (n *listNodes) client(t *testing.T) *client.Client {
+	t.Helper()
+	return newClient(t, func(o *client.Options) { o.HTTP = &http.Client{Transport: n} }, "http://a", "http://b")
+}
+
+func numbered(n int) []*block.Tx {
+	txs := make([]*block.Tx, n)
+	for i := range txs {
+		txs[i] = &block.Tx{Payload: fmt.Append(nil, i)}
+	}
+	return txs
+}
+
+func TestConcurrentCallsShareRequests(t *testing.T) {
+	alone := slices.Repeat([]int{1}, 8)
+	for _, c := range []struct {
+		calls int
+		sizes []int
+		took  time.Duration
+	}{
+		{8, alone, time.Second},
+		{100, slices.Concat(alone, []int{92}), time.Second + time.Millisecond},
+		{600, slices.Concat(alone, []int{80, wire.MaxList}), time.Second + time.Millisecond},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			rejected := &wire.Error{Status: 422, Code: wire.CodeRejected}
+			nodes := &listNodes{delay: time.Second, refusals: map[string]*wire.Error{"a/5": rejected, "a/50": rejected}}
+			cl := nodes.client(t)
+			begun := time.Now()
+			var wg sync.WaitGroup
+			for i, tx := range numbered(c.calls) {
+				wg.Go(func() {
+					r, err := cl.Submit(t.Context(), tx)
+					if i == 5 || i == 50 {
+						if !client.IsCode(err, wire.CodeRejected) || errors.Is(err, client.ErrEarlierAttempt) {
+							t.Errorf("call %d: %v", i, err)
+						}
+					} else if err != nil || r.Hash != tx.Hash() {
+						t.Errorf("call %d: %+v, %v", i, r, err)
+					}
+				})
+			}
+			wg.Wait()
+			if slices.Sort(nodes.sizes); !slices.Equal(nodes.sizes, c.sizes) || time.Since(begun) != c.took {
+				t.Errorf("%d calls: requests of %v in %v", c.calls, nodes.sizes, time.Since(begun))
+			}
+		})
+	}
+}
+
+// A call that ends takes its transaction out of a list that is not sent yet, and leaves the other calls alone.
+func TestCallLeavesItsList(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := &listNodes{delay: time.Second}
+		cl := nodes.client(t)
+		var wg sync.WaitGroup
+		for i, tx := range numbered(11) {
+			timeout, want := time.Hour, error(nil)
+			switch i {
+			case 8:
+				timeout, want = time.Microsecond, client.ErrUnavailable
+			case 9:
+				timeout, want = time.Second/2, client.ErrUnknownOutcome
+			}
+			wg.Go(func() {
+				if _, err := cl.Submit(within(t, timeout), tx); !errors.Is(err, want) {
+					t.Errorf("call %d: %v, want %v", i, err, want)
+				}
+			})
+			synctest.Wait()
+		}
+		wg.Wait()
+		if slices.Contains(nodes.got, "a/8") || len(nodes.got) != 10 {
+			t.Errorf("the nodes got %v", nodes.got)
+		}
+	})
+}
+
+func TestSubmitAllRepeatsOnlyWhatIsOpen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rejected := &wire.Error{Status: 422, Code: wire.CodeRejected}
+		busy := &wire.Error{Status: 429, Code: wire.CodeOverloaded, RetryAfter: time.Hour}
+		unknown := &wire.Error{Status: 504, Code: wire.CodeUnknownOutcome}
+		nodes := &listNodes{refusals: map[string]*wire.Error{
+			"a/1": rejected, "a/2": busy, "a/3": unknown, "b/3": rejected, "a/4": unknown, "b/4": busy,
+			"a/5": busy, "b/5": busy,
+		}}
+		txs := append(numbered(6), &block.Tx{Payload: []byte{0xff}})
+		got := nodes.client(t).SubmitAll(within(t, time.Minute), txs, wire.WaitFinal)
+		for i, want := range []error{
+			nil, rejected, nil, client.ErrEarlierAttempt, client.ErrUnknownOutcome, client.ErrUnavailable,
+			client.ErrBadMessage,
+		} {
+			err := got[i].Err
+			if i == 1 && client.IsCode(err, wire.CodeRejected) && !errors.Is(err, client.ErrEarlierAttempt) {
+				continue
+			}
+			if !errors.Is(err, want) || err == nil && got[i].Receipt.Hash != txs[i].Hash() {
+				t.Errorf("transaction %d: %+v, want %v", i, got[i], want)
+			}
+		}
+		if !slices.Equal(nodes.sizes, []int{6, 4}) {
+			t.Errorf("the nodes got %v", nodes.got)
+		}
+	})
+}
+
+// Long lists, and lists that are too large for a node, are divided and keep their order.
+func TestSubmitAllKeepsTheOrder(t *testing.T) {
+	nodes := &listNodes{longest: 100}
+	txs := numbered(wire.MaxList + 30)
+	for i, got := range nodes.client(t).SubmitAll(t.Context(), txs, wire.WaitFinal) {
+		if got.Err != nil || got.Receipt.Hash != txs[i].Hash() || nodes.got[i] != fmt.Sprint("a/", i) {
+			t.Fatalf("transaction %d: %+v, the node got %s", i, got, nodes.got[i])
+		}
+	}
+}
