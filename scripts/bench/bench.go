@@ -11,7 +11,6 @@ import (
 	"os/exec"
 	"runtime"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -25,6 +24,7 @@ type options struct {
 	json, clients string
 	rounds        int
 	warm, measure time.Duration
+	profile       time.Duration
 }
 
 // report has all measurements of a run.
@@ -38,20 +38,22 @@ type report struct {
 	Systems  []string      `json:"systems"`
 	// IdleCores is the number of cores that the three nodes of each system use without any requests.
 	IdleCores map[string]float64 `json:"idle_cores"`
-	// Runs has the results by system, number of clients and round.
-	Runs map[string]map[int][]*load.Result `json:"runs"`
+	// Runs has the results by system, shape of the load and round.
+	Runs map[string]map[string][]*load.Result `json:"runs"`
+	// Profiles has the use of baton's CPU time, for each shape with many clients.
+	Profiles []*cpuProfile `json:"profiles"`
 	// Problems lists errors, lost transactions and nodes that exited. It is nil if there were none.
 	Problems []string `json:"wrong"`
 }
 
 func bench(ctx context.Context, bed *testbed, o options) error {
-	var clients []int
+	var shapes []load.Shape
 	for text := range strings.SplitSeq(o.clients, ",") {
-		n, err := strconv.Atoi(text)
-		if err != nil || n < 1 || n > load.Accounts {
-			return fmt.Errorf("--clients %q: want numbers from 1 to %d", o.clients, load.Accounts)
+		shape, err := load.ParseShape(text)
+		if err != nil {
+			return fmt.Errorf("--clients %q: %w", o.clients, err)
 		}
-		clients = append(clients, n)
+		shapes = append(shapes, shape)
 	}
 	if o.rounds < 1 || o.measure <= 0 {
 		return errors.New("--rounds and --measure must be above 0")
@@ -66,14 +68,17 @@ func bench(ctx context.Context, bed *testbed, o options) error {
 	}
 	defer gen.close()
 	r := &report{
-		Cores: runtime.NumCPU(), Rounds: o.rounds, Measure: o.measure, Runs: map[string]map[int][]*load.Result{},
-		IdleCores: map[string]float64{},
+		Cores: runtime.NumCPU(), Rounds: o.rounds, Measure: o.measure,
+		Runs: map[string]map[string][]*load.Result{}, IdleCores: map[string]float64{},
 	}
 	for _, s := range systems {
 		r.Systems = append(r.Systems, s.name)
-		r.Runs[s.name] = map[int][]*load.Result{}
+		r.Runs[s.name] = map[string][]*load.Result{}
 	}
-	if err := r.measure(ctx, o, bed.dir, systems, clients, gen); err != nil {
+	if err := r.measure(ctx, o, bed.dir, systems, shapes, gen); err != nil {
+		return err
+	}
+	if err := r.profileAll(ctx, o, systems[0], shapes, gen); err != nil {
 		return err
 	}
 	for _, s := range systems {
@@ -81,7 +86,7 @@ func bench(ctx context.Context, bed *testbed, o options) error {
 			r.Problems = append(r.Problems, err.Error())
 		}
 	}
-	r.print(os.Stdout, clients)
+	r.print(os.Stdout, shapes)
 	if o.json != "" {
 		text, err := json.MarshalIndent(r, "", "  ")
 		if err != nil {
@@ -98,7 +103,7 @@ func bench(ctx context.Context, bed *testbed, o options) error {
 }
 
 // measure runs all rounds. The order of the systems is reversed after each round.
-func (r *report) measure(ctx context.Context, o options, dir string, systems []*system, clients []int,
+func (r *report) measure(ctx context.Context, o options, dir string, systems []*system, shapes []load.Shape,
 	gen *generator,
 ) error {
 	if err := r.idle(ctx, o, systems); err != nil {
@@ -121,16 +126,16 @@ func (r *report) measure(ctx context.Context, o options, dir string, systems []*
 		verify = append(verify, v)
 		sign = append(sign, s)
 		fsync = append(fsync, f)
-		for _, n := range clients {
+		for _, n := range shapes {
 			for _, s := range order {
-				fmt.Fprintf(os.Stderr, "\rround %d/%d: %s, %d clients        ", round+1, o.rounds, s.name, n)
+				fmt.Fprintf(os.Stderr, "\rround %d/%d: %s, %v clients        ", round+1, o.rounds, s.name, n)
 				res, err := r.window(ctx, o, s, n, gen)
 				if err != nil {
 					return err
 				}
-				r.Runs[s.name][n] = append(r.Runs[s.name][n], res)
+				r.Runs[s.name][n.String()] = append(r.runs(s.name, n), res)
 				for _, e := range res.Errors {
-					r.Problems = append(r.Problems, fmt.Sprintf("%s, %d clients: %s", s.name, n, e))
+					r.Problems = append(r.Problems, fmt.Sprintf("%s, %v clients: %s", s.name, n, e))
 				}
 			}
 		}
@@ -151,7 +156,7 @@ func settle(systems []*system, gen *generator) error {
 	for _, s := range systems {
 		fmt.Fprintf(os.Stderr, "\r%s, load before the first round        ", s.name)
 		if _, err := gen.run(s, load.Window{
-			System: s.name, ChainID: chainID, Addrs: s.addrs(), Clients: clients,
+			System: s.name, ChainID: chainID, Addrs: s.addrs(), Shape: load.Shape{Clients: clients, List: 1},
 			Measure: duration,
 		}); err != nil {
 			return err
@@ -185,7 +190,12 @@ func (r *report) idle(ctx context.Context, o options, systems []*system) error {
 	return nil
 }
 
-func (r *report) window(ctx context.Context, o options, s *system, n int, gen *generator) (*load.Result, error) {
+// runs returns the results of all rounds.
+func (r *report) runs(system string, shape load.Shape) []*load.Result {
+	return r.Runs[system][shape.String()]
+}
+
+func (r *report) window(ctx context.Context, o options, s *system, n load.Shape, gen *generator) (*load.Result, error) {
 	first, err := s.await(ctx, false)
 	if err != nil {
 		return nil, err
@@ -193,7 +203,7 @@ func (r *report) window(ctx context.Context, o options, s *system, n int, gen *g
 	// The leader comes first, so that the results of a node can be compared between rounds.
 	k := first.leader.Index
 	w := load.Window{
-		System: s.name, ChainID: chainID, Clients: n, Spread: n == 1, Warm: o.warm, Measure: o.measure,
+		System: s.name, ChainID: chainID, Shape: n, Spread: n.Clients == 1, Warm: o.warm, Measure: o.measure,
 		Addrs: slices.Concat(s.addrs()[k:], s.addrs()[:k]), PIDs: slices.Concat(first.pids[k:], first.pids[:k]),
 	}
 	had := sum(s.nonces)

@@ -2,22 +2,25 @@
 //
 // Each system has three real processes on loopback, with data folders on the same disk and real fsyncs. Both have the
 // HTTP API of package node/api and receive the same signed transactions. The peer is a small ledger on hashicorp/raft
-// with raft-wal (package baseline). Each of its nodes verifies each signature once, with the same function as baton,
-// and applies the transfer. But it hashes no state, signs no block and does not encrypt the traffic between its nodes.
-// The ratios include this extra work of baton.
+// with raft-wal (package baseline). Each of its nodes verifies each signature once, by itself and with the same library
+// as baton, and applies the transfer. But it hashes no state, signs no block and does not encrypt the traffic between
+// its nodes. The ratios include this extra work of baton, and the gain of its batches of signatures.
 //
 // The load generator is a process of its own, so that its CPU time is separate from that of the nodes. It measures one
 // system after the other. The order alternates between rounds (A B, B A, ...), so that other load on the machine
 // affects both systems alike. The report has the medians of all rounds.
 //
-// The report compares the throughput with an upper bound. Three nodes verify and sign each transaction, so with C cores
-// they cannot reach more transactions per second than
+// Clients send single transactions, or lists in which each transaction is of another account. The report compares
+// baton's lists with the peer's lists and with its single requests. It also has the thread sleeps for each transaction,
+// which are the voluntary context switches of the nodes. With few clients, waking up threads costs more than the work.
 //
-//	bound = C / (3 x (verify + sign))
+// After the rounds, bench takes CPU profiles of baton's nodes under the large loads. They show what the CPU time of a
+// transaction is used for, and how much of it is in steps that only one core can run at a time. From these the report
+// estimates the throughput of nodes that have machines of their own:
 //
-// C excludes the cores that the load generator uses. The run itself measures the cost of verify and sign. The report
-// also has the thread sleeps for each transaction, which are the voluntary context switches of the nodes. With few
-// clients, waking up threads costs more than the work itself.
+//	throughput = min(cores / CPU time of a transaction on the busiest node, 1 / CPU time of the longest serial step)
+//
+// This is an upper bound, not a measurement. It leaves out the disk, the network and contention between cores.
 //
 // At the end, every node must have the right nonce for every account: the number of acknowledged transactions. The exit
 // status is 1 if there was an error, if an acknowledged transaction was lost or if a node exited. Low performance does
@@ -26,8 +29,9 @@
 // # Other measurements
 //
 // `bench failover` kills the leader repeatedly. It reports the time until another node acknowledges a transaction that
-// was sent to it after the kill. --how selects the kind of kill: only the worker process, all processes, or a stop of
-// all processes as if the host were cut off. An embedded etcd with its shortest timeouts runs in the same rounds.
+// was sent to it after the kill. --how selects the kind of kill: only the worker process, all processes, a freeze of
+// all processes as if the host were cut off, or an orderly stop. An embedded etcd with its shortest timeouts runs in
+// the same rounds.
 //
 // `bench busy` runs clusters next to programs that never sleep. It kills nothing. It reports how often each cluster
 // changed its leader and how long transactions took. --baton can be repeated and accepts whole commands, such as 'nice

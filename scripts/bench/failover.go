@@ -24,6 +24,7 @@ const (
 	killWorker = "worker" // only the worker process; the supervisor informs the other nodes
 	killAll    = "all"    // worker and supervisor at the same time, so nothing informs the other nodes
 	killFreeze = "freeze" // SIGSTOP to both; like a host that is cut off, the node neither answers nor rejects anything
+	killStop   = "stop"   // SIGTERM to the supervisor; the node transfers the leadership
 )
 
 // runFailover kills the leader of each cluster repeatedly. It reports the time until another node acknowledges a
@@ -31,13 +32,13 @@ const (
 func runFailover(ctx context.Context, bed *testbed, args []string) error {
 	var o failoverOptions
 	fs := bed.comparisonFlags("bench failover", 17600)
-	fs.StringVar(&o.how, "how", killAll, "kind of kill: worker, all or freeze")
+	fs.StringVar(&o.how, "how", killAll, "kind of kill: worker, all, freeze or stop")
 	fs.IntVar(&o.kills, "kills", 20, "number of kills for each cluster")
 	if err := bed.open(fs, args); err != nil {
 		return err
 	}
-	if !slices.Contains([]string{killWorker, killAll, killFreeze}, o.how) {
-		return fmt.Errorf("--how is %q; want worker, all or freeze", o.how)
+	if !slices.Contains([]string{killWorker, killAll, killFreeze, killStop}, o.how) {
+		return fmt.Errorf("--how is %q; want worker, all, freeze or stop", o.how)
 	}
 	if err := bed.startAll(ctx, peerEtcd); err != nil {
 		return err
@@ -132,6 +133,9 @@ func (f *failover) measure(ctx context.Context) (time.Duration, error) {
 		leader.SignalKill()
 	case killFreeze:
 		err = leader.Signal(syscall.SIGSTOP)
+	case killStop:
+		leader.Process().Expect()
+		err = syscall.Kill(leader.Process().PID(), syscall.SIGTERM)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("kill the leader: %w", err)
@@ -155,7 +159,7 @@ func (f *failover) measure(ctx context.Context) (time.Duration, error) {
 	switch how {
 	case killFreeze:
 		err = leader.Signal(syscall.SIGCONT)
-	case killAll:
+	case killAll, killStop:
 		<-leader.Process().Ended()
 		err = leader.Start()
 	}

@@ -62,7 +62,10 @@ func run(ctx context.Context, bed *testbed, args []string) error {
 	fs.DurationVar(&o.measure, "measure", 2500*time.Millisecond, "duration of one measurement")
 	fs.DurationVar(&o.warm, "warm", 700*time.Millisecond, "warm-up before each measurement")
 	fs.StringVar(&o.json, "json", "", "also write all results to this file as JSON")
-	fs.StringVar(&o.clients, "clients", "1,64,512", "numbers of clients, separated by commas")
+	fs.StringVar(&o.clients, "clients", "1,64,512,24x64",
+		"numbers of clients, separated by commas; 24x64 means 24 clients that send lists of 64 transactions")
+	fs.DurationVar(&o.profile, "profile", 5*time.Second,
+		"duration of a CPU profile of baton for each load of 512 transactions or more, in whole seconds; 0 for none")
 	if err := bed.open(fs, args); err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -14,13 +15,13 @@ import (
 
 // Targets that the report compares the results with.
 const (
-	aimLatency    = 1.0 // largest ratio to the peer's p50 with one client
-	aimSleeps     = 25  // largest number of thread sleeps for each transaction with one client
-	aimThroughput = 0.6 // smallest share of the upper bound
+	aimLatency = 1.0 // largest ratio to the peer's p50 with one client
+	aimSleeps  = 25  // largest number of thread sleeps for each transaction with one client
+	aimLists   = 3.0 // smallest ratio of the throughput with lists to the peer's best with single requests
 )
 
-// aimAhead is the smallest ratio to the peer's throughput, by number of clients.
-var aimAhead = map[int]float64{64: 1.4, 512: 1.5}
+// aimAhead is the smallest ratio to the peer's throughput, by shape.
+var aimAhead = map[string]float64{"64": 1.4, "512": 1.5}
 
 // values returns one figure of each round.
 func values(results []*load.Result, f func(*load.Result) float64) []float64 {
@@ -37,17 +38,10 @@ func usPerTx(r *load.Result) float64     { return r.ServerCores / r.PerSecond * 
 func sleepsPerTx(r *load.Result) float64 { return r.SleepsPerTx }
 func atLeader(r *load.Result) float64    { return r.NodeP50[0] }
 func atFollowers(r *load.Result) float64 { return (r.NodeP50[1] + r.NodeP50[2]) / 2 }
+func leaderUs(r *load.Result) float64    { return r.PIDCores[0] / r.PerSecond * 1e6 }
+func followerUs(r *load.Result) float64  { return (usPerTx(r) - leaderUs(r)) / (nodes - 1) }
 
-// bound returns the highest possible throughput of three nodes that verify and sign each transaction on the given
-// number of cores.
-func (r *report) bound(cores float64) float64 {
-	return cores / (3 * (r.VerifyUs + r.SignUs) * 1e-6)
-}
-
-// availableCores returns the number of cores without those that the load generator used.
-func (r *report) availableCores(x *load.Result) float64 { return float64(r.Cores) - x.LoadCores }
-
-func (r *report) print(out io.Writer, clients []int) {
+func (r *report) print(out io.Writer, shapes []load.Shape) {
 	fmt.Fprintf(out,
 		"\n%d cores, %d rounds of %v; Ed25519 verify %.1f us, sign %.1f us of CPU; append + fsync of a file %.2f ms\n",
 		r.Cores, r.Rounds, r.Measure, r.VerifyUs, r.SignUs, r.FsyncMs)
@@ -57,15 +51,17 @@ func (r *report) print(out io.Writer, clients []int) {
 	fmt.Fprintf(out, "medians over the rounds; noise is (largest - smallest) / median\n\n")
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(w,
-		"clients\tsystem\ttx/s\tnoise\tp50 ms\tp99 ms\tCPU us/tx\tsleeps/tx\tnodes' "+
-			"cores\tload's\tothers'\ttx/block\tretries\telections\t")
-	for _, n := range clients {
+		"clients\tsystem\ttx/s\tnoise\tp50 ms\tp99 ms\tCPU us/tx\tleader\tfollower\tsleeps/tx\t"+
+			"nodes' cores\tload's\tothers'\ttx/block\tretries\telections\t")
+	for _, n := range shapes {
 		for _, s := range r.Systems {
-			x := r.Runs[s][n]
+			x := r.runs(s, n)
 			m := func(f func(*load.Result) float64) float64 { return median(values(x, f)) }
-			fmt.Fprintf(w, "%d\t%s\t%.0f\t%.0f%%\t%.2f\t%.2f\t%.0f\t%.1f\t%.2f\t%.2f\t%.2f\t%.1f\t%.0f\t%.0f\t\n", n, s,
-				m(perSecond), 100*noise(values(x, perSecond)),
-				m(p50), m(func(r *load.Result) float64 { return r.P99 }), m(usPerTx), m(sleepsPerTx),
+			fmt.Fprintf(w,
+				"%v\t%s\t%.0f\t%.0f%%\t%.2f\t%.2f\t%.0f\t%.0f\t%.0f\t%.1f\t%.2f\t%.2f\t%.2f\t%.1f\t%.0f\t%.0f\t\n",
+				n, s, m(perSecond), 100*noise(values(x, perSecond)),
+				m(p50), m(func(r *load.Result) float64 { return r.P99 }), m(usPerTx), m(leaderUs), m(followerUs),
+				m(sleepsPerTx),
 				m(func(r *load.Result) float64 { return r.ServerCores }), m(func(r *load.Result) float64 {
 					return r.LoadCores
 				}),
@@ -76,65 +72,79 @@ func (r *report) print(out io.Writer, clients []int) {
 		}
 	}
 	_ = w.Flush() // stdout
-	for _, n := range clients {
-		r.printBounds(out, n)
+	for _, n := range shapes {
+		if n.Clients == 1 {
+			r.printOneClient(out, n)
+		}
 	}
 	if base := r.Systems[1:]; len(base) > 0 {
 		fmt.Fprintln(out, "\nbaton compared with the others, medians of the ratios of all rounds:")
 	}
 	for _, s := range r.Systems[1:] {
-		for _, n := range clients {
+		for _, n := range shapes {
 			r.printRatios(out, s, n)
+			if s == peerRaft && n.List > 1 {
+				r.printListGain(out, n, shapes)
+			}
 		}
 	}
+	if slices.Contains(r.Systems, peerRaft) {
+		fmt.Fprintln(out, "the peer verifies each signature by itself, with the same library; baton verifies batches")
+	}
+	printProfiles(out, r.Profiles)
 	for _, problem := range r.Problems {
 		fmt.Fprintln(out, "ERROR:", problem)
 	}
 }
 
-func (r *report) printBounds(out io.Writer, n int) {
-	if n == 1 {
-		for _, s := range r.Systems {
-			x := r.Runs[s][n]
-			fmt.Fprintf(out, "\none client of %s, p50: %.2f ms at the leader, %.2f ms at a follower", s,
-				median(values(x, atLeader)), median(values(x, atFollowers)))
-		}
-		fmt.Fprintln(out)
-		return
-	}
-	var parts []string
+func (r *report) printOneClient(out io.Writer, n load.Shape) {
 	for _, s := range r.Systems {
-		x := r.Runs[s][n]
-		share := median(values(x, func(x *load.Result) float64 { return x.PerSecond / r.bound(r.availableCores(x)) }))
-		quiet := median(values(x, func(x *load.Result) float64 {
-			return x.PerSecond / r.bound(r.availableCores(x)-x.OtherCores)
-		}))
-		parts = append(parts, fmt.Sprintf("%s %.0f%% (%.0f%% without the cores of other processes)", s, 100*share,
-			100*quiet))
+		x := r.runs(s, n)
+		fmt.Fprintf(out, "\none client of %s, p50: %.2f ms at the leader, %.2f ms at a follower", s,
+			median(values(x, atLeader)), median(values(x, atFollowers)))
 	}
-	c := median(values(r.Runs["baton"][n], r.availableCores))
-	fmt.Fprintf(out, "%d clients: bound %.2f cores / (3 x (verify + sign)) = %.0f tx/s; reached: %s; aim %.0f%%\n",
-		n, c, r.bound(c), strings.Join(parts, ", "), 100*aimThroughput)
+	fmt.Fprintln(out)
 }
 
-func (r *report) printRatios(out io.Writer, other string, n int) {
+// ratios returns the ratio of a figure in each round, and their median.
+func ratios(own, other []*load.Result, f func(*load.Result) float64) (float64, []float64) {
+	var all []float64
+	for i, x := range own {
+		all = append(all, f(x)/f(other[i]))
+	}
+	return median(all), all
+}
+
+// printListGain compares baton's lists with the single requests with which the peer was fastest.
+func (r *report) printListGain(out io.Writer, lists load.Shape, shapes []load.Shape) {
+	singles := slices.DeleteFunc(slices.Clone(shapes), func(s load.Shape) bool { return s.List > 1 })
+	if len(singles) == 0 {
+		return
+	}
+	speed := func(s load.Shape) float64 { return median(values(r.runs(peerRaft, s), perSecond)) }
+	best := slices.MaxFunc(singles, func(a, b load.Shape) int {
+		return cmp.Compare(speed(a), speed(b))
+	})
+	tps, each := ratios(r.runs("baton", lists), r.runs(peerRaft, best), perSecond)
+	cpu, _ := ratios(r.runs("baton", lists), r.runs(peerRaft, best), usPerTx)
+	fmt.Fprintf(out, "  %5v clients / %s with single requests of %v clients: tx/s x%.2f %s, CPU per tx x%.2f"+
+		"   (aim: tx/s at least x%.1f)\n", lists, peerRaft, best, tps, formatList(each), cpu, aimLists)
+}
+
+func (r *report) printRatios(out io.Writer, other string, n load.Shape) {
 	ratio := func(f func(*load.Result) float64) (float64, []float64) {
-		var all []float64
-		for i, x := range r.Runs["baton"][n] {
-			all = append(all, f(x)/f(r.Runs[other][n][i]))
-		}
-		return median(all), all
+		return ratios(r.runs("baton", n), r.runs(other, n), f)
 	}
 	tps, each := ratio(perSecond)
 	lat, eachLat := ratio(p50)
 	cpu, _ := ratio(usPerTx)
 	sleeps, _ := ratio(sleepsPerTx)
-	fmt.Fprintf(out, "  %3d clients / %s: p50 x%.2f %s, tx/s x%.2f %s, CPU per tx x%.2f, thread sleeps per tx x%.2f", n,
-		other, lat, formatList(eachLat), tps, formatList(each), cpu, sleeps)
-	if aim, ok := aimAhead[n]; ok && other == peerRaft {
+	fmt.Fprintf(out, "  %5v clients / %s: p50 x%.2f %s, tx/s x%.2f %s, CPU per tx x%.2f, thread sleeps per tx x%.2f",
+		n, other, lat, formatList(eachLat), tps, formatList(each), cpu, sleeps)
+	if aim, ok := aimAhead[n.String()]; ok && other == peerRaft {
 		fmt.Fprintf(out, "   (aim: tx/s at least x%.1f)", aim)
 	}
-	if n == 1 && other == peerRaft {
+	if n.String() == "1" && other == peerRaft {
 		fmt.Fprintf(out, "   (aim: p50 at most x%.1f, and %d thread sleeps per tx)", aimLatency, aimSleeps)
 	}
 	fmt.Fprintln(out)

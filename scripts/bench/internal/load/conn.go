@@ -5,17 +5,20 @@ import (
 	"bytes"
 	"crypto/ed25519"
 	"encoding/hex"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strconv"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api/wire"
 )
 
-// request returns an HTTP request with a signed transaction. The transaction transfers 1 to each account in to.
-func request(chainID string, key ed25519.PrivateKey, nonce uint64, to ...[]byte) []byte {
+// transfer returns the JSON of a signed transaction, which transfers 1 to each account in to.
+func transfer(chainID string, key ed25519.PrivateKey, nonce uint64, to ...[]byte) []byte {
 	payload := fmt.Appendf(nil, `{"chain_id":%q,"public_key":"%x","nonce":%d,"messages":[`, chainID, public(key), nonce)
 	for i, account := range to {
 		if i > 0 {
@@ -25,7 +28,15 @@ func request(chainID string, key ed25519.PrivateKey, nonce uint64, to ...[]byte)
 	}
 	payload = append(payload, `]}`...)
 	tx := block.SignTx(key, payload)
-	body := fmt.Appendf(nil, `{"payload":%q,"signature":"%s"}`, payload, hex.EncodeToString(tx.Signature[:]))
+	return fmt.Appendf(nil, `{"payload":%q,"signature":"%s"}`, payload, hex.EncodeToString(tx.Signature[:]))
+}
+
+// request returns an HTTP request with one transaction, or with a list of several.
+func request(txs ...[]byte) []byte {
+	body := txs[0]
+	if len(txs) > 1 {
+		body = slices.Concat([]byte("["), bytes.Join(txs, []byte(",")), []byte("]"))
+	}
 	head := fmt.Appendf(nil,
 		"POST /v1/transactions HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: "+
 			"%d\r\n\r\n", len(body))
@@ -85,4 +96,21 @@ func (c *conn) do(req []byte) (status int, body []byte, err error) {
 			}
 		}
 	}
+}
+
+// listStatus returns the status of the first error in the answer to a list, and 200 if there is none.
+func listStatus(answer []byte) (int, error) {
+	if !bytes.Contains(answer, []byte(`"error"`)) {
+		return 200, nil
+	}
+	var list []wire.ErrorBody
+	if err := json.Unmarshal(answer, &list); err != nil {
+		return 0, err
+	}
+	for _, element := range list {
+		if element.Error.Status != 0 {
+			return element.Error.Status, nil
+		}
+	}
+	return 0, fmt.Errorf("an error without a status: %s", answer)
 }

@@ -2,14 +2,15 @@
 // reads one JSON object a line from stdin, each of which describes a [Window], and writes a [Result] for each to
 // stdout.
 //
-// In a window, each client has its own account and connection. It sends the next transaction after the last one is
-// final. The transactions are signed before the window starts. The HTTP client does as little as possible: it writes
-// each request at once and reads the answer up to its content length. The clients of node/simtest/load would take
-// too much CPU time from the nodes.
+// In a window, each client has its own connection, and an account for each transaction of a request. It sends the next
+// request after the last one is final. The transactions are signed before the window starts. The HTTP client does as
+// little as possible: it writes each request at once and reads the answer up to its content length. The clients of
+// node/simtest/load would take too much CPU time from the nodes.
 package load
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/sha256"
@@ -19,10 +20,13 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/scripts/bench/internal/proc"
 )
 
@@ -32,6 +36,39 @@ func Key(i int) ed25519.PrivateKey {
 	return ed25519.NewKeyFromSeed(seed[:])
 }
 
+// Shape is a kind of load.
+type Shape struct {
+	Clients int `json:"clients"`
+	// List is the number of transactions in a request, at least 1.
+	List int `json:"list"`
+}
+
+// ParseShape parses a number of clients, such as "64", or clients and the length of their lists, such as "24x64".
+func ParseShape(text string) (Shape, error) {
+	clients, list, _ := strings.Cut(text, "x")
+	var s Shape
+	var errClients, errList error
+	s.Clients, errClients = strconv.Atoi(clients)
+	s.List, errList = strconv.Atoi(cmp.Or(list, "1"))
+	return s, cmp.Or(errClients, errList, s.check())
+}
+
+func (s Shape) check() error {
+	if s.Clients < 1 || s.List < 1 || s.List > wire.MaxList || s.Clients > Accounts/s.List {
+		return fmt.Errorf("%d clients with lists of %d: want lists of 1 to %d, and 1 to %d transactions in all",
+			s.Clients, s.List, wire.MaxList, Accounts)
+	}
+	return nil
+}
+
+// String returns the text that ParseShape reads.
+func (s Shape) String() string {
+	if s.List == 1 {
+		return strconv.Itoa(s.Clients)
+	}
+	return fmt.Sprintf("%dx%d", s.Clients, s.List)
+}
+
 // Window describes one measurement.
 type Window struct {
 	// System is the name of the measured system. Each system has its own nonces.
@@ -39,7 +76,7 @@ type Window struct {
 	ChainID string   `json:"chain_id"`
 	Addrs   []string `json:"addrs"` // host:port of every node's API
 	PIDs    []int    `json:"pids"`
-	Clients int      `json:"clients"`
+	Shape
 	// Spread makes each client send to all nodes in turn. Otherwise each client uses one node.
 	Spread bool `json:"spread"`
 	// Warm is the time before the measurement starts, Measure is its duration.
@@ -61,7 +98,7 @@ type Result struct {
 	PIDCores []float64
 	// SleepsPerTx is the number of voluntary context switches of the nodes for each transaction.
 	SleepsPerTx float64
-	// Retries counts repeated submissions. SignedLate counts the transactions that were not signed before the window.
+	// Retries counts repeated submissions. SignedLate counts the requests that were not signed before the window.
 	Retries, SignedLate int
 	// Errors has up to five errors that ended a client.
 	Errors []string
@@ -73,8 +110,8 @@ type Result struct {
 	Nonces []uint64
 }
 
-// Accounts is the number of accounts, which is also the largest number of clients.
-const Accounts = 512
+// Accounts is the number of accounts, which is also the largest number of transactions that are on their way.
+const Accounts = 2048
 
 type generator struct {
 	keys   []ed25519.PrivateKey
@@ -107,20 +144,20 @@ func Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 	}
 }
 
-// txSample is one acknowledged transaction.
+// txSample is one acknowledged request.
 type txSample struct {
 	at   time.Time
 	took time.Duration
 	node int
 }
 
-// client sends one transaction after the other.
+// client sends one request after the other.
 type client struct {
 	w          *Window
 	index      int
-	key, to    ed25519.PrivateKey
-	nonce      uint64
-	ready      [][]byte // signed requests, starting with nonce
+	keys       []ed25519.PrivateKey // of all accounts
+	nonces     []uint64             // of its own accounts: those from index * List on
+	ready      [][]byte             // signed requests, from the start of the window on
 	conns      []*conn
 	samples    []txSample
 	retries    int
@@ -129,34 +166,30 @@ type client struct {
 }
 
 func (g *generator) run(ctx context.Context, w Window) (*Result, error) {
-	if w.Clients < 1 || w.Clients > Accounts || len(w.Addrs) == 0 {
-		return nil, fmt.Errorf("%d clients of %d nodes: want 1 to %d clients", w.Clients, len(w.Addrs), Accounts)
+	if err := w.check(); err != nil {
+		return nil, err
+	}
+	if len(w.Addrs) == 0 {
+		return nil, errors.New("a window without nodes")
 	}
 	nonces := g.nonces[w.System]
-	for len(nonces) < w.Clients {
+	for len(nonces) < w.Clients*w.List {
 		nonces = append(nonces, 0)
 	}
 	g.nonces[w.System] = nonces
-	kind := fmt.Sprint(w.System, w.Clients)
-	rate := g.rates[kind]
-	if rate == 0 {
-		rate = 7000
-		if w.Clients == 1 {
-			rate = 1500
-		}
-	}
-	each := int(1.4*rate*(w.Warm+w.Measure).Seconds())/w.Clients + 16
+	kind := fmt.Sprint(w.System, " ", w.Shape)
+	rate := cmp.Or(g.rates[kind], firstRate(w.Shape))
+	each := int(1.4*rate*(w.Warm+w.Measure).Seconds())/(w.Clients*w.List) + 4
 	clients := make([]*client, w.Clients)
 	var signing sync.WaitGroup
 	for i := range clients {
 		c := &client{
-			w: &w, index: i, key: g.keys[i], to: g.keys[(i+1)%Accounts], nonce: nonces[i],
-			conns: make([]*conn, len(w.Addrs)),
+			w: &w, index: i, keys: g.keys, nonces: nonces[i*w.List:][:w.List], conns: make([]*conn, len(w.Addrs)),
 		}
 		clients[i] = c
 		signing.Go(func() {
-			for k := range each {
-				c.ready = append(c.ready, request(w.ChainID, c.key, c.nonce+uint64(k), public(c.to)))
+			for ahead := range uint64(each) {
+				c.ready = append(c.ready, c.request(ahead))
 			}
 		})
 	}
@@ -182,12 +215,30 @@ func (g *generator) run(ctx context.Context, w Window) (*Result, error) {
 	stop.Store(true)
 	running.Wait()
 	r := collect(clients, before, after)
-	for i, c := range clients {
-		nonces[i] = c.nonce
-	}
 	r.Nonces = slices.Clone(nonces)
 	g.rates[kind] = r.PerSecond
 	return r, nil
+}
+
+// firstRate returns a generous guess of the transactions a second, for a shape that has not been measured yet.
+func firstRate(s Shape) float64 {
+	switch {
+	case s.List > 1:
+		return 25_000
+	case s.Clients > 1:
+		return 12_000
+	}
+	return 1500
+}
+
+// request returns a request with one transaction of each of the client's accounts. It skips ahead nonces.
+func (c *client) request(ahead uint64) []byte {
+	txs := make([][]byte, len(c.nonces))
+	for i, nonce := range c.nonces {
+		account := c.index*c.w.List + i
+		txs[i] = transfer(c.w.ChainID, c.keys[account], nonce+ahead, public(c.keys[(account+1)%Accounts]))
+	}
+	return request(txs...)
 }
 
 func collect(clients []*client, before, after proc.Sample) *Result {
@@ -210,14 +261,14 @@ func collect(clients []*client, before, after proc.Sample) *Result {
 		r.Retries += c.retries
 		r.SignedLate += c.signedLate
 		if c.err != nil && len(r.Errors) < 5 {
-			r.Errors = append(r.Errors, fmt.Sprintf("client %d, nonce %d: %v", c.index, c.nonce, c.err))
+			r.Errors = append(r.Errors, fmt.Sprintf("client %d, nonce %d: %v", c.index, c.nonces[0], c.err))
 		}
 	}
-	r.Done = len(all)
-	r.PerSecond = float64(len(all)) / use.Seconds
+	r.Done = len(all) * clients[0].w.List
+	r.PerSecond = float64(r.Done) / use.Seconds
 	r.P50 = quantile(all, 0.5)
 	r.P99 = quantile(all, 0.99)
-	r.SleepsPerTx = float64(use.Sleeps) / float64(max(len(all), 1))
+	r.SleepsPerTx = float64(use.Sleeps) / float64(max(r.Done, 1))
 	for _, some := range byNode {
 		r.NodeP50 = append(r.NodeP50, quantile(some, 0.5))
 	}
@@ -251,7 +302,7 @@ func (c *client) loop(ctx context.Context, stop *atomic.Bool) {
 			body = c.ready[sent]
 		} else {
 			c.signedLate++
-			body = request(c.w.ChainID, c.key, c.nonce, public(c.to))
+			body = c.request(0)
 		}
 		begun := time.Now()
 		if c.err = c.submit(ctx, node, body, begun); c.err != nil {
@@ -259,17 +310,22 @@ func (c *client) loop(ctx context.Context, stop *atomic.Bool) {
 		}
 		now := time.Now()
 		c.samples = append(c.samples, txSample{at: now, took: now.Sub(begun), node: node})
-		c.nonce++
+		for i := range c.nonces {
+			c.nonces[i]++
+		}
 	}
 }
 
-// submitTimeout is how long one transaction is retried.
+// submitTimeout is how long one request is retried.
 const submitTimeout = 40 * time.Second
 
-// submit sends one transaction until it is final. After a response that allows a retry, it uses the next node.
+// submit sends one request until it is final. After a response that allows a retry, it uses the next node.
 func (c *client) submit(ctx context.Context, node int, body []byte, begun time.Time) error {
 	for {
 		status, answer, err := c.send(node, body)
+		if err == nil && status == 200 && c.w.List > 1 {
+			status, err = listStatus(answer)
+		}
 		switch {
 		case err == nil && status == 200:
 			return nil

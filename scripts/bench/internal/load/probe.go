@@ -36,7 +36,7 @@ func (p *Probe) Send(ctx context.Context) (time.Time, error) { return p.transfer
 
 // transfer sends one transaction that transfers 1 to each account in to.
 func (p *Probe) transfer(ctx context.Context, to ...[]byte) (time.Time, error) {
-	req := request(p.chainID, p.key, p.nonce, to...)
+	req := request(transfer(p.chainID, p.key, p.nonce, to...))
 	for {
 		status, body, err := p.conn.do(req)
 		switch {

@@ -1,0 +1,212 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"text/tabwriter"
+	"time"
+
+	"github.com/google/pprof/profile"
+
+	"github.com/baton-ha/baton/cmd/launch"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/scripts/bench/internal/load"
+)
+
+// profiledFrom is the smallest number of transactions on their way for which a load is profiled.
+const profiledFrom = 512
+
+// activity is a row of a table. A function belongs to it if its name contains one of the texts.
+type activity struct {
+	name  string
+	texts []string
+}
+
+// uses divide the CPU time. A sample counts for the first one that has a function on its stack.
+var uses = []activity{
+	{"garbage collection", []string{"runtime.gcBgMarkWorker", "runtime.gcAssistAlloc", "runtime.bgsweep"}},
+	{"signatures", []string{"block.(*Verifier)", "curve25519-voi"}},
+	{"journal", []string{"blockstore.(*journal)"}},
+	{"Pebble", []string{"cockroachdb/pebble", "baton/blockstore.", "execution.(*checkpointer)"}},
+	{"hashing", []string{"sha256", "merkle."}},
+	{"decoding and execution", []string{"node/chain."}},
+	{"pool and waiting clients", []string{"node/submit.", "node/mempool.", "execution.(*txPool)"}},
+	{"HTTP", []string{"net/http."}},
+	{"network between nodes", []string{"node/peer.", "node/peerapi."}},
+	{"scheduler", []string{"runtime.mcall", "runtime.schedule", "runtime.mstart", "runtime.morestack"}},
+	{"other", []string{""}},
+}
+
+// serialSteps run on one goroutine or under one lock. A sample counts for the first one that has a function on its
+// stack. The first entry takes what those steps hand to other cores.
+var serialSteps = []activity{
+	{"", []string{"chain.(*Executor).parseAll", "runtime.gcAssistAlloc"}},
+	{"executing blocks", []string{"execution.(*Engine).run"}},
+	{"signing and answering", []string{"execution.(*finalizer).run"}},
+	{"checkpoints", []string{"execution.(*checkpointer).run"}},
+	{"the store's writer", []string{"blockstore.(*Store).write", "blockstore.(*Store).commitDurably"}},
+	{"the owner loop", []string{"driver.(*Node).loop"}},
+	{"admission to the pool", []string{"submit.(*Tracker).admit", "submit.(*Tracker).add", "submit.(*Tracker).Run"}},
+}
+
+// cpuProfile is the use of the CPU time under one load.
+type cpuProfile struct {
+	Shape    load.Shape `json:"shape"`
+	Leader   nodeTime   `json:"leader"`
+	Follower nodeTime   `json:"follower"` // the mean of both
+}
+
+// nodeTime has the CPU time of a node for each transaction of the cluster, in microseconds.
+type nodeTime struct {
+	Total  float64            `json:"total_us"`
+	Uses   map[string]float64 `json:"uses_us"`
+	Serial map[string]float64 `json:"serial_us"`
+}
+
+// profileAll profiles the nodes of s under each large load. The totals are those of the rounds, without a profiler.
+func (r *report) profileAll(ctx context.Context, o options, s *system, shapes []load.Shape, gen *generator) error {
+	for _, shape := range shapes {
+		if o.profile < time.Second || shape.Clients*shape.List < profiledFrom {
+			continue
+		}
+		fmt.Fprintf(os.Stderr, "\rprofile of %v clients        ", shape)
+		st, err := s.await(ctx, true)
+		if err != nil {
+			return err
+		}
+		profiles := make([]*profile.Profile, nodes)
+		errs := make([]error, nodes)
+		var wg sync.WaitGroup
+		for i, n := range s.Nodes {
+			wg.Go(func() { profiles[i], errs[i] = profileUnderLoad(ctx, n, st.height, o.profile) })
+		}
+		o.measure = o.profile
+		res, err := r.window(ctx, o, s, shape, gen)
+		wg.Wait()
+		if err := errors.Join(err, errors.Join(errs...)); err != nil {
+			return err
+		}
+		r.Problems = append(r.Problems, res.Errors...)
+		k := st.leader.Index
+		runs := r.runs(s.name, shape)
+		r.Profiles = append(r.Profiles, &cpuProfile{
+			Shape:    shape,
+			Leader:   divide(median(values(runs, leaderUs)), profiles[k]),
+			Follower: divide(median(values(runs, followerUs)), slices.Concat(profiles[:k], profiles[k+1:])...),
+		})
+	}
+	return nil
+}
+
+// profileUnderLoad waits until a node has a block above a height, and then takes a CPU profile of it.
+func profileUnderLoad(ctx context.Context, n *launch.Node, above uint64, d time.Duration) (*profile.Profile, error) {
+	if err := launch.Await(ctx, startTimeout, "the load", func() (bool, error) {
+		st, err := status(ctx, n)
+		return uint64(st.Height) > above, err
+	}); err != nil {
+		return nil, err
+	}
+	client := api.AdminClient(n.Data)
+	defer client.CloseIdleConnections()
+	url := fmt.Sprint("http://admin/debug/pprof/profile?seconds=", int(d.Seconds()))
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := client.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close() //nolint:errcheck // only read from
+	p, err := profile.Parse(resp.Body)
+	if err != nil {
+		return nil, fmt.Errorf("profile of %s, %s: %w", n.ID, resp.Status, err)
+	}
+	return p, nil
+}
+
+// divide divides a CPU time in the proportions of the samples.
+func divide(total float64, profiles ...*profile.Profile) nodeTime {
+	t := nodeTime{Total: total, Uses: map[string]float64{}, Serial: map[string]float64{}}
+	var samples []*profile.Sample
+	var count int64
+	for _, p := range profiles {
+		samples = append(samples, p.Sample...)
+	}
+	for _, s := range samples {
+		count += s.Value[0]
+	}
+	for _, s := range samples {
+		var stack []string
+		for _, location := range s.Location {
+			for _, line := range location.Line {
+				stack = append(stack, line.Function.Name)
+			}
+		}
+		names := strings.Join(stack, "\n")
+		share := total * float64(s.Value[0]) / float64(count)
+		t.Uses[firstActivity(uses, names)] += share
+		if step := firstActivity(serialSteps, names); step != "" {
+			t.Serial[step] += share
+		}
+	}
+	return t
+}
+
+// firstActivity returns the name of the first activity that has one of the functions, or "".
+func firstActivity(list []activity, functions string) string {
+	for _, a := range list {
+		if slices.ContainsFunc(a.texts, func(text string) bool { return strings.Contains(functions, text) }) {
+			return a.name
+		}
+	}
+	return ""
+}
+
+// estimate returns the largest throughput of nodes with this many cores each, in transactions a second.
+func (p *cpuProfile) estimate(cores float64) float64 {
+	us := max(p.Leader.Total, p.Follower.Total) / cores
+	for _, step := range serialSteps {
+		us = max(us, p.Leader.Serial[step.name], p.Follower.Serial[step.name])
+	}
+	return 1e6 / us
+}
+
+func printProfiles(out io.Writer, profiles []*cpuProfile) {
+	if len(profiles) == 0 {
+		return
+	}
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
+	row := func(name string, value func(nodeTime) float64) {
+		fmt.Fprint(w, name, "\t")
+		for _, p := range profiles {
+			fmt.Fprintf(w, "%.1f\t%.1f\t", value(p.Leader), value(p.Follower))
+		}
+		fmt.Fprintln(w)
+	}
+	fmt.Fprint(w, "\nbaton's CPU us/tx\t")
+	for _, p := range profiles {
+		fmt.Fprintf(w, "%v: leader\tfollower\t", p.Shape)
+	}
+	fmt.Fprintln(w)
+	for _, use := range uses {
+		row(use.name, func(t nodeTime) float64 { return t.Uses[use.name] })
+	}
+	row("all", func(t nodeTime) float64 { return t.Total })
+	for _, step := range serialSteps[1:] {
+		row("serial: "+step.name, func(t nodeTime) float64 { return t.Serial[step.name] })
+	}
+	_ = w.Flush() // stdout
+	fmt.Fprintln(out, "\nupper bounds for nodes on machines of their own, from these CPU times:")
+	for _, p := range profiles {
+		fmt.Fprintf(out, "  %5v clients: %.0f tx/s with 4 cores each, %.0f with 8, %.0f with 16\n", p.Shape,
+			p.estimate(4), p.estimate(8), p.estimate(16))
+	}
+}
