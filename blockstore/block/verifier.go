@@ -16,6 +16,10 @@ const MaxBatch = 64
 // minBatch is the smallest batch that takes less time than single checks.
 const minBatch = 3
 
+// yieldingTurns is how many turns yield their core after a call had to wait. On a busy node other requests have arrived
+// and wait for that core. On an idle node a yield would only add to the latency.
+const yieldingTurns = 16
+
 // Check is one Ed25519 signature of the payload of a transaction. Several checks may have the same payload.
 type Check struct {
 	Key       [ed25519.PublicKeySize]byte
@@ -34,13 +38,14 @@ type Verifier struct {
 	mu      sync.Mutex
 	free    int       // number of further shared batches that may run now
 	waiting []*waiter // oldest first; empty unless free is 0
+	yields  int       // number of further turns that let other goroutines run first
 }
 
 // waiter is a call of VerifyShared that waits for its turn.
 type waiter struct {
 	checks []Check
-	wake   chan struct{} // closed when the checks are done, or when group is set
-	group  []*waiter     // the calls that this one verifies, itself first
+	wake   chan struct{} // closed when the checks are done, or when turn is set
+	turn   bool          // this call verifies the next batch
 }
 
 // NewVerifier returns a Verifier that remembers up to n keys, with about 1.6 KB for each.
@@ -57,48 +62,65 @@ func (v *Verifier) Verify(checks []Check) {
 	}
 }
 
-// VerifyShared is Verify for the few signatures of one client's request. Calls that arrive while others are verified
-// share the next batch. No call waits for further ones to arrive.
+// VerifyShared is Verify for the few signatures of one client's request. Calls that arrive while others are verified,
+// or that wait for a core, share a batch. No call waits for further requests to arrive.
 func (v *Verifier) VerifyShared(checks []Check) {
 	if len(checks) == 0 || len(checks) > MaxBatch/4 {
 		v.Verify(checks) // sharing would gain little
 		return
 	}
-	w := v.enter(checks)
-	if w == nil {
-		v.verifyTogether(checks)
-		v.leave()
-		return
+	w, yield := v.enter(checks)
+	if w != nil {
+		if <-w.wake; !w.turn {
+			return
+		}
 	}
-	<-w.wake
-	if w.group == nil {
-		return
+	if yield {
+		runtime.Gosched()
 	}
-	calls := make([][]Check, len(w.group))
-	for i, member := range w.group {
-		calls[i] = member.checks
+	others := v.take(MaxBatch - len(checks))
+	calls := append(make([][]Check, 0, 1+len(others)), checks)
+	for _, other := range others {
+		calls = append(calls, other.checks)
 	}
 	v.verifyTogether(calls...)
-	for _, member := range w.group[1:] {
-		close(member.wake)
+	for _, other := range others {
+		close(other.wake)
 	}
 	v.leave()
 }
 
-// enter takes a turn and returns nil, or queues the checks.
-func (v *Verifier) enter(checks []Check) *waiter {
+// enter takes a turn and returns nil, or queues the checks. yield is true if the node seems to be busy.
+func (v *Verifier) enter(checks []Check) (w *waiter, yield bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.free > 0 {
 		v.free--
-		return nil
+		yield = v.yields > 0
+		v.yields = max(0, v.yields-1)
+		return nil, yield
 	}
-	w := &waiter{checks: checks, wake: make(chan struct{})}
+	v.yields = yieldingTurns
+	w = &waiter{checks: checks, wake: make(chan struct{})}
 	v.waiting = append(v.waiting, w)
-	return w
+	return w, true
 }
 
-// leave passes a turn to the oldest waiting call, together with as many others as fit into a batch.
+// take removes the oldest waiting calls that have at most room checks together.
+func (v *Verifier) take(room int) []*waiter {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	n := 0
+	for n < len(v.waiting) && len(v.waiting[n].checks) <= room {
+		room -= len(v.waiting[n].checks)
+		n++
+	}
+	taken := slices.Clone(v.waiting[:n])
+	v.waiting = slices.Delete(v.waiting, 0, n)
+	return taken
+}
+
+// leave passes a turn to the oldest waiting call.
 func (v *Verifier) leave() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -106,15 +128,10 @@ func (v *Verifier) leave() {
 		v.free++
 		return
 	}
-	n, size := 0, 0
-	for n < len(v.waiting) && size+len(v.waiting[n].checks) <= MaxBatch {
-		size += len(v.waiting[n].checks)
-		n++
-	}
-	first := v.waiting[0]
-	first.group = slices.Clone(v.waiting[:n])
-	v.waiting = slices.Delete(v.waiting, 0, n)
-	close(first.wake)
+	next := v.waiting[0]
+	v.waiting = slices.Delete(v.waiting, 0, 1)
+	next.turn = true
+	close(next.wake)
 }
 
 // verifyTogether verifies the checks of all calls as one batch.

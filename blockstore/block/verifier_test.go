@@ -120,14 +120,14 @@ func TestWaitingCallsShareBatches(t *testing.T) {
 		waiting := slices.Clone(v.waiting)
 		v.leave()
 		wg.Wait()
-		var sizes []int
-		for _, w := range waiting {
-			if w.group != nil {
-				sizes = append(sizes, 2*len(w.group))
+		var turns []int
+		for i, w := range waiting {
+			if w.turn {
+				turns = append(turns, i)
 			}
 		}
-		if want := []int{MaxBatch, 2*len(calls) - MaxBatch}; !slices.Equal(sizes, want) {
-			t.Errorf("batches of %v signatures, want %v", sizes, want)
+		if want := []int{0, MaxBatch / 2}; !slices.Equal(turns, want) {
+			t.Errorf("the calls %v have verified a batch, want %v", turns, want)
 		}
 		wantPlainResults(t, slices.Concat(calls...))
 
