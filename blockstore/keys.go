@@ -299,9 +299,7 @@ func decodeTxRef(b []byte) (txRef, error) {
 
 func encodeBlock(b *block.Block) []byte {
 	h := b.Hash()
-	enc := b.Encode()
-	out := make([]byte, 0, len(h)+len(enc))
-	return append(append(out, h[:]...), enc...)
+	return b.Append(append(make([]byte, 0, len(h)+b.Size()), h[:]...))
 }
 
 // decodeBlock decodes a block record and verifies its hash and its height.

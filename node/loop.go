@@ -102,7 +102,7 @@ func (l *ownerLoop) write(w replication.Write) {
 	}
 }
 
-// send sends messages of the core to other members. Each block is encoded once.
+// send sends messages of the core to other members.
 func (l *ownerLoop) send(c *core.Core, ms []replication.Message) {
 	k := 0
 	for i := range ms {

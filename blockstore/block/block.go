@@ -54,9 +54,12 @@ func (b *Block) Hash() Hash {
 func (b *Block) Size() int { return b.size }
 
 // Encode returns the encoded block in a new slice.
-func (b *Block) Encode() []byte {
+func (b *Block) Encode() []byte { return b.Append(make([]byte, 0, b.size)) }
+
+// Append appends the encoded block, which has Size bytes, to buf.
+func (b *Block) Append(buf []byte) []byte {
 	invariant(b.size > 0, "block %d was not made by New or Decode", b.Header.Height)
-	buf := make([]byte, 0, b.size)
+	from := len(buf)
 	buf = append(buf, encodingVersion)
 	buf = b.Header.append(buf)
 	for _, tx := range b.Txs {
@@ -64,7 +67,8 @@ func (b *Block) Encode() []byte {
 		buf = append(buf, tx.Payload...)
 		buf = append(buf, tx.Signature[:]...)
 	}
-	invariant(len(buf) == b.size, "block %d encoded to %d bytes, expected %d", b.Header.Height, len(buf), b.size)
+	size := len(buf) - from
+	invariant(size == b.size, "block %d encoded to %d bytes, expected %d", b.Header.Height, size, b.size)
 	return buf
 }
 

@@ -107,6 +107,9 @@ type limits struct {
 // escapeExcess is the number of bytes by which the escape \u0041 is longer than the letter A.
 const escapeExcess = 5
 
+// usualFields is how many elements of an object or array are collected on the stack. The result gets a copy of them.
+const usualFields = 6
+
 var errJSON = errors.New("not valid JSON")
 
 // scanner reads one JSON text strictly: RFC 8259 without extensions, valid UTF-8, no unpaired surrogates, no repeated
@@ -116,8 +119,7 @@ type scanner struct {
 	in      []byte
 	at      int
 	limits  limits
-	scratch []field // elements of the open objects and arrays
-	padding int     // bytes without meaning, see [maxPaddingShare]
+	padding int // bytes without meaning, see [maxPaddingShare]
 }
 
 // scanJSON parses one JSON text. The result shares memory with in, which must not change.
@@ -132,7 +134,7 @@ func scanWithPadding(in []byte, l limits) (value, int, error) {
 	if !utf8.Valid(in) {
 		return value{}, 0, fmt.Errorf("%w: not UTF-8", errJSON)
 	}
-	s := scanner{in: in, limits: l, scratch: make([]field, 0, 16)}
+	s := scanner{in: in, limits: l}
 	v, err := s.value(0)
 	if err != nil {
 		return value{}, 0, err
@@ -203,7 +205,7 @@ func (s *scanner) value(depth int) (value, error) {
 
 func (s *scanner) object(depth int) (value, error) {
 	s.at++
-	from := len(s.scratch)
+	list := make([]field, 0, usualFields)
 	s.space()
 	if s.peek() == '}' {
 		s.at++
@@ -227,7 +229,7 @@ func (s *scanner) object(depth int) (value, error) {
 		if err != nil {
 			return value{}, err
 		}
-		s.scratch = append(s.scratch, field{name: name, value: v})
+		list = append(list, field{name: name, value: v})
 		done, err := s.next('}')
 		if err != nil {
 			return value{}, err
@@ -236,16 +238,15 @@ func (s *scanner) object(depth int) (value, error) {
 			break
 		}
 	}
-	list := s.take(from)
 	if name, twice := duplicate(list); twice {
 		return value{}, fmt.Errorf("%w: field %s is repeated", errJSON, quoted(name))
 	}
-	return value{kind: kindObject, list: list}, nil
+	return value{kind: kindObject, list: slices.Clone(list)}, nil
 }
 
 func (s *scanner) array(depth int) (value, error) {
 	s.at++
-	from := len(s.scratch)
+	list := make([]field, 0, usualFields)
 	s.space()
 	if s.peek() == ']' {
 		s.at++
@@ -256,13 +257,13 @@ func (s *scanner) array(depth int) (value, error) {
 		if err != nil {
 			return value{}, err
 		}
-		s.scratch = append(s.scratch, field{value: v})
+		list = append(list, field{value: v})
 		done, err := s.next(']')
 		if err != nil {
 			return value{}, err
 		}
 		if done {
-			return value{kind: kindArray, list: s.take(from)}, nil
+			return value{kind: kindArray, list: slices.Clone(list)}, nil
 		}
 	}
 }
@@ -279,13 +280,6 @@ func (s *scanner) next(closing byte) (bool, error) {
 		return false, nil
 	}
 	return false, s.errorf("expected ',' or %q", closing)
-}
-
-// take removes the elements of the innermost object or array from the scratch stack.
-func (s *scanner) take(from int) []field {
-	list := slices.Clone(s.scratch[from:])
-	s.scratch = s.scratch[:from]
-	return list
 }
 
 // duplicate returns a repeated name, if there is one.

@@ -27,7 +27,7 @@ type verifiedSet struct {
 }
 
 func newVerifiedSet(generation int) *verifiedSet {
-	return &verifiedSet{generation: generation, young: make(map[verifiedKey]struct{})}
+	return &verifiedSet{generation: generation, young: map[verifiedKey]struct{}{}, old: map[verifiedKey]struct{}{}}
 }
 
 // has reports whether the signature is remembered, and extends its time.
@@ -52,7 +52,8 @@ func (s *verifiedSet) add(k verifiedKey) {
 
 func (s *verifiedSet) addLocked(k verifiedKey) {
 	if len(s.young) >= s.generation {
-		s.old, s.young = s.young, make(map[verifiedKey]struct{})
+		clear(s.old) // keeps its memory
+		s.old, s.young = s.young, s.old
 	}
 	s.young[k] = struct{}{}
 }

@@ -93,15 +93,10 @@ func ClientOf(remote net.Addr) netip.AddrPort {
 
 // ParseClient is [ClientOf] for an address as text, with or without a port.
 func ParseClient(remote string) netip.AddrPort {
-	addr, err := netip.ParseAddr(remote)
-	if err != nil {
-		withPort, err := netip.ParseAddrPort(remote)
-		if err != nil {
-			return netip.AddrPort{}
-		}
-		addr = withPort.Addr()
+	addr := ParseAddr(remote).Addr()
+	if !addr.IsValid() {
+		return netip.AddrPort{}
 	}
-	addr = addr.Unmap().WithZone("")
 	if addr.Is6() {
 		if network, err := addr.Prefix(64); err == nil {
 			addr = network.Addr()

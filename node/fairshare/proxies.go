@@ -50,12 +50,12 @@ func (p Proxies) Client(r *http.Request) netip.AddrPort {
 
 // ParseAddr parses an IP address with or without a port. It returns the zero value for other texts.
 func ParseAddr(text string) netip.AddrPort {
-	if addr, err := netip.ParseAddr(text); err == nil {
-		return netip.AddrPortFrom(addr.Unmap().WithZone(""), 0)
+	if from, err := netip.ParseAddrPort(text); err == nil { // the usual form comes first, because errors allocate
+		return netip.AddrPortFrom(from.Addr().Unmap().WithZone(""), from.Port())
 	}
-	from, err := netip.ParseAddrPort(text)
+	addr, err := netip.ParseAddr(text)
 	if err != nil {
 		return netip.AddrPort{}
 	}
-	return netip.AddrPortFrom(from.Addr().Unmap().WithZone(""), from.Port())
+	return netip.AddrPortFrom(addr.Unmap().WithZone(""), 0)
 }

@@ -22,8 +22,14 @@ const codecVersion = 1
 
 // encode returns a msgpack array of the codec version and the values, which are numbers (uint64) or bytes.
 func encode(values ...any) []byte {
-	var buf bytes.Buffer
-	e := msgpack.NewEncoder(&buf)
+	const head = 9 // of a msgpack value, at most
+	size := 2 * head
+	for _, v := range values {
+		b, _ := v.([]byte)
+		size += head + len(b)
+	}
+	buf := bytes.NewBuffer(make([]byte, 0, size))
+	e := msgpack.NewEncoder(buf)
 	e.UseCompactInts(true)
 	if err := errors.Join(e.EncodeArrayLen(len(values)+1), e.EncodeUint(codecVersion)); err != nil {
 		panic(fmt.Sprintf("peerapi: encode to memory: %v", err))

@@ -20,15 +20,16 @@ const (
 	prunedAnswer = 2  // in place of the version: the answer holds the lowest height with blocks
 	messageLen   = 16 // number of fields of a message
 	maxIDBytes   = 64
+	headBytes    = 384 // a message is not longer, without its block
 )
 
 // EncodeMessage encodes a message as a msgpack array of fixed length. A block is encoded as in package block.
 func EncodeMessage(m *Message) ([]byte, error) {
-	var body []byte
+	size := 0
 	if m.Block != nil {
-		body = m.Block.Encode()
+		size = m.Block.Size()
 	}
-	buf := bytes.NewBuffer(make([]byte, 0, 256+len(body)))
+	buf := bytes.NewBuffer(make([]byte, 0, headBytes+size))
 	e := msgpack.NewEncoder(buf)
 	e.UseCompactInts(true)
 	err := errors.Join(
@@ -38,10 +39,17 @@ func EncodeMessage(m *Message) ([]byte, error) {
 		e.EncodeUint(m.Boot), e.EncodeUint(m.Session), e.EncodeUint(uint64(m.Term)),
 		encodeRef(e, m.Ref), e.EncodeUint(uint64(m.CTerm)), e.EncodeBool(m.Resend), e.EncodeBool(m.NoCode),
 		encodeRef(e, m.Commit),
-		e.EncodeBytes(body),
 	)
+	if m.Block == nil {
+		err = errors.Join(err, e.EncodeNil())
+	} else {
+		err = errors.Join(err, e.EncodeBytesLen(size))
+	}
 	if err != nil {
 		return nil, fmt.Errorf("encode %v: %w", m.Type, err)
+	}
+	if m.Block != nil {
+		return m.Block.Append(buf.Bytes()), nil
 	}
 	return buf.Bytes(), nil
 }
@@ -60,7 +68,7 @@ func (d decoder) ref() Ref {
 }
 
 func (d decoder) block() *block.Block {
-	b := d.Bytes(d.Len())
+	b := d.View(d.Len()) // Decode copies
 	if len(b) == 0 {
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 
 	"github.com/vmihailenco/msgpack/v5"
 )
@@ -15,8 +16,9 @@ import (
 var ErrMalformed = errors.New("malformed bytes")
 
 // Reader reads a sequence of msgpack values. After the first failure all methods return zero values, so the caller
-// checks Err or End once. The values share no memory with the input.
+// checks Err or End once. Only the result of View shares memory with the input.
 type Reader struct {
+	all  []byte
 	rest *bytes.Reader
 	dec  *msgpack.Decoder
 	err  error
@@ -25,7 +27,7 @@ type Reader struct {
 // New returns a Reader for b.
 func New(b []byte) *Reader {
 	r := bytes.NewReader(b)
-	return &Reader{rest: r, dec: msgpack.NewDecoder(r)}
+	return &Reader{all: b, rest: r, dec: msgpack.NewDecoder(r)}
 }
 
 // Fail records a failure that the caller has found. Only the first failure is kept. It wraps ErrMalformed.
@@ -111,6 +113,15 @@ func (r *Reader) Bool() bool {
 
 // Bytes reads a byte string or a text of at most limit bytes. It returns nil for an empty one.
 func (r *Reader) Bytes(limit int) []byte {
+	view := r.View(limit)
+	if view == nil {
+		return nil
+	}
+	return append(make([]byte, 0, len(view)), view...)
+}
+
+// View is Bytes without a copy: the result is a part of the input.
+func (r *Reader) View(limit int) []byte {
 	if r.err != nil {
 		return nil
 	}
@@ -122,16 +133,16 @@ func (r *Reader) Bytes(limit int) []byte {
 		r.Fail("%d bytes, at most %d", n, min(limit, r.rest.Len()))
 		return nil
 	}
-	b := make([]byte, n)
-	if !r.check(r.dec.ReadFull(b)) {
+	end, err := r.rest.Seek(int64(n), io.SeekCurrent) // the decoder does not buffer a bytes.Reader
+	if !r.check(err) {
 		return nil
 	}
-	return b
+	return r.all[end-int64(n) : end : end]
 }
 
 // Fixed reads a byte string that has exactly the length of dst.
 func (r *Reader) Fixed(dst []byte) {
-	if b := r.Bytes(len(dst)); r.err == nil && copy(dst, b) != len(dst) {
+	if b := r.View(len(dst)); r.err == nil && copy(dst, b) != len(dst) {
 		r.Fail("%d bytes, want %d", len(b), len(dst))
 	}
 }

@@ -35,7 +35,7 @@ var uses = []activity{
 	{"signatures", []string{"block.(*Verifier)", "curve25519-voi"}},
 	{"journal", []string{"blockstore.(*journal)"}},
 	{"Pebble", []string{"cockroachdb/pebble", "baton/blockstore.", "execution.(*checkpointer)"}},
-	{"hashing", []string{"sha256", "merkle."}},
+	{"hashing and the state tree", []string{"sha256", "merkle."}},
 	{"decoding and execution", []string{"node/chain."}},
 	{"pool and waiting clients", []string{"node/submit.", "node/mempool.", "execution.(*txPool)"}},
 	{"HTTP", []string{"net/http."}},
