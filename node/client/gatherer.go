@@ -113,6 +113,8 @@ func (g *gatherer) answered() {
 }
 
 // flush sends the next list. The caller holds the lock.
+//
+//nolint:contextcheck // the request belongs to no single call, and ends with the last one
 func (g *gatherer) flush() {
 	list := g.next
 	g.next = nil
