@@ -44,9 +44,9 @@ type member struct {
 
 // send submits one transaction, alone or in a list.
 func (g *gatherer) send(ctx context.Context, req txRequest) Outcome {
-	list, m := g.join(req)
+	list, m := g.join(req) //nolint:contextcheck // a list belongs to no single call, and ends with the last one
 	if list == nil {
-		defer g.answered()
+		defer g.answered() //nolint:contextcheck // the same
 		return g.client.post(ctx, g.url, []txRequest{req})[0]
 	}
 	select {
@@ -113,8 +113,6 @@ func (g *gatherer) answered() {
 }
 
 // flush sends the next list. The caller holds the lock.
-//
-//nolint:contextcheck // the request belongs to no single call, and ends with the last one
 func (g *gatherer) flush() {
 	list := g.next
 	g.next = nil
@@ -134,7 +132,7 @@ func (g *gatherer) flush() {
 		for i, outcome := range g.client.post(ctx, g.url, requests) {
 			list.members[i].outcome = outcome
 		}
-		g.answered()
+		g.answered() //nolint:contextcheck // the next list has a context of its own
 		close(list.done)
 	}()
 }
