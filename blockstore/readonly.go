@@ -52,12 +52,9 @@ func openReader(fs vfs.FS, dir string) (_ *Reader, err error) {
 	if err := knownFormats().checkReadable(fs, dir); err != nil {
 		return nil, err
 	}
-	lock, err := pebble.LockDirectory(dir, fs)
+	lock, err := lockExisting(fs, dir)
 	if err != nil {
-		if errors.Is(err, os.ErrPermission) {
-			return nil, err
-		}
-		return nil, fmt.Errorf("%w: %w", ErrInUse, err)
+		return nil, err
 	}
 	r := &Reader{lock: lock}
 	defer func() {

@@ -1,6 +1,9 @@
 package blockstore
 
 import (
+	"errors"
+	"os"
+	"path/filepath"
 	"sync/atomic"
 	"testing"
 
@@ -59,5 +62,24 @@ func TestStartDoesNotReadTheChain(t *testing.T) {
 	t.Logf("%d reads with 250 blocks, %d with %d", few, many, most)
 	if few == 0 || many > few+30 {
 		t.Errorf("a start makes %d reads with 250 blocks and %d with %d", few, many, most)
+	}
+}
+
+// A folder that cannot be locked for another reason is not called "in use".
+func TestInUseOnlyIfInUse(t *testing.T) {
+	dir := t.TempDir()
+	lock, err := Lock(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Lock(dir); !errors.Is(err, ErrInUse) {
+		t.Errorf("a locked folder: %v", err)
+	}
+	path := filepath.Join(dir, "LOCK")
+	if err := errors.Join(lock.Close(), os.Remove(path), os.Mkdir(path, 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Lock(dir); err == nil || errors.Is(err, ErrInUse) {
+		t.Errorf("a lock file that cannot be opened: %v", err)
 	}
 }

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -233,16 +235,27 @@ func lockFolder(fs vfs.FS, dir string) (*pebble.Lock, error) {
 	if err := makeFolder(fs, dir); err != nil {
 		return nil, fmt.Errorf("make folder: %w", err)
 	}
-	lock, err := pebble.LockDirectory(dir, fs)
-	switch {
-	case err == nil:
-		return lock, nil
-	case errors.Is(err, os.ErrPermission), errors.Is(err, os.ErrNotExist):
-		return nil, fmt.Errorf("lock: %w", err)
-	default:
-		return nil, fmt.Errorf("%w: %w", ErrInUse, err)
-	}
+	return lockExisting(fs, dir)
 }
+
+// lockExisting locks a folder. It returns ErrInUse only if the lock has another holder.
+func lockExisting(fs vfs.FS, dir string) (*pebble.Lock, error) {
+	lock, err := pebble.LockDirectory(dir, fs)
+	if err == nil {
+		return lock, nil
+	}
+	// A holder in another process gives EAGAIN or EACCES, and one in this process no number of the system.
+	_, opening := errors.AsType[*os.PathError](err)
+	errno, system := errors.AsType[syscall.Errno](err)
+	if opening || errors.Is(err, os.ErrNotExist) || system && errno != syscall.EAGAIN && errno != syscall.EACCES {
+		return nil, fmt.Errorf("lock: %w", err)
+	}
+	return nil, fmt.Errorf("%w: %w", ErrInUse, err)
+}
+
+// Lock locks an existing data folder on the disk without reading it, so that no node opens it until the lock is closed.
+// It returns [ErrInUse] if the folder is open.
+func Lock(dir string) (io.Closer, error) { return lockExisting(Disk(), dir) }
 
 // makeFolder creates dir and its missing parents, and syncs each folder that got a new entry.
 func makeFolder(fs vfs.FS, dir string) error {

@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"syscall"
 
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -77,7 +78,10 @@ func OpenFileStore(dir string) (*FileStore, error) {
 		return nil, fmt.Errorf("open vote folder: %w", err)
 	}
 	if err := lockFile(lock); err != nil {
-		return nil, errors.Join(fmt.Errorf("%w: %s: %w", ErrLocked, dir, err), lock.Close())
+		if errors.Is(err, syscall.EWOULDBLOCK) {
+			err = fmt.Errorf("%w: %w", ErrLocked, err)
+		}
+		return nil, errors.Join(fmt.Errorf("lock %s: %w", dir, err), lock.Close())
 	}
 	s := &FileStore{dir: dir, lock: lock, wake: make(chan struct{}, 1), done: make(chan struct{})}
 	go s.write()
