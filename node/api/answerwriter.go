@@ -21,6 +21,9 @@ type answerWriter struct {
 	http.ResponseWriter
 	control *http.ResponseController
 	request *fairshare.Request // nil if the answer can no longer give way
+	// reading is the place among the running reads, or nil. It is released when the answer begins: from then on the
+	// client sets the pace.
+	reading *fairshare.Place
 	status  int
 
 	stallTimeout time.Duration // how long the client may read nothing
@@ -52,6 +55,10 @@ func (a *answerWriter) WriteHeader(status int) {
 func (a *answerWriter) Write(p []byte) (int, error) {
 	if a.status == 0 {
 		a.status = http.StatusOK
+	}
+	if a.reading != nil {
+		a.reading.Release()
+		a.reading = nil
 	}
 	written := 0
 	for {

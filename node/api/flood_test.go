@@ -90,8 +90,8 @@ func floods() map[string]attack {
 			"/v1/transactions",
 		},
 		"event streams":            {20, "GET /v1/events" + host + "\r\n", "GET", "/v1/events"},
-		"blocks that are not read": {20, "GET /v1/blocks/1" + host + "\r\n", "GET", "/v1/blocks/1"},
-		"ranges that are not read": {20, "GET /v1/blocks" + host + "\r\n", "GET", "/v1/blocks"},
+		"blocks that are not read": {40, "GET /v1/blocks/1" + host + "\r\n", "GET", "/v1/blocks/1"},
+		"ranges that are not read": {40, "GET /v1/blocks" + host + "\r\n", "GET", "/v1/blocks"},
 	}
 }
 

@@ -4,13 +4,13 @@ import (
 	"bytes"
 	"context"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
@@ -38,8 +38,13 @@ func (s *Server) getBlock(w http.ResponseWriter, r *http.Request) error {
 			return err
 		}
 	}
-	var buf bytes.Buffer
-	err := s.encodeBlock(r, h, &buf)
+	var answer *blockAnswer
+	var err error
+	if r.Method == http.MethodHead {
+		err = s.withBlock(r.Context(), h, func(block.Final) error { return nil })
+	} else {
+		answer, err = s.openBlock(r.Context(), h)
+	}
 	if errors.Is(err, ErrNotFound) {
 		if h < s.backend.Latest(r.Context()) {
 			return NotFound(fmt.Sprintf("block %d is pruned on this node", h))
@@ -53,8 +58,14 @@ func (s *Server) getBlock(w http.ResponseWriter, r *http.Request) error {
 		writeHead(w)
 		return nil
 	}
-	s.router.writeBytes(w, http.StatusOK, &buf)
-	return nil
+	memory := requestOf(w).Hold(s.memory, int64(cap(answer.piece)))
+	if memory == nil {
+		return Overloaded(0)
+	}
+	defer memory.Release()
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Content-Length", strconv.Itoa(answer.size))
+	return s.writeBlock(r.Context(), w.(*answerWriter), answer)
 }
 
 // writeHead answers HEAD without a Content-Length, where computing the length would be expensive.
@@ -90,21 +101,6 @@ func (s *Server) withBlock(ctx context.Context, h block.Height, use func(block.F
 	})
 }
 
-// encodeBlock appends the JSON of a final block. For a HEAD request it only checks that the block exists.
-func (s *Server) encodeBlock(r *http.Request, h block.Height, to *bytes.Buffer) error {
-	return s.withBlock(r.Context(), h, func(f block.Final) error {
-		if r.Method == http.MethodHead {
-			return nil
-		}
-		enc := json.NewEncoder(to)
-		enc.SetEscapeHTML(false)
-		if err := enc.Encode(wire.NewBlock(f, s.backend.Signer(h))); err != nil {
-			return fmt.Errorf("block %d: %w", h, err)
-		}
-		return nil
-	})
-}
-
 // getBlocks answers GET /v1/blocks?from=H&limit=N. It writes each block before it reads the next one. The answer has at
 // least one block, but ends early when it becomes too large or when memory is short.
 func (s *Server) getBlocks(w http.ResponseWriter, r *http.Request) error {
@@ -132,45 +128,39 @@ func (s *Server) getBlocks(w http.ResponseWriter, r *http.Request) error {
 		return nil
 	}
 	latest := s.backend.Latest(r.Context())
-	var buf bytes.Buffer
-	buf.WriteString(`{"blocks":[`)
 	memory := requestOf(w).Hold(s.memory, smallAnswer)
 	if memory == nil {
 		return Overloaded(0)
 	}
 	defer memory.Release()
-	written := 0
+	const opening = `{"blocks":[`
+	w.Header().Set("Content-Type", "application/json")
+	written, before := 0, opening
 	for i := uint64(0); i < limit && from <= latest && written < rangeBytes; i++ {
-		before := buf.Len()
-		if i > 0 {
-			buf.WriteByte(',')
-		}
-		err := s.encodeBlock(r, from, &buf)
-		if errors.Is(err, ErrNotFound) {
-			buf.Truncate(before)
+		answer, err := s.openBlock(r.Context(), from)
+		if errors.Is(err, ErrNotFound) || written > 0 && errors.Is(err, context.DeadlineExceeded) {
 			break
 		}
 		if err != nil {
 			return err
 		}
-		if !memory.Resize(int64(buf.Cap())) {
+		if !memory.Resize(int64(cap(answer.piece))) {
 			if written == 0 {
 				return Overloaded(0)
 			}
-			buf.Truncate(before)
 			break
 		}
-		w.Header().Set("Content-Type", "application/json")
-		n, err := buf.WriteTo(w)
-		if err != nil {
+		if _, err := io.WriteString(w, before); err != nil {
 			return fmt.Errorf("write block %d: %w", from, err)
 		}
-		written += int(n)
+		if err := s.writeBlock(r.Context(), w.(*answerWriter), answer); err != nil {
+			return err
+		}
+		written += answer.size
+		before = ","
 		from++
 	}
-	w.Header().Set("Content-Type", "application/json")
-	buf.WriteString("]}\n")
-	if _, err := io.Copy(w, &buf); err != nil {
+	if _, err := io.WriteString(w, strings.TrimSuffix(before, ",")+"]}\n"); err != nil {
 		return fmt.Errorf("write end of range: %w", err)
 	}
 	return nil

@@ -81,6 +81,9 @@ func newRouter(log zerolog.Logger, m *metrics, writeTimeout time.Duration, route
 						return Overloaded(0)
 					}
 					defer place.Release()
+					if rt.server != nil && found.pool == rt.server.reads {
+						w.(*answerWriter).reading = place
+					}
 				}
 				return found.handle(w, r)
 			})
