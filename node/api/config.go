@@ -15,10 +15,13 @@ import (
 	"github.com/baton-ha/baton/node/fairshare"
 	"github.com/baton-ha/baton/node/internal/httpserver"
 	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/raftify/reachable"
 )
 
 // Config configures the API and bounds the resources of its clients.
 type Config struct {
+	// Machines are those of the cluster. They decide the address of a listener on this machine's name.
+	Machines reachable.Hosts
 	settings.API
 	settings.Limits
 	// Net opens the address Listen. Nil means the network of this machine.
@@ -53,7 +56,7 @@ func (c *Config) listen(ctx context.Context) (net.Listener, error) {
 	if network == nil {
 		network = new(net.ListenConfig)
 	}
-	l, err := network.Listen(ctx, "tcp", c.Listen)
+	l, err := c.Machines.Listen(ctx, network, c.Listen)
 	if err != nil {
 		return nil, fmt.Errorf("api: listen on %s: %w", c.Listen, err)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/driver"
+	"github.com/baton-ha/baton/raftify/reachable"
 )
 
 // Config has the settings that processors and replicas share. Start from DefaultConfig.
@@ -36,6 +37,8 @@ type Config struct {
 	SupervisorPID int
 	Logger        zerolog.Logger
 	Machine       Machine
+	// Machines are those of the cluster. New of a processor and of a replica set them.
+	Machines reachable.Hosts
 }
 
 // DefaultConfig returns a Config without id, folder, genesis and addresses.
@@ -56,7 +59,7 @@ func (c *Config) Validate() error {
 }
 
 func (c *Config) apiConfig() api.Config {
-	return api.Config{API: c.API, Limits: c.Limits, Net: c.Machine.Net}
+	return api.Config{API: c.API, Limits: c.Limits, Net: c.Machine.Net, Machines: c.Machines}
 }
 
 // NewExecutor returns an executor of the genesis with the code of Apps.

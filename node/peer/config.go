@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strconv"
 	"time"
+
+	"github.com/baton-ha/baton/raftify/reachable"
 )
 
 // Proto is the ALPN name of this package's protocol.
@@ -72,6 +74,15 @@ func (c *Config) Self() Peer {
 		}
 	}
 	return Peer{}
+}
+
+// Hosts returns the machines of the peers.
+func (c Config) Hosts() reachable.Hosts {
+	hosts := reachable.Hosts{Self: c.Self().Addr}
+	for _, p := range c.Peers {
+		hosts.Others = append(hosts.Others, p.Addr)
+	}
+	return hosts
 }
 
 // Network opens connections. The methods are those of [net.ListenConfig] and [net.Dialer].

@@ -78,7 +78,7 @@ func New(cfg Config, h Handler, log zerolog.Logger) (*Link, error) {
 	if cfg.Net == nil {
 		cfg.Net = newSystemNetwork()
 	}
-	ln, err := cfg.Net.Listen(context.Background(), "tcp", cfg.Listen)
+	ln, err := cfg.Hosts().Listen(context.Background(), cfg.Net, cfg.Listen)
 	if err != nil {
 		return nil, fmt.Errorf("listen for peers on %s: %w", cfg.Listen, err)
 	}

@@ -53,7 +53,7 @@ func NewStandby(ctx context.Context, cfg Config) (_ *Standby, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("peer link: %w", err)
 	}
-	listener := api.Config{API: cfg.API, Limits: cfg.Limits, Net: cfg.Peer.Net}
+	listener := api.Config{API: cfg.API, Limits: cfg.Limits, Net: cfg.Peer.Net, Machines: cfg.Peer.Hosts()}
 	if s.api, err = api.StartPlaceholder(ctx, listener, s, cfg.Logger); err != nil {
 		return nil, errors.Join(err, s.link.Close())
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 
 	"github.com/rs/zerolog"
 
@@ -78,6 +79,12 @@ func New(cfg Config) (*Replica, error) {
 		return nil, err
 	}
 	cfg.Limits.Connections = min(cfg.Limits.Connections, max(files/2, 1))
+	cfg.Machines.Others = nil
+	for _, text := range cfg.Upstream {
+		if u, err := url.Parse(text); err == nil { // newUpstream reports the others
+			cfg.Machines.Others = append(cfg.Machines.Others, u.Host)
+		}
+	}
 	r := &Replica{cfg: cfg, log: cfg.Logger}
 	if r.base, err = base.Open(&r.cfg.Config, base.ShareFiles(files), nil, (*processors)(r)); err != nil {
 		return nil, err

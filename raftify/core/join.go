@@ -114,7 +114,8 @@ func (c *Core) noteJoin(now Instant, m Message) uint64 {
 	// The old incarnation may have exited a moment ago. If it has answered since the new one asked first, both run.
 	if known && had.Inc != m.Inc && c.silentSince(now, m.From) < now.SinceMin(j.since) {
 		c.event(Event{Kind: EventAlarm, Peer: m.From, Detail: fmt.Sprintf("two nodes are configured as %s: "+
-			"incarnation %v asks to join while %v is a member that answers", m.From, m.Inc, had.Inc)})
+			"the machine at %s asks to join while the member at %s answers. Stop the first one", m.From, m.Addr,
+			had.Addr)})
 	}
 	j.addr, j.at = m.Addr, now
 	j.confirmed = j.confirmed || m.Seq == j.token

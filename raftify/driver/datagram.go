@@ -50,6 +50,8 @@ const (
 	kindMessage   byte = 1 + iota // a message of the election
 	kindGossip                    // a packet of memberlist
 	kindChallenge                 // the number of a refused datagram; the challenge is in its usual place
+	kindDetour                    // a stream with copies of messages, see detour.go
+	kindProbe                     // a stream or an empty datagram that tests the network, see probe.go
 )
 
 var (
@@ -225,6 +227,8 @@ type openedDatagram struct {
 	from    core.NodeID
 	kind    byte
 	payload []byte // uses the memory of the datagram
+	// authentic is set if from has made the datagram, even if it does not count.
+	authentic bool
 	// answer, if not nil, is sent to the address that the datagram came from, even if the datagram did not count.
 	answer []byte
 	// repeat, if not nil, is a message that the peer has refused, with the challenge that it asks for.
@@ -262,6 +266,7 @@ func (p *peerSessions) open(b []byte) (o openedDatagram, err error) {
 	}
 	challenge, next := binary.BigEndian.Uint64(plain), binary.BigEndian.Uint64(plain[8:])
 	o.payload = plain[challengeBytes:]
+	o.authentic = true
 
 	p.mu.Lock()
 	defer p.mu.Unlock()

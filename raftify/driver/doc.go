@@ -10,6 +10,8 @@
 //
 // One goroutine at a time, the owner loop, uses the core (loop.go). It never waits for the disk or the network.
 //
+// Messages are datagrams. While those are lost between two nodes, they also take a TCP connection (detour.go).
+//
 // # Durable state
 //
 // A Store keeps core.HardState: the node's id and incarnation, boot number, term, vote, configuration, and what other

@@ -88,6 +88,9 @@ func (n *Node) publishEvents(events []core.Event) {
 		if e.Kind == core.EventStale {
 			n.fail(fmt.Errorf("%w (%s)", ErrStaleFolder, e.Detail))
 		}
+		if e.Kind == core.EventAlarm && e.Peer != n.cfg.ID && e.Seq != 0 {
+			e.Detail += n.describeRun(e.Peer, e.Seq)
+		}
 		n.logEvent(e)
 		if n.opt.OnEvent != nil {
 			n.opt.OnEvent(e)

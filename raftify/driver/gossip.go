@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/reachable"
 )
 
 const (
@@ -43,6 +44,8 @@ type gossip struct {
 	sessions     *peerSessions
 	sockets      *gossipTransport
 	names        *resolver
+	paths        paths
+	origins      origins
 	packets      chan outgoing // datagrams that may have to wait
 	ctx          context.Context
 	cancel       context.CancelFunc
@@ -81,6 +84,7 @@ func openGossip(cfg *Config, keys nodeKeys, network Network, deliver func(core.M
 		packets: make(chan outgoing, sendQueue), ctx: ctx, cancel: cancel,
 		unknownNodes: newLimiter(time.Minute), announced: map[core.NodeID]addrs{},
 		alive: map[core.NodeID]bool{}, long: map[core.NodeID]chan outgoing{},
+		paths: paths{timing: cfg.Timings(), detours: map[detourKey]chan []byte{}},
 	}
 	g.setPeers(cfg)
 	if network == nil {
@@ -125,8 +129,20 @@ func (g *gossip) configured(id core.NodeID) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
+// ownAddr returns the address at which other nodes reach a host name of this node.
+func (g *gossip) ownAddr(cfg *Config, host string) (netip.Addr, error) {
+	hosts := reachable.Hosts{Self: cfg.addr()}
+	for _, p := range cfg.peers() {
+		hosts.Others = append(hosts.Others, p.Addr)
+	}
+	if ip, err := hosts.Outside(g.ctx, host); err != nil || ip.IsValid() {
+		return ip, err
+	}
+	return lookupOne(g.ctx, host, g.names.lookup)
+}
+
 func (g *gossip) memberlistConfig(cfg *Config, keys nodeKeys, network Network) (*memberlist.Config, error) {
-	bind, err := lookupOne(g.ctx, cfg.BindAddr, g.names.lookup)
+	bind, err := g.ownAddr(cfg, cfg.BindAddr)
 	if err != nil {
 		return nil, fmt.Errorf("bind_addr: %w", err)
 	}
@@ -137,7 +153,7 @@ func (g *gossip) memberlistConfig(cfg *Config, keys nodeKeys, network Network) (
 	// Memberlist uses its advertised address only for its own probes. Messages go to the configured addresses.
 	host, port, err := net.SplitHostPort(cfg.addr())
 	if err == nil {
-		if ip, err := lookupOne(g.ctx, host, g.names.lookup); err == nil && !ip.IsUnspecified() {
+		if ip, err := g.ownAddr(cfg, host); err == nil && !ip.IsUnspecified() {
 			p, err := net.DefaultResolver.LookupPort(g.ctx, "tcp", port)
 			if err != nil {
 				return nil, fmt.Errorf("advertise_addr: %w", err)
@@ -174,11 +190,11 @@ func (g *gossip) memberlistConfig(cfg *Config, keys nodeKeys, network Network) (
 	mc.GossipNodes = 2
 	mc.PushPullInterval = time.Minute
 	mc.DeadNodeReclaimTime = time.Second // a node may come back with another address
-	h := handlers{message: g.message, notice: g.notice, refused: g.refused, addr: g.configured}
-	if g.sockets, err = listen(g.ctx, network, netip.AddrPortFrom(bound.Unmap(), uint16(cfg.BindPort)), g.sessions, h,
+	if g.sockets, err = listen(g.ctx, network, netip.AddrPortFrom(bound.Unmap(), uint16(cfg.BindPort)), g.sessions, g,
 		mc.Logger); err != nil {
 		return nil, err
 	}
+	g.sockets.start()
 	mc.Transport = g.sockets
 	return mc, nil
 }
@@ -201,6 +217,7 @@ func (g *gossip) Send(to core.NodeID, addr string, m core.Message) {
 		g.count.noAddress.Add(1)
 		return
 	}
+	defer g.detour(detourKey{to, o.ap}, b)
 	if o.b, err = g.sessions.seal(to, kindMessage, b, o.ap); err == nil {
 		ok, err = g.sockets.send(o.b, o.ap)
 	}
@@ -278,7 +295,7 @@ func (g *gossip) sendLong(o outgoing) {
 		g.count.noAddress.Add(1)
 		return
 	}
-	if err := g.sockets.sendLong(o.to, ap, o.b); err != nil {
+	if err := g.sockets.sendLong(g.ctx, o.to, ap, o.b); err != nil {
 		g.count.sendErrors.Add(1)
 	}
 }
@@ -352,8 +369,11 @@ func (g *gossip) Close() error {
 	return err
 }
 
+// datagram handles the arrival of an authentic datagram.
+func (g *gossip) datagram(from core.NodeID) { g.paths.datagram(from) }
+
 // message handles a message of another node.
-func (g *gossip) message(from core.NodeID, b []byte) {
+func (g *gossip) message(from core.NodeID, origin netip.AddrPort, b []byte) {
 	if g.ctx.Err() != nil {
 		return
 	}
@@ -366,6 +386,7 @@ func (g *gossip) message(from core.NodeID, b []byte) {
 		g.log.Debug("message dropped", "error", err)
 		return
 	}
+	g.origins.note(m.Header, origin)
 	g.deliver(m)
 }
 
@@ -420,7 +441,7 @@ func (g *gossip) NotifyUpdate(n *memberlist.Node) { g.setAlive(n, true) }
 // NotifyConflict implements memberlist.ConflictDelegate. It is called when two nodes have the same id.
 func (g *gossip) NotifyConflict(existing, other *memberlist.Node) {
 	g.log.Error("two nodes use the same id, or one has moved",
-		"id", existing.Name, "addr", existing.Addr.String(), "other", other.Addr.String())
+		"id", existing.Name, "addr", existing.Address(), "other", other.Address())
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.announced[core.NodeID(other.Name)] = addrs{other.Address(), string(other.Meta)}

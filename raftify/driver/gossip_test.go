@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net"
+	"net/netip"
 	"path/filepath"
 	"sync"
 	"testing"
@@ -314,8 +315,8 @@ func TestGossipTransport(t *testing.T) {
 			}
 		})
 	}
-	open[1].message("a", []byte("no message"))
-	open[1].message("a", nil)
+	open[1].message("a", netip.AddrPort{}, []byte("no message"))
+	open[1].message("a", netip.AddrPort{}, nil)
 	if n := count[1].malformed.Load(); n != 2 {
 		t.Errorf("%d malformed inputs counted", n)
 	}

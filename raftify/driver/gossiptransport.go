@@ -41,14 +41,17 @@ type gossipTransport struct {
 	wg       sync.WaitGroup
 }
 
-// handlers receive everything that is not for memberlist. Any goroutine of the transport may call them. They may use
-// the bytes only during the call.
-type handlers struct {
-	message func(from core.NodeID, b []byte)
-	notice  func(b []byte) // not authenticated
-	refused func(error)    // called for a datagram or a connection that did not count
-	// addr returns the configured address of a node, or the zero value.
-	addr func(core.NodeID) netip.AddrPort
+// handlers receive everything that is not for memberlist; *gossip implements them. Any goroutine of the transport may
+// call them. They may use the bytes only during the call.
+type handlers interface {
+	message(from core.NodeID, origin netip.AddrPort, b []byte)
+	notice(b []byte) // not authenticated
+	refused(error)   // called for a datagram or a connection that did not count
+	// configured returns the configured address of a node, or the zero value.
+	configured(core.NodeID) netip.AddrPort
+	datagram(from core.NodeID) // called for each authentic one
+	readDetour(*stream) error
+	answerProbe(*stream)
 }
 
 var _ memberlist.NodeAwareTransport = (*gossipTransport)(nil)
@@ -83,9 +86,13 @@ func listen(ctx context.Context, network Network, addr netip.AddrPort, p *peerSe
 			}
 		}
 	}
+	return s, nil
+}
+
+// start starts to receive.
+func (s *gossipTransport) start() {
 	s.wg.Go(s.read)
 	s.wg.Go(s.accept)
-	return s, nil
 }
 
 func (s *gossipTransport) read() {
@@ -109,10 +116,13 @@ func (s *gossipTransport) read() {
 // receive handles a datagram. The caller may reuse b afterwards.
 func (s *gossipTransport) receive(b []byte, from netip.AddrPort) {
 	o, err := s.sessions.open(b)
+	if o.authentic {
+		s.handlers.datagram(o.from)
+	}
 	if o.answer != nil {
 		// The datagram may have come through a device that passes no answers.
 		s.trySend(o.answer, from)
-		if addr := s.handlers.addr(o.from); addr.IsValid() && addr != from {
+		if addr := s.handlers.configured(o.from); addr.IsValid() && addr != from {
 			s.trySend(o.answer, addr)
 		}
 	}
@@ -123,7 +133,7 @@ func (s *gossipTransport) receive(b []byte, from netip.AddrPort) {
 	case err != nil:
 		s.handlers.refused(err)
 	case o.kind == kindMessage:
-		s.handlers.message(o.from, o.payload)
+		s.handlers.message(o.from, from, o.payload)
 	case o.kind == kindGossip:
 		select {
 		case s.packets <- &memberlist.Packet{
@@ -174,7 +184,7 @@ func (s *gossipTransport) accept() {
 	}
 }
 
-// serve authenticates a connection. It reads a message from it, or passes it to memberlist.
+// serve authenticates a connection. It passes the connection to the handler of its kind.
 func (s *gossipTransport) serve(conn net.Conn, v *incomingConn) error {
 	if err := conn.SetDeadline(time.Now().Add(tcpTimeout)); err != nil {
 		return err
@@ -184,12 +194,19 @@ func (s *gossipTransport) serve(conn net.Conn, v *incomingConn) error {
 		return err
 	}
 	s.incoming.authenticated(v)
-	if kind == kindMessage {
+	switch kind {
+	case kindDetour:
+		defer conn.Close() //nolint:errcheck // the peer may have closed it
+		return s.handlers.readDetour(stream)
+	case kindProbe:
+		s.handlers.answerProbe(stream)
+		return conn.Close()
+	case kindMessage:
 		b, err := stream.readRecord(conn)
 		if err != nil {
 			return err
 		}
-		s.handlers.message(stream.peer, b)
+		s.handlers.message(stream.peer, stream.origin(), b)
 		return conn.Close()
 	}
 	select {
@@ -201,9 +218,9 @@ func (s *gossipTransport) serve(conn net.Conn, v *incomingConn) error {
 }
 
 // dial opens a stream to an address. The deadline applies until the caller sets another one.
-func (s *gossipTransport) dial(addr string, kind byte, timeout time.Duration) (*stream, error) {
+func (s *gossipTransport) dial(ctx context.Context, addr string, kind byte, timeout time.Duration) (*stream, error) {
 	deadline := time.Now().Add(timeout)
-	ctx, cancel := context.WithDeadline(context.Background(), deadline) // memberlist passes no context
+	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	conn, err := s.network.DialContext(ctx, "tcp", addr)
 	if err != nil {
@@ -218,18 +235,27 @@ func (s *gossipTransport) dial(addr string, kind byte, timeout time.Duration) (*
 	return nil, errors.Join(err, conn.Close())
 }
 
-// sendLong sends a message that does not fit a datagram.
-func (s *gossipTransport) sendLong(to core.NodeID, addr netip.AddrPort, b []byte) error {
-	stream, err := s.dial(addr.String(), kindMessage, tcpTimeout)
-	if err != nil {
-		return err
+// dialNode is dial for a certain node.
+func (s *gossipTransport) dialNode(ctx context.Context, to core.NodeID, addr netip.AddrPort, kind byte,
+	timeout time.Duration,
+) (*stream, error) {
+	stream, err := s.dial(ctx, addr.String(), kind, timeout)
+	if err == nil && stream.peer != to {
+		return nil, errors.Join(fmt.Errorf("%s is the address of %s, not of %s", addr, stream.peer, to), stream.Close())
 	}
-	if stream.peer != to {
-		err = fmt.Errorf("%s is the address of %s, not of %s", addr, stream.peer, to)
-	} else {
-		err = stream.writeRecord(b)
+	return stream, err
+}
+
+// sendLong sends a message that does not fit a packet. If TCP fails, it tries a datagram, which IP sends in fragments.
+func (s *gossipTransport) sendLong(ctx context.Context, to core.NodeID, addr netip.AddrPort, b []byte) error {
+	stream, err := s.dialNode(ctx, to, addr, kindMessage, tcpTimeout)
+	if err == nil {
+		return errors.Join(stream.writeRecord(b), stream.Close())
 	}
-	return errors.Join(err, stream.Close())
+	if datagram, err := s.sessions.seal(to, kindMessage, b, addr); err == nil {
+		s.trySend(datagram, addr)
+	}
+	return err
 }
 
 // waitOrClosed waits after an error, and reports whether the transport was closed meanwhile.
@@ -294,7 +320,7 @@ func (s *gossipTransport) DialTimeout(addr string, timeout time.Duration) (net.C
 
 // DialAddressTimeout implements memberlist.NodeAwareTransport.
 func (s *gossipTransport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
-	stream, err := s.dial(a.Addr, kindGossip, timeout)
+	stream, err := s.dial(context.Background(), a.Addr, kindGossip, timeout) // memberlist passes no context
 	if err != nil {
 		return nil, err
 	}

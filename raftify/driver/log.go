@@ -5,6 +5,7 @@ import (
 	"context"
 	"log"
 	"log/slog"
+	"slices"
 	"strings"
 	"time"
 )
@@ -41,6 +42,9 @@ type gossipLog struct {
 	limit *limiter
 }
 
+// aboutSilence are parts of memberlist's lines about a peer that does not answer. Node.Members reports that better.
+var aboutSilence = []string{"Failed fallback", "Push/Pull with", "UDP probes failed", "Refuting a", "Failed to send"}
+
 func newGossipLog(l *slog.Logger) *log.Logger {
 	return log.New(&gossipLog{log: l, limit: newLimiter(10 * time.Second)}, "", 0)
 }
@@ -54,11 +58,12 @@ func (g *gossipLog) Write(line []byte) (int, error) {
 		switch tag[1:] {
 		case "DEBUG":
 			level = slog.LevelDebug
-		case "WARN":
+		case "WARN", "ERR", "ERROR": // no vote depends on memberlist
 			level = slog.LevelWarn
-		case "ERR", "ERROR":
-			level = slog.LevelError
 		}
+	}
+	if slices.ContainsFunc(aboutSilence, func(part string) bool { return strings.Contains(text, part) }) {
+		level = slog.LevelDebug
 	}
 	text = strings.TrimPrefix(text, "memberlist: ")
 	if g.log.Enabled(context.Background(), level) && g.limit.allow(text[:min(len(text), 40)]) {

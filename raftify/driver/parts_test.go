@@ -129,13 +129,14 @@ func TestGossipLog(t *testing.T) {
 	var out bytes.Buffer
 	l := newGossipLog(withLevel(slog.New(slog.NewJSONHandler(&out, nil)), slog.LevelWarn))
 	l.Print("[INFO] memberlist: chatter")
+	l.Print("[ERR] memberlist: Failed fallback TCP ping: timeout")
 	l.Print("[WARN] memberlist: look here")
 	for range 5 {
 		l.Print("[ERR] memberlist: Decrypt packet failed: No installed keys could decrypt the message")
 	}
 	got := strings.Split(strings.TrimSpace(out.String()), "\n")
 	if len(got) != 2 || !strings.Contains(got[0], `"level":"WARN"`) || !strings.Contains(got[0], `"look here"`) ||
-		!strings.Contains(got[1], `"level":"ERROR"`) {
+		!strings.Contains(got[1], `"level":"WARN"`) {
 		t.Errorf("%q", got)
 	}
 }

@@ -97,8 +97,10 @@ type Member struct {
 	Voter bool
 	Self  bool
 	// Alive is this node's estimate. A leader uses the messages of the last two election timeouts. Other nodes use
-	// those, or else memberlist.
+	// those of five. They ask memberlist, which is slow, only about members from which they expect no message.
 	Alive bool
+	// DatagramsLost reports that UDP from the member is lost, and that its messages arrive over TCP instead.
+	DatagramsLost bool
 	// Heard reports whether a message of the member has counted since the start. LastHeard is the age of the newest
 	// one.
 	Heard     bool
@@ -128,11 +130,24 @@ func (n *Node) Members() []Member {
 		}
 		v.Alive = v.Self || v.Heard && v.LastHeard < 2*n.timing.MinElection
 		if !v.Alive && s.Role != core.RoleLeader && live != nil {
-			v.Alive = live.Alive(m.ID)
+			// Members exchange messages while they look for a leader, and with DemoteAfter always.
+			expected := v.Heard && (s.Leader == "" || n.cfg.DemoteAfter > 0)
+			v.Alive = v.Heard && v.LastHeard < 5*n.timing.MinElection || !expected && live.Alive(m.ID)
 		}
+		v.DatagramsLost = live != nil && v.Alive && live.DatagramsLost(m.ID)
 		out = append(out, v)
 	}
 	return out
+}
+
+// LoopAge returns how long ago the owner loop ran last, 0 before its first turn. The loop runs at least once in a
+// heartbeat. Status is as old as that.
+func (n *Node) LoopAge() time.Duration {
+	last := n.repeater.lastTurn.load()
+	if last == (core.Instant{}) {
+		return 0
+	}
+	return n.clock.Now().SinceMin(last)
 }
 
 // Addr returns the gossip address of a member: the operator's, or else the one in the cluster's configuration. It

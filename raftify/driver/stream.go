@@ -8,6 +8,9 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
+	"slices"
+	"time"
 
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -30,6 +33,8 @@ const (
 	// emptyRecordBytes is the length of an empty record: its authentication tag.
 	emptyRecordBytes = 16
 )
+
+var streamKinds = []byte{kindMessage, kindGossip, kindDetour, kindProbe}
 
 // stream is an authenticated, encrypted connection. One goroutine may read and another one may write.
 type stream struct {
@@ -91,7 +96,7 @@ func (p *peerSessions) accept(conn net.Conn) (s *stream, kind byte, err error) {
 		return nil, 0, err
 	}
 	kind = first[len(streamPrefix)]
-	if string(first[:len(streamPrefix)]) != streamPrefix || kind != kindMessage && kind != kindGossip {
+	if string(first[:len(streamPrefix)]) != streamPrefix || !slices.Contains(streamKinds, kind) {
 		return nil, 0, fmt.Errorf("%w: a connection with the prefix %q", ErrMalformed, first)
 	}
 	greeting, peer, err := readGreeting(conn)
@@ -167,6 +172,21 @@ func (s *stream) readRecord(r io.Reader) ([]byte, error) {
 	}
 	s.received++
 	return b, nil
+}
+
+// nextRecord returns the next record, and false if none arrives in time. The deadline also applies to writes.
+func (s *stream) nextRecord(patience time.Duration) ([]byte, bool) {
+	if s.SetDeadline(time.Now().Add(patience)) != nil {
+		return nil, false
+	}
+	b, err := s.readRecord(s.Conn)
+	return b, err == nil
+}
+
+// origin returns the IP address of the peer, without a port.
+func (s *stream) origin() netip.AddrPort {
+	ap, _ := netip.ParseAddrPort(s.RemoteAddr().String()) // zero on other networks
+	return netip.AddrPortFrom(ap.Addr(), 0)
 }
 
 func noEOF(err error) error {

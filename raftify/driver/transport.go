@@ -22,6 +22,8 @@ type Transport interface {
 // Liveness is a Transport that can tell which nodes seem to be alive, and where. No vote depends on it.
 type Liveness interface {
 	Alive(id core.NodeID) bool
+	// DatagramsLost reports whether the messages of a node arrive over TCP only.
+	DatagramsLost(from core.NodeID) bool
 	// ServiceAddr returns the Config.ServiceAddr that a node has announced last, or "".
 	ServiceAddr(id core.NodeID) string
 }

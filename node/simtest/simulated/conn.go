@@ -92,6 +92,9 @@ func (s *stream) arrive() {
 	now := time.Now()
 	for len(s.line) > 0 && !s.line[0].at.After(now) {
 		next := s.line[0]
+		if mtu := s.n.route(s.way).MTU; mtu > 0 && len(next.b) > mtu {
+			break
+		}
 		s.line = s.line[1:]
 		if s.reader.closed && !next.end { // the reader's kernel answers with a reset
 			back := s.n.route(direction{s.way.to, s.way.from})

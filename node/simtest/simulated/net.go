@@ -32,6 +32,8 @@ type Route struct {
 	Loss          float64 // share of lost datagrams and of lost attempts to connect
 	Repeat        float64 // share of datagrams that arrive twice
 	Cut           bool
+	NoDatagrams   bool // all datagrams are lost, and streams work
+	MTU           int  // if set, a stream hangs for ever at its first write of more bytes
 }
 
 // DefaultDelay is the delay of each route until Change sets another one.
@@ -358,7 +360,7 @@ func (p *packetConn) WriteToUDPAddrPort(b []byte, to netip.AddrPort) (int, error
 		return len(b), nil
 	}
 	way := n.route(direction{p.h.name, target.name})
-	if way.Cut || n.rng.Float64() < way.Loss {
+	if way.Cut || way.NoDatagrams || n.rng.Float64() < way.Loss {
 		return len(b), nil
 	}
 	k := packet{slices.Clone(b), p.at}

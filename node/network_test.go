@@ -1,0 +1,69 @@
+package node
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/baton-ha/baton/node/simtest/simulated"
+)
+
+// everywhere changes all routes between the nodes.
+func (c *testCluster) everywhere(change func(*simulated.Route)) {
+	for from := range c.cfgs {
+		for to := range c.cfgs {
+			c.route(from, to, change)
+		}
+	}
+}
+
+// missesDatagrams reports whether node i has found that the datagrams of node from are lost.
+func (c *testCluster) missesDatagrams(i, from int) bool {
+	return c.nodes[i].raft.Members()[from].DatagramsLost
+}
+
+// The datagrams between the leader and a follower are lost, in one direction or in both. The follower keeps its
+// leader, and exactly the node that misses datagrams reports that, until they arrive again.
+func TestDatagramsLostOnOneLink(t *testing.T) {
+	for _, lost := range []struct{ down, up bool }{{true, true}, {true, false}, {false, true}} {
+		synctest.Test(t, func(t *testing.T) {
+			c, lead := running(t, 3, nil)
+			other := (lead + 1) % 3
+			c.pay(other, 1)
+			spans := len(c.nodes[other].Leaders().Spans)
+			c.route(lead, other, func(r *simulated.Route) { r.NoDatagrams = lost.down })
+			c.route(other, lead, func(r *simulated.Route) { r.NoDatagrams = lost.up })
+			<-time.After(8 * time.Second) // of virtual time
+			c.pay(other, 1)
+			if got := c.nodes[other].Leaders().Spans; len(got) != spans {
+				t.Errorf("%+v: the follower lost its leader: %+v", lost, got)
+			}
+			if down, up := c.missesDatagrams(other, lead), c.missesDatagrams(lead, other); down != lost.down ||
+				up != lost.up {
+				t.Errorf("%+v is reported as %t, %t", lost, down, up)
+			}
+			c.everywhere(func(r *simulated.Route) { r.NoDatagrams = false })
+			c.until("the report ends", func() bool {
+				return !c.missesDatagrams(other, lead) && !c.missesDatagrams(lead, other)
+			})
+		})
+	}
+}
+
+// Without any datagram a cluster is founded, and replaces its leader.
+func TestNoDatagramsAtAll(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		c.everywhere(func(r *simulated.Route) { r.NoDatagrams = true })
+		c.startAll()
+		lead := c.leader()
+		c.pay(lead, 1)
+		for i := range 3 {
+			c.cut(lead, i, true)
+		}
+		other := (lead + 1) % 3
+		c.until("another node leads", func() bool { return c.leader() != lead })
+		c.pay(other, 1)
+		c.until("the loss is reported", func() bool { return c.missesDatagrams(other, (lead+2)%3) })
+	})
+}

@@ -1,0 +1,196 @@
+package driver
+
+import (
+	"bytes"
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// A detour is a stream that carries a second copy of each message while datagrams may be lost. The datagrams are still
+// sent, so their return is noticed. A node takes the detour to a peer
+//
+//   - when the peer has sent no datagram for two heartbeats after a message to it;
+//   - when the peer reports the same on its own detour: datagrams may be lost in one direction only.
+//
+// A record is one byte, 1 if its sender misses datagrams, and a message. The sender writes an empty record with each
+// heartbeat, and the receiver answers each record with an empty one. Both end a detour that was silent for an election
+// timeout: after an outage TCP would deliver old messages, and late.
+const (
+	detourQueue = 16
+	detourIdle  = 5 * time.Second // a detour without messages ends
+	// askedFor is how long a peer's report of missing datagrams counts.
+	askedFor = time.Second
+	// lostAfter is how long messages must arrive only on the detour until the loss is reported.
+	lostAfter = 2 * time.Second
+)
+
+// paths holds the state of the two ways to each peer. It is safe for concurrent use.
+type paths struct {
+	timing core.Timing
+
+	mu      sync.Mutex
+	peers   map[core.NodeID]*path
+	detours map[detourKey]chan []byte
+}
+
+type path struct {
+	heard      time.Time // the newest datagram of the peer
+	unanswered time.Time // the first message to the peer since then; zero: none
+	asked      time.Time // the peer's newest report that it misses datagrams
+	// The first and the newest message on the peer's detour since its newest datagram; zero: none.
+	firstDetour, lastDetour time.Time
+}
+
+type detourKey struct {
+	to   core.NodeID
+	addr netip.AddrPort
+}
+
+// of returns the path of a node. The caller holds mu.
+func (p *paths) of(id core.NodeID) *path {
+	if p.peers[id] == nil {
+		if p.peers == nil || len(p.peers) >= 4*maxMembers {
+			p.peers = map[core.NodeID]*path{}
+		}
+		p.peers[id] = &path{}
+	}
+	return p.peers[id]
+}
+
+// datagram records an authentic datagram.
+func (p *paths) datagram(from core.NodeID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	x := p.of(from)
+	*x = path{heard: time.Now(), asked: x.asked}
+}
+
+// detoured records a message on the detour of a peer.
+func (p *paths) detoured(from core.NodeID, asks bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	x, now := p.of(from), time.Now()
+	if asks {
+		x.asked = now
+	}
+	if now.Sub(x.lastDetour) > detourIdle {
+		x.firstDetour = now
+	}
+	x.lastDetour = now
+}
+
+// lastDatagram returns when the newest datagram of a node arrived.
+func (p *paths) lastDatagram(id core.NodeID) time.Time {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.of(id).heard
+}
+
+// DatagramsLost implements Liveness.
+func (g *gossip) DatagramsLost(from core.NodeID) bool {
+	g.paths.mu.Lock()
+	defer g.paths.mu.Unlock()
+	x := g.paths.of(from)
+	return x.lastDetour.Sub(x.firstDetour) > lostAfter && time.Since(x.lastDetour) < detourIdle
+}
+
+// detour sends a copy of a message if its datagram may be lost. It does not block.
+func (g *gossip) detour(to detourKey, message []byte) {
+	p := &g.paths
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	x, now := p.of(to.to), time.Now()
+	if x.unanswered.IsZero() {
+		x.unanswered = now
+	}
+	record := []byte{0}
+	if now.Sub(x.unanswered) >= 2*p.timing.Heartbeat {
+		record[0] = 1
+	} else if now.Sub(x.asked) > askedFor {
+		return
+	}
+	queue := p.detours[to]
+	if queue == nil && g.ctx.Err() == nil {
+		queue = make(chan []byte, detourQueue)
+		p.detours[to] = queue
+		g.wg.Go(func() { g.runDetour(to, queue) })
+	}
+	select {
+	case queue <- append(record, message...):
+	default: // the election repeats its messages
+	}
+}
+
+// runDetour runs one connection. After a failure it discards the messages of two heartbeats.
+func (g *gossip) runDetour(to detourKey, queue chan []byte) {
+	if err := g.writeDetour(to, queue); err != nil {
+		g.log.Debug("no detour", "error", err, "peer", string(to.to))
+		g.sockets.waitOrClosed(2 * g.paths.timing.Heartbeat)
+	}
+	g.paths.mu.Lock()
+	defer g.paths.mu.Unlock()
+	delete(g.paths.detours, to)
+}
+
+func (g *gossip) writeDetour(to detourKey, queue chan []byte) error {
+	patience := g.paths.timing.MinElection
+	s, err := g.sockets.dialNode(g.ctx, to.to, to.addr, kindDetour, patience)
+	if err != nil {
+		return err
+	}
+	defer s.Close() //nolint:errcheck // a message may be lost
+	silent := make(chan error, 1)
+	g.wg.Go(func() {
+		var err error
+		for err == nil {
+			if err = s.SetDeadline(time.Now().Add(patience)); err == nil {
+				_, err = s.readRecord(s.Conn)
+			}
+		}
+		silent <- err
+	})
+	tick := time.NewTicker(g.paths.timing.Heartbeat)
+	defer tick.Stop()
+	for used := time.Now(); err == nil && time.Since(used) < detourIdle; {
+		select {
+		case record := <-queue:
+			used = time.Now()
+			err = s.writeRecord(record)
+		case <-tick.C:
+			err = s.writeRecord(nil)
+		case err = <-silent:
+		case <-g.ctx.Done():
+			return nil
+		}
+	}
+	return err
+}
+
+// readDetour receives the messages on the detour of a peer. It returns nil when the connection ends.
+func (g *gossip) readDetour(s *stream) error {
+	_, began, err := g.sessions.secretsWith(s.peer)
+	for err == nil {
+		record, ok := s.nextRecord(g.paths.timing.MinElection)
+		if !ok {
+			break
+		}
+		// A key that was withdrawn must not live on in a connection.
+		_, now, _ := g.sessions.secretsWith(s.peer)
+		if !slices.EqualFunc(began, now, func(a, b secret) bool { return bytes.Equal(a, b) }) {
+			return fmt.Errorf("%w: the keys of %s have changed", ErrMalformed, s.peer)
+		}
+		if len(record) > 0 {
+			g.paths.detoured(s.peer, record[0] == 1)
+			g.message(s.peer, s.origin(), record[1:])
+		}
+		if s.writeRecord(nil) != nil {
+			break
+		}
+	}
+	return err
+}
