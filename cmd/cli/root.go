@@ -44,14 +44,16 @@ func (p *program) execute(ctx context.Context, args []string, stdout, stderr io.
 	root.SetArgs(args)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
-	if err := root.ExecuteContext(ctx); err != nil {
-		if status, ok := errors.AsType[exitError](err); ok {
-			return int(status)
-		}
-		fmt.Fprintln(stderr, string(p.Program)+": "+oneLine(err)) //nolint:errcheck // nothing can be done about it
-		return 1
+	return p.printError(stderr, root.ExecuteContext(ctx))
+}
+
+// printError prints the error of a command, unless the command has done that, and returns the exit status.
+func (p *program) printError(stderr io.Writer, err error) int {
+	if status, ok := errors.AsType[exitError](err); ok || err == nil {
+		return int(status)
 	}
-	return 0
+	fmt.Fprintln(stderr, string(p.Program)+": "+oneLine(err)) //nolint:errcheck // nothing can be done about it
+	return 1
 }
 
 func newRoot(p *program) *cobra.Command {

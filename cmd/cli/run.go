@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/signal"
 	"slices"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/cmd/internal/logqueue"
 	"github.com/baton-ha/baton/cmd/internal/supervise"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
@@ -43,7 +45,8 @@ func newRunCmd(p *program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "run --config FILE", Short: "Run a node", Args: cobra.NoArgs,
 		Long: "run runs one node until SIGTERM or SIGINT. The node then transfers leadership, closes and exits\n" +
-			"with status 0. A second signal ends it immediately. Logs go to stderr.\n\n" +
+			"with status 0. A second signal ends it immediately. Logs go to stderr; if their reader is\n" +
+			"too slow, lines are dropped and counted.\n\n" +
 			"The command starts the node as a separate worker process. If the worker dies, the command\n" +
 			"notifies the other nodes, so that they need not wait for a timeout, and restarts it. With\n" +
 			"--no-supervise there is only one process.\n\n" +
@@ -51,9 +54,21 @@ func newRunCmd(p *program) *cobra.Command {
 			"API, without a vote and keys.\n\n" +
 			"The worker has the node's keys in memory. Without --allow-debugger it writes no core dump, and\n" +
 			"only root can attach a debugger.",
-		RunE: func(cmd *cobra.Command, _ []string) error {
+		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			stderr := cmd.ErrOrStderr()
+			if _, file := stderr.(*os.File); !file {
+				stderr = &lockedWriter{to: stderr}
+			}
+			logs := logqueue.New(stderr)
+			cmd.SetErr(logs)
+			defer func() {
+				if status := p.printError(logs, err); status != 0 {
+					err = exitError(status)
+				}
+				logs.Close()
+			}()
 			if !noSupervise && !worker {
-				return p.superviseNode(cmd, file, traceFile, debugger, versions)
+				return p.superviseNode(cmd, stderr, file, traceFile, debugger, versions)
 			}
 			if len(versions) > 0 {
 				demonstrated := *p
@@ -69,7 +84,6 @@ func newRunCmd(p *program) *cobra.Command {
 			defer done()
 			parent := supervise.Alone()
 			if worker {
-				var err error
 				if parent, err = supervise.Attach(func() { os.Exit(1) }); err != nil {
 					return err
 				}
@@ -101,20 +115,19 @@ func newRunCmd(p *program) *cobra.Command {
 	return cmd
 }
 
-// exitError is the exit status of a worker that has already printed its error.
+// exitError is the exit status of a command that has already printed its error or its result.
 type exitError int
 
 func (e exitError) Error() string { return fmt.Sprintf("the node ended with status %d", int(e)) }
 
-// superviseNode runs the node as a worker process. The worker reads the config and reports its errors.
-func (p *program) superviseNode(cmd *cobra.Command, file, traceFile string, debugger bool, versions []string) error {
+// superviseNode runs the node as a worker process. The worker reads the config and reports its errors. It has its
+// own queue in front of stderr.
+func (p *program) superviseNode(cmd *cobra.Command, stderr io.Writer, file, traceFile string, debugger bool,
+	versions []string,
+) error {
 	self, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("start the worker: %w; use --no-supervise to run without one", err)
-	}
-	stderr := cmd.ErrOrStderr()
-	if _, file := stderr.(*os.File); !file {
-		stderr = &lockedWriter{to: stderr}
 	}
 	worker := []string{self, "run", "--config", file, "--worker"}
 	if traceFile != "" {
@@ -132,7 +145,7 @@ func (p *program) superviseNode(cmd *cobra.Command, file, traceFile string, debu
 		Command: worker, Reload: hangups,
 		Stdout: cmd.OutOrStdout(), Stderr: stderr,
 		Logger: func(level, format string) zerolog.Logger {
-			return newLogger(stderr, config.Log{Level: level, Format: format})
+			return newLogger(cmd.ErrOrStderr(), config.Log{Level: level, Format: format})
 		},
 		Notify: supervise.NotifySystemd,
 	})
@@ -179,8 +192,12 @@ func (p *program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	traceFile string, hangups <-chan os.Signal,
 ) error {
 	tuneGC()
-	held := &holdingWriter{to: cmd.ErrOrStderr()}
+	logs := cmd.ErrOrStderr().(*logqueue.Queue)
+	held := &holdingWriter{to: logs}
 	log, gate := newGatedLogger(held, files.Config.Log)
+	logs.ReportTo(log)
+	metrics := []prometheus.Collector{logs.Metric("baton_log_lines_lost_total",
+		"Log lines that were dropped because the reader of the log was too slow or had ended.")}
 	cfg := nodeConfig(files, log)
 	cfg.Apps = p.apps
 	cfg.SupervisorPID = parent.PID()
@@ -197,12 +214,21 @@ func (p *program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 		}
 	}
 	if traceFile != "" && !files.Config.Replica() {
-		f, err := os.OpenFile(traceFile, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+		f, err := os.OpenFile(traceFile, os.O_CREATE|os.O_APPEND|os.O_RDWR, 0o600) // waits for no reader
 		if err != nil {
 			return fmt.Errorf("--trace: %w", err)
 		}
 		defer f.Close() //nolint:errcheck // the important data was written before it took effect
-		cfg.Trace = trace.New(f, cfg.Logger)
+		cfg.Trace = trace.New(f, log)
+		// A checker needs each line before its effect, which only a regular file can take without a reader.
+		if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() {
+			lines := logqueue.New(f)
+			defer lines.Close()
+			lines.ReportTo(log.With().Str("part", "trace").Logger())
+			cfg.Trace = trace.New(lines, log)
+			metrics = append(metrics, lines.Metric("baton_trace_lines_lost_total",
+				"Lines of --trace that were dropped because the reader of the pipe was too slow or had ended."))
+		}
 	}
 	reload := &reloader{
 		program: p, file: file, gate: gate, log: log, parent: parent, files: *files,
@@ -214,6 +240,9 @@ func (p *program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 		return err
 	}
 	roles, err := newRoles(files, n, log)
+	for _, m := range metrics {
+		err = errors.Join(err, n.AddMetrics(m))
+	}
 	if err == nil {
 		err = held.release()
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
+	"github.com/baton-ha/baton/cmd/internal/logqueue"
 	"github.com/baton-ha/baton/cmd/validator/signstate"
 )
 
@@ -23,12 +24,17 @@ var version = "dev"
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := command().ExecuteContext(ctx)
-	stop()
-	if err != nil {
-		_, _ = fmt.Fprintln(os.Stderr, "baton-validator:", strings.ReplaceAll(err.Error(), "\n", "; "))
-		os.Exit(1)
+	logs := logqueue.New(os.Stderr)
+	root := command()
+	root.SetErr(logs)
+	status := 0
+	if err := root.ExecuteContext(ctx); err != nil {
+		_, _ = fmt.Fprintln(logs, "baton-validator:", strings.ReplaceAll(err.Error(), "\n", "; "))
+		status = 1
 	}
+	stop()
+	logs.Close()
+	os.Exit(status)
 }
 
 func command() *cobra.Command {
@@ -57,7 +63,14 @@ func runCommand(load func() (*config, error)) *cobra.Command {
 				Out: cmd.ErrOrStderr(), NoColor: true, TimeFormat: time.RFC3339,
 				TimeLocation: time.UTC,
 			}
-			return run(cmd.Context(), cfg, zerolog.New(out).With().Timestamp().Logger())
+			log := zerolog.New(out).With().Timestamp().Logger()
+			logs, ok := out.Out.(*logqueue.Queue)
+			if !ok {
+				return run(cmd.Context(), cfg, log)
+			}
+			logs.ReportTo(log)
+			return run(cmd.Context(), cfg, log, logs.Metric("baton_validator_log_lines_lost_total",
+				"Log lines that were dropped because the reader of the log was too slow or had ended."))
 		},
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/rs/zerolog"
 
@@ -23,8 +24,8 @@ const (
 	shutdownTime = 10 * time.Second
 )
 
-// run signs until ctx ends, or until this machine cannot go on.
-func run(ctx context.Context, cfg *config, log zerolog.Logger) (err error) {
+// run signs until ctx ends, or until this machine cannot go on. It serves more beside its own metrics.
+func run(ctx context.Context, cfg *config, log zerolog.Logger, more ...prometheus.Collector) (err error) {
 	store, err := driver.OpenFileStore(cfg.DataDir)
 	if err != nil {
 		return err
@@ -56,6 +57,7 @@ func run(ctx context.Context, cfg *config, log zerolog.Logger) (err error) {
 	}()
 
 	m := newMetrics()
+	m.registry.MustRegister(more...)
 	var connections []*connection
 	var signers []*signer
 	for _, ch := range cfg.Chains {

@@ -31,6 +31,8 @@
 //
 // # Limits
 //
+// The promise holds for a regular file. `baton run` never waits for the reader of a pipe: it drops lines instead.
+//
 // Heartbeats and pre-votes are not recorded, because the checker does not need them. Nothing is fsynced. Without a
 // trace the package does nothing; with one, a step of the owner loop with events costs one write(2).
 package trace

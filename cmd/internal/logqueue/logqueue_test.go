@@ -1,0 +1,56 @@
+package logqueue
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/rs/zerolog"
+)
+
+// While nobody reads, writes return and are counted. Then the reader gets the oldest lines in order, and the count.
+func TestSlowReaderCostsLines(t *testing.T) {
+	r, w := io.Pipe()
+	q := New(w)
+	q.ReportTo(zerolog.New(q))
+	const lines = 2 * maxBytes / 1000
+	for i := range lines {
+		if _, err := fmt.Fprintf(q, "%999d\n", i); err != nil {
+			t.Fatal(err)
+		}
+	}
+	lost := int(q.Lost())
+	in := bufio.NewScanner(r)
+	previous := -1
+	for range lines - lost {
+		var got int
+		in.Scan()
+		if _, err := fmt.Sscan(in.Text(), &got); err != nil || got <= previous {
+			t.Fatalf("line %d after line %d: %v", got, previous, err)
+		}
+		previous = got
+	}
+	if lost == 0 || !in.Scan() || !strings.Contains(in.Text(), fmt.Sprintf(`"lines":%d,`, lost)) {
+		t.Errorf("%d lines were lost, and the last line is %q", lost, in.Text())
+	}
+	q.Close()
+}
+
+func TestReaderHasEnded(t *testing.T) {
+	r, w := io.Pipe()
+	if err := r.Close(); err != nil {
+		t.Fatal(err)
+	}
+	q := New(w)
+	q.ReportTo(zerolog.New(q))
+	if _, err := io.WriteString(q, "one\ntwo\n"); err != nil {
+		t.Fatal(err)
+	}
+	q.Close()
+	<-q.done
+	if q.Lost() != 2 {
+		t.Errorf("%d lines were lost, want 2", q.Lost())
+	}
+}
