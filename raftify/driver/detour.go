@@ -14,7 +14,7 @@ import (
 // A detour is a stream that carries a second copy of each message while datagrams may be lost. The datagrams are still
 // sent, so their return is noticed. A node takes the detour to a peer
 //
-//   - when the peer has sent no datagram for two heartbeats after a message to it;
+//   - when the peer has sent no datagram for two heartbeats after a request to it, or only messages on its own detour;
 //   - when the peer reports the same on its own detour: datagrams may be lost in one direction only.
 //
 // A record is one byte, 1 if its sender misses datagrams, and a message. The sender writes an empty record with each
@@ -40,7 +40,7 @@ type paths struct {
 
 type path struct {
 	heard      time.Time // the newest datagram of the peer
-	unanswered time.Time // the first message to the peer since then; zero: none
+	unanswered time.Time // the first request to the peer since then; zero: none
 	asked      time.Time // the peer's newest report that it misses datagrams
 	// The first and the newest message on the peer's detour since its newest datagram; zero: none.
 	firstDetour, lastDetour time.Time
@@ -99,17 +99,30 @@ func (g *gossip) DatagramsLost(from core.NodeID) bool {
 	return x.lastDetour.Sub(x.firstDetour) > lostAfter && time.Since(x.lastDetour) < detourIdle
 }
 
+// isRequest reports whether the receiver of a message answers it.
+func isRequest(m *core.Message) bool {
+	switch m.Type {
+	case core.MsgHB, core.MsgPreVote, core.MsgVote, core.MsgBootProbe, core.MsgBootPropose, core.MsgJoin:
+		return true
+	case core.MsgPing:
+		return m.Statement == nil || m.Seq != 0
+	default:
+		return false
+	}
+}
+
 // detour sends a copy of a message if its datagram may be lost. It does not block.
-func (g *gossip) detour(to detourKey, message []byte) {
+func (g *gossip) detour(to detourKey, message []byte, request bool) {
 	p := &g.paths
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	x, now := p.of(to.to), time.Now()
-	if x.unanswered.IsZero() {
+	if request && x.unanswered.IsZero() {
 		x.unanswered = now
 	}
 	record := []byte{0}
-	if now.Sub(x.unanswered) >= 2*p.timing.Heartbeat {
+	limit := 2 * p.timing.Heartbeat
+	if !x.unanswered.IsZero() && now.Sub(x.unanswered) >= limit || x.lastDetour.Sub(x.firstDetour) >= limit {
 		record[0] = 1
 	} else if now.Sub(x.asked) > askedFor {
 		return
@@ -160,7 +173,9 @@ func (g *gossip) writeDetour(to detourKey, queue chan []byte) error {
 		select {
 		case record := <-queue:
 			used = time.Now()
-			err = s.writeRecord(record)
+			if err = g.sessions.checkKeys(s); err == nil {
+				err = s.writeRecord(record)
+			}
 		case <-tick.C:
 			err = s.writeRecord(nil)
 		case err = <-silent:
@@ -173,24 +188,29 @@ func (g *gossip) writeDetour(to detourKey, queue chan []byte) error {
 
 // readDetour receives the messages on the detour of a peer. It returns nil when the connection ends.
 func (g *gossip) readDetour(s *stream) error {
-	_, began, err := g.sessions.secretsWith(s.peer)
-	for err == nil {
+	for {
 		record, ok := s.nextRecord(g.paths.timing.MinElection)
 		if !ok {
-			break
+			return nil
 		}
-		// A key that was withdrawn must not live on in a connection.
-		_, now, _ := g.sessions.secretsWith(s.peer)
-		if !slices.EqualFunc(began, now, func(a, b secret) bool { return bytes.Equal(a, b) }) {
-			return fmt.Errorf("%w: the keys of %s have changed", ErrMalformed, s.peer)
+		if err := g.sessions.checkKeys(s); err != nil {
+			return err
 		}
 		if len(record) > 0 {
 			g.paths.detoured(s.peer, record[0] == 1)
 			g.message(s.peer, s.origin(), record[1:])
 		}
-		if s.writeRecord(nil) != nil {
-			break
+		if sent := s.writeRecord(nil) == nil; !sent {
+			return nil
 		}
+	}
+}
+
+// checkKeys returns an error if the key of a stream was withdrawn. It must not live on in a connection.
+func (p *peerSessions) checkKeys(s *stream) error {
+	to, _, err := p.secretsWith(s.peer)
+	if err == nil && !slices.ContainsFunc(to, func(x secret) bool { return bytes.Equal(x, s.secret) }) {
+		err = fmt.Errorf("%w: the keys of %s have changed", ErrMalformed, s.peer)
 	}
 	return err
 }

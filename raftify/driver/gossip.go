@@ -217,7 +217,7 @@ func (g *gossip) Send(to core.NodeID, addr string, m core.Message) {
 		g.count.noAddress.Add(1)
 		return
 	}
-	defer g.detour(detourKey{to, o.ap}, b)
+	defer g.detour(detourKey{to, o.ap}, b, isRequest(&m))
 	if o.b, err = g.sessions.seal(to, kindMessage, b, o.ap); err == nil {
 		ok, err = g.sockets.send(o.b, o.ap)
 	}

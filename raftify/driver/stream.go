@@ -40,6 +40,7 @@ var streamKinds = []byte{kindMessage, kindGossip, kindDetour, kindProbe}
 type stream struct {
 	net.Conn
 	peer           core.NodeID
+	secret         secret // from which out is derived
 	out, in        cipher.AEAD
 	sent, received uint64
 	rest           []byte // decrypted, not read yet
@@ -131,7 +132,7 @@ func (p *peerSessions) accept(conn net.Conn) (s *stream, kind byte, err error) {
 }
 
 func newStream(conn net.Conn, peer core.NodeID, to, from secret, hello, answer []byte) (*stream, error) {
-	s := &stream{Conn: conn, peer: peer}
+	s := &stream{Conn: conn, peer: peer, secret: to}
 	var err error
 	if s.out, err = to.cipher(streamPurpose, hello, answer); err != nil {
 		return nil, err
