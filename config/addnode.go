@@ -23,6 +23,8 @@ type JoinOptions struct {
 	ID, Host string
 	// Out is the folder to write. It is created if necessary and must be empty.
 	Out string
+	// Replace allows an id that Like has among its peers. The new node takes the place of that peer.
+	Replace bool
 }
 
 // JoinResult has the values for `member add`.
@@ -42,7 +44,11 @@ func (p Program) Join(opts JoinOptions) (*JoinResult, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, taken := like.peerByID(opts.ID); taken {
+	if i := slices.IndexFunc(like.Peer.Peers, func(p Peer) bool { return p.ID == opts.ID }); i >= 0 && opts.Replace &&
+		opts.ID != like.ID {
+		like.Peer.Peers = slices.Delete(like.Peer.Peers, i, i+1)
+		like.Raftify.PeerList = slices.Delete(like.Raftify.PeerList, i, i+1)
+	} else if i >= 0 {
 		return nil, &settings.FieldError{
 			Field: "id", Value: opts.ID, Want: "an id that no peer in " + opts.Like + " has",
 		}

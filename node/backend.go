@@ -1,9 +1,7 @@
 package node
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -12,7 +10,6 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/base"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/node/peer"
@@ -65,7 +62,7 @@ func (n *Node) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) [
 func (n *Node) Status() api.Status {
 	s := n.raft.Status()
 	st := n.finals.State()
-	out := n.base.Status(st, n.health.Status())
+	out := n.base.Status(st)
 	out.State = wire.State(s.Role.String())
 	out.Term = uint64(s.Term)
 	out.Leader = string(s.Leader)
@@ -84,8 +81,8 @@ func (n *Node) Status() api.Status {
 		}
 		admission, _ := s.Cfg.Admission(m.ID)
 		out.Members = append(out.Members, api.Member{
-			ID: string(m.ID), Voter: m.Voter, Alive: m.Alive, Height: r.Height, CodeVersions: r.CodeVersions,
-			Held: admission.State == core.AdmissionNoVote,
+			ID: string(m.ID), Addr: m.Addr, Voter: m.Voter, Alive: m.Alive, Height: r.Height,
+			CodeVersions: r.CodeVersions, Held: admission.State == core.AdmissionNoVote,
 		})
 	}
 	for _, p := range s.Cfg.Admissions {
@@ -98,23 +95,6 @@ func (n *Node) Status() api.Status {
 		}
 	}
 	return out
-}
-
-// Ready returns nil if this node has caught up and is in contact with a leader.
-func (n *Node) Ready() error {
-	v := n.loop.view.Load()
-	h := n.finals.Height()
-	switch {
-	case v.Leader == "" || v.Leader == n.cfg.ID && !v.Leading:
-		return errors.New(cmp.Or(n.awaitedCluster(), "no contact with a leader"))
-	case n.genesisCheck.Mismatch(v.Leader) != "":
-		return errors.New(n.genesisCheck.Mismatch(v.Leader))
-	case n.base.MissingCode() != nil:
-		return n.base.MissingCode()
-	case v.LeaderHeight > h+base.ReadyLag:
-		return fmt.Errorf("%d blocks behind the leader", v.LeaderHeight-h)
-	}
-	return nil
 }
 
 // Leading reports whether this node leads under a lease that is valid now.
@@ -151,13 +131,22 @@ func (n *Node) WatchCluster(ctx context.Context) <-chan *api.Cluster { return n.
 // selfStatus returns the status that this node gives to its peers.
 func (n *Node) selfStatus() wire.NodeReport {
 	s := n.Status()
-	return wire.NodeReport{
+	r := wire.NodeReport{
 		State: s.State, Term: s.Term, Leader: s.Leader, Height: s.Height, Tip: n.loop.view.Load().Tip.Height,
 		LeaseMs: s.LeaseMs,
 		Syncing: s.Syncing, Ready: n.Ready() == nil, Health: s.Health, UptimeMs: time.Since(n.start).Milliseconds(),
 		API:          n.apiURL(),
-		CodeVersions: s.CodeVersions, ClockMs: n.clocks.OwnMs(),
+		CodeVersions: s.CodeVersions, ClockMs: n.clocks.OwnMs(), Version: n.cfg.Version, Problems: s.Problems,
+		Empty: s.ConfigVersion == 0, Starting: n.raft.Status().CheckingFolder, Stopping: n.stopping.Load(),
+		Backfilling: n.base.Backfill.Missing(),
 	}
+	if leader, reason, _ := n.base.Leaders.Present(); leader == n.cfg.ID {
+		r.LeaderReason = reason
+	}
+	if r.Empty {
+		r.NoFounder = n.noFounder
+	}
+	return r
 }
 
 // apiURL returns the URL of this node's API for other hosts, "" before the API listens. If it listens on all addresses,
@@ -253,7 +242,11 @@ func (n *Node) SetPeers(links []peer.Peer, gossip []core.Peer) error {
 func (n *Node) SetGossipKeys(keys [][]byte) error {
 	n.reload.Lock()
 	defer n.reload.Unlock()
-	return n.raft.SetKeys(keys)
+	if err := n.raft.SetKeys(keys); err != nil {
+		return err
+	}
+	n.gossipKeys = keys
+	return nil
 }
 
 // SetChainLimit changes how fast the chain may grow while this node leads: Limits.ChainBytes and ChainBurst.

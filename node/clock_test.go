@@ -30,14 +30,11 @@ func (c *testCluster) clockMetrics(i int) (offset time.Duration, alarms float64)
 		c.t.Fatal(err)
 	}
 	for _, m := range all {
-		switch m.GetName() {
-		case "baton_clock_offset_seconds":
+		if m.GetName() == "baton_clock_offset_seconds" {
 			offset = time.Duration(m.GetMetric()[0].GetGauge().GetValue()) * time.Second
-		case "baton_alarms_total":
-			alarms = m.GetMetric()[0].GetCounter().GetValue()
 		}
 	}
-	return offset, alarms
+	return offset, c.nodes[i].alarms(c.t)
 }
 
 // leadWithWrongClock has a node lead with a wrong clock, while the others are unfit and cannot replace it. It returns

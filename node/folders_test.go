@@ -115,12 +115,15 @@ func (n *testNode) alarms(t *testing.T) float64 {
 	if err != nil {
 		t.Fatal(err)
 	}
+	sum := 0.0
 	for _, f := range families {
-		if f.GetName() == "baton_alarms_total" {
-			return f.Metric[0].Counter.GetValue()
+		for _, m := range f.Metric {
+			if f.GetName() == "baton_alarms_total" {
+				sum += m.Counter.GetValue()
+			}
 		}
 	}
-	return 0
+	return sum
 }
 
 // Two machines are set up with the same id and key. The first stays a member, the cluster keeps working and raises an

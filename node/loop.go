@@ -12,7 +12,9 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/cluster"
 	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/health"
 	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/node/trace"
@@ -41,6 +43,7 @@ type ownerLoop struct {
 // afterStep carries out what the replication core wants. raftify calls it after each input, when the hard state that
 // the input caused is queued for writing already: there is one order for both layers (PROTOCOL R1).
 func (l *ownerLoop) afterStep(now core.Instant, c *core.Core) {
+	c.SetPaused(cluster.PausedUntil(c.Status().Cfg) > now.Real/int64(time.Millisecond))
 	l.pauseFetching(now, c)
 	for l.chain.HasReady() {
 		r := l.chain.Ready()
@@ -147,6 +150,7 @@ func (l *ownerLoop) publish(c *core.Core) {
 		LeaderHeight: l.chain.LeaderHeight(), Members: len(s.Cfg.Members), MayActivate: l.chain.MayActivate(),
 	}
 	l.node.membership.Observe(s.Cfg)
+	l.node.recorder.Configuration(s.Cfg)
 	if v == *old {
 		return
 	}
@@ -176,7 +180,20 @@ func (l *ownerLoop) recordLeader(v *replication.View) {
 	if leader == l.node.cfg.ID && !v.Leading {
 		leader = ""
 	}
-	l.node.base.Leaders.Record(leader, v.Term, time.Now())
+	n, now := l.node, time.Now()
+	// The time without a leader begins at the last message of the old one, not when this node notices its absence.
+	if old, _, _ := n.base.Leaders.Present(); old != leader && old != "" {
+		for _, m := range n.raft.Members() {
+			if string(m.ID) == old && m.Heard && !m.Self {
+				n.base.Leaders.Record("", v.Term, now.Add(-m.LastHeard))
+			}
+		}
+	}
+	n.base.Leaders.Record(leader, v.Term, now)
+	if leader == n.cfg.ID {
+		n.base.Leaders.SetReason(v.Term, n.recorder.Cause())
+	}
+	n.base.Monitor.CheckNow()
 	l.node.peerStatus.Poll()
 }
 
@@ -221,7 +238,7 @@ func (l *ownerLoop) event(e replication.Event) {
 		about(l.log.Warn()).Uint64("term", uint64(e.CTerm)).
 			Msg("damaged blocks of the own chain are back, or a later leader's took their place")
 	case replication.EventAlarm:
-		l.node.metrics.alarms.Inc()
+		l.node.base.Monitor.Alarm(health.AlarmReplication)
 		about(l.log.Error()).Msg(e.Detail)
 	}
 }

@@ -20,7 +20,6 @@ type metrics struct {
 	blockTxs     prometheus.Histogram
 	dropped      prometheus.Counter
 	malformed    prometheus.Counter
-	alarms       prometheus.Counter
 	elected      prometheus.Counter
 	upgradePause prometheus.Gauge
 }
@@ -36,11 +35,10 @@ func newMetrics(reg *prometheus.Registry) *metrics {
 	}
 	m := &metrics{
 		blocks: counter("blocks_final_total", "Blocks that became final on this node since it started."),
-		txs:    counter("transactions_final_total", "Transactions in those blocks."),
+		txs:    counter("transactions_final_total", "Transactions that became final on this node since it started."),
 		dropped: counter("peer_messages_dropped_total",
 			"Replication messages that were dropped because the queue of the peer was full."),
 		malformed: counter("peer_messages_malformed_total", "Malformed messages and answers of peers."),
-		alarms:    counter("alarms_total", "Events that an operator must look at; see the log."),
 		elected:   counter("elections_won_total", "Elections that this node won since it started."),
 		submit:    histogram("submit_seconds", "Time from a client's transaction to its final answer.", 0.0005, 16),
 		commit: histogram("commit_seconds", "Time from the proposal of a block by this node to its commit.", 0.0005,
@@ -52,7 +50,7 @@ func newMetrics(reg *prometheus.Registry) *metrics {
 				"this run has not seen both.",
 		}),
 	}
-	reg.MustRegister(m.blocks, m.txs, m.submit, m.commit, m.blockTxs, m.dropped, m.malformed, m.alarms, m.elected,
+	reg.MustRegister(m.blocks, m.txs, m.submit, m.commit, m.blockTxs, m.dropped, m.malformed, m.elected,
 		m.upgradePause)
 	return m
 }
@@ -70,7 +68,7 @@ func (n *Node) collect(ch base.Samples) {
 	gauge := ch.Gauge
 	counter := ch.Counter
 	s, v := n.raft.Status(), n.loop.view.Load()
-	gauge("term", "Election term.", float64(s.Term))
+	gauge("term", "Number of the newest election that this node knows.", float64(s.Term))
 	for role := core.RoleFollower; role <= core.RoleLearner; role++ {
 		ch <- prometheus.MustNewConstMetric(base.Desc("role", "1 for the node's role in the election.", "role"),
 			prometheus.GaugeValue, base.Truth(role == s.Role), role.String())
@@ -98,13 +96,14 @@ func (n *Node) collect(ch base.Samples) {
 		float64(load.Bytes))
 
 	l := n.link.Stats()
-	gauge("peers_connected", "Peers that are connected.", float64(len(n.link.Connected())))
+	gauge("peers_connected", "Other nodes to which this node has a connection on the peer port.",
+		float64(len(n.link.Connected())))
 	counter("peer_received_bytes_total", "Bytes of frames received from peers.", l.BytesIn)
 	counter("peer_sent_bytes_total", "Bytes of frames sent to peers.", l.BytesOut)
 	counter("peer_received_frames_total", "Frames received from peers.", l.FramesIn)
 	counter("peer_sent_frames_total", "Frames sent to peers.", l.FramesOut)
 	counter("peer_frames_lost_total", "Frames lost because a queue was full or a connection was lost.", l.Drops)
-	counter("peer_refused_total", "Connections that were refused.", l.Refused)
+	counter("peer_refused_total", "Connections on the peer port that were refused.", l.Refused)
 	gauge("peer_queued_bytes", "Bytes that wait to be sent to peers.", float64(l.QueuedBytes))
 
 	g := n.raft.Stats()
@@ -117,20 +116,20 @@ func (n *Node) collect(ch base.Samples) {
 	counter("election_messages_lost_total", "Election messages that a full queue dropped.", g.Overflow)
 
 	d := n.store.Stats()
-	counter("store_batches_total", "Atomic changes written.", d.Batches)
-	counter("store_bytes_total", "Bytes written to the log.", d.Bytes)
+	counter("store_batches_total", "Atomic changes written to the block store.", d.Batches)
+	counter("store_bytes_total", "Bytes of changes written to the block store.", d.Bytes)
 	w := n.store.Written()
-	counter("disk_log_bytes_total", "Bytes written to the log's files.", w.Log)
-	counter("disk_journal_bytes_total", "Bytes written to the journal.", w.Journal)
-	counter("disk_flushed_bytes_total", "Bytes written to new tables.", w.Flushed)
-	counter("disk_compacted_bytes_total", "Bytes written by compactions.", w.Compacted)
-	gauge("store_queued_batches", "Changes that wait to be written.", float64(d.Queued))
+	counter("disk_log_bytes_total", "Bytes written to the block store's write-ahead log.", w.Log)
+	counter("disk_journal_bytes_total", "Bytes written to the block store's journal.", w.Journal)
+	counter("disk_flushed_bytes_total", "Bytes written to new tables of the block store.", w.Flushed)
+	counter("disk_compacted_bytes_total", "Bytes written by compactions of the block store.", w.Compacted)
+	gauge("store_queued_batches", "Changes that wait to be written to the block store.", float64(d.Queued))
 	buckets := map[float64]uint64{}
 	for i, bound := range blockstore.SyncBounds() {
 		buckets[bound.Seconds()] = d.SyncBuckets[i]
 	}
 	ch <- prometheus.MustNewConstHistogram(
-		base.Desc("fsync_seconds", "How long a group of changes waited for its fsync."),
+		base.Desc("fsync_seconds", "How long a group of changes to the block store waited for its fsync."),
 		d.Syncs, d.TotalSync.Seconds(), buckets)
 	if cp, ok := n.store.Checkpoint(); ok {
 		gauge("checkpoint_height", "Height of the newest stored state: a restart executes what came after it.",
@@ -140,14 +139,14 @@ func (n *Node) collect(ch base.Samples) {
 	p, syncing := n.base.Installer.Progress()
 	counter("sync_states_total", "Snapshots that this node has installed.", n.finals.Installs())
 	gauge("syncing", "1 while a snapshot is being transferred.", base.Truth(syncing))
-	gauge("sync_height", "Block whose state is, or was last, being transferred.", float64(p.Height))
-	gauge("sync_done", "How much of that state is here, 0 to 1.", p.Done)
-	gauge("sync_pieces", "Pieces of that state that are stored.", float64(p.Pieces))
-	gauge("sync_bytes_per_second", "Rate at which it arrives.", p.BytesPerSecond)
-	gauge("sync_remaining_seconds", "What is left at this pace.", p.Remaining.Seconds())
-	counter("sync_received_bytes_total", "Bytes of the state received, of the transfer under way or last.", p.Bytes)
+	gauge("sync_height", "Height of the snapshot that is, or was last, in transfer.", float64(p.Height))
+	gauge("sync_done", "Part of the snapshot in transfer that has arrived, 0 to 1.", p.Done)
+	gauge("sync_pieces", "Stored pieces of the snapshot in transfer.", float64(p.Pieces))
+	gauge("sync_bytes_per_second", "Rate at which the snapshot in transfer arrives.", p.BytesPerSecond)
+	gauge("sync_remaining_seconds", "Estimated time until the snapshot in transfer is complete.", p.Remaining.Seconds())
+	counter("sync_received_bytes_total", "Bytes received in the present or the last snapshot transfer.", p.Bytes)
 	counter("damaged_total", "Blocks and states of this node that were found damaged.", n.base.Repairer.Damaged())
 	counter("repaired_total", "Damaged blocks that were repaired.", n.base.Repairer.Repaired())
 	counter("scrub_passes_total", "Passes over all that is stored, to find damage.", n.base.Scrubber.Passes())
-	counter("scrub_bytes_total", "Bytes that these have read, about.", n.base.Scrubber.Bytes())
+	counter("scrub_bytes_total", "Bytes read by the passes that search for damage, about.", n.base.Scrubber.Bytes())
 }

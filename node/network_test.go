@@ -1,10 +1,12 @@
 package node
 
 import (
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/simtest/simulated"
 )
 
@@ -65,5 +67,23 @@ func TestNoDatagramsAtAll(t *testing.T) {
 		c.until("another node leads", func() bool { return c.leader() != lead })
 		c.pay(other, 1)
 		c.until("the loss is reported", func() bool { return c.missesDatagrams(other, (lead+2)%3) })
+	})
+}
+
+// A member gets another key while its messages take TCP. The connections of the old machine end.
+func TestReplacedKeyEndsDetours(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := running(t, 3, nil)
+		c.lead(0)
+		c.everywhere(func(r *simulated.Route) { r.NoDatagrams = true })
+		c.problem(2, wire.ReasonUDPLost, "node1 (127.0.0.1:7000)")
+		if err := c.nodes[0].MemberChange(within(t), wire.MemberRequest{
+			Op: wire.MemberAdd, ID: "node3", Key: fmt.Sprintf("%x", []byte(pubKey(testKey(77)))),
+			Addr: "127.0.0.9:7000", Force: true,
+		}); err != nil {
+			t.Fatal(err)
+		}
+		c.problem(2, wire.ReasonRemoved, "the key of this node is refused by node1")
+		c.verdict(0, "Silent: node3")
 	})
 }

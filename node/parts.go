@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/node/catchup"
 	"github.com/baton-ha/baton/node/cluster"
 	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/history"
 	"github.com/baton-ha/baton/node/peer"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/reads"
@@ -47,8 +48,9 @@ func (n *Node) makeParts() (err error) {
 	n.oldBlocks = b.NewSyncClient(genesis, connectedPeers{n.link, n.members, cfg.Sync.Sources})
 	others := (*otherMembers)(n)
 	err = b.Connect(n.finals, base.Head{
-		Node: n, Follower: n.loop, Election: n.loop, Members: n.client, Others: others,
-		Orders: reads.SignOrders(cfg.BridgeKey), Blocks: n.oldBlocks, States: b.NewSyncClient(genesis, others),
+		Node: n, Health: (*examination)(n), Follower: n.loop, Election: n.loop, Members: n.client,
+		Others: others, Orders: reads.SignOrders(cfg.BridgeKey), Blocks: n.oldBlocks,
+		States: b.NewSyncClient(genesis, others),
 	})
 	if err != nil {
 		return err
@@ -119,6 +121,7 @@ func (n *Node) makeElection() (err error) {
 	if err := n.marker.CheckFolder(n.store.Election(), n.loop.chain.Position()); err != nil {
 		return n.base.FolderError(err)
 	}
+	n.noFounder = n.whyNoFounder()
 	n.peers = cluster.NewPeerList(cfg.ID, cfg.Peer.Peers, n.link, n.log)
 	rcfg := cfg.Raftify
 	rcfg.ServiceAddr = cfg.Peer.Self().Addr
@@ -129,7 +132,7 @@ func (n *Node) makeElection() (err error) {
 		Logger:    electionLogger(n.log),
 		AfterStep: n.loop.afterStep, OnReady: n.loop.traceElection(), OnEvent: n.electionEvent, Fatal: n.base.Fail,
 		Clock: clock, Net: cfg.Machine.Net, Rand: cfg.Machine.Rand,
-		NodeKey: cfg.Peer.Key, PeerKey: n.peers.Key, OnJoinAnswer: n.peers.Offer,
+		NodeKey: cfg.Peer.Key, PeerKey: n.peers.Key, OnJoinAnswer: n.peers.Offer, ChangeRegister: cluster.ChangePause,
 	})
 	if errors.Is(err, driver.ErrStaleFolder) {
 		return n.base.FolderError(err)
@@ -156,16 +159,19 @@ func (n *Node) makeClusterParts() {
 		Backfill: n.base.Backfill,
 	})
 	n.clocks = cluster.NewClocks(cluster.ClocksConfig{
-		ID: cfg.ID, Clock: cfg.Machine.Clock, Election: n.raft, Chain: n.finals, Alarms: n.metrics.alarms,
-		Logger: n.log,
+		ID: cfg.ID, Clock: cfg.Machine.Clock, Election: n.raft, Chain: n.finals,
 	})
+	var recoveredAt int64
+	if at, _ := n.agent.Recovered(); !at.IsZero() {
+		recoveredAt = at.UnixMilli()
+	}
 	n.peerStatus = cluster.NewPeerStatus(cluster.StatusConfig{
 		Self: (*peerHandler)(n), Election: n.raft, View: view, Clocks: n.clocks, Events: &n.base.Events,
-		Lease: timings.LeaseDuration(),
+		Lease: timings.LeaseDuration(), Leaders: n.base.Leaders, RecoveredAt: recoveredAt,
 	}, n.client)
 	n.health = cluster.NewHealth(cluster.HealthConfig{
 		Disk: cfg.Machine.Disk, DataDir: cfg.DataDir, FreeBytes: uint64(cfg.Limits.FreeBytes), Code: n.base,
-		Clock: n.clocks, App: cfg.Health, Logger: n.log,
+		Clock: n.clocks, App: cfg.Health,
 	}, n.raft)
 	upgrade := cluster.UpgradeConfig{
 		ID: cfg.ID, Election: n.raft, View: view, Chain: n.finals, Engine: n.engine, Client: n.client, Proposer: n,
@@ -174,7 +180,17 @@ func (n *Node) makeClusterParts() {
 	n.upgrades = cluster.NewUpgrades(upgrade)
 	n.wanted = cluster.NewWantedVersion(cfg.UpgradeTo, upgrade)
 	n.failures = cluster.NewFailureDetector(n.raft, n.client, n.peers, timings, cfg.Machine.Network())
-	n.genesisCheck = cluster.NewGenesisCheck((*peerHandler)(n).ChainIdentity(), n.client, n.log, n.metrics.alarms)
+	n.genesisCheck = cluster.NewGenesisCheck((*peerHandler)(n).ChainIdentity(), n.client, n.log)
+	n.examiner.ElectionTimeout = timings.MinElection
+	n.prober = cluster.NewProber(n.raft, n.client)
+	n.gossipKeys = append([][]byte{cfg.Raftify.Encrypt}, cfg.Raftify.EncryptAlso...)
+	var err error
+	if n.journal, err = history.Open(cfg.Machine.Disk, cfg.StateDir, cfg.ID); err != nil {
+		n.log.Warn().Err(err).Msg("the history begins again")
+	}
+	n.recorder = history.NewRecorder(history.Config{
+		ID: cfg.ID, Journal: n.journal, Election: n.raft, Leaders: n.base.Leaders, Peers: n.peerStatus, Logger: n.log,
+	})
 }
 
 // nodeClock connects the engine, which is made first, to the clocks.

@@ -114,6 +114,9 @@ func (n *Node) watchUpgrade() {
 	events, pause := n.upgradeWatch.next(n.finals.State())
 	for i := range events {
 		n.base.Events.Publish(api.Event{Upgrade: &events[i]})
+		if events[i].Change == "activated" {
+			n.recorder.Upgraded(&events[i], n.finals.State().TimeMs())
+		}
 	}
 	if pause > 0 {
 		n.metrics.upgradePause.Set(pause.Seconds())

@@ -114,7 +114,7 @@ func localURL(listen string) string {
 }
 
 // adminAnswerBytes bounds an answer of the admin socket.
-const adminAnswerBytes = 1 << 20
+const adminAnswerBytes = 64 << 20
 
 // adminFlags select the node whose admin socket a command uses.
 type adminFlags struct {

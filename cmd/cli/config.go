@@ -24,15 +24,20 @@ import (
 
 func newConfigCheckCmd(p *program) *cobra.Command {
 	var (
-		file   string
-		asJSON bool
+		admin adminFlags
+		as    string
+		local bool
 	)
 	cmd := &cobra.Command{
 		Use: "check --config FILE", Short: "Check a config file and the files that it names", Args: cobra.NoArgs,
 		Long: "check validates a node's config like `baton run`, including environment variables, but starts\n" +
 			"nothing. It reads the config, the genesis file and the key files, and checks their modes and\n" +
-			"whether they fit together and to this program's application.",
+			"whether they fit together and to this program's application.\n\n" +
+			"It then tries the files and folders as the user of the service, and compares members, keys and\n" +
+			"timings with the other nodes that run. It prints the differences, and fails for those with which\n" +
+			"the node could not work.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			file := admin.config
 			n, err := p.openNode(file)
 			if err != nil {
 				return err
@@ -46,23 +51,41 @@ func newConfigCheckCmd(p *program) *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("genesis %s: %w", n.Config.Paths().Genesis, err)
 			}
-			if asJSON {
+			if _, err := p.checkAccess(file, n.Config, as); err != nil {
+				return err
+			}
+			var others comparison
+			if !local && !n.Config.Replica() {
+				others = admin.compareWithCluster(cmd.Context(), n)
+			}
+			if err := errors.Join(others.fatal...); err != nil {
+				return fmt.Errorf("%s does not fit the running cluster: %w", file, err)
+			}
+			if admin.asJSON {
 				return printJSON(cmd, struct {
 					OK      bool           `json:"ok"`
 					ChainID string         `json:"chain_id"`
 					Config  *config.Config `json:"config"`
-				}{true, n.Genesis.ChainID, n.Config})
+					comparison
+				}{true, n.Genesis.ChainID, n.Config, others})
 			}
 			if n.Config.Replica() {
 				return printf(cmd, "%s is good: replica %s of chain %s\n", file, n.Config.ID, n.Genesis.ChainID)
 			}
-			return printf(cmd, "%s is good: %s of %d nodes, chain %s\n",
-				file, n.Config.ID, len(n.Config.Peer.Peers), n.Genesis.ChainID)
+			text := fmt.Sprintf("%s is good: %s of %d nodes, chain %s\n", file, n.Config.ID, len(n.Config.Peer.Peers),
+				n.Genesis.ChainID)
+			if len(others.Compared) > 0 {
+				text += "compared with " + strings.Join(others.Compared, ", ") + "\n"
+			}
+			for _, line := range others.Differences {
+				text += "warning: " + line + "\n"
+			}
+			return p.printText(cmd, text)
 		},
 	}
-	addConfig(cmd, &file)
-	cobra.CheckErr(cmd.MarkFlagRequired("config"))
-	addJSON(cmd, &asJSON)
+	admin.add(cmd, p)
+	addUser(cmd, &as)
+	cmd.Flags().BoolVar(&local, "local", false, "do not ask the other nodes")
 	return cmd
 }
 

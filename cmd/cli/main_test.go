@@ -42,7 +42,8 @@ func baton(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	var out, errs bytes.Buffer
 	code = batonProgram().execute(t.Context(), args, &out, &errs)
-	if (code == 0) != (errs.Len() == 0) {
+	verdict := len(args) > 0 && (args[0] == "status" || args[0] == "doctor") && out.Len() > 0
+	if (code == 0 || verdict) != (errs.Len() == 0) {
 		t.Errorf("baton %v: status %d with stderr %q", args, code, errs.String())
 	}
 	return code, out.String(), errs.String()

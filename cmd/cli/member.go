@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/health"
 )
 
 func newMemberListCmd(p *program) *cobra.Command {
@@ -82,6 +84,9 @@ func (c *memberChange) run(cmd *cobra.Command) error {
 	if f := cmd.Flags().Lookup("id"); f != nil && c.req.ID == "" {
 		return errors.New("--id is empty: name the member")
 	}
+	if err := c.checkLoss(cmd.Context()); err != nil {
+		return err
+	}
 	var members wire.Members
 	if err := c.admin.call(cmd.Context(), http.MethodPost, "/members", c.req, &members); err != nil {
 		return err
@@ -96,6 +101,28 @@ func (c *memberChange) run(cmd *cobra.Command) error {
 		return printJSON(cmd, members)
 	}
 	return printf(cmd, "%s\n", c.done(members))
+}
+
+// checkLoss refuses to take a vote away if the other voters could not go on. The leader also checks that they answer.
+func (c *memberChange) checkLoss(ctx context.Context) error {
+	if c.req.Force || c.req.Op != wire.MemberRemove && c.req.Op != wire.MemberLeave {
+		return nil
+	}
+	var own wire.Status
+	if err := c.admin.call(ctx, http.MethodGet, "/status", nil, &own); err != nil {
+		return err
+	}
+	id := cmp.Or(c.req.ID, own.ID)
+	_, err := c.admin.awaitSafe(ctx, settleTime, func(view *wire.Cluster) error {
+		if _, member := memberOf(view, id); !member || health.CountVoters(view).All <= 2 {
+			return nil // the leader explains these cases
+		}
+		if err := health.MayRemove(view, id); err != nil {
+			return fmt.Errorf("without %s there would be no majority: %w", id, err)
+		}
+		return nil
+	})
+	return err
 }
 
 // await polls the members until c.until is true.
@@ -214,7 +241,7 @@ func newMemberLeaveCmd(p *program) *cobra.Command {
 			"node continues\n"+
 			"to follow, and may be stopped for any time without affecting the quorum. baton member promote makes it "+
 			"a voter again.")
-	c.canForce(cmd, "also if only one voter remains")
+	c.canForce(cmd, "also if only one voter remains, or if others have not caught up")
 	return cmd
 }
 
@@ -228,7 +255,8 @@ func newMemberRemoveCmd(p *program) *cobra.Command {
 			"if the\n"+
 			"remaining voters that are alive would be no majority.")
 	c.needID(cmd, "id of the member")
-	c.canForce(cmd, "also if only one voter remains, or if the leader still fetches old blocks")
+	c.canForce(cmd, "also if only one voter remains, if others have not caught up, or if the leader still fetches\n"+
+		"old blocks")
 	return cmd
 }
 

@@ -71,7 +71,8 @@ func newRoot(p *program) *cobra.Command {
 	docs.Hidden = true
 	root.AddCommand(
 		newInitCmd(p), newRunCmd(p), newDemoCmd(p), docs, newStatusCmd(p), newSyncCmd(p), newReloadCmd(p),
-		newVersionCmd(p),
+		newVersionCmd(p), newHistoryCmd(p), newCheckCmd(p), newPauseCmd(p), newResumeCmd(p), newDoctorCmd(p),
+		newReinitCmd(p),
 		group("config", "Check config files", newConfigCheckCmd(p)),
 		group("key", "Create, show and encrypt keys", newKeyNewCmd(p), newKeyShowCmd(p), newKeyGossipCmd(),
 			newKeyEncryptCmd(p), newKeyDecryptCmd(p)),
@@ -83,7 +84,7 @@ func newRoot(p *program) *cobra.Command {
 		group("leader", "Show or transfer leadership", newLeaderShowCmd(p), newLeaderTransferCmd(p)),
 		newRecoverCmd(p), newUpgradeCmd(p), newBridgeCmd(p), newDevchainCmd(),
 		group("member", "List or change the members of the cluster", newMemberListCmd(p), newMemberLayoutCmd(p),
-			newMemberAddCmd(p),
+			newMemberAddCmd(p), newMemberReplaceCmd(p), newMemberMoveCmd(p),
 			newMemberRemoveCmd(p), newMemberPromoteCmd(p), newMemberLeaveCmd(p)),
 	)
 	if _, ok := p.apps[0].(chain.Ledger); ok {

@@ -200,6 +200,7 @@ func (p *program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 		"Log lines that were dropped because the reader of the log was too slow or had ended.")}
 	cfg := nodeConfig(files, log)
 	cfg.Apps = p.apps
+	cfg.Version = codeVersion(p.version)
 	cfg.SupervisorPID = parent.PID()
 	cfg.Status = func(text string) {
 		_ = held.release() // the log of a long start is written at once

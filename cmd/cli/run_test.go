@@ -30,6 +30,9 @@ func ownHost() string {
 // at returns the API address of a node on a host.
 func at(host string) string { return fmt.Sprintf("http://%s:7002", host) }
 
+// words returns a text with one space between its words.
+func words(text string) string { return strings.Join(strings.Fields(text), " ") }
+
 // running is a `baton run` in this process.
 type running struct {
 	stop   context.CancelFunc
@@ -72,7 +75,8 @@ func TestRunServesUntilItIsStopped(t *testing.T) {
 	node := start(t, conf)
 	transfer := []string{"tx", "transfer", "--api", url, "--key", me, "--to", receiver, "--amount", "30"}
 	mustHave(t, good(t, transfer...), "block 1") // waits for the start of the node
-	mustHave(t, good(t, "status", "--config", conf), "* node1", "height 1", "lag 0")
+	mustHave(t, words(good(t, "status", "--config", conf, "--wait", "2m")), "OK: 1 of 1 voters", "* node1",
+		"leader 1 0")
 	mustHave(t, good(t, "leader", "show", "--config", conf), "node1 leads")
 	mustHave(t, good(t, "block", "show", "latest", "--config", conf), "(verified)", receiver)
 

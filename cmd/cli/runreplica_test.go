@@ -46,10 +46,10 @@ func TestRunReplica(t *testing.T) {
 	mustHave(t, good(t, "block", "show", "latest", "--config", replicaConf), "(verified)", receiver)
 	limit, status := time.Now().Add(time.Minute), ""
 	// what is known of the members may be a moment old
-	for !strings.Contains(status, "height 2") && time.Now().Before(limit) {
-		status = good(t, "status", "--config", replicaConf)
+	for !strings.Contains(status, "leader 2") && time.Now().Before(limit) {
+		status = words(good(t, "status", "--config", replicaConf, "--wait", "1m"))
 	}
-	mustHave(t, status, "* node1", "height 2")
+	mustHave(t, status, "* node1", "leader 2")
 	mustHave(t, refused(t, "leader", "transfer", "--config", replicaConf), "no member")
 
 	text, err := os.ReadFile(replicaConf)

@@ -19,6 +19,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/health"
 )
 
 var testStatus = wire.Status{
@@ -37,23 +38,80 @@ const testMembers = `  node1  follower  alive  height 9   lag 1  term 4
 `
 
 func TestStatus(t *testing.T) {
-	url := serve(t, func(w http.ResponseWriter, _ *http.Request) { reply(t, w, http.StatusOK, testStatus) })
-	if got := good(t, "status", "--api", closedURL()+","+url); got != testMembers {
-		t.Errorf("status prints\n%s", got)
+	view := wire.Cluster{
+		Node: "node1", Time: 1_800_000_000_000, Leader: "node2", Height: 9, ConfigVersion: 1, Quorum: 2,
+		Members: []wire.ClusterMember{
+			{ID: "node1", Addr: "10.0.0.1:7000", Voter: true, Alive: true, Lag: 1},
+			{ID: "node2", Addr: "10.0.0.2:7000", Voter: true, Alive: true, HeardMs: 40, RTTMicros: 300},
+			{ID: "node3", Addr: "10.0.0.3:7000", Voter: true, HeardMs: 13_000},
+		},
 	}
-	var got wire.Status
-	readJSON(t, good(t, "status", "--json", "--api", url), &got)
-	if got.ID != "node1" || len(got.Members) != 3 || got.Term != 4 {
+	for i, h := range []block.Height{9, 10, 4} {
+		view.Members[i].NodeReport = wire.NodeReport{Height: h, Term: 4, Version: "1.0", UptimeMs: 60_000}
+	}
+	view.Members[1].Problems = []wire.Problem{health.NewProblem(wire.ReasonDiskLow, "little \x1b[2Jspace")}
+	view.Verdict = health.Judge(&view)
+	url := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/cluster" {
+			reply(t, w, http.StatusOK, view)
+		} else {
+			reply(t, w, http.StatusOK, testStatus)
+		}
+	})
+	const want = `WARNING: 2 of 3 voters, no more may fail. Silent: node3 (10.0.0.3:7000)
+  - node2 (10.0.0.2:7000): little ?[2Jspace
+Next: Start the silent node, or mend the network. If its machine is lost: ` + "`baton member replace`" + `.
+
+  NODE   ADDRESS        ROLE      HEIGHT  LAG  TERM  HEALTH    HEARD      RTT     VERSION  UP SINCE
+  node1  10.0.0.1:7000  follower  9       1    4     ok        self       -       1.0      2027-01-15 07:59:00 UTC
+* node2  10.0.0.2:7000  leader    10      0    4     disk_low  40 ms ago  0.3 ms  1.0      2027-01-15 07:58:59 UTC
+  node3  10.0.0.3:7000  voter     4       5    4     silent    13 s ago   -       1.0      -
+`
+	_, conf := cluster(t)
+	t.Setenv("BATON_API_LISTEN", strings.TrimPrefix(url, "http://"))
+	for _, args := range [][]string{{"--api", closedURL() + "," + url}, {"--config", conf}} {
+		if code, got, _ := baton(t, append([]string{"status"}, args...)...); got != want || code != 1 {
+			t.Errorf("status %v ends with %d, and prints\n%s", args, code, got)
+		}
+	}
+	var got statusReport
+	_, text, _ := baton(t, "status", "--json", "--api", url)
+	readJSON(t, text, &got)
+	if got.ID != "node1" || len(got.Members) != 3 || len(got.Nodes) != 3 || got.Verdict.Level != wire.LevelWarning {
 		t.Errorf("status = %+v", got)
 	}
 
-	dead := closedURL()
-	mustHave(t, refused(t, "status", "--api", dead), dead, "is it running?")
+	standby := serve(t, func(w http.ResponseWriter, _ *http.Request) {
+		reply(t, w, http.StatusServiceUnavailable, api.Unavailable("this chain has two histories").Body())
+	})
+	for url, want := range map[string]string{closedURL(): "NO ANSWER: ", standby: "STANDBY: this chain has two"} {
+		if code, got, _ := baton(t, "status", "--api", url); code != 2 || !strings.HasPrefix(got, want) {
+			t.Errorf("status ends with %d, and prints %q, want %q", code, got, want)
+		}
+	}
+}
 
-	_, conf := cluster(t)
-	t.Setenv("BATON_API_LISTEN", strings.TrimPrefix(url, "http://"))
-	if got := good(t, "status", "--config", conf); got != testMembers {
-		t.Errorf("status of a config prints\n%s", got)
+// interruptAfter is an output that interrupts its command at the second verdict.
+type interruptAfter struct {
+	strings.Builder
+	stop context.CancelFunc
+}
+
+func (w *interruptAfter) Write(p []byte) (int, error) {
+	n, err := w.Builder.Write(p)
+	if strings.Count(w.String(), "NO ANSWER") == 2 {
+		w.stop()
+	}
+	return n, err
+}
+
+func TestStatusWatchOutlivesItsNode(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	out := &interruptAfter{stop: cancel}
+	code := batonProgram().execute(ctx, []string{"status", "--watch", "--api", closedURL()}, out, io.Discard)
+	if code != 0 || ctx.Err() == nil {
+		t.Errorf("status %d after %q", code, out.String())
 	}
 }
 

@@ -44,6 +44,8 @@ func NewAdmin(dataDir string, backend AdminBackend, log zerolog.Logger) *Admin {
 		{http.MethodGet, "/members", nil, a.getMembers},
 		{http.MethodPost, "/members", one, a.postMembers},
 		{http.MethodGet, "/status", nil, a.getStatus},
+		{http.MethodGet, "/inspect/{topic}", nil, a.getInspection},
+		{http.MethodPost, "/pause", one, a.postPause},
 		{http.MethodPost, "/reload", one, a.postReload},
 		{http.MethodGet, "/upgrade", nil, a.getUpgrade},
 		{http.MethodPost, "/upgrade", one, a.postUpgrade},

@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/node/catchup"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/health"
 	"github.com/baton-ha/baton/node/reads"
 	"github.com/baton-ha/baton/node/sender"
 	"github.com/baton-ha/baton/node/statesync"
@@ -101,15 +102,16 @@ func (b *Backend) NewSender(key client.PrivateKey) *sender.Sender {
 	})
 }
 
-// Status returns the part of the status that is about the own chain. st is a final state, and health the result of the
-// head's own checks.
-func (b *Base) Status(st *chain.State, health string) api.Status {
+// Status returns the part of the status that is about the own chain. st is a final state.
+func (b *Base) Status(st *chain.State) api.Status {
+	problems := b.Monitor.Problems()
 	versions := b.Executor.CodeVersions()
 	out := api.Status{
 		ID: b.cfg.ID, Height: st.Height(), Base: b.Store.Base(), TipHash: st.BlockHash(), StateRoot: st.Root(),
 		ChainID: st.ChainID(), Genesis: b.Final.Genesis().Hash(), ChainVersion: st.ChainVersion(),
 		CodeVersion: strings.Join(versions, ","), CodeVersions: versions,
-		PID: os.Getpid(), SupervisorPID: b.cfg.SupervisorPID, Members: []api.Member{}, Health: health,
+		PID: os.Getpid(), SupervisorPID: b.cfg.SupervisorPID, Members: []api.Member{},
+		Health: health.Summary(problems), Problems: problems,
 		Syncing: b.head.Follower.View().LeaderHeight > st.Height()+ReadyLag,
 	}
 	if p, busy := b.Installer.Progress(); busy {
@@ -118,9 +120,6 @@ func (b *Base) Status(st *chain.State, health string) api.Status {
 			Height: p.Height, Done: p.Done, Bytes: p.Bytes, Pieces: p.Pieces,
 			BytesPerSecond: int64(p.BytesPerSecond), RemainingMs: p.Remaining.Milliseconds(),
 		}
-	}
-	if err := b.Repairer.Failure(); err != nil {
-		out.Health = err.Error()
 	}
 	return out
 }
@@ -164,12 +163,12 @@ func (b *Base) collect(s Samples) {
 	s.Gauge("ready", "1 while the node is caught up and in contact with a leader.", Truth(b.head.Node.Ready() == nil))
 	s.Gauge("code_missing", "1 while this program lacks the code of the next block: install the newer one.",
 		Truth(b.MissingCode() != nil))
-	s.Gauge("height", "Newest final height.", float64(b.Final.Height()))
+	s.Gauge("height", "Height of the newest final block on this node.", float64(b.Final.Height()))
 	s.Gauge("leader_height", "Newest final height that the leader is known to have.",
 		float64(b.head.Follower.View().LeaderHeight))
 	s.Gauge("base_height", "Lowest height from which on all blocks are stored.", float64(b.Store.Base()))
 	if u, err := b.Store.DiskUsage(); err == nil {
 		s.Gauge("disk_store_bytes", "Bytes that the data folder takes.", float64(u.StoreBytes))
-		s.Gauge("disk_free_bytes", "Bytes that are free on its file system.", float64(u.FreeBytes))
+		s.Gauge("disk_free_bytes", "Free bytes on the file system of the data folder.", float64(u.FreeBytes))
 	}
 }

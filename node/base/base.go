@@ -28,6 +28,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/cluster"
 	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/health"
 	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/reads"
 	"github.com/baton-ha/baton/node/repair"
@@ -51,6 +52,7 @@ type Base struct {
 	Events   pubsub.Topic[api.Event] // to the subscribers of the API
 	Leaders  *cluster.LeaderHistory
 	Metrics  *prometheus.Registry
+	Monitor  *health.Monitor
 
 	// Connect sets these.
 	Final     *execution.FinalChain
@@ -86,6 +88,7 @@ type Head struct {
 		sender.Node
 	}
 	Follower catchup.Follower
+	Health   health.Source
 	// Election and Members are nil on a replica.
 	Election catchup.Election
 	Members  catchup.Members
@@ -112,6 +115,7 @@ func Open(cfg *Config, files Files, key ed25519.PrivateKey, genesis execution.Ge
 		up: make(chan struct{}), fatal: make(chan error, 1),
 	}
 	b.Backend = &Backend{base: b}
+	b.Monitor = health.NewMonitor(cfg.Logger, b.Metrics)
 	if key != nil {
 		copy(b.signer[:], key.Public().(ed25519.PublicKey)) // execution.Restore compares it with the stored state
 	}
@@ -186,7 +190,7 @@ func (b *Base) Connect(final *execution.FinalChain, head Head) (err error) {
 		Store: b.Store, Chain: final, Cluster: b, Repairer: b.Repairer,
 		ChainID: cfg.Genesis.ChainID, Genesis: genesis, Rate: int64(cfg.Sync.Rate), Logger: b.Logger("sync"),
 	})
-	b.Metrics.MustRegister(Collector(b.collect))
+	b.registerMetrics()
 	if b.server, err = api.New(cfg.apiConfig(), head.Node, b.Logger("api")); err != nil {
 		return fmt.Errorf("api: %w", err)
 	}
@@ -260,10 +264,10 @@ func (b *Base) Go(tasks ...func(context.Context)) {
 	}
 }
 
-// StartTasks starts repair and catch-up. Call it before Run.
+// StartTasks starts repair, catch-up and the monitor. Call it before Run.
 func (b *Base) StartTasks() {
 	oldEvents := &catchup.OldEvents{Deps: b.CatchupDeps()}
-	b.Go(b.Repairer.Run, b.Scrubber.Run, b.Installer.Run, b.Backfill.Run, oldEvents.Run)
+	b.Go(b.Repairer.Run, b.Scrubber.Run, b.Installer.Run, b.Backfill.Run, oldEvents.Run, b.monitor)
 }
 
 // Run starts the servers, and returns nil when ctx ends. It returns an error if the node has to stop:

@@ -33,6 +33,8 @@ type Config struct {
 	// Status receives a text about the progress every two seconds while an older data folder is migrated. It may be
 	// nil.
 	Status func(string)
+	// Version is that of the program, for operators.
+	Version string
 	// SupervisorPID is the process that restarts this one, 0 for none. It is part of the status.
 	SupervisorPID int
 	Logger        zerolog.Logger
@@ -43,7 +45,7 @@ type Config struct {
 
 // DefaultConfig returns a Config without id, folder, genesis and addresses.
 func DefaultConfig() Config {
-	return Config{Sections: settings.Default(), Logger: zerolog.Nop()}
+	return Config{Sections: settings.Default(), Logger: zerolog.Nop(), Version: "dev"}
 }
 
 // Validate reports every problem of the settings.

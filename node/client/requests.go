@@ -134,6 +134,16 @@ func (c *Client) StatusOf(ctx context.Context, url string) (Status, error) {
 	return status, nil
 }
 
+// ClusterOf returns the state of all members, with the verdict, as the node at url sees it. It sends one request.
+func (c *Client) ClusterOf(ctx context.Context, url string) (wire.Cluster, error) {
+	var view wire.Cluster
+	err := c.do(ctx, http.MethodGet, strings.TrimRight(url, "/")+"/v1/cluster", nil, smallAnswerBytes, &view)
+	if err != nil {
+		return wire.Cluster{}, fmt.Errorf("cluster of %s: %w", url, err)
+	}
+	return view, nil
+}
+
 // VerifyBlock verifies b's hash, its chain and its signature. genesis is the hash of block 0, and pub the processor's
 // public key. Both must come from a trusted source, such as the genesis file. The errors are those of
 // [wire.Block.Verify].

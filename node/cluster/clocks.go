@@ -4,13 +4,11 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/rs/zerolog"
-
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/health"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
@@ -29,8 +27,6 @@ type ClocksConfig struct {
 	Clock    driver.Clock
 	Election interface{ Status() core.Status }
 	Chain    interface{ State() *chain.State } // after the newest final block
-	Alarms   prometheus.Counter
-	Logger   zerolog.Logger
 }
 
 // Clocks compares the wall clock of this machine with those of the voters (PROTOCOL T5). The cluster's time is the
@@ -38,8 +34,6 @@ type ClocksConfig struct {
 // NewClocks. It is safe for concurrent use.
 type Clocks struct {
 	cfg ClocksConfig
-	// These are set while an alarm lasts.
-	clockWrong, chainAhead atomic.Bool
 
 	mu       sync.Mutex
 	readings map[string]clockReading // by peer
@@ -108,8 +102,8 @@ func (c *Clocks) BlockTimeMs() (int64, bool) {
 	return own.UnixMilli(), true
 }
 
-// Check raises an alarm when the own clock or the chain's time has become wrong. It returns an error if this node
-// should not lead. A clock that is behind is no such reason: if it were, a majority could be unfit.
+// Check returns an error if this node should not lead, because its clock or the chain's time is wrong. A clock that is
+// behind is no such reason: if it were, a majority could be unfit.
 func (c *Clocks) Check() error {
 	own, agreed, ok := c.read()
 	if !ok {
@@ -118,8 +112,6 @@ func (c *Clocks) Check() error {
 	st := c.cfg.Chain.State()
 	clockErr := checkOffset(own.Sub(agreed))
 	chainErr := checkChainTime(st, agreed)
-	c.alarm(&c.clockWrong, clockErr)
-	c.alarm(&c.chainAhead, chainErr)
 	switch {
 	case clockErr != nil && own.After(agreed):
 		return clockErr
@@ -129,12 +121,19 @@ func (c *Clocks) Check() error {
 	return nil
 }
 
-// alarm reports a problem once for as long as it lasts.
-func (c *Clocks) alarm(lasts *atomic.Bool, problem error) {
-	if !lasts.Swap(problem != nil) && problem != nil {
-		c.cfg.Alarms.Inc()
-		c.cfg.Logger.Error().Msg(problem.Error())
+// Problems returns what is wrong with the own clock and with the chain's time.
+func (c *Clocks) Problems() (problems []wire.Problem) {
+	own, agreed, ok := c.read()
+	if !ok {
+		return nil
 	}
+	if err := checkOffset(own.Sub(agreed)); err != nil {
+		problems = append(problems, health.NewProblem(wire.ReasonClock, "%v", err))
+	}
+	if err := checkChainTime(c.cfg.Chain.State(), agreed); err != nil {
+		problems = append(problems, health.NewProblem(wire.ReasonChainTime, "%v", err))
+	}
+	return problems
 }
 
 func checkOffset(offset time.Duration) error {

@@ -8,6 +8,7 @@
 //	LeaderHistory    who led when
 //	Health           whether this node should lead: its disk, its free space, the application's own check
 //	FailureDetector  early signs that another node's process has ended
+//	Prober           tests of the network to the members
 //	GenesisCheck     whether peers run the same chain
 //	Marker           a file outside the data folder that shows when the folder is an old copy
 //

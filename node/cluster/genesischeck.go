@@ -26,17 +26,14 @@ type GenesisCheck struct {
 	own    peerapi.ChainIdentity
 	client *peerapi.Client
 	log    zerolog.Logger
-	alarms peerapi.Counter
 
 	mu         sync.Mutex
 	mismatches map[string]string // by peer; "" for a peer that runs the same chain
 }
 
-// NewGenesisCheck returns a check for a node that runs the chain own. alarms counts the peers that run another one.
-func NewGenesisCheck(own peerapi.ChainIdentity, client *peerapi.Client, log zerolog.Logger,
-	alarms peerapi.Counter,
-) *GenesisCheck {
-	return &GenesisCheck{own: own, client: client, log: log, alarms: alarms, mismatches: map[string]string{}}
+// NewGenesisCheck returns a check for a node that runs the chain own.
+func NewGenesisCheck(own peerapi.ChainIdentity, client *peerapi.Client, log zerolog.Logger) *GenesisCheck {
+	return &GenesisCheck{own: own, client: client, log: log, mismatches: map[string]string{}}
 }
 
 // Mismatch returns the difference between a peer's chain and this node's, "" if there is none or the peer has not
@@ -85,10 +82,6 @@ func (g *GenesisCheck) ask(ctx context.Context, id string) bool {
 	g.mu.Lock()
 	g.mismatches[id] = mismatch
 	g.mu.Unlock()
-	if mismatch != "" {
-		g.alarms.Inc()
-		g.log.Error().Str("peer", id).Msg(mismatch)
-	}
 	return true
 }
 

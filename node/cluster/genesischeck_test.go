@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/rs/zerolog"
 
@@ -25,15 +26,12 @@ func TestGenesisCheck(t *testing.T) {
 	link.set("node2", chainPeer{chain: peerapi.ChainIdentity{ChainID: "other", Genesis: block.Hash{2}}})
 	link.set("node3", chainPeer{chain: own})
 	link.set("node4", chainPeer{chain: peerapi.ChainIdentity{ChainID: "test", Genesis: block.Hash{3}}})
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	alarms := 0
-	g := NewGenesisCheck(own, link.client(), zerolog.Nop(), counter(func() {
-		if alarms++; alarms == 2 {
-			cancel() // each of the two is reported
-		}
-	}))
-	g.Run(ctx)
+	g := NewGenesisCheck(own, link.client(), zerolog.Nop())
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), genesisEvery/2)
+		defer cancel()
+		g.Run(ctx)
+	})
 	for id, want := range map[string]string{"node2": "chain id", "node4": "genesis block"} {
 		if got := g.Mismatch(id); !strings.Contains(got, want) || !strings.Contains(got, id) {
 			t.Errorf("%s: %q, want the difference in the %s", id, got, want)

@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/rs/zerolog"
-
 	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/health"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -42,8 +42,7 @@ type HealthConfig struct {
 	// Clock checks the wall clock, see Clocks.Check. It is nil for no check.
 	Clock interface{ Check() error }
 	// App is the application's own check, nil for none.
-	App    func(ctx context.Context) error
-	Logger zerolog.Logger
+	App func(ctx context.Context) error
 }
 
 // FitnessSetter is the part of driver.Node that Health needs.
@@ -64,10 +63,10 @@ type Health struct {
 
 	mu       sync.Mutex
 	reported core.Fitness // the newest that the election has received
-	problem  string       // "" if all checks passed
+	problems []wire.Problem
 }
 
-// NewHealth returns a Health that reports to election.
+// NewHealth returns a Health that reports to election, which is nil on a replica.
 func NewHealth(cfg HealthConfig, election FitnessSetter) *Health {
 	return &Health{cfg: cfg, election: election, wake: make(chan struct{}, 1)}
 }
@@ -80,14 +79,11 @@ func (h *Health) CheckNow() {
 	}
 }
 
-// Status returns "ok", or the problem for an operator.
-func (h *Health) Status() string {
+// Problems returns the problems of the disk and of the application. The caller must not change the list.
+func (h *Health) Problems() []wire.Problem {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.problem == "" {
-		return "ok"
-	}
-	return h.problem
+	return h.problems
 }
 
 // NoSpace reports whether the reserved disk space is used up. As the leader this node must accept no new transactions
@@ -116,7 +112,7 @@ func (h *Health) Run(ctx context.Context) {
 		if h.cfg.Code != nil {
 			code = h.cfg.Code.MissingCode()
 		}
-		h.set(errors.Join(code, clock, space, disk.poll(ctx), app.poll(ctx)))
+		h.set(errors.Join(space, disk.poll(ctx)), app.poll(ctx), errors.Join(code, clock))
 		select {
 		case <-tick.C:
 		case <-h.wake:
@@ -135,43 +131,36 @@ func (h *Health) RefuseLeadership(ctx context.Context) {
 	_ = h.election.AwaitLoop(ctx) // an election that has stopped elects nobody
 }
 
-// set stores the result of all checks.
-func (h *Health) set(err error) {
-	problem, fitness := "", core.Fit
-	if err != nil {
-		problem, fitness = strings.ReplaceAll(err.Error(), "\n", "; "), core.Unfit
-		if errors.Is(err, ErrNoSpace) {
-			fitness = core.Unable
-		}
+// set stores the result of all checks. Other parts report the problem in other.
+func (h *Health) set(disk, app, other error) {
+	err, fitness := errors.Join(disk, app, other), core.Fit
+	if errors.Is(err, ErrNoSpace) {
+		fitness = core.Unable
+	} else if err != nil {
+		fitness = core.Unfit
 	}
-	if noSpace := fitness == core.Unable; h.noSpace.Swap(noSpace) != noSpace {
-		h.logSpace(noSpace)
+	h.noSpace.Store(fitness == core.Unable)
+	var problems []wire.Problem
+	if disk != nil {
+		problems = append(problems, problemOf(disk, wire.ReasonDiskFailing))
+	}
+	if app != nil {
+		problems = append(problems, problemOf(app, wire.ReasonApplication))
 	}
 	h.mu.Lock()
-	changed := (h.problem == "") != (problem == "")
-	h.problem = problem
+	h.problems = problems
 	h.mu.Unlock()
-	if changed && err != nil {
-		h.cfg.Logger.Warn().Str("why", problem).
-			Msg("this node should not lead: it transfers the leadership to a healthy node, and campaigns late")
-	} else if changed {
-		h.cfg.Logger.Info().Msg("this node is healthy again")
-	}
 	h.report(fitness)
 }
 
-func (h *Health) logSpace(full bool) {
-	if !full {
-		h.cfg.Logger.Info().Msg(
-			"there is free space in reserve again: as the leader this node accepts new transactions")
-		return
+// problemOf returns the problem for the error of a check. reason is for errors that are not about free space.
+func problemOf(err error, reason wire.Reason) wire.Problem {
+	if errors.Is(err, ErrNoSpace) {
+		reason = wire.ReasonDiskFull
+	} else if errors.Is(err, errLowSpace) {
+		reason = wire.ReasonDiskLow
 	}
-	h.cfg.Logger.Error().Str("data_dir", h.cfg.DataDir).Uint64("reserve_bytes", h.cfg.FreeBytes/reserveShare).
-		Msg(
-			"the disk of data_dir has less free space than the reserve. This node campaigns last, and as the leader " +
-				"it answers new " +
-				"transactions with 507 no_space; reads go on. Free space on that disk, enlarge it, or lower " +
-				"limits.free_bytes, of which a quarter is the reserve")
+	return health.NewProblem(reason, "%.500s", strings.ReplaceAll(err.Error(), "\n", "; "))
 }
 
 // report passes a change of the fitness to the election.
@@ -181,7 +170,7 @@ func (h *Health) report(f core.Fitness) {
 	if h.stopping.Load() {
 		f = core.Leaving
 	}
-	if f != h.reported {
+	if f != h.reported && h.election != nil {
 		h.reported = f
 		h.election.SetFitness(f)
 	}
@@ -250,11 +239,13 @@ func checkFreeSpace(disk blockstore.FS, dir string, want uint64) error {
 	if err != nil {
 		return fmt.Errorf("data folder: %w", err)
 	}
+	const mib = 1 << 20
 	switch free := usage.AvailBytes; {
 	case free < want/reserveShare:
-		return fmt.Errorf("data folder: %w: %d bytes are free, %d are wanted", ErrNoSpace, free, want/reserveShare)
+		return fmt.Errorf("data folder: %w: %d MiB are free, %d MiB are wanted", ErrNoSpace, free/mib,
+			want/reserveShare/mib)
 	case free < want:
-		return fmt.Errorf("data folder: %w: %d bytes, %d are wanted", errLowSpace, free, want)
+		return fmt.Errorf("data folder: %w: %d MiB, %d MiB are wanted", errLowSpace, free/mib, want/mib)
 	}
 	return nil
 }

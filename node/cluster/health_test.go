@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/node/health"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -31,22 +32,22 @@ func (l *fitnessLog) AwaitLoop(context.Context) error { return nil }
 func TestHealthReportsFitness(t *testing.T) {
 	var log fitnessLog
 	h := NewHealth(HealthConfig{Disk: blockstore.Disk()}, &log)
-	h.set(errors.New("the licence server does not answer"))
-	h.set(errors.New("the licence server does not answer"))
-	if got := h.Status(); !strings.Contains(got, "licence server") || h.NoSpace() {
+	h.set(nil, errors.New("the licence server does not answer"), nil)
+	h.set(nil, errors.New("the licence server does not answer"), nil)
+	if got := health.Summary(h.Problems()); !strings.Contains(got, "licence server") || h.NoSpace() {
 		t.Errorf("status %q", got)
 	}
-	h.set(errors.Join(errLowSpace, ErrNoSpace))
+	h.set(errors.Join(errLowSpace, ErrNoSpace), nil, nil)
 	if !h.NoSpace() {
 		t.Error("a node without free space must refuse transactions")
 	}
-	h.set(nil)
-	if got := h.Status(); got != "ok" || h.NoSpace() {
+	h.set(nil, nil, nil)
+	if got := health.Summary(h.Problems()); got != "ok" || h.NoSpace() {
 		t.Errorf("status %q after all checks passed", got)
 	}
 	h.RefuseLeadership(t.Context())
-	h.set(nil)
-	h.set(errLowSpace)
+	h.set(nil, nil, nil)
+	h.set(errLowSpace, nil, nil)
 	if want := (fitnessLog{core.Unfit, core.Unable, core.Fit, core.Leaving}); !slices.Equal(log, want) {
 		t.Errorf("the election was told %v, want %v", log, want)
 	}
@@ -72,7 +73,7 @@ func TestHealthRun(t *testing.T) {
 			}
 		}))
 	h.Run(ctx) // until the election knows the result
-	if got := h.Status(); got != "the licence server does not answer" {
+	if got := health.Summary(h.Problems()); got != "the licence server does not answer" {
 		t.Errorf("status %q", got)
 	}
 }

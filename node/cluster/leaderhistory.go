@@ -20,6 +20,7 @@ type LeaderHistory struct {
 type leaderSpan struct {
 	leader string
 	term   core.Term
+	reason string
 	from   time.Time // with its monotonic part, from which durations are computed
 }
 
@@ -41,11 +42,33 @@ func (h *LeaderHistory) Record(leader string, term core.Term, now time.Time) {
 		last.term = max(last.term, term)
 		return
 	}
-	h.spans = append(h.spans, leaderSpan{leader, term, now})
+	if now.Before(last.from) {
+		now = last.from
+	}
+	h.spans = append(h.spans, leaderSpan{leader: leader, term: term, from: now})
 	if over := len(h.spans) - maxSpans; over > 0 {
 		h.dropped += uint64(over)
 		h.spans = append(h.spans[:0], h.spans[over:]...)
 	}
+}
+
+// SetReason sets why the leader of a term was elected. It ignores an empty reason.
+func (h *LeaderHistory) SetReason(term core.Term, reason string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for i := len(h.spans) - 1; i >= 0 && h.spans[i].term >= term && reason != ""; i-- {
+		if s := &h.spans[i]; s.term == term && s.leader != "" {
+			s.reason = reason
+		}
+	}
+}
+
+// Present returns the newest span.
+func (h *LeaderHistory) Present() (leader, reason string, since time.Time) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	last := h.spans[len(h.spans)-1]
+	return last.leader, last.reason, last.from
 }
 
 // Leaders returns the history of the node id.
@@ -62,7 +85,7 @@ func (h *LeaderHistory) Leaders(id string, now time.Time) wire.Leaders {
 			end = h.spans[i+1].from
 		}
 		out.Spans[i] = wire.LeaderSpan{
-			Leader: s.leader, Term: uint64(s.term), From: s.from.UnixMilli(),
+			Leader: s.leader, Term: uint64(s.term), From: s.from.UnixMilli(), Reason: s.reason,
 			Micros: max(0, end.Sub(s.from).Microseconds()),
 		}
 	}

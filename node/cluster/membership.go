@@ -230,14 +230,14 @@ func (m *Membership) Observe(cfg core.Configuration) {
 	if !changed {
 		return
 	}
-	for _, e := range memberEvents(old, cfg) {
+	for _, e := range MemberChanges(old, cfg) {
 		e.Alive = m.alive(e.ID)
 		m.cfg.Events.Publish(wire.Event{Member: &e})
 	}
 }
 
-// memberEvents returns the differences between two configurations, by id.
-func memberEvents(old, now core.Configuration) []wire.MemberEvent {
+// MemberChanges returns the differences between two configurations, by id.
+func MemberChanges(old, now core.Configuration) []wire.MemberEvent {
 	var out []wire.MemberEvent
 	add := func(id core.NodeID, change string, voter bool) {
 		out = append(out, wire.MemberEvent{
@@ -259,6 +259,8 @@ func memberEvents(old, now core.Configuration) []wire.MemberEvent {
 			add(m.ID, "promoted", true)
 		case !m.Voter && x.Voter:
 			add(m.ID, "demoted", false)
+		case m.Addr != x.Addr:
+			add(m.ID, "moved", m.Voter)
 		}
 	}
 	return out

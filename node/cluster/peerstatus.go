@@ -9,9 +9,11 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/health"
 	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/replication"
+	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
@@ -19,18 +21,26 @@ const (
 	pollEvery        = time.Second
 	pollWatchedEvery = 100 * time.Millisecond // while there are subscribers
 	pollTimeout      = 3 * time.Second
+	// pollUnsettledEvery applies while a peer reports another leader than this node has, so that old news end soon.
+	pollUnsettledEvery = 250 * time.Millisecond
 )
 
 // StatusConfig gives a PeerStatus access to its own node.
 type StatusConfig struct {
 	Self     Self
-	Election interface{ Members() []driver.Member } // *driver.Node
-	View     *pubsub.Value[replication.View]        // of the owner loop
+	Election interface { // *driver.Node
+		Members() []driver.Member
+		Status() core.Status
+	}
+	View *pubsub.Value[replication.View] // of the owner loop
 	// Clocks receives the clocks of the peers.
 	Clocks *Clocks
 	// Lease is the length of a full lease.
 	Lease  time.Duration
 	Events Publisher
+	// Leaders has the time without a leader, and RecoveredAt is that of wire.Cluster.
+	Leaders     *LeaderHistory
+	RecoveredAt int64
 }
 
 // Self is the node of a PeerStatus.
@@ -91,10 +101,24 @@ func (p *PeerStatus) Run(ctx context.Context) {
 		}
 		if p.watchers.Active() {
 			timer.Reset(pollWatchedEvery)
+		} else if p.unsettled() {
+			timer.Reset(pollUnsettledEvery)
 		} else {
 			timer.Reset(pollEvery)
 		}
 	}
+}
+
+func (p *PeerStatus) unsettled() bool {
+	leader := p.cfg.View.Load().Leader
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, a := range p.answers {
+		if time.Since(a.at) < pollTimeout && (a.status.Leader != leader || a.status.Empty && leader != "") {
+			return true
+		}
+	}
+	return false
 }
 
 // Poll makes Run ask and publish immediately, because something has changed.
@@ -115,7 +139,12 @@ func (p *PeerStatus) pollAll(ctx context.Context) []string {
 		p.mu.Unlock()
 		if !busy {
 			asked = append(asked, id)
-			p.requests.Go(func() { p.poll(ctx, id) })
+			p.requests.Go(func() {
+				p.poll(ctx, id)
+				p.mu.Lock()
+				defer p.mu.Unlock()
+				delete(p.inFlight, id)
+			})
 		}
 	}
 	return asked
@@ -131,7 +160,6 @@ func (p *PeerStatus) poll(ctx context.Context, id string) {
 		p.cfg.Clocks.record(id, status.ClockMs, now)
 	}
 	p.mu.Lock()
-	delete(p.inFlight, id)
 	if err == nil {
 		p.answers[id] = statusAnswer{status, now, now.Sub(start), own}
 	}
@@ -139,6 +167,25 @@ func (p *PeerStatus) poll(ctx context.Context, id string) {
 	if id == p.cfg.View.Load().Leader {
 		p.publish()
 	}
+}
+
+// Survey asks all peers, and then returns the status of all members. Only those that have answered count as alive.
+func (p *PeerStatus) Survey(ctx context.Context) wire.Cluster {
+	begun := time.Now()
+	var requests sync.WaitGroup
+	for _, id := range p.client.Connected() {
+		requests.Go(func() { p.poll(ctx, id) })
+	}
+	requests.Wait()
+	c := p.Cluster()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i := range c.Members {
+		m := &c.Members[i]
+		m.Alive = m.Alive && (m.ID == c.Node || !p.answers[m.ID].at.Before(begun))
+	}
+	c.Verdict = health.Judge(&c)
+	return c
 }
 
 // Report returns the last report of a peer, a zero one if there is none.
@@ -176,10 +223,16 @@ func (p *PeerStatus) Cluster() wire.Cluster {
 		Leader: s.Leader,
 		Height: s.Height, TipHash: s.TipHash, StateRoot: s.StateRoot, ConfigVersion: s.ConfigVersion, Quorum: s.Quorum,
 		Invited: s.Invited, Removed: s.Removed, Members: make([]wire.ClusterMember, 0, len(s.Members)),
-		LeaseFullMs: p.cfg.Lease.Milliseconds(),
+		LeaseFullMs: p.cfg.Lease.Milliseconds(), Problems: s.Problems, RecoveredAt: p.cfg.RecoveredAt,
 	}
 	if out.Leader == s.ID && s.State != wire.StateLeader {
 		out.Leader = "" // elected, but the takeover is not done
+	}
+	if leader, _, since := p.cfg.Leaders.Present(); leader == "" && out.Leader == "" {
+		out.LeaderlessMs = now.Sub(since).Milliseconds()
+	}
+	if until := PausedUntil(p.cfg.Election.Status().Cfg); until > self.ClockMs {
+		out.PausedUntil = until
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -190,7 +243,7 @@ func (p *PeerStatus) Cluster() wire.Cluster {
 		ownLag = lag(leader.status.Height, leader.own)
 	}
 	for _, m := range s.Members {
-		v := wire.ClusterMember{ID: m.ID, Voter: m.Voter, Alive: m.Alive, Held: m.Held, HeardMs: -1}
+		v := wire.ClusterMember{ID: m.ID, Addr: m.Addr, Voter: m.Voter, Alive: m.Alive, Held: m.Held, HeardMs: -1}
 		a, ok := p.answers[m.ID]
 		switch {
 		case m.ID == s.ID:
@@ -206,6 +259,7 @@ func (p *PeerStatus) Cluster() wire.Cluster {
 		out.Members = append(out.Members, v)
 	}
 	slices.SortFunc(out.Members, func(a, b wire.ClusterMember) int { return strings.Compare(a.ID, b.ID) })
+	out.Verdict = health.Judge(&out)
 	return out
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/replication"
+	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
@@ -34,6 +35,11 @@ func (*statusNode) Status() wire.Status {
 	}
 }
 
+// statusElection is the election of a statusNode.
+type statusElection struct{ *statusNode }
+
+func (statusElection) Status() core.Status { return core.Status{} }
+
 func (s *statusNode) Members() []driver.Member { // only called by Run
 	s.alive = !s.alive
 	return []driver.Member{{ID: "node2", Alive: s.alive}}
@@ -47,8 +53,9 @@ func TestPeerStatus(t *testing.T) {
 	events := make(chan wire.Event, 10)
 	self := &statusNode{alive: true}
 	p := NewPeerStatus(StatusConfig{
-		Clocks: NewClocks(ClocksConfig{}),
-		Self:   self, Election: self, View: viewOf(&replication.View{Leader: "node2"}), Lease: 200 * time.Millisecond,
+		Clocks: NewClocks(ClocksConfig{}), Leaders: NewLeaderHistory(time.Now()),
+		Self: self, Election: statusElection{self},
+		View: viewOf(&replication.View{Leader: "node2"}), Lease: 200 * time.Millisecond,
 		Events: publisher(func(e wire.Event) {
 			select {
 			case events <- e:

@@ -3,8 +3,11 @@ package peer
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
+	"io"
 	"net"
+	"strings"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -56,6 +59,11 @@ func (l *Link) dialLoop(r *remote, role role) {
 			l.logOutgoing(r, role, err, "connection to peer lost")
 		} else {
 			l.logOutgoing(r, role, err, "no connection to peer")
+			if role == roleStream {
+				r.mu.Lock()
+				r.failure = err
+				r.mu.Unlock()
+			}
 			if l.directory != nil && role == roleStream {
 				r.tryOther(l.directory.ServiceAddr(r.id))
 			}
@@ -76,12 +84,32 @@ func (l *Link) logOutgoing(r *remote, role role, err error, text string) {
 		return
 	}
 	level := zerolog.DebugLevel
-	suppressed, ok := r.warn.allow(time.Now())
-	if ok {
-		level = zerolog.WarnLevel
+	var suppressed uint64
+	// The user of the link reports a peer that is down, with the help of Failure.
+	if _, down := errors.AsType[net.Error](err); !down && !errors.Is(err, io.EOF) {
+		var ok bool
+		if suppressed, ok = r.warn.allow(time.Now()); ok {
+			level = zerolog.WarnLevel
+		}
 	}
 	l.log.WithLevel(level).Str("peer", r.id).Str("addr", r.address()).Stringer("conn", role).
 		Uint64("suppressed", suppressed).Err(err).Msg(text)
+}
+
+// Failure returns why the newest attempt to connect to a peer failed, "" if it did not. keyRefused is set if the peer
+// answers and does not accept the key of this node.
+func (l *Link) Failure(id string) (text string, keyRefused bool) {
+	r, err := l.remote(id, nil)
+	if err != nil {
+		return err.Error(), false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.failure == nil {
+		return "", false
+	}
+	// crypto/tls has no type for the alert of a peer.
+	return r.failure.Error(), strings.HasSuffix(r.failure.Error(), "remote error: tls: bad certificate")
 }
 
 // connect makes an outgoing connection and waits for the peer's welcome.

@@ -20,6 +20,7 @@ type remote struct {
 	mu       sync.Mutex
 	addr     string
 	moved    string // is dialled instead of addr, see Link.Follow
+	failure  error  // of the newest attempt to make the stream; nil after a success
 	stream   *frameConn
 	rpc      *rpcClient
 	changed  chan struct{} // closed and replaced when stream or rpc changes
@@ -104,6 +105,7 @@ func (r *remote) setStream(w *frameConn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.stream = w
+	r.failure = nil
 	r.announceLocked()
 }
 

@@ -2,6 +2,7 @@ package peerapi
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
@@ -117,6 +118,8 @@ func (m *fakeMember) ReadIndex(context.Context) (block.Height, error) {
 
 func (m *fakeMember) PeerStatus() wire.NodeReport { return testStatus }
 
+func (m *fakeMember) Inspect(_ context.Context, topic wire.Topic) (any, error) { return topic, nil }
+
 func (m *fakeMember) TryMigrate(_ context.Context, on replication.Ref, version string) (Trial, error) {
 	if version != "new" {
 		return Trial{}, errors.New("no code for " + version)
@@ -195,6 +198,10 @@ func TestRequests(t *testing.T) {
 		"read index": {
 			call: func(ctx context.Context, c *Client) (any, error) { return c.ReadIndex(ctx, "node2") },
 			want: block.Height(0), err: "node2: node2 does not lead",
+		},
+		"inspect": {
+			call: func(ctx context.Context, c *Client) (any, error) { return c.Inspect(ctx, "node2", "x") },
+			want: json.RawMessage(`"x"`),
 		},
 		"status": {
 			call: func(ctx context.Context, c *Client) (any, error) { return c.Status(ctx, "node2") },

@@ -53,6 +53,7 @@ func TestGoldenMessages(t *testing.T) {
 	_, _ = c.Genesis(ctx, "node2")
 	_, _ = c.ReadIndex(ctx, "node2")
 	_, _ = c.Status(ctx, "node2")
+	_, _ = c.Inspect(ctx, "node2", wire.TopicHistory)
 	_, _ = c.ChainIdentity(ctx, "node2")
 	_ = c.TransferLeadership(ctx, "node2", "node3")
 	_ = c.ChangeMember(ctx, "node2", wire.MemberRequest{

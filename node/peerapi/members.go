@@ -2,14 +2,12 @@ package peerapi
 
 import (
 	"crypto/ed25519"
+	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
 
@@ -97,59 +95,40 @@ func decodeResult(b []byte) error {
 	return e
 }
 
-const (
-	maxStatusText = 256
-	// versionSeparator is in no name of a code version.
-	versionSeparator = ","
-	maxVersionsText  = 4096
-	maxJSONNumber    = 1 << 53 // JSON carries integers exactly up to here
+// maxStatusBytes bounds the status of a peer.
+const maxStatusBytes = 64 << 10
 
-	flagSyncing = 1
-	flagReady   = 2
-)
-
-// roles are the states of a node. Their position in this list, from 1, is their number in a status.
-var roles = []core.Role{core.RoleFollower, core.RolePreCandidate, core.RoleCandidate, core.RoleLeader, core.RoleLearner}
-
+// A status is JSON. It is for operators, so unknown fields of a newer program are ignored.
 func encodeStatus(s wire.NodeReport) []byte {
-	state := slices.IndexFunc(roles, func(r core.Role) bool { return r.String() == string(s.State) }) + 1
-	flags := uint64(0)
-	if s.Syncing {
-		flags |= flagSyncing
+	b, _ := json.Marshal(s)      // cannot fail for this type
+	if len(b) > maxStatusBytes { // the clock in it must arrive
+		s.Health = string(shorten(s.Health, MaxMessageBytes))
+		s.Problems = nil
+		b, _ = json.Marshal(s)
 	}
-	if s.Ready {
-		flags |= flagReady
-	}
-	return encode(uint64(state), s.Term, shorten(s.Leader, maxStatusText), uint64(s.Height), uint64(s.Tip),
-		uint64(max(s.LeaseMs, 0)), flags, shorten(s.Health, maxStatusText), uint64(max(s.UptimeMs, 0)),
-		shorten(s.API, maxStatusText),
-		shorten(strings.Join(s.CodeVersions, versionSeparator), maxVersionsText), uint64(max(s.ClockMs, 0)))
+	return b
 }
 
-func decodeStatus(b []byte) (wire.NodeReport, error) {
-	d := newReader(b, 12)
-	var s wire.NodeReport
-	state := d.Uint()
-	s.Term, s.Leader = d.Uint(), string(d.Bytes(maxStatusText))
-	s.Height, s.Tip = block.Height(d.Uint()), block.Height(d.Uint())
-	lease, flags := d.Uint(), d.Uint()
-	s.Health = string(d.Bytes(maxStatusText))
-	uptime := d.Uint()
-	s.API = string(d.Bytes(maxStatusText))
-	if text := string(d.Bytes(maxVersionsText)); text != "" {
-		s.CodeVersions = strings.Split(text, versionSeparator)
-	}
-	clock := d.Uint()
-	if err := d.End(); err != nil {
-		return wire.NodeReport{}, err
-	}
-	if state < 1 || state > uint64(len(roles)) || flags > flagSyncing|flagReady || lease > maxJSONNumber ||
-		uptime > maxJSONNumber || clock > maxJSONNumber {
+func decodeStatus(b []byte) (s wire.NodeReport, err error) {
+	if len(b) > maxStatusBytes || json.Unmarshal(b, &s) != nil || s.State == "" || s.ClockMs < 0 ||
+		s.ClockMs > maxJSONNumber {
 		return wire.NodeReport{}, fmt.Errorf("%w: status of a peer", ErrMalformed)
 	}
-	s.State = wire.State(roles[state-1].String())
-	s.LeaseMs, s.UptimeMs = int64(lease), int64(uptime)
-	s.ClockMs = int64(clock)
-	s.Syncing, s.Ready = flags&flagSyncing != 0, flags&flagReady != 0
+	if len(s.CodeVersions) == 0 {
+		s.CodeVersions = nil
+	}
+	if len(s.Problems) == 0 {
+		s.Problems = nil
+	}
 	return s, nil
+}
+
+// maxJSONNumber is the largest integer that all readers of JSON carry exactly.
+const maxJSONNumber = 1 << 53
+
+func decodeInspection(b []byte) (json.RawMessage, error) {
+	if !json.Valid(b) {
+		return nil, fmt.Errorf("%w: an answer that is no JSON", ErrMalformed)
+	}
+	return b, nil
 }

@@ -49,6 +49,7 @@ const (
 	kindTryMigrate    = 16 // the state root after a trial of the migration to another code version
 	kindGenesis       = 17 // block 0
 	kindChainIdentity = 32 // chain id and genesis hash
+	kindInspect       = 33 // JSON about a topic, for operators
 )
 
 // Link is the part of peer.Link that a Client needs.
@@ -197,6 +198,11 @@ func (c *Client) Status(ctx context.Context, id string) (wire.NodeReport, error)
 	return request(ctx, c, id, kindStatus, nil, decodeStatus)
 }
 
+// Inspect asks a member about a topic.
+func (c *Client) Inspect(ctx context.Context, id string, topic wire.Topic) (json.RawMessage, error) {
+	return request(ctx, c, id, kindInspect, []byte(topic), decodeInspection)
+}
+
 // ChainIdentity asks a member which chain it runs.
 func (c *Client) ChainIdentity(ctx context.Context, id string) (ChainIdentity, error) {
 	return request(ctx, c, id, kindChainIdentity, nil, decodeIdentity)
@@ -255,6 +261,7 @@ type Service interface {
 	TryMigrate(ctx context.Context, on replication.Ref, version string) (Trial, error)
 	Genesis() *block.Block
 	PeerStatus() wire.NodeReport
+	Inspect(ctx context.Context, topic wire.Topic) (any, error)
 	ChainIdentity() ChainIdentity
 	TransferLeadership(ctx context.Context, to string) error
 	ChangeMember(ctx context.Context, req wire.MemberRequest) error
@@ -334,6 +341,12 @@ func Serve(ctx context.Context, s Service, from string, kind byte, payload []byt
 		return answer(uint64(h), err, encodeNumber)
 	case kindStatus:
 		return encodeStatus(s.PeerStatus()), nil
+	case kindInspect:
+		v, err := s.Inspect(ctx, wire.Topic(payload))
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(v)
 	case kindChainIdentity:
 		return encodeIdentity(s.ChainIdentity()), nil
 	case kindTransfer:

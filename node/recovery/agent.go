@@ -129,6 +129,29 @@ func (a *Agent) Stranger() *Node {
 	return nil
 }
 
+// RemovedBy returns a node that has a leader and counts this node as removed, or nil if none has answered lately.
+func (a *Agent) RemovedBy() *Node {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, addr := range slices.Sorted(maps.Keys(a.sightings)) {
+		s := a.sightings[addr]
+		if s.Leader != "" && slices.Contains(s.Removed, a.cfg.ID) && time.Since(s.at) < sightingLasts {
+			return &s.Node
+		}
+	}
+	return nil
+}
+
+// Recovered returns about when a recovery founded this cluster, and its report. The time is zero without a recovery.
+func (a *Agent) Recovered() (at time.Time, report string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if f := a.state.Founding; f != nil {
+		return time.Unix(int64(f.Term), 0), f.String()
+	}
+	return at, ""
+}
+
 // ServeConn implements peer.ConnServer.
 func (a *Agent) ServeConn(ctx context.Context, raw net.Conn) {
 	conn := stream{raw}

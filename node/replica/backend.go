@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/base"
 	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/health"
 )
 
 var _ api.Backend = (*Replica)(nil)
@@ -36,10 +39,32 @@ func (r *Replica) Ready() error {
 	return nil
 }
 
+// examination is the Replica as its monitor sees it.
+type examination Replica
+
+// Examine implements health.Source.
+func (x *examination) Examine(time.Time) []wire.Problem {
+	r := (*Replica)(x)
+	problems, v := slices.Clone(r.disk.Problems()), r.upstream.view()
+	switch err := r.Ready(); {
+	case err == nil, time.Since(v.at) <= readyAge && v.Leader == "": // the processors report the latter
+		return problems
+	case time.Since(v.at) > readyAge:
+		return append(problems, health.NewProblem(wire.ReasonCutOff, "no processor answers at %s",
+			strings.Join(r.cfg.Upstream, ", ")))
+	case r.contradicted():
+		p := health.NewProblem(wire.ReasonOtherChain, "%v", err)
+		p.Next = "Move the data folder of this replica away, and keep it as the record of the loss."
+		return append(problems, p)
+	default:
+		return append(problems, health.NewProblem(wire.ReasonBehind, "%v", err))
+	}
+}
+
 // Status returns the status of this replica, and the members as a processor has reported them.
 func (r *Replica) Status() api.Status {
 	v := r.upstream.view()
-	out := r.base.Status(r.State(), "ok")
+	out := r.base.Status(r.State())
 	out.State = wire.StateReplica
 	out.Term = v.Term
 	out.Leader = v.Leader
@@ -52,7 +77,7 @@ func (r *Replica) Status() api.Status {
 	}
 	for _, m := range v.Members {
 		out.Members = append(out.Members,
-			api.Member{ID: m.ID, Voter: m.Voter, Alive: m.Alive, Height: m.Height, Held: m.Held})
+			api.Member{ID: m.ID, Addr: m.Addr, Voter: m.Voter, Alive: m.Alive, Height: m.Height, Held: m.Held})
 	}
 	return out
 }
@@ -79,6 +104,8 @@ func (r *Replica) Cluster() api.Cluster {
 		m.Alive = m.Alive && age <= readyAge
 		out.Members[i] = m
 	}
+	out.Problems = r.base.Monitor.Problems()
+	out.Verdict = health.Judge(&out)
 	return out
 }
 

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/node/base"
 	"github.com/baton-ha/baton/node/catchup"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/cluster"
 	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/statesync"
@@ -65,6 +67,7 @@ type Replica struct {
 	follower *follower
 	upstream *upstream
 	index    readIndex
+	disk     *cluster.Health
 	watchers pubsub.Topic[*api.Cluster]
 }
 
@@ -134,9 +137,14 @@ func (r *Replica) makeParts() (err error) {
 	f.source = b.NewSyncClient(identity.Genesis, statesync.Sources(cfg.Sync.Sources))
 	r.follower = f
 	r.index.leader = r
+	r.disk = cluster.NewHealth(cluster.HealthConfig{
+		Disk: cmp.Or(cfg.Machine.Disk, blockstore.Disk()), DataDir: cfg.DataDir,
+		FreeBytes: uint64(cfg.Limits.FreeBytes),
+	}, nil)
 	others := (*processors)(r)
 	return b.Connect(f.chain.Final(), base.Head{
 		Node: r, Follower: f, Others: others, Orders: others, Blocks: f.source, States: f.source,
+		Health: (*examination)(r),
 	})
 }
 
@@ -151,7 +159,7 @@ func (c *Config) httpClient() *http.Client {
 // Run runs the replica until ctx ends, and then returns nil. It returns an error if the replica had to stop.
 func (r *Replica) Run(ctx context.Context) error {
 	r.base.StartTasks()
-	r.base.Go(r.follower.chain.Run, r.follower.run, r.watchAll)
+	r.base.Go(r.follower.chain.Run, r.follower.run, r.watchAll, r.disk.Run)
 	err := r.base.Run(ctx)
 	drain, end := context.WithTimeout(context.WithoutCancel(ctx), base.DrainTimeout)
 	defer end()

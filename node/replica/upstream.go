@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/health"
 	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -144,6 +145,12 @@ func (r *Replica) receive(e wire.Event) {
 // viewed publishes a new view of the cluster.
 func (r *Replica) viewed(v *view) {
 	r.base.Leaders.Record(v.Leader, core.Term(v.Term), v.at)
+	for _, m := range v.Members {
+		r.base.Leaders.SetReason(core.Term(m.Term), m.LeaderReason)
+	}
+	if _, cutOff := health.Find(r.base.Monitor.Problems(), wire.ReasonCutOff); cutOff {
+		r.base.Monitor.CheckNow()
+	}
 	if r.watchers.Active() {
 		c := r.Cluster()
 		r.watchers.PublishLatest(&c)

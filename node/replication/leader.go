@@ -249,11 +249,14 @@ func (c *Chain) backedOff(d time.Duration) time.Duration {
 	return d
 }
 
+// NoCommitInTime is the reason with which a leader steps down when a majority does not acknowledge its blocks.
+const NoCommitInTime = "no commit in time"
+
 func (c *Chain) tickLeader() {
 	limit := c.backedOff(4 * c.opt.MinElection)
 	stuck := ""
 	if c.tip.Height > c.commit.Height && c.now.SinceMax(c.lastCommit) > limit {
-		stuck = "no commit in time"
+		stuck = NoCommitInTime
 	}
 	if len(c.writes) > 0 && c.now.SinceMax(c.writes[0].at) > limit {
 		stuck = "own disk does not answer"

@@ -177,6 +177,17 @@ func (t *Tracker) Load() Load {
 	return Load{Transactions: len(t.pending), Bytes: t.bytes, Forwards: t.forwards}
 }
 
+// OldestWait returns how long the oldest transaction without an answer has been waiting, 0 if there is none.
+func (t *Tracker) OldestWait() (oldest time.Duration) {
+	now := t.cfg.Pool.Uptime()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, p := range t.pending {
+		oldest = max(oldest, now-p.since)
+	}
+	return oldest
+}
+
 // nextSweep returns when the next sweep is due if that has changed: the sweeps had ended, or one is wanted soon. 0
 // means no change.
 func (t *Tracker) nextSweep() time.Duration {

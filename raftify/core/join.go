@@ -177,6 +177,10 @@ func (c *Core) admitNext(now Instant) bool {
 	return false
 }
 
+// SetPaused stops or resumes the automatic changes of the members while this node leads (R16). Elections and requested
+// changes go on. So do the automatic changes that the application waits for, see Hook.AwaitsVoters.
+func (c *Core) SetPaused(paused bool) { c.mem.paused = paused }
+
 func (c *Core) tryChange(now Instant, kind ChangeKind, m Member) bool {
 	return c.Reconfigure(now, Change{Kind: kind, Member: m}) == nil
 }

@@ -105,6 +105,7 @@ type members struct {
 	configured map[NodeID]bool          // the peer list
 	announced  map[NodeID]announcedAddr // addresses from Joins that are not in the configuration
 	leaving    bool                     // this run has asked to leave, and was neither refused nor promoted since
+	paused     bool                     // see Core.SetPaused
 	// For a joining node: when it last sent Joins, the addresses that it learned, and the token for each node.
 	joinSent     Instant
 	learnedAddrs map[NodeID]string
@@ -410,7 +411,7 @@ func (c *Core) tickMembers(now Instant) {
 	if k == nil {
 		return
 	}
-	if leads {
+	if leads && (!c.mem.paused || c.hook.AwaitsVoters()) {
 		c.changeAutomatically(now)
 	}
 	if now.SinceMin(c.mem.joinSent) >= 2*c.timing.MinElection && (c.hasMoved() || c.mayBeRemoved(now)) {

@@ -267,6 +267,9 @@ async function main() {
       }, timeoutMs);
       assert.ok(Number(list[0][2]) > term, `term ${list[0][2]} after ${term}`);
       assert.match(list[0][3], /^(<1 ms|[\d.]+ (ms|s)|none)$/);
+      assert.match(list[0][0], /^\d{4}-\d\d-\d\d \d\d:/);
+      await until('the reason is shown', async () => (await rows(page, 'changes'))[0][5] !== '', timeoutMs);
+      await waitForText(page, 'verdict-text', new RegExp(`^WARNING: 2 of 3 voters, no more may fail. Silent: ${old} `));
       assert.ok(await page.locator('.span:visible').count() >= 2, 'each leader has a bar');
       receipt = await cluster.transfer(here, receiver, 11);
       await until('the next block is shown', async () => {
@@ -283,6 +286,8 @@ async function main() {
       await waitForText(page, 'leader', 'Nobody');
       await waitForText(page, 'lease-left', 'no lease');
       await waitForText(page, 'quorum-note', '1 of 3 alive');
+      await waitForText(page, 'verdict-text', /^NO LEADER for .*: 1 of 3 voters answers, 2 are needed/);
+      await waitForText(page, 'verdict-next', /baton recover/);
       await checkAccessibility(page, 'nobody leads');
       await shot(page, 'nobody');
       assert.match(await search(page, cluster.key.publicKey, 'Account'), /has no leader/);

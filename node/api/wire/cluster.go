@@ -24,11 +24,22 @@ type Cluster struct {
 	// Invited and Removed are those of [Status].
 	Invited []string `json:"invited,omitempty"`
 	Removed []string `json:"removed,omitempty"`
+	// Verdict judges all of this.
+	Verdict Verdict `json:"verdict"`
+	// Problems are those of the answering node, which need not be a member.
+	Problems []Problem `json:"problems,omitempty"`
+	// LeaderlessMs is for how long the node has had no leader, 0 while it has one.
+	LeaderlessMs int64 `json:"leaderless_ms,omitempty"`
+	// PausedUntil is the end of a pause of the automatic changes of the members, and RecoveredAt when a recovery
+	// founded the cluster. Both are in Unix milliseconds, and 0 if there is none.
+	PausedUntil int64 `json:"paused_until,omitempty"`
+	RecoveredAt int64 `json:"recovered_at,omitempty"`
 }
 
 // ClusterMember is one node of a [Cluster].
 type ClusterMember struct {
 	ID    string `json:"id"`
+	Addr  string `json:"addr"` // host:port of its gossip port
 	Voter bool   `json:"voter"`
 	Alive bool   `json:"alive"`
 	Held  bool   `json:"held,omitempty"`
@@ -62,6 +73,20 @@ type NodeReport struct {
 	API string `json:"api"`
 	// CodeVersions are those of [Status].
 	CodeVersions []string `json:"code_versions,omitempty"`
+	// Version is that of the node's program.
+	Version string `json:"version,omitempty"`
+	// Problems are the parts of Health.
+	Problems []Problem `json:"problems,omitempty"`
+	// LeaderReason is why the node was elected, while it leads.
+	LeaderReason string `json:"leader_reason,omitempty"`
+	// Empty is true before the node's data folder has joined a cluster. NoFounder is why it founds none, if so.
+	Empty     bool   `json:"empty,omitempty"`
+	NoFounder string `json:"no_founder,omitempty"`
+	// Starting is true while the node does not vote because it has just started, and Stopping before it ends.
+	Starting bool `json:"starting,omitempty"`
+	Stopping bool `json:"stopping,omitempty"`
+	// Backfilling is true while the node fetches the blocks below a snapshot.
+	Backfilling bool `json:"backfilling,omitempty"`
 }
 
 // Leaders is the history of leaders since the answering node started: the answer to GET /v1/leaders.
@@ -86,6 +111,8 @@ type LeaderSpan struct {
 	From int64 `json:"from"`
 	// Micros is the duration in microseconds, by a monotonic clock.
 	Micros int64 `json:"us"`
+	// Reason is why the leader was elected. It is empty until the leader has reported that.
+	Reason string `json:"reason,omitempty"`
 }
 
 // Recent is the answer to GET /v1/recent: the newest blocks and transactions, newest first.

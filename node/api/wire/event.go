@@ -83,7 +83,7 @@ type TxFailedEvent struct {
 // MemberEvent describes a change of a member.
 type MemberEvent struct {
 	ID string `json:"id"`
-	// Change is added, removed, promoted, demoted, alive or dead.
+	// Change is added, removed, promoted, demoted, moved, alive or dead.
 	Change        string `json:"change"`
 	Voter         bool   `json:"voter"`
 	Alive         bool   `json:"alive"`

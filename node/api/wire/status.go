@@ -54,8 +54,9 @@ type Status struct {
 	// PID is the process id of the worker. SupervisorPID is the process id of its supervisor, or 0 without one.
 	PID           int `json:"pid"`
 	SupervisorPID int `json:"supervisor_pid"`
-	// Health is "ok" or the reason why this node should not lead. Such a node leads only if no other node can.
-	Health string `json:"health"`
+	// Health is "ok" or the texts of the Problems, which are those of this node, the most important one first.
+	Health   string    `json:"health"`
+	Problems []Problem `json:"problems,omitempty"`
 	// Invited are the ids that may join but have not joined yet. Removed are the ids that may not join until they are
 	// added again.
 	Invited []string `json:"invited,omitempty"`
@@ -75,6 +76,7 @@ type SyncStatus struct {
 // Member is one node of the cluster, as another node sees it.
 type Member struct {
 	ID     string       `json:"id"`
+	Addr   string       `json:"addr,omitempty"` // host:port of its gossip port
 	Voter  bool         `json:"voter"`
 	Alive  bool         `json:"alive"`
 	Height block.Height `json:"height"`

@@ -73,6 +73,7 @@ function showMember(m, cluster) {
   const stale = known && m.heard_ms > 3000;
   const kind = !m.alive ? 'dead' : leads ? 'leader' : m.syncing ? 'syncing' : m.voter ? 'voter' : 'learner';
   if (c.node.dataset.kind !== kind) c.node.dataset.kind = kind;
+  c.node.title = m.addr;
   let state = leads ? words.leader : words[m.state] ?? m.state;
   if (!m.alive) state = 'unreachable';
   else if (m.syncing) state = 'syncing';
@@ -100,9 +101,20 @@ function same(list, nodes) {
   return list.children.length === nodes.length && nodes.every((n, i) => list.children[i] === n);
 }
 
+function showVerdict({ level, text, next, notes }) {
+  if (byId('verdict').dataset.level !== level) byId('verdict').dataset.level = level;
+  put(byId('verdict-text'), text);
+  put(byId('verdict-next'), next ? `Next: ${next}` : '');
+  const list = byId('verdict-notes');
+  const lines = notes ?? [];
+  while (list.children.length > lines.length) list.lastChild.remove();
+  lines.forEach((line, i) => put(list.children[i] ?? list.appendChild(el('li')), line));
+}
+
 // showCluster shows a cluster event.
 export function showCluster(c) {
   const leader = c.members.find((m) => m.id === c.leader);
+  showVerdict(c.verdict);
   put(byId('chain'), c.chain_id);
   put(byId('node'), c.node);
   put(byId('server'), c.node);

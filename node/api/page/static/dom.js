@@ -92,6 +92,12 @@ export function clock(ms, fine = false) {
   return fine ? `${text}.${String(t.getMilliseconds()).padStart(3, '0')}` : text;
 }
 
+// day formats the date in the same time zone as clock.
+export function day(ms) {
+  const t = new Date(ms);
+  return Number.isNaN(t.getTime()) ? '–' : `${t.getFullYear()}-${two(t.getMonth() + 1)}-${two(t.getDate())}`;
+}
+
 export const date = (ms) => {
   const t = new Date(ms);
   return Number.isNaN(t.getTime()) ? '–' : `${t.toISOString().slice(0, 10)} ${t.toISOString().slice(11, 23)} UTC`;

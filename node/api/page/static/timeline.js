@@ -1,5 +1,5 @@
 // The history of leaders, as the node that serves this page recorded it.
-import { byId, clock, date, el, getJSON, length, number, put, table } from './dom.js';
+import { byId, clock, date, day, el, getJSON, length, number, put, table } from './dom.js';
 
 const rows = 4;
 let data = null; // {spans, at}: at is performance.now() when the answer arrived
@@ -12,7 +12,7 @@ let again = false;
 let periodChosen = false; // the user selected the period
 
 const show = table(byId('changes'), rows, [
-  { title: true }, { title: true }, { class: 'num' }, { class: 'num' }, { class: 'num' },
+  { title: true }, { title: true }, { class: 'num' }, { class: 'num' }, { class: 'num' }, { title: true },
 ]);
 
 // refresh fetches the history. Calls during a request cause one more request after it.
@@ -25,6 +25,9 @@ export async function refresh() {
     .then((leaders) => {
       data = { ...leaders, at: performance.now() };
       render();
+      // The reason arrives with the leader's next report.
+      const now = leaders.spans.at(-1);
+      if (now?.leader && !now.reason && now.us < 5e6) setTimeout(refresh, 500);
     })
     .catch(() => {}) // the event stream detects that the node is gone
     .finally(() => {
@@ -133,8 +136,8 @@ function changes(all) {
     else if (before.leader === '') gap = i === 1 && data.dropped === 0 ? 'start' : length(before.ms);
     out.unshift({
       cells: [
-        { text: clock(s.from, true), title: date(s.from) }, s.leader || 'nobody', number(s.term), gap,
-        s.leader ? length(s.ms) : '–',
+        { text: `${day(s.from)} ${clock(s.from, true)}`, title: date(s.from) }, s.leader || 'nobody', number(s.term), gap,
+        s.leader ? length(s.ms) : '–', { text: s.reason, title: s.reason },
       ],
     });
   });

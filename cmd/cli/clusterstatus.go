@@ -1,0 +1,240 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+	"unicode"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/health"
+)
+
+const (
+	watchEvery = time.Second
+	waitEvery  = 200 * time.Millisecond
+)
+
+// statusReport is the output of `status --json`. Without an answer of a node it has only the verdict.
+type statusReport struct {
+	*wire.Status
+	Verdict wire.Verdict         `json:"verdict"`
+	Nodes   []wire.ClusterMember `json:"nodes"`
+
+	cluster wire.Cluster
+}
+
+func newStatusCmd(p *program) *cobra.Command {
+	var (
+		api           apiFlags
+		asJSON, watch bool
+		wait          time.Duration
+	)
+	cmd := &cobra.Command{
+		Use: "status --config FILE | --api URL", Short: "Show the state of the cluster", Args: cobra.NoArgs,
+		Long: "status prints a verdict, the next step, and one line for each node, as one node sees the cluster.\n" +
+			"A star marks the leader. LAG is the number of blocks that a node is behind the leader, HEARD the\n" +
+			"age of its last report, and RTT the round trip of that report.\n\n" +
+			"The exit status is 0 if all is well, 1 if the chain works and something needs attention, and 2\n" +
+			"if transactions do not become final or no node answers.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			_, c, done, err := api.open(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer done()
+			for end := time.Now().Add(wait); ; {
+				r := readStatus(cmd.Context(), c, api.timeout)
+				if watch && cmd.Context().Err() != nil {
+					return nil
+				}
+				if r.Verdict.Level != wire.LevelOK && time.Now().Before(end) && pause(cmd.Context(), waitEvery) {
+					continue
+				}
+				if err := p.printStatus(cmd, &r, asJSON, watch); err != nil {
+					return err
+				}
+				if !watch {
+					return exitWith(r.Verdict.Level)
+				}
+				if !pause(cmd.Context(), watchEvery) {
+					return nil
+				}
+			}
+		},
+	}
+	api.add(cmd, p, true, 5*time.Second)
+	cmd.Flags().Lookup("timeout").Usage = "how long to wait for the answer of each node"
+	addJSON(cmd, &asJSON)
+	cmd.Flags().BoolVar(&watch, "watch", false, "print the status every second, until interrupted")
+	cmd.Flags().DurationVar(&wait, "wait", 0, "how long to wait for the verdict OK")
+	cmd.MarkFlagsMutuallyExclusive("watch", "wait")
+	return cmd
+}
+
+// exitWith returns the result of a command that has printed a verdict.
+func exitWith(level wire.Level) error {
+	if level == wire.LevelOK {
+		return nil
+	}
+	return exitError(level.ExitStatus())
+}
+
+// pause waits between two requests, and returns false if ctx ends first.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// readStatus returns the view of the first node that has a leader, or else of the first that answers. It asks each node
+// once, because `status` should not wait for a cluster that is down.
+func readStatus(ctx context.Context, c *client.Client, timeout time.Duration) statusReport {
+	var leaderless, standby []statusReport
+	var errs []error
+	for _, url := range c.URLs() {
+		limit, cancel := context.WithTimeout(ctx, timeout)
+		status, err := c.StatusOf(limit, url)
+		var view wire.Cluster
+		if err == nil {
+			view, err = c.ClusterOf(limit, url)
+		}
+		cancel()
+		r := statusReport{Status: &status, Verdict: view.Verdict, Nodes: view.Members, cluster: view}
+		switch refusal, refused := errors.AsType[*wire.Error](err); {
+		case err == nil && view.Leader != "":
+			return r
+		case err == nil:
+			leaderless = append(leaderless, r)
+		case refused && refusal.Status == http.StatusServiceUnavailable:
+			standby = append(standby, criticalStatus("STANDBY: "+refusal.Message,
+				"`baton recover show` has the details."))
+		default:
+			errs = append(errs, err)
+		}
+	}
+	return slices.Concat(leaderless, standby, []statusReport{criticalStatus(
+		"NO ANSWER: "+oneLine(cmp.Or(errors.Join(errs...), ctx.Err(), os.ErrInvalid)),
+		"Check that the node is running, or ask another one with --api.")})[0]
+}
+
+func criticalStatus(text, next string) statusReport {
+	return statusReport{
+		Verdict: wire.Verdict{Level: wire.LevelCritical, Text: text, Next: next}, Nodes: []wire.ClusterMember{},
+	}
+}
+
+// printable returns a text of a node without the characters that control a terminal.
+func printable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if r != '\n' && !unicode.IsGraphic(r) {
+			return '?'
+		}
+		return r
+	}, text)
+}
+
+// printText prints a text that has parts of other nodes, and commands of this program.
+func (p *program) printText(cmd *cobra.Command, text string) error {
+	return printf(cmd, "%s", strings.ReplaceAll(printable(text), "`baton ", "`"+string(p.Program)+" "))
+}
+
+func (p *program) printStatus(cmd *cobra.Command, r *statusReport, asJSON, watch bool) error {
+	if asJSON {
+		return printJSON(cmd, r)
+	}
+	if watch {
+		head := "\n"
+		if f, ok := cmd.OutOrStdout().(*os.File); ok {
+			if info, err := f.Stat(); err == nil && info.Mode()&os.ModeCharDevice != 0 {
+				head = "\x1b[H\x1b[2J" // clears the terminal
+			}
+		}
+		if err := printf(cmd, "%s%s\n", head, health.Date(time.Now().UnixMilli())); err != nil {
+			return err
+		}
+	}
+	text := r.Verdict.Text + "\n"
+	for _, note := range r.Verdict.Notes {
+		text += "  - " + note + "\n"
+	}
+	if r.Verdict.Next != "" {
+		text += "Next: " + r.Verdict.Next + "\n"
+	}
+	if len(r.Nodes) > 0 {
+		rows := [][]string{{"  NODE", "ADDRESS", "ROLE", "HEIGHT", "LAG", "TERM", "HEALTH", "HEARD", "RTT", "VERSION",
+			"UP SINCE"}}
+		for _, m := range r.Nodes {
+			rows = append(rows, memberRow(&r.cluster, m))
+		}
+		text += "\n" + table(rows)
+	}
+	return p.printText(cmd, text)
+}
+
+// table returns rows as text with aligned columns.
+func table(rows [][]string) string {
+	var text strings.Builder
+	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
+	for _, row := range rows {
+		fmt.Fprintln(w, strings.Join(row, "\t")) //nolint:errcheck // into memory
+	}
+	_ = w.Flush() // into memory
+	return text.String()
+}
+
+func memberRow(c *wire.Cluster, m wire.ClusterMember) []string {
+	mark, role := "  ", "follower"
+	switch {
+	case m.ID == c.Leader:
+		mark, role = "* ", "leader"
+	case m.Held:
+		role = "left"
+	case c.ConfigVersion == 0:
+		role = "-"
+	case !m.Voter:
+		role = "learner"
+	case !m.Alive || c.Leader == "":
+		role = "voter"
+	}
+	if m.HeardMs < 0 {
+		state := "silent"
+		if m.Alive {
+			state = "no report"
+		}
+		return []string{mark + m.ID, m.Addr, role, "-", "-", "-", state, "never", "-", "-", "-"}
+	}
+	age := time.Duration(m.HeardMs) * time.Millisecond
+	heard, rtt := health.Length(age)+" ago", health.Length(time.Duration(m.RTTMicros)*time.Microsecond)
+	lag, since := fmt.Sprint(m.Lag), health.Date(c.Time-m.HeardMs-m.UptimeMs)
+	var reasons []string
+	for _, p := range m.Problems {
+		reasons = append(reasons, string(p.Reason))
+	}
+	state := cmp.Or(strings.Join(slices.Compact(reasons), ","), "ok")
+	if m.ID == c.Node {
+		heard, rtt = "self", "-"
+	} else if !health.Fresh(m) || !m.Alive && !m.Empty {
+		lag, rtt, since = fmt.Sprint(max(c.Height, m.Height)-m.Height), "-", "-"
+		state = "silent"
+		if m.Alive {
+			state = "no report"
+		}
+	}
+	return []string{
+		mark + m.ID, m.Addr, role, fmt.Sprint(m.Height), lag, fmt.Sprint(m.Term), state, heard, rtt, m.Version, since,
+	}
+}

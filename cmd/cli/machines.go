@@ -1,0 +1,253 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/health"
+)
+
+// mayBeginAgain returns nil if a member may lose its data folder, and can join again with an empty one.
+func mayBeginAgain(c *wire.Cluster, id string) error {
+	if err := health.MayStop(c, id); err != nil {
+		return err
+	}
+	switch {
+	case c.Leader == "":
+		return errors.New("the cluster has no leader")
+	case c.PausedUntil > 0:
+		return fmt.Errorf("no node can join during the pause, until %s: resume first", health.Date(c.PausedUntil))
+	case !slices.ContainsFunc(c.Members, func(m wire.ClusterMember) bool {
+		return m.ID != id && m.Alive && !m.Empty && !m.Backfilling
+	}):
+		return errors.New("all other members still fetch old blocks, so it may have the only copy of them")
+	}
+	return nil
+}
+
+// readmit gives a member another key or other addresses. A leader transfers its leadership first.
+func (f *adminFlags) readmit(ctx context.Context, c *wire.Cluster, req wire.MemberRequest) error {
+	if c.Leader == req.ID {
+		err := f.call(ctx, http.MethodPost, "/leader/transfer", wire.TransferRequest{}, new(wire.Leader))
+		if err != nil {
+			return err
+		}
+	}
+	req.Op = wire.MemberAdd
+	return f.call(ctx, http.MethodPost, "/members", req, new(wire.Members))
+}
+
+func newMemberReplaceCmd(p *program) *cobra.Command {
+	var (
+		admin adminFlags
+		opts  = config.JoinOptions{Replace: true}
+		force bool
+	)
+	cmd := &cobra.Command{
+		Use: "replace --config FILE --id ID --host HOST --out DIR", Short: "Replace the machine of a member",
+		Args: cobra.NoArgs,
+		Long: "replace checks that the cluster works without the member ID, writes the folder DIR for a new machine\n" +
+			"with the same id and a new node key, and locks the old machine out. Run it on another member.\n" +
+			"Copy DIR to /etc/baton on HOST, start the node there, and delete DIR here. The node fetches the\n" +
+			"chain, and gets the vote of the old one when it has caught up.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			var own wire.Status
+			if err := admin.call(cmd.Context(), http.MethodGet, "/status", nil, &own); err != nil {
+				return err
+			}
+			if own.ID == opts.ID {
+				return fmt.Errorf("%s is the node of this config: run the command on another member", opts.ID)
+			}
+			c, err := admin.awaitSafe(cmd.Context(), settleTime, func(c *wire.Cluster) error {
+				if m, known := memberOf(c, opts.ID); known && force && (!m.Voter || health.MayStop(c, m.ID) == nil) {
+					return nil
+				}
+				return mayBeginAgain(c, opts.ID)
+			})
+			if err != nil {
+				return fmt.Errorf("%s is not replaced: %w", opts.ID, err)
+			}
+			opts.Like = admin.config
+			res, err := p.Join(opts)
+			if err != nil {
+				return fmt.Errorf("%s is not replaced: %w", opts.ID, err)
+			}
+			if err := admin.readmit(cmd.Context(), c, wire.MemberRequest{
+				ID: res.ID, Key: res.PublicKey, Addr: res.Gossip, PeerAddr: res.Peer, Force: true,
+			}); err != nil {
+				return fmt.Errorf("%w; run the command again with an empty --out", err)
+			}
+			if admin.asJSON {
+				return printJSON(cmd, res)
+			}
+			return printf(cmd, "the old machine of %s is locked out. Copy %s to %s on %s, and start the node there\n",
+				res.ID, opts.Out, p.ConfigDir(), opts.Host)
+		},
+	}
+	admin.add(cmd, p)
+	cmd.Flags().StringVar(&opts.ID, "id", "", "id of the member (required)")
+	cmd.Flags().StringVar(&opts.Host, "host", "", "address or host name of the new machine (required)")
+	cmd.Flags().StringVar(&opts.Out, "out", "", "folder to write, which must be empty or new (required)")
+	cmd.Flags().BoolVar(&force, "force", false, "also during a pause, or if old blocks may be lost")
+	for _, name := range []string{"id", "host", "out"} {
+		cobra.CheckErr(cmd.MarkFlagRequired(name))
+	}
+	return cmd
+}
+
+func newMemberMoveCmd(p *program) *cobra.Command {
+	var (
+		admin adminFlags
+		host  string
+		force bool
+	)
+	cmd := &cobra.Command{
+		Use: "move --config FILE --host HOST", Short: "Give this node another address", Args: cobra.NoArgs,
+		Long: "move is for a node that keeps its data folder and its keys, and gets another address. It checks\n" +
+			"that the node may stop, gives the new address to all members, and writes it into the config file.\n" +
+			"Then stop the node, and start it at the new address. The other nodes need no change.\n\n" +
+			"If the node does not run, only its config file changes. The node then announces the new address\n" +
+			"when it starts.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			move, err := p.PlanMove(admin.config, host)
+			if err != nil {
+				return err
+			}
+			err = admin.call(cmd.Context(), http.MethodGet, "/status", nil, new(wire.Status))
+			if err == nil {
+				err = admin.announceMove(cmd.Context(), move, force)
+			}
+			if err != nil && !errors.Is(err, api.ErrNoAdmin) {
+				return fmt.Errorf("%s is not moved: %w", move.ID, err)
+			}
+			if err := move.Write(); err != nil {
+				return err
+			}
+			if admin.asJSON {
+				return printJSON(cmd, move.JoinResult)
+			}
+			return printf(cmd, "%s has the address %s now: restart it there\n", move.ID, move.Gossip)
+		},
+	}
+	admin.add(cmd, p)
+	cmd.Flags().StringVar(&host, "host", "", "new address or host name (required)")
+	cobra.CheckErr(cmd.MarkFlagRequired("host"))
+	cmd.Flags().BoolVar(&force, "force", false, "also if the chain stands still while the node is stopped")
+	return cmd
+}
+
+func (f *adminFlags) announceMove(ctx context.Context, move *config.Move, force bool) error {
+	c, err := f.awaitSafe(ctx, settleTime, func(c *wire.Cluster) error {
+		if err := health.MayStop(c, move.ID); err != nil && !force {
+			return fmt.Errorf("%w; use --force if the chain may stand still meanwhile", err)
+		}
+		return nil
+	})
+	if err != nil || c.Leader == "" || c.Leader == move.ID && health.CountVoters(c).Alive() == 1 {
+		return err // nobody can record the address: the node announces it at its start
+	}
+	return f.readmit(ctx, c, wire.MemberRequest{
+		ID: move.ID, Key: move.PublicKey, Addr: move.Gossip, PeerAddr: move.Peer,
+	})
+}
+
+func newReinitCmd(p *program) *cobra.Command {
+	var (
+		admin         adminFlags
+		force, remove bool
+	)
+	cmd := &cobra.Command{
+		Use: "reinit --config FILE", Short: "Let a stopped node begin again with an empty data folder",
+		Args: cobra.NoArgs,
+		Long: "reinit is for a node whose data folder is damaged, or an old copy. It asks the other members whether\n" +
+			"they have a leader, a working majority and all blocks without this node. Then it moves the data\n" +
+			"folder aside. At its next start the node fetches the chain, and gets its vote back.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cfg, err := p.Load(admin.config)
+			if err != nil {
+				return err
+			}
+			dir, err := filepath.EvalSymlinks(cfg.Paths().DataDir)
+			if err != nil {
+				return fmt.Errorf("data_dir: %w; without that folder the node begins again by itself", err)
+			}
+			lock, err := blockstore.Lock(dir)
+			if errors.Is(err, blockstore.ErrInUse) {
+				return fmt.Errorf("%s: %w: stop the node first", dir, blockstore.ErrInUse)
+			} else if err != nil {
+				return fmt.Errorf("%s: %w", dir, err)
+			}
+			defer lock.Close() //nolint:errcheck // the process ends
+			if !force && !cfg.Replica() {
+				if _, err := admin.awaitSafe(cmd.Context(), settleTime, func(c *wire.Cluster) error {
+					return mayBeginAgain(c, cfg.ID)
+				}); err != nil {
+					return fmt.Errorf("the data folder stays, because the cluster may need it: %w; if the majority is "+
+						"lost use `%s recover`, and --force only if the folder has no value", err, p.Program)
+				}
+			}
+			kept, err := emptyFolder(dir, remove, cfg.Paths().StateDir, admin.config, cfg.Paths().NodeKey)
+			switch {
+			case err != nil:
+				return err
+			case admin.asJSON:
+				return printJSON(cmd, map[string]string{"data_dir": dir, "old_folder": kept})
+			case kept == "":
+				return printf(cmd, "%s is empty: start the node\n", dir)
+			}
+			return printf(cmd, "%s is empty: start the node, and delete %s when it has caught up\n", dir, kept)
+		},
+	}
+	admin.add(cmd, p)
+	cmd.Flags().BoolVar(&force, "force", false, "do not ask the other members")
+	cmd.Flags().BoolVar(&remove, "delete", false, "delete the content, for a mount point or a full disk")
+	return cmd
+}
+
+// emptyFolder leaves an empty folder at dir, and returns where the old one is, "" if it is deleted. The paths in
+// precious must not be in dir.
+func emptyFolder(dir string, remove bool, precious ...string) (kept string, err error) {
+	info, err := os.Stat(dir)
+	if err != nil {
+		return "", err
+	}
+	for _, path := range precious {
+		resolved, _ := filepath.EvalSymlinks(path) // "" for a path that does not exist
+		for at, _ := filepath.Abs(cmp.Or(resolved, path)); at != filepath.Dir(at); at = filepath.Dir(at) {
+			if other, err := os.Stat(at); err == nil && os.SameFile(info, other) {
+				return "", fmt.Errorf("the data folder %s also has %s: move that elsewhere first", dir, path)
+			}
+		}
+	}
+	if remove {
+		entries, err := os.ReadDir(dir)
+		for _, e := range entries {
+			if e.Name() != "lost+found" {
+				err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
+			}
+		}
+		return "", err
+	}
+	kept = dir + ".old-" + time.Now().UTC().Format("20060102-150405")
+	if err := os.Rename(dir, kept); err != nil {
+		return "", fmt.Errorf("%w; for a mount point use --delete", err)
+	}
+	if err := os.Mkdir(dir, info.Mode().Perm()); err != nil && !errors.Is(err, fs.ErrExist) {
+		return kept, err
+	}
+	return kept, config.KeepOwner(dir, info)
+}

@@ -1,0 +1,161 @@
+package cli
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/node/api/wire"
+)
+
+// until repeats a command until its output, with the exit status as the last line, has all parts.
+func until(t *testing.T, args []string, parts ...string) {
+	t.Helper()
+	var out bytes.Buffer
+	done := false
+	defer func() {
+		if !done {
+			t.Log(out.String())
+		}
+	}()
+	eventually(t, fmt.Sprintf("%v prints %q", args, parts), func() bool {
+		out.Reset()
+		fmt.Fprintf(&out, "\nexit %d", batonProgram().execute(t.Context(), args, &out, &out))
+		return !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(out.String(), part) })
+	})
+	done = true
+}
+
+// The day of an operator, on three processes. Commands are repeated, because a busy machine may hold an election.
+func TestOperatorsCommands(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	hosts := []string{ownHost(), ownHost(), ownHost()}
+	dir, _ := cluster(t, "--hosts", strings.Join(hosts, ","))
+	confs := make([]string, 3)
+	nodes := make([]*running, 3)
+	for i := range confs {
+		confs[i] = filepath.Join(dir, fmt.Sprint("node", i+1), "config.json")
+	}
+	on := func(i int, command string) []string { return append(strings.Fields(command), "--config", confs[i]) }
+	stop := func(i int) {
+		t.Helper()
+		if code, log := nodes[i].wait(t); code != 0 {
+			t.Fatalf("status %d, log:\n%s", code, log)
+		}
+	}
+	well := func(parts ...string) {
+		t.Helper()
+		until(t, on(0, "status"), append(parts, ": 3 of 3 voters, 1 more may fail")...)
+		until(t, on(0, "check --stop node1"), "may stop; then: 2 of 3 voters", "exit 0")
+	}
+	nodes[0] = start(t, confs[0])
+	until(t, on(0, "status"), "NO CLUSTER", "Missing: node2 ("+hosts[1], "exit 2")
+	until(t, on(1, "doctor"), "does not run, and its ports are free", "node1 disk", "nothing passes", "exit 2")
+	nodes[1], nodes[2] = start(t, confs[1]), start(t, confs[2])
+	well("OK: ", "exit 0")
+	until(t, on(0, "doctor"), "node3 -> node2  round trip", "node2 clock", "raftify.performance should be at least")
+
+	// A stopped node is compared with the cluster, and begins again only if the cluster can do without it.
+	mustHave(t, refused(t, on(2, "reinit")...), "stop the node first")
+	stop(2)
+	until(t, on(0, "status"), "WARNING: 2 of 3 voters, no more may fail. Silent: node3 ("+hosts[2], "exit 1")
+	until(t, on(0, "check --stop node2"), "do not stop node2", "node3 ("+hosts[2]+":7000) does not answer", "exit 1")
+	until(t, on(1, "member leave"), "no majority", "does not answer", "exit 1")
+	if err := replace(confs[2], `"performance": 1`, `"performance": 2`); err != nil {
+		t.Fatal(err)
+	}
+	until(t, on(2, "config check"), "compared with node1, node2", "raftify.performance is 1, here 2", "exit 0")
+	until(t, on(0, "pause --for 10m"), "paused until", "exit 0")
+	until(t, on(2, "reinit"), "resume first", "exit 1")
+	until(t, on(1, "resume"), "resumed", "exit 0")
+	stop(1)
+	until(t, on(0, "status"), "NO LEADER for", "1 of 3 voters answers", "baton recover", "exit 2")
+	mustHave(t, refused(t, on(2, "reinit")...), "the cluster may need it")
+	nodes[1] = start(t, confs[1])
+	until(t, on(2, "reinit"), "is empty", "exit 0")
+	if old, _ := filepath.Glob(filepath.Join(dir, "node3/data.old-*/*")); len(old) == 0 {
+		t.Error("the old data folder is gone")
+	}
+	nodes[2] = start(t, confs[2])
+	until(t, on(0, "history"), "node3 ("+hosts[2]+":7000) becomes a voter", "stops on request", "are resumed")
+	well()
+
+	moved := ownHost()
+	until(t, on(1, "member move --host "+moved), "restart it there", "exit 0")
+	stop(1)
+	nodes[1] = start(t, confs[1])
+	well(moved + ":7000")
+
+	other, out := ownHost(), filepath.Join(t.TempDir(), "new")
+	eventually(t, "node3 is replaced", func() bool {
+		code, _, _ := baton(t, on(0, "member replace --id node3 --host "+other+" --out "+out)...)
+		return code == 0 || os.RemoveAll(out) != nil
+	})
+	until(t, on(2, "status"), "REMOVED: the key of this node is refused", "exit 2")
+	stop(2)
+	confs[2] = filepath.Join(out, "config.json")
+	nodes[2] = start(t, confs[2])
+	well(other + ":7000")
+	until(t, on(0, "config check"), "node3 has the key", "exit 0")
+	for i := range nodes {
+		stop(i)
+	}
+	until(t, on(0, "history"), "the cluster is founded", "Without the records of node2", "exit 0")
+}
+
+// A file that root can read and the service cannot is found.
+func TestConfigCheckAsAnotherUser(t *testing.T) {
+	if _, err := user.Lookup("nobody"); err != nil || os.Geteuid() != 0 {
+		t.Skip("needs root, and the user nobody")
+	}
+	_, conf := cluster(t)
+	mustHave(t, refused(t, "config", "check", "--local", "--config", conf, "--user", "nobody"), "as the user nobody",
+		"keys/node.json: permission denied", "write to")
+	good(t, "config", "check", "--local", "--config", conf, "--user", "root")
+}
+
+func TestParseUnit(t *testing.T) {
+	unit, err := os.ReadFile("../../scripts/systemd/baton.service")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := parseUnit(string(unit))
+	if s.user != "baton" || s.stateDir != "/var/lib/baton" ||
+		!slices.Contains(s.credentials, "/etc/baton/keys/node.json") {
+		t.Errorf("%+v", s)
+	}
+	s = parseUnit(string(unit) + "LoadCredential=\nLoadCredential=a:/b\n")
+	if !slices.Equal(s.credentials, []string{"/b"}) {
+		t.Errorf("after a drop-in: %+v", s)
+	}
+}
+
+func TestDoctorsJudgement(t *testing.T) {
+	good := wire.Path{To: "b", RTTMicros: 200, Large: true, DatagramsBack: true}
+	for want, change := range map[string]func(*wire.Path){
+		"ok a -> b round trip 0.2 ms":                          func(*wire.Path) {},
+		"FAIL b -> a UDP":                                      func(p *wire.Path) { p.DatagramsBack = false },
+		"FAIL a -> b small packets":                            func(p *wire.Path) { p.Large = false },
+		"FAIL a -> b TCP to the peer port":                     func(p *wire.Path) { p.PeerError = "x" },
+		"ok timing raftify.performance should be at least 1":   func(p *wire.Path) { p.RTTMicros = 31_000 },
+		"WARN timing raftify.performance should be at least 5": func(p *wire.Path) { p.RTTMicros = 150_000 },
+	} {
+		var d diagnosis
+		path := good
+		change(&path)
+		d.addPath("a", path)
+		d.recommend(300*time.Millisecond, 1)
+		mustHave(t, words(d.String()), want)
+		if (d.Level == wire.LevelOK) != strings.HasPrefix(want, "ok") {
+			t.Errorf("%s: level %s", want, d.Level)
+		}
+	}
+}

@@ -1,0 +1,63 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/baton-ha/baton/node/api/wire"
+)
+
+// Operator is an [AdminBackend] that is a member of the cluster. Its methods are called concurrently.
+type Operator interface {
+	// Inspect asks this node and all its peers about a topic. It returns within half a minute.
+	Inspect(ctx context.Context, topic wire.Topic) []wire.Inspection
+	// Pause stops the automatic changes of the members for a time; 0 resumes them. It may be called on any node, and
+	// returns when a majority has the change. An [*Error] names the reason of a refusal.
+	Pause(ctx context.Context, length time.Duration) (wire.Paused, error)
+}
+
+func (a *Admin) operator() (Operator, error) {
+	if o, ok := a.backend.(Operator); ok {
+		return o, nil
+	}
+	return nil, Rejected("a replica is no member of the cluster: use the config of a processor")
+}
+
+// getInspection answers GET /inspect/{topic} with a list of [wire.Inspection].
+func (a *Admin) getInspection(w http.ResponseWriter, r *http.Request) error {
+	o, err := a.operator()
+	if err != nil {
+		return err
+	}
+	a.router.writeJSON(w, http.StatusOK, o.Inspect(r.Context(), wire.Topic(r.PathValue("topic"))))
+	return nil
+}
+
+// postPause answers POST /pause.
+func (a *Admin) postPause(w http.ResponseWriter, r *http.Request) error {
+	o, err := a.operator()
+	if err != nil {
+		return err
+	}
+	body, err := a.readBody(w, r)
+	if err != nil {
+		return err
+	}
+	var req wire.PauseRequest
+	if err := decodeJSON(body, &req); err != nil {
+		return err
+	}
+	if req.ForMs < 0 || req.ForMs > wire.MaxPause.Milliseconds() {
+		return Malformed(fmt.Sprintf("for_ms is %d: must be 0 to %d", req.ForMs, wire.MaxPause.Milliseconds()))
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTime)
+	defer cancel()
+	paused, err := o.Pause(ctx, time.Duration(req.ForMs)*time.Millisecond)
+	if err != nil {
+		return err
+	}
+	a.router.writeJSON(w, http.StatusOK, paused)
+	return nil
+}

@@ -1,0 +1,138 @@
+package cluster
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/peerapi"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
+)
+
+const (
+	// probePause is the time between two tests of the network while there is a suspicion.
+	probePause = 5 * time.Second
+	// fsyncSamples is how many writes MeasureFsync makes, unless they take longer than fsyncTime together.
+	fsyncSamples = 15
+	fsyncTime    = 2 * time.Second
+	fsyncFile    = "fsync.probe"
+)
+
+// ProbedElection is the part of driver.Node that a Prober needs.
+type ProbedElection interface {
+	Members() []driver.Member
+	Probe(ctx context.Context, id core.NodeID) driver.Probe
+}
+
+// Prober tests the network to the other members: for an operator, and by itself while the chain makes no progress. It
+// is safe for concurrent use.
+type Prober struct {
+	election ProbedElection
+	client   *peerapi.Client
+	wake     chan struct{}
+
+	mu        sync.Mutex
+	largeLost map[string]int // in how many tests in a row, by id
+}
+
+// NewProber returns a Prober without results.
+func NewProber(election ProbedElection, client *peerapi.Client) *Prober {
+	return &Prober{election: election, client: client, wake: make(chan struct{}, 1)}
+}
+
+// Paths tests the ways to all other members at the same time. It takes some seconds if packets are lost.
+func (p *Prober) Paths(ctx context.Context) []wire.Path {
+	others := slices.DeleteFunc(p.election.Members(), func(m driver.Member) bool { return m.Self })
+	out := make([]wire.Path, len(others))
+	var tests sync.WaitGroup
+	for i, m := range others {
+		path := &out[i]
+		*path = wire.Path{To: string(m.ID), Addr: m.Addr}
+		tests.Go(func() {
+			result := p.election.Probe(ctx, m.ID)
+			path.RTTMicros = result.RTT.Microseconds()
+			path.Large = result.Large
+			path.DatagramsBack = result.Datagrams
+			if result.Err != nil {
+				path.GossipError = result.Err.Error()
+			}
+		})
+		tests.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+			defer cancel()
+			if _, err := p.client.ChainIdentity(ctx, string(m.ID)); err != nil {
+				path.PeerError = err.Error()
+			}
+		})
+	}
+	tests.Wait()
+	return out
+}
+
+// Suspect asks for a test, because work does not get done.
+func (p *Prober) Suspect() {
+	select {
+	case p.wake <- struct{}{}:
+	default:
+	}
+}
+
+// LargeLost reports whether the last two tests found that only small packets pass between this node and a member. One
+// test may meet a machine at the moment of its failure.
+func (p *Prober) LargeLost(id string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.largeLost[id] >= 2
+}
+
+// Run tests after Suspect, and again for as long as large packets are lost, until ctx ends.
+func (p *Prober) Run(ctx context.Context) {
+	lost := map[string]int{}
+	for {
+		select {
+		case <-p.wake:
+		case <-ctx.Done():
+			return
+		}
+		before := maps.Clone(lost)
+		lost = map[string]int{}
+		for _, path := range p.Paths(ctx) {
+			if path.GossipError == "" && !path.Large {
+				lost[path.To] = before[path.To] + 1
+				p.Suspect()
+			}
+		}
+		p.mu.Lock()
+		p.largeLost = lost
+		p.mu.Unlock()
+		select {
+		case <-time.After(probePause):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// MeasureFsync measures small writes to a folder, and sets the fields of c about them. It leaves no file.
+func MeasureFsync(disk blockstore.FS, dir string, c *wire.Checkup) {
+	path := disk.PathJoin(dir, fsyncFile)
+	defer disk.Remove(path) //nolint:errcheck // the next measurement replaces it
+	var took []time.Duration
+	for first := time.Now(); len(took) < fsyncSamples && time.Since(first) < fsyncTime; {
+		begun := time.Now()
+		if err := blockstore.WriteFile(disk, path, "this file measures the disk\n"); err != nil {
+			c.FsyncError = err.Error()
+			return
+		}
+		took = append(took, time.Since(begun))
+	}
+	if len(took) > 0 {
+		slices.Sort(took)
+		c.FsyncMicros = took[len(took)/2].Microseconds()
+		c.WorstFsyncMicros = took[len(took)-1].Microseconds()
+	}
+}

@@ -1,0 +1,114 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/base"
+	"github.com/baton-ha/baton/node/health"
+)
+
+// examination is the Node as its monitor sees it.
+type examination Node
+
+// Examine implements health.Source.
+func (x *examination) Examine(now time.Time) []wire.Problem {
+	n := (*Node)(x)
+	f := n.facts()
+	problems := slices.Concat(n.examiner.Examine(f, now), n.health.Problems(), n.clocks.Problems())
+	for _, m := range f.Cluster.Members {
+		if text := n.genesisCheck.Mismatch(m.ID); text != "" && f.Links[m.ID].Connected {
+			problems = append(problems,
+				health.NewProblem(wire.ReasonOtherChain, "%s (that machine is %s)", text, m.Addr))
+		}
+	}
+	if _, found := health.Find(problems, wire.ReasonStalled, wire.ReasonNoCommit, wire.ReasonStuck,
+		wire.ReasonPeerLink, wire.ReasonNoLeader); found {
+		n.prober.Suspect()
+	}
+	return problems
+}
+
+// facts collects the state of the parts.
+func (n *Node) facts() *health.Facts {
+	c, s, v := n.Cluster(), n.Status(), n.loop.view.Load()
+	f := &health.Facts{
+		Cluster: &c, Tip: v.Tip.Height, LeaderHeight: v.LeaderHeight, LoopAge: n.raft.LoopAge(),
+		OldestWait: n.submit.OldestWait(), Sync: s.Sync, Syncing: s.Syncing, StepDowns: n.uncommitted.Load(),
+		NoFounder: n.noFounder, Links: map[string]health.Link{},
+	}
+	for _, p := range n.cfg.Raftify.Peers {
+		f.Founders = append(f.Founders, string(p.ID))
+	}
+	slices.Sort(f.Founders)
+	f.Founders = f.Founders[:min(n.cfg.Raftify.Expect, len(f.Founders))]
+	if other := n.agent.Stranger(); other != nil {
+		f.Stranger = health.Name(other.ID, other.PeerAddr)
+	}
+	if other := n.agent.RemovedBy(); other != nil {
+		f.RemovedBy = health.Name(other.ID, other.PeerAddr)
+	}
+	connected := n.link.Connected()
+	for _, m := range n.raft.Members() {
+		id := string(m.ID)
+		link := health.Link{
+			Connected: slices.Contains(connected, id), DatagramsLost: m.DatagramsLost,
+			LargeLost: m.Alive && n.prober.LargeLost(id),
+		}
+		link.Failure, link.KeyRefused = n.link.Failure(id)
+		f.Links[id] = link
+	}
+	return f
+}
+
+// whyNoFounder returns why this node takes no part in the founding of a cluster (PROTOCOL R26), or "".
+func (n *Node) whyNoFounder() string {
+	switch {
+	case n.store.Import() == blockstore.ImportedJoins:
+		return "its chain was imported"
+	case n.marker.Exists():
+		return n.cfg.ID + ".member in state_dir records that it was a member"
+	}
+	return ""
+}
+
+// Ready returns nil if this node has caught up and is in contact with a leader. A problem that all nodes share, such as
+// full disks, is no reason for an error: a load balancer would drop all of them, and reads still work.
+func (n *Node) Ready() error {
+	v := n.loop.view.Load()
+	h := n.finals.Height()
+	problems := n.base.Monitor.Problems()
+	if p, frozen := health.Frozen(n.raft.LoopAge(), n.examiner.ElectionTimeout); frozen {
+		return errors.New(p.Text)
+	}
+	if v.Leader == "" || v.Leader == n.cfg.ID && !v.Leading {
+		if p, found := health.Find(problems, wire.ReasonRemoved, wire.ReasonNoCluster, wire.ReasonNoMajority,
+			wire.ReasonNoLeader); found {
+			return fmt.Errorf("%s. %s", p.Text, p.Next)
+		}
+		return errors.New("no contact with a leader")
+	}
+	_, leaderLacksCode := health.Find(n.peerStatus.Report(v.Leader).Problems, wire.ReasonCodeMissing)
+	unlinked, isUnlinked := health.Find(problems, wire.ReasonPeerLink)
+	stuck, isStuck := health.Find(problems, wire.ReasonStuck)
+	switch {
+	case v.Leading:
+	case n.genesisCheck.Mismatch(v.Leader) != "":
+		return errors.New(n.genesisCheck.Mismatch(v.Leader))
+	case n.base.MissingCode() != nil && !leaderLacksCode:
+		return n.base.MissingCode()
+	case isUnlinked && !slices.Contains(n.link.Connected(), v.Leader):
+		return errors.New(unlinked.Text)
+	}
+	switch {
+	case v.LeaderHeight > h+base.ReadyLag:
+		return fmt.Errorf("%d blocks behind the leader", v.LeaderHeight-h)
+	case isStuck && v.LeaderHeight > h && !v.Leading:
+		return errors.New(stuck.Text)
+	}
+	return nil
+}

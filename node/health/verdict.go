@@ -1,0 +1,268 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/baton-ha/baton/node/api/wire"
+)
+
+const (
+	// reportLasts is how long the report of a member counts. Members are asked every second.
+	reportLasts = 5 * time.Second
+	// recoveryLasts is how long a verdict mentions a recovery.
+	recoveryLasts = 24 * time.Hour
+)
+
+// Fresh reports whether the report of a member is new enough to count.
+func Fresh(m wire.ClusterMember) bool {
+	return m.HeardMs >= 0 && m.HeardMs <= reportLasts.Milliseconds()
+}
+
+// Voters is the count of the voters of a cluster.
+type Voters struct {
+	All, Quorum int
+	// Silent do not answer. Empty answer, but have lost their data folders, and with those their votes.
+	Silent, Empty []wire.ClusterMember
+}
+
+// CountVoters counts the voters of c.
+func CountVoters(c *wire.Cluster) Voters {
+	v := Voters{Quorum: c.Quorum}
+	founding := c.Height == 0 && c.Term <= 1 && c.Leader == "" // the reports may be older than the cluster
+	for _, m := range c.Members {
+		switch {
+		case !m.Voter:
+			continue
+		case Fresh(m) && m.Empty && !founding:
+			v.Empty = append(v.Empty, m)
+		case !m.Alive:
+			v.Silent = append(v.Silent, m)
+		}
+		v.All++
+	}
+	return v
+}
+
+// Alive returns the number of voters that answer and can vote.
+func (v Voters) Alive() int { return v.All - len(v.Silent) - len(v.Empty) }
+
+// Spare returns how many more voters may fail. It is negative without a majority.
+func (v Voters) Spare() int { return v.Alive() - v.Quorum }
+
+// String returns the count in words: "4 of 5 voters, 1 more may fail".
+func (v Voters) String() string {
+	switch spare := v.Spare(); {
+	case spare < 0 && v.Alive() == 1:
+		return fmt.Sprintf("1 of %d voters answers, %d are needed", v.All, v.Quorum)
+	case spare < 0:
+		return fmt.Sprintf("%d of %d voters answer, %d are needed", v.Alive(), v.All, v.Quorum)
+	case spare == 0:
+		return fmt.Sprintf("%d of %d voters, no more may fail", v.Alive(), v.All)
+	default:
+		return fmt.Sprintf("%d of %d voters, %d more may fail", v.Alive(), v.All, spare)
+	}
+}
+
+// missing returns the sentences that name the missing voters, each with a full stop before it.
+func (v Voters) missing() (text string) {
+	if len(v.Silent) > 0 {
+		text += ". Silent: " + names(v.Silent)
+	}
+	if len(v.Empty) > 0 {
+		text += ". With an empty data folder: " + names(v.Empty)
+	}
+	return text
+}
+
+// leaderless returns the problem of a cluster without a leader. The text has only the cause.
+func leaderless(c *wire.Cluster) wire.Problem {
+	v := CountVoters(c)
+	if v.Spare() < 0 {
+		return NewProblem(wire.ReasonNoMajority, "%v%s", v, v.missing())
+	}
+	for _, m := range c.Members {
+		if Fresh(m) && m.ID != c.Node && m.State == wire.StateLeader && m.Term >= c.Term && c.LeaderlessMs > 1000 {
+			return NewProblem(wire.ReasonNoLeader, "%s leads, but its heartbeats do not arrive at %s%s",
+				Name(m.ID, m.Addr), c.Node, v.missing())
+		}
+	}
+	return NewProblem(wire.ReasonNoLeader, "%d of %d voters answer, an election is running%s", v.Alive(), v.All,
+		v.missing())
+}
+
+// Judge returns the verdict on a cluster, as the node c.Node sees it.
+func Judge(c *wire.Cluster) wire.Verdict {
+	notes, problems := review(c)
+	out := wire.Verdict{Level: wire.LevelCritical, Notes: notes}
+	if head, p, found := outage(c, problems); found {
+		out.Text = head + ": " + p.Text
+		out.Next = p.Next
+		out.Notes = slices.DeleteFunc(notes, func(note string) bool { return note == p.Text })
+		return out
+	}
+	v := CountVoters(c)
+	lost := slices.ContainsFunc(c.Members, func(m wire.ClusterMember) bool { return !m.Alive && !m.Held })
+	switch {
+	case lost:
+		out.Next = "Start the silent node, or mend the network. If its machine is lost: `baton member replace`."
+	case len(problems) > 0:
+		out.Next = problems[0].Next
+	case len(v.Empty) == 0:
+		out.Level = wire.LevelOK
+		out.Text = "OK: " + v.String()
+		return out
+	}
+	out.Level = wire.LevelWarning
+	out.Text = "WARNING: " + v.String() + v.missing()
+	return out
+}
+
+// outage returns why no transaction becomes final through the node c.Node. problems are those of all members.
+func outage(c *wire.Cluster, problems []wire.Problem) (head string, p wire.Problem, found bool) {
+	heads := map[wire.Reason]string{
+		wire.ReasonFrozen: "FROZEN", wire.ReasonRemoved: "REMOVED", wire.ReasonCutOff: "CUT OFF",
+		wire.ReasonNoCluster: "NO CLUSTER", wire.ReasonDiskFull: "NO SPACE", wire.ReasonCodeMissing: "NO CODE",
+		wire.ReasonNoCommit: "STALLED", wire.ReasonStalled: "STALLED", wire.ReasonLargePackets: "STALLED",
+	}
+	if p, found = Find(c.Problems, wire.ReasonFrozen, wire.ReasonRemoved, wire.ReasonCutOff); found {
+		return heads[p.Reason], p, true
+	}
+	if c.ConfigVersion == 0 {
+		if p, found = Find(c.Problems, wire.ReasonNoCluster); !found {
+			p = NewProblem(wire.ReasonNoCluster, "this node has just started")
+		}
+		return heads[p.Reason], p, true
+	}
+	stalled, isStalled := Find(problems, wire.ReasonNoCommit, wire.ReasonStalled)
+	cause, hasCause := Find(problems, wire.ReasonLargePackets, wire.ReasonOtherChain, wire.ReasonCodeMissing,
+		wire.ReasonDiskFailing, wire.ReasonNoCommit, wire.ReasonPeerLink, wire.ReasonChainTime)
+	if c.Leader == "" {
+		if p = leaderless(c); p.Reason == wire.ReasonNoLeader && hasCause {
+			p.Next = cause.Next
+		}
+		return "NO LEADER for " + Length(time.Duration(c.LeaderlessMs)*time.Millisecond), p, true
+	}
+	i := slices.IndexFunc(c.Members, func(m wire.ClusterMember) bool { return m.ID == c.Leader && Fresh(m) })
+	if i >= 0 {
+		if p, found = Find(c.Members[i].Problems, wire.ReasonDiskFull, wire.ReasonCodeMissing); found {
+			return heads[p.Reason], about(c.Members[i], p), true
+		}
+	}
+	if isStalled && hasCause {
+		stalled.Next = cause.Next
+	}
+	return heads[stalled.Reason], stalled, isStalled
+}
+
+// about returns a problem with the name of its node.
+func about(m wire.ClusterMember, p wire.Problem) wire.Problem {
+	p.Text = Name(m.ID, m.Addr) + ": " + p.Text
+	return p
+}
+
+// review returns the notes of a verdict, and the problems of all members, the most important one first.
+func review(c *wire.Cluster) (notes []string, problems []wire.Problem) {
+	all := c.Members
+	if !slices.ContainsFunc(all, func(m wire.ClusterMember) bool { return m.ID == c.Node }) {
+		self := wire.ClusterMember{ID: c.Node, Voter: true, NodeReport: wire.NodeReport{Problems: c.Problems}}
+		all = append(slices.Clip(all), self) // a replica
+	}
+	var facts []string
+	for _, m := range all {
+		name := Name(m.ID, m.Addr)
+		switch {
+		case m.Voter || c.ConfigVersion == 0:
+		case m.Held:
+			facts = append(facts, name+" has left, and has no vote until `baton member promote`")
+		case m.Alive:
+			facts = append(facts, name+" is a learner")
+		default:
+			facts = append(facts, name+" is silent, and has no vote any more")
+		}
+		for _, p := range m.Problems {
+			waits := slices.Contains([]wire.Reason{
+				wire.ReasonNoLeader, wire.ReasonNoMajority, wire.ReasonNoCluster, wire.ReasonCutOff, wire.ReasonRemoved,
+			}, p.Reason)
+			// Without a leader the verdict has the wait. With one, a member that has just found it waits no longer.
+			if Fresh(m) && (!waits || c.Leader != "" && m.Leader == "") {
+				problems = append(problems, about(m, p))
+			}
+		}
+	}
+	slices.SortStableFunc(problems, func(a, b wire.Problem) int { return cmp.Compare(rank(a.Reason), rank(b.Reason)) })
+	for _, p := range problems {
+		notes = append(notes, p.Text)
+	}
+	for _, id := range c.Invited {
+		facts = append(facts, id+" is invited, and has not joined yet")
+	}
+	if c.PausedUntil > 0 {
+		facts = append(facts, "automatic changes of the members are paused until "+Date(c.PausedUntil))
+	}
+	if c.RecoveredAt > 0 && c.Time-c.RecoveredAt < recoveryLasts.Milliseconds() {
+		facts = append(facts, "a recovery founded this cluster at "+Date(c.RecoveredAt)+
+			"; `baton history` shows which blocks it kept")
+	}
+	return append(notes, facts...), problems
+}
+
+// MayStop returns nil if the chain goes on while the member id is stopped. The error names the voters that are missing
+// for that. c should be the answer about wire.TopicCluster.
+func MayStop(c *wire.Cluster, id string) error { return mayLose(c, id, c.Quorum) }
+
+// MayRemove is MayStop for a member that gives up its vote, which can make the majority smaller.
+func MayRemove(c *wire.Cluster, id string) error { return mayLose(c, id, (CountVoters(c).All-1)/2+1) }
+
+func mayLose(c *wire.Cluster, id string, quorum int) error {
+	i := slices.IndexFunc(c.Members, func(m wire.ClusterMember) bool { return m.ID == id })
+	switch {
+	case i < 0:
+		return fmt.Errorf("%.64q is no member; the members are %s", id, names(c.Members))
+	case c.ConfigVersion == 0 && c.Node != id:
+		return fmt.Errorf("%s is in no cluster yet, and cannot judge that: ask a member", c.Node)
+	case !c.Members[i].Voter:
+		return nil
+	case c.Leader == "":
+		return fmt.Errorf("the cluster has no leader: %s", leaderless(c).Text)
+	}
+	working, missing := 0, ""
+	for _, m := range c.Members {
+		if !m.Voter || m.ID == id {
+			continue
+		}
+		if why := unfit(m); why != "" {
+			missing += "; " + Name(m.ID, m.Addr) + " " + why
+		} else {
+			working++
+		}
+	}
+	if working < quorum {
+		return fmt.Errorf("working voters without it: %d, needed: %d%s", working, quorum, missing)
+	}
+	return nil
+}
+
+// unfit returns why a voter cannot be counted on for the next block, "" if it can.
+func unfit(m wire.ClusterMember) string {
+	if !m.Alive || !Fresh(m) {
+		return "does not answer"
+	}
+	if p, found := Find(m.Problems, wire.ReasonFrozen, wire.ReasonCodeMissing, wire.ReasonDiskFull,
+		wire.ReasonDiskFailing, wire.ReasonStuck, wire.ReasonLargePackets, wire.ReasonDamaged); found {
+		return "reports: " + p.Text
+	}
+	switch {
+	case m.Empty:
+		return "has an empty data folder"
+	case m.Stopping:
+		return "is stopping"
+	case m.Starting:
+		return "has just started"
+	case !m.Ready || m.Syncing:
+		return "has not caught up"
+	}
+	return ""
+}

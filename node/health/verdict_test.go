@@ -1,0 +1,128 @@
+package health
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/node/api/wire"
+)
+
+// five returns a healthy cluster that n1 leads, as n2 sees it.
+func five() *wire.Cluster {
+	c := &wire.Cluster{Node: "n2", Leader: "n1", ConfigVersion: 1, Quorum: 3, Time: 1e12}
+	for i := 1; i <= 5; i++ {
+		c.Members = append(c.Members, wire.ClusterMember{
+			ID: fmt.Sprint("n", i), Addr: fmt.Sprint("h", i), Voter: true, Alive: true,
+			NodeReport: wire.NodeReport{Ready: true, Leader: "n1"},
+		})
+	}
+	return c
+}
+
+func kill(c *wire.Cluster, indexes ...int) {
+	for _, i := range indexes {
+		c.Members[i].Alive = false
+		c.Members[i].HeardMs = 13_000
+	}
+}
+
+func ail(c *wire.Cluster, i int, reason wire.Reason) {
+	c.Members[i].Problems = append(c.Members[i].Problems, NewProblem(reason, "%s!", reason))
+}
+
+func TestJudge(t *testing.T) {
+	for _, test := range []struct {
+		change     func(*wire.Cluster)
+		status     int
+		text, next string
+	}{
+		{func(*wire.Cluster) {}, 0, "OK: 5 of 5 voters, 2 more may fail", ""},
+		{func(c *wire.Cluster) { c.PausedUntil = 2e12 }, 0, "OK: 5 of 5", ""},
+		{func(c *wire.Cluster) { kill(c, 4) }, 1, "4 of 5 voters, 1 more may fail. Silent: n5 (h5)", "replace"},
+		{func(c *wire.Cluster) { kill(c, 4); c.Members[4].Voter = false }, 1, "WARNING: 4 of 4", "replace"},
+		{func(c *wire.Cluster) { c.Members[4] = wire.ClusterMember{ID: "n5", Held: true} }, 0, "OK: 4 of 4", ""},
+		{func(c *wire.Cluster) { c.Members[2].Empty = true }, 1, "With an empty data folder: n3 (h3)", ""},
+		{func(c *wire.Cluster) { ail(c, 2, wire.ReasonDiskFull) }, 1, "WARNING: 5 of 5", "Free space"},
+		{func(c *wire.Cluster) { ail(c, 0, wire.ReasonDiskFull) }, 2, "NO SPACE: n1 (h1): disk_full!", "Free space"},
+		{func(c *wire.Cluster) { ail(c, 2, wire.ReasonNoLeader) }, 0, "OK", ""}, // an old report
+		{func(c *wire.Cluster) { ail(c, 4, wire.ReasonStalled); kill(c, 4) }, 1, "WARNING", "replace"},
+		{
+			func(c *wire.Cluster) { ail(c, 0, wire.ReasonStalled); ail(c, 3, wire.ReasonLargePackets) },
+			2, "STALLED: n1 (h1): stalled!", "MTU",
+		},
+		{func(c *wire.Cluster) { c.Leader, c.LeaderlessMs = "", 400 }, 2, "NO LEADER for 400 ms: 5 of 5", "doctor"},
+		{
+			func(c *wire.Cluster) { c.Leader, c.LeaderlessMs = "", 13_000; kill(c, 0, 3, 4) }, 2,
+			"NO LEADER for 13 s: 2 of 5 voters answer, 3 are needed. Silent: n1 (h1), n4 (h4), n5 (h5)", "recover",
+		},
+		{func(c *wire.Cluster) { c.Problems = []wire.Problem{{Reason: wire.ReasonFrozen}} }, 2, "FROZEN", ""},
+	} {
+		c := five()
+		test.change(c)
+		if v := Judge(c); v.Level.ExitStatus() != test.status || !strings.Contains(v.Text, test.text) ||
+			!strings.Contains(v.Next, test.next) || test.status == 0 && v.Next != "" {
+			t.Errorf("%+v, want status %d, %q and %q", v, test.status, test.text, test.next)
+		}
+	}
+}
+
+func TestMayStop(t *testing.T) {
+	for _, test := range []struct {
+		change       func(*wire.Cluster)
+		id           string
+		stop, remove string // a part of the refusal
+	}{
+		{func(*wire.Cluster) {}, "n1", "", ""},
+		{func(*wire.Cluster) {}, "n9", "no member", "no member"},
+		{func(c *wire.Cluster) { kill(c, 3, 4) }, "n3", "n4 (h4) does not answer", "needed: 3"},
+		{func(c *wire.Cluster) { kill(c, 3, 4) }, "n4", "", ""},
+		{func(c *wire.Cluster) { kill(c, 4); c.Members[3].Ready = false }, "n3", "has not caught up", "caught up"},
+		{func(c *wire.Cluster) { kill(c, 4); c.Members[3].Stopping = true }, "n3", "is stopping", "is stopping"},
+		{func(c *wire.Cluster) { kill(c, 4); c.Members[3].Starting = true }, "n3", "just started", "just started"},
+		{func(c *wire.Cluster) { kill(c, 4); ail(c, 3, wire.ReasonDiskFull) }, "n3", "disk_full!", "disk_full!"},
+		{func(c *wire.Cluster) { c.Members = c.Members[:4]; kill(c, 3) }, "n3", "needed: 3", ""},
+		{func(c *wire.Cluster) { c.Leader = "" }, "n3", "no leader", "no leader"},
+	} {
+		c := five()
+		test.change(c)
+		for i, err := range []error{MayStop(c, test.id), MayRemove(c, test.id)} {
+			if want := []string{test.stop, test.remove}[i]; (err == nil) != (want == "") ||
+				!strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("%s: %v, want %q", test.id, err, want)
+			}
+		}
+	}
+}
+
+// A chain is judged by its progress: an idle one and a busy one are healthy.
+func TestProgress(t *testing.T) {
+	for want, change := range map[wire.Reason]func(*Facts){
+		"idle":               func(*Facts) {},
+		"busy":               func(f *Facts) { f.Cluster.Height++; f.Tip, f.OldestWait = 99, time.Minute },
+		"rejecting":          func(f *Facts) { f.OldestWait = 2 * time.Second },
+		wire.ReasonStalled:   func(f *Facts) { f.OldestWait += time.Second },
+		wire.ReasonNoCommit:  func(f *Facts) { f.Tip = 1; f.StepDowns++ },
+		wire.ReasonStuck:     func(f *Facts) { f.LeaderHeight = 3 },
+		wire.ReasonFrozen:    func(f *Facts) { f.LoopAge += time.Second },
+		wire.ReasonPeerLink:  func(f *Facts) { f.Links["n3"] = Link{} },
+		wire.ReasonBehind:    func(f *Facts) { f.Sync = &wire.SyncStatus{} },
+		wire.ReasonNoLeader:  func(f *Facts) { f.Cluster.Leader = ""; f.Cluster.LeaderlessMs += 1000 },
+		wire.ReasonNoCluster: func(f *Facts) { f.Cluster.Leader, f.Cluster.ConfigVersion = "", 0 },
+	} {
+		f := &Facts{Cluster: five(), Links: map[string]Link{}}
+		for _, m := range f.Cluster.Members {
+			f.Links[m.ID] = Link{Connected: true}
+		}
+		e := Examiner{ElectionTimeout: 300 * time.Millisecond}
+		var got []wire.Problem
+		for second := range 12 {
+			change(f)
+			got = e.Examine(f, time.Unix(int64(second), 0))
+		}
+		if healthy := rank(want) < 0; healthy && len(got) > 0 || !healthy && (len(got) != 1 || got[0].Reason != want) {
+			t.Errorf("%s: %+v", want, got)
+		}
+	}
+}

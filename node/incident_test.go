@@ -1,0 +1,245 @@
+package node
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/health"
+	"github.com/baton-ha/baton/node/history"
+	"github.com/baton-ha/baton/node/simtest/simulated"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// problem waits until node i has a problem, and requires parts of its text.
+func (c *testCluster) problem(i int, reason wire.Reason, parts ...string) {
+	c.t.Helper()
+	c.until(fmt.Sprintf("node%d reports %s with %q", i+1, reason, parts), func() bool {
+		p, found := health.Find(c.nodes[i].Status().Problems, reason)
+		return found && containsAll(p.Text, parts...)
+	})
+}
+
+// verdict waits until the verdict of node i has all parts.
+func (c *testCluster) verdict(i int, parts ...string) {
+	c.t.Helper()
+	c.until(fmt.Sprintf("the verdict of node%d has %q", i+1, parts), func() bool {
+		return containsAll(fmt.Sprint(c.nodes[i].Cluster().Verdict), parts...)
+	})
+}
+
+func containsAll(text string, parts ...string) bool {
+	for _, part := range parts {
+		if !strings.Contains(text, part) {
+			return false
+		}
+	}
+	return true
+}
+
+// isolate lets a machine vanish from the network, or return.
+func (c *testCluster) isolate(i int, on bool) {
+	for other := range c.cfgs {
+		c.cut(i, other, on)
+		c.cut(other, i, on)
+	}
+}
+
+// sharedText is a log that a test reads.
+type sharedText struct {
+	mu   sync.Mutex
+	text bytes.Buffer
+}
+
+func (s *sharedText) Write(p []byte) (int, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.text.Write(p)
+}
+
+// take returns the text since the last call.
+func (s *sharedText) take() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	defer s.text.Reset()
+	return s.text.String()
+}
+
+// Three of five machines are lost within five seconds. The log of a survivor is the whole story.
+func TestLogOfAnIncident(t *testing.T) {
+	want, err := os.ReadFile("testdata/incident.log")
+	if err != nil {
+		t.Fatal(err)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		var log sharedText
+		c := newCluster(t, 5, nil)
+		c.cfgs[1].Logger = zerolog.New(zerolog.ConsoleWriter{
+			Out: &log, NoColor: true, PartsExclude: []string{zerolog.TimestampFieldName},
+		}).Level(zerolog.InfoLevel)
+		c.startAll()
+		c.lead(0)
+		c.pay(1, 1)
+		<-time.After(5 * time.Second) // of virtual time, as all waits here
+		log.take()
+		story := ""
+		for second := 0; second < 14; second += 2 {
+			if machine, lost := map[int]int{0: 4, 2: 3, 4: 0}[second]; lost {
+				c.isolate(machine, true)
+			}
+			<-time.After(2 * time.Second)
+			for line := range strings.Lines(log.take()) {
+				story += fmt.Sprintf("%2d-%2d s %s", second, second+2, line)
+			}
+		}
+		if story != string(want) {
+			t.Errorf("the log is\n%s", story)
+		}
+		c.verdict(1, "NO LEADER for 11 s: 2 of 5 voters answer, 3 are needed. Silent: node1 (127.0.0.1:7000), node4")
+		if err := c.nodes[1].Ready(); err == nil || !containsAll(err.Error(), "2 of 5", "node5", "baton recover") {
+			t.Errorf("ready: %v", err)
+		}
+		c.isolate(0, false)
+		c.verdict(1, "WARNING: 3 of 5 voters, no more may fail")
+		c.until("the end is logged", func() bool { return strings.Contains(log.take(), "over after") })
+	})
+}
+
+// Only small packets pass. The leaders step down again and again, and name the peers and the cause.
+func TestWrongMTU(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, lead := running(t, 3, nil)
+		c.pay(lead, 1)
+		c.everywhere(func(r *simulated.Route) { r.MTU = 1400 })
+		for user := 1; user < len(c.users); user++ {
+			for nonce := range uint64(8) {
+				go func() { _, _ = c.nodes[lead].Submit(t.Context(), c.transfer(user, nonce, pub(c.users[0]), "1")) }()
+			}
+		}
+		c.problem(lead, wire.ReasonLargePackets, "small messages", address((lead+1)%3), address((lead+2)%3))
+		c.verdict(lead, "critical", "MTU")
+		c.everywhere(func(r *simulated.Route) { r.MTU = 0 })
+		c.verdict(lead, "OK: 3 of 3")
+	})
+}
+
+// A node whose owner loop hangs is not ready, although its last view had a leader.
+func TestFrozenNodeIsNotReady(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, lead := running(t, 3, nil)
+		i := (lead + 1) % 3
+		c.pay(i, 1)
+		release := make(chan struct{})
+		c.nodes[i].raft.Post(func(core.Instant, *core.Core) { <-release })
+		c.verdict(i, "FROZEN")
+		if err := c.nodes[i].Ready(); err == nil || !strings.Contains(err.Error(), "owner loop") {
+			t.Errorf("ready: %v", err)
+		}
+		close(release)
+		c.verdict(i, "OK: 3 of 3")
+	})
+}
+
+// Full disks stop all nodes alike: that is in the health, the verdict and the alarms, and all nodes stay ready.
+func TestFullDisksAreReportedAndReady(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := running(t, 3, func(cfg *Config) { cfg.Limits.FreeBytes = 1 << 50 })
+		for i, n := range c.nodes {
+			c.problem(i, wire.ReasonDiskFull)
+			c.verdict(i, "NO SPACE")
+			if err := n.Ready(); err != nil || n.alarms(t) != 1 {
+				t.Errorf("node%d: %v alarms, ready: %v", i+1, n.alarms(t), err)
+			}
+		}
+	})
+}
+
+// A node that waits says for what.
+func TestWaitsAreExplained(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		c.start(0, 1)
+		c.problem(0, wire.ReasonNoCluster, "Missing: node3 (127.0.0.3:7000)", "Empty: node2 (127.0.0.2:7000)")
+		c.start(2)
+		c.lead(0)
+		c.pay(0, 1)
+		c.verdict(0, "OK: 3 of 3")
+
+		remove := wire.MemberRequest{Op: wire.MemberRemove, ID: "node3"}
+		if err := c.nodes[0].MemberChange(within(t), remove); err != nil {
+			t.Fatal(err)
+		}
+		c.problem(2, wire.ReasonRemoved, "this node was removed from the cluster")
+		c.stop(2)
+
+		c.stop(1)
+		c.cfgs[1].DataDir = "/node2/other"
+		c.start(1)
+		c.problem(1, wire.ReasonNoCluster, "node2.member in state_dir", "In a cluster without a leader: node1")
+		c.problem(0, wire.ReasonNoMajority, "With an empty data folder: node2 (127.0.0.2:7000)")
+	})
+}
+
+// timeline returns the merged history of all nodes that node i reaches, without addresses.
+func (c *testCluster) timeline(i int) (text string) {
+	c.t.Helper()
+	var records [][]wire.HistoryEntry
+	for _, a := range c.nodes[i].Inspect(c.t.Context(), wire.TopicHistory) {
+		var entries []wire.HistoryEntry
+		if a.Error == "" {
+			if err := json.Unmarshal(a.Answer, &entries); err != nil {
+				c.t.Fatal(err)
+			}
+		}
+		records = append(records, entries)
+	}
+	for _, e := range history.Merge(records...) {
+		text += e.Text + "\n"
+	}
+	return regexp.MustCompile(` \([\d.:]+\)`).ReplaceAllString(text, "")
+}
+
+// A pause outlives leaders and a restart of all nodes, and ends by itself. The history has all of that.
+func TestPauseAndHistory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := running(t, 4, func(cfg *Config) { cfg.Raftify.DemoteAfter = 2 * time.Second })
+		c.lead(3)
+		c.pay(0, 1)
+		if _, err := c.nodes[1].Pause(within(t), 20*time.Second); err != nil {
+			t.Fatal(err)
+		}
+		c.verdict(0, "OK: 4 of 4", "paused until")
+		c.isolate(3, true)
+		c.verdict(0, "WARNING: 3 of 4")
+		<-time.After(time.Second) // of virtual time
+		c.stopAll()
+		c.start(0, 1, 2)
+		<-time.After(10 * time.Second)
+		c.pay(0, 1)
+		c.verdict(0, "3 of 4 voters", "paused until")
+		c.verdict(0, "3 of 3 voters", "node4 (127.0.0.4:7000) is silent, and has no vote any more")
+		c.isolate(3, false)
+		c.start(3)
+		c.verdict(0, "OK: 4 of 4")
+		<-time.After(time.Second)
+		got := c.timeline(0)
+		for _, once := range []string{
+			"the cluster is founded by node1, node2", "paused until", "without a leader: node4 was lost: no heartbeat",
+			"node4 loses its vote", "node4 answers again", "node4 becomes a voter", "node2 stops on request",
+		} {
+			if strings.Count(got, once) != 1 {
+				t.Errorf("%q is not once in\n%s", once, got)
+			}
+		}
+	})
+}
