@@ -21,13 +21,13 @@ if ! command -v "${cc%% *}" >/dev/null; then
 	fi
 fi
 
-# Tests run the files of scripts/balancers and the commands of the documents. Without these programs they are skipped,
-# which CI does not accept.
+# Tests run the files of scripts/balancers and scripts/monitoring, and the commands of the documents. Without these
+# programs they are skipped, which CI does not accept.
 if [ "${CI:-}" = true ] && [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null; then
-	if ! hash haproxy nginx curl jq openssl ip 2>/dev/null; then
+	if ! hash haproxy nginx curl jq openssl ip prometheus promtool 2>/dev/null; then
 		apt-get update -qq
 		DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
-			haproxy nginx-light curl jq openssl iproute2
+			haproxy nginx-light curl jq openssl iproute2 prometheus
 	fi
 fi
 

@@ -52,6 +52,11 @@ for script in postinst prerm postrm; do
 	put_renamed 755 scripts/deb/$script "../$script"
 done
 
+# The names of the metrics stay: they are the same in every program.
+for file in alerts.yml grafana.json; do
+	put_renamed 644 "scripts/monitoring/$file" "share/$DEB_NAME/monitoring/$file"
+done
+
 doc=$usr/share/doc/$DEB_NAME
 for file in scripts/docs/*.md; do
 	put_renamed 644 "$file" "share/doc/$DEB_NAME/${file##*/}"

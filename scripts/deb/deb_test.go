@@ -77,7 +77,8 @@ func TestPackage(t *testing.T) {
 		"./usr/share/zsh/vendor-completions/_baton\n",
 		"./usr/share/fish/vendor_completions.d/baton.fish\n", "./usr/share/doc/baton/OPERATING.md\n",
 		"./usr/share/doc/baton/PROBLEMS.md\n", "./usr/share/doc/baton/examples/config.json\n",
-		"./usr/share/doc/baton/copyright\n",
+		"./usr/share/doc/baton/copyright\n", "./usr/share/baton/monitoring/alerts.yml\n",
+		"./usr/share/baton/monitoring/grafana.json\n",
 	} {
 		if !strings.Contains(list, want) {
 			t.Errorf("the package lacks %q:\n%s", want, list)

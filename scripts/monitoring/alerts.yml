@@ -1,0 +1,104 @@
+# Alert rules for Prometheus. They fit clusters of any size. Each cluster needs a scrape job of its own, whose name
+# begins with "baton". MONITORING.md explains the reasons of baton_health.
+groups:
+  - name: baton
+    rules:
+      # The chain stands still.
+      - alert: BatonNoLeader
+        expr: max by (job) (baton_role{role="leader"}) == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has no leader"
+          description: "No transaction becomes final. `baton status` names the missing machines."
+      - alert: BatonAllDown
+        expr: max by (job) (up{job=~"baton.*"}) == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "No node of {{ $labels.job }} answers"
+          description: "Check the machines, and the network from Prometheus to them."
+      - alert: BatonStalled
+        expr: max by (job) (baton_health{reason=~"stalled|no_commit"}) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "Transactions wait in {{ $labels.job }}, and no block becomes final"
+          description: "Run `baton status` and `baton doctor`."
+      - alert: BatonStandby
+        expr: baton_standby == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} stands by"
+          description: "A recovery or a second history keeps the node from running. Run `baton recover show`."
+
+      # A node needs an operator.
+      - alert: BatonNodeFault
+        expr: baton_health{reason=~"frozen|removed|no_majority|cut_off|large_packets|stuck|peer_link|other_chain|code_missing|disk_full|disk_failing|damaged"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.reason }}"
+          description: "`baton status` on that machine has the details and the next step."
+      - alert: BatonNodeProblem
+        expr: baton_health{reason=~"no_cluster|no_leader|behind|udp_lost|disk_low|clock|chain_time|application|certificate"} == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.reason }}"
+          description: "`baton status` on that machine has the details and the next step."
+      - alert: BatonAlarm
+        expr: increase(baton_alarms_total{kind=~"election|replication|old_folder"}[15m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has raised an alarm of the kind {{ $labels.kind }}"
+          description: "Read the errors in the log of that node."
+      - alert: BatonNodeDown
+        expr: up{job=~"baton.*"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer"
+          description: "Check `systemctl status baton` there."
+
+      # The next failure may stop the chain.
+      - alert: BatonVoterSilent
+        expr: (baton_voters_alive < baton_voters) and on (job, instance) baton_role{role="leader"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A voter of {{ $labels.job }} does not answer the leader"
+          description: "`baton status` names it."
+      - alert: BatonNoReserve
+        expr: (baton_failures_tolerated == 0) and (baton_voters >= 3) and on (job, instance) baton_role{role="leader"} == 1
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "One more failure stops {{ $labels.job }}"
+          description: "Start the silent machines, or run `baton member replace`."
+      - alert: BatonLeaderFlapping
+        expr: sum by (job) (increase(baton_elections_won_total[10m])) > 6
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader of {{ $labels.job }} changes again and again"
+          description: "`baton history` has the reasons, and `baton doctor` recommends a timing."
+      - alert: BatonDiskFillsUp
+        expr: predict_linear(baton_disk_free_bytes[6h], 86400) < 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full within a day"
+          description: "Enlarge it, or set retention.blocks."
+      - alert: BatonRestarts
+        expr: changes(baton_start_time_seconds[15m]) > 3
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} starts again and again"
+          description: "Read its log."
+      - alert: BatonLogLinesLost
+        expr: increase(baton_log_lines_lost_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has lost log lines"
+          description: "The reader of its log is too slow, or has ended."

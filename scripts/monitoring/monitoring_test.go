@@ -1,0 +1,191 @@
+// Package monitoring tests the alert rules and the Grafana board in this folder, with promtool and with a Prometheus
+// that scrapes real nodes.
+package monitoring
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/cmd/cli"
+	"github.com/baton-ha/baton/cmd/launch"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/health"
+)
+
+// asBaton is set in the environment of processes that must run as baton.
+const asBaton = "TEST_AS_BATON"
+
+func TestMain(m *testing.M) {
+	if os.Getenv(asBaton) != "" {
+		cli.Main("baton", chain.Ledger{})
+	}
+	m.Run()
+}
+
+func need(t *testing.T, program string) {
+	t.Helper()
+	if _, err := exec.LookPath(program); err != nil && os.Getenv("CI") == "true" {
+		t.Fatal(err)
+	} else if err != nil {
+		t.Skip(err)
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func read(t *testing.T, file string) string {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	must(t, err)
+	return string(text)
+}
+
+func promtool(t *testing.T, input string, args ...string) {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), "promtool", args...)
+	cmd.Stdin = strings.NewReader(input)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Errorf("promtool %v: %v\n%s", args, err, out)
+	}
+}
+
+// Every reason has an alert and an explanation, and every alert has a test.
+func TestRules(t *testing.T) {
+	rules, guide := read(t, "alerts.yml"), read(t, "../docs/MONITORING.md")
+	for _, reason := range health.Reasons() {
+		if !regexp.MustCompile(`["|]`+string(reason)+`["|]`).MatchString(rules) ||
+			!strings.Contains(guide, "`"+string(reason)+"`") {
+			t.Errorf("%s has no alert, or is not in the guide", reason)
+		}
+	}
+	for _, m := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(rules, -1) {
+		if !strings.Contains(read(t, "testdata/alerts_test.yml"), "alertname: "+m[1]+"\n") {
+			t.Errorf("%s has no test", m[1])
+		}
+	}
+	need(t, "promtool")
+	promtool(t, "", "check", "rules", "alerts.yml")
+	promtool(t, "", "test", "rules", "testdata/alerts_test.yml")
+}
+
+// prometheus is the address of a running server.
+type prometheus string
+
+// query returns the number of series in the answer, and an error if there is no answer.
+func (p prometheus) query(expr string) (int, error) {
+	//nolint:noctx // a test's own server
+	resp, err := http.Get("http://" + string(p) + "/api/v1/query?query=" + url.QueryEscape(expr))
+	if err != nil {
+		return 0, err
+	}
+	defer resp.Body.Close() //nolint:errcheck // only read from
+	var answer struct {
+		Error string
+		Data  struct{ Result []json.RawMessage }
+	}
+	if err = json.NewDecoder(resp.Body).Decode(&answer); err == nil && answer.Error != "" {
+		err = fmt.Errorf("%s: %s", expr, answer.Error)
+	}
+	return len(answer.Data.Result), err
+}
+
+// await waits until an expression has a result.
+func (p prometheus) await(t *testing.T, expr string) {
+	t.Helper()
+	tick := time.NewTicker(100 * time.Millisecond)
+	defer tick.Stop()
+	for begun := time.Now(); ; <-tick.C {
+		n, err := p.query(expr)
+		if n > 0 {
+			return
+		}
+		if time.Since(begun) > 3*time.Minute {
+			t.Fatalf("%s has no result: %v", expr, err)
+		}
+	}
+}
+
+// startPrometheus scrapes the nodes. The rules fire at once: promtool has tested how long they wait.
+func startPrometheus(t *testing.T, port int, urls []string) prometheus {
+	t.Helper()
+	dir, p := t.TempDir(), prometheus(fmt.Sprintf("127.0.0.1:%d", port))
+	rules := regexp.MustCompile(`(?m)^ +for: .*\n`).ReplaceAllString(read(t, "alerts.yml"), "")
+	settings := fmt.Sprintf("global: {scrape_interval: 1s, evaluation_interval: 1s}\nrule_files: [alerts.yml]\n"+
+		"scrape_configs: [{job_name: baton, static_configs: [{targets: ['%s']}]}]\n",
+		strings.ReplaceAll(strings.Join(urls, "', '"), "http://", ""))
+	must(t, os.WriteFile(filepath.Join(dir, "alerts.yml"), []byte(rules), 0o600))
+	must(t, os.WriteFile(filepath.Join(dir, "prometheus.yml"), []byte(settings), 0o600))
+	l := launch.New()
+	t.Cleanup(l.Close)
+	server, err := l.StartLogged(exec.CommandContext(t.Context(), "prometheus", "--web.listen-address", string(p),
+		"--config.file", filepath.Join(dir, "prometheus.yml"), "--storage.tsdb.path", filepath.Join(dir, "data")),
+		filepath.Join(dir, "log"), nil)
+	must(t, err)
+	t.Cleanup(server.Kill)
+	return p
+}
+
+// The rules and the board use only metrics that nodes have, and the alerts follow the failures of a real cluster.
+func TestRealPrometheus(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	need(t, "prometheus")
+	t.Setenv(asBaton, "1")
+	base, err := launch.FindPorts(t.Context(), 4)
+	must(t, err)
+	dir, c := t.TempDir(), launch.NewCluster()
+	t.Cleanup(c.Close)
+	must(t, c.Init("baton", os.Args[:1], config.InitOptions{Nodes: 3, Out: dir, BasePort: base}))
+	must(t, c.Nodes[2].Configure("limits", "free_bytes", 1<<50))
+	must(t, launch.Start(c.Nodes...))
+	p := startPrometheus(t, base+3*launch.PortStep, c.URLs())
+	firing := func(alert string) string { return `ALERTS{alertstate="firing",alertname=` + alert + `}` }
+	p.await(t, `count(baton_failures_tolerated == 1) == 3`)
+	p.await(t, firing(`"BatonNodeFault",reason="disk_full",instance="`+c.Nodes[2].URL[len("http://"):]+`"`))
+	p.await(t, `count(ALERTS{alertname!~"BatonDiskFillsUp|BatonLeaderFlapping"}) == 1`)
+
+	metrics, err := c.Nodes[0].Get(t.Context(), "/metrics")
+	must(t, err)
+	promtool(t, string(metrics), "check", "metrics")
+	board := read(t, "grafana.json")
+	for _, name := range regexp.MustCompile(`\b(baton|process)_\w+`).FindAllString(board+read(t, "alerts.yml"), -1) {
+		if name != "baton_standby" { // only a node that stands by has it
+			p.await(t, name)
+		}
+	}
+	var parsed struct {
+		Panels []struct{ Targets []struct{ Expr string } }
+	}
+	must(t, json.Unmarshal([]byte(strings.NewReplacer("$job", "baton", "$__rate_interval", "1m").Replace(board)),
+		&parsed))
+	for _, panel := range parsed.Panels {
+		for _, target := range panel.Targets {
+			_, err := p.query(target.Expr)
+			must(t, err)
+		}
+	}
+
+	c.Nodes[2].Kill()
+	p.await(t, firing(`"BatonNodeDown"`))
+	p.await(t, firing(`"BatonVoterSilent"`))
+	p.await(t, firing(`"BatonNoReserve"`))
+	c.Nodes[1].Kill()
+	p.await(t, firing(`"BatonNoLeader"`))
+	p.await(t, firing(`"BatonNodeFault",reason="no_majority"`))
+}

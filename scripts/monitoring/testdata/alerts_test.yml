@@ -1,0 +1,176 @@
+# For `promtool test rules`. Each alert is quiet first, and fires later.
+rule_files: [../alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'baton_role{job="baton", instance="a", role="leader"}', values: '1x9 0x20'}
+    alert_rule_test:
+      - {alertname: BatonNoLeader, eval_time: 5m}
+      - alertname: BatonNoLeader
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: baton, severity: critical}
+            exp_annotations:
+              summary: "baton has no leader"
+              description: "No transaction becomes final. `baton status` names the missing machines."
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="baton", instance="a"}', values: '1x9 0x20'}
+      - {series: 'up{job="baton", instance="b"}', values: '0x30'}
+    alert_rule_test:
+      - {alertname: BatonAllDown, eval_time: 5m}
+      - alertname: BatonAllDown
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: baton, severity: critical}
+            exp_annotations:
+              summary: "No node of baton answers"
+              description: "Check the machines, and the network from Prometheus to them."
+  - interval: 1m
+    input_series:
+      - {series: 'baton_health{job="baton", instance="a", reason="stalled"}', values: '0x9 1x20'}
+    alert_rule_test:
+      - {alertname: BatonStalled, eval_time: 5m}
+      - alertname: BatonStalled
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: baton, severity: critical}
+            exp_annotations:
+              summary: "Transactions wait in baton, and no block becomes final"
+              description: "Run `baton status` and `baton doctor`."
+  - interval: 1m
+    input_series:
+      - {series: 'baton_standby{job="baton", instance="a"}', values: '_x10 1x20'}
+    alert_rule_test:
+      - {alertname: BatonStandby, eval_time: 5m}
+      - alertname: BatonStandby
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: baton, instance: a, severity: critical}
+            exp_annotations:
+              summary: "a stands by"
+              description: "A recovery or a second history keeps the node from running. Run `baton recover show`."
+  - interval: 1m
+    input_series:
+      - {series: 'baton_health{job="baton", instance="a", reason="disk_full"}', values: '0x9 1x20'}
+    alert_rule_test:
+      - {alertname: BatonNodeFault, eval_time: 5m}
+      - alertname: BatonNodeFault
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: baton, instance: a, reason: disk_full, severity: critical}
+            exp_annotations:
+              summary: "a reports disk_full"
+              description: "`baton status` on that machine has the details and the next step."
+  - interval: 1m
+    input_series:
+      - {series: 'baton_health{job="baton", instance="a", reason="udp_lost"}', values: '1x30'}
+    alert_rule_test:
+      - {alertname: BatonNodeProblem, eval_time: 5m}
+      - alertname: BatonNodeProblem
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: baton, instance: a, reason: udp_lost, severity: warning}
+            exp_annotations:
+              summary: "a reports udp_lost"
+              description: "`baton status` on that machine has the details and the next step."
+  - interval: 1m
+    input_series:
+      - {series: 'baton_alarms_total{job="baton", instance="a", kind="election"}', values: '0x9 1x20'}
+    alert_rule_test:
+      - {alertname: BatonAlarm, eval_time: 5m}
+      - alertname: BatonAlarm
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: baton, instance: a, kind: election, severity: critical}
+            exp_annotations:
+              summary: "a has raised an alarm of the kind election"
+              description: "Read the errors in the log of that node."
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="baton", instance="a"}', values: '1x9 0x20'}
+    alert_rule_test:
+      - {alertname: BatonNodeDown, eval_time: 11m}
+      - alertname: BatonNodeDown
+        eval_time: 13m
+        exp_alerts:
+          - exp_labels: {job: baton, instance: a, severity: warning}
+            exp_annotations:
+              summary: "a does not answer"
+              description: "Check `systemctl status baton` there."
+  - interval: 1m
+    input_series:
+      - {series: 'baton_role{job="baton", instance="a", role="leader"}', values: '1x30'}
+      - {series: 'baton_voters{job="baton", instance="a"}', values: '5x30'}
+      - {series: 'baton_voters_alive{job="baton", instance="a"}', values: '5x9 4x20'}
+    alert_rule_test:
+      - {alertname: BatonVoterSilent, eval_time: 5m}
+      - alertname: BatonVoterSilent
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: baton, instance: a, severity: warning}
+            exp_annotations:
+              summary: "A voter of baton does not answer the leader"
+              description: "`baton status` names it."
+  - interval: 1m
+    input_series:
+      - {series: 'baton_role{job="baton", instance="a", role="leader"}', values: '1x30'}
+      - {series: 'baton_voters{job="baton", instance="a"}', values: '3x30'}
+      - {series: 'baton_failures_tolerated{job="baton", instance="a"}', values: '1x9 0x20'}
+    alert_rule_test:
+      - {alertname: BatonNoReserve, eval_time: 15m}
+      - alertname: BatonNoReserve
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {job: baton, instance: a, severity: critical}
+            exp_annotations:
+              summary: "One more failure stops baton"
+              description: "Start the silent machines, or run `baton member replace`."
+  - interval: 1m
+    input_series:
+      - {series: 'baton_elections_won_total{job="baton", instance="a"}', values: '0 1x9 2+1x20'}
+    alert_rule_test:
+      - {alertname: BatonLeaderFlapping, eval_time: 9m}
+      - alertname: BatonLeaderFlapping
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {job: baton, severity: warning}
+            exp_annotations:
+              summary: "The leader of baton changes again and again"
+              description: "`baton history` has the reasons, and `baton doctor` recommends a timing."
+  - interval: 1m
+    input_series:
+      - {series: 'baton_disk_free_bytes{job="baton", instance="a"}', values: '1000-1x90'}
+    alert_rule_test:
+      - {alertname: BatonDiskFillsUp, eval_time: 30m}
+      - alertname: BatonDiskFillsUp
+        eval_time: 80m
+        exp_alerts:
+          - exp_labels: {job: baton, instance: a, severity: warning}
+            exp_annotations:
+              summary: "The disk of a will be full within a day"
+              description: "Enlarge it, or set retention.blocks."
+  - interval: 1m
+    input_series:
+      - {series: 'baton_start_time_seconds{job="baton", instance="a"}', values: '1x9 2+1x20'}
+    alert_rule_test:
+      - {alertname: BatonRestarts, eval_time: 11m}
+      - alertname: BatonRestarts
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: baton, instance: a, severity: warning}
+            exp_annotations:
+              summary: "a starts again and again"
+              description: "Read its log."
+  - interval: 1m
+    input_series:
+      - {series: 'baton_log_lines_lost_total{job="baton", instance="a"}', values: '0x9 7x20'}
+    alert_rule_test:
+      - {alertname: BatonLogLinesLost, eval_time: 5m}
+      - alertname: BatonLogLinesLost
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: baton, instance: a, severity: warning}
+            exp_annotations:
+              summary: "a has lost log lines"
+              description: "The reader of its log is too slow, or has ended."
