@@ -110,6 +110,18 @@ func (s *Server) openBlock(ctx context.Context, h block.Height) (*blockAnswer, e
 	return &blockAnswer{h, len(e.json), e.sum, bytes.Clone(e.json[:min(len(e.json), largePiece)])}, nil
 }
 
+// openNext is openBlock for the later blocks of a range. All ranges together use at most half of the cores, and leave
+// slots for the requests that read one block.
+func (s *Server) openNext(ctx context.Context, h block.Height) (*blockAnswer, error) {
+	select {
+	case s.rangeSlots <- struct{}{}:
+		defer func() { <-s.rangeSlots }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	return s.openBlock(ctx, h)
+}
+
 // encodedSize returns the size of a block's JSON without escapes, about.
 func encodedSize(b *block.Block) int {
 	const txFrame = 240 // hash, signature and names

@@ -135,9 +135,9 @@ func (s *Server) getBlocks(w http.ResponseWriter, r *http.Request) error {
 	defer memory.Release()
 	const opening = `{"blocks":[`
 	w.Header().Set("Content-Type", "application/json")
-	written, before := 0, opening
+	written, before, open := 0, opening, s.openBlock
 	for i := uint64(0); i < limit && from <= latest && written < rangeBytes; i++ {
-		answer, err := s.openBlock(r.Context(), from)
+		answer, err := open(r.Context(), from)
 		if errors.Is(err, ErrNotFound) || written > 0 && errors.Is(err, context.DeadlineExceeded) {
 			break
 		}
@@ -158,6 +158,7 @@ func (s *Server) getBlocks(w http.ResponseWriter, r *http.Request) error {
 		}
 		written += answer.size
 		before = ","
+		open = s.openNext
 		from++
 	}
 	if _, err := io.WriteString(w, strings.TrimSuffix(before, ",")+"]}\n"); err != nil {
