@@ -21,13 +21,16 @@ func (x *examination) Examine(now time.Time) []wire.Problem {
 	f := n.facts()
 	problems := slices.Concat(n.examiner.Examine(f, now), n.health.Problems(), n.clocks.Problems())
 	for _, m := range f.Cluster.Members {
+		if m.Alive && m.ID != n.cfg.ID && f.Links[m.ID].Failure != "" && !f.Links[m.ID].Connected {
+			n.prober.Suspect() // a handshake has large packets
+		}
 		if text := n.genesisCheck.Mismatch(m.ID); text != "" && f.Links[m.ID].Connected {
 			problems = append(problems,
 				health.NewProblem(wire.ReasonOtherChain, "%s (that machine is %s)", text, m.Addr))
 		}
 	}
 	if _, found := health.Find(problems, wire.ReasonStalled, wire.ReasonNoCommit, wire.ReasonStuck,
-		wire.ReasonPeerLink, wire.ReasonNoLeader); found {
+		wire.ReasonNoLeader); found {
 		n.prober.Suspect()
 	}
 	return problems
@@ -39,7 +42,7 @@ func (n *Node) facts() *health.Facts {
 	f := &health.Facts{
 		Cluster: &c, Tip: v.Tip.Height, LeaderHeight: v.LeaderHeight, LoopAge: n.raft.LoopAge(),
 		OldestWait: n.submit.OldestWait(), Sync: s.Sync, Syncing: s.Syncing, StepDowns: n.uncommitted.Load(),
-		NoFounder: n.noFounder, Links: map[string]health.Link{},
+		NoFounder: n.noFounder, NoCode: n.base.MissingCode() != nil, Links: map[string]health.Link{},
 	}
 	for _, p := range n.cfg.Raftify.Peers {
 		f.Founders = append(f.Founders, string(p.ID))

@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
@@ -130,7 +132,8 @@ func (n *testNode) alarms(t *testing.T) float64 {
 // alarm, and the second cannot join while the first runs.
 func TestTwoNodesOfOneID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, lead := running(t, 3, nil)
+		var log sharedText
+		c, lead := running(t, 3, func(cfg *Config) { cfg.Logger = zerolog.New(&log) })
 		c.pay(lead, 1)
 		who := (lead + 1) % 3
 		inc := c.nodes[who].raft.Status().Inc
@@ -149,6 +152,9 @@ func TestTwoNodesOfOneID(t *testing.T) {
 			}
 			return sum > 0
 		})
+		if text := log.take(); !strings.Contains(text, "the machine at "+address(3)+":7000 asks to join") {
+			t.Errorf("the alarm does not name the second machine:\n%s", text)
+		}
 		c.pay(lead, 5)
 		if m, _ := c.config().Member(core.NodeID(twin.ID)); m.Inc != inc || !m.Voter {
 			t.Errorf("%s is %+v in the configuration, its incarnation was %v", twin.ID, m, inc)

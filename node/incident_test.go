@@ -2,6 +2,8 @@ package node
 
 import (
 	"bytes"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -161,6 +163,21 @@ func TestFullDisksAreReportedAndReady(t *testing.T) {
 				t.Errorf("node%d: %v alarms, ready: %v", i+1, n.alarms(t), err)
 			}
 		}
+	})
+}
+
+// A certificate that expires soon is a problem until it is replaced.
+func TestCertificateExpiry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		validFor := func(days time.Duration) *tls.Certificate {
+			return &tls.Certificate{Leaf: &x509.Certificate{NotAfter: time.Now().Add(days * 24 * time.Hour)}}
+		}
+		c, _ := running(t, 1, func(cfg *Config) { cfg.API.Certificate = validFor(13) })
+		c.verdict(0, "WARNING", "valid only until 2000-01-14", "Renew")
+		if err := c.nodes[0].SetCertificate(*validFor(90)); err != nil {
+			t.Fatal(err)
+		}
+		c.verdict(0, "OK: 1 of 1")
 	})
 }
 

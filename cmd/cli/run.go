@@ -145,7 +145,9 @@ func (p *program) superviseNode(cmd *cobra.Command, stderr io.Writer, file, trac
 		Command: worker, Reload: hangups,
 		Stdout: cmd.OutOrStdout(), Stderr: stderr,
 		Logger: func(level, format string) zerolog.Logger {
-			return newLogger(cmd.ErrOrStderr(), config.Log{Level: level, Format: format})
+			log := newLogger(cmd.ErrOrStderr(), config.Log{Level: level, Format: format})
+			cmd.ErrOrStderr().(*logqueue.Queue).ReportTo(log)
+			return log
 		},
 		Notify: supervise.NotifySystemd,
 	})

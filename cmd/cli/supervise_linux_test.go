@@ -155,7 +155,7 @@ func TestWorkerEndsWithItsSupervisor(t *testing.T) {
 			t.Fatal(err)
 		}
 		_ = cmd.Wait() // the worker has the other end of stderr: this is its end too
-		mustHave(t, stderr.String(), "the leadership is transferred first")
+		mustHave(t, stderr.String(), "stops on request")
 	}
 	good(t, "block", "verify", "--config", conf)
 }

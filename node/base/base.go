@@ -285,7 +285,8 @@ func (b *Base) Run(ctx context.Context) error {
 		return fmt.Errorf("api: %w", err)
 	}
 	close(b.up)
-	b.cfg.Logger.Info().Str("api", b.Backend.APIAddr()).Uint64("height", uint64(b.Final.Height())).Msg("node started")
+	b.cfg.Logger.Info().Str("api", b.Backend.APIAddr()).Uint64("height", uint64(b.Final.Height())).
+		Str("version", b.cfg.Version).Msg("node started")
 	var err error
 	select {
 	case <-ctx.Done():

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -99,19 +98,22 @@ func (p *Prober) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		before := maps.Clone(lost)
+		before, pause := lost, probePause
 		lost = map[string]int{}
 		for _, path := range p.Paths(ctx) {
 			if path.GossipError == "" && !path.Large {
 				lost[path.To] = before[path.To] + 1
 				p.Suspect()
 			}
+			if lost[path.To] == 1 {
+				pause = time.Millisecond // the second test follows at once
+			}
 		}
 		p.mu.Lock()
 		p.largeLost = lost
 		p.mu.Unlock()
 		select {
-		case <-time.After(probePause):
+		case <-time.After(pause):
 		case <-ctx.Done():
 		}
 	}

@@ -28,6 +28,8 @@ type Facts struct {
 	Sync *wire.SyncStatus
 	// Syncing is true while it is far behind its leader.
 	Syncing bool
+	// NoCode is true while it cannot execute the next block, which is a problem of its own.
+	NoCode bool
 	// StepDowns counts the leaderships that it has given up for lack of a commit since its start.
 	StepDowns uint64
 	// Founders are the ids of the nodes that found the cluster. NoFounder is why this node founds none, or "".
@@ -189,7 +191,8 @@ func (e *Examiner) network(f *Facts, now time.Time) (problems []wire.Problem) {
 		return ofLink && !known
 	})
 	unlinked := those(c, func(m wire.ClusterMember) bool {
-		return e.held("link "+m.ID, m.Alive && !f.Links[m.ID].Connected, e.limit(), now)
+		return e.held("link "+m.ID, m.Alive && !f.Links[m.ID].Connected, e.limit(), now) &&
+			!f.Links[m.ID].LargeLost
 	})
 	if len(unlinked) > 0 {
 		problems = append(problems, NewProblem(wire.ReasonPeerLink,
@@ -221,8 +224,8 @@ func (e *Examiner) progress(f *Facts, now time.Time) (problems []wire.Problem) {
 		problems = append(problems, NewProblem(wire.ReasonBehind, "%d blocks behind the leader",
 			max(f.LeaderHeight, c.Height)-c.Height))
 	}
-	behind := f.LeaderHeight > c.Height || f.Sync != nil
-	if e.held("stuck", still && behind && f.Sync == nil && c.Leader != "", 2*e.limit(), now) {
+	behind := f.LeaderHeight > c.Height || f.Sync != nil || f.NoCode
+	if e.held("stuck", still && behind && f.Sync == nil && !f.NoCode && c.Leader != "", 2*e.limit(), now) {
 		problems = append(problems, NewProblem(wire.ReasonStuck,
 			"the leader has later blocks, but this node stays at height %d", c.Height))
 	}

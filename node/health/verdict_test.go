@@ -124,5 +124,8 @@ func TestProgress(t *testing.T) {
 		if healthy := rank(want) < 0; healthy && len(got) > 0 || !healthy && (len(got) != 1 || got[0].Reason != want) {
 			t.Errorf("%s: %+v", want, got)
 		}
+		if text := Summary(got); want == wire.ReasonNoCommit && !strings.Contains(text, "reached n1 (h1), n3") {
+			t.Errorf("the peers are not named: %s", text)
+		}
 	}
 }

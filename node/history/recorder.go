@@ -89,11 +89,11 @@ func (r *Recorder) key(parts ...any) string {
 
 // Started records the start of this node, with the version of its program.
 func (r *Recorder) Started(version string) {
-	after := ""
+	level, after := zerolog.DebugLevel, "" // the node logs its start when that has succeeded
 	if r.cfg.Journal.lastKind(r.cfg.ID, kindStart, kindStop) == kindStart {
-		after = "; its last run had no orderly end"
+		level, after = zerolog.WarnLevel, "; its last run had no orderly end"
 	}
-	r.record(zerolog.InfoLevel, wire.HistoryEntry{Kind: kindStart, Member: r.cfg.ID}, "%s starts with version %s%s",
+	r.record(level, wire.HistoryEntry{Kind: kindStart, Member: r.cfg.ID}, "%s starts with version %s%s",
 		r.name(core.NodeID(r.cfg.ID)), version, after)
 }
 

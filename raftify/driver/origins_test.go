@@ -1,0 +1,30 @@
+package driver
+
+import (
+	"net/netip"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// An alarm about a copied machine names the machine of the refused run, and the other one while that runs.
+func TestAlarmNamesTheMachine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var o origins
+		original, clone := core.Header{From: "b", Boot: 3, Session: 1}, core.Header{From: "b", Boot: 4, Session: 2}
+		o.note(clone, netip.MustParseAddrPort("10.0.0.9:7000"))
+		o.note(clone, netip.MustParseAddrPort("10.0.0.9:0"))
+		o.note(original, netip.MustParseAddrPort("10.0.0.2:7000"))
+		const machine = ". That run is on the machine at 10.0.0.9:7000"
+		got := o.describe("b", 4)
+		if got != machine+". Another machine, at 10.0.0.2:7000, also runs as b: one is a copy" {
+			t.Error(got)
+		}
+		<-time.After(originLasts)
+		if got := o.describe("b", 4) + o.describe("b", 5); got != machine {
+			t.Error(got)
+		}
+	})
+}
