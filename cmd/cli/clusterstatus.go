@@ -167,22 +167,29 @@ func (p *program) printStatus(cmd *cobra.Command, r *statusReport, asJSON, watch
 			return err
 		}
 	}
-	text := r.Verdict.Text + "\n"
-	for _, note := range r.Verdict.Notes {
-		text += "  - " + note + "\n"
-	}
+	text := r.Verdict.Text + "\n" + lines("  - ", r.Verdict.Notes)
 	if r.Verdict.Next != "" {
 		text += "Next: " + r.Verdict.Next + "\n"
 	}
 	if len(r.Nodes) > 0 {
-		rows := [][]string{{"  NODE", "ADDRESS", "ROLE", "HEIGHT", "LAG", "TERM", "HEALTH", "HEARD", "RTT", "VERSION",
-			"UP SINCE"}}
+		rows := [][]string{
+			{"  NODE", "ADDRESS", "ROLE", "HEIGHT", "LAG", "TERM", "HEALTH", "HEARD", "RTT", "VERSION", "UP SINCE"},
+		}
 		for _, m := range r.Nodes {
 			rows = append(rows, memberRow(&r.cluster, m))
 		}
 		text += "\n" + table(rows)
 	}
 	return p.printText(cmd, text)
+}
+
+// lines returns each text as a line with a prefix.
+func lines(prefix string, texts []string) string {
+	var out strings.Builder
+	for _, text := range texts {
+		out.WriteString(prefix + text + "\n")
+	}
+	return out.String()
 }
 
 // table returns rows as text with aligned columns.

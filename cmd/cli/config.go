@@ -77,10 +77,7 @@ func newConfigCheckCmd(p *program) *cobra.Command {
 			if len(others.Compared) > 0 {
 				text += "compared with " + strings.Join(others.Compared, ", ") + "\n"
 			}
-			for _, line := range others.Differences {
-				text += "warning: " + line + "\n"
-			}
-			return p.printText(cmd, text)
+			return p.printText(cmd, text+lines("warning: ", others.Differences))
 		},
 	}
 	admin.add(cmd, p)

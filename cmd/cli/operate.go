@@ -79,11 +79,7 @@ func historyText(entries []wire.HistoryEntry, missing []string) string {
 		}
 		rows = append(rows, []string{time.UnixMilli(e.Time).UTC().Format("2006-01-02 15:04:05.000"), e.Kind, text})
 	}
-	text := table(rows)
-	for _, m := range missing {
-		text += "Without the records of " + m + "\n"
-	}
-	return text
+	return table(rows) + lines("Without the records of ", missing)
 }
 
 func newCheckCmd(p *program) *cobra.Command {

@@ -20,6 +20,7 @@ import (
 	"github.com/baton-ha/baton/cmd/validator/signstate"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
+	"github.com/baton-ha/baton/raftify/reachable"
 )
 
 const (
@@ -169,7 +170,13 @@ func listen(ctx context.Context, wg *sync.WaitGroup, network, address string, h 
 			return err
 		}
 	}
-	l, err := (&net.ListenConfig{}).Listen(ctx, network, address)
+	var l net.Listener
+	var err error
+	if network == "tcp" {
+		l, err = reachable.Hosts{}.Listen(ctx, new(net.ListenConfig), address)
+	} else {
+		l, err = new(net.ListenConfig).Listen(ctx, network, address)
+	}
 	if err != nil {
 		return err
 	}

@@ -153,7 +153,7 @@ linters:
     generated: strict
     rules:
       # Drivers: what owns goroutines, sockets and the clock. The pure cores, the store and node/chain are not among them.
-      - path: ^(raftify/[^/]+\.go|raftify/(driver|example)/|raftify/raftifytest/(explore|long)/|node/[^/]+\.go|node/(api|apptest|archive/objectstore|base|bridge|catchup|client|cluster|execution|peer|recovery|repair|replica|simtest|statesync)/|cmd/|config/init\.go|scripts/)
+      - path: ^(raftify/[^/]+\.go|raftify/(driver|example)/|raftify/raftifytest/(explore|long)/|node/[^/]+\.go|node/(api|apptest|archive/objectstore|base|bridge|catchup|client|cluster|execution|health|history|peer|recovery|repair|replica|simtest|statesync)/|cmd/|config/init\.go|scripts/)
         linters: [forbidigo]
         text: time\.Now
       # cobra hands the context over inside the command.
