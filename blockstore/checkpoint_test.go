@@ -189,7 +189,7 @@ func audit(tb testing.TB, fs vfs.FS, s *Store) Report {
 	if err := s.Close(); err != nil {
 		tb.Fatal(err)
 	}
-	rep, err := VerifyDir(fs, testDir, testPub(), block.Hash{})
+	rep, err := VerifyDir(fs, testDir, testSigners, block.Hash{})
 	if err != nil || !rep.OK() {
 		tb.Fatalf("verify: %v %v", err, rep.Problems)
 	}

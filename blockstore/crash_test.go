@@ -262,7 +262,7 @@ func checkCrashed(t *testing.T, disk *vfs.MemFS, acked int, want []string, k int
 	if n == 0 {
 		return n
 	}
-	rep, err := VerifyDir(again, testDir, testPub(), genesis().Hash())
+	rep, err := VerifyDir(again, testDir, testSigners, genesis().Hash())
 	if err != nil {
 		t.Fatal(err)
 	}

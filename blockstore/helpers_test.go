@@ -33,6 +33,8 @@ func effort[T any](complete, race, short T) T {
 	return complete
 }
 
+var testSigners = &block.Signers{First: block.KeyOf(testKey)}
+
 func testPub() ed25519.PublicKey { return testKey.Public().(ed25519.PublicKey) }
 
 func testOptions(fs vfs.FS) Options {

@@ -32,7 +32,7 @@ func TestLostWritesBeforeTheEndOfLog(t *testing.T) {
 		cache.Unref()
 		if key != "" {
 			refused(t, disk, "not that in the journal")
-		} else if rep, err := VerifyDir(disk, testDir, testPub(), block.Hash{}); err != nil || !rep.OK() {
+		} else if rep, err := VerifyDir(disk, testDir, testSigners, block.Hash{}); err != nil || !rep.OK() {
 			t.Errorf("nothing is wrong: %v %v", rep.Problems, err)
 		}
 	}

@@ -172,7 +172,7 @@ func (s *queuedInstall) wrongReads() (bad []error) {
 		_, finalErr := s.Final(h)
 		_, hashErr := s.HashAt(h)
 		_, trustErr := s.TrustedHash(h)
-		_, checkErr := s.CheckBlock(h, b.Hash(), testPub())
+		_, checkErr := s.CheckBlock(h, b.Hash(), testSigners)
 		for _, err := range []error{blockErr, finalErr, hashErr, trustErr, checkErr} {
 			if err != nil && !errors.Is(err, ErrPruned) {
 				bad = append(bad, err)

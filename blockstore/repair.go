@@ -1,7 +1,6 @@
 package blockstore
 
 import (
-	"crypto/ed25519"
 	"errors"
 	"fmt"
 
@@ -36,11 +35,11 @@ func (s *Store) TrustedHash(h block.Height) (block.Hash, error) {
 }
 
 // CheckBlock reads and verifies all data of a committed block with the hash want: the block, its entries in the
-// indexes, its transactions' entries, its certificate, and its signature under key if it has one. It returns
-// [ErrPruned] when the block was deleted meanwhile, and a [*CorruptionError] for the first damage. It returns the block
-// whenever the block itself is readable.
-func (s *Store) CheckBlock(h block.Height, want block.Hash, key ed25519.PublicKey) (*block.Block, error) {
-	b, err := s.checkBlock(h, want, key)
+// indexes, its transactions' entries, its certificate, and its signature if it has one and signers is not nil.
+// It returns [ErrPruned] when the block was deleted meanwhile, and a [*CorruptionError] for the first damage. It
+// returns the block whenever the block itself is readable.
+func (s *Store) CheckBlock(h block.Height, want block.Hash, signers *block.Signers) (*block.Block, error) {
+	b, err := s.checkBlock(h, want, signers)
 	if err != nil {
 		if base, pruned := s.prunedTo(h); pruned {
 			return nil, fmt.Errorf("block %d, lowest kept is %d: %w", h, base, ErrPruned)
@@ -49,7 +48,7 @@ func (s *Store) CheckBlock(h block.Height, want block.Hash, key ed25519.PublicKe
 	return b, err
 }
 
-func (s *Store) checkBlock(h block.Height, want block.Hash, key ed25519.PublicKey) (*block.Block, error) {
+func (s *Store) checkBlock(h block.Height, want block.Hash, signers *block.Signers) (*block.Block, error) {
 	b, err := read(s.db, "check block", heightKey(spaceBlock, h), func(rec []byte) (*block.Block, error) {
 		return decodeBlock(h, rec)
 	})
@@ -78,7 +77,7 @@ func (s *Store) checkBlock(h block.Height, want block.Hash, key ed25519.PublicKe
 	if errors.Is(err, ErrNotFound) && !IsDamage(err) {
 		return b, nil // a follower need not have every signature
 	}
-	if err == nil && !block.VerifySignature(key, want, sig) {
+	if err == nil && signers != nil && !signers.Verify(h, want, sig) {
 		err = corrupt("check signature", h, "not a signature of the processor key for this block")
 	}
 	return b, err

@@ -18,7 +18,7 @@ func repairAll(t *testing.T, s *Store, blocks []*block.Block) (repaired []block.
 	c := s.Committed()
 	want := c.Hash
 	for h := c.Height; ; h-- {
-		if _, err := s.CheckBlock(h, want, testPub()); err != nil {
+		if _, err := s.CheckBlock(h, want, testSigners); err != nil {
 			if !IsDamage(err) {
 				t.Fatal(err)
 			}
@@ -26,7 +26,7 @@ func repairAll(t *testing.T, s *Store, blocks []*block.Block) (repaired []block.
 				want); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := s.CheckBlock(h, want, testPub()); err != nil {
+			if _, err := s.CheckBlock(h, want, testSigners); err != nil {
 				t.Errorf("after the repair: %v", err)
 			}
 			repaired = append(repaired, h)
@@ -83,7 +83,7 @@ func TestRepairBlock(t *testing.T) {
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
 			}
-			rep, err := VerifyDir(fs, testDir, testPub(), blocks[0].Hash())
+			rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash())
 			if err != nil || !rep.OK() {
 				t.Errorf("%v %v", err, rep.Problems)
 			}
@@ -185,7 +185,7 @@ func TestRepairSurvivesCrashes(t *testing.T) {
 		}
 		after := mustOpen(t, crashable.CrashClone(vfs.CrashCloneCfg{}))
 		for at := block.Height(2); at <= 5; at++ {
-			if _, err := after.CheckBlock(at, blocks[at].Hash(), testPub()); (err == nil) != (at >= h) {
+			if _, err := after.CheckBlock(at, blocks[at].Hash(), testSigners); (err == nil) != (at >= h) {
 				t.Errorf("after the repair of %d: %d: %v", h, at, err)
 			}
 		}

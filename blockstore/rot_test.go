@@ -247,7 +247,7 @@ func TestDamagedLargeWrite(t *testing.T) {
 	bigger := largeChild(big)
 	disk := folderWithoutLastWrite(t, append(ackedHistory(blocks),
 		Batch{Append: []*block.Block{big, bigger}, Synced: new(uint64(6)), Election: []byte("term 6")})...)
-	rep, err := VerifyDir(disk, testDir, testPub(), blocks[0].Hash())
+	rep, err := VerifyDir(disk, testDir, testSigners, blocks[0].Hash())
 	if err != nil || rep.OK() {
 		t.Errorf("VerifyDir: %v, %v", rep, err)
 	}
@@ -287,7 +287,7 @@ func TestDamagedLargeWrite(t *testing.T) {
 
 func checkVerifies(t *testing.T, disk vfs.FS) {
 	t.Helper()
-	rep, err := VerifyDir(disk, testDir, testPub(), genesis().Hash())
+	rep, err := VerifyDir(disk, testDir, testSigners, genesis().Hash())
 	if err != nil {
 		t.Fatal(err)
 	}

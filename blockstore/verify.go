@@ -1,7 +1,6 @@
 package blockstore
 
 import (
-	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"math"
@@ -54,10 +53,10 @@ func (r *Report) problem(err error) {
 }
 
 // VerifyDir checks a data folder that no node has open, without changing it: the bytes, the hash and the parent of
-// every block, the signatures, the indexes, the journal and the stored states. With a nil pub it skips the signatures,
-// with a zero genesisHash the hash of genesis. Damage goes into the report. An error means that the folder could not be
-// checked, for example [ErrInUse].
-func VerifyDir(fs vfs.FS, dir string, pub ed25519.PublicKey, genesisHash block.Hash) (rep Report, err error) {
+// every block, the signatures, the indexes, the journal and the stored states. With nil signers it skips the
+// signatures, with a zero genesisHash the hash of genesis. Damage goes into the report. An error means that the folder
+// could not be checked, for example [ErrInUse].
+func VerifyDir(fs vfs.FS, dir string, signers *block.Signers, genesisHash block.Hash) (rep Report, err error) {
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("verify %s: %w", dir, err)
@@ -74,14 +73,14 @@ func VerifyDir(fs vfs.FS, dir string, pub ed25519.PublicKey, genesisHash block.H
 	for _, err := range r.journalDamage {
 		rep.problem(&CorruptionError{Op: "verify journal", Err: err})
 	}
-	v := verifier{db: r.db, pub: pub, genesis: genesisHash, rep: &rep}
+	v := verifier{db: r.db, signers: signers, genesis: genesisHash, rep: &rep}
 	return rep, v.run(r.state)
 }
 
 // verifier is the state of one VerifyDir.
 type verifier struct {
 	db        pebble.Reader
-	pub       ed25519.PublicKey
+	signers   *block.Signers
 	genesis   block.Hash
 	rep       *Report
 	prunedTxs uint64 // transactions of pruned blocks that still have receipts
@@ -163,7 +162,7 @@ func (v *verifier) checkCommitted(h block.Height, b *block.Block) {
 			v.rep.Unsigned++
 		case err != nil:
 			v.rep.problem(atHeight(h, err))
-		case len(v.pub) > 0 && !block.VerifySignature(v.pub, b.Hash(), sig):
+		case v.signers != nil && !v.signers.Verify(h, b.Hash(), sig):
 			v.rep.problem(corrupt("verify signature", h, "not a signature of this processor key for this block"))
 		default:
 			v.rep.Signed++

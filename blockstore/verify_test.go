@@ -51,7 +51,7 @@ func goodFolder(t *testing.T) (*vfs.MemFS, []*block.Block) {
 func TestVerifyGood(t *testing.T) {
 	fs, blocks := goodFolder(t)
 	before := fs.String()
-	rep, err := VerifyDir(fs, testDir, testPub(), blocks[0].Hash())
+	rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash())
 	if err != nil || !rep.OK() {
 		t.Fatalf("%v %v", err, rep.Problems)
 	}
@@ -157,7 +157,7 @@ func TestDamage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			fs, _ := goodFolder(t)
 			damage(t, fs, c.edit)
-			rep, err := VerifyDir(fs, testDir, testPub(), blocks[0].Hash())
+			rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -253,7 +253,7 @@ func TestReadDamage(t *testing.T) {
 
 func TestVerifyAnotherChain(t *testing.T) {
 	fs, _ := goodFolder(t)
-	rep, err := VerifyDir(fs, testDir, make([]byte, 32), block.Hash{1})
+	rep, err := VerifyDir(fs, testDir, &block.Signers{}, block.Hash{1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -298,7 +298,7 @@ func TestVerifyOlderStates(t *testing.T) {
 	damage(t, fs, func(db *pebble.DB) error {
 		return db.Set(seqKey(spaceNode, uint64(all[0].RootNode)), []byte("nonsense"), pebble.Sync)
 	})
-	rep, err := VerifyDir(fs, testDir, testPub(), blocks[0].Hash())
+	rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash())
 	if err != nil || len(rep.Problems) != 1 ||
 		!strings.Contains(rep.Problems[0].Error(), "verify older state (height 1)") {
 		t.Errorf("%v %v", err, rep.Problems)
@@ -313,7 +313,7 @@ func TestVerifyCertificates(t *testing.T) {
 			db.Set(heightKey(spaceCTerm, 3), encodeUint64(0), pebble.Sync),
 			db.Set(heightKey(spaceCTerm, 4), []byte("x"), pebble.Sync))
 	})
-	rep, err := VerifyDir(fs, testDir, testPub(), blocks[0].Hash())
+	rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash())
 	if err != nil || len(rep.Problems) != 2 {
 		t.Errorf("%v %v", err, rep.Problems)
 	}
@@ -334,7 +334,7 @@ func TestVerifyDamagedTables(t *testing.T) {
 		tables++
 		for at := 10; at < len(readFile(t, fs, name)); at += effort(97, 97, 397) {
 			flipByte(t, fs, name, at)
-			rep, err := VerifyDir(fs, testDir, testPub(), blocks[0].Hash())
+			rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash())
 			if err == nil && rep.OK() && at < len(readFile(t, fs, name))/2 {
 				t.Errorf("byte %d of %s: nothing found", at, name)
 			}
@@ -344,7 +344,7 @@ func TestVerifyDamagedTables(t *testing.T) {
 	if tables == 0 {
 		t.Error("no tables")
 	}
-	if rep, err := VerifyDir(fs, testDir, testPub(), blocks[0].Hash()); err != nil || !rep.OK() {
+	if rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash()); err != nil || !rep.OK() {
 		t.Errorf("undamaged again: %v %v", err, rep.Problems)
 	}
 }

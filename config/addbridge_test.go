@@ -232,7 +232,7 @@ func TestWalletKeyFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	account := chain.EVMAccount(other.Address())
-	mixed := encodeKeyFile(KeyTypeWallet, account[:], key.Bytes())
+	mixed := encodeKeyFile(KeyTypeWallet, keyPair{public: account[:], private: key.Bytes()})
 	if _, err := DecodeWalletKey(mixed); !errors.Is(err, ErrKeyMismatch) {
 		t.Errorf("with another public key: %v", err)
 	}

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/settings"
 )
@@ -25,6 +26,10 @@ type JoinOptions struct {
 	Out string
 	// Replace allows an id that Like has among its peers. The new node takes the place of that peer.
 	Replace bool
+	// ProcessorKey is the content of the file with the processor key. The default is that of Like's node.
+	ProcessorKey []byte
+	// PeerKeys maps node keys in Like that were replaced since to the present ones.
+	PeerKeys map[block.Key]block.Key
 }
 
 // JoinResult has the values for `member add`.
@@ -106,6 +111,12 @@ func (c *Config) join(opts JoinOptions) (*JoinResult, error) {
 	}
 	next.Raftify.PeerList = append(slices.Clone(c.Raftify.PeerList), res.Gossip)
 	next.Peer.Peers = append(slices.Clone(c.Peer.Peers), Peer{ID: opts.ID, Addr: res.Peer, PublicKey: res.PublicKey})
+	for i, p := range next.Peer.Peers {
+		key, _ := ParsePublicKey(p.PublicKey) // the config is valid
+		if now, ok := opts.PeerKeys[block.Key(key)]; ok {
+			next.Peer.Peers[i].PublicKey = now.String()
+		}
+	}
 	n := len(next.Peer.Peers)
 	next.Raftify.MaxNodes, next.Raftify.Expect = max(c.Raftify.MaxNodes, n), max(c.Raftify.Expect, n/2+1)
 	next.Peer.Listen, next.API.Listen = res.Peer, net.JoinHostPort(opts.Host, apiPort)
@@ -136,6 +147,9 @@ func (c *Config) join(opts JoinOptions) (*JoinResult, error) {
 	var errs []error
 	for from, to := range copies {
 		data, err := readSecret(from)
+		if from == c.Paths().ProcessorKey && opts.ProcessorKey != nil {
+			data = opts.ProcessorKey
+		}
 		if err == nil {
 			err = writeNew(to, data, 0o600)
 		}

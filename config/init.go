@@ -17,6 +17,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/settings"
 )
@@ -56,6 +57,10 @@ type InitOptions struct {
 	// Listeners and Approvers are the sizes of the K-of-N key sets in Out/listeners and Out/approvers.
 	// [Program.AddBridge] replaces these keys by keys that the contract of a bridge can verify.
 	Listeners, Approvers KofN
+	// Root is the size of the set of root keys in Out/roots. The default is 1/1. RootKeys are public keys that were
+	// made elsewhere. They take the place of generated ones, and Root.N must be their number.
+	Root     KofN
+	RootKeys []chain.PublicKey
 	// Submitters is the number of keys that pay for transactions of a bridge. Each has a folder of its own:
 	// Out/submitter1/keys and so on.
 	Submitters int
@@ -87,6 +92,8 @@ type InitResult struct {
 	ChainID string   `json:"chain_id"`
 	Configs []string `json:"configs"`  // path of each node's config.json, those of replicas last
 	APIURLs []string `json:"api_urls"` // URL of each node's API, in the same order
+	// Roots is the folder with the root keys, "" if they were made elsewhere.
+	Roots string `json:"roots,omitempty"`
 }
 
 // Init writes a new cluster: genesis.json, and nodeI/config.json and nodeI/keys for each node I. The files pass
@@ -114,6 +121,9 @@ func (o InitOptions) complete(program Program) (InitOptions, error) {
 		if o.Nodes == 0 {
 			o.Nodes = 3
 		}
+	}
+	if o.Root == (KofN{}) {
+		o.Root = KofN{K: 1, N: max(len(o.RootKeys), 1)}
 	}
 	if o.BasePort == 0 {
 		o.BasePort = 7000
@@ -149,6 +159,10 @@ func (o InitOptions) complete(program Program) (InitOptions, error) {
 			p.Add("hosts", host, "each host once")
 		}
 		seen[canonicalAddr(net.JoinHostPort(host, "1"))] = true
+	}
+	if given := len(o.RootKeys); o.Root.N > block.MaxRootKeys || given > 0 && given != o.Root.N {
+		p.Add("root", fmt.Sprintf("%d/%d", o.Root.K, o.Root.N), "at most %d keys, and as many as root-key names",
+			block.MaxRootKeys)
 	}
 	p.InRange("replicas", o.Replicas, 0, maxNodes)
 	p.InRange("submitters", o.Submitters, 0, maxNodes)
@@ -231,6 +245,9 @@ func (l *layout) write() (*InitResult, error) {
 		return nil, err
 	}
 	res := &InitResult{Dir: l.Out, ChainID: l.ChainID}
+	if len(l.RootKeys) == 0 {
+		res.Roots = filepath.Join(l.Out, "roots")
+	}
 	for i := range l.Nodes {
 		path, err := l.writeNode(i)
 		if err == nil && l.Systemd {
@@ -256,7 +273,7 @@ func (l *layout) write() (*InitResult, error) {
 	return res, nil
 }
 
-// genesis returns the genesis. It also writes the keys of the listeners and approvers.
+// genesis returns the genesis. It also writes the root keys, and those of the listeners and approvers.
 func (l *layout) genesis() (*chain.Genesis, error) {
 	g := &chain.Genesis{
 		ChainID:      l.ChainID,
@@ -284,6 +301,12 @@ func (l *layout) genesis() (*chain.Genesis, error) {
 	}
 	if g.Approvers, err = l.writeQuorum("approver", l.Approvers); err != nil {
 		return nil, err
+	}
+	g.Root = chain.SignerSet{Quorum: l.Root.K, PublicKeys: l.RootKeys}
+	if len(l.RootKeys) == 0 {
+		if g.Root, err = l.writeQuorum("root", l.Root); err != nil {
+			return nil, err
+		}
 	}
 	if err := g.Validate(); err != nil || l.Check == nil {
 		return g, err

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
@@ -41,6 +42,8 @@ type keyFile struct {
 	Type       string `json:"type"`
 	PublicKey  string `json:"public_key"`
 	PrivateKey string `json:"private_key"` // 32 bytes; the seed of an Ed25519 key
+	// From is the first height that a processor key signs, unless it is the key of the genesis file.
+	From block.Height `json:"from,omitempty"`
 }
 
 // DecodeKey decodes a key file of type [KeyType]. The error never contains any of the private key.
@@ -58,7 +61,12 @@ func DecodeKey(data []byte) (ed25519.PrivateKey, error) {
 
 // EncodeKey returns the content of key's file, which includes the private key.
 func EncodeKey(key ed25519.PrivateKey) []byte {
-	return encodeKeyFile(KeyType, PublicKey(key), key.Seed())
+	return EncodeProcessorKey(key, 0)
+}
+
+// EncodeProcessorKey is EncodeKey for a key that a rotation has named at the height from.
+func EncodeProcessorKey(key ed25519.PrivateKey, from block.Height) []byte {
+	return encodeKeyFile(KeyType, keyPair{PublicKey(key), key.Seed(), from})
 }
 
 // DecodeWalletKey decodes a key file of type [KeyTypeWallet]. The error never contains any of the private key.
@@ -82,7 +90,7 @@ func DecodeWalletKey(data []byte) (*ethsig.PrivateKey, error) {
 // EncodeWalletKey returns the content of key's file, which includes the private key.
 func EncodeWalletKey(key *ethsig.PrivateKey) []byte {
 	account := chain.EVMAccount(key.Address())
-	return encodeKeyFile(KeyTypeWallet, account[:], key.Bytes())
+	return encodeKeyFile(KeyTypeWallet, keyPair{public: account[:], private: key.Bytes()})
 }
 
 // DecodeAccountKey decodes a key file of either type.
@@ -94,7 +102,10 @@ func DecodeAccountKey(data []byte) (client.PrivateKey, error) {
 }
 
 // keyPair is the content of a key file.
-type keyPair struct{ public, private []byte }
+type keyPair struct {
+	public, private []byte
+	from            block.Height
+}
 
 func decodeKeyFile(data []byte, typ string) (keyPair, error) {
 	if len(data) > maxKeyBytes {
@@ -115,14 +126,15 @@ func decodeKeyFile(data []byte, typ string) (keyPair, error) {
 	if err != nil {
 		return keyPair{}, &settings.FieldError{Field: "public_key", Value: f.PublicKey, Want: "64 hex digits"}
 	}
-	return keyPair{public, private}, nil
+	return keyPair{public, private, f.From}, nil
 }
 
 // privateKeyBytes is the length of a private key of both types. A private Ed25519 key is stored as its seed.
 const privateKeyBytes = 32
 
-func encodeKeyFile(typ string, public, private []byte) []byte {
-	data, err := json.MarshalIndent(keyFile{typ, hex.EncodeToString(public), hex.EncodeToString(private)}, "", "  ")
+func encodeKeyFile(typ string, k keyPair) []byte {
+	f := keyFile{typ, hex.EncodeToString(k.public), hex.EncodeToString(k.private), k.from}
+	data, err := json.MarshalIndent(f, "", "  ")
 	invariant(err == nil, "key file: %v", err)
 	return append(data, '\n')
 }

@@ -10,6 +10,7 @@ import (
 	"os"
 	"strings"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/archive/objectstore"
 	"github.com/baton-ha/baton/node/chain"
@@ -23,8 +24,10 @@ type Node struct {
 	Genesis      *chain.Genesis
 	NodeKey      ed25519.PrivateKey
 	ProcessorKey ed25519.PrivateKey
-	AppKey       ed25519.PrivateKey // of the application's own work; nil without keys.app
-	BridgeKey    *ethsig.PrivateKey // of payments by bridges; nil without keys.bridge
+	// ProcessorKeyFrom is the first height that ProcessorKey signs, 0 for the key of the genesis file.
+	ProcessorKeyFrom block.Height
+	AppKey           ed25519.PrivateKey // of the application's own work; nil without keys.app
+	BridgeKey        *ethsig.PrivateKey // of payments by bridges; nil without keys.bridge
 	// ListenerKey, ApproverKey and SubmitterKey are nil without the role.
 	ListenerKey, ApproverKey, SubmitterKey *ethsig.PrivateKey
 	TLS                                    *tls.Certificate // of the API; nil for plain HTTP
@@ -67,7 +70,11 @@ func (p Program) Open(path string) (*Node, error) {
 func (n *Node) loadProcessor(secrets *secrets, paths Paths) error {
 	var errs [5]error
 	n.NodeKey, errs[0] = secrets.key(paths.NodeKey)
-	n.ProcessorKey, errs[1] = secrets.key(paths.ProcessorKey)
+	n.ProcessorKey, errs[1] = readKey(secrets, paths.ProcessorKey, func(data []byte) (ed25519.PrivateKey, error) {
+		f, _ := decodeKeyFile(data, KeyType) // DecodeKey has the same error
+		n.ProcessorKeyFrom = f.from
+		return DecodeKey(data)
+	})
 	if paths.AppKey != "" {
 		n.AppKey, errs[2] = secrets.key(paths.AppKey)
 	}
@@ -105,10 +112,10 @@ func certificate(s *secrets, paths Paths) (*tls.Certificate, error) {
 // maxCertBytes bounds a certificate with its chain.
 const maxCertBytes = 1 << 20
 
-// CheckProcessorKey returns an error if n's processor key does not match the genesis file. If data_dir has a chain, the
-// chain determines the key, and the node checks it.
+// CheckProcessorKey returns an error if n's processor key is neither that of the genesis file nor marked as a later
+// one. The node compares the key with its chain.
 func (n *Node) CheckProcessorKey() error {
-	if got := PublicKey(n.ProcessorKey); !bytes.Equal(got, n.Genesis.Processor.PublicKey[:]) {
+	if got := PublicKey(n.ProcessorKey); n.ProcessorKeyFrom == 0 && block.Key(got) != n.Genesis.Signers().At(0) {
 		return fmt.Errorf("key file %s: its public key is %x, but processor.public_key in %s is %s",
 			n.Config.Paths().ProcessorKey, []byte(got), n.Config.Paths().Genesis, n.Genesis.Processor.PublicKey)
 	}

@@ -32,7 +32,7 @@ func (n *Node) makeParts() (err error) {
 	n.loop = &ownerLoop{node: n, log: n.log, trace: cfg.Trace, followLog: followLog{log: n.log}}
 	n.loop.view.Store(&replication.View{})
 	n.growth.Set(n.start, cfg.Limits.ChainBytes, cfg.Limits.ChainBurst)
-	if n.agent, err = recovery.NewAgent(cfg.recovery(n.ex), n.store, n); err != nil {
+	if n.agent, err = recovery.NewAgent(cfg.recovery(n.ex, n.keys), n.store, n); err != nil {
 		return err
 	}
 	if err := n.makeEngine(); err != nil {
@@ -75,7 +75,8 @@ func (n *Node) makeEngine() error {
 		return blockstore.ErrImporting
 	}
 	cfg := n.base.ExecutionConfig((*engineObserver)(n))
-	cfg.ProcessorKey = n.cfg.ProcessorKey
+	cfg.Keys = n.keys
+	cfg.Cluster = n
 	cfg.MayObserve = !hasVote(n.store)
 	cfg.Supervisor = n.cfg.Supervisor
 	cfg.Backpressure = n.cfg.backpressure
@@ -106,6 +107,7 @@ func (n *Node) listenForPeers() (err error) {
 		return fmt.Errorf("peer link: %w", err)
 	}
 	n.client = peerapi.NewClient(n.link, n.base, n.metrics.malformed)
+	n.keys.Connect(n.client)
 	n.members = statesync.NewMembers(n.link)
 	return nil
 }
@@ -122,7 +124,7 @@ func (n *Node) makeElection() (err error) {
 		return n.base.FolderError(err)
 	}
 	n.noFounder = n.whyNoFounder()
-	n.peers = cluster.NewPeerList(cfg.ID, cfg.Peer.Peers, n.link, n.log)
+	n.peers = cluster.NewPeerList(cfg.ID, cfg.Peer.Peers, n.peerKeys, n.link, n.log)
 	rcfg := cfg.Raftify
 	rcfg.ServiceAddr = cfg.Peer.Self().Addr
 	rcfg.NeverBootstrap = rcfg.NeverBootstrap || unfounded(n.store) &&
@@ -169,9 +171,13 @@ func (n *Node) makeClusterParts() {
 		Self: (*peerHandler)(n), Election: n.raft, View: view, Clocks: n.clocks, Events: &n.base.Events,
 		Lease: timings.LeaseDuration(), Leaders: n.base.Leaders, RecoveredAt: recoveredAt,
 	}, n.client)
+	n.rotation = cluster.NewKeyRotation(cluster.KeyRotationConfig{
+		ID: cfg.ID, Ring: n.keys, Election: n.raft, Cluster: n, View: view, Chain: n.finals, Engine: n.engine,
+		Client: n.client, Logger: n.log,
+	})
 	n.health = cluster.NewHealth(cluster.HealthConfig{
 		Disk: cfg.Machine.Disk, DataDir: cfg.DataDir, FreeBytes: uint64(cfg.Limits.FreeBytes), Code: n.base,
-		Clock: n.clocks, App: cfg.Health,
+		Clock: n.clocks, Keys: n.rotation, App: cfg.Health,
 	}, n.raft)
 	upgrade := cluster.UpgradeConfig{
 		ID: cfg.ID, Election: n.raft, View: view, Chain: n.finals, Engine: n.engine, Client: n.client, Proposer: n,

@@ -120,6 +120,8 @@ func (p *peerHandler) ChangeMember(ctx context.Context, req wire.MemberRequest) 
 	return p.membership.ChangeForPeer(ctx, req)
 }
 
+func (p *peerHandler) Keys() peerapi.KeyService { return p.rotation }
+
 func (p *peerHandler) PeerUp(id string) {
 	p.log.Debug().Str("peer", id).Msg("peer link up")
 	p.loop.peerUp(id)

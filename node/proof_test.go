@@ -1,7 +1,6 @@
 package node
 
 import (
-	"crypto/ed25519"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -23,7 +22,7 @@ func TestStateIsProvenAndPruned(t *testing.T) {
 		c.startAll()
 		c.leader()
 		ctx := within(t)
-		trusted := pubKey(c.proc)
+		trusted := c.genesis.Signers()
 		for i := range uint64(60) {
 			if _, err := c.nodes[0].Submit(ctx, c.transfer(0, i, chain.PublicKey{byte(i), 1}, "1")); err != nil {
 				t.Fatal(err)
@@ -36,27 +35,27 @@ func TestStateIsProvenAndPruned(t *testing.T) {
 			if i%10 > 0 {
 				continue
 			}
-			cl, err := client.New([]string{c.url(0)}, client.Options{HTTP: c.http})
+			cl, err := client.New([]string{c.url(0)}, client.Options{HTTP: c.http, Signers: trusted})
 			if err != nil {
 				t.Fatal(err)
 			}
 			user := pub(c.users[0])
-			a, err := cl.ProvenAccount(ctx, user[:], trusted)
+			a, err := cl.ProvenAccount(ctx, user[:])
 			if err != nil || a.Nonce != i+1 {
 				t.Fatalf("account %+v, %v", a, err)
 			}
-			if a, err = cl.ProvenAccount(ctx, make([]byte, 32), trusted); i == 0 &&
+			if a, err = cl.ProvenAccount(ctx, make([]byte, 32)); i == 0 &&
 				(err != nil || a.Nonce != 0 || a.Proof.Present) {
 				t.Fatalf("nobody's account %+v, %v", a, err)
 			}
-			e, err := cl.State(ctx, []byte("c/chain_id"), trusted)
+			e, err := cl.State(ctx, []byte("c/chain_id"))
 			if err != nil || !e.Present || string(e.Value) != "test" {
 				t.Fatalf("chain id %+v, %v", e, err)
 			}
-			if e, err = cl.State(ctx, []byte("nothing"), trusted); err != nil || e.Present {
+			if e, err = cl.State(ctx, []byte("nothing")); err != nil || e.Present {
 				t.Fatalf("nothing %+v, %v", e, err)
 			}
-			if _, err := cl.State(ctx, []byte("nothing"), testKey(3).Public().(ed25519.PublicKey)); !errors.Is(err,
+			if err := e.Proof.Verify(c.genesisHash(), block.Signers{First: block.KeyOf(testKey(3))}); !errors.Is(err,
 				wire.ErrBlockSignature) {
 				t.Fatalf("under another key: %v", err)
 			}
@@ -79,7 +78,7 @@ func TestStateIsProvenAndPruned(t *testing.T) {
 			return newest.Seq > 10 && newest.Height > 50 && len(all) <= 4
 		})
 		c.stop(0)
-		rep, err := blockstore.VerifyDir(c.disk, c.cfgs[0].DataDir, trusted, c.genesisHash())
+		rep, err := blockstore.VerifyDir(c.disk, c.cfgs[0].DataDir, &trusted, c.genesisHash())
 		if err != nil || !rep.OK() || rep.StaleNodes == 0 {
 			t.Fatalf("%+v %v", rep, err)
 		}
@@ -105,7 +104,7 @@ func TestAnswersOfAnotherChain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := running(t, 1, nil)
 		c.pay(0, 1)
-		key := pubKey(c.proc)
+		signers := c.genesis.Signers()
 		final, err := c.nodes[0].Final(t.Context(), 1)
 		if err != nil {
 			t.Fatal(err)
@@ -116,18 +115,18 @@ func TestAnswersOfAnotherChain(t *testing.T) {
 			{ID: "test", Genesis: block.Hash{1}}: client.ErrOtherChain,
 			{ID: "other"}:                        client.ErrOtherChain,
 		} {
-			cl, err := client.New([]string{c.url(0)}, client.Options{HTTP: c.http, Chain: wanted})
+			cl, err := client.New([]string{c.url(0)}, client.Options{HTTP: c.http, Chain: wanted, Signers: signers})
 			if err != nil {
 				t.Fatal(err)
 			}
 			got := map[string]error{}
-			_, got["account"] = cl.ProvenAccount(t.Context(), pubKey(c.users[0]), key)
-			_, got["state"] = cl.State(t.Context(), []byte("nothing"), key)
+			_, got["account"] = cl.ProvenAccount(t.Context(), pubKey(c.users[0]))
+			_, got["state"] = cl.State(t.Context(), []byte("nothing"))
 			_, got["block"] = cl.Block(t.Context(), 1)
 			_, got["blocks"] = cl.Blocks(t.Context(), 0, 2)
-			got["signed block"] = client.VerifyBlock(wire.NewBlock(final, pub(c.proc)), wanted.Genesis, key)
+			got["signed block"] = cl.VerifyBlock(t.Context(), wire.NewBlock(final, signers))
 			if want != nil {
-				got["events"] = cl.VerifyEvents(t.Context(), &client.BlockEvents{Height: 1}, key)
+				got["events"] = cl.VerifyEvents(t.Context(), &client.BlockEvents{Height: 1})
 			}
 			for name, err := range got {
 				if !errors.Is(err, want) {

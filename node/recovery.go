@@ -4,24 +4,29 @@ import (
 	"context"
 
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/keyring"
 	"github.com/baton-ha/baton/node/recovery"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// Recovery returns the settings for package recovery. The error is about the genesis.
+// Recovery returns the settings for package recovery. The error is about the genesis or the stored keys.
 func (c Config) Recovery() (recovery.Config, error) {
 	c.useMachine()
 	ex, err := c.NewExecutor()
 	if err != nil {
 		return recovery.Config{}, err
 	}
-	return c.recovery(ex), nil
+	var keys *keyring.Ring
+	if c.ProcessorKey != nil {
+		keys, err = keyring.Open(c.KeyRing())
+	}
+	return c.recovery(ex, keys), err
 }
 
-func (c *Config) recovery(ex *chain.Executor) recovery.Config {
+func (c *Config) recovery(ex *chain.Executor, keys *keyring.Ring) recovery.Config {
 	r := recovery.Config{
 		ID: c.ID, ChainID: c.Genesis.ChainID, DataDir: c.DataDir, StateDir: c.StateDir, Disk: c.Machine.Disk,
-		Executor: ex, ProcessorKey: c.ProcessorKey, Sections: c.Sections, Peer: c.Peer,
+		Executor: ex, Keys: keys, Signers: c.Genesis.Signers(), Sections: c.Sections, Peer: c.Peer,
 		MinElection: c.Raftify.Timings().MinElection, Logger: c.Logger,
 	}
 	if r.Peer.Net == nil {

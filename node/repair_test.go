@@ -43,7 +43,7 @@ func (n *testNode) whole(t *testing.T) bool {
 	committed := n.store.Committed()
 	want := committed.Hash
 	for h := committed.Height; ; h-- {
-		b, err := n.store.CheckBlock(h, want, n.cfg.Genesis.Processor.PublicKey[:])
+		b, err := n.store.CheckBlock(h, want, new(n.Signers()))
 		if err != nil {
 			return false
 		}

@@ -7,7 +7,9 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/cluster"
 	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/keyring"
 	"github.com/baton-ha/baton/node/peer"
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/node/statesync"
@@ -34,6 +36,9 @@ func (n *Node) restoreOrRepair(cfg execution.Config) (*execution.Restored, error
 	repaired := map[block.Height]bool{}
 	for {
 		restored, err := execution.Restore(cfg)
+		if errors.Is(err, keyring.ErrMissing) {
+			restored, err = n.restoreWithMembers(cfg)
+		}
 		if err == nil {
 			return restored, nil
 		}
@@ -60,6 +65,9 @@ func (n *Node) repairBeforeStart(damage *blockstore.CorruptionError) error {
 	if err != nil {
 		return fmt.Errorf("peer link: %w", err)
 	}
+	if err := n.admitStoredPeers(link); err != nil {
+		return errors.Join(err, link.Close())
+	}
 	link.Start()
 	genesis, hashErr := n.store.TrustedHash(0)
 	if hashErr != nil {
@@ -72,6 +80,12 @@ func (n *Node) repairBeforeStart(damage *blockstore.CorruptionError) error {
 	}
 	members.Close()
 	return errors.Join(err, link.Close())
+}
+
+// admitStoredPeers gives a link the members of the stored configuration, with their present keys.
+func (n *Node) admitStoredPeers(link *peer.Link) error {
+	hs, _ := driver.DecodeState(n.store.Election()) // without it the config file counts
+	return cluster.NewPeerList(n.cfg.ID, n.cfg.Peer.Peers, n.peerKeys, link, n.log).Start(hs.Cfg)
 }
 
 // hasVote reports whether the node was a voter when it stopped.

@@ -64,7 +64,11 @@ func (n *Node) submitUpgrade(ctx context.Context, m chain.UpgradeMessage) error 
 	if err != nil {
 		return err
 	}
-	tx, err := n.ex.SignUpgrade(st, n.cfg.ProcessorKey, m)
+	key, err := n.keys.Fetch(ctx, st.Signers().Newest().PublicKey)
+	if err != nil {
+		return api.Rejected(err.Error())
+	}
+	tx, err := n.ex.SignUpgrade(st, key, m)
 	if err != nil {
 		return n.ClientError(st, err)
 	}

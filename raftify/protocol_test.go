@@ -14,7 +14,7 @@ import (
 const repository = ".."
 
 var (
-	ruleStart  = regexp.MustCompile(`(?m)^(?:\*\*([RTUBF]\d+) |- \*\*(I\d+)\*\* )`)
+	ruleStart  = regexp.MustCompile(`(?m)^(?:\*\*([RTUBFK]\d+) |- \*\*(I\d+)\*\* )`)
 	codeName   = regexp.MustCompile("`([^`\\s]+)`")
 	funcInFile = regexp.MustCompile(`(?m)^func (?:\((?:\w+ )?\*?(\w+)(?:\[[^\]]*\])?\) )?(\w+)[\[(]`)
 )
@@ -66,7 +66,7 @@ func checkNames(part string, tests map[string]bool) (wrong []string) {
 // that these exist.
 func TestProtocolNamesExist(t *testing.T) {
 	var text []byte
-	for _, folder := range []string{"raftify", "node/chain", "node/bridge", "node/recovery"} {
+	for _, folder := range []string{"raftify", "node/chain", "node/bridge", "node/recovery", "node/keyring"} {
 		document, err := os.ReadFile(filepath.Join(repository, folder, "PROTOCOL.md"))
 		if err != nil {
 			t.Fatal(err)
@@ -84,7 +84,7 @@ func TestProtocolNamesExist(t *testing.T) {
 		numbers[strings.Trim(title, "-* ")] = true
 	}
 	inSequence := 0
-	for _, letter := range "RTUBFI" {
+	for _, letter := range "RTUBFKI" {
 		for n := 1; n == 1 || numbers[fmt.Sprintf("%c%d", letter, n)]; n++ {
 			inSequence++
 		}

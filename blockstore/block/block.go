@@ -5,7 +5,11 @@ import (
 	"fmt"
 )
 
-const encodingVersion = 1
+const (
+	encodingVersion = 1
+	// withSignatures is set in the encoded length of a payload if the transaction has a list of signatures.
+	withSignatures = 1 << 31
+)
 
 // Block is a header and its transactions. It is immutable and safe for concurrent use. Create it with [New] or
 // [Decode], never as a literal, because these compute its hash and size.
@@ -38,6 +42,7 @@ func New(h Header, txs []*Tx) *Block {
 	size := 1 + h.size()
 	for i, tx := range txs {
 		invariant(len(tx.Payload) <= MaxPayloadBytes, "transaction %d has a payload of %d bytes", i, len(tx.Payload))
+		invariant(len(tx.Signatures) <= MaxTxSignatures, "transaction %d has %d signatures", i, len(tx.Signatures))
 		size += tx.Size()
 	}
 	invariant(size <= MaxBlockBytes, "block %d would take %d bytes, at most %d", h.Height, size, MaxBlockBytes)
@@ -63,9 +68,11 @@ func (b *Block) Append(buf []byte) []byte {
 	buf = append(buf, encodingVersion)
 	buf = b.Header.append(buf)
 	for _, tx := range b.Txs {
-		buf = binary.BigEndian.AppendUint32(buf, uint32(len(tx.Payload)))
-		buf = append(buf, tx.Payload...)
-		buf = append(buf, tx.Signature[:]...)
+		length := uint32(len(tx.Payload))
+		if len(tx.Signatures) > 0 {
+			length |= withSignatures
+		}
+		buf = tx.AppendSignatures(append(binary.BigEndian.AppendUint32(buf, length), tx.Payload...))
 	}
 	size := len(buf) - from
 	invariant(size == b.size, "block %d encoded to %d bytes, expected %d", b.Header.Height, size, b.size)
@@ -115,18 +122,19 @@ func decodeTxs(r *reader, count int) ([]*Tx, error) {
 	array := make([]Tx, count)
 	txs := make([]*Tx, count)
 	for i := range txs {
-		n := r.u32()
+		length := r.u32()
+		n := length &^ withSignatures
 		if n > MaxPayloadBytes {
 			return nil, fmt.Errorf("payload of %d bytes: %w", n, ErrTooLarge)
 		}
-		payload, sig := r.take(int(n)), r.take(SignatureBytes)
+		payload := r.take(int(n))
+		array[i].readSignatures(r, length != n)
 		if r.err != nil {
 			return nil, fmt.Errorf("transaction %d: %w", i, r.err)
 		}
 		from := len(payloads)
 		payloads = append(payloads, payload...)
 		array[i].Payload = payloads[from:len(payloads):len(payloads)]
-		copy(array[i].Signature[:], sig)
 		txs[i] = &array[i]
 	}
 	if len(r.buf) != 0 {

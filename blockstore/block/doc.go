@@ -20,13 +20,19 @@
 //	signature = Ed25519 by the sender's key over "baton/tx/v1\n" || payload,
 //	            or that of an external wallet (personal_sign) over the same bytes, see package ethsig
 //
+// A transaction may also have a list of 1 to 16 further signatures of the same bytes. tx_root then has its signed hash
+// in the place of its hash:
+//
+//	list        = u8 number || for each: public key (32) || signature (64)
+//	signed hash = SHA-256("baton/signatures/v1\n" || hash || list)
+//
 // The payload is opaque here. Package node/chain defines its meaning.
 //
 // # Block
 //
 //	tx_root   = SHA-256("baton/txs/v1\n" || for each transaction in order: hash (32) || signature (64))
 //	hash      = SHA-256("baton/header/v1\n" || header)
-//	signature = Ed25519 by the processor key over "baton/block/v1\n" || hash (32)
+//	signature = Ed25519 by the processor key of its height over "baton/block/v1\n" || hash (32)
 //
 //	header = u8   2                 layout version; 1 for height 0
 //	         32   genesis           hash of block 0, never zero; only in layout 2
@@ -50,9 +56,22 @@
 //	block = u8 1                    encoding version
 //	        header                  as above
 //	        for each transaction:   u32 payload length || payload || signature (64)
+//	                                with a list: the length has 2^31 added, and the list follows
 //
 // Decode checks tx_root, so a decoded block is consistent in itself. It does not check the proposer, the parent or the
 // transactions. Genesis, the block at height 0, has zero as its parent and no transactions.
+//
+// # Processor keys
+//
+// The key of the genesis file signs until the first [Rotation]. [Signers] verifies rotations and finds the key of a
+// height. genesis is the hash of block 0.
+//
+//	rotation   = u8 1 || public key (32) || u64 serial || u64 from || u64 founded || list || acceptance (64)
+//	list       : signatures over "baton/grant/v1\n" || genesis || public key || u64 serial
+//	acceptance = Ed25519 by the new key over "baton/rotation/v1\n" || genesis || SHA-256(previous rotation) ||
+//	             the rotation without its acceptance
+//
+// Before the first rotation stands one with the key of the genesis file, an empty list, and zeros otherwise.
 //
 // # Valid signatures
 //

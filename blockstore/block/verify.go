@@ -57,3 +57,9 @@ func SafeKey(pub [ed25519.PublicKeySize]byte) bool {
 	}
 	return true
 }
+
+// OnCurve reports whether a key is a point of the curve. Nobody can sign for other keys.
+func OnCurve(pub [ed25519.PublicKeySize]byte) bool {
+	_, err := voi.NewExpandedPublicKey(pub[:])
+	return err == nil
+}

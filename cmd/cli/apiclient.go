@@ -17,6 +17,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/client"
@@ -28,7 +29,8 @@ type apiFlags struct {
 	urls    []string
 	config  string
 	timeout time.Duration
-	chain   client.Chain // known parts of the chain's identity
+	chain   client.Chain  // known parts of the chain's identity
+	signers block.Signers // for commands that verify
 }
 
 // add adds the flags. Commands for accounts do not have --config, because their users have no node.
@@ -50,7 +52,7 @@ func (f *apiFlags) open(parent context.Context) (ctx context.Context, c *client.
 	if f.timeout <= 0 {
 		return nil, nil, nil, fmt.Errorf("--timeout is %v: want more than 0s", f.timeout)
 	}
-	urls, opts := f.urls, client.Options{Chain: f.chain}
+	urls, opts := f.urls, client.Options{Chain: f.chain, Signers: f.signers}
 	if f.config != "" {
 		cfg, err := f.program.Load(f.config)
 		if err != nil {
@@ -195,5 +197,15 @@ func answerError(id string, resp *http.Response) error {
 	if json.Unmarshal(data, &answer) != nil || answer.Error.Message == "" {
 		return fmt.Errorf("%s answered %s", id, resp.Status)
 	}
-	return fmt.Errorf("%s refused: %s (%s)", id, answer.Error.Message, answer.Error.Code)
+	return &nodeRefusal{id, answer.Error.Message, answer.Error.Code}
+}
+
+// nodeRefusal is an error answer of the node id.
+type nodeRefusal struct {
+	id, message string
+	code        wire.Code
+}
+
+func (r *nodeRefusal) Error() string {
+	return fmt.Sprintf("%s refused: %s (%s)", r.id, r.message, r.code)
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -122,10 +123,16 @@ func (p *program) export(ctx context.Context, w io.Writer, dataDir string, g *ch
 		return s, fmt.Errorf("%s: %w", dataDir, err)
 	}
 	buf := bufio.NewWriterSize(w, 1<<20)
-	if s, err = archive.Export(ctx, buf, reader, g.Processor.PublicKey[:], r); err != nil {
+	if s, err = archive.Export(ctx, buf, reader, folderSigners(reader, g), r); err != nil {
 		return s, err
 	}
 	return s, buf.Flush()
+}
+
+// folderSigners returns the processor keys of a data folder. Damage that hides one shows when its blocks are verified.
+func folderSigners(r *blockstore.Reader, g *chain.Genesis) block.Signers {
+	signers, _ := archive.StoredSigners(r, g.Signers(), r.Committed().Height)
+	return signers
 }
 
 // runningGenesis asks the node that uses a data folder for the hash of block 0.
@@ -181,7 +188,7 @@ func (c *byteCount) Write(b []byte) (int, error) {
 func (p *program) exportSet(
 	ctx context.Context, objects archive.Objects, log zerolog.Logger, dataDir string, g *chain.Genesis, r archive.Range,
 ) (s archive.Summary, err error) {
-	key, open := g.Processor.PublicKey[:], openRunning(dataDir)
+	signers, open := g.Signers(), openRunning(dataDir)
 	var hash block.Hash
 	reader, err := blockstore.OpenReader(nil, dataDir)
 	switch {
@@ -189,17 +196,25 @@ func (p *program) exportSet(
 		if hash, err = p.genesisHash(g); errors.Is(err, chain.ErrNoCode) {
 			hash, err = runningGenesis(ctx, dataDir)
 		}
+		var keys wire.Keys
+		if err == nil {
+			err = askAdmin(ctx, "the node", dataDir, http.MethodGet, "/keys", nil, into("the node", &keys))
+		}
+		if err == nil {
+			signers, err = signers.Merge(hash, keys.Rotations())
+		}
 	case err != nil:
 		return s, err
 	default:
 		defer func() { err = errors.Join(err, reader.Close()) }()
 		hash, err = p.storedGenesis(reader, g)
-		open = archive.Pipe(reader, key)
+		signers = folderSigners(reader, g)
+		open = archive.Pipe(reader, signers)
 	}
 	if err != nil {
 		return s, fmt.Errorf("%s: %w", dataDir, err)
 	}
-	return archive.NewSet(objects, hash, log).Export(ctx, open, key, r)
+	return archive.NewSet(objects, hash, log).Export(ctx, open, signers, r)
 }
 
 // exportWait is how long an export waits for another export of the same node.

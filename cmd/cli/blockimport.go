@@ -29,6 +29,7 @@ func newBlockImportCmd(p *program) *cobra.Command {
 		folder          folderFlags
 		bucket          bucketFlags
 		in, genesisHash string
+		keys            keysFlag
 		state, asJSON   bool
 	)
 	cmd := &cobra.Command{
@@ -52,6 +53,10 @@ func newBlockImportCmd(p *program) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			known, err := keys.read()
+			if err != nil {
+				return err
+			}
 			if objectstore.IsURL(in) {
 				objects, err := bucket.open(cmd, in, folder.config)
 				if err != nil {
@@ -59,6 +64,7 @@ func newBlockImportCmd(p *program) *cobra.Command {
 				}
 				var damaged []string
 				s, err := p.importFrom(cmd.Context(), dir, g, genesis, func(im *archive.Importer) error {
+					im.TrustRotations(known)
 					damaged, err = archive.NewSet(objects, im.Genesis(), bucket.log(cmd)).Import(cmd.Context(), im,
 						state)
 					return err
@@ -79,6 +85,7 @@ func newBlockImportCmd(p *program) *cobra.Command {
 			}
 			defer f.Close() //nolint:errcheck // only read from
 			s, err := p.importFrom(cmd.Context(), dir, g, genesis, func(im *archive.Importer) error {
+				im.TrustRotations(known)
 				return im.Read(cmd.Context(), bufio.NewReaderSize(f, 1<<20))
 			})
 			if err != nil {
@@ -89,6 +96,7 @@ func newBlockImportCmd(p *program) *cobra.Command {
 	}
 	folder.add(cmd, p)
 	bucket.add(cmd, p)
+	keys.add(cmd)
 	cmd.Flags().BoolVar(&state, "state", false, "start with the newest stored state of an object store")
 	cmd.Flags().StringVar(&in, "in", "", "file, or s3://BUCKET/PREFIX, to read")
 	cobra.CheckErr(cmd.MarkFlagRequired("in"))

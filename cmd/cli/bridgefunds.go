@@ -232,7 +232,7 @@ func newTxWithdrawCmd(p *program) *cobra.Command {
 				return errNoBridges
 			}
 			if err != nil {
-				return err
+				return ignoreSaved(err)
 			}
 			out := withdrawn{Receipt: receipt, Result: "open"}
 			if out.ID, err = withdrawalOf(receipt); err != nil {

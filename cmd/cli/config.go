@@ -182,6 +182,7 @@ func nodeConfig(files *config.Node, log zerolog.Logger) node.Config {
 	cfg.StateDir = paths.StateDir
 	cfg.Genesis = files.Genesis
 	cfg.ProcessorKey = files.ProcessorKey
+	cfg.ProcessorKeyFrom = files.ProcessorKeyFrom
 	cfg.BridgeKey = files.BridgeKey
 	cfg.UpgradeTo = c.Upgrade.To
 	cfg.AppSection, cfg.AppKey = json.RawMessage(c.App), files.AppKey

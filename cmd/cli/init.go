@@ -21,6 +21,8 @@ func newInitCmd(p *program) *cobra.Command {
 		listeners, approvers string
 		asJSON               bool
 	)
+	var root string
+	var rootKeys []string
 	cmd := &cobra.Command{
 		Use:   "init --out DIR [--nodes N]",
 		Short: "Write the files of a new cluster",
@@ -28,7 +30,7 @@ func newInitCmd(p *program) *cobra.Command {
 			"Without --hosts all nodes are on 127.0.0.1, with ports that differ by ten. With --hosts each\n" +
 			"node uses base-port (gossip), base-port+1 (peers) and base-port+2 (API) on its own host. DIR\n" +
 			"must be empty or new. init creates all keys. Move each node's folder and genesis.json to its\n" +
-			"host, and delete the rest.",
+			"host, keep the folder roots offline, and delete the rest.",
 		Example: "  baton init --nodes 3 --out cluster --fund $(baton key new --out me.json)=1000000",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -48,6 +50,16 @@ func newInitCmd(p *program) *cobra.Command {
 			}
 			if opts.Approvers, err = parseQuorum("--approvers", approvers); err != nil {
 				return err
+			}
+			if opts.Root, err = parseQuorum("--root", root); err != nil {
+				return err
+			}
+			for _, text := range rootKeys {
+				key, err := chain.ParsePublicKey(text)
+				if err != nil {
+					return fmt.Errorf("--root-key %.80q: %w", text, err)
+				}
+				opts.RootKeys = append(opts.RootKeys, key)
 			}
 			if opts.App, err = readSection(app); err != nil {
 				return err
@@ -73,7 +85,11 @@ func newInitCmd(p *program) *cobra.Command {
 					return err
 				}
 			}
-			return nil
+			if res.Roots == "" {
+				return nil
+			}
+			return printf(cmd, "move %s to a safe place offline: no node needs it, and it replaces a leaked key\n",
+				res.Roots)
 		},
 	}
 	f := cmd.Flags()
@@ -90,6 +106,8 @@ func newInitCmd(p *program) *cobra.Command {
 			"--hosts")
 	f.StringVar(&listeners, "listeners", "", "K/N: create N listener keys with a quorum of K")
 	f.StringVar(&approvers, "approvers", "", "K/N: create N approver keys with a quorum of K")
+	f.StringVar(&root, "root", "", "K/N: K of N root keys can replace a leaked processor key (default 1/1)")
+	f.StringArrayVar(&rootKeys, "root-key", nil, "public key of a root key that was made elsewhere; may be repeated")
 	f.IntVar(&opts.Submitters, "submitters", 0, "create keys for this many submitters of a bridge, see bridge deploy")
 	f.IntVar(&opts.Replicas, "replicas", 0, "write this many replicas, which serve the API without a vote")
 	addJSON(cmd, &asJSON)

@@ -272,6 +272,9 @@ func newMemberLayoutCmd(p *program) *cobra.Command {
 			"node key, and copies of genesis, processor key and gossip key. It does not change the cluster;\n" +
 			"it prints the command for that. Copy DIR to /etc/baton on the new host, and delete it here.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := p.addNewKeys(&opts); err != nil {
+				return fmt.Errorf("layout: %w", err)
+			}
 			res, err := p.Join(opts)
 			if err != nil {
 				return fmt.Errorf("layout: %w", err)

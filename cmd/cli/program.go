@@ -1,9 +1,10 @@
 package cli
 
 import (
-	"crypto/ed25519"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"strconv"
 	"strings"
 
@@ -123,9 +124,48 @@ func (p *program) storedGenesis(r *blockstore.Reader, g *chain.Genesis) (block.H
 
 // trust has the values that a block or a proof is verified against. Unknown ones are zero.
 type trust struct {
-	processor ed25519.PublicKey
-	chainID   string
-	genesis   block.Hash
+	signers *block.Signers
+	chainID string
+	genesis block.Hash
+}
+
+// keysFlag is the flag --keys: a file with an answer of /v1/keys.
+type keysFlag struct{ file string }
+
+func (f *keysFlag) add(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.file, "keys", "",
+		"file with an answer of /v1/keys: refuses what a replaced processor key has signed above its rotation")
+}
+
+// read returns the unverified rotations of the file, none without the flag.
+func (f *keysFlag) read() ([]block.Rotation, error) {
+	var keys wire.Keys
+	if f.file == "" {
+		return nil, nil
+	}
+	data, err := os.ReadFile(f.file)
+	if err == nil {
+		err = json.Unmarshal(data, &keys)
+	}
+	if err == nil && len(keys.Keys) == 0 {
+		err = fmt.Errorf("%s is no answer of /v1/keys", f.file)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("--keys: %w", err)
+	}
+	return keys.Rotations(), nil
+}
+
+// merge verifies the rotations of the file, and returns the newer of the two lists.
+func (f *keysFlag) merge(signers block.Signers, genesis block.Hash) (block.Signers, error) {
+	rotations, err := f.read()
+	if err != nil {
+		return signers, err
+	}
+	if signers, err = signers.Merge(genesis, rotations); err != nil {
+		err = fmt.Errorf("--keys: %w", err)
+	}
+	return signers, err
 }
 
 func addGenesisHash(cmd *cobra.Command, hash *string) {
@@ -141,7 +181,7 @@ func (p *program) openTrust(genesis, configFile, hash string) (t trust, err erro
 		return t, err
 	}
 	if g != nil {
-		t = trust{processor: g.Processor.PublicKey[:], chainID: g.ChainID}
+		t = trust{signers: new(g.Signers()), chainID: g.ChainID}
 	}
 	switch {
 	case g != nil && hash != "":
@@ -168,7 +208,7 @@ func (t trust) checkChain(id string, genesis block.Hash) error {
 
 // printUnbound prints a note if a signature was verified without the hash of block 0.
 func (t trust) printUnbound(cmd *cobra.Command, genesis block.Hash) error {
-	if t.processor == nil || !t.genesis.IsZero() {
+	if t.signers == nil || !t.genesis.IsZero() {
 		return nil
 	}
 	return printf(cmd, "note: one key can sign several chains. This one has the genesis block %s: "+

@@ -45,7 +45,7 @@ func provenFiles(t *testing.T) (dir, genesis, account, absent, zero string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return wire.NewStateProof(f, files.Genesis.Processor.PublicKey, key, value, ok, nodes)
+		return wire.NewStateProof(f, files.Genesis.Signers(), key, value, ok, nodes)
 	}
 	write := func(name string, v any) string {
 		data, err := json.Marshal(v)

@@ -278,7 +278,9 @@ func newRecoverKeepCmd(p *program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return printf(cmd, "the history of %s stays; the nodes of the other cluster are refused\n", cfg.ID)
+			return printf(cmd, "the history of %s stays; the nodes of the other cluster are refused\n"+
+				"If that is the old cluster, run `%s key rotate-processor --root FILE`: clients that have seen the "+
+				"new one refuse it until then.\n", cfg.ID, p.Program)
 		},
 	}
 	decision.add(cmd)

@@ -74,8 +74,8 @@ func newRoot(p *program) *cobra.Command {
 		newVersionCmd(p), newHistoryCmd(p), newCheckCmd(p), newPauseCmd(p), newResumeCmd(p), newDoctorCmd(p),
 		newReinitCmd(p),
 		group("config", "Check config files", newConfigCheckCmd(p)),
-		group("key", "Create, show and encrypt keys", newKeyNewCmd(p), newKeyShowCmd(p), newKeyGossipCmd(),
-			newKeyEncryptCmd(p), newKeyDecryptCmd(p)),
+		group("key", "Create, encrypt and replace keys", newKeyNewCmd(p), newKeyShowCmd(p), newKeyGossipCmd(),
+			newKeyEncryptCmd(p), newKeyDecryptCmd(p), newKeyRotateCmd(p), newKeyGrantCmd(p), newKeyExportCmd(p)),
 		group("debug", "Debug a running node", newDebugPprofCmd(p)),
 		newTxCmd(p),
 		group("block", "Show, verify, export and import blocks", newBlockShowCmd(p), newBlockVerifyCmd(p),
@@ -84,7 +84,7 @@ func newRoot(p *program) *cobra.Command {
 		group("leader", "Show or transfer leadership", newLeaderShowCmd(p), newLeaderTransferCmd(p)),
 		newRecoverCmd(p), newUpgradeCmd(p), newBridgeCmd(p), newDevchainCmd(),
 		group("member", "List or change the members of the cluster", newMemberListCmd(p), newMemberLayoutCmd(p),
-			newMemberAddCmd(p), newMemberReplaceCmd(p), newMemberMoveCmd(p),
+			newMemberAddCmd(p), newMemberReplaceCmd(p), newMemberMoveCmd(p), newMemberRekeyCmd(p),
 			newMemberRemoveCmd(p), newMemberPromoteCmd(p), newMemberLeaveCmd(p)),
 	)
 	if _, ok := p.apps[0].(chain.Ledger); ok {

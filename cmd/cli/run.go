@@ -94,8 +94,14 @@ func newRunCmd(p *program) *cobra.Command {
 			}
 			cmd.SetContext(parent.Context(cmd.Context()))
 			for err == nil && cmd.Context().Err() == nil {
-				if err = p.runNode(cmd, file, n, parent, traceFile, hangups); errors.Is(err, recovery.ErrStandby) {
+				switch err = p.runNode(cmd, file, n, parent, traceFile, hangups); {
+				case errors.Is(err, recovery.ErrStandby):
 					n, err = p.standBy(cmd, file, parent)
+				case errors.Is(err, node.ErrNewNodeKey):
+					// A unit of systemd has a copy of the old key. It ends here, and its restart brings the new one.
+					if n, err = p.openNode(file); err != nil {
+						err = fmt.Errorf("%w, and needs a new process for that: %w", node.ErrNewNodeKey, err)
+					}
 				}
 			}
 			return err

@@ -127,7 +127,10 @@ func TestLocalURL(t *testing.T) {
 }
 
 // adminNode is the backend of an admin socket.
-type adminNode struct{ to chan string }
+type adminNode struct {
+	api.AdminBackend // for the methods that no test calls
+	to               chan string
+}
 
 func (n adminNode) Status() wire.Status { return testStatus }
 
@@ -262,15 +265,21 @@ func signedChain(t *testing.T, dir string) (genesis *block.Block, first block.Fi
 
 func TestBlockShow(t *testing.T) {
 	dir, conf := cluster(t)
-	_, first, pub := signedChain(t, dir)
-	shown := wire.NewBlock(first, [32]byte(pub))
+	zero, first, pub := signedChain(t, dir)
+	signers := block.Signers{First: block.Key(pub)}
+	shown := wire.NewBlock(first, signers)
 	url := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != "/v1/blocks/1" && r.URL.Path != "/v1/blocks/latest" {
+		switch r.URL.Path {
+		case "/v1/blocks/0":
+			reply(t, w, http.StatusOK, wire.NewBlock(block.Final{Block: zero}, signers))
+		case "/v1/blocks/1", "/v1/blocks/latest":
+			reply(t, w, http.StatusOK, shown)
+		case "/v1/keys":
+			reply(t, w, http.StatusOK, wire.NewKeys(zero.Hash(), signers))
+		default:
 			reply(t, w, http.StatusNotFound,
 				(&wire.Error{Code: wire.CodeNotFound, Message: "there is no such block yet"}).Body())
-			return
 		}
-		reply(t, w, http.StatusOK, shown)
 	})
 	genesis := filepath.Join(dir, "genesis.json")
 	for _, height := range []string{"1", "latest"} {

@@ -115,7 +115,7 @@ func (p *program) fill(ctx context.Context, files *config.Node, from []string, s
 		return err
 	}
 	f := offlineSync{store: store, im: im, show: show, client: statesync.NewClient(statesync.ClientConfig{
-		ChainID: files.Genesis.ChainID, Genesis: zero, Key: files.Genesis.Processor.PublicKey[:],
+		ChainID: files.Genesis.ChainID, Genesis: zero, Signers: statesync.FixedSigners(files.Genesis.Signers()),
 		Trusted: statesync.Pinned(sync.Pin), Peers: statesync.FixedPeers(peers),
 		Logger: show.logger(files.Config.Log),
 	})}

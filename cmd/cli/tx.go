@@ -25,7 +25,8 @@ import (
 // newTxCmd returns the tx commands. There is one for each message type that the application describes.
 func newTxCmd(p *program) *cobra.Command {
 	send := newTxSendCmd(p)
-	cmds := []*cobra.Command{newTxWithdrawCmd(p)}
+	cmds := append(newTxKeyCmds(p), newTxWithdrawCmd(p))
+	own := append(slices.Clone(cmds), send)
 	app, ok := p.apps[0].(chain.Describer)
 	if !ok {
 		if slices.Contains(p.apps[0].MessageTypes(), "transfer") { // as that of the built-in ledger
@@ -40,7 +41,7 @@ func newTxCmd(p *program) *cobra.Command {
 			continue
 		}
 		name := m.Name
-		if name == send.Name() || name == cmds[0].Name() {
+		if slices.ContainsFunc(own, func(c *cobra.Command) bool { return c.Name() == name }) {
 			name = messagePrefix + name
 		}
 		cmds = append(cmds, newMessageCmd(p, name, m))
@@ -166,6 +167,9 @@ func (f *fieldFlag) Type() string {
 type txFlags struct {
 	api       apiFlags
 	key       string
+	cosigners []string
+	account   string
+	save      string
 	chainID   string
 	genesis   string
 	nonce     uint64
@@ -176,6 +180,10 @@ type txFlags struct {
 func (f *txFlags) add(cmd *cobra.Command, p *program) {
 	f.api.add(cmd, p, false, time.Minute)
 	addKey(cmd, &f.key)
+	cmd.Flags().StringVar(&f.account, "account", "",
+		"id of the account, 64 hex digits (default: the public key of --key)")
+	cmd.Flags().StringArrayVar(&f.cosigners, "cosigner", nil, "file of a further key that signs; may be repeated")
+	cmd.Flags().StringVar(&f.save, "save", "", "write the transaction to this file for tx cosign, and do not send it")
 	cmd.Flags().StringVar(&f.chainID, "chain-id", "", "id of the chain (default: that of the nodes)")
 	cmd.Flags().StringVar(&f.genesis, "genesis", "",
 		"genesis.json of the chain, or the hash of block 0 in hex; the transaction is valid only "+
@@ -196,8 +204,12 @@ const txLong = "The transaction is executed at most once. After a lost connectio
 func (f *txFlags) send(cmd *cobra.Command, message json.RawMessage) error {
 	receipt, err := f.submit(cmd, message)
 	if err != nil {
-		return err
+		return ignoreSaved(err)
 	}
+	return f.printReceipt(cmd, receipt)
+}
+
+func (f *txFlags) printReceipt(cmd *cobra.Command, receipt client.Receipt) error {
 	if f.asJSON {
 		return printJSON(cmd, receipt)
 	}
@@ -205,13 +217,9 @@ func (f *txFlags) send(cmd *cobra.Command, message json.RawMessage) error {
 		receipt.Hash, receipt.Index, receipt.Height, receipt.BlockHash)
 }
 
-// submit signs a transaction with message, and sends it until it is final.
+// submit signs a transaction with message, and sends it until it is final. With --save it returns errSaved.
 func (f *txFlags) submit(cmd *cobra.Command, message json.RawMessage) (client.Receipt, error) {
-	key, err := f.api.program.LoadAccountKey(f.key)
-	if err != nil {
-		return client.Receipt{}, err
-	}
-	account, err := client.AccountOf(key)
+	keys, err := f.keys()
 	if err != nil {
 		return client.Receipt{}, err
 	}
@@ -228,13 +236,16 @@ func (f *txFlags) submit(cmd *cobra.Command, message json.RawMessage) (client.Re
 		return client.Receipt{}, fmt.Errorf("read the chain id: %w", err)
 	}
 	if !cmd.Flags().Changed("nonce") {
-		if f.nonce, err = nextNonce(ctx, c, account); err != nil {
+		if f.nonce, err = nextNonce(ctx, c, keys.Account); err != nil {
 			return client.Receipt{}, err
 		}
 	}
-	tx, err := client.Build(signed, key, f.nonce, block.Height(f.maxHeight), message)
+	tx, err := client.Build(signed, keys, f.nonce, block.Height(f.maxHeight), message)
 	if err != nil {
 		return client.Receipt{}, err
+	}
+	if f.save != "" {
+		return client.Receipt{}, saveTx(cmd, f.save, tx)
 	}
 	receipt, err := c.Submit(ctx, tx)
 	if err != nil {

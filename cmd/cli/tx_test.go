@@ -33,7 +33,7 @@ func (n *fakeNode) serve(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	switch {
 	case r.URL.Path == "/v1/blocks/0":
-		reply(n.t, w, http.StatusOK, wire.NewBlock(block.Final{Block: block0}, [32]byte{}))
+		reply(n.t, w, http.StatusOK, wire.NewBlock(block.Final{Block: block0}, block.Signers{}))
 	case strings.HasPrefix(r.URL.Path, "/v1/accounts/"):
 		reply(n.t, w, http.StatusOK, wire.Account{PublicKey: r.URL.Path[len("/v1/accounts/"):], Nonce: 7})
 	case r.URL.Path == "/v1/transactions" && r.Method == http.MethodPost:

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"os"
 	"strconv"
 	"time"
 
@@ -13,7 +11,6 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
@@ -29,7 +26,7 @@ func newBlockShowCmd(p *program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "show HEIGHT|latest --config FILE | --api URL", Short: "Show a final block", Args: cobra.ExactArgs(1),
 		Long: "show prints a block and verifies its hash. With --config or --genesis it also verifies the\n" +
-			"signature under the processor key of that genesis file, and that the block is of its chain.",
+			"signature by the processor key of its height, and that the block is of that file's chain.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			height, err := parseHeight(args[0])
 			if err != nil {
@@ -38,6 +35,9 @@ func newBlockShowCmd(p *program) *cobra.Command {
 			trust, err := p.openTrust(genesis, api.config, hash)
 			if err != nil {
 				return err
+			}
+			if trust.signers != nil {
+				api.signers = *trust.signers
 			}
 			ctx, c, done, err := api.open(cmd.Context())
 			if err != nil {
@@ -53,13 +53,13 @@ func newBlockShowCmd(p *program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := trust.checkBlock(b); err != nil {
+			if err := trust.checkBlock(ctx, c, b); err != nil {
 				return err
 			}
 			if asJSON {
 				return printJSON(cmd, b)
 			}
-			return errors.Join(printBlock(cmd, b, trust.processor != nil && b.Height > 0),
+			return errors.Join(printBlock(cmd, b, trust.signers != nil && b.Height > 0),
 				trust.printUnbound(cmd, b.ChainGenesis()))
 		},
 	}
@@ -98,14 +98,14 @@ func fetchBlock(ctx context.Context, c *client.Client, height *block.Height) (*c
 }
 
 // checkBlock verifies b's hash, and its signature and chain as far as they are known. Genesis has no signature.
-func (t trust) checkBlock(b *client.Block) (err error) {
-	if t.processor == nil || b.Height == 0 {
-		_, err = b.Recompute()
-	} else {
-		err = b.Verify(b.Genesis, t.processor)
-	}
-	if err != nil {
+func (t trust) checkBlock(ctx context.Context, c *client.Client, b *client.Block) error {
+	if _, err := b.Recompute(); err != nil {
 		return err
+	}
+	if t.signers != nil && b.Height > 0 {
+		if err := c.VerifyBlock(ctx, b); err != nil {
+			return err
+		}
 	}
 	return t.checkChain(b.ChainID, b.ChainGenesis())
 }
@@ -143,13 +143,14 @@ type verifyResult struct {
 func newBlockVerifyCmd(p *program) *cobra.Command {
 	var (
 		dataDir, genesis, configFile string
+		keys                         keysFlag
 		asJSON, execute              bool
 	)
 	cmd := &cobra.Command{
 		Use:   "verify --data-dir DIR --genesis FILE | --config FILE",
 		Short: "Verify the data folder of a stopped node",
 		Long: "verify reads a whole data folder without changing it. It checks hashes, transactions and links\n" +
-			"of all blocks, signatures under the processor key of genesis, certificates, indexes, the\n" +
+			"of all blocks, signatures by the key of each height, certificates, indexes, the\n" +
 			"promised position and all nodes of the stored states. With --execute it also executes all\n" +
 			"committed blocks again in memory, with this program's application. If the first blocks are\n" +
 			"pruned, it starts at the oldest stored state. The node must be stopped.",
@@ -173,7 +174,11 @@ func newBlockVerifyCmd(p *program) *cobra.Command {
 			if err != nil && !errors.Is(err, chain.ErrNoCode) { // without the code the hash of block 0 is not known
 				return err
 			}
-			report, err := blockstore.VerifyDir(nil, dataDir, g.Processor.PublicKey[:], hash)
+			signers, err := signersIn(dataDir, g, keys)
+			if err != nil {
+				return err
+			}
+			report, err := blockstore.VerifyDir(nil, dataDir, &signers, hash)
 			switch {
 			case errors.Is(err, blockstore.ErrInUse):
 				return fmt.Errorf("%w; stop the node first", err)
@@ -198,10 +203,25 @@ func newBlockVerifyCmd(p *program) *cobra.Command {
 	cmd.Flags().StringVar(&dataDir, "data-dir", "", "data folder (default: the config's)")
 	cmd.Flags().StringVar(&genesis, "genesis", "", "genesis.json of the chain (default: the config's)")
 	addConfig(cmd, &configFile)
+	keys.add(cmd)
 	cmd.Flags().BoolVar(&execute, "execute", false, "also execute all blocks again")
 	cmd.MarkFlagsOneRequired("genesis", "config")
 	addJSON(cmd, &asJSON)
 	return cmd
+}
+
+// signersIn returns the processor keys of a data folder and of --keys. VerifyDir reports why a folder is unreadable.
+func signersIn(dataDir string, g *chain.Genesis, keys keysFlag) (block.Signers, error) {
+	r, err := blockstore.OpenReader(nil, dataDir)
+	if err != nil {
+		return g.Signers(), nil //nolint:nilerr // see above
+	}
+	defer r.Close() //nolint:errcheck // only read from
+	zero, err := r.Block(0)
+	if err != nil {
+		return folderSigners(r, g), nil //nolint:nilerr // see above
+	}
+	return keys.merge(folderSigners(r, g), zero.Hash())
 }
 
 // executeFolder executes the committed blocks of a folder again and compares the state roots.
@@ -285,134 +305,3 @@ func printReport(cmd *cobra.Command, dir string, r *blockstore.Report, asJSON, e
 // repairHint returns the advice for a damaged folder.
 const repairHint = "start the node: it fetches the damaged data from other nodes, " +
 	"or logs why it cannot; if it does not start, empty the folder, and it joins as a new node"
-
-// maxProofBytes bounds a file with a proof.
-const maxProofBytes = 16 << 20
-
-// proven is the JSON output of `proof verify`.
-type proven struct {
-	OK        bool         `json:"ok"`
-	ChainID   string       `json:"chain_id"`
-	Genesis   block.Hash   `json:"genesis"`
-	Height    block.Height `json:"height"`
-	BlockHash block.Hash   `json:"block_hash"`
-	Key       wire.Hex     `json:"key"`
-	Present   bool         `json:"present"`
-	Value     wire.Hex     `json:"value"`
-	// Account is set if the answer was that for an account.
-	Account *wire.Account `json:"account,omitempty"`
-}
-
-func newProofVerifyCmd(p *program) *cobra.Command {
-	var (
-		genesis, hash, configFile, processor string
-		asJSON                               bool
-	)
-	cmd := &cobra.Command{
-		Use:   "verify FILE|- --genesis FILE | --config FILE | --processor-key HEX",
-		Short: "Verify a proof of the state offline",
-		Long: "verify reads an answer of GET /v1/state/{key}?proof=1 or GET /v1/accounts/{pubkey}?proof=1 from\n" +
-			"a file or, with -, from stdin. It verifies that the key had that value, or none, after a block\n" +
-			"that the processor signed. It needs no connection and trusts only the processor's public key\n" +
-			"and the hash of block 0, which are given directly or by a genesis file.",
-		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			data, err := readProofFile(cmd, args[0])
-			if err != nil {
-				return err
-			}
-			trust, err := p.openTrust(genesis, configFile, hash)
-			if err != nil {
-				return err
-			}
-			if processor != "" {
-				if trust.processor, err = config.ParsePublicKey(processor); err != nil {
-					return fmt.Errorf("--processor-key: %w", err)
-				}
-			}
-			p, err := trust.verify(data)
-			if err != nil {
-				return fmt.Errorf("%s is no valid proof: %w", args[0], err)
-			}
-			if asJSON {
-				return printJSON(cmd, p)
-			}
-			return errors.Join(printProven(cmd, p), trust.printUnbound(cmd, p.Genesis))
-		},
-	}
-	cmd.Flags().StringVar(&genesis, "genesis", "", "genesis.json of the chain (default: the config's)")
-	cmd.Flags().StringVar(&processor, "processor-key", "", "public key of the processor, 64 hex digits")
-	addGenesisHash(cmd, &hash)
-	addConfig(cmd, &configFile)
-	cmd.MarkFlagsOneRequired("genesis", "config", "processor-key")
-	cmd.MarkFlagsMutuallyExclusive("genesis", "config", "processor-key")
-	addJSON(cmd, &asJSON)
-	return cmd
-}
-
-func readProofFile(cmd *cobra.Command, path string) ([]byte, error) {
-	in := cmd.InOrStdin()
-	if path != "-" {
-		f, err := os.Open(path)
-		if err != nil {
-			return nil, err
-		}
-		defer func() { _ = f.Close() }() // only read from
-		in = f
-	}
-	data, err := io.ReadAll(io.LimitReader(in, maxProofBytes+1))
-	if err != nil {
-		return nil, err
-	}
-	if len(data) > maxProofBytes {
-		return nil, fmt.Errorf("%s is larger than a proof can be", path)
-	}
-	return data, nil
-}
-
-// verify verifies a proof, and compares the answer that contains it.
-func (t trust) verify(data []byte) (*proven, error) {
-	p, account, entry, err := wire.ReadProof(data)
-	switch {
-	case err != nil:
-		return nil, err
-	case account != nil:
-		err = client.CheckAccount(account)
-	case entry != nil:
-		err = entry.Check()
-	}
-	if err != nil {
-		return nil, err
-	}
-	err = p.Verify(p.ChainGenesis(), t.processor)
-	// Block 0 is not signed, but its hash may be known.
-	if err == nil || errors.Is(err, wire.ErrUnsigned) && p.Header.Height == 0 && !t.genesis.IsZero() {
-		err = t.checkChain(p.Header.ChainID, p.ChainGenesis())
-	}
-	if err != nil {
-		return nil, err
-	}
-	if account != nil {
-		account.Proof = nil
-	}
-	return &proven{
-		OK: true, ChainID: p.Header.ChainID, Height: p.Header.Height, BlockHash: p.BlockHash, Key: p.Key,
-		Genesis: p.ChainGenesis(), Present: p.Present, Value: p.Value, Account: account,
-	}, nil
-}
-
-func printProven(cmd *cobra.Command, p *proven) error {
-	err := printf(cmd, "proven: after block %d (%s) of chain %s\n", p.Height, p.BlockHash, p.ChainID)
-	switch {
-	case p.Account != nil && p.Present:
-		err = errors.Join(err, printf(cmd, "account %s had nonce %d and balances %v\n", p.Account.PublicKey,
-			p.Account.Nonce, p.Account.Balances))
-	case p.Account != nil:
-		err = errors.Join(err, printf(cmd, "account %s did not exist\n", p.Account.PublicKey))
-	case p.Present:
-		err = errors.Join(err, printf(cmd, "key %s had the value %s\n", p.Key, p.Value))
-	default:
-		err = errors.Join(err, printf(cmd, "key %s had no value\n", p.Key))
-	}
-	return err
-}

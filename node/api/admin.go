@@ -19,7 +19,7 @@ const (
 	adminConns        = 32
 	adminTimeout      = 10 * time.Second
 	adminTransferTime = 30 * time.Second
-	adminBodyBytes    = 4 << 10
+	adminBodyBytes    = 8 << 10
 )
 
 // Admin serves a node's admin socket. Call [Admin.Start] once, then [Admin.Shutdown].
@@ -47,6 +47,10 @@ func NewAdmin(dataDir string, backend AdminBackend, log zerolog.Logger) *Admin {
 		{http.MethodGet, "/inspect/{topic}", nil, a.getInspection},
 		{http.MethodPost, "/pause", one, a.postPause},
 		{http.MethodPost, "/reload", one, a.postReload},
+		{http.MethodGet, "/keys", nil, a.getKeys},
+		{http.MethodPost, "/keys/prepare", nil, a.postPrepare},
+		{http.MethodPost, "/keys/rotate", nil, a.postRotate},
+		{http.MethodPost, "/keys/node", nil, a.postNodeKey},
 		{http.MethodGet, "/upgrade", nil, a.getUpgrade},
 		{http.MethodPost, "/upgrade", one, a.postUpgrade},
 		{http.MethodPost, "/upgrade/rehearse", fairshare.NewPool(1), a.postRehearsal},
@@ -125,6 +129,15 @@ func (a *Admin) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error)
 	}
 	a.router.readDeadline(w, time.Time{})
 	return body, nil
+}
+
+// readJSON reads and decodes the body.
+func (a *Admin) readJSON(w http.ResponseWriter, r *http.Request, v any) error {
+	body, err := a.readBody(w, r)
+	if err != nil {
+		return err
+	}
+	return decodeJSON(body, v)
 }
 
 // decodeMember decodes the body of POST /members.
@@ -238,16 +251,13 @@ func (s *Server) getUpgrade(w http.ResponseWriter, r *http.Request) error {
 
 // postUpgrade answers POST /upgrade with the state of the upgrade after the request.
 func (a *Admin) postUpgrade(w http.ResponseWriter, r *http.Request) error {
-	body, err := a.readBody(w, r)
-	if err != nil {
-		return err
-	}
 	var req wire.UpgradeRequest
-	if err := decodeJSON(body, &req); err != nil {
+	if err := a.readJSON(w, r, &req); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTime)
 	defer cancel()
+	var err error
 	switch req.Op {
 	case wire.UpgradePropose:
 		err = a.backend.ProposeUpgrade(ctx, req.Version, req.Force)
@@ -268,12 +278,8 @@ const rehearsalTime = 30 * time.Minute
 
 // postRehearsal answers POST /upgrade/rehearse when the rehearsal has ended.
 func (a *Admin) postRehearsal(w http.ResponseWriter, r *http.Request) error {
-	body, err := a.readBody(w, r)
-	if err != nil {
-		return err
-	}
 	var req wire.RehearsalRequest
-	if err := decodeJSON(body, &req); err != nil {
+	if err := a.readJSON(w, r, &req); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), rehearsalTime)

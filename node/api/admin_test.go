@@ -83,7 +83,7 @@ func TestAdmin(t *testing.T) {
 	for _, bad := range []string{`{"to":1}`, `{"too":"x"}`, `x`, `{"to":"a","to":"b"}`} {
 		wantError(t, bad, admin(t, dir, "POST", "/leader/transfer", bad), 400, "malformed")
 	}
-	wantError(t, "large", admin(t, dir, "POST", "/leader/transfer", strings.Repeat(" ", 5000)), 413, "too_large")
+	wantError(t, "large", admin(t, dir, "POST", "/leader/transfer", strings.Repeat(" ", 9000)), 413, "too_large")
 	give = api.Rejected("node9 is no voter")
 	wantError(t, "refused", admin(t, dir, "POST", "/leader/transfer", `{"to":"node9"}`), 422, "rejected")
 	give = context.DeadlineExceeded

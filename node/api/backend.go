@@ -54,8 +54,8 @@ type Backend interface {
 	// Final returns the final block of height h. Height 0 is genesis, which is unsigned. It returns [ErrNotFound] for
 	// pruned blocks and above the newest final block.
 	Final(ctx context.Context, h block.Height) (block.Final, error)
-	// Signer returns the public key of the processor that signed height h.
-	Signer(h block.Height) [32]byte
+	// Signers returns the processor keys of all final blocks.
+	Signers() block.Signers
 	// Latest returns the newest final height of this node.
 	Latest(ctx context.Context) block.Height
 	// ReadIndex returns a height that includes everything that was final on any node before the call, or [NoLeader].
@@ -127,6 +127,15 @@ type AdminBackend interface {
 	// RehearseUpgrade executes the newest blocks with another code version, and returns how the result differs. An
 	// [*Error] names the reason if that is not possible.
 	RehearseUpgrade(ctx context.Context, req wire.RehearsalRequest) (wire.Rehearsal, error)
+	// Signers is the same as [Backend.Signers].
+	Signers() block.Signers
+	// PrepareRotation makes a new processor key, and returns its grant: unsigned if it is for the root keys.
+	// RotateProcessor returns when the key of a grant has signed a final block. It needs all voters, or with force a
+	// majority. An [*Error] names the reason of a refusal.
+	PrepareRotation(forRoot bool) (wire.RotationRequest, error)
+	RotateProcessor(ctx context.Context, g block.Grant, force bool) error
+	// UseNodeKey restarts the node if it runs with another node key. It returns the key of this run.
+	UseNodeKey(wanted block.Key) (wire.NodeKey, error)
 	// Reload reads the node's config again and applies the changes that need no restart. After an error nothing has
 	// changed; an [*Error] names the reason.
 	Reload(ctx context.Context, req wire.ReloadRequest) (wire.Reloaded, error)

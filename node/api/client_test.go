@@ -45,7 +45,7 @@ func TestWithClient(t *testing.T) {
 		t.Fatalf("%d blocks, %v", len(blocks), err)
 	}
 	for _, got := range blocks {
-		if err := client.VerifyBlock(got, got.Genesis, processorKey.Public().(ed25519.PublicKey)); err != nil {
+		if err := got.Verify(got.Genesis, b.Signers()); err != nil {
 			t.Error(err)
 		}
 	}

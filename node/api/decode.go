@@ -17,8 +17,14 @@ import (
 
 // txRequest is the body of POST /v1/transactions.
 type txRequest struct {
-	Payload   string `json:"payload"`
-	Signature string `json:"signature"`
+	Payload    string         `json:"payload"`
+	Signature  string         `json:"signature"`
+	Signatures []keySignature `json:"signatures"`
+}
+
+type keySignature struct {
+	PublicKey block.Key `json:"public_key"`
+	Signature string    `json:"signature"`
 }
 
 // decodeTx decodes the body of POST /v1/transactions. All errors are answers for the client.
@@ -26,6 +32,7 @@ func decodeTx(body []byte) (*block.Tx, error) {
 	if !utf8.Valid(body) {
 		return nil, Malformed("the request is not UTF-8")
 	}
+	var list []keySignature
 	payload, signature, ok := decodePlainTx(body)
 	if !ok {
 		var req txRequest
@@ -33,6 +40,7 @@ func decodeTx(body []byte) (*block.Tx, error) {
 			return nil, err
 		}
 		payload, signature = []byte(req.Payload), req.Signature
+		list = req.Signatures
 	}
 	if len(payload) == 0 {
 		return nil, Malformed(`payload: missing or empty; the request must be {"payload":"…","signature":"…"}`)
@@ -40,12 +48,22 @@ func decodeTx(body []byte) (*block.Tx, error) {
 	if len(payload) > block.MaxPayloadBytes {
 		return nil, TooLarge(block.MaxPayloadBytes)
 	}
-	sig, ok := parseTxSignature(signature)
+	if len(list) > block.MaxTxSignatures {
+		return nil, Malformed(fmt.Sprintf("signatures: at most %d", block.MaxTxSignatures))
+	}
+	tx := &block.Tx{Payload: payload}
+	tx.Signature, ok = parseTxSignature(signature)
+	ok = ok || signature == "" && len(list) > 0
+	for _, s := range list {
+		sig, valid := parseTxSignature(s.Signature)
+		tx.Signatures = append(tx.Signatures, block.KeySignature{PublicKey: s.PublicKey, Signature: sig})
+		ok = ok && valid
+	}
 	if !ok {
 		return nil, Malformed(fmt.Sprintf("signature: must be %d hex digits, or %d as external wallets return them",
 			2*block.SignatureBytes, 2*walletSignatureBytes))
 	}
-	return &block.Tx{Payload: payload, Signature: sig}, nil
+	return tx, nil
 }
 
 // jsonSpace has the white space of JSON.

@@ -157,7 +157,15 @@ func (b *backend) Final(ctx context.Context, h block.Height) (block.Final, error
 	return b.chain[h], nil
 }
 
-func (b *backend) Signer(block.Height) [32]byte { return processorPub() }
+func (b *backend) Signers() block.Signers { return block.Signers{First: processorPub()} }
+
+func (b *backend) PrepareRotation(bool) (wire.RotationRequest, error) {
+	return wire.RotationRequest{}, nil
+}
+
+func (b *backend) RotateProcessor(context.Context, block.Grant, bool) error { return nil }
+
+func (b *backend) UseNodeKey(block.Key) (wire.NodeKey, error) { return wire.NodeKey{}, nil }
 
 func (b *backend) Latest(context.Context) block.Height {
 	b.mu.Lock()

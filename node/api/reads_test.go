@@ -2,7 +2,6 @@ package api_test
 
 import (
 	"context"
-	"crypto/ed25519"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -32,7 +31,6 @@ func TestReceipt(t *testing.T) {
 func TestBlock(t *testing.T) {
 	b := newBackend(3)
 	base := serve(t, b, nil)
-	pub := processorKey.Public().(ed25519.PublicKey)
 	for path, height := range map[string]block.Height{"1": 1, "3": 3, "latest": 3, "0": 0} {
 		a := do(t, "GET", base+"/v1/blocks/"+path, "")
 		var got wire.Block
@@ -43,7 +41,7 @@ func TestBlock(t *testing.T) {
 		if got.Height != height || got.Hash != want.Block.Hash() || got.ParentHash != want.Block.Header.Parent {
 			t.Errorf("%s: %s", path, a.body)
 		}
-		err := got.Verify(b.chain[0].Block.Hash(), pub)
+		err := got.Verify(b.chain[0].Block.Hash(), b.Signers())
 		if height == 0 {
 			if !errors.Is(err, wire.ErrUnsigned) ||
 				!strings.Contains(a.body, `"transactions":[],"signature":"","signer":""`) {

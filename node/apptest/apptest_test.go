@@ -2,7 +2,6 @@ package apptest
 
 import (
 	"context"
-	"crypto/ed25519"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -244,13 +243,12 @@ func TestCluster(t *testing.T) {
 				break
 			}
 		}
-		pub := Key(processor).Public().(ed25519.PublicKey)
 		for _, e := range sold {
-			if err := c.Client().VerifyEvents(t.Context(), e, pub); err != nil {
+			if err := c.Client().VerifyEvents(t.Context(), e); err != nil {
 				t.Errorf("events of block %d: %v", e.Height, err)
 			}
 			e.Events[0].Fields = json.RawMessage(`{"item":"house"}`)
-			if err := c.Client().VerifyEvents(t.Context(), e, pub); !errors.Is(err, wire.ErrBadProof) {
+			if err := c.Client().VerifyEvents(t.Context(), e); !errors.Is(err, wire.ErrBadProof) {
 				t.Errorf("invented events of block %d: %v", e.Height, err)
 			}
 		}

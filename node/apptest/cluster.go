@@ -104,7 +104,8 @@ func NewCluster(tb testing.TB, nodes int, app chain.App, o Options) *Cluster {
 		urls = append(urls, c.URL(i))
 	}
 	var err error
-	if c.client, err = client.New(urls, client.Options{HTTP: c.http}); err != nil {
+	c.client, err = client.New(urls, client.Options{HTTP: c.http, Signers: c.cfgs[0].Genesis.Signers()})
+	if err != nil {
 		tb.Fatal(err)
 	}
 	c.Leader()
@@ -367,7 +368,7 @@ func (c *Cluster) Same() {
 		if err != nil {
 			c.t.Fatalf("node %d: %v", i, err)
 		}
-		b := wire.NewBlock(f, n.Signer(highest))
+		b := wire.NewBlock(f, n.Signers())
 		if first == nil {
 			first = b
 		}

@@ -148,8 +148,8 @@ func TestOldFolders(t *testing.T) {
 				t.Fatal(err)
 			}
 			c.Stop(0)
-			key := Account(processor)
-			if rep, err := blockstore.VerifyDir(nil, cfg.DataDir, key[:], genesis.Block.Hash()); err != nil ||
+			signers := cfg.Genesis.Signers()
+			if rep, err := blockstore.VerifyDir(nil, cfg.DataDir, &signers, genesis.Block.Hash()); err != nil ||
 				!rep.OK() || rep.Committed != st.Height()+1 {
 				t.Errorf("%+v, %v", rep, err)
 			}

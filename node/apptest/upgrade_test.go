@@ -253,6 +253,7 @@ func TestOldProgramAfterTheSwitch(t *testing.T) {
 		fill(t, cfg, zero, &saved)
 		c.Start(0)
 		c.Send("ann", payment{Amount: chain.NewAmount(1)})
+		height++ // the rotation of the key after the recovery
 		if h, genesis := c.nodes[0].State().Height(), c.nodes[0].Status().Genesis; h != height+1 || genesis != zero {
 			t.Errorf("the new folder is at block %d with genesis %v, want %d and %v", h, genesis, height+1, zero)
 		}

@@ -129,7 +129,7 @@ func source(tb testing.TB, n int) *blockstore.Store {
 func export(tb testing.TB, s Source, r Range) []byte {
 	tb.Helper()
 	var buf bytes.Buffer
-	if _, err := Export(tb.Context(), &buf, s, processor.Public().(ed25519.PublicKey), r); err != nil {
+	if _, err := Export(tb.Context(), &buf, s, signers, r); err != nil {
 		tb.Fatal(err)
 	}
 	return buf.Bytes()
@@ -167,7 +167,7 @@ func verified(t *testing.T, fs vfs.FS, src *blockstore.Store, h block.Height) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rep, err := blockstore.VerifyDir(fs, storetest.Dir, processor.Public().(ed25519.PublicKey), zero)
+	rep, err := blockstore.VerifyDir(fs, storetest.Dir, &signers, zero)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -235,19 +235,19 @@ func TestExportRanges(t *testing.T) {
 		{Range{From: 9, To: 8}, ErrNothing},
 		{Range{From: 11, State: true}, ErrNoState},
 	} {
-		if _, err := Export(t.Context(), io.Discard, src, processor.Public().(ed25519.PublicKey), c.r); !errors.Is(err,
+		if _, err := Export(t.Context(), io.Discard, src, signers, c.r); !errors.Is(err,
 			c.want) {
 			t.Errorf("%+v: %v", c.r, err)
 		}
 	}
-	other := storetest.Key(9).Public().(ed25519.PublicKey)
+	other := block.Signers{First: block.KeyOf(storetest.Key(9))}
 	var damage *blockstore.CorruptionError
 	if _, err := Export(t.Context(), io.Discard, src, other, Range{}); !errors.As(err, &damage) {
 		t.Errorf("signatures of another key: %v", err)
 	}
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := Export(ended, io.Discard, src, processor.Public().(ed25519.PublicKey), Range{}); !errors.Is(err,
+	if _, err := Export(ended, io.Discard, src, signers, Range{}); !errors.Is(err,
 		context.Canceled) {
 		t.Errorf("stopped: %v", err)
 	}

@@ -2,7 +2,6 @@ package archive
 
 import (
 	"context"
-	"crypto/ed25519"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -123,24 +122,25 @@ func newest(src Source, limit block.Height) (block.Height, error) {
 	return 0, ErrNothing
 }
 
-// Export writes an archive to w. It verifies signatures under key, the links between blocks, and the nodes of the
-// state. Damage in the source is an error, such as a [*blockstore.CorruptionError]; the data written so far is then not
-// a complete archive. The export stops when ctx ends.
-func Export(ctx context.Context, w io.Writer, src Source, key ed25519.PublicKey, r Range) (Summary, error) {
+// Export writes an archive to w. It verifies the signatures, the links between blocks, and the nodes of the state.
+// signers must reach the first block, see [StoredSigners]. Damage in the source is an error, such as a
+// [*blockstore.CorruptionError]; the data written so far is then not a complete archive. The export stops when ctx
+// ends.
+func Export(ctx context.Context, w io.Writer, src Source, signers block.Signers, r Range) (Summary, error) {
 	p, err := newPlan(src, r)
 	if err != nil {
 		return Summary{}, fmt.Errorf("export: %w", err)
 	}
-	return p.write(ctx, w, src, key)
+	return p.write(ctx, w, src, signers)
 }
 
-func (p *plan) write(ctx context.Context, w io.Writer, src Source, key ed25519.PublicKey) (Summary, error) {
+func (p *plan) write(ctx context.Context, w io.Writer, src Source, signers block.Signers) (Summary, error) {
 	counted := &countingWriter{w: w}
 	f, err := newFrameWriter(counted)
 	if err != nil {
 		return Summary{}, fmt.Errorf("export: %w", err)
 	}
-	e := exporter{ctx: ctx, src: src, key: key, out: f, sum: Summary{Header: p.head}}
+	e := exporter{ctx: ctx, src: src, signers: signers, out: f, sum: Summary{Header: p.head}}
 	if err := e.run(p); err != nil {
 		return Summary{}, fmt.Errorf("export: %w", err)
 	}
@@ -149,14 +149,14 @@ func (p *plan) write(ctx context.Context, w io.Writer, src Source, key ed25519.P
 }
 
 type exporter struct {
-	ctx    context.Context
-	src    Source
-	key    ed25519.PublicKey
-	out    *frameWriter
-	sum    Summary
-	kind   byte
-	buf    []byte
-	parent block.Hash
+	ctx     context.Context
+	src     Source
+	signers block.Signers
+	out     *frameWriter
+	sum     Summary
+	kind    byte
+	buf     []byte
+	parent  block.Hash
 }
 
 func (e *exporter) run(p *plan) error {
@@ -198,7 +198,7 @@ func (e *exporter) block(h block.Height) error {
 		return err
 	}
 	b := f.Block
-	if !e.parent.IsZero() && b.Header.Parent != e.parent || !block.VerifySignature(e.key, b.Hash(), f.Signature) {
+	if !e.parent.IsZero() && b.Header.Parent != e.parent || follow(&e.signers, b, f.Signature) != nil {
 		return &blockstore.CorruptionError{
 			Op: "export", Height: h,
 			Err: errors.New("the processor did not sign this block, or it does not link"),

@@ -1,8 +1,8 @@
 package archive
 
 import (
+	"cmp"
 	"context"
-	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"io"
@@ -32,11 +32,12 @@ const (
 // archive, then Finish. Uncommitted blocks of the store stay unless an archive has other blocks in their place. The
 // importer has exclusive use of the store. It is not safe for concurrent use.
 type Importer struct {
-	store   *blockstore.Store
-	ex      *chain.Executor
-	key     ed25519.PublicKey
-	opts    []merkle.Option
-	trusted block.Hash // see TrustGenesis
+	store     *blockstore.Store
+	ex        *chain.Executor
+	signers   block.Signers // of the imported blocks, and of TrustRotations
+	opts      []merkle.Option
+	trusted   block.Hash       // see TrustGenesis
+	rotations []block.Rotation // see TrustRotations
 	// Blocks above the height lostAbove need a term above lostTerm, see RefuseLost.
 	lostAbove block.Height
 	lostTerm  uint64
@@ -67,6 +68,10 @@ func NewImporter(
 // block 0, and takes the one in the archive if that has this hash. Without the hash, nothing would tell whether a file
 // with a state is of this chain.
 func (im *Importer) TrustGenesis(hash block.Hash) { im.trusted = hash }
+
+// TrustRotations adds rotations of the processor key that the archives may lack. Then a replaced key cannot sign an
+// archive that goes beyond its rotation. Read verifies them.
+func (im *Importer) TrustRotations(rotations []block.Rotation) { im.rotations = rotations }
 
 // RefuseLost refuses the blocks that a recovery has lost: it has ended the chain at a height, in a term.
 func (im *Importer) RefuseLost(height block.Height, term uint64) {
@@ -102,7 +107,7 @@ func (im *Importer) begin(ctx context.Context) error {
 	if zero != nil {
 		im.genesis = zero
 		im.st = st
-		im.key = st.ProcessorKey()
+		im.signers = st.Signers()
 	}
 	if im.store.Import() != blockstore.Importing {
 		if tip > 0 || im.store.Election() != nil || im.store.Import() != blockstore.ImportNone {
@@ -145,7 +150,7 @@ func (im *Importer) adopt(zero *block.Block) error {
 	}
 	im.genesis = zero
 	im.st = st
-	im.key = st.ProcessorKey()
+	im.signers = st.Signers()
 	return im.store.Write(blockstore.Batch{Append: []*block.Block{zero}})
 }
 
@@ -227,6 +232,12 @@ func (im *Importer) read(ctx context.Context, a *Reader) error {
 		return fmt.Errorf("%w: the archive starts with block %d, but the folder ends with block %d", ErrRefused,
 			head.From, im.st.Height())
 	}
+	for _, rotations := range [][]block.Rotation{im.st.Signers().Rotations, im.rotations} {
+		var err error
+		if im.signers, err = im.signers.Merge(head.Genesis, rotations); err != nil {
+			return fmt.Errorf("%w: %w", ErrRefused, err)
+		}
+	}
 	e, err := a.Next()
 	if head.State && err == nil {
 		have := im.st.Height() >= head.From
@@ -256,7 +267,7 @@ func (im *Importer) read(ctx context.Context, a *Reader) error {
 // checkSignature returns an error if the processor did not sign the block, or a recovery has lost it.
 func (im *Importer) checkSignature(e Entry) error {
 	b := e.Block
-	if b.Header.Genesis != im.genesis.Hash() || !block.VerifySignature(im.key, b.Hash(), e.Signature) {
+	if b.Header.Genesis != im.genesis.Hash() || follow(&im.signers, b, e.Signature) != nil {
 		return fmt.Errorf("%w: block %d is not signed by the processor of this chain", ErrRefused, b.Header.Height)
 	}
 	if im.lostTerm > 0 && b.Header.Height > im.lostAbove && b.Header.Term <= im.lostTerm {
@@ -268,12 +279,9 @@ func (im *Importer) checkSignature(e Entry) error {
 
 // readSnapshot installs the first block of an archive and the state after it, unless the store already has that block.
 func (im *Importer) readSnapshot(ctx context.Context, a *Reader, e Entry) error {
-	if err := im.checkSignature(e); err != nil {
-		return err
-	}
 	h := e.Block.Header.Height
 	if h <= im.st.Height() {
-		return im.checkStored(e.Block)
+		return cmp.Or(im.checkSignature(e), im.checkStored(e.Block))
 	}
 	if im.st.Height() > 0 {
 		return fmt.Errorf("%w: the archive starts with the state of block %d, but the folder has blocks up to %d",
@@ -293,6 +301,13 @@ func (im *Importer) readSnapshot(ctx context.Context, a *Reader, e Entry) error 
 	}
 	snapshot, err := t.Finish(block.Final{Block: e.Block, Signature: e.Signature})
 	if err != nil {
+		return err
+	}
+	// The state has the rotations that lead to the key of its block.
+	if im.signers, err = stateSigners(im.store, snapshot.Checkpoint(), im.signers, im.genesis.Hash()); err != nil {
+		return fmt.Errorf("%w: %w", ErrRefused, err)
+	}
+	if err := im.checkSignature(e); err != nil {
 		return err
 	}
 	return im.install(snapshot)

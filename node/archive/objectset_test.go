@@ -3,7 +3,6 @@ package archive
 import (
 	"bytes"
 	"context"
-	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"io"
@@ -91,7 +90,7 @@ func (b *bucket) has(t *testing.T, want ...string) {
 	}
 }
 
-var processorKey = processor.Public().(ed25519.PublicKey)
+var signers = block.Signers{First: block.KeyOf(processor)}
 
 func setOf(tb testing.TB, src *blockstore.Store, b *bucket, objectBytes int) *Set {
 	tb.Helper()
@@ -106,7 +105,7 @@ func setOf(tb testing.TB, src *blockstore.Store, b *bucket, objectBytes int) *Se
 
 func (s *Set) mustExport(t *testing.T, src Source, r Range) Summary {
 	t.Helper()
-	sum, err := s.Export(t.Context(), Pipe(src, processorKey), processorKey, r)
+	sum, err := s.Export(t.Context(), Pipe(src, signers), signers, r)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -154,7 +153,7 @@ func TestSetGrows(t *testing.T) {
 			t.Errorf("nothing is new: %+v", sum)
 		}
 	}
-	if _, err := s.Export(t.Context(), Pipe(src, processorKey), processorKey, Range{To: 46}); !errors.Is(err,
+	if _, err := s.Export(t.Context(), Pipe(src, signers), signers, Range{To: 46}); !errors.Is(err,
 		ErrNothing) {
 		t.Errorf("a block of the future: %v", err)
 	}
@@ -199,7 +198,7 @@ func TestSetKeepsOneHistory(t *testing.T) {
 	src, b := source(t, 20), newBucket()
 	s := setOf(t, src, b, objectBytes)
 	s.mustExport(t, otherEnd{src}, Range{To: 12})
-	if _, err := s.Export(t.Context(), Pipe(src, processorKey), processorKey, Range{}); !errors.Is(err, ErrRefused) {
+	if _, err := s.Export(t.Context(), Pipe(src, signers), signers, Range{}); !errors.Is(err, ErrRefused) {
 		t.Errorf("another history continues the set: %v", err)
 	}
 	b.has(t, "blocks-1-12")
@@ -210,7 +209,7 @@ func TestSetExportContinues(t *testing.T) {
 	src, b := source(t, 42), newBucket()
 	s := setOf(t, src, b, 0) // an object a block
 	b.failPut = 8
-	_, err := s.Export(t.Context(), Pipe(src, processorKey), processorKey, Range{})
+	_, err := s.Export(t.Context(), Pipe(src, signers), signers, Range{})
 	if !errors.Is(err, errStore) || len(b.objects) != 7 {
 		t.Fatalf("%d objects: %v", len(b.objects), err)
 	}
@@ -230,7 +229,7 @@ func TestSetOfAPrunedNode(t *testing.T) {
 	s := setOf(t, full, b, objectBytes)
 	s.mustExport(t, full, Range{To: 5})
 	pruned := &prunedSource{Source: full, base: 25}
-	_, err := s.Export(t.Context(), Pipe(pruned, processorKey), processorKey, Range{})
+	_, err := s.Export(t.Context(), Pipe(pruned, signers), signers, Range{})
 	if !errors.Is(err, blockstore.ErrPruned) || !strings.Contains(err.Error(), "--state") {
 		t.Errorf("a gap: %v", err)
 	}
@@ -264,7 +263,7 @@ func TestSetConcurrentExporters(t *testing.T) {
 				}
 			}
 			seen.failPut = rng.IntN(12)
-			_, err := setOf(t, src, seen, s.objectBytes).Export(t.Context(), Pipe(src, processorKey), processorKey, r)
+			_, err := setOf(t, src, seen, s.objectBytes).Export(t.Context(), Pipe(src, signers), signers, r)
 			if err != nil && !errors.Is(err, errStore) && !errors.Is(err, ErrNoState) {
 				t.Fatal(err)
 			}
@@ -441,8 +440,8 @@ func TestSetImportContinues(t *testing.T) {
 func TestSetExportVerifies(t *testing.T) {
 	src, b := source(t, 22), newBucket()
 	s := setOf(t, src, b, objectBytes)
-	other := storetest.Key(9).Public().(ed25519.PublicKey)
-	if _, err := s.Export(t.Context(), Pipe(src, processorKey), other, Range{}); !errors.Is(err, ErrRefused) {
+	other := block.Signers{First: block.KeyOf(storetest.Key(9))}
+	if _, err := s.Export(t.Context(), Pipe(src, signers), other, Range{}); !errors.Is(err, ErrRefused) {
 		t.Errorf("another key: %v", err)
 	}
 	whole := export(t, src, Range{State: true})
@@ -450,7 +449,7 @@ func TestSetExportVerifies(t *testing.T) {
 		cut := func(context.Context, Range) (io.ReadCloser, error) {
 			return io.NopCloser(bytes.NewReader(whole[:at])), nil
 		}
-		if _, err := s.Export(t.Context(), cut, processorKey, Range{State: true}); !errors.Is(err, ErrFormat) {
+		if _, err := s.Export(t.Context(), cut, signers, Range{State: true}); !errors.Is(err, ErrFormat) {
 			t.Errorf("cut at %d: %v", at, err)
 		}
 		for name, data := range b.objects {
@@ -461,7 +460,7 @@ func TestSetExportVerifies(t *testing.T) {
 		clear(b.objects)
 	}
 	s.genesis[0] ^= 1
-	if _, err := s.Export(t.Context(), Pipe(src, processorKey), processorKey, Range{}); !errors.Is(err, ErrRefused) ||
+	if _, err := s.Export(t.Context(), Pipe(src, signers), signers, Range{}); !errors.Is(err, ErrRefused) ||
 		len(b.objects) > 0 {
 		t.Errorf("another chain: %v", err)
 	}

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"io"
@@ -21,7 +20,7 @@ import (
 type Open func(ctx context.Context, r Range) (io.ReadCloser, error)
 
 // Pipe returns a function that opens archives of src.
-func Pipe(src Source, key ed25519.PublicKey) Open {
+func Pipe(src Source, signers block.Signers) Open {
 	return func(ctx context.Context, r Range) (io.ReadCloser, error) {
 		p, err := newPlan(src, r)
 		if err != nil {
@@ -32,7 +31,7 @@ func Pipe(src Source, key ed25519.PublicKey) Open {
 		go func() {
 			defer close(done)
 			buf := bufio.NewWriterSize(out, frameBytes)
-			_, err := p.write(ctx, buf, src, key)
+			_, err := p.write(ctx, buf, src, signers)
 			if err == nil {
 				err = buf.Flush()
 			}
@@ -58,17 +57,17 @@ func (p *pipedArchive) Close() error {
 // starts at r.From if that is set. In the second case it also replaces existing objects. With r.State it adds a stored
 // state first and then the missing blocks.
 //
-// Export verifies everything under key before it stores it. It stores whole objects in ascending order, so the next
+// Export verifies everything before it stores it. It stores whole objects in ascending order, so the next
 // export continues where an interrupted one stopped.
 //
 // Exporters may overlap, because a chain has one block for each height: objects of the same name have the same content.
 // A set that is ahead of the node is no error.
-func (s *Set) Export(ctx context.Context, open Open, key ed25519.PublicKey, r Range) (Summary, error) {
+func (s *Set) Export(ctx context.Context, open Open, signers block.Signers, r Range) (Summary, error) {
 	x, err := s.index(ctx)
 	if err != nil {
 		return Summary{}, fmt.Errorf("export: %w", err)
 	}
-	u := &uploader{set: s, ctx: ctx, key: key}
+	u := &uploader{set: s, ctx: ctx, signers: signers}
 	u.sum.Genesis = s.genesis
 	u.stored = x.blocks
 	if u.enc, err = zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(false)); err != nil {
@@ -102,11 +101,11 @@ func after(h, to block.Height) Range {
 }
 
 type uploader struct {
-	set *Set
-	ctx context.Context
-	key ed25519.PublicKey
-	enc *zstd.Encoder
-	sum Summary
+	set     *Set
+	ctx     context.Context
+	signers block.Signers
+	enc     *zstd.Encoder
+	sum     Summary
 
 	stored []span // the objects with blocks that the set had before
 	head   Header // of the archive that is being read
@@ -139,7 +138,7 @@ func (u *uploader) read(open Open, r Range) (*Reader, func(), error) {
 // check returns an error if a block is not signed or does not link to the block before it.
 func (u *uploader) check(e Entry) error {
 	b := e.Block
-	if !u.parent.IsZero() && b.Header.Parent != u.parent || !block.VerifySignature(u.key, b.Hash(), e.Signature) {
+	if !u.parent.IsZero() && b.Header.Parent != u.parent || follow(&u.signers, b, e.Signature) != nil {
 		return fmt.Errorf("%w: the processor did not sign block %d, or the block does not link", ErrRefused,
 			b.Header.Height)
 	}
@@ -167,7 +166,7 @@ func (u *uploader) continues(b *block.Block) bool {
 	defer a.Close()
 	for e, err := a.Next(); err == nil && e.Block != nil; e, err = a.Next() {
 		if hash := e.Block.Hash(); e.Block.Header.Height == below {
-			return hash == b.Header.Parent || !block.VerifySignature(u.key, hash, e.Signature)
+			return hash == b.Header.Parent || !u.signers.Verify(below, hash, e.Signature)
 		}
 	}
 	return true

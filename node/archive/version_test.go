@@ -117,7 +117,7 @@ func TestImportWithoutTheFirstVersion(t *testing.T) {
 	// importer takes the state by itself.
 	objects := newBucket()
 	for _, r := range []Range{{}, {State: true}} {
-		if _, err := NewSet(objects, zero, zerolog.Nop()).Export(t.Context(), Pipe(src, processorKey), processorKey,
+		if _, err := NewSet(objects, zero, zerolog.Nop()).Export(t.Context(), Pipe(src, signers), signers,
 			r); err != nil {
 			t.Fatal(err)
 		}

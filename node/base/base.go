@@ -8,7 +8,6 @@ package base
 
 import (
 	"context"
-	"crypto/ed25519"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -30,6 +29,7 @@ import (
 	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/node/health"
 	"github.com/baton-ha/baton/node/internal/pubsub"
+	"github.com/baton-ha/baton/node/keyring"
 	"github.com/baton-ha/baton/node/reads"
 	"github.com/baton-ha/baton/node/repair"
 	"github.com/baton-ha/baton/node/sender"
@@ -67,7 +67,6 @@ type Base struct {
 
 	cfg     *Config
 	files   Files
-	signer  [32]byte // the processors' public key
 	genesis execution.GenesisSource
 
 	ctx         context.Context // of all tasks
@@ -103,22 +102,19 @@ type Head struct {
 	Blocks, States *statesync.Client
 }
 
-// Open opens the data folder. key is the processors' key, nil on a replica. genesis is asked if this program cannot
+// Open opens the data folder. keys are the processor keys, nil on a replica. genesis is asked if this program cannot
 // make block 0. cfg must be valid; Open completes and keeps it.
-func Open(cfg *Config, files Files, key ed25519.PrivateKey, genesis execution.GenesisSource) (_ *Base, err error) {
+func Open(cfg *Config, files Files, keys *keyring.Ring, genesis execution.GenesisSource) (_ *Base, err error) {
 	if cfg.Sync.Mode == settings.ModeArchive {
 		cfg.State.Archive = true
 	}
 	b := &Base{
 		Leaders: cluster.NewLeaderHistory(time.Now()), Metrics: prometheus.NewRegistry(),
-		cfg: cfg, files: files, signer: cfg.Genesis.Processor.PublicKey, genesis: genesis,
+		cfg: cfg, files: files, genesis: genesis,
 		up: make(chan struct{}), fatal: make(chan error, 1),
 	}
 	b.Backend = &Backend{base: b}
 	b.Monitor = health.NewMonitor(cfg.Logger, b.Metrics)
-	if key != nil {
-		copy(b.signer[:], key.Public().(ed25519.PublicKey)) // execution.Restore compares it with the stored state
-	}
 	if b.Executor, err = cfg.NewExecutor(); err != nil {
 		return nil, err
 	}
@@ -130,7 +126,7 @@ func Open(cfg *Config, files Files, key ed25519.PrivateKey, genesis execution.Ge
 		return nil, b.FolderError(err)
 	}
 	b.Repairer = repair.New(repair.Config{
-		Store: b.Store, Key: key, Signer: b.signer[:], Genesis: b, Logger: cfg.Logger,
+		Store: b.Store, Keys: keys, Signers: cfg.Genesis.Signers(), Genesis: b, Logger: cfg.Logger,
 	})
 	b.ctx, b.cancel = context.WithCancel(context.Background())
 	return b, nil
@@ -167,9 +163,17 @@ func (b *Base) ExecutionConfig(o execution.Observer) execution.Config {
 // NewSyncClient returns a client for the verified blocks and states of peers. genesis is the hash of block 0.
 func (b *Base) NewSyncClient(genesis block.Hash, peers statesync.PeerList) *statesync.Client {
 	return statesync.NewClient(statesync.ClientConfig{
-		ChainID: b.cfg.Genesis.ChainID, Genesis: genesis, Key: b.signer[:], Trusted: statesync.Pinned(b.cfg.Sync.Pin),
+		ChainID: b.cfg.Genesis.ChainID, Genesis: genesis, Signers: b, Trusted: statesync.Pinned(b.cfg.Sync.Pin),
 		Cluster: b, Peers: peers, Net: b.cfg.Machine.Net, Logger: b.Logger("sync"),
 	})
+}
+
+// Signers returns the processor keys of the final chain, and before Connect those of the genesis file.
+func (b *Base) Signers() block.Signers {
+	if b.Final == nil {
+		return b.cfg.Genesis.Signers()
+	}
+	return b.Final.Signers()
 }
 
 // Connect makes the parts that need the final chain or the head. Nothing runs yet.
@@ -184,10 +188,10 @@ func (b *Base) Connect(final *execution.FinalChain, head Head) (err error) {
 	b.Backfill = catchup.NewBackfill(b.CatchupDeps())
 	b.Backend.Reader = reads.New(reads.Config{
 		Store: b.Store, Final: final, History: b.History, Executor: b.Executor, Repairer: b.Repairer,
-		Signer: b.signer, Leader: head.Others, Orders: head.Orders, Logger: cfg.Logger,
+		Leader: head.Others, Orders: head.Orders, Logger: cfg.Logger,
 	})
 	b.Sync = statesync.NewServer(statesync.ServerConfig{
-		Store: b.Store, Chain: final, Cluster: b, Repairer: b.Repairer,
+		Store: b.Store, Chain: final, Signers: final, Cluster: b, Repairer: b.Repairer,
 		ChainID: cfg.Genesis.ChainID, Genesis: genesis, Rate: int64(cfg.Sync.Rate), Logger: b.Logger("sync"),
 	})
 	b.registerMetrics()

@@ -13,10 +13,13 @@ type Account struct {
 	Nonce uint64
 	// Balances holds the decimal amounts by asset, without zero amounts.
 	Balances map[string]string
+	// Keys has the keys of the account, and how many must sign. It is empty while the account's id is its only key.
+	Keys SignerSet
 }
 
 const (
-	accountVersion = 1
+	accountVersion  = 1
+	accountWithKeys = 2
 	// maxAssets bounds the number of assets of a genesis file. maxHoldings bounds those of an account.
 	maxAssets = 65535
 	// maxNameBytes bounds the names of assets, chains, versions and Apps.
@@ -34,6 +37,7 @@ type holding struct {
 type account struct {
 	nonce    uint64
 	holdings []holding
+	keys     *SignerSet // nil while the id is the only key; never modified in place
 }
 
 func (a *account) find(asset string) (int, bool) {
@@ -79,6 +83,10 @@ func (a *account) encode() []byte {
 		buf = append(buf, h.asset...)
 		buf = h.amount.appendBytes(buf)
 	}
+	if a.keys != nil {
+		buf[0] = accountWithKeys
+		buf = append(buf, a.keys.encode()...)
+	}
 	return buf
 }
 
@@ -87,9 +95,10 @@ func decodeAccount(data []byte) (account, error) {
 	bad := func(problem string) (account, error) {
 		return account{}, fmt.Errorf("%w: account: %s", ErrBadState, problem)
 	}
-	if len(data) < 11 || data[0] != accountVersion {
+	if len(data) < 11 || data[0] != accountVersion && data[0] != accountWithKeys {
 		return bad("too short or another version")
 	}
+	withKeys := data[0] == accountWithKeys
 	a := account{nonce: binary.BigEndian.Uint64(data[1:])}
 	count := int(binary.BigEndian.Uint16(data[9:]))
 	data = data[11:]
@@ -119,7 +128,13 @@ func decodeAccount(data []byte) (account, error) {
 		}
 		data = rest
 	}
-	if len(data) != 0 {
+	if withKeys {
+		keys, ok := decodeSigners(data)
+		if !ok || keys.Quorum == 0 {
+			return bad("invalid keys")
+		}
+		a.keys = &keys
+	} else if len(data) != 0 {
 		return bad("trailing bytes")
 	}
 	return a, nil
@@ -152,5 +167,9 @@ func (a *account) public() Account {
 	for _, h := range a.holdings {
 		balances[h.asset] = h.amount.String()
 	}
-	return Account{Nonce: a.nonce, Balances: balances}
+	out := Account{Nonce: a.nonce, Balances: balances}
+	if a.keys != nil {
+		out.Keys = a.keys.clone()
+	}
+	return out
 }

@@ -35,6 +35,7 @@ func (e *Executor) apply(parent *State, b *block.Block, how verification) (*Stat
 	if err != nil {
 		return nil, fmt.Errorf("apply block %d: %w", h.Height, err)
 	}
+	r.genesis = genesis
 	if h.Genesis != genesis {
 		return nil, fmt.Errorf("block %d: %w: genesis %s, expected %s", h.Height, ErrInvalidBlock, h.Genesis, genesis)
 	}

@@ -11,7 +11,8 @@ import (
 )
 
 // maxHoldings is how many assets an account can hold. So many always fit an entry of the state.
-const maxHoldings = (merkle.MaxValueBytes - 1 - 8 - 2) / (1 + maxNameBytes + 1 + AmountBytes)
+const maxHoldings = (merkle.MaxValueBytes - 1 - 8 - 2 - (1 + 4 + 32*MaxAccountKeys)) /
+	(1 + maxNameBytes + 1 + AmountBytes)
 
 // Balance returns an account's balance of an asset, which is zero for an unknown account or asset. The App must return
 // an error unchanged, because it comes from the store.

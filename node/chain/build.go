@@ -74,6 +74,7 @@ func (e *Executor) Build(
 	if header.Genesis, err = e.genesisHash(); err != nil {
 		return nil, nil, nil, fmt.Errorf("build block %d: %w", header.Height, err)
 	}
+	r.genesis = header.Genesis
 	a := &blockBuilder{execution: r, spec: spec, left: limitsFor(spec, header)}
 	results := make([]TxResult, len(candidates))
 	err = r.forEach(len(candidates), func(i int) (err error) {

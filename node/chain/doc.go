@@ -76,10 +76,24 @@
 // kinds are refused as senders, as receivers and in a genesis file, see [block.SafeKey]. A key that is not a point of
 // the curve can receive assets, which nobody can spend then.
 //
+// # Accounts
+//
+// An account has the id of its first key. It can get other keys, up to [MaxAccountKeys], and a threshold: the number of
+// them that must sign. The id, the nonce and the balances stay, and [Context.Sender] returns the id.
+//
+//	{"type":"add_key","public_key":"<64 hex>","threshold":2}      threshold is optional
+//	{"type":"remove_key","public_key":"<64 hex>","threshold":1}   likewise
+//	{"type":"set_threshold","threshold":2}
+//
+// A payload names its account in "account". The default is "public_key". The transaction's signature is that of
+// "public_key", and may be missing if the transaction has a list of signatures. All signers must be keys of the
+// account. A message after which the account has fewer keys than its threshold is rejected, and so is a key for which
+// nobody can sign. The accounts of the processor, the listeners and the approvers keep their keys.
+//
 // # Messages of the chain itself
 //
-// An App has no message of these types. The section "Versions" has those that change the code. A chain whose genesis
-// file has bridges (PROTOCOL B1 to B12) also has:
+// An App has no message of these types. The section "Versions" has those that change the code. [RotateProcessor] has
+// the fields of [block.Rotation]. A chain whose genesis file has bridges (PROTOCOL B1 to B12) also has:
 //
 //	Pay from the sender's account to an external address:
 //	{"type":"withdraw","bridge":"eth","to":"0x<40 hex>","asset":"ETH","amount":"5"}
@@ -114,9 +128,9 @@
 // # Execution
 //
 // A transaction enters a block if and only if its height limit has not passed, its nonce is exactly the account's next
-// one, and every message succeeds. Then all its messages take effect and the nonce grows by one. Otherwise nothing
-// happens, and the nonce is not used. A block has at least one transaction. Its time is the proposer's clock or the
-// parent's time, whichever is later, and execution uses only this time.
+// one, enough keys of the account have signed, and every message succeeds. Then all its messages take effect and the
+// nonce grows by one. Otherwise nothing happens, and the nonce is not used. A block has at least one transaction. Its
+// time is the proposer's clock or the parent's time, whichever is later, and execution uses only this time.
 //
 // A panic in an App's Execute counts as an error of the message, and so does more than [Genesis.TxAccesses] accesses to
 // the state, which ends most endless loops. [App] lists the faults that end the process anyway. An error of the node
@@ -154,12 +168,15 @@
 //	"c/chain_id"        the chain id
 //	"c/chain_version"   the code version that executes the next block
 //	"c/created"         "created" of the genesis file, RFC 3339 in UTC with its fraction
-//	"c/processor"       32 bytes, the key that signs blocks
+//	"c/processor"       32 bytes, the first key that signs blocks
+//	"c/key/" || u16 n   rotation n of that key, from 0 on, see package block
+//	"c/root"            only if the genesis file has root keys: as "c/listeners"
 //	"c/listeners"       u8 1 (layout version) || u32 quorum || the public keys, sorted, 32 bytes each
 //	"c/approvers"       the same
 //	"a/" || public key  an account:
 //	                    u8 1 (layout version) || u64 nonce || u16 number of holdings ||
 //	                    for each, sorted by asset: short asset || short amount without leading zeros, above zero
+//	                    With other keys than its id: layout version 2, and the keys follow as in "c/listeners".
 //	"s/" || asset       short amount: the issued total of the asset. An asset without an entry is unknown.
 //	"e/"                only if there were events: u8 1 (layout version) || u64 height of the newest block with
 //	                    events || their hash, 32 bytes

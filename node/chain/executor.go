@@ -255,6 +255,9 @@ func (g *Genesis) params(put func(key, value []byte)) {
 	put([]byte(keyProcessor), g.Processor.PublicKey[:])
 	put([]byte(keyListeners), g.Listeners.encode())
 	put([]byte(keyApprovers), g.Approvers.encode())
+	if g.Root.Quorum > 0 {
+		put([]byte(keyRoot), g.Root.encode())
+	}
 	if g.TxAccesses > 0 {
 		put([]byte(keyTxAccesses), binary.BigEndian.AppendUint64(nil, g.TxAccesses))
 	}
@@ -274,7 +277,7 @@ func (g *Genesis) params(put func(key, value []byte)) {
 // optionalParam reports whether only some chains have a parameter.
 func optionalParam(key string) bool {
 	switch key {
-	case keyTxAccesses, keyApp, keyBridges, keyBridgeProcessor:
+	case keyRoot, keyTxAccesses, keyApp, keyBridges, keyBridgeProcessor:
 		return true
 	}
 	return false
@@ -283,6 +286,7 @@ func optionalParam(key string) bool {
 // execution is the execution of one block.
 type execution struct {
 	parent    *State
+	genesis   block.Hash // of block 0; zero in a trial
 	code      *appCode
 	overlay   *overlay
 	height    block.Height
@@ -291,7 +295,7 @@ type execution struct {
 	appExited bool   // an App ended its goroutine
 
 	initiated bool // the block has InitiateUpgrade
-	// the block has a message of an upgrade, so its state is stored soon: observers need it (PROTOCOL U4)
+	// the block has an upgrade message or a rotation, so its state is stored soon: others need it (PROTOCOL U4, K3)
 	upgrade       bool
 	paramsChanged bool // a transaction may have changed a chain parameter
 }
@@ -319,8 +323,8 @@ func (ex *execution) params() (*params, error) {
 	return p, nil
 }
 
-// check checks a transaction's height limit and nonce. It returns OutcomeIncluded if the transaction can be executed
-// next, and OutcomeBlockFull if it belongs into a later block.
+// check checks a transaction's height limit, nonce and keys. It returns OutcomeIncluded if the transaction can be
+// executed next, and OutcomeBlockFull if it belongs into a later block.
 func (ex *execution) check(tx *Tx) (TxOutcome, *TxError, error) {
 	if why := ex.waits(tx); why != "" {
 		return OutcomeBlockFull, txErrorf(Rejected, "%s", why), nil
@@ -338,6 +342,9 @@ func (ex *execution) check(tx *Tx) (TxOutcome, *TxError, error) {
 	case tx.nonce > next:
 		kind = OutcomeNonceTooHigh
 	default:
+		if fault := cell.account.authorizes(tx); fault != nil {
+			return OutcomeRejected, txErrorf(Rejected, "%s", fault.Message), nil // the keys have changed on the way
+		}
 		return kind, nil, nil
 	}
 	fault := txErrorf(BadNonce, "nonce %d, expected %d", tx.nonce, cell.account.nonce)

@@ -365,7 +365,7 @@ func TestLoadState(t *testing.T) {
 		loaded.ChainVersion() != LedgerVersion || loaded.TimeMs() != b.Header.TimeMs {
 		t.Errorf("loaded %+v", loaded)
 	}
-	if g := testGenesis(ws); !bytes.Equal(loaded.ProcessorKey(), g.Processor.PublicKey[:]) ||
+	if g := testGenesis(ws); loaded.Signers().At(1) != block.Key(g.Processor.PublicKey) ||
 		loaded.Listeners().Quorum != 1 || !slices.Equal(loaded.Listeners().PublicKeys, g.Listeners.sorted()) ||
 		loaded.Approvers().Quorum != 0 {
 		t.Errorf("parameters %+v", loaded.params)

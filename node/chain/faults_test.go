@@ -85,3 +85,23 @@ func TestNegativeUpgrades(t *testing.T) {
 		}
 	}
 }
+
+func TestNegativeKeys(t *testing.T) {
+	ws := newWallets(2)
+	for rule, tx := range map[Fault]func(e *Executor, s *State) *Tx{
+		FaultAnyGrant: func(e *Executor, s *State) *Tx { return rotationTo(t, e, s, ws[0], ws[1], 0, 1) },
+		FaultAnySigner: func(e *Executor, _ *State) *Tx {
+			return mustParse(t, e, forAccount(ws[0].pub, 0, transferJSON(ws[1].pub, NativeAsset, "1"), ws[1]))[0]
+		},
+	} {
+		for _, off := range []bool{false, true} {
+			e, s := newChain(t, testGenesis(ws))
+			if off {
+				e.Break(rule)
+			}
+			if b, _, _ := mustBuild(t, e, s, tx(e, s)); (b != nil) != off {
+				t.Errorf("%s off: %t, a stranger's transaction is executed: %t", rule, off, b != nil)
+			}
+		}
+	}
+}

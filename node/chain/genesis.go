@@ -31,8 +31,10 @@ type Genesis struct {
 	ChainVersion string `json:"chain_version"`
 	// Created is the time of block 0. The block has it in milliseconds, the state in full.
 	Created time.Time `json:"created"`
-	// Processor holds the key that signs blocks.
+	// Processor holds the first key that signs blocks.
 	Processor Processor `json:"processor"`
+	// Root holds the keys that can replace a leaked processor key. No node needs them. A chain may have none.
+	Root SignerSet `json:"root,omitzero"`
 	// Listeners and Approvers are the external signers of the bridge and of upgrades.
 	Listeners SignerSet `json:"listeners"`
 	Approvers SignerSet `json:"approvers"`
@@ -148,6 +150,11 @@ func ParseGenesis(data []byte) (*Genesis, error) {
 		app, _ := f.take("app", kindObject)
 		g.App = app.appendCanonical(nil)
 	}
+	if f.Has("root") {
+		if g.Root, err = readSigners(f.Object("root")); err != nil {
+			return nil, fmt.Errorf("%w: root: %w", ErrBadGenesis, err)
+		}
+	}
 	var bridges value
 	if f.Has("bridges") {
 		bridges, _ = f.take("bridges", kindArray)
@@ -253,10 +260,13 @@ func (g *Genesis) Validate() error {
 	for _, s := range []struct {
 		field string
 		set   SignerSet
-	}{{"listeners", g.Listeners}, {"approvers", g.Approvers}} {
+	}{{"listeners", g.Listeners}, {"approvers", g.Approvers}, {"root", g.Root}} {
 		if p := s.set.problem(); p != "" {
 			report("%s: %s", s.field, p)
 		}
+	}
+	if len(g.Root.PublicKeys) > block.MaxRootKeys || slices.Contains(g.Root.PublicKeys, g.Processor.PublicKey) {
+		report("root: want at most %d public_keys, without the processor's", block.MaxRootKeys)
 	}
 	if g.TxAccesses > maxTxAccesses {
 		report("tx_accesses: %d is above %d", g.TxAccesses, maxTxAccesses)
@@ -382,6 +392,7 @@ func (g *Genesis) clone() *Genesis {
 	c.appFields, c.App = nil, bytes.Clone(g.App)
 	c.Listeners.PublicKeys = slices.Clone(g.Listeners.PublicKeys)
 	c.Approvers.PublicKeys = slices.Clone(g.Approvers.PublicKeys)
+	c.Root.PublicKeys = slices.Clone(g.Root.PublicKeys)
 	c.Bridges = slices.Clone(g.Bridges)
 	for i := range c.Bridges {
 		c.Bridges[i].Assets = slices.Clone(g.Bridges[i].Assets)

@@ -25,6 +25,10 @@ func (t *ownType) decode(f *Fields) (ownMessage, error) {
 		return decodeApprove(f)
 	case rotateType:
 		return decodeRotate(f)
+	case RotateProcessor:
+		return decodeRotateProcessor(f)
+	case AddKey, RemoveKey, SetThreshold:
+		return decodeKeyMessage(t.name, f)
 	default:
 		return decodeUpgrade(t.name, f)
 	}
@@ -37,6 +41,8 @@ func ownTypes(g *Genesis) []ownType {
 	for _, name := range []string{ProposeUpgrade, CancelUpgrade, ConfirmUpgrade, InitiateUpgrade, ActivateUpgrade} {
 		types = append(types, ownType{name: name, alone: true})
 	}
+	types = append(types, ownType{name: RotateProcessor, alone: true})
+	types = append(types, ownType{name: AddKey}, ownType{name: RemoveKey}, ownType{name: SetThreshold})
 	if len(g.Bridges) > 0 {
 		types = append(types, ownType{name: withdrawType})
 		for _, name := range []string{attestType, approveType, rotateType} {

@@ -2,6 +2,7 @@ package chain
 
 import (
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -76,21 +77,19 @@ func (e *Executor) parsePart(raw []*block.Tx, out []Parsed, how verification) {
 		if p.Fault != nil || how == verifyNone || e.verified.has(p.Tx.verifiedKey()) {
 			continue
 		}
-		// Only on a chain with bridges do external wallets own accounts (PROTOCOL B12).
-		if a, ok := p.Tx.sender.EVMAddress(); ok && len(e.genesis.Bridges) > 0 {
-			if r.VerifyWallet(a) {
-				e.verified.add(p.Tx.verifiedKey())
-			} else {
-				*p = badSignature()
-			}
-			continue
-		}
 		if checks == nil {
 			checks = make([]block.Check, 0, len(raw)-i)
 			owners = make([]*Parsed, 0, len(raw)-i)
 		}
-		checks = append(checks, block.Check{Key: p.Tx.sender, Payload: r.Payload, Signature: r.Signature})
-		owners = append(owners, p)
+		own := len(checks)
+		checks = p.Tx.appendChecks(checks)
+		// Only on a chain with bridges do external wallets own accounts (PROTOCOL B12).
+		if len(e.genesis.Bridges) > 0 {
+			checks = checks[:own+len(e.verifyWallets(p, checks[own:]))]
+		}
+		for range checks[own:] {
+			owners = append(owners, p)
+		}
 	}
 	if how == verifyShared {
 		e.signatures.VerifyShared(checks)
@@ -107,6 +106,25 @@ func (e *Executor) parsePart(raw []*block.Tx, out []Parsed, how verification) {
 			e.verified.add(p.Tx.verifiedKey())
 		}
 	}
+}
+
+// verifyWallets verifies those checks of a transaction whose keys are external wallets. It returns the other checks, in
+// place.
+func (e *Executor) verifyWallets(p *Parsed, checks []block.Check) []block.Check {
+	valid := true
+	checks = slices.DeleteFunc(checks, func(c block.Check) bool {
+		a, wallet := PublicKey(c.Key).EVMAddress()
+		valid = valid && (!wallet || (&block.Tx{Payload: c.Payload, Signature: c.Signature}).VerifyWallet(a))
+		return wallet
+	})
+	if !valid {
+		*p = badSignature()
+		return nil
+	}
+	if len(checks) == 0 {
+		e.verified.add(p.Tx.verifiedKey())
+	}
+	return checks
 }
 
 func badSignature() Parsed {

@@ -200,6 +200,7 @@ func TestMintAndBurn(t *testing.T) {
 
 func TestAccountHoldsOnlyWhatFitsItsEntry(t *testing.T) {
 	a := account{holdings: make([]holding, maxHoldings)}
+	a.keys = &SignerSet{PublicKeys: make([]PublicKey, MaxAccountKeys)}
 	longest := Amount{}
 	longest.n.SetAllOne()
 	for i := range a.holdings {

@@ -1,8 +1,6 @@
 package chain
 
 import (
-	"bytes"
-	"crypto/ed25519"
 	"encoding/binary"
 	"encoding/hex"
 	"fmt"
@@ -32,6 +30,9 @@ const (
 	keyUpgrade      = paramPrefix + "upgrade" // the open proposal
 	keySwitch       = paramPrefix + "switch"  // the old version, between InitiateUpgrade and ActivateUpgrade
 	keyWasPrefix    = paramPrefix + "was/"    // the last height of each earlier version
+
+	keyRoot           = paramPrefix + "root"
+	keyRotationPrefix = paramPrefix + "key/" // the rotations of the processor key
 
 	keyBridges = paramPrefix + "bridges"
 	// the processor's key for the bridges, and the version of all their keys
@@ -81,7 +82,8 @@ func appKey(app string, key []byte) []byte {
 type params struct {
 	chainID      string
 	chainVersion string
-	processor    PublicKey
+	signers      block.Signers
+	processor    PublicKey // the newest of signers
 	listeners    SignerSet
 	approvers    SignerSet
 	txAccesses   int
@@ -148,9 +150,6 @@ func (s *State) LastSwitch() block.Height {
 	}
 	return 0
 }
-
-// ProcessorKey returns the key that signs blocks.
-func (s *State) ProcessorKey() ed25519.PublicKey { return bytes.Clone(s.params.processor[:]) }
 
 // Listeners returns the listeners of the bridge, sorted by key.
 func (s *State) Listeners() SignerSet { return s.params.listeners.clone() }
@@ -224,7 +223,9 @@ func readParams(get func(key []byte) ([]byte, bool, error)) (*params, error) {
 	if len(values[2]) != len(p.processor) {
 		return nil, fmt.Errorf("%w: %s has %d bytes", ErrBadState, keyProcessor, len(values[2]))
 	}
-	p.processor = PublicKey(values[2])
+	if err := p.readSigners(PublicKey(values[2]), get); err != nil {
+		return nil, err
+	}
 	var ok bool
 	if p.listeners, ok = decodeSigners(values[3]); !ok {
 		return nil, fmt.Errorf("%w: %s", ErrBadState, keyListeners)

@@ -34,7 +34,8 @@ type Message struct {
 type Tx struct {
 	raw          *block.Tx
 	hash         block.Hash
-	sender       PublicKey
+	sender       PublicKey   // the account
+	signers      []PublicKey // nil if only the key with the account's id has signed
 	nonce        uint64
 	maxHeight    block.Height
 	namesGenesis bool     // the payload names the genesis block
@@ -49,7 +50,7 @@ func (t *Tx) Raw() *block.Tx { return t.raw }
 // Hash returns the transaction's hash.
 func (t *Tx) Hash() block.Hash { return t.hash }
 
-// Sender returns the account that signed the transaction.
+// Sender returns the account of the transaction, whichever of its keys have signed.
 func (t *Tx) Sender() PublicKey { return t.sender }
 
 // Nonce returns the nonce that the transaction uses.
@@ -93,12 +94,16 @@ func (e *Executor) decode(raw *block.Tx) (*Tx, *TxError) {
 				zero)
 		}
 	}
-	if !block.SafeKey(env.sender) {
+	if !block.SafeKey(env.key) {
 		return nil, txErrorf(BadSignature, "public_key is %s: anybody can sign for it", ErrUnsafeKey)
+	}
+	signers, fault := signersOf(raw, env.key, env.sender)
+	if fault != nil {
+		return nil, fault
 	}
 	tx := &Tx{
 		raw: raw, hash: raw.Hash(), sender: env.sender, nonce: env.nonce, maxHeight: block.Height(env.maxHeight),
-		namesGenesis: env.genesis != nil,
+		signers: signers, namesGenesis: env.genesis != nil,
 	}
 	var first *TxError
 	for _, c := range e.apps {
@@ -131,7 +136,8 @@ func (t *Tx) messagesFor(c *appCode) ([]Message, *TxError) {
 // envelope is a payload whose messages are not decoded yet.
 type envelope struct {
 	chainID   string
-	sender    PublicKey
+	key       PublicKey
+	sender    PublicKey // the account; key if the payload names none
 	nonce     uint64
 	maxHeight uint64
 	genesis   *block.Hash // nil if absent
@@ -149,8 +155,12 @@ func readEnvelope(payload []byte) (envelope, *TxError) {
 		return envelope{}, txErrorf(Malformed, "%v", err)
 	}
 	env := envelope{
-		chainID: f.String("chain_id"), sender: f.anyKey("public_key"), nonce: f.Uint64("nonce"),
+		chainID: f.String("chain_id"), key: f.anyKey("public_key"), nonce: f.Uint64("nonce"),
 		padding: padding,
+	}
+	env.sender = env.key
+	if f.Has("account") {
+		env.sender = f.PublicKey("account")
 	}
 	if f.Has("max_height") {
 		env.maxHeight = f.Uint64("max_height")

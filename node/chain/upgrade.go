@@ -388,12 +388,18 @@ func (t *Tx) Upgrade() *UpgradeMessage {
 
 // LeaderOnly reports whether only the leader may make the transaction: no node takes it from a client.
 func (t *Tx) LeaderOnly() bool {
-	m := t.Upgrade()
-	return m != nil && (m.Type == InitiateUpgrade || m.Type == ActivateUpgrade)
+	first := &t.messages[0]
+	return first.own != nil &&
+		(first.Type == InitiateUpgrade || first.Type == ActivateUpgrade || first.Type == RotateProcessor)
 }
 
 // SignUpgrade returns a transaction with an upgrade message that can be executed on state s, signed with key.
 func (e *Executor) SignUpgrade(s *State, key ed25519.PrivateKey, m UpgradeMessage) (*Tx, error) {
+	return e.signOwn(s, key, m)
+}
+
+// signOwn returns a transaction with one message of the chain itself.
+func (e *Executor) signOwn(s *State, key ed25519.PrivateKey, m any) (*Tx, error) {
 	sender := PublicKey(key.Public().(ed25519.PublicKey))
 	account, err := s.Account(sender)
 	if err != nil {
@@ -404,14 +410,14 @@ func (e *Executor) SignUpgrade(s *State, key ed25519.PrivateKey, m UpgradeMessag
 		return nil, err
 	}
 	payload, err := json.Marshal(struct {
-		ChainID  string           `json:"chain_id"`
-		Genesis  string           `json:"genesis"`
-		Sender   string           `json:"public_key"`
-		Nonce    uint64           `json:"nonce"`
-		Messages []UpgradeMessage `json:"messages"`
-	}{s.ChainID(), genesis.String(), sender.String(), account.Nonce, []UpgradeMessage{m}})
+		ChainID  string `json:"chain_id"`
+		Genesis  string `json:"genesis"`
+		Sender   string `json:"public_key"`
+		Nonce    uint64 `json:"nonce"`
+		Messages []any  `json:"messages"`
+	}{s.ChainID(), genesis.String(), sender.String(), account.Nonce, []any{m}})
 	if err != nil {
-		return nil, fmt.Errorf("encode %s: %w", m.Type, err)
+		return nil, fmt.Errorf("encode a message: %w", err)
 	}
 	return e.Parse(block.SignTx(key, payload))
 }

@@ -13,7 +13,7 @@ type verifiedKey struct {
 	signature block.Signature
 }
 
-func (t *Tx) verifiedKey() verifiedKey { return verifiedKey{t.hash, t.raw.Signature} }
+func (t *Tx) verifiedKey() verifiedKey { return verifiedKey{t.raw.SignedHash(), t.raw.Signature} }
 
 // verifiedSet remembers the newest valid signatures. A node mostly sees a transaction twice: when it is submitted and
 // when its block is applied.

@@ -24,9 +24,9 @@ var (
 	// ErrUnknownOutcome is returned when ctx ended before a final answer, but a node may have accepted the transaction.
 	// It may or may not become final. Submit the same transaction again to get the result.
 	ErrUnknownOutcome = errors.New("the outcome of the transaction is unknown: submit the same transaction again")
-	// ErrEarlierAttempt is joined to an [*APIError] (rejected, bad_nonce, malformed or wrong_chain) when another node,
-	// which did not answer, may still have the transaction. That copy could still be executed, until its nonce is used
-	// or its max_height has passed.
+	// ErrEarlierAttempt is joined to an [*APIError] (rejected, bad_nonce, bad_signature, malformed or wrong_chain) when
+	// another node, which did not answer, may still have the transaction. That copy could still be executed, until its
+	// nonce is used or its max_height has passed.
 	ErrEarlierAttempt = errors.New("a node that did not answer may still hold the transaction")
 )
 
@@ -60,6 +60,9 @@ type Options struct {
 	// Chain is the chain's identity from a trusted source, such as the genesis file. The default is what the nodes
 	// report. See [Client.Chain].
 	Chain Chain
+	// Signers has the keys that sign blocks: chain.Genesis.Signers, or an earlier result of [Client.Signers]. Only the
+	// methods that verify need it.
+	Signers block.Signers
 	// Hedge is the time without an answer after which the request is also sent to the next node. The default is 3 s.
 	Hedge time.Duration
 	// AttemptTimeout bounds the request to one node. It should exceed the 30 s after which a node answers
@@ -75,10 +78,11 @@ type Options struct {
 
 // Client sends requests to the nodes of one cluster. Make one with [New].
 type Client struct {
-	urls  []string
-	opts  Options
-	chain atomic.Pointer[Chain] // as reported by the nodes
-	next  atomic.Uint64         // index of the first node to use: the last one that gave a final answer
+	urls    []string
+	opts    Options
+	signers knownSigners
+	chain   atomic.Pointer[Chain] // as reported by the nodes
+	next    atomic.Uint64         // index of the first node to use: the last one that gave a final answer
 
 	gatherers map[string]*gatherer // by the URL to which they post; never changed
 }
@@ -89,6 +93,7 @@ func New(urls []string, opts Options) (*Client, error) {
 		return nil, errors.New("client: no API address")
 	}
 	c := &Client{opts: opts, gatherers: map[string]*gatherer{}}
+	c.signers.list = opts.Signers
 	for _, text := range urls {
 		u, err := url.Parse(strings.TrimSpace(text))
 		if err != nil {

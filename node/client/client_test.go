@@ -315,7 +315,7 @@ func TestSubmitAsync(t *testing.T) {
 func TestReads(t *testing.T) {
 	built := block.New(block.Header{ChainID: "test", Genesis: block.Hash{7}, Height: 4, Proposer: "n"},
 		[]*block.Tx{block.SignTx(key(2), []byte("x"))})
-	shown := wire.NewBlock(block.Final{Block: built, Signature: block.Sign(key(1), built.Hash())}, [32]byte(pub(1)))
+	shown := wire.NewBlock(block.Final{Block: built, Signature: block.Sign(key(1), built.Hash())}, firstSigners)
 	receipt := wire.Receipt{Hash: block.Hash{1}, Height: 4}
 	account := wire.Account{PublicKey: "k", Nonce: 3, Balances: map[string]string{"native": "1"}}
 	hexPub := "8139770ea87d175f56a35466c34c7ecccb8d8a91b4ee37a25df60f5b8fc9b394" // of seed 02..02
@@ -354,10 +354,11 @@ func TestReads(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := client.VerifyBlock(got, block.Hash{7}, pub(1)); err != nil {
+	if err := got.Verify(block.Hash{7}, firstSigners); err != nil {
 		t.Errorf("block: %v", err)
 	}
-	if err := client.VerifyBlock(got, block.Hash{7}, pub(2)); !errors.Is(err, wire.ErrBlockSignature) {
+	other := block.Signers{First: block.KeyOf(key(2))}
+	if err := got.Verify(block.Hash{7}, other); !errors.Is(err, wire.ErrBlockSignature) {
 		t.Errorf("block under another key: %v", err)
 	}
 	if got, err := c.LatestBlock(ctx); err != nil || got.Hash != built.Hash() {

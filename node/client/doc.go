@@ -33,9 +33,9 @@
 // from a node unless [Options.Chain] has it.
 //
 // The client trusts the nodes' answers, with these exceptions: it compares receipts with the sent transaction, and
-// [VerifyBlock], [Client.VerifyEvents], [Client.ProvenAccount] and [Client.State] verify signatures under a key that
-// the caller has from a trusted source. A signature covers the hash of the genesis block, so they also refuse the
-// answers of another chain with the same key.
+// [Client.VerifyBlock], [Client.VerifyEvents], [Client.ProvenAccount] and [Client.State] verify signatures by the key
+// of each height. They begin with Options.Signers, and learn of rotations from all nodes. A signature covers the hash
+// of the genesis block, so they also refuse the answers of another chain with the same key.
 //
 // # Concurrency
 //

@@ -145,6 +145,7 @@ func markEarlierAttempt(err error, elsewhere bool) error {
 		return err
 	}
 	if IsCode(err, wire.CodeRejected) || IsCode(err, wire.CodeBadNonce) || IsCode(err, wire.CodeMalformed) ||
+		IsCode(err, wire.CodeBadSignature) || // the keys of an account can change
 		IsCode(err, wire.CodeWrongChain) { // one of the addresses may belong to another cluster
 		return fmt.Errorf("%w; %w", err, ErrEarlierAttempt)
 	}

@@ -66,7 +66,7 @@ func answer(w http.ResponseWriter, status int, v any) {
 // genesisBlock returns the genesis block of a chain with this id.
 func genesisBlock(chainID string) *wire.Block {
 	return wire.NewBlock(block.Final{Block: block.New(block.Header{ChainID: chainID, TimeMs: 1, ChainVersion: "1"},
-		nil)}, [32]byte{})
+		nil)}, block.Signers{})
 }
 
 func refuse(status int, code wire.Code) http.HandlerFunc {

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"maps"
+	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
@@ -20,13 +21,12 @@ type (
 	StateProof = wire.StateProof
 )
 
-// State returns one entry of the state and verifies its proof under the processor's public key pub, which must come
-// from a trusted source, such as the genesis file. The proof must be of the chain of [Client.Chain]. node/chain lists
-// the keys.
+// State returns one entry of the state and verifies its proof. The proof must be of the chain of [Client.Chain], and
+// signed by the newest key of [Client.Signers]; an earlier key gives [ErrReplacedKey]. node/chain lists the entries.
 //
 // The proof shows that the state after block Height had this entry. Only the node's word shows that the block is
 // recent. Before the first signed block the error is [wire.ErrUnsigned].
-func (c *Client) State(ctx context.Context, key []byte, pub ed25519.PublicKey) (StateEntry, error) {
+func (c *Client) State(ctx context.Context, key []byte) (StateEntry, error) {
 	e, err := get[StateEntry](ctx, c, "/v1/state/"+hex.EncodeToString(key)+"?proof=1", stateAnswerBytes)
 	if err != nil {
 		return StateEntry{}, err
@@ -37,20 +37,11 @@ func (c *Client) State(ctx context.Context, key []byte, pub ed25519.PublicKey) (
 	if err := e.Check(); err != nil {
 		return StateEntry{}, err
 	}
-	return e, c.verify(ctx, e.Proof, pub)
-}
-
-// verify verifies a proof for the client's chain.
-func (c *Client) verify(ctx context.Context, p *StateProof, pub ed25519.PublicKey) error {
-	own, err := c.Chain(ctx)
-	if err != nil {
-		return fmt.Errorf("read chain: %w", err)
-	}
-	return p.Verify(own.Genesis, pub)
+	return e, c.verify(ctx, e.Proof)
 }
 
 // ProvenAccount returns an account like [Client.Account] and verifies it like [Client.State].
-func (c *Client) ProvenAccount(ctx context.Context, account, pub ed25519.PublicKey) (Account, error) {
+func (c *Client) ProvenAccount(ctx context.Context, account ed25519.PublicKey) (Account, error) {
 	a, err := get[Account](ctx, c, "/v1/accounts/"+hex.EncodeToString(account)+"?proof=1", stateAnswerBytes)
 	if err != nil {
 		return Account{}, err
@@ -62,16 +53,16 @@ func (c *Client) ProvenAccount(ctx context.Context, account, pub ed25519.PublicK
 	if err := CheckAccount(&a); err != nil {
 		return Account{}, err
 	}
-	return a, c.verify(ctx, a.Proof, pub)
+	return a, c.verify(ctx, a.Proof)
 }
 
-// VerifyAccount verifies an account with its proof. genesis, pub and the errors are those of
+// VerifyAccount verifies an account with its proof. genesis, signers and the errors are those of
 // [wire.StateProof.Verify]. A missing proof is [wire.ErrBadProof].
-func VerifyAccount(a *Account, genesis block.Hash, pub ed25519.PublicKey) error {
+func VerifyAccount(a *Account, genesis block.Hash, signers block.Signers) error {
 	if err := CheckAccount(a); err != nil {
 		return err
 	}
-	return a.Proof.Verify(genesis, pub)
+	return a.Proof.Verify(genesis, signers)
 }
 
 // CheckAccount returns [wire.ErrBadProof] if an account differs from its proof. It does not verify the proof.
@@ -99,15 +90,17 @@ func CheckAccount(a *Account) error {
 	if proven.Nonce != a.Nonce || !maps.Equal(proven.Balances, a.Balances) {
 		return bad("nonce or balances differ from the proof")
 	}
+	if proven.Keys.Quorum != a.Threshold || !slices.Equal(proven.Keys.Keys(), a.Keys) {
+		return bad("the keys differ from the proof")
+	}
 	return nil
 }
 
-// VerifyEvents verifies all events of one block, as [Client.AppEvents] returns them without a filter, under the
-// processor's public key pub. The key must come from a trusted source, such as the genesis file. VerifyEvents reads one
-// proof from the state, and the events of later blocks. The error matches [wire.ErrBadProof] if a node has changed,
-// added or removed an event, and [ErrOtherChain] if the proof is not of the chain of [Client.Chain].
-func (c *Client) VerifyEvents(ctx context.Context, e *BlockEvents, pub ed25519.PublicKey) error {
-	entry, err := c.State(ctx, chain.EventsKey(), pub)
+// VerifyEvents verifies all events of one block, as [Client.AppEvents] returns them without a filter. It reads one
+// proof with [Client.State], and the events of later blocks. The error matches [wire.ErrBadProof] if a node has
+// changed, added or removed an event, and [ErrOtherChain] if the proof is not of the chain of [Client.Chain].
+func (c *Client) VerifyEvents(ctx context.Context, e *BlockEvents) error {
+	entry, err := c.State(ctx, chain.EventsKey())
 	if err != nil {
 		return err
 	}

@@ -144,13 +144,6 @@ func (c *Client) ClusterOf(ctx context.Context, url string) (wire.Cluster, error
 	return view, nil
 }
 
-// VerifyBlock verifies b's hash, its chain and its signature. genesis is the hash of block 0, and pub the processor's
-// public key. Both must come from a trusted source, such as the genesis file. The errors are those of
-// [wire.Block.Verify].
-func VerifyBlock(b *Block, genesis block.Hash, pub ed25519.PublicKey) error {
-	return b.Verify(genesis, pub)
-}
-
 // get sends a GET request to any node.
 func get[T any](ctx context.Context, c *Client, path string, maxBytes int64) (T, error) {
 	value, err := anyNode(ctx, c, true, func(ctx context.Context, base string) (T, error) {

@@ -70,7 +70,7 @@ func (s *Sender) Send(ctx context.Context, messages ...json.RawMessage) (Receipt
 	}
 	for {
 		if !s.known {
-			id, _, err := signerOf(s.key)
+			id, err := AccountOf(s.key)
 			if err != nil {
 				return Receipt{}, err
 			}

@@ -38,6 +38,7 @@ type payload struct {
 	ChainID   string            `json:"chain_id"`
 	Genesis   *block.Hash       `json:"genesis,omitempty"`
 	PublicKey string            `json:"public_key"`
+	Account   string            `json:"account,omitempty"`
 	Nonce     uint64            `json:"nonce"`
 	Messages  []json.RawMessage `json:"messages"`
 	MaxHeight block.Height      `json:"max_height,omitempty"`
@@ -81,7 +82,7 @@ func BuildTransfer(chain Chain, key PrivateKey, nonce uint64, transfers ...Trans
 func Build(
 	chain Chain, key PrivateKey, nonce uint64, maxHeight block.Height, messages ...json.RawMessage,
 ) (*block.Tx, error) {
-	account, sign, err := signerOf(key)
+	keys, first, err := accountKeys(key)
 	switch {
 	case err != nil:
 		return nil, err
@@ -99,30 +100,35 @@ func Build(
 	if !chain.Genesis.IsZero() {
 		genesis = &chain.Genesis
 	}
-	text, err := encode(payload{
-		ChainID: chain.ID, Genesis: genesis, PublicKey: hex.EncodeToString(account), Nonce: nonce,
+	p := payload{
+		ChainID: chain.ID, Genesis: genesis, PublicKey: hex.EncodeToString(first), Nonce: nonce,
 		Messages: messages, MaxHeight: maxHeight,
-	})
+	}
+	if !first.Equal(keys.Account) {
+		p.Account = hex.EncodeToString(keys.Account)
+	}
+	text, err := encode(p)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBadMessage, err)
 	}
 	if len(text) > block.MaxPayloadBytes {
 		return nil, fmt.Errorf("payload has %d bytes, at most %d: %w", len(text), block.MaxPayloadBytes, ErrBadMessage)
 	}
-	return sign(text), nil
+	return keys.sign(text)
 }
 
-// PrivateKey is the key of an account: an [ed25519.PrivateKey], or an [*ethsig.PrivateKey] on chains with a bridge.
+// PrivateKey is the key of an account: an [ed25519.PrivateKey], an [*ethsig.PrivateKey] on chains with a bridge, or
+// [AccountKeys].
 type PrivateKey interface{ Public() crypto.PublicKey }
 
 // AccountOf returns the public key that identifies the account of a key, or [ErrBadMessage].
 func AccountOf(key PrivateKey) (ed25519.PublicKey, error) {
-	account, _, err := signerOf(key)
-	return account, err
+	keys, _, err := accountKeys(key)
+	return keys.Account, err
 }
 
-// signerOf returns the account of a key, and the function that signs its transactions. It returns [ErrBadMessage] for
-// another type.
+// signerOf returns the public key of one key, and the function that signs its transactions. It returns [ErrBadMessage]
+// for another type.
 func signerOf(key PrivateKey) (account ed25519.PublicKey, sign func(payload []byte) *block.Tx, err error) {
 	switch k := key.(type) {
 	case ed25519.PrivateKey:

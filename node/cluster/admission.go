@@ -25,6 +25,7 @@ import (
 type PeerList struct {
 	self string
 	link PeerSetter
+	keys *PeerKeys
 	log  zerolog.Logger
 
 	configured atomic.Pointer[[]peer.Peer] // of the config file; a stored list is never changed
@@ -39,9 +40,9 @@ type PeerSetter interface {
 	SetPeers(peers []peer.Peer) error
 }
 
-// NewPeerList returns the list of the node self, with the peers of its config file.
-func NewPeerList(self string, configured []peer.Peer, link PeerSetter, log zerolog.Logger) *PeerList {
-	p := &PeerList{self: self, link: link, log: log}
+// NewPeerList returns the list of the node self, with the peers of its config file and their replaced keys.
+func NewPeerList(self string, configured []peer.Peer, keys *PeerKeys, link PeerSetter, log zerolog.Logger) *PeerList {
+	p := &PeerList{self: self, link: link, keys: keys, log: log}
 	p.configured.Store(&configured)
 	p.allowed.Store(&configured)
 	return p
@@ -82,9 +83,8 @@ func (p *PeerList) Update(cfg core.Configuration) (old core.Configuration, chang
 	return old, true
 }
 
-// Offer adds the members in an answer to a join request that the config file does not have. Without their keys this
-// node could not ask to join while such a member leads. Offer only adds nodes: before the node has a configuration, the
-// config file counts.
+// Offer takes the members in an answer to a join request that the config file does not have, or has with another key.
+// Without their keys this node could not ask to join while such a member leads. Offer removes no node.
 func (p *PeerList) Offer(cfg core.Configuration) {
 	if p.current.Version.Ver > 0 || cfg.Version.Compare(p.offered.Version) <= 0 {
 		return
@@ -93,7 +93,11 @@ func (p *PeerList) Offer(cfg core.Configuration) {
 	p.offered = core.Configuration{
 		Version: cfg.Version,
 		Admissions: slices.DeleteFunc(slices.Clone(cfg.Admissions), func(a core.Admission) bool {
-			return slices.ContainsFunc(known, func(x peer.Peer) bool { return x.ID == string(a.ID) })
+			info, err := peerapi.DecodeAdmission(a.Info)
+			return slices.ContainsFunc(known, func(x peer.Peer) bool {
+				return x.ID == string(a.ID) &&
+					(err != nil || a.State == core.AdmissionRemoved || x.PublicKey.Equal(info.Key))
+			})
 		}),
 	}
 	p.Refresh()
@@ -112,6 +116,9 @@ func (p *PeerList) apply() error {
 		cfg = p.offered
 	}
 	peers := p.in(cfg)
+	if p.current.Version.Ver == 0 {
+		peers = withKeys(peers, p.keys.Replaced)
+	}
 	if err := p.link.SetPeers(peers); err != nil {
 		return err
 	}

@@ -41,6 +41,8 @@ type HealthConfig struct {
 	Code interface{ MissingCode() error }
 	// Clock checks the wall clock, see Clocks.Check. It is nil for no check.
 	Clock interface{ Check() error }
+	// Keys checks the processor key, see KeyRotation.Check. It is nil for no check.
+	Keys interface{ Check() error }
 	// App is the application's own check, nil for none.
 	App func(ctx context.Context) error
 }
@@ -105,14 +107,17 @@ func (h *Health) Run(ctx context.Context) {
 	defer disk.finish()
 	for {
 		space := checkFreeSpace(h.cfg.Disk, h.cfg.DataDir, h.cfg.FreeBytes)
-		var code, clock error
+		var code, clock, keys error
+		if h.cfg.Keys != nil {
+			keys = h.cfg.Keys.Check()
+		}
 		if h.cfg.Clock != nil {
 			clock = h.cfg.Clock.Check()
 		}
 		if h.cfg.Code != nil {
 			code = h.cfg.Code.MissingCode()
 		}
-		h.set(errors.Join(space, disk.poll(ctx)), app.poll(ctx), errors.Join(code, clock))
+		h.set(errors.Join(space, disk.poll(ctx)), app.poll(ctx), errors.Join(code, clock, keys))
 		select {
 		case <-tick.C:
 		case <-h.wake:

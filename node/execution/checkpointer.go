@@ -30,14 +30,14 @@ const maxCheckpointQueue = 4
 // offer takes the state after each final block. While other states are being written it skips this one, whose new parts
 // are written with a later state. When too much new state is only in memory, offer waits. The states around a switch to
 // another version are not skipped: observers wait for them (PROTOCOL U4). Without the one after the last old block the
-// chain might stand still for ever, so offer waits with it, too. Finalizer.
+// chain might stand still for ever, so offer waits with it, too, and with the state after a rotation. Finalizer.
 func (c *checkpointer) offer(ctx context.Context, st *chain.State) {
 	m := st.Map()
 	if !m.Frozen() {
 		return
 	}
 	most := cmp.Or(c.cfg.Backpressure.UnwrittenBytes, 4*int64(c.cfg.State.CheckpointBytes))
-	if c.skipped += m.NewBytes(); c.skipped > most || st.SwitchFrom() != "" {
+	if c.skipped += m.NewBytes(); c.skipped > most || st.SwitchFrom() != "" || afterRotation(st) {
 		select {
 		case c.todo <- st:
 			c.skipped = 0
@@ -53,6 +53,12 @@ func (c *checkpointer) offer(ctx context.Context, st *chain.State) {
 		c.skipped = 0
 	default:
 	}
+}
+
+// afterRotation reports whether the block of a state has replaced the processor key. New nodes install no earlier state
+// (PROTOCOL K3), so this one must be stored.
+func afterRotation(st *chain.State) bool {
+	return st.Height() > 0 && st.Signers().Newest().From == st.Height()
 }
 
 func (c *checkpointer) run(ctx context.Context) {

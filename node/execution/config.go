@@ -2,7 +2,6 @@ package execution
 
 import (
 	"context"
-	"crypto/ed25519"
 	"errors"
 
 	"github.com/rs/zerolog"
@@ -12,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/growth"
 	"github.com/baton-ha/baton/node/internal/pubsub"
+	"github.com/baton-ha/baton/node/keyring"
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/node/statesync"
@@ -24,11 +24,11 @@ type Config struct {
 	settings.Sections
 	// ID is the name of this node, the proposer of the blocks that it builds.
 	ID string
-	// ProcessorKey signs the blocks.
-	ProcessorKey ed25519.PrivateKey
-	Store        *blockstore.Store
-	Executor     *chain.Executor
-	Logger       zerolog.Logger
+	// Keys sign the blocks.
+	Keys     *keyring.Ring
+	Store    *blockstore.Store
+	Executor *chain.Executor
+	Logger   zerolog.Logger
 
 	// Supervisor is nil without one.
 	Supervisor Supervisor
@@ -57,6 +57,14 @@ type Config struct {
 	Repairer Repairer
 	Loop     Loop
 	Clock    Clock
+	// Cluster may be nil in the first cluster of a chain.
+	Cluster Cluster
+}
+
+// Cluster is the cluster that this node leads: *node.Node.
+type Cluster interface {
+	// Founded returns the term in which a recovery has founded it, 0 for the first cluster of a chain.
+	Founded() uint64
 }
 
 // Owner is the node that runs the engine: *base.Base.
@@ -138,8 +146,8 @@ const (
 var (
 	// ErrWrongChain is returned by Restore when the data folder holds another chain than the genesis file.
 	ErrWrongChain = errors.New("data folder belongs to another chain")
-	// ErrWrongKey is returned when the processor key is not the one in the chain's state.
-	ErrWrongKey = errors.New("processor key is not the chain's")
+	// ErrWrongKey is returned when the processor key of the config is not in the chain's state.
+	ErrWrongKey = keyring.ErrWrongKey
 	// ErrRolledBack is returned when the chain does not hold what this node signed: the data folder is older than its
 	// signatures.
 	ErrRolledBack = errors.New("the chain does not hold the last block that this node signed: rolled-back data folder?")

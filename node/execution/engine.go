@@ -38,6 +38,10 @@ type Engine struct {
 	resolved atomic.Pointer[target]
 
 	initiate atomic.Pointer[chain.Proposal] // see Initiate
+	grant    atomic.Pointer[block.Grant]    // see Rotate
+	// founded is Cluster.Founded in the term foundedAt; of the engine's goroutine
+	founded   uint64
+	foundedAt core.Term
 	// the tip that this node could not build on, see buildUpgrade; of the engine's goroutine
 	noCodeUntil block.Height
 	trial       chan struct{} // holds a value while a migration is tried, see TryMigrate
@@ -220,7 +224,7 @@ func (e *Engine) Execute(b *block.Block) {
 // BuildOn sets the tip to build on, as the leader of a term. Owner loop.
 func (e *Engine) BuildOn(tip replication.Ref, term core.Term) {
 	e.setTarget(&target{tip: tip, term: term})
-	if st := e.states.get(tip.Hash); st != nil && st.SwitchFrom() != "" {
+	if st := e.states.get(tip.Hash); st != nil && st.SwitchFrom() != "" || e.grant.Load() != nil {
 		e.signal() // the leader makes the next block without a transaction of a client
 	}
 	e.signalIfUseful()
@@ -246,6 +250,7 @@ func (e *Engine) clearTarget(t target) {
 
 // EndLeadership ends building and forgets the blocks in flight. Owner loop.
 func (e *Engine) EndLeadership() {
+	e.grant.Store(nil)
 	e.initiate.Store(nil) // the next leadership finds out again who has the code
 	e.mu.Lock()
 	e.target, e.inflight = nil, inflightBlocks{}

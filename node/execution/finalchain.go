@@ -140,6 +140,9 @@ func (f *FinalChain) State() *chain.State {
 	return f.tip
 }
 
+// Signers returns the processor keys of all final blocks.
+func (f *FinalChain) Signers() block.Signers { return f.State().Signers() }
+
 // Height returns the height of the newest final block.
 func (f *FinalChain) Height() block.Height { return f.State().Height() }
 

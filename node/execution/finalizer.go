@@ -2,7 +2,6 @@ package execution
 
 import (
 	"context"
-	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"sync"
@@ -119,8 +118,11 @@ func (f *finalizer) sign(ctx context.Context, t finalTask) error {
 	if err := f.cfg.Trusted.Check(t.ref.Height, t.ref.Hash); err != nil {
 		return err
 	}
-	signature := block.Sign(f.cfg.ProcessorKey, t.ref.Hash)
-	if !f.store(t, signature, st.Events()) {
+	if err := f.cfg.Keys.CheckConfigured(st.Signers(), t.ref.Height); err != nil {
+		return err
+	}
+	signature, ok := f.signature(ctx, t, st)
+	if !ok || !f.store(t, signature, st.Events()) {
 		return nil
 	}
 	if t.ref.Height > f.record.Height {
@@ -198,15 +200,6 @@ func maySign(b *block.Block, last replication.Ref, hashAt func(block.Height) (bl
 		return fmt.Errorf("read the hash of block %d, which this node signed last: %w", last.Height, err)
 	case err != nil || have != last.Hash:
 		return fmt.Errorf("%w (signed %v)", ErrRolledBack, last)
-	}
-	return nil
-}
-
-// verifyOwnKey returns ErrWrongKey if key is not the processor key in the state.
-func verifyOwnKey(key ed25519.PrivateKey, want ed25519.PublicKey) error {
-	have, ok := key.Public().(ed25519.PublicKey)
-	if !ok || !have.Equal(want) {
-		return fmt.Errorf("%w: it is %x, the chain's is %x", ErrWrongKey, have, want)
 	}
 	return nil
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/growth"
 	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/internal/storetest"
+	"github.com/baton-ha/baton/node/keyring"
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/core"
@@ -131,7 +132,7 @@ func (w *world) commit(blocks ...*block.Block) {
 // config returns the Config of a node whose other parts are r.
 func (w *world) config(r *recorder) Config {
 	return Config{
-		ID: "node1", ProcessorKey: w.key, Store: w.store, Executor: w.ex, Sections: settings.Default(),
+		ID: "node1", Keys: keyring.Of(w.key), Store: w.store, Executor: w.ex, Sections: settings.Default(),
 		Logger: zerolog.Nop(),
 		Growth: &growth.Limiter{}, View: &r.view, Owner: r, Observer: r, Repairer: r, Loop: r, Clock: r,
 	}

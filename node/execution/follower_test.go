@@ -18,7 +18,7 @@ func (w *world) signed(b *block.Block) block.Final {
 func TestFollower(t *testing.T) {
 	w, r := newWorld(t), newRecorder()
 	cfg := w.config(r)
-	cfg.ProcessorKey = nil
+	cfg.Keys = nil
 	f, err := NewFollower(cfg)
 	if err != nil {
 		t.Fatal(err)

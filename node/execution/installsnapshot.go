@@ -69,7 +69,7 @@ func (e *Engine) OpenSnapshot(install *blockstore.SnapshotInstall) (*Snapshot, e
 	if err != nil {
 		return nil, err
 	}
-	if err := verifyOwnKey(e.cfg.ProcessorKey, st.ProcessorKey()); err != nil {
+	if err := e.cfg.Keys.CheckConfigured(st.Signers(), st.Height()); err != nil {
 		return nil, err
 	}
 	if ex := e.cfg.Executor; !ex.HasCode(st.ChainVersion()) && !ex.HasCode(b.Header.ChainVersion) && !ex.Observes(st) {

@@ -27,8 +27,8 @@ type Restored struct {
 func (r *Restored) Executed(hash block.Hash) bool { return r.states.get(hash) != nil }
 
 // Restore brings the state after the stored tip into memory, signs the committed blocks whose signatures were lost in a
-// crash, and makes block 0 durable in an empty store. It returns ErrWrongChain, ErrWrongKey, ErrRolledBack, or an error
-// about damaged data.
+// crash, and makes block 0 durable in an empty store. It returns ErrWrongChain, ErrWrongKey, ErrRolledBack,
+// [keyring.ErrMissing], or an error about damaged data.
 func Restore(cfg Config) (*Restored, error) {
 	states, genesis, err := restoreStates(&cfg)
 	if err != nil {
@@ -42,10 +42,10 @@ func Restore(cfg Config) (*Restored, error) {
 	if st == nil {
 		return nil, fmt.Errorf("no state of the committed block %d", committed.Height)
 	}
-	if err := verifyOwnKey(cfg.ProcessorKey, st.ProcessorKey()); err != nil {
+	if err := cfg.Keys.CheckConfigured(st.Signers(), st.Height()); err != nil {
 		return nil, err
 	}
-	if err := signMissing(&cfg, committed.Height); err != nil {
+	if err := signMissing(&cfg, st.Signers(), committed.Height); err != nil {
 		return nil, err
 	}
 	return &Restored{Final: NewFinalChain(cfg.Store, genesis, st), states: states}, nil
@@ -110,7 +110,7 @@ func restoreStates(cfg *Config) (*stateCache, *block.Block, error) {
 		states.evictBelow(min(h, committed), b.Size())
 		// A usual restart has less to execute. Around a switch, nodes that observe wait for the stored state (PROTOCOL
 		// U4).
-		observed := h <= committed && (st.Proposal() != nil || st.SwitchFrom() != "")
+		observed := h <= committed && (st.Proposal() != nil || st.SwitchFrom() != "" || afterRotation(st))
 		if m := st.Map(); m.Frozen() && (observed || h+block.Height(cfg.State.CheckpointBlocks) < committed) {
 			if _, err := store.SaveState(context.Background(), m, h, st.BlockHash()); err != nil {
 				return nil, nil, fmt.Errorf("store state of block %d: %w", h, err)
@@ -235,7 +235,7 @@ func adoptGenesis(cfg *Config) (*block.Block, *chain.State, error) {
 
 // signMissing signs the newest committed blocks again that lost their signatures in a crash: signatures have no fsync
 // of their own (PROTOCOL R12).
-func signMissing(cfg *Config, committed block.Height) error {
+func signMissing(cfg *Config, signers block.Signers, committed block.Height) error {
 	store := cfg.Store
 	if h, hash := store.SignerRecord(); h > 0 {
 		if have, err := store.HashAt(h); err != nil || have != hash {
@@ -253,10 +253,11 @@ func signMissing(cfg *Config, committed block.Height) error {
 		if err != nil {
 			return fmt.Errorf("read hash %d: %w", h, err)
 		}
-		missing = append(missing, blockstore.Signed{
-			Height: h, Hash: hash,
-			Signature: block.Sign(cfg.ProcessorKey, hash),
-		})
+		signature, err := cfg.Keys.Sign(context.Background(), signers.At(h), h, hash)
+		if err != nil {
+			return fmt.Errorf("sign block %d: %w", h, err)
+		}
+		missing = append(missing, blockstore.Signed{Height: h, Hash: hash, Signature: signature})
 	}
 	if len(missing) == 0 {
 		return nil

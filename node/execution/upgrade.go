@@ -56,7 +56,8 @@ func (e *Engine) CodeAfter(h block.Hash) replication.NextCode {
 }
 
 // buildUpgrade builds the two blocks of a switch, which have one transaction of this leader each: the last one of the
-// old version and the first one of the new version. done means that no other block may be built now.
+// old version and the first one of the new version. It also builds rotations, except between these two. done means that
+// no other block may be built now.
 func (e *Engine) buildUpgrade(t target, nowMs int64) (delay time.Duration, done bool, err error) {
 	parent := e.states.get(t.tip.Hash)
 	if parent == nil {
@@ -73,6 +74,9 @@ func (e *Engine) buildUpgrade(t target, nowMs int64) (delay time.Duration, done 
 	}
 	m := chain.UpgradeMessage{Type: chain.ActivateUpgrade, Version: parent.ChainVersion()}
 	if parent.SwitchFrom() == "" {
+		if done, err := e.buildRotation(t, parent, nowMs); done {
+			return 0, true, err
+		}
 		wanted, open := e.initiate.Load(), parent.Proposal()
 		if wanted == nil || open == nil || open.Version != wanted.Version || open.Height != wanted.Height {
 			return 0, false, nil
@@ -93,24 +97,45 @@ func (e *Engine) buildUpgrade(t target, nowMs int64) (delay time.Duration, done 
 func (e *Engine) buildOwn(
 	t target, parent *chain.State, m chain.UpgradeMessage, nowMs int64,
 ) (delay time.Duration, done bool, err error) {
+	key := e.cfg.Keys.Key(parent.Signers().Newest().PublicKey)
+	if key == nil {
+		return keyRetry, true, nil // cluster.KeyRotation fetches it
+	}
 	generation := e.states.currentGeneration()
-	tx, err := e.cfg.Executor.SignUpgrade(parent, e.cfg.ProcessorKey, m)
-	if err == nil {
-		var b *block.Block
-		var next *chain.State
-		var results []chain.TxResult
-		b, next, results, err = e.cfg.Executor.Build(parent, chain.BuildSpec{
-			Proposer: e.cfg.ID, Term: uint64(t.term), NowMs: nowMs,
-		}, []*chain.Tx{tx})
-		if err == nil {
-			return e.proposeOwn(t, m, b, next, results[0], generation)
-		}
+	tx, err := e.cfg.Executor.SignUpgrade(parent, key, m)
+	if err != nil {
+		return 0, true, e.ownBlockError(t, parent, m.Type, err)
 	}
-	if e.final.Outdated(parent, err) { // other nodes have led since
+	b, next, results, err := e.buildAlone(t, parent, tx, nowMs)
+	if err != nil {
+		return 0, true, e.ownBlockError(t, parent, m.Type, err)
+	}
+	return e.proposeOwn(t, m, b, next, results[0], generation)
+}
+
+// buildAlone builds a block with one transaction of this leader.
+func (e *Engine) buildAlone(
+	t target, parent *chain.State, tx *chain.Tx, nowMs int64,
+) (*block.Block, *chain.State, []chain.TxResult, error) {
+	spec := chain.BuildSpec{Proposer: e.cfg.ID, Term: uint64(t.term), NowMs: nowMs}
+	return e.cfg.Executor.Build(parent, spec, []*chain.Tx{tx})
+}
+
+// ownBlockError returns the error of building a block with a message of this leader, nil if other nodes have led since.
+func (e *Engine) ownBlockError(t target, parent *chain.State, message string, err error) error {
+	if e.final.Outdated(parent, err) {
 		e.clearTarget(t)
-		return 0, true, nil
+		return nil
 	}
-	return 0, true, fmt.Errorf("build %s on %v: %w", m.Type, t.tip, err)
+	return fmt.Errorf("build %s on %v: %w", message, t.tip, err)
+}
+
+// proposeAlone proposes a block of buildAlone.
+func (e *Engine) proposeAlone(t target, b *block.Block, next *chain.State, generation uint64) {
+	e.states.put(next, generation)
+	e.clearTarget(t)
+	p := proposal{on: t, block: b}
+	e.cfg.Loop.Propose(b, func(err error) { e.proposed(p, err) })
 }
 
 func (e *Engine) proposeOwn(
@@ -129,11 +154,8 @@ func (e *Engine) proposeOwn(
 		log.Warn().Err(result.Err).Msg("the chain cannot switch to the proposed version")
 		return 0, false, nil
 	}
-	e.states.put(next, generation)
-	e.clearTarget(t)
 	log.Info().Str("message", m.Type).Msg("the chain switches to another version of the application")
-	p := proposal{on: t, block: b}
-	e.cfg.Loop.Propose(b, func(err error) { e.proposed(p, err) })
+	e.proposeAlone(t, b, next, generation)
 	return 0, true, nil
 }
 

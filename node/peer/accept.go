@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/fairshare"
 )
 
@@ -73,7 +74,7 @@ func (l *Link) serve(raw net.Conn, pending *fairshare.Place) {
 	}
 	if r == nil {
 		defer context.AfterFunc(l.ctx, func() { _ = raw.Close() })()
-		l.cfg.Shared.server.ServeConn(l.ctx, conn)
+		l.cfg.Shared.server.ServeConn(l.ctx, conn, l.cfg.Shared.Secret(conn))
 		return
 	}
 	if proto := conn.ConnectionState().NegotiatedProtocol; proto != Proto {
@@ -119,7 +120,7 @@ func (l *Link) authenticate(raw net.Conn) (*remote, *tls.Conn, error) {
 	if err := conn.HandshakeContext(l.ctx); err != nil {
 		return nil, nil, err
 	}
-	if l.cfg.Shared != nil && conn.ConnectionState().NegotiatedProtocol == l.cfg.Shared.name {
+	if l.cfg.Shared != nil && l.cfg.Shared.Secret(conn) != (block.Key{}) {
 		return nil, conn, nil
 	}
 	key, err := leafKey(conn.ConnectionState())

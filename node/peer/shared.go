@@ -3,33 +3,41 @@ package peer
 import (
 	"context"
 	"crypto/ed25519"
+	"crypto/sha256"
 	"crypto/tls"
+	"fmt"
 	"net"
 	"slices"
+
+	"github.com/baton-ha/baton/blockstore/block"
 )
+
+// maxSecrets bounds the secrets that a side of a [SharedProtocol] tries.
+const maxSecrets = 256
 
 // ConnServer serves the connections of a [SharedProtocol].
 type ConnServer interface {
 	// ServeConn owns the connection until it returns. The connection still has the deadline of the handshake. ctx ends
-	// when the link closes.
-	ServeConn(ctx context.Context, conn net.Conn)
+	// when the link closes. secret is the public key of the secret that both sides have proved.
+	ServeConn(ctx context.Context, conn net.Conn, secret block.Key)
 }
 
-// SharedProtocol is a protocol on the peer port in which both sides prove the same key. It is safe for concurrent use.
+// Secrets returns the secrets of a [SharedProtocol], the preferred one first: *keyring.Ring.
+type Secrets interface{ Keys() []ed25519.PrivateKey }
+
+// SharedProtocol is a protocol on the peer port in which both sides prove the same secret. Each secret has an ALPN name
+// and a TLS key, both derived from it. The client offers all its names, and the server chooses. A SharedProtocol is
+// safe for concurrent use.
 type SharedProtocol struct {
-	name   string
-	key    ed25519.PublicKey
-	cert   tls.Certificate
-	server ConnServer
+	name    string
+	salt    []byte
+	secrets Secrets
+	server  ConnServer
 }
 
-// NewSharedProtocol returns the protocol with an ALPN name and a key.
-func NewSharedProtocol(name string, key ed25519.PrivateKey) (*SharedProtocol, error) {
-	cert, err := selfCertificate(key)
-	if err != nil {
-		return nil, err
-	}
-	return &SharedProtocol{name: name, key: publicKey(key), cert: cert}, nil
+// NewSharedProtocol returns a protocol. Both sides need the same name and the same salt.
+func NewSharedProtocol(name string, salt []byte, secrets Secrets) *SharedProtocol {
+	return &SharedProtocol{name: name, salt: salt, secrets: secrets}
 }
 
 // ServedBy returns the protocol with a server, for Config.Shared.
@@ -39,15 +47,67 @@ func (p *SharedProtocol) ServedBy(s ConnServer) *SharedProtocol {
 	return &served
 }
 
+// alpn returns the name of the protocol with a secret.
+func (p *SharedProtocol) alpn(secret ed25519.PrivateKey) string {
+	return fmt.Sprintf("%s/%.16s", p.name, block.KeyOf(secret).String())
+}
+
+// choose returns the preferred secret among some ALPN names, nil if there is none.
+func (p *SharedProtocol) choose(names ...string) ed25519.PrivateKey {
+	for _, secret := range p.secrets.Keys() {
+		if slices.Contains(names, p.alpn(secret)) {
+			return secret
+		}
+	}
+	return nil
+}
+
+func (p *SharedProtocol) tlsKey(secret ed25519.PrivateKey) ed25519.PrivateKey {
+	seed := sha256.Sum256(slices.Concat([]byte(p.name), secret.Seed(), p.salt))
+	return ed25519.NewKeyFromSeed(seed[:])
+}
+
 // Client returns the client side of a new connection. Its first write does the handshake.
-func (p *SharedProtocol) Client(raw net.Conn) net.Conn {
-	return tls.Client(raw, clientTLS(p.cert, p.name, p.key))
+func (p *SharedProtocol) Client(raw net.Conn) *tls.Conn {
+	c := clientTLS(tls.Certificate{}, "", nil)
+	c.NextProtos = nil
+	secrets := p.secrets.Keys()
+	for _, secret := range secrets[:min(len(secrets), maxSecrets)] {
+		c.NextProtos = append(c.NextProtos, p.alpn(secret))
+	}
+	var key ed25519.PrivateKey // TLS 1.3 verifies the server before it asks for the client's certificate
+	c.VerifyConnection = func(cs tls.ConnectionState) error {
+		secret := p.choose(cs.NegotiatedProtocol)
+		if secret == nil {
+			return refusal("the server does not support " + p.name)
+		}
+		key = p.tlsKey(secret)
+		return clientTLS(tls.Certificate{}, cs.NegotiatedProtocol, publicKey(key)).VerifyConnection(cs)
+	}
+	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		cert, err := selfCertificate(key)
+		return &cert, err
+	}
+	return tls.Client(raw, c)
+}
+
+// Secret returns the public key of the secret that both sides of a connection have proved. It is zero before the
+// handshake, and for a connection of another protocol.
+func (p *SharedProtocol) Secret(conn *tls.Conn) block.Key {
+	if secret := p.choose(conn.ConnectionState().NegotiatedProtocol); secret != nil {
+		return block.KeyOf(secret)
+	}
+	return block.Key{}
 }
 
 // serverTLS returns the config for a client of this protocol, and nil for other clients.
 func (p *SharedProtocol) serverTLS(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-	if !slices.Contains(hello.SupportedProtos, p.name) {
+	secret := p.choose(hello.SupportedProtos...)
+	if secret == nil {
 		return nil, nil
 	}
-	return serverTLS(p.cert, []string{p.name}, func(key ed25519.PublicKey) bool { return key.Equal(p.key) }), nil
+	own := p.tlsKey(secret)
+	cert, err := selfCertificate(own)
+	same := func(key ed25519.PublicKey) bool { return key.Equal(publicKey(own)) }
+	return serverTLS(cert, []string{p.alpn(secret)}, same), err
 }

@@ -2,6 +2,7 @@ package peerapi
 
 import (
 	"context"
+	"crypto/ed25519"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -61,6 +62,16 @@ type fakeMember struct {
 }
 
 func (m *fakeMember) record(args ...any) { m.got = args }
+
+func (m *fakeMember) Keys() KeyService { return m }
+
+func (m *fakeMember) TakeKey(string, ed25519.PrivateKey) error { return nil }
+
+func (m *fakeMember) AnswerKey(string, block.Key, block.Height) (ed25519.PrivateKey, block.Signature, error) {
+	return testKey(3), block.Signature{}, nil
+}
+
+func (m *fakeMember) RotateForPeer(context.Context, block.Grant) error { return nil }
 
 func (m *fakeMember) ClusterID() core.ClusterID { return testCluster }
 

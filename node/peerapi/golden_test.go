@@ -60,6 +60,11 @@ func TestGoldenMessages(t *testing.T) {
 		Op: wire.MemberAdd, ID: "node4", Key: "ab",
 		Addr: "10.0.0.4:7000", PeerAddr: "10.0.0.4:7001",
 	})
+	_ = c.GiveKey(ctx, "node2", testKey(3))
+	_, _, _ = c.AskKey(ctx, "node2", block.Key{3}, 9)
+	grant := block.Grant{PublicKey: block.KeyOf(testKey(3)), Serial: 5}
+	grant.Sign(block.Hash{7}, testKey(1))
+	_ = c.Rotate(ctx, "node2", grant)
 
 	// Every kind that Serve knows is here.
 	for kind := 1; kind < 256; kind++ {

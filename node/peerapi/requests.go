@@ -50,6 +50,9 @@ const (
 	kindGenesis       = 17 // block 0
 	kindChainIdentity = 32 // chain id and genesis hash
 	kindInspect       = 33 // JSON about a topic, for operators
+	kindGiveKey       = 40 // store a processor key
+	kindAskKey        = 41 // a processor key, or else the signature of a block
+	kindRotate        = 42 // to the leader: switch to another processor key
 )
 
 // Link is the part of peer.Link that a Client needs.
@@ -265,6 +268,7 @@ type Service interface {
 	ChainIdentity() ChainIdentity
 	TransferLeadership(ctx context.Context, to string) error
 	ChangeMember(ctx context.Context, req wire.MemberRequest) error
+	Keys() KeyService
 }
 
 // ErrOtherCluster is returned to a member of another cluster. That cluster may have the same keys and the same genesis,
@@ -349,6 +353,8 @@ func Serve(ctx context.Context, s Service, from string, kind byte, payload []byt
 		return json.Marshal(v)
 	case kindChainIdentity:
 		return encodeIdentity(s.ChainIdentity()), nil
+	case kindGiveKey, kindAskKey, kindRotate:
+		return serveKeys(ctx, s.Keys(), from, kind, payload)
 	case kindTransfer:
 		return encodeResult(s.TransferLeadership(ctx, string(payload)))
 	case kindChangeMember:

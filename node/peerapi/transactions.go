@@ -50,7 +50,11 @@ func encodeForward(s Stamp, txs []*block.Tx) []byte {
 	values := make([]any, 0, forwardFields+2*len(txs))
 	values = append(values, s.Inc[:], uint64(s.Term), s.Number, open)
 	for _, t := range txs {
-		values = append(values, t.Payload, t.Signature[:])
+		signatures := t.Signature[:]
+		if len(t.Signatures) > 0 {
+			signatures = t.AppendSignatures(nil)
+		}
+		values = append(values, t.Payload, signatures)
 	}
 	return encode(values...)
 }
@@ -71,7 +75,9 @@ func decodeForward(b []byte) (s Stamp, txs []*block.Tx, err error) {
 	}
 	for i := 0; i < (fields-forwardFields)/2 && d.Err() == nil; i++ {
 		t := &block.Tx{Payload: d.Bytes(block.MaxPayloadBytes)}
-		d.Fixed(t.Signature[:])
+		if err := t.DecodeSignatures(d.Bytes(block.MaxSignaturesBytes)); err != nil {
+			d.Fail("%v", err)
+		}
 		txs = append(txs, t)
 	}
 	return s, txs, d.End()

@@ -19,8 +19,7 @@ func (r *Reader) Export(ctx context.Context, w io.Writer, from, to block.Height,
 		defer r.cfg.Final.HoldStates()()
 	}
 	started := &startedWriter{w: w}
-	_, err := archive.Export(ctx, started, r.cfg.Store, r.cfg.Signer[:],
-		archive.Range{From: from, To: to, State: state})
+	_, err := archive.Export(ctx, started, r.cfg.Store, r.Signers(), archive.Range{From: from, To: to, State: state})
 	switch {
 	case err == nil || started.begun:
 	case errors.Is(err, archive.ErrNothing):

@@ -36,8 +36,6 @@ type Config struct {
 	Final    *execution.FinalChain
 	History  *repair.History
 	Executor *chain.Executor
-	// Signer is the public key of the processors.
-	Signer   [32]byte
 	Repairer *repair.Repairer
 	Leader   Leader
 	Orders   Orders
@@ -152,8 +150,8 @@ func (r *Reader) Final(ctx context.Context, h block.Height) (block.Final, error)
 	return f, r.cfg.Repairer.ClientError(err)
 }
 
-// Signer returns the processor key that signs height h.
-func (r *Reader) Signer(block.Height) [32]byte { return r.cfg.Signer }
+// Signers returns the processor keys of all final blocks.
+func (r *Reader) Signers() block.Signers { return r.cfg.Final.Signers() }
 
 // Latest returns the newest final height.
 func (r *Reader) Latest(context.Context) block.Height { return r.cfg.Final.Height() }
@@ -174,7 +172,10 @@ func account(st *chain.State, pub chain.PublicKey) (api.Account, error) {
 	if err != nil {
 		return api.Account{}, fmt.Errorf("read account %v: %w", pub, err)
 	}
-	return api.Account{PublicKey: pub.String(), Nonce: acc.Nonce, Balances: acc.Balances, Height: st.Height()}, nil
+	return api.Account{
+		PublicKey: pub.String(), Nonce: acc.Nonce, Balances: acc.Balances, Height: st.Height(),
+		Keys: acc.Keys.Keys(), Threshold: acc.Keys.Quorum,
+	}, nil
 }
 
 // ProvenAccount is Account with a proof.
@@ -219,6 +220,6 @@ func (r *Reader) entry(st *chain.State, key []byte, proof bool) (api.StateEntry,
 	if err != nil {
 		return e, fmt.Errorf("prove state %x: %w", key, err)
 	}
-	e.Proof = wire.NewStateProof(f, r.cfg.Signer, key, value, ok, nodes)
+	e.Proof = wire.NewStateProof(f, st.Signers(), key, value, ok, nodes)
 	return e, nil
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/archive"
 	"github.com/baton-ha/baton/node/peer"
@@ -77,8 +78,8 @@ func newAgent(cfg Config, store *blockstore.Store) (a *Agent, err error) {
 	if a.state, err = decodeState(store.Recovery()); err != nil {
 		return nil, err
 	}
-	a.client, err = newClient(&cfg)
-	return a, err
+	a.client = newClient(&cfg)
+	return a, nil
 }
 
 // Protocol returns the value for peer.Config.Shared.
@@ -153,20 +154,23 @@ func (a *Agent) Recovered() (at time.Time, report string) {
 }
 
 // ServeConn implements peer.ConnServer.
-func (a *Agent) ServeConn(ctx context.Context, raw net.Conn) {
+func (a *Agent) ServeConn(ctx context.Context, raw net.Conn, secret block.Key) {
 	conn := stream{raw}
 	var q request
 	if _, err := readMessage(conn, &q); err != nil {
 		return
 	}
-	reply, err := a.answer(q)
+	reply, err := answer{}, errRevoked
+	if !a.cfg.Keys.Revoked(secret) {
+		reply, err = a.answer(q)
+	}
 	if err != nil {
 		reply = answer{Error: err.Error()}
 	}
 	if writeMessage(conn, reply) != nil || err != nil || q.Op != opExport {
 		return
 	}
-	if _, err := archive.Export(ctx, conn, a.store, a.cfg.local(a.store).key, q.Range); err != nil {
+	if _, err := archive.Export(ctx, conn, a.store, a.cfg.local(a.store).signers(), q.Range); err != nil {
 		a.cfg.Logger.Error().Err(err).Msg("recovery: cannot send the chain to another founder")
 	}
 }

@@ -1,7 +1,6 @@
 package recovery
 
 import (
-	"crypto/ed25519"
 	"fmt"
 	"path/filepath"
 	"time"
@@ -9,7 +8,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/keyring"
 	"github.com/baton-ha/baton/node/peer"
 	"github.com/baton-ha/baton/node/settings"
 )
@@ -17,17 +18,18 @@ import (
 // Config has the settings of a node that a recovery needs. node.Config.Recovery returns it.
 type Config struct {
 	settings.Sections
-	ID           string
-	ChainID      string
-	DataDir      string
-	StateDir     string // folder of the marker and the report; "" keeps neither
-	Disk         blockstore.FS
-	Executor     *chain.Executor
-	ProcessorKey ed25519.PrivateKey // nil for a replica, which can only call Show
-	GossipAddr   string             // host:port of this node's election for the others
-	MinElection  time.Duration      // shortest election timeout
-	Peer         peer.Config        // Peer.Net must be set
-	Logger       zerolog.Logger
+	ID          string
+	ChainID     string
+	DataDir     string
+	StateDir    string // folder of the marker and the report; "" keeps neither
+	Disk        blockstore.FS
+	Executor    *chain.Executor
+	Signers     block.Signers // of the genesis file
+	Keys        *keyring.Ring // nil for a replica, which can only call Show
+	GossipAddr  string        // host:port of this node's election for the others
+	MinElection time.Duration // shortest election timeout
+	Peer        peer.Config   // Peer.Net must be set
+	Logger      zerolog.Logger
 }
 
 func (c *Config) openStore() (*blockstore.Store, error) {

@@ -22,8 +22,9 @@
 // # Surveys
 //
 // All decisions follow from [Survey] values, which nodes exchange on the peer port. Both sides prove a key that is
-// derived from the processor key and the genesis file. So the nodes of two clusters recognize each other, although
-// neither has the other's node key, and nobody else can halt them.
+// derived from a processor key and the genesis file. So the nodes of two clusters recognize each other, although
+// neither has the other's node key, and nobody else can halt them. A key that the root keys have revoked does not
+// count.
 //
 // # Durable data
 //

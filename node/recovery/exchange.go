@@ -3,8 +3,6 @@ package recovery
 import (
 	"bufio"
 	"context"
-	"crypto/ed25519"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -16,6 +14,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/archive"
+	"github.com/baton-ha/baton/node/keyring"
 	"github.com/baton-ha/baton/node/peer"
 )
 
@@ -82,15 +81,18 @@ func readMessage(r io.Reader, message any) (rest io.Reader, err error) {
 // client sends requests to other processors of the chain.
 type client struct {
 	net      peer.Network
+	keys     *keyring.Ring
 	protocol *peer.SharedProtocol
 }
 
-func newClient(c *Config) (*client, error) {
-	genesis := c.Executor.GenesisSource()
-	seed := sha256.Sum256(slices.Concat([]byte(protocolName), c.ProcessorKey.Seed(), genesis[:]))
-	protocol, err := peer.NewSharedProtocol(protocolName, ed25519.NewKeyFromSeed(seed[:]))
-	return &client{c.Peer.Net, protocol}, err
+func newClient(c *Config) *client {
+	source := c.Executor.GenesisSource()
+	return &client{c.Peer.Net, c.Keys, peer.NewSharedProtocol(protocolName, source[:], c.Keys)}
 }
+
+// errRevoked is returned if the root keys have revoked all processor keys that two nodes share (PROTOCOL K6).
+var errRevoked = errors.New("one of the two nodes has only processor keys that the root key has revoked: give it " +
+	"the file of `key export-processor` as its processor key")
 
 // call sends a request. It passes the archive after the answer to im, if that is not nil.
 func (c *client) call(ctx context.Context, addr string, q request, im *archive.Importer) (a answer, err error) {
@@ -102,7 +104,8 @@ func (c *client) call(ctx context.Context, addr string, q request, im *archive.I
 	}
 	defer raw.Close() //nolint:errcheck // the answer is complete
 	defer context.AfterFunc(ctx, func() { _ = raw.Close() })()
-	conn := stream{c.protocol.Client(raw)}
+	secured := c.protocol.Client(raw)
+	conn := stream{secured}
 	var rest io.Reader
 	if err = writeMessage(conn, q); err == nil {
 		rest, err = readMessage(conn, &a)
@@ -112,6 +115,8 @@ func (c *client) call(ctx context.Context, addr string, q request, im *archive.I
 		return a, ctx.Err()
 	case err != nil:
 		return a, err
+	case c.keys.Revoked(c.protocol.Secret(secured)): // the other node has received the survey all the same
+		return answer{}, errRevoked
 	case a.Error != "":
 		return a, errors.New(a.Error)
 	case im != nil:
@@ -211,20 +216,26 @@ func (r remote) export(ctx context.Context, of archive.Range, im *archive.Import
 	return err
 }
 
-// local is a folder of this machine, whose blocks are signed by key.
+// local is a folder of this machine.
 type local struct {
 	folder folder
-	key    ed25519.PublicKey
+	first  block.Signers
 }
 
-func (c *Config) local(f folder) local { return local{f, c.ProcessorKey.Public().(ed25519.PublicKey)} }
+func (c *Config) local(f folder) local { return local{f, c.Signers} }
+
+// signers returns the keys of the folder. An export reports the damage that hides one.
+func (l local) signers() block.Signers {
+	signers, _ := archive.StoredSigners(l.folder, l.first, l.folder.Committed().Height)
+	return signers
+}
 
 func (l local) blocks(_ context.Context, from, to block.Height) ([]*block.Block, error) {
 	return readBlocks(l.folder, from, to)
 }
 
 func (l local) export(ctx context.Context, of archive.Range, im *archive.Importer) error {
-	r, err := archive.Pipe(l.folder, l.key)(ctx, of)
+	r, err := archive.Pipe(l.folder, l.signers())(ctx, of)
 	if err != nil {
 		return err
 	}

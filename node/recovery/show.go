@@ -67,7 +67,7 @@ const maxListedPages = 16
 func Show(ctx context.Context, cfg Config) (_ *Overview, err error) {
 	own := &Survey{}
 	reader, err := blockstore.OpenReader(cfg.Disk, cfg.DataDir)
-	running := errors.Is(err, blockstore.ErrInUse) && cfg.ProcessorKey != nil
+	running := errors.Is(err, blockstore.ErrInUse) && cfg.Keys != nil
 	switch {
 	case err == nil:
 		defer func() { err = errors.Join(err, reader.Close()) }()
@@ -82,13 +82,10 @@ func Show(ctx context.Context, cfg Config) (_ *Overview, err error) {
 		return nil, err
 	}
 	cfg.describe(own)
-	if cfg.ProcessorKey == nil {
+	if cfg.Keys == nil {
 		return NewOverview(own, false), nil
 	}
-	c, err := newClient(&cfg)
-	if err != nil {
-		return nil, err
-	}
+	c := newClient(&cfg)
 	var blocks chainSource = cfg.local(reader)
 	if running {
 		blocks = remote{c, cfg.Peer.Listen}
@@ -199,11 +196,7 @@ func (b *Branch) list(ctx context.Context, s *Survey, from chainSource, above bl
 // Keep decides that the history of this node's cluster stays, after two clusters have halted each other. The node must
 // run. It passes the decision on to all others.
 func Keep(ctx context.Context, cfg Config) error {
-	c, err := newClient(&cfg)
-	if err != nil {
-		return err
-	}
-	_, err = c.call(ctx, cfg.Peer.Listen, request{Op: opKeep}, nil)
+	_, err := newClient(&cfg).call(ctx, cfg.Peer.Listen, request{Op: opKeep}, nil)
 	if errors.Is(err, errUnreachable) {
 		return fmt.Errorf("%s: %w; start the node first", cfg.ID, err)
 	}

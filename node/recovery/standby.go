@@ -212,6 +212,11 @@ func founders(own *Survey, replies []Reply) ([]*Survey, error) {
 			all = append(all, s)
 		}
 	}
+	for _, r := range replies {
+		if len(missing) > 0 && r.Error == errRevoked.Error() {
+			missing = append(missing, fmt.Sprintf("%s (%s)", r.Addr, r.Error))
+		}
+	}
 	if len(missing) > 0 {
 		return nil, fmt.Errorf("each founder must be started after `recover start --nodes %s`; waiting for %s",
 			strings.Join(own.Order.Nodes, ","), strings.Join(missing, ", "))

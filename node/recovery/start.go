@@ -128,7 +128,8 @@ func (a *Agent) awaitStepDown(ctx context.Context, own *Survey) []Reply {
 	for {
 		late := time.Now().After(end)
 		replies := a.client.askAll(ctx, own, false)
-		if late || !slices.ContainsFunc(replies, func(r Reply) bool { return r.Survey != nil && r.Survey.Leader != "" }) {
+		led := slices.ContainsFunc(replies, func(r Reply) bool { return r.Survey != nil && r.Survey.Leader != "" })
+		if late || !led {
 			return replies
 		}
 		select {
@@ -231,7 +232,7 @@ func (a *Agent) execute(force bool) (block.Height, error) {
 		return 0, err
 	}
 	restored, err := execution.Restore(execution.Config{
-		ProcessorKey: a.cfg.ProcessorKey, Store: a.store, Executor: a.cfg.Executor, Sections: a.cfg.Sections,
+		Keys: a.cfg.Keys, Store: a.store, Executor: a.cfg.Executor, Sections: a.cfg.Sections,
 		Logger: a.cfg.Logger,
 	})
 	if err != nil {

@@ -94,8 +94,8 @@ func (f *Founding) clusterID() block.Hash {
 	return id
 }
 
-// foundedIn returns the term in which a recovery has founded a cluster, 0 for the first cluster of a chain.
-func foundedIn(cluster block.Hash) core.Term {
+// FoundedIn returns the term in which a recovery has founded a cluster, 0 for the first cluster of a chain.
+func FoundedIn(cluster block.Hash) core.Term {
 	if string(cluster[16:24]) != recoveredMark {
 		return 0
 	}
@@ -172,9 +172,9 @@ const (
 // the other cluster has a leader, or a majority of its voters answers.
 func judge(own, other block.Hash, alive bool) Dispute {
 	switch {
-	case foundedIn(other) > foundedIn(own):
+	case FoundedIn(other) > FoundedIn(own):
 		return Dispute{With: other, Round: roundRecovered, Keep: other}
-	case foundedIn(other) < foundedIn(own) && !alive:
+	case FoundedIn(other) < FoundedIn(own) && !alive:
 		return Dispute{With: other, Round: roundRecovered, Keep: own}
 	}
 	return Dispute{With: other, Round: roundAlarm}

@@ -144,7 +144,7 @@ func (s *Survey) readChain(f folder) {
 	}
 	if last != nil {
 		// The term of the last block stands for the synced term if that is unknown, or covers blocks that are missing.
-		s.Position = Position{foundedIn(s.Cluster), core.Term(last.Header.Term), Ref{last.Header.Height, last.Hash()}}
+		s.Position = Position{FoundedIn(s.Cluster), core.Term(last.Header.Term), Ref{last.Header.Height, last.Hash()}}
 	}
 	switch end := s.Position.Tip; {
 	case end.Height < promised:

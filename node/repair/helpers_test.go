@@ -2,7 +2,6 @@ package repair
 
 import (
 	"context"
-	"crypto/ed25519"
 	"encoding/binary"
 	"errors"
 	"testing"
@@ -15,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/storetest"
+	"github.com/baton-ha/baton/node/keyring"
 )
 
 // damaged returns a store with all blocks final, whose records were changed behind its back by edit.
@@ -43,7 +43,7 @@ var errNoPeer = errors.New("no peer is connected")
 func intact(s *blockstore.Store, blocks []*block.Block) bool {
 	for h, b := range blocks {
 		if _, err := s.CheckBlock(block.Height(h), b.Hash(),
-			storetest.Processor.Public().(ed25519.PublicKey)); err != nil {
+			&block.Signers{First: block.KeyOf(storetest.Processor)}); err != nil {
 			return false
 		}
 	}
@@ -77,7 +77,7 @@ func newWorld(s *blockstore.Store, blocks []*block.Block) *world {
 
 func (w *world) repairer() *Repairer {
 	key := storetest.Processor
-	r := New(Config{Store: w.Store, Key: key, Signer: key.Public().(ed25519.PublicKey), Genesis: w})
+	r := New(Config{Store: w.Store, Keys: keyring.Of(key), Signers: w.Signers(), Genesis: w})
 	r.Connect(w, w)
 	return r
 }
@@ -100,3 +100,5 @@ func (w *world) Block(ctx context.Context, h block.Height) (block.Final, error) 
 func (w *world) UrgentBlock(ctx context.Context, h block.Height) (block.Final, error) {
 	return w.fetch(ctx, h)
 }
+
+func (*world) Signers() block.Signers { return block.Signers{First: block.KeyOf(storetest.Processor)} }

@@ -11,7 +11,6 @@ package repair
 
 import (
 	"context"
-	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"maps"
@@ -26,6 +25,8 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/archive"
+	"github.com/baton-ha/baton/node/keyring"
 )
 
 const (
@@ -42,11 +43,11 @@ const (
 // Config has the settings and dependencies of a Repairer.
 type Config struct {
 	Store *blockstore.Store
-	// Key is the processor's key. A repaired block is signed again, which gives the same bytes (PROTOCOL R12). A
-	// replica has none, and takes the signature of the peer.
-	Key ed25519.PrivateKey
-	// Signer is the public part of that key.
-	Signer ed25519.PublicKey
+	// Keys are the processor keys. A block whose signature is damaged is signed again, which gives the same bytes
+	// (PROTOCOL R12). A replica has none, and takes the signature of a peer.
+	Keys *keyring.Ring
+	// Signers is the list of keys of the genesis file.
+	Signers block.Signers
 	// Genesis makes block 0: *base.Base.
 	Genesis interface{ MakeGenesis() (*block.Block, error) }
 	Logger  zerolog.Logger
@@ -56,6 +57,7 @@ type Config struct {
 type Chain interface {
 	Height() block.Height
 	Stored() block.Height
+	Signers() block.Signers
 	Final(h block.Height) (block.Final, error)
 	Receipt(tx block.Hash) (api.Receipt, bool, error)
 	Events(h block.Height) (*block.Events, error)
@@ -261,9 +263,6 @@ func (r *Repairer) check(ctx context.Context, h block.Height, want block.Hash) e
 		}
 		return err
 	}
-	if h > 0 && r.cfg.Key != nil {
-		f.Signature = block.Sign(r.cfg.Key, want)
-	}
 	r.writing.Lock()
 	defer r.writing.Unlock()
 	if _, err := r.findDamage(h, want); !blockstore.IsDamage(err) {
@@ -282,18 +281,30 @@ func (r *Repairer) check(ctx context.Context, h block.Height, want block.Hash) e
 // findDamage returns a *blockstore.CorruptionError if any record of the block is damaged, and the block if it can be
 // read.
 func (r *Repairer) findDamage(h block.Height, want block.Hash) (*block.Block, error) {
-	store := r.cfg.Store
-	b, err := store.CheckBlock(h, want, r.cfg.Signer)
+	store, signers := r.cfg.Store, r.signers(h)
+	b, err := store.CheckBlock(h, want, signers)
 	if err != nil || h == 0 || r.chain == nil || h > r.chain.Stored() {
 		return b, err
 	}
 	if _, err := store.Signature(h); !errors.Is(err, blockstore.ErrNotFound) {
 		return b, nil
 	}
-	if _, err := store.CheckBlock(h, want, r.cfg.Signer); errors.Is(err, blockstore.ErrPruned) {
+	if _, err := store.CheckBlock(h, want, signers); errors.Is(err, blockstore.ErrPruned) {
 		return nil, err // the signature was removed with the block
 	}
 	return b, &blockstore.CorruptionError{Op: "check signature", Height: h, Err: blockstore.ErrNotFound}
+}
+
+// signers returns the keys up to a committed height, nil if damage hides them.
+func (r *Repairer) signers(h block.Height) *block.Signers {
+	if r.chain != nil && h <= r.chain.Height() {
+		return new(r.chain.Signers())
+	}
+	signers, err := archive.StoredSigners(r.cfg.Store, r.cfg.Signers, h)
+	if err != nil {
+		return nil
+	}
+	return &signers
 }
 
 // intact returns the block without damage and where it comes from: b, if that could be read, the genesis file or a
@@ -301,8 +312,13 @@ func (r *Repairer) findDamage(h block.Height, want block.Hash) (*block.Block, er
 func (r *Repairer) intact(ctx context.Context, h block.Height, want block.Hash, b *block.Block) (f block.Final,
 	from string, err error,
 ) {
+	if signers := r.signers(h); b != nil && h > 0 && signers != nil && r.cfg.Keys != nil {
+		if key := r.cfg.Keys.Key(signers.At(h)); key != nil {
+			return block.Final{Block: b, Signature: block.Sign(key, want)}, "its own other records", nil
+		}
+	}
 	switch {
-	case b != nil && (h == 0 || r.cfg.Key != nil):
+	case b != nil && h == 0:
 		return block.Final{Block: b}, "its own other records", nil
 	case h == 0:
 		if b, err = r.cfg.Genesis.MakeGenesis(); err != nil {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/base"
@@ -149,6 +150,17 @@ func (*Replica) ProposeUpgrade(context.Context, string, bool) error { return not
 func (*Replica) RehearseUpgrade(context.Context, wire.RehearsalRequest) (wire.Rehearsal, error) {
 	return wire.Rehearsal{}, notMember()
 }
+
+// PrepareRotation implements api.AdminBackend.
+func (*Replica) PrepareRotation(bool) (wire.RotationRequest, error) {
+	return wire.RotationRequest{}, notMember()
+}
+
+// RotateProcessor implements api.AdminBackend.
+func (*Replica) RotateProcessor(context.Context, block.Grant, bool) error { return notMember() }
+
+// UseNodeKey implements api.AdminBackend.
+func (*Replica) UseNodeKey(block.Key) (wire.NodeKey, error) { return wire.NodeKey{}, notMember() }
 
 // CancelUpgrade implements api.AdminBackend.
 func (*Replica) CancelUpgrade(context.Context) error { return notMember() }

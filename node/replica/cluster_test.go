@@ -225,7 +225,7 @@ func TestReadsAreLinearizable(t *testing.T) {
 			}
 		}
 		b, err := replicas[0].api.LatestBlock(t.Context())
-		if err != nil || b.Verify(replicas[0].base.Final.Genesis().Hash(), w.genesis.Processor.PublicKey[:]) != nil {
+		if err != nil || b.Verify(replicas[0].base.Final.Genesis().Hash(), w.genesis.Signers()) != nil {
 			t.Errorf("newest block: %+v %v", b, err)
 		}
 	})

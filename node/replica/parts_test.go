@@ -155,7 +155,7 @@ func TestForgedBlock(t *testing.T) {
 		r := w.start(cfg)
 		w.until("it has the block", func() bool { return r.State().Height() == 1 })
 		b, err := r.api.LatestBlock(t.Context())
-		if err != nil || b.Height != 1 || b.Verify(b.ParentHash, w.genesis.Processor.PublicKey[:]) != nil ||
+		if err != nil || b.Height != 1 || b.Verify(b.ParentHash, w.genesis.Signers()) != nil ||
 			forged.Load() == 0 {
 			t.Errorf("after %d forged answers it shows %+v %v", forged.Load(), b, err)
 		}

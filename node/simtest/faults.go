@@ -151,7 +151,7 @@ var recoveryKinds = []faultKind{
 // operatorKinds are the names of the other kinds in which a person acts or errs.
 var operatorKinds = []string{"emptied-disk", restoredDisk, "remove", "transfer", "clock-years-ahead", "late-client"}
 
-func allKinds() []faultKind { return slices.Concat(faultKinds, bridgeKinds, recoveryKinds) }
+func allKinds() []faultKind { return slices.Concat(faultKinds, bridgeKinds, recoveryKinds, keyKinds) }
 
 // of returns the part of d that the force of the fault gives.
 func (f *Fault) of(d time.Duration) time.Duration { return time.Duration(f.Force * float64(d)) }

@@ -27,7 +27,7 @@ func longRuns(t *testing.T, operator bool) *long.Suite {
 		file = "testdata/operator.json"
 		about = "whole nodes, and what people do by hand: simtest.DrawOperatorPlan"
 		rare = append([]string{"recoveries", "restores"}, operatorKinds...)
-		for _, k := range recoveryKinds {
+		for _, k := range slices.Concat(recoveryKinds, keyKinds) {
 			rare = append(rare, k.name)
 		}
 	}

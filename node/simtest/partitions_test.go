@@ -20,10 +20,12 @@ type payer struct {
 	nonce uint64
 }
 
-func newPayer(t *testing.T, size int) *payer {
+// newPayer starts a cluster with some rules switched off.
+func newPayer(t *testing.T, size int, breaks ...string) *payer {
 	t.Helper()
 	key := publicKey(newKey(1, 2, 0))
-	c, err := newCluster(Options{Seed: 1, Plan: &Plan{Nodes: size}}, map[string]uint64{fmt.Sprintf("%x", key): 1000})
+	o := Options{Seed: 1, Plan: &Plan{Nodes: size}, Break: breaks}
+	c, err := newCluster(o, map[string]uint64{fmt.Sprintf("%x", key): 1000})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,6 +1,7 @@
 package simtest
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -26,7 +27,7 @@ type Plan struct {
 
 // Fault is a fault of a plan.
 type Fault struct {
-	ID    int // position in the complete plan, from 1
+	ID    int // in the order of the draw, from 1
 	At    time.Duration
 	Kind  string
 	On    int           // machine, counted from 0, or atLeader; replicas come last
@@ -77,7 +78,7 @@ func DrawPlan(seed uint64, d time.Duration, without ...string) *Plan {
 }
 
 // DrawOperatorPlan returns a short plan with what people do by hand: one or two recoveries or other acts, each right
-// after an ordinary fault.
+// after an ordinary fault, and up to two rotations of the processor key at any time.
 func DrawOperatorPlan(seed uint64) *Plan {
 	rng := rand.New(rand.NewPCG(seed, 4))
 	p := &Plan{
@@ -101,6 +102,10 @@ func DrawOperatorPlan(seed uint64) *Plan {
 			p.add(rng, &kinds[rng.IntN(len(kinds))], p.For)
 		}
 	}
+	for range rng.IntN(3) {
+		p.add(rng, &keyKinds[rng.IntN(len(keyKinds))], between(rng, 0, p.For+time.Second))
+	}
+	slices.SortStableFunc(p.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
 	p.For += 2 * time.Second
 	return p
 }

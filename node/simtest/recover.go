@@ -205,6 +205,7 @@ func (d *disaster) found(founders []*machine) *recovery.Founding {
 	for _, m := range founders {
 		ids = append(ids, m.id)
 	}
+	d.shareValidKey(founders)
 	named := block.Height(0)
 	for _, i := range d.rng.Perm(len(founders)) {
 		m := founders[i]
@@ -231,11 +232,20 @@ func (d *disaster) found(founders []*machine) *recovery.Founding {
 	if !d.await("the founders have a leader", func() bool { return allReady(founders) }) {
 		return nil
 	}
+	if !d.until(5*time.Second, func() bool { return rotated(founders[0]) }) {
+		d.rotateUntilDone(founders[0], true, true) // no founder has the present key
+	}
 	f := founders[0].show().Founding
 	if f != nil && named > f.Final.Height+1 {
 		d.problem("I16: recover start has promised block %d, the founding only %d", named-1, f.Final.Height)
 	}
 	return f
+}
+
+// rotated reports whether the recovered cluster of a machine has replaced the processor key.
+func rotated(m *machine) bool {
+	n := m.node()
+	return n != nil && n.Signers().Newest().Founded == n.Founded()
 }
 
 // meet lets the new cluster make blocks, and then brings machines of the old one back. It returns the machines whose

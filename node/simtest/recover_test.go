@@ -36,8 +36,7 @@ var recoveries = []struct {
 func problemsOf(t *testing.T, tell func(p *payer, a, b, c *machine), breaks ...string) (problems string) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		p := newPayer(t, 3)
-		p.breaks = breaks
+		p := newPayer(t, 3, breaks...)
 		order := []*machine{p.leader()}
 		for _, m := range p.machines {
 			if m != order[0] {
@@ -168,14 +167,16 @@ func differentArchives(p *payer, a, _, _ *machine) {
 	}
 }
 
+// The node wants a state that the old cluster has committed.
 func emptyNodeJoins(p *payer, a, b, _ *machine) {
 	p.pay(a, 45)
 	file := p.export(a, true)
 	lose(p.machines...)
 	p.recoverAlone(a, file)
 	p.pay(a, 1)
+	b.config.Sync.Mode = "from:47"
 	b.start()
-	if !p.until(5*time.Second, func() bool { return b.height() == 49 }) {
+	if !p.until(5*time.Second, func() bool { return b.height() == 50 }) {
 		p.problem("I14: the empty node is at block %d", b.height())
 	}
 }
@@ -203,7 +204,7 @@ func oldMachinesReturn(p *payer, a, b, c *machine) {
 	p.restart(c)
 	says(c, "two histories")
 	p.isolate(c, false)
-	if f := c.show().Forks; len(f) != 1 || f[0].Common != 3 || len(f[0].Own.Transactions) != 1 ||
+	if f := c.show().Forks; len(f) != 1 || f[0].Common != 3 || len(f[0].Own.Transactions) != 2 || // with the rotation
 		len(f[0].Other.Transactions) != 2 {
 		p.t.Errorf("the histories are %+v", f)
 	}
@@ -267,10 +268,11 @@ func TestSecondRecovery(t *testing.T) {
 		lose(a)
 		p.halt(b)
 		p.recoverAlone(c)
+		p.await("the new cluster has its key", func() bool { return c.height() == 4 })
 		p.halt(c)
 		for _, file := range lost {
 			o := recovery.Options{Nodes: []string{c.id}, Sources: []recovery.Source{{Archive: bytes.NewReader(file)}}}
-			if _, err := c.recoverStart(o); !errors.Is(err, archive.ErrRefused) || c.show().FinalHeight != 3 {
+			if _, err := c.recoverStart(o); !errors.Is(err, archive.ErrRefused) || c.show().FinalHeight != 4 {
 				p.problem("an archive with lost blocks: %v", err)
 			}
 		}

@@ -186,6 +186,7 @@ func (c *Client) blocks(ctx context.Context, names []string, req blockRequest, f
 	to block.Height,
 ) iter.Seq2[block.Final, error] {
 	return func(yield func(block.Final, error) bool) {
+		c.learnKeysOnce(ctx)
 		var below block.Hash // of the last yielded block
 		for next := max(from, 1); next <= to; {
 			var got []block.Final
@@ -213,7 +214,7 @@ func (c *Client) fetchVerified(
 	ctx context.Context, s *source, req blockRequest, from, to block.Height, below block.Hash,
 ) (got []block.Final, err error) {
 	err = s.blocks(ctx, req, from, to, func(f block.Final) error {
-		if err := c.verify(f, below); err != nil {
+		if err := c.verify(ctx, s, f, below); err != nil {
 			return err
 		}
 		below = f.Block.Hash()
@@ -228,11 +229,16 @@ func (c *Client) fetchVerified(
 }
 
 // verify checks a block. If below is not zero, the block must link to it.
-func (c *Client) verify(f block.Final, below block.Hash) error {
+func (c *Client) verify(ctx context.Context, s *source, f block.Final, below block.Hash) (err error) {
 	h := &f.Block.Header
+	signed := false
+	if h.ChainID == c.cfg.ChainID && (c.cfg.Genesis.IsZero() || h.Genesis == c.cfg.Genesis) {
+		signed, err = c.signed(ctx, s, f)
+	}
 	switch {
-	case h.ChainID != c.cfg.ChainID, !c.cfg.Genesis.IsZero() && h.Genesis != c.cfg.Genesis,
-		!block.VerifySignature(c.cfg.Key, f.Block.Hash(), f.Signature):
+	case err != nil:
+		return err
+	case !signed:
 		return protocolViolation("block %d is not signed by the processor of this chain", h.Height)
 	case !below.IsZero() && h.Parent != below, h.Height == 1 && !c.cfg.Genesis.IsZero() && h.Parent != c.cfg.Genesis:
 		return protocolViolation("block %d does not link to the block below it", h.Height)

@@ -2,7 +2,6 @@ package statesync
 
 import (
 	"context"
-	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"maps"
@@ -10,6 +9,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -74,8 +74,8 @@ type ClientConfig struct {
 	Genesis block.Hash
 	// Cluster is the cluster whose commit certificates count (PROTOCOL R3). It may be nil.
 	Cluster Cluster
-	// Key is the processor's public key, from the genesis file.
-	Key ed25519.PublicKey
+	// Signers has at least the keys of the genesis file. The client learns of later keys from the peers.
+	Signers SignerList
 	// Trusted is the trusted block. The client accepts only blocks that are linked to it by headers.
 	Trusted TrustedBlock
 	Peers   PeerList
@@ -116,6 +116,10 @@ type Client struct {
 	progress      progress
 	sizes         sizes
 	peak          int // most tasks that the last transfer had at a time, for tests
+
+	askedForKeys atomic.Bool
+	keysMu       sync.Mutex
+	learned      block.Signers // without rotations until a peer has shown one
 
 	mu      sync.Mutex
 	sources map[string]*source

@@ -3,7 +3,7 @@
 //
 // # Promise
 //
-//   - The client accepts only data that the processor key of the genesis file signed, or that a signed block covers by
+//   - The client accepts only data that the processor key of its height has signed, or that a signed block covers by
 //     hashes. It verifies every state node before it stores the node. With a [TrustedBlock] it also checks that the
 //     chain contains that block.
 //   - A peer that is slow, unreachable or sends wrong data only costs time. The client pauses that peer and uses
@@ -41,6 +41,9 @@
 //	GET /sync/v1/events?below=HEIGHT
 //	    u64 height || encoded events: the newest events of the application below a height. Not verified here: the
 //	    state and the next events have their hash.
+//	GET /sync/v1/keys
+//	    rotation (package block)...: all rotations of the processor key. The client asks all peers before it chooses a
+//	    state and before its first blocks, and a peer again whose block has an unknown signer.
 //	GET /sync/v1/repair?from=HEIGHT&to=HEIGHT
 //	    The same as blocks, only on the peer port, and without the limits of the server. For a member whose work waits
 //	    for a block.
@@ -91,6 +94,5 @@
 // # Limits
 //
 // Two states share a part only if the whole part is equal. When a transfer continues with a newer state, it fetches
-// changed parts (about
-// 1 MiB each) again. Rotations of the processor key are not supported yet.
+// changed parts (about 1 MiB each) again.
 package statesync

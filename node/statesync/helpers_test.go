@@ -22,6 +22,8 @@ import (
 
 var processor, otherKey = storetest.Key(1), storetest.Key(2)
 
+var signers = block.Signers{First: block.KeyOf(processor)}
+
 func public(k ed25519.PrivateKey) ed25519.PublicKey { return k.Public().(ed25519.PublicKey) }
 
 // world is one chain with the stores of its nodes.
@@ -160,7 +162,7 @@ func (w *world) peer(name string, h http.Handler) Peer {
 
 func (w *world) config(peers ...Peer) ClientConfig {
 	return ClientConfig{
-		ChainID: testChain, Genesis: w.blocks[0].Hash(), Cluster: inTestCluster{}, Key: public(processor),
+		ChainID: testChain, Genesis: w.blocks[0].Hash(), Cluster: inTestCluster{}, Signers: FixedSigners(signers),
 		Peers:    FixedPeers(peers),
 		Patience: 5 * time.Second, Logger: zerolog.Nop(),
 	}
@@ -210,7 +212,7 @@ func (w *world) checkStore(fs vfs.FS, s *blockstore.Store, b *block.Block) {
 	if err := s.Close(); err != nil {
 		w.tb.Fatal(err)
 	}
-	rep, err := blockstore.VerifyDir(fs, storetest.Dir, public(processor), w.blocks[0].Hash())
+	rep, err := blockstore.VerifyDir(fs, storetest.Dir, &signers, w.blocks[0].Hash())
 	if err != nil {
 		w.tb.Fatal(err)
 	}

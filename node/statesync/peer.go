@@ -301,8 +301,8 @@ func (l *limitedReader) Read(buf []byte) (int, error) {
 	return n, err
 }
 
-// fetchStates requests the stored states of the source, around a height unless at is 0. It verifies the chain and the
-// signatures.
+// fetchStates requests the stored states of the source, around a height unless at is 0. It checks the chain, and no
+// signature.
 func (s *source) fetchStates(ctx context.Context, c *ClientConfig, at block.Height) (stateList, error) {
 	q := url.Values{}
 	if at > 0 {
@@ -325,17 +325,21 @@ func (s *source) fetchStates(ctx context.Context, c *ClientConfig, at block.Heig
 			got.list[i].cterm = 0
 		}
 	}
-	all := got.list
-	if got.tip != nil {
-		all = append([]signedHeader{*got.tip}, all...)
+	return got, nil
+}
+
+// verify returns a protocol violation unless each block of the list has the signature of its height's key.
+func (l *stateList) verify(signers block.Signers) error {
+	all := l.list
+	if l.tip != nil {
+		all = append([]signedHeader{*l.tip}, all...)
 	}
 	for i := range all {
 		h := &all[i]
-		if h.ChainID != c.ChainID || h.Genesis != c.Genesis || h.Height == 0 ||
-			!block.VerifySignature(c.Key, h.hash, h.sig) {
-			return stateList{}, protocolViolation("block %d (%v) is not signed by the processor of this chain",
-				h.Height, h.hash)
+		if h.ChainID != l.chainID || h.Genesis != l.genesis || h.Height == 0 ||
+			!signers.Verify(h.Height, h.hash, h.sig) {
+			return protocolViolation("block %d (%v) is not signed by the processor of this chain", h.Height, h.hash)
 		}
 	}
-	return got, nil
+	return nil
 }

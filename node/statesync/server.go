@@ -30,6 +30,8 @@ type ServerConfig struct {
 	Store *blockstore.Store
 	// Chain may have the newest blocks earlier than the store. Nil stands for a store whose states are never pruned.
 	Chain Chain
+	// Signers has the rotations of the processor key. Nil means none.
+	Signers SignerList
 	// Cluster is named to members in each answer. It may be nil.
 	Cluster Cluster
 	// ChainID and Genesis identify the chain. Genesis is the hash of block 0.
@@ -121,6 +123,7 @@ func NewServer(cfg ServerConfig) *Server {
 	s.mux.HandleFunc("GET "+pathBlocks, s.answer(s.serveBlocks))
 	s.mux.HandleFunc("GET "+pathHeaders, s.answer(s.serveHeaders))
 	s.mux.HandleFunc("GET "+pathEvents, s.answer(s.serveEvents))
+	s.mux.HandleFunc("GET "+pathKeys, s.answer(s.serveKeys))
 	repair := s.answer(s.serveRepair)
 	fromMember := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if cfg.Cluster != nil {

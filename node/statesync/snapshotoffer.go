@@ -108,7 +108,6 @@ func (c *Client) findOffer(ctx context.Context, at block.Height) (Offer, error) 
 
 // candidates requests the states of all peers. The result is sorted by height, highest first.
 func (c *Client) candidates(ctx context.Context, at block.Height) (out []*candidate, tip block.Height, err error) {
-	var mu sync.Mutex
 	byHeight := map[block.Height]*candidate{}
 	var forked error
 	add := func(h signedHeader) *candidate {
@@ -123,26 +122,25 @@ func (c *Client) candidates(ctx context.Context, at block.Height) (out []*candid
 		}
 		return have
 	}
-	err = c.askAll(ctx, func(ctx context.Context, s *source) error {
-		ctx, cancel := context.WithTimeout(ctx, offerTimeout)
-		defer cancel()
-		got, err := s.fetchStates(ctx, &c.cfg, at)
-		if err != nil {
-			return err
-		}
-		mu.Lock()
-		defer mu.Unlock()
-		if got.tip != nil {
+	lists, err := c.stateLists(ctx, at)
+	// A replaced key may have leaked. So its states count only if the caller asks for an old height (PROTOCOL K3).
+	oldest := block.Height(0)
+	if at == 0 {
+		oldest = c.signers(c.cfg.Genesis).Newest().From
+	}
+	for name, got := range lists {
+		if got.tip != nil && got.tip.Height >= oldest {
 			tip = max(tip, got.tip.Height)
 			add(*got.tip)
 		}
 		for _, h := range got.list {
-			have := add(h)
-			have.cterm = max(have.cterm, h.cterm)
-			have.peers = append(have.peers, s.Name)
+			if h.Height >= oldest {
+				have := add(h)
+				have.cterm = max(have.cterm, h.cterm)
+				have.peers = append(have.peers, name)
+			}
 		}
-		return nil
-	})
+	}
 	if err := errors.Join(err, forked); err != nil {
 		return nil, 0, err
 	}
@@ -154,6 +152,35 @@ func (c *Client) candidates(ctx context.Context, at block.Height) (out []*candid
 	}
 	slices.SortFunc(out, func(a, b *candidate) int { return cmp.Compare(b.Height, a.Height) })
 	return out, tip, nil
+}
+
+// stateLists returns the verified states of all peers, by name. It verifies them when all peers have shown their keys.
+func (c *Client) stateLists(ctx context.Context, at block.Height) (map[string]stateList, error) {
+	var mu sync.Mutex
+	answers := map[*source]stateList{}
+	err := c.askAll(ctx, func(ctx context.Context, s *source) error {
+		ctx, cancel := context.WithTimeout(ctx, offerTimeout)
+		defer cancel()
+		got, err := s.fetchStates(ctx, &c.cfg, at)
+		if err == nil {
+			err = c.learnKeys(ctx, s, c.cfg.Genesis)
+		}
+		if err == nil {
+			mu.Lock()
+			answers[s] = got
+			mu.Unlock()
+		}
+		return err
+	})
+	lists, signers := map[string]stateList{}, c.signers(c.cfg.Genesis)
+	for s, got := range answers {
+		if err := got.verify(signers); err != nil {
+			c.recordResult(ctx, s, err)
+		} else {
+			lists[s.Name] = got
+		}
+	}
+	return lists, err
 }
 
 // chooseState returns the index of the best candidate for a height, or of the best new one if at is 0. The candidates

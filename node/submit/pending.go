@@ -98,7 +98,8 @@ func (t *Tracker) start(ctx context.Context, raw []*block.Tx) []started {
 	list := make([]started, len(raw))
 	parsed := t.cfg.Executor.ParseRequest(raw)
 	now := t.cfg.Pool.Uptime()
-	before := t.cfg.Chain.State()
+	first := t.cfg.Chain.State()
+	before, current := first, false
 	for i, result := range parsed {
 		s := &list[i]
 		if err := Refusal(t.cfg.Executor, t.cfg.Chain, result); err != nil {
@@ -106,9 +107,18 @@ func (t *Tracker) start(ctx context.Context, raw []*block.Tx) []started {
 			continue
 		}
 		used, r, err := t.usedNonce(ctx, result.Tx, before)
+		if _, refused := errors.AsType[*chain.TxError](err); refused && !current {
+			// The account may have got its key in a block that this node does not have yet.
+			if now, failed := t.cfg.Reader.ConsistentState(ctx); failed != nil {
+				err = failed
+			} else {
+				before, current = now, true
+				used, r, err = t.usedNonce(ctx, result.Tx, before)
+			}
+		}
 		switch {
 		case err != nil:
-			s.answer.Err = t.cfg.Reader.ClientError(before, err)
+			s.answer.Err = t.cfg.Reader.ClientError(before, ClientError(err))
 		case used:
 			s.answer.Receipt = r
 		case t.cfg.RequireGenesis && !result.Tx.NamesGenesis():
@@ -120,7 +130,7 @@ func (t *Tracker) start(ctx context.Context, raw []*block.Tx) []started {
 	}
 	added := t.add(list)
 	// A transaction may have become final after its nonce was looked up and before it was pending.
-	if st := t.cfg.Chain.State(); st != before {
+	if st := t.cfg.Chain.State(); st != first {
 		for _, p := range added {
 			//nolint:contextcheck // p outlives the request
 			if used, r, err := t.usedNonce(t.ctx, p.tx, st); used && err == nil {
@@ -139,7 +149,7 @@ func (t *Tracker) start(ctx context.Context, raw []*block.Tx) []started {
 func Refusal(ex *chain.Executor, final Chain, p chain.Parsed) error {
 	if p.Fault == nil {
 		if p.Tx.LeaderOnly() {
-			return &chain.TxError{Kind: chain.Rejected, Message: "only the leader sends " + p.Tx.Upgrade().Type}
+			return &chain.TxError{Kind: chain.Rejected, Message: "only the leader sends " + p.Tx.Messages()[0].Type}
 		}
 		return nil
 	}
@@ -222,18 +232,19 @@ func (t *Tracker) enqueue(p *pending) {
 
 // usedNonce reports whether the state of a final block has used the transaction's nonce. Then the transaction is final,
 // with this receipt, or the error is its answer. A nonce that is not used needs no look-up. Where this node lacks old
-// receipts, usedNonce asks other members and waits for them.
+// receipts, usedNonce asks other members and waits for them. With an unused nonce the error is a *chain.TxError if the
+// transaction's keys may not act for its account: strangers must not fill its places in the pool (PROTOCOL K7).
 func (t *Tracker) usedNonce(ctx context.Context, tx *chain.Tx, st *chain.State) (bool, api.Receipt, error) {
-	acc, err := st.Account(tx.Sender())
-	if err != nil {
-		return false, api.Receipt{}, err
+	next, fault, err := st.CheckSender(tx)
+	if fault != nil {
+		err = fault
 	}
-	if tx.Nonce() >= acc.Nonce {
-		return false, api.Receipt{}, nil
+	if err != nil || tx.Nonce() >= next {
+		return false, api.Receipt{}, err
 	}
 	r, found, err := t.receiptOfUsedNonce(ctx, tx.Hash())
 	if err == nil && !found {
-		err = api.BadNonce(acc.Nonce)
+		err = api.BadNonce(next)
 	}
 	return true, r, err
 }

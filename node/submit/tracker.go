@@ -72,8 +72,9 @@ type History interface {
 	Receipt(ctx context.Context, tx block.Hash) (r api.Receipt, found bool, err error)
 }
 
-// Reader turns the error of a read into the answer for a client, see reads.Reader.
+// Reader reads the newest state, and turns the error of a read into the answer for a client, see reads.Reader.
 type Reader interface {
+	ConsistentState(ctx context.Context) (*chain.State, error)
 	ClientError(st *chain.State, err error) error
 }
 

@@ -307,6 +307,8 @@ func (b *bench) reject(reason chain.ErrorKind) func(*chain.Tx, core.Term, execut
 	}
 }
 
+func (b *bench) ConsistentState(context.Context) (*chain.State, error) { return b.State(), nil }
+
 func (b *bench) State() *chain.State {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/ed25519"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -79,8 +78,9 @@ func fetchState(ctx context.Context, url, dir string, h block.Height) (m transfe
 	begun := time.Now()
 	defer func() { m.Seconds = time.Since(begun).Seconds() }()
 	c := statesync.NewClient(statesync.ClientConfig{
-		ChainID: syncChain, Genesis: syncGenesis().Hash(), Key: syncKey().Public().(ed25519.PublicKey),
-		Peers: statesync.FixedPeers{{Name: "server", URL: url}}, Logger: zerolog.New(os.Stderr),
+		ChainID: syncChain, Genesis: syncGenesis().Hash(),
+		Signers: statesync.FixedSigners{First: block.KeyOf(syncKey())},
+		Peers:   statesync.FixedPeers{{Name: "server", URL: url}}, Logger: zerolog.New(os.Stderr),
 	})
 	o, err := c.At(ctx, h)
 	if err != nil {

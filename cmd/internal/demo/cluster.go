@@ -126,7 +126,7 @@ func (c *cluster) verifyFolders(app chain.App) error {
 	var wg sync.WaitGroup
 	for i, n := range c.Nodes {
 		wg.Go(func() {
-			report, err := blockstore.VerifyDir(nil, n.Data, c.Genesis.Processor.PublicKey[:], genesis.Hash())
+			report, err := blockstore.VerifyDir(nil, n.Data, new(c.Genesis.Signers()), genesis.Hash())
 			if err == nil && !report.OK() {
 				err = fmt.Errorf("data folder of %s: %w", n.ID, errors.Join(report.Problems...))
 			}

@@ -1,8 +1,6 @@
 package wire
 
 import (
-	"crypto/ed25519"
-	"encoding/hex"
 	"errors"
 	"fmt"
 
@@ -47,15 +45,20 @@ type Tx struct {
 	Hash      block.Hash      `json:"hash"`
 	Payload   string          `json:"payload"`
 	Signature block.Signature `json:"signature"`
+	// Signatures is as in [TxRequest].
+	Signatures []block.KeySignature `json:"signatures,omitempty"`
 }
+
+// Raw returns the transaction as its block has it.
+func (t *Tx) Raw() *block.Tx { return (&TxRequest{t.Payload, t.Signature, t.Signatures}).Tx() }
 
 // Blocks is the answer to GET /v1/blocks, in ascending order.
 type Blocks struct {
 	Blocks []*Block `json:"blocks"`
 }
 
-// NewBlock returns the JSON form of f, signed by signer.
-func NewBlock(f block.Final, signer [ed25519.PublicKeySize]byte) *Block {
+// NewBlock returns the JSON form of f, on the chain of these signers.
+func NewBlock(f block.Final, signers block.Signers) *Block {
 	h := &f.Block.Header
 	b := &Block{
 		Height: h.Height, Hash: f.Block.Hash(), ParentHash: h.Parent, Time: h.TimeMs, ChainID: h.ChainID,
@@ -63,9 +66,9 @@ func NewBlock(f block.Final, signer [ed25519.PublicKeySize]byte) *Block {
 		Transactions: make([]Tx, len(f.Block.Txs)),
 	}
 	for i, tx := range f.Block.Txs {
-		b.Transactions[i] = Tx{Hash: tx.Hash(), Payload: string(tx.Payload), Signature: tx.Signature}
+		b.Transactions[i] = Tx{tx.Hash(), string(tx.Payload), tx.Signature, tx.Signatures}
 	}
-	b.Signature, b.Signer = signedBy(f, signer)
+	b.Signature, b.Signer = signedBy(f, signers)
 	return b
 }
 
@@ -78,7 +81,10 @@ func (b *Block) Recompute() (block.Hash, error) {
 	}
 	txs := make([]*block.Tx, len(b.Transactions))
 	for i, tx := range b.Transactions {
-		txs[i] = &block.Tx{Payload: []byte(tx.Payload), Signature: tx.Signature}
+		if len(tx.Signatures) > block.MaxTxSignatures {
+			return block.Hash{}, fmt.Errorf("block %d: %d signatures: %w", b.Height, len(tx.Signatures), ErrBadBlock)
+		}
+		txs[i] = tx.Raw()
 		if got := txs[i].Hash(); got != tx.Hash {
 			return block.Hash{}, fmt.Errorf("block %d: transaction %d has hash %s, not the stated %s: %w",
 				b.Height, i, got, tx.Hash, ErrBlockHash)
@@ -100,10 +106,10 @@ func (b *Block) Recompute() (block.Hash, error) {
 	return got, nil
 }
 
-// Verify checks the block's hash, that its chain has the block 0 with the hash genesis, and its signature under the
-// processor's public key. The caller must have both from a trusted source, such as the genesis file. The error matches
-// [ErrBadBlock], [ErrBlockHash], [ErrOtherChain], [ErrUnsigned] or [ErrBlockSignature].
-func (b *Block) Verify(genesis block.Hash, pub ed25519.PublicKey) error {
+// Verify checks the block's hash, that its chain has the block 0 with the hash genesis, and its signature by the
+// key of its height. The caller must have genesis and signers from a trusted source, such as the genesis file. The
+// error matches [ErrBadBlock], [ErrBlockHash], [ErrOtherChain], [ErrUnsigned] or [ErrBlockSignature].
+func (b *Block) Verify(genesis block.Hash, signers block.Signers) error {
 	hash, err := b.Recompute()
 	if err != nil {
 		return err
@@ -111,7 +117,7 @@ func (b *Block) Verify(genesis block.Hash, pub ed25519.PublicKey) error {
 	if err := checkGenesis(b.Height, b.ChainID, b.ChainGenesis(), genesis); err != nil {
 		return err
 	}
-	return verifySignature(pub, b.Height, hash, b.Signature, b.Signer)
+	return verifySignature(signers, b.Height, hash, b.Signature, b.Signer)
 }
 
 // ChainGenesis returns the stated hash of block 0 of the block's chain.
@@ -130,8 +136,8 @@ func checkGenesis(height block.Height, chainID string, have, want block.Hash) er
 	return nil
 }
 
-// verifySignature checks the signature of a block under the processor's public key.
-func verifySignature(pub ed25519.PublicKey, height block.Height, hash block.Hash, signature, signer string) error {
+// verifySignature checks the signature of a block by the key of its height.
+func verifySignature(signers block.Signers, height block.Height, hash block.Hash, signature, signer string) error {
 	if signature == "" {
 		return fmt.Errorf("block %d: %w", height, ErrUnsigned)
 	}
@@ -139,16 +145,16 @@ func verifySignature(pub ed25519.PublicKey, height block.Height, hash block.Hash
 	if err != nil {
 		return fmt.Errorf("block %d: %w: %w", height, ErrBadBlock, err)
 	}
-	if !block.VerifySignature(pub, hash, sig) {
+	if !signers.Verify(height, hash, sig) {
 		return fmt.Errorf("block %d: signature by %s: %w", height, signer, ErrBlockSignature)
 	}
 	return nil
 }
 
 // signedBy returns signature and signer for the JSON of a block. Both are empty for genesis.
-func signedBy(f block.Final, signer [ed25519.PublicKeySize]byte) (signature, by string) {
+func signedBy(f block.Final, signers block.Signers) (signature, by string) {
 	if f.Block.Header.Height == 0 {
 		return "", ""
 	}
-	return f.Signature.String(), hex.EncodeToString(signer[:])
+	return f.Signature.String(), signers.At(f.Block.Header.Height).String()
 }

@@ -1,7 +1,6 @@
 package wire
 
 import (
-	"crypto/ed25519"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -88,7 +87,7 @@ type StateEntry struct {
 }
 
 // StateProof proves that the state after a signed block had an entry, or had no entry with that key.
-// [StateProof.Verify] needs only the hash of block 0 and the processor's public key.
+// [StateProof.Verify] needs only the hash of block 0 and the keys of the genesis file.
 type StateProof struct {
 	Key     Hex  `json:"key"`
 	Present bool `json:"present"`
@@ -102,21 +101,22 @@ type StateProof struct {
 	BlockHash block.Hash `json:"block_hash"`
 	Signature string     `json:"signature"`
 	Signer    string     `json:"signer"`
+	// Rotations lead from the key of the genesis file to Signer.
+	Rotations []block.Rotation `json:"rotations,omitempty"`
 }
 
-// NewStateProof returns a proof. f is the block, signed by signer, and nodes come from [merkle.Map.Prove] on the state
-// after f.
+// NewStateProof returns a proof. f is the block. signers and nodes ([merkle.Map.Prove]) come from the state after f.
 func NewStateProof(
-	f block.Final, signer [ed25519.PublicKeySize]byte, key, value []byte, present bool, nodes [][]byte,
+	f block.Final, signers block.Signers, key, value []byte, present bool, nodes [][]byte,
 ) *StateProof {
 	p := &StateProof{
 		Key: key, Present: present, Value: value, Nodes: make([]Hex, len(nodes)), Header: NewHeader(&f.Block.Header),
-		BlockHash: f.Block.Hash(),
+		BlockHash: f.Block.Hash(), Rotations: signers.Rotations,
 	}
 	for i, n := range nodes {
 		p.Nodes[i] = n
 	}
-	p.Signature, p.Signer = signedBy(f, signer)
+	p.Signature, p.Signer = signedBy(f, signers)
 	return p
 }
 
@@ -145,13 +145,14 @@ func (p *StateProof) Recompute() (block.Hash, error) {
 	return hash, nil
 }
 
-// Verify checks the proof, that its chain has the block 0 with the hash genesis, and the block's signature under the
-// processor's public key. The caller must have both from a trusted source, such as the genesis file.
+// Verify checks the proof, that its chain has the block 0 with the hash genesis, and the block's signature by the key
+// of its height. The caller must have genesis and signers from a trusted source, such as the genesis file. The
+// rotations of the proof count as far as signers has no newer ones.
 //
 // If it returns nil, Key had Value (or no value, if Present is false) after the block Header.Height of that chain. The
-// error matches one of [StateProof.Recompute], [ErrOtherChain], [ErrBlockSignature] or [ErrUnsigned]. A proof of
-// height 0 is always unsigned.
-func (p *StateProof) Verify(genesis block.Hash, pub ed25519.PublicKey) error {
+// error matches one of [StateProof.Recompute], [ErrOtherChain], [ErrBlockSignature], [ErrUnsigned] or one of
+// [block.Signers.Merge]. A proof of height 0 is always unsigned.
+func (p *StateProof) Verify(genesis block.Hash, signers block.Signers) error {
 	hash, err := p.Recompute()
 	if err != nil {
 		return err
@@ -159,7 +160,10 @@ func (p *StateProof) Verify(genesis block.Hash, pub ed25519.PublicKey) error {
 	if err := checkGenesis(p.Header.Height, p.Header.ChainID, p.ChainGenesis(), genesis); err != nil {
 		return err
 	}
-	return verifySignature(pub, p.Header.Height, hash, p.Signature, p.Signer)
+	if signers, err = signers.Merge(genesis, p.Rotations); err != nil {
+		return err
+	}
+	return verifySignature(signers, p.Header.Height, hash, p.Signature, p.Signer)
 }
 
 // ChainGenesis returns the stated hash of block 0 of the proof's chain.

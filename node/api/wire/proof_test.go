@@ -17,7 +17,7 @@ var (
 	otherSeed = ed25519.NewKeyFromSeed(bytes.Repeat([]byte{8}, ed25519.SeedSize))
 )
 
-func publicOf(k ed25519.PrivateKey) ed25519.PublicKey { return k.Public().(ed25519.PublicKey) }
+func signersOf(k ed25519.PrivateKey) block.Signers { return block.Signers{First: block.KeyOf(k)} }
 
 // proofOf returns a proof of key under a signed block whose state has the keys k0 to k99.
 func proofOf(tb testing.TB, key string, height block.Height) *StateProof {
@@ -43,7 +43,7 @@ func proofOf(tb testing.TB, key string, height block.Height) *StateProof {
 		tb.Fatal(err)
 	}
 	f := block.Final{Block: b, Signature: block.Sign(proofKey, b.Hash())}
-	return NewStateProof(f, [32]byte(publicOf(proofKey)), []byte(key), value, ok, nodes)
+	return NewStateProof(f, signersOf(proofKey), []byte(key), value, ok, nodes)
 }
 
 func TestStateProof(t *testing.T) {
@@ -56,11 +56,11 @@ func TestStateProof(t *testing.T) {
 		if err != nil || account != nil || entry != nil {
 			t.Fatal(err)
 		}
-		if err := p.Verify(block.Hash{7}, publicOf(proofKey)); err != nil || string(p.Value) != want ||
+		if err := p.Verify(block.Hash{7}, signersOf(proofKey)); err != nil || string(p.Value) != want ||
 			p.Present != (want != "") {
 			t.Errorf("%s: %q %t %v", key, p.Value, p.Present, err)
 		}
-		if err := p.Verify(block.Hash{7}, publicOf(otherSeed)); !errors.Is(err, ErrBlockSignature) {
+		if err := p.Verify(block.Hash{7}, signersOf(otherSeed)); !errors.Is(err, ErrBlockSignature) {
 			t.Errorf("%s under another key: %v", key, err)
 		}
 	}
@@ -97,12 +97,12 @@ func TestStateProofIsBound(t *testing.T) {
 	} {
 		p := proofOf(t, "k7", 5)
 		c.edit(p)
-		if err := p.Verify(block.Hash{7}, publicOf(proofKey)); !errors.Is(err, c.want) {
+		if err := p.Verify(block.Hash{7}, signersOf(proofKey)); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", name, err, c.want)
 		}
 	}
 	zero := proofOf(t, "k7", 0)
-	if err := zero.Verify(zero.BlockHash, publicOf(proofKey)); !errors.Is(err, ErrUnsigned) {
+	if err := zero.Verify(zero.BlockHash, signersOf(proofKey)); !errors.Is(err, ErrUnsigned) {
 		t.Errorf("genesis: %v", err)
 	}
 }
@@ -163,7 +163,7 @@ func FuzzStateProof(f *testing.F) {
 			}
 			return
 		}
-		if p.Verify(block.Hash{7}, publicOf(proofKey)) != nil {
+		if p.Verify(block.Hash{7}, signersOf(proofKey)) != nil {
 			return
 		}
 		want := proofOf(t, string(p.Key), 5)

@@ -31,11 +31,18 @@ type TxRequest struct {
 	// Signature is the sender's signature, see package block. Servers also take the 65 bytes that external wallets
 	// return.
 	Signature block.Signature `json:"signature"`
+	// Signatures are those of further keys of the account. With them, Signature may be missing or zero.
+	Signatures []block.KeySignature `json:"signatures,omitempty"`
+}
+
+// Tx returns the transaction of a request.
+func (r *TxRequest) Tx() *block.Tx {
+	return &block.Tx{Payload: []byte(r.Payload), Signature: r.Signature, Signatures: r.Signatures}
 }
 
 // NewTxRequest returns the request that submits tx. The payload must be UTF-8.
 func NewTxRequest(tx *block.Tx) TxRequest {
-	return TxRequest{Payload: string(tx.Payload), Signature: tx.Signature}
+	return TxRequest{Payload: string(tx.Payload), Signature: tx.Signature, Signatures: tx.Signatures}
 }
 
 // Receipt is the position of a final transaction in the chain. It never changes and is the same on every node.
@@ -58,12 +65,16 @@ type Accepted struct {
 
 // Account is the state of one account. An account that does not exist has nonce 0 and no balances.
 type Account struct {
-	// PublicKey is the account's public key in hex.
+	// PublicKey is the account's id in hex: its first key.
 	PublicKey string `json:"public_key"`
 	// Nonce is the nonce of the account's next transaction.
 	Nonce uint64 `json:"nonce"`
 	// Balances maps assets to decimal amounts.
 	Balances map[string]string `json:"balances"`
+	// Keys are the keys that may sign for the account, and Threshold is how many of them must. Both are missing while
+	// PublicKey is the only key.
+	Keys      []block.Key `json:"keys,omitempty"`
+	Threshold int         `json:"threshold,omitempty"`
 	// Height is the final height of the state that was read.
 	Height block.Height `json:"height"`
 	// Proof proves the state entry of the account. It is set if it was requested.

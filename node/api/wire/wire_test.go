@@ -15,7 +15,7 @@ import (
 
 func key(seed byte) ed25519.PrivateKey { return ed25519.NewKeyFromSeed(bytes.Repeat([]byte{seed}, 32)) }
 
-func pub(seed byte) ed25519.PublicKey { return key(seed).Public().(ed25519.PublicKey) }
+func signers(seed byte) block.Signers { return block.Signers{First: block.KeyOf(key(seed))} }
 
 // sample returns a block that was decoded from JSON.
 func sample(t *testing.T, height block.Height) *wire.Block {
@@ -26,7 +26,7 @@ func sample(t *testing.T, height block.Height) *wire.Block {
 	}, []*block.Tx{block.SignTx(key(3), []byte("{\"a\":\"<é\u2028\"}")), block.SignTx(key(3), []byte("b"))})
 	data, err := json.Marshal(wire.NewBlock(block.Final{
 		Block: built, Signature: block.Sign(key(1), built.Hash()),
-	}, [32]byte(pub(1))))
+	}, block.Signers{First: block.KeyOf(key(1))}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,14 +38,14 @@ func sample(t *testing.T, height block.Height) *wire.Block {
 }
 
 func TestVerify(t *testing.T) {
-	if err := sample(t, 5).Verify(block.Hash{7}, pub(1)); err != nil {
+	if err := sample(t, 5).Verify(block.Hash{7}, signers(1)); err != nil {
 		t.Fatal(err)
 	}
-	if err := sample(t, 5).Verify(block.Hash{7}, pub(2)); !errors.Is(err, wire.ErrBlockSignature) {
+	if err := sample(t, 5).Verify(block.Hash{7}, signers(2)); !errors.Is(err, wire.ErrBlockSignature) {
 		t.Errorf("another key: %v", err)
 	}
 	zero := sample(t, 0)
-	if err := zero.Verify(zero.Hash, pub(1)); !errors.Is(err, wire.ErrUnsigned) {
+	if err := zero.Verify(zero.Hash, signers(1)); !errors.Is(err, wire.ErrUnsigned) {
 		t.Errorf("genesis: %v", err)
 	}
 	changes := map[string]struct {
@@ -80,7 +80,7 @@ func TestVerify(t *testing.T) {
 	for name, c := range changes {
 		b := sample(t, 5)
 		c.change(b)
-		if err := b.Verify(block.Hash{7}, pub(1)); !errors.Is(err, c.want) {
+		if err := b.Verify(block.Hash{7}, signers(1)); !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)
 		}
 	}

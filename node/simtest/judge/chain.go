@@ -35,7 +35,7 @@ type Summary struct {
 	Height    block.Height `json:"height"`
 	TipHash   block.Hash   `json:"tip_hash"`
 	StateRoot block.Hash   `json:"state_root"`
-	// Transactions leaves out those about the chain version or a bridge.
+	// Transactions leaves out those about the chain version, its keys or a bridge.
 	Transactions int `json:"transactions"`
 	// Signatures is the number of blocks with a valid signature of the processor.
 	Signatures int `json:"signatures_verified"`
@@ -60,11 +60,13 @@ type position struct {
 type Chain struct {
 	hashes []block.Hash // by height
 	txs    map[block.Hash]position
-	others map[block.Hash]bool // transactions about the chain version or a bridge
+	others map[block.Hash]bool // transactions about the chain version, its keys or a bridge
 	order  []entry             // all payments in the order of the chain
 	Height block.Height
 	Txs    int
 	Nodes  []*Summary
+	// Signers has the processor keys, as the execution of the chain gives them.
+	Signers block.Signers
 
 	// The checks set the following fields. Their verdicts have the details.
 	Counts
@@ -102,7 +104,7 @@ type entry struct {
 }
 
 // CheckChains fetches all blocks of all nodes. The first verdict covers whether all nodes have the same chain and
-// whether the genesis's processor signed each block. The second verdict covers whether executing the chain again gives
+// whether the key of its height signed each block. The second verdict covers whether executing the chain again gives
 // the same state roots. apps are the versions of the application that the chain has used; none stands for the ledger.
 // CheckChains returns an error if a node does not answer.
 func CheckChains(ctx context.Context, g *chain.Genesis, nodes []Source, apps ...chain.App) (*Chain, []*Verdict, error) {
@@ -121,6 +123,9 @@ func CheckChains(ctx context.Context, g *chain.Genesis, nodes []Source, apps ...
 			if i == 0 {
 				c.add(oneChain, b)
 				replayed.apply(roots, b)
+				if replayed.st != nil {
+					c.Signers = replayed.st.Signers()
+				}
 			}
 			if int(b.Height) >= len(c.hashes) {
 				oneChain.Fail("I8: %s has block %d, %s does not", n.ID, b.Height, nodes[0].ID)
@@ -130,7 +135,7 @@ func CheckChains(ctx context.Context, g *chain.Genesis, nodes []Source, apps ...
 					b.Hash, n.ID)
 			}
 			if b.Height > 0 {
-				if err := client.VerifyBlock(b, replayed.genesis.Hash(), g.Processor.PublicKey[:]); err != nil {
+				if err := b.Verify(replayed.genesis.Hash(), c.Signers); err != nil {
 					oneChain.Fail("I10: %s: %v", n.ID, err)
 				} else {
 					s.Signatures++
@@ -231,7 +236,7 @@ func parsePayment(text []byte) (entry, error) {
 		return entry{}, errNoPayment
 	}
 	switch t := p.Messages[0].Type; {
-	case strings.HasSuffix(t, "_upgrade"), t == "attest", t == "approve", t == "withdraw":
+	case strings.HasSuffix(t, "_upgrade"), t == chain.RotateProcessor, t == "attest", t == "approve", t == "withdraw":
 		return entry{}, errOther
 	}
 	e := entry{from: p.PublicKey, to: p.Messages[0].To, nonce: p.Nonce}
@@ -250,7 +255,7 @@ func parsePayment(text []byte) (entry, error) {
 
 var (
 	errNoPayment = errors.New("not a payment to one account")
-	errOther     = errors.New("a message about the chain version or a bridge")
+	errOther     = errors.New("a message about the chain version, its keys or a bridge")
 )
 
 // replay executes the chain again from genesis, with an executor of its own.
@@ -290,7 +295,7 @@ func (r *replay) apply(v *Verdict, w *client.Block) {
 	}
 	txs := make([]*block.Tx, len(w.Transactions))
 	for i, tx := range w.Transactions {
-		txs[i] = &block.Tx{Payload: []byte(tx.Payload), Signature: tx.Signature}
+		txs[i] = tx.Raw()
 	}
 	b := block.New(block.Header{
 		ChainID: w.ChainID, Height: w.Height, Parent: w.ParentHash, TimeMs: w.Time, ChainVersion: w.ChainVersion,

@@ -59,8 +59,11 @@ async function showTx(hash) {
   const b = await getJSON(`/v1/blocks/${receipt.height}`);
   const tx = b.transactions[receipt.index];
   let from = '';
+  let key = '';
   try {
-    from = String(JSON.parse(tx.payload).public_key ?? '');
+    const payload = JSON.parse(tx.payload);
+    key = String(payload.public_key ?? '');
+    from = String(payload.account ?? key);
   } catch {
     // other applications may have other payloads
   }
@@ -68,7 +71,8 @@ async function showTx(hash) {
     ['Hash', mono(tx.hash)],
     ['Final in', el('span', {}, link(`block/${b.height}`, `block ${number(b.height)}`), `, index ${number(receipt.index)}, ${date(b.time)}`)],
     /^[0-9a-f]{64}$/.test(from) && ['From', link(`account/${from}`, from)],
-    ['Signature', mono(tx.signature)],
+    ...(/^0+$/.test(tx.signature) ? [] : [key !== from && ['Signed by', mono(key)], ['Signature', mono(tx.signature)]]),
+    ...(tx.signatures ?? []).flatMap((s) => [['Signed by', mono(s.public_key)], ['Signature', mono(s.signature)]]),
   ]), el('h3', {}, 'Payload'), el('pre', { tabindex: '0', 'aria-label': 'payload' }, pretty(tx.payload))];
 }
 
@@ -91,6 +95,8 @@ async function showAccount(key) {
     ['Public key', mono(key)], ['Next nonce', number(account.nonce)], ['At height', link(`block/${account.height}`, number(account.height))],
     ...balances.map(([asset, amount]) => [`Balance, ${asset}`, el('span', { class: 'amount' }, amount)]),
     balances.length === 0 && ['Balances', 'none'],
+    account.keys && ['Must sign', `${number(account.threshold)} of ${number(account.keys.length)} keys`],
+    ...(account.keys ?? []).map((k) => ['Key', mono(k)]),
   ]), el('p', { class: 'aside' }, note)];
 }
 

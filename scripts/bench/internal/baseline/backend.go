@@ -28,8 +28,8 @@ func (b backend) Final(context.Context, block.Height) (block.Final, error) {
 	return block.Final{}, api.ErrNotFound
 }
 
-// Signer implements api.Backend.
-func (b backend) Signer(block.Height) [32]byte { return [32]byte{} }
+// Signers implements api.Backend.
+func (b backend) Signers() block.Signers { return block.Signers{} }
 
 // ReadIndex implements api.Backend. Only readers of the events of an application need it.
 func (b backend) ReadIndex(context.Context) (block.Height, error) { return 0, api.NoLeader(0) }

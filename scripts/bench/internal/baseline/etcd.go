@@ -234,3 +234,17 @@ func (e *Etcd) Reload(context.Context, wire.ReloadRequest) (wire.Reloaded, error
 func (e *Etcd) Export(context.Context, io.Writer, block.Height, block.Height, bool) error {
 	return errNotOffered
 }
+
+// Signers implements api.AdminBackend.
+func (e *Etcd) Signers() block.Signers { return block.Signers{} }
+
+// PrepareRotation implements api.AdminBackend.
+func (e *Etcd) PrepareRotation(bool) (wire.RotationRequest, error) {
+	return wire.RotationRequest{}, errNotOffered
+}
+
+// RotateProcessor implements api.AdminBackend.
+func (e *Etcd) RotateProcessor(context.Context, block.Grant, bool) error { return errNotOffered }
+
+// UseNodeKey implements api.AdminBackend.
+func (e *Etcd) UseNodeKey(block.Key) (wire.NodeKey, error) { return wire.NodeKey{}, errNotOffered }

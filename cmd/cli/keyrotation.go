@@ -1,0 +1,237 @@
+package cli
+
+import (
+	"context"
+	"crypto/ed25519"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"slices"
+
+	"github.com/rs/zerolog"
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api/wire"
+	nodecluster "github.com/baton-ha/baton/node/cluster"
+	"github.com/baton-ha/baton/node/keyring"
+	"github.com/baton-ha/baton/raftify/strictjson"
+)
+
+// rotateFlags are the flags of `key rotate-processor`.
+type rotateFlags struct {
+	admin          adminFlags
+	roots          []string
+	request, grant string
+	force          bool
+}
+
+func newKeyRotateCmd(p *program) *cobra.Command {
+	var f rotateFlags
+	cmd := &cobra.Command{
+		Use:   "rotate-processor --config FILE [--root FILE]... | --request FILE | --grant FILE",
+		Short: "Replace the key that signs blocks", Args: cobra.NoArgs,
+		Long: "rotate-processor makes a new processor key on a running node, sends it to all members over the\n" +
+			"peer link, and switches to it with one block. Clients notice no pause. The nodes keep the key in\n" +
+			"state_dir; no config file changes.\n\n" +
+			"The present key permits the new one. After a leak the root key must do that: only then is the old\n" +
+			"key worthless. Give its file with --root, or keep it offline: --request writes a file without\n" +
+			"secrets, `baton key grant` signs that file where the root key is, and --grant uses it.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			req, err := f.prepare(cmd.Context())
+			if err != nil {
+				return err
+			}
+			if f.request != "" {
+				return f.writeRequest(cmd, req)
+			}
+			req.Force = f.force
+			var keys wire.Keys
+			if err := f.admin.call(cmd.Context(), http.MethodPost, "/keys/rotate", req, &keys); err != nil {
+				return err
+			}
+			if f.admin.asJSON {
+				return printJSON(cmd, keys)
+			}
+			return printRotation(cmd, p, keys, req.Grant.PublicKey)
+		},
+	}
+	f.admin.add(cmd, p)
+	cmd.Flags().StringArrayVar(&f.roots, "root", nil, "file of a root key; repeat it until there is a quorum")
+	cmd.Flags().StringVar(&f.request, "request", "", "only make the key, and write a file for offline root keys")
+	cmd.Flags().StringVar(&f.grant, "grant", "", "file of --request that the root keys have signed")
+	cmd.Flags().BoolVar(&f.force, "force", false, "switch when a majority of the voters has the key, not all")
+	cmd.MarkFlagsMutuallyExclusive("request", "grant")
+	return cmd
+}
+
+// prepare returns the request of --grant or a new one, with the signatures of --root.
+func (f *rotateFlags) prepare(ctx context.Context) (req wire.RotationRequest, err error) {
+	roots, err := f.admin.program.loadKeys(f.roots)
+	if err != nil {
+		return req, fmt.Errorf("--root: %w", err)
+	}
+	if f.grant != "" {
+		err = readJSONFile(f.grant, &req)
+	} else {
+		forRoot := wire.PrepareRequest{Root: len(roots) > 0 || f.request != ""}
+		err = f.admin.call(ctx, http.MethodPost, "/keys/prepare", forRoot, &req)
+	}
+	for _, key := range roots {
+		req.Grant.Sign(req.Genesis, key)
+	}
+	return req, err
+}
+
+func (f *rotateFlags) writeRequest(cmd *cobra.Command, req wire.RotationRequest) error {
+	if err := writeJSONFile(f.request, req); err != nil {
+		return err
+	}
+	if f.admin.asJSON {
+		return printJSON(cmd, req)
+	}
+	return printf(cmd, "%s asks for the key %s. Nothing has changed yet. Run\n"+
+		"  %[3]s key grant --key ROOT_KEY_FILE %[1]s    # where the root key is\n"+
+		"  %[3]s key rotate-processor --config %[4]s --grant %[1]s\n",
+		f.request, req.Grant.PublicKey, f.admin.program.Program, f.admin.config)
+}
+
+func printRotation(cmd *cobra.Command, p *program, keys wire.Keys, key block.Key) error {
+	i := slices.IndexFunc(keys.Keys, func(k wire.Key) bool { return k.PublicKey == key })
+	if i < 0 {
+		return fmt.Errorf("the node does not list the key %s", key)
+	}
+	return printf(cmd, "%s signs from block %d on, granted by the %s key\n"+
+		"A backup of %s has the old key only: see `%s key export-processor --help`.\n",
+		key, keys.Keys[i].From, keys.Keys[i].GrantedBy, p.ConfigDir(), p.Program)
+}
+
+func (p *program) loadKeys(files []string) (keys []ed25519.PrivateKey, err error) {
+	for _, file := range files {
+		key, err := p.LoadKey(file)
+		if err != nil {
+			return nil, err
+		}
+		keys = append(keys, key)
+	}
+	return keys, nil
+}
+
+// readJSONFile decodes a file strictly.
+func readJSONFile(path string, v any) error {
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	if err := strictjson.Decode(data, v); err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	return nil
+}
+
+// writeJSONFile writes a file without secrets.
+func writeJSONFile(path string, v any) error {
+	data, err := json.MarshalIndent(v, "", "  ")
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(path, append(data, '\n'), 0o644)
+}
+
+func newKeyGrantCmd(p *program) *cobra.Command {
+	var file string
+	cmd := &cobra.Command{
+		Use: "grant --key ROOT_KEY_FILE REQUEST", Short: "Permit a new processor key with a root key",
+		Args: cobra.ExactArgs(1),
+		Long: "grant adds the signature of a root key to a file of `baton key rotate-processor --request`. It\n" +
+			"needs no connection. The key that it names can sign the whole chain afterwards: compare it with\n" +
+			"the one that the request has printed.",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var req wire.RotationRequest
+			key, err := p.LoadKey(file)
+			if err := errors.Join(err, readJSONFile(args[0], &req)); err != nil {
+				return err
+			}
+			req.Grant.Sign(req.Genesis, key)
+			if err := writeJSONFile(args[0], req); err != nil {
+				return err
+			}
+			return printf(cmd, "granted: %s may sign chain %s (genesis %s); signatures in %s: %d\n",
+				req.Grant.PublicKey, req.ChainID, req.Genesis, args[0], len(req.Grant.Signatures))
+		},
+	}
+	addKey(cmd, &file)
+	return cmd
+}
+
+func newKeyExportCmd(p *program) *cobra.Command {
+	var file, out string
+	cmd := &cobra.Command{
+		Use: "export-processor --config FILE --out FILE", Short: "Write the present processor key to a file",
+		Args: cobra.NoArgs,
+		Long: "export-processor writes the newest processor key that a node has signed with. The node may run or\n" +
+			"not. Put the file in the place of keys/processor.json in the backup of each node's files. After the\n" +
+			"loss of all machines, a backup with an older key needs the root key. The file is encrypted if the\n" +
+			"node's own file is.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			data, key, err := p.presentKeyFile(file)
+			if err == nil {
+				err = createSecret(out, data)
+			}
+			if err != nil {
+				return err
+			}
+			return printf(cmd, "%s\n", key)
+		},
+	}
+	addConfig(cmd, &file)
+	cmd.Flags().StringVar(&out, "out", "", "file to write (required)")
+	cobra.CheckErr(errors.Join(cmd.MarkFlagRequired("config"), cmd.MarkFlagRequired("out")))
+	return cmd
+}
+
+// openKeyRing loads the files of a processor, and its processor keys.
+func (p *program) openKeyRing(configFile string) (*config.Node, *keyring.Ring, error) {
+	files, err := p.Open(configFile)
+	if err != nil {
+		return nil, nil, err
+	}
+	if files.Config.Replica() {
+		return nil, nil, fmt.Errorf("%s is a replica and has no keys: use the config of a processor", files.Config.ID)
+	}
+	ring, err := keyring.Open(nodeConfig(files, zerolog.Nop()).KeyRing())
+	return files, ring, err
+}
+
+// presentKeyFile returns the content of a file with the newest processor key of a node.
+func (p *program) presentKeyFile(configFile string) ([]byte, block.Key, error) {
+	files, ring, err := p.openKeyRing(configFile)
+	if err != nil {
+		return nil, block.Key{}, err
+	}
+	key, from := ring.Present()
+	data, err := files.Config.ProtectLike(files.Config.Paths().ProcessorKey, config.EncodeProcessorKey(key, from))
+	return data, block.KeyOf(key), err
+}
+
+// addNewKeys gives a new node the keys that have replaced those in the files of the node opts.Like.
+func (p *program) addNewKeys(opts *config.JoinOptions) error {
+	cfg, err := p.Load(opts.Like)
+	if err != nil {
+		return err
+	}
+	dir := cfg.Paths().StateDir
+	peers, err := nodecluster.ReadPeerKeys(blockstore.Disk(), dir, cfg.ID)
+	if err != nil {
+		return err
+	}
+	opts.PeerKeys = peers.Replaced
+	if keyring.Stored(blockstore.Disk(), dir, cfg.ID) { // otherwise no passphrase is needed
+		opts.ProcessorKey, _, err = p.presentKeyFile(opts.Like)
+	}
+	return err
+}

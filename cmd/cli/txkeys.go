@@ -1,0 +1,145 @@
+package cli
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+)
+
+// newTxKeyCmds returns the commands for the keys of an account.
+func newTxKeyCmds(p *program) []*cobra.Command {
+	return []*cobra.Command{
+		newTxKeyCmd(p, chain.AddKey, "add-key", "Give the account a further key",
+			"The account keeps its id, its nonce and its balances. Sign with the new key by --key and --account."),
+		newTxKeyCmd(p, chain.RemoveKey, "remove-key", "Take a key from the account",
+			"Sign this with a key that stays: that proves that it works. The last key cannot be removed."),
+		newTxKeyCmd(p, chain.SetThreshold, "set-threshold", "Set how many keys of the account must sign",
+			"Further keys sign by --cosigner, or on their own machines by --save and `baton tx cosign`."),
+		newTxCosignCmd(p),
+	}
+}
+
+func newTxKeyCmd(p *program, typ, name, short, long string) *cobra.Command {
+	var (
+		tx  txFlags
+		key string
+	)
+	m := chain.KeyMessage{Type: typ}
+	cmd := &cobra.Command{
+		Use: name + " --api URL[,URL..] --key FILE", Short: short, Args: cobra.NoArgs,
+		Long: fmt.Sprintf("%s sends a message of type %s.\n%s\n%s", name, typ, long, txLong),
+		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			if typ != chain.SetThreshold {
+				if m.PublicKey, err = chain.ParsePublicKey(key); err != nil {
+					return fmt.Errorf("--public-key: %w", err)
+				}
+			}
+			if cmd.Flags().Changed("threshold") && m.Threshold < 1 {
+				return fmt.Errorf("--threshold is %d: want at least 1", m.Threshold)
+			}
+			text, err := json.Marshal(m)
+			if err != nil {
+				return err
+			}
+			return tx.send(cmd, text)
+		},
+	}
+	tx.add(cmd, p)
+	cmd.Flags().IntVar(&m.Threshold, "threshold", 0, "how many keys must sign from now on (default: as before)")
+	required, use := "threshold", " --threshold N"
+	if typ != chain.SetThreshold {
+		required, use = "public-key", " --public-key PUBKEYHEX [--threshold N]"
+		cmd.Flags().StringVar(&key, required, "", "public key, 64 hex digits (required)")
+	}
+	cmd.Use += use
+	cobra.CheckErr(cmd.MarkFlagRequired(required))
+	return cmd
+}
+
+// keys returns the keys of --key and --cosigner, for the account of --account.
+func (f *txFlags) keys() (keys client.AccountKeys, err error) {
+	for _, file := range append([]string{f.key}, f.cosigners...) {
+		key, err := f.api.program.LoadAccountKey(file)
+		if err != nil {
+			return keys, err
+		}
+		keys.Keys = append(keys.Keys, key)
+	}
+	if f.account == "" {
+		keys.Account, err = client.AccountOf(keys.Keys[0])
+	} else if keys.Account, err = config.ParsePublicKey(f.account); err != nil {
+		err = fmt.Errorf("--account: %w", err)
+	}
+	return keys, err
+}
+
+// errSaved ends a command that has written its transaction to the file of --save. It is no failure.
+var errSaved = errors.New("the transaction is saved")
+
+// saveTx writes a transaction as the body of a request. It returns errSaved.
+func saveTx(cmd *cobra.Command, file string, tx *block.Tx) error {
+	if err := writeJSONFile(file, wire.NewTxRequest(tx)); err != nil {
+		return err
+	}
+	if err := printf(cmd, "not sent: %s has transaction %s; `tx cosign` adds a signature, and sends it with --api\n",
+		file, tx.Hash()); err != nil {
+		return err
+	}
+	return errSaved
+}
+
+func ignoreSaved(err error) error {
+	if errors.Is(err, errSaved) {
+		return nil
+	}
+	return err
+}
+
+func newTxCosignCmd(p *program) *cobra.Command {
+	tx := txFlags{api: apiFlags{program: p}}
+	cmd := &cobra.Command{
+		Use: "cosign FILE --key FILE [--api URL[,URL..]]", Short: "Add a signature to a saved transaction",
+		Args: cobra.ExactArgs(1),
+		Long: "cosign prints the payload in a file of --save on stderr, and adds a signature to that file. It\n" +
+			"needs no connection. With --api it sends the transaction instead.",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var req wire.TxRequest
+			key, err := p.LoadAccountKey(tx.key)
+			if err := errors.Join(err, readJSONFile(args[0], &req)); err != nil {
+				return err
+			}
+			cmd.PrintErrln("signing", req.Payload)
+			signed, err := client.Cosign(req.Tx(), key)
+			if err != nil {
+				return err
+			}
+			if len(tx.api.urls) == 0 {
+				return ignoreSaved(saveTx(cmd, args[0], signed))
+			}
+			ctx, c, done, err := tx.api.open(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer done()
+			receipt, err := c.Submit(ctx, signed)
+			if err != nil {
+				return err
+			}
+			return tx.printReceipt(cmd, receipt)
+		},
+	}
+	addKey(cmd, &tx.key)
+	cmd.Flags().StringSliceVar(&tx.api.urls, "api", nil, "API addresses of one or more nodes: http://host:port[,...]")
+	cmd.Flags().DurationVar(&tx.api.timeout, "timeout", time.Minute, "how long to retry")
+	addJSON(cmd, &tx.asJSON)
+	return cmd
+}

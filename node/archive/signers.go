@@ -1,0 +1,68 @@
+package archive
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// StoredSigners returns the list of the processor keys of a folder, at least up to a committed height. first is the
+// list of the genesis file. It reads the newest intact state and the blocks above it, and executes nothing. If blocks
+// are damaged, it returns the first error together with the list of the other blocks.
+func StoredSigners(src Source, first block.Signers, upTo block.Height) (block.Signers, error) {
+	signers, from := first, block.Height(1)
+	checkpoints, _ := src.Checkpoints() // the blocks have the rotations, too
+	for _, cp := range slices.Backward(checkpoints) {
+		b, err := src.Block(0)
+		if err != nil {
+			break
+		}
+		if stored, err := stateSigners(src, cp, first, b.Hash()); err == nil {
+			signers, from = stored, cp.Height+1
+			break
+		}
+	}
+	var damage error
+	if base := src.Base(); from < base {
+		damage = fmt.Errorf("read the processor keys: no state is intact: %w", blockstore.ErrPruned)
+		from = base
+	}
+	for h := from; h <= min(upTo, src.Committed().Height); h++ {
+		b, err := src.Block(h)
+		if err == nil {
+			signers = chain.FollowSigners(signers, b)
+		} else if damage == nil {
+			damage = fmt.Errorf("read the processor keys: %w", err)
+		}
+	}
+	return signers, damage
+}
+
+// stateSigners merges the rotations of a stored state into a list.
+func stateSigners(
+	store merkle.NodeStore, cp blockstore.Checkpoint, known block.Signers, genesis block.Hash,
+) (block.Signers, error) {
+	st, err := chain.LoadState(store, cp.Root, cp.RootNode, cp.Height, cp.Hash, 0, merkle.WithCacheBytes(0))
+	if err != nil {
+		return known, err
+	}
+	return known.Merge(genesis, st.Signers().Rotations)
+}
+
+// errNotSigned is returned for a block without the signature of its height's key.
+var errNotSigned = errors.New("not signed by the processor key of its height")
+
+// follow adds the rotation of a block to a list, and verifies the signature of the block.
+func follow(signers *block.Signers, b *block.Block, signature block.Signature) error {
+	next := chain.FollowSigners(*signers, b)
+	if !next.Verify(b.Header.Height, b.Hash(), signature) {
+		return errNotSigned
+	}
+	*signers = next
+	return nil
+}

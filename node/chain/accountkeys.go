@@ -1,0 +1,182 @@
+package chain
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/baton-ha/baton/blockstore/block"
+)
+
+// The types of the messages that change the keys of the sender's account. No App may have them.
+const (
+	// AddKey adds a key, and may set the threshold.
+	AddKey = "add_key"
+	// RemoveKey removes a key, and may set the threshold.
+	RemoveKey = "remove_key"
+	// SetThreshold sets how many keys must sign a transaction.
+	SetThreshold = "set_threshold"
+)
+
+// MaxAccountKeys bounds the keys of an account.
+const MaxAccountKeys = block.MaxTxSignatures
+
+// KeyMessage is the content of a message that changes the keys of an account.
+type KeyMessage struct {
+	Type      string    `json:"type"`
+	PublicKey PublicKey `json:"public_key,omitzero"`
+	// Threshold is how many keys must sign from now on. 0 leaves it as it is.
+	Threshold int `json:"threshold,omitempty"`
+}
+
+func decodeKeyMessage(typ string, f *Fields) (*KeyMessage, error) {
+	m := &KeyMessage{Type: typ}
+	if typ != SetThreshold {
+		m.PublicKey = f.PublicKey("public_key")
+	}
+	if typ == SetThreshold || f.Has("threshold") {
+		n := f.Uint64("threshold")
+		if n < 1 || n > MaxAccountKeys {
+			f.fail("threshold", fmt.Sprintf("is not from 1 to %d", MaxAccountKeys))
+		}
+		m.Threshold = int(n)
+	}
+	return m, f.Err()
+}
+
+// keysOf returns the keys of the account id, sorted. At first the id is the only key.
+func (a *account) keysOf(id PublicKey) SignerSet {
+	if a.keys == nil {
+		return SignerSet{Quorum: 1, PublicKeys: []PublicKey{id}}
+	}
+	return a.keys.clone()
+}
+
+func (m *KeyMessage) execute(r *execution, ctx *Context) error {
+	id := ctx.tx.sender
+	now, err := r.params()
+	if err != nil {
+		return err
+	}
+	if id == now.processor || slices.Contains(now.listeners.PublicKeys, id) ||
+		slices.Contains(now.approvers.PublicKeys, id) {
+		return errors.New("this account has a role in the chain, and only a rotation replaces its key")
+	}
+	cell, err := r.overlay.account(id)
+	if err != nil {
+		return err
+	}
+	keys := cell.account.keysOf(id)
+	if err := m.apply(&keys, len(now.bridges) > 0); err != nil {
+		return err
+	}
+	if keys.Quorum > len(keys.PublicKeys) {
+		return fmt.Errorf("nobody could sign afterwards: the account would need %d keys and have %d", keys.Quorum,
+			len(keys.PublicKeys))
+	}
+	changed := r.overlay.change(cell)
+	changed.keys = &keys
+	if len(keys.PublicKeys) == 1 && keys.PublicKeys[0] == id {
+		changed.keys = nil
+	}
+	return nil
+}
+
+// apply changes a sorted set. wallets is whether external wallets can sign on this chain (PROTOCOL B12).
+func (m *KeyMessage) apply(keys *SignerSet, wallets bool) error {
+	i, has := slices.BinarySearchFunc(keys.PublicKeys, m.PublicKey, comparePublicKeys)
+	_, wallet := m.PublicKey.EVMAddress()
+	switch {
+	case m.Type == SetThreshold:
+	case m.Type == RemoveKey && !has:
+		return fmt.Errorf("%s is no key of this account", m.PublicKey)
+	case m.Type == RemoveKey:
+		keys.PublicKeys = slices.Delete(keys.PublicKeys, i, i+1)
+	case has:
+		return fmt.Errorf("%s is a key of this account already", m.PublicKey)
+	case len(keys.PublicKeys) == MaxAccountKeys:
+		return fmt.Errorf("an account has at most %d keys", MaxAccountKeys)
+	case wallet && !wallets:
+		return errors.New("external wallets can sign only on a chain with a bridge")
+	case !wallet && !block.OnCurve(m.PublicKey):
+		return fmt.Errorf("nobody can sign for %s: it is no Ed25519 key", m.PublicKey)
+	default:
+		keys.PublicKeys = slices.Insert(keys.PublicKeys, i, m.PublicKey)
+	}
+	if m.Threshold > 0 {
+		keys.Quorum = m.Threshold
+	}
+	return nil
+}
+
+// signersOf returns the keys that claim to have signed a transaction whose payload has the key own. It returns nil if
+// that is only the account's id.
+func signersOf(raw *block.Tx, own, account PublicKey) (signers []PublicKey, fault *TxError) {
+	if len(raw.Signatures) == 0 && own == account {
+		return nil, nil
+	}
+	if len(raw.Signatures) > block.MaxTxSignatures {
+		return nil, txErrorf(Malformed, "%d signatures, at most %d", len(raw.Signatures), block.MaxTxSignatures)
+	}
+	if len(raw.Signatures) == 0 || !raw.Signature.IsZero() {
+		signers = append(signers, own)
+	}
+	for _, s := range raw.Signatures {
+		if slices.Contains(signers, PublicKey(s.PublicKey)) {
+			return nil, txErrorf(Malformed, "%s has signed twice", s.PublicKey)
+		}
+		signers = append(signers, PublicKey(s.PublicKey))
+	}
+	if i := slices.IndexFunc(signers, func(k PublicKey) bool { return !block.SafeKey(k) }); i >= 0 {
+		return nil, txErrorf(BadSignature, "%s is %s: anybody can sign for it", signers[i], ErrUnsafeKey)
+	}
+	return signers, nil
+}
+
+// appendChecks appends the signatures of a transaction, each with its key.
+func (t *Tx) appendChecks(checks []block.Check) []block.Check {
+	if len(t.signers) != len(t.raw.Signatures) || t.signers == nil {
+		own := t.sender
+		if t.signers != nil {
+			own = t.signers[0]
+		}
+		checks = append(checks, block.Check{Key: own, Payload: t.raw.Payload, Signature: t.raw.Signature})
+	}
+	for _, s := range t.raw.Signatures {
+		checks = append(checks, block.Check{Key: s.PublicKey, Payload: t.raw.Payload, Signature: s.Signature})
+	}
+	return checks
+}
+
+// authorizes returns why the keys that have signed a transaction may not act for this account, nil if they may
+// (PROTOCOL K7).
+func (a *account) authorizes(tx *Tx) *TxError {
+	signers := tx.signers
+	if signers == nil {
+		if a.keys == nil {
+			return nil
+		}
+		signers = []PublicKey{tx.sender}
+	}
+	keys := a.keysOf(tx.sender)
+	for _, k := range signers {
+		if !slices.Contains(keys.PublicKeys, k) {
+			return txErrorf(BadSignature, "%s is no key of the account %s", k, tx.sender)
+		}
+	}
+	if len(signers) < keys.Quorum {
+		return txErrorf(BadSignature, "the account %s needs %d signatures, and the transaction has %d", tx.sender,
+			keys.Quorum, len(signers))
+	}
+	return nil
+}
+
+// CheckSender returns the next nonce of a transaction's account. If the transaction's nonce is not used yet, it also
+// returns why its keys may not act for the account, nil if they may.
+func (s *State) CheckSender(tx *Tx) (next uint64, fault *TxError, err error) {
+	a, err := readAccount(s.tree, tx.sender)
+	if err != nil || tx.nonce < a.nonce {
+		return a.nonce, nil, err
+	}
+	return a.nonce, a.authorizes(tx), nil
+}

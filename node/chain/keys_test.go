@@ -1,0 +1,212 @@
+package chain
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/ethsig"
+)
+
+// forAccount returns a transaction of an account that some keys have signed, the first one as public_key.
+func forAccount(account PublicKey, nonce uint64, messages string, by ...wallet) *block.Tx {
+	payload := fmt.Sprintf(`{"chain_id":"test","public_key":"%s","account":"%s","nonce":%d,"messages":[%s]}`,
+		by[0].pub, account, nonce, messages)
+	tx := by[0].sign(payload)
+	for _, w := range by[1:] {
+		tx.Signatures = append(tx.Signatures, w.cosign(tx))
+	}
+	return tx
+}
+
+func (w wallet) cosign(tx *block.Tx) block.KeySignature {
+	return block.KeySignature{PublicKey: block.Key(w.pub), Signature: w.sign(string(tx.Payload)).Signature}
+}
+
+func keyJSON(typ string, key PublicKey, threshold int) string {
+	if threshold == 0 {
+		return fmt.Sprintf(`{"type":%q,"public_key":"%s"}`, typ, key)
+	}
+	return fmt.Sprintf(`{"type":%q,"public_key":"%s","threshold":%d}`, typ, key, threshold)
+}
+
+// try executes a transaction. It returns the next state and the reason of a refusal.
+func try(t *testing.T, e *Executor, s *State, raw *block.Tx) (*State, string) {
+	t.Helper()
+	tx, err := e.Parse(raw)
+	if err != nil {
+		return s, err.Error()
+	}
+	b, next, results := mustBuild(t, e, s, tx)
+	if b == nil {
+		return s, results[0].Err.Error()
+	}
+	decoded, err := block.Decode(b.Encode())
+	if err == nil {
+		_, err = newExecutor(t, e.genesis).Apply(s, decoded)
+	}
+	if err != nil {
+		return next, "others refuse: " + err.Error()
+	}
+	return next, ""
+}
+
+func TestAccountKeys(t *testing.T) {
+	ws := newWallets(4)
+	ann, bob, eve, shop := ws[0], ws[1], ws[2], ws[3]
+	e, s := newChain(t, testGenesis(ws))
+	pay := transferJSON(shop.pub, NativeAsset, "5")
+	nonce := uint64(0)
+	for i, c := range []struct {
+		messages, refusal string
+		by                []wallet
+	}{
+		{pay, "is no key of the account", []wallet{bob}},
+		{keyJSON(RemoveKey, ann.pub, 0), "nobody could sign", []wallet{ann}},
+		{keyJSON(AddKey, bob.pub, 3), "nobody could sign", []wallet{ann}},
+		{keyJSON(AddKey, ann.pub, 0), "already", []wallet{ann}},
+		{keyJSON(AddKey, PublicKey{2}, 0), "no Ed25519 key", []wallet{ann}},
+		{keyJSON(AddKey, EVMAccount(ethsig.Address{1}), 0), "only on a chain with a bridge", []wallet{ann}},
+		{keyJSON(AddKey, bob.pub, 0) + "," + transferJSON(shop.pub, "gold", "51"), "message 1", []wallet{ann}},
+		{pay, "is no key of the account", []wallet{bob}},
+		{keyJSON(AddKey, bob.pub, 0), "", []wallet{ann}},
+		{pay, "", []wallet{bob}},
+		{keyJSON(AddKey, eve.pub, 2), "", []wallet{bob}},
+		{pay, "needs 2 signatures", []wallet{ann}},
+		{pay, "signed twice", []wallet{ann, ann}},
+		{pay, "is no key of the account", []wallet{ann, shop}},
+		{pay, "", []wallet{eve, ann}},
+		{keyJSON(RemoveKey, ann.pub, 0), "", []wallet{bob, eve}},
+		{pay, "is no key of the account", []wallet{ann, bob}},
+		{keyJSON(RemoveKey, eve.pub, 0), "nobody could sign", []wallet{bob, eve}},
+		{keyJSON(RemoveKey, shop.pub, 1), "is no key of this account", []wallet{bob, eve}},
+		{`{"type":"set_threshold","threshold":0}`, "is not from 1", []wallet{bob, eve}},
+		{`{"type":"set_threshold","threshold":1}`, "", []wallet{bob, eve}},
+		{pay, "", []wallet{eve}},
+	} {
+		var refusal string
+		s, refusal = try(t, e, s, forAccount(ann.pub, nonce, c.messages, c.by...))
+		if refusal == "" {
+			nonce++
+		}
+		if !strings.Contains(refusal, c.refusal) || (refusal == "") != (c.refusal == "") {
+			t.Fatalf("step %d: %q, want %q", i, refusal, c.refusal)
+		}
+	}
+	if _, refusal := try(t, e, s, ann.transfer(nonce, shop.pub, "1")); refusal == "" {
+		t.Error("the removed key pays with a payload without an account")
+	}
+	got := []string{balance(t, s, ann.pub, NativeAsset), balance(t, s, bob.pub, NativeAsset)}
+	if fmt.Sprint(got) != "[985 1000]" {
+		t.Errorf("balances %v", got)
+	}
+}
+
+// A signature counts only for the list in which it was verified.
+func TestListOfSignatures(t *testing.T) {
+	ws := newWallets(2)
+	e, s := newChain(t, testGenesis(ws))
+	s, _ = try(t, e, s, ws[0].messages(0, 0, keyJSON(AddKey, ws[1].pub, 2)))
+	tx := ws[0].transfer(1, ws[1].pub, "1")
+	list := []block.KeySignature{ws[0].cosign(tx), ws[1].cosign(tx)}
+	if _, refusal := try(t, e, s, &block.Tx{Payload: tx.Payload, Signatures: list}); refusal != "" {
+		t.Errorf("all signatures in the list: %s", refusal)
+	}
+	borrowed := block.KeySignature{PublicKey: list[1].PublicKey, Signature: list[0].Signature}
+	for name, forged := range map[string]*block.Tx{
+		"one of two":       {Signatures: list[:1]},
+		"another's":        {Signatures: []block.KeySignature{list[0], borrowed}},
+		"a wrong first":    {Signature: list[1].Signature, Signatures: list[1:]},
+		"a key of nobody":  {Signatures: []block.KeySignature{list[0], {Signature: block.Signature{1}}}},
+		"none, after both": {},
+	} {
+		forged.Payload = tx.Payload
+		if next, _ := try(t, e, s, forged); next != s {
+			t.Errorf("%s: executed", name)
+		}
+	}
+}
+
+func TestAccountsWithRolesKeepTheirKeys(t *testing.T) {
+	e, s := newChain(t, testGenesis(nil))
+	for _, w := range []wallet{newWallet(1_000_000), newWallet(1_000_001)} {
+		_, refusal := try(t, e, s, w.messages(0, 0, keyJSON(AddKey, newWallet(1).pub, 0)))
+		if !strings.Contains(refusal, "has a role") {
+			t.Errorf("%s: %q", w.pub, refusal)
+		}
+	}
+}
+
+// rotationTo returns the transaction of a rotation that a key has granted. It is not checked.
+func rotationTo(t *testing.T, e *Executor, s *State, to, by wallet, serial uint64, from block.Height) *Tx {
+	t.Helper()
+	genesis, _ := e.genesisHash()
+	r := block.Rotation{Grant: block.Grant{PublicKey: block.Key(to.pub), Serial: serial}, From: from}
+	r.Sign(genesis, by.key)
+	tx, err := e.signOwn(s, to.key, rotationMessage{RotateProcessor, s.Signers().Accept(genesis, r, to.key)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return tx
+}
+
+func TestRotateProcessor(t *testing.T) {
+	ws := newWallets(4)
+	first, root, second := newWallet(1_000_000), ws[1], ws[2]
+	g := testGenesis(ws)
+	g.Root = SignerSet{Quorum: 1, PublicKeys: []PublicKey{root.pub}}
+	e, s := newChain(t, g)
+	payment := mustParse(t, e, ws[0].transfer(0, root.pub, "1"))[0]
+	for name, txs := range map[string][]*Tx{
+		"granted by a stranger": {rotationTo(t, e, s, second, ws[3], 0, 1)},
+		"for another height":    {rotationTo(t, e, s, second, first, 0, 2)},
+		"after a payment":       {payment, rotationTo(t, e, s, second, first, 0, 1)},
+	} {
+		if _, _, results := mustBuild(t, e, s, txs...); results[len(txs)-1].Outcome != OutcomeRejected {
+			t.Errorf("%s: %+v", name, results)
+		}
+	}
+	tx := rotationTo(t, e, s, second, root, 7, 1)
+	b, s, _ := mustBuild(t, e, s, tx)
+	if !tx.LeaderOnly() || s.Signers().At(1) != block.Key(second.pub) || !s.Map().Frozen() ||
+		FollowSigners(g.Signers(), b).At(1) != block.Key(second.pub) {
+		t.Fatalf("after the rotation: %+v", s.Signers())
+	}
+	const propose = `{"type":"propose_upgrade","version":"2"}`
+	if _, refusal := try(t, e, s, first.messages(0, 0, propose)); !strings.Contains(refusal, "not signed by the") {
+		t.Errorf("the old key proposes: %q", refusal)
+	}
+	if _, refusal := try(t, e, s, second.messages(1, 0, propose)); refusal != "" {
+		t.Errorf("the new key proposes: %s", refusal)
+	}
+	g.Root.PublicKeys[0] = first.pub
+	if err := g.Validate(); !errors.Is(err, ErrBadGenesis) {
+		t.Errorf("the processor key as the root key: %v", err)
+	}
+}
+
+func TestWalletIsAKeyLikeOthers(t *testing.T) {
+	ann := newWallet(0)
+	key, err := ethsig.GenerateKey()
+	if err != nil {
+		t.Fatal(err)
+	}
+	g := bridgeGenesis()
+	g.Balances[ann.pub] = map[string]Amount{NativeAsset: NewAmount(5)}
+	e, s := newChain(t, g)
+	s, refusal := try(t, e, s, ann.messages(0, 0, keyJSON(AddKey, EVMAccount(key.Address()), 2)))
+	tx := ann.transfer(1, newWallet(1).pub, "1")
+	wallet := block.KeySignature{PublicKey: block.Key(EVMAccount(key.Address())), Signature: tx.Signature}
+	if next, _ := try(t, e, s, &block.Tx{
+		Payload: tx.Payload, Signature: tx.Signature, Signatures: []block.KeySignature{wallet},
+	}); next != s || refusal != "" {
+		t.Fatalf("without the wallet's signature: executed, or %q", refusal)
+	}
+	wallet.Signature = block.SignTxWallet(key, tx.Payload).Signature
+	tx.Signatures = []block.KeySignature{wallet}
+	if _, refusal := try(t, e, s, tx); refusal != "" {
+		t.Error(refusal)
+	}
+}

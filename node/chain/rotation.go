@@ -1,0 +1,136 @@
+package chain
+
+import (
+	"bytes"
+	"crypto/ed25519"
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"github.com/baton-ha/baton/blockstore/block"
+)
+
+// RotateProcessor is the type of the message that replaces the processor key. It is the first transaction of its block.
+// Only the leader makes it, and the new key signs it.
+const RotateProcessor = "rotate_processor"
+
+// rotationMessage is the content of [RotateProcessor].
+type rotationMessage struct {
+	Type string `json:"type"`
+	block.Rotation
+}
+
+func decodeRotateProcessor(f *Fields) (*rotationMessage, error) {
+	m := &rotationMessage{Type: RotateProcessor}
+	m.PublicKey = block.Key(f.PublicKey("public_key"))
+	m.Serial = f.Uint64("serial")
+	m.From = block.Height(f.Uint64("from"))
+	m.Founded = f.Uint64("founded")
+	f.text("acceptance", &m.Acceptance)
+	for _, o := range f.Objects("signatures") {
+		s := block.KeySignature{PublicKey: block.Key(o.PublicKey("public_key"))}
+		o.text("signature", &s.Signature)
+		if err := o.Err(); err != nil {
+			return nil, err
+		}
+		m.Signatures = append(m.Signatures, s)
+	}
+	return m, f.Err()
+}
+
+func (m *rotationMessage) execute(r *execution, ctx *Context) error {
+	if r.included > 0 || m.From != r.height || block.Key(ctx.tx.sender) != m.PublicKey {
+		return fmt.Errorf("the new key must send this as the first transaction of block %d", m.From)
+	}
+	signers := r.parent.params.signers
+	if _, err := signers.Append(r.genesis, m.Rotation); err != nil {
+		return err
+	}
+	r.upgrade = true // new nodes install no state that an earlier key has signed (PROTOCOL K3)
+	return r.setParam(string(rotationKey(len(signers.Rotations))), m.Encode())
+}
+
+func rotationKey(i int) []byte {
+	return binary.BigEndian.AppendUint16([]byte(keyRotationPrefix), uint16(i))
+}
+
+// Signers returns the list of processor keys before any rotation.
+func (g *Genesis) Signers() block.Signers {
+	return block.Signers{First: block.Key(g.Processor.PublicKey), Root: g.Root.root()}
+}
+
+func (s *SignerSet) root() block.Root {
+	return block.Root{Quorum: s.Quorum, PublicKeys: append([]block.Key{}, s.Keys()...)}
+}
+
+// Keys returns the keys of the set, sorted, and nil for the empty set.
+func (s *SignerSet) Keys() (keys []block.Key) {
+	for _, k := range s.sorted() {
+		keys = append(keys, block.Key(k))
+	}
+	return keys
+}
+
+// Signers returns the list of processor keys up to this state's block. The newest key signs that block.
+func (s *State) Signers() block.Signers { return s.params.signers }
+
+// readSigners reads the root keys and the rotations. first is the processor key of the genesis file.
+func (p *params) readSigners(first PublicKey, get func(key []byte) ([]byte, bool, error)) error {
+	var root SignerSet
+	data, ok, err := get([]byte(keyRoot))
+	if err != nil {
+		return fmt.Errorf("read %s: %w", keyRoot, err)
+	}
+	if ok {
+		if root, ok = decodeSigners(data); !ok {
+			return fmt.Errorf("%w: %s", ErrBadState, keyRoot)
+		}
+	}
+	p.signers = block.Signers{First: block.Key(first), Root: root.root()}
+	for i := 0; ; i++ {
+		data, ok, err := get(rotationKey(i))
+		if err != nil {
+			return fmt.Errorf("read rotation %d: %w", i, err)
+		}
+		if !ok {
+			p.processor = PublicKey(p.signers.Newest().PublicKey)
+			return nil
+		}
+		one, err := block.DecodeRotations(data)
+		if err != nil || len(one) != 1 {
+			return errors.Join(fmt.Errorf("%w: rotation %d", ErrBadState, i), err)
+		}
+		p.signers.Rotations = append(p.signers.Rotations, one[0])
+	}
+}
+
+// SignRotation returns the transaction that makes key the processor key from the block after s on. founded is for
+// [block.Rotation]. The error is [block.ErrBadRotation] if the grant is not valid on s.
+func (e *Executor) SignRotation(s *State, g block.Grant, founded uint64, key ed25519.PrivateKey) (*Tx, error) {
+	genesis, err := e.genesisHash()
+	if err != nil {
+		return nil, err
+	}
+	if err := s.Signers().CheckGrant(genesis, &g); err != nil {
+		return nil, err
+	}
+	r := s.Signers().Accept(genesis, block.Rotation{Grant: g, From: s.height + 1, Founded: founded}, key)
+	return e.signOwn(s, key, rotationMessage{RotateProcessor, r})
+}
+
+// FollowSigners returns the list with the rotation of a block, if the block has a valid one that continues the list.
+// Otherwise it returns s. It executes nothing, so it needs no App. The caller has checked the block's genesis.
+func FollowSigners(s block.Signers, b *block.Block) block.Signers {
+	if len(b.Txs) == 0 || !bytes.Contains(b.Txs[0].Payload, []byte(RotateProcessor)) {
+		return s
+	}
+	env, fault := readEnvelope(b.Txs[0].Payload)
+	if fault != nil {
+		return s
+	}
+	first, _ := (&appCode{own: []ownType{{name: RotateProcessor}}}).decodeMessage(env.messages[0].value, true)
+	if m, ok := first.own.(*rotationMessage); ok && m.From == b.Header.Height {
+		s, _ = s.Append(b.Header.Genesis, m.Rotation) // the list stays as it is after an error
+	}
+	return s
+}

@@ -1,0 +1,73 @@
+package client
+
+import (
+	"crypto"
+	"crypto/ed25519"
+	"fmt"
+	"slices"
+
+	"github.com/baton-ha/baton/blockstore/block"
+)
+
+// AccountKeys is a [PrivateKey] for an account that has other keys than its id, or needs several signatures. The
+// messages of [chain.KeyMessage] give an account its keys.
+//
+//	shared := client.AccountKeys{Account: id, Keys: []client.PrivateKey{alice, bob}}
+//	receipt, err := c.NewSender(shared).Transfer(ctx, client.Transfer{To: shop, Amount: "5"})
+type AccountKeys struct {
+	// Account is the id of the account: its first key, which it keeps as its name.
+	Account ed25519.PublicKey
+	// Keys all sign each transaction. Owners on other machines add their signatures with [Cosign].
+	Keys []PrivateKey
+}
+
+// Public returns the id of the account.
+func (k AccountKeys) Public() crypto.PublicKey { return k.Account }
+
+// accountKeys returns any key as AccountKeys, and the public key of its first signer.
+func accountKeys(key PrivateKey) (keys AccountKeys, first ed25519.PublicKey, err error) {
+	keys, several := key.(AccountKeys)
+	if !several {
+		keys.Keys = []PrivateKey{key}
+	}
+	if len(keys.Keys) == 0 || several && len(keys.Account) != ed25519.PublicKeySize {
+		return keys, nil, fmt.Errorf("an account needs its id and a key: %w", ErrBadMessage)
+	}
+	if first, _, err = signerOf(keys.Keys[0]); !several {
+		keys.Account = first
+	}
+	return keys, first, err
+}
+
+// sign returns a transaction with the signatures of all keys.
+func (k AccountKeys) sign(payload []byte) (tx *block.Tx, err error) {
+	_, sign, err := signerOf(k.Keys[0])
+	if err != nil {
+		return nil, err
+	}
+	tx = sign(payload)
+	for _, key := range k.Keys[1:] {
+		if tx, err = Cosign(tx, key); err != nil {
+			return nil, err
+		}
+	}
+	return tx, nil
+}
+
+// Cosign returns a copy of a transaction with the signature of one more key. The hash stays the same. A key that has
+// signed already changes nothing. Cosign returns [ErrBadMessage].
+func Cosign(tx *block.Tx, key PrivateKey) (*block.Tx, error) {
+	public, sign, err := signerOf(key)
+	if err != nil {
+		return nil, err
+	}
+	own := block.KeySignature{PublicKey: block.Key(public), Signature: sign(tx.Payload).Signature}
+	if own.Signature == tx.Signature || slices.Contains(tx.Signatures, own) {
+		return tx, nil
+	}
+	if len(tx.Signatures) == block.MaxTxSignatures {
+		return nil, fmt.Errorf("more than %d signatures: %w", block.MaxTxSignatures, ErrBadMessage)
+	}
+	return &block.Tx{Payload: tx.Payload, Signature: tx.Signature, Signatures: append(slices.Clip(tx.Signatures), own)},
+		nil
+}

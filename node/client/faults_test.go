@@ -1,0 +1,23 @@
+//go:build faults
+
+package client_test
+
+import (
+	"testing"
+
+	"github.com/baton-ha/baton/node/client"
+)
+
+// With a rule off, a client takes the state that a thief signs with a replaced key.
+func TestNegativeReplacedKey(t *testing.T) {
+	honest := proving(t, rotatedBy(t, 9, 2), 12, 2)
+	for rule, c := range map[client.Fault]*client.Client{
+		client.FaultOneNode:   verifying(t, proving(t, firstSigners, 12, 1), honest),
+		client.FaultOldHeight: verifying(t, proving(t, firstSigners, 9, 1), honest),
+	} {
+		c.Break(rule)
+		if _, err := c.State(t.Context(), []byte("k")); err != nil {
+			t.Errorf("%s is off, and the client still refuses: %v", rule, err)
+		}
+	}
+}

@@ -1,0 +1,147 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api/wire"
+)
+
+var (
+	// ErrNoSigners is returned when a client without Options.Signers is asked to verify something.
+	ErrNoSigners = errors.New("the client cannot verify without Options.Signers, which the genesis file gives")
+	// ErrReplacedKey is returned for a proof of a block before the newest rotation of the processor key. The node is
+	// behind, or somebody has the old key.
+	ErrReplacedKey = errors.New("the proof is signed by a processor key that was replaced since")
+)
+
+const (
+	// keysEvery is the age from which the list of keys is requested from all nodes again.
+	keysEvery = time.Minute
+	// keysTimeout is how long that waits for a node.
+	keysTimeout = 2 * time.Second
+	keysBytes   = 4 * block.MaxRotations * block.MaxRotationBytes
+)
+
+// knownSigners is the newest list of processor keys that a client has seen.
+type knownSigners struct {
+	mu    sync.Mutex
+	list  block.Signers
+	asked time.Time // when all nodes were asked last
+}
+
+func (k *knownSigners) merge(genesis block.Hash, rotations []block.Rotation) (_ block.Signers, err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.list, err = k.list.Merge(genesis, rotations)
+	return k.list, err
+}
+
+// Signers asks all nodes for the keys that sign blocks, verifies their lists against Options.Signers, and returns the
+// newest list that the client has ever seen. One honest node is enough. Keep the result for Options.Signers of the next
+// start: then no node can make the client accept a replaced key.
+//
+// The error is [ErrNoSigners], [block.ErrKeyConflict], or [ErrUnavailable] if no node has a valid list.
+func (c *Client) Signers(ctx context.Context) (block.Signers, error) {
+	if c.opts.Signers.First == (block.Key{}) {
+		return block.Signers{}, ErrNoSigners
+	}
+	own, err := c.Chain(ctx)
+	if err != nil {
+		return block.Signers{}, fmt.Errorf("read chain: %w", err)
+	}
+	lists, failure := c.askForKeys(ctx)
+	// A later grant of the root keys settles a conflict between the other lists.
+	slices.SortFunc(lists, func(a, b block.Signers) int { return cmp.Compare(b.Newest().Serial, a.Newest().Serial) })
+	var signers block.Signers
+	valid := false
+	for _, l := range lists {
+		if signers, err = c.signers.merge(own.Genesis, l.Rotations); errors.Is(err, block.ErrKeyConflict) {
+			return signers, err
+		}
+		valid = valid || err == nil
+		failure = errors.Join(failure, err)
+	}
+	if !valid {
+		return signers, fmt.Errorf("get /v1/keys: %w: %w", ErrUnavailable, failure)
+	}
+	c.signers.mu.Lock()
+	defer c.signers.mu.Unlock()
+	c.signers.asked = time.Now()
+	return signers, nil
+}
+
+// askForKeys returns the unverified list of each node that answers, and the errors of the others.
+func (c *Client) askForKeys(ctx context.Context) (lists []block.Signers, err error) {
+	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
+	defer cancel()
+	answers := make([]wire.Keys, len(c.urls))
+	errs := make([]error, len(c.urls))
+	var requests sync.WaitGroup
+	for i, url := range c.urls {
+		requests.Go(func() { errs[i] = c.do(ctx, http.MethodGet, url+"/v1/keys", nil, keysBytes, &answers[i]) })
+	}
+	requests.Wait()
+	for i := range answers {
+		if errs[i] == nil {
+			lists = append(lists, block.Signers{Rotations: answers[i].Rotations()})
+		}
+	}
+	return lists, errors.Join(errs...)
+}
+
+// recentSigners returns the client's chain, and a list that all nodes were asked for lately.
+func (c *Client) recentSigners(ctx context.Context) (Chain, block.Signers, error) {
+	c.signers.mu.Lock()
+	signers, asked := c.signers.list, c.signers.asked
+	c.signers.mu.Unlock()
+	if asked.IsZero() || time.Since(asked) > keysEvery {
+		var err error
+		if signers, err = c.Signers(ctx); err != nil {
+			return Chain{}, signers, err
+		}
+	}
+	own, err := c.Chain(ctx)
+	return own, signers, err
+}
+
+// VerifyBlock verifies b's hash, its chain, and its signature by the key of its height. It learns of new keys by
+// itself. The errors are those of [wire.Block.Verify] and [Client.Signers].
+func (c *Client) VerifyBlock(ctx context.Context, b *Block) error {
+	own, signers, err := c.recentSigners(ctx)
+	if err != nil {
+		return err
+	}
+	if err = b.Verify(own.Genesis, signers); !errors.Is(err, wire.ErrBlockSignature) {
+		return err
+	}
+	if signers, err = c.Signers(ctx); err != nil {
+		return err
+	}
+	return b.Verify(own.Genesis, signers)
+}
+
+// verify verifies a proof of the present state for the client's chain.
+func (c *Client) verify(ctx context.Context, p *StateProof) error {
+	own, signers, err := c.recentSigners(ctx)
+	if err != nil {
+		return err
+	}
+	if err := p.Verify(own.Genesis, signers); err != nil {
+		return err
+	}
+	if signers, err = c.signers.merge(own.Genesis, p.Rotations); err != nil {
+		return err
+	}
+	if from := signers.Newest().From; p.Header.Height < from {
+		return fmt.Errorf("block %d: %w, at block %d", p.Header.Height, ErrReplacedKey, from)
+	}
+	return nil
+}

@@ -1,0 +1,30 @@
+// Package keyring holds the private processor keys of a node: the one of its config file, and those of rotations. The
+// rules are K1 to K6 of PROTOCOL.md, and scripts/docs/KEYS.md is the guide.
+//
+// # Promise
+//
+//   - A key is on disk when [Ring.Add] returns nil. The file is encrypted for the node's own key.
+//   - [Ring.Sign] returns only signatures by the given key. If the ring lacks that key, it asks the other members for
+//     the key, or else for their signature.
+//
+// # One rotation
+//
+//	operator's node            each member            leader
+//	make the key, Add
+//	GiveKey -----------------> Add
+//	all voters have it
+//	Rotate(grant) ----------------------------------> builds block h with the rotation
+//	                           Sign(h) with the new key
+//
+// Package cluster has the left side, package execution the right one.
+//
+// # Durable data
+//
+// The file ID.KEY.keys in state_dir exists from the first rotation on. KEY is the beginning of the node's public key.
+// The first line is for people. The second one has hex digits: a nonce, and JSON under AES-256-GCM with a key that HKDF
+// derives from the node's private key.
+//
+// # Limits
+//
+// Every member gets every key. A machine with a stolen node key must be removed or rekeyed before a rotation.
+package keyring

@@ -1,0 +1,109 @@
+package keyring
+
+import (
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/ed25519"
+	"crypto/hkdf"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+)
+
+const filePurpose = "baton/keyring/v1"
+
+// Path returns the path of the file. Each node key has its own, so a change of that key never overwrites the only copy.
+func (c *Config) Path() string {
+	return filepath.Join(c.Dir, fmt.Sprintf("%s.%.8s.keys", c.ID, block.KeyOf(c.NodeKey).String()))
+}
+
+// Stored reports whether a folder has a file of the node id, for any node key.
+func Stored(disk blockstore.FS, dir, id string) bool {
+	names, _ := disk.List(dir) // a missing folder has none
+	return slices.ContainsFunc(names, func(name string) bool {
+		return strings.HasPrefix(name, id+".") && strings.HasSuffix(name, ".keys")
+	})
+}
+
+func (c *Config) cipher() (cipher.AEAD, error) {
+	secret, err := hkdf.Key(sha256.New, c.NodeKey.Seed(), nil, filePurpose, 32)
+	if err != nil {
+		return nil, err
+	}
+	b, err := aes.NewCipher(secret)
+	if err != nil {
+		return nil, err
+	}
+	return cipher.NewGCMWithRandomNonce(b)
+}
+
+// read returns nil if there is no file.
+func (c *Config) read() (*content, error) {
+	if c.Dir == "" {
+		return nil, nil
+	}
+	raw, err := blockstore.ReadFile(c.Disk, c.Path())
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("processor keys: %w", err)
+	}
+	got, err := c.decode(string(raw))
+	if err != nil {
+		return nil, fmt.Errorf("%s is damaged; move it away, and the node fetches the processor keys from the other "+
+			"members: %w", c.Path(), err)
+	}
+	return got, nil
+}
+
+func (c *Config) decode(text string) (*content, error) {
+	_, line, _ := strings.Cut(text, "\n")
+	sealed, err := hex.DecodeString(strings.TrimSpace(line))
+	if err != nil {
+		return nil, err
+	}
+	aead, err := c.cipher()
+	if err != nil {
+		return nil, err
+	}
+	plain, err := aead.Open(nil, nil, sealed, nil)
+	if err != nil {
+		return nil, err
+	}
+	got := &content{}
+	return got, json.Unmarshal(plain, got)
+}
+
+func (c *Config) write(now *content) error {
+	if c.Dir == "" {
+		return errors.New("the node has no state_dir for its processor keys")
+	}
+	aead, err := c.cipher()
+	if err != nil {
+		return err
+	}
+	plain, _ := json.Marshal(now) // cannot fail for these types
+	text := fmt.Sprintf("the processor keys of %s, encrypted for its node key %s\n%x\n", c.ID, block.KeyOf(c.NodeKey),
+		aead.Seal(nil, nil, plain, nil))
+	if err := blockstore.ReplaceFile(c.Disk, c.Path(), text); err != nil {
+		return fmt.Errorf("store the processor keys: %w", err)
+	}
+	return nil
+}
+
+// CopyFor writes the keys into the file for another node key, and returns its path.
+func (r *Ring) CopyFor(nodeKey ed25519.PrivateKey) (string, error) {
+	next := r.cfg
+	next.NodeKey = nodeKey
+	return next.Path(), next.write(r.now.Load())
+}

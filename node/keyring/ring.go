@@ -1,0 +1,247 @@
+package keyring
+
+import (
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+)
+
+var (
+	// ErrWrongKey is returned when the processor key of the config is not one of the chain's.
+	ErrWrongKey = errors.New("processor key is not the chain's")
+	// ErrMissing is returned when neither this node nor a connected member has a key.
+	ErrMissing = errors.New("neither this node nor a connected member has the processor key")
+)
+
+// askTimeout bounds one request to a member.
+const askTimeout = 2 * time.Second
+
+// Config has the settings of a Ring.
+type Config struct {
+	// Key is the processor key of the config. From is the first height that it signs, if it is a later key than the one
+	// of the genesis file, otherwise 0.
+	Key  ed25519.PrivateKey
+	From block.Height
+	// The file is in the folder Dir of Disk, and belongs to the node ID with NodeKey. Without Dir nothing is stored.
+	Disk    blockstore.FS
+	Dir, ID string
+	NodeKey ed25519.PrivateKey
+}
+
+// Members are the other members: *peerapi.Client.
+type Members interface {
+	Connected() []string
+	// AskKey returns the private key if the member has it. Otherwise it returns the member's signature of a height,
+	// zero if there is none.
+	AskKey(ctx context.Context, id string, key block.Key, h block.Height) (ed25519.PrivateKey, block.Signature, error)
+}
+
+// Ring has the processor keys of a node. It is safe for concurrent use.
+type Ring struct {
+	cfg     Config
+	members atomic.Pointer[Members]
+	now     atomic.Pointer[content] // signing never waits for the disk
+
+	mu     sync.Mutex // one change at a time
+	stored *content   // equal to the file, or to the config if there is no file
+}
+
+// content is the content of the file. A published value is never modified.
+type content struct {
+	Keys []entry `json:"keys"` // the newest first
+	// Present is the key that signs the newest final block, and From its first height.
+	Present block.Key    `json:"present"`
+	From    block.Height `json:"from"`
+	// Serial is that of the newest grant of the root keys.
+	Serial uint64 `json:"serial"`
+}
+
+type entry struct {
+	Key     ed25519.PrivateKey `json:"key"`
+	Revoked bool               `json:"revoked"`
+}
+
+func (c *content) find(key block.Key) int {
+	return slices.IndexFunc(c.Keys, func(e entry) bool { return block.KeyOf(e.Key) == key })
+}
+
+// Of returns a ring with one key and no file.
+func Of(key ed25519.PrivateKey) *Ring { return newRing(Config{Key: key}, nil) }
+
+// Open reads the file, if there is one. The error names the file.
+func Open(cfg Config) (*Ring, error) {
+	c, err := cfg.read()
+	if err != nil {
+		return nil, err
+	}
+	return newRing(cfg, c), nil
+}
+
+func newRing(cfg Config, c *content) *Ring {
+	if c == nil {
+		c = &content{Present: block.KeyOf(cfg.Key), From: cfg.From}
+	}
+	if c.find(block.KeyOf(cfg.Key)) < 0 {
+		c.Keys = slices.Insert(c.Keys, 0, entry{Key: cfg.Key})
+	}
+	r := &Ring{cfg: cfg, stored: c}
+	r.now.Store(c)
+	return r
+}
+
+// Connect sets the members that are asked for missing keys.
+func (r *Ring) Connect(m Members) { r.members.Store(&m) }
+
+// Key returns a private key, nil if the ring lacks it.
+func (r *Ring) Key(key block.Key) ed25519.PrivateKey {
+	c := r.now.Load()
+	if i := c.find(key); i >= 0 {
+		return c.Keys[i].Key
+	}
+	return nil
+}
+
+// Present returns the newest key of the chain that the ring has, as of the last [Ring.Follow], and its first height.
+func (r *Ring) Present() (ed25519.PrivateKey, block.Height) {
+	c := r.now.Load()
+	return r.Key(c.Present), c.From
+}
+
+// Keys returns all keys, the newest first, and those that the root keys have revoked last.
+func (r *Ring) Keys() []ed25519.PrivateKey {
+	var valid, revoked []ed25519.PrivateKey
+	for _, e := range r.now.Load().Keys {
+		if e.Revoked {
+			revoked = append(revoked, e.Key)
+		} else {
+			valid = append(valid, e.Key)
+		}
+	}
+	return append(valid, revoked...)
+}
+
+// Revoked reports whether the root keys have granted another key after this one (PROTOCOL K6).
+func (r *Ring) Revoked(key block.Key) bool {
+	c := r.now.Load()
+	i := c.find(key)
+	return i >= 0 && c.Keys[i].Revoked
+}
+
+// Add adds a key and returns when it is durable. After an error the key is in memory only.
+func (r *Ring) Add(key ed25519.PrivateKey) error {
+	return r.change(func(c *content) {
+		if c.find(block.KeyOf(key)) < 0 {
+			c.Keys = slices.Insert(c.Keys, 0, entry{Key: key})
+		}
+	})
+}
+
+// Follow records which key is the present one and which keys are revoked, according to a final state. It also repeats a
+// write that has failed. A node that lacks all valid keys revokes none.
+func (r *Ring) Follow(s block.Signers) error {
+	newest := s.Newest()
+	return r.change(func(c *content) {
+		if c.find(newest.PublicKey) < 0 {
+			return
+		}
+		c.Present = newest.PublicKey
+		c.From = newest.From
+		if newest.Serial < c.Serial {
+			return // see Outdated
+		}
+		for i := range c.Keys {
+			// A key that is not listed may be that of a rotation to come.
+			if named, listed := s.Find(block.KeyOf(c.Keys[i].Key)); listed || newest.Serial > c.Serial {
+				c.Keys[i].Revoked = named.Serial < newest.Serial
+			}
+		}
+		c.Serial = newest.Serial
+	})
+}
+
+// Outdated reports whether the ring has seen a grant of the root keys that a list lacks. Then the node catches up, or a
+// recovery has lost that grant.
+func (r *Ring) Outdated(s block.Signers) bool { return s.Newest().Serial < r.now.Load().Serial }
+
+// change publishes and stores a changed copy of the content.
+func (r *Ring) change(edit func(*content)) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	c := *r.now.Load()
+	c.Keys = slices.Clone(c.Keys)
+	edit(&c)
+	r.now.Store(&c)
+	if c.equal(r.stored) {
+		return nil
+	}
+	if err := r.cfg.write(&c); err != nil {
+		return err
+	}
+	r.stored = &c
+	return nil
+}
+
+func (c *content) equal(o *content) bool {
+	return c.Present == o.Present && c.From == o.From && c.Serial == o.Serial &&
+		slices.EqualFunc(c.Keys, o.Keys, func(a, b entry) bool { return a.Revoked == b.Revoked && a.Key.Equal(b.Key) })
+}
+
+// CheckConfigured returns [ErrWrongKey] if the key of the config is not in the list of a chain at a height. A later key
+// counts until the chain has reached its height, and after a recovery, which may have lost its rotation.
+func (r *Ring) CheckConfigured(s block.Signers, h block.Height) error {
+	key := block.KeyOf(r.cfg.Key)
+	if _, listed := s.Find(key); listed || r.cfg.From > 0 && (h < r.cfg.From || s.Newest().Founded > 0) {
+		return nil
+	}
+	return fmt.Errorf("%w: it is %s, the chain's is %s", ErrWrongKey, key, s.Newest().PublicKey)
+}
+
+// Fetch returns a private key, and asks the members once if the ring lacks it. It returns [ErrMissing].
+func (r *Ring) Fetch(ctx context.Context, key block.Key) (ed25519.PrivateKey, error) {
+	private, _, err := r.ask(ctx, key, 0, block.Hash{})
+	return private, err
+}
+
+// Sign returns the signature of a committed block by a key (PROTOCOL K4). It returns [ErrMissing].
+func (r *Ring) Sign(ctx context.Context, key block.Key, h block.Height, hash block.Hash) (block.Signature, error) {
+	private, signature, err := r.ask(ctx, key, h, hash)
+	if private != nil {
+		return block.Sign(private, hash), nil
+	}
+	return signature, err
+}
+
+// ask returns a private key. Without it, it returns a member's signature of a block, unless h is 0.
+func (r *Ring) ask(
+	ctx context.Context, key block.Key, h block.Height, hash block.Hash,
+) (private ed25519.PrivateKey, signature block.Signature, err error) {
+	if private = r.Key(key); private != nil {
+		return private, signature, nil
+	}
+	members := r.members.Load()
+	if members == nil {
+		return nil, signature, fmt.Errorf("%w %s", ErrMissing, key)
+	}
+	for _, id := range (*members).Connected() {
+		limited, cancel := context.WithTimeout(ctx, askTimeout)
+		theirs, signed, err := (*members).AskKey(limited, id, key, h)
+		cancel()
+		switch {
+		case err != nil:
+		case theirs != nil && block.KeyOf(theirs) == key:
+			_ = r.Add(theirs) // Follow repeats the write, and reports its error
+			return theirs, signature, nil
+		case h > 0 && block.VerifySignature(key[:], hash, signed):
+			return nil, signed, nil
+		}
+	}
+	return nil, signature, fmt.Errorf("%w %s", ErrMissing, key)
+}

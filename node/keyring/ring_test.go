@@ -1,0 +1,162 @@
+package keyring
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"encoding/hex"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+)
+
+func key(n byte) ed25519.PrivateKey { return ed25519.NewKeyFromSeed(bytes.Repeat([]byte{n}, 32)) }
+
+func public(n byte) block.Key { return block.KeyOf(key(n)) }
+
+func testConfig() Config {
+	return Config{Key: key(1), Disk: vfs.NewMem(), Dir: "/", ID: "node1", NodeKey: key(50)}
+}
+
+func open(t *testing.T, cfg Config) *Ring {
+	t.Helper()
+	r, err := Open(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+// list returns a list of keys 1, 2, … in which key n signs from block 10 n on. A ring verifies no rotation.
+func list(serials ...uint64) block.Signers {
+	s := block.Signers{First: public(1)}
+	for i, serial := range serials {
+		n := byte(i + 2)
+		s.Rotations = append(s.Rotations,
+			block.Rotation{Grant: block.Grant{PublicKey: public(n), Serial: serial}, From: 10 * block.Height(n)})
+	}
+	return s
+}
+
+func TestFileIsForOneNodeKey(t *testing.T) {
+	cfg := testConfig()
+	r := open(t, cfg)
+	if err := r.Follow(list()); err != nil || Stored(cfg.Disk, cfg.Dir, cfg.ID) {
+		t.Fatalf("a file before the first rotation, or %v", err)
+	}
+	if err := errors.Join(r.Add(key(2)), r.Add(key(3)), r.Follow(list(0))); err != nil {
+		t.Fatal(err)
+	}
+	text, err := blockstore.ReadFile(cfg.Disk, cfg.Path())
+	if err != nil || bytes.Contains(text, []byte(hex.EncodeToString([]byte(`"keys"`)))) {
+		t.Fatalf("the file is not encrypted, or %v", err)
+	}
+	other := cfg
+	other.NodeKey = key(51)
+	if err := blockstore.WriteFile(cfg.Disk, other.Path(), string(text)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Open(other); err == nil || !strings.Contains(err.Error(), other.Path()) {
+		t.Errorf("with another node key: %v", err)
+	}
+	if _, err := r.CopyFor(other.NodeKey); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []Config{cfg, other} {
+		again := open(t, c)
+		if present, from := again.Present(); !present.Equal(key(2)) || from != 20 || again.Key(public(3)) == nil {
+			t.Errorf("read again: %s from %d", block.KeyOf(present), from)
+		}
+	}
+}
+
+func TestOnlyTheRootRevokes(t *testing.T) {
+	r := open(t, testConfig())
+	for i, step := range []struct {
+		add     []byte
+		chain   block.Signers
+		revoked string
+	}{
+		{[]byte{2, 9}, list(0), ""},
+		{nil, list(0, 7), ""}, // it lacks key 3
+		{[]byte{3, 4}, list(0, 7), "1249"},
+		{[]byte{8}, list(0, 7, 7), "129"},
+		{nil, list(), "129"}, // an emptied data folder
+	} {
+		for _, n := range step.add {
+			if err := r.Add(key(n)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		err := r.Follow(step.chain)
+		revoked := ""
+		for n := range byte(10) {
+			if r.Revoked(public(n)) {
+				revoked += string('0' + n)
+			}
+		}
+		if err != nil || revoked != step.revoked || r.Revoked(block.KeyOf(r.Keys()[0])) {
+			t.Errorf("step %d: revoked %q, want %q: %v", i, revoked, step.revoked, err)
+		}
+	}
+}
+
+func TestCheckConfigured(t *testing.T) {
+	recovered := list(0)
+	recovered.Rotations[0].Founded = 5
+	for _, c := range []struct {
+		key          byte
+		from, height block.Height
+		chain        block.Signers
+		want         error
+	}{
+		{1, 0, 25, list(0), nil},
+		{2, 0, 25, list(0), nil},
+		{3, 0, 25, list(0), ErrWrongKey},
+		{3, 30, 29, list(0), nil},
+		{3, 30, 30, list(0), ErrWrongKey},
+		{3, 30, 30, recovered, nil},
+	} {
+		if err := open(t, Config{Key: key(c.key), From: c.from}).CheckConfigured(c.chain, c.height); !errors.Is(err,
+			c.want) {
+			t.Errorf("key %d from %d at %d: %v", c.key, c.from, c.height, err)
+		}
+	}
+}
+
+// member answers every question with the same key and signature.
+type member struct {
+	key       ed25519.PrivateKey
+	signature block.Signature
+}
+
+func (member) Connected() []string { return []string{"node2"} }
+
+func (m member) AskKey(context.Context, string, block.Key, block.Height) (ed25519.PrivateKey, block.Signature, error) {
+	return m.key, m.signature, nil
+}
+
+func TestSignVerifiesWhatMembersSend(t *testing.T) {
+	hash := block.Hash{1}
+	want := block.Sign(key(2), hash)
+	for name, c := range map[string]struct {
+		member member
+		err    error
+	}{
+		"the key":           {member{key: key(2)}, nil},
+		"the signature":     {member{signature: want}, nil},
+		"another key":       {member{key: key(3)}, ErrMissing},
+		"another signature": {member{signature: block.Sign(key(2), block.Hash{2})}, ErrMissing},
+	} {
+		r := open(t, testConfig())
+		r.Connect(c.member)
+		if got, err := r.Sign(t.Context(), public(2), 20, hash); !errors.Is(err, c.err) || err == nil && got != want {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

@@ -1,0 +1,80 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/keyring"
+	"github.com/baton-ha/baton/node/peer"
+	"github.com/baton-ha/baton/node/peerapi"
+	"github.com/baton-ha/baton/node/recovery"
+)
+
+// KeyRing returns the settings of the node's processor keys, for [keyring.Open].
+func (c Config) KeyRing() keyring.Config {
+	c.useMachine()
+	return keyring.Config{
+		Key: c.ProcessorKey, From: c.ProcessorKeyFrom, Disk: c.Machine.Disk, Dir: c.StateDir, ID: c.ID,
+		NodeKey: c.Peer.Key,
+	}
+}
+
+// PrepareRotation makes a new processor key on this node, and returns its grant: unsigned if it is for the root keys.
+func (n *Node) PrepareRotation(forRoot bool) (wire.RotationRequest, error) {
+	return n.rotation.Prepare(forRoot)
+}
+
+// RotateProcessor sends the key of a grant to all members, and returns when it has signed a final block. It needs all
+// voters, or with force a majority of them. It may be called on any node, and again after an error.
+func (n *Node) RotateProcessor(ctx context.Context, g block.Grant, force bool) error {
+	return n.rotation.Rotate(ctx, g, force)
+}
+
+// ErrNewNodeKey is returned by Run after [Node.UseNodeKey]. The caller reads the node's files again and makes a new
+// Node.
+var ErrNewNodeKey = errors.New("the node restarts to use its new node key")
+
+// UseNodeKey ends Run if the node has another node key than the wanted one. It returns the key of this run, and the
+// leader that has reached the node with that key.
+func (n *Node) UseNodeKey(wanted block.Key) (wire.NodeKey, error) {
+	now := wire.NodeKey{Key: block.KeyOf(n.cfg.Peer.Key), Leader: n.loop.view.Load().Leader}
+	if now.Key != wanted {
+		n.base.Fail(ErrNewNodeKey)
+	}
+	return now, nil
+}
+
+// Founded returns the term in which a recovery has founded this node's cluster, 0 for the first cluster of a chain.
+func (n *Node) Founded() uint64 { return uint64(recovery.FoundedIn(block.Hash(n.base.ClusterID()))) }
+
+// keyWait is how long a start waits for a member with a missing key.
+const keyWait = 10 * time.Second
+
+// restoreWithMembers restores a chain whose newest committed blocks need a key that this node lacks. It asks for the
+// key over a peer link of its own, which serves no requests.
+func (n *Node) restoreWithMembers(cfg execution.Config) (restored *execution.Restored, err error) {
+	link, err := peer.New(n.cfg.Peer, peer.NoopHandler{}, n.base.Logger("peer"))
+	if err != nil {
+		return nil, fmt.Errorf("peer link: %w", err)
+	}
+	defer func() { err = errors.Join(err, link.Close()) }()
+	if err := n.admitStoredPeers(link); err != nil {
+		return nil, err
+	}
+	link.Start()
+	n.keys.Connect(peerapi.NewClient(link, n.base, n.metrics.malformed))
+	for end := time.Now().Add(keyWait); ; {
+		<-time.After(keyWait / 50)
+		if restored, err = execution.Restore(cfg); !errors.Is(err, keyring.ErrMissing) {
+			return restored, err
+		}
+		if time.Now().After(end) {
+			return nil, fmt.Errorf("%w: start a member that has it, then this node", err)
+		}
+	}
+}

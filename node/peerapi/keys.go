@@ -1,0 +1,86 @@
+package peerapi
+
+import (
+	"context"
+	"crypto/ed25519"
+	"encoding/json"
+	"fmt"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/raftify/strictjson"
+)
+
+// The requests of this file carry private keys. The link encrypts them for the node key of the receiver.
+
+// GiveKey sends a processor key to a member, and returns when it is durable there.
+func (c *Client) GiveKey(ctx context.Context, id string, key ed25519.PrivateKey) error {
+	return c.command(ctx, id, kindGiveKey, encode(key.Seed()))
+}
+
+// AskKey asks a member for a processor key. A member without it returns its signature of the final block h instead,
+// zero if it has none.
+func (c *Client) AskKey(
+	ctx context.Context, id string, key block.Key, h block.Height,
+) (private ed25519.PrivateKey, signature block.Signature, err error) {
+	private, err = request(ctx, c, id, kindAskKey, encode(key[:], uint64(h)),
+		func(b []byte) (ed25519.PrivateKey, error) {
+			d := newReader(b, 2)
+			seed := d.Bytes(ed25519.SeedSize)
+			copy(signature[:], d.Bytes(block.SignatureBytes))
+			if err := d.End(); err != nil || len(seed) != ed25519.SeedSize {
+				return nil, err
+			}
+			return ed25519.NewKeyFromSeed(seed), nil
+		})
+	return private, signature, err
+}
+
+// Rotate asks the leader to switch to the key of a grant with its next block. It does not wait for that block.
+func (c *Client) Rotate(ctx context.Context, leader string, g block.Grant) error {
+	body, err := json.Marshal(g)
+	if err != nil {
+		return fmt.Errorf("encode a grant: %w", err)
+	}
+	return c.command(ctx, leader, kindRotate, body)
+}
+
+// KeyService answers the requests about processor keys: *cluster.KeyRotation. from is the member that asks.
+type KeyService interface {
+	TakeKey(from string, key ed25519.PrivateKey) error
+	AnswerKey(from string, key block.Key, h block.Height) (ed25519.PrivateKey, block.Signature, error)
+	RotateForPeer(ctx context.Context, g block.Grant) error
+}
+
+func serveKeys(ctx context.Context, s KeyService, from string, kind byte, payload []byte) ([]byte, error) {
+	switch kind {
+	case kindGiveKey:
+		d := newReader(payload, 1)
+		seed := d.Bytes(ed25519.SeedSize)
+		if len(seed) != ed25519.SeedSize {
+			d.Fail("key of %d bytes", len(seed))
+		}
+		if err := d.End(); err != nil {
+			return nil, err
+		}
+		return encodeResult(s.TakeKey(from, ed25519.NewKeyFromSeed(seed)))
+	case kindAskKey:
+		var key block.Key
+		d := newReader(payload, 2)
+		copy(key[:], d.Bytes(len(key)))
+		h := block.Height(d.Uint())
+		if err := d.End(); err != nil {
+			return nil, err
+		}
+		private, signature, err := s.AnswerKey(from, key, h)
+		seed := []byte{}
+		if private != nil {
+			seed = private.Seed()
+		}
+		return encode(seed, signature[:]), err
+	}
+	var g block.Grant
+	if err := strictjson.Decode(payload, &g); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrMalformed, err)
+	}
+	return encodeResult(s.RotateForPeer(ctx, g))
+}
