@@ -20,6 +20,9 @@ func (x *examination) Examine(now time.Time) []wire.Problem {
 	n := (*Node)(x)
 	f := n.facts()
 	problems := slices.Concat(n.examiner.Examine(f, now), n.health.Problems(), n.clocks.Problems())
+	if err := n.rotation.Check(); err != nil {
+		problems = append(problems, health.NewProblem(wire.ReasonProcessorKey, "%v", err))
+	}
 	for _, m := range f.Cluster.Members {
 		if m.Alive && m.ID != n.cfg.ID && f.Links[m.ID].Failure != "" && !f.Links[m.ID].Connected {
 			n.prober.Suspect() // a handshake has large packets

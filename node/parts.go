@@ -173,7 +173,7 @@ func (n *Node) makeClusterParts() {
 	}, n.client)
 	n.rotation = cluster.NewKeyRotation(cluster.KeyRotationConfig{
 		ID: cfg.ID, Ring: n.keys, Election: n.raft, Cluster: n, View: view, Chain: n.finals, Engine: n.engine,
-		Client: n.client, Logger: n.log,
+		Client: n.client,
 	})
 	n.health = cluster.NewHealth(cluster.HealthConfig{
 		Disk: cfg.Machine.Disk, DataDir: cfg.DataDir, FreeBytes: uint64(cfg.Limits.FreeBytes), Code: n.base,

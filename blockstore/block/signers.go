@@ -21,6 +21,10 @@ const (
 	MaxRootKeys = 16
 	// MaxRotations bounds the rotations of a chain.
 	MaxRotations = 4096
+	// reservedRotations are the last ones, which only the root keys can grant: a thief must not use them up.
+	reservedRotations = 256
+	// maxSerialStep keeps one grant from using up the serials.
+	maxSerialStep = 1 << 40
 	// MaxRotationBytes bounds an encoded rotation.
 	MaxRotationBytes = 1 + ed25519.PublicKeySize + 3*8 + 1 + MaxRootKeys*keySignatureBytes + SignatureBytes
 
@@ -200,10 +204,14 @@ func (s Signers) CheckGrant(genesis Hash, g *Grant) error {
 	switch {
 	case len(s.Rotations) >= MaxRotations:
 		return badRotation("the chain has had %d rotations, and can have no more", MaxRotations)
+	case len(s.Rotations) >= MaxRotations-reservedRotations && g.Serial == newest.Serial:
+		return badRotation("after %d rotations only the root key can grant more", MaxRotations-reservedRotations)
 	case used || !SafeKey(g.PublicKey) || slices.Contains(s.Root.PublicKeys, g.PublicKey):
 		return badRotation("key %s is not a new one", g.PublicKey)
 	case g.Serial < newest.Serial:
 		return badRotation("the root key has granted another key since")
+	case g.Serial-newest.Serial > maxSerialStep:
+		return badRotation("the serial %d is more than 2^40 above the present one", g.Serial)
 	case by.Quorum == 0:
 		return badRotation("the genesis file has no root key")
 	}

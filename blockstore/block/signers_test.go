@@ -6,7 +6,9 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"math"
 	"reflect"
+	"slices"
 	"testing"
 )
 
@@ -70,6 +72,7 @@ func TestBadRotations(t *testing.T) {
 		"by one root key twice":      s.Accept(someGenesis, twice, numbered(3)),
 		"a serial by the processor":  rotation(s, 3, 20, 6, 2),
 		"an old grant of the root":   rotation(s, 3, 20, 4, 101, 102),
+		"the last serial":            rotation(s, 3, 20, math.MaxUint64, 101, 102),
 		"back to an earlier key":     rotation(s, 1, 20, 5, 2),
 		"to a root key":              rotation(s, 101, 20, 5, 2),
 		"at the same height":         rotation(s, 3, 10, 5, 2),
@@ -90,6 +93,15 @@ func TestBadRotations(t *testing.T) {
 	if _, err := s.Append(someGenesis, good); err != nil {
 		t.Error(err)
 	}
+}
+
+func TestThiefCannotUseUpTheRotations(t *testing.T) {
+	s := rotated(t, firstSigners, 66, 1, 0, 1)
+	s.Rotations = slices.Repeat(s.Rotations, MaxRotations-reservedRotations)
+	if _, err := s.Append(someGenesis, rotation(s, 67, 2, 0, 66)); !errors.Is(err, ErrBadRotation) {
+		t.Errorf("by the thief: %v", err)
+	}
+	rotated(t, s, 2, 2, 1, 101, 102)
 }
 
 func TestMergeKeepsTheNewerList(t *testing.T) {

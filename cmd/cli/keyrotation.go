@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"slices"
+	"time"
 
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
@@ -81,10 +82,22 @@ func (f *rotateFlags) prepare(ctx context.Context) (req wire.RotationRequest, er
 		forRoot := wire.PrepareRequest{Root: len(roots) > 0 || f.request != ""}
 		err = f.admin.call(ctx, http.MethodPost, "/keys/prepare", forRoot, &req)
 	}
+	if err == nil && len(roots) > 0 {
+		err = checkSerial(req.Grant.Serial)
+	}
 	for _, key := range roots {
 		req.Grant.Sign(req.Genesis, key)
 	}
 	return req, err
+}
+
+// checkSerial refuses a grant that would outrank those of the next days. Its serial is the time of the request.
+func checkSerial(serial uint64) error {
+	if now := time.Now(); serial > uint64(now.Add(24*time.Hour).Unix()) {
+		return fmt.Errorf("the request's serial %d is more than a day after this machine's time, %d: check the "+
+			"clocks, and whether the node is hacked", serial, now.Unix())
+	}
+	return nil
 }
 
 func (f *rotateFlags) writeRequest(cmd *cobra.Command, req wire.RotationRequest) error {
@@ -154,6 +167,9 @@ func newKeyGrantCmd(p *program) *cobra.Command {
 			var req wire.RotationRequest
 			key, err := p.LoadKey(file)
 			if err := errors.Join(err, readJSONFile(args[0], &req)); err != nil {
+				return err
+			}
+			if err := checkSerial(req.Grant.Serial); err != nil {
 				return err
 			}
 			req.Grant.Sign(req.Genesis, key)

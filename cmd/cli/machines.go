@@ -82,6 +82,9 @@ func newMemberReplaceCmd(p *program) *cobra.Command {
 				return fmt.Errorf("%s is not replaced: %w", opts.ID, err)
 			}
 			opts.Like = admin.config
+			if err := p.addNewKeys(&opts); err != nil {
+				return fmt.Errorf("%s is not replaced: %w", opts.ID, err)
+			}
 			res, err := p.Join(opts)
 			if err != nil {
 				return fmt.Errorf("%s is not replaced: %w", opts.ID, err)

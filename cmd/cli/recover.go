@@ -239,7 +239,7 @@ func newRecoverStartCmd(p *program) *cobra.Command {
 	cmd.Flags().StringVar(&genesisHash, "genesis-hash", "",
 		"hash of block 0, for a program without the chain's first version")
 	cmd.Flags().BoolVar(&o.Force, "force", false,
-		"ignore addresses at which another program listens, and drop blocks that cannot be reproduced")
+		"ignore addresses at which another program listens, and drop blocks that cannot be reproduced or signed")
 	addJSON(cmd, &asJSON)
 	return cmd
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"slices"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -16,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/health"
 )
 
 // rekey is one run of `member rekey`.
@@ -49,7 +49,7 @@ func newMemberRekeyCmd(p *program) *cobra.Command {
 	}
 	r.admin.add(cmd, p)
 	cmd.Flags().DurationVar(&r.wait, "wait", time.Minute, "how long the node may take to restart and find its leader")
-	cmd.Flags().BoolVar(&r.force, "force", false, "also if the other voters that answer are no majority")
+	cmd.Flags().BoolVar(&r.force, "force", false, "also if the chain stands still while the node restarts")
 	return cmd
 }
 
@@ -71,12 +71,14 @@ func (r *rekey) run(ctx context.Context) (_ block.Key, err error) {
 	if err = errors.Join(err, restoreOwner(copied)); err != nil {
 		return block.Key{}, err
 	}
+	// From here on a signal must not end the run: only this run knows that the cluster may have the new key.
+	ctx = context.WithoutCancel(ctx)
 	// An interrupted run may have had the key admitted. Then the node has no leader until it uses that key.
 	if err := r.admit(ctx, block.KeyOf(next)); err != nil && !resumed {
 		return block.Key{}, errors.Join(err, os.Remove(copied), files.Config.DropNextNodeKey())
 	}
 	if err := r.use(ctx, next); err != nil {
-		if back := r.use(context.WithoutCancel(ctx), files.NodeKey); back != nil {
+		if back := r.use(ctx, files.NodeKey); back != nil {
 			return block.Key{}, fmt.Errorf("the node has found no leader with either key (%w); its files have the old "+
 				"one again: start it, and run this command again", back)
 		}
@@ -93,22 +95,22 @@ func (r *rekey) run(ctx context.Context) (_ block.Key, err error) {
 // to the node, so an answer may not come. admit returns an error only if the request has certainly had no effect.
 func (r *rekey) admit(ctx context.Context, key block.Key) error {
 	cfg := r.files.Config
-	var status wire.Status
-	if err := r.admin.call(ctx, http.MethodGet, "/status", nil, &status); err != nil {
+	c, err := r.admin.awaitSafe(ctx, settleTime, func(c *wire.Cluster) error {
+		switch err := health.MayStop(c, cfg.ID); {
+		case c.Leader == "":
+			return fmt.Errorf("%s has no leader: see `%s status`", cfg.ID, r.admin.program.Program)
+		case c.Leader == cfg.ID && health.CountVoters(c).Alive() == 1:
+			return fmt.Errorf("no other voter answers, and one must lead while %s changes its key", cfg.ID)
+		case err != nil && !r.force:
+			return fmt.Errorf("%s must restart, and may not stop: %w; use --force if the chain may stand still "+
+				"meanwhile", cfg.ID, err)
+		}
+		return nil
+	})
+	if err != nil {
 		return err
 	}
-	others := len(slices.DeleteFunc(slices.Clone(status.Members), func(m wire.Member) bool {
-		return m.ID == cfg.ID || !m.Voter || !m.Alive
-	}))
-	switch {
-	case status.Leader == "":
-		return fmt.Errorf("%s has no leader: see `%s status`", cfg.ID, r.admin.program.Program)
-	case others == 0:
-		return fmt.Errorf("no other voter answers, and one must lead while %s changes its key", cfg.ID)
-	case others < status.Quorum && !r.force:
-		return fmt.Errorf("the chain would stand still while %s restarts: %d other voters answer, and %d are needed; "+
-			"start one that is down, or use --force", cfg.ID, others, status.Quorum)
-	case status.Leader == cfg.ID:
+	if c.Leader == cfg.ID {
 		if err := r.admin.call(ctx, http.MethodPost, "/leader/transfer", nil, &struct{}{}); err != nil {
 			return err
 		}
@@ -118,7 +120,7 @@ func (r *rekey) admit(ctx context.Context, key block.Key) error {
 		Op: wire.MemberAdd, ID: cfg.ID, Key: key.String(), Force: true, Addr: cfg.Raftify.Gossip(),
 		PeerAddr: self.Peer.Self().Addr,
 	}
-	err := r.admin.call(ctx, http.MethodPost, "/members", req, &struct{}{})
+	err = r.admin.call(ctx, http.MethodPost, "/members", req, &struct{}{})
 	if refused, ok := errors.AsType[*nodeRefusal](err); ok && refused.code == wire.CodeRejected {
 		return err
 	}

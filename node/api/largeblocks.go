@@ -137,7 +137,7 @@ func (s *Server) encodeBlock(f block.Final) ([]byte, error) {
 	enc := json.NewEncoder(&buf)
 	enc.SetEscapeHTML(false)
 	h := f.Block.Header.Height
-	if err := enc.Encode(wire.NewBlock(f, s.backend.Signer(h))); err != nil {
+	if err := enc.Encode(wire.NewBlock(f, s.backend.Signers())); err != nil {
 		return nil, fmt.Errorf("block %d: %w", h, err)
 	}
 	return buf.Bytes(), nil

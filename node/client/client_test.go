@@ -171,7 +171,7 @@ func TestSubmitEarlierAttempt(t *testing.T) {
 	for name, ill := range map[string]http.HandlerFunc{"hangs": hang, "dies": die} {
 		for code, want := range map[wire.Code]bool{
 			wire.CodeRejected: true, wire.CodeBadNonce: true,
-			wire.CodeMalformed: true, wire.CodeWrongChain: true, wire.CodeBadSignature: false,
+			wire.CodeMalformed: true, wire.CodeWrongChain: true, wire.CodeBadSignature: true, wire.CodeTooLarge: false,
 		} {
 			c := newClient(t, hedged, newNode(t, ill).url, newNode(t, refuse(422, code)).url)
 			_, err := c.Submit(within(t, 10*time.Second), tx)

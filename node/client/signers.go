@@ -48,7 +48,8 @@ func (k *knownSigners) merge(genesis block.Hash, rotations []block.Rotation) (_ 
 // newest list that the client has ever seen. One honest node is enough. Keep the result for Options.Signers of the next
 // start: then no node can make the client accept a replaced key.
 //
-// The error is [ErrNoSigners], [block.ErrKeyConflict], or [ErrUnavailable] if no node has a valid list.
+// The error is [ErrNoSigners], [block.ErrKeyConflict], [ErrOtherChain], or [ErrUnavailable] if no node has a valid
+// list.
 func (c *Client) Signers(ctx context.Context) (block.Signers, error) {
 	if c.opts.Signers.First == (block.Key{}) {
 		return block.Signers{}, ErrNoSigners
@@ -57,7 +58,11 @@ func (c *Client) Signers(ctx context.Context) (block.Signers, error) {
 	if err != nil {
 		return block.Signers{}, fmt.Errorf("read chain: %w", err)
 	}
-	lists, failure := c.askForKeys(ctx)
+	lists, failure := c.askForKeys(ctx, own.Genesis)
+	if c.opts.Chain.Genesis.IsZero() && errors.Is(failure, ErrOtherChain) {
+		// The grants of the honest nodes would be invalid for a block 0 that a thief has invented.
+		return block.Signers{}, fmt.Errorf("the nodes name different blocks 0, so set Options.Chain: %w", failure)
+	}
 	// A later grant of the root keys settles a conflict between the other lists.
 	slices.SortFunc(lists, func(a, b block.Signers) int { return cmp.Compare(b.Newest().Serial, a.Newest().Serial) })
 	var signers block.Signers
@@ -79,7 +84,7 @@ func (c *Client) Signers(ctx context.Context) (block.Signers, error) {
 }
 
 // askForKeys returns the unverified list of each node that answers, and the errors of the others.
-func (c *Client) askForKeys(ctx context.Context) (lists []block.Signers, err error) {
+func (c *Client) askForKeys(ctx context.Context, genesis block.Hash) (lists []block.Signers, err error) {
 	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
 	defer cancel()
 	answers := make([]wire.Keys, len(c.urls))
@@ -90,6 +95,9 @@ func (c *Client) askForKeys(ctx context.Context) (lists []block.Signers, err err
 	}
 	requests.Wait()
 	for i := range answers {
+		if errs[i] == nil && answers[i].Genesis != genesis {
+			errs[i] = fmt.Errorf("%s: %w: genesis %s", c.urls[i], ErrOtherChain, answers[i].Genesis)
+		}
 		if errs[i] == nil {
 			lists = append(lists, block.Signers{Rotations: answers[i].Rotations()})
 		}

@@ -117,3 +117,24 @@ func TestClientNeverGoesBackToAnOldKey(t *testing.T) {
 		}
 	}
 }
+
+// The client has no hash of block 0, and the first node invents one.
+func TestInventedGenesis(t *testing.T) {
+	zero := block.New(block.Header{ChainID: "test"}, nil)
+	thief := newNode(t, func(w http.ResponseWriter, r *http.Request) {
+		var answer any = wire.NewBlock(block.Final{Block: zero}, firstSigners)
+		if r.URL.Path == "/v1/keys" {
+			answer = wire.NewKeys(zero.Hash(), firstSigners)
+		}
+		_ = json.NewEncoder(w).Encode(answer)
+	})
+	honest := newNode(t, proving(t, rotatedBy(t, 9, 2), 12, 2))
+	c, err := client.New([]string{thief.url, honest.url}, client.Options{Signers: firstSigners})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if _, err := c.Signers(t.Context()); !errors.Is(err, client.ErrOtherChain) {
+		t.Error(err)
+	}
+}

@@ -10,8 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/rs/zerolog"
-
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
@@ -47,15 +45,15 @@ type KeyRotationConfig struct {
 	Chain    *execution.FinalChain
 	Engine   *execution.Engine
 	Client   *peerapi.Client
-	Logger   zerolog.Logger
 }
 
 // KeyRotation replaces the processor key, and keeps the ring of this node up to date. Any member can begin a rotation.
 // The keys are in the ring and the result is in the chain, so a rotation that is interrupted leaves nothing to clean
 // up.
 type KeyRotation struct {
-	cfg     KeyRotationConfig
-	genesis block.Hash
+	cfg      KeyRotationConfig
+	genesis  block.Hash
+	followed block.Key // the newest key that the ring has followed; of Run
 
 	mu      sync.Mutex
 	problem error // see Check
@@ -81,12 +79,8 @@ func (k *KeyRotation) Run(ctx context.Context) {
 			err = nil // the members may not be connected yet
 		}
 		k.mu.Lock()
-		known := k.problem != nil
 		k.problem = err
 		k.mu.Unlock()
-		if err != nil && !known && ctx.Err() == nil {
-			k.cfg.Logger.Error().Msg(err.Error())
-		}
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -111,8 +105,11 @@ func (k *KeyRotation) maintain(ctx context.Context) error {
 	if _, err := k.cfg.Ring.Fetch(ctx, signers.Newest().PublicKey); err != nil {
 		return fmt.Errorf("%w: start a member that has it, or replace it with `key rotate-processor --root`", err)
 	}
-	if err := k.cfg.Ring.Follow(signers); err != nil {
-		return err
+	if newest := signers.Newest().PublicKey; newest != k.followed || !k.cfg.Ring.Durable() {
+		if err := k.cfg.Ring.Follow(signers); err != nil {
+			return err
+		}
+		k.followed = newest
 	}
 	if v.Leading && k.cfg.Cluster.Founded() > signers.Newest().Founded {
 		return k.rotateAfterRecovery(ctx)

@@ -26,6 +26,11 @@ type Restored struct {
 // Executed reports whether Restore has reproduced the state after the newest committed block or a later one.
 func (r *Restored) Executed(hash block.Hash) bool { return r.states.get(hash) != nil }
 
+// Signer returns the key that signs a block for which Executed is true.
+func (r *Restored) Signer(hash block.Hash) block.Key {
+	return r.states.get(hash).Signers().Newest().PublicKey
+}
+
 // Restore brings the state after the stored tip into memory, signs the committed blocks whose signatures were lost in a
 // crash, and makes block 0 durable in an empty store. It returns ErrWrongChain, ErrWrongKey, ErrRolledBack,
 // [keyring.ErrMissing], or an error about damaged data.

@@ -46,6 +46,7 @@ var kinds = []kind{
 	},
 	{wire.ReasonOtherChain, true, 0, "Give all machines the same genesis.json."},
 	{wire.ReasonCodeMissing, true, 0, "Install the newer program on that machine, and restart the node."},
+	{wire.ReasonProcessorKey, true, 0, "Compare /v1/keys on the nodes, and see KEYS.md."},
 	{wire.ReasonDiskFull, true, 0, "Free space on that disk, enlarge it, or lower limits.free_bytes."},
 	{wire.ReasonDiskFailing, true, patience, "Check that disk. If its content is lost: `baton reinit`."},
 	{wire.ReasonNoCommit, true, 0, "Check the disks of the named nodes, and run `baton doctor`."},

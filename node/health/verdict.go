@@ -251,7 +251,8 @@ func unfit(m wire.ClusterMember) string {
 		return "does not answer"
 	}
 	if p, found := Find(m.Problems, wire.ReasonFrozen, wire.ReasonCodeMissing, wire.ReasonDiskFull,
-		wire.ReasonDiskFailing, wire.ReasonStuck, wire.ReasonLargePackets, wire.ReasonDamaged); found {
+		wire.ReasonDiskFailing, wire.ReasonStuck, wire.ReasonLargePackets, wire.ReasonDamaged,
+		wire.ReasonProcessorKey); found {
 		return "reports: " + p.Text
 	}
 	switch {

@@ -56,7 +56,9 @@ type Ring struct {
 
 // content is the content of the file. A published value is never modified.
 type content struct {
-	Keys []entry `json:"keys"` // the newest first
+	Keys []ed25519.PrivateKey `json:"keys"` // the newest first
+	// Revoked may also have keys that the ring lacks.
+	Revoked []block.Key `json:"revoked"`
 	// Present is the key that signs the newest final block, and From its first height.
 	Present block.Key    `json:"present"`
 	From    block.Height `json:"from"`
@@ -64,13 +66,8 @@ type content struct {
 	Serial uint64 `json:"serial"`
 }
 
-type entry struct {
-	Key     ed25519.PrivateKey `json:"key"`
-	Revoked bool               `json:"revoked"`
-}
-
 func (c *content) find(key block.Key) int {
-	return slices.IndexFunc(c.Keys, func(e entry) bool { return block.KeyOf(e.Key) == key })
+	return slices.IndexFunc(c.Keys, func(k ed25519.PrivateKey) bool { return block.KeyOf(k) == key })
 }
 
 // Of returns a ring with one key and no file.
@@ -90,7 +87,7 @@ func newRing(cfg Config, c *content) *Ring {
 		c = &content{Present: block.KeyOf(cfg.Key), From: cfg.From}
 	}
 	if c.find(block.KeyOf(cfg.Key)) < 0 {
-		c.Keys = slices.Insert(c.Keys, 0, entry{Key: cfg.Key})
+		c.Keys = slices.Insert(c.Keys, 0, cfg.Key)
 	}
 	r := &Ring{cfg: cfg, stored: c}
 	r.now.Store(c)
@@ -104,7 +101,7 @@ func (r *Ring) Connect(m Members) { r.members.Store(&m) }
 func (r *Ring) Key(key block.Key) ed25519.PrivateKey {
 	c := r.now.Load()
 	if i := c.find(key); i >= 0 {
-		return c.Keys[i].Key
+		return c.Keys[i]
 	}
 	return nil
 }
@@ -118,28 +115,24 @@ func (r *Ring) Present() (ed25519.PrivateKey, block.Height) {
 // Keys returns all keys, the newest first, and those that the root keys have revoked last.
 func (r *Ring) Keys() []ed25519.PrivateKey {
 	var valid, revoked []ed25519.PrivateKey
-	for _, e := range r.now.Load().Keys {
-		if e.Revoked {
-			revoked = append(revoked, e.Key)
+	for _, key := range r.now.Load().Keys {
+		if r.Revoked(block.KeyOf(key)) {
+			revoked = append(revoked, key)
 		} else {
-			valid = append(valid, e.Key)
+			valid = append(valid, key)
 		}
 	}
 	return append(valid, revoked...)
 }
 
 // Revoked reports whether the root keys have granted another key after this one (PROTOCOL K6).
-func (r *Ring) Revoked(key block.Key) bool {
-	c := r.now.Load()
-	i := c.find(key)
-	return i >= 0 && c.Keys[i].Revoked
-}
+func (r *Ring) Revoked(key block.Key) bool { return slices.Contains(r.now.Load().Revoked, key) }
 
 // Add adds a key and returns when it is durable. After an error the key is in memory only.
 func (r *Ring) Add(key ed25519.PrivateKey) error {
 	return r.change(func(c *content) {
 		if c.find(block.KeyOf(key)) < 0 {
-			c.Keys = slices.Insert(c.Keys, 0, entry{Key: key})
+			c.Keys = slices.Insert(c.Keys, 0, key)
 		}
 	})
 }
@@ -157,12 +150,22 @@ func (r *Ring) Follow(s block.Signers) error {
 		if newest.Serial < c.Serial {
 			return // see Outdated
 		}
-		for i := range c.Keys {
-			// A key that is not listed may be that of a rotation to come.
-			if named, listed := s.Find(block.KeyOf(c.Keys[i].Key)); listed || newest.Serial > c.Serial {
-				c.Keys[i].Revoked = named.Serial < newest.Serial
+		if newest.Serial > c.Serial {
+			c.Revoked = []block.Key{s.First}
+			for _, r := range s.Rotations {
+				c.Revoked = append(c.Revoked, r.PublicKey)
+			}
+			for _, key := range c.Keys {
+				if _, listed := s.Find(block.KeyOf(key)); !listed {
+					c.Revoked = append(c.Revoked, block.KeyOf(key))
+				}
 			}
 		}
+		// A key that was not listed at that time may be that of a later rotation.
+		c.Revoked = slices.DeleteFunc(slices.Clone(c.Revoked), func(key block.Key) bool {
+			named, listed := s.Find(key)
+			return listed && named.Serial == newest.Serial
+		})
 		c.Serial = newest.Serial
 	})
 }
@@ -170,6 +173,13 @@ func (r *Ring) Follow(s block.Signers) error {
 // Outdated reports whether the ring has seen a grant of the root keys that a list lacks. Then the node catches up, or a
 // recovery has lost that grant.
 func (r *Ring) Outdated(s block.Signers) bool { return s.Newest().Serial < r.now.Load().Serial }
+
+// Durable reports whether the file has all changes.
+func (r *Ring) Durable() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.now.Load().equal(r.stored)
+}
 
 // change publishes and stores a changed copy of the content.
 func (r *Ring) change(edit func(*content)) error {
@@ -190,8 +200,8 @@ func (r *Ring) change(edit func(*content)) error {
 }
 
 func (c *content) equal(o *content) bool {
-	return c.Present == o.Present && c.From == o.From && c.Serial == o.Serial &&
-		slices.EqualFunc(c.Keys, o.Keys, func(a, b entry) bool { return a.Revoked == b.Revoked && a.Key.Equal(b.Key) })
+	return c.Present == o.Present && c.From == o.From && c.Serial == o.Serial && len(c.Keys) == len(o.Keys) &&
+		slices.Equal(c.Revoked, o.Revoked)
 }
 
 // CheckConfigured returns [ErrWrongKey] if the key of the config is not in the list of a chain at a height. A later key

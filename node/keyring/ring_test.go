@@ -87,6 +87,7 @@ func TestOnlyTheRootRevokes(t *testing.T) {
 		{[]byte{3, 4}, list(0, 7), "1249"},
 		{[]byte{8}, list(0, 7, 7), "129"},
 		{nil, list(), "129"}, // an emptied data folder
+		{[]byte{7}, list(0, 7, 7, 7, 7, 8), "12345689"},
 	} {
 		for _, n := range step.add {
 			if err := r.Add(key(n)); err != nil {

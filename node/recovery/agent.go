@@ -161,6 +161,9 @@ func (a *Agent) ServeConn(ctx context.Context, raw net.Conn, secret block.Key) {
 		return
 	}
 	reply, err := answer{}, errRevoked
+	if q.Survey != nil {
+		q.Survey.secret = secret
+	}
 	if !a.cfg.Keys.Revoked(secret) {
 		reply, err = a.answer(q)
 	}
@@ -211,7 +214,11 @@ func (a *Agent) receive(own, other *Survey) {
 			Uint64("final_height", uint64(other.Final.Height)).
 			Msg("a node of another cluster of this chain answers: `recover show` compares the two")
 	}
-	if a.state.learn(own.Cluster, other, a.alive(other)) {
+	believed := *other
+	believed.Disputes = slices.DeleteFunc(slices.Clone(other.Disputes), func(d Dispute) bool {
+		return d.revoked(a.cfg.Keys)
+	})
+	if a.state.learn(own.Cluster, &believed, a.alive(other)) {
 		a.save()
 	}
 }

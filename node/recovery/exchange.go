@@ -121,6 +121,8 @@ func (c *client) call(ctx context.Context, addr string, q request, im *archive.I
 		return a, errors.New(a.Error)
 	case im != nil:
 		return a, im.Read(ctx, bufio.NewReader(rest))
+	case a.Survey != nil:
+		a.Survey.secret = c.protocol.Secret(secured)
 	}
 	return a, nil
 }

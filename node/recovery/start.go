@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/archive"
 	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/keyring"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -31,7 +32,7 @@ type Options struct {
 	// Genesis is the hash of block 0. Only a program without the chain's first version needs it, for an empty folder.
 	Genesis block.Hash
 	// Force ignores addresses that accept a connection and give no survey, and drops durable blocks above the commit
-	// that this program cannot reproduce.
+	// that this program cannot reproduce, or this node cannot sign.
 	Force bool
 }
 
@@ -218,7 +219,8 @@ func (a *Agent) writeOrder(b blockstore.Batch, o Order) error {
 }
 
 // execute checks the folder as the start of a node does, and returns the height up to which its blocks can be
-// reproduced. An election ignores the others (PROTOCOL R6). Here they may be the last copy, so that needs force.
+// reproduced and signed. An election ignores the others (PROTOCOL R6). Here they may be the last copy, so that needs
+// force.
 func (a *Agent) execute(force bool) (block.Height, error) {
 	end, _ := a.store.Tip()
 	if end == 0 {
@@ -235,6 +237,10 @@ func (a *Agent) execute(force bool) (block.Height, error) {
 		Keys: a.cfg.Keys, Store: a.store, Executor: a.cfg.Executor, Sections: a.cfg.Sections,
 		Logger: a.cfg.Logger,
 	})
+	if errors.Is(err, keyring.ErrMissing) {
+		err = fmt.Errorf("%w: give it the file of `key export-processor`, or empty the folder after a `block export`, "+
+			"and name that with --from", err)
+	}
 	if err != nil {
 		return 0, a.cfg.explainDamage(fmt.Errorf("data folder %s: %w", a.cfg.DataDir, err))
 	}
@@ -243,9 +249,13 @@ func (a *Agent) execute(force bool) (block.Height, error) {
 		switch hash, err := a.store.HashAt(h); {
 		case err != nil:
 			return 0, err
-		case restored.Executed(hash):
+		case restored.Executed(hash) && a.cfg.Keys.Key(restored.Signer(hash)) != nil:
 		case force:
 			return h - 1, nil
+		case restored.Executed(hash):
+			return 0, fmt.Errorf("the durable blocks %d to %d are not signed, and this node lacks the processor key "+
+				"%s: give it the file of `key export-processor`, or drop them with --force",
+				h, end, restored.Signer(hash))
 		default:
 			return 0, fmt.Errorf("this program cannot reproduce the durable blocks %d to %d: use the program that "+
 				"made them, or drop them with --force", h, end)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/keyring"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -88,7 +89,9 @@ const recoveredMark = "recovery"
 
 // clusterID returns the id of the cluster, which depends on all other fields.
 func (f *Founding) clusterID() block.Hash {
-	id := sha256.Sum256((&State{Founding: f}).encode())
+	others := *f
+	others.Cluster = block.Hash{}
+	id := sha256.Sum256((&State{Founding: &others}).encode())
 	copy(id[16:], recoveredMark)
 	binary.BigEndian.PutUint64(id[24:], uint64(f.Term))
 	return id
@@ -160,6 +163,25 @@ type Dispute struct {
 	Round uint64     `json:"round"`
 	// Keep is the cluster that may sign. It is zero while an operator has to decide: then neither signs.
 	Keep block.Hash `json:"keep,omitzero"`
+	// Via has the processor keys of the connections through which the dispute has come to this node, in hex with spaces
+	// between them. A node that is behind may believe a key that the others know to be revoked (PROTOCOL K6).
+	Via string `json:"via,omitempty"`
+}
+
+// through returns the dispute after one more connection.
+func (d Dispute) through(secret block.Key) Dispute {
+	if secret != (block.Key{}) && !strings.Contains(d.Via, secret.String()) {
+		d.Via = strings.TrimSpace(d.Via + " " + secret.String())
+	}
+	return d
+}
+
+// revoked reports whether the dispute has come through a connection with a revoked key.
+func (d Dispute) revoked(keys *keyring.Ring) bool {
+	return slices.ContainsFunc(strings.Fields(d.Via), func(text string) bool {
+		var key block.Key
+		return key.UnmarshalText([]byte(text)) != nil || keys.Revoked(key)
+	})
 }
 
 // The rounds that nodes decide by themselves. Operators decide the later ones.
@@ -189,11 +211,11 @@ func (s *State) merge(d Dispute) bool {
 		return true
 	}
 	have := s.Disputes[i]
-	if d == have || d.Round < have.Round {
+	if d.Round == have.Round && d.Keep == have.Keep || d.Round < have.Round {
 		return false
 	}
 	if d.Round == have.Round {
-		d = Dispute{With: d.With, Round: d.Round + 1}
+		d = Dispute{With: d.With, Round: d.Round + 1, Via: strings.Join(union(strings.Fields(d.Via+" "+have.Via)), " ")}
 	}
 	s.Disputes = slices.Clone(s.Disputes)
 	s.Disputes[i] = d
@@ -203,7 +225,7 @@ func (s *State) merge(d Dispute) bool {
 // learn merges the state of another node, and reports whether the state of this node of the cluster own has changed.
 func (s *State) learn(own block.Hash, from *Survey, alive bool) (changed bool) {
 	same := from.Cluster == own
-	if same && s.Founding == nil && from.Founding != nil {
+	if same && s.Founding == nil && from.Founding != nil && from.Founding.clusterID() == own {
 		s.Founding = from.Founding
 		changed = true
 	}
@@ -213,9 +235,9 @@ func (s *State) learn(own block.Hash, from *Survey, alive bool) (changed bool) {
 		} else if !same {
 			continue
 		}
-		changed = s.merge(d) || changed
+		changed = s.merge(d.through(from.secret)) || changed
 	}
-	return !same && s.merge(judge(own, from.Cluster, alive)) || changed
+	return !same && s.merge(judge(own, from.Cluster, alive).through(from.secret)) || changed
 }
 
 // keep decides all open disputes for the cluster own, and reports whether there was one.

@@ -65,6 +65,8 @@ type Survey struct {
 	Waiting string `json:"waiting,omitempty"`
 	// Ready is set on a founder that has the best chain and knows no reason against the founding.
 	Ready bool `json:"ready,omitempty"`
+
+	secret block.Key // the processor key of the connection that has brought the survey
 }
 
 // folder is a [blockstore.Store] or a [blockstore.Reader].

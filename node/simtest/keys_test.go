@@ -3,8 +3,10 @@ package simtest
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +18,9 @@ import (
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/archive"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/keyring"
+	"github.com/baton-ha/baton/node/peer"
+	"github.com/baton-ha/baton/node/recovery"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/node/simtest/simulated"
 )
@@ -29,6 +34,7 @@ var keyStories = []struct {
 	{"a voter is off", "K4-no-wait", "K4:", voterIsOff},
 	{"the old cluster goes on", "K5-same-key", "I10:", oldClusterGoesOn},
 	{"a thief founds a cluster", "K6-revoked", "K6:", thiefFoundsCluster},
+	{"a thief halts a new node", "K6-relayed", "K6:", thiefHaltsNewNode},
 }
 
 func TestKeyRotation(t *testing.T) {
@@ -151,6 +157,60 @@ func thiefFoundsCluster(p *payer, a, b, c *machine) {
 	if p.until(10*time.Second, func() bool { return !allReady([]*machine{a, b}) }) {
 		p.problem("K6: a revoked key has halted the cluster")
 	}
+}
+
+// The thief halts c, which has not learned of the revocation yet. Then c has the new key, and talks to the others.
+func thiefHaltsNewNode(p *payer, a, b, c *machine) {
+	stolen := keyring.Of(a.config.ProcessorKey)
+	p.isolate(c, true)
+	p.rotate(a, true, true)
+	source := c.recoveryConfig(c.run).Executor.GenesisSource()
+	raw, err := p.net.NewHost("thief", netip.MustParseAddr("10.9.9.9")).DialContext(p.t.Context(), "tcp",
+		c.config.Peer.Listen)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	var later recovery.Survey
+	copy(later.Cluster[16:], "recovery\x01")
+	conn := peer.NewSharedProtocol("baton-recovery/1", source[:], stolen).Client(raw)
+	if err := json.NewEncoder(conn).Encode(map[string]any{"op": "survey", "survey": later}); err != nil {
+		p.t.Fatal(err)
+	}
+	p.await("the node is halted", func() bool { return c.waiting() != "" })
+	ring, err := a.ring()
+	if err := errors.Join(err, raw.Close()); err != nil {
+		p.t.Fatal(err)
+	}
+	c.config.ProcessorKey, c.config.ProcessorKeyFrom = ring.Present()
+	p.restart(c)
+	p.isolate(c, false)
+	if p.until(10*time.Second, func() bool { return !allReady([]*machine{a, b}) }) {
+		p.problem("K6: a revoked key has halted the cluster")
+	}
+}
+
+// The survivor has a block that is not signed, and has lost the key for it.
+func TestRecoveryOfBlocksWithoutTheirKey(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		p.rotate(a, false, false)
+		p.await("all have the block", p.settled())
+		p.loseLeaderAfterReceipt(a, b, c)
+		ring := b.config.KeyRing()
+		if err := b.disk.Remove(ring.Path()); err != nil {
+			p.t.Fatal(err)
+		}
+		o := recovery.Options{Nodes: []string{b.id}}
+		if _, err := b.recoverStart(o); err == nil || !strings.Contains(err.Error(), "blocks 5 to 5 are not signed") {
+			p.problem("without force: %v", err)
+		}
+		o.Force = true
+		if r, err := b.recoverStart(o); err != nil || r.LostFrom != 5 {
+			p.t.Fatal(r, err)
+		}
+		b.start()
+		p.await("the founder leads", func() bool { return p.leader() == b })
+		p.rotate(b, true, false)
+	})
 }
 
 // The leader loses its power at each step of a rotation that another node has begun.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/archive"
 	"github.com/baton-ha/baton/node/recovery"
 	"github.com/baton-ha/baton/node/settings"
@@ -121,8 +122,9 @@ func oldClusterLives(p *payer, a, b, c *machine) {
 	refused("a paused node", c.id)
 }
 
-// The leader acknowledges a payment and is lost before its followers learn of the commit.
-func durableBlock(p *payer, a, b, c *machine) {
+// loseLeaderAfterReceipt lets the leader a acknowledge a payment, and loses it before b learns of the commit. c is
+// lost, too. It returns the hash of that block.
+func (p *payer) loseLeaderAfterReceipt(a, b, c *machine) block.Hash {
 	lose(c)
 	p.net.Change(b.id, a.id, func(r *simulated.Route) { r.Delay = 50 * time.Millisecond })
 	time.AfterFunc(25*time.Millisecond, func() { p.net.Change(a.id, b.id, func(r *simulated.Route) { r.Cut = true }) })
@@ -131,6 +133,11 @@ func durableBlock(p *payer, a, b, c *machine) {
 	lose(a)
 	b.kill(true)
 	p.heal()
+	return acknowledged
+}
+
+func durableBlock(p *payer, a, b, c *machine) {
+	acknowledged := p.loseLeaderAfterReceipt(a, b, c)
 	if o := b.show(); o.FinalHeight != 3 || o.DurableHeight != 4 || !o.Trusted || o.Running {
 		p.t.Errorf("the survivor shows %+v", o)
 	}

@@ -14,6 +14,8 @@ const (
 	pathKeys = "/sync/v1/keys"
 	// keysTimeout bounds the request for a peer's rotations before the first blocks are fetched.
 	keysTimeout = time.Second
+	// keysEvery is the pause of WatchKeys.
+	keysEvery = 5 * time.Second
 )
 
 // SignerList returns the processor keys that a node knows from its own chain.
@@ -85,9 +87,21 @@ func (c *Client) learnKeys(ctx context.Context, s *source, genesis block.Hash) e
 // learnKeysOnce asks all peers for their rotations before the client fetches its first range of blocks. Otherwise one
 // peer with a replaced key could pass off blocks above the rotation.
 func (c *Client) learnKeysOnce(ctx context.Context) {
-	if c.askedForKeys.Swap(true) {
-		return
+	if !c.askedForKeys.Swap(true) {
+		c.askedForKeys.Store(c.learnKeysOfAll(ctx))
 	}
+}
+
+// WatchKeys asks all peers for their rotations every few seconds, until ctx ends. It is for a node that takes all its
+// blocks from this client: the peer that it prefers may conceal a rotation.
+func (c *Client) WatchKeys(ctx context.Context) {
+	for sleep(ctx, keysEvery) == nil {
+		c.learnKeysOfAll(ctx)
+	}
+}
+
+// learnKeysOfAll returns false if no peer has a valid list.
+func (c *Client) learnKeysOfAll(ctx context.Context) (some bool) {
 	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
 	defer cancel()
 	all := c.currentSources()
@@ -95,11 +109,10 @@ func (c *Client) learnKeysOnce(ctx context.Context) {
 	for _, s := range all {
 		go func() { answered <- c.learnKeys(ctx, s, c.cfg.Genesis) == nil }()
 	}
-	some := false
 	for range all {
 		some = <-answered || some
 	}
-	c.askedForKeys.Store(some)
+	return some
 }
 
 // signed reports whether a block has the signature of its height's key. Before it returns false, it asks the peer for

@@ -27,6 +27,7 @@ const (
 	ReasonUDPLost      Reason = "udp_lost"
 	ReasonOtherChain   Reason = "other_chain"
 	ReasonCodeMissing  Reason = "code_missing"
+	ReasonProcessorKey Reason = "processor_key"
 	ReasonDiskFull     Reason = "disk_full"
 	ReasonDiskLow      Reason = "disk_low"
 	ReasonDiskFailing  Reason = "disk_failing"
