@@ -1,6 +1,7 @@
 package submit
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"slices"
@@ -89,6 +90,11 @@ func (t *Tracker) nextForward(v *replication.View) *forward {
 	defer t.mu.Unlock()
 	if t.stopped || v.Leader != t.cfg.ID && t.forwards >= maxForwards {
 		return nil
+	}
+	if t.unsorted {
+		// The nonces of an account must arrive in order: a leader keeps only a few that wait for an earlier one.
+		slices.SortFunc(t.queue, func(a, b *pending) int { return cmp.Compare(a.serial, b.serial) })
+		t.unsorted = false
 	}
 	var batch []*pending
 	size, i := 0, 0

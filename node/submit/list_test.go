@@ -3,12 +3,15 @@ package submit
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/replication"
+	"github.com/baton-ha/baton/raftify/core"
 )
 
 // startOne starts a request with one transaction. A receipt that is known at once is in an answered record.
@@ -66,6 +69,76 @@ func TestAnswerCountsAfterTheContext(t *testing.T) {
 	for range 50 {
 		if r, err := p.wait(ctx); err != nil || r.Height != 3 {
 			t.Fatal(r, err)
+		}
+	}
+}
+
+// startList starts a request with n transactions of one account, and returns their hashes.
+func (b *bench) startList(n uint64) (hashes []block.Hash) {
+	var raw []*block.Tx
+	for i := range n {
+		raw = append(raw, b.raw(0, i))
+		hashes = append(hashes, raw[i].Hash())
+	}
+	b.start(b.t.Context(), raw)
+	return hashes
+}
+
+// A leader keeps only a few transactions that arrive before an earlier nonce. So new copies keep the order of a list.
+func TestListIsSentAgainInItsOrder(t *testing.T) {
+	for name, c := range map[string]struct {
+		code  byte // the answer to the first message
+		leads string
+		term  core.Term
+	}{
+		"another leader":    {peerapi.ForwardAccepted, "node3", 2},
+		"not leading yet":   {peerapi.ForwardNotLeader, "node2", 1},
+		"a lost connection": {codeUnanswered, "node2", 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := newBench(t)
+			want := b.startList(200)
+			b.lead("node2", 1)
+			b.respond(b.next("node2", false), c.code)
+			if c.term != 1 {
+				b.lead(c.leads, c.term)
+			}
+			b.pass(sweepEvery)
+			if !slices.Equal(b.next(c.leads, false).hashes, want) {
+				t.Error("the copies have another order than the list")
+			}
+		})
+	}
+}
+
+// The rest of a list is not divided either, when its first transaction is final.
+func TestRestOfListTravelsInOneMessage(t *testing.T) {
+	b := newBench(t)
+	b.lead("node1", 1)
+	b.submit(1, 0)
+	b.submit(1, 1)
+	b.startList(wire.MaxList)
+	b.sendQueued()
+	b.finalize(b.raw(0, 0))
+	v := &replication.View{Leader: "node1", Term: 2, Leading: true}
+	b.LeaderChanged(v)
+	for _, want := range []int{2, wire.MaxList - 1} {
+		if f := b.nextForward(v); len(f.batch) != want {
+			t.Fatalf("a message of %d copies, want %d", len(f.batch), want)
+		}
+	}
+}
+
+// A smaller transaction is not admitted behind one without room. It would be rejected for the gap in the nonces.
+func TestListWithoutRoomHasNoGap(t *testing.T) {
+	b := newBench(t)
+	raw := []*block.Tx{b.raw(0, 0), b.raw(0, 1), b.raw(0, 2)}
+	raw[1] = block.SignTx(b.keys[0], append(raw[1].Payload, ' '))
+	b.cfg.MaxPendingBytes = int64(raw[0].Size() + raw[2].Size())
+	for i, got := range b.Submit(t.Context(), raw, wire.WaitAccepted) {
+		refusal, _ := errors.AsType[*api.Error](got.Err)
+		if overloaded := refusal != nil && refusal.Code == wire.CodeOverloaded; overloaded != (i > 0) {
+			t.Errorf("transaction %d: %v", i, got.Err)
 		}
 	}
 }

@@ -28,7 +28,8 @@ type pending struct {
 	since time.Duration // uptime at the submission
 	// unusedAt is a final height at which the nonce was unused. The transaction can only be in a later block.
 	unusedAt block.Height
-	rest     int // in the first transaction of a list, the number of the others
+	serial   uint64 // position in the order of submission
+	rest     int    // number of the transactions behind this one in its list
 
 	// The newest copy went to the leader of this term, in the message with this number. Zero: send a new copy, and
 	// ignore rejections of older copies.
@@ -181,11 +182,13 @@ func (t *Tracker) unparsed(raw *block.Tx, refusal error) (api.Receipt, error) {
 }
 
 // add makes the records in a list pending, queues them for the leader and returns them. It replaces a record by the
-// earlier one if its transaction is pending already, and by an answer if there is no room.
+// earlier one if its transaction is pending already, and by an answer if there is no room. Then the rest of the list
+// gets no room either, so that the nonces of an account have no gap.
 func (t *Tracker) add(list []started) []*pending {
 	added := make([]*pending, 0, len(list))
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	full := false
 	for i := range list {
 		p := list[i].p
 		if p == nil {
@@ -195,19 +198,24 @@ func (t *Tracker) add(list []started) []*pending {
 		switch known := t.pending[p.tx.Hash()]; {
 		case known != nil:
 			list[i].p = known
-		case len(t.pending) >= t.cfg.MaxPending || t.bytes+size > t.cfg.MaxPendingBytes:
+		case full || len(t.pending) >= t.cfg.MaxPending || t.bytes+size > t.cfg.MaxPendingBytes:
+			full = true
 			list[i] = started{answer: api.Outcome{Err: api.Overloaded(0)}}
 		case t.stopped:
 			list[i] = started{answer: api.Outcome{Err: api.NoLeader(0)}}
 		default:
+			t.serial++
+			p.serial = t.serial
 			t.pending[p.tx.Hash()] = p
 			t.bytes += size
 			t.enqueue(p)
 			added = append(added, p)
 		}
 	}
+	for i, p := range added {
+		p.rest = len(added) - 1 - i
+	}
 	if len(added) > 0 {
-		added[0].rest = len(added) - 1
 		t.signal()
 	}
 	return added
@@ -225,6 +233,9 @@ func (t *Tracker) enqueue(p *pending) {
 			q.queued = !answered
 			return answered
 		})
+	}
+	if n := len(t.queue); n > 0 && t.queue[n-1].serial > p.serial {
+		t.unsorted = true
 	}
 	p.queued = true
 	t.queue = append(t.queue, p)

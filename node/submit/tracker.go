@@ -1,9 +1,7 @@
 package submit
 
 import (
-	"cmp"
 	"context"
-	"slices"
 	"sync"
 	"time"
 
@@ -99,6 +97,8 @@ type Tracker struct {
 	bytes    int64                   // of all in pending
 	rejected map[block.Hash]*pending // rejected on a state that is not final yet
 	queue    []*pending              // to be sent to a leader
+	unsorted bool                    // queue is not in the order of submission
+	serial   uint64                  // of the newest pending record
 	stopped  bool                    // nothing is pending any more, and nothing new is taken
 
 	sender    Sender
@@ -254,7 +254,6 @@ func (t *Tracker) LeaderChanged(v *replication.View) {
 		t.session, t.retry = session{leader: v.Leader}, retryAfter
 		t.session.ctx, t.session.end = context.WithCancel(t.ctx)
 	}
-	var again []*pending
 	for h, p := range t.pending {
 		if p.term == v.Term && p.term != 0 {
 			continue
@@ -264,13 +263,8 @@ func (t *Tracker) LeaderChanged(v *replication.View) {
 		p.number, p.rejection = 0, nil
 		delete(t.rejected, h)
 		if !p.forwarding {
-			again = append(again, p)
+			t.enqueue(p)
 		}
-	}
-	// In the order of submission, so that the nonces of an account arrive in order.
-	slices.SortStableFunc(again, func(a, b *pending) int { return cmp.Compare(a.since, b.since) })
-	for _, p := range again {
-		t.enqueue(p)
 	}
 	t.signal()
 }
