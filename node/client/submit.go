@@ -182,8 +182,7 @@ func (c *Client) post(ctx context.Context, url string, requests []txRequest) []O
 		err := c.postList(ctx, url, requests, out)
 		if err != nil && classify(err) == final {
 			// The node refuses the list as a whole, most likely for its size. That says nothing about a transaction.
-			half := len(requests) / 2
-			return append(c.post(ctx, url, requests[:half]), c.post(ctx, url, requests[half:])...)
+			return c.postHalves(ctx, url, requests)
 		}
 		if err != nil {
 			return slices.Repeat([]Outcome{{Err: err}}, len(requests))
@@ -195,6 +194,20 @@ func (c *Client) post(ctx context.Context, url string, requests []txRequest) []O
 		}
 	}
 	return out
+}
+
+// postHalves is post with two requests. The second half is sent only if the first one has final answers, because a node
+// rejects the transactions behind a gap in the nonces.
+func (c *Client) postHalves(ctx context.Context, url string, requests []txRequest) []Outcome {
+	half := len(requests) / 2
+	out := c.post(ctx, url, requests[:half])
+	for _, got := range out {
+		if classify(got.Err) != final {
+			notSent := Outcome{Err: fmt.Errorf("%w after an earlier transaction: %w", errNotSent, got.Err)}
+			return append(out, slices.Repeat([]Outcome{notSent}, len(requests)-half)...)
+		}
+	}
+	return append(out, c.post(ctx, url, requests[half:])...)
 }
 
 // postList sends a list and writes the outcomes to out. The error is that of the whole request.

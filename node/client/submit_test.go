@@ -195,3 +195,17 @@ func TestSubmitAllKeepsTheOrder(t *testing.T) {
 		}
 	}
 }
+
+// The second half of a divided list waits for the first one. A node would reject it for the gap in the nonces.
+func TestDividedListHasNoGap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		busy := &wire.Error{Status: 429, Code: wire.CodeOverloaded}
+		gap := &wire.Error{Status: 409, Code: wire.CodeBadNonce}
+		nodes := &listNodes{longest: 2, refusals: map[string]*wire.Error{"a/1": busy, "a/2": gap, "a/3": gap}}
+		for i, got := range nodes.client(t).SubmitAll(t.Context(), numbered(4), wire.WaitFinal) {
+			if got.Err != nil {
+				t.Errorf("transaction %d: %v", i, got.Err)
+			}
+		}
+	})
+}
