@@ -150,10 +150,10 @@ func (s *Server) submitError(r *http.Request, tx *block.Tx, err error) error {
 	if answer, ok := errors.AsType[*Error](err); ok {
 		return answer
 	}
-	if errors.Is(context.Cause(r.Context()), fairshare.ErrGaveWay) {
+	// The context is read once. The router would answer 429 to a request that gave way between two readings.
+	if cause := context.Cause(r.Context()); errors.Is(cause, fairshare.ErrGaveWay) {
 		return UnknownOutcome()
-	}
-	if r.Context().Err() != nil {
+	} else if cause != nil {
 		return err // the client closed the connection
 	}
 	if !errors.Is(err, context.DeadlineExceeded) {
