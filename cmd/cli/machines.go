@@ -160,8 +160,13 @@ func (f *adminFlags) announceMove(ctx context.Context, move *config.Move, force 
 		}
 		return nil
 	})
-	if err != nil || c.Leader == "" || c.Leader == move.ID && health.CountVoters(c).Alive() == 1 {
-		return err // nobody can record the address: the node announces it at its start
+	if err != nil {
+		return err
+	}
+	// In these cases the node announces the address at its start. To add a member that has left would return its vote.
+	m, _ := memberOf(c, move.ID)
+	if m.Held || c.Leader == "" || c.Leader == m.ID && health.CountVoters(c).Alive() == 1 {
+		return nil
 	}
 	return f.readmit(ctx, c, wire.MemberRequest{
 		ID: move.ID, Key: move.PublicKey, Addr: move.Gossip, PeerAddr: move.Peer,

@@ -93,6 +93,11 @@ func TestOperatorsCommands(t *testing.T) {
 	stop(1)
 	nodes[1] = start(t, confs[1])
 	well(moved + ":7000")
+	stop(1)
+	moved = ownHost() // while it does not run
+	mustHave(t, good(t, on(1, "member move --host "+moved)...), "restart it there")
+	nodes[1] = start(t, confs[1])
+	well(moved + ":7000")
 
 	other, out := ownHost(), filepath.Join(t.TempDir(), "new")
 	eventually(t, "node3 is replaced", func() bool {

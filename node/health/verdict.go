@@ -89,8 +89,11 @@ func leaderless(c *wire.Cluster) wire.Problem {
 				Name(m.ID, m.Addr), c.Node, v.missing())
 		}
 	}
-	return NewProblem(wire.ReasonNoLeader, "%d of %d voters answer, an election is running%s", v.Alive(), v.All,
-		v.missing())
+	state := "an election is running"
+	if slices.ContainsFunc(c.Members, func(m wire.ClusterMember) bool { return m.ID == c.Node && m.Starting }) {
+		state = "this node has just started, and asks the others whether its data folder is up to date"
+	}
+	return NewProblem(wire.ReasonNoLeader, "%d of %d voters answer, %s%s", v.Alive(), v.All, state, v.missing())
 }
 
 // Judge returns the verdict on a cluster, as the node c.Node sees it.
