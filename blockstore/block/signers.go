@@ -201,6 +201,7 @@ func (s Signers) CheckGrant(genesis Hash, g *Grant) error {
 		by, who = Root{1, []Key{newest.PublicKey}}, "present processor key"
 	}
 	_, used := s.Find(g.PublicKey)
+	byRoot := len(g.Signatures) > 0 && slices.Contains(s.Root.PublicKeys, g.Signatures[0].PublicKey)
 	switch {
 	case len(s.Rotations) >= MaxRotations:
 		return badRotation("the chain has had %d rotations, and can have no more", MaxRotations)
@@ -208,7 +209,7 @@ func (s Signers) CheckGrant(genesis Hash, g *Grant) error {
 		return badRotation("after %d rotations only the root key can grant more", MaxRotations-reservedRotations)
 	case used || !SafeKey(g.PublicKey) || slices.Contains(s.Root.PublicKeys, g.PublicKey):
 		return badRotation("key %s is not a new one", g.PublicKey)
-	case g.Serial < newest.Serial:
+	case g.Serial < newest.Serial || g.Serial == newest.Serial && g.Serial > 0 && byRoot:
 		return badRotation("the root key has granted another key since")
 	case g.Serial-newest.Serial > maxSerialStep:
 		return badRotation("the serial %d is more than 2^40 above the present one", g.Serial)

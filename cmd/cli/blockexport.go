@@ -47,6 +47,9 @@ func newBlockExportCmd(p *program) *cobra.Command {
 			bucketHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			r.From, r.To = block.Height(from), block.Height(to)
+			if err := spareKeyFile(out); err != nil {
+				return fmt.Errorf("--out: %w", err)
+			}
 			dir, g, err := folder.open()
 			if err != nil {
 				return err

@@ -13,13 +13,8 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/rs/zerolog"
-
-	"github.com/baton-ha/baton/blockstore"
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api/wire"
-	nodecluster "github.com/baton-ha/baton/node/cluster"
 	"github.com/baton-ha/baton/node/health"
 )
 
@@ -190,17 +185,10 @@ func (f *adminFlags) compareWithCluster(ctx context.Context, files *config.Node)
 	if err != nil {
 		out.Differences = append(out.Differences, "not compared with the cluster: "+oneLine(err))
 	}
-	cfg := nodeConfig(files, zerolog.Nop())
+	cfg := withPresentKeys(files)
 	own := cfg.Settings(files.GossipKeys)
 	own.Genesis, _ = f.program.genesisHash(files.Genesis) // zero for a program without the first version
-	if stored, err := nodecluster.ReadPeerKeys(blockstore.Disk(), cfg.StateDir, cfg.ID); err == nil {
-		for _, p := range cfg.Peer.Peers { // the file need not follow the `member rekey` of another node
-			if key, replaced := stored.Replaced[block.Key(p.PublicKey)]; replaced && p.ID != cfg.ID {
-				own.Peers[p.ID] = key.String()
-			}
-		}
-	}
-	by := map[string][]string{} // the nodes that have each difference
+	by := map[string][]string{}                           // the nodes that have each difference
 	fatal := map[string]bool{}
 	for _, a := range answers {
 		var texts []string

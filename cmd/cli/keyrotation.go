@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"context"
 	"crypto/ed25519"
 	"encoding/json"
@@ -17,11 +18,15 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api/wire"
 	nodecluster "github.com/baton-ha/baton/node/cluster"
 	"github.com/baton-ha/baton/node/keyring"
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
+
+// keyFileBytes is more than the size of any key file.
+const keyFileBytes = 8 << 10
 
 // rotateFlags are the flags of `key rotate-processor`.
 type rotateFlags struct {
@@ -55,10 +60,7 @@ func newKeyRotateCmd(p *program) *cobra.Command {
 			if err := f.admin.call(cmd.Context(), http.MethodPost, "/keys/rotate", req, &keys); err != nil {
 				return err
 			}
-			if f.admin.asJSON {
-				return printJSON(cmd, keys)
-			}
-			return printRotation(cmd, p, keys, req.Grant.PublicKey)
+			return f.printRotation(cmd, keys, req.Grant.PublicKey)
 		},
 	}
 	f.admin.add(cmd, p)
@@ -82,21 +84,25 @@ func (f *rotateFlags) prepare(ctx context.Context) (req wire.RotationRequest, er
 		forRoot := wire.PrepareRequest{Root: len(roots) > 0 || f.request != ""}
 		err = f.admin.call(ctx, http.MethodPost, "/keys/prepare", forRoot, &req)
 	}
-	if err == nil && len(roots) > 0 {
-		err = checkSerial(req.Grant.Serial)
-	}
 	for _, key := range roots {
-		req.Grant.Sign(req.Genesis, key)
+		if err == nil {
+			err = grant(&req, key)
+		}
 	}
 	return req, err
 }
 
-// checkSerial refuses a grant that would outrank those of the next days. Its serial is the time of the request.
-func checkSerial(serial uint64) error {
-	if now := time.Now(); serial > uint64(now.Add(24*time.Hour).Unix()) {
+// grant adds the signature of a root key to a request. It refuses one that would outrank those of the next days: the
+// serial is the time of the request.
+func grant(req *wire.RotationRequest, root ed25519.PrivateKey) error {
+	if key := block.KeyOf(root); !slices.Contains(req.Roots, key) {
+		return fmt.Errorf("%s is no root key of the chain %s", key, req.ChainID)
+	}
+	if now, serial := time.Now(), req.Grant.Serial; serial > uint64(now.Add(24*time.Hour).Unix()) {
 		return fmt.Errorf("the request's serial %d is more than a day after this machine's time, %d: check the "+
 			"clocks, and whether the node is hacked", serial, now.Unix())
 	}
+	req.Grant.Sign(req.Genesis, root)
 	return nil
 }
 
@@ -113,14 +119,17 @@ func (f *rotateFlags) writeRequest(cmd *cobra.Command, req wire.RotationRequest)
 		f.request, req.Grant.PublicKey, f.admin.program.Program, f.admin.config)
 }
 
-func printRotation(cmd *cobra.Command, p *program, keys wire.Keys, key block.Key) error {
-	i := slices.IndexFunc(keys.Keys, func(k wire.Key) bool { return k.PublicKey == key })
-	if i < 0 {
-		return fmt.Errorf("the node does not list the key %s", key)
+func (f *rotateFlags) printRotation(cmd *cobra.Command, keys wire.Keys, key block.Key) error {
+	if len(keys.Keys) == 0 || keys.Keys[len(keys.Keys)-1].PublicKey != key {
+		return fmt.Errorf("the key %s has been replaced since: make a new request", key)
 	}
+	if f.admin.asJSON {
+		return printJSON(cmd, keys)
+	}
+	p, now := f.admin.program, keys.Keys[len(keys.Keys)-1]
 	return printf(cmd, "%s signs from block %d on, granted by the %s key\n"+
 		"A backup of %s has the old key only: see `%s key export-processor --help`.\n",
-		key, keys.Keys[i].From, keys.Keys[i].GrantedBy, p.ConfigDir(), p.Program)
+		key, now.From, now.GrantedBy, p.ConfigDir(), p.Program)
 }
 
 func (p *program) loadKeys(files []string) (keys []ed25519.PrivateKey, err error) {
@@ -149,10 +158,23 @@ func readJSONFile(path string, v any) error {
 // writeJSONFile writes a file without secrets.
 func writeJSONFile(path string, v any) error {
 	data, err := json.MarshalIndent(v, "", "  ")
-	if err != nil {
+	if err := errors.Join(err, spareKeyFile(path)); err != nil {
 		return err
 	}
 	return os.WriteFile(path, append(data, '\n'), 0o644)
+}
+
+// spareKeyFile returns an error if the output of a command would overwrite a private key.
+func spareKeyFile(path string) error {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > keyFileBytes {
+		return nil //nolint:nilerr // there is no key, and the write reports other errors
+	}
+	data, err := os.ReadFile(path)
+	if config.Encrypted(data) || bytes.Contains(data, []byte(`"private_key"`)) ||
+		bytes.Contains(data, []byte("PRIVATE KEY-----")) {
+		return fmt.Errorf("%s has a private key, and is not overwritten: name another file", path)
+	}
+	return err
 }
 
 func newKeyGrantCmd(p *program) *cobra.Command {
@@ -169,10 +191,9 @@ func newKeyGrantCmd(p *program) *cobra.Command {
 			if err := errors.Join(err, readJSONFile(args[0], &req)); err != nil {
 				return err
 			}
-			if err := checkSerial(req.Grant.Serial); err != nil {
+			if err := grant(&req, key); err != nil {
 				return err
 			}
-			req.Grant.Sign(req.Genesis, key)
 			if err := writeJSONFile(args[0], req); err != nil {
 				return err
 			}
@@ -192,7 +213,8 @@ func newKeyExportCmd(p *program) *cobra.Command {
 		Long: "export-processor writes the newest processor key that a node has signed with. The node may run or\n" +
 			"not. Put the file in the place of keys/processor.json in the backup of each node's files. After the\n" +
 			"loss of all machines, a backup with an older key needs the root key. The file is encrypted if the\n" +
-			"node's own file is.",
+			"node's own file is. A node that was stopped may have missed a rotation: compare the printed key\n" +
+			"with /v1/keys.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			data, key, err := p.presentKeyFile(file)
 			if err == nil {
@@ -250,4 +272,14 @@ func (p *program) addNewKeys(opts *config.JoinOptions) error {
 		opts.ProcessorKey, _, err = p.presentKeyFile(opts.Like)
 	}
 	return err
+}
+
+// withPresentKeys returns the settings of a node with the keys that its peers have now: the config file need not follow
+// their `member rekey`.
+func withPresentKeys(files *config.Node) node.Config {
+	cfg := nodeConfig(files, zerolog.Nop())
+	if keys, err := nodecluster.ReadPeerKeys(blockstore.Disk(), cfg.StateDir, cfg.ID); err == nil { // `run` reports it
+		cfg.Peer.Peers = keys.Apply(cfg.Peer.Peers)
+	}
+	return cfg
 }

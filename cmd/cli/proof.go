@@ -116,6 +116,10 @@ func (t trust) verify(data []byte, keys keysFlag) (*proven, error) {
 	if err != nil {
 		return nil, err
 	}
+	// The rotations of another chain would only be called invalid.
+	if err := t.checkChain(p.Header.ChainID, p.ChainGenesis()); err != nil && len(p.Rotations) > 0 {
+		return nil, err
+	}
 	signers, err := keys.merge(*t.signers, p.ChainGenesis())
 	if err != nil {
 		return nil, err

@@ -80,7 +80,9 @@ func (r *rekey) run(ctx context.Context) (_ block.Key, err error) {
 	if err := r.use(ctx, next); err != nil {
 		if back := r.use(ctx, files.NodeKey); back != nil {
 			return block.Key{}, fmt.Errorf("the node has found no leader with either key (%w); its files have the old "+
-				"one again: start it, and run this command again", back)
+				"one again: start it, and run this command again. If the members refuse it, run `%s member add "+
+				"--id %s --key %s --addr %s --force` on one of them", back, p.Program, files.Config.ID,
+				block.KeyOf(files.NodeKey), files.Config.Raftify.Gossip())
 		}
 		return block.Key{}, errors.Join(fmt.Errorf("the node has its old key again, because the new one has failed: %w",
 			err), files.Config.DropNextNodeKey())

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"crypto/ed25519"
 	"encoding/json"
 	"fmt"
 	"net/http/httptest"
@@ -25,6 +26,8 @@ type ahead struct {
 	ex    *chain.Executor
 	st    *chain.State
 	url   string
+	// rotateAt is the height whose block replaces files.ProcessorKey, 0 for none.
+	rotateAt block.Height
 }
 
 func newAhead(t *testing.T, conf string) *ahead {
@@ -50,7 +53,7 @@ func newAhead(t *testing.T, conf string) *ahead {
 	a.st = st
 	a.write(blockstore.Batch{Append: []*block.Block{zero}})
 	server := statesync.NewServer(statesync.ServerConfig{
-		Store: a.store, ChainID: a.files.Genesis.ChainID, Genesis: zero.Hash(), Logger: zerolog.Nop(),
+		Store: a.store, Signers: a, ChainID: a.files.Genesis.ChainID, Genesis: zero.Hash(), Logger: zerolog.Nop(),
 	})
 	web := httptest.NewServer(server)
 	a.url = web.URL
@@ -64,6 +67,21 @@ func newAhead(t *testing.T, conf string) *ahead {
 		}
 	})
 	return a
+}
+
+func (a *ahead) Signers() block.Signers { return a.st.Signers() }
+
+// rotation returns the transaction that replaces the processor key in the next block.
+func (a *ahead) rotation() (*chain.Tx, error) {
+	genesis, err := a.store.HashAt(0)
+	if err != nil {
+		return nil, err
+	}
+	_, key, _ := ed25519.GenerateKey(nil)
+	g := block.Grant{PublicKey: block.KeyOf(key)}
+	g.Sign(genesis, a.files.ProcessorKey)
+	a.files.ProcessorKey = key
+	return a.ex.SignRotation(a.st, g, 0, key)
 }
 
 func (a *ahead) write(b blockstore.Batch) {
@@ -85,7 +103,7 @@ func (a *ahead) grow(keyFile string, to block.Height) {
 	for h := a.st.Height() + 1; h <= to; h++ {
 		payload, err := json.Marshal(map[string]any{
 			"chain_id": a.files.Genesis.ChainID, "public_key": fmt.Sprintf("%x", []byte(config.PublicKey(key))),
-			"nonce": h - 1,
+			"nonce": int(h) - 1 - len(a.Signers().Rotations),
 			"messages": []any{map[string]any{
 				"type": "transfer", "to": fmt.Sprintf("%064x", h), "asset": "native",
 				"amount": "5",
@@ -95,6 +113,9 @@ func (a *ahead) grow(keyFile string, to block.Height) {
 			a.t.Fatal(err)
 		}
 		tx, err := a.ex.Parse(block.SignTx(key, payload))
+		if h == a.rotateAt {
+			tx, err = a.rotation()
+		}
 		if err != nil {
 			a.t.Fatal(err)
 		}
@@ -128,6 +149,7 @@ func TestSync(t *testing.T) {
 	dir, conf := cluster(t, "--hosts", strings.Join([]string{ownHost(), ownHost(), ownHost()}, ","), "--fund",
 		pub+"=1000000")
 	a := newAhead(t, conf)
+	a.rotateAt = 7
 	data := filepath.Join(dir, "node1/data")
 
 	mustHave(t, refused(t, "sync", "--config", conf), "no peer can serve it", "node2: ", "node3: ")
@@ -137,6 +159,8 @@ func TestSync(t *testing.T) {
 	mustHave(t, good(t, "sync", "--config", conf, "--from", a.url), "state of block 30", "at block 35")
 	mustHave(t, good(t, "block", "verify", "--config", conf), "35")
 	mustHave(t, good(t, "sync", "--config", conf, "--from", a.url), "at block 35")
+	a.grow(me, 38)
+	mustHave(t, good(t, "sync", "--config", conf, "--from", a.url), "at block 38")
 	a.grow(me, 52)
 	var last step
 	for line := range strings.Lines(good(t, "sync", "--config", conf, "--from", a.url, "--json")) {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -21,7 +22,7 @@ func newTxKeyCmds(p *program) []*cobra.Command {
 		newTxKeyCmd(p, chain.AddKey, "add-key", "Give the account a further key",
 			"The account keeps its id, its nonce and its balances. Sign with the new key by --key and --account."),
 		newTxKeyCmd(p, chain.RemoveKey, "remove-key", "Take a key from the account",
-			"Sign this with a key that stays: that proves that it works. The last key cannot be removed."),
+			"Keys that stay must sign this: that proves that they work. The last key cannot be removed."),
 		newTxKeyCmd(p, chain.SetThreshold, "set-threshold", "Set how many keys of the account must sign",
 			"Further keys sign by --cosigner, or on their own machines by --save and `baton tx cosign`."),
 		newTxCosignCmd(p),
@@ -30,8 +31,9 @@ func newTxKeyCmds(p *program) []*cobra.Command {
 
 func newTxKeyCmd(p *program, typ, name, short, long string) *cobra.Command {
 	var (
-		tx  txFlags
-		key string
+		tx    txFlags
+		key   string
+		force bool
 	)
 	m := chain.KeyMessage{Type: typ}
 	cmd := &cobra.Command{
@@ -46,6 +48,11 @@ func newTxKeyCmd(p *program, typ, name, short, long string) *cobra.Command {
 			if cmd.Flags().Changed("threshold") && m.Threshold < 1 {
 				return fmt.Errorf("--threshold is %d: want at least 1", m.Threshold)
 			}
+			if !force && tx.save == "" {
+				if err := tx.checkKeysThatStay(&m); err != nil {
+					return err
+				}
+			}
 			text, err := json.Marshal(m)
 			if err != nil {
 				return err
@@ -55,6 +62,7 @@ func newTxKeyCmd(p *program, typ, name, short, long string) *cobra.Command {
 	}
 	tx.add(cmd, p)
 	cmd.Flags().IntVar(&m.Threshold, "threshold", 0, "how many keys must sign from now on (default: as before)")
+	cmd.Flags().BoolVar(&force, "force", false, "also if the keys that sign now cannot act for the account afterwards")
 	required, use := "threshold", " --threshold N"
 	if typ != chain.SetThreshold {
 		required, use = "public-key", " --public-key PUBKEYHEX [--threshold N]"
@@ -63,6 +71,29 @@ func newTxKeyCmd(p *program, typ, name, short, long string) *cobra.Command {
 	cmd.Use += use
 	cobra.CheckErr(cmd.MarkFlagRequired(required))
 	return cmd
+}
+
+// checkKeysThatStay refuses a change after which the account needs a key that has not shown that it works.
+func (f *txFlags) checkKeysThatStay(m *chain.KeyMessage) error {
+	keys, err := f.keys()
+	if err != nil {
+		return err
+	}
+	staying := 0
+	for _, key := range keys.Keys {
+		public, err := client.AccountOf(key)
+		if err != nil {
+			return err
+		}
+		if m.Type != chain.RemoveKey || chain.PublicKey(public) != m.PublicKey {
+			staying++
+		}
+	}
+	if needed := cmp.Or(m.Threshold, len(keys.Keys)); staying < needed {
+		return fmt.Errorf("afterwards the account may need %d keys, and %d that stay would sign this change: sign "+
+			"with keys that stay (--key, --cosigner), which proves that they work, or use --force", needed, staying)
+	}
+	return nil
 }
 
 // keys returns the keys of --key and --cosigner, for the account of --account.

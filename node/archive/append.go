@@ -44,9 +44,6 @@ func (im *Importer) Flush(ctx context.Context) error {
 // is durable.
 func (im *Importer) InstallSnapshot(j *blockstore.SnapshotInstall) error {
 	h := j.Final.Block.Header.Height
-	if err := im.checkSignature(Entry{Block: j.Final.Block, Signature: j.Final.Signature}); err != nil {
-		return fmt.Errorf("import: %w", err)
-	}
 	if h <= im.st.Height() {
 		return fmt.Errorf("import: %w: the state is that of block %d, but the folder has blocks up to %d", ErrRefused,
 			h, im.st.Height())
@@ -60,8 +57,15 @@ func (im *Importer) InstallSnapshot(j *blockstore.SnapshotInstall) error {
 	return nil
 }
 
-// install writes a snapshot installation and loads the installed state.
-func (im *Importer) install(j *blockstore.SnapshotInstall) error {
+// install verifies the block of a transferred state, writes both, and loads the state.
+func (im *Importer) install(j *blockstore.SnapshotInstall) (err error) {
+	// The state has the rotations that lead to the key of its block.
+	if im.signers, err = stateSigners(im.store, j.Checkpoint(), im.signers, im.genesis.Hash()); err != nil {
+		return fmt.Errorf("%w: %w", ErrRefused, err)
+	}
+	if err := im.checkSignature(Entry{Block: j.Final.Block, Signature: j.Final.Signature}); err != nil {
+		return err
+	}
 	if err := im.store.Write(blockstore.Batch{Install: j}); err != nil {
 		return err
 	}

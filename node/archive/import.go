@@ -130,7 +130,11 @@ func (im *Importer) begin(ctx context.Context) error {
 	if have != zero.Hash() {
 		return fmt.Errorf("%w: the folder's genesis is %v, the genesis file's is %v", ErrRefused, have, zero.Hash())
 	}
-	return im.resume(ctx, im.store.Committed().Height)
+	err = im.resume(ctx, im.store.Committed().Height)
+	if err == nil {
+		im.signers = im.st.Signers()
+	}
+	return err
 }
 
 // adopt begins with block 0 of an archive.
@@ -232,11 +236,9 @@ func (im *Importer) read(ctx context.Context, a *Reader) error {
 		return fmt.Errorf("%w: the archive starts with block %d, but the folder ends with block %d", ErrRefused,
 			head.From, im.st.Height())
 	}
-	for _, rotations := range [][]block.Rotation{im.st.Signers().Rotations, im.rotations} {
-		var err error
-		if im.signers, err = im.signers.Merge(head.Genesis, rotations); err != nil {
-			return fmt.Errorf("%w: %w", ErrRefused, err)
-		}
+	var err error
+	if im.signers, err = im.signers.Merge(head.Genesis, im.rotations); err != nil {
+		return fmt.Errorf("%w: %w", ErrRefused, err)
 	}
 	e, err := a.Next()
 	if head.State && err == nil {
@@ -301,13 +303,6 @@ func (im *Importer) readSnapshot(ctx context.Context, a *Reader, e Entry) error 
 	}
 	snapshot, err := t.Finish(block.Final{Block: e.Block, Signature: e.Signature})
 	if err != nil {
-		return err
-	}
-	// The state has the rotations that lead to the key of its block.
-	if im.signers, err = stateSigners(im.store, snapshot.Checkpoint(), im.signers, im.genesis.Hash()); err != nil {
-		return fmt.Errorf("%w: %w", ErrRefused, err)
-	}
-	if err := im.checkSignature(e); err != nil {
 		return err
 	}
 	return im.install(snapshot)

@@ -117,7 +117,7 @@ func (p *PeerList) apply() error {
 	}
 	peers := p.in(cfg)
 	if p.current.Version.Ver == 0 {
-		peers = withKeys(peers, p.keys.Replaced)
+		peers = p.keys.Apply(peers)
 	}
 	if err := p.link.SetPeers(peers); err != nil {
 		return err

@@ -158,7 +158,9 @@ func (k *KeyRotation) Prepare(forRoot bool) (wire.RotationRequest, error) {
 	} else {
 		g.Sign(k.genesis, present)
 	}
-	return wire.RotationRequest{ChainID: k.cfg.Chain.State().ChainID(), Genesis: k.genesis, Grant: g}, nil
+	return wire.RotationRequest{
+		ChainID: k.cfg.Chain.State().ChainID(), Genesis: k.genesis, Roots: signers.Root.PublicKeys, Grant: g,
+	}, nil
 }
 
 // Rotate sends the key of a grant to all members, and returns when a final block has made it the processor key. It

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
@@ -15,6 +16,9 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
+
+// takeoverWait bounds how long a request waits for the takeover of this node.
+const takeoverWait = 2 * time.Second
 
 // Election is the part of driver.Node that a Membership needs.
 type Election interface {
@@ -53,7 +57,7 @@ func NewMembership(cfg MembershipConfig) *Membership { return &Membership{cfg: c
 // Change makes one change of the members and returns when a majority has it. A leader that is to be removed transfers
 // its leadership first. An error for the operator is a *wire.Error.
 func (m *Membership) Change(ctx context.Context, req wire.MemberRequest) error {
-	v := m.cfg.View.Load()
+	v := m.afterTakeover(ctx)
 	if v.Leader == "" {
 		return api.NoLeader(0)
 	}
@@ -74,9 +78,20 @@ func (m *Membership) Change(ctx context.Context, req wire.MemberRequest) error {
 	return leaderAnswer(v.Leader, m.cfg.Client.ChangeMember(ctx, v.Leader, req))
 }
 
+// afterTakeover returns the view. On a node that has just been elected it waits for the end of the takeover first: the
+// others know their new leader earlier, and the next request may follow a transfer at once.
+func (m *Membership) afterTakeover(ctx context.Context) *replication.View {
+	ctx, cancel := context.WithTimeout(ctx, takeoverWait)
+	defer cancel()
+	m.cfg.View.Wait(ctx, func(v *replication.View) bool {
+		return v.Leading || m.cfg.Election.Status().Role != core.RoleLeader
+	})
+	return m.cfg.View.Load()
+}
+
 // ChangeForPeer is Change for another node. It fails if this node does not lead: a request is passed on once only.
 func (m *Membership) ChangeForPeer(ctx context.Context, req wire.MemberRequest) error {
-	if !m.cfg.View.Load().Leading {
+	if !m.afterTakeover(ctx).Leading {
 		return fmt.Errorf("%s does not lead", m.cfg.ID)
 	}
 	return m.Change(ctx, req)
@@ -269,7 +284,7 @@ func MemberChanges(old, now core.Configuration) []wire.MemberEvent {
 // TransferLeadership transfers the leadership to the voter to, "" for the best one, and returns when another node
 // leads. An error for the operator is a *wire.Error.
 func (m *Membership) TransferLeadership(ctx context.Context, to string) error {
-	v := m.cfg.View.Load()
+	v := m.afterTakeover(ctx)
 	switch {
 	case v.Leader == "":
 		return api.NoLeader(0)
@@ -296,7 +311,7 @@ func (m *Membership) TransferLeadership(ctx context.Context, to string) error {
 
 // TransferForPeer is TransferLeadership for another node. It fails if this node does not lead.
 func (m *Membership) TransferForPeer(ctx context.Context, to string) error {
-	if !m.cfg.View.Load().Leading {
+	if !m.afterTakeover(ctx).Leading {
 		return fmt.Errorf("%s does not lead", m.cfg.ID)
 	}
 	return m.TransferLeadership(ctx, to)

@@ -25,9 +25,16 @@ type fakeElection struct {
 	// meanwhile is called before a change has its turn.
 	meanwhile func()
 	moved     func(to core.NodeID)
+	elected   func() // if set, the node has won the election, and each Status calls it
 }
 
-func (e *fakeElection) Status() core.Status { return core.Status{Cfg: e.cfg} }
+func (e *fakeElection) Status() core.Status {
+	if e.elected == nil {
+		return core.Status{Cfg: e.cfg}
+	}
+	e.elected()
+	return core.Status{Cfg: e.cfg, Role: core.RoleLeader}
+}
 
 func (e *fakeElection) Members() []driver.Member {
 	var out []driver.Member
@@ -243,6 +250,17 @@ func TestLeaderRemovesItself(t *testing.T) {
 	req := wire.MemberRequest{Op: wire.MemberRemove, ID: "node1"}
 	if err := m.Change(t.Context(), req); err != nil || !reflect.DeepEqual(next.got, []any{req}) {
 		t.Errorf("%v, the new leader received %v", err, next.got)
+	}
+}
+
+// A request that follows a transfer at once reaches the new leader before its takeover has ended.
+func TestChangeWaitsForTakeover(t *testing.T) {
+	m, election, view, _ := newMembership(3)
+	view.Leading = false
+	election.elected = func() { m.cfg.View.Store(&replication.View{Leader: "node1", Leading: true}) }
+	err := m.ChangeForPeer(t.Context(), wire.MemberRequest{Op: wire.MemberPromote, ID: "node3"})
+	if err != nil || len(election.calls) != 1 {
+		t.Errorf("%v, calls %v", err, election.calls)
 	}
 }
 

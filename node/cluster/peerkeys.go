@@ -20,6 +20,7 @@ import (
 // written. The configuration of the cluster has them, too, but a node with an empty data folder has no configuration.
 type PeerKeys struct {
 	disk blockstore.FS
+	id   string // of the node
 	path string // "" if there is no file
 	// Replaced maps a key of the config file to the member's present key.
 	Replaced map[block.Key]block.Key
@@ -27,7 +28,7 @@ type PeerKeys struct {
 
 // ReadPeerKeys reads the file of the node id in the folder dir of a disk. With dir "" there is none.
 func ReadPeerKeys(disk blockstore.FS, dir, id string) (*PeerKeys, error) {
-	k := &PeerKeys{disk: disk}
+	k := &PeerKeys{disk: disk, id: id}
 	if dir == "" {
 		return k, nil
 	}
@@ -45,11 +46,11 @@ func ReadPeerKeys(disk blockstore.FS, dir, id string) (*PeerKeys, error) {
 	return k, nil
 }
 
-// withKeys returns the peers of a config file with their replaced keys.
-func withKeys(configured []peer.Peer, replaced map[block.Key]block.Key) []peer.Peer {
+// Apply returns the peers of a config file with their present keys. The entry of the node itself stays as it is.
+func (k *PeerKeys) Apply(configured []peer.Peer) []peer.Peer {
 	peers := slices.Clone(configured)
 	for i, p := range peers {
-		if now, ok := replaced[block.Key(p.PublicKey)]; ok {
+		if now, ok := k.Replaced[block.Key(p.PublicKey)]; ok && p.ID != k.id {
 			peers[i].PublicKey = now[:]
 		}
 	}

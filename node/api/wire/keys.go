@@ -50,9 +50,11 @@ type PrepareRequest struct {
 // RotationRequest is the body of POST /keys/rotate on the admin socket, and the file that offline root keys sign. It
 // has no secret. The answer is a [Keys].
 type RotationRequest struct {
-	ChainID string      `json:"chain_id"`
-	Genesis block.Hash  `json:"genesis"`
-	Grant   block.Grant `json:"grant"`
+	ChainID string     `json:"chain_id"`
+	Genesis block.Hash `json:"genesis"`
+	// Roots are the root keys of the chain, so that a mistaken key is noticed before it signs.
+	Roots []block.Key `json:"root_keys,omitempty"`
+	Grant block.Grant `json:"grant"`
 	// Force is content with a majority of the voters.
 	Force bool `json:"force,omitempty"`
 }
