@@ -148,10 +148,21 @@ func oldClusterGoesOn(p *payer, a, _, c *machine) {
 	}
 }
 
+// revokeWithout cuts a machine off, and replaces the key by the root key. It returns when the others have noted that.
+func (p *payer) revokeWithout(cut *machine, others ...*machine) {
+	p.isolate(cut, true)
+	p.rotate(others[0], true, true)
+	for _, m := range others {
+		p.await("the key is revoked", func() bool {
+			ring, err := m.ring()
+			return err == nil && ring.Revoked(block.KeyOf(cut.config.ProcessorKey))
+		})
+	}
+}
+
 // A thief has all files of c, and founds a later cluster with them.
 func thiefFoundsCluster(p *payer, a, b, c *machine) {
-	p.isolate(c, true)
-	p.rotate(a, true, true)
+	p.revokeWithout(c, a, b)
 	p.recoverAlone(c)
 	p.isolate(c, false)
 	if p.until(10*time.Second, func() bool { return !allReady([]*machine{a, b}) }) {
@@ -162,8 +173,7 @@ func thiefFoundsCluster(p *payer, a, b, c *machine) {
 // The thief halts c, which has not learned of the revocation yet. Then c has the new key, and talks to the others.
 func thiefHaltsNewNode(p *payer, a, b, c *machine) {
 	stolen := keyring.Of(a.config.ProcessorKey)
-	p.isolate(c, true)
-	p.rotate(a, true, true)
+	p.revokeWithout(c, a, b)
 	source := c.recoveryConfig(c.run).Executor.GenesisSource()
 	raw, err := p.net.NewHost("thief", netip.MustParseAddr("10.9.9.9")).DialContext(p.t.Context(), "tcp",
 		c.config.Peer.Listen)
@@ -184,7 +194,7 @@ func thiefHaltsNewNode(p *payer, a, b, c *machine) {
 	c.config.ProcessorKey, c.config.ProcessorKeyFrom = ring.Present()
 	p.restart(c)
 	p.isolate(c, false)
-	if p.until(10*time.Second, func() bool { return !allReady([]*machine{a, b}) }) {
+	if p.until(10*time.Second, func() bool { return a.waiting()+b.waiting() != "" }) {
 		p.problem("K6: a revoked key has halted the cluster")
 	}
 }
