@@ -3,6 +3,7 @@ package cli
 import (
 	"bytes"
 	"fmt"
+	"maps"
 	"os"
 	"os/user"
 	"path/filepath"
@@ -109,7 +110,7 @@ func TestOperatorsCommands(t *testing.T) {
 	confs[2] = filepath.Join(out, "config.json")
 	nodes[2] = start(t, confs[2])
 	well(other + ":7000")
-	until(t, on(0, "config check"), "node3 has the key", "exit 0")
+	until(t, on(0, "config check"), "compared with node2, node3", "exit 0")
 	for i := range nodes {
 		stop(i)
 	}
@@ -125,6 +126,24 @@ func TestConfigCheckAsAnotherUser(t *testing.T) {
 	mustHave(t, refused(t, "config", "check", "--local", "--config", conf, "--user", "nobody"), "as the user nobody",
 		"keys/node.json: permission denied", "write to")
 	good(t, "config", "check", "--local", "--config", conf, "--user", "root")
+}
+
+// Another key of this node is fatal. Other members, keys of others and gossip keys are warnings.
+func TestDifferences(t *testing.T) {
+	own := wire.Settings{GossipKeys: []string{"g"}, Peers: map[string]string{"a": "1", "b": "2", "c": "3"}}
+	other := wire.Settings{GossipKeys: []string{"h"}, Peers: map[string]string{"a": "8", "b": "9", "d": "4"}}
+	got := map[string]bool{}
+	differences("a", &own, &other, got)
+	want := map[string]bool{
+		"a has the key 8, in peer.peers here 1":        true,
+		"b has the key 9, in peer.peers here 2":        false,
+		"c is no member, and is in peer.peers here":    false,
+		"d is a member, and is not in peer.peers here": false,
+		"the gossip key is another one":                false,
+	}
+	if !maps.Equal(got, want) || len(differences("a", &own, &own, got)) > 0 {
+		t.Errorf("%v", got)
+	}
 }
 
 func TestParseUnit(t *testing.T) {
