@@ -22,6 +22,8 @@ type handoverOptions struct {
 const (
 	byRequest = "leader transfer" // request to the admin socket
 	bySIGTERM = "SIGTERM"         // the node transfers the leadership, exits and is started again
+	// byRotation is no transfer: the leader stays, and gets a new processor key. Only baton has it.
+	byRotation = "key rotation"
 )
 
 // transferTimes are the times that the clients of one cluster measured.
@@ -66,6 +68,9 @@ func runHandover(ctx context.Context, bed *testbed, args []string) error {
 			}
 			slices.Reverse(order)
 		}
+		if err := all[0].measure(ctx, byRotation, o.clients); err != nil {
+			return fmt.Errorf("round %d, %s: %w", round+1, byRotation, err)
+		}
 	}
 	fmt.Printf(
 		"leadership transferred %d times with each method, %d clients for each node; times of the clients of the two "+
@@ -87,6 +92,9 @@ func runHandover(ctx context.Context, bed *testbed, args []string) error {
 			fmt.Println()
 		}
 	}
+	rotation := all[0].pause[byRotation]
+	fmt.Printf("  %s, baton: longest pause: median %.1f ms, p90 %.1f, max %.1f\n", byRotation,
+		percentile(rotation, 50), percentile(rotation, 90), percentile(rotation, 100))
 	for _, t := range all {
 		fmt.Printf("  no transfer, %s: longest pause: median %.1f ms, p90 %.1f\n", t.s.name, percentile(t.idle, 50),
 			percentile(t.idle, 90))
@@ -123,7 +131,12 @@ func (t *transferTimes) measure(ctx context.Context, method string, clients int)
 	begin := time.Now()
 	switch method {
 	case byRequest:
-		err = transferLeadership(ctx, leader)
+		_, err = askAdmin(ctx, leader, "/leader/transfer", []byte("{}"))
+	case byRotation:
+		var request []byte
+		if request, err = askAdmin(ctx, leader, "/keys/prepare", []byte("{}")); err == nil {
+			_, err = askAdmin(ctx, leader, "/keys/rotate", request)
+		}
 	case bySIGTERM:
 		leader.Process().Expect()
 		err = syscall.Kill(leader.Process().PID(), syscall.SIGTERM)
@@ -132,7 +145,7 @@ func (t *transferTimes) measure(ctx context.Context, method string, clients int)
 		return err
 	}
 	if err := launch.Await(ctx, startTimeout, "another leader", func() (bool, error) {
-		return slices.ContainsFunc(t.s.Nodes, func(n *launch.Node) bool {
+		return method == byRotation || slices.ContainsFunc(t.s.Nodes, func(n *launch.Node) bool {
 			if n == leader {
 				return false
 			}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -103,25 +104,24 @@ func (s *system) start(ctx context.Context) error {
 	return err
 }
 
-// transferLeadership requests a leadership transfer. It returns after another node has become the leader.
-func transferLeadership(ctx context.Context, leader *launch.Node) error {
-	client := api.AdminClient(leader.Data)
+// askAdmin posts JSON to the admin socket of a node, and returns the answer.
+func askAdmin(ctx context.Context, n *launch.Node, path string, body []byte) ([]byte, error) {
+	client := api.AdminClient(n.Data)
 	defer client.CloseIdleConnections()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://admin/leader/transfer",
-		strings.NewReader("{}"))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://admin"+path, bytes.NewReader(body))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	r, err := client.Do(req)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer r.Body.Close() //nolint:errcheck // only read from
 	text, err := io.ReadAll(r.Body)
 	if r.StatusCode != http.StatusOK {
-		return fmt.Errorf("transfer leadership: %s: %s", r.Status, text)
+		return nil, fmt.Errorf("%s: %s: %s", path, r.Status, text)
 	}
-	return err
+	return text, err
 }
 
 // check compares the nonce of every account on every node with the number of acknowledged transactions.
