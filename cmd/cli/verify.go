@@ -214,12 +214,12 @@ func newBlockVerifyCmd(p *program) *cobra.Command {
 func signersIn(dataDir string, g *chain.Genesis, keys keysFlag) (block.Signers, error) {
 	r, err := blockstore.OpenReader(nil, dataDir)
 	if err != nil {
-		return g.Signers(), nil //nolint:nilerr // see above
+		return g.Signers(), nil
 	}
 	defer r.Close() //nolint:errcheck // only read from
 	zero, err := r.Block(0)
 	if err != nil {
-		return folderSigners(r, g), nil //nolint:nilerr // see above
+		return folderSigners(r, g), nil
 	}
 	return keys.merge(folderSigners(r, g), zero.Hash())
 }

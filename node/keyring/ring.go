@@ -138,18 +138,16 @@ func (r *Ring) Add(key ed25519.PrivateKey) error {
 }
 
 // Follow records which key is the present one and which keys are revoked, according to a final state. It also repeats a
-// write that has failed. A node that lacks all valid keys revokes none.
+// write that has failed. A node that lacks all valid keys revokes none, and a revoked key never becomes the present one
+// again.
 func (r *Ring) Follow(s block.Signers) error {
 	newest := s.Newest()
 	return r.change(func(c *content) {
-		if c.find(newest.PublicKey) < 0 {
+		if c.find(newest.PublicKey) < 0 || newest.Serial < c.Serial { // see Outdated
 			return
 		}
 		c.Present = newest.PublicKey
 		c.From = newest.From
-		if newest.Serial < c.Serial {
-			return // see Outdated
-		}
 		if newest.Serial > c.Serial {
 			c.Revoked = []block.Key{s.First}
 			for _, r := range s.Rotations {

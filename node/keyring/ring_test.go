@@ -101,7 +101,9 @@ func TestOnlyTheRootRevokes(t *testing.T) {
 				revoked += string('0' + n)
 			}
 		}
-		if err != nil || revoked != step.revoked || r.Revoked(block.KeyOf(r.Keys()[0])) {
+		present, _ := r.Present()
+		if err != nil || revoked != step.revoked || r.Revoked(block.KeyOf(r.Keys()[0])) ||
+			r.Revoked(block.KeyOf(present)) {
 			t.Errorf("step %d: revoked %q, want %q: %v", i, revoked, step.revoked, err)
 		}
 	}
