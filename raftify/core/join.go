@@ -151,8 +151,9 @@ func (c *Core) stepJoinResp(now Instant, m Message) error {
 
 // admitNext takes the next step for the nodes that want to join, and reports whether it took one. A node that has
 // lost its disk replaces its old incarnation in steps that each satisfy R14: the voter is demoted, the learner is
-// replaced by the new incarnation, and that is promoted like any other (R26).
-func (c *Core) admitNext(now Instant) bool {
+// replaced by the new incarnation, and that is promoted like any other (R26). With onlyMoves it
+// changes nothing but addresses.
+func (c *Core) admitNext(now Instant, onlyMoves bool) bool {
 	if c.hasMoved() && c.tryChange(now, ChangeMove, Member{ID: c.hs.ID, Addr: c.opt.Addr}) {
 		return true
 	}
@@ -165,6 +166,7 @@ func (c *Core) admitNext(now Instant) bool {
 			if c.tryChange(now, ChangeMove, Member{ID: id, Inc: j.inc, Addr: j.addr}) {
 				return true
 			}
+		case onlyMoves:
 		case known && c.silentSince(now, id) < 4*c.timing.MinElection: // the old incarnation answers again
 		case known && m.Voter:
 			if c.tryChange(now, ChangeDemote, Member{ID: id, Inc: m.Inc}) {
@@ -178,7 +180,8 @@ func (c *Core) admitNext(now Instant) bool {
 }
 
 // SetPaused stops or resumes the automatic changes of the members while this node leads (R16). Elections and requested
-// changes go on. So do the automatic changes that the application waits for, see Hook.AwaitsVoters.
+// changes go on. So do the automatic changes that the application waits for, see Hook.AwaitsVoters. New addresses
+// of members are recorded too: two members that have moved would not find each other.
 func (c *Core) SetPaused(paused bool) { c.mem.paused = paused }
 
 func (c *Core) tryChange(now Instant, kind ChangeKind, m Member) bool {

@@ -411,7 +411,7 @@ func (c *Core) tickMembers(now Instant) {
 	if k == nil {
 		return
 	}
-	if leads && (!c.mem.paused || c.hook.AwaitsVoters()) {
+	if leads {
 		c.changeAutomatically(now)
 	}
 	if now.SinceMin(c.mem.joinSent) >= 2*c.timing.MinElection && (c.hasMoved() || c.mayBeRemoved(now)) {
@@ -455,7 +455,8 @@ func (c *Core) changeAutomatically(now Instant) {
 	if c.settled() != nil {
 		return
 	}
-	if c.admitNext(now) {
+	paused := c.mem.paused && !c.hook.AwaitsVoters()
+	if c.admitNext(now, paused) || paused {
 		return
 	}
 	for _, id := range sortedKeys(c.mem.caughtUp) {

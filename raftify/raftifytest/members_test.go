@@ -231,6 +231,12 @@ func TestLeavingLeader(t *testing.T) {
 
 // TestMovedNode: a follower and then the leader get another address, and the configuration follows.
 func TestMovedNode(t *testing.T) {
+	t.Run("as usual", func(t *testing.T) { moveNodes(t, false) })
+	t.Run("during a pause", func(t *testing.T) { moveNodes(t, true) })
+}
+
+func moveNodes(t *testing.T, paused bool) {
+	t.Helper()
 	r := newRun(nil, raftifytest.Config{Seed: 1, Membership: automatic(3)})
 	r.lead(t)
 	for _, id := range []core.NodeID{"3", "1"} {
@@ -241,6 +247,9 @@ func TestMovedNode(t *testing.T) {
 		want := "elsewhere" + string(id) + ":1"
 		r.Move(id, want)
 		r.Start(id)
+		for _, n := range r.Nodes() {
+			n.Core().SetPaused(paused)
+		}
 		if !r.RunUntil(30*minET, func() bool {
 			for _, n := range r.Nodes() {
 				if m, _ := n.Core().Status().Cfg.Member(id); m.Addr != want || !m.Voter {
