@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/baton-ha/baton/node/api/wire"
@@ -236,7 +237,7 @@ func mayLose(c *wire.Cluster, id string, quorum int) error {
 		if !m.Voter || m.ID == id {
 			continue
 		}
-		if why := unfit(m); why != "" {
+		if why := cmp.Or(unfit(m), unlinked(c, m, id)); why != "" {
 			missing += "; " + Name(m.ID, m.Addr) + " " + why
 		} else {
 			working++
@@ -246,6 +247,17 @@ func mayLose(c *wire.Cluster, id string, quorum int) error {
 		return fmt.Errorf("working voters without it: %d, needed: %d%s", working, quorum, missing)
 	}
 	return nil
+}
+
+// unlinked returns which voter besides stopped cannot send blocks to m, "" if all can. That voter may lead next.
+func unlinked(c *wire.Cluster, m wire.ClusterMember, stopped string) string {
+	for _, from := range c.Members {
+		p, found := Find(from.Problems, wire.ReasonPeerLink)
+		if found && from.Voter && from.ID != stopped && Fresh(from) && strings.Contains(p.Text, Name(m.ID, m.Addr)) {
+			return "has no peer link from " + from.ID
+		}
+	}
+	return ""
 }
 
 // unfit returns why a voter cannot be counted on for the next block, "" if it can.

@@ -32,6 +32,17 @@ func ail(c *wire.Cluster, i int, reason wire.Reason) {
 	c.Members[i].Problems = append(c.Members[i].Problems, NewProblem(reason, "%s!", reason))
 }
 
+// unlink gives member i the problems of a node whose peer link to another member has been down for a minute.
+func unlink(c *wire.Cluster, i int, to string) {
+	f := &Facts{Cluster: c, Links: map[string]Link{}}
+	for _, m := range c.Members {
+		f.Links[m.ID] = Link{Connected: m.ID != to}
+	}
+	var e Examiner
+	e.Examine(f, time.Unix(1, 0))
+	c.Members[i].Problems = e.Examine(f, time.Unix(61, 0))
+}
+
 func TestJudge(t *testing.T) {
 	for _, test := range []struct {
 		change     func(*wire.Cluster)
@@ -83,6 +94,9 @@ func TestMayStop(t *testing.T) {
 		{func(c *wire.Cluster) { kill(c, 4); c.Members[3].Starting = true }, "n3", "just started", "just started"},
 		{func(c *wire.Cluster) { kill(c, 4); ail(c, 3, wire.ReasonDiskFull) }, "n3", "disk_full!", "disk_full!"},
 		{func(c *wire.Cluster) { c.Members = c.Members[:4]; kill(c, 3) }, "n3", "needed: 3", ""},
+		{func(c *wire.Cluster) { kill(c, 4); unlink(c, 1, "n4") }, "n1", "n4 (h4) has no peer link from n2", "n4"},
+		{func(c *wire.Cluster) { kill(c, 4); unlink(c, 1, "n4") }, "n2", "", ""},
+		{func(c *wire.Cluster) { kill(c, 4); unlink(c, 1, "n4") }, "n4", "", ""},
 		{func(c *wire.Cluster) { c.Leader = "" }, "n3", "no leader", "no leader"},
 	} {
 		c := five()
