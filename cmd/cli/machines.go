@@ -47,7 +47,6 @@ func (f *adminFlags) readmit(ctx context.Context, c *wire.Cluster, req wire.Memb
 			return err
 		}
 	}
-	req.Op = wire.MemberAdd
 	return f.call(ctx, http.MethodPost, "/members", req, new(wire.Members))
 }
 
@@ -90,7 +89,8 @@ func newMemberReplaceCmd(p *program) *cobra.Command {
 				return fmt.Errorf("%s is not replaced: %w", opts.ID, err)
 			}
 			if err := admin.readmit(cmd.Context(), c, wire.MemberRequest{
-				ID: res.ID, Key: res.PublicKey, Addr: res.Gossip, PeerAddr: res.Peer, Force: true,
+				Op: wire.MemberReplace, ID: res.ID, Key: res.PublicKey, Addr: res.Gossip, PeerAddr: res.Peer,
+				Force: true,
 			}); err != nil {
 				return fmt.Errorf("%w; run the command again with an empty --out", err)
 			}
@@ -123,8 +123,8 @@ func newMemberMoveCmd(p *program) *cobra.Command {
 		Long: "move is for a node that keeps its data folder and its keys, and gets another address. It checks\n" +
 			"that the node may stop, gives the new address to all members, and writes it into the config file.\n" +
 			"Then stop the node, and start it at the new address. The other nodes need no change.\n\n" +
-			"If the node does not run, only its config file changes. The node then announces the new address\n" +
-			"when it starts.",
+			"If the node does not run, only its config file changes. At its start the node announces only\n" +
+			"its gossip address. Run the same command again then, so that the members get its peer address.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			move, err := p.PlanMove(admin.config, host)
 			if err != nil {
@@ -137,13 +137,17 @@ func newMemberMoveCmd(p *program) *cobra.Command {
 			if err != nil && !errors.Is(err, api.ErrNoAdmin) {
 				return fmt.Errorf("%s is not moved: %w", move.ID, err)
 			}
+			again := ""
+			if err != nil {
+				again = ", and run this command again: the members still have its old peer address"
+			}
 			if err := move.Write(); err != nil {
 				return err
 			}
 			if admin.asJSON {
 				return printJSON(cmd, move.JoinResult)
 			}
-			return printf(cmd, "%s has the address %s now: restart it there\n", move.ID, move.Gossip)
+			return printf(cmd, "%s has the address %s now: restart it there%s\n", move.ID, move.Gossip, again)
 		},
 	}
 	admin.add(cmd, p)
@@ -169,7 +173,7 @@ func (f *adminFlags) announceMove(ctx context.Context, move *config.Move, force 
 		return nil
 	}
 	return f.readmit(ctx, c, wire.MemberRequest{
-		ID: move.ID, Key: move.PublicKey, Addr: move.Gossip, PeerAddr: move.Peer,
+		Op: wire.MemberAdd, ID: move.ID, Key: move.PublicKey, Addr: move.Gossip, PeerAddr: move.Peer,
 	})
 }
 
@@ -208,7 +212,9 @@ func newReinitCmd(p *program) *cobra.Command {
 						"lost use `%s recover`, and --force only if the folder has no value", err, p.Program)
 				}
 			}
-			kept, err := emptyFolder(dir, remove, cfg.Paths().StateDir, admin.config, cfg.Paths().NodeKey)
+			paths := cfg.Paths()
+			kept, err := emptyFolder(dir, remove, paths.StateDir, admin.config, paths.Genesis, paths.NodeKey,
+				paths.ProcessorKey, paths.AppKey, paths.TLSKey)
 			switch {
 			case err != nil:
 				return err
@@ -234,6 +240,9 @@ func emptyFolder(dir string, remove bool, precious ...string) (kept string, err 
 		return "", err
 	}
 	for _, path := range precious {
+		if path == "" {
+			continue
+		}
 		resolved, _ := filepath.EvalSymlinks(path) // "" for a path that does not exist
 		for at, _ := filepath.Abs(cmp.Or(resolved, path)); at != filepath.Dir(at); at = filepath.Dir(at) {
 			if other, err := os.Stat(at); err == nil && os.SameFile(info, other) {

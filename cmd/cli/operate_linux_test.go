@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -96,8 +97,9 @@ func TestOperatorsCommands(t *testing.T) {
 	well(moved + ":7000")
 	stop(1)
 	moved = ownHost() // while it does not run
-	mustHave(t, good(t, on(1, "member move --host "+moved)...), "restart it there")
+	mustHave(t, good(t, on(1, "member move --host "+moved)...), "restart it there, and run this command again")
 	nodes[1] = start(t, confs[1])
+	until(t, on(1, "member move --host "+moved), "restart it there\n", "exit 0")
 	well(moved + ":7000")
 
 	other, out := ownHost(), filepath.Join(t.TempDir(), "new")
@@ -115,6 +117,18 @@ func TestOperatorsCommands(t *testing.T) {
 		stop(i)
 	}
 	until(t, on(0, "history"), "the cluster is founded", "Without the records of node2", "exit 0")
+}
+
+// The processor key may be the only copy.
+func TestReinitKeepsKeys(t *testing.T) {
+	_, conf := cluster(t)
+	data := filepath.Join(filepath.Dir(conf), "data")
+	key := filepath.Join(data, "processor.json")
+	if err := errors.Join(os.MkdirAll(data, 0o700), os.WriteFile(key, nil, 0o600),
+		replace(conf, "keys/processor.json", "data/processor.json")); err != nil {
+		t.Fatal(err)
+	}
+	mustHave(t, refused(t, "reinit", "--force", "--delete", "--config", conf), "also has "+key)
 }
 
 // A file that root can read and the service cannot is found.

@@ -147,9 +147,9 @@ func decodeMember(body []byte) (wire.MemberRequest, error) {
 		return req, err
 	}
 	switch req.Op {
-	case wire.MemberAdd, wire.MemberRemove, wire.MemberPromote, wire.MemberLeave:
+	case wire.MemberAdd, wire.MemberReplace, wire.MemberRemove, wire.MemberPromote, wire.MemberLeave:
 	default:
-		return req, Malformed(fmt.Sprintf("op is %.32q: must be add, remove, promote or leave", req.Op))
+		return req, Malformed(fmt.Sprintf("op is %.32q: must be add, replace, remove, promote or leave", req.Op))
 	}
 	return req, nil
 }

@@ -113,9 +113,9 @@ type AdminBackend interface {
 	// node, and returns when another node leads. An [*Error] names the reason of a refusal.
 	LeaderTransfer(ctx context.Context, to string) error
 	// MemberChange changes the membership. It may be called on any node, and returns when a majority has the change.
-	// The operation is [wire.MemberAdd], [wire.MemberRemove], [wire.MemberPromote] or [wire.MemberLeave]. A change that
-	// is already in effect is no error. A leader transfers leadership before it leaves. An [*Error] names the reason of
-	// a refusal.
+	// The operation is [wire.MemberAdd], [wire.MemberReplace], [wire.MemberRemove], [wire.MemberPromote] or
+	// [wire.MemberLeave]. A change that is already in effect is no error. A leader transfers leadership before it
+	// leaves. An [*Error] names the reason of a refusal.
 	MemberChange(ctx context.Context, req wire.MemberRequest) error
 	// UpgradeStatus is the same as [Backend.UpgradeStatus].
 	UpgradeStatus(ctx context.Context) (wire.Upgrade, error)

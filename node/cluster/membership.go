@@ -100,7 +100,7 @@ func (m *Membership) ChangeForPeer(ctx context.Context, req wire.MemberRequest) 
 func (m *Membership) changeAsLeader(ctx context.Context, req wire.MemberRequest) error {
 	id := core.NodeID(req.ID)
 	switch req.Op {
-	case wire.MemberAdd:
+	case wire.MemberAdd, wire.MemberReplace:
 		return m.add(ctx, req)
 	case wire.MemberRemove, wire.MemberLeave:
 		_, isMember := m.cfg.Election.Status().Cfg.Member(id)
@@ -132,6 +132,9 @@ func (m *Membership) add(ctx context.Context, req wire.MemberRequest) error {
 	}
 	check := func(cfg core.Configuration) error {
 		_, err := m.checkAddable(cfg, req)
+		if err == nil && req.Op == wire.MemberReplace {
+			return m.checkReplaceable(cfg, req.ID)
+		}
 		return err
 	}
 	return m.cfg.Election.InviteMember(ctx, core.NodeID(req.ID), info, check)
@@ -163,6 +166,21 @@ func (m *Membership) checkAddable(cfg core.Configuration, req wire.MemberRequest
 		}
 	}
 	return a, nil
+}
+
+// checkReplaceable refuses to lock out a voter that the majority needs: only a recovery could admit its successor. The
+// link shows at once that another voter was locked out a moment ago.
+func (m *Membership) checkReplaceable(cfg core.Configuration, id string) error {
+	connected := m.cfg.Client.Connected()
+	working := slices.DeleteFunc(slices.Clone(cfg.Voters()), func(v core.NodeID) bool {
+		other := string(v)
+		return other == id || other != m.cfg.ID && (!m.alive(other) || !slices.Contains(connected, other))
+	})
+	if cfg.IsVoter(core.NodeID(id)) && len(working) < cfg.Majority() {
+		return api.Rejected(fmt.Sprintf("without %s only %s would vote, and %d voters are needed", id, join(working),
+			cfg.Majority()))
+	}
+	return nil
 }
 
 func (m *Membership) alive(id string) bool {

@@ -241,6 +241,23 @@ func TestMembersAreCheckedInTurn(t *testing.T) {
 	}
 }
 
+// Two operators replace two of three voters at the same time. The second request must not lock out the majority.
+func TestReplacementIsCheckedInTurn(t *testing.T) {
+	m, election, _, link := newMembership(3)
+	link.set("node2", &leadingPeer{})
+	req := wire.MemberRequest{
+		Op: wire.MemberReplace, ID: "node3", Key: hex.EncodeToString(testKey(9)), Addr: "10.0.0.9:7000", Force: true,
+	}
+	if err := m.Change(t.Context(), req); err != nil {
+		t.Fatal(err)
+	}
+	election.meanwhile = func() { link.set("node2", nil) }
+	wantStatus(t, m.Change(t.Context(), req), 422, "only node1 would vote")
+	if len(election.calls) != 1 {
+		t.Errorf("carried out: %v", election.calls)
+	}
+}
+
 // A leader that is to be removed transfers its leadership first. The new leader removes it.
 func TestLeaderRemovesItself(t *testing.T) {
 	m, election, view, link := newMembership(3)

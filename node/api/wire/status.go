@@ -130,6 +130,7 @@ func MembersOf(s Status) Members {
 // Operations of a [MemberRequest].
 const (
 	MemberAdd     = "add"     // let a new or a removed node join
+	MemberReplace = "replace" // add, with the key of another machine, if a majority of the voters works without it
 	MemberRemove  = "remove"  // remove a member, or withdraw an invitation
 	MemberPromote = "promote" // make a caught-up learner a voter
 	MemberLeave   = "leave"   // make a voter a learner until an operator promotes it
