@@ -41,7 +41,8 @@ func (x *examination) Examine(now time.Time) []wire.Problem {
 
 // facts collects the state of the parts.
 func (n *Node) facts() *health.Facts {
-	c, s, v := n.Cluster(), n.Status(), n.loop.view.Load()
+	c, s := n.Cluster(), n.Status()
+	v := n.loop.view.Load()
 	f := &health.Facts{
 		Cluster: &c, Tip: v.Tip.Height, LeaderHeight: v.LeaderHeight, LoopAge: n.raft.LoopAge(),
 		OldestWait: n.submit.OldestWait(), Sync: s.Sync, Syncing: s.Syncing, StepDowns: n.uncommitted.Load(),

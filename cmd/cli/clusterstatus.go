@@ -235,7 +235,8 @@ func memberRow(c *wire.Cluster, m wire.ClusterMember) []string {
 	if m.ID == c.Node {
 		heard, rtt = "self", "-"
 	} else if !health.Fresh(m) || !m.Alive && !m.Empty {
-		lag, rtt, since = fmt.Sprint(max(c.Height, m.Height)-m.Height), "-", "-"
+		lag = fmt.Sprint(max(c.Height, m.Height) - m.Height)
+		rtt, since = "-", "-"
 		state = "silent"
 		if m.Alive {
 			state = "no report"

@@ -119,8 +119,11 @@ func (r *rekey) admit(ctx context.Context, key block.Key) error {
 	}
 	self := nodeConfig(r.files, zerolog.Nop())
 	req := wire.MemberRequest{
-		Op: wire.MemberAdd, ID: cfg.ID, Key: key.String(), Force: true, Addr: cfg.Raftify.Gossip(),
+		Op: wire.MemberReplace, ID: cfg.ID, Key: key.String(), Force: true, Addr: cfg.Raftify.Gossip(),
 		PeerAddr: self.Peer.Self().Addr,
+	}
+	if r.force {
+		req.Op = wire.MemberAdd // the leader does not count the other voters again
 	}
 	err = r.admin.call(ctx, http.MethodPost, "/members", req, &struct{}{})
 	if refused, ok := errors.AsType[*nodeRefusal](err); ok && refused.code == wire.CodeRejected {

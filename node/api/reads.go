@@ -135,7 +135,8 @@ func (s *Server) getBlocks(w http.ResponseWriter, r *http.Request) error {
 	defer memory.Release()
 	const opening = `{"blocks":[`
 	w.Header().Set("Content-Type", "application/json")
-	written, before, open := 0, opening, s.openBlock
+	written := 0
+	before, open := opening, s.openBlock
 	for i := uint64(0); i < limit && from <= latest && written < rangeBytes; i++ {
 		answer, err := open(r.Context(), from)
 		if errors.Is(err, ErrNotFound) || written > 0 && errors.Is(err, context.DeadlineExceeded) {
