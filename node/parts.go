@@ -135,6 +135,7 @@ func (n *Node) makeElection() (err error) {
 		AfterStep: n.loop.afterStep, OnReady: n.loop.traceElection(), OnEvent: n.electionEvent, Fatal: n.base.Fail,
 		Clock: clock, Net: cfg.Machine.Net, Rand: cfg.Machine.Rand,
 		NodeKey: cfg.Peer.Key, PeerKey: n.peers.Key, OnJoinAnswer: n.peers.Offer, ChangeRegister: cluster.ChangePause,
+		LastAddrs: n.peerKeys.GossipAddrs(),
 	})
 	if errors.Is(err, driver.ErrStaleFolder) {
 		return n.base.FolderError(err)

@@ -274,8 +274,8 @@ func (p *program) addNewKeys(opts *config.JoinOptions) error {
 	return err
 }
 
-// withPresentKeys returns the settings of a node with the keys that its peers have now: the config file need not follow
-// their `member rekey`.
+// withPresentKeys returns the settings of a node with the keys and the addresses that its peers have now: the config
+// file need not follow their `member rekey`, `member replace` or `member move`.
 func withPresentKeys(files *config.Node) node.Config {
 	cfg := nodeConfig(files, zerolog.Nop())
 	if keys, err := nodecluster.ReadPeerKeys(blockstore.Disk(), cfg.StateDir, cfg.ID); err == nil { // `run` reports it

@@ -113,6 +113,23 @@ func TestOperatorsCommands(t *testing.T) {
 	nodes[2] = start(t, confs[2])
 	well(other + ":7000")
 	until(t, on(0, "config check"), "compared with node2, node3", "exit 0")
+
+	// The config file of node1 has no right address of another node any more.
+	stop(0)
+	until(t, on(0, "config check"), "compared with node2, node3", "exit 0")
+	until(t, on(0, "reinit --delete"), "is empty", "exit 0")
+	nodes[0] = start(t, confs[0])
+	well("OK: ")
+
+	// The config file of node2 has an old address of the leader, and node2 has no record of the new one.
+	until(t, on(0, "leader transfer --to node3"), "node3 leads")
+	stop(1)
+	until(t, on(1, "reinit --delete"), "is empty", "exit 0")
+	if err := os.Remove(filepath.Join(dir, "node2", "node2.addresses.json")); err != nil {
+		t.Fatal(err)
+	}
+	nodes[1] = start(t, confs[1])
+	until(t, on(1, "status"), "OK: 3 of 3 voters")
 	for i := range nodes {
 		stop(i)
 	}

@@ -31,6 +31,8 @@ type PeerList struct {
 	configured atomic.Pointer[[]peer.Peer] // of the config file; a stored list is never changed
 	allowed    atomic.Pointer[[]peer.Peer] // the result; a stored list is never changed
 
+	applied atomic.Pointer[core.Configuration] // a copy of current for other goroutines
+
 	current core.Configuration // the newest; the zero value before there is one
 	offered core.Configuration // before there is one: key and admissions of the newest answer to a join request
 }
@@ -38,6 +40,7 @@ type PeerList struct {
 // PeerSetter is the part of peer.Link that a PeerList needs.
 type PeerSetter interface {
 	SetPeers(peers []peer.Peer) error
+	Reached(id string) string
 }
 
 // NewPeerList returns the list of the node self, with the peers of its config file and their replaced keys.
@@ -112,6 +115,7 @@ func (p *PeerList) Refresh() {
 
 func (p *PeerList) apply() error {
 	cfg := p.current
+	p.applied.Store(new(cfg))
 	if cfg.Version.Ver == 0 {
 		cfg = p.offered
 	}

@@ -16,71 +16,95 @@ import (
 	"github.com/baton-ha/baton/node/peer"
 )
 
-// PeerKeys is a file in state_dir with the node keys that the cluster has replaced since this node's config file was
-// written. The configuration of the cluster has them, too, but a node with an empty data folder has no configuration.
+// PeerKeys is two files in state_dir with the node keys and the addresses that have changed since this node's config
+// file was written. The configuration of the cluster has them, too, but a node with an empty data folder has no
+// configuration, and the commands of a stopped node do not read it.
 type PeerKeys struct {
-	disk blockstore.FS
-	id   string // of the node
-	path string // "" if there is no file
+	disk      blockstore.FS
+	id        string // of the node
+	path      string // "" if there are no files
+	movedPath string
 	// Replaced maps a key of the config file to the member's present key.
 	Replaced map[block.Key]block.Key
+	// Moved has the peers with other addresses, by id.
+	Moved map[string]PeerMove
 }
 
-// ReadPeerKeys reads the file of the node id in the folder dir of a disk. With dir "" there is none.
+// ReadPeerKeys reads the files of the node id in the folder dir of a disk. With dir "" there are none.
 func ReadPeerKeys(disk blockstore.FS, dir, id string) (*PeerKeys, error) {
 	k := &PeerKeys{disk: disk, id: id}
 	if dir == "" {
 		return k, nil
 	}
 	k.path = filepath.Join(dir, id+".peers.json")
-	raw, err := blockstore.ReadFile(disk, k.path)
-	if errors.Is(err, os.ErrNotExist) {
-		return k, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(raw, &k.Replaced)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%s is unreadable; delete it, and the node writes it again: %w", k.path, err)
+	k.movedPath = filepath.Join(dir, id+".addresses.json")
+	if err := errors.Join(k.read(k.path, &k.Replaced), k.read(k.movedPath, &k.Moved)); err != nil {
+		return nil, err
 	}
 	return k, nil
 }
 
-// Apply returns the peers of a config file with their present keys. The entry of the node itself stays as it is.
+func (k *PeerKeys) read(path string, into any) error {
+	raw, err := blockstore.ReadFile(k.disk, path)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if err == nil {
+		err = json.Unmarshal(raw, into)
+	}
+	if err != nil {
+		return fmt.Errorf("%s is unreadable; delete it, and the node writes it again: %w", path, err)
+	}
+	return nil
+}
+
+// Apply returns the peers of a config file with their present keys and addresses. The entry of the node itself stays as
+// it is.
 func (k *PeerKeys) Apply(configured []peer.Peer) []peer.Peer {
 	peers := slices.Clone(configured)
 	for i, p := range peers {
 		if now, ok := k.Replaced[block.Key(p.PublicKey)]; ok && p.ID != k.id {
 			peers[i].PublicKey = now[:]
 		}
+		if move, ok := k.Moved[p.ID]; ok && p.ID != k.id && move.Configured == p.Addr {
+			peers[i].Addr = move.Peer
+		}
 	}
 	return peers
 }
 
-// KeepKeys brings the file up to date about once a second, until ctx ends.
+// KeepKeys brings the files up to date about once a second, until ctx ends.
 func (p *PeerList) KeepKeys(ctx context.Context) {
 	k := p.keys
 	tick := time.NewTicker(markerEvery)
 	defer tick.Stop()
-	written := k.Replaced
+	replaced, moved := k.Replaced, k.Moved
 	for failed := false; k.path != "" && ctx.Err() == nil; {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 		}
-		now := p.replacedKeys()
-		if maps.Equal(now, written) {
-			continue
-		}
-		text, _ := json.MarshalIndent(now, "", "  ") // cannot fail for this type
-		err := blockstore.ReplaceFile(k.disk, k.path, string(text)+"\n")
-		if err == nil {
-			written = now
-		} else if !failed {
-			p.log.Error().Err(err).Msg("with an empty data folder this node would not know the new keys of its peers")
+		err := errors.Join(writeChanged(k.disk, k.path, &replaced, p.replacedKeys()),
+			writeChanged(k.disk, k.movedPath, &moved, p.movedPeers(moved)))
+		if err != nil && !failed {
+			p.log.Error().Err(err).
+				Msg("with an empty data folder this node would not know the new keys or addresses of its peers")
 		}
 		failed = err != nil
 	}
+}
+
+// writeChanged replaces the file at path and updates written, if now differs from written.
+func writeChanged[K, V comparable](disk blockstore.FS, path string, written *map[K]V, now map[K]V) error {
+	if maps.Equal(now, *written) {
+		return nil
+	}
+	text, _ := json.MarshalIndent(now, "", "  ") // cannot fail for the types of the files
+	if err := blockstore.ReplaceFile(disk, path, string(text)+"\n"); err != nil {
+		return err
+	}
+	*written = now
+	return nil
 }
 
 // replacedKeys compares the keys of the config file with those that may connect.

@@ -112,6 +112,19 @@ func (l *Link) Failure(id string) (text string, keyRefused bool) {
 	return r.failure.Error(), strings.HasSuffix(r.failure.Error(), "remote error: tls: bad certificate")
 }
 
+// Reached returns the address at which a peer has last proved its key to a dial of this link, or "".
+func (l *Link) Reached(id string) string {
+	l.mu.Lock()
+	r := l.byID[id]
+	l.mu.Unlock()
+	if r == nil {
+		return ""
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.reached
+}
+
 // connect makes an outgoing connection and waits for the peer's welcome.
 func (l *Link) connect(r *remote, role role) (*frameConn, error) {
 	raw, conn, err := l.dialTLS(r.ctx, r, Proto)
@@ -179,7 +192,8 @@ func (l *Link) runOutgoing(r *remote, role role, w *frameConn) error {
 // dialTLS connects to r and does the TLS handshake. The connection still has the deadline of the handshake.
 func (l *Link) dialTLS(ctx context.Context, r *remote, proto string) (net.Conn, *tls.Conn, error) {
 	limited, cancel := context.WithTimeout(ctx, l.cfg.DialTimeout)
-	raw, err := l.cfg.Net.DialContext(limited, "tcp", r.address())
+	addr := r.address()
+	raw, err := l.cfg.Net.DialContext(limited, "tcp", addr)
 	cancel()
 	if err != nil {
 		return nil, nil, err
@@ -191,8 +205,11 @@ func (l *Link) dialTLS(ctx context.Context, r *remote, proto string) (net.Conn, 
 	if err != nil {
 		_ = raw.Close()
 		l.count.refused.Add(1)
-		return nil, nil, fmt.Errorf("handshake with %s: %w", r.address(), err)
+		return nil, nil, fmt.Errorf("handshake with %s: %w", addr, err)
 	}
+	r.mu.Lock()
+	r.reached = addr
+	r.mu.Unlock()
 	return raw, conn, nil
 }
 

@@ -20,6 +20,7 @@ type remote struct {
 	mu       sync.Mutex
 	addr     string
 	moved    string // is dialled instead of addr, see Link.Follow
+	reached  string // of the newest successful handshake
 	failure  error  // of the newest attempt to make the stream; nil after a success
 	stream   *frameConn
 	rpc      *rpcClient

@@ -241,6 +241,9 @@ func (n *Node) send(now core.Instant, ms []core.Message) {
 			addr = (*n.peers.Load())[m.To]
 			member, _ := s.Cfg.Member(m.To)
 			other = member.Addr
+			if s.Cfg.Version.Ver == 0 {
+				other = cmp.Or(n.core.LearnedAddr(m.To), n.opt.LastAddrs[m.To])
+			}
 		}
 		if addr == "" {
 			addr = cmp.Or(other, n.core.LearnedAddr(m.To))

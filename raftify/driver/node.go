@@ -66,6 +66,9 @@ type Options struct {
 	// have to learn the keys of its members before it can reach them. The node does not adopt the configuration at
 	// this point. May be nil.
 	OnJoinAnswer func(core.Configuration)
+	// LastAddrs has addresses of peers from an earlier run. A node without a configuration also sends there, because
+	// the addresses of Config.Peers may all be old. The map must not change. May be nil.
+	LastAddrs map[core.NodeID]string
 	// ChangeRegister changes the register, a small value that each later leader begins with (Node.UpdateRegister). All
 	// nodes must have the same function. Nil: the program does not use the register.
 	ChangeRegister core.ChangeRegister
