@@ -23,6 +23,9 @@ import (
 const (
 	watchEvery = time.Second
 	waitEvery  = 200 * time.Millisecond
+	// promotionTime is how long `status --wait` waits for the vote of a learner that has caught up. It is limited,
+	// because a learner beyond max_nodes voters gets none.
+	promotionTime = 10 * time.Second
 )
 
 // statusReport is the output of `status --json`. Without an answer of a node it has only the verdict.
@@ -53,12 +56,17 @@ func newStatusCmd(p *program) *cobra.Command {
 				return err
 			}
 			defer done()
-			for end := time.Now().Add(wait); ; {
+			for end, promoted := time.Now().Add(wait), time.Now().Add(promotionTime); ; {
 				r := readStatus(cmd.Context(), c, api.timeout)
 				if watch && cmd.Context().Err() != nil {
 					return nil
 				}
-				if r.Verdict.Level != wire.LevelOK && time.Now().Before(end) && pause(cmd.Context(), waitEvery) {
+				learners := wait > 0 && r.judgeLearners()
+				if r.Verdict.Level != wire.LevelOK {
+					promoted = time.Now().Add(promotionTime)
+				}
+				waits := r.Verdict.Level != wire.LevelOK || learners && time.Now().Before(promoted)
+				if waits && time.Now().Before(end) && pause(cmd.Context(), waitEvery) {
 					continue
 				}
 				if err := p.printStatus(cmd, &r, asJSON, watch); err != nil {
@@ -77,9 +85,26 @@ func newStatusCmd(p *program) *cobra.Command {
 	cmd.Flags().Lookup("timeout").Usage = "how long to wait for the answer of each node"
 	addJSON(cmd, &asJSON)
 	cmd.Flags().BoolVar(&watch, "watch", false, "print the status every second, until interrupted")
-	cmd.Flags().DurationVar(&wait, "wait", 0, "how long to wait for the verdict OK")
+	cmd.Flags().DurationVar(&wait, "wait", 0, "how long to wait for the verdict OK, and for learners to catch up")
 	cmd.MarkFlagsMutuallyExclusive("watch", "wait")
 	return cmd
+}
+
+// judgeLearners turns the verdict OK into a warning if a learner has not caught up, and reports whether there is a
+// learner. A member that has left does not count.
+func (r *statusReport) judgeLearners() (found bool) {
+	for _, m := range r.Nodes {
+		if m.Voter || m.Held {
+			continue
+		}
+		found = true
+		if r.Verdict.Level == wire.LevelOK && (!health.Fresh(m) || m.Empty || m.Syncing || !m.Ready) {
+			r.Verdict.Level = wire.LevelWarning
+			r.Verdict.Text = fmt.Sprintf("WARNING: %v. The learner %s has not caught up",
+				health.CountVoters(&r.cluster), health.Name(m.ID, m.Addr))
+		}
+	}
+	return found
 }
 
 // exitWith returns the result of a command that has printed a verdict.

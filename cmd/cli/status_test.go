@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/rs/zerolog"
@@ -89,6 +90,29 @@ Next: Start the silent node, or mend the network. If its machine is lost: ` + "`
 			t.Errorf("status ends with %d, and prints %q, want %q", code, got, want)
 		}
 	}
+}
+
+func TestStatusWaitsForLearner(t *testing.T) {
+	var asked atomic.Int32
+	url := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/v1/cluster" {
+			reply(t, w, http.StatusOK, testStatus)
+			return
+		}
+		n := asked.Add(1)
+		view := wire.Cluster{Node: "a", Leader: "a", ConfigVersion: 1, Quorum: 2, Members: []wire.ClusterMember{
+			{ID: "a", Voter: true, Alive: true},
+			{ID: "b", Voter: true, Alive: true},
+			{ID: "c", Voter: n > 4, Alive: true, NodeReport: wire.NodeReport{Ready: n > 3}},
+		}}
+		view.Verdict = health.Judge(&view)
+		reply(t, w, http.StatusOK, view)
+	})
+	if code, got, _ := baton(t, "status", "--api", url, "--wait", "1ms"); code != 1 ||
+		!strings.Contains(got, "has not caught up") {
+		t.Errorf("status ends with %d, and prints\n%s", code, got)
+	}
+	mustHave(t, good(t, "status", "--api", url, "--wait", "1m"), "OK: 3 of 3 voters")
 }
 
 // interruptAfter is an output that interrupts its command at the second verdict.
