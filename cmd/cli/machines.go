@@ -72,8 +72,13 @@ func newMemberReplaceCmd(p *program) *cobra.Command {
 				return fmt.Errorf("%s is the node of this config: run the command on another member", opts.ID)
 			}
 			c, err := admin.awaitSafe(cmd.Context(), settleTime, func(c *wire.Cluster) error {
-				if m, known := memberOf(c, opts.ID); known && force && (!m.Voter || health.MayStop(c, m.ID) == nil) {
+				m, known := memberOf(c, opts.ID)
+				if known && force && (!m.Voter || health.MayStop(c, m.ID) == nil) {
 					return nil
+				}
+				if !force && m.Alive && health.Fresh(m) && m.Ready && !m.Stopping && len(m.Problems) == 0 {
+					return fmt.Errorf("%s answers and is healthy: check --id; stop that node first, or use --force "+
+						"to lock it out at once", health.Name(m.ID, m.Addr))
 				}
 				return mayBeginAgain(c, opts.ID)
 			})
@@ -105,7 +110,8 @@ func newMemberReplaceCmd(p *program) *cobra.Command {
 	cmd.Flags().StringVar(&opts.ID, "id", "", "id of the member (required)")
 	cmd.Flags().StringVar(&opts.Host, "host", "", "address or host name of the new machine (required)")
 	cmd.Flags().StringVar(&opts.Out, "out", "", "folder to write, which must be empty or new (required)")
-	cmd.Flags().BoolVar(&force, "force", false, "also during a pause, or if old blocks may be lost")
+	cmd.Flags().BoolVar(&force, "force", false, 
+		"also if the member is healthy, during a pause, or if old blocks may be lost")
 	for _, name := range []string{"id", "host", "out"} {
 		cobra.CheckErr(cmd.MarkFlagRequired(name))
 	}

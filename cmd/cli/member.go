@@ -176,6 +176,9 @@ func newMemberAddCmd(p *program) *cobra.Command {
 	c.until = func(m wire.Members) bool { return votes(m, c.req.ID) }
 	c.done = func(m wire.Members) string {
 		switch {
+		case slices.ContainsFunc(m.Members, func(x wire.Member) bool { return x.ID == c.req.ID && !x.Alive }) &&
+			c.req.Key == "":
+			return c.req.ID + " is a member, but does not answer. Its key has not changed"
 		case votes(m, c.req.ID):
 			return c.req.ID + " is a voter: " + tolerance(m)
 		case slices.Contains(m.Invited, c.req.ID):

@@ -103,12 +103,15 @@ func TestOperatorsCommands(t *testing.T) {
 	well(moved + ":7000")
 
 	other, out := ownHost(), filepath.Join(t.TempDir(), "new")
+	well("OK: ")
+	mustHave(t, refused(t, on(0, "member replace --id node3 --host "+other+" --out "+out)...), "is healthy")
 	eventually(t, "node3 is replaced", func() bool {
-		code, _, _ := baton(t, on(0, "member replace --id node3 --host "+other+" --out "+out)...)
+		code, _, _ := baton(t, on(0, "member replace --force --id node3 --host "+other+" --out "+out)...)
 		return code == 0 || os.RemoveAll(out) != nil
 	})
 	until(t, on(2, "status"), "REMOVED: the key of this node is refused", "exit 2")
 	stop(2)
+	until(t, on(0, "member add --id node3"), "node3", "does not answer", "exit 0")
 	confs[2] = filepath.Join(out, "config.json")
 	nodes[2] = start(t, confs[2])
 	well(other + ":7000")
