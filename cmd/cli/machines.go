@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -136,6 +137,11 @@ func newMemberMoveCmd(p *program) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if !force {
+				if _, err := net.DefaultResolver.LookupHost(cmd.Context(), host); err != nil {
+					return fmt.Errorf("%s is not moved: %w; use --force if the name will exist later", move.ID, err)
+				}
+			}
 			err = admin.call(cmd.Context(), http.MethodGet, "/status", nil, new(wire.Status))
 			if err == nil {
 				err = admin.announceMove(cmd.Context(), move, force)
@@ -159,7 +165,8 @@ func newMemberMoveCmd(p *program) *cobra.Command {
 	admin.add(cmd, p)
 	cmd.Flags().StringVar(&host, "host", "", "new address or host name (required)")
 	cobra.CheckErr(cmd.MarkFlagRequired("host"))
-	cmd.Flags().BoolVar(&force, "force", false, "also if the chain stands still while the node is stopped")
+	cmd.Flags().BoolVar(&force, "force", false, 
+		"also if the chain stands still while the node is stopped, or if HOST cannot be resolved")
 	return cmd
 }
 

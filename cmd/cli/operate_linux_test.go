@@ -90,6 +90,7 @@ func TestOperatorsCommands(t *testing.T) {
 	until(t, on(0, "history"), "node3 ("+hosts[2]+":7000) becomes a voter", "stops on request", "are resumed")
 	well()
 
+	mustHave(t, refused(t, on(1, "member move --host nosuch.invalid")...), "is not moved", "nosuch.invalid")
 	moved := ownHost()
 	until(t, on(1, "member move --host "+moved), "restart it there", "exit 0")
 	stop(1)

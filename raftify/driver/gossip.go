@@ -440,7 +440,7 @@ func (g *gossip) NotifyUpdate(n *memberlist.Node) { g.setAlive(n, true) }
 
 // NotifyConflict implements memberlist.ConflictDelegate. It is called when two nodes have the same id.
 func (g *gossip) NotifyConflict(existing, other *memberlist.Node) {
-	g.log.Error("two nodes use the same id, or one has moved",
+	g.log.Warn("a node has another address: it has moved, or two nodes use the same id",
 		"id", existing.Name, "addr", existing.Address(), "other", other.Address())
 	g.mu.Lock()
 	defer g.mu.Unlock()
