@@ -22,6 +22,9 @@ import (
 	"github.com/baton-ha/baton/node/health"
 )
 
+// errPaused is returned when a member cannot begin again because of a pause.
+var errPaused = errors.New("no node can join during the pause")
+
 // mayBeginAgain returns nil if a member may lose its data folder, and can join again with an empty one.
 func mayBeginAgain(c *wire.Cluster, id string) error {
 	if err := health.MayStop(c, id); err != nil {
@@ -31,7 +34,7 @@ func mayBeginAgain(c *wire.Cluster, id string) error {
 	case c.Leader == "":
 		return errors.New("the cluster has no leader")
 	case c.PausedUntil > 0:
-		return fmt.Errorf("no node can join during the pause, until %s: resume first", health.Date(c.PausedUntil))
+		return fmt.Errorf("%w, until %s: resume first", errPaused, health.Date(c.PausedUntil))
 	case !slices.ContainsFunc(c.Members, func(m wire.ClusterMember) bool {
 		return m.ID != id && m.Alive && !m.Empty && !m.Backfilling
 	}):
@@ -220,7 +223,9 @@ func newReinitCmd(p *program) *cobra.Command {
 			if !force && !cfg.Replica() {
 				if _, err := admin.awaitSafe(cmd.Context(), settleTime, func(c *wire.Cluster) error {
 					return mayBeginAgain(c, cfg.ID)
-				}); err != nil {
+				}); errors.Is(err, errPaused) {
+					return fmt.Errorf("the data folder stays: %w", err)
+				} else if err != nil {
 					return fmt.Errorf("the data folder stays, because the cluster may need it: %w; if the majority is "+
 						"lost use `%s recover`, and --force only if the folder has no value", err, p.Program)
 				}
@@ -273,6 +278,12 @@ func emptyFolder(dir string, remove bool, precious ...string) (kept string, err 
 		return "", err
 	}
 	kept = dir + ".old-" + time.Now().UTC().Format("20060102-150405")
+	for n, first := 2, kept; ; n++ {
+		if _, err := os.Lstat(kept); err != nil {
+			break
+		}
+		kept = fmt.Sprint(first, "-", n)
+	}
 	if err := os.Rename(dir, kept); err != nil {
 		return "", fmt.Errorf("%w; for a mount point use --delete", err)
 	}

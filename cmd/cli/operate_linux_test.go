@@ -76,7 +76,7 @@ func TestOperatorsCommands(t *testing.T) {
 	}
 	until(t, on(2, "config check"), "compared with node1, node2", "raftify.performance is 1, here 2", "exit 0")
 	until(t, on(0, "pause --for 10m"), "paused until", "exit 0")
-	until(t, on(2, "reinit"), "resume first", "exit 1")
+	until(t, on(2, "reinit"), "folder stays: no node", "resume first", "exit 1")
 	until(t, on(1, "resume"), "resumed", "exit 0")
 	stop(1)
 	until(t, on(0, "status"), "NO LEADER for", "1 of 3 voters answers", "baton recover", "exit 2")
@@ -150,6 +150,18 @@ func TestReinitKeepsKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustHave(t, refused(t, "reinit", "--force", "--delete", "--config", conf), "also has "+key)
+}
+
+func TestEmptyFolderWithinOneSecond(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for range 3 {
+		if _, err := emptyFolder(dir, false); err != nil {
+			t.Fatal(err)
+		}
+	}
 }
 
 // A file that root can read and the service cannot is found.

@@ -245,6 +245,10 @@ func (p *program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	}
 	cfg.Reload = reload.reload
 	n, err := openServer(cmd.Context(), files, cfg)
+	if errors.Is(err, execution.ErrWrongChain) {
+		return fmt.Errorf("%w; compare genesis.json with that of the other nodes, and if it is right run `%s reinit`",
+			err, p.Program)
+	}
 	if err != nil {
 		return err
 	}
