@@ -114,7 +114,7 @@ func newMemberReplaceCmd(p *program) *cobra.Command {
 	cmd.Flags().StringVar(&opts.ID, "id", "", "id of the member (required)")
 	cmd.Flags().StringVar(&opts.Host, "host", "", "address or host name of the new machine (required)")
 	cmd.Flags().StringVar(&opts.Out, "out", "", "folder to write, which must be empty or new (required)")
-	cmd.Flags().BoolVar(&force, "force", false, 
+	cmd.Flags().BoolVar(&force, "force", false,
 		"also if the member is healthy, during a pause, or if old blocks may be lost")
 	for _, name := range []string{"id", "host", "out"} {
 		cobra.CheckErr(cmd.MarkFlagRequired(name))
@@ -168,7 +168,7 @@ func newMemberMoveCmd(p *program) *cobra.Command {
 	admin.add(cmd, p)
 	cmd.Flags().StringVar(&host, "host", "", "new address or host name (required)")
 	cobra.CheckErr(cmd.MarkFlagRequired("host"))
-	cmd.Flags().BoolVar(&force, "force", false, 
+	cmd.Flags().BoolVar(&force, "force", false,
 		"also if the chain stands still while the node is stopped, or if HOST cannot be resolved")
 	return cmd
 }
