@@ -279,9 +279,10 @@ func TestSharedChain(t *testing.T) {
 	must(t, os.RemoveAll(w.path("cluster/node1/data")))
 	w.must("recover", "start", "--config", w.config(), "--nodes", "node1", "--chain-id", "shared", "--from", chainURL)
 	w.startNode()
+	w.height++ // the first block names a new processor key
 	w.grow(1)
 	w.export()
-	w.importAndVerify(19)
+	w.importAndVerify(20)
 }
 
 // An upload leaves no object if its process is killed.
