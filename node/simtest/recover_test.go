@@ -35,7 +35,7 @@ var recoveries = []struct {
 
 // problemsOf runs a story with some rules switched off.
 //
-//nolint:unparam // the negative tests give breaks
+//nolint:unparam,nolintlint // only the negative tests give breaks
 func problemsOf(t *testing.T, tell func(p *payer, a, b, c *machine), breaks ...string) (problems string) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
