@@ -85,7 +85,7 @@ func (n *Node) repairBeforeStart(damage *blockstore.CorruptionError) error {
 // admitStoredPeers gives a link the members of the stored configuration, with their present keys.
 func (n *Node) admitStoredPeers(link *peer.Link) error {
 	hs, _ := driver.DecodeState(n.store.Election()) // without it the config file counts
-	return cluster.NewPeerList(n.cfg.ID, n.cfg.Peer.Peers, n.peerKeys, link, n.log).Start(hs.Cfg)
+	return cluster.NewPeerList(n.cfg.ID, n.cfg.Peer.Peers, n.peerChanges, link, n.log).Start(hs.Cfg)
 }
 
 // hasVote reports whether the node was a voter when it stopped.

@@ -263,7 +263,7 @@ func (p *program) addNewKeys(opts *config.JoinOptions) error {
 		return err
 	}
 	dir := cfg.Paths().StateDir
-	peers, err := nodecluster.ReadPeerKeys(blockstore.Disk(), dir, cfg.ID)
+	peers, err := nodecluster.ReadPeerChanges(blockstore.Disk(), dir, cfg.ID)
 	if err != nil {
 		return err
 	}
@@ -274,12 +274,13 @@ func (p *program) addNewKeys(opts *config.JoinOptions) error {
 	return err
 }
 
-// withPresentKeys returns the settings of a node with the keys and the addresses that its peers have now: the config
+// withPeerChanges returns the settings of a node with the keys and the addresses that its peers have now: the config
 // file need not follow their `member rekey`, `member replace` or `member move`.
-func withPresentKeys(files *config.Node) node.Config {
+func withPeerChanges(files *config.Node) node.Config {
 	cfg := nodeConfig(files, zerolog.Nop())
-	if keys, err := nodecluster.ReadPeerKeys(blockstore.Disk(), cfg.StateDir, cfg.ID); err == nil { // `run` reports it
-		cfg.Peer.Peers = keys.Apply(cfg.Peer.Peers)
+	// `run` reports an unreadable file.
+	if changes, err := nodecluster.ReadPeerChanges(blockstore.Disk(), cfg.StateDir, cfg.ID); err == nil {
+		cfg.Peer.Peers = changes.Apply(cfg.Peer.Peers)
 	}
 	return cfg
 }

@@ -45,13 +45,18 @@ func mayBeginAgain(c *wire.Cluster, id string) error {
 
 // readmit gives a member another key or other addresses. A leader transfers its leadership first.
 func (f *adminFlags) readmit(ctx context.Context, c *wire.Cluster, req wire.MemberRequest) error {
-	if c.Leader == req.ID {
-		err := f.call(ctx, http.MethodPost, "/leader/transfer", wire.TransferRequest{}, new(wire.Leader))
-		if err != nil {
-			return err
-		}
+	if err := f.transferFrom(ctx, c, req.ID); err != nil {
+		return err
 	}
 	return f.call(ctx, http.MethodPost, "/members", req, new(wire.Members))
+}
+
+// transferFrom transfers the leadership to another voter if the member id leads.
+func (f *adminFlags) transferFrom(ctx context.Context, c *wire.Cluster, id string) error {
+	if c.Leader != id {
+		return nil
+	}
+	return f.call(ctx, http.MethodPost, "/leader/transfer", wire.TransferRequest{}, new(wire.Leader))
 }
 
 func newMemberReplaceCmd(p *program) *cobra.Command {

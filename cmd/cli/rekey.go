@@ -112,10 +112,8 @@ func (r *rekey) admit(ctx context.Context, key block.Key) error {
 	if err != nil {
 		return err
 	}
-	if c.Leader == cfg.ID {
-		if err := r.admin.call(ctx, http.MethodPost, "/leader/transfer", nil, &struct{}{}); err != nil {
-			return err
-		}
+	if err := r.admin.transferFrom(ctx, c, cfg.ID); err != nil {
+		return err
 	}
 	self := nodeConfig(r.files, zerolog.Nop())
 	req := wire.MemberRequest{

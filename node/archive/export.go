@@ -198,7 +198,7 @@ func (e *exporter) block(h block.Height) error {
 		return err
 	}
 	b := f.Block
-	if !e.parent.IsZero() && b.Header.Parent != e.parent || follow(&e.signers, b, f.Signature) != nil {
+	if !e.parent.IsZero() && b.Header.Parent != e.parent || !verifyNext(&e.signers, b, f.Signature) {
 		return &blockstore.CorruptionError{
 			Op: "export", Height: h,
 			Err: errors.New("the processor did not sign this block, or it does not link"),

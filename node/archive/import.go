@@ -269,7 +269,7 @@ func (im *Importer) read(ctx context.Context, a *Reader) error {
 // checkSignature returns an error if the processor did not sign the block, or a recovery has lost it.
 func (im *Importer) checkSignature(e Entry) error {
 	b := e.Block
-	if b.Header.Genesis != im.genesis.Hash() || follow(&im.signers, b, e.Signature) != nil {
+	if b.Header.Genesis != im.genesis.Hash() || !verifyNext(&im.signers, b, e.Signature) {
 		return fmt.Errorf("%w: block %d is not signed by the processor of this chain", ErrRefused, b.Header.Height)
 	}
 	if im.lostTerm > 0 && b.Header.Height > im.lostAbove && b.Header.Term <= im.lostTerm {

@@ -138,7 +138,7 @@ func (u *uploader) read(open Open, r Range) (*Reader, func(), error) {
 // check returns an error if a block is not signed or does not link to the block before it.
 func (u *uploader) check(e Entry) error {
 	b := e.Block
-	if !u.parent.IsZero() && b.Header.Parent != u.parent || follow(&u.signers, b, e.Signature) != nil {
+	if !u.parent.IsZero() && b.Header.Parent != u.parent || !verifyNext(&u.signers, b, e.Signature) {
 		return fmt.Errorf("%w: the processor did not sign block %d, or the block does not link", ErrRefused,
 			b.Header.Height)
 	}

@@ -1,7 +1,6 @@
 package archive
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 
@@ -54,15 +53,13 @@ func stateSigners(
 	return known.Merge(genesis, st.Signers().Rotations)
 }
 
-// errNotSigned is returned for a block without the signature of its height's key.
-var errNotSigned = errors.New("not signed by the processor key of its height")
-
-// follow adds the rotation of a block to a list, and verifies the signature of the block.
-func follow(signers *block.Signers, b *block.Block, signature block.Signature) error {
+// verifyNext reports whether a block has the signature of its height's key. If so, it adds the block's rotation to the
+// list.
+func verifyNext(signers *block.Signers, b *block.Block, signature block.Signature) bool {
 	next := chain.FollowSigners(*signers, b)
 	if !next.Verify(b.Header.Height, b.Hash(), signature) {
-		return errNotSigned
+		return false
 	}
 	*signers = next
-	return nil
+	return true
 }

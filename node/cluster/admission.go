@@ -23,10 +23,10 @@ import (
 //
 // Start, Update, Offer and Refresh are for the owner loop. The other methods are safe for concurrent use.
 type PeerList struct {
-	self string
-	link PeerSetter
-	keys *PeerKeys
-	log  zerolog.Logger
+	self    string
+	link    PeerSetter
+	changes *PeerChanges
+	log     zerolog.Logger
 
 	configured atomic.Pointer[[]peer.Peer] // of the config file; a stored list is never changed
 	allowed    atomic.Pointer[[]peer.Peer] // the result; a stored list is never changed
@@ -43,9 +43,11 @@ type PeerSetter interface {
 	Reached(id string) string
 }
 
-// NewPeerList returns the list of the node self, with the peers of its config file and their replaced keys.
-func NewPeerList(self string, configured []peer.Peer, keys *PeerKeys, link PeerSetter, log zerolog.Logger) *PeerList {
-	p := &PeerList{self: self, link: link, keys: keys, log: log}
+// NewPeerList returns the list of the node self, with the peers of its config file and their recorded changes.
+func NewPeerList(
+	self string, configured []peer.Peer, changes *PeerChanges, link PeerSetter, log zerolog.Logger,
+) *PeerList {
+	p := &PeerList{self: self, link: link, changes: changes, log: log}
 	p.configured.Store(&configured)
 	p.allowed.Store(&configured)
 	return p
@@ -121,7 +123,7 @@ func (p *PeerList) apply() error {
 	}
 	peers := p.in(cfg)
 	if p.current.Version.Ver == 0 {
-		peers = p.keys.Apply(peers)
+		peers = p.changes.Apply(peers)
 	}
 	if err := p.link.SetPeers(peers); err != nil {
 		return err

@@ -44,7 +44,7 @@ func admit(id string, state core.AdmissionState, seed byte) core.Admission {
 
 func TestPeerList(t *testing.T) {
 	var link peerSetter
-	p := NewPeerList("node1", testPeers(3), &PeerKeys{}, &link, zerolog.Nop())
+	p := NewPeerList("node1", testPeers(3), &PeerChanges{}, &link, zerolog.Nop())
 	if err := p.Start(core.Configuration{}); err != nil {
 		t.Fatal(err)
 	}
@@ -101,7 +101,7 @@ func TestPeerList(t *testing.T) {
 }
 
 func TestAdmissionRequest(t *testing.T) {
-	p := NewPeerList("node1", testPeers(3), &PeerKeys{}, &peerSetter{}, zerolog.Nop())
+	p := NewPeerList("node1", testPeers(3), &PeerChanges{}, &peerSetter{}, zerolog.Nop())
 	cfg := testConfiguration(3)
 	cfg.Admissions = []core.Admission{admit("node4", core.AdmissionRemoved, 4)}
 	key := func(seed byte) string { return hex.EncodeToString(testKey(seed)) }

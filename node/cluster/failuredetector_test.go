@@ -30,7 +30,7 @@ func TestFailureDetector(t *testing.T) {
 	}
 	peers := NewPeerList("node1",
 		[]peer.Peer{{ID: "node2", Addr: ln.Addr().String()}, {ID: "node3", Addr: "127.0.0.1:1"}},
-		&PeerKeys{}, nil, zerolog.Nop())
+		&PeerChanges{}, nil, zerolog.Nop())
 	timings := core.Timing{Heartbeat: 4 * time.Millisecond, MinElection: time.Minute}
 	var link testLink
 

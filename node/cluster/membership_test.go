@@ -108,7 +108,7 @@ func (b backfill) Missing() bool { return bool(b) }
 func newMembership(n int) (*Membership, *fakeElection, *replication.View, *testLink) {
 	election, view, link := &fakeElection{cfg: testConfiguration(n)}, &replication.View{Leader: "node1", Leading: true},
 		&testLink{}
-	peers := NewPeerList("node1", testPeers(n), &PeerKeys{}, &peerSetter{}, zerolog.Nop())
+	peers := NewPeerList("node1", testPeers(n), &PeerChanges{}, &peerSetter{}, zerolog.Nop())
 	return NewMembership(MembershipConfig{
 		ID: "node1", Election: election, Client: link.client(), Peers: peers, View: viewOf(view),
 		Backfill: backfill(false),

@@ -14,12 +14,13 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/peer"
+	"github.com/baton-ha/baton/raftify/core"
 )
 
-// PeerKeys is two files in state_dir with the node keys and the addresses that have changed since this node's config
+// PeerChanges is two files in state_dir with the node keys and the addresses that have changed since this node's config
 // file was written. The configuration of the cluster has them, too, but a node with an empty data folder has no
 // configuration, and the commands of a stopped node do not read it.
-type PeerKeys struct {
+type PeerChanges struct {
 	disk      blockstore.FS
 	id        string // of the node
 	path      string // "" if there are no files
@@ -30,9 +31,17 @@ type PeerKeys struct {
 	Moved map[string]PeerMove
 }
 
-// ReadPeerKeys reads the files of the node id in the folder dir of a disk. With dir "" there are none.
-func ReadPeerKeys(disk blockstore.FS, dir, id string) (*PeerKeys, error) {
-	k := &PeerKeys{disk: disk, id: id}
+// PeerMove has the addresses of a peer that was last reached at another address than that in the config file.
+type PeerMove struct {
+	// Configured is the peer address in the config file. The move does not count after that address has changed.
+	Configured string `json:"configured"`
+	Peer       string `json:"peer"`
+	Gossip     string `json:"gossip"`
+}
+
+// ReadPeerChanges reads the files of the node id in the folder dir of a disk. With dir "" there are none.
+func ReadPeerChanges(disk blockstore.FS, dir, id string) (*PeerChanges, error) {
+	k := &PeerChanges{disk: disk, id: id}
 	if dir == "" {
 		return k, nil
 	}
@@ -44,7 +53,7 @@ func ReadPeerKeys(disk blockstore.FS, dir, id string) (*PeerKeys, error) {
 	return k, nil
 }
 
-func (k *PeerKeys) read(path string, into any) error {
+func (k *PeerChanges) read(path string, into any) error {
 	raw, err := blockstore.ReadFile(k.disk, path)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
@@ -60,7 +69,7 @@ func (k *PeerKeys) read(path string, into any) error {
 
 // Apply returns the peers of a config file with their present keys and addresses. The entry of the node itself stays as
 // it is.
-func (k *PeerKeys) Apply(configured []peer.Peer) []peer.Peer {
+func (k *PeerChanges) Apply(configured []peer.Peer) []peer.Peer {
 	peers := slices.Clone(configured)
 	for i, p := range peers {
 		if now, ok := k.Replaced[block.Key(p.PublicKey)]; ok && p.ID != k.id {
@@ -73,9 +82,18 @@ func (k *PeerKeys) Apply(configured []peer.Peer) []peer.Peer {
 	return peers
 }
 
-// KeepKeys brings the files up to date about once a second, until ctx ends.
-func (p *PeerList) KeepKeys(ctx context.Context) {
-	k := p.keys
+// GossipAddrs returns the last known gossip addresses of the peers that have moved.
+func (k *PeerChanges) GossipAddrs() map[core.NodeID]string {
+	addrs := map[core.NodeID]string{}
+	for id, move := range k.Moved {
+		addrs[core.NodeID(id)] = move.Gossip
+	}
+	return addrs
+}
+
+// RecordChanges brings the files up to date about once a second, until ctx ends.
+func (p *PeerList) RecordChanges(ctx context.Context) {
+	k := p.changes
 	tick := time.NewTicker(markerEvery)
 	defer tick.Stop()
 	replaced, moved := k.Replaced, k.Moved
@@ -118,4 +136,25 @@ func (p *PeerList) replacedKeys() map[block.Key]block.Key {
 		}
 	}
 	return replaced
+}
+
+// movedPeers compares the addresses of the config file with those at which the link has reached the peers. A peer that
+// was not reached in this run keeps its entry of before.
+func (p *PeerList) movedPeers(before map[string]PeerMove) map[string]PeerMove {
+	moved := map[string]PeerMove{}
+	maps.Copy(moved, before)
+	cfg := p.applied.Load()
+	if cfg == nil {
+		return moved
+	}
+	for _, x := range p.Configured() {
+		member, isMember := cfg.Member(core.NodeID(x.ID))
+		switch addr := p.link.Reached(x.ID); {
+		case addr == x.Addr:
+			delete(moved, x.ID)
+		case addr != "" && isMember:
+			moved[x.ID] = PeerMove{Configured: x.Addr, Peer: addr, Gossip: member.Addr}
+		}
+	}
+	return moved
 }
