@@ -14,7 +14,8 @@ LINTARGS := --config scripts/lint/golangci.yml
 # What `make test` tests.
 PKG      ?= ./...
 # The packages with tests that -short shortens. All others run at full length in `make test`.
-LONGPKGS  = $(shell grep -rl --include='*_test.go' --exclude-dir=scripts --exclude-dir=dist --exclude-dir=bin 'testing\.Short()' . | xargs -n 1 dirname | sort -u)
+LONGPKGS  = $(shell for dir in $$($(GO) list ./... | sed 's|^$(MODULE)|.|'); do \
+	grep -qs 'testing\.Short()' $$dir/*_test.go && echo $$dir; done)
 
 # The whole-cluster simulation is single-threaded and long: the race detector finds nothing in it and makes it ten
 # times slower, so it runs on its own (sim-test). Everything else runs under the detector.
@@ -32,16 +33,16 @@ SEEDS    ?= 1-200
 # How long `make test-full` spends on each fuzz target.
 FUZZTIME ?= 30s
 
-.PHONY: help setup build run validator validator-deb validator-test validator-gaia-test deb deb-test s3-test contract contract-check evm-test guide-test test race-test \
+.PHONY: help setup build run validator validator-deb validator-test validator-gaia-test validator-horcrux-test deb deb-test s3-test contract contract-check evm-test guide-test test race-test \
 	cross raftify-module raftify-module-test mutants faults-test sim-test test-full fixture fuzz sim sim-long \
-	explore explore-deep lint fmt bench bench-failover bench-busy bench-handover bench-upgrade bench-bridge bench-sync bench-validator \
-	page-test chaos chaos-build chaos-short chaos-long chaos-injected chaos-mutants clean
+	explore explore-deep lint fmt bench bench-failover bench-busy bench-handover bench-upgrade bench-bridge bench-index bench-sync bench-validator \
+	page-test client-test market market-build market-page chaos chaos-build chaos-short chaos-long chaos-injected chaos-mutants clean
 
 help: ## list the targets
 	@echo 'A small mend needs these. The times are rough, for two cores; a first run also compiles for some minutes.'
 	@echo '  make test PKG=./node/submit/...   the folder that you have changed: a minute or less for most'
 	@echo '  make lint                         up to four minutes'
-	@echo '  make test                         five to ten minutes'
+	@echo '  make test                         about five minutes'
 	@echo '.github/CONTRIBUTING.md says which change needs more. All targets:'
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-20s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
@@ -101,18 +102,28 @@ validator-test: ## run a validator on three machines of a real CometBFT testnet,
 validator-gaia-test: ## the same with the program of the Cosmos Hub, which takes 10 minutes of CPU time to build
 	$(GO) -C cmd/validator test -timeout 60m -count=1 -v -run '^TestGaia$$' ./testnet -gaia
 
-bench-validator: ## compare the time to a signature with a file's and with horcrux; BATON_BENCH_DIR is a folder on the disk to measure
+validator-horcrux-test: ## move a validator from real horcrux signers and back; horcrux takes minutes to build
+	$(GO) -C cmd/validator test -timeout 60m -count=1 -v -run '^TestHorcrux$$' ./testnet -horcrux
+
+bench-validator: ## compare the time to a signature with etcd as a permission log, horcrux and a file; BATON_BENCH_DIR is a folder on the disk to measure
 	$(GO) -C cmd/validator test -timeout 60m -count=1 -v -run '^TestSpeed$$' ./testnet -votes 300
 
 run: build ## three real processes, a killed leader, nothing lost
 	bin/baton demo
 
-# With -race, vet uses the packages that are built for the tests.
-test: setup ## all tests that need no root, under the race detector, the long ones shortened; for one part: PKG=./raftify/...
-	$(GO) vet -race $(PKG)
-	$(GO) test -race -short -vet=off -timeout 20m $(PKG)
+market: market-build ## trade in two browser tabs on three nodes of the example, while you kill the leader
+	bin/market
 
-race-test: ## the tests that `make test` shortens, under the race detector at full length
+market-build:
+	$(GO) build -trimpath -o bin/market ./node/example/market
+
+# With -race, vet uses the packages that are built for the tests. By default each process with the detector sleeps for a
+# second before it exits.
+test: setup ## the tests that need no root, under the race detector, the long ones shortened or left to race-test; for one part: PKG=./raftify/...
+	$(GO) vet -race $(PKG)
+	GORACE=atexit_sleep_ms=0 $(GO) test -race -short -vet=off -timeout 20m $(PKG)
+
+race-test: ## the tests that `make test` shortens or skips, under the race detector at full length
 	$(GO) test -race -timeout 20m -skip '$(SIMTESTS)' $(LONGPKGS)
 
 mutants: ## bin/_mutants: copies of the product's files with the switches for negative tests
@@ -160,9 +171,12 @@ sim-long: ## go on with the seeds of all simulators for LONG each; the records a
 	$(NODESIM) -run '^TestLong$$' -for 35s -long $(LONG)
 	$(NODESIM) -run '^TestLong$$' -operator -long $(LONG)
 
-# The linter reads no overlay, so it checks the negative tests in a copy of the tree.
+# The linter reads no overlay, so it checks the negative tests in a copy of the tree. The exceptions for cmd/ do not match
+# inside the validator's own module, so flags take their place.
 lint: ## golangci-lint at the version of scripts/lint/go.mod
 	$(LINT) run $(LINTARGS) ./...
+	$(GO) -C cmd/validator tool -modfile=../../scripts/lint/go.mod golangci-lint run \
+		--config ../../scripts/lint/golangci.yml --disable forbidigo,contextcheck ./...
 	rm -rf bin/_lint && mkdir -p bin/_lint/scripts
 	cp -R go.mod go.sum blockstore cmd config node raftify bin/_lint && cp -R scripts/lint bin/_lint/scripts
 	$(GO) run ./scripts/mutants bin/_lint
@@ -178,6 +192,12 @@ bench: build ## compare baton with a peer on hashicorp/raft; BENCHFLAGS adds fla
 
 page-test: build ## test the status page in Chromium; screenshots go to page-shots/; root installs missing programs
 	scripts/page-test/run.sh
+
+client-test: market-build ## test the clients for TypeScript and Python, the OpenAPI document and the market's page
+	scripts/page-test/run.sh clients
+
+market-page: market-build ## build the market's page again after a change of market.ts or of the client (needs npm)
+	scripts/page-test/run.sh market-page
 
 # These targets need Linux and either root or user namespaces. CHAOSFLAGS adds flags, such as --seed 7; `bin/baton-chaos
 # --help` lists them.
@@ -222,10 +242,14 @@ bench-bridge: build ## deposits and withdrawals, and the cost of wallets' signat
 	$(GO) -C scripts/bench build -o ../../bin/bench .
 	bin/bench bridge --baton bin/baton $(BENCHFLAGS)
 
+bench-index: build ## how fast an index is built and follows, with SQLite and PostgreSQL (flags: BENCHFLAGS)
+	$(GO) -C scripts/bench build -o ../../bin/bench .
+	bin/bench index --baton bin/baton $(BENCHFLAGS)
+
 bench-sync: build ## duration of a state sync, and its effect on transaction latency (flags: BENCHFLAGS)
 	$(GO) -C scripts/bench build -o ../../bin/bench .
 	bin/bench sync --baton bin/baton $(BENCHFLAGS)
 
 clean: ## remove what these targets made
-	rm -rf bin dist chaos-report page-shots scripts/page-test/node_modules
+	rm -rf bin dist chaos-report page-shots scripts/page-test/node_modules node/client/typescript/{node_modules,dist}
 	$(GO) clean -testcache

@@ -47,17 +47,9 @@ func (s *Store) prependBlocks(finals []block.Final) error {
 		if h--; h == 0 || b.Header.Height != h || hash != want {
 			return fmt.Errorf("block %d/%s, want %d/%s: %w", b.Header.Height, hash, h, want, ErrNotParent)
 		}
-		w.set = append(w.set,
-			pair{heightKey(spaceBlock, h), encodeBlock(b)},
-			pair{heightKey(spaceHash, h), hash[:]},
-			pair{hashKey(spaceHeight, hash), encodeUint64(uint64(h))},
-			pair{heightKey(spaceSignature, h), f.Signature[:]},
-		)
+		w.setFinal(f)
 		if f.CTerm != 0 {
 			w.set = append(w.set, pair{heightKey(spaceCTerm, h), encodeUint64(f.CTerm)})
-		}
-		for j, tx := range b.Txs {
-			w.set = append(w.set, pair{hashKey(spaceTx, tx.Hash()), txRef{height: h, index: uint32(j)}.encode()})
 		}
 		want = b.Header.Parent
 	}

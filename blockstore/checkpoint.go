@@ -35,35 +35,41 @@ type backgroundWrite struct {
 
 type pair struct{ key, value []byte }
 
+// setFinal adds the records of a final block, without its certificate. Genesis has no signature.
+func (w *backgroundWrite) setFinal(f *block.Final) {
+	h, hash := f.Block.Header.Height, f.Block.Hash()
+	w.set = append(w.set,
+		pair{heightKey(spaceBlock, h), encodeBlock(f.Block)},
+		pair{heightKey(spaceHash, h), hash[:]},
+		pair{hashKey(spaceHeight, hash), encodeUint64(uint64(h))},
+	)
+	if h > 0 {
+		w.set = append(w.set, pair{heightKey(spaceSignature, h), f.Signature[:]})
+	}
+	for i, tx := range f.Block.Txs {
+		w.set = append(w.set, pair{hashKey(spaceTx, tx.Hash()), txRef{height: h, index: uint32(i)}.encode()})
+	}
+}
+
 // applyBackground adds a backgroundWrite to the group.
 func (g *group) applyBackground(w *backgroundWrite) error {
 	for _, r := range w.clear {
-		if err := g.pb.DeleteRange(r[0], r[1], nil); err != nil {
-			return err
-		}
+		g.deleteRange(r[0], r[1])
 	}
 	for _, p := range w.set {
-		if err := g.set(p.key, p.value); err != nil {
-			return err
-		}
+		g.set(p.key, p.value)
 	}
 	for _, key := range w.del {
-		if err := g.pb.Delete(key, nil); err != nil {
-			return err
-		}
+		g.delete(key)
 	}
 	if w.base != nil {
-		if err := g.setBase(*w.base, w.extendsDown); err != nil {
-			return err
-		}
+		g.setBase(*w.base, w.extendsDown)
 	}
 	if w.resetState {
 		g.resetState(w.resetTo)
 	}
 	if w.imported != nil {
-		if err := g.setImport(*w.imported); err != nil {
-			return err
-		}
+		g.setImport(*w.imported)
 	}
 	if w.checkpoint != nil {
 		return g.checkpoint(*w.checkpoint)

@@ -224,6 +224,9 @@ func TestCheckpointsAndPruning(t *testing.T) {
 
 // A store that keeps every state can be pruned later, with the same result as a store that was always pruned.
 func TestArchive(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	l, fs := newLedger(t, 20), vfs.NewMem()
 	s := mustOpen(t, fs)
 	m, err := merkle.Empty(s), error(nil)
@@ -269,6 +272,9 @@ func TestArchive(t *testing.T) {
 // readable, the newest acknowledged one must exist, and no node may be missing or left over. The run then continues on
 // the clone with the same result as without a crash.
 func TestCrashInCheckpoint(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	l, step := newLedger(t, 15), crashStep(t)
 	clean := vfs.NewMem()
 	s := mustOpen(t, clean)

@@ -100,8 +100,8 @@ func (s *Store) PrependEvents(below block.Height, e *block.Events) error {
 	return s.writeBackground(w, false)
 }
 
-func (g *group) addEvents(e *block.Events) error {
+func (g *group) addEvents(e *block.Events) {
 	invariant(e.Height > 0 && e.Height <= g.next.commit.Height, "events of block %d, the commit is at %d", e.Height,
 		g.next.commit.Height)
-	return g.set(heightKey(spaceEvents, e.Height), e.Encode())
+	g.setInPlace(heightKey(spaceEvents, e.Height), e.Size(), e.Append)
 }

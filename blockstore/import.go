@@ -35,9 +35,9 @@ func (s *Store) SetImport(i ImportState) error {
 	return nil
 }
 
-func (g *group) setImport(i ImportState) error {
+func (g *group) setImport(i ImportState) {
 	g.next.imported = i
-	return g.set([]byte(metaImport), []byte{byte(i)})
+	g.set([]byte(metaImport), []byte{byte(i)})
 }
 
 func decodeImport(b []byte) (ImportState, error) {
@@ -51,19 +51,18 @@ func decodeImport(b []byte) (ImportState, error) {
 func (s *Store) Recovery() []byte { return bytes.Clone(s.summary.Load().recovery) }
 
 // addRecovery applies the fields Recovery and Recertify of a batch.
-func (g *group) addRecovery(b Batch) error {
+func (g *group) addRecovery(b Batch) {
 	if b.Recovery != nil {
 		g.next.recovery = bytes.Clone(b.Recovery)
-		if err := g.set([]byte(metaRecovery), b.Recovery); err != nil {
-			return err
-		}
+		g.set([]byte(metaRecovery), b.Recovery)
 	}
 	if b.Recertify == 0 || g.next.commit.Height == 0 {
-		return nil
+		return
 	}
 	c := Commit{Height: g.next.commit.Height, Hash: g.next.commit.Hash, CTerm: b.Recertify, From: g.next.commit.Height}
 	g.next.recertified = c
-	return errors.Join(g.setCommit(c), g.set([]byte(metaRecertified), c.encode()))
+	g.setCommit(c)
+	g.set([]byte(metaRecertified), c.encode())
 }
 
 // Replacing returns the batch that puts consecutive blocks above the commit into the chain. The batch skips the blocks

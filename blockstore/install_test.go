@@ -121,6 +121,9 @@ var backgroundOperations = map[string]struct {
 // No other operation may modify the store from the moment when an install is queued until it is durable, even if the
 // disk hangs and the snapshot writer is closed (R11).
 func TestInstallKeepsOthersOut(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	for name, other := range backgroundOperations {
 		t.Run(name, func(t *testing.T) {
 			s := beginInstall(t)

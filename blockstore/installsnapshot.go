@@ -38,9 +38,9 @@ func (si *SnapshotInstall) queued(done func(error)) func(error) {
 	}
 }
 
-// install replaces the chain above genesis by the block of j.
-func (g *group) install(j *SnapshotInstall) error {
-	b := j.Final.Block
+// install replaces the chain above genesis by the block of si.
+func (g *group) install(si *SnapshotInstall) error {
+	b := si.Final.Block
 	h, hash := b.Header.Height, b.Hash()
 	invariant(g.next.hasGenesis, "install of %d in an empty store", h)
 	invariant(h > g.next.commit.Height, "I12: install of %d, the commit is at %d", h, g.next.commit.Height)
@@ -59,40 +59,31 @@ func (g *group) install(j *SnapshotInstall) error {
 		{{spaceTxs}, {spaceTxs + 1}},
 		{{spaceEvents}, {spaceEvents + 1}},
 	} {
-		if err := g.pb.DeleteRange(r[0], r[1], nil); err != nil {
-			return err
-		}
+		g.deleteRange(r[0], r[1])
 	}
-	if err := g.set(hashKey(spaceHeight, genesis), encodeUint64(0)); err != nil {
-		return err
-	}
+	g.set(hashKey(spaceHeight, genesis), encodeUint64(0))
 	clear(g.appended)
 	g.cut, g.installed = nil, true
 	g.next.position.height, g.next.position.tip = h-1, b.Header.Parent
 	// There is no block between genesis and h, so commit must begin at h.
 	g.next.commit = Commit{Height: h - 1, Hash: b.Header.Parent}
-	if err := g.append(b); err != nil {
+	g.append(b)
+	if err := g.commit(Commit{Height: h, Hash: hash, CTerm: si.Final.CTerm, From: h}); err != nil {
 		return err
 	}
-	if err := g.commit(Commit{Height: h, Hash: hash, CTerm: j.Final.CTerm, From: h}); err != nil {
+	if err := g.sign([]Signed{{Height: h, Hash: hash, Signature: si.Final.Signature}}); err != nil {
 		return err
 	}
-	if err := g.sign([]Signed{{Height: h, Hash: hash, Signature: j.Final.Signature}}); err != nil {
+	g.set([]byte(metaEvents), encodeUint64(uint64(h+1)))
+	g.set([]byte(metaInstalled), encodeUint64(uint64(h)))
+	if err := g.applyBackground(si.state); err != nil {
 		return err
 	}
-	if err := g.set([]byte(metaEvents), encodeUint64(uint64(h+1))); err != nil {
+	if err := g.checkpoint(si.checkpoint); err != nil {
 		return err
 	}
-	if err := g.set([]byte(metaInstalled), encodeUint64(uint64(h))); err != nil {
-		return err
-	}
-	if err := g.applyBackground(j.state); err != nil {
-		return err
-	}
-	if err := g.checkpoint(j.checkpoint); err != nil {
-		return err
-	}
-	return g.setBase(bases{blocks: h, receipts: h}, false)
+	g.setBase(bases{blocks: h, receipts: h}, false)
+	return nil
 }
 
 // UntrustedSnapshot returns the height of the newest installed snapshot, or 0 if there is none above the height of

@@ -407,6 +407,9 @@ func (l *ledger) runBackground(s *Store) error {
 // complete new one, and a new writer continues the snapshot. In every other run checkpoints, pruning and repairs run at
 // the same time.
 func TestCrashInSnapshotInstall(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	l, step := newLedger(t, 45), crashStep(t)
 	if step > 1 {
 		step *= 3

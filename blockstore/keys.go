@@ -57,7 +57,7 @@ func heightKey(space byte, h block.Height) []byte {
 }
 
 func hashKey(space byte, h [32]byte) []byte {
-	return append([]byte{space}, h[:]...)
+	return append(append(make([]byte, 0, 1+len(h)), space), h[:]...)
 }
 
 // seqKey returns the key of a checkpoint or a node. Big-endian numbers keep data together that was written together.
@@ -287,7 +287,8 @@ type txRef struct {
 }
 
 func (r txRef) encode() []byte {
-	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(nil, uint64(r.height)), r.index)
+	b := binary.BigEndian.AppendUint64(make([]byte, 0, 8+4), uint64(r.height))
+	return binary.BigEndian.AppendUint32(b, r.index)
 }
 
 func decodeTxRef(b []byte) (txRef, error) {
@@ -298,8 +299,12 @@ func decodeTxRef(b []byte) (txRef, error) {
 }
 
 func encodeBlock(b *block.Block) []byte {
+	return appendBlock(make([]byte, 0, block.HashBytes+b.Size()), b)
+}
+
+func appendBlock(buf []byte, b *block.Block) []byte {
 	h := b.Hash()
-	return b.Append(append(make([]byte, 0, len(h)+b.Size()), h[:]...))
+	return b.Append(append(buf, h[:]...))
 }
 
 // decodeBlock decodes a block record and verifies its hash and its height.

@@ -184,9 +184,7 @@ func checkEnd(db pebble.Reader, tip block.Height) error {
 
 // loadIndexed reads a block and checks its entries in both indexes.
 func loadIndexed(db database, h block.Height) (*block.Block, error) {
-	b, err := read(db, "check tail", heightKey(spaceBlock, h), func(rec []byte) (*block.Block, error) {
-		return decodeBlock(h, rec)
-	})
+	b, err := readBlock(db, "check tail", h)
 	if err != nil {
 		return nil, missingAsDamage(h, err)
 	}
@@ -205,6 +203,18 @@ func loadIndexed(db database, h block.Height) (*block.Block, error) {
 		return nil, corrupt("check tail", h, "height index says %d", at)
 	}
 	return b, nil
+}
+
+// checkTxIndex checks that the index has a transaction at its place.
+func checkTxIndex(db database, op string, tx block.Hash, h block.Height, index int) error {
+	r, err := read(db, op, hashKey(spaceTx, tx), decodeTxRef)
+	if err != nil {
+		return missingAsDamage(h, err)
+	}
+	if r != (txRef{height: h, index: uint32(index)}) {
+		return corrupt(op, h, "transaction %s is indexed at %d/%d", tx, r.height, r.index)
+	}
+	return nil
 }
 
 // missingAsDamage turns ErrNotFound for a record that must exist into a CorruptionError.

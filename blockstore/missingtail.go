@@ -90,46 +90,34 @@ func scan(db pebble.Reader, from, to []byte, each func(key, value []byte)) error
 }
 
 // dropReplaced deletes the index entry of a missing block when another block takes its height.
-func (g *group) dropReplaced(h block.Height, hash block.Hash) error {
+func (g *group) dropReplaced(h block.Height, hash block.Hash) {
 	if g.next.missingTail == nil {
-		return nil
+		return
 	}
 	for _, r := range g.next.missingTail.replacedIndex {
 		if r.height == h && r.hash != hash {
-			if err := g.pb.Delete(hashKey(spaceHeight, r.hash), nil); err != nil {
-				return err
-			}
+			g.delete(hashKey(spaceHeight, r.hash))
 		}
 	}
-	return nil
 }
 
 // clearMissingTail ends the state of missing blocks when the chain is at least as great as the promised position: the
 // blocks are back, or a later leader's chain has replaced them. It deletes the remaining records above the tip.
-func (g *group) clearMissingTail() error {
+func (g *group) clearMissingTail() {
 	l := g.next.missingTail
 	if l == nil || g.next.position.less(l.promised) {
-		return nil
+		return
 	}
 	invariant(g.next.position.syncedTerm != l.promised.syncedTerm || g.next.position.height != l.promised.height ||
 		g.next.position.tip == l.promised.tip,
 		"I6: %s replaces at %d in term %d the acknowledged %s", g.next.position.tip, l.promised.height,
 		l.promised.syncedTerm, l.promised.tip)
 	for _, r := range l.replacedIndex {
-		if r.height <= g.next.position.height {
-			continue
-		}
-		for _, key := range [][]byte{
-			heightKey(spaceBlock, r.height), heightKey(spaceHash, r.height),
-			hashKey(spaceHeight, r.hash),
-		} {
-			if err := g.pb.Delete(key, nil); err != nil {
-				return err
-			}
+		if r.height > g.next.position.height {
+			g.deleteBlock(r.height, r.hash)
 		}
 	}
 	g.next.missingTail = nil
-	return nil
 }
 
 // MissingTail names the blocks at the end of the chain that the store has acknowledged and cannot read.

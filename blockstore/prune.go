@@ -157,7 +157,7 @@ func (s *Store) pruneBlocks(from, to bases) (bool, error) {
 	return true, s.writeBackground(w, false)
 }
 
-func (g *group) setBase(b bases, lower bool) error {
+func (g *group) setBase(b bases, lower bool) {
 	old := g.next.base
 	if lower {
 		invariant(b.blocks < old.blocks && b.receipts == b.blocks &&
@@ -170,5 +170,5 @@ func (g *group) setBase(b bases, lower bool) error {
 		"base %d above the checkpoint at %d or the commit at %d", b.blocks, g.next.checkpoint.Height,
 		g.next.commit.Height)
 	g.next.base = b
-	return g.set([]byte(metaBase), b.encode())
+	g.set([]byte(metaBase), b.encode())
 }

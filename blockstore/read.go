@@ -77,10 +77,12 @@ func (s *Store) storedBlock(h block.Height) (*block.Block, error) {
 	if b := s.recent.get(h); b != nil {
 		return b, nil
 	}
-	b, err := read(s.db, "read block", heightKey(spaceBlock, h), func(rec []byte) (*block.Block, error) {
-		return decodeBlock(h, rec)
-	})
+	b, err := readBlock(s.db, "read block", h)
 	return b, s.explainMissing(h, err)
+}
+
+func readBlock(db database, op string, h block.Height) (*block.Block, error) {
+	return read(db, op, heightKey(spaceBlock, h), func(rec []byte) (*block.Block, error) { return decodeBlock(h, rec) })
 }
 
 func (s *Store) storedHash(h block.Height) (block.Hash, error) {

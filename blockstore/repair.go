@@ -49,9 +49,7 @@ func (s *Store) CheckBlock(h block.Height, want block.Hash, signers *block.Signe
 }
 
 func (s *Store) checkBlock(h block.Height, want block.Hash, signers *block.Signers) (*block.Block, error) {
-	b, err := read(s.db, "check block", heightKey(spaceBlock, h), func(rec []byte) (*block.Block, error) {
-		return decodeBlock(h, rec)
-	})
+	b, err := readBlock(s.db, "check block", h)
 	if err != nil {
 		return nil, missingAsDamage(h, err)
 	}
@@ -62,12 +60,8 @@ func (s *Store) checkBlock(h block.Height, want block.Hash, signers *block.Signe
 		return b, err
 	}
 	for i, tx := range b.Txs {
-		r, err := read(s.db, "check index", hashKey(spaceTx, tx.Hash()), decodeTxRef)
-		if err != nil {
-			return b, missingAsDamage(h, err)
-		}
-		if r != (txRef{height: h, index: uint32(i)}) {
-			return b, corrupt("check index", h, "transaction %s is indexed at %d/%d", tx.Hash(), r.height, r.index)
+		if err := checkTxIndex(s.db, "check index", tx.Hash(), h, i); err != nil {
+			return b, err
 		}
 	}
 	if _, err := s.CTermAt(h); err != nil {
@@ -103,17 +97,8 @@ func (s *Store) RepairBlock(f block.Final, want block.Hash) error {
 	case h > 0 && h < st.base.blocks:
 		return fmt.Errorf("repair block %d: %w", h, ErrPruned)
 	}
-	w := &backgroundWrite{set: []pair{
-		{heightKey(spaceBlock, h), encodeBlock(b)},
-		{heightKey(spaceHash, h), hash[:]},
-		{hashKey(spaceHeight, hash), encodeUint64(uint64(h))},
-	}}
-	if h > 0 {
-		w.set = append(w.set, pair{heightKey(spaceSignature, h), f.Signature[:]})
-	}
-	for i, tx := range b.Txs {
-		w.set = append(w.set, pair{hashKey(spaceTx, tx.Hash()), txRef{height: h, index: uint32(i)}.encode()})
-	}
+	w := &backgroundWrite{}
+	w.setFinal(&f)
 	if _, err := s.CTermAt(h); IsDamage(err) {
 		// The record is overwritten, not deleted: to read a deleted key, Pebble would continue into the damaged data.
 		w.set = append(w.set, pair{heightKey(spaceCTerm, h), encodeUint64(0)})

@@ -121,6 +121,9 @@ func TestRepairRefusesOtherBlocks(t *testing.T) {
 // An unreadable table is handled like other damage: its content is detected and written again. Then reads, writes and
 // restarts work, although the table still exists.
 func TestRepairOfDamagedTables(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	blocks := chain(60)
 	disk := folderAfterKill(t, Batch{Append: blocks[:1]},
 		Batch{Append: blocks[1:], Commit: commitTo(blocks[58], 1, 1), Signed: signed(blocks[1:59]...)})

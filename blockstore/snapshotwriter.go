@@ -129,19 +129,19 @@ func (s *Store) newSnapshotWriter() (*SnapshotWriter, error) {
 }
 
 // unusedRanges returns the key ranges of the new node ids outside the given id ranges, which are ascending.
-func (sw *SnapshotWriter) unusedRanges(lanes []uint64) (out [][2][]byte) {
+func (sw *SnapshotWriter) unusedRanges(idRanges []uint64) (out [][2][]byte) {
 	from := sw.base
-	for _, lane := range lanes {
-		if start := sw.rangeStart(lane); start > from {
+	for _, idRange := range idRanges {
+		if start := sw.rangeStart(idRange); start > from {
 			out = append(out, [2][]byte{seqKey(spaceNode, uint64(from)), seqKey(spaceNode, uint64(start))})
 		}
-		from = sw.rangeStart(lane + 1)
+		from = sw.rangeStart(idRange + 1)
 	}
 	return append(out, [2][]byte{seqKey(spaceNode, uint64(from)), {spaceNode + 1}})
 }
 
-func (sw *SnapshotWriter) rangeStart(lane uint64) merkle.NodeID {
-	return sw.base + merkle.NodeID(lane<<idRangeBits)
+func (sw *SnapshotWriter) rangeStart(idRange uint64) merkle.NodeID {
+	return sw.base + merkle.NodeID(idRange<<idRangeBits)
 }
 
 // Close ends the writer. Recorded subtrees stay for the next one. All subtrees must have ended. After the install is
@@ -161,7 +161,7 @@ func (sw *SnapshotWriter) end() bool {
 	return first
 }
 
-// writeBackground writes w through the store. It fails after end.
+// writeSide writes w through the store. It fails after end.
 func (sw *SnapshotWriter) writeSide(w *backgroundWrite, sync bool) error {
 	sw.mu.Lock()
 	if sw.ended {
@@ -260,15 +260,16 @@ func (sw *SnapshotWriter) drop(pos []byte, r subtreeRecord) error {
 		false)
 }
 
-func (sw *SnapshotWriter) rangeBounds(lane uint64) [2][]byte {
-	return [2][]byte{seqKey(spaceNode, uint64(sw.rangeStart(lane))), seqKey(spaceNode, uint64(sw.rangeStart(lane+1)))}
+func (sw *SnapshotWriter) rangeBounds(idRange uint64) [2][]byte {
+	from, to := sw.rangeStart(idRange), sw.rangeStart(idRange+1)
+	return [2][]byte{seqKey(spaceNode, uint64(from)), seqKey(spaceNode, uint64(to))}
 }
 
 // Subtree starts to write the subtree with this hash at a position. End it with Commit or Abort. With topOnly, every
 // child of its root is linked.
-func (sw *SnapshotWriter) Subtree(pos []byte, hash merkle.Hash, split bool) *SubtreeWriter {
+func (sw *SnapshotWriter) Subtree(pos []byte, hash merkle.Hash, topOnly bool) *SubtreeWriter {
 	return &SubtreeWriter{
-		t: sw, pos: slices.Clone(pos), hash: hash, topOnly: split,
+		t: sw, pos: slices.Clone(pos), hash: hash, topOnly: topOnly,
 		pending: []wanted{{pos: slices.Clone(pos), hash: hash}},
 	}
 }
@@ -328,14 +329,14 @@ func (sw *SnapshotWriter) finish(final block.Final) (*SnapshotInstall, error) {
 }
 
 // usedRanges appends the id ranges that hold the state at a position.
-func (sw *SnapshotWriter) usedRanges(pos []byte, hash merkle.Hash, lanes []uint64) ([]uint64, error) {
+func (sw *SnapshotWriter) usedRanges(pos []byte, hash merkle.Hash, idRanges []uint64) ([]uint64, error) {
 	r, ok, err := sw.findRecord(pos)
 	if err != nil || !ok || r.hash != hash {
-		return lanes, err // the checkpoint has it
+		return idRanges, err // the checkpoint has it
 	}
-	lanes = append(lanes, r.idRange)
+	idRanges = append(idRanges, r.idRange)
 	if !r.topOnly {
-		return lanes, nil
+		return idRanges, nil
 	}
 	stored, err := sw.s.Node(r.id)
 	if err != nil {
@@ -346,11 +347,11 @@ func (sw *SnapshotWriter) usedRanges(pos []byte, hash merkle.Hash, lanes []uint6
 		return nil, err
 	}
 	for _, k := range node.Children {
-		if lanes, err = sw.usedRanges(node.Below(pos, k), k.Hash, lanes); err != nil {
+		if idRanges, err = sw.usedRanges(node.Below(pos, k), k.Hash, idRanges); err != nil {
 			return nil, err
 		}
 	}
-	return lanes, nil
+	return idRanges, nil
 }
 
 // listRetired records which nodes of the last checkpoint the new state does not have.

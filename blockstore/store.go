@@ -336,12 +336,7 @@ func (s *Store) writeOverdue() {
 	}
 }
 
-func (s *Store) wakeWriter() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
-}
+func (s *Store) wakeWriter() { signal(s.wake) }
 
 // Close writes the queued batches and closes the folder. After a failure the folder stays locked until the process
 // ends. Close must not be called from a done callback. It blocks while the disk does.

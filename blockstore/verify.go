@@ -170,12 +170,8 @@ func (v *verifier) checkCommitted(h block.Height, b *block.Block) {
 	}
 	for i, tx := range b.Txs {
 		v.rep.Transactions++
-		r, err := read(v.db, "verify index", hashKey(spaceTx, tx.Hash()), decodeTxRef)
-		if err != nil {
-			v.rep.problem(missingAsDamage(h, err))
-		} else if r != (txRef{height: h, index: uint32(i)}) {
-			v.rep.problem(corrupt("verify index", h, "transaction %s is indexed at %d/%d", tx.Hash(), r.height,
-				r.index))
+		if err := checkTxIndex(v.db, "verify index", tx.Hash(), h, i); err != nil {
+			v.rep.problem(err)
 		}
 	}
 }
@@ -256,11 +252,8 @@ func (v *verifier) checkReceipts(h block.Height) {
 	}
 	for i, hash := range pruned.txs {
 		v.prunedTxs++
-		r, err := read(v.db, "verify receipts", hashKey(spaceTx, hash), decodeTxRef)
-		if err != nil {
-			v.rep.problem(missingAsDamage(h, err))
-		} else if r != (txRef{height: h, index: uint32(i)}) {
-			v.rep.problem(corrupt("verify receipts", h, "transaction %s is indexed at %d/%d", hash, r.height, r.index))
+		if err := checkTxIndex(v.db, "verify receipts", hash, h, i); err != nil {
+			v.rep.problem(err)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package blockstore
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"slices"
 	"time"
@@ -54,7 +55,30 @@ func (s *Store) newGroup() *group {
 	}
 }
 
-func (g *group) set(key, value []byte) error { return g.pb.Set(key, value, nil) }
+// checkChange panics if the Pebble batch has refused a change. Only a batch with an index can do that.
+func checkChange(err error) { invariant(err == nil, "change of a batch without an index: %v", err) }
+
+func (g *group) set(key, value []byte) { checkChange(g.pb.Set(key, value, nil)) }
+
+func (g *group) delete(key []byte) { checkChange(g.pb.Delete(key, nil)) }
+
+func (g *group) deleteRange(from, to []byte) { checkChange(g.pb.DeleteRange(from, to, nil)) }
+
+// deleteBlock deletes a block and its entries in both indexes.
+func (g *group) deleteBlock(h block.Height, hash block.Hash) {
+	g.delete(heightKey(spaceBlock, h))
+	g.delete(heightKey(spaceHash, h))
+	g.delete(hashKey(spaceHeight, hash))
+}
+
+// setInPlace is set for a large value, which encode appends directly to the batch. The value must have size bytes.
+func (g *group) setInPlace(key []byte, size int, encode func([]byte) []byte) {
+	op := g.pb.SetDeferred(len(key), size)
+	copy(op.Key, key)
+	value := encode(op.Value[:0:size])
+	invariant(len(value) == size, "a value of %d bytes, expected %d", len(value), size)
+	checkChange(op.Finish())
+}
 
 // hashAt returns the hash at a height of the chain, including the changes of this group.
 func (g *group) hashAt(h block.Height) (block.Hash, error) {
@@ -86,10 +110,8 @@ func (g *group) add(b Batch) error {
 }
 
 // writePosition gives the group its number and writes its groupRecord. It is the last change of the group.
-func (g *group) writePosition() error {
-	if err := g.clearMissingTail(); err != nil {
-		return err
-	}
+func (g *group) writePosition() {
+	g.clearMissingTail()
 	g.next.seq++
 	g.firstUnsynced = g.next.durable + 1
 	if g.sync {
@@ -99,15 +121,13 @@ func (g *group) writePosition() error {
 	if g.next.missingTail != nil {
 		p.promised = &g.next.missingTail.promised
 	}
-	return g.set([]byte(metaPosition), p.encode())
+	g.set([]byte(metaPosition), p.encode())
 }
 
 // addChain applies the fields of a batch up to Nacked.
 func (g *group) addChain(b Batch) error {
 	if b.Election != nil {
-		if err := g.setElection(b.Election); err != nil {
-			return err
-		}
+		g.setElection(b.Election)
 	}
 	if b.Cut != nil {
 		if err := g.cutAbove(*b.Cut); err != nil {
@@ -115,9 +135,7 @@ func (g *group) addChain(b Batch) error {
 		}
 	}
 	for _, blk := range b.Append {
-		if err := g.append(blk); err != nil {
-			return err
-		}
+		g.append(blk)
 	}
 	if b.Install != nil {
 		if err := g.install(b.Install); err != nil {
@@ -132,7 +150,7 @@ func (g *group) addChain(b Batch) error {
 			"R25: snapshot at %d is below the promised position", g.next.position.height)
 	}
 	if b.Nacked != nil {
-		return g.setNacked(*b.Nacked)
+		g.setNacked(*b.Nacked)
 	}
 	return nil
 }
@@ -150,22 +168,18 @@ func (g *group) addState(b Batch) error {
 		}
 	}
 	for _, e := range b.Events {
-		if err := g.addEvents(e); err != nil {
-			return err
-		}
+		g.addEvents(e)
 	}
-	if err := g.addRecovery(b); err != nil {
-		return err
-	}
+	g.addRecovery(b)
 	if b.background != nil {
 		return g.applyBackground(b.background)
 	}
 	return nil
 }
 
-func (g *group) setElection(hard []byte) error {
+func (g *group) setElection(hard []byte) {
 	g.next.election = bytes.Clone(hard)
-	return g.set([]byte(metaElection), hard)
+	g.set([]byte(metaElection), hard)
 }
 
 func (g *group) setSynced(term uint64) {
@@ -174,9 +188,9 @@ func (g *group) setSynced(term uint64) {
 	g.next.position.syncedTerm = term // writePosition writes it
 }
 
-func (g *group) setNacked(term uint64) error {
+func (g *group) setNacked(term uint64) {
 	g.next.nacked = term
-	return g.set([]byte(metaNacked), encodeUint64(term))
+	g.set([]byte(metaNacked), encodeUint64(term))
 }
 
 func (g *group) cutAbove(h block.Height) error {
@@ -187,14 +201,7 @@ func (g *group) cutAbove(h block.Height) error {
 		if err != nil {
 			return err
 		}
-		for _, key := range [][]byte{
-			heightKey(spaceBlock, top), heightKey(spaceHash, top),
-			hashKey(spaceHeight, hash),
-		} {
-			if err := g.pb.Delete(key, nil); err != nil {
-				return err
-			}
-		}
+		g.deleteBlock(top, hash)
 		below, err := g.hashAt(top - 1)
 		if err != nil {
 			return err
@@ -208,7 +215,7 @@ func (g *group) cutAbove(h block.Height) error {
 	return nil
 }
 
-func (g *group) append(b *block.Block) error {
+func (g *group) append(b *block.Block) {
 	h, hash := b.Header.Height, b.Hash()
 	if g.next.hasGenesis {
 		invariant(h == g.next.position.height+1, "append of %d on the tip %d", h, g.next.position.height)
@@ -217,27 +224,20 @@ func (g *group) append(b *block.Block) error {
 	} else {
 		invariant(h == 0 && b.Header.Parent.IsZero(), "an empty store takes genesis first, not height %d", h)
 		g.next.hasGenesis = true
-		if err := g.setCommit(Commit{Height: 0, Hash: hash}); err != nil {
-			return err
-		}
+		g.setCommit(Commit{Height: 0, Hash: hash})
 	}
 	g.next.position.height, g.next.position.tip = h, hash
 	g.appended[h] = b
-	if err := g.dropReplaced(h, hash); err != nil {
-		return err
-	}
-	if err := g.set(heightKey(spaceBlock, h), encodeBlock(b)); err != nil {
-		return err
-	}
-	if err := g.set(heightKey(spaceHash, h), hash[:]); err != nil {
-		return err
-	}
-	return g.set(hashKey(spaceHeight, hash), encodeUint64(uint64(h)))
+	g.dropReplaced(h, hash)
+	record := func(buf []byte) []byte { return appendBlock(buf, b) }
+	g.setInPlace(heightKey(spaceBlock, h), len(hash)+b.Size(), record)
+	g.set(heightKey(spaceHash, h), hash[:])
+	g.set(hashKey(spaceHeight, hash), encodeUint64(uint64(h)))
 }
 
-func (g *group) setCommit(c Commit) error {
+func (g *group) setCommit(c Commit) {
 	g.next.commit = c
-	return g.set([]byte(metaCommit), c.encode())
+	g.set([]byte(metaCommit), c.encode())
 }
 
 func (g *group) commit(c Commit) error {
@@ -252,9 +252,7 @@ func (g *group) commit(c Commit) error {
 		c.From = max(c.From, 1)
 		invariant(c.From <= c.Height || c.Height == 0, "certificate from %d to %d", c.From, c.Height)
 		for h := c.From; h <= c.Height; h++ {
-			if err := g.set(heightKey(spaceCTerm, h), encodeUint64(c.CTerm)); err != nil {
-				return err
-			}
+			g.set(heightKey(spaceCTerm, h), encodeUint64(c.CTerm))
 		}
 	}
 	for h := old + 1; h <= c.Height; h++ {
@@ -262,13 +260,25 @@ func (g *group) commit(c Commit) error {
 		if err != nil {
 			return err
 		}
-		for i, tx := range b.Txs {
-			if err := g.set(hashKey(spaceTx, tx.Hash()), txRef{height: h, index: uint32(i)}.encode()); err != nil {
-				return err
-			}
-		}
+		g.indexTxs(b)
 	}
-	return g.setCommit(c)
+	g.setCommit(c)
+	return nil
+}
+
+// indexTxs writes the position of each transaction of a block. It sorts the keys by their first bytes, because Pebble
+// begins the search for the place of a key at that of the key before.
+func (g *group) indexTxs(b *block.Block) {
+	order := make([]uint64, len(b.Txs)) // four bytes of the hash, then the index
+	for i, tx := range b.Txs {
+		hash := tx.Hash()
+		order[i] = uint64(binary.BigEndian.Uint32(hash[:]))<<32 | uint64(i)
+	}
+	slices.Sort(order)
+	for _, o := range order {
+		at := txRef{height: b.Header.Height, index: uint32(o)}
+		g.set(hashKey(spaceTx, b.Txs[at.index].Hash()), at.encode())
+	}
 }
 
 func (g *group) sign(signed []Signed) error {
@@ -281,15 +291,14 @@ func (g *group) sign(signed []Signed) error {
 			return err
 		}
 		invariant(hash == sig.Hash, "I10: signature of %s at %d, own chain has %s", sig.Hash, sig.Height, hash)
-		if err := g.set(heightKey(spaceSignature, sig.Height), sig.Signature[:]); err != nil {
-			return err
-		}
+		g.set(heightKey(spaceSignature, sig.Height), sig.Signature[:])
 		if sig.Height >= record.height {
 			record = ref{height: sig.Height, hash: sig.Hash}
 		}
 	}
 	g.next.signer = record
-	return g.set([]byte(metaSigner), record.encode())
+	g.set([]byte(metaSigner), record.encode())
+	return nil
 }
 
 func (g *group) checkpoint(c Checkpoint) error {
@@ -304,10 +313,9 @@ func (g *group) checkpoint(c Checkpoint) error {
 	invariant(c.Seq == old.Seq+1 && c.Height >= old.Height && c.NextNode >= old.NextNode && c.RootNode < c.NextNode,
 		"checkpoint %+v after %+v", c, old)
 	g.next.checkpoint, g.next.hasCheckpoint = c, true
-	if err := g.set(seqKey(spaceCheckpoint, c.Seq), c.encode()); err != nil {
-		return err
-	}
-	return g.set([]byte(metaCheckpoint), c.encode())
+	g.set(seqKey(spaceCheckpoint, c.Seq), c.encode())
+	g.set([]byte(metaCheckpoint), c.encode())
+	return nil
 }
 
 // blocks returns the appended blocks that are still in the chain, in ascending order.

@@ -173,9 +173,7 @@ func (s *Store) commit(g *group) (err error) {
 	if !g.sync && g.pb.Empty() {
 		return nil
 	}
-	if err := g.writePosition(); err != nil {
-		return fmt.Errorf("commit: %w", err)
-	}
+	g.writePosition()
 	g.bytes = g.pb.Len()
 	repr := g.pb.Repr()
 	if !g.sync {

@@ -23,6 +23,8 @@ type BridgeOptions struct {
 	Bridge chain.BridgeConfig
 	// Link is the way to the external chain, for the configs of the roles.
 	Link Bridge
+	// RPC has the providers of the roles that do not use those of Link, by role.
+	RPC map[string][]string
 	// Deploy creates the contract with these sets, and returns its address and the block in which it is.
 	Deploy func(chainID string, sets chain.BridgeSets) (contract ethsig.Address, start uint64, err error)
 }
@@ -33,6 +35,8 @@ type BridgeResult struct {
 	Contract string   `json:"contract"`
 	Start    uint64   `json:"start"`
 	Configs  []string `json:"configs"` // path of the config.json of each role
+	// Submitters has the address of each submitter. They need Ether for gas.
+	Submitters []string `json:"submitters"`
 }
 
 // AddBridge adds a bridge to the files of a new cluster. The first one replaces the keys of the listeners and approvers
@@ -60,6 +64,10 @@ func (p Program) AddBridge(opts BridgeOptions) (*BridgeResult, error) {
 	if err := errors.Join(g.Validate(), err); err != nil {
 		return nil, err
 	}
+	submitters, err := b.submitters()
+	if err != nil {
+		return nil, err
+	}
 	if err := b.writeKeys(); err != nil {
 		return nil, err
 	}
@@ -68,7 +76,9 @@ func (p Program) AddBridge(opts BridgeOptions) (*BridgeResult, error) {
 	if added.Contract, added.Start, err = opts.Deploy(g.ChainID, sets); err != nil {
 		return nil, errors.Join(fmt.Errorf("create the contract: %w", err), b.removeKeys())
 	}
-	res := &BridgeResult{Name: added.Name, Contract: added.Contract.String(), Start: added.Start}
+	res := &BridgeResult{
+		Name: added.Name, Contract: added.Contract.String(), Start: added.Start, Submitters: submitters,
+	}
 	for _, cfg := range configs {
 		path := b.configPath(cfg.ID)
 		res.Configs = append(res.Configs, path)
@@ -83,10 +93,11 @@ func (p Program) AddBridge(opts BridgeOptions) (*BridgeResult, error) {
 // bridgeLayout changes the files of a cluster.
 type bridgeLayout struct {
 	BridgeOptions
-	program    Program
-	genesis    *chain.Genesis
-	processors []*Config
-	roles      []roleNode
+	program     Program
+	genesis     *chain.Genesis
+	processors  []*Config
+	roles       []roleNode
+	lastAPIPort int // the highest one of the nodes that exist
 
 	payments *ethsig.PrivateKey // key of the processors for the contract, nil if they have one already
 }
@@ -122,6 +133,10 @@ func (b *bridgeLayout) load() (err error) {
 		if !cfg.Replica() {
 			b.processors = append(b.processors, cfg)
 		}
+		if _, port, err := net.SplitHostPort(cfg.API.Listen); err == nil {
+			n, _ := strconv.Atoi(port) // validated
+			b.lastAPIPort = max(b.lastAPIPort, n)
+		}
 	}
 	if len(b.processors) == 0 {
 		return fmt.Errorf("%s has no processors", b.Dir)
@@ -140,6 +155,22 @@ func (b *bridgeLayout) load() (err error) {
 	}
 	slices.SortFunc(b.roles, func(x, y roleNode) int { return bytes.Compare([]byte(x.id), []byte(y.id)) })
 	return err
+}
+
+// submitters returns the addresses of the submitters.
+func (b *bridgeLayout) submitters() ([]string, error) {
+	addresses := []string{}
+	for _, r := range b.roles {
+		if r.role != RoleSubmitter {
+			continue
+		}
+		key, err := b.program.LoadWalletKey(filepath.Join(b.Dir, r.id, "keys", RoleSubmitter+".json"))
+		if err != nil {
+			return nil, err
+		}
+		addresses = append(addresses, key.Address().String())
+	}
+	return addresses, nil
 }
 
 // generateKeys replaces the keys of the sets in the genesis.
@@ -212,7 +243,7 @@ func (b *bridgeLayout) configPath(id string) string { return filepath.Join(b.Dir
 // configs returns the config of each role: a new one, or the present one with the bridge added to it.
 func (b *bridgeLayout) configs() ([]*Config, error) {
 	var list []*Config
-	port := b.firstPort()
+	port := b.lastAPIPort - portAPI + portsPerNode // the first one behind those of the nodes that exist
 	for _, r := range b.roles {
 		cfg, err := b.program.Load(b.configPath(r.id))
 		if errors.Is(err, os.ErrNotExist) {
@@ -233,6 +264,9 @@ func (b *bridgeLayout) configs() ([]*Config, error) {
 		}
 		link := b.Link.withDefaults()
 		link.Name = b.Bridge.Name
+		if urls := b.RPC[r.role]; len(urls) > 0 {
+			link.RPC = urls
+		}
 		if r.role == RoleSubmitter {
 			link.Rank, _ = strconv.Atoi(r.id[len(RoleSubmitter):])
 			link.Rank--
@@ -246,23 +280,6 @@ func (b *bridgeLayout) configs() ([]*Config, error) {
 		list = append(list, cfg)
 	}
 	return list, nil
-}
-
-// firstPort returns the first port behind those of the nodes that exist.
-func (b *bridgeLayout) firstPort() int {
-	last := 0
-	paths, _ := filepath.Glob(filepath.Join(b.Dir, "*", "config.json")) // the pattern is valid
-	for _, path := range paths {
-		cfg, err := b.program.Load(path)
-		if err != nil {
-			continue
-		}
-		if _, port, err := net.SplitHostPort(cfg.API.Listen); err == nil {
-			n, _ := strconv.Atoi(port) // validated
-			last = max(last, n)
-		}
-	}
-	return last - portAPI + portsPerNode
 }
 
 // writeGenesis replaces all copies of the genesis file, and removes the keys that it no longer has.

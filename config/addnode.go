@@ -3,7 +3,6 @@ package config
 import (
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os"
 	"path/filepath"
@@ -58,11 +57,8 @@ func (p Program) Join(opts JoinOptions) (*JoinResult, error) {
 			Field: "id", Value: opts.ID, Want: "an id that no peer in " + opts.Like + " has",
 		}
 	}
-	if !settings.ValidHost(opts.Host) || isWildcard(opts.Host) {
-		return nil, &settings.FieldError{
-			Field: "host", Value: opts.Host,
-			Want: "an IP address or host name that the other nodes can reach",
-		}
+	if err := checkHost("host", opts.Host); err != nil {
+		return nil, err
 	}
 	if err := prepareOut(opts.Out); err != nil {
 		return nil, err
@@ -74,15 +70,6 @@ func (p Program) Join(opts JoinOptions) (*JoinResult, error) {
 	return res, nil
 }
 
-// peerByID returns the peer with this id, and false if there is none.
-func (c *Config) peerByID(id string) (Peer, bool) {
-	i := slices.IndexFunc(c.Peer.Peers, func(p Peer) bool { return p.ID == id })
-	if i < 0 {
-		return Peer{}, false
-	}
-	return c.Peer.Peers[i], true
-}
-
 func (c *Config) join(opts JoinOptions) (*JoinResult, error) {
 	self, _ := c.Self()
 	_, peerPort, errPeer := net.SplitHostPort(self.Addr)
@@ -91,10 +78,7 @@ func (c *Config) join(opts JoinOptions) (*JoinResult, error) {
 	if err := errors.Join(errPeer, errAPI, errGossip); err != nil {
 		return nil, err
 	}
-	key, err := NewKey()
-	if err != nil {
-		return nil, err
-	}
+	key := NewKey()
 	res := &JoinResult{
 		Config: filepath.Join(opts.Out, "config.json"), ID: opts.ID, PublicKey: publicHex(key),
 		Gossip: net.JoinHostPort(opts.Host, gossipPort), Peer: net.JoinHostPort(opts.Host, peerPort),
@@ -106,6 +90,7 @@ func (c *Config) join(opts JoinOptions) (*JoinResult, error) {
 	next.Raftify.BindAddr = opts.Host
 	next.Raftify.AdvertiseAddr = ""
 	next.Peer.Advertise = ""
+	var err error
 	if next.Raftify.BindPort, err = strconv.Atoi(gossipPort); err != nil {
 		return nil, fmt.Errorf("gossip port: %w", err)
 	}
@@ -177,7 +162,7 @@ func replicaConfig(id string, processors []*Config, basePort int, roles ...strin
 
 // writeReplica writes the folder of a node that is no processor into out, but no keys, and returns the path of its
 // config.
-func (p Program) writeReplica(out string, cfg *Config) (string, error) {
+func writeReplica(out string, cfg *Config) (string, error) {
 	if err := cfg.Validate(); err != nil {
 		return "", err
 	}
@@ -190,40 +175,20 @@ func (p Program) writeReplica(out string, cfg *Config) (string, error) {
 }
 
 // replicaFile returns c without the sections that a new operator of a replica does not need.
-func (c *Config) replicaFile() any {
-	type keys struct {
-		Listener  string `json:"listener,omitempty"`
-		Approver  string `json:"approver,omitempty"`
-		Submitter string `json:"submitter,omitempty"`
-	}
-	return struct {
-		ID          string   `json:"id"`
-		Roles       []string `json:"roles"`
-		Upstream    []string `json:"upstream"`
-		DataDir     string   `json:"data_dir"`
-		GenesisFile string   `json:"genesis_file"`
-		Keys        keys     `json:"keys,omitzero"`
-		API         fileAPI  `json:"api"`
-		Sync        fileSync `json:"sync"`
-		Bridges     []Bridge `json:"bridges,omitempty"`
-		Log         Log      `json:"log"`
-	}{
-		c.ID, c.Roles, c.Upstream, c.DataDir, c.GenesisFile,
-		keys{c.Keys.Listener, c.Keys.Approver, c.Keys.Submitter},
-		fileAPI{c.API.Listen},
-		fileSync{Mode: string(c.Sync.Mode), Sources: c.Sync.Sources},
-		c.Bridges, c.Log,
+func (c *Config) replicaFile() shortFile {
+	return shortFile{
+		ID: c.ID, Roles: c.Roles, Upstream: c.Upstream, DataDir: c.DataDir, GenesisFile: c.GenesisFile,
+		Keys:    fileKeys{Listener: c.Keys.Listener, Approver: c.Keys.Approver, Submitter: c.Keys.Submitter},
+		API:     fileAPI{c.API.Listen, c.API.Indexers},
+		Sync:    fileSync{Mode: string(c.Sync.Mode), Sources: c.Sync.Sources},
+		Bridges: c.Bridges, Log: c.Log,
 	}
 }
 
 // writeSubmitters writes the keys of the submitters, so that their operators can send gas to them.
 func (l *layout) writeSubmitters() error {
 	for i := range l.Submitters {
-		seed := make([]byte, privateKeyBytes)
-		if _, err := io.ReadFull(l.Rand, seed); err != nil {
-			return fmt.Errorf("generate a key: %w", err)
-		}
-		key, err := ethsig.NewPrivateKey(seed)
+		key, err := ethsig.GenerateKey()
 		if err != nil {
 			return err
 		}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"slices"
 	"strconv"
 	"time"
 
@@ -16,7 +15,7 @@ import (
 
 // Bridge is an entry of the bridges section: the way to the external chain of one bridge.
 type Bridge struct {
-	// Name is the name of the bridge in the genesis file.
+	// Name is the name of the bridge. The roles wait for one that the chain does not have yet.
 	Name string `json:"name"`
 	// RPC are the URLs of nodes of the external chain. The first that works is used. Approvers should use other
 	// providers than listeners.
@@ -82,7 +81,7 @@ func (c *Config) validateBridges(p *settings.Problems) {
 	if c.HasRole(RoleApprover) && !c.executesAll() {
 		p.Add("sync.mode", string(c.Sync.Mode),
 			"block or archive, or from:HEIGHT with a block at or above that height in sync.pin:"+
-				" an approver trusts no state of others")
+				" an approver trusts no state of others, see `bridge pin`")
 	}
 	seen := map[string]bool{}
 	for i := range c.Bridges {
@@ -143,7 +142,7 @@ func checkRPC(text string) error {
 	return nil
 }
 
-// loadBridges loads the keys of the roles, and compares the config with the genesis file.
+// loadBridges loads the keys of the roles.
 func (n *Node) loadBridges(secrets *secrets) error {
 	c := n.Config
 	var errs []error
@@ -161,26 +160,6 @@ func (n *Node) loadBridges(secrets *secrets) error {
 	}
 	for _, r := range c.bridgeRoles() {
 		load(r.file, keys[r.role])
-	}
-	if n.Genesis == nil {
-		return errors.Join(errs...)
-	}
-	for i := range c.Bridges {
-		if name := c.Bridges[i].Name; n.Genesis.Bridge(name) == nil {
-			errs = append(errs, &settings.FieldError{
-				Field: fmt.Sprintf("bridges[%d].name", i), Value: name,
-				Want: "a bridge of the genesis file",
-			})
-		}
-	}
-	for i := range n.Genesis.Bridges {
-		name := n.Genesis.Bridges[i].Name
-		if c.HasRole(RoleApprover) && !slices.ContainsFunc(c.Bridges, func(b Bridge) bool { return b.Name == name }) {
-			errs = append(errs, &settings.FieldError{
-				Field: "bridges", Value: "without " + name,
-				Want: "all bridges of the genesis file: an approver compares their events",
-			})
-		}
 	}
 	return errors.Join(errs...)
 }

@@ -3,6 +3,7 @@ package config
 import (
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/baton-ha/baton/node/settings"
@@ -56,6 +57,8 @@ type Config struct {
 	App Section `json:"app"`
 	// Bridges configures how listeners, approvers and submitters reach the external chains.
 	Bridges []Bridge `json:"bridges"`
+	// Index configures the SQL database of the chain.
+	Index Index `json:"index"`
 
 	dir string // absolute folder of config.json, or "" if the config does not come from a file
 }
@@ -67,6 +70,8 @@ const (
 	RoleProcessor = "processor"
 	// RoleAPI is the role of a replica that only serves the API.
 	RoleAPI = "api"
+	// RoleIndexer is the role of a replica that writes the chain into an SQL database. See [Index].
+	RoleIndexer = "indexer"
 	// RoleListener, RoleApprover and RoleSubmitter are the roles of package node/bridge. They need Bridges and a key.
 	RoleListener  = "listener"
 	RoleApprover  = "approver"
@@ -214,25 +219,31 @@ func DefaultConfig() Config {
 		Scrub:     s.Scrub,
 		Sync:      s.Sync,
 		Bridges:   []Bridge{},
+		Index:     Index{Webhooks: []Webhook{}},
 	}
 }
 
 // Sections returns the sections that the parts of a node read.
 func (c *Config) Sections() settings.Sections {
-	return settings.Sections{
+	s := settings.Sections{
 		API: c.API, Limits: c.Limits, State: c.State, Retention: c.Retention, Scrub: c.Scrub, Sync: c.Sync,
 	}
+	s.Sync.PreferBlocks = c.HasRole(RoleIndexer)
+	return s
 }
 
 // Dir returns the absolute folder of config.json, or "" if c does not come from a file.
 func (c *Config) Dir() string { return c.dir }
 
 // Resolve returns the absolute form of a path in c. Relative paths are relative to the folder of config.json.
-func (c *Config) Resolve(path string) string {
-	if filepath.IsAbs(path) || c.dir == "" {
+func (c *Config) Resolve(path string) string { return resolve(c.dir, path) }
+
+// resolve returns path as seen from the folder dir. "" is the working directory.
+func resolve(dir, path string) string {
+	if filepath.IsAbs(path) || dir == "" {
 		return path
 	}
-	return filepath.Join(c.dir, path)
+	return filepath.Join(dir, path)
 }
 
 // Paths has the resolved paths of a config.
@@ -268,6 +279,30 @@ func (c *Config) Paths() Paths {
 	return p
 }
 
+// Files returns the resolved paths of all files that c names for a node to read. Some may not exist.
+func (c *Config) Files() (paths []string) {
+	k := &c.Keys
+	names := []string{
+		c.GenesisFile, k.Node, k.Processor, k.App, k.Bridge, k.Listener, k.Approver, k.Submitter, c.API.TLSCert,
+		c.API.TLSKey,
+	}
+	secrets := []string{c.Raftify.Encrypt, string(k.Passphrase), c.Index.Database}
+	for _, w := range c.Index.Webhooks {
+		secrets = append(secrets, w.Secret)
+	}
+	for _, secret := range secrets {
+		if isFile(secret) {
+			names = append(names, strings.TrimPrefix(secret, filePrefix))
+		}
+	}
+	for _, name := range names {
+		if name != "" {
+			paths = append(paths, c.Resolve(name))
+		}
+	}
+	return paths
+}
+
 // RaftTiming returns the durations of the election: those of raftify.performance, overridden by the timing section,
 // with short leases.
 func (c *Config) RaftTiming() core.Timing {
@@ -294,4 +329,10 @@ func (c *Config) GossipPeers() []core.Peer {
 }
 
 // Self returns this node's entry in Peer.Peers, and false if there is none.
-func (c *Config) Self() (Peer, bool) { return c.peerByID(c.ID) }
+func (c *Config) Self() (Peer, bool) {
+	i := slices.IndexFunc(c.Peer.Peers, func(p Peer) bool { return p.ID == c.ID })
+	if i < 0 {
+		return Peer{}, false
+	}
+	return c.Peer.Peers[i], true
+}

@@ -1,8 +1,10 @@
 package config
 
 import (
+	"crypto/rand"
 	"encoding/json"
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -22,7 +24,8 @@ const baton = Program("baton")
 func testCluster(t *testing.T, opts InitOptions) string {
 	t.Helper()
 	opts.Out = filepath.Join(t.TempDir(), "cluster")
-	opts.Rand = &counter{}
+	defer func(system io.Reader) { rand.Reader = system }(rand.Reader)
+	rand.Reader = &counter{}
 	opts.Now = time.Date(2026, 1, 2, 3, 4, 5, 678, time.FixedZone("east", 3600))
 	if _, err := baton.Init(opts); err != nil {
 		t.Fatal(err)
@@ -218,6 +221,11 @@ func TestParseRefuses(t *testing.T) {
 		{"api.hosts", []any{"node1.example.com", "10.0.0.1"}, ""},
 		{"api.hosts", []any{"node1.example.com:7002"}, "api.hosts[0] is"},
 		{"api.hosts", "node1", "api.hosts"},
+		{"api.origins", []any{"*", "https://shop.example.com", "http://localhost:*", "http://[::1]:8080"}, ""},
+		{"api.origins", []any{"https://shop.example.com/"}, "api.origins[0] is"},
+		{"api.origins", []any{"*", "shop.example.com"}, "api.origins[1] is"},
+		{"api.origins", []any{"https://shop.example.com:443"}, "api.origins[0] is"},
+		{"api.origins", []any{"https://*.example.com"}, "api.origins[0] is"},
 		{"api.proxies", []any{"10.0.0.9", "10.1.0.0/16", "2001:db8::/32"}, ""},
 		{"api.proxies", []any{"10.0.0.9", "balancer"}, "api.proxies[1] is \"balancer\": want an IP address"},
 		{"sync.mode", "fast", "sync.mode is \"fast\": want state, block, archive or from:HEIGHT"},

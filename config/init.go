@@ -1,17 +1,13 @@
 package config
 
 import (
-	"crypto/ed25519"
-	"crypto/rand"
+	"cmp"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"net"
-	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -64,12 +60,11 @@ type InitOptions struct {
 	// Submitters is the number of keys that pay for transactions of a bridge. Each has a folder of its own:
 	// Out/submitter1/keys and so on.
 	Submitters int
-	// Replicas is the number of replicas, in the folders replicaI.
-	Replicas int
+	// Replicas is the number of replicas, in the folders replicaI, and Indexers that of the folders indexerI. All nodes
+	// know the indexers.
+	Replicas, Indexers int
 	// Now is the creation time of the chain. The default is the current time.
 	Now time.Time
-	// Rand is the source of the keys. The default is the system's secure source. Only tests set it.
-	Rand io.Reader
 }
 
 // KofN is a quorum of K out of N keys.
@@ -100,8 +95,7 @@ type InitResult struct {
 // [Program.Open]. Key files have mode 0600, in folders of mode 0700. Init returns an error for a folder that is not
 // empty. After an error it removes what it wrote.
 func (p Program) Init(opts InitOptions) (*InitResult, error) {
-	opts, err := opts.complete(p)
-	if err != nil {
+	if err := opts.complete(p); err != nil {
 		return nil, err
 	}
 	if err := prepareOut(opts.Out); err != nil {
@@ -115,34 +109,16 @@ func (p Program) Init(opts InitOptions) (*InitResult, error) {
 }
 
 // complete sets the defaults and validates the options.
-func (o InitOptions) complete(program Program) (InitOptions, error) {
-	if o.Nodes == 0 {
-		o.Nodes = max(len(o.Hosts), 0)
-		if o.Nodes == 0 {
-			o.Nodes = 3
-		}
-	}
-	if o.Root == (KofN{}) {
-		o.Root = KofN{K: 1, N: max(len(o.RootKeys), 1)}
-	}
-	if o.BasePort == 0 {
-		o.BasePort = 7000
+func (o *InitOptions) complete(program Program) error {
+	o.Nodes = cmp.Or(o.Nodes, len(o.Hosts), 3)
+	o.Root = cmp.Or(o.Root, KofN{K: 1, N: max(len(o.RootKeys), 1)})
+	o.BasePort = cmp.Or(o.BasePort, 7000)
+	o.ChainVersion = cmp.Or(o.ChainVersion, chain.LedgerVersion)
+	if o.ChainID == "" {
+		o.ChainID = string(program) + "-" + hex.EncodeToString(randomBytes(4))
 	}
 	if o.Now.IsZero() {
 		o.Now = time.Now()
-	}
-	if o.Rand == nil {
-		o.Rand = rand.Reader
-	}
-	if o.ChainVersion == "" {
-		o.ChainVersion = chain.LedgerVersion
-	}
-	if o.ChainID == "" {
-		var suffix [4]byte
-		if _, err := io.ReadFull(o.Rand, suffix[:]); err != nil {
-			return o, fmt.Errorf("generate a chain id: %w", err)
-		}
-		o.ChainID = string(program) + "-" + hex.EncodeToString(suffix[:])
 	}
 	var p settings.Problems
 	p.NotEmpty("out", o.Out, "a folder to write into")
@@ -153,8 +129,8 @@ func (o InitOptions) complete(program Program) (InitOptions, error) {
 	}
 	seen := map[string]bool{}
 	for _, host := range o.Hosts {
-		if !settings.ValidHost(host) || isWildcard(host) {
-			p.Add("hosts", host, "an IP address or host name that the other nodes can reach")
+		if err := checkHost("hosts", host); err != nil {
+			p = append(p, err)
 		} else if seen[canonicalAddr(net.JoinHostPort(host, "1"))] {
 			p.Add("hosts", host, "each host once")
 		}
@@ -165,6 +141,7 @@ func (o InitOptions) complete(program Program) (InitOptions, error) {
 			block.MaxRootKeys)
 	}
 	p.InRange("replicas", o.Replicas, 0, maxNodes)
+	p.InRange("indexers", o.Indexers, 0, maxNodes)
 	p.InRange("submitters", o.Submitters, 0, maxNodes)
 	if last := o.lastPort(); o.BasePort < 1 || last > 65535 {
 		p.Add("base-port", o.BasePort, "1 to %d, so that the last port is at most 65535", 65535-(last-o.BasePort))
@@ -180,11 +157,13 @@ func (o InitOptions) complete(program Program) (InitOptions, error) {
 			}
 		}
 	}
-	return o, errors.Join(p...)
+	return errors.Join(p...)
 }
 
-// others is the number of nodes that are no processors: the replicas, and the roles that a bridge adds.
-func (o *InitOptions) others() int { return o.Replicas + o.Listeners.N + o.Approvers.N + o.Submitters }
+// others is the number of nodes that are no processors: replicas, indexers, and the roles that a bridge adds.
+func (o *InitOptions) others() int {
+	return o.Replicas + o.Indexers + o.Listeners.N + o.Approvers.N + o.Submitters
+}
 
 func (o *InitOptions) lastPort() int {
 	if o.others() == 0 {
@@ -218,280 +197,4 @@ func (o *InitOptions) host(i int) string {
 		return o.Hosts[i]
 	}
 	return "127.0.0.1"
-}
-
-// layout writes the files of a new cluster.
-type layout struct {
-	InitOptions
-	program   Program
-	processor ed25519.PrivateKey
-	gossip    [32]byte
-	nodes     []ed25519.PrivateKey
-	peers     []Peer
-	peerList  []string
-
-	nodeConfigs []*Config // those written so far
-}
-
-func (l *layout) write() (*InitResult, error) {
-	if err := l.generateKeys(); err != nil {
-		return nil, err
-	}
-	genesis, err := l.genesis()
-	if err != nil {
-		return nil, err
-	}
-	if err := writeJSON(filepath.Join(l.Out, genesisName), genesis); err != nil {
-		return nil, err
-	}
-	res := &InitResult{Dir: l.Out, ChainID: l.ChainID}
-	if len(l.RootKeys) == 0 {
-		res.Roots = filepath.Join(l.Out, "roots")
-	}
-	for i := range l.Nodes {
-		path, err := l.writeNode(i)
-		if err == nil && l.Systemd {
-			err = writeJSON(filepath.Join(l.Out, nodeName(i), genesisName), genesis)
-		}
-		if err != nil {
-			return nil, err
-		}
-		res.Configs = append(res.Configs, path)
-		res.APIURLs = append(res.APIURLs, "http://"+l.addr(i, portAPI))
-	}
-	if err := l.writeSubmitters(); err != nil {
-		return nil, err
-	}
-	for i := range l.Replicas {
-		cfg := replicaConfig(numbered("replica", i), l.nodeConfigs, l.BasePort+portsPerNode*(l.Nodes+i), RoleAPI)
-		path, err := l.program.writeReplica(l.Out, cfg)
-		if err != nil {
-			return nil, err
-		}
-		res.Configs, res.APIURLs = append(res.Configs, path), append(res.APIURLs, "http://"+cfg.API.Listen)
-	}
-	return res, nil
-}
-
-// genesis returns the genesis. It also writes the root keys, and those of the listeners and approvers.
-func (l *layout) genesis() (*chain.Genesis, error) {
-	g := &chain.Genesis{
-		ChainID:      l.ChainID,
-		ChainVersion: l.ChainVersion,
-		Created:      l.Now.UTC().Truncate(time.Second),
-		Processor:    chain.Processor{PublicKey: chain.PublicKey(PublicKey(l.processor))},
-		Balances:     map[chain.PublicKey]map[string]chain.Amount{},
-		App:          l.App,
-	}
-	for text, byAsset := range l.Fund {
-		key, err := chain.ParsePublicKey(text)
-		if err != nil {
-			return nil, err
-		}
-		g.Balances[key] = map[string]chain.Amount{}
-		for asset, amount := range byAsset {
-			if g.Balances[key][asset], err = chain.ParseAmount(amount); err != nil {
-				return nil, err
-			}
-		}
-	}
-	var err error
-	if g.Listeners, err = l.writeQuorum("listener", l.Listeners); err != nil {
-		return nil, err
-	}
-	if g.Approvers, err = l.writeQuorum("approver", l.Approvers); err != nil {
-		return nil, err
-	}
-	g.Root = chain.SignerSet{Quorum: l.Root.K, PublicKeys: l.RootKeys}
-	if len(l.RootKeys) == 0 {
-		if g.Root, err = l.writeQuorum("root", l.Root); err != nil {
-			return nil, err
-		}
-	}
-	if err := g.Validate(); err != nil || l.Check == nil {
-		return g, err
-	}
-	return g, l.Check(g)
-}
-
-// generateKeys generates the keys of the processors in a fixed order, and the lists that all configs share.
-func (l *layout) generateKeys() error {
-	var err error
-	if l.processor, err = newKey(l.Rand); err != nil {
-		return err
-	}
-	if _, err := io.ReadFull(l.Rand, l.gossip[:]); err != nil {
-		return fmt.Errorf("generate the gossip key: %w", err)
-	}
-	for i := range l.Nodes {
-		key, err := newKey(l.Rand)
-		if err != nil {
-			return err
-		}
-		l.nodes = append(l.nodes, key)
-		l.peers = append(l.peers, Peer{ID: nodeName(i), Addr: l.addr(i, portPeer), PublicKey: publicHex(key)})
-		l.peerList = append(l.peerList, l.addr(i, portGossip))
-	}
-	return nil
-}
-
-func (l *layout) writeNode(i int) (string, error) {
-	dir := filepath.Join(l.Out, nodeName(i))
-	keys := filepath.Join(dir, "keys")
-	if err := errors.Join(os.Mkdir(dir, 0o755), os.Mkdir(keys, 0o700)); err != nil {
-		return "", err
-	}
-	cfg := DefaultConfig()
-	cfg.ID = nodeName(i)
-	cfg.Raftify.MaxNodes, cfg.Raftify.Expect = l.Nodes, l.Nodes
-	cfg.Raftify.Encrypt = filePrefix + "keys/gossip.key"
-	cfg.Raftify.BindAddr, cfg.Raftify.BindPort = l.host(i), l.port(i, portGossip)
-	cfg.Raftify.PeerList = l.peerList
-	cfg.Peer.Listen, cfg.Peer.Peers = l.addr(i, portPeer), l.peers
-	cfg.API.Listen = l.addr(i, portAPI)
-	if l.others() > 0 {
-		cfg.Sync.Listen = l.addr(i, portSync) // the others read blocks there
-	}
-	if l.Systemd {
-		state := l.program.StateDir()
-		if len(l.Hosts) == 0 {
-			state = filepath.Join(state, nodeName(i))
-		}
-		cfg.GenesisFile = genesisName
-		cfg.StateDir = state
-		cfg.DataDir = filepath.Join(state, "data")
-	}
-	if err := cfg.Validate(); err != nil {
-		return "", err
-	}
-	path := filepath.Join(dir, "config.json")
-	l.nodeConfigs = append(l.nodeConfigs, &cfg)
-	return path, errors.Join(
-		WriteKey(filepath.Join(keys, "node.json"), l.nodes[i]),
-		WriteKey(filepath.Join(keys, "processor.json"), l.processor),
-		writeNew(filepath.Join(keys, "gossip.key"), []byte(hex.EncodeToString(l.gossip[:])+"\n"), 0o600),
-		writeJSON(path, cfg.file()),
-	)
-}
-
-// fileKeys and fileAPI are these sections without the keys that a new operator does not need.
-type (
-	fileKeys struct {
-		Node      string `json:"node"`
-		Processor string `json:"processor"`
-	}
-	fileAPI struct {
-		Listen string `json:"listen"`
-	}
-	fileSync struct {
-		Mode    string   `json:"mode,omitempty"`
-		Listen  string   `json:"listen,omitempty"`
-		Sources []string `json:"sources,omitempty"`
-	}
-)
-
-// file returns c without the sections that a new operator does not need.
-func (c *Config) file() any {
-	return struct {
-		ID          string   `json:"id"`
-		Roles       []string `json:"roles"`
-		DataDir     string   `json:"data_dir"`
-		StateDir    string   `json:"state_dir"`
-		GenesisFile string   `json:"genesis_file"`
-		Keys        fileKeys `json:"keys"`
-		Raftify     Raftify  `json:"raftify"`
-		Peer        PeerLink `json:"peer"`
-		API         fileAPI  `json:"api"`
-		Sync        fileSync `json:"sync,omitzero"`
-		Log         Log      `json:"log"`
-	}{
-		c.ID, c.Roles, c.DataDir, c.StateDir, c.GenesisFile,
-		fileKeys{c.Keys.Node, c.Keys.Processor},
-		c.Raftify, c.Peer,
-		fileAPI{c.API.Listen},
-		fileSync{Listen: c.Sync.Listen},
-		c.Log,
-	}
-}
-
-// writeQuorum writes the keys of one quorum to their own folder, such as listeners/listener1.json.
-func (l *layout) writeQuorum(name string, q KofN) (chain.SignerSet, error) {
-	set := chain.SignerSet{Quorum: q.K, PublicKeys: []chain.PublicKey{}}
-	if q.N == 0 {
-		return set, nil
-	}
-	dir := filepath.Join(l.Out, name+"s")
-	if err := os.Mkdir(dir, 0o700); err != nil {
-		return set, err
-	}
-	for i := range q.N {
-		key, err := newKey(l.Rand)
-		if err != nil {
-			return set, err
-		}
-		if err := WriteKey(filepath.Join(dir, numbered(name, i)+".json"), key); err != nil {
-			return set, err
-		}
-		set.PublicKeys = append(set.PublicKeys, chain.PublicKey(PublicKey(key)))
-	}
-	return set, nil
-}
-
-// NewKey generates a key from the system's secure source.
-func NewKey() (ed25519.PrivateKey, error) { return newKey(rand.Reader) }
-
-func newKey(source io.Reader) (ed25519.PrivateKey, error) {
-	var seed [ed25519.SeedSize]byte
-	if _, err := io.ReadFull(source, seed[:]); err != nil {
-		return nil, fmt.Errorf("generate a key: %w", err)
-	}
-	return ed25519.NewKeyFromSeed(seed[:]), nil
-}
-
-// NewGossipKey generates the content of a gossip key file from the system's secure source.
-func NewGossipKey() (string, error) {
-	var key [32]byte
-	if _, err := io.ReadFull(rand.Reader, key[:]); err != nil {
-		return "", fmt.Errorf("generate the gossip key: %w", err)
-	}
-	return hex.EncodeToString(key[:]) + "\n", nil
-}
-
-func nodeName(i int) string { return numbered("node", i) }
-
-// numbered returns the name of the i-th, from 0.
-func numbered(name string, i int) string { return name + strconv.Itoa(i+1) }
-
-func publicHex(key ed25519.PrivateKey) string { return hex.EncodeToString(PublicKey(key)) }
-
-func writeJSON(path string, v any) error {
-	data, err := json.MarshalIndent(v, "", "  ")
-	if err != nil {
-		return err
-	}
-	return writeNew(path, append(data, '\n'), 0o644)
-}
-
-// prepareOut creates dir, or checks that it is empty.
-func prepareOut(dir string) error {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return err
-	}
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return err
-	}
-	if len(entries) > 0 {
-		return fmt.Errorf("%s: %w (it contains %s); choose a new folder", dir, ErrNotEmpty, entries[0].Name())
-	}
-	return nil
-}
-
-// clearOut removes the content of dir.
-func clearOut(dir string) error {
-	entries, err := os.ReadDir(dir)
-	for _, e := range entries {
-		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
-	}
-	return err
 }

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/baton-ha/baton/node/chain"
 )
 
 var update = flag.Bool("update", false, "rewrite testdata")
@@ -153,24 +155,15 @@ func TestInitRefuses(t *testing.T) {
 
 func TestInitTakesAwayWhatItCouldNotFinish(t *testing.T) {
 	out := t.TempDir()
-	// the source ends after the processors' keys, in the middle of the listeners' keys
-	src := &dry{left: 4 + 32 + 32 + 3*32 + 40}
-	if _, err := baton.Init(InitOptions{Out: out, Rand: src, Listeners: KofN{2, 3}}); err == nil {
-		t.Fatal("no error from a dry source")
+	// The check comes after the keys of the listeners are written.
+	refused := errors.New("refused")
+	opts := InitOptions{Out: out, Listeners: KofN{2, 3}, Check: func(*chain.Genesis) error { return refused }}
+	if _, err := baton.Init(opts); !errors.Is(err, refused) {
+		t.Fatalf("got %v, want the error of the check", err)
 	}
 	if entries, err := os.ReadDir(out); err != nil || len(entries) > 0 {
 		t.Errorf("left %v, %v", entries, err)
 	}
-}
-
-type dry struct{ left int }
-
-func (d *dry) Read(p []byte) (int, error) {
-	if d.left < len(p) {
-		return 0, errors.New("dry")
-	}
-	d.left -= len(p)
-	return (&counter{n: uint32(d.left)}).Read(p)
 }
 
 func TestParseKofN(t *testing.T) {

@@ -147,17 +147,17 @@ func PublicKey(key ed25519.PrivateKey) ed25519.PublicKey {
 // LoadKey reads the key file at path. It returns [ErrKeyReadable] if group or others may read the file. The environment
 // variable of keys.passphrase names the passphrase of an encrypted file.
 func (p Program) LoadKey(path string) (ed25519.PrivateKey, error) {
-	return secretsOf(Passphrase(os.Getenv(p.EnvName("keys.passphrase")))).key(path)
+	return p.secrets().key(path)
 }
 
 // LoadAccountKey is [Program.LoadKey] for a key file of either type.
 func (p Program) LoadAccountKey(path string) (client.PrivateKey, error) {
-	return readKey(secretsOf(Passphrase(os.Getenv(p.EnvName("keys.passphrase")))), path, DecodeAccountKey)
+	return readKey(p.secrets(), path, DecodeAccountKey)
 }
 
 // LoadWalletKey is [Program.LoadKey] for a key file of type [KeyTypeWallet].
 func (p Program) LoadWalletKey(path string) (*ethsig.PrivateKey, error) {
-	return secretsOf(Passphrase(os.Getenv(p.EnvName("keys.passphrase")))).walletKey(path)
+	return p.secrets().walletKey(path)
 }
 
 // WriteKey creates the file path of mode 0600 with key in it and syncs it. It never overwrites a file: the error then
@@ -203,27 +203,18 @@ func readPrivate(path string, limit int64) ([]byte, error) {
 // may read the file, and it may be encrypted.
 func (c *Config) GossipKeys() ([][]byte, error) { return c.gossipKeys(c.secrets()) }
 
-func (c *Config) gossipKeys(s *secrets) ([][]byte, error) {
+func (c *Config) gossipKeys(s *secrets) (keys [][]byte, err error) {
 	text := c.Raftify.Encrypt
 	if text == "" {
 		return nil, nil
 	}
-	path, isFile := strings.CutPrefix(text, filePrefix)
-	if !isFile {
-		keys, err := parseGossipKeys(text)
-		if err != nil {
-			return nil, fmt.Errorf("raftify.encrypt: %w", err)
-		}
-		return keys, nil
+	if path, isFile := strings.CutPrefix(text, filePrefix); isFile {
+		keys, err = readKey(s, c.Resolve(path), func(b []byte) ([][]byte, error) { return parseGossipKeys(string(b)) })
+	} else {
+		keys, err = parseGossipKeys(text)
 	}
-	path = c.Resolve(path)
-	data, err := s.read(path)
 	if err != nil {
 		return nil, fmt.Errorf("raftify.encrypt: %w", err)
-	}
-	keys, err := parseGossipKeys(string(data))
-	if err != nil {
-		return nil, fmt.Errorf("raftify.encrypt: key file %s: %w", path, err)
 	}
 	return keys, nil
 }
@@ -253,4 +244,4 @@ func parseGossipKeys(text string) ([][]byte, error) {
 }
 
 // secrets returns the reader for the secrets that c names.
-func (c *Config) secrets() *secrets { return &secrets{from: c.Keys.Passphrase, resolve: c.Resolve} }
+func (c *Config) secrets() *secrets { return &secrets{from: c.Keys.Passphrase, dir: c.dir} }

@@ -3,7 +3,6 @@ package config
 import (
 	"bytes"
 	"crypto/ed25519"
-	"crypto/rand"
 	"errors"
 	"os"
 	"path/filepath"
@@ -119,10 +118,7 @@ func TestGossipKey(t *testing.T) {
 func TestLoadKeyFromCredentials(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "node.json")
-	key, err := newKey(rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	key := NewKey()
 	if err := WriteKey(path, key); err != nil {
 		t.Fatal(err)
 	}

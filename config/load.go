@@ -2,6 +2,7 @@ package config
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -100,9 +101,7 @@ func (p Program) Parse(data []byte, dir string, getenv func(string) string) (*Co
 		return nil, err
 	}
 	cfg.dir = dir
-	if cfg.Raftify.ID == "" {
-		cfg.Raftify.ID = cfg.ID
-	}
+	cfg.Raftify.ID = cmp.Or(cfg.Raftify.ID, cfg.ID)
 	for i := range cfg.Bridges {
 		cfg.Bridges[i] = cfg.Bridges[i].withDefaults()
 	}

@@ -2,13 +2,13 @@ package config
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/ed25519"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"os"
-	"strings"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
@@ -33,6 +33,10 @@ type Node struct {
 	TLS                                    *tls.Certificate // of the API; nil for plain HTTP
 	// the first encrypts, the others are accepted; nil if gossip is not encrypted
 	GossipKeys [][]byte
+	// Database is that of the index, with an absolute path for SQLite, or empty for none. WebhookSecrets has a secret
+	// for each of Index.Webhooks.
+	Database       string
+	WebhookSecrets [][]byte
 }
 
 // Open loads the config.json at path and the files that it names, and checks them against each other. The error joins
@@ -56,6 +60,7 @@ func (p Program) Open(path string) (*Node, error) {
 		check(n.loadProcessor(secrets, paths))
 	}
 	check(n.loadBridges(secrets))
+	check(n.loadIndex(secrets))
 	check(checkFolder("data_dir", paths.DataDir))
 	check(checkFolder("state_dir", paths.StateDir))
 	n.TLS, err = certificate(secrets, paths)
@@ -159,14 +164,9 @@ func LoadGenesis(path string) (*chain.Genesis, error) {
 func (c *Config) objectStore() (o objectstore.Options, err error) {
 	s := &c.ObjectStore
 	o = objectstore.Options{Endpoint: s.Endpoint, Region: s.Region, AccessKey: s.AccessKey}
-	if path, ok := strings.CutPrefix(s.SecretKey, filePrefix); ok {
-		data, err := c.secrets().read(c.Resolve(path))
-		if err != nil {
+	if isFile(s.SecretKey) {
+		if o.SecretKey, err = c.firstLine(c.secrets(), s.SecretKey); err != nil {
 			return o, fmt.Errorf("object_store.secret_key: %w", err)
-		}
-		first, _, _ := strings.Cut(string(data), "\n")
-		if o.SecretKey = strings.TrimSpace(first); o.SecretKey == "" {
-			return o, fmt.Errorf("object_store.secret_key: the first line of %s is empty", c.Resolve(path))
 		}
 	}
 	if s.CAFile != "" {
@@ -185,16 +185,8 @@ func ObjectStoreOptions(c *Config, getenv func(string) string) (o objectstore.Op
 			return o, err
 		}
 	}
-	for _, name := range []string{"AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"} {
-		if o.Endpoint == "" {
-			o.Endpoint = getenv(name)
-		}
-	}
-	for _, name := range []string{"AWS_REGION", "AWS_DEFAULT_REGION"} {
-		if o.Region == "" {
-			o.Region = getenv(name)
-		}
-	}
+	o.Endpoint = cmp.Or(o.Endpoint, getenv("AWS_ENDPOINT_URL_S3"), getenv("AWS_ENDPOINT_URL"))
+	o.Region = cmp.Or(o.Region, getenv("AWS_REGION"), getenv("AWS_DEFAULT_REGION"))
 	if path := getenv("AWS_CA_BUNDLE"); o.CA == nil && path != "" {
 		if o.CA, err = readCA(path); err != nil {
 			return o, fmt.Errorf("$AWS_CA_BUNDLE: %w", err)

@@ -60,10 +60,7 @@ func TestCheckProcessorKey(t *testing.T) {
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
-	key, err := NewKey()
-	if err != nil {
-		t.Fatal(err)
-	}
+	key := NewKey()
 	if err := WriteKey(path, key); err != nil {
 		t.Fatal(err)
 	}

@@ -11,8 +11,6 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-
-	"github.com/baton-ha/baton/node/settings"
 )
 
 // Move is a config file with another address of its node, before it is written.
@@ -30,13 +28,11 @@ func (p Program) PlanMove(path, host string) (*Move, error) {
 		return nil, err
 	}
 	self, member := c.Self()
-	switch {
-	case c.Replica() || !member:
+	if c.Replica() || !member {
 		return nil, errors.New("a replica is no member of the cluster: change its api.listen")
-	case !settings.ValidHost(host) || isWildcard(host):
-		return nil, &settings.FieldError{
-			Field: "host", Value: host, Want: "an IP address or host name that the other nodes can reach",
-		}
+	}
+	if err := checkHost("host", host); err != nil {
+		return nil, err
 	}
 	raw, err := readBounded(path, maxConfigBytes)
 	if err != nil {
@@ -102,7 +98,7 @@ func (m *Move) Write() error {
 // KeepOwner gives path the owner and the group of the file that it replaces, if this process runs as root.
 func KeepOwner(path string, old fs.FileInfo) error {
 	if s, ok := old.Sys().(*syscall.Stat_t); ok && os.Geteuid() == 0 {
-		return os.Chown(path, int(s.Uid), int(s.Gid))
+		return os.Lchown(path, int(s.Uid), int(s.Gid))
 	}
 	return nil
 }

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"syscall"
 )
 
 // nextSuffix ends the name of the file with a node's next key.
@@ -20,7 +19,7 @@ func (c *Config) ProtectLike(path string, plain []byte) ([]byte, error) {
 	if err != nil || !Encrypted(model) {
 		return plain, err
 	}
-	phrase, err := c.Keys.Passphrase.read(c.Resolve)
+	phrase, err := c.Keys.Passphrase.read(c.dir)
 	if err != nil {
 		return nil, err
 	}
@@ -34,9 +33,7 @@ func (c *Config) NextNodeKey() (key ed25519.PrivateKey, resumed bool, err error)
 	if key, err = c.secrets().key(path + nextSuffix); !errors.Is(err, os.ErrNotExist) {
 		return key, true, err
 	}
-	if key, err = NewKey(); err != nil {
-		return nil, false, err
-	}
+	key = NewKey()
 	data, err := c.ProtectLike(path, EncodeKey(key))
 	if err != nil {
 		return nil, false, err
@@ -111,9 +108,6 @@ func rewriteFile(path string, data []byte) error {
 	if err := replaceFile(path, data, info.Mode().Perm()); err != nil {
 		return err
 	}
-	err = os.Chmod(path, info.Mode().Perm()) // the umask may have removed bits
-	if owner, ok := info.Sys().(*syscall.Stat_t); ok && os.Geteuid() == 0 {
-		err = errors.Join(err, os.Lchown(path, int(owner.Uid), int(owner.Gid)))
-	}
-	return err
+	// The umask may have removed bits of the mode.
+	return errors.Join(os.Chmod(path, info.Mode().Perm()), KeepOwner(path, info))
 }

@@ -18,7 +18,7 @@ func TestReplicaConfig(t *testing.T) {
 		{`["http://10.0.0.1:7003"]`, `[]`, "sync.sources is"},
 		{`"sources"`, `"listen":"127.0.0.1:7002","sources"`, "sync.listen is"},
 		{`["api"]`, `["api","processor"]`, "roles is"},
-		{`["api"]`, `["indexer"]`, "roles[0] is"},
+		{`["api"]`, `["archivist"]`, "roles[0] is"},
 	} {
 		_, err := baton.Parse([]byte(strings.Replace(good, test.old, test.new, 1)), "/etc/baton", nil)
 		if err == nil || !strings.Contains(err.Error(), test.want) {

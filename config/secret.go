@@ -58,28 +58,24 @@ func (p Passphrase) valid() bool {
 
 // Read returns the passphrase. A relative path is relative to the working directory. The error never contains the
 // passphrase.
-func (p Passphrase) Read() (string, error) { return p.read(func(path string) string { return path }) }
+func (p Passphrase) Read() (string, error) { return p.read("") }
 
-func (p Passphrase) read(resolve func(string) string) (string, error) {
+// read is Read with paths that are relative to the folder dir.
+func (p Passphrase) read(dir string) (string, error) {
 	if p == "" || !p.valid() {
 		return "", fmt.Errorf("passphrase from %q: want file:PATH, env:NAME or credential:NAME", string(p))
 	}
-	text := ""
-	switch kind, rest, _ := strings.Cut(string(p), ":"); kind + ":" {
-	case envPrefixRef:
-		text = os.Getenv(rest)
-	case credentialPrefixRef:
-		dir := os.Getenv(credentialsDir)
-		if dir == "" {
+	kind, name, _ := strings.Cut(string(p), ":")
+	if kind+":" == credentialPrefixRef {
+		if dir = os.Getenv(credentialsDir); dir == "" {
 			return "", fmt.Errorf("passphrase from %s: $%s is not set", p, credentialsDir)
 		}
-		data, err := readSecret(filepath.Join(dir, rest))
-		if err != nil {
-			return "", fmt.Errorf("passphrase: %w", err)
-		}
-		text = string(data)
-	default:
-		data, err := readSecret(resolve(rest))
+	}
+	var text string
+	if kind+":" == envPrefixRef {
+		text = os.Getenv(name)
+	} else {
+		data, err := readSecret(resolve(dir, name))
 		if err != nil {
 			return "", fmt.Errorf("passphrase: %w", err)
 		}
@@ -96,14 +92,14 @@ func (p Passphrase) read(resolve func(string) string) (string, error) {
 
 // secrets reads files with secrets. It decrypts encrypted files.
 type secrets struct {
-	from    Passphrase
-	resolve func(string) string
-	phrase  string // empty until it is needed
+	from   Passphrase
+	dir    string // relative paths begin here
+	phrase string // empty until it is needed
 }
 
-// secretsOf returns the secrets for a command without a config.
-func secretsOf(from Passphrase) *secrets {
-	return &secrets{from: from, resolve: func(path string) string { return path }}
+// secrets returns the secrets for a command without a config.
+func (p Program) secrets() *secrets {
+	return &secrets{from: Passphrase(os.Getenv(p.EnvName("keys.passphrase")))}
 }
 
 // read returns the decrypted content of a file.
@@ -116,7 +112,7 @@ func (s *secrets) read(path string) ([]byte, error) {
 		return nil, fmt.Errorf("%w (%s)", ErrEncrypted, path)
 	}
 	if s.phrase == "" {
-		if s.phrase, err = s.from.read(s.resolve); err != nil {
+		if s.phrase, err = s.from.read(s.dir); err != nil {
 			return nil, err
 		}
 	}
@@ -204,12 +200,9 @@ func DecryptSecret(data []byte, passphrase string) ([]byte, error) {
 		}
 		return nil, fmt.Errorf("decrypt: %w", err)
 	}
-	plain, err := io.ReadAll(io.LimitReader(r, maxSecretBytes+1))
+	plain, err := readAll(r, "its content", maxSecretBytes)
 	if err != nil {
 		return nil, fmt.Errorf("decrypt: %w", err)
-	}
-	if len(plain) > maxSecretBytes {
-		return nil, fmt.Errorf("%w: at most %d bytes", ErrTooLarge, maxSecretBytes)
 	}
 	return plain, nil
 }

@@ -2,7 +2,6 @@ package config
 
 import (
 	"bytes"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
@@ -139,10 +138,7 @@ func TestDecryptSecret(t *testing.T) {
 }
 
 func TestCheckSecret(t *testing.T) {
-	key, err := newKey(rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	key := NewKey()
 	for text, good := range map[string]bool{
 		string(EncodeKey(key)): true, strings.Repeat("ab", 32) + "\n": true,
 		strings.Repeat("ab", 32) + "\n" + strings.Repeat("cd", 16): true,

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"errors"
 	"fmt"
@@ -39,6 +40,7 @@ func (c *Config) Validate() error {
 		c.validateProcessor(&p)
 	}
 	c.validateBridges(&p)
+	c.validateIndex(&p)
 	p.OneOf("log.level", c.Log.Level, "trace", "debug", "info", "warn", "error")
 	p.OneOf("log.format", c.Log.Format, "console", "json")
 	sections := c.Sections()
@@ -82,16 +84,14 @@ func (c *Config) validateRoles(p *settings.Problems) {
 	if len(c.Roles) == 0 {
 		p.Add("roles", c.Roles, "at least %q", RoleProcessor)
 	}
-	seen := map[string]bool{}
 	for i, role := range c.Roles {
 		field := fmt.Sprintf("roles[%d]", i)
-		p.OneOf(field, role, RoleProcessor, RoleAPI, RoleListener, RoleApprover, RoleSubmitter)
-		if seen[role] {
+		p.OneOf(field, role, RoleProcessor, RoleAPI, RoleIndexer, RoleListener, RoleApprover, RoleSubmitter)
+		if slices.Contains(c.Roles[:i], role) {
 			p.Add(field, role, "each role once")
 		}
-		seen[role] = true
 	}
-	if seen[RoleAPI] && seen[RoleProcessor] {
+	if c.HasRole(RoleAPI) && c.HasRole(RoleProcessor) {
 		p.Add("roles", c.Roles, "one of them: a processor serves the API, too")
 	}
 }
@@ -174,11 +174,7 @@ func (r *Raftify) Gossip() string {
 	if _, _, err := net.SplitHostPort(r.AdvertiseAddr); err == nil {
 		return r.AdvertiseAddr
 	}
-	host := r.BindAddr
-	if r.AdvertiseAddr != "" {
-		host = r.AdvertiseAddr
-	}
-	return net.JoinHostPort(host, strconv.Itoa(r.BindPort))
+	return net.JoinHostPort(cmp.Or(r.AdvertiseAddr, r.BindAddr), strconv.Itoa(r.BindPort))
 }
 
 func (c *Config) validatePeers(p *settings.Problems) {
@@ -266,8 +262,8 @@ func (o *ObjectStore) validate(p *settings.Problems) {
 	if err := objectstore.CheckRegion(o.Region); err != nil {
 		p.Add("object_store.region", o.Region, "letters, digits and dashes")
 	}
-	switch path, isFile := strings.CutPrefix(o.SecretKey, filePrefix); {
-	case o.SecretKey != "" && (!isFile || path == ""):
+	switch {
+	case o.SecretKey != "" && !isFile(o.SecretKey):
 		p.Add("object_store.secret_key", "(hidden)", "file:PATH, because a config must not contain the secret itself")
 	case (o.SecretKey == "") != (o.AccessKey == ""):
 		p.Add("object_store.access_key", o.AccessKey,
@@ -322,6 +318,16 @@ func checkAddr(addr string, reachable bool) error {
 		return errors.New("an address that others can reach")
 	}
 	return nil
+}
+
+// checkHost returns an error unless other nodes could reach host.
+func checkHost(field, host string) error {
+	if settings.ValidHost(host) && !isWildcard(host) {
+		return nil
+	}
+	return &settings.FieldError{
+		Field: field, Value: host, Want: "an IP address or host name that the other nodes can reach",
+	}
 }
 
 func isWildcard(host string) bool {

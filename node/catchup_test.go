@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/node/statesync"
 )
@@ -102,6 +103,7 @@ func TestStateSync(t *testing.T) {
 			if nonce%7 > 0 {
 				continue
 			}
+			r.Events = "" // they travel apart
 			if a, err := n.client.Receipt(ctx, c.cfgs[other].ID, r.Hash); err != nil || !a.Found || a.Receipt != r {
 				t.Errorf("nonce %d, from another node: %+v %v, was %+v", nonce, a, err, r)
 			}
@@ -134,8 +136,14 @@ func TestStateSync(t *testing.T) {
 			t.Errorf("unknown transaction: %v %v", ok, err)
 		}
 		c.until("the chain is filled in", func() bool { return n.store.Base() <= 1 })
+		c.until("the events are filled in", func() bool {
+			below, _, err := n.store.MissingEvents()
+			return err == nil && below == 0
+		})
 		for nonce, r := range receipts {
-			if have, ok, err := n.finals.Receipt(r.Hash); err != nil || !ok || have != r {
+			have, ok, err := n.finals.Receipt(r.Hash)
+			events, _ := n.finals.Events(r.Height)
+			if have.Events = wire.NewTxEvents(events, r.Index); r.Events == "" || err != nil || !ok || have != r {
 				t.Errorf("nonce %d, filled in: %+v %v %v, was %+v", nonce, have, ok, err, r)
 			}
 		}
@@ -226,6 +234,9 @@ func TestPin(t *testing.T) {
 // A node returns with its old folder after a long time. It installs a snapshot and keeps the transactions that it
 // received from clients.
 func TestStateSyncOfOldFolder(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		c, lead := running(t, 3, nil)
 		away, other := (lead+1)%3, (lead+2)%3
@@ -342,7 +353,7 @@ func TestBlockModeWithoutBlocks(t *testing.T) {
 		c.cfgs[2].Sync.Mode, c.cfgs[2].Logger = settings.ModeBlock, zerolog.New(log)
 		c.start(2)
 		c.until("it says what is wrong", func() bool {
-			return log.has("only sync.mode state can bring this node back")
+			return log.has("an approver with `bridge pin`, any other node with sync.mode state")
 		})
 		if h := c.nodes[2].finals.Height(); h >= 20 {
 			t.Errorf("it is at height %d", h)

@@ -101,7 +101,7 @@ func Example() {
 		fmt.Println(err)
 		return
 	}
-	stored, _, err := state.AppValue("counter", sender.Public().(ed25519.PublicKey))
+	stored, _, err := state.View("counter").Get(sender.Public().(ed25519.PublicKey))
 	fmt.Println("counted", total(stored), err)
 	stop()
 	fmt.Println("stopped", <-done)

@@ -131,6 +131,9 @@ func (n *testNode) alarms(t *testing.T) float64 {
 // Two machines are set up with the same id and key. The first stays a member, the cluster keeps working and raises an
 // alarm, and the second cannot join while the first runs.
 func TestTwoNodesOfOneID(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		var log sharedText
 		c, lead := running(t, 3, func(cfg *Config) { cfg.Logger = zerolog.New(&log) })

@@ -79,6 +79,9 @@ func (s *sharedText) take() string {
 
 // Three of five machines are lost within five seconds. The log of a survivor is the whole story.
 func TestLogOfAnIncident(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	want, err := os.ReadFile("testdata/incident.log")
 	if err != nil {
 		t.Fatal(err)
@@ -228,6 +231,9 @@ func (c *testCluster) timeline(i int) (text string) {
 
 // A pause outlives leaders and a restart of all nodes, and ends by itself. The history has all of that.
 func TestPauseAndHistory(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := running(t, 4, func(cfg *Config) { cfg.Raftify.DemoteAfter = 2 * time.Second })
 		c.lead(3)

@@ -10,7 +10,6 @@ import (
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/node/keyring"
-	"github.com/baton-ha/baton/node/peer"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/recovery"
 )
@@ -55,18 +54,14 @@ func (n *Node) Founded() uint64 { return uint64(recovery.FoundedIn(block.Hash(n.
 // keyWait is how long a start waits for a member with a missing key.
 const keyWait = 10 * time.Second
 
-// restoreWithMembers restores a chain whose newest committed blocks need a key that this node lacks. It asks for the
-// key over a peer link of its own, which serves no requests.
+// restoreWithMembers restores a chain whose newest committed blocks need a key that this node lacks. It asks the other
+// members for the key.
 func (n *Node) restoreWithMembers(cfg execution.Config) (restored *execution.Restored, err error) {
-	link, err := peer.New(n.cfg.Peer, peer.NoopHandler{}, n.base.Logger("peer"))
+	link, err := n.linkBeforeStart()
 	if err != nil {
-		return nil, fmt.Errorf("peer link: %w", err)
-	}
-	defer func() { err = errors.Join(err, link.Close()) }()
-	if err := n.admitStoredPeers(link); err != nil {
 		return nil, err
 	}
-	link.Start()
+	defer func() { err = errors.Join(err, link.Close()) }()
 	n.keys.Connect(peerapi.NewClient(link, n.base, n.metrics.malformed))
 	for end := time.Now().Add(keyWait); ; {
 		<-time.After(keyWait / 50)

@@ -147,7 +147,7 @@ func (l *ownerLoop) publish(c *core.Core) {
 	v := replication.View{
 		Term: s.Term, Role: s.Role, Leader: string(s.Leader), Leading: l.chain.Leading(),
 		TakeoverAcked: l.chain.TakeoverAcked(), Tip: l.chain.Tip(),
-		LeaderHeight: l.chain.LeaderHeight(), Members: len(s.Cfg.Members), MayActivate: l.chain.MayActivate(),
+		LeaderHeight: l.chain.LeaderHeight(), Members: len(s.Cfg.Members), MayActivate: l.chain.MayActivate(c),
 	}
 	l.node.membership.Observe(s.Cfg)
 	l.node.recorder.Configuration(s.Cfg)

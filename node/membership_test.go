@@ -197,6 +197,9 @@ func (c *testCluster) addRequest(i int) wire.MemberRequest {
 // A node that is in no config file cannot join before it is added. Its admission survives a restart of every node and a
 // change of the leader. The node joins, catches up, votes and can lead. After its removal it cannot connect any more.
 func TestMemberAddOfUnknownNode(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		c := unknownFourthNode(t)
 		c.start(0, 1, 2)
@@ -279,6 +282,9 @@ func TestMemberAddWhileAnAddedMemberLeads(t *testing.T) {
 // if it restarts in between. A leader transfers its leadership first. A restart alone does not change the role of a
 // node.
 func TestLeaveAndPromote(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		c, who := running(t, 4, nil)
 		id := c.cfgs[who].ID
@@ -366,6 +372,9 @@ func addedAgain(t *testing.T, restart bool, tune func(*Node)) bool {
 }
 
 func TestRemovedMemberReturnsWithItsFolder(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	for _, restart := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			if !addedAgain(t, restart, func(*Node) {}) {

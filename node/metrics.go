@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
@@ -25,15 +26,16 @@ type metrics struct {
 }
 
 func newMetrics(reg *prometheus.Registry) *metrics {
+	registered := promauto.With(reg)
 	counter := func(name, help string) prometheus.Counter {
-		return prometheus.NewCounter(prometheus.CounterOpts{Namespace: "baton", Name: name, Help: help})
+		return registered.NewCounter(prometheus.CounterOpts{Namespace: "baton", Name: name, Help: help})
 	}
 	histogram := func(name, help string, start float64, count int) prometheus.Histogram {
-		return prometheus.NewHistogram(prometheus.HistogramOpts{
+		return registered.NewHistogram(prometheus.HistogramOpts{
 			Namespace: "baton", Name: name, Help: help, Buckets: prometheus.ExponentialBuckets(start, 2, count),
 		})
 	}
-	m := &metrics{
+	return &metrics{
 		blocks: counter("blocks_final_total", "Blocks that became final on this node since it started."),
 		txs:    counter("transactions_final_total", "Transactions that became final on this node since it started."),
 		dropped: counter("peer_messages_dropped_total",
@@ -44,15 +46,12 @@ func newMetrics(reg *prometheus.Registry) *metrics {
 		commit: histogram("commit_seconds", "Time from the proposal of a block by this node to its commit.", 0.0005,
 			16),
 		blockTxs: histogram("block_transactions", "Transactions in a final block.", 1, 14),
-		upgradePause: prometheus.NewGauge(prometheus.GaugeOpts{
+		upgradePause: registered.NewGauge(prometheus.GaugeOpts{
 			Namespace: "baton", Name: "upgrade_pause_seconds",
 			Help: "Time between the last block of the version before and the first one of the chain's version, 0 if " +
 				"this run has not seen both.",
 		}),
 	}
-	reg.MustRegister(m.blocks, m.txs, m.submit, m.commit, m.blockTxs, m.dropped, m.malformed, m.elected,
-		m.upgradePause)
-	return m
 }
 
 func (m *metrics) finalized(b *block.Block) {

@@ -27,6 +27,9 @@ func (c *testCluster) missesDatagrams(i, from int) bool {
 // The datagrams between the leader and a follower are lost, in one direction or in both. The follower keeps its
 // leader, and exactly the node that misses datagrams reports that, until they arrive again.
 func TestDatagramsLostOnOneLink(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	for _, lost := range []struct{ down, up bool }{{true, true}, {true, false}, {false, true}} {
 		synctest.Test(t, func(t *testing.T) {
 			c, lead := running(t, 3, nil)

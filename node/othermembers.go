@@ -12,6 +12,7 @@ import (
 	"github.com/baton-ha/baton/node/peer"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/statesync"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // otherMembers is the way from the base of a processor to the other members, see base.Head.
@@ -102,9 +103,7 @@ func (o *otherMembers) AskGenesis() (*block.Block, error) {
 			}
 			o.log.Debug().Err(err).Str("peer", id).Msg("ask for block 0")
 		}
-		select {
-		case <-time.After(askGenesisEvery):
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, askGenesisEvery) {
 			return nil, fmt.Errorf(
 				"%w: this program has %s, and the chain begins with %s, so this node needs block 0 of another "+
 					"one, and none has answered for %v: start the others first, and add this node with `member add`",

@@ -69,6 +69,11 @@ func (n *Node) makeParts() (err error) {
 	return b.SetElection(n.raft)
 }
 
+// nodeDisk is the execution.Disk of a node. The engine is made before the health.
+type nodeDisk Node
+
+func (d *nodeDisk) NoSpace() bool { return d.health.NoSpace() }
+
 // makeEngine restores the chain from the store.
 func (n *Node) makeEngine() error {
 	if n.store.Import() == blockstore.Importing {
@@ -81,10 +86,12 @@ func (n *Node) makeEngine() error {
 	cfg.Supervisor = n.cfg.Supervisor
 	cfg.Backpressure = n.cfg.backpressure
 	cfg.Growth = &n.growth
+	cfg.AppSection = n.cfg.AppSection
 	cfg.Trace = n.cfg.Trace
 	cfg.View = &n.loop.view
 	cfg.Loop = n.loop
 	cfg.Clock = (*nodeClock)(n)
+	cfg.Disk = (*nodeDisk)(n)
 	restored, err := n.restoreOrRepair(cfg)
 	if err != nil {
 		return err

@@ -71,7 +71,7 @@ func TestQueriesDoNotHurtTheNode(t *testing.T) {
 			"panic": wire.CodeInternal, "refuse": wire.CodeRejected,
 			"other": wire.CodeNotFound,
 		} {
-			_, err := n.Query(t.Context(), path, nil, true)
+			_, _, err := n.QueryAt(t.Context(), path, nil, wire.ReadAt{Local: true})
 			if e, ok := errors.AsType[*wire.Error](err); !ok || e.Code != want {
 				t.Errorf("%s: %v", path, err)
 			}
@@ -81,7 +81,8 @@ func TestQueriesDoNotHurtTheNode(t *testing.T) {
 		}
 		for range max(1, runtime.GOMAXPROCS(0)-1) { // occupies all places
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-			if _, err := n.Query(ctx, "hang", nil, true); !errors.Is(err, context.DeadlineExceeded) {
+			_, _, err := n.QueryAt(ctx, "hang", nil, wire.ReadAt{Local: true})
+			if !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("hang: %v", err)
 			}
 			cancel()
@@ -90,7 +91,7 @@ func TestQueriesDoNotHurtTheNode(t *testing.T) {
 			t.Errorf("a transaction while queries hang: %+v %v", r, err)
 		}
 		close(app.release)
-		if text, err := n.Query(t.Context(), "height", nil, false); err != nil || string(text) != "1" {
+		if text, _, err := n.QueryAt(t.Context(), "height", nil, wire.ReadAt{}); err != nil || string(text) != "1" {
 			t.Errorf("after the hanging queries: %s %v", text, err)
 		}
 	})

@@ -74,6 +74,9 @@ func TestLateClientPaysOnce(t *testing.T) {
 
 // Receipts stay for their time, however many blocks follow.
 func TestReceiptsAreKeptForATime(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := running(t, 1, func(cfg *Config) {
 			cfg.Retention.Blocks = 1000

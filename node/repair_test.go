@@ -142,6 +142,9 @@ func TestDamagedBlockIsNeverServed(t *testing.T) {
 
 // Damage that is found while no peer is reachable is repaired as soon as a peer is back, without another pass.
 func TestScrubTriesAgain(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		c, who := filled(t, 3, 12, func(cfg *Config) { cfg.Scrub = settings.Scrub{BytesPerSecond: 1 << 30} })
 		for i := range 3 {
@@ -183,6 +186,9 @@ func TestStartRepairsWhatItNeeds(t *testing.T) {
 // A damaged state is never used, wherever the damage is. The node returns to an older stored state or to genesis and
 // executes the later blocks again.
 func TestDamagedStateIsMadeAnew(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	for name, edit := range map[string]func(db *pebble.DB) error{
 		"all of it":   func(db *pebble.DB) error { return db.DeleteRange([]byte{'n'}, []byte{'n' + 1}, pebble.Sync) },
 		"the newest":  func(db *pebble.DB) error { return damageNewest(db) },

@@ -58,17 +58,13 @@ func (n *Node) restoreOrRepair(cfg execution.Config) (*execution.Restored, error
 	}
 }
 
-// repairBeforeStart repairs a block over a peer link of its own, which serves no requests.
+// repairBeforeStart repairs a block with the help of the other members.
 func (n *Node) repairBeforeStart(damage *blockstore.CorruptionError) error {
 	n.log.Warn().Err(damage).Msg("a block that the start needs is damaged: asking the other nodes for it")
-	link, err := peer.New(n.cfg.Peer, peer.NoopHandler{}, n.base.Logger("peer"))
+	link, err := n.linkBeforeStart()
 	if err != nil {
-		return fmt.Errorf("peer link: %w", err)
+		return err
 	}
-	if err := n.admitStoredPeers(link); err != nil {
-		return errors.Join(err, link.Close())
-	}
-	link.Start()
 	genesis, hashErr := n.store.TrustedHash(0)
 	if hashErr != nil {
 		genesis = block.Hash{} // damaged as well; the wanted block is known by its own hash
@@ -82,10 +78,19 @@ func (n *Node) repairBeforeStart(damage *blockstore.CorruptionError) error {
 	return errors.Join(err, link.Close())
 }
 
-// admitStoredPeers gives a link the members of the stored configuration, with their present keys.
-func (n *Node) admitStoredPeers(link *peer.Link) error {
+// linkBeforeStart starts a peer link that serves no requests. It reaches the members of the stored configuration, with
+// their present keys. The caller closes it.
+func (n *Node) linkBeforeStart() (*peer.Link, error) {
+	link, err := peer.New(n.cfg.Peer, peer.NoopHandler{}, n.base.Logger("peer"))
+	if err != nil {
+		return nil, fmt.Errorf("peer link: %w", err)
+	}
 	hs, _ := driver.DecodeState(n.store.Election()) // without it the config file counts
-	return cluster.NewPeerList(n.cfg.ID, n.cfg.Peer.Peers, n.peerChanges, link, n.log).Start(hs.Cfg)
+	if err := cluster.NewPeerList(n.cfg.ID, n.cfg.Peer.Peers, n.peerChanges, link, n.log).Start(hs.Cfg); err != nil {
+		return nil, errors.Join(err, link.Close())
+	}
+	link.Start()
+	return link, nil
 }
 
 // hasVote reports whether the node was a voter when it stopped.

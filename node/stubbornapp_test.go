@@ -46,7 +46,7 @@ func TestNodeStopsWithoutTheApplication(t *testing.T) {
 		n := c.nodes[c.leader()]
 		asked := make(chan error, 1)
 		go func() {
-			_, err := n.Query(context.WithoutCancel(t.Context()), "", nil, true)
+			_, _, err := n.QueryAt(context.WithoutCancel(t.Context()), "", nil, wire.ReadAt{Local: true})
 			asked <- err
 		}()
 		<-app.begun

@@ -59,6 +59,9 @@ func (c *testCluster) selfTransfer(user int, nonce uint64, note, white int) *blo
 // Five accounts pay themselves in transactions of the maximum size until the limit for the chain's growth refuses them.
 // Three other accounts submit small transactions meanwhile, and none of these is refused.
 func TestFloodOfSelfTransfers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		const burst, largest, least = 2 << 20, 100_000, 10_000
 		c, _ := running(t, 3, func(cfg *Config) {

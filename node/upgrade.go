@@ -25,7 +25,7 @@ func (n *Node) ProposeUpgrade(ctx context.Context, version string, force bool) e
 	if err := chain.CheckVersion(version); err != nil {
 		return api.Malformed(err.Error())
 	}
-	if why, err := n.finals.State().VersionProblem(version); err == nil && why != "" { // an error would come back below
+	if why := n.finals.State().VersionProblem(version); why != "" {
 		return api.Rejected(why)
 	}
 	if err := n.upgrades.CheckProposal(ctx, version); err != nil {
@@ -60,9 +60,12 @@ func (n *Node) CancelUpgrade(ctx context.Context) error {
 
 // submitUpgrade sends a message that the processor signs.
 func (n *Node) submitUpgrade(ctx context.Context, m chain.UpgradeMessage) error {
-	st, err := n.ConsistentState(ctx)
-	if err != nil {
-		return err
+	st := n.finals.State()
+	if !n.ex.Observes(st) { // an observer has only stored states, among them those after all upgrade messages
+		var err error
+		if st, err = n.ConsistentState(ctx); err != nil {
+			return err
+		}
 	}
 	key, err := n.keys.Fetch(ctx, st.Signers().Newest().PublicKey)
 	if err != nil {

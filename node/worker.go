@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"runtime/debug"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -15,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/sender"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // Worker is implemented by a [chain.App] that has work outside the chain, such as a price feed. Work runs on the leader
@@ -25,11 +27,44 @@ import (
 //
 // section is Config.AppSection. send signs one transaction with the key Config.AppKey, and returns when it is final.
 // Its messages are encoded by [chain.EncodeMessage]. After an error with the code unknown_outcome the transaction may
-// still become final; the next call first finds out.
+// still become final; the next call first finds out. [ReadState] reads the state.
 type Worker interface {
 	Work(ctx context.Context, section json.RawMessage,
 		send func(ctx context.Context, messages ...any) (wire.Receipt, error)) error
 }
+
+// ErrNoWork is returned by [ReadState] for a context that does not come from a call of Work.
+var ErrNoWork = errors.New("the context is not that of a Worker")
+
+// ReadState calls read with the state of a [Worker]'s application. The state includes everything that was final before
+// the call, and does not change. ctx is the context of Work, or one that is derived from it. read has the limits of a
+// query, and must not keep r. The error is [ErrNoWork], that of read, or one of [chain.State.Read].
+func ReadState(ctx context.Context, read func(r chain.Reader) error) error {
+	w, ok := ctx.Value(workKey{}).(work)
+	if !ok {
+		return ErrNoWork
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(w.ctx, cancel)() //nolint:contextcheck // the store closes after the work has ended
+	st, err := w.node.ConsistentState(ctx)
+	if err = errors.Join(err, w.ctx.Err()); err != nil {
+		return fmt.Errorf("read the state: %w", err)
+	}
+	if st.AppVersion() != w.app.CodeVersion() {
+		return fmt.Errorf("read the state: it belongs to version %s now", st.AppVersion())
+	}
+	return st.Read(ctx, w.app.Name(), read)
+}
+
+// work is one call of Work. Its context has it under workKey.
+type work struct {
+	ctx  context.Context
+	node workNode
+	app  chain.App
+}
+
+type workKey struct{}
 
 const (
 	// workRetry is how long an application that failed waits for its next attempt.
@@ -45,6 +80,7 @@ type worker struct {
 	log     zerolog.Logger
 	retry   time.Duration
 	sender  *sender.Sender
+	noKey   bool
 
 	node workNode
 	poll time.Duration // how often the version is checked
@@ -54,6 +90,7 @@ type worker struct {
 type workNode interface {
 	appVersion() string
 	awaitLease(ctx context.Context) (context.Context, error)
+	ConsistentState(ctx context.Context) (*chain.State, error)
 }
 
 // appVersion returns the code version of the application's state.
@@ -71,7 +108,7 @@ func (n *Node) newWorker() *worker {
 	}
 	return &worker{
 		apps: n.cfg.Apps, section: n.cfg.AppSection, log: n.log, retry: workRetry, poll: versionPoll,
-		sender: n.NewSender(key), node: n,
+		sender: n.NewSender(key), node: n, noKey: key == nil,
 	}
 }
 
@@ -91,6 +128,9 @@ func (n *Node) awaitWork() {
 func (w *worker) run(ctx context.Context) {
 	if !slices.ContainsFunc(w.apps, func(a chain.App) bool { _, ok := a.(Worker); return ok }) {
 		return
+	}
+	if w.noKey {
+		w.log.Warn().Msg("the application has a worker, which can send no transaction: set keys.app to a key file")
 	}
 	for {
 		lease, err := w.node.awaitLease(ctx)
@@ -112,22 +152,20 @@ func (w *worker) work(lease context.Context) {
 	go w.endWithVersion(ctx, cancel, version)
 	for _, app := range w.apps {
 		if is, ok := app.(Worker); ok && app.CodeVersion() == version {
-			err = callWorker(ctx, is, w.section, w.sendFor(app))
+			err = callWorker(context.WithValue(ctx, workKey{}, work{ctx, w.node, app}), is, w.section, w.sendFor(app))
 		}
 	}
-	var again <-chan time.Time
-	if err != nil && ctx.Err() == nil {
-		w.log.Error().Err(err).Msg("the application's work failed: it starts again soon")
-		again = time.After(w.retry)
+	if err == nil || ctx.Err() != nil {
+		<-ctx.Done()
+		return
 	}
-	select {
-	case <-again:
-	case <-ctx.Done():
-	}
+	w.log.Error().Err(err).Msg("the application's work failed: it starts again soon")
+	wait.Sleep(ctx, w.retry)
 }
 
 // sendFor returns the function with which the work of an App sends its messages.
 func (w *worker) sendFor(app chain.App) func(ctx context.Context, messages ...any) (wire.Receipt, error) {
+	var logged sync.Once // the work may ignore the error
 	return func(ctx context.Context, messages ...any) (wire.Receipt, error) {
 		texts := make([]json.RawMessage, len(messages))
 		for i, m := range messages {
@@ -139,6 +177,7 @@ func (w *worker) sendFor(app chain.App) func(ctx context.Context, messages ...an
 		r, err := w.sender.Send(ctx, texts...)
 		if errors.Is(err, sender.ErrNoKey) {
 			err = fmt.Errorf("keys.app: %w", err)
+			logged.Do(func() { w.log.Error().Err(err).Msg("the application's work cannot send a transaction") })
 		}
 		return r, err
 	}
@@ -146,12 +185,8 @@ func (w *worker) sendFor(app chain.App) func(ctx context.Context, messages ...an
 
 // endWithVersion calls end when the chain has switched to another version, unless ctx ends first.
 func (w *worker) endWithVersion(ctx context.Context, end func(), version string) {
-	tick := time.NewTicker(w.poll)
-	defer tick.Stop()
 	for w.node.appVersion() == version {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, w.poll) {
 			return
 		}
 	}

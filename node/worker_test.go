@@ -109,6 +109,7 @@ func TestWorkerFollowsTheVersion(t *testing.T) {
 type leaseGiver struct {
 	leases  chan context.Context
 	version atomic.Value
+	workNode
 }
 
 func (l *leaseGiver) appVersion() string { return l.version.Load().(string) }

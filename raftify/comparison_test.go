@@ -30,7 +30,7 @@ func TestComparisonNamesTests(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	named := regexp.MustCompile("`(Test\\w+)`").FindAllStringSubmatch(string(text), -1)
+	named := regexp.MustCompile("`(Test\\w+)[`/]").FindAllStringSubmatch(string(text), -1)
 	if len(named) < 20 {
 		t.Fatalf("%d tests are named", len(named))
 	}

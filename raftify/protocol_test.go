@@ -52,7 +52,7 @@ func checkNames(part string, tests map[string]bool) (wrong []string) {
 				}
 			}
 		case strings.HasPrefix(name, "Test"):
-			if !tests[name] {
+			if test, _, _ := strings.Cut(name, "/"); !tests[test] { // scripts/docs checks the names of schedules
 				wrong = append(wrong, "no test "+name)
 			}
 		case file != "" && !inFile[name]:
@@ -117,7 +117,7 @@ func TestProtocolNamesExist(t *testing.T) {
 func TestProtocolCheckCanFail(t *testing.T) {
 	tests := map[string]bool{"TestA": true}
 	if wrong := checkNames(
-		"`core/vote.go` `Core.stepVote`, `newer`; `driver/loop.go` `Node.fail`; `none.go`. `TestA`, `TestB`",
+		"`core/vote.go` `Core.stepVote`, `newer`; `driver/loop.go` `Node.Fail`; `none.go`. `TestA`, `TestB`",
 		tests); len(wrong) != 3 {
 		t.Errorf("found %q", wrong)
 	}

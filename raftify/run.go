@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
@@ -96,12 +97,12 @@ func (n *Node) repeat(ctx context.Context, job func(context.Context) error) erro
 				n.log.Warn("the job returned an error after the end of its leadership", "error", err)
 			}
 		case err == nil:
-			pause(ctx, minPause)
+			wait.Sleep(ctx, minPause)
 		default:
 			n.jobFailures.Add(1)
 			n.log.Error("the job failed", "error", err, "retry_in", backoff)
 			n.driver.SetFitness(core.Unfit)
-			pause(ctx, backoff)
+			wait.Sleep(ctx, backoff)
 			backoff = min(2*backoff, maxPause)
 		}
 	}
@@ -125,23 +126,13 @@ func (n *Node) call(lead *driver.Leadership, job func(context.Context) error) er
 	case <-lead.Done():
 	}
 	if !errors.Is(lead.Err(), ErrLeadershipLost) {
-		pause(running, stopGrace)
+		wait.Sleep(running, stopGrace)
 	}
 	n.driver.SetFitness(core.Unable)
-	for pause(running, warnEvery) {
+	for wait.Sleep(running, warnEvery) {
 		n.log.Warn("the job still runs although its context has ended", "token", lead.Token())
 	}
 	return err
-}
-
-// pause waits for d. It returns false if ctx ends first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 type nodeKey struct{}

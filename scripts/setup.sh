@@ -29,6 +29,10 @@ if [ "${CI:-}" = true ] && [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null
 		DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
 			haproxy nginx-light curl jq openssl iproute2 prometheus
 	fi
+	if ! compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || ! hash psql sqlite3 2>/dev/null; then # for the index
+		apt-get update -qq
+		DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends postgresql sqlite3
+	fi
 fi
 
 "$go" mod download

@@ -36,15 +36,27 @@ type Events struct {
 // Hash returns the SHA-256 of a domain line, the height and the encoded events. It covers the events of all earlier
 // blocks, because it covers Previous.
 func (e *Events) Hash() Hash {
-	buf := append(make([]byte, 0, len(eventsDomain)+8+e.size()), eventsDomain...)
-	buf = binary.BigEndian.AppendUint64(buf, uint64(e.Height))
-	return sha256.Sum256(e.append(buf))
+	const piece = 512 // the events of a block may have megabytes, which need not be in memory twice
+	d := sha256.New()
+	buf := append(make([]byte, 0, 2*piece), eventsDomain...)
+	buf = e.appendHead(binary.BigEndian.AppendUint64(buf, uint64(e.Height)))
+	for i := range e.List {
+		if buf = e.List[i].append(buf); len(buf) >= piece {
+			d.Write(buf)
+			buf = buf[:0]
+		}
+	}
+	d.Write(buf)
+	var h Hash
+	d.Sum(h[:0])
+	return h
 }
 
 // Encode returns the events as they are stored, without the height.
-func (e *Events) Encode() []byte { return e.append(make([]byte, 0, e.size())) }
+func (e *Events) Encode() []byte { return e.Append(make([]byte, 0, e.Size())) }
 
-func (e *Events) size() int {
+// Size returns the size of the encoded events in bytes.
+func (e *Events) Size() int {
 	n := 1 + HashBytes + 4
 	for i := range e.List {
 		n += 4 + 2 + len(e.List[i].Type) + 4 + len(e.List[i].Fields)
@@ -52,19 +64,27 @@ func (e *Events) size() int {
 	return n
 }
 
-func (e *Events) append(buf []byte) []byte {
-	buf = append(buf, eventsVersion)
-	buf = append(buf, e.Previous[:]...)
-	buf = binary.BigEndian.AppendUint32(buf, uint32(len(e.List)))
+// Append appends the encoded events, which have Size bytes, to buf.
+func (e *Events) Append(buf []byte) []byte {
+	buf = e.appendHead(buf)
 	for i := range e.List {
-		x := &e.List[i]
-		buf = binary.BigEndian.AppendUint32(buf, x.Tx)
-		buf = binary.BigEndian.AppendUint16(buf, uint16(len(x.Type)))
-		buf = append(buf, x.Type...)
-		buf = binary.BigEndian.AppendUint32(buf, uint32(len(x.Fields)))
-		buf = append(buf, x.Fields...)
+		buf = e.List[i].append(buf)
 	}
 	return buf
+}
+
+func (e *Events) appendHead(buf []byte) []byte {
+	buf = append(buf, eventsVersion)
+	buf = append(buf, e.Previous[:]...)
+	return binary.BigEndian.AppendUint32(buf, uint32(len(e.List)))
+}
+
+func (x *Event) append(buf []byte) []byte {
+	buf = binary.BigEndian.AppendUint32(buf, x.Tx)
+	buf = binary.BigEndian.AppendUint16(buf, uint16(len(x.Type)))
+	buf = append(buf, x.Type...)
+	buf = binary.BigEndian.AppendUint32(buf, uint32(len(x.Fields)))
+	return append(buf, x.Fields...)
 }
 
 // DecodeEvents decodes the output of [Events.Encode] for the block of height h. It returns [ErrTooLarge] or

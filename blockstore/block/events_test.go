@@ -1,8 +1,10 @@
 package block
 
 import (
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"reflect"
 	"testing"
 )
@@ -28,6 +30,18 @@ func TestEventsRoundTrip(t *testing.T) {
 	}
 	if _, err := DecodeEvents(7, append(e.Encode(), 0)); !errors.Is(err, ErrMalformed) {
 		t.Errorf("a trailing byte: %v", err)
+	}
+}
+
+// Hash works in pieces, whose bounds must not matter.
+func TestEventsHashIsThatOfTheEncoding(t *testing.T) {
+	e := testEvents()
+	for n := range 60 {
+		e.List = append(e.List, Event{Tx: 9, Type: "t", Fields: fmt.Appendf(nil, `{"a":"%*s"}`, n*n, "")})
+		want := sha256.Sum256(append([]byte(eventsDomain+"\x00\x00\x00\x00\x00\x00\x00\x07"), e.Encode()...))
+		if e.Hash() != want || e.Size() != len(e.Encode()) {
+			t.Fatalf("%d events: hash %s, want %x; size %d", len(e.List), e.Hash(), want, e.Size())
+		}
 	}
 }
 

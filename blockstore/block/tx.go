@@ -4,7 +4,7 @@ import (
 	"crypto/ed25519"
 	"crypto/sha256"
 	"fmt"
-	"sync/atomic"
+	"sync"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 )
@@ -31,17 +31,14 @@ type Tx struct {
 	// Signatures are those of further keys, for an account that has several. With them, Signature may be zero.
 	Signatures []KeySignature
 
-	hash atomic.Pointer[Hash]
+	hashOnce sync.Once
+	hash     Hash
 }
 
 // Hash returns the hash of the payload. It does not cover the signature. The first call computes it.
 func (t *Tx) Hash() Hash {
-	if h := t.hash.Load(); h != nil {
-		return *h
-	}
-	h := hashTx(t.Payload)
-	t.hash.Store(&h) // concurrent calls store the same value
-	return h
+	t.hashOnce.Do(func() { t.hash = hashTx(t.Payload) })
+	return t.hash
 }
 
 // SignedHash returns a hash that covers the payload and the list of signatures. Without a list it is [Tx.Hash].

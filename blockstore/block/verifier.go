@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/oasisprotocol/curve25519-voi/curve"
 	voi "github.com/oasisprotocol/curve25519-voi/primitives/ed25519"
 	"github.com/oasisprotocol/curve25519-voi/primitives/ed25519/extra/cache"
 )
@@ -30,10 +31,11 @@ type Check struct {
 }
 
 // Verifier verifies the signatures of transactions, many at a time. A signature in a batch of [MaxBatch] takes less
-// than half the time of a single one. The Verifier also remembers the keys that have signed most recently, whose
-// signatures take a fifth less time. It is safe for concurrent use.
+// than half the time of a single one. The Verifier also remembers keys that have signed lately, whose signatures take a
+// fifth less time. It is safe for concurrent use.
 type Verifier struct {
-	keys *cache.Verifier
+	keys    *cache.Verifier
+	batches sync.Pool // of empty *voi.BatchVerifier
 
 	mu      sync.Mutex
 	free    int       // number of further shared batches that may run now
@@ -50,8 +52,44 @@ type waiter struct {
 
 // NewVerifier returns a Verifier that remembers up to n keys, with about 1.6 KB for each.
 func NewVerifier(n int) *Verifier {
-	// Shared batches get half of the cores. The other half reads the requests that fill the next batch.
-	return &Verifier{keys: cache.NewVerifier(cache.NewLRUCache(n)), free: max(1, runtime.GOMAXPROCS(0)/2)}
+	return &Verifier{
+		keys:    cache.NewVerifier(newKeyCache(n)),
+		batches: sync.Pool{New: func() any { return voi.NewBatchVerifierWithCapacity(MaxBatch) }},
+		// Shared batches get half of the cores. The other half reads the requests that fill the next batch.
+		free: max(1, runtime.GOMAXPROCS(0)/2),
+	}
+}
+
+// keyCache holds keys in the form that verification uses. When it is full it drops a random key. The library's cache
+// drops the least recently used one, and for that it allocates at every hit.
+type keyCache struct {
+	mu    sync.Mutex
+	limit int
+	keys  map[curve.CompressedEdwardsY]*voi.ExpandedPublicKey
+}
+
+func newKeyCache(limit int) *keyCache {
+	return &keyCache{limit: limit, keys: map[curve.CompressedEdwardsY]*voi.ExpandedPublicKey{}}
+}
+
+// Get implements [cache.Cache].
+func (c *keyCache) Get(key *curve.CompressedEdwardsY) *voi.ExpandedPublicKey {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.keys[*key]
+}
+
+// Put implements [cache.Cache].
+func (c *keyCache) Put(key *curve.CompressedEdwardsY, expanded *voi.ExpandedPublicKey) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for other := range c.keys {
+		if len(c.keys) < c.limit {
+			break
+		}
+		delete(c.keys, other)
+	}
+	c.keys[*key] = expanded
 }
 
 // Verify sets Valid in all checks, on the calling goroutine. An invalid signature makes its batch about three times as
@@ -142,7 +180,7 @@ func (v *Verifier) verifyTogether(calls ...[]Check) {
 	}
 	var batch *voi.BatchVerifier
 	if n >= minBatch {
-		batch = voi.NewBatchVerifierWithCapacity(n)
+		batch = v.batches.Get().(*voi.BatchVerifier)
 	}
 	var message []byte // the library hashes it at once
 	for _, checks := range calls {
@@ -160,6 +198,7 @@ func (v *Verifier) verifyTogether(calls ...[]Check) {
 		return
 	}
 	_, valid := batch.Verify(nil) // nil: the coefficients come from crypto/rand
+	v.batches.Put(batch.Reset())
 	for _, checks := range calls {
 		for i := range checks {
 			checks[i].Valid = valid[i]

@@ -9,7 +9,9 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/oasisprotocol/curve25519-voi/curve"
 	"github.com/oasisprotocol/curve25519-voi/curve/scalar"
+	voi "github.com/oasisprotocol/curve25519-voi/primitives/ed25519"
 )
 
 // Kinds of checks that drawCheck makes.
@@ -137,6 +139,16 @@ func TestWaitingCallsShareBatches(t *testing.T) {
 			t.Errorf("valid: %v, %d free turns", alone[0].Valid, v.free)
 		}
 	})
+}
+
+func TestKeyCacheIsBounded(t *testing.T) {
+	c := newKeyCache(8)
+	for i := range 100 {
+		key, expanded := &curve.CompressedEdwardsY{byte(i)}, new(voi.ExpandedPublicKey)
+		if c.Put(key, expanded); c.Get(key) != expanded || len(c.keys) != min(i+1, 8) {
+			t.Fatalf("key %d is missing, or %d keys are the wrong number", i, len(c.keys))
+		}
+	}
 }
 
 func BenchmarkVerify(b *testing.B) {

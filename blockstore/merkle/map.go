@@ -26,6 +26,8 @@ type Map struct {
 	updates  int   // in this epoch
 	newBytes int64 // estimated size of the nodes that this epoch added
 	retired  *retiredNodes
+
+	replacedBytes int64 // see ReplacedBytes
 }
 
 // Option configures a map and all maps that descend from it.
@@ -117,10 +119,19 @@ func (m *Map) rootRef() (ref, bool) { return ref{link: m.root}, m.root != nil }
 // Range calls fn for each entry with from <= key < to, in byte order, until fn returns false. A nil bound is open. The
 // caller must not modify key and value; the key is valid only during the call.
 func (m *Map) Range(from, to []byte, fn func(k, v []byte) bool) error {
+	return m.walkRange(from, to, false, fn)
+}
+
+// RangeBack is [Map.Range] in the opposite order: it begins with the greatest key below to.
+func (m *Map) RangeBack(from, to []byte, fn func(k, v []byte) bool) error {
+	return m.walkRange(from, to, true, fn)
+}
+
+func (m *Map) walkRange(from, to []byte, back bool, fn func(k, v []byte) bool) error {
 	if m.root == nil {
 		return nil
 	}
-	w := rangeWalk{tree: m.tree, from: nibbles(from), to: nibbles(to), open: to == nil, fn: fn}
+	w := rangeWalk{tree: m.tree, from: nibbles(from), to: nibbles(to), open: to == nil, back: back, fn: fn}
 	_, err := w.visit(ref{link: m.root})
 	return err
 }
@@ -130,6 +141,7 @@ type rangeWalk struct {
 	tree     *tree
 	from, to []byte // nibbles
 	open     bool   // no upper bound
+	back     bool   // from the greatest key to the least
 	fn       func(k, v []byte) bool
 	at       []byte // nibbles of the current node
 	key      []byte // packed form of at
@@ -147,21 +159,32 @@ func (w *rangeWalk) visit(r ref) (bool, error) {
 		w.at = append(w.at, own.at(i))
 	}
 	if !w.open && bytes.Compare(w.at, w.to) >= 0 {
-		return false, nil // all keys from here on are above the range
+		return w.back, nil // all keys here are above the range
 	}
 	if bytes.Compare(w.at, w.from[:min(len(w.from), len(w.at))]) < 0 {
-		return true, nil // all keys here are below the range
+		return !w.back, nil // all keys here are below the range
 	}
-	if n.hasValue && bytes.Compare(w.at, w.from) >= 0 && !w.fn(w.pack(), n.value()) {
+	inRange := n.hasValue && bytes.Compare(w.at, w.from) >= 0
+	if inRange && !w.back && !w.fn(w.pack(), n.value()) {
 		return false, nil
 	}
-	for nibble, child := range n.children() {
+	for nibble := range byte(16) {
+		if w.back {
+			nibble = 15 - nibble
+		}
+		child, ok := n.child(nibble)
+		if !ok {
+			continue
+		}
 		w.at = append(w.at, nibble)
 		more, err := w.visit(child)
 		if !more || err != nil {
 			return false, err
 		}
 		w.at = w.at[:len(w.at)-1]
+	}
+	if inRange && w.back { // the key of a node is less than those of its children
+		return w.fn(w.pack(), n.value()), nil
 	}
 	return true, nil
 }

@@ -125,6 +125,16 @@ func check(t *testing.T, rng *rand.Rand, m *Map, want map[string]string) {
 	if !slices.Equal(got, expect) {
 		t.Fatalf("Range(%x, %x) = %q, want %q", from, to, got, expect)
 	}
+	got = nil
+	if err := m.RangeBack(from, to, func(k, v []byte) bool {
+		got = append(got, string(k)+"="+string(v))
+		return true
+	}); err != nil {
+		t.Fatal(err)
+	}
+	if slices.Reverse(got); !slices.Equal(got, expect) {
+		t.Fatalf("RangeBack(%x, %x) reversed = %q, want %q", from, to, got, expect)
+	}
 	var all []Change
 	for k, v := range want { // Go's map order is random
 		all = append(all, Change{Key: []byte(k), Value: []byte(v)})

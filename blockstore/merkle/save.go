@@ -36,6 +36,10 @@ func (m *Map) Frozen() bool { return m.frozen }
 // NewBytes estimates the memory of the nodes that are new since the last frozen map.
 func (m *Map) NewBytes() int64 { return m.newBytes }
 
+// ReplacedBytes estimates the memory of all nodes that the updates of this lineage have replaced before they were
+// stored. The difference to an older map is the memory that only the maps before this one keep alive.
+func (m *Map) ReplacedBytes() int64 { return m.replacedBytes }
+
 // CachedBytes returns the size of the cache of stored nodes, which all maps of one lineage share. [WithCacheBytes]
 // limits it.
 func (m *Map) CachedBytes() int64 { return m.tree.cache.bytes() }

@@ -42,6 +42,7 @@ func (m *Map) Update(changes []Change) (*Map, error) {
 		return m, nil
 	}
 	next.newBytes += e.newBytes
+	next.replacedBytes = m.replacedBytes + e.replaced
 	if len(e.retired.ids)+len(e.retired.links) > 0 {
 		stale := e.retired // a copy, because a pointer into e would keep all of e in memory
 		stale.before = m.retired
@@ -78,6 +79,7 @@ type updater struct {
 	tree     *tree
 	epoch    uint64
 	newBytes int64
+	replaced int64 // bytes of retired nodes that are not stored
 	retired  retiredNodes
 	buf      []byte // scratch
 }
@@ -112,7 +114,9 @@ func (u *updater) retire(r ref, n *node) {
 	case r.link.epoch < u.epoch:
 		r.link.replaced.Store(true)
 		u.retired.links = append(u.retired.links, r.link)
+		u.replaced += n.cost()
 	default:
+		u.replaced += n.cost()
 		u.newBytes -= n.cost()
 	}
 }

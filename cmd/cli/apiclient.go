@@ -128,8 +128,7 @@ type adminFlags struct {
 
 func (f *adminFlags) add(cmd *cobra.Command, p *program) {
 	f.program = p
-	addConfig(cmd, &f.config)
-	cobra.CheckErr(cmd.MarkFlagRequired("config"))
+	requireConfig(cmd, &f.config)
 	cmd.Flags().DurationVar(&f.timeout, "timeout", 40*time.Second, "how long to wait for the answer")
 	addJSON(cmd, &f.asJSON)
 }

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,6 +24,7 @@ import (
 	"github.com/baton-ha/baton/node/archive"
 	"github.com/baton-ha/baton/node/archive/objectstore"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 func newBlockExportCmd(p *program) *cobra.Command {
@@ -30,8 +32,6 @@ func newBlockExportCmd(p *program) *cobra.Command {
 		folder folderFlags
 		bucket bucketFlags
 		out    string
-		from   uint64
-		to     uint64
 		r      archive.Range
 		asJSON bool
 	)
@@ -46,7 +46,6 @@ func newBlockExportCmd(p *program) *cobra.Command {
 			"nodes may export to the same bucket. With --from it stores existing blocks again. " +
 			bucketHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			r.From, r.To = block.Height(from), block.Height(to)
 			if err := spareKeyFile(out); err != nil {
 				return fmt.Errorf("--out: %w", err)
 			}
@@ -57,31 +56,27 @@ func newBlockExportCmd(p *program) *cobra.Command {
 			if err := p.warnUnsignedIn(cmd, dir); err != nil {
 				return err
 			}
+			var s archive.Summary
 			if objectstore.IsURL(out) {
 				objects, err := bucket.open(cmd, out, folder.config)
 				if err != nil {
 					return err
 				}
-				s, err := p.exportSet(cmd.Context(), objects, bucket.log(cmd), dir, g, r)
-				if err != nil {
+				if s, err = p.exportSet(cmd.Context(), objects, bucket.log(cmd), dir, g, r); err != nil {
 					return fmt.Errorf("%s: %w", out, err)
 				}
-				return printTransfer(cmd, "exported", newTransferResult(out, &s), asJSON)
-			}
-			s, err := p.exportTo(cmd.Context(), out, dir, g, r)
-			if err != nil {
+			} else if s, err = p.exportTo(cmd.Context(), out, dir, g, r); err != nil {
 				return err
 			}
-			return printTransfer(cmd, "exported", newTransferResult(out, &s), asJSON)
+			return printTransfer(cmd, "exported", out, &s, nil, asJSON)
 		},
 	}
 	folder.add(cmd, p)
 	bucket.add(cmd, p)
-	cmd.Flags().StringVar(&out, "out", "", "file to write, or s3://BUCKET/PREFIX")
-	cobra.CheckErr(cmd.MarkFlagRequired("out"))
-	cmd.Flags().Uint64Var(&from, "from", 0,
+	requireString(cmd, &out, "out", "file to write, or s3://BUCKET/PREFIX")
+	cmd.Flags().Uint64Var((*uint64)(&r.From), "from", 0,
 		"first height (default: the first stored block; with --state the newest stored state)")
-	cmd.Flags().Uint64Var(&to, "to", 0, "last height (default: the newest final block)")
+	cmd.Flags().Uint64Var((*uint64)(&r.To), "to", 0, "last height (default: the newest final block)")
 	cmd.Flags().BoolVar(&r.State, "state", false, "start with a stored state")
 	addJSON(cmd, &asJSON)
 	return cmd
@@ -111,12 +106,12 @@ func (p *program) exportTo(ctx context.Context, out, dataDir string, g *chain.Ge
 }
 
 // export writes an archive of a data folder. If the folder is in use, the running node writes the archive.
-func (p *program) export(ctx context.Context, w io.Writer, dataDir string, g *chain.Genesis,
+func (p *program) export(ctx context.Context, f *os.File, dataDir string, g *chain.Genesis,
 	r archive.Range,
 ) (s archive.Summary, err error) {
 	reader, err := blockstore.OpenReader(nil, dataDir)
 	if errors.Is(err, blockstore.ErrInUse) {
-		return exportRunning(ctx, w, dataDir, r)
+		return exportRunning(ctx, f, dataDir, r)
 	}
 	if err != nil {
 		return s, err
@@ -125,7 +120,7 @@ func (p *program) export(ctx context.Context, w io.Writer, dataDir string, g *ch
 	if _, err := p.storedGenesis(reader, g); err != nil {
 		return s, fmt.Errorf("%s: %w", dataDir, err)
 	}
-	buf := bufio.NewWriterSize(w, 1<<20)
+	buf := bufio.NewWriterSize(f, 1<<20)
 	if s, err = archive.Export(ctx, buf, reader, folderSigners(reader, g), r); err != nil {
 		return s, err
 	}
@@ -149,14 +144,13 @@ func runningGenesis(ctx context.Context, dataDir string) (block.Hash, error) {
 
 // exportRunning requests an archive from a running node. It reads the archive like an import, to detect that it is
 // incomplete.
-func exportRunning(ctx context.Context, w io.Writer, dataDir string, r archive.Range) (archive.Summary, error) {
+func exportRunning(ctx context.Context, f *os.File, dataDir string, r archive.Range) (archive.Summary, error) {
 	body, err := api.AdminExport(ctx, dataDir, uint64(r.From), uint64(r.To), r.State)
 	if err != nil {
 		return archive.Summary{}, err
 	}
 	defer body.Close() //nolint:errcheck // only read from
-	count := new(byteCount)
-	a, err := archive.NewReader(bufio.NewReaderSize(io.TeeReader(body, io.MultiWriter(w, count)), 1<<20))
+	a, err := archive.NewReader(bufio.NewReaderSize(io.TeeReader(body, f), 1<<20))
 	if err != nil {
 		return archive.Summary{}, err
 	}
@@ -166,8 +160,8 @@ func exportRunning(ctx context.Context, w io.Writer, dataDir string, r archive.R
 		e, err := a.Next()
 		switch {
 		case errors.Is(err, io.EOF):
-			s.Bytes = int64(*count)
-			return s, nil
+			s.Bytes, err = f.Seek(0, io.SeekCurrent)
+			return s, err
 		case err != nil:
 			return s, fmt.Errorf("the node stopped sending (see its log): %w", err)
 		case e.Block == nil:
@@ -177,13 +171,6 @@ func exportRunning(ctx context.Context, w io.Writer, dataDir string, r archive.R
 			s.Transactions += uint64(len(e.Block.Txs))
 		}
 	}
-}
-
-type byteCount int64
-
-func (c *byteCount) Write(b []byte) (int, error) {
-	*c += byteCount(len(b))
-	return len(b), nil
 }
 
 // exportSet adds the missing blocks of a data folder to an object store. If the folder is in use, it gets them from the
@@ -226,26 +213,19 @@ const exportWait = 10 * time.Second
 // openRunning returns a function that requests archives from the running node of a data folder.
 func openRunning(dataDir string) archive.Open {
 	return func(ctx context.Context, r archive.Range) (io.ReadCloser, error) {
-		const pause = 100 * time.Millisecond
-		for left := exportWait; ; left -= pause {
+		const step = 100 * time.Millisecond
+		for left := exportWait; ; left -= step {
 			body, err := api.AdminExport(ctx, dataDir, uint64(r.From), uint64(r.To), r.State)
-			answer := (*api.Error)(nil)
-			if err == nil || !errors.As(err, &answer) {
+			switch answer, refused := errors.AsType[*api.Error](err); {
+			case !refused:
 				return body, err
-			}
-			switch {
 			case answer.Code == wire.CodeNotFound:
 				return nil, fmt.Errorf("%w: %w", archive.ErrNothing, err)
 			case answer.Code == wire.CodeGone:
 				return nil, fmt.Errorf("%w: %w", blockstore.ErrPruned, err)
 			case answer.Code != wire.CodeOverloaded || left <= 0:
 				return nil, err
-			}
-			timer := time.NewTimer(pause)
-			select {
-			case <-timer.C:
-			case <-ctx.Done():
-				timer.Stop()
+			case !wait.Sleep(ctx, step):
 				return nil, ctx.Err()
 			}
 		}
@@ -291,12 +271,8 @@ func (f *bucketFlags) open(cmd *cobra.Command, url, configFile string) (*objects
 	if err != nil {
 		return nil, err
 	}
-	if f.endpoint != "" {
-		o.Endpoint = f.endpoint
-	}
-	if f.region != "" {
-		o.Region = f.region
-	}
+	o.Endpoint = cmp.Or(f.endpoint, o.Endpoint)
+	o.Region = cmp.Or(f.region, o.Region)
 	b, err := objectstore.Open(url, o, f.log(cmd))
 	if err != nil {
 		return nil, fmt.Errorf("object store: %w", err)
@@ -317,27 +293,22 @@ type transferResult struct {
 	Damaged      []string     `json:"damaged,omitempty"`
 }
 
-func newTransferResult(file string, s *archive.Summary) transferResult {
-	return transferResult{
+// printTransfer prints what an export or an import has done. damaged are the objects that an import has skipped.
+func printTransfer(cmd *cobra.Command, what, file string, s *archive.Summary, damaged []string, asJSON bool) error {
+	result := transferResult{
 		File: file, ChainID: s.ChainID, From: s.From, To: s.To, Blocks: s.Blocks, Transactions: s.Transactions,
-		StateNodes: s.Nodes, Bytes: s.Bytes,
+		StateNodes: s.Nodes, Bytes: s.Bytes, Damaged: damaged,
 	}
-}
-
-func printTransfer(cmd *cobra.Command, what string, m transferResult, asJSON bool) error {
-	if asJSON {
-		return printJSON(cmd, m)
-	}
-	if m.Blocks == 0 && objectstore.IsURL(m.File) {
-		return printf(cmd, "%s: nothing new\n", m.File)
+	if s.Blocks == 0 && objectstore.IsURL(file) {
+		return printResult(cmd, asJSON, result, "%s: nothing new\n", file)
 	}
 	state := ""
-	if m.StateNodes > 0 {
-		state = fmt.Sprintf(", the state of block %d", m.From)
+	if s.Nodes > 0 {
+		state = fmt.Sprintf(", the state of block %d", s.From)
 	}
-	if len(m.Damaged) > 0 {
-		state += ", without damaged objects: " + strings.Join(m.Damaged, ", ")
+	if len(damaged) > 0 {
+		state += ", without damaged objects: " + strings.Join(damaged, ", ")
 	}
-	return printf(cmd, "%s: %s blocks %d to %d of %s, %d transactions%s\n", m.File, what, m.From, m.To, m.ChainID,
-		m.Transactions, state)
+	return printResult(cmd, asJSON, result, "%s: %s blocks %d to %d of %s, %d transactions%s\n", file, what, s.From,
+		s.To, s.ChainID, s.Transactions, state)
 }

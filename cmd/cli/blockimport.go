@@ -57,49 +57,41 @@ func newBlockImportCmd(p *program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if objectstore.IsURL(in) {
-				objects, err := bucket.open(cmd, in, folder.config)
-				if err != nil {
+			var objects archive.Objects
+			var file *os.File
+			switch {
+			case objectstore.IsURL(in):
+				if objects, err = bucket.open(cmd, in, folder.config); err != nil {
 					return err
 				}
-				var damaged []string
-				s, err := p.importFrom(cmd.Context(), dir, g, genesis, func(im *archive.Importer) error {
-					im.TrustRotations(known)
-					damaged, err = archive.NewSet(objects, im.Genesis(), bucket.log(cmd)).Import(cmd.Context(), im,
-						state)
-					return err
-				})
-				if err != nil {
-					return fmt.Errorf("%s: %w", in, err)
-				}
-				m := newTransferResult(in, &s)
-				m.Damaged = damaged
-				return printTransfer(cmd, "imported", m, asJSON)
-			}
-			if state {
+			case state:
 				return errors.New("--state is only for s3:// URLs")
+			default:
+				if file, err = os.Open(in); err != nil {
+					return fmt.Errorf("--in: %w", err)
+				}
+				defer file.Close() //nolint:errcheck // only read from
 			}
-			f, err := os.Open(in)
-			if err != nil {
-				return fmt.Errorf("--in: %w", err)
-			}
-			defer f.Close() //nolint:errcheck // only read from
-			s, err := p.importFrom(cmd.Context(), dir, g, genesis, func(im *archive.Importer) error {
+			var damaged []string
+			s, err := p.importFrom(cmd.Context(), dir, g, genesis, func(im *archive.Importer) (err error) {
 				im.TrustRotations(known)
-				return im.Read(cmd.Context(), bufio.NewReaderSize(f, 1<<20))
+				if file != nil {
+					return im.Read(cmd.Context(), bufio.NewReaderSize(file, 1<<20))
+				}
+				damaged, err = archive.NewSet(objects, im.Genesis(), bucket.log(cmd)).Import(cmd.Context(), im, state)
+				return err
 			})
 			if err != nil {
 				return fmt.Errorf("%s: %w", in, err)
 			}
-			return printTransfer(cmd, "imported", newTransferResult(in, &s), asJSON)
+			return printTransfer(cmd, "imported", in, &s, damaged, asJSON)
 		},
 	}
 	folder.add(cmd, p)
 	bucket.add(cmd, p)
 	keys.add(cmd)
 	cmd.Flags().BoolVar(&state, "state", false, "start with the newest stored state of an object store")
-	cmd.Flags().StringVar(&in, "in", "", "file, or s3://BUCKET/PREFIX, to read")
-	cobra.CheckErr(cmd.MarkFlagRequired("in"))
+	requireString(cmd, &in, "in", "file, or s3://BUCKET/PREFIX, to read")
 	cmd.Flags().StringVar(&genesisHash, "genesis-hash", "",
 		"hash of block 0, for a program without the chain's first version")
 	addJSON(cmd, &asJSON)

@@ -1,11 +1,10 @@
 package cli
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"time"
 
@@ -14,16 +13,18 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/bridge"
 	"github.com/baton-ha/baton/node/bridge/evm"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/raftify/strictjson"
+	"github.com/baton-ha/baton/node/client"
 )
 
 func newBridgeCmd(p *program) *cobra.Command {
-	return group("bridge", "Move assets between the chain and an external one",
+	return withChanged(group("bridge", "Move assets between the chain and an external one",
 		newBridgeDeployCmd(p), newBridgeStatusCmd(p), newBridgeAuditCmd(p), newBridgeDepositCmd(p),
-		newBridgeRelayCmd(p), newBridgeRotateCmd(p))
+		newBridgeShowCmd(p), newBridgePinCmd(), newBridgeResolveCmd(p), newBridgeWaitingCmd(),
+		newBridgeRelayCmd(p), newBridgeRotateCmd(p),
+		newBridgeGuardCmd(p, chain.GuardPause), newBridgeGuardCmd(p, chain.GuardResume),
+		newBridgeGuardCmd(p, chain.GuardStop), newBridgeDirectCmd(p), newBridgeFeeCmd(p), newBridgeChangeCmd(p)))
 }
 
 // ether is the name of the external chain's own asset on the command line.
@@ -34,6 +35,9 @@ type externalFlags struct {
 	api  apiFlags
 	name string
 	rpc  []string
+
+	rpcOptional bool
+	finality    string // latest if empty
 }
 
 func (f *externalFlags) add(cmd *cobra.Command, p *program) {
@@ -49,11 +53,11 @@ func addRPC(cmd *cobra.Command, rpc *[]string) {
 
 var errNoBridges = errors.New("the chain has no bridges")
 
-// find returns the bridge of the flags.
-func (f *externalFlags) find(all *wire.Bridges) (*wire.Bridge, error) {
+// findBridge returns the bridge of the flag --name.
+func findBridge(all *wire.Bridges, name string) (*wire.Bridge, error) {
 	var names []string
 	for i := range all.Bridges {
-		if b := &all.Bridges[i]; b.Name == f.name || f.name == "" && len(all.Bridges) == 1 {
+		if b := &all.Bridges[i]; b.Name == name || name == "" && len(all.Bridges) == 1 {
 			return b, nil
 		}
 		names = append(names, all.Bridges[i].Name)
@@ -61,22 +65,67 @@ func (f *externalFlags) find(all *wire.Bridges) (*wire.Bridge, error) {
 	switch {
 	case len(names) == 0:
 		return nil, errNoBridges
-	case f.name == "":
+	case name == "":
 		return nil, fmt.Errorf("--name is missing: the chain has the bridges %s", strings.Join(names, ", "))
 	}
-	return nil, fmt.Errorf("--name is %q: want one of %s", f.name, strings.Join(names, ", "))
+	return nil, fmt.Errorf("--name is %q: want one of %s", name, strings.Join(names, ", "))
 }
 
-// external returns a client for the contract of a bridge. key pays for transactions and may be nil.
-func (f *externalFlags) external(b *wire.Bridge, chainID string, key *ethsig.PrivateKey) (*evm.Client, error) {
-	contract, err := ethsig.ParseAddress(b.Contract)
-	if err != nil {
-		return nil, fmt.Errorf("the node's answer: contract %q: %w", b.Contract, err)
+// bothChains has the clients of a command that works on a bridge.
+type bothChains struct {
+	chain    *client.Client
+	bridge   *wire.Bridge // as it was at the start
+	external *evm.Client  // of its contract, nil without --rpc
+}
+
+// open returns the clients of the flags, and a context with their timeout. payer may be nil. done closes all of them.
+func (f *externalFlags) open(cmd *cobra.Command, payer *ethsig.PrivateKey,
+) (ctx context.Context, c *bothChains, done func(), err error) {
+	c = &bothChains{}
+	var end func()
+	if ctx, c.chain, end, err = f.api.open(cmd.Context()); err != nil {
+		return nil, nil, nil, err
 	}
-	return evm.New(evm.Config{
-		URLs: f.rpc, ChainID: b.ChainID, Chain: chainID, Contract: contract, Finality: "latest",
-		Key: key,
-	})
+	var contract ethsig.Address
+	if c.bridge, contract, err = c.readBridge(ctx, f.name); err == nil && (len(f.rpc) > 0 || !f.rpcOptional) {
+		c.external, err = evm.New(evm.Config{
+			URLs: f.rpc, ChainID: c.bridge.ChainID, Contract: contract, Finality: cmp.Or(f.finality, "latest"),
+			Key: payer,
+		})
+	}
+	if err != nil {
+		end()
+		return nil, nil, nil, err
+	}
+	if c.external == nil {
+		return ctx, c, end, nil
+	}
+	return ctx, c, func() { c.external.Close(); end() }, nil
+}
+
+// readBridge returns a bridge as the node has it now, and its contract.
+func (c *bothChains) readBridge(ctx context.Context, name string) (b *wire.Bridge, contract ethsig.Address, err error) {
+	all, err := c.chain.Bridges(ctx)
+	if err == nil {
+		b, err = findBridge(&all, name)
+	}
+	if err != nil {
+		return nil, contract, err
+	}
+	if contract, err = ethsig.ParseAddress(b.Contract); err != nil {
+		err = fmt.Errorf("the node's answer: contract %q: %w", b.Contract, err)
+	}
+	return b, contract, err
+}
+
+// bridges returns the bridges of the chain.
+func (f *apiFlags) bridges(ctx context.Context) (wire.Bridges, error) {
+	ctx, c, done, err := f.open(ctx)
+	if err != nil {
+		return wire.Bridges{}, err
+	}
+	defer done()
+	return c.Bridges(ctx)
 }
 
 func newBridgeStatusCmd(p *program) *cobra.Command {
@@ -87,19 +136,11 @@ func newBridgeStatusCmd(p *program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "status --api URL[,URL..] | --config FILE", Short: "Show the bridges of the chain", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			ctx, c, done, err := api.open(cmd.Context())
+			all, err := api.bridges(cmd.Context())
 			if err != nil {
 				return err
 			}
-			defer done()
-			all, err := c.Bridges(ctx)
-			if err != nil {
-				return err
-			}
-			if asJSON {
-				return printJSON(cmd, all)
-			}
-			return printf(cmd, "%s", describeBridges(&all))
+			return printResult(cmd, asJSON, all, "%s", describeBridges(&all))
 		},
 	}
 	api.add(cmd, p, true, 10*time.Second)
@@ -120,20 +161,26 @@ func describeBridges(all *wire.Bridges) string {
 		for _, a := range b.Assets {
 			line("  %s: %s in accounts, %s in open withdrawals", a.Asset, a.Supply, a.Open)
 		}
-		if b.Version < all.Version {
+		out.WriteString(describeStop(b))
+		out.WriteString(describeGuard(b))
+		if b.Version != all.Version {
 			line("  the chain has version %d of the keys, the contract had version %d at its last executed event",
 				all.Version, b.Version)
 		}
 		for _, l := range b.Listeners {
 			line("  listener %s has attested event %d", l.PublicKey, l.Attested)
+			if l.Outvoted > 0 {
+				line("    it has voted against the others on event %d", l.Outvoted)
+			}
 		}
 	}
-	return out.String()
+	return out.String() + describeNewKeys(all)
 }
 
 func newBridgeDeployCmd(p *program) *cobra.Command {
 	var (
 		opts      config.BridgeOptions
+		providers providerFlags
 		key       string
 		assets    []string
 		feeTo     string
@@ -141,6 +188,7 @@ func newBridgeDeployCmd(p *program) *cobra.Command {
 		timeout   time.Duration
 		withdraws map[string]string
 		fees      map[string]string
+		limits    limitFlags
 	)
 	cmd := &cobra.Command{
 		Use:   "deploy --dir DIR --name NAME --rpc URL --key FILE --asset NAME=native|0xTOKEN ...",
@@ -161,8 +209,14 @@ func newBridgeDeployCmd(p *program) *cobra.Command {
 			if opts.Bridge.Assets, err = parseAssets(assets, withdraws, fees); err != nil {
 				return err
 			}
+			if opts.RPC, err = providers.byRole(opts.Link.RPC); err != nil {
+				return err
+			}
+			if err := limits.applyToNew(&opts.Bridge); err != nil {
+				return err
+			}
 			if feeTo != "" {
-				if opts.Bridge.FeeAccount, err = chain.ParsePublicKey(feeTo); err != nil {
+				if opts.Bridge.FeeAccount, err = chain.ParseAccount(feeTo); err != nil {
 					return fmt.Errorf("--fee-account: %w", err)
 				}
 			}
@@ -171,7 +225,9 @@ func newBridgeDeployCmd(p *program) *cobra.Command {
 			if opts.Bridge.ChainID, err = evm.ChainID(ctx, opts.Link.RPC); err != nil {
 				return fmt.Errorf("--rpc: %w", err)
 			}
+			var warning string
 			opts.Deploy = func(chainID string, sets chain.BridgeSets) (ethsig.Address, uint64, error) {
+				warning = quorumWarning(sets.ApproverQuorum, len(sets.Approvers))
 				c, err := evm.New(evm.Config{
 					URLs: opts.Link.RPC, ChainID: opts.Bridge.ChainID, Chain: chainID,
 					Key: payer,
@@ -186,32 +242,25 @@ func newBridgeDeployCmd(p *program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if asJSON {
-				return printJSON(cmd, res)
-			}
-			if err := printf(cmd, "contract %s of bridge %s is in block %d; start its roles with\n", res.Contract,
-				res.Name, res.Start); err != nil {
-				return err
-			}
-			for _, path := range res.Configs {
-				if err := printf(cmd, "  %s run --config %s\n", p.Program, path); err != nil {
-					return err
-				}
-			}
-			return nil
+			return printResult(cmd, asJSON, res,
+				"contract %s of bridge %s is in block %d; start its roles with\n%s%s%s", res.Contract, res.Name,
+				res.Start, lines(fmt.Sprintf("  %s run --config ", p.Program), res.Configs),
+				deployAdvice(&opts.Bridge, res.Submitters), warning)
 		},
 	}
+	limits.add(cmd, 24*time.Hour)
 	f := cmd.Flags()
 	f.StringVar(&opts.Dir, "dir", "", "folder that init has written (required)")
 	f.StringVar(&opts.Bridge.Name, "name", "", "name of the bridge (required)")
 	addRPC(cmd, &opts.Link.RPC)
+	providers.add(cmd)
 	addKey(cmd, &key)
 	f.StringArrayVar(&assets, "asset", nil,
 		"NAME=native for Ether, or NAME=0xADDRESS for an ERC-20 token; may be repeated (required)")
 	f.StringToStringVar(&withdraws, "min-withdraw", nil,
 		"NAME=AMOUNT: smallest withdrawal of an asset; the submitters pay gas for each (required for every asset)")
 	f.StringToStringVar(&fees, "fee", nil, "NAME=AMOUNT: fee of a withdrawal (default: 0)")
-	f.StringVar(&feeTo, "fee-account", "", "account that receives the fees (default: that of the processors)")
+	f.StringVar(&feeTo, "fee-account", "", "account that holds the fees of open withdrawals (default: the processors')")
 	f.Uint32Var(&opts.Bridge.PayGas, "pay-gas", 300_000, "gas that the receiver of a payment may use")
 	f.StringVar(&opts.Link.Finality, "finality", "finalized",
 		"blocks that count: finalized, safe, latest, or a number of confirmations")
@@ -232,8 +281,7 @@ func parseAssets(list []string, withdraws, fees map[string]string) ([]chain.Brid
 			text = def
 		}
 		if text == "" {
-			return chain.Amount{}, fmt.Errorf("%s has no amount for %s: it cannot be changed later, so choose it", flag,
-				name)
+			return chain.Amount{}, fmt.Errorf("%s has no amount for %s: choose one that is worth the gas", flag, name)
 		}
 		delete(by, name)
 		a, err := chain.ParseAmount(text)
@@ -270,90 +318,30 @@ func parseAssets(list []string, withdraws, fees map[string]string) ([]chain.Brid
 	return assets, nil
 }
 
-func newBridgeAuditCmd(p *program) *cobra.Command {
-	var (
-		to     externalFlags
-		asJSON bool
-	)
-	cmd := &cobra.Command{
-		Use:   "audit --api URL[,URL..] | --config FILE --rpc URL",
-		Short: "Compare the assets on the chain with what the contract holds", Args: cobra.NoArgs,
-		Long: "audit reads both chains, and sums up the accounts, the open withdrawals and the events that the\n" +
-			"chain has not executed yet. The exit status is 1 if the contract holds too little of an asset,\n" +
-			"or has another history of events than the chain.",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			ctx, c, b, done, err := to.open(cmd)
-			if err != nil {
-				return err
-			}
-			defer done()
-			contract, err := to.external(b, "", nil)
-			if err != nil {
-				return err
-			}
-			defer contract.Close()
-			a, err := bridge.NewAudit(ctx, c, b.Name, contract)
-			if err != nil {
-				return fmt.Errorf("audit: %w", err)
-			}
-			if asJSON {
-				err = printJSON(cmd, a)
-			} else {
-				err = printAudit(cmd, a)
-			}
-			if err == nil && !a.Backed {
-				err = fmt.Errorf("bridge %s: the contract holds too little", a.Bridge)
-			}
-			return err
-		},
-	}
-	to.add(cmd, p)
-	addJSON(cmd, &asJSON)
-	return cmd
-}
-
-func printAudit(cmd *cobra.Command, a *bridge.Audit) error {
-	if err := printf(cmd, "bridge %s: block %d of the chain has executed event %d of %d\n", a.Bridge, a.Height,
-		a.Executed, a.Events); err != nil {
-		return err
-	}
-	for _, x := range a.Assets {
-		result := "backed"
-		if x.Missing != "0" {
-			result = x.Missing + " are missing"
-		}
-		err := printf(cmd,
-			"  %s: the contract holds %s for %s in accounts, %s in open withdrawals, %s deposited and %s paid "+
-				"meanwhile: %s\n",
-			x.Asset, x.Held, x.Supply, x.Open, x.Deposited, x.Paid, result)
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 func newBridgeRotateCmd(p *program) *cobra.Command {
 	var (
 		tx   txFlags
 		sets string
+		rpc  []string
+		code string
 	)
 	cmd := &cobra.Command{
 		Use:   "rotate --api URL[,URL..] --genesis FILE --key FILE --sets FILE",
 		Short: "Vote to replace the keys of the bridges", Args: cobra.NoArgs,
 		Long: "rotate votes for new keys, as the processor (keys/bridge.json), a listener or an approver. They\n" +
 			"take effect when two of these three groups have voted for the same keys, and submitters then\n" +
-			"send them to the contracts. A vote cannot be taken back: it counts until some keys have taken\n" +
-			"effect. All voters use the same file:\n\n" +
+			"send them to the contracts. A vote counts until some keys have taken effect. With a delay, the\n" +
+			"keys wait for it, and two groups can take them back by voting for the present keys. All voters\n" +
+			"use the same file. With \"version\":N in it, a node cannot get a vote for another version:\n\n" +
 			`  {"processor":"<64 hex>","listeners":{"quorum":2,"public_keys":["<64 hex>",...]},"approvers":{...}}` +
 			"\n\n" +
 			txLong,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			g, err := config.LoadGenesis(tx.genesis)
+			g, err := bridgeGenesis(cmd, tx.genesis)
 			if err != nil {
-				return fmt.Errorf("--genesis: %w", err)
+				return err
 			}
-			m, err := readSets(sets)
+			file, err := readSetsFile("--sets", sets)
 			if err != nil {
 				return err
 			}
@@ -361,53 +349,40 @@ func newBridgeRotateCmd(p *program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			ctx, c, done, err := tx.api.open(cmd.Context())
-			if err != nil {
-				return err
-			}
-			now, err := c.Bridges(ctx)
-			done()
+			now, err := tx.api.bridges(cmd.Context())
 			if err != nil {
 				return err
 			}
 			if len(now.Bridges) == 0 {
 				return errNoBridges
 			}
-			m.Version = now.Version + 1
-			for i := range g.Bridges {
-				name := g.Bridges[i].Name
-				digest, err := g.RotateDigest(name, m)
-				if err != nil {
-					return err
-				}
-				m.Signatures = append(m.Signatures, chain.RotateSignature{Bridge: name, Signature: key.Sign(digest)})
-			}
-			text, err := json.Marshal(m)
-			if err != nil {
+			if err := confirmBridges(g, &now); err != nil {
 				return err
 			}
-			return tx.send(cmd, text)
+			if err := file.verify(cmd.Context(), g, now.Version+1, rpc, code); err != nil {
+				return err
+			}
+			for i := range now.Bridges { // a refusal would let lying listeners prevent their replacement
+				if b := &now.Bridges[i]; b.Version > now.Version {
+					cmd.PrintErrf("warning: the contract of %s has used this version, so the vote cannot reach it: "+
+						"vote only for the keys that it has\n", b.Name)
+				}
+			}
+			cmd.PrintErr(quorumWarning(file.Approvers.Quorum, len(file.Approvers.PublicKeys)))
+			m := file.message()
+			m.Version = now.Version + 1
+			for i := range g.Bridges {
+				b := &g.Bridges[i]
+				signature := key.Sign(m.Digest(g.ChainID, b))
+				m.Signatures = append(m.Signatures, chain.RotateSignature{Bridge: b.Name, Signature: signature})
+			}
+			return tx.vote(cmd, m, chain.EventBridgeAnnounced, chain.EventBridgeRotated)
 		},
 	}
 	tx.add(cmd, p)
-	cmd.Flags().StringVar(&sets, "sets", "", "file with the new keys (required)")
+	cmd.Flags().StringVar(&sets, "sets", "", "file with the new keys, or one of bridge change (required)")
+	cmd.Flags().StringSliceVar(&rpc, "rpc", nil, "URL of a node of the external chain, to verify a new contract")
+	addCode(cmd, &code)
 	cobra.CheckErr(errors.Join(cmd.MarkFlagRequired("sets"), cmd.MarkFlagRequired("genesis")))
 	return cmd
-}
-
-// readSets reads the file of --sets.
-func readSets(path string) (*chain.RotateMessage, error) {
-	data, err := os.ReadFile(path)
-	if err != nil {
-		return nil, fmt.Errorf("--sets: %w", err)
-	}
-	var file struct {
-		Processor chain.PublicKey `json:"processor"`
-		Listeners chain.SignerSet `json:"listeners"`
-		Approvers chain.SignerSet `json:"approvers"`
-	}
-	if err := strictjson.Decode(data, &file); err != nil {
-		return nil, fmt.Errorf("--sets %s: %w", path, err)
-	}
-	return &chain.RotateMessage{Processor: file.Processor, Listeners: file.Listeners, Approvers: file.Approvers}, nil
 }

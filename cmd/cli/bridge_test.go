@@ -6,8 +6,21 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/bridge"
 	"github.com/baton-ha/baton/node/chain"
 )
+
+// A vote accepts all earlier resolutions, so the voter has to know their number.
+func TestResolveCountsEarlierOnes(t *testing.T) {
+	const loss = "0x00000000000000000000000000000000000000aa"
+	if _, err := resolution(&bridge.Audit{}, 0, 0, loss, nil); err != nil {
+		t.Error(err)
+	}
+	_, err := resolution(&bridge.Audit{}, 0, 1, loss, nil)
+	if err == nil || !strings.Contains(err.Error(), "the chain has executed 0 resolutions") {
+		t.Errorf("a vote with another number: %v", err)
+	}
+}
 
 func TestBridgeStatus(t *testing.T) {
 	all := wire.Bridges{Height: 9, Version: 2, Bridges: []wire.Bridge{{
@@ -24,6 +37,8 @@ func TestBridgeStatus(t *testing.T) {
 	all.Bridges[0].Version = 1 // after a rotation
 	mustHave(t, good(t, "bridge", "status", "--api", url),
 		"the chain has version 2 of the keys, the contract had version 1 at its last executed event\n")
+	all.Bridges[0].Version = 3 // after an order without the chain
+	mustHave(t, good(t, "bridge", "status", "--api", url), "version 2 of the keys, the contract had version 3")
 	all.Bridges = nil
 	mustHave(t, good(t, "bridge", "status", "--api", url), "the chain has no bridges\n")
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -21,28 +20,11 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/bridge/devchain"
+	"github.com/baton-ha/baton/node/bridge/evm"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/raftify/wait"
 )
-
-// open returns the bridge of the flags, and a client for the chain.
-func (f *externalFlags) open(cmd *cobra.Command) (ctx context.Context, c *client.Client, b *wire.Bridge, done func(),
-	err error,
-) {
-	ctx, c, done, err = f.api.open(cmd.Context())
-	if err != nil {
-		return nil, nil, nil, nil, err
-	}
-	all, err := c.Bridges(ctx)
-	if err == nil {
-		b, err = f.find(&all)
-	}
-	if err != nil {
-		done()
-		return nil, nil, nil, nil, err
-	}
-	return ctx, c, b, done, nil
-}
 
 func newBridgeDepositCmd(p *program) *cobra.Command {
 	var (
@@ -52,7 +34,7 @@ func newBridgeDepositCmd(p *program) *cobra.Command {
 		sum, genesis   string
 	)
 	cmd := &cobra.Command{
-		Use:   "deposit --api URL --rpc URL --key FILE --asset NAME --amount N [--to PUBKEYHEX] [--genesis FILE]",
+		Use:   "deposit --api URL --rpc URL --key FILE --asset NAME --amount N [--to ACCOUNT] [--genesis FILE]",
 		Short: "Deposit an amount into the contract, for an account of the chain", Args: cobra.NoArgs,
 		Long: "deposit sends an amount from the external account of --key to the contract of a bridge. The\n" +
 			"account --to receives it when the listeners have attested the event. Any wallet can do the same\n" +
@@ -66,32 +48,35 @@ func newBridgeDepositCmd(p *program) *cobra.Command {
 			}
 			receiver := chain.EVMAccount(payer.Address())
 			if account != "" {
-				if receiver, err = chain.ParsePublicKey(account); err != nil {
-					return fmt.Errorf("--to: %w", err)
+				if receiver, err = parseReceiver(account); err != nil {
+					return err
 				}
 			}
 			amount, err := chain.ParseAmount(sum)
 			if err != nil || amount.IsZero() {
 				return fmt.Errorf("--amount is %q: want a whole number above 0", sum)
 			}
-			ctx, _, b, done, err := to.open(cmd)
+			ctx, c, done, err := to.open(cmd, payer)
 			if err != nil {
 				return err
 			}
 			defer done()
+			b := c.bridge
+			if address, ok := receiver.EVMAddress(); ok && address.String() == b.Contract {
+				return fmt.Errorf("--to: %w: it is the contract of the bridge", chain.ErrNoOwner)
+			}
+			if b.Stopped && receiver.String() != b.LossAccount {
+				return fmt.Errorf("bridge %s is stopped: a deposit would wait until `bridge resolve` has ended that",
+					b.Name)
+			}
 			token, err := tokenOf(b, asset)
 			if err == nil && genesis != "" {
-				err = confirmContract(genesis, b, chain.BridgeAsset{Asset: asset, Token: token})
+				err = confirmToken(cmd, genesis, b, asset, token)
 			}
 			if err != nil {
 				return err
 			}
-			external, err := to.external(b, "", payer)
-			if err != nil {
-				return err
-			}
-			defer external.Close()
-			tx, err := external.Deposit(ctx, receiver, token, amount)
+			tx, err := c.external.Deposit(ctx, receiver, token, amount)
 			if err != nil {
 				return fmt.Errorf("deposit: %w", err)
 			}
@@ -101,34 +86,12 @@ func newBridgeDepositCmd(p *program) *cobra.Command {
 	to.add(cmd, p)
 	addKey(cmd, &key)
 	f := cmd.Flags()
-	f.StringVar(&account, "to", "", "account on the chain (default: that of --key)")
-	f.StringVar(&asset, "asset", "", "asset, by its name on the chain (required)")
-	f.StringVar(&sum, "amount", "", "amount, a whole number (required)")
+	f.StringVar(&account, "to", "", "account on the chain: 64 hex digits or a 0x address (default: that of --key)")
+	requireString(cmd, &asset, "asset", "asset, by its name on the chain (required)")
+	requireString(cmd, &sum, "amount", "amount, a whole number (required)")
 	f.StringVar(&genesis, "genesis", "",
 		"genesis.json of the chain, which must have the same contract and token as the node reports")
-	cobra.CheckErr(errors.Join(cmd.MarkFlagRequired("asset"), cmd.MarkFlagRequired("amount")))
 	return cmd
-}
-
-// confirmContract returns an error if the genesis file has another contract or token for the bridge than a node has
-// reported.
-func confirmContract(path string, b *wire.Bridge, asset chain.BridgeAsset) error {
-	g, err := config.LoadGenesis(path)
-	if err != nil {
-		return fmt.Errorf("--genesis: %w", err)
-	}
-	for i := range g.Bridges {
-		at := &g.Bridges[i]
-		sameToken := slices.ContainsFunc(at.Assets, func(a chain.BridgeAsset) bool {
-			return a.Asset == asset.Asset && a.Token == asset.Token
-		})
-		if at.Name == b.Name && at.ChainID == b.ChainID && at.Contract.String() == b.Contract && sameToken {
-			return nil
-		}
-	}
-	return fmt.Errorf(
-		"the node reports contract %s on chain %d and token %s for %s, and %s does not have them: nothing was sent",
-		b.Contract, b.ChainID, asset.Token, asset.Asset, path)
 }
 
 func tokenOf(b *wire.Bridge, asset string) (ethsig.Address, error) {
@@ -156,37 +119,35 @@ func newBridgeRelayCmd(p *program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			ctx, c, b, done, err := to.open(cmd)
+			ctx, c, done, err := to.open(cmd, payer)
 			if err != nil {
 				return err
 			}
 			defer done()
-			w, err := c.Withdrawal(ctx, b.Name, id)
+			w, err := c.chain.Withdrawal(ctx, c.bridge.Name, id)
 			if err != nil {
 				return err
 			}
-			if w.State == wire.WithdrawalClosed {
-				return fmt.Errorf("withdrawal %d is closed already", id)
+			if w.State.Closed() {
+				return fmt.Errorf("withdrawal %d is %s already", id, w.State)
 			}
-			if w.Order == nil {
+			if w.State == wire.WithdrawalOpen {
 				return fmt.Errorf("withdrawal %d has %d approvals, which are too few", id, w.Approvals)
 			}
-			external, err := to.external(b, "", payer)
-			if err != nil {
-				return err
+			if w.Order == nil {
+				return fmt.Errorf("withdrawal %d is approved, but %s", id, unsigned)
 			}
-			defer external.Close()
-			tick := time.NewTicker(time.Second)
-			defer tick.Stop()
 			for {
-				tx, sent := external.Relay(ctx, id, w.Order.Data)
-				paid, err := external.Paid(ctx, id)
+				tx, sent := c.external.Relay(ctx, id, w.Order.Data)
+				paid, err := c.external.Paid(ctx, id)
 				if err == nil && paid {
-					return printf(cmd, "withdrawal %d is paid\n", id)
+					return c.reportEnding(ctx, cmd, id)
 				}
-				select {
-				case <-tick.C:
-				case <-ctx.Done():
+				if evm.Refused(sent, "TooEarly") {
+					return fmt.Errorf("withdrawal %d is above the limit, and waits for the delay: see `bridge waiting`",
+						id)
+				}
+				if !wait.Sleep(ctx, time.Second) {
 					return fmt.Errorf("withdrawal %d is not paid yet (transaction %q): %w", id, tx,
 						errors.Join(ctx.Err(), sent, err))
 				}
@@ -202,10 +163,10 @@ func newBridgeRelayCmd(p *program) *cobra.Command {
 
 func newTxWithdrawCmd(p *program) *cobra.Command {
 	var (
-		tx      txFlags
-		m       chain.WithdrawMessage
-		to, sum string
-		wait    bool
+		tx             txFlags
+		m              chain.WithdrawMessage
+		to, sum, least string
+		follow         bool
 	)
 	cmd := &cobra.Command{
 		Use:   "withdraw --api URL[,URL..] --key FILE --bridge NAME --to 0xADDRESS --asset NAME --amount N [--wait]",
@@ -222,6 +183,9 @@ func newTxWithdrawCmd(p *program) *cobra.Command {
 			if m.Amount, err = chain.ParseAmount(sum); err != nil || m.Amount.IsZero() {
 				return fmt.Errorf("--amount is %q: want a whole number above 0", sum)
 			}
+			if m.MinReceived, err = chain.ParseAmount(least); err != nil {
+				return fmt.Errorf("--min-received is %q: want a whole number", least)
+			}
 			text, err := json.Marshal(m)
 			if err != nil {
 				return err
@@ -232,45 +196,64 @@ func newTxWithdrawCmd(p *program) *cobra.Command {
 				return errNoBridges
 			}
 			if err != nil {
-				return ignoreSaved(err)
+				return ignoreNotSent(err)
 			}
 			out := withdrawn{Receipt: receipt, Result: "open"}
 			if out.ID, err = withdrawalOf(receipt); err != nil {
 				return err
 			}
-			if wait {
+			if follow {
 				if out.Result, err = tx.awaitClosed(cmd.Context(), receipt.Height, m.Bridge, out.ID); err != nil {
 					return fmt.Errorf("withdrawal %d is still open: %w", out.ID, err)
 				}
 			}
-			if tx.asJSON {
-				return printJSON(cmd, out)
-			}
-			return printf(cmd, "withdrawal %d of bridge %s is %s\n", out.ID, m.Bridge, out.Result)
+			return printResult(cmd, tx.asJSON, out, "withdrawal %d of bridge %s is %s\n", out.ID, m.Bridge, out.Result)
 		},
 	}
 	tx.add(cmd, p)
 	f := cmd.Flags()
-	f.StringVar(&m.Bridge, "bridge", "", "name of the bridge (required)")
-	f.StringVar(&to, "to", "", "receiver on the external chain (required)")
-	f.StringVar(&m.Asset, "asset", "", "asset to withdraw (required)")
-	f.StringVar(&sum, "amount", "", "amount, a whole number (required)")
-	f.BoolVar(&wait, "wait", false, "wait until the external chain has paid, up to --timeout")
-	for _, name := range []string{"bridge", "to", "asset", "amount"} {
-		cobra.CheckErr(cmd.MarkFlagRequired(name))
-	}
+	requireString(cmd, &m.Bridge, "bridge", "name of the bridge (required)")
+	requireString(cmd, &to, "to", "receiver on the external chain (required)")
+	requireString(cmd, &m.Asset, "asset", "asset to withdraw (required)")
+	requireString(cmd, &sum, "amount", "amount, a whole number (required)")
+	f.StringVar(&least, "min-received", "0", "withdraw nothing if the fee leaves less than this")
+	f.BoolVar(&follow, "wait", false, "wait until the external chain has paid, up to --timeout")
 	return cmd
 }
 
 // hasBridges returns false if the chain has no bridges. It returns true if no node answers.
 func (f *txFlags) hasBridges(ctx context.Context) bool {
-	ctx, c, done, err := f.api.open(ctx)
-	if err != nil {
-		return true
-	}
-	defer done()
-	all, err := c.Bridges(ctx)
+	all, err := f.api.bridges(ctx)
 	return err != nil || len(all.Bridges) > 0
+}
+
+// parseReceiver returns the account of a flag --to. It refuses one that nobody can own.
+func parseReceiver(text string) (chain.PublicKey, error) {
+	account, err := chain.ParseAccount(text)
+	if err == nil {
+		err = account.CheckOwner()
+	}
+	if err != nil {
+		return account, fmt.Errorf("--to: %.80q: %w", text, err)
+	}
+	return account, nil
+}
+
+// receiver is parseReceiver on a chain with a bridge. On other chains every key can receive, such as an application's
+// purse, but no address of a wallet. With --save no node is asked, and both are accepted.
+func (f *txFlags) receiver(ctx context.Context, text string) (chain.PublicKey, error) {
+	account, err := parseReceiver(text)
+	online := f.save == ""
+	if key, notKey := chain.ParsePublicKey(text); notKey == nil {
+		if err != nil && online && f.hasBridges(ctx) { // nobody owns the key
+			return account, err
+		}
+		return key, nil
+	}
+	if err == nil && online && !f.hasBridges(ctx) { // the text is a 0x address
+		return account, fmt.Errorf("--to: %w: only on a chain with a bridge can a wallet sign", chain.ErrNoOwner)
+	}
+	return account, err
 }
 
 // withdrawn is the JSON output of `tx withdraw`.
@@ -284,21 +267,12 @@ type withdrawn struct {
 func withdrawalOf(r client.Receipt) (uint64, error) {
 	for _, e := range r.Events.List() {
 		if e.Type == chain.EventBridgeWithdrawal {
-			_, id, err := bridgeEvent(e)
-			return id, err
+			var fields chain.BridgeEventFields
+			err := json.Unmarshal(e.Fields, &fields)
+			return fields.ID, err
 		}
 	}
 	return 0, errors.New("the receipt has no withdrawal")
-}
-
-// bridgeEvent returns the bridge and the id in an event of a bridge.
-func bridgeEvent(e wire.AppEvent) (bridge string, id uint64, err error) {
-	var fields struct {
-		Bridge string `json:"bridge"`
-		ID     uint64 `json:"id"`
-	}
-	err = json.Unmarshal(e.Fields, &fields)
-	return fields.Bridge, fields.ID, err
 }
 
 // awaitClosed waits until a withdrawal that was opened in block from is closed. It returns paid or returned.
@@ -316,7 +290,8 @@ func (f *txFlags) awaitClosed(parent context.Context, from block.Height, bridge 
 		}
 		for i := range events.Events {
 			e := &events.Events[i]
-			if name, closed, err := bridgeEvent(e.AppEvent); err == nil && name == bridge && closed == id {
+			var closed chain.BridgeEventFields
+			if json.Unmarshal(e.Fields, &closed) == nil && closed.Bridge == bridge && closed.ID == id {
 				return results[e.Type], nil
 			}
 		}
@@ -352,22 +327,11 @@ func newDevchainCmd() *cobra.Command {
 					return err
 				}
 			}
-			server := &http.Server{Handler: c, ReadHeaderTimeout: 10 * time.Second}
-			served := make(chan error, 1)
-			go func() { served <- server.Serve(l) }()
 			if err := printf(cmd, "chain %d at http://%s; the token is %s\n", devchain.ChainID, l.Addr(),
 				devchain.Token); err != nil {
 				return err
 			}
-			ctx, end := context.WithCancel(cmd.Context())
-			defer end()
-			go func() {
-				if err := <-served; !errors.Is(err, http.ErrServerClosed) {
-					end()
-				}
-			}()
-			err = c.Run(ctx)
-			return errors.Join(err, server.Close())
+			return c.Serve(cmd.Context(), l)
 		},
 	}
 	f := cmd.Flags()

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
@@ -35,7 +37,7 @@ func TestConfirmContract(t *testing.T) {
 		t.Fatal(err)
 	}
 	good := wire.Bridge{Name: "eth", ChainID: 7, Contract: contract.String()}
-	if err := confirmContract(path, &good, eth); err != nil {
+	if err := confirmToken(&cobra.Command{}, path, &good, eth.Asset, eth.Token); err != nil {
 		t.Error(err)
 	}
 	for name, change := range map[string]func(b *wire.Bridge, a *chain.BridgeAsset){
@@ -44,7 +46,7 @@ func TestConfirmContract(t *testing.T) {
 		"token":    func(_ *wire.Bridge, a *chain.BridgeAsset) { a.Token = ethsig.Address{8} },
 	} {
 		b, a := good, eth
-		if change(&b, &a); confirmContract(path, &b, a) == nil {
+		if change(&b, &a); confirmToken(&cobra.Command{}, path, &b, a.Asset, a.Token) == nil {
 			t.Errorf("another %s was accepted", name)
 		}
 	}

@@ -11,13 +11,13 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
-	"unicode"
 
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/health"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
@@ -41,7 +41,7 @@ func newStatusCmd(p *program) *cobra.Command {
 	var (
 		api           apiFlags
 		asJSON, watch bool
-		wait          time.Duration
+		limit         time.Duration
 	)
 	cmd := &cobra.Command{
 		Use: "status --config FILE | --api URL", Short: "Show the state of the cluster", Args: cobra.NoArgs,
@@ -56,17 +56,17 @@ func newStatusCmd(p *program) *cobra.Command {
 				return err
 			}
 			defer done()
-			for end, promoted := time.Now().Add(wait), time.Now().Add(promotionTime); ; {
+			for end, promoted := time.Now().Add(limit), time.Now().Add(promotionTime); ; {
 				r := readStatus(cmd.Context(), c, api.timeout)
 				if watch && cmd.Context().Err() != nil {
 					return nil
 				}
-				learners := wait > 0 && r.judgeLearners()
+				learners := limit > 0 && r.judgeLearners()
 				if r.Verdict.Level != wire.LevelOK {
 					promoted = time.Now().Add(promotionTime)
 				}
 				waits := r.Verdict.Level != wire.LevelOK || learners && time.Now().Before(promoted)
-				if waits && time.Now().Before(end) && pause(cmd.Context(), waitEvery) {
+				if waits && time.Now().Before(end) && wait.Sleep(cmd.Context(), waitEvery) {
 					continue
 				}
 				if err := p.printStatus(cmd, &r, asJSON, watch); err != nil {
@@ -75,7 +75,7 @@ func newStatusCmd(p *program) *cobra.Command {
 				if !watch {
 					return exitWith(r.Verdict.Level)
 				}
-				if !pause(cmd.Context(), watchEvery) {
+				if !wait.Sleep(cmd.Context(), watchEvery) {
 					return nil
 				}
 			}
@@ -85,7 +85,7 @@ func newStatusCmd(p *program) *cobra.Command {
 	cmd.Flags().Lookup("timeout").Usage = "how long to wait for the answer of each node"
 	addJSON(cmd, &asJSON)
 	cmd.Flags().BoolVar(&watch, "watch", false, "print the status every second, until interrupted")
-	cmd.Flags().DurationVar(&wait, "wait", 0, "how long to wait for the verdict OK, and for learners to catch up")
+	cmd.Flags().DurationVar(&limit, "wait", 0, "how long to wait for the verdict OK, and for learners to catch up")
 	cmd.MarkFlagsMutuallyExclusive("watch", "wait")
 	return cmd
 }
@@ -113,16 +113,6 @@ func exitWith(level wire.Level) error {
 		return nil
 	}
 	return exitError(level.ExitStatus())
-}
-
-// pause waits between two requests, and returns false if ctx ends first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // readStatus returns the view of the first node that has a leader, or else of the first that answers. It asks each node
@@ -162,19 +152,9 @@ func criticalStatus(text, next string) statusReport {
 	}
 }
 
-// printable returns a text of a node without the characters that control a terminal.
-func printable(text string) string {
-	return strings.Map(func(r rune) rune {
-		if r != '\n' && !unicode.IsGraphic(r) {
-			return '?'
-		}
-		return r
-	}, text)
-}
-
-// printText prints a text that has parts of other nodes, and commands of this program.
-func (p *program) printText(cmd *cobra.Command, text string) error {
-	return printf(cmd, "%s", strings.ReplaceAll(printable(text), "`baton ", "`"+string(p.Program)+" "))
+// withName puts the name of this program into the commands that a text names.
+func (p *program) withName(text string) string {
+	return strings.ReplaceAll(text, "`baton ", "`"+string(p.Program)+" ")
 }
 
 func (p *program) printStatus(cmd *cobra.Command, r *statusReport, asJSON, watch bool) error {
@@ -188,7 +168,7 @@ func (p *program) printStatus(cmd *cobra.Command, r *statusReport, asJSON, watch
 				head = "\x1b[H\x1b[2J" // clears the terminal
 			}
 		}
-		if err := printf(cmd, "%s%s\n", head, health.Date(time.Now().UnixMilli())); err != nil {
+		if _, err := fmt.Fprintln(cmd.OutOrStdout(), head+health.Date(time.Now().UnixMilli())); err != nil {
 			return err
 		}
 	}
@@ -205,7 +185,7 @@ func (p *program) printStatus(cmd *cobra.Command, r *statusReport, asJSON, watch
 		}
 		text += "\n" + table(rows)
 	}
-	return p.printText(cmd, text)
+	return printf(cmd, "%s", p.withName(text))
 }
 
 // lines returns each text as a line with a prefix.
@@ -242,15 +222,15 @@ func memberRow(c *wire.Cluster, m wire.ClusterMember) []string {
 	case !m.Alive || c.Leader == "":
 		role = "voter"
 	}
+	unheard := "silent"
+	if m.Alive {
+		unheard = "no report"
+	}
 	if m.HeardMs < 0 {
-		state := "silent"
-		if m.Alive {
-			state = "no report"
-		}
-		return []string{mark + m.ID, m.Addr, role, "-", "-", "-", state, "never", "-", "-", "-"}
+		return []string{mark + m.ID, m.Addr, role, "-", "-", "-", unheard, "never", "-", "-", "-"}
 	}
 	age := time.Duration(m.HeardMs) * time.Millisecond
-	heard, rtt := health.Length(age)+" ago", health.Length(time.Duration(m.RTTMicros)*time.Microsecond)
+	heard, rtt := health.Length(age)+" ago", health.Length(micros(m.RTTMicros))
 	lag, since := fmt.Sprint(m.Lag), health.Date(c.Time-m.HeardMs-m.UptimeMs)
 	var reasons []string
 	for _, p := range m.Problems {
@@ -262,10 +242,7 @@ func memberRow(c *wire.Cluster, m wire.ClusterMember) []string {
 	} else if !health.Fresh(m) || !m.Alive && !m.Empty {
 		lag = fmt.Sprint(max(c.Height, m.Height) - m.Height)
 		rtt, since = "-", "-"
-		state = "silent"
-		if m.Alive {
-			state = "no report"
-		}
+		state = unheard
 	}
 	return []string{
 		mark + m.ID, m.Addr, role, fmt.Sprint(m.Height), lag, fmt.Sprint(m.Term), state, heard, rtt, m.Version, since,

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
 
@@ -61,23 +60,22 @@ func newConfigCheckCmd(p *program) *cobra.Command {
 			if err := errors.Join(others.fatal...); err != nil {
 				return fmt.Errorf("%s does not fit the running cluster: %w", file, err)
 			}
-			if admin.asJSON {
-				return printJSON(cmd, struct {
-					OK      bool           `json:"ok"`
-					ChainID string         `json:"chain_id"`
-					Config  *config.Config `json:"config"`
-					comparison
-				}{true, n.Genesis.ChainID, n.Config, others})
-			}
+			result := struct {
+				OK      bool           `json:"ok"`
+				ChainID string         `json:"chain_id"`
+				Config  *config.Config `json:"config"`
+				comparison
+			}{true, n.Genesis.ChainID, n.Config, others}
 			if n.Config.Replica() {
-				return printf(cmd, "%s is good: replica %s of chain %s\n", file, n.Config.ID, n.Genesis.ChainID)
+				return printResult(cmd, admin.asJSON, result, "%s is good: replica %s of chain %s\n", file, n.Config.ID,
+					n.Genesis.ChainID)
 			}
 			text := fmt.Sprintf("%s is good: %s of %d nodes, chain %s\n", file, n.Config.ID, len(n.Config.Peer.Peers),
 				n.Genesis.ChainID)
 			if len(others.Compared) > 0 {
 				text += "compared with " + strings.Join(others.Compared, ", ") + "\n"
 			}
-			return p.printText(cmd, text+lines("warning: ", others.Differences))
+			return printResult(cmd, admin.asJSON, result, "%s", p.withName(text+lines("warning: ", others.Differences)))
 		},
 	}
 	admin.add(cmd, p)
@@ -168,13 +166,12 @@ func newDocsManCmd(p *program) *cobra.Command {
 			return doc.GenManTree(root, head, out)
 		},
 	}
-	cmd.Flags().StringVar(&out, "out", "", "folder to write (required)")
-	cobra.CheckErr(cmd.MarkFlagRequired("out"))
+	requireString(cmd, &out, "out", "folder to write (required)")
 	return cmd
 }
 
-// nodeConfig returns the node's settings from its files, which are valid.
-func nodeConfig(files *config.Node, log zerolog.Logger) node.Config {
+// nodeConfig returns the node's settings from its files, which are valid. They have no logger.
+func nodeConfig(files *config.Node) node.Config {
 	c, paths := files.Config, files.Config.Paths()
 	cfg := node.DefaultConfig()
 	cfg.ID = c.ID
@@ -188,7 +185,6 @@ func nodeConfig(files *config.Node, log zerolog.Logger) node.Config {
 	cfg.AppSection, cfg.AppKey = json.RawMessage(c.App), files.AppKey
 	cfg.Sections = c.Sections()
 	cfg.API.Certificate = files.TLS
-	cfg.Logger = log
 
 	r := &cfg.Raftify
 	r.ID = core.NodeID(c.ID)

@@ -82,14 +82,7 @@ func (p *program) checkAccess(file string, c *config.Config, name string) (as st
 		s.user = name
 	}
 	paths := c.Paths()
-	read := []string{file, paths.Genesis, paths.NodeKey, paths.ProcessorKey, paths.AppKey, paths.TLSCert, paths.TLSKey}
-	gossip, _ := strings.CutPrefix(c.Raftify.Encrypt, "file:")
-	for _, path := range []string{gossip, c.Keys.Bridge, c.Keys.Listener, c.Keys.Approver, c.Keys.Submitter} {
-		if path != "" {
-			read = append(read, c.Resolve(path))
-		}
-	}
-	read = slices.DeleteFunc(read, func(path string) bool {
+	read := slices.DeleteFunc(append([]string{file}, c.Files()...), func(path string) bool {
 		abs, _ := filepath.Abs(path)
 		_, err := os.Stat(path)
 		return err != nil || slices.Contains(s.credentials, abs)

@@ -12,7 +12,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/blockstore"
@@ -82,12 +81,7 @@ func newDoctorCmd(p *program) *cobra.Command {
 			} else {
 				d.checkCluster(cmd.Context(), &admin, files)
 			}
-			if admin.asJSON {
-				err = printJSON(cmd, d)
-			} else {
-				err = p.printText(cmd, d.String())
-			}
-			if err != nil {
+			if err := printResult(cmd, admin.asJSON, d, "%s", p.withName(d.String())); err != nil {
 				return err
 			}
 			return exitWith(d.Level)
@@ -135,7 +129,7 @@ func (d *diagnosis) checkOwnDisk(c *config.Config) {
 
 // checkOwnPorts tests that a node that does not run could listen.
 func (d *diagnosis) checkOwnPorts(ctx context.Context, files *config.Node) {
-	c, hosts := files.Config, nodeConfig(files, zerolog.Nop()).Peer.Hosts()
+	c, hosts := files.Config, nodeConfig(files).Peer.Hosts()
 	var errs []error
 	gossip := net.JoinHostPort(c.Raftify.BindAddr, strconv.Itoa(c.Raftify.BindPort))
 	for _, addr := range []string{gossip, c.Peer.Listen, c.API.Listen} {

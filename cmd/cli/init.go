@@ -72,29 +72,12 @@ func newInitCmd(p *program) *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("init: %w", err)
 			}
-			if asJSON {
-				return printJSON(cmd, res)
-			}
-			if err := printf(cmd, "wrote %s of chain %s; start its nodes with\n",
-				filepath.Join(res.Dir, "genesis.json"), res.ChainID); err != nil {
-				return err
-			}
-			for i, path := range res.Configs {
-				if err := printf(cmd, "  %s    # %s\n", startCommand(p.Program, opts, i, path),
-					res.APIURLs[i]); err != nil {
-					return err
-				}
-			}
-			if res.Roots == "" {
-				return nil
-			}
-			return printf(cmd, "move %s to a safe place offline: no node needs it, and it replaces a leaked key\n",
-				res.Roots)
+			return printResult(cmd, asJSON, res, "%s", initText(p.Program, opts, res))
 		},
 	}
 	f := cmd.Flags()
 	f.IntVar(&opts.Nodes, "nodes", 3, "number of nodes")
-	f.StringVar(&opts.Out, "out", "", "folder to write, which must be empty or new (required)")
+	requireString(cmd, &opts.Out, "out", "folder to write, which must be empty or new (required)")
 	f.StringVar(&opts.ChainID, "chain-id", "", "id of the chain (default: baton- and 8 random digits)")
 	f.StringSliceVar(&opts.Hosts, "hosts", nil, "one address or host name for each node: a,b,c")
 	f.IntVar(&opts.BasePort, "base-port", 7000, "first port")
@@ -110,8 +93,8 @@ func newInitCmd(p *program) *cobra.Command {
 	f.StringArrayVar(&rootKeys, "root-key", nil, "public key of a root key that was made elsewhere; may be repeated")
 	f.IntVar(&opts.Submitters, "submitters", 0, "create keys for this many submitters of a bridge, see bridge deploy")
 	f.IntVar(&opts.Replicas, "replicas", 0, "write this many replicas, which serve the API without a vote")
+	f.IntVar(&opts.Indexers, "indexers", 0, "write this many indexers, which keep the history in an SQL database")
 	addJSON(cmd, &asJSON)
-	cobra.CheckErr(cmd.MarkFlagRequired("out"))
 	return cmd
 }
 
@@ -128,6 +111,9 @@ func parseFund(list []string) (map[string]map[string]string, error) {
 			asset = chain.NativeAsset
 		}
 		key = strings.ToLower(key)
+		if account, err := chain.ParseAccount(key); err == nil && strings.HasPrefix(key, "0x") {
+			key = account.String()
+		}
 		if _, twice := fund[key][asset]; twice {
 			return nil, fmt.Errorf("--fund has %s twice for the asset %s: use the sum of the amounts", key, asset)
 		}
@@ -165,6 +151,19 @@ func parseQuorum(flag, text string) (config.KofN, error) {
 		return q, fmt.Errorf("%s: %w", flag, err)
 	}
 	return q, nil
+}
+
+// initText describes the next steps for a new cluster.
+func initText(program config.Program, opts config.InitOptions, res *config.InitResult) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "wrote %s of chain %s; start its nodes with\n", filepath.Join(res.Dir, "genesis.json"), res.ChainID)
+	for i, path := range res.Configs {
+		fmt.Fprintf(&b, "  %s    # %s\n", startCommand(program, opts, i, path), res.APIURLs[i])
+	}
+	if res.Roots != "" {
+		fmt.Fprintf(&b, "move %s to a safe place offline: no node needs it, and it replaces a leaked key\n", res.Roots)
+	}
+	return b.String()
 }
 
 // startCommand returns the shell command that starts node i, whose config.json is at path.

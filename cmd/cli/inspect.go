@@ -18,6 +18,7 @@ import (
 	nodecluster "github.com/baton-ha/baton/node/cluster"
 	"github.com/baton-ha/baton/node/peer"
 	"github.com/baton-ha/baton/node/peerapi"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // connectTimeout is how long a command waits for its connections to the peers.
@@ -91,7 +92,7 @@ func inspectPeers(ctx context.Context, files *config.Node, topic wire.Topic) ([]
 	limit, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	for waits := true; waits; {
-		waits = slices.ContainsFunc(cfg.Peers, dialling) && pause(limit, 10*time.Millisecond)
+		waits = slices.ContainsFunc(cfg.Peers, dialling) && wait.Sleep(limit, 10*time.Millisecond)
 	}
 	all := nodecluster.Inspect(ctx, peerapi.NewClient(link, nil, uncounted{}), cfg.Peers, topic)
 	for i, a := range all {
@@ -145,15 +146,15 @@ func (f *adminFlags) survey(ctx context.Context) (*wire.Cluster, error) {
 // settleTime is how long a command that stops or removes a node waits for a cluster that is busy with an election.
 const settleTime = 3 * time.Second
 
-// awaitSafe surveys the cluster until safe accepts it, but at least once and for at most wait.
-func (f *adminFlags) awaitSafe(ctx context.Context, wait time.Duration, safe func(*wire.Cluster) error,
+// awaitSafe surveys the cluster until safe accepts it, but at least once and for at most limit.
+func (f *adminFlags) awaitSafe(ctx context.Context, limit time.Duration, safe func(*wire.Cluster) error,
 ) (*wire.Cluster, error) {
-	for end := time.Now().Add(wait); ; {
+	for end := time.Now().Add(limit); ; {
 		c, err := f.survey(ctx)
 		if err == nil {
 			err = safe(c)
 		}
-		if err == nil || time.Now().After(end) || !pause(ctx, waitEvery) {
+		if err == nil || time.Now().After(end) || !wait.Sleep(ctx, waitEvery) {
 			return c, err
 		}
 	}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -30,11 +31,7 @@ func newKeyNewCmd(p *program) *cobra.Command {
 				return err
 			}
 			if encrypt {
-				phrase, err := passphrase(p, from)
-				if err != nil {
-					return err
-				}
-				if data, err = config.EncryptSecret(data, phrase); err != nil {
+				if data, err = encryptWith(p, from, data); err != nil {
 					return err
 				}
 			}
@@ -60,10 +57,7 @@ func newKeyNewCmd(p *program) *cobra.Command {
 func newAccountKey(typ string) (client.PrivateKey, []byte, error) {
 	switch typ {
 	case config.KeyType:
-		key, err := config.NewKey()
-		if err != nil {
-			return nil, nil, err
-		}
+		key := config.NewKey()
 		return key, config.EncodeKey(key), nil
 	case config.KeyTypeWallet:
 		key, err := ethsig.GenerateKey()
@@ -113,10 +107,7 @@ func printPublic(cmd *cobra.Command, key client.PrivateKey, file string, asJSON 
 	if wallet, ok := key.(*ethsig.PrivateKey); ok {
 		p.Type, p.Address = config.KeyTypeWallet, wallet.Address().String()
 	}
-	if asJSON {
-		return printJSON(cmd, p)
-	}
-	return printf(cmd, "%s\n", p.PublicKey)
+	return printResult(cmd, asJSON, p, "%s\n", p.PublicKey)
 }
 
 func newKeyGossipCmd() *cobra.Command {
@@ -126,10 +117,7 @@ func newKeyGossipCmd() *cobra.Command {
 		Long: "gossip creates a gossip key of 32 bytes. With --out it writes a new file of mode 0600.\n" +
 			"RARE-WORK.md describes how to change the key of a running cluster.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			text, err := config.NewGossipKey()
-			if err != nil {
-				return err
-			}
+			text := config.NewGossipKey()
 			if out == "" {
 				return printf(cmd, "%s", text)
 			}
@@ -154,11 +142,7 @@ func newKeyEncryptCmd(p *program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			phrase, err := passphrase(p, f.from)
-			if err != nil {
-				return err
-			}
-			sealed, err := config.EncryptSecret(data, phrase)
+			sealed, err := encryptWith(p, f.from, data)
 			if err != nil {
 				return err
 			}
@@ -233,13 +217,20 @@ func (f *secretFlags) add(cmd *cobra.Command, p *program) {
 }
 
 func passphrase(p *program, from string) (string, error) {
-	if from == "" {
-		from = os.Getenv(p.EnvName("keys.passphrase"))
-	}
+	from = cmp.Or(from, os.Getenv(p.EnvName("keys.passphrase")))
 	if from == "" {
 		return "", errors.New("no passphrase: use --passphrase-from file:PATH, env:NAME or credential:NAME")
 	}
 	return config.Passphrase(from).Read()
+}
+
+// encryptWith encrypts data with the passphrase of --passphrase-from.
+func encryptWith(p *program, from string, data []byte) ([]byte, error) {
+	phrase, err := passphrase(p, from)
+	if err != nil {
+		return nil, err
+	}
+	return config.EncryptSecret(data, phrase)
 }
 
 // pipe is the file name that means stdin or stdout.
@@ -260,7 +251,7 @@ func (f *secretFlags) write(cmd *cobra.Command, data []byte, done string) error 
 	if err != nil {
 		return err
 	}
-	return printf(cmd, done+"\n", f.result())
+	return printf(cmd, done+"\n", cmp.Or(f.out, f.file))
 }
 
 // createSecret writes a new file.
@@ -273,11 +264,4 @@ func createSecret(path string, data []byte) error {
 		return fmt.Errorf("write key: %w", err)
 	}
 	return nil
-}
-
-func (f *secretFlags) result() string {
-	if f.out != "" {
-		return f.out
-	}
-	return f.file
 }

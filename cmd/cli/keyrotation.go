@@ -12,7 +12,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/blockstore"
@@ -110,10 +109,7 @@ func (f *rotateFlags) writeRequest(cmd *cobra.Command, req wire.RotationRequest)
 	if err := writeJSONFile(f.request, req); err != nil {
 		return err
 	}
-	if f.admin.asJSON {
-		return printJSON(cmd, req)
-	}
-	return printf(cmd, "%s asks for the key %s. Nothing has changed yet. Run\n"+
+	return printResult(cmd, f.admin.asJSON, req, "%s asks for the key %s. Nothing has changed yet. Run\n"+
 		"  %[3]s key grant --key ROOT_KEY_FILE %[1]s    # where the root key is\n"+
 		"  %[3]s key rotate-processor --config %[4]s --grant %[1]s\n",
 		f.request, req.Grant.PublicKey, f.admin.program.Program, f.admin.config)
@@ -123,11 +119,8 @@ func (f *rotateFlags) printRotation(cmd *cobra.Command, keys wire.Keys, key bloc
 	if len(keys.Keys) == 0 || keys.Keys[len(keys.Keys)-1].PublicKey != key {
 		return fmt.Errorf("the key %s has been replaced since: make a new request", key)
 	}
-	if f.admin.asJSON {
-		return printJSON(cmd, keys)
-	}
 	p, now := f.admin.program, keys.Keys[len(keys.Keys)-1]
-	return printf(cmd, "%s signs from block %d on, granted by the %s key\n"+
+	return printResult(cmd, f.admin.asJSON, keys, "%s signs from block %d on, granted by the %s key\n"+
 		"A backup of %s has the old key only: see `%s key export-processor --help`.\n",
 		key, now.From, now.GrantedBy, p.ConfigDir(), p.Program)
 }
@@ -226,9 +219,8 @@ func newKeyExportCmd(p *program) *cobra.Command {
 			return printf(cmd, "%s\n", key)
 		},
 	}
-	addConfig(cmd, &file)
-	cmd.Flags().StringVar(&out, "out", "", "file to write (required)")
-	cobra.CheckErr(errors.Join(cmd.MarkFlagRequired("config"), cmd.MarkFlagRequired("out")))
+	requireConfig(cmd, &file)
+	requireString(cmd, &out, "out", "file to write (required)")
 	return cmd
 }
 
@@ -241,7 +233,7 @@ func (p *program) openKeyRing(configFile string) (*config.Node, *keyring.Ring, e
 	if files.Config.Replica() {
 		return nil, nil, fmt.Errorf("%s is a replica and has no keys: use the config of a processor", files.Config.ID)
 	}
-	ring, err := keyring.Open(nodeConfig(files, zerolog.Nop()).KeyRing())
+	ring, err := keyring.Open(nodeConfig(files).KeyRing())
 	return files, ring, err
 }
 
@@ -256,28 +248,30 @@ func (p *program) presentKeyFile(configFile string) ([]byte, block.Key, error) {
 	return data, block.KeyOf(key), err
 }
 
-// addNewKeys gives a new node the keys that have replaced those in the files of the node opts.Like.
-func (p *program) addNewKeys(opts *config.JoinOptions) error {
+// writeNewNode writes the files of a new node, with the keys that have replaced those in the files of opts.Like.
+func (p *program) writeNewNode(opts config.JoinOptions) (*config.JoinResult, error) {
 	cfg, err := p.Load(opts.Like)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	dir := cfg.Paths().StateDir
 	peers, err := nodecluster.ReadPeerChanges(blockstore.Disk(), dir, cfg.ID)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	opts.PeerKeys = peers.Replaced
 	if keyring.Stored(blockstore.Disk(), dir, cfg.ID) { // otherwise no passphrase is needed
-		opts.ProcessorKey, _, err = p.presentKeyFile(opts.Like)
+		if opts.ProcessorKey, _, err = p.presentKeyFile(opts.Like); err != nil {
+			return nil, err
+		}
 	}
-	return err
+	return p.Join(opts)
 }
 
 // withPeerChanges returns the settings of a node with the keys and the addresses that its peers have now: the config
 // file need not follow their `member rekey`, `member replace` or `member move`.
 func withPeerChanges(files *config.Node) node.Config {
-	cfg := nodeConfig(files, zerolog.Nop())
+	cfg := nodeConfig(files)
 	// `run` reports an unreadable file.
 	if changes, err := nodecluster.ReadPeerChanges(blockstore.Disk(), cfg.StateDir, cfg.ID); err == nil {
 		cfg.Peer.Peers = changes.Apply(cfg.Peer.Peers)

@@ -65,6 +65,9 @@ func fullPipe(t *testing.T) (path string, reader *os.File) {
 
 // Nobody reads the log and the trace, and then the reader of the log ends. Supervisor and worker go on.
 func TestLogWithoutReader(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	me := filepath.Join(t.TempDir(), "me.json")
 	host := ownHost()
 	_, conf := cluster(t, "--nodes", "1", "--hosts", host, "--fund",

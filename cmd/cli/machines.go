@@ -95,10 +95,7 @@ func newMemberReplaceCmd(p *program) *cobra.Command {
 				return fmt.Errorf("%s is not replaced: %w", opts.ID, err)
 			}
 			opts.Like = admin.config
-			if err := p.addNewKeys(&opts); err != nil {
-				return fmt.Errorf("%s is not replaced: %w", opts.ID, err)
-			}
-			res, err := p.Join(opts)
+			res, err := p.writeNewNode(opts)
 			if err != nil {
 				return fmt.Errorf("%s is not replaced: %w", opts.ID, err)
 			}
@@ -108,22 +105,17 @@ func newMemberReplaceCmd(p *program) *cobra.Command {
 			}); err != nil {
 				return fmt.Errorf("%w; run the command again with an empty --out", err)
 			}
-			if admin.asJSON {
-				return printJSON(cmd, res)
-			}
-			return printf(cmd, "the old machine of %s is locked out. Copy %s to %s on %s, and start the node there\n",
+			return printResult(cmd, admin.asJSON, res,
+				"the old machine of %s is locked out. Copy %s to %s on %s, and start the node there\n",
 				res.ID, opts.Out, p.ConfigDir(), opts.Host)
 		},
 	}
 	admin.add(cmd, p)
-	cmd.Flags().StringVar(&opts.ID, "id", "", "id of the member (required)")
-	cmd.Flags().StringVar(&opts.Host, "host", "", "address or host name of the new machine (required)")
-	cmd.Flags().StringVar(&opts.Out, "out", "", "folder to write, which must be empty or new (required)")
+	requireString(cmd, &opts.ID, "id", "id of the member (required)")
+	requireString(cmd, &opts.Host, "host", "address or host name of the new machine (required)")
+	requireString(cmd, &opts.Out, "out", "folder to write, which must be empty or new (required)")
 	cmd.Flags().BoolVar(&force, "force", false,
 		"also if the member is healthy, during a pause, or if old blocks may be lost")
-	for _, name := range []string{"id", "host", "out"} {
-		cobra.CheckErr(cmd.MarkFlagRequired(name))
-	}
 	return cmd
 }
 
@@ -164,15 +156,12 @@ func newMemberMoveCmd(p *program) *cobra.Command {
 			if err := move.Write(); err != nil {
 				return err
 			}
-			if admin.asJSON {
-				return printJSON(cmd, move.JoinResult)
-			}
-			return printf(cmd, "%s has the address %s now: restart it there%s\n", move.ID, move.Gossip, again)
+			return printResult(cmd, admin.asJSON, move.JoinResult, "%s has the address %s now: restart it there%s\n",
+				move.ID, move.Gossip, again)
 		},
 	}
 	admin.add(cmd, p)
-	cmd.Flags().StringVar(&host, "host", "", "new address or host name (required)")
-	cobra.CheckErr(cmd.MarkFlagRequired("host"))
+	requireString(cmd, &host, "host", "new address or host name (required)")
 	cmd.Flags().BoolVar(&force, "force", false,
 		"also if the chain stands still while the node is stopped, or if HOST cannot be resolved")
 	return cmd
@@ -235,9 +224,16 @@ func newReinitCmd(p *program) *cobra.Command {
 						"lost use `%s recover`, and --force only if the folder has no value", err, p.Program)
 				}
 			}
-			paths := cfg.Paths()
-			kept, err := emptyFolder(dir, remove, paths.StateDir, admin.config, paths.Genesis, paths.NodeKey,
-				paths.ProcessorKey, paths.AppKey, paths.TLSKey)
+			precious := append(cfg.Files(), cfg.Paths().StateDir, admin.config)
+			// An index may have blocks that all nodes have pruned, and payments that a webhook has not received.
+			index, err := cfg.SQLiteFile()
+			if err != nil {
+				return fmt.Errorf("the data folder stays, because it may have the index: %w", err)
+			}
+			if _, err := os.Stat(index); err == nil {
+				precious = append(precious, index)
+			}
+			kept, err := emptyFolder(dir, remove, precious...)
 			switch {
 			case err != nil:
 				return err

@@ -188,8 +188,8 @@ func TestUsageErrorsAreOneLine(t *testing.T) {
 		{"member remove --id= --config " + conf, "name the member"},
 		{"tx transfer --api http://x", "required"},
 		{"tx transfer --api http://x --key k --to ab --amount 1", "--to"},
-		{"tx transfer --api http://x --key k --amount 1.5 --to " + strings.Repeat("ab", 32), "--amount"},
-		{"tx transfer --api http://x --key none.json --amount 1 --to " + strings.Repeat("ab", 32), "none.json"},
+		{"tx transfer --api http://x --key k --amount 1.5 --to " + strings.Repeat("cd", 32), "--amount"},
+		{"tx transfer --api http://x --key none.json --amount 1 --to " + strings.Repeat("cd", 32), "none.json"},
 		{"tx send --api http://x --key k --message []", "--message"},
 		{"tx send --api http://x --key k --message {}", "--message"},
 	} {

@@ -12,9 +12,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/health"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 func newMemberListCmd(p *program) *cobra.Command {
@@ -26,36 +28,58 @@ func newMemberListCmd(p *program) *cobra.Command {
 			if err := admin.call(cmd.Context(), http.MethodGet, "/status", nil, &status); err != nil {
 				return err
 			}
-			if admin.asJSON {
-				return printJSON(cmd, wire.MembersOf(status))
-			}
-			if err := printMembers(cmd, status.Members, status.Leader, status.Term); err != nil {
-				return err
-			}
-			for _, id := range status.Invited {
-				if err := printf(cmd, "  %s  invited, not joined yet\n", id); err != nil {
-					return err
-				}
-			}
-			for _, id := range status.Removed {
-				if err := printf(cmd, "  %s  removed, may not join\n", id); err != nil {
-					return err
-				}
-			}
-			return nil
+			return printResult(cmd, admin.asJSON, wire.MembersOf(status), "%s", membersText(&status))
 		},
 	}
 	admin.add(cmd, p)
 	return cmd
 }
 
+// membersText returns a table of the members, sorted by id, and a line for each invited or removed node.
+func membersText(s *wire.Status) string {
+	members := slices.Clone(s.Members)
+	slices.SortFunc(members, func(a, b wire.Member) int { return cmp.Compare(a.ID, b.ID) })
+	var top block.Height
+	for _, m := range members {
+		top = max(top, m.Height)
+	}
+	var rows [][]string
+	for _, m := range members {
+		mark := "  "
+		role := "follower"
+		alive := "alive"
+		switch {
+		case m.ID == s.Leader:
+			mark, role = "* ", "leader"
+		case m.Held:
+			role = "left"
+		case !m.Voter:
+			role = "learner"
+		}
+		if !m.Alive {
+			alive = "dead"
+		}
+		rows = append(rows, []string{
+			mark + m.ID, role, alive, fmt.Sprint("height ", m.Height), fmt.Sprint("lag ", top-m.Height),
+			fmt.Sprint("term ", s.Term),
+		})
+	}
+	var b strings.Builder
+	b.WriteString(table(rows))
+	for _, id := range s.Invited {
+		fmt.Fprintf(&b, "  %s  invited, not joined yet\n", id)
+	}
+	for _, id := range s.Removed {
+		fmt.Fprintf(&b, "  %s  removed, may not join\n", id)
+	}
+	return b.String()
+}
+
 // memberChange is a command that changes the membership.
 type memberChange struct {
 	admin adminFlags
 	req   wire.MemberRequest
-	wait  time.Duration
-	until func(m wire.Members) bool // condition for --wait
-	done  func(m wire.Members) string
+	wait  time.Duration // for the vote of the member
 }
 
 func (c *memberChange) command(p *program, use, short, long string) *cobra.Command {
@@ -65,19 +89,6 @@ func (c *memberChange) command(p *program, use, short, long string) *cobra.Comma
 	}
 	c.admin.add(cmd, p)
 	return cmd
-}
-
-func (c *memberChange) needID(cmd *cobra.Command, what string) {
-	cmd.Flags().StringVar(&c.req.ID, "id", "", what)
-	cobra.CheckErr(cmd.MarkFlagRequired("id"))
-}
-
-func (c *memberChange) canForce(cmd *cobra.Command, what string) {
-	cmd.Flags().BoolVar(&c.req.Force, "force", false, what)
-}
-
-func (c *memberChange) canWait(cmd *cobra.Command, what string) {
-	cmd.Flags().DurationVar(&c.wait, "wait", 0, what)
 }
 
 func (c *memberChange) run(cmd *cobra.Command) error {
@@ -97,10 +108,27 @@ func (c *memberChange) run(cmd *cobra.Command) error {
 			return err
 		}
 	}
-	if c.admin.asJSON {
-		return printJSON(cmd, members)
+	return printResult(cmd, c.admin.asJSON, members, "%s\n", c.outcome(members))
+}
+
+// outcome describes the members after the change.
+func (c *memberChange) outcome(m wire.Members) string {
+	id := c.req.ID
+	silent := slices.ContainsFunc(m.Members, func(x wire.Member) bool { return x.ID == id && !x.Alive })
+	switch {
+	case c.req.Op == wire.MemberLeave:
+		return fmt.Sprintf("this node is no longer a voter: %s; %s member promote makes it a voter again", tolerance(m),
+			c.admin.program.Program)
+	case c.req.Op == wire.MemberRemove:
+		return id + " is removed: " + tolerance(m)
+	case c.req.Op == wire.MemberAdd && silent && c.req.Key == "":
+		return id + " is a member, but does not answer. Its key has not changed"
+	case c.req.Op == wire.MemberPromote, votes(m, id):
+		return id + " is a voter: " + tolerance(m)
+	case slices.Contains(m.Invited, id):
+		return id + " may join: start it now; it becomes a learner, and a voter when it has caught up"
 	}
-	return printf(cmd, "%s\n", c.done(members))
+	return id + " is a learner, and becomes a voter when it has caught up"
 }
 
 // checkLoss refuses to take a vote away if the other voters could not go on. The leader also checks that they answer.
@@ -125,27 +153,18 @@ func (c *memberChange) checkLoss(ctx context.Context) error {
 	return err
 }
 
-// await polls the members until c.until is true.
+// await polls the members until the member of the request is a voter.
 func (c *memberChange) await(ctx context.Context) (wire.Members, error) {
-	limit := time.NewTimer(c.wait)
-	defer limit.Stop()
-	again := time.NewTicker(200 * time.Millisecond)
-	defer again.Stop()
-	for {
+	for end := time.Now().Add(c.wait); ; {
 		var members wire.Members
-		if err := c.admin.call(ctx, http.MethodGet, "/members", nil, &members); err != nil {
+		switch err := c.admin.call(ctx, http.MethodGet, "/members", nil, &members); {
+		case err != nil, votes(members, c.req.ID):
 			return members, err
-		}
-		if c.until(members) {
-			return members, nil
-		}
-		select {
-		case <-again.C:
-		case <-limit.C:
+		case !time.Now().Before(end):
 			return members, fmt.Errorf(
 				"%s is no voter after %v; the cluster continues to try. Check that the node runs, and its log",
 				c.req.ID, c.wait)
-		case <-ctx.Done():
+		case !wait.Sleep(ctx, waitEvery):
 			return members, ctx.Err()
 		}
 	}
@@ -163,29 +182,14 @@ func tolerance(m wire.Members) string {
 			voters++
 		}
 	}
-	switch spare := voters - m.Quorum; spare {
-	case 0:
+	if voters == m.Quorum {
 		return fmt.Sprintf("%d voters, none may fail", voters)
-	default:
-		return fmt.Sprintf("%d voters, %d may fail", voters, spare)
 	}
+	return fmt.Sprintf("%d voters, %d may fail", voters, voters-m.Quorum)
 }
 
 func newMemberAddCmd(p *program) *cobra.Command {
 	c := &memberChange{req: wire.MemberRequest{Op: wire.MemberAdd}}
-	c.until = func(m wire.Members) bool { return votes(m, c.req.ID) }
-	c.done = func(m wire.Members) string {
-		switch {
-		case slices.ContainsFunc(m.Members, func(x wire.Member) bool { return x.ID == c.req.ID && !x.Alive }) &&
-			c.req.Key == "":
-			return c.req.ID + " is a member, but does not answer. Its key has not changed"
-		case votes(m, c.req.ID):
-			return c.req.ID + " is a voter: " + tolerance(m)
-		case slices.Contains(m.Invited, c.req.ID):
-			return c.req.ID + " may join: start it now; it becomes a learner, and a voter when it has caught up"
-		}
-		return c.req.ID + " is a learner, and becomes a voter when it has caught up"
-	}
 	cmd := c.command(p, "add --config FILE --id ID [--key HEX --addr HOST:PORT [--peer-addr HOST:PORT]]",
 		"Add a node to the cluster",
 		"add lets a new or a removed node join. Its key and addresses become part of the cluster's configuration, so "+
@@ -196,13 +200,14 @@ func newMemberAddCmd(p *program) *cobra.Command {
 			"key. The node\n"+
 			"joins as a learner, and becomes a voter when it has caught up.\n\n"+
 			"For a node in the leader's config file, or one that was added before, --id is enough.")
-	c.needID(cmd, "id of the node")
+	requireString(cmd, &c.req.ID, "id", "id of the node")
 	cmd.Flags().StringVar(&c.req.Key, "key", "", "public key of the node, 64 hex digits (baton key show)")
 	cmd.Flags().StringVar(&c.req.Addr, "addr", "", "host:port of its gossip address")
 	cmd.Flags().StringVar(&c.req.PeerAddr, "peer-addr", "",
 		"host:port of its peer address (default: the gossip address with the next port)")
-	c.canForce(cmd, "replace the key of a member that is alive, which disconnects it immediately")
-	c.canWait(cmd, "how long to wait until the node is a voter")
+	cmd.Flags().BoolVar(&c.req.Force, "force", false,
+		"replace the key of a member that is alive, which disconnects it immediately")
+	cmd.Flags().DurationVar(&c.wait, "wait", 0, "how long to wait until the node is a voter")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		c.req.Key = strings.ToLower(c.req.Key)
 		switch {
@@ -224,42 +229,37 @@ func newMemberAddCmd(p *program) *cobra.Command {
 
 func newMemberPromoteCmd(p *program) *cobra.Command {
 	c := &memberChange{req: wire.MemberRequest{Op: wire.MemberPromote}}
-	c.done = func(m wire.Members) string { return c.req.ID + " is a voter: " + tolerance(m) }
 	cmd := c.command(p, "promote --config FILE --id ID", "Make a learner a voter",
 		"promote makes a learner that has caught up a voter. The cluster promotes learners automatically, except "+
 			"those that\n"+
 			"left (baton member leave) and, unless they were added, those beyond max_nodes voters.")
-	c.needID(cmd, "id of the learner")
+	requireString(cmd, &c.req.ID, "id", "id of the learner")
 	return cmd
 }
 
 func newMemberLeaveCmd(p *program) *cobra.Command {
 	c := &memberChange{req: wire.MemberRequest{Op: wire.MemberLeave}}
-	c.done = func(m wire.Members) string {
-		return "this node is no longer a voter: " + tolerance(m) + "; " + string(p.Program) +
-			" member promote makes it a voter again"
-	}
 	cmd := c.command(p, "leave --config FILE", "Make this node a learner",
 		"leave makes the node of the config file a learner immediately. A leader transfers leadership first. The "+
 			"node continues\n"+
 			"to follow, and may be stopped for any time without affecting the quorum. baton member promote makes it "+
 			"a voter again.")
-	c.canForce(cmd, "also if only one voter remains, or if others have not caught up")
+	cmd.Flags().BoolVar(&c.req.Force, "force", false,
+		"also if only one voter remains, or if others have not caught up")
 	return cmd
 }
 
 func newMemberRemoveCmd(p *program) *cobra.Command {
 	c := &memberChange{req: wire.MemberRequest{Op: wire.MemberRemove}}
-	c.done = func(m wire.Members) string { return c.req.ID + " is removed: " + tolerance(m) }
 	cmd := c.command(p, "remove --config FILE --id ID", "Remove a member from the cluster",
 		"remove removes a voter or learner immediately, or withdraws an invitation. A leader transfers leadership "+
 			"first. The\n"+
 			"node cannot join again until it is added again, not even with an empty data folder. The command fails "+
 			"if the\n"+
 			"remaining voters that are alive would be no majority.")
-	c.needID(cmd, "id of the member")
-	c.canForce(cmd, "also if only one voter remains, if others have not caught up, or if the leader still fetches\n"+
-		"old blocks")
+	requireString(cmd, &c.req.ID, "id", "id of the member")
+	cmd.Flags().BoolVar(&c.req.Force, "force", false,
+		"also if only one voter remains, if others have not caught up, or if the leader still fetches\nold blocks")
 	return cmd
 }
 
@@ -275,29 +275,20 @@ func newMemberLayoutCmd(p *program) *cobra.Command {
 			"node key, and copies of genesis, processor key and gossip key. It does not change the cluster;\n" +
 			"it prints the command for that. Copy DIR to /etc/baton on the new host, and delete it here.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := p.addNewKeys(&opts); err != nil {
-				return fmt.Errorf("layout: %w", err)
-			}
-			res, err := p.Join(opts)
+			res, err := p.writeNewNode(opts)
 			if err != nil {
 				return fmt.Errorf("layout: %w", err)
 			}
-			if asJSON {
-				return printJSON(cmd, res)
-			}
-			return printf(cmd,
+			return printResult(cmd, asJSON, res,
 				"wrote %s; add the node to the cluster with\n  %s member add --config %s --id %s --key %s --addr %s "+
 					"--peer-addr %s\n",
 				res.Config, p.Program, opts.Like, res.ID, res.PublicKey, res.Gossip, res.Peer)
 		},
 	}
-	addConfig(cmd, &opts.Like)
-	cmd.Flags().StringVar(&opts.ID, "id", "", "id of the new node (required)")
-	cmd.Flags().StringVar(&opts.Host, "host", "", "address or host name of the new node (required)")
-	cmd.Flags().StringVar(&opts.Out, "out", "", "folder to write, which must be empty or new (required)")
-	for _, name := range []string{"config", "id", "host", "out"} {
-		cobra.CheckErr(cmd.MarkFlagRequired(name))
-	}
+	requireConfig(cmd, &opts.Like)
+	requireString(cmd, &opts.ID, "id", "id of the new node (required)")
+	requireString(cmd, &opts.Host, "host", "address or host name of the new node (required)")
+	requireString(cmd, &opts.Out, "out", "folder to write, which must be empty or new (required)")
 	addJSON(cmd, &asJSON)
 	return cmd
 }

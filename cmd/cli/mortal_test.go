@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"fmt"
+	"net/http"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -25,8 +27,12 @@ func (m mortal) Execute(ctx *chain.Context, msg chain.Message) error {
 	return m.Ledger.Execute(ctx, msg)
 }
 
-// A transaction that ends the process ends it once. Then it is rejected, and others are executed.
+// A transaction that ends the process ends it once. Then it is rejected, and others are executed. A dry
+// run ends it once, too, whatever bytes the later ones have.
 func TestDeadlyTransactionIsRejected(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	t.Setenv(asBaton, "mortal") // the worker
 	p := &program{Program: "baton", apps: []chain.App{mortal{}}}
 	me := filepath.Join(t.TempDir(), "me.json")
@@ -75,11 +81,33 @@ func TestDeadlyTransactionIsRejected(t *testing.T) {
 	if err := pay("2"); err != nil {
 		t.Errorf("the next payment: %v", err)
 	}
+	id, err := c.Chain(limit)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range 3 {
+		body, _ := json.Marshal(map[string]string{"payload": fmt.Sprintf(
+			`{"chain_id":%q,"public_key":%q,"nonce":%d,"messages":[`+
+				`{"type":"transfer","to":%q,"asset":"native","amount":"666"}]}`, id.ID, pub, 2+i, receiver)})
+		req, _ := http.NewRequestWithContext(limit, "POST", at(host)+"/v1/transactions?dry_run=1",
+			bytes.NewReader(body))
+		status := 0 // the node has died
+		if resp, err := http.DefaultClient.Do(req); err == nil {
+			status = resp.StatusCode
+			_ = resp.Body.Close()
+		}
+		if want := min(i, 1) * http.StatusServiceUnavailable; status != want {
+			t.Errorf("deadly dry run %d: status %d, want %d", i, status, want)
+		}
+		if err := pay("3"); err != nil {
+			t.Fatalf("the payment after dry run %d: %v", i, err)
+		}
+	}
 	stop()
 	if code := <-ended; code != 0 {
 		t.Errorf("status %d", code)
 	}
-	if n := strings.Count(stderr.String(), "the worker died: "); n != 1 {
+	if n := strings.Count(stderr.String(), "the worker died: "); n != 2 {
 		t.Errorf("the worker died %d times:\n%s", n, stderr.String())
 	}
 }

@@ -57,6 +57,9 @@ func TestKeysAreNotReadable(t *testing.T) {
 // Unauthenticated connections to all ports do not use up the node's file descriptors. The node continues and serves
 // clients.
 func TestConnectionsDoNotExhaustFiles(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	me := filepath.Join(t.TempDir(), "me.json")
 	pub := strings.TrimSpace(good(t, "key", "new", "--out", me))
 	host := ownHost()

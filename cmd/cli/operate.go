@@ -59,10 +59,8 @@ func newHistoryCmd(p *program) *cobra.Command {
 			entries := slices.DeleteFunc(history.Merge(records...), func(e wire.HistoryEntry) bool {
 				return since > 0 && time.Since(time.UnixMilli(e.Time)) > since
 			})
-			if admin.asJSON {
-				return printJSON(cmd, map[string]any{"events": entries, "missing": missing})
-			}
-			return p.printText(cmd, historyText(entries, missing))
+			return printResult(cmd, admin.asJSON, map[string]any{"events": entries, "missing": missing}, "%s",
+				p.withName(historyText(entries, missing)))
 		},
 	}
 	admin.add(cmd, p)
@@ -113,12 +111,11 @@ func newCheckCmd(p *program) *cobra.Command {
 			if m.Voter && m.Alive && !m.Empty {
 				left.Silent = append(left.Silent, m)
 			}
-			return p.printText(cmd, fmt.Sprintf("%s may stop; then: %v\n", health.Name(m.ID, m.Addr), left))
+			return printf(cmd, "%s may stop; then: %v\n", health.Name(m.ID, m.Addr), left)
 		},
 	}
 	admin.add(cmd, p)
-	cmd.Flags().StringVar(&id, "stop", "", "id of the node (required)")
-	cobra.CheckErr(cmd.MarkFlagRequired("stop"))
+	requireString(cmd, &id, "stop", "id of the node (required)")
 	cmd.Flags().DurationVar(&wait, "wait", 0, "how long to wait for a yes")
 	return cmd
 }

@@ -152,6 +152,43 @@ func TestReinitKeepsKeys(t *testing.T) {
 	mustHave(t, refused(t, "reinit", "--force", "--delete", "--config", conf), "also has "+key)
 }
 
+// An index may be the only copy of old blocks.
+func TestReinitKeepsIndex(t *testing.T) {
+	dir, _ := cluster(t, "--indexers", "1")
+	index := filepath.Join(dir, "indexer1", "data", "index.sqlite")
+	if err := errors.Join(os.MkdirAll(filepath.Dir(index), 0o700), os.WriteFile(index, nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	reinit := []string{"reinit", "--delete", "--config", filepath.Join(dir, "indexer1", "config.json")}
+	mustHave(t, refused(t, reinit...), "also has "+index)
+	if err := os.Remove(index); err != nil {
+		t.Fatal(err)
+	}
+	good(t, reinit...)
+}
+
+// The path of the index may be in a file. Without that file nobody knows where the index is.
+func TestReinitKeepsIndexThatAFileNames(t *testing.T) {
+	dir, _ := cluster(t, "--indexers", "1")
+	dir = filepath.Join(dir, "indexer1")
+	index := filepath.Join(dir, "data", "own.sqlite")
+	if err := errors.Join(os.MkdirAll(filepath.Dir(index), 0o700), os.WriteFile(index, nil, 0o600),
+		replace(filepath.Join(dir, "config.json"), `"roles"`, `"index": {"database": "file:database"}, "roles"`),
+	); err != nil {
+		t.Fatal(err)
+	}
+	reinit := []string{"reinit", "--delete", "--config", filepath.Join(dir, "config.json")}
+	mustHave(t, refused(t, reinit...), "the data folder stays", "index.database")
+	if err := os.WriteFile(filepath.Join(dir, "database"), []byte("sqlite:data/own.sqlite\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	mustHave(t, refused(t, reinit...), "also has "+index)
+	if err := os.Remove(index); err != nil {
+		t.Fatal(err)
+	}
+	good(t, reinit...)
+}
+
 func TestEmptyFolderWithinOneSecond(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	if err := os.Mkdir(dir, 0o700); err != nil {

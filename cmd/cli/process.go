@@ -90,19 +90,6 @@ func (w *holdingWriter) release() error {
 	return err
 }
 
-// lockedWriter is a writer that is safe for concurrent use.
-type lockedWriter struct {
-	mu sync.Mutex
-	to io.Writer
-}
-
-// Write writes p.
-func (w *lockedWriter) Write(p []byte) (int, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.to.Write(p)
-}
-
 // gcHeadroomBytes is the minimum growth of the heap between two garbage collections. A node with a small state has a
 // few MiB of live memory but creates tens of MiB of garbage a second. With the runtime's default it would collect
 // several times a second.

@@ -188,7 +188,7 @@ func (p *program) openTrust(genesis, configFile, hash string) (t trust, err erro
 		t.genesis, err = p.givenGenesis(g, hash)
 	case g != nil:
 		if t.genesis, err = p.genesisHash(g); errors.Is(err, chain.ErrNoCode) {
-			err = nil // see printUnbound
+			err = nil // see unboundNote
 		}
 	case hash != "":
 		if t.genesis, err = block.ParseHash(hash); err != nil {
@@ -206,12 +206,12 @@ func (t trust) checkChain(id string, genesis block.Hash) error {
 	return nil
 }
 
-// printUnbound prints a note if a signature was verified without the hash of block 0.
-func (t trust) printUnbound(cmd *cobra.Command, genesis block.Hash) error {
+// unboundNote returns a line if a signature was verified without the hash of block 0.
+func (t trust) unboundNote(genesis block.Hash) string {
 	if t.signers == nil || !t.genesis.IsZero() {
-		return nil
+		return ""
 	}
-	return printf(cmd, "note: one key can sign several chains. This one has the genesis block %s: "+
+	return fmt.Sprintf("note: one key can sign several chains. This one has the genesis block %s: "+
 		"use --genesis-hash to verify that it is yours\n", genesis)
 }
 

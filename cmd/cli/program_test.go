@@ -34,6 +34,9 @@ func (p *program) run(t *testing.T, args ...string) (code int, stdout, stderr st
 
 // All help texts and messages have the program's own name.
 func TestProgramHasItsOwnName(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	p := &program{Program: "my-shop", apps: []chain.App{shop{version: "shop-2"}, shop{version: "shop-1"}}}
 	seen := 0
 	var walk func(cmd *cobra.Command)

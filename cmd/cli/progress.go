@@ -153,20 +153,15 @@ func (w *progressWriter) logger(c config.Log) zerolog.Logger {
 	if w.asJSON {
 		c.Format = "json"
 	}
-	return newLogger(meterLog{w}, c)
+	return newLogger(w, c)
 }
 
-// meterLog is the writer for log lines. It is safe for concurrent use.
-type meterLog struct{ m *progressWriter }
-
-func (l meterLog) Write(b []byte) (int, error) {
-	l.m.mu.Lock()
-	defer l.m.mu.Unlock()
-	l.m.leave()
-	if _, err := l.m.cmd.OutOrStdout().Write(b); err != nil {
-		return 0, err
-	}
-	return len(b), nil
+// Write prints log lines below the bar.
+func (w *progressWriter) Write(b []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.leave()
+	return w.cmd.OutOrStdout().Write(b)
 }
 
 // bar returns a progress bar, or "" without a terminal.

@@ -64,10 +64,7 @@ func newProofVerifyCmd(p *program) *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("%s is no valid proof: %w", args[0], err)
 			}
-			if asJSON {
-				return printJSON(cmd, p)
-			}
-			return errors.Join(printProven(cmd, p), trust.printUnbound(cmd, p.Genesis))
+			return printResult(cmd, asJSON, p, "%s%s", provenText(p), trust.unboundNote(p.Genesis))
 		},
 	}
 	cmd.Flags().StringVar(&genesis, "genesis", "", "genesis.json of the chain (default: the config's)")
@@ -141,18 +138,15 @@ func (t trust) verify(data []byte, keys keysFlag) (*proven, error) {
 	}, nil
 }
 
-func printProven(cmd *cobra.Command, p *proven) error {
-	err := printf(cmd, "proven: after block %d (%s) of chain %s\n", p.Height, p.BlockHash, p.ChainID)
-	switch {
-	case p.Account != nil && p.Present:
-		err = errors.Join(err, printf(cmd, "account %s had nonce %d and balances %v\n", p.Account.PublicKey,
-			p.Account.Nonce, p.Account.Balances))
-	case p.Account != nil:
-		err = errors.Join(err, printf(cmd, "account %s did not exist\n", p.Account.PublicKey))
+func provenText(p *proven) string {
+	text := fmt.Sprintf("proven: after block %d (%s) of chain %s\n", p.Height, p.BlockHash, p.ChainID)
+	switch a := p.Account; {
+	case a != nil && p.Present:
+		return text + fmt.Sprintf("account %s had nonce %d and balances %v\n", a.PublicKey, a.Nonce, a.Balances)
+	case a != nil:
+		return text + fmt.Sprintf("account %s did not exist\n", a.PublicKey)
 	case p.Present:
-		err = errors.Join(err, printf(cmd, "key %s had the value %s\n", p.Key, p.Value))
-	default:
-		err = errors.Join(err, printf(cmd, "key %s had no value\n", p.Key))
+		return text + fmt.Sprintf("key %s had the value %s\n", p.Key, p.Value)
 	}
-	return err
+	return text + fmt.Sprintf("key %s had no value\n", p.Key)
 }

@@ -8,7 +8,6 @@ import (
 	"os"
 	"strings"
 
-	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/blockstore"
@@ -31,7 +30,7 @@ func (p *program) openRecovery(file string) (*config.Node, recovery.Config, erro
 	if err != nil {
 		return nil, recovery.Config{}, err
 	}
-	cfg := nodeConfig(files, zerolog.Nop())
+	cfg := nodeConfig(files)
 	cfg.Apps = p.apps
 	r, err := cfg.Recovery()
 	return files, r, err
@@ -41,9 +40,8 @@ func (p *program) openRecovery(file string) (*config.Node, recovery.Config, erro
 type decisionFlags struct{ config, chainID string }
 
 func (f *decisionFlags) add(cmd *cobra.Command) {
-	addConfig(cmd, &f.config)
-	cmd.Flags().StringVar(&f.chainID, "chain-id", "", "id of the chain, as a confirmation (required)")
-	cobra.CheckErr(errors.Join(cmd.MarkFlagRequired("config"), cmd.MarkFlagRequired("chain-id")))
+	requireConfig(cmd, &f.config)
+	requireString(cmd, &f.chainID, "chain-id", "id of the chain, as a confirmation (required)")
 }
 
 func (f *decisionFlags) open(p *program) (*config.Node, recovery.Config, error) {
@@ -84,14 +82,10 @@ func newRecoverShowCmd(p *program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if asJSON {
-				return printJSON(cmd, o)
-			}
-			return printf(cmd, "%s", overviewText(o))
+			return printResult(cmd, asJSON, o, "%s", overviewText(o))
 		},
 	}
-	addConfig(cmd, &file)
-	cobra.CheckErr(cmd.MarkFlagRequired("config"))
+	requireConfig(cmd, &file)
 	addJSON(cmd, &asJSON)
 	return cmd
 }
@@ -224,11 +218,9 @@ func newRecoverStartCmd(p *program) *cobra.Command {
 			if err := errors.Join(err, restoreOwner(cfg.DataDir), restoreOwner(cfg.ReportFile())); err != nil {
 				return err
 			}
-			if asJSON {
-				return printJSON(cmd, report)
-			}
-			return printf(cmd, "%sThis report is in %s.\nStart this node now. The cluster is founded when all of %s "+
-				"were started after this command.\n", report, cfg.ReportFile(), strings.Join(report.Nodes, ", "))
+			return printResult(cmd, asJSON, report, "%sThis report is in %s.\nStart this node now. The cluster is "+
+				"founded when all of %s were started after this command.\n", report, cfg.ReportFile(),
+				strings.Join(report.Nodes, ", "))
 		},
 	}
 	decision.add(cmd)

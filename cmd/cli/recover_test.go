@@ -53,6 +53,9 @@ func crashedFolder(t *testing.T, host string) (conf, data, crashed string) {
 }
 
 func TestRecoverFromCrashedFolder(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	host := ownHost()
 	conf, data, crashed := crashedFolder(t, host)
 	for _, command := range [][]string{{"block", "verify"}, {"block", "export", "--out", crashed + ".baton"}} {

@@ -9,7 +9,6 @@ import (
 	"os"
 	"time"
 
-	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -40,10 +39,9 @@ func newMemberRekeyCmd(p *program) *cobra.Command {
 				return err
 			}
 			file := r.files.Config.Paths().NodeKey
-			if r.admin.asJSON {
-				return printJSON(cmd, publicKey{Type: config.KeyType, PublicKey: key.String(), File: file})
-			}
-			return printf(cmd, "%s has the node key %s, and follows its leader; back up %s and %s again\n",
+			result := publicKey{Type: config.KeyType, PublicKey: key.String(), File: file}
+			return printResult(cmd, r.admin.asJSON, result,
+				"%s has the node key %s, and follows its leader; back up %s and %s again\n",
 				r.files.Config.ID, key, file, r.admin.config)
 		},
 	}
@@ -87,7 +85,7 @@ func (r *rekey) run(ctx context.Context) (_ block.Key, err error) {
 		return block.Key{}, errors.Join(fmt.Errorf("the node has its old key again, because the new one has failed: %w",
 			err), files.Config.DropNextNodeKey())
 	}
-	if old := nodeConfig(files, zerolog.Nop()).KeyRing(); old.Path() != copied {
+	if old := nodeConfig(files).KeyRing(); old.Path() != copied {
 		_ = os.Remove(old.Path()) // it exists only after a rotation
 	}
 	return block.KeyOf(next), files.Config.DropNextNodeKey()
@@ -115,7 +113,7 @@ func (r *rekey) admit(ctx context.Context, key block.Key) error {
 	if err := r.admin.transferFrom(ctx, c, cfg.ID); err != nil {
 		return err
 	}
-	self := nodeConfig(r.files, zerolog.Nop())
+	self := nodeConfig(r.files)
 	req := wire.MemberRequest{
 		Op: wire.MemberReplace, ID: cfg.ID, Key: key.String(), Force: true, Addr: cfg.Raftify.Gossip(),
 		PeerAddr: self.Peer.Self().Addr,

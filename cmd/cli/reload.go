@@ -52,10 +52,7 @@ func newReloadCmd(p *program) *cobra.Command {
 			if err := admin.call(cmd.Context(), http.MethodPost, "/reload", req, &done); err != nil {
 				return err
 			}
-			if admin.asJSON {
-				return printJSON(cmd, done)
-			}
-			return printf(cmd, "%s\n", reloadText(done))
+			return printResult(cmd, admin.asJSON, done, "%s\n", reloadText(done))
 		},
 	}
 	admin.add(cmd, p)
@@ -101,7 +98,7 @@ func (r *reloader) reload(_ context.Context, req wire.ReloadRequest) (wire.Reloa
 	done, err := r.apply(req)
 	if err != nil {
 		r.log.Error().Str("why", oneLine(err)).Msg("config not reloaded, nothing has changed")
-		return done, api.NotReloadable(oneLine(err))
+		return done, api.Rejected(oneLine(err))
 	}
 	r.log.Log().Str(zerolog.LevelFieldName, zerolog.InfoLevel.String()).
 		Strs("changed", done.Changed).Strs("restart", done.Restart).Msg("config reloaded: " + reloadText(done))
@@ -153,7 +150,7 @@ func (r *reloader) apply(req wire.ReloadRequest) (wire.Reloaded, error) {
 
 // applyToProcessor applies the settings that only a processor can change.
 func (r *reloader) applyToProcessor(n *node.Node, d *difference, next *config.Node, gossipKeys [][]byte) error {
-	cfg := nodeConfig(next, zerolog.Nop())
+	cfg := nodeConfig(next)
 	if d.open["peer.peers"] || d.open["raftify.peer_list"] {
 		if err := n.SetPeers(cfg.Peer.Peers, cfg.Raftify.Peers); err == nil {
 			d.take("peer.peers", "raftify.peer_list")

@@ -152,6 +152,9 @@ func TestReload(t *testing.T) {
 // A node without a majority also accepts new addresses and gossip keys, because it may need them to reach the others. A
 // new list of peers needs a restart.
 func TestReloadPeersAndKeys(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	host := ownHost()
 	_, conf := cluster(t, "--nodes", "3", "--hosts", host+","+ownHost()+","+ownHost())
 	key := filepath.Join(filepath.Dir(conf), "keys", "gossip.key")
@@ -218,6 +221,9 @@ func seal(t *testing.T, path, phrase string) {
 // A node starts with keys that `baton key encrypt` has encrypted, and `baton key decrypt` restores them. Without the
 // right passphrase, the error names the file and the setting.
 func TestEncryptedKeys(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	host := ownHost()
 	dir, conf := cluster(t, "--nodes", "1", "--hosts", host)
 	phrase := filepath.Join(dir, "phrase")

@@ -12,6 +12,7 @@ import (
 	"runtime/debug"
 	"strings"
 	"syscall"
+	"unicode"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -72,12 +73,12 @@ func newRoot(p *program) *cobra.Command {
 	root.AddCommand(
 		newInitCmd(p), newRunCmd(p), newDemoCmd(p), docs, newStatusCmd(p), newSyncCmd(p), newReloadCmd(p),
 		newVersionCmd(p), newHistoryCmd(p), newCheckCmd(p), newPauseCmd(p), newResumeCmd(p), newDoctorCmd(p),
-		newReinitCmd(p),
+		newReinitCmd(p), newReplayCmd(p),
 		group("config", "Check config files", newConfigCheckCmd(p)),
 		group("key", "Create, encrypt and replace keys", newKeyNewCmd(p), newKeyShowCmd(p), newKeyGossipCmd(),
 			newKeyEncryptCmd(p), newKeyDecryptCmd(p), newKeyRotateCmd(p), newKeyGrantCmd(p), newKeyExportCmd(p)),
 		group("debug", "Debug a running node", newDebugPprofCmd(p)),
-		newTxCmd(p),
+		newTxCmd(p), newAccountCmd(p), group("client", "Write clients of the application", newClientTypeScriptCmd(p)),
 		group("block", "Show, verify, export and import blocks", newBlockShowCmd(p), newBlockVerifyCmd(p),
 			newBlockExportCmd(p), newBlockImportCmd(p)),
 		group("proof", "Verify proofs of the state", newProofVerifyCmd(p)),
@@ -152,14 +153,12 @@ func newVersionCmd(p *program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "version", Short: "Print the version of this program", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if asJSON {
-				return printJSON(cmd, map[string]string{
-					"version": codeVersion(p.version), "go": runtime.Version(), "os": runtime.GOOS,
-					"arch": runtime.GOARCH,
-				})
+			version := codeVersion(p.version)
+			result := map[string]string{
+				"version": version, "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH,
 			}
-			return printf(cmd, "%s %s (%s %s/%s)\n", p.Program, codeVersion(p.version), runtime.Version(), runtime.GOOS,
-				runtime.GOARCH)
+			return printResult(cmd, asJSON, result, "%s %s (%s %s/%s)\n", p.Program, version, runtime.Version(),
+				runtime.GOOS, runtime.GOARCH)
 		},
 	}
 	addJSON(cmd, &asJSON)
@@ -175,9 +174,17 @@ func addConfig(cmd *cobra.Command, file *string) {
 	cmd.Flags().StringVar(file, "config", "", "the node's config.json")
 }
 
-func addKey(cmd *cobra.Command, file *string) {
-	cmd.Flags().StringVar(file, "key", "", "key file (required)")
-	cobra.CheckErr(cmd.MarkFlagRequired("key"))
+func requireConfig(cmd *cobra.Command, file *string) {
+	addConfig(cmd, file)
+	cobra.CheckErr(cmd.MarkFlagRequired("config"))
+}
+
+func addKey(cmd *cobra.Command, file *string) { requireString(cmd, file, "key", "key file (required)") }
+
+// requireString adds a text flag without which the command does not run.
+func requireString(cmd *cobra.Command, value *string, name, usage string) {
+	cmd.Flags().StringVar(value, name, "", usage)
+	cobra.CheckErr(cmd.MarkFlagRequired(name))
 }
 
 // addPassphrase adds the flag for the source of a passphrase. The passphrase itself is no flag, because other users
@@ -198,6 +205,14 @@ func oneLine(err error) string {
 	return strings.Join(parts, "; ")
 }
 
+// printResult prints the result of a command: with --json the value, otherwise the text of format.
+func printResult(cmd *cobra.Command, asJSON bool, value any, format string, args ...any) error {
+	if asJSON {
+		return printJSON(cmd, value)
+	}
+	return printf(cmd, format, args...)
+}
+
 // printJSON prints v as one indented JSON value, without HTML escapes.
 func printJSON(cmd *cobra.Command, v any) error {
 	enc := json.NewEncoder(cmd.OutOrStdout())
@@ -206,8 +221,17 @@ func printJSON(cmd *cobra.Command, v any) error {
 	return enc.Encode(v)
 }
 
-// printf prints to stdout.
+// printf prints to stdout. It replaces the characters that control a terminal, since much of the text is from nodes.
 func printf(cmd *cobra.Command, format string, args ...any) error {
-	_, err := fmt.Fprintf(cmd.OutOrStdout(), format, args...)
+	_, err := io.WriteString(cmd.OutOrStdout(), printable(fmt.Sprintf(format, args...)))
 	return err
+}
+
+func printable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if r != '\n' && r != '\t' && !unicode.IsGraphic(r) {
+			return '?'
+		}
+		return r
+	}, text)
 }

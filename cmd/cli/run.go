@@ -24,15 +24,18 @@ import (
 	"github.com/baton-ha/baton/cmd/internal/supervise"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/bridge"
 	"github.com/baton-ha/baton/node/bridge/evm"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/index"
 	"github.com/baton-ha/baton/node/recovery"
 	"github.com/baton-ha/baton/node/replica"
 	"github.com/baton-ha/baton/node/sender"
 	"github.com/baton-ha/baton/node/trace"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 func newRunCmd(p *program) *cobra.Command {
@@ -57,7 +60,7 @@ func newRunCmd(p *program) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			stderr := cmd.ErrOrStderr()
 			if _, file := stderr.(*os.File); !file {
-				stderr = &lockedWriter{to: stderr}
+				stderr = zerolog.SyncWriter(stderr)
 			}
 			logs := logqueue.New(stderr)
 			cmd.SetErr(logs)
@@ -107,10 +110,9 @@ func newRunCmd(p *program) *cobra.Command {
 			return err
 		},
 	}
-	addConfig(cmd, &file)
+	requireConfig(cmd, &file)
 	cmd.Flags().StringVar(&traceFile, "trace", "",
 		"append the node's messages, writes and decisions to this file as JSON lines, for a checker")
-	cobra.CheckErr(cmd.MarkFlagRequired("config"))
 	cmd.Flags().BoolVar(&noSupervise, "no-supervise", false,
 		"run the node in this process, for debuggers and for containers that restart it")
 	cmd.Flags().BoolVar(&debugger, "allow-debugger", false, "allow core dumps and debuggers, which can read the keys")
@@ -173,11 +175,14 @@ func hangups() (_ <-chan os.Signal, done func()) {
 // server is a processor or a replica.
 type server interface {
 	bridge.Chain
+	bridge.ExecutedChain
+	index.Node
 	Run(ctx context.Context) error
 	Close() error
 	Started() <-chan struct{}
 	NewSender(key client.PrivateKey) *sender.Sender
 	AddMetrics(c prometheus.Collector) error
+	SetBridgeRoles(roles api.BridgeRoles)
 	SetRateLimit(perSecond, burst int)
 	SetCertificate(cert tls.Certificate) error
 }
@@ -206,7 +211,8 @@ func (p *program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	logs.ReportTo(log)
 	metrics := []prometheus.Collector{logs.Metric("baton_log_lines_lost_total",
 		"Log lines that were dropped because the reader of the log was too slow or had ended.")}
-	cfg := nodeConfig(files, log)
+	cfg := nodeConfig(files)
+	cfg.Logger = log
 	cfg.Apps = p.apps
 	cfg.Version = codeVersion(p.version)
 	cfg.SupervisorPID = parent.PID()
@@ -216,6 +222,7 @@ func (p *program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	}
 	if slices.ContainsFunc(p.apps, func(a chain.App) bool { _, builtIn := a.(chain.Ledger); return !builtIn }) {
 		cfg.Supervisor = parent // no transaction ends or blocks the built-in ledger
+		cfg.DryRunGuard = parent
 	}
 	if !files.Config.Replica() {
 		if err := os.MkdirAll(cfg.StateDir, 0o700); err != nil {
@@ -253,6 +260,7 @@ func (p *program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 		return err
 	}
 	roles, err := newRoles(files, n, log)
+	err = errors.Join(err, p.attachIndex(files, n, log))
 	for _, m := range metrics {
 		err = errors.Join(err, n.AddMetrics(m))
 	}
@@ -324,14 +332,7 @@ func openServer(ctx context.Context, files *config.Node, cfg node.Config) (serve
 	defer cancel()
 	for {
 		n, err := newServer(files, cfg)
-		if cfg.SupervisorPID == 0 || !errors.Is(err, blockstore.ErrInUse) {
-			return n, err
-		}
-		again := time.NewTimer(10 * time.Millisecond)
-		select {
-		case <-again.C:
-		case <-ctx.Done():
-			again.Stop()
+		if cfg.SupervisorPID == 0 || !errors.Is(err, blockstore.ErrInUse) || !wait.Sleep(ctx, 10*time.Millisecond) {
 			return n, err
 		}
 	}
@@ -409,14 +410,15 @@ func newRoles(files *config.Node, n server, log zerolog.Logger) (run func(contex
 	}
 	for i := range c.Bridges {
 		b := &c.Bridges[i]
-		external, err := newExternal(files, b)
-		if err != nil {
-			return nil, err
+		providers := &evm.Config{
+			URLs: b.RPC, Chain: files.Genesis.ChainID, Finality: b.Finality, Key: files.SubmitterKey,
+			MaxFeeGwei: uint64(b.MaxFeeGwei), Patience: b.Patience.Std(),
 		}
 		cfg.Links = append(cfg.Links, bridge.Link{
-			Name: b.Name, External: external, Poll: b.Poll.Std(), Rank: b.Rank, Patience: b.Patience.Std(),
+			Name: b.Name, Providers: providers, Poll: b.Poll.Std(), Rank: b.Rank, Patience: b.Patience.Std(),
 		})
 	}
+	n.SetBridgeRoles(newLookup(files, n))
 	roles := bridge.New(cfg)
 	if err := n.AddMetrics(roles); err != nil {
 		return nil, fmt.Errorf("metrics of the roles: %w", err)
@@ -430,15 +432,22 @@ func newRoles(files *config.Node, n server, log zerolog.Logger) (run func(contex
 	}, nil
 }
 
-// newExternal returns the client for the contract of a bridge.
-func newExternal(files *config.Node, b *config.Bridge) (*evm.Client, error) {
-	at := files.Genesis.Bridge(b.Name)
-	if at == nil {
-		return nil, fmt.Errorf("the genesis file has no bridge %q", b.Name)
+// attachIndex attaches an index to the node if the config has a database.
+func (p *program) attachIndex(files *config.Node, n server, log zerolog.Logger) error {
+	c := files.Config
+	if files.Database == "" {
+		return nil
 	}
-	return evm.New(evm.Config{
-		URLs: b.RPC, ChainID: at.ChainID, Chain: files.Genesis.ChainID, Contract: at.Contract, Finality: b.Finality,
-		Key:        files.SubmitterKey,
-		MaxFeeGwei: uint64(b.MaxFeeGwei), Patience: b.Patience.Std(),
-	})
+	cfg := index.Config{Database: files.Database, Apps: p.apps, Logger: log.With().Str("part", "index").Logger()}
+	if c.HasRole(config.RoleIndexer) {
+		cfg.Writer = c.ID
+	}
+	for i, w := range c.Index.Webhooks {
+		hook := index.Webhook{Name: w.Name, URL: w.URL, Secret: files.WebhookSecrets[i], Types: w.Types}
+		if account, err := chain.ParseAccount(w.Account); err == nil {
+			hook.Account = &account
+		}
+		cfg.Webhooks = append(cfg.Webhooks, hook)
+	}
+	return index.Attach(n, cfg)
 }

@@ -13,8 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rs/zerolog"
-
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
@@ -214,7 +212,7 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 		t.Fatal(err)
 	}
 	files.AppKey = files.NodeKey
-	cfg := nodeConfig(files, zerolog.Nop())
+	cfg := nodeConfig(files)
 	if string(cfg.AppSection) != `{"url":"x"}` || !cfg.AppKey.Equal(files.NodeKey) {
 		t.Errorf("section %s and key of the application", cfg.AppSection)
 	}
@@ -260,7 +258,7 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 		t.Errorf("sync = %+v", s)
 	}
 	files.Config.State.Archive = true
-	if cfg = nodeConfig(files, zerolog.Nop()); !cfg.State.Archive {
+	if cfg = nodeConfig(files); !cfg.State.Archive {
 		t.Errorf("an archive: %+v", cfg.State)
 	}
 }

@@ -29,6 +29,9 @@ func writeReplica(t *testing.T, dir, host, own string) string {
 }
 
 func TestRunReplica(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	me := filepath.Join(t.TempDir(), "me.json")
 	pub := strings.TrimSpace(good(t, "key", "new", "--out", me))
 	host, own := ownHost(), ownHost()

@@ -173,6 +173,7 @@ func (n adminNode) UpgradeStatus(context.Context) (wire.Upgrade, error) {
 			Version: "c", ProposedAt: 900, Phase: wire.PhaseConfirming, Listeners: wire.Confirmed{Have: 1, Need: 2},
 			Ready: []string{"node1"}, Missing: []wire.NotReady{{ID: "node2", Why: "the program has b, a"}},
 		},
+		Migration: &wire.Migration{Names: []string{"lots", "bids"}, Entries: 500, Problem: "key 7: no seller"},
 	}, nil
 }
 
@@ -189,6 +190,10 @@ func (n adminNode) RehearseUpgrade(_ context.Context, req wire.RehearsalRequest)
 		Deterministic: req.Version == "c",
 		Rejected:      []wire.RehearsalRejection{{Height: 3, Index: 1, Reason: "the shop is closed"}},
 		Different:     2, Prefixes: map[string]int{"shop": 2},
+		Migration: &wire.MigrationEstimate{
+			Names: []string{"lots"}, Entries: 200_000, Tried: 50_000, Blocks: 800, StepMicros: 3000, Millis: 8000,
+		},
+		Stranded: 2, FirstStranded: "close", SwitchMicros: 40,
 		Differences: []wire.RehearsalDifference{{Prefix: "shop", Key: `"open"`, Present: `"1"`}},
 	}, nil
 }
@@ -246,6 +251,8 @@ func TestAdminCommands(t *testing.T) {
 	}
 	const upgrade = `version a from block 1 to 812
 version b since block 813
+migrating lots, then bids: 500 entries so far
+  its next step fails, and is tried again later: key 7: no seller
 proposed is c (block 900), confirming
   confirmed by 1 of 2 listeners and 0 of 0 approvers: one of the two sets has to confirm
   node1 is ready
@@ -257,6 +264,10 @@ proposed is c (block 900), confirming
 		}
 	}
 	mustHave(t, refused(t, "upgrade", "propose", "--config", conf, "--to", "b"), "the chain runs b")
+	mustHave(t, good(t, "upgrade", "rehearse", "--config", conf, "--to", "c"), "the switch stops the chain for 40µs",
+		"the migration lots takes about 8s on idle nodes, and longer on busy ones or with slow disks: "+
+			"200000 entries in 800 blocks of 3ms each",
+		"2 scheduled messages would wait for a version that decodes them, such as close")
 	var members wire.Members
 	readJSON(t, good(t, "member", "list", "--json", "--config", conf), &members)
 	if len(members.Members) != 3 || members.Quorum != 2 || members.ConfigVersion != 1 {

@@ -97,6 +97,9 @@ func (m manager) await(t *testing.T, want string, is func(said string) bool) {
 
 // A supervised node has two processes. The worker may be killed, and the service manager is notified.
 func TestSupervisedRun(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	host := ownHost()
 	dir, conf := cluster(t, "--nodes", "1", "--hosts", host)
 	url := at(host)

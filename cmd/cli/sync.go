@@ -58,8 +58,7 @@ func newSyncCmd(p *program) *cobra.Command {
 			return p.fill(cmd.Context(), files, from, show)
 		},
 	}
-	addConfig(cmd, &file)
-	cobra.CheckErr(cmd.MarkFlagRequired("config"))
+	requireConfig(cmd, &file)
 	cmd.Flags().StringArrayVar(&from, "from", nil, "URL of another node's sync.listen; may be repeated")
 	cmd.Flags().StringVar(&mode, "mode", "", "state, block, archive or from:HEIGHT (default: the config's sync.mode)")
 	addJSON(cmd, &asJSON)

@@ -144,6 +144,9 @@ func (a *ahead) grow(keyFile string, to block.Height) {
 // sync fills a folder with the newest state and the blocks after it, and updates it later. The folder is that of a new
 // node.
 func TestSync(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	me := filepath.Join(t.TempDir(), "me.json")
 	pub := strings.TrimSpace(good(t, "key", "new", "--out", me))
 	dir, conf := cluster(t, "--hosts", strings.Join([]string{ownHost(), ownHost(), ownHost()}, ","), "--fund",

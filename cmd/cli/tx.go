@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"encoding"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
@@ -22,29 +24,26 @@ import (
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
 
-// newTxCmd returns the tx commands. There is one for each message type that the application describes.
+// newTxCmd returns the tx commands. There is one for each message type that a version of the
+// application describes.
 func newTxCmd(p *program) *cobra.Command {
 	send := newTxSendCmd(p)
 	cmds := append(newTxKeyCmds(p), newTxWithdrawCmd(p))
 	own := append(slices.Clone(cmds), send)
-	app, ok := p.apps[0].(chain.Describer)
-	if !ok {
-		if slices.Contains(p.apps[0].MessageTypes(), "transfer") { // as that of the built-in ledger
-			cmds = append(cmds, newTxTransferCmd(p))
-		}
-		return group("tx", "Send transactions", append(cmds, send)...)
-	}
 	transfer := chain.Handlers{chain.Transfers()}.Messages()[0]
-	for _, m := range app.Messages() {
-		if reflect.DeepEqual(m, transfer) {
-			cmds = append(cmds, newTxTransferCmd(p))
-			continue
-		}
-		name := m.Name
+	for _, m := range p.messages(transfer) {
+		name := m.name
 		if slices.ContainsFunc(own, func(c *cobra.Command) bool { return c.Name() == name }) {
 			name = messagePrefix + name
 		}
-		cmds = append(cmds, newMessageCmd(p, name, m))
+		switch newest := m.forms[0].MessageType; {
+		case !m.uniform():
+			cmds = append(cmds, newChangedMessageCmd(p, name, m))
+		case reflect.DeepEqual(newest, transfer):
+			cmds = append(cmds, newTxTransferCmd(p))
+		default:
+			cmds = append(cmds, newMessageCmd(p, name, newest))
+		}
 	}
 	return group("tx", "Send transactions", append(cmds, send)...)
 }
@@ -54,18 +53,12 @@ const messagePrefix = "message-"
 
 func newMessageCmd(p *program, name string, m chain.MessageType) *cobra.Command {
 	var tx txFlags
-	fields := map[string]*fieldFlag{}
+	flags := map[string]*pflag.Flag{} // by field
 	cmd := &cobra.Command{
 		Use: name, Short: "Send a message of type " + m.Name, Args: cobra.NoArgs,
 		Long: fmt.Sprintf("%s signs and sends a transaction with one message of type %s.\n%s", name, m.Name, txLong),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			message := map[string]json.RawMessage{"type": fmt.Appendf(nil, "%q", m.Name)}
-			for field, f := range fields {
-				if f.value != nil {
-					message[field] = f.value
-				}
-			}
-			text, err := json.Marshal(message)
+			text, err := encodeMessage(m, flags)
 			if err != nil {
 				return err
 			}
@@ -75,40 +68,50 @@ func newMessageCmd(p *program, name string, m chain.MessageType) *cobra.Command 
 	tx.add(cmd, p)
 	use := []string{name, "--api URL[,URL..] --key FILE"}
 	for _, field := range m.Fields {
-		flag := strings.ReplaceAll(field.Name, "_", "-")
-		if cmd.Flags().Lookup(flag) != nil || flag == "help" {
-			flag = messagePrefix + flag
+		flag := addFieldFlag(cmd, field)
+		flag.Value = &fieldFlag{typ: field.Type}
+		flags[field.Name] = flag
+		if isRequired(field) {
+			flag.Usage += " (required)"
+			cobra.CheckErr(cmd.MarkFlagRequired(flag.Name))
 		}
-		f := &fieldFlag{typ: field.Type}
-		fields[field.Name] = f
-		help := field.Help
-		if help == "" {
-			help = "the message's " + field.Name
-		}
-		isBool := field.Type.Kind() == reflect.Bool
-		if !isBool && !field.Optional {
-			help += " (required)"
-		}
-		cmd.Flags().Var(f, flag, help)
-		switch {
-		case isBool:
-			f.value = json.RawMessage("false")
-			cmd.Flags().Lookup(flag).NoOptDefVal = "true"
-			use = append(use, "[--"+flag+"]")
-		case field.Optional:
-			use = append(use, "[--"+flag+" "+f.Type()+"]")
-		default:
-			cobra.CheckErr(cmd.MarkFlagRequired(flag))
-			use = append(use, "--"+flag+" "+f.Type())
-		}
+		use = append(use, fieldUsage(field, flag))
 	}
 	cmd.Use = strings.Join(use, " ")
 	return cmd
 }
 
+// addFieldFlag adds a text flag for a field, under a name that cmd does not have yet.
+func addFieldFlag(cmd *cobra.Command, field chain.MessageField) *pflag.Flag {
+	name := strings.ReplaceAll(field.Name, "_", "-")
+	if cmd.Flags().Lookup(name) != nil || name == "help" {
+		name = messagePrefix + name
+	}
+	cmd.Flags().String(name, "", cmp.Or(field.Help, "the message's "+field.Name))
+	flag := cmd.Flags().Lookup(name)
+	if field.Type.Kind() == reflect.Bool {
+		flag.NoOptDefVal = "true"
+	}
+	return flag
+}
+
+func isRequired(field chain.MessageField) bool {
+	return !field.Optional && field.Type.Kind() != reflect.Bool
+}
+
+// fieldUsage returns the flag of a field for a usage line.
+func fieldUsage(field chain.MessageField, flag *pflag.Flag) string {
+	text := "--" + flag.Name + " " + (&fieldFlag{typ: field.Type}).Type()
+	if isRequired(field) {
+		return text
+	}
+	return "[" + strings.TrimSuffix(text, " bool") + "]"
+}
+
 // fieldFlag is the flag of a message field. It accepts only texts that the field's Go type accepts.
 type fieldFlag struct {
 	typ   reflect.Type
+	text  string          // as it was given
 	value json.RawMessage // nil without the flag
 }
 
@@ -124,6 +127,14 @@ func (f *fieldFlag) isUint() bool {
 
 // Set implements [pflag.Value].
 func (f *fieldFlag) Set(text string) error {
+	f.text = text
+	if f.typ == reflect.TypeFor[chain.PublicKey]() {
+		account, err := chain.ParseAccount(text)
+		if err != nil {
+			return err
+		}
+		text = account.String()
+	}
 	value := json.RawMessage(text)
 	if f.isText() {
 		var err error
@@ -145,7 +156,7 @@ func (f *fieldFlag) Set(text string) error {
 }
 
 // String implements [pflag.Value].
-func (f *fieldFlag) String() string { return "" }
+func (f *fieldFlag) String() string { return f.text }
 
 // Type implements [pflag.Value]. It returns the form of the values for the usage line.
 func (f *fieldFlag) Type() string {
@@ -174,6 +185,7 @@ type txFlags struct {
 	genesis   string
 	nonce     uint64
 	maxHeight uint64
+	dryRun    bool
 	asJSON    bool
 }
 
@@ -193,7 +205,13 @@ func (f *txFlags) add(cmd *cobra.Command, p *program) {
 			"command sends the same transaction again")
 	cmd.Flags().Uint64Var(&f.maxHeight, "max-height", 0,
 		"last height at which the transaction may be executed (default: any)")
+	f.addDryRun(cmd)
+	cmd.MarkFlagsMutuallyExclusive("dry-run", "save")
 	addJSON(cmd, &f.asJSON)
+}
+
+func (f *txFlags) addDryRun(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "only print the events and the balances that would change")
 }
 
 const txLong = "The transaction is executed at most once. After a lost connection or a change of the " +
@@ -204,20 +222,18 @@ const txLong = "The transaction is executed at most once. After a lost connectio
 func (f *txFlags) send(cmd *cobra.Command, message json.RawMessage) error {
 	receipt, err := f.submit(cmd, message)
 	if err != nil {
-		return ignoreSaved(err)
+		return ignoreNotSent(err)
 	}
 	return f.printReceipt(cmd, receipt)
 }
 
 func (f *txFlags) printReceipt(cmd *cobra.Command, receipt client.Receipt) error {
-	if f.asJSON {
-		return printJSON(cmd, receipt)
-	}
-	return printf(cmd, "final: transaction %s has index %d in block %d (%s)\n",
+	return printResult(cmd, f.asJSON, receipt, "final: transaction %s has index %d in block %d (%s)\n",
 		receipt.Hash, receipt.Index, receipt.Height, receipt.BlockHash)
 }
 
-// submit signs a transaction with message, and sends it until it is final. With --save it returns errSaved.
+// submit signs a transaction with message, and sends it until it is final. With --save or --dry-run it returns
+// errNotSent.
 func (f *txFlags) submit(cmd *cobra.Command, message json.RawMessage) (client.Receipt, error) {
 	keys, err := f.keys()
 	if err != nil {
@@ -243,6 +259,9 @@ func (f *txFlags) submit(cmd *cobra.Command, message json.RawMessage) (client.Re
 	tx, err := client.Build(signed, keys, f.nonce, block.Height(f.maxHeight), message)
 	if err != nil {
 		return client.Receipt{}, err
+	}
+	if f.dryRun {
+		return client.Receipt{}, f.printDryRun(ctx, cmd, c, tx)
 	}
 	if f.save != "" {
 		return client.Receipt{}, saveTx(cmd, f.save, tx)
@@ -322,8 +341,7 @@ func newTxSendCmd(p *program) *cobra.Command {
 		},
 	}
 	tx.add(cmd, p)
-	cmd.Flags().StringVar(&text, "message", "", "the message, a JSON object (required)")
-	cobra.CheckErr(cmd.MarkFlagRequired("message"))
+	requireString(cmd, &text, "message", "the message, a JSON object (required)")
 	return cmd
 }
 
@@ -339,11 +357,11 @@ func newTxTransferCmd(p *program) *cobra.Command {
 			txLong,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			receiver, err := config.ParsePublicKey(to)
+			receiver, err := tx.receiver(cmd.Context(), to)
 			if err != nil {
-				return fmt.Errorf("--to: %w", err)
+				return err
 			}
-			message, err := client.Transfer{To: receiver, Asset: asset, Amount: amount}.Message()
+			message, err := client.Transfer{To: receiver[:], Asset: asset, Amount: amount}.Message()
 			if err != nil {
 				return fmt.Errorf("--amount: %w", err)
 			}
@@ -351,9 +369,8 @@ func newTxTransferCmd(p *program) *cobra.Command {
 		},
 	}
 	tx.add(cmd, p)
-	cmd.Flags().StringVar(&to, "to", "", "public key of the receiver, 64 hex digits (required)")
-	cmd.Flags().StringVar(&amount, "amount", "", "amount, a whole number (required)")
+	requireString(cmd, &to, "to", "account of the receiver: 64 hex digits or a 0x address (required)")
+	requireString(cmd, &amount, "amount", "amount, a whole number (required)")
 	cmd.Flags().StringVar(&asset, "asset", client.NativeAsset, "asset to transfer")
-	cobra.CheckErr(errors.Join(cmd.MarkFlagRequired("to"), cmd.MarkFlagRequired("amount")))
 	return cmd
 }

@@ -2,15 +2,16 @@ package cli
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
@@ -41,7 +42,7 @@ func newTxKeyCmd(p *program, typ, name, short, long string) *cobra.Command {
 		Long: fmt.Sprintf("%s sends a message of type %s.\n%s\n%s", name, typ, long, txLong),
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			if typ != chain.SetThreshold {
-				if m.PublicKey, err = chain.ParsePublicKey(key); err != nil {
+				if m.PublicKey, err = chain.ParseAccount(key); err != nil {
 					return fmt.Errorf("--public-key: %w", err)
 				}
 			}
@@ -107,16 +108,20 @@ func (f *txFlags) keys() (keys client.AccountKeys, err error) {
 	}
 	if f.account == "" {
 		keys.Account, err = client.AccountOf(keys.Keys[0])
-	} else if keys.Account, err = config.ParsePublicKey(f.account); err != nil {
-		err = fmt.Errorf("--account: %w", err)
+		return keys, err
 	}
-	return keys, err
+	account, err := chain.ParseAccount(f.account)
+	if err != nil {
+		return keys, fmt.Errorf("--account: %.80q: %w", f.account, err)
+	}
+	keys.Account = account[:]
+	return keys, nil
 }
 
-// errSaved ends a command that has written its transaction to the file of --save. It is no failure.
-var errSaved = errors.New("the transaction is saved")
+// errNotSent ends a command with --save or --dry-run. It is no failure.
+var errNotSent = errors.New("the transaction was not sent")
 
-// saveTx writes a transaction as the body of a request. It returns errSaved.
+// saveTx writes a transaction as the body of a request. It returns errNotSent.
 func saveTx(cmd *cobra.Command, file string, tx *block.Tx) error {
 	if err := writeJSONFile(file, wire.NewTxRequest(tx)); err != nil {
 		return err
@@ -125,11 +130,31 @@ func saveTx(cmd *cobra.Command, file string, tx *block.Tx) error {
 		file, tx.Hash()); err != nil {
 		return err
 	}
-	return errSaved
+	return errNotSent
 }
 
-func ignoreSaved(err error) error {
-	if errors.Is(err, errSaved) {
+// printDryRun prints what tx would do. It returns errNotSent.
+func (f *txFlags) printDryRun(ctx context.Context, cmd *cobra.Command, c *client.Client, tx *block.Tx) error {
+	result, err := c.DryRun(ctx, tx)
+	if err != nil {
+		return err
+	}
+	var text strings.Builder
+	fmt.Fprintf(&text, "not sent: transaction %s would succeed in block %d\n", result.Hash, result.Height)
+	for _, e := range result.Events.List() {
+		fmt.Fprintf(&text, "event    %s %s\n", e.Type, e.Fields)
+	}
+	for _, b := range result.Balances {
+		fmt.Fprintf(&text, "balance  %s %s: %s -> %s\n", b.Account, b.Asset, b.Before, b.After)
+	}
+	if err := printResult(cmd, f.asJSON, result, "%s", text.String()); err != nil {
+		return err
+	}
+	return errNotSent
+}
+
+func ignoreNotSent(err error) error {
+	if errors.Is(err, errNotSent) {
 		return nil
 	}
 	return err
@@ -153,14 +178,20 @@ func newTxCosignCmd(p *program) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if len(tx.api.urls) == 0 && tx.dryRun {
+				return errors.New("--dry-run needs --api")
+			}
 			if len(tx.api.urls) == 0 {
-				return ignoreSaved(saveTx(cmd, args[0], signed))
+				return ignoreNotSent(saveTx(cmd, args[0], signed))
 			}
 			ctx, c, done, err := tx.api.open(cmd.Context())
 			if err != nil {
 				return err
 			}
 			defer done()
+			if tx.dryRun {
+				return ignoreNotSent(tx.printDryRun(ctx, cmd, c, signed))
+			}
 			receipt, err := c.Submit(ctx, signed)
 			if err != nil {
 				return err
@@ -171,6 +202,7 @@ func newTxCosignCmd(p *program) *cobra.Command {
 	addKey(cmd, &tx.key)
 	cmd.Flags().StringSliceVar(&tx.api.urls, "api", nil, "API addresses of one or more nodes: http://host:port[,...]")
 	cmd.Flags().DurationVar(&tx.api.timeout, "timeout", time.Minute, "how long to retry")
+	tx.addDryRun(cmd)
 	addJSON(cmd, &tx.asJSON)
 	return cmd
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -13,9 +14,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 func newUpgradeCmd(p *program) *cobra.Command {
@@ -37,7 +38,7 @@ func newUpgradeStatusCmd(p *program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return printUpgrade(cmd, &u, asJSON)
+			return printResult(cmd, asJSON, u, "%s", describeUpgrade(&u))
 		},
 	}
 	api.add(cmd, p, true, 10*time.Second)
@@ -70,16 +71,15 @@ func newUpgradeProposeCmd(p *program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return printUpgrade(cmd, &u, admin.asJSON)
+			return printResult(cmd, admin.asJSON, u, "%s", describeUpgrade(&u))
 		},
 	}
 	admin.add(cmd, p)
-	cmd.Flags().StringVar(&req.Version, "to", "", "the new version (required)")
+	requireString(cmd, &req.Version, "to", "the new version (required)")
 	cmd.Flags().DurationVar(&wait, "wait", 0,
 		"how long to wait until the chain runs the version (default: return when it is proposed)")
 	cmd.Flags().BoolVar(&req.Force, "force", false,
 		"switch as soon as a majority of the voters has the version: the others stop until they get it")
-	cobra.CheckErr(cmd.MarkFlagRequired("to"))
 	return cmd
 }
 
@@ -92,7 +92,7 @@ func newUpgradeCancelCmd(p *program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return printUpgrade(cmd, &u, admin.asJSON)
+			return printResult(cmd, admin.asJSON, u, "%s", describeUpgrade(&u))
 		},
 	}
 	admin.add(cmd, p)
@@ -128,10 +128,9 @@ func newUpgradeConfirmCmd(p *program) *cobra.Command {
 		},
 	}
 	tx.add(cmd, p)
-	cmd.Flags().StringVar(&to, "to", "", "the proposed version (required)")
+	requireString(cmd, &to, "to", "the proposed version (required)")
 	cmd.Flags().Uint64Var(&at, "proposed-at", 0,
 		"height of the block with the proposal (default: that of the open one)")
-	cobra.CheckErr(cmd.MarkFlagRequired("to"))
 	return cmd
 }
 
@@ -171,9 +170,6 @@ func (f *adminFlags) upgrade(ctx context.Context, method string, in any) (u wire
 	return u, f.call(ctx, method, "/upgrade", in, &u)
 }
 
-// upgradePoll is how often awaitVersion asks.
-const upgradePoll = 200 * time.Millisecond
-
 // awaitVersion waits until the chain has made its first block with a version. now is the newest answer of the node.
 func (f *adminFlags) awaitVersion(ctx context.Context, now wire.Upgrade, version string,
 	limit time.Duration,
@@ -190,10 +186,7 @@ func (f *adminFlags) awaitVersion(ctx context.Context, now wire.Upgrade, version
 		case !time.Now().Before(deadline):
 			return now, fmt.Errorf("the chain does not run %s after %v, and the proposal stays: %s", version, limit,
 				upgradeWaitsFor(p))
-		}
-		select {
-		case <-time.After(upgradePoll):
-		case <-ctx.Done():
+		case !wait.Sleep(ctx, waitEvery):
 			return now, ctx.Err()
 		}
 		next, err := f.upgrade(ctx, http.MethodGet, nil)
@@ -220,13 +213,6 @@ func upgradeWaitsFor(p *wire.UpgradeProposal) string {
 	return strings.Join(parts, "; ")
 }
 
-func printUpgrade(cmd *cobra.Command, u *wire.Upgrade, asJSON bool) error {
-	if asJSON {
-		return printJSON(cmd, u)
-	}
-	return printf(cmd, "%s", describeUpgrade(u))
-}
-
 func describeUpgrade(u *wire.Upgrade) string {
 	var out strings.Builder
 	line := func(format string, args ...any) { out.WriteString(fmt.Sprintf(format, args...) + "\n") }
@@ -235,6 +221,12 @@ func describeUpgrade(u *wire.Upgrade) string {
 			line("version %s since block %d", v.Version, v.From)
 		} else {
 			line("version %s from block %d to %d", v.Version, v.From, v.To)
+		}
+	}
+	if m := u.Migration; m != nil {
+		line("migrating %s: %d entries so far", strings.Join(m.Names, ", then "), m.Entries)
+		if m.Problem != "" {
+			line("  its next step fails, and is tried again later: %s", m.Problem)
 		}
 	}
 	p := u.Proposal
@@ -265,9 +257,8 @@ const rehearsalTimeout = 10 * time.Minute
 
 func newUpgradeRehearseCmd(p *program) *cobra.Command {
 	var (
-		admin  adminFlags
-		req    wire.RehearsalRequest
-		blocks uint64
+		admin adminFlags
+		req   wire.RehearsalRequest
 	)
 	cmd := &cobra.Command{
 		Use:   "rehearse --config FILE --to VERSION [--blocks 1000] [--force]",
@@ -277,22 +268,18 @@ func newUpgradeRehearseCmd(p *program) *cobra.Command {
 			"execute the blocks since then with its code. It shows which transactions are rejected now, and\n" +
 			"which entries of the state differ. Nothing is kept, and the chain does not notice it. The node's\n" +
 			"program needs this version; ask a node that does not lead.\n\n" +
+			"It also estimates how long a migration over many blocks will take, from its first steps, and\n" +
+			"counts the scheduled messages that the version cannot decode.\n\n" +
 			"It fails if the migration fails, or if two runs give different results.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := chain.CheckVersion(req.Version); err != nil {
 				return fmt.Errorf("--to: %w", err)
 			}
-			req.Blocks = block.Height(blocks)
 			var r wire.Rehearsal
 			if err := admin.call(cmd.Context(), http.MethodPost, "/upgrade/rehearse", req, &r); err != nil {
 				return err
 			}
-			var err error
-			if admin.asJSON {
-				err = printJSON(cmd, r)
-			} else {
-				err = printf(cmd, "%s", rehearsalText(&r))
-			}
+			err := printResult(cmd, admin.asJSON, r, "%s", rehearsalText(&r))
 			if err == nil && !r.Deterministic {
 				err = errors.New(
 					"two runs of the new version gave different states: its code is not deterministic, do not " +
@@ -305,10 +292,9 @@ func newUpgradeRehearseCmd(p *program) *cobra.Command {
 	timeout := cmd.Flags().Lookup("timeout")
 	cobra.CheckErr(timeout.Value.Set(rehearsalTimeout.String()))
 	timeout.DefValue = rehearsalTimeout.String()
-	cmd.Flags().StringVar(&req.Version, "to", "", "the version to try (required)")
-	cmd.Flags().Uint64Var(&blocks, "blocks", 1000, "how many blocks to execute, at most")
+	requireString(cmd, &req.Version, "to", "the version to try (required)")
+	cmd.Flags().Uint64Var((*uint64)(&req.Blocks), "blocks", 1000, "how many blocks to execute, at most")
 	cmd.Flags().BoolVar(&req.Force, "force", false, "also on the leader, which slows all clients down")
-	cobra.CheckErr(cmd.MarkFlagRequired("to"))
 	return cmd
 }
 
@@ -322,7 +308,18 @@ func rehearsalText(r *wire.Rehearsal) string {
 	} else {
 		line("blocks %d to %d with %s instead of %s: %d transactions in %v, before %v", r.From, r.To, r.Version,
 			r.ChainVersion, r.Transactions,
-			time.Duration(r.NewMicros)*time.Microsecond, time.Duration(r.PresentMicros)*time.Microsecond)
+			micros(r.NewMicros), micros(r.PresentMicros))
+	}
+	line("the switch stops the chain for %v", micros(r.SwitchMicros))
+	if m := r.Migration; m != nil {
+		line("the migration %s takes about %v on idle nodes, and longer on busy ones or with slow disks: "+
+			"%d entries in %d blocks of %v each; %d were tried",
+			strings.Join(m.Names, ", "), time.Duration(m.Millis)*time.Millisecond, m.Entries, m.Blocks,
+			micros(m.StepMicros), m.Tried)
+	}
+	if r.Stranded > 0 {
+		line("%d scheduled messages would wait for a version that decodes them, such as %s", r.Stranded,
+			r.FirstStranded)
 	}
 	line("%d transactions are rejected now", r.RejectedCount)
 	for _, x := range r.Rejected {
@@ -333,14 +330,8 @@ func rehearsalText(r *wire.Rehearsal) string {
 		parts = append(parts, fmt.Sprintf("%s %d", prefix, r.Prefixes[prefix]))
 	}
 	line("%d entries of the state differ%s", r.Different, strings.TrimSuffix(": "+strings.Join(parts, ", "), ": "))
-	none := func(s string) string {
-		if s == "" {
-			return "nothing"
-		}
-		return s
-	}
 	for _, d := range r.Differences {
-		line("  %s %s: %s, before %s", d.Prefix, d.Key, none(d.New), none(d.Present))
+		line("  %s %s: %s, before %s", d.Prefix, d.Key, cmp.Or(d.New, "nothing"), cmp.Or(d.Present, "nothing"))
 	}
 	return b.String()
 }

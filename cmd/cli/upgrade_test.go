@@ -89,6 +89,9 @@ func TestVerifyWithAnOlderProgram(t *testing.T) {
 
 // Every mistake with an upgrade gets one line that says what to do, and changes nothing.
 func TestUpgradeMistakes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	u := newUpgradeable(t, "--listeners", "1/1")
 	api := "http://" + apiListen(t, u.conf)
 	listener, stranger := filepath.Join(u.dir, "listeners", "listener1.json"),

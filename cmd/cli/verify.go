@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -56,11 +57,8 @@ func newBlockShowCmd(p *program) *cobra.Command {
 			if err := trust.checkBlock(ctx, c, b); err != nil {
 				return err
 			}
-			if asJSON {
-				return printJSON(cmd, b)
-			}
-			return errors.Join(printBlock(cmd, b, trust.signers != nil && b.Height > 0),
-				trust.printUnbound(cmd, b.ChainGenesis()))
+			return printResult(cmd, asJSON, b, "%s%s", blockText(b, trust.signers != nil && b.Height > 0),
+				trust.unboundNote(b.ChainGenesis()))
 		},
 	}
 	api.add(cmd, p, true, 10*time.Second)
@@ -79,8 +77,7 @@ func parseHeight(text string) (*block.Height, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%q is no height: want a whole number or latest", text)
 	}
-	h := block.Height(n)
-	return &h, nil
+	return new(block.Height(n)), nil
 }
 
 func fetchBlock(ctx context.Context, c *client.Client, height *block.Height) (*client.Block, error) {
@@ -110,19 +107,20 @@ func (t trust) checkBlock(ctx context.Context, c *client.Client, b *client.Block
 	return t.checkChain(b.ChainID, b.ChainGenesis())
 }
 
-func printBlock(cmd *cobra.Command, b *client.Block, verified bool) error {
+func blockText(b *client.Block, verified bool) string {
 	note := ""
 	if verified {
 		note = " (verified)"
 	}
-	err := printf(cmd, "height      %d\nhash        %s\nparent      %s\ntime        %s\nchain       %s, version %s\n"+
+	var text strings.Builder
+	fmt.Fprintf(&text, "height      %d\nhash        %s\nparent      %s\ntime        %s\nchain       %s, version %s\n"+
 		"state root  %s\nproposer    %s, term %d\nsigner      %s\nsignature   %s%s\n",
 		b.Height, b.Hash, b.ParentHash, time.UnixMilli(b.Time).UTC().Format("2006-01-02T15:04:05.000Z"),
 		b.ChainID, b.ChainVersion, b.StateRoot, b.Proposer, b.Term, b.Signer, b.Signature, note)
 	for i, tx := range b.Transactions {
-		err = errors.Join(err, printf(cmd, "tx %-8d %s %s\n", i, tx.Hash, tx.Payload))
+		fmt.Fprintf(&text, "tx %-8d %s %s\n", i, tx.Hash, tx.Payload)
 	}
-	return err
+	return text.String()
 }
 
 // verifyResult is the JSON output of `block verify`.
@@ -142,9 +140,9 @@ type verifyResult struct {
 
 func newBlockVerifyCmd(p *program) *cobra.Command {
 	var (
-		dataDir, genesis, configFile string
-		keys                         keysFlag
-		asJSON, execute              bool
+		folder          folderFlags
+		keys            keysFlag
+		asJSON, execute bool
 	)
 	cmd := &cobra.Command{
 		Use:   "verify --data-dir DIR --genesis FILE | --config FILE",
@@ -156,19 +154,9 @@ func newBlockVerifyCmd(p *program) *cobra.Command {
 			"pruned, it starts at the oldest stored state. The node must be stopped.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			g, err := p.openGenesis(genesis, configFile)
+			dataDir, g, err := folder.open()
 			if err != nil {
 				return err
-			}
-			if dataDir == "" && configFile != "" {
-				cfg, err := p.Load(configFile)
-				if err != nil {
-					return err
-				}
-				dataDir = cfg.Paths().DataDir
-			}
-			if dataDir == "" {
-				return errors.New("no data folder: use --data-dir DIR or --config FILE")
 			}
 			hash, err := p.genesisHash(g)
 			if err != nil && !errors.Is(err, chain.ErrNoCode) { // without the code the hash of block 0 is not known
@@ -200,12 +188,9 @@ func newBlockVerifyCmd(p *program) *cobra.Command {
 			return printReport(cmd, dataDir, &report, asJSON, execute)
 		},
 	}
-	cmd.Flags().StringVar(&dataDir, "data-dir", "", "data folder (default: the config's)")
-	cmd.Flags().StringVar(&genesis, "genesis", "", "genesis.json of the chain (default: the config's)")
-	addConfig(cmd, &configFile)
+	folder.add(cmd, p)
 	keys.add(cmd)
 	cmd.Flags().BoolVar(&execute, "execute", false, "also execute all blocks again")
-	cmd.MarkFlagsOneRequired("genesis", "config")
 	addJSON(cmd, &asJSON)
 	return cmd
 }
@@ -285,14 +270,12 @@ func printReport(cmd *cobra.Command, dir string, r *blockstore.Report, asJSON, e
 	for _, p := range r.Problems {
 		v.Problems = append(v.Problems, oneLine(p))
 	}
-	var err error
-	if asJSON {
-		err = printJSON(cmd, v)
-	} else if r.OK() {
-		err = printf(cmd, "%s is good: %d blocks up to %s, %d of them committed, %d signed, %d transactions\n",
+	if r.OK() {
+		return printResult(cmd, asJSON, v,
+			"%s is good: %d blocks up to %s, %d of them committed, %d signed, %d transactions\n",
 			dir, r.Tip, r.TipHash, r.Committed, r.Signed, r.Transactions)
 	}
-	if err != nil || r.OK() {
+	if err := printResult(cmd, asJSON, v, ""); err != nil {
 		return err
 	}
 	more := ""

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"net/http"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -34,12 +33,7 @@ func ServeDevchain(ctx context.Context, period time.Duration) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	server := &http.Server{Handler: c, ReadHeaderTimeout: time.Minute}
-	go func() { _ = server.Serve(l) }() // ends with Close
-	go func() {
-		_ = c.Run(ctx) // only writes to a file can fail
-		_ = server.Close()
-	}()
+	go func() { _ = c.Serve(ctx, l) }() // only writes to a file can fail
 	return "http://" + l.Addr().String(), nil
 }
 

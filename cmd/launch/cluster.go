@@ -19,7 +19,7 @@ import (
 
 // Cluster is a set of nodes, each of which is a process. Add all nodes before other goroutines use the cluster.
 type Cluster struct {
-	// Nodes are the processors. Roles are the listeners, approvers and submitters of a bridge.
+	// Nodes are the processors. Roles are the indexers, and the listeners, approvers and submitters of a bridge.
 	Nodes, Roles []*Node
 	Genesis      *chain.Genesis
 	// HTTP sends the requests of the cluster's clients.
@@ -49,7 +49,12 @@ func (c *Cluster) Init(program config.Program, binary []string, opts config.Init
 		return fmt.Errorf("write the files of the cluster: %w", err)
 	}
 	for i, path := range files.Configs {
-		c.Add(path, files.APIURLs[i], slices.Concat(binary, []string{"run", "--config", path})...)
+		command := slices.Concat(binary, []string{"run", "--config", path})
+		if i < len(files.Configs)-opts.Indexers {
+			c.Add(path, files.APIURLs[i], command...)
+		} else {
+			c.Roles = append(c.Roles, c.newNode(path, files.APIURLs[i], command))
+		}
 	}
 	c.Genesis, err = config.LoadGenesis(filepath.Join(opts.Out, "genesis.json"))
 	return err

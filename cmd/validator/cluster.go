@@ -3,12 +3,12 @@ package main
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/baton-ha/baton/cmd/validator/signstate"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
@@ -26,23 +26,20 @@ type updateRegister func(ctx context.Context, request []byte) ([]byte, error)
 type cluster struct {
 	node   *driver.Node
 	update updateRegister
-	events broadcast
 }
 
 // openCluster starts this machine's part. It does not wait for the other machines.
 func openCluster(cfg *config, opt driver.Options) (*cluster, error) {
-	c := &cluster{}
 	if cfg.nodeKey != nil {
 		opt.NodeKey = cfg.nodeKey
 		opt.PeerKey = cfg.peerKey
 	}
 	opt.ChangeRegister = signstate.Change
-	opt.OnEvent = func(core.Event) { c.events.send() }
 	node, err := driver.New(opt)
 	if err != nil {
 		return nil, err
 	}
-	c.node = node
+	c := &cluster{node: node}
 	c.update = node.UpdateRegister
 	if err := node.Start(); err != nil {
 		return nil, errors.Join(err, node.Close())
@@ -69,7 +66,7 @@ func (c *cluster) letLeaderBegin(ctx context.Context, chain string, p signstate.
 	ctx, cancel := context.WithTimeout(ctx, leaderFirst)
 	defer cancel()
 	for {
-		changed := c.events.next()
+		changed := c.node.Changed()
 		if s := c.node.Status(); s.Leader == "" || s.Leader == c.node.ID() || p.Compare(newest(s, chain)) <= 0 {
 			return
 		}
@@ -89,22 +86,31 @@ func newest(s core.Status, chain string) signstate.Place {
 	return signstate.Place{}
 }
 
-// watchNodes makes this machine unfit to lead while one of its CometBFT nodes does not take part in consensus, but
-// other nodes do. Then another machine should lead, because every request waits for the leader's node.
-func (c *cluster) watchNodes(ctx context.Context, signers []*signer) {
-	tick := time.NewTicker(maxBehind / 10)
-	defer tick.Stop()
-	behind := map[*signer]time.Time{} // since when
+// watchNodes makes this machine unfit to lead while none of its nodes of a chain takes part in consensus, but other
+// nodes do. Then another machine should lead, because every request waits for the leader's node. A machine that cannot
+// read the register is unfit as well, because it would refuse the requests of all. It also notes when each chain
+// advances.
+func (c *cluster) watchNodes(ctx context.Context, validators []*validator) {
+	behind := map[*validator]time.Time{} // since when
+	seen := map[*validator]signstate.Place{}
 	reported := core.Fit
-	for {
-		now, fitness := time.Now(), core.Fit
-		for _, s := range signers {
-			since, was := behind[s]
+	for now := range wait.Ticks(ctx, maxBehind/10, nil) {
+		fitness := core.Fit
+		if _, err := signstate.Parse(c.node.Status().Cfg.Register); err != nil {
+			fitness = core.Unfit
+		}
+		for _, v := range validators {
+			place := newest(c.node.Status(), v.ID)
+			if place != seen[v] {
+				seen[v] = place
+				v.advanced.Store(&now)
+			}
+			since, was := behind[v]
 			switch {
-			case newest(c.node.Status(), s.chain).Compare(s.latest()) <= 0:
-				delete(behind, s)
+			case place.Compare(v.latest()) <= 0:
+				delete(behind, v)
 			case !was:
-				behind[s] = now
+				behind[v] = now
 			case now.Sub(since) > maxBehind:
 				fitness = core.Unfit
 			}
@@ -113,35 +119,5 @@ func (c *cluster) watchNodes(ctx context.Context, signers []*signer) {
 			c.node.SetFitness(fitness)
 			reported = fitness
 		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// broadcast wakes all goroutines that wait.
-type broadcast struct {
-	mu sync.Mutex
-	ch chan struct{}
-}
-
-// next returns a channel that the next send closes.
-func (b *broadcast) next() <-chan struct{} {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.ch == nil {
-		b.ch = make(chan struct{})
-	}
-	return b.ch
-}
-
-func (b *broadcast) send() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.ch != nil {
-		close(b.ch)
-		b.ch = nil
 	}
 }

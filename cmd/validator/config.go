@@ -1,16 +1,18 @@
 package main
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
+	"net/url"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
+	"time"
 
 	"github.com/cometbft/cometbft/crypto"
 	_ "github.com/cometbft/cometbft/crypto/encoding" // registers the types of keys for cmtjson
@@ -29,12 +31,14 @@ type config struct {
 	// NodeKey is the path of this machine's own key: an Ed25519 seed in hex. A cluster of one machine needs none.
 	NodeKey string `json:"node_key"`
 	// PeerKeys has the public key of each machine in hex, by its id.
-	PeerKeys map[string]string `json:"peer_keys"`
+	PeerKeys map[string]string `json:"peer_keys,omitempty"`
 	DataDir  string            `json:"data_dir"`
 	// Metrics is the address at which Prometheus can read /metrics. "": none.
 	Metrics string        `json:"metrics"`
 	Chains  []chainConfig `json:"chains"`
 
+	path     string
+	text     []byte // of the file
 	raftify  driver.Config
 	nodeKey  ed25519.PrivateKey
 	peerKeys map[core.NodeID]ed25519.PublicKey
@@ -42,20 +46,35 @@ type config struct {
 
 type chainConfig struct {
 	ID string `json:"chain_id"`
-	// Node is the priv_validator_laddr of the CometBFT node on this machine.
+	// Node is the address at which a CometBFT node waits for this signer. See parseNodeAddress.
 	Node string `json:"node"`
+	// Sentries are the addresses of further nodes. A node accepts one signer, so no other machine may list them.
+	Sentries []string `json:"sentries,omitempty"`
+	// RPC has the URLs at which an import reads the chain, such as http://127.0.0.1:26657.
+	RPC []string `json:"rpc,omitempty"`
 	// Key is the path of the validator's priv_validator_key.json, which all machines have.
 	Key string `json:"key"`
+	// MaxSilence is the longest time without a signature that is no problem, such as "2m". Default: 30 seconds.
+	MaxSilence string `json:"max_silence,omitempty"`
 
-	key crypto.PrivKey
+	nodes      []nodeAddress
+	key        crypto.PrivKey
+	maxSilence time.Duration
 }
+
+const defaultMaxSilence = 30 * time.Second
 
 func loadConfig(path string) (*config, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("config: %w", err)
 	}
-	c := &config{}
+	return parseConfig(data, path)
+}
+
+// parseConfig reads the text of the config file at path.
+func parseConfig(data []byte, path string) (*config, error) {
+	c := &config{path: path, text: data}
 	if err := strictjson.Decode(data, c); err != nil {
 		return nil, fmt.Errorf("config %s: %w", path, err)
 	}
@@ -87,24 +106,57 @@ func (c *config) complete(dir string) error {
 	if len(c.Chains) == 0 || len(c.Chains) > signstate.MaxChains {
 		add("chains has %d entries: must have 1 to %d", len(c.Chains), signstate.MaxChains)
 	}
+	ids, endpoints := map[string]bool{}, map[string]bool{}
 	for i := range c.Chains {
 		ch := &c.Chains[i]
-		if ch.ID == "" || len(ch.ID) > signstate.MaxChainID {
-			add("chains[%d]: chain_id %q must have 1 to %d bytes", i, ch.ID, signstate.MaxChainID)
+		for _, err := range ch.complete(dir) {
+			add("chains[%d]: %w", i, err)
 		}
-		if slices.ContainsFunc(c.Chains[:i], func(o chainConfig) bool { return o.ID == ch.ID || o.Node == ch.Node }) {
-			add("chains[%d]: another chain has the same chain_id or node", i)
+		if ids[ch.ID] {
+			add("chains[%d]: another chain has the same chain_id", i)
 		}
-		if network, _, ok := strings.Cut(ch.Node, "://"); !ok || network != "tcp" && network != "unix" {
-			add("chains[%d]: node is %q: must be the node's priv_validator_laddr, such as tcp://127.0.0.1:26659", i,
-				ch.Node)
-		}
-		ch.Key = within(dir, ch.Key)
-		if ch.key, err = loadKey(ch.Key); err != nil {
-			add("chains[%d]: key: %w", i, err)
+		ids[ch.ID] = true
+		for _, n := range ch.nodes {
+			if endpoints[n.endpoint] {
+				add("chains[%d]: the node at %s is listed twice", i, n.endpoint)
+			}
+			endpoints[n.endpoint] = true
+			if n.scheme == schemeNoise && c.NodeKey == "" {
+				add("chains[%d]: noise:// needs a node_key", i)
+			}
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// complete checks the config of a chain, and reads its key.
+func (c *chainConfig) complete(dir string) (errs []error) {
+	add := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
+	if c.ID == "" || len(c.ID) > signstate.MaxChainID {
+		add("chain_id %q must have 1 to %d bytes", c.ID, signstate.MaxChainID)
+	}
+	for _, text := range append([]string{c.Node}, c.Sentries...) {
+		if n, err := parseNodeAddress(text); err != nil {
+			add("node %q: %w", text, err)
+		} else {
+			c.nodes = append(c.nodes, n)
+		}
+	}
+	for _, text := range c.RPC {
+		if u, err := url.Parse(text); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+			add("rpc %q: must be a URL, such as http://127.0.0.1:26657", text)
+		}
+	}
+	var err error
+	c.maxSilence, err = time.ParseDuration(cmp.Or(c.MaxSilence, defaultMaxSilence.String()))
+	if err != nil || c.maxSilence <= 0 {
+		add(`max_silence is %q: must be a time, such as "2m"`, c.MaxSilence)
+	}
+	c.Key = within(dir, c.Key)
+	if c.key, err = loadKey(c.Key); err != nil {
+		add("key: %w", err)
+	}
+	return errs
 }
 
 // loadNodeKeys reads the keys with which the machines authenticate each other (R3). Its errors never contain a key.
@@ -162,16 +214,24 @@ func (c *config) chosen(id string) (chainConfig, error) {
 	return chainConfig{}, fmt.Errorf("the config has no chain %q", id)
 }
 
+// keyFile is CometBFT's priv_validator_key.json.
+type keyFile struct {
+	Address crypto.Address `json:"address"`
+	PubKey  crypto.PubKey  `json:"pub_key"`
+	PrivKey crypto.PrivKey `json:"priv_key"`
+}
+
+func encodeKey(key crypto.PrivKey) ([]byte, error) {
+	return cmtjson.MarshalIndent(keyFile{key.PubKey().Address(), key.PubKey(), key}, "", "  ")
+}
+
 // loadKey reads a priv_validator_key.json. Its errors never contain the key.
 func loadKey(path string) (crypto.PrivKey, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
-	var file struct {
-		PubKey  crypto.PubKey  `json:"pub_key"`
-		PrivKey crypto.PrivKey `json:"priv_key"`
-	}
+	var file keyFile
 	if cmtjson.Unmarshal(data, &file) != nil || file.PrivKey == nil || file.PubKey == nil {
 		return nil, fmt.Errorf("%s is no priv_validator_key.json", path)
 	}

@@ -2,6 +2,7 @@ package main
 
 import (
 	_ "embed"
+	"encoding/base64"
 	"errors"
 	"io"
 	"os"
@@ -75,6 +76,8 @@ func TestInit(t *testing.T) {
 		"--hosts=10.0.0.4":   "must have 3 or 5",
 		"--hosts=10.0.0.4,x": "no IP address",
 		"--chain-id=":        "chain_id",
+		"--node=d=unix:///s": `no machine "d"`,
+		"--rpc=10.0.0.1":     "must be a URL",
 	} {
 		if err := initAsInGuide(t, key, flag); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("with %s: %v, want %q", flag, err, want)
@@ -82,6 +85,27 @@ func TestInit(t *testing.T) {
 		if left, _ := filepath.Glob("*"); len(left) != 1 {
 			t.Errorf("with %s the folder has %v", flag, left)
 		}
+	}
+}
+
+const nodeID = "0123456789abcdef0123456789abcdef01234567"
+
+// TestInitWithSentries also uses a key of tmkms, and machines that are far apart.
+func TestInitWithSentries(t *testing.T) {
+	key, path := ed25519.GenPrivKey(), filepath.Join(t.TempDir(), "softsign.key")
+	write(t, path, base64.StdEncoding.EncodeToString(key[:32]))
+	if err := initAsInGuide(t, ed25519.GenPrivKey(), "--key", path, "--round-trip", "250ms", "--node", "unix:///run/s",
+		"--node", "b=noise://"+nodeID+"@10.0.1.2:26659"); err != nil {
+		t.Fatal(err)
+	}
+	a, errA := loadConfig("machines/a/config.json")
+	b, errB := loadConfig("machines/b/config.json")
+	if err := errors.Join(errA, errB); err != nil {
+		t.Fatal(err)
+	}
+	if len(a.Chains[0].nodes) != 1 || len(b.Chains[0].nodes) != 2 || b.raftify.Performance != 8 ||
+		!b.Chains[0].key.Equals(key) {
+		t.Errorf("%s\n%s", a.text, b.text)
 	}
 }
 
@@ -107,6 +131,10 @@ func TestConfig(t *testing.T) {
 		{`"expect": 3`, `"expect": 1`, "expect is 1"},
 		{`"data_dir": "/var/lib/baton-validator"`, `"data_dir": ""`, "data_dir is missing"},
 		{`tcp://127.0.0.1:26659`, `127.0.0.1:26659`, "priv_validator_laddr"},
+		{`tcp://127`, `tcp://` + nodeID + `@127`, "cannot prove an id"},
+		{`tcp://127`, `noise://127`, "needs the id of the node"},
+		{`"rpc"`, `"sentries": ["tcp://127.0.0.1:26659"], "rpc"`, "listed twice"},
+		{`"rpc"`, `"max_silence": "60", "rpc"`, "max_silence"},
 		{`"node.key"`, `""`, "node_key is missing"},
 		{`"node.key"`, `"empty.json"`, "64 hex digits"},
 		{`"node.key"`, `"../b/node.key"`, `another one for "a"`},

@@ -2,21 +2,21 @@ package main
 
 import (
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
-	"net"
-	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/cometbft/cometbft/crypto/ed25519"
 	"github.com/cometbft/cometbft/crypto/encoding"
 	"github.com/cometbft/cometbft/libs/protoio"
-	"github.com/cometbft/cometbft/p2p/conn"
 	"github.com/cometbft/cometbft/proto/tendermint/privval"
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/cmd/validator/signstate"
 	"github.com/baton-ha/baton/raftify/driver"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
@@ -28,32 +28,57 @@ const (
 	silence = 10 * time.Second
 )
 
+// errOtherChain is returned for a request or an RPC answer of a node that belongs to another chain.
+var errOtherChain = errors.New("wrong node")
+
 // connection answers the requests of one CometBFT node.
 type connection struct {
-	addr   string
-	signer *signer
-	log    zerolog.Logger
-	up     atomic.Bool
-	said   string // the last error of a request that was logged
+	addr     nodeAddress
+	identity ed25519.PrivateKey // of this signer; may be nil
+	signer   *signer
+	log      zerolog.Logger
+
+	mu      sync.Mutex
+	down    error // why there is no connection, or nil
+	refusal error // why the last request for a signature failed, or nil
+}
+
+// errNotDialed is the state of a connection before the first attempt has ended.
+var errNotDialed = errors.New("it has not answered yet")
+
+// state returns why the node is not connected, and why its last request for a signature failed. Both may be nil.
+func (c *connection) state() (down, refusal error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.down, c.refusal
+}
+
+// swap sets down or refusal, and returns the value before.
+func (c *connection) swap(field *error, err error) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	old := *field
+	*field = err
+	return old
 }
 
 // serve connects to the node again and again, until ctx ends.
 func (c *connection) serve(ctx context.Context) {
-	for reported := false; ctx.Err() == nil; {
+	if c.addr.exposed() {
+		c.log.Warn().Msg("any program that answers at this address gets signatures: use noise://, or a private network")
+	}
+	for ctx.Err() == nil {
 		err := c.serveOnce(ctx)
-		if lost := c.up.Swap(false); ctx.Err() == nil && (lost || !reported) {
+		c.signer.setLatest(signstate.Place{})
+		if old := c.swap(&c.down, err); ctx.Err() == nil && (old == nil || errors.Is(old, errNotDialed)) {
 			c.log.Warn().Err(err).Msg("no connection to the node; is it running, with this priv_validator_laddr?")
-			reported = true
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(redial):
-		}
+		wait.Sleep(ctx, redial)
 	}
 }
 
 func (c *connection) serveOnce(ctx context.Context) error {
-	link, err := dial(ctx, c.addr)
+	link, err := c.addr.dial(ctx, c.identity)
 	if err != nil {
 		return err
 	}
@@ -68,7 +93,7 @@ func (c *connection) serveOnce(ctx context.Context) error {
 		if _, err := in.ReadMsg(&request); err != nil {
 			return err
 		}
-		if !c.up.Swap(true) {
+		if c.swap(&c.down, nil) != nil {
 			c.log.Info().Msg("the node is connected")
 		}
 		answer, err := c.answer(ctx, &request)
@@ -79,22 +104,6 @@ func (c *connection) serveOnce(ctx context.Context) error {
 			return err
 		}
 	}
-}
-
-func dial(ctx context.Context, addr string) (net.Conn, error) {
-	network, address, _ := strings.Cut(addr, "://")
-	d := net.Dialer{Timeout: 2 * time.Second}
-	link, err := d.DialContext(ctx, network, address)
-	if err != nil || network == "unix" {
-		return link, err
-	}
-	// The handshake has no time limit. The node may accept the connection much later.
-	defer context.AfterFunc(ctx, func() { _ = link.Close() })()
-	secret, err := conn.MakeSecretConnection(link, ed25519.GenPrivKey())
-	if err != nil {
-		return nil, errors.Join(fmt.Errorf("handshake: %w", err), link.Close())
-	}
-	return secret, nil
 }
 
 // answer returns the answer to a request. After an error the connection must be closed, and the node repeats the
@@ -136,18 +145,23 @@ func (c *connection) answer(ctx context.Context, m *privval.Message) (*privval.M
 	if errors.Is(err, driver.ErrClosed) {
 		return nil, err
 	}
-	if text := fmt.Sprint(err); err != nil && text != c.said {
-		c.said = text
+	if err == nil && (m.GetPingRequest() != nil || m.GetPubKeyRequest() != nil) {
+		return &answer, nil
+	}
+	if old := c.swap(&c.refusal, err); err != nil && fmt.Sprint(old) != err.Error() {
 		c.log.Info().Err(err).Msg("not signed")
 	}
 	return &answer, nil
 }
 
 func (c *connection) checkChain(id string) error {
-	if id != c.signer.chain {
-		return fmt.Errorf("the node has the chain %q, the config of its signer has %q", id, c.signer.chain)
+	if id == c.signer.chain {
+		return nil
 	}
-	return nil
+	err := fmt.Errorf("%w: the node has the chain %q, the config of its signer has %q", errOtherChain, id,
+		c.signer.chain)
+	c.signer.report(err, 0)
+	return err
 }
 
 func remoteError(err error) *privval.RemoteSignerError {
@@ -155,4 +169,19 @@ func remoteError(err error) *privval.RemoteSignerError {
 		return nil
 	}
 	return &privval.RemoteSignerError{Description: err.Error()}
+}
+
+// validator is this machine's part in one chain.
+type validator struct {
+	chainConfig
+	connections []*connection
+	advanced    atomic.Pointer[time.Time] // when this machine has last seen a new place in the register
+}
+
+// latest returns the highest place among the last requests of the connected nodes.
+func (v *validator) latest() (p signstate.Place) {
+	for _, c := range v.connections {
+		p = signstate.Later(p, c.signer.latest())
+	}
+	return p
 }

@@ -12,7 +12,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -30,41 +29,34 @@ const (
 )
 
 type (
-	importRequest struct {
-		Chain string          `json:"chain"`
-		Last  signstate.Place `json:"last"`
-	}
-	exportRequest struct {
-		Chain string `json:"chain"`
+	// registerAnswer is the state of the cluster, as new as the request.
+	registerAnswer struct {
+		State []byte `json:"state"`
+		// Asked has the greatest height that a node asks for, or 0, for each chain of the running signer.
+		Asked map[string]int64 `json:"asked"`
 	}
 	transferRequest struct {
 		To string `json:"to"`
 	}
-	statusAnswer struct {
-		ID       string          `json:"id"`
-		Leader   string          `json:"leader"`
-		Machines []machineStatus `json:"machines"`
-		Chains   []chainStatus   `json:"chains"`
+	memberRequest struct {
+		ID     string `json:"id"`
+		Remove bool   `json:"remove"`
 	}
-	machineStatus struct {
-		ID    string `json:"id"`
-		Voter bool   `json:"voter"`
-		Alive bool   `json:"alive"`
-	}
-	chainStatus struct {
-		ID        string `json:"chain"`
-		Node      string `json:"node"`
-		Connected bool   `json:"connected"`
-		Open      bool   `json:"open"`
-		OtherKey  bool   `json:"other_key"` // this machine's key is not the one of the chain, so it does not sign
-		Last      string `json:"last"`
+	// memberAnswer names the leader if the command still has to run there.
+	memberAnswer struct {
+		Pending string `json:"pending"`
 	}
 )
 
+// errNoMajority is returned when a command has waited in vain for the other machines.
+var errNoMajority = errors.New("less than a majority of the machines answers")
+
 // control answers the commands of this machine's operator, on a socket in the data folder.
 type control struct {
-	cluster     *cluster
-	connections []*connection
+	cfg        *config
+	cluster    *cluster
+	validators []*validator
+	distances  *distances
 }
 
 func controlPath(cfg *config) string { return filepath.Join(cfg.DataDir, "control") }
@@ -74,74 +66,66 @@ func (c *control) handler() http.Handler {
 	mux.HandleFunc("POST /status", endpoint(func(context.Context, struct{}) (statusAnswer, error) {
 		return c.status(), nil
 	}))
-	mux.HandleFunc("POST /import", endpoint(func(ctx context.Context, r importRequest) (signstate.Place, error) {
-		i := slices.IndexFunc(c.connections, func(l *connection) bool { return l.signer.chain == r.Chain })
-		if i < 0 {
-			return signstate.Place{},
-				fmt.Errorf("the running signer has no chain %q: restart it with the present config", r.Chain)
-		}
-		if asked := c.connections[i].signer.latest().Height; asked > 0 {
-			if err := signstate.CheckImport(r.Last.Height, asked); err != nil {
-				return signstate.Place{}, err
-			}
-		}
-		key := keyOf(c.connections[i].signer.key)
-		return c.change(ctx, r.Chain, func(state []byte) []byte {
-			return signstate.ImportRequest(state, r.Chain, key, r.Last)
-		})
-	}))
-	mux.HandleFunc("POST /export", endpoint(func(ctx context.Context, r exportRequest) (signstate.Place, error) {
-		return c.change(ctx, r.Chain, func(state []byte) []byte { return signstate.ExportRequest(state, r.Chain) })
-	}))
-	mux.HandleFunc("POST /transfer", endpoint(func(ctx context.Context, r transferRequest) (string, error) {
-		node := c.cluster.node
-		err := node.Transfer(ctx, core.NodeID(r.To))
-		leader := string(node.Leader())
-		if errors.Is(err, driver.ErrNotLeader) && leader != "" {
-			if r.To == "" || r.To == leader {
-				return leader, nil // another machine leads already
-			}
-			return "", fmt.Errorf("%s leads: run the command there", leader)
-		}
-		return leader, err
-	}))
+	mux.HandleFunc("POST /register", endpoint(c.register))
+	mux.HandleFunc("POST /transfer", endpoint(c.transfer))
+	mux.HandleFunc("POST /member", endpoint(c.member))
 	return mux
 }
 
-// change makes a request for the present state of the register, and returns the newest place of the chain.
-func (c *control) change(ctx context.Context, chain string, request func(state []byte) []byte) (signstate.Place,
-	error,
-) {
-	state, err := c.cluster.update(ctx, nil)
-	if err == nil {
-		state, err = c.cluster.update(ctx, request(state))
+// register applies a request of package signstate. An empty request only reads.
+func (c *control) register(ctx context.Context, request []byte) (registerAnswer, error) {
+	state, err := c.cluster.update(ctx, request)
+	switch {
+	case err != nil && ctx.Err() != nil && len(request) > 0:
+		return registerAnswer{}, fmt.Errorf("%w, and the command may still take effect: no other signer may start "+
+			"before an export has succeeded", errNoMajority)
+	case err != nil && ctx.Err() != nil:
+		return registerAnswer{}, fmt.Errorf("%w. Nothing was changed: see `baton-validator status`", errNoMajority)
+	case err != nil:
+		return registerAnswer{}, err
 	}
-	if err != nil && ctx.Err() != nil {
-		return signstate.Place{},
-			errors.New("less than a majority of the machines answers, and the command may still take effect: " +
-				"no other signer may start before an export has succeeded")
+	out := registerAnswer{State: state, Asked: map[string]int64{}}
+	for _, v := range c.validators {
+		out.Asked[v.ID] = v.latest().Height
 	}
-	if err != nil {
-		return signstate.Place{}, err
-	}
-	found, _ := signstate.Find(state, chain)
-	return found.Entries[0].Place, nil
+	return out, nil
 }
 
-func (c *control) status() statusAnswer {
-	s := c.cluster.node.Status()
-	out := statusAnswer{ID: string(c.cluster.node.ID()), Leader: string(s.Leader)}
-	for _, m := range c.cluster.node.Members() {
-		out.Machines = append(out.Machines, machineStatus{ID: string(m.ID), Voter: m.Voter, Alive: m.Alive})
+func (c *control) transfer(ctx context.Context, r transferRequest) (string, error) {
+	node := c.cluster.node
+	err := node.Transfer(ctx, core.NodeID(r.To))
+	leader := string(node.Leader())
+	if errors.Is(err, driver.ErrNotLeader) && leader != "" {
+		if r.To == "" || r.To == leader {
+			return leader, nil // another machine leads already
+		}
+		return "", fmt.Errorf("%s leads: run the command there", leader)
 	}
-	for _, l := range c.connections {
-		found, _ := signstate.Find(s.Cfg.Register, l.signer.chain)
-		out.Chains = append(out.Chains, chainStatus{
-			ID: l.signer.chain, Node: l.addr, Connected: l.up.Load(), Open: found.Open(),
-			OtherKey: found.Open() && found.Key != keyOf(l.signer.key), Last: newest(s, l.signer.chain).String(),
-		})
+	return leader, err
+}
+
+// member removes a machine from the cluster, or lets a removed one join again. Only the leader can do that.
+func (c *control) member(ctx context.Context, r memberRequest) (memberAnswer, error) {
+	node, id := c.cluster.node, core.NodeID(r.ID)
+	leader, err := node.WaitLeader(ctx)
+	if err != nil {
+		return memberAnswer{}, fmt.Errorf("%w. Nothing was changed", errNoMajority)
 	}
-	return out
+	members := node.Status().Cfg
+	_, member := members.Member(id)
+	admission, _ := members.Admission(id)
+	switch {
+	case r.Remove && !member, !r.Remove && admission.State != core.AdmissionRemoved:
+		return memberAnswer{}, nil
+	case leader == id:
+		return memberAnswer{}, fmt.Errorf("%s leads: stop its signer first", id)
+	case leader != node.ID():
+		return memberAnswer{Pending: string(leader)}, nil
+	case r.Remove:
+		return memberAnswer{}, node.RemoveMember(ctx, id)
+	default:
+		return memberAnswer{}, node.InviteMember(ctx, id, "")
+	}
 }
 
 // endpoint handles a request with a JSON body and a JSON answer. The answer to an error is its text.
@@ -217,4 +201,14 @@ func ask(ctx context.Context, cfg *config, name string, in, out any) error {
 		return errors.New(strings.TrimSpace(string(data)))
 	}
 	return json.Unmarshal(data, out)
+}
+
+// askRegister sends a request of package signstate, and returns the state after it. An empty request only reads.
+func askRegister(ctx context.Context, cfg *config, request []byte) (registerAnswer, error) {
+	var answer registerAnswer
+	if err := ask(ctx, cfg, "register", request, &answer); err != nil {
+		return answer, err
+	}
+	_, err := signstate.Parse(answer.State)
+	return answer, err
 }

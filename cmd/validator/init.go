@@ -3,16 +3,19 @@ package main
 import (
 	"crypto/ed25519"
 	"crypto/rand"
-	"encoding/hex"
-	"encoding/json"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
+	cmted25519 "github.com/cometbft/cometbft/crypto/ed25519"
 	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/raftify/core"
 )
 
 // The files of a machine. The unit has the same names.
@@ -23,13 +26,19 @@ const (
 	validatorKeyFile = "priv_validator_key.json"
 )
 
+// defaultNode is the address of a machine's node if no flag names one.
+const defaultNode = "tcp://127.0.0.1:26659"
+
 // setup describes the machines of a new cluster.
 type setup struct {
-	hosts   []string
-	port    uint16
-	chainID string
-	keyPath string
-	out     string
+	hosts     []string
+	port      uint16
+	roundTrip time.Duration
+	chainID   string
+	nodes     []string
+	rpc       []string
+	keyPath   string
+	out       string
 }
 
 func initCommand() *cobra.Command {
@@ -39,22 +48,23 @@ func initCommand() *cobra.Command {
 		Short: "write the config and the keys of all machines",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := s.write(); err != nil {
+			text, err := s.write()
+			if err != nil {
 				return err
 			}
-			var b strings.Builder
-			for i, host := range s.hosts {
-				fmt.Fprintf(&b, "copy the files of %s to /etc/baton-validator on %s\n", s.folder(i), host)
-			}
-			_, err := fmt.Fprintf(cmd.OutOrStdout(), "%sthen delete %s: it has the validator's key\n", &b, s.out)
-			return err
+			return report(cmd, "%sthen delete %s: it has the validator's key", text, s.out)
 		},
 	}
-	cmd.Flags().StringSliceVar(&s.hosts, "hosts", nil, "IP addresses of the three or five machines")
-	cmd.Flags().Uint16Var(&s.port, "port", 7000, "port between the machines, TCP and UDP")
-	cmd.Flags().StringVar(&s.chainID, "chain-id", "", "id of the chain")
-	cmd.Flags().StringVar(&s.keyPath, "key", "", "priv_validator_key.json of the validator")
-	cmd.Flags().StringVar(&s.out, "out", "", "new folder for the files")
+	f := cmd.Flags()
+	f.StringSliceVar(&s.hosts, "hosts", nil, "IP addresses of the three or five machines a, b, c...")
+	f.Uint16Var(&s.port, "port", 7000, "port between the machines, TCP and UDP")
+	f.DurationVar(&s.roundTrip, "round-trip", 0, "longest ping time between the machines; sets raftify.performance")
+	f.StringVar(&s.chainID, "chain-id", "", "id of the chain")
+	f.StringArrayVar(&s.nodes, "node", nil, "[MACHINE=]ADDRESS of a node, for one machine or for each; may be "+
+		"repeated (default "+defaultNode+")")
+	f.StringArrayVar(&s.rpc, "rpc", []string{"http://127.0.0.1:26657"}, "URL of a node's RPC; may be repeated")
+	f.StringVar(&s.keyPath, "key", "", "priv_validator_key.json of the validator, or an Ed25519 key of tmkms softsign")
+	f.StringVar(&s.out, "out", "", "new folder for the files")
 	for _, name := range []string{"hosts", "chain-id", "key", "out"} {
 		cobra.CheckErr(cmd.MarkFlagRequired(name))
 	}
@@ -63,37 +73,55 @@ func initCommand() *cobra.Command {
 
 func machineID(i int) string { return string(rune('a' + i)) }
 
-func (s *setup) folder(i int) string { return filepath.Join(s.out, machineID(i)) }
-
-// write makes the folder with a subfolder for each machine. After an error it leaves nothing behind.
-func (s *setup) write() error {
+// write makes the folder with a subfolder for each machine, and returns what the operator has to do with them. After an
+// error it leaves nothing behind.
+func (s *setup) write() (string, error) {
 	machines, err := s.files()
 	if err != nil {
-		return err
+		return "", err
 	}
 	if err := os.Mkdir(s.out, 0o700); err != nil {
-		return fmt.Errorf("--out must be a new folder: %w", err)
+		return "", fmt.Errorf("--out must be a new folder: %w", err)
 	}
+	var text strings.Builder
 	for i, files := range machines {
-		if err := writeMachine(s.folder(i), files); err != nil {
-			return errors.Join(err, os.RemoveAll(s.out))
+		dir := filepath.Join(s.out, machineID(i))
+		written, err := writeMachine(dir, files)
+		if err != nil {
+			return "", errors.Join(err, os.RemoveAll(s.out))
 		}
+		if i == 0 {
+			fmt.Fprintf(&text, "the validator has the address %v\n", written.Chains[0].key.PubKey().Address())
+		}
+		text.WriteString(describeMachine(dir, written))
 	}
-	return nil
+	return text.String(), nil
 }
 
-// writeMachine writes the files of a machine, and checks them as a start of its signer would.
-func writeMachine(dir string, files map[string][]byte) error {
-	if err := os.Mkdir(dir, 0o700); err != nil {
-		return err
+// writeMachine writes the files of a machine, and reads them as a start of its signer would.
+func writeMachine(dir string, files map[string][]byte) (*config, error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
 	}
 	for name, data := range files {
 		if err := os.WriteFile(filepath.Join(dir, name), data, 0o600); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	_, err := loadConfig(filepath.Join(dir, configFile))
-	return err
+	return loadConfig(filepath.Join(dir, configFile))
+}
+
+// describeMachine returns lines with the place of a machine's files, and the settings of its nodes.
+func describeMachine(dir string, c *config) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "copy the files of %s to /etc/baton-validator on machine %s\n", dir, c.raftify.ID)
+	for _, chain := range c.Chains {
+		for _, n := range chain.nodes {
+			listen, _ := n.listenAddress(c.nodeKey) // the config has checked the key
+			fmt.Fprintf(&b, "  its node needs priv_validator_laddr = %q\n", listen)
+		}
+	}
+	return b.String()
 }
 
 // files returns the files of each machine by name.
@@ -101,47 +129,89 @@ func (s *setup) files() ([]map[string][]byte, error) {
 	if n := len(s.hosts); n != 3 && n != 5 {
 		return nil, fmt.Errorf("--hosts has %d addresses: must have 3 or 5", n)
 	}
-	validatorKey, err := os.ReadFile(s.keyPath)
+	validatorKey, err := readValidatorKey(s.keyPath)
 	if err != nil {
 		return nil, fmt.Errorf("--key: %w", err)
 	}
 	c := config{
 		NodeKey: nodeKeyFile, PeerKeys: map[string]string{}, DataDir: "/var/lib/baton-validator",
 		Metrics: "127.0.0.1:9464",
-		Chains:  []chainConfig{{ID: s.chainID, Node: "tcp://127.0.0.1:26659", Key: validatorKeyFile}},
 	}
 	gossipKey := randomKey()
-	var peers []string
+	var peers []core.Peer
 	var machines []map[string][]byte
 	for i, host := range s.hosts {
 		ip, err := netip.ParseAddr(host)
 		if err != nil {
 			return nil, fmt.Errorf("--hosts: %q is no IP address", host)
 		}
-		peers = append(peers, fmt.Sprintf("%s@%v", machineID(i), netip.AddrPortFrom(ip, s.port)))
+		peers = append(peers, core.Peer{ID: core.NodeID(machineID(i)), Addr: netip.AddrPortFrom(ip, s.port).String()})
 		seed := randomKey()
-		c.PeerKeys[machineID(i)] = hex.EncodeToString(ed25519.NewKeyFromSeed(seed).Public().(ed25519.PublicKey))
+		c.PeerKeys[machineID(i)] = publicKeyOf(seed)
 		machines = append(machines, map[string][]byte{
-			gossipKeyFile:    fmt.Appendf(nil, "%x\n", gossipKey),
-			nodeKeyFile:      fmt.Appendf(nil, "%x\n", seed),
-			validatorKeyFile: validatorKey,
+			gossipKeyFile: keyText(gossipKey), nodeKeyFile: keyText(seed), validatorKeyFile: validatorKey,
 		})
+	}
+	nodes, err := s.nodesOfMachines()
+	if err != nil {
+		return nil, err
 	}
 	for i, files := range machines {
-		c.Raftify, err = json.Marshal(map[string]any{
-			"id": machineID(i), "max_nodes": len(peers), "expect": len(peers), "encrypt": "file:" + gossipKeyFile,
-			"bind_addr": s.hosts[i], "bind_port": s.port, "peer_list": peers,
-		})
-		if err != nil {
+		c.Chains = []chainConfig{
+			{ID: s.chainID, Node: nodes[i][0], Sentries: nodes[i][1:], RPC: s.rpc, Key: validatorKeyFile},
+		}
+		election := map[string]any{
+			"id": machineID(i), "encrypt": "file:" + gossipKeyFile, "bind_addr": s.hosts[i], "bind_port": s.port,
+			"performance": performanceFor(s.roundTrip),
+		}
+		setPeers(election, peers)
+		if files[configFile], err = encodeConfig(c, election); err != nil {
 			return nil, err
 		}
-		text, err := json.MarshalIndent(c, "", "  ")
-		if err != nil {
-			return nil, err
-		}
-		files[configFile] = append(text, '\n')
 	}
 	return machines, nil
+}
+
+// nodesOfMachines returns the addresses of the nodes of each machine. Each has at least one.
+func (s *setup) nodesOfMachines() ([][]string, error) {
+	nodes := make([][]string, len(s.hosts))
+	for _, flag := range s.nodes {
+		id, addr, ok := strings.Cut(flag, "=")
+		if !ok {
+			addr = flag
+		}
+		found := false
+		for i := range nodes {
+			if !ok || id == machineID(i) {
+				nodes[i] = append(nodes[i], addr)
+				found = true
+			}
+		}
+		if !found {
+			return nil, fmt.Errorf("--node %s: there is no machine %q", flag, id)
+		}
+	}
+	for i := range nodes {
+		if len(nodes[i]) == 0 {
+			nodes[i] = []string{defaultNode}
+		}
+	}
+	return nodes, nil
+}
+
+// readValidatorKey returns the text of a priv_validator_key.json. The file may also have a seed in base64, as tmkms
+// keeps it.
+func readValidatorKey(path string) ([]byte, error) {
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	if seed, err := base64.StdEncoding.DecodeString(strings.TrimSpace(string(data))); err == nil &&
+		len(seed) == ed25519.SeedSize {
+		return encodeKey(cmted25519.PrivKey(ed25519.NewKeyFromSeed(seed)))
+	}
+	_, err = loadKey(path)
+	return data, err
 }
 
 func randomKey() []byte {

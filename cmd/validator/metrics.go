@@ -1,11 +1,38 @@
 package main
 
 import (
+	"errors"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/baton-ha/baton/cmd/validator/signstate"
 )
 
+// outcome has the labels of a request that has ended with an error, or with nil.
+type outcome struct {
+	err            error
+	result, reason string
+}
+
+var (
+	outcomes = []outcome{
+		{nil, "signed", "none"},
+		{errNoDecision, "missed", "no_majority"},
+		{signstate.ErrPassed, "refused", "passed"},
+		{signstate.ErrConflict, "refused", "conflict"},
+		{signstate.ErrNotImported, "refused", "not_imported"},
+		{signstate.ErrImportDistance, "refused", "old_import"},
+		{signstate.ErrJump, "refused", "jump"},
+		{signstate.ErrKey, "refused", "other_key"},
+		{signstate.ErrVersion, "refused", "unreadable_state"},
+		{errOtherChain, "refused", "other_chain"},
+	}
+	otherOutcome = outcome{result: "refused", reason: "malformed"}
+)
+
+// metrics counts the requests of the nodes.
 type metrics struct {
 	registry *prometheus.Registry
 	requests *prometheus.CounterVec
@@ -17,9 +44,9 @@ func newMetrics() *metrics {
 		registry: prometheus.NewRegistry(),
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "baton_validator_requests_total",
-			Help: "Requests of this machine's node: signed; refused, because something else or later was signed; " +
-				"missed, because less than a majority answered.",
-		}, []string{"chain", "result"}),
+			Help: "Requests of this machine's nodes: signed; refused, for the reason; missed, because less than a " +
+				"majority answered.",
+		}, []string{"chain", "result", "reason"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "baton_validator_decision_seconds", Help: "Time from a request until its signature is decided.",
 			Buckets: prometheus.ExponentialBuckets(0.001, 2, 12),
@@ -30,15 +57,71 @@ func newMetrics() *metrics {
 }
 
 // reporter returns the function that counts the requests of a chain. All its counters exist from the start.
-func (m *metrics) reporter(chain string) func(result, time.Duration) {
-	for _, r := range []result{signed, refused, missed} {
-		m.requests.WithLabelValues(chain, string(r))
+func (m *metrics) reporter(chain string) func(error, time.Duration) {
+	for _, o := range append(slices.Clone(outcomes), otherOutcome) {
+		m.requests.WithLabelValues(chain, o.result, o.reason)
 	}
 	seconds := m.seconds.WithLabelValues(chain)
-	return func(r result, took time.Duration) {
-		m.requests.WithLabelValues(chain, string(r)).Inc()
-		if r == signed {
+	return func(err error, took time.Duration) {
+		o := otherOutcome
+		if i := slices.IndexFunc(outcomes, func(o outcome) bool { return errors.Is(err, o.err) }); i >= 0 {
+			o = outcomes[i]
+		}
+		m.requests.WithLabelValues(chain, o.result, o.reason).Inc()
+		if err == nil {
 			seconds.Observe(took.Seconds())
 		}
 	}
+}
+
+// statusCollector serves the status as gauges, so that the command status and the alerts cannot disagree.
+type statusCollector struct{ control *control }
+
+// Describe implements prometheus.Collector. It describes nothing, because the members change.
+func (statusCollector) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (c statusCollector) Collect(out chan<- prometheus.Metric) {
+	gauge := func(name, help string, value float64, labels prometheus.Labels) {
+		desc := prometheus.NewDesc("baton_validator_"+name, help, nil, labels)
+		out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value)
+	}
+	s := c.control.status()
+	gauge("verdict", "The exit status of the command status: 0, 1 for a warning, 2 if a chain is not signed.",
+		float64(s.Verdict), nil)
+	for r := range verdicts {
+		present := slices.ContainsFunc(s.Problems, func(p problem) bool { return p.Reason == r })
+		gauge("problem", "1 while the command status reports this problem.", one(present),
+			prometheus.Labels{"reason": string(r)})
+	}
+	gauge("leader", "1 while this machine leads.", one(s.Leader == s.ID), prometheus.Labels{"machine": s.ID})
+	var voters, alive float64
+	for _, m := range s.Machines {
+		voters += one(m.Voter)
+		alive += one(m.Voter && m.Alive)
+		if m.RoundTrip > 0 {
+			gauge("round_trip_seconds", "Last measured round trip to another machine.", m.RoundTrip,
+				prometheus.Labels{"machine": m.ID})
+		}
+	}
+	gauge("machines", "Machines with a vote.", voters, nil)
+	gauge("machines_alive", "Machines with a vote that answer, this one included.", alive, nil)
+	for _, ch := range s.Chains {
+		chain := prometheus.Labels{"chain": ch.ID}
+		gauge("imported", "1 from an import until an export.", one(ch.Open), chain)
+		gauge("last_signed_height", "Height of the last signature of any machine.", float64(ch.Height), chain)
+		gauge("last_signed_round", "Round of the last signature of any machine.", float64(ch.Round), chain)
+		gauge("silence_seconds", "Time since the last vote of any machine.", ch.Silence, chain)
+		for _, n := range ch.Nodes {
+			gauge("node_connected", "1 while the node is connected.", one(n.Connected),
+				prometheus.Labels{"chain": ch.ID, "node": n.Address})
+		}
+	}
+}
+
+func one(yes bool) float64 {
+	if yes {
+		return 1
+	}
+	return 0
 }

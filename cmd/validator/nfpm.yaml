@@ -25,6 +25,10 @@ contents:
     dst: /usr/share/doc/baton-validator/README.md
   - src: cmd/validator/OPERATING.md
     dst: /usr/share/doc/baton-validator/OPERATING.md
+  - src: scripts/monitoring/validator-alerts.yml
+    dst: /usr/share/baton-validator/monitoring/validator-alerts.yml
+  - src: scripts/monitoring/validator-grafana.json
+    dst: /usr/share/baton-validator/monitoring/validator-grafana.json
   - src: LICENSE
     dst: /usr/share/doc/baton-validator/copyright
   - dst: /etc/baton-validator

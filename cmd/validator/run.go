@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -57,25 +58,11 @@ func run(ctx context.Context, cfg *config, log zerolog.Logger, more ...prometheu
 	}()
 
 	m := newMetrics()
-	m.registry.MustRegister(more...)
-	var connections []*connection
-	var signers []*signer
+	control := &control{cfg: cfg, cluster: c, distances: &distances{}}
 	for _, ch := range cfg.Chains {
-		key := keyOf(ch.key)
-		s := &signer{
-			chain: ch.ID, key: ch.key, report: m.reporter(ch.ID),
-			decide: func(ctx context.Context, want signstate.Entry) (signstate.Entry, error) {
-				return c.decide(ctx, ch.ID, key, want)
-			},
-		}
-		signers = append(signers, s)
-		connections = append(connections,
-			&connection{addr: ch.Node, signer: s, log: log.With().Str("chain", ch.ID).Str("node", ch.Node).Logger()})
+		control.validators = append(control.validators, newValidator(ch, cfg.nodeKey, c, m, log))
 	}
-	control := &control{cluster: c, connections: connections}
-	if err := listen(serving, &wg, "unix", controlPath(cfg), control.handler(), fail); err != nil {
-		return fmt.Errorf("control socket: %w", err)
-	}
+	m.registry.MustRegister(append(more, statusCollector{control})...)
 	if cfg.Metrics != "" {
 		mux := http.NewServeMux()
 		mux.Handle("GET /metrics", promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{}))
@@ -83,10 +70,17 @@ func run(ctx context.Context, cfg *config, log zerolog.Logger, more ...prometheu
 			return fmt.Errorf("metrics: %w", err)
 		}
 	}
-	for _, l := range connections {
-		wg.Go(func() { l.serve(serving) })
+	// The socket comes last: a signer that answers commands also serves its metrics.
+	if err := listen(serving, &wg, "unix", controlPath(cfg), control.handler(), fail); err != nil {
+		return fmt.Errorf("control socket: %w", err)
 	}
-	wg.Go(func() { c.watchNodes(serving, signers) })
+	for _, v := range control.validators {
+		for _, l := range v.connections {
+			wg.Go(func() { l.serve(serving) })
+		}
+	}
+	wg.Go(func() { c.watchNodes(serving, control.validators) })
+	wg.Go(func() { control.distances.measure(serving, c.node, cfg.raftify.Performance, log) })
 	wg.Go(func() { noteMissingLeader(serving, c.node, log) })
 
 	select {
@@ -95,6 +89,23 @@ func run(ctx context.Context, cfg *config, log zerolog.Logger, more ...prometheu
 	case <-ctx.Done():
 		return nil
 	}
+}
+
+// newValidator returns the connections to the nodes of a chain. They do not run yet.
+func newValidator(ch chainConfig, identity ed25519.PrivateKey, c *cluster, m *metrics, log zerolog.Logger) *validator {
+	v, key := &validator{chainConfig: ch}, keyOf(ch.key)
+	v.advanced.Store(new(time.Now()))
+	decide := func(ctx context.Context, want signstate.Entry) (signstate.Entry, error) {
+		return c.decide(ctx, ch.ID, key, want)
+	}
+	for _, addr := range ch.nodes {
+		v.connections = append(v.connections, &connection{
+			addr: addr, identity: identity, down: errNotDialed,
+			signer: &signer{chain: ch.ID, key: ch.key, decide: decide, report: m.reporter(ch.ID)},
+			log:    log.With().Str("chain", ch.ID).Stringer("node", addr).Logger(),
+		})
+	}
+	return v
 }
 
 // noteMissingLeader logs once if the machines do not find each other.

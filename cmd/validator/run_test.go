@@ -3,10 +3,13 @@ package main
 import (
 	"bytes"
 	"context"
+	"encoding/base64"
 	"encoding/json"
+	"fmt"
 	"io"
 	"math"
 	"net"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -39,7 +42,7 @@ func newFakeNode(t *testing.T) *fakeNode {
 }
 
 // vote asks for the signature of a vote.
-func (n *fakeNode) vote(t *testing.T, chain string, v *cmtproto.Vote) (*cmtproto.Vote, *privval.RemoteSignerError) {
+func (n *fakeNode) vote(t *testing.T, chain string, v *cmtproto.Vote) *privval.RemoteSignerError {
 	t.Helper()
 	if n.link == nil {
 		link, err := n.l.Accept()
@@ -65,8 +68,7 @@ func (n *fakeNode) vote(t *testing.T, chain string, v *cmtproto.Vote) (*cmtproto
 	if err != nil {
 		t.Fatal(err)
 	}
-	a := answer.GetSignedVoteResponse()
-	return &a.Vote, a.Error
+	return answer.GetSignedVoteResponse().Error
 }
 
 type safeBuffer struct {
@@ -86,150 +88,214 @@ func (b *safeBuffer) String() string {
 	return b.b.String()
 }
 
-// TestSeveralChains runs one machine with two chains, one of which has no node. It uses all commands.
-func TestSeveralChains(t *testing.T) {
-	dir := t.TempDir()
-	path, key := filepath.Join(dir, "config.json"), ed25519.GenPrivKey()
-	write(t, filepath.Join(dir, "key.json"), keyJSON(t, key, key.PubKey()))
-	node, missing := newFakeNode(t), newFakeNode(t)
-	_ = missing.l.Close()
-	data, err := json.Marshal(map[string]any{
-		"raftify": map[string]any{"id": "a", "max_nodes": 1}, "data_dir": "data",
-		"chains": []any{
-			map[string]any{"chain_id": chain, "node": "tcp://" + node.l.Addr().String(), "key": "key.json"},
-			map[string]any{"chain_id": "idle-1", "node": "tcp://" + missing.l.Addr().String(), "key": "key.json"},
-		},
+// host is one machine, whose signer runs in the process of the test.
+type host struct {
+	t    *testing.T
+	dir  string
+	log  safeBuffer
+	stop func()
+}
+
+func (h *host) config() string { return filepath.Join(h.dir, configFile) }
+
+// newHost writes the files of a machine that is alone.
+func newHost(t *testing.T, key ed25519.PrivKey, chains ...chainConfig) *host {
+	t.Helper()
+	h := &host{t: t, dir: t.TempDir()}
+	write(t, filepath.Join(h.dir, "key.json"), keyJSON(t, key, key.PubKey()))
+	write(t, h.config(), `{"raftify": {"id": "a", "max_nodes": 1}}`)
+	h.edit(func(c *config) {
+		c.Metrics = freeAddress(t)
+		c.Chains = chains
+		for i := range chains {
+			chains[i].Key = "key.json"
+		}
 	})
-	if err != nil {
-		t.Fatal(err)
+	return h
+}
+
+// edit changes the config, and puts the data folder beside it.
+func (h *host) edit(change func(*config)) {
+	h.t.Helper()
+	var c config
+	text, err := os.ReadFile(h.config())
+	must(h.t, err)
+	must(h.t, json.Unmarshal(text, &c))
+	c.DataDir = "data"
+	change(&c)
+	text, err = json.Marshal(c)
+	must(h.t, err)
+	write(h.t, h.config(), string(text))
+}
+
+func (h *host) load() *config {
+	h.t.Helper()
+	cfg, err := loadConfig(h.config())
+	must(h.t, err)
+	return cfg
+}
+
+// start starts the signer, after it has stopped one that runs.
+func (h *host) start() {
+	h.t.Helper()
+	if h.stop != nil {
+		h.stop()
 	}
-	write(t, path, string(data))
-	cfg, err := loadConfig(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, stop := context.WithCancel(t.Context())
-	var log safeBuffer
-	ended := make(chan error, 1)
-	go func() { ended <- run(ctx, cfg, zerolog.New(&log)) }()
-	do := func(args ...string) (string, error) {
-		cmd := command() //nolint:contextcheck // ExecuteContext passes it
-		var out strings.Builder
-		cmd.SetOut(&out)
-		cmd.SetErr(io.Discard)
-		cmd.SetArgs(append(args, "--config", path))
-		err := cmd.ExecuteContext(ctx)
-		return out.String(), err
-	}
-	fails := func(want string, args ...string) {
-		t.Helper()
-		if out, err := do(args...); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v: %v, %s; want %q", args, err, out, want)
+	cfg, ended := h.load(), make(chan error, 1)
+	ctx, cancel := context.WithCancel(h.t.Context())
+	go func() { ended <- run(ctx, cfg, zerolog.New(&h.log)) }()
+	h.stop = sync.OnceFunc(func() {
+		cancel()
+		if err := <-ended; err != nil {
+			h.t.Errorf("run: %v", err)
+		}
+	})
+	h.t.Cleanup(h.stop)
+	h.until("the signer answers", func(statusAnswer) bool { return true })
+}
+
+// until waits for a status.
+func (h *host) until(what string, ok func(statusAnswer) bool) {
+	h.t.Helper()
+	cfg := h.load()
+	for start := time.Now(); ; <-time.After(10 * time.Millisecond) {
+		var s statusAnswer
+		err := ask(h.t.Context(), cfg, "status", nil, &s)
+		if err == nil && ok(s) {
+			return
+		}
+		if time.Since(start) > 2*time.Minute {
+			h.t.Fatalf("%s: %+v, %v\n%s", what, s, err, h.log.String())
 		}
 	}
+}
 
-	if _, failed := node.vote(t, chain, vote(cmtproto.PrevoteType, 7, block(1), 100)); failed == nil ||
-		!strings.Contains(failed.Description, "import") {
-		t.Fatalf("before the import: %v", failed)
+func (h *host) do(args ...string) (string, error) {
+	cmd := command()
+	var out strings.Builder
+	cmd.SetOut(&out)
+	cmd.SetErr(io.Discard)
+	cmd.SetArgs(append(args, "--config", h.config()))
+	err := cmd.ExecuteContext(h.t.Context())
+	return out.String(), err
+}
+
+// prints runs a command that must succeed and print a text.
+func (h *host) prints(want string, args ...string) string {
+	h.t.Helper()
+	out, err := h.do(args...)
+	if err != nil || !strings.Contains(out, want) {
+		h.t.Fatalf("%v: %v, %s; want %q", args, err, out, want)
 	}
-	if _, failed := node.vote(t, "other", vote(cmtproto.PrevoteType, 7, block(1), 100)); failed == nil ||
+	return out
+}
+
+// fails runs a command that must fail with a text.
+func (h *host) fails(want string, args ...string) {
+	h.t.Helper()
+	if out, err := h.do(args...); err == nil || !strings.Contains(err.Error(), want) {
+		h.t.Fatalf("%v: %v, %s; want %q", args, err, out, want)
+	}
+}
+
+// state writes a file as CometBFT does after a precommit.
+func (h *host) state(key ed25519.PrivKey, chain string, height int64) string {
+	h.t.Helper()
+	text := types.VoteSignBytes(chain, vote(cmtproto.PrecommitType, height, block(1), 100))
+	signature, err := key.Sign(text)
+	must(h.t, err)
+	path := filepath.Join(h.dir, fmt.Sprintf("state-%d.json", height))
+	write(h.t, path, fmt.Sprintf(`{"height": "%d", "round": 0, "step": 3, "signature": %q, "signbytes": "%X"}`, height,
+		base64.StdEncoding.EncodeToString(signature), text))
+	return path
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func freeAddress(t *testing.T) string {
+	t.Helper()
+	n := newFakeNode(t)
+	must(t, n.l.Close())
+	return n.l.Addr().String()
+}
+
+func (n *fakeNode) address() string { return "tcp://" + n.l.Addr().String() }
+
+// answers asks for a prevote. want is a part of the refusal, or empty for a signature.
+func (n *fakeNode) answers(t *testing.T, want string, height int64, b byte) {
+	t.Helper()
+	failed := n.vote(t, chain, vote(cmtproto.PrevoteType, height, block(b), time.Now().Unix()))
+	if (failed == nil) != (want == "") || !strings.Contains(failed.GetDescription(), want) {
+		t.Fatalf("the prevote at %d: %v, want %q", height, failed, want)
+	}
+}
+
+// TestSeveralChains runs one machine without an RPC. One chain has two nodes, and the other one has none.
+func TestSeveralChains(t *testing.T) {
+	key, node, sentry := ed25519.GenPrivKey(), newFakeNode(t), newFakeNode(t)
+	h := newHost(t, key, chainConfig{ID: chain, Node: node.address(), Sentries: []string{sentry.address()}},
+		chainConfig{ID: "idle-1", Node: "tcp://" + freeAddress(t)})
+	h.start()
+	node.answers(t, "import", 7, 1)
+	if failed := node.vote(t, "other", vote(cmtproto.PrevoteType, 7, block(1), 100)); failed == nil ||
 		!strings.Contains(failed.Description, `the node has the chain "other"`) {
 		t.Errorf("a node of another chain: %v", failed)
 	}
 
-	// The file is one that CometBFT has written.
-	last := vote(cmtproto.PrecommitType, 7, block(1), 100)
-	state := func(private ed25519.PrivKey, id string) string {
-		text := types.VoteSignBytes(id, last)
-		signature, err := private.Sign(text)
-		if err != nil {
-			t.Fatal(err)
-		}
-		data, err := json.Marshal(stateFile{Height: "7", Step: 3, Signature: signature, SignBytes: text})
-		if err != nil {
-			t.Fatal(err)
-		}
-		file := filepath.Join(dir, "state.json")
-		write(t, file, string(data))
-		return file
-	}
-	fails("choose one with --chain-id", "import", "--state", state(key, chain))
-	fails(`it is from the chain "other"`, "import", "--chain-id", chain, "--state", state(key, "other"))
-	fails("its signature is not from the key", "import", "--chain-id", chain, "--state",
-		state(ed25519.GenPrivKey(), chain))
-	fails("is no priv_validator_state.json", "import", "--chain-id", chain, "--state", path)
-	fails(`no chain "x"`, "export", "--chain-id", "x", "--state", "x")
-	fails("nothing may be signed before an import", "export", "--chain-id", chain, "--state", "x")
-	ahead := filepath.Join(dir, "ahead.json")
-	write(t, ahead, `{"height": "7000", "round": 0, "step": 3}`)
-	fails("it has height 7000, and the node asked for 7", "import", "--chain-id", chain, "--state", ahead)
-	node.vote(t, chain, vote(cmtproto.PrevoteType, 5000, block(1), 100))
-	fails("it has height 7, and the node asks for 5000", "import", "--chain-id", chain, "--state", state(key, chain))
-	node.vote(t, chain, last)
-	if out, err := do("import", "--chain-id", chain, "--state", state(key, chain)); err != nil ||
-		!strings.Contains(out, "above height/round/step 7/0/3") {
-		t.Fatalf("import: %s, %v", out, err)
-	}
-	v, failed := node.vote(t, chain, vote(cmtproto.PrevoteType, 8, block(1), 100))
-	if failed != nil || !key.PubKey().VerifySignature(types.VoteSignBytes(chain, v), v.Signature) {
-		t.Errorf("after the import: %v", failed)
-	}
-	for _, height := range []int64{math.MaxInt64, 500} {
-		if _, failed := node.vote(t, chain, vote(cmtproto.PrevoteType, height, block(1), 100)); failed == nil ||
-			!strings.Contains(failed.Description, "far above the last signature") {
-			t.Errorf("a jump to %d: %v", height, failed)
-		}
-	}
-	if out, err := do("status"); err != nil ||
-		!strings.Contains(out, "chain "+chain+": last signed 8/0/2, its node is connected") ||
-		!strings.Contains(out, "chain idle-1: not imported, nothing is signed, no node at tcp://") ||
+	imports := func(file string) []string { return []string{"import", "--chain-id", chain, "--force", "--state", file} }
+	h.fails("choose one with --chain-id", "import", "--state", h.state(key, chain, 7))
+	h.fails("no RPC shows the chain", "import", "--chain-id", chain, "--state", h.state(key, chain, 7))
+	h.fails(`it is from the chain "other"`, imports(h.state(key, "other", 7))...)
+	h.fails("its signature is not from the key", imports(h.state(ed25519.GenPrivKey(), chain, 7))...)
+	h.fails("is no state file", imports(h.config())...)
+	exported := filepath.Join(h.dir, "exported.json")
+	h.fails("has no state of the chain", "export", "--chain-id", chain, "--state", exported)
+	h.fails("it has height 7000, and the node asks for 7", imports(h.state(key, chain, 7000))...)
+	node.answers(t, "import", 5000, 1)
+	h.fails("it has height 7, and the chain is at 5000", imports(h.state(key, chain, 7))...)
+	node.answers(t, "import", 7, 1)
+	h.prints("above height/round/step 7/0/3", append(imports(h.state(key, chain, 6)), "--state",
+		h.state(key, chain, 7))...)
+
+	node.answers(t, "", 8, 1)
+	sentry.answers(t, "another message was signed", 8, 2)
+	sentry.answers(t, "", 8, 1)
+	h.prints("nothing was changed", imports(h.state(key, chain, 7))...)
+	node.answers(t, "far above the last signature", math.MaxInt64, 1)
+	node.answers(t, "far above the last signature", 500, 1)
+	sentry.answers(t, "far above the last signature", 500, 1) // it is no second machine
+	node.answers(t, "", 8, 1)
+	sentry.answers(t, "", 8, 1)
+	if out, _ := h.do("status"); !strings.Contains(out, "last signed height 8, round 0, 2 of 2 nodes connected") ||
+		!strings.Contains(out, "CRITICAL: chain idle-1: not imported") ||
+		!strings.Contains(out, "WARNING: chain idle-1: no node at tcp://") ||
 		!strings.Contains(out, "machine a, leads, this machine\n") {
-		t.Errorf("status: %s, %v", out, err)
-	}
-	exported := filepath.Join(dir, "exported.json")
-	if out, err := do("export", "--chain-id", chain, "--state", exported); err != nil ||
-		!strings.Contains(out, "8/0/2") || !strings.Contains(out, filepath.Join(dir, "key.json")) {
-		t.Errorf("export: %s, %v", out, err)
-	}
-	if _, failed := node.vote(t, chain, vote(cmtproto.PrecommitType, 8, block(1), 100)); failed == nil {
-		t.Error("signed after the export")
-	}
-	fails("keep that file", "export", "--chain-id", chain, "--state", ahead)
-	fails("older than the last one", "import", "--chain-id", chain, "--state", state(key, chain))
-	if _, err := do("import", "--chain-id", chain, "--state", exported); err != nil {
-		t.Error(err)
+		t.Errorf("status: %s", out)
 	}
 
-	stop()
-	if err := <-ended; err != nil {
-		t.Errorf("run: %v", err)
-	}
-	ctx = t.Context()
-	fails("is `baton-validator run` running", "status")
-	if n := strings.Count(log.String(), "no connection to the node"); n != 1 {
-		t.Errorf("%d lines about the missing node:\n%s", n, log.String())
-	}
-}
+	h.fails("does not replace another file", "export", "--chain-id", chain, "--state", h.config())
+	h.prints("key: MISSING, because --state writes none; copy "+filepath.Join(h.dir, "key.json"), "export",
+		"--chain-id", chain, "--state", exported)
+	node.answers(t, "import", 9, 1)
+	h.fails("keep that file", "export", "--chain-id", chain, "--state", h.state(key, chain, 7000))
+	h.fails("older than the last one", imports(h.state(key, chain, 7))...)
+	h.prints("above height/round/step 9/0/0", imports(exported)...)
 
-// TestMetrics: all results have a counter from the start.
-func TestMetrics(t *testing.T) {
-	m := newMetrics()
-	m.reporter(chain)(signed, time.Millisecond)
-	families, err := m.registry.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
-	got := map[string]float64{}
-	for _, f := range families {
-		for _, x := range f.GetMetric() {
-			if f.GetName() == "baton_validator_requests_total" {
-				got[x.GetLabel()[1].GetValue()] = x.GetCounter().GetValue()
-			} else if x.GetHistogram().GetSampleCount() != 1 {
-				t.Errorf("the histogram has %d samples", x.GetHistogram().GetSampleCount())
-			}
-		}
-	}
-	if len(got) != 3 || got["signed"] != 1 || got["refused"] != 0 || got["missed"] != 0 {
-		t.Errorf("counters %v", got)
+	h.fails("the config still has", "forget", "--chain-id", chain)
+	h.edit(func(c *config) { c.Chains = c.Chains[1:] })
+	h.fails("export it first", "forget", "--chain-id", chain)
+	h.prints("key: MISSING, because the config does not have it", "export", "--chain-id", chain, "--out", t.TempDir())
+	h.prints("is forgotten", "forget", "--chain-id", chain)
+	h.prints("nothing was changed", "forget", "--chain-id", chain)
+
+	h.stop()
+	h.fails("is `baton-validator run` running", "status")
+	if n := strings.Count(h.log.String(), "no connection to the node"); n != 1 {
+		t.Errorf("%d lines about the missing node:\n%s", n, h.log.String())
 	}
 }

@@ -20,25 +20,19 @@ import (
 // answer.
 const patience = 3 * time.Second
 
-// signer signs the votes and proposals of one chain. It signs only what the cluster has decided (M1).
+// signer signs the votes and proposals of one node. It signs only what the cluster has decided (M1).
 type signer struct {
 	chain  string
 	key    crypto.PrivKey
 	decide func(ctx context.Context, want signstate.Entry) (signstate.Entry, error)
-	report func(result, time.Duration)
+	report func(err error, took time.Duration) // err is nil for a signature
 
 	mu    sync.Mutex
-	asked signstate.Place // of the last request of this machine's node; not the highest one, which may be false
+	asked signstate.Place // of the last request of the node; not the highest one, which may be false
 }
 
-// result is how a request ended.
-type result string
-
-const (
-	signed  result = "signed"
-	refused result = "refused" // it would have been a second signature for a place, or was too late
-	missed  result = "missed"  // there was no decision in time, because less than a majority answered
-)
+// errNoDecision is returned when a request has waited in vain for the other machines.
+var errNoDecision = errors.New("no decision in time, because less than a majority of the machines has answered")
 
 // keyOf returns the beginning of the key's address.
 func keyOf(key crypto.PrivKey) signstate.Key { return signstate.Key(key.PubKey().Address()[:8]) }
@@ -49,24 +43,26 @@ func (s *signer) latest() signstate.Place {
 	return s.asked
 }
 
+func (s *signer) setLatest(p signstate.Place) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.asked = p
+}
+
 // agree returns the entry that was decided for the place of want. It has the hash of want, but maybe another time.
 func (s *signer) agree(ctx context.Context, want signstate.Entry) (signstate.Entry, error) {
-	s.mu.Lock()
-	s.asked = want.Place
-	s.mu.Unlock()
+	s.setLatest(want.Place)
 	start := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	got, err := s.decide(ctx, want)
 	switch {
-	case err == nil:
-		s.report(signed, time.Since(start))
 	case errors.Is(err, driver.ErrClosed): // the node asks again
-	case ctx.Err() != nil:
-		s.report(missed, time.Since(start))
-	default:
-		s.report(refused, time.Since(start))
+		return got, err
+	case err != nil && ctx.Err() != nil:
+		err = errNoDecision
 	}
+	s.report(err, time.Since(start))
 	return got, err
 }
 

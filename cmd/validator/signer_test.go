@@ -19,18 +19,18 @@ import (
 const chain = "test-1"
 
 // machines returns signers with one key and one register, which never fails.
-func machines(t *testing.T, n int) ([]*signer, *[]result) {
+func machines(t *testing.T, n int) ([]*signer, *[]error) {
 	t.Helper()
 	key := ed25519.GenPrivKey()
 	state, err := signstate.Change(nil, signstate.ImportRequest(nil, chain, keyOf(key), signstate.Place{}))
 	if err != nil {
 		t.Fatal(err)
 	}
-	var results []result
+	var results []error
 	out := make([]*signer, n)
 	for i := range out {
 		out[i] = &signer{
-			chain: chain, key: key, report: func(r result, _ time.Duration) { results = append(results, r) },
+			chain: chain, key: key, report: func(err error, _ time.Duration) { results = append(results, err) },
 			decide: func(_ context.Context, want signstate.Entry) (signstate.Entry, error) {
 				next, err := signstate.Change(state, signstate.SignRequest(chain, keyOf(key), 1, want))
 				if err != nil {
@@ -70,7 +70,7 @@ func TestVotesOfAllMachinesAreEqual(t *testing.T) {
 	if err := s[1].signVote(t.Context(), other); !errors.Is(err, signstate.ErrConflict) || other.Signature != nil {
 		t.Errorf("a vote for another block: %v", err)
 	}
-	if want := []result{signed, signed, refused}; !slices.Equal(*results, want) {
+	if want := []error{nil, nil, signstate.ErrConflict}; !slices.EqualFunc(*results, want, errors.Is) {
 		t.Errorf("reported %v, want %v", *results, want)
 	}
 }
@@ -142,7 +142,7 @@ func TestMissedAndClosed(t *testing.T) {
 		driver.ErrClosed) {
 		t.Errorf("after the end: %v", err)
 	}
-	if !slices.Equal(*results, []result{missed}) {
+	if !slices.Equal(*results, []error{errNoDecision}) {
 		t.Errorf("reported %v", *results)
 	}
 }

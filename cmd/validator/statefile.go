@@ -1,82 +1,178 @@
 package main
 
 import (
+	"encoding/base64"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"strconv"
 
-	"github.com/cometbft/cometbft/libs/bytes"
 	"github.com/cometbft/cometbft/libs/protoio"
+	"github.com/cometbft/cometbft/libs/tempfile"
 	cmtproto "github.com/cometbft/cometbft/proto/tendermint/types"
 
 	"github.com/baton-ha/baton/cmd/validator/signstate"
 )
 
-// stateFile is CometBFT's priv_validator_state.json.
-type stateFile struct {
-	Height    string         `json:"height"`
-	Round     int32          `json:"round"`
-	Step      signstate.Step `json:"step"`
-	Signature []byte         `json:"signature,omitempty"`
-	SignBytes bytes.HexBytes `json:"signbytes,omitempty"`
-}
+// stateFormat is the format of a signer's state file. All have the keys height, round and step:
+//
+//	          round    proposal, prevote, precommit   own key
+//	cometbft  number   1, 2, 3
+//	horcrux   string   1, 2, 3                        nonce_public
+//	tmkms     string   0, 1, 2                        block_id
+type stateFormat string
 
-// readState returns the last signed place in a file. If the file has the signature, it must be one of the chain and its
-// key.
-func readState(path string, c chainConfig) (signstate.Place, error) {
-	data, err := os.ReadFile(path)
-	if err != nil {
-		return signstate.Place{}, err
-	}
-	var s stateFile
-	err = json.Unmarshal(data, &s)
-	height, notNumber := strconv.ParseInt(s.Height, 10, 64)
-	if err != nil || notNumber != nil || height < 0 || s.Round < 0 || s.Step > signstate.Precommit {
-		return signstate.Place{}, fmt.Errorf("%s is no priv_validator_state.json", path)
-	}
-	if len(s.SignBytes) > 0 {
-		if err := s.check(c); err != nil {
-			return signstate.Place{}, fmt.Errorf("%s: %w", path, err)
-		}
-	}
-	return signstate.Place{Height: height, Round: s.Round, Step: s.Step}, nil
-}
+const (
+	formatCometBFT stateFormat = "cometbft"
+	formatHorcrux  stateFormat = "horcrux"
+	formatTmkms    stateFormat = "tmkms"
+)
 
-func (s *stateFile) check(c chainConfig) error {
-	if !c.key.PubKey().VerifySignature(s.SignBytes, s.Signature) {
-		return errors.New("its signature is not from the key in the config")
-	}
-	id := ""
-	if s.Step == signstate.Propose {
-		var p cmtproto.CanonicalProposal
-		if err := protoio.UnmarshalDelimited(s.SignBytes, &p); err != nil {
-			return err
-		}
-		id = p.ChainID
-	} else {
-		var v cmtproto.CanonicalVote
-		if err := protoio.UnmarshalDelimited(s.SignBytes, &v); err != nil {
-			return err
-		}
-		id = v.ChainID
-	}
-	if id != c.ID {
-		return fmt.Errorf("it is from the chain %q, not from %q", id, c.ID)
+// fileNames returns the names of the state files that the signer needs, or nil for an unknown format.
+func (f stateFormat) fileNames(chain string) []string {
+	switch f {
+	case formatCometBFT:
+		return []string{"priv_validator_state.json"}
+	case formatHorcrux:
+		return []string{chain + "_priv_validator_state.json", chain + "_share_sign_state.json"}
+	case formatTmkms:
+		return []string{chain + "-consensus.json"}
 	}
 	return nil
 }
 
-// writeState writes the file with which another signer can go on. Without a signature, that one refuses the place
-// itself.
-func writeState(path string, last signstate.Place) error {
-	data, err := json.MarshalIndent(stateFile{
-		Height: strconv.FormatInt(last.Height, 10), Round: last.Round,
-		Step: last.Step,
-	}, "", "  ")
+// advice returns what the signer does with the files, and without them.
+func (f stateFormat) advice() string {
+	switch f {
+	case formatHorcrux:
+		return "Make the shards from the key. Every cosigner needs both state files in ~/.horcrux/state before\n" +
+			"it starts. Without them horcrux begins at height 0, and can sign twice."
+	case formatTmkms:
+		return "Import the key into tmkms. The state must be at the state_file of the chain in tmkms.toml\n" +
+			"before it starts. Without it tmkms begins at height 0, and can sign twice."
+	default:
+		return "The node needs the state in data/ and the key in config/ before it starts.\n" +
+			"Without the key CometBFT makes a new one, and resets the state to height 0."
+	}
+}
+
+// stateFile has the keys of all formats.
+type stateFile struct {
+	Height    json.Number     `json:"height"`
+	Round     json.Number     `json:"round"`
+	Step      json.Number     `json:"step"`
+	Signature []byte          `json:"signature"`
+	SignBytes string          `json:"signbytes"` // hex, but base64 in the single-signer mode of horcrux
+	Nonce     json.RawMessage `json:"nonce_public"`
+	BlockID   json.RawMessage `json:"block_id"`
+	Exported  bool            `json:"baton_validator"`
+}
+
+// readState returns the last signed place in a file, and words for the origin of the file. The signed message in the
+// file, if there is one, must fit the place, the chain and its key.
+func readState(path string, c chainConfig) (last signstate.Place, origin string, err error) {
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return last, "", err
+	}
+	var s stateFile
+	err = json.Unmarshal(data, &s)
+	height, badHeight := strconv.ParseUint(s.Height.String(), 10, 63)
+	round, badRound := strconv.ParseUint(s.Round.String(), 10, 31)
+	step, badStep := strconv.ParseUint(s.Step.String(), 10, 2)
+	if errors.Join(err, badHeight, badRound, badStep) != nil {
+		return last, "", fmt.Errorf("%s is no state file of CometBFT, horcrux or tmkms", path)
+	}
+	last = signstate.Place{Height: int64(height), Round: int32(round), Step: signstate.Step(step)}
+	next := min(last.Step+1, signstate.Precommit)
+	switch {
+	case s.BlockID != nil:
+		origin = "a file of tmkms, which counts steps from 0"
+		last.Step = next
+	case s.Nonce != nil:
+		origin = "a file of horcrux"
+	case s.Exported:
+		origin = "an export of baton-validator"
+	case s.SignBytes != "" || height == 0:
+		origin = "a file of CometBFT"
+	default:
+		origin = "a file without a signature, which may count steps from 0 like tmkms"
+		last.Step = next
+	}
+	if s.SignBytes != "" {
+		if err := s.check(c, last); err != nil {
+			return last, "", fmt.Errorf("%s: %w", path, err)
+		}
+	}
+	return last, origin, nil
+}
+
+func (s *stateFile) check(c chainConfig, last signstate.Place) error {
+	message, err := hex.DecodeString(s.SignBytes)
+	if err != nil {
+		message, err = base64.StdEncoding.DecodeString(s.SignBytes)
+	}
+	if err != nil {
+		return errors.New("signbytes is neither hex nor base64")
+	}
+	// A cosigner of horcrux has only its part of the signature.
+	if s.Nonce == nil && c.key != nil && !c.key.PubKey().VerifySignature(message, s.Signature) {
+		return errors.New("its signature is not from the key in the config")
+	}
+	chain, signed, err := parseSignBytes(message)
+	switch {
+	case err != nil:
+		return fmt.Errorf("signbytes: %w", err)
+	case chain != c.ID:
+		return fmt.Errorf("it is from the chain %q, not from %q", chain, c.ID)
+	case signed != last:
+		return fmt.Errorf("it was edited: it has %v, but its signature is for %v", last, signed)
+	}
+	return nil
+}
+
+// parseSignBytes returns the chain and the place of a vote or proposal.
+func parseSignBytes(message []byte) (string, signstate.Place, error) {
+	var p cmtproto.CanonicalProposal
+	if protoio.UnmarshalDelimited(message, &p) == nil && p.Type == cmtproto.ProposalType {
+		return p.ChainID, signstate.Place{Height: p.Height, Round: int32(p.Round), Step: signstate.Propose}, nil
+	}
+	var v cmtproto.CanonicalVote
+	err := protoio.UnmarshalDelimited(message, &v)
+	at := signstate.Place{Height: v.Height, Round: int32(v.Round), Step: signstate.Prevote}
+	if v.Type == cmtproto.PrecommitType {
+		at.Step = signstate.Precommit
+	}
+	return v.ChainID, at, err
+}
+
+// writeState writes a file with which another signer goes on above last. It does not replace a later state.
+func writeState(path string, format stateFormat, c chainConfig, last signstate.Place) error {
+	limit := last
+	if format == formatTmkms {
+		limit.Step = min(last.Step+1, signstate.Precommit) // as readState reads the file below
+	}
+	if have, _, err := readState(path, c); err == nil && have.Compare(limit) > 0 {
+		return fmt.Errorf("%s has the later place %v: keep that file", path, have)
+	}
+	// CometBFT and horcrux refuse the place itself, because the file has no signature.
+	file := map[string]any{"height": fmt.Sprint(last.Height), "round": fmt.Sprint(last.Round), "step": last.Step}
+	switch format {
+	case formatCometBFT:
+		file["round"] = last.Round
+		file["baton_validator"] = true
+	case formatHorcrux:
+		file["nonce_public"] = nil
+	case formatTmkms:
+		// For tmkms this step is the next one. That is intended: at the step of a file without a block it would sign a
+		// vote for no block.
+		file["block_id"] = nil
+	}
+	data, err := json.MarshalIndent(file, "", "  ")
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(path, append(data, '\n'), 0o600)
+	return tempfile.WriteFileAtomic(path, append(data, '\n'), 0o600)
 }

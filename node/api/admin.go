@@ -39,23 +39,29 @@ func NewAdmin(dataDir string, backend AdminBackend, log zerolog.Logger) *Admin {
 	a.conns.Pool = fairshare.NewPool(adminConns)
 	one := fairshare.NewPool(1)
 	a.router = newRouter(log, nil, adminTimeout, []route{
-		{http.MethodGet, "/leader", nil, a.getLeader},
-		{http.MethodPost, "/leader/transfer", one, a.postTransfer},
-		{http.MethodGet, "/members", nil, a.getMembers},
-		{http.MethodPost, "/members", one, a.postMembers},
-		{http.MethodGet, "/status", nil, a.getStatus},
-		{http.MethodGet, "/inspect/{topic}", nil, a.getInspection},
-		{http.MethodPost, "/pause", one, a.postPause},
-		{http.MethodPost, "/reload", one, a.postReload},
-		{http.MethodGet, "/keys", nil, a.getKeys},
-		{http.MethodPost, "/keys/prepare", nil, a.postPrepare},
-		{http.MethodPost, "/keys/rotate", nil, a.postRotate},
-		{http.MethodPost, "/keys/node", nil, a.postNodeKey},
-		{http.MethodGet, "/upgrade", nil, a.getUpgrade},
-		{http.MethodPost, "/upgrade", one, a.postUpgrade},
-		{http.MethodPost, "/upgrade/rehearse", fairshare.NewPool(1), a.postRehearsal},
-		{http.MethodGet, "/debug/pprof/{name}", fairshare.NewPool(1), a.getProfile},
-		{http.MethodGet, "/export", fairshare.NewPool(1), a.getExport},
+		{method: http.MethodGet, path: "/leader", handle: a.getLeader},
+		{method: http.MethodPost, path: "/leader/transfer", pool: one, handle: a.postTransfer},
+		{method: http.MethodGet, path: "/members", handle: a.getMembers},
+		{method: http.MethodPost, path: "/members", pool: one, handle: a.postMembers},
+		{method: http.MethodGet, path: "/status", handle: a.getStatus},
+		{method: http.MethodGet, path: "/inspect/{topic}", handle: a.getInspection},
+		{method: http.MethodPost, path: "/pause", pool: one, handle: a.postPause},
+		{method: http.MethodPost, path: "/reload", pool: one, handle: a.postReload},
+		{method: http.MethodGet, path: "/keys", handle: a.getKeys},
+		{method: http.MethodPost, path: "/keys/prepare", handle: a.postPrepare},
+		{method: http.MethodPost, path: "/keys/rotate", handle: a.postRotate},
+		{method: http.MethodPost, path: "/keys/node", handle: a.postNodeKey},
+		{method: http.MethodGet, path: "/upgrade", handle: a.getUpgrade},
+		{method: http.MethodPost, path: "/upgrade", pool: one, handle: a.postUpgrade},
+		{method: http.MethodPost, path: "/upgrade/rehearse", pool: fairshare.NewPool(1), handle: a.postRehearsal},
+		{
+			method: http.MethodGet, path: "/debug/pprof/{name}", pool: fairshare.NewPool(1), handle: a.getProfile,
+			params: []param{{name: "seconds"}, {name: "debug"}},
+		},
+		{
+			method: http.MethodGet, path: "/export", pool: fairshare.NewPool(1), handle: a.getExport,
+			params: []param{{name: "from"}, {name: "to"}, {name: "state"}},
+		},
 	})
 	a.http = httpserver.New(a.router, httpserver.Timeouts{
 		Header: adminTimeout, Read: adminTimeout, Write: adminTimeout, Idle: adminTimeout,
@@ -140,29 +146,25 @@ func (a *Admin) readJSON(w http.ResponseWriter, r *http.Request, v any) error {
 	return decodeJSON(body, v)
 }
 
-// decodeMember decodes the body of POST /members.
-func decodeMember(body []byte) (wire.MemberRequest, error) {
-	var req wire.MemberRequest
-	if err := decodeJSON(body, &req); err != nil {
-		return req, err
+// readOptionalJSON is readJSON for a body that may be empty.
+func (a *Admin) readOptionalJSON(w http.ResponseWriter, r *http.Request, v any) error {
+	body, err := a.readBody(w, r)
+	if err != nil || len(body) == 0 {
+		return err
 	}
-	switch req.Op {
-	case wire.MemberAdd, wire.MemberReplace, wire.MemberRemove, wire.MemberPromote, wire.MemberLeave:
-	default:
-		return req, Malformed(fmt.Sprintf("op is %.32q: must be add, replace, remove, promote or leave", req.Op))
-	}
-	return req, nil
+	return decodeJSON(body, v)
 }
 
 // postMembers answers POST /members with the members after the change.
 func (a *Admin) postMembers(w http.ResponseWriter, r *http.Request) error {
-	body, err := a.readBody(w, r)
-	if err != nil {
+	var req wire.MemberRequest
+	if err := a.readJSON(w, r, &req); err != nil {
 		return err
 	}
-	req, err := decodeMember(body)
-	if err != nil {
-		return err
+	switch req.Op {
+	case wire.MemberAdd, wire.MemberReplace, wire.MemberRemove, wire.MemberPromote, wire.MemberLeave:
+	default:
+		return Malformed(fmt.Sprintf("op is %.32q: must be add, replace, remove, promote or leave", req.Op))
 	}
 	if req.ID == "" {
 		req.ID = a.backend.Status().ID
@@ -181,15 +183,9 @@ func (a *Admin) postMembers(w http.ResponseWriter, r *http.Request) error {
 
 // postTransfer answers POST /leader/transfer with the leader after the transfer. The body may be empty.
 func (a *Admin) postTransfer(w http.ResponseWriter, r *http.Request) error {
-	body, err := a.readBody(w, r)
-	if err != nil {
-		return err
-	}
 	var req wire.TransferRequest
-	if len(body) > 0 {
-		if err := decodeJSON(body, &req); err != nil {
-			return err
-		}
+	if err := a.readOptionalJSON(w, r, &req); err != nil {
+		return err
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTime)
 	defer cancel()
@@ -200,53 +196,29 @@ func (a *Admin) postTransfer(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	a.log.Info().Str("to", req.To).Msg("leadership transferred on request")
-	a.router.writeJSON(w, http.StatusOK, leaderOf(a.backend.Status()))
-	return nil
+	return a.getLeader(w, r)
 }
 
 // postReload answers POST /reload with the changed keys. The body may be empty.
 func (a *Admin) postReload(w http.ResponseWriter, r *http.Request) error {
-	body, err := a.readBody(w, r)
-	if err != nil {
-		return err
-	}
 	var req wire.ReloadRequest
-	if len(body) > 0 {
-		if err := decodeJSON(body, &req); err != nil {
-			return err
-		}
+	if err := a.readOptionalJSON(w, r, &req); err != nil {
+		return err
 	}
 	done, err := a.backend.Reload(r.Context(), req)
-	if err != nil {
-		return err
-	}
-	a.router.writeJSON(w, http.StatusOK, done)
-	return nil
-}
-
-// NotReloadable is the answer to a reload of an invalid config: 422. Nothing has changed.
-func NotReloadable(reason string) *Error {
-	return &Error{Status: http.StatusUnprocessableEntity, Code: wire.CodeRejected, Message: reason}
+	return a.router.reply(w, done, err)
 }
 
 // getUpgrade answers GET /upgrade.
 func (a *Admin) getUpgrade(w http.ResponseWriter, r *http.Request) error {
 	status, err := a.backend.UpgradeStatus(r.Context())
-	if err != nil {
-		return err
-	}
-	a.router.writeJSON(w, http.StatusOK, status)
-	return nil
+	return a.router.reply(w, status, err)
 }
 
 // getUpgrade answers GET /v1/upgrade.
 func (s *Server) getUpgrade(w http.ResponseWriter, r *http.Request) error {
 	status, err := s.backend.UpgradeStatus(r.Context())
-	if err != nil {
-		return err
-	}
-	s.router.writeJSON(w, http.StatusOK, status)
-	return nil
+	return s.router.reply(w, status, err)
 }
 
 // postUpgrade answers POST /upgrade with the state of the upgrade after the request.
@@ -285,9 +257,5 @@ func (a *Admin) postRehearsal(w http.ResponseWriter, r *http.Request) error {
 	ctx, cancel := context.WithTimeout(r.Context(), rehearsalTime)
 	defer cancel()
 	result, err := a.backend.RehearseUpgrade(ctx, req)
-	if err != nil {
-		return err
-	}
-	a.router.writeJSON(w, http.StatusOK, result)
-	return nil
+	return a.router.reply(w, result, err)
 }

@@ -2,19 +2,19 @@ package api
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"runtime/pprof"
 	"runtime/trace"
 	"strconv"
 	"time"
 
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // exportWriteTimeout is how long a reader may take for each write of an export. The reader may be uploading the
@@ -23,24 +23,15 @@ const exportWriteTimeout = 10 * time.Minute
 
 // getExport answers GET /export?from=H&to=H&state=1 with an archive. The reader detects an archive that was cut off.
 func (a *Admin) getExport(w http.ResponseWriter, r *http.Request) error {
-	query, err := parseQuery(r)
-	if err != nil {
+	query := r.URL.Query()
+	from, badFrom := heightParam(query, "from")
+	to, badTo := heightParam(query, "to")
+	if err := cmp.Or(badFrom, badTo); err != nil {
 		return err
-	}
-	var from, to block.Height
-	if text := query.Get("from"); text != "" {
-		if from, err = parseHeight("from", text); err != nil {
-			return err
-		}
-	}
-	if text := query.Get("to"); text != "" {
-		if to, err = parseHeight("to", text); err != nil {
-			return err
-		}
 	}
 	buf := bufio.NewWriterSize(&deadlineWriter{w}, 1<<20)
 	w.Header().Set("Content-Type", "application/octet-stream")
-	err = a.backend.Export(r.Context(), buf, from, to, query.Get("state") == "1")
+	err := a.backend.Export(r.Context(), buf, from, to, query.Get("state") == "1")
 	if err == nil {
 		err = buf.Flush()
 	}
@@ -62,17 +53,11 @@ func (d *deadlineWriter) Write(b []byte) (int, error) {
 // is true. From 0 means the first stored block, to 0 the newest final one. The caller must verify and close the
 // archive. The error is [ErrNoAdmin] or contains the node's [*Error].
 func AdminExport(ctx context.Context, dataDir string, from, to uint64, state bool) (io.ReadCloser, error) {
-	query := url.Values{}
-	if from > 0 {
-		query.Set("from", strconv.FormatUint(from, 10))
-	}
-	if to > 0 {
-		query.Set("to", strconv.FormatUint(to, 10))
-	}
+	url := fmt.Sprintf("http://admin/export?from=%d&to=%d", from, to)
 	if state {
-		query.Set("state", "1")
+		url += "&state=1"
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://admin/export?"+query.Encode(), http.NoBody)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
 	if err != nil {
 		return nil, err
 	}
@@ -105,25 +90,18 @@ const maxProfileTime = 5 * time.Minute
 func (a *Admin) getProfile(w http.ResponseWriter, r *http.Request) error {
 	name := r.PathValue("name")
 	number := func(key string, def, most int) (int, error) {
-		text := r.URL.Query().Get(key)
-		if text == "" {
-			return def, nil
-		}
+		text := cmp.Or(r.URL.Query().Get(key), strconv.Itoa(def))
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 0 || n > most {
 			return 0, Malformed(fmt.Sprintf("%s is %s: must be 0 to %d", key, quote(text), most))
 		}
 		return n, nil
 	}
-	seconds, err := number("seconds", 10, int(maxProfileTime.Seconds()))
-	if err != nil {
+	seconds, badSeconds := number("seconds", 10, int(maxProfileTime.Seconds()))
+	debug, badDebug := number("debug", 0, 2)
+	if err := cmp.Or(badSeconds, badDebug); err != nil {
 		return err
 	}
-	debug, err := number("debug", 0, 2)
-	if err != nil {
-		return err
-	}
-	over := time.Duration(seconds) * time.Second
 	w.Header().Set("Content-Type", "application/octet-stream")
 	begin, end := pprof.StartCPUProfile, pprof.StopCPUProfile
 	switch name {
@@ -141,11 +119,6 @@ func (a *Admin) getProfile(w http.ResponseWriter, r *http.Request) error {
 		return Unavailable("another profile is being taken")
 	}
 	defer end()
-	timer := time.NewTimer(over)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-r.Context().Done():
-	}
+	wait.Sleep(r.Context(), time.Duration(seconds)*time.Second)
 	return nil
 }

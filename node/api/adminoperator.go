@@ -41,12 +41,8 @@ func (a *Admin) postPause(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	body, err := a.readBody(w, r)
-	if err != nil {
-		return err
-	}
 	var req wire.PauseRequest
-	if err := decodeJSON(body, &req); err != nil {
+	if err := a.readJSON(w, r, &req); err != nil {
 		return err
 	}
 	if req.ForMs < 0 || req.ForMs > wire.MaxPause.Milliseconds() {
@@ -55,9 +51,5 @@ func (a *Admin) postPause(w http.ResponseWriter, r *http.Request) error {
 	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTime)
 	defer cancel()
 	paused, err := o.Pause(ctx, time.Duration(req.ForMs)*time.Millisecond)
-	if err != nil {
-		return err
-	}
-	a.router.writeJSON(w, http.StatusOK, paused)
-	return nil
+	return a.router.reply(w, paused, err)
 }

@@ -2,8 +2,8 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"context"
-	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"net/url"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/chain"
 )
 
 // eventFilter selects events of the application: those of any of the types that concern the account. Without types all
@@ -28,9 +29,13 @@ func parseEventFilter(query url.Values) (*eventFilter, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &eventFilter{types: map[string]bool{}, account: strings.ToLower(query.Get("account"))}
-	if key, err := hex.DecodeString(f.account); f.account != "" && (err != nil || len(key) != 32) {
-		return nil, Malformed("account: " + quote(query.Get("account")) + " is not a public key of 64 hex digits")
+	f := &eventFilter{types: map[string]bool{}}
+	if text := query.Get("account"); text != "" {
+		account, err := chain.ParseAccount(text)
+		if err != nil {
+			return nil, Malformed("account: " + quote(text) + " is not a public key of 64 hex digits, or a 0x address")
+		}
+		f.account = account.String()
 	}
 	if !app && !query.Has("type") && f.account == "" {
 		return nil, nil
@@ -80,12 +85,13 @@ func (s *senders) of(tx uint32) string {
 // senderOf returns the account that signed a final transaction.
 func senderOf(tx *block.Tx) string {
 	var payload struct {
-		PublicKey string `json:"public_key"`
+		PublicKey string `json:"public_key"` // the sender only if Account is empty
+		Account   string `json:"account"`
 	}
 	if json.Unmarshal(tx.Payload, &payload) != nil {
 		return "" // impossible for a transaction in a block
 	}
-	return strings.ToLower(payload.PublicKey)
+	return strings.ToLower(cmp.Or(payload.Account, payload.PublicKey))
 }
 
 // appEvents returns the events of a final block that the reader wants, nil if there are none.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/chain"
 )
 
 // ErrNotFound is returned by a [Backend] when it has no such final block.
@@ -51,6 +52,8 @@ type Backend interface {
 	SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []Outcome
 	// Receipt returns the receipt of a final transaction, or false if this node has none.
 	Receipt(ctx context.Context, hash block.Hash) (Receipt, bool, error)
+	// Replay returns all that is needed to execute a final transaction again. An [*Error] explains a refusal.
+	Replay(ctx context.Context, hash block.Hash) (wire.Replay, error)
 	// Final returns the final block of height h. Height 0 is genesis, which is unsigned. It returns [ErrNotFound] for
 	// pruned blocks and above the newest final block.
 	Final(ctx context.Context, h block.Height) (block.Final, error)
@@ -70,11 +73,18 @@ type Backend interface {
 	StateEntry(ctx context.Context, key []byte, local, proof bool) (StateEntry, error)
 	// Events returns the events that the application emitted in a final block, nil if there are none.
 	Events(ctx context.Context, h block.Height) (*block.Events, error)
-	// Query returns the JSON with which the application answers a query. It chooses the state as Account does. An
+	// QueryAt returns the JSON with which the application answers a query, and the height of the state that it has
+	// read. An [*Error] names the reason of a refusal.
+	QueryAt(ctx context.Context, path string, args url.Values, at wire.ReadAt) ([]byte, block.Height, error)
+	// DryRun executes a transaction, which may be unsigned, on the state of a linearizable read, and keeps nothing. An
 	// [*Error] names the reason of a refusal.
-	Query(ctx context.Context, path string, args url.Values, local bool) ([]byte, error)
+	DryRun(ctx context.Context, tx *block.Tx) (wire.DryRun, error)
+	// Describe returns the types of the application in the chain's present version.
+	Describe() chain.Description
 	// Bridges returns all bridges of the chain. It chooses the state as Account does.
 	Bridges(ctx context.Context, local bool) (wire.Bridges, error)
+	// BridgeCount sums up the assets of a bridge in all accounts.
+	BridgeCount(ctx context.Context, bridge string, local bool) (wire.BridgeCount, error)
 	// Withdrawals returns open withdrawals of a bridge, and Withdrawal one of any state. An [*Error] names the reason
 	// of a refusal.
 	Withdrawals(ctx context.Context, bridge string, q wire.WithdrawalQuery, local bool) (wire.Withdrawals, error)

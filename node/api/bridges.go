@@ -2,18 +2,11 @@ package api
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"strconv"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
-)
-
-const (
-	pathBridges     = "/v1/bridges"
-	pathWithdrawals = "/v1/bridges/{name}/withdrawals"
-	pathWithdrawal  = "/v1/bridges/{name}/withdrawals/{id}"
 )
 
 const (
@@ -27,24 +20,25 @@ func (s *Server) getBridges(w http.ResponseWriter, r *http.Request) error {
 	return answerRead(s, w, r, s.backend.Bridges)
 }
 
+// getBridgeCount answers GET /v1/bridges/{name}/count.
+func (s *Server) getBridgeCount(w http.ResponseWriter, r *http.Request) error {
+	return answerRead(s, w, r, func(ctx context.Context, local bool) (wire.BridgeCount, error) {
+		return s.backend.BridgeCount(ctx, r.PathValue("name"), local)
+	})
+}
+
 // getWithdrawals answers GET /v1/bridges/{name}/withdrawals?after=ID&limit=N&tx=HASH.
 func (s *Server) getWithdrawals(w http.ResponseWriter, r *http.Request) error {
-	args, err := parseQuery(r)
+	args := r.URL.Query()
+	limit, err := limitParam(args, defaultWithdrawals, maxWithdrawals)
 	if err != nil {
 		return err
 	}
-	q := wire.WithdrawalQuery{Limit: defaultWithdrawals}
+	q := wire.WithdrawalQuery{Limit: limit}
 	if text := args.Get("after"); text != "" {
 		if q.After, err = strconv.ParseUint(text, 10, 64); err != nil {
 			return Malformed("after: " + quote(text) + " is not the id of a withdrawal")
 		}
-	}
-	if text := args.Get("limit"); text != "" {
-		n, err := strconv.ParseUint(text, 10, 64)
-		if err != nil || n == 0 {
-			return Malformed("limit: " + quote(text) + " is not a number above 0")
-		}
-		q.Limit = int(min(n, maxWithdrawals))
 	}
 	if text := args.Get("tx"); text != "" {
 		hash, err := block.ParseHash(text)
@@ -65,31 +59,10 @@ func (s *Server) getWithdrawal(w http.ResponseWriter, r *http.Request) error {
 		return Malformed("id: " + quote(r.PathValue("id")) + " is not the id of a withdrawal")
 	}
 	return answerRead(s, w, r, func(ctx context.Context, local bool) (wire.Withdrawal, error) {
-		return s.backend.Withdrawal(ctx, r.PathValue("name"), id, local)
+		out, err := s.backend.Withdrawal(ctx, r.PathValue("name"), id, local)
+		if err == nil {
+			s.addExternalTx(ctx, r, &out)
+		}
+		return out, err
 	})
-}
-
-// answerRead sends what read returns from a state with the consistency of the request.
-func answerRead[T any](s *Server, w http.ResponseWriter, r *http.Request,
-	read func(ctx context.Context, local bool) (T, error),
-) error {
-	args, err := parseQuery(r)
-	if err != nil {
-		return err
-	}
-	local, err := parseConsistency(args)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.QueryTimeout)
-	defer cancel()
-	value, err := read(ctx, local)
-	if errors.Is(err, context.DeadlineExceeded) {
-		return NoLeader(0)
-	}
-	if err != nil {
-		return err
-	}
-	s.router.writeJSON(w, http.StatusOK, value)
-	return nil
 }

@@ -14,7 +14,7 @@ func TestBridges(t *testing.T) {
 	b.bridges = wire.Bridges{Height: 4, Bridges: []wire.Bridge{{Name: "eth", Events: 7}}}
 	for id := range uint64(5) {
 		b.withdrawals = append(b.withdrawals,
-			wire.Withdrawal{ID: id + 1, State: wire.WithdrawalReady, Tx: &block.Hash{byte(id)}})
+			wire.Withdrawal{ID: id + 1, State: wire.WithdrawalApproved, Tx: &block.Hash{byte(id)}})
 	}
 	b.withdrawals[1].Order = &wire.Order{To: "0x01", Data: []byte{0xab}}
 	url := serve(t, b, nil)
@@ -23,7 +23,7 @@ func TestBridges(t *testing.T) {
 			`"version":0,"events":7,` +
 			`"history":"` + (block.Hash{}).String() +
 			`","at":0,"open":0,"assets":null,"listeners":null,"approvers":null}]}`,
-		"/v1/bridges/eth/withdrawals/2": `{"id":2,"state":"ready","tx":"01` + (block.Hash{}).String()[2:] +
+		"/v1/bridges/eth/withdrawals/2": `{"id":2,"state":"approved","tx":"01` + (block.Hash{}).String()[2:] +
 			`","approvals":0,"order":{"to":"0x01","data":"0xab"}}`,
 	} {
 		if a := do(t, http.MethodGet, url+path, ""); a.status != http.StatusOK || a.body != want+"\n" {

@@ -26,6 +26,8 @@ type Config struct {
 	settings.Limits
 	// Net opens the address Listen. Nil means the network of this machine.
 	Net Network
+	// HTTP passes requests on to Indexers. It may be nil if there are none.
+	HTTP *http.Client
 }
 
 // Network opens listeners, as [net.ListenConfig] does.

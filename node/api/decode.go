@@ -28,7 +28,10 @@ type keySignature struct {
 }
 
 // decodeTx decodes the body of POST /v1/transactions. All errors are answers for the client.
-func decodeTx(body []byte) (*block.Tx, error) {
+func decodeTx(body []byte) (*block.Tx, error) { return decodeRequest(body, false) }
+
+// decodeRequest is decodeTx, which may also accept a request without any signature.
+func decodeRequest(body []byte, mayBeUnsigned bool) (*block.Tx, error) {
 	if !utf8.Valid(body) {
 		return nil, Malformed("the request is not UTF-8")
 	}
@@ -53,7 +56,7 @@ func decodeTx(body []byte) (*block.Tx, error) {
 	}
 	tx := &block.Tx{Payload: payload}
 	tx.Signature, ok = parseTxSignature(signature)
-	ok = ok || signature == "" && len(list) > 0
+	ok = ok || signature == "" && (len(list) > 0 || mayBeUnsigned)
 	for _, s := range list {
 		sig, valid := parseTxSignature(s.Signature)
 		tx.Signatures = append(tx.Signatures, block.KeySignature{PublicKey: s.PublicKey, Signature: sig})

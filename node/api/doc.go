@@ -27,12 +27,22 @@
 //   - If the client that holds the most makes the new request, that request is answered 429 with Retry-After.
 //
 // [Config.RateLimit] also bounds the rate of requests of each client address. Health checks are not bounded, so they
-// work on an overloaded node.
+// work on an overloaded node. An address that sends bad signatures does not delay those of others ([ParseRequest]).
 //
 // # Host names
 //
 // A request to a loopback address must name that address, localhost, the machine or one of [Config.Hosts] in its Host
 // header, or is answered 421. This prevents web pages from reading a node through DNS rebinding.
+//
+// # Web pages
+//
+// A browser shows an answer to a page of another origin only if [Config.Origins] has that origin. The check of the host
+// name applies to such pages too.
+//
+// # Routes
+//
+// routes.go has one table of all routes, with their parameters and the types of their bodies. The router refuses other
+// parameters and empty values. GET /v1/openapi.json is made from the table and from the types of the application.
 //
 // # State and proofs
 //
@@ -62,7 +72,8 @@
 // # The application's own paths
 //
 // GET /v1/app/PATH answers what the application returns for PATH and the other parameters (chain.Querier).
-// ?consistency=local works as for accounts.
+// ?consistency=local works as for accounts. ?at_height=H reads one of the newest states, so that a client can compare
+// the answers of several nodes.
 //
 // # Admin socket
 //

@@ -15,6 +15,12 @@ func Malformed(reason string) *Error {
 	return &Error{Status: http.StatusBadRequest, Code: wire.CodeMalformed, Message: reason}
 }
 
+// GenesisMissing is the answer to a transaction that does not name block 0, on a node that requires it: 400.
+func GenesisMissing() *Error {
+	return Malformed(
+		`the payload has no "genesis", the hash of block 0, which this node requires (api.require_genesis)`)
+}
+
 // WrongChain is the answer to a transaction that was signed for another chain: 400.
 func WrongChain(got, want string) *Error {
 	return &Error{
@@ -64,7 +70,7 @@ func listTooLong() *Error {
 	}
 }
 
-// Rejected is the answer to a transaction that the application rejects: 422.
+// Rejected is the answer to a transaction that the application rejects, and to another request that is refused: 422.
 func Rejected(reason string) *Error {
 	return &Error{Status: http.StatusUnprocessableEntity, Code: wire.CodeRejected, Message: reason}
 }
@@ -126,6 +132,11 @@ func UnknownOutcome() *Error {
 // NotFound is the answer when something does not exist, or not yet: 404.
 func NotFound(what string) *Error {
 	return &Error{Status: http.StatusNotFound, Code: wire.CodeNotFound, Message: what}
+}
+
+// Gone is the answer for a block or a state that this node does not have any more: 410.
+func Gone(what string) *Error {
+	return &Error{Status: http.StatusGone, Code: wire.CodeGone, Message: what}
 }
 
 // internal is the answer after an internal error, which is logged and not shown: 500.

@@ -30,10 +30,7 @@ func (s *Server) getEvents(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) error {
-	query, err := parseQuery(r)
-	if err != nil {
-		return err
-	}
+	query := r.URL.Query()
 	watched, err := parseSwitch(query, "cluster")
 	if err != nil {
 		return err
@@ -204,11 +201,9 @@ func (st *stream) sendLive(ctx context.Context, e Event) error {
 		return nil
 	case st.filter != nil:
 		return st.replay(ctx, e.Block.Height)
-	}
-	if e.Block == nil {
+	case e.Block == nil:
 		return st.send(e)
-	}
-	if e.Block.Height <= st.last {
+	case e.Block.Height <= st.last:
 		return nil
 	}
 	if err := st.replay(ctx, e.Block.Height-1); err != nil {

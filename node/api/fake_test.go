@@ -2,6 +2,7 @@ package api_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"encoding/json"
@@ -21,6 +22,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/chain"
 )
 
 var (
@@ -205,6 +207,10 @@ func (b *backend) Events(ctx context.Context, h block.Height) (*block.Events, er
 
 func (b *backend) Bridges(context.Context, bool) (wire.Bridges, error) { return b.bridges, nil }
 
+func (b *backend) BridgeCount(context.Context, string, bool) (wire.BridgeCount, error) {
+	return wire.BridgeCount{}, api.NotFound("no bridge")
+}
+
 func (b *backend) Withdrawals(_ context.Context, bridge string, q wire.WithdrawalQuery, _ bool) (wire.Withdrawals,
 	error,
 ) {
@@ -229,9 +235,18 @@ func (b *backend) Withdrawal(_ context.Context, _ string, id uint64, _ bool) (wi
 	return wire.Withdrawal{}, api.NotFound("no withdrawal")
 }
 
-func (b *backend) Query(ctx context.Context, path string, args url.Values, local bool) ([]byte, error) {
-	return b.query(ctx, path, args, local)
+func (b *backend) QueryAt(
+	ctx context.Context, path string, args url.Values, at wire.ReadAt,
+) ([]byte, block.Height, error) {
+	answer, err := b.query(ctx, path, args, at.Local)
+	return answer, *cmp.Or(at.Height, new(b.Latest(ctx))), err
 }
+
+func (b *backend) DryRun(_ context.Context, tx *block.Tx) (wire.DryRun, error) {
+	return wire.DryRun{DryRun: true, Hash: tx.Hash()}, nil
+}
+
+func (b *backend) Describe() chain.Description { return chain.Describe(chain.Ledger{}) }
 
 func (b *backend) Status() api.Status {
 	b.mu.Lock()
@@ -427,4 +442,8 @@ func requestOf(t *testing.T, tx *block.Tx) string {
 		t.Fatal(err)
 	}
 	return string(data)
+}
+
+func (*backend) Replay(context.Context, block.Hash) (wire.Replay, error) {
+	return wire.Replay{}, api.NotFound("no state")
 }

@@ -156,7 +156,7 @@ func TestAdminReload(t *testing.T) {
 	for _, bad := range []string{`{"x":1}`, `{} {}`, `[]`} {
 		wantError(t, bad, admin(t, dir, "POST", "/reload", bad), 400, "malformed")
 	}
-	give = api.NotReloadable("log.level is odd")
+	give = api.Rejected("log.level is odd")
 	if e := wantError(t, "broken", admin(t, dir, "POST", "/reload", ""), 422,
 		"rejected"); e.Message != "log.level is odd" {
 		t.Errorf("said %q", e.Message)

@@ -7,8 +7,6 @@ import (
 	"github.com/baton-ha/baton/node/api/wire"
 )
 
-const pathKeys = "/v1/keys"
-
 // getKeys answers GET /v1/keys from this node's newest final state.
 func (s *Server) getKeys(w http.ResponseWriter, _ *http.Request) error {
 	s.router.writeJSON(w, http.StatusOK, wire.NewKeys(s.backend.Status().Genesis, s.backend.Signers()))
@@ -28,11 +26,7 @@ func (a *Admin) postPrepare(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	prepared, err := a.backend.PrepareRotation(req.Root)
-	if err != nil {
-		return err
-	}
-	a.router.writeJSON(w, http.StatusOK, prepared)
-	return nil
+	return a.router.reply(w, prepared, err)
 }
 
 // postRotate answers POST /keys/rotate with the keys after the rotation.
@@ -57,9 +51,5 @@ func (a *Admin) postNodeKey(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	now, err := a.backend.UseNodeKey(req.Key)
-	if err != nil {
-		return err
-	}
-	a.router.writeJSON(w, http.StatusOK, now)
-	return nil
+	return a.router.reply(w, now, err)
 }

@@ -25,6 +25,9 @@ func liveBytes() int {
 // Clients that do not read their large blocks hold neither those blocks nor a place among the running reads. When they
 // read on, their answers are whole, although the cache has dropped their blocks long ago.
 func TestUnreadBlocksCostNothing(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	const readers, size = 24, 512 << 10
 	b := newBackend(1)
 	txs := []*block.Tx{block.SignTx(userKey, []byte(strings.Repeat("x", size)))}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"net/http"
-	"time"
 
 	"github.com/rs/zerolog"
 
@@ -41,6 +40,7 @@ func StartPlaceholder(ctx context.Context, cfg Config, waiter Waiter, log zerolo
 		pathTransactions: wire.CodeNoLeader, pathReady: wire.CodeNotReady, pathLeader: wire.CodeNotLeader,
 	}
 	rt := newRouter(log, nil, cfg.WriteTimeout, nil)
+	rt.origins = cfg.Origins
 	answer := func(w http.ResponseWriter, r *http.Request) error {
 		switch r.URL.Path {
 		case pathHealth:
@@ -52,7 +52,6 @@ func StartPlaceholder(ctx context.Context, cfg Config, waiter Waiter, log zerolo
 			return err
 		}
 		e := Unavailable(waiter.Waiting())
-		e.RetryAfter = time.Second
 		if code, ok := codes[r.URL.Path]; ok {
 			e.Code = code
 		}

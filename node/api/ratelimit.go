@@ -70,3 +70,10 @@ func (l *limiter) allow(now time.Time, addr netip.Addr) (wait time.Duration, ok 
 	l.current[addr] = due
 	return 0, true
 }
+
+// inUse reports whether a client has used any of its limit.
+func (l *limiter) inUse(now time.Time, addr netip.Addr) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.current[addr].After(now) || l.previous[addr].After(now)
+}

@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -28,18 +29,14 @@ const (
 
 // getBlock answers GET /v1/blocks/{height|latest}.
 func (s *Server) getBlock(w http.ResponseWriter, r *http.Request) error {
-	text := r.PathValue("height")
 	var h block.Height
-	if text == "latest" {
+	var err error
+	if text := r.PathValue("height"); text == "latest" {
 		h = s.backend.Latest(r.Context())
-	} else {
-		var err error
-		if h, err = parseHeight("height", text); err != nil {
-			return err
-		}
+	} else if h, err = parseHeight("height", text); err != nil {
+		return err
 	}
 	var answer *blockAnswer
-	var err error
 	if r.Method == http.MethodHead {
 		err = s.withBlock(r.Context(), h, func(block.Final) error { return nil })
 	} else {
@@ -104,24 +101,11 @@ func (s *Server) withBlock(ctx context.Context, h block.Height, use func(block.F
 // getBlocks answers GET /v1/blocks?from=H&limit=N. It writes each block before it reads the next one. The answer has at
 // least one block, but ends early when it becomes too large or when memory is short.
 func (s *Server) getBlocks(w http.ResponseWriter, r *http.Request) error {
-	query, err := parseQuery(r)
-	if err != nil {
+	from, badFrom := heightParam(r.URL.Query(), "from")
+	limit, badLimit := limitParam(r.URL.Query(), defaultRange, MaxRange)
+	if err := cmp.Or(badFrom, badLimit); err != nil {
 		return err
 	}
-	var from block.Height
-	if text := query.Get("from"); text != "" {
-		if from, err = parseHeight("from", text); err != nil {
-			return err
-		}
-	}
-	limit := uint64(defaultRange)
-	if text := query.Get("limit"); text != "" {
-		limit, err = strconv.ParseUint(text, 10, 64)
-		if err != nil || limit == 0 {
-			return Malformed("limit: " + quote(text) + " is not a number above 0")
-		}
-	}
-	limit = min(limit, MaxRange)
 
 	if r.Method == http.MethodHead {
 		writeHead(w)
@@ -137,7 +121,7 @@ func (s *Server) getBlocks(w http.ResponseWriter, r *http.Request) error {
 	w.Header().Set("Content-Type", "application/json")
 	written := 0
 	before, open := opening, s.openBlock
-	for i := uint64(0); i < limit && from <= latest && written < rangeBytes; i++ {
+	for i := 0; i < limit && from <= latest && written < rangeBytes; i++ {
 		answer, err := open(r.Context(), from)
 		if errors.Is(err, ErrNotFound) || written > 0 && errors.Is(err, context.DeadlineExceeded) {
 			break
@@ -173,59 +157,52 @@ func (s *Server) getHeight(w http.ResponseWriter, r *http.Request) error {
 	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.QueryTimeout)
 	defer cancel()
 	h, err := s.backend.ReadIndex(ctx)
-	if err != nil {
-		return err
-	}
-	s.router.writeJSON(w, http.StatusOK, wire.Height{Height: h})
-	return nil
+	return s.router.reply(w, wire.Height{Height: h}, err)
 }
 
 // getAccount answers GET /v1/accounts/{pubkey}.
 func (s *Server) getAccount(w http.ResponseWriter, r *http.Request) error {
-	var pub [32]byte
-	text := r.PathValue("pubkey")
-	if len(text) != hex.EncodedLen(len(pub)) {
-		return Malformed("public key: must be 64 hex digits")
+	pub, err := parseAccount(r)
+	if err != nil {
+		return err
 	}
-	if _, err := hex.Decode(pub[:], []byte(text)); err != nil {
-		return Malformed("public key: must be 64 hex digits")
+	query := r.URL.Query()
+	if query.Has("height") || query.Has("time") {
+		return s.getOldBalances(w, r, pub)
 	}
-	local, proof, err := readOptions(r)
+	proof, err := parseSwitch(query, "proof")
+	if err != nil {
+		return err
+	}
+	read := s.backend.Account
+	if proof {
+		read = s.backend.ProvenAccount
+	}
+	return answerRead(s, w, r, func(ctx context.Context, local bool) (Account, error) {
+		account, err := read(ctx, pub, local)
+		account.PublicKey = hex.EncodeToString(pub[:])
+		if account.Balances == nil {
+			account.Balances = map[string]string{}
+		}
+		return account, err
+	})
+}
+
+// answerRead sends what read returns from a state with the consistency of the request.
+func answerRead[T any](s *Server, w http.ResponseWriter, r *http.Request,
+	read func(ctx context.Context, local bool) (T, error),
+) error {
+	local, err := parseConsistency(r.URL.Query())
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.QueryTimeout)
 	defer cancel()
-	read := s.backend.Account
-	if proof {
-		read = s.backend.ProvenAccount
-	}
-	account, err := read(ctx, pub, local)
+	value, err := read(ctx, local)
 	if errors.Is(err, context.DeadlineExceeded) {
 		return NoLeader(0)
 	}
-	if err != nil {
-		return err
-	}
-	account.PublicKey = hex.EncodeToString(pub[:])
-	if account.Balances == nil {
-		account.Balances = map[string]string{}
-	}
-	s.router.writeJSON(w, http.StatusOK, account)
-	return nil
-}
-
-// readOptions parses the parameters that both reads of the state have: ?consistency=linearizable|local and ?proof=0|1.
-func readOptions(r *http.Request) (local, proof bool, err error) {
-	query, err := parseQuery(r)
-	if err != nil {
-		return false, false, err
-	}
-	if local, err = parseConsistency(query); err != nil {
-		return false, false, err
-	}
-	proof, err = parseSwitch(query, "proof")
-	return local, proof, err
+	return s.router.reply(w, value, err)
 }
 
 // parseConsistency reports whether a read may be answered from this node's own state.
@@ -260,21 +237,13 @@ func (s *Server) getState(w http.ResponseWriter, r *http.Request) error {
 				"public key",
 			merkle.MaxKeyBytes))
 	}
-	local, proof, err := readOptions(r)
+	proof, err := parseSwitch(r.URL.Query(), "proof")
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.QueryTimeout)
-	defer cancel()
-	entry, err := s.backend.StateEntry(ctx, key, local, proof)
-	if errors.Is(err, context.DeadlineExceeded) {
-		return NoLeader(0)
-	}
-	if err != nil {
-		return err
-	}
-	s.router.writeJSON(w, http.StatusOK, entry)
-	return nil
+	return answerRead(s, w, r, func(ctx context.Context, local bool) (StateEntry, error) {
+		return s.backend.StateEntry(ctx, key, local, proof)
+	})
 }
 
 // getStatus answers GET /v1/status.
@@ -283,6 +252,7 @@ func (s *Server) getStatus(w http.ResponseWriter, _ *http.Request) error {
 	if status.Members == nil {
 		status.Members = []Member{}
 	}
+	status.Index = s.hasIndex()
 	s.router.writeJSON(w, http.StatusOK, status)
 	return nil
 }
@@ -323,24 +293,31 @@ func leaderOf(status Status) wire.Leader {
 
 // getApp answers GET /v1/app/{path...} with what the application answers.
 func (s *Server) getApp(w http.ResponseWriter, r *http.Request) error {
-	args, err := parseQuery(r)
-	if err != nil {
-		return err
-	}
+	args := r.URL.Query()
 	local, err := parseConsistency(args)
 	if err != nil {
 		return err
 	}
+	at := wire.ReadAt{Local: local}
+	if args.Has("at_height") {
+		h, err := heightParam(args, "at_height")
+		if err != nil {
+			return err
+		}
+		at.Height = &h
+	}
 	args.Del("consistency")
+	args.Del("at_height")
 	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.QueryTimeout)
 	defer cancel()
-	answer, err := s.backend.Query(ctx, r.PathValue("path"), args, local)
+	answer, height, err := s.backend.QueryAt(ctx, r.PathValue("path"), args, at)
 	if errors.Is(err, context.DeadlineExceeded) {
 		return Unavailable("the application took too long to answer")
 	}
 	if err != nil {
 		return err
 	}
+	w.Header().Set(wire.HeaderHeight, strconv.FormatUint(uint64(height), 10))
 	s.router.writeBytes(w, http.StatusOK, bytes.NewBuffer(append(answer, '\n')))
 	return nil
 }

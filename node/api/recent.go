@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -22,16 +23,9 @@ const (
 // getRecent answers GET /v1/recent?blocks=N&transactions=M with the newest blocks and transactions, without full
 // payloads.
 func (s *Server) getRecent(w http.ResponseWriter, r *http.Request) error {
-	query, err := parseQuery(r)
-	if err != nil {
-		return err
-	}
-	blocks, err := parseCount(query, "blocks", 10)
-	if err != nil {
-		return err
-	}
-	txs, err := parseCount(query, "transactions", 20)
-	if err != nil {
+	blocks, badBlocks := parseCount(r.URL.Query(), "blocks", 10)
+	txs, badTxs := parseCount(r.URL.Query(), "transactions", 20)
+	if err := cmp.Or(badBlocks, badTxs); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.QueryTimeout)
@@ -63,10 +57,7 @@ func (s *Server) getRecent(w http.ResponseWriter, r *http.Request) error {
 
 func recentTx(b *block.Block, i int) wire.RecentTx {
 	tx := b.Txs[i]
-	text := tx.Payload
-	if len(text) > recentPayload {
-		text = text[:recentPayload]
-	}
+	text := tx.Payload[:min(len(tx.Payload), recentPayload)]
 	return wire.RecentTx{
 		Hash: tx.Hash(), Height: b.Header.Height, Index: uint32(i), Time: b.Header.TimeMs,
 		Payload: strings.ToValidUTF8(string(text), ""), PayloadBytes: len(tx.Payload),
@@ -75,10 +66,7 @@ func recentTx(b *block.Block, i int) wire.RecentTx {
 
 // parseCount parses a number in the query. It reduces a number above maxRecent to maxRecent.
 func parseCount(query url.Values, name string, unset int) (int, error) {
-	text := query.Get(name)
-	if text == "" {
-		return unset, nil
-	}
+	text := cmp.Or(query.Get(name), strconv.Itoa(unset))
 	n, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
 		return 0, Malformed(name + ": " + quote(text) + " is not a number")

@@ -23,13 +23,6 @@ import (
 // handler answers one request. The router sends a returned error to the client, unless the answer has started.
 type handler func(w http.ResponseWriter, r *http.Request) error
 
-// route is one method of one path. With a nil pool the number of requests is not bounded.
-type route struct {
-	method, path string
-	pool         *fairshare.Pool // of requests
-	handle       handler
-}
-
 // router serves the routes. It answers everything else with a JSON error. A panic of a handler ends only its request,
 // unless it is a broken invariant.
 type router struct {
@@ -38,6 +31,7 @@ type router struct {
 	metrics      *metrics // may be nil
 	writeTimeout time.Duration
 	proxies      fairshare.Proxies
+	origins      origins
 	// memory bounds the size of all answers that are being sent. It may be nil.
 	memory *fairshare.Pool
 	// server decides whether a request is handled, see Server.admit. With nil all are.
@@ -75,6 +69,9 @@ func newRouter(log zerolog.Logger, m *metrics, writeTimeout time.Duration, route
 					w.Header().Set("Allow", allow)
 					return methodNotAllowed(r.Method, allow)
 				}
+				if err := found.checkQuery(r); err != nil {
+					return err
+				}
 				if found.pool != nil {
 					place := requestOf(w).Hold(found.pool, 1)
 					if place == nil {
@@ -111,6 +108,10 @@ func (rt *router) serve(w http.ResponseWriter, r *http.Request, path string, h h
 	}
 	t.Header().Set("Cache-Control", "no-store")
 	t.Header().Set("X-Content-Type-Options", "nosniff")
+	rt.origins.share(t.Header(), r)
+	if isPreflight(r) {
+		h = rt.origins.answerPreflight
+	}
 	defer func() {
 		fault := recover()
 		//nolint:errorlint // a panic's value, compared as net/http does
@@ -176,6 +177,14 @@ func (rt *router) writeError(w http.ResponseWriter, e *Error) {
 		w.Header().Set("Retry-After", strconv.Itoa(e.RetrySeconds()))
 	}
 	rt.writeJSON(w, e.Status, e.Body())
+}
+
+// reply sends the JSON of v as the answer, unless there is an error. It returns err for the handler to return.
+func (rt *router) reply(w http.ResponseWriter, v any, err error) error {
+	if err == nil {
+		rt.writeJSON(w, http.StatusOK, v)
+	}
+	return err
 }
 
 // writeJSON sends the JSON of v as the answer. It ignores clients that are gone.

@@ -1,12 +1,12 @@
 package api
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"io"
 	"net/http"
-	"net/url"
 	"os"
 	"time"
 
@@ -24,13 +24,14 @@ const (
 
 // postTransaction answers POST /v1/transactions.
 func (s *Server) postTransaction(w http.ResponseWriter, r *http.Request) error {
-	query, err := parseQuery(r)
-	if err != nil {
-		return err
-	}
+	query := r.URL.Query()
 	wait := cmp.Or(wire.Wait(query.Get("wait")), wire.WaitFinal)
 	if wait != wire.WaitFinal && wait != wire.WaitAccepted {
 		return Malformed("wait: " + quote(string(wait)) + " is neither final nor accepted")
+	}
+	dryRun, err := parseSwitch(query, "dry_run")
+	if err != nil {
+		return err
 	}
 	memory := requestOf(w).Hold(s.memory, firstBytes)
 	if memory == nil {
@@ -41,8 +42,12 @@ func (s *Server) postTransaction(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	if dryRun {
+		return s.dryRun(w, r, body)
+	}
 	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.SubmitTimeout)
 	defer cancel()
+	ctx = context.WithValue(ctx, submitterKey{}, submitter{addr: requestOf(w).Client.Addr(), forgers: s.forgers})
 	if isList(body) {
 		return s.submitList(ctx, w, r, body, wait)
 	}
@@ -52,13 +57,51 @@ func (s *Server) postTransaction(w http.ResponseWriter, r *http.Request) error {
 	}
 	memory.Resize(int64(len(tx.Payload))) // shrinking never fails
 	got := s.backend.SubmitAll(ctx, []*block.Tx{tx}, wait)[0]
-	switch {
-	case got.Err != nil:
+	if got.Err != nil {
 		return s.submitError(r, tx, got.Err)
-	case wait == wire.WaitAccepted:
-		return s.writeOutcome(w, http.StatusAccepted, wire.Accepted{Hash: got.Receipt.Hash})
 	}
-	return s.writeOutcome(w, http.StatusOK, got.Receipt)
+	status := http.StatusOK
+	if wait == wire.WaitAccepted {
+		status = http.StatusAccepted
+	}
+	return s.writeOutcome(w, status, s.appendSuccess(make([]byte, 0, answerSize(got)), &got.Receipt, wait))
+}
+
+// answerSize returns the usual size of the JSON for some outcomes, in bytes.
+func answerSize(outcomes ...Outcome) int {
+	const withoutEvents = 208
+	size := 0
+	for i := range outcomes {
+		size += withoutEvents + len(outcomes[i].Receipt.Events)
+	}
+	return size
+}
+
+// appendSuccess appends the answer for a transaction that is final, or accepted.
+func (s *Server) appendSuccess(buf []byte, r *Receipt, wait wire.Wait) []byte {
+	if wait == wire.WaitAccepted {
+		return s.appendJSON(buf, wire.Accepted{Hash: r.Hash})
+	}
+	return r.AppendJSON(buf)
+}
+
+func (s *Server) appendJSON(buf []byte, v any) []byte {
+	return append(buf, bytes.TrimSuffix(s.router.encode(v).Bytes(), []byte("\n"))...)
+}
+
+// dryRun answers POST /v1/transactions?dry_run=1.
+func (s *Server) dryRun(w http.ResponseWriter, r *http.Request, body []byte) error {
+	if isList(body) {
+		return Malformed("dry_run: takes one transaction, not a list")
+	}
+	tx, err := decodeRequest(body, true)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.QueryTimeout)
+	defer cancel()
+	result, err := s.backend.DryRun(ctx, tx)
+	return s.router.reply(w, result, err)
 }
 
 // submitList answers a list of transactions.
@@ -82,27 +125,27 @@ func (s *Server) submitList(
 	if requestOf(w).GaveWay() {
 		return UnknownOutcome()
 	}
-	answers := make([]any, len(list))
+	answer := append(make([]byte, 0, answerSize(outcomes...)), '[')
 	for i, item := range list {
+		if i > 0 {
+			answer = append(answer, ',')
+		}
 		if item.err == nil {
 			got := &outcomes[0]
 			outcomes = outcomes[1:]
-			switch {
-			case got.Err != nil:
-				item.err = s.submitError(r, item.tx, got.Err)
-			case wait == wire.WaitAccepted:
-				answers[i] = wire.Accepted{Hash: got.Receipt.Hash}
-			default:
-				answers[i] = &got.Receipt
+			if got.Err == nil {
+				answer = s.appendSuccess(answer, &got.Receipt, wait)
+				continue
 			}
+			item.err = s.submitError(r, item.tx, got.Err)
 		}
-		if refusal, ok := errors.AsType[*Error](item.err); ok {
-			answers[i] = refusal.ListBody()
-		} else if item.err != nil {
+		refusal, ok := errors.AsType[*Error](item.err)
+		if !ok {
 			return item.err // the client closed the connection
 		}
+		answer = s.appendJSON(answer, refusal.ListBody())
 	}
-	return s.writeOutcome(w, http.StatusOK, answers)
+	return s.writeOutcome(w, http.StatusOK, append(answer, ']'))
 }
 
 // admitList counts each element of a list as a request: for the rate limit, and among the open requests. The router has
@@ -137,8 +180,8 @@ func (s *Server) admitList(r *fairshare.Request, list []listItem) *fairshare.Pla
 
 // writeOutcome sends the answer for transactions that the backend has received. Without memory for it the answer is
 // 504, because 429 would promise that nothing was proposed.
-func (s *Server) writeOutcome(w http.ResponseWriter, status int, v any) error {
-	if !s.router.tryWrite(w, status, s.router.encode(v)) {
+func (s *Server) writeOutcome(w http.ResponseWriter, status int, answer []byte) error {
+	if !s.router.tryWrite(w, status, bytes.NewBuffer(append(answer, '\n'))) {
 		return UnknownOutcome()
 	}
 	return nil
@@ -242,9 +285,9 @@ func (s *Server) drain(w http.ResponseWriter, r *http.Request) {
 
 // getTransaction answers GET /v1/transactions/{hash}.
 func (s *Server) getTransaction(w http.ResponseWriter, r *http.Request) error {
-	hash, err := block.ParseHash(r.PathValue("hash"))
+	hash, err := parseTxHash(r)
 	if err != nil {
-		return Malformed("hash: must be 64 hex digits")
+		return err
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.QueryTimeout)
 	defer cancel()
@@ -259,11 +302,29 @@ func (s *Server) getTransaction(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// parseQuery parses the query and returns an error for malformed parts, which net/url would drop silently.
-func parseQuery(r *http.Request) (url.Values, error) {
-	query, err := url.ParseQuery(r.URL.RawQuery)
+// replayTimeout is the time for one replay. The node executes all blocks since a stored state for it.
+const replayTimeout = 20 * time.Second
+
+// getReplay answers GET /v1/transactions/{hash}/replay.
+func (s *Server) getReplay(w http.ResponseWriter, r *http.Request) error {
+	hash, err := parseTxHash(r)
 	if err != nil {
-		return nil, Malformed("the query is malformed: " + quote(r.URL.RawQuery))
+		return err
 	}
-	return query, nil
+	ctx, cancel := context.WithTimeout(r.Context(), replayTimeout)
+	defer cancel()
+	replay, err := s.backend.Replay(ctx, hash)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return Rejected("the blocks since the last stored state take too long: lower state.checkpoint_blocks")
+	}
+	return s.router.reply(w, replay, err)
+}
+
+// parseTxHash parses the wildcard {hash} of the path.
+func parseTxHash(r *http.Request) (block.Hash, error) {
+	hash, err := block.ParseHash(r.PathValue("hash"))
+	if err != nil {
+		return block.Hash{}, Malformed("hash: must be 64 hex digits")
+	}
+	return hash, nil
 }

@@ -92,6 +92,8 @@ func executeFaulty(ctx *chain.Context, m faulty) error {
 	switch m.How {
 	case "clock": // in seconds, so that two executions in a row agree
 		return ctx.Set([]byte("now"), []byte(fmt.Sprint(time.Now().Unix())))
+	case "zone":
+		return ctx.Set([]byte("day"), []byte(time.UnixMilli(ctx.TimeMs()).Weekday().String()))
 	case "chance":
 		return ctx.Set([]byte("chance"), []byte(fmt.Sprint(rand.Uint64())))
 	case "map":
@@ -143,7 +145,7 @@ func options() Options {
 func TestChain(t *testing.T) {
 	c := New(t, newMarket(), options())
 	r := c.Send("ann", buy{"pen"}, buy{"book"})
-	if events := r.Events.List(); len(events) != 2 || events[1].Type != "sold" ||
+	if events := r.Events.List("sold"); len(events) != 2 || events[1].Type != "sold" ||
 		!strings.Contains(string(events[1].Fields), `"item":"book"`) {
 		t.Errorf("events %+v", events)
 	}
@@ -183,25 +185,17 @@ func (f *failing) fail(text string)                  { f.text = text; panic(f) }
 func TestFaultsAreNamed(t *testing.T) {
 	for how, want := range map[string]string{
 		"clock": `the key "now"`, "chance": `the key "chance"`, "map": `the key "first"`, "event": "event 0",
-		"refusal": "not at",
+		"refusal": "not at", "zone": `the key "day"`,
 	} {
-		f := &failing{T: t}
-		func() {
-			defer func() {
-				if v := recover(); v != nil && v != any(f) {
-					panic(v)
-				}
-			}()
-			c := New(f, newMarket(), options())
-			c.otherDate = func(fn func()) { atOtherDate(t, fn) }
+		text := failureOf(t, newMarket(), options(), func(c *Chain) {
 			if how == "refusal" {
 				c.Refused("ann", faulty{how})
 			} else {
 				c.Send("ann", faulty{how})
 			}
-		}()
-		if !strings.Contains(f.text, "not deterministic") || !strings.Contains(f.text, want) {
-			t.Errorf("%s: %q does not name %s", how, f.text, want)
+		})
+		if !strings.Contains(text, "not deterministic") || !strings.Contains(text, want) {
+			t.Errorf("%s: %q does not name %s", how, text, want)
 		}
 	}
 }
@@ -252,6 +246,17 @@ func TestCluster(t *testing.T) {
 				t.Errorf("invented events of block %d: %v", e.Height, err)
 			}
 		}
+		if err := c.Client().VerifyReceipt(t.Context(), bought); err != nil {
+			t.Errorf("receipt: %v", err)
+		}
+		more, other := bought, bought
+		more.Events = wire.TxEvents(strings.Replace(string(bought.Events), `"amount":"`, `"amount":"1`, 1))
+		other.Hash[0]++
+		for _, forged := range []wire.Receipt{more, other} {
+			if err := c.Client().VerifyReceipt(t.Context(), forged); !errors.Is(err, wire.ErrBadProof) {
+				t.Errorf("forged receipt %+v: %v", forged, err)
+			}
+		}
 		for i := range c.nodes {
 			one, err := client.New([]string{c.URL(i)}, client.Options{HTTP: c.http})
 			if err != nil {
@@ -261,7 +266,7 @@ func TestCluster(t *testing.T) {
 			if err := one.Query(t.Context(), "items", nil, &items); err != nil || fmt.Sprint(items) != "[book pen]" {
 				t.Errorf("node %d: items %v %v", i, items, err)
 			}
-			if r, err := one.Receipt(t.Context(), bought.Hash); err != nil || r != bought || len(r.Events.List()) != 1 {
+			if r, err := one.Receipt(t.Context(), bought.Hash); err != nil || r != bought || len(r.Events.List()) != 2 {
 				t.Errorf("node %d: receipt %+v %v, not %+v", i, r, err, bought)
 			}
 		}

@@ -6,10 +6,9 @@ import (
 	"fmt"
 	"net/url"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
@@ -23,18 +22,32 @@ type Chain struct {
 	ex    *chain.Executor
 	state *chain.State
 	nowMs int64
+	// section is the application's section of the config file, for a [chain.Loader].
+	section json.RawMessage
 	// otherDate calls a function at another date. It does nothing in a benchmark.
 	otherDate func(fn func())
+	rounds    int
+
+	genesis  *chain.Genesis
+	versions []chain.App // the newest first
 }
 
 // New returns a chain after its genesis block.
 func New(tb testing.TB, app chain.App, o Options) *Chain {
 	tb.Helper()
-	ex, err := chain.New(o.genesis(tb, app), app)
+	g := o.genesis(tb, app)
+	ex, err := chain.New(g, app)
 	if err != nil {
 		tb.Fatal(err)
 	}
-	c := &Chain{t: tb, app: app, ex: ex, otherDate: func(func()) {}}
+	c := &Chain{
+		t: tb, app: app, ex: ex, otherDate: func(func()) {}, rounds: rounds, genesis: g, versions: []chain.App{app},
+	}
+	if o.Node != nil {
+		cfg := node.DefaultConfig()
+		o.Node(&cfg)
+		c.section = cfg.AppSection
+	}
 	if t, ok := tb.(*testing.T); ok {
 		c.otherDate = func(fn func()) { atOtherDate(t, fn) }
 	}
@@ -56,29 +69,26 @@ func New(tb testing.TB, app chain.App, o Options) *Chain {
 // rounds is how often a transaction is executed again. A map of two entries has its rarer order in every eighth round.
 const rounds = 100
 
-// again calls fn several times, and then once at another date. An error of fn fails the test.
+// again calls fn several times, and then at another date and in other time zones. An error of fn fails the test.
 func (c *Chain) again(fn func() error) {
 	c.t.Helper()
 	var err error
-	for i := 0; i < rounds && err == nil; i++ {
+	for i := 0; i < c.rounds && err == nil; i++ {
 		err = fn()
 	}
 	if err == nil {
 		c.otherDate(func() { err = fn() })
+	}
+	if err == nil {
+		err = inOtherZones(fn)
 	}
 	if err != nil {
 		c.t.Fatal(err)
 	}
 }
 
-// atOtherDate calls fn in the year 2000.
-func atOtherDate(t *testing.T, fn func()) {
-	t.Helper()
-	synctest.Test(t, func(*testing.T) { fn() })
-}
-
-// Send executes messages of an account as one transaction, which must be accepted. A message is a struct that the
-// application takes, see [chain.EncodeMessage].
+// Send executes messages of an account as one transaction at [Chain.Now], which must be accepted. A message is a struct
+// that the application takes, see [chain.EncodeMessage].
 func (c *Chain) Send(from string, messages ...any) wire.Receipt {
 	c.t.Helper()
 	r, refused := c.execute(from, messages)
@@ -104,11 +114,9 @@ func (c *Chain) execute(from string, messages []any) (wire.Receipt, *chain.TxErr
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	texts := make([]json.RawMessage, len(messages))
-	for i, m := range messages {
-		if texts[i], err = chain.EncodeMessage(c.app, m); err != nil {
-			c.t.Fatal(err)
-		}
+	texts, err := encodeMessages([]chain.App{c.app}, messages)
+	if err != nil {
+		c.t.Fatal(err)
 	}
 	raw, err := client.Build(client.Chain{ID: chainID}, Key(from), account.Nonce, 0, texts...)
 	if err != nil {
@@ -118,10 +126,8 @@ func (c *Chain) execute(from string, messages []any) (wire.Receipt, *chain.TxErr
 	if refused, ok := errors.AsType[*chain.TxError](err); ok {
 		return wire.Receipt{}, refused
 	}
-	const blockMs = 1000
-	c.nowMs += blockMs
 	spec := chain.BuildSpec{Proposer: "apptest", Term: 1, NowMs: c.nowMs}
-	b, next, results, err := c.ex.Build(c.state, spec, []*chain.Tx{tx})
+	b, next, results, err := c.buildWithAnswers(&spec, tx)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -142,11 +148,20 @@ func (c *Chain) execute(from string, messages []any) (wire.Receipt, *chain.TxErr
 		})
 		return wire.Receipt{}, refused
 	}
-	c.check(b)
-	c.state = next
+	c.accept(b, next)
 	return wire.Receipt{
 		Hash: tx.Hash(), Height: next.Height(), BlockHash: b.Hash(), Events: wire.NewTxEvents(next.Events(), 0),
 	}, nil
+}
+
+// accept checks a block and its events, and makes next the state of the chain.
+func (c *Chain) accept(b *block.Block, next *chain.State) {
+	c.t.Helper()
+	c.check(b)
+	if err := checkEventTypes(c.app, next.Events()); err != nil {
+		c.t.Fatal(err)
+	}
+	c.state = next
 }
 
 // check executes a block again, and fails the test if the result depends on anything but the state.
@@ -170,9 +185,6 @@ func (c *Chain) check(b *block.Block) {
 		c.t.Fatalf("the application is not deterministic: %v", err)
 	}
 }
-
-// Wait lets time pass on the chain. It does not wait itself.
-func (c *Chain) Wait(d time.Duration) { c.nowMs += d.Milliseconds() }
 
 // Query has the application answer GET /v1/app/PATH, and decodes the answer into a pointer. path may end with a query,
 // as in "book?pair=gold". It returns the error of the application.

@@ -88,6 +88,9 @@ func NewCluster(tb testing.TB, nodes int, app chain.App, o Options) *Cluster {
 		dial = c.Machine("127.0.1.1").Net.DialContext
 	}
 	c.http = client.NewHTTP(dial)
+	if o.Start.IsZero() {
+		o.Start = time.Now()
+	}
 	c.configure(o.genesis(tb, app), o.Node)
 	tb.Cleanup(func() {
 		for i := range c.nodes {
@@ -128,6 +131,7 @@ func (c *Cluster) configure(g *chain.Genesis, change func(*node.Config)) {
 		cfg := node.DefaultConfig()
 		cfg.ID, cfg.StateDir, cfg.DataDir = p.ID, filepath.Join(dir, p.ID), filepath.Join(dir, p.ID, "data")
 		cfg.Genesis, cfg.Apps, cfg.ProcessorKey = g, []chain.App{c.app}, Key(processor)
+		cfg.AppKey = Key(Worker)
 		cfg.Peer.ID, cfg.Peer.Listen, cfg.Peer.Key, cfg.Peer.Peers = p.ID, p.Addr, Key(p.ID), peers
 		cfg.Raftify.ID, cfg.Raftify.BindAddr, cfg.Raftify.BindPort = core.NodeID(p.ID), addrs[i].gossip.Addr().String(),
 			int(addrs[i].gossip.Port())
@@ -323,15 +327,12 @@ func (c *Cluster) Sender(name string) *client.Sender {
 }
 
 // Send sends messages of an account as one transaction, which must become final, whatever node leads. A message is a
-// struct that the application takes, see [chain.EncodeMessage].
+// struct that one of the installed versions of the application takes, see [chain.EncodeMessage].
 func (c *Cluster) Send(from string, messages ...any) wire.Receipt {
 	c.t.Helper()
-	texts := make([]json.RawMessage, len(messages))
-	for i, m := range messages {
-		var err error
-		if texts[i], err = chain.EncodeMessage(c.app, m); err != nil {
-			c.t.Fatal(err)
-		}
+	texts, err := encodeMessages(c.versions(), messages)
+	if err != nil {
+		c.t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
 	defer cancel()
@@ -340,6 +341,22 @@ func (c *Cluster) Send(from string, messages ...any) wire.Receipt {
 		c.t.Fatalf("%s sends %+v: %v", from, messages, err)
 	}
 	return r
+}
+
+// versions returns the installed versions of the application. The one that executes the next block comes first.
+func (c *Cluster) versions() []chain.App {
+	var newest *chain.State
+	var apps []chain.App
+	for i, n := range c.nodes {
+		apps = append(apps, c.cfgs[i].Apps...)
+		if n != nil && (newest == nil || n.State().Height() > newest.Height()) {
+			newest = n.State()
+		}
+	}
+	if newest == nil {
+		return apps
+	}
+	return runningFirst(apps, newest.ChainVersion())
 }
 
 // Same waits until all running nodes have the same final blocks, and fails the test if their states differ.

@@ -10,8 +10,18 @@
 //	}
 //
 // [New] runs the application alone, with one block for each transaction. It executes each transaction several times,
-// also at another date. The test fails, and names the key, if the results differ: then the application depends on a
-// clock, on random numbers or on the order of a Go map, and its nodes could not agree.
+// also at another date and in other time zones. The test fails, and names the key, if the results differ: then the
+// application depends on a clock, on the machine's zone, on random numbers or on the order of a Go map, and its nodes
+// could not agree. Due work and migrations get the same check. It changes time.Local for a moment, which parallel tests
+// can see.
+//
+// The clock of such a chain stands still until the test moves it. So a deadline can be tested to the millisecond:
+//
+//	end := c.Now().Add(time.Hour)
+//	c.Send("ann", house.Open{End: end})
+//	c.WaitUntil(end.Add(-time.Millisecond))
+//	c.Send("bob", house.Bid{…})
+//	events := c.WaitUntil(end) // of the work that was due
 //
 // [NewCluster] runs real nodes in this process. A test can kill and start them:
 //
@@ -25,6 +35,12 @@
 //
 //	synctest.Test(t, func(t *testing.T) {
 //		c := apptest.NewCluster(t, 3, shop.New(), apptest.Options{Virtual: true})
+//
+// [Simulate] draws messages and faults by itself, and checks a rule of the application after every block:
+//
+//	apptest.Simulate(t, shop.New(), func(r chain.Reader) error { … })
+//
+// [Replay] executes a transaction of a real chain. The command `replay` writes such a test.
 //
 // Accounts have names. [Key] and [Account] return the keys of a name, which are the same in every test.
 package apptest

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/klauspost/compress/zstd"
 
@@ -24,7 +25,8 @@ var makeFixture = flag.Bool("fixture", false, "add a folder of this program's fo
 
 // fixture is the chain in the folders of testdata: payments under both versions, with stored states.
 func fixture(prepare func(cfg *node.Config)) Options {
-	return Options{Balances: Balances{"ann": {"native": 100}}, Node: func(cfg *node.Config) {
+	start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	return Options{Start: start, Balances: Balances{"ann": {"native": 100}}, Node: func(cfg *node.Config) {
 		cfg.Apps = []chain.App{newTally("tally-2", 2), newTally("tally-1", 1)}
 		cfg.State.CheckpointBlocks = 2
 		prepare(cfg)

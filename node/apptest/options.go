@@ -19,6 +19,9 @@ type Options struct {
 	Balances Balances
 	// App is the section "app" of the genesis file: anything whose JSON is an object, nil for none.
 	App any
+	// Start is the time of the genesis block. By default it is 1 January 2026, 00:00 UTC, for a [Chain], and the
+	// present time for a [Cluster], whose nodes read the clock of the test.
+	Start time.Time
 	// Genesis, if not nil, changes other parts of the genesis file.
 	Genesis func(g *chain.Genesis)
 	// Node, if not nil, changes the config of each node of a cluster, for example the section for the application's
@@ -45,6 +48,9 @@ func Account(name string) chain.PublicKey {
 	return chain.PublicKey(Key(name).Public().(ed25519.PublicKey))
 }
 
+// Worker is the name of the account that signs the transactions of a [node.Worker], unless Options.Node changes that.
+const Worker = "worker"
+
 // processor is the name of the key that signs the blocks.
 const processor = "the processor"
 
@@ -55,8 +61,8 @@ func (o *Options) genesis(tb testing.TB, app chain.App) *chain.Genesis {
 		Processor: chain.Processor{PublicKey: Account(processor)},
 		Balances:  map[chain.PublicKey]map[string]chain.Amount{},
 	}
-	if now := time.Now(); o.Virtual && now.Before(g.Created) {
-		g.Created = now.UTC() // virtual time begins in 2000, and nodes make no block before the genesis
+	if !o.Start.IsZero() {
+		g.Created = o.Start.UTC()
 	}
 	for name, assets := range o.Balances {
 		amounts := map[string]chain.Amount{}

@@ -33,6 +33,9 @@ func (c *Cluster) add(i int) {
 // Three nodes run the old version, and three others that have only the new one join them. They observe, and receive the
 // votes when the chain has switched. Then the old nodes leave. Every payment is executed once.
 func TestParallelMachines(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		one, two := newTally("tally-1", 1), newTally("tally-2", 2)
 		const payers = 2
@@ -120,10 +123,10 @@ func TestParallelMachines(t *testing.T) {
 		st := c.nodes[3].State()
 		n, err1 := count(st.View("tally"), "n")
 		before, err2 := count(st.View("tally"), "before")
-		versions, err3 := st.Versions()
-		till, err4 := st.View("tally").Balance(chain.Purse("tally", "till"), "native")
-		if err1 != nil || err2 != nil || err3 != nil || err4 != nil {
-			t.Fatal(err1, err2, err3, err4)
+		versions := st.Versions()
+		till, err3 := st.View("tally").Balance(chain.Purse("tally", "till"), "native")
+		if err1 != nil || err2 != nil || err3 != nil {
+			t.Fatal(err1, err2, err3)
 		}
 		var payments int
 		if _, err := fmt.Sscan(till.String(), &payments); err != nil {

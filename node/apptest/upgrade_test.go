@@ -165,9 +165,9 @@ func TestRollingUpgrade(t *testing.T) {
 		view := st.View("tally")
 		before, err1 := count(view, "before")
 		n, err2 := count(view, "n")
-		versions, err3 := st.Versions()
-		if err1 != nil || err2 != nil || err3 != nil {
-			t.Fatal(err1, err2, err3)
+		versions := st.Versions()
+		if err1 != nil || err2 != nil {
+			t.Fatal(err1, err2)
 		}
 		till, err := view.Balance(chain.Purse("tally", "till"), "native")
 		if err != nil {

@@ -50,6 +50,7 @@ func (im *Importer) InstallSnapshot(j *blockstore.SnapshotInstall) error {
 	}
 	im.blocks = nil
 	im.signatures = nil
+	im.events = nil
 	im.bytes = 0
 	if err := im.install(j); err != nil {
 		return fmt.Errorf("import: %w", err)

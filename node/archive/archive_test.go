@@ -287,12 +287,12 @@ func TestImportRefusesForgeries(t *testing.T) {
 	// forge writes an archive of a range with changed blocks.
 	forge := func(head Header, blocks func(h block.Height, b *block.Block, sig *block.Signature) *block.Block) []byte {
 		var buf bytes.Buffer
-		f, err := newFrameWriter(&buf)
+		enc, err := newEncoder()
 		if err != nil {
 			t.Fatal(err)
 		}
-		e := exporter{out: f}
-		if err := f.write(kindHeader, head.encode()); err != nil {
+		out := writer{w: &buf, enc: enc}
+		if err := out.begin(head); err != nil {
 			t.Fatal(err)
 		}
 		for h := head.From; h <= head.To; h++ {
@@ -301,17 +301,11 @@ func TestImportRefusesForgeries(t *testing.T) {
 				t.Fatal(err)
 			}
 			b := blocks(h, final.Block, &final.Signature)
-			if err := e.put(kindBlocks, b.Encode(), final.Signature[:]); err != nil {
+			if err := out.block(b, final.Signature); err != nil {
 				t.Fatal(err)
 			}
-			e.sum.Blocks++
 		}
-		if err := e.flush(); err != nil {
-			t.Fatal(err)
-		}
-		end := make([]byte, 16)
-		end[7] = byte(e.sum.Blocks)
-		if err := f.write(kindEnd, end); err != nil {
+		if err := out.end(); err != nil {
 			t.Fatal(err)
 		}
 		return buf.Bytes()

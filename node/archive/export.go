@@ -2,7 +2,6 @@ package archive
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -124,8 +123,8 @@ func newest(src Source, limit block.Height) (block.Height, error) {
 
 // Export writes an archive to w. It verifies the signatures, the links between blocks, and the nodes of the state.
 // signers must reach the first block, see [StoredSigners]. Damage in the source is an error, such as a
-// [*blockstore.CorruptionError]; the data written so far is then not a complete archive. The export stops when ctx
-// ends.
+// [*blockstore.CorruptionError]; the data written so far is then not a complete archive, and the summary has only
+// its length. The export stops when ctx ends.
 func Export(ctx context.Context, w io.Writer, src Source, signers block.Signers, r Range) (Summary, error) {
 	p, err := newPlan(src, r)
 	if err != nil {
@@ -135,135 +134,65 @@ func Export(ctx context.Context, w io.Writer, src Source, signers block.Signers,
 }
 
 func (p *plan) write(ctx context.Context, w io.Writer, src Source, signers block.Signers) (Summary, error) {
-	counted := &countingWriter{w: w}
-	f, err := newFrameWriter(counted)
+	enc, err := newEncoder()
 	if err != nil {
 		return Summary{}, fmt.Errorf("export: %w", err)
 	}
-	e := exporter{ctx: ctx, src: src, signers: signers, out: f, sum: Summary{Header: p.head}}
-	if err := e.run(p); err != nil {
-		return Summary{}, fmt.Errorf("export: %w", err)
+	out := &writer{w: w, enc: enc}
+	if err := p.copy(ctx, out, src, verifier{signers: signers}); err != nil {
+		return Summary{Bytes: out.sum.Bytes}, fmt.Errorf("export: %w", err)
 	}
-	e.sum.Bytes = counted.n
-	return e.sum, nil
+	return out.sum, nil
 }
 
-type exporter struct {
-	ctx     context.Context
-	src     Source
-	signers block.Signers
-	out     *frameWriter
-	sum     Summary
-	kind    byte
-	buf     []byte
-	parent  block.Hash
-}
-
-func (e *exporter) run(p *plan) error {
-	if err := e.out.write(kindHeader, p.head.encode()); err != nil {
+func (p *plan) copy(ctx context.Context, out *writer, src Source, v verifier) error {
+	if err := out.begin(p.head); err != nil {
 		return err
 	}
 	for h := p.head.From; h <= p.head.To; h++ {
-		if err := e.block(h); err != nil {
+		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if h > p.head.From || !p.head.State {
-			continue
-		}
-		if err := e.flush(); err != nil {
+		f, err := src.Final(h)
+		if err != nil {
 			return err
 		}
-		if err := e.state(p.state); err != nil {
+		if !v.accept(f.Block, f.Signature) {
+			return &blockstore.CorruptionError{
+				Op: "export", Height: h,
+				Err: errors.New("the processor did not sign this block, or it does not link"),
+			}
+		}
+		if err := out.block(f.Block, f.Signature); err != nil {
 			return err
 		}
-	}
-	return e.end()
-}
-
-// end writes the pending entries and the last frame.
-func (e *exporter) end() error {
-	if err := e.flush(); err != nil {
-		return err
-	}
-	end := binary.BigEndian.AppendUint64(nil, e.sum.Blocks)
-	return e.out.write(kindEnd, binary.BigEndian.AppendUint64(end, e.sum.Nodes))
-}
-
-func (e *exporter) block(h block.Height) error {
-	if err := e.ctx.Err(); err != nil {
-		return err
-	}
-	f, err := e.src.Final(h)
-	if err != nil {
-		return err
-	}
-	b := f.Block
-	if !e.parent.IsZero() && b.Header.Parent != e.parent || !verifyNext(&e.signers, b, f.Signature) {
-		return &blockstore.CorruptionError{
-			Op: "export", Height: h,
-			Err: errors.New("the processor did not sign this block, or it does not link"),
+		if h == p.head.From && p.head.State {
+			if err := exportState(ctx, out, src, p.state); err != nil {
+				return err
+			}
 		}
 	}
-	e.parent = b.Hash()
-	e.sum.Blocks++
-	e.sum.Transactions += uint64(len(b.Txs))
-	return e.put(kindBlocks, b.Encode(), f.Signature[:])
+	return out.end()
 }
 
-func (e *exporter) state(c blockstore.Checkpoint) error {
-	if b, err := e.src.Block(c.Height); err != nil || b.Header.StateRoot != c.Root || b.Hash() != c.Hash {
+func exportState(ctx context.Context, out *writer, src Source, c blockstore.Checkpoint) error {
+	if err := out.flush(); err != nil {
+		return err
+	}
+	if b, err := src.Block(c.Height); err != nil || b.Header.StateRoot != c.Root || b.Hash() != c.Hash {
 		return errors.Join(err, &blockstore.CorruptionError{
 			Op: "export", Height: c.Height,
 			Err: errors.New("the stored state does not belong to this block"),
 		})
 	}
-	m, err := merkle.Load(e.src, c.Root, c.RootNode, merkle.WithCacheBytes(0))
+	m, err := merkle.Load(src, c.Root, c.RootNode, merkle.WithCacheBytes(0))
 	if err != nil {
 		return err
 	}
 	var stopped error
 	err = m.Walk(nil, nil, func(_, enc []byte) bool {
-		e.sum.Nodes++
-		stopped = errors.Join(e.put(kindState, enc), e.ctx.Err())
+		stopped = errors.Join(out.node(enc), ctx.Err())
 		return stopped == nil
 	})
-	if err := errors.Join(err, stopped); err != nil {
-		return err
-	}
-	return e.flush()
-}
-
-func (e *exporter) put(kind byte, entry []byte, more ...[]byte) error {
-	if kind != e.kind || len(e.buf) > 0 && len(e.buf)+len(entry) > frameBytes {
-		if err := e.flush(); err != nil {
-			return err
-		}
-	}
-	e.kind = kind
-	e.buf = binary.BigEndian.AppendUint32(e.buf, uint32(len(entry)))
-	e.buf = append(e.buf, entry...)
-	for _, m := range more {
-		e.buf = append(e.buf, m...)
-	}
-	return nil
-}
-
-func (e *exporter) flush() error {
-	if len(e.buf) == 0 {
-		return nil
-	}
-	err := e.out.write(e.kind, e.buf)
-	e.buf = e.buf[:0]
-	return err
-}
-
-type countingWriter struct {
-	w io.Writer
-	n int64
-}
-
-func (c *countingWriter) Write(b []byte) (int, error) {
-	n, err := c.w.Write(b)
-	c.n += int64(n)
-	return n, err
+	return errors.Join(err, stopped)
 }

@@ -92,37 +92,96 @@ func malformed(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrFormat, fmt.Sprintf(format, args...))
 }
 
-// frameWriter writes numbered frames.
-type frameWriter struct {
+// writer writes an archive: call begin, then block and node for the entries, then end.
+type writer struct {
 	w   io.Writer
-	n   uint32
 	enc *zstd.Encoder
-	buf []byte
+	n   uint32  // the number of the next frame
+	sum Summary // of the entries and bytes so far
+
+	kind    byte
+	entries []byte // of the next frame
+	packed  []byte // the last frame; its memory is reused
 }
 
-func newFrameWriter(w io.Writer) (*frameWriter, error) {
+func newEncoder() (*zstd.Encoder, error) {
 	enc, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(false))
 	if err != nil {
 		return nil, fmt.Errorf("compress: %w", err)
 	}
-	f := &frameWriter{w: w, enc: enc}
-	if _, err := io.WriteString(w, magic); err != nil {
-		return nil, err
-	}
-	return f, nil
+	return enc, nil
 }
 
-func (f *frameWriter) write(kind byte, payload []byte) error {
-	b := append(f.buf[:0], make([]byte, headBytes)...)
-	b = f.enc.EncodeAll(payload, b)
+func (w *writer) begin(head Header) error {
+	w.sum.Header = head
+	if err := w.write([]byte(magic)); err != nil {
+		return err
+	}
+	return w.frame(kindHeader, head.encode())
+}
+
+func (w *writer) block(b *block.Block, signature block.Signature) error {
+	w.sum.Blocks++
+	w.sum.Transactions += uint64(len(b.Txs))
+	if err := w.put(kindBlocks, b.Encode()); err != nil {
+		return err
+	}
+	w.entries = append(w.entries, signature[:]...)
+	return nil
+}
+
+func (w *writer) node(encoded []byte) error {
+	w.sum.Nodes++
+	return w.put(kindState, encoded)
+}
+
+// end writes the pending entries and the last frame.
+func (w *writer) end() error {
+	if err := w.flush(); err != nil {
+		return err
+	}
+	end := binary.BigEndian.AppendUint64(nil, w.sum.Blocks)
+	return w.frame(kindEnd, binary.BigEndian.AppendUint64(end, w.sum.Nodes))
+}
+
+// put adds an entry to the next frame. It writes the pending entries first if they are of another kind, or too many.
+func (w *writer) put(kind byte, entry []byte) error {
+	if kind != w.kind || len(w.entries)+len(entry) > frameBytes {
+		if err := w.flush(); err != nil {
+			return err
+		}
+	}
+	w.kind = kind
+	w.entries = binary.BigEndian.AppendUint32(w.entries, uint32(len(entry)))
+	w.entries = append(w.entries, entry...)
+	return nil
+}
+
+func (w *writer) flush() error {
+	if len(w.entries) == 0 {
+		return nil
+	}
+	err := w.frame(w.kind, w.entries)
+	w.entries = w.entries[:0]
+	return err
+}
+
+func (w *writer) frame(kind byte, payload []byte) error {
+	b := append(w.packed[:0], make([]byte, headBytes)...)
+	b = w.enc.EncodeAll(payload, b)
 	b[0] = kind
-	binary.BigEndian.PutUint32(b[1:], f.n)
+	binary.BigEndian.PutUint32(b[1:], w.n)
 	binary.BigEndian.PutUint32(b[5:], uint32(len(payload)))
 	binary.BigEndian.PutUint32(b[9:], uint32(len(b)-headBytes))
 	sum := sha256.Sum256(b)
-	f.buf = append(b, sum[:sumBytes]...)
-	f.n++
-	_, err := f.w.Write(f.buf)
+	w.packed = append(b, sum[:sumBytes]...)
+	w.n++
+	return w.write(w.packed)
+}
+
+func (w *writer) write(b []byte) error {
+	n, err := w.w.Write(b)
+	w.sum.Bytes += int64(n)
 	return err
 }
 

@@ -67,11 +67,11 @@ func (s *Set) Export(ctx context.Context, open Open, signers block.Signers, r Ra
 	if err != nil {
 		return Summary{}, fmt.Errorf("export: %w", err)
 	}
-	u := &uploader{set: s, ctx: ctx, signers: signers}
+	u := &uploader{set: s, ctx: ctx, verifier: verifier{signers: signers}}
 	u.sum.Genesis = s.genesis
 	u.stored = x.blocks
-	if u.enc, err = zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(false)); err != nil {
-		return Summary{}, fmt.Errorf("compress: %w", err)
+	if u.enc, err = newEncoder(); err != nil {
+		return Summary{}, err
 	}
 	if r.State {
 		err = u.state(open, &x, r)
@@ -101,15 +101,14 @@ func after(h, to block.Height) Range {
 }
 
 type uploader struct {
-	set     *Set
-	ctx     context.Context
-	signers block.Signers
-	enc     *zstd.Encoder
-	sum     Summary
+	verifier
+	set *Set
+	ctx context.Context
+	enc *zstd.Encoder
+	sum Summary
 
 	stored []span // the objects with blocks that the set had before
 	head   Header // of the archive that is being read
-	parent block.Hash
 }
 
 // read opens an archive and checks that it belongs to this chain.
@@ -135,14 +134,18 @@ func (u *uploader) read(open Open, r Range) (*Reader, func(), error) {
 	return a, done, nil
 }
 
-// check returns an error if a block is not signed or does not link to the block before it.
+// check counts a block. It returns an error if the block is not signed or does not link to the block before it.
 func (u *uploader) check(e Entry) error {
-	b := e.Block
-	if !u.parent.IsZero() && b.Header.Parent != u.parent || !verifyNext(&u.signers, b, e.Signature) {
-		return fmt.Errorf("%w: the processor did not sign block %d, or the block does not link", ErrRefused,
-			b.Header.Height)
+	h := e.Block.Header.Height
+	if !u.accept(e.Block, e.Signature) {
+		return fmt.Errorf("%w: the processor did not sign block %d, or the block does not link", ErrRefused, h)
 	}
-	u.parent = b.Hash()
+	if u.sum.Blocks == 0 || h < u.sum.From {
+		u.sum.From = h
+	}
+	u.sum.To = max(u.sum.To, h)
+	u.sum.Blocks++
+	u.sum.Transactions += uint64(len(e.Block.Txs))
 	return nil
 }
 
@@ -172,20 +175,6 @@ func (u *uploader) continues(b *block.Block) bool {
 	return true
 }
 
-// exporter returns an exporter whose first frame has number n.
-func (u *uploader) exporter(w io.Writer, n uint32) *exporter {
-	return &exporter{ctx: u.ctx, out: &frameWriter{w: w, n: n, enc: u.enc}}
-}
-
-func (u *uploader) noteBlock(b *block.Block) {
-	if h := b.Header.Height; u.sum.Blocks == 0 || h < u.sum.From {
-		u.sum.From = h
-	}
-	u.sum.To = max(u.sum.To, b.Header.Height)
-	u.sum.Blocks++
-	u.sum.Transactions += uint64(len(b.Txs))
-}
-
 // blocks stores the blocks of a range.
 func (u *uploader) blocks(open Open, r Range) error {
 	a, done, err := u.read(open, r)
@@ -193,23 +182,13 @@ func (u *uploader) blocks(open Open, r Range) error {
 		return err
 	}
 	defer done()
-	var (
-		body bytes.Buffer
-		e    *exporter
-		from block.Height
-		last block.Height
-	)
-	store := func() error {
-		if e == nil {
-			return nil
-		}
-		defer func() { e = nil }()
-		return u.store(e, &body, span{from, last})
-	}
+	var body bytes.Buffer
+	var last block.Height
+	out := &writer{w: &body, enc: u.enc, n: 1} // frame 0 is the header, which needs the last height
 	for {
 		next, err := a.Next()
 		if errors.Is(err, io.EOF) {
-			return store()
+			return u.store(out, &body, last)
 		}
 		if err != nil {
 			return err
@@ -224,32 +203,33 @@ func (u *uploader) blocks(open Open, r Range) error {
 		if err := u.check(next); err != nil {
 			return err
 		}
-		if last = next.Block.Header.Height; e == nil {
-			body.Reset()
-			e, from = u.exporter(&body, 1), last
-		}
-		e.sum.Blocks++
-		if err := e.put(kindBlocks, next.Block.Encode(), next.Signature[:]); err != nil {
+		last = next.Block.Header.Height
+		if err := out.block(next.Block, next.Signature); err != nil {
 			return err
 		}
-		u.noteBlock(next.Block)
 		if body.Len() >= u.set.objectBytes {
-			if err := store(); err != nil {
+			if err := u.store(out, &body, last); err != nil {
 				return err
 			}
+			body.Reset()
+			out = &writer{w: &body, enc: u.enc, n: 1}
 		}
 	}
 }
 
-// store completes an archive of blocks, writes the header in front of it and stores the object.
-func (u *uploader) store(e *exporter, body *bytes.Buffer, r span) error {
-	if err := e.end(); err != nil {
+// store completes an archive of the blocks up to last, writes the header in front of it and stores the object. It
+// stores nothing without blocks.
+func (u *uploader) store(out *writer, body *bytes.Buffer, last block.Height) error {
+	if out.sum.Blocks == 0 {
+		return nil
+	}
+	if err := out.end(); err != nil {
 		return err
 	}
+	r := span{last + 1 - block.Height(out.sum.Blocks), last}
 	var head bytes.Buffer
-	head.WriteString(magic)
-	header := Header{ChainID: u.head.ChainID, Genesis: u.set.genesis, From: r.from, To: r.to}
-	if err := u.exporter(&head, 0).out.write(kindHeader, header.encode()); err != nil {
+	front := &writer{w: &head, enc: u.enc}
+	if err := front.begin(Header{ChainID: u.head.ChainID, Genesis: u.set.genesis, From: r.from, To: r.to}); err != nil {
 		return err
 	}
 	return u.put(u.set.blocksName(r), io.MultiReader(&head, body))
@@ -323,30 +303,24 @@ func (u *uploader) storeState(a *Reader) error {
 }
 
 func (u *uploader) copyState(w io.Writer, a *Reader, first Entry) error {
-	e := u.exporter(w, 0)
-	if _, err := io.WriteString(w, magic); err != nil {
-		return err
-	}
+	out := &writer{w: w, enc: u.enc}
 	header := Header{ChainID: u.head.ChainID, Genesis: u.set.genesis, From: u.head.From, To: u.head.From, State: true}
-	if err := e.out.write(kindHeader, header.encode()); err != nil {
+	if err := out.begin(header); err != nil {
 		return err
 	}
-	e.sum.Blocks++
-	if err := e.put(kindBlocks, first.Block.Encode(), first.Signature[:]); err != nil {
+	if err := out.block(first.Block, first.Signature); err != nil {
 		return err
 	}
-	u.noteBlock(first.Block)
 	for {
 		next, err := a.Next()
 		if errors.Is(err, io.EOF) || err == nil && next.Block != nil {
-			return e.end()
+			return out.end()
 		}
 		if err != nil {
 			return err
 		}
-		e.sum.Nodes++
 		u.sum.Nodes++
-		if err := e.put(kindState, next.Node); err != nil {
+		if err := out.node(next.Node); err != nil {
 			return err
 		}
 	}

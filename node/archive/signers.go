@@ -63,3 +63,18 @@ func verifyNext(signers *block.Signers, b *block.Block, signature block.Signatur
 	*signers = next
 	return true
 }
+
+// verifier checks the consecutive blocks of an export.
+type verifier struct {
+	signers block.Signers
+	parent  block.Hash // zero before the first block
+}
+
+// accept reports whether a block is signed, and links to the one that was accepted before.
+func (v *verifier) accept(b *block.Block, signature block.Signature) bool {
+	if !v.parent.IsZero() && b.Header.Parent != v.parent || !verifyNext(&v.signers, b, signature) {
+		return false
+	}
+	v.parent = b.Hash()
+	return true
+}

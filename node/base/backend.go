@@ -1,8 +1,10 @@
 package base
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
+	"fmt"
 	"net"
 	"os"
 	"strings"
@@ -16,10 +18,12 @@ import (
 	"github.com/baton-ha/baton/node/catchup"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/node/health"
 	"github.com/baton-ha/baton/node/reads"
 	"github.com/baton-ha/baton/node/sender"
 	"github.com/baton-ha/baton/node/statesync"
+	"github.com/baton-ha/baton/node/submit"
 )
 
 const (
@@ -70,15 +74,55 @@ func (b *Backend) Gatherer() prometheus.Gatherer { return b.base.Metrics }
 // AddMetrics adds the metrics of something else in this process.
 func (b *Backend) AddMetrics(c prometheus.Collector) error { return b.base.Metrics.Register(c) }
 
+// Index is an SQL database of the chain. *index.Index implements it.
+type Index interface {
+	api.Index
+	health.Source
+	prometheus.Collector
+	Run(ctx context.Context)
+	Close() error
+}
+
+// SetIndex gives the node an index, which it runs, serves and closes. Call it before Run.
+func (b *Backend) SetIndex(x Index) error {
+	b.base.index = x
+	b.base.server.SetIndex(x)
+	return b.AddMetrics(x)
+}
+
+// FinalChain returns the final blocks that this node has, for an index.
+func (b *Backend) FinalChain() *execution.FinalChain { return b.base.Final }
+
 // Leaders returns who led when, as this node has seen it since it started.
 func (b *Backend) Leaders() api.Leaders { return b.base.Leaders.Leaders(b.base.cfg.ID, time.Now()) }
 
 // Reload implements api.AdminBackend with Config.Reload.
 func (b *Backend) Reload(ctx context.Context, req wire.ReloadRequest) (wire.Reloaded, error) {
 	if b.base.cfg.Reload == nil {
-		return wire.Reloaded{}, api.NotReloadable("this node has no configuration to read again")
+		return wire.Reloaded{}, api.Rejected("this node has no configuration to read again")
 	}
 	return b.base.cfg.Reload(ctx, req)
+}
+
+// DryRun implements api.Backend. A replica and a processor both execute the transaction themselves.
+func (b *Backend) DryRun(ctx context.Context, tx *block.Tx) (wire.DryRun, error) {
+	result, err := b.Try(ctx, tx, time.Now())
+	if err != nil {
+		return wire.DryRun{}, submit.ClientError(err)
+	}
+	if b.base.cfg.API.RequireGenesis && !result.Tx.NamesGenesis() {
+		return wire.DryRun{}, api.GenesisMissing()
+	}
+	out := wire.DryRun{
+		DryRun: true, Hash: tx.Hash(), Height: result.Events.Height, Events: wire.NewTxEvents(&result.Events, 0),
+		Balances: make([]wire.BalanceChange, len(result.Balances)),
+	}
+	for i, c := range result.Balances {
+		out.Balances[i] = wire.BalanceChange{
+			Account: block.Key(c.Account), Asset: c.Asset, Before: c.Before.String(), After: c.After.String(),
+		}
+	}
+	return out, nil
 }
 
 // SetRateLimit changes how many requests a second the API accepts from one address, see api.Config.
@@ -93,6 +137,27 @@ func (b *Backend) SetCertificate(cert tls.Certificate) error {
 func (b *Backend) CheckExecuted(h block.Height) error {
 	return catchup.CheckExecuted(b.base.Store, statesync.Pinned(b.base.cfg.Sync.Pin), h)
 }
+
+// ExecutedBlock returns a final block, the newest one for height 0. It returns an error unless this node has computed
+// its state itself (PROTOCOL B26).
+func (b *Backend) ExecutedBlock(h block.Height) (block.Height, block.Hash, error) {
+	executed := min(b.base.Final.State().Height(), b.base.Store.Committed().Height)
+	if h > executed {
+		return 0, block.Hash{}, fmt.Errorf("this node has not executed block %d", h)
+	}
+	h = cmp.Or(h, executed)
+	hash, err := b.base.Store.TrustedHash(h)
+	if err != nil {
+		return 0, block.Hash{}, err
+	}
+	if err := b.CheckExecuted(executed); err != nil {
+		return 0, block.Hash{}, err
+	}
+	return h, hash, nil
+}
+
+// SetBridgeRoles adds the answers of a listener, approver or submitter to the API. Call it before Run.
+func (b *Backend) SetBridgeRoles(roles api.BridgeRoles) { b.base.server.SetBridgeRoles(roles) }
 
 // NewSender returns a sender of transactions of the key's account. key may be nil.
 func (b *Backend) NewSender(key client.PrivateKey) *sender.Sender {

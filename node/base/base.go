@@ -64,6 +64,7 @@ type Base struct {
 	head      Head
 	server    *api.Server
 	admin     *api.Admin
+	index     Index // may be nil
 
 	cfg     *Config
 	files   Files
@@ -188,7 +189,7 @@ func (b *Base) Connect(final *execution.FinalChain, head Head) (err error) {
 	b.Backfill = catchup.NewBackfill(b.CatchupDeps())
 	b.Backend.Reader = reads.New(reads.Config{
 		Store: b.Store, Final: final, History: b.History, Executor: b.Executor, Repairer: b.Repairer,
-		Leader: head.Others, Orders: head.Orders, Logger: cfg.Logger,
+		Leader: head.Others, Orders: head.Orders, Guard: cfg.DryRunGuard, Logger: cfg.Logger,
 	})
 	b.Sync = statesync.NewServer(statesync.ServerConfig{
 		Store: b.Store, Chain: final, Signers: final, Cluster: b, Repairer: b.Repairer,
@@ -268,10 +269,13 @@ func (b *Base) Go(tasks ...func(context.Context)) {
 	}
 }
 
-// StartTasks starts repair, catch-up and the monitor. Call it before Run.
+// StartTasks starts repair, catch-up, the monitor and the index. Call it before Run.
 func (b *Base) StartTasks() {
 	oldEvents := &catchup.OldEvents{Deps: b.CatchupDeps()}
 	b.Go(b.Repairer.Run, b.Scrubber.Run, b.Installer.Run, b.Backfill.Run, oldEvents.Run, b.monitor)
+	if b.index != nil {
+		b.Go(b.index.Run)
+	}
 }
 
 // Run starts the servers, and returns nil when ctx ends. It returns an error if the node has to stop:
@@ -350,5 +354,8 @@ func (b *Base) Stop(parts ...io.Closer) (err error) {
 	}
 	b.tasks.Wait()
 	b.Backend.EndQueries()
+	if b.index != nil {
+		err = errors.Join(err, b.index.Close())
+	}
 	return err
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net/http"
 	"syscall"
 
 	"github.com/rs/zerolog"
@@ -14,6 +15,8 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/reads"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/driver"
 	"github.com/baton-ha/baton/raftify/reachable"
@@ -37,8 +40,10 @@ type Config struct {
 	Version string
 	// SupervisorPID is the process that restarts this one, 0 for none. It is part of the status.
 	SupervisorPID int
-	Logger        zerolog.Logger
-	Machine       Machine
+	// DryRunGuard remembers that a dry run has ended an earlier process. It may be nil.
+	DryRunGuard reads.DryRunGuard
+	Logger      zerolog.Logger
+	Machine     Machine
 	// Machines are those of the cluster. New of a processor and of a replica set them.
 	Machines reachable.Hosts
 }
@@ -61,7 +66,7 @@ func (c *Config) Validate() error {
 }
 
 func (c *Config) apiConfig() api.Config {
-	return api.Config{API: c.API, Limits: c.Limits, Net: c.Machine.Net, Machines: c.Machines}
+	return api.Config{API: c.API, Limits: c.Limits, Net: c.Machine.Net, Machines: c.Machines, HTTP: c.Machine.HTTP()}
 }
 
 // NewExecutor returns an executor of the genesis with the code of Apps.
@@ -90,6 +95,14 @@ type Machine struct {
 
 // Network returns Net, or the network of the real machine.
 func (m Machine) Network() driver.Network { return cmp.Or(m.Net, driver.SystemNetwork()) }
+
+// HTTP returns a new client for requests from this machine.
+func (m Machine) HTTP() *http.Client {
+	if m.Net == nil {
+		return client.DefaultHTTP()
+	}
+	return client.NewHTTP(m.Net.DialContext)
+}
 
 // Files is how many file descriptors the parts of a Base may use, besides the API. Without such bounds anybody who
 // opens many connections could use them up. Then the database could not write, and the node would stop.

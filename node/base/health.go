@@ -24,6 +24,9 @@ func (b *Base) Examine(now time.Time) []wire.Problem {
 	if err := b.Repairer.Failure(); err != nil {
 		problems = append(problems, health.NewProblem(wire.ReasonDamaged, "%v", err))
 	}
+	if b.index != nil {
+		problems = append(problems, b.index.Examine(now)...)
+	}
 	if end, ok := b.server.CertificateExpiry(); ok && end.Sub(now) < certificateWarning {
 		problems = append(problems, health.NewProblem(wire.ReasonCertificate,
 			"the certificate of the API is valid only until %s", health.Date(end.UnixMilli())))

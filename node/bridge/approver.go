@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/bridge/evm"
 	"github.com/baton-ha/baton/node/chain"
 )
@@ -17,40 +18,46 @@ const approvalsAtOnce = 32
 // approver signs open withdrawals.
 type approver struct {
 	link  *Link
-	links []Link // of all bridges
 	chain Chain
 	voter *Voter
 
-	// All withdrawals up to handled need no more approvals by the sets of this version.
-	handled, version uint64
+	// All withdrawals up to handled need no more approvals by the sets of this version, after so many resolutions.
+	handled, version, resolutions uint64
+	contract                      ethsig.Address // for which they are signed
+	skipped                       bool           // some of these wait for the end of a stop
 }
 
 func (a *approver) step(ctx context.Context, b *chain.Bridge, st *chain.State) (pause, error) {
 	if err := a.chain.CheckExecuted(st.Height()); err != nil {
 		return pause{}, fmt.Errorf("nothing is approved: %w", err)
 	}
-	sets, err := st.BridgeSets(b.Name)
-	if err == nil {
-		err = a.voter.check("approver", sets.Approvers)
-	}
-	if err != nil {
+	sets := st.BridgeSets(b)
+	if err := a.voter.check("approver", sets.Approvers); err != nil {
 		return pause{}, err
 	}
-	if v := st.BridgeVersion(); v != a.version {
-		a.version, a.handled = v, 0
+	if v := st.BridgeVersion(); v != a.version || b.Contract != a.contract || b.Resolutions != a.resolutions ||
+		a.skipped && !b.Stopped() {
+		a.version = v
+		a.contract = b.Contract
+		a.resolutions = b.Resolutions
+		a.handled = 0
+		a.skipped = false
 	}
 	open, err := st.Withdrawals(b.Name, a.handled, batch)
 	if err != nil {
 		return pause{}, err
 	}
-	wanted := slices.DeleteFunc(slices.Clone(open), func(w chain.Withdrawal) bool { return !a.missing(&w, &sets) })
+	a.skipped = a.skipped || b.Stopped()
+	wanted := slices.DeleteFunc(slices.Clone(open), func(w chain.Withdrawal) bool {
+		return !a.missing(&w, &sets) || frozen(b, &w)
+	})
 	if len(wanted) == 0 {
 		if len(open) > 0 {
 			a.handled = open[len(open)-1].ID
 		}
 		return pause{block: len(open) < batch}, nil
 	}
-	switch err := a.sameHistories(ctx, st); {
+	switch err := sameHistory(ctx, a.link, b); {
 	case errors.Is(err, evm.ErrNotFinal):
 		return pause{poll: true}, nil
 	case err != nil:
@@ -78,33 +85,15 @@ func (a *approver) step(ctx context.Context, b *chain.Bridge, st *chain.State) (
 	return pause{block: true}, nil
 }
 
-// sameHistories is sameHistory for all bridges: an invented deposit of one can be exchanged for the assets of another.
-func (a *approver) sameHistories(ctx context.Context, st *chain.State) error {
-	bridges, err := st.Bridges()
-	if err != nil {
-		return err
-	}
-	for i := range bridges {
-		b := &bridges[i]
-		at := slices.IndexFunc(a.links, func(l Link) bool { return l.Name == b.Name })
-		if at < 0 {
-			return fmt.Errorf(
-				"there is no way to the external chain of bridge %s, "+
-					"and an approver compares the events of all bridges", b.Name)
-		}
-		if err := sameHistory(ctx, &a.links[at], b); err != nil {
-			return fmt.Errorf("bridge %s: %w", b.Name, err)
-		}
-	}
-	return nil
-}
-
 // missing reports whether a withdrawal needs this approver's signature.
 func (a *approver) missing(w *chain.Withdrawal, sets *chain.BridgeSets) bool {
 	return !slices.ContainsFunc(w.Approvals, func(x chain.Approval) bool {
 		return x.Approver == a.voter.Key.Address()
 	}) && !approved(w, sets)
 }
+
+// frozen reports whether a withdrawal waits because its bridge is stopped (PROTOCOL B22). A void one pays nothing.
+func frozen(b *chain.Bridge, w *chain.Withdrawal) bool { return b.Stopped() && !w.Void }
 
 // approved reports whether a quorum of the current approvers has signed a withdrawal.
 func approved(w *chain.Withdrawal, sets *chain.BridgeSets) bool {
@@ -131,14 +120,11 @@ func (a *approver) unpaid(ctx context.Context, b *chain.Bridge, list []chain.Wit
 	if err != nil {
 		return nil, fmt.Errorf("read the newest state: %w", err)
 	}
-	sets, err := now.BridgeSets(b.Name)
-	if err != nil {
-		return nil, err
-	}
 	current, err := now.Bridge(b.Name)
 	if err != nil {
 		return nil, err
 	}
+	sets := now.BridgeSets(current)
 	// Once the chain has executed the contract's event of the newest keys, it has closed all payments that earlier
 	// approvers have signed.
 	earlierKeys := current.Version != now.BridgeVersion()
@@ -150,7 +136,7 @@ func (a *approver) unpaid(ctx context.Context, b *chain.Bridge, list []chain.Wit
 		if err != nil {
 			return nil, err
 		}
-		if w != nil && !approved(w, &sets) {
+		if w != nil && !w.Void && !approved(w, &sets) { // a void one has lost its approvals
 			return nil, fmt.Errorf("%w: the contract has paid withdrawal %d, which no quorum has approved here",
 				ErrDiverged, id)
 		}

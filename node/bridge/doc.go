@@ -12,10 +12,11 @@
 //
 // An approver trusts no other node (PROTOCOL B6). It signs only while the running hash of the contract's events, from
 // its own provider, is the one in its own state of the chain. So invented deposits cannot be withdrawn. If the hashes
-// differ, listeners and approvers stop, baton_bridge_diverged is 1, and an operator has to decide.
+// differ, listeners and approvers stop, baton_bridge_diverged is 1, and two of three groups decide (B20 to B22).
 //
 // # Parts
 //
-// [Roles] runs one loop for each role and bridge. A loop reads the chain through the node in its process, which
+// [Roles] runs one loop for each role and bridge, and one that reports pauses and delays of the contract.
+// A loop reads the chain through the node in its process, which
 // implements [Chain], and the contract through [External], which package evm implements.
 package bridge

@@ -44,6 +44,7 @@ type world struct {
 	approvers []*ethsig.PrivateKey
 	user      *ethsig.PrivateKey
 
+	nowMs      int64 // the clock of the baton chain
 	submitted  int
 	unexecuted error // the result of CheckExecuted
 
@@ -63,6 +64,12 @@ func testKey(t *testing.T, n byte) *ethsig.PrivateKey {
 
 // newWorld returns a world with the bridge testBridge. The others have no contract.
 func newWorld(t *testing.T, others ...chain.BridgeConfig) *world {
+	t.Helper()
+	return newWorldWith(t, func(g *chain.Genesis) { g.Bridges = append(g.Bridges, others...) })
+}
+
+// newWorldWith is newWorld with a change of the genesis file.
+func newWorldWith(t *testing.T, change func(*chain.Genesis)) *world {
 	t.Helper()
 	w := &world{T: t, processor: testKey(t, 1), user: testKey(t, 2)}
 	var err error
@@ -91,7 +98,7 @@ func newWorld(t *testing.T, others ...chain.BridgeConfig) *world {
 			},
 		}},
 	}
-	g.Bridges = append(g.Bridges, others...)
+	change(g)
 	w.listeners, g.Listeners = set(20, listeners)
 	w.approvers, g.Approvers = set(40, approvers)
 	b := &g.Bridges[0]
@@ -209,7 +216,8 @@ func (a account) Send(_ context.Context, messages ...json.RawMessage) (wire.Rece
 	if err != nil {
 		return wire.Receipt{}, err
 	}
-	b, next, results, err := a.w.ex.Build(a.w.st, chain.BuildSpec{Proposer: "a", Term: 1}, []*chain.Tx{tx})
+	b, next, results, err := a.w.ex.Build(a.w.st, chain.BuildSpec{Proposer: "a", Term: 1, NowMs: a.w.nowMs},
+		[]*chain.Tx{tx})
 	switch {
 	case err != nil:
 		return wire.Receipt{}, err
@@ -229,6 +237,11 @@ func (w *world) must(key *ethsig.PrivateKey, message any) {
 
 // role returns a new process with one role. Its external client knows nothing yet.
 func (w *world) role(role string, key *ethsig.PrivateKey) *loop {
+	w.Helper()
+	return w.roles(role, key).loops[0]
+}
+
+func (w *world) roles(role string, key *ethsig.PrivateKey) *Roles {
 	w.Helper()
 	cfg := Config{Chain: w, Logger: zerolog.Nop()}
 	var payer *ethsig.PrivateKey
@@ -250,7 +263,7 @@ func (w *world) role(role string, key *ethsig.PrivateKey) *loop {
 			w.changeLink(&cfg.Links[i])
 		}
 	}
-	return New(cfg).loops[0]
+	return New(cfg)
 }
 
 // step does one step of a role.
@@ -326,7 +339,7 @@ func (w *world) settle(approvers ...*ethsig.PrivateKey) {
 		}
 		w.try(w.role("submitter", devchain.Key(3)))
 		w.mine()
-		h, err := w.client(nil).Holdings(w.Context(), nil)
+		h, err := w.clientOf(w.bridge().Contract, nil).Holdings(w.Context(), nil)
 		if err != nil {
 			w.Fatal(err)
 		}

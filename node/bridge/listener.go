@@ -17,18 +17,13 @@ const batch = 256
 // listener attests final events of the contract.
 type listener struct {
 	link  *Link
-	chain Chain
 	voter *Voter
 
 	seen atomic.Uint64 // newest final event of the contract
 }
 
 func (l *listener) step(ctx context.Context, b *chain.Bridge, st *chain.State) (pause, error) {
-	sets, err := st.BridgeSets(b.Name)
-	if err == nil {
-		err = l.voter.check("listener", sets.Listeners)
-	}
-	if err != nil {
+	if err := l.voter.check("listener", st.BridgeSets(b).Listeners); err != nil {
 		return pause{}, err
 	}
 	switch err := sameHistory(ctx, l.link, b); {

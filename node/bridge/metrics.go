@@ -44,6 +44,7 @@ func (r *Roles) Collect(ch chan<- prometheus.Metric) {
 		if err != nil || b == nil {
 			continue // the loops log it
 		}
+		collectVotes(ch, st, b)
 		counts := r.cfg.Links[i].counts
 		for kind, n := range map[string]*atomic.Int64{
 			"attest": &counts.attest, "approve": &counts.approve, "pay": &counts.pay, "configure": &counts.configure,
@@ -57,6 +58,8 @@ func (r *Roles) Collect(ch chan<- prometheus.Metric) {
 		emit(prometheus.CounterValue, "bridge_rpc_errors_total",
 			"Steps that have failed, usually because of a provider.", float64(counts.failed.Load()), name)
 		gauge("bridge_events", "Newest event of the contract that the chain has executed.", float64(b.Events), name)
+		gauge("bridge_stopped", "1 while a divergence or an uncovered loss stops the assets of the bridge.",
+			oneIf(b.Stopped()), name)
 		if open, ready, first, err := countOpen(st, b); err == nil {
 			gauge("bridge_open", "Open withdrawals.", float64(open), name)
 			gauge("bridge_ready", "Open withdrawals that a quorum has approved.", float64(ready), name)
@@ -67,19 +70,44 @@ func (r *Roles) Collect(ch chan<- prometheus.Metric) {
 	}
 	for _, l := range r.loops {
 		l.mu.Lock()
-		diverged := 0.0
-		if l.diverged {
-			diverged = 1
-		}
+		diverged := oneIf(l.diverged)
 		l.mu.Unlock()
 		emit(prometheus.GaugeValue, "bridge_diverged", "1 while the chain and the contract disagree about the events.",
 			diverged, l.link.Name, "role", l.role)
-		if s, ok := l.step.(*listener); ok {
+		switch s := l.step.(type) {
+		case *listener:
 			gauge("bridge_seen", "Newest final event of the contract that this listener has read.",
 				float64(s.seen.Load()), l.link.Name)
-		}
-		if s, ok := l.step.(*submitter); ok {
+		case *watcher:
+			s.collect(gauge)
+		case *submitter:
 			gauge("submitter_balance_gwei", "What the submitter has for gas.", float64(s.balance.Load()), l.link.Name)
+		}
+	}
+}
+
+func oneIf(condition bool) float64 {
+	if condition {
+		return 1
+	}
+	return 0
+}
+
+// collectVotes sends the metrics that name listeners (PROTOCOL B28). They come from the state, so a listener cannot
+// hide its votes from the other nodes.
+func collectVotes(ch chan<- prometheus.Metric, st *chain.State, b *chain.Bridge) {
+	for _, key := range st.Listeners().PublicKeys {
+		address, _ := key.EVMAddress()
+		gauge := func(name, help string, v uint64) {
+			desc := prometheus.NewDesc("baton_"+name, help, []string{"bridge", "listener"}, nil)
+			ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(v), b.Name, address.String())
+		}
+		if id, err := st.Outvoted(b.Name, key); err == nil {
+			gauge("bridge_listener_outvoted", "Newest event that was executed against the vote of a listener.", id)
+		}
+		if id, err := st.Attested(b, key); err == nil {
+			gauge("bridge_listener_ahead", "How far the votes of a listener are ahead of the executed events.",
+				id-b.Events)
 		}
 	}
 }
@@ -87,10 +115,7 @@ func (r *Roles) Collect(ch chan<- prometheus.Metric) {
 // countOpen returns how many withdrawals are open and how many of them are ready, up to [paymentsInSight], and the
 // first id, 0 for none.
 func countOpen(st *chain.State, b *chain.Bridge) (open, ready int, first uint64, err error) {
-	sets, err := st.BridgeSets(b.Name)
-	if err != nil {
-		return 0, 0, 0, err
-	}
+	sets := st.BridgeSets(b)
 	list, err := st.Withdrawals(b.Name, 0, paymentsInSight)
 	for i := range list {
 		if approved(&list[i], &sets) {

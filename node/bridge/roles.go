@@ -1,6 +1,7 @@
 package bridge
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,7 +15,10 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/bridge/evm"
+	"github.com/baton-ha/baton/node/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // Chain is the node in this process: a processor or a replica.
@@ -46,6 +50,10 @@ type External interface {
 	PaidAll(ctx context.Context, ids []uint64) (map[uint64]bool, error)
 	Relay(ctx context.Context, id uint64, call []byte) (tx string, err error)
 	Configure(ctx context.Context, o *chain.ConfigureOrder) (tx string, err error)
+	GuardState(ctx context.Context) (evm.GuardState, error)
+	Waiting(ctx context.Context) (contract.Waiting, error)
+	Keys(ctx context.Context) (evm.Keys, error)
+	Guard(ctx context.Context, o *chain.GuardOrder) (tx string, err error)
 	Version(ctx context.Context) (uint64, error)
 	Check(ctx context.Context, b *chain.Bridge, sets chain.BridgeSets) error
 	Balance(ctx context.Context, token, owner ethsig.Address) (chain.Amount, error)
@@ -56,6 +64,9 @@ type Link struct {
 	// Name is the name of the bridge in the genesis file.
 	Name     string
 	External External
+	// Providers replaces External if it is not nil. Then the chain id and the contract are those of the state, so the
+	// roles follow a move, and the bridge need not exist yet.
+	Providers *evm.Config
 	// Poll is the time between two questions for new events.
 	Poll time.Duration
 	// Rank and Patience delay a submitter: it sends a payment after Rank times Patience, so that several do not pay for
@@ -63,7 +74,8 @@ type Link struct {
 	Rank     int
 	Patience time.Duration
 
-	counts *counts
+	counts   *counts
+	contract ethsig.Address // of External, zero without Providers
 }
 
 // Voter is a role with a vote on the chain.
@@ -104,23 +116,36 @@ type Roles struct {
 func New(cfg Config) *Roles {
 	r := &Roles{cfg: cfg, oldest: map[string]oldest{}}
 	for i := range cfg.Links {
-		link := &cfg.Links[i]
-		link.counts = &counts{}
+		cfg.Links[i].counts = &counts{}
+		link := new(cfg.Links[i])
 		add := func(role string, s stepper) {
 			r.loops = append(r.loops, &loop{
-				role: role, link: link, chain: cfg.Chain, step: s,
+				role: role, link: link, chain: cfg.Chain, step: s, checked: skipsCheck(s),
 				log: cfg.Logger.With().Str("role", role).Str("bridge", link.Name).Logger(),
+			})
+			link = new(cfg.Links[i]) // each loop has its own, see follow
+		}
+		if v := cfg.Listener; v != nil {
+			add("listener", &listener{link: link, voter: v})
+		}
+		if v := cfg.Approver; v != nil {
+			add("approver", &approver{link: link, chain: cfg.Chain, voter: v})
+		}
+		if cfg.Submitter != nil {
+			add("submitter", &submitter{
+				link: link, chain: cfg.Chain, payer: *cfg.Submitter, maxInFlight: paymentsInFlight,
 			})
 		}
 		if v := cfg.Listener; v != nil {
-			add("listener", &listener{link: link, chain: cfg.Chain, voter: v})
+			add("listener-dispute", &disputer{link: link, voter: v, group: 1})
 		}
 		if v := cfg.Approver; v != nil {
-			add("approver", &approver{link: link, links: cfg.Links, chain: cfg.Chain, voter: v})
+			add("approver-dispute", &disputer{link: link, voter: v, group: 2})
 		}
-		if cfg.Submitter != nil {
-			add("submitter", &submitter{link: link, chain: cfg.Chain, payer: *cfg.Submitter, inStep: paymentsInStep})
-		}
+		add("watcher", &watcher{
+			link: link, chain: cfg.Chain, voter: cmp.Or(cfg.Listener, cfg.Approver),
+			log: cfg.Logger.With().Str("bridge", link.Name).Logger(),
+		})
 	}
 	return r
 }
@@ -151,7 +176,7 @@ const shortPause = 20 * time.Millisecond
 
 // ErrDiverged is returned while the two chains do not agree on the events of the contract (PROTOCOL B6, B10).
 var ErrDiverged = errors.New(
-	"the chain and the contract disagree about the events: nothing is attested or approved until an operator decides")
+	"the chain and the contract disagree about the events: nothing is paid until `bridge resolve` has ended that")
 
 // loop runs one role for one bridge.
 type loop struct {
@@ -161,17 +186,22 @@ type loop struct {
 	step  stepper
 	log   zerolog.Logger
 
-	checked bool // the contract is that of the bridge
+	checked bool        // the contract is that of the bridge
+	client  *evm.Client // made of Link.Providers
 
 	mu       sync.Mutex
 	failing  string // text of the last error, "" after a success
 	diverged bool
+	// logged is the error in the log until "works again" follows it.
+	logged             string
+	loggedAt, failedAt time.Time
 }
 
 func (l *loop) run(ctx context.Context) {
+	defer l.closeClient()
 	for ctx.Err() == nil {
 		st := l.chain.State()
-		if l.chain.Ready() != nil { // the node logs and reports why
+		if l.rests() { // the node logs and reports why
 			l.wait(ctx, pause{poll: true}, st.Height())
 			continue
 		}
@@ -187,6 +217,12 @@ func (l *loop) run(ctx context.Context) {
 	}
 }
 
+// rests reports whether the role waits until the node is ready. A watcher does not: hacked processors could cut it off.
+func (l *loop) rests() bool {
+	_, watches := l.step.(*watcher)
+	return !watches && l.chain.Ready() != nil
+}
+
 // stepTimeout bounds a step, so that one that waits for other nodes is reported.
 const stepTimeout = time.Minute
 
@@ -200,17 +236,79 @@ func (l *loop) once(ctx context.Context, st *chain.State) (pause, error) {
 	if b == nil {
 		return pause{}, fmt.Errorf("the chain has no bridge %q", l.link.Name)
 	}
+	if err := l.follow(ctx, b); err != nil {
+		return pause{}, err
+	}
 	if !l.checked && b.Version == st.BridgeVersion() { // otherwise the contract waits for new keys
-		sets, err := st.BridgeSets(b.Name)
-		if err == nil {
-			err = l.link.External.Check(ctx, b, sets)
-		}
-		if err != nil {
+		if err := l.link.External.Check(ctx, b, st.BridgeSets(b)); err != nil {
 			return pause{}, fmt.Errorf("check the contract: %w", err)
 		}
 		l.checked = true
 	}
 	return l.step.step(ctx, b, st)
+}
+
+// follow connects the loop's link to the present contract of the bridge. A watcher follows only the moves that the
+// contracts have made: hacked processors and listeners could show it a quiet contract of their own (PROTOCOL B24).
+func (l *loop) follow(ctx context.Context, b *chain.Bridge) error {
+	if l.link.Providers == nil || l.link.contract == b.Contract {
+		return nil
+	}
+	if _, watches := l.step.(*watcher); !watches {
+		return l.connect(b, b.Contract)
+	}
+	holder := b.ContractAt(0)
+	if l.client == nil {
+		if err := l.connect(b, holder); err != nil {
+			return err
+		}
+	}
+	for i := 0; i < len(b.Moves) && holder != b.Contract; i++ {
+		keys, err := l.client.At(holder).Keys(ctx)
+		if err != nil {
+			return fmt.Errorf("ask for the successor of %s: %w", holder, err)
+		}
+		if keys.Successor != b.Moves[i].To {
+			break
+		}
+		holder = keys.Successor
+	}
+	return l.connect(b, holder)
+}
+
+func (l *loop) connect(b *chain.Bridge, to ethsig.Address) error {
+	if l.link.contract == to {
+		return nil
+	}
+	cfg := *l.link.Providers
+	cfg.ChainID = b.ChainID
+	cfg.Contract = to
+	client, err := evm.New(cfg)
+	if err != nil {
+		return err
+	}
+	l.closeClient()
+	l.client = client
+	l.link.contract = to
+	l.link.External = client
+	l.checked = skipsCheck(l.step)
+	return nil
+}
+
+func (l *loop) closeClient() {
+	if l.client != nil {
+		l.client.Close()
+	}
+}
+
+// skipsCheck reports whether a role runs without [External.Check]. A divergence may be the reason why the check fails,
+// and a contract with other keys needs watching most.
+func skipsCheck(s stepper) bool {
+	switch s.(type) {
+	case *disputer, *watcher:
+		return true
+	}
+	return false
 }
 
 // wait returns when there may be more to do.
@@ -227,12 +325,7 @@ func (l *loop) wait(ctx context.Context, next pause, height block.Height) {
 		<-ctx.Done()
 		return
 	}
-	for {
-		select {
-		case <-time.After(shortPause):
-		case <-ctx.Done():
-			return
-		}
+	for wait.Sleep(ctx, shortPause) {
 		st, err := l.chain.WaitHeight(ctx, height+1)
 		if err != nil || next.block { // the only errors are those of ctx
 			return
@@ -244,13 +337,18 @@ func (l *loop) wait(ctx context.Context, next pause, height block.Height) {
 	}
 }
 
-// result logs an error once, until the role works again or has another error.
+// calm is how long a role must work before the log reports that, and the least time between two lines about errors.
+const calm = time.Minute
+
+// result logs an error once, until the role works again or has another error. A new divergence is logged at once.
 func (l *loop) result(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	wasDiverged := l.diverged
 	l.diverged = errors.Is(err, ErrDiverged)
 	if err == nil {
-		if l.failing != "" {
+		if l.logged != "" && time.Since(l.failedAt) >= calm {
+			l.logged = ""
 			l.log.Info().Msg("works again")
 		}
 		l.failing = ""
@@ -261,8 +359,11 @@ func (l *loop) result(err error) {
 	} else if !l.diverged {
 		l.link.counts.failed.Add(1)
 	}
-	if text := err.Error(); text != l.failing {
-		l.failing = text
+	l.failing = err.Error()
+	l.failedAt = time.Now()
+	if l.failing != l.logged && (time.Since(l.loggedAt) >= calm || l.diverged && !wasDiverged) {
+		l.logged = l.failing
+		l.loggedAt = l.failedAt
 		level := zerolog.WarnLevel
 		if l.diverged {
 			level = zerolog.ErrorLevel

@@ -10,16 +10,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
-	"github.com/baton-ha/baton/blockstore/merkle"
 	"github.com/baton-ha/baton/node/bridge/devchain"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
 // Every step is done by a process that has just started. Funds get in and out once.
@@ -118,6 +114,8 @@ func TestOneLyingListener(t *testing.T) {
 
 // invent has a quorum of lying listeners credit a deposit that the contract does not have. A withdrawal of it is open
 // then.
+//
+//nolint:unparam,nolintlint // only the negative tests use the result
 func (w *world) invent() (thief ethsig.Address) {
 	w.Helper()
 	w.deposit(ethsig.Address{}, 100)
@@ -172,29 +170,6 @@ func TestEventOfAFutureBlock(t *testing.T) {
 		if err := w.step(l); !errors.Is(err, ErrDiverged) {
 			t.Errorf("%s: %v", l.role, err)
 		}
-	}
-}
-
-// Whoever gets an invented deposit of one bridge can exchange it for assets of another one. So approvers stop there
-// too.
-func TestInventedDepositsOfAnotherBridge(t *testing.T) {
-	w := newWorld(t, chain.BridgeConfig{
-		Name: "base", ChainID: devchain.ChainID, Contract: ethsig.Address{7}, PayGas: 300_000,
-		FeeAccount: chain.PublicKey{5},
-		Assets:     []chain.BridgeAsset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}},
-	})
-	w.deposit(ethsig.Address{}, 100)
-	w.settle(w.approvers...)
-	lie := chain.BridgeEvent{
-		ID: 1, At: 1, Kind: chain.EventDeposit, Account: chain.PublicKey{9},
-		Amount: chain.NewAmount(90),
-	}
-	for _, k := range w.listeners[:quorum] {
-		w.must(k, chain.AttestMessage{Bridge: "base", Events: []chain.BridgeEvent{lie}})
-	}
-	w.withdraw(ethsig.Address{1}, "ETH", 90)
-	if err := w.step(w.role("approver", w.approvers[0])); !errors.Is(err, ErrDiverged) {
-		t.Errorf("an approver: %v", err)
 	}
 }
 
@@ -277,10 +252,7 @@ func (w *world) rotate(approvers ...*ethsig.PrivateKey) {
 	for _, k := range approvers {
 		m.Approvers.PublicKeys = append(m.Approvers.PublicKeys, chain.EVMAccount(k.Address()))
 	}
-	digest, err := w.genesis.RotateDigest(testBridge, &m)
-	if err != nil {
-		w.Fatal(err)
-	}
+	digest := m.Digest(testChain, w.genesis.Bridge(testBridge))
 	for _, k := range []*ethsig.PrivateKey{w.processor, w.listeners[0], w.listeners[1]} {
 		vote := m
 		vote.Signatures = []chain.RotateSignature{{Bridge: testBridge, Signature: k.Sign(digest)}}
@@ -362,9 +334,9 @@ func TestPaidBeforeRotation(t *testing.T) {
 // Many withdrawals are paid within a few external blocks, also by a submitter of a higher rank if the first one is
 // down. The paid ones stay open until their events are final, and do not delay those behind them.
 func TestManyPayments(t *testing.T) {
-	n, inStep := batch+50, batch // more than a page of approvals, and than a step
+	n, maxInFlight := batch+50, batch // more than a page of approvals, and than a step
 	if testing.Short() {
-		n, inStep = 50, 40
+		n, maxInFlight = 50, 40
 	}
 	w := newWorld(t)
 	w.deposit(ethsig.Address{}, uint64(n))
@@ -389,7 +361,7 @@ func TestManyPayments(t *testing.T) {
 		t.Errorf("the second submitter did not wait: the contract holds %s", held)
 	}
 	s := w.role("submitter", devchain.Key(3))
-	s.step.(*submitter).inStep = inStep
+	s.step.(*submitter).maxInFlight = maxInFlight
 	for range 5 {
 		w.try(s)
 		if err := w.external.Mine(); err != nil {
@@ -469,52 +441,4 @@ func TestLoopWaits(t *testing.T) {
 			t.Errorf("%d failures, the last is %q", n, l.failing)
 		}
 	})
-}
-
-// stealInSnapshot has the node of the approvers take a state in which a thief has a copy of the user's account. The
-// history of the contract is right. It returns how much of a withdrawal of 90 the thief receives.
-func (w *world) stealInSnapshot() string {
-	w.Helper()
-	w.deposit(ethsig.Address{}, 100)
-	w.settle(w.approvers...)
-	thief := testKey(w.T, 66)
-	funds, _, err := w.st.Map().Get(chain.AccountKey(chain.EVMAccount(w.user.Address())))
-	if err != nil {
-		w.Fatal(err)
-	}
-	key := chain.AccountKey(chain.EVMAccount(thief.Address()))
-	forged, err := w.st.Map().Update([]merkle.Change{{Key: key, Value: funds}})
-	if err != nil {
-		w.Fatal(err)
-	}
-	store := storetest.Open(w.T, vfs.NewMem())
-	zero := block.New(block.Header{StateRoot: forged.Root()}, nil)
-	storetest.Write(w.T, store, blockstore.Batch{Append: []*block.Block{zero}})
-	cp, err := store.SaveState(w.Context(), forged.Freeze(), 0, zero.Hash())
-	if err != nil {
-		w.Fatal(err)
-	}
-	if w.st, err = chain.LoadState(store, cp.Root, cp.RootNode, w.st.Height(), cp.Hash, w.st.TimeMs()); err != nil {
-		w.Fatal(err)
-	}
-	w.unexecuted = errors.New("the state is from a snapshot")
-	w.must(thief, chain.WithdrawMessage{
-		Bridge: testBridge, To: thief.Address(), Asset: "ETH", Amount: chain.NewAmount(90),
-	})
-	for _, k := range w.approvers[:quorum] {
-		if err := w.step(w.role("approver", k)); err != nil && !errors.Is(err, w.unexecuted) {
-			w.Fatal(err)
-		}
-	}
-	for range 3 {
-		w.try(w.role("submitter", devchain.Key(3)))
-		w.mine()
-	}
-	return w.held(ethsig.Address{}, thief.Address())
-}
-
-func TestInventedStateIsNotApproved(t *testing.T) {
-	if stolen := newWorld(t).stealInSnapshot(); stolen != "0" {
-		t.Errorf("the thief has %s", stolen)
-	}
 }

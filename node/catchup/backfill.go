@@ -3,10 +3,12 @@ package catchup
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/statesync"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
@@ -25,6 +27,8 @@ const (
 type Backfill struct {
 	deps  Deps
 	batch block.Height // size of the next batch
+	// unfinished is true while blocks or their events were missing at the last check.
+	unfinished atomic.Bool
 }
 
 // NewBackfill returns a Backfill.
@@ -32,16 +36,11 @@ func NewBackfill(deps Deps) *Backfill { return &Backfill{deps: deps, batch: batc
 
 // Run fetches blocks while some are missing, until ctx ends.
 func (b *Backfill) Run(ctx context.Context) {
-	timer := time.NewTimer(backfillCheck)
-	defer timer.Stop()
+	store := b.deps.Store
 	active := false
-	for {
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			return
-		}
-		pause, store := backfillCheck, b.deps.Store
+	for pause := backfillCheck; wait.Sleep(ctx, pause); {
+		b.check()
+		pause = backfillCheck
 		if base, lowest, missing := b.missing(); missing {
 			if !active {
 				b.deps.Logger.Info().Uint64("from", uint64(base)).Uint64("down_to", uint64(lowest)).
@@ -67,14 +66,21 @@ func (b *Backfill) Run(ctx context.Context) {
 					Msg("the blocks below the installed snapshot are here")
 			}
 		}
-		timer.Reset(pause)
 	}
 }
 
-// Missing reports whether this node lacks blocks below an installed snapshot. It is safe for concurrent use.
+// Missing reports whether this node lacks blocks below an installed snapshot, or their events, which [OldEvents] takes
+// longer to fetch. It does not read the disk, and is safe for concurrent use.
 func (b *Backfill) Missing() bool {
 	_, _, missing := b.missing()
-	return missing
+	return missing || b.unfinished.Load()
+}
+
+// check updates unfinished. That includes the blocks, because the next step makes their events missing.
+func (b *Backfill) check() {
+	_, _, blocks := b.missing()
+	below, _, _ := b.deps.Store.MissingEvents() // OldEvents reports the error
+	b.unfinished.Store(blocks || below > 0)
 }
 
 // missing returns the lowest block here, and the lowest one that retention keeps.

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/node/statesync"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
@@ -79,14 +80,10 @@ func (i *Installer) Pruned(base block.Height, peer string) {
 	i.mu.Unlock()
 	if warn {
 		i.deps.Logger.Error().Str("peer", peer).Uint64("base", uint64(base)).Str("mode", string(i.cfg.Mode)).
-			Msg(
-				"blocks that this node needs are gone there; if all others have pruned them, only sync.mode state " +
-					"can bring this node back")
+			Msg("blocks that this node needs are gone there; if all others have pruned them, add an archive to " +
+				"sync.sources, or take a state: an approver with `bridge pin`, any other node with sync.mode state")
 	}
-	select {
-	case i.signal <- struct{}{}:
-	default:
-	}
+	wait.Wake(i.signal)
 }
 
 // mayInstall reports whether the mode allows a snapshot at the present height.
@@ -166,7 +163,7 @@ func (i *Installer) wanted() bool {
 		return i.deps.Follower.HighestPeer() >= i.cfg.Mode.From()
 	}
 	own := i.deps.Chain.Height()
-	return i.lacksPruned(own) || i.deps.Follower.HighestPeer() > own+i.deps.CheckpointEvery
+	return i.lacksPruned(own) || !i.cfg.PreferBlocks && i.deps.Follower.HighestPeer() > own+i.deps.CheckpointEvery
 }
 
 // lacksPruned reports whether another node has pruned blocks that follow the final height own.
@@ -271,18 +268,11 @@ func (i *Installer) setBusy(on bool) {
 
 // logProgress logs the progress of a transfer until ctx ends.
 func (i *Installer) logProgress(ctx context.Context) {
-	tick := time.NewTicker(progressEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-			p := i.deps.States.Progress()
-			i.deps.Logger.Info().Uint64("height", uint64(p.Height)).Float64("done", p.Done).Uint64("bytes", p.Bytes).
-				Uint64("pieces", p.Pieces).Uint64("known", p.Known).Float64("bytes_per_second", p.BytesPerSecond).
-				Dur("remaining", p.Remaining).Msg("sync: state on its way")
-		case <-ctx.Done():
-			return
-		}
+	for wait.Sleep(ctx, progressEvery) {
+		p := i.deps.States.Progress()
+		i.deps.Logger.Info().Uint64("height", uint64(p.Height)).Float64("done", p.Done).Uint64("bytes", p.Bytes).
+			Uint64("pieces", p.Pieces).Uint64("known", p.Known).Float64("bytes_per_second", p.BytesPerSecond).
+			Dur("remaining", p.Remaining).Msg("sync: state on its way")
 	}
 }
 
@@ -327,9 +317,7 @@ func (i *Installer) commitTerm(ctx context.Context, ref replication.Ref) (core.T
 		if best > 0 {
 			return best, nil
 		}
-		select {
-		case <-time.After(commitTermRetry):
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, commitTermRetry) {
 			return 0, fmt.Errorf("no member has a certificate of block %v", ref)
 		}
 	}

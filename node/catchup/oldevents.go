@@ -6,24 +6,21 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // OldEvents fetches the events of the blocks that an installed snapshot has skipped, the newest first. This node has
 // not executed these blocks, and when all machines have been replaced one after another, nobody else has. The state has
 // the hash of the newest events, and the events of each block have the hash of the previous events. So no member can
 // invent or omit events.
-type OldEvents struct{ Deps }
+type OldEvents struct {
+	Deps
+	source int // of the last good answer: each block is a request, and a dead member would delay every one
+}
 
 // Run fetches events while some are missing, until ctx ends.
 func (o *OldEvents) Run(ctx context.Context) {
-	timer := time.NewTimer(backfillCheck)
-	defer timer.Stop()
-	for {
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			return
-		}
+	for pause := backfillCheck; wait.Sleep(ctx, pause); {
 		bytes, err := o.step(ctx)
 		switch {
 		case ctx.Err() != nil:
@@ -31,12 +28,12 @@ func (o *OldEvents) Run(ctx context.Context) {
 		case err != nil:
 			o.Repairer.Report(err)
 			o.Logger.Debug().Err(err).Msg("fetch older events")
-		}
-		pause := backfillRetry
-		if bytes > 0 {
+			pause = backfillRetry
+		case bytes > 0:
 			pause = time.Duration(bytes) * time.Second / backfillRate
+		default:
+			pause = backfillCheck
 		}
-		timer.Reset(pause)
 	}
 }
 
@@ -61,12 +58,14 @@ func (o *OldEvents) step(ctx context.Context) (bytes int, err error) {
 	if want.IsZero() {
 		return 0, o.Store.PrependEvents(below, nil)
 	}
-	problem := errNoOlderEvents
-	for _, id := range o.Archive.EventSources() {
+	problem, sources := errNoOlderEvents, o.Archive.EventSources()
+	for i := range sources {
+		at := (o.source + i) % len(sources)
 		asking, cancel := context.WithTimeout(ctx, askTimeout)
-		e, err := o.Archive.EventsBelow(asking, id, below)
+		e, err := o.Archive.EventsBelow(asking, sources[at], below)
 		cancel()
 		if err == nil && e != nil && e.Height < below && e.Hash() == want {
+			o.source = at
 			return len(e.Encode()) + blockCost, o.Store.PrependEvents(below, e)
 		}
 		problem = errors.Join(problem, err)

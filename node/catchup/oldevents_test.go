@@ -12,6 +12,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/storetest"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 // A node that was set up again gets all events of the blocks that it has, even if another member answers wrongly.
@@ -54,7 +55,11 @@ func TestOldEvents(t *testing.T) {
 			return nil, nil
 		},
 	}
-	o := &OldEvents{Deps{Store: s, Chain: members, Archive: members}}
+	o := &OldEvents{Deps: Deps{Store: s, Chain: members, Archive: members, Retention: settings.Retention{Blocks: 51}}}
+	backfill := NewBackfill(o.Deps)
+	if backfill.check(); !backfill.Missing() {
+		t.Error("the others may be removed, although only they have the events")
+	}
 	if _, err := s.Events(95); !errors.Is(err, blockstore.ErrNoEvents) {
 		t.Fatalf("events before the test: %v", err)
 	}
@@ -78,7 +83,10 @@ func TestOldEvents(t *testing.T) {
 			t.Errorf("block %d: %+v %v, want %+v", h, e, err, want)
 		}
 	}
-	if want := 4 * 3; asked != want { // the last answer is below the blocks of this node
+	if backfill.check(); backfill.Missing() {
+		t.Error("something is missing at the end")
+	}
+	if want := 2 + 4; asked != want { // the last answer is below the blocks of this node
 		t.Errorf("%d questions, want %d", asked, want)
 	}
 }
@@ -92,6 +100,8 @@ type oldEvents struct {
 }
 
 func (o oldEvents) NewestEvents() (block.Height, block.Hash, error) { return 95, o.newest, nil }
+
+func (oldEvents) Height() block.Height { return 100 }
 
 func (oldEvents) EventSources() []string { return []string{"away", "liar", "good"} }
 

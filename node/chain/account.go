@@ -74,7 +74,12 @@ func (a *account) encode() []byte {
 	for _, h := range a.holdings {
 		size += 1 + len(h.asset) + 1 + AmountBytes
 	}
-	buf := make([]byte, 0, size)
+	return a.append(make([]byte, 0, size))
+}
+
+// append appends the stored form of an account to buf.
+func (a *account) append(buf []byte) []byte {
+	start := len(buf)
 	buf = append(buf, accountVersion)
 	buf = binary.BigEndian.AppendUint64(buf, a.nonce)
 	buf = binary.BigEndian.AppendUint16(buf, uint16(len(a.holdings)))
@@ -84,7 +89,7 @@ func (a *account) encode() []byte {
 		buf = h.amount.appendBytes(buf)
 	}
 	if a.keys != nil {
-		buf[0] = accountWithKeys
+		buf[start] = accountWithKeys
 		buf = append(buf, a.keys.encode()...)
 	}
 	return buf

@@ -2,6 +2,7 @@ package chain
 
 import (
 	"errors"
+	"math/big"
 
 	"github.com/holiman/uint256"
 )
@@ -80,6 +81,9 @@ func (a Amount) MulDiv(by, over uint64) (result Amount, ok bool) {
 
 // Bytes32 returns the amount as 32 big-endian bytes.
 func (a Amount) Bytes32() [AmountBytes]byte { return a.n.Bytes32() }
+
+// Big returns the amount as a new [big.Int].
+func (a Amount) Big() *big.Int { return a.n.ToBig() }
 
 // AmountFromBytes32 returns the amount that [Amount.Bytes32] encodes.
 func AmountFromBytes32(b [AmountBytes]byte) (a Amount) {

@@ -2,6 +2,7 @@ package chain
 
 import (
 	"bytes"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
@@ -9,7 +10,9 @@ import (
 
 // App is the application code of a chain in one version. It must be deterministic: the same calls on the same state
 // cause the same writes and the same success or failure on every machine. So it must not use a clock, randomness, I/O,
-// goroutines, or memory that outlives a call, and the order of a Go map must not reach a write.
+// goroutines, or memory that outlives a call, and the order of a Go map must not reach a write. Two dangers are less
+// known. time.Unix and time.UnixMilli return a time in the machine's zone, so its date and its text differ between
+// machines: use [Context.Time]. Floats are rounded differently on amd64 and arm64: use integers and [Amount.MulDiv].
 //
 // Methods may be called from several goroutines at once, each with its own [Context].
 //
@@ -18,7 +21,8 @@ import (
 // Execute end the leader's process: a stack overflow, lack of memory, concurrent use of a Go map, a panic on a
 // goroutine that the App started, and an endless loop that does not access the state. With the supervisor of the
 // command line, each node then rejects the transaction after its first such death. The same faults of Decode end every
-// process that receives the transaction.
+// process that receives the transaction. A node that has died in a dry run refuses all dry runs until its supervisor is
+// started again. An endless loop in a dry run holds up the later dry runs of that node, and nothing else.
 //
 // An App that consists of functions embeds [Handlers], which implement three of the methods. An App may also implement
 // [Querier] and [Migrator].
@@ -46,12 +50,18 @@ type Reader interface {
 	// Range calls fn for each of the App's entries with from <= key < to, in byte order, until fn returns false. Nil as
 	// to means no upper end. fn may keep key and value.
 	Range(from, to []byte, fn func(key, value []byte) bool) error
+	// RangeBack is Range in the opposite order: it begins with the greatest key below to.
+	RangeBack(from, to []byte, fn func(key, value []byte) bool) error
 	// Balance returns an account's balance of an asset, which is zero for an unknown account or asset.
 	Balance(of PublicKey, asset string) (Amount, error)
+	// Supply returns the total of an asset in all accounts, and false if the asset does not exist.
+	Supply(asset string) (total Amount, exists bool, err error)
 	// Height and TimeMs return the height and the time in Unix milliseconds of the block that is being executed.
 	// Outside of an execution they are those of the newest block in the state.
 	Height() block.Height
 	TimeMs() int64
+	// Time is TimeMs as a time in UTC.
+	Time() time.Time
 }
 
 var _ Reader = (*Context)(nil)
@@ -74,11 +84,14 @@ type Context struct {
 	app     string
 	tx      *Tx // nil outside of transactions
 	txIndex uint32
+	loads   *txLoads // nil outside the transactions of clients
 	height  block.Height
 	timeMs  int64
+	dueMs   int64 // see Due
 }
 
-// Sender returns the account that signed the transaction. In Genesis and Migrate it is zero.
+// Sender returns the account that signed the transaction. In Genesis and in migrations it is zero. In due work it is
+// the Sender of the call of [Context.At], and zero for [Every].
 func (c *Context) Sender() PublicKey {
 	if c.tx == nil {
 		return PublicKey{}
@@ -100,8 +113,11 @@ func (c *Context) Height() block.Height { return c.height }
 
 // TimeMs returns the time of the new block in Unix milliseconds. It is never below the parent's, and may be equal.
 // A minority of wrong clocks cannot move it ahead by more than 5 s. It can be behind, and it does not advance without
-// transactions. Rule T5 of raftify/PROTOCOL.md has the promise for deadlines.
+// transactions or due work. Rule T5 of raftify/PROTOCOL.md has the promise for deadlines.
 func (c *Context) TimeMs() int64 { return c.timeMs }
+
+// Time is [Context.TimeMs] as a time in UTC. Use it instead of time.UnixMilli, whose result is in the machine's zone.
+func (c *Context) Time() time.Time { return time.UnixMilli(c.timeMs).UTC() }
 
 // Get returns a copy of the App's value for key, and false if there is none. The App must return an error unchanged,
 // because it comes from the store.
@@ -117,13 +133,26 @@ func (c *Context) Get(key []byte) ([]byte, bool, error) {
 // entries: those behind the current key are visited as they are when Range gets there. Each entry counts as an access
 // to the state. The App must return an error unchanged, because it comes from the store.
 func (c *Context) Range(from, to []byte, fn func(key, value []byte) bool) error {
+	return c.walk(from, to, false, fn)
+}
+
+// RangeBack is [Context.Range] in the opposite order: it begins with the greatest key below to.
+func (c *Context) RangeBack(from, to []byte, fn func(key, value []byte) bool) error {
+	return c.walk(from, to, true, fn)
+}
+
+func (c *Context) walk(from, to []byte, back bool, fn func(key, value []byte) bool) error {
 	o, prefix := c.overlay, len(appKey(c.app, nil))
+	walk := o.walk
+	if back {
+		walk = o.walkBack
+	}
 	end := appKey(c.app, to)
 	if to == nil {
 		end[prefix-1]++ // behind all keys of the App
 	}
 	o.enter()
-	err := o.walk(appKey(c.app, from), end, func(key string, value []byte) bool {
+	err := walk(appKey(c.app, from), end, func(key string, value []byte) bool {
 		o.inContextCall = false // fn is the App's
 		o.access()
 		more := fn([]byte(key[prefix:]), append(make([]byte, 0, len(value)), value...))

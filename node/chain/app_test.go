@@ -80,7 +80,7 @@ func counterGenesis(ws []wallet) *Genesis {
 
 func appValue(t *testing.T, s *State, key string) string {
 	t.Helper()
-	v, ok, err := s.AppValue("counter", []byte(key))
+	v, ok, err := s.View("counter").Get([]byte(key))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -36,6 +36,7 @@ func (e *Executor) apply(parent *State, b *block.Block, how verification) (*Stat
 		return nil, fmt.Errorf("apply block %d: %w", h.Height, err)
 	}
 	r.genesis = genesis
+	r.loads.block = b
 	if h.Genesis != genesis {
 		return nil, fmt.Errorf("block %d: %w: genesis %s, expected %s", h.Height, ErrInvalidBlock, h.Genesis, genesis)
 	}
@@ -45,6 +46,7 @@ func (e *Executor) apply(parent *State, b *block.Block, how verification) (*Stat
 			return nil, fmt.Errorf("block %d: %w: transaction %d: %w", h.Height, ErrInvalidBlock, i, p.Fault)
 		}
 	}
+	r.overlay.reserve(len(txs))
 	refused := func(i int, fault *TxError) error {
 		return fmt.Errorf("%w: transaction %d: %w", ErrInvalidBlock, i, fault)
 	}

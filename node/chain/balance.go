@@ -26,13 +26,47 @@ func (c *Context) Balance(of PublicKey, asset string) (Amount, error) {
 	return cell.account.balance(asset), nil
 }
 
+// Supply returns the total of an asset in all accounts, and false if the asset does not exist. The App must return an
+// error unchanged, because it comes from the store.
+func (c *Context) Supply(asset string) (total Amount, exists bool, err error) {
+	c.overlay.enter()
+	cell, err := c.overlay.supply(asset)
+	c.overlay.inContextCall = false
+	if err != nil {
+		return Amount{}, false, err
+	}
+	return decodeSupply(cell.value), cell.value != nil, nil
+}
+
 // Transfer moves an amount from one account to another, which is created if necessary. A transfer of zero is valid and
 // changes nothing. The App must check that the sender may use the account from. Transfer returns [ErrUnsafeKey] for the
-// receiver, [ErrUnknownAsset], [ErrInsufficientFunds], [ErrTooManyAssets] or [ErrOverflow], and has no effect then. The
-// App must return any other error unchanged, because it comes from the store.
+// receiver, [ErrUnknownAsset], [ErrInsufficientFunds], [ErrTooManyAssets], [ErrOverflow] or
+// [ErrBridgeStopped], and has no effect then. The App must return any other error unchanged, because it comes from the
+// store.
+//
+// Transfer, PayFee, Mint and Burn emit an event if they change a balance, see [Movement]. A transaction has room for
+// about 10,000 of these. Beyond that they return [ErrBadEvent].
 func (c *Context) Transfer(from, to PublicKey, asset string, amount Amount) error {
+	return c.pay(EventTransfer, from, to, asset, amount)
+}
+
+// PayFee is Transfer with the event "fee", so that wallets and indexers can tell fees from payments.
+func (c *Context) PayFee(from, to PublicKey, asset string, amount Amount) error {
+	return c.pay(EventFee, from, to, asset, amount)
+}
+
+func (c *Context) pay(event string, from, to PublicKey, asset string, amount Amount) error {
+	if err := c.roomForMovement(); err != nil {
+		return err
+	}
 	c.overlay.enter()
-	err := c.overlay.transfer(from, to, asset, amount)
+	var err error
+	if c.tx != nil && c.dueMs == 0 { // due work and migrations cannot be sent again later
+		err = c.checkMoves(asset)
+	}
+	if err == nil {
+		err = c.transfer(event, from, to, asset, amount)
+	}
 	c.overlay.inContextCall = false
 	return err
 }
@@ -42,10 +76,13 @@ func (c *Context) Transfer(from, to PublicKey, asset string, amount Amount) erro
 // and has no effect then. An App cannot mint an asset of a bridge: [ErrBridgedAsset]. It must return any other error
 // unchanged, because it comes from the store.
 func (c *Context) Mint(to PublicKey, asset string, amount Amount) error {
+	if err := c.roomForMovement(); err != nil {
+		return err
+	}
 	c.overlay.enter()
 	err := ErrBridgedAsset
 	if !c.bridged(asset) {
-		err = c.overlay.mint(to, asset, amount)
+		err = c.mint(to, asset, amount)
 	}
 	c.overlay.inContextCall = false
 	return err
@@ -56,10 +93,13 @@ func (c *Context) Mint(to PublicKey, asset string, amount Amount) error {
 // asset of a bridge: [ErrBridgedAsset], see [Context.Withdraw]. It must return any other error unchanged, because it
 // comes from the store.
 func (c *Context) Burn(from PublicKey, asset string, amount Amount) error {
+	if err := c.roomForMovement(); err != nil {
+		return err
+	}
 	c.overlay.enter()
 	err := ErrBridgedAsset
 	if !c.bridged(asset) {
-		err = c.overlay.burn(from, asset, amount)
+		err = c.burn(from, asset, amount)
 	}
 	c.overlay.inContextCall = false
 	return err
@@ -85,7 +125,8 @@ func keyless(k PublicKey) bool {
 	return err != nil && block.SafeKey(k)
 }
 
-func (o *overlay) transfer(from, to PublicKey, asset string, amount Amount) error {
+func (c *Context) transfer(event string, from, to PublicKey, asset string, amount Amount) error {
+	o := c.overlay
 	if !block.SafeKey(to) {
 		return fmt.Errorf("the receiver is %w", ErrUnsafeKey)
 	}
@@ -114,10 +155,12 @@ func (o *overlay) transfer(from, to PublicKey, asset string, amount Amount) erro
 	}
 	o.change(payer).set(asset, left)
 	o.change(payee).set(asset, sum)
+	c.emitMovement(event, Movement{From: &from, To: &to, Asset: asset, Amount: amount})
 	return nil
 }
 
-func (o *overlay) mint(to PublicKey, asset string, amount Amount) error {
+func (c *Context) mint(to PublicKey, asset string, amount Amount) error {
+	o := c.overlay
 	if !validName(asset) {
 		return fmt.Errorf("asset %s: %w", quoted([]byte(asset)), ErrBadName)
 	}
@@ -140,6 +183,9 @@ func (o *overlay) mint(to PublicKey, asset string, amount Amount) error {
 	if err != nil {
 		return err
 	}
+	if !amount.IsZero() || supply.value == nil {
+		c.emitMovement(EventMint, Movement{To: &to, Asset: asset, Amount: amount})
+	}
 	o.write(supply, total.appendBytes(nil))
 	if !amount.IsZero() {
 		o.change(payee).set(asset, sum)
@@ -147,7 +193,8 @@ func (o *overlay) mint(to PublicKey, asset string, amount Amount) error {
 	return nil
 }
 
-func (o *overlay) burn(from PublicKey, asset string, amount Amount) error {
+func (c *Context) burn(from PublicKey, asset string, amount Amount) error {
+	o := c.overlay
 	supply, err := o.supply(asset)
 	if err != nil {
 		return err
@@ -167,6 +214,7 @@ func (o *overlay) burn(from PublicKey, asset string, amount Amount) error {
 	invariant(ok, "an account holds more %s than was issued", asset)
 	o.write(supply, total.appendBytes(nil))
 	o.change(payer).set(asset, left)
+	c.emitMovement(EventBurn, Movement{From: &from, Asset: asset, Amount: amount})
 	return nil
 }
 

@@ -95,7 +95,7 @@ func BenchmarkApply(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				if !seen {
-					e.verified = newVerifiedSet(verifiedGeneration)
+					e.verified = newVerifiedSet(rememberedSignatures)
 				}
 				if _, err := e.Apply(s, blk); err != nil {
 					b.Fatal(err)

@@ -22,9 +22,15 @@ type BridgeConfig struct {
 	Start    uint64         `json:"start"`
 	// PayGas is the gas that the receiver of a payment may use.
 	PayGas uint32 `json:"pay_gas"`
-	// FeeAccount receives the fees of withdrawals, and what the account of a deposit cannot receive.
+	// Delay is how many seconds new keys and payments above a limit wait, and the period of the limits. All bridges
+	// of a chain have the same one.
+	Delay uint32 `json:"delay,omitempty"`
+	// FeeAccount holds the fee of a withdrawal until the payer of the gas gets it. It also receives what the account of
+	// a deposit cannot receive.
 	FeeAccount PublicKey     `json:"fee_account"`
 	Assets     []BridgeAsset `json:"assets"`
+	// Moves are those to other contracts. A genesis file has none.
+	Moves []BridgeMove `json:"moves,omitempty"`
 }
 
 // BridgeAsset is an asset that exists on this chain as far as the contract of a bridge holds it.
@@ -36,6 +42,8 @@ type BridgeAsset struct {
 	// MinWithdraw is the smallest amount of a withdrawal, and Fee the part of each that goes to the fee account.
 	MinWithdraw Amount `json:"min_withdraw"`
 	Fee         Amount `json:"fee,omitzero"`
+	// Limit is how much the contract pays at once in a period of [BridgeConfig.Delay]. Zero means no limit.
+	Limit Amount `json:"limit,omitzero"`
 }
 
 // Bridge is a bridge after a block.
@@ -49,6 +57,7 @@ type Bridge struct {
 	NextWithdrawal uint64
 	// Version is the version of the contract's sets after the newest executed event.
 	Version uint64
+	BridgeTrouble
 }
 
 // The kinds of a [BridgeEvent].
@@ -75,9 +84,11 @@ type BridgeEvent struct {
 	Token   ethsig.Address
 	Amount  Amount
 
-	// Withdrawal is the id of a withdrawal. Paid is false if its receiver has refused the payment.
+	// Withdrawal is the id of a withdrawal. Paid is false if its receiver has refused the payment, or a group has
+	// stopped it. Payer has called the contract.
 	Withdrawal uint64
 	Paid       bool
+	Payer      ethsig.Address
 
 	// Version and Sets are the version and the hash of new sets, see [BridgeSets.Hash].
 	Version uint64
@@ -103,9 +114,10 @@ func (e BridgeEvent) MarshalJSON() ([]byte, error) {
 	case EventDone:
 		return json.Marshal(struct {
 			head
-			Withdrawal uint64 `json:"withdrawal"`
-			Paid       bool   `json:"paid"`
-		}{h, e.Withdrawal, e.Paid})
+			Withdrawal uint64         `json:"withdrawal"`
+			Paid       bool           `json:"paid"`
+			Payer      ethsig.Address `json:"payer"`
+		}{h, e.Withdrawal, e.Paid, e.Payer})
 	case EventConfigured:
 		return json.Marshal(struct {
 			head
@@ -121,23 +133,13 @@ func (e *BridgeEvent) Extend(history [32]byte) [32]byte {
 	var words []byte
 	switch e.Kind {
 	case EventDeposit:
-		amount := e.Amount.n.Bytes32()
-		words = abiWords(abiUint(1), e.Account, abiAddress(e.Token), amount)
+		words = abiWords(abiUint(1), e.Account, abiAddress(e.Token), e.Amount.Bytes32())
 	case EventDone:
-		paid := uint64(0)
-		if e.Paid {
-			paid = 1
-		}
-		words = abiWords(abiUint(2), abiUint(e.Withdrawal), abiUint(paid))
+		words = abiWords(abiUint(2), abiUint(e.Withdrawal), abiUint(uint64(boolByte(e.Paid))), abiAddress(e.Payer))
 	case EventConfigured:
 		words = abiWords(abiUint(3), abiUint(e.Version), e.Sets)
 	}
-	id := abiUint(e.ID)
-	d := sha256.New()
-	for _, part := range [][]byte{history[:], id[:], words} {
-		_, _ = d.Write(part) // never fails
-	}
-	return [32]byte(d.Sum(nil))
+	return sha256.Sum256(append(abiWords(history, abiUint(e.ID)), words...))
 }
 
 // abiUint, abiAddress and abiWords encode values for the contract: each as a word of 32 bytes.
@@ -162,31 +164,44 @@ func abiWords(words ...[32]byte) []byte {
 // BridgeSets holds the keys and the tokens of a bridge as its contract has them. The keys are sorted. The tokens are
 // those of all assets in the order of the genesis file, with the zero address for ether.
 type BridgeSets struct {
-	Processor                      ethsig.Address
-	ListenerQuorum, ApproverQuorum int
-	PayGas                         uint32
-	Listeners, Approvers, Tokens   []ethsig.Address
+	Processor      ethsig.Address   `json:"processor"`
+	ListenerQuorum int              `json:"listener_quorum"`
+	ApproverQuorum int              `json:"approver_quorum"`
+	PayGas         uint32           `json:"pay_gas"`
+	Delay          uint32           `json:"delay"`
+	Listeners      []ethsig.Address `json:"listeners"`
+	Approvers      []ethsig.Address `json:"approvers"`
+	Tokens         []ethsig.Address `json:"tokens"`
+	// Limits has the [BridgeAsset.Limit] of each token. Missing ones are zero.
+	Limits []Amount `json:"limits"`
 }
 
 // ABI returns the sets as the contract's functions take them: the bytes of a dynamic tuple, without the offset that
 // leads to it.
 func (s *BridgeSets) ABI() []byte {
-	const head = 7 // words before the lists
+	const head = 9 // words before the lists
 	at := uint64(32 * head)
 	words := [][32]byte{
 		abiAddress(s.Processor), abiUint(uint64(s.ListenerQuorum)), abiUint(uint64(s.ApproverQuorum)),
-		abiUint(uint64(s.PayGas)),
+		abiUint(uint64(s.PayGas)), abiUint(uint64(s.Delay)),
 	}
 	lists := [][]ethsig.Address{s.Listeners, s.Approvers, s.Tokens}
 	for _, list := range lists {
 		words = append(words, abiUint(at))
 		at += uint64(32 * (1 + len(list)))
 	}
+	words = append(words, abiUint(at))
 	for _, list := range lists {
 		words = append(words, abiUint(uint64(len(list))))
 		for _, a := range list {
 			words = append(words, abiAddress(a))
 		}
+	}
+	limits := make([]Amount, len(s.Tokens))
+	copy(limits, s.Limits)
+	words = append(words, abiUint(uint64(len(limits))))
+	for _, limit := range limits {
+		words = append(words, limit.Bytes32())
 	}
 	return abiWords(words...)
 }
@@ -207,11 +222,24 @@ type Withdrawal struct {
 	Token  ethsig.Address
 	To     ethsig.Address
 	Amount Amount
+	// Fee is for the payer of the gas.
+	Fee Amount
 	// Tx and Height are the transaction and the block that opened the withdrawal.
 	Tx     block.Hash
 	Height block.Height
 	// Approvals are sorted by approver. Some may be of approvers that have left their set.
 	Approvals []Approval
+	// Void is true if a resolution has revoked the withdrawal. Its order then pays nothing, so that the amount returns.
+	// Only the contract can end it, because somebody may have an earlier order (PROTOCOL B22).
+	Void bool
+}
+
+// payment returns the withdrawal as its order has it. A void one ends unpaid: the contract refuses its own Ether.
+func (w *Withdrawal) payment(b *BridgeConfig) *Withdrawal {
+	if !w.Void {
+		return w
+	}
+	return &Withdrawal{ID: w.ID, Account: w.Account, To: b.Contract, Void: true}
 }
 
 // Approval is an approver's signature of a withdrawal.
@@ -230,10 +258,12 @@ type PaymentOrder struct {
 // ConfigureOrder is what the contract needs to replace its sets.
 type ConfigureOrder struct {
 	// Version is the version that the sets will have.
-	Version uint64
-	Sets    BridgeSets
+	Version uint64     `json:"version"`
+	Sets    BridgeSets `json:"sets"`
+	// Successor is the contract that takes over with these sets, or zero.
+	Successor ethsig.Address `json:"successor,omitzero"`
 	// Signatures are those of two of the three groups of the version before, by ascending address.
-	Signatures []byte
+	Signatures []byte `json:"signatures"`
 }
 
 // EVMAccount returns the account of an Ethereum address on chains with a bridge: 12 zero bytes and the address.

@@ -34,3 +34,23 @@ func TestNegativeBridge(t *testing.T) {
 		t.Errorf("%s: refused without the rule: %v", FaultWallets, err)
 	}
 }
+
+func TestNegativeBridgeGuard(t *testing.T) {
+	for _, test := range []struct {
+		rule     Fault
+		scenario func(*guarded)
+		want     string
+	}{
+		{FaultWithdrawInPause, (*guarded).pauses, "a group: "},
+		{FaultPauseAgain, (*guarded).pauses, "the same group again: "},
+		{FaultKeysAtOnce, (*guarded).delayedKeys, "they wait"},
+		{FaultFeeStays, (*guarded).fees, "the payer has the old and the new fee"},
+		{FaultAnyFee, (*guarded).fees, "a user who expects the old fee: "},
+	} {
+		b := newGuarded(t)
+		b.e.Break(test.rule)
+		if test.scenario(b); len(b.wrong) == 0 || b.wrong[0] != test.want {
+			t.Errorf("%s: %q, want %q first", test.rule, b.wrong, test.want)
+		}
+	}
+}

@@ -50,13 +50,13 @@ func FuzzBridgeMessage(f *testing.F) {
 	b := newBridgeTest(f, bridgeGenesis())
 	user, listener := newEVMWallet(1), newEVMWallet(20)
 	b.attest(deposit(1, listener.pub, ethsig.Address{}, 100), deposit(2, user.pub, ethsig.Address{}, 100))
-	b.must(user, WithdrawMessage{"eth", ethsig.Address{1}, "ETH", NewAmount(20)})
+	b.must(user, withdrawal("eth", ethsig.Address{1}, "ETH", 20))
 	account, err := b.s.Account(listener.pub)
 	if err != nil {
 		f.Fatal(err)
 	}
 	for _, m := range []any{
-		WithdrawMessage{"eth", ethsig.Address{1}, "ETH", NewAmount(20)},
+		withdrawal("eth", ethsig.Address{1}, "ETH", 20),
 		AttestMessage{"eth", []BridgeEvent{
 			done(3, 1, false),
 			{ID: 4, Kind: EventConfigured, Version: 1},

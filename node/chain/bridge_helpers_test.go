@@ -166,13 +166,28 @@ func (t *bridgeTest) rotation(by evmWallet, version uint64, processor evmWallet,
 		t.Fatal(err)
 	}
 	for i := range bridges {
-		digest, err := t.s.RotateDigest(bridges[i].Name, &m)
-		if err != nil {
-			t.Fatal(err)
-		}
+		digest := m.Digest("test", &bridges[i].BridgeConfig)
 		m.Signatures = append(m.Signatures, RotateSignature{bridges[i].Name, by.key.Sign(digest)})
 	}
 	return m
+}
+
+// rotateVotes returns the keys of all votes in the state, also of voters that have left.
+func (t *bridgeTest) rotateVotes() (votes []*RotateMessage) {
+	t.Helper()
+	prefix := []byte(keyRotatePrefix)
+	if err := t.s.tree.Range(prefix, prefixEnd(prefix), func(_, value []byte) bool {
+		vote, _ := decodeRotation(value)
+		m, ok := decodeKeys(vote.keys)
+		if !ok {
+			t.Errorf("malformed vote %x", value)
+		}
+		votes = append(votes, m)
+		return true
+	}); err != nil {
+		t.Fatal(err)
+	}
+	return votes
 }
 
 func deposit(id uint64, account PublicKey, token ethsig.Address, amount uint64) BridgeEvent {
@@ -195,4 +210,8 @@ func (t *bridgeTest) eventTypes() string {
 		}
 	}
 	return text
+}
+
+func withdrawal(bridge string, to ethsig.Address, asset string, amount uint64) WithdrawMessage {
+	return WithdrawMessage{Bridge: bridge, To: to, Asset: asset, Amount: NewAmount(amount)}
 }

@@ -234,7 +234,7 @@ func (w *bridgeWorld) withdraw(user evmWallet, asset string, token ethsig.Addres
 		w.balance[user.pub][asset] -= amount
 		w.balance[feeAccount][asset] += fee
 		w.open[id] = Withdrawal{ID: id, Account: user.pub, Asset: asset, Token: token, Amount: NewAmount(amount - fee)}
-	}, WithdrawMessage{"eth", ethsig.Address{0xaa}, asset, NewAmount(amount)})
+	}, withdrawal("eth", ethsig.Address{0xaa}, asset, amount))
 }
 
 // attest has a listener vote for what it has not voted for yet. A lying one invents events, also ahead of the
@@ -431,7 +431,7 @@ func (w *bridgeWorld) compare() error {
 	}
 	if events := w.s.Events(); events != nil {
 		for _, e := range events.List {
-			var fields bridgeEventFields
+			var fields BridgeEventFields
 			if e.Type != "bridge.paid" && e.Type != "bridge.returned" {
 				continue
 			}
@@ -501,6 +501,9 @@ func (w *bridgeWorld) backed(b *Bridge, open map[string]uint64) error {
 // TestRandomBridge lets users, listeners (some of which lie), approvers, submitters and changes of keys run in random
 // order. At every height the chain, a naive model and the contract agree.
 func TestRandomBridge(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	ends, rotations := map[string]int{}, uint64(0)
 	for seed := range uint64(6) {
 		w := newBridgeWorld(t, seed, nil)

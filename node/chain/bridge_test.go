@@ -20,17 +20,17 @@ func TestBridge(t *testing.T) {
 	user, to := newEVMWallet(1), ethsig.Address{0xaa}
 	configured := BridgeEvent{ID: 1, At: 90, Kind: EventConfigured, Version: 1, Sets: [32]byte{9}}
 	b.attest(configured, deposit(2, user.pub, ethsig.Address{}, 100), deposit(3, user.pub, testToken, 7))
-	if got := b.eventTypes(); got != "bridge.deposit bridge.deposit " {
+	if got := b.eventTypes(); got != "mint bridge.deposit mint bridge.deposit " {
 		t.Errorf("events %q", got)
 	}
 	if eth, usdc := balance(t, b.s, user.pub, "ETH"), balance(t, b.s, user.pub, "USDC"); eth != "100" || usdc != "7" {
 		t.Fatalf("%s ETH, %s USDC", eth, usdc)
 	}
 
-	b.must(user, WithdrawMessage{"eth", to, "ETH", NewAmount(60)}, WithdrawMessage{"eth", to, "USDC", NewAmount(7)})
+	b.must(user, withdrawal("eth", to, "ETH", 60), withdrawal("eth", to, "USDC", 7))
 	first, second := b.withdrawal(1), b.withdrawal(2)
 	want := &Withdrawal{
-		ID: 1, Account: user.pub, Asset: "ETH", To: to, Amount: NewAmount(57), Tx: first.Tx,
+		ID: 1, Account: user.pub, Asset: "ETH", To: to, Amount: NewAmount(57), Fee: NewAmount(3), Tx: first.Tx,
 		Height: b.s.Height(),
 	}
 	if !reflect.DeepEqual(first, want) || first.Tx.IsZero() || second.Token != testToken {
@@ -67,7 +67,7 @@ func TestBridge(t *testing.T) {
 	}
 
 	b.attest(done(4, 2, false), done(5, 1, true))
-	if got := b.eventTypes(); got != "bridge.returned bridge.paid " {
+	if got := b.eventTypes(); got != "mint bridge.returned bridge.paid " {
 		t.Errorf("events %q", got)
 	}
 	if eth, usdc := balance(t, b.s, user.pub, "ETH"), balance(t, b.s, user.pub, "USDC"); eth != "40" || usdc != "7" {
@@ -95,13 +95,13 @@ func TestBridgeRejections(t *testing.T) {
 	user, to := newEVMWallet(1), ethsig.Address{0xaa}
 	listeners, approvers := newEVMWallets(20, 3), newEVMWallets(30, 3)
 	b.attest(deposit(1, user.pub, ethsig.Address{}, 100))
-	b.must(user, WithdrawMessage{"eth", to, "ETH", NewAmount(50)})
+	b.must(user, withdrawal("eth", to, "ETH", 50))
 	b.must(listeners[0], AttestMessage{"eth", []BridgeEvent{deposit(2, user.pub, ethsig.Address{}, 1)}})
 	if refused := b.approve(approvers[0], 1); refused != "" {
 		t.Fatal(refused)
 	}
 	withdraw := func(to ethsig.Address, asset string, amount uint64) WithdrawMessage {
-		return WithdrawMessage{"eth", to, asset, NewAmount(amount)}
+		return withdrawal("eth", to, asset, amount)
 	}
 	sets := func(quorum int) SignerSet { return signerSet(quorum, newEVMWallets(40, 2)...) }
 	next := b.rotation(approvers[0], 2, newEVMWallet(10), sets(1), signerSet(1, approvers...))
@@ -113,7 +113,7 @@ func TestBridgeRejections(t *testing.T) {
 		message any
 		want    string
 	}{
-		{user, WithdrawMessage{"x", to, "ETH", NewAmount(50)}, `no bridge "x"`},
+		{user, withdrawal("x", to, "ETH", 50), `no bridge "x"`},
 		{user, withdraw(to, NativeAsset, 50), "asset is not of this bridge"},
 		{user, withdraw(to, "ETH", 9), "below min_withdraw"},
 		{user, withdraw(ethsig.Address{}, "ETH", 10), "to the zero address or the contract"},
@@ -188,7 +188,7 @@ func TestWrongApproval(t *testing.T) {
 	b := newBridgeTest(t, bridgeGenesis())
 	user, approver := newEVMWallet(1), newEVMWallet(30)
 	b.attest(deposit(1, user.pub, ethsig.Address{}, 100))
-	w := WithdrawMessage{"eth", ethsig.Address{1}, "ETH", NewAmount(20)}
+	w := withdrawal("eth", ethsig.Address{1}, "ETH", 20)
 	b.must(user, w, w, w)
 	sign := func(id uint64) ApprovedWithdrawal {
 		return ApprovedWithdrawal{id, approver.key.Sign(b.s.WithdrawalDigest(b.bridge(), b.withdrawal(id)))}
@@ -287,13 +287,15 @@ func TestLyingListener(t *testing.T) {
 func TestDepositsThatNobodyCanHave(t *testing.T) {
 	b := newBridgeTest(t, bridgeGenesis())
 	b.attest(deposit(1, PublicKey{0: 1}, ethsig.Address{}, 5), deposit(2, feeAccount, ethsig.Address{1}, 6))
-	if got := b.eventTypes(); got != "bridge.deposit bridge.surplus " || balance(t, b.s, feeAccount, "ETH") != "5" {
+	if got := b.eventTypes(); got != "mint bridge.deposit bridge.surplus " ||
+		balance(t, b.s, feeAccount, "ETH") != "5" {
 		t.Errorf("events %q, the fee account has %s", got, balance(t, b.s, feeAccount, "ETH"))
 	}
 	most, _ := ParseAmount("115792089237316195423570985008687907853269984665640564039457584007913129639935")
 	b.attest(BridgeEvent{ID: 3, Kind: EventDeposit, Account: feeAccount, Amount: most},
 		deposit(4, feeAccount, ethsig.Address{}, 1))
-	if got := b.eventTypes(); got != "bridge.surplus bridge.deposit " || balance(t, b.s, feeAccount, "ETH") != "6" {
+	if got := b.eventTypes(); got != "bridge.surplus mint bridge.deposit " ||
+		balance(t, b.s, feeAccount, "ETH") != "6" {
 		t.Errorf("events %q, the fee account has %s", got, balance(t, b.s, feeAccount, "ETH"))
 	}
 }
@@ -338,7 +340,7 @@ func TestAppOnABridge(t *testing.T) {
 		}
 		b.must(user, message(typ, "points", 1))
 	}
-	b.must(user, message("leave", "ETH", 50), WithdrawMessage{"eth", ethsig.Address{8}, "ETH", NewAmount(20)})
+	b.must(user, message("leave", "ETH", 50), withdrawal("eth", ethsig.Address{8}, "ETH", 20))
 	if w := b.withdrawal(1); w == nil || w.To != (ethsig.Address{9}) || w.Amount != NewAmount(47) ||
 		b.withdrawal(2) == nil {
 		t.Errorf("withdrawal %+v", w)
@@ -358,10 +360,10 @@ func TestFullFeeAccount(t *testing.T) {
 	b := newBridgeTest(t, g)
 	user := newEVMWallet(1)
 	b.attest(deposit(1, user.pub, ethsig.Address{}, 50), deposit(2, feeAccount, ethsig.Address{}, 50))
-	if got := b.eventTypes(); got != "bridge.deposit bridge.surplus " {
+	if got := b.eventTypes(); got != "mint bridge.deposit bridge.surplus " {
 		t.Errorf("events %q", got)
 	}
-	b.must(user, WithdrawMessage{"eth", ethsig.Address{8}, "ETH", NewAmount(20)})
+	b.must(user, withdrawal("eth", ethsig.Address{8}, "ETH", 20))
 	if w := b.withdrawal(1); w.Amount != NewAmount(20) {
 		t.Errorf("withdrawal %+v", w)
 	}
@@ -373,7 +375,7 @@ func TestRotate(t *testing.T) {
 	b := newBridgeTest(t, bridgeGenesis())
 	listeners, approvers, user := newEVMWallets(20, 3), newEVMWallets(30, 3), newEVMWallet(1)
 	b.attest(deposit(1, user.pub, ethsig.Address{}, 100))
-	b.must(user, WithdrawMessage{"eth", ethsig.Address{8}, "ETH", NewAmount(20)})
+	b.must(user, withdrawal("eth", ethsig.Address{8}, "ETH", 20))
 	for _, a := range approvers[:2] {
 		if refused := b.approve(a, 1); refused != "" {
 			t.Fatal(refused)
@@ -391,21 +393,21 @@ func TestRotate(t *testing.T) {
 	vote(listeners[0])
 	vote(approvers[0])
 	vote(approvers[1]) // one group
-	if votes, err := b.s.RotateVotes(); err != nil || len(votes) != 3 ||
-		votes[0].Message.Processor != newEVMWallet(60).pub || b.s.BridgeVersion() != 1 {
-		t.Fatalf("votes %+v, %v", votes, err)
+	if votes := b.rotateVotes(); len(votes) != 3 || votes[0].Processor != newEVMWallet(60).pub ||
+		b.s.BridgeVersion() != 1 {
+		t.Fatalf("votes %+v", votes)
 	}
 	vote(newEVMWallet(10)) // the processor is the second group
-	if got := b.eventTypes(); b.s.BridgeVersion() != 2 || got != "bridge.rotated bridge.deposit " {
+	if got := b.eventTypes(); b.s.BridgeVersion() != 2 || got != "bridge.rotated mint bridge.deposit " {
 		t.Fatalf("version %d, events %q", b.s.BridgeVersion(), got) // one vote is a quorum of the new listeners
 	}
-	if votes, err := b.s.RotateVotes(); err != nil || len(votes) != 0 {
-		t.Errorf("votes %+v, %v", votes, err)
+	if votes := b.rotateVotes(); len(votes) != 0 {
+		t.Errorf("votes %+v", votes)
 	}
-	sets, err := b.s.BridgeSets("eth")
-	if err != nil || sets.Processor != newEVMWallet(60).key.Address() || sets.ListenerQuorum != 1 ||
+	sets := b.s.BridgeSets(b.bridge())
+	if sets.Processor != newEVMWallet(60).key.Address() || sets.ListenerQuorum != 1 ||
 		len(sets.Approvers) != 2 || !slices.Equal(sets.Tokens, []ethsig.Address{{}, testToken}) {
-		t.Errorf("sets %+v, %v", sets, err)
+		t.Errorf("sets %+v", sets)
 	}
 
 	if _, ready := b.s.PaymentOrder(b.bridge(), b.withdrawal(1), newEVMWallet(60).key); ready {
@@ -466,13 +468,13 @@ func TestRotateVotesStay(t *testing.T) {
 			t.Fatal(refused)
 		}
 	}
-	if sets, err := b.s.BridgeSets("eth"); err != nil || b.s.BridgeVersion() != 2 ||
+	if sets := b.s.BridgeSets(b.bridge()); b.s.BridgeVersion() != 2 ||
 		sets.Processor != newEVMWallet(61).key.Address() {
-		t.Errorf("version %d, %+v, %v: the contract accepts the keys, and the chain does not have them",
-			b.s.BridgeVersion(), sets, err)
+		t.Errorf("version %d, %+v: the contract accepts the keys, and the chain does not have them",
+			b.s.BridgeVersion(), sets)
 	}
-	if votes, err := b.s.RotateVotes(); err != nil || len(votes) != 0 {
-		t.Errorf("votes %+v, %v", votes, err)
+	if votes := b.rotateVotes(); len(votes) != 0 {
+		t.Errorf("votes %+v", votes)
 	}
 }
 

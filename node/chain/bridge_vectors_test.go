@@ -33,6 +33,7 @@ func TestBridgeVectors(t *testing.T) {
 		deposit(2, user.pub, ethsig.Address{}, 1_000_000),
 		deposit(3, newWallet(0).pub, testToken, 7), done(4, 1, true), done(5, 2, false),
 	}
+	events[3].Payer, events[4].Payer = deployer, deployer
 	var history [32]byte
 	var histories []hexBytes
 	for i := range events {
@@ -40,7 +41,7 @@ func TestBridgeVectors(t *testing.T) {
 		histories = append(histories, bytes.Clone(history[:]))
 	}
 	b.attest(events[:3]...)
-	b.must(user, WithdrawMessage{"eth", ethsig.Address{0xaa, 0xbb}, "ETH", NewAmount(500_003)})
+	b.must(user, withdrawal("eth", ethsig.Address{0xaa, 0xbb}, "ETH", 500_003))
 	for _, a := range newEVMWallets(30, 2) {
 		if refused := b.approve(a, 1); refused != "" {
 			t.Fatal(refused)
@@ -56,10 +57,7 @@ func TestBridgeVectors(t *testing.T) {
 			signerSet(2, newEVMWallets(50, 2)...))
 	}
 	message := next(user)
-	rotate, err := b.s.RotateDigest("eth", &message)
-	if err != nil {
-		t.Fatal(err)
-	}
+	rotate := message.Digest(b.s.params.chainID, &b.bridge().BridgeConfig)
 	for _, k := range append(newEVMWallets(30, 2), newEVMWallet(10)) {
 		b.must(k, next(k))
 	}

@@ -9,16 +9,12 @@ import (
 
 // execute counts the votes for the events that are not executed yet (PROTOCOL B3).
 func (m *AttestMessage) execute(r *execution, ctx *Context) error {
-	now, err := r.params()
+	now, b, err := r.bridge(m.Bridge)
 	if err != nil {
 		return err
 	}
-	b := findBridge(now.bridges, m.Bridge)
 	listener, _ := ctx.tx.sender.EVMAddress()
-	switch {
-	case b == nil:
-		return noBridge(m.Bridge)
-	case !now.listeners.hasAddress(listener):
+	if !now.listeners.hasAddress(listener) {
 		return errors.New("not a listener")
 	}
 	p, err := r.overlay.bridgeProgress(b)
@@ -98,6 +94,9 @@ func (ex *execution) executeBridgeEvents(ctx *Context, b *BridgeConfig, now *par
 	if err != nil {
 		return err
 	}
+	if t, err := ex.overlay.trouble(b); err != nil || t.Diverged { // the history stands still for those who resolve it
+		return err
+	}
 	before := p.events
 	for {
 		key := bridgeItemKey(b.Name, bridgeEvents, p.events+1)
@@ -106,33 +105,32 @@ func (ex *execution) executeBridgeEvents(ctx *Context, b *BridgeConfig, now *par
 			return err
 		}
 		i := slices.IndexFunc(variants, func(v eventVariant) bool { return ex.elected(&v, &now.listeners) })
-		if i < 0 {
+		waits := i < 0
+		if !waits {
+			if waits, err = ex.awaitsChange(b, &variants[i].event); err != nil {
+				return err
+			}
+		}
+		if waits {
 			if p.events == before {
 				return nil
 			}
 			return ex.overlay.set(bridgeKey(b.Name), p.encode())
 		}
-		e := &variants[i].event
-		p.events = e.ID
-		p.at = e.At
-		p.history = e.Extend(p.history)
 		if err := ex.overlay.set(key, nil); err != nil {
 			return err
 		}
-		if err := ex.executeBridgeEvent(ctx, b, p, e); err != nil {
+		if err := ex.recordOutvoted(b, variants, i); err != nil {
+			return err
+		}
+		if err := ex.executeAndRecord(ctx, b, p, &variants[i]); err != nil {
 			return err
 		}
 	}
 }
 
 func (ex *execution) elected(v *eventVariant, listeners *SignerSet) bool {
-	votes := 0
-	for _, a := range v.voters {
-		if listeners.hasAddress(a) {
-			votes++
-		}
-	}
-	return votes >= listeners.Quorum
+	return listeners.hasQuorum(v.voters)
 }
 
 // executeBridgeEvent applies an event. Only an error of the store stops it: whatever the event contains, the events
@@ -140,7 +138,7 @@ func (ex *execution) elected(v *eventVariant, listeners *SignerSet) bool {
 func (ex *execution) executeBridgeEvent(ctx *Context, b *BridgeConfig, p *bridgeProgress, e *BridgeEvent) error {
 	switch e.Kind {
 	case EventDeposit:
-		fields := bridgeEventFields{Bridge: b.Name, ID: e.ID, Account: e.Account, Amount: e.Amount}
+		fields := BridgeEventFields{Bridge: b.Name, ID: e.ID, Account: e.Account, Amount: e.Amount}
 		if asset := b.token(e.Token); asset != nil {
 			fields.Asset = asset.Asset
 		}
@@ -156,33 +154,52 @@ func (ex *execution) executeBridgeEvent(ctx *Context, b *BridgeConfig, p *bridge
 		if err := ex.overlay.set(bridgeItemKey(b.Name, bridgeWithdrawals, w.ID), nil); err != nil {
 			return err
 		}
+		if err := ex.forwardFee(ctx, b, w, e.Payer); err != nil {
+			return err
+		}
+		if err := ex.recordEnd(b, e); err != nil {
+			return err
+		}
 		if e.Paid {
 			ctx.emitOwn(EventBridgePaid, w.eventFields(b))
 			return nil
 		}
 		return ex.credit(ctx, b, EventBridgeReturned, w.eventFields(b), w.Token)
 	case EventConfigured:
-		p.version = e.Version
+		// Only an invented event has a lower version. It must not undo a move, which rewrites all open withdrawals.
+		p.version = max(p.version, e.Version)
+		p.sets = e.Sets
+		if err := ctx.confirmResolution(b, p); err != nil {
+			return err
+		}
 		return ex.overlay.set(bridgeItemKey(b.Name, bridgeRotations, e.Version), nil)
 	}
 	panic("chain: unknown event of a bridge: " + e.Kind)
 }
 
+// maxCreditBits bounds a deposit, so that the sum of all deposits fits an [Amount]. Otherwise lying listeners could
+// invent more than a resolution can count. A withdrawal can be larger, and returns in full.
+const maxCreditBits = 192
+
 // credit creates an amount in the account of an event, or else in the fee account: anybody can fill an account with
 // other assets, or deposit to a key that is no account. An amount that neither can receive stays in the contract as a
 // surplus.
-func (ex *execution) credit(ctx *Context, b *BridgeConfig, typ string, fields bridgeEventFields,
+func (ex *execution) credit(ctx *Context, b *BridgeConfig, typ string, fields BridgeEventFields,
 	token ethsig.Address,
 ) error {
 	for _, to := range []PublicKey{fields.Account, b.FeeAccount} {
-		err := ex.overlay.mint(to, fields.Asset, fields.Amount) // a token that is not of this bridge has no name
+		if typ == EventBridgeDeposit && fields.Amount.n.BitLen() > maxCreditBits {
+			break
+		}
+		err := ctx.mint(to, fields.Asset, fields.Amount) // a token that is not of this bridge has no name
 		if ex.overlay.err != nil {
 			return ex.overlay.err
 		}
 		if err == nil {
 			fields.Account = to
 			ctx.emitOwn(typ, fields)
-			return nil
+			ex.credited = to
+			return ctx.repay(b, claim{to, fields.Asset, fields.Amount})
 		}
 	}
 	fields.Token = &token

@@ -20,6 +20,7 @@ func (b *BridgeConfig) digest(chainID, structType string, words ...[32]byte) [32
 }
 
 func (b *BridgeConfig) withdrawalDigest(chainID string, w *Withdrawal) [32]byte {
+	w = w.payment(b)
 	return b.digest(chainID, "Withdraw(uint64 id,address token,address to,uint256 amount)",
 		abiUint(w.ID), abiAddress(w.Token), abiAddress(w.To), w.Amount.n.Bytes32())
 }
@@ -60,15 +61,5 @@ func (s *State) PaymentOrder(b *Bridge, w *Withdrawal, processor PaymentSigner) 
 	}
 	own := processor.Sign(s.WithdrawalDigest(b, w))
 	copy(signatures, own[:])
-	return &PaymentOrder{Withdrawal: *w, Signatures: signatures}, true
-}
-
-// RotateDigest returns the EIP-712 digest that a [RotateMessage] needs a signature of for a bridge, or [ErrNoBridge].
-func (s *State) RotateDigest(bridge string, m *RotateMessage) ([32]byte, error) {
-	b, err := s.bridgeConfig(bridge)
-	if err != nil {
-		return [32]byte{}, err
-	}
-	sets := b.sets(m.Processor, &m.Listeners, &m.Approvers)
-	return b.configureDigest(s.params.chainID, m.Version, &sets), nil
+	return &PaymentOrder{Withdrawal: *w.payment(&b.BridgeConfig), Signatures: signatures}, true
 }

@@ -13,11 +13,15 @@ import (
 const (
 	maxBridges      = 16
 	maxBridgeAssets = 32
+	// maxBridgeMoves bounds the moves of a bridge. The largest section then fills half of an entry of the state.
+	maxBridgeMoves = 128
 	// maxBridgeKeys bounds the listeners and approvers together. The contract stores them and the tokens in one
 	// transaction, whose gas is limited (EIP-7825). TestLargestSets in scripts/evmtest measures it.
 	maxBridgeKeys = 100
 	// maxPayGas leaves enough gas of a transaction for the signatures.
 	maxPayGas = 10_000_000
+	// maxDelay is 30 days. A longer one is more likely a mistake, and would lock keys and payments.
+	maxDelay = 30 * 24 * 60 * 60
 )
 
 var validBridgeName = regexp.MustCompile(`^[a-z][a-z0-9-]{0,15}$`)
@@ -46,6 +50,15 @@ func (g *Genesis) validateBridges(report func(format string, args ...any)) {
 		}
 		return
 	}
+	for i := range g.Bridges {
+		if len(g.Bridges[i].Moves) > 0 {
+			report("bridges[%d]: moves are set by the chain", i)
+		}
+	}
+	g.validateBridgeList(report)
+}
+
+func (g *Genesis) validateBridgeList(report func(format string, args ...any)) {
 	if len(g.Bridges) > maxBridges {
 		report("bridges: %d, at most %d", len(g.Bridges), maxBridges)
 	}
@@ -75,6 +88,9 @@ func (g *Genesis) validateBridges(report func(format string, args ...any)) {
 				bad("%s: is zero", f.field)
 			}
 		}
+		if b.Delay > maxDelay || b.Delay != g.Bridges[0].Delay {
+			bad("delay: %d, at most %d and the same for all bridges, which share their keys", b.Delay, maxDelay)
+		}
 		if b.PayGas > maxPayGas {
 			bad("pay_gas: %d, at most %d", b.PayGas, maxPayGas)
 		}
@@ -100,6 +116,9 @@ func (g *Genesis) validateBridges(report func(format string, args ...any)) {
 			taken[a.Asset] = "appears twice"
 			if slices.ContainsFunc(b.Assets[:j], func(o BridgeAsset) bool { return o.Token == a.Token }) {
 				bad("assets[%d].token: %s appears twice", j, a.Token)
+			}
+			if !a.Limit.IsZero() && b.Delay == 0 {
+				bad("assets[%d].limit: needs a delay above 0", j)
 			}
 			if a.Fee.Cmp(a.MinWithdraw) >= 0 {
 				bad("assets[%d].fee: %s is not below min_withdraw, %s", j, a.Fee, a.MinWithdraw)
@@ -181,12 +200,13 @@ func (b *BridgeConfig) sets(processor PublicKey, listeners, approvers *SignerSet
 		return list
 	}
 	s := BridgeSets{
-		ListenerQuorum: listeners.Quorum, ApproverQuorum: approvers.Quorum, PayGas: b.PayGas,
+		ListenerQuorum: listeners.Quorum, ApproverQuorum: approvers.Quorum, PayGas: b.PayGas, Delay: b.Delay,
 		Listeners: addresses(listeners), Approvers: addresses(approvers),
 	}
 	s.Processor, _ = processor.EVMAddress()
 	for _, a := range b.Assets {
 		s.Tokens = append(s.Tokens, a.Token)
+		s.Limits = append(s.Limits, a.Limit)
 	}
 	return s
 }

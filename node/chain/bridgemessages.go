@@ -27,6 +27,8 @@ type WithdrawMessage struct {
 	To     ethsig.Address `json:"to"`
 	Asset  string         `json:"asset"`
 	Amount Amount         `json:"amount"`
+	// MinReceived rejects the message if the fee leaves less of the amount: the fee may have changed (PROTOCOL B19).
+	MinReceived Amount `json:"min_received,omitzero"`
 }
 
 // AttestMessage is the vote of a listener for 1 to 256 events whose ids have no gap.
@@ -55,70 +57,58 @@ type RotateMessage struct {
 	Processor PublicKey `json:"processor"`
 	Listeners SignerSet `json:"listeners"`
 	Approvers SignerSet `json:"approvers"`
+	// Change is nil if only keys change.
+	Change *BridgeChange `json:"change,omitempty"`
 	// Signatures has one for each bridge, in the order of the genesis file.
 	Signatures []RotateSignature `json:"signatures"`
 }
 
-// RotateSignature has the signature of [State.RotateDigest].
+// RotateSignature has the signature of [RotateMessage.Digest].
 type RotateSignature struct {
 	Bridge    string          `json:"bridge"`
 	Signature block.Signature `json:"signature"`
 }
 
+// marshalMessage returns the JSON of a struct with at least one field, after a first field "type".
+func marshalMessage(typ string, fields any) ([]byte, error) {
+	text, err := json.Marshal(fields)
+	if err != nil {
+		return nil, err
+	}
+	return append([]byte(`{"type":"`+typ+`",`), text[1:]...), nil
+}
+
 // MarshalJSON returns the message.
 func (m WithdrawMessage) MarshalJSON() ([]byte, error) {
 	type fields WithdrawMessage // a type without this method
-	return json.Marshal(struct {
-		Type string `json:"type"`
-		fields
-	}{withdrawType, fields(m)})
+	return marshalMessage(withdrawType, fields(m))
 }
 
 // MarshalJSON returns the message.
 func (m AttestMessage) MarshalJSON() ([]byte, error) {
 	type fields AttestMessage
-	return json.Marshal(struct {
-		Type string `json:"type"`
-		fields
-	}{attestType, fields(m)})
+	return marshalMessage(attestType, fields(m))
 }
 
 // MarshalJSON returns the message.
 func (m ApproveMessage) MarshalJSON() ([]byte, error) {
 	type fields ApproveMessage
-	return json.Marshal(struct {
-		Type string `json:"type"`
-		fields
-	}{approveType, fields(m)})
+	return marshalMessage(approveType, fields(m))
 }
 
 // MarshalJSON returns the message.
 func (m RotateMessage) MarshalJSON() ([]byte, error) {
 	type fields RotateMessage
-	return json.Marshal(struct {
-		Type string `json:"type"`
-		fields
-	}{rotateType, fields(m)})
-}
-
-func decodeWithdraw(f *Fields) (ownMessage, error) {
-	m, err := ReadFields[withdrawFields](f)
-	return (*WithdrawMessage)(&m), err
+	return marshalMessage(rotateType, fields(m))
 }
 
 func decodeApprove(f *Fields) (ownMessage, error) {
-	m, err := ReadFields[approveFields](f)
+	m, err := ReadFields[ApproveMessage](f)
 	if n := len(m.Withdrawals); err == nil && (n < 1 || n > maxBridgeItems) {
 		err = fmt.Errorf("%d withdrawals, at least 1 and at most %d", n, maxBridgeItems)
 	}
-	return (*ApproveMessage)(&m), err
+	return &m, err
 }
-
-// Types without methods, for ReadFields.
-type (
-	withdrawFields WithdrawMessage
-	approveFields  ApproveMessage
-)
 
 func decodeAttest(f *Fields) (ownMessage, error) {
 	m := &AttestMessage{Bridge: f.String("bridge")}
@@ -154,6 +144,7 @@ func readBridgeEvent(f *Fields) (BridgeEvent, error) {
 		f.text("amount", &e.Amount)
 	case EventDone:
 		e.Withdrawal, e.Paid = f.Uint64("withdrawal"), f.Bool("paid")
+		f.text("payer", &e.Payer)
 	case EventConfigured:
 		e.Version = f.Uint64("version")
 		f.text("sets", (*block.Hash)(&e.Sets))
@@ -180,7 +171,15 @@ func decodeRotate(f *Fields) (ownMessage, error) {
 	listeners := f.Object("listeners")
 	approvers := f.Object("approvers")
 	signatures := f.Objects("signatures")
+	var change *Fields
+	if f.Has("change") {
+		change = f.Object("change")
+	}
 	err := f.Err()
+	if err == nil && change != nil {
+		m.Change = &BridgeChange{}
+		*m.Change, err = ReadFields[BridgeChange](change)
+	}
 	if err == nil {
 		m.Listeners, err = readSigners(listeners)
 	}

@@ -3,6 +3,7 @@ package chain
 import (
 	"bytes"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,8 +11,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 )
 
-// rotation is the content of a rotate message in the state: the new keys, and a signature for each bridge. A vote has
-// those of one key. The order for a contract has one signature of each key that voted.
+// rotation is a vote in the state: the new keys, and the voter's signature for each bridge.
 type rotation struct {
 	keys       []byte // see encodeKeys
 	signatures []byte
@@ -22,6 +22,11 @@ func (m *RotateMessage) encodeKeys() []byte {
 	for _, s := range []*SignerSet{&m.Listeners, &m.Approvers} {
 		set := s.encode()
 		buf = append(binary.BigEndian.AppendUint32(buf, uint32(len(set))), set...)
+	}
+	if m.Change != nil {
+		text, err := compactJSON(m.Change)
+		invariant(err == nil, "encode a change of the bridges: %v", err)
+		buf = append(buf, text...)
 	}
 	return buf
 }
@@ -58,10 +63,14 @@ func decodeKeys(data []byte) (*RotateMessage, bool) {
 			return nil, false
 		}
 	}
-	return m, !r.bad && len(r.data) == 0
+	if len(r.data) > 0 && json.Unmarshal(r.data, &m.Change) != nil {
+		return nil, false
+	}
+	return m, !r.bad && bytes.Equal(m.encodeKeys(), data)
 }
 
-// maxRotateVotes is how many different keys a validator can vote for, until one of them takes effect.
+// maxRotateVotes is how many different keys a validator can vote for, until one of them takes effect. A vote for
+// the present keys is possible besides.
 const maxRotateVotes = 8
 
 // rotateKey returns the key of a validator's vote n, from 0 on.
@@ -71,7 +80,7 @@ func rotateKey(voter PublicKey, n int) []byte {
 
 // rotateVotes returns the votes of a validator for new keys, from the first one on.
 func rotateVotes(get func(key []byte) ([]byte, bool, error), voter PublicKey) (votes []rotation, err error) {
-	for n := range maxRotateVotes {
+	for n := range maxRotateVotes + 1 {
 		data, ok, err := get(rotateKey(voter, n))
 		if err != nil {
 			return nil, fmt.Errorf("read votes for new keys: %w", err)
@@ -101,9 +110,8 @@ func (m *RotateMessage) execute(r *execution, ctx *Context) error {
 	if err != nil {
 		return err
 	}
-	groups := now.groups()
 	sender := ctx.tx.sender
-	if !slices.ContainsFunc(groups[:], func(g *SignerSet) bool { return slices.Contains(g.PublicKeys, sender) }) {
+	if now.groupOf(sender) < 0 {
 		return errors.New("not a validator")
 	}
 	if m.Version != now.bridgeVersion+1 {
@@ -112,25 +120,31 @@ func (m *RotateMessage) execute(r *execution, ctx *Context) error {
 	if problem := m.problem(now.bridges); problem != "" {
 		return fmt.Errorf("bad sets (as in genesis): %s", problem)
 	}
+	if err := r.checkChange(m, now); err != nil {
+		return err
+	}
 	own := rotation{keys: m.encodeKeys()}
+	takesBack := bytes.Equal(own.keys, now.encodeKeys())
+	if err := r.checkPendingKeys(ctx, own.keys, takesBack); err != nil {
+		return err
+	}
 	earlier, err := rotateVotes(r.overlay.get, sender)
 	switch {
 	case err != nil:
 		return r.overlay.fail(err)
 	case slices.ContainsFunc(earlier, func(v rotation) bool { return bytes.Equal(v.keys, own.keys) }):
 		return errNothingNew
-	case len(earlier) == maxRotateVotes:
+	case len(earlier) >= maxRotateVotes && !takesBack:
 		return fmt.Errorf("voted for %d other keys already", maxRotateVotes)
 	}
 	address, _ := sender.EVMAddress()
 	for i := range now.bridges {
 		b := &now.bridges[i]
-		sets := b.sets(m.Processor, &m.Listeners, &m.Approvers)
 		ok := i < len(m.Signatures) && m.Signatures[i].Bridge == b.Name
 		if ok {
 			r.overlay.chargeSignature()
 			var by ethsig.Address
-			by, ok = ethsig.Recover(b.configureDigest(now.chainID, m.Version, &sets), m.Signatures[i].Signature)
+			by, ok = ethsig.Recover(m.Digest(now.chainID, b), m.Signatures[i].Signature)
 			ok = ok && by == address
 		}
 		if !ok {
@@ -144,11 +158,17 @@ func (m *RotateMessage) execute(r *execution, ctx *Context) error {
 	if err := r.overlay.set(rotateKey(sender, len(earlier)), own.encode()); err != nil {
 		return err
 	}
-	voters, agree, err := r.rotateVoters(groups, own.keys)
+	voters, agree, err := r.rotateVoters(now.groups(), own.keys)
 	if err != nil || agree < 2 {
 		return err
 	}
-	return r.rotate(ctx, m, now, own.keys, voters)
+	if err := errors.Join(r.orderKeys(m, now, voters), r.reserveAssets(m)); err != nil {
+		return err
+	}
+	if now.bridges[0].Delay > 0 && !takesBack {
+		return r.announceKeys(ctx, m, now.bridges[0].Delay)
+	}
+	return r.rotate(ctx, m, now)
 }
 
 // problem returns why a genesis file would refuse the keys, "" if it would not.
@@ -190,30 +210,30 @@ func (ex *execution) rotateVoters(groups [3]*SignerSet, keys []byte) (votes []ro
 	return votes, agree, nil
 }
 
-// rotate replaces the keys. The state keeps an order for each contract until that has the new sets too.
-func (ex *execution) rotate(ctx *Context, m *RotateMessage, old *params, keys []byte, votes []rotateVote) error {
+// orderKeys stores an order for each contract. The state keeps it until the contract has the new sets.
+func (ex *execution) orderKeys(m *RotateMessage, old *params, votes []rotateVote) error {
 	for i := range old.bridges {
-		order := rotation{keys: keys}
+		order := m.Order(&old.bridges[i])
 		for _, v := range votes {
-			order.signatures = append(order.signatures,
+			order.Signatures = append(order.Signatures,
 				v.signatures[i*ethsig.SignatureBytes:][:ethsig.SignatureBytes]...)
 		}
-		if err := ex.overlay.set(bridgeItemKey(old.bridges[i].Name, bridgeRotations, m.Version),
-			order.encode()); err != nil {
+		text, err := compactJSON(order)
+		invariant(err == nil, "encode an order for new keys: %v", err)
+		if err := ex.overlay.set(bridgeItemKey(old.bridges[i].Name, bridgeRotations, m.Version), text); err != nil {
 			return err
 		}
 	}
-	for _, g := range old.groups() { // nobody else has voted
-		for _, k := range g.PublicKeys {
-			for n := range maxRotateVotes {
-				if err := ex.overlay.set(rotateKey(k, n), nil); err != nil {
-					return err
-				}
-			}
-		}
-	}
+	return nil
+}
+
+// rotate replaces the keys.
+func (ex *execution) rotate(ctx *Context, m *RotateMessage, old *params) error {
 	if err := errors.Join(
+		ex.overlay.deleteAll([]byte(keyRotatePrefix)),
+		ex.overlay.set([]byte(keyPendingKeys), nil),
 		ex.setParam(keyBridgeProcessor, encodeBridgeProcessor(m.Processor, m.Version)),
+		ex.applyChange(m, old),
 		ex.setParam(keyListeners, m.Listeners.encode()),
 		ex.setParam(keyApprovers, m.Approvers.encode()),
 	); err != nil {
@@ -227,6 +247,9 @@ func (ex *execution) rotate(ctx *Context, m *RotateMessage, old *params, keys []
 		return err
 	}
 	for i := range now.bridges { // events that had too few votes may have a quorum of the new listeners
+		if err := ctx.recountDisputes(&now.bridges[i], now); err != nil {
+			return err
+		}
 		if err := ex.executeBridgeEvents(ctx, &now.bridges[i], now); err != nil {
 			return err
 		}
@@ -237,38 +260,8 @@ func (ex *execution) rotate(ctx *Context, m *RotateMessage, old *params, keys []
 // BridgeVersion returns the version of the keys of all bridges, 0 on a chain without bridges. Each rotation adds one.
 func (s *State) BridgeVersion() uint64 { return s.params.bridgeVersion }
 
-// RotateVote is a vote for new keys that two of three groups have not agreed on yet.
-type RotateVote struct {
-	Voter ethsig.Address
-	// Message has the keys and the version, without signatures.
-	Message RotateMessage
-}
-
-// RotateVotes returns the open votes for new keys, sorted by voter within each of processor, listeners and approvers.
-func (s *State) RotateVotes() ([]RotateVote, error) {
-	if len(s.params.bridges) == 0 {
-		return nil, nil
-	}
-	var votes []RotateVote
-	for _, g := range s.params.groups() {
-		for _, k := range g.PublicKeys {
-			all, err := rotateVotes(s.tree.Get, k)
-			if err != nil {
-				return nil, err
-			}
-			for _, vote := range all {
-				m, ok := decodeKeys(vote.keys)
-				if !ok {
-					return nil, fmt.Errorf("%w: vote for new keys", ErrBadState)
-				}
-				m.Version = s.params.bridgeVersion + 1
-				a, _ := k.EVMAddress()
-				votes = append(votes, RotateVote{a, *m})
-			}
-		}
-	}
-	return votes, nil
-}
+// BridgeProcessor returns the account of the processor's key for bridges, zero on a chain without bridges.
+func (s *State) BridgeProcessor() PublicKey { return s.params.bridgeProcessor }
 
 // ConfigureOrder returns the order for the sets after those that the contract has, nil if the contract has the newest
 // sets.
@@ -280,13 +273,9 @@ func (s *State) ConfigureOrder(b *Bridge) (*ConfigureOrder, error) {
 	if !ok {
 		return nil, nil
 	}
-	order, valid := decodeRotation(data)
-	m, ok := decodeKeys(order.keys)
-	if !valid || !ok {
+	var o ConfigureOrder
+	if json.Unmarshal(data, &o) != nil {
 		return nil, fmt.Errorf("%w: new keys of bridge %s", ErrBadState, b.Name)
 	}
-	return &ConfigureOrder{
-		Version: b.Version + 1, Sets: b.sets(m.Processor, &m.Listeners, &m.Approvers),
-		Signatures: slices.Clone(order.signatures),
-	}, nil
+	return &o, nil
 }

@@ -29,12 +29,14 @@ type bridgeProgress struct {
 	history        [32]byte
 	nextWithdrawal uint64
 	version        uint64
+	sets           [32]byte // the hash of that version
 }
 
 const (
 	bridgeLayout        = 1 // the version of all values here
-	bridgeProgressBytes = 1 + 8 + 8 + 32 + 8 + 8
+	bridgeProgressBytes = 1 + 8 + 8 + 32 + 8 + 8 + 32
 	withdrawalBytes     = 1 + 32 + 20 + 32 + 8 // without the asset, the amount and the approvals
+	voidBit             = 0x80                 // in the first byte of a withdrawal
 	approvalBytes       = ethsig.AddressBytes + ethsig.SignatureBytes
 )
 
@@ -44,7 +46,7 @@ func (p *bridgeProgress) encode() []byte {
 	buf = binary.BigEndian.AppendUint64(buf, p.at)
 	buf = append(buf, p.history[:]...)
 	buf = binary.BigEndian.AppendUint64(buf, p.nextWithdrawal)
-	return binary.BigEndian.AppendUint64(buf, p.version)
+	return append(binary.BigEndian.AppendUint64(buf, p.version), p.sets[:]...)
 }
 
 func decodeBridgeProgress(data []byte) (p bridgeProgress, ok bool) {
@@ -54,7 +56,7 @@ func decodeBridgeProgress(data []byte) (p bridgeProgress, ok bool) {
 	u64 := func(at int) uint64 { return binary.BigEndian.Uint64(data[at:]) }
 	return bridgeProgress{
 		events: u64(1), at: u64(9), history: [32]byte(data[17:]), nextWithdrawal: u64(49),
-		version: u64(57),
+		version: u64(57), sets: [32]byte(data[65:]),
 	}, true
 }
 
@@ -113,7 +115,7 @@ func encodeVariants(variants []eventVariant) []byte {
 			buf = slices.Concat(buf, []byte{kindDeposit}, e.Account[:], e.Token[:], amount[:])
 		case EventDone:
 			buf = binary.BigEndian.AppendUint64(append(buf, kindDone), e.Withdrawal)
-			buf = append(buf, boolByte(e.Paid))
+			buf = append(append(buf, boolByte(e.Paid)), e.Payer[:]...)
 		case EventConfigured:
 			buf = binary.BigEndian.AppendUint64(append(buf, kindConfigured), e.Version)
 			buf = append(buf, e.Sets[:]...)
@@ -152,6 +154,7 @@ func decodeVariants(id uint64, data []byte) ([]eventVariant, bool) {
 			e.Kind, e.Withdrawal = EventDone, r.u64()
 			paid := r.take(1)[0]
 			e.Paid, r.bad = paid == 1, r.bad || paid > 1
+			e.Payer = ethsig.Address(r.take(ethsig.AddressBytes))
 		case kindConfigured:
 			e.Kind = EventConfigured
 			e.Version = r.u64()
@@ -192,14 +195,16 @@ func (r *stateReader) u64() uint64 { return binary.BigEndian.Uint64(r.take(8)) }
 
 // encode returns the stored form, without the id, which is in the key, and the token, which follows from the asset.
 func (w *Withdrawal) encode() []byte {
-	buf := make([]byte, 0, withdrawalBytes+1+len(w.Asset)+1+AmountBytes+approvalBytes*len(w.Approvals))
-	buf = append(buf, bridgeLayout)
+	buf := make([]byte, 0, withdrawalBytes+1+len(w.Asset)+1+2*AmountBytes+approvalBytes*len(w.Approvals))
+	buf = append(buf, bridgeLayout|boolByte(w.Void)*voidBit)
 	buf = append(buf, w.Account[:]...)
 	buf = append(buf, w.To[:]...)
 	buf = append(buf, w.Tx[:]...)
 	buf = binary.BigEndian.AppendUint64(buf, uint64(w.Height))
 	buf = append(append(buf, byte(len(w.Asset))), w.Asset...)
 	buf = w.Amount.appendBytes(buf)
+	fee := w.Fee.Bytes32()
+	buf = append(buf, fee[:]...)
 	for i := range w.Approvals {
 		buf = append(buf, w.Approvals[i].Approver[:]...)
 		buf = append(buf, w.Approvals[i].Signature[:]...)
@@ -208,13 +213,13 @@ func (w *Withdrawal) encode() []byte {
 }
 
 func (b *BridgeConfig) decodeWithdrawal(id uint64, data []byte) (*Withdrawal, bool) {
-	if len(data) < withdrawalBytes || data[0] != bridgeLayout {
+	if len(data) < withdrawalBytes || data[0]&^voidBit != bridgeLayout {
 		return nil, false
 	}
 	r := stateReader{data: data[1:]}
 	w := &Withdrawal{
 		ID: id, Account: PublicKey(r.take(32)), To: ethsig.Address(r.take(20)), Tx: block.Hash(r.take(32)),
-		Height: block.Height(r.u64()),
+		Height: block.Height(r.u64()), Void: data[0]&voidBit != 0,
 	}
 	name, rest, ok := takeShort(r.data, maxNameBytes)
 	if !ok {
@@ -222,14 +227,15 @@ func (b *BridgeConfig) decodeWithdrawal(id uint64, data []byte) (*Withdrawal, bo
 	}
 	number, rest, ok := takeShort(rest, AmountBytes)
 	asset := b.asset(string(name))
-	if !ok || asset == nil || len(rest)%approvalBytes != 0 {
+	if !ok || asset == nil || len(rest)%approvalBytes != AmountBytes {
 		return nil, false
 	}
 	w.Asset, w.Token = asset.Asset, asset.Token
 	if w.Amount, ok = amountFromBytes(number); !ok {
 		return nil, false
 	}
-	for r.data = rest; len(r.data) > 0; {
+	w.Fee = AmountFromBytes32([AmountBytes]byte(rest))
+	for r.data = rest[AmountBytes:]; len(r.data) > 0; {
 		w.Approvals = append(w.Approvals,
 			Approval{
 				ethsig.Address(r.take(ethsig.AddressBytes)),
@@ -257,6 +263,11 @@ func (s *State) Bridges() ([]Bridge, error) {
 			Version: p.version,
 		}
 		bridges[i].Assets = slices.Clone(c.Assets)
+		bridges[i].Moves = slices.Clone(c.Moves)
+		bridges[i].Contract = c.ContractAt(p.version)
+		if bridges[i].BridgeTrouble, err = readTrouble(s.tree.Get, c.Name); err != nil {
+			return nil, err
+		}
 	}
 	return bridges, nil
 }
@@ -283,13 +294,9 @@ func (s *State) bridgeConfig(name string) (*BridgeConfig, error) {
 	return nil, fmt.Errorf("%w: %s", ErrNoBridge, quoted([]byte(name)))
 }
 
-// BridgeSets returns the newest sets for the contract of a bridge, or [ErrNoBridge].
-func (s *State) BridgeSets(name string) (BridgeSets, error) {
-	b, err := s.bridgeConfig(name)
-	if err != nil {
-		return BridgeSets{}, err
-	}
-	return b.sets(s.params.bridgeProcessor, &s.params.listeners, &s.params.approvers), nil
+// BridgeSets returns the newest sets for the contract of a bridge of this state.
+func (s *State) BridgeSets(b *Bridge) BridgeSets {
+	return b.sets(s.params.bridgeProcessor, &s.params.listeners, &s.params.approvers)
 }
 
 // bridgeItems calls fn for the items of one kind with ids above after, in the order of their ids, until fn returns
@@ -298,13 +305,11 @@ func (s *State) bridgeItems(name, kind string, after uint64, fn func(id uint64, 
 	if after+1 == 0 {
 		return nil
 	}
-	end := []byte(bridgePrefix + name + kind)
-	prefix := len(end)
-	end[prefix-1]++ // behind all ids
+	prefix := bridgeKey(name + kind)
 	valid := true
-	err := s.tree.Range(bridgeItemKey(name, kind, after+1), end, func(key, value []byte) (more bool) {
-		if valid = len(key) == prefix+8; valid {
-			more, valid = fn(binary.BigEndian.Uint64(key[prefix:]), value)
+	err := s.tree.Range(bridgeItemKey(name, kind, after+1), prefixEnd(prefix), func(key, value []byte) (more bool) {
+		if valid = len(key) == len(prefix)+8; valid {
+			more, valid = fn(binary.BigEndian.Uint64(key[len(prefix):]), value)
 		}
 		return more && valid
 	})
@@ -393,21 +398,9 @@ func (s *State) Supply(asset string) (Amount, error) {
 func (s *BridgeSets) Approvals(w *Withdrawal) int {
 	n := 0
 	for i := range w.Approvals {
-		for _, a := range s.Approvers {
-			if w.Approvals[i].Approver == a {
-				n++
-			}
+		if slices.Contains(s.Approvers, w.Approvals[i].Approver) {
+			n++
 		}
 	}
 	return n
-}
-
-// RotateDigest is [State.RotateDigest] for a client that has no state.
-func (g *Genesis) RotateDigest(bridge string, m *RotateMessage) ([32]byte, error) {
-	b := g.Bridge(bridge)
-	if b == nil {
-		return [32]byte{}, fmt.Errorf("%w: %s", ErrNoBridge, quoted([]byte(bridge)))
-	}
-	sets := b.sets(m.Processor, &m.Listeners, &m.Approvers)
-	return b.configureDigest(g.ChainID, m.Version, &sets), nil
 }

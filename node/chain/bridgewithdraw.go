@@ -6,11 +6,11 @@ import (
 	"math"
 	"slices"
 
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 )
 
-// The types of the events of bridges. Their fields are those of bridgeEventFields.
+// The types of the events of bridges. Their fields are those of [BridgeEventFields]. The changes of balances have
+// events of their own, see [Movement].
 const (
 	EventBridgeDeposit    = "bridge.deposit"    // an account has received a deposit
 	EventBridgeWithdrawal = "bridge.withdrawal" // a withdrawal is open
@@ -20,7 +20,8 @@ const (
 	EventBridgeRotated    = "bridge.rotated"    // the bridges have new keys
 )
 
-type bridgeEventFields struct {
+// BridgeEventFields has the fields of the events of bridges.
+type BridgeEventFields struct {
 	Bridge string `json:"bridge"`
 	// of the contract's event for a deposit and a surplus, otherwise of the withdrawal
 	ID      uint64          `json:"id"`
@@ -31,14 +32,6 @@ type bridgeEventFields struct {
 	To      *ethsig.Address `json:"to,omitempty"` // of a withdrawal
 }
 
-// emitOwn adds an event of the chain itself, which has no limit: listeners decide how many events a transaction
-// executes.
-func (c *Context) emitOwn(typ string, fields any) {
-	text, err := compactJSON(fields)
-	invariant(err == nil, "encode %s: %v", typ, err)
-	c.overlay.addEvent(block.Event{Tx: c.txIndex, Type: typ, Fields: text})
-}
-
 // bridged reports whether an asset belongs to a bridge.
 func (c *Context) bridged(asset string) bool {
 	for i := range c.overlay.bridges {
@@ -46,7 +39,7 @@ func (c *Context) bridged(asset string) bool {
 			return true
 		}
 	}
-	return false
+	return c.overlay.reserved(asset)
 }
 
 // Withdraw opens a withdrawal, as the message "withdraw" does for its sender, and returns its id. The bridge pays to an
@@ -57,7 +50,7 @@ func (c *Context) Withdraw(from PublicKey, bridge string, to ethsig.Address, ass
 	error,
 ) {
 	c.overlay.enter()
-	id, err := c.withdraw(from, WithdrawMessage{bridge, to, asset, amount})
+	id, err := c.withdraw(from, WithdrawMessage{Bridge: bridge, To: to, Asset: asset, Amount: amount})
 	c.overlay.inContextCall = false
 	return id, err
 }
@@ -79,8 +72,14 @@ func (c *Context) withdraw(from PublicKey, m WithdrawMessage) (uint64, error) {
 		return 0, errors.New("asset is not of this bridge")
 	case m.Amount.Cmp(asset.MinWithdraw) < 0:
 		return 0, errors.New("below min_withdraw")
-	case m.To.IsZero() || m.To == b.Contract:
+	case m.To.IsZero() || b.hasContract(m.To):
 		return 0, errors.New("to the zero address or the contract")
+	}
+	if err := c.checkNotPaused(b); err != nil {
+		return 0, err
+	}
+	if err := c.checkMoves(m.Asset); err != nil {
+		return 0, err
 	}
 	payer, err := o.account(from)
 	if err != nil {
@@ -102,29 +101,45 @@ func (c *Context) withdraw(from PublicKey, m WithdrawMessage) (uint64, error) {
 		fee = Amount{} // others could fill the fee account with assets to stop all withdrawals
 	}
 	w := Withdrawal{ID: p.nextWithdrawal, Account: from, Asset: m.Asset, Token: asset.Token, To: m.To, Height: c.height}
+	w.Fee = fee
 	w.Amount, _ = m.Amount.Sub(fee) // the fee is below min_withdraw
+	if w.Amount.Cmp(m.MinReceived) < 0 {
+		return 0, fmt.Errorf("the fee of %s leaves less than min_received", fee)
+	}
 	if c.tx != nil {
 		w.Tx = c.tx.hash
 	}
-	event, err := c.newEvent(EventBridgeWithdrawal, w.eventFields(b))
-	if err != nil {
+	if err := c.roomForMovement(); err != nil {
 		return 0, err
 	}
 	p.nextWithdrawal++
-	o.addEvent(event)
+	c.emitOwn(EventBridgeWithdrawal, w.eventFields(b))
 	return w.ID, errors.Join(
-		o.transfer(from, b.FeeAccount, m.Asset, fee),
-		o.burn(from, m.Asset, w.Amount),
+		c.transfer(EventFee, from, b.FeeAccount, m.Asset, fee),
+		c.burn(from, m.Asset, w.Amount),
 		o.set(bridgeKey(b.Name), p.encode()),
 		o.setWithdrawal(b, &w),
 	)
 }
 
-func (w *Withdrawal) eventFields(b *BridgeConfig) bridgeEventFields {
-	return bridgeEventFields{Bridge: b.Name, ID: w.ID, Account: w.Account, Asset: w.Asset, Amount: w.Amount, To: &w.To}
+func (w *Withdrawal) eventFields(b *BridgeConfig) BridgeEventFields {
+	return BridgeEventFields{Bridge: b.Name, ID: w.ID, Account: w.Account, Asset: w.Asset, Amount: w.Amount, To: &w.To}
 }
 
 func noBridge(name string) error { return fmt.Errorf("no bridge %s", quoted([]byte(name))) }
+
+// bridge returns the present parameters, and the bridge among them that a message names.
+func (ex *execution) bridge(name string) (*params, *BridgeConfig, error) {
+	now, err := ex.params()
+	if err != nil {
+		return nil, nil, err
+	}
+	b := findBridge(now.bridges, name)
+	if b == nil {
+		return nil, nil, noBridge(name)
+	}
+	return now, b, nil
+}
 
 func (o *overlay) bridgeProgress(b *BridgeConfig) (*bridgeProgress, error) {
 	data, _, err := o.get(bridgeKey(b.Name))
@@ -146,17 +161,16 @@ func (o *overlay) setWithdrawal(b *BridgeConfig, w *Withdrawal) error {
 // The approvals before a wrong signature count. So each check of a signature, but for one in a transaction, leaves an
 // approval behind, and an approver cannot keep the leader busy with checks.
 func (m *ApproveMessage) execute(r *execution, ctx *Context) error {
-	now, err := r.params()
+	now, b, err := r.bridge(m.Bridge)
 	if err != nil {
 		return err
 	}
-	b := findBridge(now.bridges, m.Bridge)
 	approver, _ := ctx.tx.sender.EVMAddress()
-	switch {
-	case b == nil:
-		return noBridge(m.Bridge)
-	case !now.approvers.hasAddress(approver):
+	if !now.approvers.hasAddress(approver) {
 		return errors.New("not an approver")
+	}
+	if b, err = r.overlay.current(b); err != nil {
+		return err
 	}
 	added := false
 	for i := range m.Withdrawals {

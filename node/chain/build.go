@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"crypto/ed25519"
 	"fmt"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -22,6 +23,12 @@ type BuildSpec struct {
 	Refuse func(tx block.Hash) string
 	// Executing, if not nil, is called before the App executes a transaction.
 	Executing func(tx block.Hash)
+	// Answers has the data from outside that was fetched for the candidates, see [OutcomeLoading]. Key is the processor
+	// key, which signs the [LoadAnswers] of the block. Without it, a transaction that calls Load is rejected.
+	Answers map[block.Hash][]Answer
+	Key     ed25519.PrivateKey
+	// DueFailed, if not nil, is called for due work that fails or is postponed. work names it for people.
+	DueFailed func(work string, fault *TxError)
 }
 
 // TxOutcome is the outcome of a candidate. Zero is invalid.
@@ -39,6 +46,8 @@ const (
 	OutcomeNonceTooLow
 	// OutcomeBlockFull means that the block was full before this candidate.
 	OutcomeBlockFull
+	// OutcomeLoading means that the transaction needs an answer that BuildSpec.Answers lacks, see [Executor.Fetch].
+	OutcomeLoading
 )
 
 // TxResult is the result of one candidate of [Executor.Build].
@@ -49,11 +58,16 @@ type TxResult struct {
 	// Err is the reason for [OutcomeRejected]. For [OutcomeNonceTooHigh] and [OutcomeNonceTooLow] it is a [BadNonce]
 	// with the expected nonce.
 	Err *TxError
+	// Request is the request for [OutcomeLoading].
+	Request string
 }
 
 // Build executes candidates in their order on top of parent. It returns a block of the included ones, the state after
 // it, and a result for each candidate. If none is included, the block is nil and the state is parent. The first
 // candidate that does not fit closes the block, so that smaller ones cannot delay it forever.
+//
+// Build adds the transactions for due work itself, before those of clients (PROTOCOL W1). So there may be a block
+// without candidates. These transactions do not count for the limits of spec.
 //
 // An error comes from the node store, or is [ErrNoCode], or reports an invalid spec. Then there are no results.
 func (e *Executor) Build(
@@ -75,7 +89,9 @@ func (e *Executor) Build(
 		return nil, nil, nil, fmt.Errorf("build block %d: %w", header.Height, err)
 	}
 	r.genesis = header.Genesis
-	a := &blockBuilder{execution: r, spec: spec, left: limitsFor(spec, header)}
+	a := &blockBuilder{executor: e, execution: r, spec: spec, left: limitsFor(spec, header)}
+	a.format = limitsFor(BuildSpec{}, header)
+	r.overlay.reserve(len(candidates))
 	results := make([]TxResult, len(candidates))
 	err = r.forEach(len(candidates), func(i int) (err error) {
 		results[i], err = a.add(candidates[i])
@@ -84,6 +100,9 @@ func (e *Executor) Build(
 		results[i] = TxResult{Outcome: OutcomeRejected, Err: fault}
 		return nil
 	})
+	if err == nil && len(candidates) == 0 {
+		err = a.addDue()
+	}
 	if err != nil {
 		return nil, nil, nil, fmt.Errorf("build block %d: %w", header.Height, err)
 	}
@@ -117,14 +136,24 @@ func limitsFor(spec BuildSpec, header block.Header) remaining {
 
 // blockBuilder collects the transactions of a new block.
 type blockBuilder struct {
+	executor  *Executor
 	execution *execution
 	spec      BuildSpec
 	left      remaining
+	format    remaining // the room that the block format leaves after the due work; it bounds left
 	txs       []*block.Tx
 	closed    bool
 }
 
 func (b *blockBuilder) add(tx *Tx) (TxResult, error) {
+	if tx.runsDue() {
+		return TxResult{Outcome: OutcomeRejected, Err: txErrorf(Rejected, "only the leader sends %s", RunDue)}, nil
+	}
+	if !tx.LeaderOnly() {
+		if err := b.addDue(); err != nil {
+			return TxResult{}, err
+		}
+	}
 	if b.closed || b.execution.overlay.full() {
 		return TxResult{Outcome: OutcomeBlockFull}, nil
 	}
@@ -144,28 +173,43 @@ func (b *blockBuilder) add(tx *Tx) (TxResult, error) {
 		}
 	}
 	if tx.Size() > b.left.bytes || b.left.txs == 0 {
-		if len(b.txs) == 0 { // not even alone in a block
-			return TxResult{
-				Outcome: OutcomeRejected,
-				Err:     txErrorf(TooLarge, "the transaction is larger than a block"),
-			}, nil
-		}
-		b.closed = true
-		return TxResult{Outcome: OutcomeBlockFull}, nil
+		return b.noRoom(), nil
 	}
 	if b.spec.Executing != nil {
 		b.spec.Executing(tx.hash)
 	}
+	loads := &b.execution.loads
+	*loads = txLoads{fetched: b.spec.Answers[tx.hash]}
 	fault, err = b.execution.execute(tx)
 	if err != nil {
 		return TxResult{}, err
+	}
+	if loads.missing != "" {
+		return b.needsAnswer(), nil
 	}
 	if fault != nil {
 		//nolint:nilerr // the fault is the result, not a failure to build
 		return TxResult{Outcome: OutcomeRejected, Err: fault}, nil
 	}
-	b.txs = append(b.txs, tx.raw)
+	if len(loads.used) > 0 {
+		return b.appendWithAnswers(tx)
+	}
+	return b.append(tx.raw), nil
+}
+
+// append adds a transaction that was executed.
+func (b *blockBuilder) append(tx *block.Tx) TxResult {
+	b.txs = append(b.txs, tx)
 	b.left.bytes -= tx.Size()
 	b.left.txs--
-	return TxResult{Outcome: OutcomeIncluded, Index: len(b.txs) - 1}, nil
+	return TxResult{Outcome: OutcomeIncluded, Index: len(b.txs) - 1}
+}
+
+// noRoom returns the result of a candidate that does not fit.
+func (b *blockBuilder) noRoom() TxResult {
+	if len(b.txs) == 0 { // not even alone in a block
+		return TxResult{Outcome: OutcomeRejected, Err: txErrorf(TooLarge, "the transaction is larger than a block")}
+	}
+	b.closed = true
+	return TxResult{Outcome: OutcomeBlockFull}
 }

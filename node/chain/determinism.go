@@ -20,6 +20,7 @@ type Recording struct {
 
 type recordedTx struct {
 	hash    block.Hash
+	due     bool
 	fault   string // why the transaction was refused, "" if it was not
 	changes map[string][]byte
 }
@@ -31,38 +32,25 @@ func (e *Executor) Record(parent *State, b *block.Block) (*Recording, error) {
 	if err != nil {
 		return nil, fmt.Errorf("record block %d: %w", b.Header.Height, err)
 	}
+	r.loads.block = b
 	rec := &Recording{height: b.Header.Height}
-	refused := false
-	note := func(i int, fault *TxError) {
-		tx := recordedTx{hash: b.Txs[i].Hash(), changes: map[string][]byte{}}
-		if fault != nil {
-			tx.fault, refused = fault.Error(), true
-		}
-		r.overlay.changes(tx.changes)
-		rec.txs = append(rec.txs, tx)
-	}
-	err = r.forEach(len(b.Txs), func(i int) error {
-		if refused {
-			return nil
-		}
-		tx, fault := e.decode(b.Txs[i])
-		var err error
+	for _, raw := range b.Txs {
+		tx, fault := e.decode(raw)
+		recorded := recordedTx{hash: raw.Hash(), changes: map[string][]byte{}}
 		if fault == nil {
-			_, fault, err = r.check(tx)
+			recorded.due = tx.runsDue()
+			if fault, err = r.attempt(func() (*TxError, error) { return r.checkAndExecute(tx) }); err != nil {
+				return nil, fmt.Errorf("record block %d: %w", b.Header.Height, err)
+			}
 		}
-		if err == nil && fault == nil {
-			fault, err = r.execute(tx)
+		r.overlay.changes(recorded.changes)
+		if fault != nil {
+			recorded.fault = fault.Error()
 		}
-		if err == nil {
-			note(i, fault)
+		rec.txs = append(rec.txs, recorded)
+		if recorded.fault != "" {
+			break
 		}
-		return err
-	}, func(i int, fault *TxError) error {
-		note(i, fault)
-		return nil
-	})
-	if err != nil {
-		return nil, fmt.Errorf("record block %d: %w", b.Header.Height, err)
 	}
 	return rec, nil
 }
@@ -71,7 +59,7 @@ func (e *Executor) Record(parent *State, b *block.Block) (*Recording, error) {
 func (o *overlay) changes(to map[string][]byte) {
 	for i := range o.undo {
 		if c := o.undo[i].account; c != nil {
-			to[string(accountKey(c.key))] = c.account.encode()
+			to[string(AccountKey(c.key))] = c.account.encode()
 		} else {
 			to[o.undo[i].entry.key] = o.undo[i].entry.value
 		}
@@ -114,14 +102,9 @@ func (r *Recording) Compare(other *Recording) *NondeterminismError {
 			d.First, d.Second = outcomeText(a.fault), outcomeText(b.fault)
 			return d
 		}
-		keys := slices.Sorted(maps.Keys(a.changes))
-		for key := range b.changes {
-			if _, ok := a.changes[key]; !ok {
-				keys = append(keys, key)
-			}
-		}
-		slices.Sort(keys)
-		for _, key := range keys {
+		either := maps.Clone(a.changes)
+		maps.Copy(either, b.changes)
+		for _, key := range slices.Sorted(maps.Keys(either)) {
 			x, inA := a.changes[key]
 			y, inB := b.changes[key]
 			if inA != inB || (x == nil) != (y == nil) || !bytes.Equal(x, y) {
@@ -133,6 +116,16 @@ func (r *Recording) Compare(other *Recording) *NondeterminismError {
 		}
 	}
 	return nil
+}
+
+// DifferingWork returns all transactions with due work that have other changes in another recording of the same block.
+func (r *Recording) DifferingWork(other *Recording) (txs []block.Hash) {
+	for i := range min(len(r.txs), len(other.txs)) {
+		if a := &r.txs[i]; a.due && !maps.EqualFunc(a.changes, other.txs[i].changes, bytes.Equal) {
+			txs = append(txs, a.hash)
+		}
+	}
+	return txs
 }
 
 func outcomeText(fault string) string {
@@ -151,6 +144,8 @@ func describeKey(key string) string {
 		return "the supply of " + key[len(supplyPrefix):]
 	case strings.HasPrefix(key, keyEvents):
 		return "event " + key[len(keyEvents):]
+	case strings.HasPrefix(key, keyWorkPrefix), strings.HasPrefix(key, keyQueuePrefix):
+		return fmt.Sprintf("the work of At with the timer %d", timerOfKey(key))
 	case strings.HasPrefix(key, appPrefix):
 		_, own, _ := strings.Cut(key, "\x00")
 		return fmt.Sprintf("the key %q", own)

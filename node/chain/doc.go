@@ -42,12 +42,17 @@
 //	}
 //
 //	wanted                                     use
-//	state, in byte order                       [Context] Get, Set, Delete, Range
-//	assets                                     [Context] Balance, Transfer, Mint, Burn; [Purse] for an escrow or a
-//	                                           treasury
+//	typed state, indexes, pages                [Map], [Index], [Value], [Counter]
+//	state as bytes, in byte order              [Context] Get, Set, Delete, Range, RangeBack
+//	assets                                     [Context] Balance, Supply, Transfer, Mint, Burn; [Purse] for an escrow
+//	                                           or a treasury
+//	work at a time                             [Context.At] and [Every], with [OnTime]
+//	another form of the state in a new version [Migrator]; for many entries [ConvertedMap], [MovedMap], [Migration]
 //	what happened, for clients                 [Context] Emit: receipts, and GET /v1/events?type=…&account=…
 //	settings in the genesis file               [Genesis.AppFields] with [ReadFields]
-//	GET /v1/app/… on every node                [Querier]
+//	GET /v1/app/… on every node                [Queries], or any [Querier]
+//	types for clients in other languages       [Handlers], [Queries] and [Emitter]
+//	data from outside, such as a price         [Context.Load] with [Loader]
 //	work beside the chain, on the leader       node.Worker
 //	tests, alone and on a cluster              package node/apptest
 //
@@ -93,30 +98,53 @@
 // # Messages of the chain itself
 //
 // An App has no message of these types. The section "Versions" has those that change the code. [RotateProcessor] has
-// the fields of [block.Rotation]. A chain whose genesis file has bridges (PROTOCOL B1 to B12) also has:
+// the fields of [block.Rotation]. The leader records the answers of [Context.Load], in base64, after their transaction:
+//
+//	{"type":"load_answers","tx":"<64 hex>","answers":[{"request":"price/gold","answer":"MjA="}]}
+//
+// A chain whose genesis file has bridges (node/bridge/PROTOCOL.md) also has:
 //
 //	Pay from the sender's account to an external address:
 //	{"type":"withdraw","bridge":"eth","to":"0x<40 hex>","asset":"ETH","amount":"5"}
+//	With "min_received":"4" it is rejected if the fee leaves less.
 //
 //	A listener has seen these events of the contract. The ids have no gap, and "at" is the external block:
 //	{"type":"attest","bridge":"eth","events":[
 //	    {"id":1,"at":900,"kind":"configured","version":1,"sets":"<64 hex>"},
 //	    {"id":2,"at":901,"kind":"deposit","account":"<64 hex>","token":"0x…","amount":"5"},
-//	    {"id":3,"at":905,"kind":"done","withdrawal":7,"paid":true}]}
+//	    {"id":3,"at":905,"kind":"done","withdrawal":7,"paid":true,"payer":"0x…"}]}
 //
 //	An approver has signed [State.WithdrawalDigest]:
 //	{"type":"approve","bridge":"eth","withdrawals":[{"id":7,"signature":"<128 hex>"}]}
 //
-//	A vote for new keys, with [State.RotateDigest]:
+//	A vote for new keys, with [RotateMessage.Digest]:
 //	{"type":"rotate","version":2,"processor":"<64 hex>","listeners":{…},"approvers":{…},
 //	 "signatures":[{"bridge":"eth","signature":"<128 hex>"}]}
+//	It may have a [BridgeChange], such as "change":{"bridge":"eth","contract":"0x…"}.
 //
-// Attest and approve have 1 to 256 elements. Attest, approve and rotate are alone in their transaction. A message that
+//	A listener or an approver sees another history in the contract, or the same one again:
+//	{"type":"dispute","bridge":"eth","resolutions":0,"diverged":true}
+//
+//	A vote to undo the events after "keep", see [ResolveMessage]:
+//	{"type":"resolve","bridge":"eth","resolutions":0,"history":"<64 hex>","keep":2,"loss_account":"<64 hex>"}
+//
+//	Keys that have waited for the delay take effect:
+//	{"type":"activate_keys"}
+//
+//	A vote to pause, resume or stop, with [BridgeConfig.GuardDigest]:
+//	{"type":"guard","bridge":"eth","action":"pause","round":0,"signature":"<128 hex>"}
+//
+//	A vote for another fee:
+//	{"type":"set_fee","bridge":"eth","asset":"ETH","min_withdraw":"50","fee":"7"}
+//
+// Attest and approve have 1 to 256 elements. All but withdraw are alone in their transaction. A message that
 // changes nothing is rejected.
 //
 // The chain emits these events: bridge.deposit, bridge.withdrawal, bridge.paid, bridge.returned (the receiver has
 // refused), bridge.surplus (nobody can receive the deposit) and bridge.rotated (with version). Their fields are bridge,
-// id, account, asset, amount and to, as far as they apply.
+// id, account, asset, amount and to, as far as they apply. Decisions of the groups emit [EventBridgeAnnounced],
+// [EventBridgeGuarded] and [EventBridgeFeeSet]. A divergence emits [EventBridgeStopped], [EventBridgeContinued],
+// [EventBridgeReopened] and [EventBridgeResolved].
 //
 // # External wallets
 //
@@ -136,7 +164,19 @@
 // the state, which ends most endless loops. [App] lists the faults that end the process anyway. An error of the node
 // store never decides about a transaction or a block, because other nodes may be able to read their state.
 //
+// # Due work
+//
+// A block begins with one transaction of the account [Timekeeper] for each piece of work that is due (PROTOCOL W1 to
+// W5). Its message has one of three forms:
+//
+//	{"type":"run_due","timer":17}                    the work is executed
+//	{"type":"run_due","timer":17,"failed":"…"}       it fails: [EventDueFailed], or see W3
+//	{"type":"run_due","timer":17,"postponed":"…"}    it is not executed now: [EventDuePostponed]
+//
 // # Events
+//
+// The chain emits "transfer", "fee", "mint" or "burn" for every change of a balance, see [Movement]. An App adds its
+// own events with [Context.Emit].
 //
 // The state has the hash of the newest events, which covers all earlier ones. So a client that has the events since
 // some block, from any node, can verify them with one proof of the entry [EventsKey] and with [block.Events.Hash].
@@ -187,6 +227,14 @@
 //	"c/was/" || version u64 height of the last block of an earlier version
 //	"c/app"             only if the genesis file has the section "app": its JSON without white space, with sorted
 //	                    fields
+//	"c/migrated/" || name       empty: this migration has begun, or is not needed
+//	"c/migration"       only until the migrations have ended: u8 1 || u64 timer of the next step || u64 entries ||
+//	                    the next key, the problem and each name, all as u16 length || bytes
+//	"t/n"               u64: the newest timer
+//	"t/w/" || u64 timer work: u8 1 || u64 due || u64 time in the queue || u8 postponements || sender, 32 bytes ||
+//	                    short schedule of Every || the JSON of the message, empty for a step of a migration
+//	"t/q/" || u64 time || u64 timer    empty: the queue. Times are Unix milliseconds.
+//	"t/e/" || SHA-256(schedule || 0 || message)    u64: the timer of recurring work
 //	"x/" || name || 0 || key    the value that the App of this name stored under key
 //
 // A chain with bridges also has these. All begin with u8 1 (layout version), except for the first. An address has 20
@@ -198,19 +246,32 @@
 //	"c/rotate/" || account || u8 n    vote n of this account for new keys: u32 length || keys || a signature for each
 //	                                  bridge, 64 bytes each
 //	                        keys: processor, 32 bytes || u32 length || listeners || u32 length || approvers, both as
-//	                        in "c/listeners"
+//	                        in "c/listeners" || the JSON of a change, if there is one
 //	"b/" || name            u64 newest executed event || u64 its external block || the contract's hash of all events,
-//	                        32 bytes || u64 next withdrawal || u64 version of the contract's keys
+//	                        32 bytes || u64 next withdrawal || u64 version of the contract's keys || their hash
+//	"b/" || name || "/j/" || u64 event        an executed event: u8 1 if it moved a fee || the credited account ||
+//	                                          u16 length || "b/" || name before it || u16 length ||
+//	                                          its entry of "/e/" || what it removed
+//	"b//asset/" || asset                      present once two groups have agreed to add this asset
+//	"b/" || name || "/t"                      [BridgeTrouble] as JSON, without the layout version
+//	"b/" || name || "/s"                      present while the bridge is stopped
+//	"b/" || name || "/d/" || account || asset a debt: the amount, 32 bytes || the account that has covered it
 //	"b/" || name || "/e/" || u64 event        a pending event: each content that has votes, with the addresses of its
 //	                                          listeners:
 //	                        u64 external block || u8 kind || the fields || u16 number of votes || addresses
 //	                        kind 1: account, 32 bytes || token, address || amount, 32 bytes; 2: u64 withdrawal || u8
-//	                        paid; 3: u64 version || hash of the sets, 32 bytes
+//	                        paid || payer, address; 3: u64 version || hash of the sets, 32 bytes
 //	"b/" || name || "/w/" || u64 withdrawal   an open withdrawal: account, 32 bytes || receiver, address ||
-//	                        transaction, 32 bytes || u64 height || short asset || short amount || for each approval,
-//	                        sorted: address || signature, 64 bytes
-//	"b/" || name || "/c/" || u64 version      keys that the contract does not have yet, as a vote, with one signature
-//	                                          of each voter
+//	                        transaction, 32 bytes || u64 height || short asset || short amount || fee, 32 bytes ||
+//	                        for each approval, sorted: address || signature, 64 bytes
+//	"b/" || name || "/pause"                  u64 end || u64 next pause of each of the three groups, in milliseconds
+//	"b/" || name || "/guard/" || u8 action || account    a vote: u64 round || u64 time || signature, 64 bytes
+//	"b/" || name || "/fee/" || account || asset          a vote: smallest amount, 32 bytes || fee, 32 bytes
+//	"b//keys"               keys that wait for the delay: u64 due, in milliseconds || u64 version || keys
+//	"b/" || name || "/end/" || u64 withdrawal a closed withdrawal: u8 paid || u64 external block
+//	"b/" || name || "/outvoted/" || address   u64: the newest event that was executed against this listener's vote
+//	"b/" || name || "/c/" || u64 version      a [ConfigureOrder] that the contract has not executed yet, as JSON,
+//	                                          without the layout version
 //
 // These entries contain the whole genesis file, so the state root of block 0, and with it the genesis hash, covers the
 // file's content (but not the order of its keys or the case of its hex digits). Mint and Burn change the total under

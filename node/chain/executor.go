@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"crypto/ed25519"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -15,8 +16,8 @@ import (
 	"github.com/baton-ha/baton/blockstore/merkle"
 )
 
-// verifiedGeneration limits the number of remembered signatures to twice this value. They take about 100 bytes each.
-const verifiedGeneration = 1 << 15
+// rememberedSignatures is the number of valid signatures that are not verified again. They take about 110 bytes each.
+const rememberedSignatures = 1 << 15
 
 // rememberedSenders is the number of accounts whose signatures take less time.
 const rememberedSenders = 4096
@@ -31,6 +32,7 @@ type Executor struct {
 	apps             []*appCode
 	verified         *verifiedSet
 	signatures       *block.Verifier
+	timekeeper       ed25519.PrivateKey         // see Timekeeper
 	genesisBlockHash atomic.Pointer[block.Hash] // nil until it is known
 	genesisMu        sync.Mutex                 // held while block 0 is built to compute its hash
 }
@@ -42,9 +44,14 @@ func New(g *Genesis, apps ...App) (*Executor, error) {
 	if err := g.Validate(); err != nil {
 		return nil, err
 	}
+	return withApps(g.clone(), apps)
+}
+
+// withApps is New for a genesis that is not checked.
+func withApps(g *Genesis, apps []App) (*Executor, error) {
 	e := &Executor{
-		genesis: g.clone(), verified: newVerifiedSet(verifiedGeneration),
-		signatures: block.NewVerifier(rememberedSenders),
+		genesis: g, verified: newVerifiedSet(rememberedSignatures),
+		signatures: block.NewVerifier(rememberedSenders), timekeeper: timekeeperKey(),
 	}
 	own := ownTypes(g)
 	for _, app := range apps {
@@ -54,21 +61,13 @@ func New(g *Genesis, apps ...App) (*Executor, error) {
 			return nil, fmt.Errorf("%w: name %q, code version %q", ErrBadApp, name, version)
 		case len(c.types) == 0:
 			return nil, fmt.Errorf("%w: %s %s has no message types", ErrBadApp, name, version)
-		case slices.ContainsFunc(c.types, func(t string) bool { return findOwnType(own, t) != nil }):
+		case slices.ContainsFunc(c.types, func(t string) bool { return slices.Contains(own, ownType(t)) }):
 			return nil, fmt.Errorf("%w: %s %s has a message type of the chain itself", ErrBadApp, name, version)
 		case e.codeFor(version) != nil:
 			return nil, fmt.Errorf("%w: two Apps with code version %q", ErrBadApp, version)
 		}
-		if h, ok := app.(interface{ problem() error }); ok {
-			if err := h.problem(); err != nil {
-				return nil, fmt.Errorf("%w: %s %s: %w", ErrBadApp, app.Name(), app.CodeVersion(), err)
-			}
-		}
-		for i, typ := range c.types {
-			if typ == "" || slices.Contains(c.types[:i], typ) {
-				return nil, fmt.Errorf("%w: %s %s: message type %q is empty or appears twice", ErrBadApp, app.Name(),
-					app.CodeVersion(), typ)
-			}
+		if err := c.readDeclarations(); err != nil {
+			return nil, fmt.Errorf("%w: %s %s: %w", ErrBadApp, app.Name(), app.CodeVersion(), err)
 		}
 		e.apps = append(e.apps, c)
 	}
@@ -76,6 +75,26 @@ func New(g *Genesis, apps ...App) (*Executor, error) {
 		return nil, fmt.Errorf("%w: there is none", ErrBadApp)
 	}
 	return e, nil
+}
+
+// readDeclarations checks the handlers, queries and message types of the App, and reads the work that it declares.
+func (c *appCode) readDeclarations() error {
+	if h, ok := c.app.(interface{ problem() error }); ok {
+		if err := h.problem(); err != nil {
+			return err
+		}
+	}
+	if q, ok := c.app.(interface{ queryProblem() error }); ok {
+		if err := q.queryProblem(); err != nil {
+			return err
+		}
+	}
+	for i, typ := range c.types {
+		if typ == "" || slices.Contains(c.types[:i], typ) {
+			return fmt.Errorf("message type %q is empty or appears twice", typ)
+		}
+	}
+	return c.readWork()
 }
 
 // codeFor returns the App of a chain version, nil if there is none.
@@ -165,6 +184,10 @@ func (e *Executor) Genesis(store merkle.NodeStore, opts ...merkle.Option) (*bloc
 	timeMs := g.Created.UnixMilli()
 	o, app := newOverlay(base), e.codeFor(g.ChainVersion).app
 	o.bridges = p.bridges
+	o.code = e.codeFor(g.ChainVersion)
+	if err := errors.Join(o.adoptRecurring(timeMs), o.markMigrations()); err != nil {
+		return nil, nil, fmt.Errorf("genesis state: %w", err)
+	}
 	if err := protect(o, func() error {
 		own := e.genesis.clone()
 		if err := app.Genesis(&Context{overlay: o, app: app.Name(), timeMs: timeMs}, own); err != nil {
@@ -182,6 +205,9 @@ func (e *Executor) Genesis(store merkle.NodeStore, opts ...merkle.Option) (*bloc
 	}
 	tree, err := o.commit()
 	if err != nil {
+		return nil, nil, err
+	}
+	if p.dueMs, err = readNextDue(tree); err != nil {
 		return nil, nil, err
 	}
 	b := block.New(block.Header{
@@ -242,7 +268,7 @@ func genesisChanges(g *Genesis) []merkle.Change {
 	}
 	for _, k := range g.accounts() {
 		a := g.account(k)
-		put(accountKey(k), a.encode())
+		put(AccountKey(k), a.encode())
 	}
 	return changes
 }
@@ -294,10 +320,17 @@ type execution struct {
 	included  uint32 // transactions that were executed
 	appExited bool   // an App ended its goroutine
 
+	timekeeper PublicKey
+	due        dueProgress
+
 	initiated bool // the block has InitiateUpgrade
 	// the block has an upgrade message or a rotation, so its state is stored soon: others need it (PROTOCOL U4, K3)
 	upgrade       bool
 	paramsChanged bool // a transaction may have changed a chain parameter
+
+	loads        txLoads   // of the newest transaction
+	credited     PublicKey // the account that the newest event of a bridge has credited
+	feeForwarded bool      // that event has moved a fee
 }
 
 func (e *Executor) start(parent *State, timeMs int64) (*execution, error) {
@@ -306,9 +339,13 @@ func (e *Executor) start(parent *State, timeMs int64) (*execution, error) {
 		return nil, fmt.Errorf("%w: %q", ErrNoCode, parent.params.chainVersion)
 	}
 	o := newOverlay(parent.tree)
-	o.limitAccesses(parent.params.txAccesses)
+	o.accessLimit = parent.params.txAccesses
 	o.bridges = parent.params.bridges
-	return &execution{parent: parent, code: c, overlay: o, height: parent.height + 1, timeMs: timeMs}, nil
+	o.code = c
+	return &execution{
+		parent: parent, code: c, overlay: o, height: parent.height + 1, timeMs: timeMs,
+		timekeeper: PublicKey(e.timekeeper[ed25519.SeedSize:]),
+	}, nil
 }
 
 // params returns the chain parameters as the current transaction sees them.
@@ -328,6 +365,12 @@ func (ex *execution) params() (*params, error) {
 func (ex *execution) check(tx *Tx) (TxOutcome, *TxError, error) {
 	if why := ex.waits(tx); why != "" {
 		return OutcomeBlockFull, txErrorf(Rejected, "%s", why), nil
+	}
+	if tx.answers() != nil { // it has no nonce
+		return OutcomeIncluded, nil, nil
+	}
+	if kind, fault, err := ex.checkDue(tx); kind != OutcomeIncluded {
+		return kind, fault, err
 	}
 	cell, err := ex.overlay.account(tx.sender)
 	if err != nil {
@@ -359,6 +402,9 @@ func (ex *execution) execute(tx *Tx) (*TxError, error) {
 		return fault, nil
 	}
 	ex.overlay.begin()
+	if tx.answers() != nil {
+		return ex.executeAnswers(tx)
+	}
 	cell, err := ex.overlay.account(tx.sender)
 	if err != nil {
 		return nil, err
@@ -369,8 +415,12 @@ func (ex *execution) execute(tx *Tx) (*TxError, error) {
 		overlay: ex.overlay, app: ex.code.app.Name(), tx: tx, txIndex: ex.included,
 		height: ex.height, timeMs: ex.timeMs,
 	}
+	ctx.loads = ex.beginLoads(tx)
 	for i, m := range messages {
 		err := ex.call(&ctx, m)
+		if ex.loads.err != nil { // the App cannot ignore it (PROTOCOL L1)
+			err = ex.loads.err
+		}
 		if ex.overlay.err != nil { // the store failed, which decides nothing about the transaction
 			return nil, ex.overlay.err
 		}
@@ -390,6 +440,14 @@ func (ex *execution) execute(tx *Tx) (*TxError, error) {
 	return nil, nil
 }
 
+// checkAndExecute executes a transaction if check allows it. It returns the fault of either.
+func (ex *execution) checkAndExecute(tx *Tx) (*TxError, error) {
+	if _, fault, err := ex.check(tx); fault != nil || err != nil {
+		return fault, err
+	}
+	return ex.execute(tx)
+}
+
 // finish returns the state after the block. The caller sets its block hash.
 func (ex *execution) finish() (*State, error) {
 	events, err := ex.overlay.sealEvents(ex.height)
@@ -406,6 +464,11 @@ func (ex *execution) finish() (*State, error) {
 	p := ex.parent.params
 	if ex.paramsChanged {
 		if p, err = readTreeParams(tree); err != nil {
+			return nil, err
+		}
+	} else if ex.overlay.queueChanged {
+		p = new(*p)
+		if p.dueMs, err = readNextDue(tree); err != nil {
 			return nil, err
 		}
 	}

@@ -2,7 +2,9 @@ package chain
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -329,19 +331,26 @@ func TestApplyDoesNotVerifyTwice(t *testing.T) {
 }
 
 func TestVerifiedSetIsBounded(t *testing.T) {
-	s := newVerifiedSet(100)
-	key := func(i int) verifiedKey { return verifiedKey{hash: block.Hash{byte(i), byte(i >> 8)}} }
-	for i := range 5000 {
-		s.add(key(i))
-		if !s.has(key(max(0, i-49))) { // 49 newer ones were added, and 49 older ones were requested
-			t.Fatalf("%d forgotten after %d", i-49, i)
+	const size, all = 1000, 5000
+	s := newVerifiedSet(size)
+	key := func(i int) verifiedKey { return verifiedKey{hash: sha256.Sum256(fmt.Append(nil, i))} }
+	if s.has(verifiedKey{}) {
+		t.Error("an empty set has the zero key")
+	}
+	forgotten := 0
+	for i := range all {
+		if s.has(key(i)) || i > size && s.has(key(i-size-1)) {
+			t.Fatalf("key %d is there before it was added, or key %d after %d newer ones", i, i-size-1, size)
 		}
-		if n := len(s.young) + len(s.old); n > 200 {
-			t.Fatalf("%d remembered", n)
+		if s.add(key(i)); !s.has(key(i)) || len(s.keys) > size {
+			t.Fatalf("key %d is missing, or %d keys are too many", i, len(s.keys))
+		}
+		if !s.has(key(max(0, i-size/32))) {
+			forgotten++
 		}
 	}
-	if s.has(key(1)) {
-		t.Error("nothing is forgotten")
+	if forgotten > all/50 {
+		t.Errorf("%d of %d keys were forgotten early", forgotten, all)
 	}
 }
 

@@ -5,6 +5,7 @@ package chain
 import (
 	"strings"
 	"testing"
+	"time"
 )
 
 // Each of these transactions is accepted when its rule is switched off.
@@ -103,5 +104,66 @@ func TestNegativeKeys(t *testing.T) {
 				t.Errorf("%s off: %t, a stranger's transaction is executed: %t", rule, off, b != nil)
 			}
 		}
+	}
+}
+
+// Without its rule, a follower accepts each of these blocks. TestForgedLoadsAreRefused shows the opposite.
+func TestNegativeLoads(t *testing.T) {
+	ws := newWallets(1)
+	blocks := forgedLoads(t, ws)
+	for name, rule := range map[string]Fault{
+		"refused answer": FaultUncheckedAnswer, "no answers": FaultIgnoredLoad, "unused answer": FaultAnyAnswers,
+		"stranger": FaultAnyAnswers,
+	} {
+		e, s := newChain(t, testGenesis(ws), newLoading())
+		e.Break(rule)
+		if _, err := e.Apply(s, blocks[name]); err != nil {
+			t.Errorf("%s is refused without %s: %v", name, rule, err)
+		}
+	}
+}
+
+func TestNegativeDueWork(t *testing.T) {
+	for name, rule := range map[string]Fault{
+		"client first": FaultClientFirst, "second first": FaultAnyTimer, "false failure": FaultFalseFailure,
+		"other account": FaultAnyTimekeeper, "other message": FaultAnyTimekeeper,
+	} {
+		l := newTimeline(t, newDiary("a"))
+		accepted := wrongBlocks(l)[name]
+		if l.follower.Break(rule); !accepted() {
+			t.Errorf("%s is refused without the rule %s", name, rule)
+		}
+	}
+
+	l := newTimeline(t, newDiary("a"))
+	l.leader.Break(FaultUnboundedDue)
+	l.send(plan{In: 1, Text: "a", Count: maxDueWork + 1})
+	if b, _, _ := mustBuild(t, l.leader, l.state); len(b.Txs) <= maxDueWork || l.accepts(time.Second, b.Txs...) {
+		t.Errorf("%s: a block with %d transactions, or a follower accepts it", FaultUnboundedDue, len(b.Txs))
+	}
+
+	l.leader.Break(FaultStrangerPostpones)
+	forged := mustParse(t, l.leader, l.dueTx(`{"type":"run_due","timer":1,"postponed":"by a stranger"}`))
+	if b, _, _ := mustBuild(t, l.leader, l.state, forged...); b == nil {
+		t.Errorf("%s: refused without the rule", FaultStrangerPostpones)
+	}
+}
+
+func TestNegativeMigration(t *testing.T) {
+	l := stuckMigration(t)
+	l.leader.Break(FaultDropMigration)
+	l.follower.Break(FaultDropMigration)
+	if fault := l.upgrade("c"); fault != nil {
+		t.Errorf("%s: refused without the rule: %v", FaultDropMigration, fault)
+	}
+}
+
+func TestNegativeIndex(t *testing.T) {
+	m, ctx := newItemMaps(), newContext()
+	ctx.overlay.code = &appCode{faults: []Fault{FaultStaleIndex}}
+	must(t, m.items.Set(ctx, itemKey{}, item{"a", 1}))
+	must(t, m.items.Set(ctx, itemKey{}, item{"b", 1}))
+	if p, err := m.byRank.Page(ctx, All(), "", 0); err != nil || len(p.Entries) != 2 {
+		t.Errorf("%s: the index is right without the rule: %v, %v", FaultStaleIndex, p, err)
 	}
 }

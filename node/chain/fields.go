@@ -56,7 +56,8 @@ func (f *Fields) Has(name string) bool {
 	return false
 }
 
-// take returns the field if it has the given kind.
+// take returns the field if it has the given kind. Otherwise f has an error, and keeps it if the caller goes on with
+// the empty value and fails again.
 func (f *Fields) take(name string, kind valueKind) (value, bool) {
 	if f.err != nil {
 		return value{}, false
@@ -91,10 +92,7 @@ func (f *Fields) String(name string) string {
 
 // Uint64 returns a number field, which must be a plain integer from 0 to 2^64-1.
 func (f *Fields) Uint64(name string) uint64 {
-	v, ok := f.take(name, kindNumber)
-	if !ok {
-		return 0
-	}
+	v, _ := f.take(name, kindNumber)
 	n, ok := plainUint64(v.text)
 	if !ok {
 		f.fail(name, "is not a plain integer from 0 to 2^64-1")
@@ -118,10 +116,7 @@ func plainUint64(text []byte) (uint64, bool) {
 
 // PublicKey returns a string field of 64 hex digits. It refuses unsafe keys, see [block.SafeKey].
 func (f *Fields) PublicKey(name string) PublicKey {
-	v, ok := f.take(name, kindString)
-	if !ok {
-		return PublicKey{}
-	}
+	v, _ := f.take(name, kindString)
 	k, problem := safeKey(v.text)
 	if problem != "" {
 		f.fail(name, problem)
@@ -143,10 +138,7 @@ func safeKey(text []byte) (k PublicKey, problem string) {
 
 // hash returns a string field of 64 hex digits.
 func (f *Fields) hash(name string) *block.Hash {
-	v, ok := f.take(name, kindString)
-	if !ok {
-		return nil
-	}
+	v, _ := f.take(name, kindString)
 	h, err := block.ParseHash(string(v.text))
 	if err != nil {
 		f.fail(name, "is not a hash of 64 hex digits")
@@ -155,10 +147,7 @@ func (f *Fields) hash(name string) *block.Hash {
 }
 
 func (f *Fields) anyKey(name string) PublicKey {
-	v, ok := f.take(name, kindString)
-	if !ok {
-		return PublicKey{}
-	}
+	v, _ := f.take(name, kindString)
 	k, err := parsePublicKey(v.text)
 	if err != nil {
 		f.fail(name, "is "+err.Error())
@@ -168,10 +157,7 @@ func (f *Fields) anyKey(name string) PublicKey {
 
 // Amount returns a string field that holds a plain decimal integer, 0 < amount < 2^256.
 func (f *Fields) Amount(name string) Amount {
-	v, ok := f.take(name, kindString)
-	if !ok {
-		return Amount{}
-	}
+	v, _ := f.take(name, kindString)
 	a, problem := amountOf(v.text, false)
 	if problem != "" {
 		f.fail(name, problem)

@@ -271,13 +271,12 @@ func TestGenesisWithBridges(t *testing.T) {
 		t.Errorf("%s\nread back as %+v", data, back)
 	}
 	_, s := newChain(t, g)
-	if b, err := s.Bridge("eth"); err != nil || !reflect.DeepEqual(b.BridgeConfig, g.Bridges[0]) ||
-		b.NextWithdrawal != 1 || b.Events != 0 {
-		t.Errorf("bridge %+v, %v", b, err)
+	b, err := s.Bridge("eth")
+	if err != nil || !reflect.DeepEqual(b.BridgeConfig, g.Bridges[0]) || b.NextWithdrawal != 1 || b.Events != 0 {
+		t.Fatalf("bridge %+v, %v", b, err)
 	}
-	if sets, err := s.BridgeSets("eth"); err != nil {
-		t.Error(err)
-	} else if want, _ := g.BridgeSets("eth"); !reflect.DeepEqual(sets, want) {
+	sets := s.BridgeSets(b)
+	if want, _ := g.BridgeSets("eth"); !reflect.DeepEqual(sets, want) {
 		t.Errorf("sets %+v, the genesis file has %+v", sets, want)
 	}
 	for want, change := range map[string]func(g *Genesis, b *BridgeConfig){

@@ -8,13 +8,18 @@ import (
 	"slices"
 )
 
-// Handler decodes and executes the messages of one type. Make one with [On].
+// Handler decodes and executes the messages of one type. Make one with [On] or [OnTime]. [Every] and [Migration] return
+// Handlers without a type, which declare work.
 type Handler struct {
 	typ     string
 	message reflect.Type
 	layout  []fieldLayout
 	handle  messageHandler
 	err     error // what is wrong with the Go type
+
+	dueOnly   bool // clients cannot send the type
+	recurring *recurring
+	migration *migration
 }
 
 // On returns a Handler that executes the messages of type typ with a function. M is a struct whose json tags name the
@@ -55,8 +60,14 @@ func (h handlerFunc[M]) execute(ctx *Context, m Message) error {
 //	func New() App { return App{chain.Handlers{chain.On("buy", buy), chain.On("sell", sell)}} }
 type Handlers []Handler
 
-// MessageTypes returns the types of messages, in the order of the Handlers.
+// public returns the Handlers of the messages that clients can send.
+func (h Handlers) public() Handlers {
+	return slices.DeleteFunc(slices.Clone(h), func(x Handler) bool { return x.dueOnly })
+}
+
+// MessageTypes returns the types of messages that clients can send, in the order of the Handlers.
 func (h Handlers) MessageTypes() []string {
+	h = h.public()
 	types := make([]string, len(h))
 	for i := range h {
 		types[i] = h[i].typ
@@ -84,7 +95,7 @@ func (h Handlers) Execute(ctx *Context, m Message) error {
 
 func (h Handlers) find(typ string) (*Handler, error) {
 	for i := range h {
-		if h[i].typ == typ {
+		if h[i].typ == typ && h[i].handle != nil {
 			return &h[i], nil
 		}
 	}
@@ -114,8 +125,9 @@ type MessageField struct {
 // Describer is implemented by an App that describes its messages. [Handlers] does.
 type Describer interface{ Messages() []MessageType }
 
-// Messages describes the messages of all Handlers.
+// Messages describes the messages that clients can send.
 func (h Handlers) Messages() []MessageType {
+	h = h.public()
 	types := make([]MessageType, len(h))
 	for i := range h {
 		types[i].Name = h[i].typ
@@ -130,7 +142,7 @@ func (h Handlers) Messages() []MessageType {
 func (h Handlers) problem() error {
 	var problems []error
 	for i := range h {
-		if h[i].handle == nil {
+		if h[i].handle == nil && !h[i].dueOnly {
 			problems = append(problems, errors.New("a Handler was not made with On"))
 		} else if h[i].err != nil {
 			problems = append(problems, fmt.Errorf("message type %q: %w", h[i].typ, h[i].err))

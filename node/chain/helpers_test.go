@@ -107,6 +107,9 @@ func mustBuild(tb testing.TB, e *Executor, s *State, txs ...*Tx) (*block.Block, 
 	if err != nil {
 		tb.Fatal(err)
 	}
+	if _, test := tb.(*testing.T); test && b != nil {
+		checkMovements(tb, s, next)
+	}
 	return b, next, results
 }
 

@@ -24,7 +24,7 @@ func TestChangedMessageIsDecodedAgain(t *testing.T) {
 	txs := mustParse(t, e, ws[0].messages(0, 0, `{"type":"sum","parts":[1,2,3]}`))
 	for range 3 {
 		b, next, _ := mustBuild(t, e, s, txs...)
-		if v, _, err := next.AppValue("shop", []byte("sum")); err != nil || len(v) != 1 || v[0] != 6 {
+		if v, _, err := next.View("shop").Get([]byte("sum")); err != nil || len(v) != 1 || v[0] != 6 {
 			t.Errorf("the sum is %v %v, want 6", v, err)
 		}
 		if _, err := e.Apply(s, b); err != nil {

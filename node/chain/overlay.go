@@ -29,10 +29,14 @@ type overlay struct {
 
 	bridges []BridgeConfig // nobody but the chain mints or burns their assets
 
+	code         *appCode // decodes the messages of [Context.At]; nil if readOnly
+	queueChanged bool     // a transaction may have changed the queue of work
+
 	events     []block.Event
 	eventBytes int // of all events
 	// eventsBefore and eventBytesBefore are the two before the current transaction.
 	eventsBefore, eventBytesBefore int
+	appEventBytes                  int // of the events that the App has emitted in the current transaction
 
 	accesses    int    // to the state, by the App, in this block
 	accessLimit int    // of a transaction
@@ -83,14 +87,20 @@ func newOverlay(base *merkle.Map) *overlay {
 	}
 }
 
-// limitAccesses bounds the accesses of each transaction that begins later.
-func (o *overlay) limitAccesses(n int) { o.accessLimit = n }
+// reserve makes room for a number of transactions, most of which have an account and an event of their own. It must be
+// called before the first one.
+func (o *overlay) reserve(txs int) {
+	txs = min(txs, 1024) // the transactions may be rejected, and the list of events outlives the execution
+	o.accounts = make(map[PublicKey]*accountCell, txs)
+	o.events = make([]block.Event, 0, txs)
+}
 
 // begin starts a transaction. rollback returns to this point.
 func (o *overlay) begin() {
 	o.tx++
 	o.undo = o.undo[:0]
 	o.eventsBefore, o.eventBytesBefore = len(o.events), o.eventBytes
+	o.appEventBytes = 0
 	if o.accessEnd = math.MaxInt; o.accessLimit < math.MaxInt {
 		o.accessEnd = o.accesses + o.accessLimit
 	}
@@ -228,15 +238,7 @@ func (o *overlay) write(c *entryCell, value []byte) {
 // walk calls fn for each entry with from <= key < to, in byte order, until fn returns false. fn may change entries:
 // walk visits those behind the current key as they are when it gets there.
 func (o *overlay) walk(from, to []byte, fn func(key string, value []byte) bool) error {
-	if o.order == nil {
-		const degree = 32
-		o.order = btree.NewOrderedG[string](degree)
-		for k, c := range o.entries {
-			if c.changed {
-				o.order.ReplaceOrInsert(k)
-			}
-		}
-	}
+	o.sortChanges()
 	next, more := string(from), true
 	// changedBelow visits the changed entries from next to end.
 	changedBelow := func(end string) {
@@ -261,11 +263,7 @@ func (o *overlay) walk(from, to []byte, fn func(key string, value []byte) bool) 
 			return false
 		}
 		next = key + "\x00"
-		if c, ok := o.entries[key]; !ok || !c.changed {
-			more = fn(key, v)
-		} else if c.value != nil {
-			more = fn(key, c.value)
-		}
+		more = o.visitBase(key, v, fn)
 		return more
 	})
 	if err != nil {
@@ -273,6 +271,68 @@ func (o *overlay) walk(from, to []byte, fn func(key string, value []byte) bool) 
 	}
 	changedBelow(string(to))
 	return nil
+}
+
+// walkBack is walk in the opposite order.
+func (o *overlay) walkBack(from, to []byte, fn func(key string, value []byte) bool) error {
+	o.sortChanges()
+	last, more := string(to), true
+	// changedFrom visits the changed entries below last, down to and including least.
+	changedFrom := func(least string) {
+		for more {
+			var c *entryCell
+			o.order.DescendLessOrEqual(last, func(k string) bool {
+				if k != last && k >= least {
+					c = o.entries[k]
+				}
+				return k == last
+			})
+			if c == nil {
+				return
+			}
+			last = c.key
+			if c.value != nil {
+				more = fn(c.key, c.value)
+			}
+		}
+	}
+	err := o.base.RangeBack(from, to, func(k, v []byte) bool {
+		key := string(k)
+		if changedFrom(key + "\x00"); !more {
+			return false
+		}
+		last = key
+		more = o.visitBase(key, v, fn)
+		return more
+	})
+	if err != nil {
+		return o.fail(fmt.Errorf("read state: %w", err))
+	}
+	changedFrom(string(from))
+	return nil
+}
+
+// visitBase calls fn for an entry of the base, with its changed value if it has one. It skips a deleted entry.
+func (o *overlay) visitBase(key string, value []byte, fn func(key string, value []byte) bool) (more bool) {
+	c, ok := o.entries[key]
+	if !ok || !c.changed {
+		return fn(key, value)
+	}
+	return c.value == nil || fn(key, c.value)
+}
+
+// sortChanges builds o.order at the first walk. From then on, write keeps it up to date.
+func (o *overlay) sortChanges() {
+	if o.order != nil {
+		return
+	}
+	const degree = 32
+	o.order = btree.NewOrderedG[string](degree)
+	for k, c := range o.entries {
+		if c.changed {
+			o.order.ReplaceOrInsert(k)
+		}
+	}
 }
 
 // supply returns the cell with the issued total of an asset, whose value is nil if the asset does not exist.
@@ -295,9 +355,15 @@ func (o *overlay) supply(asset string) (*entryCell, error) {
 func (o *overlay) commit() (*merkle.Map, error) {
 	invariant(o.err == nil, "commit of a block that could not read its state: %v", o.err)
 	changes := make([]merkle.Change, 0, len(o.accounts)+len(o.entries))
+	const usualBytes = 64 // of the key and the value of an account with one asset
+	buf := make([]byte, 0, usualBytes*len(o.accounts))
 	for k, c := range o.accounts {
 		if c.changed {
-			changes = append(changes, merkle.Change{Key: accountKey(k), Value: c.account.encode()})
+			from := len(buf)
+			buf = appendAccountKey(buf, k)
+			value := len(buf)
+			buf = c.account.append(buf)
+			changes = append(changes, merkle.Change{Key: buf[from:value], Value: buf[value:]})
 		}
 	}
 	for k, c := range o.entries {

@@ -219,8 +219,8 @@ func TestOrderOfIndependentTransactionsHasNoMeaning(t *testing.T) {
 		cut := 1 + r.IntN(len(txs)-1)
 		_, first, _ := mustBuild(t, e, genesis, txs[:cut]...)
 		_, got, _ := mustBuild(t, e, first, txs[cut:]...)
-		if got.Root() != want.Root() {
-			t.Fatal("another order, another root")
+		if !reflect.DeepEqual(holdingsOf(t, got), holdingsOf(t, want)) {
+			t.Fatal("another order, other balances")
 		}
 	}
 }

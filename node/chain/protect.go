@@ -49,22 +49,26 @@ var errAppExited = errors.New("the application ended its goroutine")
 
 // callDecode decodes one message. An App can end the goroutine that calls it, and the caller's may be answering a
 // client. So other Apps than Ledger get a goroutine of their own.
-func (c *appCode) callDecode(typ string, f *Fields) (decoded any, err error) {
-	decode := func() (err error) {
-		decoded, err = c.app.Decode(typ, f)
-		return err
-	}
+func (c *appCode) callDecode(typ string, f *Fields) (any, error) {
 	if _, own := c.app.(Ledger); own { // a goroutine for each message takes time
-		err = protect(nil, decode)
-		return decoded, err
+		return c.protectedDecode(typ, f)
 	}
-	err = errAppExited
+	var decoded any
+	err := errAppExited
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		err = protect(nil, decode)
+		decoded, err = c.protectedDecode(typ, f)
 	}()
 	<-done
+	return decoded, err
+}
+
+func (c *appCode) protectedDecode(typ string, f *Fields) (decoded any, err error) {
+	err = protect(nil, func() (err error) {
+		decoded, err = c.app.Decode(typ, f)
+		return err
+	})
 	return decoded, err
 }
 

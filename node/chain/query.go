@@ -9,11 +9,14 @@ import (
 )
 
 // Querier is implemented by an App that answers questions of clients about its state. Every node serves GET
-// /v1/app/PATH.
+// /v1/app/PATH. [Queries] implements it with typed functions.
 type Querier interface {
 	// Query returns the answer, which is sent as JSON. path has no slash at its beginning, and args are the parameters
 	// of the URL without those of the API itself, such as consistency. Query is called concurrently, each time with its
 	// own Reader. For an unknown path it returns [ErrNoQuery]. The client receives the text of any other error, too.
+	//
+	// A query may access the state 1,000,000 times, and its answer may have 8 MiB. Beyond that the client gets 422. It
+	// ends after 10 s, with 503. Answer long lists in pages, see [Map.Page].
 	Query(r Reader, path string, args url.Values) (answer any, err error)
 }
 
@@ -44,7 +47,7 @@ const (
 )
 
 // Query asks the App of [State.AppVersion], and returns the JSON of its answer. It returns [ErrNoQuery], [ErrQuery],
-// [ErrQueryTooLarge], a [*QueryPanicError], an error of ctx, or one of the node store.
+// [ErrQueryArgs], [ErrQueryTooLarge], a [*QueryPanicError], an error of ctx, or one of the node store.
 //
 // When ctx ends, Query ends with the next access to the state, which does not read the node store any more. An App that
 // makes none is not stopped, so callers that cannot wait call Query on a goroutine of its own.
@@ -57,11 +60,39 @@ func (e *Executor) Query(ctx context.Context, s *State, path string, args url.Va
 	if !ok {
 		return nil, ErrNoQuery
 	}
-	r := s.view(code.app.Name())
+	var answer json.RawMessage
+	err := s.Read(ctx, code.app.Name(), func(r Reader) error {
+		v, err := q.Query(r, path, args)
+		if errors.Is(err, ErrQueryArgs) {
+			return err
+		}
+		if err != nil {
+			return fmt.Errorf("%w: %w", ErrQuery, err)
+		}
+		if answer, err = compactJSON(v); err != nil {
+			return fmt.Errorf("%w: its answer has no JSON: %w", ErrQuery, err)
+		}
+		return nil
+	})
+	switch {
+	case errors.Is(err, ErrNoQuery):
+		return nil, ErrNoQuery
+	case err != nil:
+		return nil, err
+	case len(answer) > maxAnswerBytes:
+		return nil, ErrQueryTooLarge
+	}
+	return answer, nil
+}
+
+// Read calls fn with a reader of an App's state, on a goroutine of its own and with the limit of a query. When ctx
+// ends, fn ends with its next access to the state. Read returns the error of fn, [ErrQueryTooLarge], a
+// [*QueryPanicError], an error of ctx, or one of the node store.
+func (s *State) Read(ctx context.Context, app string, fn func(r Reader) error) error {
+	r := s.view(app)
 	o := r.overlay
 	o.accessEnd = maxQueryReads
 	o.ctx = ctx
-	var answer json.RawMessage
 	err := errAppExited
 	done := make(chan struct{})
 	go func() { // the App may end its goroutine, and access does
@@ -71,31 +102,20 @@ func (e *Executor) Query(ctx context.Context, s *State, path string, args url.Va
 				close(done)
 			}
 		}()
-		err = protect(o, func() error {
-			v, err := q.Query(struct{ Reader }{r}, path, args)
-			if err != nil {
-				return fmt.Errorf("%w: %w", ErrQuery, err)
-			}
-			if answer, err = compactJSON(v); err != nil {
-				return fmt.Errorf("%w: its answer has no JSON: %w", ErrQuery, err)
-			}
-			return nil
-		})
+		err = protect(o, func() error { return fn(struct{ Reader }{r}) })
 		ended = true
 	}()
 	<-done
 	p, panicked := errors.AsType[*panicError](err)
 	switch {
 	case o.err != nil:
-		return nil, o.err
+		return o.err
 	case ctx.Err() != nil:
-		return nil, fmt.Errorf("query of the application: %w", ctx.Err())
-	case o.exhausted != nil, len(answer) > maxAnswerBytes:
-		return nil, ErrQueryTooLarge
+		return fmt.Errorf("query of the application: %w", ctx.Err())
+	case o.exhausted != nil:
+		return ErrQueryTooLarge
 	case panicked:
-		return nil, &QueryPanicError{Text: p.text, Stack: p.stack}
-	case errors.Is(err, ErrNoQuery):
-		return nil, ErrNoQuery
+		return &QueryPanicError{Text: p.text, Stack: p.stack}
 	}
-	return answer, err
+	return err
 }

@@ -10,10 +10,10 @@ import (
 	"github.com/baton-ha/baton/blockstore/merkle"
 )
 
-// Range gives the same entries as a sorted Go map with the same changes, whatever was changed, read, rolled back or
-// changed during the Range itself.
+// Range and RangeBack give the same entries as a sorted Go map with the same changes, whatever was changed, read,
+// rolled back or changed during the Range itself.
 func TestRangeAgainstNaiveMap(t *testing.T) {
-	for seed := range uint64(300) {
+	for seed := range uint64(600) {
 		rng := rand.New(rand.NewPCG(seed, 7))
 		key := func() string {
 			k := make([]byte, 1+rng.IntN(3))
@@ -70,15 +70,23 @@ func TestRangeAgainstNaiveMap(t *testing.T) {
 				to = []byte(key())
 			}
 			last, stopAfter, changing := "", 1+rng.IntN(20), rng.IntN(2) == 0
+			back, walk := seed%2 == 1, ctx.Range
+			if back {
+				last, walk = "\xff\xff\xff\xff", ctx.RangeBack
+			}
 			next := func() (string, bool) { // the first key behind last
-				for _, k := range slices.Sorted(maps.Keys(want)) {
-					if k >= string(from) && k > last && (to == nil || k < string(to)) {
+				keys := slices.Sorted(maps.Keys(want))
+				if back {
+					slices.Reverse(keys)
+				}
+				for _, k := range keys {
+					if k >= string(from) && k != last && k < last == back && (to == nil || k < string(to)) {
 						return k, true
 					}
 				}
 				return "", false
 			}
-			if err := ctx.Range(from, to, func(k, v []byte) bool {
+			if err := walk(from, to, func(k, v []byte) bool {
 				expected, ok := next()
 				if !ok || expected != string(k) || want[expected] != string(v) {
 					t.Fatalf("seed %d: Range(%q, %q) gives %q=%q after %q, want %q=%q", seed, from, to, k, v, last,

@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 )
 
 // ReadFields reads all fields of an object into a struct, as strictly as the methods of [Fields]. json tags name the
@@ -16,7 +17,7 @@ import (
 //	string, bool, uint8, uint16, uint32, uint64, uint    as in JSON
 //	PublicKey, Amount                                    as [Fields.PublicKey] and [Fields.Amount]; an optional Amount
 //	                                                     may be 0
-//	types with UnmarshalText, such as block.Hash         a string
+//	types with UnmarshalText, such as block.Hash         a string; a time.Time is read as RFC 3339, and turned to UTC
 //	structs and slices of these types
 //
 // It returns [ErrBadField] for the fields, and another error for a type that is not among these.
@@ -127,7 +128,7 @@ func decoderOf(t reflect.Type, zero bool, depth int) (decoder, error) {
 			into.Set(reflect.ValueOf(a))
 			return problem
 		}}, nil
-	case reflect.PointerTo(t).Implements(reflect.TypeFor[encoding.TextUnmarshaler]()):
+	case isText(t):
 		return decoder{kindString, readText}, nil
 	}
 	switch t.Kind() { //nolint:exhaustive // all others are not supported
@@ -171,6 +172,9 @@ func readText(v value, into reflect.Value) string {
 	// a type that keeps the text must not get at the signed payload
 	if err := u.UnmarshalText(bytes.Clone(v.text)); err != nil {
 		return "is invalid: " + err.Error()
+	}
+	if t, ok := u.(*time.Time); ok {
+		*t = t.UTC() // otherwise it is in the machine's zone, with its summer time, if the offset happens to fit
 	}
 	return ""
 }

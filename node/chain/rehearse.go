@@ -16,7 +16,7 @@ type Rehearsal struct {
 	Rejected     []RejectedTx
 }
 
-// RejectedTx is a transaction of the chain that another version rejects.
+// RejectedTx is a transaction of the chain that another version rejects. Due work that fails has no Index and no Hash.
 type RejectedTx struct {
 	Height block.Height
 	Index  int
@@ -31,18 +31,10 @@ type RejectedTx struct {
 func (e *Executor) Rehearse(
 	ctx context.Context, from *State, version string, to block.Height, blockAt func(block.Height) (*block.Block, error),
 ) (*Rehearsal, error) {
-	r, err := e.migrate(ctx, from, version)
+	st, err := e.switched(ctx, from, version)
 	if err != nil {
 		return nil, err
 	}
-	if err := r.setParam(keyChainVersion, []byte(version)); err != nil {
-		return nil, err
-	}
-	st, err := r.finish()
-	if err != nil {
-		return nil, err
-	}
-	st.height, st.blockHash = from.height, from.blockHash
 	out := &Rehearsal{State: st}
 	for h := from.height + 1; h <= to; h++ {
 		b, err := blockAt(h)
@@ -56,6 +48,23 @@ func (e *Executor) Rehearse(
 	return out, nil
 }
 
+// switched returns the state after a block as if the chain had switched to a version in that block.
+func (e *Executor) switched(ctx context.Context, from *State, version string) (*State, error) {
+	r, err := e.migrate(ctx, from, version)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.setParam(keyChainVersion, []byte(version)); err != nil {
+		return nil, err
+	}
+	st, err := r.finish()
+	if err != nil {
+		return nil, err
+	}
+	st.height, st.blockHash = from.height, from.blockHash
+	return st, nil
+}
+
 func (e *Executor) rehearseBlock(ctx context.Context, b *block.Block, out *Rehearsal) error {
 	r, err := e.start(out.State, b.Header.TimeMs)
 	if err != nil {
@@ -67,18 +76,31 @@ func (e *Executor) rehearseBlock(ctx context.Context, b *block.Block, out *Rehea
 			RejectedTx{Height: b.Header.Height, Index: i, Hash: b.Txs[i].Hash(), Err: fault})
 		return r.useNonce(b.Txs[i])
 	}
+	// The new code may have other work than the block had.
+	due := blockBuilder{executor: e, execution: r, spec: BuildSpec{DueFailed: func(work string, fault *TxError) {
+		out.Rejected = append(out.Rejected,
+			RejectedTx{Height: b.Header.Height, Err: txErrorf(Rejected, "%s: %s", work, fault.Message)})
+	}}}
+	if err := due.addDue(); err != nil {
+		return err
+	}
 	err = r.forEach(len(b.Txs), func(i int) error {
 		tx, fault := e.decode(b.Txs[i])
 		if fault != nil {
 			return rejected(i, fault)
 		}
+		if tx.answers() != nil { // the new code need not use all of them
+			r.included++
+			return nil
+		}
+		if tx.runsDue() {
+			return nil
+		}
 		if tx.Upgrade() != nil { // it is about the versions of the chain
 			return r.useNonce(tx.raw)
 		}
-		_, fault, err := r.check(tx)
-		if err == nil && fault == nil {
-			fault, err = r.execute(tx)
-		}
+		r.loads.fetched = recordedAnswers(b, i) // with other due work, i is not the index in this execution
+		fault, err := r.checkAndExecute(tx)
 		if err == nil && fault != nil {
 			err = rejected(i, fault)
 		}

@@ -124,12 +124,7 @@ func FollowSigners(s block.Signers, b *block.Block) block.Signers {
 	if len(b.Txs) == 0 || !bytes.Contains(b.Txs[0].Payload, []byte(RotateProcessor)) {
 		return s
 	}
-	env, fault := readEnvelope(b.Txs[0].Payload)
-	if fault != nil {
-		return s
-	}
-	first, _ := (&appCode{own: []ownType{{name: RotateProcessor}}}).decodeMessage(env.messages[0].value, true)
-	if m, ok := first.own.(*rotationMessage); ok && m.From == b.Header.Height {
+	if m, ok := ownType(RotateProcessor).firstMessage(b.Txs[0]).(*rotationMessage); ok && m.From == b.Header.Height {
 		s, _ = s.Append(b.Header.Genesis, m.Rotation) // the list stays as it is after an error
 	}
 	return s

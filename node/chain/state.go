@@ -3,6 +3,7 @@ package chain
 import (
 	"encoding/binary"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -41,6 +42,15 @@ const (
 	bridgePrefix       = "b/"                    // see bridgestate.go
 
 	keyEvents = "e/" // the hash of the newest events
+
+	timePrefix         = "t/"
+	keyLastTimer       = timePrefix + "n"
+	keyWorkPrefix      = timePrefix + "w/" // work by its Timer
+	keyQueuePrefix     = timePrefix + "q/" // Timers by their time
+	keyRecurringPrefix = timePrefix + "e/" // the Timers of Every
+
+	keyMigration      = paramPrefix + "migration" // the migrations that have not ended
+	keyMigratedPrefix = paramPrefix + "migrated/" // the names of all that have begun
 )
 
 // DescribeKey returns which part of the state a key belongs to, and its name there, for people. The part of a chain
@@ -59,15 +69,19 @@ func DescribeKey(key []byte) (part, name string) {
 		return app, strconv.Quote(own)
 	case bridgePrefix:
 		return "bridges", strconv.Quote(rest)
+	case timePrefix:
+		return "timers", strconv.Quote(rest)
 	}
 	return "events", ""
 }
 
 // AccountKey returns the state's key for an account.
-func AccountKey(k PublicKey) []byte { return accountKey(k) }
+func AccountKey(k PublicKey) []byte {
+	return appendAccountKey(make([]byte, 0, len(accountPrefix)+len(k)), k)
+}
 
-func accountKey(k PublicKey) []byte {
-	return append(append(make([]byte, 0, len(accountPrefix)+len(k)), accountPrefix...), k[:]...)
+func appendAccountKey(buf []byte, k PublicKey) []byte {
+	return append(append(buf, accountPrefix...), k[:]...)
 }
 
 func appKey(app string, key []byte) []byte {
@@ -76,6 +90,16 @@ func appKey(app string, key []byte) []byte {
 	full = append(full, app...)
 	full = append(full, 0) // names have no zero byte, so the keys of one App are never a prefix of another's
 	return append(full, key...)
+}
+
+// prefixEnd returns the least key that is above all keys with a prefix, nil if there is none.
+func prefixEnd(prefix []byte) []byte {
+	for i, b := range slices.Backward(prefix) {
+		if b != 0xff {
+			return append(slices.Clone(prefix[:i]), b+1)
+		}
+	}
+	return nil
 }
 
 // params holds the decoded chain parameters.
@@ -90,6 +114,8 @@ type params struct {
 	proposal     *Proposal      // nil if there is none
 	switchFrom   string         // see State.SwitchFrom
 	earlier      []VersionRange // earlier versions, the oldest first; only in the parameters of a whole state
+	dueMs        int64          // time of the first work in the queue, 0 without any; only for a whole state
+	migration    *MigrationProgress
 
 	bridges         []BridgeConfig
 	bridgeProcessor PublicKey
@@ -172,17 +198,44 @@ func (s *State) Account(pub PublicKey) (Account, error) {
 	return a.public(), nil
 }
 
-// AppValue returns an App's value for key, and false if there is none. The caller must not modify the value.
-func (s *State) AppValue(app string, key []byte) ([]byte, bool, error) {
-	v, ok, err := s.tree.Get(appKey(app, key))
-	if err != nil {
-		return nil, false, fmt.Errorf("read state: %w", err)
+// Balances calls fn for each balance above zero, in the order of the accounts, until fn returns false.
+func (s *State) Balances(fn func(of PublicKey, asset string, amount Amount) bool) error {
+	return s.rangePrefix(accountPrefix, func(name, value []byte) (bool, error) {
+		a, err := decodeAccount(value)
+		for _, h := range a.holdings {
+			if !fn(PublicKey(name), h.asset, h.amount) {
+				return false, nil
+			}
+		}
+		return true, err
+	})
+}
+
+// Supplies returns the issued total of each asset.
+func (s *State) Supplies() (map[string]Amount, error) {
+	supplies := map[string]Amount{}
+	return supplies, s.rangePrefix(supplyPrefix, func(name, value []byte) (bool, error) {
+		supplies[string(name)] = decodeSupply(value)
+		return true, nil
+	})
+}
+
+// rangePrefix calls fn for the entries with a prefix, and passes their keys without it.
+func (s *State) rangePrefix(prefix string, fn func(name, value []byte) (more bool, err error)) error {
+	from := []byte(prefix)
+	var failed error
+	err := s.tree.Range(from, prefixEnd(from), func(key, value []byte) (more bool) {
+		more, failed = fn(key[len(prefix):], value)
+		return more && failed == nil
+	})
+	if err := errors.Join(err, failed); err != nil {
+		return fmt.Errorf("read state: %w", err)
 	}
-	return v, ok, nil
+	return nil
 }
 
 func readAccount(tree *merkle.Map, pub PublicKey) (account, error) {
-	data, ok, err := tree.Get(accountKey(pub))
+	data, ok, err := tree.Get(AccountKey(pub))
 	if err != nil {
 		return account{}, fmt.Errorf("read account %s: %w", pub, err)
 	}
@@ -200,6 +253,9 @@ func readAccount(tree *merkle.Map, pub PublicKey) (account, error) {
 func readTreeParams(tree *merkle.Map) (*params, error) {
 	p, err := readParams(tree.Get)
 	if err != nil {
+		return nil, err
+	}
+	if p.dueMs, err = readNextDue(tree); err != nil {
 		return nil, err
 	}
 	p.earlier, err = readVersions(tree)
@@ -245,6 +301,9 @@ func readParams(get func(key []byte) ([]byte, bool, error)) (*params, error) {
 		p.txAccesses = int(binary.BigEndian.Uint64(accesses))
 	}
 	if err := p.readUpgrade(get); err != nil {
+		return nil, err
+	}
+	if p.migration, err = readMigration(get); err != nil {
 		return nil, err
 	}
 	if err := p.readBridges(get); err != nil {

@@ -348,21 +348,21 @@ func (s *scanner) digits() bool {
 func (s *scanner) str() ([]byte, error) {
 	s.at++
 	from := s.at
-	for ; s.at < len(s.in); s.at++ {
-		switch c := s.in[s.at]; {
-		case c == '"':
-			s.at++
-			return s.in[from : s.at-1 : s.at-1], nil
-		case c == '\\':
+	for i, c := range s.in[from:] {
+		if c == '"' {
+			s.at = from + i + 1
+			return s.in[from : from+i : from+i], nil
+		}
+		if c == '\\' || c < 0x20 {
+			s.at = from + i
 			return s.escaped(from)
-		case c < 0x20:
-			return nil, s.errorf("control character in a string")
 		}
 	}
+	s.at = len(s.in)
 	return nil, s.errorf("unterminated string")
 }
 
-// escaped reads the rest of a string that began at from and has its first escape at s.at.
+// escaped reads the rest of a string that began at from and has its first escape or control character at s.at.
 func (s *scanner) escaped(from int) ([]byte, error) {
 	out := append([]byte(nil), s.in[from:s.at]...)
 	for s.at < len(s.in) {

@@ -2,6 +2,7 @@ package chain
 
 import (
 	"fmt"
+	"slices"
 	"sync/atomic"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -190,6 +191,10 @@ type appCode struct {
 	app   App
 	types []string
 	own   []ownType
+
+	dueTypes   []string // the types that due work may have: types, and those of OnTime
+	recurring  []work
+	migrations []*migration
 }
 
 func (c *appCode) decode(list []field) ([]Message, *TxError) {
@@ -226,12 +231,12 @@ func (c *appCode) decodeMessage(v value, alone bool) (Message, error) {
 		}
 		return Message{Type: known, Value: decoded}, nil
 	}
-	own := findOwnType(c.own, string(typ.text))
+	own := ownType(typ.text)
 	switch {
-	case own == nil:
+	case !slices.Contains(c.own, own):
 		return Message{}, fmt.Errorf("unknown type %s", quoted(typ.text))
-	case own.alone && !alone:
-		return Message{}, fmt.Errorf("%s must be the only message of its transaction", own.name)
+	case own.alone() && !alone:
+		return Message{}, fmt.Errorf("%s must be the only message of its transaction", own)
 	}
 	m, err := own.decode(f)
 	if err == nil {
@@ -240,5 +245,5 @@ func (c *appCode) decodeMessage(v value, alone bool) (Message, error) {
 	if err != nil {
 		return Message{}, err
 	}
-	return Message{Type: own.name, Value: m, own: m}, nil
+	return Message{Type: string(own), Value: m, own: m}, nil
 }

@@ -33,8 +33,10 @@ const (
 
 // Migrator is an [App] that changes its state before its first block. Migrate runs once, in that block. from is the
 // version of the code before. It must be deterministic, as Execute. No transaction can commit while it runs, so it
-// should take a few milliseconds: a large state is better changed entry by entry, when Execute writes to it. If it
+// should take a few milliseconds. The chain does not switch while two trials of it take more than 2 s together. If it
 // fails, the chain does not continue before the program is corrected.
+//
+// [MovedMap] and [Migration] change any number of entries, over many blocks.
 type Migrator interface {
 	Migrate(ctx *Context, from string) error
 }
@@ -148,12 +150,7 @@ func (s *State) SwitchFrom() string { return s.params.switchFrom }
 
 // AppVersion returns the version of the code that has written the App's part of the state. Before the migration that is
 // the old one.
-func (s *State) AppVersion() string {
-	if from := s.SwitchFrom(); from != "" {
-		return from
-	}
-	return s.ChainVersion()
-}
+func (s *State) AppVersion() string { return cmp.Or(s.SwitchFrom(), s.ChainVersion()) }
 
 // ProposalProblem returns why the chain cannot switch to the proposed version yet, "" if it can.
 func (s *State) ProposalProblem() string {
@@ -189,25 +186,20 @@ type VersionRange struct {
 }
 
 // Versions returns the code versions of the chain, the oldest first.
-func (s *State) Versions() ([]VersionRange, error) {
-	all, err := readVersions(s.tree)
-	if err != nil {
-		return nil, err
-	}
-	all = append(all, VersionRange{Version: s.params.chainVersion})
+func (s *State) Versions() []VersionRange {
+	all := append(slices.Clone(s.params.earlier), VersionRange{Version: s.params.chainVersion})
 	all[0].From = 1
 	for i := range all[1:] {
 		all[i+1].From = all[i].To + 1
 	}
-	return all, nil
+	return all
 }
 
 // readVersions returns the earlier versions, the oldest first, with their last blocks.
 func readVersions(tree *merkle.Map) (all []VersionRange, err error) {
 	var bad error
-	end := []byte(keyWasPrefix)
-	end[len(end)-1]++
-	err = tree.Range([]byte(keyWasPrefix), end, func(key, value []byte) bool {
+	from := []byte(keyWasPrefix)
+	err = tree.Range(from, prefixEnd(from), func(key, value []byte) bool {
 		if len(value) != 8 {
 			bad = fmt.Errorf("%w: %s has %d bytes", ErrBadState, key, len(value))
 			return false
@@ -293,29 +285,20 @@ func (ex *execution) setParam(key string, value []byte) error {
 
 // VersionProblem returns why the chain cannot switch to a version now or later, "" if it can: the name of a version is
 // used once (PROTOCOL U8).
-func (s *State) VersionProblem(version string) (string, error) {
+func (s *State) VersionProblem(version string) string {
 	if version == s.ChainVersion() {
-		return fmt.Sprintf("the chain runs %s already", version), nil
+		return fmt.Sprintf("the chain runs %s already", version)
 	}
-	all, err := s.Versions()
-	if err != nil {
-		return "", err
-	}
-	for _, v := range all {
+	for _, v := range s.Versions() {
 		if v.Version == version {
-			return fmt.Sprintf("%s was used for blocks %d to %d: give the code a new version", v.Version, v.From, v.To),
-				nil
+			return fmt.Sprintf("%s was used for blocks %d to %d: give the code a new version", v.Version, v.From, v.To)
 		}
 	}
-	return "", nil
+	return ""
 }
 
 func (ex *execution) propose(m *UpgradeMessage) error {
-	problem, err := ex.parent.VersionProblem(m.Version)
-	if err != nil {
-		return ex.overlay.fail(err)
-	}
-	if problem != "" {
+	if problem := ex.parent.VersionProblem(m.Version); problem != "" {
 		return errors.New(problem)
 	}
 	return ex.setParam(keyUpgrade, (&Proposal{Version: m.Version, Height: ex.height, Force: m.Force}).encode())
@@ -367,6 +350,9 @@ func (ex *execution) activate(ctx *Context, m *UpgradeMessage) error {
 	if err := ex.setParam(keySwitch, nil); err != nil {
 		return err
 	}
+	if err := errors.Join(ex.overlay.adoptRecurring(ex.timeMs), ex.beginMigrations()); err != nil {
+		return err
+	}
 	migrator, ok := ex.code.app.(Migrator)
 	if !ok {
 		return nil
@@ -390,7 +376,7 @@ func (t *Tx) Upgrade() *UpgradeMessage {
 func (t *Tx) LeaderOnly() bool {
 	first := &t.messages[0]
 	return first.own != nil &&
-		(first.Type == InitiateUpgrade || first.Type == ActivateUpgrade || first.Type == RotateProcessor)
+		slices.Contains([]string{InitiateUpgrade, ActivateUpgrade, RotateProcessor, RunDue, LoadAnswers}, first.Type)
 }
 
 // SignUpgrade returns a transaction with an upgrade message that can be executed on state s, signed with key.
@@ -422,12 +408,15 @@ func (e *Executor) signOwn(s *State, key ed25519.PrivateKey, m any) (*Tx, error)
 	return e.Parse(block.SignTx(key, payload))
 }
 
-// TryMigrate runs the migration to a version on the state after a block, and returns the root of the result. Nothing is
-// kept. All nodes with the same code get the same root for a block. It returns [ErrNoCode], or the error of the
-// migration. When ctx ends, TryMigrate ends with the next access to the state.
+// TryMigrate runs the migration to a version on the state after a block, with the first step of a [Migration], and
+// returns the root of the result. Nothing is kept. All nodes with the same code get the same root for a block. It
+// returns [ErrNoCode], or the error of the migration. When ctx ends, TryMigrate ends with the next access to the state.
 func (e *Executor) TryMigrate(ctx context.Context, s *State, version string) (block.Hash, error) {
 	r, err := e.migrate(ctx, s, version)
 	if err != nil {
+		return block.Hash{}, err
+	}
+	if _, err := r.tryStep(); err != nil {
 		return block.Hash{}, err
 	}
 	tree, err := r.overlay.commit()
@@ -461,7 +450,7 @@ func (e *Executor) migrate(ctx context.Context, s *State, version string) (*exec
 		return nil
 	})
 	if ctx.Err() != nil {
-		return nil, fmt.Errorf("it took too long: %w", ctx.Err())
+		return nil, fmt.Errorf("it took too long (chain.MovedMap and chain.Migration have no limit): %w", ctx.Err())
 	}
 	return r, errors.Join(err, fault)
 }

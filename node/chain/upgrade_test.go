@@ -180,8 +180,8 @@ func TestUpgrade(t *testing.T) {
 		}); got != "a was used for blocks 1 to 6: give the code a new version" {
 		t.Error(got)
 	}
-	if v, err := first.Versions(); err != nil || fmt.Sprint(v) != "[{a 1 6} {b 7 0}]" {
-		t.Errorf("versions %v, %v", v, err)
+	if v := first.Versions(); fmt.Sprint(v) != "[{a 1 6} {b 7 0}]" {
+		t.Errorf("versions %v", v)
 	}
 
 	// A program with only the old code executes all old blocks, and no new one.

@@ -116,7 +116,7 @@ func New(urls []string, opts Options) (*Client, error) {
 	c.opts.BackoffMax = max(orDefault(opts.BackoffMax, 3*time.Second), c.opts.BackoffMin)
 	c.opts.StreamSilence = orDefault(opts.StreamSilence, 30*time.Second)
 	if c.opts.HTTP == nil {
-		c.opts.HTTP = defaultHTTP()
+		c.opts.HTTP = DefaultHTTP()
 	}
 	return c, nil
 }
@@ -134,9 +134,9 @@ func (c *Client) Prefer(url string) {
 // Close closes idle connections. The client can still be used.
 func (c *Client) Close() { c.opts.HTTP.CloseIdleConnections() }
 
-// defaultHTTP returns an HTTP client that detects unreachable hosts within seconds. It does not follow redirects,
+// DefaultHTTP returns an HTTP client that detects unreachable hosts within seconds. It does not follow redirects,
 // because nodes send none.
-func defaultHTTP() *http.Client {
+func DefaultHTTP() *http.Client {
 	h := NewHTTP((&net.Dialer{KeepAlive: 10 * time.Second}).DialContext)
 	h.Transport.(*http.Transport).Proxy = http.ProxyFromEnvironment
 	return h

@@ -13,7 +13,7 @@
 //   - If the context ends first, the error is [ErrUnavailable] (the transaction was not proposed) or
 //     [ErrUnknownOutcome] (it may or may not become final: submit the same transaction again).
 //
-// Reads work in the same way.
+// Reads work in the same way, and so does [Client.DryRun], which shows what a transaction would do.
 //
 // # Many transactions
 //

@@ -17,6 +17,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // maxEventLine bounds a line of the event stream in bytes.
@@ -90,10 +91,7 @@ func (c *Client) events(ctx context.Context, from block.Height, query string) it
 			node = (node + 1) % len(c.urls)
 			// The first round over all nodes does not wait.
 			if rounds := failures / len(c.urls); failures == 0 || rounds > 0 {
-				select {
-				case <-time.After(c.backoff(max(rounds-1, 0), err)):
-				case <-ctx.Done():
-				}
+				wait.Sleep(ctx, c.backoff(max(rounds-1, 0), err))
 			}
 		}
 	}

@@ -1,6 +1,8 @@
 package client
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"encoding/hex"
@@ -96,38 +98,90 @@ func CheckAccount(a *Account) error {
 	return nil
 }
 
-// VerifyEvents verifies all events of one block, as [Client.AppEvents] returns them without a filter. It reads one
-// proof with [Client.State], and the events of later blocks. The error matches [wire.ErrBadProof] if a node has
-// changed, added or removed an event, and [ErrOtherChain] if the proof is not of the chain of [Client.Chain].
-func (c *Client) VerifyEvents(ctx context.Context, e *BlockEvents) error {
+// ProvenEvents verifies and returns all events of a block. The block must have events. The call reads one proof with
+// [Client.State], and the events of all later blocks. The error matches [wire.ErrBadProof] if a node has changed, added
+// or removed an event, and [ErrOtherChain] if the proof is not of the chain of [Client.Chain]. The proof covers the
+// position of each transaction, not its hash: see [Client.VerifyReceipt].
+func (c *Client) ProvenEvents(ctx context.Context, height block.Height) (*BlockEvents, error) {
 	entry, err := c.State(ctx, chain.EventsKey())
+	if err != nil {
+		return nil, err
+	}
+	bad := func(problem string) error {
+		return fmt.Errorf("events of block %d: %s: %w", height, problem, wire.ErrBadProof)
+	}
+	newest, want, err := chain.DecodeEventsEntry(entry.Value)
+	if err != nil || newest < height {
+		return nil, bad("the state has none")
+	}
+	var first, last *BlockEvents
+	for next, err := range c.AppEvents(ctx, max(height, 1), AppFilter{}) {
+		if err != nil {
+			return nil, err
+		}
+		if last != nil && next.PreviousHash != last.Hash() {
+			return nil, bad(fmt.Sprintf("those of block %d do not continue them", next.Height))
+		}
+		first = cmp.Or(first, next)
+		if last = next; last.Height >= newest {
+			break
+		}
+	}
+	switch {
+	case last == nil || last.Height < newest:
+		return nil, fmt.Errorf("events of block %d: %w", height, ctx.Err())
+	case first.Height != height:
+		return nil, bad("the node has none")
+	case last.Height != newest || last.Hash() != want:
+		return nil, bad("the state has others")
+	}
+	return first, nil
+}
+
+// VerifyEvents verifies that events of [Client.AppEvents] have happened. They may be filtered, so it does not notice
+// missing ones. It has the cost and the errors of [Client.ProvenEvents].
+func (c *Client) VerifyEvents(ctx context.Context, e *BlockEvents) error {
+	all, err := c.ProvenEvents(ctx, e.Height)
 	if err != nil {
 		return err
 	}
-	newest, want, err := chain.DecodeEventsEntry(entry.Value)
-	if err != nil {
-		return fmt.Errorf("events of block %d: %w: %w", e.Height, wire.ErrBadProof, err)
-	}
-	last := e
-	if last.Height < newest {
-		for next, err := range c.AppEvents(ctx, e.Height+1, AppFilter{}) {
-			if err != nil {
-				return err
-			}
-			if next.PreviousHash != last.Hash() {
-				return fmt.Errorf("events of block %d: those of block %d do not continue them: %w", e.Height,
-					next.Height, wire.ErrBadProof)
-			}
-			if last = next; last.Height >= newest {
-				break
-			}
+	rest := all.Events
+	for _, shown := range e.Events {
+		i := slices.IndexFunc(rest, func(x wire.TxEvent) bool {
+			return x.Index == shown.Index && x.Type == shown.Type && bytes.Equal(x.Fields, shown.Fields)
+		})
+		if i < 0 {
+			return fmt.Errorf("block %d has no such event %s: %w", e.Height, shown.Type, wire.ErrBadProof)
 		}
+		rest = rest[i+1:]
 	}
-	if ctx.Err() != nil && last.Height < newest {
-		return fmt.Errorf("events of block %d: %w", e.Height, ctx.Err())
+	return nil
+}
+
+// VerifyReceipt verifies that a signed block has the transaction of a receipt, and that the receipt's events are those
+// of the transaction. So a shop can trust the receipt that a customer shows. A receipt without events is checked
+// against the block only. It has the cost and the errors of [Client.ProvenEvents].
+func (c *Client) VerifyReceipt(ctx context.Context, r Receipt) error {
+	b, err := c.Block(ctx, r.Height)
+	if err != nil {
+		return err
 	}
-	if last.Height != newest || last.Hash() != want {
-		return fmt.Errorf("events of block %d: the state has others: %w", e.Height, wire.ErrBadProof)
+	if err := c.VerifyBlock(ctx, b); err != nil {
+		return err
+	}
+	if b.Height != r.Height || b.Hash != r.BlockHash || int(r.Index) >= len(b.Transactions) ||
+		b.Transactions[r.Index].Hash != r.Hash {
+		return fmt.Errorf("block %d does not have transaction %s there: %w", r.Height, r.Hash, wire.ErrBadProof)
+	}
+	if r.Events == "" {
+		return nil
+	}
+	all, err := c.ProvenEvents(ctx, r.Height)
+	if err != nil {
+		return err
+	}
+	if wire.NewTxEvents(all.Stored(), r.Index) != r.Events {
+		return fmt.Errorf("transaction %s has other events: %w", r.Hash, wire.ErrBadProof)
 	}
 	return nil
 }

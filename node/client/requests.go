@@ -24,15 +24,16 @@ import (
 )
 
 const (
-	smallAnswerBytes = 1 << 20
-	blockAnswerBytes = 128 << 20
-	stateAnswerBytes = 8 << 20 // hex of a 1 MiB value, twice, and of its node
+	smallAnswerBytes   = 1 << 20
+	blockAnswerBytes   = 128 << 20
+	receiptAnswerBytes = 4 << 20 // the events of a transaction have up to 2 MiB
+	stateAnswerBytes   = 8 << 20 // hex of a 1 MiB value, twice, and of its node
 )
 
 // Receipt returns the receipt of a final transaction. If the answering node has none, the error is an [*APIError] with
 // the code not_found. The transaction may still become final, or be older than the receipts that the nodes keep.
 func (c *Client) Receipt(ctx context.Context, hash block.Hash) (Receipt, error) {
-	return get[Receipt](ctx, c, "/v1/transactions/"+hash.String(), smallAnswerBytes)
+	return get[Receipt](ctx, c, "/v1/transactions/"+hash.String(), receiptAnswerBytes)
 }
 
 // Account returns an account. The read is linearizable: it includes every transaction that was answered as final before
@@ -49,17 +50,6 @@ func (c *Client) AccountLocal(ctx context.Context, pub ed25519.PublicKey) (Accou
 // Query has the application answer a query, and decodes the answer into a pointer. args may be nil. The answer includes
 // every transaction that was answered as final before the call.
 func (c *Client) Query(ctx context.Context, path string, args url.Values, answer any) error {
-	return c.query(ctx, path, args, answer)
-}
-
-// QueryLocal is Query from the state of the answering node. The state may be old, but the query needs no leader.
-func (c *Client) QueryLocal(ctx context.Context, path string, args url.Values, answer any) error {
-	own := url.Values{"consistency": {"local"}}
-	maps.Copy(own, args)
-	return c.query(ctx, path, own, answer)
-}
-
-func (c *Client) query(ctx context.Context, path string, args url.Values, answer any) error {
 	full := (&url.URL{Path: "/v1/app/" + path, RawQuery: args.Encode()}).String()
 	text, err := get[json.RawMessage](ctx, c, full, stateAnswerBytes)
 	if err != nil {
@@ -69,6 +59,13 @@ func (c *Client) query(ctx context.Context, path string, args url.Values, answer
 		return fmt.Errorf("get %s: %w", full, err)
 	}
 	return nil
+}
+
+// QueryLocal is Query from the state of the answering node. The state may be old, but the query needs no leader.
+func (c *Client) QueryLocal(ctx context.Context, path string, args url.Values, answer any) error {
+	own := url.Values{"consistency": {"local"}}
+	maps.Copy(own, args)
+	return c.Query(ctx, path, own, answer)
 }
 
 // ReadIndex returns a height that includes every transaction that was answered as final before the call. A node whose
@@ -230,8 +227,8 @@ func errorOf(status int, d *wire.ErrorDetail) *APIError {
 
 // IsCode reports whether err contains an error answer with this code.
 func IsCode(err error, code wire.Code) bool {
-	var answer *APIError
-	return errors.As(err, &answer) && answer.Code == code
+	answer, ok := errors.AsType[*APIError](err)
+	return ok && answer.Code == code
 }
 
 // encode returns the JSON of v without HTML escapes.

@@ -177,7 +177,7 @@ func (c *Client) post(ctx context.Context, url string, requests []txRequest) []O
 	switch len(requests) {
 	case 0:
 	case 1:
-		out[0].Err = c.do(ctx, http.MethodPost, url, requests[0].body, smallAnswerBytes, &out[0].Receipt)
+		out[0].Err = c.do(ctx, http.MethodPost, url, requests[0].body, receiptAnswerBytes, &out[0].Receipt)
 	default:
 		err := c.postList(ctx, url, requests, out)
 		if err != nil && classify(err) == final {
@@ -221,7 +221,7 @@ func (c *Client) postList(ctx context.Context, url string, requests []txRequest,
 		Receipt
 		Error *wire.ErrorDetail `json:"error"`
 	}
-	if err := c.do(ctx, http.MethodPost, url, body, int64(len(requests))*smallAnswerBytes, &answers); err != nil {
+	if err := c.do(ctx, http.MethodPost, url, body, int64(len(requests))*receiptAnswerBytes, &answers); err != nil {
 		return err
 	}
 	if len(answers) != len(requests) {

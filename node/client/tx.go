@@ -1,24 +1,22 @@
 package client
 
 import (
+	"cmp"
 	"crypto"
 	"crypto/ed25519"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math/big"
 	"unicode/utf8"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
 )
 
 // NativeAsset is the asset that every chain has from the start.
 const NativeAsset = "native"
-
-// maxAmountBits bounds an amount, which must be greater than 0 and less than 2^256.
-const maxAmountBits = 256
 
 // ErrBadMessage is returned for invalid arguments of a transaction. Every node would reject it.
 var ErrBadMessage = errors.New("bad transaction")
@@ -36,7 +34,7 @@ type Transfer struct {
 // payload is the signed text of a transaction.
 type payload struct {
 	ChainID   string            `json:"chain_id"`
-	Genesis   *block.Hash       `json:"genesis,omitempty"`
+	Genesis   block.Hash        `json:"genesis,omitzero"`
 	PublicKey string            `json:"public_key"`
 	Account   string            `json:"account,omitempty"`
 	Nonce     uint64            `json:"nonce"`
@@ -57,13 +55,11 @@ func (t Transfer) Message() (json.RawMessage, error) {
 		return nil, fmt.Errorf("receiver's key has %d bytes, must have %d: %w", len(t.To), ed25519.PublicKeySize,
 			ErrBadMessage)
 	}
-	if err := checkAmount(t.Amount); err != nil {
-		return nil, err
+	if amount, err := chain.ParseAmount(t.Amount); err != nil || amount.IsZero() {
+		return nil, fmt.Errorf("amount %.80q is not a decimal integer greater than 0 and less than 2^256: %w", t.Amount,
+			ErrBadMessage)
 	}
-	asset := t.Asset
-	if asset == "" {
-		asset = NativeAsset
-	}
+	asset := cmp.Or(t.Asset, NativeAsset)
 	return encode(transferMessage{Type: "transfer", To: hex.EncodeToString(t.To), Asset: asset, Amount: t.Amount})
 }
 
@@ -96,12 +92,8 @@ func Build(
 			return nil, fmt.Errorf("message %d is not UTF-8: %w", i, ErrBadMessage)
 		}
 	}
-	var genesis *block.Hash
-	if !chain.Genesis.IsZero() {
-		genesis = &chain.Genesis
-	}
 	p := payload{
-		ChainID: chain.ID, Genesis: genesis, PublicKey: hex.EncodeToString(first), Nonce: nonce,
+		ChainID: chain.ID, Genesis: chain.Genesis, PublicKey: hex.EncodeToString(first), Nonce: nonce,
 		Messages: messages, MaxHeight: maxHeight,
 	}
 	if !first.Equal(keys.Account) {
@@ -156,22 +148,4 @@ func transferMessages(transfers []Transfer) ([]json.RawMessage, error) {
 		}
 	}
 	return messages, nil
-}
-
-// checkAmount returns an error for an amount that every node would reject.
-func checkAmount(text string) error {
-	const mostDigits = 78 // of 2^256
-	ok := len(text) > 0 && len(text) <= mostDigits && text[0] != '0'
-	for _, r := range text {
-		ok = ok && r >= '0' && r <= '9'
-	}
-	if ok {
-		n, parsed := new(big.Int).SetString(text, 10)
-		ok = parsed && n.BitLen() <= maxAmountBits
-	}
-	if !ok {
-		return fmt.Errorf("amount %.80q is not a decimal integer greater than 0 and less than 2^256: %w", text,
-			ErrBadMessage)
-	}
-	return nil
 }

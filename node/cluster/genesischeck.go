@@ -11,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/node/peerapi"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
@@ -46,10 +47,8 @@ func (g *GenesisCheck) Mismatch(peer string) string {
 
 // Run asks each peer for its chain, once for as long as it is connected, until ctx ends.
 func (g *GenesisCheck) Run(ctx context.Context) {
-	tick := time.NewTicker(genesisEvery)
-	defer tick.Stop()
 	retryAt := map[string]time.Time{} // zero for a peer that has answered
-	for {
+	for range wait.Ticks(ctx, genesisEvery, nil) {
 		connected := g.client.Connected()
 		maps.DeleteFunc(retryAt, func(id string, _ time.Time) bool { return !slices.Contains(connected, id) })
 		for _, id := range connected {
@@ -60,11 +59,6 @@ func (g *GenesisCheck) Run(ctx context.Context) {
 			if g.ask(ctx, id) {
 				retryAt[id] = time.Time{}
 			}
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
 		}
 	}
 }

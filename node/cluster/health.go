@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/health"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
@@ -75,10 +76,7 @@ func NewHealth(cfg HealthConfig, election FitnessSetter) *Health {
 
 // CheckNow starts a check immediately, because something has changed.
 func (h *Health) CheckNow() {
-	select {
-	case h.wake <- struct{}{}:
-	default:
-	}
+	wait.Wake(h.wake)
 }
 
 // Problems returns the problems of the disk and of the application. The caller must not change the list.
@@ -97,15 +95,13 @@ func (h *Health) Stopping() bool { return h.stopping.Load() }
 
 // Run repeats all checks until ctx ends.
 func (h *Health) Run(ctx context.Context) {
-	tick := time.NewTicker(healthEvery)
-	defer tick.Stop()
 	disk := asyncCheck{every: probeEvery, fn: func(context.Context) error {
 		return probeDisk(h.cfg.Disk, h.cfg.DataDir)
 	}}
 	app := asyncCheck{fn: h.cfg.App}
 	defer app.finish()
 	defer disk.finish()
-	for {
+	for range wait.Ticks(ctx, healthEvery, h.wake) {
 		space := checkFreeSpace(h.cfg.Disk, h.cfg.DataDir, h.cfg.FreeBytes)
 		var code, clock, keys error
 		if h.cfg.Keys != nil {
@@ -118,12 +114,6 @@ func (h *Health) Run(ctx context.Context) {
 			code = h.cfg.Code.MissingCode()
 		}
 		h.set(errors.Join(space, disk.poll(ctx)), app.poll(ctx), errors.Join(code, clock, keys))
-		select {
-		case <-tick.C:
-		case <-h.wake:
-		case <-ctx.Done():
-			return
-		}
 	}
 }
 
@@ -207,12 +197,10 @@ func (c *asyncCheck) poll(ctx context.Context) error {
 	if c.running == nil {
 		return c.last
 	}
-	wait := time.NewTimer(healthEvery / 10)
-	defer wait.Stop()
 	select {
 	case c.last = <-c.running:
 		c.running = nil
-	case <-wait.C:
+	case <-time.After(healthEvery / 10):
 		if d := time.Since(c.started); d > healthTimeout {
 			c.last = fmt.Errorf("no answer for %v", d.Round(time.Second))
 		}
@@ -227,11 +215,9 @@ func (c *asyncCheck) finish() {
 	if c.running == nil {
 		return
 	}
-	limit := time.NewTimer(healthTimeout)
-	defer limit.Stop()
 	select {
 	case <-c.running: //nolint:errcheck // the result is not needed any more
-	case <-limit.C:
+	case <-time.After(healthTimeout):
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
@@ -69,9 +70,8 @@ func (k *KeyRotation) signers() block.Signers { return k.cfg.Chain.State().Signe
 // Run fetches the present key if this node lacks it, until ctx ends. On the first leader after a recovery it replaces
 // the key (PROTOCOL K5).
 func (k *KeyRotation) Run(ctx context.Context) {
-	tick := time.NewTicker(keysEvery)
-	defer tick.Stop()
-	for failures := 0; ; {
+	failures := 0
+	for range wait.Ticks(ctx, keysEvery, nil) {
 		err := k.maintain(ctx)
 		if failures++; err == nil {
 			failures = 0
@@ -81,11 +81,6 @@ func (k *KeyRotation) Run(ctx context.Context) {
 		k.mu.Lock()
 		k.problem = err
 		k.mu.Unlock()
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
 	}
 }
 
@@ -235,10 +230,7 @@ func (k *KeyRotation) give(ctx context.Context, public block.Key, force bool) er
 			return api.Rejected(fmt.Sprintf("nothing has changed, because the new key is on %d of %d voters (%s): %s",
 				voters-len(lacking), voters, strings.Join(lacking, "; "), advice))
 		}
-		select {
-		case <-time.After(rotateRetry):
-		case <-ctx.Done():
-		}
+		wait.Sleep(ctx, rotateRetry)
 	}
 }
 

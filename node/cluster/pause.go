@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // The register of the election holds the pause of the automatic changes of the members (PROTOCOL R16, R27). So a pause
@@ -39,19 +40,14 @@ func ChangePause(value, request []byte) ([]byte, error) {
 	return request, nil
 }
 
-// Register is the part of driver.Node that Pause needs.
-type Register interface {
-	UpdateRegister(ctx context.Context, request []byte) ([]byte, error)
-}
-
 // Pause sets the end of the pause, in Unix milliseconds; 0 ends it. It returns when a majority has the change. An error
 // for the operator is a *wire.Error.
-func Pause(ctx context.Context, r Register, until int64) error {
-	value, err := r.UpdateRegister(ctx, nil)
+func Pause(ctx context.Context, election *driver.Node, until int64) error {
+	value, err := election.UpdateRegister(ctx, nil)
 	count, _ := decodePause(value)
 	request := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, count+1), uint64(until))
 	if err == nil {
-		value, err = r.UpdateRegister(ctx, request)
+		value, err = election.UpdateRegister(ctx, request)
 	}
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):

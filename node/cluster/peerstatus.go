@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
@@ -123,10 +124,7 @@ func (p *PeerStatus) unsettled() bool {
 
 // Poll makes Run ask and publish immediately, because something has changed.
 func (p *PeerStatus) Poll() {
-	select {
-	case p.signal <- struct{}{}:
-	default:
-	}
+	wait.Wake(p.signal)
 }
 
 // pollAll asks every connected peer that has answered the last request, and returns their ids.

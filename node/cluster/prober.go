@@ -9,8 +9,8 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/peerapi"
-	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
@@ -22,16 +22,10 @@ const (
 	fsyncFile    = "fsync.probe"
 )
 
-// ProbedElection is the part of driver.Node that a Prober needs.
-type ProbedElection interface {
-	Members() []driver.Member
-	Probe(ctx context.Context, id core.NodeID) driver.Probe
-}
-
 // Prober tests the network to the other members: for an operator, and by itself while the chain makes no progress. It
 // is safe for concurrent use.
 type Prober struct {
-	election ProbedElection
+	election *driver.Node
 	client   *peerapi.Client
 	wake     chan struct{}
 
@@ -40,7 +34,7 @@ type Prober struct {
 }
 
 // NewProber returns a Prober without results.
-func NewProber(election ProbedElection, client *peerapi.Client) *Prober {
+func NewProber(election *driver.Node, client *peerapi.Client) *Prober {
 	return &Prober{election: election, client: client, wake: make(chan struct{}, 1)}
 }
 
@@ -75,10 +69,7 @@ func (p *Prober) Paths(ctx context.Context) []wire.Path {
 
 // Suspect asks for a test, because work does not get done.
 func (p *Prober) Suspect() {
-	select {
-	case p.wake <- struct{}{}:
-	default:
-	}
+	wait.Wake(p.wake)
 }
 
 // LargeLost reports whether the last two tests found that only small packets pass between this node and a member. One
@@ -112,10 +103,7 @@ func (p *Prober) Run(ctx context.Context) {
 		p.mu.Lock()
 		p.largeLost = lost
 		p.mu.Unlock()
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
+		wait.Sleep(ctx, pause)
 	}
 }
 

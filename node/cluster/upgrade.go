@@ -17,6 +17,7 @@ import (
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
@@ -70,20 +71,13 @@ func NewUpgrades(cfg UpgradeConfig) *Upgrades {
 
 // Run works until ctx ends.
 func (u *Upgrades) Run(ctx context.Context) {
-	timer := time.NewTimer(readyEvery)
-	defer timer.Stop()
-	for {
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			return
-		}
+	for pause := readyEvery; wait.Sleep(ctx, pause); {
 		began := time.Now()
 		st := u.cfg.Chain.State()
 		if p := st.Proposal(); p != nil && u.cfg.View.Load().Leading && st.ProposalProblem() == "" {
 			u.switchIfReady(ctx, st, p)
 		}
-		timer.Reset(min(max(readyEvery, trialShare*time.Since(began)), longestPause))
+		pause = min(max(readyEvery, trialShare*time.Since(began)), longestPause)
 	}
 }
 
@@ -178,25 +172,22 @@ func (u *Upgrades) Ready(ctx context.Context, st *chain.State, version string) (
 }
 
 // Status returns the versions of the chain and the open proposal. It asks all voters whether they are ready.
-func (u *Upgrades) Status(ctx context.Context) (wire.Upgrade, error) {
+func (u *Upgrades) Status(ctx context.Context) wire.Upgrade {
 	st := u.cfg.Chain.State()
 	out := wire.Upgrade{ChainVersion: st.ChainVersion()}
-	versions, err := st.Versions()
-	if err != nil {
-		return out, err
-	}
-	for _, v := range versions {
+	for _, v := range st.Versions() {
 		out.Versions = append(out.Versions, wire.VersionRange(v))
 	}
 	p := st.Proposal()
 	if p == nil {
-		if st.SwitchFrom() != "" {
+		// A node without the new code stays at the last old block. It only sees that the leader has committed more.
+		if st.SwitchFrom() != "" && u.cfg.View.Load().LeaderHeight <= st.Height() {
 			out.Proposal = &wire.UpgradeProposal{
 				Version: st.ChainVersion(), Phase: wire.PhaseActivating,
 				Ready: []string{}, Missing: []wire.NotReady{},
 			}
 		}
-		return out, nil
+		return out
 	}
 	listeners, approvers := st.Listeners(), st.Approvers()
 	ready, missing := u.Ready(ctx, st, p.Version)
@@ -212,7 +203,7 @@ func (u *Upgrades) Status(ctx context.Context) (wire.Upgrade, error) {
 	case !u.enough(ready, p.Force):
 		out.Proposal.Phase = wire.PhaseWaiting
 	}
-	return out, nil
+	return out
 }
 
 // noStateYet is why a new node that observes is not ready. At the block of a proposal all nodes store their state,
@@ -262,14 +253,19 @@ func (u *Upgrades) SharedStatus(ctx context.Context) (wire.Upgrade, error) {
 		return wire.Upgrade{}, ctx.Err()
 	}
 	defer func() { <-s.turn }()
-	if about := upgradeStateOf(u.cfg.Chain.State()); about != s.about || !time.Now().Before(s.until) {
+	st := u.cfg.Chain.State()
+	if about := upgradeStateOf(st); about != s.about || !time.Now().Before(s.until) {
 		began := time.Now()
-		status, err := u.Status(ctx)
-		if err != nil || ctx.Err() != nil { // an answer of voters that had no time is of no use to others
-			return status, err
+		status := u.Status(ctx)
+		if ctx.Err() != nil { // an answer of voters that had no time is of no use to others
+			return status, nil
 		}
 		s.about, s.status = about, status
 		s.until = time.Now().Add(min(max(readyEvery, trialShare*time.Since(began)), longestPause))
 	}
-	return s.status, nil
+	status := s.status
+	if m := st.Migration(); m != nil {
+		status.Migration = &wire.Migration{Names: m.Names, Entries: m.Entries, Problem: m.Problem}
+	}
+	return status, nil
 }

@@ -1,11 +1,12 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"sync/atomic"
 	"time"
+
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
@@ -42,22 +43,14 @@ func (w *WantedVersion) Get() string { return *w.to.Load() }
 
 // Run works until ctx ends.
 func (w *WantedVersion) Run(ctx context.Context) {
-	timer := time.NewTimer(wantedEvery)
-	defer timer.Stop()
-	for {
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			return
-		}
-		pause := wantedEvery
+	for pause := wantedEvery; wait.Sleep(ctx, pause); {
+		pause = wantedEvery
 		if w.proposes() {
 			if err := w.cfg.Proposer.ProposeUpgrade(ctx, w.Get(), false); err != nil && ctx.Err() == nil {
 				pause = wantedRetry
 				w.problem(err.Error())
 			}
 		}
-		timer.Reset(pause)
 	}
 }
 
@@ -68,8 +61,8 @@ func (w *WantedVersion) proposes() bool {
 		w.logged = ""
 		return false
 	}
-	if why, err := st.VersionProblem(to); err != nil || why != "" {
-		w.problem(cmp.Or(why, fmt.Sprint(err)))
+	if why := st.VersionProblem(to); why != "" {
+		w.problem(why)
 		return false
 	}
 	p := st.Proposal()

@@ -13,6 +13,40 @@ import (
 
 // A program in a module of its own needs nothing that baton does not export.
 func TestModuleOfSomebodyElse(t *testing.T) {
+	run := newModule(t, "counter")
+	run("go", "test", "-mod=mod", "./...")
+	run("go", "build", "-mod=mod", "-o", "bin/counter", ".")
+	checkReplay(t, run)
+	run("bin/counter", "init", "--out", "cluster")
+	if got := run("bin/counter", "config", "check", "--config", "cluster/node1/config.json"); !strings.Contains(got,
+		"chain counter-") {
+		t.Errorf("config check prints %s", got)
+	}
+	if got := run("bin/counter", "tx", "add", "--help"); !strings.Contains(got, "--number N") {
+		t.Errorf("help of the message:\n%s", got)
+	}
+}
+
+// An auction house takes few lines, with its tests. They close auctions across a killed leader and a migration.
+func TestAuctionHouse(t *testing.T) {
+	lines := 0
+	for _, name := range []string{"main.go", "main_test.go"} {
+		text, err := os.ReadFile(filepath.Join("testdata/auction", name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		lines += strings.Count(string(text), "\n")
+	}
+	if lines > 300 {
+		t.Errorf("it has %d lines", lines)
+	}
+	newModule(t, "auction")("go", "test", "-mod=mod", "./...")
+}
+
+// newModule makes a module of a folder of testdata. It returns a function that runs a command there, and returns the
+// output.
+func newModule(t *testing.T, module string) func(name string, args ...string) string {
+	t.Helper()
 	if testing.Short() {
 		t.Skip("compiles baton again, as a dependency")
 	}
@@ -20,8 +54,8 @@ func TestModuleOfSomebodyElse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir := filepath.Join(t.TempDir(), "counter")
-	if err := os.CopyFS(dir, os.DirFS("testdata/counter")); err != nil {
+	dir := filepath.Join(t.TempDir(), module)
+	if err := os.CopyFS(dir, os.DirFS("testdata/"+module)); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"go.mod", "go.sum"} { // the same versions, so that nothing is downloaded
@@ -30,7 +64,7 @@ func TestModuleOfSomebodyElse(t *testing.T) {
 			t.Fatal(err)
 		}
 		if name == "go.mod" {
-			text = regexp.MustCompile(`(?m)^module .*`).ReplaceAll(text, []byte("module example.com/counter"))
+			text = regexp.MustCompile(`(?m)^module .*`).ReplaceAll(text, []byte("module example.com/"+module))
 			text = append(text,
 				"\nrequire github.com/baton-ha/baton v0.0.0\n\nreplace github.com/baton-ha/baton => "+repo+"\n"...)
 		}
@@ -38,7 +72,7 @@ func TestModuleOfSomebodyElse(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	run := func(name string, args ...string) string {
+	return func(name string, args ...string) string {
 		t.Helper()
 		cmd := exec.CommandContext(t.Context(), name, args...)
 		cmd.Dir, cmd.Env = dir, goEnv()
@@ -47,16 +81,6 @@ func TestModuleOfSomebodyElse(t *testing.T) {
 			t.Fatalf("%s %s: %v\n%s", name, strings.Join(args, " "), err, out)
 		}
 		return string(out)
-	}
-	run("go", "test", "-mod=mod", "./...")
-	run("go", "build", "-mod=mod", "-o", "bin/counter", ".")
-	run("bin/counter", "init", "--out", "cluster")
-	if got := run("bin/counter", "config", "check", "--config", "cluster/node1/config.json"); !strings.Contains(got,
-		"chain counter-") {
-		t.Errorf("config check prints %s", got)
-	}
-	if got := run("bin/counter", "tx", "add", "--help"); !strings.Contains(got, "--number N") {
-		t.Errorf("help of the message:\n%s", got)
 	}
 }
 

@@ -1,6 +1,7 @@
 package execution
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -64,11 +65,19 @@ func (e *Engine) PoolSize() (txs, bytes int) { return e.pool.txs.Len(), e.pool.t
 // transaction enters and leaves together with its copies, under one lock. So a rejection names exactly the copies that
 // can no longer be executed (PROTOCOL T3). Safe for concurrent use.
 type txPool struct {
-	txs *mempool.Pool // Take and Return leave the copies as they are
+	txs    *mempool.Pool // Take and Return leave the copies as they are
+	limits settings.Limits
+	growth mempool.Growth // nil admits everything
 
 	mu     sync.Mutex
 	term   core.Term // of the leadership whose copies are taken, 0 for none
 	copies map[block.Hash][]Copy
+	// answers has the data from outside for transactions in the pool, and loading the fetch of each account.
+	answers map[block.Hash][]chain.Answer
+	loading map[chain.PublicKey]*load
+	// answerBytes is the size of all answers. behind counts the transactions that wait for the load of an earlier one.
+	answerBytes int
+	behind      struct{ txs, bytes int }
 }
 
 // removedTx is a transaction that is not in the pool any more, or never was, with its copies for the leadership of a
@@ -80,7 +89,17 @@ type removedTx struct {
 }
 
 func newTxPool(limits settings.Limits, growth mempool.Growth) *txPool {
-	return &txPool{txs: mempool.New(limits, growth), copies: map[block.Hash][]Copy{}}
+	return &txPool{
+		txs: mempool.New(limits, growth), limits: limits, growth: growth, copies: map[block.Hash][]Copy{},
+		answers: map[block.Hash][]chain.Answer{}, loading: map[chain.PublicKey]*load{},
+	}
+}
+
+// forget removes the copies and answers of a transaction that has left the pool. The caller holds the lock.
+func (p *txPool) forget(tx block.Hash) {
+	delete(p.copies, tx)
+	p.answerBytes -= answersSize(p.answers[tx]...)
+	delete(p.answers, tx)
 }
 
 func (p *txPool) lead(term core.Term) {
@@ -88,6 +107,11 @@ func (p *txPool) lead(term core.Term) {
 	defer p.mu.Unlock()
 	p.txs.Clear()
 	clear(p.copies)
+	clear(p.answers)
+	clear(p.loading)
+	p.answerBytes = 0
+	p.behind.txs = 0
+	p.behind.bytes = 0
 	p.term = term
 }
 
@@ -126,14 +150,14 @@ func (p *txPool) resolve(term core.Term, txs []*chain.Tx, results []chain.TxResu
 		switch r.Outcome {
 		case chain.OutcomeRejected, chain.OutcomeNonceTooLow:
 			out = append(out, Rejection{Tx: h, Err: *r.Err, DecidedOn: decidedOn, Copies: p.copies[h]})
-			delete(p.copies, h)
+			p.forget(h)
 		case chain.OutcomeIncluded:
-			delete(p.copies, h) // the block answers them
-		case chain.OutcomeNonceTooHigh, chain.OutcomeBlockFull:
+			p.forget(h) // the block answers them
+		case chain.OutcomeNonceTooHigh, chain.OutcomeBlockFull, chain.OutcomeLoading:
 		}
 	}
 	for _, tx := range dropped {
-		delete(p.copies, tx.Hash()) // the origins ask, and send it again
+		p.forget(tx.Hash()) // the origins ask, and send it again
 	}
 	return out
 }
@@ -146,7 +170,7 @@ func (p *txPool) expire(now time.Duration) []removedTx {
 	for _, tx := range p.txs.Expire(now) {
 		h := tx.Hash()
 		out = append(out, removedTx{tx, p.term, p.copies[h]})
-		delete(p.copies, h)
+		p.forget(h)
 	}
 	return out
 }
@@ -156,11 +180,12 @@ type growthNow struct{ limiter *growth.Limiter }
 
 func (g growthNow) Admits(bytes, held int) bool { return g.limiter.Admits(time.Now(), bytes, held) }
 
-// buildOn builds one block on t and proposes it. It returns false if there was nothing to do.
-func (e *Engine) buildOn(t target, nowMs int64) (bool, error) {
+// buildOn builds one block on t and proposes it. It returns false if there was nothing to do. due means that the block
+// is needed without transactions of clients, too.
+func (e *Engine) buildOn(ctx context.Context, t target, nowMs int64, due bool) (bool, error) {
 	limits := &e.cfg.Limits
 	txs := e.pool.txs.Take(limits.BlockTxs, limits.BlockBytes)
-	if len(txs) == 0 {
+	if len(txs) == 0 && !due {
 		return false, nil
 	}
 	generation := e.states.currentGeneration()
@@ -175,7 +200,8 @@ func (e *Engine) buildOn(t target, nowMs int64) (bool, error) {
 	}
 	spec := chain.BuildSpec{
 		Proposer: e.cfg.ID, Term: uint64(t.term), NowMs: nowMs,
-		MaxBytes: limits.BlockBytes, MaxTxs: limits.BlockTxs, Refuse: e.suspects.refuse(),
+		MaxBytes: limits.BlockBytes, MaxTxs: limits.BlockTxs, Refuse: e.suspects.refuse(), DueFailed: e.logDueFailure,
+		Answers: e.pool.answersOf(txs), Key: e.cfg.Keys.Key(parent.Signers().Newest().PublicKey),
 	}
 	supervisor := e.cfg.Supervisor
 	if supervisor != nil {
@@ -194,6 +220,9 @@ func (e *Engine) buildOn(t target, nowMs int64) (bool, error) {
 		return false, fmt.Errorf("build on %v: %w", t.tip, err)
 	}
 	p := proposal{on: t, block: b, txs: txs, results: results}
+	for _, l := range e.pool.setAside(&p) {
+		go e.load(ctx, t.term, parent.ChainVersion(), l)
+	}
 	if b == nil {
 		e.resolve(p)
 		return true, nil
@@ -201,7 +230,7 @@ func (e *Engine) buildOn(t target, nowMs int64) (bool, error) {
 	e.states.put(next, generation)
 	e.clearTarget(t)
 	if !e.cfg.Loop.Propose(b, func(err error) { e.proposed(p, err) }) {
-		e.pool.txs.Return(txs)
+		e.pool.txs.Return(p.txs)
 	}
 	return true, nil
 }

@@ -130,5 +130,9 @@ func (c *checkpointer) pruneBlocks() (more bool, err error) {
 			return false, err
 		}
 	}
-	return c.cfg.Store.PruneBlocks(keep.LowestBlock(st.Height()), receipts)
+	lowest := keep.LowestBlock(st.Height())
+	if needed := c.final.needed.Load(); needed != nil {
+		lowest = min(lowest, *needed)
+	}
+	return c.cfg.Store.PruneBlocks(lowest, receipts)
 }

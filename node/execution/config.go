@@ -2,6 +2,7 @@ package execution
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 
 	"github.com/rs/zerolog"
@@ -30,6 +31,8 @@ type Config struct {
 	Executor *chain.Executor
 	Logger   zerolog.Logger
 
+	// AppSection is the application's section of the config file, for a [chain.Loader].
+	AppSection json.RawMessage
 	// Supervisor is nil without one.
 	Supervisor Supervisor
 
@@ -59,6 +62,14 @@ type Config struct {
 	Clock    Clock
 	// Cluster may be nil in the first cluster of a chain.
 	Cluster Cluster
+	// Disk may be nil if there is always room.
+	Disk Disk
+}
+
+// Disk is the disk of this node's data folder.
+type Disk interface {
+	// NoSpace reports whether it lacks room for new blocks.
+	NoSpace() bool
 }
 
 // Cluster is the cluster that this node leads: *node.Node.

@@ -6,11 +6,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // Engine executes the blocks of the leader for the replication core. While this node leads, it builds blocks of the
@@ -33,6 +36,12 @@ type Engine struct {
 	suspects    suspects
 	unexplained chan *mismatch
 	panicLogged time.Time // when a panic of the application was last logged; of the engine's goroutine
+	dueLogged   time.Time // the same for a failure of due work
+
+	workWaits atomic.Bool // the state of the newest target has work that waits for its time
+
+	fetches  chan struct{} // holds a value for each Fetch of the application that runs
+	fetchLog zerolog.Logger
 
 	// resolved is the newest block built here whose transactions have left the pool, and the term of that leadership.
 	resolved atomic.Pointer[target]
@@ -85,6 +94,7 @@ func New(cfg Config, r *Restored) *Engine {
 	e := &Engine{
 		cfg: cfg, states: r.states, final: r.Final, wake: make(chan struct{}, 1), queuedFinal: r.Final.Height(),
 		unexplained: make(chan *mismatch, 1), trial: make(chan struct{}, 1), start: time.Now(),
+		fetches: make(chan struct{}, maxFetches), fetchLog: cfg.Logger.Sample(fetchLogSampler()),
 	}
 	if cfg.Supervisor != nil {
 		for _, tx := range cfg.Supervisor.Culprits() {
@@ -185,20 +195,18 @@ func (e *Engine) runPending(ctx context.Context) (delay time.Duration, err error
 		if delay, done, err := e.buildUpgrade(*t, nowMs); done || err != nil {
 			return delay, err
 		}
-		if delay := e.buildDelay(); delay != 0 {
+		due := e.dueDelay(*t, nowMs)
+		if delay := sooner(e.buildDelay(), due); delay != 0 {
 			return delay, nil
 		}
-		if more, err := e.buildOn(*t, nowMs); err != nil || !more {
-			return 0, err
+		if more, err := e.buildOn(ctx, *t, nowMs, due == 0); err != nil || !more {
+			return due, err
 		}
 	}
 }
 
 func (e *Engine) signal() {
-	select {
-	case e.wake <- struct{}{}:
-	default:
-	}
+	wait.Wake(e.wake)
 }
 
 // signalIfUseful wakes the engine only if it has something to do: on an idle node a wake-up costs more than the work. A
@@ -207,7 +215,7 @@ func (e *Engine) signalIfUseful() {
 	e.mu.Lock()
 	unresolved := len(e.built) > 0
 	e.mu.Unlock()
-	if unresolved || e.pool.txs.ReadyLen() > 0 {
+	if unresolved || e.workWaits.Load() || e.pool.txs.ReadyLen() > 0 {
 		e.signal()
 	}
 }
@@ -224,7 +232,9 @@ func (e *Engine) Execute(b *block.Block) {
 // BuildOn sets the tip to build on, as the leader of a term. Owner loop.
 func (e *Engine) BuildOn(tip replication.Ref, term core.Term) {
 	e.setTarget(&target{tip: tip, term: term})
-	if st := e.states.get(tip.Hash); st != nil && st.SwitchFrom() != "" || e.grant.Load() != nil {
+	st := e.states.get(tip.Hash)
+	e.workWaits.Store(hasWork(st))
+	if st != nil && st.SwitchFrom() != "" || e.grant.Load() != nil {
 		e.signal() // the leader makes the next block without a transaction of a client
 	}
 	e.signalIfUseful()
@@ -251,6 +261,7 @@ func (e *Engine) clearTarget(t target) {
 // EndLeadership ends building and forgets the blocks in flight. Owner loop.
 func (e *Engine) EndLeadership() {
 	e.grant.Store(nil)
+	e.workWaits.Store(false)
 	e.initiate.Store(nil) // the next leadership finds out again who has the code
 	e.mu.Lock()
 	e.target, e.inflight = nil, inflightBlocks{}

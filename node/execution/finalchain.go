@@ -19,14 +19,17 @@ import (
 type FinalChain struct {
 	store   *blockstore.Store
 	genesis *block.Block
-	holds   atomic.Int64 // readers of stored states
+	holds   atomic.Int64                 // readers of stored states
+	needed  atomic.Pointer[block.Height] // see KeepBlocksAbove
 
 	mu     sync.RWMutex
 	tip    *chain.State // after the newest final block
+	states recentStates
 	recent map[block.Height]block.Final
-	lowest block.Height // of recent
-	bytes  int          // of the blocks in recent
-	places map[block.Hash]place
+	lowest block.Height         // of recent
+	bytes  int                  // of the blocks in recent
+	places map[block.Hash]place // of the transactions in the blocks from placed on; the store has the others
+	placed block.Height
 	events map[block.Height]*block.Events // of recent, only where there are some
 	// the blocks of recent from here on were executed here, so their events are known
 	executed block.Height
@@ -48,13 +51,17 @@ const (
 	keepFinalBytes = 64 << 20
 )
 
+// keepPlaces is how many places of transactions stay in memory once the store has them. A larger map would not fit into
+// the processor's caches.
+const keepPlaces = 4096
+
 // NewFinalChain returns the final chain of a store, which has all signatures. tip is the state after its newest final
 // block.
 func NewFinalChain(store *blockstore.Store, genesis *block.Block, tip *chain.State) *FinalChain {
 	return &FinalChain{
 		store: store, genesis: genesis, tip: tip, recent: map[block.Height]block.Final{},
-		lowest: tip.Height() + 1, places: map[block.Hash]place{}, events: map[block.Height]*block.Events{},
-		stored: tip.Height(), changed: make(chan struct{}),
+		lowest: tip.Height() + 1, places: map[block.Hash]place{}, placed: tip.Height() + 1,
+		events: map[block.Height]*block.Events{}, stored: tip.Height(), changed: make(chan struct{}),
 	}
 }
 
@@ -62,20 +69,31 @@ func NewFinalChain(store *blockstore.Store, genesis *block.Block, tip *chain.Sta
 func (f *FinalChain) add(b block.Final, st *chain.State) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.states.add(f.tip, st)
+	for len(f.places) > keepPlaces && f.placed <= f.stored {
+		f.forgetPlaces()
+	}
 	f.remember(b)
 	if e := st.Events(); e != nil {
 		f.events[e.Height] = e
 	}
 	for ; (len(f.recent) > keepFinals || f.bytes > keepFinalBytes) && f.lowest <= f.stored; f.lowest++ {
-		old := f.recent[f.lowest].Block
-		f.bytes -= old.Size()
-		for _, tx := range old.Txs {
-			delete(f.places, tx.Hash())
+		if f.placed == f.lowest {
+			f.forgetPlaces()
 		}
+		f.bytes -= f.recent[f.lowest].Block.Size()
 		delete(f.recent, f.lowest)
 		delete(f.events, f.lowest)
 	}
 	f.setTip(st)
+}
+
+// forgetPlaces removes the places of the oldest block that has them. The caller holds the lock.
+func (f *FinalChain) forgetPlaces() {
+	for _, tx := range f.recent[f.placed].Block.Txs {
+		delete(f.places, tx.Hash())
+	}
+	f.placed++
 }
 
 // install replaces the chain by a block whose state was transferred here. The store can serve the block.
@@ -85,9 +103,11 @@ func (f *FinalChain) install(b block.Final, st *chain.State) {
 	f.recent = map[block.Height]block.Final{}
 	f.places = map[block.Hash]place{}
 	f.bytes = 0
+	f.states = recentStates{}
 	f.remember(b)
 	f.events, f.executed = map[block.Height]*block.Events{}, st.Height()+1
 	f.lowest, f.stored = st.Height(), st.Height()
+	f.placed = st.Height()
 	f.installs++
 	f.setTip(st)
 }
@@ -268,3 +288,6 @@ func (f *FinalChain) HoldStates() (release func()) {
 	f.holds.Add(1)
 	return sync.OnceFunc(func() { f.holds.Add(-1) })
 }
+
+// KeepBlocksAbove keeps the blocks above a height and their events from being pruned, until the next call.
+func (f *FinalChain) KeepBlocksAbove(h block.Height) { f.needed.Store(&h) }

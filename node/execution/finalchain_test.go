@@ -1,9 +1,13 @@
 package execution
 
 import (
+	"bytes"
+	"errors"
+	"fmt"
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
 )
 
 // Final blocks stay in memory until the store can serve them. Then large ones leave it sooner than small ones.
@@ -22,5 +26,64 @@ func TestFinalBlocksInMemoryAreBounded(t *testing.T) {
 	}
 	if n := len(f.recent); f.bytes > keepFinalBytes || n < 100 || len(f.places) != n {
 		t.Errorf("%d blocks of %d bytes are in memory, and places of %d transactions", n, f.bytes, len(f.places))
+	}
+}
+
+// The places of transactions leave the memory before their blocks, but never before the store has them.
+func TestPlacesInMemoryAreBounded(t *testing.T) {
+	states, _ := newWorld(t).chained(0)
+	f := NewFinalChain(nil, nil, states[0])
+	const each = keepPlaces / 4
+	add := func(h block.Height) {
+		txs := make([]*block.Tx, each)
+		for i := range txs {
+			txs[i] = &block.Tx{Payload: fmt.Append(nil, h, i)}
+		}
+		header := large(h).Header
+		f.add(block.Final{Block: block.New(header, txs)}, states[0])
+	}
+	want := func(from, to block.Height) {
+		t.Helper()
+		r, found, err := f.Receipt(f.recent[from].Block.Txs[7].Hash())
+		if len(f.places) != int(to-from+1)*each || !found || err != nil || r.Height != from || r.Index != 7 {
+			t.Fatalf("%d places for the blocks %d to %d; receipt %+v, %v", len(f.places), from, to, r, err)
+		}
+	}
+	for h := range block.Height(10) {
+		add(h + 1)
+	}
+	want(1, 10)
+	f.setStored(2)
+	add(11)
+	want(3, 11)
+	f.setStored(11)
+	add(12)
+	want(8, 12)
+}
+
+// rewriter is the ledger, but each message replaces an entry of 1 MiB.
+type rewriter struct{ chain.Ledger }
+
+func (rewriter) Execute(ctx *chain.Context, _ chain.Message) error {
+	return ctx.Set([]byte("large"), bytes.Repeat([]byte{byte(ctx.Height())}, 1<<20))
+}
+
+// A client that asks for old states pins a bounded amount of memory, even if small blocks replace large entries.
+func TestOldStatesInMemoryAreBounded(t *testing.T) {
+	w := newWorld(t)
+	w.ex = w.executor(w.genesis, rewriter{})
+	const all = 2 * recentBytes >> 20
+	states, blocks := w.chained(all)
+	f := NewFinalChain(nil, nil, states[0])
+	kept := func(h block.Height) bool {
+		_, err := f.StateAt(t.Context(), h)
+		return !errors.Is(err, ErrStateGone)
+	}
+	kept(0)
+	for h := 1; h <= all; h++ {
+		f.add(block.Final{Block: blocks[h]}, states[h])
+	}
+	if kept(all/2-2) || !kept(all/2+2) {
+		t.Errorf("%d states of 1 MiB each are in memory", len(f.states.list))
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // finalizer signs committed blocks, in the order of heights, and adds them to the final chain (PROTOCOL R12). Every
@@ -60,10 +61,7 @@ func (f *finalizer) push(tasks ...finalTask) {
 		f.backlog.add(t)
 	}
 	f.mu.Unlock()
-	select {
-	case f.wake <- struct{}{}:
-	default:
-	}
+	wait.Wake(f.wake)
 }
 
 func (f *finalizer) run(ctx context.Context) {

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 	"time"
@@ -23,6 +24,8 @@ const (
 	maxCompared = 100_000
 	// rehearsalCache is the cache for the stored state that a rehearsal begins with.
 	rehearsalCache = 32 << 20
+	// rehearsedSteps bounds the steps of a migration that a rehearsal executes. Their changes stay in memory.
+	rehearsedSteps = 200
 )
 
 // Rehearse executes the newest final blocks with the code of another version, beside all other work, and compares the
@@ -41,8 +44,8 @@ func (e *Engine) Rehearse(ctx context.Context, version string, blocks block.Heig
 	}
 	defer e.final.HoldStates()()
 	end := e.final.State()
-	if problem, err := end.VersionProblem(version); err != nil || problem != "" {
-		return wire.Rehearsal{}, errors.Join(err, errors.New(problem))
+	if problem := end.VersionProblem(version); problem != "" {
+		return wire.Rehearsal{}, errors.New(problem)
 	}
 	start, err := e.rehearsalStart(end, blocks)
 	if err != nil {
@@ -79,8 +82,48 @@ func (e *Engine) Rehearse(ctx context.Context, version string, blocks block.Heig
 		out.Rejected = append(out.Rejected,
 			wire.RehearsalRejection{Height: r.Height, Index: r.Index, Hash: r.Hash, Reason: r.Err.Error()})
 	}
-	err = compareStates(&out, end, first.State)
+	if err := compareStates(&out, end, first.State); err != nil {
+		return out, err
+	}
+	err = e.rehearseMigrations(ctx, &out, end)
 	return out, err
+}
+
+// rehearseMigrations executes the first steps of the version's migrations on the newest state, twice, and estimates the
+// time of all.
+func (e *Engine) rehearseMigrations(ctx context.Context, out *wire.Rehearsal, end *chain.State) error {
+	began := time.Now()
+	trial, err := e.cfg.Executor.TryMigrations(ctx, end, out.Version)
+	if err != nil {
+		return err
+	}
+	out.SwitchMicros = time.Since(began).Microseconds()
+	if out.Stranded, out.FirstStranded, err = trial.Stranded(ctx); err != nil || trial.State.Migration() == nil {
+		return err
+	}
+	second := *trial
+	estimate := wire.MigrationEstimate{Names: trial.State.Migration().Names}
+	began = time.Now()
+	if err := trial.Run(ctx, rehearsedSteps); err != nil {
+		return err
+	}
+	step := time.Since(began) / time.Duration(trial.Steps)
+	if err := second.Run(ctx, rehearsedSteps); err != nil {
+		return fmt.Errorf("second run: %w", err)
+	}
+	out.Deterministic = out.Deterministic && second.State.Root() == trial.State.Root()
+	left, err := trial.Left(ctx)
+	if err != nil {
+		return err
+	}
+	estimate.Tried = trial.Entries
+	estimate.Entries = trial.Entries + left
+	estimate.Blocks = trial.Steps + int(math.Ceil(float64(left*trial.Steps)/float64(max(trial.Entries, 1))))
+	estimate.StepMicros = step.Microseconds()
+	// The leader executes a step and then the followers do, before the next one begins.
+	estimate.Millis = (time.Duration(estimate.Blocks) * max(chain.StepPause, 2*step)).Milliseconds()
+	out.Migration = &estimate
+	return nil
 }
 
 // rehearsalStart returns the oldest stored state that the present version has written, at most so many blocks before

@@ -70,6 +70,7 @@ func (e *Engine) explain(m *mismatch) {
 	for times, begun := 1, time.Now(); ; times++ {
 		if done := e.compare(m); done || times == explainTimes || time.Since(begun) > explainFor {
 			if !done {
+				e.suspectDueWork(m.block)
 				select {
 				case e.unexplained <- m:
 				default: // an earlier one waits already
@@ -90,7 +91,11 @@ func (e *Engine) compare(m *mismatch) bool {
 	if d == nil {
 		return false
 	}
-	e.suspects.add(d.Tx, "the application is not deterministic: nodes would get different results for this transaction")
+	// Clients wait behind due work. With one piece for each election, many pieces would stop the chain (PROTOCOL W3).
+	for _, tx := range append(m.first.DifferingWork(second), d.Tx) {
+		e.suspects.add(tx,
+			"the application is not deterministic: nodes would get different results for this transaction")
+	}
 	e.cfg.Logger.Error().Uint64("height", uint64(d.Height)).Stringer("tx", d.Tx).Str("key", d.Key).
 		Str("first", d.First).Str("second", d.Second).
 		Msg("the application is not deterministic: two executions of a transaction on this node differ")

@@ -100,7 +100,8 @@ func TestUndeterministicApplicationIsNamed(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if _, err := e.buildOn(target{tip: replication.Ref{Hash: st.BlockHash()}, term: 2}, 0); err != nil {
+			on := target{tip: replication.Ref{Hash: st.BlockHash()}, term: 2}
+			if _, err := e.buildOn(t.Context(), on, 0, false); err != nil {
 				t.Fatal(err)
 			}
 			if proposed == nil || len(proposed.Txs) != 1 || proposed.Txs[0].Hash() != good.Hash() {

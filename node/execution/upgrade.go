@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/replication"
@@ -44,6 +46,36 @@ func MissingCode(ex *chain.Executor, st *chain.State) error {
 	}
 	return fmt.Errorf("the chain runs %s, this program has %s: install the new one", st.ChainVersion(),
 		strings.Join(ex.CodeVersions(), ", "))
+}
+
+// AskOtherNode returns the API's 503 if this node cannot execute the block after a state, otherwise nil.
+func AskOtherNode(ex *chain.Executor, st *chain.State) error {
+	why := MissingCode(ex, st)
+	if why == nil {
+		return nil
+	}
+	other := api.NoLeader(0)
+	if ex.Observes(st) {
+		other.RetryAfter = wire.AtOnce // after the switch, which may come at any moment, clients need this node
+	}
+	other.Message = "send this to another node: " + why.Error()
+	return other
+}
+
+// AwaitExecuted is [FinalChain.Wait] for a client. It does not wait for blocks that this program cannot execute
+// (PROTOCOL U12). The error is the API's 503.
+func (f *FinalChain) AwaitExecuted(ctx context.Context, ex *chain.Executor, h block.Height) (*chain.State, error) {
+	st := f.State()
+	for st.Height() < h {
+		err := AskOtherNode(ex, st)
+		if err != nil {
+			return nil, err
+		}
+		if st, err = f.Wait(ctx, st.Height()+1); err != nil {
+			return nil, api.NoLeader(0)
+		}
+	}
+	return st, nil
 }
 
 // CodeAfter returns which code the block after a recent block needs, and the zero value if that is not known.

@@ -11,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
@@ -58,6 +59,9 @@ var kinds = []kind{
 	{wire.ReasonClock, true, 0, "Check `timedatectl` on all machines."},
 	{wire.ReasonChainTime, true, 0, "Check `timedatectl` on all machines."},
 	{wire.ReasonUDPLost, true, 0, "Open the gossip port for UDP between these machines."},
+	{wire.ReasonIndex, true, 0, "The chain goes on, and the index catches up when that is mended."},
+	{wire.ReasonWebhook, true, patience, "Check the receiver. It gets all events when it works again."},
+	{wire.ReasonIndexBehind, false, 0, "If the distance grows, check the load and the disk of the database."},
 	{wire.ReasonApplication, false, 0, "Mend what the application needs on that machine."},
 	{wire.ReasonDiskLow, false, 0, "Free space on that disk, or set retention.blocks."},
 	{wire.ReasonCertificate, false, 0, "Renew api.tls_cert, and run `baton reload`."},
@@ -145,24 +149,13 @@ func (m *Monitor) Problems() []wire.Problem { return *m.problems.Load() }
 
 // CheckNow examines the node at once, because something has changed.
 func (m *Monitor) CheckNow() {
-	select {
-	case m.wake <- struct{}{}:
-	default:
-	}
+	wait.Wake(m.wake)
 }
 
 // Run examines the node until ctx ends.
 func (m *Monitor) Run(ctx context.Context, source Source) {
-	tick := time.NewTicker(examineEvery)
-	defer tick.Stop()
-	for ctx.Err() == nil {
-		now := time.Now()
+	for now := range wait.Ticks(ctx, examineEvery, m.wake) {
 		m.update(source.Examine(now), now)
-		select {
-		case <-tick.C:
-		case <-m.wake:
-		case <-ctx.Done():
-		}
 	}
 }
 

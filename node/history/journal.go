@@ -19,6 +19,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // The kinds of entries.
@@ -101,10 +102,7 @@ func (j *Journal) add(e wire.HistoryEntry) bool {
 		j.entries = slices.Delete(j.entries, oldest, oldest+1)
 	}
 	j.entries = append(j.entries, e)
-	select {
-	case j.dirty <- struct{}{}:
-	default:
-	}
+	wait.Wake(j.dirty)
 	return true
 }
 
@@ -140,10 +138,7 @@ func (j *Journal) Run(ctx context.Context, log zerolog.Logger) {
 			}
 			return
 		}
-		select {
-		case <-time.After(writePause):
-		case <-ctx.Done():
-		}
+		wait.Sleep(ctx, writePause)
 	}
 }
 

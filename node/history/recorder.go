@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/node/health"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
@@ -21,22 +22,14 @@ const (
 	reasonWait = 2 * time.Second
 )
 
-// Election is the part of driver.Node that a Recorder needs.
-type Election interface {
-	Status() core.Status
-	Members() []driver.Member
-}
-
 // Config has the dependencies of a Recorder.
 type Config struct {
 	ID       string
 	Journal  *Journal
-	Election Election
+	Election *driver.Node
 	Leaders  *cluster.LeaderHistory
-	Peers    interface {
-		Report(id string) wire.NodeReport
-	} // *cluster.PeerStatus
-	Logger zerolog.Logger
+	Peers    *cluster.PeerStatus
+	Logger   zerolog.Logger
 }
 
 // Recorder adds the events that a processor sees to its journal, and logs them. So the log of any node tells the story
@@ -202,14 +195,7 @@ func (r *Recorder) Cause() string {
 
 // Run records leaders, and members that become silent or return, until ctx ends.
 func (r *Recorder) Run(ctx context.Context) {
-	tick := time.NewTicker(lookEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
+	for wait.Sleep(ctx, lookEvery) {
 		r.lookAtMembers()
 		r.lookAtLeaders()
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 var (
@@ -162,7 +163,7 @@ func (p *Pool) Take(maxTxs, maxBytes int) []*chain.Tx {
 
 // Resolve processes the results of taken transactions, one result each. Included and rejected transactions and those
 // with a low nonce are deleted, even if they were returned meanwhile. Transactions with a high nonce wait. Transactions
-// that did not fit the block are ready again and come first.
+// that did not fit the block are ready again and come first. Those that are loading stay taken.
 //
 // It returns the transactions that should stay but cannot: those above AheadTxs, and those taken before a
 // [Pool.Clear].
@@ -190,6 +191,8 @@ func (p *Pool) Resolve(txs []*chain.Tx, results []chain.TxResult) []*chain.Tx {
 			if results[i].Err != nil {
 				p.advance(tx.Sender(), results[i].Err.ExpectedNonce)
 			}
+		case chain.OutcomeLoading: // it stays taken
+			continue
 		case chain.OutcomeRejected:
 		}
 		p.drop(tx.Hash())
@@ -284,10 +287,7 @@ func (p *Pool) notify() {
 	if p.roundRobin.Len() == 0 {
 		return
 	}
-	select {
-	case p.signal <- struct{}{}:
-	default:
-	}
+	wait.Wake(p.signal)
 }
 
 // takenEntry returns the entry of a taken transaction, nil if the transaction is not taken.

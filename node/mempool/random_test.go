@@ -87,7 +87,7 @@ func TestRandom(t *testing.T) {
 						gone("included", taken[i])
 					case chain.OutcomeNonceTooLow, chain.OutcomeRejected:
 						gone("refused", taken[i])
-					case chain.OutcomeNonceTooHigh, chain.OutcomeBlockFull:
+					case chain.OutcomeNonceTooHigh, chain.OutcomeBlockFull, chain.OutcomeLoading:
 					}
 				}
 				over := p.Resolve(taken, results)

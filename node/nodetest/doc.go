@@ -35,12 +35,13 @@
 //
 // # Schedules
 //
-// The schedules of PROTOCOL.md that concern the chain have their own tests, TestScheduleNN_Name. Further schedules
-// cover restored disks (36, 41), snapshots (37, 38), followers that reach only other followers (39) and a follower that
-// waits for a snapshot (40). All except 41 have a negative twin, TestScheduleNN_Negative, under the build tag faults:
-// with the rule disabled, the checker must report an invariant by its number. A crash, a timeout or another panic does
-// not count. The schedules that elections alone can show are in raftifytest.
+// The schedules of PROTOCOL.md that concern the chain are text files in testdata/schedules, in the language of package
+// raftifytest/schedule. Further schedules cover restored disks (36, 41), snapshots (37, 38), followers that reach only
+// other followers (39) and a follower that waits for a snapshot (40). Each has a negative twin under the build tag
+// faults: with the rule disabled, the checker must report an invariant by its number. A crash, a timeout or another
+// panic does not count. The schedules that elections alone can show are in raftifytest.
 //
+//	go test ./node/nodetest -run TestSchedules/07 -v                   # one schedule, with its trace
 //	go test ./node/nodetest -run TestSimulation                        # 2,000 seeds
 //	go test ./node/nodetest -run TestSimulation -seeds 5000-6000       # others
 //	go test ./node/nodetest -run TestSimulation -seeds 17-17 -v        # one, with its trace

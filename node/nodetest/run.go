@@ -27,13 +27,13 @@ type Options struct {
 type driverFault string
 
 const (
-	driverRetryFsync driverFault = "R24: retry a failed fsync"
-	driverAnyRoot    driverFault = "R8: do not compare state roots"
-	driverCutRot     driverFault = "R25: forget damaged blocks"
-	driverOfferTip   driverFault = "R11: offer an uncommitted state"
-	driverOwnCommit  driverFault = "R20: read at the follower's own commit"
-	driverAnyMessage driverFault = "T2: accept abandoned messages"
-	driverAnyAnswer  driverFault = "T3: apply a rejection to any copy"
+	driverRetryFsync driverFault = "R24-retry"    // retry a failed fsync
+	driverAnyRoot    driverFault = "R8-root"      // do not compare state roots
+	driverCutRot     driverFault = "R25-forget"   // forget damaged blocks
+	driverOfferTip   driverFault = "R11-offer"    // offer an uncommitted state
+	driverOwnCommit  driverFault = "R20-own"      // read at the follower's own commit
+	driverAnyMessage driverFault = "T2-abandoned" // accept abandoned messages
+	driverAnyAnswer  driverFault = "T3-copy"      // apply a rejection to any copy
 )
 
 // ruleOff reports whether the driver's rule f is disabled.

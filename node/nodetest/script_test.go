@@ -10,6 +10,8 @@ import (
 	"github.com/baton-ha/baton/raftify/raftifytest"
 )
 
+const defaultSeed = 7
+
 // script controls the simulator step by step. The only faults are those of the schedule, and only candidates may
 // campaign.
 type script struct {
@@ -36,7 +38,13 @@ func newGrowing(n, voters int, candidates string, opt Options) *script {
 // newChanging is newGrowing with explicit membership options. If members is nil, the configuration does not change
 // automatically.
 func newChanging(n, voters int, members *core.Membership, candidates string, opt Options) *script {
-	s := &script{sim: newSim(7, opt), candidates: candidates}
+	s := &script{sim: newSim(defaultSeed, opt), candidates: candidates}
+	s.begin(n, voters, members)
+	return s
+}
+
+// begin starts the cluster.
+func (s *script) begin(n, voters int, members *core.Membership) {
 	s.set = faultFree(n)
 	s.set.clients = 1
 	s.set.quiet = true
@@ -45,7 +53,6 @@ func newChanging(n, voters int, members *core.Membership, candidates string, opt
 	s.set.members = members
 	s.boot()
 	s.Net.Filter = s
-	return s
 }
 
 // message is a packet of either layer.
@@ -124,29 +131,33 @@ func (s *script) demand(limit time.Duration) {
 	}
 }
 
-// isolate cuts or restores all links of a node.
-func (s *script) isolate(n *node, cut bool) {
-	for _, o := range s.nodes {
-		if o != n {
-			s.setCutBoth(n, o, cut)
-		}
-	}
-}
-
 func (s *script) drop(f func(p message) bool) { s.lose = append(s.lose, f) }
 
-// schedule is one numbered schedule of PROTOCOL.md. play runs it and returns the final state.
-type schedule struct {
-	play func(opt Options) *script
+// starve drops all replication messages and blocks to some nodes until the returned function is called.
+func (s *script) starve(letters string) (feed func()) {
+	on := true
+	s.drop(func(p message) bool {
+		if on && p.el != nil && p.el.Type == core.MsgHB && strings.Contains(letters, string(p.to.ID)) {
+			p.el.Attachment = nil
+		}
+		return on && strings.Contains(letters, string(p.to.ID)) && (p.ch != nil || p.name == "Blocks")
+	})
+	return func() { on = false }
 }
 
-func (s schedule) test(t *testing.T) {
+// traced adds a trace to the options of a verbose test.
+func traced(t *testing.T, opt Options) Options {
 	t.Helper()
-	opt := Options{}
 	if testing.Verbose() {
 		opt.Trace = t.Output()
 	}
-	if v := s.play(opt).violation(); v != "" {
+	return opt
+}
+
+// pass plays a script with all rules on, and requires that nothing is violated.
+func pass(t *testing.T, play func(opt Options) *script) {
+	t.Helper()
+	if v := play(traced(t, Options{})).violation(); v != "" {
 		t.Fatal(v)
 	}
 }

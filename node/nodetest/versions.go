@@ -52,7 +52,8 @@ func (n *node) codeAfter(h block.Hash) replication.NextCode {
 // time for that: as many nodes as there are voters have the code of the next one (U7).
 func (n *node) mayBuild(parent state, tip replication.Ref) (end []ledgerTx, ok bool) {
 	s := n.s
-	if !n.program.has(parent.version) || parent.since > 0 && parent.since == tip.Height && !n.ch.MayActivate() {
+	atSwitch := parent.since > 0 && parent.since == tip.Height
+	if !n.program.has(parent.version) || atSwitch && !n.ch.MayActivate(n.Core()) {
 		return nil, false
 	}
 	if s.switchAt == 0 || s.Now() < s.switchAt || parent.version > 0 {

@@ -59,7 +59,7 @@ func parallelNodes(opt Options) *script {
 	return s
 }
 
-func TestParallelNodes(t *testing.T) { schedule{parallelNodes}.test(t) }
+func TestParallelNodes(t *testing.T) { pass(t, parallelNodes) }
 
 // oldVoterGoes: three new nodes have votes after the switch, and one of the old ones has its vote still. Then a new
 // node fails. The old one would be the third of four.
@@ -76,7 +76,7 @@ func oldVoterGoes(opt Options) *script {
 	return s
 }
 
-func TestOldVoterGoes(t *testing.T) { schedule{oldVoterGoes}.test(t) }
+func TestOldVoterGoes(t *testing.T) { pass(t, oldVoterGoes) }
 
 // bareMajority: two of three voters and three learners have the new code. The leader fails soon after the switch. The
 // other voter with the code could commit nothing with the old program, and change no members.
@@ -93,7 +93,7 @@ func bareMajority(opt Options) *script {
 	return s
 }
 
-func TestBareMajority(t *testing.T) { schedule{bareMajority}.test(t) }
+func TestBareMajority(t *testing.T) { pass(t, bareMajority) }
 
 // oldLearners: three voters have both versions, and three learners the old one. After the switch one voter fails.
 func oldLearners(opt Options) *script {
@@ -109,7 +109,7 @@ func oldLearners(opt Options) *script {
 	return s
 }
 
-func TestOldLearners(t *testing.T) { schedule{oldLearners}.test(t) }
+func TestOldLearners(t *testing.T) { pass(t, oldLearners) }
 
 // removedCode: of three voters one has only the old version, and stops at the switch. Then an operator asks for the
 // removal of one of the other two. The leader and the old program could commit nothing.
@@ -136,4 +136,4 @@ func removedCode(opt Options) *script {
 	return s
 }
 
-func TestRemovedCode(t *testing.T) { schedule{removedCode}.test(t) }
+func TestRemovedCode(t *testing.T) { pass(t, removedCode) }

@@ -11,14 +11,15 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/fairshare"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 func (l *Link) acceptLoop() {
-	var wait time.Duration
+	var pause time.Duration
 	for {
 		raw, err := l.ln.Accept()
 		if err == nil {
-			wait = 0
+			pause = 0
 			pending := l.limiter.enter(raw)
 			if pending == nil {
 				_ = raw.Close()
@@ -35,12 +36,8 @@ func (l *Link) acceptLoop() {
 		if suppressed, ok := l.warn.allow(time.Now()); ok {
 			l.log.Error().Err(err).Uint64("suppressed", suppressed).Msg("accept peer connection")
 		}
-		wait = min(max(2*wait, 5*time.Millisecond), time.Second)
-		timer := time.NewTimer(wait)
-		select {
-		case <-timer.C:
-		case <-l.ctx.Done():
-			timer.Stop()
+		pause = min(max(2*pause, 5*time.Millisecond), time.Second)
+		if !wait.Sleep(l.ctx, pause) {
 			return
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"slices"
@@ -97,10 +98,6 @@ type systemNetwork struct {
 	net.Dialer
 }
 
-func newSystemNetwork() *systemNetwork {
-	return &systemNetwork{net.ListenConfig{KeepAliveConfig: keepAlive}, net.Dialer{KeepAliveConfig: keepAlive}}
-}
-
 // DefaultConfig returns the limits for a cluster in one data centre. The caller sets ID, Listen, Key and Peers.
 func DefaultConfig() Config {
 	return Config{
@@ -148,7 +145,7 @@ func (c Config) Validate() error {
 	} else if err := checkPeers(c.ID, publicKey(c.Key), c.Peers); err != nil {
 		errs = append(errs, err)
 	}
-	for _, name := range sortedKeys(c.ALPN) {
+	for _, name := range slices.Sorted(maps.Keys(c.ALPN)) {
 		switch {
 		case name == Proto:
 			bad("ALPN[%q]: is this package's own protocol", name)
@@ -244,13 +241,4 @@ func checkAddr(addr string, lowest int) error {
 
 func publicKey(key ed25519.PrivateKey) ed25519.PublicKey {
 	return ed25519.PublicKey(key[ed25519.PrivateKeySize-ed25519.PublicKeySize:])
-}
-
-func sortedKeys[V any](m map[string]V) []string {
-	keys := make([]string, 0, len(m))
-	for k := range m {
-		keys = append(keys, k)
-	}
-	slices.Sort(keys)
-	return keys
 }

@@ -68,14 +68,12 @@ func (l *Link) dialLoop(r *remote, role role) {
 				r.tryOther(l.directory.ServiceAddr(r.id))
 			}
 		}
-		timer := time.NewTimer(wait.next(l.cfg.Rand))
 		select {
-		case <-timer.C:
+		case <-time.After(wait.next(l.cfg.Rand)):
 		case <-r.redialNow[role]:
 			wait.reset()
 		case <-r.ctx.Done():
 		}
-		timer.Stop()
 	}
 }
 

@@ -76,7 +76,7 @@ func New(cfg Config, h Handler, log zerolog.Logger) (*Link, error) {
 		return nil, err
 	}
 	if cfg.Net == nil {
-		cfg.Net = newSystemNetwork()
+		cfg.Net = &systemNetwork{net.ListenConfig{KeepAliveConfig: keepAlive}, net.Dialer{KeepAliveConfig: keepAlive}}
 	}
 	ln, err := cfg.Hosts().Listen(context.Background(), cfg.Net, cfg.Listen)
 	if err != nil {
@@ -91,7 +91,7 @@ func New(cfg Config, h Handler, log zerolog.Logger) (*Link, error) {
 		slots:   make(map[string]*peerSlots),
 	}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
-	protos := append([]string{Proto}, sortedKeys(cfg.ALPN)...)
+	protos := append([]string{Proto}, slices.Sorted(maps.Keys(cfg.ALPN))...)
 	l.server = serverTLS(cert, protos, func(key ed25519.PublicKey) bool { return l.remoteOf(key) != nil })
 	if cfg.Shared != nil {
 		l.server.GetConfigForClient = cfg.Shared.serverTLS

@@ -111,6 +111,9 @@ func TestSendErrors(t *testing.T) {
 // A reader that stops fills only the sender's queue. It is not taken for dead, does not disturb other peers, and later
 // receives everything that Send accepted.
 func TestSlowReader(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	nodes := cluster(t, 3, func(_ int, cfg *Config) {
 		cfg.MaxFrameBytes, cfg.QueueBytes = 64<<10, 256<<10
 		cfg.IdleTimeout = unhurried
@@ -281,6 +284,9 @@ func TestSilentNetworkIsNoticed(t *testing.T) {
 }
 
 func TestIdleLinkStaysUp(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	nodes := cluster(t, 2, func(_ int, cfg *Config) { cfg.IdleTimeout = unhurried })
 	startAll(t, nodes)
 	// Each of four connections sends a ping in a third of the idle timeout.

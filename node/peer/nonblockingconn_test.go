@@ -29,6 +29,9 @@ func tcpPair(t *testing.T) (net.Conn, net.Conn) {
 
 // Nonblocking writes never wait, even if the other side reads nothing. No data is lost or reordered.
 func TestNonblockingWrites(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	a, b := tcpPair(t)
 	o := newNonblockingConn(a)
 	var want bytes.Buffer

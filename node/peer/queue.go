@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"sync"
+
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // frameCostBytes is the cost of a queued frame in addition to its length. It bounds the number of empty frames.
@@ -66,10 +68,7 @@ func (q *queue) tryBypass(f *frame) (alone bool, err error) {
 
 // signal wakes the writer.
 func (q *queue) signal() {
-	select {
-	case q.wake <- struct{}{}:
-	default:
-	}
+	wait.Wake(q.wake)
 }
 
 // pushWait is like push, but waits for room until ctx ends or the queue is closed.

@@ -5,6 +5,8 @@ import (
 	"context"
 	"crypto/ed25519"
 	"sync"
+
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // remote is a configured peer. A new key for an id makes a new remote.
@@ -86,12 +88,8 @@ func (r *remote) setAddress(addr string) {
 
 // redial ends the current waits between dial attempts.
 func (r *remote) redial() {
-	for _, role := range []role{roleStream, roleRPC} {
-		select {
-		case r.redialNow[role] <- struct{}{}:
-		default:
-		}
-	}
+	wait.Wake(r.redialNow[roleStream])
+	wait.Wake(r.redialNow[roleRPC])
 }
 
 // outgoing returns the two outgoing connections, which may be nil, and a channel that is closed when one of them

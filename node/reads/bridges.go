@@ -3,6 +3,7 @@ package reads
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -84,18 +85,52 @@ func (r *Reader) Bridges(ctx context.Context, local bool) (wire.Bridges, error) 
 		b, err = describe(st, &all[i])
 		out.Bridges = append(out.Bridges, b)
 	}
+	if err == nil && len(all) > 0 {
+		out.Keys = new(BridgeKeys(st.BridgeProcessor(), st.Listeners(), st.Approvers()))
+		out.NewKeys, err = newKeys(st)
+	}
 	return out, r.ClientError(st, err)
+}
+
+func newKeys(st *chain.State) (*wire.PendingKeys, error) {
+	p, err := st.PendingKeys()
+	if err != nil || p == nil {
+		return nil, err
+	}
+	return &wire.PendingKeys{
+		DueMs: p.Due.UnixMilli(), Keys: BridgeKeys(p.Keys.Processor, p.Keys.Listeners, p.Keys.Approvers),
+		Changes: p.Keys.Change.Describe(),
+	}, nil
+}
+
+// BridgeKeys returns the JSON form of the keys of the three groups.
+func BridgeKeys(processor chain.PublicKey, listeners, approvers chain.SignerSet) wire.BridgeKeys {
+	group := func(s chain.SignerSet) wire.BridgeGroup {
+		g := wire.BridgeGroup{Quorum: s.Quorum}
+		for _, k := range s.PublicKeys {
+			g.PublicKeys = append(g.PublicKeys, k.String())
+		}
+		slices.Sort(g.PublicKeys)
+		return g
+	}
+	return wire.BridgeKeys{Processor: processor.String(), Listeners: group(listeners), Approvers: group(approvers)}
 }
 
 func describe(st *chain.State, b *chain.Bridge) (wire.Bridge, error) {
 	out := wire.Bridge{
 		Name: b.Name, ChainID: b.ChainID, Contract: b.Contract.String(), Version: b.Version, Events: b.Events,
-		History: b.History,
-		At:      max(b.At, b.Start),
-		Assets:  []wire.BridgeAsset{}, Listeners: []wire.BridgeListener{}, Approvers: []string{},
+		History: b.History, Start: b.Start,
+		At:     max(b.At, b.Start),
+		Assets: []wire.BridgeAsset{}, Listeners: []wire.BridgeListener{}, Approvers: []string{},
 	}
+	pause, err := st.Pause(b.Name)
+	if err != nil {
+		return out, err
+	}
+	out.Delay = b.Delay
+	out.PausedUntilMs = pause.UntilMs
 	pending := map[string]chain.Amount{}
-	err := eachWithdrawal(st, b.Name, 0, func(w *chain.Withdrawal) bool {
+	err = eachWithdrawal(st, b.Name, 0, func(w *chain.Withdrawal) bool {
 		out.Open++
 		pending[w.Asset], _ = pending[w.Asset].Add(w.Amount) // no overflow: the contract holds the sum
 		return true
@@ -110,19 +145,22 @@ func describe(st *chain.State, b *chain.Bridge) (wire.Bridge, error) {
 		}
 		out.Assets = append(out.Assets, wire.BridgeAsset{
 			Asset: a.Asset, Token: a.Token.String(), Supply: supply.String(), Open: pending[a.Asset].String(),
-			MinWithdraw: a.MinWithdraw.String(), Fee: a.Fee.String(),
+			MinWithdraw: a.MinWithdraw.String(), Fee: a.Fee.String(), Limit: a.Limit.String(),
 		})
 	}
+	describeTrouble(b, &out)
+	for _, m := range b.Moves {
+		out.Moves = append(out.Moves, wire.BridgeMove{Version: m.Version, From: m.From.String(), To: m.To.String()})
+	}
 	for _, k := range st.Listeners().PublicKeys {
-		votes, err := st.Votes(b.Name, k)
-		if err != nil {
+		l := wire.BridgeListener{PublicKey: k.String()}
+		if l.Attested, err = st.Attested(b, k); err != nil {
 			return out, err
 		}
-		attested := b.Events
-		for id := range votes {
-			attested = max(attested, id)
+		if l.Outvoted, err = st.Outvoted(b.Name, k); err != nil {
+			return out, err
 		}
-		out.Listeners = append(out.Listeners, wire.BridgeListener{PublicKey: k.String(), Attested: attested})
+		out.Listeners = append(out.Listeners, l)
 	}
 	for _, k := range st.Approvers().PublicKeys {
 		out.Approvers = append(out.Approvers, k.String())
@@ -174,7 +212,7 @@ func (r *Reader) Withdrawals(ctx context.Context, bridge string, q wire.Withdraw
 	return wire.Withdrawals{Height: st.Height(), Withdrawals: out}, err
 }
 
-// Withdrawal returns one withdrawal.
+// Withdrawal returns one withdrawal. An approved one lacks its order if no processor signs it, as after new keys.
 func (r *Reader) Withdrawal(ctx context.Context, bridge string, id uint64, local bool) (wire.Withdrawal, error) {
 	st, b, err := r.bridge(ctx, bridge, local)
 	if err != nil {
@@ -188,13 +226,30 @@ func (r *Reader) Withdrawal(ctx context.Context, bridge string, id uint64, local
 		return wire.Withdrawal{}, r.ClientError(st, err)
 	}
 	if w == nil {
-		return wire.Withdrawal{ID: id, State: wire.WithdrawalClosed}, nil
+		out, err := closedWithdrawal(st, bridge, id)
+		return out, r.ClientError(st, err)
 	}
 	out, err := r.withdrawals(ctx, st, b, []chain.Withdrawal{*w})
-	if err != nil {
+	if len(out) == 0 {
 		return wire.Withdrawal{}, err
 	}
 	return out[0], nil
+}
+
+// closedWithdrawal returns a withdrawal that is no longer open.
+func closedWithdrawal(st *chain.State, bridge string, id uint64) (wire.Withdrawal, error) {
+	end, err := st.WithdrawalEnd(bridge, id)
+	if err != nil {
+		return wire.Withdrawal{}, err
+	}
+	if end == nil {
+		return wire.Withdrawal{}, api.NotFound("the chain has no result of this withdrawal")
+	}
+	out := wire.Withdrawal{ID: id, State: wire.WithdrawalReturned, ExternalBlock: end.At}
+	if end.Paid {
+		out.State = wire.WithdrawalPaid
+	}
+	return out, nil
 }
 
 // bridge returns a state and one of its bridges.
@@ -210,25 +265,23 @@ func (r *Reader) bridge(ctx context.Context, name string, local bool) (*chain.St
 	return st, b, r.ClientError(st, err)
 }
 
-// withdrawals returns withdrawals as clients see them.
+// withdrawals returns withdrawals as clients see them. If no processor signs, it returns them without orders, and an
+// error.
 func (r *Reader) withdrawals(ctx context.Context, st *chain.State, b *chain.Bridge,
 	list []chain.Withdrawal,
 ) ([]wire.Withdrawal, error) {
-	sets, err := st.BridgeSets(b.Name)
-	if err != nil {
-		return nil, r.ClientError(st, err)
-	}
+	sets := st.BridgeSets(b)
 	out := make([]wire.Withdrawal, len(list))
 	var approved []chain.Withdrawal
 	for i := range list {
 		w := &list[i]
 		out[i] = wire.Withdrawal{
-			ID: w.ID, State: wire.WithdrawalApproving, Account: w.Account.String(), Asset: w.Asset,
+			ID: w.ID, State: wire.WithdrawalOpen, Account: w.Account.String(), Asset: w.Asset,
 			Amount: w.Amount.String(), To: w.To.String(),
 			Tx: &w.Tx, Approvals: sets.Approvals(w),
 		}
 		if out[i].Approvals >= sets.ApproverQuorum {
-			out[i].State = wire.WithdrawalReady
+			out[i].State = wire.WithdrawalApproved
 			approved = append(approved, *w)
 		}
 	}
@@ -238,7 +291,7 @@ func (r *Reader) withdrawals(ctx context.Context, st *chain.State, b *chain.Brid
 	calls, err := r.cfg.Orders.Calls(ctx, st, b, approved)
 	if err != nil {
 		r.cfg.Logger.Warn().Err(err).Str("bridge", b.Name).Msg("no signed payments")
-		return nil, api.Unavailable("no processor has signed the payment: " + err.Error())
+		return out, api.Unavailable("no processor has signed the payment: " + err.Error())
 	}
 	for i := range out {
 		if call, ok := calls[out[i].ID]; ok {

@@ -8,7 +8,6 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/archive"
 )
 
@@ -18,27 +17,15 @@ func (r *Reader) Export(ctx context.Context, w io.Writer, from, to block.Height,
 	if state {
 		defer r.cfg.Final.HoldStates()()
 	}
-	started := &startedWriter{w: w}
-	_, err := archive.Export(ctx, started, r.cfg.Store, r.Signers(), archive.Range{From: from, To: to, State: state})
+	written, err := archive.Export(ctx, w, r.cfg.Store, r.Signers(), archive.Range{From: from, To: to, State: state})
 	switch {
-	case err == nil || started.begun:
+	case err == nil || written.Bytes > 0:
 	case errors.Is(err, archive.ErrNothing):
-		return &api.Error{Status: 404, Code: wire.CodeNotFound, Message: err.Error()}
+		return api.NotFound(err.Error())
 	case errors.Is(err, blockstore.ErrPruned):
-		return &api.Error{Status: 410, Code: wire.CodeGone, Message: err.Error()}
+		return api.Gone(err.Error())
 	case errors.Is(err, archive.ErrNoState):
-		return &api.Error{Status: 422, Code: wire.CodeRejected, Message: err.Error()}
+		return api.Rejected(err.Error())
 	}
 	return err
-}
-
-// startedWriter records whether anything was written.
-type startedWriter struct {
-	w     io.Writer
-	begun bool
-}
-
-func (s *startedWriter) Write(b []byte) (int, error) {
-	s.begun = true
-	return s.w.Write(b)
 }

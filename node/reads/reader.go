@@ -21,6 +21,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/node/repair"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
@@ -39,6 +40,7 @@ type Config struct {
 	Repairer *repair.Repairer
 	Leader   Leader
 	Orders   Orders
+	Guard    DryRunGuard // nil without a supervisor
 	Logger   zerolog.Logger
 }
 
@@ -52,14 +54,19 @@ type Leader interface {
 type Reader struct {
 	cfg        Config
 	querySlots chan struct{}
+	dryRunSlot chan struct{}   // holds one element during a dry run
 	running    context.Context // of all queries
 	endQueries context.CancelFunc
+	replaySlot chan struct{} // holds one element during a replay
+	nextReplay time.Time     // earliest start of the next replay; guarded by replaySlot
 }
 
 // New returns a Reader. One core stays free for the chain, because nothing stops a query that loops without reading the
 // state.
 func New(cfg Config) *Reader {
 	r := &Reader{cfg: cfg, querySlots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)-1))}
+	r.dryRunSlot = make(chan struct{}, 1)
+	r.replaySlot = make(chan struct{}, 1)
 	r.running, r.endQueries = context.WithCancel(context.Background())
 	return r
 }
@@ -77,10 +84,8 @@ func (r *Reader) ReadIndex(ctx context.Context) (block.Height, error) {
 		if err == nil {
 			return h, nil
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, indexRetry) {
 			return 0, api.NoLeader(0)
-		case <-time.After(indexRetry):
 		}
 	}
 }
@@ -94,11 +99,7 @@ func (r *Reader) ConsistentState(ctx context.Context) (*chain.State, error) {
 	if err != nil {
 		return nil, err
 	}
-	st, err := r.cfg.Final.Wait(ctx, h)
-	if err != nil {
-		return nil, api.NoLeader(0)
-	}
-	return st, nil
+	return r.cfg.Final.AwaitExecuted(ctx, r.cfg.Executor, h)
 }
 
 // readable returns a final state. Unless local is set, it includes everything that was final before the call.
@@ -113,10 +114,7 @@ func (r *Reader) readable(ctx context.Context, local bool) (*chain.State, error)
 // blocks may become final. Then st, or the block that proves it, may be pruned, and the client has to try again.
 func (r *Reader) ClientError(st *chain.State, err error) error {
 	if r.cfg.Final.Outdated(st, err) || errors.Is(err, blockstore.ErrPruned) {
-		return &api.Error{
-			Status: 503, Code: wire.CodeUnavailable, RetryAfter: time.Second,
-			Message: "the state that this was to be read from was pruned meanwhile: try again",
-		}
+		return api.Unavailable("the state that this was to be read from was pruned meanwhile: try again")
 	}
 	return r.cfg.Repairer.ClientError(err)
 }
@@ -159,34 +157,29 @@ func (r *Reader) Latest(context.Context) block.Height { return r.cfg.Final.Heigh
 // Account reads an account from a final state. Unless local is set, that state includes everything that was final
 // before the call.
 func (r *Reader) Account(ctx context.Context, pub [32]byte, local bool) (api.Account, error) {
-	st, err := r.readable(ctx, local)
-	if err != nil {
-		return api.Account{}, err
-	}
-	a, err := account(st, pub)
-	return a, r.ClientError(st, err)
-}
-
-func account(st *chain.State, pub chain.PublicKey) (api.Account, error) {
-	acc, err := st.Account(pub)
-	if err != nil {
-		return api.Account{}, fmt.Errorf("read account %v: %w", pub, err)
-	}
-	return api.Account{
-		PublicKey: pub.String(), Nonce: acc.Nonce, Balances: acc.Balances, Height: st.Height(),
-		Keys: acc.Keys.Keys(), Threshold: acc.Keys.Quorum,
-	}, nil
+	return r.account(ctx, pub, local, false)
 }
 
 // ProvenAccount is Account with a proof.
 func (r *Reader) ProvenAccount(ctx context.Context, pub [32]byte, local bool) (api.Account, error) {
+	return r.account(ctx, pub, local, true)
+}
+
+func (r *Reader) account(ctx context.Context, pub chain.PublicKey, local, proof bool) (api.Account, error) {
 	st, err := r.readable(ctx, local)
 	if err != nil {
 		return api.Account{}, err
 	}
-	a, err := account(st, pub)
+	acc, err := st.Account(pub)
 	if err != nil {
-		return api.Account{}, r.ClientError(st, err)
+		return api.Account{}, r.ClientError(st, fmt.Errorf("read account %v: %w", pub, err))
+	}
+	a := api.Account{
+		PublicKey: pub.String(), Nonce: acc.Nonce, Balances: acc.Balances, Height: st.Height(),
+		Keys: acc.Keys.Keys(), Threshold: acc.Keys.Quorum,
+	}
+	if !proof {
+		return a, nil
 	}
 	entry, err := r.entry(st, chain.AccountKey(pub), true)
 	a.Proof = entry.Proof

@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/node/archive"
 	"github.com/baton-ha/baton/node/peer"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 var (
@@ -97,10 +98,11 @@ func (a *Agent) standby() error {
 
 // Survey returns the survey of this node.
 func (a *Agent) Survey() (*Survey, error) {
-	s, err := a.cfg.survey(a.store)
+	s, err := surveyOf(a.store)
 	if err != nil {
 		return nil, err
 	}
+	a.cfg.describe(s)
 	if a.member != nil {
 		s.Leader = a.member.Status().Leader
 	}
@@ -242,10 +244,7 @@ func (a *Agent) alive(of *Survey) bool {
 func (a *Agent) save() {
 	a.store.Enqueue(blockstore.Batch{Recovery: a.state.encode()}, nil)
 	clear(a.informed)
-	select {
-	case a.changed <- struct{}{}:
-	default:
-	}
+	wait.Wake(a.changed)
 }
 
 // keep decides the open disputes for this node's cluster, and returns when that is durable.

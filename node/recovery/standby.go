@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/node/peer"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
@@ -110,10 +111,7 @@ func (a *Agent) found(ctx context.Context) error {
 		case err != nil:
 			a.wait(err.Error(), ready)
 		}
-		select {
-		case <-time.After(foundEvery):
-		case <-ctx.Done():
-		}
+		wait.Sleep(ctx, foundEvery)
 	}
 }
 

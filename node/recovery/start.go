@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/keyring"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // ErrRefused is returned by Start when the old cluster may still be alive. The folder is unchanged.
@@ -130,12 +131,7 @@ func (a *Agent) awaitStepDown(ctx context.Context, own *Survey) []Reply {
 		late := time.Now().After(end)
 		replies := a.client.askAll(ctx, own, false)
 		led := slices.ContainsFunc(replies, func(r Reply) bool { return r.Survey != nil && r.Survey.Leader != "" })
-		if late || !led {
-			return replies
-		}
-		select {
-		case <-time.After(foundEvery):
-		case <-ctx.Done():
+		if late || !led || !wait.Sleep(ctx, foundEvery) {
 			return replies
 		}
 	}

@@ -159,16 +159,6 @@ func (s *Survey) readChain(f folder) {
 	s.Term = max(s.Term, s.Position.Synced, core.Term(synced))
 }
 
-// survey returns the survey of this node's own folder.
-func (c *Config) survey(f folder) (*Survey, error) {
-	s, err := surveyOf(f)
-	if err != nil {
-		return nil, err
-	}
-	c.describe(s)
-	return s, nil
-}
-
 // describe adds the settings of this node to a survey.
 func (c *Config) describe(s *Survey) {
 	s.Node = c.self()

@@ -27,6 +27,7 @@ import (
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/archive"
 	"github.com/baton-ha/baton/node/keyring"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
@@ -149,10 +150,7 @@ func (r *Repairer) Report(err error) bool {
 		r.wanted[damage.Height] = struct{}{}
 	}
 	r.mu.Unlock()
-	select {
-	case r.signal <- struct{}{}:
-	default:
-	}
+	wait.Wake(r.signal)
 	return true
 }
 
@@ -358,9 +356,7 @@ func (r *Repairer) RepairNow(ctx context.Context, err error) bool {
 	ctx, cancel := context.WithTimeout(ctx, repairTimeout)
 	defer cancel()
 	for r.repair(ctx, damage.Height) != nil {
-		select {
-		case <-time.After(repairRetry):
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, repairRetry) {
 			return false
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"sync/atomic"
-	"time"
 
 	"golang.org/x/time/rate"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
 	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // A block and a state node cost random reads and hashing, a block also a signature. They count as bytes, so that a pass
@@ -57,14 +57,7 @@ func (s *Scrubber) Run(ctx context.Context) {
 		return
 	}
 	log := s.repairer.cfg.Logger
-	timer := time.NewTimer(s.cfg.Interval.Std())
-	defer timer.Stop()
-	for {
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			return
-		}
+	for wait.Sleep(ctx, s.cfg.Interval.Std()) {
 		err := s.Pass(ctx)
 		if ctx.Err() != nil {
 			return
@@ -75,7 +68,6 @@ func (s *Scrubber) Run(ctx context.Context) {
 			log.Debug().Msg("scrub: everything that is stored is intact")
 		}
 		s.passes.Add(1)
-		timer.Reset(s.cfg.Interval.Std())
 	}
 }
 

@@ -1,4 +1,4 @@
-package replica
+package replica_test
 
 import (
 	"bytes"
@@ -20,7 +20,7 @@ import (
 
 // balance runs a balancer with its file in scripts/balancers, and returns its URL. fill changes the file for this
 // machine.
-func balance(t *testing.T, file string, replicas []*replica, host string, fill func(text, dir string) string,
+func balance(t *testing.T, file string, replicas []*running, host string, fill func(text, dir string) string,
 	command ...string,
 ) string {
 	t.Helper()
@@ -35,8 +35,8 @@ func balance(t *testing.T, file string, replicas []*replica, host string, fill f
 		t.Fatal(err)
 	}
 	dir, addr := t.TempDir(), freeAddr(t, host)
-	filled := strings.NewReplacer("10.0.0.11:7002", replicas[0].cfg.API.Listen, "10.0.0.12:7002",
-		replicas[1].cfg.API.Listen,
+	filled := strings.NewReplacer("10.0.0.11:7002", replicas[0].APIAddr(), "10.0.0.12:7002",
+		replicas[1].APIAddr(),
 		"bind :7002", "bind "+addr, "listen 7002", "listen "+addr).Replace(fill(string(text), dir))
 	path := filepath.Join(dir, file)
 	if err := os.WriteFile(path, []byte(filled), 0o600); err != nil {
@@ -59,6 +59,9 @@ func balance(t *testing.T, file string, replicas []*replica, host string, fill f
 
 // Behind each balancer, the death of a replica loses no request, and each transaction takes effect once.
 func TestBalancers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	for name, test := range map[string]struct {
 		file    string
 		fill    func(text, dir string) string
@@ -74,7 +77,7 @@ func TestBalancers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := makeWorld(t, 1, false) // the balancers are real processes
-			replicas := []*replica{w.start(w.config("replica1")), w.start(w.config("replica2"))}
+			replicas := []*running{w.start(w.config("replica1")), w.start(w.config("replica2"))}
 			w.ready(replicas...)
 			url := balance(t, test.file, replicas, w.host, test.fill, test.command...)
 			w.until("the balancer serves", func() bool {

@@ -1,4 +1,4 @@
-package replica
+package replica_test
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"net/http/httptest"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -25,6 +26,7 @@ import (
 	"github.com/baton-ha/baton/node/apptest"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/replica"
 )
 
 // patience bounds every wait; the machine may be slow and the race detector on.
@@ -102,19 +104,28 @@ func (w *world) serve(h http.HandlerFunc) string {
 	return s.URL
 }
 
+// usedPorts counts the ports that freeAddr has tried.
+var usedPorts atomic.Int32
+
+// freeAddr returns a free port on a host. It is below the ports that the kernel chooses: the cluster
+// has reserved some of those, and may not listen on them yet.
 func freeAddr(t *testing.T, host string) string {
 	t.Helper()
-	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", host+":0")
-	if err != nil {
-		t.Fatal(err)
+	const firstPort = 26000
+	for range 100 {
+		addr := fmt.Sprint(host, ":", firstPort+usedPorts.Add(1)%5000)
+		if l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", addr); err == nil {
+			_ = l.Close()
+			return addr
+		}
 	}
-	defer l.Close() //nolint:errcheck // it has served
-	return l.Addr().String()
+	t.Fatalf("no free port on %s", host)
+	return ""
 }
 
 // config returns the config of a new replica with an empty folder.
-func (w *world) config(id string) Config {
-	cfg := DefaultConfig()
+func (w *world) config(id string) replica.Config {
+	cfg := replica.DefaultConfig()
 	cfg.ID, cfg.DataDir, cfg.Genesis = id, filepath.Join(w.t.TempDir(), "data"), w.genesis
 	machine, ip := w.machine()
 	cfg.Machine = machine
@@ -124,18 +135,18 @@ func (w *world) config(id string) Config {
 	return cfg
 }
 
-// replica is a running replica with a client of its own.
-type replica struct {
-	*Replica
+// running is a replica with a client of its own.
+type running struct {
+	*replica.Replica
 	api  *client.Client
 	url  string
 	stop func()
 }
 
 // start runs a replica until stop is called or the test ends.
-func (w *world) start(cfg Config) *replica {
+func (w *world) start(cfg replica.Config) *running {
 	w.t.Helper()
-	r, err := New(cfg)
+	r, err := replica.New(cfg)
 	if err != nil {
 		w.t.Fatalf("%s: %v", cfg.ID, err)
 	}
@@ -143,13 +154,13 @@ func (w *world) start(cfg Config) *replica {
 	done := make(chan error, 1)
 	go func() { done <- r.Run(ctx) }()
 	ended := false
-	out := &replica{Replica: r, url: "http://" + cfg.API.Listen, stop: func() {
+	out := &running{Replica: r, url: "http://" + cfg.API.Listen, stop: func() {
 		if ended {
 			return
 		}
 		ended = true
 		cancel()
-		if err := <-done; err != nil && !errors.Is(err, ErrKilled) {
+		if err := <-done; err != nil && !errors.Is(err, replica.ErrKilled) {
 			w.t.Errorf("%s: %v", cfg.ID, err)
 		}
 	}}
@@ -176,10 +187,10 @@ func (w *world) until(what string, ok func() bool) {
 	}
 }
 
-func (w *world) ready(rs ...*replica) {
+func (w *world) ready(rs ...*running) {
 	w.t.Helper()
 	for _, r := range rs {
-		w.until(r.cfg.ID+" is ready", func() bool { return r.Ready() == nil })
+		w.until(r.Status().ID+" is ready", func() bool { return r.Ready() == nil })
 	}
 }
 
@@ -210,7 +221,7 @@ func (w *world) transfer(from string, nonce uint64) *block.Tx {
 func TestReadsAreLinearizable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3)
-		replicas := []*replica{w.start(w.config("replica1")), w.start(w.config("replica2"))}
+		replicas := []*running{w.start(w.config("replica1")), w.start(w.config("replica2"))}
 		w.ready(replicas...)
 		for i := range uint64(50) {
 			if i == 25 {
@@ -220,12 +231,12 @@ func TestReadsAreLinearizable(t *testing.T) {
 			for _, r := range replicas {
 				a, err := r.api.Account(t.Context(), key("ann"))
 				if err != nil || a.Nonce != i+1 || a.Height < receipt.Height {
-					t.Fatalf("%s after transaction %d in block %d: %+v %v", r.cfg.ID, i, receipt.Height, a, err)
+					t.Fatalf("%s after transaction %d in block %d: %+v %v", r.Status().ID, i, receipt.Height, a, err)
 				}
 			}
 		}
 		b, err := replicas[0].api.LatestBlock(t.Context())
-		if err != nil || b.Verify(replicas[0].base.Final.Genesis().Hash(), w.genesis.Signers()) != nil {
+		if err != nil || b.Verify(replicas[0].Base().Final.Genesis().Hash(), w.genesis.Signers()) != nil {
 			t.Errorf("newest block: %+v %v", b, err)
 		}
 	})
@@ -264,14 +275,14 @@ func TestFollow(t *testing.T) {
 		cfg := w.config("replica1")
 		r := w.start(cfg)
 		w.until("it has caught up", func() bool { return r.State().Height() >= 45 })
-		if r.base.Final.Installs() == 0 {
+		if r.Base().Final.Installs() == 0 {
 			t.Error("it has executed all blocks instead of installing a snapshot")
 		}
-		w.until("the older blocks are here", func() bool { return r.base.Store.Base() <= 1 })
+		w.until("the older blocks are here", func() bool { return r.Base().Store.Base() <= 1 })
 		r.stop()
 		w.pay()
 		r = w.start(cfg)
-		if h := r.State().Height(); h == 0 || r.base.Final.Installs() != 0 {
+		if h := r.State().Height(); h == 0 || r.Base().Final.Installs() != 0 {
 			t.Errorf("after a restart it begins at height %d", h)
 		}
 		last := w.pay()
@@ -296,7 +307,7 @@ func TestFollow(t *testing.T) {
 func TestTransactions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3)
-		replicas := []*replica{w.start(w.config("replica1")), w.start(w.config("replica2"))}
+		replicas := []*running{w.start(w.config("replica1")), w.start(w.config("replica2"))}
 		w.ready(replicas...)
 		const count = 40
 		for i := range uint64(count) {
@@ -442,6 +453,10 @@ func TestOldReplica(t *testing.T) {
 		w := newWorld(t, 1)
 		cfg := w.config("old")
 		r := w.start(cfg)
+		early := w.transfer("ann", 0)
+		if _, err := r.api.Submit(t.Context(), early); err != nil {
+			t.Fatal(err)
+		}
 		w.Stop(0)
 		w.Install(0, nextLedger{}, chain.Ledger{})
 		w.Start(0)
@@ -459,6 +474,12 @@ func TestOldReplica(t *testing.T) {
 		}
 		if _, err := r.api.Block(t.Context(), last); err != nil {
 			t.Errorf("it serves no reads: %v", err)
+		}
+		if _, err := r.Submit(t.Context(), w.transfer("ann", 1)); !client.IsCode(err, wire.CodeNoLeader) {
+			t.Errorf("a transaction whose block it cannot execute: %v", err)
+		}
+		if receipt, err := r.Submit(t.Context(), early); err != nil || receipt.Height != 1 {
+			t.Errorf("a transaction that it has executed: %+v, %v", receipt, err)
 		}
 		families, err := r.Gatherer().Gather()
 		if err != nil {

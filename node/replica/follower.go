@@ -19,6 +19,7 @@ import (
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/node/statesync"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
@@ -52,7 +53,7 @@ func (f *follower) want(h block.Height) {
 	f.wanted = max(f.wanted, h)
 	f.mu.Unlock()
 	if higher {
-		f.wake()
+		wait.Wake(f.signal)
 	}
 }
 
@@ -61,14 +62,7 @@ func (f *follower) SetSnapshotPending(on bool) {
 	f.mu.Lock()
 	f.snapshotPending = on
 	f.mu.Unlock()
-	f.wake()
-}
-
-func (f *follower) wake() {
-	select {
-	case f.signal <- struct{}{}:
-	default:
-	}
+	wait.Wake(f.signal)
 }
 
 // next returns the blocks to fetch, and false if there are none now.

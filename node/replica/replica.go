@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"net/url"
 
 	"github.com/rs/zerolog"
@@ -130,7 +129,7 @@ func (r *Replica) makeParts() (err error) {
 		return fmt.Errorf("%w; a replica can begin again with an empty folder", b.FolderError(err))
 	}
 	identity := client.Chain{ID: cfg.Genesis.ChainID, Genesis: f.chain.Final().Genesis().Hash()}
-	if r.upstream, err = newUpstream(cfg.Upstream, identity, cfg.httpClient()); err != nil {
+	if r.upstream, err = newUpstream(cfg.Upstream, identity, cfg.Machine.HTTP()); err != nil {
 		return err
 	}
 	f.upstream = r.upstream
@@ -146,14 +145,6 @@ func (r *Replica) makeParts() (err error) {
 		Node: r, Follower: f, Others: others, Orders: others, Blocks: f.source, States: f.source,
 		Health: (*examination)(r),
 	})
-}
-
-// httpClient returns the client for the network of the machine, nil for the default.
-func (c *Config) httpClient() *http.Client {
-	if c.Machine.Net == nil {
-		return nil
-	}
-	return client.NewHTTP(c.Machine.Net.DialContext)
 }
 
 // Run runs the replica until ctx ends, and then returns nil. It returns an error if the replica had to stop.

@@ -8,6 +8,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/node/submit"
 )
 
@@ -24,9 +25,19 @@ func (r *Replica) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error)
 // Different clients never share a request to a processor: a gap in the nonces of one would delay them all.
 func (r *Replica) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []api.Outcome {
 	out := make([]api.Outcome, len(txs))
+	if other := execution.AskOtherNode(r.base.Executor, r.base.Final.State()); other != nil { // PROTOCOL U12
+		for i, tx := range txs {
+			if receipt, found, err := r.Receipt(ctx, tx.Hash()); err == nil && found {
+				out[i].Receipt = receipt
+			} else {
+				out[i].Err = other
+			}
+		}
+		return out
+	}
 	var valid []*block.Tx
 	var places []*api.Outcome
-	for i, p := range r.base.Executor.ParseRequest(txs) {
+	for i, p := range api.ParseRequest(ctx, r.base.Executor, txs) {
 		if p.Fault != nil {
 			out[i].Err = submit.ClientError(p.Fault)
 			continue
@@ -51,7 +62,7 @@ func (r *Replica) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait
 // on this node.
 func (r *Replica) confirm(ctx context.Context, got api.Receipt) (api.Receipt, error) {
 	r.follower.want(got.Height)
-	if _, err := r.base.Final.Wait(ctx, got.Height); err != nil {
+	if _, err := r.base.Final.AwaitExecuted(ctx, r.base.Executor, got.Height); err != nil {
 		return api.Receipt{}, api.UnknownOutcome()
 	}
 	own, found, err := r.Receipt(ctx, got.Hash)

@@ -1,4 +1,4 @@
-package replica
+package replica_test
 
 import (
 	"errors"
@@ -34,10 +34,10 @@ func TestNoStateAboveTheTrustedBlock(t *testing.T) {
 			cfg.Sync.Pin = blocks[pin]
 			r := w.start(cfg)
 			w.until("it has caught up", func() bool {
-				return r.base.Store.Committed().Height == 25
+				return r.Base().Store.Committed().Height == 25
 			})
-			if err := r.CheckExecuted(25); err != nil || (r.base.Final.Installs() > 0) != installs {
-				t.Errorf("pin %d: %d installs, %v", pin, r.base.Final.Installs(), err)
+			if err := r.CheckExecuted(25); err != nil || (r.Base().Final.Installs() > 0) != installs {
+				t.Errorf("pin %d: %d installs, %v", pin, r.Base().Final.Installs(), err)
 			}
 		}
 	})
@@ -50,7 +50,7 @@ func TestFolderWithAStateOfOthers(t *testing.T) {
 		cfg := w.config("replica")
 		r := w.start(cfg)
 		w.until("it has all blocks", func() bool {
-			return r.base.Store.Committed().Height == 25 && r.base.Store.Base() <= 1
+			return r.Base().Store.Committed().Height == 25 && r.Base().Store.Base() <= 1
 		})
 		cfg.Sync.Mode = settings.ModeBlock
 		for i, step := range []struct {
@@ -68,6 +68,10 @@ func TestFolderWithAStateOfOthers(t *testing.T) {
 			r = w.start(cfg)
 			if err := r.CheckExecuted(25); !errors.Is(err, step.want) {
 				t.Errorf("step %d with pin %d: %v, want %v", i, step.pin.Height, err, step.want)
+			}
+			h, hash, err := r.ExecutedBlock(0)
+			if !errors.Is(err, step.want) || err == nil && (h != 25 || hash.String() != blocks[25].Hash) {
+				t.Errorf("step %d: it vouches for block %d, %s: %v", i, h, hash, err)
 			}
 		}
 	})

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/node/health"
 	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
@@ -84,12 +85,8 @@ func (r *Replica) watchAll(ctx context.Context) {
 				failed = 0
 				continue
 			}
-			if failed++; failed < len(r.cfg.Upstream) {
-				continue
-			}
-			select {
-			case <-time.After(viewRetry):
-			case <-ctx.Done():
+			failed++
+			if failed >= len(r.cfg.Upstream) && !wait.Sleep(ctx, viewRetry) {
 				return
 			}
 		}

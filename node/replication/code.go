@@ -1,6 +1,8 @@
 package replication
 
 import (
+	"slices"
+
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -9,8 +11,7 @@ import (
 // that code stay at the last old block. Each acknowledgement reports whether its sender has the code of the next block,
 // so that the votes can follow the code.
 
-// allVotersTimeouts is how long the leader waits for the code on all voters before a majority is enough, in election
-// timeouts.
+// allVotersTimeouts is how long the leader waits for votes that move to nodes with the code, in election timeouts.
 const allVotersTimeouts = 2
 
 // NextCode says which code the block after a block needs.
@@ -60,27 +61,51 @@ func (c *Chain) atSwitch() bool {
 	return since > 0 && since == c.tip.Height
 }
 
+// Election is the election core of the same node: *core.Core.
+type Election interface {
+	PendingVotes(now core.Instant) []core.NodeID
+}
+
 // MayActivate reports whether this leader may build the first block of a version: the last block of the version before
 // is committed, and a majority of the voters is known to have the new code (PROTOCOL U9). Otherwise no block could be
 // committed, and no later leader could change the voters (R14). With a bare majority the next failure would have the
-// same effect, so for a while the leader waits for all voters: meanwhile learners with the code get the votes of those
-// without.
-func (c *Chain) MayActivate() bool {
-	if !c.leading || !c.atSwitch() || c.commit != c.tip {
+// same effect. So the leader waits for a while if learners with the code can get the votes of voters without it.
+func (c *Chain) MayActivate(e Election) bool {
+	if !c.beforeActivation() || c.votersWithCode() < c.status.DurableCfg.Majority() {
 		return false
 	}
-	voters, have := c.status.DurableCfg.Voters(), 0
-	for _, id := range voters {
-		p := c.peers[id]
-		if id == c.opt.ID && !c.codeAfter(c.tip.Hash).Missing || p != nil && p.synced && p.match == c.tip && !p.noCode {
-			have++
-		}
-	}
-	return have == len(voters) ||
-		have >= c.status.DurableCfg.Majority() && c.now.SinceMin(c.lastCommit) >= allVotersTimeouts*c.opt.MinElection
+	return !c.AwaitsVoters() || !c.votesMove(e)
 }
 
 // AwaitsVoters implements core.Hook (PROTOCOL U9).
 func (c *Chain) AwaitsVoters() bool {
-	return c.leading && c.atSwitch() && c.commit == c.tip && !c.MayActivate()
+	if !c.beforeActivation() {
+		return false
+	}
+	have, cfg := c.votersWithCode(), c.status.DurableCfg
+	return have < cfg.Majority() ||
+		have < len(cfg.Voters()) && c.now.SinceMin(c.lastCommit) < allVotersTimeouts*c.opt.MinElection
+}
+
+// beforeActivation reports whether this node leads, and its tip is the committed last block of a version.
+func (c *Chain) beforeActivation() bool { return c.leading && c.atSwitch() && c.commit == c.tip }
+
+// votersWithCode counts the voters that are known to have the tip and the code of the next block.
+func (c *Chain) votersWithCode() (have int) {
+	for _, id := range c.status.DurableCfg.Voters() {
+		if id == c.opt.ID && !c.endsAt(c.tip.Hash) || c.TransferReady(id) {
+			have++
+		}
+	}
+	return have
+}
+
+// votesMove reports whether the voters are about to change. A learner counts until it has reported that it lacks the
+// code: an observer first has to install the state of the tip.
+func (c *Chain) votesMove(e Election) bool {
+	return c.status.Cfg.Version != c.status.DurableCfg.Version ||
+		slices.ContainsFunc(e.PendingVotes(c.now), func(id core.NodeID) bool {
+			p := c.peers[id]
+			return c.status.Cfg.IsVoter(id) || p == nil || p.match != c.tip || !p.noCode
+		})
 }

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"regexp"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -32,7 +33,9 @@ func Default() Sections {
 		API: API{
 			Page:          true,
 			Hosts:         []string{},
+			Origins:       []string{},
 			Proxies:       []string{},
+			Indexers:      []string{},
 			HeaderTimeout: 5 * time.Second,
 			BodyTimeout:   15 * time.Second,
 			WriteTimeout:  15 * time.Second,
@@ -115,9 +118,14 @@ type API struct {
 	// Hosts are additional host names, without ports, that requests to a loopback address may carry in their Host
 	// header. Loopback addresses and localhost are always accepted. Other names are answered 421.
 	Hosts []string `json:"hosts"`
+	// Origins are the web pages that may use the API from a browser, such as https://shop.example.com. The port may be
+	// *, as in http://localhost:*, and * alone allows all pages. By default only the node's own page may.
+	Origins []string `json:"origins"`
 	// Proxies are the load balancers in front of the node, as IP addresses or networks such as 10.0.0.0/24. The node
 	// identifies clients behind them by X-Forwarded-For.
 	Proxies []string `json:"proxies"`
+	// Indexers are the URLs of the APIs of nodes with an index. A node without one passes requests for it on to them.
+	Indexers []string `json:"indexers"`
 
 	// Certificate enables HTTPS. Package config reads it from TLSCert and TLSKey. It may be nil.
 	Certificate *tls.Certificate `json:"-"`
@@ -139,6 +147,11 @@ type API struct {
 
 // Check adds the problems of the section to p.
 func (a *API) Check(p *Problems) {
+	for i, url := range a.Indexers {
+		if err := CheckSource(url); err != nil {
+			p.Add(fmt.Sprintf("api.indexers[%d]", i), url, "the http or https URL of an indexer's API")
+		}
+	}
 	if (a.TLSCert == "") != (a.TLSKey == "") {
 		p.Add("api.tls_cert", a.TLSCert, "both api.tls_cert and api.tls_key, or neither")
 	}
@@ -147,6 +160,15 @@ func (a *API) Check(p *Problems) {
 	for i, host := range a.Hosts {
 		if !ValidHost(host) {
 			p.Add(fmt.Sprintf("api.hosts[%d]", i), host, "a host name or IP address without a port")
+		}
+	}
+	// Browsers compare origins as texts, so only the form that they send can match.
+	origin := regexp.MustCompile(`^(\*|[a-z][a-z0-9+.-]*://([a-z0-9._-]+|\[[0-9a-f:]+\])(:\*|:[1-9][0-9]{0,4})?)$`)
+	defaultPort := regexp.MustCompile(`^(http://.*:80|https://.*:443)$`)
+	for i, text := range a.Origins {
+		if !origin.MatchString(text) || defaultPort.MatchString(text) {
+			p.Add(fmt.Sprintf("api.origins[%d]", i), text, "an origin in lower case without a path and without a "+
+				"default port, such as https://shop.example.com or http://localhost:*, or * for all")
 		}
 	}
 	for i, proxy := range a.Proxies {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -99,6 +100,8 @@ type Sync struct {
 	Rate int `json:"rate"`
 	// Sources are URLs of such listeners, which the node uses in addition to the members.
 	Sources []string `json:"sources"`
+	// PreferBlocks makes the mode "state" install a state only if others have pruned the blocks. Indexers set it.
+	PreferBlocks bool `json:"-"`
 }
 
 // Mode is how a node that is new or far behind catches up.
@@ -157,16 +160,14 @@ func (s *Sync) Check(p *Problems) {
 	if s.Rate != 0 {
 		p.InRange("sync.rate", s.Rate, minSyncRate, math.MaxInt32)
 	}
-	seen := map[string]bool{}
 	for i, source := range s.Sources {
 		field := fmt.Sprintf("sync.sources[%d]", i)
 		if err := CheckSource(source); err != nil {
 			p.Add(field, source, "%v", err)
 		}
-		if seen[source] {
+		if slices.Contains(s.Sources[:i], source) {
 			p.Add(field, source, "each source once")
 		}
-		seen[source] = true
 	}
 }
 

@@ -3,6 +3,7 @@ package settings
 import (
 	"fmt"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -67,20 +68,10 @@ func positive[T int | time.Duration](p *Problems, field string, value T) {
 
 const maxIDBytes = 63
 
-func validID(id string) bool {
-	if id == "" || len(id) > maxIDBytes {
-		return false
-	}
-	for i, r := range id {
-		switch {
-		case r >= 'a' && r <= 'z', r >= 'A' && r <= 'Z', r >= '0' && r <= '9':
-		case i > 0 && (r == '.' || r == '-' || r == '_'):
-		default:
-			return false
-		}
-	}
-	return true
-}
+// idPattern matches the ids of nodes and chains, and the labels of a host name.
+var idPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
+
+func validID(id string) bool { return len(id) <= maxIDBytes && idPattern.MatchString(id) }
 
 // ValidHost reports whether host is an IP address or a host name.
 func ValidHost(host string) bool {
@@ -91,7 +82,7 @@ func ValidHost(host string) bool {
 		return true
 	}
 	for label := range strings.SplitSeq(strings.TrimSuffix(host, "."), ".") {
-		if len(label) > 63 || !validID(label) {
+		if !validID(label) {
 			return false
 		}
 	}

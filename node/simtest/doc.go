@@ -10,6 +10,8 @@
 // In about a quarter of the runs the replicas are also listeners, approvers and submitters of a bridge. Users deposit
 // and withdraw on an external chain (package devchain).
 //
+// The first replica is also an indexer. Its SQLite database is a real file, without faults of its own.
+//
 // A run with a virtual minute of faults takes four seconds of processor time on average. `make sim` runs many seeds,
 // and `make sim-long` goes on with the seeds of testdata/long.json.
 //
@@ -24,6 +26,8 @@
 // With -operator a seed is a short story of what people do by hand ([DrawOperatorPlan], testdata/operator.json). Only
 // these runs have recoveries: from any set of survivors, old copies, archives and replicas, and beside the old cluster.
 // They also restore two machines at once from snapshots, and add a removed member again with its folder.
+//
+// Package apptest runs the application of a user on the same machines, with clients and checks of its own ([StartApp]).
 //
 // # Checks
 //

@@ -151,7 +151,9 @@ var recoveryKinds = []faultKind{
 // operatorKinds are the names of the other kinds in which a person acts or errs.
 var operatorKinds = []string{"emptied-disk", restoredDisk, "remove", "transfer", "clock-years-ahead", "late-client"}
 
-func allKinds() []faultKind { return slices.Concat(faultKinds, bridgeKinds, recoveryKinds, keyKinds) }
+func allKinds() []faultKind {
+	return append(slices.Concat(faultKinds, bridgeKinds, recoveryKinds, keyKinds), timePasses)
+}
 
 // of returns the part of d that the force of the fault gives.
 func (f *Fault) of(d time.Duration) time.Duration { return time.Duration(f.Force * float64(d)) }
@@ -316,7 +318,6 @@ func (c *cluster) isMember(m *machine) bool {
 func (c *cluster) injectFaults() {
 	began := time.Now()
 	collected := began
-	kinds := allKinds()
 	for i := range c.plan.Faults {
 		f := &c.plan.Faults[i]
 		<-time.After(f.At - time.Since(began))
@@ -324,21 +325,29 @@ func (c *cluster) injectFaults() {
 			collected = time.Now()
 			collectGarbage()
 		}
-		c.logf("%v", f)
-		c.takeSnapshots(c.plan.Faults[i:])
-		m := c.leader()
-		if f.On != atLeader {
-			m = c.all()[f.On]
-		}
-		if m == nil {
-			continue
-		}
-		other := c.machines[(slices.Index(c.machines, m)+f.Other)%len(c.machines)]
 		start := time.Now()
-		kinds[slices.IndexFunc(kinds, func(k faultKind) bool { return k.name == f.Kind })].inject(c, f, m, other)
+		c.inject(i)
 		began = began.Add(time.Since(start)) // the next faults keep their distance
 	}
 	<-time.After(c.plan.For - time.Since(began))
 	c.until(time.Hour, func() bool { return c.active.Load() == 0 })
 	c.logf("all faults have ended")
+}
+
+// inject injects the fault with this index in the plan. It returns the machine, nil if there is none.
+func (c *cluster) inject(i int) *machine {
+	f := &c.plan.Faults[i]
+	c.logf("%v", f)
+	c.takeSnapshots(c.plan.Faults[i:])
+	m := c.leader()
+	if f.On != atLeader {
+		m = c.all()[f.On]
+	}
+	if m == nil {
+		return nil
+	}
+	other := c.machines[(slices.Index(c.machines, m)+f.Other)%len(c.machines)]
+	kinds := allKinds()
+	kinds[slices.IndexFunc(kinds, func(k faultKind) bool { return k.name == f.Kind })].inject(c, f, m, other)
+	return m
 }

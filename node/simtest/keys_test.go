@@ -38,6 +38,9 @@ var keyStories = []struct {
 }
 
 func TestKeyRotation(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	for _, s := range keyStories {
 		t.Run(s.name, func(t *testing.T) { mustHaveNoProblems(t, s.tell) })
 	}
@@ -225,6 +228,9 @@ func TestRecoveryOfBlocksWithoutTheirKey(t *testing.T) {
 
 // The leader loses its power at each step of a rotation that another node has begun.
 func TestLeaderDiesInRotation(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	mustHaveNoProblems(t, func(p *payer, _, _, _ *machine) {
 		const steps = 12
 		for _, from := range p.machines {
@@ -298,6 +304,9 @@ func loseWithKeys(machines ...*machine) {
 
 // All machines are lost with their newer keys. The backups have the first key, and there is an archive.
 func TestRecoveryWithoutTheKey(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	for _, withState := range []bool{false, true} {
 		mustHaveNoProblems(t, func(p *payer, a, b, _ *machine) {
 			p.rotate(a, false, false)
@@ -428,6 +437,9 @@ func TestKeysAreCheckedOnReceipt(t *testing.T) {
 
 // All nodes get new keys, one after the other. No config file knows the key of another node afterwards.
 func TestOldNodeKeyIsRefused(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	mustHaveNoProblems(t, func(p *payer, a, _, _ *machine) {
 		for i, m := range p.machines {
 			if p.leader() == m {

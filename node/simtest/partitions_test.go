@@ -111,6 +111,9 @@ func (p *payer) installs(m *machine) float64 {
 // Partial partitions, as in the Omni-Paxos paper, and some more: commits go on as long as one node is connected both
 // ways to a majority (I14). Afterwards all nodes have one chain.
 func TestPartialPartitions(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	for name, run := range map[string]func(p *payer, lead, hub *machine, rest []*machine){
 		"quorum loss: the leader and all others reach only a hub": func(p *payer, lead, hub *machine, rest []*machine) {
 			p.star(hub, append(rest, lead)...)

@@ -34,7 +34,7 @@ func TestDrawPlan(t *testing.T) {
 		if p.String() != DrawPlan(seed, *virtual).String() {
 			t.Errorf("seed %d has two plans", seed)
 		}
-		for _, f := range append(p.Faults, DrawOperatorPlan(seed).Faults...) {
+		for _, f := range slices.Concat(p.Faults, DrawOperatorPlan(seed).Faults, DrawAppPlan(seed, 0, 0).Faults) {
 			kinds[f.Kind] = true
 		}
 	}

@@ -6,3 +6,6 @@ package simtest
 const defaultSeeds = "1-1"
 
 const gcSetting = "GOGC=100"
+
+// withIndex is false: the race detector makes SQLite too slow.
+const withIndex = false

@@ -59,6 +59,9 @@ func problemsOf(t *testing.T, tell func(p *payer, a, b, c *machine), breaks ...s
 }
 
 func TestRecovery(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	for _, r := range slices.Concat(recoveries, restores) {
 		t.Run(r.name, func(t *testing.T) {
 			if problems := problemsOf(t, r.tell); problems != "" {
@@ -267,6 +270,9 @@ func importWithLostBlocks(p *payer, a, b, _ *machine) {
 // A second recovery takes nothing of the history that the first one has ended, and is the later one although its
 // founder knows nothing of the first.
 func TestSecondRecovery(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	problems := problemsOf(t, func(p *payer, a, b, c *machine) {
 		early := p.export(a, false)
 		p.halt(c)

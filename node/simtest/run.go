@@ -12,6 +12,7 @@ import (
 
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/replica"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/node/simtest/judge"
 	"github.com/baton-ha/baton/node/simtest/judge/histories"
@@ -26,7 +27,18 @@ type Options struct {
 	Plan  *Plan
 	Log   io.Writer          // receives the faults and the nodes' logs; may be nil
 	Tune  func(*node.Config) // changes the configuration of each node; may be nil
+	Index Indexer            // of the first replica; may be nil
+	App   *Application       // for StartApp; nil for Run
 	Break []string           // rules that are switched off, with the overlay of scripts/mutants
+}
+
+// Indexer gives a replica an index. The tests of this package implement it with SQLite, which the tests of applications
+// then need not build.
+type Indexer interface {
+	// Attach is called before each run of the replica.
+	Attach(r *replica.Replica, cfg *replica.Config) error
+	// Check waits for the index, and compares it with the chain. c is a client of the replica.
+	Check(ctx context.Context, c *client.Client, recovered bool) error
 }
 
 // Report is the result of a run.
@@ -74,14 +86,7 @@ func Run(o Options) (*Report, error) {
 	}
 	c.traffic = clients
 	c.logf("seed %d: %v", o.Seed, o.Plan)
-	for _, a := range c.all() {
-		for _, b := range c.all() {
-			c.net.Change(a.id, b.id, c.setRoute)
-		}
-	}
-	for _, m := range c.all() {
-		m.start()
-	}
+	c.startAll()
 	recovered := judge.NewVerdict("the cluster recovers after each fault, and no node ends unexpectedly", "I14 R24")
 	if !c.until(recoveryLimit, func() bool { return c.leader() != nil }) {
 		recovered.Fail("I14: no leader after %v", recoveryLimit)
@@ -109,7 +114,7 @@ func Run(o Options) (*Report, error) {
 		recovered.Fail("I14: the nodes did not reach the same height within %v after the last fault: %s", recoveryLimit,
 			c.heights())
 	}
-	r.Verdicts = append([]*judge.Verdict{recovered, sums, c.checkTime()}, c.judge(ctx, r)...)
+	r.Verdicts = append([]*judge.Verdict{recovered, sums, c.checkTime(), c.checkIndex(ctx, r)}, c.judge(ctx, r)...)
 	for _, text := range c.problems {
 		recovered.Fail("%s", text)
 	}
@@ -117,6 +122,36 @@ func Run(o Options) (*Report, error) {
 		r.Starts += m.starts
 	}
 	return r, nil
+}
+
+// checkIndex compares the index of the first replica with the chain.
+func (c *cluster) checkIndex(ctx context.Context, r *Report) *judge.Verdict {
+	v := judge.NewVerdict("the index has every block once, and the balances of the state", "X1 X3")
+	if c.index == nil || len(c.replicas) == 0 {
+		return v
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
+	defer cancel()
+	cl, err := client.New(urls(c.replicas[:1]), client.Options{HTTP: c.http, Signers: c.genesis.Signers()})
+	if err == nil {
+		err = c.index.Check(ctx, cl, r.Recoveries > 0)
+	}
+	if err != nil {
+		v.Fail("X1: %v", err)
+	}
+	return v
+}
+
+// startAll connects and starts all machines.
+func (c *cluster) startAll() {
+	for _, a := range c.all() {
+		for _, b := range c.all() {
+			c.net.Change(a.id, b.id, c.setRoute)
+		}
+	}
+	for _, m := range c.all() {
+		m.start()
+	}
 }
 
 // setRoute sets the delay of a route without faults.

@@ -31,6 +31,9 @@ func violationsOf(t *testing.T, kind string, breaks ...string) (text string) {
 }
 
 func TestTimeFaults(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	for _, f := range timeFaults {
 		if text := violationsOf(t, f.kind); text != "" {
 			t.Errorf("%s: %s", f.kind, text)

@@ -2,7 +2,6 @@ package simtest
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/baton-ha/baton/node/chain"
@@ -18,18 +17,19 @@ func (c *cluster) upgrade(f *Fault, _, _ *machine) {
 	go func() {
 		defer c.active.Add(-1)
 		defer c.upgrading.Store(false)
-		version := fmt.Sprintf("sim-%d", len(c.apps())+1)
+		app := c.version(len(c.apps()))
+		version := app.CodeVersion()
 		// nodes that have the program before the proposal; without any it is refused
 		early := 1 + int(f.Force*float64(len(c.machines)))
 		for _, m := range c.replicas {
-			m.install(newApp(version))
+			m.install(app)
 			c.restart(m)
 		}
 		for i, m := range c.machines {
 			if i == early {
 				c.propose(version, f.Other > 1)
 			}
-			m.install(newApp(version))
+			m.install(app)
 			c.restart(m)
 			<-time.After(f.For)
 		}

@@ -37,15 +37,7 @@ func (s *source) blocks(ctx context.Context, req blockRequest, from, to block.He
 	if req.certified && !a.certified {
 		return fmt.Errorf("%w: the peer belongs to another cluster, or to none", errNotFound)
 	}
-	f := newFrames(a)
-	for h := from; ; h++ {
-		frame, err := f.next(block.MaxBlockBytes + finalTail)
-		if errors.Is(err, io.EOF) && h > from {
-			return nil
-		}
-		if err != nil {
-			return readError("read block %d: %w", h, err)
-		}
+	return readRange(a, "block", from, block.MaxBlockBytes+finalTail, func(h block.Height, frame []byte) error {
 		final, err := decodeFinal(frame)
 		if err != nil {
 			return protocolViolation("block %d: %w", h, err)
@@ -56,10 +48,8 @@ func (s *source) blocks(ctx context.Context, req blockRequest, from, to block.He
 		if !a.certified {
 			final.CTerm = 0
 		}
-		if err := take(final); err != nil {
-			return err
-		}
-	}
+		return take(final)
+	})
 }
 
 // headers is like blocks, for headers.
@@ -69,21 +59,29 @@ func (s *source) headers(ctx context.Context, from, to block.Height, take func(b
 		return err
 	}
 	defer a.Close()
-	f := newFrames(a)
-	for h := from; ; h++ {
-		frame, err := f.next(maxHeaderBytes)
-		if errors.Is(err, io.EOF) && h > from {
-			return nil
-		}
-		if err != nil {
-			return readError("read header %d: %w", h, err)
-		}
+	return readRange(a, "header", from, maxHeaderBytes, func(h block.Height, frame []byte) error {
 		header, err := block.DecodeHeader(frame)
 		if err != nil || header.Height != h || h > to {
 			return protocolViolation("header %d instead of header %d, in the range %d to %d: %w", header.Height,
 				h, from, to, errors.Join(err, errMalformed))
 		}
-		if err := take(header); err != nil {
+		return take(header)
+	})
+}
+
+// readRange calls take for each frame of an answer, with heights that count up from the height from. The answer must
+// have at least one frame, each of at most limit bytes. what names a frame in errors.
+func readRange(a *answer, what string, from block.Height, limit int, take func(block.Height, []byte) error) error {
+	f := newFrames(a)
+	for h := from; ; h++ {
+		frame, err := f.next(limit)
+		if errors.Is(err, io.EOF) && h > from {
+			return nil
+		}
+		if err != nil {
+			return readError("read %s %d: %w", what, h, err)
+		}
+		if err := take(h, frame); err != nil {
 			return err
 		}
 	}

@@ -1,6 +1,7 @@
 package statesync
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 var (
@@ -128,8 +130,8 @@ type Client struct {
 
 // NewClient returns a client. It starts nothing in the background.
 func NewClient(cfg ClientConfig) *Client {
-	orDefault(&cfg.Streams, 4)
-	orDefault(&cfg.Patience, 30*time.Second)
+	cfg.Streams = cmp.Or(cfg.Streams, 4)
+	cfg.Patience = cmp.Or(cfg.Patience, 30*time.Second)
 	t := &http.Transport{
 		ForceAttemptHTTP2: true, DisableCompression: true, MaxIdleConnsPerHost: cfg.Streams,
 		IdleConnTimeout: time.Minute,
@@ -178,19 +180,6 @@ func (c *Client) currentSources() []*source {
 // noRedirects prevents a peer from redirecting requests to other servers.
 func noRedirects(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 
-// askAll sends a request to all available peers concurrently, waits for all answers and records faults.
-func (c *Client) askAll(ctx context.Context, ask func(ctx context.Context, s *source) error) error {
-	var wg sync.WaitGroup
-	for _, s := range c.currentSources() {
-		if s.pauseLeft(time.Now()) > 0 {
-			continue
-		}
-		wg.Go(func() { c.recordResult(ctx, s, ask(ctx, s)) })
-	}
-	wg.Wait()
-	return ctx.Err()
-}
-
 // recordResult records the result of a request to s. A peer that did not answer before the deadline of the caller has
 // failed: otherwise each call would ask the same silent peer first, and time out. A caller that gives up proves
 // nothing.
@@ -206,13 +195,10 @@ func (c *Client) recordResult(ctx context.Context, s *source, err error) {
 // askInTurn sends a request to one peer after the other until one succeeds. It starts with the fastest. Nil names means
 // all peers.
 func (c *Client) askInTurn(ctx context.Context, names []string, ask func(ctx context.Context, s *source) error) error {
-	asked := false
-	for range 2 { // the second round gives busy and paused peers another chance
+	for round := range 2 { // the second round gives busy and paused peers another chance
 		for _, s := range c.fastestFirst(names) {
-			if asked && !s.isBanned() {
-				if err := sleep(ctx, s.pauseLeft(time.Now())); err != nil {
-					return err
-				}
+			if round > 0 && !s.isBanned() && !wait.Sleep(ctx, s.pauseLeft(time.Now())) {
+				return ctx.Err()
 			}
 			if s.isBanned() || s.pauseLeft(time.Now()) > 0 {
 				continue
@@ -226,7 +212,6 @@ func (c *Client) askInTurn(ctx context.Context, names []string, ask func(ctx con
 				return err
 			}
 		}
-		asked = true
 	}
 	return c.noPeerError()
 }
@@ -243,15 +228,7 @@ func (c *Client) fastestFirst(names []string) []*source {
 		rates[s] = s.rate
 		s.mu.Unlock()
 	}
-	slices.SortStableFunc(all, func(a, b *source) int {
-		switch {
-		case rates[a] > rates[b]:
-			return -1
-		case rates[a] < rates[b]:
-			return 1
-		}
-		return 0
-	})
+	slices.SortStableFunc(all, func(a, b *source) int { return cmp.Compare(rates[b], rates[a]) })
 	return all
 }
 
@@ -265,26 +242,7 @@ func (c *Client) noPeerError() error {
 	}
 	err := ErrNoPeer
 	for _, s := range all {
-		fault := s.lastFault()
-		if fault == nil {
-			fault = errNoFault
-		}
-		err = fmt.Errorf("%w; %s: %w", err, s.Name, fault)
+		err = fmt.Errorf("%w; %s: %w", err, s.Name, cmp.Or(s.lastFault(), errNoFault))
 	}
 	return err
-}
-
-// sleep waits for d or until ctx ends.
-func sleep(ctx context.Context, d time.Duration) error {
-	if d <= 0 {
-		return ctx.Err()
-	}
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

@@ -178,13 +178,7 @@ func (s *scheduler) fetchNodes(a *attempt, list []nodeRef, nodes nodeSet) error 
 		return err
 	}
 	f, took := newFrames(ans), 0
-	defer func() {
-		ans.Close()
-		if took > 0 {
-			s.noteProgress(took)
-		}
-		s.c.progress.change(func(p *Progress) { p.Bytes += uint64(ans.bytes) })
-	}()
+	defer func() { s.closeAnswer(ans, took) }()
 	for _, w := range list {
 		enc, err := f.next(maxNodeBytes)
 		if errors.Is(err, io.EOF) && took > 0 {

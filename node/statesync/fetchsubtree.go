@@ -45,13 +45,7 @@ func (s *scheduler) requestSubtree(a *attempt, pos, from position, hash merkle.H
 	return st, nil
 }
 
-func (n *nodeStream) close() {
-	n.answer.Close()
-	if n.nodes > 0 {
-		n.scheduler.noteProgress(n.nodes)
-	}
-	n.scheduler.c.progress.change(func(p *Progress) { p.Bytes += uint64(n.answer.bytes) })
-}
+func (n *nodeStream) close() { n.scheduler.closeAnswer(n.answer, n.nodes) }
 
 // peek returns the next node, or io.EOF at the end.
 func (n *nodeStream) peek() ([]byte, error) {

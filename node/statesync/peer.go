@@ -116,16 +116,16 @@ func (s *source) onFailure(err error, now time.Time) {
 
 // answer is the decompressed body of an answer. The caller must close it.
 type answer struct {
-	io.Reader
 	next string // headerNext
 	// certified is true if the terms of the commit certificates in the answer count.
 	certified bool
-	begun     time.Time
-	src       *source
-	bytes     int
-	body      io.Closer
-	zip       *zstd.Decoder
-	cancel    context.CancelFunc
+
+	begun  time.Time
+	src    *source
+	wire   countingBody
+	zip    *zstd.Decoder // nil if the body is not compressed
+	plain  io.Reader     // reads from zip or wire, up to the limit of the request
+	cancel context.CancelFunc
 }
 
 // request sends a request, a POST if body is not empty. limit bounds the decompressed size of the answer.
@@ -177,37 +177,51 @@ func (s *source) roundTrip(ctx context.Context, path string, q url.Values, body 
 		return nil, err
 	}
 	a := &answer{
-		begun: begun, src: s, body: resp.Body, next: resp.Header.Get(headerNext),
+		begun: begun, src: s, wire: countingBody{ReadCloser: resp.Body}, next: resp.Header.Get(headerNext),
 		certified: s.certifies(resp.Header.Get(headerCluster)),
 	}
-	counted := &countingReader{r: resp.Body, a: a}
 	switch enc := resp.Header.Get("Content-Encoding"); enc {
 	case "":
-		a.Reader = counted
+		a.plain = http.MaxBytesReader(nil, &a.wire, limit)
 	case "zstd":
-		if a.zip, err = zstd.NewReader(counted, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
+		if a.zip, err = zstd.NewReader(&a.wire, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
 			zstd.WithDecoderMaxWindow(maxWindow), zstd.WithDecoderMaxMemory(uint64(limit)+maxWindow)); err != nil {
 			_ = resp.Body.Close()
 			return nil, fmt.Errorf("decompress: %w", err)
 		}
-		a.Reader = &decompressor{r: a.zip, from: counted}
+		a.plain = http.MaxBytesReader(nil, a.zip.IOReadCloser(), limit)
 	default:
 		_ = resp.Body.Close()
 		return nil, protocolViolation("content encoding %q", enc)
 	}
-	a.Reader = &limitedReader{r: a.Reader, left: limit}
 	return a, nil
+}
+
+// Read returns a protocol violation for more than the allowed bytes and for invalid compressed data. If the connection
+// has failed, it returns that error.
+func (a *answer) Read(b []byte) (int, error) {
+	n, err := a.plain.Read(b)
+	if err == nil || err == io.EOF {
+		return n, err
+	}
+	if _, tooLong := errors.AsType[*http.MaxBytesError](err); tooLong {
+		return n, protocolViolation("the answer is too long")
+	}
+	if a.wire.err != nil {
+		return n, a.wire.err
+	}
+	return n, protocolViolation("decompress: %w", err)
 }
 
 // Close ends the request. The answer need not be read to its end.
 func (a *answer) Close() {
 	a.cancel()
 	a.discard()
-	a.src.measureRate(a.bytes, time.Since(a.begun))
+	a.src.measureRate(a.wire.bytes, time.Since(a.begun))
 }
 
 func (a *answer) discard() {
-	_ = a.body.Close()
+	_ = a.wire.Close()
 	if a.zip != nil {
 		a.zip.Close()
 	}
@@ -240,16 +254,16 @@ func (s *source) estimate(n int) time.Duration {
 	return time.Duration(float64(n) / s.rate * float64(time.Second))
 }
 
-// countingReader counts the compressed bytes of an answer.
-type countingReader struct {
-	r   io.Reader
-	a   *answer
-	err error
+// countingBody is the body of an answer as it arrives. It counts the compressed bytes.
+type countingBody struct {
+	io.ReadCloser
+	bytes int
+	err   error // why the connection has failed
 }
 
-func (c *countingReader) Read(b []byte) (int, error) {
-	n, err := c.r.Read(b)
-	c.a.bytes += n
+func (c *countingBody) Read(b []byte) (int, error) {
+	n, err := c.ReadCloser.Read(b)
+	c.bytes += n
 	if errors.Is(err, io.ErrUnexpectedEOF) {
 		err = errLost
 	}
@@ -262,43 +276,6 @@ func (c *countingReader) Read(b []byte) (int, error) {
 // certifies returns true if the commit certificates of a cluster count that this source sends.
 func (s *source) certifies(cluster string) bool {
 	return s.Member && s.cluster != nil && cluster != "" && cluster == s.cluster.ClusterName()
-}
-
-// decompressor returns a protocol violation for invalid compressed data, but the original error if the connection
-// failed.
-type decompressor struct {
-	r    io.Reader
-	from *countingReader
-}
-
-func (d *decompressor) Read(b []byte) (int, error) {
-	n, err := d.r.Read(b)
-	if err != nil && err != io.EOF {
-		if d.from.err != nil {
-			return n, d.from.err
-		}
-		return n, protocolViolation("decompress: %w", err)
-	}
-	return n, err
-}
-
-// limitedReader returns an error if the answer has more than the allowed bytes.
-type limitedReader struct {
-	r    io.Reader
-	left int64
-}
-
-func (l *limitedReader) Read(buf []byte) (int, error) {
-	if l.left <= 0 {
-		var one [1]byte
-		if n, err := io.ReadFull(l.r, one[:]); n == 0 {
-			return 0, err
-		}
-		return 0, protocolViolation("the answer is too long")
-	}
-	n, err := l.r.Read(buf[:min(int64(len(buf)), l.left)])
-	l.left -= int64(n)
-	return n, err
 }
 
 // fetchStates requests the stored states of the source, around a height unless at is 0. It checks the chain, and no

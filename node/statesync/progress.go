@@ -33,7 +33,6 @@ type progress struct {
 	mu     sync.Mutex
 	now    Progress
 	begun  time.Time
-	ended  time.Time
 	sample time.Time // time of the last update of BytesPerSecond
 	bytes  uint64    // Bytes at that time
 }
@@ -47,12 +46,6 @@ func (p *progress) begin(h block.Height, now time.Time) {
 	p.bytes = 0
 }
 
-func (p *progress) end(now time.Time) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.now.Running, p.ended = false, now
-}
-
 func (p *progress) change(fn func(p *Progress)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -63,9 +56,6 @@ func (p *progress) change(fn func(p *Progress)) {
 func (p *progress) snapshot(now time.Time) Progress {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.now.Running {
-		now = p.ended
-	}
 	if d := now.Sub(p.sample); p.now.Running && d >= time.Second {
 		rate := float64(p.now.Bytes-p.bytes) / d.Seconds()
 		if p.now.BytesPerSecond == 0 {

@@ -137,12 +137,18 @@ func (s *scheduler) result(now time.Time) (over bool, err error) {
 	return over, err
 }
 
-// noteProgress records that useful data arrived.
-func (s *scheduler) noteProgress(nodes int) {
-	s.mu.Lock()
-	s.lastProgress = time.Now()
-	s.mu.Unlock()
-	s.c.progress.change(func(p *Progress) { p.Nodes += uint64(nodes) })
+// closeAnswer closes an answer and records its progress. nodes is the number of its nodes that were useful.
+func (s *scheduler) closeAnswer(ans *answer, nodes int) {
+	ans.Close()
+	if nodes > 0 {
+		s.mu.Lock()
+		s.lastProgress = time.Now()
+		s.mu.Unlock()
+	}
+	s.c.progress.change(func(p *Progress) {
+		p.Nodes += uint64(nodes)
+		p.Bytes += uint64(ans.wire.bytes)
+	})
 }
 
 // findLocal searches the local store for a subtree.
@@ -186,13 +192,11 @@ func (s *scheduler) next(ctx context.Context, src *source) *attempt {
 		}
 		changed := s.changed
 		s.mu.Unlock()
-		t := time.NewTimer(wait)
 		select {
 		case <-changed:
-		case <-t.C:
+		case <-time.After(wait):
 		case <-ctx.Done():
 		}
-		t.Stop()
 	}
 }
 

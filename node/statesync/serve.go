@@ -8,6 +8,7 @@ import (
 	"math"
 	"net/http"
 	"slices"
+	"sort"
 	"strconv"
 	"strings"
 	"time"
@@ -40,12 +41,7 @@ func (s *Server) serveStates(r *http.Request, _ http.Header, buf []byte) (reply,
 	if tip == nil {
 		list = nil
 	}
-	up, _ := slices.BinarySearchFunc(list, at, func(cp blockstore.Checkpoint, at uint64) int {
-		if uint64(cp.Height) <= at {
-			return -1
-		}
-		return 1
-	})
+	up := sort.Search(len(list), func(i int) bool { return uint64(list[i].Height) > at })
 	for _, cp := range list[up:] {
 		found, err := s.addState(&out, cp)
 		if err != nil {
@@ -137,7 +133,7 @@ func (s *Server) serveSubtree(r *http.Request, head http.Header, buf []byte) (re
 				if next != nil {
 					head.Set(headerNext, next[len(pos):].String())
 				}
-				return reply{body: buf, immutable: true, etag: fmt.Sprintf("%q", hash.String()+"-"+from.String())}, nil
+				return reply{body: buf, etag: fmt.Sprintf("%q", hash.String()+"-"+from.String())}, nil
 			}
 		}
 		if err := s.ignorePruned(err, st.Checkpoint); err != nil {
@@ -177,13 +173,10 @@ func (s *Server) ignorePruned(err error, cp blockstore.Checkpoint) error {
 		return nil
 	}
 	pruned, listErr := s.cache.pruned(cp)
-	if listErr != nil {
-		return errors.Join(err, listErr)
+	if pruned {
+		return nil
 	}
-	if !pruned {
-		return err
-	}
-	return nil
+	return errors.Join(err, listErr)
 }
 
 // serveNodes answers with single nodes of one state. The body has one position a line, and the nodes come in that

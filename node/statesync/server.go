@@ -2,6 +2,7 @@ package statesync
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -37,10 +39,6 @@ type ServerConfig struct {
 	// ChainID and Genesis identify the chain. Genesis is the hash of block 0.
 	ChainID string
 	Genesis block.Hash
-	// HoldIdle is how long after the last request states may be pruned. The default is a minute. HoldMax bounds the
-	// whole time. The default is an hour. After HoldMax the server holds no states for HoldIdle, so that old
-	// states can be pruned.
-	HoldIdle, HoldMax time.Duration
 	// Rate bounds the bytes a second for all clients together. 0 means no limit. Repairs of members are not limited.
 	Rate int64
 	// MaxRequests bounds the concurrent requests of members, and separately those of other clients. Further requests
@@ -67,6 +65,9 @@ const (
 	// A client must read an answer with at least minRate bytes a second, after grace for the first bytes.
 	minRate = 16 << 10
 	grace   = 20 * time.Second
+	// holdIdle is how long after the last request states may be pruned, and holdMax bounds the whole time. After
+	// holdMax the server holds no states for holdIdle, so that old states can be pruned.
+	holdIdle, holdMax = time.Minute, time.Hour
 )
 
 // Server serves the states, final blocks and headers of one store. It is read-only, safe for concurrent use and does
@@ -100,9 +101,7 @@ type Server struct {
 
 // NewServer returns a server. The caller must close it.
 func NewServer(cfg ServerConfig) *Server {
-	orDefault(&cfg.HoldIdle, time.Minute)
-	orDefault(&cfg.HoldMax, time.Hour)
-	orDefault(&cfg.MaxRequests, 8)
+	cfg.MaxRequests = cmp.Or(cfg.MaxRequests, 8)
 	if cfg.Chain == nil {
 		cfg.Chain = storedChain{cfg.Store}
 	}
@@ -112,7 +111,7 @@ func NewServer(cfg ServerConfig) *Server {
 	s := &Server{
 		cfg: cfg, mux: http.NewServeMux(), rate: newRate(cfg.Rate),
 		members: fairshare.NewPool(int64(cfg.MaxRequests)), others: fairshare.NewPool(int64(cfg.MaxRequests)),
-		pruneLock: &pruneLock{chain: cfg.Chain, idle: cfg.HoldIdle, max: cfg.HoldMax},
+		pruneLock: &pruneLock{chain: cfg.Chain, idle: holdIdle, max: holdMax},
 		cache:     &stateCache{store: cfg.Store}, encoder: zip, conns: newConnListener(), maxAnswer: pieceBytes,
 		bodyTimeout: grace,
 		bodies:      sync.Pool{New: func() any { return new([]byte) }},
@@ -147,13 +146,6 @@ func NewServer(cfg ServerConfig) *Server {
 func (s *Server) serveMembers() {
 	if err := s.http.Serve(s.conns); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
 		s.cfg.Logger.Error().Err(err).Msg("sync: server for members stopped")
-	}
-}
-
-func orDefault[T comparable](v *T, def T) {
-	var zero T
-	if *v == zero {
-		*v = def
 	}
 }
 
@@ -217,10 +209,9 @@ func (s *Server) Close() error {
 // reply is an answer before it is sent.
 type reply struct {
 	body         []byte
-	etag         string // ETag of an immutable answer
-	immutable    bool
-	compressible bool // blocks and headers; states are mostly hashes and keys
-	urgent       bool // not limited by ServerConfig.Rate
+	etag         string // set if the answer never changes
+	compressible bool   // blocks and headers; states are mostly hashes and keys
+	urgent       bool   // not limited by ServerConfig.Rate
 }
 
 // statusError is an error with the HTTP status to answer.
@@ -308,7 +299,7 @@ func (s *Server) send(w http.ResponseWriter, r *http.Request, out reply) {
 	head := w.Header()
 	head.Set("Content-Type", "application/octet-stream")
 	head.Set("Cache-Control", "no-store")
-	if out.immutable {
+	if out.etag != "" {
 		head.Set("Cache-Control", "public, max-age=31536000, immutable")
 		head.Set("Etag", out.etag)
 		if r.Header.Get("If-None-Match") == out.etag {
@@ -334,14 +325,12 @@ func (s *Server) write(ctx context.Context, w http.ResponseWriter, body []byte, 
 	control := http.NewResponseController(w)
 	sent := 0
 	defer func() { s.sent.Add(uint64(sent)) }()
-	const step = 64 << 10
-	for len(body) > 0 {
-		part := body[:min(step, len(body))]
+	for part := range slices.Chunk(body, minBurst) {
 		if !urgent && s.rate.wait(ctx, len(part)) != nil {
 			return
 		}
 		// Some writers do not support deadlines. Those of net/http do.
-		if err := control.SetWriteDeadline(time.Now().Add(grace + step*time.Second/minRate)); err != nil &&
+		if err := control.SetWriteDeadline(time.Now().Add(grace + minBurst*time.Second/minRate)); err != nil &&
 			!errors.Is(err, http.ErrNotSupported) {
 			return
 		}
@@ -353,7 +342,6 @@ func (s *Server) write(ctx context.Context, w http.ResponseWriter, body []byte, 
 		if err != nil {
 			return
 		}
-		body = body[n:]
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
@@ -95,7 +96,7 @@ func (c *Client) learnKeysOnce(ctx context.Context) {
 // WatchKeys asks all peers for their rotations every few seconds, until ctx ends. It is for a node that takes all its
 // blocks from this client: the peer that it prefers may conceal a rotation.
 func (c *Client) WatchKeys(ctx context.Context) {
-	for sleep(ctx, keysEvery) == nil {
+	for wait.Sleep(ctx, keysEvery) {
 		c.learnKeysOfAll(ctx)
 	}
 }

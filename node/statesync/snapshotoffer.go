@@ -156,22 +156,29 @@ func (c *Client) candidates(ctx context.Context, at block.Height) (out []*candid
 
 // stateLists returns the verified states of all peers, by name. It verifies them when all peers have shown their keys.
 func (c *Client) stateLists(ctx context.Context, at block.Height) (map[string]stateList, error) {
+	var requests sync.WaitGroup
 	var mu sync.Mutex
 	answers := map[*source]stateList{}
-	err := c.askAll(ctx, func(ctx context.Context, s *source) error {
-		ctx, cancel := context.WithTimeout(ctx, offerTimeout)
-		defer cancel()
-		got, err := s.fetchStates(ctx, &c.cfg, at)
-		if err == nil {
-			err = c.learnKeys(ctx, s, c.cfg.Genesis)
+	for _, s := range c.currentSources() {
+		if s.pauseLeft(time.Now()) > 0 {
+			continue
 		}
-		if err == nil {
-			mu.Lock()
-			answers[s] = got
-			mu.Unlock()
-		}
-		return err
-	})
+		requests.Go(func() {
+			limited, cancel := context.WithTimeout(ctx, offerTimeout)
+			defer cancel()
+			got, err := s.fetchStates(limited, &c.cfg, at)
+			if err == nil {
+				err = c.learnKeys(limited, s, c.cfg.Genesis)
+			}
+			if err == nil {
+				mu.Lock()
+				answers[s] = got
+				mu.Unlock()
+			}
+			c.recordResult(ctx, s, err)
+		})
+	}
+	requests.Wait()
 	lists, signers := map[string]stateList{}, c.signers(c.cfg.Genesis)
 	for s, got := range answers {
 		if err := got.verify(signers); err != nil {
@@ -180,7 +187,7 @@ func (c *Client) stateLists(ctx context.Context, at block.Height) (map[string]st
 			lists[s.Name] = got
 		}
 	}
-	return lists, err
+	return lists, ctx.Err()
 }
 
 // chooseState returns the index of the best candidate for a height, or of the best new one if at is 0. The candidates

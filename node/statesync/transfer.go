@@ -68,7 +68,7 @@ const pollInterval = 250 * time.Millisecond
 func (c *Client) fetch(ctx context.Context, t *blockstore.SnapshotWriter, o Offer) error {
 	header := &o.Final.Block.Header
 	c.progress.begin(header.Height, time.Now())
-	defer func() { c.progress.end(time.Now()) }()
+	defer c.progress.change(func(p *Progress) { p.Running = false })
 	if merkle.Hash(header.StateRoot) == merkle.EmptyRoot() {
 		return nil
 	}

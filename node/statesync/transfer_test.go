@@ -70,6 +70,9 @@ func TestTransferEmptyState(t *testing.T) {
 
 // Keys that are not random make deep and unbalanced trees.
 func TestTransferOddKeys(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	var changes []merkle.Change
 	rng := rand.New(rand.NewPCG(5, 5))
 	long := []byte(strings.Repeat("very/long/", 40))
@@ -308,6 +311,9 @@ func TestTransferOnABadDisk(t *testing.T) {
 
 // The number of waiting tasks does not grow with the state.
 func TestTransferIsBounded(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	peak, many := map[int]int{}, fewer(30_000)
 	for _, n := range []int{2000, many} {
 		w := newWorld(t, 1)

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
@@ -57,10 +58,7 @@ func (t *Tracker) Run(ctx context.Context) {
 }
 
 func (t *Tracker) signal() {
-	select {
-	case t.wake <- struct{}{}:
-	default:
-	}
+	wait.Wake(t.wake)
 }
 
 // sendQueued sends what is queued, as far as there is a leader, and room for another message.

@@ -97,7 +97,7 @@ type started struct {
 // start checks transactions and starts them on their way.
 func (t *Tracker) start(ctx context.Context, raw []*block.Tx) []started {
 	list := make([]started, len(raw))
-	parsed := t.cfg.Executor.ParseRequest(raw)
+	parsed := api.ParseRequest(ctx, t.cfg.Executor, raw)
 	now := t.cfg.Pool.Uptime()
 	first := t.cfg.Chain.State()
 	before, current := first, false
@@ -123,8 +123,7 @@ func (t *Tracker) start(ctx context.Context, raw []*block.Tx) []started {
 		case used:
 			s.answer.Receipt = r
 		case t.cfg.RequireGenesis && !result.Tx.NamesGenesis():
-			s.answer.Err = api.Malformed(
-				`the payload has no "genesis", the hash of block 0, which this node requires (api.require_genesis)`)
+			s.answer.Err = api.GenesisMissing()
 		default:
 			s.p = &pending{tx: result.Tx, since: now, unusedAt: before.Height(), done: make(chan struct{})}
 		}
@@ -155,9 +154,7 @@ func Refusal(ex *chain.Executor, final Chain, p chain.Parsed) error {
 		return nil
 	}
 	if p.Fault.Kind == chain.Malformed {
-		if old := execution.MissingCode(ex, final.State()); old != nil {
-			other := api.NoLeader(0)
-			other.Message = "send this to another node: " + old.Error()
+		if other := execution.AskOtherNode(ex, final.State()); other != nil {
 			return other
 		}
 	}
@@ -189,6 +186,7 @@ func (t *Tracker) add(list []started) []*pending {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	full := false
+	st := t.cfg.Chain.State() // under the lock: leaveToOthers finds what is added before the last block of the code
 	for i := range list {
 		p := list[i].p
 		if p == nil {
@@ -203,6 +201,8 @@ func (t *Tracker) add(list []started) []*pending {
 			list[i] = started{answer: api.Outcome{Err: api.Overloaded(0)}}
 		case t.stopped:
 			list[i] = started{answer: api.Outcome{Err: api.NoLeader(0)}}
+		case !t.canAnswer(p.tx, st):
+			list[i] = started{answer: api.Outcome{Err: execution.AskOtherNode(t.cfg.Executor, st)}}
 		default:
 			t.serial++
 			p.serial = t.serial
@@ -276,6 +276,30 @@ func (t *Tracker) receiptOfUsedNonce(ctx context.Context, tx block.Hash) (api.Re
 func (t *Tracker) Finalized(b *block.Block) {
 	for _, r := range t.answer(b) {
 		t.settle(r)
+	}
+	t.leaveToOthers()
+}
+
+// canAnswer reports whether this node, whose newest state is st, will see the block of a transaction soon (PROTOCOL
+// U12). A node that observes installs the state after each upgrade message at once (U4).
+func (t *Tracker) canAnswer(tx *chain.Tx, st *chain.State) bool {
+	ex := t.cfg.Executor
+	return ex.HasCode(st.ChainVersion()) || tx.Upgrade() != nil && ex.Observes(st)
+}
+
+// leaveToOthers gives all transactions up when the chain has switched to a version that this program lacks. Their
+// clients repeat them at other nodes (PROTOCOL U12).
+func (t *Tracker) leaveToOthers() {
+	st := t.cfg.Chain.State()
+	if t.cfg.Executor.HasCode(st.ChainVersion()) {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, p := range t.pending {
+		if !t.canAnswer(p.tx, st) {
+			t.giveUp(p)
+		}
 	}
 }
 

@@ -174,17 +174,21 @@ func (c *Config) setPeers(list []string) error {
 	return nil
 }
 
+// readSmall reads a file of at most limit bytes.
 func readSmall(path string, limit int64) ([]byte, error) {
+	b, err := readHead(path, limit+1)
+	if int64(len(b)) > limit {
+		return nil, fmt.Errorf("%s has more than %d bytes", path, limit)
+	}
+	return b, err
+}
+
+// readHead reads the first n bytes of a file, or all of a shorter one.
+func readHead(path string, n int64) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
-	b, err := io.ReadAll(io.LimitReader(f, limit+1))
-	if err = errors.Join(err, f.Close()); err != nil {
-		return nil, err
-	}
-	if int64(len(b)) > limit {
-		return nil, fmt.Errorf("%s has more than %d bytes", path, limit)
-	}
-	return b, nil
+	b, err := io.ReadAll(io.LimitReader(f, n))
+	return b, errors.Join(err, f.Close())
 }

@@ -169,11 +169,7 @@ func (p *peerSessions) keep(x *peerSession) {
 	p.all[x.id] = x
 }
 
-func newChallenge() uint64 {
-	var b [8]byte
-	_, _ = rand.Read(b[:]) // cannot fail
-	return max(binary.BigEndian.Uint64(b[:]), 1)
-}
+func newChallenge() uint64 { return max(randomUint64(), 1) }
 
 // seal returns a datagram for a node. The payload must not be modified afterwards, since it may be sent again to
 // addr.

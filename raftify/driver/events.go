@@ -53,18 +53,14 @@ func (s *subscribers) publish(e core.Event) (lost uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for ch := range s.chans {
-		for sent := false; !sent; { // there is no other sender, so the free place stays free
+		if len(ch) == cap(ch) {
 			select {
-			case ch <- e:
-				sent = true
-			default:
-				select {
-				case <-ch:
-					lost++
-				default:
-				}
+			case <-ch:
+				lost++
+			default: // the subscriber has read them all meanwhile
 			}
 		}
+		ch <- e // there is no other sender, so the free place stays free
 	}
 	return lost
 }
@@ -86,7 +82,7 @@ func (n *Node) publishEvents(events []core.Event) {
 			n.rounds.onAnswered(e.Term, e.Seq)
 		}
 		if e.Kind == core.EventStale {
-			n.fail(fmt.Errorf("%w (%s)", ErrStaleFolder, e.Detail))
+			n.Fail(fmt.Errorf("%w (%s)", ErrStaleFolder, e.Detail))
 		}
 		if e.Kind == core.EventAlarm && e.Peer != n.cfg.ID && e.Seq != 0 {
 			e.Detail += n.describeRun(e.Peer, e.Seq)
@@ -95,9 +91,7 @@ func (n *Node) publishEvents(events []core.Event) {
 		if n.opt.OnEvent != nil {
 			n.opt.OnEvent(e)
 		}
-		if lost := n.subs.publish(e); lost > 0 {
-			n.counters.lostEvents.Add(lost)
-		}
+		n.counters.lostEvents.Add(n.subs.publish(e))
 	}
 }
 

@@ -138,6 +138,9 @@ func (g *gossipCluster) sendNotice(to core.NodeID, b []byte) {
 
 // TestExitNoticeOverGossip uses a very long election timeout, so only the exit notice can replace the leader.
 func TestExitNoticeOverGossip(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	g := newGossipCluster(t)
 	tm := core.Timing{
 		Heartbeat: 200 * time.Millisecond, MinElection: 4 * time.Second, Lease: 4 * time.Second,

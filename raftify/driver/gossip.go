@@ -1,6 +1,7 @@
 package driver
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"errors"
@@ -87,10 +88,7 @@ func openGossip(cfg *Config, keys nodeKeys, network Network, deliver func(core.M
 		paths: paths{timing: cfg.Timings(), detours: map[detourKey]chan []byte{}},
 	}
 	g.setPeers(cfg)
-	if network == nil {
-		network = SystemNetwork()
-	}
-	mc, err := g.memberlistConfig(cfg, keys, network)
+	mc, err := g.memberlistConfig(cfg, keys, cmp.Or(network, SystemNetwork()))
 	if err != nil {
 		cancel()
 		return nil, err
@@ -138,7 +136,7 @@ func (g *gossip) ownAddr(cfg *Config, host string) (netip.Addr, error) {
 	if ip, err := hosts.Outside(g.ctx, host); err != nil || ip.IsValid() {
 		return ip, err
 	}
-	return lookupOne(g.ctx, host, g.names.lookup)
+	return g.names.lookupOne(host)
 }
 
 func (g *gossip) memberlistConfig(cfg *Config, keys nodeKeys, network Network) (*memberlist.Config, error) {
@@ -190,11 +188,9 @@ func (g *gossip) memberlistConfig(cfg *Config, keys nodeKeys, network Network) (
 	mc.GossipNodes = 2
 	mc.PushPullInterval = time.Minute
 	mc.DeadNodeReclaimTime = time.Second // a node may come back with another address
-	if g.sockets, err = listen(g.ctx, network, netip.AddrPortFrom(bound.Unmap(), uint16(cfg.BindPort)), g.sessions, g,
-		mc.Logger); err != nil {
+	if err := g.listen(network, netip.AddrPortFrom(bound.Unmap(), uint16(cfg.BindPort)), mc.Logger); err != nil {
 		return nil, err
 	}
-	g.sockets.start()
 	mc.Transport = g.sockets
 	return mc, nil
 }
@@ -219,7 +215,7 @@ func (g *gossip) Send(to core.NodeID, addr string, m core.Message) {
 	}
 	defer g.detour(detourKey{to, o.ap}, b, isRequest(&m))
 	if o.b, err = g.sessions.seal(to, kindMessage, b, o.ap); err == nil {
-		ok, err = g.sockets.send(o.b, o.ap)
+		ok, err = g.sockets.sender.send(o.b, o.ap)
 	}
 	switch {
 	case err != nil:
@@ -251,18 +247,12 @@ func (g *gossip) sendLoop() {
 		case <-g.ctx.Done():
 			return
 		case o := <-g.packets:
-			g.sendOne(o)
+			if !o.ap.IsValid() {
+				g.queue(g.streamQueue(o.to), o)
+			} else if err := g.sockets.wait(o.b, o.ap); err != nil {
+				g.count.sendErrors.Add(1)
+			}
 		}
-	}
-}
-
-func (g *gossip) sendOne(o outgoing) {
-	if !o.ap.IsValid() {
-		g.queue(g.streamQueue(o.to), o)
-		return
-	}
-	if err := g.sockets.wait(o.b, o.ap); err != nil {
-		g.count.sendErrors.Add(1)
 	}
 }
 
@@ -360,19 +350,16 @@ func (g *gossip) ServiceAddr(id core.NodeID) string {
 // Close implements Transport. It does not leave the cluster, because a node that stops is still a member.
 func (g *gossip) Close() error {
 	g.cancel()
-	var err error
-	if e := g.list.Shutdown(); e != nil {
-		err = errors.Join(err, fmt.Errorf("close gossip: %w", e))
-	}
+	err := g.list.Shutdown()
 	g.wg.Wait()
 	g.names.wg.Wait()
-	return err
+	if err != nil {
+		return fmt.Errorf("close gossip: %w", err)
+	}
+	return nil
 }
 
-// datagram handles the arrival of an authentic datagram.
-func (g *gossip) datagram(from core.NodeID) { g.paths.datagram(from) }
-
-// message handles a message of another node.
+// message handles a message of another node. It uses b only during the call.
 func (g *gossip) message(from core.NodeID, origin netip.AddrPort, b []byte) {
 	if g.ctx.Err() != nil {
 		return
@@ -402,7 +389,8 @@ func (g *gossip) refused(err error) {
 	}
 }
 
-// notice handles a packet with the prefix of an exit notice.
+// notice handles a packet with the prefix of an exit notice, which is not authenticated. It uses b only during the
+// call.
 func (g *gossip) notice(b []byte) {
 	d, err := ParseExitNotice(b)
 	if err != nil {

@@ -32,7 +32,7 @@ type gossipTransport struct {
 	packets  chan *memberlist.Packet
 	streams  chan net.Conn
 	sessions *peerSessions
-	handlers handlers
+	gossip   *gossip // receives everything that is not for memberlist, on any goroutine of the transport
 	incoming incomingConns
 	sender   *sender // nil if the system or the network does not support it
 	log      *log.Logger
@@ -41,44 +41,29 @@ type gossipTransport struct {
 	wg       sync.WaitGroup
 }
 
-// handlers receive everything that is not for memberlist; *gossip implements them. Any goroutine of the transport may
-// call them. They may use the bytes only during the call.
-type handlers interface {
-	message(from core.NodeID, origin netip.AddrPort, b []byte)
-	notice(b []byte) // not authenticated
-	refused(error)   // called for a datagram or a connection that did not count
-	// configured returns the configured address of a node, or the zero value.
-	configured(core.NodeID) netip.AddrPort
-	datagram(from core.NodeID) // called for each authentic one
-	readDetour(*stream) error
-	answerProbe(*stream)
-}
-
 var _ memberlist.NodeAwareTransport = (*gossipTransport)(nil)
 
-func listen(ctx context.Context, network Network, addr netip.AddrPort, p *peerSessions, h handlers,
-	l *log.Logger,
-) (*gossipTransport, error) {
+// listen opens the port and starts to receive.
+func (g *gossip) listen(network Network, addr netip.AddrPort, l *log.Logger) error {
 	s := &gossipTransport{
-		network: network, packets: make(chan *memberlist.Packet, 64), streams: make(chan net.Conn), sessions: p,
-		handlers: h, log: l,
-		done: make(chan struct{}),
+		network: network, packets: make(chan *memberlist.Packet, 64), streams: make(chan net.Conn),
+		sessions: g.sessions, gossip: g, log: l, done: make(chan struct{}),
 	}
 	var err error
-	if s.tcp, err = network.Listen(ctx, "tcp", addr.String()); err != nil {
-		return nil, err
+	if s.tcp, err = network.Listen(g.ctx, "tcp", addr.String()); err != nil {
+		return err
 	}
-	packets, err := network.ListenPacket(ctx, "udp", addr.String())
+	packets, err := network.ListenPacket(g.ctx, "udp", addr.String())
 	if err != nil {
-		return nil, errors.Join(err, s.tcp.Close())
+		return errors.Join(err, s.tcp.Close())
 	}
 	var ok bool
 	if s.udp, ok = packets.(DatagramConn); !ok {
-		return nil, errors.Join(fmt.Errorf("a %T is no DatagramConn", packets), packets.Close(), s.tcp.Close())
+		return errors.Join(fmt.Errorf("a %T is no DatagramConn", packets), packets.Close(), s.tcp.Close())
 	}
 	if udp, ok := packets.(*net.UDPConn); ok {
 		if s.sender, err = newSender(udp); err != nil {
-			return nil, errors.Join(err, s.udp.Close(), s.tcp.Close())
+			return errors.Join(err, s.udp.Close(), s.tcp.Close())
 		}
 		for size := receiveQueueBytes; size > 0; size /= 2 {
 			if udp.SetReadBuffer(size) == nil {
@@ -86,13 +71,10 @@ func listen(ctx context.Context, network Network, addr netip.AddrPort, p *peerSe
 			}
 		}
 	}
-	return s, nil
-}
-
-// start starts to receive.
-func (s *gossipTransport) start() {
+	g.sockets = s
 	s.wg.Go(s.read)
 	s.wg.Go(s.accept)
+	return nil
 }
 
 func (s *gossipTransport) read() {
@@ -106,7 +88,7 @@ func (s *gossipTransport) read() {
 			continue
 		}
 		if bytes.HasPrefix(buf[:n], []byte(noticePrefix)) {
-			s.handlers.notice(buf[:n])
+			s.gossip.notice(buf[:n])
 			continue
 		}
 		s.receive(buf[:n], from)
@@ -117,12 +99,12 @@ func (s *gossipTransport) read() {
 func (s *gossipTransport) receive(b []byte, from netip.AddrPort) {
 	o, err := s.sessions.open(b)
 	if o.authentic {
-		s.handlers.datagram(o.from)
+		s.gossip.paths.datagram(o.from)
 	}
 	if o.answer != nil {
 		// The datagram may have come through a device that passes no answers.
 		s.trySend(o.answer, from)
-		if addr := s.handlers.configured(o.from); addr.IsValid() && addr != from {
+		if addr := s.gossip.configured(o.from); addr.IsValid() && addr != from {
 			s.trySend(o.answer, addr)
 		}
 	}
@@ -131,9 +113,9 @@ func (s *gossipTransport) receive(b []byte, from netip.AddrPort) {
 	}
 	switch {
 	case err != nil:
-		s.handlers.refused(err)
+		s.gossip.refused(err)
 	case o.kind == kindMessage:
-		s.handlers.message(o.from, from, o.payload)
+		s.gossip.message(o.from, from, o.payload)
 	case o.kind == kindGossip:
 		select {
 		case s.packets <- &memberlist.Packet{
@@ -147,14 +129,9 @@ func (s *gossipTransport) receive(b []byte, from netip.AddrPort) {
 
 // trySend sends a datagram that may be lost.
 func (s *gossipTransport) trySend(b []byte, to netip.AddrPort) {
-	if ok, _ := s.send(b, to); !ok {
+	if ok, _ := s.sender.send(b, to); !ok {
 		_ = s.wait(b, to)
 	}
-}
-
-// send sends a datagram without waiting. If ok is false, the caller has to use wait.
-func (s *gossipTransport) send(b []byte, to netip.AddrPort) (ok bool, err error) {
-	return s.sender.send(b, to)
 }
 
 // wait sends a datagram and waits for room in the socket's buffer.
@@ -178,7 +155,7 @@ func (s *gossipTransport) accept() {
 			defer s.incoming.done(v)
 			if err := s.serve(conn, v); err != nil {
 				_ = conn.Close()
-				s.handlers.refused(err)
+				s.gossip.refused(err)
 			}
 		})
 	}
@@ -197,16 +174,16 @@ func (s *gossipTransport) serve(conn net.Conn, v *incomingConn) error {
 	switch kind {
 	case kindDetour:
 		defer conn.Close() //nolint:errcheck // the peer may have closed it
-		return s.handlers.readDetour(stream)
+		return s.gossip.readDetour(stream)
 	case kindProbe:
-		s.handlers.answerProbe(stream)
+		s.gossip.answerProbe(stream)
 		return conn.Close()
 	case kindMessage:
 		b, err := stream.readRecord(conn)
 		if err != nil {
 			return err
 		}
-		s.handlers.message(stream.peer, stream.origin(), b)
+		s.gossip.message(stream.peer, stream.origin(), b)
 		return conn.Close()
 	}
 	select {
@@ -260,12 +237,10 @@ func (s *gossipTransport) sendLong(ctx context.Context, to core.NodeID, addr net
 
 // waitOrClosed waits after an error, and reports whether the transport was closed meanwhile.
 func (s *gossipTransport) waitOrClosed(wait time.Duration) bool {
-	t := time.NewTimer(wait)
-	defer t.Stop()
 	select {
 	case <-s.done:
 		return true
-	case <-t.C:
+	case <-time.After(wait):
 		return false
 	}
 }

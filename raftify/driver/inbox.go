@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
@@ -38,10 +39,7 @@ func newInbox() *inbox {
 }
 
 func (b *inbox) signal() {
-	select {
-	case b.wake <- struct{}{}:
-	default:
-	}
+	wait.Wake(b.wake)
 }
 
 // post queues in and wakes the loop. It waits for at most maxPostWait, and returns false if the inbox is closed.
@@ -50,12 +48,10 @@ func (b *inbox) post(in input) bool {
 	if !b.closed && b.posts.len() >= maxPosts {
 		room := b.room
 		b.mu.Unlock()
-		patience := time.NewTimer(maxPostWait)
 		select {
 		case <-room:
-		case <-patience.C:
+		case <-time.After(maxPostWait):
 		}
-		patience.Stop()
 		b.mu.Lock()
 	}
 	defer b.mu.Unlock()

@@ -93,8 +93,7 @@ func keepKeys(r *memberlist.Keyring, keys [][]byte) error {
 
 func (n *Node) withKeyring(what string, do func(*memberlist.Keyring) error) error {
 	err := ErrNoKeyring
-	live, _ := n.liveness()
-	if g, ok := live.(*gossip); ok && g.ring != nil {
+	if g, ok := n.liveness().(*gossip); ok && g.ring != nil {
 		g.ringMu.Lock()
 		err = do(g.ring)
 		g.ringMu.Unlock()

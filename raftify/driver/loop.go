@@ -199,21 +199,22 @@ func (n *Node) applyReady(now core.Instant) bool {
 func (n *Node) save(rd core.Ready) {
 	state, err := EncodeState(*rd.HardState)
 	if err != nil {
-		n.fail(fmt.Errorf("encode hard state: %w", err))
+		n.Fail(fmt.Errorf("encode hard state: %w", err))
 		return
 	}
 	seq := rd.Seq
 	n.opt.Store.Save(state, func(err error) {
 		if err != nil {
-			n.fail(fmt.Errorf("save hard state: %w: %w", ErrStoreFailed, err))
+			n.Fail(fmt.Errorf("save hard state: %w: %w", ErrStoreFailed, err))
 			return
 		}
 		n.Post(func(now core.Instant, c *core.Core) { c.Durable(now, seq) })
 	})
 }
 
-// fail stops the node (R24). Any goroutine may call it. The first error counts.
-func (n *Node) fail(err error) {
+// Fail stops the node like a failed write of the hard state (R24). An application that owns the store calls it when
+// another write fails. It is safe for concurrent use. Options.Fatal gets the first error.
+func (n *Node) Fail(err error) {
 	n.mu.Lock()
 	if n.fatalErr == nil {
 		n.fatalErr = err
@@ -222,10 +223,6 @@ func (n *Node) fail(err error) {
 	n.failed.Store(true)
 	n.inbox.signal()
 }
-
-// Fail stops the node like a failed write of the hard state (R24). An application that owns the store calls it when
-// another write fails. It is safe for concurrent use. Options.Fatal gets the first error.
-func (n *Node) Fail(err error) { n.fail(err) }
 
 // send passes messages to the transport. If the receiver has announced an address, the message goes there. Otherwise
 // it goes to the operator's address and to the one in the cluster's configuration, if they differ: either the node

@@ -132,10 +132,8 @@ func (n *Node) SetPeers(peers []core.Peer) error {
 		return fmt.Errorf("set peers: %w", ErrOtherPeers)
 	}
 	n.peers.Store(&now)
-	if live, ok := n.liveness(); ok {
-		if g, ok := live.(*gossip); ok {
-			g.setPeers(&next)
-		}
+	if g, ok := n.liveness().(*gossip); ok {
+		g.setPeers(&next)
 	}
 	return nil
 }

@@ -149,10 +149,6 @@ func New(opt Options) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	session, err := randomSession()
-	if err != nil {
-		return nil, err
-	}
 	hs, err := loadState(opt.Store, cfg.ID)
 	if err != nil {
 		return nil, err
@@ -171,7 +167,7 @@ func New(opt Options) (*Node, error) {
 	n.peers.Store(addresses(cfg.peers()))
 	now := n.clock.Now()
 	n.core, err = core.New(core.Options{
-		State: hs, Session: session, Addr: cfg.addr(), Peers: cfg.peers(), Expect: cfg.Expect,
+		State: hs, Session: randomUint64(), Addr: cfg.addr(), Peers: cfg.peers(), Expect: cfg.Expect,
 		NeverBootstrap: cfg.NeverBootstrap,
 		Membership:     &core.Membership{DemoteAfter: cfg.DemoteAfter, MaxVoters: cfg.maxVoters(hs.Cfg)},
 		Timing:         n.timing, Hook: opt.Hook, Rand: opt.Rand, Now: now,
@@ -192,12 +188,28 @@ func New(opt Options) (*Node, error) {
 	return n, nil
 }
 
-func randomSession() (uint64, error) {
+// randomUint64 returns a number that no other machine can guess.
+func randomUint64() uint64 {
 	var b [8]byte
-	if _, err := rand.Read(b[:]); err != nil {
-		return 0, fmt.Errorf("session nonce: %w", err)
+	_, _ = rand.Read(b[:]) // cannot fail
+	return binary.BigEndian.Uint64(b[:])
+}
+
+// Open makes a node, starts it and waits until it knows a leader. On the first start of a cluster that takes until
+// Config.Expect nodes have met and elected one. If ctx ends before, Open closes the node and returns an error. It
+// combines New, Start and WaitLeader.
+func Open(ctx context.Context, opt Options) (*Node, error) {
+	n, err := New(opt)
+	if err != nil {
+		return nil, err
 	}
-	return binary.BigEndian.Uint64(b[:]), nil
+	if err := n.Start(); err != nil { //nolint:contextcheck // the node runs until Close; ctx limits only the wait
+		return nil, errors.Join(err, n.Close())
+	}
+	if _, err := n.WaitLeader(ctx); err != nil {
+		return nil, errors.Join(fmt.Errorf("bootstrap: %w", err), n.Close())
+	}
+	return n, nil
 }
 
 // Start opens the transport and takes part in the election. It returns at once. WaitLeader waits for a leader.
@@ -256,11 +268,6 @@ func (noTransport) Send(core.NodeID, string, core.Message) {}
 func (noTransport) Close() error                           { return nil }
 
 func (n *Node) deliver(m core.Message) {
-	n.receive(m)
-	n.inbox.signal()
-}
-
-func (n *Node) receive(m core.Message) {
 	n.counters.received.Add(1)
 	if m.ExitNotice != nil && !n.exitNotices.verify(n.status.Load().Cfg, *m.ExitNotice) {
 		n.counters.unproven.Add(1)
@@ -272,6 +279,7 @@ func (n *Node) receive(m core.Message) {
 	if n.inbox.deliver(m) {
 		n.counters.overflow.Add(1)
 	}
+	n.inbox.signal()
 }
 
 // Post queues fn for the owner loop, after all functions that this goroutine posted before. It returns at once, or

@@ -33,8 +33,7 @@ type Probe struct {
 
 // Probe tests the network to a peer or member. It takes some round trips, and some seconds if packets are lost.
 func (n *Node) Probe(ctx context.Context, id core.NodeID) Probe {
-	live, _ := n.liveness()
-	g, ok := live.(*gossip)
+	g, ok := n.liveness().(*gossip)
 	if !ok {
 		return Probe{Err: errors.New("this node has no gossip port")}
 	}
@@ -56,7 +55,7 @@ func (n *Node) Probe(ctx context.Context, id core.NodeID) Probe {
 }
 
 func (g *gossip) probe(ctx context.Context, id core.NodeID, addr, own string) (p Probe) {
-	ap, ok := g.names.resolve(addr)
+	ap, ok := g.names.resolve(addr) //nolint:contextcheck // the lookup runs in the background, for all callers
 	if !ok {
 		return Probe{Err: fmt.Errorf("%q has no IP address", addr)}
 	}

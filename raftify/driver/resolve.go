@@ -81,7 +81,7 @@ func (r *resolver) host(host string) netip.Addr {
 }
 
 func (r *resolver) refresh(host string, e *hostEntry) {
-	ip, err := lookupOne(r.ctx, host, r.lookup)
+	ip, err := r.lookupOne(host)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	e.busy = false
@@ -91,15 +91,13 @@ func (r *resolver) refresh(host string, e *hostEntry) {
 }
 
 // lookupOne returns the first address of host. It prefers IPv4, so that all nodes use the same family.
-func lookupOne(ctx context.Context, host string,
-	lookup func(context.Context, string) ([]netip.Addr, error),
-) (netip.Addr, error) {
+func (r *resolver) lookupOne(host string) (netip.Addr, error) {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return ip, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
+	ctx, cancel := context.WithTimeout(r.ctx, resolveTimeout)
 	defer cancel()
-	ips, err := lookup(ctx, host)
+	ips, err := r.lookup(ctx, host)
 	if err != nil {
 		return netip.Addr{}, err
 	}

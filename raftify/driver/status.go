@@ -19,16 +19,12 @@ type statusKey struct {
 	taking, transferring bool
 }
 
-func statusKeyOf(s *core.Status) statusKey {
-	return statusKey{s.Term, s.Role, s.Leader, s.Cfg.Version, s.TakingOver, s.Transferring}
-}
-
 // publish makes the core's status visible and wakes the readers that wait for a change. It is called in the owner
 // loop, or before that starts.
 func (n *Node) publish() {
 	s := n.core.Status()
 	n.status.Store(&s)
-	key := statusKeyOf(&s)
+	key := statusKey{s.Term, s.Role, s.Leader, s.Cfg.Version, s.TakingOver, s.Transferring}
 	if key == n.lastPublished {
 		return
 	}
@@ -56,6 +52,28 @@ func (n *Node) Changed() <-chan struct{} {
 // Status returns the newest snapshot. Its slices are shared and must not be modified. It may be outdated when it is
 // returned. For the lease use Lease.
 func (n *Node) Status() core.Status { return *n.status.Load() }
+
+// State returns this node's role in the election.
+func (n *Node) State() core.Role { return n.status.Load().Role }
+
+// Term returns the newest term that this node knows. It never falls, also across restarts.
+func (n *Node) Term() core.Term { return n.status.Load().Term }
+
+// Leader returns the leader of the present term, or "" if this node does not know it. Use it to forward requests. To
+// act as the leader, use Leadership or Lease.
+func (n *Node) Leader() core.NodeID { return n.status.Load().Leader }
+
+// ID returns this node's id.
+func (n *Node) ID() core.NodeID { return n.cfg.ID }
+
+// HealthScore returns memberlist's health score of this node: 0 is healthy. It rises when more probes than usual get
+// no answer, as on an overloaded machine. It decides nothing. It is 0 without memberlist.
+func (n *Node) HealthScore() int {
+	if g, ok := n.liveness().(*gossip); ok {
+		return g.list.GetHealthScore()
+	}
+	return 0
+}
 
 // Lease returns how long this node's lease is still valid, or 0. Each call reads the clock (R21). A lease that was
 // given up for a leadership transfer is not valid any more.
@@ -121,7 +139,7 @@ func (n *Node) Members() []Member {
 	}
 	now := n.clock.Now()
 	heard := n.lastHeard.all()
-	live, _ := n.liveness()
+	live := n.liveness()
 	out := make([]Member, 0, len(members))
 	for _, m := range members {
 		v := Member{ID: m.ID, Addr: m.Addr, Voter: m.Voter, Self: m.ID == n.cfg.ID}
@@ -163,20 +181,21 @@ func (n *Node) Addr(id core.NodeID) string {
 // ServiceAddr returns the Config.ServiceAddr that another node has announced last, or "".
 // It is a hint: the caller must authenticate the node that answers there.
 func (n *Node) ServiceAddr(id string) string {
-	if live, ok := n.liveness(); ok {
+	if live := n.liveness(); live != nil {
 		return live.ServiceAddr(core.NodeID(id))
 	}
 	return ""
 }
 
-func (n *Node) liveness() (Liveness, bool) {
+// liveness returns the transport if it is open and a Liveness, otherwise nil.
+func (n *Node) liveness() Liveness {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.closing {
-		return nil, false
+		return nil
 	}
-	l, ok := n.transport.(Liveness)
-	return l, ok
+	live, _ := n.transport.(Liveness)
+	return live
 }
 
 // lastHeard records when a message of each node last counted.

@@ -4,9 +4,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"strings"
 
@@ -88,13 +86,9 @@ func checkNewer(b []byte, prefix string) error {
 
 // checkVoteFile returns [ErrNewerFormat] if a newer program has written the vote file of a folder.
 func checkVoteFile(dir string) error {
-	f, err := os.Open(filepath.Join(dir, voteFile))
+	head, err := readHead(filepath.Join(dir, voteFile), int64(len(voteMagic)+8))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err != nil {
-		return err
-	}
-	head, err := io.ReadAll(io.LimitReader(f, int64(len(voteMagic)+8)))
-	return errors.Join(err, f.Close(), checkNewer(head, voteMagic))
+	return errors.Join(err, checkNewer(head, voteMagic))
 }

@@ -27,8 +27,8 @@ func newRun(off func(*core.Core), cfg raftifytest.Config) *run {
 		cfg.Trace = os.Stderr
 	}
 	cfg.OnCore = func(k *core.Core) {
-		if r.armed && off != nil {
-			off(k)
+		if r.armed && r.off != nil {
+			r.off(k)
 		}
 	}
 	r.Cluster = raftifytest.NewCluster(cfg)
@@ -47,13 +47,15 @@ func (r *run) arm() {
 
 func (r *run) armStarts() { r.armed = true }
 
-// drift returns the drift bound of the clocks.
-func (r *run) drift() float64 { return core.DefaultTiming(1).Drift }
-
 // lead runs until 1 leads with a lease.
 func (r *run) lead(t *testing.T) {
 	t.Helper()
-	const id = core.NodeID("1")
+	r.elect(t, "1")
+}
+
+// elect runs until a node leads with a lease.
+func (r *run) elect(t *testing.T, id core.NodeID) {
+	t.Helper()
 	if !r.RunUntil(20*minET, func() bool { return r.Holder() != "" }) {
 		t.Fatalf("no leader to begin with: %v", r.Err())
 	}
@@ -99,9 +101,9 @@ func seeds(n uint64, one func(seed uint64) error) error {
 	return nil
 }
 
-func pass(t *testing.T, schedule func(t *testing.T, off func(*core.Core)) error) {
+func pass(t *testing.T, play func(t *testing.T, off func(*core.Core)) error) {
 	t.Helper()
-	if err := schedule(t, nil); err != nil {
+	if err := play(t, nil); err != nil {
 		t.Error(err)
 	}
 }
@@ -115,51 +117,8 @@ func (r *run) demandThird() error {
 	return r.Err()
 }
 
-// stuckApp cannot finish a takeover on the node that wins first. It never reports a commit.
-type stuckApp struct {
-	core.BasicHook
-	id    core.NodeID
-	stuck *core.NodeID
-}
-
-func (s *stuckApp) HeartbeatAttachment() []byte { return nil }
-
-func (s *stuckApp) TakeoverDurable(_ core.Instant, term core.Term) {
-	s.Command(core.Command{Kind: core.CmdTakeoverDone, Term: term})
-}
-
-func (s *stuckApp) Elected(now core.Instant, term core.Term, reports []core.Report) {
-	if *s.stuck == "" {
-		*s.stuck = s.id
-	}
-	if *s.stuck != s.id {
-		s.BasicHook.Elected(now, term, reports)
-	}
-}
-
-// inTerm4 returns the state of n voters in term 4.
-func inTerm4(n int) func(id core.NodeID) core.HardState {
-	var ms []core.Member
-	for _, x := range "12345"[:n] {
-		ms = append(ms, core.Member{ID: core.NodeID(x), Inc: core.Inc{byte(x)}, Voter: true})
-	}
-	cfg := core.NewConfig(core.ConfigVersion{CTerm: 4, Ver: 1}, ms)
-	return func(id core.NodeID) core.HardState {
-		return core.HardState{
-			ID: id, Inc: core.Inc{id[0]}, Term: 4, Vote: core.Vote{Kind: core.VoteNone}, Cfg: cfg,
-			ClusterID: cfg.Hash(),
-		}
-	}
-}
-
 // step delivers a message as if another node had sent it.
 func (r *run) step(from, to core.NodeID, m core.Message) {
 	m.Header = r.Node(from).Core().Header(to)
 	r.Do(to, func(k *core.Core, now core.Instant) { _ = k.Step(now, m) })
-}
-
-// sendTimeoutNow makes a node campaign at once, as if its leader 2 had sent TimeoutNow.
-func (r *run) sendTimeoutNow(to core.NodeID) {
-	r.step("2", to, core.Message{Type: core.MsgHB, Seq: 1})
-	r.step("2", to, core.Message{Type: core.MsgTimeoutNow})
 }

@@ -209,7 +209,7 @@ func (b *bridgeBench) withdrawals(ctx context.Context) error {
 	approved, err := until(ctx, "approvals", func() (bool, error) {
 		list, err := b.api.Withdrawals(ctx, launch.BridgeName, wire.WithdrawalQuery{Limit: b.count})
 		return err == nil && !slices.ContainsFunc(list.Withdrawals, func(w wire.Withdrawal) bool {
-			return w.State != wire.WithdrawalReady
+			return w.State != wire.WithdrawalApproved
 		}), err
 	})
 	if err != nil {

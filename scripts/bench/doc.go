@@ -45,6 +45,9 @@
 // deposits take after they are final, in how many external blocks many withdrawals are paid, and what signatures of
 // wallets cost the processors.
 //
+// `bench index` builds an index of a chain in SQLite and in PostgreSQL, and compares the rate with that of the chain
+// and with COPY. Then it measures how long a final block takes into the database under full load.
+//
 // `bench sync` copies the state of a store with many accounts to another process, over a link of limited speed. It
 // measures the whole state, and a state in which one account of a hundred has changed. It compares both with a plain
 // copy of as many bytes. Then it measures the transaction latency of a cluster in three situations: new nodes sync from

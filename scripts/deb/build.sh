@@ -53,7 +53,7 @@ for script in postinst prerm postrm; do
 done
 
 # The names of the metrics stay: they are the same in every program.
-for file in alerts.yml grafana.json; do
+for file in alerts.yml bridge-alerts.yml grafana.json; do
 	put_renamed 644 "scripts/monitoring/$file" "share/$DEB_NAME/monitoring/$file"
 done
 

@@ -77,8 +77,10 @@ func TestAPIIsComplete(t *testing.T) {
 		}
 	}
 	var rows []string
-	for _, m := range findAll(t, "node/api/server.go", `http\.Method(\w+), (path\w+)`) {
-		rows = append(rows, fmt.Sprintf("| `%s %s` |", strings.ToUpper(m[1]), paths[m[2]]))
+	for _, file := range []string{"node/api/routes.go", "node/api/index.go"} {
+		for _, m := range findAll(t, file, `method: (?:http\.Method)?(\w+), path: (?:(\w+)|"(.*?)")`) {
+			rows = append(rows, fmt.Sprintf("| `%s %s` |", strings.ToUpper(m[1]), paths[m[2]]+m[3]))
+		}
 	}
 	for _, m := range findAll(t, "node/api/wire/errors.go", `(?s)// Code\w+ \((\d+).*? Code = "(\w+)"`) {
 		rows = append(rows, fmt.Sprintf("| %s | `%s` |", m[1], m[2]))

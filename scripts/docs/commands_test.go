@@ -3,8 +3,6 @@ package docs
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,6 +14,9 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/baton-ha/baton/cmd/launch"
+	"github.com/baton-ha/baton/node/index/indextest"
 )
 
 // command is a command of a console block with the output that it must have. In the output, … stands for any text.
@@ -68,6 +69,9 @@ func TestExampleCode(t *testing.T) {
 
 // The commands of each document work in one shell, with real nodes, and print what the document shows.
 func TestCommands(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	// A folder stands in for the reader's clone. There make does not build the program again.
 	const clone = `go build -o ~/clone/bin/baton ./cmd/baton; cp Makefile ~/clone; cd ~/clone
 make() { command make --no-print-directory --old-file=build "$@"; }`
@@ -75,6 +79,7 @@ make() { command make --no-print-directory --old-file=build "$@"; }`
 		{"readme", "README.md", clone, "hash curl make"},
 		{"api", "scripts/docs/API.md", clone, "hash curl jq && openssl version | grep '^OpenSSL [3-9]'"},
 		{"example", "node/example/README.md", "cd node/example", "hash curl sed"},
+		{"index", "scripts/docs/INDEX.md", "cd node/example", "hash curl jq sqlite3 python3 openssl psql"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			err := exec.CommandContext(t.Context(), "bash", "-c", c.findTools).Run()
@@ -82,6 +87,9 @@ make() { command make --no-print-directory --old-file=build "$@"; }`
 				t.Fatalf("%s: %v: CI needs these programs", c.findTools, err)
 			} else if err != nil {
 				t.Skipf("%s: %v", c.findTools, err)
+			}
+			if c.name == "index" {
+				c.prepare += "\nexport " + indextest.NeedPostgres(t).Environment()
 			}
 			run(t, c.prepare, commandsOf(t, c.document))
 		})
@@ -104,7 +112,10 @@ func run(t *testing.T, prepare string, commands []command) {
 	for _, c := range commands {
 		fmt.Fprintf(&all, "printf '%s'\n%s", mark, c.text)
 	}
-	base := freePorts(t)
+	base, err := launch.FindPorts(t.Context(), 100/launch.PortStep)
+	if err != nil {
+		t.Fatal(err)
+	}
 	script := prelude + prepare + "\n" + regexp.MustCompile(`\b70\d\d\b`).ReplaceAllStringFunc(all.String(),
 		func(port string) string {
 			n, _ := strconv.Atoi(port)
@@ -144,23 +155,4 @@ func run(t *testing.T, prepare string, commands []command) {
 			t.Logf("%s:\n%s", log, text)
 		}
 	}
-}
-
-// freePorts returns a first port for three nodes.
-func freePorts(t *testing.T) int {
-	t.Helper()
-	for range 100 {
-		base, free := 20000+30*rand.IntN(300), true
-		for i := 0; i < 9 && free; i++ {
-			l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", fmt.Sprintf("127.0.0.1:%d", base+i/3*10+i%3))
-			if free = err == nil; free {
-				free = l.Close() == nil
-			}
-		}
-		if free {
-			return base
-		}
-	}
-	t.Fatal("no free ports")
-	return 0
 }

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -141,6 +142,24 @@ func TestNamesExist(t *testing.T) {
 				if !strings.Contains(makefile, "\n"+target+":") {
 					t.Errorf("%s: make has no target %s", file, target)
 				}
+			}
+		}
+	}
+}
+
+// The schedules that documents name exist, and have a twin if the name is that of one. A name is the beginning of the
+// names of files.
+func TestSchedulesExist(t *testing.T) {
+	schedules := files(t, "raftify/raftifytest/testdata/schedules", ".txt")
+	schedules = append(schedules, files(t, "node/nodetest/testdata/schedules", ".txt")...)
+	name := regexp.MustCompile("`TestSchedules(_Negative)?/(\\w+)`")
+	for _, file := range files(t, ".", ".md") {
+		for _, m := range name.FindAllStringSubmatch(read(t, file), -1) {
+			if !slices.ContainsFunc(schedules, func(schedule string) bool {
+				return strings.HasPrefix(filepath.Base(schedule), m[2]) &&
+					(m[1] == "" || strings.Contains(read(t, schedule), "\nwithout "))
+			}) {
+				t.Errorf("%s: there is no test %s", file, m[0])
 			}
 		}
 	}

@@ -8,7 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ethereum/go-ethereum/common"
+
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/node/bridge/devchain"
 	"github.com/baton-ha/baton/node/bridge/evm"
 	"github.com/baton-ha/baton/node/chain"
@@ -27,9 +30,9 @@ func (l *lab) mining(period time.Duration, f func()) {
 			}
 		}
 	})
+	defer wg.Wait() // also if f ends the test
+	defer stop()
 	f()
-	stop()
-	wg.Wait()
 }
 
 // payAll sends the payments ids that the contract has not made yet, and returns how many there were.
@@ -109,6 +112,13 @@ func testClient(t *testing.T, rules Rules) {
 
 	// Another client with the same key waits for the transactions of the first one. Without patience it replaces them.
 	if _, err := l.payAll(c, 501, 503); err != nil {
+		t.Fatal(err)
+	}
+	// The pool counts a transaction as pending some time after it has accepted it.
+	if err := launch.Await(t.Context(), time.Minute, "the pool has three payments", func() (bool, error) {
+		next, err := l.node.backend.Client().PendingNonceAt(t.Context(), common.Address(gas.Address()))
+		return next == before+payments+3, err
+	}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := l.payAll(l.client(gas), 504, 506); !errors.Is(err, evm.ErrEarlierRun) {

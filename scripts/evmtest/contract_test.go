@@ -11,7 +11,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// attacks use the funds of the first one. The last one changes the keys.
+// attacks use the funds of the first one. "rotation" changes the keys, and those behind it deploy their own contract.
 var attacks = []struct {
 	name string
 	run  func(*lab)
@@ -24,6 +24,12 @@ var attacks = []struct {
 	{"reentrancy", reentrancy},
 	{"tokens", tokens},
 	{"rotation", rotation},
+	{"limits", limits},
+	{"pauses", pauses},
+	{"delayed keys", delayedKeys},
+	{"move", attackMove},
+	{"delayed move", attackDelayedMove},
+	{"waiting", waitingOrders},
 }
 
 // TestAttacks runs each attack under the rules of the main net and under those of the next hard fork.

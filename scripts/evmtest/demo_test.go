@@ -8,9 +8,37 @@ import (
 	"testing"
 	"time"
 
-	"github.com/baton-ha/baton/node/bridge/devchain"
+	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 )
+
+// build compiles a program, whose path begins at the root of the repository, and returns the file.
+func build(t *testing.T, path string) string {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "baton")
+	cmd := exec.CommandContext(t.Context(), "go", "build", "-o", file, path)
+	cmd.Dir = "../.."
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("build %s: %v\n%s", path, err, out)
+	}
+	return file
+}
+
+// writeKey returns a key file.
+func writeKey(t *testing.T, key *ethsig.PrivateKey) string {
+	t.Helper()
+	text, err := json.Marshal(map[string]any{
+		"type": "secp256k1", "public_key": chain.EVMAccount(key.Address()), "private_key": hexBytes(key.Bytes()),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(t.TempDir(), "key.json")
+	if err := os.WriteFile(file, text, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return file
+}
 
 // TestDemo runs `baton demo --bridge` on go-ethereum: three processors, three listeners, three approvers and two
 // submitters, each in a process of its own. One node of each kind after the other is killed, the leader too. At the
@@ -20,26 +48,8 @@ func TestDemo(t *testing.T) {
 		t.Skip("runs eleven processes for half a minute")
 	}
 	dir := t.TempDir()
-	baton := filepath.Join(dir, "baton")
-	build := exec.CommandContext(t.Context(), "go", "build", "-o", baton, "./cmd/baton")
-	build.Dir = "../.."
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build baton: %v\n%s", err, out)
-	}
-	payer := devchain.Key(0)
-	account := chain.EVMAccount(payer.Address())
-	key, err := json.Marshal(map[string]any{
-		"type": "secp256k1", "public_key": account,
-		"private_key": hexBytes(payer.Bytes()),
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	keyFile := filepath.Join(dir, "payer.json")
-	if err := os.WriteFile(keyFile, key, 0o600); err != nil {
-		t.Fatal(err)
-	}
-
+	baton := build(t, "./cmd/baton")
+	keyFile := writeKey(t, gas)
 	l := &lab{TB: t, node: startNode(t, Current)}
 	l.mining(200*time.Millisecond, func() {
 		demo := exec.CommandContext(t.Context(), baton, "demo", "--bridge", "--rpc", l.node.URL, "--payer", keyFile,

@@ -11,6 +11,7 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/bridge/devchain"
@@ -51,7 +52,7 @@ func request(t *testing.T, url string, result any, method string, params ...any)
 // TestDevchain sends the same random transactions to Bridge.sol on go-ethereum and to the Go version on a devchain.
 // Results, events, histories and balances must be equal.
 func TestDevchain(t *testing.T) {
-	const seed, steps = 1, 600
+	const seed, steps = 1, 1200
 	r := rand.New(rand.NewPCG(seed, seed))
 	n := startNode(t, Current)
 	dev, err := devchain.New(devchain.Config{})
@@ -62,6 +63,16 @@ func TestDevchain(t *testing.T) {
 	defer server.Close()
 	urls := []string{n.URL, server.URL}
 
+	// follow makes a block of the devchain, at the time of go-ethereum's newest one.
+	follow := func() {
+		head, err := n.backend.Client().HeaderByNumber(t.Context(), nil)
+		if err == nil {
+			err = dev.MineAt(head.Time)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
 	nonces := make(map[*ethsig.PrivateKey]uint64)
 	// both sends a transaction to both chains, and returns whether it succeeded.
 	both := func(what string, key *ethsig.PrivateKey, to *ethsig.Address, wei uint64, data []byte) bool {
@@ -84,8 +95,8 @@ func TestDevchain(t *testing.T) {
 			}
 			if i == 0 {
 				n.Mine()
-			} else if err := dev.Mine(); err != nil {
-				t.Fatal(err)
+			} else {
+				follow()
 			}
 			if err := request(t, url, &receipts[i], "eth_getTransactionReceipt", hash); err != nil {
 				t.Fatal(err)
@@ -101,6 +112,7 @@ func TestDevchain(t *testing.T) {
 		Processor: processor.Address(), ListenerQuorum: 2, ApproverQuorum: 2, PayGas: 300_000,
 		Listeners: addresses(listeners), Approvers: addresses(approvers),
 		Tokens: []ethsig.Address{ether, devchain.Token},
+		Delay:  20_000, Limits: []chain.Amount{chain.NewAmount(100)},
 	}
 	d := contract.Domain{
 		ChainID: devchain.ChainID, Contract: ethwire.ContractAddress(gas.Address(), 0),
@@ -129,10 +141,20 @@ func TestDevchain(t *testing.T) {
 		succeeded[fmt.Sprint(what, " ", ok)]++
 	}
 	version := uint64(1)
+	l := &lab{TB: t, node: n, domain: d}
+	client := l.client(nil)
+	var held []chain.Withdrawal
+	announced := sets
 	for range steps {
 		token := []ethsig.Address{ether, devchain.Token, devchain.Token, fresh}[r.IntN(4)]
 		amount := uint64(r.IntN(100))
-		switch r.IntN(8) {
+		switch r.IntN(10) {
+		case 8:
+			l.skip(time.Duration(r.IntN(30_000)) * time.Second)
+			follow()
+		case 9:
+			action := []chain.GuardAction{1, 2, 2, 2, 3, 4}[r.IntN(6)]
+			count("guard", both("guard", gas, &d.Contract, 0, l.guard(action, signers()...)))
 		case 0, 1, 2:
 			wei := uint64(0)
 			if token == ether || pick(10) {
@@ -155,19 +177,36 @@ func TestDevchain(t *testing.T) {
 				ID: uint64(r.IntN(600)), Token: token, To: receivers[r.IntN(len(receivers))],
 				Amount: chain.NewAmount(amount),
 			}
-			count("withdraw", both("withdraw", gas, &d.Contract, 0, contract.Withdraw(signOrder(&d, w, signers()...))))
+			again := len(held) > 0 && pick(3)
+			if again {
+				w, held = held[0], held[1:]
+			}
+			ok := both("withdraw", gas, &d.Contract, 0, contract.Withdraw(signOrder(&d, w, signers()...)))
+			count("withdraw", ok)
+			if paid, err := client.Paid(t.Context(), w.ID); err == nil && !paid && (ok || again) {
+				held = append(held, w)
+			}
+			if again {
+				count("held", ok)
+			}
 		case 7:
 			next := sets
 			next.PayGas += uint32(r.IntN(1000))
 			if pick(5) {
 				next.ApproverQuorum = r.IntN(5)
 			}
+			if pick(5) {
+				next = sets
+			} else if !pick(3) {
+				next = announced
+			}
+			announced = next
 			o := &chain.ConfigureOrder{
 				Sets:       next,
 				Signatures: sign(d.Configure(version+1, next.Hash()), sorted(signers()...)...),
 			}
 			ok := both("configure", gas, &d.Contract, 0, contract.Configure(o))
-			if ok {
+			if now, err := client.Version(t.Context()); err != nil || now > version {
 				version++
 				sets = next
 			}
@@ -175,7 +214,7 @@ func TestDevchain(t *testing.T) {
 		}
 	}
 	t.Log(succeeded)
-	for _, what := range []string{"deposit", "withdraw", "configure"} {
+	for _, what := range []string{"deposit", "withdraw", "configure", "guard", "held"} {
 		if succeeded[what+" true"] < 10 || succeeded[what+" false"] < 10 {
 			t.Errorf("the test is weak: %s succeeded %d times and failed %d times", what, succeeded[what+" true"],
 				succeeded[what+" false"])
@@ -208,7 +247,7 @@ func TestDevchain(t *testing.T) {
 			see("eth_getBalance", owner)
 			call(devchain.Token, contract.BalanceOf(owner))
 		}
-		for _, name := range []string{"events", "history", "sets", "version"} {
+		for _, name := range []string{"events", "history", "sets", "version", "guardState"} {
 			call(d.Contract, contract.View(name))
 		}
 		for word := range uint64(3) {

@@ -77,11 +77,18 @@ func newLab(tb testing.TB, rules Rules, code []byte) *lab {
 	return l
 }
 
+func (l *lab) check(err error) {
+	l.Helper()
+	if err != nil {
+		l.Fatal(err)
+	}
+}
+
 func (l *lab) deploy(chainID string, s *chain.BridgeSets) ethsig.Address {
 	l.Helper()
 	data := contract.Deploy(chainID, s)
 	if l.code != nil {
-		data = append(slices.Clone(l.code), data[len(data)-64-len(s.ABI()):]...)
+		data = append(slices.Clone(l.code), data[len(data)-4*32-len(s.ABI()):]...)
 	}
 	r := l.send(gas, nil, 0, 10_000_000, data)
 	if r.Status != 1 {
@@ -206,6 +213,9 @@ func (l *lab) event(r *types.Receipt) *chain.BridgeEvent {
 		w := ethwire.Log{Address: ethsig.Address(x.Address), Data: x.Data, BlockNumber: ethwire.Quantity(x.BlockNumber)}
 		for _, topic := range x.Topics {
 			w.Topics = append(w.Topics, ethwire.Hash(topic))
+		}
+		if contract.IsNotice(&w) {
+			continue
 		}
 		e, _, err := contract.DecodeLog(&w)
 		if err != nil {

@@ -110,10 +110,10 @@ func TestVectors(t *testing.T) {
 			if got := l.domain.Withdraw(o.ID, o.Token, o.To, o.Amount); got != p.Digest {
 				t.Errorf("digest of the payment: %x, want %s", got, p.Digest)
 			}
-			check(i+1, l.send(gas, &v.Contract, 0, 2_000_000, contract.Withdraw(o)))
+			check(i+1, l.send(deployer, &v.Contract, 0, 2_000_000, contract.Withdraw(o)))
 		default: // the vectors have no order for it
 			o := l.order(e.Withdrawal, ether, devchain.Refuser, 1, vectorKey(t, 10), vectorKey(t, 30), vectorKey(t, 31))
-			check(i+1, l.send(gas, &v.Contract, 0, 2_000_000, contract.Withdraw(o)))
+			check(i+1, l.send(deployer, &v.Contract, 0, 2_000_000, contract.Withdraw(o)))
 		}
 	}
 	next := &chain.ConfigureOrder{

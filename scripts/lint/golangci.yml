@@ -94,7 +94,7 @@ linters:
             - github.com/baton-ha/baton/node
         node-parts-meet-only-in-node:
           list-mode: lax
-          files: ["**/node/*/**.go", "!**/node/nodetest/**.go", "!**/node/simtest/**.go", "!**/node/apptest/**.go", "!**/node/example/**.go", "!**/node/replica/*_test.go"]
+          files: ["**/node/*/**.go", "!**/node/nodetest/**.go", "!**/node/simtest/**.go", "!**/node/apptest/**.go", "!**/node/example/**.go", "!**/node/replica/*_test.go", "!**/node/index/*_test.go"]
           deny:
             - pkg: github.com/baton-ha/baton/node$
               desc: "parts of a node do not know the whole"
@@ -129,6 +129,14 @@ linters:
           deny:
             - pkg: github.com/minio/minio-go
               desc: "the S3 client stays in node/archive/objectstore"
+        sql-drivers-only-in-index:
+          list-mode: lax
+          files: ["$all", "!**/node/index/**.go"]
+          deny:
+            - pkg: github.com/jackc/pgx
+              desc: "the SQL drivers stay in node/index"
+            - pkg: modernc.org/sqlite
+              desc: "the SQL drivers stay in node/index"
         secp256k1-only-in-ethsig:
           list-mode: lax
           files: ["$all", "!**/blockstore/ethsig/*.go"]
@@ -153,13 +161,13 @@ linters:
     generated: strict
     rules:
       # Drivers: what owns goroutines, sockets and the clock. The pure cores, the store and node/chain are not among them.
-      - path: ^(raftify/[^/]+\.go|raftify/(driver|example)/|raftify/raftifytest/(explore|long)/|node/[^/]+\.go|node/(api|apptest|archive/objectstore|base|bridge|catchup|client|cluster|execution|health|history|peer|recovery|repair|replica|simtest|statesync)/|cmd/|config/init\.go|scripts/)
+      - path: ^(raftify/[^/]+\.go|raftify/(driver|example|wait)/|raftify/raftifytest/(explore|long)/|node/[^/]+\.go|node/(api|apptest|archive/objectstore|base|bridge|catchup|client|cluster|execution|health|history|index|peer|reads|recovery|repair|replica|simtest|statesync)/|cmd/|config/init\.go|scripts/)
         linters: [forbidigo]
         text: time\.Now
       # cobra hands the context over inside the command.
-      - path: ^cmd/
+      - path: ^(cmd|node/example/market)/
         linters: [contextcheck]
-      - path: ^(cmd/|scripts/|raftify/example/)
+      - path: ^(cmd/|scripts/|raftify/example/|node/example/market/)
         linters: [forbidigo]
         text: only cmd prints and exits
       # These functions are the bodies of tests, not helpers.
@@ -169,6 +177,9 @@ linters:
       - path: ^node/simtest/simulated/
         linters: [revive]
         text: exported method
+      # This code is quoted in a guide.
+      - path: ^node/apptest/guide_test\.go$
+        linters: [errcheck]
       # A test may name a clock's instant; it may not sleep.
       - path: _test\.go$
         linters: [forbidigo]

@@ -73,14 +73,60 @@ func TestRules(t *testing.T) {
 			t.Errorf("%s has no alert, or is not in the guide", reason)
 		}
 	}
-	for _, m := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(rules, -1) {
-		if !strings.Contains(read(t, "testdata/alerts_test.yml"), "alertname: "+m[1]+"\n") {
+	checkAlerts(t, "alerts")
+}
+
+// Every alert of bridges has a test, and uses only metrics that the roles have.
+func TestBridgeRules(t *testing.T) {
+	rules := read(t, "bridge-alerts.yml")
+	files, err := filepath.Glob("../../node/bridge/*.go")
+	must(t, err)
+	var code strings.Builder
+	for _, file := range files {
+		if !strings.HasSuffix(file, "_test.go") {
+			code.WriteString(read(t, file))
+		}
+	}
+	for _, m := range regexp.MustCompile(`\bbaton_(\w+)`).FindAllStringSubmatch(rules, -1) {
+		if !strings.Contains(code.String(), `"`+m[1]+`"`) {
+			t.Errorf("no role has the metric %s", m[0])
+		}
+	}
+	checkAlerts(t, "bridge-alerts")
+}
+
+// Every alert of baton-validator has a test, and every query of its board is valid. The tests of cmd/validator compare
+// the names of the metrics with those of a running signer.
+func TestValidatorRules(t *testing.T) {
+	var board struct {
+		Panels []struct{ Targets []struct{ Expr string } }
+	}
+	must(t, json.Unmarshal([]byte(strings.ReplaceAll(read(t, "validator-grafana.json"), "$__rate_interval", "1m")),
+		&board))
+	var queries strings.Builder
+	queries.WriteString("groups:\n- name: board\n  rules:\n")
+	for i, panel := range board.Panels {
+		fmt.Fprintf(&queries, "  - {record: panel%d, expr: %q}\n", i, panel.Targets[0].Expr)
+	}
+	file := filepath.Join(t.TempDir(), "board.yml")
+	must(t, os.WriteFile(file, []byte(queries.String()), 0o600))
+	checkAlerts(t, "validator-alerts")
+	promtool(t, "", "check", "rules", file)
+}
+
+// checkAlerts requires a test in testdata/NAME_test.yml for each alert in NAME.yml. Then it checks the rules and runs
+// their tests with promtool.
+func checkAlerts(t *testing.T, name string) {
+	t.Helper()
+	rules, tests := name+".yml", "testdata/"+name+"_test.yml"
+	for _, m := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(read(t, rules), -1) {
+		if !strings.Contains(read(t, tests), "alertname: "+m[1]+"\n") {
 			t.Errorf("%s has no test", m[1])
 		}
 	}
 	need(t, "promtool")
-	promtool(t, "", "check", "rules", "alerts.yml")
-	promtool(t, "", "test", "rules", "testdata/alerts_test.yml")
+	promtool(t, "", "check", "rules", rules)
+	promtool(t, "", "test", "rules", tests)
 }
 
 // prometheus is the address of a running server.

@@ -47,19 +47,24 @@ export class Cluster {
     Object.assign(this, { binary, dir, nodes, key });
   }
 
-  static async create(binary, size, balance) {
+  // create writes the files of a cluster. Each balance, AMOUNT or AMOUNT:ASSET, belongs to the account of `key`.
+  static async create(binary, size, ...balances) {
     const dir = await mkdtemp(path.join(tmpdir(), 'baton-page-'));
     const keyFile = path.join(dir, 'user.json');
     await run(binary, ['key', 'new', '--out', keyFile]);
     const publicKey = JSON.parse(await readFile(keyFile, 'utf8')).public_key;
-    const base = await findBasePort(size);
+    const base = await findBasePort(size + 1);
     await run(binary, ['init', '--nodes', String(size), '--out', path.join(dir, 'cluster'), '--base-port', String(base),
-      '--chain-id', 'conference', '--fund', `${publicKey}=${balance}`]);
+      '--indexers', '1', '--chain-id', 'conference',
+      ...balances.flatMap((balance) => ['--fund', `${publicKey}=${balance}`])]);
     const nodes = Array.from({ length: size }, (_, i) => ({
       id: `node${i + 1}`, config: path.join(dir, 'cluster', `node${i + 1}`, 'config.json'), log: path.join(dir, `node${i + 1}.log`),
       url: `http://127.0.0.1:${base + 10 * i + 2}`, process: null,
     }));
-    return new Cluster(binary, dir, nodes, { file: keyFile, publicKey });
+    const indexer = {
+      config: path.join(dir, 'cluster', 'indexer1', 'config.json'), log: path.join(dir, 'indexer1.log'),
+    };
+    return Object.assign(new Cluster(binary, dir, nodes, { file: keyFile, publicKey }), { indexer });
   }
 
   node(id) {
@@ -79,10 +84,15 @@ export class Cluster {
     const { stdout: root } = await run('go', ['env', 'GOROOT']);
     const tool = path.join(root.trim(), 'src/crypto/tls/generate_cert.go');
     await run('go', ['run', tool, '--host', '127.0.0.1', '--ecdsa-curve', 'P256'], { cwd: this.dir });
-    const file = JSON.parse(await readFile(node.config, 'utf8'));
-    Object.assign(file.api, { tls_cert: path.join(this.dir, 'cert.pem'), tls_key: path.join(this.dir, 'key.pem') });
-    await writeFile(node.config, JSON.stringify(file), { mode: 0o600 });
+    await this.configure(node, { tls_cert: path.join(this.dir, 'cert.pem'), tls_key: path.join(this.dir, 'key.pem') });
     node.url = node.url.replace('http:', 'https:');
+  }
+
+  // configure sets keys of the section "api" of a stopped node.
+  async configure(node, api) {
+    const file = JSON.parse(await readFile(node.config, 'utf8'));
+    Object.assign(file.api, api);
+    await writeFile(node.config, JSON.stringify(file), { mode: 0o600 });
   }
 
   // kill ends the supervisor with SIGKILL. The worker ends with it.
@@ -131,7 +141,7 @@ export class Cluster {
   }
 
   async close() {
-    const running = this.nodes.filter((n) => n.process);
+    const running = [...this.nodes, this.indexer].filter((n) => n.process);
     for (const n of running) n.process.kill('SIGKILL');
     await Promise.all(running.map((n) => n.ended));
     await rm(this.dir, { recursive: true, force: true });

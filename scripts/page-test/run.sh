@@ -1,7 +1,10 @@
 #!/usr/bin/env bash
-# Tests the status page of real nodes in Chromium. bin/baton must exist. The script installs the packages in
-# package-lock.json and, as root on Debian, missing programs: Chromium, Node and npm. If it cannot install them, the
-# test counts as skipped, or as failed with CI=true.
+# run.sh                tests the status page of real nodes in Chromium, and needs bin/baton
+# run.sh clients        tests the clients in TypeScript and Python, and the market's page, and needs bin/market
+# run.sh market-page    builds the market's page, and needs bin/market
+#
+# The script installs the packages in package-lock.json and, as root on Debian, missing programs: Chromium, Node, npm
+# and Python's cryptography. If it cannot install them, the test counts as skipped, or as failed with CI=true.
 set -uo pipefail
 cd "$(dirname "$0")"
 
@@ -22,7 +25,16 @@ find_chromium() {
 	return 1
 }
 
+find_python() {
+	local name
+	for name in python3 /usr/bin/python3; do
+		"$name" -c 'import cryptography' 2>/dev/null && command -v "$name" && return
+	done
+	return 1
+}
+
 missing=()
+[[ "${1:-}" != clients ]] || find_python >/dev/null || missing+=(python3-cryptography)
 command -v node >/dev/null || missing+=(nodejs)
 command -v npm >/dev/null || missing+=(npm)
 find_chromium >/dev/null || missing+=(chromium)
@@ -34,8 +46,20 @@ fi
 CHROMIUM=$(find_chromium) || unable "Chromium was not found"
 export CHROMIUM
 
-if ! cmp -s package-lock.json node_modules/.installed; then
-	npm ci --ignore-scripts --no-audit --no-fund --loglevel=error || unable "npm could not install the packages in package-lock.json"
-	cp package-lock.json node_modules/.installed
-fi
-exec node test.mjs
+install_packages() {
+	cmp -s "$1/package-lock.json" "$1/node_modules/.installed" && return
+	(cd "$1" && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error) ||
+		unable "npm could not install the packages in $1/package-lock.json"
+	cp "$1/package-lock.json" "$1/node_modules/.installed"
+}
+
+install_packages .
+(($#)) || exec node test.mjs
+
+client=../../node/client/typescript
+node -e 'const [a, b] = process.versions.node.split("."); process.exit(a * 100 + +b < 2019 ? 1 : 0)' ||
+	unable "the client needs Node.js 20.19 or newer"
+install_packages $client
+npm --prefix $client run --silent build || exit
+[[ $1 == clients ]] || exec node market-page.mjs
+PYTHON=$(find_python) exec node --test --test-concurrency=1 --test-reporter=spec $client/test/*.test.mjs ./*.test.mjs

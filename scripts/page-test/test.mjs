@@ -116,7 +116,7 @@ async function main() {
   const cluster = await Cluster.create(path.join(top, 'bin', 'baton'), 3, 1_000_000);
   let browser;
   try {
-    for (const node of cluster.nodes) await cluster.start(node);
+    for (const node of [...cluster.nodes, cluster.indexer]) await cluster.start(node);
     const first = await cluster.leader();
     const here = cluster.nodes.find((n) => n.id !== first);
     browser = await chromium.launch({ executablePath: process.env.CHROMIUM || '/usr/bin/chromium', args: ['--no-sandbox', '--disable-dev-shm-usage'] });
@@ -219,6 +219,23 @@ async function main() {
         await until('the row opens its block', async () => (await text(page, 'found-title')) === `Block ${receipt.height}`, timeoutMs);
       });
       await checkAccessibility(page, 'found');
+      await closeFound(page);
+    });
+
+    await step('an account has its history, and an asset its owners, from the indexer', async () => {
+      await search(page, cluster.key.publicKey, 'Account');
+      const history = () => page.locator('.indexed tbody tr').allTextContents();
+      assert.equal((await history()).length, 10);
+      assert.match((await history())[0], /transfer-10 native$/);
+      await checkAccessibility(page, 'history');
+      await shot(page, 'history');
+      await userInput(page, async () => {
+        await page.locator('#found-body a', { hasText: 'native' }).click();
+        await waitForText(page, 'found-title', 'Asset');
+      });
+      assert.match(await text(page, 'found-body'), new RegExp(`Supply1000000.*${cluster.key.publicKey}999945`, 's'));
+      assert.match(await search(page, receipt.hash.slice(0, 40), 'Search'), new RegExp(`transaction${receipt.hash}`));
+      assert.match(await search(page, 'no-such-asset', 'Nothing found'), /No asset, key or hash begins so/);
       await closeFound(page);
     });
 

@@ -33,7 +33,7 @@ type testCluster struct {
 
 const (
 	chainURL = "s3://" + bucket + "/shared/chain"
-	receiver = "00000000000000000000000000000000000000000000000000000000000000aa"
+	receiver = "1111111111111111111111111111111111111111111111111111111111111111"
 )
 
 func newTestCluster(t *testing.T) *testCluster {

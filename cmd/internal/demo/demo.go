@@ -12,6 +12,7 @@ import (
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 // Options configure a run of the demo.
@@ -48,30 +49,24 @@ func DefaultOptions(program config.Program, app chain.App) Options {
 
 // Validate returns all invalid options, joined.
 func (o Options) Validate() error {
-	var errs []error
+	var p settings.Problems
 	if !slices.Contains(o.App.MessageTypes(), "transfer") {
-		errs = append(errs, fmt.Errorf("the demo sends payments, but the application %s has no message type transfer",
+		p = append(p, fmt.Errorf("the demo sends payments, but the application %s has no message type transfer",
 			o.App.Name()))
 	}
 	if o.Nodes != 3 && o.Nodes != 5 {
-		errs = append(errs, fmt.Errorf("--nodes is %d: want 3 or 5, so that a majority survives the leader", o.Nodes))
+		p.Add("--nodes", o.Nodes, "3 or 5, so that a majority survives the leader")
 	}
-	if o.Kills < 0 || o.Kills > 1000 {
-		errs = append(errs, fmt.Errorf("--kills is %d: want 0 to 1000", o.Kills))
-	}
-	if o.Upgrades < 0 || o.Upgrades > 100 {
-		errs = append(errs, fmt.Errorf("--upgrade is %d: want 0 to 100", o.Upgrades))
-	}
+	p.InRange("--kills", o.Kills, 0, 1000)
+	p.InRange("--upgrade", o.Upgrades, 0, 100)
 	if o.Duration < 100*time.Millisecond || o.Duration > time.Hour {
-		errs = append(errs, fmt.Errorf("--duration is %v: want 100ms to 1h", o.Duration))
+		p.Add("--duration", o.Duration, "100ms to 1h")
 	}
-	if o.Clients < 2 || o.Clients > 1000 {
-		errs = append(errs, fmt.Errorf("--clients is %d: want 2 to 1000", o.Clients))
+	p.InRange("--clients", o.Clients, 2, 1000)
+	if o.BasePort != 0 {
+		p.InRange("--base-port", o.BasePort, 1024, 65535-launch.PortStep*5)
 	}
-	if most := 65535 - launch.PortStep*5; o.BasePort != 0 && (o.BasePort < 1024 || o.BasePort > most) {
-		errs = append(errs, fmt.Errorf("--base-port is %d: want 1024 to %d", o.BasePort, most))
-	}
-	return errors.Join(errs...)
+	return errors.Join(p...)
 }
 
 // folder returns the folder for the files of a run.

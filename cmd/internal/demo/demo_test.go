@@ -90,6 +90,9 @@ func TestDemo(t *testing.T) {
 
 // Without a terminal the output is plain lines without colours, and no files are left.
 func TestDemoOutput(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	r := command(t, "demo", "--duration", "500ms", "--kills", "0", "--clients", "3")
 	if err := r.wait(t); err != nil {
 		t.Fatalf("%v: %s\n%s", err, r.stderr.String(), r.text())
@@ -281,6 +284,9 @@ func (r *running) assertEmpty(t *testing.T) {
 
 // The chain gets two new versions under load, and every payment is in it once.
 func TestDemoUpgrade(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	r := command(t, "demo", "--json", "--upgrade=2", "--duration", "1s", "--clients", "4")
 	if err := r.wait(t); err != nil {
 		t.Fatalf("%v: %s\n%s", err, r.stderr.String(), r.text())

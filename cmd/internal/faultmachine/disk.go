@@ -7,16 +7,50 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/baton-ha/baton/blockstore"
 )
 
-func newDisk(path string) blockstore.FS { return &faultFS{FS: blockstore.Disk(), path: path} }
+func newDisk(path string) blockstore.FS {
+	f := faultFile(path)
+	return faultFS{errorfs.Wrap(blockstore.Disk(), f), f}
+}
 
-// faultFS injects the fault that a file names.
+// faultFS is Pebble's file system with injected faults, corrected in two methods.
 type faultFS struct {
-	vfs.FS
-	path string
+	*errorfs.FS
+	fault faultFile
+}
+
+// ReuseForWrite also injects faults into the recycled files of the log.
+func (f faultFS) ReuseForWrite(oldname, newname string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	file, err := f.FS.ReuseForWrite(oldname, newname, c)
+	if err != nil {
+		return nil, err
+	}
+	return errorfs.WrapFile(file, f.fault), nil
+}
+
+// Remove returns an error for a missing file, like a real disk.
+func (f faultFS) Remove(name string) error { return f.Unwrap().Remove(name) }
+
+// faultFile is the path of the file that names the present fault.
+type faultFile string
+
+// String implements [errorfs.Injector].
+func (f faultFile) String() string { return string(f) }
+
+// MaybeError implements [errorfs.Injector].
+func (f faultFile) MaybeError(op errorfs.Op) error {
+	switch op.Kind {
+	case errorfs.OpCreate, errorfs.OpFileWrite, errorfs.OpFileWriteAt:
+		return f.write()
+	case errorfs.OpFileSync, errorfs.OpFileSyncData, errorfs.OpFileSyncTo:
+		return f.sync()
+	default:
+		return nil
+	}
 }
 
 // hangEvery is the interval at which a blocked operation reads the file again.
@@ -27,8 +61,8 @@ var (
 	errWrite = errors.New("write: input/output error (injected)")
 )
 
-func (f *faultFS) currentFault() (kind string, d time.Duration) {
-	data, err := os.ReadFile(f.path)
+func (f faultFile) currentFault() (kind string, d time.Duration) {
+	data, err := os.ReadFile(string(f))
 	if err != nil {
 		return "", 0
 	}
@@ -40,7 +74,7 @@ func (f *faultFS) currentFault() (kind string, d time.Duration) {
 }
 
 // sync applies the fault to an fsync.
-func (f *faultFS) sync() error {
+func (f faultFile) sync() error {
 	kind, d := f.currentFault()
 	if kind == "slow" {
 		<-time.After(d)
@@ -55,76 +89,9 @@ func (f *faultFS) sync() error {
 	return nil
 }
 
-func (f *faultFS) write() error {
+func (f faultFile) write() error {
 	if kind, _ := f.currentFault(); kind == "write-error" {
 		return errWrite
 	}
 	return nil
-}
-
-func (f *faultFS) file(file vfs.File, err error) (vfs.File, error) {
-	if err != nil {
-		return nil, err
-	}
-	return &faultFile{File: file, fs: f}, nil
-}
-
-func (f *faultFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	if err := f.write(); err != nil {
-		return nil, err
-	}
-	return f.file(f.FS.Create(name, c))
-}
-
-func (f *faultFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
-	return f.file(f.FS.OpenReadWrite(name, c, opts...))
-}
-
-func (f *faultFS) ReuseForWrite(oldname, newname string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	return f.file(f.FS.ReuseForWrite(oldname, newname, c))
-}
-
-func (f *faultFS) OpenDir(name string) (vfs.File, error) { return f.file(f.FS.OpenDir(name)) }
-
-// Unwrap is for Pebble's diagnostics.
-func (f *faultFS) Unwrap() vfs.FS { return f.FS }
-
-type faultFile struct {
-	vfs.File
-	fs *faultFS
-}
-
-func (f *faultFile) Write(p []byte) (int, error) {
-	if err := f.fs.write(); err != nil {
-		return 0, err
-	}
-	return f.File.Write(p)
-}
-
-func (f *faultFile) WriteAt(p []byte, off int64) (int, error) {
-	if err := f.fs.write(); err != nil {
-		return 0, err
-	}
-	return f.File.WriteAt(p, off)
-}
-
-func (f *faultFile) Sync() error {
-	if err := f.fs.sync(); err != nil {
-		return err
-	}
-	return f.File.Sync()
-}
-
-func (f *faultFile) SyncData() error {
-	if err := f.fs.sync(); err != nil {
-		return err
-	}
-	return f.File.SyncData()
-}
-
-func (f *faultFile) SyncTo(length int64) (bool, error) {
-	if err := f.fs.sync(); err != nil {
-		return false, err
-	}
-	return f.File.SyncTo(length)
 }

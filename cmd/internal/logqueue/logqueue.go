@@ -82,11 +82,9 @@ func (q *Queue) Close() {
 	q.closed = true
 	q.changed.Signal()
 	q.mu.Unlock()
-	limit := time.NewTimer(closeTimeout)
-	defer limit.Stop()
 	select {
 	case <-q.done:
-	case <-limit.C:
+	case <-time.After(closeTimeout):
 	}
 }
 

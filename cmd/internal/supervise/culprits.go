@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -20,10 +21,15 @@ type hash = [32]byte
 type culprits struct {
 	// running is the transaction that the application executes now, and trial the migration that is tried beside it.
 	running, trial sharedHash
+	// dryRun is anyDryRun while the application executes a dry run.
+	dryRun sharedHash
 	// count is the number of hashes in list whose execution ended a worker. The newest replace the oldest.
 	count uint64
 	list  [1023]hash
 }
+
+// anyDryRun stands for all dry runs. They need no signature, so a client could repeat a deadly one with another hash.
+func anyDryRun() hash { return hash{'d', 'r', 'y'} }
 
 // sharedHash is a hash that another process may read. Zeros stand for none.
 type sharedHash [4]uint64
@@ -84,18 +90,19 @@ func (c *culprits) known() []hash {
 	return append([]hash(nil), c.list[:min(c.count, uint64(len(c.list)))]...)
 }
 
-// blame is called when a worker has died. It returns what counts as the cause: a transaction, a trial, or nothing.
-// certain means that the program itself has failed. If somebody may have killed the worker instead, or both were
-// running, only the second exit counts.
+// blame is called when a worker has died. It returns what counts as the cause: a transaction, a trial, anyDryRun, or
+// nothing. certain means that the program itself has failed. If somebody may have killed the worker instead, or several
+// were running, only the second exit counts.
 func (c *culprits) blame(deaths map[hash]int, certain bool) (found []hash) {
-	tx, trial := c.running.get(), c.trial.get()
-	c.running.set(hash{})
-	c.trial.set(hash{})
-	certain = certain && (tx == (hash{}) || trial == (hash{}))
-	for _, h := range []hash{tx, trial} {
-		if h == (hash{}) {
-			continue
+	var running []hash
+	for _, s := range []*sharedHash{&c.running, &c.trial, &c.dryRun} {
+		if h := s.get(); h != (hash{}) {
+			running = append(running, h)
 		}
+		s.set(hash{})
+	}
+	certain = certain && len(running) == 1
+	for _, h := range running {
 		if deaths[h]++; deaths[h] < 2 && !certain {
 			continue
 		}
@@ -120,6 +127,20 @@ func (p *Parent) Trying(migration [32]byte) {
 		p.culprits.trial.set(migration)
 	}
 }
+
+// DryRunning records whether the application executes a dry run now. Without a supervisor it does nothing.
+func (p *Parent) DryRunning(running bool) {
+	switch {
+	case p.culprits == nil:
+	case running:
+		p.culprits.dryRun.set(anyDryRun())
+	default:
+		p.culprits.dryRun.set(hash{})
+	}
+}
+
+// DiedInDryRun reports whether a dry run has ended a worker of this supervisor.
+func (p *Parent) DiedInDryRun() bool { return slices.Contains(p.Culprits(), anyDryRun()) }
 
 // Culprits returns the transactions and migrations that ended workers of this supervisor.
 func (p *Parent) Culprits() [][32]byte {

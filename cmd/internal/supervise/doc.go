@@ -12,8 +12,9 @@
 //   - The supervisor restarts a worker that crashed within 5 seconds. It does not restart a worker that exits with
 //     status 0 or 1, or that fails before its node is created.
 //
-//   - A worker does not outlive its supervisor. It receives SIGTERM from the kernel (Linux) and detects the end of a
-//     pipe. It then transfers leadership and exits.
+//   - A worker does not outlive its supervisor. It detects the end of a pipe, transfers leadership and exits. Linux's
+//     parent-death signal is not used: it may come once for each thread of the supervisor, and a second signal would
+//     end the worker immediately.
 //
 //   - When a worker dies while the application executes a transaction, the next workers get the transaction and reject
 //     it as leaders (PROTOCOL.md T3). So a transaction that exhausts the stack or never ends stops each node at most

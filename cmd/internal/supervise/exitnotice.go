@@ -19,17 +19,10 @@ var sendTimes = [...]time.Duration{
 const resolveTimeout = 2 * time.Second
 
 // exitNotifier has the exit notice of a worker and an open socket to each target. No lookup is needed after the exit.
-// It is safe for concurrent use.
+// One goroutine uses it at a time: the reader of the worker's pipe until that has ended, and then publish.
 type exitNotifier struct {
-	mu     sync.Mutex
 	notice []byte
 	conns  map[string]net.Conn
-}
-
-func (e *exitNotifier) setNotice(notice []byte) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.notice = notice
 }
 
 // setTargets opens sockets to new targets and closes those to old ones. It blocks during name lookups. Names that
@@ -38,25 +31,13 @@ func (e *exitNotifier) setTargets(ctx context.Context, targets []string) {
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
 	for _, t := range targets {
-		e.mu.Lock()
-		_, ok := e.conns[t]
-		e.mu.Unlock()
-		if ok {
+		if e.conns[t] != nil {
 			continue
 		}
-		c, err := new(net.Dialer).DialContext(ctx, "udp", t)
-		if err != nil {
-			continue
+		if c, err := new(net.Dialer).DialContext(ctx, "udp", t); err == nil {
+			e.conns[t] = c
 		}
-		e.mu.Lock()
-		if e.conns == nil {
-			e.conns = map[string]net.Conn{}
-		}
-		e.conns[t] = c
-		e.mu.Unlock()
 	}
-	e.mu.Lock()
-	defer e.mu.Unlock()
 	for t, c := range e.conns {
 		if !slices.Contains(targets, t) {
 			_ = c.Close()
@@ -67,8 +48,6 @@ func (e *exitNotifier) setTargets(ctx context.Context, targets []string) {
 
 // send sends the notice once to every target. It returns false if there is no notice.
 func (e *exitNotifier) send() bool {
-	e.mu.Lock()
-	defer e.mu.Unlock()
 	if len(e.notice) == 0 {
 		return false
 	}
@@ -81,12 +60,9 @@ func (e *exitNotifier) send() bool {
 }
 
 func (e *exitNotifier) close() {
-	e.mu.Lock()
-	defer e.mu.Unlock()
 	for _, c := range e.conns {
 		_ = c.Close()
 	}
-	e.conns = nil
 }
 
 // publish sends the notice now, and again in the background. wait returns when the background task has ended, and ends
@@ -103,12 +79,10 @@ func (e *exitNotifier) publish() (wait func(ctx context.Context)) {
 		defer close(done)
 		defer e.close()
 		for _, at := range sendTimes[1:] {
-			t := time.NewTimer(time.Until(start.Add(at)))
 			select {
-			case <-t.C:
+			case <-time.After(time.Until(start.Add(at))):
 				e.send()
 			case <-stop:
-				t.Stop()
 				return
 			}
 		}

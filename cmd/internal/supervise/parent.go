@@ -131,17 +131,8 @@ func (p *Parent) Watchdog() error { return p.send(message{Turned: true}) }
 
 func (p *Parent) send(m message) error {
 	if p.out == nil {
-		switch {
-		case m.Ready:
-			NotifySystemd("READY=1")
-		case m.Stopping:
-			NotifySystemd("STOPPING=1")
-		case m.Turned:
-			NotifySystemd("WATCHDOG=1")
-		case m.Reloading != 0:
-			NotifySystemd(reloadingState(m.Reloading))
-		case m.Status != "":
-			NotifySystemd("STATUS=" + m.Status)
+		if state := m.state(); state != "" {
+			NotifySystemd(state)
 		}
 		return nil
 	}

@@ -49,6 +49,23 @@ type message struct {
 	Level *Level `json:"level,omitempty"`
 }
 
+// state returns m for the service manager, in the format of sd_notify, or "" if m is only for the supervisor.
+func (m message) state() string {
+	switch {
+	case m.Ready:
+		return "READY=1"
+	case m.Stopping:
+		return "STOPPING=1"
+	case m.Turned:
+		return "WATCHDOG=1"
+	case m.Reloading != 0: // for Type=notify, and notify-reload since version 253 of systemd
+		return fmt.Sprintf("RELOADING=1\nMONOTONIC_USEC=%d", m.Reloading)
+	case m.Status != "":
+		return "STATUS=" + m.Status
+	}
+	return ""
+}
+
 // Level has the log level and format.
 type Level struct {
 	Level  string `json:"level"`

@@ -5,10 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/exec"
-	"runtime"
-	"sync"
 	"syscall"
 	"time"
 
@@ -45,11 +44,7 @@ type Options struct {
 // Run starts the worker and restarts it after crashes. It returns the worker's exit status when the worker has ended
 // permanently. It returns an error only if there was no worker that could report one. When ctx ends, Run stops the
 // worker.
-//
-// Run locks the calling goroutine to its thread permanently, because the kernel binds the worker's life to the thread
-// that started it.
 func Run(ctx context.Context, opt Options) (status int, err error) {
-	runtime.LockOSThread()
 	s := &supervisor{opt: opt, log: zerolog.Nop()}
 	if s.memory, s.culprits, err = shareMemory(); err != nil {
 		return 1, err
@@ -71,6 +66,11 @@ func Run(ctx context.Context, opt Options) (status int, err error) {
 		}
 		_, killed := end.signal()
 		for _, h := range s.culprits.blame(deaths, !killed && end.state.ExitCode() == statusFatal) {
+			if h == anyDryRun() {
+				s.log.Error().Msg("the worker died while the application executed a dry run: this node refuses dry " +
+					"runs until its supervisor is started again")
+				continue
+			}
 			s.log.Error().Hex("hash", h[:]).
 				Msg(
 					"the worker died while the application executed a transaction, or tried a migration: this node " +
@@ -82,11 +82,9 @@ func Run(ctx context.Context, opt Options) (status int, err error) {
 		wait = min(max(2*wait, minBackoff), maxBackoff)
 		s.log.Warn().Int("pid", end.pid).Stringer("end", end.state).Dur("after",
 			wait).Msg("the worker died: the other nodes were notified, restarting it")
-		timer := time.NewTimer(wait)
 		select {
-		case <-timer.C:
+		case <-time.After(wait):
 		case <-ctx.Done(): // a new worker would be stopped immediately
-			timer.Stop()
 			return 0, nil
 		}
 	}
@@ -99,8 +97,7 @@ type supervisor struct {
 	opt      Options
 	memory   *os.File
 	culprits *culprits
-	mu       sync.Mutex
-	log      zerolog.Logger
+	log      zerolog.Logger // while a worker runs, only the reader of its pipe uses it
 }
 
 // exitStatus describes how a worker ended.
@@ -150,7 +147,6 @@ func (s *supervisor) runWorker(ctx context.Context) (*exitStatus, error) {
 	cmd.Stdout, cmd.Stderr = s.opt.Stdout, s.opt.Stderr
 	cmd.Env = append(cmd.Environ(), s.opt.Env...)
 	cmd.ExtraFiles = []*os.File{workerOut, workerIn, s.memory}
-	cmd.SysProcAttr = workerAttr()
 	started, err := setMonitorThread(cmd)
 	if err == nil {
 		err = cmd.Start()
@@ -161,7 +157,7 @@ func (s *supervisor) runWorker(ctx context.Context) (*exitStatus, error) {
 		return nil, fmt.Errorf("start the worker: %w", err)
 	}
 
-	w := &exitNotifier{}
+	w := &exitNotifier{conns: map[string]net.Conn{}}
 	wasNode := false
 	readerDone := make(chan struct{})
 	lookups, endLookups := context.WithCancel(ctx)
@@ -171,15 +167,13 @@ func (s *supervisor) runWorker(ctx context.Context) (*exitStatus, error) {
 		err := readMessages(fromWorker, func(m message) {
 			if m.Hello != nil {
 				wasNode = true
-				s.mu.Lock()
 				s.log = s.opt.Logger(m.Hello.LogLevel, m.Hello.LogFormat)
-				s.mu.Unlock()
-				w.setNotice(m.Hello.Notice)
+				w.notice = m.Hello.Notice
 			}
 			s.relay(lookups, w, m)
 		})
 		if err != nil {
-			s.logger().Error().Err(err).Msg("invalid message from the worker")
+			s.log.Error().Err(err).Msg("invalid message from the worker")
 			_, _ = io.Copy(io.Discard, fromWorker)
 		}
 	}()
@@ -215,35 +209,14 @@ func (s *supervisor) runWorker(ctx context.Context) (*exitStatus, error) {
 	return &exitStatus{pid: cmd.Process.Pid, state: cmd.ProcessState, wasNode: wasNode, notified: notified}, nil
 }
 
-func (s *supervisor) logger() *zerolog.Logger {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return &s.log
-}
-
 // relay handles a message of the worker.
 func (s *supervisor) relay(ctx context.Context, w *exitNotifier, m message) {
 	switch {
 	case m.Targets != nil:
 		w.setTargets(ctx, m.Targets)
-	case m.Ready:
-		s.opt.Notify("READY=1")
-	case m.Stopping:
-		s.opt.Notify("STOPPING=1")
-	case m.Turned:
-		s.opt.Notify("WATCHDOG=1")
-	case m.Reloading != 0:
-		s.opt.Notify(reloadingState(m.Reloading))
-	case m.Status != "":
-		s.opt.Notify("STATUS=" + m.Status)
 	case m.Level != nil:
-		s.mu.Lock()
 		s.log = s.opt.Logger(m.Level.Level, m.Level.Format)
-		s.mu.Unlock()
+	case m.state() != "":
+		s.opt.Notify(m.state())
 	}
-}
-
-// reloadingState returns the state for systemd (Type=notify, and notify-reload since version 253).
-func reloadingState(monotonicUsec int64) string {
-	return fmt.Sprintf("RELOADING=1\nMONOTONIC_USEC=%d", monotonicUsec)
 }

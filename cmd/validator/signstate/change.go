@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 )
 
 var (
@@ -22,7 +21,9 @@ var (
 	// ErrMoved is returned for an import or export that arrives after a later one.
 	ErrMoved = errors.New("the chain was imported or exported since the command began: check the status")
 	// ErrFull is returned for an import when the state has MaxChains other chains.
-	ErrFull = fmt.Errorf("there are %d other chains already", MaxChains)
+	ErrFull = fmt.Errorf("there are %d other chains already: export and forget one", MaxChains)
+	// ErrOpen is returned for a request to forget a chain that is still signed here.
+	ErrOpen = errors.New("the chain is still signed here: export it first")
 )
 
 // kept is the number of entries of each chain. A signer that is a little late can still sign the steps of the present
@@ -33,7 +34,7 @@ const kept = 3
 func Change(state, request []byte) ([]byte, error) { return rules{}.change(state, request) }
 
 func (r rules) change(state, request []byte) ([]byte, error) {
-	chains, err := Parse(state)
+	s, err := Parse(state)
 	if err != nil {
 		return nil, err
 	}
@@ -41,28 +42,59 @@ func (r rules) change(state, request []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	i, found := slices.BinarySearchFunc(chains, ask.ID, func(c Chain, id string) int {
-		return strings.Compare(c.ID, id)
-	})
-	if !found {
-		switch {
-		case op != opImport:
-			return nil, fmt.Errorf("%s: %w", ask.ID, ErrNotImported)
-		case len(chains) == MaxChains:
-			return nil, fmt.Errorf("%s: %w", ask.ID, ErrFull)
-		case ask.Moves != 1:
-			return nil, fmt.Errorf("%w: import %d of a new chain", ErrMalformed, ask.Moves)
-		}
-		return appendState(nil, slices.Insert(chains, i, ask)), nil
+	if (op == opSign) == ask.Imported() {
+		return nil, fmt.Errorf("%w: only the request for a signature has a hash", ErrMalformed)
 	}
-	change := map[operation]func(*Chain, Chain) error{
-		opSign: r.sign, opImport: (*Chain).doImport,
-		opExport: (*Chain).export,
-	}[op]
-	if err := change(&chains[i], ask); err != nil {
+	switch i, found := s.index(ask.ID); {
+	case op == opForget:
+		err = s.forget(ask)
+	case !found && op == opImport:
+		err = s.add(i, ask)
+	case !found && op == opExport:
+		s.forgotten = max(s.forgotten, ask.Moves)
+	case !found:
+		err = ErrNotImported
+	case op == opSign:
+		err = r.sign(&s.Chains[i], ask)
+	case op == opImport:
+		err = s.Chains[i].doImport(ask)
+	case op == opLower:
+		err = s.Chains[i].lower(ask)
+	default:
+		err = s.Chains[i].export(ask)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("%s: %w", ask.ID, err)
 	}
-	return appendState(nil, chains), nil
+	return s.encode(), nil
+}
+
+// add imports a chain that the state does not have.
+func (s *State) add(i int, ask Chain) error {
+	switch {
+	case ask.Moves != s.forgotten+1:
+		return ErrMoved
+	case len(s.Chains) == MaxChains:
+		return ErrFull
+	}
+	s.Chains = slices.Insert(s.Chains, i, ask)
+	return nil
+}
+
+// forget removes an exported chain. A repeated request changes nothing.
+func (s *State) forget(ask Chain) error {
+	i, found := s.index(ask.ID)
+	switch {
+	case !found:
+	case s.Chains[i].Open():
+		return ErrOpen
+	case s.Chains[i].Moves != ask.Moves:
+		return ErrMoved
+	default:
+		s.forgotten = max(s.forgotten, ask.Moves)
+		s.Chains = slices.Delete(s.Chains, i, i+1)
+	}
+	return nil
 }
 
 func (r rules) sign(c *Chain, ask Chain) error {
@@ -93,7 +125,8 @@ func (r rules) sign(c *Chain, ask Chain) error {
 
 // doImport opens the chain above the place in ask. A repeated import changes nothing.
 func (c *Chain) doImport(ask Chain) error {
-	last, newest := ask.Entries[0].Place, c.Entries[0].Place
+	last, newest := ask.Newest(), c.Newest()
+	ask.earlier = c.LastSigned()
 	switch {
 	case ask.Moves != c.Moves|1:
 		return ErrMoved
@@ -110,11 +143,31 @@ func (c *Chain) doImport(ask Chain) error {
 	return nil
 }
 
-// export closes the chain. A repeated export changes nothing.
+// lower replaces an import after which nothing was signed, and opens the chain above the place in ask (M12). It counts
+// as an export and an import, so that a late copy of the wrong import has no effect.
+func (c *Chain) lower(ask Chain) error {
+	next := (ask.Moves + 1) | 1
+	switch {
+	case c.Moves == next: // repeated
+		return nil
+	case c.Moves != ask.Moves || !c.Imported():
+		return ErrMoved
+	case c.Open() && c.Key != ask.Key:
+		return fmt.Errorf("%w: %v instead of %v", ErrKey, c.Key, ask.Key)
+	case ask.Newest().Compare(c.earlier) < 0:
+		return fmt.Errorf("%w: %v is below %v", ErrOld, ask.Newest(), c.earlier)
+	}
+	ask.Moves = next
+	ask.earlier = c.earlier
+	*c = ask
+	return nil
+}
+
+// export closes the chain. A repeated request changes nothing.
 func (c *Chain) export(ask Chain) error {
 	switch {
-	case !c.Open():
-	case ask.Moves != c.Moves+1:
+	case ask.Moves == c.Moves:
+	case ask.Moves != (c.Moves|1)+1:
 		return ErrMoved
 	default:
 		c.Moves, c.Entries = ask.Moves, c.Entries[:1]
@@ -134,11 +187,6 @@ func (c *Chain) Find(p Place) (Entry, bool) {
 
 // Find returns a chain of a state. The state must be one that Change returned.
 func Find(state []byte, id string) (Chain, bool) {
-	chains, _ := Parse(state)
-	for _, c := range chains {
-		if c.ID == id {
-			return c, true
-		}
-	}
-	return Chain{}, false
+	s, _ := Parse(state)
+	return s.Find(id)
 }

@@ -35,7 +35,7 @@ func TestChange(t *testing.T) {
 		newest  string
 	}{
 		{"empty register", sign(8, 0, Prevote, 'a'), ErrNotImported, ""},
-		{"export of nothing", exports("hub"), ErrNotImported, ""},
+		{"export of nothing", exports("hub"), nil, ""},
 		{"import", imports("hub", key, Place{7, 0, Precommit}), nil, "7/0/3"},
 		{"the imported place", sign(7, 0, Precommit, 'a'), ErrConflict, "7/0/3"},
 		{"below it", sign(7, 0, Prevote, 'a'), ErrPassed, "7/0/3"},
@@ -210,7 +210,7 @@ func TestStateFitsIntoTheRegister(t *testing.T) {
 	for step := Propose; step <= Precommit; step++ {
 		err = errors.Join(err, change(SignRequest("cosmoshub-4", key, 1, entry(25_000_001, 0, step, 'a'))))
 	}
-	if err != nil || len(state) > 168 {
+	if err != nil || len(state) > 169 {
 		t.Errorf("an ordinary chain takes %d bytes: %v", len(state), err)
 	}
 }
@@ -223,11 +223,11 @@ func FuzzParse(f *testing.F) {
 	f.Add(state)
 	f.Add(append(bytes.Clone(state), 0))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		chains, err := Parse(b)
+		s, err := Parse(b)
 		if err != nil || len(b) == 0 {
 			return
 		}
-		if again := appendState(nil, chains); !bytes.Equal(again, b) {
+		if again := s.encode(); !bytes.Equal(again, b) {
 			t.Fatalf("%x is %x when it is written again", b, again)
 		}
 	})

@@ -7,10 +7,15 @@ import (
 	"math"
 )
 
-// ErrMalformed is returned for bytes that this package has not written.
-var ErrMalformed = errors.New("malformed sign state")
+var (
+	// ErrMalformed is returned for bytes that this package has not written.
+	ErrMalformed = errors.New("malformed sign state")
+	// ErrVersion is returned for a state that another version of this package has written.
+	ErrVersion = errors.New("another version of baton-validator has written the state")
+)
 
-// Both the state and a request begin with a byte. A chain follows it, or in a state any number of chains, sorted by id:
+// A request is an operation (1 byte) and a chain. A state is a version (1 byte), State.forgotten (uvarint), and any
+// number of chains, sorted by id. A chain is:
 //
 //	length of the id (1 byte), id
 //	key (8 bytes)
@@ -18,7 +23,8 @@ var ErrMalformed = errors.New("malformed sign state")
 //	claim: height, round, machine (uvarint)
 //	number of entries (1 byte)
 //	each entry: height, round (uvarint), step (1 byte), hash (32 bytes), time (8 bytes, big-endian)
-const stateVersion = 2
+//	if the first entry is an import, which is then the only one: height, round, step of the last signature here
+const stateVersion = 3
 
 // operation is the first byte of a request.
 type operation byte
@@ -27,6 +33,8 @@ const (
 	opSign   operation = 1
 	opImport operation = 2
 	opExport operation = 3
+	opLower  operation = 4
+	opForget operation = 5
 )
 
 const (
@@ -45,20 +53,36 @@ func SignRequest(chain string, key Key, by Machine, want Entry) []byte {
 // from now on. state is the present state. The request has no effect after a later import or export, even if it arrives
 // late.
 func ImportRequest(state []byte, chain string, key Key, last Place) []byte {
-	have, _ := Find(state, chain)
-	return request(opImport, Chain{ID: chain, Key: key, Moves: have.Moves | 1, Entries: []Entry{{Place: last}}})
+	return request(opImport, Chain{ID: chain, Key: key, Moves: movesOf(state, chain) | 1, Entries: imported(last)})
 }
 
-// ExportRequest closes a chain. Nothing is signed any more until the next import. For state see ImportRequest.
-func ExportRequest(state []byte, chain string) []byte {
-	have, _ := Find(state, chain)
-	return request(opExport, Chain{ID: chain, Moves: have.Moves + have.Moves%2, Entries: []Entry{{}}})
+// lowerRequest is like ImportRequest, but replaces an imported place that is higher (M12).
+func lowerRequest(state []byte, chain string, key Key, last Place) []byte {
+	return request(opLower, Chain{ID: chain, Key: key, Moves: movesOf(state, chain), Entries: imported(last)})
 }
+
+// ExportRequest closes a chain. Nothing is signed any more until the next import. An import that has begun
+// before has no effect afterwards, also if the chain is not open. For state see ImportRequest.
+func ExportRequest(state []byte, chain string) []byte {
+	return request(opExport, Chain{ID: chain, Moves: (movesOf(state, chain) | 1) + 1, Entries: imported(Place{})})
+}
+
+// ForgetRequest removes an exported chain from the state. For state see ImportRequest.
+func ForgetRequest(state []byte, chain string) []byte {
+	return request(opForget, Chain{ID: chain, Moves: movesOf(state, chain), Entries: imported(Place{})})
+}
+
+func movesOf(state []byte, chain string) uint32 {
+	s, _ := Parse(state) // Change returns the error
+	return s.moves(chain)
+}
+
+func imported(last Place) []Entry { return []Entry{{Place: last}} }
 
 func request(op operation, c Chain) []byte { return appendChain([]byte{byte(op)}, c) }
 
 func parseRequest(b []byte) (operation, Chain, error) {
-	if len(b) == 0 || operation(b[0]) < opSign || operation(b[0]) > opExport {
+	if len(b) == 0 || operation(b[0]) < opSign || operation(b[0]) > opForget {
 		return 0, Chain{}, fmt.Errorf("%w: unknown request", ErrMalformed)
 	}
 	c, rest, err := parseChain(b[1:])
@@ -68,34 +92,47 @@ func parseRequest(b []byte) (operation, Chain, error) {
 	return operation(b[0]), c, err
 }
 
-// Parse returns the chains of a state, sorted by id. The state is empty before the first import.
-func Parse(state []byte) ([]Chain, error) {
+// Parse reads the value of the register, which is empty before the first import. It returns ErrVersion or
+// ErrMalformed.
+func Parse(state []byte) (State, error) {
 	if len(state) == 0 {
-		return nil, nil
+		return State{}, nil
 	}
 	if state[0] != stateVersion {
-		return nil, fmt.Errorf("%w: version %d", ErrMalformed, state[0])
+		return State{}, fmt.Errorf("%w: it has format %d, and this program reads format %d", ErrVersion, state[0],
+			stateVersion)
 	}
-	var chains []Chain
-	for rest := state[1:]; len(rest) > 0; {
+	r := reader{b: state[1:]}
+	s := State{forgotten: uint32(r.uvarint(math.MaxUint32))}
+	if r.bad || s.forgotten%2 == 1 {
+		return State{}, fmt.Errorf("%w: header", ErrMalformed)
+	}
+	for rest := r.b; len(rest) > 0; {
 		c, next, err := parseChain(rest)
 		if err != nil {
-			return nil, err
+			return State{}, err
 		}
-		if len(chains) > 0 && chains[len(chains)-1].ID >= c.ID {
-			return nil, fmt.Errorf("%w: chains are not sorted", ErrMalformed)
+		if len(s.Chains) > 0 && s.Chains[len(s.Chains)-1].ID >= c.ID {
+			return State{}, fmt.Errorf("%w: chains are not sorted", ErrMalformed)
 		}
-		chains, rest = append(chains, c), next
+		s.Chains = append(s.Chains, c)
+		rest = next
 	}
-	return chains, nil
+	return s, nil
 }
 
-func appendState(b []byte, chains []Chain) []byte {
-	b = append(b, stateVersion)
-	for _, c := range chains {
+func (s State) encode() []byte {
+	b := binary.AppendUvarint([]byte{stateVersion}, uint64(s.forgotten))
+	for _, c := range s.Chains {
 		b = appendChain(b, c)
 	}
 	return b
+}
+
+func appendPlace(b []byte, p Place) []byte {
+	b = binary.AppendUvarint(b, uint64(p.Height))
+	b = binary.AppendUvarint(b, uint64(p.Round))
+	return append(b, byte(p.Step))
 }
 
 func appendChain(b []byte, c Chain) []byte {
@@ -107,10 +144,11 @@ func appendChain(b []byte, c Chain) []byte {
 	b = binary.AppendUvarint(b, uint64(c.Claim.By))
 	b = append(b, byte(len(c.Entries)))
 	for _, e := range c.Entries {
-		b = binary.AppendUvarint(b, uint64(e.Height))
-		b = binary.AppendUvarint(b, uint64(e.Round))
-		b = append(append(b, byte(e.Step)), e.Hash[:]...)
+		b = append(appendPlace(b, e.Place), e.Hash[:]...)
 		b = binary.BigEndian.AppendUint64(b, uint64(e.Time))
+	}
+	if c.Imported() {
+		b = appendPlace(b, c.earlier)
 	}
 	return b
 }
@@ -131,18 +169,18 @@ func parseChain(b []byte) (c Chain, rest []byte, err error) {
 		if r.bad {
 			break
 		}
-		e := Entry{Place: Place{
-			Height: int64(r.uvarint(math.MaxInt64)), Round: int32(r.uvarint(math.MaxInt32)),
-			Step: Step(r.byte()),
-		}}
+		e := Entry{Place: r.place()}
 		copy(e.Hash[:], r.take(len(e.Hash)))
 		e.Time = int64(r.uint64())
-		if !e.valid() || len(c.Entries) > 0 && e.Compare(c.Entries[len(c.Entries)-1].Place) >= 0 {
+		if len(c.Entries) > 0 && e.Compare(c.Entries[len(c.Entries)-1].Place) >= 0 {
 			r.bad = true
 		}
 		c.Entries = append(c.Entries, e)
 	}
-	if r.bad {
+	if c.Imported() {
+		c.earlier = r.place()
+	}
+	if r.bad || c.Imported() && n > 1 {
 		return Chain{}, nil, fmt.Errorf("%w: chain %q", ErrMalformed, c.ID)
 	}
 	return c, r.b, nil
@@ -170,6 +208,14 @@ func (r *reader) byte() byte {
 		return b[0]
 	}
 	return 0
+}
+
+func (r *reader) place() Place {
+	p := Place{Height: int64(r.uvarint(math.MaxInt64)), Round: int32(r.uvarint(math.MaxInt32)), Step: Step(r.byte())}
+	if !p.valid() {
+		r.bad = true
+	}
+	return p
 }
 
 func (r *reader) uint64() uint64 {

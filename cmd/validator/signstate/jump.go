@@ -27,6 +27,8 @@ const (
 type rules struct {
 	anyJump   bool // M9
 	anyImport bool // M10
+	blind     bool // M11
+	anyLower  bool // M12
 }
 
 // Machine identifies the machine that makes a request. Zero is none.
@@ -53,16 +55,16 @@ func skips(from, to Place) bool {
 	return to.Height-from.Height > maxStep || to.Round > maxStep
 }
 
-// CheckImport returns ErrImportDistance if a state with the height last cannot be the newest one of a validator whose
-// node asks for the height asked.
-func CheckImport(last, asked int64) error {
+// checkDistance returns ErrImportDistance if a state with the height last cannot be the newest one of a validator whose
+// chain is at the height now.
+func checkDistance(last, now int64) error {
 	switch {
-	case asked-last > maxImportDistance:
-		return fmt.Errorf(`%w: it has height %d, and the node asks for %d. Import the newest file. If there is none, `+
-			`see "The state is lost or too old" in the guide`, ErrImportDistance, last, asked)
-	case last-asked > maxImportDistance:
-		return fmt.Errorf("%w: it has height %d, and the node asked for %d last. Check the file. If it is right, "+
-			"let the node catch up and restart this signer", ErrImportDistance, last, asked)
+	case now-last > maxImportDistance:
+		return fmt.Errorf("%w: it has height %d, and the chain is at %d. Import the newest file. If there is none, "+
+			"run `baton-validator import --from-chain`", ErrImportDistance, last, now)
+	case last-now > maxImportDistance:
+		return fmt.Errorf("%w: it has height %d, and the node asks for %d. If the node has caught up, the state is "+
+			"wrong: import the right one", ErrImportDistance, last, now)
 	}
 	return nil
 }
@@ -71,8 +73,8 @@ func CheckImport(last, asked int64) error {
 // of all places below it, so a jump needs the nodes of two machines. For the first of them mayAdvance records a claim.
 func (r rules) mayAdvance(c *Chain, want Place, by Machine) (bool, error) {
 	newest := c.Entries[0]
-	if imported := newest.Hash == [32]byte{}; imported && !r.anyImport {
-		if err := CheckImport(newest.Height, want.Height); err != nil {
+	if c.Imported() && !r.anyImport {
+		if err := checkDistance(newest.Height, want.Height); err != nil {
 			return false, err
 		}
 	}

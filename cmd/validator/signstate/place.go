@@ -3,6 +3,7 @@ package signstate
 import (
 	"cmp"
 	"fmt"
+	"slices"
 )
 
 // Step is the kind of a message within a round.
@@ -28,6 +29,14 @@ func (p Place) Compare(o Place) int {
 	return cmp.Or(cmp.Compare(p.Height, o.Height), cmp.Compare(p.Round, o.Round), cmp.Compare(p.Step, o.Step))
 }
 
+// Later returns the later one of two places.
+func Later(a, b Place) Place {
+	if a.Compare(b) < 0 {
+		return b
+	}
+	return a
+}
+
 // String returns the place as height/round/step.
 func (p Place) String() string { return fmt.Sprintf("%d/%d/%d", p.Height, p.Round, p.Step) }
 
@@ -48,12 +57,33 @@ type Chain struct {
 	ID string
 	// Key identifies the validator's key, so that a machine with another key is noticed.
 	Key Key
-	// Moves is the number of imports and exports so far. It is odd while the chain is signed here.
+	// Moves grows with each import and export. It is odd while the chain is signed here.
 	Moves uint32
 	// Claim waits for the node of a second machine (M9), or is zero. In a request it has only the sender.
 	Claim Claim
 	// Entries are the newest entries, newest first. There is always one.
 	Entries []Entry
+	// earlier is the last place that was signed here before the import. It is zero unless the chain is Imported.
+	earlier Place
+}
+
+// Imported reports whether the newest entry is an import, so that nothing was signed here since.
+func (c *Chain) Imported() bool { return len(c.Entries) > 0 && c.Entries[0].Hash == [32]byte{} }
+
+// Newest returns the place of the newest entry, or zero for the zero Chain. Nothing new is signed at or below it.
+func (c *Chain) Newest() Place {
+	if len(c.Entries) == 0 {
+		return Place{}
+	}
+	return c.Entries[0].Place
+}
+
+// LastSigned returns the last place that this cluster has signed, or zero.
+func (c *Chain) LastSigned() Place {
+	if c.Imported() {
+		return c.earlier
+	}
+	return c.Newest()
 }
 
 // Open reports whether the chain is signed here. It is not after an export.
@@ -64,3 +94,32 @@ type Key [8]byte
 
 // String returns the key in the format of CometBFT's addresses.
 func (k Key) String() string { return fmt.Sprintf("%X", k[:]) }
+
+// State is the value of the register.
+type State struct {
+	// Chains are sorted by id.
+	Chains []Chain
+	// forgotten is the greatest Moves of a chain that was forgotten, or exported without an import. New chains count
+	// on from it, so that a late import cannot open such a chain (M7).
+	forgotten uint32
+}
+
+// Find returns a chain of the state.
+func (s State) Find(id string) (Chain, bool) {
+	if i, found := s.index(id); found {
+		return s.Chains[i], true
+	}
+	return Chain{}, false
+}
+
+func (s State) index(id string) (int, bool) {
+	return slices.BinarySearchFunc(s.Chains, id, func(c Chain, id string) int { return cmp.Compare(c.ID, id) })
+}
+
+// moves returns the Moves of a chain, which need not be in the state.
+func (s State) moves(id string) uint32 {
+	if c, ok := s.Find(id); ok {
+		return c.Moves
+	}
+	return s.forgotten
+}

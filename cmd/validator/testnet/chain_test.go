@@ -167,9 +167,16 @@ func height(ip string) int64 {
 
 // commitSignature returns a validator's signature in the commit of a height, or nil.
 func commitSignature(ip string, height int64, address string) []byte {
+	signature, _ := commitAt(ip, height, address)
+	return signature
+}
+
+// commitAt is commitSignature with the round of the commit.
+func commitAt(ip string, height int64, address string) (signature []byte, round int64) {
 	var c struct {
 		Header struct {
 			Commit struct {
+				Round      int64 `json:"round"`
 				Signatures []struct {
 					Flag      int    `json:"block_id_flag"`
 					Address   string `json:"validator_address"`
@@ -181,10 +188,10 @@ func commitSignature(ip string, height int64, address string) []byte {
 	rpc(ip, fmt.Sprintf("commit?height=%d", height), &c)
 	for _, s := range c.Header.Commit.Signatures {
 		if s.Address == address && s.Flag == 2 {
-			return s.Signature
+			return s.Signature, c.Header.Commit.Round
 		}
 	}
-	return nil
+	return nil, 0
 }
 
 // evidence returns the number of proven double signs in a block, or -1.

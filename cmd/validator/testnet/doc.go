@@ -8,5 +8,6 @@
 // each other and with all blocks.
 //
 // The tests need Linux, where each machine has its own loopback address, but no root. They build CometBFT;
-// COMETBFT_VERSION selects the version. COMETBFT, GAIAD and HORCRUX are the paths of programs that were built before.
+// COMETBFT_VERSION selects the version. COMETBFT, GAIAD, HORCRUX and ETCD are the paths of programs that were built
+// before.
 package testnet

@@ -83,14 +83,14 @@ func (g *guide) run(t *testing.T, args []string, m *machine) {
 		services[args[3]].end(syscall.SIGTERM)
 	case command == "scp .gaia/data/"+stateFile+" root@10.0.0.1:" && m == nil:
 		copyFile(t, filepath.Join(old, stateFile), filepath.Join(g.validator.dir, stateFile))
-	case command == "scp "+stateFile+" root@old:.gaia/data/" && m != nil:
-		copyFile(t, filepath.Join(m.dir, stateFile), filepath.Join(old, stateFile))
+	case command == "scp exported/"+stateFile+" root@old:.gaia/data/" && m != nil:
+		copyFile(t, filepath.Join(m.dir, args[1]), filepath.Join(old, stateFile))
 	case command == "rm .gaia/config/"+validatorKey && m == nil:
 		if err := os.Remove(oldKey); err != nil {
 			t.Fatal(err)
 		}
-	case command == "scp /etc/baton-validator/"+validatorKey+" root@old:.gaia/config/" && m != nil:
-		copyFile(t, filepath.Join(m.dir, validatorKey), oldKey)
+	case command == "scp exported/"+validatorKey+" root@old:.gaia/config/" && m != nil:
+		copyFile(t, filepath.Join(m.dir, args[1]), oldKey)
 	default:
 		t.Fatalf("the test cannot run the command %q of the guide", command)
 	}

@@ -5,7 +5,6 @@ package testnet
 import (
 	"bytes"
 	"encoding/json"
-	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -13,6 +12,12 @@ import (
 	"syscall"
 	"testing"
 )
+
+// importNew imports the state of a validator that has never signed, before the start of its chain.
+func (n *testnet) importNew(t *testing.T) {
+	t.Helper()
+	n.machines[0].command(t, "import", "--force", "--state", filepath.Join(n.home(validators-1), "data", stateFile))
+}
 
 // moveIn starts the chain and moves the validator from one machine to three, as the guide says.
 func (n *testnet) moveIn(t *testing.T) *guide {
@@ -29,9 +34,11 @@ func (n *testnet) moveIn(t *testing.T) *guide {
 	if early := n.witness.all(); len(early) > 0 {
 		t.Fatalf("%d signatures before the import", len(early))
 	}
+	n.caughtUp(t, g.validator)
 	g.next(t) // stop the old one
 	g.next(t) // import its state
 	n.signs(t, "after the import")
+	t.Log(g.validator.command(t, "status", "--wait", patience.String()))
 	g.next(t) // delete the key on the old one
 	return g
 }
@@ -160,8 +167,7 @@ func (n *testnet) restoreTwo(t *testing.T) {
 	}
 }
 
-// loseAllFolders: a cluster without memory signs nothing until it gets the height of a block that is newer than all
-// signatures.
+// loseAllFolders: a cluster without memory signs nothing until an import has found its place on the chain.
 func (n *testnet) loseAllFolders(t *testing.T) {
 	t.Helper()
 	for _, m := range n.machines {
@@ -180,9 +186,7 @@ func (n *testnet) loseAllFolders(t *testing.T) {
 	if now := len(n.witness.all()); now > signatures {
 		t.Errorf("%d signatures with empty folders", now-signatures)
 	}
-	file := filepath.Join(n.dir, "newest.json")
-	writeJSON(t, file, map[string]any{"height": fmt.Sprint(height(n.ip(0))), "round": 0, "step": 3})
-	n.machines[0].command(t, "import", "--state", file)
+	n.machines[0].command(t, "import", "--from-chain")
 	n.signs(t, "after the loss of all folders and an import")
 }
 
@@ -200,4 +204,17 @@ func readState(t *testing.T, path string) place {
 		t.Fatal(err)
 	}
 	return place{s.Height, s.Round, s.Step}
+}
+
+// caughtUp waits until the node of a machine takes part in consensus.
+func (n *testnet) caughtUp(t *testing.T, m *machine) {
+	t.Helper()
+	until(t, "the node of "+m.id+" has caught up", func() bool {
+		var s struct {
+			Sync struct {
+				CatchingUp bool `json:"catching_up"`
+			} `json:"sync_info"`
+		}
+		return rpc(m.ip, "status", &s) && !s.Sync.CatchingUp
+	})
 }

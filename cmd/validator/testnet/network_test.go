@@ -8,9 +8,11 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 )
 
 const (
@@ -23,6 +25,8 @@ const (
 // network forwards everything that the three machines exchange with each other and with the other validators. It can
 // cut a machine off. Then nothing arrives, but all connections stay open, as when a cable is pulled.
 type network struct {
+	delay time.Duration // in each direction
+
 	mu  sync.Mutex
 	cut map[string]chan struct{} // by address; closed when the machine is connected again
 }
@@ -80,6 +84,33 @@ func (g gate) Write(b []byte) (int, error) {
 	return g.Writer.Write(b)
 }
 
+// copy passes a stream on, each piece after the delay, until one side fails.
+func (w *network) copy(to io.Writer, from io.ReadCloser) {
+	type piece struct {
+		data []byte
+		due  time.Time
+	}
+	pieces := make(chan piece, 1024)
+	go func() {
+		defer close(pieces)
+		for b := make([]byte, 32<<10); ; {
+			n, err := from.Read(b)
+			pieces <- piece{slices.Clone(b[:n]), time.Now().Add(w.delay)}
+			if err != nil {
+				return
+			}
+		}
+	}()
+	for p := range pieces {
+		if w.delay > 0 {
+			<-time.After(time.Until(p.due))
+		}
+		if _, err := to.Write(p.data); err != nil {
+			_ = from.Close()
+		}
+	}
+}
+
 // forward forwards the connections to an address. ends are the machines that they connect.
 func (w *network) forward(t *testing.T, from, to string, ends ...string) {
 	t.Helper()
@@ -96,10 +127,10 @@ func (w *network) forward(t *testing.T, from, to string, ends ...string) {
 		answered := make(chan struct{})
 		go func() {
 			defer close(answered)
-			_, _ = io.Copy(gate{in, wait}, out)
+			w.copy(gate{in, wait}, out)
 			_ = in.Close()
 		}()
-		_, _ = io.Copy(gate{out, wait}, in)
+		w.copy(gate{out, wait}, in)
 		_ = out.Close()
 		<-answered
 	})
@@ -124,8 +155,12 @@ func (w *network) forwardElection(t *testing.T, ip string, machines []string) {
 			if err != nil {
 				return
 			}
-			if from != to && w.cable(from.Addr().String(), ip) == nil {
-				_, _ = udp.WriteToUDPAddrPort(b[:n], to)
+			switch packet := slices.Clone(b[:n]); {
+			case from == to || w.cable(from.Addr().String(), ip) != nil:
+			case w.delay > 0:
+				time.AfterFunc(w.delay, func() { _, _ = udp.WriteToUDPAddrPort(packet, to) })
+			default:
+				_, _ = udp.WriteToUDPAddrPort(packet, to)
 			}
 		}
 	}()

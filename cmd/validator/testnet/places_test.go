@@ -7,7 +7,6 @@ import (
 	"errors"
 	"math/rand/v2"
 	"net"
-	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"syscall"
@@ -47,7 +46,7 @@ func contest(t *testing.T, n *testnet) (signed func(places int64)) {
 		m.signer.start(t)
 	}
 	n.roles(t)
-	n.machines[0].command(t, "import", "--state", filepath.Join(n.home(validators-1), "data", stateFile))
+	n.importNew(t)
 	return func(places int64) {
 		t.Helper()
 		for end := c.place.Load() + places; c.place.Load() < end; c.place.Add(1) {
@@ -108,14 +107,17 @@ func TestContestedPlaces(t *testing.T) {
 func TestJudge_Negative(t *testing.T) {
 	t.Parallel()
 	n := newTestnet(t, "kvstore", build(t, faultySigner), "BATON_VALIDATOR_FAULT=M1")
+	for _, m := range n.machines {
+		m.signer.start(t)
+	}
+	n.roles(t)
+	n.importNew(t)
 	for _, s := range n.others {
 		s.start(t)
 	}
 	for _, m := range n.machines {
-		m.both(func(s *service) { s.start(t) })
+		m.node.start(t)
 	}
-	n.roles(t)
-	n.machines[0].command(t, "import", "--state", filepath.Join(n.home(validators-1), "data", stateFile))
 	until(t, "the judge finds a double sign", func() bool { return errors.Is(judge(n.witness.all()), errTwoMessages) })
 	t.Log(judge(n.witness.all()))
 }

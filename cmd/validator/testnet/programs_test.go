@@ -19,9 +19,9 @@ type program func() (string, error)
 var programs string
 
 func TestMain(m *testing.M) {
-	// All tests run at once, because they wait most of the time. A flag on the command line is read later and changes
+	// Many tests run at once, because they wait most of the time. A flag on the command line is read later and changes
 	// this.
-	err := flag.Set("test.parallel", "8")
+	err := flag.Set("test.parallel", "6")
 	if err == nil {
 		programs, err = os.MkdirTemp("", "testnet")
 	}

@@ -4,12 +4,9 @@ package testnet
 
 import (
 	"context"
-	"crypto/ed25519"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -25,17 +22,6 @@ import (
 )
 
 const validators = 4
-
-// machine is one of the three machines of the tested validator.
-type machine struct {
-	id, ip, dir  string
-	node, signer *service
-}
-
-func (m *machine) both(do func(*service)) {
-	do(m.signer)
-	do(m.node)
-}
 
 // testnet is a chain with four validators. The last one is tested.
 type testnet struct {
@@ -83,10 +69,9 @@ func (n *testnet) node(t *testing.T, i int, peers string, args ...string) *servi
 // program.
 func newTestnet(t *testing.T, app, signer string, env ...string) *testnet {
 	t.Helper()
-	pid := os.Getpid()
 	n := &testnet{
 		dir: t.TempDir(), app: app, network: &network{cut: map[string]chan struct{}{}},
-		prefix: fmt.Sprintf("127.%d.%d", 1+pid%250, testnets.Add(1)),
+		prefix: newPrefix(),
 	}
 	command(t, n.dir, build(t, cometbft), "testnet", "--v", fmt.Sprint(validators), "--n", "3", "--o", n.dir,
 		"--starting-ip-address", n.ip(0))
@@ -135,7 +120,7 @@ func newTestnet(t *testing.T, app, signer string, env ...string) *testnet {
 			m.both(func(s *service) { s.end(syscall.SIGKILL) })
 		}
 		if t.Failed() {
-			n.showLogs(t)
+			showLogs(t, n.dir)
 		}
 	})
 	return n
@@ -155,12 +140,14 @@ func (n *testnet) readPeers(t *testing.T) {
 	}
 }
 
-func (m *machine) config() string { return filepath.Join(m.dir, "config.json") }
-func (m *machine) data() string   { return filepath.Join(m.dir, "data") }
-
 func (n *testnet) genesis(t *testing.T, i int) (string, map[string]any) {
 	t.Helper()
-	path := filepath.Join(n.home(i), "config", "genesis.json")
+	return readGenesis(t, n.home(i))
+}
+
+func readGenesis(t *testing.T, home string) (string, map[string]any) {
+	t.Helper()
+	path := filepath.Join(home, "config", "genesis.json")
 	data, err := os.ReadFile(path)
 	doc := map[string]any{}
 	if err == nil {
@@ -199,29 +186,6 @@ func writeJSON(t *testing.T, path string, v any) {
 	}
 }
 
-// configure writes the config and the keys of the signer. election has its address and those of its peers.
-func (m *machine) configure(t *testing.T, chain, node, keyFile string, election map[string]any) {
-	t.Helper()
-	if err := os.MkdirAll(m.dir, 0o700); err != nil {
-		t.Fatal(err)
-	}
-	maps.Copy(election, map[string]any{"id": m.id, "max_nodes": 3, "expect": 3, "encrypt": strings.Repeat("5c", 32)})
-	seed := func(id string) []byte { return []byte(strings.Repeat(id, ed25519.SeedSize)) }
-	peerKeys := map[string]string{}
-	for _, id := range []string{"a", "b", "c"} {
-		peerKeys[id] = fmt.Sprintf("%x", ed25519.NewKeyFromSeed(seed(id)).Public())
-	}
-	if err := os.WriteFile(filepath.Join(m.dir, "node.key"), fmt.Appendf(nil, "%x", seed(m.id)), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	copyFile(t, keyFile, filepath.Join(m.dir, validatorKey))
-	writeJSON(t, m.config(), map[string]any{
-		"node_key": "node.key", "peer_keys": peerKeys,
-		"raftify": election, "data_dir": "data", "metrics": m.ip + ":9464",
-		"chains": []any{map[string]any{"chain_id": chain, "node": node, "key": validatorKey}},
-	})
-}
-
 // join connects the machines with each other through the network, and their signers with their nodes through the
 // witness.
 func (n *testnet) join(t *testing.T, keyFile string) {
@@ -244,42 +208,14 @@ func (n *testnet) join(t *testing.T, keyFile string) {
 }
 
 // showLogs logs the last lines of all processes.
-func (n *testnet) showLogs(t *testing.T) {
+func showLogs(t *testing.T, dir string) {
 	t.Helper()
-	files, _ := filepath.Glob(filepath.Join(n.dir, "*.log"))
+	files, _ := filepath.Glob(filepath.Join(dir, "*.log"))
 	for _, f := range files {
 		data, _ := os.ReadFile(f)
 		lines := strings.Split(string(data), "\n")
 		t.Logf("%s:\n%s", filepath.Base(f), strings.Join(lines[max(0, len(lines)-8):], "\n"))
 	}
-}
-
-// command runs a command of baton-validator on the machine.
-func (m *machine) command(t *testing.T, args ...string) string {
-	t.Helper()
-	return command(t, m.dir, append([]string{m.signer.args[0], "--config", m.config()}, args...)...)
-}
-
-type status struct {
-	Leader   string
-	Machines []struct {
-		ID           string
-		Voter, Alive bool
-	}
-	Chains []struct{ Connected bool }
-}
-
-// status returns an empty status while the signer of the machine does not run. It does what `baton-validator status`
-// does, without a process for each question.
-func (m *machine) status() (s status) {
-	control := &http.Client{Transport: &http.Transport{
-		DisableKeepAlives: true,
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return (&net.Dialer{}).DialContext(ctx, "unix", filepath.Join(m.data(), "control"))
-		},
-	}}
-	_ = json.Unmarshal(request(control, http.MethodPost, "http://control/status", strings.NewReader("{}")), &s)
-	return s
 }
 
 // roles returns the leader, and the two other machines, once all three agree.
@@ -370,18 +306,19 @@ func (n *testnet) allVote(t *testing.T) {
 func (n *testnet) latencies(t *testing.T) {
 	t.Helper()
 	for _, m := range n.machines {
-		text := get("http://" + m.ip + ":9464/metrics")
+		var text []byte
 		value := func(name string) (v float64) {
 			if _, after, ok := strings.Cut(string(text), "\n"+name+"{chain=\""+n.witness.chain+"\"} "); ok {
 				_, _ = fmt.Sscan(after, &v)
 			}
 			return v
 		}
-		count := value("baton_validator_decision_seconds_count")
-		if count == 0 {
-			t.Errorf("%s has no metrics:\n%s", m.id, text)
-			continue
-		}
+		var count float64
+		until(t, "the metrics of "+m.id+" show a signature", func() bool {
+			text = get("http://" + m.ip + ":9464/metrics")
+			count = value("baton_validator_decision_seconds_count")
+			return count > 0
+		})
 		t.Logf("%s has signed %.0f times since its start, after %.1f ms on average", m.id, count,
 			1000*value("baton_validator_decision_seconds_sum")/count)
 	}

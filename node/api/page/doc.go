@@ -1,5 +1,6 @@
 // Package page has the status page that every node serves at / of its API port. The page shows the leader and its
-// lease, the progress of each member, the newest blocks and transactions, the history of leaders, and a search.
+// lease, the progress of each member, the newest blocks and transactions, the history of leaders, and a search. The
+// page at /docs shows the OpenAPI document.
 //
 // The page is HTML, CSS and JavaScript modules, embedded as they are. There is no framework and no build step, and the
 // browser loads nothing from other servers.

@@ -57,8 +57,11 @@ func Files() ([]*File, error) {
 			Path: folder + path.Base(name), name: path.Base(name), contentType: contentType, body: body,
 			tag: `"` + hex.EncodeToString(sum[:12]) + `"`,
 		}
-		if f.name == "index.html" {
+		switch f.name {
+		case "index.html":
 			f.Path = Root
+		case "api.html":
+			f.Path = "/docs"
 		}
 		files = append(files, f)
 		return nil

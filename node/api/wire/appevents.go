@@ -4,14 +4,15 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"errors"
 	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// AppEvent is an event that the application emitted.
+// AppEvent is an event of the application, or of the chain itself, such as "transfer".
 type AppEvent struct {
-	// Type is the application's name for the kind of event.
+	// Type is the kind of event.
 	Type string `json:"type"`
 	// Fields is a JSON object.
 	Fields json.RawMessage `json:"fields"`
@@ -29,34 +30,32 @@ func NewTxEvents(e *block.Events, index uint32) TxEvents {
 	first, _ := slices.BinarySearchFunc(e.List, index, func(x block.Event, tx uint32) int {
 		return cmp.Compare(x.Tx, tx)
 	})
-	var own []AppEvent
+	// The JSON is written by hand because this runs for every transfer. A type needs no escapes, and the fields have no
+	// white space.
+	text := make([]byte, 0, 256)
+	separator := byte('[')
 	for i := first; i < len(e.List) && e.List[i].Tx == index; i++ {
-		own = append(own, AppEvent{Type: e.List[i].Type, Fields: e.List[i].Fields})
+		text = append(text, separator)
+		text = append(text, `{"type":"`...)
+		text = append(text, e.List[i].Type...)
+		text = append(text, `","fields":`...)
+		text = append(text, e.List[i].Fields...)
+		text = append(text, '}')
+		separator = ','
 	}
-	if own == nil {
+	if len(text) == 0 {
 		return ""
 	}
-	return encodeEvents(own)
+	return TxEvents(append(text, ']'))
 }
 
-// encodeEvents returns the list without white space and HTML escapes, so that equal lists are equal.
-func encodeEvents(list []AppEvent) TxEvents {
-	var buf bytes.Buffer
-	enc := json.NewEncoder(&buf)
-	enc.SetEscapeHTML(false)
-	if enc.Encode(list) != nil {
-		return "" // impossible: the fields are JSON
-	}
-	return TxEvents(bytes.TrimRight(buf.Bytes(), "\n"))
-}
-
-// List returns the events.
-func (e TxEvents) List() []AppEvent {
+// List returns the events of any of the types, or all events without types.
+func (e TxEvents) List(types ...string) []AppEvent {
 	var list []AppEvent
 	if e != "" && json.Unmarshal([]byte(e), &list) != nil {
-		return nil // impossible for a value of this package
+		return nil // only a faulty server sends such a list
 	}
-	return list
+	return slices.DeleteFunc(list, func(x AppEvent) bool { return len(types) > 0 && !slices.Contains(types, x.Type) })
 }
 
 // MarshalJSON returns the list.
@@ -69,12 +68,20 @@ func (e TxEvents) MarshalJSON() ([]byte, error) {
 
 // UnmarshalJSON reads a list.
 func (e *TxEvents) UnmarshalJSON(text []byte) error {
-	var list []AppEvent
-	if err := json.Unmarshal(text, &list); err != nil {
-		return err
+	if bytes.ContainsAny(text, " \t\r\n") { // equal lists must be equal
+		var compact bytes.Buffer
+		if err := json.Compact(&compact, text); err != nil {
+			return err
+		}
+		text = compact.Bytes()
 	}
-	if *e = ""; len(list) > 0 {
-		*e = encodeEvents(list)
+	switch {
+	case string(text) == "[]" || string(text) == "null":
+		*e = ""
+	case bytes.HasPrefix(text, []byte("[{")):
+		*e = TxEvents(text)
+	default:
+		return errors.New("events: not a list of objects")
 	}
 	return nil
 }
@@ -99,10 +106,13 @@ type TxEvent struct {
 
 // Hash returns the hash of the events, see [block.Events.Hash]. The state has it only if no event of the block was
 // filtered out.
-func (e *BlockEvents) Hash() block.Hash {
-	all := block.Events{Height: e.Height, Previous: e.PreviousHash, List: make([]block.Event, len(e.Events))}
+func (e *BlockEvents) Hash() block.Hash { return e.Stored().Hash() }
+
+// Stored returns the events in the form that nodes store and hash.
+func (e *BlockEvents) Stored() *block.Events {
+	all := &block.Events{Height: e.Height, Previous: e.PreviousHash, List: make([]block.Event, len(e.Events))}
 	for i, x := range e.Events {
 		all.List[i] = block.Event{Tx: x.Index, Type: x.Type, Fields: x.Fields}
 	}
-	return all.Hash()
+	return all
 }

@@ -1,7 +1,11 @@
 package wire
 
 import (
+	"encoding/json"
 	"fmt"
+	"math"
+	"reflect"
+	"strings"
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -23,5 +27,29 @@ func TestTxEvents(t *testing.T) {
 	}
 	if got := NewTxEvents(nil, 0); got != "" {
 		t.Errorf("a block without events: %s", got)
+	}
+}
+
+func TestReceiptJSON(t *testing.T) {
+	events := &block.Events{List: []block.Event{{Type: "a/b", Fields: []byte(`{"text":"<é> \"\u2028"}`)}}}
+	full := Receipt{
+		Hash: block.Hash{0xab}, Height: math.MaxUint64, Index: math.MaxUint32, BlockHash: block.Hash{31: 1},
+		Events: NewTxEvents(events, 0),
+	}
+	for field, value := range reflect.ValueOf(full).Fields() {
+		if value.IsZero() {
+			t.Errorf("%s is not tested", field.Name)
+		}
+	}
+	for _, r := range []Receipt{{}, full} {
+		var want strings.Builder
+		enc := json.NewEncoder(&want)
+		enc.SetEscapeHTML(false)
+		if err := enc.Encode(r); err != nil {
+			t.Fatal(err)
+		}
+		if got := string(r.AppendJSON(nil)) + "\n"; got != want.String() {
+			t.Errorf("got %s, want %s", got, want.String())
+		}
 	}
 }

@@ -72,6 +72,18 @@ func NewBlock(f block.Final, signers block.Signers) *Block {
 	return b
 }
 
+// Raw returns the block without its signature. Call [Block.Recompute] first: it checks the limits.
+func (b *Block) Raw() *block.Block {
+	txs := make([]*block.Tx, len(b.Transactions))
+	for i := range txs {
+		txs[i] = b.Transactions[i].Raw()
+	}
+	return block.New(block.Header{
+		ChainID: b.ChainID, Height: b.Height, Parent: b.ParentHash, TimeMs: b.Time, ChainVersion: b.ChainVersion,
+		StateRoot: b.StateRoot, Proposer: b.Proposer, Term: b.Term, Genesis: b.Genesis,
+	}, txs)
+}
+
 // Recompute computes the block's hash from the content and returns it. It returns [ErrBlockHash] if that hash or a
 // transaction's hash differs from the stated one, and [ErrBadBlock] if the content cannot be a block. It does not check
 // the signature.

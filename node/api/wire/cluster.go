@@ -85,7 +85,7 @@ type NodeReport struct {
 	// Starting is true while the node does not vote because it has just started, and Stopping before it ends.
 	Starting bool `json:"starting,omitempty"`
 	Stopping bool `json:"stopping,omitempty"`
-	// Backfilling is true while the node fetches the blocks below a snapshot.
+	// Backfilling is true while the node fetches the blocks below a snapshot, or their events.
 	Backfilling bool `json:"backfilling,omitempty"`
 }
 

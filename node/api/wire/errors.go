@@ -16,9 +16,13 @@ const (
 	CodeWrongChain Code = "wrong_chain"
 	// CodeBadSignature (401): the transaction's signature is invalid.
 	CodeBadSignature Code = "bad_signature"
+	// CodeWrongOrigin (403): the origin of a web page is not in api.origins.
+	CodeWrongOrigin Code = "wrong_origin"
 	// CodeNotFound (404): the transaction, block or path does not exist, or not yet.
 	CodeNotFound Code = "not_found"
-	// CodeGone (410): the block is pruned.
+	// CodeNoIndex (404): the request needs an index, and this node neither has nor knows one.
+	CodeNoIndex Code = "no_index"
+	// CodeGone (410): the block is pruned, or the node does not have the state of that height.
 	CodeGone Code = "gone"
 	// CodeReceiptGone (410): the nonce is used, and no node has the receipts that show by which transaction. This one
 	// may have been executed: never sign its messages again with another nonce.
@@ -89,8 +93,16 @@ func (e *Error) ListBody() ErrorBody {
 	return body
 }
 
-// RetrySeconds returns RetryAfter, rounded up to seconds.
-func (e *Error) RetrySeconds() int { return int((e.RetryAfter + time.Second - 1) / time.Second) }
+// AtOnce is the RetryAfter that is sent as 0 seconds: the client waits only as long as it would by itself.
+const AtOnce = time.Nanosecond
+
+// RetrySeconds returns RetryAfter, rounded up to seconds, and 0 for [AtOnce].
+func (e *Error) RetrySeconds() int {
+	if e.RetryAfter == AtOnce {
+		return 0
+	}
+	return int((e.RetryAfter + time.Second - 1) / time.Second)
+}
 
 // ErrorBody is the body of an error answer.
 type ErrorBody struct {

@@ -92,78 +92,59 @@ type MemberEvent struct {
 
 // Type returns the type of e, or "" if no field is set.
 func (e Event) Type() EventType {
-	switch {
-	case e.Block != nil:
-		return EventBlock
-	case e.Leader != nil:
-		return EventLeader
-	case e.TxFailed != nil:
-		return EventTxFailed
-	case e.Member != nil:
-		return EventMember
-	case e.Upgrade != nil:
-		return EventUpgrade
-	case e.Cluster != nil:
-		return EventCluster
-	case e.App != nil:
-		return EventApp
-	default:
-		return ""
-	}
+	typ, _ := e.field()
+	return typ
 }
 
 // Data returns the field that is set, or nil. Its JSON is the data line of the stream.
 func (e Event) Data() any {
-	switch e.Type() {
-	case EventBlock:
-		return e.Block
-	case EventLeader:
-		return e.Leader
-	case EventTxFailed:
-		return e.TxFailed
-	case EventMember:
-		return e.Member
-	case EventUpgrade:
-		return e.Upgrade
-	case EventCluster:
-		return e.Cluster
-	case EventApp:
-		return e.App
+	_, data := e.field()
+	return data
+}
+
+func (e Event) field() (EventType, any) {
+	switch {
+	case e.Block != nil:
+		return EventBlock, e.Block
+	case e.Leader != nil:
+		return EventLeader, e.Leader
+	case e.TxFailed != nil:
+		return EventTxFailed, e.TxFailed
+	case e.Member != nil:
+		return EventMember, e.Member
+	case e.Upgrade != nil:
+		return EventUpgrade, e.Upgrade
+	case e.Cluster != nil:
+		return EventCluster, e.Cluster
+	case e.App != nil:
+		return EventApp, e.App
 	default:
-		return nil
+		return "", nil
 	}
 }
 
 // ParseEvent decodes an event from its type and its data line. It returns [ErrUnknownEvent] for an unknown type.
 func ParseEvent(typ EventType, data []byte) (Event, error) {
 	var e Event
-	var into any
 	switch typ {
 	case EventBlock:
 		e.Block = new(BlockEvent)
-		into = e.Block
 	case EventLeader:
 		e.Leader = new(LeaderEvent)
-		into = e.Leader
 	case EventTxFailed:
 		e.TxFailed = new(TxFailedEvent)
-		into = e.TxFailed
 	case EventMember:
 		e.Member = new(MemberEvent)
-		into = e.Member
 	case EventUpgrade:
 		e.Upgrade = new(UpgradeEvent)
-		into = e.Upgrade
 	case EventCluster:
 		e.Cluster = new(Cluster)
-		into = e.Cluster
 	case EventApp:
 		e.App = new(BlockEvents)
-		into = e.App
 	default:
 		return Event{}, fmt.Errorf("event %.32q: %w", typ, ErrUnknownEvent)
 	}
-	if err := json.Unmarshal(data, into); err != nil {
+	if err := json.Unmarshal(data, e.Data()); err != nil {
 		return Event{}, fmt.Errorf("event %s: %w", typ, err)
 	}
 	return e, nil

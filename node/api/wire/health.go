@@ -35,6 +35,9 @@ const (
 	ReasonClock        Reason = "clock"
 	ReasonChainTime    Reason = "chain_time"
 	ReasonApplication  Reason = "application"
+	ReasonIndex        Reason = "index"
+	ReasonIndexBehind  Reason = "index_behind"
+	ReasonWebhook      Reason = "webhook"
 	ReasonCertificate  Reason = "certificate"
 )
 

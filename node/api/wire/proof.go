@@ -38,6 +38,15 @@ func NewHeader(h *block.Header) Header {
 	}
 }
 
+// Raw returns the header as its block has it.
+func (h *Header) Raw() block.Header {
+	return block.Header{
+		ChainID: h.ChainID, Height: h.Height, Parent: h.ParentHash, TimeMs: h.Time, ChainVersion: h.ChainVersion,
+		StateRoot: h.StateRoot, Proposer: h.Proposer, Term: h.Term, TxRoot: h.TxRoot, TxCount: h.TxCount,
+		Genesis: h.Genesis,
+	}
+}
+
 // Hash returns the block's hash. It returns [ErrBadBlock] if a text exceeds [block.MaxStringBytes].
 func (h *Header) Hash() (block.Hash, error) {
 	for _, f := range []struct{ name, value string }{
@@ -47,11 +56,7 @@ func (h *Header) Hash() (block.Hash, error) {
 			return block.Hash{}, fmt.Errorf("block %d: %s of %d bytes: %w", h.Height, f.name, len(f.value), ErrBadBlock)
 		}
 	}
-	header := block.Header{
-		ChainID: h.ChainID, Height: h.Height, Parent: h.ParentHash, TimeMs: h.Time, ChainVersion: h.ChainVersion,
-		StateRoot: h.StateRoot, Proposer: h.Proposer, Term: h.Term, TxRoot: h.TxRoot, TxCount: h.TxCount,
-		Genesis: h.Genesis,
-	}
+	header := h.Raw()
 	return header.Hash(), nil
 }
 

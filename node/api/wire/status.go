@@ -51,6 +51,8 @@ type Status struct {
 	// Syncing is true while the node fetches missing blocks or a state. Sync has the progress of a state transfer.
 	Syncing bool        `json:"syncing"`
 	Sync    *SyncStatus `json:"sync,omitempty"`
+	// Index is true if the node answers the requests that need an index, by itself or through another node.
+	Index bool `json:"index,omitempty"`
 	// PID is the process id of the worker. SupervisorPID is the process id of its supervisor, or 0 without one.
 	PID           int `json:"pid"`
 	SupervisorPID int `json:"supervisor_pid"`

@@ -1,6 +1,11 @@
 package wire
 
-import "github.com/baton-ha/baton/blockstore/block"
+import (
+	"encoding/hex"
+	"strconv"
+
+	"github.com/baton-ha/baton/blockstore/block"
+)
 
 // MaxList is the largest number of transactions in one request.
 const MaxList = 512
@@ -54,13 +59,62 @@ type Receipt struct {
 	Index  uint32       `json:"index"`
 	// BlockHash is the hash of that block.
 	BlockHash block.Hash `json:"block_hash"`
-	// Events has what the application emitted for the transaction.
+	// Events has the events of the transaction: the changes of balances, and what the application emitted.
 	Events TxEvents `json:"events,omitempty"`
+}
+
+// AppendJSON appends what encoding/json makes of the receipt without HTML escapes, in a tenth of the time.
+func (r *Receipt) AppendJSON(buf []byte) []byte {
+	buf = hex.AppendEncode(append(buf, `{"hash":"`...), r.Hash[:])
+	buf = strconv.AppendUint(append(buf, `","height":`...), uint64(r.Height), 10)
+	buf = strconv.AppendUint(append(buf, `,"index":`...), uint64(r.Index), 10)
+	buf = append(hex.AppendEncode(append(buf, `,"block_hash":"`...), r.BlockHash[:]), '"')
+	if r.Events != "" {
+		buf = append(append(buf, `,"events":`...), r.Events...)
+	}
+	return append(buf, '}')
 }
 
 // Accepted is the body of a 202 answer to ?wait=accepted. It promises nothing durable.
 type Accepted struct {
 	Hash block.Hash `json:"hash"`
+}
+
+// DryRun is the answer to POST /v1/transactions?dry_run=1: what the transaction would do as the only one of the next
+// block. Nothing was executed for good, and other transactions may come first.
+type DryRun struct {
+	// DryRun is always true. A receipt does not have the field.
+	DryRun bool `json:"dry_run"`
+	// Hash is the hash of the transaction, signed or not.
+	Hash block.Hash `json:"hash"`
+	// Height is the height of the next block.
+	Height block.Height `json:"height"`
+	// Events has the events that the receipt would have.
+	Events TxEvents `json:"events"`
+	// Balances has the balances that would change, ordered by account and asset.
+	Balances []BalanceChange `json:"balances"`
+}
+
+// BalanceChange is one balance before and after a transaction. Amounts are decimal.
+type BalanceChange struct {
+	Account block.Key `json:"account"`
+	Asset   string    `json:"asset"`
+	Before  string    `json:"before"`
+	After   string    `json:"after"`
+}
+
+// Replay is the answer to GET /v1/transactions/{hash}/replay: all that is needed to execute a final transaction again.
+// The hash of the block covers everything but the effects.
+type Replay struct {
+	// Block is the block of the transaction, and Index the position there.
+	Block *Block `json:"block"`
+	Index uint32 `json:"index"`
+	// Parent is the header of the block before. It has the root of the state on which Block is executed.
+	Parent Header `json:"parent"`
+	// Nodes are the nodes of that state which the block reads, up to the end of the transaction.
+	Nodes []Hex `json:"nodes"`
+	// Effects describes the writes and events of the transaction on the node that answers.
+	Effects []string `json:"effects"`
 }
 
 // Account is the state of one account. An account that does not exist has nonce 0 and no balances.
@@ -79,4 +133,15 @@ type Account struct {
 	Height block.Height `json:"height"`
 	// Proof proves the state entry of the account. It is set if it was requested.
 	Proof *StateProof `json:"proof,omitempty"`
+}
+
+// HeaderHeight is the header of an answer of GET /v1/app/PATH with the height of the state that was read.
+const HeaderHeight = "Baton-Height"
+
+// ReadAt selects the state for a query. The zero value is a linearizable read.
+type ReadAt struct {
+	// Local selects the newest state of this node.
+	Local bool
+	// Height, if not nil, selects the state after this block. A node has only the newest states.
+	Height *block.Height
 }

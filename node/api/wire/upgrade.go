@@ -8,6 +8,18 @@ type Upgrade struct {
 	ChainVersion string           `json:"chain_version"`
 	Versions     []VersionRange   `json:"versions"`
 	Proposal     *UpgradeProposal `json:"proposal"` // null if there is none
+	// Migration is absent unless the present version is changing the state over many blocks.
+	Migration *Migration `json:"migration,omitempty"`
+}
+
+// Migration is the progress of a change of the application's state.
+type Migration struct {
+	// Names has the running migration, and then those that wait for it.
+	Names []string `json:"names"`
+	// Entries is the number of entries that the running one has changed.
+	Entries uint64 `json:"entries"`
+	// Problem is the reason why its last step was postponed.
+	Problem string `json:"problem,omitempty"`
 }
 
 // VersionRange is a range of blocks that one code version has executed. To is 0 for the current version.
@@ -106,6 +118,26 @@ type Rehearsal struct {
 	NewMicros     int64 `json:"new_us"`
 	// Deterministic is set if a second run gave the same state.
 	Deterministic bool `json:"deterministic"`
+	// SwitchMicros is the time that Migrate takes on the newest state. No transaction commits meanwhile.
+	SwitchMicros int64 `json:"switch_us"`
+	// Migration is absent unless the version changes the state over many blocks.
+	Migration *MigrationEstimate `json:"migration,omitempty"`
+	// Stranded is the number of scheduled messages that the version cannot decode. FirstStranded describes one.
+	Stranded      int    `json:"stranded"`
+	FirstStranded string `json:"first_stranded,omitempty"`
+}
+
+// MigrationEstimate is the work of a version's migrations on the newest state.
+type MigrationEstimate struct {
+	Names []string `json:"names"`
+	// Entries is the number of entries to change. The rehearsal has changed Tried of them.
+	Entries int `json:"entries"`
+	Tried   int `json:"tried"`
+	// Blocks is the number of steps, each in a block of its own. StepMicros is the mean time of one on this node.
+	Blocks     int   `json:"blocks"`
+	StepMicros int64 `json:"step_us"`
+	// Millis is the estimated time from the switch to the last step. It lacks the time of disks and of clients.
+	Millis int64 `json:"ms"`
 }
 
 // RehearsalRejection is a transaction of the chain that a version rejects.

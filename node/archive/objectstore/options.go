@@ -1,6 +1,7 @@
 package objectstore
 
 import (
+	"cmp"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -49,12 +50,7 @@ func (o *Options) host() (string, bool, error) {
 	return u.Host, u.Scheme == "https", nil
 }
 
-func (o *Options) region() string {
-	if o.Region == "" {
-		return defaultRegion
-	}
-	return o.Region
-}
+func (o *Options) region() string { return cmp.Or(o.Region, defaultRegion) }
 
 // ParseEndpoint parses an endpoint: an https or http URL without a path, or a host with or without a port.
 func ParseEndpoint(text string) (*url.URL, error) {

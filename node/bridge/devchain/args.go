@@ -8,50 +8,28 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// args reads the arguments of a call. After a malformed one, failed is set, and that argument is zero.
+// args reads the arguments of a call.
 type args struct {
-	selector, data []byte
-	failed         bool
+	contract.Words
+	selector []byte
 }
 
 func decodeCall(data []byte) args {
 	if len(data) < 4 {
 		return args{}
 	}
-	return args{selector: data[:4], data: data[4:]}
+	return args{contract.Words{Data: data[4:]}, data[:4]}
 }
 
 func (a *args) is(signature string) bool {
 	return bytes.Equal(a.selector, contract.Selector(signature))
 }
 
-func (a *args) word(i int) (w [32]byte) {
-	if i < 0 || len(a.data)/32 <= i {
-		a.failed = true
-		return w
-	}
-	return [32]byte(a.data[32*i:])
-}
-
-func (a *args) uint(i int) uint64 {
-	v, ok := contract.ParseUint(a.word(i))
-	a.failed = a.failed || !ok
-	return v
-}
-
-func (a *args) amount(i int) chain.Amount { return chain.AmountFromBytes32(a.word(i)) }
-
-func (a *args) address(i int) ethsig.Address {
-	v, ok := contract.ParseAddress(a.word(i))
-	a.failed = a.failed || !ok
-	return v
-}
-
 // small reads a number that counts words or bytes of the data, and offset one that leads to a word.
 func (a *args) small(i int) int {
-	v := a.uint(i)
-	if v > uint64(len(a.data)) {
-		a.failed = true
+	v := a.Uint(i)
+	if v > uint64(len(a.Data)) {
+		a.Failed = true
 		return 0
 	}
 	return int(v)
@@ -59,18 +37,18 @@ func (a *args) small(i int) int {
 
 func (a *args) offset(i int) int {
 	v := a.small(i)
-	a.failed = a.failed || v%32 != 0
+	a.Failed = a.Failed || v%32 != 0
 	return v / 32
 }
 
 func (a *args) bytes(i int) []byte {
 	at := a.offset(i)
 	length := a.small(at)
-	if a.failed || 32*(at+1)+length > len(a.data) {
-		a.failed = true
+	if a.Failed || 32*(at+1)+length > len(a.Data) {
+		a.Failed = true
 		return nil
 	}
-	return a.data[32*(at+1):][:length]
+	return a.Data[32*(at+1):][:length]
 }
 
 // sets reads the struct that begins at word i.
@@ -78,16 +56,22 @@ func (a *args) sets(i int) chain.BridgeSets {
 	list := func(field int) (members []ethsig.Address) {
 		at := i + a.offset(i+field)
 		for n := range a.small(at) {
-			if a.failed {
+			if a.Failed {
 				return nil
 			}
-			members = append(members, a.address(at+1+n))
+			members = append(members, a.Address(at+1+n))
 		}
 		return members
 	}
+	var limits []chain.Amount
+	at := i + a.offset(i+8)
+	for n := range a.small(at) {
+		limits = append(limits, a.Amount(at+1+n))
+	}
 	return chain.BridgeSets{
-		Processor: a.address(i), ListenerQuorum: int(uint16(a.uint(i + 1))), ApproverQuorum: int(uint16(a.uint(i + 2))),
-		PayGas:    uint32(a.uint(i + 3)),
-		Listeners: list(4), Approvers: list(5), Tokens: list(6),
+		Processor: a.Address(i), ListenerQuorum: int(uint16(a.Uint(i + 1))), ApproverQuorum: int(uint16(a.Uint(i + 2))),
+		PayGas:    uint32(a.Uint(i + 3)),
+		Delay:     uint32(a.Uint(i + 4)),
+		Listeners: list(5), Approvers: list(6), Tokens: list(7), Limits: limits,
 	}
 }

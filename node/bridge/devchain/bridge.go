@@ -31,6 +31,10 @@ type bridge struct {
 	history   [32]byte
 	paid      map[uint64]bool
 	checked   map[signed]ethsig.Address // signatures that an estimate has checked need not delay a block
+	guardState
+
+	predecessor, successor ethsig.Address
+	previous               *bridge // the predecessor, after it has moved here
 }
 
 type signed struct {
@@ -39,16 +43,18 @@ type signed struct {
 }
 
 func deploy(address ethsig.Address, data []byte) (*bridge, func() ethwire.Log, error) {
-	chainHash, encoded, ok := contract.DecodeDeploy(data)
+	encoded, ok := contract.DecodeDeploy(data)
 	if !ok {
 		return nil, nil, errRefused
 	}
-	a := args{data: encoded}
+	a := args{Words: contract.Words{Data: encoded}}
 	b := &bridge{
-		address: address, chainHash: chainHash, paid: make(map[uint64]bool),
-		checked: make(map[signed]ethsig.Address),
+		version: a.Uint(1), predecessor: a.Address(2),
+		address: address, chainHash: a.Word(0), paid: make(map[uint64]bool),
+		checked:    make(map[signed]ethsig.Address),
+		guardState: guardState{quotas: make(map[ethsig.Address]quota), waits: make(map[[32]byte]wait)},
 	}
-	apply, err := b.configureTo(a.sets(0), a.failed)
+	apply, err := b.configureTo(a.sets(a.offset(3)), a.Failed)
 	return b, apply, err
 }
 
@@ -57,24 +63,34 @@ func (b *bridge) call(l *ledger, sender ethsig.Address, value chain.Amount, data
 	var apply func() ethwire.Log
 	var err error
 	switch {
+	case b.closed():
+		return nil, refusal("Closed")
 	case a.is("deposit(bytes32,address,uint256)"):
-		apply, err = b.deposit(l, sender, value, chain.PublicKey(a.word(0)), a.address(1), a.amount(2))
+		apply, err = b.deposit(l, sender, value, chain.PublicKey(a.Word(0)), a.Address(1), a.Amount(2))
 	case !value.IsZero():
 		return nil, errRefused
 	case a.is("withdraw(uint64,address,address,uint256,bytes)"):
-		apply, err = b.withdraw(l, a.uint(0), a.address(1), a.address(2), a.amount(3), a.bytes(4))
-	case a.is("configure((address,uint16,uint16,uint32,address[],address[],address[]),bytes)"):
-		apply, err = b.configure(a.sets(a.offset(0)), a.bytes(1), a.failed)
+		apply, err = b.withdraw(l, sender,
+			&chain.Withdrawal{ID: a.Uint(0), Token: a.Address(1), To: a.Address(2), Amount: a.Amount(3)}, a.bytes(4))
+	case a.is("configure((address,uint16,uint16,uint32,uint32,address[],address[],address[],uint256[]),bytes)"):
+		apply, err = b.configure(l, a.sets(a.offset(0)), a.bytes(1), a.Failed)
+	case a.is(contract.MoveSignature):
+		apply, err = b.move(l, a.sets(a.offset(0)), a.Address(1), a.bytes(2))
+	case a.is("guard(uint8,bytes)") && a.Uint(0) < 256:
+		apply, err = b.guard(l.now, chain.GuardAction(a.Uint(0)), a.bytes(1))
 	default:
 		return nil, errRefused
 	}
-	if a.failed {
+	if a.Failed {
 		return nil, errRefused
 	}
 	if err != nil {
 		return nil, err
 	}
-	return func() { l.logs = append(l.logs, apply()) }, nil
+	return func() {
+		log := apply() // a move adds the log of the successor first
+		l.logs = append(l.logs, log)
+	}, nil
 }
 
 func (b *bridge) deposit(l *ledger, sender ethsig.Address, value chain.Amount, account chain.PublicKey,
@@ -87,6 +103,8 @@ func (b *bridge) deposit(l *ledger, sender ethsig.Address, value chain.Amount, a
 	allowed := l.allowed[allowance{sender, b.address}]
 	rest, isAllowed := allowed.Sub(amount)
 	switch {
+	case l.now < b.pausedUntil:
+		return nil, refusal("Paused")
 	case account == (chain.PublicKey{}):
 		return nil, refusal("BadAccount")
 	case b.roles[asset] != token:
@@ -115,13 +133,17 @@ func (b *bridge) deposit(l *ledger, sender ethsig.Address, value chain.Amount, a
 	}, nil
 }
 
-func (b *bridge) withdraw(l *ledger, id uint64, asset, to ethsig.Address, amount chain.Amount,
+func (b *bridge) withdraw(l *ledger, sender ethsig.Address, w *chain.Withdrawal,
 	signatures []byte,
 ) (func() ethwire.Log, error) {
-	if b.paid[id] {
+	if b.isPaid(w.ID) {
 		return nil, refusal("AlreadyDone")
 	}
-	by, ok := b.signers(b.domain().Withdraw(id, asset, to, amount), signatures)
+	if l.now < b.pausedUntil {
+		return nil, refusal("Paused")
+	}
+	digest := b.domain().Withdraw(w.ID, w.Token, w.To, w.Amount)
+	by, ok := b.signers(digest, signatures)
 	if !ok || len(by) != 1+b.sets.ApproverQuorum || by[0] != b.sets.Processor || !ascending(by[1:]) {
 		return nil, refusal("BadSignatures")
 	}
@@ -130,45 +152,55 @@ func (b *bridge) withdraw(l *ledger, id uint64, asset, to ethsig.Address, amount
 			return nil, refusal("BadSignatures")
 		}
 	}
-	pay, err := l.transfer(asset, b.address, to, amount)
-	paid := err == nil && to != b.address && (asset.IsZero() || asset == Token)
+	waited, held := b.waits[digest]
+	after, fits := b.spend(l.now, w.Token, w.Amount)
+	stopped := held && waited.stops != b.stops
+	switch {
+	case !held && !fits:
+		return func() ethwire.Log {
+			b.holds++
+			b.heldUntil = b.beginWait(l, digest)
+			held := contract.Held{Withdrawal: w.ID, Token: w.Token, To: w.To, Amount: w.Amount, Until: b.heldUntil}
+			return held.Log(b.address)
+		}, nil
+	case held && !stopped && l.now < waited.until:
+		return nil, refusal("TooEarly")
+	}
+	pay, err := l.transfer(w.Token, b.address, w.To, w.Amount)
+	paid := !stopped && err == nil && w.To != b.address &&
+		(w.Token.IsZero() || w.Token == Token && !w.Amount.IsZero())
 	return func() ethwire.Log {
-		b.paid[id] = true
+		b.paid[w.ID] = true
 		if paid {
 			pay()
 		}
-		return b.record(chain.BridgeEvent{Kind: chain.EventDone, Withdrawal: id, Paid: paid})
+		if held && !stopped {
+			if b.holds--; b.holds == 0 {
+				b.heldUntil = 0
+			}
+		}
+		if paid && !held {
+			b.quotas[w.Token] = after
+		}
+		return b.record(chain.BridgeEvent{Kind: chain.EventDone, Withdrawal: w.ID, Paid: paid, Payer: sender})
 	}, nil
 }
 
-func (b *bridge) configure(next chain.BridgeSets, signatures []byte, failed bool) (func() ethwire.Log, error) {
+func (b *bridge) configure(l *ledger, next chain.BridgeSets, signatures []byte,
+	failed bool,
+) (func() ethwire.Log, error) {
 	if failed {
 		return nil, errRefused
 	}
-	by, ok := b.signers(b.domain().Configure(b.version+1, next.Hash()), signatures)
-	if !ok || !ascending(by) {
+	hash := next.Hash()
+	digest := b.domain().Configure(b.version+1, hash)
+	if len(b.groups(digest, signatures)) < 2 {
 		return nil, refusal("BadSignatures")
 	}
-	count := make(map[role]int)
-	groups := 0
-	for _, a := range by {
-		switch r := b.roles[a]; {
-		case a == b.sets.Processor:
-			groups++
-		case r == listener || r == approver:
-			count[r]++
-		default:
-			return nil, refusal("BadSignatures")
+	if hash != b.setsHash {
+		if announce, err := b.announce(l, digest, hash, ethsig.Address{}); announce != nil || err != nil {
+			return announce, err
 		}
-	}
-	if count[listener] >= b.sets.ListenerQuorum {
-		groups++
-	}
-	if count[approver] >= b.sets.ApproverQuorum {
-		groups++
-	}
-	if groups < 2 {
-		return nil, refusal("BadSignatures")
 	}
 	return b.configureTo(next, false)
 }
@@ -176,7 +208,7 @@ func (b *bridge) configure(next chain.BridgeSets, signatures []byte, failed bool
 func (b *bridge) configureTo(s chain.BridgeSets, failed bool) (func() ethwire.Log, error) {
 	if failed || s.Processor.IsZero() || s.PayGas == 0 || s.ListenerQuorum == 0 ||
 		s.ListenerQuorum > len(s.Listeners) ||
-		s.ApproverQuorum == 0 || s.ApproverQuorum > len(s.Approvers) {
+		s.ApproverQuorum == 0 || s.ApproverQuorum > len(s.Approvers) || len(s.Limits) != len(s.Tokens) {
 		return nil, refusal("BadSets")
 	}
 	roles := make(map[ethsig.Address]role)
@@ -196,6 +228,7 @@ func (b *bridge) configureTo(s chain.BridgeSets, failed bool) (func() ethwire.Lo
 		b.sets = s
 		b.setsHash = s.Hash()
 		b.roles = roles
+		b.keysAt = 0
 		return b.record(chain.BridgeEvent{Kind: chain.EventConfigured, Version: b.version, Sets: b.setsHash})
 	}, nil
 }
@@ -240,19 +273,30 @@ func ascending(list []ethsig.Address) bool {
 	return true
 }
 
-func (b *bridge) view(data []byte) ([]byte, error) {
+func (b *bridge) view(now uint64, data []byte) ([]byte, error) {
 	a := decodeCall(data)
 	switch {
 	case a.is("events()"):
 		return contract.Uint(b.events), nil
 	case a.is("version()"):
 		return contract.Uint(b.version), nil
+	case a.is("guardState()"):
+		return slices.Concat(contract.Uint(now), contract.Uint(b.pausedUntil), contract.Uint(b.heldUntil),
+			contract.Uint(b.keysAt), contract.Uint(b.pauses), contract.Uint(b.stops)), nil
+	case a.is("waitingSince()"):
+		return contract.Uint(b.waitingSince), nil
+	case a.is("chain()"):
+		return b.chainHash[:], nil
+	case a.is("predecessor()"):
+		return contract.Address(b.predecessor), nil
+	case a.is("successor()"):
+		return contract.Address(b.successor), nil
 	case a.is("history()"):
 		return b.history[:], nil
 	case a.is("sets()"):
 		return b.setsHash[:], nil
 	case a.is("paid(uint256)"):
-		bits, first := new(big.Int), a.uint(0)*256
+		bits, first := new(big.Int), a.Uint(0)*256
 		for i := range 256 {
 			if b.paid[first+uint64(i)] {
 				bits.SetBit(bits, i, 1)

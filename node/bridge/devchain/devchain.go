@@ -67,15 +67,17 @@ type Chain struct {
 	file   *os.File
 
 	mu     sync.Mutex
-	number uint64  // of the newest block
-	blocks []block // those with transactions
+	number uint64        // of the newest block
+	now    uint64        // time of the newest block, in Unix seconds
+	ahead  time.Duration // of the machine's clock
+	blocks []block       // those with transactions
 	ledger *ledger
 	pool   []*signedTx // in the order of arrival
 }
 
 type block struct {
-	number uint64
-	txs    []*signedTx
+	number, time uint64
+	txs          []*signedTx
 }
 
 type signedTx struct {
@@ -130,7 +132,27 @@ func (c *Chain) Run(ctx context.Context) error {
 func (c *Chain) Mine() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	b := block{number: c.number + 1}
+	return c.mine(uint64(time.Now().Add(c.ahead).Unix()))
+}
+
+// MineAt is [Chain.Mine] for a block of this Unix time, or of the time of the block before if that is later.
+func (c *Chain) MineAt(seconds uint64) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mine(seconds)
+}
+
+// Skip puts the clock of later blocks forward.
+func (c *Chain) Skip(d time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.ahead += d
+}
+
+func (c *Chain) mine(seconds uint64) error {
+	c.now = max(c.now, seconds)
+	c.ledger.now = c.now
+	b := block{number: c.number + 1, time: c.now}
 	for included := true; included; {
 		included = false
 		c.pool = slices.DeleteFunc(c.pool, func(t *signedTx) bool {
@@ -168,12 +190,14 @@ func (c *Chain) Reorg(depth uint64, forget bool) error {
 	}
 	c.blocks = slices.Clone(c.blocks[:at])
 	c.ledger = replay(c.blocks)
+	c.ledger.now = c.now
 	return c.write(block{number: first})
 }
 
 func replay(blocks []block) *ledger {
 	l := newLedger()
 	for _, b := range blocks {
+		l.now = b.time
 		for _, t := range b.txs {
 			l.execute(t, b.number)
 		}

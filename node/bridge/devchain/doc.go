@@ -3,8 +3,7 @@
 // test in scripts/evmtest compares them with the compiled contract.
 //
 //	c, err := devchain.New(devchain.Config{})
-//	go http.Serve(listener, c)
-//	c.Run(ctx)                                  // or c.Mine() for each block
+//	go c.Serve(ctx, listener)                   // or http.Serve(listener, c), and c.Mine() for each block
 //	client, err := evm.New(evm.Config{URLs: …, ChainID: devchain.ChainID, Key: devchain.Key(0), …})
 //
 // Gas is free. The private keys are public, so a devchain must never hold anything of value.

@@ -16,6 +16,7 @@ import (
 // line is a line of the file. It replaces all blocks from its number on.
 type line struct {
 	Number uint64         `json:"number"`
+	Time   uint64         `json:"time,omitempty"`
 	Txs    []ethwire.Data `json:"txs,omitempty"`
 }
 
@@ -67,7 +68,8 @@ func (c *Chain) load(text []byte) error {
 	}
 	c.blocks = slices.DeleteFunc(c.blocks, func(b block) bool { return b.number >= l.Number })
 	c.number = max(c.number, l.Number)
-	b := block{number: l.Number}
+	c.now = max(c.now, l.Time)
+	b := block{number: l.Number, time: l.Time}
 	for _, raw := range l.Txs {
 		tx, sender, err := ethwire.DecodeTx(raw)
 		if err != nil {
@@ -85,7 +87,7 @@ func (c *Chain) write(b block) error {
 	if c.file == nil {
 		return nil
 	}
-	l := line{Number: b.number}
+	l := line{Number: b.number, Time: b.time}
 	for _, t := range b.txs {
 		l.Txs = append(l.Txs, t.raw)
 	}

@@ -23,6 +23,8 @@ func (r refusal) Error() string { return "execution reverted: " + string(r) }
 
 // ledger is the state after a block.
 type ledger struct {
+	now      uint64 // time of the block, in Unix seconds
+	number   uint64 // of the newest block with a transaction
 	nonces   map[ethsig.Address]uint64
 	balances map[holding]chain.Amount
 	allowed  map[allowance]chain.Amount // of the token
@@ -41,6 +43,7 @@ type receipt struct {
 	TransactionHash ethwire.Hash     `json:"transactionHash"`
 	BlockNumber     ethwire.Quantity `json:"blockNumber"`
 	ContractAddress *ethsig.Address  `json:"contractAddress"`
+	Logs            []ethwire.Log    `json:"logs"`
 }
 
 func newLedger() *ledger {
@@ -60,7 +63,8 @@ func newLedger() *ledger {
 
 // execute adds the receipt of a transaction. A refused one only uses its nonce.
 func (l *ledger) execute(t *signedTx, number uint64) {
-	r := receipt{TransactionHash: t.hash, BlockNumber: ethwire.Quantity(number)}
+	r := receipt{TransactionHash: t.hash, BlockNumber: ethwire.Quantity(number), Logs: []ethwire.Log{}}
+	l.number = number
 	nonce := l.nonces[t.sender]
 	l.nonces[t.sender]++
 	if apply, err := l.call(t.sender, nonce, t.To, t.Value, t.Data); err == nil {
@@ -68,7 +72,9 @@ func (l *ledger) execute(t *signedTx, number uint64) {
 		r.Status, r.ContractAddress = 1, apply()
 		for i := range l.logs[before:] {
 			l.logs[before+i].BlockNumber = r.BlockNumber
+			l.logs[before+i].TransactionHash = t.hash
 		}
+		r.Logs = append(r.Logs, l.logs[before:]...)
 	}
 	l.receipts[t.hash] = r
 }
@@ -132,8 +138,8 @@ func (l *ledger) transfer(token, from, to ethsig.Address, amount chain.Amount) (
 // callToken executes approve and transfer of the token.
 func (l *ledger) callToken(sender ethsig.Address, data []byte) (func(), error) {
 	a := decodeCall(data)
-	other, amount := a.address(0), a.amount(1)
-	if a.failed {
+	other, amount := a.Address(0), a.Amount(1)
+	if a.Failed {
 		return nil, errRefused
 	}
 	switch {
@@ -148,10 +154,10 @@ func (l *ledger) callToken(sender ethsig.Address, data []byte) (func(), error) {
 // view answers a call that changes nothing.
 func (l *ledger) view(to ethsig.Address, data []byte) ([]byte, error) {
 	if b := l.bridges[to]; b != nil {
-		return b.view(data)
+		return b.view(l.now, data)
 	}
-	if a := decodeCall(data); to == Token && a.is("balanceOf(address)") && !a.failed {
-		return contract.Amount(l.balances[holding{Token, a.address(0)}]), nil
+	if a := decodeCall(data); to == Token && a.is("balanceOf(address)") && !a.Failed {
+		return contract.Amount(l.balances[holding{Token, a.Address(0)}]), nil
 	}
 	return nil, errRefused
 }

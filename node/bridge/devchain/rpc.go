@@ -2,13 +2,16 @@ package devchain
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"math/big"
+	"net"
 	"net/http"
 	"strconv"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/bridge/evm/contract"
@@ -32,6 +35,18 @@ type callParams struct {
 	To    *ethsig.Address `json:"to"`
 	Value string          `json:"value"`
 	Data  ethwire.Data    `json:"data"`
+}
+
+// Serve answers requests on l during [Chain.Run], and closes l. It returns early if l fails.
+func (c *Chain) Serve(ctx context.Context, l net.Listener) error {
+	ctx, end := context.WithCancel(ctx)
+	defer end()
+	server := &http.Server{Handler: c, ReadHeaderTimeout: time.Minute}
+	go func() {
+		_ = server.Serve(l) // it ends with Close, or when l fails
+		end()
+	}()
+	return errors.Join(c.Run(ctx), server.Close())
 }
 
 // ServeHTTP answers JSON-RPC requests. POST /reorg?depth=N calls [Chain.Reorg], with &forget=true to forget the
@@ -90,7 +105,9 @@ func (c *Chain) serve(q *request) (any, error) {
 	switch q.Method {
 	case "eth_chainId":
 		return ethwire.Quantity(ChainID), nil
-	case "eth_maxPriorityFeePerGas":
+	case "eth_blockNumber":
+		return ethwire.Quantity(c.number), nil
+	case "eth_maxPriorityFeePerGas", "eth_gasPrice":
 		return ethwire.Quantity(price), nil
 	case "eth_getBlockByNumber":
 		number, err := c.numberOf(q, 0)
@@ -111,8 +128,8 @@ func (c *Chain) serve(q *request) (any, error) {
 		var owner ethsig.Address
 		param(0, &owner)
 		number, err := c.numberOf(q, 1)
-		wei := c.after(number).balances[holding{owner: owner}].Bytes32()
-		return "0x" + new(big.Int).SetBytes(wei[:]).Text(16), errors.Join(problem, err)
+		wei := c.after(number).balances[holding{owner: owner}]
+		return "0x" + wei.Big().Text(16), errors.Join(problem, err)
 	case "eth_getCode":
 		var address ethsig.Address
 		param(0, &address)
@@ -149,10 +166,26 @@ func (c *Chain) serve(q *request) (any, error) {
 			return r, problem
 		}
 		return nil, problem
+	case "eth_getTransactionByHash":
+		var hash ethwire.Hash
+		param(0, &hash)
+		return c.transaction(hash), problem
 	case "eth_getLogs":
 		return c.logs(q)
 	}
 	return nil, fmt.Errorf("the method %s does not exist", q.Method)
+}
+
+// transaction returns the data of a transaction in a block, or nil.
+func (c *Chain) transaction(hash ethwire.Hash) any {
+	for _, b := range c.blocks {
+		for _, t := range b.txs {
+			if t.hash == hash {
+				return map[string]any{"hash": hash, "input": ethwire.Data(t.Data)}
+			}
+		}
+	}
+	return nil
 }
 
 func (c *Chain) logs(q *request) (any, error) {

@@ -1,6 +1,7 @@
 package evm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"net/url"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
@@ -88,11 +90,11 @@ type Client struct {
 	http      *http.Client
 	providers []*provider
 	outbox    outbox
+	first     atomic.Int64  // index of the provider that is used first
+	calls     atomic.Uint64 // numbers the calls of execute
 
 	mu    sync.Mutex
-	first int    // index of the provider that is used first
-	quiet quiet  // where the search for events begins
-	calls uint64 // numbers the calls of execute
+	quiet quiet // where the search for events begins
 }
 
 // New returns a client. It sends no request.
@@ -100,15 +102,9 @@ func New(config Config) (*Client, error) {
 	if err := config.Validate(); err != nil {
 		return nil, err
 	}
-	if config.MaxFeeGwei == 0 {
-		config.MaxFeeGwei = 200
-	}
-	if config.Patience == 0 {
-		config.Patience = time.Minute
-	}
-	if config.Timeout == 0 {
-		config.Timeout = 10 * time.Second
-	}
+	config.MaxFeeGwei = cmp.Or(config.MaxFeeGwei, 200)
+	config.Patience = cmp.Or(config.Patience, time.Minute)
+	config.Timeout = cmp.Or(config.Timeout, 10*time.Second)
 	c := &Client{config: config}
 	c.finality, _ = parseFinality(config.Finality)
 	transport := http.DefaultTransport.(*http.Transport).Clone()
@@ -133,9 +129,7 @@ func (c *Client) Close() { c.http.CloseIdleConnections() }
 // provider. If the contract refuses a call, try returns that, and the next operation begins with another provider: this
 // one may be wrong.
 func (c *Client) try(ctx context.Context, operation func(*provider) error) error {
-	c.mu.Lock()
-	first := c.first
-	c.mu.Unlock()
+	first := int(c.first.Load())
 	var problems []error
 	for i := range c.providers {
 		n := (first + i) % len(c.providers)
@@ -144,33 +138,25 @@ func (c *Client) try(ctx context.Context, operation func(*provider) error) error
 		if err == nil {
 			err = operation(p)
 		}
-		var refused *RefusedError
-		if isRefused := errors.As(err, &refused); err == nil || isRefused {
-			c.mu.Lock()
-			c.first = n
-			c.mu.Unlock()
-			if isRefused {
-				c.useNext()
-			}
+		if err == nil {
+			c.use(n)
+			return nil
+		}
+		if _, refused := errors.AsType[*RefusedError](err); refused {
+			c.use(n + 1)
 			return err
 		}
 		problems = append(problems, fmt.Errorf("provider %d: %w", n+1, err))
 		if ctx.Err() != nil { // this provider may have used all the time, so the next operation begins with another one
-			c.mu.Lock()
-			c.first = (n + 1) % len(c.providers)
-			c.mu.Unlock()
+			c.use(n + 1)
 			break
 		}
 	}
 	return errors.Join(problems...)
 }
 
-// useNext lets the next operation begin with another provider.
-func (c *Client) useNext() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.first = (c.first + 1) % len(c.providers)
-}
+// use lets the next operation begin with provider n. After the last one comes the first.
+func (c *Client) use(n int) { c.first.Store(int64(n % len(c.providers))) }
 
 // head returns the number of the block with this tag.
 func (p *provider) head(ctx context.Context, tag string) (uint64, error) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/bridge/evm/contract"
@@ -14,6 +15,8 @@ import (
 var (
 	// ErrNotFinal is returned by [Client.History] when the block is not final yet for this provider.
 	ErrNotFinal = errors.New("the external block is not final yet")
+	// ErrNotSeen is an [ErrNotFinal] for an event that the provider's newest block does not count either.
+	ErrNotSeen = fmt.Errorf("%w, and the provider has not seen the event", ErrNotFinal)
 	// ErrNoEvent is returned when the block of a known event does not have it. Then the external chain has replaced
 	// final blocks, or the baton chain has executed an invented event, or the provider is wrong.
 	ErrNoEvent = errors.New("the external chain does not have the event")
@@ -25,6 +28,7 @@ var errMissing = errors.New("the provider does not return event")
 const (
 	firstSpan = 2000 // blocks in the first request for logs
 	maxSpan   = 100_000
+	maxLag    = 10_000 // blocks by which a provider may be behind the final block of others
 )
 
 // quiet remembers that there is no event after this one up to a final block. It only saves work: if the block is wrong,
@@ -89,15 +93,8 @@ func (c *Client) search(ctx context.Context, p *provider, s sequence, from, fina
 	limit int,
 ) ([]chain.BridgeEvent, error) {
 	after := s.last
-	for from <= final && len(s.events) < limit {
-		logs, next, err := p.logs(ctx, c.config.Contract, from, final)
-		if err != nil {
-			return nil, err
-		}
-		if err := s.add(logs); err != nil {
-			return nil, err
-		}
-		from = next
+	if err := s.read(ctx, p, c.config.Contract, from, final, limit); err != nil {
+		return nil, err
 	}
 	if len(s.events) > 0 {
 		return s.events[:min(limit, len(s.events))], nil
@@ -108,15 +105,8 @@ func (c *Client) search(ctx context.Context, p *provider, s sequence, from, fina
 	if err != nil {
 		return nil, err
 	}
-	for from <= head && len(s.events) == 0 {
-		logs, next, err := p.logs(ctx, c.config.Contract, from, head)
-		if err != nil {
-			return nil, err
-		}
-		if err := s.add(logs); err != nil {
-			return nil, err
-		}
-		from = next
+	if err := s.read(ctx, p, c.config.Contract, max(from, final+1), head, 1); err != nil {
+		return nil, err
 	}
 	if len(s.events) == 0 {
 		c.setQuiet(after, 0)
@@ -130,6 +120,21 @@ type sequence struct {
 	last    uint64   // id of the newest event
 	history [32]byte // after it
 	events  []chain.BridgeEvent
+}
+
+// read adds the events in the blocks from..to. It ends early when the sequence has enough of them.
+func (s *sequence) read(ctx context.Context, p *provider, address ethsig.Address, from, to uint64, enough int) error {
+	for from <= to && len(s.events) < enough {
+		logs, next, err := p.logs(ctx, address, from, to)
+		if err != nil {
+			return err
+		}
+		if err := s.add(logs); err != nil {
+			return err
+		}
+		from = next
+	}
+	return nil
 }
 
 func (s *sequence) add(logs []ethwire.Log) error {
@@ -168,8 +173,10 @@ func (c *Client) History(ctx context.Context, id, at uint64) (history [32]byte, 
 		history, err = c.history(ctx, p, id, at)
 		return err
 	})
-	if errors.Is(err, ErrNotFinal) { // also if another provider has the block, but not the event
-		return history, ErrNotFinal
+	for _, wait := range []error{ErrNotSeen, ErrNotFinal} {
+		if errors.Is(err, wait) { // also if another provider has the block, but not the event
+			return history, wait
+		}
 	}
 	return history, err
 }
@@ -188,6 +195,12 @@ func (c *Client) notFinal(ctx context.Context, p *provider, id, at uint64) error
 	}
 	if count >= id && at > head {
 		return fmt.Errorf("%w %d in block %d, but before", ErrNoEvent, id, at)
+	}
+	if at > head+maxLag {
+		return fmt.Errorf("%w %d: its block %d is far ahead of the newest one, %d", ErrNoEvent, id, at, head)
+	}
+	if count < id {
+		return ErrNotSeen
 	}
 	return ErrNotFinal
 }
@@ -212,9 +225,16 @@ func (c *Client) history(ctx context.Context, p *provider, id, at uint64) (histo
 	return history, fmt.Errorf("%w %d in block %d", ErrNoEvent, id, at)
 }
 
-// logs returns the contract's logs in the blocks from..to, and the first block that it has not read. It reads fewer
-// blocks if the provider refuses long ranges, and remembers that.
+// logs is allLogs without the notices.
 func (p *provider) logs(ctx context.Context, address ethsig.Address, from, to uint64) ([]ethwire.Log, uint64, error) {
+	logs, next, err := p.allLogs(ctx, address, from, to)
+	return slices.DeleteFunc(logs, func(l ethwire.Log) bool { return contract.IsNotice(&l) }), next, err
+}
+
+// allLogs returns the logs in the blocks from..to, and the first block that it has not read. It reads fewer blocks if
+// the provider refuses long ranges, and remembers that.
+func (p *provider) allLogs(ctx context.Context, address ethsig.Address, from, to uint64) ([]ethwire.Log, uint64, error,
+) {
 	for {
 		p.mu.Lock()
 		end := min(to, from+p.span-1)

@@ -19,6 +19,8 @@ var (
 	// ErrEarlierRun is returned while unknown transactions of the same key wait for a block. They are usually those of
 	// an earlier run. The caller should try again: sending the same payment twice would cost gas for nothing.
 	ErrEarlierRun = errors.New("waiting for transactions that an earlier run has sent")
+	// ErrNonceUsed is returned when a block has come since the client read its nonces. The caller should try again.
+	ErrNonceUsed = errors.New("the nonce is already in a block")
 	// ErrFee is returned when a transaction needs a higher fee than [Config.MaxFeeGwei].
 	ErrFee = errors.New("the fee on the external chain is above max_fee_gwei")
 )
@@ -33,7 +35,6 @@ const (
 
 var (
 	errNoKey       = errors.New("there is no key to send transactions with")
-	errNonceUsed   = errors.New("the nonce is already in a block")
 	errUnderpriced = errors.New("the fee is too low to replace a transaction")
 )
 
@@ -214,7 +215,7 @@ func (c *Client) sendAgain(ctx context.Context, t *transaction) (ethwire.Hash, e
 	t.sent = time.Now() // no other call sends it now
 	t.tx.Tip, t.tx.MaxFee = max(t.tx.Tip, o.tip), max(t.tx.MaxFee, o.fee)
 	if t.accepted {
-		c.useNext() // this provider may report wrong fees
+		c.use(int(c.first.Load()) + 1) // this provider may report wrong fees
 		// with the highest fee it is sent as it is, because providers may have lost it
 		_ = t.raiseFee(c.config.MaxFeeGwei * gwei)
 	}
@@ -260,7 +261,7 @@ func (c *Client) send(ctx context.Context, t *transaction) (ethwire.Hash, error)
 		switch {
 		case err == nil:
 			t.accepted = true
-		case errors.Is(err, errNonceUsed):
+		case errors.Is(err, ErrNonceUsed):
 			delete(o.flight, tx.Nonce)
 			o.refreshed = time.Time{}
 			o.surprises++
@@ -313,7 +314,7 @@ func sendError(err error) error {
 	case has("already known", "known transaction", "already imported", "already exists"):
 		return nil
 	case has("nonce too low", "oldnonce", "old nonce"):
-		return fmt.Errorf("%w: %w", errNonceUsed, err)
+		return fmt.Errorf("%w: %w", ErrNonceUsed, err)
 	case has("underpriced", "replacementnotallowed", "fee too low to replace", "gas price too low to replace"):
 		return fmt.Errorf("%w: %w", errUnderpriced, err)
 	}

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -77,6 +78,9 @@ func (w *world) sent() int {
 
 // Many payments need no more than 5 blocks, and one transaction each. The test on go-ethereum makes 500.
 func TestPayMany(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	w := newWorld(t)
 	w.deposit(20)
 	c := w.client(evm.Config{Key: devchain.Key(gasKey)})
@@ -331,6 +335,16 @@ func TestCheck(t *testing.T) {
 	}
 	if err := c.Check(t.Context(), &chain.Bridge{}, other); err != nil {
 		t.Errorf("during a rotation: %v", err)
+	}
+	foreign, err := evm.New(
+		evm.Config{URLs: []string{w.url}, ChainID: devchain.ChainID, Chain: "x", Contract: w.contract})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer foreign.Close()
+	err = foreign.Check(t.Context(), b, sets())
+	if err == nil || !strings.Contains(err.Error(), "another baton chain") {
+		t.Errorf("the contract of another chain: %v", err)
 	}
 	w.contract[0]++
 	if w.client(evm.Config{}).Check(t.Context(), b, sets()) == nil {

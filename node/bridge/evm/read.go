@@ -1,7 +1,6 @@
 package evm
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -15,23 +14,42 @@ import (
 
 const latest = "latest"
 
-// view calls a function of a contract that returns one word.
-func (p *provider) view(ctx context.Context, to ethsig.Address, data []byte, block any) (word [32]byte, err error) {
-	var out ethwire.Hash
-	err = p.call(ctx, &out, "eth_call", map[string]any{"to": to, "data": ethwire.Data(data)}, block)
-	return out, err
+// view calls a function of a contract that returns n words.
+func (p *provider) view(ctx context.Context, to ethsig.Address, data []byte, block any, n int,
+) (*contract.Words, error) {
+	var out ethwire.Data
+	err := p.call(ctx, &out, "eth_call", map[string]any{"to": to, "data": ethwire.Data(data)}, block)
+	if err == nil && len(out) != 32*n {
+		err = fmt.Errorf("eth_call: malformed result: %d bytes, want %d", len(out), 32*n)
+	}
+	return &contract.Words{Data: out}, err
+}
+
+// views calls functions of a contract that have no arguments and return one word, and returns these words.
+func (p *provider) views(ctx context.Context, to ethsig.Address, block any, names ...string) (*contract.Words, error) {
+	all := &contract.Words{}
+	for _, name := range names {
+		w, err := p.view(ctx, to, contract.View(name), block, 1)
+		if err != nil {
+			return all, err
+		}
+		all.Data = append(all.Data, w.Data...)
+	}
+	return all, nil
+}
+
+// checked returns the error of a call, or else one if its result had a word that is too large for its type.
+func checked(w *contract.Words, err error) error {
+	if err == nil && w.Failed {
+		return errors.New("eth_call: malformed result: a number or an address is too long")
+	}
+	return err
 }
 
 func (p *provider) viewUint(ctx context.Context, to ethsig.Address, name string) (uint64, error) {
-	w, err := p.view(ctx, to, contract.View(name), latest)
-	if err != nil {
-		return 0, err
-	}
-	v, ok := contract.ParseUint(w)
-	if !ok {
-		return 0, fmt.Errorf("%s has more than 64 bits", name)
-	}
-	return v, nil
+	w, err := p.views(ctx, to, latest, name)
+	v := w.Uint(0)
+	return v, checked(w, err)
 }
 
 // Paid reports whether the contract has ended the withdrawal, also if the receiver refused it. It reads the newest
@@ -49,11 +67,11 @@ func (c *Client) PaidAll(ctx context.Context, ids []uint64) (map[uint64]bool, er
 		for _, id := range ids {
 			bits := words[id/256]
 			if bits == nil {
-				w, err := p.view(ctx, c.config.Contract, contract.Paid(id/256), latest)
+				w, err := p.view(ctx, c.config.Contract, contract.Paid(id/256), latest, 1)
 				if err != nil {
 					return err
 				}
-				bits = new(big.Int).SetBytes(w[:])
+				bits = w.Amount(0).Big()
 				words[id/256] = bits
 			}
 			paid[id] = bits.Bit(int(id%256)) == 1
@@ -75,9 +93,9 @@ func (c *Client) Version(ctx context.Context) (version uint64, err error) {
 	return version, err
 }
 
-// Check returns an error if the contract does not belong to the bridge: if it has wrong code, or other sets than the
-// baton chain. While a rotation is on its way, the contract may have a later version of the sets than b. Then the sets
-// are not compared.
+// Check returns an error if the contract does not belong to the bridge: if it is of another baton chain, or has other
+// sets. While a rotation is on its way, the contract may have a later version of the sets than b. Then the sets are not
+// compared. The code may be that of another release: see [Client.CheckDeployment].
 func (c *Client) Check(ctx context.Context, b *chain.Bridge, sets chain.BridgeSets) error {
 	return c.try(ctx, func(p *provider) error {
 		var code ethwire.Data
@@ -87,17 +105,15 @@ func (c *Client) Check(ctx context.Context, b *chain.Bridge, sets chain.BridgeSe
 		if len(code) == 0 {
 			return fmt.Errorf("there is no contract at %s", c.config.Contract)
 		}
-		if !bytes.Equal(code, contract.Deployed(contract.ChainHash(c.config.Chain))) {
-			return fmt.Errorf("the contract at %s is of another version, or of another baton chain than %q",
-				c.config.Contract, c.config.Chain)
-		}
-		got, err := p.viewUint(ctx, c.config.Contract, "version")
-		if err != nil {
+		w, err := p.views(ctx, c.config.Contract, latest, "chain", "version", "sets")
+		owner := w.Word(0)
+		got := w.Uint(1)
+		hash := w.Word(2)
+		if err := checked(w, err); err != nil {
 			return err
 		}
-		hash, err := p.view(ctx, c.config.Contract, contract.View("sets"), latest)
-		if err != nil {
-			return err
+		if owner != contract.ChainHash(c.config.Chain) {
+			return fmt.Errorf("the contract at %s is of another baton chain than %q", c.config.Contract, c.config.Chain)
 		}
 		if got < b.Version {
 			return fmt.Errorf("the contract has version %d of the keys, and the baton chain has executed version %d",
@@ -121,8 +137,8 @@ func (c *Client) Balance(ctx context.Context, token, owner ethsig.Address) (amou
 
 func (p *provider) balance(ctx context.Context, token, owner ethsig.Address, block any) (chain.Amount, error) {
 	if !token.IsZero() {
-		w, err := p.view(ctx, token, contract.BalanceOf(owner), block)
-		return chain.AmountFromBytes32(w), err
+		w, err := p.view(ctx, token, contract.BalanceOf(owner), block, 1)
+		return w.Amount(0), err
 	}
 	var text string
 	if err := p.call(ctx, &text, "eth_getBalance", owner, block); err != nil {
@@ -142,6 +158,8 @@ type Holdings struct {
 	// Events and History are the id of the newest event, and the running hash.
 	Events  uint64
 	History [32]byte
+	// Successor is the contract to which this one has moved, or zero.
+	Successor ethsig.Address
 	// Amounts are those that the contract holds, by token.
 	Amounts map[ethsig.Address]chain.Amount
 }
@@ -156,18 +174,12 @@ func (c *Client) Holdings(ctx context.Context, tokens []ethsig.Address) (*Holdin
 			return err
 		}
 		block := ethwire.Quantity(head)
-		events, err := p.view(ctx, c.config.Contract, contract.View("events"), block)
-		if err != nil {
+		w, err := p.views(ctx, c.config.Contract, block, "events", "history", "successor")
+		h = Holdings{Block: head, Events: w.Uint(0), History: w.Word(1), Successor: w.Address(2)}
+		if err := checked(w, err); err != nil {
 			return err
 		}
-		h = Holdings{Block: head, Amounts: make(map[ethsig.Address]chain.Amount)}
-		if h.History, err = p.view(ctx, c.config.Contract, contract.View("history"), block); err != nil {
-			return err
-		}
-		var ok bool
-		if h.Events, ok = contract.ParseUint(events); !ok {
-			return errors.New("the number of events has more than 64 bits")
-		}
+		h.Amounts = make(map[ethsig.Address]chain.Amount)
 		for _, token := range tokens {
 			if h.Amounts[token], err = p.balance(ctx, token, c.config.Contract, block); err != nil {
 				return err

@@ -12,6 +12,7 @@ import (
 	"github.com/baton-ha/baton/node/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/bridge/evm/ethwire"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // Pay sends the payment to the contract and returns the hash of the transaction. It does not wait for a block, so many
@@ -47,14 +48,8 @@ func text(hash ethwire.Hash, err error) (string, error) {
 // Deploy creates a contract with these sets for the baton chain [Config.Chain]. It returns the address and the block,
 // which is the start of the bridge.
 func (c *Client) Deploy(ctx context.Context, sets chain.BridgeSets) (address ethsig.Address, block uint64, err error) {
-	r, err := c.execute(ctx, nil, nil, contract.Deploy(c.config.Chain, &sets))
-	if err != nil {
-		return address, 0, err
-	}
-	if r.ContractAddress == nil {
-		return address, 0, errors.New("the receipt has no address of a contract")
-	}
-	return *r.ContractAddress, uint64(r.BlockNumber), nil
+	d, err := c.DeployFrom(ctx, contract.Origin{}, sets)
+	return d.Contract, d.Block, err
 }
 
 // Deposit sends an amount of Ether (token zero) or of a token from the config's key to the account on the baton chain.
@@ -64,12 +59,15 @@ func (c *Client) Deposit(ctx context.Context, account chain.PublicKey, token eth
 ) (tx string, err error) {
 	var value *big.Int
 	if token.IsZero() {
-		b := amount.Bytes32()
-		value = new(big.Int).SetBytes(b[:])
+		value = amount.Big()
 	} else if _, err := c.execute(ctx, &token, nil, contract.Approve(c.config.Contract, amount)); err != nil {
 		return "", fmt.Errorf("approve: %w", err)
 	}
-	r, err := c.execute(ctx, &c.config.Contract, value, contract.Deposit(account, token, amount))
+	return txOf(c.execute(ctx, &c.config.Contract, value, contract.Deposit(account, token, amount)))
+}
+
+// txOf returns the hash of the transaction in a result of execute.
+func txOf(r *receipt, err error) (string, error) {
 	if err != nil {
 		return "", err
 	}
@@ -78,8 +76,7 @@ func (c *Client) Deposit(ctx context.Context, account chain.PublicKey, token eth
 
 // Send sends Ether from the config's key, and returns when the transaction is in a block.
 func (c *Client) Send(ctx context.Context, to ethsig.Address, amount chain.Amount) error {
-	b := amount.Bytes32()
-	_, err := c.execute(ctx, &to, new(big.Int).SetBytes(b[:]), nil)
+	_, err := c.execute(ctx, &to, amount.Big(), nil)
 	return err
 }
 
@@ -96,10 +93,7 @@ const receiptWait = 3 * time.Second
 
 // execute sends a transaction and waits until it is in a block.
 func (c *Client) execute(ctx context.Context, to *ethsig.Address, value *big.Int, data []byte) (*receipt, error) {
-	c.mu.Lock()
-	c.calls++
-	t := task{"call", c.calls}
-	c.mu.Unlock()
+	t := task{"call", c.calls.Add(1)}
 	var hashes []ethwire.Hash // replacements have other hashes
 	var used time.Time        // when the nonce was found to be used, although this transaction was new
 	for {
@@ -132,16 +126,14 @@ func (c *Client) execute(ctx context.Context, to *ethsig.Address, value *big.Int
 		var rejected *rpcError // otherwise a provider may have it in spite of the error
 		switch {
 		case err == nil || errors.Is(err, ErrEarlierRun):
-		case errors.Is(err, errNonceUsed):
+		case errors.Is(err, ErrNonceUsed):
 			if first { // a provider may have had it in a block before its answer was lost
 				used = time.Now()
 			}
 		case len(hashes) == 0 || errors.As(err, &rejected):
 			return nil, err
 		}
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, 100*time.Millisecond) {
 			return nil, errors.Join(ctx.Err(), err)
 		}
 	}

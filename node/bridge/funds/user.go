@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/node/bridge/evm"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // Config of a [User].
@@ -135,16 +136,12 @@ func (u *User) send(ctx context.Context, message json.RawMessage) error {
 func (u *User) await(parent context.Context, what string, ready func(ctx context.Context) (bool, error)) error {
 	ctx, cancel := context.WithTimeout(parent, u.cfg.Limit)
 	defer cancel()
-	tick := time.NewTicker(u.cfg.Poll)
-	defer tick.Stop()
 	for {
 		ok, err := ready(ctx)
 		if ok && err == nil {
 			return nil
 		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, u.cfg.Poll) {
 			return fmt.Errorf("wait for %s of %s: %w", what, u.account(), errors.Join(context.Cause(ctx), err))
 		}
 	}

@@ -1,24 +1,27 @@
 // Package shop is a market. Accounts offer assets at a price, and others buy the cheapest offers.
 package shop
 
-import (
-	"encoding/json"
-
-	"github.com/baton-ha/baton/node/chain"
-)
+import "github.com/baton-ha/baton/node/chain"
 
 // App is the application.
-type App struct{ chain.Handlers }
+type App struct {
+	chain.Handlers
+	chain.Queries
+}
 
-// New returns the application with all its message types.
+// New returns the application with its messages and queries.
 func New() App {
 	return App{chain.Handlers{
 		chain.On("offer", offer),
 		chain.On("buy", buy),
 		chain.On("cancel", cancel),
+		chain.OnTime("expire", expire),
 		chain.Transfers(),
-	}}
+	}, chain.Queries{chain.OnQuery("offers", offers)}}
 }
+
+// EventTypes describes the events for clients.
+func (App) EventTypes() []chain.EventType { return []chain.EventType{chain.Emits[Sold]("sold")} }
 
 // Name returns "shop".
 func (App) Name() string { return "shop" }
@@ -38,27 +41,19 @@ func (App) Genesis(ctx *chain.Context, g *chain.Genesis) error {
 	if err != nil {
 		return err
 	}
-	return put(ctx, keySettings, s)
+	return settings.Set(ctx, s)
 }
 
-// Keys of the state: "settings", and "lot|ASSET|PRICE|TRANSACTION" for each offer. The digits of all prices have the
-// same length, so that the cheapest offer comes first. Names of assets have no "|".
-const keySettings = "settings"
-
-// put stores a value as JSON.
-func put(ctx *chain.Context, key string, v any) error {
-	text, err := json.Marshal(v)
-	if err != nil {
-		return err
-	}
-	return ctx.Set([]byte(key), text)
+// rank orders the lots of each asset, the cheapest first.
+type rank struct {
+	Asset string
+	Price uint64
 }
 
-// get reads a value that put has stored, and reports whether there is one.
-func get(r chain.Reader, key string, v any) (bool, error) {
-	text, ok, err := r.Get([]byte(key))
-	if err != nil || !ok {
-		return false, err
-	}
-	return true, json.Unmarshal(text, v)
-}
+// The state. The key of a lot is its id, whose order is that of the offers.
+var (
+	settings = chain.NewValue[Settings]("settings")
+	ids      = chain.NewCounter("ids")
+	byPrice  = chain.NewIndex("price", func(_ string, l Lot) rank { return rank{l.Asset, l.Price} })
+	lots     = chain.NewMap("lots", byPrice)
+)

@@ -1,36 +1,23 @@
 package shop
 
-import (
-	"encoding/json"
-	"math"
-	"net/url"
+import "github.com/baton-ha/baton/node/chain"
 
-	"github.com/baton-ha/baton/node/chain"
-)
+// OffersQuery has the parameters of GET /v1/app/offers.
+type OffersQuery struct {
+	Asset string `json:"asset" help:"asset that is offered"`
+}
 
-// Listing is an entry of GET /v1/app/offers.
+// Listing is an entry of its answer.
 type Listing struct {
 	ID string `json:"id"`
 	Lot
 }
 
-// Query answers GET /v1/app/offers?asset=ASSET with the offers of an asset, the cheapest first.
-func (App) Query(r chain.Reader, path string, args url.Values) (any, error) {
-	if path != "offers" {
-		return nil, chain.ErrNoQuery
-	}
-	list := []Listing{}
-	var failed error
-	asset := args.Get("asset")
-	err := r.Range([]byte(lotKey(asset, 0, "")), []byte(lotKey(asset, math.MaxUint64, "~")),
-		func(key, value []byte) bool {
-			l := Listing{ID: string(key)}
-			failed = json.Unmarshal(value, &l.Lot)
-			list = append(list, l)
-			return failed == nil
-		})
-	if err != nil {
-		return nil, err
-	}
-	return list, failed
+// offers returns the offers of an asset, the cheapest first.
+func offers(r chain.Reader, q OffersQuery) (list []Listing, err error) {
+	err = byPrice.Range(r, chain.Prefix(q.Asset), func(id string, lot Lot) (bool, error) {
+		list = append(list, Listing{id, lot})
+		return true, nil
+	})
+	return list, err
 }

@@ -2,9 +2,12 @@ package shop
 
 import (
 	"encoding/json"
+	"fmt"
+	"math/rand/v2"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/baton-ha/baton/node/apptest"
 	"github.com/baton-ha/baton/node/chain"
@@ -34,7 +37,7 @@ func TestBuyTakesTheCheapestOffers(t *testing.T) {
 		t.Errorf("bob has %s gold", gold)
 	}
 	var first Sold
-	if events := r.Events.List(); len(events) != 2 || json.Unmarshal(events[0].Fields, &first) != nil ||
+	if events := r.Events.List("sold"); len(events) != 2 || json.Unmarshal(events[0].Fields, &first) != nil ||
 		first.Price != 20 || first.Count != 10 || first.Buyer != apptest.Account("bob") {
 		t.Errorf("events: %s", r.Events)
 	}
@@ -82,6 +85,23 @@ func TestCancel(t *testing.T) {
 	}
 }
 
+func TestOffersExpire(t *testing.T) {
+	c := apptest.New(t, New(), options())
+	c.Send("ann", Offer{Asset: "gold", Count: 10, Price: 20, Seconds: 60})
+	c.Send("ann", Offer{Asset: "gold", Count: 10, Price: 20, Seconds: 60})
+	c.Refused("bob", Expire{ID: offersOf(t, c)[0].ID})
+	c.Wait(time.Minute - time.Millisecond)
+	c.Send("bob", Buy{Asset: "gold", Count: 14, Limit: 20})
+	for _, e := range c.Wait(time.Millisecond) {
+		if e.Type == chain.EventDueFailed {
+			t.Errorf("%s", e.Fields)
+		}
+	}
+	if c.Balance("ann", "gold") != "86" || len(offersOf(t, c)) != 0 {
+		t.Errorf("ann has %s gold, offers %v", c.Balance("ann", "gold"), offersOf(t, c))
+	}
+}
+
 // Trade continues when the leader is killed.
 func TestKilledLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -95,4 +115,31 @@ func TestKilledLeader(t *testing.T) {
 		c.Start(killed)
 		c.Same()
 	})
+}
+
+// Whatever clients send and whatever fails, the escrow holds what is offered. It may hold more: anybody can pay into
+// it.
+func TestSimulation(t *testing.T) {
+	apptest.Simulate(t, New(), func(r chain.Reader) error {
+		var offered uint64
+		if err := byPrice.Range(r, chain.Prefix("gold"), func(_ string, lot Lot) (bool, error) {
+			offered += lot.Count
+			return true, nil
+		}); err != nil {
+			return err
+		}
+		held, err := r.Balance(escrow(), "gold")
+		if err == nil && held.Cmp(chain.NewAmount(offered)) < 0 {
+			return fmt.Errorf("%d gold are offered, and the escrow holds %s", offered, held)
+		}
+		return err
+	}, apptest.Simulation{Options: options(), Upgrades: []chain.App{V2()}, Next: cancelSometimes, Runs: 1})
+}
+
+// cancelSometimes adds to the random messages, which would never have the id of an offer.
+func cancelSometimes(_ chain.Reader, rng *rand.Rand) (from string, message any) {
+	if rng.IntN(5) > 0 {
+		return "", nil
+	}
+	return "ann", Cancel{ID: fmt.Sprintf("%012d", rng.IntN(15))}
 }

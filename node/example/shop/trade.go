@@ -1,9 +1,9 @@
 package shop
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/baton-ha/baton/node/chain"
 )
@@ -13,16 +13,14 @@ type Offer struct {
 	Asset string `json:"asset" help:"asset to sell"`
 	Count uint64 `json:"count" help:"how many to sell"`
 	Price uint64 `json:"price" help:"native price of one"`
+	// Seconds is 0 for an offer that does not expire.
+	Seconds uint32 `json:"seconds,omitempty" help:"take the offer back after so many seconds"`
 }
 
 // Lot is what is left of an offer.
 type Lot struct {
 	Seller chain.PublicKey `json:"seller"`
 	Offer
-}
-
-func lotKey(asset string, price uint64, tx string) string {
-	return fmt.Sprintf("lot|%s|%020d|%s", asset, price, tx)
 }
 
 var errNothing = errors.New("count is 0")
@@ -34,16 +32,20 @@ func offer(ctx *chain.Context, m Offer) error {
 	if m.Count == 0 {
 		return errNothing
 	}
-	key := lotKey(m.Asset, m.Price, ctx.TxHash().String())
-	if again, err := get(ctx, key, &Lot{}); err != nil {
+	n, err := ids.Next(ctx)
+	if err != nil {
 		return err
-	} else if again {
-		return errors.New("a transaction can make one offer at each price")
+	}
+	id := fmt.Sprintf("%012d", n)
+	if m.Seconds > 0 {
+		if _, err := ctx.At(ctx.Time().Add(time.Duration(m.Seconds)*time.Second), Expire{id}); err != nil {
+			return err
+		}
 	}
 	if err := ctx.Transfer(ctx.Sender(), escrow(), m.Asset, chain.NewAmount(m.Count)); err != nil {
 		return err
 	}
-	return put(ctx, key, Lot{ctx.Sender(), m})
+	return lots.Set(ctx, id, Lot{ctx.Sender(), m})
 }
 
 // Buy buys the cheapest offers, all or nothing.
@@ -64,30 +66,21 @@ func buy(ctx *chain.Context, m Buy) error {
 		return errNothing
 	}
 	left := m.Count
-	var failed error
-	err := ctx.Range([]byte(lotKey(m.Asset, 0, "")), []byte(lotKey(m.Asset, m.Limit, "~")),
-		func(key, value []byte) bool {
-			var lot Lot
-			if failed = json.Unmarshal(value, &lot); failed == nil {
-				taken := min(left, lot.Count)
-				left -= taken
-				failed = take(ctx, string(key), lot, taken)
-			}
-			return failed == nil && left > 0
-		})
-	switch {
-	case err != nil:
-		return err
-	case failed == nil && left > 0:
+	err := byPrice.Range(ctx, chain.Prefix(m.Asset).To(m.Limit), func(id string, lot Lot) (bool, error) {
+		taken := min(left, lot.Count)
+		left -= taken
+		return left > 0, take(ctx, id, lot, taken)
+	})
+	if err == nil && left > 0 {
 		return fmt.Errorf("%d of %d %s are not offered for %d or less", left, m.Count, m.Asset, m.Limit)
 	}
-	return failed
+	return err
 }
 
 // take sells a part of a lot to the sender of the transaction.
-func take(ctx *chain.Context, key string, lot Lot, count uint64) error {
-	var s Settings
-	if _, err := get(ctx, keySettings, &s); err != nil {
+func take(ctx *chain.Context, id string, lot Lot, count uint64) error {
+	s, err := settings.Get(ctx)
+	if err != nil {
 		return err
 	}
 	cost, _ := chain.NewAmount(lot.Price).MulDiv(count, 1) // two numbers of 64 bits always fit
@@ -96,7 +89,7 @@ func take(ctx *chain.Context, key string, lot Lot, count uint64) error {
 	if err := ctx.Transfer(ctx.Sender(), lot.Seller, chain.NativeAsset, rest); err != nil {
 		return err
 	}
-	if err := ctx.Transfer(ctx.Sender(), chain.Purse("shop", "fees"), chain.NativeAsset, fee); err != nil {
+	if err := ctx.PayFee(ctx.Sender(), chain.Purse("shop", "fees"), chain.NativeAsset, fee); err != nil {
 		return err
 	}
 	if err := ctx.Transfer(escrow(), ctx.Sender(), lot.Asset, chain.NewAmount(count)); err != nil {
@@ -108,9 +101,9 @@ func take(ctx *chain.Context, key string, lot Lot, count uint64) error {
 		return err
 	}
 	if lot.Count -= count; lot.Count == 0 {
-		return ctx.Delete([]byte(key))
+		return lots.Delete(ctx, id)
 	}
-	return put(ctx, key, lot)
+	return lots.Set(ctx, id, lot)
 }
 
 // Cancel takes an offer back.
@@ -119,8 +112,8 @@ type Cancel struct {
 }
 
 func cancel(ctx *chain.Context, m Cancel) error {
-	var lot Lot
-	if _, err := get(ctx, m.ID, &lot); err != nil {
+	lot, _, err := lots.Get(ctx, m.ID)
+	if err != nil {
 		return err
 	}
 	if lot.Seller != ctx.Sender() {
@@ -129,5 +122,16 @@ func cancel(ctx *chain.Context, m Cancel) error {
 	if err := ctx.Transfer(escrow(), ctx.Sender(), lot.Asset, chain.NewAmount(lot.Count)); err != nil {
 		return err
 	}
-	return ctx.Delete([]byte(m.ID))
+	return lots.Delete(ctx, m.ID)
+}
+
+// Expire is due when the time of an offer is over. Clients cannot send it.
+type Expire Cancel
+
+// expire runs with the seller as its sender.
+func expire(ctx *chain.Context, m Expire) error {
+	if _, open, err := lots.Get(ctx, m.ID); !open {
+		return err
+	}
+	return cancel(ctx, Cancel(m))
 }

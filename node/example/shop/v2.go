@@ -12,4 +12,4 @@ func V2() Second { return Second{New()} }
 func (Second) CodeVersion() string { return "shop-2" }
 
 // Migrate changes the state before the first block of this version.
-func (Second) Migrate(ctx *chain.Context, _ string) error { return put(ctx, keySettings, Settings{}) }
+func (Second) Migrate(ctx *chain.Context, _ string) error { return settings.Set(ctx, Settings{}) }

@@ -236,7 +236,8 @@ func parsePayment(text []byte) (entry, error) {
 		return entry{}, errNoPayment
 	}
 	switch t := p.Messages[0].Type; {
-	case strings.HasSuffix(t, "_upgrade"), t == chain.RotateProcessor, t == "attest", t == "approve", t == "withdraw":
+	case strings.HasSuffix(t, "_upgrade"), t == chain.RotateProcessor, t == "attest", t == "approve", t == "withdraw",
+		t == chain.LoadAnswers:
 		return entry{}, errOther
 	}
 	e := entry{from: p.PublicKey, to: p.Messages[0].To, nonce: p.Nonce}
@@ -293,15 +294,7 @@ func (r *replay) apply(v *Verdict, w *client.Block) {
 	if w.Height == 0 || r.st == nil {
 		return
 	}
-	txs := make([]*block.Tx, len(w.Transactions))
-	for i, tx := range w.Transactions {
-		txs[i] = tx.Raw()
-	}
-	b := block.New(block.Header{
-		ChainID: w.ChainID, Height: w.Height, Parent: w.ParentHash, TimeMs: w.Time, ChainVersion: w.ChainVersion,
-		StateRoot: w.StateRoot, Proposer: w.Proposer, Term: w.Term, Genesis: w.Genesis,
-	}, txs)
-	st, err := r.ex.Apply(r.st, b)
+	st, err := r.ex.Apply(r.st, w.Raw())
 	if err != nil {
 		v.Fail("I17: block %d: %v", w.Height, err)
 	}

@@ -6,8 +6,10 @@ package transcript
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -22,35 +24,52 @@ type World interface {
 // with the file. With update it rewrites the file.
 func Test(t *testing.T, update bool, newWorld func(t *testing.T) World) {
 	t.Helper()
-	files, err := filepath.Glob("testdata/*.txt")
-	if err != nil || len(files) == 0 {
-		t.Fatalf("no transcripts: %v", err)
-	}
-	for _, file := range files {
-		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) {
-			in, err := os.ReadFile(file)
-			if err != nil {
+	Each(t, "testdata/*.txt", func(t *testing.T, file, script string) {
+		t.Helper()
+		out := Play(newWorld(t), script)
+		if update {
+			if err := os.WriteFile(file, []byte(out), 0o644); err != nil {
 				t.Fatal(err)
 			}
-			if !strings.HasPrefix(string(in), "# ") {
-				t.Fatal("a transcript must begin with its purpose")
-			}
-			out := play(newWorld(t), string(in))
-			if update {
-				if err := os.WriteFile(file, []byte(out), 0o644); err != nil {
-					t.Fatal(err)
-				}
-				return
-			}
-			if out != string(in) {
-				t.Errorf("%s differs; go test -run TestTranscripts -update, and review. %s", file,
-					firstDifference(string(in), out))
-			}
-		})
+		} else if out != script {
+			t.Errorf("%s differs; go test -run TestTranscripts -update, and review. %s", file,
+				firstDifference(script, out))
+		}
+	})
+}
+
+// Each calls test in a subtest for each transcript that matches a pattern of filepath.Glob.
+func Each(t *testing.T, pattern string, test func(t *testing.T, file, script string)) {
+	t.Helper()
+	scripts := Read(t, pattern)
+	for _, file := range slices.Sorted(maps.Keys(scripts)) {
+		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) { test(t, file, scripts[file]) })
 	}
 }
 
-func play(w World, script string) string {
+// Read returns the transcripts that match a pattern of filepath.Glob, by their paths. There must be at least one.
+func Read(t *testing.T, pattern string) map[string]string {
+	t.Helper()
+	files, err := filepath.Glob(pattern)
+	if err != nil || len(files) == 0 {
+		t.Fatalf("no transcripts: %v", err)
+	}
+	scripts := map[string]string{}
+	for _, file := range files {
+		script, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !strings.HasPrefix(string(script), "# ") {
+			t.Fatalf("%s must begin with its purpose", file)
+		}
+		scripts[file] = string(script)
+	}
+	return scripts
+}
+
+// Play executes the commands of a script. It returns the script with their output in place of the old output.
+func Play(w World, script string) string {
 	var out strings.Builder
 	for line := range strings.Lines(script) {
 		line = strings.TrimRight(line, "\n")

@@ -15,11 +15,11 @@ func (e *echo) Command(args []string) string {
 func TestPlay(t *testing.T) {
 	const script = "# why\n\na b\n  old output\n\n# twice\nc\n"
 	const want = "# why\n\na b\n  a+b\n\n# twice\nc\n  c\n  c\n"
-	got := play(&echo{}, script)
+	got := Play(&echo{}, script)
 	if got != want {
 		t.Errorf("got\n%s", got)
 	}
-	if again := play(&echo{}, got); again != got {
+	if again := Play(&echo{}, got); again != got {
 		t.Errorf("its own output became\n%s", again)
 	}
 }

@@ -13,7 +13,7 @@
 // blocks before it must have printed; … stands for any text. Each block of the kind sh must name its machine. Each
 // command in the running text must also be in a block.
 //
-// The machines of the guide for validators have other names. A program that does nothing stands in for
+// The machines of the guide for validators have other names. A program with a few RPC pages stands in for
 // their CometBFT nodes. The tests of cmd/validator run the same blocks on a real chain.
 //
 // No service manager runs in a namespace. The scripts in testdata replace systemctl, journalctl and scp. The script for

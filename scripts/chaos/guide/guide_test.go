@@ -39,6 +39,9 @@ const (
 
 func TestMain(m *testing.M) {
 	switch {
+	case os.Getenv(nodeEnv) != "":
+		fmt.Println(serveChain())
+		os.Exit(1)
 	case sandbox.Inside():
 		err := inside(os.Stdout, os.Getenv(guideEnv))
 		switch {

@@ -30,6 +30,14 @@ export function el(tag, attributes = {}, ...children) {
   return node;
 }
 
+export const link = (to, text) => el('a', { href: `#${to}` }, text);
+
+// facts returns a list of names and values. It leaves out what is no pair.
+export function facts(pairs) {
+  return el('dl', { class: 'facts' }, ...pairs.filter(Boolean).map(([name, value]) =>
+    el('div', {}, el('dt', {}, name), el('dd', {}, value))));
+}
+
 // table adds a fixed number of rows to a table body. Updates change only the text of the rows, so the layout does not
 // move.
 export function table(body, rows, columns) {

@@ -1,4 +1,5 @@
 // Connects the parts of the page.
+import * as bridges from './bridges.js';
 import * as chain from './chain.js';
 import { forgetLease, showCluster } from './cluster.js';
 import * as search from './search.js';
@@ -30,4 +31,5 @@ const stream = new Stream({
 });
 
 search.setUp();
+bridges.watch();
 stream.connect();

@@ -1,5 +1,6 @@
-// Search for blocks, transactions and accounts. Every result has its own address: #block/7, #tx/…, #account/….
-import { byId, date, el, getJSON, number, put, short } from './dom.js';
+// Search for blocks, transactions, accounts and assets. Every result has its own address: #block/7, #tx/…, #asset/….
+import { byId, date, el, facts, getJSON, link, number, put, short } from './dom.js';
+import { assetLink, available, showAsset, showHistory, showMatches } from './history.js';
 
 const most = 50; // listed transactions of a block
 let searches = 0;
@@ -11,22 +12,17 @@ export function setHasLeader(is) {
 }
 
 // target returns the address for a search text, or null if the text cannot be searched for.
-export function target(text) {
+export function target(text, indexed) {
   const query = text.trim().toLowerCase().replace(/^0x/, '');
+  if (/^0x[0-9a-f]{40}$/i.test(text.trim())) return `account/${query.padStart(64, '0')}`;
   if (query === 'latest') return 'block/latest';
   const height = query.replace(/[\s_,.'\u202f]/g, '');
   if (/^\d{1,19}$/.test(height)) return `block/${height.replace(/^0+(?=\d)/, '')}`;
   if (/^[0-9a-f]{64}$/.test(query)) return `find/${query}`;
-  return null;
+  return indexed && /^[\w.:/-]{1,64}$/.test(text.trim()) ? `search/${encodeURIComponent(text.trim())}` : null;
 }
 
 const mono = (text) => el('code', {}, text);
-const link = (to, text) => el('a', { href: `#${to}` }, text);
-
-function facts(pairs) {
-  return el('dl', { class: 'facts' }, ...pairs.filter(Boolean).map(([name, value]) =>
-    el('div', {}, el('dt', {}, name), el('dd', {}, value))));
-}
 
 // pretty indents JSON and returns other text unchanged.
 function pretty(payload) {
@@ -91,13 +87,15 @@ async function showAccount(key) {
     note = localNote;
   }
   const balances = Object.entries(account.balances).sort(([a], [b]) => (a < b ? -1 : 1));
+  const indexed = await available();
+  const name = (asset) => el('span', {}, 'Balance, ', indexed ? assetLink(asset) : asset);
   return ['Account', facts([
     ['Public key', mono(key)], ['Next nonce', number(account.nonce)], ['At height', link(`block/${account.height}`, number(account.height))],
-    ...balances.map(([asset, amount]) => [`Balance, ${asset}`, el('span', { class: 'amount' }, amount)]),
+    ...balances.map(([asset, amount]) => [name(asset), el('span', { class: 'amount' }, amount)]),
     balances.length === 0 && ['Balances', 'none'],
     account.keys && ['Must sign', `${number(account.threshold)} of ${number(account.keys.length)} keys`],
     ...(account.keys ?? []).map((k) => ['Key', mono(k)]),
-  ]), el('p', { class: 'aside' }, note)];
+  ]), el('p', { class: 'aside' }, note), ...(indexed ? await showHistory(key, note === localNote) : [])];
 }
 
 // find searches for 64 hex digits, first as a transaction and then as an account, because every key is a valid account.
@@ -114,7 +112,8 @@ async function find(hex) {
 // route shows the result for the page's address.
 export async function route() {
   const found = byId('found');
-  const [, kind, what] = /^#(block|tx|account|find)\/(latest|\d{1,19}|[0-9a-f]{64})$/.exec(location.hash) ?? [];
+  const [, kind, what] = /^#(block|tx|account|find)\/(latest|\d{1,19}|[0-9a-f]{64})$/.exec(location.hash) ??
+    /^#(asset|search)\/([\w.%-]{1,192})$/.exec(location.hash) ?? [];
   const mine = ++searches;
   if (!kind) {
     found.hidden = true;
@@ -123,7 +122,8 @@ export async function route() {
   let title;
   let body;
   try {
-    [title, ...body] = await { block: showBlock, tx: showTx, account: showAccount, find }[kind](what);
+    const show = { block: showBlock, tx: showTx, account: showAccount, find, asset: showAsset, search: showMatches };
+    [title, ...body] = await show[kind](decodeURIComponent(what));
   } catch (e) {
     title = 'Nothing found';
     body = [el('p', { class: 'aside' }, e.status ? e.message : 'No answer from the node.')];
@@ -137,9 +137,11 @@ export async function route() {
 
 export function setUp() {
   const input = byId('query');
+  let indexed = false;
+  available().then((is) => { indexed = is; });
   byId('search').addEventListener('submit', (event) => {
     event.preventDefault();
-    const to = target(input.value);
+    const to = target(input.value, indexed);
     input.setCustomValidity(to ? '' : 'A height, or 64 hex digits: a transaction hash or a public key');
     if (!to) {
       input.reportValidity();

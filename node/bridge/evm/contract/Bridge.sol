@@ -8,7 +8,7 @@ interface IERC20 {
 /// Holds the assets of one baton chain. It pays only withdrawals that the chain's processor and a quorum of its approvers signed.
 ///
 /// The contract has no owner and cannot be upgraded. Two of the three groups (processor, listeners, approvers) can replace all keys.
-/// They can therefore also spend the assets.
+/// They can therefore also spend the assets, but only after a delay: new keys and payments above a limit wait for it.
 ///
 /// Tokens whose balances change without a transfer must not be listed.
 contract Bridge {
@@ -17,18 +17,46 @@ contract Bridge {
         uint16 listenerQuorum;
         uint16 approverQuorum;
         uint32 payGas; // each payment offers its receiver this much gas; hard forks change what gas buys
+        uint32 delay; // seconds that new sets and payments above a limit wait, and the period of the limits
         address[] listeners;
         address[] approvers;
         address[] tokens; // the zero address stands for Ether
+        uint256[] limits; // for each token, how much is paid at once in a period; 0 for no limit
+    }
+
+    struct Allowance {
+        uint256 used;
+        uint256 until; // end of the period
+    }
+
+    /// What a successor continues.
+    struct Legacy {
+        bytes32 history;
+        uint64 events;
+        uint64 version;
+        uint64 pausedUntil;
+        uint64 pauses;
+        uint64 stops;
+    }
+
+    struct Wait {
+        uint64 until;
+        uint64 stops; // when the wait began
     }
 
     uint8 private constant LISTENER = 1;
     uint8 private constant APPROVER = 2;
     uint8 private constant TOKEN = 3;
+    uint256 private constant NO_LIMIT = type(uint248).max;
+    uint8 private constant PAUSE = 1;
+    uint8 private constant RESUME = 2;
+    uint8 private constant STOP = 3;
     bytes32 private constant DOMAIN =
         keccak256("EIP712Domain(string name,string version,uint256 chainId,address verifyingContract,bytes32 salt)");
     bytes32 private constant WITHDRAW = keccak256("Withdraw(uint64 id,address token,address to,uint256 amount)");
     bytes32 private constant CONFIGURE = keccak256("Configure(uint64 version,bytes32 sets)");
+    bytes32 private constant MOVE = keccak256("Move(uint64 version,bytes32 sets,address successor)");
+    bytes32 private constant GUARD = keccak256("Guard(uint8 action,uint64 round)");
 
     bytes32 public immutable chain; // SHA-256 of the baton chain's id
     bytes32 public history; // SHA-256 over all events, see _record
@@ -38,14 +66,35 @@ contract Bridge {
     uint16 public listenerQuorum;
     uint16 public approverQuorum;
     uint32 public payGas;
+    uint64 private pausedUntil;
     address public processor;
+    uint32 public delay;
+    uint64 private pauses; // counts pauses and their ends
+    uint64 private stops;
+    uint64 private holds; // payments above a limit that are neither made nor stopped
+    uint64 private heldUntil; // when the newest of them is due; 0 if there is none
+    uint64 private keysAt; // when the newest announced sets are due
+    uint64[3] private nextPause; // of each group
+    address public predecessor; // until it has moved here
+    address public successor;
+    bool private closed; // there is a predecessor or a successor
+    uint64 public waitingSince; // no order that waits is older than this block
     bool private transient busy;
-    mapping(uint64 version => mapping(address => uint8)) private roles;
+    // The lowest byte is the role. A token has its limit above that, in the same slot: the largest sets must fit into a transaction.
+    mapping(uint64 version => mapping(address => uint256)) private roles;
     mapping(uint256 => uint256) public paid; // one bit for each withdrawal, 256 in a word
+    mapping(address token => Allowance) private allowances;
+    mapping(bytes32 digest => Wait) public waits;
+    address private previous; // the predecessor, after it has moved here
 
     event Deposit(uint64 indexed id, bytes32 indexed account, address indexed token, uint256 amount, bytes32 history);
-    event Done(uint64 indexed id, uint64 indexed withdrawal, bool paid, bytes32 history);
+    event Done(uint64 indexed id, uint64 indexed withdrawal, address indexed payer, bool paid, bytes32 history);
     event Configured(uint64 indexed id, uint64 indexed version, bytes32 sets, bytes32 history);
+
+    // These are not part of the history.
+    event Held(uint64 indexed withdrawal, address token, address to, uint256 amount, uint64 until);
+    event Announced(uint64 indexed version, bytes32 sets, address successor, uint64 until);
+    event Guarded(uint8 indexed action, uint64 round);
 
     error Busy();
     error BadAccount();
@@ -55,23 +104,30 @@ contract Bridge {
     error BadSignatures();
     error BadSets();
     error TooLittleGas();
+    error Closed();
+    error Paused();
+    error TooEarly();
 
     modifier alone() {
         if (busy) revert Busy();
+        if (closed) revert Closed();
         busy = true;
         _;
         busy = false;
     }
 
-    constructor(bytes32 chain_, Sets memory first) {
+    /// The first sets have the version `before` + 1. With a predecessor, the contract does nothing until that has moved here.
+    constructor(bytes32 chain_, uint64 before, address predecessor_, Sets memory first) {
         chain = chain_;
+        (version, predecessor, closed) = (before, predecessor_, predecessor_ != address(0));
         _configure(first);
     }
 
     /// Credits `account` on the baton chain with the amount that arrives here. For a token, the caller approves the amount first.
     function deposit(bytes32 account, address token, uint256 amount) external payable alone {
+        if (block.timestamp < pausedUntil) revert Paused();
         if (account == 0) revert BadAccount();
-        if (roles[version][token] != TOKEN) revert BadToken();
+        if (uint8(roles[version][token]) != TOKEN) revert BadToken();
         if (msg.value != (token == address(0) ? amount : 0)) revert BadAmount();
         if (token != address(0)) {
             uint256 held = IERC20(token).balanceOf(address(this));
@@ -86,10 +142,121 @@ contract Bridge {
 
     /// Pays a withdrawal once. Anybody may call it. `signatures` are those of the processor and of exactly `approverQuorum` approvers,
     /// by ascending address, 64 bytes each (EIP-2098). If the receiver refuses, the withdrawal ends unpaid: the baton chain returns it.
+    ///
+    /// For a payment above the limit, the first call only begins the delay. A call after the delay pays, with signatures of the keys
+    /// of that time. After a stop, the call ends the withdrawal unpaid.
     function withdraw(uint64 id, address token, address to, uint256 amount, bytes calldata signatures) external alone {
-        uint256 bit = 1 << (id & 255);
-        if (paid[id >> 8] & bit != 0) revert AlreadyDone();
+        if (paid[id >> 8] & (1 << (id & 255)) != 0) revert AlreadyDone();
+        if (_endedBefore(id)) revert AlreadyDone();
+        if (pausedUntil > block.timestamp) revert Paused();
         bytes32 digest = _digest(keccak256(abi.encode(WITHDRAW, id, token, to, amount)));
+        _checkPayment(digest, signatures);
+        Wait memory wait = waits[digest];
+        if (wait.until == 0 && !_fits(token, amount)) {
+            holds++;
+            heldUntil = _beginWait(digest);
+            emit Held(id, token, to, amount, heldUntil);
+            return;
+        }
+        paid[id >> 8] |= 1 << (id & 255);
+        bool ok;
+        if (wait.until == 0) {
+            ok = _pay(token, to, amount);
+            if (ok) _use(token, amount);
+        } else if (wait.stops == stops) {
+            if (block.timestamp < wait.until) revert TooEarly();
+            if (--holds == 0) heldUntil = 0;
+            ok = _pay(token, to, amount);
+        }
+        _end(id, ok);
+    }
+
+    /// Replaces all sets. `signatures` are of two of the three groups, by ascending address. A group is the processor, or a quorum of
+    /// the listeners or of the approvers.
+    ///
+    /// The first call only announces the sets. A call after the delay installs them. The present sets are installed at once: that
+    /// uses up the version, and so takes back all announced sets.
+    function configure(Sets calldata next, bytes calldata signatures) external alone {
+        bytes32 hash = keccak256(abi.encode(next));
+        bytes32 digest = _digest(keccak256(abi.encode(CONFIGURE, version + 1, hash)));
+        if (!_two(_groups(digest, signatures))) revert BadSignatures();
+        if (hash == sets || _hasWaited(digest, hash, address(0))) _configure(next);
+    }
+
+    /// Is `configure`, after which the contract `to` has the assets and continues the history. This one is closed for ever.
+    function move(Sets calldata next, address to, bytes calldata signatures) external alone {
+        bytes32 hash = keccak256(abi.encode(next));
+        bytes32 digest = _digest(keccak256(abi.encode(MOVE, version + 1, hash, to)));
+        if (!_two(_groups(digest, signatures))) revert BadSignatures();
+        if (!_hasWaited(digest, hash, to)) return;
+        (successor, closed, keysAt) = (to, true, 0);
+        _bequeath(next);
+        (version, sets) = (version + 1, hash);
+        _recordSets();
+    }
+
+    /// The predecessor calls this once, with its Ether. Both contracts then have the same newest event.
+    function inherit(Legacy calldata l, Sets calldata next) external payable {
+        if (msg.sender != predecessor) revert Closed();
+        (previous, predecessor, closed) = (msg.sender, address(0), false);
+        (history, events, version) = (l.history, l.events, l.version);
+        (pausedUntil, pauses, stops) = (l.pausedUntil, l.pauses, l.stops);
+        _configure(next);
+    }
+
+    /// Sends a token to the successor that has refused the transfer during the move. Anybody may call it.
+    function handOver(address token) external {
+        if (busy || successor == address(0)) revert Closed();
+        Bridge(successor).idle(); // a deposit that is under way there would count the amount
+        _handOver(token);
+    }
+
+    /// Reverts during another call.
+    function idle() external view {
+        if (busy) revert Busy();
+    }
+
+    /// PAUSE, by one group: no deposits and no payments for the delay and a day, so that keys can be replaced meanwhile. The group can
+    /// pause again after twice that time. RESUME, by two groups, ends a pause. STOP, by one group: no payment that waits now is ever made.
+    function guard(uint8 action, bytes calldata signatures) external alone {
+        uint64 round = action == STOP ? stops++ : pauses++;
+        uint256 groups = _groups(_digest(keccak256(abi.encode(GUARD, action, round))), signatures);
+        if (groups == 0) revert BadSignatures();
+        if (action == PAUSE) {
+            uint256 g; // only one group uses up its turn
+            while (g < 3 && (groups & (1 << g) == 0 || block.timestamp < nextPause[g])) g++;
+            if (g == 3) revert TooEarly();
+            uint64 length = uint64(delay) + 1 days;
+            uint64 end = uint64(block.timestamp) + length;
+            if (end > pausedUntil) pausedUntil = end;
+            nextPause[g] = end + length;
+        } else if (action == RESUME && _two(groups)) {
+            pausedUntil = 0;
+        } else if (action == STOP) {
+            (holds, heldUntil) = (0, 0);
+        } else {
+            revert BadSignatures();
+        }
+        emit Guarded(action, round);
+    }
+
+    /// Returns the time, the end of the pause, when the newest held payment and the newest announced sets are due, the round to sign
+    /// for PAUSE and RESUME, and the round for STOP.
+    function guardState() external view returns (uint256, uint64, uint64, uint64, uint64, uint64) {
+        return (block.timestamp, pausedUntil, heldUntil, keysAt, pauses, stops);
+    }
+
+    /// Reports whether the withdrawal has ended, also if its receiver refused the payment.
+    function isPaid(uint64 id) external view returns (bool) {
+        return paid[id >> 8] & (1 << (id & 255)) != 0 || _endedBefore(id);
+    }
+
+    /// After a fork that removes a move, a withdrawal can have valid orders for both contracts.
+    function _endedBefore(uint64 id) private view returns (bool) {
+        return previous != address(0) && Bridge(previous).isPaid(id);
+    }
+
+    function _checkPayment(bytes32 digest, bytes calldata signatures) private view {
         if (signatures.length != 64 * (1 + uint256(approverQuorum)) || _signer(digest, signatures, 0) != processor) revert BadSignatures();
         address last;
         for (uint256 i = 1; i <= approverQuorum; i++) {
@@ -97,13 +264,47 @@ contract Bridge {
             if (a <= last || roles[version][a] != APPROVER) revert BadSignatures();
             last = a;
         }
-        paid[id >> 8] |= bit;
+    }
 
+    /// Reports whether the limit allows the payment now.
+    function _fits(address token, uint256 amount) private view returns (bool) {
+        Allowance storage a = allowances[token];
+        uint256 limit = roles[version][token] >> 8; // 0 for a token that is not listed
+        if (delay == 0 || limit == NO_LIMIT) return true;
+        return amount <= limit && (block.timestamp >= a.until || a.used <= limit - amount);
+    }
+
+    function _use(address token, uint256 amount) private {
+        Allowance storage a = allowances[token];
+        if (delay == 0 || roles[version][token] >> 8 == NO_LIMIT) return;
+        if (block.timestamp >= a.until) (a.used, a.until) = (amount, block.timestamp + delay);
+        else a.used += amount;
+    }
+
+    /// Announces an order for sets and returns false, or returns true if the order is due.
+    function _hasWaited(bytes32 digest, bytes32 hash, address to) private returns (bool) {
+        if (delay == 0) return true;
+        uint64 due = waits[digest].until;
+        if (due == 0) {
+            keysAt = _beginWait(digest);
+            emit Announced(version + 1, hash, to, keysAt);
+            return false;
+        }
+        if (block.timestamp < due) revert TooEarly();
+        return true;
+    }
+
+    function _beginWait(bytes32 digest) private returns (uint64 until) {
+        if (heldUntil == 0 && keysAt == 0) waitingSince = uint64(block.number);
+        until = uint64(block.timestamp) + delay;
+        waits[digest] = Wait(until, stops);
+    }
+
+    function _pay(address token, address to, uint256 amount) private returns (bool ok) {
         // The receiver must get all of payGas. Otherwise a caller could make a good payment fail by sending too little gas.
         // A call keeps 1/64 of the gas back (EIP-150), and costs about 12,000 itself. The rest is for later hard forks.
         uint256 gasFor = payGas;
         if (gasleft() < gasFor + gasFor / 4 + 60_000) revert TooLittleGas();
-        bool ok;
         if (token == address(0)) {
             assembly ("memory-safe") {
                 ok := call(gasFor, to, amount, 0, 0, 0, 0) // copies no returned data
@@ -114,16 +315,16 @@ contract Bridge {
             _callToken(token, abi.encodeWithSelector(0xa9059cbb, to, amount), gasFor); // transfer
             ok = IERC20(token).balanceOf(address(this)) < held;
         }
-        (uint64 n, bytes32 h) = _record(abi.encode(uint256(2), id, ok));
-        emit Done(n, id, ok, h);
     }
 
-    /// Replaces all sets. `signatures` are of two of the three groups, by ascending address. A group is the processor, or a quorum of
-    /// the listeners or of the approvers.
-    function configure(Sets calldata next, bytes calldata signatures) external alone {
-        bytes32 digest = _digest(keccak256(abi.encode(CONFIGURE, version + 1, keccak256(abi.encode(next)))));
+    function _end(uint64 id, bool ok) private {
+        (uint64 n, bytes32 h) = _record(abi.encode(uint256(2), id, ok, msg.sender));
+        emit Done(n, id, msg.sender, ok, h);
+    }
+
+    /// Returns a bit for each group that has signed: 1 the processor, 2 the listeners, 4 the approvers.
+    function _groups(bytes32 digest, bytes calldata signatures) private view returns (uint256 groups) {
         if (signatures.length % 64 != 0) revert BadSignatures();
-        uint256 groups;
         uint256 listeners;
         uint256 approvers;
         address last;
@@ -131,34 +332,57 @@ contract Bridge {
             address a = _signer(digest, signatures, i);
             if (a <= last) revert BadSignatures();
             last = a;
-            uint8 role = roles[version][a];
-            if (a == processor) groups++;
+            uint256 role = roles[version][a];
+            if (a == processor) groups |= 1;
             else if (role == LISTENER) listeners++;
             else if (role == APPROVER) approvers++;
             else revert BadSignatures();
         }
-        if (listeners >= listenerQuorum) groups++;
-        if (approvers >= approverQuorum) groups++;
-        if (groups < 2) revert BadSignatures();
-        _configure(next);
+        if (listeners >= listenerQuorum) groups |= 2;
+        if (approvers >= approverQuorum) groups |= 4;
     }
 
-    /// Reports whether the withdrawal has ended, also if its receiver refused the payment.
-    function isPaid(uint64 id) external view returns (bool) {
-        return paid[id >> 8] & (1 << (id & 255)) != 0;
+    function _two(uint256 groups) private pure returns (bool) {
+        return groups == 3 || groups > 4;
     }
 
     function _configure(Sets memory s) private {
         if (
             s.processor == address(0) || s.payGas == 0 || s.listenerQuorum == 0 || s.listenerQuorum > s.listeners.length
-                || s.approverQuorum == 0 || s.approverQuorum > s.approvers.length
+                || s.approverQuorum == 0 || s.approverQuorum > s.approvers.length || s.limits.length != s.tokens.length
         ) revert BadSets();
         version++; // the roles of earlier versions no longer count
         (processor, listenerQuorum, approverQuorum, payGas) = (s.processor, s.listenerQuorum, s.approverQuorum, s.payGas);
+        (delay, keysAt) = (s.delay, 0);
         _grant(s.listeners, LISTENER);
         _grant(s.approvers, APPROVER);
         _grant(s.tokens, TOKEN);
+        for (uint256 i = 0; i < s.tokens.length; i++) {
+            uint256 limit = s.limits[i];
+            roles[version][s.tokens[i]] |= (limit == 0 || limit > NO_LIMIT ? NO_LIMIT : limit) << 8;
+        }
         sets = keccak256(abi.encode(s));
+        _recordSets();
+    }
+
+    function _bequeath(Sets calldata next) private {
+        // New rounds, because the votes for the present ones name this contract.
+        Legacy memory l = Legacy(history, events, version, pausedUntil, pauses + 1, stops + 1);
+        Bridge(successor).inherit{value: address(this).balance}(l, next);
+        for (uint256 i = 0; i < next.tokens.length; i++) {
+            _handOver(next.tokens[i]);
+        }
+    }
+
+    /// A token that fails does not keep the others here.
+    function _handOver(address token) private {
+        uint256 gasFor = payGas;
+        if (gasleft() < 3 * gasFor + 60_000) revert TooLittleGas();
+        (bool ok, bytes memory held) = token.staticcall{gas: gasFor}(abi.encodeCall(IERC20.balanceOf, address(this)));
+        if (ok && held.length == 32) _callToken(token, abi.encodeWithSelector(0xa9059cbb, successor, bytes32(held)), gasFor);
+    }
+
+    function _recordSets() private {
         (uint64 id, bytes32 h) = _record(abi.encode(uint256(3), version, sets));
         emit Configured(id, version, sets, h);
     }

@@ -46,7 +46,9 @@ var load = sync.OnceValue(func() compiled {
 var (
 	deposit   = Selector("deposit(bytes32,address,uint256)")
 	withdraw  = Selector("withdraw(uint64,address,address,uint256,bytes)")
-	configure = Selector("configure((address,uint16,uint16,uint32,address[],address[],address[]),bytes)")
+	configure = Selector(
+		"configure((address,uint16,uint16,uint32,uint32,address[],address[],address[],uint256[]),bytes)")
+	guard = Selector("guard(uint8,bytes)")
 )
 
 // Selector returns the first bytes of a call of the function with this signature.
@@ -60,18 +62,42 @@ func ChainHash(chainID string) [32]byte { return sha256.Sum256([]byte(chainID)) 
 
 // Deploy returns the data of the transaction that creates a contract for the baton chain with this id.
 func Deploy(chainID string, sets *chain.BridgeSets) []byte {
-	hash := ChainHash(chainID)
-	return join(load().code, hash[:], Uint(64), sets.ABI())
+	return DeployFrom(chainID, Origin{}, sets)
 }
 
-// DecodeDeploy returns the chain hash and the encoded sets of a call made by [Deploy], false for other data.
-func DecodeDeploy(data []byte) (chainHash [32]byte, sets []byte, ok bool) {
-	args, ok := bytes.CutPrefix(data, load().code)
-	if !ok || len(args) < 64 {
-		return chainHash, nil, false
-	}
-	return [32]byte(args), args[64:], true
+// Origin describes a contract that is deployed for a running chain.
+type Origin struct {
+	// Version is that of the first sets, for a further bridge. Zero means 1.
+	Version uint64
+	// Predecessor is the contract that will move to this one.
+	Predecessor ethsig.Address
+	// Code creates the contract, see [ParseArtifact]. Nil means the code of this package.
+	Code []byte
 }
+
+// ParseArtifact returns the code that creates a contract, from a file that `make contract` has written.
+func ParseArtifact(data []byte) ([]byte, error) {
+	var a struct{ Code string }
+	if err := json.Unmarshal(data, &a); err != nil {
+		return nil, err
+	}
+	if a.Code == "" {
+		return nil, errors.New("it has no code")
+	}
+	return hex.DecodeString(a.Code)
+}
+
+// DeployFrom is [Deploy] for a running chain.
+func DeployFrom(chainID string, o Origin, sets *chain.BridgeSets) []byte {
+	hash := ChainHash(chainID)
+	if o.Code == nil {
+		o.Code = load().code
+	}
+	return join(o.Code, hash[:], Uint(max(o.Version, 1)-1), Address(o.Predecessor), Uint(4*32), sets.ABI())
+}
+
+// DecodeDeploy returns the encoded arguments of a call made by [DeployFrom], false for other data.
+func DecodeDeploy(data []byte) (args []byte, ok bool) { return bytes.CutPrefix(data, load().code) }
 
 // Deployed returns the code that a contract has on the external chain. chainHash is the [ChainHash] of its baton chain.
 func Deployed(chainHash [32]byte) []byte {
@@ -103,10 +129,23 @@ func IsWithdraw(data []byte, id uint64) bool {
 		bytes.Equal(data[head-2*32:head], join(Uint(5*32), Uint(uint64(len(data)-head))))
 }
 
-// Configure returns the data of the call that replaces the sets.
+// MoveSignature is that of the function that moves a contract to its successor.
+const MoveSignature = "move((address,uint16,uint16,uint32,uint32,address[],address[],address[],uint256[])," +
+	"address,bytes)"
+
+// Configure returns the data of the call that replaces the sets, and moves the contract if the order has a successor.
 func Configure(o *chain.ConfigureOrder) []byte {
 	sets := o.Sets.ABI()
+	if !o.Successor.IsZero() {
+		return join(Selector(MoveSignature), Uint(96), Address(o.Successor), Uint(uint64(96+len(sets))), sets,
+			Uint(uint64(len(o.Signatures))), o.Signatures)
+	}
 	return join(configure, Uint(64), Uint(uint64(64+len(sets))), sets, Uint(uint64(len(o.Signatures))), o.Signatures)
+}
+
+// Guard returns the data of the call that pauses, resumes or stops.
+func Guard(o *chain.GuardOrder) []byte {
+	return join(guard, Uint(uint64(o.Action)), Uint(64), Uint(uint64(len(o.Signatures))), o.Signatures)
 }
 
 // View returns the data of a call of a function without arguments.
@@ -134,6 +173,7 @@ var reasons = func() map[string]string {
 	m := make(map[string]string)
 	for _, name := range []string{
 		"Busy", "BadAccount", "BadAmount", "BadToken", "AlreadyDone", "BadSignatures", "BadSets", "TooLittleGas",
+		"Paused", "TooEarly", "Closed",
 	} {
 		m[string(Selector(name+"()"))] = name
 	}
@@ -182,4 +222,14 @@ func (d *Domain) Withdraw(id uint64, token, to ethsig.Address, amount chain.Amou
 // Configure returns what two of the three groups sign for new sets with this [chain.BridgeSets.Hash].
 func (d *Domain) Configure(version uint64, sets [32]byte) [32]byte {
 	return d.Digest("Configure(uint64 version,bytes32 sets)", Uint(version), sets[:])
+}
+
+// Guard returns what groups sign for an action in a round.
+func (d *Domain) Guard(action chain.GuardAction, round uint64) [32]byte {
+	return d.Digest("Guard(uint8 action,uint64 round)", Uint(uint64(action)), Uint(round))
+}
+
+// Move is [Domain.Configure] for a move to a successor.
+func (d *Domain) Move(version uint64, sets [32]byte, successor ethsig.Address) [32]byte {
+	return d.Digest("Move(uint64 version,bytes32 sets,address successor)", Uint(version), sets[:], Address(successor))
 }

@@ -5,6 +5,7 @@ import (
 	_ "embed"
 	"encoding/binary"
 	"encoding/hex"
+	"errors"
 	"reflect"
 	"testing"
 
@@ -75,12 +76,41 @@ func FuzzDecodeLog(f *testing.F) {
 
 func TestUint(t *testing.T) {
 	for _, v := range []uint64{0, 1, 1 << 63, 1<<64 - 1} {
-		w := [32]byte(Uint(v))
-		if got, ok := ParseUint(w); !ok || got != v || binary.BigEndian.Uint64(w[24:]) != v {
-			t.Errorf("%d became %d, %v", v, got, ok)
+		w := Words{Data: Uint(v)}
+		if got := w.Uint(0); w.Failed || got != v || binary.BigEndian.Uint64(w.Data[24:]) != v {
+			t.Errorf("%d became %d, %+v", v, got, w)
 		}
 	}
-	if _, ok := ParseUint([32]byte{23: 1}); ok {
-		t.Error("65 bits were accepted")
+	for name, data := range map[string][]byte{"65 bits": (&[32]byte{23: 1})[:], "31 bytes": make([]byte, 31)} {
+		if w := (Words{Data: data}); w.Uint(0) != 0 || !w.Failed {
+			t.Errorf("%s were accepted", name)
+		}
+	}
+}
+
+// A notice is read as it was written, and refused with a further topic, a missing word or a number that is too large.
+func TestNotices(t *testing.T) {
+	held := Held{Withdrawal: 1, Token: ethsig.Address{2}, To: ethsig.Address{3}, Amount: chain.NewAmount(4), Until: 5}
+	announced := Announced{Version: 6, Sets: ethwire.Hash{7}, Successor: ethsig.Address{8}, Until: 9}
+	var got Waiting
+	for _, l := range []ethwire.Log{
+		held.Log(ethsig.Address{}), GuardedLog(ethsig.Address{}, chain.GuardStop, 0), held.Log(ethsig.Address{}),
+		announced.Log(ethsig.Address{}), GuardedLog(ethsig.Address{}, chain.GuardPause, 0),
+	} {
+		if err := got.Apply(&l); err != nil {
+			t.Fatal(err)
+		}
+		for _, bad := range []ethwire.Log{
+			{Topics: append(l.Topics[:2:2], ethwire.Hash{}), Data: l.Data},
+			{Topics: l.Topics, Data: l.Data[32:]},
+			{Topics: []ethwire.Hash{l.Topics[0], {1}}, Data: l.Data},
+		} {
+			if err := new(Waiting).Apply(&bad); !errors.Is(err, ErrBadLog) {
+				t.Errorf("%+v: %v", bad, err)
+			}
+		}
+	}
+	if want := (Waiting{[]Held{held}, []Announced{announced}}); !reflect.DeepEqual(got, want) {
+		t.Errorf("%+v, want %+v", got, want)
 	}
 }

@@ -80,4 +80,6 @@ type Log struct {
 	Data        Data           `json:"data"`
 	BlockNumber Quantity       `json:"blockNumber"`
 	Removed     bool           `json:"removed,omitempty"` // a reorganisation removed it
+
+	TransactionHash Hash `json:"transactionHash"`
 }

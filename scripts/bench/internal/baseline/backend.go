@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/chain"
 )
 
 // backend implements the methods of api.Backend that need blocks. The peers have none.
@@ -47,13 +48,30 @@ func (b backend) StateEntry(context.Context, []byte, bool, bool) (api.StateEntry
 // Events implements api.Backend. The peer has no applications.
 func (b backend) Events(context.Context, block.Height) (*block.Events, error) { return nil, nil }
 
-// Query implements api.Backend. The peer has no applications.
-func (b backend) Query(context.Context, string, url.Values, bool) ([]byte, error) {
-	return nil, api.NotFound("this ledger answers no queries")
+// QueryAt implements api.Backend. The peer has no applications.
+func (b backend) QueryAt(context.Context, string, url.Values, wire.ReadAt) ([]byte, block.Height, error) {
+	return nil, 0, api.NotFound("this ledger answers no queries")
 }
+
+// Replay implements api.Backend.
+func (b backend) Replay(context.Context, block.Hash) (wire.Replay, error) {
+	return wire.Replay{}, api.NotFound("this ledger replays nothing")
+}
+
+// DryRun implements api.Backend.
+func (b backend) DryRun(context.Context, *block.Tx) (wire.DryRun, error) {
+	return wire.DryRun{}, api.NotFound("this ledger has no dry runs")
+}
+
+// Describe implements api.Backend.
+func (b backend) Describe() chain.Description { return chain.Describe(chain.Ledger{}) }
 
 // Bridges implements api.Backend. The peer has no bridges.
 func (b backend) Bridges(context.Context, bool) (wire.Bridges, error) { return wire.Bridges{}, nil }
+
+func (b backend) BridgeCount(context.Context, string, bool) (wire.BridgeCount, error) {
+	return wire.BridgeCount{}, nil
+}
 
 // Withdrawals implements api.Backend.
 func (b backend) Withdrawals(context.Context, string, wire.WithdrawalQuery, bool) (wire.Withdrawals, error) {

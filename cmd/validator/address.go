@@ -1,0 +1,150 @@
+package main
+
+import (
+	"context"
+	"crypto/ed25519"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/netip"
+	"strings"
+	"time"
+
+	cmted25519 "github.com/cometbft/cometbft/crypto/ed25519"
+	"github.com/cometbft/cometbft/crypto/tmhash"
+	"github.com/cometbft/cometbft/p2p/conn"
+	p2pcrypto "github.com/libp2p/go-libp2p/core/crypto"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/sec"
+	"github.com/libp2p/go-libp2p/p2p/security/noise"
+)
+
+const (
+	schemeTCP   = "tcp"
+	schemeUnix  = "unix"
+	schemeNoise = "noise"
+
+	dialTime = 2 * time.Second
+)
+
+// nodeAddress is where a node waits for its signer.
+type nodeAddress struct {
+	scheme   string
+	id       string // of the node; only with noise
+	endpoint string // host:port, or the path of a socket
+}
+
+// parseNodeAddress reads tcp://HOST:PORT, unix://PATH or noise://NODE-ID@HOST:PORT. The id is the node's ordinary one
+// of 40 hex digits, or its libp2p id.
+func parseNodeAddress(text string) (nodeAddress, error) {
+	var a nodeAddress
+	a.scheme, a.endpoint, _ = strings.Cut(text, "://")
+	if a.scheme == schemeUnix && a.endpoint != "" {
+		return a, nil
+	}
+	if id, endpoint, ok := strings.Cut(a.endpoint, "@"); ok {
+		a.id = id
+		a.endpoint = endpoint
+	}
+	if _, _, err := net.SplitHostPort(a.endpoint); err != nil || a.scheme != schemeTCP && a.scheme != schemeNoise {
+		return a, errors.New("must be where the node's priv_validator_laddr listens: noise://NODE-ID@HOST:PORT, " +
+			"unix://PATH or tcp://HOST:PORT")
+	}
+	address, notHex := hex.DecodeString(a.id)
+	_, notPeer := peer.Decode(a.id)
+	switch {
+	case a.scheme == schemeTCP && a.id != "":
+		return a, errors.New("on tcp:// a node has another key at each start, so it cannot prove an id: use noise://")
+	case a.scheme == schemeNoise && notPeer != nil && (notHex != nil || len(address) != tmhash.TruncatedSize):
+		return a, errors.New("needs the id of the node, as `show-node-id` prints it: noise://NODE-ID@HOST:PORT")
+	}
+	return a, nil
+}
+
+// String returns the address without the id.
+func (a nodeAddress) String() string { return a.scheme + "://" + a.endpoint }
+
+// exposed reports whether a program on another machine can impersonate the node.
+func (a nodeAddress) exposed() bool {
+	host, _, _ := net.SplitHostPort(a.endpoint)
+	ip, _ := netip.ParseAddr(host)
+	return a.scheme == schemeTCP && host != "localhost" && !ip.IsLoopback()
+}
+
+// listenAddress returns the priv_validator_laddr of the node. identity is the key of its signer.
+func (a nodeAddress) listenAddress(identity ed25519.PrivateKey) (string, error) {
+	if a.scheme != schemeNoise {
+		return a.String(), nil
+	}
+	key, err := p2pcrypto.UnmarshalEd25519PrivateKey(identity)
+	if err != nil {
+		return "", err
+	}
+	id, err := peer.IDFromPrivateKey(key)
+	return fmt.Sprintf("%s://%s@%s", schemeNoise, id, a.endpoint), err
+}
+
+// dial connects to the node. With noise, the signer authenticates with identity, and the node must prove its id.
+func (a nodeAddress) dial(ctx context.Context, identity ed25519.PrivateKey) (net.Conn, error) {
+	d := net.Dialer{Timeout: dialTime}
+	if a.scheme == schemeUnix {
+		link, err := d.DialContext(ctx, schemeUnix, a.endpoint)
+		if errors.Is(err, fs.ErrPermission) {
+			err = fmt.Errorf("%w: the signer needs the group of the socket, and the node needs UMask=0007", err)
+		}
+		return link, err
+	}
+	link, err := d.DialContext(ctx, schemeTCP, a.endpoint)
+	if err != nil {
+		return nil, err
+	}
+	// The handshake has no time limit. The node may accept the connection much later.
+	defer context.AfterFunc(ctx, func() { _ = link.Close() })()
+	var secure net.Conn
+	if a.scheme == schemeNoise {
+		secure, err = a.secure(ctx, link, identity)
+	} else {
+		secure, err = conn.MakeSecretConnection(link, cmted25519.GenPrivKey())
+	}
+	if err != nil {
+		_ = link.Close() // the handshake may have closed it
+		return nil, fmt.Errorf("handshake: %w", err)
+	}
+	return secure, nil
+}
+
+func (a nodeAddress) secure(ctx context.Context, link net.Conn, identity ed25519.PrivateKey) (net.Conn, error) {
+	key, err := p2pcrypto.UnmarshalEd25519PrivateKey(identity)
+	if err != nil {
+		return nil, err
+	}
+	transport, err := noise.New(noise.ID, key, nil)
+	if err != nil {
+		return nil, err
+	}
+	// The library compares only libp2p ids. checkID runs instead, and also accepts the ordinary id of a node.
+	session, err := transport.WithSessionOptions(noise.DisablePeerIDCheck())
+	if err != nil {
+		return nil, err
+	}
+	secure, err := session.SecureOutbound(ctx, link, "")
+	if err != nil {
+		return nil, err
+	}
+	return secure, a.checkID(secure)
+}
+
+// checkID returns an error unless the other end has proved the id of the address.
+func (a nodeAddress) checkID(link sec.SecureConn) error {
+	public, err := link.RemotePublicKey().Raw()
+	if err != nil {
+		return err
+	}
+	id := hex.EncodeToString(tmhash.SumTruncated(public))
+	if !strings.EqualFold(a.id, id) && a.id != link.RemotePeer().String() {
+		return fmt.Errorf("the node has the id %s, not %s", id, a.id)
+	}
+	return nil
+}

@@ -1,0 +1,212 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/cometbft/cometbft/libs/tempfile"
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/cmd/validator/signstate"
+)
+
+// exporter has the flags of the command export.
+type exporter struct {
+	chainID string
+	out     string
+	file    string
+	format  string
+}
+
+func exportCommand() *cobra.Command {
+	var e exporter
+	cmd := &cobra.Command{
+		Use:   "export (--out DIR | --state FILE)",
+		Short: "end the signing of a chain, and write the files for its next signer",
+		Long: "After this command no machine of the cluster signs the chain, until the next import. --out gets the\n" +
+			"state and the validator's key, and the next signer needs all of these files before it starts.\n" +
+			"The command can be repeated, until the chain shows a vote of the next signer.",
+		Args: cobra.NoArgs,
+		RunE: withConfig(e.run),
+	}
+	f := cmd.Flags()
+	f.StringVar(&e.chainID, "chain-id", "", "the chain, if the config has more than one")
+	f.StringVar(&e.out, "out", "", "folder for the state and the key")
+	f.StringVar(&e.file, "state", "", "file for the state alone")
+	f.StringVar(&e.format, "for", string(formatCometBFT), "the next signer: cometbft, horcrux or tmkms")
+	cmd.MarkFlagsOneRequired("out", "state")
+	cmd.MarkFlagsMutuallyExclusive("out", "state")
+	return cmd
+}
+
+func (e *exporter) run(cmd *cobra.Command, cfg *config) error {
+	chain, err := cfg.chosen(e.chainID)
+	if err != nil && e.chainID != "" {
+		chain = chainConfig{ID: e.chainID} // it was taken out of the config, so there is no key
+	} else if err != nil {
+		return err
+	}
+	format := stateFormat(e.format)
+	states, err := e.prepare(format, chain)
+	if err != nil {
+		return err
+	}
+	exported, err := closeChain(cmd, cfg, chain)
+	if err != nil {
+		return err
+	}
+	for _, path := range states {
+		if err := writeState(path, format, chain, exported.Newest()); err != nil {
+			return fmt.Errorf("nothing is signed here any more, but the state was not written: %w", err)
+		}
+	}
+	// The key comes last. Without a state, tmkms and horcrux would begin at height 0.
+	key, err := e.writeKey(chain, exported.Key)
+	if err != nil {
+		return fmt.Errorf("nothing is signed here any more, but the key was not written: %w", err)
+	}
+	return report(cmd, "%s is not signed here any more; the next signer goes on above height/round/step %v\n"+
+		"state: %s\nkey: %s\n%s", chain.ID, exported.Newest(), strings.Join(states, ", "), key, format.advice())
+}
+
+// prepare returns the paths of the state files. It finds mistakes in the flags while the validator still signs.
+func (e *exporter) prepare(format stateFormat, chain chainConfig) ([]string, error) {
+	names := format.fileNames(chain.ID)
+	switch {
+	case names == nil:
+		return nil, fmt.Errorf("--for is %q: must be cometbft, horcrux or tmkms", format)
+	case e.out == "" && len(names) > 1:
+		return nil, fmt.Errorf("%s needs %d state files: use --out", format, len(names))
+	case e.out == "" && e.file == "":
+		return nil, errors.New("name a folder with --out")
+	case e.out == "":
+		_, err := os.Stat(filepath.Dir(e.file))
+		return []string{e.file}, errors.Join(err, checkReplaceable(e.file, chain))
+	}
+	for i, name := range names {
+		names[i] = filepath.Join(e.out, name)
+		if err := checkReplaceable(names[i], chain); err != nil {
+			return nil, err
+		}
+	}
+	path := filepath.Join(e.out, validatorKeyFile)
+	if have, err := loadKey(path); !errors.Is(err, fs.ErrNotExist) && chain.key != nil &&
+		(err != nil || !have.Equals(chain.key)) {
+		return nil, fmt.Errorf("%s is not the validator's key: move it away, or choose another folder", path)
+	}
+	return names, os.MkdirAll(e.out, 0o700)
+}
+
+// checkReplaceable returns an error if path has anything else than a state of the chain.
+func checkReplaceable(path string, chain chainConfig) error {
+	info, err := os.Stat(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
+		return err
+	case !info.Mode().IsRegular():
+		return fmt.Errorf("%s is no ordinary file", path)
+	case info.Size() == 0:
+		return nil
+	}
+	if _, _, err := readState(path, chain); err != nil {
+		return fmt.Errorf("an export does not replace another file: %w", err)
+	}
+	return nil
+}
+
+// closeChain ends the signing, and returns the state of the chain.
+func closeChain(cmd *cobra.Command, cfg *config, chain chainConfig) (signstate.Chain, error) {
+	ctx := cmd.Context()
+	answer, err := askRegister(ctx, cfg, nil)
+	if err != nil {
+		return signstate.Chain{}, err
+	}
+	before, _ := signstate.Find(answer.State, chain.ID)
+	if answer, err = askRegister(ctx, cfg, signstate.ExportRequest(answer.State, chain.ID)); err != nil {
+		return signstate.Chain{}, err
+	}
+	after, found := signstate.Find(answer.State, chain.ID)
+	if !found {
+		return after, fmt.Errorf("the cluster has no state of the chain %q: it was not imported, or is lost. Nothing "+
+			"is signed here, and no import that has begun takes effect", chain.ID)
+	}
+	if chain.key != nil {
+		err = checkNotOutdated(ctx, chain, after.Newest())
+	}
+	if err == nil && !before.Open() {
+		err = report(cmd, "warning: the chain was exported before. If another signer has run since, only its state "+
+			"is the newest: do not replace it with this one")
+	}
+	return after, err
+}
+
+// checkNotOutdated returns an error if the chain shows a later vote than the exported one.
+// It returns nil if no RPC answers.
+func checkNotOutdated(ctx context.Context, chain chainConfig, exported signstate.Place) error {
+	r := newChainReader(chain, nil)
+	t, err := r.look(ctx)
+	if err != nil {
+		return nil //nolint:nilerr // the way out must not depend on a node
+	}
+	committed, _ := r.newestPrecommit(ctx, t, exported.Height)
+	if vote := signstate.Later(t.vote, committed); vote.Compare(exported) > 0 {
+		return fmt.Errorf("nothing is signed here any more, and nothing was written: the state here is %v, and "+
+			"another signer has voted at %v since. Only that one has the newest state", exported, vote)
+	}
+	return nil
+}
+
+// writeKey writes the key if there is a folder for it, and returns the text about it.
+func (e *exporter) writeKey(chain chainConfig, signedWith signstate.Key) (string, error) {
+	switch {
+	case chain.key == nil || keyOf(chain.key) != signedWith:
+		return fmt.Sprintf("MISSING, because the config does not have it; its address begins with %v", signedWith), nil
+	case e.out == "":
+		return "MISSING, because --state writes none; copy " + chain.Key, nil
+	}
+	data, err := encodeKey(chain.key)
+	if err != nil {
+		return "", err
+	}
+	path := filepath.Join(e.out, validatorKeyFile)
+	return path, tempfile.WriteFileAtomic(path, data, 0o600)
+}
+
+func forgetCommand() *cobra.Command {
+	id := ""
+	cmd := &cobra.Command{
+		Use:   "forget --chain-id ID",
+		Short: "remove an exported chain from the cluster's state, to make room for another one",
+		Long: fmt.Sprintf("The cluster has room for %d chains, including those that were exported. Export the\n"+
+			"chain and take it out of the config first. Its last signed place is lost.", signstate.MaxChains),
+		Args: cobra.NoArgs,
+		RunE: withConfig(func(cmd *cobra.Command, cfg *config) error {
+			if slices.ContainsFunc(cfg.Chains, func(c chainConfig) bool { return c.ID == id }) {
+				return fmt.Errorf("the config still has %s: export it, and take it out of the config", id)
+			}
+			answer, err := askRegister(cmd.Context(), cfg, nil)
+			if err != nil {
+				return err
+			}
+			chain, found := signstate.Find(answer.State, id)
+			if !found {
+				return report(cmd, "nothing was changed: the cluster has no chain %q", id)
+			}
+			if _, err := askRegister(cmd.Context(), cfg, signstate.ForgetRequest(answer.State, id)); err != nil {
+				return err
+			}
+			return report(cmd, "%s is forgotten; it was at height/round/step %v", id, chain.Newest())
+		}),
+	}
+	cmd.Flags().StringVar(&id, "chain-id", "", "the chain")
+	cobra.CheckErr(cmd.MarkFlagRequired("chain-id"))
+	return cmd
+}

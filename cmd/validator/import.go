@@ -1,0 +1,139 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/cmd/validator/signstate"
+)
+
+// importer has the flags of the command import.
+type importer struct {
+	chainID   string
+	files     []string
+	fromChain bool
+	rpc       []string
+	wait      time.Duration
+	halted    bool
+	force     bool
+}
+
+func importCommand() *cobra.Command {
+	var i importer
+	cmd := &cobra.Command{
+		Use:   "import (--state FILE | --from-chain)",
+		Short: "begin to sign a chain, above the last place that was signed elsewhere",
+		Long: "Stop the signer that has signed until now, and make sure that it cannot start again. Then import its\n" +
+			"state file on one of the machines. Files of CometBFT, horcrux and tmkms are read as they are.\n\n" +
+			"The command watches the chain for about four blocks. It refuses a file that is older than the\n" +
+			"validator's last vote or ahead of the chain, and it refuses while another signer votes. The cluster\n" +
+			"signs only heights that have no block yet. An imported height that the chain has not reached is\n" +
+			"replaced by the next import.",
+		Args: cobra.NoArgs,
+		RunE: withConfig(i.run),
+	}
+	f := cmd.Flags()
+	f.StringVar(&i.chainID, "chain-id", "", "the chain, if the config has more than one")
+	f.StringArrayVar(&i.files, "state", nil, "state file of the signer before; of several, the newest counts")
+	f.BoolVar(&i.fromChain, "from-chain", false, "find the place on the chain, if there is no state file")
+	f.StringArrayVar(&i.rpc, "rpc", nil, "URL of a node's RPC, beside those in the config")
+	f.DurationVar(&i.wait, "wait", time.Minute, "how long to wait for new blocks")
+	f.BoolVar(&i.halted, "halted", false, "the whole chain stands still: go on after --wait and 30 s without a block")
+	f.BoolVar(&i.force, "force", false, "trust the file if no RPC answers, for example before the start of a chain")
+	cmd.MarkFlagsOneRequired("state", "from-chain")
+	cmd.MarkFlagsMutuallyExclusive("state", "from-chain")
+	cmd.MarkFlagsMutuallyExclusive("force", "from-chain")
+	return cmd
+}
+
+func (i *importer) run(cmd *cobra.Command, cfg *config) error {
+	ctx := cmd.Context()
+	chain, err := cfg.chosen(i.chainID)
+	if err != nil {
+		return err
+	}
+	in := signstate.Import{Chain: chain.ID, Key: keyOf(chain.key)}
+	if in.File, err = i.newestFile(cmd, chain); err != nil {
+		return err
+	}
+	before, err := askRegister(ctx, cfg, nil)
+	if err != nil {
+		return err
+	}
+	var running bool
+	if in.Asked, running = before.Asked[chain.ID]; !running {
+		return fmt.Errorf("the running signer has no chain %q: restart it with the present config", chain.ID)
+	}
+	if in.Sight, err = i.watch(cmd, chain, in.File); err != nil {
+		return err
+	}
+	now, err := askRegister(ctx, cfg, nil)
+	if err != nil {
+		return err
+	}
+	request, err := in.Request(before.State, now.State)
+	if err != nil {
+		return err
+	}
+	old, _ := signstate.Find(now.State, chain.ID)
+	if request == nil {
+		return report(cmd, "nothing was changed: %s is signed here already, above height/round/step %v", chain.ID,
+			old.Newest())
+	}
+	after, err := askRegister(ctx, cfg, request)
+	if err != nil {
+		return err
+	}
+	got, _ := signstate.Find(after.State, chain.ID)
+	lowered := ""
+	if got.Newest().Compare(old.Newest()) < 0 {
+		lowered = fmt.Sprintf("; this replaces %v, which the chain has not reached", old.Newest())
+	}
+	return report(cmd, "%s is signed here from now on, above height/round/step %v%s", chain.ID, got.Newest(), lowered)
+}
+
+// newestFile returns the newest place in the files, or nil without files.
+func (i *importer) newestFile(cmd *cobra.Command, chain chainConfig) (*signstate.Place, error) {
+	if i.fromChain {
+		return nil, nil
+	}
+	if len(i.files) == 0 {
+		return nil, errors.New("name a file with --state, or use --from-chain")
+	}
+	var newest signstate.Place
+	for _, path := range i.files {
+		last, origin, err := readState(path, chain)
+		if err == nil {
+			err = report(cmd, "%s is %s, with height/round/step %v", path, origin, last)
+		}
+		if err != nil {
+			return nil, err
+		}
+		newest = signstate.Later(newest, last)
+	}
+	return &newest, nil
+}
+
+// watch returns what the chain shows, or nil if --force allows an import without it.
+func (i *importer) watch(cmd *cobra.Command, chain chainConfig, file *signstate.Place) (*signstate.Sight, error) {
+	from := int64(-1)
+	if file != nil {
+		from = file.Height
+	}
+	if err := report(cmd, "watching the chain for votes of %v", chain.key.PubKey().Address()); err != nil {
+		return nil, err
+	}
+	sight, err := newChainReader(chain, i.rpc).watch(cmd.Context(), from, i.wait, i.halted)
+	switch {
+	case errors.Is(err, errNoRPC) && i.force:
+		return nil, report(cmd, "warning: no RPC answers, so an old file or a running signer goes unnoticed")
+	case errors.Is(err, errNoRPC):
+		return nil, fmt.Errorf("%w. Start the node, or name another one with --rpc or in the config", err)
+	case err == nil && sight.Fresh == 0:
+		err = report(cmd, "warning: the chain stands still, so a running signer goes unnoticed")
+	}
+	return sight, err
+}

@@ -1,0 +1,251 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/cometbft/cometbft/crypto/ed25519"
+
+	"github.com/baton-ha/baton/cmd/validator/signstate"
+)
+
+// fakeChain is the RPC of a node. Each request for its status makes a block, unless the chain is halted.
+type fakeChain struct {
+	mu         sync.Mutex
+	id         string
+	address    string
+	height     int64
+	voted      int64 // the validator has a precommit in all commits up to this height
+	age        time.Duration
+	halted     bool // with a prevote of the validator in the present round
+	round      int
+	voting     bool // each request begins a round
+	catchingUp bool
+	lag        int64 // of /consensus_state behind /status
+}
+
+func (c *fakeChain) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var result string
+	switch r.URL.Path {
+	case "/status":
+		if !c.halted {
+			c.height++
+		}
+		result = fmt.Sprintf(`{"node_info": {"network": %q}, "sync_info": {"earliest_block_height": "1",
+			"latest_block_height": "%d", "latest_block_time": %q, "catching_up": %v}}`, c.id, c.height,
+			time.Now().Add(-c.age).Format(time.RFC3339Nano), c.catchingUp)
+	case "/consensus_state":
+		result = fmt.Sprintf(`{"round_state": {"height/round/step": "%d/0/1"}}`, c.height+1-c.lag)
+		if c.voting {
+			c.round++
+		}
+		if c.halted {
+			result = fmt.Sprintf(`{"round_state": {"height/round/step": "%d/%d/4", "height_vote_set": [
+				"Vote{3:%s %[1]d/%02[2]d/SIGNED_MSG_TYPE_PREVOTE(Prevote) 000000000000",
+				"Vote{0:000000000000 %[1]d/%02[2]d/SIGNED_MSG_TYPE_PRECOMMIT(Precommit) 000000000000"]}}`, c.height+1,
+				c.round, c.address[:12])
+		}
+	case "/commit":
+		height, _ := strconv.ParseInt(r.FormValue("height"), 10, 64)
+		address := ""
+		if height <= c.voted {
+			address = c.address
+		}
+		result = fmt.Sprintf(`{"signed_header": {"commit": {"height": "%d", "round": 0,
+			"signatures": [{"validator_address": "00"}, {"validator_address": %q}]}}}`, height, address)
+	}
+	_, _ = fmt.Fprintf(w, `{"result": %s}`, result)
+}
+
+func (c *fakeChain) set(change func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	change()
+}
+
+// hostWithChain starts a machine whose chain is at block 100, and has the validator's last vote in block 95.
+func hostWithChain(t *testing.T, key ed25519.PrivKey) (*host, *fakeChain) {
+	t.Helper()
+	c := &fakeChain{id: chain, address: key.PubKey().Address().String(), height: 100, voted: 95}
+	server := httptest.NewServer(c)
+	t.Cleanup(server.Close)
+	h := newHost(t, key, chainConfig{ID: chain, Node: "tcp://" + freeAddress(t), RPC: []string{server.URL}})
+	h.start()
+	return h, c
+}
+
+// TestImportAsksTheChain: --force does not silence an RPC that answers.
+func TestImportAsksTheChain(t *testing.T) {
+	key := ed25519.GenPrivKey()
+	halt := func(c *fakeChain) {
+		c.halted = true
+		c.round = 1
+		c.age = time.Hour
+	}
+	dead := "--rpc=http://127.0.0.1:1"
+	for name, x := range map[string]struct {
+		change func(*fakeChain)
+		height int64
+		flags  []string
+		want   string
+	}{
+		"an old file":   {func(*fakeChain) {}, 94, []string{"--force", dead}, "the chain has a vote at 95/0/3"},
+		"a typo":        {func(*fakeChain) {}, 950, []string{"--force"}, "ahead of the chain"},
+		"another chain": {func(c *fakeChain) { c.id = "x" }, 95, []string{"--force"}, `has the chain "x"`},
+		"a running one": {func(c *fakeChain) { c.voted = math.MaxInt64 }, 95, nil, "another signer still signs"},
+		"catching up":   {func(c *fakeChain) { c.catchingUp = true }, 95, nil, "is catching up"},
+		"no blocks":     {func(c *fakeChain) { c.halted = true }, 95, []string{"--wait=1ms"}, "add --halted"},
+		"old blocks":    {func(c *fakeChain) { c.age = time.Hour }, 95, []string{"--wait=2s"}, "too few new blocks"},
+		"halted":        {halt, 100, []string{"--wait=1ms", "--halted"}, "the chain has a vote at 101/1/2"},
+		"halted, a node is down": {
+			halt, 102, []string{"--wait=1ms", "--halted", "--force", dead}, "may have the only copy of a vote",
+		},
+		"halted, and it votes": {func(c *fakeChain) {
+			halt(c)
+			c.voting = true
+		}, 101, []string{"--wait=3s", "--halted"}, "another signer still signs"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			h, c := hostWithChain(t, key)
+			c.set(func() { x.change(c) })
+			h.fails(x.want, append([]string{"import", "--state", h.state(key, chain, x.height)}, x.flags...)...)
+			h.fails("not imported", "status")
+		})
+	}
+}
+
+// TestShortWaitIsNoHalt: --halted and a short wait do not mistake the time between two blocks for a halt.
+func TestShortWaitIsNoHalt(t *testing.T) {
+	t.Parallel()
+	key := ed25519.GenPrivKey()
+	c := &fakeChain{id: chain, address: key.PubKey().Address().String(), height: 100}
+	var requests atomic.Int32
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		c.set(func() { c.halted = requests.Add(1) < 6 })
+		c.ServeHTTP(w, r)
+	}))
+	defer server.Close()
+	r := newChainReader(chainConfig{ID: chain, key: key}, []string{server.URL})
+	if sight, err := r.watch(t.Context(), -1, time.Millisecond, true); !errors.Is(err, errNoBlocks) {
+		t.Errorf("%+v, %v", sight, err)
+	}
+}
+
+// TestConsensusBehindBlocks: a proxy may answer /consensus_state from a cache or from another node, and a node that
+// stops at an upgrade stays at the height of its last block.
+func TestConsensusBehindBlocks(t *testing.T) {
+	t.Parallel()
+	h, c := hostWithChain(t, ed25519.GenPrivKey())
+	c.set(func() { c.lag = 20 })
+	out := h.prints("from now on", "import", "--from-chain")
+	c.set(func() {
+		if want := fmt.Sprintf(" %d/0/0", c.height+1); !strings.Contains(out, want) {
+			t.Errorf("%s; want%s", out, want)
+		}
+	})
+}
+
+// TestFirstExportIsOutdated: the operator has started the old node without an export, and makes up for it later.
+func TestFirstExportIsOutdated(t *testing.T) {
+	t.Parallel()
+	h, c := hostWithChain(t, ed25519.GenPrivKey())
+	h.prints("from now on", "import", "--from-chain")
+	c.set(func() { c.voted = math.MaxInt64 })
+	h.fails("another signer has voted", "export", "--out", t.TempDir())
+	h.fails("exported at", "status")
+	c.set(func() { c.catchingUp = true })
+	h.prints("warning: the chain was exported before", "export", "--out", t.TempDir())
+}
+
+func TestTypoIsLoweredAndOldExportRefused(t *testing.T) {
+	t.Parallel()
+	key := ed25519.GenPrivKey()
+	h, c := hostWithChain(t, key)
+	c.set(func() { c.catchingUp = true })
+	h.prints("goes unnoticed", "import", "--force", "--state", h.state(key, chain, 950))
+	c.set(func() { c.catchingUp = false })
+	h.fails("older than the validator's last signature", "import", "--state", h.state(key, chain, 94))
+	h.prints("this replaces 950/0/3", "import", "--state", h.state(key, chain, 95))
+
+	out := t.TempDir()
+	h.prints("key: "+filepath.Join(out, validatorKeyFile), "export", "--out", out)
+	h.prints("is not signed here any more", "export", "--out", out)
+	if written, err := loadKey(filepath.Join(out, validatorKeyFile)); err != nil || !written.Equals(key) {
+		t.Errorf("the exported key: %v", err)
+	}
+	c.set(func() { c.voted = math.MaxInt64 })
+	h.fails("another signer has voted", "export", "--out", out)
+}
+
+func TestStateFiles(t *testing.T) {
+	key := ed25519.GenPrivKey()
+	c, h := chainConfig{ID: chain, key: key}, &host{t: t, dir: t.TempDir()}
+	var signed map[string]any
+	text, err := os.ReadFile(h.state(key, chain, 7))
+	must(t, err)
+	must(t, json.Unmarshal(text, &signed))
+	message := fmt.Sprintf(`"signbytes": %q, "signature": `, signed["signbytes"])
+	const block = `"block_id": {"hash": "26C0", "parts": {"total": 1, "hash": "A3B2"}}`
+	path := filepath.Join(h.dir, "state.json")
+	for file, want := range map[string]string{
+		string(text):                             "7/0/3",
+		`{"height": "0", "round": 0, "step": 0}`: "0/0/0",
+		// tmkms, also with the round repaired by hand, and with nothing left that shows its origin
+		`{"height": "7", "round": "1", "step": 0, ` + block + `}`:    "7/1/1",
+		`{"height": "7", "round": "1", "step": 1, "block_id": null}`: "7/1/2",
+		`{"height": "7", "round": "1", "step": 2, ` + block + `}`:    "7/1/3",
+		`{"height": "7", "round": 1, "step": 2, ` + block + `}`:      "7/1/3",
+		`{"height": "7", "round": 1, "step": 2}`:                     "7/1/3",
+		// horcrux, also with the part of a signature
+		`{"height": "7", "round": "1", "step": 2, "nonce_public": null}`:                       "7/1/2",
+		`{"height": "7", "round": "0", "step": 3, "nonce_public": "", ` + message + `"AAAA"}`:  "7/0/3",
+		`{"height": "70", "round": "0", "step": 3, "nonce_public": "", ` + message + `"AAAA"}`: "",
+		`{"height": "7", "round": 0, "step": 3, ` + message + `"AAAA"}`:                        "",
+		`{"height": "7", "round": 0, "step": 4}`:                                               "",
+		`{"height": "-7", "round": 0, "step": 3}`:                                              "",
+		`{"height": "7", "step": 3}`:                                                           "",
+	} {
+		write(t, path, file)
+		if got, _, err := readState(path, c); (err == nil) != (want != "") || err == nil && got.String() != want {
+			t.Errorf("%s: %v, %v; want %q", file, got, err, want)
+		}
+	}
+}
+
+// TestExportedFiles: tmkms signs a vote for no block at the step of a file without a block. So its file must have the
+// step after the last signed one, which is the same number.
+func TestExportedFiles(t *testing.T) {
+	c, last := chainConfig{ID: chain}, signstate.Place{Height: 7, Round: 1, Step: signstate.Prevote}
+	for format, want := range map[stateFormat]string{
+		formatCometBFT: `{"baton_validator":true,"height":"7","round":1,"step":2}`,
+		formatHorcrux:  `{"height":"7","nonce_public":null,"round":"1","step":2}`,
+		formatTmkms:    `{"block_id":null,"height":"7","round":"1","step":2}`,
+	} {
+		path := filepath.Join(t.TempDir(), "state.json")
+		must(t, writeState(path, format, c, last))
+		must(t, writeState(path, format, c, last))
+		text, err := os.ReadFile(path)
+		must(t, err)
+		if got, err := json.Marshal(json.RawMessage(text)); err != nil || string(got) != want {
+			t.Errorf("%s: %s, %v", format, got, err)
+		}
+		if back, _, err := readState(path, c); err != nil || back.Compare(last) < 0 {
+			t.Errorf("%s is read as %v, %v", format, back, err)
+		}
+	}
+}

@@ -1,0 +1,226 @@
+package main
+
+import (
+	"crypto/ed25519"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/cometbft/cometbft/libs/tempfile"
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// minMachines is the smallest cluster that member remove leaves. One machine would have the only copy of the state.
+const minMachines = 2
+
+func memberCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "member", Short: "add and remove machines", Args: cobra.NoArgs,
+		Long: "Run these commands on every machine that stays. They change its config, and on the leader also the\n" +
+			"members of the cluster. Afterwards restart the signers, one at a time.",
+	}
+	cmd.AddCommand(memberAddCommand(), memberRemoveCommand())
+	return cmd
+}
+
+func memberRemoveCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "remove ID", Short: "remove a machine; run it on each of the others", Args: cobra.ExactArgs(1),
+		RunE: withConfig(func(cmd *cobra.Command, cfg *config) error {
+			name := cmd.Flags().Arg(0)
+			id := core.NodeID(name)
+			peers := slices.DeleteFunc(slices.Clone(cfg.raftify.Peers), func(p core.Peer) bool { return p.ID == id })
+			var s statusAnswer
+			if err := ask(cmd.Context(), cfg, "status", nil, &s); err != nil {
+				return err
+			}
+			member := slices.ContainsFunc(s.Machines, func(m machineStatus) bool { return m.ID == name })
+			switch {
+			case id == cfg.raftify.ID:
+				return fmt.Errorf("this machine is %s: run the command on the others", id)
+			case !member && len(peers) == len(cfg.raftify.Peers):
+				return report(cmd, "nothing was changed: there is no machine %s", id)
+			case len(peers) < minMachines:
+				return fmt.Errorf("fewer than %d machines would remain: add one first", minMachines)
+			}
+			keys := maps.Clone(cfg.PeerKeys)
+			delete(keys, name)
+			return changeMembers(cmd, cfg, memberRequest{ID: name, Remove: true}, peers, keys)
+		}),
+	}
+}
+
+// newMember has the arguments of the command member add.
+type newMember struct {
+	peer      core.Peer
+	publicKey string
+	out       string
+}
+
+func memberAddCommand() *cobra.Command {
+	var m newMember
+	cmd := &cobra.Command{
+		Use:   "add ID@HOST:PORT (--out DIR | --public-key HEX)",
+		Short: "add a machine; run it with --out on one machine, which prints the command for the others",
+		Args:  cobra.ExactArgs(1),
+		RunE:  withConfig(m.add),
+	}
+	cmd.Flags().StringVar(&m.out, "out", "", "new folder for the files of the new machine")
+	cmd.Flags().StringVar(&m.publicKey, "public-key", "", "public key of the new machine")
+	cmd.MarkFlagsOneRequired("out", "public-key")
+	cmd.MarkFlagsMutuallyExclusive("out", "public-key")
+	return cmd
+}
+
+func (m *newMember) add(cmd *cobra.Command, cfg *config) error {
+	id, addr, ok := strings.Cut(cmd.Flags().Arg(0), "@")
+	if !ok {
+		return fmt.Errorf("%q must be ID@HOST:PORT, such as d@10.0.0.4:7000", cmd.Flags().Arg(0))
+	}
+	m.peer = core.Peer{ID: core.NodeID(id), Addr: addr}
+	if cfg.nodeKey == nil || len(cfg.raftify.Peers) < minMachines {
+		return errors.New("a single machine cannot grow: export its chains, and import them into a new cluster")
+	}
+	seed := randomKey()
+	if m.out != "" {
+		m.publicKey = publicKeyOf(seed)
+	}
+	peers, keys := slices.Clone(cfg.raftify.Peers), maps.Clone(cfg.PeerKeys)
+	if !slices.Contains(peers, m.peer) || keys[id] != m.publicKey { // else the command is repeated
+		if _, taken := keys[id]; taken {
+			return fmt.Errorf("there is a machine %s already: remove it first", id)
+		}
+		peers = append(peers, m.peer)
+		keys[id] = m.publicKey
+	}
+	request := memberRequest{ID: id}
+	if m.out == "" {
+		return changeMembers(cmd, cfg, request, peers, keys)
+	}
+	files, err := m.files(cfg, seed, peers, keys)
+	if err != nil {
+		return err
+	}
+	if err := os.Mkdir(m.out, 0o700); err != nil {
+		return fmt.Errorf("--out must be a new folder: %w", err)
+	}
+	written, err := writeMachine(m.out, files)
+	if err == nil {
+		err = changeMembers(cmd, cfg, request, peers, keys)
+	}
+	if err != nil {
+		return errors.Join(err, os.RemoveAll(m.out))
+	}
+	return report(cmd, "on the other machines run: baton-validator member add %s@%s --public-key %s\n%s"+
+		"its config has node, sentries, rpc and metrics of this machine: change them if they differ",
+		id, m.peer.Addr, m.publicKey, describeMachine(m.out, written))
+}
+
+// files returns the files of the new machine. Its config is a copy of this machine's.
+func (m *newMember) files(cfg *config, seed []byte, peers []core.Peer, keys map[string]string) (map[string][]byte,
+	error,
+) {
+	next, election, err := editConfig(cfg, peers, keys)
+	if err != nil {
+		return nil, err
+	}
+	files := map[string][]byte{nodeKeyFile: keyText(seed), gossipKeyFile: keyText(cfg.raftify.Encrypt)}
+	next.NodeKey = nodeKeyFile
+	election["id"] = m.peer.ID
+	election["encrypt"] = "file:" + gossipKeyFile
+	_, bound := election["bind_addr"]
+	for _, own := range []string{"bind_addr", "bind_port", "advertise_addr"} {
+		delete(election, own)
+	}
+	if own, err := netip.ParseAddrPort(m.peer.Addr); err == nil && bound {
+		election["bind_addr"] = own.Addr()
+	}
+	for i, chain := range cfg.Chains {
+		data, err := encodeKey(chain.key)
+		if err != nil {
+			return nil, err
+		}
+		name := filepath.Base(chain.Key)
+		if other, taken := files[name]; taken && !slices.Equal(other, data) {
+			name = fmt.Sprintf("%d_%s", i, name)
+		}
+		files[name] = data
+		next.Chains[i].Key = name
+	}
+	files[configFile], err = encodeConfig(next, election)
+	return files, err
+}
+
+// changeMembers changes the cluster if this machine leads, and then this machine's config.
+func changeMembers(cmd *cobra.Command, cfg *config, r memberRequest, peers []core.Peer, keys map[string]string) error {
+	next, election, err := editConfig(cfg, peers, keys)
+	if err != nil {
+		return err
+	}
+	text, err := encodeConfig(next, election)
+	if err != nil {
+		return err
+	}
+	if _, err := parseConfig(text, cfg.path); err != nil {
+		return err
+	}
+	var answer memberAnswer
+	if err := ask(cmd.Context(), cfg, "member", r, &answer); err != nil {
+		return err
+	}
+	if err := tempfile.WriteFileAtomic(cfg.path, text, 0o600); err != nil {
+		return err
+	}
+	pending := ""
+	if answer.Pending != "" {
+		pending = fmt.Sprintf("; the cluster changes when the command runs on %s, which leads", answer.Pending)
+	}
+	return report(cmd, "%s has %d machines now%s\nwhen all configs have the change, restart the signers, one at a time",
+		cfg.path, len(peers), pending)
+}
+
+// editConfig returns the config as it is in its file, and its section raftify, with other machines.
+func editConfig(cfg *config, peers []core.Peer, keys map[string]string) (next config, election map[string]any,
+	err error,
+) {
+	if err := errors.Join(json.Unmarshal(cfg.text, &next), json.Unmarshal(cfg.Raftify, &election)); err != nil {
+		return next, nil, err
+	}
+	next.PeerKeys = keys
+	setPeers(election, peers)
+	return next, election, nil
+}
+
+// setPeers writes the machines into the section raftify. Only all of them together may found a cluster.
+func setPeers(election map[string]any, peers []core.Peer) {
+	var list []string
+	for _, p := range peers {
+		list = append(list, fmt.Sprintf("%s@%s", p.ID, p.Addr))
+	}
+	election["peer_list"] = list
+	election["max_nodes"] = len(peers)
+	election["expect"] = len(peers)
+}
+
+func encodeConfig(c config, election map[string]any) (text []byte, err error) {
+	if c.Raftify, err = json.Marshal(election); err != nil {
+		return nil, err
+	}
+	text, err = json.MarshalIndent(c, "", "  ")
+	return append(text, '\n'), err
+}
+
+func publicKeyOf(seed []byte) string {
+	return hex.EncodeToString(ed25519.NewKeyFromSeed(seed).Public().(ed25519.PublicKey))
+}
+
+func keyText(key []byte) []byte { return fmt.Appendf(nil, "%x\n", key) }

@@ -1,0 +1,154 @@
+package signstate
+
+import (
+	"errors"
+	"fmt"
+)
+
+var (
+	// ErrOldFile is returned when the chain has a later signature of the validator than the imported file.
+	ErrOldFile = errors.New("the file is older than the validator's last signature")
+	// ErrOtherSigner is returned when the chain has a signature that was made elsewhere after the import had begun.
+	ErrOtherSigner = errors.New("another signer still signs with this key")
+	// ErrAhead is returned for a file with a height that the chain has not reached.
+	ErrAhead = errors.New("the file is ahead of the chain")
+	// ErrSightBehind is returned when a node or the cluster knows of a greater height than the RPC shows.
+	ErrSightBehind = errors.New("the RPC is behind the chain")
+	// ErrNoEvidence is returned for an import with neither a file nor a Sight.
+	ErrNoEvidence = errors.New("an import needs a file, or the RPC of a node")
+)
+
+// maxLead is how many heights another node may be ahead of the node that gave a Sight.
+const maxLead = 1
+
+// Sight is what the RPC of the chain's nodes has shown during an import.
+type Sight struct {
+	// Height and Round are where the consensus was at the end. All lower heights have a block.
+	Height int64
+	Round  int32
+	// Fresh is a height whose votes were all made after the import had begun. Its commit and the next one were read.
+	// It is zero if the chain stands still.
+	Fresh int64
+	// Signature is the newest place with a vote of the validator, or zero if none was found.
+	Signature Place
+}
+
+// Import is the evidence about the last signature that was made outside of the cluster.
+type Import struct {
+	Chain string
+	Key   Key
+	// File is the place in the state file of the previous signer, or nil if there is none.
+	File *Place
+	// Sight is nil if no RPC answers. It must include the commits from the height of File on.
+	Sight *Sight
+	// Asked is the greatest height that a node asked for before Sight was taken, or zero.
+	Asked int64
+}
+
+// Request returns the request that opens the chain, or nil if the import would change nothing (M10 to M12). before is
+// the state at the beginning of the import, and now the state after Sight was taken.
+//
+// The errors are ErrOldFile, ErrOtherSigner, ErrAhead, ErrSightBehind, ErrNoEvidence, ErrImportDistance, ErrOld,
+// ErrKey, ErrMoved, and those of Parse.
+func (i Import) Request(before, now []byte) ([]byte, error) { return rules{}.request(i, before, now) }
+
+func (r rules) request(i Import, before, now []byte) ([]byte, error) {
+	state, err := Parse(now)
+	if err != nil {
+		return nil, err
+	}
+	have, _ := state.Find(i.Chain)
+	switch {
+	case state.moves(i.Chain) != movesOf(before, i.Chain):
+		return nil, ErrMoved
+	case have.Open() && have.Key != i.Key:
+		return nil, fmt.Errorf("%w: %v instead of %v", ErrKey, have.Key, i.Key)
+	case i.File == nil && i.Sight == nil:
+		return nil, ErrNoEvidence
+	}
+	elsewhere := i.Sight != nil && i.Sight.Signature.Compare(have.LastSigned()) > 0
+	if have.Open() && !have.Imported() && !elsewhere && i.passedBy(have.Newest()) {
+		return nil, nil
+	}
+	if !r.blind {
+		if err := i.check(have, elsewhere); err != nil {
+			return nil, err
+		}
+	}
+	if i.File != nil && i.File.Compare(have.LastSigned()) < 0 {
+		return nil, fmt.Errorf("%w: %v is below %v", ErrOld, *i.File, have.LastSigned())
+	}
+	last := r.lastPlace(i)
+	switch {
+	case last.Compare(have.Newest()) > 0:
+	case have.Imported() && i.Sight != nil && (have.Newest().Height-i.Sight.Height > maxLead || r.anyLower):
+		return lowerRequest(now, i.Chain, i.Key, last), nil
+	case have.Open():
+		return nil, nil
+	case have.Imported(): // the earlier import may know of a vote that this one does not
+		last = have.Newest()
+	default:
+		last = have.LastSigned()
+	}
+	return ImportRequest(now, i.Chain, i.Key, last), nil
+}
+
+// passedBy reports whether a cluster that has signed a place needs no import: it has gone on from the file, or, without
+// a file, it has signed during the import.
+func (i Import) passedBy(signed Place) bool {
+	if i.File != nil {
+		return i.File.Compare(signed) <= 0
+	}
+	return i.Sight.Fresh > 0 && signed.Height >= i.Sight.Fresh
+}
+
+// check compares the file and the cluster's state with the chain. elsewhere reports that the newest signature on the
+// chain is not from here.
+func (i Import) check(have Chain, elsewhere bool) error {
+	s := i.Sight
+	switch {
+	case s == nil && i.Asked == 0:
+		return nil
+	case s == nil:
+		return checkDistance(i.File.Height, i.Asked)
+	case elsewhere && s.Fresh > 0 && s.Signature.Height >= s.Fresh:
+		return fmt.Errorf("%w: it has voted at %v, after this command began. Stop it for good, and copy its state "+
+			"again", ErrOtherSigner, s.Signature)
+	case i.Asked-s.Height > maxLead:
+		return fmt.Errorf("%w: it is at height %d, and a node asks for %d. Let it catch up, or name another one with "+
+			"--rpc", ErrSightBehind, s.Height, i.Asked)
+	case have.LastSigned().Height-s.Height > maxLead:
+		return fmt.Errorf("%w: it is at height %d, and this cluster has signed %v. Name another one with --rpc",
+			ErrSightBehind, s.Height, have.LastSigned())
+	case i.File == nil && s.Fresh == 0 && have.Newest().Height-s.Height > maxLead: // a stuck node looks like a halt
+		return fmt.Errorf("%w: it stands at height %d, and %v was imported. Name another one with --rpc. If that "+
+			"import was wrong, import the right file", ErrSightBehind, s.Height, have.Newest())
+	case i.File == nil:
+		return nil
+	case i.File.Height-s.Height > maxLead:
+		return fmt.Errorf("%w: it has height %d, and the chain is at %d. Check the file", ErrAhead, i.File.Height,
+			s.Height)
+	case i.File.Compare(s.Signature) < 0:
+		return fmt.Errorf("%w: it has %v, and the chain has a vote at %v. Copy the file after its signer has "+
+			"stopped. If it is lost, run `baton-validator import --from-chain`", ErrOldFile, *i.File, s.Signature)
+	}
+	return checkDistance(i.File.Height, s.Height)
+}
+
+// lastPlace returns the place above which the cluster may sign. A vote may exist that neither the file nor the chain
+// has, so it excludes every height that has a block (M11).
+func (r rules) lastPlace(i Import) (last Place) {
+	if i.File != nil {
+		last = *i.File
+	}
+	switch s := i.Sight; {
+	case r.blind:
+		return last
+	case s == nil:
+		return Later(last, Place{Height: i.Asked})
+	case i.File == nil && s.Fresh == 0: // the RPC does not show who has made a proposal
+		return Later(s.Signature, Place{s.Height, s.Round, Propose})
+	default:
+		return Later(last, Place{Height: s.Height})
+	}
+}

@@ -1,0 +1,245 @@
+package signstate
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"testing"
+)
+
+func precommit(height int64) *Place { return &Place{height, 0, Precommit} }
+
+// running is the sight of a chain at height 110, on which the validator has voted last at a height.
+func running(voted int64) *Sight {
+	return &Sight{Height: 110, Fresh: 107, Signature: *precommit(voted)}
+}
+
+// do applies a request twice, as the register may.
+func (r *register) do(request []byte) error {
+	r.t.Helper()
+	next, err := r.rules.change(r.state, request)
+	if err != nil {
+		return err
+	}
+	if again, err := r.rules.change(next, request); err != nil || !bytes.Equal(again, next) {
+		r.t.Fatalf("the repeated request changes the state: %v", err)
+	}
+	r.state = next
+	return nil
+}
+
+func (r *register) must(errs ...error) {
+	r.t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+// imports returns the newest place after an import, or "unchanged".
+func (r *register) imports(i Import) (string, error) {
+	r.t.Helper()
+	i.Chain = "hub"
+	i.Key = key
+	request, err := r.rules.request(i, r.state, r.state)
+	if err != nil || request == nil {
+		return "unchanged", err
+	}
+	err = r.do(request)
+	c, _ := Find(r.state, "hub")
+	return c.Newest().String(), err
+}
+
+func TestImport(t *testing.T) {
+	empty := func(*register) {}
+	at := func(height int64) func(*register) {
+		return func(r *register) { r.must(r.do(ImportRequest(r.state, "hub", key, *precommit(height)))) }
+	}
+	signed := func(r *register) {
+		at(100)(r)
+		r.must(r.vote("a", 104, 0))
+	}
+	exported := func(r *register) {
+		signed(r)
+		r.must(r.do(ExportRequest(r.state, "hub")))
+	}
+	typo := func(r *register) {
+		signed(r)
+		at(1040)(r)
+	}
+	halted := &Sight{Height: 110, Round: 2, Signature: Place{110, 1, Precommit}}
+	for _, x := range []struct {
+		name   string
+		before func(*register)
+		in     Import
+		want   string
+		err    error
+	}{
+		{"the newest file", empty, Import{File: precommit(104), Sight: running(104)}, "110/0/0", nil},
+		{"one block older", empty, Import{File: precommit(103), Sight: running(104)}, "", ErrOldFile},
+		{"one step older", empty, Import{File: &Place{104, 0, Prevote}, Sight: running(104)}, "", ErrOldFile},
+		{"of a fresh node", empty, Import{File: &Place{}, Sight: running(104)}, "", ErrOldFile},
+		{"of a new validator", empty, Import{File: &Place{}, Sight: &Sight{Height: 110, Fresh: 107}}, "110/0/0", nil},
+		{"beyond the sight", empty, Import{File: precommit(5), Sight: &Sight{Height: 1006}}, "", ErrImportDistance},
+		{"the old node runs", empty, Import{File: precommit(104), Sight: running(107)}, "", ErrOtherSigner},
+		{"it runs, no file", empty, Import{Sight: running(108)}, "", ErrOtherSigner},
+		{"no file", empty, Import{Sight: running(106)}, "110/0/0", nil},
+		{"a digit too many", empty, Import{File: precommit(1040), Sight: running(104)}, "", ErrAhead},
+		{"an old RPC", empty, Import{File: precommit(104), Sight: running(104), Asked: 112}, "", ErrSightBehind},
+		{"nothing", empty, Import{}, "", ErrNoEvidence},
+		{"no RPC", empty, Import{File: precommit(104)}, "104/0/3", nil},
+		{"no RPC, a node asks", empty, Import{File: precommit(104), Asked: 200}, "200/0/0", nil},
+		{"no RPC, a typo", empty, Import{File: precommit(2000), Asked: 200}, "", ErrImportDistance},
+		{"halted", empty, Import{File: &Place{110, 2, Prevote}, Sight: halted}, "110/2/2", nil},
+		{"halted, an old file", empty, Import{File: &Place{110, 1, Prevote}, Sight: halted}, "", ErrOldFile},
+		{"halted, no file", empty, Import{Sight: halted}, "110/2/1", nil},
+		{"repeated", signed, Import{File: precommit(100), Sight: running(103)}, "unchanged", nil},
+		{"another signer beside", signed, Import{File: precommit(100), Sight: running(109)}, "", ErrOtherSigner},
+		{"while it signs", signed, Import{Sight: &Sight{Height: 105, Fresh: 102}}, "unchanged", nil},
+		{"after a long silence", signed, Import{Sight: running(103)}, "110/0/0", nil},
+		{"older than the export", exported, Import{File: precommit(103), Sight: running(103)}, "", ErrOld},
+		{"never below the export", exported, Import{Sight: &Sight{Height: 103}}, "104/0/2", nil},
+		{"stuck below the export", exported, Import{Sight: &Sight{Height: 102}}, "", ErrSightBehind},
+		{"stuck below a true import", at(120), Import{Sight: halted}, "", ErrSightBehind},
+		{"a typo, halted", typo, Import{File: &Place{110, 2, Prevote}, Sight: halted}, "110/2/2", nil},
+		{"a stored typo", typo, Import{File: precommit(104), Sight: running(104)}, "110/0/0", nil},
+		{"not below the chain", typo, Import{File: precommit(104), Sight: running(105)}, "", ErrOldFile},
+		{"not below a signature", typo, Import{Sight: &Sight{Height: 103, Fresh: 100}}, "", ErrOld},
+		{"not without the chain", typo, Import{File: precommit(104)}, "unchanged", nil},
+		{"a place that may be true", at(111), Import{Sight: running(104)}, "unchanged", nil},
+	} {
+		r := &register{t: t}
+		x.before(r)
+		if got, err := r.imports(x.in); !errors.Is(err, x.err) || err == nil && got != x.want {
+			t.Errorf("%s: %s, %v; want %s, %v", x.name, got, err, x.want, x.err)
+		}
+	}
+}
+
+// TestExportDuringImport: an import takes some blocks. It does not undo an export of that time.
+func TestExportDuringImport(t *testing.T) {
+	r := importedAt(t, rules{}, 100)
+	before := r.state
+	r.must(r.do(ExportRequest(r.state, "hub")))
+	if _, err := (Import{Chain: "hub", Key: key, Sight: running(100)}).Request(before, r.state); !errors.Is(err,
+		ErrMoved) {
+		t.Error(err)
+	}
+}
+
+// TestExportEndsPendingImport: an export of a chain that is not open also stops an import that has begun, since the
+// operator starts another signer after it.
+func TestExportEndsPendingImport(t *testing.T) {
+	exported := importedAt(t, rules{}, 100)
+	exported.must(exported.do(ExportRequest(exported.state, "hub")))
+	for name, r := range map[string]*register{"never imported": {t: t}, "exported": exported} {
+		before := r.state
+		late := ImportRequest(before, "hub", key, *precommit(104))
+		r.must(r.do(ExportRequest(before, "hub")))
+		_, watching := Import{Chain: "hub", Key: key, Sight: running(104)}.Request(before, r.state)
+		if sent := r.do(late); !errors.Is(watching, ErrMoved) || !errors.Is(sent, ErrMoved) {
+			t.Errorf("%s: an import that watches: %v; one that was sent: %v", name, watching, sent)
+		}
+		_, err := r.imports(Import{Sight: running(104)})
+		r.must(err, r.vote("a", 110, 0))
+	}
+}
+
+// voteAfterStaleFile imports a copy from before the old node's last vote, which no block has. A late node asks for it.
+func voteAfterStaleFile(t *testing.T, off rules) error {
+	t.Helper()
+	r := &register{t: t, rules: off}
+	_, err := r.imports(Import{File: precommit(104), Sight: running(104)})
+	r.must(err)
+	return r.vote("a", 105, 0)
+}
+
+func TestUnseenVote(t *testing.T) {
+	if err := voteAfterStaleFile(t, rules{}); !errors.Is(err, ErrPassed) {
+		t.Error(err)
+	}
+}
+
+func TestUnseenVote_Negative(t *testing.T) {
+	if err := voteAfterStaleFile(t, rules{blind: true}); err != nil {
+		t.Errorf("without M11 the vote is refused as well: %v", err)
+	}
+}
+
+// voteAfterSecondImport imports the true state of a halted chain, and then what the chain shows, which is less.
+func voteAfterSecondImport(t *testing.T, off rules) error {
+	t.Helper()
+	r := importedAt(t, off, 110)
+	_, err := r.imports(Import{Sight: &Sight{Height: 110}})
+	r.must(err)
+	return r.vote("a", 110, 0)
+}
+
+func TestTruePlaceIsNotLowered(t *testing.T) {
+	if err := voteAfterSecondImport(t, rules{}); !errors.Is(err, ErrPassed) {
+		t.Error(err)
+	}
+}
+
+func TestTruePlaceIsNotLowered_Negative(t *testing.T) {
+	if err := voteAfterSecondImport(t, rules{anyLower: true}); err != nil {
+		t.Errorf("without M12 the vote is refused as well: %v", err)
+	}
+}
+
+// TestLateLowering: neither the wrong import nor its repair has an effect after the next command.
+func TestLateLowering(t *testing.T) {
+	r := &register{t: t}
+	wrong := ImportRequest(nil, "hub", key, *precommit(1040))
+	r.must(r.do(wrong))
+	open := r.state
+	lower := lowerRequest(open, "hub", key, *precommit(104))
+	r.must(r.do(lower))
+	if err := r.do(wrong); !errors.Is(err, ErrMoved) {
+		t.Errorf("the wrong import again: %v", err)
+	}
+	r.must(r.vote("a", 105, 0), r.do(lower))
+	if c, _ := Find(r.state, "hub"); c.Newest().Height != 105 {
+		t.Errorf("the repair again: %v", c.Newest())
+	}
+	r.state = open
+	r.must(r.do(ExportRequest(open, "hub")))
+	if err := r.do(lower); !errors.Is(err, ErrMoved) {
+		t.Errorf("the repair after an export: %v", err)
+	}
+}
+
+func TestForget(t *testing.T) {
+	r := &register{t: t}
+	first := ImportRequest(nil, "hub", key, *precommit(100))
+	r.must(r.do(first))
+	for i := range MaxChains - 1 {
+		r.must(r.do(ImportRequest(r.state, fmt.Sprint(i), key, Place{})))
+	}
+	if err := r.do(ForgetRequest(r.state, "hub")); !errors.Is(err, ErrOpen) {
+		t.Fatalf("an open chain: %v", err)
+	}
+	r.must(r.do(ExportRequest(r.state, "hub")))
+	forget := ForgetRequest(r.state, "hub")
+	r.must(r.do(forget))
+	if err := r.do(first); !errors.Is(err, ErrMoved) {
+		t.Errorf("a late import: %v", err)
+	}
+	r.must(r.do(ImportRequest(r.state, "hub", key, *precommit(200))))
+	r.must(r.do(ExportRequest(r.state, "hub")))
+	if err := r.do(forget); !errors.Is(err, ErrMoved) {
+		t.Errorf("a late request to forget: %v", err)
+	}
+	r.must(r.do(ForgetRequest(r.state, "hub")))
+	r.must(r.do(ImportRequest(r.state, "the seventeenth", key, Place{})))
+}
+
+func TestNewerState(t *testing.T) {
+	r := importedAt(t, rules{}, 100)
+	r.state[0]++
+	_, imported := r.imports(Import{File: precommit(100)})
+	for _, err := range []error{imported, r.vote("a", 101, 0), r.do(ExportRequest(r.state, "hub"))} {
+		if !errors.Is(err, ErrVersion) {
+			t.Error(err)
+		}
+	}
+}

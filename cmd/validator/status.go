@@ -1,0 +1,302 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/cmd/validator/signstate"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+// verdict is the exit status of the command status.
+type verdict int
+
+const (
+	verdictOK       verdict = 0
+	verdictWarning  verdict = 1 // the validator signs, but needs an operator
+	verdictCritical verdict = 2 // a chain is not signed, as far as this machine can see
+)
+
+// String returns the word for people.
+func (v verdict) String() string { return [...]string{"OK", "WARNING", "CRITICAL"}[v] }
+
+// verdictError ends the program with the verdict as its exit status.
+type verdictError struct {
+	verdict verdict
+	text    string
+}
+
+// Error returns the worst problem.
+func (e *verdictError) Error() string { return e.text }
+
+// reason is the kind of a problem, in status and in the metric baton_validator_problem.
+type reason string
+
+const (
+	reasonUnreadable  reason = "unreadable_state"
+	reasonNoLeader    reason = "no_leader"
+	reasonNotImported reason = "not_imported"
+	reasonSilent      reason = "silent"
+	reasonPerformance reason = "performance"
+	reasonMachineDown reason = "machine_down"
+	reasonMembers     reason = "members"
+	reasonOtherKey    reason = "other_key"
+	reasonNodeDown    reason = "node_down"
+)
+
+var verdicts = map[reason]verdict{
+	reasonUnreadable: verdictCritical, reasonNoLeader: verdictCritical, reasonNotImported: verdictCritical,
+	reasonSilent: verdictCritical, reasonPerformance: verdictWarning, reasonMachineDown: verdictWarning,
+	reasonMembers: verdictWarning, reasonOtherKey: verdictWarning, reasonNodeDown: verdictWarning,
+}
+
+type (
+	statusAnswer struct {
+		Verdict verdict `json:"verdict"`
+		// Problems begin with the worst one.
+		Problems []problem       `json:"problems"`
+		ID       string          `json:"id"`
+		Leader   string          `json:"leader"`
+		Machines []machineStatus `json:"machines"`
+		Chains   []chainStatus   `json:"chains"`
+		// Unlisted are the chains in the cluster's state that the config does not have.
+		Unlisted []string `json:"unlisted_chains,omitempty"`
+	}
+	problem struct {
+		Reason reason `json:"reason"`
+		Text   string `json:"text"`
+	}
+	machineStatus struct {
+		ID        string  `json:"id"`
+		Voter     bool    `json:"voter"`
+		Alive     bool    `json:"alive"`
+		RoundTrip float64 `json:"round_trip_seconds,omitempty"`
+	}
+	chainStatus struct {
+		ID        string       `json:"chain"`
+		Nodes     []nodeStatus `json:"nodes"`
+		Connected bool         `json:"connected"` // to any node
+		Open      bool         `json:"open"`
+		OtherKey  bool         `json:"other_key"` // this machine's key is not the one of the chain, so it does not sign
+		// Last is the place above which the cluster signs.
+		Last string `json:"last"`
+		// Height and Round are those of the last signature of any machine, or 0.
+		Height int64 `json:"height"`
+		Round  int32 `json:"round"`
+		// Silence is the time since the last vote of any machine. Without one it counts from the import or the start.
+		Silence float64 `json:"seconds_since_signature"`
+	}
+	nodeStatus struct {
+		Address string `json:"address"`
+		// Listen is the priv_validator_laddr that the node must have.
+		Listen    string `json:"priv_validator_laddr"`
+		Connected bool   `json:"connected"`
+	}
+)
+
+func (s *statusAnswer) add(r reason, format string, args ...any) {
+	s.Problems = append(s.Problems, problem{r, fmt.Sprintf(format, args...)})
+	s.Verdict = max(s.Verdict, verdicts[r])
+}
+
+// status returns this machine's view. It does not wait for other machines.
+func (c *control) status() statusAnswer {
+	election := c.cluster.node.Status()
+	s := statusAnswer{ID: string(c.cluster.node.ID()), Leader: string(election.Leader), Problems: []problem{}}
+	state, unreadable := signstate.Parse(election.Cfg.Register)
+	if unreadable != nil {
+		s.add(reasonUnreadable, "this machine signs nothing: %v. Install the version of the other machines. "+
+			"Do not import, and do not empty a folder", unreadable)
+	}
+	if s.Leader == "" {
+		s.add(reasonNoLeader, "no machine leads, so nothing is signed here: less than a majority is running, they "+
+			"cannot reach each other, or raftify.performance is too low")
+	}
+	c.examineMachines(&s, election.Cfg)
+	for _, v := range c.validators {
+		chain, _ := state.Find(v.ID)
+		// A machine that has not joined yet does not have the state.
+		s.examineChain(v, chain, unreadable == nil && election.Cfg.Version.Ver > 0)
+	}
+	for _, chain := range state.Chains {
+		if !slices.ContainsFunc(c.validators, func(v *validator) bool { return v.ID == chain.ID }) {
+			s.Unlisted = append(s.Unlisted, chain.ID)
+		}
+	}
+	slices.SortStableFunc(s.Problems, func(a, b problem) int {
+		return cmp.Compare(verdicts[b.Reason], verdicts[a.Reason])
+	})
+	return s
+}
+
+func (c *control) examineMachines(s *statusAnswer, members core.Configuration) {
+	listed := c.cfg.raftify.Peers
+	var longest time.Duration
+	for _, m := range c.cluster.node.Members() {
+		roundTrip := c.distances.to(m.ID)
+		longest = max(longest, roundTrip)
+		s.Machines = append(s.Machines, machineStatus{string(m.ID), m.Voter, m.Alive, roundTrip.Seconds()})
+		switch {
+		case !m.Self && !slices.ContainsFunc(listed, func(p core.Peer) bool { return p.ID == m.ID }):
+			s.add(reasonMembers, "machine %s is a member, but not in this signer's config: restart it with the "+
+				"present one, or run `baton-validator member remove %[1]s` on the leader", m.ID)
+		case !m.Alive:
+			s.add(reasonMachineDown, "machine %s does not answer", m.ID)
+		case !m.Voter && s.Leader != "":
+			s.add(reasonMembers, "machine %s does not vote yet", m.ID)
+		}
+	}
+	for _, p := range listed {
+		if _, member := members.Member(p.ID); !member && members.Version.Ver > 0 {
+			s.add(reasonMembers, "machine %s is in this signer's config, but no member: start it, or finish its "+
+				"`member add` or `member remove` on all machines and restart them", p.ID)
+		}
+	}
+	if needed, have := performanceFor(longest), c.cfg.raftify.Performance; needed > have {
+		s.add(reasonPerformance, "a round trip between the machines takes %v: set raftify.performance to %d on all of "+
+			"them; it is %d", longest.Round(time.Millisecond), needed, have)
+	}
+}
+
+// examineChain adds a chain to the status. known is false if this machine cannot know the state of the chain.
+func (s *statusAnswer) examineChain(v *validator, chain signstate.Chain, known bool) {
+	// The time of a vote survives a restart of this signer. The own clock does not depend on that of a node.
+	silence := time.Since(*v.advanced.Load())
+	if i := slices.IndexFunc(chain.Entries, func(e signstate.Entry) bool { return e.Time > 0 }); i >= 0 {
+		silence = max(silence, time.Since(time.Unix(0, chain.Entries[i].Time)))
+	}
+	out := chainStatus{
+		ID: v.ID, Open: chain.Open(), OtherKey: chain.Open() && chain.Key != keyOf(v.key),
+		Last: chain.Newest().String(), Height: chain.LastSigned().Height, Round: chain.LastSigned().Round,
+		Silence: silence.Seconds(),
+	}
+	why := "no node is connected here"
+	for _, l := range v.connections {
+		down, refusal := l.state()
+		listen, _ := l.addr.listenAddress(l.identity) // the config has checked the key
+		out.Nodes = append(out.Nodes, nodeStatus{Address: l.addr.String(), Listen: listen, Connected: down == nil})
+		switch {
+		case down != nil:
+			s.add(reasonNodeDown, "chain %s: no node at %v: %v. Does it run, with priv_validator_laddr = %q?", v.ID,
+				l.addr, down, listen)
+		case refusal != nil:
+			why = "the last request failed: " + refusal.Error()
+		case !out.Connected:
+			why = "its node asks for nothing: the node is catching up or has no peers, the validator is jailed or " +
+				"not in the active set, or the chain stands still"
+		}
+		out.Connected = out.Connected || down == nil
+	}
+	s.Chains = append(s.Chains, out)
+	switch {
+	case !known:
+	case !chain.Open() && len(chain.Entries) > 0:
+		s.add(reasonNotImported, "chain %s: exported at %v, nothing is signed", v.ID, chain.Newest())
+	case !chain.Open():
+		s.add(reasonNotImported, "chain %s: not imported, nothing is signed", v.ID)
+	case chain.Imported():
+		s.add(reasonSilent, "chain %s: nothing was signed since the import of %v; %s", v.ID, chain.Newest(), why)
+	case silence > v.maxSilence:
+		s.add(reasonSilent, "chain %s: nothing was signed for %v; %s", v.ID, silence.Round(time.Second), why)
+	}
+	if out.OtherKey {
+		s.add(reasonOtherKey, "chain %s: this machine has another key than the others, and signs nothing", v.ID)
+	}
+}
+
+func statusCommand() *cobra.Command {
+	var asJSON bool
+	var limit time.Duration
+	cmd := &cobra.Command{
+		Use: "status", Short: "show whether the validator signs, and if not, why", Args: cobra.NoArgs,
+		Long: "The exit status is 0 if all is well, 1 if the validator signs but needs an operator, and 2 if a\n" +
+			"chain is not signed or the signer of this machine does not run.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cfg, err := loadConfig(configPath(cmd))
+			if err != nil {
+				return &verdictError{verdictCritical, err.Error()}
+			}
+			s, err := awaitStatus(cmd.Context(), cfg, limit)
+			if err != nil {
+				return &verdictError{verdictCritical, err.Error()}
+			}
+			if asJSON {
+				err = json.NewEncoder(cmd.OutOrStdout()).Encode(s)
+			} else {
+				err = s.print(cmd.OutOrStdout())
+			}
+			if s.Verdict != verdictOK {
+				return &verdictError{s.Verdict, s.Problems[0].Text}
+			}
+			return err
+		},
+	}
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	cmd.Flags().DurationVar(&limit, "wait", 0, "wait up to this long until all is well")
+	return cmd
+}
+
+// awaitStatus returns the first status without a problem, or the last one after limit.
+func awaitStatus(ctx context.Context, cfg *config, limit time.Duration) (statusAnswer, error) {
+	for start := time.Now(); ; {
+		var s statusAnswer
+		err := ask(ctx, cfg, "status", nil, &s)
+		if err == nil && s.Verdict == verdictOK || time.Since(start) >= limit {
+			return s, err
+		}
+		if !wait.Sleep(ctx, rpcPoll) {
+			return s, ctx.Err()
+		}
+	}
+}
+
+// print writes the status for people.
+func (s *statusAnswer) print(to io.Writer) error {
+	var b strings.Builder
+	if s.Verdict == verdictOK {
+		b.WriteString("OK: the validator signs\n")
+	}
+	for _, p := range s.Problems {
+		fmt.Fprintf(&b, "%v: %s\n", verdicts[p.Reason], p.Text)
+	}
+	for _, m := range s.Machines {
+		notes := ""
+		if m.ID == s.Leader {
+			notes += ", leads"
+		}
+		if m.ID == s.ID {
+			notes += ", this machine"
+		}
+		if m.RoundTrip > 0 {
+			notes += fmt.Sprintf(", round trip %.1f ms", 1000*m.RoundTrip)
+		}
+		fmt.Fprintf(&b, "machine %s%s\n", m.ID, notes)
+	}
+	for _, c := range s.Chains {
+		connected := 0
+		for _, n := range c.Nodes {
+			if n.Connected {
+				connected++
+			}
+		}
+		last := ""
+		if c.Height > 0 {
+			last = fmt.Sprintf("last signed height %d, round %d, ", c.Height, c.Round)
+		}
+		fmt.Fprintf(&b, "chain %s: %s%d of %d nodes connected\n", c.ID, last, connected, len(c.Nodes))
+	}
+	for _, id := range s.Unlisted {
+		fmt.Fprintf(&b, "chain %s: in the cluster's state, but not in the config\n", id)
+	}
+	_, err := io.WriteString(to, b.String())
+	return err
+}

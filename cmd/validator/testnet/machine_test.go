@@ -1,0 +1,132 @@
+//go:build linux
+
+package testnet
+
+import (
+	"context"
+	"crypto/ed25519"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// machine is one of the three machines of the tested validator.
+type machine struct {
+	id, ip, dir  string
+	node, signer *service
+}
+
+func (m *machine) both(do func(*service)) {
+	do(m.signer)
+	do(m.node)
+}
+
+func (m *machine) config() string { return filepath.Join(m.dir, "config.json") }
+func (m *machine) data() string   { return filepath.Join(m.dir, "data") }
+
+// configure writes the config and the keys of the signer. election has its address and those of its peers.
+func (m *machine) configure(t *testing.T, chain, node, keyFile string, election map[string]any) {
+	t.Helper()
+	if err := os.MkdirAll(m.dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	maps.Copy(election, map[string]any{"id": m.id, "max_nodes": 3, "expect": 3, "encrypt": strings.Repeat("5c", 32)})
+	seed := func(id string) []byte { return []byte(strings.Repeat(id, ed25519.SeedSize)) }
+	peerKeys := map[string]string{}
+	for _, id := range []string{"a", "b", "c"} {
+		peerKeys[id] = fmt.Sprintf("%x", ed25519.NewKeyFromSeed(seed(id)).Public())
+	}
+	if err := os.WriteFile(filepath.Join(m.dir, "node.key"), fmt.Appendf(nil, "%x", seed(m.id)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	copyFile(t, keyFile, filepath.Join(m.dir, validatorKey))
+	writeJSON(t, m.config(), map[string]any{
+		"node_key": "node.key", "peer_keys": peerKeys,
+		"raftify": election, "data_dir": "data", "metrics": m.ip + ":9464",
+		"chains": []any{map[string]any{
+			"chain_id": chain, "node": node, "key": validatorKey, "rpc": []string{"http://" + m.ip + ":26657"},
+		}},
+	})
+}
+
+// command runs a command of baton-validator on the machine.
+func (m *machine) command(t *testing.T, args ...string) string {
+	t.Helper()
+	return command(t, m.dir, append([]string{m.signer.args[0], "--config", m.config()}, args...)...)
+}
+
+type status struct {
+	Leader   string
+	Problems []struct{ Reason, Text string }
+	Machines []struct {
+		ID           string
+		Voter, Alive bool
+	}
+	Chains []struct {
+		Connected bool
+		Nodes     []struct {
+			Listen string `json:"priv_validator_laddr"`
+		}
+	}
+}
+
+// status returns an empty status while the signer of the machine does not run. It does what `baton-validator status`
+// does, without a process for each question.
+func (m *machine) status() (s status) {
+	control := &http.Client{Transport: &http.Transport{
+		DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return (&net.Dialer{}).DialContext(ctx, "unix", filepath.Join(m.data(), "control"))
+		},
+	}}
+	_ = json.Unmarshal(request(control, http.MethodPost, "http://control/status", strings.NewReader("{}")), &s)
+	return s
+}
+
+// try runs a command of baton-validator that may fail. The error has its output.
+func (m *machine) try(args ...string) (string, error) {
+	return try(m.dir, nil, append([]string{m.signer.args[0], "--config", m.config()}, args...)...)
+}
+
+// refuses runs a command that must fail with a text.
+func (m *machine) refuses(t *testing.T, want string, args ...string) {
+	t.Helper()
+	if out, err := m.try(args...); err == nil || !strings.Contains(err.Error(), want) {
+		t.Fatalf("%v: %v, %s; want %q", args, err, out, want)
+	}
+}
+
+// reports waits until the status has a problem with a text, and returns all of its text.
+func (m *machine) reports(t *testing.T, reason, text string) (found string) {
+	t.Helper()
+	until(t, m.id+" reports "+reason+": "+text, func() bool {
+		for _, p := range m.status().Problems {
+			if p.Reason == reason && strings.Contains(p.Text, text) {
+				found = p.Text
+			}
+		}
+		return found != ""
+	})
+	return found
+}
+
+// edit changes the config. It gets the whole and the first chain.
+func (m *machine) edit(t *testing.T, change func(config, chain map[string]any)) {
+	t.Helper()
+	var config map[string]any
+	data, err := os.ReadFile(m.config())
+	if err == nil {
+		err = json.Unmarshal(data, &config)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	change(config, config["chains"].([]any)[0].(map[string]any))
+	writeJSON(t, m.config(), config)
+}

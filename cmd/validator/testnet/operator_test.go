@@ -1,0 +1,186 @@
+//go:build linux
+
+package testnet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	cmtproto "github.com/cometbft/cometbft/proto/tendermint/types"
+)
+
+// addLateSentry gives a machine a second node on another machine. That node asks again and again for precommits for a
+// false block at all heights that have a block, like one that catches up. Any place that an import leaves open gets
+// a second signature.
+func (n *testnet) addLateSentry(t *testing.T, m *machine) (start func()) {
+	t.Helper()
+	sentry := n.ip(validators + len(n.machines))
+	m.edit(t, func(_, chain map[string]any) { chain["sentries"] = []string{"tcp://" + sentry + ":26658"} })
+	serve(t, sentry+":26658", func(ctx context.Context, signer net.Conn) {
+		_ = n.witness.forward(ctx, "the late sentry", signer, sentry+":26659")
+	})
+	return func() {
+		serve(t, sentry+":26659", func(_ context.Context, link net.Conn) {
+			s, err := newRemoteSigner(link)
+			for h := int64(1); err == nil || errors.Is(err, errNotSigned); h++ {
+				if h >= height(n.ip(0)) {
+					h = 1
+				}
+				_, err = s.vote(n.witness.chain, voteAt(cmtproto.PrecommitType, h, 9))
+				<-time.After(20 * time.Millisecond)
+			}
+		})
+	}
+}
+
+// judgeWithChain compares the signatures of the signers with each other, and with all that the blocks have.
+func (n *testnet) judgeWithChain() error {
+	all := n.witness.all()
+	errs := []error{judge(all)}
+	for h := int64(1); h < height(n.ip(0)); h++ {
+		committed, round := commitAt(n.ip(0), h, n.address)
+		for _, s := range all {
+			if committed != nil && s.place == (place{h, round, 3}) && s.bytes != string(committed) {
+				errs = append(errs, fmt.Errorf("%w at %v, by %s and in the block", errTwoMessages, s.place, s.machine))
+			}
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// oldFiles starts the chain with the validator on one machine. It returns the file of a node that has never signed, and
+// a copy that the validator has left behind.
+func (n *testnet) oldFiles(t *testing.T) (fresh, stale string) {
+	t.Helper()
+	fresh = filepath.Join(n.dir, "fresh.json")
+	stale = filepath.Join(n.dir, "stale.json")
+	copyFile(t, n.oldState(), fresh)
+	for _, s := range append([]*service{n.alone}, n.others...) {
+		s.start(t)
+	}
+	n.signs(t, "on one machine")
+	copyFile(t, n.oldState(), stale)
+	until(t, "the chain passes the copy", func() bool { return height(n.ip(0)) >= readState(t, stale)[0] })
+	n.signs(t, "after the copy")
+	return fresh, stale
+}
+
+func (n *testnet) oldState() string { return filepath.Join(n.home(validators-1), "data", stateFile) }
+
+// withoutRPC runs an import that cannot see the chain, with --force.
+func (m *machine) withoutRPC(t *testing.T, file string) {
+	t.Helper()
+	var rpc any
+	m.edit(t, func(_, chain map[string]any) {
+		rpc = chain["rpc"]
+		delete(chain, "rpc")
+	})
+	m.refuses(t, "no RPC shows the chain", "import", "--state", file)
+	m.command(t, "import", "--force", "--state", file)
+	m.edit(t, func(_, chain map[string]any) { chain["rpc"] = rpc })
+}
+
+// TestOperator: an operator makes every mistake with import and export that the program can notice, while a late node
+// waits for its chance.
+func TestOperator(t *testing.T) {
+	t.Parallel()
+	n := newTestnet(t, "kvstore", build(t, signer))
+	m := n.machines[0]
+	for _, s := range append([]*service{n.alone, m.node}, n.others...) {
+		s.env = append(s.env, "CMT_CONSENSUS_TIMEOUT_PROPOSE=700ms") // the validator misses many proposals
+	}
+	n.addLateSentry(t, m)()
+	for _, m := range n.machines {
+		m.signer.start(t)
+	}
+	m.node.start(t)
+	fresh, stale := n.oldFiles(t)
+	n.caughtUp(t, m)
+	m.refuses(t, "exit status 2", "status")
+
+	// The old node still runs. Without one of the others, each block has its vote.
+	n.others[2].end(syscall.SIGKILL)
+	m.refuses(t, "another signer still signs", "import", "--state", n.oldState())
+	m.refuses(t, "another signer still signs", "import", "--from-chain")
+	n.others[2].start(t)
+	n.alone.end(syscall.SIGTERM)
+	stopped := height(n.ip(0))
+	until(t, "the chain goes on", func() bool { return height(n.ip(0)) > stopped+2 })
+
+	m.refuses(t, "older than the validator's last signature", "import", "--state", stale)
+	m.refuses(t, "older than the validator's last signature", "import", "--force", "--state", fresh)
+	last := readState(t, n.oldState())
+	typo, tmkms := filepath.Join(n.dir, "typo.json"), filepath.Join(n.dir, "tmkms.json")
+	writeJSON(t, typo, map[string]any{"height": fmt.Sprint(height(n.ip(0)) + 900), "round": 0, "step": 3})
+	m.refuses(t, "ahead of the chain", "import", "--state", typo)
+	m.withoutRPC(t, typo)
+	m.refuses(t, "nothing was signed since the import", "status")
+	m.refuses(t, "older than the validator's last signature", "import", "--state", stale)
+	writeJSON(t, tmkms, map[string]any{
+		"height": fmt.Sprint(last[0]), "round": fmt.Sprint(last[1]), "step": last[2] - 1, "block_id": nil,
+	})
+	if out := m.command(t, "import", "--state", tmkms); !strings.Contains(out, "which the chain has not reached") {
+		t.Errorf("the import after the typo: %s", out)
+	}
+	n.signs(t, "after the typo")
+	if out := m.command(t, "import", "--state", tmkms); !strings.Contains(out, "nothing was changed") {
+		t.Errorf("the repeated import: %s", out)
+	}
+
+	for _, m := range n.machines {
+		m.signer.end(syscall.SIGKILL)
+	}
+	for _, m := range n.machines {
+		if err := os.RemoveAll(m.data()); err != nil {
+			t.Fatal(err)
+		}
+		m.signer.start(t)
+	}
+	n.roles(t)
+	m.refuses(t, "older than the validator's last signature", "import", "--state", n.oldState())
+	m.refuses(t, "older than the validator's last signature", "import", "--state", fresh)
+	m.command(t, "import", "--from-chain")
+	n.signs(t, "after the loss of all folders")
+
+	m.command(t, "export", "--state", n.oldState())
+	copyFile(t, n.oldState(), stale)
+	n.alone.start(t)
+	until(t, "the chain passes the export", func() bool { return height(n.ip(0)) >= readState(t, stale)[0] })
+	n.signs(t, "on one machine again")
+	voted := height(n.ip(0))
+	until(t, "the node that the export asks has that vote", func() bool { return height(m.ip) >= voted })
+	m.refuses(t, "another signer has voted", "export", "--out", "again")
+	n.alone.end(syscall.SIGTERM)
+	m.refuses(t, "older than the validator's last signature", "import", "--state", stale)
+
+	if err := n.judgeWithChain(); err != nil {
+		t.Error(err)
+	}
+	if len(n.witness.problems) > 0 || n.witness.refused("the late sentry") == 0 {
+		t.Errorf("%v; %d refusals", n.witness.problems, n.witness.refused("the late sentry"))
+	}
+}
+
+// TestOperator_Negative: without the chain an old file passes, and the judge must find the double sign.
+func TestOperator_Negative(t *testing.T) {
+	t.Parallel()
+	n := newTestnet(t, "kvstore", build(t, signer))
+	startSentry := n.addLateSentry(t, n.machines[0])
+	for _, m := range n.machines {
+		m.signer.start(t)
+	}
+	_, stale := n.oldFiles(t)
+	n.alone.end(syscall.SIGTERM)
+	n.roles(t)
+	n.machines[0].withoutRPC(t, stale)
+	startSentry()
+	until(t, "the judge finds a double sign", func() bool { return errors.Is(n.judgeWithChain(), errTwoMessages) })
+}

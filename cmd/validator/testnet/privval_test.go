@@ -1,0 +1,125 @@
+//go:build linux
+
+package testnet
+
+import (
+	"bytes"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// lone is a chain with one validator, whose signer runs on one machine.
+type lone struct {
+	*machine
+	home string
+}
+
+// newLone makes the files in dir. The signer's config has no node yet.
+func newLone(t *testing.T, dir string) lone {
+	t.Helper()
+	l := lone{&machine{id: "a", ip: newPrefix() + ".1", dir: filepath.Join(dir, "a")}, filepath.Join(dir, "node")}
+	command(t, dir, build(t, cometbft), "init", "--home", l.home)
+	_, genesis := readGenesis(t, l.home)
+	l.configure(t, genesis["chain_id"].(string), "", filepath.Join(l.home, "config", validatorKey), map[string]any{})
+	l.edit(t, func(config, _ map[string]any) {
+		config["raftify"] = map[string]any{"id": "a", "max_nodes": 1, "bind_addr": l.ip}
+	})
+	l.signer = &service{args: []string{build(t, signer), "run", "--config", l.config()}, log: l.dir + ".log"}
+	l.node = &service{log: l.home + ".log", env: []string{"CMT_CONSENSUS_TIMEOUT_COMMIT=300ms"}}
+	t.Cleanup(func() {
+		l.both(func(s *service) { s.end(syscall.SIGKILL) })
+		if t.Failed() {
+			showLogs(t, dir)
+		}
+	})
+	return l
+}
+
+// connectTo restarts the signer with the address of its node.
+func (l lone) connectTo(t *testing.T, address string) {
+	t.Helper()
+	l.edit(t, func(_, chain map[string]any) { chain["node"] = address })
+	l.signer.restart(t)
+	until(t, "the signer leads", func() bool { return l.status().Leader != "" })
+}
+
+// startNode restarts the node. prefix is a program that runs it.
+func (l lone) startNode(t *testing.T, listen string, prefix ...string) {
+	t.Helper()
+	l.node.end(syscall.SIGKILL)
+	l.node.args = append(prefix, build(t, cometbft), "start", "--home", l.home, "--proxy_app", "kvstore",
+		"--p2p.laddr", "tcp://"+l.ip+":26656", "--rpc.laddr", "tcp://"+l.ip+":26657", "--priv_validator_laddr", listen)
+	l.node.start(t)
+}
+
+func (l lone) makesBlocks(t *testing.T) {
+	t.Helper()
+	from := height(l.ip)
+	until(t, "the chain makes blocks", func() bool { return height(l.ip) > from+1 })
+}
+
+// TestNoise: a real node and its signer each refuse another identity.
+func TestNoise(t *testing.T) {
+	if strings.HasPrefix(os.Getenv("COMETBFT_VERSION"), "v0.3") {
+		t.Skip("noise:// came with CometBFT 0.40")
+	}
+	t.Parallel()
+	l := newLone(t, t.TempDir())
+	address := func(flags ...string) string {
+		id := command(t, l.home, append([]string{build(t, cometbft), "show-node-id", "--home", l.home}, flags...)...)
+		return "noise://" + strings.TrimSpace(id) + "@" + l.ip + ":26659"
+	}
+	l.connectTo(t, "noise://"+strings.Repeat("0", 40)+"@"+l.ip+":26659")
+	l.importPlace(t, 0)
+	listen := l.status().Chains[0].Nodes[0].Listen
+	l.startNode(t, listen)
+	l.reports(t, "node_down", "the node has the id")
+
+	l.startNode(t, address("--libp2p")) // it expects a signer with its own id
+	l.connectTo(t, address())
+	until(t, "the node refuses the signer", func() bool {
+		log, _ := os.ReadFile(l.node.log)
+		return bytes.Contains(log, []byte("not allowlisted"))
+	})
+	if h := height(l.ip); h > 0 {
+		t.Fatalf("%d blocks with false identities", h)
+	}
+	l.startNode(t, listen)
+	l.makesBlocks(t)
+	l.connectTo(t, address("--libp2p"))
+	until(t, "the node is connected", func() bool { return l.status().Chains[0].Connected })
+}
+
+// TestUnixSocket runs node and signer as two users, with the settings that the guide gives their units.
+func TestUnixSocket(t *testing.T) {
+	setpriv, err := exec.LookPath("setpriv")
+	if err != nil || os.Getuid() != 0 {
+		t.Skip("needs root and setpriv")
+	}
+	t.Parallel()
+	dir := filepath.Join(programs, "unix") // other users can reach this folder
+	run := filepath.Join(dir, "run")
+	command(t, programs, "sh", "-c", "chmod 755 . && rm -rf unix && mkdir -m 755 unix && mkdir -m 750 unix/run")
+	l := newLone(t, dir)
+	command(t, dir, "sh", "-c", `chown -R 61001:61001 node run && chown -R 61002:61002 a && chmod 755 "$0" "$1"`,
+		build(t, signer), build(t, cometbft))
+	socket := "unix://" + filepath.Join(run, "privval.sock")
+	own := l.signer.args
+	as := func(groups string) {
+		l.signer.end(syscall.SIGTERM)
+		l.signer.args = slices.Concat([]string{setpriv, "--reuid=61002", "--regid=61002", groups}, own)
+		l.connectTo(t, socket)
+	}
+	as("--clear-groups")
+	(&machine{dir: l.dir, signer: &service{args: own}}).importPlace(t, 0)
+	l.startNode(t, socket, setpriv, "--reuid=61001", "--regid=61001", "--clear-groups",
+		"sh", "-c", `rm -f `+run+`/*; umask 0007; exec "$@"`, "sh")
+	l.reports(t, "node_down", "the signer needs the group of the socket")
+	as("--groups=61001")
+	l.makesBlocks(t)
+}

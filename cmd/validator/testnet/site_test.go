@@ -1,0 +1,142 @@
+//go:build linux
+
+package testnet
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/cometbft/cometbft/crypto"
+	"github.com/cometbft/cometbft/crypto/ed25519"
+	cmtjson "github.com/cometbft/cometbft/libs/json"
+	cmtproto "github.com/cometbft/cometbft/proto/tendermint/types"
+)
+
+// site is three machines without a chain, with a delay between them.
+type site struct {
+	dir     string
+	ips     []string
+	network *network
+	key     ed25519.PrivKey
+	running []*service
+}
+
+// newPrefix returns the first three numbers of addresses that no other test uses.
+func newPrefix() string { return fmt.Sprintf("127.%d.%d", 1+os.Getpid()%250, testnets.Add(1)) }
+
+func newSite(t *testing.T, dir string, roundTrip time.Duration) *site {
+	t.Helper()
+	prefix := newPrefix()
+	ips := []string{prefix + ".1", prefix + ".2", prefix + ".3"}
+	s := &site{dir: dir, ips: ips, network: &network{delay: roundTrip / 2}}
+	s.useKey(t, ed25519.GenPrivKey())
+	t.Cleanup(func() {
+		s.stop()
+		if t.Failed() {
+			showLogs(t, dir)
+		}
+	})
+	return s
+}
+
+func (s *site) keyFile() string { return filepath.Join(s.dir, validatorKey) }
+
+func (s *site) useKey(t *testing.T, key ed25519.PrivKey) {
+	t.Helper()
+	s.key = key
+	text, err := cmtjson.Marshal(struct {
+		PubKey  crypto.PubKey  `json:"pub_key"`
+		PrivKey crypto.PrivKey `json:"priv_key"`
+	}{key.PubKey(), key})
+	if err == nil {
+		err = os.WriteFile(s.keyFile(), text, 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (s *site) start(t *testing.T, name string, args ...string) *service {
+	t.Helper()
+	p := &service{args: args, log: filepath.Join(s.dir, name+".log")}
+	p.start(t)
+	s.running = append(s.running, p)
+	return p
+}
+
+func (s *site) stop() {
+	for _, p := range s.running {
+		p.end(syscall.SIGKILL)
+	}
+}
+
+// nodes returns stand-ins for the nodes of the machines.
+func (s *site) nodes(t *testing.T) *trio {
+	t.Helper()
+	return newTrio(t, []string{s.ips[0] + ":26659", s.ips[1] + ":26659", s.ips[2] + ":26659"})
+}
+
+// startSigners starts three baton-validators.
+func (s *site) startSigners(t *testing.T, performance int) (machines []*machine) {
+	t.Helper()
+	var peers []string
+	for i, ip := range s.ips {
+		id := string(rune('a' + i))
+		machines = append(machines, &machine{id: id, ip: ip, dir: filepath.Join(s.dir, id)})
+		peers = append(peers, fmt.Sprintf("%s@%s:%d", id, ip, electionPort))
+	}
+	for _, m := range machines {
+		election := map[string]any{"bind_addr": m.ip, "peer_list": peers, "performance": performance}
+		if s.network.delay > 0 {
+			election["bind_port"] = signerPort
+			election["advertise_addr"] = fmt.Sprintf("%s:%d", m.ip, electionPort)
+			s.network.forwardElection(t, m.ip, s.ips)
+		}
+		m.configure(t, speedChain, "tcp://"+m.ip+":26659", s.keyFile(), election)
+		m.signer = s.start(t, m.id, build(t, signer), "run", "--config", m.config())
+	}
+	return machines
+}
+
+// importPlace imports the beginning of a height, without an RPC.
+func (m *machine) importPlace(t *testing.T, height int64) {
+	t.Helper()
+	until(t, "a machine leads", func() bool { return m.status().Leader != "" })
+	file := filepath.Join(m.dir, "place.json")
+	writeJSON(t, file, map[string]any{"height": fmt.Sprint(height), "round": 0, "step": 0})
+	m.command(t, "import", "--force", "--state", file)
+}
+
+// TestDistance: machines that are 250 ms apart name the performance that they need, and sign with it.
+func TestDistance(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, t.TempDir(), 250*time.Millisecond)
+	nodes, machines := s.nodes(t), s.startSigners(t, 1)
+	advice := machines[0].reports(t, "performance", "it is 1")
+	t.Log(advice)
+	machines[0].refuses(t, "set raftify.performance to", "status")
+	needed, err := strconv.Atoi(regexp.MustCompile(`performance to (\d+)`).FindStringSubmatch(advice)[1])
+	if err != nil || needed < 8 {
+		t.Fatal(needed, err)
+	}
+	s.stop()
+	for _, m := range machines {
+		m.edit(t, func(config, _ map[string]any) { config["raftify"].(map[string]any)["performance"] = needed })
+		m.signer.start(t)
+	}
+	machines[0].importPlace(t, 1)
+	height := int64(1)
+	for range 5 {
+		until(t, "a signature", func() bool {
+			_, err := nodes.sign(t, s.key, voteAt(cmtproto.PrevoteType, height, 1))
+			return err == nil
+		})
+		height++
+	}
+}

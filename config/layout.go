@@ -1,0 +1,295 @@
+package config
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// layout writes the files of a new cluster.
+type layout struct {
+	InitOptions
+	program   Program
+	processor ed25519.PrivateKey
+	gossip    string // content of the key file
+	nodes     []ed25519.PrivateKey
+	peers     []Peer
+	peerList  []string
+
+	nodeConfigs []*Config // those written so far
+}
+
+func (l *layout) write() (*InitResult, error) {
+	l.generateKeys()
+	genesis, err := l.genesis()
+	if err != nil {
+		return nil, err
+	}
+	if err := writeJSON(filepath.Join(l.Out, genesisName), genesis); err != nil {
+		return nil, err
+	}
+	res := &InitResult{Dir: l.Out, ChainID: l.ChainID}
+	if len(l.RootKeys) == 0 {
+		res.Roots = filepath.Join(l.Out, "roots")
+	}
+	for i := range l.Nodes {
+		path, err := l.writeNode(i)
+		if err == nil && l.Systemd {
+			err = writeJSON(filepath.Join(l.Out, nodeName(i), genesisName), genesis)
+		}
+		if err != nil {
+			return nil, err
+		}
+		res.Configs = append(res.Configs, path)
+		res.APIURLs = append(res.APIURLs, "http://"+l.addr(i, portAPI))
+	}
+	if err := l.writeSubmitters(); err != nil {
+		return nil, err
+	}
+	for i := range l.Replicas + l.Indexers {
+		cfg := replicaConfig(numbered("replica", i), l.nodeConfigs, l.BasePort+portsPerNode*(l.Nodes+i), RoleAPI)
+		if i < l.Replicas {
+			cfg.API.Indexers = l.indexers()
+		} else {
+			cfg.ID = numbered(RoleIndexer, i-l.Replicas)
+			cfg.Roles = []string{RoleIndexer}
+		}
+		path, err := writeReplica(l.Out, cfg)
+		if err != nil {
+			return nil, err
+		}
+		res.Configs, res.APIURLs = append(res.Configs, path), append(res.APIURLs, "http://"+cfg.API.Listen)
+	}
+	return res, nil
+}
+
+// indexers returns the URLs of the indexers. They listen on loopback, so nodes on other hosts get none.
+func (l *layout) indexers() []string {
+	urls := []string{}
+	for i := 0; i < l.Indexers && len(l.Hosts) == 0; i++ {
+		urls = append(urls, fmt.Sprintf("http://127.0.0.1:%d", l.BasePort+portsPerNode*(l.Nodes+l.Replicas+i)+portAPI))
+	}
+	return urls
+}
+
+// genesis returns the genesis. It also writes the root keys, and those of the listeners and approvers.
+func (l *layout) genesis() (*chain.Genesis, error) {
+	g := &chain.Genesis{
+		ChainID:      l.ChainID,
+		ChainVersion: l.ChainVersion,
+		Created:      l.Now.UTC().Truncate(time.Second),
+		Processor:    chain.Processor{PublicKey: chain.PublicKey(PublicKey(l.processor))},
+		Balances:     map[chain.PublicKey]map[string]chain.Amount{},
+		App:          l.App,
+	}
+	for text, byAsset := range l.Fund {
+		key, err := chain.ParsePublicKey(text)
+		if err != nil {
+			return nil, err
+		}
+		g.Balances[key] = map[string]chain.Amount{}
+		for asset, amount := range byAsset {
+			if g.Balances[key][asset], err = chain.ParseAmount(amount); err != nil {
+				return nil, err
+			}
+		}
+	}
+	var err error
+	if g.Listeners, err = l.writeQuorum("listener", l.Listeners); err != nil {
+		return nil, err
+	}
+	if g.Approvers, err = l.writeQuorum("approver", l.Approvers); err != nil {
+		return nil, err
+	}
+	g.Root = chain.SignerSet{Quorum: l.Root.K, PublicKeys: l.RootKeys}
+	if len(l.RootKeys) == 0 {
+		if g.Root, err = l.writeQuorum("root", l.Root); err != nil {
+			return nil, err
+		}
+	}
+	if err := g.Validate(); err != nil || l.Check == nil {
+		return g, err
+	}
+	return g, l.Check(g)
+}
+
+// generateKeys generates the keys of the processors, and the lists that all configs share.
+func (l *layout) generateKeys() {
+	l.processor = NewKey()
+	l.gossip = NewGossipKey()
+	for i := range l.Nodes {
+		key := NewKey()
+		l.nodes = append(l.nodes, key)
+		l.peers = append(l.peers, Peer{ID: nodeName(i), Addr: l.addr(i, portPeer), PublicKey: publicHex(key)})
+		l.peerList = append(l.peerList, l.addr(i, portGossip))
+	}
+}
+
+func (l *layout) writeNode(i int) (string, error) {
+	dir := filepath.Join(l.Out, nodeName(i))
+	keys := filepath.Join(dir, "keys")
+	if err := errors.Join(os.Mkdir(dir, 0o755), os.Mkdir(keys, 0o700)); err != nil {
+		return "", err
+	}
+	cfg := DefaultConfig()
+	cfg.ID = nodeName(i)
+	cfg.Raftify.MaxNodes, cfg.Raftify.Expect = l.Nodes, l.Nodes
+	cfg.Raftify.Encrypt = filePrefix + "keys/gossip.key"
+	cfg.Raftify.BindAddr, cfg.Raftify.BindPort = l.host(i), l.port(i, portGossip)
+	cfg.Raftify.PeerList = l.peerList
+	cfg.Peer.Listen, cfg.Peer.Peers = l.addr(i, portPeer), l.peers
+	cfg.API.Listen = l.addr(i, portAPI)
+	cfg.API.Indexers = l.indexers()
+	if l.others() > 0 {
+		cfg.Sync.Listen = l.addr(i, portSync) // the others read blocks there
+	}
+	if l.Systemd {
+		state := l.program.StateDir()
+		if len(l.Hosts) == 0 {
+			state = filepath.Join(state, nodeName(i))
+		}
+		cfg.GenesisFile = genesisName
+		cfg.StateDir = state
+		cfg.DataDir = filepath.Join(state, "data")
+	}
+	if err := cfg.Validate(); err != nil {
+		return "", err
+	}
+	path := filepath.Join(dir, "config.json")
+	l.nodeConfigs = append(l.nodeConfigs, &cfg)
+	return path, errors.Join(
+		WriteKey(filepath.Join(keys, "node.json"), l.nodes[i]),
+		WriteKey(filepath.Join(keys, "processor.json"), l.processor),
+		writeNew(filepath.Join(keys, "gossip.key"), []byte(l.gossip), 0o600),
+		writeJSON(path, cfg.file()),
+	)
+}
+
+// shortFile is a config.json without the sections and keys that a new operator does not need.
+type shortFile struct {
+	ID          string   `json:"id"`
+	Roles       []string `json:"roles"`
+	Upstream    []string `json:"upstream,omitempty"`
+	DataDir     string   `json:"data_dir"`
+	StateDir    *string  `json:"state_dir,omitempty"`
+	GenesisFile string   `json:"genesis_file"`
+	Keys        fileKeys `json:"keys,omitzero"`
+	Raftify     Raftify  `json:"raftify,omitzero"`
+	Peer        PeerLink `json:"peer,omitzero"`
+	API         fileAPI  `json:"api"`
+	Sync        fileSync `json:"sync,omitzero"`
+	Bridges     []Bridge `json:"bridges,omitempty"`
+	Log         Log      `json:"log"`
+}
+
+// The sections of a shortFile.
+type (
+	fileKeys struct {
+		Node      string `json:"node,omitempty"`
+		Processor string `json:"processor,omitempty"`
+		Listener  string `json:"listener,omitempty"`
+		Approver  string `json:"approver,omitempty"`
+		Submitter string `json:"submitter,omitempty"`
+	}
+	fileAPI struct {
+		Listen   string   `json:"listen"`
+		Indexers []string `json:"indexers,omitempty"`
+	}
+	fileSync struct {
+		Mode    string   `json:"mode,omitempty"`
+		Listen  string   `json:"listen,omitempty"`
+		Sources []string `json:"sources,omitempty"`
+	}
+)
+
+// file returns c without the sections that a new operator does not need.
+func (c *Config) file() shortFile {
+	return shortFile{
+		ID: c.ID, Roles: c.Roles, DataDir: c.DataDir, StateDir: &c.StateDir, GenesisFile: c.GenesisFile,
+		Keys:    fileKeys{Node: c.Keys.Node, Processor: c.Keys.Processor},
+		Raftify: c.Raftify, Peer: c.Peer,
+		API:  fileAPI{c.API.Listen, c.API.Indexers},
+		Sync: fileSync{Listen: c.Sync.Listen},
+		Log:  c.Log,
+	}
+}
+
+// writeQuorum writes the keys of one quorum to their own folder, such as listeners/listener1.json.
+func (l *layout) writeQuorum(name string, q KofN) (chain.SignerSet, error) {
+	set := chain.SignerSet{Quorum: q.K, PublicKeys: []chain.PublicKey{}}
+	if q.N == 0 {
+		return set, nil
+	}
+	dir := filepath.Join(l.Out, name+"s")
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return set, err
+	}
+	for i := range q.N {
+		key := NewKey()
+		if err := WriteKey(filepath.Join(dir, numbered(name, i)+".json"), key); err != nil {
+			return set, err
+		}
+		set.PublicKeys = append(set.PublicKeys, chain.PublicKey(PublicKey(key)))
+	}
+	return set, nil
+}
+
+// NewKey generates a key from the system's secure source.
+func NewKey() ed25519.PrivateKey { return ed25519.NewKeyFromSeed(randomBytes(ed25519.SeedSize)) }
+
+// NewGossipKey generates the content of a gossip key file from the system's secure source.
+func NewGossipKey() string { return hex.EncodeToString(randomBytes(32)) + "\n" }
+
+func randomBytes(n int) []byte {
+	b := make([]byte, n)
+	_, _ = rand.Read(b) // it ends the program instead of returning an error
+	return b
+}
+
+func nodeName(i int) string { return numbered("node", i) }
+
+// numbered returns the name of the i-th, from 0.
+func numbered(name string, i int) string { return name + strconv.Itoa(i+1) }
+
+func publicHex(key ed25519.PrivateKey) string { return hex.EncodeToString(PublicKey(key)) }
+
+func writeJSON(path string, v any) error {
+	data, err := json.MarshalIndent(v, "", "  ")
+	if err != nil {
+		return err
+	}
+	return writeNew(path, append(data, '\n'), 0o644)
+}
+
+// prepareOut creates dir, or checks that it is empty.
+func prepareOut(dir string) error {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	if len(entries) > 0 {
+		return fmt.Errorf("%s: %w (it contains %s); choose a new folder", dir, ErrNotEmpty, entries[0].Name())
+	}
+	return nil
+}
+
+// clearOut removes the content of dir.
+func clearOut(dir string) error {
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
+	}
+	return err
+}

@@ -1,0 +1,328 @@
+// Package schema describes the JSON of Go types: as JSON Schema for the OpenAPI document, and as TypeScript for the
+// typed client of an application. It follows the rules of encoding/json for what a node sends, and those of
+// chain.ReadFields for what it receives.
+package schema
+
+import (
+	"cmp"
+	"encoding"
+	"encoding/json"
+	"reflect"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// refPrefix is where an OpenAPI document has its named schemas.
+const refPrefix = "#/components/schemas/"
+
+// Schema is a JSON Schema of draft 2020-12. The zero value allows everything.
+type Schema struct {
+	Ref         string `json:"$ref,omitempty"`
+	Description string `json:"description,omitempty"`
+	Type        string `json:"type,omitempty"`
+	Format      string `json:"format,omitempty"`
+	Pattern     string `json:"pattern,omitempty"`
+	Const       string `json:"const,omitempty"`
+	Minimum     *int   `json:"minimum,omitempty"`
+	// ContentSchema describes a string that contains JSON.
+	ContentMediaType string  `json:"contentMediaType,omitempty"`
+	ContentSchema    *Schema `json:"contentSchema,omitempty"`
+
+	AnyOf      []*Schema  `json:"anyOf,omitempty"`
+	Items      *Schema    `json:"items,omitempty"`
+	Properties Properties `json:"properties,omitempty"`
+	Required   []string   `json:"required,omitempty"`
+	// Additional is the *Schema of the values of a map, or false for an object that may have no other fields.
+	Additional any   `json:"additionalProperties,omitempty"`
+	Examples   []any `json:"examples,omitempty"`
+}
+
+// Property is a field of an object.
+type Property struct {
+	Name   string
+	Schema *Schema
+}
+
+// Properties are the fields of an object in the order of the Go struct.
+type Properties []Property
+
+// MarshalJSON returns an object with the schema of each field.
+func (p Properties) MarshalJSON() ([]byte, error) {
+	fields := make([]string, len(p))
+	for i, f := range p {
+		text, err := json.Marshal(map[string]*Schema{f.Name: f.Schema})
+		if err != nil {
+			return nil, err
+		}
+		fields[i] = string(text[1 : len(text)-1])
+	}
+	return []byte("{" + strings.Join(fields, ",") + "}"), nil
+}
+
+// Add adds a field to an object.
+func (s *Schema) Add(name string, field *Schema, required bool) {
+	s.Properties = append(s.Properties, Property{name, field})
+	if required {
+		s.Required = append(s.Required, name)
+	}
+}
+
+// Set makes schemas, and collects those that they refer to by name. Make one with [NewSet].
+type Set struct {
+	// Named has the schemas of structs and of texts with a form, such as amounts.
+	Named map[string]*Schema
+
+	names    map[reflect.Type]string
+	comments map[string]string
+}
+
+// NewSet returns an empty set. comments is the result of [wire.Comments], or nil.
+func NewSet(comments map[string]string) *Set {
+	return &Set{Named: map[string]*Schema{}, names: map[reflect.Type]string{}, comments: comments}
+}
+
+// Define adds a schema and returns a reference to it. A name that is taken gets a number.
+func (s *Set) Define(name string, schema *Schema) *Schema {
+	name = identifier(name)
+	free := name
+	for n := 2; s.Named[free] != nil; n++ {
+		free = name + strconv.Itoa(n)
+	}
+	s.Named[free] = schema
+	return &Schema{Ref: refPrefix + free}
+}
+
+// identifier returns the words of a name as one word with capitals. It omits the packages of type arguments.
+func identifier(name string) string {
+	if base, args, generic := strings.Cut(name, "["); generic {
+		name = base + " " + regexp.MustCompile(`[\w./-]*\.`).ReplaceAllString(args, "")
+	}
+	var out strings.Builder
+	for _, word := range regexp.MustCompile(`[A-Za-z][A-Za-z0-9]*`).FindAllString(name, -1) {
+		out.WriteString(strings.ToUpper(word[:1]) + word[1:])
+	}
+	return cmp.Or(out.String(), "Value")
+}
+
+// named returns a reference to the schema of a type. For a new type it also returns that schema, still empty.
+func (s *Set) named(t reflect.Type) (ref, fresh *Schema) {
+	if known, ok := s.names[t]; ok {
+		return &Schema{Ref: known}, nil
+	}
+	fresh = &Schema{Description: s.comment(t, "")}
+	ref = s.Define(t.Name(), fresh)
+	s.names[t] = ref.Ref
+	return ref, fresh
+}
+
+func (s *Set) comment(t reflect.Type, field string) string {
+	if t.PkgPath() != reflect.TypeFor[wire.Receipt]().PkgPath() {
+		return ""
+	}
+	return s.comments[strings.TrimSuffix(t.Name()+"."+field, ".")]
+}
+
+// textForm returns the schema of a type of baton that is a string with a form, nil for other types.
+func textForm(t reflect.Type) *Schema {
+	text := func(description, pattern, example string) *Schema {
+		return &Schema{Type: "string", Description: description, Pattern: pattern, Examples: []any{example}}
+	}
+	const key = "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a" // the first one of RFC 8032
+	switch t {
+	case reflect.TypeFor[chain.PublicKey](), reflect.TypeFor[block.Key]():
+		return text("A public key in hex.", "^[0-9a-fA-F]{64}$", key)
+	case reflect.TypeFor[block.Hash]():
+		return text("A SHA-256 hash in hex.", "^[0-9a-fA-F]{64}$", strings.Repeat("5e", 32))
+	case reflect.TypeFor[block.Signature]():
+		return text("A signature in hex. A request may also have the 65 bytes of a wallet.",
+			"^([0-9a-fA-F]{128}|(0x)?[0-9a-fA-F]{130})$", strings.Repeat("5e", 64))
+	case reflect.TypeFor[chain.Amount]():
+		return text("A whole number below 2^256, as decimal digits.", "^(0|[1-9][0-9]{0,77})$", "5")
+	case reflect.TypeFor[ethsig.Address]():
+		return text("An Ethereum address.", "^0x[0-9a-fA-F]{40}$", "0x"+strings.Repeat("12", 20))
+	case reflect.TypeFor[wire.Hex]():
+		return text("Bytes in hex.", "^([0-9a-f]{2})*$", "652f")
+	}
+	return nil
+}
+
+func implements[I any](t reflect.Type) bool {
+	return reflect.PointerTo(t).Implements(reflect.TypeFor[I]())
+}
+
+// Of returns the schema of what encoding/json makes of a value that is not nil. A type with its own MarshalJSON may be
+// anything.
+func (s *Set) Of(t reflect.Type) *Schema {
+	if form := textForm(t); form != nil {
+		ref, fresh := s.named(t)
+		if fresh != nil {
+			*fresh = *form
+		}
+		return ref
+	}
+	switch kind := t.Kind(); {
+	case t == reflect.TypeFor[wire.TxEvents]():
+		return s.Of(reflect.TypeFor[[]wire.AppEvent]())
+	case kind == reflect.Pointer:
+		return s.Of(t.Elem())
+	case t == reflect.TypeFor[json.Number]():
+		return &Schema{Type: "number"}
+	case implements[json.Marshaler](t):
+		return &Schema{}
+	case implements[encoding.TextMarshaler](t), kind == reflect.String:
+		return &Schema{Type: "string"}
+	case kind == reflect.Bool:
+		return &Schema{Type: "boolean"}
+	case kind >= reflect.Int && kind <= reflect.Uintptr:
+		return integer(t)
+	case kind == reflect.Float32 || kind == reflect.Float64:
+		return &Schema{Type: "number"}
+	case kind == reflect.Slice && t.Elem().Kind() == reflect.Uint8 && !implements[encoding.TextMarshaler](t.Elem()):
+		return &Schema{Type: "string", Format: "byte"}
+	case kind == reflect.Slice || kind == reflect.Array || kind == reflect.Map || kind == reflect.Struct:
+		return s.composite(t)
+	}
+	return &Schema{}
+}
+
+func integer(t reflect.Type) *Schema {
+	out := &Schema{Type: "integer", Format: t.Kind().String()}
+	if t.Kind() == reflect.Int || t.Kind() == reflect.Uint {
+		out.Format += "64"
+	}
+	if t.Kind() >= reflect.Uint {
+		out.Minimum = new(0)
+	}
+	return out
+}
+
+// composite returns the schema of a struct, a list or a map. A type with a name is defined once, because it may contain
+// itself.
+func (s *Set) composite(t reflect.Type) *Schema {
+	ref := &Schema{}
+	body := ref
+	if t.Name() != "" {
+		if ref, body = s.named(t); body == nil {
+			return ref
+		}
+	}
+	body.Type = "object"
+	switch t.Kind() {
+	case reflect.Struct:
+		for _, f := range jsonFields(t) {
+			body.Add(f.name, s.field(f), !f.optional)
+		}
+	case reflect.Map:
+		body.Additional = s.OrNull(t.Elem())
+	default:
+		body.Type = "array"
+		body.Items = s.OrNull(t.Elem())
+	}
+	return ref
+}
+
+// OrNull is Of for a value that may be nil, which is null in JSON.
+func (s *Set) OrNull(t reflect.Type) *Schema {
+	out := s.Of(t)
+	canBeNil := slices.Contains([]reflect.Kind{reflect.Pointer, reflect.Slice, reflect.Map}, t.Kind())
+	if !canBeNil || implements[encoding.TextMarshaler](t) || implements[json.Marshaler](t) {
+		return out
+	}
+	return &Schema{AnyOf: []*Schema{out, {Type: "null"}}}
+}
+
+func (s *Set) field(f jsonField) *Schema {
+	var out *Schema
+	switch {
+	case f.quoted:
+		out = &Schema{Type: "string"}
+	case f.omitted:
+		out = s.Of(f.Type)
+	default:
+		out = s.OrNull(f.Type)
+	}
+	out.Description = cmp.Or(f.Tag.Get("help"), s.comment(f.owner, f.Name))
+	return out
+}
+
+// Input returns the schema of a field of a message, or of a parameter of a query. Unlike an answer it is never null,
+// and its objects have no unknown fields.
+func (s *Set) Input(t reflect.Type) *Schema {
+	switch {
+	case textForm(t) != nil:
+		return s.Of(t)
+	case implements[encoding.TextUnmarshaler](t), t.Kind() == reflect.String:
+		return &Schema{Type: "string"}
+	case t.Kind() == reflect.Slice:
+		return &Schema{Type: "array", Items: s.Input(t.Elem())}
+	case t.Kind() == reflect.Bool:
+		return &Schema{Type: "boolean"}
+	case t.Kind() != reflect.Struct:
+		return integer(t)
+	}
+	var fields []chain.MessageField
+	for _, f := range jsonFields(t) {
+		fields = append(fields,
+			chain.MessageField{Name: f.name, Type: f.Type, Optional: f.optional, Help: f.Tag.Get("help")})
+	}
+	return s.Fields(fields)
+}
+
+// Fields returns the schema of an object with exactly these fields, see [Set.Input].
+func (s *Set) Fields(fields []chain.MessageField) *Schema {
+	out := &Schema{Type: "object", Additional: false}
+	for _, f := range fields {
+		field := s.Input(f.Type)
+		field.Description = f.Help
+		out.Add(f.Name, field, !f.Optional)
+	}
+	return out
+}
+
+// Answer returns the schema of the answers to a query.
+func (s *Set) Answer(q chain.QueryType) *Schema {
+	if q.Answer.Kind() == reflect.Slice { // see chain.OnQuery
+		return s.Of(q.Answer)
+	}
+	return s.OrNull(q.Answer)
+}
+
+// Example returns a value that fits a schema of this set. Its objects have only the required fields.
+func (s *Set) Example(of *Schema) any { return s.example(of, nil) }
+
+// example is Example inside of the named schemas in path. There an empty list or null ends a type that contains itself.
+func (s *Set) example(of *Schema, path []string) any {
+	again := len(path) > 1 && slices.Contains(path[:len(path)-1], path[len(path)-1])
+	switch {
+	case len(of.Examples) > 0:
+		return of.Examples[0]
+	case of.Ref != "":
+		return s.example(s.Named[strings.TrimPrefix(of.Ref, refPrefix)], append(slices.Clip(path), of.Ref))
+	case of.Const != "":
+		return of.Const
+	case len(of.AnyOf) > 0 && again:
+		return s.example(of.AnyOf[len(of.AnyOf)-1], path)
+	case len(of.AnyOf) > 0:
+		return s.example(of.AnyOf[0], path)
+	case of.Type == "array" && again:
+		return []any{}
+	case of.Type == "array":
+		return []any{s.example(of.Items, path)}
+	case of.Type == "object":
+		fields := map[string]any{}
+		for _, p := range of.Properties {
+			if slices.Contains(of.Required, p.Name) {
+				fields[p.Name] = s.example(p.Schema, path)
+			}
+		}
+		return fields
+	}
+	return map[string]any{"string": "text", "integer": 1, "number": 1, "boolean": true, "": struct{}{}}[of.Type]
+}

@@ -1,0 +1,132 @@
+package apptest
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"runtime"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+)
+
+type heights struct {
+	chain.Handlers
+	chain.Queries
+}
+
+func (heights) Name() string                                 { return "heights" }
+func (heights) CodeVersion() string                          { return "1" }
+func (heights) Genesis(*chain.Context, *chain.Genesis) error { return nil }
+
+func newHeights() heights {
+	height := func(r chain.Reader, _ struct{}) (block.Height, error) { return r.Height(), nil }
+	return heights{chain.Handlers{chain.Transfers()}, chain.Queries{chain.OnQuery("height", height)}}
+}
+
+func newHeightsCluster(t *testing.T) *Cluster {
+	t.Helper()
+	return NewCluster(t, 3, newHeights(), Options{Virtual: true, Balances: Balances{"ann": {"native": 10}}})
+}
+
+func payBob(amount uint64) chain.Transfer {
+	return chain.Transfer{To: Account("bob"), Asset: "native", Amount: chain.NewAmount(amount)}
+}
+
+func TestDryRunOnNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newHeightsCluster(t)
+		try := func(amount uint64) (client.DryRun, error) {
+			m, _ := chain.EncodeMessage(heights{Handlers: chain.Handlers{chain.Transfers()}}, payBob(amount))
+			return c.Sender("ann").DryRun(t.Context(), m)
+		}
+		tried, err := try(10)
+		if err != nil || len(tried.Balances) != 2 {
+			t.Fatalf("%+v, %v", tried, err)
+		}
+		r := c.Send("ann", payBob(10))
+		if r.Hash != tried.Hash || r.Height != tried.Height || r.Events != tried.Events {
+			t.Errorf("receipt %+v after the dry run %+v", r, tried)
+		}
+		if _, err := try(1); !client.IsCode(err, wire.CodeRejected) {
+			t.Errorf("without funds: %v", err)
+		}
+	})
+}
+
+// stuck is heights, but each message waits for release.
+type stuck struct {
+	heights
+	release chan struct{}
+}
+
+func (s stuck) Execute(*chain.Context, chain.Message) error {
+	<-s.release
+	return nil
+}
+
+// Dry runs that never end leave the queries their slots.
+func TestEndlessDryRunsBlockNoQuery(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		app := stuck{newHeights(), make(chan struct{})}
+		c := NewCluster(t, 1, app, Options{Virtual: true})
+		defer close(app.release)
+		m, _ := chain.EncodeMessage(app, payBob(1))
+		for range runtime.GOMAXPROCS(0) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			if _, err := c.Sender("ann").DryRun(ctx, m); !errors.Is(err, client.ErrUnavailable) {
+				t.Errorf("the dry run has ended: %v", err)
+			}
+			cancel()
+		}
+		req, _ := http.NewRequestWithContext(t.Context(), "GET", c.URL(0)+"/v1/app/height", nil)
+		resp, err := c.HTTP().Do(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _ = resp.Body.Close(); resp.StatusCode != http.StatusOK {
+			t.Errorf("the query has the status %d", resp.StatusCode)
+		}
+	})
+}
+
+// A node keeps older states only after a client has asked for one.
+func TestQueryAtHeight(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newHeightsCluster(t)
+		ask := func(query string, status int, height string) {
+			t.Helper()
+			req, _ := http.NewRequestWithContext(t.Context(), "GET", c.URL(0)+"/v1/app/height"+query, nil)
+			resp, err := c.HTTP().Do(req)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer func() { _ = resp.Body.Close() }()
+			body, _ := io.ReadAll(resp.Body)
+			var answer any
+			_ = json.Unmarshal(body, &answer)
+			if resp.StatusCode != status || resp.Header.Get(wire.HeaderHeight) != height ||
+				status == 200 && fmt.Sprint(answer) != height {
+				t.Errorf("%s: %d %v %s", query, resp.StatusCode, resp.Header, body)
+			}
+		}
+		c.Send("ann", payBob(1))
+		ask("", 200, "1")
+		ask("?at_height=0", 410, "")
+		c.Send("ann", payBob(1))
+		c.Send("ann", payBob(1))
+		ask("?at_height=3", 200, "3")
+		ask("?at_height=1", 200, "1")
+		ask("?at_height=2", 200, "2")
+		ask("?at_height=4", 503, "")
+		ask("?height=1", 400, "")
+	})
+}

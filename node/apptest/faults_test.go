@@ -1,0 +1,38 @@
+//go:build faults
+
+package apptest
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/submit"
+)
+
+// Without U12 the client of the old node waits until it tries another node by itself.
+func TestSwitchIsQuick_Negative(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, waited := switchBeside(t, "follows", func(c *Cluster) {
+			synctest.Wait()
+			c.nodes[2].Break(string(submit.FaultHoldClients))
+		})
+		if waited <= promisedPause {
+			t.Errorf("clients have waited only %v", waited)
+		}
+	})
+}
+
+// Without L3 a source that does not answer stops all clients.
+func TestLoadInCluster_Negative(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		app := newOracle(t)
+		c := NewCluster(t, 1, app, Options{Virtual: true, Balances: Balances{"bob": {"native": 9}}})
+		synctest.Wait()
+		c.nodes[0].Break(string(execution.FaultAwaitFetch))
+		if waited := payDuringFetch(c, app, "hang"); waited <= chain.FetchTimeout/4 {
+			t.Errorf("another account has waited only %v", waited)
+		}
+	})
+}

@@ -1,0 +1,129 @@
+package apptest_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/apptest"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// This file has the Go code of scripts/docs/DEBUGGING.md, where "…" stands for any lines.
+func TestGuideHasThisCode(t *testing.T) {
+	guide, err := os.ReadFile("../../scripts/docs/DEBUGGING.md")
+	source, failed := os.ReadFile("guide_test.go")
+	if err = errors.Join(err, failed); err != nil {
+		t.Fatal(err)
+	}
+	snippets := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllSubmatch(guide, -1)
+	if len(snippets) == 0 {
+		t.Fatal("the guide has no code")
+	}
+	for _, snippet := range snippets {
+		for _, part := range regexp.MustCompile(`(?m)^\s*….*\n`).Split(string(snippet[1]), -1) {
+			if !strings.Contains(string(source), part) {
+				t.Errorf("this code of the guide is not tested:\n%s", part)
+			}
+		}
+	}
+}
+
+// App stores the newest price.
+type App struct{ chain.Handlers }
+
+func New() App { return App{chain.Handlers{chain.On("settle", settle)}} }
+
+func (App) Name() string                                 { return "prices" }
+func (App) CodeVersion() string                          { return "prices-1" }
+func (App) Genesis(*chain.Context, *chain.Genesis) error { return nil }
+
+type Settle struct {
+	Asset string `json:"asset"`
+}
+
+func settle(ctx *chain.Context, m Settle) error {
+	answer, err := ctx.Load("price/" + m.Asset)
+	if err != nil {
+		return err
+	}
+	return ctx.Set([]byte("price"), answer)
+}
+
+// Fetch runs only on the leader. section is the section "app" of its config.json.
+func (App) Fetch(ctx context.Context, section json.RawMessage, request string) ([]byte, error) {
+	var settings struct {
+		Source string `json:"source"`
+	}
+	if err := json.Unmarshal(section, &settings); err != nil {
+		return nil, err
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, settings.Source, strings.NewReader(request))
+	if err != nil {
+		return nil, err
+	}
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	return io.ReadAll(io.LimitReader(resp.Body, chain.MaxAnswerBytes))
+}
+
+// CheckAnswer runs on every node, and must be deterministic.
+func (App) CheckAnswer(r chain.Reader, request string, answer []byte) error {
+	if _, err := strconv.ParseUint(string(answer), 10, 64); err != nil {
+		return fmt.Errorf("%s is no number in block %d", request, r.Height())
+	}
+	return nil
+}
+
+// source starts a test server, and returns the options of a chain that asks it.
+func source(t *testing.T) apptest.Options {
+	t.Helper()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, "21")
+	}))
+	t.Cleanup(server.Close)
+	return apptest.Options{Node: func(cfg *node.Config) {
+		cfg.AppSection = fmt.Appendf(nil, `{"source":%q}`, server.URL)
+	}}
+}
+
+func TestFetchFromTestServer(t *testing.T) {
+	c := apptest.New(t, New(), source(t))
+	c.Send("ann", Settle{"gold"})
+	if price, _, err := c.Reader().Get([]byte("price")); string(price) != "21" {
+		t.Errorf("the price is %q: %v", price, err)
+	}
+}
+
+func TestSimulation(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs three clusters")
+	}
+	apptest.Simulate(t, offline{New()}, func(r chain.Reader) error {
+		price, found, err := r.Get([]byte("price"))
+		if found && string(price) != "20" {
+			return fmt.Errorf("the price is %q", price)
+		}
+		return err
+	})
+}
+
+// Only an application with Fetch or Work needs this: a real connection stops the virtual time.
+type offline struct{ App }
+
+func (offline) Fetch(context.Context, json.RawMessage, string) ([]byte, error) {
+	return []byte("20"), nil
+}

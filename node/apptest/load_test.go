@@ -1,0 +1,269 @@
+package apptest
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+)
+
+// oracle stores quotes. A request is the time that its answer takes, or names a fault. Each answer is another one.
+type oracle struct {
+	chain.Handlers
+	fetches *atomic.Int64
+	end     <-chan struct{}
+}
+
+type quote struct {
+	Of string `json:"of"`
+}
+
+func newOracle(t *testing.T) oracle {
+	t.Helper()
+	return oracle{fetches: new(atomic.Int64), end: t.Context().Done(), Handlers: chain.Handlers{
+		chain.Transfers(),
+		chain.On("quote", func(ctx *chain.Context, m quote) error {
+			answer, err := ctx.Load(m.Of)
+			if err != nil {
+				return err
+			}
+			return ctx.Set([]byte("quote"), answer)
+		}),
+	}}
+}
+
+func (oracle) Name() string                                 { return "oracle" }
+func (oracle) CodeVersion() string                          { return "oracle-1" }
+func (oracle) Genesis(*chain.Context, *chain.Genesis) error { return nil }
+
+func (o oracle) Fetch(_ context.Context, section json.RawMessage, request string) ([]byte, error) {
+	n := o.fetches.Add(1)
+	switch request {
+	case "error":
+		return nil, errors.New("a secret")
+	case "panic":
+		panic("a secret")
+	case "hang":
+		<-o.end
+	case "lie":
+		return []byte("lie"), nil
+	}
+	d, err := time.ParseDuration(request)
+	<-time.After(d)
+	return fmt.Appendf(nil, "quote %d by %s", n, section), err
+}
+
+func (oracle) CheckAnswer(_ chain.Reader, _ string, answer []byte) error {
+	if !bytes.HasPrefix(answer, []byte("quote")) {
+		return errors.New("it is no quote")
+	}
+	return nil
+}
+
+func sectionIsID(cfg *node.Config) { cfg.AppSection = json.RawMessage(cfg.ID) }
+
+// The further executions of the check for determinism use the answer of the first one.
+func TestLoadAlone(t *testing.T) {
+	app := newOracle(t)
+	c := New(t, app, Options{Node: func(cfg *node.Config) { cfg.AppSection = json.RawMessage("me") }})
+	c.Send("ann", quote{"1ns"})
+	if got, _, err := c.Reader().Get([]byte("quote")); string(got) != "quote 1 by me" || app.fetches.Load() != 1 {
+		t.Errorf("%q after %d fetches: %v", got, app.fetches.Load(), err)
+	}
+	if reason := c.Refused("ann", quote{"lie"}); !strings.Contains(reason, "it is no quote") {
+		t.Error(reason)
+	}
+}
+
+// moody judges an answer by chance.
+type moody struct {
+	oracle
+	checks *atomic.Int64
+}
+
+func (m moody) CheckAnswer(chain.Reader, string, []byte) error {
+	if m.checks.Add(1)%5 == 0 {
+		return errors.New("not today")
+	}
+	return nil
+}
+
+func TestCheckOfAnswerMustBeDeterministic(t *testing.T) {
+	f := &failing{T: t}
+	func() {
+		defer func() { _ = recover() }()
+		New(f, moody{newOracle(t), new(atomic.Int64)}, Options{}).Send("ann", quote{"1ns"})
+	}()
+	if !strings.Contains(f.text, "not deterministic") || !strings.Contains(f.text, "not today") {
+		t.Errorf("the test fails with %q", f.text)
+	}
+}
+
+// payDuringFetch returns how long a payment of bob takes while a fetch for ann fails.
+func payDuringFetch(c *Cluster, app oracle, request string) time.Duration {
+	before := app.fetches.Load()
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	asking.Go(func() {
+		_, err := c.Client().NewSender(Key("ann")).Send(c.t.Context(),
+			fmt.Appendf(nil, `{"type":"quote","of":%q}`, request))
+		if !client.IsCode(err, wire.CodeRejected) || strings.Contains(err.Error(), "secret") {
+			c.t.Errorf("%s: %v", request, err)
+		}
+	})
+	c.until("the fetch has begun", func() bool { return app.fetches.Load() > before })
+	began := time.Now()
+	c.Send("bob", json.RawMessage(`{"type":"transfer","asset":"native","amount":"1","to":"`+
+		Account("ann").String()+`"}`))
+	return time.Since(began)
+}
+
+func TestLoadInCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		app := newOracle(t)
+		c := NewCluster(t, 3, app, Options{Virtual: true, Node: sectionIsID, Balances: Balances{"bob": {"native": 9}}})
+		stored := func() string {
+			c.Same()
+			got, _, _ := c.nodes[c.Leader()].State().View("oracle").Get([]byte("quote"))
+			return string(got)
+		}
+		c.Send("ann", quote{"10ms"})
+		if got, want := stored(), "quote 1 by "+c.cfgs[c.Leader()].ID; got != want || app.fetches.Load() != 1 {
+			t.Errorf("%q after %d fetches, want %q", got, app.fetches.Load(), want)
+		}
+
+		// No other account waits for a fetch, and a fetch that fails only rejects its transaction.
+		for _, request := range []string{"hang", "error", "panic", "lie"} {
+			if waited := payDuringFetch(c, app, request); waited > chain.FetchTimeout/4 {
+				t.Errorf("%s: another account has waited %v", request, waited)
+			}
+		}
+
+		// The later transactions of an account wait longer than for a missing nonce, and survive their leader.
+		var list []*block.Tx
+		for nonce := range uint64(8) {
+			tx, err := client.Build(client.Chain{ID: chainID}, Key("cy"), nonce, 0,
+				[]byte(`{"type":"quote","of":"1s"}`))
+			if err != nil {
+				t.Fatal(err)
+			}
+			list = append(list, tx)
+		}
+		first := c.Leader()
+		time.AfterFunc(3500*time.Millisecond, c.nodes[first].Kill)
+		for i, got := range c.nodes[(first+1)%3].SubmitAll(t.Context(), list, wire.WaitFinal) {
+			if got.Err != nil {
+				t.Errorf("transaction %d: %v", i, got.Err)
+			}
+		}
+		c.Kill(first)
+		fetches := app.fetches.Load()
+		c.Start(first)
+		if got := stored(); !strings.HasSuffix(got, c.cfgs[c.Leader()].ID) || app.fetches.Load() != fetches {
+			t.Errorf("%q, and a node that catches up has fetched %d times", got, app.fetches.Load()-fetches)
+		}
+	})
+}
+
+// An account whose transactions wait for a slow source leaves room in the pool, and loses none of them.
+func TestLoadsLeaveRoomForOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const places = 8
+		app := newOracle(t)
+		c := NewCluster(t, 1, app, Options{Virtual: true, Node: func(cfg *node.Config) {
+			cfg.Limits.MempoolTxs = places
+		}})
+		build := func(from string, nonce uint64, request string) *block.Tx {
+			tx, err := client.Build(client.Chain{ID: chainID}, Key(from), nonce, 0,
+				fmt.Appendf(nil, `{"type":"quote","of":%q}`, request))
+			if err != nil {
+				t.Fatal(err)
+			}
+			return tx
+		}
+		var list []*block.Tx
+		for nonce := range uint64(places) {
+			list = append(list, build("ann", nonce, "1500ms"))
+		}
+		n := c.nodes[c.Leader()]
+		n.SubmitAll(t.Context(), list, wire.WaitAccepted)
+		synctest.Wait()
+		for _, got := range n.SubmitAll(t.Context(), append(list, build("bob", 0, "1ms")), wire.WaitFinal) {
+			if got.Err != nil {
+				t.Error(got.Err)
+			}
+		}
+	})
+}
+
+// topUp pays until it reads a tally of three. It ignores the errors of send.
+type topUp struct {
+	tally
+	done chan error
+}
+
+func (w topUp) Work(ctx context.Context, _ json.RawMessage,
+	send func(context.Context, ...any) (wire.Receipt, error),
+) error {
+	var n int
+	var err error
+	for i := 0; i < 10 && n < 3 && err == nil; i++ {
+		_, _ = send(ctx, payment{Amount: chain.NewAmount(1)})
+		err = node.ReadState(ctx, func(r chain.Reader) (err error) {
+			n, err = count(r, "n")
+			return err
+		})
+	}
+	w.done <- err
+	return nil
+}
+
+func TestWorkerReadsTheState(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		app := topUp{newTally("tally-1", 1), make(chan error, 9)}
+		c := NewCluster(t, 1, app, Options{Virtual: true, Balances: Balances{Worker: {"native": 100}}})
+		if err := <-app.done; err != nil {
+			t.Fatal(err)
+		}
+		if n, err := count(c.nodes[0].State().View("tally"), "n"); n != 3 || err != nil {
+			t.Errorf("the tally is %d: %v", n, err)
+		}
+		if err := node.ReadState(t.Context(), nil); !errors.Is(err, node.ErrNoWork) {
+			t.Errorf("outside of the work: %v", err)
+		}
+	})
+}
+
+func TestWorkerWithoutKeyIsLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		app := topUp{newTally("tally-1", 1), make(chan error, 9)}
+		var log bytes.Buffer
+		c := NewCluster(t, 1, app, Options{Virtual: true, Node: func(cfg *node.Config) {
+			cfg.AppKey = nil
+			cfg.Logger = zerolog.New(zerolog.SyncWriter(&log))
+		}})
+		t.Log("the work has ended with", <-app.done)
+		c.Kill(0)
+		synctest.Wait()
+		for _, want := range []string{"set keys.app to a key file", "cannot send a transaction"} {
+			if n := strings.Count(log.String(), want); n != 1 {
+				t.Errorf("the log has %q %d times", want, n)
+			}
+		}
+	})
+}

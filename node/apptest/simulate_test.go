@@ -1,0 +1,194 @@
+package apptest
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// tickets sells seats, and counts the sales of each. flaw names its mistake.
+type tickets struct {
+	chain.Handlers
+	version, flaw string
+}
+
+type seat struct {
+	Seat string `json:"seat"`
+}
+
+func newTickets(version, flaw string) tickets {
+	return tickets{version: version, flaw: flaw, Handlers: chain.Handlers{
+		chain.Transfers(),
+		chain.On("book", func(ctx *chain.Context, m seat) error {
+			n, err := count(ctx, m.Seat)
+			switch {
+			case err != nil:
+				return err
+			case n > 0 && flaw == "panics":
+				panic("taken")
+			case n > 0 && flaw != "sells twice":
+				return errors.New("taken")
+			case flaw == "throws dice":
+				return ctx.Set([]byte("dice"), fmt.Append(nil, rand.Int64()))
+			}
+			return ctx.Set([]byte(m.Seat), strconv.AppendInt(nil, int64(n+1), 10))
+		}),
+	}}
+}
+
+func (tickets) Name() string                                 { return "tickets" }
+func (t tickets) CodeVersion() string                        { return t.version }
+func (tickets) Genesis(*chain.Context, *chain.Genesis) error { return nil }
+
+func (t tickets) Migrate(ctx *chain.Context, _ string) error {
+	if n, err := count(ctx, "a"); err != nil || n == 0 || t.flaw != "migrates badly" {
+		return err
+	}
+	return ctx.Set([]byte("a"), []byte("2"))
+}
+
+func soldOnce(r chain.Reader) error {
+	for _, seat := range []string{"a", "b", "c"} {
+		if n, err := count(r, seat); err != nil || n > 1 {
+			return errors.Join(err, fmt.Errorf("seat %s is sold %d times", seat, n))
+		}
+	}
+	return nil
+}
+
+// The answers from outside survive all faults.
+func TestSimulateWithLoads(t *testing.T) {
+	if testing.Short() {
+		t.Skip("TestSimulate and TestLoadInCluster have the two parts")
+	}
+	quotes := false
+	Simulate(t, newOracle(t), func(r chain.Reader) error {
+		got, found, err := r.Get([]byte("quote"))
+		if quotes = quotes || found; found && string(got) == "lie" {
+			return errors.New("a refused answer is in the state")
+		}
+		return err
+	}, Simulation{Runs: 1, Next: func(_ chain.Reader, rng *rand.Rand) (string, any) {
+		return pick(rng, []string{"ann", "bob", "cy"}), quote{pick(rng, []string{"1ms", "200ms", "lie", "error"})}
+	}})
+	if !quotes {
+		t.Error("no quote was stored")
+	}
+}
+
+// eager books a seat whenever its node begins to lead, and does not look whether an earlier leader has.
+type eager struct{ tickets }
+
+func (eager) Work(ctx context.Context, _ json.RawMessage, send func(context.Context, ...any) (wire.Receipt, error),
+) error {
+	_, err := send(ctx, seat{"a"})
+	return err
+}
+
+// A correct application passes. The rule sees every block, and the upgrade.
+func TestSimulate(t *testing.T) {
+	if testing.Short() {
+		t.Skip("the market of the example is simulated")
+	}
+	var last uint64
+	migrated := false
+	two := newTally("tally-2", 2)
+	Simulate(t, newTally("tally-1", 1), func(r chain.Reader) error {
+		if h := uint64(r.Height()); h != 0 && h != last+1 {
+			return fmt.Errorf("block %d follows block %d", h, last)
+		}
+		last = uint64(r.Height())
+		_, found, err := r.Get([]byte("before"))
+		migrated = migrated || found
+		if found != (Version(r) == "tally-2") {
+			return fmt.Errorf("migrated: %t, version %s", found, Version(r))
+		}
+		return err
+	}, Simulation{Runs: 1, Upgrades: []chain.App{two}})
+	if last < 20 || !migrated {
+		t.Errorf("%d blocks, migrated: %t", last, migrated)
+	}
+}
+
+// Each mistake is found, and its schedule has only the steps that matter.
+func TestSimulateShortens(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs a hundred clusters")
+	}
+	pays := func(chain.Reader, *rand.Rand) (string, any) {
+		return "ann", map[string]any{"type": "transfer", "to": Account("bob"), "asset": "native", "amount": "1"}
+	}
+	booksA := func(chain.Reader, *rand.Rand) (string, any) { return "ann", seat{"a"} }
+	for name, c := range map[string]struct {
+		app   chain.App
+		sim   Simulation
+		steps int
+		want  []string
+	}{
+		"twice": {
+			newTickets("1", "sells twice"), Simulation{}, 2, []string{brokenRule, "is sold 2 times", `"type":"book"`},
+		},
+		"panic": {newTickets("1", "panics"), Simulation{}, 2, []string{appPanics, "taken"}},
+		"dice":  {newTickets("1", "throws dice"), Simulation{}, 1, []string{notDeterministic}},
+		"migration": {
+			newTickets("1", ""),
+			Simulation{Next: booksA, Upgrades: []chain.App{newTickets("2", "migrates badly")}},
+			2,
+			[]string{brokenRule, "ann sends", "the next version"},
+		},
+		"worker": {
+			eager{newTickets("1", "sells twice")},
+			Simulation{Next: pays},
+			1,
+			[]string{brokenRule, "the worker of node"},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c.sim.Sends = 30
+			report := newSimulator(t, c.app, soldOnce, c.sim).runAll()
+			t.Log(report)
+			_, list, _ := strings.Cut(report, envSteps+"=")
+			steps := strings.Split(list, ",")
+			if list == "" || len(steps) > c.steps+2 { // a race may keep more
+				t.Errorf("%d steps, want %d", len(steps), c.steps)
+			}
+			for _, want := range c.want {
+				if !strings.Contains(report, want) {
+					t.Errorf("the report lacks %q", want)
+				}
+			}
+			if name != "twice" {
+				return
+			}
+			for _, setting := range regexp.MustCompile(`(APPTEST_\w+)=(\S+)`).FindAllStringSubmatch(report, -1) {
+				t.Setenv(setting[1], setting[2])
+			}
+			again := newSimulator(t, c.app, soldOnce, c.sim).runAll()
+			if want := fmt.Sprintf("%d of the %[1]d steps", len(steps)); !strings.Contains(again, want) {
+				t.Errorf("the command of the report gives %q", again)
+			}
+		})
+	}
+}
+
+func TestSimulateMustTestSomething(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds with the race detector")
+	}
+	report := newSimulator(t, newTickets("1", ""), soldOnce, Simulation{
+		Runs: 1, Sends: 3,
+		Next: func(chain.Reader, *rand.Rand) (string, any) { return "ann", map[string]any{"type": "unknown"} },
+	}).runAll()
+	if !strings.Contains(report, "no transaction was accepted") || !strings.Contains(report, "unknown type") {
+		t.Errorf("the report is %q", report)
+	}
+}

@@ -1,0 +1,237 @@
+package apptest
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+)
+
+// promisedPause is the longest time that a client may wait because of a switch. These tests measure virtual time.
+const promisedPause = 100 * time.Millisecond
+
+// watchedClient pays without a break, and remembers its longest wait.
+type watchedClient struct {
+	mu      sync.Mutex
+	paid    int
+	longest time.Duration
+}
+
+// watch starts a client that tries the nodes in this order. It ends with the test.
+func (c *Cluster) watch(payer string, nodes ...int) *watchedClient {
+	var urls []string
+	for _, i := range nodes {
+		urls = append(urls, c.URL(i))
+	}
+	all, err := client.New(urls, client.Options{HTTP: c.http})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	w := &watchedClient{}
+	sender := all.NewSender(Key(payer))
+	var running sync.WaitGroup
+	c.t.Cleanup(running.Wait)
+	running.Go(func() {
+		for ctx := c.t.Context(); ctx.Err() == nil; <-time.After(5 * time.Millisecond) {
+			began := time.Now()
+			if _, err := sender.Send(ctx, []byte(`{"type":"pay","amount":"1"}`)); err != nil && ctx.Err() == nil {
+				c.t.Errorf("%s: %v", payer, err)
+			}
+			w.mu.Lock()
+			w.paid++
+			w.longest = max(w.longest, time.Since(began))
+			w.mu.Unlock()
+		}
+	})
+	return w
+}
+
+// longestWait waits for some more payments, and returns the longest wait since the last call.
+func (c *Cluster) longestWait(w *watchedClient) (longest time.Duration) {
+	want := -1
+	c.until("payments go on", func() bool {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if want < 0 {
+			want = w.paid + 3
+		}
+		longest = max(longest, w.longest)
+		w.longest = 0
+		return w.paid >= want
+	})
+	return longest
+}
+
+func (c *Cluster) reinstall(i int, apps ...chain.App) {
+	c.Stop(i)
+	c.Install(i, apps...)
+	c.Start(i)
+	c.until("the node is ready", func() bool { return c.nodes[i].Ready() == nil })
+}
+
+// A forced switch does not wait for the voter that cannot follow. That node holds no client, and reports the switch.
+func TestSwitchIsQuick(t *testing.T) {
+	for _, third := range []string{"follows", "leads", "is down", "returns"} {
+		t.Run("the third voter "+third, func(t *testing.T) {
+			if testing.Short() && third != "leads" {
+				t.Skip("one case is enough for a short run")
+			}
+			synctest.Test(t, func(t *testing.T) {
+				c, waited := switchBeside(t, third, func(*Cluster) {})
+				if t.Logf("clients have waited %v", waited); waited > promisedPause {
+					t.Errorf("that is more than %v", promisedPause)
+				}
+				if len(c.cfgs[2].Apps) == 1 {
+					checkOldNode(t, c, 2)
+				}
+			})
+		})
+	}
+}
+
+// switchBeside forces a switch that the third voter does not take part in, and returns the longest wait of a client.
+func switchBeside(t *testing.T, third string, prepare func(*Cluster)) (_ *Cluster, longest time.Duration) {
+	t.Helper()
+	one, two := newTally("tally-1", 1), newTally("tally-2", 2)
+	funds := map[string]uint64{"native": 1 << 40}
+	c := NewCluster(t, 3, one, Options{Balances: Balances{"ann": funds, "bob": funds}, Virtual: true})
+	c.reinstall(0, two, one)
+	c.reinstall(1, two, one)
+	leader := 0
+	if third == "leads" {
+		leader = 2
+	}
+	c.until("the right node leads", func() bool {
+		_ = c.nodes[c.Leader()].LeaderTransfer(t.Context(), c.cfgs[leader].ID) // it is repeated
+		return c.Leader() == leader
+	})
+	prepare(c)
+	clients := []*watchedClient{c.watch("ann", 1, 0)}
+	if third == "follows" || third == "leads" {
+		clients = append(clients, c.watch("bob", 2, 1))
+	} else {
+		c.Kill(2)
+		c.Install(2, two, one)
+	}
+	for _, w := range clients {
+		c.longestWait(w)
+	}
+	if err := c.nodes[leader].ProposeUpgrade(t.Context(), "tally-2", true); err != nil {
+		t.Fatal(err)
+	}
+	c.until("the last old block is final", func() bool { return c.nodes[0].State().ChainVersion() == "tally-2" })
+	if third == "returns" {
+		c.Start(2)
+	}
+	for _, w := range clients {
+		longest = max(longest, c.longestWait(w))
+	}
+	return c, longest
+}
+
+// checkOldNode checks the answers of a node that has stopped at the last old block.
+func checkOldNode(t *testing.T, c *Cluster, i int) {
+	t.Helper()
+	n := c.nodes[i]
+	tx, err := client.Build(client.Chain{ID: chainID}, Key("cy"), 0, 0, []byte(`{"type":"pay","amount":"1"}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	began := time.Now()
+	_, sent := n.Submit(t.Context(), tx)
+	_, read := n.Account(t.Context(), Account("ann"), false)
+	_, replayed := n.Replay(t.Context(), tx.Hash()) // it may be in a block that this node lacks
+	for _, err := range []error{sent, read, replayed} {
+		if !client.IsCode(err, wire.CodeNoLeader) || !strings.Contains(err.Error(), "install the new one") {
+			t.Errorf("the old node answers %v", err)
+		}
+	}
+	if waited := time.Since(began); waited > promisedPause {
+		t.Errorf("the old node answers after %v", waited)
+	}
+	c.until("the old node reports the switch", func() bool {
+		u, err := n.UpgradeStatus(t.Context())
+		return err == nil && u.ChainVersion == "tally-2" && u.Proposal == nil
+	})
+}
+
+// New machines with only the new code take over. The proposal goes to one of them. The clients of the old machines and
+// of the observers wait only while the votes move.
+func TestSwitchToOtherMachines(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs six nodes under load")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		one, two := newTally("tally-1", 1), newTally("tally-2", 2)
+		funds := map[string]uint64{"native": 1 << 40}
+		c := NewCluster(t, 6, one, Options{
+			Balances: Balances{"ann": funds, "bob": funds}, later: 3, Virtual: true, Node: func(cfg *node.Config) {
+				if cfg.ID <= "node3" {
+					cfg.Peer.Peers = cfg.Peer.Peers[:3]
+					cfg.Raftify.Peers = cfg.Raftify.Peers[:3]
+					cfg.Raftify.MaxNodes = 3
+					cfg.Raftify.Expect = 3
+				}
+			},
+		})
+		for i := 3; i < 6; i++ {
+			c.add(i)
+			c.Install(i, two)
+			c.Start(i)
+		}
+		c.until("the new nodes are members", func() bool { return len(c.nodes[c.Leader()].Status().Members) == 6 })
+		clients := []*watchedClient{c.watch("ann", 0, 1, 2, 3, 4, 5), c.watch("bob", 5, 4, 3, 2, 1, 0)}
+		for i, w := range clients {
+			if waited := c.longestWait(w); waited > promisedPause {
+				t.Errorf("client %d has waited %v before the switch", i, waited)
+			}
+		}
+		if err := c.nodes[4].ProposeUpgrade(t.Context(), "tally-2", false); err != nil {
+			t.Fatal(err)
+		}
+		c.until("all nodes report the switch", func() bool {
+			return !slices.ContainsFunc(c.nodes, func(n *running) bool {
+				u, err := n.UpgradeStatus(t.Context())
+				return err != nil || u.ChainVersion != "tally-2" || u.Proposal != nil
+			})
+		})
+		for i, w := range clients {
+			waited := c.longestWait(w)
+			t.Logf("client %d has waited %v", i, waited)
+			if waited >= time.Second { // the usual Retry-After
+				t.Errorf("client %d has waited %v", i, waited)
+			}
+		}
+		checkOldNode(t, c, 0)
+	})
+}
+
+type reset struct {
+	To uint64 `json:"to"`
+}
+
+// A cluster sends the messages that only a later version has.
+func TestSendMessageOfNewVersion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		one, two := newTally("tally-1", 1), newTally("tally-2", 2)
+		two.Handlers = append(two.Handlers, chain.On("reset", func(ctx *chain.Context, m reset) error {
+			return ctx.Set([]byte("n"), fmt.Append(nil, m.To))
+		}))
+		c := NewCluster(t, 1, one, Options{Virtual: true})
+		c.reinstall(0, two, one)
+		c.Propose("tally-2")
+		c.AwaitVersion("tally-2")
+		c.Send("ann", reset{To: 7})
+		if n, err := count(c.nodes[0].State().View("tally"), "n"); n != 7 || err != nil {
+			t.Errorf("the tally is %d: %v", n, err)
+		}
+	})
+}

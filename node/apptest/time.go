@@ -1,0 +1,126 @@
+package apptest
+
+import (
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// Now returns the time of the next transaction, in UTC. It begins at the genesis, and only Wait and WaitUntil move it.
+func (c *Chain) Now() time.Time { return time.UnixMilli(c.nowMs).UTC() }
+
+// Wait lets time pass on the chain, see [Chain.WaitUntil].
+func (c *Chain) Wait(d time.Duration) []block.Event {
+	c.t.Helper()
+	return c.WaitUntil(c.Now().Add(d))
+}
+
+// WaitUntil sets the chain's clock to a later time. It does not wait itself. Due work and the steps of a migration are
+// executed at their times, up to and including t. WaitUntil returns their events. Work that fails does not fail the
+// test: it is logged, and has the event [chain.EventDueFailed] or [chain.EventDuePostponed].
+func (c *Chain) WaitUntil(t time.Time) (events []block.Event) {
+	c.t.Helper()
+	if t.Before(c.Now()) {
+		c.t.Fatalf("the clock of the chain is at %v, and cannot go back to %v", c.Now(), t)
+	}
+	defer func() { c.rounds = rounds }()
+	for blocks := 0; ; blocks++ {
+		dueMs, waits := c.state.NextDue()
+		if !waits || dueMs > t.UnixMilli() {
+			c.nowMs = t.UnixMilli()
+			return events
+		}
+		if blocks == thoroughBlocks {
+			c.rounds = 1
+		}
+		c.nowMs = max(c.nowMs, dueMs)
+		events = append(events, c.ownBlock()...)
+	}
+}
+
+// thoroughBlocks is how many blocks of one Wait get all rounds. A year of hourly work would take minutes with them.
+const thoroughBlocks = 3
+
+// ownBlock adds a block without a transaction of a client, and returns its events.
+func (c *Chain) ownBlock(txs ...*chain.Tx) []block.Event {
+	c.t.Helper()
+	spec := chain.BuildSpec{Proposer: "apptest", Term: 1, NowMs: c.nowMs}
+	spec.DueFailed = func(work string, fault *chain.TxError) {
+		c.t.Logf("%s fails at %v: %s\n%s", work, c.Now(), fault.Message, fault.Stack)
+	}
+	b, next, results, err := c.ex.Build(c.state, spec, txs)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	if b == nil {
+		c.t.Fatal(results[0].Err)
+	}
+	c.accept(b, next)
+	if next.Events() == nil {
+		return nil
+	}
+	return next.Events().List
+}
+
+// Upgrade switches the chain to another version of the application, and runs its Migrate. The steps of a
+// [chain.Migration] follow in Wait, one for each [chain.StepPause]. So a test can send messages between them. The chain
+// must have neither listeners nor approvers.
+func (c *Chain) Upgrade(next chain.App) {
+	c.t.Helper()
+	c.versions = append([]chain.App{next}, c.versions...)
+	ex, err := chain.New(c.genesis, c.versions...)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.ex = ex
+	c.app = next
+	for _, typ := range []string{chain.ProposeUpgrade, chain.InitiateUpgrade, chain.ActivateUpgrade} {
+		tx, err := ex.SignUpgrade(c.state, Key(processor), chain.UpgradeMessage{Type: typ, Version: next.CodeVersion()})
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		c.ownBlock(tx)
+	}
+}
+
+// Migrating reports whether a [chain.Migration] has not ended.
+func (c *Chain) Migrating() bool { return c.state.Migration() != nil }
+
+// atOtherDate calls fn in the year 2000.
+func atOtherDate(t *testing.T, fn func()) {
+	t.Helper()
+	synctest.Test(t, func(*testing.T) { fn() })
+}
+
+// zones belongs to the process, as time.Local does. At any time, one of the two has another date than UTC. They are
+// made before any test begins, because other goroutines may see them.
+var zones = struct {
+	sync.Mutex
+	others []*time.Location
+}{others: []*time.Location{time.FixedZone("WEST", -(11*60+30)*60), time.FixedZone("EAST", (13*60+45)*60)}}
+
+// inOtherZones calls fn in each of two time zones, until it returns an error.
+func inOtherZones(fn func() error) error {
+	zones.Lock()
+	defer zones.Unlock()
+	defer setZone(time.Local)
+	for _, zone := range zones.others {
+		setZone(zone)
+		if err := fn(); err != nil {
+			return fmt.Errorf("%w (the second one had another local time zone)", err)
+		}
+	}
+	return nil
+}
+
+// setZone changes the local time zone. Go has no other way than this write, which races with each time.Now of a
+// parallel test. That is harmless: the write is one word, and the reader gets one zone or the other.
+//
+//go:norace
+//go:noinline
+func setZone(zone *time.Location) { time.Local = zone }

@@ -1,0 +1,283 @@
+package apptest
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// bank is an application with savings, and any further Handlers.
+type bank struct {
+	chain.Handlers
+	version string
+}
+
+func (bank) Name() string                                 { return "bank" }
+func (b bank) CodeVersion() string                        { return b.version }
+func (bank) Genesis(*chain.Context, *chain.Genesis) error { return nil }
+
+// open opens the savings with the numbers From to To-1.
+type open struct {
+	From uint64 `json:"from"`
+	To   uint64 `json:"to"`
+}
+
+// later schedules a faulty message, or with How "time" one at a random time.
+type later faulty
+
+type interest struct{}
+
+var savings = chain.NewMap[uint64, uint64]("savings")
+
+func newBank(version string, more ...chain.Handler) bank {
+	return bank{version: version, Handlers: append(chain.Handlers{
+		chain.On("open", func(ctx *chain.Context, m open) error {
+			for n := m.From; n < m.To; n++ {
+				if err := savings.Set(ctx, n, 100); err != nil {
+					return err
+				}
+			}
+			return nil
+		}),
+		chain.On("later", func(ctx *chain.Context, m later) error {
+			at := ctx.Time().Add(time.Minute)
+			if m.How == "time" {
+				at = at.Add(rand.N(time.Hour))
+			}
+			_, err := ctx.At(at, faulty(m))
+			return err
+		}),
+		chain.OnTime("faulty", executeFaulty),
+		chain.OnTime("interest", func(ctx *chain.Context, _ interest) error {
+			return ctx.Mint(Account("ann"), "gold", chain.NewAmount(1))
+		}),
+	}, more...)}
+}
+
+// movedSavings returns the migration to a Map with texts as keys.
+func movedSavings(value func(old uint64) uint64) chain.Handler {
+	return chain.MovedMap("savings-2", savings,
+		func(n, old uint64) (string, uint64) { return fmt.Sprint(n), value(old) },
+		func(text string) (n uint64, ok bool) {
+			_, err := fmt.Sscan(text, &n)
+			return n, err == nil
+		}).Migration()
+}
+
+func unchanged(n uint64) uint64 { return n }
+
+func TestClockOfAChain(t *testing.T) {
+	start := time.Date(2031, 12, 30, 23, 0, 0, 0, time.UTC)
+	c := New(t, newBank("1", chain.Every("0 0 * * *", interest{})), Options{Start: start})
+	c.Send("ann", open{})
+	if !c.Now().Equal(start) || !c.Reader().Time().Equal(start) {
+		t.Errorf("the clock is at %v, the block at %v", c.Now(), c.Reader().Time())
+	}
+	if events := c.Wait(time.Hour - time.Millisecond); len(events) > 0 {
+		t.Errorf("before midnight: %v", events)
+	}
+	if events := c.Wait(time.Millisecond); len(events) != 1 || events[0].Type != chain.EventMint {
+		t.Errorf("at midnight: %v", events)
+	}
+	c.WaitUntil(start.AddDate(1, 0, 0))
+	if total, _, err := c.Reader().Supply("gold"); err != nil || total != chain.NewAmount(366) {
+		t.Errorf("%s gold after a leap year, %v", total, err)
+	}
+}
+
+// The check changes the local time zone while parallel tests read it. The race detector must not blame the user's test.
+func TestOtherZoneBesideOtherGoroutines(t *testing.T) {
+	local, stop := time.Local, make(chan struct{})
+	var reader sync.WaitGroup
+	reader.Go(func() {
+		for {
+			select {
+			case <-stop:
+				return
+			default:
+				_ = time.Now().String()
+			}
+		}
+	})
+	New(t, newBank("1"), Options{}).Send("ann", open{0, 1})
+	close(stop)
+	reader.Wait()
+	zones.Lock()
+	defer zones.Unlock()
+	if time.Local != local {
+		t.Errorf("the zone stays %v", time.Local)
+	}
+}
+
+// failureOf returns the text with which a test on a Chain fails.
+func failureOf(t *testing.T, app chain.App, o Options, test func(c *Chain)) string {
+	t.Helper()
+	f := &failing{T: t}
+	func() {
+		defer func() {
+			if v := recover(); v != nil && v != any(f) {
+				panic(v)
+			}
+		}()
+		c := New(f, app, o)
+		c.otherDate = func(fn func()) { atOtherDate(t, fn) }
+		test(c)
+	}()
+	return f.text
+}
+
+func TestFaultsOfDueWorkAreNamed(t *testing.T) {
+	app := newBank("1")
+	for how, want := range map[string]string{
+		"clock": `the key "now"`, "map": `the key "first"`, "zone": "time zone", "time": "timer 1",
+	} {
+		text := failureOf(t, app, Options{}, func(c *Chain) {
+			c.Send("ann", later{how})
+			c.Wait(time.Hour)
+		})
+		if !strings.Contains(text, "not deterministic") || !strings.Contains(text, want) {
+			t.Errorf("%s: %q does not name %s", how, text, want)
+		}
+	}
+	text := failureOf(t, app, Options{}, func(c *Chain) {
+		c.Send("ann", open{0, 1})
+		c.Upgrade(newBank("2", movedSavings(func(uint64) uint64 { return rand.Uint64() })))
+		c.Wait(time.Second)
+	})
+	if !strings.Contains(text, "not deterministic") || !strings.Contains(text, `the key "savings-2`) {
+		t.Errorf("a migration: %q", text)
+	}
+}
+
+// Recurring work needs no client. It is executed once for each time, also for those at which no node ran.
+func TestRecurringWorkOnACluster(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		c := NewCluster(t, 3, newBank("1", chain.Every("* * * * *", interest{})), Options{Virtual: true})
+		start := time.Now().Truncate(time.Minute)
+		gold := func(minutes time.Duration) string {
+			t.Helper()
+			<-time.After(time.Until(start.Add(minutes*time.Minute + 30*time.Second)))
+			c.Same()
+			st := c.nodes[c.Leader()].State()
+			amount, err := st.View("bank").Balance(Account("ann"), "gold")
+			if err != nil {
+				t.Fatal(err)
+			}
+			return fmt.Sprintf("%s in %d blocks", amount, st.Height())
+		}
+		if got := gold(1); got != "1 in 1 blocks" {
+			t.Errorf("gold: %s", got)
+		}
+		for i := range 3 {
+			c.Kill(i)
+		}
+		<-time.After(5 * time.Minute)
+		for i := range 3 {
+			c.Start(i)
+		}
+		if got := gold(7); got != "7 in 3 blocks" {
+			t.Errorf("gold after an outage: %s", got)
+		}
+	})
+}
+
+// Work on whose result the nodes cannot agree is postponed, and the chain goes on. Here that is 100 pieces at once.
+func TestUndeterministicWorkIsPostponed(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	for _, how := range []string{"chance", "machine"} {
+		synctest.Test(t, func(t *testing.T) {
+			c := NewCluster(t, 3, newBank("1"), Options{Virtual: true, Node: func(cfg *node.Config) {
+				id := cfg.ID
+				local := func(ctx *chain.Context, _ struct{}) error {
+					if how == "chance" {
+						return executeFaulty(ctx, faulty{how})
+					}
+					return ctx.Set([]byte("machine"), []byte(id))
+				}
+				cfg.Apps = []chain.App{newBank("1", chain.Every("0 * * * *", struct{}{}), chain.OnTime("local", local))}
+			}, Start: time.Now().Add(-100 * time.Hour)})
+			r := c.Send("ann", open{0, 1})
+			c.Same()
+			if dueMs, _ := c.nodes[0].State().NextDue(); dueMs <= time.Now().UnixMilli() ||
+				dueMs > time.Now().Add(time.Minute).UnixMilli() {
+				t.Errorf("%s: after block %d the work is due at %v", how, r.Height, time.UnixMilli(dueMs))
+			}
+		})
+	}
+}
+
+// Due work can be replayed as any transaction can.
+func TestReplayOfDueWork(t *testing.T) {
+	app, file := newBank("1", chain.Every("* * * * *", interest{})), filepath.Join(t.TempDir(), "replay.json")
+	var effects []string
+	synctest.Test(t, func(t *testing.T) {
+		c := NewCluster(t, 1, app, Options{Virtual: true})
+		<-time.After(150 * time.Second)
+		b, err := c.Client().LatestBlock(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		replay, err := c.Client().Replay(t.Context(), b.Transactions[0].Hash)
+		if err != nil {
+			t.Fatal(err)
+		}
+		text, err := json.Marshal(replay)
+		if err := errors.Join(err, os.WriteFile(file, text, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		effects = replay.Effects
+	})
+	if !strings.Contains(fmt.Sprint(effects), "event mint") {
+		t.Errorf("effects %q", effects)
+	}
+	Replay(t, file, app).Execute(effects...)
+}
+
+// A rehearsal counts the entries and the blocks of a migration that it cannot execute to its end. The chain then takes
+// that many blocks, and in virtual time, where executing takes none, the estimated time.
+func TestRehearsalEstimatesAMigration(t *testing.T) {
+	if testing.Short() {
+		t.Skip("migrates 52,000 entries three times")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		const entries = 52_000
+		one, two := newBank("1"), newBank("2", movedSavings(unchanged))
+		c := NewCluster(t, 1, one, Options{Virtual: true, Node: func(cfg *node.Config) {
+			cfg.Apps = []chain.App{two, one}
+		}})
+		for from := uint64(0); from < entries; from += entries / 2 {
+			c.Send("ann", open{from, from + entries/2})
+		}
+		r, err := c.nodes[0].RehearseUpgrade(t.Context(), wire.RehearsalRequest{Version: "2", Force: true})
+		m := r.Migration
+		if err != nil || m == nil || m.Entries != entries || m.Tried >= entries || !r.Deterministic {
+			t.Fatalf("%+v, %+v, %v", r, m, err)
+		}
+		c.Propose("2")
+		c.AwaitVersion("2")
+		began := time.Now()
+		c.until("the migration has ended", func() bool { return c.nodes[0].State().Migration() == nil })
+		st, took := c.nodes[0].State(), time.Since(began).Milliseconds()
+		if blocks := int(st.Height() - st.LastSwitch() - 1); blocks != m.Blocks || took < m.Millis*9/10 ||
+			took > m.Millis*3/2 {
+			t.Errorf("%d blocks in %d ms, estimated: %+v", blocks, took, m)
+		}
+	})
+}

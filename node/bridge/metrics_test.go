@@ -1,0 +1,55 @@
+package bridge
+
+import (
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// named returns the values above 0 of a metric, by listener.
+func (w *world) named(metric string) map[string]float64 {
+	w.Helper()
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(New(Config{Chain: w, Links: []Link{*w.role("listener", w.user).link}, Logger: zerolog.Nop()}))
+	families, err := registry.Gather()
+	if err != nil {
+		w.Fatal(err)
+	}
+	values := map[string]float64{}
+	for _, f := range families {
+		for _, m := range f.GetMetric() {
+			if v := m.GetGauge().GetValue(); f.GetName() == metric && v > 0 {
+				values[m.GetLabel()[1].GetValue()] = v
+			}
+		}
+	}
+	return values
+}
+
+func TestLyingListenerIsNamed(t *testing.T) {
+	w := newWorld(t)
+	w.mine()
+	w.settle()
+	liar := w.listeners[0].Address().String()
+	lie := chain.BridgeEvent{
+		ID: 2, At: 1, Kind: chain.EventDeposit, Account: chain.PublicKey{9}, Amount: chain.NewAmount(5),
+	}
+	w.must(w.listeners[0], chain.AttestMessage{Bridge: testBridge, Events: []chain.BridgeEvent{lie}})
+	if got := w.named("baton_bridge_listener_ahead"); len(got) != 1 || got[liar] != 1 {
+		t.Errorf("ahead: %v", got)
+	}
+	w.deposit(ethsig.Address{}, 100)
+	for _, k := range w.listeners[1:] {
+		w.try(w.role("listener", k))
+	}
+	if got := w.named("baton_bridge_listener_outvoted"); len(got) != 1 || got[liar] != 2 {
+		t.Errorf("outvoted: %v", got)
+	}
+	if got := w.named("baton_bridge_listener_ahead"); len(got) != 0 {
+		t.Errorf("ahead after the event: %v", got)
+	}
+}

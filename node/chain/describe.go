@@ -1,0 +1,116 @@
+package chain
+
+import (
+	"reflect"
+	"slices"
+)
+
+// Description has the Go types of all that the clients of an App send and receive. The OpenAPI document and the
+// TypeScript client are made from it.
+type Description struct {
+	Name, Version string
+	// Messages and Events have those of the App, and then those of the chain itself that concern users.
+	Messages []MessageType
+	Events   []EventType
+	Queries  []QueryType
+	// Opaque has the types of the App's messages whose fields are unknown, because the App is no [Describer].
+	Opaque []string
+}
+
+// QueryType describes the queries of one path.
+type QueryType struct {
+	Path   string
+	Args   []MessageField
+	Answer reflect.Type
+}
+
+// EventType describes the events of one type. Make one with [Emits].
+type EventType struct {
+	Name   string
+	Fields reflect.Type
+}
+
+// Emits describes the events that an App emits with this type and with fields of the Go type E.
+func Emits[E any](typ string) EventType { return EventType{Name: typ, Fields: reflect.TypeFor[E]()} }
+
+// Emitter is implemented by an App that describes its events. The description has no effect on the execution. Package
+// apptest fails a test in which an event does not fit it.
+type Emitter interface{ EventTypes() []EventType }
+
+// Describe returns what an App shows of its types: as a [Describer], as an [Emitter], and by [Queries].
+func Describe(app App) Description {
+	d := Description{Name: app.Name(), Version: app.CodeVersion()}
+	switch described := app.(type) {
+	case Describer:
+		d.Messages = described.Messages()
+	case Ledger:
+		d.Messages = Handlers{Transfers()}.Messages()
+	default:
+		d.Opaque = app.MessageTypes()
+	}
+	for _, m := range userMessages() {
+		if !slices.Contains(app.MessageTypes(), m.Name) { // only on chains with bridges is "withdraw" the chain's own
+			d.Messages = append(d.Messages, m)
+		}
+	}
+	if e, ok := app.(Emitter); ok {
+		d.Events = e.EventTypes()
+	}
+	d.Events = slices.Concat(d.Events, ownEventTypes())
+	if q, ok := app.(interface{ QueryTypes() []QueryType }); ok {
+		d.Queries = q.QueryTypes()
+	}
+	return d
+}
+
+// Describe returns the description of the App that answers for a state, or of the newest App without that code.
+func (e *Executor) Describe(s *State) Description {
+	if code := e.codeFor(s.AppVersion()); code != nil {
+		return Describe(code.app)
+	}
+	return Describe(e.apps[0].app)
+}
+
+// userMessages describes the messages of the chain itself that any account may send.
+func userMessages() []MessageType {
+	type keyChange struct {
+		PublicKey PublicKey `json:"public_key"`
+		Threshold uint8     `json:"threshold,omitempty" help:"how many keys must sign from now on"`
+	}
+	type threshold struct {
+		Threshold uint8 `json:"threshold" help:"how many keys must sign from now on"`
+	}
+	return Handlers{
+		On[keyChange](AddKey, nil), On[keyChange](RemoveKey, nil), On[threshold](SetThreshold, nil),
+		On[WithdrawMessage](withdrawType, nil),
+	}.Messages()
+}
+
+// ownEventTypes describes the events of the chain itself.
+func ownEventTypes() []EventType {
+	type transferFields struct {
+		From   PublicKey `json:"from"`
+		To     PublicKey `json:"to"`
+		Asset  string    `json:"asset"`
+		Amount Amount    `json:"amount"`
+	}
+	type rotatedFields struct {
+		Version uint64 `json:"version"`
+	}
+	type migratedFields struct {
+		Name    string `json:"name"`
+		Entries uint64 `json:"entries"`
+	}
+	return []EventType{
+		Emits[transferFields](EventTransfer), Emits[transferFields](EventFee),
+		Emits[Movement](EventMint), Emits[Movement](EventBurn),
+		Emits[BridgeEventFields](EventBridgeDeposit), Emits[BridgeEventFields](EventBridgeWithdrawal),
+		Emits[BridgeEventFields](EventBridgePaid), Emits[BridgeEventFields](EventBridgeReturned),
+		Emits[BridgeEventFields](EventBridgeSurplus), Emits[rotatedFields](EventBridgeRotated),
+		Emits[announcedFields](EventBridgeAnnounced), Emits[guardFields](EventBridgeGuarded),
+		Emits[feeFields](EventBridgeFeeSet),
+		Emits[bridgeNameFields](EventBridgeStopped), Emits[bridgeNameFields](EventBridgeContinued),
+		Emits[BridgeEventFields](EventBridgeReopened), Emits[resolvedFields](EventBridgeResolved),
+		Emits[dueEvent](EventDueFailed), Emits[dueEvent](EventDuePostponed), Emits[migratedFields](EventMigrated),
+	}
+}

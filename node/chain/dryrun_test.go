@@ -1,0 +1,95 @@
+package chain
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/block"
+)
+
+func unsigned(tx *block.Tx) *block.Tx { return &block.Tx{Payload: tx.Payload} }
+
+func wantFault(t *testing.T, name string, err error, kind ErrorKind) {
+	t.Helper()
+	if fault, ok := errors.AsType[*TxError](err); !ok || fault.Kind != kind {
+		t.Errorf("%s: %v, want %s", name, err, kind)
+	}
+}
+
+// A dry run shows what the next block then does, and leaves no trace.
+func TestDryRunEqualsExecution(t *testing.T) {
+	ws := newWallets(3)
+	e, s := newChain(t, testGenesis(ws))
+	all := balance(t, s, ws[0].pub, NativeAsset)
+	raw := ws[0].messages(0, 0, transferJSON(ws[0].pub, NativeAsset, "1")+","+transferJSON(ws[1].pub, NativeAsset, all))
+	got, err := e.DryRun(t.Context(), s, unsigned(raw), 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = e.Parse(unsigned(raw))
+	wantFault(t, "the unsigned transaction after its dry run", err, BadSignature)
+	signed, err := e.DryRun(t.Context(), s, raw, 0)
+	if err != nil || !reflect.DeepEqual(signed.Balances, got.Balances) {
+		t.Errorf("signed: %+v, %v", signed, err)
+	}
+
+	_, next, _ := mustBuild(t, e, s, mustParse(t, e, raw)...)
+	if got.Events.Hash() != next.Events().Hash() {
+		t.Errorf("events %+v, executed %+v", got.Events, next.Events())
+	}
+	if len(got.Balances) != 2 {
+		t.Fatalf("changes: %+v", got.Balances)
+	}
+	for _, c := range got.Balances {
+		before, after := balance(t, s, c.Account, c.Asset), balance(t, next, c.Account, c.Asset)
+		if c.Before.String() != before || c.After.String() != after {
+			t.Errorf("%+v, executed %s to %s", c, before, after)
+		}
+	}
+}
+
+func TestDryRunRefusals(t *testing.T) {
+	ws := newWallets(2)
+	g := testGenesis(ws)
+	app := newShop(On("loop", func(ctx *Context, _ struct{}) error {
+		for {
+			_, _, _ = ctx.Get([]byte("k"))
+		}
+	}), On("panic", func(*Context, struct{}) error { panic("as asked") }))
+	g.ChainVersion = app.CodeVersion()
+	e, s := newChain(t, g, app)
+	const put = `{"type":"put","key":"k"}`
+	forged := ws[0].messages(0, 0, put)
+	forged.Signature[0]++
+	for name, c := range map[string]struct {
+		tx   *block.Tx
+		kind ErrorKind
+	}{
+		"wrong signature": {forged, BadSignature},
+		"wrong nonce":     {unsigned(ws[0].messages(1, 0, put)), BadNonce},
+		"unknown message": {unsigned(ws[0].messages(0, 0, `{"type":"x"}`)), Malformed},
+		"rejected":        {unsigned(ws[0].messages(0, 0, `{"type":"fail","key":"k"}`)), Rejected},
+		"endless":         {unsigned(ws[0].messages(0, 0, `{"type":"loop"}`)), Rejected},
+		"panic":           {unsigned(ws[0].messages(0, 0, `{"type":"panic"}`)), Rejected},
+	} {
+		_, err := e.DryRun(t.Context(), s, c.tx, 0)
+		wantFault(t, name, err, c.kind)
+	}
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := e.DryRun(ended, s, ws[0].messages(0, 0, put), 0); !errors.Is(err, context.Canceled) {
+		t.Errorf("after the end of the context: %v", err)
+	}
+
+	// An account that needs two signatures can try without any, but not with one.
+	add := fmt.Sprintf(`{"type":"add_key","public_key":"%s","threshold":2}`, ws[1].pub)
+	_, s, _ = mustBuild(t, e, s, mustParse(t, e, ws[0].messages(0, 0, add))...)
+	if _, err := e.DryRun(t.Context(), s, unsigned(ws[0].messages(1, 0, put)), 0); err != nil {
+		t.Error(err)
+	}
+	_, err := e.DryRun(t.Context(), s, ws[0].messages(1, 0, put), 0)
+	wantFault(t, "one of two signatures", err, Rejected)
+}

@@ -1,0 +1,347 @@
+package chain
+
+import (
+	"cmp"
+	"crypto/ed25519"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+)
+
+// RunDue is the type of the message that executes the first due work. It is alone in its transaction, whose account is
+// [Timekeeper]. Only [Executor.Build] makes it.
+const RunDue = "run_due"
+
+// The types of the events about due work. Their fields are timer, due (Unix milliseconds), reason, and except for a
+// step of a migration, message.
+const (
+	// EventDueFailed means that the message had no effect, and is not repeated.
+	EventDueFailed = "due.failed"
+	// EventDuePostponed means that the work is tried again at the time in the field "until".
+	EventDuePostponed = "due.postponed"
+)
+
+// No further due work begins in a block that has reached one of these bounds (PROTOCOL W2).
+const (
+	maxDueWork       = 256
+	maxDueAccesses   = 10_000
+	maxDueEventBytes = 1 << 20
+)
+
+const (
+	// maxReasonBytes bounds the reason of a failure in a block.
+	maxReasonBytes = 512
+	// Work is postponed by firstPostponement, and then by twice the time before, up to longestPostponement.
+	firstPostponement   = time.Minute
+	longestPostponement = 1024 * time.Minute
+)
+
+// Timekeeper returns the account of the transactions with [RunDue]. Its key is no secret: the state decides whether
+// such a transaction is valid, the account can send nothing else, and no node takes one from a client (PROTOCOL W4).
+// With an account of its own, due work uses no nonce that an operator may have signed.
+func Timekeeper() PublicKey { return PublicKey(timekeeperKey()[ed25519.SeedSize:]) }
+
+func timekeeperKey() ed25519.PrivateKey {
+	seed := sha256.Sum256([]byte("baton/timekeeper/v1"))
+	return ed25519.NewKeyFromSeed(seed[:])
+}
+
+// dueMessage is the content of [RunDue]. The leader writes the reason of a failure into it. So the text of an error,
+// which another release of Go or of a library may change, is no result on which nodes have to agree.
+type dueMessage struct {
+	Type  string `json:"type"`
+	Timer Timer  `json:"timer"`
+	// Failed means that the work fails, which every node verifies (PROTOCOL W3).
+	Failed string `json:"failed,omitempty"`
+	// Postponed means that the leader cannot execute the work, see [BuildSpec.Refuse].
+	Postponed string `json:"postponed,omitempty"`
+}
+
+func decodeDue(f *Fields) (*dueMessage, error) {
+	m := &dueMessage{Type: RunDue, Timer: Timer(f.Uint64("timer"))}
+	if f.Has("failed") {
+		m.Failed = f.String("failed")
+	} else if f.Has("postponed") {
+		m.Postponed = f.String("postponed")
+	}
+	if len(m.Failed)+len(m.Postponed) > maxReasonBytes {
+		return nil, fmt.Errorf("%w: the reason has more than %d bytes", ErrBadField, maxReasonBytes)
+	}
+	return m, f.Err()
+}
+
+func (t *Tx) runsDue() bool {
+	_, ok := t.messages[0].own.(*dueMessage)
+	return ok
+}
+
+// dueProgress is the due work that a block has so far.
+type dueProgress struct {
+	count    int
+	accesses int
+	last     []byte // the queueKey of the last one
+	over     bool   // no more is due
+}
+
+// nextDue returns the work that has to be the next transaction, nil if there is none. Work that the block itself
+// schedules is due after the block's time.
+func (ex *execution) nextDue() (*work, error) {
+	d, p := &ex.due, ex.parent.params
+	switch {
+	case p.dueMs == 0, p.dueMs > ex.timeMs, d.over:
+		return nil, nil
+	case ex.initiated, p.switchFrom != "" && ex.included == 0: // PROTOCOL U5, U6
+		return nil, nil
+	case d.count >= maxDueWork || d.accesses >= maxDueAccesses || ex.overlay.eventBytes >= maxDueEventBytes:
+		return nil, nil
+	}
+	from := d.last
+	if from == nil {
+		from = []byte(keyQueuePrefix)
+	}
+	var first Timer
+	if err := ex.overlay.walk(from, queueKey(ex.timeMs+1, 0), func(key string, _ []byte) bool {
+		first = timerOfKey(key)
+		return false
+	}); err != nil {
+		return nil, err
+	}
+	if d.over = first == 0; d.over {
+		return nil, nil
+	}
+	return ex.overlay.work(first)
+}
+
+// checkDue is the part of check that is about due work.
+func (ex *execution) checkDue(tx *Tx) (TxOutcome, *TxError, error) {
+	if tx.runsDue() != (tx.sender == ex.timekeeper) {
+		return OutcomeRejected, txErrorf(Rejected, "only the timekeeper sends %s, and nothing else", RunDue), nil
+	}
+	if tx.LeaderOnly() {
+		return OutcomeIncluded, nil, nil
+	}
+	first, err := ex.nextDue()
+	if err != nil {
+		return 0, nil, err
+	}
+	if first != nil {
+		return OutcomeBlockFull, txErrorf(Rejected, "%s comes first", first), nil
+	}
+	return OutcomeIncluded, nil, nil
+}
+
+func (m *dueMessage) execute(r *execution, ctx *Context) error {
+	w, err := r.nextDue()
+	if err != nil {
+		return err
+	}
+	if w == nil || w.timer != m.Timer {
+		return fmt.Errorf("timer %d is not the next that is due", m.Timer)
+	}
+	before := r.overlay.accesses
+	switch {
+	case m.Postponed != "":
+		err = r.postpone(ctx, w, m.Postponed)
+	case m.Failed != "":
+		err = r.recordFailure(ctx, w, m.Failed)
+	default:
+		err = r.run(ctx, w)
+	}
+	if err != nil {
+		return err
+	}
+	r.due.count++
+	r.due.accesses += r.overlay.accesses - before
+	r.due.last = queueKey(w.queuedMs, w.timer)
+	r.overlay.accesses = before // clients have their whole share of the block
+	return nil
+}
+
+// run executes work, in the transaction of ctx.
+func (ex *execution) run(ctx *Context, w *work) error {
+	own := *ctx
+	if w.migrates() {
+		own.tx = nil
+		_, err := ex.step(&own)
+		return err
+	}
+	if err := ex.retire(*w); err != nil {
+		return err
+	}
+	m, err := ex.code.decodeWork(w.message)
+	if err != nil {
+		return fmt.Errorf("version %s cannot decode it: %w", ex.code.app.CodeVersion(), err)
+	}
+	// The hash is the same when the transaction has the reason of a failure.
+	plain := block.Tx{Payload: ex.duePayload(ctx.tx.nonce, dueMessage{Timer: w.timer})}
+	own.tx = &Tx{hash: plain.Hash(), sender: w.sender}
+	own.dueMs = w.dueMs
+	return ex.call(&own, m)
+}
+
+// retire removes work from the queue. Recurring work enters it again.
+func (ex *execution) retire(w work) error {
+	if err := ex.overlay.removeWork(&w); err != nil || w.spec == "" {
+		return err
+	}
+	w.recurAfter(w.dueMs)
+	return ex.overlay.putWork(&w)
+}
+
+// recordFailure verifies that work fails, and leaves only the event of that. It postpones the work if an upgrade may be
+// the reason (PROTOCOL W3).
+func (ex *execution) recordFailure(ctx *Context, w *work, reason string) error {
+	fault, err := ex.attempt(func() (*TxError, error) { return asFault(ex.run(ctx, w)), ex.overlay.err })
+	if err != nil {
+		return err
+	}
+	if fault == nil {
+		return fmt.Errorf("%s does not fail", w)
+	}
+	ex.overlay.rollback()
+	cell, err := ex.overlay.account(ex.timekeeper)
+	if err != nil {
+		return err
+	}
+	ex.overlay.change(cell).nonce = ctx.tx.nonce + 1 // the rollback has undone that, too
+	migration, err := ex.migration()
+	if err != nil {
+		return err
+	}
+	// During a migration a range may return ErrMoving, and needs more accesses. The steps themselves wait, too.
+	if migration != nil || !ex.code.decodes(w) {
+		return ex.postpone(ctx, w, reason)
+	}
+	ctx.emitOwn(EventDueFailed, w.event(reason))
+	return ex.retire(*w)
+}
+
+// postpone moves work to a later time. Nothing is lost, and a corrected program can execute it then.
+func (ex *execution) postpone(ctx *Context, w *work, reason string) error {
+	later := *w
+	delay := firstPostponement << w.postponed
+	if delay < longestPostponement {
+		later.postponed++
+	}
+	later.queuedMs = ex.timeMs + delay.Milliseconds()
+	if w.migrates() {
+		if err := ex.noteMigrationProblem(reason); err != nil {
+			return err
+		}
+	}
+	event := w.event(reason)
+	event.Until = later.queuedMs
+	ctx.emitOwn(EventDuePostponed, event)
+	return errors.Join(ex.overlay.removeWork(w), ex.overlay.putWork(&later))
+}
+
+type dueEvent struct {
+	Timer   Timer           `json:"timer"`
+	Due     int64           `json:"due"`
+	Until   int64           `json:"until,omitempty"`
+	Message json.RawMessage `json:"message,omitempty"`
+	Reason  string          `json:"reason"`
+}
+
+func (w *work) event(reason string) dueEvent {
+	return dueEvent{Timer: w.timer, Due: w.dueMs, Message: w.message, Reason: reason}
+}
+
+func asFault(err error) *TxError {
+	if err == nil {
+		return nil
+	}
+	return txErrorf(Rejected, "%v", err)
+}
+
+// attempt calls do, which calls the App. If the App ends its goroutine, attempt returns the reason as the fault.
+func (ex *execution) attempt(do func() (*TxError, error)) (fault *TxError, err error) {
+	err = ex.forEach(1, func(int) (err error) {
+		fault, err = do()
+		return err
+	}, func(_ int, exited *TxError) error {
+		fault = exited
+		return nil
+	})
+	return fault, err
+}
+
+func (ex *execution) duePayload(nonce uint64, m dueMessage) []byte {
+	m.Type = RunDue
+	text, err := compactJSON(m)
+	invariant(err == nil, "encode %s: %v", RunDue, err)
+	return fmt.Appendf(nil, `{"chain_id":%q,"public_key":"%s","nonce":%d,"messages":[%s]}`,
+		ex.parent.params.chainID, ex.timekeeper, nonce, text)
+}
+
+// addDue adds a transaction for each work that has to come next.
+func (b *blockBuilder) addDue() error {
+	for {
+		w, err := b.execution.nextDue()
+		if w == nil {
+			return err
+		}
+		if err := b.addWork(w); err != nil {
+			return err
+		}
+	}
+}
+
+// addWork adds the transaction that executes work, or else the one with its failure, or else the one that postpones it.
+func (b *blockBuilder) addWork(w *work) error {
+	fault, refused, err := b.tryDue(dueMessage{Timer: w.timer})
+	if fault == nil || err != nil {
+		return err
+	}
+	if b.spec.DueFailed != nil {
+		b.spec.DueFailed(w.String(), fault)
+	}
+	if !refused {
+		fault, _, err = b.tryDue(dueMessage{Timer: w.timer, Failed: shortReason(fault.Message)})
+		if fault == nil || err != nil {
+			return err
+		}
+	}
+	fault, _, err = b.tryDue(dueMessage{Timer: w.timer, Postponed: shortReason(fault.Message)})
+	invariant(fault == nil || err != nil, "%s cannot be postponed: %v", w, fault)
+	return err
+}
+
+func shortReason(text string) string {
+	return cmp.Or(strings.ToValidUTF8(text[:min(len(text), maxReasonBytes)], ""), "an error without a text")
+}
+
+// tryDue adds a transaction with a message, unless there is a fault. refused means that it was not executed.
+func (b *blockBuilder) tryDue(m dueMessage) (fault *TxError, refused bool, err error) {
+	ex := b.execution
+	cell, err := ex.overlay.account(ex.timekeeper)
+	if err != nil {
+		return nil, false, err
+	}
+	tx, fault := b.executor.decode(block.SignTx(b.executor.timekeeper, ex.duePayload(cell.account.nonce, m)))
+	invariant(fault == nil, "decode %s: %v", RunDue, fault)
+	if b.spec.Refuse != nil && m.Postponed == "" {
+		if reason := b.spec.Refuse(tx.hash); reason != "" {
+			return txErrorf(Rejected, "%s", reason), true, nil
+		}
+	}
+	if b.spec.Executing != nil {
+		b.spec.Executing(tx.hash)
+	}
+	before := ex.overlay.accesses
+	fault, err = ex.attempt(func() (*TxError, error) { return ex.execute(tx) })
+	ex.overlay.accesses = before
+	if fault != nil || err != nil {
+		return fault, false, err
+	}
+	b.txs = append(b.txs, tx.raw)
+	b.format.bytes -= tx.Size()
+	b.format.txs--
+	b.left = remaining{bytes: min(b.left.bytes, b.format.bytes), txs: min(b.left.txs, b.format.txs)}
+	return nil, false, nil
+}

@@ -1,0 +1,497 @@
+package chain
+
+import (
+	"errors"
+	"fmt"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+)
+
+// diary is an App that notes what it executes.
+type diary struct {
+	Handlers
+	version string
+}
+
+func (diary) Name() string                     { return "diary" }
+func (d diary) CodeVersion() string            { return d.version }
+func (diary) Genesis(*Context, *Genesis) error { return nil }
+
+// plan schedules Count notes, In milliseconds after its block.
+type plan struct {
+	In    uint64 `json:"in"`
+	Text  string `json:"text"`
+	Count uint64 `json:"count,omitempty"`
+}
+
+// note appends its text to the entry "notes", and then does what the text says.
+type note struct {
+	Text string `json:"text"`
+}
+
+type stop struct {
+	Timer Timer `json:"timer"`
+}
+
+func newDiary(version string, more ...Handler) diary {
+	return diary{version: version, Handlers: append(Handlers{
+		On("plan", executePlan), On("stop", executeStop), OnTime("note", executeNote), Transfers(),
+	}, more...)}
+}
+
+func executePlan(ctx *Context, m plan) error {
+	for range max(m.Count, 1) {
+		if _, err := ctx.At(ctx.Time().Add(time.Duration(m.In)*time.Millisecond), note{m.Text}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func executeStop(ctx *Context, m stop) error {
+	stopped, err := ctx.Stop(m.Timer)
+	if err == nil && !stopped {
+		return errors.New("nothing waits")
+	}
+	return err
+}
+
+func executeNote(ctx *Context, m note) error {
+	text := m.Text
+	switch m.Text {
+	case "due":
+		text = ctx.Due().Format("02T15:04")
+	case "sender":
+		text = ctx.Sender().String()
+	}
+	notes, _, err := ctx.Get([]byte("notes"))
+	if err := errors.Join(err, ctx.Set([]byte("notes"), fmt.Appendf(notes, "%s ", text))); err != nil {
+		return err
+	}
+	if strings.HasPrefix(m.Text, "bad ") {
+		if err := errors.Join(ctx.Mint(newWallet(0).pub, "gold", NewAmount(1)), ctx.Emit("minted", nil),
+			executePlan(ctx, plan{In: 1, Text: "child"})); err != nil {
+			return err
+		}
+	}
+	switch m.Text {
+	case "again":
+		return executePlan(ctx, plan{Text: "again"})
+	case "stop 2":
+		return executeStop(ctx, stop{2})
+	case "heavy":
+		for range maxDueAccesses * 2 / 5 {
+			_, _, err = ctx.Get([]byte("notes"))
+		}
+	case "bad error":
+		return errors.New("it is \x00\xff\u2028 bad" + strings.Repeat("é", 4000))
+	case "bad silence":
+		return errors.New("")
+	case "bad panic":
+		panic("it is bad")
+	case "bad exit":
+		runtime.Goexit()
+	case "bad loop":
+		for {
+			_, _, _ = ctx.Get([]byte("notes"))
+		}
+	}
+	return err
+}
+
+// timeline is a chain whose blocks a second executor verifies.
+type timeline struct {
+	t                *testing.T
+	leader, follower *Executor
+	state            *State
+	nowMs            int64
+	user             wallet
+	spec             BuildSpec
+}
+
+// newTimeline starts a chain with the first App.
+func newTimeline(t *testing.T, apps ...App) *timeline {
+	t.Helper()
+	ws := newWallets(1)
+	g := testGenesis(ws)
+	g.ChainVersion = apps[0].CodeVersion()
+	g.Listeners = SignerSet{}
+	e, s := newChain(t, g, apps...)
+	return &timeline{t: t, leader: e, follower: newExecutor(t, g, apps...), state: s, nowMs: s.TimeMs(), user: ws[0]}
+}
+
+func (l *timeline) tx(messages ...any) *Tx {
+	l.t.Helper()
+	a, err := l.state.Account(l.user.pub)
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	var texts []string
+	for _, m := range messages {
+		text, err := EncodeMessage(l.leader.codeFor(l.state.ChainVersion()).app, m)
+		if err != nil {
+			l.t.Fatal(err)
+		}
+		texts = append(texts, string(text))
+	}
+	return mustParse(l.t, l.leader, l.user.messages(a.Nonce, 0, strings.Join(texts, ",")))[0]
+}
+
+// after builds a block some time later. It is nil if there is nothing to do.
+func (l *timeline) after(d time.Duration, txs ...*Tx) (*block.Block, []TxResult) {
+	l.t.Helper()
+	l.nowMs += d.Milliseconds()
+	l.spec.NowMs = l.nowMs
+	b, next, results, err := l.leader.Build(l.state, l.spec, txs)
+	if err == nil && b != nil {
+		_, err = l.follower.Apply(l.state, b)
+	}
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	l.state = next
+	return b, results
+}
+
+func (l *timeline) send(messages ...any) {
+	l.t.Helper()
+	if _, results := l.after(0, l.tx(messages...)); results[0].Outcome != OutcomeIncluded {
+		l.t.Fatalf("%+v: %+v", messages, results[0])
+	}
+}
+
+// upgrade returns why the first block of the version is rejected, nil if it is not.
+func (l *timeline) upgrade(version string) *TxError {
+	l.t.Helper()
+	var results []TxResult
+	for _, typ := range []string{ProposeUpgrade, InitiateUpgrade, ActivateUpgrade} {
+		m := UpgradeMessage{Type: typ, Version: version}
+		_, results = l.after(0, upgradeTx(l.t, l.leader, l.state, processor, m))
+	}
+	return results[0].Err
+}
+
+func (l *timeline) notes() string {
+	l.t.Helper()
+	text, _, err := l.state.View("diary").Get([]byte("notes"))
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	return strings.TrimSpace(string(text))
+}
+
+func (l *timeline) wantNotes(want string) {
+	l.t.Helper()
+	if got := l.notes(); got != want {
+		l.t.Fatalf("notes %q, want %q", got, want)
+	}
+}
+
+type eventList []block.Event
+
+func (list eventList) String() (text string) {
+	for _, e := range list {
+		text += fmt.Sprintf("%s %.200s; ", e.Type, e.Fields)
+	}
+	return text
+}
+
+func (l *timeline) events() eventList {
+	if l.state.Events() == nil {
+		return nil
+	}
+	return l.state.Events().List
+}
+
+// dueTx returns a transaction of the timekeeper, as anybody can sign it.
+func (l *timeline) dueTx(message string) *block.Tx {
+	l.t.Helper()
+	a, err := l.state.Account(Timekeeper())
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	return wallet{timekeeperKey(), Timekeeper()}.messages(a.Nonce, 0, message)
+}
+
+// accepts reports whether the follower accepts transactions as the next block, whatever its state root is.
+func (l *timeline) accepts(d time.Duration, txs ...*block.Tx) bool {
+	l.t.Helper()
+	genesis, err := l.follower.genesisHash()
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	_, err = l.follower.Apply(l.state, block.New(block.Header{
+		ChainID: "test", Genesis: genesis, Height: l.state.Height() + 1, Parent: l.state.BlockHash(),
+		TimeMs: l.nowMs + d.Milliseconds(), ChainVersion: l.state.ChainVersion(),
+	}, txs))
+	if !errors.Is(err, ErrRootMismatch) && !errors.Is(err, ErrInvalidBlock) {
+		l.t.Fatal(err)
+	}
+	return errors.Is(err, ErrRootMismatch)
+}
+
+func TestDueWorkRunsInOrder(t *testing.T) {
+	l := newTimeline(t, newDiary("a"))
+	l.send(plan{In: 20, Text: "c"}, plan{In: 10, Text: "a"}, plan{In: 20, Text: "sender"}, plan{In: 10, Text: "b"},
+		plan{In: 21, Text: "late"})
+	if due, ok := l.state.NextDue(); !ok || due != l.nowMs+10 {
+		t.Errorf("next due at %d, %t", due-l.nowMs, ok)
+	}
+	if b, _ := l.after(9 * time.Millisecond); b != nil {
+		t.Fatal("a block before the time")
+	}
+	l.spec.MaxTxs = 1 // due work does not take the room of clients
+	b, results := l.after(11*time.Millisecond, l.tx(plan{Text: "now"}))
+	if len(b.Txs) != 5 || results[0].Outcome != OutcomeIncluded || results[0].Index != 4 {
+		t.Errorf("%d transactions, %+v", len(b.Txs), results)
+	}
+	l.wantNotes("a b c " + l.user.pub.String())
+	l.after(time.Millisecond)
+	l.wantNotes("a b c " + l.user.pub.String() + " late now")
+	if _, ok := l.state.NextDue(); ok {
+		t.Error("work is left")
+	}
+}
+
+func TestWorkThatRepeatsItselfWaitsForTheNextBlock(t *testing.T) {
+	l := newTimeline(t, newDiary("a"))
+	l.send(plan{Text: "again"})
+	l.after(time.Hour)
+	if b, _ := l.after(0); b != nil {
+		t.Error("a second block at the same time")
+	}
+	l.wantNotes("again")
+}
+
+func TestStop(t *testing.T) {
+	l := newTimeline(t, newDiary("a"))
+	l.send(plan{In: 5, Text: "stop 2"}, plan{In: 5, Text: "b"}, plan{In: 1, Text: "c"}, plan{In: 5, Text: "d"})
+	l.send(stop{3})
+	if due, _ := l.state.NextDue(); due != l.nowMs+5 {
+		t.Errorf("next due in %d ms", due-l.nowMs)
+	}
+	l.after(time.Second)
+	l.wantNotes("stop 2 d")
+	for timer := range Timer(6) {
+		if b, _ := l.after(0, l.tx(stop{timer})); b != nil {
+			t.Errorf("timer %d is stopped after its end", timer)
+		}
+	}
+}
+
+func TestDueWorkIsBounded(t *testing.T) {
+	for text, want := range map[string][]int{"light": {maxDueWork, maxDueWork, 88}, "heavy": {3, 3, 1}} {
+		l := newTimeline(t, newDiary("a"))
+		l.send(plan{In: 1, Text: text, Count: uint64(want[0] + want[1] + want[2])})
+		var got []int
+		for range want {
+			_, results := l.after(time.Millisecond, l.tx(plan{In: 1e6, Text: "client"}))
+			if results[0].Outcome != OutcomeIncluded {
+				t.Fatalf("%s: a client has to wait: %+v", text, results[0])
+			}
+			got = append(got, results[0].Index)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("%s work in each block: %v, want %v", text, got, want)
+		}
+	}
+}
+
+// Work that fails in any way leaves one event and nothing else, and the work after it is executed.
+func TestFailureOfDueWorkIsAnEvent(t *testing.T) {
+	for text, reason := range map[string]string{
+		"bad error": "it is", "bad silence": "without a text", "bad panic": "panicked: it is bad",
+		"bad exit": "ended its goroutine", "bad loop": "accesses the state more than",
+	} {
+		l := newTimeline(t, newDiary("a"))
+		var logged []string
+		l.spec.DueFailed = func(work string, _ *TxError) { logged = append(logged, work) }
+		l.send(plan{In: 1, Text: "a"}, plan{In: 1, Text: text}, plan{In: 1, Text: "b"})
+		l.after(time.Second, l.tx(stop{0}))
+		events := l.events()
+		l.after(0) // the loop has used up the first block
+		l.wantNotes("a b")
+		if len(events) != 1 || events[0].Type != EventDueFailed || events[0].Tx != 1 ||
+			!strings.Contains(string(events[0].Fields), reason) ||
+			!strings.Contains(string(events[0].Fields), `"message":{"type":"note","text":"`+text) {
+			t.Errorf("%s: events %s", text, events)
+		}
+		if _, left := l.state.NextDue(); left || balance(t, l.state, l.user.pub, "gold") != "50" || len(logged) != 1 {
+			t.Errorf("%s: work is left: %t, gold %s, logged %q", text, left, balance(t, l.state, l.user.pub, "gold"),
+				logged)
+		}
+	}
+}
+
+// Work that has ended a process is not lost: it waits, each time twice as long.
+func TestRefusedWorkIsPostponed(t *testing.T) {
+	l := newTimeline(t, newDiary("a"))
+	l.send(plan{In: 1, Text: "due"})
+	l.spec.Refuse = func(block.Hash) string { return "this node died" }
+	wait := time.Millisecond
+	for i := range 13 {
+		l.after(wait)
+		wait = time.Minute << min(i, 10)
+		if due, _ := l.state.NextDue(); due != l.nowMs+wait.Milliseconds() || l.events()[0].Type != EventDuePostponed {
+			t.Fatalf("postponement %d by %d ms, events %s", i, due-l.nowMs, l.events())
+		}
+	}
+	l.spec.Refuse = nil
+	l.after(wait)
+	l.wantNotes("02T03:04")
+}
+
+// wrongBlocks returns blocks that break one rule each, for a timeline whose timers 1 and 2 are due in a second.
+func wrongBlocks(l *timeline) map[string]func() bool {
+	l.send(plan{In: 1000, Text: "a"}, plan{In: 1000, Text: "b"})
+	due := func(d time.Duration, message string) func() bool {
+		return func() bool { return l.accepts(d, l.dueTx(`{"type":"run_due",`+message+`}`)) }
+	}
+	return map[string]func() bool{
+		"client first":  func() bool { return l.accepts(time.Second, l.tx(stop{1}).raw) },
+		"early":         due(999*time.Millisecond, `"timer":1`),
+		"second first":  due(time.Second, `"timer":2`),
+		"false failure": due(time.Second, `"timer":1,"failed":"no"`),
+		"other account": func() bool {
+			return l.accepts(time.Second, newWallet(7).messages(0, 0, `{"type":"run_due","timer":1}`))
+		},
+		"other message": func() bool { return l.accepts(0, l.dueTx(`{"type":"stop","timer":1}`)) },
+	}
+}
+
+func TestFollowersVerifyDueWork(t *testing.T) {
+	l := newTimeline(t, newDiary("a"))
+	for name, accepted := range wrongBlocks(l) {
+		if accepted() {
+			t.Errorf("%s: accepted", name)
+		}
+	}
+	if !l.accepts(time.Second, l.dueTx(`{"type":"run_due","timer":1}`)) {
+		t.Error("the right block is refused")
+	}
+}
+
+func TestClientsCannotSendDueWork(t *testing.T) {
+	l := newTimeline(t, newDiary("a"))
+	if _, err := l.leader.Parse(l.user.messages(0, 0, `{"type":"note","text":"a"}`)); err == nil {
+		t.Error("a message of OnTime is accepted")
+	}
+	if types := newDiary("a", Every("* * * * *", note{})).Messages(); len(types) != 3 {
+		t.Errorf("described are %+v", types)
+	}
+	l.send(plan{In: 1, Text: "a"})
+	forged := mustParse(t, l.leader, l.dueTx(`{"type":"run_due","timer":1,"postponed":"by a stranger"}`))[0]
+	if b, _ := l.after(time.Second, forged); b != nil || !forged.LeaderOnly() {
+		t.Error("a stranger postpones work")
+	}
+}
+
+func TestAtRefuses(t *testing.T) {
+	l := newTimeline(t, newDiary("a"))
+	ex, err := l.leader.start(l.state, l.nowMs)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx := &Context{overlay: ex.overlay, app: "diary", timeMs: l.nowMs}
+	for _, m := range []any{
+		struct{}{},
+		5,
+		note{strings.Repeat("x", maxWorkBytes)},
+		UpgradeMessage{Type: CancelUpgrade},
+		map[string]string{"type": "note"},
+	} {
+		if _, err := ctx.At(ctx.Time(), m); !errors.Is(err, ErrBadWork) {
+			t.Errorf("%T: %v", m, err)
+		}
+	}
+	if _, err := ctx.At(time.Unix(1<<50, 0), note{}); !errors.Is(err, ErrBadWork) || ex.overlay.queueChanged {
+		t.Errorf("a time far away: %v", err)
+	}
+}
+
+func TestEvery(t *testing.T) {
+	midnight, noon := Every("0 0 * * *", note{"due"}), Every("0 12 * * *", note{"due"})
+	l := newTimeline(t, newDiary("a", midnight, Every("30 0 * * *", note{"bad panic"})),
+		newDiary("b", noon, midnight), newDiary("c"))
+	if b, _ := l.after(0, l.tx(stop{1})); b != nil {
+		t.Error("the App stops recurring work")
+	}
+	l.after(3 * 24 * time.Hour) // as after an outage
+	l.wantNotes("03T00:00 04T00:00 05T00:00")
+	if len(l.events()) != 3 {
+		t.Errorf("events %s", l.events())
+	}
+	// Midnight passes between the last block of a version and the first of the next.
+	for i, typ := range []string{ProposeUpgrade, InitiateUpgrade, ActivateUpgrade} {
+		l.after(time.Duration(i/2)*24*time.Hour,
+			upgradeTx(t, l.leader, l.state, processor, UpgradeMessage{Type: typ, Version: "b"}))
+	}
+	l.after(12 * time.Hour)
+	l.wantNotes("03T00:00 04T00:00 05T00:00 06T00:00 06T12:00")
+	if len(l.events()) != 0 {
+		t.Errorf("work of the old version goes on: %s", l.events())
+	}
+	if fault := l.upgrade("c"); fault != nil {
+		t.Fatal(fault)
+	}
+	if _, left := l.state.NextDue(); left {
+		t.Error("work is left")
+	}
+}
+
+func TestBadDeclarationsOfWork(t *testing.T) {
+	for i, handlers := range []Handlers{
+		{Every("* * * *", note{})},
+		{Every("* * * * *", struct{}{})},
+		{Every("* * * * *", note{}), Every("* * * * *", note{})},
+		{OnTime("plan", executeNote)},
+		{OnTime(RunDue, executeNote)},
+		{Migration("a b", nil, nil, nil)},
+		{Migration("a", nil, nil, nil), Migration("a", nil, nil, nil)},
+	} {
+		if _, err := New(testGenesis(nil), newDiary(LedgerVersion, handlers...)); !errors.Is(err, ErrBadApp) {
+			t.Errorf("%d: %v", i, err)
+		}
+	}
+}
+
+func TestTimeOfAMessageIsInUTC(t *testing.T) {
+	type deadline struct{ End time.Time }
+	code := &appCode{app: newDiary("a", On[deadline]("deadline", nil)), dueTypes: []string{"deadline"}}
+	m, err := code.decodeWork([]byte(`{"type":"deadline","End":"2026-03-29T01:30:00+01:00"}`))
+	if want := (deadline{time.Date(2026, 3, 29, 0, 30, 0, 0, time.UTC)}); err != nil || m.Value != want {
+		t.Errorf("%v, %v", m.Value, err)
+	}
+}
+
+func TestSupply(t *testing.T) {
+	r := newTimeline(t, newDiary("a")).state.View("diary")
+	for asset, want := range map[string]string{"gold": "50 true", "tin": "0 false", "no name": "0 false"} {
+		if total, exists, err := r.Supply(asset); err != nil || fmt.Sprint(total, exists) != want {
+			t.Errorf("%s: %s %t %v", asset, total, exists, err)
+		}
+	}
+}
+
+// A version that has lost a handler, or needs a new field, must not drop an escrow.
+func TestWorkThatAVersionCannotDecodeWaitsForAnother(t *testing.T) {
+	type signedNote struct {
+		Text   string `json:"text"`
+		Author string `json:"author"`
+	}
+	strict := diary{Handlers{Transfers(), OnTime("note", func(*Context, signedNote) error { return nil })}, "b"}
+	l := newTimeline(t, newDiary("a"), strict, newDiary("c"))
+	l.send(plan{In: 1, Text: "kept"})
+	for _, version := range []string{"b", "c"} {
+		if fault := l.upgrade(version); fault != nil {
+			t.Fatal(fault)
+		}
+		l.after(firstPostponement)
+	}
+	l.wantNotes("kept")
+}

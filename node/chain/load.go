@@ -1,0 +1,273 @@
+package chain
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+	"unicode/utf8"
+
+	"github.com/baton-ha/baton/blockstore/block"
+)
+
+// Loader is implemented by an [App] that uses data from outside the chain, see [Context.Load].
+type Loader interface {
+	// Fetch returns the answer to a request. Only the leader calls it, beside the execution of blocks, so it may use
+	// the network and need not be deterministic. It is called concurrently, and may be called again for a transaction,
+	// so it should only read. ctx ends after [FetchTimeout]. section is the section "app" of the node's config file.
+	// An error rejects the transaction. Its text goes to the node's log and not to the client: it may contain secrets.
+	Fetch(ctx context.Context, section json.RawMessage, request string) (answer []byte, err error)
+	// CheckAnswer judges an answer on every node, for example by the signature of its source or by its age. It must be
+	// deterministic. r has the state as the transaction sees it, and the time of the block. After an error the leader
+	// rejects the transaction, and the other nodes refuse a block that has it. An answer that passes is only the word
+	// of the leader.
+	CheckAnswer(r Reader, request string, answer []byte) error
+}
+
+// The limits of [Context.Load].
+const (
+	// MaxLoads is the number of different requests of a transaction.
+	MaxLoads = 8
+	// MaxRequestBytes and MaxAnswerBytes bound one request and its answer.
+	MaxRequestBytes = 2 << 10
+	MaxAnswerBytes  = 64 << 10
+	// FetchTimeout is the time for one answer.
+	FetchTimeout = 2 * time.Second
+)
+
+// LoadAnswers is the type of the message that records the answers of [Context.Load]. Its transaction directly follows
+// the one that has used them. Only the leader makes it. The processor key signs it, and it uses no nonce.
+const LoadAnswers = "load_answers"
+
+// ErrLoad is returned by [Context.Load] when there is no valid answer. The transaction has no effect then, whatever the
+// App returns.
+var ErrLoad = errors.New("cannot load")
+
+// Answer is the answer to a request.
+type Answer struct {
+	Request string `json:"request"`
+	Data    []byte `json:"answer"`
+	// Failed is set if the fetch has failed. Such an answer is in no block.
+	Failed bool `json:"-"`
+}
+
+// Load returns data from outside the chain. The App must be a [Loader]. request is a text that the App's Fetch
+// understands, such as a URL: UTF-8, 1 to [MaxRequestBytes] bytes. A transaction can make [MaxLoads] different
+// requests, and gets the same answer when it repeats one.
+//
+// The leader sets the transaction aside, fetches the answer, and executes the transaction again. Other accounts do not
+// wait meanwhile. The answer is in the block for ever, where all other nodes read it (PROTOCOL L1 to L3). Any client
+// can cause a fetch, so check the sender and its funds before the call.
+//
+// Return an error unchanged: it matches [ErrLoad], or comes from the store. Load works only in the transaction of a
+// client.
+func (c *Context) Load(request string) ([]byte, error) {
+	l := c.loads
+	if l == nil || c.tx == nil {
+		return nil, fmt.Errorf("%w outside the transaction of a client", ErrLoad)
+	}
+	c.overlay.access()
+	if l.err != nil {
+		return nil, l.err
+	}
+	// The error stays if CheckAnswer panics and the App recovers.
+	l.err = fmt.Errorf("%w %s: the check of the answer has not ended", ErrLoad, quoted([]byte(request)))
+	answer, err := l.load(struct{ Reader }{c}, c.txIndex, request)
+	if l.err = nil; err != nil {
+		l.err = fmt.Errorf("%w %s: %w", ErrLoad, quoted([]byte(request)), err)
+	}
+	return answer, l.err
+}
+
+// txLoads has the answers of one transaction.
+type txLoads struct {
+	block   *block.Block // the block that is executed; nil while it is built or rehearsed
+	fetched []Answer     // the answers that the transaction may use
+
+	tx      block.Hash
+	app     App
+	used    []Answer
+	missing string // the request that has no answer
+	err     error  // of the first Load that failed
+}
+
+// beginLoads returns the loads of a transaction, nil if it is not that of a client.
+func (ex *execution) beginLoads(tx *Tx) *txLoads {
+	l := &ex.loads
+	*l = txLoads{block: l.block, fetched: l.fetched, tx: tx.hash, app: ex.code.app}
+	if tx.LeaderOnly() {
+		return nil
+	}
+	return l
+}
+
+// load returns the checked answer to a request of the transaction with this index.
+func (l *txLoads) load(r Reader, index uint32, request string) ([]byte, error) {
+	loader, ok := l.app.(Loader)
+	switch {
+	case !ok:
+		return nil, errors.New("the application has no methods Fetch and CheckAnswer")
+	case !validRequest(request):
+		return nil, fmt.Errorf("a request has 1 to %d bytes of UTF-8", MaxRequestBytes)
+	case l.block != nil && len(l.used) == 0:
+		l.fetched = recordedAnswers(l.block, int(index))
+	}
+	matches := func(a Answer) bool { return a.Request == request }
+	i := slices.IndexFunc(l.fetched, matches)
+	if i < 0 {
+		l.missing = request
+		return nil, errors.New("the block has no answer")
+	}
+	a := l.fetched[i]
+	if a.Failed {
+		return nil, errors.New("the leader got no answer, see its log")
+	}
+	if err := loader.CheckAnswer(r, request, bytes.Clone(a.Data)); err != nil {
+		return nil, fmt.Errorf("the answer is refused: %w", err)
+	}
+	if !slices.ContainsFunc(l.used, matches) {
+		l.used = append(l.used, a)
+	}
+	return bytes.Clone(a.Data), nil
+}
+
+func validRequest(request string) bool {
+	return request != "" && len(request) <= MaxRequestBytes && utf8.ValidString(request)
+}
+
+// recordedAnswers returns the answers that follow transaction i of a block. executeAnswers checks them in their turn.
+func recordedAnswers(b *block.Block, i int) []Answer {
+	if i+1 >= len(b.Txs) {
+		return nil
+	}
+	if m, ok := ownType(LoadAnswers).firstMessage(b.Txs[i+1]).(*answersMessage); ok {
+		return m.Answers
+	}
+	return nil
+}
+
+// answersMessage is the content of [LoadAnswers].
+type answersMessage struct {
+	Type    string     `json:"type"`
+	Tx      block.Hash `json:"tx"`
+	Answers []Answer   `json:"answers"`
+}
+
+func decodeAnswers(f *Fields) (*answersMessage, error) {
+	m := &answersMessage{Type: LoadAnswers}
+	f.text("tx", &m.Tx)
+	for _, o := range f.Objects("answers") {
+		request := o.String("request")
+		data, err := base64.StdEncoding.AppendDecode([]byte{}, []byte(o.String("answer")))
+		if err = errors.Join(o.Err(), err); err != nil {
+			return nil, err
+		}
+		if !validRequest(request) || len(data) > MaxAnswerBytes {
+			return nil, errors.New("a request or an answer has a bad size")
+		}
+		m.Answers = append(m.Answers, Answer{Request: request, Data: data})
+	}
+	if n := len(m.Answers); f.Err() == nil && (n == 0 || n > MaxLoads) {
+		return nil, fmt.Errorf("%d answers, at least 1 and at most %d", n, MaxLoads)
+	}
+	return m, f.Err()
+}
+
+// answers returns the message of a transaction that records answers, otherwise nil.
+func (t *Tx) answers() *answersMessage {
+	m, _ := t.messages[0].own.(*answersMessage)
+	return m
+}
+
+// execute checks that the transaction before has used exactly these answers (PROTOCOL L2).
+func (m *answersMessage) execute(r *execution, ctx *Context) error {
+	now, err := r.params()
+	switch {
+	case err != nil:
+		return err
+	case ctx.tx.sender != now.processor || ctx.tx.signers != nil:
+		return errors.New("not signed by the processor's key")
+	case m.Tx != r.loads.tx || len(m.Answers) != len(r.loads.used):
+		return errors.New("the transaction before has not used these answers")
+	}
+	r.loads.used = nil
+	return nil
+}
+
+// executeAnswers executes a transaction with [LoadAnswers]. It changes no entry of the state, so that it takes no nonce
+// from the operators who sign with the processor key.
+func (ex *execution) executeAnswers(tx *Tx) (*TxError, error) {
+	fault := asFault(tx.answers().execute(ex, &Context{tx: tx}))
+	if fault == nil {
+		ex.included++
+	}
+	return fault, ex.overlay.err
+}
+
+// needsAnswer returns the result of a candidate that has asked for an answer which was not fetched.
+func (b *blockBuilder) needsAnswer() TxResult {
+	l := &b.execution.loads
+	why := ""
+	switch {
+	case b.spec.Key == nil:
+		why = "only the leader fetches data from outside"
+	case len(l.fetched) >= MaxLoads: // this also ends a transaction whose request changes with each execution
+		why = fmt.Sprintf("the transaction has made more than %d different requests", MaxLoads)
+	default:
+		return TxResult{Outcome: OutcomeLoading, Request: l.missing}
+	}
+	fault := txErrorf(Rejected, "%v %s: %s", ErrLoad, quoted([]byte(l.missing)), why)
+	return TxResult{Outcome: OutcomeRejected, Err: fault}
+}
+
+// appendWithAnswers adds a transaction that was executed, and its answers. It undoes the transaction if the two do not
+// fit.
+func (b *blockBuilder) appendWithAnswers(tx *Tx) (TxResult, error) {
+	ex := b.execution
+	payload, err := compactJSON(map[string]any{
+		"chain_id": ex.parent.params.chainID, "genesis": ex.genesis, "public_key": block.KeyOf(b.spec.Key), "nonce": 0,
+		"messages": []answersMessage{{LoadAnswers, tx.hash, ex.loads.used}},
+	})
+	if err != nil {
+		return TxResult{}, fmt.Errorf("encode answers: %w", err)
+	}
+	answers := block.SignTx(b.spec.Key, payload)
+	if tx.Size()+answers.Size() > b.left.bytes || b.left.txs < 2 {
+		ex.overlay.rollback()
+		ex.included--
+		return b.noRoom(), nil
+	}
+	ex.included++
+	result := b.append(tx.raw)
+	b.append(answers)
+	return result, nil
+}
+
+// Fetch has the App of a code version fetch the answer to a request, for BuildSpec.Answers. After an error, which may
+// be a panic of the App, the answer has Failed set. The caller limits the time to [FetchTimeout].
+func (e *Executor) Fetch(ctx context.Context, version string, section json.RawMessage, request string) (Answer, error) {
+	var loader Loader
+	if code := e.codeFor(version); code != nil {
+		loader, _ = code.app.(Loader)
+	}
+	failed := Answer{Request: request, Failed: true}
+	if loader == nil {
+		return failed, fmt.Errorf("%w: %q has no Fetch", ErrNoCode, version)
+	}
+	var data []byte
+	err := protect(nil, func() (err error) {
+		data, err = loader.Fetch(ctx, section, request)
+		return err
+	})
+	if err != nil {
+		return failed, err
+	}
+	if len(data) > MaxAnswerBytes {
+		return failed, fmt.Errorf("the answer has %d bytes, at most %d", len(data), MaxAnswerBytes)
+	}
+	return Answer{Request: request, Data: append([]byte{}, data...)}, nil
+}

@@ -1,0 +1,317 @@
+package chain
+
+import (
+	"bytes"
+	"cmp"
+	"encoding"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/baton-ha/baton/blockstore/merkle"
+)
+
+// ErrMapChanged is returned by the methods of a [Map] whose name was used with another type of key or with other
+// indexes. The new version needs a [MovedMap].
+var ErrMapChanged = errors.New("the map is stored in another form")
+
+// Map is a part of an App's state with typed keys and values, in the order of the keys. It holds no data itself, so it
+// can be a variable of the package, and is safe for concurrent use.
+//
+//	var lots = chain.NewMap[uint64, Lot]("lots")
+//
+//	err := lots.Set(ctx, 7, lot)
+//	lot, found, err := lots.Get(ctx, 7)
+//
+// K is a string, a bool, an integer, an array of bytes such as [PublicKey], an [Amount], a time.Time, or a struct of
+// these. Structs are ordered field by field, and the tag `order:"desc"` turns a field's order around. A key and the
+// key of an index have at most about 400 bytes together. V is stored as JSON, so a later version can add fields to it.
+//
+// The methods return [ErrEntrySize], [ErrMapChanged], or an error of encoding/json. The App must return any other error
+// unchanged, because it comes from the store. The entries of a Map are those of the App that begin with its name and a
+// zero byte.
+type Map[K, V any] struct {
+	name     string
+	prefix   []byte // of the values
+	key      keyLayout
+	indexes  []MapIndex[K, V]
+	form     []byte        // describes key and indexes, and is stored with the first entry
+	old      oldForm[K, V] // nil unless it is a MovedMap
+	sameKeys bool          // it is a ConvertedMap
+}
+
+// NewMap returns the Map of a name, which keeps the indexes up to date. The name has 1 to 64 characters of A-Z a-z 0-9
+// . _ : / -, and no other Map of the App has it. NewMap panics for another name, for a K that cannot be a key, and for
+// a V with floats, with interfaces or with fields that JSON would lose.
+func NewMap[K, V any](name string, indexes ...MapIndex[K, V]) *Map[K, V] {
+	key, err := keyLayoutOf(reflect.TypeFor[K]())
+	mustDeclare(name, errors.Join(err, checkStorable(reflect.TypeFor[V](), map[reflect.Type]bool{})))
+	m := &Map[K, V]{name: name, prefix: []byte(name + "\x00v"), key: key, indexes: slices.Clone(indexes)}
+	forms := make([]string, len(indexes))
+	for i, index := range indexes {
+		forms[i] = index.attach(m, indexes[:i])
+	}
+	slices.Sort(forms)
+	m.form = []byte("key " + key.String() + strings.Join(forms, ""))
+	return m
+}
+
+// mustDeclare panics for a fault in the declaration of a Map or an Index. The program ends at its start then.
+func mustDeclare(name string, err error) {
+	if err == nil && !validName(name) {
+		err = fmt.Errorf("its name is %w", ErrBadName)
+	}
+	if err != nil {
+		panic(fmt.Sprintf("chain: declaration of %q: %v", name, err))
+	}
+}
+
+// checkStorable returns an error if values of a type do not return from JSON as they were, on every machine.
+func checkStorable(t reflect.Type, seen map[reflect.Type]bool) error {
+	if seen[t] {
+		return nil
+	}
+	seen[t] = true
+	if err := checkJSONNames(t, map[string]bool{}); err != nil || encodesItself(t) {
+		return err
+	}
+	switch t.Kind() {
+	case reflect.Float32, reflect.Float64, reflect.Complex64, reflect.Complex128:
+		return fmt.Errorf("%s is rounded differently on some machines: use an integer or an Amount", t)
+	case reflect.Interface, reflect.Func, reflect.Chan, reflect.UnsafePointer:
+		return fmt.Errorf("%s cannot be stored", t)
+	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
+		return checkStorable(t.Elem(), seen)
+	case reflect.Struct:
+		for f := range t.Fields() {
+			if f.Tag.Get("json") == "-" {
+				continue
+			}
+			if !f.IsExported() && (!f.Anonymous || f.Type.Kind() != reflect.Struct) {
+				return fmt.Errorf("%s.%s is not exported, so it would not be stored", t, f.Name)
+			}
+			if err := checkStorable(f.Type, seen); err != nil {
+				return err
+			}
+		}
+	default:
+	}
+	return nil
+}
+
+// encodesItself reports whether a type has a method that makes its JSON. That of big.Int has a pointer receiver.
+func encodesItself(t reflect.Type) bool {
+	p := reflect.PointerTo(t)
+	return p.Implements(reflect.TypeFor[json.Marshaler]()) || p.Implements(reflect.TypeFor[encoding.TextMarshaler]())
+}
+
+// checkJSONNames returns an error if a field of a struct hides another one from JSON. names has those that are taken.
+func checkJSONNames(t reflect.Type, names map[string]bool) error {
+	if t.Kind() != reflect.Struct {
+		return nil
+	}
+	for f := range t.Fields() {
+		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+		switch {
+		case f.Anonymous && t.NumField() > 1 && encodesItself(f.Type) && encodesItself(t):
+			return fmt.Errorf("only the embedded %s of %s would be stored: give it a name", f.Name, t)
+		case name == "-", encodesItself(t):
+		case f.Anonymous && name == "" && f.Type.Kind() == reflect.Struct:
+			if err := checkJSONNames(f.Type, names); err != nil {
+				return err
+			}
+		case names[cmp.Or(name, f.Name)]:
+			return fmt.Errorf("two fields have the name %s in JSON, so one would not be stored", cmp.Or(name, f.Name))
+		default:
+			names[cmp.Or(name, f.Name)] = true
+		}
+	}
+	return nil
+}
+
+func (m *Map[K, V]) formKey() []byte { return m.prefix[:len(m.prefix)-1] }
+
+// checkForm reports whether the state has the form of this Map already, and returns an error if it has another one.
+func (m *Map[K, V]) checkForm(r Reader) (bool, error) {
+	form, ok, err := r.Get(m.formKey())
+	if ok && !bytes.Equal(form, m.form) {
+		return false, fmt.Errorf("%w: %s has %s, not %s: use MovedMap", ErrMapChanged, m.name, form, m.form)
+	}
+	return ok, err
+}
+
+// Get returns the value of a key. Without one it returns the zero value and false.
+func (m *Map[K, V]) Get(r Reader, key K) (value V, found bool, err error) {
+	if _, err := m.checkForm(r); err != nil {
+		return value, false, err
+	}
+	value, found, err = m.load(r, m.key.encode(m.prefix, key))
+	if !found && err == nil && m.old != nil {
+		return m.old.get(r, key)
+	}
+	return value, found, err
+}
+
+// load returns the value under a key of the App's state.
+func (m *Map[K, V]) load(r Reader, stored []byte) (value V, found bool, err error) {
+	text, found, err := r.Get(stored)
+	if found {
+		value, err = m.decodeValue(text)
+	}
+	return value, found && err == nil, err
+}
+
+func (m *Map[K, V]) decodeValue(text []byte) (value V, err error) {
+	if err := json.Unmarshal(text, &value); err != nil {
+		return value, fmt.Errorf("read a value of %s: %w", m.name, err)
+	}
+	return value, nil
+}
+
+func (m *Map[K, V]) decodeKey(stored []byte) (key K, err error) {
+	if rest, ok := bytes.CutPrefix(stored, m.prefix); !ok || !m.key.decode(rest, reflect.ValueOf(&key).Elem()) {
+		return key, fmt.Errorf("%w: %q is no key of %s", ErrMapChanged, stored, m.name)
+	}
+	return key, nil
+}
+
+// encodeValue returns the JSON of a value. The pointer lets JSON find methods with a pointer receiver.
+func (m *Map[K, V]) encodeValue(value *V) ([]byte, error) {
+	text, err := compactJSON(value)
+	if err != nil {
+		return nil, fmt.Errorf("write a value of %s: %w", m.name, err)
+	}
+	return text, nil
+}
+
+// Set stores the value of a key, and updates the indexes. After [ErrEntrySize] nothing has changed.
+func (m *Map[K, V]) Set(ctx *Context, key K, value V) error {
+	text, err := m.encodeValue(&value)
+	if err != nil {
+		return err
+	}
+	return m.write(ctx, key, text)
+}
+
+// Delete deletes the value of a key, if there is one, and updates the indexes.
+func (m *Map[K, V]) Delete(ctx *Context, key K) error { return m.write(ctx, key, nil) }
+
+// write stores the JSON of a value. Nil deletes the key.
+func (m *Map[K, V]) write(ctx *Context, key K, text []byte) error {
+	hasForm, err := m.checkForm(ctx)
+	if err != nil {
+		return err
+	}
+	stored := m.key.encode(m.prefix, key)
+	var stale [][]byte
+	if len(m.indexes) > 0 {
+		before, _, err := ctx.Get(stored)
+		if err != nil {
+			return err
+		}
+		if stale, err = m.indexKeys(stored, before); err != nil {
+			return err
+		}
+	}
+	fresh, err := m.indexKeys(stored, text)
+	if err != nil {
+		return err
+	}
+	// The limit does not depend on the name, so each entry fits a ConvertedMap.
+	longest := merkle.MaxKeyBytes - len(appKey(ctx.app, nil)) - maxNameBytes + len(m.name)
+	tooLong := func(k []byte) bool { return len(k) > longest }
+	if text != nil && (tooLong(stored) || slices.ContainsFunc(fresh, tooLong) || len(text) > merkle.MaxValueBytes) {
+		return ErrEntrySize
+	}
+	if m.old != nil {
+		if err := m.old.remove(ctx, key); err != nil {
+			return err
+		}
+	}
+	if err := ctx.reindex(stored[len(m.prefix):], stale, fresh); err != nil {
+		return err
+	}
+	if text == nil {
+		return ctx.Delete(stored)
+	}
+	if !hasForm {
+		if err := ctx.Set(m.formKey(), m.form); err != nil {
+			return err
+		}
+	}
+	return ctx.Set(stored, text)
+}
+
+// indexKeys returns the key of an entry in each index, nil if text is nil. The indexes get key and value as they return
+// from the state, so that they give the same keys when the entry is replaced.
+func (m *Map[K, V]) indexKeys(stored, text []byte) ([][]byte, error) {
+	if len(m.indexes) == 0 || text == nil {
+		return nil, nil
+	}
+	key, err := m.decodeKey(stored)
+	if err != nil {
+		return nil, err
+	}
+	value, err := m.decodeValue(text)
+	if err != nil {
+		return nil, err
+	}
+	keys := make([][]byte, len(m.indexes))
+	for i, index := range m.indexes {
+		keys[i] = index.position(key, value)
+	}
+	return keys, nil
+}
+
+// reindex replaces the results of indexKeys for the entry with an encoded key.
+func (c *Context) reindex(key []byte, stale, fresh [][]byte) error {
+	for i := range max(len(stale), len(fresh)) {
+		if stale != nil && fresh != nil && bytes.Equal(stale[i], fresh[i]) {
+			continue
+		}
+		if stale != nil {
+			if err := c.Delete(stale[i]); err != nil {
+				return err
+			}
+		}
+		if fresh != nil {
+			if err := c.Set(fresh[i], key); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// Value is a single typed value in an App's state, such as its settings. It has the rules and errors of a [Map].
+type Value[V any] struct{ m *Map[struct{}, V] }
+
+// NewValue returns the Value of a name. It panics as [NewMap] does.
+func NewValue[V any](name string) Value[V] { return Value[V]{NewMap[struct{}, V](name)} }
+
+// Get returns the value, which is the zero value before the first Set.
+func (v Value[V]) Get(r Reader) (V, error) {
+	value, _, err := v.m.Get(r, struct{}{})
+	return value, err
+}
+
+// Set stores the value.
+func (v Value[V]) Set(ctx *Context, value V) error { return v.m.Set(ctx, struct{}{}, value) }
+
+// Counter is a [Value] that gives out ids.
+type Counter struct{ Value[uint64] }
+
+// NewCounter returns the Counter of a name. It panics as [NewMap] does.
+func NewCounter(name string) Counter { return Counter{NewValue[uint64](name)} }
+
+// Next adds one to the value and returns it. The first result is 1.
+func (c Counter) Next(ctx *Context) (uint64, error) {
+	last, err := c.Get(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return last + 1, c.Set(ctx, last+1)
+}

@@ -1,0 +1,372 @@
+package chain
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"math/big"
+	"math/rand/v2"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/merkle"
+)
+
+func newContext() *Context { return &Context{overlay: newOverlay(merkle.Empty(nil)), app: "app"} }
+
+// nextBlock moves the changes of a Context into its base.
+func nextBlock(t *testing.T, ctx *Context) {
+	t.Helper()
+	tree, err := ctx.overlay.commit()
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx.overlay = newOverlay(tree)
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// checkKeyOrder checks that keys in ascending order have bytes in that order, and return from them.
+func checkKeyOrder[K any](t *testing.T, keys ...K) {
+	t.Helper()
+	layout, err := keyLayoutOf(reflect.TypeFor[K]())
+	must(t, err)
+	var last []byte
+	for i, key := range keys {
+		data := layout.encode(nil, key)
+		var back K
+		if !layout.decode(data, reflect.ValueOf(&back).Elem()) || !reflect.DeepEqual(back, key) {
+			t.Errorf("%#v returns as %#v", key, back)
+		}
+		if layout.decode(data[:len(data)-1], reflect.ValueOf(&back).Elem()) {
+			t.Errorf("%#v is decoded without its last byte", key)
+		}
+		if i > 0 && bytes.Compare(last, data) >= 0 {
+			t.Errorf("%#v is not after %#v", key, keys[i-1])
+		}
+		last = data
+	}
+}
+
+func TestKeyOrder(t *testing.T) {
+	type pair struct {
+		Name string `order:"desc"`
+		N    int8
+	}
+	checkKeyOrder(t, "", "\x00", "\x00\x00", "\x00\x01", "\x00\xff", "\x01", "a", "a\x00", "ab", "\xff")
+	checkKeyOrder[int64](t, math.MinInt64, -256, -1, 0, 1, 256, math.MaxInt64)
+	checkKeyOrder[uint16](t, 0, 9, 10, 255, 256)
+	checkKeyOrder(t, false, true)
+	checkKeyOrder(t, PublicKey{31: 1}, PublicKey{1}, PublicKey{0xff})
+	checkKeyOrder(t, Amount{}, NewAmount(9), NewAmount(256), AmountFromBytes32([32]byte{1}))
+	checkKeyOrder(t, time.Time{}, time.Unix(-1, 5).UTC(), time.Unix(0, 0).UTC(), time.Unix(0, 1).UTC())
+	checkKeyOrder(t, pair{"ab", 5}, pair{"a\x00", 0}, pair{"a", -1}, pair{"a", 1}, pair{"", -128})
+}
+
+// item is the value of the Maps in these tests.
+type item struct {
+	Group string
+	Price uint64
+}
+
+type itemRank struct {
+	Group string
+	Price uint64 `order:"desc"`
+}
+
+// itemKey is the key of the new form. The old one is its Number.
+type itemKey struct {
+	Odd    bool
+	Number int `order:"desc"`
+}
+
+func keyOfItem(n int) itemKey { return itemKey{n%2 != 0, n} }
+
+// itemMaps are a Map, and a MovedMap with other keys, other values and an index.
+type itemMaps struct {
+	old    *Map[int, string]
+	items  *Map[itemKey, item]
+	byRank *Index[itemRank, itemKey, item]
+}
+
+func newItemMaps() itemMaps { return itemMapsWith("other") }
+
+func itemOf(text string) item { return item{text[:1], uint64(len(text))} }
+
+// itemMapsWith has a name for the index of the old Map. With "rank" the new Map keeps that index.
+func itemMapsWith(oldIndex string) itemMaps {
+	m := itemMaps{
+		old:    NewMap("old", NewIndex(oldIndex, func(_ int, text string) itemRank { return itemRank(itemOf(text)) })),
+		byRank: NewIndex("rank", func(_ itemKey, v item) itemRank { return itemRank(v) }),
+	}
+	m.items = MovedMap("items", m.old, func(n int, text string) (itemKey, item) { return keyOfItem(n), itemOf(text) },
+		func(k itemKey) (int, bool) { return k.Number, true }, m.byRank)
+	return m
+}
+
+// convertedItems returns a ConvertedMap that keeps its index, and its old Map.
+func convertedItems() (itemMaps, *Map[itemKey, string]) {
+	old := NewMap("old", NewIndex("rank", func(_ itemKey, text string) itemRank { return itemRank(itemOf(text)) }))
+	m := itemMaps{byRank: NewIndex("rank", func(_ itemKey, v item) itemRank { return itemRank(v) })}
+	m.items = ConvertedMap("converted", old, func(_ itemKey, text string) item { return itemOf(text) }, m.byRank)
+	return m, old
+}
+
+// Get, Range and Page of a Map and of its index agree with a Go map, also while entries are in an old Map, and while
+// the Range changes them.
+func TestMapAgainstNaiveMap(t *testing.T) {
+	seeds := uint64(300)
+	if testing.Short() {
+		seeds = 24
+	}
+	for seed := range seeds {
+		m, sameKeys := convertedItems()
+		if seed%4 > 0 {
+			m = itemMapsWith([]string{"rank", "other"}[seed%2])
+		}
+		rng, ctx, want := rand.New(rand.NewPCG(seed, 1)), newContext(), map[itemKey]item{}
+		random := func() (itemKey, item) {
+			return keyOfItem(rng.IntN(24) - 12), item{string(rune('a' + rng.IntN(2))), 1 + rng.Uint64N(4)}
+		}
+		for range seed % 3 * 10 {
+			k, v := random()
+			want[k] = v
+			if text := strings.Repeat(v.Group, int(v.Price)); m.old != nil {
+				must(t, m.old.Set(ctx, k.Number, text))
+			} else {
+				must(t, sameKeys.Set(ctx, k, text))
+			}
+		}
+		change := func() {
+			if k, v := random(); rng.IntN(3) == 0 {
+				delete(want, k)
+				must(t, m.items.Delete(ctx, k))
+			} else {
+				want[k] = v
+				must(t, m.items.Set(ctx, k, v))
+			}
+		}
+		for range 12 {
+			change()
+			if rng.IntN(3) == 0 {
+				nextBlock(t, ctx)
+			}
+			k, _ := random()
+			k.Odd = rng.IntN(2) == 0 // or a key that convert never makes
+			if v, found, err := m.items.Get(ctx, k); err != nil || v != want[k] || found != (v != item{}) {
+				t.Fatalf("seed %d: Get(%v) = %v %t %v, want %v", seed, k, v, found, err, want[k])
+			}
+			q := newItemQuery(rng, m)
+			q.checkPages(t, ctx, want, 1+rng.IntN(4))
+			q.checkRange(t, ctx, want, func() {
+				if rng.IntN(4) == 0 {
+					change()
+				}
+			})
+		}
+	}
+}
+
+type itemEntry = Entry[itemKey, item]
+
+// itemQuery is a span, and its meaning.
+type itemQuery struct {
+	span Span
+	list interface {
+		Range(r Reader, s Span, fn func(itemKey, item) (bool, error)) error
+		Page(r Reader, s Span, cursor string, limit int) (Page[itemKey, item], error)
+	}
+	selects func(e itemEntry) bool
+	compare func(a, b itemEntry) int
+}
+
+func newItemQuery(rng *rand.Rand, m itemMaps) itemQuery {
+	byKey := func(a, b itemEntry) int {
+		return cmp.Or(cmp.Compare(a.Key.Number&1, b.Key.Number&1), cmp.Compare(b.Key.Number, a.Key.Number))
+	}
+	byRank := func(a, b itemEntry) int {
+		return cmp.Or(cmp.Compare(a.Value.Group, b.Value.Group), cmp.Compare(b.Value.Price, a.Value.Price), byKey(a, b))
+	}
+	all, n := func(itemEntry) bool { return true }, rng.IntN(5)
+	q := []itemQuery{
+		{All(), m.items, all, byKey},
+		{All(), m.byRank, all, byRank},
+		{Prefix(true).To(n), m.items, func(e itemEntry) bool { return e.Key.Odd && e.Key.Number >= n }, byKey},
+		{Prefix("a").From(n).To(2), m.byRank, func(e itemEntry) bool {
+			return e.Value.Group == "a" && e.Value.Price <= uint64(n) && e.Value.Price >= 2
+		}, byRank},
+		{All().From(itemRank{"a", 2}), m.byRank, func(e itemEntry) bool {
+			return e.Value.Group > "a" || e.Value.Price <= 2
+		}, byRank},
+	}[rng.IntN(5)]
+	if forward := q.compare; rng.IntN(2) == 0 {
+		q.span = q.span.Reverse()
+		q.compare = func(a, b itemEntry) int { return forward(b, a) }
+	}
+	return q
+}
+
+// after returns the selected entries behind one, all if it is nil.
+func (q itemQuery) after(last *itemEntry, all map[itemKey]item) (list []itemEntry) {
+	for k, v := range all {
+		if e := (itemEntry{k, v}); q.selects(e) && (last == nil || q.compare(*last, e) < 0) {
+			list = append(list, e)
+		}
+	}
+	slices.SortFunc(list, q.compare)
+	return list
+}
+
+func (q itemQuery) checkPages(t *testing.T, r Reader, all map[itemKey]item, limit int) {
+	t.Helper()
+	var got []itemEntry
+	for cursor := ""; ; {
+		p, err := q.list.Page(r, q.span, cursor, limit)
+		if err != nil || len(p.Entries) > limit || p.Next != "" && len(p.Entries) < limit ||
+			cursor != "" && len(p.Entries) == 0 {
+			t.Fatalf("%+v: page %+v, %v", q.span, p, err)
+		}
+		got = append(got, p.Entries...)
+		if cursor = p.Next; cursor == "" {
+			break
+		}
+	}
+	if want := q.after(nil, all); !slices.Equal(got, want) {
+		t.Fatalf("%+v: pages %v, want %v", q.span, got, want)
+	}
+}
+
+func (q itemQuery) checkRange(t *testing.T, r Reader, all map[itemKey]item, change func()) {
+	t.Helper()
+	var last *itemEntry
+	must(t, q.list.Range(r, q.span, func(k itemKey, v item) (bool, error) {
+		if want := q.after(last, all); len(want) == 0 || want[0] != (itemEntry{k, v}) {
+			return false, fmt.Errorf("%+v: %v %v after %v, want %v", q.span, k, v, last, want)
+		}
+		last = &itemEntry{k, v}
+		change()
+		return true, nil
+	}))
+	if left := q.after(last, all); len(left) > 0 {
+		t.Fatalf("%+v: Range ends before %v", q.span, left)
+	}
+}
+
+// An order that both forms have needs no sorting, however many entries have not moved.
+func TestKeptOrdersAreKnownAtAnySize(t *testing.T) {
+	moved, ctx := itemMapsWith("rank"), newContext()
+	converted, old := convertedItems()
+	second := newContext()
+	for n := range 3 * maxUnmoved {
+		must(t, moved.old.Set(ctx, n, strings.Repeat("a", 1+n/10)))
+		must(t, old.Set(second, keyOfItem(n), "a"))
+	}
+	for name, c := range map[string]struct {
+		query itemQuery
+		ctx   *Context
+		want  error
+	}{
+		"a kept index":        {itemQuery{list: moved.byRank}, ctx, nil},
+		"new keys":            {itemQuery{list: moved.items}, ctx, ErrMoving},
+		"kept keys":           {itemQuery{list: converted.items}, second, nil},
+		"kept keys and index": {itemQuery{list: converted.byRank}, second, nil},
+	} {
+		before := c.ctx.overlay.accesses
+		p, err := c.query.list.Page(c.ctx, All(), "", 20)
+		if accesses := c.ctx.overlay.accesses - before; !errors.Is(err, c.want) ||
+			err == nil && (len(p.Entries) != 20 || accesses > 300) {
+			t.Errorf("%s: %d entries with %d accesses, %v", name, len(p.Entries), accesses, err)
+		}
+	}
+}
+
+// JSON changes a string that is no UTF-8. The index must not keep the key of the string before that.
+func TestIndexOfAValueThatJSONChanges(t *testing.T) {
+	m, ctx := newItemMaps(), newContext()
+	must(t, m.items.Set(ctx, itemKey{}, item{Group: "\xff"}))
+	must(t, m.items.Delete(ctx, itemKey{}))
+	if p, err := m.byRank.Page(ctx, All(), "", 0); err != nil || len(p.Entries) > 0 {
+		t.Errorf("%v, %v", p, err)
+	}
+}
+
+func TestMapErrors(t *testing.T) {
+	m, ctx := newItemMaps(), newContext()
+	must(t, m.items.Set(ctx, itemKey{}, item{"a", 1}))
+	if err := m.items.Set(ctx, itemKey{}, item{Group: strings.Repeat("x", 500)}); !errors.Is(err, ErrEntrySize) {
+		t.Errorf("a long key of an index: %v", err)
+	}
+	if p, err := m.byRank.Page(ctx, Prefix("a"), "", 0); err != nil || len(p.Entries) != 1 {
+		t.Errorf("after the error: %v, %v", p, err)
+	}
+	for _, s := range []Span{Prefix(1), Prefix("a", -1), Prefix("a", 1, 1), All().To(nil), All().From(1.5)} {
+		if _, err := m.byRank.Page(ctx, s, "", 0); !errors.Is(err, ErrBadSpan) {
+			t.Errorf("%+v: %v", s, err)
+		}
+	}
+	if _, err := m.items.Page(ctx, All(), "?", 0); !errors.Is(err, ErrBadSpan) {
+		t.Errorf("a wrong cursor: %v", err)
+	}
+	for _, s := range []Span{Prefix("b"), Prefix("b").Reverse()} {
+		for _, cursor := range []string{"AA", "_w"} {
+			if p, err := m.byRank.Page(ctx, s, cursor, 0); err != nil || len(p.Entries) > 0 {
+				t.Errorf("a cursor leads out of the span: %v, %v", p, err)
+			}
+		}
+	}
+	if err := NewMap[itemKey, item]("items").Delete(ctx, itemKey{}); !errors.Is(err, ErrMapChanged) {
+		t.Errorf("without the index: %v", err)
+	}
+	if _, _, err := NewMap[string, item]("items").Get(ctx, ""); !errors.Is(err, ErrMapChanged) {
+		t.Errorf("with another key: %v", err)
+	}
+}
+
+func TestBadDeclarationsOfMaps(t *testing.T) {
+	NewMap[string, struct {
+		At     time.Time
+		Big    big.Int
+		Shares map[PublicKey]Amount
+	}]("good")
+	type deposit struct {
+		Amount // its MarshalText is that of the whole struct
+		Owner  PublicKey
+	}
+	type repriced struct {
+		item
+		Price Amount
+	}
+	NewValue[struct{ Amount }]("alone")
+	index := NewIndex("i", func(int, int) int { return 0 })
+	NewMap("first", index)
+	for want, declare := range map[string]func(){
+		"its name":        func() { NewMap[int, int]("a\x00") },
+		"in a key":        func() { NewMap[float64, int]("a") },
+		"rounded":         func() { NewMap[int, []struct{ Rate float32 }]("a") },
+		"not be stored":   func() { NewValue[struct{ n int }]("a") },
+		"cannot be store": func() { NewValue[any]("a") },
+		"give it a name":  func() { NewValue[deposit]("a") },
+		"two fields":      func() { NewValue[repriced]("a") },
+		"another Map":     func() { NewMap("second", index) },
+		"only a MovedMap": func() { NewMap[int, int]("a").Migration() },
+	} {
+		func() {
+			defer func() {
+				if got := fmt.Sprint(recover()); !strings.Contains(got, want) {
+					t.Errorf("%s, want %s", got, want)
+				}
+			}()
+			declare()
+		}()
+	}
+}

@@ -1,0 +1,318 @@
+package chain
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+)
+
+// maxUnmoved is the number of entries of the old Map that a Range of a MovedMap converts and sorts at once.
+const maxUnmoved = 2000
+
+// ErrMoving is returned by Range and Page of a [MovedMap] and of its indexes, while the order is not known yet.
+var ErrMoving = errors.New("the entries are being migrated, and have no order yet: try again later")
+
+// MovedMap returns a [Map] that takes over the entries of a Map of the version before: with other keys, other values or
+// other indexes. It needs a new name. Add its [Map.Migration] to the Handlers of the new version, which moves any
+// number of entries while the chain runs.
+//
+// convert returns the new form of an entry. oldKey returns the key that convert has made a new key of, and false if
+// there can be none. Both must depend only on their arguments.
+//
+// The new version writes only to the new Map. Get, Set and Delete work from the switch on as if all entries had moved.
+// So do Range and Page in each order that the old Map has, too. That is an index with the same name and type of key,
+// which must give an entry the same key in both forms. In a new order they have to sort the entries that are left, and
+// return [ErrMoving] while these are more than 2000. So does a kept index for more than 2000 entries with one key. An
+// App that needs a range even then reads both forms: the new Map with [Span.Moved], and the old Map with the other
+// entries.
+func MovedMap[OldK, OldV, K, V any](
+	name string, old *Map[OldK, OldV], convert func(key OldK, value OldV) (K, V), oldKey func(key K) (OldK, bool),
+	indexes ...MapIndex[K, V],
+) *Map[K, V] {
+	if name == old.name {
+		mustDeclare(name, errors.New("a MovedMap needs another name than the old Map"))
+	}
+	m := NewMap(name, indexes...)
+	m.old = &move[OldK, OldV, K, V]{from: old, to: m, convert: convert, oldKey: oldKey}
+	return m
+}
+
+// ConvertedMap is [MovedMap] for entries that keep their keys. The order of the Map and of the indexes that it keeps is
+// known at any time.
+func ConvertedMap[K, OldV, V any](
+	name string, old *Map[K, OldV], convert func(key K, value OldV) V, indexes ...MapIndex[K, V],
+) *Map[K, V] {
+	m := MovedMap(name, old, func(key K, value OldV) (K, V) { return key, convert(key, value) },
+		func(key K) (K, bool) { return key, true }, indexes...)
+	m.sameKeys = true
+	return m
+}
+
+// Migration returns the [Migration] that moves the entries into a [MovedMap]. It has the Map's name. It panics for
+// another Map.
+func (m *Map[K, V]) Migration() Handler {
+	if m.old == nil {
+		mustDeclare(m.name, errors.New("only a MovedMap has a migration"))
+	}
+	return m.old.migration()
+}
+
+// oldForm reads the entries that are still in the old Map, and returns them in their new form. It hides the old types
+// of a move.
+type oldForm[K, V any] interface {
+	get(r Reader, key K) (V, bool, error)
+	remove(ctx *Context, key K) error
+	// batch returns the first entries within b in an order of the new Map, unsorted and maybe with others. It narrows b
+	// to the entries after them. last means that there are none.
+	batch(r Reader, o *order[K, V], b *bounds) (entries []Entry[K, V], last bool, err error)
+	migration() Handler
+}
+
+type move[OldK, OldV, K, V any] struct {
+	from    *Map[OldK, OldV]
+	to      *Map[K, V]
+	convert func(key OldK, value OldV) (K, V)
+	oldKey  func(key K) (OldK, bool)
+}
+
+// converted returns an old entry as it would return from the new Map. It checks that oldKey finds the entry: then no
+// two entries get one key.
+func (m *move[OldK, OldV, K, V]) converted(key OldK, value OldV) (e Entry[K, V], err error) {
+	newKey, newValue := m.convert(key, value)
+	if back, ok := m.oldKey(newKey); !ok || !m.from.sameKey(back, key) {
+		return e, fmt.Errorf("%s: convert makes the key %v of %v, and oldKey does not undo that", m.to.name, newKey,
+			key)
+	}
+	text, err := m.to.encodeValue(&newValue)
+	if err != nil {
+		return e, err
+	}
+	e.Key = newKey
+	e.Value, err = m.to.decodeValue(text)
+	return e, err
+}
+
+func (m *Map[K, V]) sameKey(a, b K) bool {
+	return bytes.Equal(m.key.encode(nil, a), m.key.encode(nil, b))
+}
+
+func (m *move[OldK, OldV, K, V]) get(r Reader, key K) (value V, found bool, err error) {
+	oldKey, ok := m.oldKey(key)
+	if !ok {
+		return value, false, nil
+	}
+	oldValue, found, err := m.from.Get(r, oldKey)
+	if !found {
+		return value, false, err
+	}
+	e, err := m.converted(oldKey, oldValue)
+	if err != nil || !m.to.sameKey(e.Key, key) { // the new key may have a field that the old one lacks
+		return value, false, err
+	}
+	return e.Value, true, nil
+}
+
+func (m *move[OldK, OldV, K, V]) remove(ctx *Context, key K) error {
+	if _, found, err := m.get(ctx, key); !found {
+		return err
+	}
+	oldKey, _ := m.oldKey(key)
+	return m.from.Delete(ctx, oldKey)
+}
+
+// sameOrder returns the order of the old Map that is also one of the new Map, nil if there is none.
+func (m *move[OldK, OldV, K, V]) sameOrder(o *order[K, V]) *order[OldK, OldV] {
+	if o.index == nil {
+		if m.to.sameKeys {
+			return m.from.order()
+		}
+		return nil
+	}
+	for _, index := range m.from.indexes {
+		if old := index.ordering(); old.name == o.name && old.key.String() == o.key.String() {
+			return old
+		}
+	}
+	return nil
+}
+
+func (m *move[OldK, OldV, K, V]) batch(r Reader, o *order[K, V], b *bounds) ([]Entry[K, V], bool, error) {
+	old := m.sameOrder(o)
+	if old == nil {
+		entries, err := m.all(r)
+		return entries, true, err
+	}
+	// With other keys, the entries that have one key in the index are in another order. They are one batch then.
+	group := func(position []byte) []byte {
+		if m.to.sameKeys {
+			return position
+		}
+		return o.withoutMapKey(position)
+	}
+	to := b.to
+	if g := group(to); len(g) < len(to) {
+		to = prefixEnd(g)
+	}
+	toOld := func(position []byte) []byte { return slices.Concat([]byte(m.from.name), position[len(m.to.name):]) }
+	var entries []Entry[K, V]
+	var first []byte
+	last := true
+	err := old.visit(r, bounds{from: toOld(group(b.from)), to: toOld(to), reverse: b.reverse},
+		func(position []byte, e Entry[OldK, OldV]) (bool, error) {
+			own := group(slices.Concat([]byte(m.to.name), position[len(m.from.name):]))
+			if last = first == nil || bytes.Equal(own, first); !last {
+				return false, nil
+			}
+			if len(entries) == maxUnmoved {
+				return false, fmt.Errorf("%s: %w", m.to.name, ErrMoving)
+			}
+			first = own
+			converted, err := m.converted(e.Key, e.Value)
+			if err != nil {
+				return false, err
+			}
+			entries = append(entries, converted)
+			return true, m.checkIndexes(e, converted)
+		})
+	if b.reverse {
+		b.to = first
+	} else {
+		b.from = prefixEnd(first)
+	}
+	return entries, last, err
+}
+
+// checkIndexes returns an error if an index of both Maps has different keys for the two forms of an entry.
+func (m *move[OldK, OldV, K, V]) checkIndexes(before Entry[OldK, OldV], after Entry[K, V]) error {
+	for _, index := range m.to.indexes {
+		o := index.ordering()
+		old := m.sameOrder(o)
+		if old != nil && !bytes.Equal(old.indexKey(before), o.indexKey(after)) {
+			return fmt.Errorf("%s: the entry %v gets another key in the index %s, which needs a new name then",
+				m.to.name, after.Key, o.name)
+		}
+	}
+	return nil
+}
+
+// indexKey returns the encoded key of an entry in an index.
+func (o *order[K, V]) indexKey(e Entry[K, V]) []byte {
+	return o.withoutMapKey(o.position(e))[len(o.prefix):]
+}
+
+// withoutMapKey returns a position in an index up to the end of the index's key.
+func (o *order[K, V]) withoutMapKey(position []byte) []byte {
+	rest, ok := bytes.CutPrefix(position, o.prefix)
+	for i := 0; ok && i < len(o.key); i++ {
+		_, rest, ok = o.key[i].cut(rest)
+	}
+	if !ok { // a bound with a part of the key
+		return position
+	}
+	return position[:len(position)-len(rest)]
+}
+
+func (m *move[OldK, OldV, K, V]) all(r Reader) (entries []Entry[K, V], err error) {
+	left := 0
+	if err := r.Range(m.from.prefix, prefixEnd(m.from.prefix), func(_, _ []byte) bool {
+		left++
+		return left <= maxUnmoved
+	}); err != nil {
+		return nil, err
+	}
+	if left > maxUnmoved {
+		return nil, fmt.Errorf("%s: %w", m.to.name, ErrMoving)
+	}
+	err = m.from.Range(r, All(), func(key OldK, value OldV) (bool, error) {
+		e, err := m.converted(key, value)
+		entries = append(entries, e)
+		return true, err
+	})
+	return entries, err
+}
+
+func (m *move[OldK, OldV, K, V]) migration() Handler {
+	return Migration(m.to.name, m.from.prefix, prefixEnd(m.from.prefix), func(ctx *Context, stored, text []byte) error {
+		old, err := m.from.order().entry(ctx, stored, text)
+		if err != nil {
+			return err
+		}
+		e, err := m.converted(old.Key, old.Value)
+		if err != nil {
+			return err
+		}
+		if err := m.checkIndexes(old, e); err != nil {
+			return err
+		}
+		return m.to.Set(ctx, e.Key, e.Value) // which removes the old entry
+	})
+}
+
+// unmoved is the place of an entry that is still in the old Map.
+type unmoved[K any] struct {
+	position []byte
+	key      K
+}
+
+// sorted returns the entries within b, in the order in which they are visited.
+func (o *order[K, V]) sorted(entries []Entry[K, V], b bounds) (list []unmoved[K]) {
+	for _, e := range entries {
+		if position := o.position(e); b.contain(position) {
+			list = append(list, unmoved[K]{position, e.Key})
+		}
+	}
+	slices.SortFunc(list, func(x, y unmoved[K]) int { return bytes.Compare(x.position, y.position) })
+	if b.reverse {
+		slices.Reverse(list)
+	}
+	return list
+}
+
+// visitBoth visits the entries of a MovedMap and those that have not moved yet, in one order. fn may change any entry,
+// so each one is looked up after the call for the one before.
+func (o *order[K, V]) visitBoth(r Reader, b bounds, fn visitor[K, V]) error {
+	var waiting []unmoved[K]
+	for rest, last := b, false; len(waiting) > 0 || !last; {
+		if len(waiting) == 0 {
+			entries, isLast, err := o.m.old.batch(r, o, &rest)
+			if err != nil {
+				return err
+			}
+			waiting = o.sorted(entries, b)
+			last = isLast
+			continue
+		}
+		position, e, err := o.firstStored(r, b)
+		if err != nil {
+			return err
+		}
+		if next := waiting[0]; position == nil || b.before(next.position, position) {
+			waiting = waiting[1:]
+			value, found, err := o.m.old.get(r, next.key)
+			if err != nil {
+				return err
+			}
+			if !found {
+				continue
+			}
+			position = next.position
+			e = Entry[K, V]{next.key, value}
+		}
+		b.skip(position)
+		if more, err := fn(position, e); !more || err != nil {
+			return err
+		}
+	}
+	return o.visitStored(r, b, fn)
+}
+
+// firstStored returns the first entry that visitStored would visit. position is nil if there is none.
+func (o *order[K, V]) firstStored(r Reader, b bounds) (position []byte, e Entry[K, V], err error) {
+	err = o.visitStored(r, b, func(p []byte, first Entry[K, V]) (bool, error) {
+		position = p
+		e = first
+		return false, nil
+	})
+	return position, e, err
+}

@@ -1,0 +1,249 @@
+package chain
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+)
+
+type fill struct {
+	From uint64 `json:"from"`
+	To   uint64 `json:"to"`
+}
+
+// fills has a message that writes entries of the old Map.
+func (m itemMaps) fills() Handler {
+	return On("fill", func(ctx *Context, f fill) error {
+		for n := f.From; n < f.To; n++ {
+			if err := m.old.Set(ctx, int(n), "a"); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func count[K, V any](r Reader, m *Map[K, V], s Span) (n int, err error) {
+	err = m.Range(r, s, func(K, V) (bool, error) {
+		n++
+		return true, nil
+	})
+	return n, err
+}
+
+// 20,000 entries move while clients change them, and each can be read after every block.
+func TestMigrationOverManyBlocks(t *testing.T) {
+	entries := 20_000
+	if testing.Short() {
+		entries = 3000
+	}
+	m := newItemMaps()
+	raise := On("raise", func(ctx *Context, f fill) error {
+		v, _, err := m.items.Get(ctx, keyOfItem(int(f.From)))
+		v.Price++
+		return errors.Join(err, m.items.Set(ctx, keyOfItem(int(f.From)), v))
+	})
+	l := newTimeline(t, newDiary("a", m.fills()), newDiary("b", raise, m.items.Migration()))
+	l.send(fill{0, uint64(entries / 2)})
+	l.send(fill{uint64(entries / 2), uint64(entries)})
+
+	trial, err := l.leader.TryMigrations(t.Context(), l.state, "b")
+	must(t, err)
+	must(t, trial.Run(t.Context(), 3))
+	left, err := trial.Left(t.Context())
+	if err != nil || trial.Entries != 3*stepEntries || left != entries-trial.Entries {
+		t.Errorf("the trial has changed %d entries, and %d are left, %v", trial.Entries, left, err)
+	}
+
+	if fault := l.upgrade("b"); fault != nil {
+		t.Fatal(fault)
+	}
+	raised, blocks := map[int]uint64{}, 0
+	for ; l.state.Migration() != nil; blocks++ {
+		n := blocks * 7919 % entries
+		raised[n]++
+		if b, _ := l.after(StepPause, l.tx(fill{From: uint64(n)})); len(b.Txs) != 2 {
+			t.Fatalf("a block with %d transactions", len(b.Txs))
+		}
+		r := l.state.View("diary")
+		for _, n := range []int{0, n, entries - 1} {
+			if v, _, err := m.items.Get(r, keyOfItem(n)); err != nil || v.Price != 1+raised[n] {
+				t.Fatalf("entry %d is %v, %v", n, v, err)
+			}
+		}
+		if blocks%(entries/1000-1) != 0 {
+			continue
+		}
+		moved, err1 := count(r, m.items, All().Moved())
+		left, err2 := count(r, m.old, All())
+		both, err := count(r, m.items, All())
+		if moved+left != entries || errors.Join(err1, err2) != nil ||
+			errors.Is(err, ErrMoving) != (left > maxUnmoved) || err == nil && both != entries {
+			t.Fatalf("%d have moved, %d are left, together %d: %v", moved, left, both, errors.Join(err1, err2, err))
+		}
+	}
+	if _, waits := l.state.NextDue(); blocks != entries/stepEntries || waits || l.events()[0].Type != EventMigrated {
+		t.Errorf("%d blocks, work waits: %t, events %s", blocks, waits, l.events())
+	}
+	must(t, l.state.View("diary").Range([]byte("old\x00i"), []byte("old\x01"), func(key, _ []byte) bool {
+		t.Errorf("%q is left", key)
+		return false
+	}))
+}
+
+// payOut is a migration that gives gold for each entry, and fails at one of them.
+func payOut(m itemMaps, name string, failAt int) Handler {
+	return Migration(name, m.old.prefix, prefixEnd(m.old.prefix), func(ctx *Context, key, _ []byte) error {
+		if n, _ := m.old.decodeKey(key); n == failAt {
+			panic("a surprise")
+		}
+		return errors.Join(ctx.Mint(newWallet(0).pub, "gold", NewAmount(1)), ctx.Emit("paid", nil))
+	})
+}
+
+// stuckMigration returns a chain at version b, whose migration has failed at entry 600 of 1000. Version c lacks the
+// migration, and d corrects it.
+func stuckMigration(t *testing.T) *timeline {
+	t.Helper()
+	m := newItemMaps()
+	l := newTimeline(t, newDiary("a", m.fills(), payOut(m, "never", -1)), newDiary("b", payOut(m, "pay", 600)),
+		newDiary("c"), newDiary("d", payOut(m, "second", -1), payOut(m, "pay", -1), payOut(m, "never", -1)),
+		newDiary("e", payOut(m, "pay", -1)), newDiary("early", payOut(m, "pay", 0)))
+	l.send(fill{0, 1000})
+	if _, err := l.leader.TryMigrate(t.Context(), l.state, "early"); err == nil ||
+		!strings.Contains(err.Error(), "a surprise") {
+		t.Errorf("the trial of a migration whose first step fails: %v", err)
+	}
+	if fault := l.upgrade("b"); fault != nil {
+		t.Fatal(fault)
+	}
+	for l.state.Migration().Problem == "" {
+		l.after(StepPause)
+	}
+	return l
+}
+
+func TestMigrationThatFailsIsCorrected(t *testing.T) {
+	l := stuckMigration(t)
+	p := l.state.Migration()
+	if events := l.events(); p.Entries == 0 || p.Entries > 600 || !strings.Contains(p.Problem, "a surprise") ||
+		len(events) != 1 || events[0].Type != EventDuePostponed ||
+		balance(t, l.state, l.user.pub, "gold") != fmt.Sprint(50+p.Entries) {
+		t.Fatalf("%+v, events %s, gold %s", p, events, balance(t, l.state, l.user.pub, "gold"))
+	}
+	l.send(plan{In: 1, Text: "the chain goes on"})
+	l.after(time.Second)
+	l.wantNotes("the chain goes on")
+	if _, err := l.leader.TryMigrate(t.Context(), l.state, "c"); err == nil ||
+		!strings.Contains(err.Error(), "lacks it") {
+		t.Errorf("a version without the migration: %v", err)
+	}
+	minted := p.Entries
+	if fault := l.upgrade("d"); fault != nil || !slices.Equal(l.state.Migration().Names, []string{"pay", "second"}) {
+		t.Fatalf("%v, %+v", fault, l.state.Migration())
+	}
+	for l.state.Migration() != nil {
+		if b, _ := l.after(StepPause); b == nil {
+			t.Fatalf("no step follows: %+v", l.state.Migration())
+		}
+		for _, e := range l.events() {
+			if e.Type == EventMint {
+				minted++
+			}
+		}
+	}
+	if fault := l.upgrade("e"); fault != nil || l.state.Migration() != nil {
+		t.Errorf("a migration begins again: %v", fault)
+	}
+	if gold := balance(t, l.state, l.user.pub, "gold"); gold != "2050" || minted != 2000 {
+		t.Errorf("%s gold, %d events: not each of two migrations has seen each entry once", gold, minted)
+	}
+}
+
+func TestMoveThatLosesEntriesFails(t *testing.T) {
+	m := newItemMaps()
+	halved := MovedMap("halved", m.old, func(n int, text string) (int, string) { return n / 2, text },
+		func(n int) (int, bool) { return 2 * n, true })
+	l := newTimeline(t, newDiary("a", m.fills()), newDiary("b", halved.Migration()))
+	l.send(fill{0, 2})
+	if _, err := l.leader.TryMigrate(t.Context(), l.state, "b"); err == nil ||
+		!strings.Contains(err.Error(), "oldKey") {
+		t.Errorf("two entries get one key: %v", err)
+	}
+}
+
+func TestMoveThatChangesAKeptIndexFails(t *testing.T) {
+	m := itemMapsWith("rank")
+	dearer := ConvertedMap("dearer", m.old, func(_ int, text string) item { return item{text, 100} },
+		NewIndex("rank", func(_ int, v item) itemRank { return itemRank(v) }))
+	l := newTimeline(t, newDiary("a", m.fills()), newDiary("b", dearer.Migration()))
+	l.send(fill{0, 1})
+	if _, err := l.leader.TryMigrate(t.Context(), l.state, "b"); err == nil ||
+		!strings.Contains(err.Error(), "new name") {
+		t.Errorf("an index has other keys under its old name: %v", err)
+	}
+}
+
+func TestRehearsalOfDueWork(t *testing.T) {
+	forgetful := diary{Handlers{On("plan", func(*Context, plan) error { return nil })}, "b"}
+	l := newTimeline(t, newDiary("a"), forgetful, newDiary("same"))
+	l.send(plan{In: 1, Text: "a"}, plan{In: 1, Text: "b"})
+	start := l.state
+	b, _ := l.after(time.Second, l.tx(plan{In: 1, Text: "c"}))
+	for version, want := range map[string]int{"b": 2, "same": 0} {
+		trial, err := l.leader.TryMigrations(t.Context(), start, version)
+		must(t, err)
+		if n, first, err := trial.Stranded(t.Context()); err != nil || n != want || (first != "") != (want > 0) {
+			t.Errorf("%s: %d stranded, %s, %v", version, n, first, err)
+		}
+		r, err := l.leader.Rehearse(t.Context(), start, version, b.Header.Height,
+			func(block.Height) (*block.Block, error) { return b, nil })
+		must(t, err)
+		if notes, _, _ := r.State.View("diary").Get([]byte("notes")); len(r.Rejected) != want ||
+			(string(notes) == "a b ") != (want == 0) {
+			t.Errorf("%s: notes %q, rejected %+v", version, notes, r.Rejected)
+		}
+	}
+}
+
+// Work that needs an order which the migration has not made yet runs later. Other failures are final afterwards.
+func TestWorkThatFailsDuringAMigrationIsPostponed(t *testing.T) {
+	m := newItemMaps()
+	census := OnTime("note", func(ctx *Context, text note) error {
+		if _, err := count(ctx, m.items, All()); err != nil {
+			return err
+		}
+		return executeNote(ctx, text)
+	})
+	l := newTimeline(t, newDiary("a", m.fills()), diary{Handlers{m.fills(), census, m.items.Migration()}, "b"})
+	l.send(fill{0, maxUnmoved + 1}, plan{In: 1, Text: "counted"}, plan{In: 1, Text: "bad error"})
+	if fault := l.upgrade("b"); fault != nil {
+		t.Fatal(fault)
+	}
+	for l.state.Migration() != nil {
+		l.after(StepPause)
+	}
+	l.after(firstPostponement)
+	l.wantNotes("counted")
+	if _, left := l.state.NextDue(); left || len(l.events()) != 1 || l.events()[0].Type != EventDueFailed {
+		t.Errorf("work is left: %t, events %s", left, l.events())
+	}
+}
+
+// A client must not stop a migration with a key that fits only beside the name of the old Map.
+func TestLongestKeyFitsAMapOfAnyName(t *testing.T) {
+	old, ctx := NewMap[string, int]("a"), newContext()
+	key := strings.Repeat("k", 600)
+	for errors.Is(old.Set(ctx, key, 1), ErrEntrySize) {
+		key = key[1:]
+	}
+	renamed := ConvertedMap(strings.Repeat("b", maxNameBytes), old, func(_ string, n int) int { return n })
+	if err := renamed.Set(ctx, key, 2); err != nil || len(key) < 400 {
+		t.Errorf("a key of %d bytes: %v", len(key), err)
+	}
+}

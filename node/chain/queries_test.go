@@ -1,0 +1,68 @@
+package chain
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+	"testing"
+)
+
+type searchQuery struct {
+	Type  string   `json:"type"`
+	Limit uint8    `json:"limit,omitempty"`
+	Open  bool     `json:"open,omitempty"`
+	Above Amount   `json:"above,omitzero"`
+	Tags  []string `json:"tag"`
+}
+
+type typedShop struct {
+	Ledger
+	Queries
+}
+
+func answerNothing[A any](Reader, A) ([]int, error) { return nil, nil }
+
+func TestTypedQueries(t *testing.T) {
+	e, s := newChain(t, testGenesis(newWallets(1)), typedShop{Queries: Queries{
+		OnQuery("search", func(_ Reader, q searchQuery) (string, error) { return fmt.Sprint(q), nil }),
+		OnQuery("none", answerNothing[struct{}]),
+	}})
+	for query, want := range map[string]string{
+		"search?type=a&limit=7&open=true&above=12&tag=x&tag=y": `"{a 7 true 12 [x y]}"`,
+		"search?type=":            `"{ 0 false 0 []}"`,
+		"none":                    `[]`,
+		"search":                  `the parameter "type" is missing`,
+		"search?type=a&type=b":    `the parameter "type" is given more than once`,
+		"search?type=a&limt=1":    `unknown parameter "limt"`,
+		"search?type=a&limit=256": `the parameter "limit" is not a plain integer from 0 to 2^8-1`,
+		"search?type=a&open=yes":  `the parameter "open" is neither true nor false`,
+		"search?type=a&above=-1":  `the parameter "above" is invalid`,
+	} {
+		u, _ := url.Parse(query)
+		got, err := e.Query(t.Context(), s, u.Path, u.Query())
+		if string(got) != want && (!errors.Is(err, ErrQueryArgs) || !strings.HasPrefix(err.Error(), want)) {
+			t.Errorf("%s: %s, %v", query, got, err)
+		}
+	}
+	if _, err := e.Query(t.Context(), s, "other", nil); !errors.Is(err, ErrNoQuery) {
+		t.Errorf("unknown path: %v", err)
+	}
+}
+
+func TestUnusableQueries(t *testing.T) {
+	type reserved struct {
+		A string `json:"consistency"`
+	}
+	for name, q := range map[string]Queries{
+		"no struct": {OnQuery("a", answerNothing[int])},
+		"nested":    {OnQuery("a", answerNothing[struct{ A []searchQuery }])},
+		"reserved":  {OnQuery("a", answerNothing[reserved])},
+		"bad path":  {OnQuery("a?b", answerNothing[struct{}])},
+		"twice":     {OnQuery("a", answerNothing[struct{}]), OnQuery("a", answerNothing[struct{}])},
+	} {
+		if _, err := New(testGenesis(newWallets(1)), typedShop{Queries: q}); !errors.Is(err, ErrBadApp) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

@@ -1,0 +1,351 @@
+package chain
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/merkle"
+)
+
+// maxWorkBytes bounds the JSON of a message that is executed later.
+const maxWorkBytes = 8 << 10
+
+// ErrBadWork is returned by [Context.At] for a message that the App cannot decode or that is too large, and for a time
+// after the year 9999.
+var ErrBadWork = errors.New("bad work")
+
+// Timer names work that [Context.At] has scheduled. No number is used twice, and zero names none.
+type Timer uint64
+
+// OnTime is [On] for messages that only [Context.At] and [Every] can send. Clients cannot.
+func OnTime[M any](typ string, execute func(ctx *Context, m M) error) Handler {
+	h := On(typ, execute)
+	h.dueOnly = true
+	return h
+}
+
+// recurring holds the arguments of Every.
+type recurring struct {
+	spec    string
+	message any
+}
+
+// Every declares work that is due again and again. Add it to the App's [Handlers], beside the Handler of the message:
+//
+//	chain.OnTime("interest", payInterest), chain.Every("0 0 * * *", Interest{})
+//
+// spec is a line of crontab in UTC: minute, hour, day of the month, month and day of the week (0 is Sunday). Each is a
+// list of *, N, N-M, */STEP or N-M/STEP. [New] returns [ErrBadApp] for other texts.
+//
+// The work begins after the genesis, or after the switch to the first version that has it. It ends with the switch to
+// a version that lacks it. Each time is executed once, as for [Context.At], also if the cluster was down then or if the
+// time before has failed. [Context.Due] returns that time.
+func Every(spec string, message any) Handler {
+	return Handler{dueOnly: true, recurring: &recurring{spec, message}}
+}
+
+// At schedules a message, which is executed at the start of the first block whose time is t or later. On an idle chain
+// the leader makes that block. A time that is not after this block's counts as one millisecond after it. message is a
+// struct that one of the App's Handlers takes, usually one of [OnTime], see [EncodeMessage]. Its JSON has at most 8
+// KiB. The version of the App that runs at t decodes it.
+//
+// Due work is executed in the order of its times, and for equal times in the order of the calls. Each has a transaction
+// of its own, with the usual limits. If the message fails it has no effect, is not repeated, and the chain emits the
+// event "due.failed". Only if the version cannot decode it, or while a [Migration] runs, it is postponed instead.
+//
+// A block has at most 256 pieces of work, and the rest follows in the next blocks. Transactions of clients can come
+// before that rest: a message that depends on a deadline has to check [Context.Time], too.
+//
+// At returns [ErrBadWork], and has no effect then. The App must return any other error unchanged, because it comes from
+// the store.
+func (c *Context) At(t time.Time, message any) (Timer, error) {
+	o := c.overlay
+	text, err := o.code.encodeWork(message)
+	if err != nil {
+		return 0, err
+	}
+	if t.UTC().Year() > 9999 {
+		return 0, fmt.Errorf("%w: its time is after the year 9999", ErrBadWork)
+	}
+	dueMs := c.timeMs + 1
+	if t.After(c.Time()) {
+		dueMs = t.Add(time.Millisecond - 1).UnixMilli() // never early
+	}
+	w := work{dueMs: dueMs, queuedMs: dueMs, sender: c.Sender(), message: text}
+	o.enter()
+	err = o.addWork(&w)
+	o.inContextCall = false
+	return w.timer, err
+}
+
+// Stop removes work that [Context.At] has scheduled, and reports whether it was still waiting. The App must return an
+// error unchanged, because it comes from the store.
+func (c *Context) Stop(t Timer) (bool, error) {
+	o := c.overlay
+	o.enter()
+	w, err := o.work(t)
+	waits := w != nil && w.spec == "" && !w.migrates()
+	if waits {
+		err = o.removeWork(w)
+	}
+	o.inContextCall = false
+	return waits, err
+}
+
+// Due returns the time for which the running work was scheduled, in UTC. It may be long before [Context.Time], for
+// example after the cluster was down. Outside of due work it is the zero time.
+func (c *Context) Due() time.Time {
+	if c.dueMs == 0 {
+		return time.Time{}
+	}
+	return time.UnixMilli(c.dueMs).UTC()
+}
+
+// NextDue returns the time from which the next block begins with due work, in Unix milliseconds, and false if no work
+// waits.
+func (s *State) NextDue() (timeMs int64, ok bool) { return s.params.dueMs, s.params.dueMs != 0 }
+
+// work is a message that waits for its time, or the next step of the migrations.
+type work struct {
+	timer     Timer
+	dueMs     int64
+	queuedMs  int64 // later than dueMs if it was postponed
+	postponed uint8 // how often
+	sender    PublicKey
+	spec      string // of Every, otherwise ""
+	message   []byte // JSON; empty for a step of the migrations
+}
+
+func (w *work) migrates() bool { return len(w.message) == 0 }
+
+// String names the work for people.
+func (w *work) String() string {
+	if w.migrates() {
+		return "a step of the migration"
+	}
+	return fmt.Sprintf("due work %.200s", w.message)
+}
+
+const workVersion = 1
+
+func (w *work) encode() []byte {
+	buf := binary.BigEndian.AppendUint64([]byte{workVersion}, uint64(w.dueMs))
+	buf = binary.BigEndian.AppendUint64(buf, uint64(w.queuedMs))
+	buf = append(append(buf, w.postponed), w.sender[:]...)
+	buf = append(append(buf, byte(len(w.spec))), w.spec...)
+	return append(buf, w.message...)
+}
+
+// decodeWork decodes the output of encode. It returns [ErrBadState] for anything else.
+func decodeWork(t Timer, data []byte) (*work, error) {
+	const head = 1 + 8 + 8 + 1 + len(PublicKey{})
+	if len(data) > head && data[0] == workVersion {
+		if spec, message, ok := takeShort(data[head:], maxSpecBytes); ok {
+			return &work{
+				timer: t, dueMs: int64(binary.BigEndian.Uint64(data[1:])),
+				queuedMs: int64(binary.BigEndian.Uint64(data[9:])), postponed: data[17],
+				sender: PublicKey(data[18:head]), spec: string(spec), message: message,
+			}, nil
+		}
+	}
+	return nil, fmt.Errorf("%w: the work of timer %d", ErrBadState, t)
+}
+
+const maxSpecBytes = 255
+
+func workKey(t Timer) []byte { return binary.BigEndian.AppendUint64([]byte(keyWorkPrefix), uint64(t)) }
+
+// queueKey returns the key that orders the work: by time, then by Timer (PROTOCOL W1).
+func queueKey(timeMs int64, t Timer) []byte {
+	key := binary.BigEndian.AppendUint64([]byte(keyQueuePrefix), uint64(timeMs))
+	return binary.BigEndian.AppendUint64(key, uint64(t))
+}
+
+// timerOfKey returns the Timer at the end of a workKey or queueKey.
+func timerOfKey(key string) Timer { return Timer(binary.BigEndian.Uint64([]byte(key[len(key)-8:]))) }
+
+// readNextDue returns the time of the first work in the queue, 0 if there is none.
+func readNextDue(tree *merkle.Map) (timeMs int64, err error) {
+	from := []byte(keyQueuePrefix)
+	err = tree.Range(from, prefixEnd(from), func(key, _ []byte) bool {
+		timeMs = int64(binary.BigEndian.Uint64(key[len(from):]))
+		return false
+	})
+	if err != nil {
+		return 0, fmt.Errorf("read the queue of work: %w", err)
+	}
+	return timeMs, nil
+}
+
+// work returns the work of a Timer, nil if there is none.
+func (o *overlay) work(t Timer) (*work, error) {
+	data, ok, err := o.get(workKey(t))
+	if !ok {
+		return nil, err
+	}
+	w, err := decodeWork(t, data)
+	if err != nil {
+		return nil, o.fail(err)
+	}
+	return w, nil
+}
+
+// addWork gives work the next Timer, and queues it.
+func (o *overlay) addWork(w *work) error {
+	last, ok, err := o.get([]byte(keyLastTimer))
+	if err != nil {
+		return err
+	}
+	w.timer = 1
+	if ok {
+		w.timer += Timer(binary.BigEndian.Uint64(last))
+	}
+	return errors.Join(o.set([]byte(keyLastTimer), binary.BigEndian.AppendUint64(nil, uint64(w.timer))), o.putWork(w))
+}
+
+func (o *overlay) putWork(w *work) error {
+	o.queueChanged = true
+	return errors.Join(o.set(workKey(w.timer), w.encode()), o.set(queueKey(w.queuedMs, w.timer), []byte{}))
+}
+
+func (o *overlay) removeWork(w *work) error {
+	o.queueChanged = true
+	return errors.Join(o.set(workKey(w.timer), nil), o.set(queueKey(w.queuedMs, w.timer), nil))
+}
+
+// adoptRecurring makes the recurring work in the state that of the code. Work that stays keeps its next time, even if
+// that has passed.
+func (o *overlay) adoptRecurring(nowMs int64) error {
+	stored := map[string]Timer{}
+	from := []byte(keyRecurringPrefix)
+	if err := o.walk(from, prefixEnd(from), func(key string, value []byte) bool {
+		stored[key] = Timer(binary.BigEndian.Uint64(value))
+		return true
+	}); err != nil {
+		return err
+	}
+	for _, w := range o.code.recurring {
+		key := w.recurringKey()
+		if _, stays := stored[key]; stays {
+			delete(stored, key)
+			continue
+		}
+		w.recurAfter(nowMs)
+		if err := o.addWork(&w); err != nil {
+			return err
+		}
+		if err := o.set([]byte(key), binary.BigEndian.AppendUint64(nil, uint64(w.timer))); err != nil {
+			return err
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(stored)) {
+		w, err := o.work(stored[key])
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(o.removeWork(w), o.set([]byte(key), nil)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (w *work) recurringKey() string {
+	hash := sha256.Sum256(fmt.Appendf(nil, "%s\x00%s", w.spec, w.message))
+	return keyRecurringPrefix + string(hash[:])
+}
+
+// recurAfter sets recurring work to its first time after a time.
+func (w *work) recurAfter(timeMs int64) {
+	s, err := parseSchedule(w.spec)
+	invariant(err == nil, "schedule %q: %v", w.spec, err)
+	w.dueMs = s.next(timeMs)
+	w.queuedMs = w.dueMs
+	w.postponed = 0
+}
+
+// handlers returns the Handlers that an App embeds.
+func (h Handlers) handlers() Handlers { return h }
+
+// readWork finds the work that the App declares, and checks it.
+func (c *appCode) readWork() error {
+	c.dueTypes = slices.Clone(c.types)
+	embeds, ok := c.app.(interface{ handlers() Handlers })
+	if !ok {
+		return nil
+	}
+	for _, h := range embeds.handlers() {
+		switch {
+		case h.migration != nil:
+			if name := h.migration.name; !validName(name) || c.findMigration(name) != nil {
+				return fmt.Errorf("the name %q of a migration is invalid or appears twice", name)
+			}
+			c.migrations = append(c.migrations, h.migration)
+		case h.dueOnly && h.handle != nil:
+			if h.typ == "" || slices.Contains(c.dueTypes, h.typ) || slices.Contains(c.own, ownType(h.typ)) {
+				return fmt.Errorf("message type %q is empty or appears twice", h.typ)
+			}
+			c.dueTypes = append(c.dueTypes, h.typ)
+		}
+	}
+	for _, h := range embeds.handlers() {
+		if h.recurring != nil {
+			if err := c.addRecurring(h.recurring); err != nil {
+				return fmt.Errorf("the schedule %q: %w", h.recurring.spec, err)
+			}
+		}
+	}
+	return nil
+}
+
+func (c *appCode) addRecurring(r *recurring) error {
+	if _, err := parseSchedule(r.spec); err != nil {
+		return err
+	}
+	if len(r.spec) > maxSpecBytes {
+		return fmt.Errorf("it has more than %d bytes", maxSpecBytes)
+	}
+	text, err := c.encodeWork(r.message)
+	if err != nil {
+		return err
+	}
+	w := work{spec: r.spec, message: text}
+	if slices.ContainsFunc(c.recurring, func(o work) bool { return o.recurringKey() == w.recurringKey() }) {
+		return errors.New("it appears twice with one message")
+	}
+	c.recurring = append(c.recurring, w)
+	return nil
+}
+
+// encodeWork returns the JSON of a message that this code can decode.
+func (c *appCode) encodeWork(message any) ([]byte, error) {
+	text, err := EncodeMessage(c.app, message)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrBadWork, err)
+	}
+	if len(text) > maxWorkBytes {
+		return nil, fmt.Errorf("%w: message %T has %d bytes, at most %d", ErrBadWork, message, len(text), maxWorkBytes)
+	}
+	if _, err := c.decodeWork(text); err != nil {
+		return nil, fmt.Errorf("%w: the App cannot decode message %T: %w", ErrBadWork, message, err)
+	}
+	return text, nil
+}
+
+func (c *appCode) decodes(w *work) bool {
+	_, err := c.decodeWork(w.message)
+	return err == nil
+}
+
+func (c *appCode) decodeWork(text []byte) (Message, error) {
+	v, _, err := scanWithPadding(text, limits{depth: maxPayloadDepth, values: maxPayloadValues})
+	if err != nil {
+		return Message{}, err
+	}
+	return (&appCode{app: c.app, types: c.dueTypes}).decodeMessage(v, true)
+}

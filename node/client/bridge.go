@@ -1,0 +1,44 @@
+package client
+
+import (
+	"context"
+	"encoding/hex"
+	"net/url"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// Only returns a client with the same options that asks only the node at url.
+func (c *Client) Only(url string) (*Client, error) { return New([]string{url}, c.opts) }
+
+// BridgeCount has a node sum up the assets of a bridge in all accounts.
+func (c *Client) BridgeCount(ctx context.Context, bridge string) (wire.BridgeCount, error) {
+	return get[wire.BridgeCount](ctx, c, "/v1/bridges/"+url.PathEscape(bridge)+"/count", stateAnswerBytes)
+}
+
+// BridgeRecord returns an event of a contract that the chain has executed, without a proof. It returns
+// [chain.ErrBadState] if the chain has not.
+func (c *Client) BridgeRecord(ctx context.Context, bridge string, id uint64) (*chain.BridgeRecord, error) {
+	key := hex.EncodeToString(chain.BridgeRecordKey(bridge, id))
+	e, err := get[StateEntry](ctx, c, "/v1/state/"+key, stateAnswerBytes)
+	if err != nil {
+		return nil, err
+	}
+	return chain.DecodeBridgeRecord(id, e.Value)
+}
+
+// Deposit returns the state of the deposit in a transaction of the external chain. Only listeners, approvers and
+// submitters answer; other nodes return an [*APIError] with the code not_found.
+func (c *Client) Deposit(ctx context.Context, bridge string, tx block.Hash) (wire.Deposit, error) {
+	path := (&url.URL{Path: "/v1/bridges/" + bridge + "/deposits/0x" + tx.String()}).String()
+	return get[wire.Deposit](ctx, c, path, stateAnswerBytes)
+}
+
+// Statement returns an approver's signed statement that it has executed a block, its newest one for height 0. It does
+// not verify the signature.
+func (c *Client) Statement(ctx context.Context, h Height) (wire.Statement, error) {
+	path := "/v1/approver/statement?height=" + formatHeight(h)
+	return get[wire.Statement](ctx, c, path, smallAnswerBytes)
+}

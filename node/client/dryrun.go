@@ -1,0 +1,58 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"unicode/utf8"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api/wire"
+)
+
+// DryRun is what a transaction would do: its events, and the balances that would change.
+type DryRun = wire.DryRun
+
+// DryRun has a node execute tx on the newest state without any effect. It sends only the payload, because a node could
+// submit a signed transaction. So tx needs no signatures, and they are not checked.
+//
+// A refusal is the [*APIError] that [Client.Submit] would return now. If ctx ends first the error is [ErrUnavailable].
+func (c *Client) DryRun(ctx context.Context, tx *block.Tx) (DryRun, error) {
+	if !utf8.Valid(tx.Payload) {
+		return DryRun{}, fmt.Errorf("dry run: the payload is not UTF-8: %w", ErrBadMessage)
+	}
+	body, err := encode(map[string]string{"payload": string(tx.Payload)})
+	if err != nil {
+		return DryRun{}, fmt.Errorf("dry run: %w", err)
+	}
+	result, err := anyNode(ctx, c, true, func(ctx context.Context, base string) (result DryRun, err error) {
+		err = c.do(ctx, http.MethodPost, base+"/v1/transactions?dry_run=1", body, stateAnswerBytes, &result)
+		return result, err
+	})
+	if err != nil {
+		return DryRun{}, fmt.Errorf("dry run of %s: %w", tx.Hash(), err)
+	}
+	return result, nil
+}
+
+// DryRun is [Client.DryRun] for messages, with the account's next nonce.
+func (s *Sender) DryRun(ctx context.Context, messages ...json.RawMessage) (DryRun, error) {
+	id, err := AccountOf(s.key)
+	if err != nil {
+		return DryRun{}, err
+	}
+	chain, err := s.c.Chain(ctx)
+	if err != nil {
+		return DryRun{}, fmt.Errorf("read chain: %w", err)
+	}
+	account, err := s.c.Account(ctx, id)
+	if err != nil {
+		return DryRun{}, fmt.Errorf("read nonce: %w", err)
+	}
+	tx, err := Build(chain, s.key, account.Nonce, 0, messages...)
+	if err != nil {
+		return DryRun{}, err
+	}
+	return s.c.DryRun(ctx, tx)
+}

@@ -1,0 +1,253 @@
+package client_test
+
+import (
+	"bytes"
+	"crypto/ed25519"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/api/schema"
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+)
+
+func vectorKey(name string) ed25519.PrivateKey {
+	seed := sha256.Sum256([]byte(name))
+	return ed25519.NewKeyFromSeed(seed[:])
+}
+
+func vectorAccount(name string) chain.PublicKey { return chain.PublicKey(block.KeyOf(vectorKey(name))) }
+
+func cloned[T any](v T) (out T) {
+	if err := json.Unmarshal(sure(json.Marshal(v)), &out); err != nil {
+		panic(err)
+	}
+	return out
+}
+
+// makeVectors executes a small chain. Whether a vector is valid is stated here, and is not computed.
+func makeVectors(t *testing.T) *vectors {
+	t.Helper()
+	g := &chain.Genesis{
+		ChainID: "vectors", ChainVersion: chain.LedgerVersion, Created: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
+		Processor: chain.Processor{PublicKey: vectorAccount("processor")},
+		Root:      chain.SignerSet{Quorum: 2, PublicKeys: []chain.PublicKey{vectorAccount("r1"), vectorAccount("r2")}},
+		Balances: map[chain.PublicKey]map[string]chain.Amount{vectorAccount("ann"): {
+			"native": sure(chain.ParseAmount("1000000000000000000000000000000")), "gold": chain.NewAmount(7),
+		}},
+	}
+	e := sure(chain.New(g, chain.Ledger{}))
+	zero, before, err := e.Genesis(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	v := &vectors{Trust: *schema.NewTrust(g, zero.Hash())}
+	v.addTransactions(t)
+	v.addAnswers()
+	var txs []*chain.Tx
+	for _, tx := range v.Transactions[:3] {
+		txs = append(txs, sure(e.Parse(tx.Request.Tx())))
+	}
+	one, after, _, err := e.Build(before, chain.BuildSpec{Proposer: "node1", Term: 3, NowMs: 1.8e12}, txs)
+	if err != nil || len(one.Txs) != len(txs) {
+		t.Fatal(err)
+	}
+	v.addAccounts(g.Signers(), zero, one, after)
+	v.addBlocks(g.Signers(), zero, one)
+	v.addRotations(g.Signers())
+	v.addEvents(one, after.Events())
+	return v
+}
+
+func (v *vectors) addTransactions(t *testing.T) {
+	t.Helper()
+	file := func(name string) keyVector {
+		key := vectorKey(name)
+		return keyVector{"ed25519", wire.Hex(key[ed25519.SeedSize:]), key.Seed()}
+	}
+	ann, cat := file("ann"), file("cat")
+	wallet := keyVector{Type: "secp256k1", PrivateKey: file("wallet").PrivateKey}
+	wallet.PublicKey = wire.Hex(sure(client.AccountOf(sure(ethsig.NewPrivateKey(wallet.PrivateKey)))))
+	pay := fmt.Sprintf(`{"type":"transfer","to":"%s","asset":"native","amount":"5"}`, vectorAccount("bob"))
+	add := fmt.Sprintf(`{"type":"add_key","public_key":"%s","threshold":2}`, cat.PublicKey)
+	const odd = `{"type":"note","text":"<é€😀> \"\\\n","big":18446744073709551615,"list":[true,{}]}`
+	v.Transactions = []txVector{
+		{Name: "a payment", Keys: []keyVector{ann}, Messages: []string{pay}},
+		{Name: "two messages", Keys: []keyVector{ann}, Nonce: 1, MaxHeight: 9, Messages: []string{pay, add}},
+		{Name: "two keys", Keys: []keyVector{cat, ann}, Account: ann.PublicKey, Nonce: 2, Messages: []string{pay}},
+		{Name: "escapes and large numbers", Keys: []keyVector{ann}, Messages: []string{odd}},
+		{Name: "an Ethereum wallet", Keys: []keyVector{wallet}, Messages: []string{pay, odd}},
+	}
+	for i := range v.Transactions {
+		one := &v.Transactions[i]
+		if one.Account == nil {
+			one.Account = one.Keys[0].PublicKey
+		}
+		tx := one.build(t, v.Trust)
+		one.Request = wire.NewTxRequest(tx)
+		one.Hash = tx.Hash()
+	}
+}
+
+func (v *vectors) addAnswers() {
+	v.Answers = []answerVector{
+		{400, "malformed", "final"},
+		{400, "wrong_chain", "final"},
+		{401, "bad_signature", "final"},
+		{409, "bad_nonce", "final"},
+		{410, "receipt_gone", "final"},
+		{413, "too_large", "final"},
+		{422, "rejected", "final"},
+		{429, "overloaded", "no_effect"},
+		{503, "no_leader", "no_effect"},
+		{507, "no_space", "no_effect"},
+		{408, "slow_request", "unknown"},
+		{500, "internal", "unknown"},
+		{503, "unavailable", "unknown"},
+		{504, "unknown_outcome", "unknown"},
+		{404, "", "unknown"},
+		{502, "", "unknown"},
+	}
+}
+
+func signedBy(name string, b *block.Block) block.Final {
+	return block.Final{Block: b, Signature: block.Sign(vectorKey(name), b.Hash())}
+}
+
+// rotation returns the next rotation of a list, which need not be valid.
+func (v *vectors) rotation(s block.Signers, to string, from block.Height, serial uint64, by ...string) block.Rotation {
+	r := block.Rotation{Grant: block.Grant{PublicKey: block.KeyOf(vectorKey(to)), Serial: serial}, From: from}
+	for _, name := range by {
+		r.Sign(v.Trust.Genesis, vectorKey(name))
+	}
+	return s.Accept(v.Trust.Genesis, r, vectorKey(to))
+}
+
+func (v *vectors) addAccounts(first block.Signers, zero, one *block.Block, after *chain.State) {
+	prove := func(name string, st *chain.State, f block.Final, signers block.Signers) wire.Account {
+		key, a := chain.AccountKey(vectorAccount(name)), sure(st.Account(vectorAccount(name)))
+		value, present, _ := st.Map().Get(key)
+		return wire.Account{
+			PublicKey: vectorAccount(name).String(), Nonce: a.Nonce, Balances: a.Balances, Height: st.Height(),
+			Keys: a.Keys.Keys(), Threshold: a.Keys.Quorum,
+			Proof: wire.NewStateProof(f, signers, key, value, present, sure(st.Map().Prove(key))),
+		}
+	}
+	signed, rotated, stolen := signedBy("processor", one), first, first
+	rotated.Rotations = []block.Rotation{v.rotation(first, "next", 1, 0, "processor")}
+	stolen.Rotations = []block.Rotation{v.rotation(first, "thief", 1, 0, "thief")}
+	foreign := one.Header
+	foreign.Genesis[0]++
+	invented := zero.Header
+	invented.StateRoot = one.Header.StateRoot
+	bob := prove("bob", after, signed, first)
+	changed := func(change func(a *wire.Account)) wire.Account {
+		a := cloned(bob)
+		change(&a)
+		return a
+	}
+	inventedAnswer := prove("bob", after, block.Final{Block: block.New(invented, nil)}, first)
+	inventedAnswer.Height = 0
+	v.Accounts = []accountVector{
+		{"one asset", true, bob},
+		{"two assets and two keys", true, prove("ann", after, signed, first)},
+		{"no account", true, prove("nobody", after, signed, first)},
+		{"a rotated key", true, prove("bob", after, signedBy("next", one), rotated)},
+		{"a replaced key", false, prove("bob", after, signed, rotated)},
+		{"another key", false, prove("bob", after, signedBy("thief", one), block.Signers{First: stolen.At(1)})},
+		{"a key without a grant", false, prove("bob", after, signedBy("thief", one), stolen)},
+		{"another chain", false, prove("bob", after, signedBy("processor", block.New(foreign, one.Txs)), first)},
+		{"another block 0", false, inventedAnswer},
+		{"no signature", false, changed(func(a *wire.Account) { a.Proof.Signature = "" })},
+		{"no proof", false, changed(func(a *wire.Account) { a.Proof = nil })},
+		{"another balance", false, changed(func(a *wire.Account) { a.Balances["native"] = "16" })},
+		{"another nonce", false, changed(func(a *wire.Account) { a.Nonce++ })},
+		{"another account", false, changed(func(a *wire.Account) { a.PublicKey = vectorAccount("cat").String() })},
+		{"another header", false, changed(func(a *wire.Account) { a.Proof.Header.Time++ })},
+		{"another leaf", false, changed(func(a *wire.Account) {
+			old, last := bytes.Clone(a.Proof.Value), &a.Proof.Nodes[len(a.Proof.Nodes)-1]
+			a.Proof.Value[len(old)-1]++
+			a.Balances["native"] = "16"
+			*last = bytes.Replace(*last, old, a.Proof.Value, 1)
+		})},
+		{"an absence by too few nodes", false, changed(func(a *wire.Account) {
+			a.Balances = map[string]string{}
+			a.Proof.Present = false
+			a.Proof.Value = nil
+			a.Proof.Nodes = a.Proof.Nodes[:len(a.Proof.Nodes)-1]
+		})},
+		{"a node too many", false, changed(func(a *wire.Account) {
+			a.Proof.Nodes = append(a.Proof.Nodes, a.Proof.Nodes[0])
+		})},
+	}
+}
+
+func (v *vectors) addBlocks(first block.Signers, zero, one *block.Block) {
+	good := *wire.NewBlock(signedBy("processor", one), first)
+	changed := func(change func(b *wire.Block)) wire.Block {
+		b := cloned(good)
+		change(&b)
+		return b
+	}
+	v.Blocks = []blockVector{
+		{"three transactions", true, good},
+		{"another key", false, *wire.NewBlock(signedBy("thief", one), first)},
+		{"another parent", false, changed(func(b *wire.Block) { b.ParentHash = zero.Header.StateRoot })},
+		{"a missing transaction", false, changed(func(b *wire.Block) { b.Transactions = b.Transactions[1:] })},
+		{"another payload", false, changed(func(b *wire.Block) { b.Transactions[0].Payload += " " })},
+		{"another hash of a transaction", false, changed(func(b *wire.Block) { b.Transactions[0].Hash[0]++ })},
+		{"a missing signature", false, changed(func(b *wire.Block) { b.Transactions[2].Signatures = nil })},
+	}
+}
+
+func (v *vectors) addRotations(first block.Signers) {
+	type list = []block.Rotation
+	next := v.rotation(first, "next", 5, 0, "processor")
+	thief := v.rotation(first, "thief", 4, 0, "processor")
+	root := v.rotation(first, "safe", 6, 1, "r1", "r2")
+	second := sure(first.Append(v.Trust.Genesis, next))
+	third := v.rotation(second, "third", 8, 0, "next")
+	moved, twice := next, v.rotation(first, "safe", 6, 1, "r1")
+	moved.From++
+	twice.Signatures = append(twice.Signatures, twice.Signatures[0])
+	twice = first.Accept(v.Trust.Genesis, twice, vectorKey("safe"))
+	key := func(name string) string { return vectorAccount(name).String() }
+	v.Rotations = []rotationVector{
+		{"the first", list{}, list{next}, key("next")},
+		{"a longer list", list{next}, list{next, third}, key("third")},
+		{"a shorter list", list{next, third}, list{next}, key("third")},
+		{"the root keys replace a thief", list{thief}, list{root}, key("safe")},
+		{"a thief after the root keys", list{root}, list{thief}, key("safe")},
+		{"a conflict", list{next}, list{thief}, ""},
+		{"another height", list{}, list{moved}, ""},
+		{"one of two root keys", list{}, list{v.rotation(first, "safe", 6, 1, "r1")}, ""},
+		{"one root key twice", list{}, list{twice}, ""},
+		{"a grant by a replaced key", list{next}, list{next, v.rotation(second, "thief", 8, 0, "processor")}, ""},
+		{"a height that is not higher", list{}, list{next, v.rotation(second, "third", 5, 0, "next")}, ""},
+		{"a used key", list{}, list{next, v.rotation(second, "processor", 8, 0, "next")}, ""},
+	}
+}
+
+func (v *vectors) addEvents(one *block.Block, first *block.Events) {
+	const odd = `{"z":1.50,"1":"\u00e9<é😀>","big":18446744073709551615,"fields":{}}`
+	second := &block.Events{Height: 4, Previous: first.Hash(), List: []block.Event{{Type: "odd", Fields: []byte(odd)}}}
+	for _, events := range []*block.Events{first, second} {
+		shown := wire.BlockEvents{Height: events.Height, Time: one.Header.TimeMs, PreviousHash: events.Previous}
+		for _, e := range events.List {
+			shown.Events = append(shown.Events, wire.TxEvent{
+				Tx: one.Txs[e.Tx].Hash(), Index: e.Tx, AppEvent: wire.AppEvent{Type: e.Type, Fields: e.Fields},
+			})
+		}
+		var text bytes.Buffer
+		enc := json.NewEncoder(&text)
+		enc.SetEscapeHTML(false)
+		_ = enc.Encode(shown)
+		v.Events = append(v.Events, eventsVector{string(bytes.TrimSpace(text.Bytes())), events.Hash()})
+	}
+}

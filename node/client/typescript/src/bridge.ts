@@ -1,0 +1,270 @@
+// Deposits and withdrawals with an Ethereum wallet. node/bridge/PROTOCOL.md has the rules.
+import { keccak_256 } from '@noble/hashes/sha3.js';
+import { accountOf, addressOf } from './accounts.js';
+import { hex, utf8 } from './bytes.js';
+import type { Client } from './client.js';
+import { check } from './errors.js';
+import { pause } from './http.js';
+import { isSafeKey } from './keys.js';
+import type { Sender } from './sender.js';
+import type { Application, CallOptions, Int, Untyped } from './types.js';
+import type { WalletSigner } from './wallet.js';
+
+/**
+ * An entry of "bridges" in genesis.json. It must come from a source that you trust, because its contract gets the
+ * deposits.
+ */
+export interface BridgeConfig {
+  name: string;
+  chain_id: number;
+  contract: string;
+  assets: { asset: string; token: string }[];
+}
+
+export interface BridgeOptions {
+  /** The finality that the listeners use: a block tag, or a number of confirmations. The default is finalized. */
+  finality?: 'finalized' | 'safe' | 'latest' | number;
+  /** The time between two questions for a state. The default is 2000. */
+  pollMs?: number;
+}
+
+export interface DepositState {
+  /** A deposit is disputed if the chain has executed other events than the contract has. */
+  state: 'pending' | 'mined' | 'final' | 'credited' | 'failed' | 'disputed';
+  /** In the state mined: how many more external blocks must become final. */
+  blocks_left?: number;
+}
+
+export interface WithdrawalState {
+  id: Int;
+  state: 'open' | 'approved' | 'paid' | 'returned';
+  /** The block and the transaction of the external chain that have ended it. */
+  external_block?: number;
+  external_tx?: string;
+}
+
+/** What a node reports of a bridge. */
+interface Reported extends BridgeConfig {
+  events: Int;
+  history: string;
+  at: number;
+  stopped?: boolean;
+  /** Earlier contracts of the bridge have its older deposits and payments. */
+  moves?: { from: string }[];
+}
+
+interface Log {
+  address: string;
+  topics: string[];
+  data: string;
+  transactionHash: string;
+}
+
+// The encoding of calls and events of Bridge.sol and ERC-20.
+const hashOf = (signature: string) => `0x${hex(keccak_256(utf8(signature)))}`;
+const call = (signature: string, ...args: (Int | string)[]) => hashOf(signature).slice(0, 10) + args.map(word).join('');
+const depositEvent = 'Deposit(uint64,bytes32,address,uint256,bytes32)';
+const doneEvent = 'Done(uint64,uint64,address,bool,bytes32)';
+
+const quantity = (n: Int) => `0x${n.toString(16)}`;
+const word = (n: Int | string) => BigInt(n).toString(16).padStart(64, '0');
+
+/**
+ * Moves assets between a wallet and the chain. Amounts are in the smallest unit, such as wei. The states are the word
+ * of one node and of the wallet's provider: only `client.account` proves a balance. Errors of the wallet, such as a
+ * refusal of the user, are thrown as they are.
+ */
+export class Bridge<A extends Application = Untyped> {
+  /** Sends transactions of the wallet's account on the chain. */
+  readonly sender: Sender<A>;
+
+  readonly #client: Client<A>;
+  readonly #wallet: WalletSigner;
+  readonly #config: BridgeConfig;
+  readonly #options: BridgeOptions;
+
+  constructor(client: Client<A>, wallet: WalletSigner, config: BridgeConfig, options: BridgeOptions = {}) {
+    this.sender = client.sender(wallet);
+    this.#client = client;
+    this.#wallet = wallet;
+    this.#config = { ...config, contract: addressOf(config.contract) };
+    this.#options = options;
+  }
+
+  /**
+   * Has the wallet send a deposit, and returns the hash of its transaction. `to` is an account, by default that of the
+   * wallet. For a token the wallet first allows the contract to take this amount.
+   */
+  async deposit(what: { asset: string; amount: string | bigint; to?: string }, options?: CallOptions): Promise<string> {
+    const { name, contract, chain_id, assets } = this.#config;
+    const token = assets.find((a) => a.asset === what.asset)?.token;
+    check(token !== undefined, `bridge ${name} has no such asset`);
+    const amount = amountOf(what.amount);
+    const to = accountOf(what.to ?? this.#wallet.address);
+    const ownable = to.startsWith('0'.repeat(24)) ? BigInt(`0x${to}`) > 0n : isOwnable(to);
+    check(ownable && to !== accountOf(contract), 'nobody can own this account');
+    check(!(await this.#reported(options)).stopped, `bridge ${name} is stopped`);
+    if (!(await this.#onChain())) await this.#ask('wallet_switchEthereumChain', { chainId: quantity(chain_id) });
+    await this.#checkChain();
+    const ether = BigInt(token) === 0n;
+    if (!ether) await this.#allow(token, amount, options);
+    const data = call('deposit(bytes32,address,uint256)', `0x${to}`, token, amount);
+    return this.#send(contract, data, ether ? amount : 0n);
+  }
+
+  /**
+   * Opens a withdrawal and returns its id. `to` is an address, by default that of the wallet. The chain rejects it if
+   * the fee leaves less than `minReceived`.
+   */
+  async withdraw(
+    what: { asset: string; amount: string | bigint; to?: string; minReceived?: string | bigint },
+    options?: CallOptions,
+  ): Promise<Int> {
+    const message = {
+      type: 'withdraw',
+      bridge: this.#config.name,
+      to: addressOf(what.to ?? this.#wallet.address),
+      asset: what.asset,
+      amount: `${amountOf(what.amount)}`,
+      ...(what.minReceived === undefined ? {} : { min_received: `${amountOf(what.minReceived)}` }),
+    };
+    const { events } = await this.sender.send([message as any], options);
+    return (events as { type: string; fields: any }[]).find((e) => e.type === 'bridge.withdrawal')!.fields.id;
+  }
+
+  /** Returns the state of the deposit in a transaction of the external chain. */
+  async depositState(tx: string, options?: CallOptions): Promise<DepositState> {
+    await this.#checkChain();
+    const receipt = await this.#receipt(tx);
+    if (!receipt) return { state: 'pending' };
+    const bridge = await this.#reported(options);
+    const { events, history, at } = bridge;
+    const log = receipt.logs.findLast(
+      (l) => contractsOf(bridge).includes(l.address.toLowerCase()) && l.topics[0] === hashOf(depositEvent),
+    );
+    if (!log) return { state: 'failed' };
+    const head = await this.#number('latest');
+    if (BigInt(log.topics[1]) <= events && at <= head) {
+      const logs = await this.#logs(bridge, at);
+      const same = logs.some((l) => l.data.endsWith(history) && BigInt(l.topics[1]) === BigInt(events));
+      return { state: same ? 'credited' : 'disputed' };
+    }
+    const { finality = 'finalized' } = this.#options;
+    const final = typeof finality === 'number' ? head - finality : await this.#number(finality);
+    const left = Number(receipt.blockNumber) - final;
+    return left > 0 ? { state: 'mined', blocks_left: left } : { state: 'final' };
+  }
+
+  /** Returns the state of a withdrawal. It throws if the contract has not done what the node reports. */
+  async withdrawalState(id: Int, options?: CallOptions): Promise<WithdrawalState> {
+    const path = `/v1/bridges/${this.#config.name}/withdrawals/${id}`;
+    const { state, external_block } = await this.#client.unverified<WithdrawalState>(path, options);
+    if (state !== 'paid' && state !== 'returned') return { id, state };
+    await this.#checkChain();
+    const logs = await this.#logs(await this.#reported(options), external_block!);
+    const done = logs.find((l) => l.topics[0] === hashOf(doneEvent) && BigInt(l.topics[2]) === BigInt(id));
+    const result = `0x${word(state === 'paid' ? 1 : 0)}`;
+    check(done !== undefined && done.data.startsWith(result), `the contract does not show that it is ${state}`);
+    return { id, state, external_block, external_tx: done.transactionHash };
+  }
+
+  /** Yields each new state of a deposit, until it is credited, has failed or is disputed. */
+  followDeposit(tx: string, options?: CallOptions): AsyncGenerator<DepositState, void> {
+    return this.#follow(() => this.depositState(tx, options), ['credited', 'failed', 'disputed'], options);
+  }
+
+  /** Yields each new state of a withdrawal, until it is paid or returned. */
+  followWithdrawal(id: Int, options?: CallOptions): AsyncGenerator<WithdrawalState, void> {
+    return this.#follow(() => this.withdrawalState(id, options), ['paid', 'returned'], options);
+  }
+
+  /** It throws the tenth error in a row: providers fail now and then. */
+  async *#follow<S extends { state: string; blocks_left?: number }>(
+    read: () => Promise<S>,
+    ends: string[],
+    options?: CallOptions,
+  ): AsyncGenerator<S, void> {
+    for (let last: S | undefined, failures = 0; ; await this.#wait(options)) {
+      const now = await read().catch((e) => (++failures < 10 ? undefined : Promise.reject(e)));
+      if (!now) continue;
+      failures = 0;
+      if (now.state !== last?.state || now.blocks_left !== last.blocks_left) yield now;
+      if (ends.includes(now.state)) return;
+      last = now;
+    }
+  }
+
+  async #wait({ signal }: CallOptions = {}) {
+    await pause(signal, this.#options.pollMs ?? 2000);
+    signal?.throwIfAborted();
+  }
+
+  async #reported(options?: CallOptions): Promise<Reported> {
+    const { name, contract } = this.#config;
+    const { bridges } = await this.#client.unverified<{ bridges: Reported[] }>('/v1/bridges', options);
+    const bridge = bridges.find((b) => b.name === name);
+    check(bridge?.contract.toLowerCase() === contract, `the chain has no bridge ${name} with the contract ${contract}`);
+    return bridge!;
+  }
+
+  async #allow(token: string, amount: bigint, options?: CallOptions) {
+    const spender = this.#config.contract;
+    const question = { to: token, data: call('allowance(address,address)', this.#wallet.address, spender) };
+    const allowed = async () => BigInt(await this.#ask<string>('eth_call', question, 'latest'));
+    const before = await allowed();
+    if (before >= amount) return;
+    // Some tokens change an allowance only from zero.
+    for (const next of before > 0n ? [0n, amount] : [amount]) {
+      const tx = await this.#send(token, call('approve(address,uint256)', spender, next), 0n);
+      // The hash changes if the user speeds the transaction up, so the allowance decides.
+      while ((await allowed()) !== next) {
+        check((await this.#receipt(tx))?.status !== '0x0', 'the token has refused the allowance');
+        await this.#wait(options);
+      }
+    }
+  }
+
+  /** On another chain the same address may have no contract, and would keep the amount. */
+  async #send(to: string, data: string, value: bigint): Promise<string> {
+    await this.#checkChain();
+    const chainId = quantity(this.#config.chain_id);
+    return this.#ask('eth_sendTransaction', { from: this.#wallet.address, to, data, value: quantity(value), chainId });
+  }
+
+  async #onChain(): Promise<boolean> {
+    return Number(await this.#ask('eth_chainId')) === this.#config.chain_id;
+  }
+
+  async #checkChain() {
+    check(await this.#onChain(), `the wallet is not on chain ${this.#config.chain_id}`);
+  }
+
+  #receipt(tx: string) {
+    return this.#ask<{ status: string; blockNumber: string; logs: Log[] } | null>('eth_getTransactionReceipt', tx);
+  }
+
+  async #logs(bridge: Reported, block: number): Promise<Log[]> {
+    const at = quantity(block);
+    const ask = (address: string) => this.#ask<Log[]>('eth_getLogs', { address, fromBlock: at, toBlock: at });
+    return (await Promise.all(contractsOf(bridge).map(ask))).flat();
+  }
+
+  async #number(tag: string): Promise<number> {
+    return Number((await this.#ask<{ number: string }>('eth_getBlockByNumber', tag, false)).number);
+  }
+
+  #ask<T>(method: string, ...params: unknown[]): Promise<T> {
+    return this.#wallet.provider.request({ method, params }) as Promise<T>;
+  }
+}
+
+const contractsOf = ({ contract, moves = [] }: Reported) =>
+  [contract, ...moves.map((m) => m.from)].map((address) => address.toLowerCase());
+
+function amountOf(value: string | bigint): bigint {
+  check(/^[1-9]\d*$/.test(`${value}`) && BigInt(value) < 2n ** 256n, 'an amount is a whole number above 0');
+  return BigInt(value);
+}
+
+/** Reports whether 64 hex digits are a usable key, and not an address with its zeros on the wrong side. */
+const isOwnable = (key: string) => isSafeKey(key) && !key.endsWith('0'.repeat(24));

@@ -1,0 +1,78 @@
+// The bytes that are hashed and signed. Each function accepts one form of a value only: a node must not get a value
+// past a hash that means something else to the caller, such as the text "1" for a height.
+import { sha256 } from '@noble/hashes/sha2.js';
+import { bytesToHex, hexToBytes } from '@noble/hashes/utils.js';
+import { check } from './errors.js';
+import type { Int } from './types.js';
+
+export type Bytes = Uint8Array<ArrayBuffer>;
+
+export const hex: (bytes: Uint8Array) => string = bytesToHex;
+export const zeroHash = '0'.repeat(64);
+
+export function unhex(digits: string, length?: number): Bytes {
+  const bytes = hexToBytes(digits) as Bytes;
+  check(digits === digits.toLowerCase() && bytes.length === (length ?? bytes.length), 'bad hex digits');
+  return bytes;
+}
+
+export function utf8(text: string): Bytes {
+  check(typeof text === 'string', 'a text is no string');
+  return new TextEncoder().encode(text);
+}
+
+/** Joins bytes, and texts as UTF-8. */
+export function join(parts: (Uint8Array | string)[]): Bytes {
+  const all = parts.map((part) => (typeof part === 'string' ? utf8(part) : part));
+  const out = new Uint8Array(all.reduce((sum, part) => sum + part.length, 0));
+  let at = 0;
+  for (const part of all) {
+    out.set(part, at);
+    at += part.length;
+  }
+  return out;
+}
+
+/** Returns the SHA-256 of the joined parts in hex. */
+export const digest = (parts: (Uint8Array | string)[]): string => hex(sha256(join(parts)));
+
+/** Returns an unsigned big-endian integer of `length` bytes. */
+export function uint(length: number, n: Int): Bytes {
+  check((typeof n === 'bigint' || Number.isSafeInteger(n)) && n >= 0, 'a number is no unsigned integer');
+  return unhex(n.toString(16).padStart(2 * length, '0'), length);
+}
+
+/** Returns a text behind its length, which takes `length` bytes. */
+export function sized(length: number, text: string): Bytes {
+  const bytes = utf8(text);
+  return join([uint(length, bytes.length), bytes]);
+}
+
+/** Reads values from the front of bytes. */
+export class Reader {
+  #rest: Uint8Array;
+
+  constructor(bytes: Uint8Array) {
+    this.#rest = bytes;
+  }
+
+  get done(): boolean {
+    return this.#rest.length === 0;
+  }
+
+  take(length: number): Uint8Array {
+    check(length <= this.#rest.length, 'the bytes end too early');
+    const taken = this.#rest.subarray(0, length);
+    this.#rest = this.#rest.subarray(length);
+    return taken;
+  }
+
+  uint(length: number): number {
+    return this.take(length).reduce((n, byte) => n * 256 + byte, 0);
+  }
+
+  varint(): number {
+    const byte = this.uint(1);
+    return byte < 128 ? byte : byte - 128 + 128 * this.varint();
+  }
+}

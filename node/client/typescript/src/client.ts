@@ -1,0 +1,227 @@
+import { accountOf } from './accounts.js';
+import { digest, utf8 } from './bytes.js';
+import { UnavailableError, UnknownOutcomeError, check, hasCode, verifying } from './errors.js';
+import { type EventOptions, EventStream } from './events.js';
+import { pause, request, textOf, within } from './http.js';
+import { parse, stringify } from './json.js';
+import type { Signer } from './keys.js';
+import { type NodeOptions, Nodes, backoffMs } from './nodes.js';
+import { type Arguments, Sender, type SenderOptions, methods } from './sender.js';
+import { transactionHash } from './transaction.js';
+import type {
+  Account,
+  Application,
+  Block,
+  CallOptions,
+  DryRun,
+  EventOf,
+  EventPlace,
+  Receipt,
+  StateEntry,
+  Transaction,
+  Trust,
+  Untyped,
+} from './types.js';
+import { Verifier, getJSON } from './verifier.js';
+
+export interface Options extends NodeOptions {
+  /** The chain, from a source that you trust. The default is what the witnesses agree on at the first call. */
+  trust?: Trust;
+  /** The time after which a call gives up. The default is 60000. */
+  timeoutMs?: number;
+}
+
+type QueryMethods<A extends Application> = {
+  [P in keyof A['queries']]: A['queries'][P] extends { args: infer Args; answer: infer Answer }
+    ? (...args: Arguments<Args, CallOptions>) => Promise<Answer>
+    : never;
+};
+
+/**
+ * A client for the nodes of one chain. It asks other nodes if one is dead, slow or lies. All reads include everything
+ * that was final before the call.
+ *
+ * Each call throws an ApiError for a refusal on which the witnesses agree, and an UnavailableError when its time is
+ * over.
+ */
+export class Client<A extends Application = Untyped> {
+  /**
+   * Has a method for each query of the application, as in `query.offers({ asset })`. An answer has no proof, so the
+   * witnesses must give the same one.
+   */
+  readonly query = methods<QueryMethods<A>>((path, args, options) =>
+    this.#call(options, (signal) => this.#query(path, args, signal)),
+  );
+
+  readonly #nodes: Nodes;
+  readonly #verifier: Verifier;
+  readonly #timeoutMs: number;
+
+  /** It does not connect yet. */
+  constructor(options: Options) {
+    this.#nodes = new Nodes(options);
+    this.#verifier = new Verifier(this.#nodes, options.trust);
+    this.#timeoutMs = options.timeoutMs ?? 60_000;
+  }
+
+  /** Returns a sender of transactions that a key signs. */
+  sender(key: Signer, options: SenderOptions = {}): Sender<A> {
+    return new Sender(this, key, options);
+  }
+
+  /** Returns the identity of the chain. */
+  trust(options?: CallOptions): Promise<Trust> {
+    return this.#call(options, (signal) => this.#verifier.trust(signal));
+  }
+
+  /** Returns an account, proven. `id` may be a 0x address. */
+  account(id: string, options?: CallOptions): Promise<Account> {
+    return this.#call(options, async (signal) => this.#verifier.account(accountOf(id), signal));
+  }
+
+  /** Returns an entry of the state, proven. An application's keys begin with "x/", its name and a zero byte. */
+  state(key: Uint8Array | string, options?: CallOptions): Promise<StateEntry> {
+    return this.#call(options, (signal) => this.#verifier.state(typeof key === 'string' ? utf8(key) : key, signal));
+  }
+
+  /** Returns a final block after verifying its hash and its signature. The code not_found means too high, or pruned. */
+  block(height: number, options?: CallOptions): Promise<Block> {
+    return this.#call(options, (signal) => this.#verifier.block(height, signal));
+  }
+
+  /**
+   * Yields events in their order, once and without gaps, whatever nodes fail or lie. It throws only if the nodes refuse
+   * the request, for example for pruned blocks. Events wait in memory until a proof covers them, so a start far in the
+   * past should select few.
+   */
+  events<T extends keyof A['events'] & string>(
+    options: EventOptions<T> = {},
+  ): AsyncGenerator<EventOf<A, T> & EventPlace, void> {
+    return new EventStream(this.#nodes, this.#verifier, options).run() as AsyncGenerator<any, void>;
+  }
+
+  /**
+   * Sends the same bytes to the nodes until the witnesses agree on a receipt or on a refusal, and verifies that the
+   * signed block has the transaction. It may be called again at any time: the chain executes a transaction once.
+   *
+   * When time is over it throws an UnknownOutcomeError, or an UnavailableError if no node was asked.
+   */
+  submit(tx: Transaction, options?: CallOptions): Promise<Receipt<A>> {
+    return this.#call(options, async (signal) => {
+      const receipt = await this.#agreeOnReceipt(transactionHash(tx), signal, tx);
+      try {
+        await this.#checkInBlock(receipt, signal).catch(async (e) => {
+          if (!hasCode(e, 'not_found') || this.#nodes.witnesses === 1) throw e;
+          // Receipts outlast pruned blocks. The state still proves that the nonce is used.
+          const { account, public_key, nonce } = parse(tx.payload);
+          if ((await this.#verifier.account((account ?? public_key).toLowerCase(), signal)).nonce <= nonce) throw e;
+        });
+      } catch (cause) {
+        throw new UnknownOutcomeError(tx, cause);
+      }
+      return receipt;
+    });
+  }
+
+  /**
+   * Returns a receipt, after verifying that the signed block has the transaction. The code not_found does not prove
+   * that the transaction has failed: its block may also be pruned.
+   */
+  receipt(hash: string, options?: CallOptions): Promise<Receipt<A>> {
+    return this.#call(options, async (signal) => {
+      check(/^[0-9a-f]{64}$/i.test(hash), 'a hash has 64 hex digits');
+      const receipt = await this.#agreeOnReceipt(hash.toLowerCase(), signal);
+      await this.#checkInBlock(receipt, signal);
+      return receipt;
+    });
+  }
+
+  /**
+   * Returns what a transaction would do now, or throws its refusal. This is the word of one node, and not verified.
+   * Only the payload is sent, because a node could submit a signed transaction.
+   */
+  dryRun({ payload }: { payload: string }, options?: CallOptions): Promise<DryRun<A>> {
+    return this.#believe(options, async (node, signal) =>
+      parse(await textOf(await request(`${node}/v1/transactions?dry_run=1`, signal, JSON.stringify({ payload })))),
+    );
+  }
+
+  /** Returns the JSON of any path of the API, such as "/v1/status". This is the word of one node, and not verified. */
+  unverified<T = unknown>(path: string, options?: CallOptions): Promise<T> {
+    return this.#believe(options, (node, signal) => getJSON(node + path, signal));
+  }
+
+  #call<T>(options: CallOptions | undefined, run: (signal: AbortSignal) => Promise<T>): Promise<T> {
+    return within(options?.signal, this.#timeoutMs, run);
+  }
+
+  #believe<T>(options: CallOptions | undefined, ask: (node: string, signal: AbortSignal) => Promise<T>): Promise<T> {
+    return this.#call(options, async (signal) => (await this.#nodes.agree({ ask, single: true }, signal))[0]);
+  }
+
+  async #agreeOnReceipt(hash: string, signal: AbortSignal, transaction?: Transaction): Promise<Receipt<A>> {
+    const body =
+      transaction &&
+      stringify({ payload: transaction.payload, signature: transaction.signature, signatures: transaction.signatures });
+    const [text] = await this.#nodes.agree<string>(
+      {
+        transaction,
+        async ask(node, signal) {
+          const text = await textOf(await request(`${node}/v1/transactions${body ? '' : `/${hash}`}`, signal, body));
+          await verifying(node, () => check(parse(text).hash === hash, 'the receipt is for another transaction'));
+          return text;
+        },
+        key(text) {
+          const { height, index, block_hash, events = [] } = parse(text); // a newer node may have more fields
+          return JSON.stringify([height, index, block_hash, events], (_, v) =>
+            typeof v === 'bigint' ? [typeof v, `${v}`] : v,
+          );
+        },
+        refuted: () => true,
+      },
+      signal,
+    );
+    const { height, index, block_hash, events = [] } = parse(text);
+    return { hash, height, index, block_hash, events };
+  }
+
+  async #checkInBlock(receipt: Receipt<A>, signal: AbortSignal): Promise<void> {
+    const block = await this.#verifier.block(receipt.height, signal);
+    await verifying(this.#nodes.order[0], () =>
+      check(
+        block.hash === receipt.block_hash && block.transactions[receipt.index]?.hash === receipt.hash,
+        'the block does not have the transaction',
+      ),
+    );
+  }
+
+  async #query(path: string, args: object | undefined, signal: AbortSignal): Promise<unknown> {
+    const query = new URLSearchParams();
+    for (const [name, values] of Object.entries(args ?? {})) {
+      for (const value of [values ?? []].flat())
+        query.append(name, typeof value === 'string' ? value : stringify(value));
+    }
+    const compare = () =>
+      this.#nodes.agree<{ text: string; height: string | null }>(
+        {
+          once: true,
+          async ask(node, signal) {
+            const response = await request(`${node}/v1/app/${path}?${query}`, signal);
+            return { text: await textOf(response), height: response.headers.get('Baton-Height') };
+          },
+          key: ({ text }) => digest([text]),
+          refuted: ({ height }, agreed) => agreed.every((a) => a.height === height),
+        },
+        signal,
+      );
+    // Honest nodes disagree if a block came between their answers. Then all are asked for one new state. A node begins
+    // to keep such states when it is asked for one, so the first time may fail.
+    for (let round = 0; !signal.aborted; round++) {
+      const [answer] = await compare().catch((e) => (round > 0 && hasCode(e, 'gone') ? [] : Promise.reject(e)));
+      if (answer) return parse(answer.text);
+      if (round > 1) await pause(signal, backoffMs(round - 1));
+      query.set('at_height', `${(await this.#verifier.newestEvents(signal)).at}`);
+    }
+    throw new UnavailableError('the nodes give different answers', { cause: signal.reason });
+  }
+}

@@ -1,0 +1,73 @@
+import type { Transaction } from './types.js';
+
+/** A refusal by the nodes. Decide by `code`, such as "rejected": the message may change. */
+export class ApiError extends Error {
+  override name = 'ApiError';
+  /**
+   * A node that did not answer may still have the transaction. That copy can be executed until its nonce is used or
+   * its max_height has passed.
+   */
+  earlierAttempt = false;
+
+  /** `code` is empty if the answer did not come from a node. `retryAfterMs` is 0 without that header. */
+  constructor(
+    readonly status: number,
+    readonly code: string,
+    message: string,
+    readonly retryAfterMs = 0,
+  ) {
+    super(message);
+  }
+}
+
+/** Time ran out before enough nodes gave the same valid answer. A transaction was not sent. */
+export class UnavailableError extends Error {
+  override name = 'UnavailableError';
+}
+
+/** The transaction may or may not become final. Submit it again: never sign its messages with another nonce. */
+export class UnknownOutcomeError extends Error {
+  override name = 'UnknownOutcomeError';
+
+  constructor(
+    readonly transaction: Transaction,
+    cause: unknown,
+  ) {
+    super('the outcome of the transaction is unknown: submit the same transaction again', { cause });
+  }
+}
+
+/** An answer of `node` is false or old. The client reports it to `onLie`, and asks another node. */
+export class VerificationError extends Error {
+  override name = 'VerificationError';
+
+  constructor(
+    readonly node: string,
+    cause: unknown,
+  ) {
+    super(`${node}: ${cause instanceof Error ? cause.message : cause}`, { cause });
+  }
+}
+
+export function check(ok: unknown, problem: string): asserts ok {
+  if (!ok) throw new Error(problem);
+}
+
+/** Runs the checks of a node's answer. Any failure counts against the node, also one by an answer of another shape. */
+export async function verifying<T>(node: string, checks: () => T | Promise<T>): Promise<T> {
+  try {
+    return await checks();
+  } catch (e) {
+    throw new VerificationError(node, e);
+  }
+}
+
+export const hasCode = (e: unknown, ...codes: string[]): e is ApiError =>
+  e instanceof ApiError && codes.includes(e.code);
+
+/** Returns what the failure of one attempt means. "final" is an answer about the request itself. */
+export function outcomeOf(e: unknown): 'final' | 'no_effect' | 'unknown' {
+  if (!(e instanceof ApiError)) return 'unknown'; // fetch does not show whether the request has left
+  if (['no_leader', 'overloaded', 'no_space'].includes(e.code)) return 'no_effect';
+  return e.code === '' || e.status >= 500 || e.status === 408 ? 'unknown' : 'final';
+}

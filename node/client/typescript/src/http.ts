@@ -1,0 +1,120 @@
+// One request to one node. Requests have no headers of their own, so a browser sends them without a preflight.
+import { ApiError, check } from './errors.js';
+
+const maxAnswerChars = 16 << 20;
+
+/** Calls `run` with a signal that is aborted with `parent`, after `ms`, and when `run` ends. */
+export async function within<T>(
+  parent: AbortSignal | undefined,
+  ms: number,
+  run: (signal: AbortSignal) => Promise<T>,
+): Promise<T> {
+  const { signal, end } = child(parent);
+  const timer = setTimeout(() => end(new Error(`no answer within ${ms} ms`)), Math.min(ms, 2 ** 31 - 1));
+  try {
+    return await run(signal);
+  } finally {
+    clearTimeout(timer);
+    end();
+  }
+}
+
+/** Returns a signal that is aborted with `parent`, or by `end`, which the caller must call. */
+export function child(parent: AbortSignal | undefined): { signal: AbortSignal; end(reason?: unknown): void } {
+  const own = new AbortController();
+  const follow = () => end(parent?.reason);
+  function end(reason?: unknown) {
+    parent?.removeEventListener('abort', follow);
+    own.abort(reason);
+  }
+  parent?.addEventListener('abort', follow);
+  if (parent?.aborted) follow();
+  return { signal: own.signal, end };
+}
+
+/** Waits for `ms`, but only until the signal is aborted or `early` settles. Reports whether `early` has settled. */
+export function pause(signal: AbortSignal | undefined, ms: number, early?: Promise<unknown>): Promise<boolean> {
+  return within(
+    signal,
+    ms,
+    (over) =>
+      new Promise((resolve) => {
+        early?.then(
+          () => resolve(true),
+          () => resolve(true),
+        );
+        over.addEventListener('abort', () => resolve(false));
+        if (over.aborted) resolve(false);
+      }),
+  );
+}
+
+/** Yields the body of an answer piece by piece. */
+async function* pieces(response: Response): AsyncGenerator<string> {
+  const reader = response.body?.getReader();
+  const decoder = new TextDecoder();
+  for (let piece = await reader?.read(); piece?.value; piece = await reader?.read()) {
+    yield decoder.decode(piece.value, { stream: true });
+  }
+}
+
+export async function textOf(response: Response, maxChars = maxAnswerChars): Promise<string> {
+  let text = '';
+  for await (const piece of pieces(response)) {
+    text += piece;
+    check(text.length <= maxChars, 'the answer is too large');
+  }
+  return text;
+}
+
+/** Sends a GET, or a POST with a body. It throws an ApiError for an error answer. */
+export async function request(url: string, signal: AbortSignal, body?: string): Promise<Response> {
+  const method = body === undefined ? 'GET' : 'POST';
+  const response = await fetch(url, {
+    method,
+    body,
+    signal,
+    redirect: 'error',
+    credentials: 'omit',
+    cache: 'no-store',
+  });
+  if (response.ok) return response;
+  const error = await textOf(response)
+    .then((text) => JSON.parse(text).error)
+    .catch(() => undefined);
+  const seconds = Math.min(Math.max(Number(response.headers.get('Retry-After')) || 0, 0), 60);
+  throw new ApiError(
+    response.status,
+    String(error?.code ?? ''),
+    String(error?.message ?? `status ${response.status}`),
+    1000 * seconds,
+  );
+}
+
+/** An entry of a stream of server-sent events. One without data gives only the position. */
+export interface Frame {
+  id?: string;
+  event?: string;
+  data?: string;
+}
+
+/** Yields the entries of a stream. It throws when the stream ends, and drops an incomplete entry. */
+export async function* frames(url: string, signal: AbortSignal): AsyncGenerator<Frame, never> {
+  let frame: Frame = {};
+  let rest = '';
+  for await (const piece of pieces(await request(url, signal))) {
+    const lines = piece.split('\n');
+    lines[0] = rest + lines[0];
+    rest = lines.pop()!;
+    check(rest.length <= maxAnswerChars, 'an event is too large');
+    for (const line of lines) {
+      const field = /^(id|event|data): ?/.exec(line);
+      if (field) frame[field[1] as keyof Frame] = line.slice(field[0].length); // a node's data is one line
+      if (line === '') {
+        yield frame;
+        frame = {};
+      }
+    }
+  }
+  throw new Error('the node ended the stream');
+}

@@ -1,0 +1,46 @@
+// JSON with exact integers of 64 bits. JSON.parse would round them, and JSON.stringify refuses a bigint.
+
+const sources = new WeakMap<object, string>();
+
+/** Returns the text from which `parseKeepingSource` has read an object. The hash of events covers that text. */
+export const sourceOf = (value: object): string | undefined => sources.get(value);
+
+/** Parses JSON. An integer that a number cannot hold becomes a bigint. */
+export const parse = (text: string): any =>
+  /(^|[:,[])\s*-?\d{16}/.test(text) ? parseKeepingSource(text) : JSON.parse(text);
+
+export function parseKeepingSource(text: string): any {
+  JSON.parse(text); // the text is valid from here on, so commas and colons can be skipped
+  const tokens = /"[^"\\]*(?:\\.[^"\\]*)*"|[[\]{}]|[^\s,:[\]{}]+/g;
+  const next = () => tokens.exec(text)![0];
+  function read(token: string): unknown {
+    if (token === '[') {
+      const list = [];
+      while ((token = next()) !== ']') list.push(read(token));
+      return list;
+    }
+    if (token === '{') {
+      const start = tokens.lastIndex - 1;
+      const fields = [];
+      while ((token = next()) !== '}') fields.push([JSON.parse(token), read(next())]);
+      const object = Object.fromEntries(fields);
+      sources.set(object, text.slice(start, tokens.lastIndex));
+      return object;
+    }
+    return /^-?\d{16,80}$/.test(token) && !Number.isSafeInteger(Number(token)) ? BigInt(token) : JSON.parse(token);
+  }
+  return read(next());
+}
+
+/** Returns the JSON of a value without white space. It throws a RangeError for a number that may have been rounded. */
+export function stringify(value: any): string {
+  if (typeof value === 'bigint') return String(value);
+  if (typeof value === 'number' && !(Math.abs(value) <= Number.MAX_SAFE_INTEGER)) {
+    throw new RangeError(`${value} is not exact as a number: use a bigint`);
+  }
+  if (value === null || typeof value !== 'object' || typeof value.toJSON === 'function')
+    return JSON.stringify(value) ?? 'null';
+  if (Array.isArray(value)) return `[${value.map(stringify)}]`;
+  const fields = Object.entries(value).filter(([, field]) => field !== undefined);
+  return `{${fields.map(([name, field]) => `${JSON.stringify(name)}:${stringify(field)}`)}}`;
+}

@@ -1,0 +1,116 @@
+// Ed25519 by WebCrypto. Older browsers lack that algorithm, and pages without HTTPS lack all of WebCrypto: there
+// @noble/ed25519 does the work.
+import * as noble from '@noble/ed25519';
+import { sha512 } from '@noble/hashes/sha2.js';
+import { type Bytes, hex, join, unhex } from './bytes.js';
+import { check } from './errors.js';
+
+/** A key that signs transactions. */
+export interface Signer {
+  /** 64 hex digits. It is the id of the key's own account. */
+  readonly publicKey: string;
+  /** Returns the signature of a message as 128 hex digits. */
+  sign(message: Uint8Array<ArrayBuffer>): Promise<string>;
+}
+
+/** The content of a file of `key new`. */
+export interface KeyFile {
+  type: string;
+  public_key: string;
+  private_key: string;
+}
+
+/** A private key as IndexedDB can store it: a key of WebCrypto, which no script can read, or else the seed. */
+interface Secret {
+  publicKey: string;
+  key: CryptoKey | Bytes;
+}
+
+function fallback(): typeof noble {
+  noble.hashes.sha512 ??= sha512;
+  return noble;
+}
+
+async function secretOf(seed: Bytes): Promise<Secret> {
+  const publicKey = hex(fallback().getPublicKey(seed));
+  const pkcs8 = join([unhex('302e020100300506032b657004220420'), seed]); // RFC 8410
+  try {
+    return { publicKey, key: await crypto.subtle.importKey('pkcs8', pkcs8, 'Ed25519', false, ['sign']) };
+  } catch {
+    return { publicKey, key: seed };
+  }
+}
+
+const newSecret = () => secretOf(crypto.getRandomValues(new Uint8Array(32)));
+
+function signerOf({ publicKey, key }: Secret): Signer {
+  return {
+    publicKey,
+    async sign(message) {
+      if (key instanceof Uint8Array) return hex(fallback().sign(message, key));
+      return hex(new Uint8Array(await crypto.subtle.sign('Ed25519', key, message)));
+    },
+  };
+}
+
+/** Returns a new key that exists only in memory. */
+export const generateKey = async (): Promise<Signer> => signerOf(await newSecret());
+
+/** Returns the key of a key file, as text or parsed. It throws for an encrypted file, and for another type of key. */
+export async function keyFromFile(file: string | KeyFile): Promise<Signer> {
+  let fields: KeyFile | undefined;
+  try {
+    fields = typeof file === 'string' ? JSON.parse(file) : file;
+  } catch {
+    // The error of the parser would quote the secret.
+  }
+  check(
+    fields?.type === 'ed25519' && /^[0-9a-f]{64}$/i.test(fields.private_key),
+    'not a plain key file of type ed25519',
+  );
+  const secret = await secretOf(unhex(fields.private_key.toLowerCase()));
+  check(secret.publicKey === fields.public_key?.toLowerCase(), 'public_key does not belong to private_key');
+  return signerOf(secret);
+}
+
+/**
+ * Returns the key of this name that the browser keeps for the page's origin, and makes it at the first call. The key
+ * has no backup, and is lost with the data of the site: give an account that matters a second key with add_key.
+ */
+export async function storedKey(name = 'default'): Promise<Signer> {
+  const fresh = await newSecret();
+  const db = await new Promise<IDBDatabase>((resolve, reject) => {
+    const open = indexedDB.open('baton');
+    open.onupgradeneeded = () => open.result.createObjectStore('keys');
+    open.onsuccess = () => resolve(open.result);
+    open.onerror = () => reject(open.error);
+  });
+  return new Promise<Signer>((resolve, reject) => {
+    const tx = db.transaction('keys', 'readwrite', { durability: 'strict' }); // one, so that two tabs get the same key
+    const stored = tx.objectStore('keys').get(name);
+    stored.onsuccess = () => stored.result ?? tx.objectStore('keys').add(fresh, name);
+    tx.oncomplete = () => resolve(signerOf(stored.result ?? fresh));
+    tx.onabort = () => reject(tx.error);
+  }).finally(() => db.close());
+}
+
+/** Reports whether a signature is valid by ZIP-215. WebCrypto is faster, but refuses some valid signatures. */
+export async function verify(publicKey: string, message: Bytes, signature: string): Promise<boolean> {
+  const [key, sig] = [unhex(publicKey, 32), unhex(signature, 64)];
+  try {
+    const imported = await crypto.subtle.importKey('raw', key, 'Ed25519', false, ['verify']);
+    if (await crypto.subtle.verify('Ed25519', imported, sig, message)) return true;
+  } catch {
+    // WebCrypto has no Ed25519 here.
+  }
+  return fallback().verify(sig, message, key, { zip215: true });
+}
+
+/** Reports whether only the owner of a key can sign for it. */
+export function isSafeKey(publicKey: string): boolean {
+  try {
+    return !noble.Point.fromBytes(unhex(publicKey, 32), false).isSmallOrder();
+  } catch {
+    return false;
+  }
+}

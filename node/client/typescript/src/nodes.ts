@@ -1,0 +1,178 @@
+// Asks one node after the other until enough of them give the same answer.
+import {
+  ApiError,
+  UnavailableError,
+  UnknownOutcomeError,
+  VerificationError,
+  check,
+  hasCode,
+  outcomeOf,
+} from './errors.js';
+import { child, pause, within } from './http.js';
+import type { Transaction } from './types.js';
+
+export interface NodeOptions {
+  /** The addresses of the nodes, such as "https://node1.example.com". They should be different machines. */
+  nodes: string[];
+  /**
+   * How many nodes must give the same answer where a proof is not enough. The client is safe while fewer nodes lie
+   * together. The default is 2, or 1 if there is only one node.
+   */
+  witnesses?: number;
+  /** Receives each false or old answer that the client has refused. The default is console.warn. */
+  onLie?(lie: VerificationError): void;
+  /** The time without an answer after which the next node is asked too. The default is 3000. */
+  hedgeMs?: number;
+}
+
+export interface Question<T> {
+  /** Asks one node. It must be safe to repeat, and to run for several nodes at once. */
+  ask(node: string, signal: AbortSignal): Promise<T>;
+  /** Answers agree if they have the same key. Without this function all agree, except for refusals. */
+  key?(value: T): string;
+  /** One answer is enough, unless it is a refusal. */
+  single?: boolean;
+  /** Give up when all nodes were asked and disagree. Otherwise they are asked again. */
+  once?: boolean;
+  /** Reports whether an answer cannot be honest, given the agreeing ones. */
+  refuted?(value: T, agreed: T[]): boolean;
+  /** The transaction that `ask` sends. */
+  transaction?: Transaction;
+}
+
+/** The state of one node during a question. */
+interface Target<T> {
+  node: string;
+  tries: number;
+  /** When the running attempt counts as slow. Undefined while none runs. */
+  slowAt?: number;
+  readyAt: number;
+  answer?: { key: string; value?: T; refusal?: ApiError };
+  mayHaveTransaction?: boolean;
+}
+
+/** It exceeds the 30 s after which a node answers unknown_outcome. */
+const attemptMs = 40_000;
+
+/** Returns the wait before a node is used again. It doubles from 100 ms to 3 s, and half of it is random. */
+export function backoffMs(tries: number, failure?: unknown): number {
+  const wait = Math.min(100 * 2 ** (tries - 1), 3000) * (0.5 + Math.random() / 2);
+  return wait + (failure instanceof ApiError ? failure.retryAfterMs : 0);
+}
+
+export class Nodes {
+  /** The nodes that have agreed last come first. */
+  order: string[];
+  readonly witnesses: number;
+  readonly hedgeMs: number;
+  readonly #onLie: (lie: VerificationError) => void;
+
+  constructor(options: NodeOptions) {
+    this.order = [
+      ...new Set(
+        options.nodes.map((text) => {
+          const url = new URL(text);
+          check(/^https?:$/.test(url.protocol) && !url.search && !url.hash, `${text} must look like http://host:port`);
+          return url.href.replace(/\/+$/, '');
+        }),
+      ),
+    ];
+    this.witnesses = options.witnesses ?? Math.min(2, this.order.length);
+    check(this.witnesses >= 1 && this.witnesses <= this.order.length, 'there must be a node, and one for each witness');
+    this.hedgeMs = options.hedgeMs ?? 3000;
+    this.#onLie = options.onLie ?? console.warn;
+  }
+
+  /** Passes a failure to onLie if it is a lie. An exception there does not end the call. */
+  report(failure: unknown): void {
+    if (failure instanceof VerificationError) queueMicrotask(() => this.#onLie(failure));
+  }
+
+  /**
+   * Returns the answers that agree, or none if the question has `once` and the nodes disagree. It throws the ApiError
+   * on which the nodes agree. When the signal is aborted, it throws an UnavailableError or an UnknownOutcomeError.
+   */
+  async agree<T>(q: Question<T>, parent: AbortSignal): Promise<T[]> {
+    const { signal, end } = child(parent);
+    const targets: Target<T>[] = this.order.map((node) => ({ node, tries: 0, readyAt: 0 }));
+    const running = new Set<Promise<unknown>>();
+    let lastFailure: unknown;
+    try {
+      while (!signal.aborted) {
+        const answered = targets.filter((t) => t.answer);
+        const groups = answered.map((t) => answered.filter((other) => other.answer!.key === t.answer!.key));
+        const lacks = (group: Target<T>[]) =>
+          (q.single && !group[0]?.answer!.refusal ? 1 : this.witnesses) - group.length;
+        const agreed = groups.find((group) => lacks(group) <= 0);
+        if (agreed) return this.#conclude(q, agreed, targets);
+
+        const now = performance.now();
+        const disagree = groups.some((group) => group.length < answered.length);
+        const awaited = targets.map((t) => t.slowAt ?? 0).filter((slowAt) => slowAt > now);
+        if (disagree && q.once && awaited.length === 0 && targets.every((t) => t.tries > 0)) return [];
+        if (disagree) lastFailure = new Error('the nodes give different answers');
+        const wanted = awaited.length < Math.min(lacks([]), ...groups.map(lacks));
+        const idle = targets.filter((t) => t.slowAt === undefined && (!t.answer || disagree));
+        const next = wanted ? idle.sort((a, b) => a.readyAt - b.readyAt)[0] : undefined;
+        if (next && next.readyAt <= now) {
+          const attempt = this.#attempt(q, next, signal).then((failure) => {
+            lastFailure = failure ?? lastFailure;
+            running.delete(attempt);
+          });
+          running.add(attempt);
+        } else {
+          await pause(signal, Math.min(next?.readyAt ?? Infinity, ...awaited) - now, Promise.race(running));
+        }
+      }
+    } finally {
+      end();
+    }
+    const cause = lastFailure ?? parent.reason;
+    // A node that has the bytes can submit them, whatever it has answered.
+    if (q.transaction && targets.some((t) => t.tries > 0)) throw new UnknownOutcomeError(q.transaction, cause);
+    throw new UnavailableError(`too few nodes gave a valid answer: ${(cause as Error)?.message}`, { cause });
+  }
+
+  /** Asks one node and records its answer. Returns the failure, if there is no answer. */
+  async #attempt<T>(q: Question<T>, t: Target<T>, parent: AbortSignal): Promise<unknown> {
+    t.tries++;
+    t.slowAt = performance.now() + this.hedgeMs;
+    let failure: unknown;
+    try {
+      const value = await within(parent, attemptMs, (signal) => q.ask(t.node, signal));
+      t.answer = { key: `value ${q.key?.(value)}`, value };
+    } catch (e) {
+      const outcome = outcomeOf(e);
+      if (outcome === 'final') t.answer = { key: `refusal ${(e as ApiError).code}`, refusal: e as ApiError };
+      else failure = e;
+      t.mayHaveTransaction ||= outcome === 'unknown';
+      this.report(e);
+    }
+    t.slowAt = undefined;
+    t.readyAt = performance.now() + backoffMs(t.tries, failure);
+    return failure;
+  }
+
+  #conclude<T>(q: Question<T>, agreed: Target<T>[], targets: Target<T>[]): T[] {
+    const others = targets.filter((t) => !agreed.includes(t));
+    this.order = [...agreed, ...others].map((t) => t.node);
+    const { refusal } = agreed[0].answer!;
+    if (refusal) {
+      // These refusals depend on the state or on the node, so another copy may succeed.
+      refusal.earlierAttempt =
+        !!q.transaction &&
+        others.concat(agreed).some((t) => mayHaveTransaction(t) || t.answer?.value) &&
+        hasCode(refusal, 'rejected', 'bad_nonce', 'malformed', 'bad_signature', 'wrong_chain');
+      throw refusal;
+    }
+    const values = agreed.map((t) => t.answer!.value!);
+    for (const { node, answer } of others) {
+      if (answer?.value && q.refuted?.(answer.value, values)) {
+        this.report(new VerificationError(node, 'its answer differs from that of the other nodes'));
+      }
+    }
+    return values;
+  }
+}
+
+const mayHaveTransaction = (t: Target<unknown>) => t.mayHaveTransaction || t.slowAt !== undefined;

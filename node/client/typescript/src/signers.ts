@@ -1,0 +1,102 @@
+// The keys that sign blocks: rules K1 to K3 of node/keyring/PROTOCOL.md.
+import { type Bytes, digest, join, uint, unhex } from './bytes.js';
+import { check } from './errors.js';
+import { isSafeKey, verify } from './keys.js';
+import type { Int, KeySignature, Trust } from './types.js';
+
+/** Replaces the processor key from a height on. */
+export interface Rotation {
+  public_key: string;
+  serial: Int;
+  signatures: KeySignature[];
+  from: number;
+  founded: Int;
+  acceptance: string;
+}
+
+const maxRotations = 4096;
+const reservedForRoot = 256;
+
+export const encodeSignatures = (list: KeySignature[]): Bytes =>
+  join([uint(1, list.length), ...list.flatMap((s) => [unhex(s.public_key, 32), unhex(s.signature, 64)])]);
+
+const withoutAcceptance = (r: Rotation): Bytes =>
+  join([
+    uint(1, 1),
+    unhex(r.public_key, 32),
+    uint(8, r.serial),
+    uint(8, r.from),
+    uint(8, r.founded),
+    encodeSignatures(r.signatures),
+  ]);
+
+/** A verified list of processor keys. It never changes. */
+export class Signers {
+  constructor(
+    readonly trust: Trust,
+    readonly rotations: Rotation[] = [],
+  ) {}
+
+  /** The last rotation. The key of the genesis file counts as one with zeros. */
+  get newest(): Rotation {
+    return (
+      this.rotations.at(-1) ?? {
+        public_key: this.trust.processor,
+        serial: 0,
+        signatures: [],
+        from: 0,
+        founded: 0,
+        acceptance: '0'.repeat(128),
+      }
+    );
+  }
+
+  /** Returns the key that signs a height. */
+  at(height: number): string {
+    return this.rotations.findLast((r) => r.from <= height)?.public_key ?? this.trust.processor;
+  }
+
+  /**
+   * Verifies the rotations of a node, and returns the newer list: the one that continues the other, or else the one
+   * with the later grant of the root keys.
+   */
+  async merge(offered: Rotation[]): Promise<Signers> {
+    let common = 0;
+    while (common < this.rotations.length && this.rotations[common].acceptance === offered[common]?.acceptance)
+      common++;
+    if (common === offered.length) return this;
+    let other = new Signers(this.trust, this.rotations.slice(0, common));
+    for (const r of offered.slice(common)) other = await other.#append(r);
+    if (common === this.rotations.length || other.newest.serial > this.newest.serial) return other;
+    check(other.newest.serial < this.newest.serial, 'the chain has two lists of processor keys: a key may have leaked');
+    return this;
+  }
+
+  async #append(r: Rotation): Promise<Signers> {
+    const { newest, trust } = this;
+    const own = withoutAcceptance(r);
+    const step = BigInt(r.serial) - BigInt(newest.serial);
+    const by = step === 0n ? { quorum: 1, public_keys: [newest.public_key] } : trust.root;
+    const used = [trust.processor, ...trust.root.public_keys, ...this.rotations.map((x) => x.public_key)];
+    const granters = new Set(r.signatures.map((s) => s.public_key));
+    check(this.rotations.length < maxRotations - (step === 0n ? reservedForRoot : 0), 'too many rotations');
+    check(!used.includes(r.public_key) && isSafeKey(r.public_key), 'the key of a rotation is not a new one');
+    check(step >= 0n && step <= 2n ** 40n && r.from > newest.from, 'a rotation does not follow the one before it');
+    check(
+      by.quorum > 0 && granters.size >= by.quorum && granters.size === r.signatures.length,
+      'a rotation lacks signatures',
+    );
+    const genesis = unhex(trust.genesis);
+    const grant = join(['baton/grant/v1\n', genesis, unhex(r.public_key), uint(8, r.serial)]);
+    for (const s of r.signatures) {
+      check(
+        by.public_keys.includes(s.public_key) && (await verify(s.public_key, grant, s.signature)),
+        'a rotation has a false grant',
+      );
+    }
+    const previous = unhex(digest([withoutAcceptance(newest), unhex(newest.acceptance)]));
+    const accepted = join(['baton/rotation/v1\n', genesis, previous, own]);
+    check(await verify(r.public_key, accepted, r.acceptance), 'the new key has not accepted its rotation');
+    return new Signers(trust, [...this.rotations, r]);
+  }
+}

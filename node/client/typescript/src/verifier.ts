@@ -1,0 +1,145 @@
+// The reads that have a proof, and what the client has learned from them: the keys, and a height that the chain has.
+import { Reader, hex, utf8, zeroHash } from './bytes.js';
+import { check, verifying } from './errors.js';
+import { request, textOf } from './http.js';
+import { parse } from './json.js';
+import type { Nodes } from './nodes.js';
+import { accountKey, checkAccount, decodeAccount, verifyBlock, verifyProof } from './proofs.js';
+import { type Rotation, Signers } from './signers.js';
+import type { Account, Block, StateEntry, Trust } from './types.js';
+
+/** The age from which the list of keys is read again before a block is verified. */
+const keysEveryMs = 60_000;
+const maxBlockChars = 128 << 20;
+
+export async function getJSON(url: string, signal: AbortSignal, maxChars?: number): Promise<any> {
+  return parse(await textOf(await request(url, signal), maxChars));
+}
+
+export class Verifier {
+  readonly #nodes: Nodes;
+  #signers: Signers | undefined;
+  #keysReadAt = -Infinity;
+  /** The highest verified height. An honest node answers later requests from this state or a newer one. */
+  #height = 0;
+
+  constructor(nodes: Nodes, trust: Trust | undefined) {
+    this.#nodes = nodes;
+    this.#signers = trust && new Signers(trust);
+  }
+
+  async trust(signal: AbortSignal): Promise<Trust> {
+    if (!this.#signers) {
+      const [trust] = await this.#nodes.agree<Trust>(
+        {
+          async ask(node, signal) {
+            const [status, keys] = await Promise.all([
+              getJSON(`${node}/v1/status`, signal),
+              getJSON(`${node}/v1/keys`, signal),
+            ]);
+            const root = { quorum: keys.root.quorum, public_keys: keys.root.public_keys ?? [] };
+            return { chain_id: status.chain_id, genesis: keys.genesis, processor: keys.keys[0].public_key, root };
+          },
+          key: JSON.stringify,
+          refuted: () => true,
+        },
+        signal,
+      );
+      this.#signers ??= new Signers(trust);
+    }
+    return this.#signers.trust;
+  }
+
+  async account(id: string, signal: AbortSignal): Promise<Account> {
+    const matches = (shown: Account, entry: StateEntry) => checkAccount(shown, decodeAccount(id, entry));
+    return decodeAccount(id, await this.#prove(`/v1/accounts/${id}`, accountKey(id), matches, signal));
+  }
+
+  state(key: Uint8Array, signal: AbortSignal): Promise<StateEntry> {
+    const matches = (shown: { present: boolean; value: string }, { value }: StateEntry) =>
+      check(shown.present ? value && shown.value === hex(value) : !value, 'the entry differs from its proof');
+    return this.#prove(`/v1/state/${hex(key)}`, key, matches, signal);
+  }
+
+  /** Returns the height and the hash of the newest events in the state after the block `at`. */
+  async newestEvents(signal: AbortSignal): Promise<{ at: number; height: number; hash: string }> {
+    const { value, height: at } = await this.state(utf8('e/'), signal);
+    if (!value) return { at, height: 0, hash: zeroHash };
+    const r = new Reader(value);
+    check(r.uint(1) === 1, 'the hash of the events has an unknown layout');
+    return { at, height: r.uint(8), hash: hex(r.take(32)) };
+  }
+
+  /**
+   * Gets a proof from each witness and returns the newest. A proof shows that a state is true, but not that it is new.
+   * The state of an honest node includes all that was final before the request, and so does every higher one.
+   */
+  async #prove(
+    path: string,
+    key: Uint8Array,
+    matches: (shown: any, entry: StateEntry) => void,
+    signal: AbortSignal,
+  ): Promise<StateEntry> {
+    await this.trust(signal);
+    for (;;) {
+      const proven = await this.#nodes.agree(
+        {
+          ask: async (node, signal) => {
+            const known = this.#height;
+            const shown = await getJSON(`${node}${path}?proof=1`, signal);
+            return verifying(node, async () => {
+              const signers = await this.#learn(shown.proof.rotations ?? []);
+              const entry = await verifyProof(key, shown.proof, signers);
+              matches(shown, entry);
+              check(
+                entry.height >= known,
+                `it shows the state of block ${entry.height}, but the chain has block ${known}`,
+              );
+              return { entry, signer: signers.at(entry.height) };
+            });
+          },
+        },
+        signal,
+      );
+      // One witness may have shown that the key of another one's proof was replaced.
+      const valid = proven.filter((p) => p.signer === this.#signers!.at(p.entry.height));
+      const newest = valid.map((p) => p.entry).sort((a, b) => (a.height < b.height ? 1 : -1))[0];
+      if (valid.length === proven.length) {
+        this.#keysReadAt = performance.now();
+        if (newest.height > this.#height) this.#height = newest.height;
+        return newest;
+      }
+    }
+  }
+
+  async #learn(rotations: Rotation[]): Promise<Signers> {
+    for (;;) {
+      const before = this.#signers!;
+      const merged = await before.merge(rotations);
+      if (this.#signers !== before) continue; // another answer was faster
+      if (merged !== before) this.#height = merged.newest.from; // the old key may have signed any height
+      return (this.#signers = merged);
+    }
+  }
+
+  async block(height: number, signal: AbortSignal): Promise<Block> {
+    if (performance.now() - this.#keysReadAt > keysEveryMs) await this.newestEvents(signal);
+    const [block] = await this.#nodes.agree(
+      {
+        single: true,
+        ask: async (node, signal) => {
+          const shown: Block = await getJSON(`${node}/v1/blocks/${height}`, signal, maxBlockChars);
+          if (height > 0 && shown?.signer !== this.#signers!.at(height)) await this.newestEvents(signal); // a new key?
+          await verifying(node, () => {
+            check(shown.height === height, 'it shows another block');
+            return verifyBlock(shown, this.#signers!);
+          });
+          return shown;
+        },
+      },
+      signal,
+    );
+    if (height > this.#height && block.signer === this.#signers!.at(height)) this.#height = height;
+    return block;
+  }
+}

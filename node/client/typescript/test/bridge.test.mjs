@@ -1,0 +1,77 @@
+// What a Bridge asks of a wallet. scripts/page-test has the whole way with real nodes.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { keccak_256 } from '@noble/hashes/sha3.js';
+import { Bridge } from '../dist/index.js';
+
+const [address, contract, token] = ['11', '22', '33'].map((byte) => `0x${byte.repeat(20)}`);
+const word = (n) => BigInt(n).toString(16).padStart(64, '0');
+const config = { name: 'eth', chain_id: 7, contract, assets: [{ asset: 'TOK', token }] };
+
+// setUp returns a bridge, and the transactions that its wallet has sent. The arguments replace answers.
+function setUp(ofWallet = {}, ofNode = {}) {
+  const sent = [];
+  const answers = {
+    eth_chainId: '0x7',
+    eth_call: '0x5',
+    eth_getTransactionReceipt: null,
+    eth_getBlockByNumber: { number: '0x20' },
+    ...ofWallet,
+  };
+  async function request({ method, params: [first] }) {
+    if (method !== 'eth_sendTransaction') return answers[method];
+    if (first.to === token) answers.eth_call = `0x${first.data.slice(-64)}`;
+    return `0x${sent.push([first.to, first.data, first.value])}`;
+  }
+  const bridges = [{ ...config, events: 1, at: 1, history: word(9), ...ofNode }];
+  const client = { sender() {}, unverified: async () => ({ bridges, ...ofNode }) };
+  return { sent, bridge: new Bridge(client, { address, provider: { request } }, config, { finality: 12, pollMs: 1 }) };
+}
+
+test('a deposit of a token allows exactly its amount, from zero', async () => {
+  const { bridge, sent } = setUp();
+  await bridge.deposit({ asset: 'TOK', amount: 100n });
+  assert.deepEqual(sent, [
+    [token, `0x095ea7b3${word(contract)}${word(0)}`, '0x0'],
+    [token, `0x095ea7b3${word(contract)}${word(100)}`, '0x0'],
+    [contract, sent[2][1].slice(0, 10) + word(address) + word(token) + word(100), '0x0'],
+  ]);
+});
+
+test('the wallet sends nothing that would be lost', async () => {
+  for (const [problem, what, ofWallet, ofNode] of [
+    [/not on chain 7/, {}, { eth_chainId: '0x1' }],
+    [/no bridge eth with the contract/, {}, {}, { contract: token }],
+    [/stopped/, {}, {}, { stopped: true }],
+    [/no such asset/, { asset: 'ETH' }],
+    [/whole number/, { amount: '1.5' }],
+    ...[contract, word(0), 'ab'.repeat(32), address.slice(2).padEnd(64, '0')].map((to) => [/nobody can own/, { to }]),
+  ]) {
+    const { bridge, sent } = setUp(ofWallet, ofNode);
+    await assert.rejects(bridge.deposit({ asset: 'TOK', amount: '100', ...what }), problem);
+    assert.deepEqual(sent, []);
+  }
+});
+
+test('a deposit is credited only if the chain has the history of the contract', async () => {
+  const event = Buffer.from('Deposit(uint64,bytes32,address,uint256,bytes32)');
+  const topic = `0x${Buffer.from(keccak_256(event)).toString('hex')}`;
+  const log = { address: contract, topics: [topic, `0x${word(2)}`], data: `0x${word(100)}${word(9)}` };
+  for (const [want, block, from, ofNode] of [
+    [{ state: 'mined', blocks_left: 12 }, '0x20', contract],
+    [{ state: 'final' }, '0x14', contract],
+    [{ state: 'failed' }, '0x14', token],
+    [{ state: 'final' }, '0x14', token, { moves: [{ from: token }] }],
+    [{ state: 'credited' }, '0x14', contract, { events: 2 }],
+    [{ state: 'disputed' }, '0x14', contract, { events: 2, history: word(8) }],
+  ]) {
+    const receipt = { blockNumber: block, logs: [{ ...log, address: from }] };
+    const { bridge } = setUp({ eth_getTransactionReceipt: receipt, eth_getLogs: [log] }, ofNode);
+    assert.deepEqual(await bridge.depositState('0x1'), want);
+  }
+});
+
+test('a withdrawal is not paid because a node says so', async () => {
+  const { bridge } = setUp({ eth_getLogs: [] }, { state: 'paid', external_block: 3 });
+  await assert.rejects(bridge.withdrawalState(1), /does not show that it is paid/);
+});

@@ -1,0 +1,156 @@
+// The vectors that the Go client runs too, with WebCrypto and without it.
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { createServer } from 'node:http';
+import { describe, test } from 'node:test';
+import { secp256k1 } from '@noble/curves/secp256k1.js';
+import { keccak_256 } from '@noble/hashes/sha3.js';
+import { Client, keyFromFile, signTransaction, transactionHash, walletSigner } from '../dist/index.js';
+import { parse, parseKeepingSource, sourceOf, stringify } from '../dist/json.js';
+import { accountKey, checkAccount, decodeAccount, eventsHash, verifyBlock, verifyProof } from '../dist/proofs.js';
+import { Signers } from '../dist/signers.js';
+
+const vectors = JSON.parse(readFileSync(new URL('../../testdata/vectors.json', import.meta.url)));
+const { trust } = vectors;
+const succeeds = (promise) =>
+  promise.then(
+    () => true,
+    () => false,
+  );
+
+// wallet answers as an Ethereum wallet with this key does.
+function wallet({ private_key, public_key }) {
+  return {
+    async request({ method, params }) {
+      if (method === 'eth_requestAccounts') return [`0x${public_key.slice(24).toUpperCase()}`];
+      assert.deepEqual([method, params[1]], ['personal_sign', `0x${public_key.slice(24)}`]);
+      const message = Buffer.from(params[0].slice(2), 'hex');
+      const digest = keccak_256(
+        Buffer.concat([Buffer.from(`\x19Ethereum Signed Message:\n${message.length}`), message]),
+      );
+      const [parity, ...rs] = secp256k1.sign(digest, Buffer.from(private_key, 'hex'), {
+        prehash: false,
+        format: 'recovered',
+      });
+      return `0x${Buffer.from([...rs, 27 + parity]).toString('hex')}`;
+    },
+  };
+}
+
+for (const webCrypto of [true, false]) {
+  describe(webCrypto ? 'with WebCrypto' : 'without WebCrypto', () => {
+    const run = (name, body) =>
+      test(name, (t) => {
+        if (!webCrypto) t.mock.method(crypto.subtle, 'importKey', () => Promise.reject(new Error('no such algorithm')));
+        return body();
+      });
+
+    run('transactions', async () => {
+      for (const v of vectors.transactions) {
+        const keys = await Promise.all(
+          v.keys.map((k) => (k.type === 'ed25519' ? keyFromFile(k) : walletSigner(wallet(k)))),
+        );
+        const tx = await signTransaction({ ...trust, ...v, messages: v.messages.map(parse) }, ...keys);
+        assert.deepEqual(tx, v.request, v.name);
+        assert.equal(transactionHash(tx), v.hash, v.name);
+      }
+    });
+
+    run('accounts', async () => {
+      for (const { name, valid, answer } of vectors.accounts) {
+        const verify = async ({ public_key: id, proof }) => {
+          const signers = await new Signers(trust).merge(proof.rotations ?? []);
+          checkAccount(answer, decodeAccount(id, await verifyProof(accountKey(id), proof, signers)));
+        };
+        assert.equal(await succeeds(verify(answer)), valid, name);
+      }
+    });
+
+    run('blocks', async () => {
+      for (const { name, valid, answer } of vectors.blocks) {
+        assert.equal(await succeeds(verifyBlock(answer, new Signers(trust))), valid, name);
+      }
+    });
+
+    run('rotations', async () => {
+      for (const { name, known, offered, newest } of vectors.rotations) {
+        const before = await new Signers(trust).merge(known);
+        assert.equal(
+          await before.merge(offered).then(
+            (s) => s.newest.public_key,
+            () => '',
+          ),
+          newest,
+          name,
+        );
+      }
+    });
+  });
+}
+
+test('events', () => {
+  for (const { data, hash } of vectors.events) assert.equal(eventsHash(parseKeepingSource(data)), hash);
+});
+
+test('answers', async (t) => {
+  const server = createServer((request, response) => {
+    const [, status, code] = request.url.split('/');
+    response.writeHead(Number(status)).end(JSON.stringify({ error: { code: code.slice(1), message: 'm' } }));
+  });
+  await new Promise((resolve) => server.listen(0, '127.0.0.1', resolve));
+  t.after(() => server.close());
+  const node = (status, code) => `http://127.0.0.1:${server.address().port}/${status}/-${code}`;
+  for (const { status, code, outcome } of vectors.answers) {
+    const client = new Client({ nodes: [node(status, code), node(499, 'rejected')], witnesses: 1, hedgeMs: 60_000 });
+    const e = await client.submit(vectors.transactions[0].request).catch((e) => e);
+    assert.equal(
+      e.status === status ? 'final' : e.earlierAttempt ? 'unknown' : 'no_effect',
+      outcome,
+      `${status} ${code}`,
+    );
+  }
+});
+
+test('a proof by a replaced key is refused, although it comes first and shows no rotation', async (t) => {
+  const answer = (name) => JSON.stringify(vectors.accounts.find((v) => v.name === name).answer);
+  const honest = answer('a rotated key');
+  t.mock.method(globalThis, 'fetch', async (url) => new Response(url.includes('thief') ? answer('one asset') : honest));
+  const liars = [];
+  const nodes = ['http://thief', 'http://a', 'http://b'];
+  await new Client({ nodes, trust, onLie: (lie) => liars.push(lie.node) }).account(JSON.parse(honest).public_key);
+  assert.deepEqual(liars, ['http://thief']);
+});
+
+test('a value has one form', async () => {
+  const { answer } = vectors.blocks[0];
+  for (const change of [
+    { height: '1' },
+    { time: `${answer.time}` },
+    { term: [3] },
+    { state_root: answer.state_root.toUpperCase() },
+  ]) {
+    assert.equal(
+      await succeeds(verifyBlock({ ...answer, ...change }, new Signers(trust))),
+      false,
+      JSON.stringify(change),
+    );
+  }
+});
+
+test('JSON keeps large integers', () => {
+  const text =
+    '{"a":[18446744073709551615,-9007199254740993,9007199254740991,1.5,null],' +
+    '"__proto__":{"b":"]\\"1234567890123456789"}}';
+  const value = parse(text);
+  assert.deepEqual(value.a, [18446744073709551615n, -9007199254740993n, 9007199254740991, 1.5, null]);
+  assert.equal(value.b, undefined);
+  assert.equal(stringify(value), text);
+  assert.equal(sourceOf(value), text);
+  for (const inexact of [2 ** 53, NaN]) assert.throws(() => stringify({ price: inexact }), RangeError);
+});
+
+test('a key file is checked, and no error has its secret', async () => {
+  const [file] = vectors.transactions[0].keys;
+  await assert.rejects(keyFromFile({ ...file, public_key: trust.processor }), /does not belong/);
+  await assert.rejects(keyFromFile(`x${file.private_key}`), { message: 'not a plain key file of type ed25519' });
+});

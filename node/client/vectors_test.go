@@ -1,0 +1,180 @@
+package client_test
+
+import (
+	"crypto/ed25519"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/api/schema"
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/client"
+)
+
+var writeVectors = flag.Bool("vectors", false, "write "+vectorsFile+" again")
+
+// vectorsFile has the examples that the tests of all clients run. scripts/docs/API.md describes it.
+const vectorsFile = "testdata/vectors.json"
+
+type vectors struct {
+	Trust        schema.Trust     `json:"trust"`
+	Transactions []txVector       `json:"transactions"`
+	Answers      []answerVector   `json:"answers"`
+	Accounts     []accountVector  `json:"accounts"`
+	Blocks       []blockVector    `json:"blocks"`
+	Rotations    []rotationVector `json:"rotations"`
+	Events       []eventsVector   `json:"events"`
+}
+
+type keyVector struct {
+	Type       string   `json:"type"`
+	PublicKey  wire.Hex `json:"public_key"`
+	PrivateKey wire.Hex `json:"private_key"`
+}
+
+type txVector struct {
+	Name      string         `json:"name"`
+	Keys      []keyVector    `json:"keys"`
+	Account   wire.Hex       `json:"account"`
+	Nonce     uint64         `json:"nonce"`
+	MaxHeight block.Height   `json:"max_height,omitempty"`
+	Messages  []string       `json:"messages"`
+	Request   wire.TxRequest `json:"request"`
+	Hash      block.Hash     `json:"hash"`
+}
+
+type answerVector struct {
+	Status  int       `json:"status"`
+	Code    wire.Code `json:"code"`
+	Outcome string    `json:"outcome"`
+}
+
+type accountVector struct {
+	Name   string       `json:"name"`
+	Valid  bool         `json:"valid"`
+	Answer wire.Account `json:"answer"`
+}
+
+type blockVector struct {
+	Name   string     `json:"name"`
+	Valid  bool       `json:"valid"`
+	Answer wire.Block `json:"answer"`
+}
+
+type rotationVector struct {
+	Name    string           `json:"name"`
+	Known   []block.Rotation `json:"known"`
+	Offered []block.Rotation `json:"offered"`
+	Newest  string           `json:"newest"` // the key afterwards, "" if the offer is refused
+}
+
+type eventsVector struct {
+	Data string     `json:"data"`
+	Hash block.Hash `json:"hash"`
+}
+
+func (v *txVector) build(t *testing.T, trust schema.Trust) *block.Tx {
+	t.Helper()
+	keys := client.AccountKeys{Account: ed25519.PublicKey(v.Account)}
+	for _, k := range v.Keys {
+		var key client.PrivateKey = ed25519.NewKeyFromSeed(k.PrivateKey)
+		if k.Type == "secp256k1" {
+			key = sure(ethsig.NewPrivateKey(k.PrivateKey))
+		}
+		if got := sure(client.AccountOf(key)); hex.EncodeToString(got) != k.PublicKey.String() {
+			t.Errorf("%s: public key %x", v.Name, got)
+		}
+		keys.Keys = append(keys.Keys, key)
+	}
+	var messages []json.RawMessage
+	for _, m := range v.Messages {
+		messages = append(messages, json.RawMessage(m))
+	}
+	chain := client.Chain{ID: trust.ChainID, Genesis: trust.Genesis}
+	return sure(client.Build(chain, keys, v.Nonce, v.MaxHeight, messages...))
+}
+
+func sure[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func TestVectors(t *testing.T) {
+	if *writeVectors {
+		text := sure(json.MarshalIndent(makeVectors(t), "", " "))
+		if err := os.WriteFile(vectorsFile, append(text, '\n'), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var all vectors
+	if err := json.Unmarshal(sure(os.ReadFile(vectorsFile)), &all); err != nil {
+		t.Fatal(err)
+	}
+	genesis, signers := all.Trust.Genesis, block.Signers{First: all.Trust.Processor, Root: all.Trust.Root}
+	for _, v := range all.Transactions {
+		tx := v.build(t, all.Trust)
+		if got := wire.NewTxRequest(tx); fmt.Sprint(got) != fmt.Sprint(v.Request) || tx.Hash() != v.Hash {
+			t.Errorf("%s: %+v with the hash %s", v.Name, got, tx.Hash())
+		}
+	}
+	for _, v := range all.Answers {
+		if got := outcomeOf(t, v, all.Transactions[0].Request.Tx()); got != v.Outcome {
+			t.Errorf("%+v: %s", v, got)
+		}
+	}
+	for _, v := range all.Accounts {
+		if err := client.VerifyAccount(&v.Answer, genesis, signers); (err == nil) != v.Valid {
+			t.Errorf("account, %s: %v", v.Name, err)
+		}
+	}
+	for _, v := range all.Blocks {
+		if err := v.Answer.Verify(genesis, signers); (err == nil) != v.Valid {
+			t.Errorf("block, %s: %v", v.Name, err)
+		}
+	}
+	for _, v := range all.Rotations {
+		merged, err := sure(signers.Merge(genesis, v.Known)).Merge(genesis, v.Offered)
+		got := merged.Newest().PublicKey.String()
+		if (err != nil) != (v.Newest == "") || err == nil && got != v.Newest {
+			t.Errorf("rotations, %s: %s, %v", v.Name, got, err)
+		}
+	}
+	for _, v := range all.Events {
+		if got := sure(wire.ParseEvent(wire.EventApp, []byte(v.Data))).App.Hash(); got != v.Hash {
+			t.Errorf("events %s: hash %s", v.Data, got)
+		}
+	}
+}
+
+// outcomeOf returns what a client concludes from an answer of its first node. The second node rejects the transaction.
+func outcomeOf(t *testing.T, v answerVector, tx *block.Tx) string {
+	t.Helper()
+	node := func(status int, code wire.Code) string {
+		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.WriteHeader(status)
+			_, _ = fmt.Fprintf(w, `{"error":{"code":%q,"message":"m"}}`, code)
+		}))
+		t.Cleanup(s.Close)
+		return s.URL
+	}
+	c := sure(client.New([]string{node(v.Status, v.Code), node(499, wire.CodeRejected)}, client.Options{}))
+	defer c.Close()
+	_, err := c.Submit(t.Context(), tx)
+	switch answer, _ := errors.AsType[*client.APIError](err); {
+	case answer != nil && answer.Status == v.Status:
+		return "final"
+	case errors.Is(err, client.ErrEarlierAttempt):
+		return "unknown"
+	}
+	return "no_effect"
+}

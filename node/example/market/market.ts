@@ -1,0 +1,82 @@
+// The page of the market. No server acts for it: it signs in the browser, talks to all three nodes itself, and
+// verifies what they say. `shop client typescript --out generated` has written the types.
+import { connect, storedKey, type Int, type Listing } from './generated/index.js';
+import { offerWallet } from './wallet.js';
+
+const asset = 'gold';
+const name = new URLSearchParams(location.search).get('as') ?? 'ann';
+
+const { nodes, trust, bridge } = await (await fetch('chain.json')).json();
+// Without a timeout a purchase stays open until its outcome is known. After an error the user would buy again.
+const shop = connect({ nodes, trust, timeoutMs: Infinity, onLie: (lie) => log(`Refused an answer of ${lie.message}`) });
+const me = shop.sender(await storedKey(name));
+offerWallet(shop, bridge);
+
+// What the page shows
+
+const byId = (id: string) => document.getElementById(id)!;
+const who = (account: string) => (account === me.account ? 'you' : account.slice(0, 8));
+
+function element(tag: string, ...children: (Node | string | Int)[]): HTMLElement {
+  const node = document.createElement(tag);
+  node.append(...children.map((child) => (child instanceof Node ? child : String(child))));
+  return node;
+}
+
+function log(text: string) {
+  byId('log').prepend(element('li', text));
+}
+
+function row({ id, seller, count, price }: Listing): HTMLElement {
+  const mine = seller === me.account;
+  const button = element('button', mine ? 'Take back' : 'Buy 1');
+  button.onclick = () => send(mine ? me.tx.cancel({ id }) : me.tx.buy({ asset, count: 1, limit: price }));
+  return element('tr', ...[who(seller), count, price, button].map((cell) => element('td', cell)));
+}
+
+/** Shows the newest state, and returns a height up to which it has everything. */
+async function refresh(): Promise<number> {
+  const { balances, height } = await shop.account(me.account); // with a proof
+  const offers = await shop.query.offers({ asset }); // two nodes agree
+  const { proposer } = await shop.block(height); // with the signature
+  byId('coins').textContent = balances.native ?? '0';
+  byId('gold').textContent = balances[asset] ?? '0';
+  byId('offers').replaceChildren(...offers.map(row));
+  byId('block').textContent = `Verified: block ${height}, made by ${proposer}`;
+  return height;
+}
+
+// What the user does
+
+/** Waits for a transaction. If the leader dies meanwhile, the client sends the same bytes to another node. */
+async function send(transaction: Promise<{ height: number }>) {
+  byId('result').textContent = 'Sending…';
+  try {
+    byId('result').textContent = `Final in block ${(await transaction).height}.`;
+  } catch (e) {
+    byId('result').textContent = (e as Error).message;
+  }
+}
+
+const number = (id: string) => (byId(id) as HTMLInputElement).valueAsNumber;
+
+byId('sell').onsubmit = (event) => {
+  event.preventDefault();
+  send(me.tx.offer({ asset, count: number('count'), price: number('price') }));
+};
+
+// What the others do
+
+byId('name').textContent = document.title = `${name} at the market`;
+const { nonce, balances } = await shop.account(me.account);
+if (nonce === 0 && !balances.native) await fetch(`welcome/${me.account}`, { method: 'POST' });
+
+// Each offer and each sale moves assets, so each has an event. The stream goes on at another node when one dies.
+let shown = await refresh();
+for await (const event of shop.events({ from: shown + 1 })) {
+  if (event.type === 'sold') {
+    const { buyer, seller, count, price } = event.fields;
+    log(`Block ${event.height}: ${who(buyer)} bought ${count} from ${who(seller)} at ${price}`);
+  }
+  if (event.height > shown) shown = await refresh().catch(() => shown);
+}

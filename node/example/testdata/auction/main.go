@@ -1,0 +1,125 @@
+// Command auction is an auction house with escrow, in a module of its own. Its second version has other keys.
+package main
+
+import (
+	"errors"
+	"net/url"
+	"time"
+
+	"github.com/baton-ha/baton/cmd/cli"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// Open offers an asset to the highest bidder.
+type Open struct {
+	Asset string       `json:"asset"`
+	Count chain.Amount `json:"count"`
+	End   time.Time    `json:"end"`
+}
+
+// Bid pays into the escrow, which returns the bid before.
+type Bid struct {
+	ID    uint64       `json:"id"`
+	Price chain.Amount `json:"price"`
+}
+
+// Close is due at the end of an auction.
+type Close struct {
+	ID uint64 `json:"id"`
+}
+
+// Auction has the seller as its bidder until somebody bids.
+type Auction struct {
+	Open
+	Seller, Bidder chain.PublicKey
+	Price          chain.Amount
+	Closed         time.Time `json:",omitzero"`
+}
+
+// newest is the key of version 2.
+type newest struct {
+	ID uint64 `order:"desc"`
+}
+
+var (
+	escrow  = chain.Purse("auction", "escrow")
+	ids     = chain.NewCounter("ids")
+	first   = chain.NewMap[uint64, Auction]("auctions")
+	byPrice = chain.NewIndex("price", func(_ newest, a Auction) chain.Amount { return a.Price })
+	second  = chain.MovedMap("auctions-2", first,
+		func(id uint64, a Auction) (newest, Auction) { return newest{id}, a },
+		func(key newest) (uint64, bool) { return key.ID, true }, byPrice)
+)
+
+// house is a version whose auctions have keys of type K.
+type house[K any] struct {
+	chain.Handlers
+	version  string
+	auctions *chain.Map[K, Auction]
+	key      func(id uint64) K
+}
+
+func newHouse[K any](version string, auctions *chain.Map[K, Auction], key func(uint64) K) house[K] {
+	h := house[K]{version: version, auctions: auctions, key: key}
+	h.Handlers = chain.Handlers{chain.On("open", h.open), chain.On("bid", h.bid), chain.OnTime("close", h.close)}
+	return h
+}
+
+func v1() chain.App { return newHouse("auction-1", first, func(id uint64) uint64 { return id }) }
+
+func v2() chain.App {
+	h := newHouse("auction-2", second, func(id uint64) newest { return newest{id} })
+	h.Handlers = append(h.Handlers, second.Migration())
+	return h
+}
+
+func (house[K]) Name() string                                 { return "auction" }
+func (h house[K]) CodeVersion() string                        { return h.version }
+func (house[K]) Genesis(*chain.Context, *chain.Genesis) error { return nil }
+
+func (h house[K]) open(ctx *chain.Context, m Open) error {
+	id, err := ids.Next(ctx)
+	if err != nil {
+		return err
+	}
+	_, err = ctx.At(m.End, Close{id})
+	return errors.Join(err, ctx.Transfer(ctx.Sender(), escrow, m.Asset, m.Count),
+		h.auctions.Set(ctx, h.key(id), Auction{Open: m, Seller: ctx.Sender(), Bidder: ctx.Sender()}))
+}
+
+func (h house[K]) bid(ctx *chain.Context, m Bid) error {
+	a, _, err := h.auctions.Get(ctx, h.key(m.ID))
+	switch {
+	case err != nil:
+		return err
+	case !ctx.Time().Before(a.End):
+		return errors.New("no such auction is open")
+	case m.Price.Cmp(a.Price) <= 0:
+		return errors.New("the bid is too low")
+	}
+	err = errors.Join(ctx.Transfer(escrow, a.Bidder, chain.NativeAsset, a.Price),
+		ctx.Transfer(ctx.Sender(), escrow, chain.NativeAsset, m.Price))
+	a.Bidder = ctx.Sender()
+	a.Price = m.Price
+	return errors.Join(err, h.auctions.Set(ctx, h.key(m.ID), a))
+}
+
+func (h house[K]) close(ctx *chain.Context, m Close) error {
+	a, _, err := h.auctions.Get(ctx, h.key(m.ID))
+	if err != nil {
+		return err
+	}
+	a.Closed = ctx.Time()
+	return errors.Join(ctx.Transfer(escrow, a.Seller, chain.NativeAsset, a.Price),
+		ctx.Transfer(escrow, a.Bidder, a.Asset, a.Count), h.auctions.Set(ctx, h.key(m.ID), a))
+}
+
+// Query answers with a page of all auctions, or in version 2 with a page of the dearest.
+func (h house[K]) Query(r chain.Reader, path string, args url.Values) (any, error) {
+	if path == "dearest" {
+		return byPrice.Page(r, chain.All().Reverse(), args.Get("after"), 100)
+	}
+	return h.auctions.Page(r, chain.All(), args.Get("after"), 100)
+}
+
+func main() { cli.Main("auction", v2(), v1()) }

@@ -1,0 +1,80 @@
+package execution
+
+import (
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// longestDueWait is the time after which a leader looks at its clock again, which may have jumped.
+const longestDueWait = time.Second
+
+// dueDelay returns how long the leader waits before it builds a block for due work alone (PROTOCOL W1). 0: build it
+// now. Such a block waits for the commit of those in flight, so a long queue of work does not delay the blocks of
+// clients.
+func (e *Engine) dueDelay(t target, nowMs int64) time.Duration {
+	parent := e.states.get(t.tip.Hash)
+	if parent == nil {
+		return untilSignal
+	}
+	dueMs, waits := parent.NextDue()
+	if !waits {
+		return untilSignal
+	}
+	if dueMs > max(nowMs, parent.TimeMs()) {
+		return time.Duration(min(dueMs-nowMs, longestDueWait.Milliseconds())) * time.Millisecond
+	}
+	if e.cfg.Disk != nil && e.cfg.Disk.NoSpace() { // the reserve is not for blocks
+		return longestDueWait
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if len(e.inflight.blocks) > 0 {
+		return untilSignal
+	}
+	return 0
+}
+
+// sooner returns the shorter of two delays, each of which may be untilSignal.
+func sooner(a, b time.Duration) time.Duration {
+	if a == untilSignal || b == untilSignal {
+		return max(a, b)
+	}
+	return min(a, b)
+}
+
+// hasWork reports whether work waits for its time in a state, which may be nil.
+func hasWork(st *chain.State) bool {
+	if st == nil {
+		return false
+	}
+	_, waits := st.NextDue()
+	return waits
+}
+
+// suspectDueWork has this node postpone the due work of a block that it cannot reproduce, if that work is still next
+// when it leads. Each block would have to begin with it. So work whose result depends on the machine would stop the
+// chain for good (PROTOCOL W3).
+func (e *Engine) suspectDueWork(b *block.Block) {
+	timekeeper := chain.Timekeeper()
+	for _, raw := range b.Txs {
+		tx, err := e.cfg.Executor.Parse(raw)
+		switch {
+		case err != nil, !tx.LeaderOnly():
+			return
+		case tx.Sender() == timekeeper:
+			e.suspects.add(tx.Hash(), "nodes got different results for a block with this work")
+		}
+	}
+}
+
+// logDueFailure logs due work that has failed or was postponed in a block of this leader.
+func (e *Engine) logDueFailure(work string, fault *chain.TxError) {
+	if time.Since(e.dueLogged) < logPanicEvery {
+		return
+	}
+	e.dueLogged = time.Now()
+	e.cfg.Logger.Warn().Str("work", work).Str("reason", fault.Message).Bytes("stack", fault.Stack).
+		Msg("due work of the application has failed: the events due.failed and due.postponed list all of it")
+}

@@ -1,0 +1,273 @@
+package index
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// batch holds the rows of some blocks.
+type batch struct {
+	source []*chain.FinalBlock
+
+	blocks, transactions, messages, events, accounts rows
+	opened, closed                                   rows           // withdrawals
+	closedAt                                         map[[2]any]int // by bridge and id, the index in closed
+	moves                                            []move
+	supplies                                         map[string]*assetRow // of the assets that the batch changes
+}
+
+// move is an event that moves assets, or an opening balance.
+type move struct {
+	chain.Movement
+	kind          string
+	height, event int64
+	tx            any // int64, or nil for an opening balance
+}
+
+// holding names a balance.
+type holding struct {
+	account chain.PublicKey
+	asset   string
+}
+
+// assetRow is a row of the table assets.
+type assetRow struct {
+	supply chain.Amount
+	owners int64
+}
+
+func newBatch() *batch {
+	const header = "height, hash, time_ms, chain_version, proposer, state_root, transactions"
+	const withdrawal = "bridge, id, account, asset, amount, receiver, "
+	return &batch{
+		blocks:       rows{table: "blocks", columns: header},
+		transactions: rows{table: "transactions", columns: "height, tx_index, hash, sender, nonce"},
+		messages:     rows{table: "messages", columns: "height, tx_index, message_index, type, fields"},
+		events:       rows{table: "events", columns: "height, tx_index, event_index, type, fields"},
+		accounts:     rows{table: "account_transactions", columns: "account, height, tx_index"},
+		opened:       rows{table: "withdrawals", columns: withdrawal + "opened_height, state"},
+		closed: rows{ // one that was opened before the index began has no row yet
+			table: "withdrawals", columns: withdrawal + "closed_height, state",
+			conflict: "ON CONFLICT (bridge, id) DO UPDATE SET state = excluded.state, " +
+				"closed_height = excluded.closed_height",
+		},
+		supplies: map[string]*assetRow{}, closedAt: map[[2]any]int{},
+	}
+}
+
+func (b *batch) addHeader(h block.Header, hash block.Hash) {
+	b.blocks.add(int64(h.Height), hash.String(), h.TimeMs, h.ChainVersion, storableText(h.Proposer),
+		h.StateRoot.String(), int64(h.TxCount))
+}
+
+func (b *batch) addBlock(f *chain.FinalBlock) error {
+	b.source = append(b.source, f)
+	b.addHeader(f.Header, f.Hash)
+	height, events := int64(f.Header.Height), int64(0)
+	var concerned []string
+	for i := range f.Transactions {
+		tx, index := &f.Transactions[i], int64(i)
+		sender := tx.Sender.String()
+		b.transactions.add(height, index, tx.Hash.String(), sender, int64(tx.Nonce))
+		for k, m := range tx.Messages {
+			b.messages.add(height, index, int64(k), storableText(m.Type), storableJSON(m.Fields))
+		}
+		concerned = append(concerned[:0], sender)
+		for _, e := range tx.Events {
+			b.events.add(height, index, events, e.Type, storableJSON(e.Fields))
+			concerned = appendAccounts(concerned, e.Fields)
+			if err := b.addEvent(e, height, events); err != nil {
+				return fmt.Errorf("event %d: %w", events, err)
+			}
+			events++
+		}
+		slices.Sort(concerned)
+		for _, account := range slices.Compact(concerned) {
+			b.accounts.add(account, height, index)
+		}
+	}
+	return nil
+}
+
+// appendAccounts appends the strings of 64 lower-case hex digits in JSON. The stream of events has the same rule.
+func appendAccounts(accounts []string, text []byte) []string {
+	const digits = 2 * len(chain.PublicKey{})
+	for part := range bytes.SplitSeq(text, []byte(`"`)) {
+		if len(part) == digits && isHex(string(part)) {
+			accounts = append(accounts, string(part))
+		}
+	}
+	return accounts
+}
+
+func isHex(text string) bool { return strings.Trim(text, "0123456789abcdef") == "" }
+
+// addEvent adds what an event of the chain itself means for balances and withdrawals.
+func (b *batch) addEvent(e block.Event, height, index int64) error {
+	switch e.Type {
+	case chain.EventBridgeWithdrawal:
+		row, err := withdrawalRow(e, height, "open")
+		b.opened.add(row...)
+		return err
+	case chain.EventBridgePaid:
+		return b.updateWithdrawal(e, height, "paid")
+	case chain.EventBridgeReturned:
+		return b.updateWithdrawal(e, height, "returned")
+	case chain.EventBridgeReopened:
+		return b.updateWithdrawal(e, nil, "open")
+	}
+	if !chain.IsMovement(e.Type) {
+		return nil
+	}
+	b.moves = append(b.moves, move{kind: e.Type, height: height, event: index, tx: int64(e.Tx)})
+	return json.Unmarshal(e.Fields, &b.moves[len(b.moves)-1].Movement)
+}
+
+// withdrawalRow returns the row of the withdrawal of an event. Its first two values are the primary key.
+func withdrawalRow(e block.Event, height any, state string) ([]any, error) {
+	var w chain.BridgeEventFields
+	if err := json.Unmarshal(e.Fields, &w); err != nil {
+		return nil, err
+	}
+	row := []any{w.Bridge, int64(w.ID), w.Account.String(), w.Asset, w.Amount.String(), w.To.String(), height, state}
+	return row, nil
+}
+
+// updateWithdrawal sets the state of a withdrawal, and the height of its end, which may be nil. A withdrawal can end
+// again after a resolution. One statement may change a row only once, so the batch keeps only the last update.
+func (b *batch) updateWithdrawal(e block.Event, closedHeight any, state string) error {
+	row, err := withdrawalRow(e, closedHeight, state)
+	if err != nil {
+		return err
+	}
+	key := [2]any(row)
+	if i, again := b.closedAt[key]; again {
+		copy(b.closed.values[i:], row)
+		return nil
+	}
+	b.closedAt[key] = len(b.closed.values)
+	b.closed.add(row...)
+	return nil
+}
+
+// write writes all rows.
+func (b *batch) write(ctx context.Context, tx *writeTx) error {
+	balances, err := b.readBalances(ctx, tx)
+	if err != nil {
+		return fmt.Errorf("read balances: %w", err)
+	}
+	changed, err := b.applyMoves(balances)
+	if err != nil {
+		return err
+	}
+	now := rows{
+		table: "balances", columns: "account, asset, balance",
+		conflict: "ON CONFLICT (account, asset) DO UPDATE SET balance = excluded.balance",
+	}
+	for h, balance := range balances {
+		now.add(h.account.String(), h.asset, balance.String())
+	}
+	assets := rows{
+		table: "assets", columns: "asset, supply, owners",
+		conflict: "ON CONFLICT (asset) DO UPDATE SET supply = excluded.supply, owners = excluded.owners",
+	}
+	for name, a := range b.supplies {
+		assets.add(name, a.supply.String(), a.owners)
+	}
+	return tx.insert(ctx, &b.blocks, &b.transactions, &b.messages, &b.events, &b.accounts, changed, &now, &assets,
+		&b.opened, &b.closed)
+}
+
+// lookUps is how many balances one query reads.
+const lookUps = 64
+
+// readBalances returns the balances that the moves change, and reads their assets into b.supplies.
+func (b *batch) readBalances(ctx context.Context, tx *writeTx) (map[holding]chain.Amount, error) {
+	balances, accounts := map[holding]chain.Amount{}, map[string][]any{}
+	for i := range b.moves {
+		m := &b.moves[i]
+		b.supplies[m.Asset] = nil
+		for _, of := range []*chain.PublicKey{m.From, m.To} {
+			if of == nil {
+				continue
+			}
+			if _, ok := balances[holding{*of, m.Asset}]; !ok {
+				balances[holding{*of, m.Asset}] = chain.Amount{}
+				accounts[m.Asset] = append(accounts[m.Asset], of.String())
+			}
+		}
+	}
+	query := "SELECT account, balance FROM balances WHERE account IN " + tx.db.placeholders(1, lookUps) +
+		fmt.Sprintf(" AND asset = $%d", lookUps+1)
+	for _, asset := range slices.Sorted(maps.Keys(b.supplies)) {
+		a := &assetRow{}
+		b.supplies[asset] = a
+		if err := scanRows(ctx, tx, `SELECT supply, owners FROM assets WHERE asset = $1`, []any{asset},
+			[]any{asText{&a.supply}, &a.owners}, func() {}); err != nil {
+			return nil, err
+		}
+		for some := range slices.Chunk(accounts[asset], lookUps) {
+			args := make([]any, lookUps+1) // the unused ones are NULL
+			copy(args, some)
+			args[lookUps] = asset
+			h, balance := holding{asset: asset}, chain.Amount{}
+			if err := scanRows(ctx, tx, query, args, []any{asText{&h.account}, asText{&balance}}, func() {
+				balances[h] = balance
+			}); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return balances, nil
+}
+
+// applyMoves applies the moves to the balances and to b.supplies, and returns the rows of balance_changes.
+func (b *batch) applyMoves(balances map[holding]chain.Amount) (*rows, error) {
+	changed := &rows{
+		table: "balance_changes", columns: "account, asset, height, event_index, tx_index, kind, amount, balance",
+	}
+	for i := range b.moves {
+		m := &b.moves[i]
+		asset := b.supplies[m.Asset]
+		amount := m.Amount.String()
+		fits := true
+		if m.From == nil {
+			asset.supply, fits = asset.supply.Add(m.Amount)
+		} else if m.To == nil {
+			asset.supply, fits = asset.supply.Sub(m.Amount)
+		}
+		for _, of := range []*chain.PublicKey{m.From, m.To} {
+			if of == nil || m.Amount.IsZero() || !fits {
+				continue
+			}
+			h, sign := holding{*of, m.Asset}, ""
+			before := balances[h]
+			var after chain.Amount
+			if of == m.From {
+				after, fits = before.Sub(m.Amount)
+				sign = "-"
+			} else {
+				after, fits = before.Add(m.Amount)
+			}
+			if balances[h] = after; before.IsZero() {
+				asset.owners++
+			} else if after.IsZero() {
+				asset.owners--
+			}
+			changed.add(of.String(), m.Asset, m.height, m.event, m.tx, m.kind, sign+amount, after.String())
+		}
+		if !fits {
+			return nil, fmt.Errorf("its balances do not fit event %d of block %d: somebody has changed the tables; "+
+				"use an empty database", m.event, m.height)
+		}
+	}
+	return changed, nil
+}

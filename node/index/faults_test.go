@@ -1,0 +1,16 @@
+//go:build faults
+
+package index
+
+import "testing"
+
+// Without the fence, a writer that has been replaced leaves rows above the cursor.
+func TestNegativeFence(t *testing.T) {
+	w := newWorld(t, nil)
+	late := w.lateWriter()
+	late.db.faults = faults{FaultNoFence}
+	if err := w.writeAfter(late, `UPDATE cursors SET writer = 'second'`); err != nil {
+		t.Fatal(err)
+	}
+	w.wantRows(`SELECT max(t.height), max(c.height) FROM transactions t, cursors c`, "6 3")
+}

@@ -1,0 +1,192 @@
+package schedule
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/raftifytest"
+	"github.com/baton-ha/baton/raftify/raftifytest/transcript"
+)
+
+const files = "testdata/schedules/*.txt"
+
+// Simulator builds the cluster for one play of a schedule, and adds the words of its Application to the language.
+type Simulator interface {
+	// Boot starts the cluster. cfg.Seed is 0 if the schedule names no seeds.
+	Boot(cfg raftifytest.Config) *raftifytest.Cluster
+	// Elect runs until the node leads.
+	Elect(id core.NodeID)
+	// Mend repairs a link in one direction.
+	Mend(from, to core.NodeID)
+	// Command executes a command that this package does not have. It reports whether the command exists.
+	Command(w *World, args []string) bool
+	// Fact returns a fact of a node that this package does not have, or of the cluster if id is "". It returns nil if
+	// there is no such fact.
+	Fact(id core.NodeID, name string) any
+	// Payloads returns the types of the Application's messages. A type is the first word of Payload.String.
+	Payloads() []string
+}
+
+// Mutant is a Simulator in a build with the switches of scripts/mutants.
+type Mutant interface {
+	Simulator
+	// Break switches rules off, in the running processes and in later ones.
+	Break(rules []string)
+}
+
+// Test plays each schedule of the package under test as a subtest, with all rules on.
+func Test(t *testing.T, newSimulator func(t *testing.T) Simulator) {
+	t.Helper()
+	transcript.Each(t, files, func(t *testing.T, _, script string) {
+		t.Helper()
+		if out, _ := play(t, script, "", newSimulator); out != script {
+			t.Errorf("\n%s", out)
+		}
+	})
+}
+
+// TestTwins plays the negative twins of each schedule. The first violation must be one that the twin names.
+func TestTwins(t *testing.T, newMutant func(t *testing.T) Mutant) {
+	t.Helper()
+	transcript.Each(t, files, func(t *testing.T, _, script string) {
+		t.Helper()
+		for _, twin := range commands(script, "without") {
+			out, broken := play(t, script, strings.Join(twin, " "), newMutant)
+			if _, want := clause(twin, "breaks"); !slices.Contains(want, broken) {
+				t.Errorf("%s, but it breaks %s:\n%s", strings.Join(twin, " "), broken, out)
+			}
+		}
+	})
+}
+
+// RulesWithTwins returns the rules that the twins of the package under test switch off to cause a violation.
+func RulesWithTwins(t *testing.T) map[string]bool {
+	t.Helper()
+	found := map[string]bool{}
+	for _, script := range transcript.Read(t, files) {
+		for _, twin := range commands(script, "without") {
+			rules, want := clause(twin[1:], "breaks")
+			for _, rule := range rules {
+				found[rule] = found[rule] || !slices.Contains(want, "nothing")
+			}
+		}
+	}
+	return found
+}
+
+// play plays a script with each of its seeds, until the first violation. It returns the transcript of the last seed and
+// the broken invariant, or "nothing". twin is the "without" line that takes effect, or "".
+func play[S Simulator](t *testing.T, script, twin string, newSimulator func(t *testing.T) S) (out, broken string) {
+	t.Helper()
+	var first, last uint64
+	for _, args := range commands(script, "seeds") {
+		first = 1
+		last = uint64((&World{t: t, line: args}).Number(args[1]))
+	}
+	for seed := first; seed <= last; seed++ {
+		w := &World{t: t, sim: newSimulator(t), seed: seed, twin: twin}
+		out = transcript.Play(w, script)
+		if violations := w.c.Checker.Violations(); len(violations) > 0 {
+			return out, violations[0].Invariant
+		}
+	}
+	return out, "nothing"
+}
+
+// commands returns the words of each line that has the given command.
+func commands(script, name string) (found [][]string) {
+	for line := range strings.Lines(script) {
+		if strings.HasPrefix(line, name+" ") {
+			found = append(found, strings.Fields(line))
+		}
+	}
+	return found
+}
+
+// clause splits words at a keyword. after is empty if the keyword is missing.
+func clause(words []string, keyword string) (before, after []string) {
+	if i := slices.Index(words, keyword); i >= 0 {
+		return words[:i], words[i+1:]
+	}
+	return words, nil
+}
+
+// World is one play of a schedule. Its methods end the test if the schedule has a word that they cannot read.
+type World struct {
+	t    *testing.T
+	sim  Simulator
+	c    *raftifytest.Cluster // nil before the command "cluster"
+	seed uint64
+	twin string
+	line []string // the present command
+
+	network
+	accepted bool // the answer to the last "member"
+}
+
+// Command implements transcript.World. Commands after a violation do nothing.
+func (w *World) Command(args []string) string {
+	if w.c != nil && w.c.Err() != nil {
+		return ""
+	}
+	w.line = args
+	w.execute(args)
+	if w.c == nil || w.c.Err() == nil {
+		return ""
+	}
+	return fmt.Sprintf("  seed %d: %v\n", w.seed, w.c.Err())
+}
+
+func (w *World) fatalf(format string, args ...any) {
+	w.t.Fatalf("%s: %s", strings.Join(w.line, " "), fmt.Sprintf(format, args...))
+}
+
+// Number reads a whole number.
+func (w *World) Number(word string) int {
+	n, err := strconv.Atoi(word)
+	if err != nil {
+		w.fatalf("%v", err)
+	}
+	return n
+}
+
+// Time reads a TIME.
+func (w *World) Time(word string) time.Duration {
+	timing := core.DefaultTiming(1)
+	for name, unit := range map[string]time.Duration{"minET": timing.MinElection, "beat": timing.Heartbeat} {
+		number, ok := strings.CutSuffix(word, name)
+		if factor, err := strconv.ParseFloat(number, 64); ok && err == nil {
+			return time.Duration(factor * float64(unit))
+		}
+	}
+	d, err := time.ParseDuration(word)
+	if err != nil {
+		w.fatalf("%v", err)
+	}
+	return d
+}
+
+// nodes reads NODES, or "*" for all nodes.
+func (w *World) nodes(word string) (nodes []*raftifytest.Node) {
+	if word == "*" {
+		return w.c.Nodes()
+	}
+	for id := range strings.SplitSeq(word, ",") {
+		nodes = append(nodes, w.node(id))
+	}
+	return nodes
+}
+
+func (w *World) node(id string) *raftifytest.Node {
+	nodes := w.c.Nodes()
+	i := slices.IndexFunc(nodes, func(n *raftifytest.Node) bool { return string(n.ID) == id })
+	if i < 0 {
+		w.fatalf("no node %q", id)
+	}
+	return nodes[i]
+}

@@ -1,0 +1,107 @@
+# Alert rules for chains with a bridge, in addition to alerts.yml. Listeners, approvers and submitters have these
+# metrics, so they belong into the scrape job of their cluster. BRIDGE.md explains the commands.
+groups:
+  - name: baton-bridge
+    rules:
+      # Funds may be at risk: somebody has to look now.
+      - alert: BatonBridgePaymentHeld
+        expr: max by (job, bridge) (baton_bridge_held_seconds) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A payment above a limit waits in the contract of {{ $labels.bridge }}"
+          description: >-
+            `baton bridge waiting` lists it. If it is a theft, run `baton bridge stop` and `baton bridge pause`.
+      - alert: BatonBridgeNewKeys
+        expr: max by (job, bridge) (baton_bridge_new_keys_seconds) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "New keys wait in the contract of {{ $labels.bridge }}"
+          description: "Check them with `baton bridge waiting`. Two groups can take them back until the delay ends."
+      - alert: BatonBridgeForeignOrder
+        expr: max by (job, bridge) (baton_bridge_foreign_orders) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "An order that the chain does not have waits in the contract of {{ $labels.bridge }}"
+          description: "Unless it is from `baton bridge direct`, keys are stolen. `baton bridge waiting` lists it."
+      - alert: BatonBridgeKeysDiffer
+        expr: max by (job, bridge) (baton_bridge_keys_differ) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The contract of {{ $labels.bridge }} has a version of the keys that the chain does not have"
+          description: "Payments or the next rotation fail. BRIDGE.md has the repair, under Limit a theft."
+      - alert: BatonBridgeDiverged
+        expr: baton_bridge_diverged == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} sees other events in the contract of {{ $labels.bridge }} than the chain has"
+          description: "`baton bridge audit` names the event. If only this node sees it, check its provider."
+      - alert: BatonBridgeStopped
+        expr: max by (job, bridge) (baton_bridge_stopped) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The assets of {{ $labels.bridge }} do not move"
+          description: "Run `baton bridge resolve`, and cover the loss that it reports."
+      - alert: BatonBridgeListenerOutvoted
+        expr: max by (job, bridge, listener) (changes(baton_bridge_listener_outvoted[6h])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Listener {{ $labels.listener }} has voted against the others on {{ $labels.bridge }}"
+          description: >-
+            Run `baton bridge audit`. If it passes, check the provider of this listener, or replace its key.
+
+      # Users wait.
+      - alert: BatonBridgePaused
+        expr: max by (job, bridge) (baton_bridge_paused_seconds) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The contract of {{ $labels.bridge }} is paused"
+          description: >-
+            The pause ends by itself, so remove its cause soon. Two groups can end it with `baton bridge resume`.
+      - alert: BatonBridgeVoteWithoutQuorum
+        expr: >-
+          max by (job, bridge, listener) (baton_bridge_listener_ahead) > 0
+          and on (job, bridge) max by (job, bridge) (changes(baton_bridge_events[10m])) == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Listener {{ $labels.listener }} has voted for an event of {{ $labels.bridge }} that no quorum confirms
+          description: >-
+            If `baton bridge audit` shows no waiting event, this listener has invented it. Otherwise check the other
+            listeners.
+      - alert: BatonBridgeDepositsWait
+        expr: >-
+          max by (job, bridge) (baton_bridge_seen) > max by (job, bridge) (baton_bridge_events)
+          and max by (job, bridge) (changes(baton_bridge_events[10m])) == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Final events of {{ $labels.bridge }} are not executed"
+          description: "Too few listeners work. `baton bridge status` shows how far each one is."
+      - alert: BatonBridgeWithdrawalsWait
+        expr: >-
+          max by (job, bridge) (baton_bridge_oldest_seconds) > 3600
+          unless max by (job, bridge) (baton_bridge_held_seconds) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "A withdrawal of {{ $labels.bridge }} has been open for more than an hour"
+          description: >-
+            If `baton bridge show` calls it open, check the approvers. If it is approved, check the submitters.
+      - alert: BatonBridgeRoleFails
+        expr: increase(baton_bridge_rpc_errors_total[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} fails again and again on {{ $labels.bridge }}"
+          description: "Read its log. The usual cause is a provider."
+      - alert: BatonBridgeGasLow
+        expr: baton_submitter_balance_gwei < 1e8
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Submitter {{ $labels.instance }} has less than 0.1 Ether for {{ $labels.bridge }}"
+          description: "Send Ether to its address, which `baton key show --json` prints."

@@ -1,0 +1,189 @@
+# For `promtool test rules`. Each alert is quiet first, and fires later.
+rule_files: [../bridge-alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - series: 'baton_bridge_held_seconds{job="baton", instance="a", bridge="eth"}'
+        values: '0x9 3600x20'
+    alert_rule_test:
+      - {alertname: BatonBridgePaymentHeld, eval_time: 5m}
+      - alertname: BatonBridgePaymentHeld
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: baton, bridge: eth, severity: critical}
+            exp_annotations:
+              summary: "A payment above a limit waits in the contract of eth"
+              description: >-
+                `baton bridge waiting` lists it. If it is a theft, run `baton bridge stop` and `baton bridge pause`.
+  - interval: 1m
+    input_series:
+      - series: 'baton_bridge_new_keys_seconds{job="baton", instance="a", bridge="eth"}'
+        values: '0x9 3600x20'
+    alert_rule_test:
+      - {alertname: BatonBridgeNewKeys, eval_time: 5m}
+      - alertname: BatonBridgeNewKeys
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: baton, bridge: eth, severity: critical}
+            exp_annotations:
+              summary: "New keys wait in the contract of eth"
+              description: >-
+                Check them with `baton bridge waiting`. Two groups can take them back until the delay ends.
+  - interval: 1m
+    input_series:
+      - series: 'baton_bridge_foreign_orders{job="baton", instance="a", bridge="eth"}'
+        values: '0x9 1x20'
+    alert_rule_test:
+      - {alertname: BatonBridgeForeignOrder, eval_time: 11m}
+      - alertname: BatonBridgeForeignOrder
+        eval_time: 13m
+        exp_alerts:
+          - exp_labels: {job: baton, bridge: eth, severity: critical}
+            exp_annotations:
+              summary: "An order that the chain does not have waits in the contract of eth"
+              description: "Unless it is from `baton bridge direct`, keys are stolen. `baton bridge waiting` lists it."
+  - interval: 1m
+    input_series:
+      - series: 'baton_bridge_keys_differ{job="baton", instance="a", bridge="eth"}'
+        values: '0x9 1x20'
+    alert_rule_test:
+      - {alertname: BatonBridgeKeysDiffer, eval_time: 12m}
+      - alertname: BatonBridgeKeysDiffer
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: baton, bridge: eth, severity: critical}
+            exp_annotations:
+              summary: "The contract of eth has a version of the keys that the chain does not have"
+              description: "Payments or the next rotation fail. BRIDGE.md has the repair, under Limit a theft."
+  - interval: 1m
+    input_series:
+      - series: 'baton_bridge_diverged{job="baton", instance="a", bridge="eth"}'
+        values: '0x9 1x20'
+    alert_rule_test:
+      - {alertname: BatonBridgeDiverged, eval_time: 5m}
+      - alertname: BatonBridgeDiverged
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: baton, bridge: eth, instance: a, severity: critical}
+            exp_annotations:
+              summary: "a sees other events in the contract of eth than the chain has"
+              description: "`baton bridge audit` names the event. If only this node sees it, check its provider."
+  - interval: 1m
+    input_series:
+      - series: 'baton_bridge_stopped{job="baton", instance="a", bridge="eth"}'
+        values: '0x9 1x20'
+    alert_rule_test:
+      - {alertname: BatonBridgeStopped, eval_time: 5m}
+      - alertname: BatonBridgeStopped
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: baton, bridge: eth, severity: critical}
+            exp_annotations:
+              summary: "The assets of eth do not move"
+              description: "Run `baton bridge resolve`, and cover the loss that it reports."
+  - interval: 1m
+    input_series:
+      - series: 'baton_bridge_listener_outvoted{job="baton", instance="a", bridge="eth", listener="0x01"}'
+        values: '0x9 7x20'
+      - series: 'baton_bridge_listener_outvoted{job="baton", instance="a", bridge="eth", listener="0x02"}'
+        values: '0x30'
+    alert_rule_test:
+      - {alertname: BatonBridgeListenerOutvoted, eval_time: 5m}
+      - alertname: BatonBridgeListenerOutvoted
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: baton, bridge: eth, listener: "0x01", severity: critical}
+            exp_annotations:
+              summary: "Listener 0x01 has voted against the others on eth"
+              description: >-
+                Run `baton bridge audit`. If it passes, check the provider of this listener, or replace its key.
+  - interval: 1m
+    input_series:
+      - series: 'baton_bridge_paused_seconds{job="baton", instance="a", bridge="eth"}'
+        values: '0x9 3600x20'
+    alert_rule_test:
+      - {alertname: BatonBridgePaused, eval_time: 5m}
+      - alertname: BatonBridgePaused
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: baton, bridge: eth, severity: warning}
+            exp_annotations:
+              summary: "The contract of eth is paused"
+              description: >-
+                The pause ends by itself, so remove its cause soon. Two groups can end it with `baton bridge resume`.
+  - interval: 1m
+    input_series:
+      - series: 'baton_bridge_listener_ahead{job="baton", instance="a", bridge="eth", listener="0x01"}'
+        values: '1x60'
+      - series: 'baton_bridge_listener_ahead{job="baton", instance="a", bridge="eth", listener="0x02"}'
+        values: '0x60'
+      - series: 'baton_bridge_events{job="baton", instance="a", bridge="eth"}'
+        values: '0+1x20 20x40'
+    alert_rule_test:
+      - {alertname: BatonBridgeVoteWithoutQuorum, eval_time: 25m}
+      - alertname: BatonBridgeVoteWithoutQuorum
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {job: baton, bridge: eth, listener: "0x01", severity: warning}
+            exp_annotations:
+              summary: "Listener 0x01 has voted for an event of eth that no quorum confirms"
+              description: >-
+                If `baton bridge audit` shows no waiting event, this listener has invented it. Otherwise check the
+                other listeners.
+  - interval: 1m
+    input_series:
+      - series: 'baton_bridge_seen{job="baton", instance="a", bridge="eth"}'
+        values: '3x19 4x40'
+      - series: 'baton_bridge_events{job="baton", instance="a", bridge="eth"}'
+        values: '3x60'
+    alert_rule_test:
+      - {alertname: BatonBridgeDepositsWait, eval_time: 25m}
+      - alertname: BatonBridgeDepositsWait
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {job: baton, bridge: eth, severity: warning}
+            exp_annotations:
+              summary: "Final events of eth are not executed"
+              description: "Too few listeners work. `baton bridge status` shows how far each one is."
+  - interval: 1m
+    input_series:
+      - series: 'baton_bridge_oldest_seconds{job="baton", instance="a", bridge="eth"}'
+        values: '0+60x200'
+      - series: 'baton_bridge_held_seconds{job="baton", instance="a", bridge="eth"}'
+        values: '1x99 0x100'
+    alert_rule_test:
+      - {alertname: BatonBridgeWithdrawalsWait, eval_time: 120m}
+      - alertname: BatonBridgeWithdrawalsWait
+        eval_time: 135m
+        exp_alerts:
+          - exp_labels: {job: baton, bridge: eth, severity: warning}
+            exp_annotations:
+              summary: "A withdrawal of eth has been open for more than an hour"
+              description: >-
+                If `baton bridge show` calls it open, check the approvers. If it is approved, check the submitters.
+  - interval: 1m
+    input_series:
+      - series: 'baton_bridge_rpc_errors_total{job="baton", instance="a", bridge="eth"}'
+        values: '0 1x19 1+1x40'
+    alert_rule_test:
+      - {alertname: BatonBridgeRoleFails, eval_time: 18m}
+      - alertname: BatonBridgeRoleFails
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {job: baton, bridge: eth, instance: a, severity: warning}
+            exp_annotations:
+              summary: "a fails again and again on eth"
+              description: "Read its log. The usual cause is a provider."
+  - interval: 1m
+    input_series:
+      - series: 'baton_submitter_balance_gwei{job="baton", instance="a", bridge="eth"}'
+        values: '1000000000x9 5x30'
+    alert_rule_test:
+      - {alertname: BatonBridgeGasLow, eval_time: 15m}
+      - alertname: BatonBridgeGasLow
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: baton, bridge: eth, instance: a, severity: warning}
+            exp_annotations:
+              summary: "Submitter a has less than 0.1 Ether for eth"
+              description: "Send Ether to its address, which `baton key show --json` prints."

@@ -1,0 +1,91 @@
+# For `promtool test rules`. Each alert is quiet first, and fires later.
+rule_files: [../validator-alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'baton_validator_silence_seconds{job="validator", instance="a", chain="hub"}', values: '1x9 60+60x30'}
+      - {series: 'baton_validator_verdict{job="validator", instance="a"}', values: '0x9 2x30'}
+    alert_rule_test:
+      - {alertname: ValidatorNotSigning, eval_time: 8m}
+      - alertname: ValidatorNotSigning
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: validator, chain: hub, severity: critical}
+            exp_annotations:
+              summary: "validator does not sign hub"
+              description: "`baton-validator status` has the reason."
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="validator", instance="a"}', values: '1x9 0x30'}
+      - {series: 'up{job="validator", instance="b"}', values: '0x40'}
+    alert_rule_test:
+      - {alertname: ValidatorAllDown, eval_time: 8m}
+      - alertname: ValidatorAllDown
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: validator, severity: critical}
+            exp_annotations:
+              summary: "No signer of validator answers"
+              description: "Check the machines, and the network from Prometheus to them."
+  - interval: 1m
+    input_series:
+      - {series: 'baton_validator_problem{job="validator", instance="a", reason="no_leader"}', values: '0x9 1x30'}
+    alert_rule_test:
+      - {alertname: ValidatorFault, eval_time: 8m}
+      - alertname: ValidatorFault
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: validator, instance: a, reason: no_leader, severity: critical}
+            exp_annotations:
+              summary: "a signs nothing: no_leader"
+              description: "Run `baton-validator status` there."
+  - interval: 1m
+    input_series:
+      - {series: 'baton_validator_problem{job="validator", instance="a", reason="performance"}', values: '0x9 1x30'}
+    alert_rule_test:
+      - {alertname: ValidatorWarning, eval_time: 8m}
+      - alertname: ValidatorWarning
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: validator, instance: a, reason: performance, severity: warning}
+            exp_annotations:
+              summary: "a reports performance"
+              description: "Run `baton-validator status` there."
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="validator", instance="a"}', values: '1x9 0x30'}
+    alert_rule_test:
+      - {alertname: ValidatorSignerDown, eval_time: 8m}
+      - alertname: ValidatorSignerDown
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: validator, instance: a, severity: warning}
+            exp_annotations:
+              summary: "The signer a does not answer"
+              description: "The next failure may stop the validator."
+  - interval: 1m
+    input_series:
+      - {series: 'baton_validator_requests_total{job="validator", instance="a", chain="hub", result="missed"}', values: '0x9 5+5x30'}
+    alert_rule_test:
+      - {alertname: ValidatorMissesVotes, eval_time: 8m}
+      - alertname: ValidatorMissesVotes
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: validator, chain: hub, severity: warning}
+            exp_annotations:
+              summary: "Requests for hub get no decision"
+              description: "Check the network between the machines, and raftify.performance."
+  - interval: 1m
+    input_series:
+      - {series: 'baton_validator_decision_seconds_bucket{job="validator", instance="a", chain="hub", le="0.512"}', values: '0+10x9 90x30'}
+      - {series: 'baton_validator_decision_seconds_bucket{job="validator", instance="a", chain="hub", le="1.024"}', values: '0+10x40'}
+      - {series: 'baton_validator_decision_seconds_bucket{job="validator", instance="a", chain="hub", le="+Inf"}', values: '0+10x40'}
+    alert_rule_test:
+      - {alertname: ValidatorSlow, eval_time: 8m}
+      - alertname: ValidatorSlow
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: validator, chain: hub, severity: warning}
+            exp_annotations:
+              summary: "Decisions for hub are slow"
+              description: "Votes may come too late for their block. Check the disks and the network."

@@ -1,0 +1,59 @@
+# Alert rules for baton-validator. Each cluster needs a scrape job of its own, whose name begins with "validator".
+# cmd/validator/OPERATING.md explains the reasons of baton_validator_problem.
+groups:
+  - name: baton-validator
+    rules:
+      # The validator misses blocks, whatever the cause is.
+      - alert: ValidatorNotSigning
+        expr: min by (job, chain) (baton_validator_silence_seconds) > 30 and on (job) min by (job) (baton_validator_verdict) == 2
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} does not sign {{ $labels.chain }}"
+          description: "`baton-validator status` has the reason."
+      - alert: ValidatorAllDown
+        expr: max by (job) (up{job=~"validator.*"}) == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "No signer of {{ $labels.job }} answers"
+          description: "Check the machines, and the network from Prometheus to them."
+
+      # One signer needs an operator. The others may still sign.
+      - alert: ValidatorFault
+        expr: baton_validator_problem{reason=~"unreadable_state|no_leader|not_imported|silent"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} signs nothing: {{ $labels.reason }}"
+          description: "Run `baton-validator status` there."
+      - alert: ValidatorWarning
+        expr: baton_validator_problem{reason=~"performance|machine_down|members|other_key|node_down"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.reason }}"
+          description: "Run `baton-validator status` there."
+      - alert: ValidatorSignerDown
+        expr: up{job=~"validator.*"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The signer {{ $labels.instance }} does not answer"
+          description: "The next failure may stop the validator."
+
+      # The validator signs, but not always in time.
+      - alert: ValidatorMissesVotes
+        expr: sum by (job, chain) (increase(baton_validator_requests_total{result="missed"}[10m])) > 10
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Requests for {{ $labels.chain }} get no decision"
+          description: "Check the network between the machines, and raftify.performance."
+      - alert: ValidatorSlow
+        expr: histogram_quantile(0.9, sum by (job, chain, le) (rate(baton_validator_decision_seconds_bucket[5m]))) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Decisions for {{ $labels.chain }} are slow"
+          description: "Votes may come too late for their block. Check the disks and the network."

@@ -1,0 +1,45 @@
+// Builds the page of the example's market: `node market-page.mjs` writes static/market.js, so that `make market` needs
+// no Node.js. A test checks that the committed file is what this gives.
+import { execFile } from 'node:child_process';
+import { writeFile } from 'node:fs/promises';
+import path from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { promisify } from 'node:util';
+import { build } from 'esbuild';
+
+const self = fileURLToPath(import.meta.url);
+export const top = path.resolve(path.dirname(self), '../..');
+export const shopProgram = path.join(top, 'bin/market'); // with arguments it is the program shop
+export const clientFolder = path.join(top, 'node/client/typescript');
+export const marketFolder = path.join(top, 'node/example/market');
+
+// run runs a program and returns what it has printed. An error has that text too.
+export const run = (program, args, options) =>
+  promisify(execFile)(program, args, options).then(
+    ({ stdout }) => stdout,
+    (e) => Promise.reject(new Error(`${e.message}${e.stdout}`)),
+  );
+
+export const typeCheck = (folder) => run(path.join(clientFolder, 'node_modules/.bin/tsc'), ['-p', folder]);
+
+// bundle returns a module with all that it imports, as one small file.
+export async function bundle(file) {
+  const { outputFiles } = await build({
+    entryPoints: [file],
+    bundle: true,
+    minify: true,
+    format: 'esm',
+    target: 'es2022',
+    write: false,
+  });
+  return outputFiles[0].text;
+}
+
+export async function marketPage() {
+  await run(shopProgram, ['client', 'typescript', '--out', path.join(marketFolder, 'generated')]);
+  await typeCheck(marketFolder);
+  const code = await bundle(path.join(marketFolder, 'market.ts'));
+  return `// Code generated from market.ts by "make market-page". DO NOT EDIT.\n${code}`;
+}
+
+if (process.argv[1] === self) await writeFile(path.join(marketFolder, 'static/market.js'), await marketPage());

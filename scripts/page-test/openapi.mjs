@@ -1,0 +1,106 @@
+// Checks the OpenAPI document of a node with validators: the document itself, its examples, and real answers.
+import assert from 'node:assert/strict';
+import { Validator } from '@seriousme/openapi-schema-validator';
+import Ajv from 'ajv/dist/2020.js';
+
+// closed returns a copy whose objects allow no other fields. A field that the document lacks is then an error.
+const closed = (document) =>
+  JSON.parse(JSON.stringify(document), (name, value) =>
+    name !== 'properties' && value?.type === 'object' && value.properties
+      ? { ...value, additionalProperties: false }
+      : value,
+  );
+
+// checkOpenAPI needs the sender of an account with money and gold.
+export async function checkOpenAPI(node, sender) {
+  const document = await (await fetch(`${node}/v1/openapi.json`)).json();
+  const validator = new Validator();
+  assert.deepEqual(await validator.validate(structuredClone(document)), { valid: true });
+  assert.equal(validator.version, '3.1');
+
+  const ajv = new Ajv({ strict: false, validateFormats: false }).addSchema(closed(document), 'api');
+  const fits = (pointer, value) =>
+    ajv.validate(`api#/${pointer.map((p) => encodeURIComponent(p.replaceAll('/', '~1'))).join('/')}`, value);
+  const expect = (pointer, value) =>
+    assert.ok(fits(pointer, value), `${pointer.join(' ')}: ${ajv.errorsText()}: ${JSON.stringify(value)}`);
+  const named = (name) => ['components', 'schemas', name];
+  const { schemas } = document.components;
+  for (const [name, { examples }] of Object.entries(schemas)) expect(named(name), examples[0]);
+  assert.ok(!fits(named('Message'), { type: 'buy', asset: 'gold', count: -1, limit: 1 }));
+
+  const asked = new Set();
+  async function ask(path, url, status, body) {
+    const method = body ? 'post' : 'get';
+    const answer = await fetch(node + url, { method, body: body && JSON.stringify(body) });
+    const value = await answer.json();
+    assert.equal(answer.status, status ?? answer.status, `${url}: ${JSON.stringify(value)}`);
+    if (body && status !== 400)
+      expect(['paths', path, method, 'requestBody', 'content', 'application/json', 'schema'], body);
+    expect(
+      [
+        'paths',
+        path,
+        method,
+        'responses',
+        answer.ok ? `${answer.status}` : 'default',
+        'content',
+        'application/json',
+        'schema',
+      ],
+      value,
+    );
+    asked.add(`${method} ${path}`);
+    return value;
+  }
+
+  // The node can read the example of each message: it may only refuse it for its state.
+  const submit = '/v1/transactions';
+  await ask(submit, `${submit}?dry_run=1`, 422, schemas.TxRequest.examples[0]);
+  for (const { $ref } of schemas.Message.anyOf) {
+    const [message] = schemas[$ref.split('/').pop()].examples;
+    const code = await sender.dryRunAll([message]).then(
+      () => 'rejected',
+      (e) => e.code,
+    );
+    assert.equal(code, message.type === 'withdraw' ? 'malformed' : 'rejected', message.type); // there is no bridge
+  }
+
+  const tx = await sender.sign([
+    { type: 'offer', asset: 'gold', count: 2, price: 1 },
+    { type: 'buy', asset: 'gold', count: 1, limit: 1 },
+  ]);
+  expect(named('Payload'), JSON.parse(tx.payload));
+  await ask(submit, `${submit}?dry_run=1`, 200, tx);
+  await ask(submit, `${submit}?wait=accepted`, 202, tx);
+  await ask(submit, submit, 200, [tx, { payload: '{}' }]);
+  const receipt = await ask(submit, submit, 200, tx);
+  assert.ok(receipt.events.some((e) => e.type === 'sold'));
+  for (const event of receipt.events) expect(named('Event'), event);
+
+  const stream = (await fetch(`${node}/v1/events?from=${receipt.height}&app=1`)).body.pipeThrough(
+    new TextDecoderStream(),
+  );
+  let text = '';
+  for await (const piece of stream) if (/^data: .*\n/m.test((text += piece))) break;
+  expect(named('StreamEvent'), JSON.parse(/^data: (.*)/m.exec(text)[1]));
+
+  // Every other path, with these values for its parameters. A chain without a bridge refuses some.
+  const values = {
+    hash: receipt.hash,
+    pubkey: sender.account,
+    key: '652f',
+    proof: '1',
+    asset: 'gold',
+    path: 'offers?asset=gold',
+  };
+  const mayRefuse = /bridges\/{name}|statement|^\/leader$/;
+  for (const [path, { get }] of Object.entries(document.paths)) {
+    if (!get?.responses[200].content['application/json']) continue;
+    const given = get.parameters.filter((p) => p.in === 'query' && (p.required || ['proof', 'q'].includes(p.name)));
+    const query = new URLSearchParams(given.map((p) => [p.name, values[p.name] ?? '1']));
+    const url = path.replace(/{(\w+)}/g, (_, name) => values[name] ?? '1') + (query.size ? `?${query}` : '');
+    await ask(path, url, mayRefuse.test(path) ? undefined : 200);
+  }
+  await ask('/v1/accounts/{pubkey}', `/v1/accounts/${sender.account}?height=1`, 200);
+  assert.ok(asked.has('get /v1/app/offers') && asked.has('get /v1/search'));
+}

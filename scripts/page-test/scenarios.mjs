@@ -1,0 +1,308 @@
+// What the client must withstand. Each scenario runs in Node.js and in Chromium, against three real nodes.
+//
+// A scenario gets a context: `nodes` are three proxies in front of the nodes, and `call(fn, argument)` runs a function
+// where the client is. That function cannot use variables of this file. It gets { baton, client, me, lies }, which are
+// new for each scenario, and `me` has money and gold.
+import assert from 'node:assert/strict';
+import { createHash } from 'node:crypto';
+import { until } from './cluster.mjs';
+
+const bob = 'ab'.repeat(32);
+const refusal = (status, code) => ({ status, text: JSON.stringify({ error: { code, message: 'a lie' } }) });
+const isSubmit = ({ url }) => url === '/v1/transactions';
+const silence = () => new Promise(() => {});
+const down = () => Promise.reject(new Error('down'));
+
+const pay = ({ me }, to) => me.tx.transfer({ to, asset: 'native', amount: '1' });
+const account = ({ client, me }) => client.account(me.account);
+const liars = ({ lies }) => [...new Set(lies.map((lie) => lie.node))];
+
+// follow starts a stream, whose events are collected in `got`.
+function follow(own, options) {
+  own.got = [];
+  (async () => {
+    for await (const event of own.client.events({ ...options, signal: own.signal })) own.got.push(event);
+  })().catch((e) => own.got.push(`${e}`));
+}
+
+// expectStream makes payments, of which a stream must show each once, in their order and with its true place.
+async function expectStream({ call }, options = {}, between = () => {}) {
+  const { public_key: from, height } = await call(account);
+  await call(follow, { from: height + 1, account: from, ...options });
+  const receipts = [];
+  for (let i = 0; i < 6; i++) {
+    await between(i);
+    receipts.push(await call(pay, bob));
+  }
+  const got = await until('the stream has all events', () => call((own) => own.got.length >= 6 && own.got));
+  assert.deepEqual(
+    got.map(({ time, ...event }) => event),
+    receipts.map((r) => ({
+      type: 'transfer',
+      fields: { from, to: bob, asset: 'native', amount: '1' },
+      height: r.height,
+      index: r.index,
+      tx: r.hash,
+    })),
+  );
+}
+
+const lyingStream = (frame) => async (c) => {
+  c.nodes[0].frame = frame;
+  await expectStream(c, { silenceMs: 200 });
+  assert.deepEqual(await c.call(liars), [c.nodes[0].url]);
+};
+
+export const scenarios = {
+  async 'a killed leader: each payment once, and a stream without a gap'(c) {
+    let killed, victim;
+    await expectStream(c, {}, async (i) => {
+      if (i !== 2) return;
+      victim = c.cluster.node(await c.cluster.leader());
+      killed = c.cluster.kill(victim); // while the next payment is on its way
+    });
+    await killed;
+    const { nonce, balances } = await c.call(account);
+    assert.deepEqual([nonce, balances.native, await c.call(liars)], [6, '994', []]);
+    await c.cluster.start(victim);
+    await until('the node is back', async () => (await fetch(`${victim.url}/readyz`)).ok);
+  },
+
+  async 'a node lies about a balance'({ nodes, call }) {
+    nodes[0].edit('/v1/accounts/', (a) => void (a.balances.native = '999999'));
+    assert.equal((await call(account)).balances.native, '1000');
+    assert.deepEqual(await call(liars), [nodes[0].url]);
+  },
+
+  async 'all nodes forge the same proof'({ nodes, call }) {
+    const forge = (text) => text.replaceAll('6e61746976650203e8', '6e61746976650203e9').replace('"1000"', '"1001"');
+    for (const node of nodes) node.edit('/v1/accounts/', (a) => JSON.parse(forge(JSON.stringify(a))));
+    const failure = await call(async ({ client, me, lies }) => {
+      const stop = new AbortController();
+      const timer = setInterval(() => new Set(lies.map((lie) => lie.node)).size === 3 && stop.abort(), 10);
+      return client
+        .account(me.account, stop)
+        .catch((e) => `${e}`)
+        .finally(() => clearInterval(timer));
+    });
+    assert.match(failure, /^UnavailableError: .*does not lead to the state root/);
+  },
+
+  async 'a node shows an old state'({ nodes, call, cluster, fund }) {
+    const id = await call(({ me }) => me.account);
+    const old = await (await fetch(`${cluster.nodes[0].url}/v1/accounts/${id}?proof=1`)).json();
+    await fund(id);
+    nodes[0].edit('/v1/accounts/', () => old);
+    assert.equal((await call(account)).balances.native, '2000'); // the client has not seen any height yet
+    assert.equal((await call(account)).balances.native, '2000');
+    assert.deepEqual(await call(liars), [nodes[0].url]);
+  },
+
+  async 'a node lies about the offers'({ nodes, call }) {
+    await call(({ me }) => me.tx.offer({ asset: 'gold', count: 1, price: 18446744073709551615n }));
+    nodes[0].edit('/v1/app/offers', () => []);
+    const prices = await call(async ({ client, me }) =>
+      (await client.query.offers({ asset: 'gold' })).filter((o) => o.seller === me.account).map((o) => o.price),
+    );
+    assert.deepEqual(prices, [18446744073709551615n]);
+    assert.deepEqual(await call(liars), [nodes[0].url]);
+  },
+
+  async 'a query whose answer changes between any two requests'({ nodes, call }) {
+    let turn = Promise.resolve();
+    for (const node of nodes) {
+      node.answer = ({ url }, forward) =>
+        url.startsWith('/v1/app/')
+          ? (turn = turn.then(() => call(({ me }) => me.tx.offer({ asset: 'gold', count: 1, price: 7 }))).then(forward))
+          : forward();
+    }
+    assert.ok(
+      await call(async ({ client, me }) =>
+        (await client.query.offers({ asset: 'gold' })).some((o) => o.seller === me.account),
+      ),
+    );
+    assert.deepEqual(await call(liars), []);
+  },
+
+  async 'a node invents a receipt'({ nodes, call }) {
+    nodes[0].edit('/v1/transactions', (r) => void (r.events[0].fields.amount = '500'));
+    assert.equal((await call(pay, bob)).events[0].fields.amount, '1');
+    assert.deepEqual(await call(liars), [nodes[0].url]);
+  },
+
+  async 'all nodes name a block that does not have the transaction'({ nodes, call }) {
+    for (const node of nodes) node.edit('/v1/transactions', (r) => void r.index++);
+    await assert.rejects(call(pay, bob), /outcome of the transaction is unknown/);
+  },
+
+  async 'a node executes a payment and says that the nonce was used'({ nodes, call }) {
+    nodes[0].answer = async (request, forward) => {
+      const real = await forward();
+      return isSubmit(request) ? refusal(409, 'bad_nonce') : real;
+    };
+    await call(pay, bob);
+    assert.equal((await call(account)).balances.native, '999');
+  },
+
+  async 'a node keeps a rejected payment, and submits it before the user tries again'({ nodes, call, cluster, fund }) {
+    const payMuch = ({ me }, to) => me.tx.transfer({ to, asset: 'native', amount: '1001' }).catch((e) => e.code);
+    assert.equal(await call(payMuch, bob), 'rejected');
+    const { public_key: id } = await call(account);
+    await fund(id);
+    await fund(id);
+    const { body } = nodes[0].requests.find(isSubmit);
+    const late = await (await fetch(`${cluster.nodes[0].url}/v1/transactions`, { method: 'POST', body })).json();
+    assert.equal((await call(payMuch, bob)).hash, late.hash);
+    await call(pay, bob);
+    assert.equal((await call(account)).balances.native, '1998');
+  },
+
+  async 'a node executes a payment and says, as the others do, that it had no effect'({ nodes, call }) {
+    let refusals = 0;
+    for (const node of nodes) {
+      node.answer = async (request, forward) => {
+        if (!isSubmit(request)) return forward();
+        if (node === nodes[0]) await forward();
+        refusals++;
+        return { ...refusal(429, 'overloaded'), retryAfter: 60 };
+      };
+    }
+    await call((own, to) => {
+      own.stop = new AbortController();
+      own.outcome = own.me.tx.transfer({ to, asset: 'native', amount: '1' }, own.stop).catch((e) => e.name);
+    }, bob);
+    await until('all nodes have refused', () => refusals === 3);
+    await call(account); // meanwhile the refusals arrive
+    assert.equal(await call((own) => (own.stop.abort(), own.outcome)), 'UnknownOutcomeError');
+  },
+
+  async 'all nodes invent a receipt, and say that its block is pruned'({ nodes, call }) {
+    const hashOf = (body) => createHash('sha256').update(`baton/tx/v1\n${JSON.parse(body).payload}`).digest('hex');
+    for (const node of nodes) {
+      node.answer = ({ url, body }, forward) => {
+        if (url.startsWith('/v1/blocks/')) return refusal(404, 'not_found');
+        if (!url.startsWith('/v1/transactions')) return forward();
+        const receipt = { hash: body ? hashOf(body) : bob, height: 1, index: 0, block_hash: bob, events: [] };
+        return { status: 200, text: JSON.stringify(receipt) };
+      };
+    }
+    assert.equal(await call(({ client }, hash) => client.receipt(hash).catch((e) => e.code), bob), 'not_found');
+    await assert.rejects(call(pay, bob), /outcome of the transaction is unknown/);
+  },
+
+  async 'a payment whose block is pruned'({ nodes, call }) {
+    for (const node of nodes)
+      node.answer = ({ url }, forward) => (url.startsWith('/v1/blocks/') ? refusal(404, 'not_found') : forward());
+    assert.equal((await call(pay, bob)).events[0].fields.amount, '1');
+  },
+
+  async 'all answers are lost: the sender keeps the bytes'({ nodes, call }) {
+    for (const node of nodes) {
+      node.answer = async (request, forward) => {
+        const real = await forward();
+        return isSubmit(request) ? call((own) => own.stop.abort()).then(silence) : real;
+      };
+    }
+    const failure = await call(
+      (own, to) =>
+        own.me.tx
+          .transfer({ to, asset: 'native', amount: '1' }, (own.stop = new AbortController()))
+          .catch((e) => e.name),
+      bob,
+    );
+    assert.equal(failure, 'UnknownOutcomeError');
+    for (const node of nodes) node.answer = (_, forward) => forward();
+    await call(pay, bob);
+    assert.equal((await call(account)).balances.native, '998');
+    assert.equal(
+      new Set(
+        nodes
+          .flatMap((node) => node.requests)
+          .filter(isSubmit)
+          .map((r) => r.body),
+      ).size,
+      2,
+    );
+  },
+
+  async 'a silent node'({ nodes, call }) {
+    nodes[0].answer = silence;
+    await call(pay, bob);
+    assert.deepEqual(await call(liars), []);
+  },
+
+  async 'a node asks to be tried again before all others'({ nodes, call }) {
+    nodes[0].answer = () => ({ ...refusal(429, 'overloaded'), retryAfter: -1e9 });
+    assert.equal((await call(account)).balances.native, '1000');
+  },
+
+  async 'one node alone is not believed'({ nodes, call }) {
+    nodes[1].answer = nodes[2].answer = down;
+    await assert.rejects(
+      call(({ client, me }) => client.account(me.account, { signal: AbortSignal.timeout(500) })),
+      /too few nodes/,
+    );
+  },
+
+  async 'two senders with one key'({ call }) {
+    const amounts = await call(async ({ client, me, key }, to) => {
+      const send = (sender, amount) => sender.tx.transfer({ to, asset: 'native', amount });
+      const other = client.sender(key);
+      await Promise.all([send(me, '1'), send(other, '2'), send(me, '4'), send(other, '8')]);
+      return (await client.account(me.account)).balances.native;
+    }, bob);
+    assert.equal(amounts, '985');
+  },
+
+  async 'a dry run, and a rejection'({ nodes, call }) {
+    const tried = await call(({ me }, to) => me.dryRun.transfer({ to, asset: 'gold', amount: '100' }), bob);
+    const { public_key: id, nonce } = await call(account);
+    assert.deepEqual(
+      tried.balances.find((b) => b.account === id),
+      { account: id, asset: 'gold', before: '100', after: '0' },
+    );
+    assert.deepEqual([tried.events[0].type, nonce], ['transfer', 0]);
+    assert.ok(nodes.flatMap((node) => node.requests).every((r) => !r.body?.includes('signature')));
+    assert.equal(
+      await call(({ me }) => me.tx.buy({ asset: 'silver', count: 1, limit: 1 }).catch((e) => e.code)),
+      'rejected',
+    );
+  },
+
+  async 'streams that break'(c) {
+    for (const verify of [true, false]) {
+      let frames = 0;
+      for (const node of c.nodes) node.frame = (text) => (++frames % 3 === 0 && frames < 12 ? null : text);
+      await expectStream(c, { verify });
+      await c.reset();
+    }
+  },
+
+  async 'a stream that keeps silent'(c) {
+    c.nodes[0].frame = () => '';
+    await expectStream(c, { silenceMs: 200 });
+  },
+
+  'a stream with another amount': lyingStream((text) => text.replace('"amount":"1"', '"amount":"9"')),
+
+  'a stream without its first event': (c) => {
+    let frames = 0;
+    return lyingStream((text) => (frames++ === 0 ? '' : text))(c);
+  },
+
+  async 'a stream with other transactions'(c) {
+    for (const node of c.nodes) node.frame = (text) => text.replace(/"tx":"\w+"/, `"tx":"${bob}"`);
+    await expectStream(c);
+  },
+
+  async 'a stream from the past'({ nodes, call }) {
+    const receipts = [await call(pay, bob), await call(pay, bob), await call(pay, bob)];
+    nodes[0].frame = (text) => (text.startsWith(`id: ${receipts[1].height}\n`) ? '' : text);
+    await call(follow, { from: receipts[1].height });
+    const got = await until('the stream has all events', () => call((own) => own.got.length >= 2 && own.got));
+    assert.deepEqual(
+      got.map((e) => e.tx),
+      [receipts[1].hash, receipts[2].hash],
+    );
+  },
+};
