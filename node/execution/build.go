@@ -227,18 +227,28 @@ func (e *Engine) buildOn(ctx context.Context, t target, nowMs int64, due bool) (
 		e.resolve(p)
 		return true, nil
 	}
+	e.propose(p, next, generation)
+	return true, nil
+}
+
+// propose passes a block to the owner loop, and keeps the state after it. The engine builds nothing until it has the
+// result: a commit may name the block's parent as the tip again meanwhile (PROTOCOL T3).
+func (e *Engine) propose(p proposal, next *chain.State, generation uint64) {
 	e.states.put(next, generation)
-	e.clearTarget(t)
-	if !e.cfg.Loop.Propose(b, func(err error) { e.proposed(p, err) }) {
+	e.mu.Lock()
+	e.proposing = true
+	e.mu.Unlock()
+	if !e.cfg.Loop.Propose(p.block, func(err error) { e.proposed(p, err) }) {
 		e.pool.txs.Return(p.txs)
 	}
-	return true, nil
 }
 
 // proposed records what the replication core did with a block. Owner loop.
 func (e *Engine) proposed(p proposal, err error) {
 	p.err = err
+	e.clearTarget(p.on)
 	e.mu.Lock()
+	e.proposing = false
 	if err == nil {
 		e.inflight.add(p.block, time.Now())
 	}

@@ -58,11 +58,12 @@ type Engine struct {
 	// a migration has failed, and is not tried again before; of the engine's goroutine
 	migrateAt time.Time
 
-	mu       sync.Mutex
-	requests []request // blocks to execute
-	target   *target   // the tip to build on, nil to build nothing
-	built    []proposal
-	inflight inflightBlocks
+	mu        sync.Mutex
+	requests  []request // blocks to execute
+	target    *target   // the tip to build on, nil to build nothing
+	proposing bool      // the owner loop has not handled the newest block that was built
+	built     []proposal
+	inflight  inflightBlocks
 }
 
 // request is a block to execute, and the generation of states in which the replication core asked for it.
@@ -169,7 +170,7 @@ func (e *Engine) runPending(ctx context.Context) (delay time.Duration, err error
 		e.mu.Lock()
 		requests, built := e.requests, e.built
 		e.requests, e.built = nil, nil
-		t := e.target
+		t, proposing := e.target, e.proposing
 		e.mu.Unlock()
 		for _, p := range built {
 			e.resolve(p)
@@ -185,7 +186,7 @@ func (e *Engine) runPending(ctx context.Context) (delay time.Duration, err error
 		if len(requests)+len(built) > 0 {
 			continue
 		}
-		if t == nil || !e.waitForFinalizer(ctx, t.tip.Height+1) {
+		if t == nil || proposing || !e.waitForFinalizer(ctx, t.tip.Height+1) {
 			return 0, nil
 		}
 		nowMs, known := e.cfg.Clock.BlockTimeMs()

@@ -3,10 +3,12 @@ package execution
 import (
 	"context"
 	"crypto/ed25519"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/replication"
 )
 
@@ -80,5 +82,63 @@ func TestEngineAlone(t *testing.T) {
 	}
 	if h, hash := w.store.SignerRecord(); h != txs || hash != want.BlockHash() {
 		t.Errorf("the signer's record is %d/%v", h, hash)
+	}
+}
+
+// buildAcrossCommit proposes a block with one transaction. Before the owner loop gets to that block, the commit of its
+// parent names the parent as the tip again, and a second transaction arrives. It returns the heights of the proposed
+// blocks and the rejections.
+func buildAcrossCommit(
+	t *testing.T, second func(*world) *chain.Tx, change func(*Engine),
+) ([]block.Height, []Rejection) {
+	t.Helper()
+	w, r := newWorld(t), newRecorder()
+	states, blocks := w.chained(0)
+	e := w.engine(r, states[0], states[0])
+	change(e)
+	var heights []block.Height
+	var newest *block.Block
+	var result func(error)
+	r.propose = func(b *block.Block, proposed func(error)) {
+		heights = append(heights, b.Header.Height)
+		newest = b
+		result = proposed
+	}
+	run := func(txs ...*chain.Tx) {
+		for _, tx := range txs {
+			if err := e.Add(tx, Copy{"a", 1}, 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if _, err := e.runPending(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	parent := replication.Ref{Hash: blocks[0].Hash()}
+	e.Lead(1)
+	e.BuildOn(parent, 1)
+	run(w.tx(0, 0))
+	e.BuildOn(parent, 1)
+	run(second(w))
+	result(nil)
+	run() // the owner loop names the new tip only after the step of the proposal
+	e.BuildOn(replication.Ref{Height: 1, Hash: newest.Hash()}, 1)
+	run()
+	return heights, r.rejected
+}
+
+// spendAll returns a transaction that is valid only after a payment of [world.tx].
+func spendAll(w *world) *chain.Tx { return w.payment(7, 0, 0, "1000001") }
+
+// A leader judges no transaction on the parent of a block that it has proposed (PROTOCOL T3).
+func TestNoBuildBelowOwnBlock(t *testing.T) {
+	for name, second := range map[string]func(*world) *chain.Tx{
+		"the next nonce":      func(w *world) *chain.Tx { return w.tx(0, 1) },
+		"the received amount": spendAll,
+	} {
+		heights, rejected := buildAcrossCommit(t, second, func(*Engine) {})
+		if !slices.Equal(heights, []block.Height{1, 2}) || len(rejected) > 0 {
+			t.Errorf("%s: proposed the blocks %v, rejected %+v", name, heights, rejected)
+		}
 	}
 }

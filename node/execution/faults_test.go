@@ -22,3 +22,11 @@ func TestNegativeRolledBackNodeSigns(t *testing.T) {
 		t.Errorf("the newest signed block is %d, %v", signed, err)
 	}
 }
+
+// With the rule off, a leader rejects a transaction that is valid after its newest block.
+func TestNegativeBuildBelowOwnBlock(t *testing.T) {
+	_, rejected := buildAcrossCommit(t, spendAll, func(e *Engine) { e.Break(FaultBuildBelow) })
+	if len(rejected) != 1 || rejected[0].DecidedOn.Height != 0 {
+		t.Errorf("rejected %+v", rejected)
+	}
+}

@@ -69,12 +69,17 @@ func (w *world) executor(g *chain.Genesis, app chain.App) *chain.Executor {
 	return ex
 }
 
-// tx returns a payment of 1 by a user.
+// tx returns a payment of 1 by a user to user 7.
 func (w *world) tx(user int, nonce uint64) *chain.Tx {
 	w.t.Helper()
-	to := public(w.users[7])
+	return w.payment(user, 7, nonce, "1")
+}
+
+func (w *world) payment(user, payee int, nonce uint64, amount string) *chain.Tx {
+	w.t.Helper()
+	to := public(w.users[payee])
 	raw, err := client.BuildTransfer(client.Chain{ID: "test"}, w.users[user], nonce,
-		client.Transfer{To: to[:], Asset: chain.NativeAsset, Amount: "1"})
+		client.Transfer{To: to[:], Asset: chain.NativeAsset, Amount: amount})
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -56,7 +56,7 @@ func (e *Engine) buildRotation(t target, parent *chain.State, nowMs int64) (done
 	}
 	e.cfg.Logger.Info().Stringer("key", g.PublicKey).Uint64("height", uint64(b.Header.Height)).
 		Msg("the chain switches to another processor key")
-	e.proposeAlone(t, b, next, generation)
+	e.propose(proposal{on: t, block: b}, next, generation)
 	return true, nil
 }
 

@@ -162,14 +162,6 @@ func (e *Engine) ownBlockError(t target, parent *chain.State, message string, er
 	return fmt.Errorf("build %s on %v: %w", message, t.tip, err)
 }
 
-// proposeAlone proposes a block of buildAlone.
-func (e *Engine) proposeAlone(t target, b *block.Block, next *chain.State, generation uint64) {
-	e.states.put(next, generation)
-	e.clearTarget(t)
-	p := proposal{on: t, block: b}
-	e.cfg.Loop.Propose(b, func(err error) { e.proposed(p, err) })
-}
-
 func (e *Engine) proposeOwn(
 	t target, m chain.UpgradeMessage, b *block.Block, next *chain.State, result chain.TxResult, generation uint64,
 ) (delay time.Duration, done bool, err error) {
@@ -187,7 +179,7 @@ func (e *Engine) proposeOwn(
 		return 0, false, nil
 	}
 	log.Info().Str("message", m.Type).Msg("the chain switches to another version of the application")
-	e.proposeAlone(t, b, next, generation)
+	e.propose(proposal{on: t, block: b}, next, generation)
 	return 0, true, nil
 }
 
