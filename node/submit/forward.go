@@ -89,6 +89,9 @@ func (t *Tracker) nextForward(v *replication.View) *forward {
 	if t.stopped || v.Leader != t.cfg.ID && t.forwards >= maxForwards {
 		return nil
 	}
+	if v.Leader != t.session.leader || v.Term != t.term {
+		return nil // v is outdated, or LeaderChanged has yet to queue the older transactions and to signal
+	}
 	if t.unsorted {
 		// The nonces of an account must arrive in order: a leader keeps only a few that wait for an earlier one.
 		slices.SortFunc(t.queue, func(a, b *pending) int { return cmp.Compare(a.serial, b.serial) })
@@ -179,13 +182,13 @@ func (t *Tracker) request(f *forward) []byte {
 
 // untilReplaced returns a context for a request to a leader. It ends when another node leads, or after forwardTimeout.
 func (t *Tracker) untilReplaced(leader string) (context.Context, context.CancelFunc) {
-	until := t.ctx
 	t.mu.Lock()
-	if t.session.leader == leader {
-		until = t.session.ctx
+	defer t.mu.Unlock()
+	ctx, cancel := context.WithTimeout(t.session.ctx, forwardTimeout)
+	if t.session.leader != leader {
+		cancel()
 	}
-	t.mu.Unlock()
-	return context.WithTimeout(until, forwardTimeout)
+	return ctx, cancel
 }
 
 // onAnswer records the leader's answer to a message, or that the message was given up.

@@ -43,8 +43,10 @@ func TestListTravelsInOneMessage(t *testing.T) {
 		b.start(t.Context(), list)
 	}
 	nonce = 0
+	v := &replication.View{Leader: "node1", Term: 1, Leading: true}
+	b.LeaderChanged(v)
 	for _, want := range []int{2, wire.MaxList, 3 + 4} {
-		f := b.nextForward(&replication.View{Leader: "node1", Term: 1, Leading: true})
+		f := b.nextForward(v)
 		if len(f.batch) != want {
 			t.Fatalf("a message of %d copies, want %d", len(f.batch), want)
 		}
@@ -140,5 +142,32 @@ func TestListWithoutRoomHasNoGap(t *testing.T) {
 		if overloaded := refusal != nil && refusal.Code == wire.CodeOverloaded; overloaded != (i > 0) {
 			t.Errorf("transaction %d: %v", i, got.Err)
 		}
+	}
+}
+
+// The sender loads the view and then takes the lock. The owner loop stores the view and then calls LeaderChanged.
+// Either may pause in between.
+func TestCopiesGoToThePresentLeader(t *testing.T) {
+	b := newBench(t)
+	b.lead("node2", 1)
+	b.submit(0, 0)
+	b.respond(b.next("node2", false), peerapi.ForwardAccepted)
+	b.start(t.Context(), []*block.Tx{b.raw(0, 1)})
+	old, present := b.view.Load(), &replication.View{Leader: "node1", Term: 2, Leading: true}
+	if b.nextForward(present) != nil {
+		t.Fatal("nonce 1 goes to the new leader before nonce 0 is queued again")
+	}
+	b.LeaderChanged(present)
+	if f := b.nextForward(old); f != nil {
+		b.wg.Done()
+		t.Fatal("copies go to the replaced leader")
+	}
+	ctx, cancel := b.untilReplaced("node2")
+	defer cancel()
+	if ctx.Err() == nil {
+		t.Error("a request to the replaced leader waits for its timeout")
+	}
+	if f := b.nextForward(present); f == nil || len(f.batch) != 2 {
+		t.Errorf("the message to the new leader: %+v", f)
 	}
 }

@@ -108,6 +108,7 @@ type Tracker struct {
 	retrySoon bool          // the next sweep comes after retry, not after sweepEvery
 	retry     time.Duration // doubles until there is another leader
 	session   session
+	term      core.Term // of the session's leader
 
 	leads          core.Term             // the leadership whose copies are taken, 0 for none
 	acked          bool                  // a majority has acknowledged its takeover
@@ -254,6 +255,7 @@ func (t *Tracker) LeaderChanged(v *replication.View) {
 		t.session, t.retry = session{leader: v.Leader}, retryAfter
 		t.session.ctx, t.session.end = context.WithCancel(t.ctx)
 	}
+	t.term = v.Term
 	for h, p := range t.pending {
 		if p.term == v.Term && p.term != 0 {
 			continue
