@@ -207,6 +207,7 @@ func (t *Tracker) add(list []started) []*pending {
 			t.serial++
 			p.serial = t.serial
 			t.pending[p.tx.Hash()] = p
+			t.nonces[accountNonce{p.tx.Sender(), p.tx.Nonce()}]++
 			t.bytes += size
 			t.enqueue(p)
 			added = append(added, p)
@@ -342,6 +343,10 @@ func (t *Tracker) finish(p *pending, r api.Receipt, err error) {
 	}
 	delete(t.pending, h)
 	delete(t.rejected, h)
+	nonce := accountNonce{p.tx.Sender(), p.tx.Nonce()}
+	if t.nonces[nonce]--; t.nonces[nonce] == 0 {
+		delete(t.nonces, nonce)
+	}
 	if p.forwarding {
 		// The client may submit the same bytes again at once. The message with this copy must not count after that.
 		t.sender.Done(p.number)

@@ -51,6 +51,7 @@ func (t *Tracker) settle(r *peerapi.Rejection) {
 		t.cfg.Logger.Error().Err(err).Msg("cannot look up a rejected transaction")
 		return
 	}
+	overtook := t.overtook(r)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p := t.pending[r.Hash]
@@ -58,6 +59,9 @@ func (t *Tracker) settle(r *peerapi.Rejection) {
 	case p == nil || p.rejection != r: // answered since, or rejected again
 	case included:
 		t.finish(p, receipt, nil)
+	case overtook:
+		t.discardRejection(p)
+		t.retryLater(p) // at once the leader would reject it again
 	case hash == r.DecidedOn.Hash && r.Err.Kind == chain.BadNonce && base > p.unusedAt+1:
 		// The transaction itself may have used the nonce, in a block that is not here. Other members are asked, once.
 		delete(t.rejected, r.Hash)
@@ -70,13 +74,50 @@ func (t *Tracker) settle(r *peerapi.Rejection) {
 	}
 }
 
+// accountNonce is a nonce of an account.
+type accountNonce struct {
+	account chain.PublicKey
+	nonce   uint64
+}
+
+// overtook reports whether r rejects a copy only because it reached the leader before earlier ones. Then the client has
+// left no gap: the missing nonces have been used since, or the first and the last of them are pending here. Messages
+// overtake each other, and a copy that is sent again follows later ones.
+func (t *Tracker) overtook(r *peerapi.Rejection) bool {
+	t.mu.Lock()
+	p := t.pending[r.Hash]
+	t.mu.Unlock()
+	if p == nil || r.Err.Kind != chain.BadNonce || p.tx.Nonce() <= r.Err.ExpectedNonce {
+		return false
+	}
+	sender, nonce := p.tx.Sender(), p.tx.Nonce()
+	for {
+		st := t.cfg.Chain.State()
+		account, err := st.Account(sender)
+		if err != nil || account.Nonce >= nonce {
+			return true // the leader judges again
+		}
+		t.mu.Lock()
+		coming := t.nonces[accountNonce{sender, account.Nonce}] > 0 && t.nonces[accountNonce{sender, nonce - 1}] > 0
+		t.mu.Unlock()
+		if coming || t.cfg.Chain.State() == st { // a newer block may have taken them out of pending
+			return coming
+		}
+	}
+}
+
 // resubmit sends a transaction to the leader again. The caller holds the lock.
 func (t *Tracker) resubmit(p *pending) {
+	t.discardRejection(p)
+	t.enqueue(p)
+}
+
+// discardRejection lets a transaction need a new copy. The caller holds the lock.
+func (t *Tracker) discardRejection(p *pending) {
 	p.rejection = nil
 	p.term = 0
 	p.number = 0
 	delete(t.rejected, p.tx.Hash())
-	t.enqueue(p)
 }
 
 // askAgainAfter is the pause after a question that no member could answer.

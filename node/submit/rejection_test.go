@@ -246,3 +246,50 @@ func TestReceiptOfAnOldVersion(t *testing.T) {
 		t.Errorf("%+v, %v", r, err)
 	}
 }
+
+// A nonce that is too high is the client's answer only if the client has left a gap.
+func TestRejectionOfACopyThatOvertook(t *testing.T) {
+	for name, c := range map[string]struct {
+		pending []uint64 // nonces besides 3, which the leader rejects while it expects 0
+		final   uint64   // nonces that are used before the rejection arrives
+		gap     bool
+	}{
+		"all earlier ones are pending": {pending: []uint64{0, 1, 2}},
+		"some are final since":         {pending: []uint64{0, 1, 2}, final: 2},
+		"all are final since":          {final: 3},
+		"the first is missing":         {pending: []uint64{1, 2}, gap: true},
+		"the last is missing":          {pending: []uint64{0, 1}, gap: true},
+		"the next is missing":          {pending: []uint64{0, 2}, final: 1, gap: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := newBench(t)
+			b.lead("node1", 1)
+			for _, nonce := range c.pending {
+				b.submit(0, nonce)
+			}
+			p := b.submit(0, 3)
+			r := b.rejection(p)
+			r.Err = chain.TxError{Kind: chain.BadNonce}
+			for nonce := range c.final {
+				b.finalize(b.raw(0, nonce))
+			}
+			b.ReceiveRejection(r)
+			if c.gap {
+				b.want(p, wire.CodeBadNonce)
+				return
+			}
+			b.wantOpen(p)
+			b.pass(sweepEvery)
+			if copies := b.pool[p.tx.Hash()]; len(copies) != 2 {
+				t.Errorf("the leader got the copies %v", copies)
+			}
+			for nonce := c.final; nonce <= 3; nonce++ {
+				b.finalize(b.raw(0, nonce))
+			}
+			b.want(p, "")
+			if len(b.nonces) > 0 {
+				t.Errorf("nonces are left: %v", b.nonces)
+			}
+		})
+	}
+}

@@ -94,6 +94,7 @@ type Tracker struct {
 
 	mu       sync.Mutex
 	pending  map[block.Hash]*pending
+	nonces   map[accountNonce]int    // how many in pending have each nonce
 	bytes    int64                   // of all in pending
 	rejected map[block.Hash]*pending // rejected on a state that is not final yet
 	queue    []*pending              // to be sent to a leader
@@ -141,6 +142,7 @@ func New(cfg Config) *Tracker {
 	t := &Tracker{
 		cfg: cfg, wake: make(chan struct{}, 1), sender: NewSender(cfg.Inc, cfg.Boot), retry: retryAfter,
 		pending: map[block.Hash]*pending{}, rejected: map[block.Hash]*pending{}, windows: map[string]*Window{},
+		nonces: map[accountNonce]int{},
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	return t
