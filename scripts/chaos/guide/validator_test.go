@@ -87,7 +87,8 @@ func furnishValidator(guide string, machines []*machine) error {
 			if err := os.CopyFS(filepath.Join(m.root, "etc/baton-validator"), own); err != nil {
 				return err
 			}
-			files[units+"gaiad.service"] = "ExecStart=/usr/bin/gaiad\nUser=root\nEnvironment=" + nodeEnv + "=1\n"
+			files[units+"gaiad.service"] = "ExecStart=/usr/bin/gaiad\nUser=root\nEnvironment=" + nodeEnv + "=1\n" +
+				"ExecStartPost=curl -so /dev/null --retry 6 --retry-connrefused http://127.0.0.1:26657/\n"
 			files["usr/bin/gaiad"] = string(self)
 			files["usr/bin/baton-validator"] = string(program)
 			files[units+"baton-validator.service"] = string(unit)
