@@ -92,7 +92,7 @@ func (q *Queue) run() {
 	defer close(q.done)
 	var reported uint64
 	for {
-		p, last, ok := q.next()
+		p, ok := q.next()
 		if !ok {
 			return
 		}
@@ -100,20 +100,26 @@ func (q *Queue) run() {
 			q.drop(p)
 			continue
 		}
-		if lost, log := q.Lost(), q.report.Load(); last && lost > reported && log != nil {
+		if lost, log := q.Lost(), q.report.Load(); lost > reported && log != nil && q.empty() {
 			log.Warn().Uint64("lines", lost-reported).Msg("lines were lost, because their reader was too slow")
 			reported = lost
 		}
 	}
 }
 
-// next waits for a write. last is set if no other one waits. ok is false when the queue is closed and empty.
-func (q *Queue) next() (p []byte, last, ok bool) {
+func (q *Queue) empty() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.waiting) == 0
+}
+
+// next waits for a write. ok is false when the queue is closed and empty.
+func (q *Queue) next() (p []byte, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for len(q.waiting) == 0 {
 		if q.closed {
-			return nil, false, false
+			return nil, false
 		}
 		q.changed.Wait()
 	}
@@ -121,5 +127,5 @@ func (q *Queue) next() (p []byte, last, ok bool) {
 	q.waiting[0] = nil
 	q.waiting = q.waiting[1:]
 	q.bytes -= len(p)
-	return p, len(q.waiting) == 0, true
+	return p, true
 }

@@ -15,6 +15,13 @@ func TestSlowReaderCostsLines(t *testing.T) {
 	r, w := io.Pipe()
 	q := New(w)
 	q.ReportTo(zerolog.New(q))
+	// The reader stops in the middle of a write, at a time when no other write waits.
+	if _, err := io.WriteString(q, "> "); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := r.Read(make([]byte, 1)); err != nil {
+		t.Fatal(err)
+	}
 	const lines = 2 * maxBytes / 1000
 	for i := range lines {
 		if _, err := fmt.Fprintf(q, "%999d\n", i); err != nil {
