@@ -7,8 +7,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/storetest"
 	"github.com/baton-ha/baton/node/replication"
 )
 
@@ -69,6 +71,7 @@ func TestEngineAlone(t *testing.T) {
 	if len(r.finalized) != txs || r.finalized[0] != 1 || r.finalized[txs-1] != txs || len(r.rejected) > 0 {
 		t.Errorf("finalized %v, rejected %v", r.finalized, r.rejected)
 	}
+	storetest.Write(t, w.store, blockstore.Batch{}) // behind the newest signature
 	want := e.final.State()
 	if restored, err = Restore(cfg); err != nil {
 		t.Fatal(err)
