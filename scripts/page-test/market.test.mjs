@@ -39,11 +39,13 @@ test('two people trade while the leader is killed', { timeout: 180_000 }, async 
   );
 
   await ann.getByRole('button', { name: 'Offer' }).click();
-  await bob.getByRole('button', { name: 'Buy 1' }).click();
+  const buy = await bob.getByRole('button', { name: 'Buy 1' }).elementHandle(); // the same button after each sale
+  await buy.click();
   await ann.getByText('You have 1020 coins and 45 gold').waitFor();
-  await bob.getByText('You have 980 coins and 51 gold').waitFor(); // a button that is replaced in a click loses it
+  await bob.getByText('You have 980 coins and 51 gold').waitFor();
+  assert.equal(await bob.locator('#offers td').nth(1).textContent(), '4');
   process.kill(leaders().at(-1), 'SIGKILL');
-  await bob.getByRole('button', { name: 'Buy 1' }).click();
+  await buy.click();
   await ann.getByText('You have 1040 coins and 45 gold').waitFor();
   await bob.getByText('You have 960 coins and 52 gold').waitFor();
   await bob.screenshot({ path: path.join(top, 'page-shots/market.png') });

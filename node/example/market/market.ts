@@ -31,7 +31,20 @@ function row({ id, seller, count, price }: Listing): HTMLElement {
   const mine = seller === me.account;
   const button = element('button', mine ? 'Take back' : 'Buy 1');
   button.onclick = () => send(mine ? me.tx.cancel({ id }) : me.tx.buy({ asset, count: 1, limit: price }));
-  return element('tr', ...[who(seller), count, price, button].map((cell) => element('td', cell)));
+  const cells = [who(seller), count, price, button].map((cell) => element('td', cell));
+  return Object.assign(element('tr', ...cells), { id: `offer-${id}` });
+}
+
+/** Keeps the row of an offer while it stands. A button that is replaced loses the focus, and a click that has begun. */
+function showOffers(offers: Listing[]) {
+  const table = byId('offers');
+  const rows = offers.map(row);
+  for (const old of Array.from(table.children)) if (!rows.some(({ id }) => id === old.id)) old.remove();
+  rows.forEach((fresh, i) => {
+    const shown = table.children.item(i);
+    if (shown?.id === fresh.id) shown.children[1].replaceWith(fresh.children[1]); // the count
+    else table.insertBefore(fresh, shown);
+  });
 }
 
 /** Shows the newest state, and returns a height up to which it has everything. */
@@ -41,7 +54,7 @@ async function refresh(): Promise<number> {
   const { proposer } = await shop.block(height); // with the signature
   byId('coins').textContent = balances.native ?? '0';
   byId('gold').textContent = balances[asset] ?? '0';
-  byId('offers').replaceChildren(...offers.map(row));
+  showOffers(offers);
   byId('block').textContent = `Verified: block ${height}, made by ${proposer}`;
   return height;
 }
