@@ -42,7 +42,8 @@ type pending struct {
 	proposed   bool          // some leader may have put a copy into a block
 
 	// rejection is a leader's rejection of the newest copy. It counts once the block that it was decided on is final.
-	rejection *peerapi.Rejection
+	rejection   *peerapi.Rejection
+	repeatUntil time.Duration // uptime, see mayRepeat
 
 	done    chan struct{} // closed when there is an answer: receipt or err
 	receipt api.Receipt

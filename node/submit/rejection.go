@@ -59,9 +59,8 @@ func (t *Tracker) settle(r *peerapi.Rejection) {
 	case p == nil || p.rejection != r: // answered since, or rejected again
 	case included:
 		t.finish(p, receipt, nil)
-	case overtook:
-		t.discardRejection(p)
-		t.retryLater(p) // at once the leader would reject it again
+	case overtook && p.mayRepeat(t.cfg.Pool.Uptime()):
+		t.discardRejection(p) // the next sweep sends it: at once the leader would reject it again
 	case hash == r.DecidedOn.Hash && r.Err.Kind == chain.BadNonce && base > p.unusedAt+1:
 		// The transaction itself may have used the nonce, in a block that is not here. Other members are asked, once.
 		delete(t.rejected, r.Hash)
@@ -104,6 +103,18 @@ func (t *Tracker) overtook(r *peerapi.Rejection) bool {
 			return coming
 		}
 	}
+}
+
+// repeatFor is how long a copy that overtook others is sent again. In this time a lost message is given up, and the
+// leader is asked. Without a limit a client could keep a failing nonce pending, and all later ones in circulation.
+const repeatFor = forwardTimeout + defaultAskAfter
+
+// mayRepeat reports whether less than repeatFor has passed since its first call. The caller holds the lock.
+func (p *pending) mayRepeat(now time.Duration) bool {
+	if p.repeatUntil == 0 {
+		p.repeatUntil = now + repeatFor
+	}
+	return now < p.repeatUntil
 }
 
 // resubmit sends a transaction to the leader again. The caller holds the lock.

@@ -3,6 +3,7 @@ package submit
 import (
 	"bytes"
 	"testing"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
@@ -291,5 +292,36 @@ func TestRejectionOfACopyThatOvertook(t *testing.T) {
 				t.Errorf("nonces are left: %v", b.nonces)
 			}
 		})
+	}
+}
+
+// An earlier nonce that stays pending, and is never used, is a gap after some seconds.
+func TestRepeatsOfACopyThatOvertookEnd(t *testing.T) {
+	b := newBench(t)
+	b.lead("node1", 1)
+	b.submit(0, 0)
+	p := b.submit(0, 1)
+	for range repeatFor/sweepEvery + 1 {
+		b.wantOpen(p)
+		r := b.rejection(p)
+		r.Err = chain.TxError{Kind: chain.BadNonce}
+		b.ReceiveRejection(r)
+		b.pass(sweepEvery)
+	}
+	b.want(p, wire.CodeBadNonce)
+}
+
+// A leader that refuses one message after the other does not keep the sweep from running.
+func TestRefusalsDoNotPostponeTheSweep(t *testing.T) {
+	b := newBench(t)
+	b.lead("node2", 1)
+	var postponed time.Duration
+	for nonce := range uint64(20) {
+		b.submit(0, nonce)
+		b.respond(b.next("node2", false), peerapi.ForwardNotLeader)
+		postponed += b.nextSweep()
+	}
+	if postponed == 0 || postponed > 2*sweepEvery {
+		t.Errorf("the sweep may come after %v", postponed)
 	}
 }

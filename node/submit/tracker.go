@@ -202,6 +202,8 @@ func (t *Tracker) nextSweep() time.Duration {
 	switch {
 	case len(t.pending) == 0 || t.sweeping && !soon:
 		return 0
+	case t.sweeping && t.retry == sweepEvery:
+		return 0 // the running timer ends sooner, and each further refusal would postpone it
 	case soon:
 		t.sweeping = true
 		wait := t.retry
