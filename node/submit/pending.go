@@ -43,7 +43,7 @@ type pending struct {
 
 	// rejection is a leader's rejection of the newest copy. It counts once the block that it was decided on is final.
 	rejection   *peerapi.Rejection
-	repeatUntil time.Duration // uptime, see mayRepeat
+	repeatUntil time.Duration // uptime at which the repeats end, see mayRepeat; 0 before the first one
 
 	done    chan struct{} // closed when there is an answer: receipt or err
 	receipt api.Receipt

@@ -60,7 +60,7 @@ func (t *Tracker) settle(r *peerapi.Rejection) {
 	case included:
 		t.finish(p, receipt, nil)
 	case overtook && p.mayRepeat(t.cfg.Pool.Uptime()):
-		t.discardRejection(p) // the next sweep sends it: at once the leader would reject it again
+		t.discardRejection(p) // not resubmit: the leader would reject an immediate copy again
 	case hash == r.DecidedOn.Hash && r.Err.Kind == chain.BadNonce && base > p.unusedAt+1:
 		// The transaction itself may have used the nonce, in a block that is not here. Other members are asked, once.
 		delete(t.rejected, r.Hash)
@@ -105,11 +105,12 @@ func (t *Tracker) overtook(r *peerapi.Rejection) bool {
 	}
 }
 
-// repeatFor is how long a copy that overtook others is sent again. In this time a lost message is given up, and the
-// leader is asked. Without a limit a client could keep a failing nonce pending, and all later ones in circulation.
+// repeatFor is how long a copy that overtook others is sent again. It leaves time to resend the earlier ones if they
+// were lost. Without a limit, a client could keep a failing nonce pending and have all later ones resent many times.
 const repeatFor = forwardTimeout + defaultAskAfter
 
-// mayRepeat reports whether less than repeatFor has passed since its first call. The caller holds the lock.
+// mayRepeat reports whether p may be sent again. The first call starts the period of repeatFor. The caller holds the
+// lock.
 func (p *pending) mayRepeat(now time.Duration) bool {
 	if p.repeatUntil == 0 {
 		p.repeatUntil = now + repeatFor
@@ -123,7 +124,8 @@ func (t *Tracker) resubmit(p *pending) {
 	t.enqueue(p)
 }
 
-// discardRejection lets a transaction need a new copy. The caller holds the lock.
+// discardRejection forgets the newest copy and its rejection, so the next sweep queues a new copy. The caller holds the
+// lock.
 func (t *Tracker) discardRejection(p *pending) {
 	p.rejection = nil
 	p.term = 0

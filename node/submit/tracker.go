@@ -94,7 +94,7 @@ type Tracker struct {
 
 	mu       sync.Mutex
 	pending  map[block.Hash]*pending
-	nonces   map[accountNonce]int    // how many in pending have each nonce
+	nonces   map[accountNonce]int    // the number of pending transactions with each nonce
 	bytes    int64                   // of all in pending
 	rejected map[block.Hash]*pending // rejected on a state that is not final yet
 	queue    []*pending              // to be sent to a leader
