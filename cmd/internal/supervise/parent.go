@@ -40,9 +40,6 @@ func Attach(quit func()) (*Parent, error) {
 				fromSupervisor)
 		}
 	}
-	if err := takeStderr(); err != nil {
-		return nil, err
-	}
 	// Child processes must not keep the pipes open, because the end of a pipe reports the end of this process.
 	syscall.CloseOnExec(toSupervisor)
 	syscall.CloseOnExec(fromSupervisor)

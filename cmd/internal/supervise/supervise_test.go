@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"io"
 	"net"
 	"os"
 	"path/filepath"
@@ -374,47 +373,5 @@ func TestOldCulpritsAreForgotten(t *testing.T) {
 	known := c.known()
 	if len(known) != n || known[1] != (hash{byte(n + 1), byte((n + 1) >> 8), 1}) || known[2] != (hash{2, 0, 1}) {
 		t.Errorf("%d culprits, the first are %x", len(known), known[:3])
-	}
-}
-
-// The runtime's line about its threads is dropped, a panic before Attach is not.
-func TestEarlyStderr(t *testing.T) {
-	r, out, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	w, err := earlyStderr(out)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := w.WriteString("SCHED 0ms: gomaxprocs=2 idleprocs=1\npanic: early\n\ngoroutine 1"); err != nil {
-		t.Fatal(err)
-	}
-	if err := w.Close(); err != nil {
-		t.Fatal(err)
-	}
-	want := "panic: early\n\ngoroutine 1"
-	got := make([]byte, len(want))
-	if _, err := io.ReadFull(r, got); err != nil || string(got) != want {
-		t.Errorf("stderr is %q, want %q: %v", got, want, err)
-	}
-	if err := errors.Join(r.Close(), out.Close()); err != nil {
-		t.Error(err)
-	}
-}
-
-func TestWorkerEnv(t *testing.T) {
-	for _, x := range []struct {
-		env  []string
-		want string
-	}{
-		{nil, monitorSetting},
-		{[]string{"GODEBUG="}, monitorSetting},
-		{[]string{"A=b", "GODEBUG=gctrace=1"}, "gctrace=1," + monitorSetting},
-		{[]string{"GODEBUG=schedtrace=1000"}, "schedtrace=1000"},
-	} {
-		if env := workerEnv(x.env); !slices.Contains(env, "GODEBUG="+x.want) {
-			t.Errorf("%q becomes %q, want GODEBUG=%s", x.env, env, x.want)
-		}
 	}
 }

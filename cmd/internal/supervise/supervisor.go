@@ -147,11 +147,7 @@ func (s *supervisor) runWorker(ctx context.Context) (*exitStatus, error) {
 	cmd.Stdout, cmd.Stderr = s.opt.Stdout, s.opt.Stderr
 	cmd.Env = append(cmd.Environ(), s.opt.Env...)
 	cmd.ExtraFiles = []*os.File{workerOut, workerIn, s.memory}
-	started, err := setMonitorThread(cmd)
-	if err == nil {
-		err = cmd.Start()
-		started()
-	}
+	err = cmd.Start()
 	_, _ = workerOut.Close(), workerIn.Close() // the worker has its own copies
 	if err != nil {
 		return nil, fmt.Errorf("start the worker: %w", err)
