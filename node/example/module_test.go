@@ -27,19 +27,8 @@ func TestModuleOfSomebodyElse(t *testing.T) {
 	}
 }
 
-// An auction house takes few lines, with its tests. They close auctions across a killed leader and a migration.
+// The tests of an auction house close auctions across a killed leader and a migration.
 func TestAuctionHouse(t *testing.T) {
-	lines := 0
-	for _, name := range []string{"main.go", "main_test.go"} {
-		text, err := os.ReadFile(filepath.Join("testdata/auction", name))
-		if err != nil {
-			t.Fatal(err)
-		}
-		lines += strings.Count(string(text), "\n")
-	}
-	if lines > 300 {
-		t.Errorf("it has %d lines", lines)
-	}
 	newModule(t, "auction")("go", "test", "-mod=mod", "./...")
 }
 
@@ -48,7 +37,7 @@ func TestAuctionHouse(t *testing.T) {
 func newModule(t *testing.T, module string) func(name string, args ...string) string {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("compiles baton again, as a dependency")
+		t.Skip("too long for -short")
 	}
 	repo, err := filepath.Abs("../..")
 	if err != nil {

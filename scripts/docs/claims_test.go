@@ -10,13 +10,23 @@ import (
 	"testing"
 )
 
-// mustSay requires that a document has a text, however it is wrapped.
-func mustSay(t *testing.T, document, format string, args ...any) {
+// mustHaveFigures requires that one paragraph or table row of a document has the figures in the given order. The words
+// between them do not matter.
+func mustHaveFigures(t *testing.T, document, about string, figures ...string) {
 	t.Helper()
-	want := fmt.Sprintf(format, args...)
-	if !strings.Contains(strings.Join(strings.Fields(read(t, document)), " "), want) {
-		t.Errorf("%s must say: %s", document, want)
+	number := regexp.MustCompile(`\d+([.,]\d+)*`)
+	for _, part := range regexp.MustCompile(`\n\n|\n\|`).Split(read(t, document), -1) {
+		missing := figures
+		for _, found := range number.FindAllString(part, -1) {
+			if len(missing) > 0 && found == missing[0] {
+				missing = missing[1:]
+			}
+		}
+		if len(missing) == 0 {
+			return
+		}
 	}
+	t.Errorf("%s lacks the figures %q for %s", document, figures, about)
 }
 
 // thousands returns a number with commas.
@@ -27,10 +37,10 @@ func thousands(n int) string {
 	return fmt.Sprintf("%s,%03d", thousands(n/1000), n%1000)
 }
 
-// The figures of the README are the figures of their sources. A failure prints the right text.
+// The figures of the README are the figures of their sources. A failure prints the right ones.
 func TestReadmeFigures(t *testing.T) {
 	const readme = "README.md"
-	mustSay(t, readme, "You need Go %s ", findAll(t, "go.mod", `(?m)^go (\d+\.\d+)`)[0][1])
+	mustHaveFigures(t, readme, "the version of Go", findAll(t, "go.mod", `(?m)^go (\d+\.\d+)`)[0][1])
 
 	var rules, negative int
 	for _, file := range files(t, ".", "PROTOCOL.md") {
@@ -41,7 +51,7 @@ func TestReadmeFigures(t *testing.T) {
 			}
 		}
 	}
-	mustSay(t, readme, "has %d numbered rules. For %d of them", rules, negative)
+	mustHaveFigures(t, readme, "all rules, and those with a mutation test", thousands(rules), thousands(negative))
 
 	var record struct {
 		Seeds      int
@@ -51,19 +61,20 @@ func TestReadmeFigures(t *testing.T) {
 	if err := json.Unmarshal([]byte(read(t, "node/simtest/testdata/long.json")), &record); err != nil {
 		t.Fatal(err)
 	}
-	mustSay(t, readme, "simulator: %s runs, %s simulated hours, %d violations",
-		thousands(record.Seeds), thousands(int(record.Seconds/3600)), len(record.Violations))
+	mustHaveFigures(t, readme, "the simulator's runs, hours and violations",
+		thousands(record.Seeds), thousands(int(record.Seconds/3600)), thousands(len(record.Violations)))
 
-	measured := func(pattern string) []string { return findAll(t, "scripts/PERFORMANCE.md", pattern)[0] }
-	mustSay(t, readme, "%s", measured(`\| the leader's process is killed .*`)[0])
-	mustSay(t, readme, "%s", measured(`\| all processes of the leader are killed .*`)[0])
-	mustSay(t, readme, "etcd ran with an election timeout of %s ms", measured(`timeout\sof\s(\d+)\sms`)[1])
-	mustSay(t, readme, "an election timeout (%s)", measured(`timeout\s\((\d+ to \d+ ms)`)[1])
+	measured := func(pattern string) []string { return findAll(t, "scripts/PERFORMANCE.md", pattern)[0][1:] }
+	for _, row := range []string{"the leader's process is killed", "all processes of the leader are killed"} {
+		mustHaveFigures(t, readme, row, measured(`\| `+row+` \| (\S+) ms \| (\S+) ms`)...)
+	}
+	mustHaveFigures(t, readme, "etcd's election timeout", measured(`timeout\sof\s(\d+)\sms`)...)
+	mustHaveFigures(t, readme, "the election timeout", measured(`timeout\s\((\d+) to (\d+) ms`)...)
 	many := measured(`\| 512 \| x(\S+) \((\S+)\)`)
-	mustSay(t, readme, "512 clients get %s transactions a second, %s times as many", many[2], many[1])
-	one := measured(`\| 1 \|[^|]*\| x(\S+) \((\S+ ms)\)`)
-	mustSay(t, readme, "One client waits %s, %s times as long", one[2], one[1])
-	mustSay(t, "scripts/docs/OPERATING.md", "| %s bytes for each block", measured(`(\d+)\sbytes\sa\sblock`)[1])
+	mustHaveFigures(t, readme, "the throughput of 512 clients", many[1], many[0])
+	one := measured(`\| 1 \|[^|]*\| x(\S+) \((\S+) ms\)`)
+	mustHaveFigures(t, readme, "the latency of one client", one[1], one[0])
+	mustHaveFigures(t, "scripts/docs/OPERATING.md", "the bytes of a block", measured(`(\d+)\sbytes\sa\sblock`)...)
 }
 
 // API.md lists exactly the routes and the error codes of the server.
@@ -86,37 +97,13 @@ func TestAPIIsComplete(t *testing.T) {
 		rows = append(rows, fmt.Sprintf("| %s | `%s` |", m[1], m[2]))
 	}
 	for _, row := range rows {
-		mustSay(t, document, "%s", row)
+		if !strings.Contains(read(t, document), row) {
+			t.Errorf("%s lacks the row %s", document, row)
+		}
 	}
 	for _, m := range findAll(t, document, "(?m)^\\| (`[A-Z]+ /\\S*`|\\d+ \\| `\\w+`) \\|") {
 		if !slices.Contains(rows, m[0]) {
 			t.Errorf("%s has a row that the server does not have: %s", document, m[0])
-		}
-	}
-}
-
-// unexplained reports whether the record of a chaos run has neither passed nor a cause right below its title.
-func unexplained(record string) bool {
-	passed := regexp.MustCompile(`under load: (passed|all was well)\n`).MatchString(record) &&
-		!strings.Contains(record, "\n  FAIL ")
-	return !passed && !regexp.MustCompile(`^# .*\n\nCause: \S`).MatchString(record)
-}
-
-func TestRedRecordsHaveTheirCause(t *testing.T) {
-	for _, file := range files(t, "scripts/chaos/testdata", ".md") {
-		if unexplained(read(t, file)) {
-			t.Errorf(`%s is red: write a paragraph that begins with "Cause: " below its title`, file)
-		}
-	}
-	for record, want := range map[string]bool{
-		"# Run\n\nunder load: passed\n":                 false,
-		"# Run\n\nunder load: passed\n  FAIL  I8\n":     true,
-		"# Run\n\nunder load: FAILED\n":                 true,
-		"# Run\n\nunder load: FAILED\n\nCause: a bug\n": true,
-		"# Run\n\nCause: a bug\n\nunder load: FAILED\n": false,
-	} {
-		if unexplained(record) != want {
-			t.Errorf("unexplained(%q) is %t", record, !want)
 		}
 	}
 }

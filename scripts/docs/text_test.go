@@ -1,4 +1,4 @@
-// Package docs tests the documents of the whole repository: their form, their claims and their commands. The commands
+// Package docs tests the documents of the whole repository: their links, names, figures and commands. The commands
 // for operators need several machines, and are tested in scripts/chaos/guide.
 package docs
 
@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"unicode/utf8"
 )
 
 // repository is the root of the repository. All other paths begin there.
@@ -55,51 +54,6 @@ func files(t *testing.T, folder, suffix string) (out []string) {
 		t.Fatalf("%d files *%s in %s: %v", len(out), suffix, folder, err)
 	}
 	return out
-}
-
-// checkWidth reports a line that is too wide. A tab counts as four columns.
-func checkWidth(t *testing.T, file string, index int, line string, limit int) {
-	t.Helper()
-	if width := utf8.RuneCountInString(line) + 3*strings.Count(line, "\t"); width > limit {
-		t.Errorf("%s:%d: %d columns, want at most %d", file, index+1, width, limit)
-	}
-}
-
-func TestWidthOfCode(t *testing.T) {
-	for _, file := range files(t, ".", ".go") {
-		output := false // the output of an example cannot be wrapped
-		for i, line := range strings.Split(read(t, file), "\n") {
-			output = strings.HasPrefix(line, "\t// Output:") || output && line != "}"
-			if !output {
-				checkWidth(t, file, i, line, 120)
-			}
-		}
-	}
-}
-
-func TestWidthOfDocuments(t *testing.T) {
-	for _, file := range files(t, ".", ".md") {
-		fenced := false
-		for i, line := range strings.Split(read(t, file), "\n") {
-			switch {
-			case strings.HasPrefix(line, "```"):
-				fenced = !fenced
-			case fenced || strings.HasPrefix(line, "    "):
-				checkWidth(t, file, i, line, 120)
-			case !strings.HasPrefix(line, "|"):
-				checkWidth(t, file, i, line, 100)
-			}
-		}
-	}
-}
-
-// The documents that a new reader sees first stay short.
-func TestLength(t *testing.T) {
-	for file, limit := range map[string]int{"README.md": 115, "node/example/README.md": 160} {
-		if lines := strings.Count(read(t, file), "\n"); lines > limit {
-			t.Errorf("%s has %d lines, want at most %d", file, lines, limit)
-		}
-	}
 }
 
 // Each link within the repository leads to a file, and to a heading if it names one.

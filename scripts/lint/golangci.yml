@@ -3,7 +3,6 @@ version: "2"
 
 run:
   relative-path-mode: gomod
-  timeout: 15m
   tests: true
 
 issues:
@@ -19,6 +18,7 @@ linters:
     - errorlint
     - exhaustive
     - forbidigo
+    - lll
     - modernize
     - nilerr
     - noctx
@@ -32,6 +32,10 @@ linters:
   settings:
     exhaustive:
       default-signifies-exhaustive: true
+
+    lll:
+      line-length: 120
+      tab-width: 4
 
     nolintlint:
       require-explanation: true
