@@ -1,5 +1,4 @@
-# Everything here works on a machine that has Go, make and the Go module proxy; `make setup` brings in what else is
-# missing. Lists of targets: `make help`.
+# `make help` lists the targets. A line that begins with ##@ is a heading there, and ## after a target is its text.
 SHELL       := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := build
@@ -11,143 +10,100 @@ LDFLAGS  := -s -w -X $(MODULE)/cmd/cli.version=$(VERSION)
 LINT     := $(GO) tool -modfile=scripts/lint/go.mod golangci-lint
 LINTARGS := --config scripts/lint/golangci.yml
 
-# What `make test` tests.
-PKG      ?= ./...
-# The packages with tests that -short shortens. All others run at full length in `make test`.
-LONGPKGS  = $(shell for dir in $$($(GO) list ./... | sed 's|^$(MODULE)|.|'); do \
-	grep -qs 'testing\.Short()' $$dir/*_test.go && echo $$dir; done)
+# All targets compile with the same flags, so they share the compiled packages. The flags after -trimpath only save time.
+# The store does not use Pebble's zstd, so its C version is left out. Programs and tests are linked without DWARF
+# anyway. The compiler collects its garbage less often.
+TAGS      := pebblegozstd
+FASTBUILD := -trimpath -tags=$(TAGS) -gcflags=all=-dwarf=false '-toolexec=env GOGC=400'
+USERFLAGS := $(shell $(GO) env GOFLAGS)
+export GOFLAGS := $(USERFLAGS) $(if $(findstring -dwarf=false,$(USERFLAGS)),,$(FASTBUILD))
+# By default each process with the race detector sleeps for a second before it exits.
+export GORACE ?= atexit_sleep_ms=0
 
-# The whole-cluster simulation is single-threaded and long: the race detector finds nothing in it and makes it ten
-# times slower, so it runs on its own (sim-test). Everything else runs under the detector.
-SIM      := ./node/nodetest
-SIMTESTS := ^Test(Simulation|Rejections)$$
-# The packages with negative tests, and the flags that build them with the switches of scripts/mutants.
-FAULTS   ?= $(shell grep -rlx --include='*_test.go' '//go:build faults' ./raftify ./blockstore ./node | xargs -n 1 dirname | sort -u)
-MUTANTS  := -tags faults -overlay '$(CURDIR)/bin/_mutants/overlay.json'
-# Everything that can happen to three nodes: one goroutine as well, and too long under the detector.
-EXPLORE  := ./raftify/raftifytest/explore
-# How long `make sim-long` goes on with each simulator.
-LONG     ?= 10m
-# Seeds of `make sim`, first and last.
-SEEDS    ?= 1-200
-# How long `make test-full` spends on each fuzz target.
-FUZZTIME ?= 30s
+# `go test` with a summary. `make lint` and `make vet` have its checks. Tests wait much of their time, so twice as many
+# packages as cores run at once.
+GOTEST = $(CURDIR)/bin/gotest -vet=off -timeout 20m -p $(shell echo $$((2 * $$(getconf _NPROCESSORS_ONLN))))
+# The packages of `make test` and `make flake`.
+PKG ?= ./...
+# The packages with mutation tests, and the flags that build them with the switches of scripts/mutants.
+FAULTS  ?= $(shell grep -rlx --include='*_test.go' '//go:build faults' ./raftify ./blockstore ./node | xargs -n 1 dirname | sort -u)
+MUTANTS := -tags $(TAGS),faults -overlay '$(CURDIR)/bin/_mutants/overlay.json'
 
-.PHONY: help setup build run validator validator-deb validator-test validator-gaia-test validator-horcrux-test deb deb-test s3-test contract contract-check evm-test guide-test test race-test \
-	cross raftify-module raftify-module-test mutants faults-test sim-test test-full fixture fuzz sim sim-long \
-	explore explore-deep lint fmt bench bench-failover bench-busy bench-handover bench-upgrade bench-bridge bench-index bench-sync bench-validator \
-	page-test client-test market market-build market-page chaos chaos-build chaos-short chaos-long chaos-injected chaos-mutants clean
+# No target is a file.
+.PHONY: $(shell sed -n 's/^\([a-z][a-z0-9 -]*\):.*/\1/p' $(MAKEFILE_LIST))
 
-help: ## list the targets
-	@echo 'A small mend needs these. The times are rough, for two cores; a first run also compiles for some minutes.'
-	@echo '  make test PKG=./node/submit/...   the folder that you have changed: a minute or less for most'
-	@echo '  make lint                         up to four minutes'
-	@echo '  make test                         about five minutes'
-	@echo '.github/CONTRIBUTING.md says which change needs more. All targets:'
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-20s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+help:
+	@awk -F ':.*## ' '/^##@ / {printf "%s%s\n", n++ ? "\n" : "", substr($$0, 5)} \
+		/^[a-z0-9-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-setup: ## bring in what is missing: the C compiler of the race detector, the modules
-	@GO="$(GO)" scripts/setup.sh
+##@ First
 
-build: ## bin/baton
-	$(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/baton ./cmd/baton
-
-PLATFORMS ?= linux/arm64 darwin/arm64 freebsd/amd64
-cross: ## check that baton and raftify build for other systems (PLATFORMS)
-	for p in $(PLATFORMS); do \
-		CGO_ENABLED=0 GOOS=$${p%/*} GOARCH=$${p#*/} $(GO) build -trimpath ./cmd/baton ./raftify/example || exit; \
-	done
-
-raftify-module: ## dist/raftify: the election as a module of its own, without baton's dependencies
-	scripts/raftifymodule/build.sh dist
-
-raftify-module-test: ## test that module, also in one program with hashicorp/raft
-	GO="$(GO)" scripts/raftifymodule/test.sh
-
-deb: ## a Debian package, in dist/; NAME and MAIN (its main package) select another program
-	@GO="$(GO)" scripts/deb/build.sh dist
-
-deb-test: ## install, upgrade, remove and purge it (root: an overlay over this system, or over BATON_DEB_ROOT)
-	$(GO) -C scripts/deb test -count=1 -v ./...
-
-s3-test: ## share a chain by a real object store (versitygw, built for it)
-	$(GO) -C scripts/s3test test -count=1 -v ./...
-
-# solc comes from npm. The package has the compiler in it, so the result is the same everywhere.
-SOLC := cd node/bridge/evm/contract && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error && node build.cjs
-
-contract: ## compile the bridge's contract (needs npm)
-	$(SOLC)
-
-contract-check: ## check that the committed code is what the contract compiles to
-	$(SOLC) --check
-
-evm-test: ## the bridge's contract, its client and devchain on go-ethereum
-	$(GO) -C scripts/evmtest test -count=1 -v ./...
-
-guide-test: ## run every command of the operators' guides (root: machines of network namespaces)
-	$(GO) -C scripts/chaos test -count=1 -v ./guide
-
-validator: ## bin/baton-validator, a module of its own
-	CGO_ENABLED=0 $(GO) -C cmd/validator build -trimpath -ldflags '-s -w -X main.version=$(VERSION)' -o ../../bin/baton-validator .
-
-validator-deb: validator ## its Debian package, in dist/
-	mkdir -p dist
-	DEB_ARCH=$$($(GO) env GOARCH) DEB_VERSION='$(subst -,+,$(if $(filter v%,$(VERSION)),$(VERSION:v%=%),0~$(VERSION)))' \
-		$(GO) tool -modfile=scripts/deb/go.mod nfpm package --config cmd/validator/nfpm.yaml --packager deb --target dist
-
-validator-test: ## run a validator on three machines of a real CometBFT testnet, and inject faults
-	$(GO) -C cmd/validator test -timeout 20m -count=1 -v ./testnet
-
-validator-gaia-test: ## the same with the program of the Cosmos Hub, which takes 10 minutes of CPU time to build
-	$(GO) -C cmd/validator test -timeout 60m -count=1 -v -run '^TestGaia$$' ./testnet -gaia
-
-validator-horcrux-test: ## move a validator from real horcrux signers and back; horcrux takes minutes to build
-	$(GO) -C cmd/validator test -timeout 60m -count=1 -v -run '^TestHorcrux$$' ./testnet -horcrux
-
-bench-validator: ## compare the time to a signature with etcd as a permission log, horcrux and a file; BATON_BENCH_DIR is a folder on the disk to measure
-	$(GO) -C cmd/validator test -timeout 60m -count=1 -v -run '^TestSpeed$$' ./testnet -votes 300
-
-run: build ## three real processes, a killed leader, nothing lost
+run: build ## the demo: three real processes, a killed leader, nothing lost
 	bin/baton demo
 
-market: market-build ## trade in two browser tabs on three nodes of the example, while you kill the leader
-	bin/market
+build: ## bin/baton
+	$(GO) build -ldflags '$(LDFLAGS)' -o bin/baton ./cmd/baton
 
-market-build:
-	$(GO) build -trimpath -o bin/market ./node/example/market
+test: gotest ## the quick tests, with Go alone, in minutes (PKG=./node/submit/...; TESTFLAGS=-race, -short=false)
+	@$(GOTEST) -short $(TESTFLAGS) $(PKG)
 
-# With -race, vet uses the packages that are built for the tests. By default each process with the detector sleeps for a
-# second before it exits.
-test: setup ## the tests that need no root, under the race detector, the long ones shortened or left to race-test; for one part: PKG=./raftify/...
-	$(GO) vet -race $(PKG)
-	GORACE=atexit_sleep_ms=0 $(GO) test -race -short -vet=off -timeout 20m $(PKG)
+# The linter reads no overlay, so it checks the mutation tests in a copy of the tree. The exceptions for cmd/ do not match
+# inside the validator's own module, so flags take their place.
+lint: export GOGC = 300
+lint: ## the linters
+	$(LINT) run $(LINTARGS) ./...
+	$(GO) -C cmd/validator tool -modfile=../../scripts/lint/go.mod golangci-lint run \
+		--config ../../scripts/lint/golangci.yml --disable forbidigo,contextcheck ./...
+	rm -rf bin/_lint && mkdir -p bin/_lint/scripts
+	cp -R go.mod go.sum blockstore cmd config node raftify bin/_lint && cp -R scripts/lint bin/_lint/scripts
+	$(GO) run ./scripts/mutants bin/_lint
+	cd bin/_lint && $(LINT) run $(LINTARGS) --build-tags $(TAGS),faults $(FAULTS) ./cmd/cli
+	rm -rf bin/_lint
 
-race-test: ## the tests that `make test` shortens or skips, under the race detector at full length
-	$(GO) test -race -timeout 20m -skip '$(SIMTESTS)' $(LONGPKGS)
+fmt: ## format the code as the linters require
+	$(LINT) fmt $(LINTARGS) ./...
 
-mutants: ## bin/_mutants: copies of the product's files with the switches for negative tests
+ROUNDS ?= 3
+flake: gotest ## find tests that fail by chance: PKG in random order beside busy loops (ROUNDS, SEED, TESTFLAGS)
+	@ROUNDS='$(ROUNDS)' SEED='$(SEED)' scripts/flake.sh $(GOTEST) -short $(TESTFLAGS) $(PKG)
+
+PART ?= guides deb s3 evm validator browser systems chaos fuzz long-race
+test-release: ## all tests that .ci/run leaves out, as root; PART=guides runs one part (.github/CONTRIBUTING.md)
+	@scripts/parts.sh $(addprefix part-,$(PART))
+
+# `bin/baton-chaos --help` lists the flags. --injected and --mutants need a program with the switches of scripts/mutants.
+DURATION ?= 15m
+SWITCHES  = $(filter --injected --mutants,$(CHAOSFLAGS))
+chaos: chaos-build ## partitions, kills and pauses in real clusters, as root (DURATION=15m; CHAOSFLAGS=--injected, --mutants)
+ifneq ($(SWITCHES),)
 	$(GO) run ./scripts/mutants bin/_mutants
+	$(GO) build $(MUTANTS) -ldflags '$(LDFLAGS)' -o bin/baton-faults ./cmd/baton
+endif
+	scripts/chaos/run.sh --baton bin/baton$(if $(SWITCHES),-faults) --duration $(DURATION) $(CHAOSFLAGS)
 
-faults-test: mutants ## the negative twins: with a rule switched off, the checkers must name the broken invariant
-	$(GO) test $(MUTANTS) -vet=off -timeout 20m -run Negative $(FAULTS)
-	$(GO) -C cmd/validator test -run Negative ./signstate
+bench: bench-build ## throughput and latency, compared with a ledger on hashicorp/raft (BENCHFLAGS='--rounds 10')
+	bin/bench --baton bin/baton $(BENCHFLAGS)
 
-sim-test: ## the simulations over their fixed seeds, and the store's crash tests at every disk operation, without the race detector
-	$(GO) test -timeout 20m -run '$(SIMTESTS)' $(SIM)
-	$(GO) test -timeout 20m -run '^TestSeeds$$' ./raftify/raftifytest
-	$(GO) test -timeout 20m ./node/simtest -seeds 1-40
-	$(GO) test -timeout 20m -run '^TestSimulation$$' ./node/simtest -operator -seeds 1-40
-	$(GO) test -timeout 20m ./node/simtest/judge ./node/simtest/simulated
-	$(GO) test -timeout 20m ./blockstore
+deb: ## the Debian package, in dist/; NAME and MAIN (a main package) select another program
+	@GO="$(GO)" scripts/deb/build.sh dist
 
-test-full: test race-test faults-test sim-test explore fuzz ## all tests at full length, and every fuzz target for FUZZTIME
+##@ Further parts of .ci/run
 
-fixture: ## after a change of the format on disk: record a data folder of the new format, which tests open from then on
-	$(GO) test -count=1 -run '^TestOldFolders$$' -v ./node/apptest -fixture
+mutation-test: gotest mutants ## with a rule switched off, a checker must name the broken invariant (FAULTS: packages)
+	@$(GOTEST) $(MUTANTS) -run Negative $(FAULTS)
+	@cd cmd/validator && $(GOTEST) -run Negative ./signstate
 
-fuzz: ## every fuzz target for FUZZTIME
-	scripts/fuzz.sh '$(FUZZTIME)'
+SIMPKGS := ./blockstore ./node/nodetest ./node/simtest/judge ./node/simtest/simulated ./raftify/raftifytest/...
+sim-test: gotest ## the fixed seeds of all simulators, all states of three nodes, a crash at each disk operation
+	@$(GOTEST) $(SIMPKGS)
+	@$(GOTEST) ./node/simtest -seeds 1-40
+	@$(GOTEST) -run '^TestSimulation$$' ./node/simtest -operator -seeds 1-40
+
+MODULES = $(filter-out scripts/lint/,$(dir $(wildcard cmd/*/go.mod scripts/*/go.mod)))
+vet: ## go vet of all other modules
+	for module in $(MODULES); do $(GO) -C $$module vet ./...; done
+
+##@ Longer searches for faults
 
 # Whole nodes in virtual time. The changed runtime has each seed take the same course each time. Its first build takes
 # minutes, because Go's library is built again. With -break the mutants are added to the overlay.
@@ -155,101 +111,148 @@ NODESIM = $(GO) run ./scripts/virtual bin/_virtual && \
 	$(if $(findstring -break,$(SIMFLAGS)),$(GO) run ./scripts/mutants bin/_virtual bin/_virtual/overlay.json &&) \
 	CGO_ENABLED=0 $(GO) test -overlay bin/_virtual/overlay.json -count=1 -timeout 0 -v ./node/simtest -patched
 
-sim: ## the simulation over other seeds: make sim SEEDS=FROM-TO (flags: SIMFLAGS, such as '-for 60s -log')
+SEEDS ?= 1-200
+sim: ## other seeds of the simulators (SEEDS=FROM-TO; SIMFLAGS='-for 60s -log')
 	$(NODESIM) -run '^Test(SameCourse|Simulation)$$' -seeds '$(SEEDS)' $(SIMFLAGS)
-	BATON_SIM_SEEDS='$(SEEDS)' $(GO) test -count=1 -timeout 0 -run '^TestSimulation$$' -v $(SIM)
+	BATON_SIM_SEEDS='$(SEEDS)' $(GO) test -count=1 -timeout 0 -run '^TestSimulation$$' -v ./node/nodetest
 
-explore: ## everything that can happen to three nodes of the election, within bounds
-	$(GO) test -timeout 20m -run '^Test(Explore|Symmetry)$$' -v $(EXPLORE)
-
-explore-deep: ## the same with larger bounds: hours and gigabytes; DEEPFLAGS such as -limit 50000000 or -only 'three terms'
-	$(GO) test -timeout 0 -count=1 -run '^TestExplore$$' -v $(EXPLORE) -deep $(DEEPFLAGS)
-
-sim-long: ## go on with the seeds of all simulators for LONG each; the records are in their testdata/long.json
+LONG ?= 10m
+sim-long: ## continue the records in testdata/long.json of all simulators (LONG=10m for each)
 	$(GO) test -timeout 0 -count=1 -run '^TestLong$$' -v ./raftify/raftifytest -long $(LONG)
-	$(GO) test -timeout 0 -count=1 -run '^TestLong$$' -v $(SIM) -long $(LONG)
+	$(GO) test -timeout 0 -count=1 -run '^TestLong$$' -v ./node/nodetest -long $(LONG)
 	$(NODESIM) -run '^TestLong$$' -for 35s -long $(LONG)
 	$(NODESIM) -run '^TestLong$$' -operator -long $(LONG)
 
-# The linter reads no overlay, so it checks the negative tests in a copy of the tree. The exceptions for cmd/ do not match
-# inside the validator's own module, so flags take their place.
-lint: ## golangci-lint at the version of scripts/lint/go.mod
-	$(LINT) run $(LINTARGS) ./...
-	$(GO) -C cmd/validator tool -modfile=../../scripts/lint/go.mod golangci-lint run \
-		--config ../../scripts/lint/golangci.yml --disable forbidigo,contextcheck ./...
-	rm -rf bin/_lint && mkdir -p bin/_lint/scripts
-	cp -R go.mod go.sum blockstore cmd config node raftify bin/_lint && cp -R scripts/lint bin/_lint/scripts
-	$(GO) run ./scripts/mutants bin/_lint
-	cd bin/_lint && $(LINT) run $(LINTARGS) --build-tags faults $(FAULTS) ./cmd/cli
-	rm -rf bin/_lint
+explore: ## all states of three nodes of the election, within bounds (TESTFLAGS=-deep takes hours and gigabytes)
+	$(GO) test -timeout 0 -count=1 -run '^TestExplore$$' -v ./raftify/raftifytest/explore $(TESTFLAGS)
 
-fmt: ## format the tree as the linter wants it
-	$(LINT) fmt $(LINTARGS) ./...
+FUZZTIME ?= 30s
+fuzz: ## each fuzz target (FUZZTIME=30s)
+	scripts/fuzz.sh '$(FUZZTIME)'
 
-bench: build ## compare baton with a peer on hashicorp/raft; BENCHFLAGS adds flags, such as --rounds 10
-	$(GO) -C scripts/bench build -o ../../bin/bench .
-	bin/bench --baton bin/baton $(BENCHFLAGS)
+##@ Other programs
 
-page-test: build ## test the status page in Chromium; screenshots go to page-shots/; root installs missing programs
-	scripts/page-test/run.sh
+market: market-build ## trade in two browser tabs on three nodes of the example, while you kill the leader
+	bin/market
 
-client-test: market-build ## test the clients for TypeScript and Python, the OpenAPI document and the market's page
-	scripts/page-test/run.sh clients
+validator: ## bin/baton-validator, a module of its own
+	CGO_ENABLED=0 $(GO) -C cmd/validator build -ldflags '-s -w -X main.version=$(VERSION)' -o ../../bin/baton-validator .
 
-market-page: market-build ## build the market's page again after a change of market.ts or of the client (needs npm)
+validator-deb: validator ## its Debian package, in dist/
+	mkdir -p dist
+	DEB_ARCH=$$($(GO) env GOARCH) DEB_VERSION='$(subst -,+,$(if $(filter v%,$(VERSION)),$(VERSION:v%=%),0~$(VERSION)))' \
+		$(GO) tool -modfile=scripts/deb/go.mod nfpm package --config cmd/validator/nfpm.yaml --packager deb --target dist
+
+validator-test: ## a validator on three machines of a real CometBFT testnet, with faults (TESTFLAGS=-gaia, -horcrux)
+	$(GO) -C cmd/validator test -timeout 60m -count=1 -v ./testnet $(TESTFLAGS)
+
+raftify-module: ## dist/raftify: the election as a module of its own, without baton's dependencies
+	scripts/raftifymodule/build.sh dist
+
+##@ More benchmarks (flags: BENCHFLAGS)
+
+bench-failover: ## time without service after the leader is killed, compared with etcd
+bench-handover: ## time without service during a leadership transfer, compared with etcd
+bench-busy: ## leader changes beside four programs that never sleep
+bench-bridge: ## deposits and withdrawals, and the cost of wallets' signatures
+bench-index: ## how fast an index is built and follows, with SQLite and PostgreSQL
+bench-sync: ## duration of a state sync, and its effect on the latency of transactions
+bench-failover bench-handover bench-busy bench-bridge bench-index bench-sync: bench-build
+	bin/bench $(@:bench-%=%) --baton bin/baton $(BENCHFLAGS)
+
+bench-upgrade: build ## time without service at a switch of the application's version
+	bin/baton demo --upgrade=20 --clients 64 $(BENCHFLAGS)
+
+bench-validator: ## time to a signature, compared with etcd, horcrux and a file (BATON_BENCH_DIR: the disk to measure)
+	$(GO) -C cmd/validator test -timeout 60m -count=1 -v -run '^TestSpeed$$' ./testnet -votes 300 $(BENCHFLAGS)
+
+##@ Generated files
+
+# solc comes from npm. The package has the compiler in it, so the result is the same everywhere.
+contract: ## compile the bridge's contract (needs npm; SOLCFLAGS=--check only compares)
+	cd node/bridge/evm/contract && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error && node build.cjs $(SOLCFLAGS)
+
+market-page: market-build ## build the market's page after a change of market.ts or of the client (needs npm)
 	scripts/page-test/run.sh market-page
 
-# These targets need Linux and either root or user namespaces. CHAOSFLAGS adds flags, such as --seed 7; `bin/baton-chaos
-# --help` lists them.
-DURATION ?= 2h
-chaos: chaos-build ## inject faults into real clusters for 15 minutes; the report goes to chaos-report/
-	bin/baton chaos --duration 15m $(CHAOSFLAGS)
+fixture: ## record a data directory after a change of the format on disk; tests open it from then on
+	$(GO) test -count=1 -run '^TestOldFolders$$' -v ./node/apptest -fixture
 
-chaos-long: chaos-build ## like chaos, for DURATION (default 2h)
-	bin/baton chaos --duration $(DURATION) $(CHAOSFLAGS)
-
-chaos-short: chaos-build ## like chaos, for 3 minutes; counts as skipped without namespaces
-	scripts/chaos/short.sh $(CHAOSFLAGS)
-
-# scripts/mutants adds clock and disk faults to the program, and rules that can be switched off.
-chaos-injected: chaos-build mutants ## like chaos-short, with clock jumps and disk faults
-	$(GO) build -trimpath $(MUTANTS) -ldflags '$(LDFLAGS)' -o bin/baton-faults ./cmd/baton
-	bin/baton-chaos --baton bin/baton-faults --injected --short --duration 3m $(CHAOSFLAGS)
-
-chaos-mutants: chaos-build mutants ## switch rules off and check that chaos runs report the broken invariants
-	$(GO) build -trimpath $(MUTANTS) -ldflags '$(LDFLAGS)' -o bin/baton-faults ./cmd/baton
-	bin/baton-chaos --baton bin/baton-faults --mutants $(CHAOSFLAGS)
-
-chaos-build: build
-	$(GO) -C scripts/chaos build -trimpath -o ../../bin/baton-chaos .
-
-bench-failover: build ## time without service after a leader is killed, compared with etcd (flags: BENCHFLAGS, such as --how worker)
-	$(GO) -C scripts/bench build -o ../../bin/bench .
-	bin/bench failover --baton bin/baton $(BENCHFLAGS)
-
-bench-busy: build ## leader changes next to four programs that never sleep (flags: BENCHFLAGS, such as --for 10m)
-	$(GO) -C scripts/bench build -o ../../bin/bench .
-	bin/bench busy --baton bin/baton $(BENCHFLAGS)
-
-bench-upgrade: build ## time without service at a switch of the application's version, which should be at most 100 ms (flags: DEMOFLAGS)
-	bin/baton demo --upgrade=20 --clients 64 $(DEMOFLAGS)
-
-bench-handover: build ## time without service during a leadership transfer, compared with etcd (flags: BENCHFLAGS)
-	$(GO) -C scripts/bench build -o ../../bin/bench .
-	bin/bench handover --baton bin/baton $(BENCHFLAGS)
-
-bench-bridge: build ## deposits and withdrawals, and the cost of wallets' signatures (flags: BENCHFLAGS)
-	$(GO) -C scripts/bench build -o ../../bin/bench .
-	bin/bench bridge --baton bin/baton $(BENCHFLAGS)
-
-bench-index: build ## how fast an index is built and follows, with SQLite and PostgreSQL (flags: BENCHFLAGS)
-	$(GO) -C scripts/bench build -o ../../bin/bench .
-	bin/bench index --baton bin/baton $(BENCHFLAGS)
-
-bench-sync: build ## duration of a state sync, and its effect on transaction latency (flags: BENCHFLAGS)
-	$(GO) -C scripts/bench build -o ../../bin/bench .
-	bin/bench sync --baton bin/baton $(BENCHFLAGS)
+mutants: ## bin/_mutants: copies of the product's files with the switches for mutation tests
+	$(GO) run ./scripts/mutants bin/_mutants
 
 clean: ## remove what these targets made
 	rm -rf bin dist chaos-report page-shots scripts/page-test/node_modules node/client/typescript/{node_modules,dist}
 	$(GO) clean -testcache
+
+# The parts of .ci/run that have no target above.
+
+part-race: gotest
+	@scripts/setup.sh race
+	@$(GOTEST) -short -race ./...
+
+# The packages with tests that -short skips or shortens, except those of sim-test.
+LONGPKGS = $(filter-out $(shell $(GO) list -f '{{.Dir}}' $(SIMPKGS) ./node/simtest),$(shell \
+	for dir in $$($(GO) list -f '{{.Dir}}' ./...); do grep -qs 'testing\.Short()' $$dir/*_test.go && echo $$dir; done))
+part-long: gotest
+	@scripts/setup.sh tools
+	@$(GOTEST) -count=1 $(LONGPKGS)
+
+part-short-chaos:
+	$(MAKE) chaos DURATION=3m CHAOSFLAGS=--short
+
+# The parts of test-release. Their tests build programs whose sources the test cache does not watch, hence -count=1.
+
+part-guides: gotest
+	@scripts/setup.sh guides
+	@cd scripts/chaos && $(GOTEST) -count=1 ./guide
+
+part-deb: gotest
+	@cd scripts/deb && $(GOTEST) -count=1 ./...
+
+part-s3: gotest
+	@cd scripts/s3test && $(GOTEST) -count=1 ./...
+
+part-evm: gotest
+	@scripts/setup.sh npm
+	@cd scripts/evmtest && $(GOTEST) -count=1 ./...
+
+part-validator: gotest
+	@scripts/setup.sh validator
+	@cd cmd/validator && $(GOTEST) -count=1 ./...
+
+part-browser: build market-build
+	scripts/page-test/run.sh
+	scripts/page-test/run.sh clients
+
+PLATFORMS ?= linux/arm64 darwin/arm64 freebsd/amd64
+part-systems:
+	for p in $(PLATFORMS); do CGO_ENABLED=0 GOOS=$${p%/*} GOARCH=$${p#*/} $(GO) build ./cmd/baton ./raftify/example; done
+	GO="$(GO)" scripts/raftifymodule/test.sh
+
+part-chaos: gotest
+	@scripts/setup.sh race
+	@cd scripts/chaos && $(GOTEST) -count=1 -race ./internal/...
+	$(MAKE) chaos DURATION=3m CHAOSFLAGS='--short --injected'
+
+# A fixed number of inputs, so that a slow machine tries as many as a fast one.
+part-fuzz:
+	scripts/fuzz.sh 1000x
+
+part-long-race: gotest
+	@scripts/setup.sh race tools
+	@$(GOTEST) -count=1 -race $(LONGPKGS) $(SIMPKGS) ./node/simtest
+
+# Programs that other targets need.
+
+gotest:
+	@$(GO) build -o bin/gotest ./scripts/gotest
+
+market-build:
+	$(GO) build -o bin/market ./node/example/market
+
+chaos-build: build
+	$(GO) -C scripts/chaos build -o ../../bin/baton-chaos .
+
+bench-build: build
+	$(GO) -C scripts/bench build -o ../../bin/bench .

@@ -1,38 +1,49 @@
 #!/usr/bin/env bash
-# Installs missing tools for the build and the tests. It does not change installed tools.
+# Installs the programs that a group of tests needs. Usage: scripts/setup.sh GROUP...
+#
+# It needs root and apt-get for that, and otherwise only names the missing packages: the tests are then skipped, or
+# fail with CI=true. It does not change installed programs.
 set -euo pipefail
-cd "$(dirname "$0")/.."
-go=${GO:-go}
+missing=()
 
-if ! command -v "$go" >/dev/null; then
-	echo "setup: no Go toolchain: install Go $(awk '$1 == "go" {print $2}' go.mod) or newer and put it on PATH" >&2
-	exit 1
-fi
+# need PROGRAM [PACKAGE]
+need() { command -v "$1" >/dev/null || missing+=("${2:-$1}"); }
 
-# The race detector needs cgo, and cgo a C compiler.
-cc=$("$go" env CC)
-if ! command -v "${cc%% *}" >/dev/null; then
-	if [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null; then
-		apt-get update -qq
-		DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends gcc libc6-dev
-	else
-		echo "setup: no C compiler ($cc) for the race detector: install gcc" >&2
+for group; do
+	case $group in
+	race) # the race detector needs cgo
+		cc=$("${GO:-go}" env CC)
+		command -v "${cc%% *}" >/dev/null || missing+=(gcc libc6-dev)
+		;;
+	tools) # tests run the balancers, the alerts, the units, the index and the commands of the documents
+		for program in curl haproxy jq openssl prometheus python3 sqlite3; do need $program; done
+		need ip iproute2
+		need nginx nginx-light
+		need psql postgresql-client
+		need systemd-analyze systemd
+		compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || missing+=(postgresql)
+		;;
+	guides)
+		for program in curl jq openssl; do need $program; done
+		need ip iproute2
+		;;
+	validator) need systemd-analyze systemd ;;
+	npm)
+		need node nodejs
+		need npm
+		;;
+	*)
+		echo "setup: there is no group $group" >&2
 		exit 1
-	fi
-fi
+		;;
+	esac
+done
 
-# Tests run the files of scripts/balancers and scripts/monitoring, and the commands of the documents. Without these
-# programs they are skipped, which CI does not accept.
-if [ "${CI:-}" = true ] && [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null; then
-	if ! hash haproxy nginx curl jq openssl ip prometheus promtool 2>/dev/null; then
-		apt-get update -qq
-		DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
-			haproxy nginx-light curl jq openssl iproute2 prometheus
-	fi
-	if ! compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || ! hash psql sqlite3 2>/dev/null; then # for the index
-		apt-get update -qq
-		DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends postgresql sqlite3
-	fi
+if ((${#missing[@]} == 0)); then
+	exit 0
+elif [[ $(id -u) == 0 ]] && command -v apt-get >/dev/null; then
+	apt-get update -qq
+	DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}"
+else
+	echo "setup: some tests need these packages: ${missing[*]}" >&2
 fi
-
-"$go" mod download

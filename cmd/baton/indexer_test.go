@@ -22,7 +22,7 @@ import (
 // chain, and the balances equal the state.
 func TestIndexersUnderKills(t *testing.T) {
 	if testing.Short() {
-		t.Skip("it builds the program: `make race-test` has it")
+		t.Skip("too long for -short")
 	}
 	program := build(t, repository, "baton")
 	t.Run("sqlite", func(t *testing.T) {

@@ -144,7 +144,7 @@ func (c *mixedCluster) status(i int) (s wire.Status, err error) {
 // whoever leads, payments go on, and none is lost.
 func TestNeighbouringReleases(t *testing.T) {
 	if testing.Short() {
-		t.Skip("it builds two programs: `make race-test` has it")
+		t.Skip("too long for -short")
 	}
 	source := referenceSource(t)
 	older, newer := build(t, source, "older"), build(t, repository, "newer")

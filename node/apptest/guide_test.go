@@ -110,7 +110,7 @@ func TestFetchFromTestServer(t *testing.T) {
 
 func TestSimulation(t *testing.T) {
 	if testing.Short() {
-		t.Skip("runs three clusters")
+		t.Skip("too long for -short")
 	}
 	apptest.Simulate(t, offline{New()}, func(r chain.Reader) error {
 		price, found, err := r.Get([]byte("price"))

@@ -68,7 +68,7 @@ func soldOnce(r chain.Reader) error {
 // The answers from outside survive all faults.
 func TestSimulateWithLoads(t *testing.T) {
 	if testing.Short() {
-		t.Skip("TestSimulate and TestLoadInCluster have the two parts")
+		t.Skip("too long for -short")
 	}
 	quotes := false
 	Simulate(t, newOracle(t), func(r chain.Reader) error {
@@ -97,7 +97,7 @@ func (eager) Work(ctx context.Context, _ json.RawMessage, send func(context.Cont
 // A correct application passes. The rule sees every block, and the upgrade.
 func TestSimulate(t *testing.T) {
 	if testing.Short() {
-		t.Skip("the market of the example is simulated")
+		t.Skip("too long for -short")
 	}
 	var last uint64
 	migrated := false
@@ -122,7 +122,7 @@ func TestSimulate(t *testing.T) {
 // Each mistake is found, and its schedule has only the steps that matter.
 func TestSimulateShortens(t *testing.T) {
 	if testing.Short() {
-		t.Skip("runs a hundred clusters")
+		t.Skip("too long for -short")
 	}
 	pays := func(chain.Reader, *rand.Rand) (string, any) {
 		return "ann", map[string]any{"type": "transfer", "to": Account("bob"), "asset": "native", "amount": "1"}
@@ -182,7 +182,7 @@ func TestSimulateShortens(t *testing.T) {
 
 func TestSimulateMustTestSomething(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes seconds with the race detector")
+		t.Skip("too long for -short")
 	}
 	report := newSimulator(t, newTickets("1", ""), soldOnce, Simulation{
 		Runs: 1, Sends: 3,

@@ -82,7 +82,7 @@ func TestSwitchIsQuick(t *testing.T) {
 	for _, third := range []string{"follows", "leads", "is down", "returns"} {
 		t.Run("the third voter "+third, func(t *testing.T) {
 			if testing.Short() && third != "leads" {
-				t.Skip("one case is enough for a short run")
+				t.Skip("too long for -short")
 			}
 			synctest.Test(t, func(t *testing.T) {
 				c, waited := switchBeside(t, third, func(*Cluster) {})
@@ -167,7 +167,7 @@ func checkOldNode(t *testing.T, c *Cluster, i int) {
 // of the observers wait only while the votes move.
 func TestSwitchToOtherMachines(t *testing.T) {
 	if testing.Short() {
-		t.Skip("runs six nodes under load")
+		t.Skip("too long for -short")
 	}
 	synctest.Test(t, func(t *testing.T) {
 		one, two := newTally("tally-1", 1), newTally("tally-2", 2)

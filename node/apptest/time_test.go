@@ -254,7 +254,7 @@ func TestReplayOfDueWork(t *testing.T) {
 // that many blocks, and in virtual time, where executing takes none, the estimated time.
 func TestRehearsalEstimatesAMigration(t *testing.T) {
 	if testing.Short() {
-		t.Skip("migrates 52,000 entries three times")
+		t.Skip("too long for -short")
 	}
 	synctest.Test(t, func(t *testing.T) {
 		const entries = 52_000

@@ -96,7 +96,7 @@ type world struct {
 func long(t *testing.T) {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("it takes many seconds: `make race-test` has it")
+		t.Skip("too long for -short")
 	}
 }
 

@@ -45,7 +45,7 @@
 //	go test ./node/nodetest -run TestSimulation                        # 2,000 seeds
 //	go test ./node/nodetest -run TestSimulation -seeds 5000-6000       # others
 //	go test ./node/nodetest -run TestSimulation -seeds 17-17 -v        # one, with its trace
-//	make faults-test FAULTS=./node/nodetest
+//	make mutation-test FAULTS=./node/nodetest
 //
 // # Limits
 //

@@ -10,7 +10,7 @@ import (
 func TestRejections(t *testing.T) {
 	first := uint64(1)
 	last := uint64(60)
-	if testing.Short() {
+	if testing.Short() || raceEnabled {
 		last = 3
 	}
 	if *flagSeeds != "" || os.Getenv("BATON_SIM_SEEDS") != "" {

@@ -23,11 +23,8 @@ func seedRange(t *testing.T) (from, to uint64) {
 		text = os.Getenv("BATON_SIM_SEEDS")
 	}
 	if text == "" {
-		if testing.Short() {
+		if testing.Short() || raceEnabled { // a cluster has one goroutine, so the race detector only slows it down
 			return 1, 5
-		}
-		if raceEnabled {
-			return 1, 100
 		}
 		return 1, 2000
 	}

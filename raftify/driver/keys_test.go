@@ -204,7 +204,7 @@ func TestNoKeyring(t *testing.T) {
 // other again. Different keys make the partition: neither side can decrypt the other's messages.
 func TestPartitionHealsAutomatically(t *testing.T) {
 	if testing.Short() {
-		t.Skip("the gossip takes some seconds to give a node up")
+		t.Skip("too long for -short")
 	}
 	g := newGossipCluster(t)
 	for _, id := range g.ids {

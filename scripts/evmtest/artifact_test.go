@@ -20,7 +20,8 @@ func needNPM(t *testing.T) {
 // TestArtifacts compiles the contracts and compares the result with the committed files. It also installs the compiler.
 func TestArtifacts(t *testing.T) {
 	needNPM(t)
-	out, err := exec.CommandContext(t.Context(), "make", "-C", "../..", "contract-check").CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), "make", "-C", "../..", "contract",
+		"SOLCFLAGS=--check").CombinedOutput()
 	if err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}

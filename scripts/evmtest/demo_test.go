@@ -45,7 +45,7 @@ func writeKey(t *testing.T, key *ethsig.PrivateKey) string {
 // end, both chains must agree.
 func TestDemo(t *testing.T) {
 	if testing.Short() {
-		t.Skip("runs eleven processes for half a minute")
+		t.Skip("too long for -short")
 	}
 	dir := t.TempDir()
 	baton := build(t, "./cmd/baton")

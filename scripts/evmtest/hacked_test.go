@@ -236,7 +236,7 @@ func (r *raid) wantNoTheft() {
 // chain: with a pin from the processors (against B26) the thief gets as much as the limit allows (B14).
 func TestHackedProcessors(t *testing.T) {
 	if testing.Short() {
-		t.Skip("runs eight processes for half a minute")
+		t.Skip("too long for -short")
 	}
 	r := newRaid(t)
 	running, second, third := r.approvers[0], r.approvers[1], r.approvers[2]

@@ -73,7 +73,7 @@ var mutants = []struct {
 // TestMutants checks that the attacks find faults.
 func TestMutants(t *testing.T) {
 	if testing.Short() {
-		t.Skip("compiles and attacks many contracts")
+		t.Skip("too long for -short")
 	}
 	needNPM(t)
 	var edits [][2]string

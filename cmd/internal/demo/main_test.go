@@ -22,7 +22,7 @@ type rig struct {
 	ctx context.Context
 }
 
-// long skips a test under -short. `make test-full` runs it.
+// long skips a test under -short.
 func long(t *testing.T) {
 	t.Helper()
 	if testing.Short() {

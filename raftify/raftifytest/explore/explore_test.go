@@ -96,7 +96,7 @@ func must(cfg explore.Config) []string {
 // represent.
 func TestSymmetry(t *testing.T) {
 	if testing.Short() || raceEnabled {
-		t.Skip("one goroutine, and long: make explore runs it")
+		t.Skip("too long for -short and for -race")
 	}
 	for _, cfg := range []explore.Config{
 		{Name: "one term", Nodes: 3, MaxTerm: 1, StepDowns: true},

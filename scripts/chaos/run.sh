@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Runs three minutes of chaos. If no sandbox can be created, the run counts as skipped. It counts as failed for root on
+# Runs bin/baton-chaos with its arguments. If no sandbox can be created, the run counts as skipped. It counts as failed for root on
 # a CI machine whose kernel allows namespaces.
 set -uo pipefail
 cd "$(dirname "$0")/../.."
-bin/baton-chaos --short --duration 3m --out chaos-report "$@"
+bin/baton-chaos --out chaos-report "$@"
 status=$?
 case $status in
 0) echo "chaos: 1 passed, 0 failed, 0 skipped" ;;

@@ -1,0 +1,27 @@
+#!/usr/bin/env bash
+# Looks for tests that fail by chance. Usage: ROUNDS=N [SEED=N] scripts/flake.sh bin/gotest FLAGS... PACKAGES...
+#
+# Each round runs all tests in a random order, beside one busy loop for each core. The first round has the seed SEED,
+# and each further one the next number. A seed repeats the order of the tests, but not their timing.
+set -uo pipefail
+gotest=$1
+shift
+first=${SEED:-$((RANDOM * 32768 + RANDOM))}
+log=$(mktemp)
+loops=()
+trap 'kill "${loops[@]}"; rm -f "$log"' EXIT
+for ((i = $(getconf _NPROCESSORS_ONLN); i > 0; i--)); do
+	while kill -0 $$; do :; done >/dev/null 2>&1 & # also ends if this script is killed
+	loops+=($!)
+done
+
+failed=0
+for ((seed = first; seed < first + ROUNDS; seed++)); do
+	echo "== round $((seed - first + 1)) of $ROUNDS, SEED=$seed"
+	"$gotest" -count=1 -shuffle=$seed "$@" | tee -a "$log" || failed=$((failed + 1))
+done
+
+echo
+sed -n 's/^\(FAIL .*\) -shuffle=/\1 SEED=/p; t; /^FAIL .* (outside of its tests)/p' "$log"
+echo "rounds: $((ROUNDS - failed)) passed, $failed failed"
+((failed == 0 && ROUNDS > 0))

@@ -1,0 +1,44 @@
+#!/usr/bin/env bash
+# Runs targets of the Makefile one after the other, goes on after a failure, and ends with a table.
+#
+#	scripts/parts.sh TARGET... [--idle TARGET...]
+#
+# The targets after --idle run meanwhile at the lowest priority, and use the CPU time that the others leave. Their output
+# comes last. They must not depend on real time. The exit status is 1 if a target has failed.
+set -uo pipefail
+cd "$(dirname "$0")/.."
+dir=$(mktemp -d)
+trap 'rm -rf "$dir"' EXIT
+
+# run TARGET runs a target and adds its row to the table. A test runner reports "N passed, N failed, N skipped".
+run() {
+	local name=${1#part-} begun=$SECONDS result=passed skipped
+	echo "== $name"
+	make --no-print-directory "$1" 2>&1 | tee "$dir/$1.log" || result=FAILED
+	skipped=$(awk '/[0-9]+ passed, [0-9]+ failed, [0-9]+ skipped/ {sub(/ skipped.*/, ""); n += $NF} END {print n + 0}' "$dir/$1.log")
+	((skipped == 0)) || result+=", $skipped skipped"
+	row "$name" "$result" $((SECONDS - begun)) >>"$dir/table"
+}
+
+row() { printf '%-14s %-20s %5d.%d\n' "$1" "$2" $(($3 / 60)) $(($3 % 60 / 6)); }
+
+targets=()
+while (($#)) && [[ $1 != --idle ]]; do
+	targets+=("$1")
+	shift
+done
+((${#targets[@]})) || { echo "usage: $0 TARGET... [--idle TARGET...]" >&2; exit 1; }
+(
+	(($#)) && renice -n 19 -p $BASHPID >/dev/null
+	for target in "${@:2}"; do run "$target"; done
+) >"$dir/idle" &
+for target in "${targets[@]}"; do run "$target"; done
+wait
+cat "$dir/idle"
+
+result=passed
+grep -q FAILED "$dir/table" && result=FAILED
+printf '\n%-14s %-20s %7s\n' part result minutes
+cat "$dir/table"
+row all $result $SECONDS
+[[ $result == passed ]]
