@@ -2,10 +2,12 @@ package replica_test
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,14 +15,16 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
 )
 
 // balance runs a balancer with its file in scripts/balancers, and returns its URL. fill changes the file for this
 // machine.
-func balance(t *testing.T, file string, replicas []*running, host string, fill func(text, dir string) string,
+func balance(t *testing.T, file string, replicas [2]string, host string, fill func(text, dir string) string,
 	command ...string,
 ) string {
 	t.Helper()
@@ -35,8 +39,7 @@ func balance(t *testing.T, file string, replicas []*running, host string, fill f
 		t.Fatal(err)
 	}
 	dir, addr := t.TempDir(), freeAddr(t, host)
-	filled := strings.NewReplacer("10.0.0.11:7002", replicas[0].APIAddr(), "10.0.0.12:7002",
-		replicas[1].APIAddr(),
+	filled := strings.NewReplacer("10.0.0.11:7002", replicas[0], "10.0.0.12:7002", replicas[1],
 		"bind :7002", "bind "+addr, "listen 7002", "listen "+addr).Replace(fill(string(text), dir))
 	path := filepath.Join(dir, file)
 	if err := os.WriteFile(path, []byte(filled), 0o600); err != nil {
@@ -57,45 +60,98 @@ func balance(t *testing.T, file string, replicas []*running, host string, fill f
 	return "http://" + addr
 }
 
-// Behind each balancer, the death of a replica loses no request, and each transaction takes effect once.
+var balancers = map[string]struct {
+	file    string
+	fill    func(text, dir string) string
+	command []string
+}{
+	"haproxy": {"haproxy.cfg", func(text, _ string) string { return text }, []string{"haproxy", "-db", "-f"}},
+	"nginx": {"nginx.conf", func(text, dir string) string {
+		return "daemon off;\nmaster_process off;\nerror_log stderr;\npid " + dir + "/pid;\n" +
+			strings.Replace(text, "http {",
+				"http {\nclient_body_temp_path "+dir+"/body;\nproxy_temp_path "+dir+"/proxy;\n"+
+					"fastcgi_temp_path "+dir+"/f;\nuwsgi_temp_path "+dir+"/u;\nscgi_temp_path "+dir+"/s;\n", 1)
+	}, []string{"nginx", "-c"}},
+}
+
+// Behind each balancer, the death of a replica loses no read, and each transaction takes effect once.
 func TestBalancers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	for name, test := range map[string]struct {
-		file    string
-		fill    func(text, dir string) string
-		command []string
-	}{
-		"haproxy": {"haproxy.cfg", func(text, _ string) string { return text }, []string{"haproxy", "-db", "-f"}},
-		"nginx": {"nginx.conf", func(text, dir string) string {
-			return "daemon off;\nmaster_process off;\nerror_log stderr;\npid " + dir + "/pid;\n" +
-				strings.Replace(text, "http {",
-					"http {\nclient_body_temp_path "+dir+"/body;\nproxy_temp_path "+dir+"/proxy;\n"+
-						"fastcgi_temp_path "+dir+"/f;\nuwsgi_temp_path "+dir+"/u;\nscgi_temp_path "+dir+"/s;\n", 1)
-		}, []string{"nginx", "-c"}},
-	} {
+	for name, test := range balancers {
 		t.Run(name, func(t *testing.T) {
 			w := makeWorld(t, 1, false) // the balancers are real processes
 			replicas := []*running{w.start(w.config("replica1")), w.start(w.config("replica2"))}
 			w.ready(replicas...)
-			url := balance(t, test.file, replicas, w.host, test.fill, test.command...)
-			w.until("the balancer serves", func() bool {
-				resp, err := http.Get(url + "/readyz") //nolint:noctx // polls this test's own server
-				if err != nil {
-					return false
-				}
-				_ = resp.Body.Close()
-				return resp.StatusCode == http.StatusOK
-			})
+			addrs := [2]string{replicas[0].APIAddr(), replicas[1].APIAddr()}
+			url := balance(t, test.file, addrs, w.host, test.fill, test.command...)
+			w.until("the balancer serves", func() bool { return serves(url) })
 			w.load(url, replicas[0].Kill)
 		})
 	}
 }
 
-// load sends transactions and reads through url, each once, and calls kill in the middle. None may fail.
+func serves(url string) bool {
+	resp, err := http.Get(url + "/readyz") //nolint:noctx // polls this test's own server
+	if err != nil {
+		return false
+	}
+	_ = resp.Body.Close()
+	return resp.StatusCode == http.StatusOK
+}
+
+// A replica takes a transaction and dies. The other one would reject it, although the first attempt may still be
+// executed. The client must not get that rejection.
+func TestBalancersRepeatNoTransaction(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	for name, test := range balancers {
+		t.Run(name, func(t *testing.T) {
+			w := makeWorld(t, 1, false)
+			var posts atomic.Int64
+			var addrs [2]string
+			for i := range addrs {
+				replica := httptest.NewServer(http.HandlerFunc(func(answer http.ResponseWriter, r *http.Request) {
+					if r.Method != http.MethodPost {
+						return
+					}
+					if posts.Add(1) == 1 {
+						panic(http.ErrAbortHandler)
+					}
+					answer.WriteHeader(http.StatusUnprocessableEntity)
+				}))
+				t.Cleanup(replica.Close)
+				addrs[i] = replica.Listener.Addr().String()
+			}
+			url := balance(t, test.file, addrs, w.host, test.fill, test.command...)
+			w.until("the balancer serves", func() bool { return serves(url) })
+			//nolint:noctx // this test's own server
+			if resp, err := http.Post(url+"/v1/transactions", "application/json", strings.NewReader("{}")); err == nil {
+				_ = resp.Body.Close()
+				if resp.StatusCode != http.StatusBadGateway {
+					t.Errorf("the client got %s", resp.Status)
+				}
+			}
+			if n := posts.Load(); n != 1 {
+				t.Errorf("the replicas got the transaction %d times", n)
+			}
+		})
+	}
+}
+
+// load sends transactions and reads through url, and calls kill in the middle. The Go client repeats the transactions.
+// Each read is sent once. None may fail.
 func (w *world) load(url string, kill func()) {
 	t := w.t
+	c, err := client.New([]string{url}, client.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
 	const senders, each = 8, 30
 	var sent atomic.Int64
 	var all sync.WaitGroup
@@ -106,15 +162,9 @@ func (w *world) load(url string, kill func()) {
 				if sent.Add(1) == senders*each/2 {
 					kill()
 				}
-				body, err := json.Marshal(wire.NewTxRequest(w.transfer(name, nonce)))
-				if err != nil {
-					t.Error(err)
-					return
-				}
-				//nolint:noctx // this test's own server
-				resp, err := http.Post(url+"/v1/transactions", "application/json", bytes.NewReader(body))
-				if err == nil && resp.StatusCode == http.StatusOK {
-					_ = resp.Body.Close()
+				var resp *http.Response
+				_, err := c.Submit(ctx, w.transfer(name, nonce))
+				if err == nil {
 					//nolint:noctx // this test's own server
 					resp, err = http.Get(fmt.Sprintf("%s/v1/accounts/%x", url, key(name)))
 				}
