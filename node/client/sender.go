@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
@@ -25,6 +26,9 @@ type Sender struct {
 	next    uint64
 	known   bool      // next is valid
 	pending *block.Tx // transaction with an unknown outcome, or nil
+	// unanswered has the transactions since the last receipt of which an attempt was never answered. The same
+	// messages with the same nonce are the same transaction, so Send can repeat one that is no longer pending.
+	unanswered []block.Hash
 }
 
 // NewSender returns a sender for key's account on the chain of [Client.Chain]. The first transaction reads the
@@ -107,8 +111,9 @@ func (s *Sender) Pending(ctx context.Context) (*block.Tx, error) {
 	return s.pending, nil
 }
 
-// Resolve submits the pending transaction again and returns its result. Without a pending transaction it returns a zero
-// receipt and no error.
+// Resolve submits the pending transaction again and returns its result. [ErrEarlierAttempt] is joined to a rejection,
+// because the first attempt was never answered. Without a pending transaction Resolve returns a zero receipt and no
+// error.
 func (s *Sender) Resolve(ctx context.Context) (Receipt, error) {
 	if err := s.lock(ctx); err != nil {
 		return Receipt{}, err
@@ -120,22 +125,28 @@ func (s *Sender) Resolve(ctx context.Context) (Receipt, error) {
 	return s.submit(ctx, s.pending)
 }
 
-// submit sends tx, which has nonce s.next, and updates next, known and pending.
+// submit sends tx, which has nonce s.next, and updates the sender's state.
 func (s *Sender) submit(ctx context.Context, tx *block.Tx) (Receipt, error) {
 	receipt, err := s.c.Submit(ctx, tx)
-	if tx == s.pending && (IsCode(err, wire.CodeMalformed) || IsCode(err, wire.CodeWrongChain)) {
+	switch {
+	case tx == s.pending && (IsCode(err, wire.CodeMalformed) || IsCode(err, wire.CodeWrongChain)):
 		// A node that cannot read the transaction does not know whether an earlier version has executed it.
 		err = &APIError{Status: http.StatusGone, Code: wire.CodeReceiptGone, Message: err.Error()}
+	case slices.Contains(s.unanswered, tx.Hash()):
+		err = afterEarlierAttempt(err)
+	case errors.Is(err, ErrUnknownOutcome), errors.Is(err, ErrEarlierAttempt):
+		s.unanswered = append(s.unanswered, tx.Hash())
 	}
 	var answer *APIError
 	switch {
 	case err == nil:
 		s.pending = nil
+		s.unanswered = nil
 		s.next++
 	case errors.Is(err, ErrUnknownOutcome):
 		s.pending = tx
 	case errors.Is(err, ErrUnavailable):
-		// Nothing was proposed. A transaction that was pending before remains pending.
+		// Nothing was proposed.
 	case errors.As(err, &answer):
 		s.pending = nil
 		if answer.Code == wire.CodeReceiptGone {
@@ -149,6 +160,14 @@ func (s *Sender) submit(ctx context.Context, tx *block.Tx) (Receipt, error) {
 		}
 	}
 	return receipt, err
+}
+
+// afterEarlierAttempt corrects the error of a submission that follows an unanswered one.
+func afterEarlierAttempt(err error) error {
+	if errors.Is(err, ErrUnavailable) {
+		return fmt.Errorf("%w; last: %s", ErrUnknownOutcome, err.Error()) // ErrUnavailable would promise too much
+	}
+	return markEarlierAttempt(err, !errors.Is(err, ErrEarlierAttempt))
 }
 
 func (s *Sender) lock(ctx context.Context) error {

@@ -253,3 +253,45 @@ func reportsGoneReceipt(t *testing.T, status int, code wire.Code) {
 		t.Errorf("%d payments after a new one: %v", l.count(), err)
 	}
 }
+
+// An attempt without an answer may be executed until its nonce is used. No later error of that transaction hides this.
+func TestSenderReportsEarlierAttempt(t *testing.T) {
+	l, s, _ := newSender(t, patient)
+	if _, err := s.Transfer(l.doubt(t, false), pay("1")); !errors.Is(err, client.ErrUnknownOutcome) {
+		t.Fatal(err)
+	}
+	ended, cancel := context.WithCancel(t.Context())
+	l.set(func() {
+		l.mute = func(w http.ResponseWriter, r *http.Request) {
+			refuse(503, wire.CodeNoLeader)(w, r)
+			time.AfterFunc(50*time.Millisecond, cancel)
+		}
+	})
+	if _, err := s.Resolve(ended); !errors.Is(err, client.ErrUnknownOutcome) || errors.Is(err, client.ErrUnavailable) {
+		t.Errorf("Resolve without a leader: %v", err)
+	}
+	l.set(func() {
+		l.mute = nil
+		l.reject = true
+	})
+	rejected := func(what string, err error, earlier bool) {
+		t.Helper()
+		if !client.IsCode(err, wire.CodeRejected) || errors.Is(err, client.ErrEarlierAttempt) != earlier {
+			t.Errorf("%s: %v", what, err)
+		}
+	}
+	_, err := s.Resolve(t.Context())
+	rejected("Resolve", err, true)
+	_, err = s.Transfer(t.Context(), pay("2"))
+	rejected("another payment", err, false)
+	_, err = s.Transfer(t.Context(), pay("1"))
+	rejected("the same payment", err, true)
+
+	l.set(func() { l.reject = false })
+	if _, err := s.Transfer(t.Context(), pay("3")); err != nil {
+		t.Fatal(err)
+	}
+	l.set(func() { l.reject = true })
+	_, err = s.Transfer(t.Context(), pay("1"))
+	rejected("the same payment with the next nonce", err, false)
+}

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -37,6 +38,8 @@ type Sender struct {
 
 	mu      sync.Mutex
 	pending *block.Tx // its outcome is unknown
+	// unanswered has the transactions since the last receipt of which an attempt had an unknown outcome.
+	unanswered []block.Hash
 }
 
 // New returns a Sender.
@@ -47,7 +50,8 @@ var ErrNoKey = errors.New("the node has no key for these transactions")
 
 // Send signs one transaction with these messages, and returns when it is final. After an error with the code
 // unknown_outcome the transaction may still become final; the next call first finds out. After receipt_gone it may
-// have been executed: read the state before you send the messages again.
+// have been executed: read the state before you send the messages again. [client.ErrEarlierAttempt] is joined to the
+// refusal of a transaction whose outcome was unknown before.
 func (s *Sender) Send(ctx context.Context, messages ...json.RawMessage) (wire.Receipt, error) {
 	if s.cfg.Key == nil {
 		return wire.Receipt{}, ErrNoKey
@@ -88,13 +92,23 @@ func (s *Sender) Send(ctx context.Context, messages ...json.RawMessage) (wire.Re
 func (s *Sender) trySubmit(ctx context.Context, tx *block.Tx) (wire.Receipt, error) {
 	r, err := s.cfg.Node.Submit(ctx, tx)
 	refused, ok := errors.AsType[*api.Error](err)
+	repeated := slices.Contains(s.unanswered, tx.Hash())
 	switch {
 	case err == nil:
 		s.pending = nil
+		s.unanswered = nil
+		return r, nil
 	case !ok || refused.Code == wire.CodeUnknownOutcome:
 		s.pending = tx
+		if !repeated {
+			s.unanswered = append(s.unanswered, tx.Hash())
+		}
+		return r, err
 	case refused.Status < 500 && refused.Code != wire.CodeOverloaded:
 		s.pending = nil // the answer is final; after any other answer an earlier attempt counts as before
+	}
+	if repeated {
+		err = fmt.Errorf("%w; %w", err, client.ErrEarlierAttempt)
 	}
 	return r, err
 }

@@ -76,6 +76,14 @@ func TestSend(t *testing.T) {
 			t.Fatalf("call %d: %v after %d submissions", i, err, len(f.submitted))
 		}
 	}
+	// The same messages are the same transaction, and its first attempt may still be executed.
+	rejected := &api.Error{Status: 422, Code: wire.CodeRejected}
+	*f = fakeChain{t: t, st: st, answers: []error{rejected, api.UnknownOutcome(), rejected, rejected}}
+	for i, want := range []bool{false, false, true} {
+		if _, err := s.Send(t.Context(), message); err == nil || errors.Is(err, client.ErrEarlierAttempt) != want {
+			t.Errorf("call %d: %v", i, err)
+		}
+	}
 	cfg.Key = nil
 	if _, err := New(cfg).Send(t.Context(), message); !errors.Is(err, ErrNoKey) {
 		t.Errorf("without a key: %v", err)

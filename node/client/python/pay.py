@@ -7,16 +7,19 @@ key_file, receiver, amount, *nodes = sys.argv[1:]
 
 def ask(path, body=None, read=json.load):
     """Repeats the same request on one node after the other until the answer is final."""
+    warning = ""
     for node in itertools.cycle(nodes):
         try:
             with urllib.request.urlopen(node + path, body, timeout=40) as answer:
                 return read(answer)
         except urllib.error.HTTPError as error:
             if error.code < 500 and error.code not in (408, 429):
-                sys.exit(error.read().decode())
+                sys.exit(error.read().decode() + warning)
             time.sleep(int(error.headers.get("Retry-After", 0)))
         except (OSError, ValueError, StopIteration, http.client.HTTPException):
             pass  # the outcome is unknown
+        if body:
+            warning = "\nAn earlier attempt may still be executed, until the nonce is used."
         time.sleep(0.1)
 
 

@@ -59,6 +59,8 @@ export class Sender<A extends Application> {
   #queue: Promise<unknown> = Promise.resolve();
   /** The nonce of the last transaction, if it was refused. A node may have kept it, and can submit it later. */
   #refusedNonce: Int | undefined;
+  /** The payloads since the last receipt of which an attempt was never answered. */
+  readonly #unanswered = new Set<string>();
 
   constructor(client: Client<A>, key: Signer, options: SenderOptions) {
     this.#client = client;
@@ -98,7 +100,10 @@ export class Sender<A extends Application> {
     });
   }
 
-  /** Submits `pending` again and returns its receipt, or undefined if there is no such transaction. */
+  /**
+   * Submits `pending` again and returns its receipt, or undefined if there is no such transaction. A refusal has
+   * `earlierAttempt`, because the first attempt was never answered.
+   */
   resolve(options: CallOptions = {}): Promise<Receipt<A> | undefined> {
     return this.#inTurn(options, () => this.#resolve(options));
   }
@@ -132,14 +137,19 @@ export class Sender<A extends Application> {
   }
 
   async #submit(tx: Transaction, options: CallOptions): Promise<Receipt<A>> {
+    const repeated = tx === this.pending || this.#unanswered.has(tx.payload);
     try {
       const receipt = await this.#client.submit(tx, options);
       this.pending = undefined;
       this.#refusedNonce = undefined;
+      this.#unanswered.clear();
       return receipt;
-    } catch (e) {
+    } catch (cause) {
+      const e = repeated && cause instanceof UnavailableError ? new UnknownOutcomeError(tx, cause) : cause;
       if (e instanceof UnknownOutcomeError) this.pending = tx;
       if (e instanceof ApiError) {
+        e.earlierAttempt ||= repeated;
+        if (e.earlierAttempt) this.#unanswered.add(tx.payload);
         this.pending = undefined;
         this.#refusedNonce = ['bad_nonce', 'receipt_gone'].includes(e.code) ? undefined : parse(tx.payload).nonce;
       }
