@@ -47,7 +47,13 @@ func newGatedLogger(to io.Writer, c config.Log) (zerolog.Logger, *logGate) {
 	gate := &logGate{}
 	gate.set(c.Level)
 	if c.Format == "console" {
-		to = zerolog.ConsoleWriter{Out: to, NoColor: true, TimeFormat: logTime, TimeLocation: time.UTC}
+		to = zerolog.ConsoleWriter{
+			Out: to, NoColor: true, TimeFormat: logTime, TimeLocation: time.UTC,
+			FormatMessage: func(message any) string { // zerolog quotes only the fields
+				text, _ := message.(string)
+				return printable(text)
+			},
+		}
 	}
 	// The timestamp of zerolog has whole seconds unless a global variable is changed.
 	stamp := zerolog.HookFunc(func(e *zerolog.Event, _ zerolog.Level, _ string) {

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"syscall"
 	"unicode"
+	"unicode/utf16"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -202,7 +203,7 @@ func oneLine(err error) string {
 			parts = append(parts, line)
 		}
 	}
-	return strings.Join(parts, "; ")
+	return printable(strings.Join(parts, "; "))
 }
 
 // printResult prints the result of a command: with --json the value, otherwise the text of format.
@@ -213,12 +214,27 @@ func printResult(cmd *cobra.Command, asJSON bool, value any, format string, args
 	return printf(cmd, format, args...)
 }
 
-// printJSON prints v as one indented JSON value, without HTML escapes.
+// printJSON prints v as one indented JSON value, without HTML escapes. It escapes the characters that control a
+// terminal.
 func printJSON(cmd *cobra.Command, v any) error {
-	enc := json.NewEncoder(cmd.OutOrStdout())
+	var text, escaped strings.Builder
+	enc := json.NewEncoder(&text)
 	enc.SetEscapeHTML(false)
 	enc.SetIndent("", "  ")
-	return enc.Encode(v)
+	if err := enc.Encode(v); err != nil {
+		return err
+	}
+	for _, r := range text.String() {
+		if isPrintable(r) {
+			escaped.WriteRune(r)
+			continue
+		}
+		for _, unit := range utf16.AppendRune(nil, r) { // such a character can only be inside a string
+			fmt.Fprintf(&escaped, `\u%04x`, unit)
+		}
+	}
+	_, err := io.WriteString(cmd.OutOrStdout(), escaped.String())
+	return err
 }
 
 // printf prints to stdout. It replaces the characters that control a terminal, since much of the text is from nodes.
@@ -227,9 +243,11 @@ func printf(cmd *cobra.Command, format string, args ...any) error {
 	return err
 }
 
+func isPrintable(r rune) bool { return r == '\n' || r == '\t' || unicode.IsGraphic(r) }
+
 func printable(text string) string {
 	return strings.Map(func(r rune) rune {
-		if r != '\n' && r != '\t' && !unicode.IsGraphic(r) {
+		if !isPrintable(r) {
 			return '?'
 		}
 		return r

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -158,51 +157,4 @@ func ignoreNotSent(err error) error {
 		return nil
 	}
 	return err
-}
-
-func newTxCosignCmd(p *program) *cobra.Command {
-	tx := txFlags{api: apiFlags{program: p}}
-	cmd := &cobra.Command{
-		Use: "cosign FILE --key FILE [--api URL[,URL..]]", Short: "Add a signature to a saved transaction",
-		Args: cobra.ExactArgs(1),
-		Long: "cosign prints the payload in a file of --save on stderr, and adds a signature to that file. It\n" +
-			"needs no connection. With --api it sends the transaction instead.",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			var req wire.TxRequest
-			key, err := p.LoadAccountKey(tx.key)
-			if err := errors.Join(err, readJSONFile(args[0], &req)); err != nil {
-				return err
-			}
-			cmd.PrintErrln("signing", req.Payload)
-			signed, err := client.Cosign(req.Tx(), key)
-			if err != nil {
-				return err
-			}
-			if len(tx.api.urls) == 0 && tx.dryRun {
-				return errors.New("--dry-run needs --api")
-			}
-			if len(tx.api.urls) == 0 {
-				return ignoreNotSent(saveTx(cmd, args[0], signed))
-			}
-			ctx, c, done, err := tx.api.open(cmd.Context())
-			if err != nil {
-				return err
-			}
-			defer done()
-			if tx.dryRun {
-				return ignoreNotSent(tx.printDryRun(ctx, cmd, c, signed))
-			}
-			receipt, err := c.Submit(ctx, signed)
-			if err != nil {
-				return err
-			}
-			return tx.printReceipt(cmd, receipt)
-		},
-	}
-	addKey(cmd, &tx.key)
-	cmd.Flags().StringSliceVar(&tx.api.urls, "api", nil, "API addresses of one or more nodes: http://host:port[,...]")
-	cmd.Flags().DurationVar(&tx.api.timeout, "timeout", time.Minute, "how long to retry")
-	tx.addDryRun(cmd)
-	addJSON(cmd, &tx.asJSON)
-	return cmd
 }

@@ -118,7 +118,8 @@ func blockText(b *client.Block, verified bool) string {
 		b.Height, b.Hash, b.ParentHash, time.UnixMilli(b.Time).UTC().Format("2006-01-02T15:04:05.000Z"),
 		b.ChainID, b.ChainVersion, b.StateRoot, b.Proposer, b.Term, b.Signer, b.Signature, note)
 	for i, tx := range b.Transactions {
-		fmt.Fprintf(&text, "tx %-8d %s %s\n", i, tx.Hash, tx.Payload)
+		// A line break in a payload is white space, and could imitate a further line.
+		fmt.Fprintf(&text, "tx %-8d %s %s\n", i, tx.Hash, strings.ReplaceAll(tx.Payload, "\n", " "))
 	}
 	return text.String()
 }
