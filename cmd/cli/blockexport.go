@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -41,7 +42,8 @@ func newBlockExportCmd(p *program) *cobra.Command {
 		Long: "export writes the final blocks with their signatures to a file for `baton block import`. The\n" +
 			"node may run: the command then uses its admin socket. With --state the file starts at a stored\n" +
 			"state, by default the newest one, and does not need the earlier blocks. export verifies all\n" +
-			"data. It names on stderr the blocks that are on the disk and not known to be final.\n\n" +
+			"data. It names on stderr the blocks that are on the disk and not known to be final. It\n" +
+			"replaces a file only if the new one has all its blocks.\n\n" +
 			"With s3:// it adds the missing blocks to a bucket, as objects that are each such a file. Several\n" +
 			"nodes may export to the same bucket. With --from it stores existing blocks again. " +
 			bucketHelp,
@@ -97,12 +99,31 @@ func (p *program) exportTo(ctx context.Context, out, dataDir string, g *chain.Ge
 	}()
 	s, err = p.export(ctx, f, dataDir, g, r)
 	if err == nil {
+		err = checkReplaceable(out, f)
+	}
+	if err == nil {
 		err = f.Sync()
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
 		return s, err
 	}
 	return s, os.Rename(f.Name(), out)
+}
+
+// checkReplaceable returns an error if the file out has anything that the new archive lacks.
+func checkReplaceable(out string, newer io.ReaderAt) error {
+	if info, err := os.Stat(out); errors.Is(err, os.ErrNotExist) || err == nil && info.Size() == 0 {
+		return nil
+	}
+	older, err := os.Open(out)
+	if err != nil {
+		return fmt.Errorf("--out: %w", err)
+	}
+	defer older.Close() //nolint:errcheck // only read from
+	if err := archive.Continues(io.NewSectionReader(newer, 0, math.MaxInt64), older); err != nil {
+		return fmt.Errorf("%s is not replaced: %w; keep it, and give --out another name", out, err)
+	}
+	return nil
 }
 
 // export writes an archive of a data folder. If the folder is in use, the running node writes the archive.

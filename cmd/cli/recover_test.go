@@ -36,6 +36,11 @@ func crashedFolder(t *testing.T, host string) (conf, data, crashed string) {
 	crashed = filepath.Join(dir, "crashed")
 	file := filepath.Join(dir, "two.baton")
 	good(t, "block", "export", "--config", conf, "--out", file, "--to", "2")
+	// The refused export leaves the two blocks, and a longer one replaces a shorter one.
+	mustHave(t, refused(t, "block", "export", "--config", conf, "--out", file, "--to", "1"), "is not replaced")
+	for _, to := range []string{"1", "2"} {
+		good(t, "block", "export", "--config", conf, "--out", file+".growing", "--to", to)
+	}
 	good(t, "block", "import", "--config", conf, "--in", file, "--data-dir", crashed)
 	from, errFrom := blockstore.OpenReader(nil, data)
 	to, errTo := blockstore.Open(blockstore.Options{Dir: crashed})
