@@ -73,13 +73,14 @@ test-release: ## all tests that .ci/run leaves out, as root; PART=guides runs on
 
 # `bin/baton-chaos --help` lists the flags. --injected and --mutants need a program with the switches of scripts/mutants.
 DURATION ?= 15m
+CHAOS    := bin/baton-chaos
 SWITCHES  = $(filter --injected --mutants,$(CHAOSFLAGS))
 chaos: chaos-build ## partitions, kills and pauses in real clusters, as root (DURATION=15m; CHAOSFLAGS=--injected, --mutants)
 ifneq ($(SWITCHES),)
 	$(GO) run ./scripts/mutants bin/_mutants
 	$(GO) build $(MUTANTS) -ldflags '$(LDFLAGS)' -o bin/baton-faults ./cmd/baton
 endif
-	scripts/chaos/run.sh --baton bin/baton$(if $(SWITCHES),-faults) --duration $(DURATION) $(CHAOSFLAGS)
+	$(CHAOS) --baton bin/baton$(if $(SWITCHES),-faults) --duration $(DURATION) $(CHAOSFLAGS)
 
 bench: bench-build ## throughput and latency, compared with a ledger on hashicorp/raft (BENCHFLAGS='--rounds 10')
 	bin/bench --baton bin/baton $(BENCHFLAGS)
@@ -199,15 +200,16 @@ part-long: gotest
 	@$(GOTEST) -count=1 $(LONGPKGS)
 
 part-short-chaos:
-	$(MAKE) chaos DURATION=3m CHAOSFLAGS=--short
+	$(MAKE) chaos CHAOS=scripts/chaos/run.sh DURATION=3m CHAOSFLAGS=--short
 
 # The parts of test-release. Their tests build programs whose sources the test cache does not watch, hence -count=1.
 
 part-guides: gotest
-	@scripts/setup.sh guides
-	@cd scripts/chaos && $(GOTEST) -count=1 ./guide
+	@scripts/setup.sh race guides
+	@cd scripts/chaos && $(GOTEST) -count=1 -race ./guide
 
 part-deb: gotest
+	@scripts/setup.sh systemd
 	@cd scripts/deb && $(GOTEST) -count=1 ./...
 
 part-s3: gotest
@@ -218,7 +220,7 @@ part-evm: gotest
 	@cd scripts/evmtest && $(GOTEST) -count=1 ./...
 
 part-validator: gotest
-	@scripts/setup.sh validator
+	@scripts/setup.sh systemd
 	@cd cmd/validator && $(GOTEST) -count=1 ./...
 
 part-browser: build market-build
@@ -233,7 +235,7 @@ part-systems:
 part-chaos: gotest
 	@scripts/setup.sh race
 	@cd scripts/chaos && $(GOTEST) -count=1 -race ./internal/...
-	$(MAKE) chaos DURATION=3m CHAOSFLAGS='--short --injected'
+	$(MAKE) chaos CHAOS=scripts/chaos/run.sh DURATION=3m CHAOSFLAGS='--short --injected'
 
 # A fixed number of inputs, so that a slow machine tries as many as a fast one.
 part-fuzz:

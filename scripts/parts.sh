@@ -4,11 +4,13 @@
 #	scripts/parts.sh TARGET... [--idle TARGET...]
 #
 # The targets after --idle run meanwhile at the lowest priority, and use the CPU time that the others leave. Their output
-# comes last. They must not depend on real time. The exit status is 1 if a target has failed.
+# comes last. They must not depend on real time. The exit status is 1 unless all targets have passed. With CI=true a
+# target with a skipped test has failed.
 set -uo pipefail
 cd "$(dirname "$0")/.."
-dir=$(mktemp -d)
+dir=$(mktemp -d) || exit
 trap 'rm -rf "$dir"' EXIT
+trap 'exit 130' INT
 
 # run TARGET runs a target and adds its row to the table. A test runner reports "N passed, N failed, N skipped".
 run() {
@@ -16,11 +18,12 @@ run() {
 	echo "== $name"
 	make --no-print-directory "$1" 2>&1 | tee "$dir/$1.log" || result=FAILED
 	skipped=$(awk '/[0-9]+ passed, [0-9]+ failed, [0-9]+ skipped/ {sub(/ skipped.*/, ""); n += $NF} END {print n + 0}' "$dir/$1.log")
+	[[ $skipped == 0 || ${CI:-} != true ]] || result=FAILED
 	((skipped == 0)) || result+=", $skipped skipped"
 	row "$name" "$result" $((SECONDS - begun)) >>"$dir/table"
 }
 
-row() { printf '%-14s %-20s %5d.%d\n' "$1" "$2" $(($3 / 60)) $(($3 % 60 / 6)); }
+row() { printf '%-14s %-28s %5d.%d\n' "$1" "$2" $(($3 / 60)) $(($3 % 60 / 6)); }
 
 targets=()
 while (($#)) && [[ $1 != --idle ]]; do
@@ -29,6 +32,7 @@ while (($#)) && [[ $1 != --idle ]]; do
 done
 ((${#targets[@]})) || { echo "usage: $0 TARGET... [--idle TARGET...]" >&2; exit 1; }
 (
+	trap 'exit 130' INT
 	(($#)) && renice -n 19 -p $BASHPID >/dev/null
 	for target in "${@:2}"; do run "$target"; done
 ) >"$dir/idle" &
@@ -36,9 +40,10 @@ for target in "${targets[@]}"; do run "$target"; done
 wait
 cat "$dir/idle"
 
-result=passed
-grep -q FAILED "$dir/table" && result=FAILED
-printf '\n%-14s %-20s %7s\n' part result minutes
+passed=$(grep -c '^[^ ]* *passed' "$dir/table")
+all=$((${#targets[@]} + ($# ? $# - 1 : 0)))
+printf '\n%-14s %-28s %7s\n' part result minutes
 cat "$dir/table"
-row all $result $SECONDS
-[[ $result == passed ]]
+skips=$(grep -q skipped "$dir/table" && echo ', with skips')
+row all "$passed of $all passed$skips" $SECONDS
+((passed == all))

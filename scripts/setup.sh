@@ -27,7 +27,7 @@ for group; do
 		for program in curl jq openssl; do need $program; done
 		need ip iproute2
 		;;
-	validator) need systemd-analyze systemd ;;
+	systemd) need systemd-analyze systemd ;;
 	npm)
 		need node nodejs
 		need npm
