@@ -127,12 +127,16 @@ func TestBalancersRepeatNoTransaction(t *testing.T) {
 			}
 			url := balance(t, test.file, addrs, w.host, test.fill, test.command...)
 			w.until("the balancer serves", func() bool { return serves(url) })
+			// The connection has been used, if the balancer allows that. A browser repeats a POST if such a connection
+			// ends without an answer.
 			//nolint:noctx // this test's own server
-			if resp, err := http.Post(url+"/v1/transactions", "application/json", strings.NewReader("{}")); err == nil {
-				_ = resp.Body.Close()
-				if resp.StatusCode != http.StatusBadGateway {
-					t.Errorf("the client got %s", resp.Status)
-				}
+			resp, err := http.Post(url+"/v1/transactions", "application/json", strings.NewReader("{}"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			_ = resp.Body.Close()
+			if resp.StatusCode != http.StatusBadGateway {
+				t.Errorf("the client got %s", resp.Status)
 			}
 			if n := posts.Load(); n != 1 {
 				t.Errorf("the replicas got the transaction %d times", n)
