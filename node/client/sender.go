@@ -95,6 +95,10 @@ func (s *Sender) Send(ctx context.Context, messages ...json.RawMessage) (Receipt
 		if IsCode(err, wire.CodeBadNonce) && s.known && s.next > nonce {
 			continue
 		}
+		if slices.Contains(s.unanswered, tx.Hash()) && errors.Is(err, ErrUnavailable) {
+			s.pending = tx
+			err = unknownIfUnavailable(ctx, err)
+		}
 		return receipt, err
 	}
 }
@@ -122,7 +126,8 @@ func (s *Sender) Resolve(ctx context.Context) (Receipt, error) {
 	if s.pending == nil {
 		return Receipt{}, nil
 	}
-	return s.submit(ctx, s.pending)
+	receipt, err := s.submit(ctx, s.pending)
+	return receipt, unknownIfUnavailable(ctx, err)
 }
 
 // submit sends tx, which has nonce s.next, and updates the sender's state.
@@ -133,7 +138,7 @@ func (s *Sender) submit(ctx context.Context, tx *block.Tx) (Receipt, error) {
 		// A node that cannot read the transaction does not know whether an earlier version has executed it.
 		err = &APIError{Status: http.StatusGone, Code: wire.CodeReceiptGone, Message: err.Error()}
 	case slices.Contains(s.unanswered, tx.Hash()):
-		err = afterEarlierAttempt(err)
+		err = markEarlierAttempt(err, !errors.Is(err, ErrEarlierAttempt))
 	case errors.Is(err, ErrUnknownOutcome), errors.Is(err, ErrEarlierAttempt):
 		s.unanswered = append(s.unanswered, tx.Hash())
 	}
@@ -146,7 +151,7 @@ func (s *Sender) submit(ctx context.Context, tx *block.Tx) (Receipt, error) {
 	case errors.Is(err, ErrUnknownOutcome):
 		s.pending = tx
 	case errors.Is(err, ErrUnavailable):
-		// Nothing was proposed.
+		// Nothing was proposed. A transaction that was pending before remains pending.
 	case errors.As(err, &answer):
 		s.pending = nil
 		if answer.Code == wire.CodeReceiptGone {
@@ -162,12 +167,13 @@ func (s *Sender) submit(ctx context.Context, tx *block.Tx) (Receipt, error) {
 	return receipt, err
 }
 
-// afterEarlierAttempt corrects the error of a submission that follows an unanswered one.
-func afterEarlierAttempt(err error) error {
-	if errors.Is(err, ErrUnavailable) {
-		return fmt.Errorf("%w; last: %s", ErrUnknownOutcome, err.Error()) // ErrUnavailable would promise too much
+// unknownIfUnavailable corrects the error of a submission that follows an unanswered one. [ErrUnavailable] would
+// promise that the transaction was never proposed.
+func unknownIfUnavailable(ctx context.Context, err error) error {
+	if !errors.Is(err, ErrUnavailable) {
+		return err
 	}
-	return markEarlierAttempt(err, !errors.Is(err, ErrEarlierAttempt))
+	return timeoutError(ctx.Err(), true, errors.New(err.Error()))
 }
 
 func (s *Sender) lock(ctx context.Context) error {
