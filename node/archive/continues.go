@@ -10,8 +10,8 @@ import (
 )
 
 // Continues returns nil if nothing is lost when the archive newer replaces the archive older: newer has all blocks of
-// older, and can fill an empty data directory if older can. Otherwise the error names the difference. It wraps
-// [ErrFormat] if one of the two is damaged or is no archive. Signatures are not verified.
+// older, and a state if older has one. Otherwise the error names the difference. It wraps [ErrFormat] if
+// one of the two is damaged or is no archive. Signatures are not verified.
 func Continues(newer, older io.Reader) error {
 	old, oldHash, err := hashAt(older, 0)
 	if err != nil {
@@ -28,8 +28,8 @@ func Continues(newer, older io.Reader) error {
 			head.To)
 	case hash != oldHash: // each block has the hash of its parent
 		return fmt.Errorf("the old file has another block %d", old.To)
-	case old.State && !head.State && head.From > 1:
-		return errors.New("the old file has a state, and the new one has neither a state nor the first block")
+	case old.State && !head.State: // after an upgrade, a program may be unable to execute the old blocks
+		return errors.New("the old file has a state, and the new one has none")
 	}
 	return nil
 }

@@ -46,7 +46,7 @@ func TestContinues(t *testing.T) {
 	}{
 		"equal":               {all, all, ""},
 		"longer":              {all, first, ""},
-		"all blocks":          {all, state, ""},
+		"all blocks":          {all, state, "has a state"},
 		"earlier state":       {export(t, src, Range{From: 10, State: true}), state, ""},
 		"shorter":             {first, all, "only 1 to 15"},
 		"without old blocks":  {state, all, "only 20 to 28"},
