@@ -305,11 +305,15 @@ func nextNonce(ctx context.Context, c *client.Client, pub ed25519.PublicKey) (ui
 	return account.Nonce, nil
 }
 
+// firstAttemptHint follows the advice to send a transaction again. The second process knows nothing of the first one.
+const firstAttemptHint = "if that is refused, this attempt may still be executed until the nonce is used"
+
 // withHint adds a hint to an error.
 func (f *txFlags) withHint(err error) error {
 	switch {
 	case errors.Is(err, client.ErrUnknownOutcome):
-		return fmt.Errorf("%w; repeat the same command with --nonce %d to learn the outcome", err, f.nonce)
+		return fmt.Errorf("%w; repeat the same command with --nonce %d to learn the outcome; %s", err, f.nonce,
+			firstAttemptHint)
 	case client.IsCode(err, wire.CodeReceiptGone):
 		return fmt.Errorf("%w; look at the balances, or for nonce %d in an export of the old blocks", err, f.nonce)
 	case client.IsCode(err, wire.CodeBadNonce):

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -40,8 +41,12 @@ func newTxCosignCmd(p *program) *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("%s: %w", args[0], err)
 			}
+			own, err := client.AccountOf(key)
+			if err != nil {
+				return err
+			}
 			cmd.PrintErr(review.fields.String())
-			if !yes && !tx.dryRun && !confirm(cmd, review.question()) {
+			if !yes && !tx.dryRun && !confirm(cmd, review.question(own)) {
 				return errors.New("nothing was signed: answer yes, or use --yes in a script")
 			}
 			signed, err := client.Cosign(req.Tx(), key)
@@ -60,7 +65,9 @@ func newTxCosignCmd(p *program) *cobra.Command {
 				return ignoreNotSent(tx.printDryRun(ctx, cmd, c, signed))
 			}
 			receipt, err := c.Submit(ctx, signed)
-			if err != nil {
+			if errors.Is(err, client.ErrUnknownOutcome) {
+				return fmt.Errorf("%w; %s", err, firstAttemptHint)
+			} else if err != nil {
 				return err
 			}
 			return tx.printReceipt(cmd, receipt)
@@ -99,6 +106,8 @@ func confirm(cmd *cobra.Command, question string) bool {
 type payloadReview struct {
 	fields strings.Builder // a line for each value, in the order of the payload
 	types  map[string]int  // the number of messages of each type
+
+	account, publicKey string // the values of these fields, in quotes
 }
 
 func newPayloadReview(payload string) (*payloadReview, error) {
@@ -146,8 +155,13 @@ func (r *payloadReview) addValue(tokens *json.Decoder, path string) error {
 	default:
 		text = fmt.Sprint(token)
 	}
-	if messageType.MatchString(path) {
+	switch {
+	case messageType.MatchString(path):
 		r.types[text]++
+	case path == ".account":
+		r.account = text
+	case path == ".public_key":
+		r.publicKey = text
 	}
 	fmt.Fprintf(&r.fields, "%-24s %s\n", strings.TrimPrefix(path, "."), text)
 	return nil
@@ -176,11 +190,17 @@ func (r *payloadReview) addElements(tokens *json.Decoder, path string, object bo
 	return err
 }
 
-// question names all types of messages again, because a long payload moves its first ones off the screen.
-func (r *payloadReview) question() string {
+// question names the account and all types of messages again, because a long payload moves its first lines off the
+// screen. A signature is also valid for own, the account of the signing key itself.
+func (r *payloadReview) question(own []byte) string {
+	whose := "the"
+	account := cmp.Or(r.account, r.publicKey)
+	if strings.EqualFold(account, fmt.Sprintf(`"%x"`, own)) {
+		whose = "YOUR OWN"
+	}
 	var counts []string
 	for _, name := range slices.Sorted(maps.Keys(r.types)) {
 		counts = append(counts, fmt.Sprintf("%d x %.70s", r.types[name], name))
 	}
-	return "Sign these messages: " + strings.Join(counts, ", ") + "?"
+	return fmt.Sprintf("Sign %s for %s account %.70s?", strings.Join(counts, ", "), whose, account)
 }

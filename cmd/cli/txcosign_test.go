@@ -17,9 +17,10 @@ import (
 
 // A carriage return is white space in JSON, and a terminal would write the transfer over the message before it.
 func TestCosignHidesNoMessage(t *testing.T) {
-	const payload = `{"nonce":2,"messages":[` + "\n" + `{"type":"\u0073et_threshold","threshold":1},` + "\r" +
+	const payload = `{"account":"ab","messages":[` + "\n" +
+		`{"type":"\u0073et_threshold","threshold":1},` + "\r" +
 		`{"type":"transfer","amount":"5","amount":"6","a\nb":[],"note":"\u001b[2J` + "\u202e" + `"}]}`
-	const shown = `nonce                    2
+	const shown = `account                  "ab"
 messages[0].type         "set_threshold"
 messages[0].threshold    1
 messages[1].type         "transfer"
@@ -28,7 +29,7 @@ messages[1].amount       "6"
 messages[1]."a\nb"       []
 messages[1].note         "\x1b[2J\u202e"
 `
-	const asked = shown + `Sign these messages: 1 x "set_threshold", 1 x "transfer"? [yes/no] `
+	const asked = shown + `Sign 1 x "set_threshold", 1 x "transfer" for the account "ab"? [yes/no] `
 	key, _ := newKeyFile(t)
 	for _, c := range []struct {
 		flag, answer, stderr string
@@ -59,6 +60,21 @@ messages[1].note         "\x1b[2J\u202e"
 		if (err == nil) != c.signs || bytes.Equal(before, after) == c.signs || stderr.String() != c.stderr {
 			t.Errorf("%s with %q: error %v, stderr:\n%s\nfile:\n%s", c.flag, c.answer, err, &stderr, after)
 		}
+	}
+}
+
+// Without the field account, the author of a payload can name the cosigner's own key as the one that pays.
+func TestCosignNamesTheAccount(t *testing.T) {
+	for payload, want := range map[string]string{
+		`{"public_key":"AB"}`:                `YOUR OWN account "AB"`,
+		`{"account":"ab","public_key":"cd"}`: `YOUR OWN account "ab"`,
+		`{"account":"cd","public_key":"ab"}`: `the account "cd"`,
+	} {
+		review, err := newPayloadReview(payload)
+		if err != nil {
+			t.Fatal(err)
+		}
+		mustHave(t, review.question([]byte{0xab}), want)
 	}
 }
 

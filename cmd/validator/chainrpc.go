@@ -249,13 +249,13 @@ func callRPC(ctx context.Context, url, call string, result any) error {
 	var body struct{ Result, Error json.RawMessage }
 	err = json.NewDecoder(io.LimitReader(answer.Body, maxRPCAnswer)).Decode(&body)
 	if err == nil && len(body.Result) == 0 {
-		err = fmt.Errorf("no result: %.200s", body.Error)
+		err = fmt.Errorf("no result: %.200q", body.Error)
 	}
 	if err == nil {
 		err = json.Unmarshal(body.Result, result)
 	}
 	if err != nil {
-		return fmt.Errorf("%s: %s: %w", url, answer.Status, err)
+		return fmt.Errorf("%s: %q: %w", url, answer.Status, err)
 	}
 	return nil
 }
