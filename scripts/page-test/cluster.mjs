@@ -73,8 +73,10 @@ export class Cluster {
 
   async start(node) {
     const log = await open(node.log, 'a');
-    node.process = spawn(this.binary, ['run', '--config', node.config], { stdio: ['ignore', log.fd, log.fd] });
-    node.ended = new Promise((resolve) => node.process.once('exit', resolve));
+    node.process = spawn(this.binary, ['run', '--config', node.config], { stdio: ['ignore', 'pipe', log.fd] });
+    // The worker of a killed supervisor still writes files while it stops. It has the pipe too, and 'close' waits for that.
+    node.process.stdout.resume();
+    node.ended = new Promise((resolve) => node.process.once('close', resolve));
     await log.close();
   }
 
@@ -100,7 +102,6 @@ export class Cluster {
     node.process.kill('SIGKILL');
     await node.ended;
     node.process = null;
-    await until(`${node.id} has stopped`, () => this.status(node).then(() => false, () => true));
   }
 
   async status(node) {
