@@ -10,8 +10,8 @@ import (
 )
 
 // Continues returns nil if nothing is lost when the archive newer replaces the archive older: newer has all blocks of
-// older, and a state if older has one. Otherwise the error names the difference. It wraps [ErrFormat] if
-// one of the two is damaged or is no archive. Signatures are not verified.
+// older, and a state if older has one. Otherwise the error names the difference. It wraps [ErrFormat] if one of the
+// two is damaged or is no archive. Signatures are not verified.
 func Continues(newer, older io.Reader) error {
 	old, oldHash, err := hashAt(older, 0)
 	if err != nil {
