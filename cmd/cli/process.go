@@ -13,6 +13,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/cmd/internal/terminal"
 	"github.com/baton-ha/baton/config"
 )
 
@@ -49,10 +50,7 @@ func newGatedLogger(to io.Writer, c config.Log) (zerolog.Logger, *logGate) {
 	if c.Format == "console" {
 		to = zerolog.ConsoleWriter{
 			Out: to, NoColor: true, TimeFormat: logTime, TimeLocation: time.UTC,
-			FormatMessage: func(message any) string { // zerolog quotes only the fields
-				text, _ := message.(string)
-				return printable(text)
-			},
+			FormatMessage: terminal.LogMessage,
 		}
 	}
 	// The timestamp of zerolog has whole seconds unless a global variable is changed.

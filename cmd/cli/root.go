@@ -12,12 +12,12 @@ import (
 	"runtime/debug"
 	"strings"
 	"syscall"
-	"unicode"
 	"unicode/utf16"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/baton-ha/baton/cmd/internal/terminal"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
 )
@@ -203,7 +203,7 @@ func oneLine(err error) string {
 			parts = append(parts, line)
 		}
 	}
-	return printable(strings.Join(parts, "; "))
+	return terminal.Printable(strings.Join(parts, "; "))
 }
 
 // printResult prints the result of a command: with --json the value, otherwise the text of format.
@@ -225,7 +225,7 @@ func printJSON(cmd *cobra.Command, v any) error {
 		return err
 	}
 	for _, r := range text.String() {
-		if isPrintable(r) {
+		if terminal.IsPrintable(r) {
 			escaped.WriteRune(r)
 			continue
 		}
@@ -239,17 +239,6 @@ func printJSON(cmd *cobra.Command, v any) error {
 
 // printf prints to stdout. It replaces the characters that control a terminal, since much of the text is from nodes.
 func printf(cmd *cobra.Command, format string, args ...any) error {
-	_, err := io.WriteString(cmd.OutOrStdout(), printable(fmt.Sprintf(format, args...)))
+	_, err := io.WriteString(cmd.OutOrStdout(), terminal.Printable(fmt.Sprintf(format, args...)))
 	return err
-}
-
-func isPrintable(r rune) bool { return r == '\n' || r == '\t' || unicode.IsGraphic(r) }
-
-func printable(text string) string {
-	return strings.Map(func(r rune) rune {
-		if !isPrintable(r) {
-			return '?'
-		}
-		return r
-	}, text)
 }

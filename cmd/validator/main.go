@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/cmd/internal/logqueue"
+	"github.com/baton-ha/baton/cmd/internal/terminal"
 )
 
 // version is set by the linker.
@@ -31,7 +32,7 @@ func main() {
 		if v, ok := errors.AsType[*verdictError](err); ok {
 			status = int(v.verdict)
 		}
-		_, _ = fmt.Fprintln(logs, "baton-validator:", strings.ReplaceAll(err.Error(), "\n", "; "))
+		_, _ = fmt.Fprintln(logs, "baton-validator:", terminal.Printable(strings.ReplaceAll(err.Error(), "\n", "; ")))
 	}
 	stop()
 	logs.Close()
@@ -70,7 +71,7 @@ func runCommand() *cobra.Command {
 		RunE: withConfig(func(cmd *cobra.Command, cfg *config) error {
 			out := zerolog.ConsoleWriter{
 				Out: cmd.ErrOrStderr(), NoColor: true, TimeFormat: time.RFC3339,
-				TimeLocation: time.UTC,
+				TimeLocation: time.UTC, FormatMessage: terminal.LogMessage,
 			}
 			log := zerolog.New(out).With().Timestamp().Logger()
 			logs, ok := out.Out.(*logqueue.Queue)
@@ -102,6 +103,6 @@ func transferCommand() *cobra.Command {
 
 // report prints the result of a command.
 func report(cmd *cobra.Command, format string, args ...any) error {
-	_, err := fmt.Fprintf(cmd.OutOrStdout(), format+"\n", args...)
+	_, err := fmt.Fprintln(cmd.OutOrStdout(), terminal.Printable(fmt.Sprintf(format, args...)))
 	return err
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/baton-ha/baton/cmd/internal/terminal"
 	"github.com/baton-ha/baton/cmd/validator/signstate"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/wait"
@@ -297,6 +298,6 @@ func (s *statusAnswer) print(to io.Writer) error {
 	for _, id := range s.Unlisted {
 		fmt.Fprintf(&b, "chain %s: in the cluster's state, but not in the config\n", id)
 	}
-	_, err := io.WriteString(to, b.String())
+	_, err := io.WriteString(to, terminal.Printable(b.String()))
 	return err
 }
