@@ -194,15 +194,40 @@ func (o otherEnd) Final(h block.Height) (block.Final, error) {
 	return f, err
 }
 
+// No way to export adds to or replaces a set of another history, whether the node is ahead of the set or behind.
 func TestSetKeepsOneHistory(t *testing.T) {
-	src, b := source(t, 20), newBucket()
-	s := setOf(t, src, b, objectBytes)
-	s.mustExport(t, otherEnd{src}, Range{To: 12})
-	if _, err := s.Export(t.Context(), Pipe(src, signers), signers, Range{}); !errors.Is(err, ErrRefused) {
-		t.Errorf("another history continues the set: %v", err)
+	src := source(t, 47)
+	for name, c := range map[string]struct {
+		stored   Source
+		to       block.Height
+		exported Source
+		r        Range
+	}{
+		"the next blocks":    {otherEnd{src}, 12, src, Range{}},
+		"all blocks again":   {otherEnd{src}, 12, src, Range{From: 1}},
+		"a state":            {otherEnd{src}, 12, src, Range{State: true}},
+		"a pruned node":      {otherEnd{src}, 12, &prunedSource{Source: src, base: 13}, Range{From: 13}},
+		"a shorter chain":    {src, 30, endsAt{otherEnd{src}, 12}, Range{}},
+		"its blocks over it": {src, 30, endsAt{otherEnd{src}, 12}, Range{From: 1}},
+	} {
+		b := newBucket()
+		s := setOf(t, src, b, objectBytes)
+		s.mustExport(t, c.stored, Range{To: c.to})
+		if _, err := s.Export(t.Context(), Pipe(c.exported, signers), signers, c.r); !errors.Is(err, ErrRefused) ||
+			b.puts != 1 {
+			t.Errorf("%s: %d objects stored, %v", name, b.puts-1, err)
+		}
+		s.mustExport(t, endsAt{src, 11}, Range{}) // a node that is behind
 	}
-	b.has(t, "blocks-1-12")
 }
+
+// endsAt has no final blocks above a height.
+type endsAt struct {
+	Source
+	height block.Height
+}
+
+func (e endsAt) Committed() blockstore.Commit { return blockstore.Commit{Height: e.height} }
 
 // A long chain has several objects. After a failure of the store the next export continues.
 func TestSetExportContinues(t *testing.T) {

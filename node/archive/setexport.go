@@ -61,7 +61,7 @@ func (p *pipedArchive) Close() error {
 // export continues where an interrupted one stopped.
 //
 // Exporters may overlap, because a chain has one block for each height: objects of the same name have the same content.
-// A set that is ahead of the node is no error.
+// A set that is ahead of the node is no error. A set with another history is: then Export stores nothing.
 func (s *Set) Export(ctx context.Context, open Open, signers block.Signers, r Range) (Summary, error) {
 	x, err := s.index(ctx)
 	if err != nil {
@@ -69,9 +69,11 @@ func (s *Set) Export(ctx context.Context, open Open, signers block.Signers, r Ra
 	}
 	u := &uploader{set: s, ctx: ctx, verifier: verifier{signers: signers}}
 	u.sum.Genesis = s.genesis
-	u.stored = x.blocks
 	if u.enc, err = newEncoder(); err != nil {
 		return Summary{}, err
+	}
+	if err := u.checkHistory(open, &x); err != nil {
+		return Summary{}, fmt.Errorf("export: %w", err)
 	}
 	if r.State {
 		err = u.state(open, &x, r)
@@ -107,8 +109,7 @@ type uploader struct {
 	enc *zstd.Encoder
 	sum Summary
 
-	stored []span // the objects with blocks that the set had before
-	head   Header // of the archive that is being read
+	head Header // of the archive that is being read
 }
 
 // read opens an archive and checks that it belongs to this chain.
@@ -149,32 +150,6 @@ func (u *uploader) check(e Entry) error {
 	return nil
 }
 
-// continues reports false if an object ends right below a block, with a signed block that is not its parent. An
-// unreadable object proves nothing.
-func (u *uploader) continues(b *block.Block) bool {
-	below := b.Header.Height - 1
-	i := slices.IndexFunc(u.stored, func(r span) bool { return r.to == below })
-	if i < 0 {
-		return true
-	}
-	body, err := u.set.objects.Open(u.ctx, u.set.blocksName(u.stored[i]))
-	if err != nil {
-		return true
-	}
-	defer body.Close() //nolint:errcheck // only read from
-	a, err := NewReader(bufio.NewReaderSize(body, frameBytes))
-	if err != nil {
-		return true
-	}
-	defer a.Close()
-	for e, err := a.Next(); err == nil && e.Block != nil; e, err = a.Next() {
-		if hash := e.Block.Hash(); e.Block.Header.Height == below {
-			return hash == b.Header.Parent || !u.signers.Verify(below, hash, e.Signature)
-		}
-	}
-	return true
-}
-
 // blocks stores the blocks of a range.
 func (u *uploader) blocks(open Open, r Range) error {
 	a, done, err := u.read(open, r)
@@ -195,10 +170,6 @@ func (u *uploader) blocks(open Open, r Range) error {
 		}
 		if next.Block == nil {
 			return malformed("unexpected state")
-		}
-		if last == 0 && !u.continues(next.Block) {
-			return fmt.Errorf("%w: the set has another block %d, of a history that a recovery has ended: export to "+
-				"a new prefix", ErrRefused, next.Block.Header.Height-1)
 		}
 		if err := u.check(next); err != nil {
 			return err
