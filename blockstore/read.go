@@ -173,8 +173,17 @@ func (s *Store) Final(h block.Height) (block.Final, error) {
 
 // Signature returns the signature of the block at a height, [ErrNotFound] if there is none.
 func (s *Store) Signature(h block.Height) (block.Signature, error) {
-	sig, err := read(s.db, "read signature", heightKey(spaceSignature, h), decodeSignature)
+	sig, err := readSignature(s.db, "read signature", h)
 	return sig, atHeight(h, err)
+}
+
+// readSignature returns [ErrNotFound] for a record of zeros, too. A repair overwrites a damaged signature with it.
+func readSignature(db database, op string, h block.Height) (block.Signature, error) {
+	sig, err := read(db, op, heightKey(spaceSignature, h), decodeSignature)
+	if err == nil && sig.IsZero() {
+		err = ErrNotFound
+	}
+	return sig, err
 }
 
 // CTermAt returns the term of the certificate stored for a height, 0 if there is none.

@@ -181,7 +181,7 @@ func (r *Reader) Final(h block.Height) (block.Final, error) {
 	if err != nil {
 		return block.Final{}, err
 	}
-	sig, err := read(r.db, "read signature", heightKey(spaceSignature, h), decodeSignature)
+	sig, err := readSignature(r.db, "read signature", h)
 	if errors.Is(err, ErrNotFound) {
 		return block.Final{}, fmt.Errorf("block %d: %w", h, ErrNotFinal)
 	}

@@ -69,7 +69,7 @@ func (s *Store) checkBlock(h block.Height, want block.Hash, signers *block.Signe
 	}
 	sig, err := s.Signature(h)
 	if errors.Is(err, ErrNotFound) && !IsDamage(err) {
-		return b, nil // a follower need not have every signature
+		return b, nil // it may not have arrived yet
 	}
 	if err == nil && signers != nil && !signers.Verify(h, want, sig) {
 		err = corrupt("check signature", h, "not a signature of the processor key for this block")
@@ -78,7 +78,7 @@ func (s *Store) checkBlock(h block.Height, want block.Hash, signers *block.Signe
 }
 
 // RepairBlock writes all data of a committed block again, in one batch: the block, the indexes, the verified signature
-// (none for genesis) and the transactions' entries. It drops a damaged certificate. want is the hash from
+// or zeros for none, and the transactions' entries. It drops a damaged certificate. want is the hash from
 // [Store.TrustedHash], or from a chain of parents that begins there.
 //
 // It returns [ErrNotOurs] for a block with another hash, and [ErrPruned] when the height was deleted. It blocks until

@@ -64,7 +64,7 @@ func TestRepairBlock(t *testing.T) {
 			return db.Delete(hashKey(spaceTx, blocks[3].Txs[0].Hash()), pebble.Sync)
 		}, 1},
 		"signature": {func(db *pebble.DB) error {
-			return db.Set(heightKey(spaceSignature, 3), make([]byte, 64), pebble.Sync)
+			return db.Set(heightKey(spaceSignature, 3), append(make([]byte, 63), 1), pebble.Sync)
 		}, 1},
 		"certificate": {func(db *pebble.DB) error {
 			return db.Set(heightKey(spaceCTerm, 3), []byte("x"), pebble.Sync)

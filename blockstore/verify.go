@@ -23,8 +23,8 @@ type Report struct {
 	Committed block.Height
 	// Final is the highest signed block.
 	Final block.Height
-	// Signed counts the committed blocks with a valid signature. Unsigned counts those without one, which is no fault:
-	// a follower need not receive every signature.
+	// Signed counts the committed blocks with a valid signature. Unsigned counts those above Final, which is no fault:
+	// a node may stop before the leader's signatures arrive.
 	Signed, Unsigned uint64
 	// Transactions is the number of transactions in committed blocks, from Base on.
 	Transactions uint64
@@ -156,10 +156,12 @@ func (v *verifier) checkBlock(h block.Height, b, below *block.Block) {
 func (v *verifier) checkCommitted(h block.Height, b *block.Block) {
 	v.checkCertificate(h, b)
 	if h > 0 {
-		sig, err := read(v.db, "verify signature", heightKey(spaceSignature, h), decodeSignature)
+		sig, err := readSignature(v.db, "verify signature", h)
 		switch {
-		case errors.Is(err, ErrNotFound):
+		case errors.Is(err, ErrNotFound) && h > v.rep.Final:
 			v.rep.Unsigned++
+		case errors.Is(err, ErrNotFound):
+			v.rep.problem(corrupt("verify signature", h, "it is missing"))
 		case err != nil:
 			v.rep.problem(atHeight(h, err))
 		case v.signers != nil && !v.signers.Verify(h, b.Hash(), sig):

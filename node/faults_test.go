@@ -64,7 +64,7 @@ func TestFailureWhileBeingMade(t *testing.T) {
 		} {
 			cfg := c.cfgs[0].Config
 			cfg.DataDir += name
-			b, err := base.Open(&cfg, base.Files{}, nil, nil)
+			b, err := base.Open(&cfg, base.Files{}, nil)
 			if err != nil {
 				t.Fatal(err)
 			}

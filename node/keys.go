@@ -3,14 +3,10 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
-	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/node/keyring"
-	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/recovery"
 )
 
@@ -50,26 +46,3 @@ func (n *Node) UseNodeKey(wanted block.Key) (wire.NodeKey, error) {
 
 // Founded returns the term in which a recovery has founded this node's cluster, 0 for the first cluster of a chain.
 func (n *Node) Founded() uint64 { return uint64(recovery.FoundedIn(block.Hash(n.base.ClusterID()))) }
-
-// keyWait is how long a start waits for a member with a missing key.
-const keyWait = 10 * time.Second
-
-// restoreWithMembers restores a chain whose newest committed blocks need a key that this node lacks. It asks the other
-// members for the key.
-func (n *Node) restoreWithMembers(cfg execution.Config) (restored *execution.Restored, err error) {
-	link, err := n.linkBeforeStart()
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, link.Close()) }()
-	n.keys.Connect(peerapi.NewClient(link, n.base, n.metrics.malformed))
-	for end := time.Now().Add(keyWait); ; {
-		<-time.After(keyWait / 50)
-		if restored, err = execution.Restore(cfg); !errors.Is(err, keyring.ErrMissing) {
-			return restored, err
-		}
-		if time.Now().After(end) {
-			return nil, fmt.Errorf("%w: start a member that has it, then this node", err)
-		}
-	}
-}

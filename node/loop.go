@@ -52,7 +52,7 @@ func (l *ownerLoop) afterStep(now core.Instant, c *core.Core) {
 			l.write(w)
 		}
 		l.publish(c)
-		for _, e := range r.Events { // before the messages, because clients wait for a commit and sending takes time
+		for _, e := range r.Events { // before the messages, which carry the signatures of a commit
 			l.event(e)
 		}
 		l.send(c, r.Messages)
@@ -110,6 +110,7 @@ func (l *ownerLoop) send(c *core.Core, ms []replication.Message) {
 	k := 0
 	for i := range ms {
 		if l.chain.Address(c.Header(ms[i].To), &ms[i]) {
+			ms[i].Signatures = l.node.engine.Signatures().Recent(ms[i].Ref.Height, ms[i].Unsigned)
 			l.trace.Message(&ms[i])
 			ms[k] = ms[i]
 			k++
@@ -131,6 +132,9 @@ func (l *ownerLoop) fetch(q replication.Fetch) {
 		blocks, err := l.node.client.Fetch(ctx, string(q.Peer), q)
 		if err != nil {
 			l.log.Debug().Err(err).Str("peer", string(q.Peer)).Uint64("from", uint64(q.From)).Msg("fetch blocks")
+		}
+		for _, b := range blocks {
+			l.node.engine.Signatures().Receive(b.Block.Header.Height, b.Signature)
 		}
 		l.node.raft.Post(func(now core.Instant, c *core.Core) {
 			l.chain.Fetched(now, q.ID, blocks, err)
@@ -158,6 +162,9 @@ func (l *ownerLoop) publish(c *core.Core) {
 		l.node.submit.Lead(v.Term)
 	}
 	l.view.Store(&v)
+	if v.Role == core.RoleLeader && (old.Role != v.Role || v.Term != old.Term) {
+		l.node.engine.Signatures().Elected()
+	}
 	if old.Leading && !v.Leading {
 		l.node.submit.Lead(0)
 		l.node.engine.EndLeadership()
@@ -207,7 +214,7 @@ func (l *ownerLoop) event(e replication.Event) {
 		for _, at := range l.node.engine.Committed(e.Ref.Height) {
 			l.node.metrics.commit.Observe(time.Since(at).Seconds())
 		}
-		l.node.engine.Finalize(e.Ref, e.CTerm, l.chain.BlockAt)
+		l.node.engine.Finalize(e.Ref.Height, e.CTerm, l.chain)
 	case replication.EventTip:
 		if l.chain.CanPropose() && l.chain.Tip() == e.Ref {
 			l.node.engine.BuildOn(e.Ref, l.view.Load().Term)
@@ -278,9 +285,17 @@ func (l *ownerLoop) Executed(b block.Hash, result func() execution.Result) bool 
 	})
 }
 
+// WithChain implements execution.Loop.
+func (l *ownerLoop) WithChain(use func(execution.OwnChain)) bool {
+	return l.node.raft.Post(func(core.Instant, *core.Core) { use(l.chain) })
+}
+
 // receive gives the core a message of another member. A small block is executed at once: on an idle node a change of
 // goroutine costs more than the work.
 func (l *ownerLoop) receive(m replication.Message) {
+	if n := block.Height(len(m.Signatures)); n > 0 {
+		l.node.engine.Signatures().Receive(m.Ref.Height+1-n, m.Signatures...)
+	}
 	reproduced := m.Type == replication.MsgProp && l.node.engine.TryExecuteInline(m.Block)
 	l.node.raft.Post(func(now core.Instant, c *core.Core) {
 		if reproduced && l.node.engine.HasState(m.Ref.Hash) { // a snapshot may have been installed since

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"strings"
@@ -9,8 +10,10 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/node/peer"
 	"github.com/baton-ha/baton/node/peerapi"
+	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/node/statesync"
 	"github.com/baton-ha/baton/raftify/wait"
 )
@@ -122,4 +125,29 @@ type connectedPeers struct {
 
 func (c connectedPeers) Peers() []statesync.Peer {
 	return append(c.members.Peers(c.link.Connected()), statesync.Sources(c.sources)...)
+}
+
+// repairMembers is the repair.Members of a processor.
+type repairMembers struct {
+	client     *peerapi.Client
+	signatures *execution.Signatures // nil before the chain is restored
+}
+
+func (m repairMembers) Signature(ctx context.Context, h block.Height, hash block.Hash, signers block.Signers) (
+	block.Signature, error,
+) {
+	if m.signatures == nil {
+		return block.Signature{}, errors.New("the node has not started yet")
+	}
+	return m.signatures.Obtain(ctx, replication.Ref{Height: h, Hash: hash}, signers)
+}
+
+func (m repairMembers) Block(ctx context.Context, h block.Height, hash block.Hash) *block.Block {
+	q := replication.Fetch{From: h, To: replication.Ref{Height: h, Hash: hash}}
+	for _, id := range m.client.Connected() {
+		if blocks, _ := m.client.Fetch(ctx, id, q); len(blocks) > 0 && blocks[0].Block.Hash() == hash {
+			return blocks[0].Block
+		}
+	}
+	return nil
 }

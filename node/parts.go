@@ -115,6 +115,8 @@ func (n *Node) listenForPeers() (err error) {
 	}
 	n.client = peerapi.NewClient(n.link, n.base, n.metrics.malformed)
 	n.keys.Connect(n.client)
+	n.engine.Signatures().Connect(n.client)
+	n.base.Repairer.SetMembers(repairMembers{n.client, n.engine.Signatures()})
 	n.members = statesync.NewMembers(n.link)
 	return nil
 }

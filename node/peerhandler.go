@@ -61,7 +61,14 @@ const fetchOverhead = 64
 func (p *peerHandler) Fetch(q replication.Fetch) ([]replication.Certified, error) {
 	blocks, err := peerapi.ReadChain(p.store, q, p.cfg.Peer.MaxPayloadBytes()-fetchOverhead)
 	p.base.Repairer.Report(err) // the peer asks another one
+	for i := range blocks {
+		blocks[i].Signature = p.engine.Signatures().At(blocks[i].Block.Header.Height)
+	}
 	return blocks, err
+}
+
+func (p *peerHandler) Signatures(ctx context.Context, from block.Height) peerapi.Signatures {
+	return p.engine.Signatures().Answer(ctx, from)
 }
 
 // CommitTerm returns the term in the certificate of a committed block.

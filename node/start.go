@@ -9,8 +9,8 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/cluster"
 	"github.com/baton-ha/baton/node/execution"
-	"github.com/baton-ha/baton/node/keyring"
 	"github.com/baton-ha/baton/node/peer"
+	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/node/statesync"
 	"github.com/baton-ha/baton/raftify/core"
@@ -36,9 +36,6 @@ func (n *Node) restoreOrRepair(cfg execution.Config) (*execution.Restored, error
 	repaired := map[block.Height]bool{}
 	for {
 		restored, err := execution.Restore(cfg)
-		if errors.Is(err, keyring.ErrMissing) {
-			restored, err = n.restoreWithMembers(cfg)
-		}
 		if err == nil {
 			return restored, nil
 		}
@@ -71,11 +68,20 @@ func (n *Node) repairBeforeStart(damage *blockstore.CorruptionError) error {
 	}
 	members := statesync.NewMembers(link)
 	n.base.Repairer.Connect(nil, n.base.NewSyncClient(genesis, connectedPeers{link, members, n.cfg.Sync.Sources}))
+	n.base.Repairer.SetMembers(repairMembers{client: peerapi.NewClient(link, storedCluster{n.store}, n.metrics.malformed)})
 	if !n.base.Repairer.RepairNow(n.base.Context(), damage) {
 		err = errors.Join(damage, n.base.Repairer.Failure())
 	}
 	members.Close()
 	return errors.Join(err, link.Close())
+}
+
+// storedCluster is the peerapi.Cluster of a node whose election does not run yet.
+type storedCluster struct{ s *blockstore.Store }
+
+func (c storedCluster) ClusterID() core.ClusterID {
+	hs, _ := driver.DecodeState(c.s.Election()) // without it the members refuse the requests that need it
+	return hs.ClusterID
 }
 
 // linkBeforeStart starts a peer link that serves no requests. It reaches the members of the stored configuration, with

@@ -1,7 +1,6 @@
 package archive
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -283,7 +282,10 @@ func (im *Importer) checkSignature(e Entry) error {
 func (im *Importer) readSnapshot(ctx context.Context, a *Reader, e Entry) error {
 	h := e.Block.Header.Height
 	if h <= im.st.Height() {
-		return cmp.Or(im.checkSignature(e), im.checkStored(e.Block))
+		if err := im.checkSignature(e); err != nil {
+			return err
+		}
+		return im.addSignature(e)
 	}
 	if im.st.Height() > 0 {
 		return fmt.Errorf("%w: the archive starts with the state of block %d, but the folder has blocks up to %d",
@@ -330,8 +332,10 @@ func (im *Importer) readState(ctx context.Context, a *Reader, part *blockstore.S
 	}
 }
 
-// checkStored returns an error if the store has another block at this height.
-func (im *Importer) checkStored(b *block.Block) error {
+// addSignature returns an error if the store has another block at the height of a verified one. It stores the
+// signature if the block is the next one without it: a node may stop before the leader's signatures arrive.
+func (im *Importer) addSignature(e Entry) error {
+	b := e.Block
 	h := b.Header.Height
 	if h < im.store.Base() {
 		return nil
@@ -341,7 +345,12 @@ func (im *Importer) checkStored(b *block.Block) error {
 	} else if have != b.Hash() {
 		return fmt.Errorf("%w: block %d is %v, but the folder has %v", ErrRefused, h, b.Hash(), have)
 	}
-	return nil
+	if signed, _ := im.store.SignerRecord(); h != signed+1 {
+		return nil
+	}
+	return im.store.Write(blockstore.Batch{
+		Signed: []blockstore.Signed{{Height: h, Hash: b.Hash(), Signature: e.Signature}},
+	})
 }
 
 // execute executes a block and adds it to the next batch.
@@ -360,7 +369,7 @@ func (im *Importer) execute(ctx context.Context, e Entry) error {
 			}
 			return nil
 		}
-		return im.checkStored(b)
+		return im.addSignature(e)
 	}
 	st, err := im.ex.Apply(im.st, b)
 	if errors.Is(err, chain.ErrRootMismatch) || errors.Is(err, chain.ErrInvalidBlock) {
@@ -417,6 +426,9 @@ func (im *Importer) flush(ctx context.Context) error {
 
 // save writes a checkpoint. It ignores the cancellation of ctx, so that the next import does not start further back.
 func (im *Importer) save(ctx context.Context, m *merkle.Map) error {
+	if signed, _ := im.store.SignerRecord(); signed < im.st.Height() {
+		return nil // a checkpoint is the state after a final block
+	}
 	cp, err := im.store.SaveState(context.WithoutCancel(ctx), m, im.st.Height(), im.st.BlockHash())
 	im.saved = cp.Height
 	return err

@@ -29,7 +29,6 @@ import (
 	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/node/health"
 	"github.com/baton-ha/baton/node/internal/pubsub"
-	"github.com/baton-ha/baton/node/keyring"
 	"github.com/baton-ha/baton/node/reads"
 	"github.com/baton-ha/baton/node/repair"
 	"github.com/baton-ha/baton/node/sender"
@@ -103,9 +102,9 @@ type Head struct {
 	Blocks, States *statesync.Client
 }
 
-// Open opens the data folder. keys are the processor keys, nil on a replica. genesis is asked if this program cannot
-// make block 0. cfg must be valid; Open completes and keeps it.
-func Open(cfg *Config, files Files, keys *keyring.Ring, genesis execution.GenesisSource) (_ *Base, err error) {
+// Open opens the data folder. genesis is asked if this program cannot make block 0. cfg must be valid; Open completes
+// and keeps it.
+func Open(cfg *Config, files Files, genesis execution.GenesisSource) (_ *Base, err error) {
 	if cfg.Sync.Mode == settings.ModeArchive {
 		cfg.State.Archive = true
 	}
@@ -127,7 +126,7 @@ func Open(cfg *Config, files Files, keys *keyring.Ring, genesis execution.Genesi
 		return nil, b.FolderError(err)
 	}
 	b.Repairer = repair.New(repair.Config{
-		Store: b.Store, Keys: keys, Signers: cfg.Genesis.Signers(), Genesis: b, Logger: cfg.Logger,
+		Store: b.Store, Signers: cfg.Genesis.Signers(), Genesis: b, Logger: cfg.Logger,
 	})
 	b.ctx, b.cancel = context.WithCancel(context.Background())
 	return b, nil

@@ -277,18 +277,12 @@ func (k *KeyRotation) TakeKey(from string, key ed25519.PrivateKey) error {
 	return k.cfg.Ring.Add(key)
 }
 
-// AnswerKey returns a key for another member. Without the key it returns the signature of a final block, if it has one.
-func (k *KeyRotation) AnswerKey(
-	from string, key block.Key, h block.Height,
-) (private ed25519.PrivateKey, signature block.Signature, err error) {
+// AnswerKey returns a key for another member, nil if this node lacks it.
+func (k *KeyRotation) AnswerKey(from string, key block.Key) (ed25519.PrivateKey, error) {
 	if err := k.checkMember(from); err != nil {
-		return nil, signature, err
+		return nil, err
 	}
-	if private = k.cfg.Ring.Key(key); private == nil && h > 0 {
-		f, _ := k.cfg.Chain.Final(h) // the member asks the next one
-		signature = f.Signature
-	}
-	return private, signature, nil
+	return k.cfg.Ring.Key(key), nil
 }
 
 // checkMember refuses a node that may connect and has not joined.

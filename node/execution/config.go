@@ -25,7 +25,7 @@ type Config struct {
 	settings.Sections
 	// ID is the name of this node, the proposer of the blocks that it builds.
 	ID string
-	// Keys sign the blocks.
+	// Keys sign the blocks while this node is the leader.
 	Keys     *keyring.Ring
 	Store    *blockstore.Store
 	Executor *chain.Executor
@@ -139,6 +139,8 @@ type Loop interface {
 	// Install replaces the own chain by a snapshot if start, called in the loop's step, returns true. done gets the
 	// result. If that is nil the loop calls [Engine.BeginInstall] as soon as the change is written.
 	Install(s *Snapshot, start func() bool, done func(error)) bool
+	// WithChain calls use with the replication core.
+	WithChain(use func(OwnChain)) bool
 }
 
 // Result is the result of executing a block.
@@ -159,9 +161,8 @@ var (
 	ErrWrongChain = errors.New("data folder belongs to another chain")
 	// ErrWrongKey is returned when the processor key of the config is not in the chain's state.
 	ErrWrongKey = keyring.ErrWrongKey
-	// ErrRolledBack is returned when the chain does not hold what this node signed: the data folder is older than its
-	// signatures.
-	ErrRolledBack = errors.New("the chain does not hold the last block that this node signed: rolled-back data folder?")
+	// ErrRolledBack is returned when the chain does not hold the newest block whose signature this node has stored.
+	ErrRolledBack = errors.New("the chain does not hold its newest signed block: rolled-back data folder?")
 )
 
 // heightBelow returns the height n below h, 0 if there is none.

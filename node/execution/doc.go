@@ -2,32 +2,38 @@
 //
 // # Promise
 //
-// A block is signed only after it is committed, which means durable on a majority (PROTOCOL R12). It is signed only
-// while the own chain holds the block that was signed last. Results of an execution that a snapshot install has
-// overtaken never reach the replication core, nor does a signature of a replaced block reach the store.
+// Only the winner of an election signs, and only committed blocks, which are durable on a majority (PROTOCOL R12). The
+// other nodes verify its signatures. Results of an execution that a snapshot install has overtaken never reach the
+// replication core, nor does a signature of a replaced block reach the store.
 //
 // # Data flow
 //
 //	transactions -> pool -> build -----> Loop.Propose --+
 //	                                                    +--> replication core --> store, followers
 //	blocks of the leader -> execute ---> Loop.Executed -+            |
-//	                          |                                  committed
-//	                     state cache ---------------> finalizer (signs) --> FinalChain --> readers
-//	                                                       |           \-> Observer
-//	                                                  checkpointer --> store
+//	                          |                                  committed --> signer (leader only)
+//	                          |                                      |            |
+//	                          |                                      |        Signatures <--> members
+//	                          |                                      |            |
+//	                     state cache --------------------------> finalizer <------+
+//	                                                                 |--> FinalChain --> readers
+//	                                                                 |--> Observer
+//	                                                                 \--> checkpointer --> store
 //
 // # Owners
 //
 //	Engine         the blocks to execute and those in flight, under its lock; one goroutine executes and builds
 //	txPool         the transactions that wait for a block, with their copies, under its lock
 //	stateCache     the states that can be built on, under its lock
-//	finalizer      the signer's record; one goroutine signs, in the order of heights
+//	Signatures     the signatures of blocks that are not final yet, under its lock; the signer runs in the owner loop
+//	finalizer      the committed blocks that wait for a signature; one goroutine publishes them in order
 //	FinalChain     the newest final blocks, under its lock; the finalizer adds them
 //	checkpointer   which states are written and pruned; one goroutine writes
 //	owner loop     the height up to which blocks were handed to the finalizer
 //
-// The engine waits for the finalizer when too many blocks are committed and not final. The finalizer waits for the
-// checkpointer when too much new state is only in memory. Neither of them, nor the owner loop, waits for the engine.
+// The engine waits for the finalizer when too many blocks are committed and not final. The finalizer waits for each
+// signature, and for the checkpointer when too much new state is only in memory. Neither of them, nor the owner loop,
+// waits for the engine.
 //
 // # Generations
 //

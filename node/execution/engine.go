@@ -105,8 +105,12 @@ func New(cfg Config, r *Restored) *Engine {
 	e.pool = newTxPool(cfg.Limits, growthNow{cfg.Growth})
 	e.checkpointer = newCheckpointer(&e.cfg, e.final)
 	e.finalizer = newFinalizer(&e.cfg, e.states, e.final, e.checkpointer)
+	e.finalizer.push(e.tasksUpTo(r.committed, 0)...)
 	return e
 }
+
+// Signatures returns the part that makes, receives and serves the signatures of blocks.
+func (e *Engine) Signatures() *Signatures { return e.finalizer.signatures }
 
 // Run runs the engine and its parts until ctx ends.
 func (e *Engine) Run(ctx context.Context) {
@@ -280,24 +284,37 @@ func (e *Engine) Committed(h block.Height) []time.Time {
 	return at
 }
 
-// Finalize hands the blocks up to ref, which is committed, to the finalizer. term is the term of the commit
-// certificate. blockAt returns the blocks of the own chain that are in memory. Owner loop.
-func (e *Engine) Finalize(ref replication.Ref, term core.Term, blockAt func(block.Height) (*block.Block, bool)) {
+// Finalize hands the blocks up to the height h, which is committed, to the finalizer. The leader signs them first. term
+// is the term of the commit certificate. Owner loop.
+func (e *Engine) Finalize(h block.Height, term core.Term, own OwnChain) {
+	tasks := e.tasksUpTo(h, term)
+	for i := range tasks {
+		t := &tasks[i]
+		b, ok := own.BlockAt(t.ref.Height)
+		if !ok {
+			continue
+		}
+		t.block, t.ref.Hash = b, b.Hash()
+		if st := e.states.get(t.ref.Hash); st != nil {
+			e.Signatures().signCommitted(own, t.ref, st.Signers())
+		}
+	}
+	e.finalizer.push(tasks...)
+}
+
+// tasksUpTo returns a task for each height up to h that the finalizer has not received.
+func (e *Engine) tasksUpTo(h block.Height, term core.Term) (tasks []finalTask) {
 	generation := e.states.currentGeneration()
-	var tasks []finalTask
-	for h := e.queuedFinal + 1; h <= ref.Height; h++ {
-		t := finalTask{ref: replication.Ref{Height: h}, generation: generation}
-		if h == ref.Height {
+	for e.queuedFinal < h {
+		e.queuedFinal++
+		t := finalTask{ref: replication.Ref{Height: e.queuedFinal}, generation: generation}
+		if e.queuedFinal == h {
 			// blocks below may be older than the takeover of that term, with another certificate (PROTOCOL R11)
 			t.commitTerm = term
 		}
-		if b, ok := blockAt(h); ok {
-			t.block, t.ref.Hash = b, b.Hash()
-		}
 		tasks = append(tasks, t)
 	}
-	e.queuedFinal = max(e.queuedFinal, ref.Height)
-	e.finalizer.push(tasks...)
+	return tasks
 }
 
 // HasState reports whether the state after a block is in memory, so that its state root was reproduced.

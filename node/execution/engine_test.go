@@ -31,7 +31,8 @@ func TestEngineAlone(t *testing.T) {
 		if at := e.Committed(ref.Height); len(at) != 1 {
 			t.Errorf("block %d: %d blocks were in flight", ref.Height, len(at))
 		}
-		e.Finalize(ref, 1, func(h block.Height) (*block.Block, bool) { return b, h == ref.Height })
+		r.block = b
+		e.Finalize(ref.Height, 1, r)
 		e.BuildOn(ref, 1)
 	}
 	ctx, cancel := context.WithCancel(t.Context())

@@ -15,11 +15,18 @@ func TestNegativeWorkOnReplacedBlocks(t *testing.T) {
 	}
 }
 
-// With the rule off, a node signs a block of a chain that lacks the block that it signed last.
+// With the rule off, a node signs a block of a chain that lacks its newest signed block.
 func TestNegativeRolledBackNodeSigns(t *testing.T) {
 	signed, err := signRolledBack(t, func(e *Engine) { e.Break(FaultSignRolledBack) })
-	if signed != 2 || err != nil {
-		t.Errorf("the newest signed block is %d, %v", signed, err)
+	if !signed || err != nil {
+		t.Errorf("signed: %v, %v", signed, err)
+	}
+}
+
+// With the rule off, a follower serves a block with a wrong signature.
+func TestNegativeUnverifiedSignature(t *testing.T) {
+	if first, _ := afterForgery(t, func(e *Engine) { e.Break(FaultUnverified) }); first.IsZero() {
+		t.Error("the wrong signature was dropped")
 	}
 }
 

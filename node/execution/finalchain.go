@@ -55,8 +55,7 @@ const (
 // the processor's caches.
 const keepPlaces = 4096
 
-// NewFinalChain returns the final chain of a store, which has all signatures. tip is the state after its newest final
-// block.
+// NewFinalChain returns the final chain of a store. tip is the state after its newest final block.
 func NewFinalChain(store *blockstore.Store, genesis *block.Block, tip *chain.State) *FinalChain {
 	return &FinalChain{
 		store: store, genesis: genesis, tip: tip, recent: map[block.Height]block.Final{},
@@ -192,7 +191,7 @@ func (f *FinalChain) Final(h block.Height) (block.Final, error) {
 	b, ok := f.recent[h]
 	tip := f.tip.Height()
 	f.mu.RUnlock()
-	if ok {
+	if ok && !b.Signature.IsZero() {
 		return b, nil
 	}
 	if h > tip {
@@ -200,12 +199,19 @@ func (f *FinalChain) Final(h block.Height) (block.Final, error) {
 	}
 	b, err := f.store.Final(h)
 	if errors.Is(err, blockstore.ErrNotFinal) { // the signature was stored, and is gone
-		err = &blockstore.CorruptionError{Op: "read signature", Height: h, Err: errors.New("signature is missing")}
+		err = missingSignature(h)
 	}
 	if err != nil {
 		return block.Final{}, fmt.Errorf("read final block %d: %w", h, err)
 	}
 	return b, nil
+}
+
+// recentSignature returns the signature of a block that is in memory, otherwise the zero signature.
+func (f *FinalChain) recentSignature(h block.Height) block.Signature {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return f.recent[h].Signature
 }
 
 // HashAt returns the hash of the final block at h.

@@ -14,13 +14,13 @@ import (
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
-// finalizer signs committed blocks, in the order of heights, and adds them to the final chain (PROTOCOL R12). Every
-// processor signs by itself. Ed25519 is deterministic, so all make the same signature. One goroutine signs; its lock
-// protects only what push adds.
+// finalizer adds committed blocks to the final chain, in the order of heights, each when it has its signature
+// (PROTOCOL R12). It has one goroutine; its lock protects only what push adds.
 type finalizer struct {
 	cfg          *Config
 	states       *stateCache
 	final        *FinalChain
+	signatures   *Signatures
 	checkpointer *checkpointer
 	wake         chan struct{}
 
@@ -30,8 +30,7 @@ type finalizer struct {
 	backlog      backlog
 
 	// Of the finalizer's goroutine.
-	record   replication.Ref // the newest block that this node signed
-	refused  uint64          // transactions that the growth limit had refused at loggedAt
+	refused  uint64 // transactions that the growth limit had refused at loggedAt
 	loggedAt time.Time
 }
 
@@ -45,10 +44,9 @@ type finalTask struct {
 }
 
 func newFinalizer(cfg *Config, states *stateCache, final *FinalChain, c *checkpointer) *finalizer {
-	h, hash := cfg.Store.SignerRecord()
 	return &finalizer{
-		cfg: cfg, states: states, final: final, checkpointer: c, wake: make(chan struct{}, 1),
-		record: replication.Ref{Height: h, Hash: hash},
+		cfg: cfg, states: states, final: final, signatures: newSignatures(cfg, final), checkpointer: c,
+		wake: make(chan struct{}, 1),
 	}
 }
 
@@ -92,15 +90,15 @@ func (f *finalizer) finalize(ctx context.Context, t finalTask) error {
 		f.publishInstalled(ctx, t.install)
 		return nil
 	}
-	err := f.sign(ctx, t)
-	if err != nil && f.states.replaced(t.generation) {
-		return nil // a snapshot install has replaced the block or its state
+	err := f.publish(ctx, t)
+	if err != nil && (f.states.replaced(t.generation) || ctx.Err() != nil) {
+		return nil // a snapshot install has replaced the block or its state, or the node stops
 	}
 	return err
 }
 
-// sign signs a committed block, after all checks, and publishes it.
-func (f *finalizer) sign(ctx context.Context, t finalTask) error {
+// publish checks a committed block, waits for its signature and publishes it.
+func (f *finalizer) publish(ctx context.Context, t finalTask) error {
 	b, err := f.read(ctx, t)
 	if err != nil {
 		return err
@@ -110,23 +108,18 @@ func (f *finalizer) sign(ctx context.Context, t finalTask) error {
 	if st == nil {
 		return errors.New("state of a committed block is not in memory")
 	}
-	if err := maySign(b, f.record, f.cfg.Store.HashAt); err != nil {
-		return err
-	}
 	if err := f.cfg.Trusted.Check(t.ref.Height, t.ref.Hash); err != nil {
 		return err
 	}
 	if err := f.cfg.Keys.CheckConfigured(st.Signers(), t.ref.Height); err != nil {
 		return err
 	}
-	signature, ok := f.signature(ctx, t, st)
-	if !ok || !f.store(t, signature, st.Events()) {
-		return nil
-	}
-	if t.ref.Height > f.record.Height {
-		f.record = t.ref
+	signature, err := f.signatures.await(ctx, t.ref, st.Signers(), func() bool { return f.states.replaced(t.generation) })
+	if err != nil || !f.store(t, signature, st.Events()) {
+		return err
 	}
 	f.final.add(block.Final{Block: b, Signature: signature, CTerm: uint64(t.commitTerm)}, st)
+	f.signatures.forgetUpTo(t.ref.Height)
 	f.states.evictBelow(t.ref.Height, b.Size())
 	if b.Header.Proposer != f.cfg.ID { // own blocks count when their transactions leave the pool
 		f.cfg.Growth.Grown(time.Now(), time.UnixMilli(b.Header.TimeMs), b.Size())
@@ -166,10 +159,13 @@ func (f *finalizer) store(t finalTask, signature block.Signature, events *block.
 		batch.Events = []*block.Events{events}
 	}
 	return f.states.during(t.generation, func() {
-		f.cfg.Trace.Signed(t.ref.Height, t.ref.Hash)
 		f.cfg.Store.Enqueue(batch, func(err error) {
-			if err == nil {
-				f.final.setStored(t.ref.Height)
+			if err != nil {
+				return // the store stops the node
+			}
+			f.final.setStored(t.ref.Height)
+			if signature.IsZero() { // a member that is away may still have it
+				f.cfg.Repairer.Report(missingSignature(t.ref.Height))
 			}
 		})
 	})
@@ -186,27 +182,13 @@ func (f *finalizer) logRefused() {
 	f.refused, f.loggedAt = refused, time.Now()
 }
 
-// maySign is the second guard of R12: a node signs any committed block, again and in any order, while its own chain
-// still has the block that it signed last. hashAt reads the own chain, which b belongs to.
-func maySign(b *block.Block, last replication.Ref, hashAt func(block.Height) (block.Hash, error)) error {
-	if last.Height == 0 || b.Header.Height == last.Height+1 && b.Header.Parent == last.Hash {
-		return nil
-	}
-	have, err := hashAt(last.Height)
-	switch {
-	case err != nil && (blockstore.IsDamage(err) || !errors.Is(err, blockstore.ErrNotFound)):
-		return fmt.Errorf("read the hash of block %d, which this node signed last: %w", last.Height, err)
-	case err != nil || have != last.Hash:
-		return fmt.Errorf("%w (signed %v)", ErrRolledBack, last)
-	}
-	return nil
-}
-
 // Backpressure bounds how far execution runs ahead of the finalizer. Each executed block leaves a state in memory, and
 // the finalizer waits for the checkpointer when states come faster than they can be written.
 //
-// This cannot deadlock: the finalizer needs states that are in memory already, the store and the checkpointer. Neither
-// these nor the owner loop wait for the engine.
+// This cannot deadlock: the finalizer needs states that are in memory already, the store, the checkpointer and
+// signatures. The winner of an election signs in its owner loop, also during its takeover. None of these waits for an
+// engine. A follower may know of commits that the winner does not. But these are at most the blocks that were in
+// flight, and Live applies to the blocks above them.
 type Backpressure struct {
 	// Committed is how many committed blocks may be executed here and not final, and CommittedBytes how large their
 	// bodies may be together, the newest one not counted.

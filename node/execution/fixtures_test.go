@@ -134,6 +134,14 @@ func (w *world) commit(blocks ...*block.Block) {
 	}})
 }
 
+// sign stores the signature of a committed block.
+func (w *world) sign(b *block.Block) {
+	w.t.Helper()
+	storetest.Write(w.t, w.store, blockstore.Batch{Signed: []blockstore.Signed{
+		{Height: b.Header.Height, Hash: b.Hash(), Signature: block.Sign(w.key, b.Hash())},
+	}})
+}
+
 // config returns the Config of a node whose other parts are r.
 func (w *world) config(r *recorder) Config {
 	return Config{
@@ -177,6 +185,9 @@ type recorder struct {
 	view    pubsub.Value[replication.View]
 	propose func(b *block.Block, proposed func(error))
 	install func(s *Snapshot, start func() bool, done func(error))
+	// The replication core has block in memory. With rolledBack it lacks every block.
+	block      *block.Block
+	rolledBack bool
 
 	mu        sync.Mutex
 	finalized []block.Height
@@ -189,7 +200,7 @@ type recorder struct {
 
 func newRecorder() *recorder {
 	r := &recorder{results: map[block.Hash]Result{}}
-	r.view.Store(&replication.View{})
+	r.view.Store(&replication.View{Role: core.RoleLeader})
 	return r
 }
 
@@ -242,6 +253,18 @@ func (r *recorder) Install(s *Snapshot, start func() bool, done func(error)) boo
 	r.install(s, start, done)
 	return true
 }
+
+func (r *recorder) WithChain(use func(OwnChain)) bool {
+	use(r)
+	return true
+}
+
+func (r *recorder) BlockAt(h block.Height) (*block.Block, bool) {
+	return r.block, r.block != nil && r.block.Header.Height == h
+}
+
+func (r *recorder) MaySign(replication.Ref) bool { return r.view.Load().Role == core.RoleLeader }
+func (r *recorder) Lacks(replication.Ref) bool   { return r.rolledBack }
 
 // errors returns everything that would have stopped the node.
 func (r *recorder) errors() []error {

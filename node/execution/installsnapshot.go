@@ -9,6 +9,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/replication"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // Snapshot is a committed block whose state was transferred to this node. The install passes through these steps:
@@ -110,13 +111,14 @@ func (e *Engine) InstallSnapshot(ctx context.Context, s *Snapshot) error {
 }
 
 // BeginInstall starts a new generation of states with the snapshot, and returns the change to write. Everything that
-// executes or signs blocks of the old generation ends without a result from then on. The finalizer publishes the
+// executes or finalizes blocks of the old generation ends without a result from then on. The finalizer publishes the
 // snapshot when it is durable. Owner loop.
 func (e *Engine) BeginInstall(s *Snapshot) *blockstore.SnapshotInstall {
 	b := s.install.Final.Block
 	e.states.reset(s.state)
 	e.queuedFinal = b.Header.Height
 	e.finalizer.push(finalTask{ref: replication.Ref{Height: b.Header.Height, Hash: b.Hash()}, install: s})
+	wait.Wake(e.finalizer.signatures.changed) // the finalizer may wait for the signature of a replaced block
 	return s.install
 }
 
@@ -128,8 +130,8 @@ func (f *finalizer) publishInstalled(ctx context.Context, s *Snapshot) {
 		return
 	}
 	b := s.install.Final.Block
-	f.record = replication.Ref{Height: b.Header.Height, Hash: b.Hash()}
 	f.final.install(s.install.Final, s.state)
+	f.signatures.forgetUpTo(b.Header.Height)
 	f.cfg.Observer.Installed(b, s.state)
 	f.cfg.Logger.Warn().Uint64("height", uint64(b.Header.Height)).Stringer("hash", b.Hash()).
 		Msg("snapshot installed: this node lacks the blocks below it, or will fetch them later")

@@ -116,16 +116,14 @@ func TestInstallSnapshot(t *testing.T) {
 	if _, err := e.final.Wait(within(t), 5); err != nil {
 		t.Fatal(err)
 	}
-	e.Finalize(replication.Ref{Height: 5, Hash: blocks[5].Hash()}, 1, nil) // it is final already
+	e.Finalize(5, 1, r) // it is final already
 	for _, b := range blocks[6:] {
 		if !e.TryExecuteInline(b) {
 			t.Fatalf("block %d on the snapshot is not executed", b.Header.Height)
 		}
 	}
 	w.commit(blocks[6:]...)
-	e.Finalize(replication.Ref{Height: 7, Hash: blocks[7].Hash()}, 1, func(block.Height) (*block.Block, bool) {
-		return nil, false
-	})
+	e.Finalize(7, 1, r)
 	if st, err := e.final.Wait(within(t), 7); err != nil || st.Root() != states[7].Root() {
 		t.Errorf("the chain does not continue from the snapshot: %v", err)
 	}
@@ -163,7 +161,7 @@ func finalizeReplaced(t *testing.T, tune func(*Engine)) (*finalizer, finalTask, 
 	return f, task, f.finalize(t.Context(), task)
 }
 
-// A finalizer that is about to sign a block when a snapshot install begins finds the block replaced, not its state
+// A finalizer that is about to publish a block when a snapshot install begins finds the block replaced, not its state
 // missing. It queues no signature behind the install.
 func TestFinalizerMeetsAnInstall(t *testing.T) {
 	f, task, err := finalizeReplaced(t, func(*Engine) {})

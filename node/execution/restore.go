@@ -18,12 +18,13 @@ import (
 
 // Restored is what Restore found in a data folder.
 type Restored struct {
-	// Final ends with the newest committed block.
-	Final  *FinalChain
-	states *stateCache
+	// Final ends with the newest signed block.
+	Final     *FinalChain
+	committed block.Height // the blocks above Final wait for their signatures
+	states    *stateCache
 }
 
-// Executed reports whether Restore has reproduced the state after the newest committed block or a later one.
+// Executed reports whether Restore has reproduced the state after the newest final block or a later one.
 func (r *Restored) Executed(hash block.Hash) bool { return r.states.get(hash) != nil }
 
 // Signer returns the key that signs a block for which Executed is true.
@@ -31,29 +32,55 @@ func (r *Restored) Signer(hash block.Hash) block.Key {
 	return r.states.get(hash).Signers().Newest().PublicKey
 }
 
-// Restore brings the state after the stored tip into memory, signs the committed blocks whose signatures were lost in a
-// crash, and makes block 0 durable in an empty store. It returns ErrWrongChain, ErrWrongKey, ErrRolledBack,
-// [keyring.ErrMissing], or an error about damaged data.
+// Restore brings the state after the stored tip into memory, and makes block 0 durable in an empty store. It reads and
+// makes no signature. It returns ErrWrongChain, ErrWrongKey, ErrRolledBack, or an error about damaged data.
 func Restore(cfg Config) (*Restored, error) {
 	states, genesis, err := restoreStates(&cfg)
 	if err != nil {
 		return nil, err
 	}
-	committed := cfg.Store.Committed()
-	if committed.Height == 0 {
-		committed.Hash = genesis.Hash()
+	if err := checkSignerRecord(cfg.Store); err != nil {
+		return nil, err
 	}
-	st := states.get(committed.Hash)
+	final := storedFinal(cfg.Store)
+	hash, err := cfg.Store.HashAt(final)
+	if err != nil {
+		return nil, fmt.Errorf("read the hash of the newest final block: %w", err)
+	}
+	st := states.get(hash)
 	if st == nil {
-		return nil, fmt.Errorf("no state of the committed block %d", committed.Height)
+		return nil, fmt.Errorf("no state of the final block %d", final)
 	}
 	if err := cfg.Keys.CheckConfigured(st.Signers(), st.Height()); err != nil {
 		return nil, err
 	}
-	if err := signMissing(&cfg, st.Signers(), committed.Height); err != nil {
-		return nil, err
+	return &Restored{
+		Final: NewFinalChain(cfg.Store, genesis, st), committed: cfg.Store.Committed().Height, states: states,
+	}, nil
+}
+
+// storedFinal returns the height of the newest final block of a store. Signatures have no fsync of their own, and a
+// node may stop before they arrive. So the committed blocks above it wait for theirs (PROTOCOL R12).
+func storedFinal(store *blockstore.Store) block.Height {
+	signed, _ := store.SignerRecord()
+	cp, _ := store.Checkpoint()
+	return max(signed, cp.Height)
+}
+
+// checkSignerRecord returns ErrRolledBack if the stored chain lacks its newest signed block.
+func checkSignerRecord(store *blockstore.Store) error {
+	h, hash := store.SignerRecord()
+	if h == 0 {
+		return nil
 	}
-	return &Restored{Final: NewFinalChain(cfg.Store, genesis, st), states: states}, nil
+	have, err := store.HashAt(h)
+	switch {
+	case err != nil && (blockstore.IsDamage(err) || !errors.Is(err, blockstore.ErrNotFound)):
+		return fmt.Errorf("read the hash of the newest signed block: %w", err)
+	case err != nil || have != hash:
+		return fmt.Errorf("%w: signed %d/%v", ErrRolledBack, h, hash)
+	}
+	return nil
 }
 
 // restoreStates returns the states after the stored blocks, and block 0. It starts from the newest checkpoint, or from
@@ -83,7 +110,7 @@ func restoreStates(cfg *Config) (*stateCache, *block.Block, error) {
 	}
 	states := newStateCache()
 	states.put(st, 0)
-	committed := store.Committed().Height
+	committed, final := store.Committed().Height, storedFinal(store)
 	for h := st.Height() + 1; h <= tip; h++ {
 		b, err := store.Block(h)
 		if err != nil {
@@ -112,11 +139,11 @@ func restoreStates(cfg *Config) (*stateCache, *block.Block, error) {
 			}
 		}
 		states.put(st, 0)
-		states.evictBelow(min(h, committed), b.Size())
+		states.evictBelow(min(h, final), b.Size())
 		// A usual restart has less to execute. Around a switch, nodes that observe wait for the stored state (PROTOCOL
 		// U4).
-		observed := h <= committed && (st.Proposal() != nil || st.SwitchFrom() != "" || afterRotation(st))
-		if m := st.Map(); m.Frozen() && (observed || h+block.Height(cfg.State.CheckpointBlocks) < committed) {
+		observed := h <= final && (st.Proposal() != nil || st.SwitchFrom() != "" || afterRotation(st))
+		if m := st.Map(); m.Frozen() && (observed || h+block.Height(cfg.State.CheckpointBlocks) < final) {
 			if _, err := store.SaveState(context.Background(), m, h, st.BlockHash()); err != nil {
 				return nil, nil, fmt.Errorf("store state of block %d: %w", h, err)
 			}
@@ -236,42 +263,6 @@ func adoptGenesis(cfg *Config) (*block.Block, *chain.State, error) {
 	}
 	st, err := cfg.Executor.AdoptGenesis(genesis)
 	return genesis, st, err
-}
-
-// signMissing signs the newest committed blocks again that lost their signatures in a crash: signatures have no fsync
-// of their own (PROTOCOL R12).
-func signMissing(cfg *Config, signers block.Signers, committed block.Height) error {
-	store := cfg.Store
-	if h, hash := store.SignerRecord(); h > 0 {
-		if have, err := store.HashAt(h); err != nil || have != hash {
-			return fmt.Errorf("%w: signed %d/%v", ErrRolledBack, h, hash)
-		}
-	}
-	var missing []blockstore.Signed
-	for h := committed; h > 0; h-- {
-		if _, err := store.Signature(h); err == nil {
-			break
-		} else if !errors.Is(err, blockstore.ErrNotFound) {
-			return fmt.Errorf("read signature %d: %w", h, err)
-		}
-		hash, err := store.HashAt(h)
-		if err != nil {
-			return fmt.Errorf("read hash %d: %w", h, err)
-		}
-		signature, err := cfg.Keys.Sign(context.Background(), signers.At(h), h, hash)
-		if err != nil {
-			return fmt.Errorf("sign block %d: %w", h, err)
-		}
-		missing = append(missing, blockstore.Signed{Height: h, Hash: hash, Signature: signature})
-	}
-	if len(missing) == 0 {
-		return nil
-	}
-	slices.Reverse(missing)
-	if err := store.Write(blockstore.Batch{Signed: missing}); err != nil {
-		return fmt.Errorf("store signatures: %w", err)
-	}
-	return nil
 }
 
 // ErrStateDamaged is returned when stored state cannot be read any more (PROTOCOL R25). RollBackState goes back to an

@@ -1,20 +1,11 @@
 package execution
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
-)
-
-const (
-	// keyRetry is the pause of a finalizer that lacks the key of a block.
-	keyRetry = 50 * time.Millisecond
-	// keyLogEvery is how often that is logged.
-	keyLogEvery = 30 * time.Second
 )
 
 // Rotate makes the key of a grant the processor key with this leader's next block. The ring has that key, and the
@@ -58,27 +49,4 @@ func (e *Engine) buildRotation(t target, parent *chain.State, nowMs int64) (done
 		Msg("the chain switches to another processor key")
 	e.propose(proposal{on: t, block: b}, next, generation)
 	return true, nil
-}
-
-// signature returns the signature of a committed block by the key of its height. It waits until this node or a member
-// has that key. It returns false if the node stops, or a snapshot install replaces the block.
-func (f *finalizer) signature(ctx context.Context, t finalTask, st *chain.State) (block.Signature, bool) {
-	key := st.Signers().At(t.ref.Height)
-	for logAt := time.Duration(0); !f.states.replaced(t.generation); logAt -= keyRetry {
-		signature, err := f.cfg.Keys.Sign(ctx, key, t.ref.Height, t.ref.Hash)
-		if err == nil {
-			return signature, true
-		}
-		if logAt <= -time.Second {
-			logAt = keyLogEvery
-			f.cfg.Logger.Error().Err(err).Uint64("height", uint64(t.ref.Height)).
-				Msg("a block waits for its signature: start a member that has the key")
-		}
-		select {
-		case <-time.After(keyRetry):
-		case <-ctx.Done():
-			return signature, false
-		}
-	}
-	return block.Signature{}, false
 }

@@ -125,6 +125,9 @@ func (e *Engine) buildUpgrade(t target, nowMs int64) (delay time.Duration, done 
 	return e.buildOwn(t, parent, m, nowMs)
 }
 
+// keyRetry is the pause of a leader that lacks the present key.
+const keyRetry = 50 * time.Millisecond
+
 // buildOwn builds a block with one upgrade message of this leader, and proposes it.
 func (e *Engine) buildOwn(
 	t target, parent *chain.State, m chain.UpgradeMessage, nowMs int64,

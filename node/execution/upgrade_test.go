@@ -174,6 +174,7 @@ func TestStateOfASwitchIsStored(t *testing.T) {
 		var b *block.Block
 		b, st = w.build(st, tx)
 		w.commit(b)
+		w.sign(b)
 		states = append(states, st)
 	}
 	synctest.Test(t, func(t *testing.T) {

@@ -4,8 +4,7 @@
 // # Promise
 //
 //   - A key is on disk when [Ring.Add] returns nil. The file is encrypted for the node's own key.
-//   - [Ring.Sign] returns only signatures by the given key. If the ring lacks that key, it asks the other members for
-//     the key, or else for their signature.
+//   - [Ring.Fetch] asks the other members for a key that the ring lacks, and accepts only that key.
 //
 // # One rotation
 //
@@ -14,7 +13,7 @@
 //	GiveKey -----------------> Add
 //	all voters have it
 //	Rotate(grant) ----------------------------------> builds block h with the rotation
-//	                           Sign(h) with the new key
+//	                           verifies <------------ signs h with the new key
 //
 // Package cluster has the left side, package execution the right one.
 //

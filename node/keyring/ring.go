@@ -39,9 +39,8 @@ type Config struct {
 // Members are the other members: *peerapi.Client.
 type Members interface {
 	Connected() []string
-	// AskKey returns the private key if the member has it. Otherwise it returns the member's signature of a height,
-	// zero if there is none.
-	AskKey(ctx context.Context, id string, key block.Key, h block.Height) (ed25519.PrivateKey, block.Signature, error)
+	// AskKey returns a private key, nil if the member lacks it.
+	AskKey(ctx context.Context, id string, key block.Key) (ed25519.PrivateKey, error)
 }
 
 // Ring has the processor keys of a node. It is safe for concurrent use.
@@ -214,42 +213,19 @@ func (r *Ring) CheckConfigured(s block.Signers, h block.Height) error {
 
 // Fetch returns a private key, and asks the members once if the ring lacks it. It returns [ErrMissing].
 func (r *Ring) Fetch(ctx context.Context, key block.Key) (ed25519.PrivateKey, error) {
-	private, _, err := r.ask(ctx, key, 0, block.Hash{})
-	return private, err
-}
-
-// Sign returns the signature of a committed block by a key (PROTOCOL K4). It returns [ErrMissing].
-func (r *Ring) Sign(ctx context.Context, key block.Key, h block.Height, hash block.Hash) (block.Signature, error) {
-	private, signature, err := r.ask(ctx, key, h, hash)
-	if private != nil {
-		return block.Sign(private, hash), nil
+	if private := r.Key(key); private != nil {
+		return private, nil
 	}
-	return signature, err
-}
-
-// ask returns a private key. Without it, it returns a member's signature of a block, unless h is 0.
-func (r *Ring) ask(
-	ctx context.Context, key block.Key, h block.Height, hash block.Hash,
-) (private ed25519.PrivateKey, signature block.Signature, err error) {
-	if private = r.Key(key); private != nil {
-		return private, signature, nil
-	}
-	members := r.members.Load()
-	if members == nil {
-		return nil, signature, fmt.Errorf("%w %s", ErrMissing, key)
-	}
-	for _, id := range (*members).Connected() {
-		limited, cancel := context.WithTimeout(ctx, askTimeout)
-		theirs, signed, err := (*members).AskKey(limited, id, key, h)
-		cancel()
-		switch {
-		case err != nil:
-		case theirs != nil && block.KeyOf(theirs) == key:
-			_ = r.Add(theirs) // Follow repeats the write, and reports its error
-			return theirs, signature, nil
-		case h > 0 && block.VerifySignature(key[:], hash, signed):
-			return nil, signed, nil
+	if members := r.members.Load(); members != nil {
+		for _, id := range (*members).Connected() {
+			limited, cancel := context.WithTimeout(ctx, askTimeout)
+			theirs, err := (*members).AskKey(limited, id, key)
+			cancel()
+			if err == nil && theirs != nil && block.KeyOf(theirs) == key {
+				_ = r.Add(theirs) // Follow repeats the write, and reports its error
+				return theirs, nil
+			}
 		}
 	}
-	return nil, signature, fmt.Errorf("%w %s", ErrMissing, key)
+	return nil, fmt.Errorf("%w %s", ErrMissing, key)
 }

@@ -132,33 +132,28 @@ func TestCheckConfigured(t *testing.T) {
 	}
 }
 
-// member answers every question with the same key and signature.
-type member struct {
-	key       ed25519.PrivateKey
-	signature block.Signature
-}
+// member answers every question with the same key.
+type member struct{ key ed25519.PrivateKey }
 
 func (member) Connected() []string { return []string{"node2"} }
 
-func (m member) AskKey(context.Context, string, block.Key, block.Height) (ed25519.PrivateKey, block.Signature, error) {
-	return m.key, m.signature, nil
+func (m member) AskKey(context.Context, string, block.Key) (ed25519.PrivateKey, error) {
+	return m.key, nil
 }
 
-func TestSignVerifiesWhatMembersSend(t *testing.T) {
-	hash := block.Hash{1}
-	want := block.Sign(key(2), hash)
+func TestFetchAcceptsOnlyTheWantedKey(t *testing.T) {
 	for name, c := range map[string]struct {
 		member member
 		err    error
 	}{
-		"the key":           {member{key: key(2)}, nil},
-		"the signature":     {member{signature: want}, nil},
-		"another key":       {member{key: key(3)}, ErrMissing},
-		"another signature": {member{signature: block.Sign(key(2), block.Hash{2})}, ErrMissing},
+		"the key":     {member{key(2)}, nil},
+		"no key":      {member{}, ErrMissing},
+		"another key": {member{key(3)}, ErrMissing},
 	} {
 		r := open(t, testConfig())
 		r.Connect(c.member)
-		if got, err := r.Sign(t.Context(), public(2), 20, hash); !errors.Is(err, c.err) || err == nil && got != want {
+		got, err := r.Fetch(t.Context(), public(2))
+		if !errors.Is(err, c.err) || err == nil && !(got.Equal(key(2)) && got.Equal(r.Key(public(2)))) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -370,8 +370,11 @@ func (c *Checker) Durable(id core.NodeID, ref replication.Ref, holders, voters i
 	}
 }
 
-// Signed records that id signed ref, whether or not the signature was published.
-func (c *Checker) Signed(id core.NodeID, ref replication.Ref) {
+// Signed records that id signed ref while it was in a term, whether or not the signature was published.
+func (c *Checker) Signed(id core.NodeID, term core.Term, ref replication.Ref) {
+	if c.election.Leader(term) != id {
+		c.fail("I21: %s signs %v in term %d, which it has not won", id, ref, term)
+	}
 	if int(ref.Height) >= len(c.committed) || c.committed[ref.Height] != ref.Hash {
 		c.fail("I10: %s signs %v, which is not committed", id, ref)
 	}

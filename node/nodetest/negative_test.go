@@ -88,6 +88,14 @@ func TestOnlyAcksCount_Negative(t *testing.T) {
 	caughtBySeeds(t, chainRule(replication.FaultSelfAckEarly), 60, "I10", "I9")
 }
 
+func TestFollowerSigns_Negative(t *testing.T) {
+	caughtBySeeds(t, chainRule(replication.FaultFollowerSigns), 3, "I21")
+}
+
+func TestHiddenBlocks_Negative(t *testing.T) {
+	caughtBySeeds(t, chainRule(replication.FaultReconfigureEarly), 600, "I9")
+}
+
 func TestRot_Negative(t *testing.T) {
 	caughtBySeeds(t, driverRule(driverCutRot), 60, "I4", "I9")
 }
@@ -118,7 +126,7 @@ func TestRejections_Negative(t *testing.T) {
 // Package raftify/raftifytest does the same for the election core, except for four rules that are tested here.
 func TestEverySwitchHasATwin_Negative(t *testing.T) {
 	var tests []byte
-	for _, file := range []string{"negative_test.go", "../replication/faults_test.go"} {
+	for _, file := range []string{"negative_test.go", "../replication/faults_test.go", "../signing_faults_test.go"} {
 		src, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)

@@ -332,8 +332,8 @@ func (n *node) chainEvent(now core.Instant, e replication.Event) {
 	}
 }
 
-// sign implements R12: it signs all newly committed heights in order. The record of the newest signature is stored with
-// the next write.
+// sign implements R12: the leader signs all newly committed heights in order. The other nodes have the signatures at
+// once; package simtest shows how they travel. The record of the newest signature is stored with the next write.
 func (n *node) sign(ref replication.Ref, cterm core.Term) {
 	s := n.s
 	if rec := n.disk.signer; rec != (replication.Ref{}) && int(rec.Height) < len(n.disk.blocks) &&
@@ -354,7 +354,9 @@ func (n *node) sign(ref replication.Ref, cterm core.Term) {
 			holders, voters := s.durableOn(n, n.Status.DurableCfg, cterm, h)
 			s.chk.Durable(n.ID, r, holders, voters)
 		}
-		s.chk.Signed(n.ID, r)
+		if n.ch.MaySign(r) {
+			s.chk.Signed(n.ID, n.Status.Term, r)
+		}
 	}
 	n.signed = max(n.signed, ref.Height)
 	n.signer = ref

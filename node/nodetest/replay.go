@@ -67,6 +67,8 @@ type replayed struct {
 	queued         replication.Position // position after all queued writes
 	beforeTakeover replication.Position // queued position before the takeover's record
 	writes         []queuedWrite
+	term           core.Term // of the newest hard state
+	won            core.Term // the newest term that this process has won
 	leaseTerm      core.Term
 	until          int64
 	// early has the certificate of a single voter, which is traced before the takeover of the same step.
@@ -133,7 +135,7 @@ func (r *replay) event(e *trace.Event) error {
 	case trace.KindCommit:
 		c.CommitOf(e.Node, n.inc, ref)
 	case trace.KindSigned:
-		c.Signed(e.Node, ref)
+		r.signed(n, e)
 	case trace.KindLease:
 		r.leaseOf(n, e)
 	case trace.KindAlarm:
@@ -161,6 +163,7 @@ func (r *replay) start(e *trace.Event) error {
 	r.c.Started(hs.ID, hs.Inc, rep, e.Commit.Ref())
 	r.nodes[e.Node] = &replayed{
 		run: runOf(e), inc: hs.Inc, cfgs: [2]core.Configuration{hs.Cfg, hs.Cfg}, durable: rep.Tip, queued: rep,
+		term: hs.Term,
 	}
 	return nil
 }
@@ -173,8 +176,17 @@ func (r *replay) hard(n *replayed, e *trace.Event) error {
 	if hs.Cfg.Version != n.cfgs[0].Version {
 		n.cfgs = [2]core.Configuration{hs.Cfg, n.cfgs[0]}
 	}
+	n.term = hs.Term
 	r.c.election.Wrote(hs)
 	return nil
+}
+
+// signed checks a signature. A leadership ends with its process, also if the term stays (R9).
+func (r *replay) signed(n *replayed, e *trace.Event) {
+	if n.won == 0 || n.won != n.term {
+		r.c.fail("I21: %s signs %v in term %d, which this process has not won", e.Node, e.Ref.Ref(), n.term)
+	}
+	r.c.Signed(e.Node, n.won, e.Ref.Ref())
 }
 
 func (r *replayed) header(e *trace.Event) core.Header {
@@ -208,6 +220,7 @@ func (r *replayed) elected(c *Checker, e *trace.Event) {
 	for i, rep := range e.Positions {
 		reports[i] = core.Report{From: rep.From, Attachment: replication.EncodePosition(rep.Position())}
 	}
+	r.won = e.Term
 	c.Elected(r.run.node, e.Term, reports)
 }
 

@@ -121,6 +121,33 @@ func TestReplayJudgesACommitWhenItIsCounted(t *testing.T) {
 	s.check(t, "I10: a signs 1/")
 }
 
+// Only the process that has won a term signs, and only until it learns of a later term.
+func TestReplayJudgesWhoSigns(t *testing.T) {
+	for name, c := range map[string]struct {
+		then func(*scriptedTrace)
+		who  rune
+	}{
+		"a follower": {func(s *scriptedTrace) { s.committed('c') }, 'c'},
+		"a leader after its restart": {func(s *scriptedTrace) {
+			s.start('a', s.config(1, 1, "abc"), s.block)
+			s.lines[len(s.lines)-1].Boot++
+		}, 'a'},
+		"a replaced leader": {func(s *scriptedTrace) {
+			s.add('a', trace.Event{Kind: trace.KindHard, Term: 2, Vote: "none", Cfg: s.config(1, 1, "abc")})
+		}, 'a'},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newScriptedTrace()
+			s.leads()
+			s.store("ac")
+			s.committed('a')
+			c.then(s)
+			s.signed(c.who)
+			s.check(t, "I21: ")
+		})
+	}
+}
+
 // The leader that committed the block is killed before it signs, and the other node that has the block is no longer a
 // voter. The first signature then comes from a node that only knows the new configuration. This is valid.
 func TestReplayAcceptsALateSignature(t *testing.T) {
@@ -135,6 +162,8 @@ func TestReplayAcceptsALateSignature(t *testing.T) {
 	s.start('b', fewer, s.genesis)
 	s.add('b', trace.Event{Kind: trace.KindWrite, Seq: 1, Append: []trace.Ref{*ref(s.block)}})
 	s.committed('b')
+	s.add('b', trace.Event{Kind: trace.KindHard, Term: 2, Vote: "for:b", Cfg: fewer})
+	s.add('b', trace.Event{Kind: trace.KindElected, Term: 2})
 	s.signed('b')
 	s.check(t, "")
 

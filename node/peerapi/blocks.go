@@ -22,6 +22,27 @@ func decodeFetch(b []byte) (f replication.Fetch, cluster core.ClusterID, err err
 	return f, cluster, d.End()
 }
 
+// Signatures is the answer to [Client.Signatures].
+type Signatures struct {
+	// List begins with the requested height. A zero signature is missing. The receiver verifies the others.
+	List []block.Signature
+	// Base is the lowest height that the member has. The blocks below it are final.
+	Base block.Height
+}
+
+func encodeSignatures(s Signatures) []byte {
+	return encode(replication.JoinSignatures(s.List), uint64(s.Base))
+}
+
+func decodeSignatures(b []byte) (Signatures, error) {
+	d := newReader(b, 2)
+	s := Signatures{List: replication.ReadSignatures(d), Base: block.Height(d.Uint())}
+	if err := d.End(); err != nil {
+		return Signatures{}, err
+	}
+	return s, nil
+}
+
 func encodeNumber(n uint64) []byte { return encode(n) }
 
 func decodeNumber(b []byte) (uint64, error) {
@@ -121,7 +142,7 @@ const (
 )
 
 // ReadChain returns the blocks that answer q: the stored chain from q.From up to q.To if that block is in it, otherwise
-// up to the commit. It returns a *replication.PrunedError if the chain begins higher.
+// up to the commit. It returns a *replication.PrunedError if the chain begins higher. The caller adds the signatures.
 //
 // A long answer ends early, and then with a certified block if possible, so that the asking node can use all of it. For
 // that it may exceed the usual size, but never maxBytes.
@@ -151,7 +172,7 @@ func ReadChain(store BlockReader, q replication.Fetch, maxBytes int) ([]replicat
 				return nil, fmt.Errorf("read certificate %d: %w", h, err)
 			}
 		}
-		if size += b.Size() + 16; size > maxBytes {
+		if size += b.Size() + block.SignatureBytes + 18; size > maxBytes {
 			break
 		}
 		out = append(out, replication.Certified{Block: b, CTerm: core.Term(cterm)})

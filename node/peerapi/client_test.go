@@ -51,8 +51,9 @@ var (
 		Hash: block.Hash{5}, Height: 4, Index: 1,
 		BlockHash: block.Hash{6},
 	}, Found: true, Base: 2, Height: 9}
-	testEvents = &block.Events{Height: 3, List: []block.Event{{Tx: 1, Type: "sold", Fields: []byte(`{"a":1}`)}}}
-	refusal    = &wire.Error{Status: 422, Code: wire.CodeRejected, Message: "no"}
+	testEvents     = &block.Events{Height: 3, List: []block.Event{{Tx: 1, Type: "sold", Fields: []byte(`{"a":1}`)}}}
+	testSignatures = Signatures{List: []block.Signature{{1}, {2}}, Base: 2}
+	refusal        = &wire.Error{Status: 422, Code: wire.CodeRejected, Message: "no"}
 )
 
 // fakeMember answers with the values above, and records its arguments.
@@ -67,8 +68,11 @@ func (m *fakeMember) Keys() KeyService { return m }
 
 func (m *fakeMember) TakeKey(string, ed25519.PrivateKey) error { return nil }
 
-func (m *fakeMember) AnswerKey(string, block.Key, block.Height) (ed25519.PrivateKey, block.Signature, error) {
-	return testKey(3), block.Signature{}, nil
+func (m *fakeMember) AnswerKey(string, block.Key) (ed25519.PrivateKey, error) { return testKey(3), nil }
+
+func (m *fakeMember) Signatures(_ context.Context, from block.Height) Signatures {
+	m.record(from)
+	return testSignatures
 }
 
 func (m *fakeMember) RotateForPeer(context.Context, block.Grant) error { return nil }
@@ -181,6 +185,10 @@ func TestRequests(t *testing.T) {
 		"commit term": {
 			call: func(ctx context.Context, c *Client) (any, error) { return c.CommitTerm(ctx, "node2", testRef) },
 			args: []any{testRef}, want: core.Term(4),
+		},
+		"signatures": {
+			call: func(ctx context.Context, c *Client) (any, error) { return c.Signatures(ctx, "node2", 3) },
+			args: []any{block.Height(3)}, want: testSignatures,
 		},
 		"receipt": {
 			call: func(ctx context.Context, c *Client) (any, error) { return c.Receipt(ctx, "node2", block.Hash{5}) },

@@ -46,6 +46,7 @@ func TestGoldenMessages(t *testing.T) {
 	_, _ = c.Held(ctx, "node2", 7, []block.Hash{{1}, {2}})
 	_, _ = c.Fetch(ctx, "node2", replication.Fetch{From: 1, To: ref})
 	_, _ = c.CommitTerm(ctx, "node2", ref)
+	_, _ = c.Signatures(ctx, "node2", 3)
 	_, _ = c.Receipt(ctx, "node2", block.Hash{5})
 	_, _ = c.Events(ctx, "node2", 3)
 	_, _ = c.EventsBelow(ctx, "node2", 9)
@@ -61,7 +62,7 @@ func TestGoldenMessages(t *testing.T) {
 		Addr: "10.0.0.4:7000", PeerAddr: "10.0.0.4:7001",
 	})
 	_ = c.GiveKey(ctx, "node2", testKey(3))
-	_, _, _ = c.AskKey(ctx, "node2", block.Key{3}, 9)
+	_, _ = c.AskKey(ctx, "node2", block.Key{3})
 	grant := block.Grant{PublicKey: block.KeyOf(testKey(3)), Serial: 5}
 	grant.Sign(block.Hash{7}, testKey(1))
 	_ = c.Rotate(ctx, "node2", grant)

@@ -17,22 +17,16 @@ func (c *Client) GiveKey(ctx context.Context, id string, key ed25519.PrivateKey)
 	return c.command(ctx, id, kindGiveKey, encode(key.Seed()))
 }
 
-// AskKey asks a member for a processor key. A member without it returns its signature of the final block h instead,
-// zero if it has none.
-func (c *Client) AskKey(
-	ctx context.Context, id string, key block.Key, h block.Height,
-) (private ed25519.PrivateKey, signature block.Signature, err error) {
-	private, err = request(ctx, c, id, kindAskKey, encode(key[:], uint64(h)),
-		func(b []byte) (ed25519.PrivateKey, error) {
-			d := newReader(b, 2)
-			seed := d.Bytes(ed25519.SeedSize)
-			copy(signature[:], d.Bytes(block.SignatureBytes))
-			if err := d.End(); err != nil || len(seed) != ed25519.SeedSize {
-				return nil, err
-			}
-			return ed25519.NewKeyFromSeed(seed), nil
-		})
-	return private, signature, err
+// AskKey asks a member for a processor key. It returns nil if the member lacks it.
+func (c *Client) AskKey(ctx context.Context, id string, key block.Key) (ed25519.PrivateKey, error) {
+	return request(ctx, c, id, kindAskKey, encode(key[:]), func(b []byte) (ed25519.PrivateKey, error) {
+		d := newReader(b, 1)
+		seed := d.Bytes(ed25519.SeedSize)
+		if err := d.End(); err != nil || len(seed) != ed25519.SeedSize {
+			return nil, err
+		}
+		return ed25519.NewKeyFromSeed(seed), nil
+	})
 }
 
 // Rotate asks the leader to switch to the key of a grant with its next block. It does not wait for that block.
@@ -47,7 +41,7 @@ func (c *Client) Rotate(ctx context.Context, leader string, g block.Grant) error
 // KeyService answers the requests about processor keys: *cluster.KeyRotation. from is the member that asks.
 type KeyService interface {
 	TakeKey(from string, key ed25519.PrivateKey) error
-	AnswerKey(from string, key block.Key, h block.Height) (ed25519.PrivateKey, block.Signature, error)
+	AnswerKey(from string, key block.Key) (ed25519.PrivateKey, error)
 	RotateForPeer(ctx context.Context, g block.Grant) error
 }
 
@@ -65,18 +59,17 @@ func serveKeys(ctx context.Context, s KeyService, from string, kind byte, payloa
 		return encodeResult(s.TakeKey(from, ed25519.NewKeyFromSeed(seed)))
 	case kindAskKey:
 		var key block.Key
-		d := newReader(payload, 2)
+		d := newReader(payload, 1)
 		copy(key[:], d.Bytes(len(key)))
-		h := block.Height(d.Uint())
 		if err := d.End(); err != nil {
 			return nil, err
 		}
-		private, signature, err := s.AnswerKey(from, key, h)
+		private, err := s.AnswerKey(from, key)
 		seed := []byte{}
 		if private != nil {
 			seed = private.Seed()
 		}
-		return encode(seed, signature[:]), err
+		return encode(seed), err
 	}
 	var g block.Grant
 	if err := strictjson.Decode(payload, &g); err != nil {

@@ -48,10 +48,11 @@ const (
 	kindOlderEvents   = 15 // the newest events below a height
 	kindTryMigrate    = 16 // the state root after a trial of the migration to another code version
 	kindGenesis       = 17 // block 0
+	kindSignatures    = 18 // the signatures from a height on
 	kindChainIdentity = 32 // chain id and genesis hash
 	kindInspect       = 33 // JSON about a topic, for operators
 	kindGiveKey       = 40 // store a processor key
-	kindAskKey        = 41 // a processor key, or else the signature of a block
+	kindAskKey        = 41 // a processor key
 	kindRotate        = 42 // to the leader: switch to another processor key
 )
 
@@ -82,8 +83,8 @@ type Cluster interface{ ClusterID() core.ClusterID }
 // Counter is a metric that counts.
 type Counter interface{ Inc() }
 
-// NewClient returns a Client over link. Only Fetch and CommitTerm need cluster. malformed counts the answers that are
-// not valid.
+// NewClient returns a Client over link. Only the requests for blocks, certificates and signatures need cluster.
+// malformed counts the answers that are not valid.
 func NewClient(link Link, cluster Cluster, malformed Counter) *Client {
 	return &Client{link: link, cluster: cluster, malformed: malformed}
 }
@@ -137,6 +138,12 @@ func (c *Client) codes(ctx context.Context, to string, kind byte, payload []byte
 // q.From.
 func (c *Client) Fetch(ctx context.Context, id string, q replication.Fetch) ([]replication.Certified, error) {
 	return request(ctx, c, id, kindFetch, encodeFetch(q, c.cluster.ClusterID()), replication.DecodeCertified)
+}
+
+// Signatures asks for the signatures of the heights from one on (PROTOCOL R12).
+func (c *Client) Signatures(ctx context.Context, id string, from block.Height) (Signatures, error) {
+	payload := encodeFetch(replication.Fetch{From: from}, c.cluster.ClusterID())
+	return request(ctx, c, id, kindSignatures, payload, decodeSignatures)
 }
 
 // CommitTerm asks for the term in the commit certificate of a block (PROTOCOL R11).
@@ -256,6 +263,7 @@ type Service interface {
 	Forward(ctx context.Context, from string, s Stamp, txs []*block.Tx) ([]byte, error)
 	Held(from string, term core.Term, hashes []block.Hash) []byte
 	Fetch(q replication.Fetch) ([]replication.Certified, error)
+	Signatures(ctx context.Context, from block.Height) Signatures
 	CommitTerm(ref replication.Ref) (core.Term, error)
 	Receipt(tx block.Hash) (ReceiptAnswer, error)
 	Events(h block.Height) (*block.Events, error)
@@ -303,6 +311,12 @@ func Serve(ctx context.Context, s Service, from string, kind byte, payload []byt
 			return nil, err
 		}
 		return replication.EncodeCertified(blocks)
+	case kindSignatures:
+		q, err := fetchOfCluster(s, payload)
+		if err != nil {
+			return nil, err
+		}
+		return encodeSignatures(s.Signatures(ctx, q.From)), nil
 	case kindCommitTerm:
 		q, err := fetchOfCluster(s, payload)
 		if err != nil {

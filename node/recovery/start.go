@@ -15,7 +15,6 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/archive"
 	"github.com/baton-ha/baton/node/execution"
-	"github.com/baton-ha/baton/node/keyring"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/wait"
@@ -233,19 +232,19 @@ func (a *Agent) execute(force bool) (block.Height, error) {
 		Keys: a.cfg.Keys, Store: a.store, Executor: a.cfg.Executor, Sections: a.cfg.Sections,
 		Logger: a.cfg.Logger,
 	})
-	if errors.Is(err, keyring.ErrMissing) {
-		err = fmt.Errorf("%w: give it the file of `key export-processor`, or empty the folder after a `block export`, "+
-			"and name that with --from", err)
-	}
 	if err != nil {
 		return 0, a.cfg.explainDamage(fmt.Errorf("data folder %s: %w", a.cfg.DataDir, err))
 	}
 	commit := a.store.Committed().Height
-	for h := commit + 1; h <= end; h++ {
+	for h := restored.Final.Height() + 1; h <= end; h++ {
 		switch hash, err := a.store.HashAt(h); {
 		case err != nil:
 			return 0, err
 		case restored.Executed(hash) && a.cfg.Keys.Key(restored.Signer(hash)) != nil:
+		case h <= commit:
+			return 0, fmt.Errorf("the committed block %d is not signed here, and this node lacks the processor key "+
+				"%s: give it the file of `key export-processor`, or empty the folder after a `block export`, and "+
+				"name that with --from", h, restored.Signer(hash))
 		case force:
 			return h - 1, nil
 		case restored.Executed(hash):

@@ -14,7 +14,6 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/storetest"
-	"github.com/baton-ha/baton/node/keyring"
 )
 
 // damaged returns a store with all blocks final, whose records were changed behind its back by edit.
@@ -76,8 +75,7 @@ func newWorld(s *blockstore.Store, blocks []*block.Block) *world {
 }
 
 func (w *world) repairer() *Repairer {
-	key := storetest.Processor
-	r := New(Config{Store: w.Store, Keys: keyring.Of(key), Signers: w.Signers(), Genesis: w})
+	r := New(Config{Store: w.Store, Signers: w.Signers(), Genesis: w})
 	r.Connect(w, w)
 	return r
 }

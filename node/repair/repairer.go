@@ -6,7 +6,8 @@
 //	History    looks up blocks and receipts: here, then on the other members
 //
 // A damaged block is written again from its own other records, or from a peer. Only the block that the chain above it
-// names is accepted. Damaged state is not repaired here: the node stops, and executes its blocks again when it starts.
+// names is accepted. A damaged signature comes from a member; if all have lost it, the leader signs the block again.
+// Damaged state is not repaired here: the node stops, and executes its blocks again when it starts.
 package repair
 
 import (
@@ -26,7 +27,6 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/archive"
-	"github.com/baton-ha/baton/node/keyring"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -44,9 +44,6 @@ const (
 // Config has the settings and dependencies of a Repairer.
 type Config struct {
 	Store *blockstore.Store
-	// Keys are the processor keys. A block whose signature is damaged is signed again, which gives the same bytes
-	// (PROTOCOL R12). A replica has none, and takes the signature of a peer.
-	Keys *keyring.Ring
 	// Signers is the list of keys of the genesis file.
 	Signers block.Signers
 	// Genesis makes block 0: *base.Base.
@@ -73,13 +70,26 @@ type Blocks interface {
 	UrgentBlock(ctx context.Context, h block.Height) (block.Final, error)
 }
 
+// Members provide the parts of a committed block one by one. So a missing signature does not keep a block from being
+// repaired, nor the reverse.
+type Members interface {
+	// Block returns the block with a hash, signed or not, nil if no member gives it.
+	Block(ctx context.Context, h block.Height, hash block.Hash) *block.Block
+	// Signature returns its verified signature, from a member or from the leader, which may be this node.
+	Signature(ctx context.Context, h block.Height, hash block.Hash, signers block.Signers) (block.Signature, error)
+}
+
+// errUnsigned is returned by a repair that leaves a final block intact, but without its signature.
+var errUnsigned = errors.New("its signature is missing")
+
 // Repairer repairs damaged blocks of the committed chain. It leaves blocks above the commit to the replication
 // protocol. Make one with New. Its methods are safe for concurrent use.
 type Repairer struct {
-	cfg    Config
-	chain  Chain
-	blocks Blocks
-	signal chan struct{} // wanted has a new height
+	cfg     Config
+	chain   Chain
+	blocks  Blocks
+	members Members       // nil on a replica
+	signal  chan struct{} // wanted has a new height
 
 	damaged, repaired atomic.Uint64
 
@@ -108,6 +118,9 @@ func (r *Repairer) Connect(chain Chain, blocks Blocks) {
 	r.chain = chain
 	r.blocks = blocks
 }
+
+// SetMembers sets the other members of a processor. It must not be called concurrently with other methods.
+func (r *Repairer) SetMembers(m Members) { r.members = m }
 
 // StateLost receives the cause, once, when stored state cannot be used any more. The store has recorded that.
 func (r *Repairer) StateLost() <-chan error { return r.stateLost }
@@ -146,11 +159,12 @@ func (r *Repairer) Report(err error) bool {
 		return true
 	}
 	r.mu.Lock()
-	if len(r.wanted) < maxWanted {
+	defer r.mu.Unlock()
+	// Only a new height wakes Run: two nodes with the same damage would wake each other with their requests.
+	if _, known := r.wanted[damage.Height]; !known && len(r.wanted) < maxWanted {
 		r.wanted[damage.Height] = struct{}{}
+		wait.Wake(r.signal)
 	}
-	r.mu.Unlock()
-	wait.Wake(r.signal)
 	return true
 }
 
@@ -234,7 +248,7 @@ func (r *Repairer) repair(ctx context.Context, h block.Height) error {
 		want, err = store.TrustedHash(top)
 	}
 	for ; err == nil; top-- {
-		if err = r.check(ctx, top, want); err != nil || top == h {
+		if err = r.check(ctx, top, want); err != nil && !errors.Is(err, errUnsigned) || top == h {
 			break
 		}
 		want, err = store.TrustedHash(top - 1)
@@ -253,6 +267,13 @@ func (r *Repairer) check(ctx context.Context, h block.Height, want block.Hash) e
 	}
 	r.damaged.Add(1)
 	f, from, err := r.intact(ctx, h, want, b)
+	// A block is written without its signature, too, unless the signature is all that it lacks.
+	if err == nil || errors.Is(err, errUnsigned) && !errors.Is(damage, errUnsigned) {
+		written, writeErr := r.write(f, want)
+		if writeErr != nil || !written {
+			return writeErr
+		}
+	}
 	if err != nil {
 		err = fmt.Errorf("block %d is damaged here, and %w (%w)", h, err, damage)
 		r.setFailure(err)
@@ -261,19 +282,21 @@ func (r *Repairer) check(ctx context.Context, h block.Height, want block.Hash) e
 		}
 		return err
 	}
-	r.writing.Lock()
-	defer r.writing.Unlock()
-	if _, err := r.findDamage(h, want); !blockstore.IsDamage(err) {
-		return err // another goroutine has repaired it during the fetch
-	}
-	if err := r.cfg.Store.RepairBlock(f, want); err != nil {
-		return err
-	}
 	r.repaired.Add(1)
 	r.setFailure(nil)
 	r.cfg.Logger.Warn().Err(damage).Uint64("height", uint64(h)).Stringer("hash", want).Str("from", from).
 		Msg("damaged block repaired")
 	return nil
+}
+
+// write writes a block, unless another goroutine has repaired it during the fetch.
+func (r *Repairer) write(f block.Final, want block.Hash) (written bool, err error) {
+	r.writing.Lock()
+	defer r.writing.Unlock()
+	if _, err := r.findDamage(f.Block.Header.Height, want); !blockstore.IsDamage(err) {
+		return false, err
+	}
+	return true, r.cfg.Store.RepairBlock(f, want)
 }
 
 // findDamage returns a *blockstore.CorruptionError if any record of the block is damaged, and the block if it can be
@@ -290,7 +313,7 @@ func (r *Repairer) findDamage(h block.Height, want block.Hash) (*block.Block, er
 	if _, err := store.CheckBlock(h, want, signers); errors.Is(err, blockstore.ErrPruned) {
 		return nil, err // the signature was removed with the block
 	}
-	return b, &blockstore.CorruptionError{Op: "check signature", Height: h, Err: blockstore.ErrNotFound}
+	return b, &blockstore.CorruptionError{Op: "check signature", Height: h, Err: errUnsigned}
 }
 
 // signers returns the keys up to a committed height, nil if damage hides them.
@@ -306,15 +329,10 @@ func (r *Repairer) signers(h block.Height) *block.Signers {
 }
 
 // intact returns the block without damage and where it comes from: b, if that could be read, the genesis file or a
-// peer.
+// peer. With errUnsigned the result is valid, but has no signature.
 func (r *Repairer) intact(ctx context.Context, h block.Height, want block.Hash, b *block.Block) (f block.Final,
 	from string, err error,
 ) {
-	if signers := r.signers(h); b != nil && h > 0 && signers != nil && r.cfg.Keys != nil {
-		if key := r.cfg.Keys.Key(signers.At(h)); key != nil {
-			return block.Final{Block: b, Signature: block.Sign(key, want)}, "its own other records", nil
-		}
-	}
 	switch {
 	case b != nil && h == 0:
 		return block.Final{Block: b}, "its own other records", nil
@@ -323,11 +341,47 @@ func (r *Repairer) intact(ctx context.Context, h block.Height, want block.Hash, 
 			return f, "", fmt.Errorf("the genesis file does not give it: %w", err)
 		}
 		return block.Final{Block: b}, "the genesis file", nil
+	case b != nil:
+		if f, from, err = r.addSignature(ctx, b); err == nil {
+			return f, from, nil
+		}
 	}
-	if f, err = r.fetch(ctx, h, want); err != nil {
-		return f, "", fmt.Errorf("no peer gave it: %w", err)
+	fetched, fetchErr := r.fetch(ctx, h, want)
+	if fetchErr == nil {
+		return fetched, "a peer", nil
 	}
-	return f, "a peer", nil
+	if b != nil {
+		return f, "", err
+	}
+	if r.members != nil {
+		limited, cancel := context.WithTimeout(ctx, fetchTimeout)
+		defer cancel()
+		b = r.members.Block(limited, h, want)
+	}
+	if b == nil {
+		return f, "", fmt.Errorf("no peer gave it: %w", fetchErr)
+	}
+	f, _, err = r.addSignature(ctx, b)
+	return f, "a peer", err
+}
+
+// addSignature returns a block with the stored signature if that is valid, otherwise with one from the members.
+func (r *Repairer) addSignature(ctx context.Context, b *block.Block) (f block.Final, from string, err error) {
+	h, f := b.Header.Height, block.Final{Block: b}
+	own, _ := r.cfg.Store.Signature(h) // zero after an error
+	signers := r.signers(h)
+	switch {
+	case signers == nil: // other damage hides the keys; a later check verifies the signature
+		return block.Final{Block: b, Signature: own}, "", errUnsigned
+	case signers.Verify(h, b.Hash(), own):
+		return block.Final{Block: b, Signature: own}, "its own other records", nil
+	case r.members == nil:
+		return f, "", errUnsigned
+	}
+	if f.Signature, err = r.members.Signature(ctx, h, b.Hash(), *signers); err != nil {
+		return f, "", fmt.Errorf("%w: %w", errUnsigned, err)
+	}
+	return f, "a member", nil
 }
 
 // fetch returns the block with the hash want from a peer.
@@ -355,12 +409,16 @@ func (r *Repairer) RepairNow(ctx context.Context, err error) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, repairTimeout)
 	defer cancel()
-	for r.repair(ctx, damage.Height) != nil {
-		if !wait.Sleep(ctx, repairRetry) {
+	for {
+		switch left := r.repair(ctx, damage.Height); {
+		case left == nil:
+			return true
+		case errors.Is(left, errUnsigned): // the work needs only the block; Run repairs the rest
+			return r.Report(err)
+		case !wait.Sleep(ctx, repairRetry):
 			return false
 		}
 	}
-	return true
 }
 
 // Final returns a final block for a client. If the block is damaged here, it comes from a peer.
@@ -371,6 +429,7 @@ func (r *Repairer) Final(ctx context.Context, h block.Height) (block.Final, erro
 	}
 	if want, err := r.cfg.Store.TrustedHash(h); err == nil {
 		if f, err := r.fetch(ctx, h, want); err == nil {
+			wait.Wake(r.signal) // the repair will succeed now, too
 			return f, nil
 		}
 	}

@@ -36,12 +36,12 @@ func TestScrub(t *testing.T) {
 	}
 	r := w.repairer()
 	scrubber := NewScrubber(settings.Scrub{BytesPerSecond: 1 << 30}, r, blocks[0].Hash())
-	if err := scrubber.Pass(t.Context()); !errors.Is(err, errNoPeer) || r.Repaired() != 5 {
+	if err := scrubber.Pass(t.Context()); !errors.Is(err, errNoPeer) || r.Repaired() != 3 {
 		t.Errorf("without a peer: %v, %d repaired", err, r.Repaired())
 	}
 	connected = true
 	run(t, r)
-	until(t, "the rest is repaired", func() bool { return intact(s, blocks) })
+	until(t, "the rest is repaired", func() bool { return r.Repaired() == 6 && intact(s, blocks) })
 	if err := scrubber.Pass(t.Context()); err != nil || r.Repaired() != 6 || scrubber.Bytes() == 0 {
 		t.Errorf("again: %v, %d repaired", err, r.Repaired())
 	}

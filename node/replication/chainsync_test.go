@@ -372,7 +372,7 @@ func TestFetchedInvalidBlocks(t *testing.T) {
 	good, other := extend(own[2], 1, 3), extend(own[1], 2, 4)
 	all := func(term core.Term, bs ...*block.Block) (out []Certified) {
 		for _, b := range bs {
-			out = append(out, Certified{b, term})
+			out = append(out, Certified{Block: b, CTerm: term})
 		}
 		return out
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/vmihailenco/msgpack/v5"
 
@@ -18,9 +19,9 @@ var ErrMalformed = boundedmsgpack.ErrMalformed
 const (
 	codecVersion = 1
 	prunedAnswer = 2  // in place of the version: the answer holds the lowest height with blocks
-	messageLen   = 16 // number of fields of a message
+	messageLen   = 17 // number of fields of a message
 	maxIDBytes   = 64
-	headBytes    = 384 // a message is not longer, without its block
+	headBytes    = 384 // a message is not longer, without its block and its signatures
 )
 
 // EncodeMessage encodes a message as a msgpack array of fixed length. A block is encoded as in package block.
@@ -29,7 +30,7 @@ func EncodeMessage(m *Message) ([]byte, error) {
 	if m.Block != nil {
 		size = m.Block.Size()
 	}
-	buf := bytes.NewBuffer(make([]byte, 0, headBytes+size))
+	buf := bytes.NewBuffer(make([]byte, 0, headBytes+size+len(m.Signatures)*block.SignatureBytes))
 	e := msgpack.NewEncoder(buf)
 	e.UseCompactInts(true)
 	err := errors.Join(
@@ -38,7 +39,7 @@ func EncodeMessage(m *Message) ([]byte, error) {
 		e.EncodeBytes(m.Inc[:]),
 		e.EncodeUint(m.Boot), e.EncodeUint(m.Session), e.EncodeUint(uint64(m.Term)),
 		encodeRef(e, m.Ref), e.EncodeUint(uint64(m.CTerm)), e.EncodeBool(m.Resend), e.EncodeBool(m.NoCode),
-		encodeRef(e, m.Commit),
+		encodeRef(e, m.Commit), e.EncodeBytes(JoinSignatures(m.Signatures)),
 	)
 	if m.Block == nil {
 		err = errors.Join(err, e.EncodeNil())
@@ -55,6 +56,28 @@ func EncodeMessage(m *Message) ([]byte, error) {
 }
 
 func encodeRef(e *msgpack.Encoder, r Ref) error { return e.EncodeBytes(appendRef(nil, r)) }
+
+// JoinSignatures returns the bytes of a list of signatures.
+func JoinSignatures(list []block.Signature) []byte {
+	b := make([]byte, 0, len(list)*block.SignatureBytes)
+	for i := range list {
+		b = append(b, list[i][:]...)
+	}
+	return b
+}
+
+// ReadSignatures reads a value with the output of JoinSignatures, for at most MaxSignatures.
+func ReadSignatures(d *boundedmsgpack.Reader) (list []block.Signature) {
+	b := d.View(MaxSignatures * block.SignatureBytes)
+	if len(b)%block.SignatureBytes != 0 {
+		d.Fail("signatures of %d bytes", len(b))
+		return nil
+	}
+	for one := range slices.Chunk(b, block.SignatureBytes) {
+		list = append(list, block.Signature(one))
+	}
+	return list
+}
 
 // decoder reads the parts that several messages have.
 type decoder struct{ *boundedmsgpack.Reader }
@@ -103,6 +126,10 @@ func DecodeMessage(b []byte) (Message, error) {
 	m.Resend = d.Bool()
 	m.NoCode = d.Bool()
 	m.Commit = d.ref()
+	m.Signatures = ReadSignatures(d.Reader)
+	if n := block.Height(len(m.Signatures)); n > m.Ref.Height {
+		d.Fail("%v of %v with %d signatures", m.Type, m.Ref, n)
+	}
 	m.Block = d.block()
 	if d.Err() == nil && (m.Block != nil) != (m.Type == MsgProp) {
 		d.Fail("%v with a block: %v", m.Type, m.Block != nil)
@@ -117,9 +144,10 @@ func DecodeMessage(b []byte) (Message, error) {
 func EncodeCertified(blocks []Certified) ([]byte, error) {
 	var buf bytes.Buffer
 	e := msgpack.NewEncoder(&buf)
-	err := errors.Join(e.EncodeArrayLen(2), e.EncodeUint(codecVersion), e.EncodeArrayLen(2*len(blocks)))
+	err := errors.Join(e.EncodeArrayLen(2), e.EncodeUint(codecVersion), e.EncodeArrayLen(3*len(blocks)))
 	for _, b := range blocks {
-		err = errors.Join(err, e.EncodeUint(uint64(b.CTerm)), e.EncodeBytes(b.Block.Encode()))
+		err = errors.Join(err, e.EncodeUint(uint64(b.CTerm)), e.EncodeBytes(b.Signature[:]),
+			e.EncodeBytes(b.Block.Encode()))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("encode blocks: %w", err)
@@ -153,12 +181,13 @@ func DecodeCertified(b []byte) ([]Certified, error) {
 		d.Fail("version %d", v)
 	}
 	n := d.Array(len(b))
-	if n%2 != 0 {
+	if n%3 != 0 {
 		d.Fail("list of %d values", n)
 	}
 	var out []Certified
-	for i := 0; i < n/2 && d.Err() == nil; i++ {
+	for i := 0; i < n/3 && d.Err() == nil; i++ {
 		c := Certified{CTerm: core.Term(d.Uint())}
+		d.Fixed(c.Signature[:])
 		if c.Block = d.block(); c.Block == nil {
 			d.Fail("no block")
 			break

@@ -26,7 +26,7 @@ func sampleMessages() []Message {
 		{Type: MsgProp, Header: hdr, Ref: Ref{9, b.Hash()}, Block: b, Commit: Ref{8, block.Hash{4}}},
 		{Type: MsgAck, Header: hdr, Ref: Ref{9, b.Hash()}, Resend: true},
 		{Type: MsgNack, Header: hdr, Ref: Ref{9, b.Hash()}},
-		{Type: MsgCommitted, Header: hdr, Ref: Ref{9, b.Hash()}, CTerm: 3},
+		{Type: MsgCommitted, Header: hdr, Ref: Ref{9, b.Hash()}, CTerm: 3, Signatures: []block.Signature{{8}, {9}}},
 	}
 }
 
@@ -118,7 +118,7 @@ func FuzzDecodeMessage(f *testing.F) {
 
 func FuzzDecodeCertified(f *testing.F) {
 	one := sampleBlock(1, block.Hash{9})
-	b, err := EncodeCertified([]Certified{{one, 4}, {sampleBlock(2, one.Hash()), 0}})
+	b, err := EncodeCertified([]Certified{{one, 4, block.Signature{1}}, {Block: sampleBlock(2, one.Hash())}})
 	if err != nil {
 		f.Fatal(err)
 	}

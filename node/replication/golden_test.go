@@ -26,7 +26,7 @@ func TestGoldenMessages(t *testing.T) {
 		}
 	}
 	one := sampleBlock(1, block.Hash{9})
-	certified, err := EncodeCertified([]Certified{{one, 4}, {sampleBlock(2, one.Hash()), 0}})
+	certified, err := EncodeCertified([]Certified{{one, 4, block.Signature{1}}, {Block: sampleBlock(2, one.Hash())}})
 	if err != nil {
 		t.Fatal(err)
 	}

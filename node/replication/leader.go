@@ -71,7 +71,11 @@ func (c *Chain) sendBlocks(id core.NodeID, p *followerProgress) {
 			p.at = c.now
 		}
 		size += b.Size()
-		c.send(id, Message{Type: MsgProp, Ref: Ref{b.Header.Height, b.Hash()}, Block: b, Commit: c.termCommit})
+		m := Message{Type: MsgProp, Ref: Ref{b.Header.Height, b.Hash()}, Block: b, Commit: c.termCommit}
+		if p.next <= c.commit.Height {
+			m.Unsigned = 1 // the follower may have missed the commit
+		}
+		c.send(id, m)
 		p.next++
 	}
 }
@@ -132,13 +136,14 @@ func (c *Chain) tryCommit() {
 	}
 	hash, ok := c.hashAt(h)
 	invariant(ok, "R10: acknowledged height %d is not in the own chain", h)
+	unsigned := h - c.termCommit.Height
 	c.termCommit = Ref{h, hash}
 	if h > c.commit.Height {
 		c.setCommit(CommitRecord{Ref: c.termCommit, CTerm: c.status.Term, From: c.takeoverBlock.Height})
 	}
 	for _, m := range c.status.Cfg.Members {
 		if m.ID != c.opt.ID {
-			c.send(m.ID, Message{Type: MsgCommitted, Ref: c.termCommit, CTerm: c.status.Term})
+			c.send(m.ID, Message{Type: MsgCommitted, Ref: c.termCommit, CTerm: c.status.Term, Unsigned: unsigned})
 		}
 	}
 	if c.CanPropose() {
@@ -174,6 +179,19 @@ func (c *Chain) majorityAcked() (block.Height, bool) {
 	}
 	slices.SortFunc(heights, func(a, b block.Height) int { return cmp.Compare(b, a) })
 	return heights[maj-1], true
+}
+
+// MaySign reports whether this node may sign a block of its own chain: it has won the election of the present term, and
+// the block is committed (PROTOCOL R12). The takeover need not be complete.
+func (c *Chain) MaySign(r Ref) bool {
+	return c.status.Role == core.RoleLeader && r.Height <= c.commit.Height && !c.Lacks(r)
+}
+
+// Lacks reports whether the own chain ends below a block or has another one there. A committed height whose hash cannot
+// be read does not count.
+func (c *Chain) Lacks(r Ref) bool {
+	hash, ok := c.hashAt(r.Height)
+	return r.Height > c.tip.Height || ok && hash != r.Hash
 }
 
 // BlockAt returns the block at h if it is in memory. Otherwise the store has it.

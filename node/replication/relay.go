@@ -68,8 +68,10 @@ func (c *Chain) sendToSubscribers() {
 		if c.now.SinceMin(s.askedAt) >= 2*c.opt.MinElection {
 			delete(c.subscribers, id)
 		} else if s.height < c.commit.Height {
+			c.send(id, Message{
+				Type: MsgCommitted, Ref: c.commit, CTerm: c.commitTerm, Unsigned: c.commit.Height - s.height,
+			})
 			s.height = c.commit.Height
-			c.send(id, Message{Type: MsgCommitted, Ref: c.commit, CTerm: c.commitTerm})
 		}
 	}
 }

@@ -70,7 +70,15 @@ type Message struct {
 	NoCode bool         // Ack: the sender's program has no code for the block after Ref
 	Block  *block.Block // Prop
 	Commit Ref          // Prop: newest commit counted in this term, zero for none
+	// Signatures are those of the heights up to Ref, the last one that of Ref; a zero signature is missing. The core
+	// neither sets nor reads them. It sets Unsigned, which is not sent: the number of these heights whose signatures the
+	// receiver probably lacks, and the driver adds (PROTOCOL R12).
+	Signatures []block.Signature
+	Unsigned   block.Height
 }
+
+// MaxSignatures is the most signatures in one message.
+const MaxSignatures = 256
 
 // FromLeader reports whether the sender claims to lead the message's term.
 func (m Message) FromLeader() bool { return m.Type == MsgProp }
@@ -117,10 +125,12 @@ type Fetch struct {
 	Within time.Duration
 }
 
-// Certified is a block in the answer to a Fetch. CTerm is the certificate of its height, 0 for none.
+// Certified is a block in the answer to a Fetch. CTerm is the certificate of its height, 0 for none. Signature is
+// zero if the sender has none; it is for the driver, who verifies it.
 type Certified struct {
-	Block *block.Block
-	CTerm core.Term
+	Block     *block.Block
+	CTerm     core.Term
+	Signature block.Signature
 }
 
 // EventKind is the kind of an Event. Zero is invalid.
@@ -193,7 +203,7 @@ type View struct {
 	MayActivate bool
 	// Tip is the newest block of this node's chain, final or not.
 	Tip Ref
-	// LeaderHeight is the newest final height that the leader is known to have.
+	// LeaderHeight is the newest committed height that the leader is known to have.
 	LeaderHeight block.Height
 	// Members is the number of members in the configuration.
 	Members int

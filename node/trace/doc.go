@@ -24,7 +24,7 @@
 //	takeover  the takeover of term is complete at ref
 //	committed the leader of term committed ref
 //	commit    the node's newest commit is ref
-//	signed    the node signed ref
+//	signed    the node uses the processor key to sign ref
 //	lease     the node holds the lease of term for another left nanoseconds; 0: it lost the lease
 //	alarm     a core reports a problem: text
 //	restored  a test replaced the data folder of node by an old copy

@@ -49,7 +49,7 @@ var uses = []activity{
 var serialSteps = []activity{
 	{"", []string{"chain.(*Executor).parseAll", "runtime.gcAssistAlloc"}},
 	{"executing blocks", []string{"execution.(*Engine).run"}},
-	{"signing and answering", []string{"execution.(*finalizer).run"}},
+	{"finalizing and answering", []string{"execution.(*finalizer).run"}},
 	{"checkpoints", []string{"execution.(*checkpointer).run"}},
 	{"the store's writer", []string{"blockstore.(*Store).write", "blockstore.(*Store).commitDurably"}},
 	{"the owner loop", []string{"driver.(*Node).loop"}},

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/cmd/launch"
 )
 
@@ -62,6 +63,16 @@ func TestDemo(t *testing.T) {
 		if f.GapMs <= 0 || f.GapMs > 60_000 || f.LeaderMs > f.GapMs || f.PauseMs > got.LongestPauseMs {
 			t.Errorf("failover: %+v, longest pause %v ms", f, got.LongestPauseMs)
 		}
+	}
+	signed := block.Height(0)
+	for _, s := range got.Signers {
+		if !s.Elected || s.From > signed+1 {
+			t.Errorf("after height %d: %+v", signed, s)
+		}
+		signed = max(signed, s.To)
+	}
+	if len(got.Signers) < 3 || len(got.Chains) > 0 && signed != got.Chains[0].Height {
+		t.Errorf("signers: %+v", got.Signers)
 	}
 	if len(got.Chains) != 3 {
 		t.Fatalf("chains: %+v", got.Chains)

@@ -36,6 +36,9 @@ type Report struct {
 	// LeaderChangesWithoutFault counts the terms that did not follow the start or a kill.
 	LeaderChangesWithoutFault int `json:"leader_changes_without_fault"`
 
+	// Signers are the nodes that have used the processor key, by their traces.
+	Signers []Signer `json:"signers"`
+
 	Chains         []*judge.Summary `json:"chains"`
 	OneChain       bool             `json:"one_chain"`
 	MoneyConserved bool             `json:"money_conserved"`

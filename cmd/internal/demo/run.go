@@ -81,6 +81,7 @@ func (r *run) startNodes(ctx context.Context) error {
 	r.report.BasePort = r.basePort
 	r.screen.event(plain, "files of chain %s written to %s", r.Genesis.ChainID, r.dir)
 	for _, n := range r.Nodes {
+		n.Command = append(n.Command, "--trace", traceFile(n))
 		if err := r.start(n, "started"); err != nil {
 			return err
 		}
@@ -320,6 +321,15 @@ func (r *run) verify(ctx context.Context) error {
 	}
 	r.report.FoldersGood = true
 	r.screen.event(plain, "all data folders verified")
+	if r.report.Signers, err = r.signers(); err != nil {
+		return err
+	}
+	for _, s := range r.report.Signers {
+		if !s.Elected {
+			r.report.Problems = append(r.report.Problems, fmt.Sprintf("%s has signed in term %d, which it has not won",
+				s.Node, s.Term))
+		}
+	}
 	r.report.LogErrors = append(r.report.LogErrors, r.logErrors()...)
 	return nil
 }

@@ -169,6 +169,10 @@ func (s *Screen) summary(r *Report) {
 	if n := r.LeaderChangesWithoutFault; n > 0 {
 		row("", "%s", s.paint(yellow, fmt.Sprintf("the leader changed %d times without a kill", n)))
 	}
+	for i, by := range r.Signers {
+		row(first(i == 0, "signed by"), "%s  heights %s to %s, %s term %d", by.Node, group(int(by.From)),
+			group(int(by.To)), good(by.Elected, "as the leader of", "WITHOUT LEADING"), by.Term)
+	}
 	for i, c := range r.Chains {
 		row(first(i == 0, "chains"), "%s  height %s  tip %.16s…  %s transactions, %s signatures good",
 			c.ID, group(int(c.Height)), c.TipHash, group(c.Transactions), group(c.Signatures))

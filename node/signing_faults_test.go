@@ -1,0 +1,16 @@
+//go:build faults
+
+package node
+
+import (
+	"testing"
+
+	"github.com/baton-ha/baton/node/replication"
+)
+
+// With the rule off, the execution of a winner waits for signatures that only this winner could make.
+func TestNegativeSignsOnlyAfterTakeover(t *testing.T) {
+	if takeOverUnsigned(t, func(n *Node) { n.loop.chain.Break(replication.FaultSignAfterTakeover) }) {
+		t.Error("the takeover is complete")
+	}
+}

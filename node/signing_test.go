@@ -1,0 +1,185 @@
+package node
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/execution"
+)
+
+// finals returns the final blocks of node i, from block 0 to block top, as soon as it serves them.
+func (c *testCluster) finals(i int, top block.Height) (all []block.Final) {
+	c.t.Helper()
+	for h := range top + 1 {
+		c.until("the block is served", func() bool {
+			f, err := c.nodes[i].Final(c.t.Context(), h)
+			if err == nil {
+				all = append(all, f)
+			}
+			return err == nil
+		})
+	}
+	return all
+}
+
+// wantFinals requires that node i serves these blocks with these signatures.
+func (c *testCluster) wantFinals(i int, want []block.Final) {
+	c.t.Helper()
+	for h, f := range c.finals(i, block.Height(len(want)-1)) {
+		if f.Block.Hash() != want[h].Block.Hash() || f.Signature != want[h].Signature {
+			c.t.Errorf("node%d has another block or signature at height %d", i+1, h)
+		}
+	}
+}
+
+// loseSignatures removes the signatures above a block from a stopped node, as a loss of power does.
+func (c *testCluster) loseSignatures(i int, above *block.Block) {
+	c.t.Helper()
+	h, hash := uint64(above.Header.Height), above.Hash()
+	c.damage(i, func(db *pebble.DB) error {
+		return errors.Join(db.DeleteRange(at('s', h+1), at('s', 1<<60), pebble.Sync),
+			db.Set([]byte("msigner"), append(at(0, h)[1:], hash[:]...), pebble.Sync))
+	})
+}
+
+// noCheckpoints keeps all blocks above the newest checkpoint, so that they may lose their signatures.
+func noCheckpoints(cfg *Config) { cfg.State.CheckpointBlocks = 1000 }
+
+// No node can ask for a signature here. They come with the commit, with fetched blocks, and from follower to follower.
+func TestSignaturesTravelWithCommitsAndBlocks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		start := func(i int) { c.startWith(i, func(n *Node) { n.engine.Signatures().Connect(nil) }) }
+		for i := range 3 {
+			start(i)
+		}
+		lead := c.leader()
+		far := (lead + 1) % 3
+		c.pay(far, 5)
+		c.settled()
+
+		c.stop(far)
+		c.pay(lead, 5)
+		start(far)
+		c.settled()
+
+		c.cut(lead, far, true)
+		c.cut(far, lead, true)
+		for range 5 {
+			c.pay(lead, 1)
+			c.until("the node without a leader follows", func() bool {
+				return c.nodes[far].finals.Height() == block.Height(c.nonce)
+			})
+		}
+		c.wantFinals(far, c.finals(lead, 15))
+	})
+}
+
+// All nodes lose power and their newest signatures. Each starts without them, and the next leader makes the same ones.
+func TestAllNodesLoseTheirNewestSignatures(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := filled(t, 3, 12, noCheckpoints)
+		want := c.finals(0, 12)
+		c.stopAll()
+		for i := range 3 {
+			c.loseSignatures(i, want[4+i].Block)
+		}
+		c.start(0)
+		<-time.After(time.Minute) // of virtual time
+		if h := c.nodes[0].finals.Height(); h != 4 {
+			t.Fatalf("a node without a leader has the final height %d", h)
+		}
+		c.start(1, 2)
+		for i := range 3 {
+			c.wantFinals(i, want)
+		}
+	})
+}
+
+// takeOverUnsigned reports whether a node completes its takeover that lacks many committed blocks, of which no node
+// has a signature. Its execution may be only two blocks ahead of its final chain.
+func takeOverUnsigned(t *testing.T, tune func(*Node)) (led bool) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		c, behind := filled(t, 3, 2, func(cfg *Config) {
+			noCheckpoints(cfg)
+			cfg.backpressure = execution.Backpressure{Committed: 2, CommittedBytes: 1 << 20, Live: 8}
+		})
+		lead := c.leader()
+		c.stop(behind)
+		c.pay(lead, 600) // more than one answer holds
+		want := c.finals(lead, 602)
+		c.stopAll()
+		c.loseSignatures(lead, want[2].Block)
+		c.start(lead)
+		c.nodes[lead].health.RefuseLeadership(within(t))
+		c.startWith(behind, tune)
+		for end := time.Now().Add(time.Minute); !led && time.Now().Before(end); <-time.After(10 * time.Millisecond) {
+			led = c.nodes[behind].Leading()
+		}
+		if led {
+			c.wantFinals(behind, want)
+			c.pay(lead, 1)
+		}
+	})
+	return led
+}
+
+func TestTakeoverWithoutSignatures(t *testing.T) {
+	if !takeOverUnsigned(t, func(*Node) {}) {
+		t.Error("the winner does not complete its takeover")
+	}
+}
+
+// Signatures are damaged on all nodes, the newest one too. Nodes start with that, and a new node gets past it. The
+// leader has also lost the block of one of them.
+func TestSignatureDamagedOnAllNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := filled(t, 3, 12, func(cfg *Config) { cfg.Sync.Mode = "block" })
+		want := c.finals(0, 12)
+		c.stopAll()
+		for i := range 3 {
+			c.damage(i, func(db *pebble.DB) error {
+				err := errors.Join(db.Set(at('s', 3), []byte("nonsense"), pebble.Sync), db.Delete(at('s', 5), pebble.Sync),
+					db.Set(at('s', 7), want[6].Signature[:], pebble.Sync), db.Set(at('s', 12), nil, pebble.Sync))
+				if i == 0 {
+					err = errors.Join(err, db.Delete(at('b', 5), pebble.Sync))
+				}
+				return err
+			})
+		}
+		c.start(0, 1)
+		c.lead(0)
+		c.fresh(2)
+		c.start(2)
+		c.pay(2, 1)
+		c.wantFinals(2, want)
+		for i, n := range c.nodes {
+			c.until("the node is repaired", func() bool { return n.base.Scrubber.Pass(t.Context()) == nil && n.whole(t) })
+			c.wantFinals(i, want)
+		}
+	})
+}
+
+// A node needs a block for its start that the only other node has without a signature. There is no leader before it
+// has started.
+func TestStartRepairsAnUnsignedBlock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := filled(t, 3, 12, noCheckpoints)
+		want := c.finals(0, 12)
+		c.stopAll()
+		c.loseSignatures(0, want[3].Block)
+		c.damage(1, func(db *pebble.DB) error {
+			return errors.Join(db.Set(at('b', 5), []byte("nonsense"), pebble.Sync), db.Set(at('s', 5), nil, pebble.Sync))
+		})
+		c.start(0, 1)
+		c.pay(1, 1)
+		c.until("the node is repaired", func() bool { _, err := c.nodes[1].store.Final(5); return err == nil })
+		c.wantFinals(1, want)
+	})
+}
