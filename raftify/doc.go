@@ -40,7 +40,8 @@
 // # Promise
 //
 //   - At no instant do two instances have a valid [Leadership], whatever the network, crashes and pauses do, as long as
-//     no clock runs more than 1 % fast or slow. The clocks need not show the same time.
+//     no clock runs more than 1 % fast or slow. The clocks need not show the same time. This holds within one
+//     cluster: see "The folder" for how a second one can arise.
 //   - Each Leadership has a greater token than all before it, whatever the clocks do.
 //   - While a majority of the voters can reach each other, one of them runs the job soon.
 //
@@ -57,8 +58,13 @@
 //
 // The folder has the votes of an instance, and the register. It must survive restarts. Never copy it, and never restore
 // it from a backup. To replace a machine or a damaged folder, start the instance with the same id and an empty folder,
-// one instance at a time. Without a majority of the folders there is no leader. If all are emptied, the instances found
-// a new cluster: its register is empty, and its tokens begin anew.
+// one instance at a time. Without a majority of the voters' folders that cluster has no leader.
+//
+// If the [Config.Expect] first instances all start with empty folders, they bootstrap a new cluster: its register is
+// empty, and its tokens begin anew. They listen for one election timeout first, and do not bootstrap if a message of
+// the old cluster reaches any of them. If none does, because of a cut network or new addresses, and the old cluster
+// still has a majority on other instances, two leaders are active. Both log an error when they meet, and neither stops.
+// So empty no folder before all instances of the old cluster have stopped, or else one at a time.
 //
 // # Limits
 //

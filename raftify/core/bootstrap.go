@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
+	"fmt"
 	"maps"
 	"slices"
 )
@@ -25,6 +26,11 @@ type bootstrap struct {
 	tickets map[NodeID]uint64 // proposer: the newest ticket of each member
 	number  uint64
 	alarmed bool // the alarm about an old folder was raised
+
+	// A node listens for a cluster from its first tick on. It does not bootstrap in a run in which it has heard one.
+	listenSince Instant
+	heard       Header // of a message of a cluster, if possible of another one than this node has promised
+	refused     bool   // that was reported
 }
 
 func (b *bootstrap) clone() bootstrap {
@@ -60,13 +66,24 @@ func (b *bootstrap) init(c *Core) {
 }
 
 func (b *bootstrap) tick(c *Core, now Instant) {
-	if !b.proposer || c.hs.Cfg.Version.Ver > 0 {
+	if b.members == nil || c.hs.Cfg.Version.Ver > 0 {
 		return
 	}
-	if b.started && now.SinceMin(b.last) < c.timing.Heartbeat {
+	if !b.started {
+		b.listenSince = now
+	} else if now.SinceMin(b.last) < c.timing.Heartbeat {
 		return
 	}
 	b.started, b.last = true, now
+	if b.listens(c, now) {
+		if c.opt.Membership != nil {
+			c.sendJoins() // a member of a cluster answers, even if it does not know this node
+		}
+		return
+	}
+	if !b.proposer {
+		return
+	}
 	b.infos[c.hs.ID] = Member{ID: c.hs.ID, Inc: c.hs.Inc, Addr: c.opt.Addr, Voter: true}
 	for _, id := range b.members {
 		if id != c.hs.ID {
@@ -76,9 +93,40 @@ func (b *bootstrap) tick(c *Core, now Instant) {
 	b.propose(c, now)
 }
 
+// listens reports whether it is too early to bootstrap: a running cluster may not have reached this node yet.
+func (b *bootstrap) listens(c *Core, now Instant) bool {
+	return !b.started || now.SinceMin(b.listenSince) < c.timing.MinElection
+}
+
+// noteCluster records that a node without a configuration has received a message of a cluster. The voters of that
+// cluster need not include any of the nodes that bootstrap: R16 may have demoted them all.
+func (b *bootstrap) noteCluster(c *Core, h Header) {
+	if c.hs.Cfg.Version.Ver == 0 && h.ClusterID != (ClusterID{}) && !b.heardOther(c) {
+		b.heard = h
+	}
+}
+
+func (b *bootstrap) heardAny() bool { return b.heard.ClusterID != (ClusterID{}) }
+
+// heardOther reports whether this node has heard a cluster that it has not promised.
+func (b *bootstrap) heardOther(c *Core) bool {
+	return b.heardAny() && b.heard.ClusterID != c.hs.Promise
+}
+
+// refuse drops a message of a bootstrap beside the cluster that this node has heard.
+func (b *bootstrap) refuse(c *Core) error {
+	if !b.refused {
+		b.refused = true
+		c.event(Event{Kind: EventBootstrapRefused, Peer: b.heard.From, Detail: fmt.Sprintf(
+			"cluster %v exists, and this node waits to join it. For a new cluster, stop all nodes of that one, and "+
+				"restart this node", b.heard.ClusterID)})
+	}
+	return dropped("cluster %v exists", b.heard.ClusterID)
+}
+
 // propose makes a new proposal if a member has changed, and sends it to the members that have not promised it.
 func (b *bootstrap) propose(c *Core, now Instant) {
-	if len(b.infos) < len(b.members) {
+	if len(b.infos) < len(b.members) || b.heardAny() {
 		return
 	}
 	ms := make([]Member, 0, len(b.members))
@@ -115,7 +163,7 @@ func (b *bootstrap) ownPromiseDurable(c *Core, now Instant, promise ClusterID) {
 }
 
 func (b *bootstrap) finish(c *Core, now Instant) {
-	if c.hs.Cfg.Version.Ver > 0 || b.proposal.Version.Ver == 0 || len(b.promises) < len(b.members) {
+	if c.hs.Cfg.Version.Ver > 0 || b.proposal.Version.Ver == 0 || len(b.promises) < len(b.members) || b.heardAny() {
 		return
 	}
 	c.hs.ClusterID = b.proposal.Hash()
@@ -137,6 +185,12 @@ func (b *bootstrap) step(c *Core, now Instant, m Message) error {
 	}
 	if len(b.members) == 0 {
 		return dropped("%v: this node has no part in the bootstrap", m.Type)
+	}
+	if b.heardAny() {
+		return b.refuse(c)
+	}
+	if b.listens(c, now) {
+		return dropped("%v: this node listens for a cluster first", m.Type)
 	}
 	switch m.Type {
 	case MsgBootProbe:

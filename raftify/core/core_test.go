@@ -298,7 +298,9 @@ func TestExpectMustBeAMajority(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.Tick(core.Instant{Mono: 1, Boot: 1, Real: 1})
+		for _, at := range []int64{1, 1 + int64(core.DefaultTiming(1).MinElection)} { // it listens in between
+			c.Tick(core.Instant{Mono: at, Boot: at, Real: at})
+		}
 		if got := len(c.Ready().Messages) > 0; got != tt.probes {
 			t.Errorf("expect %d of %d (never %v): proposes %v", tt.expect, tt.peers, tt.never, got)
 		}

@@ -36,6 +36,8 @@ const (
 	EventRegister
 	// the check of this folder takes longer than MinElection, because members are missing (R3); Detail
 	EventAwaitsMembers
+	// this node takes no part in a bootstrap, because Peer is in a cluster; Detail
+	EventBootstrapRefused
 )
 
 var eventNames = [...]string{
@@ -46,7 +48,7 @@ var eventNames = [...]string{
 	EventReconfigured: "reconfigured", EventJoined: "joined", EventJoinRefused: "join_refused",
 	EventExitNotice: "exited", EventSuspected: "suspected",
 	EventFitness: "fitness", EventLeave: "leave", EventStale: "stale", EventRegister: "register",
-	EventAwaitsMembers: "awaits_members",
+	EventAwaitsMembers: "awaits_members", EventBootstrapRefused: "bootstrap_refused",
 }
 
 // String returns the name for logs.

@@ -31,6 +31,9 @@ func (c *Core) step(now Instant, m Message) error {
 	if err := c.checkConfigSender(m); err != nil {
 		return err
 	}
+	if m.Type != MsgExitNotice { // its header is not authenticated
+		c.boot.noteCluster(c, m.Header)
+	}
 	switch m.Type {
 	case MsgBootProbe, MsgBootInfo, MsgBootPropose, MsgBootPromise:
 		return c.boot.step(c, now, m)
@@ -136,6 +139,9 @@ func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, answer boo
 		}
 		if m, ok := cfg.Member(c.hs.ID); !ok || m.Inc != c.hs.Inc {
 			return dropped("configuration without this node")
+		}
+		if c.boot.heardOther(c) {
+			return c.boot.refuse(c)
 		}
 		c.hs.ClusterID = h.ClusterID
 		c.adoptFirst(now, *cfg)

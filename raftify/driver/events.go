@@ -111,7 +111,7 @@ func (n *Node) logEvent(e core.Event) {
 		core.EventBootstrapped, core.EventTransfer, core.EventReconfigured, core.EventJoined, core.EventExitNotice,
 		core.EventSuspected,
 		core.EventFitness, core.EventLeave:
-	case core.EventAwaitsMembers:
+	case core.EventAwaitsMembers, core.EventBootstrapRefused:
 		level = slog.LevelWarn
 	case core.EventStale:
 		level = slog.LevelError

@@ -32,7 +32,7 @@ func lateProposal(t *testing.T, off func(*core.Core)) error {
 	toTwo := func(e raftifytest.Packet) bool {
 		return e.Msg.Type == core.MsgBootPropose && e.To == "2"
 	}
-	if !r.RunUntil(minET, func() bool { old = r.Net.Take(toTwo); return len(old) > 0 }) {
+	if !r.RunUntil(2*minET, func() bool { old = r.Net.Take(toTwo); return len(old) > 0 }) {
 		t.Fatal("nothing was proposed")
 	}
 	r.LoseDisk("3") // another proposal is needed

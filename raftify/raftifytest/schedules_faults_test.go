@@ -68,7 +68,8 @@ func TestLateProposal_Negative(t *testing.T) {
 
 func TestFolderFromBeforeBootstrap_Negative(t *testing.T) {
 	mustBreak(t, folderFromBeforeBootstrap(false), []string{"R3"}, core.FaultOldRights, core.FaultNoStartupCheck)
-	mustBreak(t, folderFromBeforeBootstrap(true), []string{"R3"}, core.FaultNoStartupCheck)
+	// The answer to the Join of a listening node exposes the copy, too.
+	mustBreak(t, folderFromBeforeBootstrap(true), []string{"R3"}, core.FaultNoStartupCheck, core.FaultBootstrapAtOnce)
 }
 
 func TestLeaveSurvivesDiskLoss_Negative(t *testing.T) {
