@@ -45,6 +45,7 @@ const (
 	faultFitness // of runs with changing fitness
 	faultRefused // of runs with short leases
 	faultProgram // of runs with two versions
+	faultHide    // of runs whose members change
 )
 
 var faultNames = [...]string{
@@ -54,6 +55,7 @@ var faultNames = [...]string{
 	"blocks of a node lost on the way",
 	"lost disk", "change of members", "killed process", "stray exit notice", "rotten block",
 	"old blocks pruned", "snapshot fetched", "fitness", "rejected connection", "another program",
+	"blocks hidden during two changes of members",
 }
 
 // nemesis injects faults until the instant end.
@@ -147,6 +149,8 @@ func (s *sim) apply(f fault) {
 		}
 	case faultMember:
 		s.ChangeMembers()
+	case faultHide:
+		s.hideAndReconfigure(d)
 	default:
 		s.partition(f, n, d)
 	}
@@ -311,6 +315,7 @@ func (n *node) mend() {
 	n.exec.damaged = false
 	n.exec.sticky = false
 	n.blocksLost = false
+	n.starved = false
 	n.resume()
 	n.start()
 }

@@ -2,6 +2,7 @@ package nodetest
 
 import (
 	"slices"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/replication"
@@ -23,6 +24,75 @@ func (s *sim) planRestore() {
 		}
 	}
 	s.After(s.rng.Between(s.set.chaos/4, 3*s.set.chaos/4), try)
+}
+
+// hideAndReconfigure hides new blocks from all nodes but a bare majority of the voters. Then it asks twice for a change
+// of the members that favors the others, and stops that majority for the time d. Only R14 and R17 keep the others from
+// becoming a majority without the blocks.
+func (s *sim) hideAndReconfigure(d time.Duration) {
+	l := s.leader()
+	if l == nil || slices.ContainsFunc(s.nodes, func(n *node) bool { return n.starved }) {
+		return
+	}
+	cfg, holders := l.Status.Cfg, []*node{l}
+	for _, i := range s.rng.Perm(len(s.nodes)) {
+		switch n := s.nodes[i]; {
+		case n == l:
+		case cfg.IsVoter(n.ID) && len(holders) < cfg.Majority():
+			holders = append(holders, n)
+		default:
+			n.starved = true
+		}
+	}
+	changes, height, end := 0, s.decided(), min(s.Now()+8*s.tm.MinElection, s.set.chaos)
+	var step func()
+	step = func() {
+		if s.Now() < end && changes < 2 {
+			if s.decided() > height && s.favorStarved() {
+				changes++
+			}
+			s.After(s.tm.Heartbeat, step)
+			return
+		}
+		if changes == 2 {
+			s.reached("members changed twice while blocks were hidden")
+		}
+		s.After(2*s.tm.Heartbeat, func() { s.endHiding(holders, 4*s.tm.MinElection+d) })
+	}
+	step()
+}
+
+// favorStarved asks the leader to demote a voter that receives blocks, or else to promote a learner that does not. It
+// reports whether the leader has accepted that.
+func (s *sim) favorStarved() (accepted bool) {
+	l := s.leader()
+	if l == nil {
+		return false
+	}
+	l.Input(func(now core.Instant) {
+		cfg := l.Status.Cfg
+		for _, n := range s.nodes {
+			change := core.Change{Kind: core.ChangePromote, Member: core.Member{ID: n.ID}}
+			if n != l && !n.starved && len(cfg.Voters()) > 3 && len(s.IntactVoters(cfg, n.ID)) >= cfg.Majority() {
+				change.Kind = core.ChangeDemote
+			} else if !n.starved {
+				continue
+			}
+			accepted = accepted || l.Core().Reconfigure(now, change) == nil
+		}
+	})
+	return accepted
+}
+
+// endHiding lets all nodes receive blocks again. While faults are injected, it also stops the holders for the time d.
+func (s *sim) endHiding(holders []*node, d time.Duration) {
+	for _, n := range s.nodes {
+		n.starved = false
+		if slices.Contains(holders, n) && s.Now() < s.set.chaos {
+			s.Crash(n.ID)
+			s.After(d, n.start)
+		}
+	}
 }
 
 // majorityDamaged reports whether no majority of the newest configuration can make progress. A voter cannot contribute

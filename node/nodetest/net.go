@@ -37,7 +37,7 @@ func (s *sim) send(p *packet) {
 // repaired before the packet would arrive.
 func (s *sim) Drops(p raftifytest.Packet) bool {
 	own, ok := p.Payload.(*packet)
-	return ok && own.from.blocksLost && own.large() || !s.Net.Connected(p.From, p.To)
+	return ok && (own.from.blocksLost || own.to.starved) && own.large() || !s.Net.Connected(p.From, p.To)
 }
 
 // reconnect reports new connections to n and to all its peers.

@@ -23,6 +23,8 @@ type node struct {
 	afterCrash *image
 	// blocksLost makes the network lose the node's packets that contain blocks.
 	blocksLost bool
+	// starved does the same with such packets to the node.
+	starved bool
 	// fitness is the node's fitness to lead. It survives restarts.
 	fitness core.Fitness
 	// program is the code that the node's program has.

@@ -85,7 +85,7 @@ func (s *sim) drawFeatures() {
 		set.faults = append(set.faults, faults...)
 		return true
 	}
-	if has("members change", 0.4, faultWipe, faultMember, faultMember) {
+	if has("members change", 0.4, faultWipe, faultMember, faultMember, faultHide) {
 		set.voters = set.nodes
 		set.nodes += r.IntN(3)
 		set.members = &core.Membership{MaxVoters: 3 + r.IntN(3)}
