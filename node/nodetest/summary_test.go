@@ -74,7 +74,7 @@ var rare = []string{
 	"blocks pruned", "missing blocks are pruned", "executed before a snapshot was installed",
 	"restored folder", "restored copy of the newest run", "restored folder found", "exit notice accepted",
 	"exit notice replayed", "false exit notice", "suspected",
-	"block of the second version",
+	"block of the second version", "members changed twice while blocks were hidden",
 }
 
 func (s *summary) missing() []string {
