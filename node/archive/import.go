@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -282,10 +283,7 @@ func (im *Importer) checkSignature(e Entry) error {
 func (im *Importer) readSnapshot(ctx context.Context, a *Reader, e Entry) error {
 	h := e.Block.Header.Height
 	if h <= im.st.Height() {
-		if err := im.checkSignature(e); err != nil {
-			return err
-		}
-		return im.addSignature(e)
+		return cmp.Or(im.checkSignature(e), im.checkStored(e.Block))
 	}
 	if im.st.Height() > 0 {
 		return fmt.Errorf("%w: the archive starts with the state of block %d, but the folder has blocks up to %d",
@@ -332,10 +330,8 @@ func (im *Importer) readState(ctx context.Context, a *Reader, part *blockstore.S
 	}
 }
 
-// addSignature returns an error if the store has another block at the height of a verified one. It stores the
-// signature if the block is the next one without it: a node may stop before the leader's signatures arrive.
-func (im *Importer) addSignature(e Entry) error {
-	b := e.Block
+// checkStored returns an error if the store has another block at this height.
+func (im *Importer) checkStored(b *block.Block) error {
 	h := b.Header.Height
 	if h < im.store.Base() {
 		return nil
@@ -345,12 +341,7 @@ func (im *Importer) addSignature(e Entry) error {
 	} else if have != b.Hash() {
 		return fmt.Errorf("%w: block %d is %v, but the folder has %v", ErrRefused, h, b.Hash(), have)
 	}
-	if signed, _ := im.store.SignerRecord(); h != signed+1 {
-		return nil
-	}
-	return im.store.Write(blockstore.Batch{
-		Signed: []blockstore.Signed{{Height: h, Hash: b.Hash(), Signature: e.Signature}},
-	})
+	return nil
 }
 
 // execute executes a block and adds it to the next batch.
@@ -369,7 +360,7 @@ func (im *Importer) execute(ctx context.Context, e Entry) error {
 			}
 			return nil
 		}
-		return im.addSignature(e)
+		return im.checkStored(b)
 	}
 	st, err := im.ex.Apply(im.st, b)
 	if errors.Is(err, chain.ErrRootMismatch) || errors.Is(err, chain.ErrInvalidBlock) {
@@ -426,9 +417,6 @@ func (im *Importer) flush(ctx context.Context) error {
 
 // save writes a checkpoint. It ignores the cancellation of ctx, so that the next import does not start further back.
 func (im *Importer) save(ctx context.Context, m *merkle.Map) error {
-	if signed, _ := im.store.SignerRecord(); signed < im.st.Height() {
-		return nil // a checkpoint is the state after a final block
-	}
 	cp, err := im.store.SaveState(context.WithoutCancel(ctx), m, im.st.Height(), im.st.BlockHash())
 	im.saved = cp.Height
 	return err

@@ -1,10 +1,7 @@
 package driver
 
 import (
-	"bytes"
-	"fmt"
 	"net/netip"
-	"slices"
 	"sync"
 	"time"
 
@@ -173,7 +170,7 @@ func (g *gossip) writeDetour(to detourKey, queue chan []byte) error {
 		select {
 		case record := <-queue:
 			used = time.Now()
-			if err = g.sessions.checkKeys(s); err == nil {
+			if err = s.checkKeys(); err == nil {
 				err = s.writeRecord(record)
 			}
 		case <-tick.C:
@@ -193,9 +190,6 @@ func (g *gossip) readDetour(s *stream) error {
 		if !ok {
 			return nil
 		}
-		if err := g.sessions.checkKeys(s); err != nil {
-			return err
-		}
 		if len(record) > 0 {
 			g.paths.detoured(s.peer, record[0] == 1)
 			g.message(s.peer, s.origin(), record[1:])
@@ -204,13 +198,4 @@ func (g *gossip) readDetour(s *stream) error {
 			return nil
 		}
 	}
-}
-
-// checkKeys returns an error if the key of a stream was withdrawn. It must not live on in a connection.
-func (p *peerSessions) checkKeys(s *stream) error {
-	to, _, err := p.secretsWith(s.peer)
-	if err == nil && !slices.ContainsFunc(to, func(x secret) bool { return bytes.Equal(x, s.secret) }) {
-		err = fmt.Errorf("%w: the keys of %s have changed", ErrMalformed, s.peer)
-	}
-	return err
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -79,12 +80,17 @@ func (n *Node) ExitNotice() core.ExitNotice { return n.exitNotice }
 type exitNoticeVerifier struct {
 	key func(core.NodeID) ed25519.PublicKey // nil: no notice is accepted
 
-	mu   sync.Mutex
-	last core.ExitNotice // the newest verified notice; vote requests repeat it
+	mu       sync.Mutex
+	last     core.ExitNotice // the newest verified notice; vote requests repeat it
+	failedAt time.Time       // of the last wrong signature
 }
 
-// verify reports whether a notice is about a member and was signed by it. Without the member's incarnation, which is
-// random and always encrypted, an attacker cannot make this node verify signatures.
+// forgeryPause is how long no signature of a notice is verified after a wrong one.
+const forgeryPause = time.Millisecond
+
+// verify reports whether a notice is about a member and was signed by it. Notices are sent in the clear, so
+// a stranger can forge ones that cost a verification. After each failure, new notices are refused for a moment. So a
+// flood does not delay heartbeats; at worst a failover takes an election timeout.
 func (v *exitNoticeVerifier) verify(cfg core.Configuration, d core.ExitNotice) bool {
 	m, ok := cfg.Member(d.ID)
 	if !ok || m.Inc != d.Inc || v.key == nil {
@@ -93,15 +99,18 @@ func (v *exitNoticeVerifier) verify(cfg core.Configuration, d core.ExitNotice) b
 	v.mu.Lock()
 	known := v.last.ID == d.ID && v.last.Inc == d.Inc && v.last.Boot == d.Boot && v.last.Session == d.Session &&
 		bytes.Equal(v.last.Sig, d.Sig)
+	paused := time.Since(v.failedAt) < forgeryPause
 	v.mu.Unlock()
-	if known {
-		return true
+	if known || paused {
+		return known
 	}
-	if !VerifyExitNotice(v.key(d.ID), d) {
-		return false
-	}
+	valid := VerifyExitNotice(v.key(d.ID), d)
 	v.mu.Lock()
-	v.last = d
-	v.mu.Unlock()
-	return true
+	defer v.mu.Unlock()
+	if valid {
+		v.last = d
+	} else {
+		v.failedAt = time.Now()
+	}
+	return valid
 }

@@ -8,8 +8,10 @@ import (
 	"net"
 	"net/netip"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/baton-ha/baton/raftify/core"
@@ -81,7 +83,10 @@ func FuzzParseExitNotice(f *testing.F) {
 	})
 }
 
-func TestExitNoticesAreVerified(t *testing.T) {
+func TestExitNoticesAreVerified(t *testing.T) { synctest.Test(t, exitNoticesAreVerified) }
+
+func exitNoticesAreVerified(t *testing.T) {
+	t.Helper()
 	cfg := core.NewConfig(core.ConfigVersion{Ver: 1},
 		[]core.Member{{ID: "a", Inc: core.Inc{1}}, {ID: "c", Inc: core.Inc{3, 2, 1}}})
 	asked := 0
@@ -99,9 +104,10 @@ func TestExitNoticesAreVerified(t *testing.T) {
 			t.Errorf("the notice \"%s\" was accepted", name)
 		}
 	}
-	if asked != 1 {
-		t.Errorf("%d signatures were verified, want only the forged one", asked)
+	if v.verify(cfg, forged); asked != 1 {
+		t.Errorf("%d signatures were verified, want only the first forged one", asked)
 	}
+	<-time.After(forgeryPause)
 	for range 2 { // the second time the notice is already verified
 		if !v.verify(cfg, good) || asked != 2 {
 			t.Errorf("a valid notice: %d signatures were verified", asked)
@@ -133,6 +139,30 @@ func (g *gossipCluster) sendNotice(to core.NodeID, b []byte) {
 			g.t.Fatal(err)
 		}
 		_ = conn.Close()
+	}
+}
+
+// A notice that a stranger repeats is no sign of life of its node.
+func TestRepeatedExitNoticeRevivesNobody(t *testing.T) {
+	g := newGossipCluster(t)
+	for _, id := range g.ids {
+		g.startWith(id, g.config(id), func(o *Options) { o.PeerKey = testPeerKey })
+	}
+	leader := g.leader()
+	dead := g.ids[(slices.Index(g.ids, leader)+1)%len(g.ids)]
+	notice, err := ParseExitNotice(SignExitNotice(testKey(dead), g.nodes[dead].ExitNotice()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	g.kill(dead)
+	n := g.nodes[leader]
+	alive := func() bool { return n.Members()[slices.Index(g.ids, dead)].Alive }
+	eventually(t, "it is dead", func() bool { return !alive() })
+	for range 2 {
+		n.deliver(core.Message{Type: core.MsgExitNotice, Header: core.Header{From: dead, To: leader}, ExitNotice: &notice})
+		if err := n.AwaitLoop(t.Context()); err != nil || alive() {
+			t.Fatalf("alive: %v, %v", alive(), err)
+		}
 	}
 }
 

@@ -98,7 +98,7 @@ func (n *Node) process(msgs []core.Message, posts []input) (now core.Instant, ok
 		if err := n.core.Step(now, m); err != nil {
 			n.counters.dropped.Add(1)
 			n.log.Debug("message dropped", "error", err, "from", string(m.From), "type", m.Type.String())
-		} else {
+		} else if m.Type != core.MsgExitNotice { // anybody can repeat a notice, and its node has ended
 			n.lastHeard.note(m.From, now)
 			if m.Type == core.MsgJoinResp && n.opt.OnJoinAnswer != nil {
 				n.opt.OnJoinAnswer(*m.Cfg)

@@ -271,6 +271,9 @@ func (n *Node) deliver(m core.Message) {
 	n.counters.received.Add(1)
 	if m.ExitNotice != nil && !n.exitNotices.verify(n.status.Load().Cfg, *m.ExitNotice) {
 		n.counters.unproven.Add(1)
+		if m.Type == core.MsgExitNotice {
+			return // anybody can send one, so it must not displace a message in the inbox
+		}
 		m.ExitNotice = nil // the rest of the request still counts
 	}
 	if m.Statement != nil {

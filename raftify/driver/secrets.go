@@ -31,7 +31,7 @@ const (
 type secret []byte
 
 // cipher returns AES-256-GCM with a key for one purpose. random has random bytes of the sender, so that no key uses a
-// nonce twice.
+// nonce twice, unless a snapshot of the memory is resumed.
 func (s secret) cipher(purpose string, random ...[]byte) (cipher.AEAD, error) {
 	info := append([]byte(purpose), bytes.Join(random, nil)...)
 	key, err := hkdf.Expand(sha256.New, s, string(info), secretBytes)

@@ -39,6 +39,7 @@ var streamKinds = []byte{kindMessage, kindGossip, kindDetour, kindProbe}
 // stream is an authenticated, encrypted connection. One goroutine may read and another one may write.
 type stream struct {
 	net.Conn
+	sessions       *peerSessions
 	peer           core.NodeID
 	secret         secret // from which out is derived
 	out, in        cipher.AEAD
@@ -82,7 +83,7 @@ func (p *peerSessions) connect(conn net.Conn, kind byte) (*stream, error) {
 	if err != nil {
 		return nil, err
 	}
-	s, err := newStream(conn, peer, to[0], from[0], hello, answer)
+	s, err := p.newStream(conn, peer, to[0], from[0], hello, answer)
 	if err != nil {
 		return nil, err
 	}
@@ -120,7 +121,7 @@ func (p *peerSessions) accept(conn net.Conn) (s *stream, kind byte, err error) {
 		return nil, 0, fmt.Errorf("%w: a first record of %d bytes", ErrMalformed, n)
 	}
 	for i := range from {
-		s, err := newStream(conn, peer, to[i], from[i], append(first, greeting...), answer)
+		s, err := p.newStream(conn, peer, to[i], from[i], append(first, greeting...), answer)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -131,8 +132,10 @@ func (p *peerSessions) accept(conn net.Conn) (s *stream, kind byte, err error) {
 	return nil, 0, fmt.Errorf("%w: a connection that is not from %s", ErrMalformed, peer)
 }
 
-func newStream(conn net.Conn, peer core.NodeID, to, from secret, hello, answer []byte) (*stream, error) {
-	s := &stream{Conn: conn, peer: peer, secret: to}
+func (p *peerSessions) newStream(
+	conn net.Conn, peer core.NodeID, to, from secret, hello, answer []byte,
+) (*stream, error) {
+	s := &stream{Conn: conn, sessions: p, peer: peer, secret: to}
 	var err error
 	if s.out, err = to.cipher(streamPurpose, hello, answer); err != nil {
 		return nil, err
@@ -172,7 +175,19 @@ func (s *stream) readRecord(r io.Reader) ([]byte, error) {
 		return nil, fmt.Errorf("%w: a record that is not from %s", ErrMalformed, s.peer)
 	}
 	s.received++
+	if err := s.checkKeys(); err != nil {
+		return nil, err
+	}
 	return b, nil
+}
+
+// checkKeys returns an error if the key of the stream was withdrawn. It must not live on in a connection.
+func (s *stream) checkKeys() error {
+	to, _, err := s.sessions.secretsWith(s.peer)
+	if err == nil && !slices.ContainsFunc(to, func(x secret) bool { return bytes.Equal(x, s.secret) }) {
+		err = fmt.Errorf("%w: the keys of %s have changed", ErrMalformed, s.peer)
+	}
+	return err
 }
 
 // nextRecord returns the next record, and false if none arrives in time. The deadline also applies to writes.

@@ -3,11 +3,13 @@ package driver
 import (
 	"bytes"
 	"context"
+	"crypto/ed25519"
 	"encoding/binary"
 	"errors"
 	"io"
 	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -69,6 +71,29 @@ func TestStream(t *testing.T) {
 				t.Errorf("at the end: %v", err)
 			}
 		})
+	}
+}
+
+// A stream that was opened with a key delivers nothing once that key is withdrawn.
+func TestStreamEndsWithItsKey(t *testing.T) {
+	var removed atomic.Bool
+	callee := nodePairs(t, "b", func(id core.NodeID) ed25519.PublicKey {
+		if removed.Load() {
+			return nil
+		}
+		return testPeerKey(id)
+	})
+	a, b, err := connect(t, nodePairs(t, "a", testPeerKey), callee, kindMessage)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, withdrawn := range []bool{false, true} {
+		removed.Store(withdrawn)
+		written := make(chan error, 1)
+		go func() { written <- a.writeRecord([]byte("message")) }()
+		if got, err := b.readRecord(b.Conn); (err != nil) != withdrawn || <-written != nil {
+			t.Errorf("withdrawn %v: %q, %v", withdrawn, got, err)
+		}
 	}
 }
 
@@ -171,7 +196,7 @@ func FuzzStream(f *testing.F) {
 		if n := len(in) - r.Len(); n > len(streamPrefix)+1+greetingBytes+maxIDBytes+4+16 {
 			t.Errorf("%d bytes of an unauthenticated connection were read", n)
 		}
-		s, err := newStream(script{r: bytes.NewReader(in)}, "a", make(secret, 32), make(secret, 32), nil, nil)
+		s, err := p.newStream(script{r: bytes.NewReader(in)}, "a", make(secret, 32), make(secret, 32), nil, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
