@@ -29,7 +29,8 @@ type backgroundWrite struct {
 	extendsDown bool // blocks were added below the base, so it falls
 	checkpoint  *Checkpoint
 	imported    *ImportState
-	resetState  bool // drop the checkpoints after resetTo
+	uncommit    *Commit // a lower commit
+	resetState  bool    // drop the checkpoints after resetTo
 	resetTo     *Checkpoint
 }
 
@@ -70,6 +71,9 @@ func (g *group) applyBackground(w *backgroundWrite) error {
 	}
 	if w.imported != nil {
 		g.setImport(*w.imported)
+	}
+	if w.uncommit != nil {
+		g.setCommit(*w.uncommit)
 	}
 	if w.checkpoint != nil {
 		return g.checkpoint(*w.checkpoint)

@@ -195,7 +195,7 @@ func script() []Batch {
 		{Cut: new(block.Height(8))},
 		{Append: fork[2:], NoSync: true},
 		{},
-		{Commit: commitTo(fork[4], 2, 9), Signed: signed(fork[4], fork[2])},
+		{Commit: commitTo(fork[4], 2, 9), Signed: signed(fork[4], fork[2], fork[3])},
 	}
 	for i := range batches {
 		batches[i].Election = fmt.Appendf(nil, "%d", i+1)

@@ -65,6 +65,33 @@ func (g *group) addRecovery(b Batch) {
 	g.set([]byte(metaRecertified), c.encode())
 }
 
+// Uncommit lowers the commit to the newest signed block, and blocks until that is durable. The blocks above stay in the
+// chain. It is for a recovery, and nothing else may write meanwhile.
+func (s *Store) Uncommit() error {
+	st := s.summary.Load()
+	to := max(st.signer.height, st.checkpoint.Height)
+	if to >= st.commit.Height {
+		return nil
+	}
+	hash, hashErr := s.HashAt(to)
+	term, err := s.CTermAt(to)
+	if err := errors.Join(hashErr, err); err != nil {
+		return err
+	}
+	w := &backgroundWrite{uncommit: &Commit{Height: to, Hash: hash, CTerm: term, From: to}}
+	for h := to + 1; h <= st.commit.Height; h++ {
+		b, err := s.Block(h)
+		if err != nil {
+			return err
+		}
+		w.del = append(w.del, heightKey(spaceCTerm, h), heightKey(spaceSignature, h))
+		for _, tx := range b.Txs {
+			w.del = append(w.del, hashKey(spaceTx, tx.Hash()))
+		}
+	}
+	return s.writeBackground(w, true)
+}
+
 // Replacing returns the batch that puts consecutive blocks above the commit into the chain. The batch skips the blocks
 // that the chain has, and cuts the chain at the first block that differs. Nothing else may write in between.
 func (s *Store) Replacing(blocks []*block.Block) (Batch, error) {

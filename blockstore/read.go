@@ -144,10 +144,11 @@ func (s *Store) HashAt(h block.Height) (block.Hash, error) {
 	return s.storedHash(h)
 }
 
-// Final returns a committed and signed block. It returns [ErrNotFinal] above the commit and for a block without a
-// signature. Genesis is never signed, so it is not final in this sense.
+// Final returns a committed and signed block. It returns [ErrNotFinal] above the newest signed block, and for genesis,
+// which is never signed. A signature that is missing below that block is damage.
 func (s *Store) Final(h block.Height) (block.Final, error) {
-	if st := s.summary.Load(); !st.hasGenesis || h > st.commit.Height {
+	st := s.summary.Load()
+	if !st.hasGenesis || h > st.commit.Height {
 		return block.Final{}, fmt.Errorf("block %d: %w", h, ErrNotFinal)
 	}
 	sig, err := s.Signature(h)
@@ -155,7 +156,7 @@ func (s *Store) Final(h block.Height) (block.Final, error) {
 		return block.Final{}, fmt.Errorf("block %d: %w", h, ErrPruned)
 	}
 	if errors.Is(err, ErrNotFound) {
-		return block.Final{}, fmt.Errorf("block %d: %w", h, ErrNotFinal)
+		return block.Final{}, unsigned(h, st)
 	}
 	if err != nil {
 		return block.Final{}, err
@@ -170,6 +171,17 @@ func (s *Store) Final(h block.Height) (block.Final, error) {
 	}
 	return block.Final{Block: b, Signature: sig, CTerm: cterm}, nil
 }
+
+// unsigned returns the error for a committed block without a signature. Signatures are stored in order.
+func unsigned(h block.Height, st *summary) error {
+	if h > 0 && h <= st.signer.height {
+		return MissingSignature(h)
+	}
+	return fmt.Errorf("block %d: %w", h, ErrNotFinal)
+}
+
+// MissingSignature returns the [*CorruptionError] of a final block whose signature is not stored.
+func MissingSignature(h block.Height) error { return corrupt("read signature", h, "it is missing") }
 
 // Signature returns the signature of the block at a height, [ErrNotFound] if there is none.
 func (s *Store) Signature(h block.Height) (block.Signature, error) {

@@ -171,8 +171,7 @@ func (r *Reader) Block(h block.Height) (*block.Block, error) {
 	return b, err
 }
 
-// Final returns a committed and signed block; its CTerm is 0. Its errors are those of Block, and [ErrNotFinal] for a
-// block above the commit or without a signature.
+// Final returns a committed and signed block; its CTerm is 0. Its errors are those of Block and of [Store.Final].
 func (r *Reader) Final(h block.Height) (block.Final, error) {
 	if !r.state.hasGenesis || h > r.state.commit.Height {
 		return block.Final{}, fmt.Errorf("block %d: %w", h, ErrNotFinal)
@@ -183,7 +182,7 @@ func (r *Reader) Final(h block.Height) (block.Final, error) {
 	}
 	sig, err := readSignature(r.db, "read signature", h)
 	if errors.Is(err, ErrNotFound) {
-		return block.Final{}, fmt.Errorf("block %d: %w", h, ErrNotFinal)
+		return block.Final{}, unsigned(h, r.state)
 	}
 	if err != nil {
 		return block.Final{}, atHeight(h, err)

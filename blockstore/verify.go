@@ -161,7 +161,7 @@ func (v *verifier) checkCommitted(h block.Height, b *block.Block) {
 		case errors.Is(err, ErrNotFound) && h > v.rep.Final:
 			v.rep.Unsigned++
 		case errors.Is(err, ErrNotFound):
-			v.rep.problem(corrupt("verify signature", h, "it is missing"))
+			v.rep.problem(MissingSignature(h))
 		case err != nil:
 			v.rep.problem(atHeight(h, err))
 		case v.signers != nil && !v.signers.Verify(h, b.Hash(), sig):

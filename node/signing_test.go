@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -8,8 +9,11 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/archive"
 	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/recovery"
 )
 
 // finals returns the final blocks of node i, from block 0 to block top, as soon as it serves them.
@@ -181,5 +185,88 @@ func TestStartRepairsAnUnsignedBlock(t *testing.T) {
 		c.pay(1, 1)
 		c.until("the node is repaired", func() bool { _, err := c.nodes[1].store.Final(5); return err == nil })
 		c.wantFinals(1, want)
+	})
+}
+
+// The only survivor has committed blocks without signatures. Its recovery takes them from a source that has them,
+// whatever that begins with, and otherwise signs them after the takeover.
+func TestRecoveryOfUnsignedBlocks(t *testing.T) {
+	for _, c := range []struct {
+		signed block.Height
+		source string
+	}{{4, "none"}, {0, "none"}, {4, "folder"}, {0, "folder"}, {10, "files"}} {
+		synctest.Test(t, func(t *testing.T) { recoverUnsigned(t, c.signed, c.source) })
+	}
+}
+
+func recoverUnsigned(t *testing.T, signed block.Height, source string) {
+	t.Helper()
+	c, _ := filled(t, 3, 12, func(cfg *Config) {
+		if cfg.Sync.Mode = "block"; cfg.ID == "node1" {
+			noCheckpoints(cfg)
+		}
+	})
+	want := c.finals(0, 12)
+	c.stop(0)
+	c.pay(c.leader(), 13)
+	if source != "none" {
+		want = c.finals(1, 25)
+	}
+	c.stopAll()
+	c.loseSignatures(0, want[signed].Block)
+	other, err := blockstore.OpenReader(c.disk, c.cfgs[1].DataDir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer other.Close()
+	o := recovery.Options{Nodes: []string{"node1"}}
+	switch source {
+	case "folder":
+		o.Sources = []recovery.Source{{Name: source, Folder: other}}
+	case "files":
+		for _, r := range []archive.Range{{From: 11, To: 12}, {From: 13}} {
+			var file bytes.Buffer
+			if _, err := archive.Export(t.Context(), &file, other, c.genesis.Signers(), r); err != nil {
+				t.Fatal(err)
+			}
+			o.Sources = append(o.Sources, recovery.Source{Name: source, Archive: &file})
+		}
+	}
+	cfg, err := c.cfgs[0].Recovery()
+	if err == nil {
+		_, err = recovery.Start(t.Context(), cfg, o)
+	}
+	var standby *recovery.Standby
+	if err == nil {
+		standby, err = recovery.NewStandby(t.Context(), cfg)
+	}
+	if err == nil {
+		err = standby.Run(within(t))
+	}
+	if err != nil {
+		t.Fatalf("signed up to %d, source %s: %v", signed, source, err)
+	}
+	c.start(0)
+	c.wantFinals(0, want)
+	c.stop(0)
+	if report, err := blockstore.VerifyDir(c.disk, c.cfgs[0].DataDir, nil, want[0].Block.Hash()); err != nil ||
+		!report.OK() {
+		t.Errorf("signed up to %d, source %s: %v %v", signed, source, report.Problems, err)
+	}
+}
+
+// The signature of the only stored state is missing on all nodes, and the old blocks are pruned. The request of a new
+// node starts the repair.
+func TestMissingSignatureOfAState(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := filled(t, 3, 32, func(cfg *Config) { cfg.State.Keep = 1 })
+		c.pruneBelow(20, 0, 1)
+		c.stopAll()
+		for i := range 2 {
+			c.damage(i, func(db *pebble.DB) error { return db.DeleteRange(at('s', 20), at('s', 31), pebble.Sync) })
+		}
+		c.fresh(2)
+		c.startAll()
+		c.until("the new node has the chain", func() bool { return c.nodes[2].finals.Height() == 32 })
 	})
 }

@@ -54,6 +54,7 @@ func TestEventsOfFinalBlocks(t *testing.T) {
 	lost.ex = w.ex
 	lost.storeGenesis()
 	lost.commit(blocks[1:]...)
+	lost.sign(blocks[3])
 	if got, err := lost.store.Events(2); got != nil || err != nil {
 		t.Fatalf("before the restart: %+v %v", got, err)
 	}

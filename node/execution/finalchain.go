@@ -33,7 +33,7 @@ type FinalChain struct {
 	events map[block.Height]*block.Events // of recent, only where there are some
 	// the blocks of recent from here on were executed here, so their events are known
 	executed block.Height
-	stored   block.Height  // the store has all signatures up to here
+	stored   block.Height  // the store has the final blocks up to here
 	installs uint64        // snapshots installed since the start
 	changed  chan struct{} // closed and replaced when tip changes
 }
@@ -135,14 +135,14 @@ func (f *FinalChain) setTip(st *chain.State) {
 	f.changed = make(chan struct{})
 }
 
-// setStored records that the store has the signature of block h, and all below.
+// setStored records that the store has the final blocks up to h.
 func (f *FinalChain) setStored(h block.Height) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.stored = max(f.stored, h)
 }
 
-// Stored returns the height up to which the store has all signatures.
+// Stored returns the height up to which the store has the final blocks. A signature that it lacks there is damage.
 func (f *FinalChain) Stored() block.Height {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
@@ -198,8 +198,8 @@ func (f *FinalChain) Final(h block.Height) (block.Final, error) {
 		return block.Final{}, blockstore.ErrNotFinal
 	}
 	b, err := f.store.Final(h)
-	if errors.Is(err, blockstore.ErrNotFinal) { // the signature was stored, and is gone
-		err = missingSignature(h)
+	if errors.Is(err, blockstore.ErrNotFinal) { // the block has no signature, and the store does not know that yet
+		err = blockstore.MissingSignature(h)
 	}
 	if err != nil {
 		return block.Final{}, fmt.Errorf("read final block %d: %w", h, err)

@@ -165,7 +165,7 @@ func (f *finalizer) store(t finalTask, signature block.Signature, events *block.
 			}
 			f.final.setStored(t.ref.Height)
 			if signature.IsZero() { // a member that is away may still have it
-				f.cfg.Repairer.Report(missingSignature(t.ref.Height))
+				f.cfg.Repairer.Report(blockstore.MissingSignature(t.ref.Height))
 			}
 		})
 	})

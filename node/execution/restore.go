@@ -133,7 +133,7 @@ func restoreStates(cfg *Config) (*stateCache, *block.Block, error) {
 			return nil, nil, fmt.Errorf("execute stored block %d: %w", h, err)
 		}
 		st = next
-		if e := st.Events(); e != nil && h <= committed {
+		if e := st.Events(); e != nil && h <= final {
 			if err := restoreEvents(store, e); err != nil {
 				return nil, nil, fmt.Errorf("events of block %d: %w", h, err)
 			}
@@ -188,7 +188,7 @@ func tooOld(ex *chain.Executor, h block.Height, version string) error {
 		strings.Join(ex.CodeVersions(), ", "))
 }
 
-// restoreEvents stores the events of a committed block again if a crash has lost them: like signatures, they have no
+// restoreEvents stores the events of a final block again if a crash has lost them: like signatures, they have no
 // fsync of their own. The state that covers them is stored later.
 func restoreEvents(store *blockstore.Store, e *block.Events) error {
 	if have, err := store.Events(e.Height); err == nil && have != nil {

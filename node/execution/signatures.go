@@ -20,9 +20,9 @@ import (
 const (
 	// maxAhead is how far above the final chain signatures are kept.
 	maxAhead = 8192
-	// askEvery is how long a committed block waits for its signature before the members are asked, and the pause
-	// between two rounds of requests. askTimeout bounds one round.
-	askEvery   = 20 * time.Millisecond
+	// askAfter is how long a committed block waits for its signature before the members are asked. The pause doubles
+	// after each round of requests. askTimeout bounds the pause and the round.
+	askAfter   = 20 * time.Millisecond
 	askTimeout = 500 * time.Millisecond
 	// unsignedLogAfter is how long a block waits before that is logged, and unsignedLogEvery how often it is logged.
 	unsignedLogAfter = 2 * time.Second
@@ -163,20 +163,18 @@ func (s *Signatures) Answer(ctx context.Context, from block.Height) peerapi.Sign
 	}
 	signers := s.final.Signers()
 	if hash, err := s.cfg.Store.TrustedHash(from); err == nil && !signers.Verify(from, hash, out.List[0]) {
-		s.cfg.Repairer.Report(missingSignature(from))
+		s.cfg.Repairer.Report(blockstore.MissingSignature(from))
 		out.List[0], _ = s.signer.signInLoop(ctx, replication.Ref{Height: from, Hash: hash}, signers)
 	}
 	return out
 }
 
-func missingSignature(h block.Height) error {
-	return &blockstore.CorruptionError{Op: "read signature", Height: h, Err: errors.New("signature is missing")}
-}
-
 // signCommitted signs a block in the step that has committed it, if this node leads. So the signature leaves with the
-// commit. After an error await tries again, and reports it. Owner loop.
+// commit. Blocks are signed in order: after an error await tries again, and reports it. Owner loop.
 func (s *Signatures) signCommitted(own OwnChain, ref replication.Ref, signers block.Signers) {
-	if _, have := s.pending(ref.Height); have {
+	_, signed := s.pending(ref.Height)
+	_, follows := s.pending(ref.Height - 1)
+	if signed || !follows && s.final.Height() < ref.Height-1 {
 		return
 	}
 	if signature, err := s.signer.sign(own, ref, signers); err == nil {
@@ -232,7 +230,8 @@ func (s *Signatures) await(
 // askUntilFound has a goroutine of its own, so that a member that does not answer delays neither a signature that
 // arrives meanwhile nor a new leader.
 func (s *Signatures) askUntilFound(ctx context.Context, ref replication.Ref, signers block.Signers) {
-	for logAt := time.Now().Add(unsignedLogAfter); wait.Sleep(ctx, askEvery); {
+	logAt := time.Now().Add(unsignedLogAfter)
+	for pause := askAfter; wait.Sleep(ctx, pause); pause = min(2*pause, askTimeout) {
 		signature, err := s.Obtain(ctx, ref, signers)
 		if err == nil || errors.Is(err, errSignaturePruned) {
 			s.keep(ref.Height, signature)

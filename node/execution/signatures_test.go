@@ -109,7 +109,7 @@ func TestWaysToASignature(t *testing.T) {
 		before, after func(*unsigned)
 		within        time.Duration
 	}{
-		"a member has it": {within: askEvery, before: func(u *unsigned) {
+		"a member has it": {within: askAfter, before: func(u *unsigned) {
 			u.Signatures().Connect(members{answer: peerapi.Signatures{List: []block.Signature{u.valid}}})
 		}},
 		"it arrives during the requests": {
@@ -119,17 +119,17 @@ func TestWaysToASignature(t *testing.T) {
 		"this node wins an election": {
 			before: func(u *unsigned) { u.Signatures().Connect(members{}) }, after: (*unsigned).elect,
 		},
-		"the leader fetches the key": {within: askEvery, before: func(u *unsigned) {
+		"the leader fetches the key": {within: askAfter, before: func(u *unsigned) {
 			withoutKey(u, members{key: u.key})
 		}},
-		"the leader takes a signature for lack of the key": {within: askEvery, before: func(u *unsigned) {
+		"the leader takes a signature for lack of the key": {within: askAfter, before: func(u *unsigned) {
 			withoutKey(u, members{answer: peerapi.Signatures{List: []block.Signature{u.valid}}})
 		}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			u := waitUnsigned(t, c.before)
 			if c.after != nil {
-				<-time.After(2 * askEvery)
+				<-time.After(2 * askAfter)
 				c.after(u)
 			}
 			<-time.After(c.within + 1)

@@ -55,7 +55,11 @@ var kinds = []kind{
 	{wire.ReasonStalled, true, 0, "Read the log of the leader, and run `baton doctor`."},
 	{wire.ReasonPeerLink, true, 0, "Open the peer port between these machines. `baton doctor` tests it."},
 	{wire.ReasonStuck, true, 0, "Read the log of that node. If its data folder is bad: `baton reinit`."},
-	{wire.ReasonDamaged, true, patience, "Start a node that has the block, or run `baton reinit` on that machine."},
+	{
+		wire.ReasonDamaged, true, patience,
+		"Start a node that has the block. If only a signature is lost, let the damaged node lead: it signs again. " +
+			"Use `baton reinit` only if another node has all of its blocks.",
+	},
 	{wire.ReasonClock, true, 0, "Check `timedatectl` on all machines."},
 	{wire.ReasonChainTime, true, 0, "Check `timedatectl` on all machines."},
 	{wire.ReasonUDPLost, true, 0, "Open the gossip port for UDP between these machines."},

@@ -18,6 +18,7 @@ func (r *Reader) Export(ctx context.Context, w io.Writer, from, to block.Height,
 		defer r.cfg.Final.HoldStates()()
 	}
 	written, err := archive.Export(ctx, w, r.cfg.Store, r.Signers(), archive.Range{From: from, To: to, State: state})
+	r.cfg.Repairer.Report(err) // the next export finds the damage repaired
 	switch {
 	case err == nil || written.Bytes > 0:
 	case errors.Is(err, archive.ErrNothing):

@@ -228,23 +228,22 @@ func (a *Agent) execute(force bool) (block.Height, error) {
 	if err != nil {
 		return 0, err
 	}
-	restored, err := execution.Restore(execution.Config{
-		Keys: a.cfg.Keys, Store: a.store, Executor: a.cfg.Executor, Sections: a.cfg.Sections,
-		Logger: a.cfg.Logger,
-	})
+	// Blocks that wait for their signatures count as durable ones: a source may sign them, and else the new leader does.
+	var restored *execution.Restored
+	if err = a.store.Uncommit(); err == nil {
+		restored, err = execution.Restore(execution.Config{
+			Keys: a.cfg.Keys, Store: a.store, Executor: a.cfg.Executor, Sections: a.cfg.Sections, Logger: a.cfg.Logger,
+		})
+	}
 	if err != nil {
 		return 0, a.cfg.explainDamage(fmt.Errorf("data folder %s: %w", a.cfg.DataDir, err))
 	}
 	commit := a.store.Committed().Height
-	for h := restored.Final.Height() + 1; h <= end; h++ {
+	for h := commit + 1; h <= end; h++ {
 		switch hash, err := a.store.HashAt(h); {
 		case err != nil:
 			return 0, err
 		case restored.Executed(hash) && a.cfg.Keys.Key(restored.Signer(hash)) != nil:
-		case h <= commit:
-			return 0, fmt.Errorf("the committed block %d is not signed here, and this node lacks the processor key "+
-				"%s: give it the file of `key export-processor`, or empty the folder after a `block export`, and "+
-				"name that with --from", h, restored.Signer(hash))
 		case force:
 			return h - 1, nil
 		case restored.Executed(hash):

@@ -78,27 +78,17 @@ func (s *Server) addState(out *stateList, cp blockstore.Checkpoint) (bool, error
 	return true, nil
 }
 
-// lookBack is how far below the last commit the newest signature is searched.
-const lookBack = 64
-
 // tip returns the header of the newest final block, or nil if there is none.
 func (s *Server) tip() (*signedHeader, error) {
-	top := s.cfg.Store.Committed().Height
-	for h := top; h > 0 && top-h < lookBack; h-- {
-		f, err := s.cfg.Store.Final(h)
-		if errors.Is(err, blockstore.ErrNotFinal) {
-			continue
-		}
-		if errors.Is(err, blockstore.ErrPruned) {
-			break
-		}
-		if err != nil {
-			return nil, err
-		}
-		head := newSignedHeader(f)
-		return &head, nil
+	h, _ := s.cfg.Store.SignerRecord()
+	f, err := s.cfg.Store.Final(h)
+	if errors.Is(err, blockstore.ErrNotFinal) || errors.Is(err, blockstore.ErrPruned) {
+		return nil, nil
 	}
-	return nil, nil
+	if err != nil {
+		return nil, err
+	}
+	return new(newSignedHeader(f)), nil
 }
 
 // serveSubtree answers with the nodes below the node with a hash, in pre-order. The answer to a request never changes.
