@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/settings"
 )
@@ -27,8 +26,10 @@ type JoinOptions struct {
 	Replace bool
 	// ProcessorKey is the content of the file with the processor key. The default is that of Like's node.
 	ProcessorKey []byte
-	// PeerKeys maps node keys in Like that were replaced since to the present ones.
-	PeerKeys map[block.Key]block.Key
+	// Peers and PeerList, if not nil, are the nodes that the cluster admits now, and their gossip addresses. They
+	// replace the lists of Like.
+	Peers    []Peer
+	PeerList []string
 }
 
 // JoinResult has the values for `member add`.
@@ -48,13 +49,18 @@ func (p Program) Join(opts JoinOptions) (*JoinResult, error) {
 	if err != nil {
 		return nil, err
 	}
+	self, _ := like.Self()
+	gossip := like.Raftify.Gossip()
+	if opts.Peers != nil {
+		like.Peer.Peers, like.Raftify.PeerList = slices.Clone(opts.Peers), slices.Clone(opts.PeerList)
+	}
 	if i := slices.IndexFunc(like.Peer.Peers, func(p Peer) bool { return p.ID == opts.ID }); i >= 0 && opts.Replace &&
 		opts.ID != like.ID {
 		like.Peer.Peers = slices.Delete(like.Peer.Peers, i, i+1)
 		like.Raftify.PeerList = slices.Delete(like.Raftify.PeerList, i, i+1)
-	} else if i >= 0 {
+	} else if i >= 0 || opts.ID == like.ID {
 		return nil, &settings.FieldError{
-			Field: "id", Value: opts.ID, Want: "an id that no peer in " + opts.Like + " has",
+			Field: "id", Value: opts.ID, Want: "an id that no peer of " + opts.Like + " has",
 		}
 	}
 	if err := checkHost("host", opts.Host); err != nil {
@@ -63,18 +69,18 @@ func (p Program) Join(opts JoinOptions) (*JoinResult, error) {
 	if err := prepareOut(opts.Out); err != nil {
 		return nil, err
 	}
-	res, err := like.join(opts)
+	res, err := like.join(opts, self.Addr, gossip)
 	if err != nil {
 		return nil, errors.Join(err, clearOut(opts.Out))
 	}
 	return res, nil
 }
 
-func (c *Config) join(opts JoinOptions) (*JoinResult, error) {
-	self, _ := c.Self()
-	_, peerPort, errPeer := net.SplitHostPort(self.Addr)
+// join writes the files. The new node gets the ports of peerAddr and gossipAddr.
+func (c *Config) join(opts JoinOptions, peerAddr, gossipAddr string) (*JoinResult, error) {
+	_, peerPort, errPeer := net.SplitHostPort(peerAddr)
 	_, apiPort, errAPI := net.SplitHostPort(c.API.Listen)
-	_, gossipPort, errGossip := net.SplitHostPort(c.Raftify.Gossip())
+	_, gossipPort, errGossip := net.SplitHostPort(gossipAddr)
 	if err := errors.Join(errPeer, errAPI, errGossip); err != nil {
 		return nil, err
 	}
@@ -96,14 +102,8 @@ func (c *Config) join(opts JoinOptions) (*JoinResult, error) {
 	}
 	next.Raftify.PeerList = append(slices.Clone(c.Raftify.PeerList), res.Gossip)
 	next.Peer.Peers = append(slices.Clone(c.Peer.Peers), Peer{ID: opts.ID, Addr: res.Peer, PublicKey: res.PublicKey})
-	for i, p := range next.Peer.Peers {
-		key, _ := ParsePublicKey(p.PublicKey) // the config is valid
-		if now, ok := opts.PeerKeys[block.Key(key)]; ok {
-			next.Peer.Peers[i].PublicKey = now.String()
-		}
-	}
 	n := len(next.Peer.Peers)
-	next.Raftify.MaxNodes, next.Raftify.Expect = max(c.Raftify.MaxNodes, n), max(c.Raftify.Expect, n/2+1)
+	next.Raftify.MaxNodes, next.Raftify.Expect = max(c.Raftify.MaxNodes, n), min(max(c.Raftify.Expect, n/2+1), n)
 	next.Peer.Listen, next.API.Listen = res.Peer, net.JoinHostPort(opts.Host, apiPort)
 	next.GenesisFile = genesisName
 	next.Keys.Node = "keys/node.json"

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"encoding/hex"
 	"fmt"
 	"net"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/node/peer"
+	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
@@ -82,19 +84,29 @@ func (n *Node) Status() api.Status {
 		admission, _ := s.Cfg.Admission(m.ID)
 		out.Members = append(out.Members, api.Member{
 			ID: string(m.ID), Addr: m.Addr, Voter: m.Voter, Alive: m.Alive, Height: r.Height,
-			CodeVersions: r.CodeVersions, Held: admission.State == core.AdmissionNoVote,
+			CodeVersions: r.CodeVersions, Held: admission.State == core.AdmissionNoVote, PublicKey: keyIn(admission),
 		})
 	}
 	for _, p := range s.Cfg.Admissions {
 		switch p.State {
 		case core.AdmissionInvited:
 			out.Invited = append(out.Invited, string(p.ID))
+			out.InvitedKeys = append(out.InvitedKeys, keyIn(p))
 		case core.AdmissionRemoved:
 			out.Removed = append(out.Removed, string(p.ID))
 		case core.AdmissionMember, core.AdmissionNoVote:
 		}
 	}
 	return out
+}
+
+// keyIn returns the node key of an admission in hex, "" if it has none.
+func keyIn(a core.Admission) string {
+	info, err := peerapi.DecodeAdmission(a.Info)
+	if err != nil {
+		return ""
+	}
+	return hex.EncodeToString(info.Key)
 }
 
 // Leading reports whether this node leads under a lease that is valid now.
@@ -140,6 +152,8 @@ func (n *Node) selfStatus() wire.NodeReport {
 		Empty: s.ConfigVersion == 0, Starting: n.raft.Status().CheckingFolder, Stopping: n.stopping.Load(),
 		Backfilling: n.base.Backfill.Missing(),
 	}
+	version := n.raft.Status().Cfg.Version
+	r.ConfigTerm, r.ConfigVersion = uint64(version.CTerm), version.Ver
 	if leader, reason, _ := n.base.Leaders.Present(); leader == n.cfg.ID {
 		r.LeaderReason = reason
 	}

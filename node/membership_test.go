@@ -99,7 +99,7 @@ func TestMemberRemoveAndAdd(t *testing.T) {
 		// Of two voters none can be removed without force.
 		err := c.change(asked, wire.MemberRequest{Op: wire.MemberRemove, ID: c.cfgs[asked].ID})
 		wantAPIError(t, err, 422, wire.CodeRejected)
-		if err := c.change(asked, wire.MemberRequest{Op: wire.MemberAdd, ID: id}); err != nil {
+		if err := c.change(asked, c.addRequest(who)); err != nil {
 			t.Fatal(err)
 		}
 		c.until("it votes again", func() bool { return slices.Contains(c.voters(), core.NodeID(id)) })
@@ -190,7 +190,7 @@ func unknownFourthNode(t *testing.T) *testCluster {
 func (c *testCluster) addRequest(i int) wire.MemberRequest {
 	return wire.MemberRequest{
 		Op: wire.MemberAdd, ID: c.cfgs[i].ID, Key: hex.EncodeToString(pubKey(c.cfgs[i].Peer.Key)),
-		Addr: c.cfgs[i].Raftify.Peers[len(c.cfgs[i].Raftify.Peers)-1].Addr, PeerAddr: c.cfgs[i].Peer.Listen,
+		Addr: address(i) + ":7000", PeerAddr: c.cfgs[i].Peer.Listen,
 	}
 }
 
@@ -382,4 +382,27 @@ func TestRemovedMemberReturnsWithItsFolder(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The bootstrap admits a listed peer that is no initial member. A later entry in all config files admits nobody.
+func TestPeerBeyondExpect(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 4, func(cfg *Config) { cfg.Raftify.Expect = 3 })
+		all := slices.Clone(c.cfgs)
+		for i := range 3 {
+			c.cfgs[i].Peer.Peers, c.cfgs[i].Raftify.Peers = all[i].Peer.Peers[:3], all[i].Raftify.Peers[:3]
+			c.cfgs[i].Raftify.Expect = 2
+		}
+		c.start(0, 1)
+		if s := c.nodes[c.leader()].Status(); !slices.Equal(s.InvitedKeys, []string{c.addRequest(2).Key}) ||
+			s.Members[1].PublicKey != c.addRequest(1).Key {
+			t.Errorf("members %+v, invited %v with %v", s.Members, s.Invited, s.InvitedKeys)
+		}
+		c.stopAll()
+		c.cfgs = all
+		c.startAll()
+		c.untilVoters(0, 1, 2)
+		c.problem(3, wire.ReasonRemoved, "not added yet")
+		c.untilVoters(0, 1, 2)
+	})
 }

@@ -133,7 +133,7 @@ func (n *Node) makeElection() (err error) {
 		return n.base.FolderError(err)
 	}
 	n.noFounder = n.whyNoFounder()
-	n.peers = cluster.NewPeerList(cfg.ID, cfg.Peer.Peers, n.peerChanges, n.link, n.log)
+	n.peers = cluster.NewPeerList(cfg.Peer, n.storedPeers, n.link, n.log)
 	rcfg := cfg.Raftify
 	rcfg.ServiceAddr = cfg.Peer.Self().Addr
 	rcfg.NeverBootstrap = rcfg.NeverBootstrap || unfounded(n.store) &&
@@ -144,7 +144,7 @@ func (n *Node) makeElection() (err error) {
 		AfterStep: n.loop.afterStep, OnReady: n.loop.traceElection(), OnEvent: n.electionEvent, Fatal: n.base.Fail,
 		Clock: clock, Net: cfg.Machine.Net, Rand: cfg.Machine.Rand,
 		NodeKey: cfg.Peer.Key, PeerKey: n.peers.Key, OnJoinAnswer: n.peers.Offer, ChangeRegister: cluster.ChangePause,
-		LastAddrs: n.peerChanges.GossipAddrs(),
+		LastAddrs: n.storedPeers.GossipAddrs(), PeerInfo: cluster.FirstAdmissions(cfg.Peer.Peers, cfg.Raftify.Peers),
 	})
 	if errors.Is(err, driver.ErrStaleFolder) {
 		return n.base.FolderError(err)

@@ -91,8 +91,8 @@ func (n *Node) linkBeforeStart() (*peer.Link, error) {
 	if err != nil {
 		return nil, fmt.Errorf("peer link: %w", err)
 	}
-	hs, _ := driver.DecodeState(n.store.Election()) // without it the config file counts
-	if err := cluster.NewPeerList(n.cfg.ID, n.cfg.Peer.Peers, n.peerChanges, link, n.log).Start(hs.Cfg); err != nil {
+	hs, _ := driver.DecodeState(n.store.Election()) // without it the node has only its contacts
+	if err := cluster.NewPeerList(n.cfg.Peer, n.storedPeers, link, n.log).Start(hs.Cfg); err != nil {
 		return nil, errors.Join(err, link.Close())
 	}
 	link.Start()

@@ -24,7 +24,7 @@ const (
 	watchEvery = time.Second
 	waitEvery  = 200 * time.Millisecond
 	// promotionTime is how long `status --wait` waits for the vote of a learner that has caught up. It is limited,
-	// because a learner beyond max_nodes voters gets none.
+	// because a learner gets none during a pause.
 	promotionTime = 10 * time.Second
 )
 

@@ -178,7 +178,7 @@ func (f *adminFlags) compareWithCluster(ctx context.Context, files *config.Node)
 	if err != nil {
 		out.Differences = append(out.Differences, "not compared with the cluster: "+oneLine(err))
 	}
-	cfg := withPeerChanges(files)
+	cfg := withStoredPeers(files)
 	own := cfg.Settings(files.GossipKeys)
 	own.Genesis, _ = f.program.genesisHash(files.Genesis) // zero for a program without the first version
 	by := map[string][]string{}                           // the nodes that have each difference

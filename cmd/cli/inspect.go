@@ -69,7 +69,7 @@ func inspectPeers(ctx context.Context, files *config.Node, topic wire.Topic) ([]
 	if files.Config.Replica() {
 		return nil, errors.New("a replica is no member of the cluster: use the config of a processor")
 	}
-	cfg := withPeerChanges(files).Peer
+	cfg := withStoredPeers(files).Peer
 	// A second user of the node's key would displace the connections of the first.
 	for _, addr := range slices.Compact([]string{cfg.Listen, cfg.Self().Addr}) {
 		if conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", addr); err == nil {

@@ -19,7 +19,6 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api/wire"
-	nodecluster "github.com/baton-ha/baton/node/cluster"
 	"github.com/baton-ha/baton/node/keyring"
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
@@ -248,19 +247,27 @@ func (p *program) presentKeyFile(configFile string) ([]byte, block.Key, error) {
 	return data, block.KeyOf(key), err
 }
 
-// writeNewNode writes the files of a new node, with the keys that have replaced those in the files of opts.Like.
+// writeNewNode writes the files of a new node, with the members and the keys that the node of opts.Like has stored.
 func (p *program) writeNewNode(opts config.JoinOptions) (*config.JoinResult, error) {
 	cfg, err := p.Load(opts.Like)
 	if err != nil {
 		return nil, err
 	}
-	dir := cfg.Paths().StateDir
-	peers, err := nodecluster.ReadPeerChanges(blockstore.Disk(), dir, cfg.ID)
+	like := nodeConfig(&config.Node{Config: cfg})
+	stored, err := like.PeersFile().Newest(like.DataDir, like.Peer.Peers)
 	if err != nil {
 		return nil, err
 	}
-	opts.PeerKeys = peers.Replaced
-	if keyring.Stored(blockstore.Disk(), dir, cfg.ID) { // otherwise no passphrase is needed
+	for _, x := range stored.Peers {
+		if x.ID == cfg.ID {
+			x.Peer, x.Gossip = like.Peer.Self().Addr, cfg.Raftify.Gossip()
+		}
+		if !x.Removed && x.Gossip != "" {
+			opts.Peers = append(opts.Peers, config.Peer{ID: x.ID, Addr: x.Peer, PublicKey: x.Key.String()})
+			opts.PeerList = append(opts.PeerList, x.Gossip)
+		}
+	}
+	if keyring.Stored(blockstore.Disk(), like.StateDir, cfg.ID) { // otherwise no passphrase is needed
 		if opts.ProcessorKey, _, err = p.presentKeyFile(opts.Like); err != nil {
 			return nil, err
 		}
@@ -268,13 +275,12 @@ func (p *program) writeNewNode(opts config.JoinOptions) (*config.JoinResult, err
 	return p.Join(opts)
 }
 
-// withPeerChanges returns the settings of a node with the keys and the addresses that its peers have now: the config
-// file need not follow their `member rekey`, `member replace` or `member move`.
-func withPeerChanges(files *config.Node) node.Config {
+// withStoredPeers returns the settings of a node with the peers of its newest configuration: the config file does not
+// follow the changes of the members.
+func withStoredPeers(files *config.Node) node.Config {
 	cfg := nodeConfig(files)
-	// `run` reports an unreadable file.
-	if changes, err := nodecluster.ReadPeerChanges(blockstore.Disk(), cfg.StateDir, cfg.ID); err == nil {
-		cfg.Peer.Peers = changes.Apply(cfg.Peer.Peers)
+	if stored, err := cfg.PeersFile().Read(); err == nil { // `run` reports an unreadable file
+		cfg.Peer.Peers = stored.Contacts(cfg.Peer)
 	}
 	return cfg
 }

@@ -22,7 +22,7 @@ import (
 func newMemberListCmd(p *program) *cobra.Command {
 	var admin adminFlags
 	cmd := &cobra.Command{
-		Use: "list --config FILE", Short: "List the members of the cluster that this node knows", Args: cobra.NoArgs,
+		Use: "list --config FILE", Short: "List the members of the cluster, with their node keys", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var status wire.Status
 			if err := admin.call(cmd.Context(), http.MethodGet, "/status", nil, &status); err != nil {
@@ -61,13 +61,17 @@ func membersText(s *wire.Status) string {
 		}
 		rows = append(rows, []string{
 			mark + m.ID, role, alive, fmt.Sprint("height ", m.Height), fmt.Sprint("lag ", top-m.Height),
-			fmt.Sprint("term ", s.Term),
+			fmt.Sprint("term ", s.Term), "key " + cmp.Or(m.PublicKey, "-"),
 		})
 	}
 	var b strings.Builder
 	b.WriteString(table(rows))
-	for _, id := range s.Invited {
-		fmt.Fprintf(&b, "  %s  invited, not joined yet\n", id)
+	for i, id := range s.Invited {
+		key := "-"
+		if i < len(s.InvitedKeys) {
+			key = s.InvitedKeys[i]
+		}
+		fmt.Fprintf(&b, "  %s  invited, not joined yet  key %s\n", id, key)
 	}
 	for _, id := range s.Removed {
 		fmt.Fprintf(&b, "  %s  removed, may not join\n", id)
@@ -199,7 +203,8 @@ func newMemberAddCmd(p *program) *cobra.Command {
 			"others (peer.peers, raftify.peer_list), and it needs the cluster's gossip key, genesis and processor "+
 			"key. The node\n"+
 			"joins as a learner, and becomes a voter when it has caught up.\n\n"+
-			"For a node in the leader's config file, or one that was added before, --id is enough.")
+			"For a member or an invited node --id is enough. A node that was removed, or that a recovery has left\n"+
+			"out, needs --key again. Take the key from that machine: a config file may have one that was revoked.")
 	requireString(cmd, &c.req.ID, "id", "id of the node")
 	cmd.Flags().StringVar(&c.req.Key, "key", "", "public key of the node, 64 hex digits (baton key show)")
 	cmd.Flags().StringVar(&c.req.Addr, "addr", "", "host:port of its gossip address")
@@ -230,9 +235,8 @@ func newMemberAddCmd(p *program) *cobra.Command {
 func newMemberPromoteCmd(p *program) *cobra.Command {
 	c := &memberChange{req: wire.MemberRequest{Op: wire.MemberPromote}}
 	cmd := c.command(p, "promote --config FILE --id ID", "Make a learner a voter",
-		"promote makes a learner that has caught up a voter. The cluster promotes learners automatically, except "+
-			"those that\n"+
-			"left (baton member leave) and, unless they were added, those beyond max_nodes voters.")
+		"promote makes a learner that has caught up a voter. The cluster promotes learners automatically, except\n"+
+			"those that left (baton member leave).")
 	requireString(cmd, &c.req.ID, "id", "id of the learner")
 	return cmd
 }
@@ -252,11 +256,9 @@ func newMemberLeaveCmd(p *program) *cobra.Command {
 func newMemberRemoveCmd(p *program) *cobra.Command {
 	c := &memberChange{req: wire.MemberRequest{Op: wire.MemberRemove}}
 	cmd := c.command(p, "remove --config FILE --id ID", "Remove a member from the cluster",
-		"remove removes a voter or learner immediately, or withdraws an invitation. A leader transfers leadership "+
-			"first. The\n"+
-			"node cannot join again until it is added again, not even with an empty data folder. The command fails "+
-			"if the\n"+
-			"remaining voters that are alive would be no majority.")
+		"remove removes a voter or learner immediately, or withdraws an invitation. A leader transfers leadership\n"+
+			"first. The node cannot join again until `baton member add` names its key, not even with an empty data\n"+
+			"folder. The command fails if the remaining voters that are alive would be no majority.")
 	requireString(cmd, &c.req.ID, "id", "id of the member")
 	cmd.Flags().BoolVar(&c.req.Force, "force", false,
 		"also if only one voter remains, if others have not caught up, or if the leader still fetches\nold blocks")
@@ -273,7 +275,9 @@ func newMemberLayoutCmd(p *program) *cobra.Command {
 		Args: cobra.NoArgs,
 		Long: "layout writes the folder DIR for a new node from the files of an existing one: a config, a new\n" +
 			"node key, and copies of genesis, processor key and gossip key. It does not change the cluster;\n" +
-			"it prints the command for that. Copy DIR to /etc/baton on the new host, and delete it here.",
+			"it prints the command for that. Copy DIR to /etc/baton on the new host, and delete it here.\n\n" +
+			"The peers in the new config are those of the newest configuration that the existing node has\n" +
+			"stored. That node may run or not.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			res, err := p.writeNewNode(opts)
 			if err != nil {

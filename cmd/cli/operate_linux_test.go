@@ -118,8 +118,22 @@ func TestOperatorsCommands(t *testing.T) {
 	well(other + ":7000")
 	until(t, on(0, "config check"), "compared with node2, node3", "exit 0")
 
-	// The config file of node1 has no right address of another node any more.
+	// The config file of node1 has no right address of another node any more. The old machine of node3 is free.
+	layout := func() {
+		t.Helper()
+		out := filepath.Join(t.TempDir(), "node4")
+		good(t, on(0, "member layout --id node4 --host "+hosts[2]+" --out "+out)...)
+		text, err := os.ReadFile(filepath.Join(out, "config.json"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		key := strings.TrimSpace(good(t, "key", "show", "--key", filepath.Join(confs[2], "../keys/node.json")))
+		mustHave(t, string(text), moved+":7000", moved+":7001", other+":7000", other+":7001", key)
+		until(t, on(1, "member list"), "key "+key)
+	}
+	layout()
 	stop(0)
+	layout()
 	until(t, on(0, "config check"), "compared with node2, node3", "exit 0")
 	until(t, on(0, "reinit --delete"), "is empty", "exit 0")
 	nodes[0] = start(t, confs[0])
@@ -129,7 +143,7 @@ func TestOperatorsCommands(t *testing.T) {
 	until(t, on(0, "leader transfer --to node3"), "node3 leads")
 	stop(1)
 	until(t, on(1, "reinit --delete"), "is empty", "exit 0")
-	if err := os.Remove(filepath.Join(dir, "node2", "node2.addresses.json")); err != nil {
+	if err := os.Remove(filepath.Join(dir, "node2", "node2.peers.json")); err != nil {
 		t.Fatal(err)
 	}
 	nodes[1] = start(t, confs[1])

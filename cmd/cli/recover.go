@@ -192,6 +192,9 @@ func newRecoverStartCmd(p *program) *cobra.Command {
 			"Blocks that only the lost machines had are lost. start names their heights, and writes that to\n" +
 			"ID.recovery.txt in state_dir. It refuses while the old cluster has a leader, or while a node answers\n" +
 			"that is not in --nodes. It cannot see machines behind a cut network: switch those off first.\n\n" +
+			"The new cluster admits only the nodes in --nodes, until `baton member add`. A founder is refused if\n" +
+			"another founder or a source has stored that its node key was replaced or removed. A revocation that\n" +
+			"only the lost machines had stored is lost.\n\n" +
 			"--from adds the blocks of another source: the data folder of a stopped node or replica, a file of\n" +
 			"`baton block export`, or s3://BUCKET/PREFIX. One founder is enough for that. " + bucketHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {

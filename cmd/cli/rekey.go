@@ -23,6 +23,8 @@ type rekey struct {
 	files *config.Node
 	wait  time.Duration
 	force bool
+
+	resumed bool // the new key is that of an interrupted run
 }
 
 func newMemberRekeyCmd(p *program) *cobra.Command {
@@ -40,9 +42,13 @@ func newMemberRekeyCmd(p *program) *cobra.Command {
 			}
 			file := r.files.Config.Paths().NodeKey
 			result := publicKey{Type: config.KeyType, PublicKey: key.String(), File: file}
+			note := ""
+			if r.resumed {
+				note = "An interrupted run had made this key. Repeat the command if the files may have leaked since.\n"
+			}
 			return printResult(cmd, r.admin.asJSON, result,
-				"%s has the node key %s, and follows its leader; back up %s and %s again\n",
-				r.files.Config.ID, key, file, r.admin.config)
+				"%s has the node key %s, and follows its leader; back up %s and %s again\n%s",
+				r.files.Config.ID, key, file, r.admin.config, note)
 		},
 	}
 	r.admin.add(cmd, p)
@@ -65,6 +71,7 @@ func (r *rekey) run(ctx context.Context) (_ block.Key, err error) {
 	if err != nil {
 		return block.Key{}, err
 	}
+	r.resumed = resumed
 	copied, err := ring.CopyFor(next)
 	if err = errors.Join(err, restoreOwner(copied)); err != nil {
 		return block.Key{}, err

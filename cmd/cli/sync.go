@@ -221,7 +221,7 @@ func (s *offlineSync) checkTrusted(pin statesync.TrustedBlock) error {
 
 // syncPeers returns the members in the config, with clients for their peer ports, and the nodes at urls.
 func syncPeers(files *config.Node, urls []string) (peers []statesync.Peer, end func(), err error) {
-	cfg := withPeerChanges(files)
+	cfg := withStoredPeers(files)
 	cfg.Peer.Listen = "127.0.0.1:0" // the link only dials
 	link, err := peer.New(cfg.Peer, peer.NoopHandler{}, zerolog.Nop())
 	if err != nil {

@@ -15,18 +15,20 @@ import (
 	"github.com/baton-ha/baton/node/peer"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
-// PeerList owns the list of nodes that may connect, and keeps the peer link up to date with it. The list has two
-// sources: the node's config file, and the admissions in the configuration of the cluster (`member add`). The cluster's
-// admissions take precedence.
+// PeerList owns the list of nodes that may connect, and keeps the peer link up to date with it. Only the configuration
+// of the cluster admits a node, and names its key (PROTOCOL K8). The config file has addresses, and the first contacts
+// of a node that has never had a configuration.
 //
 // Start, Update, Offer and Refresh are for the owner loop. The other methods are safe for concurrent use.
 type PeerList struct {
-	self    string
+	self    peer.Peer
 	link    PeerSetter
-	changes *PeerChanges
+	stored  StoredPeers // of an earlier run
 	log     zerolog.Logger
+	changed chan struct{} // holds one element after a new configuration
 
 	configured atomic.Pointer[[]peer.Peer] // of the config file; a stored list is never changed
 	allowed    atomic.Pointer[[]peer.Peer] // the result; a stored list is never changed
@@ -34,7 +36,7 @@ type PeerList struct {
 	applied atomic.Pointer[core.Configuration] // a copy of current for other goroutines
 
 	current core.Configuration // the newest; the zero value before there is one
-	offered core.Configuration // before there is one: key and admissions of the newest answer to a join request
+	offered core.Configuration // before there is one: that of the newest answer to a join request
 }
 
 // PeerSetter is the part of peer.Link that a PeerList needs.
@@ -43,14 +45,25 @@ type PeerSetter interface {
 	Reached(id string) string
 }
 
-// NewPeerList returns the list of the node self, with the peers of its config file and their recorded changes.
-func NewPeerList(
-	self string, configured []peer.Peer, changes *PeerChanges, link PeerSetter, log zerolog.Logger,
-) *PeerList {
-	p := &PeerList{self: self, link: link, changes: changes, log: log}
-	p.configured.Store(&configured)
-	p.allowed.Store(&configured)
+// NewPeerList returns the list of the node of a config. It allows no other node before Start.
+func NewPeerList(cfg peer.Config, stored StoredPeers, link PeerSetter, log zerolog.Logger) *PeerList {
+	p := &PeerList{self: cfg.Self(), link: link, stored: stored, log: log, changed: make(chan struct{}, 1)}
+	p.configured.Store(&cfg.Peers)
+	p.allowed.Store(&[]peer.Peer{p.self})
 	return p
+}
+
+// FirstAdmissions returns the value for driver.Options.PeerInfo: the keys and addresses of a config file.
+func FirstAdmissions(links []peer.Peer, gossip []core.Peer) map[core.NodeID]string {
+	infos := map[core.NodeID]string{}
+	for _, x := range links {
+		a := peerapi.Admission{Key: x.PublicKey, PeerAddr: x.Addr, Listed: true}
+		if i := slices.IndexFunc(gossip, func(g core.Peer) bool { return string(g.ID) == x.ID }); i >= 0 {
+			a.GossipAddr = gossip[i].Addr
+		}
+		infos[core.NodeID(x.ID)] = a.Encode()
+	}
+	return infos
 }
 
 // Allowed returns the nodes that may connect at present. The caller must not change the list.
@@ -88,24 +101,13 @@ func (p *PeerList) Update(cfg core.Configuration) (old core.Configuration, chang
 	return old, true
 }
 
-// Offer takes the members in an answer to a join request that the config file does not have, or has with another key.
-// Without their keys this node could not ask to join while such a member leads. Offer removes no node.
+// Offer takes the keys in an answer to a join request. Without them a node that has no configuration could not ask to
+// join while a member leads that it does not know.
 func (p *PeerList) Offer(cfg core.Configuration) {
-	if p.current.Version.Ver > 0 || cfg.Version.Compare(p.offered.Version) <= 0 {
-		return
+	if p.current.Version.Ver == 0 && cfg.Version.Compare(p.offered.Version) > 0 {
+		p.offered = cfg
+		p.Refresh()
 	}
-	known := p.Configured()
-	p.offered = core.Configuration{
-		Version: cfg.Version,
-		Admissions: slices.DeleteFunc(slices.Clone(cfg.Admissions), func(a core.Admission) bool {
-			info, err := peerapi.DecodeAdmission(a.Info)
-			return slices.ContainsFunc(known, func(x peer.Peer) bool {
-				return x.ID == string(a.ID) &&
-					(err != nil || a.State == core.AdmissionRemoved || x.PublicKey.Equal(info.Key))
-			})
-		}),
-	}
-	p.Refresh()
 }
 
 // Refresh gives the link the present list. If the link refuses it, the old list stays.
@@ -116,14 +118,11 @@ func (p *PeerList) Refresh() {
 }
 
 func (p *PeerList) apply() error {
-	cfg := p.current
-	p.applied.Store(new(cfg))
-	if cfg.Version.Ver == 0 {
-		cfg = p.offered
-	}
-	peers := p.in(cfg)
+	p.applied.Store(new(p.current))
+	wait.Wake(p.changed)
+	peers := p.in(p.current)
 	if p.current.Version.Ver == 0 {
-		peers = p.changes.Apply(peers)
+		peers = p.contacts()
 	}
 	if err := p.link.SetPeers(peers); err != nil {
 		return err
@@ -132,54 +131,38 @@ func (p *PeerList) apply() error {
 	return nil
 }
 
-// in returns the nodes that may connect under a configuration: those of the config file and those that cfg admits,
-// without the removed ones.
+// in returns this node and the nodes that a configuration admits.
 func (p *PeerList) in(cfg core.Configuration) []peer.Peer {
-	admissions := map[string]core.Admission{}
-	for _, a := range cfg.Admissions {
-		admissions[string(a.ID)] = a
-	}
-	var out []peer.Peer
-	for _, x := range p.Configured() {
-		if a, ok := admissions[x.ID]; !ok || x.ID == p.self || a.State != core.AdmissionRemoved && a.Info == "" {
-			out = append(out, x)
-			delete(admissions, x.ID)
-		}
-	}
-	for _, a := range cfg.Admissions {
-		if _, ok := admissions[string(a.ID)]; !ok || a.Info == "" || a.State == core.AdmissionRemoved ||
-			string(a.ID) == p.self {
-			continue
-		}
-		info, err := peerapi.DecodeAdmission(a.Info)
-		if err != nil {
-			p.log.Error().Err(err).Str("member", string(a.ID)).
-				Msg("the key of a member is not readable: it cannot connect")
-			continue
-		}
-		out = append(out, peer.Peer{ID: string(a.ID), Addr: info.PeerAddr, PublicKey: info.Key})
-	}
-	return out
+	configured := p.Configured()
+	return PeersOf(cfg, configured).over([]peer.Peer{p.self}, p.self, configured)
 }
 
-// admission reads the key and the addresses in an operator's request to add a node, and compares them with the known
-// nodes. For a configured peer the request may contain none; the result is empty then.
+// contacts returns the nodes that may connect while this node has no configuration. The answer of a member that is
+// behind does not bring back a key that this node knows to be replaced.
+func (p *PeerList) contacts() []peer.Peer {
+	configured := p.Configured()
+	known := p.stored.Contacts(peer.Config{ID: p.self.ID, Peers: configured})
+	offered := PeersOf(p.offered, configured).withAddresses(p.stored)
+	switch {
+	case !p.stored.binds(p.self):
+		return offered.over(known, p.self, configured)
+	case offered.Version.Compare(p.stored.Version) > 0:
+		return offered.over([]peer.Peer{p.self}, p.self, configured)
+	}
+	return known
+}
+
+// admission reads the key and the addresses in an operator's request to add a node, and compares them with the admitted
+// nodes. For an admitted node the request may contain none; the result is empty then.
 func (p *PeerList) admission(cfg core.Configuration, req wire.MemberRequest) (peerapi.Admission, error) {
 	var none peerapi.Admission
-	var configured *peer.Peer
-	for _, x := range p.Configured() {
-		if x.ID == req.ID {
-			configured = &x
-		}
-	}
 	if req.Key == "" {
-		before, _ := cfg.Admission(core.NodeID(req.ID))
-		switch {
+		switch before, known := cfg.Admission(core.NodeID(req.ID)); {
 		case req.Addr != "" || req.PeerAddr != "":
 			return none, fmt.Errorf("an address of %s without its key: name both", req.ID)
-		case configured == nil && before.Info == "":
-			return none, fmt.Errorf("%q is not among the peers of %s, which leads: name its key and address", req.ID,
-				p.self)
+		case !known || before.State == core.AdmissionRemoved:
+			return none, fmt.Errorf("the cluster admits no key for %q: name it with --key and --addr; `key show` on "+
+				"that machine prints its present key, and an older one may have leaked", req.ID)
 		}
 		return none, nil
 	}
@@ -188,13 +171,15 @@ func (p *PeerList) admission(cfg core.Configuration, req wire.MemberRequest) (pe
 		return none, fmt.Errorf("key %.80q is not a public key of %d hex digits", req.Key, 2*ed25519.PublicKeySize)
 	}
 	a := peerapi.Admission{Key: public[:], GossipAddr: req.Addr, PeerAddr: req.PeerAddr}
-	for _, x := range p.in(core.Configuration{Admissions: cfg.Admissions}) {
+	for _, x := range p.in(cfg) {
 		if x.PublicKey.Equal(a.Key) && x.ID != req.ID {
 			return none, fmt.Errorf("key %s is that of %s", req.Key, x.ID)
 		}
 	}
-	if a.PeerAddr == "" && configured != nil && configured.PublicKey.Equal(a.Key) {
-		a.PeerAddr = configured.Addr
+	for _, x := range p.Configured() {
+		if a.PeerAddr == "" && x.ID == req.ID && x.PublicKey.Equal(a.Key) {
+			a.PeerAddr = x.Addr
+		}
 	}
 	if a.PeerAddr == "" {
 		if a.PeerAddr, err = peerAddrFromGossip(req.Addr); err != nil {

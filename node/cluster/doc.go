@@ -3,6 +3,7 @@
 // raftify and node/replication do.
 //
 //	PeerList         which nodes may connect, with their keys and addresses
+//	PeersFile        a copy of these outside the data folder, for commands and for a start with an empty folder
 //	Membership       adds, promotes and removes members, and transfers the leadership
 //	PeerStatus       the status of all members, for operators
 //	LeaderHistory    who led when
@@ -12,5 +13,6 @@
 //	GenesisCheck     whether peers run the same chain
 //	Marker           a file outside the data folder that shows when the folder is an old copy
 //
-// Each type is independent of the others, except that Membership changes the PeerList. Only the Marker is durable.
+// Each type is independent of the others, except that Membership changes the PeerList. Only the Marker and the
+// PeersFile are durable.
 package cluster

@@ -28,9 +28,12 @@ func TestFailureDetector(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	peers := NewPeerList("node1",
-		[]peer.Peer{{ID: "node2", Addr: ln.Addr().String()}, {ID: "node3", Addr: "127.0.0.1:1"}},
-		&PeerChanges{}, nil, zerolog.Nop())
+	links := testPeers(3)
+	links[1].Addr, links[2].Addr = ln.Addr().String(), "127.0.0.1:1"
+	peers := NewPeerList(peer.Config{ID: "node1", Peers: links}, StoredPeers{}, &peerSetter{}, zerolog.Nop())
+	if err := peers.Start(testConfiguration(3)); err != nil {
+		t.Fatal(err)
+	}
 	timings := core.Timing{Heartbeat: 4 * time.Millisecond, MinElection: time.Minute}
 	var link testLink
 

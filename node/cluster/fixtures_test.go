@@ -37,6 +37,10 @@ func testConfiguration(n int) core.Configuration {
 	for _, p := range testPeers(n) {
 		cfg.Members = append(cfg.Members,
 			core.Member{ID: core.NodeID(p.ID), Inc: core.Inc{1}, Addr: p.Addr, Voter: true})
+		cfg.Admissions = append(cfg.Admissions, core.Admission{
+			ID: core.NodeID(p.ID), State: core.AdmissionMember,
+			Info: FirstAdmissions([]peer.Peer{p}, nil)[core.NodeID(p.ID)],
+		})
 	}
 	return cfg
 }

@@ -216,6 +216,12 @@ func (k *KeyRotation) give(ctx context.Context, public block.Key, force bool) er
 	}
 	for end := time.Now().Add(giveFor); ; {
 		cfg := k.cfg.Election.Status().Cfg
+		if err := k.checkCurrent(ctx, cfg); err != nil {
+			if time.Now().After(end) || !wait.Sleep(ctx, rotateRetry) {
+				return api.Rejected("nothing has changed, because " + err.Error() + ": start the voters that are down")
+			}
+			continue
+		}
 		voters := len(cfg.Voters())
 		lacking := k.giveOnce(ctx, cfg, key)
 		majority := 2*(voters-len(lacking)) > voters
@@ -234,6 +240,46 @@ func (k *KeyRotation) give(ctx context.Context, public block.Key, force bool) er
 	}
 }
 
+// checkCurrent returns an error if the leader may have a newer configuration than cfg. An older one may admit a node
+// key that is revoked, so no node with one gets or sends a new processor key (PROTOCOL K8).
+func (k *KeyRotation) checkCurrent(ctx context.Context, cfg core.Configuration) error {
+	v := k.cfg.View.Load()
+	if v.Leading {
+		return nil
+	}
+	if v.Leader == "" || v.Leader == k.cfg.ID {
+		return fmt.Errorf("%s has no leader, and its list of the members may be old", k.cfg.ID)
+	}
+	ctx, cancel := context.WithTimeout(ctx, giveTimeout)
+	defer cancel()
+	newest, err := k.versionOf(ctx, v.Leader)
+	if err != nil {
+		return fmt.Errorf("the leader %s does not confirm the list of the members: %w", v.Leader, err)
+	}
+	if newest.Compare(cfg.Version) > 0 {
+		return fmt.Errorf("%s has an older list of the members than its leader", k.cfg.ID)
+	}
+	return nil
+}
+
+// versionOf asks a member for the version of its configuration.
+func (k *KeyRotation) versionOf(ctx context.Context, id string) (core.ConfigVersion, error) {
+	r, err := k.cfg.Client.Status(ctx, id)
+	return core.ConfigVersion{CTerm: core.Term(r.ConfigTerm), Ver: r.ConfigVersion}, err
+}
+
+// giveTo sends a key to a member that has cfg, or a newer configuration.
+func (k *KeyRotation) giveTo(ctx context.Context, id string, cfg core.Configuration, key ed25519.PrivateKey) error {
+	has, err := k.versionOf(ctx, id)
+	if err != nil {
+		return err
+	}
+	if has.Compare(cfg.Version) < 0 {
+		return errors.New("it has an old list of the members")
+	}
+	return k.cfg.Client.GiveKey(ctx, id, key)
+}
+
 // giveOnce sends a key to each member. It returns the voters that do not have it, each with the reason.
 func (k *KeyRotation) giveOnce(ctx context.Context, cfg core.Configuration, key ed25519.PrivateKey) []string {
 	ctx, cancel := context.WithTimeout(ctx, giveTimeout)
@@ -246,7 +292,7 @@ func (k *KeyRotation) giveOnce(ctx context.Context, cfg core.Configuration, key 
 			if id := string(m.ID); id == k.cfg.ID {
 				err = k.cfg.Ring.Add(key)
 			} else {
-				err = k.cfg.Client.GiveKey(ctx, id, key)
+				err = k.giveTo(ctx, id, cfg, key)
 			}
 			if err != nil && m.Voter {
 				lacking[i] = fmt.Sprintf("%s: %v", m.ID, err)

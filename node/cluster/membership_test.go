@@ -8,8 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/rs/zerolog"
-
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/replication"
@@ -108,7 +106,7 @@ func (b backfill) Missing() bool { return bool(b) }
 func newMembership(n int) (*Membership, *fakeElection, *replication.View, *testLink) {
 	election, view, link := &fakeElection{cfg: testConfiguration(n)}, &replication.View{Leader: "node1", Leading: true},
 		&testLink{}
-	peers := NewPeerList("node1", testPeers(n), &PeerChanges{}, &peerSetter{}, zerolog.Nop())
+	peers := newPeerList(n, StoredPeers{}, &peerSetter{})
 	return NewMembership(MembershipConfig{
 		ID: "node1", Election: election, Client: link.client(), Peers: peers, View: viewOf(view),
 		Backfill: backfill(false),

@@ -113,7 +113,8 @@ func (e *Examiner) wait(f *Facts, now time.Time) (wire.Problem, bool) {
 	case slices.Contains(c.Removed, c.Node):
 		return NewProblem(wire.ReasonRemoved, "this node was removed from the cluster"), true
 	case f.RemovedBy != "":
-		return NewProblem(wire.ReasonRemoved, "this node was removed from the cluster of %s", f.RemovedBy), true
+		return NewProblem(wire.ReasonRemoved, "this node was removed from the cluster of %s, or a recovery has left "+
+			"it out", f.RemovedBy), true
 	case len(refusing) > 0 && waited >= patience:
 		return NewProblem(wire.ReasonRemoved, "the key of this node is refused by %s: this node was removed or "+
 			"replaced, or is not added yet", names(refusing)), true

@@ -111,7 +111,7 @@ func FuzzCodec(f *testing.F) {
 // The encoding of the longest Admission fits into the configuration, and a part of it is refused.
 func TestAdmission(t *testing.T) {
 	long := string(make([]byte, MaxAddrBytes))
-	want := Admission{Key: testKey(1).Public().(ed25519.PublicKey), PeerAddr: long, GossipAddr: long}
+	want := Admission{Key: testKey(1).Public().(ed25519.PublicKey), PeerAddr: long, GossipAddr: long, Listed: true}
 	info := want.Encode()
 	if len(info) > core.MaxAdmissionInfoBytes {
 		t.Errorf("%d bytes, the configuration allows %d", len(info), core.MaxAdmissionInfoBytes)

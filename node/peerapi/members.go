@@ -28,13 +28,14 @@ func decodeIdentity(b []byte) (ChainIdentity, error) {
 	return c, d.End()
 }
 
-// Admission is the key and the addresses of a member that was added with `member add`. It is stored in the
-// configuration of the election, as core.Admission.Info: so it is durable on a majority before the command returns, and
-// each member receives it.
+// Admission is the key and the addresses of a node that may connect. It is stored in the configuration of the election,
+// as core.Admission.Info: so it is durable on a majority before `member add` returns, and each member receives it.
 type Admission struct {
 	Key        ed25519.PublicKey
 	PeerAddr   string // host:port of the peer link
 	GossipAddr string // host:port, may be empty
+	// Listed is set if the bootstrap has taken the addresses from a config file. Each node then prefers its own file.
+	Listed bool
 }
 
 // MaxAddrBytes bounds each address of an Admission, so that its encoding fits into core.MaxAdmissionInfoBytes.
@@ -42,15 +43,23 @@ const MaxAddrBytes = 200
 
 // Encode returns the text for core.Admission.Info.
 func (a Admission) Encode() string {
-	return string(encode([]byte(a.Key), []byte(a.PeerAddr), []byte(a.GossipAddr)))
+	listed := uint64(0)
+	if a.Listed {
+		listed = 1
+	}
+	return string(encode([]byte(a.Key), []byte(a.PeerAddr), []byte(a.GossipAddr), listed))
 }
 
 // DecodeAdmission reads the output of Encode.
 func DecodeAdmission(info string) (Admission, error) {
-	d := newReader([]byte(info), 3)
+	d := newReader([]byte(info), 4)
 	a := Admission{Key: make(ed25519.PublicKey, ed25519.PublicKeySize)}
 	d.Fixed(a.Key)
 	a.PeerAddr, a.GossipAddr = string(d.Bytes(MaxAddrBytes)), string(d.Bytes(MaxAddrBytes))
+	listed := d.Uint()
+	if a.Listed = listed == 1; listed > 1 {
+		d.Fail("listed is %d", listed)
+	}
 	return a, d.End()
 }
 

@@ -12,6 +12,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/cluster"
 	"github.com/baton-ha/baton/node/peer"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
@@ -48,6 +50,11 @@ func NewStandby(ctx context.Context, cfg Config) (_ *Standby, err error) {
 	}
 	if o := s.agent.state.Order; o != nil && !o.Complete {
 		return nil, fmt.Errorf("data folder %s: `recover start` has not succeeded: run it again", cfg.DataDir)
+	}
+	if s.agent.state.Order == nil {
+		if err := cfg.peersFile().NoteHalt(); err != nil {
+			cfg.Logger.Error().Err(err).Msg("with an empty data folder this node could not join the other cluster")
+		}
 	}
 	cfg.Peer.Shared = s.agent.Protocol()
 	s.link, err = peer.New(cfg.Peer, peer.NoopHandler{}, zerolog.Nop()) //nolint:contextcheck // see Run
@@ -146,7 +153,7 @@ func (a *Agent) step(ctx context.Context) (f *Founding, ready bool, waits error)
 	if err := a.cfg.refusal(own.Order.Nodes, replies, true); err != nil {
 		return nil, false, err
 	}
-	all, err := founders(own, replies)
+	all, err := a.cfg.founders(own, replies)
 	if err != nil {
 		return nil, false, err
 	}
@@ -183,11 +190,20 @@ func (a *Agent) foundedWith(own *Survey, f *Founding) bool {
 }
 
 // founders returns the surveys of all founders, sorted by id. The error names those that are missing.
-func founders(own *Survey, replies []Reply) ([]*Survey, error) {
+func (c *Config) founders(own *Survey, replies []Reply) ([]*Survey, error) {
+	known := knownKeys(own.Order.Known, replies)
+	if err := c.checkKey(own.Node, known); err != nil {
+		return nil, err
+	}
 	byID := map[string]*Survey{own.ID: own}
+	refused := map[string]error{}
 	for _, r := range replies {
 		s := r.Survey
 		if s == nil {
+			continue
+		}
+		if err := c.checkKey(s.Node, known); err != nil {
+			refused[s.ID] = err
 			continue
 		}
 		if twin := byID[s.ID]; twin == nil {
@@ -200,6 +216,8 @@ func founders(own *Survey, replies []Reply) ([]*Survey, error) {
 	var missing []string
 	for _, id := range own.Order.Nodes {
 		switch s := byID[id]; {
+		case s == nil && refused[id] != nil:
+			missing = append(missing, fmt.Sprintf("%s (%v)", id, refused[id]))
 		case s == nil:
 			missing = append(missing, id+" (no answer)")
 		case s.Order == nil:
@@ -231,16 +249,21 @@ func founders(own *Survey, replies []Reply) ([]*Survey, error) {
 func newFounding(all []*Survey, final Ref, chosen *Survey) *Founding {
 	f := &Founding{Final: final, Tip: chosen.Position.Tip}
 	var clocks []int64
+	var known []cluster.StoredPeers
 	for _, s := range all {
 		clocks = append(clocks, s.Time)
 		f.Founders = append(f.Founders, Founder{s.Node, s.Order.Nonce})
 		f.Term = max(f.Term, s.Term+1)
 		f.Addresses = union(f.Addresses, s.Addresses)
-		f.Removed = union(f.Removed, s.Removed)
+		known = append(known, s.Order.Known)
 	}
 	slices.Sort(clocks)
 	f.Term = max(f.Term, core.Term(max(clocks[(len(clocks)-1)/2], 0)))
-	f.Removed = slices.DeleteFunc(f.Removed, func(id string) bool { return slices.Contains(chosen.Order.Nodes, id) })
+	for _, x := range newestKeys(known...).Peers {
+		if !slices.Contains(chosen.Order.Nodes, x.ID) {
+			f.Removed = append(f.Removed, Node{x.ID, x.Peer, x.Gossip, chain.PublicKey(x.Key)})
+		}
+	}
 	f.Cluster = f.clusterID()
 	return f
 }

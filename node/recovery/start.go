@@ -20,7 +20,8 @@ import (
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
-// ErrRefused is returned by Start when the old cluster may still be alive. The folder is unchanged.
+// ErrRefused is returned by Start when the old cluster may still be alive, or has revoked the key of this node. The
+// folder is unchanged.
 var ErrRefused = errors.New("recovery refused")
 
 // Options are an operator's choices for [Start].
@@ -56,6 +57,9 @@ type Report struct {
 	LostFrom block.Height `json:"possibly_lost_from"`
 	// Silent are the addresses that have not answered.
 	Silent []string `json:"silent"`
+	// ConfigVersion is that of the newest configuration that is left, 0 if there is none. Later revocations of node
+	// keys are lost.
+	ConfigVersion uint64 `json:"config_version"`
 }
 
 // String returns the report in several lines.
@@ -68,7 +72,7 @@ func (r *Report) String() string {
 	if len(r.Nodes) > 1 {
 		text += "This is the worst case so far. The other founders may have more, and the founding corrects it:\n"
 	}
-	return text + lossText(r.Final, r.Tip)
+	return text + lossText(r.Final, r.Tip) + revocationText(r.ConfigVersion)
 }
 
 // Start orders a stopped node to found a new cluster with others, and reads the sources into its folder. From then on
@@ -97,13 +101,21 @@ func Start(ctx context.Context, cfg Config, o Options) (_ *Report, err error) {
 	if err := errors.Join(ctx.Err(), cfg.refusal(nodes, replies, o.Force)); err != nil {
 		return nil, err
 	}
-	if err := a.prepare(ctx, own, nodes, &o); err != nil {
+	known, err := a.storedKeys(own, o.Sources)
+	if err != nil {
+		return nil, err
+	}
+	newest := knownKeys(known, replies)
+	if err := cfg.checkKey(own.Node, newest); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrRefused, err)
+	}
+	if err := a.prepare(ctx, own, Order{Nodes: nodes, Position: own.Position, Known: known}, &o); err != nil {
 		return nil, err
 	}
 	if own, err = a.Survey(); err != nil {
 		return nil, err
 	}
-	r := &Report{ID: cfg.ID, ChainID: cfg.ChainID, Nodes: nodes, Silent: []string{}}
+	r := &Report{ID: cfg.ID, ChainID: cfg.ChainID, Nodes: nodes, Silent: []string{}, ConfigVersion: newest.Version.Ver}
 	all := []*Survey{own}
 	for _, reply := range replies {
 		if reply.Survey == nil {
@@ -167,13 +179,12 @@ func (c *Config) explainDamage(err error) error {
 }
 
 // prepare writes the order and reads the sources.
-func (a *Agent) prepare(ctx context.Context, own *Survey, nodes []string, o *Options) error {
+func (a *Agent) prepare(ctx context.Context, own *Survey, order Order, o *Options) error {
 	end, err := a.execute(o.Force) //nolint:contextcheck // its writes are not interrupted
 	if err != nil {
 		return err
 	}
-	order := Order{Nodes: nodes, Position: own.Position}
-	if own.Order != nil && slices.Equal(own.Order.Nodes, nodes) {
+	if own.Order != nil && slices.Equal(own.Order.Nodes, order.Nodes) {
 		order.Nonce = own.Order.Nonce // another founder may have counted it
 	} else {
 		_, _ = rand.Read(order.Nonce[:]) // never fails

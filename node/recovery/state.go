@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/cluster"
 	"github.com/baton-ha/baton/node/keyring"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
@@ -50,6 +51,8 @@ type Order struct {
 	Position Position `json:"position"`
 	// Complete is false until Start has read all sources.
 	Complete bool `json:"complete"`
+	// Known has the node keys of the old cluster, as far as this node and its sources have stored them.
+	Known cluster.StoredPeers `json:"known"`
 }
 
 // Node is a processor with its addresses, each host:port, and its node key.
@@ -77,8 +80,8 @@ type Founding struct {
 	Final Ref `json:"final"`
 	// Tip is the end of the chain that all founders have.
 	Tip Ref `json:"tip"`
-	// Removed are the ids that an operator had removed from the old cluster.
-	Removed []string `json:"removed,omitempty"`
+	// Removed are the other nodes of the old cluster, with their last keys. After `member remove` there is none.
+	Removed []Node `json:"removed,omitempty"`
 	// Addresses are the peer addresses that any founder knew. The new cluster watches them.
 	Addresses []string `json:"addresses"`
 }
@@ -111,7 +114,7 @@ func (f *Founding) lost(s *Survey) bool {
 }
 
 // hardState returns the first hard state of a founder. All founders are voters. Their admissions carry keys and
-// addresses, so no config file has to list the new machines.
+// addresses, so no config file has to list the new machines. No other node is admitted (PROTOCOL K9).
 func (f *Founding) hardState(id string) core.HardState {
 	var members []core.Member
 	var admissions []core.Admission
@@ -121,8 +124,12 @@ func (f *Founding) hardState(id string) core.HardState {
 		members = append(members, core.Member{ID: id, Inc: core.Inc(n.Nonce[:]), Addr: n.GossipAddr, Voter: true})
 		admissions = append(admissions, core.Admission{ID: id, State: core.AdmissionMember, Info: info.Encode()})
 	}
-	for _, id := range f.Removed[:min(len(f.Removed), core.MaxAdmissions-len(admissions))] {
-		admissions = append(admissions, core.Admission{ID: core.NodeID(id), State: core.AdmissionRemoved})
+	for _, n := range f.Removed[:min(len(f.Removed), core.MaxAdmissions-len(admissions))] {
+		a := core.Admission{ID: core.NodeID(n.ID), State: core.AdmissionRemoved}
+		if n.Key != (chain.PublicKey{}) {
+			a.Info = peerapi.Admission{Key: n.Key[:], PeerAddr: n.PeerAddr, GossipAddr: n.GossipAddr}.Encode()
+		}
+		admissions = append(admissions, a)
 	}
 	cfg := core.NewConfig(core.ConfigVersion{CTerm: f.Term, Ver: 1}, members, admissions...)
 	self, _ := cfg.Member(core.NodeID(id))

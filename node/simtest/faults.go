@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/simtest/simulated"
@@ -277,8 +278,15 @@ func (c *cluster) removeAndAdd(f *Fault, m, _ *machine) {
 			m.start()
 		}
 		<-time.After(f.For)
-		c.insist(wire.MemberRequest{Op: wire.MemberAdd, ID: m.id}, func() bool { return c.isMember(m) })
+		c.insist(m.addRequest(), func() bool { return c.isMember(m) })
 	}()
+}
+
+// addRequest returns the request of `member add` with the key and the address of a machine.
+func (m *machine) addRequest() wire.MemberRequest {
+	return wire.MemberRequest{
+		Op: wire.MemberAdd, ID: m.id, Key: block.KeyOf(m.config.Peer.Key).String(), Addr: m.addr.String() + ":7000",
+	}
 }
 
 // insist repeats a change of the members until it has had its effect.

@@ -35,6 +35,10 @@ var keyStories = []struct {
 	{"the old cluster goes on", "K5-same-key", "I10:", oldClusterGoesOn},
 	{"a thief founds a cluster", "K6-revoked", "K6:", thiefFoundsCluster},
 	{"a thief halts a new node", "K6-relayed", "K6:", thiefHaltsNewNode},
+	{"a founder with a revoked node key", "K9-any-key", "K9:", founderWithOldKey},
+	{"a thief meets an empty node", "K8-contacts", "K8:", thiefMeetsEmptyNode},
+	{"a thief meets a node without a configuration", "K8-no-member", "K8:", thiefMeetsRestoredNode},
+	{"a thief meets a node that is behind", "K8-stale", "K8:", thiefMeetsStaleNode},
 }
 
 func TestKeyRotation(t *testing.T) {
@@ -107,7 +111,7 @@ func voterIsOff(p *payer, a, b, c *machine) {
 		return
 	}
 	thaw := a.freeze()
-	if err := p.rotateAt(b, false, true); err == nil || !strings.Contains(err.Error(), "on 1 of 3 voters") {
+	if err := p.rotateAt(b, false, true); err == nil || !strings.Contains(err.Error(), "voters that are down") {
 		p.problem("K4: alone: %v", err)
 	}
 	thaw()
@@ -325,6 +329,7 @@ func TestRecoveryWithoutTheKey(t *testing.T) {
 			if !withState {
 				b.config.Sync.Mode = settings.ModeBlock
 			}
+			p.add(b)
 			b.start() // nobody has the key of blocks 4 to 6
 			p.await("the new node has all blocks", func() bool { return b.height() == 8 })
 			if !withState {

@@ -39,7 +39,7 @@ func TestNegativeSimulation(t *testing.T) {
 }
 
 func TestNegativeRecovery(t *testing.T) {
-	for _, r := range slices.Concat(recoveries, restores, keyStories) {
+	for _, r := range slices.Concat(recoveries, restores, keyStories, oldKeyStories) {
 		t.Run(r.rule, func(t *testing.T) {
 			if problems := problemsOf(t, r.tell, r.rule); !strings.Contains(problems, r.broken) {
 				t.Errorf("want %q, got %q", r.broken, problems)

@@ -168,6 +168,11 @@ func (d *disaster) recover() {
 		m.history = d.history
 		m.start()
 	}
+	for _, m := range d.machines { // a recovered cluster admits only its founders
+		if !d.isMember(m) {
+			d.insist(m.addRequest(), func() bool { return d.isMember(m) })
+		}
+	}
 	d.await("all machines vote after the recovery", d.allVote) // without a new block
 	d.startReplicas()
 	d.beginLoad(d.all())

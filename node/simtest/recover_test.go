@@ -95,6 +95,12 @@ func (p *payer) recoverAlone(m *machine, archives ...[]byte) {
 	p.await("the founder leads", func() bool { return allReady([]*machine{m}) })
 }
 
+// add runs `member add` with the key of a machine.
+func (p *payer) add(m *machine) {
+	p.t.Helper()
+	p.await("the leader admits "+m.id, func() bool { return p.changeMember(m.addRequest()) == nil })
+}
+
 func (p *payer) export(m *machine, state bool) []byte {
 	p.t.Helper()
 	p.await("all signatures are stored", p.settled())
@@ -187,6 +193,7 @@ func emptyNodeJoins(p *payer, a, b, _ *machine) {
 	p.recoverAlone(a, file)
 	p.pay(a, 1)
 	b.config.Sync.Mode = "from:47"
+	p.add(b)
 	b.start()
 	if !p.until(5*time.Second, func() bool { return b.height() == 50 }) {
 		p.problem("I14: the empty node is at block %d", b.height())

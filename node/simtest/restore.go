@@ -1,7 +1,6 @@
 package simtest
 
 import (
-	"encoding/hex"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -159,10 +158,7 @@ func (c *cluster) returnWithFolder(f *Fault, m, _ *machine) {
 	}
 	<-time.After(f.For)
 	m.start()
-	c.insist(wire.MemberRequest{
-		Op: wire.MemberAdd, ID: m.id, Key: hex.EncodeToString(publicKey(m.config.Peer.Key)),
-		Addr: m.addr.String() + ":7000",
-	}, func() bool { return c.isMember(m) })
+	c.insist(m.addRequest(), func() bool { return c.isMember(m) })
 	c.await("R26: "+m.id+" votes again", c.allVote)
 }
 

@@ -63,6 +63,18 @@ func (c Configuration) Admission(id NodeID) (Admission, bool) {
 	return Admission{}, false
 }
 
+// firstAdmissions returns the admissions of version 1. The peers beyond its members are invited.
+func (c *Core) firstAdmissions(members []NodeID) (admissions []Admission) {
+	for _, id := range sortedKeys(c.opt.PeerInfo) {
+		p := Admission{ID: id, State: AdmissionInvited, Info: c.opt.PeerInfo[id]}
+		if slices.Contains(members, id) {
+			p.State = AdmissionMember
+		}
+		admissions = append(admissions, p)
+	}
+	return admissions
+}
+
 // withAdmission returns a copy of the list with p in the place of the admission of p.ID, or without that one if p has
 // no state.
 func withAdmission(admissions []Admission, p Admission) []Admission {

@@ -133,7 +133,7 @@ func (b *bootstrap) propose(c *Core, now Instant) {
 	for _, id := range b.members {
 		ms = append(ms, b.infos[id])
 	}
-	cfg := NewConfig(ConfigVersion{CTerm: 0, Ver: 1}, ms)
+	cfg := NewConfig(ConfigVersion{CTerm: 0, Ver: 1}, ms, c.firstAdmissions(b.members)...)
 	if b.proposal.Version.Ver == 0 || cfg.Hash() != b.proposal.Hash() {
 		b.proposal = cfg
 		b.promises = map[NodeID]bool{}
@@ -227,7 +227,7 @@ func (b *bootstrap) stepPropose(c *Core, m Message) error {
 		len(m.Cfg.Members) != len(b.members) {
 		return dropped("proposal from %s is not the bootstrap of this peer list", m.From)
 	}
-	cfg := NewConfig(m.Cfg.Version, m.Cfg.Members)
+	cfg := NewConfig(m.Cfg.Version, m.Cfg.Members, m.Cfg.Admissions...)
 	for i, mem := range cfg.Members {
 		if mem.ID != b.members[i] || !mem.Voter {
 			return dropped("proposal of %s has other members than this node's peer list", m.From)

@@ -37,6 +37,9 @@ type Options struct {
 	// Peers and Expect found the cluster: version 1 of the configuration has the Expect smallest ids (R26).
 	Peers  []Peer
 	Expect int
+	// PeerInfo has an Admission.Info for each of Peers, or is empty. With it version 1 admits all of Peers, and from
+	// then on only the configuration admits a node: Peers does not (R26).
+	PeerInfo map[NodeID]string
 	// NeverBootstrap is set for a node that was in a cluster before and has lost its folder.
 	NeverBootstrap bool
 	// Membership switches on automatic changes of the membership. Nil: only Reconfigure changes it.

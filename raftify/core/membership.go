@@ -98,7 +98,7 @@ type heardFrom struct {
 type members struct {
 	heard      map[NodeID]heardFrom // when a message of each member last counted
 	pingSent   Instant
-	configured map[NodeID]bool          // the peer list
+	configured map[NodeID]bool          // the ids that the peer list admits
 	announced  map[NodeID]announcedAddr // addresses from Joins that are not in the configuration
 	leaving    bool                     // this run has asked to leave, and was neither refused nor promoted since
 	paused     bool                     // see Core.SetPaused
@@ -117,7 +117,7 @@ type members struct {
 func (m *members) init(c *Core) {
 	m.configured = map[NodeID]bool{}
 	for _, p := range c.opt.Peers {
-		m.configured[p.ID] = true
+		m.configured[p.ID] = len(c.opt.PeerInfo) == 0
 	}
 	m.heard = map[NodeID]heardFrom{}
 	m.joinSent, m.pingSent = c.opt.Now, c.opt.Now

@@ -144,7 +144,7 @@ func (c Configuration) Majority() int {
 	return n/2 + 1
 }
 
-// Hash returns the SHA-256 of the members. It identifies a configuration of version 1, which has no admissions.
+// Hash returns the SHA-256 of the members and the admissions. It identifies a configuration of version 1.
 func (c Configuration) Hash() ClusterID {
 	var b bytes.Buffer
 	b.WriteString("baton/config/v1\n")
@@ -163,6 +163,11 @@ func (c Configuration) Hash() ClusterID {
 		} else {
 			b.WriteByte(0)
 		}
+	}
+	for _, p := range c.Admissions {
+		put(nil) // no member has an empty id
+		put([]byte(p.ID))
+		put(append([]byte{byte(p.State)}, p.Info...))
 	}
 	return sha256.Sum256(b.Bytes())
 }

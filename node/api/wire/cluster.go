@@ -79,6 +79,9 @@ type NodeReport struct {
 	Problems []Problem `json:"problems,omitempty"`
 	// LeaderReason is why the node was elected, while it leads.
 	LeaderReason string `json:"leader_reason,omitempty"`
+	// ConfigTerm and ConfigVersion identify the node's configuration: the term of its leader, and its version.
+	ConfigTerm    uint64 `json:"config_term,omitempty"`
+	ConfigVersion uint64 `json:"config_version,omitempty"`
 	// Empty is true before the node's data folder has joined a cluster. NoFounder is why it founds none, if so.
 	Empty     bool   `json:"empty,omitempty"`
 	NoFounder string `json:"no_founder,omitempty"`

@@ -63,6 +63,8 @@ type Status struct {
 	// added again.
 	Invited []string `json:"invited,omitempty"`
 	Removed []string `json:"removed,omitempty"`
+	// InvitedKeys are the node keys of Invited, in the same order. A replica has none.
+	InvitedKeys []string `json:"invited_keys,omitempty"`
 }
 
 // SyncStatus is the progress of a state transfer.
@@ -82,6 +84,8 @@ type Member struct {
 	Voter  bool         `json:"voter"`
 	Alive  bool         `json:"alive"`
 	Height block.Height `json:"height"`
+	// PublicKey is the node key that the cluster admits for the member, in hex. A replica has none.
+	PublicKey string `json:"public_key,omitempty"`
 	// Held is true after the node left: it stays a learner until an operator promotes it.
 	Held bool `json:"held,omitempty"`
 	// CodeVersions are the versions of the application that the member's program can execute, none before its first
@@ -114,14 +118,16 @@ type Members struct {
 	Members       []Member `json:"members"`
 	ConfigVersion uint64   `json:"config_version"`
 	Quorum        int      `json:"quorum"`
-	Invited       []string `json:"invited,omitempty"` // may join but have not joined yet
-	Removed       []string `json:"removed,omitempty"` // may not join until they are added again
+	Invited       []string `json:"invited,omitempty"`      // may join but have not joined yet
+	Removed       []string `json:"removed,omitempty"`      // may not join until they are added again
+	InvitedKeys   []string `json:"invited_keys,omitempty"` // in the order of Invited
 }
 
 // MembersOf returns the members in a status.
 func MembersOf(s Status) Members {
 	m := Members{
 		Members: s.Members, ConfigVersion: s.ConfigVersion, Quorum: s.Quorum, Invited: s.Invited, Removed: s.Removed,
+		InvitedKeys: s.InvitedKeys,
 	}
 	if m.Members == nil {
 		m.Members = []Member{}

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"time"
+
+	"github.com/baton-ha/baton/config"
 )
 
 func memberKinds() []Kind {
@@ -155,7 +157,13 @@ func remove(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
 				return err
 			}
 		}
-		if err := w.retry(ctx, operatorTimeout, "member", "add", "--id", n.ID); err != nil {
+		files, err := config.Program("baton").Load(n.Config)
+		if err != nil {
+			return err
+		}
+		self, _ := files.Self()
+		if err := w.retry(ctx, operatorTimeout, "member", "add", "--id", n.ID, "--key", self.PublicKey, "--addr",
+			files.Raftify.Gossip()); err != nil {
 			w.reportViolation("I14: %s cannot be added again: %v", n.ID, err)
 		}
 		if rejected != nil {
