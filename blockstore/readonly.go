@@ -40,13 +40,23 @@ func OpenReader(fs vfs.FS, dir string) (*Reader, error) {
 	return r, nil
 }
 
+// PermissionFile is the file in a data folder that permits a node to bootstrap a cluster, and PermissionText is its
+// content. The store does not read it.
+const (
+	PermissionFile = "bootstrap"
+	PermissionText = "This file permits the node to begin its chain at block 0, once. Never back it up.\n"
+)
+
+// IsData reports whether a data folder with an entry of this name is not empty.
+func IsData(name string) bool { return name != "lost+found" && name != PermissionFile }
+
 func openReader(fs vfs.FS, dir string) (_ *Reader, err error) {
 	if fs == nil {
 		fs = vfs.Default
 	}
 	if names, err := fs.List(dir); err != nil {
 		return nil, err
-	} else if !slices.ContainsFunc(names, func(name string) bool { return name != "lost+found" }) {
+	} else if !slices.ContainsFunc(names, IsData) {
 		return nil, fmt.Errorf("the folder is empty: %w", os.ErrNotExist)
 	}
 	if err := knownFormats().checkReadable(fs, dir); err != nil {

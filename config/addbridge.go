@@ -127,7 +127,7 @@ func (b *bridgeLayout) load() (err error) {
 		if err != nil {
 			return err
 		}
-		if _, err := os.Stat(cfg.Paths().DataDir); err == nil {
+		if cfg.HasData() {
 			return fmt.Errorf("%s has run: a bridge can only be added before the chain begins", cfg.ID)
 		}
 		if !cfg.Replica() {

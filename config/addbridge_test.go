@@ -165,7 +165,7 @@ func TestAddBridgeRefuses(t *testing.T) {
 	if after := dump(t, dir); after != before {
 		t.Errorf("the files have changed:\n%s", after)
 	}
-	if err := os.Mkdir(filepath.Join(dir, "node2", "data"), 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Join(dir, "node2", "data", "blocks"), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := baton.AddBridge(bridgeOptions(dir)); err == nil || !strings.Contains(err.Error(), "node2 has run") {

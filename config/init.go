@@ -92,8 +92,9 @@ type InitResult struct {
 }
 
 // Init writes a new cluster: genesis.json, and nodeI/config.json and nodeI/keys for each node I. The files pass
-// [Program.Open]. Key files have mode 0600, in folders of mode 0700. Init returns an error for a folder that is not
-// empty. After an error it removes what it wrote.
+// [Program.Open]. Without Systemd, node1/data has the permission to begin the chain.
+// Key files have mode 0600, in folders of mode 0700. Init returns an error for a folder that is not empty. After an
+// error it removes what it wrote.
 func (p Program) Init(opts InitOptions) (*InitResult, error) {
 	if err := opts.complete(p); err != nil {
 		return nil, err

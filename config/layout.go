@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -52,6 +53,9 @@ func (l *layout) write() (*InitResult, error) {
 		res.Configs = append(res.Configs, path)
 		res.APIURLs = append(res.APIURLs, "http://"+l.addr(i, portAPI))
 	}
+	if err := l.permitBootstrap(); err != nil {
+		return nil, err
+	}
 	if err := l.writeSubmitters(); err != nil {
 		return nil, err
 	}
@@ -70,6 +74,19 @@ func (l *layout) write() (*InitResult, error) {
 		res.Configs, res.APIURLs = append(res.Configs, path), append(res.APIURLs, "http://"+cfg.API.Listen)
 	}
 	return res, nil
+}
+
+// permitBootstrap puts the permission to begin the chain into the data folder of node1, which has the smallest id. The
+// folders for systemd get none: they are what operators back up.
+func (l *layout) permitBootstrap() error {
+	if l.Systemd {
+		return nil
+	}
+	dir := filepath.Join(l.Out, nodeName(0), l.nodeConfigs[0].DataDir)
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return err
+	}
+	return writeNew(filepath.Join(dir, blockstore.PermissionFile), []byte(blockstore.PermissionText), 0o600)
 }
 
 // indexers returns the URLs of the indexers. They listen on loopback, so nodes on other hosts get none.

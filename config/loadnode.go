@@ -9,7 +9,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/archive/objectstore"
@@ -125,6 +127,12 @@ func (n *Node) CheckProcessorKey() error {
 			n.Config.Paths().ProcessorKey, []byte(got), n.Config.Paths().Genesis, n.Genesis.Processor.PublicKey)
 	}
 	return nil
+}
+
+// HasData reports whether the node has run: its data folder has more than the permission to bootstrap.
+func (c *Config) HasData() bool {
+	entries, _ := os.ReadDir(c.Paths().DataDir) // a missing folder has none
+	return slices.ContainsFunc(entries, func(e os.DirEntry) bool { return blockstore.IsData(e.Name()) })
 }
 
 // checkFolder returns an error if path exists and is no folder.

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -29,7 +30,8 @@ func TestOpenChecksTheFiles(t *testing.T) {
 			return os.Rename(filepath.Join(dir, "node2/keys/node.json"), filepath.Join(dir, "node1/keys/node.json"))
 		}, []string{"keys/node.json", "peer.peers", "node1"}},
 		{"data_dir a file", func(dir string) error {
-			return os.WriteFile(filepath.Join(dir, "node1/data"), nil, 0o600)
+			data := filepath.Join(dir, "node1/data")
+			return errors.Join(os.RemoveAll(data), os.WriteFile(data, nil, 0o600))
 		}, []string{"data_dir is", "want a folder"}},
 		{"two at once", func(dir string) error {
 			if err := os.Remove(filepath.Join(dir, "genesis.json")); err != nil {

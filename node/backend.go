@@ -159,6 +159,7 @@ func (n *Node) selfStatus() wire.NodeReport {
 	}
 	if r.Empty {
 		r.NoFounder = n.noFounder
+		r.Permitted = n.permitted.Load()
 	}
 	return r
 }

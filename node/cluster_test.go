@@ -103,6 +103,9 @@ func newCluster(t *testing.T, size int, tune func(*Config)) *testCluster {
 		if tune != nil {
 			tune(&cfg)
 		}
+		if err := cfg.PermitBootstrap(); err != nil {
+			t.Fatal(err)
+		}
 		c.cfgs = append(c.cfgs, cfg)
 		c.nodes = append(c.nodes, nil)
 	}

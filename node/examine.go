@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/base"
 	"github.com/baton-ha/baton/node/health"
@@ -48,11 +47,7 @@ func (n *Node) facts() *health.Facts {
 		OldestWait: n.submit.OldestWait(), Sync: s.Sync, Syncing: s.Syncing, StepDowns: n.uncommitted.Load(),
 		NoFounder: n.noFounder, NoCode: n.base.MissingCode() != nil, Links: map[string]health.Link{},
 	}
-	for _, p := range n.cfg.Raftify.Peers {
-		f.Founders = append(f.Founders, string(p.ID))
-	}
-	slices.Sort(f.Founders)
-	f.Founders = f.Founders[:min(n.cfg.Raftify.Expect, len(f.Founders))]
+	f.Founders = n.cfg.InitialMembers()
 	if other := n.agent.Stranger(); other != nil {
 		f.Stranger = health.Name(other.ID, other.PeerAddr)
 	}
@@ -70,17 +65,6 @@ func (n *Node) facts() *health.Facts {
 		f.Links[id] = link
 	}
 	return f
-}
-
-// whyNoFounder returns why this node takes no part in the founding of a cluster (PROTOCOL R26), or "".
-func (n *Node) whyNoFounder() string {
-	switch {
-	case n.store.Import() == blockstore.ImportedJoins:
-		return "its chain was imported"
-	case n.marker.Exists():
-		return n.cfg.ID + ".member in state_dir records that it was a member"
-	}
-	return ""
 }
 
 // Ready returns nil if this node has caught up and is in contact with a leader. A problem that all nodes share, such as

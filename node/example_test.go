@@ -70,6 +70,11 @@ func Example() {
 	cfg.Peer.ID, cfg.Peer.Listen, cfg.Peer.Key = cfg.ID, "127.0.0.1:0", processor
 	cfg.API.Listen = "127.0.0.1:0"
 
+	// Only for the first start: nodes with empty data folders wait without it.
+	if err := cfg.PermitBootstrap(); err != nil {
+		fmt.Println(err)
+		return
+	}
 	n, err := node.New(cfg)
 	if err != nil {
 		fmt.Println(err)

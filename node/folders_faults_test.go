@@ -34,3 +34,19 @@ func TestCopyOfTheNewestRun_Negative(t *testing.T) {
 		}
 	})
 }
+
+func TestAllDisksAreLost_Negative(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		if _, again := beginsAgain(t, 3, func(cfg *Config) { cfg.mutant.rules = []string{emptyIsNew} }); !again {
+			t.Error("the chain does not begin again, although it needs no permission")
+		}
+	})
+}
+
+func TestStrayPermission_Negative(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		if !strayPermission(t, func(cfg *Config) { cfg.mutant.rules = []string{keepPermission} }) {
+			t.Error("the chain does not begin again, although the permission stays")
+		}
+	})
+}

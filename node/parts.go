@@ -132,7 +132,8 @@ func (n *Node) makeElection() (err error) {
 	if err := n.marker.CheckFolder(n.store.Election(), n.loop.chain.Position()); err != nil {
 		return n.base.FolderError(err)
 	}
-	n.noFounder = n.whyNoFounder()
+	n.noFounder = cfg.whyNoFounder(n.store.Import())
+	n.permitted.Store(n.noFounder == "" && cfg.hasPermission())
 	n.peers = cluster.NewPeerList(cfg.Peer, n.storedPeers, n.link, n.log)
 	rcfg := cfg.Raftify
 	rcfg.ServiceAddr = cfg.Peer.Self().Addr
@@ -144,7 +145,8 @@ func (n *Node) makeElection() (err error) {
 		AfterStep: n.loop.afterStep, OnReady: n.loop.traceElection(), OnEvent: n.electionEvent, Fatal: n.base.Fail,
 		Clock: clock, Net: cfg.Machine.Net, Rand: cfg.Machine.Rand,
 		NodeKey: cfg.Peer.Key, PeerKey: n.peers.Key, OnJoinAnswer: n.peers.Offer, ChangeRegister: cluster.ChangePause,
-		LastAddrs: n.storedPeers.GossipAddrs(), PeerInfo: cluster.FirstAdmissions(cfg.Peer.Peers, cfg.Raftify.Peers),
+		AwaitPermission: !n.permitted.Load(),
+		LastAddrs:       n.storedPeers.GossipAddrs(), PeerInfo: cluster.FirstAdmissions(cfg.Peer.Peers, cfg.Raftify.Peers),
 	})
 	if errors.Is(err, driver.ErrStaleFolder) {
 		return n.base.FolderError(err)

@@ -42,7 +42,7 @@ func newConfigCheckCmd(p *program) *cobra.Command {
 				return err
 			}
 			_, err = p.genesisHash(n.Genesis) // the application reads its section
-			if errors.Is(err, chain.ErrNoCode) && isEmpty(n.Config.Paths().DataDir) {
+			if errors.Is(err, chain.ErrNoCode) && !n.Config.HasData() {
 				err = fmt.Errorf("%w; so this node can only join others that run the chain", err)
 			} else if errors.Is(err, chain.ErrNoCode) {
 				err = nil
@@ -92,7 +92,7 @@ func (p *program) openNode(file string) (*config.Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	empty := isEmpty(n.Config.Paths().DataDir)
+	empty := !n.Config.HasData()
 	if _, err := p.executor(n.Genesis); err != nil &&
 		(!errors.Is(err, chain.ErrNoCode) || empty && len(n.Config.Peer.Peers) < 2) {
 		return nil, fmt.Errorf("genesis %s: %w", n.Config.Paths().Genesis, err)
@@ -101,11 +101,6 @@ func (p *program) openNode(file string) (*config.Node, error) {
 		return n, n.CheckProcessorKey()
 	}
 	return n, nil
-}
-
-func isEmpty(dir string) bool {
-	entries, err := os.ReadDir(dir)
-	return err != nil || len(entries) == 0
 }
 
 func newDocsConfigCmd(p *program) *cobra.Command {

@@ -30,7 +30,10 @@ func newInitCmd(p *program) *cobra.Command {
 			"Without --hosts all nodes are on 127.0.0.1, with ports that differ by ten. With --hosts each\n" +
 			"node uses base-port (gossip), base-port+1 (peers) and base-port+2 (API) on its own host. DIR\n" +
 			"must be empty or new. init creates all keys. Move each node's folder and genesis.json to its\n" +
-			"host, keep the folder roots offline, and delete the rest.",
+			"host, keep the folder roots offline, and delete the rest.\n\n" +
+			"DIR/node1/data has the permission to begin the chain, which the first start uses up. A copy from\n" +
+			"before that start still has it, and is no backup. With --systemd, or if you change node1's\n" +
+			"data_dir, `baton bootstrap` gives the permission.",
 		Example: "  baton init --nodes 3 --out cluster --fund $(baton key new --out me.json)=1000000",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -159,6 +162,13 @@ func initText(program config.Program, opts config.InitOptions, res *config.InitR
 	fmt.Fprintf(&b, "wrote %s of chain %s; start its nodes with\n", filepath.Join(res.Dir, "genesis.json"), res.ChainID)
 	for i, path := range res.Configs {
 		fmt.Fprintf(&b, "  %s    # %s\n", startCommand(program, opts, i, path), res.APIURLs[i])
+	}
+	if opts.Systemd {
+		file := filepath.Join(program.ConfigDir(), "config.json")
+		if len(opts.Hosts) == 0 {
+			file = filepath.Join(program.ConfigDir(), "node1", "config.json")
+		}
+		fmt.Fprintf(&b, "then let the chain begin, once and on one machine:\n  %s bootstrap --config %s\n", program, file)
 	}
 	if res.Roots != "" {
 		fmt.Fprintf(&b, "move %s to a safe place offline: no node needs it, and it replaces a leaked key\n", res.Roots)

@@ -125,3 +125,38 @@ func TestRecoverKeepsTheOwner(t *testing.T) {
 		}
 	}
 }
+
+// The files for systemd have no permission. `bootstrap` gives it once, before or after the start.
+func TestBootstrap(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	for _, running := range []bool{false, true} {
+		host := ownHost()
+		_, conf := cluster(t, "--systemd", "--hosts", host, "--chain-id", "mine")
+		state := t.TempDir()
+		if err := errors.Join(replace(conf, "/var/lib/baton/data", state+"/data"),
+			replace(conf, `"/var/lib/baton"`, `"`+state+`"`)); err != nil {
+			t.Fatal(err)
+		}
+		permit := func() { mustHave(t, good(t, "bootstrap", "--config", conf), "chain mine begins") }
+		if !running {
+			permit()
+		}
+		node := start(t, conf)
+		if running {
+			awaitStatus(t, at(host), "the node waits",
+				func(s wire.Status) bool { return strings.Contains(s.Health, "no permission") })
+			permit()
+		}
+		awaitStatus(t, at(host), "the node leads", func(s wire.Status) bool { return s.Leader != "" })
+		mustHave(t, refused(t, "bootstrap", "--config", conf), "has begun already")
+		if code, log := node.wait(t); code != 0 {
+			t.Errorf("status %d: %s", code, log)
+		}
+		mustHave(t, refused(t, "bootstrap", "--config", conf), "has begun already")
+		if _, err := os.Stat(filepath.Join(state, "data", "bootstrap")); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("the permission is left: %v", err)
+		}
+	}
+}

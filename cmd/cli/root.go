@@ -74,7 +74,7 @@ func newRoot(p *program) *cobra.Command {
 	root.AddCommand(
 		newInitCmd(p), newRunCmd(p), newDemoCmd(p), docs, newStatusCmd(p), newSyncCmd(p), newReloadCmd(p),
 		newVersionCmd(p), newHistoryCmd(p), newCheckCmd(p), newPauseCmd(p), newResumeCmd(p), newDoctorCmd(p),
-		newReinitCmd(p), newReplayCmd(p),
+		newBootstrapCmd(p), newReinitCmd(p), newReplayCmd(p),
 		group("config", "Check config files", newConfigCheckCmd(p)),
 		group("key", "Create, encrypt and replace keys", newKeyNewCmd(p), newKeyShowCmd(p), newKeyGossipCmd(),
 			newKeyEncryptCmd(p), newKeyDecryptCmd(p), newKeyRotateCmd(p), newKeyGrantCmd(p), newKeyExportCmd(p)),

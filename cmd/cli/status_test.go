@@ -218,9 +218,6 @@ func TestAdminCommands(t *testing.T) {
 	good(t, "init", "--out", dir)
 	conf := filepath.Join(dir, "node1", "config.json")
 	data := filepath.Join(dir, "node1", "data")
-	if err := os.Mkdir(data, 0o700); err != nil {
-		t.Fatal(err)
-	}
 	node := adminNode{to: make(chan string, 2)}
 	admin := api.NewAdmin(data, node, zerolog.Nop())
 	if err := admin.Start(t.Context()); err != nil {

@@ -16,6 +16,9 @@ type Operator interface {
 	// Pause stops the automatic changes of the members for a time; 0 resumes them. It may be called on any node, and
 	// returns when a majority has the change. An [*Error] names the reason of a refusal.
 	Pause(ctx context.Context, length time.Duration) (wire.Paused, error)
+	// Bootstrap permits the first start of the chain. It may be called on any node. An [*Error] names the reason of a
+	// refusal.
+	Bootstrap(ctx context.Context) error
 }
 
 func (a *Admin) operator() (Operator, error) {
@@ -52,4 +55,13 @@ func (a *Admin) postPause(w http.ResponseWriter, r *http.Request) error {
 	defer cancel()
 	paused, err := o.Pause(ctx, time.Duration(req.ForMs)*time.Millisecond)
 	return a.router.reply(w, paused, err)
+}
+
+// postBootstrap answers POST /bootstrap.
+func (a *Admin) postBootstrap(w http.ResponseWriter, r *http.Request) error {
+	o, err := a.operator()
+	if err != nil {
+		return err
+	}
+	return a.router.reply(w, struct{}{}, o.Bootstrap(r.Context()))
 }

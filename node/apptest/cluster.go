@@ -145,6 +145,10 @@ func (c *Cluster) configure(g *chain.Genesis, change func(*node.Config)) {
 		if change != nil {
 			change(&cfg)
 		}
+		// A fixture may have filled the folders with a chain.
+		if err := cfg.PermitBootstrap(); err != nil && !errors.Is(err, node.ErrChainExists) {
+			c.t.Fatal(err)
+		}
 		c.cfgs = append(c.cfgs, cfg)
 	}
 }

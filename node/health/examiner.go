@@ -168,11 +168,37 @@ func noCluster(f *Facts) wire.Problem {
 		}
 		lost = lost || !m.Empty || m.NoFounder != ""
 	}
+	permitted := slices.ContainsFunc(c.Members, func(m wire.ClusterMember) bool { return m.Permitted })
+	if !lost && !permitted {
+		text += ". The nodes that answer have no permission to begin a chain"
+	}
 	p := NewProblem(wire.ReasonNoCluster, "%s", text)
-	if lost {
+	switch {
+	case lost:
 		p.Next = "Start the nodes that still have their data. If the majority is lost for good: `baton recover start`."
+	case !permitted:
+		p.Next = "For a new chain start all nodes; if they still wait, run `baton bootstrap` on one machine. Never do " +
+			"that for a chain that has run before: mount its data and restart, or if all disks are lost run " +
+			"`baton recover start --from BACKUP`."
 	}
 	return p
+}
+
+// WhyNoBootstrap returns what shows that the chain of a cluster has begun, or "" (PROTOCOL R26).
+func WhyNoBootstrap(c *wire.Cluster) string {
+	if c.ConfigVersion > 0 {
+		return c.Node + " is in a cluster"
+	}
+	for _, m := range c.Members {
+		switch {
+		case !Fresh(m):
+		case !m.Empty:
+			return m.ID + " is in a cluster"
+		case m.NoFounder != "":
+			return m.ID + " founds no cluster, because " + m.NoFounder
+		}
+	}
+	return ""
 }
 
 // network returns the faults of the ways to members that are alive.

@@ -153,6 +153,8 @@ func (m *fakeMember) TransferLeadership(_ context.Context, to string) error {
 	return nil
 }
 
+func (m *fakeMember) Bootstrap(context.Context) error { return nil }
+
 func (m *fakeMember) ChangeMember(_ context.Context, req wire.MemberRequest) error {
 	m.record(req)
 	return fmt.Errorf("change a member: %w", refusal)

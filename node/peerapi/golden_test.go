@@ -66,6 +66,7 @@ func TestGoldenMessages(t *testing.T) {
 	grant := block.Grant{PublicKey: block.KeyOf(testKey(3)), Serial: 5}
 	grant.Sign(block.Hash{7}, testKey(1))
 	_ = c.Rotate(ctx, "node2", grant)
+	_ = c.Bootstrap(ctx, "node2")
 
 	// Every kind that Serve knows is here.
 	for kind := 1; kind < 256; kind++ {

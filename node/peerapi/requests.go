@@ -51,6 +51,7 @@ const (
 	kindSignatures    = 18 // the signatures from a height on
 	kindChainIdentity = 32 // chain id and genesis hash
 	kindInspect       = 33 // JSON about a topic, for operators
+	kindBootstrap     = 34 // to the smallest id: permit the first start of the chain
 	kindGiveKey       = 40 // store a processor key
 	kindAskKey        = 41 // a processor key
 	kindRotate        = 42 // to the leader: switch to another processor key
@@ -224,6 +225,11 @@ func (c *Client) TransferLeadership(ctx context.Context, leader, to string) erro
 	return c.command(ctx, leader, kindTransfer, []byte(to))
 }
 
+// Bootstrap asks the proposer of the first configuration to store the permission for it. A refusal is a *wire.Error.
+func (c *Client) Bootstrap(ctx context.Context, proposer string) error {
+	return c.command(ctx, proposer, kindBootstrap, nil)
+}
+
 // ChangeMember asks the leader to make one change of membership. A refusal for the operator is a *wire.Error.
 func (c *Client) ChangeMember(ctx context.Context, leader string, req wire.MemberRequest) error {
 	body, err := json.Marshal(req)
@@ -276,6 +282,7 @@ type Service interface {
 	ChainIdentity() ChainIdentity
 	TransferLeadership(ctx context.Context, to string) error
 	ChangeMember(ctx context.Context, req wire.MemberRequest) error
+	Bootstrap(ctx context.Context) error
 	Keys() KeyService
 }
 
@@ -369,6 +376,8 @@ func Serve(ctx context.Context, s Service, from string, kind byte, payload []byt
 		return encodeIdentity(s.ChainIdentity()), nil
 	case kindGiveKey, kindAskKey, kindRotate:
 		return serveKeys(ctx, s.Keys(), from, kind, payload)
+	case kindBootstrap:
+		return encodeResult(s.Bootstrap(ctx))
 	case kindTransfer:
 		return encodeResult(s.TransferLeadership(ctx, string(payload)))
 	case kindChangeMember:

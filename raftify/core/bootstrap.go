@@ -59,10 +59,15 @@ func (b *bootstrap) init(c *Core) {
 		return
 	}
 	b.members = ids
-	b.proposer = ids[0] == c.hs.ID
+	c.PermitBootstrap(!c.opt.AwaitPermission)
 	b.infos, b.tickets = map[NodeID]Member{}, map[NodeID]uint64{}
 	b.promises = map[NodeID]bool{}
 	b.ticket, b.number = c.opt.Session, c.opt.Session
+}
+
+// PermitBootstrap gives or withdraws the permission to propose a bootstrap. Only the smallest id needs it (R26).
+func (c *Core) PermitBootstrap(permitted bool) {
+	c.boot.proposer = permitted && len(c.boot.members) > 0 && c.boot.members[0] == c.hs.ID
 }
 
 func (b *bootstrap) tick(c *Core, now Instant) {

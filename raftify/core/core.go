@@ -42,6 +42,8 @@ type Options struct {
 	PeerInfo map[NodeID]string
 	// NeverBootstrap is set for a node that was in a cluster before and has lost its folder.
 	NeverBootstrap bool
+	// AwaitPermission keeps this node from proposing a bootstrap until PermitBootstrap.
+	AwaitPermission bool
 	// Membership switches on automatic changes of the membership. Nil: only Reconfigure changes it.
 	Membership *Membership
 	// ChangeRegister changes the register (R27). Nil: this node makes no requests, and as a leader answers none.

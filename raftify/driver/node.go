@@ -62,6 +62,8 @@ type Options struct {
 	// it must not block. It may be nil only without a NodeKey. Exit notices are then ignored, and statements count
 	// without a signature, so any sender of election messages can have a node ignored.
 	PeerKey func(core.NodeID) ed25519.PublicKey
+	// AwaitPermission is core.Options.AwaitPermission.
+	AwaitPermission bool
 	// PeerInfo is core.Options.PeerInfo. The map must not change. May be nil.
 	PeerInfo map[core.NodeID]string
 	// OnJoinAnswer is called in the owner loop with the configuration in the answer to this node's Join. The node may
@@ -170,7 +172,7 @@ func New(opt Options) (*Node, error) {
 	now := n.clock.Now()
 	n.core, err = core.New(core.Options{
 		State: hs, Session: randomUint64(), Addr: cfg.addr(), Peers: cfg.peers(), Expect: cfg.Expect,
-		NeverBootstrap: cfg.NeverBootstrap, PeerInfo: opt.PeerInfo,
+		NeverBootstrap: cfg.NeverBootstrap, PeerInfo: opt.PeerInfo, AwaitPermission: opt.AwaitPermission,
 		Membership: &core.Membership{DemoteAfter: cfg.DemoteAfter, MaxVoters: cfg.maxVoters(hs.Cfg)},
 		Timing:     n.timing, Hook: opt.Hook, Rand: opt.Rand, Now: now,
 		Sign: signer(opt.NodeKey), ChangeRegister: opt.ChangeRegister,

@@ -33,6 +33,15 @@ groups:
           summary: "{{ $labels.instance }} stands by"
           description: "A recovery or a second history keeps the node from running. Run `baton recover show`."
 
+      # The chain has lost blocks, or has begun again.
+      - alert: BatonHeightFell
+        expr: max by (job) (baton_height) < max by (job) (max_over_time(baton_height[7d]))
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node of {{ $labels.job }} has the height that the chain had before"
+          description: "Stop the clients. Start the nodes that have their data, or see All disks are lost in RECOVERY.md."
+
       # A node needs an operator.
       - alert: BatonNodeFault
         expr: baton_health{reason=~"frozen|removed|no_majority|cut_off|large_packets|stuck|peer_link|other_chain|code_missing|processor_key|disk_full|disk_failing|damaged|index"} == 1

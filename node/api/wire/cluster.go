@@ -85,6 +85,8 @@ type NodeReport struct {
 	// Empty is true before the node's data folder has joined a cluster. NoFounder is why it founds none, if so.
 	Empty     bool   `json:"empty,omitempty"`
 	NoFounder string `json:"no_founder,omitempty"`
+	// Permitted is true while the node has the permission to begin the chain.
+	Permitted bool `json:"permitted,omitempty"`
 	// Starting is true while the node does not vote because it has just started, and Stopping before it ends.
 	Starting bool `json:"starting,omitempty"`
 	Stopping bool `json:"stopping,omitempty"`

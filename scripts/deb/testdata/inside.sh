@@ -63,6 +63,7 @@ start() {
 	cat /tmp/log
 	die "the node does not lead"
 }
+baton bootstrap --config /etc/baton/config.json >/dev/null
 start
 sum() { (cd / && find etc/baton -type f | sort | xargs sha256sum); }
 before=$(sum)

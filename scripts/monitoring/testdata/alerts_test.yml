@@ -38,6 +38,20 @@ tests:
             exp_annotations:
               summary: "Transactions wait in baton, and no block becomes final"
               description: "Run `baton status` and `baton doctor`."
+  # One node that begins again with an empty data folder is no reason for the alert.
+  - interval: 1m
+    input_series:
+      - {series: 'baton_height{job="baton", instance="a"}', values: '50+1x9 0 0 0 1+1x17'}
+      - {series: 'baton_height{job="baton", instance="b"}', values: '50 0x29'}
+    alert_rule_test:
+      - {alertname: BatonHeightFell, eval_time: 8m}
+      - alertname: BatonHeightFell
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: baton, severity: critical}
+            exp_annotations:
+              summary: "No node of baton has the height that the chain had before"
+              description: "Stop the clients. Start the nodes that have their data, or see All disks are lost in RECOVERY.md."
   - interval: 1m
     input_series:
       - {series: 'baton_standby{job="baton", instance="a"}', values: '_x10 1x20'}

@@ -93,6 +93,10 @@ func New(ctx context.Context, o Options) (*Cluster, error) {
 			return nil, errors.Join(err, c.Close(""))
 		}
 	}
+	// The disk of node1 is not the data folder in which `init` has put the permission.
+	if _, err := c.Baton(ctx, "bootstrap", "--config", c.Nodes[0].Config); err != nil {
+		return nil, errors.Join(err, c.Close(""))
+	}
 	return c, nil
 }
 

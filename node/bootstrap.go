@@ -1,0 +1,149 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/cluster"
+	"github.com/baton-ha/baton/node/health"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+// A chain begins once (PROTOCOL R26). The permission to bootstrap is a file in the data directory of the proposer. That
+// node stores the first configuration before all others, and in the same directory. So no permission is left on another
+// machine, and none outlives the configuration that has used it.
+
+// permissionEvery is how often a node without a configuration looks at its permission.
+const permissionEvery = 100 * time.Millisecond
+
+// ErrChainExists is returned by [Config.PermitBootstrap] when the files of the node show that its chain has begun.
+var ErrChainExists = errors.New("the chain has begun already")
+
+// InitialMembers returns the ids of the nodes that bootstrap the cluster, sorted. The first one is the proposer.
+func (c *Config) InitialMembers() []string {
+	var ids []string
+	for _, p := range c.Raftify.Peers {
+		ids = append(ids, string(p.ID))
+	}
+	if len(ids) == 0 {
+		return []string{c.ID}
+	}
+	slices.Sort(ids)
+	return ids[:min(max(c.Raftify.Expect, 1), len(ids))]
+}
+
+// PermitBootstrap lets the cluster of this node begin its chain at block 0. Call it once for a new chain, on the first
+// of [Config.InitialMembers], before or after New; on other nodes it does nothing. Without it nodes with empty data
+// directories wait. Never call it at each start: after the loss of all disks the chain would begin again.
+func (c *Config) PermitBootstrap() error {
+	if c.InitialMembers()[0] != c.ID {
+		return nil
+	}
+	if r, err := blockstore.OpenReader(c.disk(), c.DataDir); err == nil {
+		hs, _ := driver.DecodeState(r.Election()) // it may have none
+		if tip, _ := r.Tip(); tip > 0 || hs.Cfg.Version.Ver > 0 {
+			return errors.Join(fmt.Errorf("%w: it is in %s", ErrChainExists, c.DataDir), r.Close())
+		}
+		if err := r.Close(); err != nil {
+			return err
+		}
+	}
+	if why := c.whyNoFounder(blockstore.ImportNone); why != "" {
+		return fmt.Errorf("%w: %s", ErrChainExists, why)
+	}
+	return c.writePermission()
+}
+
+func (c *Config) permissionFile() string { return filepath.Join(c.DataDir, blockstore.PermissionFile) }
+
+func (c *Config) writePermission() error {
+	err := c.disk().MkdirAll(c.DataDir, 0o700)
+	if err == nil {
+		err = blockstore.ReplaceFile(c.disk(), c.permissionFile(), blockstore.PermissionText)
+	}
+	if err != nil {
+		return fmt.Errorf("store the permission to bootstrap: %w", err)
+	}
+	return nil
+}
+
+func (c *Config) hasPermission() bool {
+	_, err := c.disk().Stat(c.permissionFile())
+	return err == nil
+}
+
+// whyNoFounder returns why the files of this node rule out a bootstrap, or "".
+func (c *Config) whyNoFounder(imported blockstore.ImportState) string {
+	switch {
+	case imported == blockstore.ImportedJoins:
+		return "its chain was imported"
+	case cluster.NewMarker(c.disk(), c.StateDir, c.ID, "").Exists():
+		return c.ID + ".member in state_dir records that it was a member"
+	case c.ProcessorKeyFrom > 0:
+		return "its processor key is that of a rotation"
+	}
+	return ""
+}
+
+// Bootstrap implements api.Operator. The proposer stores the permission, and other nodes pass the request on to it.
+func (n *Node) Bootstrap(ctx context.Context) error {
+	view := n.peerStatus.Survey(ctx)
+	if why := health.WhyNoBootstrap(&view); why != "" {
+		return api.Rejected(fmt.Sprintf("%v: %s", ErrChainExists, why))
+	}
+	proposer := n.cfg.InitialMembers()[0]
+	if proposer == n.cfg.ID {
+		return n.cfg.writePermission()
+	}
+	err := n.client.Bootstrap(ctx, proposer)
+	if _, refused := errors.AsType[*wire.Error](err); err == nil || refused {
+		return err
+	}
+	return api.Unavailable(fmt.Sprintf("%s begins the chain, and does not answer: %v", proposer, err))
+}
+
+// Bootstrap implements peerapi.Service. A request is passed on once only.
+func (p *peerHandler) Bootstrap(ctx context.Context) error {
+	if proposer := p.cfg.InitialMembers()[0]; proposer != p.cfg.ID {
+		return api.Rejected(fmt.Sprintf("the config files list different nodes: for %s the first one is %s", p.cfg.ID,
+			proposer))
+	}
+	return (*Node)(p).Bootstrap(ctx)
+}
+
+// followPermission passes the permission to the election until this node has stored a configuration, or ctx ends. It
+// removes the permission then, and also as soon as another node shows that the chain has begun.
+func (n *Node) followPermission(ctx context.Context) {
+	for {
+		ended := ctx.Err() != nil
+		s, view := n.raft.Status(), n.Cluster()
+		stored := s.DurableCfg.Version.Ver > 0
+		if stored || view.ConfigVersion == 0 && health.WhyNoBootstrap(&view) != "" {
+			// A file that a crash leaves behind counts for nothing beside a configuration. The next run removes it.
+			if err := n.cfg.disk().Remove(n.cfg.permissionFile()); err != nil && !errors.Is(err, os.ErrNotExist) {
+				n.log.Error().Err(err).Msg("the permission to bootstrap is used up: delete that file")
+				ended = true
+			}
+		}
+		if now := !ended && n.cfg.hasPermission(); n.permitted.Swap(now) != now {
+			n.raft.Post(func(_ core.Instant, c *core.Core) { c.PermitBootstrap(now) })
+		}
+		if stored || ended {
+			return
+		}
+		wait.Sleep(ctx, permissionEvery)
+	}
+}
+
+func (c *Config) disk() blockstore.FS { return cmp.Or(c.Machine.Disk, blockstore.Disk()) }

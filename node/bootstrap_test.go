@@ -1,0 +1,140 @@
+package node
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/baton-ha/baton/node/api/wire"
+)
+
+// loseDisks stops all nodes, and leaves only their config.
+func (c *testCluster) loseDisks() {
+	c.t.Helper()
+	c.stopAll()
+	for _, cfg := range c.cfgs {
+		if err := errors.Join(c.disk.RemoveAll(cfg.StateDir), c.disk.MkdirAll(cfg.StateDir, 0o700)); err != nil {
+			c.t.Fatal(err)
+		}
+	}
+}
+
+// founds reports whether a running node gets a configuration within many election timeouts.
+func (c *testCluster) founds() bool {
+	<-time.After(time.Minute)
+	for _, n := range c.nodes {
+		if n != nil && n.Status().ConfigVersion > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// beginsAgain starts the nodes of a chain after the loss of all disks, and reports whether they found a cluster.
+func beginsAgain(t *testing.T, size int, tune func(*Config)) (*testCluster, bool) {
+	t.Helper()
+	c, lead := running(t, size, tune)
+	c.pay(lead, 1)
+	c.loseDisks()
+	c.startAll()
+	return c, c.founds()
+}
+
+func TestAllDisksAreLost(t *testing.T) {
+	for _, size := range []int{1, 3} {
+		synctest.Test(t, func(t *testing.T) {
+			c, again := beginsAgain(t, size, nil)
+			if again {
+				t.Fatalf("%d nodes begin the chain again", size)
+			}
+			for i, n := range c.nodes {
+				c.problem(i, wire.ReasonNoCluster, "no permission to begin a chain")
+				if err := n.Ready(); err == nil || !strings.Contains(err.Error(), "`baton bootstrap`") ||
+					!strings.Contains(err.Error(), "`baton recover start --from") {
+					t.Errorf("node%d says %v", i+1, err)
+				}
+			}
+		})
+	}
+}
+
+// Any node takes the command. The permission is on the proposer alone, survives its restart, and is used up.
+func TestBootstrapCommand(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		c.loseDisks()
+		c.start(2)
+		wantAPIError(t, c.nodes[2].Bootstrap(within(t)), 503, wire.CodeUnavailable)
+		c.start(0)
+		c.until("node1 has the permission", func() bool { return c.nodes[2].Bootstrap(within(t)) == nil })
+		if !c.cfgs[0].hasPermission() || c.cfgs[2].hasPermission() {
+			t.Error("the permission is not on node1 alone")
+		}
+		c.stop(0)
+		c.start(0, 1)
+		c.pay(c.leader(), 1)
+		c.until("the permission is used up", func() bool { return !c.cfgs[0].hasPermission() })
+		for _, n := range c.nodes {
+			wantAPIError(t, n.Bootstrap(within(t)), 422, wire.CodeRejected)
+		}
+		c.stopAll()
+		if err := c.cfgs[0].PermitBootstrap(); !errors.Is(err, ErrChainExists) {
+			t.Errorf("on a stopped member: %v", err)
+		}
+		c.fresh(0)
+		if err := c.cfgs[0].PermitBootstrap(); !errors.Is(err, ErrChainExists) {
+			t.Errorf("with the marker: %v", err)
+		}
+	})
+}
+
+// A crash has left the permission beside the first configuration.
+func TestPermissionAfterACrash(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, lead := running(t, 3, nil)
+		c.pay(lead, 1)
+		id := c.nodes[0].raft.Status().ClusterID
+		c.stopAll()
+		if err := c.cfgs[0].writePermission(); err != nil {
+			t.Fatal(err)
+		}
+		c.start(0)
+		c.until("the permission is gone", func() bool { return !c.cfgs[0].hasPermission() })
+		if now := c.nodes[0].raft.Status().ClusterID; now != id {
+			t.Errorf("cluster %v, was %v", now, id)
+		}
+	})
+}
+
+// strayPermission gives the empty node1 a permission by mistake, while node2 is off. node1 then meets node2, which has
+// no majority. The result reports whether the chain begins again after the loss of the other disks.
+func strayPermission(t *testing.T, tune func(*Config)) bool {
+	t.Helper()
+	c, lead := running(t, 3, tune)
+	c.pay(lead, 1)
+	c.stopAll()
+	c.copyFolder(c.cfgs[1].StateDir, "/kept")
+	c.loseDisks()
+	c.copyFolder("/kept", c.cfgs[1].StateDir)
+	if err := c.cfgs[0].PermitBootstrap(); err != nil {
+		t.Fatal(err)
+	}
+	c.start(0, 1)
+	c.problem(0, wire.ReasonNoCluster, "In a cluster without a leader: node2")
+	c.stopAll()
+	if err := c.disk.RemoveAll(c.cfgs[1].StateDir); err != nil {
+		t.Fatal(err)
+	}
+	c.startAll()
+	return c.founds()
+}
+
+func TestStrayPermission(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		if strayPermission(t, nil) {
+			t.Error("the chain begins again")
+		}
+	})
+}
