@@ -145,8 +145,8 @@ func (n *Node) makeElection() (err error) {
 		AfterStep: n.loop.afterStep, OnReady: n.loop.traceElection(), OnEvent: n.electionEvent, Fatal: n.base.Fail,
 		Clock: clock, Net: cfg.Machine.Net, Rand: cfg.Machine.Rand,
 		NodeKey: cfg.Peer.Key, PeerKey: n.peers.Key, OnJoinAnswer: n.peers.Offer, ChangeRegister: cluster.ChangePause,
-		AwaitPermission: !n.permitted.Load(),
-		LastAddrs:       n.storedPeers.GossipAddrs(), PeerInfo: cluster.FirstAdmissions(cfg.Peer.Peers, cfg.Raftify.Peers),
+		LastAddrs: n.storedPeers.GossipAddrs(), AwaitPermission: !n.permitted.Load(),
+		PeerInfo: cluster.FirstAdmissions(cfg.Peer.Peers, cfg.Raftify.Peers),
 	})
 	if errors.Is(err, driver.ErrStaleFolder) {
 		return n.base.FolderError(err)

@@ -24,9 +24,9 @@ func newBootstrapCmd(p *program) *cobra.Command {
 	var admin adminFlags
 	cmd := &cobra.Command{
 		Use: "bootstrap --config FILE", Short: "Let a new chain begin", Args: cobra.NoArgs,
-		Long: "bootstrap permits the first start of a chain. Start the nodes, and run it once, on one machine. On the\n" +
-			"node with the smallest id it also works before the start. The permission is used up when the cluster\n" +
-			"is founded. Without --systemd, `baton init` has given it already.\n\n" +
+		Long: "bootstrap permits the first start of a chain. Start the nodes, and run it once, on one machine.\n" +
+			"On the node with the smallest id it also works before the start. The permission is used up when the\n" +
+			"cluster is founded. Without --systemd, `baton init` has given it already.\n\n" +
 			"Never run it for a chain that has run before, and never from a script that runs at each start. It\n" +
 			"refuses if a node shows that the chain has begun. After the loss of all disks no node can show that:\n" +
 			"the chain would begin again at block 0, and spent money could be spent again. Use\n" +

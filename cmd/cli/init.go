@@ -168,7 +168,8 @@ func initText(program config.Program, opts config.InitOptions, res *config.InitR
 		if len(opts.Hosts) == 0 {
 			file = filepath.Join(program.ConfigDir(), "node1", "config.json")
 		}
-		fmt.Fprintf(&b, "then let the chain begin, once and on one machine:\n  %s bootstrap --config %s\n", program, file)
+		fmt.Fprintf(&b, "then let the chain begin, once and on one machine:\n  %s bootstrap --config %s\n", program,
+			file)
 	}
 	if res.Roots != "" {
 		fmt.Fprintf(&b, "move %s to a safe place offline: no node needs it, and it replaces a leaked key\n", res.Roots)

@@ -6,7 +6,6 @@ import (
 	"encoding/hex"
 	"io"
 	"net/http"
-	"os"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -29,13 +28,13 @@ var testStatus = wire.Status{
 	Members: []wire.Member{
 		{ID: "node3", Voter: false, Alive: false, Height: 4},
 		{ID: "node2", Voter: true, Alive: true, Height: 10},
-		{ID: "node1", Voter: true, Alive: true, Height: 9},
+		{ID: "node1", PublicKey: "0a", Voter: true, Alive: true, Height: 9},
 	},
 }
 
-const testMembers = `  node1  follower  alive  height 9   lag 1  term 4
-* node2  leader    alive  height 10  lag 0  term 4
-  node3  learner   dead   height 4   lag 6  term 4
+const testMembers = `  node1  follower  alive  height 9   lag 1  term 4  key 0a
+* node2  leader    alive  height 10  lag 0  term 4  key -
+  node3  learner   dead   height 4   lag 6  term 4  key -
 `
 
 func TestStatus(t *testing.T) {

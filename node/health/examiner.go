@@ -177,8 +177,8 @@ func noCluster(f *Facts) wire.Problem {
 	case lost:
 		p.Next = "Start the nodes that still have their data. If the majority is lost for good: `baton recover start`."
 	case !permitted:
-		p.Next = "For a new chain start all nodes; if they still wait, run `baton bootstrap` on one machine. Never do " +
-			"that for a chain that has run before: mount its data and restart, or if all disks are lost run " +
+		p.Next = "For a new chain start all nodes; if they still wait, run `baton bootstrap` on one machine. " +
+			"Never do that for a chain that has run before: mount its data and restart, or if all disks are lost run " +
 			"`baton recover start --from BACKUP`."
 	}
 	return p

@@ -80,6 +80,6 @@ func revocationText(version uint64) string {
 	if version == 0 {
 		lost = "all revocations of node keys, because no configuration is left so far"
 	}
-	return "Possibly lost: " + lost + ".\nThe new cluster admits only the founders, until `member add`. If a founder " +
-		"has files from before a `member rekey`,\n`replace` or `remove`, run `member rekey` there after the recovery.\n"
+	return "Possibly lost: " + lost + ".\nThe new cluster admits only the founders, until `member add`.\n" +
+		"If the files of a founder are older than a revocation, run `member rekey` there afterwards.\n"
 }

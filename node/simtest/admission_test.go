@@ -21,14 +21,7 @@ import (
 	"github.com/baton-ha/baton/node/recovery"
 )
 
-// In the stories of this file a thief has the first files of c. Those that are not in this list are in keyStories.
-var oldKeyStories = []struct {
-	name, rule, broken string
-	tell               func(p *payer, a, b, c *machine)
-}{
-	{"after a recovery", "K9-others", "K9:", oldKeyAfterRecovery},
-	{"after remove and add", "K8-old-grant", "K8:", oldKeyAfterRemove},
-}
+// In the stories of this file a thief has the first files of c. Most of them are in keyStories.
 
 func TestOldNodeKeyAfterRecovery(t *testing.T) { mustHaveNoProblems(t, oldKeyAfterRecovery) }
 
@@ -97,7 +90,7 @@ func (p *payer) getsKey(files node.Config, at, from *machine) bool {
 		ctx, cancel := context.WithTimeout(p.t.Context(), time.Second)
 		defer cancel()
 		newest := block.KeyOf(ring.Keys()[0])
-		key, _, _ := peerapi.NewClient(link, nil, noCounter{}).AskKey(ctx, from.id, newest, 0)
+		key, _ := peerapi.NewClient(link, nil, noCounter{}).AskKey(ctx, from.id, newest)
 		return len(key) == ed25519.PrivateKeySize
 	})
 }
@@ -152,6 +145,17 @@ func founderWithOldKey(p *payer, a, b, c *machine) {
 	p.restoreFiles(c, present)
 	p.order(c, both)
 	p.await("the cluster is founded with the present key", func() bool { return allReady(both) })
+	p.await("the key of a node that was left out is revoked", func() bool {
+		return p.changeMember(wire.MemberRequest{Op: wire.MemberRemove, ID: b.id}) == nil
+	})
+	p.halt(a)
+	p.halt(c)
+	p.order(a, []*machine{a, b})
+	p.await("the founder waits", func() bool { return a.waiting() != "" })
+	if _, err := b.recoverStart(recovery.Options{Nodes: []string{a.id, b.id}}); err == nil ||
+		!strings.Contains(err.Error(), "was removed") {
+		p.problem("K9: recover start on a removed node: %v", err)
+	}
 }
 
 func oldKeyAfterRemove(p *payer, _, _, c *machine) {

@@ -38,6 +38,14 @@ func TestNegativeSimulation(t *testing.T) {
 	}
 }
 
+var oldKeyStories = []struct {
+	name, rule, broken string
+	tell               func(p *payer, a, b, c *machine)
+}{
+	{"after a recovery", "K9-others", "K9:", oldKeyAfterRecovery},
+	{"after remove and add", "K8-old-grant", "K8:", oldKeyAfterRemove},
+}
+
 func TestNegativeRecovery(t *testing.T) {
 	for _, r := range slices.Concat(recoveries, restores, keyStories, oldKeyStories) {
 		t.Run(r.rule, func(t *testing.T) {

@@ -283,10 +283,10 @@ func (c *Core) nextMembers(now Instant, ch Change) ([]Member, error) {
 		return ms, nil
 	}
 	if admission, _ := c.hs.Cfg.Admission(ch.Member.ID); ch.Kind == ChangeRemove && i < 0 && admission.State != 0 {
-		if admission.State == AdmissionRemoved {
+		if admission.State == AdmissionRemoved && admission.Info == "" {
 			return nil, ErrNoChange
 		}
-		return ms, nil // withdraws an invitation that was not used
+		return ms, nil // withdraws an invitation that was not used, or erases the Info of a removed node
 	}
 	if i < 0 || ch.Member.Inc != (Inc{}) && ms[i].Inc != ch.Member.Inc {
 		return nil, fmt.Errorf("%w: %s", ErrNotMember, ch.Member.ID)
