@@ -158,6 +158,7 @@ func (t *target) writeSyncConfig() error {
 		os.WriteFile(n.Config, text, 0o600),
 		n.Configure("", "raftify", cfg.Raftify),
 		n.Configure("peer", "peers", cfg.Peer.Peers[:1]),
+		n.Configure("", "state_dir", "reader"), // the node's own has its peers
 		n.Configure("", "sync", map[string]any{}),
 	)
 }
