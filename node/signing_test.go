@@ -149,7 +149,8 @@ func TestSignatureDamagedOnAllNodes(t *testing.T) {
 		c.stopAll()
 		for i := range 3 {
 			c.damage(i, func(db *pebble.DB) error {
-				err := errors.Join(db.Set(at('s', 3), []byte("nonsense"), pebble.Sync), db.Delete(at('s', 5), pebble.Sync),
+				err := errors.Join(
+					db.Set(at('s', 3), []byte("nonsense"), pebble.Sync), db.Delete(at('s', 5), pebble.Sync),
 					db.Set(at('s', 7), want[6].Signature[:], pebble.Sync), db.Set(at('s', 12), nil, pebble.Sync))
 				if i == 0 {
 					err = errors.Join(err, db.Delete(at('b', 5), pebble.Sync))
@@ -164,7 +165,9 @@ func TestSignatureDamagedOnAllNodes(t *testing.T) {
 		c.pay(2, 1)
 		c.wantFinals(2, want)
 		for i, n := range c.nodes {
-			c.until("the node is repaired", func() bool { return n.base.Scrubber.Pass(t.Context()) == nil && n.whole(t) })
+			c.until("the node is repaired", func() bool {
+				return n.base.Scrubber.Pass(t.Context()) == nil && n.whole(t)
+			})
 			c.wantFinals(i, want)
 		}
 	})
@@ -179,7 +182,8 @@ func TestStartRepairsAnUnsignedBlock(t *testing.T) {
 		c.stopAll()
 		c.loseSignatures(0, want[3].Block)
 		c.damage(1, func(db *pebble.DB) error {
-			return errors.Join(db.Set(at('b', 5), []byte("nonsense"), pebble.Sync), db.Set(at('s', 5), nil, pebble.Sync))
+			return errors.Join(db.Set(at('b', 5), []byte("nonsense"), pebble.Sync),
+				db.Set(at('s', 5), nil, pebble.Sync))
 		})
 		c.start(0, 1)
 		c.pay(1, 1)
@@ -218,7 +222,7 @@ func recoverUnsigned(t *testing.T, signed block.Height, source string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer other.Close()
+	defer func() { _ = other.Close() }()
 	o := recovery.Options{Nodes: []string{"node1"}}
 	switch source {
 	case "folder":

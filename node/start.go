@@ -68,7 +68,8 @@ func (n *Node) repairBeforeStart(damage *blockstore.CorruptionError) error {
 	}
 	members := statesync.NewMembers(link)
 	n.base.Repairer.Connect(nil, n.base.NewSyncClient(genesis, connectedPeers{link, members, n.cfg.Sync.Sources}))
-	n.base.Repairer.SetMembers(repairMembers{client: peerapi.NewClient(link, storedCluster{n.store}, n.metrics.malformed)})
+	client := peerapi.NewClient(link, storedCluster{n.store}, n.metrics.malformed)
+	n.base.Repairer.SetMembers(repairMembers{client: client})
 	if !n.base.Repairer.RepairNow(n.base.Context(), damage) {
 		err = errors.Join(damage, n.base.Repairer.Failure())
 	}

@@ -91,7 +91,7 @@ func (f *finalizer) finalize(ctx context.Context, t finalTask) error {
 		return nil
 	}
 	err := f.publish(ctx, t)
-	if err != nil && (f.states.replaced(t.generation) || ctx.Err() != nil) {
+	if errors.Is(err, context.Canceled) || f.states.replaced(t.generation) {
 		return nil // a snapshot install has replaced the block or its state, or the node stops
 	}
 	return err
@@ -114,7 +114,8 @@ func (f *finalizer) publish(ctx context.Context, t finalTask) error {
 	if err := f.cfg.Keys.CheckConfigured(st.Signers(), t.ref.Height); err != nil {
 		return err
 	}
-	signature, err := f.signatures.await(ctx, t.ref, st.Signers(), func() bool { return f.states.replaced(t.generation) })
+	replaced := func() bool { return f.states.replaced(t.generation) }
+	signature, err := f.signatures.await(ctx, t.ref, st.Signers(), replaced)
 	if err != nil || !f.store(t, signature, st.Events()) {
 		return err
 	}

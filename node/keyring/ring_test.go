@@ -153,7 +153,7 @@ func TestFetchAcceptsOnlyTheWantedKey(t *testing.T) {
 		r := open(t, testConfig())
 		r.Connect(c.member)
 		got, err := r.Fetch(t.Context(), public(2))
-		if !errors.Is(err, c.err) || err == nil && !(got.Equal(key(2)) && got.Equal(r.Key(public(2)))) {
+		if !errors.Is(err, c.err) || err == nil && (!got.Equal(key(2)) || !got.Equal(r.Key(public(2)))) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

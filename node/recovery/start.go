@@ -239,7 +239,7 @@ func (a *Agent) execute(force bool) (block.Height, error) {
 	if err != nil {
 		return 0, err
 	}
-	// Blocks that wait for their signatures count as durable ones: a source may sign them, and else the new leader does.
+	// Blocks that wait for their signatures count as durable ones. A source has these, or the new leader signs.
 	var restored *execution.Restored
 	if err = a.store.Uncommit(); err == nil {
 		restored, err = execution.Restore(execution.Config{

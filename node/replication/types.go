@@ -71,8 +71,8 @@ type Message struct {
 	Block  *block.Block // Prop
 	Commit Ref          // Prop: newest commit counted in this term, zero for none
 	// Signatures are those of the heights up to Ref, the last one that of Ref; a zero signature is missing. The core
-	// neither sets nor reads them. It sets Unsigned, which is not sent: the number of these heights whose signatures the
-	// receiver probably lacks, and the driver adds (PROTOCOL R12).
+	// neither sets nor reads them. It sets Unsigned, which is not sent: the number of these heights whose signatures
+	// the receiver probably lacks, and the driver adds (PROTOCOL R12).
 	Signatures []block.Signature
 	Unsigned   block.Height
 }

@@ -159,7 +159,9 @@ func TestRepeatedExitNoticeRevivesNobody(t *testing.T) {
 	alive := func() bool { return n.Members()[slices.Index(g.ids, dead)].Alive }
 	eventually(t, "it is dead", func() bool { return !alive() })
 	for range 2 {
-		n.deliver(core.Message{Type: core.MsgExitNotice, Header: core.Header{From: dead, To: leader}, ExitNotice: &notice})
+		n.deliver(core.Message{
+			Type: core.MsgExitNotice, Header: core.Header{From: dead, To: leader}, ExitNotice: &notice,
+		})
 		if err := n.AwaitLoop(t.Context()); err != nil || alive() {
 			t.Fatalf("alive: %v, %v", alive(), err)
 		}

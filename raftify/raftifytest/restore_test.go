@@ -221,7 +221,8 @@ func folderFromBeforeBootstrap(promised bool) func(t *testing.T, off func(*core.
 	return func(t *testing.T, off func(*core.Core)) error {
 		t.Helper()
 		r := newRun(off, raftifytest.Config{Seed: 1, Expect: 3, Membership: automatic(3)})
-		if promised && !r.RunUntil(2*minET, func() bool { return r.Node("3").Durable().Promise != (core.ClusterID{}) }) {
+		hasPromised := func() bool { return r.Node("3").Durable().Promise != (core.ClusterID{}) }
+		if promised && !r.RunUntil(2*minET, hasPromised) {
 			t.Fatalf("3 promises nothing: %v", r.Err())
 		}
 		r.Backup("3")

@@ -40,7 +40,9 @@ func (c *cluster) signers() (all []Signer, err error) {
 		}
 		all = append(all, signersOf(events)...)
 	}
-	slices.SortFunc(all, func(a, b Signer) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.Term, b.Term)) })
+	slices.SortFunc(all, func(a, b Signer) int {
+		return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.Term, b.Term))
+	})
 	return all, nil
 }
 
