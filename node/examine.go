@@ -22,6 +22,9 @@ func (x *examination) Examine(now time.Time) []wire.Problem {
 	if err := n.rotation.Check(); err != nil {
 		problems = append(problems, health.NewProblem(wire.ReasonProcessorKey, "%v", err))
 	}
+	if err := n.agent.Check(); err != nil {
+		problems = append(problems, health.NewProblem(wire.ReasonOtherCluster, "%v", err))
+	}
 	for _, m := range f.Cluster.Members {
 		if m.Alive && m.ID != n.cfg.ID && f.Links[m.ID].Failure != "" && !f.Links[m.ID].Connected {
 			n.prober.Suspect() // a handshake has large packets

@@ -262,9 +262,10 @@ func newRecoverKeepCmd(p *program) *cobra.Command {
 	var decision decisionFlags
 	cmd := &cobra.Command{
 		Use: "keep --config FILE --chain-id ID", Short: "Decide which of two histories stays", Args: cobra.NoArgs,
-		Long: "If the majority of an old cluster returns after a recovery, both clusters stop signing. Compare them\n" +
-			"with `baton recover show`. Then run keep on one running node of the cluster that stays. That cluster\n" +
-			"goes on. The nodes of the other one stay halted until their data folders are moved away.",
+		Long: "A cluster halts when it meets another cluster of its chain that may have replaced it, or that may\n" +
+			"have blocks of its own. Compare them with `baton recover show`. Then run keep on one running node of\n" +
+			"the cluster that stays. That cluster goes on, whatever the other one has reported, and the other\n" +
+			"one stays halted. If both are kept and both run, both halt again, until keep is repeated on one.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			_, cfg, err := decision.open(p)
 			if err == nil {

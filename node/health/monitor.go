@@ -46,6 +46,7 @@ var kinds = []kind{
 		"Set the MTU of the machines to that of the network between them, or let ICMP pass.",
 	},
 	{wire.ReasonOtherChain, true, 0, "Give all machines the same genesis.json."},
+	{wire.ReasonOtherCluster, true, 0, "Stop that machine, or close the peer port to it. See RECOVERY.md."},
 	{wire.ReasonCodeMissing, true, 0, "Install the newer program on that machine, and restart the node."},
 	{wire.ReasonProcessorKey, true, 0, "Compare /v1/keys on the nodes, and see KEYS.md."},
 	{wire.ReasonDiskFull, true, 0, "Free space on that disk, enlarge it, or lower limits.free_bytes."},

@@ -127,6 +127,9 @@ func (r *Ring) Keys() []ed25519.PrivateKey {
 // Revoked reports whether the root keys have granted another key after this one (PROTOCOL K6).
 func (r *Ring) Revoked(key block.Key) bool { return slices.Contains(r.now.Load().Revoked, key) }
 
+// Serial returns the serial of the newest grant of the root keys that the ring has followed, 0 without one.
+func (r *Ring) Serial() uint64 { return r.now.Load().Serial }
+
 // Add adds a key and returns when it is durable. After an error the key is in memory only.
 func (r *Ring) Add(key ed25519.PrivateKey) error {
 	return r.change(func(c *content) {
@@ -169,7 +172,7 @@ func (r *Ring) Follow(s block.Signers) error {
 
 // Outdated reports whether the ring has seen a grant of the root keys that a list lacks. Then the node catches up, or a
 // recovery has lost that grant.
-func (r *Ring) Outdated(s block.Signers) bool { return s.Newest().Serial < r.now.Load().Serial }
+func (r *Ring) Outdated(s block.Signers) bool { return s.Newest().Serial < r.Serial() }
 
 // Durable reports whether the file has all changes.
 func (r *Ring) Durable() bool {

@@ -56,7 +56,11 @@ func (l *Link) serve(raw net.Conn, pending *fairshare.Place) {
 	defer pending.Release()
 	defer func() { _ = raw.Close() }()
 	r, conn, err := l.authenticate(raw)
-	if err == nil {
+	var secret block.Key
+	if err == nil && r == nil {
+		secret, _ = l.cfg.Shared.Secret(conn)
+	}
+	if err == nil && (r != nil || secret != block.Key{}) { // a stranger takes no place of a peer
 		if place := l.limiter.admit(pending); place != nil {
 			defer place.Release()
 		} else {
@@ -71,7 +75,7 @@ func (l *Link) serve(raw net.Conn, pending *fairshare.Place) {
 	}
 	if r == nil {
 		defer context.AfterFunc(l.ctx, func() { _ = raw.Close() })()
-		l.cfg.Shared.server.ServeConn(l.ctx, conn, l.cfg.Shared.Secret(conn))
+		l.cfg.Shared.server.ServeConn(l.ctx, conn, secret)
 		return
 	}
 	if proto := conn.ConnectionState().NegotiatedProtocol; proto != Proto {
@@ -108,7 +112,7 @@ func (l *Link) serve(raw net.Conn, pending *fairshare.Place) {
 	}
 }
 
-// authenticate does the TLS handshake and returns the peer whose key was proved, nil for the shared key.
+// authenticate does the TLS handshake and returns the peer whose key was proved, nil for the shared protocol.
 func (l *Link) authenticate(raw net.Conn) (*remote, *tls.Conn, error) {
 	if err := raw.SetDeadline(time.Now().Add(l.cfg.HandshakeTimeout)); err != nil {
 		return nil, nil, err
@@ -117,8 +121,10 @@ func (l *Link) authenticate(raw net.Conn) (*remote, *tls.Conn, error) {
 	if err := conn.HandshakeContext(l.ctx); err != nil {
 		return nil, nil, err
 	}
-	if l.cfg.Shared != nil && l.cfg.Shared.Secret(conn) != (block.Key{}) {
-		return nil, conn, nil
+	if l.cfg.Shared != nil {
+		if _, ok := l.cfg.Shared.Secret(conn); ok {
+			return nil, conn, nil
+		}
 	}
 	key, err := leafKey(conn.ConnectionState())
 	if err != nil {

@@ -59,7 +59,7 @@
 // # Other protocols
 //
 // The listener separates protocols by ALPN. Config.ALPN registers further ones, and Link.Dial is their client side.
-// They serve configured peers only. A [SharedProtocol] has a key of its own, so its two sides need not be peers.
+// They serve configured peers only. The two sides of a [SharedProtocol] need not be peers.
 //
 // # Faults
 //

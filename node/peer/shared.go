@@ -18,7 +18,7 @@ const maxSecrets = 256
 // ConnServer serves the connections of a [SharedProtocol].
 type ConnServer interface {
 	// ServeConn owns the connection until it returns. The connection still has the deadline of the handshake. ctx ends
-	// when the link closes. secret is the public key of the secret that both sides have proved.
+	// when the link closes. secret is the public key of the secret that both sides have proved, or zero.
 	ServeConn(ctx context.Context, conn net.Conn, secret block.Key)
 }
 
@@ -26,18 +26,21 @@ type ConnServer interface {
 type Secrets interface{ Keys() []ed25519.PrivateKey }
 
 // SharedProtocol is a protocol on the peer port in which both sides prove the same secret. Each secret has an ALPN name
-// and a TLS key, both derived from it. The client offers all its names, and the server chooses. A SharedProtocol is
-// safe for concurrent use.
+// and a TLS key, both derived from it. The client offers all its names, and the server chooses. Two sides
+// without a common secret use one that everybody knows, which proves nothing. A SharedProtocol is safe for concurrent
+// use.
 type SharedProtocol struct {
 	name    string
 	salt    []byte
 	secrets Secrets
+	open    ed25519.PrivateKey // the secret that everybody knows
 	server  ConnServer
 }
 
 // NewSharedProtocol returns a protocol. Both sides need the same name and the same salt.
 func NewSharedProtocol(name string, salt []byte, secrets Secrets) *SharedProtocol {
-	return &SharedProtocol{name: name, salt: salt, secrets: secrets}
+	open := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+	return &SharedProtocol{name: name, salt: salt, secrets: secrets, open: open}
 }
 
 // ServedBy returns the protocol with a server, for Config.Shared.
@@ -54,7 +57,7 @@ func (p *SharedProtocol) alpn(secret ed25519.PrivateKey) string {
 
 // choose returns the preferred secret among some ALPN names, nil if there is none.
 func (p *SharedProtocol) choose(names ...string) ed25519.PrivateKey {
-	for _, secret := range p.secrets.Keys() {
+	for _, secret := range append(slices.Clip(p.secrets.Keys()), p.open) {
 		if slices.Contains(names, p.alpn(secret)) {
 			return secret
 		}
@@ -75,6 +78,7 @@ func (p *SharedProtocol) Client(raw net.Conn) *tls.Conn {
 	for _, secret := range secrets[:min(len(secrets), maxSecrets)] {
 		c.NextProtos = append(c.NextProtos, p.alpn(secret))
 	}
+	c.NextProtos = append(c.NextProtos, p.alpn(p.open))
 	var key ed25519.PrivateKey // TLS 1.3 verifies the server before it asks for the client's certificate
 	c.VerifyConnection = func(cs tls.ConnectionState) error {
 		secret := p.choose(cs.NegotiatedProtocol)
@@ -91,13 +95,14 @@ func (p *SharedProtocol) Client(raw net.Conn) *tls.Conn {
 	return tls.Client(raw, c)
 }
 
-// Secret returns the public key of the secret that both sides of a connection have proved. It is zero before the
-// handshake, and for a connection of another protocol.
-func (p *SharedProtocol) Secret(conn *tls.Conn) block.Key {
-	if secret := p.choose(conn.ConnectionState().NegotiatedProtocol); secret != nil {
-		return block.KeyOf(secret)
+// Secret returns the public key of the secret that both sides of a connection have proved, zero if they have none in
+// common. ok is false before the handshake, and for a connection of another protocol.
+func (p *SharedProtocol) Secret(conn *tls.Conn) (_ block.Key, ok bool) {
+	secret := p.choose(conn.ConnectionState().NegotiatedProtocol)
+	if secret == nil || secret.Equal(p.open) {
+		return block.Key{}, secret != nil
 	}
-	return block.Key{}
+	return block.KeyOf(secret), true
 }
 
 // serverTLS returns the config for a client of this protocol, and nil for other clients.

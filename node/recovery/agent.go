@@ -4,18 +4,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/archive"
+	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/peer"
-	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -35,6 +37,7 @@ const (
 // Member is the node that runs on the folder.
 type Member interface {
 	Status() wire.Status
+	State() *chain.State
 }
 
 // Agent owns the [State] of an open data folder, and exchanges surveys with other nodes. It is safe for concurrent use.
@@ -43,7 +46,8 @@ type Agent struct {
 	store   *blockstore.Store
 	member  Member // nil in a Standby
 	client  *client
-	changed chan struct{} // holds one element after a change of state
+	changed chan struct{}           // holds one element after a change of state
+	stored  atomic.Pointer[keyList] // see keys
 
 	mu        sync.Mutex
 	state     State
@@ -51,6 +55,7 @@ type Agent struct {
 	logged    time.Time           // when waiting was logged last
 	ready     bool                // see Survey.Ready
 	sightings map[string]sighting // by peer address
+	unproven  sighting            // the newest node of another cluster that has proved nothing
 	asking    map[string]bool     // addresses with a running request
 	informed  map[string]string   // ids of the nodes of this cluster that have the present state, by address
 }
@@ -103,9 +108,10 @@ func (a *Agent) Survey() (*Survey, error) {
 		return nil, err
 	}
 	a.cfg.describe(s)
-	if a.member != nil {
+	if s.Standby = a.member == nil; !s.Standby {
 		s.Leader = a.member.Status().Leader
 	}
+	s.Root = a.keys().root()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s.Disputes = a.state.Disputes // they count before they are durable
@@ -158,19 +164,28 @@ func (a *Agent) Recovered() (at time.Time, report string) {
 // ServeConn implements peer.ConnServer.
 func (a *Agent) ServeConn(ctx context.Context, raw net.Conn, secret block.Key) {
 	conn := stream{raw}
+	proven := a.client.proves(secret)
+	var from io.Reader = conn
+	if !proven {
+		from = io.LimitReader(raw, maxBriefBytes) // within the deadline of the handshake
+	}
 	var q request
-	if _, err := readMessage(conn, &q); err != nil {
+	if _, err := readMessage(from, &q); err != nil {
 		return
 	}
-	reply, err := answer{}, errRevoked
-	if q.Survey != nil {
-		q.Survey.secret = secret
+	if !proven {
+		q.Op = opSurvey
+		if q.Survey != nil {
+			q.Survey = q.Survey.brief()
+			q.Survey.unproven = true
+		}
 	}
-	if !a.cfg.Keys.Revoked(secret) {
-		reply, err = a.answer(q)
-	}
-	if err != nil {
+	reply, err := a.answer(ctx, q)
+	switch {
+	case err != nil:
 		reply = answer{Error: err.Error()}
+	case !proven:
+		reply = answer{Error: errNoKey.Error(), Survey: reply.Survey.brief()}
 	}
 	if writeMessage(conn, reply) != nil || err != nil || q.Op != opExport {
 		return
@@ -180,7 +195,7 @@ func (a *Agent) ServeConn(ctx context.Context, raw net.Conn, secret block.Key) {
 	}
 }
 
-func (a *Agent) answer(q request) (reply answer, err error) {
+func (a *Agent) answer(ctx context.Context, q request) (reply answer, err error) {
 	switch q.Op {
 	case opSurvey:
 		// The answer is made first: it still names the leader if the request halts this node.
@@ -195,74 +210,21 @@ func (a *Agent) answer(q request) (reply answer, err error) {
 		return reply, err
 	case opExport:
 	case opKeep:
-		err = a.keep()
+		err = a.keep(ctx)
 	default:
 		err = fmt.Errorf("unknown request %.32q", q.Op)
 	}
 	return reply, err
 }
 
-// receive handles the survey of another node (PROTOCOL F4).
-func (a *Agent) receive(own, other *Survey) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	before := a.sightings[other.PeerAddr]
-	a.sightings[other.PeerAddr] = sighting{other, time.Now()}
-	if !own.inCluster() || !other.inCluster() {
-		return
-	}
-	if other.Cluster != own.Cluster && (before.Survey == nil || before.Cluster != other.Cluster) {
-		a.cfg.Logger.Error().Str("peer", other.ID).Stringer("cluster", core.ClusterID(other.Cluster)).
-			Uint64("final_height", uint64(other.Final.Height)).
-			Msg("a node of another cluster of this chain answers: `recover show` compares the two")
-	}
-	believed := *other
-	believed.Disputes = slices.DeleteFunc(slices.Clone(other.Disputes), func(d Dispute) bool {
-		return d.revoked(a.cfg.Keys)
-	})
-	if a.state.learn(own.Cluster, &believed, a.alive(other)) {
-		a.save()
-	}
-}
-
 // inCluster reports whether the folder belongs to a cluster. A founder has left its old one.
 func (s *Survey) inCluster() bool { return !s.Cluster.IsZero() && s.Order == nil }
-
-// alive reports whether the cluster of a node has a leader, or a majority of its voters runs. The caller holds mu.
-func (a *Agent) alive(of *Survey) bool {
-	running := map[string]bool{}
-	for _, s := range a.sightings {
-		if s.inCluster() && s.Cluster == of.Cluster && slices.Contains(of.Voters, s.ID) &&
-			time.Since(s.at) < sightingLasts {
-			running[s.ID] = true
-		}
-	}
-	return of.Leader != "" || 2*len(running) > len(of.Voters)
-}
 
 // save queues the state for the disk, and wakes watch. A halt does not wait for the disk. The caller holds mu.
 func (a *Agent) save() {
 	a.store.Enqueue(blockstore.Batch{Recovery: a.state.encode()}, nil)
 	clear(a.informed)
 	wait.Wake(a.changed)
-}
-
-// keep decides the open disputes for this node's cluster, and returns when that is durable.
-func (a *Agent) keep() error {
-	own, err := a.Survey()
-	if err != nil {
-		return err
-	}
-	a.mu.Lock()
-	open := own.inCluster() && a.state.keep(own.Cluster)
-	if open {
-		a.store.Enqueue(blockstore.Batch{Recovery: a.state.encode()}, nil)
-	}
-	a.mu.Unlock()
-	if !open {
-		return errors.New("nothing to decide: this node does not wait for a choice between two histories")
-	}
-	return a.store.Write(blockstore.Batch{})
 }
 
 // Watch looks for other clusters of the chain. It returns [ErrStandby] or [ErrForeignImport] as soon as the node has to
@@ -330,18 +292,18 @@ func (a *Agent) due(own *Survey) (addrs []string) {
 
 // visit exchanges surveys with the node at an address.
 func (a *Agent) visit(ctx context.Context, addr string, own *Survey) error {
-	other, err := a.client.exchange(ctx, addr, own)
+	r := a.client.exchange(ctx, addr, own)
+	other := r.Survey
 	a.mu.Lock()
 	delete(a.asking, addr)
-	if err == nil && own.inCluster() && other.Cluster == own.Cluster && slices.Equal(own.Disputes, a.state.Disputes) {
+	if other != nil && own.inCluster() && other.Cluster == own.Cluster && slices.Equal(own.Disputes, a.state.Disputes) {
 		a.informed[addr] = other.ID
 	}
 	a.mu.Unlock()
-	if err != nil {
-		return err
+	if s := r.heard(); s != nil {
+		a.receive(own, s)
 	}
-	a.receive(own, other)
-	if !a.unconfirmed(own) {
+	if other == nil || !a.unconfirmed(own) {
 		return nil
 	}
 	return a.checkImport(ctx, own, other, remote{a.client, addr})
@@ -361,8 +323,8 @@ func (a *Agent) checkImport(ctx context.Context, own, other *Survey, from chainS
 		return err
 	}
 	if differs || other.Founding.lost(own) {
-		return fmt.Errorf("%w: block %d is not in the chain of %s; `recover show` lists such blocks; move the folder "+
-			"away, then the node joins as a new one", ErrForeignImport, own.Final.Height, other.ID)
+		return fmt.Errorf("%w: block %d is not in the chain of %.64q; compare them with `recover show`, and see "+
+			"RECOVERY.md; keep this folder: it may be the last copy of that block", ErrForeignImport, own.Final.Height, other.ID)
 	}
 	return nil
 }

@@ -1,5 +1,5 @@
-// Package recovery founds a new cluster when the majority of the old one is lost for good, and stops both clusters if
-// that majority returns. The rules are F1 to F5 of PROTOCOL.md, and scripts/docs/RECOVERY.md is the guide.
+// Package recovery founds a new cluster when the majority of the old one is lost for good, and lets at most one sign
+// if that majority returns. The rules are F1 to F5 of PROTOCOL.md; scripts/docs/RECOVERY.md is the guide.
 //
 // # Promise
 //
@@ -7,6 +7,7 @@
 //     blocks that an election among the founders would choose.
 //   - No founder votes before all founders have the same chain on disk.
 //   - A node that has learned of a second cluster of its chain signs nothing, unless its own cluster is the chosen one.
+//   - The operator of a cluster can end each of its halts, whatever other nodes have sent.
 //
 // # The states of a data folder
 //
@@ -24,7 +25,7 @@
 // All decisions follow from [Survey] values, which nodes exchange on the peer port. Both sides prove a key that is
 // derived from a processor key and the genesis file. So the nodes of two clusters recognize each other, although
 // neither has the other's node key, and nobody else can halt them. A key that the root keys have revoked does not
-// count.
+// count. A rotation that the root keys have granted counts on any connection.
 //
 // # Durable data
 //

@@ -2,6 +2,7 @@ package recovery
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -28,6 +29,7 @@ const (
 	opKeep   = "keep"   // see Keep
 
 	maxMessageBytes = 64 << 20
+	maxBriefBytes   = 16 << 10                // of a request without a valid processor key
 	dialTimeout     = 1500 * time.Millisecond // allows for one lost packet
 	surveyTimeout   = 4 * time.Second
 	readTimeout     = 15 * time.Second // the sender may have lost its power
@@ -90,11 +92,17 @@ func newClient(c *Config) *client {
 	return &client{c.Peer.Net, c.Keys, peer.NewSharedProtocol(protocolName, source[:], c.Keys)}
 }
 
-// errRevoked is returned if the root keys have revoked all processor keys that two nodes share (PROTOCOL K6).
-var errRevoked = errors.New("one of the two nodes has only processor keys that the root key has revoked: give it " +
+// errNoKey is returned if two nodes have no processor key in common, or only revoked ones (PROTOCOL K6).
+var errNoKey = errors.New("the two nodes share no processor key that is valid for both: give the one that lacks it " +
 	"the file of `key export-processor` as its processor key")
 
-// call sends a request. It passes the archive after the answer to im, if that is not nil.
+// proves reports whether the secret of a connection is a valid processor key.
+func (c *client) proves(secret block.Key) bool {
+	return secret != block.Key{} && !c.keys.Revoked(secret)
+}
+
+// call sends a request. It passes the archive after the answer to im, if that is not nil. With errNoKey the answer
+// may have a brief survey.
 func (c *client) call(ctx context.Context, addr string, q request, im *archive.Importer) (a answer, err error) {
 	dialling, cancel := context.WithTimeout(ctx, dialTimeout)
 	raw, err := c.net.DialContext(dialling, "tcp", addr)
@@ -106,39 +114,54 @@ func (c *client) call(ctx context.Context, addr string, q request, im *archive.I
 	defer context.AfterFunc(ctx, func() { _ = raw.Close() })()
 	secured := c.protocol.Client(raw)
 	conn := stream{secured}
+	_ = raw.SetDeadline(time.Now().Add(readTimeout)) // the handshake reports a closed connection
+	err = secured.HandshakeContext(ctx)
+	secret, _ := c.protocol.Secret(secured)
+	proven := c.proves(secret)
+	if !proven && q.Survey != nil {
+		q.Survey = q.Survey.brief()
+	}
+	if err == nil {
+		err = writeMessage(conn, q)
+	}
 	var rest io.Reader
-	if err = writeMessage(conn, q); err == nil {
+	if err == nil {
 		rest, err = readMessage(conn, &a)
 	}
 	switch {
 	case ctx.Err() != nil:
-		return a, ctx.Err()
+		return answer{}, ctx.Err()
 	case err != nil:
-		return a, err
-	case c.keys.Revoked(c.protocol.Secret(secured)): // the other node has received the survey all the same
-		return answer{}, errRevoked
+		return answer{}, err
+	case !proven && a.Survey != nil:
+		a.Survey.unproven = true
+		return answer{Survey: a.Survey.brief()}, errNoKey
+	case !proven || a.Error == errNoKey.Error():
+		return a, errNoKey
 	case a.Error != "":
-		return a, errors.New(a.Error)
+		return answer{}, errors.New(a.Error)
 	case im != nil:
 		return a, im.Read(ctx, bufio.NewReader(rest))
-	case a.Survey != nil:
-		a.Survey.secret = c.protocol.Secret(secured)
 	}
 	return a, nil
 }
 
-// exchange sends own, which may be nil, and returns the survey of the node at an address.
-func (c *client) exchange(ctx context.Context, addr string, own *Survey) (*Survey, error) {
+// exchange sends own, which may be nil, and returns the reply of the node at an address.
+func (c *client) exchange(ctx context.Context, addr string, own *Survey) Reply {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
 	a, err := c.call(ctx, addr, request{Op: opSurvey, Survey: own}, nil)
-	if err != nil {
-		return nil, err
+	r := Reply{Addr: addr, Listens: !errors.Is(err, errUnreachable)}
+	switch {
+	case err != nil:
+		r.Error = err.Error()
+		r.brief = a.Survey
+	case a.Survey == nil:
+		r.Error = "the answer has no survey"
+	default:
+		r.Survey = a.Survey
 	}
-	if a.Survey == nil {
-		return nil, errors.New("the answer has no survey")
-	}
-	return a.Survey, nil
+	return r
 }
 
 // Reply is the result of asking one address.
@@ -149,7 +172,12 @@ type Reply struct {
 	Error  string  `json:"error,omitempty"`
 	// Listens is set if something accepts connections at the address.
 	Listens bool `json:"listens"`
+
+	brief *Survey // in the place of Survey, if the nodes share no valid processor key
 }
+
+// heard returns the whole or the brief survey, nil if there is neither.
+func (r *Reply) heard() *Survey { return cmp.Or(r.Survey, r.brief) }
 
 // askAll asks all addresses that own knows, and those that the answers name. With introduce it sends own to them.
 func (c *client) askAll(ctx context.Context, own *Survey, introduce bool) (all []Reply) {
@@ -166,13 +194,7 @@ func (c *client) askAll(ctx context.Context, own *Survey, introduce bool) (all [
 		replies := make([]Reply, len(next))
 		var requests sync.WaitGroup
 		for i, addr := range next {
-			requests.Go(func() {
-				s, err := c.exchange(ctx, addr, sent)
-				replies[i] = Reply{Addr: addr, Survey: s, Listens: !errors.Is(err, errUnreachable)}
-				if err != nil {
-					replies[i].Error = err.Error()
-				}
-			})
+			requests.Go(func() { replies[i] = c.exchange(ctx, addr, sent) })
 		}
 		requests.Wait()
 		for _, r := range replies {

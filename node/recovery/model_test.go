@@ -1,8 +1,11 @@
 package recovery
 
 import (
+	"errors"
 	"fmt"
+	"math"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -153,57 +156,199 @@ func TestChoiceHasTheOldBlocks(t *testing.T) {
 	}
 }
 
-// Two nodes of an old cluster and two of a new one exchange surveys in any order, and operators decide on any node.
-// Two nodes of different clusters never both sign after an exchange, and an operator can always end a halt of all.
-func TestModelOfDisputes(t *testing.T) {
-	type nodes [4]Dispute
-	clusters := [2]block.Hash{{1}, (&Founding{Term: 5}).clusterID()}
-	state := func(d Dispute) *State {
-		if d.Round == 0 {
-			return &State{}
-		}
-		return &State{Disputes: []Dispute{d}}
+// meeting is two nodes of an old cluster and two of a new one, each with its dispute, if it has one.
+type meeting struct {
+	has      [4]bool
+	disputes [4]Dispute
+	// outranking is the cluster with a later grant of the root keys, which ignores the other one, or -1.
+	outranking int
+}
+
+func (m meeting) state(node int) *State {
+	if !m.has[node] {
+		return &State{}
 	}
-	receive := func(n nodes, to, from int, alive bool) nodes {
-		survey := &Survey{Cluster: clusters[from/2], State: *state(n[from])}
-		if s := state(n[to]); s.learn(clusters[to/2], survey, alive) {
-			n[to] = s.Disputes[0]
-		}
-		return n
+	return &State{Disputes: []Dispute{m.disputes[node]}}
+}
+
+func (m meeting) with(node int, s *State) meeting {
+	if m.has[node] = len(s.Disputes) > 0; m.has[node] {
+		m.disputes[node] = s.Disputes[0]
 	}
-	keep := func(n nodes, on int) nodes {
-		if s := state(n[on]); s.keep(clusters[on/2]) {
-			n[on] = s.Disputes[0]
-		}
-		return n
+	return m
+}
+
+func (m meeting) runs(node int) bool { return !m.has[node] || m.disputes[node].Kept }
+
+var clusters = [2]block.Hash{{1}, (&Founding{Term: 5}).clusterID()}
+
+// receive passes a survey on. A node that runs may name a leader.
+func (m meeting) receive(to, from int, led bool, f finding) meeting {
+	survey := &Survey{Cluster: clusters[from/2], State: *m.state(from)}
+	if led && m.runs(from) {
+		survey.Leader = "leader"
 	}
-	spread := func(n nodes) nodes {
-		for i := range 3 * 16 {
-			n = receive(n, i%4, i/4%4, true)
+	f.ended = f.ended && !m.runs(from/2*2) && !m.runs(from/2*2+1)
+	if to/2 != from/2 && m.outranking >= 0 {
+		if m.outranking == to/2 {
+			return m
 		}
-		return n
+		survey = survey.brief()
+		f = finding{outranks: true}
 	}
-	signs := func(d Dispute) bool { return state(d).idle() == "" }
-	states, err := explore(nodes{}, func(n nodes) (all []nodes) {
-		for i := range 16 {
-			all = append(all, receive(n, i%4, i/4, false), receive(n, i%4, i/4, true))
-			if n[i%4].Round < 5 {
-				all = append(all, keep(n, i%4))
+	s := m.state(to)
+	s.learn(clusters[to/2], 0, survey, f)
+	return m.with(to, s)
+}
+
+func (m meeting) keep(node int) meeting {
+	s := m.state(node)
+	s.keep(0)
+	return m.with(node, s)
+}
+
+// spread lets all pairs of some nodes exchange surveys, until nothing changes.
+func (m meeting) spread(f finding, nodes ...int) meeting {
+	for before := (meeting{outranking: -2}); before != m; {
+		before = m
+		for _, to := range nodes {
+			for _, from := range nodes {
+				m = m.receive(to, from, true, f)
 			}
 		}
-		return all
-	}, func(n nodes) error {
-		if signs(receive(n, 0, 2, false)[0]) && signs(receive(n, 2, 0, false)[2]) {
-			return fmt.Errorf("I10: both clusters sign")
+	}
+	return m
+}
+
+func (m meeting) next() (all []meeting) {
+	for i := range 16 {
+		to, from := i%4, i/4
+		if m.disputes[to].Round < 4 {
+			all = append(all, m.keep(to), m.receive(to, from, true, finding{}), m.receive(to, from, false, finding{}),
+				m.receive(to, from, false, finding{rival: true}), m.receive(to, from, false, finding{ended: true}))
 		}
-		end := spread(keep(spread(n), 0))
-		if signs(end[0]) != signs(end[1]) || signs(end[2]) != signs(end[3]) || signs(end[0]) == signs(end[2]) {
-			return fmt.Errorf("a decision ends with %+v", end)
+	}
+	return all
+}
+
+func (m meeting) check() error {
+	if m.receive(0, 2, true, finding{}).runs(0) && m.receive(2, 0, true, finding{}).runs(2) {
+		return errors.New("I10: both clusters sign after an exchange")
+	}
+	for _, node := range []int{0, 2} {
+		if end := m.spread(finding{}, node, node+1).keep(node).spread(finding{}, node, node+1); !end.runs(node + 1) {
+			return fmt.Errorf("F4: the operator of node %d cannot overrule the other cluster", node)
+		}
+	}
+	if m.outranking >= 0 {
+		return nil
+	}
+	all := []int{0, 1, 2, 3}
+	settled := m.spread(finding{rival: true}, all...)
+	for _, node := range []int{0, 2} {
+		other := 2 - node
+		end := settled.keep(node).spread(finding{rival: true}, all...)
+		if settled.runs(other) && settled.disputes[other].Round > 0 {
+			if end.runs(node) || end.runs(other) {
+				return fmt.Errorf("F4: both clusters are kept, and one signs: %+v", end)
+			}
+			end = end.keep(node).spread(finding{rival: true}, all...)
+		}
+		if !end.runs(node) || !end.runs(node+1) || end.runs(other) || end.runs(other+1) {
+			return fmt.Errorf("F4: a decision on node %d ends with %+v", node, end)
+		}
+	}
+	undecided := !slices.ContainsFunc(m.disputes[:], func(d Dispute) bool { return d.Round > 0 })
+	if end := m.spread(finding{ended: true}, all...); undecided && (!end.runs(2) || !end.runs(3) || end.runs(0)) {
+		return fmt.Errorf("F4: the old cluster has ended, and the state is %+v", end)
+	}
+	return nil
+}
+
+// The nodes exchange surveys in any order, and operators decide on any node.
+func TestModelOfDisputes(t *testing.T) {
+	total := 0
+	for _, outranking := range []int{-1, 0, 1} {
+		states, err := explore(meeting{outranking: outranking}, meeting.next, meeting.check)
+		if total += states; err != nil {
+			t.Error(err)
+		}
+	}
+	if total < 1000 {
+		t.Errorf("%d states", total)
+	}
+}
+
+// Whatever round a stranger reports, the operator can end the halt.
+func TestKeepEndsEveryHalt(t *testing.T) {
+	for _, round := range []uint64{0, 1, math.MaxUint64} {
+		for cluster := range 2 { // the stranger may claim to be a member
+			s := &State{}
+			forged := Dispute{With: clusters[1-cluster], Serial: math.MaxUint64, Round: round}
+			s.learn(clusters[0], 7, &Survey{Cluster: clusters[cluster], State: State{Disputes: []Dispute{forged}}},
+				finding{})
+			if s.idle() == "" || s.Disputes[0].Serial != 7 || !s.keep(7) || s.idle() != "" {
+				t.Errorf("round %d: %+v", round, s)
+			}
+		}
+	}
+}
+
+// An old cluster counts as ended only if the recovered chain has all its committed blocks. That is checked for each
+// state of three voters, each set of halted ones, and each chain that a recovery can have kept.
+func TestModelOfTheEnd(t *testing.T) {
+	ended := 0
+	_, err := explore(world{}, world.next, func(w world) error {
+		var halted []*Survey
+		for i, d := range w.disks { // the model is symmetric
+			s := d.survey()
+			s.Standby = true
+			s.Disputes = []Dispute{{}}
+			s.Seats = Seats{Own: core.Inc{byte(i)}, Voters: []core.Inc{{0}, {1}, {2}}}
+			halted = append(halted, s)
+			for _, source := range w.disks {
+				for length := range len(source.chain) + 1 {
+					kept := source.chain[:length]
+					holds := func(r Ref) bool { return int(r.Height) <= length && r == refOf(kept[:r.Height]) }
+					if !weigh(halted, holds).ended {
+						continue
+					}
+					if ended++; !strings.HasPrefix(kept, w.committed) {
+						return fmt.Errorf("I16: %d voters have ended the cluster, and %q is kept", i+1, kept)
+					}
+				}
+			}
 		}
 		return nil
 	})
-	if err != nil || states < 1000 {
-		t.Errorf("%d states: %v", states, err)
+	if err != nil || ended == 0 {
+		t.Errorf("%d ends: %v", ended, err)
+	}
+}
+
+func TestOnlyHaltedVotersEndACluster(t *testing.T) {
+	for name, change := range map[string]func(*Survey){
+		"":                      func(*Survey) {},
+		"its node still runs":   func(s *Survey) { s.Standby = false },
+		"it was kept":           func(s *Survey) { s.Disputes[0].Kept = true },
+		"its folder is new":     func(s *Survey) { s.Seats.Own = core.Inc{9} },
+		"its folder is damaged": func(s *Survey) { s.Problems = []string{"damaged"} },
+		"it knows other voters": func(s *Survey) {
+			s.Seats.Version.Ver++
+			s.Seats.Voters = append(s.Seats.Voters, core.Inc{3})
+		},
+	} {
+		var nodes []*Survey
+		for i := range byte(2) {
+			nodes = append(nodes, &Survey{
+				Standby: true, State: State{Disputes: []Dispute{{}}},
+				Seats: Seats{Own: core.Inc{i}, Voters: []core.Inc{{0}, {1}, {2}}},
+			})
+		}
+		change(nodes[1])
+		if got := weigh(nodes, func(Ref) bool { return true }).ended; got != (name == "") {
+			t.Errorf("%q: ended is %t", name, got)
+		}
 	}
 }
 

@@ -89,8 +89,9 @@ func Show(ctx context.Context, cfg Config) (_ *Overview, err error) {
 	var blocks chainSource = cfg.local(reader)
 	if running {
 		blocks = remote{c, cfg.Peer.Listen}
-		if own, err = c.exchange(ctx, cfg.Peer.Listen, nil); err != nil {
-			return nil, fmt.Errorf("the data folder is in use, and no node answers at %s: %w", cfg.Peer.Listen, err)
+		r := c.exchange(ctx, cfg.Peer.Listen, nil)
+		if own = r.Survey; own == nil {
+			return nil, fmt.Errorf("the data folder is in use, and no node answers at %s: %s", r.Addr, r.Error)
 		}
 	}
 	o := NewOverview(own, running)
@@ -193,8 +194,9 @@ func (b *Branch) list(ctx context.Context, s *Survey, from chainSource, above bl
 	return nil
 }
 
-// Keep decides that the history of this node's cluster stays, after two clusters have halted each other. The node must
-// run. It passes the decision on to all others.
+// Keep decides that the history of this node's cluster stays, whatever another cluster has reported. The node must run.
+// It passes the decision on to all others. If the other cluster runs and was kept too, both halt, and Keep returns an
+// error.
 func Keep(ctx context.Context, cfg Config) error {
 	_, err := newClient(&cfg).call(ctx, cfg.Peer.Listen, request{Op: opKeep}, nil)
 	if errors.Is(err, errUnreachable) {

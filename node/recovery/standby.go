@@ -150,7 +150,7 @@ func (a *Agent) step(ctx context.Context) (f *Founding, ready bool, waits error)
 			return s.Founding, true, nil
 		}
 	}
-	if err := a.cfg.refusal(own.Order.Nodes, replies, true); err != nil {
+	if err := a.refusal(own.Order.Nodes, replies, true); err != nil {
 		return nil, false, err
 	}
 	all, err := a.cfg.founders(own, replies)
@@ -229,7 +229,7 @@ func (c *Config) founders(own *Survey, replies []Reply) ([]*Survey, error) {
 		}
 	}
 	for _, r := range replies {
-		if len(missing) > 0 && r.Error == errRevoked.Error() {
+		if len(missing) > 0 && r.Error == errNoKey.Error() {
 			missing = append(missing, fmt.Sprintf("%s (%s)", r.Addr, r.Error))
 		}
 	}
@@ -239,8 +239,8 @@ func (c *Config) founders(own *Survey, replies []Reply) ([]*Survey, error) {
 	}
 	for _, s := range all {
 		if i := slices.IndexFunc(all, s.Founding.lost); i >= 0 {
-			return nil, fmt.Errorf("%s has the history that an earlier recovery of %s has ended: move the data folder "+
-				"of one of them away, and run `recover start` there again", all[i].ID, s.ID)
+			return nil, fmt.Errorf("%s has the history that an earlier recovery of %s has ended: compare them with "+
+				"`recover show`, and recover without the data of one; keep both folders", all[i].ID, s.ID)
 		}
 	}
 	return all, nil

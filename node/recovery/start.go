@@ -98,7 +98,7 @@ func Start(ctx context.Context, cfg Config, o Options) (_ *Report, err error) {
 		return nil, err
 	}
 	replies := a.awaitStepDown(ctx, own)
-	if err := errors.Join(ctx.Err(), cfg.refusal(nodes, replies, o.Force)); err != nil {
+	if err := errors.Join(ctx.Err(), a.refusal(nodes, replies, o.Force)); err != nil {
 		return nil, err
 	}
 	known, err := a.storedKeys(own, o.Sources)
@@ -141,7 +141,7 @@ func (a *Agent) awaitStepDown(ctx context.Context, own *Survey) []Reply {
 	for {
 		late := time.Now().After(end)
 		replies := a.client.askAll(ctx, own, false)
-		led := slices.ContainsFunc(replies, func(r Reply) bool { return r.Survey != nil && r.Survey.Leader != "" })
+		led := slices.ContainsFunc(replies, func(r Reply) bool { return r.heard() != nil && r.heard().Leader != "" })
 		if late || !led || !wait.Sleep(ctx, foundEvery) {
 			return replies
 		}
@@ -149,10 +149,10 @@ func (a *Agent) awaitStepDown(ctx context.Context, own *Survey) []Reply {
 }
 
 // refusal returns ErrRefused if a reply shows that the old cluster is not gone (PROTOCOL F1).
-func (c *Config) refusal(founders []string, replies []Reply, force bool) error {
+func (a *Agent) refusal(founders []string, replies []Reply, force bool) error {
 	for _, r := range replies {
-		if s := r.Survey; s != nil && s.Leader != "" {
-			return fmt.Errorf("%w: %s at %s belongs to a cluster that has a leader, %s; a node with an empty data "+
+		if s := r.heard(); s != nil && s.Leader != "" && (!s.unproven || a.outranks(s)) {
+			return fmt.Errorf("%w: %.64q at %s belongs to a cluster that has a leader, %.64q; a node with an empty data "+
 				"folder joins that cluster by itself", ErrRefused, s.ID, r.Addr, s.Leader)
 		}
 	}

@@ -5,13 +5,11 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/cluster"
-	"github.com/baton-ha/baton/node/keyring"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -162,121 +160,15 @@ func lossText(final, tip Ref) string {
 	return text + fmt.Sprintf("Possibly lost: blocks from height %d on that only the lost disks had.\n", final.Height+1)
 }
 
-// Dispute records which of two clusters of one chain may sign. Nodes of both clusters exchange it, and the greater
-// round wins.
-type Dispute struct {
-	// With is the other cluster.
-	With  block.Hash `json:"with"`
-	Round uint64     `json:"round"`
-	// Keep is the cluster that may sign. It is zero while an operator has to decide: then neither signs.
-	Keep block.Hash `json:"keep,omitzero"`
-	// Via has the processor keys of the connections through which the dispute has come to this node, in hex with spaces
-	// between them. A node that is behind may believe a key that the others know to be revoked (PROTOCOL K6).
-	Via string `json:"via,omitempty"`
-}
-
-// through returns the dispute after one more connection.
-func (d Dispute) through(secret block.Key) Dispute {
-	if secret != (block.Key{}) && !strings.Contains(d.Via, secret.String()) {
-		d.Via = strings.TrimSpace(d.Via + " " + secret.String())
-	}
-	return d
-}
-
-// revoked reports whether the dispute has come through a connection with a revoked key.
-func (d Dispute) revoked(keys *keyring.Ring) bool {
-	return slices.ContainsFunc(strings.Fields(d.Via), func(text string) bool {
-		var key block.Key
-		return key.UnmarshalText([]byte(text)) != nil || keys.Revoked(key)
-	})
-}
-
-// The rounds that nodes decide by themselves. Operators decide the later ones.
-const (
-	roundRecovered = 1 // the later cluster stays, as the recovery has ordered
-	roundAlarm     = 2 // the earlier cluster has a majority, or neither is later
-)
-
-// judge returns the dispute of the cluster own with another one, before any operator has decided it. alive is whether
-// the other cluster has a leader, or a majority of its voters answers.
-func judge(own, other block.Hash, alive bool) Dispute {
-	switch {
-	case FoundedIn(other) > FoundedIn(own):
-		return Dispute{With: other, Round: roundRecovered, Keep: other}
-	case FoundedIn(other) < FoundedIn(own) && !alive:
-		return Dispute{With: other, Round: roundRecovered, Keep: own}
-	}
-	return Dispute{With: other, Round: roundAlarm}
-}
-
-// merge adds a dispute and reports whether the state has changed. Two different decisions of one round cancel each
-// other: operators on both sides of a cut network have each kept their own cluster.
-func (s *State) merge(d Dispute) bool {
-	i := slices.IndexFunc(s.Disputes, func(have Dispute) bool { return have.With == d.With })
-	if i < 0 {
-		s.Disputes = append(slices.Clone(s.Disputes), d)
-		return true
-	}
-	have := s.Disputes[i]
-	if d.Round == have.Round && d.Keep == have.Keep || d.Round < have.Round {
-		return false
-	}
-	if d.Round == have.Round {
-		d = Dispute{With: d.With, Round: d.Round + 1, Via: strings.Join(union(strings.Fields(d.Via+" "+have.Via)), " ")}
-	}
-	s.Disputes = slices.Clone(s.Disputes)
-	s.Disputes[i] = d
-	return true
-}
-
-// learn merges the state of another node, and reports whether the state of this node of the cluster own has changed.
-func (s *State) learn(own block.Hash, from *Survey, alive bool) (changed bool) {
-	same := from.Cluster == own
-	if same && s.Founding == nil && from.Founding != nil && from.Founding.clusterID() == own {
-		s.Founding = from.Founding
-		changed = true
-	}
-	for _, d := range from.Disputes {
-		if d.With == own {
-			d.With = from.Cluster
-		} else if !same {
-			continue
-		}
-		changed = s.merge(d.through(from.secret)) || changed
-	}
-	return !same && s.merge(judge(own, from.Cluster, alive).through(from.secret)) || changed
-}
-
-// keep decides all open disputes for the cluster own, and reports whether there was one.
-func (s *State) keep(own block.Hash) (changed bool) {
-	for _, d := range s.Disputes {
-		if d.Keep.IsZero() {
-			changed = s.merge(Dispute{With: d.With, Round: d.Round + 1, Keep: own}) || changed
-		}
-	}
-	return changed
-}
-
 // idle returns why no node may run on the folder, or "".
 func (s *State) idle() string {
 	if s.Order != nil {
 		return "this node is to found a new cluster with " + strings.Join(s.Order.Nodes, ",")
 	}
-	const rejoin = "`recover show` lists the blocks that only this node has; stop it and move its data folder away, " +
-		"then it can join as a new node"
-	why := ""
 	for _, d := range s.Disputes {
-		other := core.ClusterID(d.With)
-		switch {
-		case d.Keep == d.With && d.Round == roundRecovered:
-			return fmt.Sprintf("this node is refused: a recovery has replaced its cluster by %v; %s", other, rejoin)
-		case d.Keep == d.With:
-			return fmt.Sprintf("this node is refused: an operator has kept cluster %v instead; %s", other, rejoin)
-		case d.Keep.IsZero():
-			why = fmt.Sprintf("this chain has two histories: "+
-				"cluster %v runs it too, so neither cluster signs; compare "+
-				"them with `recover show`, then run `recover keep` on a node of the cluster that stays", other)
+		if !d.Kept {
+			return d.String()
 		}
 	}
-	return why
+	return ""
 }

@@ -41,6 +41,8 @@ type Survey struct {
 	Term    core.Term `json:"term"`
 	Voters  []string  `json:"voters,omitempty"`
 	Removed []string  `json:"removed,omitempty"`
+	// Seats is that configuration as an election counts it.
+	Seats Seats `json:"seats,omitzero"`
 	// Addresses are the peer addresses of all nodes that this one knows.
 	Addresses []string `json:"addresses,omitempty"`
 
@@ -63,10 +65,31 @@ type Survey struct {
 	Leader string `json:"leader,omitempty"`
 	// Waiting is why the node takes no part in a cluster.
 	Waiting string `json:"waiting,omitempty"`
+	// Standby is set if a [Standby] runs on the folder. Its chain does not change while it is halted.
+	Standby bool `json:"standby,omitempty"`
 	// Ready is set on a founder that has the best chain and knows no reason against the founding.
 	Ready bool `json:"ready,omitempty"`
+	// Root has the newest rotation that the root keys have granted, after the previous rotation if there is one.
+	Root []block.Rotation `json:"root,omitempty"`
 
-	secret block.Key // the processor key of the connection that has brought the survey
+	// unproven is set if the connection has proved no valid processor key. Then only Root is more than a claim.
+	unproven bool
+}
+
+// Seats has the incarnation of a folder, and those of the voters in its configuration.
+type Seats struct {
+	Own     core.Inc           `json:"own"`
+	Voters  []core.Inc         `json:"voters"`
+	Version core.ConfigVersion `json:"version"`
+}
+
+// brief returns the part of a survey that is exchanged without a valid processor key.
+func (s *Survey) brief() *Survey {
+	b := &Survey{Node: Node{ID: s.ID, PeerAddr: s.PeerAddr}, Leader: s.Leader, Root: s.Root, unproven: s.unproven}
+	if s.inCluster() {
+		b.Cluster = s.Cluster
+	}
+	return b
 }
 
 // folder is a [blockstore.Store] or a [blockstore.Reader].
@@ -109,8 +132,12 @@ func (s *Survey) readElection(raw []byte) error {
 	if hs.Stale {
 		s.Problems = append(s.Problems, "other nodes have shown that the folder is an old copy")
 	}
-	for _, id := range hs.Cfg.Voters() {
-		s.Voters = append(s.Voters, string(id))
+	s.Seats = Seats{Own: hs.Inc, Version: hs.Cfg.Version}
+	for _, m := range hs.Cfg.Members {
+		if m.Voter {
+			s.Voters = append(s.Voters, string(m.ID))
+			s.Seats.Voters = append(s.Seats.Voters, m.Inc)
+		}
 	}
 	for _, a := range hs.Cfg.Admissions {
 		if a.State == core.AdmissionRemoved {

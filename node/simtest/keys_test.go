@@ -3,10 +3,8 @@ package simtest
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -19,7 +17,6 @@ import (
 	"github.com/baton-ha/baton/node/archive"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/keyring"
-	"github.com/baton-ha/baton/node/peer"
 	"github.com/baton-ha/baton/node/recovery"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/node/simtest/simulated"
@@ -181,21 +178,10 @@ func thiefFoundsCluster(p *payer, a, b, c *machine) {
 func thiefHaltsNewNode(p *payer, a, b, c *machine) {
 	stolen := keyring.Of(a.config.ProcessorKey)
 	p.revokeWithout(c, a, b)
-	source := c.recoveryConfig(c.run).Executor.GenesisSource()
-	raw, err := p.net.NewHost("thief", netip.MustParseAddr("10.9.9.9")).DialContext(p.t.Context(), "tcp",
-		c.config.Peer.Listen)
-	if err != nil {
-		p.t.Fatal(err)
-	}
-	var later recovery.Survey
-	copy(later.Cluster[16:], "recovery\x01")
-	conn := peer.NewSharedProtocol("baton-recovery/1", source[:], stolen).Client(raw)
-	if err := json.NewEncoder(conn).Encode(map[string]any{"op": "survey", "survey": later}); err != nil {
-		p.t.Fatal(err)
-	}
+	p.forge(c, stolen, recovery.Survey{})
 	p.await("the node is halted", func() bool { return c.waiting() != "" })
 	ring, err := a.ring()
-	if err := errors.Join(err, raw.Close()); err != nil {
+	if err != nil {
 		p.t.Fatal(err)
 	}
 	c.config.ProcessorKey, c.config.ProcessorKeyFrom = ring.Present()

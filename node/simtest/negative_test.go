@@ -47,7 +47,7 @@ var oldKeyStories = []struct {
 }
 
 func TestNegativeRecovery(t *testing.T) {
-	for _, r := range slices.Concat(recoveries, restores, keyStories, oldKeyStories) {
+	for _, r := range slices.Concat(recoveries, restores, meetings, keyStories, oldKeyStories) {
 		t.Run(r.rule, func(t *testing.T) {
 			if problems := problemsOf(t, r.tell, r.rule); !strings.Contains(problems, r.broken) {
 				t.Errorf("want %q, got %q", r.broken, problems)

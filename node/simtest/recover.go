@@ -272,8 +272,14 @@ func (d *disaster) meet(old *judge.History, founders, former []*machine) (losers
 		}
 		return former
 	}
-	d.await("I10: the new cluster stops signing", func() bool { return allStandBy(founders) })
-	<-time.After(3 * time.Second) // all nodes learn that an operator has to decide
+	<-time.After(3 * time.Second) // all nodes learn whether an operator has to decide
+	if !slices.ContainsFunc(former, func(m *machine) bool { return !founders[0].holds(m.show().Position.Tip) }) {
+		d.await("F4: the new cluster goes on", func() bool { return allReady(founders) })
+		return former
+	}
+	if !d.await("I10: the new cluster stops signing", func() bool { return allStandBy(founders) }) {
+		return former
+	}
 	winners := founders
 	losers = former
 	if forks := founders[0].show().Forks; len(forks) != 1 {
@@ -284,7 +290,7 @@ func (d *disaster) meet(old *judge.History, founders, former []*machine) (losers
 		d.history = old
 	}
 	m := oneOf(d.rng, winners...)
-	if err := recovery.Keep(context.Background(), m.recoveryConfig(m.run)); err != nil {
+	if err := m.keep(); err != nil {
 		d.problem("recover keep on %s: %v", m.id, err)
 	}
 	d.await("the chosen cluster goes on alone", func() bool { return allReady(winners) && allStandBy(losers) })
@@ -321,6 +327,19 @@ func (d *disaster) ahead(m *machine) bool {
 	}
 	defer r.Close() //nolint:errcheck // only read from
 	return d.lacks(r.Tip())
+}
+
+// holds reports whether the folder of a machine has a block. The node may run or stand by.
+func (m *machine) holds(r recovery.Ref) bool {
+	copied := simulated.NewDisk(rand.New(rand.NewPCG(0, 0)))
+	copied.Restore(m.disk.Backup(dataDir))
+	store, err := blockstore.OpenReader(copied, dataDir)
+	if err != nil {
+		return false
+	}
+	defer store.Close() //nolint:errcheck // only read from
+	b, err := store.Block(r.Height)
+	return err == nil && b.Hash() == r.Hash
 }
 
 // lacks reports whether no node has this final block.
@@ -384,6 +403,9 @@ func (m *machine) recoverStart(o recovery.Options) (*recovery.Report, error) {
 	defer p.host.Kill(false)
 	return recovery.Start(context.Background(), m.recoveryConfig(p), o)
 }
+
+// keep runs `recover keep` on a machine whose node runs or stands by.
+func (m *machine) keep() error { return recovery.Keep(context.Background(), m.recoveryConfig(m.run)) }
 
 // show runs `recover show`.
 func (m *machine) show() *recovery.Overview {

@@ -62,7 +62,7 @@ func TestRecovery(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	for _, r := range slices.Concat(recoveries, restores) {
+	for _, r := range slices.Concat(recoveries, restores, meetings) {
 		t.Run(r.name, func(t *testing.T) {
 			if problems := problemsOf(t, r.tell); problems != "" {
 				t.Error(problems)
@@ -211,7 +211,7 @@ func oldMachinesReturn(p *payer, a, b, c *machine) {
 	says := func(m *machine, text string) bool {
 		return p.cluster.await("I10: "+m.id+" says "+text, func() bool { return strings.Contains(m.waiting(), text) })
 	}
-	if !says(a, "a recovery has replaced its cluster") {
+	if !says(a, "two histories") {
 		return
 	}
 	p.pay(c, 1)
@@ -227,11 +227,11 @@ func oldMachinesReturn(p *payer, a, b, c *machine) {
 		len(f[0].Other.Transactions) != 2 {
 		p.t.Errorf("the histories are %+v", f)
 	}
-	if err := recovery.Keep(p.t.Context(), b.recoveryConfig(b.run)); err != nil {
+	if err := b.keep(); err != nil {
 		p.t.Fatal(err)
 	}
-	says(c, "an operator has kept")
 	p.await("the old cluster goes on", func() bool { return allReady([]*machine{a, b}) })
+	says(c, "two histories")
 	p.nonce++
 	p.pay(a, 1)
 }
@@ -310,7 +310,7 @@ func TestSecondRecovery(t *testing.T) {
 		p.halt(c)
 		p.recoverAlone(a, early)
 		c.start()
-		p.await("the earlier cluster is refused", func() bool { return strings.Contains(c.waiting(), "has replaced") })
+		p.await("the earlier cluster is refused", func() bool { return strings.Contains(c.waiting(), "refused") })
 		p.nonce = 3
 		p.pay(a, 1)
 	})

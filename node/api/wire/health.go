@@ -26,6 +26,7 @@ const (
 	ReasonPeerLink     Reason = "peer_link"
 	ReasonUDPLost      Reason = "udp_lost"
 	ReasonOtherChain   Reason = "other_chain"
+	ReasonOtherCluster Reason = "other_cluster"
 	ReasonCodeMissing  Reason = "code_missing"
 	ReasonProcessorKey Reason = "processor_key"
 	ReasonDiskFull     Reason = "disk_full"

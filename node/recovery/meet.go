@@ -1,0 +1,189 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// receive handles the survey of another node (PROTOCOL F4).
+func (a *Agent) receive(own, other *Survey) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.meet(own, other) {
+		a.save()
+	}
+}
+
+// meet records a survey, and reports whether the state has changed. The caller holds mu.
+func (a *Agent) meet(own, other *Survey) bool {
+	foreign := own.inCluster() && other.inCluster() && other.Cluster != own.Cluster
+	outranks := foreign && a.outranks(other) &&
+		(!other.unproven || a.keys().excludes(other.Root[len(other.Root)-1], own.Cluster))
+	if other.unproven && foreign {
+		a.unproven = sighting{other, time.Now()}
+	}
+	if other.unproven && !outranks {
+		return false
+	}
+	before := a.sightings[other.PeerAddr]
+	a.sightings[other.PeerAddr] = sighting{other, time.Now()}
+	if !own.inCluster() || !other.inCluster() {
+		return false
+	}
+	var f finding
+	if foreign {
+		f = weigh(a.running(other.Cluster), func(tip Ref) bool { return a.holds(own, tip) })
+		f.outranks = outranks
+	}
+	if foreign && (before.Survey == nil || before.Cluster != other.Cluster) {
+		a.cfg.Logger.Error().Str("peer", other.ID).Stringer("cluster", core.ClusterID(other.Cluster)).
+			Bool("later_root_grant", outranks).
+			Msg("a node of another cluster of this chain answers: `recover show` compares the two")
+	}
+	return a.state.learn(own.Cluster, a.cfg.Keys.Serial(), other, f)
+}
+
+// Check returns an error while a node of another cluster answers without a valid processor key. This node ignores that
+// cluster, and cannot see whether it has halted.
+func (a *Agent) Check() error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	s := a.unproven
+	if s.Survey == nil || time.Since(s.at) >= sightingLasts {
+		return nil
+	}
+	return fmt.Errorf("%.64q at %.64q reports another cluster of this chain, %v, and has no valid processor key: it "+
+		"is an old machine, or a thief's", s.ID, s.PeerAddr, core.ClusterID(s.Cluster))
+}
+
+// running returns the recent surveys of the nodes of a cluster. The caller holds mu.
+func (a *Agent) running(cluster block.Hash) (all []*Survey) {
+	for _, s := range a.sightings {
+		if s.inCluster() && s.Cluster == cluster && time.Since(s.at) < sightingLasts {
+			all = append(all, s.Survey)
+		}
+	}
+	return all
+}
+
+// holds reports whether the chain of this folder has a block. A pruned one counts only if the founding names it.
+func (a *Agent) holds(own *Survey, r Ref) bool {
+	if f := own.Founding; r.Height == 0 || f != nil && (r == f.Tip || r == f.Final) {
+		return true
+	}
+	hash, err := a.store.HashAt(r.Height)
+	return err == nil && hash == r.Hash
+}
+
+// weigh returns the finding about a cluster from the surveys of some of its nodes, at least one. It counts the voters
+// of the newest configuration by their incarnations, as an election does.
+func weigh(nodes []*Survey, holds func(Ref) bool) finding {
+	newest := slices.MaxFunc(nodes, func(a, b *Survey) int { return a.Seats.Version.Compare(b.Seats.Version) })
+	majority := func(counts func(*Survey) bool) bool {
+		missing := slices.DeleteFunc(slices.Clone(newest.Seats.Voters), func(voter core.Inc) bool {
+			return slices.ContainsFunc(nodes, func(s *Survey) bool { return s.Seats.Own == voter && counts(s) })
+		})
+		return 2*len(missing) < len(newest.Seats.Voters)
+	}
+	// A damaged folder may have acknowledged blocks that it does not show.
+	if slices.ContainsFunc(nodes, func(s *Survey) bool { return len(s.Problems) > 0 || !holds(s.Position.Tip) }) {
+		return finding{rival: majority(func(*Survey) bool { return true })}
+	}
+	return finding{ended: majority(func(s *Survey) bool { return s.Standby && s.idle() != "" })}
+}
+
+// keep decides all disputes for this node's cluster, and returns when that is durable. It asks the other nodes first,
+// so that this cluster does not start beside another one that was kept before.
+func (a *Agent) keep(ctx context.Context) error {
+	own, err := a.Survey()
+	if err != nil {
+		return err
+	}
+	replies := a.client.askAll(ctx, own, false)
+	a.mu.Lock()
+	meetAll := func() {
+		for _, r := range replies {
+			if s := r.heard(); s != nil {
+				a.meet(own, s)
+			}
+		}
+	}
+	meetAll()
+	found := own.inCluster() && a.state.keep(a.cfg.Keys.Serial())
+	meetAll()
+	halted := a.state.idle() != ""
+	a.store.Enqueue(blockstore.Batch{Recovery: a.state.encode()}, nil)
+	clear(a.informed)
+	a.mu.Unlock()
+	switch err := a.store.Write(blockstore.Batch{}); {
+	case err != nil:
+		return err
+	case !found:
+		return errors.New("nothing to decide: this node has met no other cluster")
+	case halted:
+		return errors.New("the other cluster runs, and was kept too or has a later grant of the root keys, so this " +
+			"one stays halted: stop the other cluster or close the peer port to it, and run `recover keep` again")
+	}
+	return nil
+}
+
+// keyList has the processor keys of a chain up to a height.
+type keyList struct {
+	block.Signers
+	height block.Height
+}
+
+// keys returns the processor keys of this folder's chain.
+func (a *Agent) keys() *keyList {
+	if a.member != nil {
+		st := a.member.State()
+		return &keyList{st.Signers(), st.Height()}
+	}
+	height := a.store.Committed().Height
+	l := a.stored.Load()
+	if l == nil || l.height != height { // reading it takes all blocks since the last checkpoint
+		l = &keyList{a.cfg.local(a.store).signers(), height}
+		a.stored.Store(l)
+	}
+	return l
+}
+
+// root returns the value for Survey.Root.
+func (l *keyList) root() []block.Rotation {
+	serial := l.Newest().Serial
+	if serial == 0 {
+		return nil
+	}
+	i := slices.IndexFunc(l.Rotations, func(r block.Rotation) bool { return r.Serial == serial })
+	return l.Rotations[max(i-1, 0) : i+1]
+}
+
+// excludes reports whether a rotation that the list lacks cannot be in the chain of a cluster. Otherwise the node may
+// only be behind, and anybody can show it a rotation of its own cluster.
+func (l *keyList) excludes(r block.Rotation, cluster block.Hash) bool {
+	return r.From <= l.height || r.Founded > uint64(FoundedIn(cluster)) || r.Founded < l.Newest().Founded
+}
+
+// outranks reports whether a survey has a rotation by the root keys that is later than all that this node knows.
+func (a *Agent) outranks(s *Survey) bool {
+	if len(s.Root) == 0 {
+		return false
+	}
+	before, r := a.cfg.Signers, s.Root[len(s.Root)-1]
+	before.Rotations = s.Root[:len(s.Root)-1] // the acceptance of r covers the last one
+	if r.Serial <= max(before.Newest().Serial, a.keys().Newest().Serial, a.cfg.Keys.Serial()) {
+		return false
+	}
+	zero, err := a.store.Block(0)
+	if err == nil {
+		_, err = before.Append(zero.Hash(), r)
+	}
+	return err == nil
+}
