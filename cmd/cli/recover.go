@@ -1,12 +1,14 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -17,6 +19,7 @@ import (
 	"github.com/baton-ha/baton/node/archive/objectstore"
 	"github.com/baton-ha/baton/node/recovery"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 func newRecoverCmd(p *program) *cobra.Command {
@@ -274,6 +277,7 @@ func newRecoverKeepCmd(p *program) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			awaitRestart(cmd.Context(), cfg.DataDir)
 			return printf(cmd, "the history of %s stays; the nodes of the other cluster are refused\n"+
 				"If that is the old cluster, run `%s key rotate-processor --root FILE`: clients that have seen the "+
 				"new one refuse it until then.\n", cfg.ID, p.Program)
@@ -281,4 +285,18 @@ func newRecoverKeepCmd(p *program) *cobra.Command {
 	}
 	decision.add(cmd)
 	return cmd
+}
+
+// restartWait is how long `recover keep` waits for the cluster, so that the operator's next command finds it.
+const restartWait = 10 * time.Second
+
+// awaitRestart waits until the node of a data folder has a leader. The other voters may be off, so it may get none.
+func awaitRestart(ctx context.Context, dataDir string) {
+	ctx, cancel := context.WithTimeout(ctx, restartWait)
+	defer cancel()
+	for range wait.Ticks(ctx, restartWait/100, nil) {
+		if s, err := runningStatus(ctx, dataDir); err == nil && s.Leader != "" {
+			return
+		}
+	}
 }
