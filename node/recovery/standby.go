@@ -56,6 +56,8 @@ func NewStandby(ctx context.Context, cfg Config) (_ *Standby, err error) {
 			cfg.Logger.Error().Err(err).Msg("with an empty data folder this node could not join the other cluster")
 		}
 	}
+	stored, _ := cfg.peersFile().Read() // the next start of the node reports an error
+	cfg.Peer.Peers = stored.Contacts(cfg.Peer)
 	cfg.Peer.Shared = s.agent.Protocol()
 	s.link, err = peer.New(cfg.Peer, peer.NoopHandler{}, zerolog.Nop()) //nolint:contextcheck // see Run
 	if err != nil {
