@@ -99,6 +99,7 @@ sim-test: gotest ## the fixed seeds of all simulators, all states of three nodes
 	@$(GOTEST) $(SIMPKGS)
 	@$(GOTEST) ./node/simtest -seeds 1-40
 	@$(GOTEST) -run '^TestSimulation$$' ./node/simtest -operator -seeds 1-40
+	@$(GOTEST) -run '^TestSimulation$$' ./node/simtest -thief -seeds 1-20
 
 MODULES = $(filter-out scripts/lint/,$(dir $(wildcard cmd/*/go.mod scripts/*/go.mod)))
 vet: ## go vet of all other modules

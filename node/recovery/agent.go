@@ -324,7 +324,8 @@ func (a *Agent) checkImport(ctx context.Context, own, other *Survey, from chainS
 	}
 	if differs || other.Founding.lost(own) {
 		return fmt.Errorf("%w: block %d is not in the chain of %.64q; compare them with `recover show`, and see "+
-			"RECOVERY.md; keep this folder: it may be the last copy of that block", ErrForeignImport, own.Final.Height, other.ID)
+			"RECOVERY.md; keep this folder: it may be the last copy of that block",
+			ErrForeignImport, own.Final.Height, other.ID)
 	}
 	return nil
 }

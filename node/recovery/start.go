@@ -152,8 +152,8 @@ func (a *Agent) awaitStepDown(ctx context.Context, own *Survey) []Reply {
 func (a *Agent) refusal(founders []string, replies []Reply, force bool) error {
 	for _, r := range replies {
 		if s := r.heard(); s != nil && s.Leader != "" && (!s.unproven || a.outranks(s)) {
-			return fmt.Errorf("%w: %.64q at %s belongs to a cluster that has a leader, %.64q; a node with an empty data "+
-				"folder joins that cluster by itself", ErrRefused, s.ID, r.Addr, s.Leader)
+			return fmt.Errorf("%w: %.64q at %s belongs to a cluster that has a leader, %.64q; a node with an empty "+
+				"data folder joins that cluster by itself", ErrRefused, s.ID, r.Addr, s.Leader)
 		}
 	}
 	for _, r := range replies {

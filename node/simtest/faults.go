@@ -3,6 +3,7 @@ package simtest
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -153,11 +154,15 @@ var recoveryKinds = []faultKind{
 var operatorKinds = []string{"emptied-disk", restoredDisk, "remove", "transfer", "clock-years-ahead", "late-client"}
 
 func allKinds() []faultKind {
-	return append(slices.Concat(faultKinds, bridgeKinds, recoveryKinds, keyKinds), timePasses)
+	return append(slices.Concat(faultKinds, bridgeKinds, recoveryKinds, keyKinds, revocationKinds, backupKinds,
+		disasterKinds, thiefKinds), timePasses)
 }
 
 // of returns the part of d that the force of the fault gives.
 func (f *Fault) of(d time.Duration) time.Duration { return time.Duration(f.Force * float64(d)) }
+
+// random returns the source of the fault's further choices.
+func (f *Fault) random() *rand.Rand { return rand.New(rand.NewPCG(uint64(f.At), uint64(f.For))) }
 
 // after calls end after d. The faults of a run have ended when all of these calls have returned.
 func (c *cluster) after(d time.Duration, end func()) {
@@ -347,6 +352,11 @@ func (c *cluster) inject(i int) *machine {
 	f := &c.plan.Faults[i]
 	c.logf("%v", f)
 	c.takeSnapshots(c.plan.Faults[i:])
+	c.takeBackups()
+	defer c.checkIntruder()
+	if c.plan.Thief { // its acts follow each other closely, and none is left out
+		c.until(recoveryLimit, func() bool { return c.leader() != nil })
+	}
 	m := c.leader()
 	if f.On != atLeader {
 		m = c.all()[f.On]

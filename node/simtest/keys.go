@@ -51,6 +51,7 @@ func (c *cluster) rotateAt(m *machine, byRoot, force bool) error {
 	if err != nil {
 		return err
 	}
+	c.intruder.want(req.Grant.PublicKey)
 	if byRoot {
 		req.Grant.Sign(req.Genesis, c.root)
 	}
@@ -83,8 +84,8 @@ func (m *machine) ring() (*keyring.Ring, error) {
 	return keyring.Open(cfg.KeyRing())
 }
 
-// shareValidKey does what the nodes ask for if some founders have only revoked keys: it exports the key of one that
-// knows better, and puts it into the files of all.
+// shareValidKey does what the nodes ask for if some founders have only revoked keys, or different ones: it exports
+// the key of one that knows better, and puts it into the files of all.
 func (c *cluster) shareValidKey(founders []*machine) {
 	var best *keyring.Ring
 	for _, m := range founders {
@@ -97,7 +98,8 @@ func (c *cluster) shareValidKey(founders []*machine) {
 			best = ring
 		}
 	}
-	if revoked(best) > 0 {
+	differs := func(m *machine) bool { return !m.config.ProcessorKey.Equal(founders[0].config.ProcessorKey) }
+	if revoked(best) > 0 || slices.ContainsFunc(founders, differs) {
 		for _, m := range founders {
 			m.config.ProcessorKey, m.config.ProcessorKeyFrom = best.Present()
 		}

@@ -33,6 +33,8 @@ type machine struct {
 	// otherHistory is set while its folder has blocks that the cluster lacks.
 	otherHistory atomic.Bool
 	snapshots    []snapshot // the oldest first
+	backups      []backup   // the oldest first
+	stolen       bool       // it is the thief's: its node may end with any error
 
 	mu       sync.Mutex
 	apps     []chain.App // the code versions of its program, the newest first
@@ -141,7 +143,7 @@ func (m *machine) execute(ctx context.Context, p *process) {
 	unexpected := err != nil && !p.dead
 	p.mu.Unlock()
 	refused := errors.Is(err, execution.ErrOtherHistory) || errors.Is(err, recovery.ErrForeignImport)
-	if !unexpected || refused && m.otherHistory.Load() {
+	if !unexpected || m.stolen || refused && m.otherHistory.Load() {
 		return
 	}
 	old := errors.Is(err, driver.ErrStaleFolder)

@@ -174,7 +174,10 @@ func replacedKeyHaltsCluster(p *payer, a, b, c *machine) {
 	p.await("the cluster goes on", func() bool { return allReady(own) })
 	p.rotate(a, true, true)
 	p.await("the key is revoked", func() bool {
-		return !slices.ContainsFunc(own, func(m *machine) bool { r, err := m.ring(); return err != nil || r.Serial() == 0 })
+		return !slices.ContainsFunc(own, func(m *machine) bool {
+ r, err := m.ring()
+ return err != nil || r.Serial() == 0
+})
 	})
 	c.start()
 	p.await("the root key halts the thief", func() bool { return c.waiting() != "" })

@@ -46,6 +46,24 @@ var oldKeyStories = []struct {
 	{"after remove and add", "K8-old-grant", "K8:", oldKeyAfterRemove},
 }
 
+// With a rule of the admission off, the thief gets in, and the checks must report that.
+func TestNegativeThief(t *testing.T) {
+	for _, rule := range []struct {
+		name, broken string
+		seed         uint64
+	}{
+		{"K8-old-grant", "admits the revoked key", 11},
+		{"K9-others", "the thief has got the processor key", 3},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			text, _ := run{seed: rule.seed, rules: rule.name, thief: true}.output(t.Context())
+			if !strings.Contains(text, rule.broken) {
+				t.Errorf("want %q, got %s", rule.broken, text)
+			}
+		})
+	}
+}
+
 func TestNegativeRecovery(t *testing.T) {
 	for _, r := range slices.Concat(recoveries, restores, meetings, keyStories, oldKeyStories) {
 		t.Run(r.rule, func(t *testing.T) {

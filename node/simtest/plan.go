@@ -15,6 +15,7 @@ type Plan struct {
 	Nodes    int
 	Replicas int
 	Bridge   bool          // there is an external chain, and the replicas move funds
+	Thief    bool          // the operator keeps backups, and a thief copies the files of revoked nodes
 	Distance time.Duration // delay between the machines: one rack, or several places
 	Drift    int64         // largest error of a clock, in millionths
 	Away     time.Duration // longest time that a node is down
@@ -93,9 +94,7 @@ func DrawOperatorPlan(seed uint64) *Plan {
 			ordinary = append(ordinary, k)
 		}
 	}
-	for _, k := range recoveryKinds {
-		acts = append(acts, slices.Repeat([]faultKind{k}, k.weights[0])...)
-	}
+	acts = append(acts, weighted(recoveryKinds)...)
 	for range oneOf(rng, 1, 1, 2) {
 		for _, kinds := range [][]faultKind{ordinary, acts} {
 			p.For += between(rng, 0, time.Second)
@@ -108,6 +107,47 @@ func DrawOperatorPlan(seed uint64) *Plan {
 	slices.SortStableFunc(p.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
 	p.For += 2 * time.Second
 	return p
+}
+
+// DrawThiefPlan returns a short plan in which the acts of an operator follow each other: a revocation of a node key,
+// and then up to four of revocations, rotations, restores and recoveries. Some come right after an ordinary fault, and
+// after most of them the thief tries his copies.
+func DrawThiefPlan(seed uint64) *Plan {
+	rng := rand.New(rand.NewPCG(seed, 6))
+	p := &Plan{
+		Nodes: oneOf(rng, 3, 3, 3, 3, 3, 3, 3, 5), Distance: between(rng, 0, 10*time.Millisecond), Thief: true,
+		Away: time.Second, Sync: 200 * time.Millisecond, Down: 1, Rate: 2, For: time.Second,
+	}
+	draw := func(kinds []faultKind) {
+		p.For += between(rng, 0, 300*time.Millisecond)
+		p.add(rng, &kinds[rng.IntN(len(kinds))], p.For)
+	}
+	acts := slices.Concat(weighted(revocationKinds, backupKinds, disasterKinds), keyKinds, keyKinds,
+		kindsNamed("recover", "recover-beside-old", "remove"))
+	draw(revocationKinds)
+	for range 2 + rng.IntN(3) {
+		if rng.IntN(3) == 0 {
+			draw(kindsNamed("kill", "power", "power-all", "stop", "cut", "transfer", "emptied-disk"))
+		}
+		draw(acts)
+		if rng.IntN(3) > 0 {
+			draw(weighted(thiefKinds))
+		}
+	}
+	p.For += time.Second
+	return p
+}
+
+// weighted returns each kind of some lists as often as its first weight says.
+func weighted(lists ...[]faultKind) (all []faultKind) {
+	for _, k := range slices.Concat(lists...) {
+		all = append(all, slices.Repeat([]faultKind{k}, k.weights[0])...)
+	}
+	return all
+}
+
+func kindsNamed(names ...string) []faultKind {
+	return slices.DeleteFunc(allKinds(), func(k faultKind) bool { return !slices.Contains(names, k.name) })
 }
 
 // add draws a fault of a kind.

@@ -34,7 +34,8 @@ func TestDrawPlan(t *testing.T) {
 		if p.String() != DrawPlan(seed, *virtual).String() {
 			t.Errorf("seed %d has two plans", seed)
 		}
-		for _, f := range slices.Concat(p.Faults, DrawOperatorPlan(seed).Faults, DrawAppPlan(seed, 0, 0).Faults) {
+		for _, f := range slices.Concat(p.Faults, DrawOperatorPlan(seed).Faults, DrawAppPlan(seed, 0, 0).Faults,
+			DrawThiefPlan(seed).Faults) {
 			kinds[f.Kind] = true
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
@@ -41,7 +42,7 @@ type disaster struct {
 
 func (c *cluster) newDisaster(f *Fault) *disaster {
 	return &disaster{
-		cluster: c, rng: rand.New(rand.NewPCG(uint64(f.At), uint64(f.For))), fates: map[*machine]fate{},
+		cluster: c, rng: f.random(), fates: map[*machine]fate{},
 		copies: map[*machine]*simulated.Backup{}, archives: map[*machine]*bytes.Buffer{},
 	}
 }
@@ -165,6 +166,10 @@ func (d *disaster) recover() {
 	}
 	for _, m := range append(losers, d.with(joinsLater)...) {
 		m.empty()
+		if d.plan.Thief && slices.ContainsFunc(d.machines, m.misses) {
+			m.wipe()
+			*m.config = layout(*m.config, m.addr, d.machines)
+		}
 		m.history = d.history
 		m.start()
 	}
@@ -234,6 +239,19 @@ func (d *disaster) found(founders []*machine) *recovery.Founding {
 		m.kill(true)
 		m.start()
 	}
+	// The first founder may have started, and followed a grant of the root keys, before another one has the founding.
+	d.until(recoveryLimit, func() bool {
+		return allReady(founders) || slices.ContainsFunc(founders, lacksValidKey)
+	})
+	if slices.ContainsFunc(founders, lacksValidKey) {
+		for _, m := range founders {
+			d.halt(m)
+		}
+		d.shareValidKey(founders)
+		for _, m := range founders {
+			m.start()
+		}
+	}
 	if !d.await("the founders have a leader", func() bool { return allReady(founders) }) {
 		return nil
 	}
@@ -246,6 +264,9 @@ func (d *disaster) found(founders []*machine) *recovery.Founding {
 	}
 	return f
 }
+
+// lacksValidKey reports whether the standby of a machine asks for the processor key of another founder.
+func lacksValidKey(m *machine) bool { return strings.Contains(m.waiting(), "`key export-processor`") }
 
 // rotated reports whether the recovered cluster of a machine has replaced the processor key.
 func rotated(m *machine) bool {

@@ -208,20 +208,22 @@ func oldMachinesReturn(p *payer, a, b, c *machine) {
 	p.recoverAlone(c)
 	p.nonce -= 2
 	a.start()
-	says := func(m *machine, text string) bool {
-		return p.cluster.await("I10: "+m.id+" says "+text, func() bool { return strings.Contains(m.waiting(), text) })
+	halts := func(m *machine) bool {
+		return p.cluster.await("I10: "+m.id+" halts", func() bool {
+return strings.Contains(m.waiting(), "two histories")
+})
 	}
-	if !says(a, "two histories") {
+	if !halts(a) {
 		return
 	}
 	p.pay(c, 1)
 	b.start()
 	for _, m := range p.machines {
-		says(m, "two histories")
+		halts(m)
 	}
 	p.isolate(c, true) // the halt is durable
 	p.restart(c)
-	says(c, "two histories")
+	halts(c)
 	p.isolate(c, false)
 	if f := c.show().Forks; len(f) != 1 || f[0].Common != 3 || len(f[0].Own.Transactions) != 2 || // with the rotation
 		len(f[0].Other.Transactions) != 2 {
@@ -231,7 +233,7 @@ func oldMachinesReturn(p *payer, a, b, c *machine) {
 		p.t.Fatal(err)
 	}
 	p.await("the old cluster goes on", func() bool { return allReady([]*machine{a, b}) })
-	says(c, "two histories")
+	halts(c)
 	p.nonce++
 	p.pay(a, 1)
 }

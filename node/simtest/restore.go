@@ -1,7 +1,6 @@
 package simtest
 
 import (
-	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -88,7 +87,7 @@ func (c *cluster) restoreTwo(f *Fault, m, _ *machine) {
 // the fault is the share of longestSilence, and the chance that a marker is restored, too. It returns the machines
 // whose data folders had to be emptied.
 func (c *cluster) restoreMachines(f *Fault, machines ...*machine) (emptied []*machine) {
-	rng := rand.New(rand.NewPCG(uint64(f.At), uint64(f.For)))
+	rng := f.random()
 	<-time.After(youngestSnapshot)
 	for _, m := range machines {
 		m.kill(true)

@@ -50,6 +50,7 @@ type Report struct {
 	Installs    int // snapshots that replaced a node's chain
 	Restores    int // old copies that took the place of a node's data
 	Recoveries  int // new clusters
+	Thefts      int // copies of a machine's files that the thief has made
 	Deposits    int // that a bridge has credited
 	Withdrawals int // that a bridge has paid
 	Time        time.Duration
@@ -108,7 +109,11 @@ func Run(o Options) (*Report, error) {
 		// until then a node may still send the transaction to the leader
 		<-time.After(settings.Default().API.SubmitTimeout)
 	}
-	r := &Report{Recoveries: len(c.histories) - 1, Time: c.now()}
+	r := &Report{Recoveries: len(c.histories) - 1, Thefts: c.intruder.copies, Time: c.now()}
+	c.checkIntruder()
+	for len(c.intruder.loot) > 0 {
+		c.intruder.forget(c.intruder.loot[0])
+	}
 	sums := c.checkFunds(ctx, r) // before the last block: listeners may still have to report events
 	if !c.until(recoveryLimit, c.settled()) {
 		recovered.Fail("I14: the nodes did not reach the same height within %v after the last fault: %s", recoveryLimit,
@@ -144,13 +149,17 @@ func (c *cluster) checkIndex(ctx context.Context, r *Report) *judge.Verdict {
 
 // startAll connects and starts all machines.
 func (c *cluster) startAll() {
+	c.setRoutes()
+	for _, m := range c.all() {
+		m.start()
+	}
+}
+
+func (c *cluster) setRoutes() {
 	for _, a := range c.all() {
 		for _, b := range c.all() {
 			c.net.Change(a.id, b.id, c.setRoute)
 		}
-	}
-	for _, m := range c.all() {
-		m.start()
 	}
 }
 
@@ -220,7 +229,7 @@ func (c *cluster) judge(ctx context.Context, r *Report) []*judge.Verdict {
 // readTraces adds the traces of all processors to the histories, and counts their events.
 func (c *cluster) readTraces(r *Report) error {
 	digest := sha256.New()
-	for _, m := range c.machines {
+	for _, m := range slices.Concat(c.machines, c.retired) {
 		r.Restores += len(m.restores)
 		for _, h := range c.histories {
 			var events []trace.Event

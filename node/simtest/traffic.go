@@ -20,8 +20,9 @@ type traffic struct {
 // newTraffic returns the clients that a plan may need, and the balances of their accounts.
 func newTraffic(o Options) (all []*traffic, fund map[string]uint64) {
 	count := 1
+	recoveries := slices.Concat(recoveryKinds, disasterKinds)
 	for _, f := range o.Plan.Faults {
-		if slices.ContainsFunc(recoveryKinds, func(k faultKind) bool { return k.name == f.Kind }) {
+		if slices.ContainsFunc(recoveries, func(k faultKind) bool { return k.name == f.Kind }) {
 			count += 2
 		}
 	}
