@@ -339,7 +339,12 @@ func (c *cluster) injectFaults() {
 			collectGarbage()
 		}
 		start := time.Now()
+		if c.plan.Thief { // its acts follow each other closely, and none is left out
+			c.takeBackups()
+			c.until(recoveryLimit, func() bool { return c.leader() != nil })
+		}
 		c.inject(i)
+		c.checkIntruder()
 		began = began.Add(time.Since(start)) // the next faults keep their distance
 	}
 	<-time.After(c.plan.For - time.Since(began))
@@ -352,11 +357,6 @@ func (c *cluster) inject(i int) *machine {
 	f := &c.plan.Faults[i]
 	c.logf("%v", f)
 	c.takeSnapshots(c.plan.Faults[i:])
-	c.takeBackups()
-	defer c.checkIntruder()
-	if c.plan.Thief { // its acts follow each other closely, and none is left out
-		c.until(recoveryLimit, func() bool { return c.leader() != nil })
-	}
 	m := c.leader()
 	if f.On != atLeader {
 		m = c.all()[f.On]

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/keyring"
 	"github.com/baton-ha/baton/node/peer"
@@ -175,9 +176,9 @@ func replacedKeyHaltsCluster(p *payer, a, b, c *machine) {
 	p.rotate(a, true, true)
 	p.await("the key is revoked", func() bool {
 		return !slices.ContainsFunc(own, func(m *machine) bool {
- r, err := m.ring()
- return err != nil || r.Serial() == 0
-})
+			r, err := m.ring()
+			return err != nil || r.Serial() == 0
+		})
 	})
 	c.start()
 	p.await("the root key halts the thief", func() bool { return c.waiting() != "" })
@@ -237,4 +238,22 @@ func oldBlockIsNotFinal(p *payer, a, b, c *machine) {
 	if p.until(5*time.Second, a.keeps) {
 		p.problem("I16: the recovered cluster goes on without block 4")
 	}
+}
+
+// The config file of the survivor a still has the replaced node key of c.
+func TestStandbyRefusesRevokedNodeKey(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		stolen := p.replaceNodeKey(c)
+		present := *c.config
+		lose(b, c)
+		p.order(a, []*machine{a, b})
+		connects := func(files node.Config) bool {
+			link, end := p.connect(files, c, peer.NoopHandler{})
+			defer end()
+			return p.until(3*time.Second, func() bool { return slices.Contains(link.Connected(), a.id) })
+		}
+		if connects(stolen) || !connects(present) {
+			p.problem("K8: the standby takes the key of %s from its config file", c.id)
+		}
+	})
 }

@@ -49,10 +49,10 @@ type backup struct {
 	files node.Config
 }
 
-// takeBackups copies the files of all processors, if the plan has a thief. The operator keeps every backup.
+// takeBackups copies the files of all processors. The operator keeps every backup.
 func (c *cluster) takeBackups() {
 	for _, m := range c.machines {
-		if c.plan.Thief && m.height() > 0 {
+		if m.height() > 0 {
 			m.mu.Lock()
 			s := snapshot{c.now(), c.history, m.disk.Backup(dataDir), m.disk.Backup(stateDir)}
 			m.backups = append(m.backups, backup{s, *m.config})
@@ -140,8 +140,8 @@ func (c *cluster) admit(m *machine) {
 func (c *cluster) hasKey(key string) bool {
 	l := c.leader()
 	return l != nil && slices.ContainsFunc(l.node().Status().Members, func(m wire.Member) bool {
-return m.PublicKey == key
-})
+		return m.PublicKey == key
+	})
 }
 
 // rekey replaces a node key that has leaked. The leader may die meanwhile.

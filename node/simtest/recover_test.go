@@ -210,8 +210,8 @@ func oldMachinesReturn(p *payer, a, b, c *machine) {
 	a.start()
 	halts := func(m *machine) bool {
 		return p.cluster.await("I10: "+m.id+" halts", func() bool {
-return strings.Contains(m.waiting(), "two histories")
-})
+			return strings.Contains(m.waiting(), "two histories")
+		})
 	}
 	if !halts(a) {
 		return
