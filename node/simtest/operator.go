@@ -161,6 +161,7 @@ func (c *cluster) replaceKey(m *machine) {
 	self := slices.IndexFunc(files.Peer.Peers, func(p peer.Peer) bool { return p.ID == m.id })
 	files.Peer.Peers[self].PublicKey = publicKey(files.Peer.Key)
 	c.halt(m)
+	m.kill(false) // another fault may have restarted it meanwhile
 	ring, err := m.ring()
 	if err == nil {
 		_, err = ring.CopyFor(files.Peer.Key)
