@@ -198,7 +198,7 @@ func DefaultConfig() Config {
 	return Config{
 		Roles:       []string{RoleProcessor},
 		Upstream:    []string{},
-		DataDir:     "data",
+		DataDir:     defaultDataDir,
 		GenesisFile: "../genesis.json",
 		Keys:        Keys{Node: "keys/node.json", Processor: "keys/processor.json", Bridge: bridgeKeyFile},
 		Raftify: Raftify{

@@ -216,3 +216,26 @@ func TestInitSystemd(t *testing.T) {
 		}
 	}
 }
+
+func TestPermissionOutsideDataDir(t *testing.T) {
+	out := t.TempDir()
+	if _, err := baton.Init(InitOptions{Out: out, Nodes: 3, ChainID: "demo", BasePort: 7000}); err != nil {
+		t.Fatal(err)
+	}
+	dir := filepath.Join(out, "node1")
+	link := filepath.Join(out, "link")
+	if err := os.Symlink(filepath.Join(dir, "data"), link); err != nil {
+		t.Fatal(err)
+	}
+	for _, dataDir := range []string{"data", link, t.TempDir()} {
+		t.Setenv("BATON_DATA_DIR", dataDir)
+		n, err := baton.Open(filepath.Join(dir, "config.json"))
+		if err == nil {
+			err = n.DropUnusedPermission()
+		}
+		_, gone := os.Stat(filepath.Join(dir, "data", "bootstrap"))
+		if same := dataDir == "data" || dataDir == link; err != nil || (gone == nil) != same {
+			t.Errorf("data_dir %s: %v, the permission: %v", dataDir, err, gone)
+		}
+	}
+}

@@ -16,6 +16,8 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
+const defaultDataDir = "data"
+
 // layout writes the files of a new cluster.
 type layout struct {
 	InitOptions
@@ -87,6 +89,24 @@ func (l *layout) permitBootstrap() error {
 		return err
 	}
 	return writeNew(filepath.Join(dir, blockstore.PermissionFile), []byte(blockstore.PermissionText), 0o600)
+}
+
+// DropUnusedPermission removes the permission to bootstrap that Init has written, if the node runs with another data
+// folder, for example by BATON_DATA_DIR. Otherwise a later start without that setting would begin the chain again.
+func (n *Node) DropUnusedPermission() error {
+	dir := n.Config.Resolve(defaultDataDir)
+	file := filepath.Join(dir, blockstore.PermissionFile)
+	if _, err := os.Stat(file); err != nil {
+		return nil //nolint:nilerr // the node could not use it either
+	}
+	written, err := os.Stat(dir)
+	if used, usedErr := os.Stat(n.Config.Paths().DataDir); err == nil && usedErr == nil && os.SameFile(written, used) {
+		return nil
+	}
+	if err := os.Remove(file); err != nil {
+		return fmt.Errorf("remove the permission to bootstrap that is outside data_dir: %w", err)
+	}
+	return nil
 }
 
 // indexers returns the URLs of the indexers. They listen on loopback, so nodes on other hosts get none.
@@ -176,7 +196,7 @@ func (l *layout) writeNode(i int) (string, error) {
 		}
 		cfg.GenesisFile = genesisName
 		cfg.StateDir = state
-		cfg.DataDir = filepath.Join(state, "data")
+		cfg.DataDir = filepath.Join(state, defaultDataDir)
 	}
 	if err := cfg.Validate(); err != nil {
 		return "", err

@@ -228,6 +228,9 @@ func (p *program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 		if err := os.MkdirAll(cfg.StateDir, 0o700); err != nil {
 			return fmt.Errorf("state_dir: %w", err)
 		}
+		if err := files.DropUnusedPermission(); err != nil {
+			return err
+		}
 	}
 	if traceFile != "" && !files.Config.Replica() {
 		f, err := os.OpenFile(traceFile, os.O_CREATE|os.O_APPEND|os.O_RDWR, 0o600) // waits for no reader
