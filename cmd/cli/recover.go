@@ -197,7 +197,8 @@ func newRecoverStartCmd(p *program) *cobra.Command {
 			"that is not in --nodes. It cannot see machines behind a cut network: switch those off first.\n\n" +
 			"The new cluster admits only the nodes in --nodes, until `baton member add`. A founder is refused if\n" +
 			"another founder or a source has stored that its node key was replaced or removed. A revocation that\n" +
-			"only the lost machines had stored is lost.\n\n" +
+			"only the lost machines had stored is lost. ID=KEY in --nodes names the public node key of a founder,\n" +
+			"which `baton key show` prints. Give it for each new machine: otherwise only its id is checked.\n\n" +
 			"--from adds the blocks of another source: the data folder of a stopped node or replica, a file of\n" +
 			"`baton block export`, or s3://BUCKET/PREFIX. One founder is enough for that. " + bucketHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -231,7 +232,7 @@ func newRecoverStartCmd(p *program) *cobra.Command {
 	}
 	decision.add(cmd)
 	bucket.add(cmd, p)
-	cmd.Flags().StringSliceVar(&o.Nodes, "nodes", nil, "ids of all founders, this node included (required)")
+	cmd.Flags().StringSliceVar(&o.Nodes, "nodes", nil, "all founders, with this node, as ID or ID=KEY (required)")
 	cobra.CheckErr(cmd.MarkFlagRequired("nodes"))
 	cmd.Flags().StringArrayVar(&from, "from", nil, "data folder, exported file or s3://BUCKET/PREFIX; may be repeated")
 	cmd.Flags().StringVar(&genesisHash, "genesis-hash", "",

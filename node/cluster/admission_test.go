@@ -121,11 +121,6 @@ func TestContactsOfAnEmptyNode(t *testing.T) {
 	wantKeys(t, "an older answer", p, map[string]byte{"node3": 7})
 	p.Offer(admitting(6, admit("node3", core.AdmissionMember, 8), admit("node6", core.AdmissionMember, 6)))
 	wantKeys(t, "a newer answer", p, map[string]byte{"node3": 8, "node6": 6})
-
-	if err := file.NoteHalt(); err != nil {
-		t.Fatal(err)
-	}
-	wantKeys(t, "after a halt", start(), map[string]byte{"node2": 2, "node3": 7, "node4": 4})
 }
 
 // The address of the config file counts until an operator gives the cluster another one.

@@ -23,9 +23,7 @@ import (
 // configuration. A value is never modified.
 type StoredPeers struct {
 	Version core.ConfigVersion `json:"version"`
-	// Halted is set after the cluster has met another one of its chain. The node may have to join that one.
-	Halted bool         `json:"halted,omitempty"`
-	Peers  []StoredPeer `json:"peers"`
+	Peers   []StoredPeer       `json:"peers"`
 }
 
 // StoredPeer is one admission.
@@ -108,11 +106,11 @@ func (s StoredPeers) over(base []peer.Peer, self peer.Peer, configured []peer.Pe
 	return out
 }
 
-// binds reports whether s alone names the nodes that self may join. It does not without a configuration, after a
-// halt, and if self has got new files since.
+// binds reports whether s alone names the nodes that self may join. It does not without a configuration, and if
+// self has got new files since.
 func (s StoredPeers) binds(self peer.Peer) bool {
 	own, _ := s.Find(self.ID)
-	return !s.Halted && slices.Equal(own.Key[:], self.PublicKey)
+	return slices.Equal(own.Key[:], self.PublicKey)
 }
 
 // Contacts returns the node of a config, and the nodes that it connects to while it has no configuration (PROTOCOL K8).
@@ -181,20 +179,6 @@ func (f PeersFile) Newest(dataDir string, configured []peer.Peer) (StoredPeers, 
 		s = PeersOf(hs.Cfg, configured).withAddresses(s)
 	}
 	return s, r.Close()
-}
-
-// NoteHalt records that the node's cluster has met another one (PROTOCOL F4). With an empty data directory the node
-// then also connects to the nodes that a recovery has left out. The next run in its own cluster undoes that.
-func (f PeersFile) NoteHalt() error {
-	s, err := f.Read()
-	if err != nil || s.Version.Ver == 0 || s.Halted {
-		return err
-	}
-	s.Halted = true
-	for i, x := range s.Peers {
-		s.Peers[i].Removed = x.Key == block.Key{}
-	}
-	return f.write(s)
 }
 
 // Record keeps the file up to date until ctx ends: at once for a new configuration, and about once a second for

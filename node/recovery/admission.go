@@ -1,15 +1,17 @@
 package recovery
 
 import (
+	"crypto/ed25519"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/cluster"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// This file decides which node keys count in a recovery (PROTOCOL K9).
+// This file decides which node keys count in a recovery (PROTOCOL K9), and in a dispute.
 
 func (c *Config) peersFile() cluster.PeersFile {
 	return cluster.PeersFile{Disk: c.Disk, Dir: c.StateDir, ID: c.ID}
@@ -35,12 +37,29 @@ func keysIn(f folder) cluster.StoredPeers {
 	return cluster.PeersOf(hs.Cfg, nil)
 }
 
-// knownKeys returns the node keys that this founder and the others have stored.
-func knownKeys(own cluster.StoredPeers, replies []Reply) cluster.StoredPeers {
-	all := []cluster.StoredPeers{own}
+// parseFounders returns the sorted ids of a list of ID or ID=KEY, and the keys.
+func parseFounders(list []string) (ids []string, keys map[string]block.Key, err error) {
+	keys = map[string]block.Key{}
+	for _, entry := range list {
+		id, text, named := strings.Cut(entry, "=")
+		if ids = append(ids, id); named {
+			var key block.Key
+			if err := key.UnmarshalText([]byte(text)); err != nil {
+				return nil, nil, fmt.Errorf("the node key of %s: %w", id, err)
+			}
+			keys[id] = key
+		}
+	}
+	return union(ids), keys, nil
+}
+
+// knownKeys returns the node keys that this founder and the others have stored. A node that this founder refuses does
+// not count.
+func (c *Config) knownKeys(own *Order, replies []Reply) cluster.StoredPeers {
+	all := []cluster.StoredPeers{own.Known}
 	for _, r := range replies {
-		if r.Survey != nil && r.Survey.Order != nil {
-			all = append(all, r.Survey.Order.Known)
+		if s := r.Survey; s != nil && s.Order != nil && c.checkKey(s.Node, own, own.Known) == nil {
+			all = append(all, s.Order.Known)
 		}
 	}
 	return newestKeys(all...)
@@ -60,19 +79,60 @@ func newestKeys(all ...cluster.StoredPeers) cluster.StoredPeers {
 	return newest
 }
 
-// checkKey returns an error if the old cluster had the id of a founder, and has not left it with this key.
-func (c *Config) checkKey(n Node, known cluster.StoredPeers) error {
-	const advice = "write the files of a founder with a new id, with `member layout`"
-	switch last, found := known.Find(n.ID); {
-	case !found || last.Key == block.Key(n.Key):
+// checkKey returns an error if a founder has another key than the operator has named. Without a named key, it returns
+// an error if the old cluster had the id, and has not left it with this key. newest is what all founders know. It only
+// adds refusals to those of the own order, because a thief can claim any configuration.
+func (c *Config) checkKey(n Node, own *Order, newest cluster.StoredPeers) error {
+	key := block.Key(n.Key)
+	if named, ok := own.Keys[n.ID]; ok {
+		if named != key {
+			return fmt.Errorf("%s at %s has the node key %.16s, and --nodes names %.16s", n.ID, n.PeerAddr, key, named)
+		}
 		return nil
-	case last.Key == block.Key{}:
-		return fmt.Errorf("%s was removed from the old cluster, so its node key does not count: %s", n.ID, advice)
-	default:
-		return fmt.Errorf("%s at %s has the node key %.16s, which is revoked or unknown; the old cluster has %.16s "+
-			"for it: use the files with that key, or %s", n.ID, n.PeerAddr, block.Key(n.Key), last.Key, advice)
 	}
+	const advice = "write the files of a founder with a new id, with `member layout`"
+	for _, known := range []cluster.StoredPeers{own.Known, newest} {
+		switch last, found := known.Find(n.ID); {
+		case !found || last.Key == key:
+		case last.Key == block.Key{}:
+			return fmt.Errorf("%s was removed from the old cluster, so its node key does not count: %s", n.ID, advice)
+		default:
+			return fmt.Errorf("%s at %s has the node key %.16s, which is revoked or unknown; the old cluster has "+
+				"%.16s for it: use the files with that key, or %s; if its key is the newer one, name it in --nodes as "+
+				"%[1]s=KEY", n.ID, n.PeerAddr, key, last.Key, advice)
+		}
+	}
+	return nil
 }
+
+// unknownFounders returns the other founders whose keys an order has neither from the operator nor from a directory.
+func (c *Config) unknownFounders(o *Order) []string {
+	return slices.DeleteFunc(slices.Clone(o.Nodes), func(id string) bool {
+		_, named := o.Keys[id]
+		_, stored := o.Known.Find(id)
+		return id == c.ID || named || stored
+	})
+}
+
+// Only the node key proves that a node is a member, or that a command runs on its machine. A processor key does not:
+// each lost machine has one (PROTOCOL F4).
+const (
+	disputesDomain = "baton/recovery/disputes/v1\n"
+	keepDomain     = "baton/recovery/keep/v1\n"
+)
+
+func (s *Survey) signedBytes() []byte {
+	return slices.Concat([]byte(disputesDomain), s.Cluster[:], (&State{Disputes: s.Disputes}).encode())
+}
+
+// signedByMember reports whether a node of this node's configuration has signed the disputes of a survey.
+func (a *Agent) signedByMember(s *Survey) bool {
+	member, found := keysIn(a.store).Find(s.ID)
+	return found && !member.Removed && ed25519.Verify(member.Key[:], s.signedBytes(), s.Signature)
+}
+
+// keepProof returns the proof of a request opKeep. It never leaves the machine.
+func (c *Config) keepProof() []byte { return ed25519.Sign(c.Peer.Key, []byte(keepDomain)) }
 
 // revocationText names the revocations that a recovery can lose. version is that of the newest known configuration.
 func revocationText(version uint64) string {

@@ -2,6 +2,8 @@ package recovery
 
 import (
 	"context"
+	"crypto/ed25519"
+	"crypto/subtle"
 	"errors"
 	"fmt"
 	"io"
@@ -115,6 +117,9 @@ func (a *Agent) Survey() (*Survey, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s.Disputes = a.state.Disputes // they count before they are durable
+	if len(s.Disputes) > 0 {
+		s.Signature = ed25519.Sign(a.cfg.Peer.Key, s.signedBytes())
+	}
 	s.Waiting = s.idle()
 	s.Time = time.Now().Unix()
 	s.Addresses = union(s.Addresses, slices.Collect(maps.Keys(a.sightings)))
@@ -210,6 +215,9 @@ func (a *Agent) answer(ctx context.Context, q request) (reply answer, err error)
 		return reply, err
 	case opExport:
 	case opKeep:
+		if subtle.ConstantTimeCompare(q.Proof, a.cfg.keepProof()) != 1 {
+			return reply, errors.New("only a command with this node's own key can keep its cluster")
+		}
 		err = a.keep(ctx)
 	default:
 		err = fmt.Errorf("unknown request %.32q", q.Op)

@@ -23,6 +23,13 @@ type Dispute struct {
 	Kept bool `json:"kept,omitempty"`
 }
 
+// The holder of a processor key can invent clusters and rounds. These bounds keep the list short, and the rounds from
+// being used up.
+const (
+	maxDisputes  = 64
+	maxRoundStep = 1 << 20
+)
+
 // newer orders two disputes with one cluster. Within a round, a decision is newer than a halt.
 func (d Dispute) newer(o Dispute) bool {
 	if d.Round == o.Round && d.Kept != o.Kept {
@@ -76,7 +83,9 @@ func (s *State) learn(own block.Hash, serial uint64, from *Survey, f finding) (c
 	if from.Cluster != own {
 		d, found := s.judge(own, from, f)
 		d.Serial = serial
-		return found && s.merge(d)
+		_, i := s.dispute(d.With)
+		full := i < 0 && len(s.Disputes) >= maxDisputes && s.idle() != "" // a further halt changes nothing
+		return found && !full && s.merge(d)
 	}
 	if s.Founding == nil && from.Founding != nil && from.Founding.clusterID() == own {
 		s.Founding = from.Founding
@@ -95,7 +104,7 @@ func (s *State) learn(own block.Hash, serial uint64, from *Survey, f finding) (c
 func (s *State) judge(own block.Hash, from *Survey, f finding) (_ Dispute, found bool) {
 	ours, _ := s.dispute(from.Cluster)
 	theirs, _ := from.dispute(own)
-	d := Dispute{With: from.Cluster, Round: theirs.Round}
+	d := Dispute{With: from.Cluster, Round: min(theirs.Round, ours.Round+maxRoundStep)}
 	led := from.Leader != ""
 	switch {
 	case ours.Kept && (theirs.Kept && theirs.Round == ours.Round || f.outranks && led):

@@ -40,6 +40,7 @@ type request struct {
 	Op     string        `json:"op"`
 	Survey *Survey       `json:"survey,omitempty"`
 	Range  archive.Range `json:"range,omitzero"`
+	Proof  []byte        `json:"proof,omitempty"` // see Config.keepProof
 }
 
 type answer struct {

@@ -47,6 +47,9 @@ func (a *Agent) meet(own, other *Survey) bool {
 			Bool("later_root_grant", outranks).
 			Msg("a node of another cluster of this chain answers: `recover show` compares the two")
 	}
+	if !foreign && len(other.Disputes) > 0 && !a.signedByMember(other) {
+		return false
+	}
 	return a.state.learn(own.Cluster, a.cfg.Keys.Serial(), other, f)
 }
 
@@ -131,6 +134,7 @@ func (a *Agent) keep(ctx context.Context) error {
 		return errors.New("the other cluster runs, and was kept too or has a later grant of the root keys, so this " +
 			"one stays halted: stop the other cluster or close the peer port to it, and run `recover keep` again")
 	}
+	a.cfg.Logger.Warn().Str("part", "recovery").Msg("an operator has kept this cluster")
 	return nil
 }
 

@@ -198,7 +198,7 @@ func (b *Branch) list(ctx context.Context, s *Survey, from chainSource, above bl
 // It passes the decision on to all others. If the other cluster runs and was kept too, both halt, and Keep returns an
 // error.
 func Keep(ctx context.Context, cfg Config) error {
-	_, err := newClient(&cfg).call(ctx, cfg.Peer.Listen, request{Op: opKeep}, nil)
+	_, err := newClient(&cfg).call(ctx, cfg.Peer.Listen, request{Op: opKeep, Proof: cfg.keepProof()}, nil)
 	if errors.Is(err, errUnreachable) {
 		return fmt.Errorf("%s: %w; start the node first", cfg.ID, err)
 	}

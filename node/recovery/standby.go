@@ -51,11 +51,6 @@ func NewStandby(ctx context.Context, cfg Config) (_ *Standby, err error) {
 	if o := s.agent.state.Order; o != nil && !o.Complete {
 		return nil, fmt.Errorf("data folder %s: `recover start` has not succeeded: run it again", cfg.DataDir)
 	}
-	if s.agent.state.Order == nil {
-		if err := cfg.peersFile().NoteHalt(); err != nil {
-			cfg.Logger.Error().Err(err).Msg("with an empty data folder this node could not join the other cluster")
-		}
-	}
 	stored, _ := cfg.peersFile().Read() // the next start of the node reports an error
 	cfg.Peer.Peers = stored.Contacts(cfg.Peer)
 	cfg.Peer.Shared = s.agent.Protocol()
@@ -186,15 +181,18 @@ func (a *Agent) endsAt(s *Survey, tip Ref) bool {
 	return s.Position.Tip == tip
 }
 
-// foundedWith reports whether a founding has counted this order and this chain.
+// foundedWith reports whether a founding has counted this order and this chain, and has the founders of this order.
 func (a *Agent) foundedWith(own *Survey, f *Founding) bool {
-	return a.endsAt(own, f.Tip) && slices.Contains(f.Founders, Founder{own.Node, own.Order.Nonce})
+	return a.endsAt(own, f.Tip) && slices.Contains(f.Founders, Founder{own.Node, own.Order.Nonce}) &&
+		slices.EqualFunc(f.Founders, own.Order.Nodes, func(n Founder, id string) bool {
+			return n.ID == id && a.cfg.checkKey(n.Node, own.Order, own.Order.Known) == nil
+		})
 }
 
 // founders returns the surveys of all founders, sorted by id. The error names those that are missing.
 func (c *Config) founders(own *Survey, replies []Reply) ([]*Survey, error) {
-	known := knownKeys(own.Order.Known, replies)
-	if err := c.checkKey(own.Node, known); err != nil {
+	known := c.knownKeys(own.Order, replies)
+	if err := c.checkKey(own.Node, own.Order, known); err != nil {
 		return nil, err
 	}
 	byID := map[string]*Survey{own.ID: own}
@@ -204,7 +202,7 @@ func (c *Config) founders(own *Survey, replies []Reply) ([]*Survey, error) {
 		if s == nil {
 			continue
 		}
-		if err := c.checkKey(s.Node, known); err != nil {
+		if err := c.checkKey(s.Node, own.Order, known); err != nil {
 			refused[s.ID] = err
 			continue
 		}

@@ -26,7 +26,7 @@ var ErrRefused = errors.New("recovery refused")
 
 // Options are an operator's choices for [Start].
 type Options struct {
-	// Nodes are the ids of all founders, this node included.
+	// Nodes are the ids of all founders, this node included. ID=KEY also names the public node key, in hex.
 	Nodes []string
 	// Sources are read in their order.
 	Sources []Source
@@ -60,6 +60,8 @@ type Report struct {
 	// ConfigVersion is that of the newest configuration that is left, 0 if there is none. Later revocations of node
 	// keys are lost.
 	ConfigVersion uint64 `json:"config_version"`
+	// UnknownKeys are the founders whose node keys this node takes on trust.
+	UnknownKeys []string `json:"unknown_keys"`
 }
 
 // String returns the report in several lines.
@@ -68,6 +70,11 @@ func (r *Report) String() string {
 		strings.Join(r.Nodes, ", "))
 	if len(r.Silent) > 0 {
 		text += fmt.Sprintf("No answer from %s.\n", strings.Join(r.Silent, ", "))
+	}
+	if len(r.UnknownKeys) > 0 {
+		text += fmt.Sprintf("This node does not know the node key of %s. A thief with an old processor key could take "+
+			"that place:\nunless the peer port is closed to all others, repeat the command with --nodes ID=KEY,...\n",
+			strings.Join(r.UnknownKeys, ", "))
 	}
 	if len(r.Nodes) > 1 {
 		text += "This is the worst case so far. The other founders may have more, and the founding corrects it:\n"
@@ -79,7 +86,10 @@ func (r *Report) String() string {
 // the folder has no part in its old cluster. The founding happens in [Standby]. Start may be repeated, and must be
 // after an error in a source. It returns [ErrRefused] and [blockstore.ErrInUse], among other errors.
 func Start(ctx context.Context, cfg Config, o Options) (_ *Report, err error) {
-	nodes := union(o.Nodes)
+	nodes, keys, err := parseFounders(o.Nodes)
+	if err != nil {
+		return nil, err
+	}
 	if !slices.Contains(nodes, cfg.ID) || nodes[0] == "" || len(nodes) > core.MaxMembers {
 		return nil, fmt.Errorf("the founders are %q: want up to %d ids, with this node's own, %s",
 			strings.Join(o.Nodes, ","), core.MaxMembers, cfg.ID)
@@ -105,17 +115,19 @@ func Start(ctx context.Context, cfg Config, o Options) (_ *Report, err error) {
 	if err != nil {
 		return nil, err
 	}
-	newest := knownKeys(known, replies)
-	if err := cfg.checkKey(own.Node, newest); err != nil {
+	order := Order{Nodes: nodes, Position: own.Position, Keys: keys, Known: known}
+	newest := cfg.knownKeys(&order, replies)
+	if err := cfg.checkKey(own.Node, &order, newest); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrRefused, err)
 	}
-	if err := a.prepare(ctx, own, Order{Nodes: nodes, Position: own.Position, Known: known}, &o); err != nil {
+	if err := a.prepare(ctx, own, order, &o); err != nil {
 		return nil, err
 	}
 	if own, err = a.Survey(); err != nil {
 		return nil, err
 	}
 	r := &Report{ID: cfg.ID, ChainID: cfg.ChainID, Nodes: nodes, Silent: []string{}, ConfigVersion: newest.Version.Ver}
+	r.UnknownKeys = cfg.unknownFounders(&order)
 	all := []*Survey{own}
 	for _, reply := range replies {
 		if reply.Survey == nil {

@@ -49,6 +49,8 @@ type Order struct {
 	Position Position `json:"position"`
 	// Complete is false until Start has read all sources.
 	Complete bool `json:"complete"`
+	// Keys are the node keys that the operator has named, by id.
+	Keys map[string]block.Key `json:"keys,omitempty"`
 	// Known has the node keys of the old cluster, as far as this node and its sources have stored them.
 	Known cluster.StoredPeers `json:"known"`
 }

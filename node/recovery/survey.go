@@ -58,6 +58,8 @@ type Survey struct {
 	// Problems are the reasons why the folder may lack blocks that its node has acknowledged.
 	Problems []string `json:"problems,omitempty"`
 	State
+	// Signature is the node key's signature of the disputes, if there are any.
+	Signature []byte `json:"signature,omitempty"`
 
 	// Time is the clock of a running node, in Unix seconds.
 	Time int64 `json:"time,omitempty"`

@@ -13,9 +13,11 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api/wire"
+	membership "github.com/baton-ha/baton/node/cluster"
 	"github.com/baton-ha/baton/node/peer"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/recovery"
@@ -156,6 +158,57 @@ func founderWithOldKey(p *payer, a, b, c *machine) {
 		!strings.Contains(err.Error(), "was removed") {
 		p.problem("K9: recover start on a removed node: %v", err)
 	}
+}
+
+// The thief claims a configuration that is newer than all others, and has his key.
+func founderVouchesForItself(p *payer, a, b, c *machine) {
+	stolen := p.replaceNodeKey(c)
+	lose(b)
+	p.restoreFiles(c, stolen)
+	claim := membership.StoredPeers{Peers: []membership.StoredPeer{{ID: c.id, Key: block.KeyOf(stolen.Peer.Key)}}}
+	claim.Version.CTerm, claim.Version.Ver = 999, 999
+	text, err := json.Marshal(claim)
+	if err := errors.Join(err, blockstore.ReplaceFile(c.disk, c.peersFile(), string(text))); err != nil {
+		p.t.Fatal(err)
+	}
+	both := []*machine{a, c}
+	p.order(c, both)
+	p.order(a, both)
+	p.mustRefuseFounder(a, "revoked or unknown")
+}
+
+func (p *payer) mustRefuseFounder(m *machine, why string) {
+	if p.until(10*time.Second, func() bool { return allReady([]*machine{m}) }) || !strings.Contains(m.waiting(), why) {
+		p.problem("K9: %s does not refuse the thief: %q", m.id, m.waiting())
+	}
+}
+
+// No founder has a configuration, so only the operator knows the key of c.
+func thiefTakesNewID(p *payer, a, b, c *machine) {
+	stolen := p.replaceNodeKey(c)
+	present := *c.config
+	p.await("all have the blocks", p.settled())
+	file := p.export(a, false)
+	lose(b)
+	p.restoreFiles(a, *a.config)
+	p.restoreFiles(c, stolen)
+	both := []*machine{a, c}
+	for _, key := range []string{"", "=" + block.KeyOf(present.Peer.Key).String()} {
+		r, err := a.recoverStart(recovery.Options{
+			Nodes: []string{a.id, c.id + key}, Sources: []recovery.Source{{Archive: bytes.NewReader(file)}},
+		})
+		if err != nil || strings.Contains(r.String(), "does not know the node key of "+c.id) != (key == "") {
+			p.t.Fatal(r, err)
+		}
+	}
+	a.start()
+	p.order(c, both)
+	if p.mustRefuseFounder(a, "--nodes names"); a.waiting() == "" {
+		return
+	}
+	p.restoreFiles(c, present)
+	p.order(c, both)
+	p.await("the cluster is founded with the named key", func() bool { return allReady(both) })
 }
 
 func oldKeyAfterRemove(p *payer, _, _, c *machine) {

@@ -33,6 +33,8 @@ var keyStories = []struct {
 	{"a thief founds a cluster", "K6-revoked", "K6:", thiefFoundsCluster},
 	{"a thief halts a new node", "K6-relayed", "K6:", thiefHaltsNewNode},
 	{"a founder with a revoked node key", "K9-any-key", "K9:", founderWithOldKey},
+	{"a founder vouches for itself", "K9-claim", "K9:", founderVouchesForItself},
+	{"a thief takes the id of a new founder", "K9-unnamed", "K9:", thiefTakesNewID},
 	{"a thief meets an empty node", "K8-contacts", "K8:", thiefMeetsEmptyNode},
 	{"a thief meets a node without a configuration", "K8-no-member", "K8:", thiefMeetsRestoredNode},
 	{"a thief meets a node that is behind", "K8-stale", "K8:", thiefMeetsStaleNode},

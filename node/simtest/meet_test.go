@@ -25,11 +25,14 @@ var meetings = []struct {
 	{"both sites have used the root key", "F4-no-root", "I10:", bothSitesUseTheRootKey},
 	{"a stranger repeats a rotation", "F4-any-root", "F4:", strangerRepeatsRotation},
 	{"a replaced key halts the cluster", "F4-remote-keep", "F4:", replacedKeyHaltsCluster},
+	{"a thief keeps another's cluster", "F4-any-keeper", "F4:", thiefKeepsOtherCluster},
+	{"a thief reports a decision of a member", "F4-any-member", "F4:", thiefKeepsOtherCluster},
 	{"the old machines have no block of their own", "F4-no-end", "F4:", powerReturns},
 	{"an old machine has a block that is not final", "F4-any-end", "I16:", oldBlockIsNotFinal},
 }
 
-// forge sends a survey of a later cluster to a machine, from a stranger's address, and returns the answer.
+// forge sends a survey to a machine, from a stranger's address, and returns the answer. A survey without a cluster gets
+// a later one.
 func (p *payer) forge(to *machine, keys *keyring.Ring, s recovery.Survey) (answer struct{ Survey recovery.Survey }) {
 	p.t.Helper()
 	source := to.recoveryConfig(to.run).Executor.GenesisSource()
@@ -38,7 +41,9 @@ func (p *payer) forge(to *machine, keys *keyring.Ring, s recovery.Survey) (answe
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	copy(s.Cluster[16:], "recovery\x01")
+	if s.Cluster == (block.Hash{}) {
+		copy(s.Cluster[16:], "recovery\x01")
+	}
 	conn := peer.NewSharedProtocol("baton-recovery/1", source[:], keys).Client(raw)
 	err = json.NewEncoder(conn).Encode(map[string]any{"op": "survey", "survey": s})
 	if err := errors.Join(err, json.NewDecoder(conn).Decode(&answer), raw.Close()); err != nil {
@@ -183,6 +188,28 @@ func replacedKeyHaltsCluster(p *payer, a, b, c *machine) {
 	c.start()
 	p.await("the root key halts the thief", func() bool { return c.waiting() != "" })
 	p.pay(a, 1)
+}
+
+// A thief with a processor key tries to end a halt: by the command, and by the survey of a member that was kept.
+func thiefKeepsOtherCluster(p *payer, a, b, c *machine) {
+	p.isolate(c, true)
+	p.pay(a, 1)
+	p.recoverAlone(c)
+	p.isolate(c, false)
+	p.await("all halt", func() bool { return allStandBy(p.machines) })
+
+	remote := c.recoveryConfig(c.run)
+	remote.Peer.Listen = a.config.Peer.Listen
+	if err := recovery.Keep(p.t.Context(), remote); err == nil || !strings.Contains(err.Error(), "own key") {
+		p.problem("F4: recover keep from another machine: %v", err)
+	}
+	stolen := keyring.Of(c.config.ProcessorKey)
+	s := p.forge(b, stolen, recovery.Survey{Cluster: a.show().Cluster}).Survey
+	s.Disputes[0].Kept = true
+	p.forge(a, stolen, s)
+	if p.until(3*time.Second, func() bool { return a.keeps() || b.keeps() }) {
+		p.problem("F4: the thief has kept the cluster")
+	}
 }
 
 // The old machines have a leader again before they meet the recovered cluster.

@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	membership "github.com/baton-ha/baton/node/cluster"
 	"github.com/baton-ha/baton/node/recovery"
 	"github.com/baton-ha/baton/node/simtest/judge"
 	"github.com/baton-ha/baton/node/simtest/simulated"
@@ -166,6 +168,9 @@ func (d *disaster) recover() {
 	}
 	for _, m := range append(losers, d.with(joinsLater)...) {
 		m.empty()
+		if slices.Contains(founders, m) {
+			_ = m.disk.Remove(m.peersFile()) // it may have none yet
+		}
 		if d.plan.Thief && slices.ContainsFunc(d.machines, m.misses) {
 			m.wipe()
 			*m.config = layout(*m.config, m.addr, d.machines)
@@ -213,7 +218,11 @@ func (d *disaster) stopSurvivors() {
 func (d *disaster) found(founders []*machine) *recovery.Founding {
 	var ids []string
 	for _, m := range founders {
-		ids = append(ids, m.id)
+		id := m.id
+		if refusesKeyOf(founders, m) {
+			id += "=" + block.KeyOf(m.config.Peer.Key).String()
+		}
+		ids = append(ids, id)
 	}
 	d.shareValidKey(founders)
 	named := block.Height(0)
@@ -264,6 +273,20 @@ func (d *disaster) found(founders []*machine) *recovery.Founding {
 	}
 	return f
 }
+
+// refusesKeyOf reports whether a founder has stored another node key of m. Then the operator must name the key.
+func refusesKeyOf(founders []*machine, m *machine) bool {
+	return slices.ContainsFunc(founders, func(other *machine) bool {
+		file := membership.PeersFile{Disk: other.disk, Dir: stateDir, ID: other.id}
+		inFile, _ := file.Read() // recover start reports the errors
+		inStore, _ := membership.PeersFile{Disk: other.disk, ID: other.id}.Newest(dataDir, nil)
+		return slices.ContainsFunc(slices.Concat(inFile.Peers, inStore.Peers), func(p membership.StoredPeer) bool {
+			return p.ID == m.id && p.Key != block.KeyOf(m.config.Peer.Key)
+		})
+	})
+}
+
+func (m *machine) peersFile() string { return filepath.Join(stateDir, m.id+".peers.json") }
 
 // lacksValidKey reports whether the standby of a machine asks for the processor key of another founder.
 func lacksValidKey(m *machine) bool { return strings.Contains(m.waiting(), "`key export-processor`") }
