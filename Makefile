@@ -158,7 +158,7 @@ bench-handover: ## time without service during a leadership transfer, compared w
 bench-busy: ## leader changes beside four programs that never sleep
 bench-bridge: ## deposits and withdrawals, and the cost of wallets' signatures
 bench-index: ## how fast an index is built and follows, with SQLite and PostgreSQL
-bench-sync: ## duration of a state sync, and its effect on the latency of transactions
+bench-sync: ## fast sync: the time until an empty node is ready, compared with a plain copy
 bench-failover bench-handover bench-busy bench-bridge bench-index bench-sync: bench-build
 	bin/bench $(@:bench-%=%) --baton bin/baton $(BENCHFLAGS)
 

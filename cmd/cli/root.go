@@ -72,7 +72,7 @@ func newRoot(p *program) *cobra.Command {
 	docs := group("docs", "Write the documentation for packages of baton", newDocsManCmd(p), newDocsConfigCmd(p))
 	docs.Hidden = true
 	root.AddCommand(
-		newInitCmd(p), newRunCmd(p), newDemoCmd(p), docs, newStatusCmd(p), newSyncCmd(p), newReloadCmd(p),
+		newInitCmd(p), newRunCmd(p), newDemoCmd(p), docs, newStatusCmd(p), newReloadCmd(p),
 		newVersionCmd(p), newHistoryCmd(p), newCheckCmd(p), newPauseCmd(p), newResumeCmd(p), newDoctorCmd(p),
 		newBootstrapCmd(p), newReinitCmd(p), newReplayCmd(p),
 		group("config", "Check config files", newConfigCheckCmd(p)),
@@ -89,9 +89,6 @@ func newRoot(p *program) *cobra.Command {
 			newMemberAddCmd(p), newMemberReplaceCmd(p), newMemberMoveCmd(p), newMemberRekeyCmd(p),
 			newMemberRemoveCmd(p), newMemberPromoteCmd(p), newMemberLeaveCmd(p)),
 	)
-	if _, ok := p.apps[0].(chain.Ledger); ok {
-		root.AddCommand(newChaosCmd())
-	}
 	useName(root, string(p.Program))
 	if app, ok := p.apps[0].(Commander); ok {
 		for _, own := range app.Commands() {
@@ -108,11 +105,10 @@ func newRoot(p *program) *cobra.Command {
 
 // useName replaces the name baton in all help texts by the name of the program.
 func useName(cmd *cobra.Command, name string) {
-	r := strings.NewReplacer(chaosProgram, chaosProgram, "baton", name)
 	for _, text := range []*string{&cmd.Use, &cmd.Short, &cmd.Long, &cmd.Example} {
-		*text = r.Replace(*text)
+		*text = strings.ReplaceAll(*text, "baton", name)
 	}
-	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Usage = r.Replace(f.Usage) })
+	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Usage = strings.ReplaceAll(f.Usage, "baton", name) })
 	for _, sub := range cmd.Commands() {
 		useName(sub, name)
 	}

@@ -308,6 +308,28 @@ func (im *Importer) readSnapshot(ctx context.Context, a *Reader, e Entry) error 
 	return im.install(snapshot)
 }
 
+// install verifies the block of a transferred state, writes both, and loads the state.
+func (im *Importer) install(j *blockstore.SnapshotInstall) (err error) {
+	// The state has the rotations that lead to the key of its block.
+	if im.signers, err = stateSigners(im.store, j.Checkpoint(), im.signers, im.genesis.Hash()); err != nil {
+		return fmt.Errorf("%w: %w", ErrRefused, err)
+	}
+	if err := im.checkSignature(Entry{Block: j.Final.Block, Signature: j.Final.Signature}); err != nil {
+		return err
+	}
+	if err := im.store.Write(blockstore.Batch{Install: j}); err != nil {
+		return err
+	}
+	h := j.Final.Block.Header.Height
+	im.sum.Blocks++
+	im.sum.Transactions += uint64(len(j.Final.Block.Txs))
+	cp, ok := im.store.Checkpoint()
+	if !ok || cp.Height != h {
+		return fmt.Errorf("the state of block %d was not stored", h)
+	}
+	return im.load(cp)
+}
+
 // readState reads the nodes of the state.
 func (im *Importer) readState(ctx context.Context, a *Reader, part *blockstore.SubtreeWriter) error {
 	for {

@@ -19,7 +19,7 @@ func TestEventsBelow(t *testing.T) {
 	storetest.Write(t, w.nodes[0].store, blockstore.Batch{Events: []*block.Events{want}})
 	web := httptest.NewServer(w.server(0))
 	defer web.Close()
-	c := NewClient(ClientConfig{ChainID: testChain, Signers: FixedSigners(signers), Peers: Sources([]string{web.URL})})
+	c := NewClient(ClientConfig{ChainID: testChain, Signers: fixedSigners(signers), Peers: Sources([]string{web.URL})})
 	if got, err := c.EventsBelow(t.Context(), web.URL, 4); err != nil || got.Height != 2 || got.Hash() != want.Hash() {
 		t.Errorf("below 4: %+v %v", got, err)
 	}

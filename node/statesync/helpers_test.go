@@ -162,7 +162,7 @@ func (w *world) peer(name string, h http.Handler) Peer {
 
 func (w *world) config(peers ...Peer) ClientConfig {
 	return ClientConfig{
-		ChainID: testChain, Genesis: w.blocks[0].Hash(), Cluster: inTestCluster{}, Signers: FixedSigners(signers),
+		ChainID: testChain, Genesis: w.blocks[0].Hash(), Cluster: inTestCluster{}, Signers: fixedSigners(signers),
 		Peers:    FixedPeers(peers),
 		Patience: 5 * time.Second, Logger: zerolog.Nop(),
 	}
@@ -251,3 +251,8 @@ func rewritten(
 type inTestCluster struct{}
 
 func (inTestCluster) ClusterName() string { return testCluster }
+
+// fixedSigners is a SignerList that never changes.
+type fixedSigners block.Signers
+
+func (f fixedSigners) Signers() block.Signers { return block.Signers(f) }

@@ -22,12 +22,6 @@ const (
 // SignerList returns the processor keys that a node knows from its own chain.
 type SignerList interface{ Signers() block.Signers }
 
-// FixedSigners is a SignerList that never changes.
-type FixedSigners block.Signers
-
-// Signers implements SignerList.
-func (f FixedSigners) Signers() block.Signers { return block.Signers(f) }
-
 // serveKeys answers with the rotations of the processor key.
 func (s *Server) serveKeys(_ *http.Request, _ http.Header, buf []byte) (reply, error) {
 	if s.cfg.Signers != nil {

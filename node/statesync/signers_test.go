@@ -18,7 +18,7 @@ func TestReplacedKeyOfAPeer(t *testing.T) {
 		t.Fatal(err)
 	}
 	honest := newWorld(t, 1).server(0)
-	honest.cfg.Signers = FixedSigners(rotated)
+	honest.cfg.Signers = fixedSigners(rotated)
 	peers := []Peer{w.peer("thief", w.server(0)), w.peer("honest", honest)}
 
 	w.add(accounts(1, 1, 0))

@@ -50,19 +50,6 @@ func (c *Client) At(ctx context.Context, height block.Height) (Offer, error) {
 	return c.offer(ctx, max(height, 1))
 }
 
-// Tip returns the highest signed height that any peer reports. It returns ErrNoPeer if no peer has a final block,
-// ErrForked, or ctx's error. Peers of a short chain may have a final block but no stored state.
-func (c *Client) Tip(ctx context.Context) (block.Height, error) {
-	_, tip, err := c.candidates(ctx, 0)
-	if err == nil && tip == 0 {
-		err = c.noPeerError()
-	}
-	if err != nil {
-		return 0, fmt.Errorf("find the newest block: %w", err)
-	}
-	return tip, nil
-}
-
 func (c *Client) offer(ctx context.Context, at block.Height) (Offer, error) {
 	o, err := c.findOffer(ctx, at)
 	if err != nil {

@@ -276,7 +276,7 @@ func TestOfferOfAnotherGenesis(t *testing.T) {
 	if _, err := NewClient(cfg).Block(t.Context(), 2); !errors.Is(err, ErrNoPeer) {
 		t.Errorf("block: %v", err)
 	}
-	if _, err := NewClient(cfg).Tip(t.Context()); !errors.Is(err, ErrNoPeer) {
-		t.Errorf("list of states: %v", err)
+	if _, tip, err := NewClient(cfg).candidates(t.Context(), 0); tip > 0 {
+		t.Errorf("list of states: tip %d, %v", tip, err)
 	}
 }

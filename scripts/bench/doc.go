@@ -48,12 +48,8 @@
 // `bench index` builds an index of a chain in SQLite and in PostgreSQL, and compares the rate with that of the chain
 // and with COPY. Then it measures how long a final block takes into the database under full load.
 //
-// `bench sync` copies the state of a store with many accounts to another process, over a link of limited speed. It
-// measures the whole state, and a state in which one account of a hundred has changed. It compares both with a plain
-// copy of as many bytes. Then it measures the transaction latency of a cluster in three situations: new nodes sync from
-// the cluster, new nodes sync from another process, and no node syncs. In production, the new nodes and that other
-// process would run on other machines. Here they have the lowest CPU priority. They still use the same disk, which
-// affects both situations with a sync alike.
+// `bench sync` creates many accounts, and then starts one node with an empty data directory. It reports the time until
+// that node is ready, beside a plain copy of as many bytes as the state has.
 //
 // With --before, a second baton binary is measured in the same rounds. This shows whether a change is an improvement.
 package main

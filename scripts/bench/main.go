@@ -48,10 +48,6 @@ func run(ctx context.Context, bed *testbed, args []string) error {
 			return runIndex(ctx, bed, args[1:])
 		case "sync":
 			return runSync(ctx, bed, args[1:])
-		case "sync-serve":
-			return serveSync(ctx, args[1:])
-		case "sync-fetch":
-			return fetchSync(ctx, args[1:])
 		case peerRaft:
 			return runPeer(ctx, baseline.Run, args[1:])
 		case peerEtcd:

@@ -64,7 +64,6 @@ func run(ctx context.Context, s *settings) (bool, error) {
 	}
 	if err := errors.Join(
 		res.WriteJSON(filepath.Join(s.out, "report.json")),
-		res.WriteJUnit(filepath.Join(s.out, "junit.xml")),
 		res.WriteHTML(filepath.Join(s.out, "report.html")),
 	); err != nil {
 		return false, fmt.Errorf("write the report: %w", err)

@@ -2,7 +2,6 @@ package report
 
 import (
 	"encoding/json"
-	"encoding/xml"
 	"os"
 	"path/filepath"
 	"strings"
@@ -87,10 +86,7 @@ func TestAProblemIsAFailure(t *testing.T) {
 func TestPage(t *testing.T) {
 	dir := t.TempDir()
 	r := failed()
-	for name, write := range map[string]func(string) error{
-		"p.html": r.WriteHTML, "r.json": r.WriteJSON,
-		"j.xml": r.WriteJUnit,
-	} {
+	for name, write := range map[string]func(string) error{"p.html": r.WriteHTML, "r.json": r.WriteJSON} {
 		if err := write(filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
 		}
@@ -116,10 +112,5 @@ func TestPage(t *testing.T) {
 	if err := json.Unmarshal([]byte(read("r.json")), &back); err != nil ||
 		back.Clusters[0].Faults[0].Kind != "kill-leader" {
 		t.Errorf("%v %+v", err, back)
-	}
-	var units suites
-	if err := xml.Unmarshal([]byte(read("j.xml")), &units); err != nil || units.Suites[0].Failures != 1 ||
-		units.Suites[0].Tests != 2 {
-		t.Errorf("%v %+v", err, units)
 	}
 }
