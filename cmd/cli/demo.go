@@ -22,12 +22,13 @@ func newDemoCmd(p *program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "demo", Short: "Kill the leader of a local cluster and verify that nothing is lost", Args: cobra.NoArgs,
 		Long: "demo starts a cluster of several processes on loopback and sends payments between many accounts\n" +
-			"through all nodes. Meanwhile it kills the leader with SIGKILL and restarts it. At the end it\n" +
-			"fetches all blocks of all nodes and compares blocks, signatures, balances and the clients'\n" +
-			"receipts. With --upgrade no node is killed. All are restarted one after the other with a program\n" +
-			"that has the next version of the application too, and then the chain switches to that version\n" +
-			"while the payments go on. The exit status is 0 if no acknowledged transaction was lost or\n" +
-			"duplicated and the chain did not fork.\n\n" +
+			"through all nodes. Meanwhile it kills the leader with SIGKILL and restarts it, every second time\n" +
+			"with an empty data directory, which the node fills by fast sync. At the end it fetches all\n" +
+			"blocks of all nodes and compares blocks, signatures, balances and the clients' receipts. The\n" +
+			"exit status is 0 if no acknowledged transaction was lost or duplicated and the chain did not fork.\n\n" +
+			"With --upgrade no node is killed. All are restarted one after the other with a program that has\n" +
+			"the next version of the application too, and then the chain switches to that version while the\n" +
+			"payments go on.\n\n" +
 			"With --bridge it also starts listeners, approvers and submitters, and a small external chain.\n" +
 			"Users deposit and withdraw, while one node of each kind after the other is killed. At the end\n" +
 			"the sums on both chains have to agree.",

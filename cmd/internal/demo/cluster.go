@@ -25,6 +25,8 @@ const (
 	// pollEvery is the interval at which each node's status is polled. The clients measure the gaps.
 	pollEvery   = 40 * time.Millisecond
 	pollTimeout = 2 * time.Second
+	// checkpointBlocks is low, so that the short chain of a demo has states for fast sync.
+	checkpointBlocks = 200
 	// maxLogErrors bounds the lines of the nodes' logs in a report.
 	maxLogErrors = 20
 )
@@ -135,6 +137,17 @@ func (c *cluster) verifyFolders(app chain.App) error {
 	}
 	wg.Wait()
 	return errors.Join(errs...)
+}
+
+// removeData deletes the data directory of a killed node. Its worker outlives the supervisor by a moment, and writes.
+func removeData(ctx context.Context, n *launch.Node) error {
+	return launch.Await(ctx, waitTimeout, "an empty disk", func() (bool, error) { return true, os.RemoveAll(n.Data) })
+}
+
+// installs returns the number of snapshots that a node has installed, according to its log.
+func installs(n *launch.Node) int {
+	log, _ := os.ReadFile(n.Log) // without a log it has installed none
+	return strings.Count(string(log), "snapshot installed: the own chain begins at a committed block")
 }
 
 // logErrors returns the first lines of the nodes' logs that report errors.

@@ -68,7 +68,8 @@ type Latency struct {
 type Failover struct {
 	AtMs   float64 `json:"at_ms"`
 	Killed string  `json:"killed"`
-	// Supervisor is true if the node's supervisor was killed too, so that no exit notice was sent.
+	// Supervisor is true if the node's supervisor was killed too, so that no exit notice was sent. Then the node
+	// also loses its data directory.
 	Supervisor bool   `json:"supervisor"`
 	Leader     string `json:"leader"` // next leader
 	Term       uint64 `json:"term"`
@@ -82,6 +83,8 @@ type Failover struct {
 	// CaughtUpMs is the time until the killed node had caught up and was ready. It starts with the kill, or with the
 	// restart if the supervisor was killed too.
 	CaughtUpMs float64 `json:"caught_up_ms"`
+	// FastSync is true if it has installed a snapshot for that.
+	FastSync bool `json:"fast_sync"`
 }
 
 // Upgrade describes one switch to a new version, while all nodes run.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/simtest/load"
 )
@@ -82,6 +83,7 @@ func (r *run) startNodes(ctx context.Context) error {
 	r.screen.event(plain, "files of chain %s written to %s", r.Genesis.ChainID, r.dir)
 	for _, n := range r.Nodes {
 		n.Command = append(n.Command, "--trace", traceFile(n))
+		n.Env = append(n.Env, fmt.Sprintf("%s=%d", r.opts.Program.EnvName("state.checkpoint_blocks"), checkpointBlocks))
 		if err := r.start(n, "started"); err != nil {
 			return err
 		}
@@ -208,8 +210,8 @@ func (r *run) show(ctx context.Context, begin time.Time) {
 }
 
 // failover kills the leader and waits for a new leader, for the first payment that was sent after the kill, and for the
-// killed node to catch up. If all is true, it also kills the node's supervisor and then starts the node again.
-// Otherwise the supervisor notifies the other nodes and restarts the worker.
+// killed node to catch up. If all is true, it also kills the node's supervisor, and starts the node again with an empty
+// data directory. Otherwise the supervisor notifies the other nodes and restarts the worker.
 func (r *run) failover(ctx context.Context, all bool) error {
 	n, term, err := r.awaitLeader(ctx, 0)
 	if err != nil {
@@ -256,10 +258,13 @@ func (r *run) failover(ctx context.Context, all bool) error {
 		"first payment sent after the kill acknowledged after %.0f ms; longest pause %.0f ms", f.GapMs, f.PauseMs)
 
 	target := r.watcher.Height()
-	started := killed
+	started, installed := killed, installs(n)
 	if all {
+		if err := removeData(ctx, n); err != nil {
+			return err
+		}
 		started = time.Now()
-		if err := r.start(n, "started again"); err != nil {
+		if err := r.start(n, "started again with an empty data directory"); err != nil {
 			return err
 		}
 	} else {
@@ -283,10 +288,17 @@ func (r *run) failover(ctx context.Context, all bool) error {
 	if !all {
 		since = "the kill"
 	}
-	r.screen.event(plain, "%s has caught up with height %s, %.0f ms after %s", id, group(int(target)), f.CaughtUpMs,
-		since)
+	how := ""
+	if f.FastSync = installs(n) > installed; f.FastSync {
+		how = " by fast sync"
+	}
+	r.screen.event(plain, "%s has caught up with height %s%s, %.0f ms after %s", id, group(int(target)), how,
+		f.CaughtUpMs, since)
 	r.report.Failovers = append(r.report.Failovers, f)
-	return nil
+	return r.await(ctx, id+" to vote again", func() bool { // the next kill needs its vote
+		state := r.watcher.Status(n.Index).State
+		return state == wire.StateFollower || state == wire.StateLeader
+	})
 }
 
 // verify audits the cluster after the payments, stops it and verifies the data folders.

@@ -2,8 +2,6 @@ package demo
 
 import (
 	"math/rand/v2"
-	"os"
-	"strings"
 	"testing"
 	"time"
 
@@ -14,17 +12,8 @@ import (
 func (r *rig) emptied() *launch.Node {
 	r.Helper()
 	n := r.killed(1, false)[0]
-	// The worker outlives its supervisor by a moment, and writes.
-	r.ok(launch.Await(r.ctx, waitTimeout, "an empty disk", func() (bool, error) { return true, os.RemoveAll(n.Data) }))
+	r.ok(removeData(r.ctx, n))
 	return n
-}
-
-// installs returns the number of snapshots that a node has installed, according to its log.
-func (r *rig) installs(n *launch.Node) int {
-	r.Helper()
-	log, err := os.ReadFile(n.Log)
-	r.ok(err)
-	return strings.Count(string(log), "snapshot installed: this node lacks the blocks below it")
 }
 
 // A node whose data folder is deleted under load installs a snapshot. Later it has the whole chain.
@@ -39,7 +28,7 @@ func TestEmptiedNodeInstallsSnapshot(t *testing.T) {
 	r.restart(n)
 	r.awaitVoters(3)
 	t.Logf("voted again after %v at height %d", time.Since(began), r.watcher.Height())
-	if r.installs(n) == 0 {
+	if installs(n) == 0 {
 		t.Errorf("%s executed all blocks", n.ID)
 	}
 	r.awaitAcks(30)
@@ -81,7 +70,7 @@ func TestKilledWhileItSyncs(t *testing.T) {
 	r.awaitVoters(3)
 	r.awaitAcks(30)
 	r.settle()
-	if r.installs(n) == 0 {
+	if installs(n) == 0 {
 		t.Errorf("%s executed all blocks", n.ID)
 	}
 	r.awaitMetric(n, "baton_base_height", whole)
@@ -105,7 +94,7 @@ func TestNewNodeAmongPrunedNodes(t *testing.T) {
 	r.restart(n)
 	r.awaitVoters(3)
 	t.Logf("voted again after %v at height %d", time.Since(began), r.watcher.Height())
-	if r.installs(n) == 0 {
+	if installs(n) == 0 {
 		t.Errorf("%s installed no snapshot", n.ID)
 	}
 	r.awaitAcks(30)
