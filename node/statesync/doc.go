@@ -1,4 +1,6 @@
-// Package statesync transfers the state of a chain and its final blocks from peers to a node that is new or was away
+// Package statesync is the transport of fast sync.
+//
+// It transfers the state of a chain and its final blocks from peers to a node that is new or was away
 // for long.
 //
 // # Promise
