@@ -6,7 +6,7 @@
 //
 // No two different blocks of one height are ever signed, and no acknowledged transaction is ever lost. This holds
 // through crashes, pauses, wrong clocks and broken networks, if a majority of the disks survives, the machines are
-// honest, and nobody restores old disks or runs a second cluster with the key (scripts/docs/SAFETY.md). The final
+// honest, and nobody restores old disks or runs a second cluster with the key (node/docs/SAFETY.md). The final
 // answer to a transaction never changes, on any node.
 //
 // # Structure
@@ -15,7 +15,7 @@
 //	                                            |
 //	                                         raftify elects the leader
 //
-// ARCHITECTURE.md in this folder says which part owns which state. It follows a transaction, a takeover and a snapshot
+// docs/ARCHITECTURE.md says which part owns which state. It follows a transaction, a takeover and a snapshot
 // install file by file, and has a table of where to find things. This package itself connects the parts, starts and
 // stops them, and carries out what the replication core wants (loop.go).
 //

@@ -10,7 +10,7 @@ import (
 
 // Each package in the layers of ARCHITECTURE.md imports only those of lower layers.
 func TestImportsRunDownwards(t *testing.T) {
-	text, err := os.ReadFile("ARCHITECTURE.md")
+	text, err := os.ReadFile("docs/ARCHITECTURE.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -52,7 +52,7 @@ func checkNames(part string, tests map[string]bool) (wrong []string) {
 				}
 			}
 		case strings.HasPrefix(name, "Test"):
-			if test, _, _ := strings.Cut(name, "/"); !tests[test] { // scripts/docs checks the names of schedules
+			if test, _, _ := strings.Cut(name, "/"); !tests[test] { // scripts/doctest checks the names of schedules
 				wrong = append(wrong, "no test "+name)
 			}
 		case file != "" && !inFile[name]:

@@ -21,7 +21,7 @@ import (
 
 var writeVectors = flag.Bool("vectors", false, "write "+vectorsFile+" again")
 
-// vectorsFile has the examples that the tests of all clients run. scripts/docs/API.md describes it.
+// vectorsFile has the examples that the tests of all clients run. node/docs/API.md describes it.
 const vectorsFile = "testdata/vectors.json"
 
 type vectors struct {

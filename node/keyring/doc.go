@@ -1,5 +1,5 @@
 // Package keyring holds the private processor keys of a node: the one of its config file, and those of rotations. The
-// rules are K1 to K6 of PROTOCOL.md, and scripts/docs/KEYS.md is the guide.
+// rules are K1 to K6 of PROTOCOL.md, and node/docs/KEYS.md is the guide.
 //
 // # Promise
 //

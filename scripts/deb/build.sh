@@ -58,7 +58,7 @@ for file in alerts.yml bridge-alerts.yml grafana.json; do
 done
 
 doc=$usr/share/doc/$DEB_NAME
-for file in scripts/docs/*.md; do
+for file in node/docs/*.md; do # the program's README.md replaces their index
 	put_renamed 644 "$file" "share/doc/$DEB_NAME/${file##*/}"
 done
 for file in README.md:README.md LICENSE:copyright CHANGELOG.md:changelog; do

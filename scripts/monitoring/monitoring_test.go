@@ -66,7 +66,7 @@ func promtool(t *testing.T, input string, args ...string) {
 
 // Every reason has an alert and an explanation, and every alert has a test.
 func TestRules(t *testing.T) {
-	rules, guide := read(t, "alerts.yml"), read(t, "../docs/MONITORING.md")
+	rules, guide := read(t, "alerts.yml"), read(t, "../../node/docs/MONITORING.md")
 	for _, reason := range health.Reasons() {
 		if !regexp.MustCompile(`["|]`+string(reason)+`["|]`).MatchString(rules) ||
 			!strings.Contains(guide, "`"+string(reason)+"`") {

@@ -1,4 +1,4 @@
-"""Pays and follows the payment, as scripts/docs/API.md describes it: pay.py KEYFILE RECEIVER AMOUNT URL..."""
+"""Pays and follows the payment, as node/docs/API.md describes it: pay.py KEYFILE RECEIVER AMOUNT URL..."""
 import hashlib, http.client, itertools, json, sys, time, urllib.error, urllib.request
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 

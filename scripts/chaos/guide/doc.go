@@ -1,4 +1,4 @@
-// Package guide tests the commands of the operators' guides: each document in scripts/docs that has a block of the kind
+// Package guide tests the commands of the operators' guides: each document in node/docs that has a block of the kind
 // sh, and cmd/validator/OPERATING.md.
 //
 // Each guide runs by itself on six fresh machines. Unless it runs `baton init --systemd` itself, it begins where the

@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	firstGuide     = "../../docs/OPERATING.md"
+	firstGuide     = "../../../node/docs/OPERATING.md"
 	validatorGuide = "../../../cmd/validator/OPERATING.md"
 	// guideEnv is an environment variable with the path of the guide that runs in the sandbox.
 	guideEnv = "BATON_GUIDE"
@@ -70,7 +70,7 @@ func TestMain(m *testing.M) {
 // guides returns the paths of all documents that have blocks for machines.
 func guides(t *testing.T) []string {
 	t.Helper()
-	paths, err := filepath.Glob("../../docs/*.md")
+	paths, err := filepath.Glob("../../../node/docs/*.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-// The checks of blocks, of proofs and of events, as scripts/docs/PROOFS.md describes them. They send no request, and
+// The checks of blocks, of proofs and of events, as node/docs/PROOFS.md describes them. They send no request, and
 // throw an Error that names the problem.
 import { Reader, digest, hex, join, sized, uint, unhex } from './bytes.js';
 import { check } from './errors.js';

@@ -1,6 +1,6 @@
-// Package docs tests the documents of the whole repository: their links, names, figures and commands. The commands
+// Package doctest tests the documents of the whole repository: their links, names, figures and commands. The commands
 // for operators need several machines, and are tested in scripts/chaos/guide.
-package docs
+package doctest
 
 import (
 	"io/fs"

@@ -1,4 +1,4 @@
-package docs
+package doctest
 
 import (
 	"context"
@@ -77,9 +77,9 @@ func TestCommands(t *testing.T) {
 make() { command make --no-print-directory --old-file=build "$@"; }`
 	for _, c := range []struct{ name, document, prepare, findTools string }{
 		{"readme", "README.md", clone, "hash curl make"},
-		{"api", "scripts/docs/API.md", clone, "hash curl jq && openssl version | grep '^OpenSSL [3-9]'"},
+		{"api", "node/docs/API.md", clone, "hash curl jq && openssl version | grep '^OpenSSL [3-9]'"},
 		{"example", "node/example/README.md", "cd node/example", "hash curl sed"},
-		{"index", "scripts/docs/INDEX.md", "cd node/example", "hash curl jq sqlite3 python3 openssl psql"},
+		{"index", "node/docs/INDEX.md", "cd node/example", "hash curl jq sqlite3 python3 openssl psql"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			err := exec.CommandContext(t.Context(), "bash", "-c", c.findTools).Run()

@@ -1,4 +1,4 @@
-package docs
+package doctest
 
 import (
 	"encoding/json"
@@ -64,7 +64,7 @@ func TestReadmeFigures(t *testing.T) {
 	mustHaveFigures(t, readme, "the simulator's runs, hours and violations",
 		thousands(record.Seeds), thousands(int(record.Seconds/3600)), thousands(len(record.Violations)))
 
-	measured := func(pattern string) []string { return findAll(t, "scripts/PERFORMANCE.md", pattern)[0][1:] }
+	measured := func(pattern string) []string { return findAll(t, "node/docs/PERFORMANCE.md", pattern)[0][1:] }
 	for _, row := range []string{"the leader's process is killed", "all processes of the leader are killed"} {
 		mustHaveFigures(t, readme, row, measured(`\| `+row+` \| (\S+) ms \| (\S+) ms`)...)
 	}
@@ -74,12 +74,12 @@ func TestReadmeFigures(t *testing.T) {
 	mustHaveFigures(t, readme, "the throughput of 512 clients", many[1], many[0])
 	one := measured(`\| 1 \|[^|]*\| x(\S+) \((\S+) ms\)`)
 	mustHaveFigures(t, readme, "the latency of one client", one[1], one[0])
-	mustHaveFigures(t, "scripts/docs/OPERATING.md", "the bytes of a block", measured(`(\d+)\sbytes\sa\sblock`)...)
+	mustHaveFigures(t, "node/docs/OPERATING.md", "the bytes of a block", measured(`(\d+)\sbytes\sa\sblock`)...)
 }
 
 // API.md lists exactly the routes and the error codes of the server.
 func TestAPIIsComplete(t *testing.T) {
-	const document = "scripts/docs/API.md"
+	const document = "node/docs/API.md"
 	paths := map[string]string{}
 	constant := regexp.MustCompile(`(path\w+) += "(.*)"`)
 	for _, file := range files(t, "node/api", ".go") {
