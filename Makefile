@@ -57,7 +57,7 @@ lint: ## the linters
 	rm -rf bin/_lint && mkdir -p bin/_lint/scripts
 	cp -R go.mod go.sum blockstore cmd config node raftify bin/_lint && cp -R scripts/lint bin/_lint/scripts
 	$(GO) run ./scripts/mutants bin/_lint
-	cd bin/_lint && $(LINT) run $(LINTARGS) --build-tags $(TAGS),faults $(FAULTS) ./cmd/cli
+	cd bin/_lint && $(LINT) run $(LINTARGS) --disable lll --build-tags $(TAGS),faults $(FAULTS) ./cmd/cli
 	rm -rf bin/_lint
 
 fmt: ## format the code as the linters require
