@@ -178,7 +178,7 @@ market-page: market-build ## build the market's page after a change of market.ts
 	scripts/page-test/run.sh market-page
 
 fixture: ## record a data directory after a change of the format on disk; tests open it from then on
-	$(GO) test -count=1 -run '^TestOldFolders$$' -v ./node/apptest -fixture
+	$(GO) test -count=1 -run '^TestOldDirs$$' -v ./node/apptest -fixture
 
 mutants: ## bin/_mutants: copies of the product's files with the switches for mutation tests
 	$(GO) run ./scripts/mutants bin/_mutants

@@ -183,7 +183,7 @@ func (l *ledger) check(tb testing.TB, s *Store) {
 	}
 }
 
-// audit closes a store and verifies its folder.
+// audit closes a store and verifies its directory.
 func audit(tb testing.TB, fs vfs.FS, s *Store) Report {
 	tb.Helper()
 	if err := s.Close(); err != nil {

@@ -44,7 +44,7 @@ func progress(t *testing.T, s *Store) int {
 type crashKind struct {
 	name string
 	// journalPercent is the part of the journal's unsynced sectors of 512 bytes that survives. otherPercent is that of
-	// the pages and folder entries of all other files.
+	// the pages and directory entries of all other files.
 	journalPercent, otherPercent int
 	// walDelay is the delay of syncs of Pebble's log. An hour means never.
 	walDelay time.Duration
@@ -93,7 +93,7 @@ func TestCrash(t *testing.T) {
 	}
 }
 
-// checkReader checks that a Reader finds in a crashed folder what Open finds in a copy of it.
+// checkReader checks that a Reader finds in a crashed directory what Open finds in a copy of it.
 func checkReader(t *testing.T, crashed *vfs.MemFS, k int64) {
 	t.Helper()
 	s, err := Open(testOptions(crashed.CrashClone(vfs.CrashCloneCfg{
@@ -274,8 +274,8 @@ func checkCrashed(t *testing.T, disk *vfs.MemFS, acked int, want []string, k int
 	return n
 }
 
-// A crash during the creation of a folder, with any subset of its directory entries, leaves a folder that opens.
-// failStopFS.Create syncs the folder for this.
+// A crash during the creation of a directory, with any subset of its directory entries, leaves a directory that opens.
+// failStopFS.Create syncs the directory for this.
 func TestCrashWhileCreating(t *testing.T) {
 	seeds := []uint64{5, 4, 3, 2, 1, 0} // 5 found the fault
 	for _, seed := range seeds[:effort(6, 6, 1)] {

@@ -47,9 +47,10 @@ func newHistory(t *testing.T) *history {
 	return h
 }
 
-// checkDamaged opens a folder that was damaged after the given number of acknowledged batches. One of these must hold:
+// checkDamaged opens a directory that was damaged after the given number of acknowledged batches. One of these must
+// hold:
 //
-//   - Open refuses the folder as damaged.
+//   - Open refuses the directory as damaged.
 //   - The hard state is not older than the acknowledged one. The promised position is that of an acknowledged moment or
 //     later. Every block of the chain is readable, reported as damaged, or above a tip that the store knows to be too
 //     low.
@@ -279,7 +280,7 @@ func TestDamageOfEachSector(t *testing.T) {
 // An unreadable sector does not hide other data.
 func TestUnreadableSector(t *testing.T) {
 	blocks := chain(5)
-	disk := folderAfterKill(t, ackedHistory(blocks)...)
+	disk := dirAfterKill(t, ackedHistory(blocks)...)
 	found, err := scanJournal(disk, testDir)
 	if err != nil {
 		t.Fatal(err)

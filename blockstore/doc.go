@@ -1,6 +1,6 @@
-// Package blockstore stores the durable data of a node in one folder, on Pebble: the chain and its indexes, the nodes
-// of the application state, and the hard state of the election and of the replication. No other package writes to this
-// folder, so it is the one fsync domain that PROTOCOL.md R1 requires.
+// Package blockstore stores the durable data of a node in one directory, on Pebble: the chain and its indexes, the
+// nodes of the application state, and the hard state of the election and of the replication. No other package writes to
+// this directory, so it is the one fsync domain that PROTOCOL.md R1 requires.
 //
 // # Promise
 //
@@ -51,7 +51,7 @@
 //	mmigration   -> the first key that a running migration has not changed yet (migrate.go)
 //	mimport      -> u8 [ImportState]
 //	mdamage      -> u8 1: stored state is damaged
-//	mfolder      -> 16 random bytes, made with the folder
+//	mfolder      -> 16 random bytes, made with the directory
 //	mgenesis     -> SHA-256 of the genesis source || block hash
 //	mrecovery    -> opaque
 //	mrecertified -> certificate of all blocks up to its height, encoded like mcommit
@@ -65,7 +65,7 @@
 //
 // # Limits
 //
-//   - One process can open a folder at a time.
+//   - One process can open a directory at a time.
 //   - Readers can see a write in Pebble before it is durable. The accessors of [Store] therefore compare with the
 //     published summary, which changes only after the fdatasync.
 //   - After a failed write the store serves reads, but its goroutines and its lock stay until the process ends.

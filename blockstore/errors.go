@@ -17,8 +17,8 @@ var (
 	ErrPruned = fmt.Errorf("pruned: %w", ErrNotFound)
 	// ErrNotFinal is returned when a block is not committed or not signed yet.
 	ErrNotFinal = errors.New("not final")
-	// ErrInUse is returned when another process, or another Store of this process, has the folder open.
-	ErrInUse = errors.New("data folder is in use")
+	// ErrInUse is returned when another process, or another Store of this process, has the directory open.
+	ErrInUse = errors.New("data directory is in use")
 	// ErrFailed is returned for every batch after the first failed write or fsync, and wraps that error. The store
 	// retries nothing (PROTOCOL.md R24).
 	ErrFailed = errors.New("store has failed")

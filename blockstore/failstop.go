@@ -36,12 +36,13 @@ func (f *failStopFS) file(file vfs.File, err error) (vfs.File, error) {
 	return &failStopFile{File: file, fs: f}, nil
 }
 
-// Create also syncs the folder when it creates a manifest. Pebble points its marker to a new manifest before it syncs
-// the folder. A crash could keep the marker's entry and lose the manifest's, and nobody could open the folder.
+// Create also syncs the directory when it creates a manifest. Pebble points its marker to a new manifest before it
+// syncs the directory. A crash could keep the marker's entry and lose the manifest's, and nobody could open the
+// directory.
 func (f *failStopFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	file, err := f.file(f.FS.Create(name, c))
 	if strings.HasPrefix(f.PathBase(name), "MANIFEST-") {
-		f.check(syncFolder(f.FS, f.PathDir(name)))
+		f.check(syncDir(f.FS, f.PathDir(name)))
 	}
 	return file, err
 }
@@ -54,7 +55,7 @@ func (f *failStopFS) ReuseForWrite(oldname, newname string, c vfs.DiskWriteCateg
 	return f.file(f.FS.ReuseForWrite(oldname, newname, c))
 }
 
-// OpenDir may fail like a read: the folder need not exist.
+// OpenDir may fail like a read: the directory need not exist.
 func (f *failStopFS) OpenDir(name string) (vfs.File, error) {
 	dir, err := f.FS.OpenDir(name)
 	if err != nil {

@@ -53,7 +53,7 @@ func TestFault(t *testing.T) {
 			o.Fatal = func(err error) { fatal <- err }
 			s, err := Open(o)
 			acked := 0
-			if err != nil && strings.Contains(err.Error(), "make folder") {
+			if err != nil && strings.Contains(err.Error(), "make directory") {
 				continue // there was nothing that could fail
 			}
 			if err != nil {
@@ -202,7 +202,7 @@ func testFailedSync(t *testing.T, ofMark bool) {
 		t.Errorf("Close: %v", err)
 	}
 	if _, err := Open(testOptions(fs)); !errors.Is(err, ErrInUse) {
-		t.Errorf("a failed store let go of its folder: %v", err)
+		t.Errorf("a failed store let go of its directory: %v", err)
 	}
 	// The acknowledged data survives, although the log lost it.
 	crashed := mustOpen(t, mem.CrashClone(vfs.CrashCloneCfg{}))
@@ -211,7 +211,7 @@ func testFailedSync(t *testing.T, ofMark bool) {
 	}
 }
 
-// If the folder cannot be created or locked, Open returns an error and Fatal is not called.
+// If the directory cannot be created or locked, Open returns an error and Fatal is not called.
 func TestOpenRefused(t *testing.T) {
 	for _, kind := range []errorfs.OpKind{errorfs.OpMkdirAll, errorfs.OpLock, errorfs.OpStat} {
 		fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {

@@ -11,28 +11,28 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// formatVersion is the format of the data folders that this program writes. It covers everything in them: the keys and
-// records of keys.go, the version of Pebble's files, the journal and the hard state of both layers. To change it, see
-// migrate.go.
+// formatVersion is the format of the data directories that this program writes. It covers everything in them: the keys
+// and records of keys.go, the version of Pebble's files, the journal and the hard state of both layers. To change it,
+// see migrate.go.
 const formatVersion = 4
 
-// formatName is the file with the format of a folder. [Open] reads it before it touches anything else, so that an older
-// program leaves the folder as it is. The content is the number, or "4>5" while a migration runs. Folders without the
-// file have format 4.
+// formatName is the file with the format of a directory. [Open] reads it before it touches anything else, so that an
+// older program leaves the directory as it is. The content is the number, or "4>5" while a migration runs. Directories
+// without the file have format 4.
 const formatName = "format"
 
-// folderFormat is the content of the file: the format of the folder, and the one that it is being migrated to,
+// dirFormat is the content of the file: the format of the directory, and the one that it is being migrated to,
 // otherwise the same.
-type folderFormat struct{ from, to uint64 }
+type dirFormat struct{ from, to uint64 }
 
-func (f folderFormat) String() string {
+func (f dirFormat) String() string {
 	if f.from == f.to {
 		return strconv.FormatUint(f.from, 10)
 	}
 	return fmt.Sprintf("%d>%d", f.from, f.to)
 }
 
-func parseFormat(text string) (f folderFormat, ok bool) {
+func parseFormat(text string) (f dirFormat, ok bool) {
 	from, to, migrating := strings.Cut(strings.TrimSuffix(text, "\n"), ">")
 	if !migrating {
 		to = from
@@ -43,11 +43,11 @@ func parseFormat(text string) (f folderFormat, ok bool) {
 	return f, errors.Join(errs[:]...) == nil && text == f.String()+"\n"
 }
 
-// readFormat returns the format of a folder that has data. found is false if there is no file.
-func readFormat(fs vfs.FS, dir string) (f folderFormat, found bool, err error) {
+// readFormat returns the format of a directory that has data. found is false if there is no file.
+func readFormat(fs vfs.FS, dir string) (f dirFormat, found bool, err error) {
 	text, err := ReadFile(fs, fs.PathJoin(dir, formatName))
 	if errors.Is(err, os.ErrNotExist) {
-		return folderFormat{4, 4}, false, nil
+		return dirFormat{4, 4}, false, nil
 	}
 	if err != nil {
 		return f, false, fmt.Errorf("read format: %w", err)
@@ -60,17 +60,17 @@ func readFormat(fs vfs.FS, dir string) (f folderFormat, found bool, err error) {
 	return f, true, nil
 }
 
-// prepareFormat records that this program may write to a locked folder: a new one gets the newest format, an older one
-// the note that its migration begins.
+// prepareFormat records that this program may write to a locked directory: a new one gets the newest format, an older
+// one the note that its migration begins.
 func prepareFormat(fs vfs.FS, dir string, known formats) error {
 	have, found, err := readFormat(fs, dir)
 	if err != nil {
 		return err
 	}
-	if err := known.check(have); err != nil { // it may have changed before the folder was locked
+	if err := known.check(have); err != nil { // it may have changed before the directory was locked
 		return err
 	}
-	want := folderFormat{have.from, known.newest}
+	want := dirFormat{have.from, known.newest}
 	if !found {
 		db, err := pebble.Peek(dir, fs)
 		if err != nil {
@@ -86,7 +86,7 @@ func prepareFormat(fs vfs.FS, dir string, known formats) error {
 	return writeFormat(fs, dir, want)
 }
 
-func writeFormat(fs vfs.FS, dir string, f folderFormat) error {
+func writeFormat(fs vfs.FS, dir string, f dirFormat) error {
 	if err := ReplaceFile(fs, fs.PathJoin(dir, formatName), f.String()+"\n"); err != nil {
 		return fmt.Errorf("write format: %w", err)
 	}
@@ -110,8 +110,8 @@ func (k formats) oldest() uint64 {
 	return oldest
 }
 
-// check returns an error if this program must not touch a folder.
-func (k formats) check(f folderFormat) error {
+// check returns an error if this program must not touch a directory.
+func (k formats) check(f dirFormat) error {
 	known := strconv.FormatUint(k.oldest(), 10)
 	if k.oldest() < k.newest {
 		known += fmt.Sprintf(" to %d", k.newest)
@@ -119,17 +119,17 @@ func (k formats) check(f folderFormat) error {
 	switch {
 	case f.to > k.newest:
 		return fmt.Errorf(
-			"data folder has format %s, this program knows %s: install the newer program, or empty the folder and "+
-				"the node comes back as a newcomer", f, known)
+			"data directory has format %s, this program knows %s: install the newer program, or empty the "+
+				"directory and the node comes back as a newcomer", f, known)
 	case f.from < k.oldest():
 		return fmt.Errorf(
-			"data folder has format %s, this program knows %s: run a program between the two first, or empty the "+
-				"folder and the node comes back as a newcomer", f, known)
+			"data directory has format %s, this program knows %s: run a program between the two first, or empty the "+
+				"directory and the node comes back as a newcomer", f, known)
 	}
 	return nil
 }
 
-// checkReadable returns an error if the folder cannot be read as it is.
+// checkReadable returns an error if the directory cannot be read as it is.
 func (k formats) checkReadable(fs vfs.FS, dir string) error {
 	have, _, err := readFormat(fs, dir)
 	if err != nil {
@@ -138,10 +138,10 @@ func (k formats) checkReadable(fs vfs.FS, dir string) error {
 	if err := k.check(have); err != nil {
 		return err
 	}
-	if have != (folderFormat{k.newest, k.newest}) {
+	if have != (dirFormat{k.newest, k.newest}) {
 		return fmt.Errorf(
-			"data folder has format %s, this program reads %d: start the node once with this program, which migrates "+
-				"the folder", have, k.newest)
+			"data directory has format %s, this program reads %d: start the node once with this program, which "+
+				"migrates the directory", have, k.newest)
 	}
 	return nil
 }

@@ -23,7 +23,7 @@ func ReadFile(fs FS, path string) ([]byte, error) {
 	return content, errors.Join(err, f.Close())
 }
 
-// WriteFile writes a file and syncs it. It does not sync the folder.
+// WriteFile writes a file and syncs it. It does not sync the directory.
 func WriteFile(fs FS, path, content string) error {
 	f, err := fs.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
@@ -41,5 +41,5 @@ func ReplaceFile(fs FS, path, content string) error {
 	if err := fs.Rename(path+".tmp", path); err != nil {
 		return err
 	}
-	return syncFolder(fs, fs.PathDir(path))
+	return syncDir(fs, fs.PathDir(path))
 }

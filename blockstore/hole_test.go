@@ -17,7 +17,7 @@ func TestLostWritesBeforeTheEndOfLog(t *testing.T) {
 		metaElection: []byte("term 4, vote a"), metaNacked: encodeUint64(2),
 		"": nil,
 	} {
-		disk := folderAfterKill(t, ackedHistory(chain(5))...)
+		disk := dirAfterKill(t, ackedHistory(chain(5))...)
 		cache := pebble.NewCache(1 << 20)
 		db, err := pebble.Open(testDir, pebbleOptions(disk, cache, zerolog.Nop(), func(err error) { t.Error(err) }))
 		if err != nil {

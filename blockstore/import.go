@@ -8,11 +8,11 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// ErrImporting is returned by programs that open a folder with an incomplete import.
+// ErrImporting is returned by programs that open a directory with an incomplete import.
 var ErrImporting = errors.New(
-	"the import into this folder is incomplete: run the same import again, or empty the folder")
+	"the import into this directory is incomplete: run the same import again, or empty the directory")
 
-// ImportState says whether the chain of a folder was imported, and how a node may use it.
+// ImportState says whether the chain of a directory was imported, and how a node may use it.
 type ImportState byte
 
 const (
@@ -24,7 +24,7 @@ const (
 	ImportedJoins
 )
 
-// Import returns the import state of the folder.
+// Import returns the import state of the directory.
 func (s *Store) Import() ImportState { return s.summary.Load().imported }
 
 // SetImport stores the import state and blocks until it is durable.

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// journalName is the journal's file name in the data folder.
+	// journalName is the journal's file name in the data directory.
 	journalName = "journal"
 	// mirrorBytes is the size of one of the journal's two mirrors.
 	mirrorBytes = 4 << 20
@@ -44,10 +44,10 @@ const (
 // A journal is not safe for concurrent use.
 type journal struct {
 	file         vfs.File
-	folder       folderID
+	directory    dirID
 	mirrorBytes  int    // size of a mirror
 	number       uint64 // number of the newest record
-	sessionStart uint64 // number of the first record since the folder was opened
+	sessionStart uint64 // number of the first record since the directory was opened
 	inUse        []extent
 	buf          []byte        // the record that encode made
 	next         extent        // its place
@@ -68,15 +68,15 @@ type extent struct {
 
 func (e extent) overlaps(o extent) bool { return e.at < o.at+o.size && o.at < e.at+e.size }
 
-// createJournal creates the journal of a new folder and syncs file and folder. It replaces the file of an interrupted
-// attempt.
+// createJournal creates the journal of a new directory and syncs file and directory. It replaces the file of an
+// interrupted attempt.
 func createJournal(fs vfs.FS, dir string, ring int) (*journal, error) {
 	j := &journal{mirrorBytes: ring, number: 1, sessionStart: 1}
-	if _, err := rand.Read(j.folder[:]); err != nil {
-		return nil, fmt.Errorf("draw folder id: %w", err)
+	if _, err := rand.Read(j.directory[:]); err != nil {
+		return nil, fmt.Errorf("draw directory id: %w", err)
 	}
 	first := (&journalRecord{
-		folder: j.folder, mirrorBytes: uint32(ring), number: 1, sessionStart: 1,
+		directory: j.directory, mirrorBytes: uint32(ring), number: 1, sessionStart: 1,
 		firstUnsynced: 1,
 	}).encode(nil)
 	j.inUse = []extent{{size: len(first)}}
@@ -94,7 +94,7 @@ func createJournal(fs vfs.FS, dir string, ring int) (*journal, error) {
 			return nil, errors.Join(fmt.Errorf("write journal: %w", err), file.Close())
 		}
 	}
-	if err := errors.Join(file.Sync(), file.Close(), syncFolder(fs, dir)); err != nil {
+	if err := errors.Join(file.Sync(), file.Close(), syncDir(fs, dir)); err != nil {
 		return nil, fmt.Errorf("sync journal: %w", err)
 	}
 	return j, j.open(fs, dir)
@@ -104,7 +104,7 @@ func createJournal(fs vfs.FS, dir string, ring int) (*journal, error) {
 func openJournal(fs vfs.FS, dir string, found *journalScan) (*journal, error) {
 	n := found.newest
 	j := &journal{
-		folder: n.folder, mirrorBytes: int(n.mirrorBytes), number: found.highestNumber,
+		directory: n.directory, mirrorBytes: int(n.mirrorBytes), number: found.highestNumber,
 		sessionStart: found.highestNumber + 1,
 	}
 	j.inUse = []extent{{seq: n.seq, at: int(n.at), size: n.size()}}
@@ -195,7 +195,7 @@ func (j *journal) encode(st *summary, first uint64, at int) error {
 		return errNoCopy
 	}
 	r := journalRecord{
-		folder: j.folder, mirrorBytes: uint32(j.mirrorBytes), at: uint32(at), number: j.number + 1,
+		directory: j.directory, mirrorBytes: uint32(j.mirrorBytes), at: uint32(at), number: j.number + 1,
 		sessionStart: j.sessionStart, seq: st.seq, firstUnsynced: first,
 		position: st.promisedPosition(), nacked: st.nacked, election: st.election, copies: j.pending,
 	}

@@ -18,7 +18,7 @@ import (
 func TestMirrorLost(t *testing.T) {
 	blocks := chain(5)
 	for mirror := range 2 {
-		disk := folderAfterKill(t, ackedHistory(blocks)...)
+		disk := dirAfterKill(t, ackedHistory(blocks)...)
 		all := readFile(t, disk, journalName)
 		clear(all[mirror*testRing : (mirror+1)*testRing])
 		writeFile(t, disk, journalName, all)
@@ -41,10 +41,10 @@ func TestMirrorLost(t *testing.T) {
 	}
 }
 
-// Open refuses these folders, because they may have lost acknowledged data, and says how to proceed.
+// Open refuses these directories, because they may have lost acknowledged data, and says how to proceed.
 func TestOpenRefusesMismatch(t *testing.T) {
 	blocks := chain(5)
-	stranger := folderAfterKill(t, ackedHistory(blocks)...)
+	stranger := dirAfterKill(t, ackedHistory(blocks)...)
 	for name, c := range map[string]struct {
 		harm func(disk *vfs.MemFS)
 		want string
@@ -56,13 +56,13 @@ func TestOpenRefusesMismatch(t *testing.T) {
 		"journal truncated": {func(disk *vfs.MemFS) {
 			writeFile(t, disk, journalName, make([]byte, 100))
 		}, "no readable record"},
-		"journal of another folder": {func(disk *vfs.MemFS) {
+		"journal of another directory": {func(disk *vfs.MemFS) {
 			writeFile(t, disk, journalName, readFile(t, stranger, journalName))
-		}, "this is folder"},
-		"one mirror of another folder": {func(disk *vfs.MemFS) {
+		}, "this is directory"},
+		"one mirror of another directory": {func(disk *vfs.MemFS) {
 			mine, other := readFile(t, disk, journalName), readFile(t, stranger, journalName)
 			writeFile(t, disk, journalName, append(mine[:testRing:testRing], other[testRing:]...))
-		}, "this is folder"},
+		}, "this is directory"},
 		"blocks wiped": {func(disk *vfs.MemFS) {
 			for _, name := range files(t, disk) {
 				if name != journalName {
@@ -74,7 +74,7 @@ func TestOpenRefusesMismatch(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			disk := stranger.CrashClone(vfs.CrashCloneCfg{})
 			if strings.Contains(name, "another") {
-				disk = folderAfterKill(t, ackedHistory(blocks)...)
+				disk = dirAfterKill(t, ackedHistory(blocks)...)
 			}
 			c.harm(disk)
 			refused(t, disk, c.want)
@@ -82,7 +82,7 @@ func TestOpenRefusesMismatch(t *testing.T) {
 	}
 }
 
-// An old copy of the journal or of the database does not match the other one, unless the journal has all missing
+// A stale copy of the journal or of the database does not match the other one, unless the journal has all missing
 // groups.
 func TestOpenRefusesOldCopy(t *testing.T) {
 	blocks := chain(2*testRing/pageBytes + 8)

@@ -42,8 +42,8 @@ func decodeChainPosition(b []byte) chainPosition {
 	}
 }
 
-// folderID identifies a data folder for its whole life, so that the journal of another folder is detected.
-type folderID [16]byte
+// dirID identifies a data directory for its whole life, so that the journal of another directory is detected.
+type dirID [16]byte
 
 // groupCopy is the copy of a group: its number and its batch in Pebble's encoding.
 type groupCopy struct {
@@ -53,11 +53,11 @@ type groupCopy struct {
 
 // journalRecord is a record of the journal, written before its groups are acknowledged.
 type journalRecord struct {
-	folder       folderID
+	directory    dirID
 	mirrorBytes  uint32 // bytes of a mirror
 	at           uint32 // offset of the record in a mirror
 	number       uint64 // grows by one with each record
-	sessionStart uint64 // number of the first record since the folder was opened
+	sessionStart uint64 // number of the first record since the directory was opened
 	// The record covers all groups up to seq. Pebble's log had synced all groups before firstUnsynced when the record
 	// was written.
 	seq, firstUnsynced uint64
@@ -75,7 +75,7 @@ const (
 	recordVersion = 2
 	checksumBytes = 8
 	// recordHeaderBytes is the size of everything before the election's hard state.
-	recordHeaderBytes = len(recordMagic) + 4 + len(folderID{}) + 4 + 4 + 8 + 8 + 8 + 8 + chainPositionBytes + 8 + 4 +
+	recordHeaderBytes = len(recordMagic) + 4 + len(dirID{}) + 4 + 4 + 8 + 8 + 8 + 8 + chainPositionBytes + 8 + 4 +
 		4 + 4
 	// copyHeaderBytes is the size of the header of each copy.
 	copyHeaderBytes = 8 + 4 + 4
@@ -92,7 +92,7 @@ var (
 
 // encode appends the record to b and fills its last page with zeros:
 //
-//	magic || u32 version || folder || u32 mirror size || u32 offset || u64 number || u64 session start || u64 seq ||
+//	magic || u32 version || dir || u32 mirror size || u32 offset || u64 number || u64 session start || u64 seq ||
 //	u64 first unsynced || u64 synced term || u64 height || tip || u64 nacked || u32 groups || u32 bytes of groups ||
 //	u32 bytes of election || election || first 8 bytes of the SHA-256 of everything before ||
 //	groups, each u64 seq || u32 bytes || u32 CRC-32C || batch
@@ -106,7 +106,7 @@ func (r *journalRecord) encode(b []byte) []byte {
 	start := len(b)
 	b = append(b, recordMagic...)
 	b = binary.BigEndian.AppendUint32(b, recordVersion)
-	b = append(b, r.folder[:]...)
+	b = append(b, r.directory[:]...)
 	b = binary.BigEndian.AppendUint32(b, r.mirrorBytes)
 	b = binary.BigEndian.AppendUint32(b, r.at)
 	for _, v := range []uint64{r.number, r.sessionStart, r.seq, r.firstUnsynced} {
@@ -175,7 +175,7 @@ func decodeJournalRecord(b []byte) (*journalRecord, error) {
 			errVersion)
 	}
 	var r journalRecord
-	at += copy(r.folder[:], b[at:])
+	at += copy(r.directory[:], b[at:])
 	r.mirrorBytes, r.at = u32(), u32()
 	r.number = u64()
 	r.sessionStart = u64()

@@ -19,9 +19,9 @@ type journalScan struct {
 	// newest is the record with the highest number that is complete, if necessary with parts from both mirrors. It is
 	// nil if there is none.
 	newest *journalRecord
-	// foreign is a record of another folder than newest's, if there is one.
+	// foreign is a record of another directory than newest's, if there is one.
 	foreign *journalRecord
-	// copies holds, by number, the copied groups since the folder was last opened.
+	// copies holds, by number, the copied groups since the directory was last opened.
 	copies map[uint64]groupCopy
 	// highestNumber is the highest number of any record, complete or not.
 	highestNumber uint64
@@ -29,7 +29,7 @@ type journalScan struct {
 	damage []error
 }
 
-// scanJournal reads the journal of a folder. It does not compare the records with the database.
+// scanJournal reads the journal of a directory. It does not compare the records with the database.
 func scanJournal(fs vfs.FS, dir string) (*journalScan, error) {
 	f := &journalScan{copies: map[uint64]groupCopy{}}
 	// Without readahead the page cache gets the file page by page, see createChunkBytes.
@@ -138,7 +138,7 @@ func (s *journalScan) collect(all []byte) {
 	}
 	for _, t := range found {
 		for _, r := range t {
-			if r != nil && r.folder != s.newest.folder {
+			if r != nil && r.directory != s.newest.directory {
 				s.foreign = r
 			}
 		}
@@ -177,7 +177,7 @@ func (s *journalScan) compareMirrors(found map[recordKey]*mirrored) {
 	}
 }
 
-// used reports whether the journal belongs to a folder that has data.
+// used reports whether the journal belongs to a directory that has data.
 func (s *journalScan) used() bool { return s.newest != nil && s.newest.seq > 0 }
 
 // copiesAfter returns the copied groups after a number, up to the newest one. It stops at the first missing group and

@@ -36,7 +36,7 @@ const (
 	metaCommit      = "mcommit"
 	metaSigner      = "msigner"
 	metaCheckpoint  = "mcheckpoint"
-	metaFolder      = "mfolder"
+	metaDir         = "mfolder"
 	metaPosition    = "mposition"
 	metaBase        = "mbase"
 	metaImport      = "mimport"
@@ -190,11 +190,11 @@ func decodeGroupRecord(b []byte) (groupRecord, error) {
 	return p, nil
 }
 
-func decodeFolder(b []byte) (folderID, error) {
-	if len(b) != len(folderID{}) {
-		return folderID{}, errRecord
+func decodeDir(b []byte) (dirID, error) {
+	if len(b) != len(dirID{}) {
+		return dirID{}, errRecord
 	}
-	return folderID(b), nil
+	return dirID(b), nil
 }
 
 func (c Commit) encode() []byte {

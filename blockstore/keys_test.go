@@ -95,7 +95,7 @@ func TestJournalChecksums(t *testing.T) {
 		return err
 	})
 	r := journalRecord{
-		folder: folderID{1, 2}, mirrorBytes: 1 << 20, at: 8192, number: 8, sessionStart: 3, seq: 7, firstUnsynced: 6,
+		directory: dirID{1, 2}, mirrorBytes: 1 << 20, at: 8192, number: 8, sessionStart: 3, seq: 7, firstUnsynced: 6,
 		position: at, nacked: 2,
 		election: []byte("term and vote"), groups: 2,
 		copies: []groupCopy{{6, []byte("group six")}, {7, []byte("group seven")}},

@@ -62,10 +62,10 @@ func checkFormat(db database, known formats) error {
 	if err != nil {
 		return err
 	}
-	return known.check(folderFormat{format, format})
+	return known.check(dirFormat{format, format})
 }
 
-// loadSummary reads the small records of a folder whose format was checked.
+// loadSummary reads the small records of a directory whose format was checked.
 func loadSummary(db database) (*summary, error) {
 	var err error
 	st := &summary{}
@@ -117,7 +117,7 @@ func checkTail(db pebble.Reader, st *summary) ([]*block.Block, error) {
 	m := st.position
 	switch {
 	case !st.hasGenesis && m.tip.IsZero():
-		return nil, checkNoBlocks(db) // the folder may have an election's hard state and nothing else
+		return nil, checkNoBlocks(db) // the directory may have an election's hard state and nothing else
 	case !st.hasGenesis || m.tip.IsZero():
 		return nil, corrupt("check tail", m.height, "commit present %t, chain ends at %d %s", st.hasGenesis, m.height,
 			m.tip)
@@ -161,7 +161,7 @@ func checkTail(db pebble.Reader, st *summary) ([]*block.Block, error) {
 	return tail, nil
 }
 
-// checkNoBlocks checks that a folder without a chain has no blocks.
+// checkNoBlocks checks that a directory without a chain has no blocks.
 func checkNoBlocks(db pebble.Reader) error {
 	n, err := count(db, []byte{spaceHash}, []byte{spaceHash + 1})
 	if err == nil && n > 0 {

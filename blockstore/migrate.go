@@ -10,19 +10,19 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// How to change the format of the data folder:
+// How to change the format of the data directory:
 //
 //  1. Prefer records that say themselves what layout they have, and read both layouts: then there is nothing to
 //     migrate. Entries of the application's state belong to the chain and are never migrated.
 //  2. Otherwise raise formatVersion, and add a migration from the old number to knownFormats. Recovery
 //     (recovery.go) runs before the migration, so the records that it reads must be readable in both formats.
-//  3. Run `make fixture`. It adds a folder of the new format to node/apptest/testdata. Never delete an old one: the
+//  3. Run `make fixture`. It adds a directory of the new format to node/apptest/testdata. Never delete an old one: the
 //     tests open all.
 //
 // A migration rewrites a range of keys, in writes of bounded size that also store how far it is. So it goes on after a
 // crash. The file `format` keeps older programs away from the first write on. There is no way back.
 
-// migration changes a folder of one format into one of the next.
+// migration changes a directory of one format into one of the next.
 type migration struct {
 	// from and to are the range of keys that change, without to.
 	from, to []byte
@@ -39,7 +39,7 @@ func knownFormats() formats {
 // migrationReportEvery is the time between two reports of the progress.
 const migrationReportEvery = 2 * time.Second
 
-// migrator migrates one folder.
+// migrator migrates one directory.
 type migrator struct {
 	db    *pebble.DB
 	known formats
@@ -50,7 +50,7 @@ type migrator struct {
 	begun, reported time.Time
 }
 
-// run migrates the folder to the newest format, if it is older. Every write is durable before the next one.
+// run migrates the directory to the newest format, if it is older. Every write is durable before the next one.
 func (m *migrator) run() error {
 	for {
 		format, err := read(m.db, "load format", []byte(metaFormat), decodeUint64)
@@ -59,12 +59,12 @@ func (m *migrator) run() error {
 		}
 		m.begun, m.reported = now(), now()
 		m.log.Warn().Uint64("from", format).Uint64("to",
-			format+1).Msg("store: migrating the data folder, which older programs cannot open any more")
+			format+1).Msg("store: migrating the data directory, which older programs cannot open any more")
 		if err := m.step(format); err != nil {
 			return fmt.Errorf("migrate from format %d: %w", format, err)
 		}
 		m.log.Info().Uint64("format", format+1).Dur("took",
-			now().Sub(m.begun)).Msg("store: the data folder is migrated")
+			now().Sub(m.begun)).Msg("store: the data directory is migrated")
 	}
 }
 
@@ -126,8 +126,8 @@ func (m *migrator) report(s migration, cursor []byte) {
 	took := m.reported.Sub(m.begun)
 	remaining := time.Duration(float64(took) / float64(done) * float64(left)).Round(time.Second)
 	m.log.Info().Uint64("done", done).Uint64("total", done+left).Dur("remaining",
-		remaining).Msg("store: migrating the data folder")
+		remaining).Msg("store: migrating the data directory")
 	if m.status != nil {
-		m.status(fmt.Sprintf("migrating the data folder: %d %%, %v left", 100*done/(done+left), remaining))
+		m.status(fmt.Sprintf("migrating the data directory: %d %%, %v left", 100*done/(done+left), remaining))
 	}
 }

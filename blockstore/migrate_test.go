@@ -37,9 +37,9 @@ func withOldFormat(changed *atomic.Int64) formats {
 	}}}
 }
 
-// oldFolder returns a folder of the made-up format, its fingerprint in the present one, and the number of entries to
+// oldDir returns a directory of the made-up format, its fingerprint in the present one, and the number of entries to
 // change.
-func oldFolder(t *testing.T) (disk *vfs.MemFS, want string, entries int) {
+func oldDir(t *testing.T) (disk *vfs.MemFS, want string, entries int) {
 	t.Helper()
 	disk = vfs.NewCrashableMem()
 	s := mustOpen(t, disk)
@@ -68,9 +68,9 @@ func oldFolder(t *testing.T) (disk *vfs.MemFS, want string, entries int) {
 	return disk, want, entries
 }
 
-// An older folder is migrated when it is opened, once.
+// An older directory is migrated when it is opened, once.
 func TestMigration(t *testing.T) {
-	disk, want, entries := oldFolder(t)
+	disk, want, entries := oldDir(t)
 	if _, err := VerifyDir(disk, testDir, nil, block.Hash{}); err == nil ||
 		!strings.Contains(err.Error(), "run a program between the two first") {
 		t.Errorf("a reader without the migration: %v", err)
@@ -87,7 +87,7 @@ func TestMigration(t *testing.T) {
 			t.Fatal(err)
 		}
 		if n := int(changed.Load()); n != entries*(1-run) {
-			t.Errorf("run %d changed %d entries, the folder has %d", run, n, entries)
+			t.Errorf("run %d changed %d entries, the directory has %d", run, n, entries)
 		}
 		if got := string(readFile(t, disk, formatName)); got != "4\n" {
 			t.Errorf("run %d leaves format %q", run, got)
@@ -96,9 +96,9 @@ func TestMigration(t *testing.T) {
 }
 
 // A crash may interrupt a migration before any operation on the disk. The next start goes on with it, and an older
-// program opens the folder only if nothing has changed yet.
+// program opens the directory only if nothing has changed yet.
 func TestCrashDuringMigration(t *testing.T) {
-	old, want, entries := oldFolder(t)
+	old, want, entries := oldDir(t)
 	continued, refused := 0, 0
 	for k := int64(1); ; k += effort[int64](1, 5, 7) {
 		mem := old.CrashClone(vfs.CrashCloneCfg{})
@@ -147,14 +147,14 @@ func TestCrashDuringMigration(t *testing.T) {
 	}
 }
 
-// A folder of a newer program is refused with one line that says what to do, before anything in it changes.
+// A directory of a newer program is refused with one line that says what to do, before anything in it changes.
 func TestNewerFormatIsNotTouched(t *testing.T) {
-	fs, _ := goodFolder(t)
+	fs, _ := goodDir(t)
 	for text, want := range map[string]string{
-		"6\n": "data folder has format 6, this program knows 4: install the newer program, or empty the folder and " +
-			"the node comes back as a newcomer",
-		"4>5\n": "data folder has format 4>5, this program knows 4: install the newer program",
-		"3\n":   "data folder has format 3, this program knows 4: run a program between the two first",
+		"6\n": "data directory has format 6, this program knows 4: install the newer program, or empty the " +
+			"directory and the node comes back as a newcomer",
+		"4>5\n": "data directory has format 4>5, this program knows 4: install the newer program",
+		"3\n":   "data directory has format 3, this program knows 4: run a program between the two first",
 		"x\n":   `the file format has "x\n", not a number such as 4`,
 		"":      `the file format has ""`,
 	} {
@@ -182,9 +182,9 @@ func TestNewerFormatIsNotTouched(t *testing.T) {
 	mustOpen(t, fs)
 }
 
-// A folder whose file was lost has the format of its database.
+// A directory whose file was lost has the format of its database.
 func TestLostFormatFile(t *testing.T) {
-	fs, _ := goodFolder(t)
+	fs, _ := goodDir(t)
 	if err := fs.Remove(fs.PathJoin(testDir, formatName)); err != nil {
 		t.Fatal(err)
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 // The journal contains the payloads of clients. A payload that looks like a record must not be taken for one, neither
-// of another folder nor as the newest one.
+// of another directory nor as the newest one.
 func TestPayloadLooksLikeRecord(t *testing.T) {
 	crashed := func(payload []byte) (*vfs.MemFS, *block.Block) {
 		mem := vfs.NewCrashableMem()
@@ -32,7 +32,7 @@ func TestPayloadLooksLikeRecord(t *testing.T) {
 	forged := 0
 	for at := (begin/pageBytes + 1) * pageBytes; at+pageBytes <= begin+len(payload); at += pageBytes {
 		r := journalRecord{
-			folder: folderID{1, 2, 3}, mirrorBytes: testRing, at: uint32(at), number: 1 << 62,
+			directory: dirID{1, 2, 3}, mirrorBytes: testRing, at: uint32(at), number: 1 << 62,
 			sessionStart: 1,
 		}
 		copy(payload[at-begin:], r.encode(nil))

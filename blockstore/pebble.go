@@ -15,7 +15,7 @@ import (
 // memTableBytes bounds the log that Open replays. Pebble writes a batch of more than half of it on a slower path.
 const memTableBytes = 32 << 20
 
-// pebbleOptions returns the options for a folder. Errors for which Pebble would end the process go to fatal.
+// pebbleOptions returns the options for a directory. Errors for which Pebble would end the process go to fatal.
 func pebbleOptions(fs vfs.FS, cache *pebble.Cache, log zerolog.Logger, fatal func(error)) *pebble.Options {
 	opts := &pebble.Options{
 		FS:    fs,

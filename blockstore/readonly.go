@@ -17,7 +17,7 @@ import (
 
 var _ merkle.NodeStore = (*Reader)(nil)
 
-// Reader reads a data folder that no node has open. It sees what [Open] would see, including the writes that a crash
+// Reader reads a data directory that no node has open. It sees what [Open] would see, including the writes that a crash
 // has left only in the journal, but it changes nothing. It is not safe for concurrent use.
 type Reader struct {
 	files *pebble.DB
@@ -26,12 +26,12 @@ type Reader struct {
 	state *summary
 
 	journalDamage []error // damaged records, which a start survives
-	unusable      error   // why Open would refuse the folder
+	unusable      error   // why Open would refuse the directory
 }
 
-// OpenReader opens a folder for reading. A nil fs means the disk. It returns [ErrInUse] when the folder is already
-// open, an error that wraps [os.ErrNotExist] when there is none, and a [*CorruptionError] when its small records cannot
-// be read.
+// OpenReader opens a directory for reading. A nil fs means the disk. It returns [ErrInUse] when the directory is
+// already open, an error that wraps [os.ErrNotExist] when there is none, and a [*CorruptionError] when its small
+// records cannot be read.
 func OpenReader(fs vfs.FS, dir string) (*Reader, error) {
 	r, err := openReader(fs, dir)
 	if err != nil {
@@ -40,14 +40,14 @@ func OpenReader(fs vfs.FS, dir string) (*Reader, error) {
 	return r, nil
 }
 
-// PermissionFile is the file in a data folder that permits a node to bootstrap a cluster, and PermissionText is its
+// PermissionFile is the file in a data directory that permits a node to bootstrap a cluster, and PermissionText is its
 // content. The store does not read it.
 const (
 	PermissionFile = "bootstrap"
 	PermissionText = "This file permits the node to begin its chain at block 0, once. Never back it up.\n"
 )
 
-// IsData reports whether a data folder with an entry of this name is not empty.
+// IsData reports whether a data directory with an entry of this name is not empty.
 func IsData(name string) bool { return name != "lost+found" && name != PermissionFile }
 
 func openReader(fs vfs.FS, dir string) (_ *Reader, err error) {
@@ -57,7 +57,7 @@ func openReader(fs vfs.FS, dir string) (_ *Reader, err error) {
 	if names, err := fs.List(dir); err != nil {
 		return nil, err
 	} else if !slices.ContainsFunc(names, IsData) {
-		return nil, fmt.Errorf("the folder is empty: %w", os.ErrNotExist)
+		return nil, fmt.Errorf("the directory is empty: %w", os.ErrNotExist)
 	}
 	if err := knownFormats().checkReadable(fs, dir); err != nil {
 		return nil, err
@@ -114,7 +114,7 @@ func (r *Reader) replay(found *journalScan) error {
 	return plan.checkPromises(r.db)
 }
 
-// Close closes the folder.
+// Close closes the directory.
 func (r *Reader) Close() error {
 	var err error
 	if r.files != nil {
@@ -123,7 +123,7 @@ func (r *Reader) Close() error {
 	return errors.Join(err, r.lock.Close())
 }
 
-// Unusable returns the damage for which [Open] refuses the folder, or nil. The blocks that can be read are intact in
+// Unusable returns the damage for which [Open] refuses the directory, or nil. The blocks that can be read are intact in
 // either case.
 func (r *Reader) Unusable() error { return r.unusable }
 
@@ -147,7 +147,7 @@ func (r *Reader) Election() []byte { return r.state.election }
 // Recovery returns the value of [Batch.Recovery] that was written last, nil if there is none.
 func (r *Reader) Recovery() []byte { return r.state.recovery }
 
-// Empty reports whether the folder has no chain, not even genesis.
+// Empty reports whether the directory has no chain, not even genesis.
 func (r *Reader) Empty() bool { return !r.state.hasGenesis }
 
 // Committed returns the newest commit.

@@ -22,9 +22,9 @@ import (
 //	the same, but the log had synced these groups          [*CorruptionError]
 //	log continues after the journal                        a crash between the two writes, or unsynced groups: keep
 //	                                                       them
-//	log continues too far after the journal                [*CorruptionError]: the journal is an old copy
+//	log continues too far after the journal                [*CorruptionError]: the journal is a stale copy
 //	hard state differs at the same group                   [*CorruptionError]: Pebble lost data from its middle
-//	no readable record, a short file, another folder       [*CorruptionError]
+//	no readable record, a short file, another directory       [*CorruptionError]
 //	a block above the commit is damaged                    the chain ends below it, [Store.MissingTail] names the rest
 //	a block at or below the commit is damaged              reads of the block return a [*CorruptionError]
 //
@@ -44,9 +44,9 @@ type recoveryPlan struct {
 
 // compareJournal returns the plan for a database and its journal.
 func compareJournal(db database, found *journalScan) (recoveryPlan, error) {
-	folder, err := read(db, "load folder id", []byte(metaFolder), decodeFolder)
+	directory, err := read(db, "load directory id", []byte(metaDir), decodeDir)
 	if errors.Is(err, ErrNotFound) {
-		return recoveryPlan{}, corrupt("load folder id", 0, "%w", err)
+		return recoveryPlan{}, corrupt("load directory id", 0, "%w", err)
 	}
 	if err != nil {
 		return recoveryPlan{}, err
@@ -55,18 +55,19 @@ func compareJournal(db database, found *journalScan) (recoveryPlan, error) {
 	if err != nil {
 		return recoveryPlan{}, err
 	}
-	return planRecovery(found, folder, pos)
+	return planRecovery(found, directory, pos)
 }
 
-// planRecovery compares the journal of a folder with the newest group of its database.
-func planRecovery(found *journalScan, folder folderID, pos groupRecord) (recoveryPlan, error) {
+// planRecovery compares the journal of a directory with the newest group of its database.
+func planRecovery(found *journalScan, directory dirID, pos groupRecord) (recoveryPlan, error) {
 	n := found.newest
 	f := recoveryPlan{newest: n}
 	if n == nil {
 		return f, corrupt("check journal", 0, "the journal has no readable record (%w)", found.reason())
 	}
-	if n.folder != folder || found.foreign != nil {
-		return f, corrupt("check journal", 0, "the journal belongs to folder %x, this is folder %x", n.folder, folder)
+	if n.directory != directory || found.foreign != nil {
+		return f, corrupt("check journal", 0, "the journal belongs to directory %x, this is directory %x",
+			n.directory, directory)
 	}
 	if found.bytes < 2*int(n.mirrorBytes) { // newest may come from the first mirror alone
 		return f, corrupt("check journal", 0, "the journal has %d bytes instead of %d", found.bytes, 2*n.mirrorBytes)
@@ -112,7 +113,7 @@ func (s *journalScan) reason() error {
 	return errors.Join(append(s.damage, errJournalRecord)...)
 }
 
-// openConsistent opens the journal. In a new folder it initializes both files. In an existing one it restores what
+// openConsistent opens the journal. In a new directory it initializes both files. In an existing one it restores what
 // either file lost.
 func openConsistent(db *pebble.DB, fs vfs.FS, dir string, found *journalScan, o *Options) (*journal, error) {
 	log := o.Logger
@@ -151,7 +152,7 @@ func openConsistent(db *pebble.DB, fs vfs.FS, dir string, found *journalScan, o 
 	return m, nil
 }
 
-// initialize sets up an empty folder. The journal comes first: a database without a journal counts as damaged.
+// initialize sets up an empty directory. The journal comes first: a database without a journal counts as damaged.
 func initialize(db *pebble.DB, fs vfs.FS, dir string, o *Options) (*journal, error) {
 	m, err := createJournal(fs, dir, o.MirrorBytes)
 	if err != nil {
@@ -159,7 +160,7 @@ func initialize(db *pebble.DB, fs vfs.FS, dir string, o *Options) (*journal, err
 	}
 	b := db.NewBatch()
 	err = errors.Join(b.Set([]byte(metaFormat), encodeUint64(o.formats.newest), nil),
-		b.Set([]byte(metaFolder), m.folder[:], nil))
+		b.Set([]byte(metaDir), m.directory[:], nil))
 	if err == nil {
 		err = b.Commit(pebble.Sync)
 	}

@@ -40,7 +40,7 @@ func repairAll(t *testing.T, s *Store, blocks []*block.Block) (repaired []block.
 
 // CheckBlock detects each missing or wrong record of a block, and RepairBlock writes it again.
 func TestRepairBlock(t *testing.T) {
-	_, blocks := goodFolder(t)
+	_, blocks := goodDir(t)
 	other := child(blocks[2], "stranger", 1)
 	for name, c := range map[string]struct {
 		edit func(db *pebble.DB) error
@@ -74,7 +74,7 @@ func TestRepairBlock(t *testing.T) {
 		}, 4},
 	} {
 		t.Run(name, func(t *testing.T) {
-			fs, _ := goodFolder(t)
+			fs, _ := goodDir(t)
 			damage(t, fs, c.edit)
 			s := mustOpen(t, fs)
 			if repaired := repairAll(t, s, blocks); len(repaired) != c.want {
@@ -93,7 +93,7 @@ func TestRepairBlock(t *testing.T) {
 
 // RepairBlock refuses other blocks and uncommitted heights.
 func TestRepairRefusesOtherBlocks(t *testing.T) {
-	fs, blocks := goodFolder(t)
+	fs, blocks := goodDir(t)
 	s := mustOpen(t, fs)
 	stranger := child(blocks[2], "stranger", 1)
 	for _, c := range []struct {
@@ -125,7 +125,7 @@ func TestRepairOfDamagedTables(t *testing.T) {
 		t.Skip("too long for -short")
 	}
 	blocks := chain(60)
-	disk := folderAfterKill(t, Batch{Append: blocks[:1]},
+	disk := dirAfterKill(t, Batch{Append: blocks[:1]},
 		Batch{Append: blocks[1:], Commit: commitTo(blocks[58], 1, 1), Signed: signed(blocks[1:59]...)})
 	if err := mustOpen(t, disk).Close(); err != nil { // moves the data into tables
 		t.Fatal(err)
@@ -170,7 +170,7 @@ func TestRepairOfDamagedTables(t *testing.T) {
 
 // After a power cut during a repair, the block is either still damaged or completely repaired.
 func TestRepairSurvivesCrashes(t *testing.T) {
-	fs, blocks := goodFolder(t)
+	fs, blocks := goodDir(t)
 	damage(t, fs, func(db *pebble.DB) error {
 		return db.DeleteRange(heightKey(spaceBlock, 2), heightKey(spaceBlock, 6), pebble.Sync)
 	})

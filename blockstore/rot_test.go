@@ -49,7 +49,7 @@ func flipByte(t *testing.T, fs vfs.FS, name string, at int) {
 	writeFile(t, fs, name, b)
 }
 
-// files lists a folder, name by name.
+// files lists a directory, name by name.
 func files(t *testing.T, fs vfs.FS) []string {
 	t.Helper()
 	names, err := fs.List(testDir)
@@ -72,9 +72,9 @@ func logFile(t *testing.T, fs vfs.FS) string {
 	return ""
 }
 
-// folderAfterKill returns the folder of a process that wrote the batches and was killed with kill -9. Log and journal
+// dirAfterKill returns the directory of a process that wrote the batches and was killed with kill -9. Log and journal
 // are complete.
-func folderAfterKill(t *testing.T, batches ...Batch) *vfs.MemFS {
+func dirAfterKill(t *testing.T, batches ...Batch) *vfs.MemFS {
 	t.Helper()
 	mem := vfs.NewCrashableMem()
 	s := mustOpen(t, mem)
@@ -85,8 +85,8 @@ func folderAfterKill(t *testing.T, batches ...Batch) *vfs.MemFS {
 	return mem.CrashClone(vfs.CrashCloneCfg{})
 }
 
-// folderWithoutLastWrite is folderAfterKill, but the log has lost the last batch.
-func folderWithoutLastWrite(t *testing.T, batches ...Batch) *vfs.MemFS {
+// dirWithoutLastWrite is dirAfterKill, but the log has lost the last batch.
+func dirWithoutLastWrite(t *testing.T, batches ...Batch) *vfs.MemFS {
 	t.Helper()
 	mem := vfs.NewCrashableMem()
 	s := mustOpen(t, mem)
@@ -111,13 +111,13 @@ func ackedHistory(blocks []*block.Block) []Batch {
 	}
 }
 
-// Any single byte of a folder may be damaged after the process was killed or closed. Acknowledged data is never lost
-// silently: Open refuses the folder, or it reports the missing blocks, or everything is there. The promised position
+// Any single byte of a directory may be damaged after the process was killed or closed. Acknowledged data is never lost
+// silently: Open refuses the directory, or it reports the missing blocks, or everything is there. The promised position
 // never falls, and the store never returns a wrong block.
 func TestDamageOfAnyByte(t *testing.T) {
 	blocks := chain(5)
 	step := effort(131, 499, 499)
-	clean := folderAfterKill(t, ackedHistory(blocks)...)
+	clean := dirAfterKill(t, ackedHistory(blocks)...)
 	reopened := clean.CrashClone(vfs.CrashCloneCfg{}) // the log is empty, and all data is in tables
 	s := mustOpen(t, reopened)
 	if err := s.Close(); err != nil {
@@ -144,7 +144,7 @@ func TestDamageOfAnyByte(t *testing.T) {
 	}
 }
 
-// openDamaged opens a damaged folder and checks that it breaks no promise.
+// openDamaged opens a damaged directory and checks that it breaks no promise.
 func openDamaged(t *testing.T, disk *vfs.MemFS, blocks []*block.Block, what string) string {
 	t.Helper()
 	s, err := Open(testOptions(disk))
@@ -193,10 +193,10 @@ func TestDamagedEndOfLog(t *testing.T) {
 		Batch{Commit: commitTo(blocks[4], 4, 4), Append: blocks[7:]})
 	var sizes []int
 	for i := range batches {
-		disk := folderAfterKill(t, batches[:i+1]...)
+		disk := dirAfterKill(t, batches[:i+1]...)
 		sizes = append(sizes, len(readFile(t, disk, logFile(t, disk))))
 	}
-	disk := folderAfterKill(t, batches...)
+	disk := dirAfterKill(t, batches...)
 	want := fingerprint(t, mustOpen(t, disk.CrashClone(vfs.CrashCloneCfg{})))
 	log := logFile(t, disk)
 	put, step := 0, effort(17, 97, 97)
@@ -245,7 +245,7 @@ func TestDamagedLargeWrite(t *testing.T) {
 	blocks := chain(5)
 	big := largeChild(blocks[5])
 	bigger := largeChild(big)
-	disk := folderWithoutLastWrite(t, append(ackedHistory(blocks),
+	disk := dirWithoutLastWrite(t, append(ackedHistory(blocks),
 		Batch{Append: []*block.Block{big, bigger}, Synced: new(uint64(6)), Election: []byte("term 6")})...)
 	rep, err := VerifyDir(disk, testDir, testSigners, blocks[0].Hash())
 	if err != nil || rep.OK() {
@@ -306,7 +306,7 @@ func TestDamageAboveTheCommit(t *testing.T) {
 		"replaced": {{Append: []*block.Block{fork}, Synced: new(uint64(5))}},
 		"cut":      {{Cut: new(block.Height(4)), Synced: new(uint64(5))}},
 	} {
-		disk := folderAfterKill(t, append(ackedHistory(blocks), Batch{Append: blocks[6:]})...)
+		disk := dirAfterKill(t, append(ackedHistory(blocks), Batch{Append: blocks[6:]})...)
 		damage(t, disk, func(db *pebble.DB) error {
 			return db.Set(heightKey(spaceBlock, 6), []byte("nonsense"), pebble.Sync)
 		})

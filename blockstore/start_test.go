@@ -65,7 +65,7 @@ func TestStartDoesNotReadTheChain(t *testing.T) {
 	}
 }
 
-// A folder that cannot be locked for another reason is not called "in use".
+// A directory that cannot be locked for another reason is not called "in use".
 func TestInUseOnlyIfInUse(t *testing.T) {
 	dir := t.TempDir()
 	lock, err := Lock(dir)
@@ -73,7 +73,7 @@ func TestInUseOnlyIfInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := Lock(dir); !errors.Is(err, ErrInUse) {
-		t.Errorf("a locked folder: %v", err)
+		t.Errorf("a locked directory: %v", err)
 	}
 	path := filepath.Join(dir, "LOCK")
 	if err := errors.Join(lock.Close(), os.Remove(path), os.Mkdir(path, 0o700)); err != nil {

@@ -21,11 +21,11 @@ const defaultCacheBytes = 64 << 20
 
 // Options configure a Store.
 type Options struct {
-	// Dir is the data folder. Open creates it if it does not exist.
+	// Dir is the data directory. Open creates it if it does not exist.
 	Dir string
 	// FS is the file system. Nil means the disk.
 	FS FS
-	// Logger receives warnings and errors about the folder.
+	// Logger receives warnings and errors about the directory.
 	Logger zerolog.Logger
 	// CacheBytes bounds the memory for caches. Recent blocks and Pebble's own cache get half each. 0 means 64 MiB.
 	CacheBytes int64
@@ -35,10 +35,10 @@ type Options struct {
 	// afterwards, and the process should end.
 	Fatal func(error)
 	// MirrorBytes is the size of each of the two mirrors of a new journal. 0 means 4 MiB. Tests use less, because Open
-	// writes all of it in a new folder.
+	// writes all of it in a new directory.
 	MirrorBytes int
-	// Status receives a text about the progress while Open migrates a folder of an older format, every two seconds. It
-	// may be nil.
+	// Status receives a text about the progress while Open migrates a directory of an older format, every two seconds.
+	// It may be nil.
 	Status func(string)
 
 	formats       formats       // zero means those of this program
@@ -90,10 +90,10 @@ type item struct {
 	done  func(error)
 }
 
-// Open opens the folder, checks the end of the chain and starts the writer. It returns [ErrInUse] when the folder is
-// already open, and a [*CorruptionError] when its data contradicts itself. When Open returns, all readable data is
-// durable, even data that the last run did not sync. Open migrates a folder of an older format, and changes nothing in
-// one of a newer.
+// Open opens the directory, checks the end of the chain and starts the writer. It returns [ErrInUse] when the directory
+// is already open, and a [*CorruptionError] when its data contradicts itself. When Open returns, all readable data is
+// durable, even data that the last run did not sync. Open migrates a directory of an older format, and changes nothing
+// in one of a newer.
 func Open(o Options) (*Store, error) {
 	if o.FS == nil {
 		o.FS = Disk()
@@ -129,14 +129,14 @@ func Open(o Options) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open store %s: %w", o.Dir, err)
 	}
-	lock, err := lockFolder(o.FS, o.Dir)
+	lock, err := lockDir(o.FS, o.Dir)
 	if err != nil {
 		return nil, fmt.Errorf("open store %s: %w", o.Dir, err)
 	}
 	s.lock = lock
 	if err := s.open(); err != nil {
 		if IsDamage(err) {
-			err = fmt.Errorf("%w; %s", err, newFolderHint)
+			err = fmt.Errorf("%w; %s", err, newDirHint)
 		}
 		return nil, fmt.Errorf("open store %s: %w", o.Dir, err)
 	}
@@ -146,8 +146,8 @@ func Open(o Options) (*Store, error) {
 	return s, nil
 }
 
-// open opens the locked folder. After an error it closes and unlocks the folder. A failed write is the exception:
-// Pebble then never returns, and the folder stays locked.
+// open opens the locked directory. After an error it closes and unlocks the directory. A failed write is the exception:
+// Pebble then never returns, and the directory stays locked.
 func (s *Store) open() error {
 	s.cache = pebble.NewCache(s.opts.CacheBytes - s.opts.CacheBytes/2)
 	defer s.cache.Unref()
@@ -179,17 +179,17 @@ func (s *Store) open() error {
 		return s.failure()
 	}
 	if err := s.load(); err != nil {
-		return errors.Join(err, s.closeFolder())
+		return errors.Join(err, s.closeDir())
 	}
 	s.wal = newWALSyncer(s.db, s.opts.walSyncDelay, s.summary.Load().seq, s.fail, s.failed)
 	return s.failure()
 }
 
-// newFolderHint is part of each error about a folder that lost acknowledged data.
-const newFolderHint = "this folder has lost data that this node acknowledged: empty it, " +
+// newDirHint is part of each error about a directory that lost acknowledged data.
+const newDirHint = "this directory has lost data that this node acknowledged: empty it, " +
 	"and the node rejoins as a new one and fetches everything from the others"
 
-// openBoth opens Pebble and the journal, and migrates the folder if its format is older.
+// openBoth opens Pebble and the journal, and migrates the directory if its format is older.
 func openBoth(popts *pebble.Options, o *Options) (*pebble.DB, *journal, error) {
 	fs, dir := popts.FS, o.Dir
 	if err := prepareFormat(fs, dir, o.formats); err != nil {
@@ -211,15 +211,15 @@ func openBoth(popts *pebble.Options, o *Options) (*pebble.DB, *journal, error) {
 		return nil, nil, errors.Join(err, j.file.Close(), db.Close())
 	}
 	if have, _, err := readFormat(fs, dir); err != nil || have.from != o.formats.newest {
-		if err = errors.Join(err, writeFormat(fs, dir, folderFormat{o.formats.newest, o.formats.newest})); err != nil {
+		if err = errors.Join(err, writeFormat(fs, dir, dirFormat{o.formats.newest, o.formats.newest})); err != nil {
 			return nil, nil, errors.Join(err, j.file.Close(), db.Close())
 		}
 	}
 	return db, j, nil
 }
 
-// closeFolder closes the database, the journal and the lock. It does not wait for a failed file system.
-func (s *Store) closeFolder() error {
+// closeDir closes the database, the journal and the lock. It does not wait for a failed file system.
+func (s *Store) closeDir() error {
 	closed := make(chan error, 1)
 	go func() { closed <- errors.Join(s.db.Close(), s.journal.file.Close(), s.lock.Close()) }()
 	select {
@@ -230,15 +230,15 @@ func (s *Store) closeFolder() error {
 	}
 }
 
-// lockFolder creates the folder and locks it.
-func lockFolder(fs vfs.FS, dir string) (*pebble.Lock, error) {
-	if err := makeFolder(fs, dir); err != nil {
-		return nil, fmt.Errorf("make folder: %w", err)
+// lockDir creates the directory and locks it.
+func lockDir(fs vfs.FS, dir string) (*pebble.Lock, error) {
+	if err := makeDir(fs, dir); err != nil {
+		return nil, fmt.Errorf("make directory: %w", err)
 	}
 	return lockExisting(fs, dir)
 }
 
-// lockExisting locks a folder. It returns ErrInUse only if the lock has another holder.
+// lockExisting locks a directory. It returns ErrInUse only if the lock has another holder.
 func lockExisting(fs vfs.FS, dir string) (*pebble.Lock, error) {
 	lock, err := pebble.LockDirectory(dir, fs)
 	if err == nil {
@@ -253,12 +253,12 @@ func lockExisting(fs vfs.FS, dir string) (*pebble.Lock, error) {
 	return nil, fmt.Errorf("%w: %w", ErrInUse, err)
 }
 
-// Lock locks an existing data folder on the disk without reading it, so that no node opens it until the lock is closed.
-// It returns [ErrInUse] if the folder is open.
+// Lock locks an existing data directory on the disk without reading it, so that no node opens it until the lock is
+// closed. It returns [ErrInUse] if the directory is open.
 func Lock(dir string) (io.Closer, error) { return lockExisting(Disk(), dir) }
 
-// makeFolder creates dir and its missing parents, and syncs each folder that got a new entry.
-func makeFolder(fs vfs.FS, dir string) error {
+// makeDir creates dir and its missing parents, and syncs each directory that got a new entry.
+func makeDir(fs vfs.FS, dir string) error {
 	if _, err := fs.Stat(dir); err == nil {
 		return nil
 	}
@@ -266,16 +266,16 @@ func makeFolder(fs vfs.FS, dir string) error {
 	if parent == dir {
 		return nil
 	}
-	if err := makeFolder(fs, parent); err != nil {
+	if err := makeDir(fs, parent); err != nil {
 		return err
 	}
 	if err := fs.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	return syncFolder(fs, parent)
+	return syncDir(fs, parent)
 }
 
-func syncFolder(fs vfs.FS, dir string) error {
+func syncDir(fs vfs.FS, dir string) error {
 	f, err := fs.OpenDir(dir)
 	if err != nil {
 		return err
@@ -338,8 +338,8 @@ func (s *Store) writeOverdue() {
 
 func (s *Store) wakeWriter() { signal(s.wake) }
 
-// Close writes the queued batches and closes the folder. After a failure the folder stays locked until the process
-// ends. Close must not be called from a done callback. It blocks while the disk does.
+// Close writes the queued batches and closes the directory. After a failure the directory stays locked until the
+// process ends. Close must not be called from a done callback. It blocks while the disk does.
 func (s *Store) Close() error {
 	s.mu.Lock()
 	if s.closing {
@@ -355,7 +355,7 @@ func (s *Store) Close() error {
 	if err := s.failure(); err != nil {
 		return fmt.Errorf("close store: %w", err)
 	}
-	if err := s.closeFolder(); err != nil {
+	if err := s.closeDir(); err != nil {
 		return fmt.Errorf("close store: %w", err)
 	}
 	return nil

@@ -52,10 +52,10 @@ func (r *Report) problem(err error) {
 	r.Problems = append(r.Problems, err)
 }
 
-// VerifyDir checks a data folder that no node has open, without changing it: the bytes, the hash and the parent of
+// VerifyDir checks a data directory that no node has open, without changing it: the bytes, the hash and the parent of
 // every block, the signatures, the indexes, the journal and the stored states. With nil signers it skips the
-// signatures, with a zero genesisHash the hash of genesis. Damage goes into the report. An error means that the folder
-// could not be checked, for example [ErrInUse].
+// signatures, with a zero genesisHash the hash of genesis. Damage goes into the report. An error means that the
+// directory could not be checked, for example [ErrInUse].
 func VerifyDir(fs vfs.FS, dir string, signers *block.Signers, genesisHash block.Hash) (rep Report, err error) {
 	defer func() {
 		if err != nil {

@@ -18,8 +18,8 @@ func isStateProblem(err error) bool {
 	return errors.As(err, &damage) && damage.Op == "verify state"
 }
 
-// goodFolder writes a chain of 10 blocks with a real state. 8 blocks are committed and 7 signed.
-func goodFolder(t *testing.T) (*vfs.MemFS, []*block.Block) {
+// goodDir writes a chain of 10 blocks with a real state. 8 blocks are committed and 7 signed.
+func goodDir(t *testing.T) (*vfs.MemFS, []*block.Block) {
 	t.Helper()
 	fs := vfs.NewMem()
 	s := mustOpen(t, fs)
@@ -49,7 +49,7 @@ func goodFolder(t *testing.T) (*vfs.MemFS, []*block.Block) {
 }
 
 func TestVerifyGood(t *testing.T) {
-	fs, blocks := goodFolder(t)
+	fs, blocks := goodDir(t)
 	before := fs.String()
 	rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash())
 	if err != nil || !rep.OK() {
@@ -61,14 +61,14 @@ func TestVerifyGood(t *testing.T) {
 		t.Errorf("%+v", rep)
 	}
 	if after := fs.String(); after != before {
-		t.Errorf("the folder changed from\n%s to\n%s", before, after)
+		t.Errorf("the directory changed from\n%s to\n%s", before, after)
 	}
 	if _, err := VerifyDir(fs, "elsewhere", nil, block.Hash{}); err == nil {
-		t.Error("a folder that is not there was verified")
+		t.Error("a directory that is not there was verified")
 	}
 }
 
-// damage modifies the database of a closed folder.
+// damage modifies the database of a closed directory.
 func damage(t *testing.T, fs vfs.FS, edit func(db *pebble.DB) error) {
 	t.Helper()
 	cache := pebble.NewCache(1 << 20)
@@ -85,7 +85,7 @@ func damage(t *testing.T, fs vfs.FS, edit func(db *pebble.DB) error) {
 	}
 }
 
-// Results of Open for a damaged folder.
+// Results of Open for a damaged directory.
 const (
 	opens   = "opens"
 	loses   = "opens and reports missing blocks"
@@ -95,7 +95,7 @@ const (
 // VerifyDir reports each kind of damage. Open detects damage at the end of the chain: it reports blocks that other
 // nodes can replace, and refuses contradictions.
 func TestDamage(t *testing.T) {
-	_, blocks := goodFolder(t)
+	_, blocks := goodDir(t)
 	flip := func(key []byte) func(db *pebble.DB) error {
 		return func(db *pebble.DB) error {
 			v, err := get(db, "flip", key)
@@ -155,7 +155,7 @@ func TestDamage(t *testing.T) {
 		"signer record":       {put([]byte(metaSigner), ref{height: 7}.encode()), opens, "signer record"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			fs, _ := goodFolder(t)
+			fs, _ := goodDir(t)
 			damage(t, fs, c.edit)
 			rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash())
 			if err != nil {
@@ -176,7 +176,7 @@ func TestDamage(t *testing.T) {
 				if _, ok := errors.AsType[*CorruptionError](err); !ok {
 					t.Fatalf("Open: %v, want a CorruptionError", err)
 				}
-				// The folder is unlocked again.
+				// The directory is unlocked again.
 				if _, err := VerifyDir(fs, testDir, nil, block.Hash{}); err != nil {
 					t.Fatal(err)
 				}
@@ -198,13 +198,13 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// Open refuses a folder with a damaged record of the hard state, instead of using a zero value.
+// Open refuses a directory with a damaged record of the hard state, instead of using a zero value.
 func TestDamagedMeta(t *testing.T) {
 	for _, key := range []string{
-		metaFormat, metaFolder, metaPosition, metaCommit, metaSigner, metaCheckpoint,
+		metaFormat, metaDir, metaPosition, metaCommit, metaSigner, metaCheckpoint,
 		metaNacked, metaBase,
 	} {
-		fs, _ := goodFolder(t)
+		fs, _ := goodDir(t)
 		damage(t, fs, func(db *pebble.DB) error { return db.Set([]byte(key), []byte("short"), pebble.Sync) })
 		var corruption *CorruptionError
 		if _, err := Open(testOptions(fs)); !errors.As(err, &corruption) {
@@ -215,7 +215,7 @@ func TestDamagedMeta(t *testing.T) {
 			t.Errorf("%s: VerifyDir: %v", key, err)
 		}
 	}
-	fs, _ := goodFolder(t)
+	fs, _ := goodDir(t)
 	damage(t, fs, func(db *pebble.DB) error { return db.Delete([]byte(metaFormat), pebble.Sync) })
 	var corruption *CorruptionError
 	if _, err := Open(testOptions(fs)); !errors.As(err, &corruption) {
@@ -231,7 +231,7 @@ func TestDamagedMeta(t *testing.T) {
 
 // Reading a damaged block returns an error with its height, never another block and never ErrNotFound.
 func TestReadDamage(t *testing.T) {
-	fs, _ := goodFolder(t)
+	fs, _ := goodDir(t)
 	damage(t, fs, func(db *pebble.DB) error {
 		if err := db.Set(heightKey(spaceBlock, 2), []byte("nonsense"), pebble.Sync); err != nil {
 			return err
@@ -252,7 +252,7 @@ func TestReadDamage(t *testing.T) {
 }
 
 func TestVerifyAnotherChain(t *testing.T) {
-	fs, _ := goodFolder(t)
+	fs, _ := goodDir(t)
 	rep, err := VerifyDir(fs, testDir, &block.Signers{}, block.Hash{1})
 	if err != nil {
 		t.Fatal(err)
@@ -307,7 +307,7 @@ func TestVerifyOlderStates(t *testing.T) {
 
 // A certificate that is older than its block is invalid.
 func TestVerifyCertificates(t *testing.T) {
-	fs, blocks := goodFolder(t)
+	fs, blocks := goodDir(t)
 	damage(t, fs, func(db *pebble.DB) error {
 		return errors.Join(db.Set(heightKey(spaceCTerm, 0), encodeUint64(7), pebble.Sync),
 			db.Set(heightKey(spaceCTerm, 3), encodeUint64(0), pebble.Sync),
@@ -319,9 +319,9 @@ func TestVerifyCertificates(t *testing.T) {
 	}
 }
 
-// VerifyDir also reports damage that Pebble detects, anywhere in the folder.
+// VerifyDir also reports damage that Pebble detects, anywhere in the directory.
 func TestVerifyDamagedTables(t *testing.T) {
-	fs, blocks := goodFolder(t)
+	fs, blocks := goodDir(t)
 	s := mustOpen(t, fs) // moves all data into tables
 	if err := s.Close(); err != nil {
 		t.Fatal(err)

@@ -17,7 +17,7 @@ import (
 
 // BridgeOptions are the options of [Program.AddBridge].
 type BridgeOptions struct {
-	// Dir is the folder that [Program.Init] has written. No node of it may have run.
+	// Dir is the directory that [Program.Init] has written. No node of it may have run.
 	Dir string
 	// Bridge is the new bridge. Contract and Start follow from Deploy. A zero FeeAccount means the processor's account.
 	Bridge chain.BridgeConfig
@@ -40,7 +40,7 @@ type BridgeResult struct {
 }
 
 // AddBridge adds a bridge to the files of a new cluster. The first one replaces the keys of the listeners and approvers
-// by keys that the contract can verify, and gives each listener, approver and submitter its own folder, such as
+// by keys that the contract can verify, and gives each listener, approver and submitter its own directory, such as
 // listener1.
 func (p Program) AddBridge(opts BridgeOptions) (*BridgeResult, error) {
 	b := &bridgeLayout{BridgeOptions: opts, program: p}

@@ -139,11 +139,11 @@ func TestAddBridgeRefuses(t *testing.T) {
 		change func(o *BridgeOptions)
 		want   string
 	}{
-		"name":           {func(o *BridgeOptions) { o.Bridge.Name = "ETH" }, "name"},
-		"no asset":       {func(o *BridgeOptions) { o.Bridge.Assets = nil }, "asset"},
-		"finality":       {func(o *BridgeOptions) { o.Link.Finality = "soon" }, "finality"},
-		"gas":            {func(o *BridgeOptions) { o.Bridge.PayGas = 0 }, "pay_gas"},
-		"no such folder": {func(o *BridgeOptions) { o.Dir = t.TempDir() }, "genesis"},
+		"name":              {func(o *BridgeOptions) { o.Bridge.Name = "ETH" }, "name"},
+		"no asset":          {func(o *BridgeOptions) { o.Bridge.Assets = nil }, "asset"},
+		"finality":          {func(o *BridgeOptions) { o.Link.Finality = "soon" }, "finality"},
+		"gas":               {func(o *BridgeOptions) { o.Bridge.PayGas = 0 }, "pay_gas"},
+		"no such directory": {func(o *BridgeOptions) { o.Dir = t.TempDir() }, "genesis"},
 	} {
 		opts := bridgeOptions(dir)
 		opts.Deploy = func(string, chain.BridgeSets) (ethsig.Address, uint64, error) {

@@ -20,7 +20,7 @@ type JoinOptions struct {
 	Like string
 	// ID and Host are those of the new node. Its ports are those of Like's node.
 	ID, Host string
-	// Out is the folder to write. It is created if necessary and must be empty.
+	// Out is the directory to write. It is created if necessary and must be empty.
 	Out string
 	// Replace allows an id that Like has among its peers. The new node takes the place of that peer.
 	Replace bool
@@ -43,7 +43,7 @@ type JoinResult struct {
 
 // Join writes the files of a node that joins an existing cluster: a copy of Like's config with the new node among the
 // peers, a new node key, and copies of genesis and of all shared keys. Encrypted keys stay encrypted. Join
-// returns an error for a folder that is not empty. After an error it removes what it wrote.
+// returns an error for a directory that is not empty. After an error it removes what it wrote.
 func (p Program) Join(opts JoinOptions) (*JoinResult, error) {
 	like, err := p.Load(opts.Like)
 	if err != nil {
@@ -160,7 +160,7 @@ func replicaConfig(id string, processors []*Config, basePort int, roles ...strin
 	return &cfg
 }
 
-// writeReplica writes the folder of a node that is no processor into out, but no keys, and returns the path of its
+// writeReplica writes the directory of a node that is no processor into out, but no keys, and returns the path of its
 // config.
 func writeReplica(out string, cfg *Config) (string, error) {
 	if err := cfg.Validate(); err != nil {

@@ -20,10 +20,10 @@ type Config struct {
 	Roles []string `json:"roles"`
 	// Upstream are the URLs of the APIs of processors. Only a node without the role processor has them.
 	Upstream []string `json:"upstream"`
-	// DataDir is the folder of the chain. It may be a mount point. If it is deleted, the node joins the cluster as a
+	// DataDir is the directory of the chain. It may be a mount point. If it is deleted, the node joins the cluster as a
 	// new node.
 	DataDir string `json:"data_dir"`
-	// StateDir is the folder of the marker of PROTOCOL.md R26. The default is the folder of config.json.
+	// StateDir is the directory of the marker of PROTOCOL.md R26. The default is the directory of config.json.
 	StateDir string `json:"state_dir"`
 	// GenesisFile is the path of genesis.json.
 	GenesisFile string `json:"genesis_file"`
@@ -60,7 +60,7 @@ type Config struct {
 	// Index configures the SQL database of the chain.
 	Index Index `json:"index"`
 
-	dir string // absolute folder of config.json, or "" if the config does not come from a file
+	dir string // absolute directory of config.json, or "" if the config does not come from a file
 }
 
 // The roles of a node. A node without the role processor is a replica: it follows the chain and serves the API, without
@@ -232,13 +232,13 @@ func (c *Config) Sections() settings.Sections {
 	return s
 }
 
-// Dir returns the absolute folder of config.json, or "" if c does not come from a file.
+// Dir returns the absolute directory of config.json, or "" if c does not come from a file.
 func (c *Config) Dir() string { return c.dir }
 
-// Resolve returns the absolute form of a path in c. Relative paths are relative to the folder of config.json.
+// Resolve returns the absolute form of a path in c. Relative paths are relative to the directory of config.json.
 func (c *Config) Resolve(path string) string { return resolve(c.dir, path) }
 
-// resolve returns path as seen from the folder dir. "" is the working directory.
+// resolve returns path as seen from the directory dir. "" is the working directory.
 func resolve(dir, path string) string {
 	if filepath.IsAbs(path) || dir == "" {
 		return path
@@ -248,8 +248,8 @@ func resolve(dir, path string) string {
 
 // Paths has the resolved paths of a config.
 type Paths struct {
-	DataDir      string // folder of the chain
-	StateDir     string // folder of the marker of PROTOCOL.md R26
+	DataDir      string // directory of the chain
+	StateDir     string // directory of the marker of PROTOCOL.md R26
 	Genesis      string // file genesis.json
 	NodeKey      string // file of the node's own key
 	ProcessorKey string // file of the key that signs blocks

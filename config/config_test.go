@@ -20,7 +20,7 @@ import (
 // baton is the program of the tests.
 const baton = Program("baton")
 
-// testCluster writes a cluster of n nodes with reproducible keys and returns its folder.
+// testCluster writes a cluster of n nodes with reproducible keys and returns its directory.
 func testCluster(t *testing.T, opts InitOptions) string {
 	t.Helper()
 	opts.Out = filepath.Join(t.TempDir(), "cluster")

@@ -23,8 +23,8 @@
 //
 // # Paths
 //
-// A relative path in config.json or in its environment variable is relative to the folder of config.json. The default
-// of state_dir is that folder.
+// A relative path in config.json or in its environment variable is relative to the directory of config.json. The
+// default of state_dir is that directory.
 //
 // # Secrets
 //

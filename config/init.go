@@ -18,8 +18,8 @@ import (
 	"github.com/baton-ha/baton/node/settings"
 )
 
-// ErrNotEmpty is returned by Init and Join for a folder that is not empty.
-var ErrNotEmpty = errors.New("folder is not empty")
+// ErrNotEmpty is returned by Init and Join for a directory that is not empty.
+var ErrNotEmpty = errors.New("directory is not empty")
 
 // portsPerNode is the distance between the ports of two nodes on one address.
 const portsPerNode = 10
@@ -28,7 +28,7 @@ const genesisName = "genesis.json"
 
 // InitOptions are the options of [Program.Init].
 type InitOptions struct {
-	// Out is the folder to write. It is created if necessary and must be empty.
+	// Out is the directory to write. It is created if necessary and must be empty.
 	Out string
 	// Nodes is the number of nodes. The default is the number of Hosts, or 3 without Hosts.
 	Nodes int
@@ -38,8 +38,8 @@ type InitOptions struct {
 	ChainVersion string
 	// Hosts has one address or host name for each node. By default all nodes are on 127.0.0.1.
 	Hosts []string
-	// Systemd writes the folders for the systemd units of the package. nodeI is the content of [Program.ConfigDir] on
-	// its host, or of its folder nodeI without Hosts. It has its own genesis.json, and all data is under
+	// Systemd writes the directories for the systemd units of the package. nodeI is the content of [Program.ConfigDir]
+	// on its host, or of its directory nodeI without Hosts. It has its own genesis.json, and all data is under
 	// [Program.StateDir].
 	Systemd bool
 	// BasePort is the first port. The default is 7000.
@@ -57,11 +57,11 @@ type InitOptions struct {
 	// made elsewhere. They take the place of generated ones, and Root.N must be their number.
 	Root     KofN
 	RootKeys []chain.PublicKey
-	// Submitters is the number of keys that pay for transactions of a bridge. Each has a folder of its own:
+	// Submitters is the number of keys that pay for transactions of a bridge. Each has a directory of its own:
 	// Out/submitter1/keys and so on.
 	Submitters int
-	// Replicas is the number of replicas, in the folders replicaI, and Indexers that of the folders indexerI. All nodes
-	// know the indexers.
+	// Replicas is the number of replicas, in the directories replicaI, and Indexers that of the directories indexerI.
+	// All nodes know the indexers.
 	Replicas, Indexers int
 	// Now is the creation time of the chain. The default is the current time.
 	Now time.Time
@@ -87,14 +87,14 @@ type InitResult struct {
 	ChainID string   `json:"chain_id"`
 	Configs []string `json:"configs"`  // path of each node's config.json, those of replicas last
 	APIURLs []string `json:"api_urls"` // URL of each node's API, in the same order
-	// Roots is the folder with the root keys, "" if they were made elsewhere.
+	// Roots is the directory with the root keys, "" if they were made elsewhere.
 	Roots string `json:"roots,omitempty"`
 }
 
 // Init writes a new cluster: genesis.json, and nodeI/config.json and nodeI/keys for each node I. The files pass
 // [Program.Open]. Without Systemd, node1/data has the permission to begin the chain.
-// Key files have mode 0600, in folders of mode 0700. Init returns an error for a folder that is not empty. After an
-// error it removes what it wrote.
+// Key files have mode 0600, in directories of mode 0700. Init returns an error for a directory that is not empty. After
+// an error it removes what it wrote.
 func (p Program) Init(opts InitOptions) (*InitResult, error) {
 	if err := opts.complete(p); err != nil {
 		return nil, err
@@ -122,7 +122,7 @@ func (o *InitOptions) complete(program Program) error {
 		o.Now = time.Now()
 	}
 	var p settings.Problems
-	p.NotEmpty("out", o.Out, "a folder to write into")
+	p.NotEmpty("out", o.Out, "a directory to write into")
 	p.InRange("nodes", o.Nodes, 1, maxNodes)
 	p.ID("chain-id", o.ChainID)
 	if len(o.Hosts) > 0 && len(o.Hosts) != o.Nodes {

@@ -117,7 +117,7 @@ func TestInitRefuses(t *testing.T) {
 	}
 	if _, err := baton.Init(InitOptions{Out: full, Nodes: 1}); !errors.Is(err, ErrNotEmpty) ||
 		!strings.Contains(err.Error(), full) {
-		t.Errorf("folder that is not empty: %v", err)
+		t.Errorf("directory that is not empty: %v", err)
 	}
 	for name, tt := range map[string]struct {
 		opts InitOptions
@@ -149,7 +149,7 @@ func TestInitRefuses(t *testing.T) {
 		}
 	}
 	if _, err := os.Stat("x"); err == nil {
-		t.Error("a refused init made its folder")
+		t.Error("a refused init made its directory")
 	}
 }
 
@@ -179,7 +179,7 @@ func TestParseKofN(t *testing.T) {
 	}
 }
 
-// The folder for the systemd units is complete. It is copied to /etc/baton on its host.
+// The directory for the systemd units is complete. It is copied to /etc/baton on its host.
 func TestInitSystemd(t *testing.T) {
 	for name, c := range map[string]struct {
 		hosts []string

@@ -167,8 +167,8 @@ func WriteKey(path string, key ed25519.PrivateKey) error {
 }
 
 // forbidden returns the permission bits that a file with a secret must not have. systemd gives a service access to its
-// credentials by an access control list, whose mask appears as group bits. Only the service can enter the folder of the
-// credentials.
+// credentials by an access control list, whose mask appears as group bits. Only the service can enter the directory of
+// the credentials.
 func forbidden(path string) os.FileMode {
 	if dir := os.Getenv(credentialsDir); dir != "" && filepath.Dir(path) == filepath.Clean(dir) {
 		return 0o037
@@ -199,8 +199,8 @@ func readPrivate(path string, limit int64) ([]byte, error) {
 }
 
 // GossipKeys returns the keys of raftify.encrypt, or nil if it is empty. The first one encrypts, and the others are
-// accepted during a change of the key. The path of a key file is relative to the folder of config.json. Only its owner
-// may read the file, and it may be encrypted.
+// accepted during a change of the key. The path of a key file is relative to the directory of config.json. Only its
+// owner may read the file, and it may be encrypted.
 func (c *Config) GossipKeys() ([][]byte, error) { return c.gossipKeys(c.secrets()) }
 
 func (c *Config) gossipKeys(s *secrets) (keys [][]byte, err error) {

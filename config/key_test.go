@@ -54,7 +54,7 @@ func TestLoadKeyRefusesWhatOthersMayRead(t *testing.T) {
 		t.Errorf("mode 0400: %v", err)
 	}
 	if _, err := baton.LoadKey(t.TempDir()); err == nil {
-		t.Error("a folder was read as a key")
+		t.Error("a directory was read as a key")
 	}
 }
 

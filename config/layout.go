@@ -78,8 +78,8 @@ func (l *layout) write() (*InitResult, error) {
 	return res, nil
 }
 
-// permitBootstrap puts the permission to begin the chain into the data folder of node1, which has the smallest id. The
-// folders for systemd get none: they are what operators back up.
+// permitBootstrap puts the permission to begin the chain into the data directory of node1, which has the smallest id.
+// The directories for systemd get none: they are what operators back up.
 func (l *layout) permitBootstrap() error {
 	if l.Systemd {
 		return nil
@@ -92,7 +92,7 @@ func (l *layout) permitBootstrap() error {
 }
 
 // DropUnusedPermission removes the permission to bootstrap that Init has written, if the node runs with another data
-// folder, for example by BATON_DATA_DIR. Otherwise a later start without that setting would begin the chain again.
+// directory, for example by BATON_DATA_DIR. Otherwise a later start without that setting would begin the chain again.
 func (n *Node) DropUnusedPermission() error {
 	dir := n.Config.Resolve(defaultDataDir)
 	file := filepath.Join(dir, blockstore.PermissionFile)
@@ -260,7 +260,7 @@ func (c *Config) file() shortFile {
 	}
 }
 
-// writeQuorum writes the keys of one quorum to their own folder, such as listeners/listener1.json.
+// writeQuorum writes the keys of one quorum to their own directory, such as listeners/listener1.json.
 func (l *layout) writeQuorum(name string, q KofN) (chain.SignerSet, error) {
 	set := chain.SignerSet{Quorum: q.K, PublicKeys: []chain.PublicKey{}}
 	if q.N == 0 {
@@ -317,7 +317,7 @@ func prepareOut(dir string) error {
 		return err
 	}
 	if len(entries) > 0 {
-		return fmt.Errorf("%s: %w (it contains %s); choose a new folder", dir, ErrNotEmpty, entries[0].Name())
+		return fmt.Errorf("%s: %w (it contains %s); choose a new directory", dir, ErrNotEmpty, entries[0].Name())
 	}
 	return nil
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
 
-// Program is the name of a program that runs nodes, such as "baton". The environment variables and the folders of a
+// Program is the name of a program that runs nodes, such as "baton". The environment variables and the directories of a
 // node are named after its program.
 type Program string
 
@@ -41,7 +41,7 @@ func (p Program) EnvName(key string) string {
 	return strings.ToUpper(strings.NewReplacer(".", "_", "-", "_").Replace(string(p) + "." + key))
 }
 
-// ConfigDir returns the folder in which the packaged service has its config: /etc/NAME.
+// ConfigDir returns the directory in which the packaged service has its config: /etc/NAME.
 func (p Program) ConfigDir() string { return filepath.Join("/etc", string(p)) }
 
 // StateDir returns the StateDirectory of the packaged service: /var/lib/NAME.
@@ -71,7 +71,7 @@ func (p Program) Load(path string) (*Config, error) {
 	return cfg, nil
 }
 
-// Parse is like [Program.Load] for the content of a config.json in the folder dir, an absolute path. getenv returns
+// Parse is like [Program.Load] for the content of a config.json in the directory dir, an absolute path. getenv returns
 // environment variables; nil means an empty environment.
 func (p Program) Parse(data []byte, dir string, getenv func(string) string) (*Config, error) {
 	cfg := DefaultConfig()

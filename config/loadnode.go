@@ -43,7 +43,7 @@ type Node struct {
 
 // Open loads the config.json at path and the files that it names, and checks them against each other. The error joins
 // all problems: missing or malformed files, key files that others may read, a node key that differs from the one in
-// peer.peers, a data_dir that is no folder. Open writes nothing.
+// peer.peers, a data_dir that is no directory. Open writes nothing.
 //
 // Open does not check the processor key. See [Node.CheckProcessorKey].
 func (p Program) Open(path string) (*Node, error) {
@@ -63,8 +63,8 @@ func (p Program) Open(path string) (*Node, error) {
 	}
 	check(n.loadBridges(secrets))
 	check(n.loadIndex(secrets))
-	check(checkFolder("data_dir", paths.DataDir))
-	check(checkFolder("state_dir", paths.StateDir))
+	check(checkDir("data_dir", paths.DataDir))
+	check(checkDir("state_dir", paths.StateDir))
 	n.TLS, err = certificate(secrets, paths)
 	check(err)
 	if err := errors.Join(errs...); err != nil {
@@ -129,14 +129,14 @@ func (n *Node) CheckProcessorKey() error {
 	return nil
 }
 
-// HasData reports whether the node has run: its data folder has more than the permission to bootstrap.
+// HasData reports whether the node has run: its data directory has more than the permission to bootstrap.
 func (c *Config) HasData() bool {
-	entries, _ := os.ReadDir(c.Paths().DataDir) // a missing folder has none
+	entries, _ := os.ReadDir(c.Paths().DataDir) // a missing directory has none
 	return slices.ContainsFunc(entries, func(e os.DirEntry) bool { return blockstore.IsData(e.Name()) })
 }
 
-// checkFolder returns an error if path exists and is no folder.
-func checkFolder(field, path string) error {
+// checkDir returns an error if path exists and is no directory.
+func checkDir(field, path string) error {
 	info, err := os.Stat(path)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
@@ -145,7 +145,7 @@ func checkFolder(field, path string) error {
 		return fmt.Errorf("%s: %w", field, err)
 	}
 	if !info.IsDir() {
-		return &settings.FieldError{Field: field, Value: path, Want: "a folder"}
+		return &settings.FieldError{Field: field, Value: path, Want: "a directory"}
 	}
 	return nil
 }

@@ -32,7 +32,7 @@ func TestOpenChecksTheFiles(t *testing.T) {
 		{"data_dir a file", func(dir string) error {
 			data := filepath.Join(dir, "node1/data")
 			return errors.Join(os.RemoveAll(data), os.WriteFile(data, nil, 0o600))
-		}, []string{"data_dir is", "want a folder"}},
+		}, []string{"data_dir is", "want a directory"}},
 		{"two at once", func(dir string) error {
 			if err := os.Remove(filepath.Join(dir, "genesis.json")); err != nil {
 				return err

@@ -29,7 +29,7 @@ const (
 
 	envPrefixRef        = "env:"
 	credentialPrefixRef = "credential:"
-	// credentialsDir is the environment variable with the folder in which systemd puts a service's credentials.
+	// credentialsDir is the environment variable with the directory in which systemd puts a service's credentials.
 	credentialsDir = "CREDENTIALS_DIRECTORY"
 )
 
@@ -60,7 +60,7 @@ func (p Passphrase) valid() bool {
 // passphrase.
 func (p Passphrase) Read() (string, error) { return p.read("") }
 
-// read is Read with paths that are relative to the folder dir.
+// read is Read with paths that are relative to the directory dir.
 func (p Passphrase) read(dir string) (string, error) {
 	if p == "" || !p.valid() {
 		return "", fmt.Errorf("passphrase from %q: want file:PATH, env:NAME or credential:NAME", string(p))
@@ -255,8 +255,8 @@ func readAll(r io.Reader, name string, limit int64) ([]byte, error) {
 	return data, nil
 }
 
-// writeNew creates the file path with data in it and syncs the file and its folder. It never overwrites a file. After
-// an error it removes the incomplete file.
+// writeNew creates the file path with data in it and syncs the file and its directory. It never overwrites a file.
+// After an error it removes the incomplete file.
 func writeNew(path string, data []byte, mode fs.FileMode) (err error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
 	if err != nil {

@@ -29,7 +29,7 @@ func (c *Config) Validate() error {
 	var p settings.Problems
 	p.ID("id", c.ID)
 	c.validateRoles(&p)
-	p.NotEmpty("data_dir", c.DataDir, "a folder for the chain")
+	p.NotEmpty("data_dir", c.DataDir, "a directory for the chain")
 	p.NotEmpty("genesis_file", c.GenesisFile, "the path of genesis.json")
 	if !c.Keys.Passphrase.valid() {
 		p.Add("keys.passphrase", string(c.Keys.Passphrase), "nothing, file:PATH, env:NAME or credential:NAME")

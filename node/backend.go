@@ -149,7 +149,7 @@ func (n *Node) selfStatus() wire.NodeReport {
 		Syncing: s.Syncing, Ready: n.Ready() == nil, Health: s.Health, UptimeMs: time.Since(n.start).Milliseconds(),
 		API:          n.apiURL(),
 		CodeVersions: s.CodeVersions, ClockMs: n.clocks.OwnMs(), Version: n.cfg.Version, Problems: s.Problems,
-		Empty: s.ConfigVersion == 0, Starting: n.raft.Status().CheckingFolder, Stopping: n.stopping.Load(),
+		Empty: s.ConfigVersion == 0, Starting: n.raft.Status().CheckingDir, Stopping: n.stopping.Load(),
 		Backfilling: n.base.Backfill.Missing(),
 	}
 	version := n.raft.Status().Cfg.Version

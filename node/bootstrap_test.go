@@ -115,9 +115,9 @@ func strayPermission(t *testing.T, tune func(*Config)) bool {
 	c, lead := running(t, 3, tune)
 	c.pay(lead, 1)
 	c.stopAll()
-	c.copyFolder(c.cfgs[1].StateDir, "/kept")
+	c.copyDir(c.cfgs[1].StateDir, "/kept")
 	c.loseDisks()
-	c.copyFolder("/kept", c.cfgs[1].StateDir)
+	c.copyDir("/kept", c.cfgs[1].StateDir)
 	if err := c.cfgs[0].PermitBootstrap(); err != nil {
 		t.Fatal(err)
 	}

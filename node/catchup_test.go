@@ -18,7 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/statesync"
 )
 
-// fresh gives a stopped node an empty data folder.
+// fresh gives a stopped node an empty data directory.
 func (c *testCluster) fresh(i int) {
 	c.t.Helper()
 	c.cfgs[i].DataDir += ".fresh"
@@ -71,7 +71,7 @@ func (c *testCluster) follows(i int, h block.Height) {
 	})
 }
 
-// A node with an empty folder needs blocks that the cluster has pruned. It installs a snapshot, returns the same
+// A node with an empty directory needs blocks that the cluster has pruned. It installs a snapshot, returns the same
 // receipts as before, and becomes a voter.
 func TestStateSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -231,9 +231,9 @@ func TestPin(t *testing.T) {
 	})
 }
 
-// A node returns with its old folder after a long time. It installs a snapshot and keeps the transactions that it
+// A node returns with its old directory after a long time. It installs a snapshot and keeps the transactions that it
 // received from clients.
-func TestStateSyncOfOldFolder(t *testing.T) {
+func TestStateSyncOfOldDir(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
@@ -331,7 +331,7 @@ func (s *sink) has(text string) bool {
 }
 
 // A node in mode block needs blocks that all other nodes have pruned. It reports the problem. In another mode it
-// catches up with the same folder.
+// catches up with the same directory.
 func TestBlockModeWithoutBlocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)

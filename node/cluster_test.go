@@ -33,7 +33,7 @@ type testCluster struct {
 	nodes   []*testNode
 	stores  []*blockstore.Store // of all nodes that were started
 	net     *simulated.Network
-	disk    *simulated.Disk // each node has folders of its own
+	disk    *simulated.Disk // each node has directories of its own
 	http    *http.Client    // on another machine
 	nonce   uint64          // of the next payment
 }

@@ -22,8 +22,8 @@
 // # Durable data
 //
 // Config.DataDir has the blocks, the state and the election's promises, in one store with one queue of writes.
-// Config.StateDir has a marker that shows when DataDir is an old copy. After a failed write or fsync [Node.Run] returns
-// an error, and the process should exit: nothing is retried (R24).
+// Config.StateDir has a marker that shows when DataDir is a stale copy. After a failed write or fsync [Node.Run]
+// returns an error, and the process should exit: nothing is retried (R24).
 //
 // # Limits
 //

@@ -70,7 +70,7 @@ func Example() {
 	cfg.Peer.ID, cfg.Peer.Listen, cfg.Peer.Key = cfg.ID, "127.0.0.1:0", processor
 	cfg.API.Listen = "127.0.0.1:0"
 
-	// Only for the first start: nodes with empty data folders wait without it.
+	// Only for the first start: nodes with empty data directories wait without it.
 	if err := cfg.PermitBootstrap(); err != nil {
 		fmt.Println(err)
 		return

@@ -18,7 +18,7 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// importInto creates a new data folder for node i from an archive. It returns the lowest height in the folder.
+// importInto creates a new data directory for node i from an archive. It returns the lowest height in the directory.
 func (c *testCluster) importInto(i int, data []byte, finish bool) (base block.Height) {
 	c.t.Helper()
 	c.fresh(i)
@@ -117,7 +117,7 @@ func (c *testCluster) export(i int, state bool) []byte {
 	return file.Bytes()
 }
 
-// A node whose folder was imported to join a cluster does not found one when it is alone.
+// A node whose directory was imported to join a cluster does not found one when it is alone.
 func TestImportedNodeFoundsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)

@@ -18,7 +18,7 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// New refuses a folder of another chain or key, and one that a running node uses.
+// New refuses a directory of another chain or key, and one that a running node uses.
 func TestNewRefusesWhatDoesNotFit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
@@ -51,7 +51,7 @@ func TestFailureWhileBeingMade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		full := errors.New("disk is full")
 		c := newCluster(t, 1, nil)
-		store, _ := c.folder()
+		store, _ := c.directory()
 		for name, fails := range map[string]func(fail func(), ready func()){
 			"before": func(fail, ready func()) { fail(); ready() },
 			"after":  func(fail, ready func()) { ready(); fail() },
@@ -253,7 +253,7 @@ func TestStoreFailureStopsTheNode(t *testing.T) {
 }
 
 // A node whose marker records an earlier membership never founds another cluster (R26).
-func TestEmptyFolderOfAMemberDoesNotBootstrap(t *testing.T) {
+func TestEmptyDirOfAMemberDoesNotBootstrap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
 		c.start(0)
@@ -266,7 +266,7 @@ func TestEmptyFolderOfAMemberDoesNotBootstrap(t *testing.T) {
 		c.start(0)
 		<-time.After(10 * c.cfgs[0].Raftify.Timings().MinElection)
 		if s := c.nodes[0].raft.Status(); s.Cfg.Version != (core.ConfigVersion{}) || c.nodes[0].Leading() {
-			t.Fatalf("a member with an empty folder founded a cluster: %+v", s.Cfg)
+			t.Fatalf("a member with an empty directory founded a cluster: %+v", s.Cfg)
 		}
 	})
 }

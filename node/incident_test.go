@@ -206,7 +206,7 @@ func TestWaitsAreExplained(t *testing.T) {
 		c.cfgs[1].DataDir = "/node2/other"
 		c.start(1)
 		c.problem(1, wire.ReasonNoCluster, "node2.member in state_dir", "In a cluster without a leader: node1")
-		c.problem(0, wire.ReasonNoMajority, "With an empty data folder: node2 (127.0.0.2:7000)")
+		c.problem(0, wire.ReasonNoMajority, "With an empty data directory: node2 (127.0.0.2:7000)")
 	})
 }
 

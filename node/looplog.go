@@ -25,7 +25,7 @@ func (n *Node) electionEvent(e core.Event) {
 	case core.EventAlarm:
 		n.base.Monitor.Alarm(health.AlarmElection)
 	case core.EventStale:
-		n.base.Monitor.Alarm(health.AlarmOldFolder)
+		n.base.Monitor.Alarm(health.AlarmOldDir)
 	case core.EventElected:
 		n.metrics.elected.Inc()
 	case core.EventStepDown:

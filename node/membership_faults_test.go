@@ -19,7 +19,7 @@ func TestTwoMembersRemovedAtOnce_Negative(t *testing.T) {
 	})
 }
 
-func TestRemovedMemberReturnsWithItsFolder_Negative(t *testing.T) {
+func TestRemovedMemberReturnsWithItsDir_Negative(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if addedAgain(t, false, func(n *Node) { n.Break(string(core.FaultVoterNeverJoins)) }) {
 			t.Error("node4 votes again without a Join")

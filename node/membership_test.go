@@ -48,8 +48,8 @@ func (c *testCluster) change(i int, req wire.MemberRequest) error {
 	return err
 }
 
-// A node whose data folder was emptied comes back as another incarnation: a learner that fetches the chain, and then a
-// voter. The cluster can then do without another node.
+// A node whose data directory was emptied comes back as another incarnation: a learner that fetches the chain, and then
+// a voter. The cluster can then do without another node.
 func TestFreshDiskRejoins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, lead := running(t, 3, nil)
@@ -337,8 +337,8 @@ func TestLeaveAndPromote(t *testing.T) {
 	})
 }
 
-// addedAgain removes a voter that is in no config file of the others, and adds it again with its folder. With restart
-// the node is stopped in between. The result reports whether the same incarnation votes again.
+// addedAgain removes a voter that is in no config file of the others, and adds it again with its directory. With
+// restart the node is stopped in between. The result reports whether the same incarnation votes again.
 func addedAgain(t *testing.T, restart bool, tune func(*Node)) bool {
 	t.Helper()
 	c := unknownFourthNode(t)
@@ -371,7 +371,7 @@ func addedAgain(t *testing.T, restart bool, tune func(*Node)) bool {
 	return true
 }
 
-func TestRemovedMemberReturnsWithItsFolder(t *testing.T) {
+func TestRemovedMemberReturnsWithItsDir(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}

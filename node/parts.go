@@ -36,7 +36,7 @@ func (n *Node) makeParts() (err error) {
 		return err
 	}
 	if err := n.makeEngine(); err != nil {
-		return b.FolderError(err)
+		return b.DirError(err)
 	}
 	if err := n.listenForPeers(); err != nil {
 		return err
@@ -129,8 +129,8 @@ func (n *Node) makeElection() (err error) {
 		return err
 	}
 	n.marker = cluster.NewMarker(cfg.Machine.Disk, cfg.StateDir, cfg.ID, cfg.Genesis.ChainID)
-	if err := n.marker.CheckFolder(n.store.Election(), n.loop.chain.Position()); err != nil {
-		return n.base.FolderError(err)
+	if err := n.marker.CheckDir(n.store.Election(), n.loop.chain.Position()); err != nil {
+		return n.base.DirError(err)
 	}
 	n.noFounder = cfg.whyNoFounder(n.store.Import())
 	n.permitted.Store(n.noFounder == "" && cfg.hasPermission())
@@ -148,8 +148,8 @@ func (n *Node) makeElection() (err error) {
 		LastAddrs: n.storedPeers.GossipAddrs(), AwaitPermission: !n.permitted.Load(),
 		PeerInfo: cluster.FirstAdmissions(cfg.Peer.Peers, cfg.Raftify.Peers),
 	})
-	if errors.Is(err, driver.ErrStaleFolder) {
-		return n.base.FolderError(err)
+	if errors.Is(err, driver.ErrStaleDir) {
+		return n.base.DirError(err)
 	}
 	if err != nil {
 		return fmt.Errorf("election: %w", err)

@@ -12,7 +12,7 @@ import (
 	"github.com/baton-ha/baton/node/client"
 )
 
-// A running node keeps the configured number of states and answers with proofs, also after a restart. Its folder is
+// A running node keeps the configured number of states and answers with proofs, also after a restart. Its directory is
 // then complete and contains no unreferenced data.
 func TestStateIsProvenAndPruned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

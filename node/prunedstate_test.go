@@ -14,8 +14,8 @@ import (
 	"github.com/baton-ha/baton/node/repair"
 )
 
-// folder opens the data folder of the first node without starting the node. It is closed when the test ends.
-func (c *testCluster) folder() (*blockstore.Store, *chain.Executor) {
+// directory opens the data directory of the first node without starting the node. It is closed when the test ends.
+func (c *testCluster) directory() (*blockstore.Store, *chain.Executor) {
 	c.t.Helper()
 	store, err := blockstore.Open(blockstore.Options{Dir: c.cfgs[0].DataDir, FS: c.disk})
 	if err != nil {
@@ -34,7 +34,7 @@ func (c *testCluster) folder() (*blockstore.Store, *chain.Executor) {
 func TestReadOfAStateThatWasPruned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
-		_, ex := c.folder()
+		_, ex := c.directory()
 		genesis, old, err := ex.Genesis(nil)
 		if err != nil {
 			t.Fatal(err)

@@ -198,7 +198,7 @@ func TestRecoveryOfUnsignedBlocks(t *testing.T) {
 	for _, c := range []struct {
 		signed block.Height
 		source string
-	}{{4, "none"}, {0, "none"}, {4, "folder"}, {0, "folder"}, {10, "files"}} {
+	}{{4, "none"}, {0, "none"}, {4, "directory"}, {0, "directory"}, {10, "files"}} {
 		synctest.Test(t, func(t *testing.T) { recoverUnsigned(t, c.signed, c.source) })
 	}
 }
@@ -225,8 +225,8 @@ func recoverUnsigned(t *testing.T, signed block.Height, source string) {
 	defer func() { _ = other.Close() }()
 	o := recovery.Options{Nodes: []string{"node1"}}
 	switch source {
-	case "folder":
-		o.Sources = []recovery.Source{{Name: source, Folder: other}}
+	case "directory":
+		o.Sources = []recovery.Source{{Name: source, Directory: other}}
 	case "files":
 		for _, r := range []archive.Range{{From: 11, To: 12}, {From: 13}} {
 			var file bytes.Buffer

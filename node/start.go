@@ -142,8 +142,8 @@ func newChain(
 	return c, nil
 }
 
-// unfounded reports whether the data folder has no part in a cluster: neither a configuration nor the promise to found
-// one. With the marker it was emptied, or is a copy from before the cluster was founded (PROTOCOL R26).
+// unfounded reports whether the data directory has no part in a cluster: neither a configuration nor the promise to
+// found one. With the marker it was emptied, or is a copy from before the cluster was founded (PROTOCOL R26).
 func unfounded(store *blockstore.Store) bool {
 	raw := store.Election()
 	if raw == nil {

@@ -18,8 +18,8 @@ import (
 // settle is enough virtual time for several elections.
 const settle = 10 * time.Second
 
-// cluster runs nodes with real folders in virtual time. It is their clock, network and log. It checks at each start of
-// a job that all earlier leaderships have ended and have smaller tokens.
+// cluster runs nodes with real directories in virtual time. It is their clock, network and log. It checks at each start
+// of a job that all earlier leaderships have ended and have smaller tokens.
 type cluster struct {
 	t     *testing.T
 	dir   string

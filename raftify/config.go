@@ -34,8 +34,8 @@ type Config struct {
 	AdvertiseAddr string
 
 	// Expect is the number of nodes that found the cluster at the very first start: those with the smallest ids. It
-	// must be more than half of Peers. If all of these nodes lose their folders and hear no cluster, they found a new
-	// one, see the package's documentation. Default: all.
+	// must be more than half of Peers. If all of these nodes lose their directories and hear no cluster, they found a
+	// new one, see the package's documentation. Default: all.
 	Expect int
 	// MaxNodes is the largest number of voters, at least the number of Peers, which is also the default.
 	MaxNodes int

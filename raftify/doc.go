@@ -4,7 +4,7 @@
 //
 // # A complete program
 //
-// All instances run this code, each with its own id and its own folder:
+// All instances run this code, each with its own id and its own directory:
 //
 //	func main() {
 //		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -35,13 +35,13 @@
 // The very first start needs all instances. From then on a majority is enough. [LoadConfig] reads the settings from a
 // file instead. [Open] returns a [Node], which has the status, the current leader and an HTTP handler, also on
 // instances that do not lead. For unit tests of a job see [github.com/baton-ha/baton/raftify/raftifytest.Leadership].
-// The folder example has a program that pays invoices.
+// The directory example has a program that pays invoices.
 //
 // # Promise
 //
 //   - At no instant do two instances have a valid [Leadership], whatever the network, crashes and pauses do, as long as
 //     no clock runs more than 1 % fast or slow. The clocks need not show the same time. This holds within one
-//     cluster: see "The folder" for how a second one can arise.
+//     cluster: see "The directory" for how a second one can arise.
 //   - Each Leadership has a greater token than all before it, whatever the clocks do.
 //   - While a majority of the voters can reach each other, one of them runs the job soon.
 //
@@ -54,17 +54,17 @@
 //     one that it has seen.
 //   - Record the decision with [Node.UpdateRegister] first, and act afterwards. Each later leader finds it.
 //
-// # The folder
+// # The directory
 //
-// The folder has the votes of an instance, and the register. It must survive restarts. Never copy it, and never restore
-// it from a backup. To replace a machine or a damaged folder, start the instance with the same id and an empty folder,
-// one instance at a time. Without a majority of the voters' folders that cluster has no leader.
+// The directory has the votes of an instance, and the register. It must survive restarts. Never copy it, and never
+// restore it from a backup. To replace a machine or a damaged directory, start the instance with the same id and an
+// empty directory, one instance at a time. Without a majority of the voters' directories that cluster has no leader.
 //
-// If the [Config.Expect] first instances all start with empty folders, they bootstrap a new cluster: its register is
-// empty, and its tokens begin anew. They listen for one election timeout first, and do not bootstrap if a message of
+// If the [Config.Expect] first instances all start with empty directories, they bootstrap a new cluster: its register
+// is empty, and its tokens begin anew. They listen for one election timeout first, and do not bootstrap if a message of
 // the old cluster reaches any of them by then. If none does, because of a cut network or new addresses, and the old
 // cluster still has a majority on other instances, two leaders are active. Both log an error when they meet, and
-// neither stops. So empty the folders one at a time, or else stop all instances of the old cluster first.
+// neither stops. So empty the directories one at a time, or else stop all instances of the old cluster first.
 //
 // # Limits
 //

@@ -70,7 +70,7 @@ func TestLastNodeDoesNotLead(t *testing.T) {
 	})
 }
 
-func TestFolderOfASingleNodeIsRefusedInACluster(t *testing.T) {
+func TestDirOfASingleNodeIsRefusedInACluster(t *testing.T) {
 	inCluster(t, "a", func(t *testing.T, c *cluster) {
 		c.start(work, "a")
 		c.active()

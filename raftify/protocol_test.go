@@ -19,7 +19,7 @@ var (
 	funcInFile = regexp.MustCompile(`(?m)^func (?:\((?:\w+ )?\*?(\w+)(?:\[[^\]]*\])?\) )?(\w+)[\[(]`)
 )
 
-// functions returns the functions and methods ("Type.method") of a Go file, or of all Go files below a folder.
+// functions returns the functions and methods ("Type.method") of a Go file, or of all Go files below a directory.
 func functions(path string) (map[string]bool, error) {
 	out := map[string]bool{}
 	err := filepath.WalkDir(path, func(file string, d fs.DirEntry, err error) error {
@@ -36,8 +36,8 @@ func functions(path string) (map[string]bool, error) {
 }
 
 // checkNames returns the mistakes in the names of a part of PROTOCOL.md. A name that ends in .go is a file, one that
-// ends in a slash is a folder, and the functions after it are in that file or folder. Names that begin with Test are
-// tests.
+// ends in a slash is a directory, and the functions after it are in that file or directory. Names that begin with Test
+// are tests.
 func checkNames(part string, tests map[string]bool) (wrong []string) {
 	file, inFile := "", map[string]bool{}
 	for _, m := range codeName.FindAllStringSubmatch(part, -1) {
@@ -66,8 +66,8 @@ func checkNames(part string, tests map[string]bool) (wrong []string) {
 // that these exist.
 func TestProtocolNamesExist(t *testing.T) {
 	var text []byte
-	for _, folder := range []string{"raftify", "node/chain", "node/bridge", "node/recovery", "node/keyring"} {
-		document, err := os.ReadFile(filepath.Join(repository, folder, "PROTOCOL.md"))
+	for _, directory := range []string{"raftify", "node/chain", "node/bridge", "node/recovery", "node/keyring"} {
+		document, err := os.ReadFile(filepath.Join(repository, directory, "PROTOCOL.md"))
 		if err != nil {
 			t.Fatal(err)
 		}

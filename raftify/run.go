@@ -19,7 +19,7 @@ const (
 	stopGrace = time.Second
 )
 
-// Run opens a node in the folder dir, calls job whenever the node leads, and closes the node when ctx has ended. It
+// Run opens a node in the directory dir, calls job whenever the node leads, and closes the node when ctx has ended. It
 // returns an error only if the node cannot start or its disk fails. Errors of the job are logged, and the job is called
 // again: see [Node.Run].
 func Run(ctx context.Context, dir string, opt Options, job func(ctx context.Context) error) error {

@@ -112,7 +112,7 @@ func TestRunReturnsErrorsOfTheNode(t *testing.T) {
 	inCluster(t, "a", func(t *testing.T, c *cluster) {
 		c.start(nil, "a")
 		if _, err := c.open("a"); !errors.Is(err, driver.ErrLocked) {
-			t.Errorf("a second node in the folder: %v", err)
+			t.Errorf("a second node in the directory: %v", err)
 		}
 		n := c.nodes["a"]
 		err := n.Run(t.Context(), func(ctx context.Context) error {
@@ -126,7 +126,7 @@ func TestRunReturnsErrorsOfTheNode(t *testing.T) {
 			return err
 		})
 		if !errors.Is(err, driver.ErrStoreFailed) {
-			t.Errorf("without a folder: %v", err)
+			t.Errorf("without a directory: %v", err)
 		}
 	})
 }

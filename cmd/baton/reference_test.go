@@ -40,7 +40,7 @@ func git(t *testing.T, args ...string) (string, error) {
 	return strings.TrimSpace(string(out)), err
 }
 
-// referenceSource returns a folder with the source of the reference. Without its history that is the oldest program
+// referenceSource returns a directory with the source of the reference. Without its history that is the oldest program
 // which is there.
 func referenceSource(t *testing.T) string {
 	t.Helper()

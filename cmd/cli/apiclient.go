@@ -164,7 +164,7 @@ func into(id string, out any) func(answer io.Reader) error {
 	}
 }
 
-// askAdmin sends a request to the admin socket of the node with a data folder. It calls read with the body of a
+// askAdmin sends a request to the admin socket of the node with a data directory. It calls read with the body of a
 // successful answer. id is the node's name in errors.
 func askAdmin(ctx context.Context, id, dataDir, method, path string, body io.Reader,
 	read func(answer io.Reader) error,

@@ -30,11 +30,11 @@ import (
 
 func newBlockExportCmd(p *program) *cobra.Command {
 	var (
-		folder folderFlags
-		bucket bucketFlags
-		out    string
-		r      archive.Range
-		asJSON bool
+		directory dirFlags
+		bucket    bucketFlags
+		out       string
+		r         archive.Range
+		asJSON    bool
 	)
 	cmd := &cobra.Command{
 		Use: "export --out FILE|s3://BUCKET/PREFIX --config FILE | --data-dir DIR --genesis FILE", Args: cobra.NoArgs,
@@ -51,7 +51,7 @@ func newBlockExportCmd(p *program) *cobra.Command {
 			if err := spareKeyFile(out); err != nil {
 				return fmt.Errorf("--out: %w", err)
 			}
-			dir, g, err := folder.open()
+			dir, g, err := directory.open()
 			if err != nil {
 				return err
 			}
@@ -60,7 +60,7 @@ func newBlockExportCmd(p *program) *cobra.Command {
 			}
 			var s archive.Summary
 			if objectstore.IsURL(out) {
-				objects, err := bucket.open(cmd, out, folder.config)
+				objects, err := bucket.open(cmd, out, directory.config)
 				if err != nil {
 					return err
 				}
@@ -73,7 +73,7 @@ func newBlockExportCmd(p *program) *cobra.Command {
 			return printTransfer(cmd, "exported", out, &s, nil, asJSON)
 		},
 	}
-	folder.add(cmd, p)
+	directory.add(cmd, p)
 	bucket.add(cmd, p)
 	requireString(cmd, &out, "out", "file to write, or s3://BUCKET/PREFIX")
 	cmd.Flags().Uint64Var((*uint64)(&r.From), "from", 0,
@@ -126,7 +126,7 @@ func checkReplaceable(out string, newer io.ReaderAt) error {
 	return nil
 }
 
-// export writes an archive of a data folder. If the folder is in use, the running node writes the archive.
+// export writes an archive of a data directory. If the directory is in use, the running node writes the archive.
 func (p *program) export(ctx context.Context, f *os.File, dataDir string, g *chain.Genesis,
 	r archive.Range,
 ) (s archive.Summary, err error) {
@@ -142,19 +142,19 @@ func (p *program) export(ctx context.Context, f *os.File, dataDir string, g *cha
 		return s, fmt.Errorf("%s: %w", dataDir, err)
 	}
 	buf := bufio.NewWriterSize(f, 1<<20)
-	if s, err = archive.Export(ctx, buf, reader, folderSigners(reader, g), r); err != nil {
+	if s, err = archive.Export(ctx, buf, reader, dirSigners(reader, g), r); err != nil {
 		return s, err
 	}
 	return s, buf.Flush()
 }
 
-// folderSigners returns the processor keys of a data folder. Damage that hides one shows when its blocks are verified.
-func folderSigners(r *blockstore.Reader, g *chain.Genesis) block.Signers {
+// dirSigners returns the processor keys of a data directory. Damage that hides one shows when its blocks are verified.
+func dirSigners(r *blockstore.Reader, g *chain.Genesis) block.Signers {
 	signers, _ := archive.StoredSigners(r, g.Signers(), r.Committed().Height)
 	return signers
 }
 
-// runningGenesis asks the node that uses a data folder for the hash of block 0.
+// runningGenesis asks the node that uses a data directory for the hash of block 0.
 func runningGenesis(ctx context.Context, dataDir string) (block.Hash, error) {
 	status, err := runningStatus(ctx, dataDir)
 	if err == nil && status.Genesis.IsZero() {
@@ -194,8 +194,8 @@ func exportRunning(ctx context.Context, f *os.File, dataDir string, r archive.Ra
 	}
 }
 
-// exportSet adds the missing blocks of a data folder to an object store. If the folder is in use, it gets them from the
-// running node.
+// exportSet adds the missing blocks of a data directory to an object store. If the directory is in use, it gets them
+// from the running node.
 func (p *program) exportSet(
 	ctx context.Context, objects archive.Objects, log zerolog.Logger, dataDir string, g *chain.Genesis, r archive.Range,
 ) (s archive.Summary, err error) {
@@ -219,7 +219,7 @@ func (p *program) exportSet(
 	default:
 		defer func() { err = errors.Join(err, reader.Close()) }()
 		hash, err = p.storedGenesis(reader, g)
-		signers = folderSigners(reader, g)
+		signers = dirSigners(reader, g)
 		open = archive.Pipe(reader, signers)
 	}
 	if err != nil {
@@ -231,7 +231,7 @@ func (p *program) exportSet(
 // exportWait is how long an export waits for another export of the same node.
 const exportWait = 10 * time.Second
 
-// openRunning returns a function that requests archives from the running node of a data folder.
+// openRunning returns a function that requests archives from the running node of a data directory.
 func openRunning(dataDir string) archive.Open {
 	return func(ctx context.Context, r archive.Range) (io.ReadCloser, error) {
 		const step = 100 * time.Millisecond

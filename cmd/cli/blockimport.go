@@ -26,7 +26,7 @@ import (
 
 func newBlockImportCmd(p *program) *cobra.Command {
 	var (
-		folder          folderFlags
+		directory       dirFlags
 		bucket          bucketFlags
 		in, genesisHash string
 		keys            keysFlag
@@ -34,8 +34,8 @@ func newBlockImportCmd(p *program) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use: "import --in FILE|s3://BUCKET/PREFIX --config FILE | --data-dir DIR --genesis FILE", Args: cobra.NoArgs,
-		Short: "Create a data folder from an export",
-		Long: "import fills an empty data folder. It verifies chain, signatures, links and state roots. The\n" +
+		Short: "Create a data directory from an export",
+		Long: "import fills an empty data directory. It verifies chain, signatures, links and state roots. The\n" +
 			"node then starts with that chain, joins its cluster as a new node and becomes a voter when it\n" +
 			"has caught up. An interrupted import continues when it is run again. A program that lacks the\n" +
 			"chain's first version starts with a stored state, and needs --genesis-hash. If no cluster is\n" +
@@ -45,7 +45,7 @@ func newBlockImportCmd(p *program) *cobra.Command {
 			"same blocks. " +
 			bucketHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			dir, g, err := folder.open()
+			dir, g, err := directory.open()
 			if err != nil {
 				return err
 			}
@@ -61,7 +61,7 @@ func newBlockImportCmd(p *program) *cobra.Command {
 			var file *os.File
 			switch {
 			case objectstore.IsURL(in):
-				if objects, err = bucket.open(cmd, in, folder.config); err != nil {
+				if objects, err = bucket.open(cmd, in, directory.config); err != nil {
 					return err
 				}
 			case state:
@@ -87,7 +87,7 @@ func newBlockImportCmd(p *program) *cobra.Command {
 			return printTransfer(cmd, "imported", in, &s, damaged, asJSON)
 		},
 	}
-	folder.add(cmd, p)
+	directory.add(cmd, p)
 	bucket.add(cmd, p)
 	keys.add(cmd)
 	cmd.Flags().BoolVar(&state, "state", false, "start with the newest stored state of an object store")
@@ -98,7 +98,7 @@ func newBlockImportCmd(p *program) *cobra.Command {
 	return cmd
 }
 
-// importFrom fills a data folder. genesis is the result of givenGenesis. read passes the data to the importer.
+// importFrom fills a data directory. genesis is the result of givenGenesis. read passes the data to the importer.
 func (p *program) importFrom(
 	ctx context.Context, dataDir string, g *chain.Genesis, genesis block.Hash,
 	read func(*archive.Importer) error,
@@ -128,22 +128,22 @@ func (p *program) importFrom(
 	return im.Finish()
 }
 
-// folderFlags select a data folder and the genesis of its chain.
-type folderFlags struct {
+// dirFlags select a data directory and the genesis of its chain.
+type dirFlags struct {
 	program                  *program
 	dataDir, genesis, config string
 }
 
-func (f *folderFlags) add(cmd *cobra.Command, p *program) {
+func (f *dirFlags) add(cmd *cobra.Command, p *program) {
 	f.program = p
-	cmd.Flags().StringVar(&f.dataDir, "data-dir", "", "data folder (default: the config's)")
+	cmd.Flags().StringVar(&f.dataDir, "data-dir", "", "data directory (default: the config's)")
 	cmd.Flags().StringVar(&f.genesis, "genesis", "", "genesis.json of the chain (default: the config's)")
 	addConfig(cmd, &f.config)
 	cmd.MarkFlagsOneRequired("genesis", "config")
 }
 
-// open loads the genesis and returns the data folder.
-func (f *folderFlags) open() (dir string, g *chain.Genesis, err error) {
+// open loads the genesis and returns the data directory.
+func (f *dirFlags) open() (dir string, g *chain.Genesis, err error) {
 	if g, err = f.program.openGenesis(f.genesis, f.config); err != nil {
 		return "", nil, err
 	}
@@ -151,7 +151,7 @@ func (f *folderFlags) open() (dir string, g *chain.Genesis, err error) {
 		return f.dataDir, g, nil
 	}
 	if f.config == "" {
-		return "", nil, errors.New("no data folder: use --data-dir DIR or --config FILE")
+		return "", nil, errors.New("no data directory: use --data-dir DIR or --config FILE")
 	}
 	cfg, err := f.program.Load(f.config)
 	if err != nil {
@@ -160,8 +160,8 @@ func (f *folderFlags) open() (dir string, g *chain.Genesis, err error) {
 	return cfg.Paths().DataDir, g, nil
 }
 
-// restoreOwner gives a file or folder that root has written to the user of the node, who could not open it otherwise.
-// That user is the owner of the path itself, or else of the folder above it.
+// restoreOwner gives a file or directory that root has written to the user of the node, who could not open it
+// otherwise. That user is the owner of the path itself, or else of the directory above it.
 func restoreOwner(path string) error {
 	if os.Geteuid() != 0 {
 		return nil
@@ -178,7 +178,7 @@ func restoreOwner(path string) error {
 	return nil
 }
 
-// chownAll changes the owner of path and all that is in it. It follows no link out of the folder within.
+// chownAll changes the owner of path and all that is in it. It follows no link out of the directory within.
 func chownAll(within, path string, uid, gid int) error {
 	if info, err := os.Stat(within); err != nil || !info.IsDir() {
 		return err // the file has this owner already
@@ -204,8 +204,8 @@ func chownAll(within, path string, uid, gid int) error {
 func (p *program) warnUnsigned(cmd *cobra.Command, final, durable block.Height) {
 	if durable > final {
 		cmd.PrintErrf("%s: warning: this node also has blocks %d to %d, which it does not know to be final; they may "+
-			"be acknowledged, and no export has them: keep the data folder until its cluster has a leader again, or "+
-			"give the folder to `%[1]s recover start`\n", p.Program, final+1, durable)
+			"be acknowledged, and no export has them: keep the data directory until its cluster has a leader "+
+			"again, or give the directory to `%[1]s recover start`\n", p.Program, final+1, durable)
 	}
 }
 
@@ -216,7 +216,7 @@ func (p *program) warnUnsignedOf(cmd *cobra.Command, s *wire.Status) {
 	}
 }
 
-// warnUnsignedIn is warnUnsigned for a data folder, which may be in use.
+// warnUnsignedIn is warnUnsigned for a data directory, which may be in use.
 func (p *program) warnUnsignedIn(cmd *cobra.Command, dir string) error {
 	r, err := blockstore.OpenReader(nil, dir)
 	if errors.Is(err, blockstore.ErrInUse) {
@@ -238,7 +238,7 @@ func (p *program) warnUnsignedIn(cmd *cobra.Command, dir string) error {
 	return r.Close()
 }
 
-// runningStatus asks the node that uses a data folder for its status.
+// runningStatus asks the node that uses a data directory for its status.
 func runningStatus(ctx context.Context, dir string) (s wire.Status, err error) {
 	const name = "the running node"
 	err = askAdmin(ctx, name, dir, http.MethodGet, "/status", http.NoBody, into(name, &s))

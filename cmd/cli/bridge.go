@@ -195,7 +195,7 @@ func newBridgeDeployCmd(p *program) *cobra.Command {
 		Short: "Create a bridge for a new cluster", Args: cobra.NoArgs,
 		Long: "deploy creates the contract of a bridge on an external chain, and adds the bridge to the files\n" +
 			"that `baton init --listeners K/N --approvers K/N --submitters N` has written to DIR. No node may\n" +
-			"have run. It gives each listener, approver and submitter a folder with a config and a key, to be\n" +
+			"have run. It gives each listener, approver and submitter a directory with a config and a key, to be\n" +
 			"moved to its own host.\n\n" +
 			"--key is a key file of type secp256k1, whose address pays for the contract. Each submitter needs\n" +
 			"Ether for gas, too.",
@@ -250,7 +250,7 @@ func newBridgeDeployCmd(p *program) *cobra.Command {
 	}
 	limits.add(cmd, 24*time.Hour)
 	f := cmd.Flags()
-	f.StringVar(&opts.Dir, "dir", "", "folder that init has written (required)")
+	f.StringVar(&opts.Dir, "dir", "", "directory that init has written (required)")
 	f.StringVar(&opts.Bridge.Name, "name", "", "name of the bridge (required)")
 	addRPC(cmd, &opts.Link.RPC)
 	providers.add(cmd)

@@ -338,7 +338,7 @@ func newDevchainCmd() *cobra.Command {
 	f.StringVar(&listen, "listen", "127.0.0.1:8545", "address and port")
 	f.StringVar(&cfg.File, "file", "", "file that keeps the chain (default: only in memory)")
 	f.DurationVar(&cfg.Period, "period", 200*time.Millisecond, "time between two blocks")
-	f.StringVar(&keys, "keys", "", "folder in which to write the key files of the funded accounts")
+	f.StringVar(&keys, "keys", "", "directory in which to write the key files of the funded accounts")
 	return cmd
 }
 

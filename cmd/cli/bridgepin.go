@@ -22,7 +22,7 @@ func newBridgePinCmd() *cobra.Command {
 		Short: "Find a block at which a lost approver can begin", Args: cobra.NoArgs,
 		Long: "pin asks the other approvers for signed statements of a block that they have executed. If a\n" +
 			"quorum signs the same block, it prints the section sync for the config of an approver with an\n" +
-			"empty data folder. The processors have no part in this.\n\n" +
+			"empty data directory. The processors have no part in this.\n\n" +
 			"Only the keys are trusted, so take them from your own records: the file of the last `bridge\n" +
 			"rotate`, or --first-keys if there was none. Keys that were replaced may have leaked.",
 		RunE: func(cmd *cobra.Command, _ []string) error {

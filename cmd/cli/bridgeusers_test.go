@@ -153,7 +153,8 @@ func (b *bridged) prune() {
 	}
 }
 
-// A user follows a deposit and two withdrawals. Then an approver loses its folder, and comes back without old blocks.
+// A user follows a deposit and two withdrawals. Then an approver loses its directory, and comes back without old
+// blocks.
 func TestBridgeForUsersAndOperators(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")

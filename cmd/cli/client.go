@@ -37,7 +37,7 @@ func newClientTypeScriptCmd(p *program) *cobra.Command {
 			}
 			file := filepath.Join(out, "index.ts")
 			if old, err := os.ReadFile(file); err == nil && !strings.HasPrefix(string(old), "// Code generated ") {
-				return fmt.Errorf("%s is not a generated file: use another folder", file)
+				return fmt.Errorf("%s is not a generated file: use another directory", file)
 			}
 			if err := os.MkdirAll(out, 0o755); err != nil {
 				return err
@@ -48,7 +48,7 @@ func newClientTypeScriptCmd(p *program) *cobra.Command {
 			return printf(cmd, "wrote %s, which imports the package @baton-ha/client\n", file)
 		},
 	}
-	requireString(cmd, &out, "out", "folder to write (required)")
+	requireString(cmd, &out, "out", "directory to write (required)")
 	cmd.Flags().StringVar(&genesis, "genesis", "", "genesis.json of the chain")
 	addGenesisHash(cmd, &hash)
 	cmd.Flags().StringVar(&version, "version", "", "version of the application (default: the newest)")

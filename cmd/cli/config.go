@@ -32,7 +32,7 @@ func newConfigCheckCmd(p *program) *cobra.Command {
 		Long: "check validates a node's config like `baton run`, including environment variables, but starts\n" +
 			"nothing. It reads the config, the genesis file and the key files, and checks their modes and\n" +
 			"whether they fit together and to this program's application.\n\n" +
-			"It then tries the files and folders as the user of the service, and compares members, keys and\n" +
+			"It then tries the files and directories as the user of the service, and compares members, keys and\n" +
 			"timings with the other nodes that run. It prints the differences, and fails for those with which\n" +
 			"the node could not work.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -161,7 +161,7 @@ func newDocsManCmd(p *program) *cobra.Command {
 			return doc.GenManTree(root, head, out)
 		},
 	}
-	requireString(cmd, &out, "out", "folder to write (required)")
+	requireString(cmd, &out, "out", "directory to write (required)")
 	return cmd
 }
 

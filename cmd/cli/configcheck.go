@@ -22,11 +22,11 @@ import (
 type service struct {
 	user        string
 	credentials []string // files that systemd reads for the node
-	stateDir    string   // systemd creates this folder, and hands it to the user
+	stateDir    string   // systemd creates this directory, and hands it to the user
 }
 
-// unitFolders have the units of packages and of the operator, in the order in which they apply.
-var unitFolders = []string{"/lib/systemd/system", "/usr/lib/systemd/system", "/etc/systemd/system"}
+// unitDirs have the units of packages and of the operator, in the order in which they apply.
+var unitDirs = []string{"/lib/systemd/system", "/usr/lib/systemd/system", "/etc/systemd/system"}
 
 // serviceOf returns the packaged service that runs a config file.
 func (p *program) serviceOf(file string) service {
@@ -41,14 +41,14 @@ func (p *program) serviceOf(file string) service {
 	}
 	var texts []string
 	for _, unit := range units {
-		for _, dir := range unitFolders {
+		for _, dir := range unitDirs {
 			if text, err := os.ReadFile(filepath.Join(dir, unit)); err == nil {
 				texts = []string{string(text)}
 			}
 		}
 	}
 	for _, unit := range units {
-		more, _ := filepath.Glob(filepath.Join(unitFolders[len(unitFolders)-1], unit+".d", "*.conf"))
+		more, _ := filepath.Glob(filepath.Join(unitDirs[len(unitDirs)-1], unit+".d", "*.conf"))
 		for _, path := range more {
 			text, _ := os.ReadFile(path) // an unreadable file has no settings
 			texts = append(texts, string(text))
@@ -75,7 +75,7 @@ func parseUnit(text string) (s service) {
 }
 
 // checkAccess returns an error if the user of the service cannot read the files of a node, or cannot write to its
-// folders. name replaces the user of the unit. It returns the user as whom it has checked, "" for the caller.
+// directories. name replaces the user of the unit. It returns the user as whom it has checked, "" for the caller.
 func (p *program) checkAccess(file string, c *config.Config, name string) (as string, err error) {
 	s := p.serviceOf(file)
 	if name != "" {
@@ -111,10 +111,10 @@ func (p *program) checkAccess(file string, c *config.Config, name string) (as st
 	return u.Username, nil
 }
 
-// tryAccess opens files, and makes a file in each folder, or in the nearest one above it that exists. If dataDir is
-// among the folders, its files must be writable.
-func tryAccess(files, folders []string, dataDir string) error {
-	if !slices.Contains(folders, dataDir) {
+// tryAccess opens files, and makes a file in each directory, or in the nearest one above it that exists. If dataDir is
+// among the directories, its files must be writable.
+func tryAccess(files, directories []string, dataDir string) error {
+	if !slices.Contains(directories, dataDir) {
 		dataDir = ""
 	}
 	var errs []error
@@ -138,20 +138,20 @@ func tryAccess(files, folders []string, dataDir string) error {
 			break // one example is enough
 		}
 	}
-	for _, dir := range folders {
-		f, err := os.CreateTemp(existingFolder(dir), ".probe-*")
+	for _, dir := range directories {
+		f, err := os.CreateTemp(existingDir(dir), ".probe-*")
 		if err == nil {
 			err = errors.Join(f.Close(), os.Remove(f.Name()))
 		}
 		if failed, ok := errors.AsType[*fs.PathError](err); ok {
-			errs = append(errs, fmt.Errorf("write to %s: %w", existingFolder(dir), failed.Err))
+			errs = append(errs, fmt.Errorf("write to %s: %w", existingDir(dir), failed.Err))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// existingFolder returns dir, or the nearest folder above it that exists.
-func existingFolder(dir string) string {
+// existingDir returns dir, or the nearest directory above it that exists.
+func existingDir(dir string) string {
 	for dir != filepath.Dir(dir) {
 		if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
 			break

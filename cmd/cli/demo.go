@@ -76,9 +76,9 @@ func newDemoCmd(p *program) *cobra.Command {
 	f.IntVar(&opts.Clients, "clients", opts.Clients, "number of accounts, each with one payment at a time")
 	f.IntVar(&opts.BasePort, "base-port", 0, "first port (default: free ports)")
 	f.StringVar(&opts.Dir, "dir", "",
-		"folder for the files, which must be empty or new and is kept (default: a temporary one)")
+		"directory for the files, which must be empty or new and is kept (default: a temporary one)")
 	addApp(cmd, &app)
-	f.BoolVar(&opts.Keep, "keep", false, "keep the temporary folder")
+	f.BoolVar(&opts.Keep, "keep", false, "keep the temporary directory")
 	f.IntVar(&opts.Upgrades, "upgrade", 0,
 		"show a switch to a new version of the application; --upgrade=3 shows three, one after the other")
 	f.Lookup("upgrade").NoOptDefVal = "1"

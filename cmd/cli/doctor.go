@@ -111,7 +111,7 @@ func (d *diagnosis) checkFiles(p *program, file string, c *config.Config, name s
 	if as, err := p.checkAccess(file, c, name); err != nil {
 		d.add(wire.LevelCritical, subject, "%s", oneLine(err))
 	} else {
-		d.add(wire.LevelOK, subject, "%s can read the files and write to the folders; the keys are private",
+		d.add(wire.LevelOK, subject, "%s can read the files and write to the directories; the keys are private",
 			cmp.Or(as, "this user"))
 	}
 	for _, path := range []string{file, c.Paths().Genesis, c.Paths().DataDir} {
@@ -123,7 +123,7 @@ func (d *diagnosis) checkFiles(p *program, file string, c *config.Config, name s
 
 func (d *diagnosis) checkOwnDisk(c *config.Config) {
 	var own wire.Checkup
-	nodecluster.MeasureFsync(blockstore.Disk(), existingFolder(c.Paths().DataDir), &own)
+	nodecluster.MeasureFsync(blockstore.Disk(), existingDir(c.Paths().DataDir), &own)
 	d.addDisk(c.ID, &own)
 }
 

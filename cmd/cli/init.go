@@ -29,8 +29,8 @@ func newInitCmd(p *program) *cobra.Command {
 		Long: "init writes DIR/genesis.json and, for each node I, DIR/nodeI/config.json and DIR/nodeI/keys.\n" +
 			"Without --hosts all nodes are on 127.0.0.1, with ports that differ by ten. With --hosts each\n" +
 			"node uses base-port (gossip), base-port+1 (peers) and base-port+2 (API) on its own host. DIR\n" +
-			"must be empty or new. init creates all keys. Move each node's folder and genesis.json to its\n" +
-			"host, keep the folder roots offline, and delete the rest.\n\n" +
+			"must be empty or new. init creates all keys. Move each node's directory and genesis.json to its\n" +
+			"host, keep the directory roots offline, and delete the rest.\n\n" +
 			"DIR/node1/data has the permission to begin the chain, which the first start uses up. A copy from\n" +
 			"before that start still has it, and is no backup. With --systemd, or if you change node1's\n" +
 			"data_dir, `baton bootstrap` gives the permission.",
@@ -80,7 +80,7 @@ func newInitCmd(p *program) *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.IntVar(&opts.Nodes, "nodes", 3, "number of nodes")
-	requireString(cmd, &opts.Out, "out", "folder to write, which must be empty or new (required)")
+	requireString(cmd, &opts.Out, "out", "directory to write, which must be empty or new (required)")
 	f.StringVar(&opts.ChainID, "chain-id", "", "id of the chain (default: baton- and 8 random digits)")
 	f.StringSliceVar(&opts.Hosts, "hosts", nil, "one address or host name for each node: a,b,c")
 	f.IntVar(&opts.BasePort, "base-port", 7000, "first port")
@@ -179,14 +179,15 @@ func initText(program config.Program, opts config.InitOptions, res *config.InitR
 
 // startCommand returns the shell command that starts node i, whose config.json is at path.
 func startCommand(program config.Program, opts config.InitOptions, i int, path string) string {
-	folder, etc := filepath.Dir(path), program.ConfigDir()
+	directory, etc := filepath.Dir(path), program.ConfigDir()
 	switch {
-	case !opts.Systemd || i >= opts.Nodes: // a replica has no folder for the units
+	case !opts.Systemd || i >= opts.Nodes: // a replica has no directory for the units
 		return fmt.Sprintf("%s run --config %s", program, path)
 	case len(opts.Hosts) == 0:
-		return fmt.Sprintf("cp -a %s %s/ && systemctl enable --now %s@%s", folder, etc, program, filepath.Base(folder))
+		return fmt.Sprintf("cp -a %s %s/ && systemctl enable --now %s@%s", directory, etc, program,
+			filepath.Base(directory))
 	default:
-		return fmt.Sprintf("scp -pr %s/. root@%s:%s/ && ssh root@%[2]s systemctl enable --now %[4]s", folder,
+		return fmt.Sprintf("scp -pr %s/. root@%s:%s/ && ssh root@%[2]s systemctl enable --now %[4]s", directory,
 			opts.Hosts[i], etc, program)
 	}
 }

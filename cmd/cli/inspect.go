@@ -74,7 +74,7 @@ func inspectPeers(ctx context.Context, files *config.Node, topic wire.Topic) ([]
 	for _, addr := range slices.Compact([]string{cfg.Listen, cfg.Self().Addr}) {
 		if conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", addr); err == nil {
 			return nil, errors.Join(fmt.Errorf("a process listens at %s, but %s has no admin socket: %s starts, "+
-				"stands by, or runs with another data folder or on another machine", addr,
+				"stands by, or runs with another data directory or on another machine", addr,
 				files.Config.Paths().DataDir, cfg.ID), conn.Close())
 		}
 	}

@@ -136,7 +136,7 @@ func newKeyEncryptCmd(p *program) *cobra.Command {
 		Long: "encrypt converts a key file or a gossip key into an age file (scrypt). Nodes decrypt it with the\n" +
 			"passphrase that keys.passphrase in config.json names. Disks and backups may still contain the\n" +
 			"old file: encrypt keys before you use them, or create new ones.\n\n" +
-			"With --key - it encrypts data from a pipe, such as an archive of the folder with all keys.",
+			"With --key - it encrypts data from a pipe, such as an archive of the directory with all keys.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			data, err := f.read(cmd)
 			if err != nil {

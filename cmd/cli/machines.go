@@ -25,7 +25,7 @@ import (
 // errPaused is returned when a member cannot begin again because of a pause.
 var errPaused = errors.New("no node can join during the pause")
 
-// mayBeginAgain returns nil if a member may lose its data folder, and can join again with an empty one.
+// mayBeginAgain returns nil if a member may lose its data directory, and can join again with an empty one.
 func mayBeginAgain(c *wire.Cluster, id string) error {
 	if err := health.MayStop(c, id); err != nil {
 		return err
@@ -68,8 +68,8 @@ func newMemberReplaceCmd(p *program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "replace --config FILE --id ID --host HOST --out DIR", Short: "Replace the machine of a member",
 		Args: cobra.NoArgs,
-		Long: "replace checks that the cluster works without the member ID, writes the folder DIR for a new machine\n" +
-			"with the same id and a new node key, and locks the old machine out. Run it on another member.\n" +
+		Long: "replace checks that the cluster works without the member ID, writes the directory DIR for a new\n" +
+			"machine with the same id and a new node key, and locks the old machine out. Run it on another member.\n" +
 			"Copy DIR to /etc/baton on HOST, start the node there, and delete DIR here. The node fetches the\n" +
 			"chain, and gets the vote of the old one when it has caught up.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -113,7 +113,7 @@ func newMemberReplaceCmd(p *program) *cobra.Command {
 	admin.add(cmd, p)
 	requireString(cmd, &opts.ID, "id", "id of the member (required)")
 	requireString(cmd, &opts.Host, "host", "address or host name of the new machine (required)")
-	requireString(cmd, &opts.Out, "out", "folder to write, which must be empty or new (required)")
+	requireString(cmd, &opts.Out, "out", "directory to write, which must be empty or new (required)")
 	cmd.Flags().BoolVar(&force, "force", false,
 		"also if the member is healthy, during a pause, or if old blocks may be lost")
 	return cmd
@@ -127,7 +127,7 @@ func newMemberMoveCmd(p *program) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use: "move --config FILE --host HOST", Short: "Give this node another address", Args: cobra.NoArgs,
-		Long: "move is for a node that keeps its data folder and its keys, and gets another address. It checks\n" +
+		Long: "move is for a node that keeps its data directory and its keys, and gets another address. It checks\n" +
 			"that the node may stop, gives the new address to all members, and writes it into the config file.\n" +
 			"Then stop the node, and start it at the new address. The other nodes need no change.\n\n" +
 			"If the node does not run, only its config file changes. At its start the node announces only\n" +
@@ -163,14 +163,14 @@ func newMemberMoveCmd(p *program) *cobra.Command {
 	admin.add(cmd, p)
 	requireString(cmd, &host, "host", "new address or host name (required)")
 	cmd.Flags().BoolVar(&force, "force", false,
-		"also if the chain stands still while the node is stopped, or if HOST cannot be resolved")
+		"also if the chain is stalled while the node is stopped, or if HOST cannot be resolved")
 	return cmd
 }
 
 func (f *adminFlags) announceMove(ctx context.Context, move *config.Move, force bool) error {
 	c, err := f.awaitSafe(ctx, settleTime, func(c *wire.Cluster) error {
 		if err := health.MayStop(c, move.ID); err != nil && !force {
-			return fmt.Errorf("%w; use --force if the chain may stand still meanwhile", err)
+			return fmt.Errorf("%w; use --force if the chain may stall meanwhile", err)
 		}
 		return nil
 	})
@@ -193,11 +193,11 @@ func newReinitCmd(p *program) *cobra.Command {
 		force, remove bool
 	)
 	cmd := &cobra.Command{
-		Use: "reinit --config FILE", Short: "Let a stopped node begin again with an empty data folder",
+		Use: "reinit --config FILE", Short: "Let a stopped node begin again with an empty data directory",
 		Args: cobra.NoArgs,
-		Long: "reinit is for a node whose data folder is damaged, or an old copy. It asks the other members whether\n" +
-			"they have a leader, a working majority and all blocks without this node. Then it moves the data\n" +
-			"folder aside. At its next start the node fetches the chain, and gets its vote back.",
+		Long: "reinit is for a node whose data directory is damaged, or a stale copy. It asks the other members\n" +
+			"whether they have a leader, a working majority and all blocks without this node. Then it moves\n" +
+			"the data directory aside. At its next start the node fetches the chain, and gets its vote back.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, err := p.Load(admin.config)
 			if err != nil {
@@ -205,7 +205,7 @@ func newReinitCmd(p *program) *cobra.Command {
 			}
 			dir, err := filepath.EvalSymlinks(cfg.Paths().DataDir)
 			if err != nil {
-				return fmt.Errorf("data_dir: %w; without that folder the node begins again by itself", err)
+				return fmt.Errorf("data_dir: %w; without that directory the node begins again by itself", err)
 			}
 			lock, err := blockstore.Lock(dir)
 			if errors.Is(err, blockstore.ErrInUse) {
@@ -218,22 +218,23 @@ func newReinitCmd(p *program) *cobra.Command {
 				if _, err := admin.awaitSafe(cmd.Context(), settleTime, func(c *wire.Cluster) error {
 					return mayBeginAgain(c, cfg.ID)
 				}); errors.Is(err, errPaused) {
-					return fmt.Errorf("the data folder stays: %w", err)
+					return fmt.Errorf("the data directory stays: %w", err)
 				} else if err != nil {
-					return fmt.Errorf("the data folder stays, because the cluster may need it: %w; if the majority is "+
-						"lost use `%s recover`, and --force only if the folder has no value", err, p.Program)
+					return fmt.Errorf("the data directory stays, because the cluster may need it: %w; if the "+
+						"majority is lost use `%s recover`, and --force only if the directory has no value", err,
+						p.Program)
 				}
 			}
 			precious := append(cfg.Files(), cfg.Paths().StateDir, admin.config)
 			// An index may have blocks that all nodes have pruned, and payments that a webhook has not received.
 			index, err := cfg.SQLiteFile()
 			if err != nil {
-				return fmt.Errorf("the data folder stays, because it may have the index: %w", err)
+				return fmt.Errorf("the data directory stays, because it may have the index: %w", err)
 			}
 			if _, err := os.Stat(index); err == nil {
 				precious = append(precious, index)
 			}
-			kept, err := emptyFolder(dir, remove, precious...)
+			kept, err := emptyDir(dir, remove, precious...)
 			switch {
 			case err != nil:
 				return err
@@ -251,9 +252,9 @@ func newReinitCmd(p *program) *cobra.Command {
 	return cmd
 }
 
-// emptyFolder leaves an empty folder at dir, and returns where the old one is, "" if it is deleted. The paths in
+// emptyDir leaves an empty directory at dir, and returns where the old one is, "" if it is deleted. The paths in
 // precious must not be in dir.
-func emptyFolder(dir string, remove bool, precious ...string) (kept string, err error) {
+func emptyDir(dir string, remove bool, precious ...string) (kept string, err error) {
 	info, err := os.Stat(dir)
 	if err != nil {
 		return "", err
@@ -265,7 +266,7 @@ func emptyFolder(dir string, remove bool, precious ...string) (kept string, err 
 		resolved, _ := filepath.EvalSymlinks(path) // "" for a path that does not exist
 		for at, _ := filepath.Abs(cmp.Or(resolved, path)); at != filepath.Dir(at); at = filepath.Dir(at) {
 			if other, err := os.Stat(at); err == nil && os.SameFile(info, other) {
-				return "", fmt.Errorf("the data folder %s also has %s: move that elsewhere first", dir, path)
+				return "", fmt.Errorf("the data directory %s also has %s: move that elsewhere first", dir, path)
 			}
 		}
 	}

@@ -81,7 +81,7 @@ func mustHave(t *testing.T, text string, wants ...string) {
 	}
 }
 
-// cluster writes a new cluster and returns its folder and its first config.
+// cluster writes a new cluster and returns its directory and its first config.
 func cluster(t *testing.T, args ...string) (dir, configFile string) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "cluster")
@@ -170,8 +170,8 @@ func TestUsageErrorsAreOneLine(t *testing.T) {
 		{"demo --bridge --upgrade", "[bridge upgrade]"},
 		{"demo --bridge --kill-every 0s", "--kill-every is 0s"},
 		{"demo --kill-every 1s", "--kill-every needs --bridge"},
-		{"demo --dir .", "folder is not empty"},
-		{"demo --bridge --dir .", "folder is not empty"},
+		{"demo --dir .", "directory is not empty"},
+		{"demo --bridge --dir .", "directory is not empty"},
 		{"status --timeout 0s --api http://127.0.0.1:1", "--timeout is 0s"},
 		{"block show", "arg"},
 		{"block show high --api http://127.0.0.1:1", "\"high\" is no height"},
@@ -243,7 +243,7 @@ func TestInitAndConfigCheck(t *testing.T) {
 func TestInitPrintsStartCommands(t *testing.T) {
 	for name, tt := range map[string]struct {
 		args []string
-		want string // DIR is the folder
+		want string // DIR is the directory
 	}{
 		"loopback": {nil, "  baton run --config DIR/node2/config.json    # http://127.0.0.1:7012"},
 		"hosts": {

@@ -258,7 +258,7 @@ func newMemberRemoveCmd(p *program) *cobra.Command {
 	cmd := c.command(p, "remove --config FILE --id ID", "Remove a member from the cluster",
 		"remove removes a voter or learner immediately, or withdraws an invitation. A leader transfers leadership\n"+
 			"first. The node cannot join again until `baton member add` names its key, not even with an empty data\n"+
-			"folder. The command fails if the remaining voters that are alive would be no majority.")
+			"directory. The command fails if the remaining voters that are alive would be no majority.")
 	requireString(cmd, &c.req.ID, "id", "id of the member")
 	cmd.Flags().BoolVar(&c.req.Force, "force", false,
 		"also if only one voter remains, if others have not caught up, or if the leader still fetches\nold blocks")
@@ -273,7 +273,7 @@ func newMemberLayoutCmd(p *program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "layout --config FILE --id ID --host HOST --out DIR", Short: "Write the files of a new node",
 		Args: cobra.NoArgs,
-		Long: "layout writes the folder DIR for a new node from the files of an existing one: a config, a new\n" +
+		Long: "layout writes the directory DIR for a new node from the files of an existing one: a config, a new\n" +
 			"node key, and copies of genesis, processor key and gossip key. It does not change the cluster;\n" +
 			"it prints the command for that. Copy DIR to /etc/baton on the new host, and delete it here.\n\n" +
 			"The peers in the new config are those of the newest configuration that the existing node has\n" +
@@ -292,7 +292,7 @@ func newMemberLayoutCmd(p *program) *cobra.Command {
 	requireConfig(cmd, &opts.Like)
 	requireString(cmd, &opts.ID, "id", "id of the new node (required)")
 	requireString(cmd, &opts.Host, "host", "address or host name of the new node (required)")
-	requireString(cmd, &opts.Out, "out", "folder to write, which must be empty or new (required)")
+	requireString(cmd, &opts.Out, "out", "directory to write, which must be empty or new (required)")
 	addJSON(cmd, &asJSON)
 	return cmd
 }

@@ -76,7 +76,7 @@ func TestOperatorsCommands(t *testing.T) {
 	}
 	until(t, on(2, "config check"), "compared with node1, node2", "raftify.performance is 1, here 2", "exit 0")
 	until(t, on(0, "pause --for 10m"), "paused until", "exit 0")
-	until(t, on(2, "reinit"), "folder stays: no node", "resume first", "exit 1")
+	until(t, on(2, "reinit"), "directory stays: no node", "resume first", "exit 1")
 	until(t, on(1, "resume"), "resumed", "exit 0")
 	stop(1)
 	until(t, on(0, "status"), "NO LEADER for", "1 of 3 voters answers", "baton recover", "exit 2")
@@ -84,7 +84,7 @@ func TestOperatorsCommands(t *testing.T) {
 	nodes[1] = start(t, confs[1])
 	until(t, on(2, "reinit"), "is empty", "exit 0")
 	if old, _ := filepath.Glob(filepath.Join(dir, "node3/data.old-*/*")); len(old) == 0 {
-		t.Error("the old data folder is gone")
+		t.Error("the old data directory is gone")
 	}
 	nodes[2] = start(t, confs[2])
 	until(t, on(0, "history"), "node3 ("+hosts[2]+":7000) becomes a voter", "stops on request", "are resumed")
@@ -192,7 +192,7 @@ func TestReinitKeepsIndexThatAFileNames(t *testing.T) {
 		t.Fatal(err)
 	}
 	reinit := []string{"reinit", "--delete", "--config", filepath.Join(dir, "config.json")}
-	mustHave(t, refused(t, reinit...), "the data folder stays", "index.database")
+	mustHave(t, refused(t, reinit...), "the data directory stays", "index.database")
 	if err := os.WriteFile(filepath.Join(dir, "database"), []byte("sqlite:data/own.sqlite\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -203,13 +203,13 @@ func TestReinitKeepsIndexThatAFileNames(t *testing.T) {
 	good(t, reinit...)
 }
 
-func TestEmptyFolderWithinOneSecond(t *testing.T) {
+func TestEmptyDirWithinOneSecond(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	for range 3 {
-		if _, err := emptyFolder(dir, false); err != nil {
+		if _, err := emptyDir(dir, false); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -96,11 +96,12 @@ func (p *program) givenGenesis(g *chain.Genesis, text string) (block.Hash, error
 	return given, err
 }
 
-// storedGenesis returns the hash of block 0 in a data folder, which must match the genesis file. A program that cannot
-// make the block compares what it can without the code, which is everything but the application's part of the state.
+// storedGenesis returns the hash of block 0 in a data directory, which must match the genesis file. A program that
+// cannot make the block compares what it can without the code, which is everything but the application's part of the
+// state.
 func (p *program) storedGenesis(r *blockstore.Reader, g *chain.Genesis) (block.Hash, error) {
 	if r.Empty() {
-		return block.Hash{}, errors.New("the folder has no chain")
+		return block.Hash{}, errors.New("the directory has no chain")
 	}
 	stored, err := r.Block(0)
 	if err != nil {
@@ -117,7 +118,8 @@ func (p *program) storedGenesis(r *blockstore.Reader, g *chain.Genesis) (block.H
 		return have, err
 	}
 	if err == nil && have != want {
-		err = fmt.Errorf("the folder belongs to another chain: its genesis is %s, the genesis file's is %s", have, want)
+		err = fmt.Errorf("the directory belongs to another chain: its genesis is %s, the genesis file's is %s", have,
+			want)
 	}
 	return have, err
 }

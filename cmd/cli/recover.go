@@ -55,7 +55,7 @@ func (f *decisionFlags) open(p *program) (*config.Node, recovery.Config, error) 
 		err = fmt.Errorf("--chain-id is %q, but %s belongs to the chain %q", f.chainID, f.config, cfg.ChainID)
 	case files.Config.Replica():
 		err = fmt.Errorf("%s is a replica and has no processor key: write the files of a processor for this machine "+
-			"with `%s member layout`, and keep the data folder", cfg.ID, p.Program)
+			"with `%s member layout`, and keep the data directory", cfg.ID, p.Program)
 	}
 	return files, cfg, err
 }
@@ -68,7 +68,7 @@ func newRecoverShowCmd(p *program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "show --config FILE", Short: "Show what a node has left", Args: cobra.NoArgs,
 		Long: "show prints the newest final height, the newest durable height and the term of a node or replica,\n" +
-			"and whether its data folder can be trusted. The node may run or not; nothing is changed. A\n" +
+			"and whether its data directory can be trusted. The node may run or not; nothing is changed. A\n" +
 			"processor also asks all addresses that it knows. If nodes of another cluster of the chain answer,\n" +
 			"it lists the transactions that each cluster has alone.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -191,7 +191,7 @@ func newRecoverStartCmd(p *program) *cobra.Command {
 		Short: "Found a new cluster from the best of all that is left",
 		Long: "start makes a stopped node a founder of a new cluster. Run it with the same --nodes on each of\n" +
 			"these nodes, then start them. They compare their chains, all adopt the best one, and go on from\n" +
-			"there. A founder's data folder may be that of a processor or a replica, an old copy, or empty.\n\n" +
+			"there. A founder's data directory may be that of a processor or a replica, a stale copy, or empty.\n\n" +
 			"Blocks that only the lost machines had are lost. start names their heights, and writes that to\n" +
 			"ID.recovery.txt in state_dir. It refuses while the old cluster has a leader, or while a node answers\n" +
 			"that is not in --nodes. It cannot see machines behind a cut network: switch those off first.\n\n" +
@@ -199,7 +199,7 @@ func newRecoverStartCmd(p *program) *cobra.Command {
 			"another founder or a source has stored that its node key was replaced or removed. A revocation that\n" +
 			"only the lost machines had stored is lost. ID=KEY in --nodes names the public node key of a founder,\n" +
 			"which `baton key show` prints. Give it for each new machine: otherwise only its id is checked.\n\n" +
-			"--from adds the blocks of another source: the data folder of a stopped node or replica, a file of\n" +
+			"--from adds the blocks of another source: the data directory of a stopped node or replica, a file of\n" +
 			"`baton block export`, or s3://BUCKET/PREFIX. One founder is enough for that. " + bucketHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			files, cfg, err := decision.open(p)
@@ -234,7 +234,8 @@ func newRecoverStartCmd(p *program) *cobra.Command {
 	bucket.add(cmd, p)
 	cmd.Flags().StringSliceVar(&o.Nodes, "nodes", nil, "all founders, with this node, as ID or ID=KEY (required)")
 	cobra.CheckErr(cmd.MarkFlagRequired("nodes"))
-	cmd.Flags().StringArrayVar(&from, "from", nil, "data folder, exported file or s3://BUCKET/PREFIX; may be repeated")
+	cmd.Flags().StringArrayVar(&from, "from", nil,
+		"data directory, exported file or s3://BUCKET/PREFIX; may be repeated")
 	cmd.Flags().StringVar(&genesisHash, "genesis-hash", "",
 		"hash of block 0, for a program without the chain's first version")
 	cmd.Flags().BoolVar(&o.Force, "force", false,
@@ -255,11 +256,11 @@ func openSource(
 		file, err := os.Open(name)
 		return recovery.Source{Name: name, Archive: file}, file, err
 	}
-	folder, err := blockstore.OpenReader(nil, name)
+	directory, err := blockstore.OpenReader(nil, name)
 	if errors.Is(err, blockstore.ErrInUse) {
 		err = fmt.Errorf("a node runs in %s: stop it first", name)
 	}
-	return recovery.Source{Name: name, Folder: folder}, folder, err
+	return recovery.Source{Name: name, Directory: directory}, directory, err
 }
 
 func newRecoverKeepCmd(p *program) *cobra.Command {
@@ -291,7 +292,7 @@ func newRecoverKeepCmd(p *program) *cobra.Command {
 // restartWait is how long `recover keep` waits for the cluster, so that the operator's next command finds it.
 const restartWait = 10 * time.Second
 
-// awaitRestart waits until the node of a data folder has a leader. The other voters may be off, so it may get none.
+// awaitRestart waits until the node of a data directory has a leader. The other voters may be off, so it may get none.
 func awaitRestart(ctx context.Context, dataDir string) {
 	ctx, cancel := context.WithTimeout(ctx, restartWait)
 	defer cancel()

@@ -15,9 +15,9 @@ import (
 	"github.com/baton-ha/baton/node/recovery"
 )
 
-// crashedFolder returns the folder of a stopped cluster of one node, and a second folder with the same three blocks,
+// crashedDir returns the directory of a stopped cluster of one node, and a second directory with the same three blocks,
 // in which the last one is not known to be final.
-func crashedFolder(t *testing.T, host string) (conf, data, crashed string) {
+func crashedDir(t *testing.T, host string) (conf, data, crashed string) {
 	t.Helper()
 	me := filepath.Join(t.TempDir(), "me.json")
 	pub := strings.TrimSpace(good(t, "key", "new", "--out", me))
@@ -57,12 +57,12 @@ func crashedFolder(t *testing.T, host string) (conf, data, crashed string) {
 	return conf, data, crashed
 }
 
-func TestRecoverFromCrashedFolder(t *testing.T) {
+func TestRecoverFromCrashedDir(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
 	host := ownHost()
-	conf, data, crashed := crashedFolder(t, host)
+	conf, data, crashed := crashedDir(t, host)
 	for _, command := range [][]string{{"block", "verify"}, {"block", "export", "--out", crashed + ".baton"}} {
 		code, _, stderr := batonProgram().run(t, append(command, "--config", conf, "--data-dir", crashed)...)
 		if code != 0 {
@@ -73,7 +73,7 @@ func TestRecoverFromCrashedFolder(t *testing.T) {
 	if err := os.RemoveAll(data); err != nil {
 		t.Fatal(err)
 	}
-	mustHave(t, good(t, "recover", "show", "--config", conf), "no: the folder is empty")
+	mustHave(t, good(t, "recover", "show", "--config", conf), "no: the directory is empty")
 
 	order := func(args ...string) []string {
 		return append([]string{"recover", "start", "--config", conf}, args...)
@@ -102,7 +102,7 @@ func TestRecoverFromCrashedFolder(t *testing.T) {
 	mustHave(t, string(text), "was founded by node1", "Possibly lost: blocks from height 3 on")
 }
 
-// Files that root writes for a node belong to the owner of the folder above them. Other users own them anyway.
+// Files that root writes for a node belong to the owner of the directory above them. Other users own them anyway.
 func TestRecoverKeepsTheOwner(t *testing.T) {
 	_, conf := cluster(t, "--nodes", "1", "--chain-id", "mine")
 	home, user := filepath.Dir(conf), os.Geteuid()

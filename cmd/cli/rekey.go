@@ -53,7 +53,7 @@ func newMemberRekeyCmd(p *program) *cobra.Command {
 	}
 	r.admin.add(cmd, p)
 	cmd.Flags().DurationVar(&r.wait, "wait", time.Minute, "how long the node may take to restart and find its leader")
-	cmd.Flags().BoolVar(&r.force, "force", false, "also if the chain stands still while the node restarts")
+	cmd.Flags().BoolVar(&r.force, "force", false, "also if the chain is stalled while the node restarts")
 	return cmd
 }
 
@@ -109,7 +109,7 @@ func (r *rekey) admit(ctx context.Context, key block.Key) error {
 		case c.Leader == cfg.ID && health.CountVoters(c).Alive() == 1:
 			return fmt.Errorf("no other voter answers, and one must lead while %s changes its key", cfg.ID)
 		case err != nil && !r.force:
-			return fmt.Errorf("%s must restart, and may not stop: %w; use --force if the chain may stand still "+
+			return fmt.Errorf("%s must restart, and may not stop: %w; use --force if the chain may stall "+
 				"meanwhile", cfg.ID, err)
 		}
 		return nil

@@ -29,7 +29,7 @@ func newReplayCmd(p *program) *cobra.Command {
 		Long: "replay fetches the block of a final transaction, and the part of the state that it has read, with\n" +
 			"proofs. It writes them to DIR/testdata, and a Go test to DIR that executes the transaction with\n" +
 			"your code. The test needs no node, so it can run in a debugger.\n\n" +
-			"DIR is the folder of the program's main function: the test takes the versions of the application\n" +
+			"DIR is the directory of the program's main function: the test takes the versions of the application\n" +
 			"from the call of cli.Main. For any other package, --app has them, as in --app 'New()'.\n\n" +
 			"The node executes the blocks since a stored state, so ask one that does not lead. The setting\n" +
 			"state.keep decides how old the transaction may be.",
@@ -54,13 +54,13 @@ func newReplayCmd(p *program) *cobra.Command {
 			if err := writeReplay(dir, name, pkg, r); err != nil {
 				return err
 			}
-			return printf(cmd, "wrote %s and %s\n%sdebug it in that folder: dlv test -- -test.run TestReplay_%s\n",
+			return printf(cmd, "wrote %s and %s\n%sdebug it in that directory: dlv test -- -test.run TestReplay_%s\n",
 				filepath.Join(dir, replayTestFile(name)), filepath.Join(dir, replayDataFile(name)),
 				p.replayNotes(r, trust), name)
 		},
 	}
 	api.add(cmd, p, true, time.Minute)
-	cmd.Flags().StringVar(&dir, "dir", ".", "folder of the Go package that gets the test")
+	cmd.Flags().StringVar(&dir, "dir", ".", "directory of the Go package that gets the test")
 	cmd.Flags().StringVar(&apps, "app", "",
 		"Go expressions for the versions of the application (default: those in the call of cli.Main)")
 	cmd.Flags().StringVar(&genesis, "genesis", "",

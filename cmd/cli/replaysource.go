@@ -25,7 +25,7 @@ type testPackage struct {
 	imports map[string]string // the paths of all imports of the package, by their names
 }
 
-// readTestPackage reads the Go files of a folder. Without apps it takes them from the call of Main.
+// readTestPackage reads the Go files of a directory. Without apps it takes them from the call of Main.
 func readTestPackage(dir, apps string) (*testPackage, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -42,7 +42,7 @@ func readTestPackage(dir, apps string) (*testPackage, error) {
 	}
 	switch {
 	case pkg.name == "":
-		return nil, fmt.Errorf("%s has no Go files: use --dir with the folder of the program's main function", dir)
+		return nil, fmt.Errorf("%s has no Go files: use --dir with the directory of the program's main function", dir)
 	case pkg.apps == "":
 		return nil, fmt.Errorf("%s has no call of cli.Main: name the application, as in --app 'New()'", dir)
 	}

@@ -325,13 +325,13 @@ const stuckAfter = 30 * time.Second
 // statusRestart is the exit status of a worker that requests a restart.
 const statusRestart = 3
 
-// folderTimeout is how long a worker waits for a data folder that is in use. After its supervisor was killed, the
+// dirTimeout is how long a worker waits for a data directory that is in use. After its supervisor was killed, the
 // previous worker transfers leadership before it ends.
-const folderTimeout = 3 * time.Second
+const dirTimeout = 3 * time.Second
 
-// openServer calls newServer. Under a supervisor it waits for a data folder that is in use.
+// openServer calls newServer. Under a supervisor it waits for a data directory that is in use.
 func openServer(ctx context.Context, files *config.Node, cfg node.Config) (server, error) {
-	ctx, cancel := context.WithTimeout(ctx, folderTimeout)
+	ctx, cancel := context.WithTimeout(ctx, dirTimeout)
 	defer cancel()
 	for {
 		n, err := newServer(files, cfg)

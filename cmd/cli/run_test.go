@@ -99,7 +99,7 @@ func TestRunServesUntilItIsStopped(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// A second node with the same folder fails with one line.
+	// A second node with the same directory fails with one line.
 	mustHave(t, refused(t, "run", "--config", conf), filepath.Join(dir, "node1/data"), "in use")
 	code, log := node.wait(t)
 	if code != 0 || strings.Contains(log, "baton:") {
@@ -107,7 +107,7 @@ func TestRunServesUntilItIsStopped(t *testing.T) {
 	}
 	mustHave(t, good(t, "block", "verify", "--execute", "--config", conf), "1 signed", "1 transactions")
 
-	// A stopped node exports the same chain, and both files can be imported into another folder.
+	// A stopped node exports the same chain, and both files can be imported into another directory.
 	mustHave(t, good(t, "block", "export", "--out", still, "--config", conf), "blocks 1 to 1", "1 transactions")
 	genesis := filepath.Join(dir, "genesis.json")
 	for _, file := range []string{live, still} {
@@ -129,7 +129,7 @@ func TestRunServesUntilItIsStopped(t *testing.T) {
 		mustHave(t, refused(t, "block", "import", "--in", file, "--data-dir", fresh, "--genesis", genesis), "not empty")
 	}
 
-	// A program that has only a later version of the application still exports and verifies the folder.
+	// A program that has only a later version of the application still exports and verifies the directory.
 	later := &program{Program: batonProgram().Program, apps: []chain.App{shop{version: "later"}}}
 	fill := []string{"import", "--in", still, "--data-dir", filepath.Join(t.TempDir(), "data")}
 	for want, args := range map[string][]string{
@@ -161,7 +161,7 @@ func TestRunServesUntilItIsStopped(t *testing.T) {
 		t.Errorf("status %d, log:\n%s", code, log)
 	}
 
-	t.Run("folder of another chain", func(t *testing.T) {
+	t.Run("directory of another chain", func(t *testing.T) {
 		_, other := cluster(t, "--nodes", "1", "--hosts", host)
 		t.Setenv("BATON_DATA_DIR", filepath.Join(dir, "node1/data"))
 		mustHave(t, refused(t, "run", "--config", other), filepath.Join(dir, "node1/data"), "another chain")

@@ -69,7 +69,7 @@ func (u *upgradeable) await(t *testing.T, want string, args ...string) {
 }
 
 // A chain switches to the next version by command. Later an older program cannot execute its blocks, and does not call
-// the folder damaged.
+// the directory damaged.
 func TestVerifyWithAnOlderProgram(t *testing.T) {
 	u := newUpgradeable(t)
 	stop := u.start(t, u.newer)
@@ -155,8 +155,8 @@ func TestUpgradeMistakes(t *testing.T) {
 	mistake("the chain runs shop-2 already: there is nothing to confirm", confirm(listener, "shop-2"))
 	stop()
 
-	// Programs that do not fit the folder.
-	before := folderContent(t, u.dir)
+	// Programs that do not fit the directory.
+	before := dirContent(t, u.dir)
 	code, _, stderr := u.older.run(t, "run", "--no-supervise", "--config", u.conf)
 	if code != 1 || strings.Count(stderr, "\n") != 1 ||
 		!strings.Contains(stderr, "has version shop-2, this program has shop-1: install the newer program") {
@@ -167,7 +167,7 @@ func TestUpgradeMistakes(t *testing.T) {
 	if code != 1 || strings.Count(stderr, "\n") != 1 || !strings.Contains(stderr, "shop-3") {
 		t.Errorf("a program without the chain's versions: status %d, %s", code, stderr)
 	}
-	if after := folderContent(t, u.dir); after != before {
+	if after := dirContent(t, u.dir); after != before {
 		t.Errorf("files outside the database were changed:\n%s\nnow\n%s", before, after)
 	}
 	stop = u.start(t, u.newer)
@@ -193,8 +193,8 @@ func apiListen(t *testing.T, conf string) string {
 	return c.API.Listen
 }
 
-// folderContent returns the files below a folder, without those of the database, whose log each start renews.
-func folderContent(t *testing.T, dir string) string {
+// dirContent returns the files below a directory, without those of the database, whose log each start renews.
+func dirContent(t *testing.T, dir string) string {
 	t.Helper()
 	var out strings.Builder
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {

@@ -141,21 +141,21 @@ type verifyResult struct {
 
 func newBlockVerifyCmd(p *program) *cobra.Command {
 	var (
-		folder          folderFlags
+		directory       dirFlags
 		keys            keysFlag
 		asJSON, execute bool
 	)
 	cmd := &cobra.Command{
 		Use:   "verify --data-dir DIR --genesis FILE | --config FILE",
-		Short: "Verify the data folder of a stopped node",
-		Long: "verify reads a whole data folder without changing it. It checks hashes, transactions and links\n" +
+		Short: "Verify the data directory of a stopped node",
+		Long: "verify reads a whole data directory without changing it. It checks hashes, transactions and links\n" +
 			"of all blocks, signatures by the key of each height, certificates, indexes, the\n" +
 			"promised position and all nodes of the stored states. With --execute it also executes all\n" +
 			"committed blocks again in memory, with this program's application. If the first blocks are\n" +
 			"pruned, it starts at the oldest stored state. The node must be stopped.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			dataDir, g, err := folder.open()
+			dataDir, g, err := directory.open()
 			if err != nil {
 				return err
 			}
@@ -175,9 +175,9 @@ func newBlockVerifyCmd(p *program) *cobra.Command {
 				return err
 			}
 			if execute && report.OK() {
-				err := p.executeFolder(cmd.Context(), dataDir, g)
+				err := p.executeDir(cmd.Context(), dataDir, g)
 				if errors.Is(err, chain.ErrNoCode) {
-					return err // this program is too old, and the folder may be good
+					return err // this program is too old, and the directory may be good
 				}
 				if err != nil {
 					report.Problems = append(report.Problems, err)
@@ -189,14 +189,15 @@ func newBlockVerifyCmd(p *program) *cobra.Command {
 			return printReport(cmd, dataDir, &report, asJSON, execute)
 		},
 	}
-	folder.add(cmd, p)
+	directory.add(cmd, p)
 	keys.add(cmd)
 	cmd.Flags().BoolVar(&execute, "execute", false, "also execute all blocks again")
 	addJSON(cmd, &asJSON)
 	return cmd
 }
 
-// signersIn returns the processor keys of a data folder and of --keys. VerifyDir reports why a folder is unreadable.
+// signersIn returns the processor keys of a data directory and of --keys. VerifyDir reports why a directory is
+// unreadable.
 func signersIn(dataDir string, g *chain.Genesis, keys keysFlag) (block.Signers, error) {
 	r, err := blockstore.OpenReader(nil, dataDir)
 	if err != nil {
@@ -205,13 +206,13 @@ func signersIn(dataDir string, g *chain.Genesis, keys keysFlag) (block.Signers, 
 	defer r.Close() //nolint:errcheck // only read from
 	zero, err := r.Block(0)
 	if err != nil {
-		return folderSigners(r, g), nil
+		return dirSigners(r, g), nil
 	}
-	return keys.merge(folderSigners(r, g), zero.Hash())
+	return keys.merge(dirSigners(r, g), zero.Hash())
 }
 
-// executeFolder executes the committed blocks of a folder again and compares the state roots.
-func (p *program) executeFolder(ctx context.Context, dataDir string, g *chain.Genesis) (err error) {
+// executeDir executes the committed blocks of a directory again and compares the state roots.
+func (p *program) executeDir(ctx context.Context, dataDir string, g *chain.Genesis) (err error) {
 	r, err := blockstore.OpenReader(nil, dataDir)
 	if err != nil {
 		return err
@@ -257,7 +258,7 @@ func (p *program) executeFolder(ctx context.Context, dataDir string, g *chain.Ge
 	return nil
 }
 
-// printReport prints the result and returns an error if the folder is damaged.
+// printReport prints the result and returns an error if the directory is damaged.
 func printReport(cmd *cobra.Command, dir string, r *blockstore.Report, asJSON, executed bool) error {
 	v := verifyResult{
 		Executed: executed && r.OK(),
@@ -286,6 +287,6 @@ func printReport(cmd *cobra.Command, dir string, r *blockstore.Report, asJSON, e
 	return fmt.Errorf("%s is damaged: %w%s; %s", dir, r.Problems[0], more, repairHint)
 }
 
-// repairHint returns the advice for a damaged folder.
+// repairHint returns the advice for a damaged directory.
 const repairHint = "start the node: it fetches the damaged data from other nodes, " +
-	"or logs why it cannot; if it does not start, empty the folder, and it joins as a new node"
+	"or logs why it cannot; if it does not start, empty the directory, and it joins as a new node"

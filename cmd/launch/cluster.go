@@ -60,7 +60,7 @@ func (c *Cluster) Init(program config.Program, binary []string, opts config.Init
 	return err
 }
 
-// Add adds a processor. Its ID is the name of the folder that has its config file.
+// Add adds a processor. Its ID is the name of the directory that has its config file.
 func (c *Cluster) Add(configFile, url string, command ...string) *Node {
 	n := c.newNode(configFile, url, command)
 	n.Index = len(c.Nodes)

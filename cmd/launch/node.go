@@ -27,7 +27,7 @@ type Node struct {
 	ID    string
 	Index int    // in Cluster.Nodes
 	URL   string // of its API
-	// Paths of its folder, its config file, its log and its data folder.
+	// Paths of its directory, its config file, its log and its data directory.
 	Dir, Config, Log, Data string
 	Command                []string
 	Env                    []string // added to the environment

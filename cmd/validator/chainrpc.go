@@ -81,7 +81,7 @@ func (r *chainReader) watch(ctx context.Context, from int64, limit time.Duration
 			return nil, errors.New("the RPC has failed during the import: " + err.Error())
 		case late && !still:
 			return nil, fmt.Errorf("%w: %d in %v, the last one from %s. If they are slow, raise --wait. If the whole "+
-				"chain stands still, add --halted", errNoBlocks, last.block-first.block, limit,
+				"chain is stalled, add --halted", errNoBlocks, last.block-first.block, limit,
 				last.blockTime.Format(time.RFC3339))
 		}
 		if !wait.Sleep(ctx, rpcPoll) {

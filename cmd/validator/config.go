@@ -24,7 +24,7 @@ import (
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
 
-// config is the config of one machine. Paths are relative to the folder of the file.
+// config is the config of one machine. Paths are relative to the directory of the file.
 type config struct {
 	// Raftify is a raftify.json (driver.ParseConfig).
 	Raftify json.RawMessage `json:"raftify"`

@@ -38,7 +38,7 @@ func keyJSON(t *testing.T, private crypto.PrivKey, public crypto.PubKey) string 
 	return string(data)
 }
 
-// initAsInGuide runs the guide's init command in a new working folder, with further arguments.
+// initAsInGuide runs the guide's init command in a new working directory, with further arguments.
 func initAsInGuide(t *testing.T, key crypto.PrivKey, more ...string) error {
 	t.Helper()
 	line := regexp.MustCompile(`\n    baton-validator (init .*)\\\n(.*)`).FindStringSubmatch(guide)
@@ -72,7 +72,7 @@ func TestInit(t *testing.T) {
 		}
 	}
 	for flag, want := range map[string]string{
-		"--out=.":            "must be a new folder",
+		"--out=.":            "must be a new directory",
 		"--hosts=10.0.0.4":   "must have 3 or 5",
 		"--hosts=10.0.0.4,x": "no IP address",
 		"--chain-id=":        "chain_id",
@@ -83,7 +83,7 @@ func TestInit(t *testing.T) {
 			t.Errorf("with %s: %v, want %q", flag, err, want)
 		}
 		if left, _ := filepath.Glob("*"); len(left) != 1 {
-			t.Errorf("with %s the folder has %v", flag, left)
+			t.Errorf("with %s the directory has %v", flag, left)
 		}
 	}
 }

@@ -51,7 +51,7 @@ type (
 // errNoMajority is returned when a command has waited in vain for the other machines.
 var errNoMajority = errors.New("less than a majority of the machines answers")
 
-// control answers the commands of this machine's operator, on a socket in the data folder.
+// control answers the commands of this machine's operator, on a socket in the data directory.
 type control struct {
 	cfg        *config
 	cluster    *cluster
@@ -149,7 +149,7 @@ func endpoint[In, Out any](do func(context.Context, In) (Out, error)) http.Handl
 
 // listen serves HTTP until ctx ends.
 func listen(ctx context.Context, wg *sync.WaitGroup, network, address string, h http.Handler, fail func(error)) error {
-	if network == "unix" { // the folder is locked, so the socket is one of an earlier run
+	if network == "unix" { // the directory is locked, so the socket is one of an earlier run
 		if err := os.Remove(address); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}

@@ -37,7 +37,7 @@ func exportCommand() *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.StringVar(&e.chainID, "chain-id", "", "the chain, if the config has more than one")
-	f.StringVar(&e.out, "out", "", "folder for the state and the key")
+	f.StringVar(&e.out, "out", "", "directory for the state and the key")
 	f.StringVar(&e.file, "state", "", "file for the state alone")
 	f.StringVar(&e.format, "for", string(formatCometBFT), "the next signer: cometbft, horcrux or tmkms")
 	cmd.MarkFlagsOneRequired("out", "state")
@@ -84,7 +84,7 @@ func (e *exporter) prepare(format stateFormat, chain chainConfig) ([]string, err
 	case e.out == "" && len(names) > 1:
 		return nil, fmt.Errorf("%s needs %d state files: use --out", format, len(names))
 	case e.out == "" && e.file == "":
-		return nil, errors.New("name a folder with --out")
+		return nil, errors.New("name a directory with --out")
 	case e.out == "":
 		_, err := os.Stat(filepath.Dir(e.file))
 		return []string{e.file}, errors.Join(err, checkReplaceable(e.file, chain))
@@ -98,7 +98,7 @@ func (e *exporter) prepare(format stateFormat, chain chainConfig) ([]string, err
 	path := filepath.Join(e.out, validatorKeyFile)
 	if have, err := loadKey(path); !errors.Is(err, fs.ErrNotExist) && chain.key != nil &&
 		(err != nil || !have.Equals(chain.key)) {
-		return nil, fmt.Errorf("%s is not the validator's key: move it away, or choose another folder", path)
+		return nil, fmt.Errorf("%s is not the validator's key: move it away, or choose another directory", path)
 	}
 	return names, os.MkdirAll(e.out, 0o700)
 }
@@ -164,7 +164,7 @@ func checkNotOutdated(ctx context.Context, chain chainConfig, exported signstate
 	return nil
 }
 
-// writeKey writes the key if there is a folder for it, and returns the text about it.
+// writeKey writes the key if there is a directory for it, and returns the text about it.
 func (e *exporter) writeKey(chain chainConfig, signedWith signstate.Key) (string, error) {
 	switch {
 	case chain.key == nil || keyOf(chain.key) != signedWith:

@@ -41,7 +41,7 @@ func importCommand() *cobra.Command {
 	f.BoolVar(&i.fromChain, "from-chain", false, "find the place on the chain, if there is no state file")
 	f.StringArrayVar(&i.rpc, "rpc", nil, "URL of a node's RPC, beside those in the config")
 	f.DurationVar(&i.wait, "wait", time.Minute, "how long to wait for new blocks")
-	f.BoolVar(&i.halted, "halted", false, "the whole chain stands still: go on after --wait and 30 s without a block")
+	f.BoolVar(&i.halted, "halted", false, "the whole chain is stalled: go on after --wait and 30 s without a block")
 	f.BoolVar(&i.force, "force", false, "trust the file if no RPC answers, for example before the start of a chain")
 	cmd.MarkFlagsOneRequired("state", "from-chain")
 	cmd.MarkFlagsMutuallyExclusive("state", "from-chain")
@@ -133,7 +133,7 @@ func (i *importer) watch(cmd *cobra.Command, chain chainConfig, file *signstate.
 	case errors.Is(err, errNoRPC):
 		return nil, fmt.Errorf("%w. Start the node, or name another one with --rpc or in the config", err)
 	case err == nil && sight.Fresh == 0:
-		err = report(cmd, "warning: the chain stands still, so a running signer goes unnoticed")
+		err = report(cmd, "warning: the chain is stalled, so a running signer goes unnoticed")
 	}
 	return sight, err
 }

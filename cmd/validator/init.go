@@ -64,7 +64,7 @@ func initCommand() *cobra.Command {
 		"repeated (default "+defaultNode+")")
 	f.StringArrayVar(&s.rpc, "rpc", []string{"http://127.0.0.1:26657"}, "URL of a node's RPC; may be repeated")
 	f.StringVar(&s.keyPath, "key", "", "priv_validator_key.json of the validator, or an Ed25519 key of tmkms softsign")
-	f.StringVar(&s.out, "out", "", "new folder for the files")
+	f.StringVar(&s.out, "out", "", "new directory for the files")
 	for _, name := range []string{"hosts", "chain-id", "key", "out"} {
 		cobra.CheckErr(cmd.MarkFlagRequired(name))
 	}
@@ -73,15 +73,15 @@ func initCommand() *cobra.Command {
 
 func machineID(i int) string { return string(rune('a' + i)) }
 
-// write makes the folder with a subfolder for each machine, and returns what the operator has to do with them. After an
-// error it leaves nothing behind.
+// write makes the directory with a subdirectory for each machine, and returns what the operator has to do with them.
+// After an error it leaves nothing behind.
 func (s *setup) write() (string, error) {
 	machines, err := s.files()
 	if err != nil {
 		return "", err
 	}
 	if err := os.Mkdir(s.out, 0o700); err != nil {
-		return "", fmt.Errorf("--out must be a new folder: %w", err)
+		return "", fmt.Errorf("--out must be a new directory: %w", err)
 	}
 	var text strings.Builder
 	for i, files := range machines {

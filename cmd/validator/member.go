@@ -74,7 +74,7 @@ func memberAddCommand() *cobra.Command {
 		Args:  cobra.ExactArgs(1),
 		RunE:  withConfig(m.add),
 	}
-	cmd.Flags().StringVar(&m.out, "out", "", "new folder for the files of the new machine")
+	cmd.Flags().StringVar(&m.out, "out", "", "new directory for the files of the new machine")
 	cmd.Flags().StringVar(&m.publicKey, "public-key", "", "public key of the new machine")
 	cmd.MarkFlagsOneRequired("out", "public-key")
 	cmd.MarkFlagsMutuallyExclusive("out", "public-key")
@@ -111,7 +111,7 @@ func (m *newMember) add(cmd *cobra.Command, cfg *config) error {
 		return err
 	}
 	if err := os.Mkdir(m.out, 0o700); err != nil {
-		return fmt.Errorf("--out must be a new folder: %w", err)
+		return fmt.Errorf("--out must be a new directory: %w", err)
 	}
 	written, err := writeMachine(m.out, files)
 	if err == nil {

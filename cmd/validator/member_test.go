@@ -81,14 +81,14 @@ func TestReplaceMachines(t *testing.T) {
 		third.stop()
 		onEach(stay, func(s statusAnswer) bool { return len(s.Machines) == 2 }, "member", "remove", x.old)
 		a.fails("fewer than 2", "member", "remove", "b")
-		folder := filepath.Join(dir, x.new[:1])
-		printed := a.prints("its node needs", "member", "add", x.new+port, "--out", folder)
+		directory := filepath.Join(dir, x.new[:1])
+		printed := a.prints("its node needs", "member", "add", x.new+port, "--out", directory)
 		add := strings.Fields(regexp.MustCompile(`member add .*`).FindString(printed))
 		b.prints("has 3 machines", add...)
 		a.start()
 		b.start()
 		var node *fakeNode
-		third, node = installed(t, folder)
+		third, node = installed(t, directory)
 		onEach(stay, func(s statusAnswer) bool { return len(s.Machines) == 3 }, add...)
 		allVote(a, b, third)
 
@@ -102,6 +102,6 @@ func TestReplaceMachines(t *testing.T) {
 		allVote(a, b, third)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "none")); err == nil {
-		t.Error("a refused command has left a folder")
+		t.Error("a refused command has left a directory")
 	}
 }

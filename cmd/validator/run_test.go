@@ -114,7 +114,7 @@ func newHost(t *testing.T, key ed25519.PrivKey, chains ...chainConfig) *host {
 	return h
 }
 
-// edit changes the config, and puts the data folder beside it.
+// edit changes the config, and puts the data directory beside it.
 func (h *host) edit(change func(*config)) {
 	h.t.Helper()
 	var c config

@@ -116,7 +116,7 @@ func (c *control) status() statusAnswer {
 	state, unreadable := signstate.Parse(election.Cfg.Register)
 	if unreadable != nil {
 		s.add(reasonUnreadable, "this machine signs nothing: %v. Install the version of the other machines. "+
-			"Do not import, and do not empty a folder", unreadable)
+			"Do not import, and do not empty a directory", unreadable)
 	}
 	if s.Leader == "" {
 		s.add(reasonNoLeader, "no machine leads, so nothing is signed here: less than a majority is running, they "+
@@ -193,7 +193,7 @@ func (s *statusAnswer) examineChain(v *validator, chain signstate.Chain, known b
 			why = "the last request failed: " + refusal.Error()
 		case !out.Connected:
 			why = "its node asks for nothing: the node is catching up or has no peers, the validator is jailed or " +
-				"not in the active set, or the chain stands still"
+				"not in the active set, or the chain is stalled"
 		}
 		out.Connected = out.Connected || down == nil
 	}

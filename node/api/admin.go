@@ -30,10 +30,10 @@ type Admin struct {
 	router  *router
 	http    *httpserver.Server
 	conns   fairshare.Listener
-	dir     *socketDir // keeps the short path of the folder valid
+	dir     *socketDir // keeps the short path of the directory valid
 }
 
-// NewAdmin returns the admin server of the node whose data folder is dataDir. It does not listen yet.
+// NewAdmin returns the admin server of the node whose data directory is dataDir. It does not listen yet.
 func NewAdmin(dataDir string, backend AdminBackend, log zerolog.Logger) *Admin {
 	a := &Admin{dataDir: dataDir, backend: backend, log: log}
 	a.conns.Pool = fairshare.NewPool(adminConns)

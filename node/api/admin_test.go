@@ -185,10 +185,10 @@ func TestAdminForeignFile(t *testing.T) {
 	}
 	missing := filepath.Join(dir, "missing")
 	if err := api.NewAdmin(missing, newBackend(0), zerolog.Nop()).Start(t.Context()); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("no folder: %v", err)
+		t.Errorf("no directory: %v", err)
 	}
 	if _, err := api.DialAdmin(t.Context(), missing); !errors.Is(err, api.ErrNoAdmin) {
-		t.Errorf("no folder: %v", err)
+		t.Errorf("no directory: %v", err)
 	}
 }
 

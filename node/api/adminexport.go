@@ -49,8 +49,8 @@ func (d *deadlineWriter) Write(b []byte) (int, error) {
 	return d.w.Write(b)
 }
 
-// AdminExport requests an archive of final blocks from the node whose data folder is dataDir, with the state if state
-// is true. From 0 means the first stored block, to 0 the newest final one. The caller must verify and close the
+// AdminExport requests an archive of final blocks from the node whose data directory is dataDir, with the state if
+// state is true. From 0 means the first stored block, to 0 the newest final one. The caller must verify and close the
 // archive. The error is [ErrNoAdmin] or contains the node's [*Error].
 func AdminExport(ctx context.Context, dataDir string, from, to uint64, state bool) (io.ReadCloser, error) {
 	url := fmt.Sprintf("http://admin/export?from=%d&to=%d", from, to)

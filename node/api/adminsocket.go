@@ -14,17 +14,17 @@ import (
 )
 
 const (
-	// AdminSocket is the name of the admin socket in a node's data folder.
+	// AdminSocket is the name of the admin socket in a node's data directory.
 	AdminSocket = "admin.sock"
 
 	adminMode = 0o600
 )
 
 var (
-	// ErrNoAdmin is returned when no process serves the admin socket of a data folder: the node does not run, or has
-	// another data folder.
+	// ErrNoAdmin is returned when no process serves the admin socket of a data directory: the node does not run, or has
+	// another data directory.
 	ErrNoAdmin = errors.New("no node serves the admin socket")
-	// ErrAdminInUse is returned when another process serves the admin socket of a data folder.
+	// ErrAdminInUse is returned when another process serves the admin socket of a data directory.
 	ErrAdminInUse = errors.New("another process serves the admin socket")
 )
 
@@ -95,9 +95,9 @@ func removeStale(ctx context.Context, dir *socketDir) error {
 	}
 }
 
-// DialAdmin connects to the admin socket of the node whose data folder is dataDir. The path of the folder may be longer
-// than a socket's path. It returns [ErrNoAdmin] if no process serves the socket, and fs.ErrPermission if the caller may
-// not use it.
+// DialAdmin connects to the admin socket of the node whose data directory is dataDir. The path of the directory may be
+// longer than a socket's path. It returns [ErrNoAdmin] if no process serves the socket, and fs.ErrPermission if the
+// caller may not use it.
 func DialAdmin(ctx context.Context, dataDir string) (net.Conn, error) {
 	dir, err := openDir(dataDir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -139,8 +139,8 @@ func dialAdmin(ctx context.Context, dir *socketDir) (net.Conn, error) {
 // socketDir provides a path of the admin socket that is short enough for a socket address. It is valid until Close.
 type socketDir struct {
 	socket string
-	file   *os.File // the data folder, if the path leads through /proc
-	temp   string   // a folder with a link to the data folder, if the path leads through that
+	file   *os.File // the data directory, if the path leads through /proc
+	temp   string   // a directory with a link to the data directory, if the path leads through that
 }
 
 func openDir(path string) (*socketDir, error) {

@@ -31,7 +31,7 @@ func TestAdminSocketWithoutProc(t *testing.T) {
 			t.Error(err)
 		}
 		if left, err := os.ReadDir(data); err != nil || len(left) > 0 {
-			t.Errorf("the data folder has %v, %v", left, err)
+			t.Errorf("the data directory has %v, %v", left, err)
 		}
 		if _, err := os.Lstat(dir.temp); err == nil {
 			t.Errorf("%s was not removed", dir.temp)

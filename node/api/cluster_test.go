@@ -191,7 +191,7 @@ func TestPage(t *testing.T) {
 	}
 	wantError(t, "POST", do(t, "POST", base+"/", ""), http.StatusMethodNotAllowed, "method_not_allowed")
 	wantError(t, "elsewhere", do(t, "GET", base+"/nothing", ""), http.StatusNotFound, "not_found")
-	wantError(t, "a folder", do(t, "GET", base+"/page/", ""), http.StatusNotFound, "not_found")
+	wantError(t, "a directory", do(t, "GET", base+"/page/", ""), http.StatusNotFound, "not_found")
 
 	// A browser requests all files at once.
 	slow := serve(t, newBackend(1), func(c *api.Config) { c.RateLimit, c.RateBurst = 1, 1 })

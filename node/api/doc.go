@@ -1,4 +1,4 @@
-// Package api serves the HTTP API of a node. It also serves admin requests on a Unix socket in the data folder.
+// Package api serves the HTTP API of a node. It also serves admin requests on a Unix socket in the data directory.
 //
 //	client ──> fairshare.Listener ──> router ──> handler ──> Backend (package node)
 //	                                    │
@@ -78,7 +78,7 @@
 // # Admin socket
 //
 // data_dir/admin.sock has mode 0600, so the file system decides who may administer the node. No admin request is served
-// over the network. The path of the data folder may be longer than the 107 bytes that a socket's path may have.
+// over the network. The path of the data directory may be longer than the 107 bytes that a socket's path may have.
 //
 // # Concurrency
 //

@@ -32,8 +32,8 @@ import (
 // patience bounds every wait: the machine may be slow, and the race detector on.
 const patience = 2 * time.Minute
 
-// Cluster runs nodes with an application in this process, with folders and ports of their own. The first node has the
-// index 0. The methods fail the test on each error that they do not return. It is for one goroutine.
+// Cluster runs nodes with an application in this process, with directories and ports of their own. The first node has
+// the index 0. The methods fail the test on each error that they do not return. It is for one goroutine.
 type Cluster struct {
 	t       testing.TB
 	app     chain.App
@@ -145,7 +145,7 @@ func (c *Cluster) configure(g *chain.Genesis, change func(*node.Config)) {
 		if change != nil {
 			change(&cfg)
 		}
-		// A fixture may have filled the folders with a chain.
+		// A fixture may have filled the directories with a chain.
 		if err := cfg.PermitBootstrap(); err != nil && !errors.Is(err, node.ErrChainExists) {
 			c.t.Fatal(err)
 		}

@@ -15,7 +15,7 @@
 // could not agree. Due work and migrations get the same check. It changes time.Local for a moment, which parallel tests
 // can see.
 //
-// The clock of such a chain stands still until the test moves it. So a deadline can be tested to the millisecond:
+// The clock of such a chain is stalled until the test moves it. So a deadline can be tested to the millisecond:
 //
 //	end := c.Now().Add(time.Hour)
 //	c.Send("ann", house.Open{End: end})

@@ -21,9 +21,9 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-var makeFixture = flag.Bool("fixture", false, "add a folder of this program's format to testdata")
+var makeFixture = flag.Bool("fixture", false, "add a directory of this program's format to testdata")
 
-// fixture is the chain in the folders of testdata: payments under both versions, with stored states.
+// fixture is the chain in the directories of testdata: payments under both versions, with stored states.
 func fixture(prepare func(cfg *node.Config)) Options {
 	start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	return Options{Start: start, Balances: Balances{"ann": {"native": 100}}, Node: func(cfg *node.Config) {
@@ -56,7 +56,7 @@ func writeFixture(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	name := filepath.Join("testdata", "folder-"+strings.TrimSpace(string(format))+".tar.zst")
+	name := filepath.Join("testdata", "directory-"+strings.TrimSpace(string(format))+".tar.zst")
 	f, err := os.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if errors.Is(err, fs.ErrExist) {
 		t.Fatalf("%s exists. It stays as it is from its release on; before, delete it first", name)
@@ -114,9 +114,9 @@ func unpack(t *testing.T, file, dir string) {
 	}
 }
 
-// This program opens the folders of all formats so far, and goes on with their chains. It also computes the same states
-// from their blocks: what an old block means never changes.
-func TestOldFolders(t *testing.T) {
+// This program opens the directories of all formats so far, and goes on with their chains. It also computes the same
+// states from their blocks: what an old block means never changes.
+func TestOldDirs(t *testing.T) {
 	if *makeFixture {
 		writeFixture(t)
 	}
@@ -141,7 +141,7 @@ func TestOldFolders(t *testing.T) {
 			n := c.nodes[0]
 			st := n.State()
 			if got := fmt.Sprintf("%d %s %s\n", st.Height(), st.BlockHash(), st.Root()); got != string(want) {
-				t.Errorf("the folder ends with %s, not %s", got, want)
+				t.Errorf("the directory ends with %s, not %s", got, want)
 			}
 			replay(t, n.Node, cfg.Genesis, cfg.Apps, st)
 			c.Send("ann", payment{Amount: chain.NewAmount(1)})

@@ -48,10 +48,10 @@ const (
 	shownWork = 10
 )
 
-// Simulate runs an application on three whole nodes in virtual time, with killed leaders, full disks, restores from old
-// copies, jumps in time, upgrades, and clients that repeat their transactions or sign them twice. It calls check with
-// the state after each block. check states the application's own rules, such as "each ticket is sold once", and returns
-// an error if one is broken. It must not keep r or use t. [Version] helps if the rule depends on the version.
+// Simulate runs an application on three whole nodes in virtual time, with killed leaders, full disks, restores from
+// stale copies, jumps in time, upgrades, and clients that repeat their transactions or sign them twice. It calls check
+// with the state after each block. check states the application's own rules, such as "each ticket is sold once", and
+// returns an error if one is broken. It must not keep r or use t. [Version] helps if the rule depends on the version.
 // There is at most one Simulation.
 //
 // The test also fails if the application panics, is not deterministic, stops a node or an upgrade, or accepts no

@@ -201,7 +201,7 @@ func TestRollingUpgrade(t *testing.T) {
 	})
 }
 
-// A program without the new code does not start on a folder whose chain has switched, and changes nothing there.
+// A program without the new code does not start on a directory whose chain has switched, and changes nothing there.
 func TestOldProgramAfterTheSwitch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one, two := newTally("tally-1", 1), newTally("tally-2", 2)
@@ -240,7 +240,8 @@ func TestOldProgramAfterTheSwitch(t *testing.T) {
 			t.Errorf("the chain was at block %d, now at %d", height, h)
 		}
 
-		// Later the program has only the second version. It continues in another folder, from an archive with a state.
+		// Later the program has only the second version. It continues in another directory, from an archive with a
+		// state.
 		zero := c.nodes[0].Status().Genesis
 		var saved bytes.Buffer
 		if err := c.nodes[0].Export(t.Context(), &saved, 0, 0, true); err != nil {
@@ -255,7 +256,7 @@ func TestOldProgramAfterTheSwitch(t *testing.T) {
 		c.Send("ann", payment{Amount: chain.NewAmount(1)})
 		height++ // the rotation of the key after the recovery
 		if h, genesis := c.nodes[0].State().Height(), c.nodes[0].Status().Genesis; h != height+1 || genesis != zero {
-			t.Errorf("the new folder is at block %d with genesis %v, want %d and %v", h, genesis, height+1, zero)
+			t.Errorf("the new directory is at block %d with genesis %v, want %d and %v", h, genesis, height+1, zero)
 		}
 	})
 }

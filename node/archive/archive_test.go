@@ -135,7 +135,7 @@ func export(tb testing.TB, s Source, r Range) []byte {
 	return buf.Bytes()
 }
 
-// importAll imports archives into a folder and finishes the import.
+// importAll imports archives into a directory and finishes the import.
 func importAll(tb testing.TB, fs vfs.FS, archives ...[]byte) (Summary, error) {
 	tb.Helper()
 	s := storetest.Open(tb, fs)
@@ -156,7 +156,7 @@ func importAll(tb testing.TB, fs vfs.FS, archives ...[]byte) (Summary, error) {
 	return im.Finish()
 }
 
-// verified verifies a folder and checks that it ends at height h with the same hash as src.
+// verified verifies a directory and checks that it ends at height h with the same hash as src.
 func verified(t *testing.T, fs vfs.FS, src *blockstore.Store, h block.Height) {
 	t.Helper()
 	want, err := src.HashAt(h)
@@ -180,7 +180,7 @@ func verified(t *testing.T, fs vfs.FS, src *blockstore.Store, h block.Height) {
 	}
 }
 
-// Archives of a whole chain, of a chain with a state, and of several parts give a complete folder with final blocks
+// Archives of a whole chain, of a chain with a state, and of several parts give a complete directory with final blocks
 // only.
 func TestExportImport(t *testing.T) {
 	src := source(t, 37)
@@ -253,7 +253,7 @@ func TestExportRanges(t *testing.T) {
 	}
 }
 
-// If any byte of an archive is changed or missing, the import fails and nodes refuse the folder.
+// If any byte of an archive is changed or missing, the import fails and nodes refuse the directory.
 func TestDamagedArchive(t *testing.T) {
 	src := source(t, 24)
 	for name, r := range map[string]Range{"blocks": {}, "state": {State: true}} {
@@ -356,15 +356,15 @@ func TestImportRefusesForgeries(t *testing.T) {
 	}
 }
 
-// A folder in which a node has run, or with a complete import, is refused.
-func TestImportNeedsEmptyFolder(t *testing.T) {
+// A directory in which a node has run, or with a complete import, is refused.
+func TestImportNeedsEmptyDir(t *testing.T) {
 	src := source(t, 14)
 	good := export(t, src, Range{})
 	fs := vfs.NewMem()
 	s := storetest.Open(t, fs)
 	storetest.Write(t, s, blockstore.Batch{Election: []byte("term 1")})
 	if _, err := NewImporter(t.Context(), s, executor(t, genesis()), limits()); !errors.Is(err, ErrNotEmpty) {
-		t.Errorf("a voter's folder: %v", err)
+		t.Errorf("a voter's directory: %v", err)
 	}
 	fs = vfs.NewMem()
 	for i, want := range []error{nil, ErrNotEmpty} {

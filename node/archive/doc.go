@@ -1,5 +1,5 @@
 // Package archive writes a chain to a file and reads it back. A file has the whole chain, or its newest part with the
-// state. The source is a data folder or a running node; the destination is an empty folder.
+// state. The source is a data directory or a running node; the destination is an empty directory.
 //
 // An import trusts nothing in a file except what the processor key of the genesis file signed.
 //
@@ -28,8 +28,8 @@
 // parent.
 //
 // An interrupted import continues when it is run again with the same chain. Until it is complete, nodes refuse the
-// folder ([blockstore.ErrImporting]). After that the folder has blocks and a state, but no vote (PROTOCOL.md R26). It
-// joins a cluster, and founds one only through package recovery.
+// directory ([blockstore.ErrImporting]). After that the directory has blocks and a state, but no vote (PROTOCOL.md
+// R26). It joins a cluster, and founds one only through package recovery.
 //
 // # Several files
 //

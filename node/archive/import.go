@@ -17,10 +17,10 @@ import (
 
 var (
 	// ErrRefused is returned when a complete archive does not fit this chain: it has another genesis, its blocks are
-	// not signed by the processor or do not link, a state root is wrong, or the folder has another chain.
+	// not signed by the processor or do not link, a state root is wrong, or the directory has another chain.
 	ErrRefused = errors.New("refused")
-	// ErrNotEmpty is returned by [NewImporter] for a folder in which a node has run.
-	ErrNotEmpty = errors.New("the folder is not empty: empty it or choose another one")
+	// ErrNotEmpty is returned by [NewImporter] for a directory in which a node has run.
+	ErrNotEmpty = errors.New("the directory is not empty: empty it or choose another one")
 )
 
 const (
@@ -128,7 +128,7 @@ func (im *Importer) begin(ctx context.Context) error {
 		return err
 	}
 	if have != zero.Hash() {
-		return fmt.Errorf("%w: the folder's genesis is %v, the genesis file's is %v", ErrRefused, have, zero.Hash())
+		return fmt.Errorf("%w: the directory's genesis is %v, the genesis file's is %v", ErrRefused, have, zero.Hash())
 	}
 	err = im.resume(ctx, im.store.Committed().Height)
 	if err == nil {
@@ -233,7 +233,7 @@ func (im *Importer) read(ctx context.Context, a *Reader) error {
 		return fmt.Errorf("%w: the archive is of chain %q with genesis %v, the genesis file's is %v", ErrRefused,
 			head.ChainID, head.Genesis, im.genesis.Hash())
 	case head.From > im.st.Height()+1 && !head.State:
-		return fmt.Errorf("%w: the archive starts with block %d, but the folder ends with block %d", ErrRefused,
+		return fmt.Errorf("%w: the archive starts with block %d, but the directory ends with block %d", ErrRefused,
 			head.From, im.st.Height())
 	}
 	var err error
@@ -286,7 +286,7 @@ func (im *Importer) readSnapshot(ctx context.Context, a *Reader, e Entry) error 
 		return cmp.Or(im.checkSignature(e), im.checkStored(e.Block))
 	}
 	if im.st.Height() > 0 {
-		return fmt.Errorf("%w: the archive starts with the state of block %d, but the folder has blocks up to %d",
+		return fmt.Errorf("%w: the archive starts with the state of block %d, but the directory has blocks up to %d",
 			ErrRefused, h, im.st.Height())
 	}
 	t, err := im.store.NewSnapshotWriter(ctx)
@@ -361,7 +361,7 @@ func (im *Importer) checkStored(b *block.Block) error {
 	if have, err := im.store.HashAt(h); err != nil {
 		return err
 	} else if have != b.Hash() {
-		return fmt.Errorf("%w: block %d is %v, but the folder has %v", ErrRefused, h, b.Hash(), have)
+		return fmt.Errorf("%w: block %d is %v, but the directory has %v", ErrRefused, h, b.Hash(), have)
 	}
 	return nil
 }

@@ -83,13 +83,13 @@ type index struct {
 }
 
 func (s *Set) index(ctx context.Context) (x index, err error) {
-	folder := s.genesis.String() + "/"
+	directory := s.genesis.String() + "/"
 	n, other := 0, 0
-	err = s.objects.List(ctx, folder, func(name string) error {
+	err = s.objects.List(ctx, directory, func(name string) error {
 		if n++; n > maxObjects {
 			return fmt.Errorf("more than %d objects", maxObjects)
 		}
-		if len(name) < len(folder) || !x.add(name[len(folder):]) {
+		if len(name) < len(directory) || !x.add(name[len(directory):]) {
 			other++
 		}
 		return nil
@@ -98,7 +98,7 @@ func (s *Set) index(ctx context.Context) (x index, err error) {
 		return x, fmt.Errorf("list: %w", err)
 	}
 	if other > 0 {
-		s.log.Warn().Int("objects", other).Str("folder", folder).Msg("objects with unknown names ignored")
+		s.log.Warn().Int("objects", other).Str("folder", directory).Msg("objects with unknown names ignored")
 	}
 	x.sort()
 	return x, nil

@@ -68,7 +68,7 @@ func (b *bucket) Open(_ context.Context, name string) (io.ReadCloser, error) {
 	return io.NopCloser(bytes.NewReader(data)), nil
 }
 
-// names returns the object names without the folder.
+// names returns the object names without the directory.
 func (b *bucket) names() (out []string) {
 	for _, name := range slices.Sorted(maps.Keys(b.objects)) {
 		_, name, _ = strings.Cut(name, "/")
@@ -112,7 +112,7 @@ func (s *Set) mustExport(t *testing.T, src Source, r Range) Summary {
 	return sum
 }
 
-// importSet imports a set into a folder.
+// importSet imports a set into a directory.
 func importSet(tb testing.TB, s *Set, fs vfs.FS, state bool) (Summary, error) {
 	tb.Helper()
 	store := storetest.Open(tb, fs)
@@ -127,7 +127,7 @@ func importSet(tb testing.TB, s *Set, fs vfs.FS, state bool) (Summary, error) {
 	return im.Finish()
 }
 
-// Each export adds the missing blocks, and the set gives a complete folder, from block 1 or from a state on.
+// Each export adds the missing blocks, and the set gives a complete directory, from block 1 or from a state on.
 func TestSetGrows(t *testing.T) {
 	src, b := source(t, 47), newBucket()
 	s := setOf(t, src, b, objectBytes)
@@ -364,7 +364,7 @@ func TestSetWithDamage(t *testing.T) {
 					}
 					if how == "cut off" || how == "empty" {
 						if _, err := importSet(t, setOf(t, src, full, 0), fs, false); err != nil {
-							t.Fatalf("mended: %v", err)
+							t.Fatalf("fixed: %v", err)
 						}
 						verified(t, fs, src, 40)
 					}
@@ -402,14 +402,14 @@ func TestSetOfOthers(t *testing.T) {
 	if _, err := importSet(t, s, vfs.NewMem(), false); !errors.Is(err, ErrNotInSet) {
 		t.Errorf("empty: %v", err)
 	}
-	folder := s.genesis.String() + "/"
+	directory := s.genesis.String() + "/"
 	for _, name := range []string{
 		"notes.txt", "blocks-1-5.baton", fmt.Sprintf("blocks-%020d.baton", 3),
 		fmt.Sprintf("state-%020d-%020d.baton", 3, 4),
 		fmt.Sprintf("blocks-%020d-%020d.baton", 4, 3), fmt.Sprintf("blocks-%020d-%020d.baton", 0, 3),
 		"blocks-99999999999999999999-99999999999999999999.baton",
 	} {
-		b.objects[folder+name] = []byte("nonsense")
+		b.objects[directory+name] = []byte("nonsense")
 	}
 	b.objects[strings.Repeat("0", 64)+"/"+fmt.Sprintf("blocks-%020d-%020d.baton", 1, 3)] = []byte("another chain's")
 	if _, err := importSet(t, s, vfs.NewMem(), false); !errors.Is(err, ErrNotInSet) {

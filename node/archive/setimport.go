@@ -35,7 +35,7 @@ func (s *Set) Import(ctx context.Context, im *Importer, state bool) (damaged []s
 	return slices.Sorted(maps.Keys(d.damaged)), err
 }
 
-// End returns the highest height that an import into an empty folder can reach.
+// End returns the highest height that an import into an empty directory can reach.
 func (s *Set) End(ctx context.Context) (block.Height, error) {
 	x, err := s.index(ctx)
 	return x.end(), err

@@ -10,7 +10,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// StoredSigners returns the list of the processor keys of a folder, at least up to a committed height. first is the
+// StoredSigners returns the list of the processor keys of a directory, at least up to a committed height. first is the
 // list of the genesis file. It reads the newest intact state and the blocks above it, and executes nothing. If blocks
 // are damaged, it returns the first error together with the list of the other blocks.
 func StoredSigners(src Source, first block.Signers, upTo block.Height) (block.Signers, error) {

@@ -87,7 +87,7 @@ func TestImportWithoutTheFirstVersion(t *testing.T) {
 			return err
 		}
 		if have, err := s.HashAt(0); err != nil || have != zero || im.Height() != 3 {
-			t.Errorf("the folder has %v, %v up to %d", have, err, im.Height())
+			t.Errorf("the directory has %v, %v up to %d", have, err, im.Height())
 		}
 		_, err = im.Finish()
 		return err
@@ -113,7 +113,7 @@ func TestImportWithoutTheFirstVersion(t *testing.T) {
 		}
 	}
 
-	// After a failed import the folder has block 0, and its hash is not needed any more. From an object store the
+	// After a failed import the directory has block 0, and its hash is not needed any more. From an object store the
 	// importer takes the state by itself.
 	objects := newBucket()
 	for _, r := range []Range{{}, {State: true}} {

@@ -233,7 +233,7 @@ func (b *Base) collect(s Samples) {
 		float64(b.head.Follower.View().LeaderHeight))
 	s.Gauge("base_height", "Lowest height from which on all blocks are stored.", float64(b.Store.Base()))
 	if u, err := b.Store.DiskUsage(); err == nil {
-		s.Gauge("disk_store_bytes", "Bytes that the data folder takes.", float64(u.StoreBytes))
-		s.Gauge("disk_free_bytes", "Free bytes on the file system of the data folder.", float64(u.FreeBytes))
+		s.Gauge("disk_store_bytes", "Bytes that the data directory takes.", float64(u.StoreBytes))
+		s.Gauge("disk_free_bytes", "Free bytes on the file system of the data directory.", float64(u.FreeBytes))
 	}
 }

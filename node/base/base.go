@@ -102,8 +102,8 @@ type Head struct {
 	Blocks, States *statesync.Client
 }
 
-// Open opens the data folder. genesis is asked if this program cannot make block 0. cfg must be valid; Open completes
-// and keeps it.
+// Open opens the data directory. genesis is asked if this program cannot make block 0. cfg must be valid; Open
+// completes and keeps it.
 func Open(cfg *Config, files Files, genesis execution.GenesisSource) (_ *Base, err error) {
 	if cfg.Sync.Mode == settings.ModeArchive {
 		cfg.State.Archive = true
@@ -123,7 +123,7 @@ func Open(cfg *Config, files Files, genesis execution.GenesisSource) (_ *Base, e
 		Fatal: b.Fail, Status: cfg.Status, Logger: cfg.Logger,
 	})
 	if err != nil {
-		return nil, b.FolderError(err)
+		return nil, b.DirError(err)
 	}
 	b.Repairer = repair.New(repair.Config{
 		Store: b.Store, Signers: cfg.Genesis.Signers(), Genesis: b, Logger: cfg.Logger,
@@ -132,9 +132,9 @@ func Open(cfg *Config, files Files, genesis execution.GenesisSource) (_ *Base, e
 	return b, nil
 }
 
-// FolderError adds the name of the data folder to err.
-func (b *Base) FolderError(err error) error {
-	return fmt.Errorf("data folder %s: %w", b.cfg.DataDir, err)
+// DirError adds the name of the data directory to err.
+func (b *Base) DirError(err error) error {
+	return fmt.Errorf("data directory %s: %w", b.cfg.DataDir, err)
 }
 
 // Logger returns the logger of a part.
@@ -246,8 +246,8 @@ func (b *Base) MissingCode() error { return execution.MissingCode(b.Executor, b.
 
 // Fail ends Run with err, and stops the election at once. The first error counts.
 func (b *Base) Fail(err error) {
-	if errors.Is(err, driver.ErrStaleFolder) {
-		err = b.FolderError(err)
+	if errors.Is(err, driver.ErrStaleDir) {
+		err = b.DirError(err)
 	}
 	select {
 	case b.fatal <- err:

@@ -33,7 +33,7 @@ type Config struct {
 	// Reload, if not nil, reads the config files again for the admin socket, and applies the changes with the Set
 	// methods of the node. It may be called concurrently.
 	Reload func(ctx context.Context, req wire.ReloadRequest) (wire.Reloaded, error)
-	// Status receives a text about the progress every two seconds while an older data folder is migrated. It may be
+	// Status receives a text about the progress every two seconds while an older data directory is migrated. It may be
 	// nil.
 	Status func(string)
 	// Version is that of the program, for operators.
@@ -48,7 +48,7 @@ type Config struct {
 	Machines reachable.Hosts
 }
 
-// DefaultConfig returns a Config without id, folder, genesis and addresses.
+// DefaultConfig returns a Config without id, directory, genesis and addresses.
 func DefaultConfig() Config {
 	return Config{Sections: settings.Default(), Logger: zerolog.Nop(), Version: "dev"}
 }

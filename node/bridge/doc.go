@@ -7,8 +7,8 @@
 // # Promise
 //
 // A role stores nothing. It compares the state of the two chains, and sends what is missing. So it may be killed at any
-// step, and starts with an empty folder as with a full one. Several processes may run with the same key: they are one
-// voter. While roles or the external chain are down, deposits and withdrawals are late, and nothing else is.
+// step, and starts with an empty directory as with a full one. Several processes may run with the same key: they are
+// one voter. While roles or the external chain are down, deposits and withdrawals are late, and nothing else is.
 //
 // An approver trusts no other node (PROTOCOL B6). It signs only while the running hash of the contract's events, from
 // its own provider, is the one in its own state of the chain. So invented deposits cannot be withdrawn. If the hashes

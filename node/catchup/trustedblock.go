@@ -30,8 +30,8 @@ func CheckStored(store *blockstore.Store, trusted statesync.TrustedBlock) error 
 var ErrNotExecuted = errors.New("the state of this node is not verified")
 
 // CheckExecuted returns nil if this node has computed its final state of height h itself, from genesis or from the
-// trusted block on (PROTOCOL B13). The sync mode does not show that: the folder may come from an import, from a run in
-// another mode, or from a program that observed. Otherwise it returns ErrNotExecuted or statesync.ErrUntrusted.
+// trusted block on (PROTOCOL B13). The sync mode does not show that: the directory may come from an import, from a run
+// in another mode, or from a program that observed. Otherwise it returns ErrNotExecuted or statesync.ErrUntrusted.
 func CheckExecuted(store *blockstore.Store, trusted statesync.TrustedBlock, h block.Height) error {
 	if min(h, store.Committed().Height) < trusted.Height {
 		return fmt.Errorf("%w: it has not reached block %d of sync.pin", ErrNotExecuted, trusted.Height)

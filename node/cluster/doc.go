@@ -3,7 +3,7 @@
 // raftify and node/replication do.
 //
 //	PeerList         which nodes may connect, with their keys and addresses
-//	PeersFile        a copy of these outside the data folder, for commands and for a start with an empty folder
+//	PeersFile        a copy of these outside the data directory, for commands and for a start with an empty directory
 //	Membership       adds, promotes and removes members, and transfers the leadership
 //	PeerStatus       the status of all members, for operators
 //	LeaderHistory    who led when
@@ -11,7 +11,7 @@
 //	FailureDetector  early signs that another node's process has ended
 //	Prober           tests of the network to the members
 //	GenesisCheck     whether peers run the same chain
-//	Marker           a file outside the data folder that shows when the folder is an old copy
+//	Marker           a file outside the data directory that shows when the directory is a stale copy
 //
 // Each type is independent of the others, except that Membership changes the PeerList. Only the Marker and the
 // PeersFile are durable.

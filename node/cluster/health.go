@@ -32,9 +32,9 @@ var ErrNoSpace = errors.New("no free space in reserve")
 
 // HealthConfig has the settings and dependencies of a Health.
 type HealthConfig struct {
-	// DataDir is the folder whose disk must accept writes.
+	// DataDir is the directory whose disk must accept writes.
 	DataDir string
-	// Disk is the file system of that folder.
+	// Disk is the file system of that directory.
 	Disk blockstore.FS
 	// FreeBytes is how much free space that disk should have; 0 is not checked.
 	FreeBytes uint64
@@ -221,22 +221,22 @@ func (c *asyncCheck) finish() {
 	}
 }
 
-// checkFreeSpace compares the free space on the disk of a folder with the bytes wanted.
+// checkFreeSpace compares the free space on the disk of a directory with the bytes wanted.
 func checkFreeSpace(disk blockstore.FS, dir string, want uint64) error {
 	if want == 0 {
 		return nil
 	}
 	usage, err := disk.GetDiskUsage(dir)
 	if err != nil {
-		return fmt.Errorf("data folder: %w", err)
+		return fmt.Errorf("data directory: %w", err)
 	}
 	const mib = 1 << 20
 	switch free := usage.AvailBytes; {
 	case free < want/reserveShare:
-		return fmt.Errorf("data folder: %w: %d MiB are free, %d MiB are wanted", ErrNoSpace, free/mib,
+		return fmt.Errorf("data directory: %w: %d MiB are free, %d MiB are wanted", ErrNoSpace, free/mib,
 			want/reserveShare/mib)
 	case free < want:
-		return fmt.Errorf("data folder: %w: %d MiB, %d MiB are wanted", errLowSpace, free/mib, want/mib)
+		return fmt.Errorf("data directory: %w: %d MiB, %d MiB are wanted", errLowSpace, free/mib, want/mib)
 	}
 	return nil
 }
@@ -245,8 +245,8 @@ func checkFreeSpace(disk blockstore.FS, dir string, want uint64) error {
 // next block.
 func probeDisk(disk blockstore.FS, dir string) error {
 	if err := blockstore.WriteFile(disk, filepath.Join(dir, probeFile),
-		"this file shows that the folder takes writes\n"); err != nil {
-		return fmt.Errorf("data folder: %w", err)
+		"this file shows that the directory takes writes\n"); err != nil {
+		return fmt.Errorf("data directory: %w", err)
 	}
 	return nil
 }

@@ -87,7 +87,7 @@ func TestCheckFreeSpace(t *testing.T) {
 		t.Errorf("4 EiB are wanted: %v", err)
 	}
 	if err := checkFreeSpace(blockstore.Disk(), filepath.Join(dir, "none"), 1); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("a folder that does not exist: %v", err)
+		t.Errorf("a directory that does not exist: %v", err)
 	}
 }
 
@@ -99,7 +99,7 @@ func TestProbeDisk(t *testing.T) {
 		}
 	}
 	if err := probeDisk(blockstore.Disk(), filepath.Join(dir, "none")); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("a folder that does not exist: %v", err)
+		t.Errorf("a directory that does not exist: %v", err)
 	}
 }
 

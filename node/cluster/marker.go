@@ -16,9 +16,9 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// Marker owns a file outside the data folder. The file records that the node was once a member of a cluster (PROTOCOL
-// R26), and what its runs have shown to other nodes (R3). A data folder with less than that is an old copy. For one
-// goroutine at a time.
+// Marker owns a file outside the data directory. The file records that the node was once a member of a cluster
+// (PROTOCOL R26), and what its runs have shown to other nodes (R3). A data directory with less than that is a stale
+// copy. For one goroutine at a time.
 type Marker struct {
 	disk    blockstore.FS
 	path    string     // "" if there is no file: then nothing is recorded and nothing is checked
@@ -29,7 +29,7 @@ type Marker struct {
 // markerEvery is how often the marker is written while the node acknowledges new blocks.
 const markerEvery = time.Second
 
-// NewMarker returns the marker of the node id in the folder dir of a disk. With dir "" there is none.
+// NewMarker returns the marker of the node id in the directory dir of a disk. With dir "" there is none.
 func NewMarker(disk blockstore.FS, dir, id, chainID string) *Marker {
 	if dir == "" {
 		return &Marker{}
@@ -37,7 +37,7 @@ func NewMarker(disk blockstore.FS, dir, id, chainID string) *Marker {
 	return &Marker{
 		disk: disk,
 		path: filepath.Join(dir, id+".member"),
-		text: fmt.Sprintf("%s was a member of chain %s; with an empty data folder it joins and never bootstraps", id,
+		text: fmt.Sprintf("%s was a member of chain %s; with an empty data directory it joins and never bootstraps", id,
 			chainID),
 	}
 }
@@ -51,11 +51,11 @@ func (m *Marker) Exists() bool {
 	return err == nil
 }
 
-// CheckFolder returns driver.ErrStaleFolder if the stored state of the election and the stored chain are older than
-// the marker. election is nil for an empty folder, which belongs to a node that joins; position is the promised
-// position of the stored chain. CheckFolder must be called before the boot number of this run is stored: otherwise an
-// old copy would catch up with the marker after enough starts.
-func (m *Marker) CheckFolder(election []byte, position core.Position) error {
+// CheckDir returns driver.ErrStaleDir if the stored state of the election and the stored chain are older than
+// the marker. election is nil for an empty directory, which belongs to a node that joins; position is the promised
+// position of the stored chain. CheckDir must be called before the boot number of this run is stored: otherwise a
+// stale copy would catch up with the marker after enough starts.
+func (m *Marker) CheckDir(election []byte, position core.Position) error {
 	if m.path == "" || election == nil {
 		return nil
 	}
@@ -69,7 +69,7 @@ func (m *Marker) CheckFolder(election []byte, position core.Position) error {
 	}
 	now := core.Shown{ID: hs.ID, Inc: hs.Inc, Boot: hs.Boot + 1, Term: hs.Term, Cfg: hs.Cfg.Version, Pos: position}
 	if missing := now.Lacks(*recorded); missing != "" {
-		return fmt.Errorf("%w (%s, as %s says)", driver.ErrStaleFolder, missing, m.path)
+		return fmt.Errorf("%w (%s, as %s says)", driver.ErrStaleDir, missing, m.path)
 	}
 	return nil
 }
@@ -91,7 +91,7 @@ func (m *Marker) read() (*core.Shown, error) {
 	}
 	if err = errors.Join(hexErr, err); err != nil {
 		return nil, fmt.Errorf(
-			"%s is damaged; delete it, and only the other nodes notice whether the data folder is an old copy: %w",
+			"%s is damaged; delete it, and only the other nodes notice whether the data directory is a stale copy: %w",
 			m.path, err)
 	}
 	return &s.Shown, nil
@@ -117,7 +117,7 @@ type MarkerSource interface {
 }
 
 // Run writes the file about once a second, and a last time when the election stops. No acknowledgement waits for the
-// file. An old copy that lacks less than a second of work is found by the other nodes.
+// file. A stale copy that lacks less than a second of work is found by the other nodes.
 func (m *Marker) Run(election MarkerSource, log zerolog.Logger) {
 	tick := time.NewTicker(markerEvery)
 	defer tick.Stop()
@@ -130,7 +130,7 @@ func (m *Marker) Run(election MarkerSource, log zerolog.Logger) {
 		}
 		err := m.Write(election.Shown())
 		if err != nil && !failed {
-			log.Error().Err(err).Msg("an old copy of the data folder may not be noticed")
+			log.Error().Err(err).Msg("a stale copy of the data directory may not be noticed")
 		}
 		failed = err != nil
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// storedElection returns the state that a data folder holds after its run with the given boot number.
+// storedElection returns the state that a data directory holds after its run with the given boot number.
 func storedElection(t *testing.T, boot uint64, term core.Term) []byte {
 	t.Helper()
 	raw, err := driver.EncodeState(core.HardState{
@@ -46,12 +46,12 @@ func TestMarker(t *testing.T) {
 		election []byte
 		old      bool
 	}{
-		"the folder of the last run": {storedElection(t, 5, 3), false},
-		"an empty folder":            {nil, false},
-		"an older run":               {storedElection(t, 3, 3), true},
-		"an older term":              {storedElection(t, 5, 2), true},
+		"the directory of the last run": {storedElection(t, 5, 3), false},
+		"an empty directory":            {nil, false},
+		"an older run":                  {storedElection(t, 3, 3), true},
+		"an older term":                 {storedElection(t, 5, 2), true},
 	} {
-		if err := m.CheckFolder(x.election, core.Position{}); errors.Is(err, driver.ErrStaleFolder) != x.old ||
+		if err := m.CheckDir(x.election, core.Position{}); errors.Is(err, driver.ErrStaleDir) != x.old ||
 			!x.old && err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -59,7 +59,7 @@ func TestMarker(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "node1.member"), []byte("node1\nabc\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := m.CheckFolder(storedElection(t, 5, 3), core.Position{}); err == nil ||
+	if err := m.CheckDir(storedElection(t, 5, 3), core.Position{}); err == nil ||
 		!strings.Contains(err.Error(), "is damaged") {
 		t.Errorf("damaged marker: %v", err)
 	}
@@ -67,7 +67,7 @@ func TestMarker(t *testing.T) {
 		fmt.Appendf(nil, "node1\n%x\n", "baton/shown/v2\nmore of it"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := m.CheckFolder(storedElection(t, 5, 3), core.Position{}); !errors.Is(err, driver.ErrNewerFormat) ||
+	if err := m.CheckDir(storedElection(t, 5, 3), core.Position{}); !errors.Is(err, driver.ErrNewerFormat) ||
 		strings.Contains(err.Error(), "damaged") {
 		t.Errorf("the marker of a newer program: %v", err)
 	}
@@ -76,9 +76,9 @@ func TestMarker(t *testing.T) {
 func TestNoMarker(t *testing.T) {
 	m := NewMarker(blockstore.Disk(), "", "node1", "test")
 	if err := m.Write(core.Shown{Cfg: testConfiguration(1).Version}); err != nil || m.Exists() {
-		t.Errorf("a marker without a folder: %v", err)
+		t.Errorf("a marker without a directory: %v", err)
 	}
-	if err := m.CheckFolder([]byte("anything"), core.Position{}); err != nil {
+	if err := m.CheckDir([]byte("anything"), core.Position{}); err != nil {
 		t.Error(err)
 	}
 }

@@ -323,7 +323,7 @@ func TestObservePublishesDifferences(t *testing.T) {
 	got = nil
 	next := testConfiguration(4)
 	next.Version.Ver = 2
-	next.Members[0].Inc = core.Inc{2} // a new data folder
+	next.Members[0].Inc = core.Inc{2} // a new data directory
 	next.Members[1].Voter = false
 	next.Members = append(next.Members[:2], next.Members[3])
 	m.Observe(next)

@@ -107,7 +107,7 @@ func (p *Prober) Run(ctx context.Context) {
 	}
 }
 
-// MeasureFsync measures small writes to a folder, and sets the fields of c about them. It leaves no file.
+// MeasureFsync measures small writes to a directory, and sets the fields of c about them. It leaves no file.
 func MeasureFsync(disk blockstore.FS, dir string, c *wire.Checkup) {
 	path := disk.PathJoin(dir, fsyncFile)
 	defer disk.Remove(path) //nolint:errcheck // the next measurement replaces it

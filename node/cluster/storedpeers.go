@@ -202,7 +202,7 @@ func (p *PeerList) Record(ctx context.Context, file PeersFile) {
 			written = now
 		} else if !failed {
 			p.log.Error().Err(err).
-				Msg("with an empty data folder this node would not know the new keys or addresses of its peers")
+				Msg("with an empty data directory this node would not know the new keys or addresses of its peers")
 		}
 		failed = err != nil
 	}

@@ -32,7 +32,7 @@ func TestAuctionHouse(t *testing.T) {
 	newModule(t, "auction")("go", "test", "-mod=mod", "./...")
 }
 
-// newModule makes a module of a folder of testdata. It returns a function that runs a command there, and returns the
+// newModule makes a module of a directory of testdata. It returns a function that runs a command there, and returns the
 // output.
 func newModule(t *testing.T, module string) func(name string, args ...string) string {
 	t.Helper()

@@ -30,7 +30,7 @@ const maxCheckpointQueue = 4
 // offer takes the state after each final block. While other states are being written it skips this one, whose new parts
 // are written with a later state. When too much new state is only in memory, offer waits. The states around a switch to
 // another version are not skipped: observers wait for them (PROTOCOL U4). Without the one after the last old block the
-// chain might stand still for ever, so offer waits with it, too, and with the state after a rotation. Finalizer.
+// chain might stall for ever, so offer waits with it, too, and with the state after a rotation. Finalizer.
 func (c *checkpointer) offer(ctx context.Context, st *chain.State) {
 	m := st.Map()
 	if !m.Frozen() {

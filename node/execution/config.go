@@ -66,7 +66,7 @@ type Config struct {
 	Disk Disk
 }
 
-// Disk is the disk of this node's data folder.
+// Disk is the disk of this node's data directory.
 type Disk interface {
 	// NoSpace reports whether it lacks room for new blocks.
 	NoSpace() bool
@@ -157,12 +157,12 @@ const (
 )
 
 var (
-	// ErrWrongChain is returned by Restore when the data folder holds another chain than the genesis file.
-	ErrWrongChain = errors.New("data folder belongs to another chain")
+	// ErrWrongChain is returned by Restore when the data directory holds another chain than the genesis file.
+	ErrWrongChain = errors.New("data directory belongs to another chain")
 	// ErrWrongKey is returned when the processor key of the config is not in the chain's state.
 	ErrWrongKey = keyring.ErrWrongKey
 	// ErrRolledBack is returned when the chain does not hold the newest block whose signature this node has stored.
-	ErrRolledBack = errors.New("the chain does not hold its newest signed block: rolled-back data folder?")
+	ErrRolledBack = errors.New("the chain does not hold its newest signed block: rolled-back data directory?")
 )
 
 // heightBelow returns the height n below h, 0 if there is none.

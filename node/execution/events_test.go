@@ -44,7 +44,7 @@ func TestEventsOfFinalBlocks(t *testing.T) {
 	}
 	check("in memory", e.final)
 
-	// The store has them, too. A new folder with the same blocks has lost them, as after a crash.
+	// The store has them, too. A new directory with the same blocks has lost them, as after a crash.
 	cfg := w.config(newRecorder())
 	if _, err := w.restart(&cfg); err != nil {
 		t.Fatal(err)

@@ -17,7 +17,7 @@ var ErrNotReproduced = errors.New(
 
 // ErrOtherHistory is returned when the processors have signed a block that contradicts the final chain of this node.
 var ErrOtherHistory = errors.New("the processors have another history, as after a recovery without this node's " +
-	"newest blocks: keep its data folder, which may be their last copy, and see RECOVERY.md")
+	"newest blocks: keep its data directory, which may be their last copy, and see RECOVERY.md")
 
 // Follower extends the final chain of a node that has no vote and signs nothing. It executes blocks that the processors
 // have committed and signed, so there are no forks. Add and Install are for one goroutine at a time.

@@ -14,7 +14,7 @@ func (w *world) signed(b *block.Block) block.Final {
 	return block.Final{Block: b, Signature: block.Sign(w.key, b.Hash())}
 }
 
-// A follower reproduces each block before it publishes it, and continues from its folder.
+// A follower reproduces each block before it publishes it, and continues from its directory.
 func TestFollower(t *testing.T) {
 	w, r := newWorld(t), newRecorder()
 	cfg := w.config(r)

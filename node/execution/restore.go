@@ -16,7 +16,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// Restored is what Restore found in a data folder.
+// Restored is what Restore found in a data directory.
 type Restored struct {
 	// Final ends with the newest signed block.
 	Final     *FinalChain
@@ -176,7 +176,7 @@ func wrongProgram(ex *chain.Executor, st *chain.State, h block.Height, version s
 		return tooOld(ex, h, version)
 	}
 	return fmt.Errorf(
-		"%w: block %d has version %s, this program has only %s: install one that has %s too, or empty the folder, "+
+		"%w: block %d has version %s, this program has only %s: install one that has %s too, or empty the directory, "+
 			"and the node comes back as a newcomer when the chain has switched", chain.ErrNoCode, h, version,
 		strings.Join(ex.CodeVersions(), ", "), version)
 }
@@ -199,7 +199,7 @@ func restoreEvents(store *blockstore.Store, e *block.Events) error {
 
 // restoreGenesis returns block 0, which it makes durable in an empty store, and the state after it. Where there is a
 // checkpoint it returns no state, since the state of a genesis with many accounts takes long to build. For that, a
-// folder with a checkpoint records which content its block 0 was made of, and a large genesis is stored as the first
+// directory with a checkpoint records which content its block 0 was made of, and a large genesis is stored as the first
 // checkpoint. It returns [ErrWrongChain] if the store has another block 0.
 func restoreGenesis(cfg *Config, opts []merkle.Option) (*block.Block, *chain.State, error) {
 	store, ex := cfg.Store, cfg.Executor
@@ -290,8 +290,9 @@ func RollBackState(store *blockstore.Store, log zerolog.Logger, cause error) err
 	}
 	if store.Base() > 1 {
 		return fmt.Errorf(
-			"no stored state is intact, and the blocks below %d are gone: this folder cannot be repaired, empty it, "+
-				"and the node comes back as a newcomer: %w", store.Base(), errors.Join(ErrStateDamaged, cause))
+			"no stored state is intact, and the blocks below %d are gone: this directory cannot be repaired, "+
+				"empty it, and the node comes back as a newcomer: %w", store.Base(),
+			errors.Join(ErrStateDamaged, cause))
 	}
 	log.Warn().AnErr("cause", cause).Msg("damaged state dropped: all blocks are executed again")
 	return store.ResetState(nil)

@@ -92,7 +92,7 @@ func TestRestoreExecutesOnlyWhatCameAfterTheCheckpoint(t *testing.T) {
 	}
 }
 
-// A folder recognizes its own genesis without making it. It refuses one that differs in one balance, and one that
+// A directory recognizes its own genesis without making it. It refuses one that differs in one balance, and one that
 // another App adds to.
 func TestRestoreKnowsItsGenesis(t *testing.T) {
 	w := newWorld(t)

@@ -173,7 +173,7 @@ func (e *Engine) proposeOwn(
 	case b == nil && m.Type == chain.ActivateUpgrade:
 		log.Error().Err(result.Err).Bytes("stack", result.Err.Stack).
 			Msg(
-				"the first block of a new version fails, and the chain stands still: install a corrected program " +
+				"the first block of a new version fails, and the chain is stalled: install a corrected program " +
 					"with this version")
 		e.migrateAt = time.Now().Add(migrateRetry)
 		return migrateRetry, true, nil

@@ -156,7 +156,7 @@ func (l unstableLedger) Migrate(ctx *chain.Context, _ string) error {
 	return ctx.Set([]byte("n"), []byte{byte(min(*l.migrations, 2))})
 }
 
-// New nodes cannot execute the blocks before a switch. The chain stands still until they have the state of the last old
+// New nodes cannot execute the blocks before a switch. The chain is stalled until they have the state of the last old
 // block, so that state is stored however busy the disk is, and also after a crash of all nodes.
 func TestStateOfASwitchIsStored(t *testing.T) {
 	w, _, _ := upgradeWorld(t)

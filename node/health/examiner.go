@@ -151,7 +151,7 @@ func noCluster(f *Facts) wire.Problem {
 	text := joins + "; this node founds none, because " + f.NoFounder
 	lost := f.NoFounder != ""
 	if !lost {
-		text = fmt.Sprintf("%s, or until all of %s run with new data folders and found one", joins,
+		text = fmt.Sprintf("%s, or until all of %s run with new data directories and found one", joins,
 			strings.Join(f.Founders, ", "))
 	}
 	add := func(label string, holds func(wire.ClusterMember) bool) {

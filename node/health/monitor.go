@@ -26,7 +26,7 @@ const (
 // kind has the properties of a reason.
 type kind struct {
 	reason wire.Reason
-	alarm  bool          // the cluster cannot mend it: it is logged as an error, and counted
+	alarm  bool          // the cluster cannot fix it: it is logged as an error, and counted
 	quiet  time.Duration // it is logged only when it has lasted so long
 	next   string
 }
@@ -38,7 +38,7 @@ var kinds = []kind{
 	{wire.ReasonNoCluster, false, patience, "Start the missing nodes, and open the ports between the machines."},
 	{
 		wire.ReasonNoMajority, true, 0,
-		"Start the silent machines, or mend the network. If their disks are lost: `baton recover`.",
+		"Start the silent machines, or fix the network. If their disks are lost: `baton recover`.",
 	},
 	{wire.ReasonCutOff, true, patience, "Check the processors, and the network to them."},
 	{
@@ -55,7 +55,7 @@ var kinds = []kind{
 	{wire.ReasonNoLeader, false, 0, "If it lasts, read the logs of the voters, and run `baton doctor`."},
 	{wire.ReasonStalled, true, 0, "Read the log of the leader, and run `baton doctor`."},
 	{wire.ReasonPeerLink, true, 0, "Open the peer port between these machines. `baton doctor` tests it."},
-	{wire.ReasonStuck, true, 0, "Read the log of that node. If its data folder is bad: `baton reinit`."},
+	{wire.ReasonStuck, true, 0, "Read the log of that node. If its data directory is bad: `baton reinit`."},
 	{
 		wire.ReasonDamaged, true, patience,
 		"Start a node that has the block. If only a signature is lost, let the damaged node lead: it signs again. " +
@@ -64,10 +64,10 @@ var kinds = []kind{
 	{wire.ReasonClock, true, 0, "Check `timedatectl` on all machines."},
 	{wire.ReasonChainTime, true, 0, "Check `timedatectl` on all machines."},
 	{wire.ReasonUDPLost, true, 0, "Open the gossip port for UDP between these machines."},
-	{wire.ReasonIndex, true, 0, "The chain goes on, and the index catches up when that is mended."},
+	{wire.ReasonIndex, true, 0, "The chain goes on, and the index catches up when that is fixed."},
 	{wire.ReasonWebhook, true, patience, "Check the receiver. It gets all events when it works again."},
 	{wire.ReasonIndexBehind, false, 0, "If the distance grows, check the load and the disk of the database."},
-	{wire.ReasonApplication, false, 0, "Mend what the application needs on that machine."},
+	{wire.ReasonApplication, false, 0, "Fix what the application needs on that machine."},
 	{wire.ReasonDiskLow, false, 0, "Free space on that disk, or set retention.blocks."},
 	{wire.ReasonCertificate, false, 0, "Renew api.tls_cert, and run `baton reload`."},
 	{wire.ReasonBehind, false, patience, "Wait until the node has caught up."},
@@ -77,7 +77,7 @@ var kinds = []kind{
 const (
 	AlarmElection    = "election"
 	AlarmReplication = "replication"
-	AlarmOldFolder   = "old_folder"
+	AlarmOldDir      = "old_folder"
 )
 
 func rank(r wire.Reason) int {
@@ -133,7 +133,7 @@ func NewMonitor(log zerolog.Logger, metrics prometheus.Registerer) *Monitor {
 	}, []string{"reason"})
 	metrics.MustRegister(m.alarms, m.gauges)
 	// A series that begins at 0 has an increase at its first alarm.
-	for _, name := range []string{AlarmElection, AlarmReplication, AlarmOldFolder} {
+	for _, name := range []string{AlarmElection, AlarmReplication, AlarmOldDir} {
 		m.alarms.WithLabelValues(name)
 	}
 	for _, k := range kinds {

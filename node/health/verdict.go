@@ -25,7 +25,7 @@ func Fresh(m wire.ClusterMember) bool {
 // Voters is the count of the voters of a cluster.
 type Voters struct {
 	All, Quorum int
-	// Silent do not answer. Empty answer, but have lost their data folders, and with those their votes.
+	// Silent do not answer. Empty answer, but have lost their data directories, and with those their votes.
 	Silent, Empty []wire.ClusterMember
 }
 
@@ -73,7 +73,7 @@ func (v Voters) missing() (text string) {
 		text += ". Silent: " + names(v.Silent)
 	}
 	if len(v.Empty) > 0 {
-		text += ". With an empty data folder: " + names(v.Empty)
+		text += ". With an empty data directory: " + names(v.Empty)
 	}
 	return text
 }
@@ -92,7 +92,7 @@ func leaderless(c *wire.Cluster) wire.Problem {
 	}
 	state := "an election is running"
 	if slices.ContainsFunc(c.Members, func(m wire.ClusterMember) bool { return m.ID == c.Node && m.Starting }) {
-		state = "this node has just started, and asks the others whether its data folder is up to date"
+		state = "this node has just started, and asks the others whether its data directory is up to date"
 	}
 	return NewProblem(wire.ReasonNoLeader, "%d of %d voters answer, %s%s", v.Alive(), v.All, state, v.missing())
 }
@@ -111,7 +111,7 @@ func Judge(c *wire.Cluster) wire.Verdict {
 	lost := slices.ContainsFunc(c.Members, func(m wire.ClusterMember) bool { return !m.Alive && !m.Held })
 	switch {
 	case lost:
-		out.Next = "Start the silent node, or mend the network. If its machine is lost: `baton member replace`."
+		out.Next = "Start the silent node, or fix the network. If its machine is lost: `baton member replace`."
 	case len(problems) > 0:
 		out.Next = problems[0].Next
 	case len(v.Empty) == 0:
@@ -272,7 +272,7 @@ func unfit(m wire.ClusterMember) string {
 	}
 	switch {
 	case m.Empty:
-		return "has an empty data folder"
+		return "has an empty data directory"
 	case m.Stopping:
 		return "is stopping"
 	case m.Starting:

@@ -54,7 +54,7 @@ func TestJudge(t *testing.T) {
 		{func(c *wire.Cluster) { kill(c, 4) }, 1, "4 of 5 voters, 1 more may fail. Silent: n5 (h5)", "replace"},
 		{func(c *wire.Cluster) { kill(c, 4); c.Members[4].Voter = false }, 1, "WARNING: 4 of 4", "replace"},
 		{func(c *wire.Cluster) { c.Members[4] = wire.ClusterMember{ID: "n5", Held: true} }, 0, "OK: 4 of 4", ""},
-		{func(c *wire.Cluster) { c.Members[2].Empty = true }, 1, "With an empty data folder: n3 (h3)", ""},
+		{func(c *wire.Cluster) { c.Members[2].Empty = true }, 1, "With an empty data directory: n3 (h3)", ""},
 		{func(c *wire.Cluster) { ail(c, 2, wire.ReasonDiskFull) }, 1, "WARNING: 5 of 5", "Free space"},
 		{func(c *wire.Cluster) { ail(c, 0, wire.ReasonDiskFull) }, 2, "NO SPACE: n1 (h1): disk_full!", "Free space"},
 		{func(c *wire.Cluster) { ail(c, 2, wire.ReasonNoLeader) }, 0, "OK", ""}, // an old report

@@ -1,5 +1,5 @@
 // Package history keeps the timeline of a cluster for operators: leaders, members, versions, pauses and recoveries.
-// Each node records what it sees in a file beside its marker, which outlives restarts and an emptied data folder.
+// Each node records what it sees in a file beside its marker, which outlives restarts and an emptied data directory.
 // [Merge] makes one timeline of the records of several nodes. Nothing is decided by it.
 package history
 
@@ -56,8 +56,8 @@ type Journal struct {
 	entries []wire.HistoryEntry
 }
 
-// Open reads the journal of the node id in the folder dir. It skips damaged lines. With dir "" there is no file. After
-// an error the journal is usable, and empty.
+// Open reads the journal of the node id in the directory dir. It skips damaged lines. With dir "" there is no file.
+// After an error the journal is usable, and empty.
 func Open(disk blockstore.FS, dir, id string) (*Journal, error) {
 	j := &Journal{disk: disk, dirty: make(chan struct{}, 1)}
 	if dir == "" {

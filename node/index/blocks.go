@@ -219,7 +219,7 @@ func (j *blockJob) callApp(ctx context.Context, tx *sql.Tx, b *chain.FinalBlock)
 func (j *blockJob) readBlocks(ctx context.Context, above, upTo block.Height) ([]*chain.FinalBlock, error) {
 	if _, err := j.chain.Events(above + 1); eventsMissing(err) || above+1 < j.oldest() {
 		return nil, fmt.Errorf("it needs block %d with its events, which this node lacks: if the other nodes have "+
-			"pruned it, import an archive into an empty data folder and keep the database, or use an empty one",
+			"pruned it, import an archive into an empty data directory and keep the database, or use an empty one",
 			above+1)
 	}
 	if j.mostBlocks > 0 {

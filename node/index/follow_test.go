@@ -185,14 +185,14 @@ func TestApplicationTables(t *testing.T) {
 	})
 }
 
-// X3: a database that does not fit is neither written nor served, and the index goes on when it is mended.
+// X3: a database that does not fit is neither written nor served, and the index goes on when it is fixed.
 func TestWrongDatabase(t *testing.T) {
 	long(t)
 	onBoth(t, func(w *world) {
 		x := w.start("indexer")
 		w.payOften(2)
 		full := `ALTER TABLE events RENAME TO hidden`
-		for _, c := range []struct{ spoil, mend, text string }{
+		for _, c := range []struct{ spoil, fix, text string }{
 			{`UPDATE index_info SET schema_version = 9`, `UPDATE index_info SET schema_version = 1`, "9 is newer"},
 			{
 				`UPDATE index_info SET genesis = 'x' || genesis`, `UPDATE index_info SET genesis = substr(genesis, 2)`,
@@ -217,7 +217,7 @@ func TestWrongDatabase(t *testing.T) {
 				w.t.Errorf("after %s: %s", c.spoil, got)
 			}
 			w.wantRows(`SELECT max(height) FROM blocks`, before)
-			w.exec(c.mend)
+			w.exec(c.fix)
 			w.awaitHealth(x)
 		}
 		w.audit()
@@ -230,7 +230,7 @@ func TestDatabaseFails(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, indextest.NeedPostgres(t))
 	x := w.start("indexer")
-	fail := func(text string, spoil, mend func()) {
+	fail := func(text string, spoil, fix func()) {
 		t.Helper()
 		w.payOften(2)
 		w.caughtUp()
@@ -243,7 +243,7 @@ func TestDatabaseFails(t *testing.T) {
 		if _, err := x.api.Block(t.Context(), r.Height); err != nil {
 			t.Errorf("the node does not serve: %v", err)
 		}
-		mend()
+		fix()
 		w.awaitHealth(x)
 		w.audit()
 	}

@@ -23,7 +23,7 @@ import (
 
 // Config configures an Index.
 type Config struct {
-	// Database is "sqlite:FILE" or "postgres://USER:PASSWORD@HOST/DATABASE". The folder of FILE must exist.
+	// Database is "sqlite:FILE" or "postgres://USER:PASSWORD@HOST/DATABASE". The directory of FILE must exist.
 	Database string
 	// Writer is the name of this node among the indexers of the database. Without one the node only reads.
 	Writer string

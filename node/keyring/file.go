@@ -26,9 +26,9 @@ func (c *Config) Path() string {
 	return filepath.Join(c.Dir, fmt.Sprintf("%s.%.8s.keys", c.ID, block.KeyOf(c.NodeKey).String()))
 }
 
-// Stored reports whether a folder has a file of the node id, for any node key.
+// Stored reports whether a directory has a file of the node id, for any node key.
 func Stored(disk blockstore.FS, dir, id string) bool {
-	names, _ := disk.List(dir) // a missing folder has none
+	names, _ := disk.List(dir) // a missing directory has none
 	return slices.ContainsFunc(names, func(name string) bool {
 		return strings.HasPrefix(name, id+".") && strings.HasSuffix(name, ".keys")
 	})

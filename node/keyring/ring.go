@@ -30,7 +30,7 @@ type Config struct {
 	// of the genesis file, otherwise 0.
 	Key  ed25519.PrivateKey
 	From block.Height
-	// The file is in the folder Dir of Disk, and belongs to the node ID with NodeKey. Without Dir nothing is stored.
+	// The file is in the directory Dir of Disk, and belongs to the node ID with NodeKey. Without Dir nothing is stored.
 	Disk    blockstore.FS
 	Dir, ID string
 	NodeKey ed25519.PrivateKey

@@ -86,7 +86,7 @@ func TestOnlyTheRootRevokes(t *testing.T) {
 		{nil, list(0, 7), ""}, // it lacks key 3
 		{[]byte{3, 4}, list(0, 7), "1249"},
 		{[]byte{8}, list(0, 7, 7), "129"},
-		{nil, list(), "129"}, // an emptied data folder
+		{nil, list(), "129"}, // an emptied data directory
 		{[]byte{7}, list(0, 7, 7, 7, 7, 8), "12345689"},
 	} {
 		for _, n := range step.add {

@@ -123,7 +123,7 @@ func (c *Checker) shownMore(hs core.HardState, rep replication.Position) bool {
 	return hs.Term < c.election.ShownTerm(hs.Inc) || rep.Less(c.node(hs.Inc).acked)
 }
 
-// Forget removes the history of an incarnation whose disk was replaced by an old copy, and accepts its messages.
+// Forget removes the history of an incarnation whose disk was replaced by a stale copy, and accepts its messages.
 func (c *Checker) Forget(inc core.Inc) {
 	delete(c.nodes, inc)
 	c.election.Forget(inc)
@@ -162,7 +162,7 @@ func (c *Checker) Chain(m replication.Message) {
 	}
 	if !c.election.HasRights(m.Inc) {
 		if m.Type == replication.MsgAck || m.Type == replication.MsgProp {
-			c.fail("R3: %s, whose folder is an old copy, sends %v in term %d", m.From, m.Type, m.Term)
+			c.fail("R3: %s, whose directory is a stale copy, sends %v in term %d", m.From, m.Type, m.Term)
 		}
 		return
 	}

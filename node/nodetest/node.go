@@ -29,7 +29,7 @@ type node struct {
 	fitness core.Fitness
 	// program is the code that the node's program has.
 	program program
-	// backup is an old copy of the disk, or nil.
+	// backup is a stale copy of the disk, or nil.
 	backup *image
 
 	gen   int // incremented by each start and stop; callbacks of an older process are ignored
@@ -180,7 +180,7 @@ func (n *node) EndTurn() {
 }
 
 // checkShown checks that the node's state includes everything that it has shown to others, in this run or an earlier
-// one. Otherwise the others would reject it as an old copy (R3).
+// one. Otherwise the others would reject it as a stale copy (R3).
 func (n *node) checkShown() {
 	if n.s.Checker.IsCopy(n.Inc()) {
 		return

@@ -53,7 +53,7 @@ type replay struct {
 	c     *Checker
 	nodes map[core.NodeID]*replayed
 	last  map[run]int64 // time of each process's last event
-	// restored are the nodes whose folder may be an old copy.
+	// restored are the nodes whose directory may be a stale copy.
 	restored map[core.NodeID]bool
 	count    Coverage
 }

@@ -178,9 +178,9 @@ func TestReplayAcceptsALateSignature(t *testing.T) {
 	s.check(t, "I10: a commits 1/")
 }
 
-// A node whose folder was replaced by an old copy may start, but not vote. Without the line about the copy, the start
-// itself is an error.
-func TestReplayOfARestoredFolder(t *testing.T) {
+// A node whose directory was replaced by a stale copy may start, but not vote. Without the line about the copy, the
+// start itself is an error.
+func TestReplayOfARestoredDir(t *testing.T) {
 	acknowledged := func(restored bool) *scriptedTrace {
 		s := newScriptedTrace()
 		s.leads()

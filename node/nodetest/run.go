@@ -201,7 +201,7 @@ func (s *sim) resumeLimit(q []*node) time.Duration {
 // coldStartTime returns how long nodes that have all just started may wait for a missing member (R3).
 func (s *sim) coldStartTime(q []*node) time.Duration {
 	for _, n := range q {
-		if n.Core() != nil && !n.Core().Status().CheckingFolder {
+		if n.Core() != nil && !n.Core().Status().CheckingDir {
 			return 0
 		}
 	}

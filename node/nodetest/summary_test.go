@@ -72,7 +72,7 @@ var rare = []string{
 	"snapshot installed", "snapshot replaced own blocks", "snapshot lost in a crash",
 	"snapshot not newer than the commit", "snapshot ignored by leader or candidate",
 	"blocks pruned", "missing blocks are pruned", "executed before a snapshot was installed",
-	"restored folder", "restored copy of the newest run", "restored folder found", "exit notice accepted",
+	"restored directory", "restored copy of the newest run", "restored directory found", "exit notice accepted",
 	"exit notice replayed", "false exit notice", "suspected",
 	"block of the second version", "members changed twice while blocks were hidden",
 }

@@ -97,8 +97,8 @@ func (n *node) mayInstall(b *block.Block) bool {
 	return n.program.has(before) || n.program.has(after) || n.program == newProgram
 }
 
-// runWith restarts a node with another program. An operator cannot start an old program on a folder with later blocks
-// (U3), and gives a program with only the new code to nodes that need no other.
+// runWith restarts a node with another program. An operator cannot start an old program on a directory with later
+// blocks (U3), and gives a program with only the new code to nodes that need no other.
 func (n *node) runWith(p program) {
 	tip := n.disk.tip()
 	b := n.s.led.blocks[tip.Hash]

@@ -14,7 +14,7 @@ import (
 // Stamp identifies one message with copies of transactions, which the member that received them from clients, their
 // origin, sends to a leader.
 type Stamp struct {
-	// Inc is the incarnation of the origin's data folder.
+	// Inc is the incarnation of the origin's data directory.
 	Inc core.Inc
 	// Term is the leadership that the copies are made for.
 	Term core.Term

@@ -25,14 +25,14 @@ func (a *Agent) storedKeys(own *Survey, sources []Source) (cluster.StoredPeers, 
 		all = append(all, own.Order.Known)
 	}
 	for _, s := range sources {
-		if s.Folder != nil {
-			all = append(all, keysIn(s.Folder))
+		if s.Directory != nil {
+			all = append(all, keysIn(s.Directory))
 		}
 	}
 	return newestKeys(all...), err
 }
 
-func keysIn(f folder) cluster.StoredPeers {
+func keysIn(f directory) cluster.StoredPeers {
 	hs, _ := driver.DecodeState(f.Election()) // a replica has none
 	return cluster.PeersOf(hs.Cfg, nil)
 }

@@ -24,10 +24,10 @@ import (
 )
 
 var (
-	// ErrStandby is returned when no node may run on a data folder at present. The caller runs a [Standby] instead.
+	// ErrStandby is returned when no node may run on a data directory at present. The caller runs a [Standby] instead.
 	ErrStandby = errors.New("the node stands by")
-	// ErrForeignImport is returned by Watch when the folder was imported with final blocks that the cluster lacks.
-	ErrForeignImport = errors.New("the data folder was imported with blocks that the cluster does not have")
+	// ErrForeignImport is returned by Watch when the directory was imported with final blocks that the cluster lacks.
+	ErrForeignImport = errors.New("the data directory was imported with blocks that the cluster does not have")
 )
 
 const (
@@ -36,13 +36,14 @@ const (
 	sightingLasts = 5 * time.Second
 )
 
-// Member is the node that runs on the folder.
+// Member is the node that runs on the directory.
 type Member interface {
 	Status() wire.Status
 	State() *chain.State
 }
 
-// Agent owns the [State] of an open data folder, and exchanges surveys with other nodes. It is safe for concurrent use.
+// Agent owns the [State] of an open data directory, and exchanges surveys with other nodes. It is safe for concurrent
+// use.
 type Agent struct {
 	cfg     Config
 	store   *blockstore.Store
@@ -225,7 +226,7 @@ func (a *Agent) answer(ctx context.Context, q request) (reply answer, err error)
 	return reply, err
 }
 
-// inCluster reports whether the folder belongs to a cluster. A founder has left its old one.
+// inCluster reports whether the directory belongs to a cluster. A founder has left its old one.
 func (s *Survey) inCluster() bool { return !s.Cluster.IsZero() && s.Order == nil }
 
 // save queues the state for the disk, and wakes watch. A halt does not wait for the disk. The caller holds mu.
@@ -244,7 +245,7 @@ func (a *Agent) Watch(ctx context.Context) error {
 	return a.standby()
 }
 
-// watchUntil exchanges surveys until the folder is halted, or no longer halted, or until ctx ends.
+// watchUntil exchanges surveys until the directory is halted, or no longer halted, or until ctx ends.
 func (a *Agent) watchUntil(ctx context.Context, halted bool) error {
 	var requests sync.WaitGroup
 	defer requests.Wait()
@@ -317,11 +318,12 @@ func (a *Agent) visit(ctx context.Context, addr string, own *Survey) error {
 	return a.checkImport(ctx, own, other, remote{a.client, addr})
 }
 
-// unconfirmed reports whether the folder has imported blocks and has never followed a leader.
+// unconfirmed reports whether the directory has imported blocks and has never followed a leader.
 func (a *Agent) unconfirmed(own *Survey) bool { return own.Final.Height > 0 && a.store.Synced() == 0 }
 
-// checkImport returns ErrForeignImport if another node proves that its cluster lacks this folder's newest final block
-// (PROTOCOL F5): it has another final block there, or a recovery has ended the chain of that block's term below it.
+// checkImport returns ErrForeignImport if another node proves that its cluster lacks this directory's newest final
+// block (PROTOCOL F5): it has another final block there, or a recovery has ended the chain of that block's term below
+// it.
 func (a *Agent) checkImport(ctx context.Context, own, other *Survey, from chainSource) error {
 	if !other.inCluster() || other.Leader == "" {
 		return nil
@@ -332,7 +334,7 @@ func (a *Agent) checkImport(ctx context.Context, own, other *Survey, from chainS
 	}
 	if differs || other.Founding.lost(own) {
 		return fmt.Errorf("%w: block %d is not in the chain of %.64q; compare them with `recover show`, and see "+
-			"RECOVERY.md; keep this folder: it may be the last copy of that block",
+			"RECOVERY.md; keep this directory: it may be the last copy of that block",
 			ErrForeignImport, own.Final.Height, other.ID)
 	}
 	return nil

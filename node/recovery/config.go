@@ -21,7 +21,7 @@ type Config struct {
 	ID          string
 	ChainID     string
 	DataDir     string
-	StateDir    string // folder of the marker and the report; "" keeps neither
+	StateDir    string // directory of the marker and the report; "" keeps neither
 	Disk        blockstore.FS
 	Executor    *chain.Executor
 	Signers     block.Signers // of the genesis file

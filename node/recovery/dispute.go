@@ -38,11 +38,11 @@ func (d Dispute) newer(o Dispute) bool {
 	return cmp.Or(cmp.Compare(d.Round, o.Round), cmp.Compare(d.Serial, o.Serial)) > 0
 }
 
-// String returns the reason of a halt. It gives no advice to give up the folder: the other cluster may be a thief's.
+// String returns the reason of a halt. It gives no advice to give up the directory: the other cluster may be a thief's.
 func (d Dispute) String() string {
 	return fmt.Sprintf("all requests are refused, because this chain may have two histories: cluster %v runs it too, "+
 		"after a recovery or with a stolen key; compare them with `recover show`, then run `recover keep` on a node "+
-		"of the cluster that stays, and see RECOVERY.md; keep this data folder: it may be the last copy",
+		"of the cluster that stays, and see RECOVERY.md; keep this data directory: it may be the last copy",
 		core.ClusterID(d.With))
 }
 

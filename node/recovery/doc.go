@@ -9,7 +9,7 @@
 //   - A node that has learned of a second cluster of its chain signs nothing, unless its own cluster is the chosen one.
 //   - The operator of a cluster can end each of its halts, whatever other nodes have sent.
 //
-// # The states of a data folder
+// # The states of a data directory
 //
 //	          Start                 all founders have the best chain
 //	any ───────────────> ordered ─────────────────────────────────────> member <─────┐
@@ -18,7 +18,7 @@
 //	                                                                  └─────────> halted
 //	                                                                             (Standby)
 //
-// No node runs on a folder that is ordered or halted. [Standby] runs in its place: it has no election and no signer.
+// No node runs on a directory that is ordered or halted. [Standby] runs in its place: it has no election and no signer.
 //
 // # Surveys
 //

@@ -208,7 +208,7 @@ func (c *client) askAll(ctx context.Context, own *Survey, introduce bool) (all [
 	}
 }
 
-// chainSource has the blocks of a chain: a [remote] node or a [local] folder.
+// chainSource has the blocks of a chain: a [remote] node or a [local] directory.
 type chainSource interface {
 	// blocks is readBlocks.
 	blocks(ctx context.Context, from, to block.Height) ([]*block.Block, error)
@@ -241,26 +241,26 @@ func (r remote) export(ctx context.Context, of archive.Range, im *archive.Import
 	return err
 }
 
-// local is a folder of this machine.
+// local is a directory of this machine.
 type local struct {
-	folder folder
-	first  block.Signers
+	directory directory
+	first     block.Signers
 }
 
-func (c *Config) local(f folder) local { return local{f, c.Signers} }
+func (c *Config) local(f directory) local { return local{f, c.Signers} }
 
-// signers returns the keys of the folder. An export reports the damage that hides one.
+// signers returns the keys of the directory. An export reports the damage that hides one.
 func (l local) signers() block.Signers {
-	signers, _ := archive.StoredSigners(l.folder, l.first, l.folder.Committed().Height)
+	signers, _ := archive.StoredSigners(l.directory, l.first, l.directory.Committed().Height)
 	return signers
 }
 
 func (l local) blocks(_ context.Context, from, to block.Height) ([]*block.Block, error) {
-	return readBlocks(l.folder, from, to)
+	return readBlocks(l.directory, from, to)
 }
 
 func (l local) export(ctx context.Context, of archive.Range, im *archive.Importer) error {
-	r, err := archive.Pipe(l.folder, l.signers())(ctx, of)
+	r, err := archive.Pipe(l.directory, l.signers())(ctx, of)
 	if err != nil {
 		return err
 	}

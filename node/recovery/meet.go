@@ -76,7 +76,7 @@ func (a *Agent) running(cluster block.Hash) (all []*Survey) {
 	return all
 }
 
-// holds reports whether the chain of this folder has a block. A pruned one counts only if the founding names it.
+// holds reports whether the chain of this directory has a block. A pruned one counts only if the founding names it.
 func (a *Agent) holds(own *Survey, r Ref) bool {
 	if f := own.Founding; r.Height == 0 || f != nil && (r == f.Tip || r == f.Final) {
 		return true
@@ -95,7 +95,7 @@ func weigh(nodes []*Survey, holds func(Ref) bool) finding {
 		})
 		return 2*len(missing) < len(newest.Seats.Voters)
 	}
-	// A damaged folder may have acknowledged blocks that it does not show.
+	// A damaged directory may have acknowledged blocks that it does not show.
 	if slices.ContainsFunc(nodes, func(s *Survey) bool { return len(s.Problems) > 0 || !holds(s.Position.Tip) }) {
 		return finding{rival: majority(func(*Survey) bool { return true })}
 	}
@@ -144,7 +144,7 @@ type keyList struct {
 	height block.Height
 }
 
-// keys returns the processor keys of this folder's chain.
+// keys returns the processor keys of this directory's chain.
 func (a *Agent) keys() *keyList {
 	if a.member != nil {
 		st := a.member.State()

@@ -328,11 +328,11 @@ func TestModelOfTheEnd(t *testing.T) {
 
 func TestOnlyHaltedVotersEndACluster(t *testing.T) {
 	for name, change := range map[string]func(*Survey){
-		"":                      func(*Survey) {},
-		"its node still runs":   func(s *Survey) { s.Standby = false },
-		"it was kept":           func(s *Survey) { s.Disputes[0].Kept = true },
-		"its folder is new":     func(s *Survey) { s.Seats.Own = core.Inc{9} },
-		"its folder is damaged": func(s *Survey) { s.Problems = []string{"damaged"} },
+		"":                         func(*Survey) {},
+		"its node still runs":      func(s *Survey) { s.Standby = false },
+		"it was kept":              func(s *Survey) { s.Disputes[0].Kept = true },
+		"its directory is new":     func(s *Survey) { s.Seats.Own = core.Inc{9} },
+		"its directory is damaged": func(s *Survey) { s.Problems = []string{"damaged"} },
 		"it knows other voters": func(s *Survey) {
 			s.Seats.Version.Ver++
 			s.Seats.Voters = append(s.Seats.Voters, core.Inc{3})

@@ -16,7 +16,7 @@ import (
 type Overview struct {
 	*Survey
 	Running bool `json:"running"`
-	// Trusted is false if the folder is known to lack something that its node has acknowledged, see Problems.
+	// Trusted is false if the directory is known to lack something that its node has acknowledged, see Problems.
 	Trusted       bool         `json:"trusted"`
 	FinalHeight   block.Height `json:"final_height"`
 	DurableHeight block.Height `json:"durable_height"`
@@ -62,7 +62,7 @@ type Transaction struct {
 // maxListedPages bounds the memory of a Branch.
 const maxListedPages = 16
 
-// Show describes the folder of a running or stopped node and asks all known addresses. It changes nothing. For a
+// Show describes the directory of a running or stopped node and asks all known addresses. It changes nothing. For a
 // running replica it returns [blockstore.ErrInUse].
 func Show(ctx context.Context, cfg Config) (_ *Overview, err error) {
 	own := &Survey{}
@@ -77,7 +77,7 @@ func Show(ctx context.Context, cfg Config) (_ *Overview, err error) {
 	case blockstore.IsDamage(err):
 		own.Problems = []string{err.Error()}
 	case errors.Is(err, os.ErrNotExist):
-		own.Problems = []string{"the folder is empty"}
+		own.Problems = []string{"the directory is empty"}
 	case !running:
 		return nil, err
 	}
@@ -91,7 +91,7 @@ func Show(ctx context.Context, cfg Config) (_ *Overview, err error) {
 		blocks = remote{c, cfg.Peer.Listen}
 		r := c.exchange(ctx, cfg.Peer.Listen, nil)
 		if own = r.Survey; own == nil {
-			return nil, fmt.Errorf("the data folder is in use, and no node answers at %s: %s", r.Addr, r.Error)
+			return nil, fmt.Errorf("the data directory is in use, and no node answers at %s: %s", r.Addr, r.Error)
 		}
 	}
 	o := NewOverview(own, running)
@@ -110,7 +110,7 @@ func (c *Config) inspect(r *blockstore.Reader) (*Survey, error) {
 		synced, height, _ := r.Position()
 		position := core.Position{Synced: core.Term(synced), Height: uint64(height)}
 		marker := cluster.NewMarker(c.Disk, c.StateDir, c.ID, c.ChainID)
-		problems = append(problems, marker.CheckFolder(r.Election(), position))
+		problems = append(problems, marker.CheckDir(r.Election(), position))
 	}
 	for _, err := range problems {
 		if err != nil {

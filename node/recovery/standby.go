@@ -25,7 +25,7 @@ const (
 	logEvery   = 30 * time.Second       // a reason to wait that stays the same
 )
 
-// Standby runs in the place of a node whose folder is ordered to found a cluster, or halted. It exchanges surveys on
+// Standby runs in the place of a node whose directory is ordered to found a cluster, or halted. It exchanges surveys on
 // the peer port, and answers all clients with 503 and the reason. Make one with NewStandby, and call Run once.
 type Standby struct {
 	agent *Agent
@@ -33,7 +33,7 @@ type Standby struct {
 	api   *api.Placeholder
 }
 
-// NewStandby opens the data folder and listens on the ports of peers and API.
+// NewStandby opens the data directory and listens on the ports of peers and API.
 func NewStandby(ctx context.Context, cfg Config) (_ *Standby, err error) {
 	store, err := cfg.openStore()
 	if err != nil {
@@ -49,7 +49,7 @@ func NewStandby(ctx context.Context, cfg Config) (_ *Standby, err error) {
 		return nil, err
 	}
 	if o := s.agent.state.Order; o != nil && !o.Complete {
-		return nil, fmt.Errorf("data folder %s: `recover start` has not succeeded: run it again", cfg.DataDir)
+		return nil, fmt.Errorf("data directory %s: `recover start` has not succeeded: run it again", cfg.DataDir)
 	}
 	stored, _ := cfg.peersFile().Read() // the next start of the node reports an error
 	cfg.Peer.Peers = stored.Contacts(cfg.Peer)
@@ -76,7 +76,7 @@ func (s *Standby) Waiting() string {
 	return a.state.idle()
 }
 
-// Run returns nil when a node may run on the folder, or when ctx ends. It closes the folder and the ports.
+// Run returns nil when a node may run on the directory, or when ctx ends. It closes the directory and the ports.
 func (s *Standby) Run(ctx context.Context) (err error) {
 	a := s.agent
 	ordered := a.state.Order != nil
@@ -240,7 +240,7 @@ func (c *Config) founders(own *Survey, replies []Reply) ([]*Survey, error) {
 	for _, s := range all {
 		if i := slices.IndexFunc(all, s.Founding.lost); i >= 0 {
 			return nil, fmt.Errorf("%s has the history that an earlier recovery of %s has ended: compare them with "+
-				"`recover show`, and recover without the data of one; keep both folders", all[i].ID, s.ID)
+				"`recover show`, and recover without the data of one; keep both directories", all[i].ID, s.ID)
 		}
 	}
 	return all, nil
@@ -268,7 +268,7 @@ func newFounding(all []*Survey, final Ref, chosen *Survey) *Founding {
 	return f
 }
 
-// become makes the folder that of a voter of the new cluster, in one write.
+// become makes the directory that of a voter of the new cluster, in one write.
 func (a *Agent) become(f *Founding) error {
 	hard, err := driver.EncodeState(f.hardState(a.cfg.ID))
 	if err != nil {

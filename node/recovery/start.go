@@ -21,7 +21,7 @@ import (
 )
 
 // ErrRefused is returned by Start when the old cluster may still be alive, or has revoked the key of this node. The
-// folder is unchanged.
+// directory is unchanged.
 var ErrRefused = errors.New("recovery refused")
 
 // Options are an operator's choices for [Start].
@@ -30,19 +30,20 @@ type Options struct {
 	Nodes []string
 	// Sources are read in their order.
 	Sources []Source
-	// Genesis is the hash of block 0. Only a program without the chain's first version needs it, for an empty folder.
+	// Genesis is the hash of block 0. Only a program without the chain's first version needs it, for an empty
+	// directory.
 	Genesis block.Hash
 	// Force ignores addresses that accept a connection and give no survey, and drops durable blocks above the commit
 	// that this program cannot reproduce, or this node cannot sign.
 	Force bool
 }
 
-// Source is a copy of the chain beside the folders of the founders. It has a name and one of the other fields.
+// Source is a copy of the chain beside the directories of the founders. It has a name and one of the other fields.
 type Source struct {
-	Name    string
-	Folder  *blockstore.Reader
-	Archive io.Reader
-	Objects archive.Objects
+	Name      string
+	Directory *blockstore.Reader
+	Archive   io.Reader
+	Objects   archive.Objects
 }
 
 // Report is the result of [Start]. The founders that have not answered can only make the loss smaller.
@@ -82,9 +83,9 @@ func (r *Report) String() string {
 	return text + lossText(r.Final, r.Tip) + revocationText(r.ConfigVersion)
 }
 
-// Start orders a stopped node to found a new cluster with others, and reads the sources into its folder. From then on
-// the folder has no part in its old cluster. The founding happens in [Standby]. Start may be repeated, and must be
-// after an error in a source. It returns [ErrRefused] and [blockstore.ErrInUse], among other errors.
+// Start orders a stopped node to found a new cluster with others, and reads the sources into its directory. From then
+// on the directory has no part in its old cluster. The founding happens in [Standby]. Start may be repeated, and must
+// be after an error in a source. It returns [ErrRefused] and [blockstore.ErrInUse], among other errors.
 func Start(ctx context.Context, cfg Config, o Options) (_ *Report, err error) {
 	nodes, keys, err := parseFounders(o.Nodes)
 	if err != nil {
@@ -165,7 +166,7 @@ func (a *Agent) refusal(founders []string, replies []Reply, force bool) error {
 	for _, r := range replies {
 		if s := r.heard(); s != nil && s.Leader != "" && (!s.unproven || a.outranks(s)) {
 			return fmt.Errorf("%w: %.64q at %s belongs to a cluster that has a leader, %.64q; a node with an empty "+
-				"data folder joins that cluster by itself", ErrRefused, s.ID, r.Addr, s.Leader)
+				"data directory joins that cluster by itself", ErrRefused, s.ID, r.Addr, s.Leader)
 		}
 	}
 	for _, r := range replies {
@@ -181,11 +182,11 @@ func (a *Agent) refusal(founders []string, replies []Reply, force bool) error {
 	return nil
 }
 
-// explainDamage replaces the usual advice for a damaged folder, which is to empty it.
+// explainDamage replaces the usual advice for a damaged directory, which is to empty it.
 func (c *Config) explainDamage(err error) error {
 	if damage, ok := errors.AsType[*blockstore.CorruptionError](err); ok {
-		return fmt.Errorf("data folder %s: %w; move the folder away, and name its new place with --from", c.DataDir,
-			damage)
+		return fmt.Errorf("data directory %s: %w; move the directory away, and name its new place with --from",
+			c.DataDir, damage)
 	}
 	return err
 }
@@ -236,7 +237,7 @@ func (a *Agent) writeOrder(b blockstore.Batch, o Order) error {
 	return a.store.Write(b)
 }
 
-// execute checks the folder as the start of a node does, and returns the height up to which its blocks can be
+// execute checks the directory as the start of a node does, and returns the height up to which its blocks can be
 // reproduced and signed. An election ignores the others (PROTOCOL R6). Here they may be the last copy, so that needs
 // force.
 func (a *Agent) execute(force bool) (block.Height, error) {
@@ -259,7 +260,7 @@ func (a *Agent) execute(force bool) (block.Height, error) {
 		})
 	}
 	if err != nil {
-		return 0, a.cfg.explainDamage(fmt.Errorf("data folder %s: %w", a.cfg.DataDir, err))
+		return 0, a.cfg.explainDamage(fmt.Errorf("data directory %s: %w", a.cfg.DataDir, err))
 	}
 	commit := a.store.Committed().Height
 	for h := commit + 1; h <= end; h++ {
@@ -281,9 +282,9 @@ func (a *Agent) execute(force bool) (block.Height, error) {
 	return end, nil
 }
 
-// read adds the blocks of a source that the folder lacks.
+// read adds the blocks of a source that the directory lacks.
 func (a *Agent) read(ctx context.Context, s Source, genesis block.Hash) error {
-	if s.Folder == nil {
+	if s.Directory == nil {
 		return a.importing(ctx, genesis, func(im *archive.Importer) error {
 			if s.Archive != nil {
 				return im.Read(ctx, bufio.NewReader(s.Archive))
@@ -303,21 +304,21 @@ func (a *Agent) read(ctx context.Context, s Source, genesis block.Hash) error {
 	if err != nil {
 		return err
 	}
-	other, err := surveyOf(s.Folder)
+	other, err := surveyOf(s.Directory)
 	if err != nil {
 		return err
 	}
 	if other.Position.Tip.Height == 0 {
-		return errors.New("the folder has no blocks")
+		return errors.New("the directory has no blocks")
 	}
-	from := a.cfg.local(s.Folder)
+	from := a.cfg.local(s.Directory)
 	if _, chosen := best([]*Survey{own, other}); chosen == other {
 		return a.adopt(ctx, own, other, from)
 	}
 	return a.adoptFinal(ctx, own, other, from)
 }
 
-// importing lets read add final blocks to the folder.
+// importing lets read add final blocks to the directory.
 func (a *Agent) importing(ctx context.Context, genesis block.Hash, read func(*archive.Importer) error) error {
 	if err := a.store.SetImport(blockstore.Importing); err != nil {
 		return err
@@ -337,7 +338,7 @@ func (a *Agent) importing(ctx context.Context, genesis block.Hash, read func(*ar
 	return err
 }
 
-// adoptFinal adds the final blocks of another chain that are not final in the folder.
+// adoptFinal adds the final blocks of another chain that are not final in the directory.
 func (a *Agent) adoptFinal(ctx context.Context, own, other *Survey, from chainSource) error {
 	h := min(own.Final.Height, other.Final.Height)
 	differs, err := differAt(ctx, a.cfg.local(a.store), from, h)
@@ -365,14 +366,14 @@ func (a *Agent) adoptFinal(ctx context.Context, own, other *Survey, from chainSo
 	})
 }
 
-// unlinked is the error for a longer chain that lacks the blocks above the folder's. Its state does not replace the
-// folder, because nothing shows that both have one history.
+// unlinked is the error for a longer chain that lacks the blocks above the directory's. Its state does not replace the
+// directory, because nothing shows that both have one history.
 func unlinked(theirs, own block.Height) error {
-	return fmt.Errorf("it ends with block %d, but lacks blocks that link it to block %d of this folder: move this "+
-		"folder away, keep it, and run `recover start` again", theirs, own)
+	return fmt.Errorf("it ends with block %d, but lacks blocks that link it to block %d of this directory: move this "+
+		"directory away, keep it, and run `recover start` again", theirs, own)
 }
 
-// adopt makes the folder's chain equal to another one, which best has chosen. The blocks above the final ones stay
+// adopt makes the directory's chain equal to another one, which best has chosen. The blocks above the final ones stay
 // unsigned: the first leader of the new cluster commits them by its takeover (PROTOCOL R12).
 func (a *Agent) adopt(ctx context.Context, own, other *Survey, from chainSource) error {
 	if err := a.adoptFinal(ctx, own, other, from); err != nil {
@@ -394,7 +395,7 @@ func (a *Agent) adopt(ctx context.Context, own, other *Survey, from chainSource)
 			}
 		}
 		if end == before {
-			return fmt.Errorf("its chain does not continue block %d of this folder", end.Height)
+			return fmt.Errorf("its chain does not continue block %d of this directory", end.Height)
 		}
 	}
 	order := *own.Order

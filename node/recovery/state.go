@@ -14,11 +14,11 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// State is what a data folder stores about recoveries. Its values are replaced, never modified.
+// State is what a data directory stores about recoveries. Its values are replaced, never modified.
 type State struct {
 	// Order is set from [Start] until the new cluster is founded.
 	Order *Order `json:"order,omitempty"`
-	// Founding is set if a recovery has founded the cluster of this folder.
+	// Founding is set if a recovery has founded the cluster of this directory.
 	Founding *Founding `json:"founding,omitempty"`
 	// Disputes has one entry for each other cluster of the chain that this cluster has met.
 	Disputes []Dispute `json:"disputes,omitempty"`
@@ -39,13 +39,13 @@ func (s *State) encode() []byte {
 	return raw
 }
 
-// Order is an operator's order to found a new cluster with this folder.
+// Order is an operator's order to found a new cluster with this directory.
 type Order struct {
 	// Nodes are the ids of all founders, sorted.
 	Nodes []string `json:"nodes"`
-	// Nonce is random. It determines the folder's incarnation in the new cluster.
+	// Nonce is random. It determines the directory's incarnation in the new cluster.
 	Nonce block.Hash `json:"nonce"`
-	// Position ranks the folder's chain for as long as the chain ends with Position.Tip.
+	// Position ranks the directory's chain for as long as the chain ends with Position.Tip.
 	Position Position `json:"position"`
 	// Complete is false until Start has read all sources.
 	Complete bool `json:"complete"`
@@ -162,7 +162,7 @@ func lossText(final, tip Ref) string {
 	return text + fmt.Sprintf("Possibly lost: blocks from height %d on that only the lost disks had.\n", final.Height+1)
 }
 
-// idle returns why no node may run on the folder, or "".
+// idle returns why no node may run on the directory, or "".
 func (s *State) idle() string {
 	if s.Order != nil {
 		return "this node is to found a new cluster with " + strings.Join(s.Order.Nodes, ",")

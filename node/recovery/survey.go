@@ -32,12 +32,12 @@ func (p Position) compare(o Position) int {
 		cmp.Compare(p.Tip.Height, o.Tip.Height))
 }
 
-// Survey describes a data folder, and the node that runs on it.
+// Survey describes a data directory, and the node that runs on it.
 type Survey struct {
 	Node
-	// Cluster is zero for a folder that never was in a cluster.
+	// Cluster is zero for a directory that never was in a cluster.
 	Cluster block.Hash `json:"cluster,omitzero"`
-	// Term is the greatest term that the folder knows.
+	// Term is the greatest term that the directory knows.
 	Term    core.Term `json:"term"`
 	Voters  []string  `json:"voters,omitempty"`
 	Removed []string  `json:"removed,omitempty"`
@@ -55,7 +55,7 @@ type Survey struct {
 	Final    Ref          `json:"final"`
 	Tail     []block.Hash `json:"tail,omitempty"`
 	Position Position     `json:"position"`
-	// Problems are the reasons why the folder may lack blocks that its node has acknowledged.
+	// Problems are the reasons why the directory may lack blocks that its node has acknowledged.
 	Problems []string `json:"problems,omitempty"`
 	State
 	// Signature is the node key's signature of the disputes, if there are any.
@@ -67,7 +67,7 @@ type Survey struct {
 	Leader string `json:"leader,omitempty"`
 	// Waiting is why the node takes no part in a cluster.
 	Waiting string `json:"waiting,omitempty"`
-	// Standby is set if a [Standby] runs on the folder. Its chain does not change while it is halted.
+	// Standby is set if a [Standby] runs on the directory. Its chain does not change while it is halted.
 	Standby bool `json:"standby,omitempty"`
 	// Ready is set on a founder that has the best chain and knows no reason against the founding.
 	Ready bool `json:"ready,omitempty"`
@@ -78,7 +78,7 @@ type Survey struct {
 	unproven bool
 }
 
-// Seats has the incarnation of a folder, and those of the voters in its configuration.
+// Seats has the incarnation of a directory, and those of the voters in its configuration.
 type Seats struct {
 	Own     core.Inc           `json:"own"`
 	Voters  []core.Inc         `json:"voters"`
@@ -94,8 +94,8 @@ func (s *Survey) brief() *Survey {
 	return b
 }
 
-// folder is a [blockstore.Store] or a [blockstore.Reader].
-type folder interface {
+// directory is a [blockstore.Store] or a [blockstore.Reader].
+type directory interface {
 	archive.Source
 	Tip() (block.Height, block.Hash)
 	Position() (synced uint64, height block.Height, tip block.Hash)
@@ -104,8 +104,8 @@ type folder interface {
 	Recovery() []byte
 }
 
-// surveyOf returns the part of a survey that is stored in a folder.
-func surveyOf(f folder) (s *Survey, err error) {
+// surveyOf returns the part of a survey that is stored in a directory.
+func surveyOf(f directory) (s *Survey, err error) {
 	state, _ := f.Checkpoint()
 	s = &Survey{Base: f.Base(), Stored: state.Height}
 	if s.State, err = decodeState(f.Recovery()); err != nil {
@@ -132,7 +132,7 @@ func (s *Survey) readElection(raw []byte) error {
 	s.Cluster = block.Hash(hs.ClusterID)
 	s.Term = hs.Term
 	if hs.Stale {
-		s.Problems = append(s.Problems, "other nodes have shown that the folder is an old copy")
+		s.Problems = append(s.Problems, "other nodes have shown that the directory is a stale copy")
 	}
 	s.Seats = Seats{Own: hs.Inc, Version: hs.Cfg.Version}
 	for _, m := range hs.Cfg.Members {
@@ -152,7 +152,7 @@ func (s *Survey) readElection(raw []byte) error {
 }
 
 // readChain reads the end of the chain, as far as it is readable.
-func (s *Survey) readChain(f folder) {
+func (s *Survey) readChain(f directory) {
 	if zero, err := f.Block(0); err == nil {
 		s.Genesis = zero.Hash()
 	}
@@ -229,8 +229,8 @@ func best(all []*Survey) (final Ref, chosen *Survey) {
 const pageBytes = 4 << 20
 
 // readBlocks returns stored blocks from one height up to another, as many as fit into a page. It returns none if the
-// folder does not have the first.
-func readBlocks(f folder, from, to block.Height) (blocks []*block.Block, err error) {
+// directory does not have the first.
+func readBlocks(f directory, from, to block.Height) (blocks []*block.Block, err error) {
 	for h, size := from, 0; h <= to && size < pageBytes; h++ {
 		b, err := f.Block(h)
 		if errors.Is(err, blockstore.ErrNotFound) && !blockstore.IsDamage(err) || errors.Is(err, blockstore.ErrPruned) {

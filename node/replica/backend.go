@@ -55,7 +55,7 @@ func (x *examination) Examine(time.Time) []wire.Problem {
 			strings.Join(r.cfg.Upstream, ", ")))
 	case r.contradicted():
 		p := health.NewProblem(wire.ReasonOtherChain, "%v", err)
-		p.Next = "Keep the data folder of this replica: it may be the last copy of its blocks. See RECOVERY.md."
+		p.Next = "Keep the data directory of this replica: it may be the last copy of its blocks. See RECOVERY.md."
 		return append(problems, p)
 	default:
 		return append(problems, health.NewProblem(wire.ReasonBehind, "%v", err))

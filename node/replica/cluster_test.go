@@ -123,7 +123,7 @@ func freeAddr(t *testing.T, host string) string {
 	return ""
 }
 
-// config returns the config of a new replica with an empty folder.
+// config returns the config of a new replica with an empty directory.
 func (w *world) config(id string) replica.Config {
 	cfg := replica.DefaultConfig()
 	cfg.ID, cfg.DataDir, cfg.Genesis = id, filepath.Join(w.t.TempDir(), "data"), w.genesis
@@ -262,7 +262,8 @@ func (w *world) offersState(url string) bool {
 	return frames > 3
 }
 
-// A replica that begins with an empty folder installs a snapshot, and one that was stopped goes on from its folder.
+// A replica that begins with an empty directory installs a snapshot, and one that was stopped goes on from its
+// directory.
 func TestFollow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3)
@@ -297,7 +298,7 @@ func TestFollow(t *testing.T) {
 		r.stop()
 		w.node.DataDir = cfg.DataDir
 		if _, err := node.New(w.node); !errors.Is(err, blockstore.ErrImporting) {
-			t.Errorf("a processor in the folder of a replica: %v", err)
+			t.Errorf("a processor in the directory of a replica: %v", err)
 		}
 	})
 }

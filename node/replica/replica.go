@@ -28,7 +28,7 @@ type Config struct {
 	Upstream []string
 }
 
-// DefaultConfig returns a Config without id, folder, genesis and addresses.
+// DefaultConfig returns a Config without id, directory, genesis and addresses.
 func DefaultConfig() Config { return Config{Config: base.DefaultConfig()} }
 
 // Validate reports every problem of c.
@@ -51,8 +51,8 @@ func (c *Config) Validate() error {
 }
 
 var (
-	// ErrNotReplica is returned by New for the data folder of a processor.
-	ErrNotReplica = errors.New("a processor has run in this folder: choose another one for the replica")
+	// ErrNotReplica is returned by New for the data directory of a processor.
+	ErrNotReplica = errors.New("a processor has run in this directory: choose another one for the replica")
 	// ErrKilled is returned by Run after Kill.
 	ErrKilled = base.ErrKilled
 )
@@ -70,8 +70,8 @@ type Replica struct {
 	watchers pubsub.Topic[*api.Cluster]
 }
 
-// New opens the data folder, executes the blocks since the newest checkpoint, and makes all parts. Nothing runs before
-// Run. It returns blockstore.ErrInUse, ErrNotReplica, execution.ErrWrongChain, or an error about damaged data.
+// New opens the data directory, executes the blocks since the newest checkpoint, and makes all parts. Nothing runs
+// before Run. It returns blockstore.ErrInUse, ErrNotReplica, execution.ErrWrongChain, or an error about damaged data.
 func New(cfg Config) (*Replica, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -97,7 +97,7 @@ func New(cfg Config) (*Replica, error) {
 	return r, nil
 }
 
-// prepareStore marks the data folder, so that no processor starts in it: its blocks were never acknowledged to a
+// prepareStore marks the data directory, so that no processor starts in it: its blocks were never acknowledged to a
 // leader.
 func prepareStore(store *blockstore.Store, cfg *Config) error {
 	if store.Election() != nil {
@@ -122,11 +122,11 @@ func (r *Replica) makeParts() (err error) {
 	cfg, b := &r.cfg, r.base
 	r.Backend = b.Backend
 	if err := prepareStore(b.Store, cfg); err != nil {
-		return b.FolderError(err)
+		return b.DirError(err)
 	}
 	f := &follower{base: b, log: r.log, signal: make(chan struct{}, 1)}
 	if f.chain, err = execution.NewFollower(b.ExecutionConfig(f)); err != nil {
-		return fmt.Errorf("%w; a replica can begin again with an empty folder", b.FolderError(err))
+		return fmt.Errorf("%w; a replica can begin again with an empty directory", b.DirError(err))
 	}
 	identity := client.Chain{ID: cfg.Genesis.ChainID, Genesis: f.chain.Final().Genesis().Hash()}
 	if r.upstream, err = newUpstream(cfg.Upstream, identity, cfg.Machine.HTTP()); err != nil {

@@ -43,8 +43,8 @@ func TestNoStateAboveTheTrustedBlock(t *testing.T) {
 	})
 }
 
-// A folder remembers that its state came from others, also when it has all blocks again and the mode has changed.
-func TestFolderWithAStateOfOthers(t *testing.T) {
+// A directory remembers that its state came from others, also when it has all blocks again and the mode has changed.
+func TestDirWithAStateOfOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, blocks := pinnedWorld(t)
 		cfg := w.config("replica")
@@ -61,7 +61,7 @@ func TestFolderWithAStateOfOthers(t *testing.T) {
 			{blocks[3], catchup.ErrNotExecuted},
 			{settings.Pin{Height: 26, Hash: block.Hash{1}.String()}, catchup.ErrNotExecuted},
 			{blocks[24], nil},
-			{blocks[0], nil}, // the folder has recorded the comparison
+			{blocks[0], nil}, // the directory has recorded the comparison
 		} {
 			r.stop()
 			cfg.Sync.Pin = step.pin

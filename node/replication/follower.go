@@ -74,7 +74,7 @@ func (c *Chain) stepProp(m Message) {
 		c.advance()
 	case ref.Height > tip.Height+1:
 		if c.durable.SyncedTerm == c.status.Term && c.nacked != c.status.Term && c.promised == nil && !c.installing() &&
-			!c.status.CheckingFolder && c.now.SinceMin(c.resendAskedAt) >= c.opt.MinElection/8 {
+			!c.status.CheckingDir && c.now.SinceMin(c.resendAskedAt) >= c.opt.MinElection/8 {
 			c.resendAskedAt = c.now
 			c.send(m.From, Message{
 				Type: MsgAck, Ref: c.durable.Tip, NoCode: c.endsAt(c.durable.Tip.Hash),
@@ -202,7 +202,7 @@ func (c *Chain) ack() {
 	if to == "" || to == c.opt.ID || c.nacked == c.status.Term {
 		return
 	}
-	if c.status.CheckingFolder {
+	if c.status.CheckingDir {
 		return // the next heartbeat repeats it
 	}
 	if c.promised != nil || c.installing() {

@@ -50,7 +50,7 @@ var appFaults = map[string]string{
 	"transfer":      "%s gets the leadership",
 	"full-disk":     "the disk of %s is full",
 	"emptied-disk":  "%s gets an empty disk",
-	restoredDisk:    "%s is restored from an old copy",
+	restoredDisk:    "%s is restored from a stale copy",
 	"upgrade":       "%.0sthe next version is installed and proposed",
 	timePasses.name: "%.0stime passes",
 }

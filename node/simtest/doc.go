@@ -24,8 +24,8 @@
 // these with the command that repeats the run.
 //
 // With -operator a seed is a short story of what people do by hand ([DrawOperatorPlan], testdata/operator.json). Only
-// these runs have recoveries: from any set of survivors, old copies, archives and replicas, and beside the old cluster.
-// They also restore two machines at once from snapshots, and add a removed member again with its folder.
+// these runs have recoveries: from any set of survivors, stale copies, archives and replicas, and beside the old
+// cluster. They also restore two machines at once from snapshots, and add a removed member again with its directory.
 //
 // With -thief the acts of an operator follow each other ([DrawThiefPlan]): rekey, remove and add, rotations, old config
 // files, old backups, recoveries from backups, and a second site. A thief copies all files of a machine before its node
@@ -50,8 +50,8 @@
 //     each time. With the ordinary runtime the seed determines the faults, but not the order of goroutines, and a
 //     failure may need several attempts to repeat.
 //   - Computing takes no virtual time, so nothing here tests speed.
-//   - The database's log and the fsyncs of folders are never slow: with the ordinary runtime, virtual time stands still
-//     while a goroutine waits for a mutex.
+//   - The database's log and the fsyncs of directories are never slow: with the ordinary runtime, virtual time stands
+//     still while a goroutine waits for a mutex.
 //   - No run lasts as long as a retention. For a late client the nodes hide old receipts instead of pruning them.
 //   - A frozen process stops when it reads its clocks or receives something, not in between.
 //   - Kernels, real disks, signals and the admin socket are tested by scripts/chaos.

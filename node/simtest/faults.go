@@ -147,7 +147,7 @@ var recoveryKinds = []faultKind{
 	{"recover-beside-old", []int{10}, 0, time.Second, (*cluster).recoverBesideOld},
 	{"recover-needlessly", []int{5}, 0, time.Second, (*cluster).recoverNeedlessly},
 	{restoredTwo, []int{15}, 0, 3 * time.Second, (*cluster).restoreTwo},
-	{"returned-member", []int{10}, 0, 5 * time.Second, (*cluster).returnWithFolder},
+	{"returned-member", []int{10}, 0, 5 * time.Second, (*cluster).returnWithDir},
 }
 
 // operatorKinds are the names of the other kinds in which a person acts or errs.

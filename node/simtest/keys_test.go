@@ -457,7 +457,7 @@ func TestOldNodeKeyIsRefused(t *testing.T) {
 		}
 		lose(a)
 		a.start()
-		p.await("the node with an empty folder is back", p.settled())
+		p.await("the node with an empty directory is back", p.settled())
 		p.pay(a, 1)
 	})
 }

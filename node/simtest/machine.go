@@ -30,7 +30,7 @@ type machine struct {
 	open    func(*process) (server, error)
 	config  *node.Config   // nil for a replica
 	history *judge.History // of the cluster that its next process belongs to
-	// otherHistory is set while its folder has blocks that the cluster lacks.
+	// otherHistory is set while its directory has blocks that the cluster lacks.
 	otherHistory atomic.Bool
 	snapshots    []snapshot // the oldest first
 	backups      []backup   // the oldest first
@@ -44,7 +44,7 @@ type machine struct {
 	random   uint64   // seed of the node's random numbers
 	traces   map[*judge.History][]*bytes.Buffer
 	starts   int
-	restored bool // its data are an old copy, and the node has to notice that
+	restored bool // its data are a stale copy, and the node has to notice that
 	restores []trace.Event
 }
 
@@ -75,7 +75,7 @@ type process struct {
 	standby atomic.Pointer[recovery.Standby] // runs in the place of the node
 
 	mu     sync.Mutex
-	server server // nil while the node opens its folder
+	server server // nil while the node opens its directory
 	dead   bool   // killed, or about to stop; its errors do not count
 	frozen bool
 }
@@ -146,7 +146,7 @@ func (m *machine) execute(ctx context.Context, p *process) {
 	if !unexpected || m.stolen || refused && m.otherHistory.Load() {
 		return
 	}
-	old := errors.Is(err, driver.ErrStaleFolder)
+	old := errors.Is(err, driver.ErrStaleDir)
 	if failed || old && m.isRestored() {
 		m.c.logf("%s ends because of its disk: %v", m.id, err)
 	} else {
@@ -159,16 +159,16 @@ func (m *machine) execute(ctx context.Context, p *process) {
 	m.c.after(time.Second, m.start)
 }
 
-// empty removes the data folder, as an operator does when the disk was replaced or the folder is an old copy.
+// empty removes the data directory, as an operator does when the disk was replaced or the directory is a stale copy.
 func (m *machine) empty() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.c.logf("%s has an empty data folder", m.id)
+	m.c.logf("%s has an empty data directory", m.id)
 	_ = m.disk.RemoveAll(dataDir) // cannot fail
 	m.restored = false
 }
 
-// restore replaces folders by old copies.
+// restore replaces directories by stale copies.
 func (m *machine) restore(copies ...*simulated.Backup) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -43,7 +43,7 @@ var (
 	}
 )
 
-// backup is an old copy of all files of a machine.
+// backup is a stale copy of all files of a machine.
 type backup struct {
 	snapshot
 	files node.Config

@@ -22,13 +22,13 @@ import (
 type fate int
 
 const (
-	survives    fate = iota // a founder with its own folder
-	restored                // a founder with an old copy of its folder
-	fromArchive             // a founder with an empty folder and an old archive
-	fromReplica             // a founder with the folder of a replica
-	replaced                // a founder with an empty folder
-	joinsLater              // no founder: it starts with an empty folder after the recovery
-	returns                 // no founder: it starts with its old folder after the recovery
+	survives    fate = iota // a founder with its own directory
+	restored                // a founder with a stale copy of its directory
+	fromArchive             // a founder with an empty directory and an old archive
+	fromReplica             // a founder with the directory of a replica
+	replaced                // a founder with an empty directory
+	joinsLater              // no founder: it starts with an empty directory after the recovery
+	returns                 // no founder: it starts with its old directory after the recovery
 	cutOff                  // no founder: it runs all the time, behind a cut network
 )
 
@@ -80,7 +80,7 @@ func (c *cluster) recoverBesideOld(f *Fault, m, _ *machine) {
 	d.happen(f)
 }
 
-// recoverNeedlessly recovers after a power failure, with all folders. Then nothing may be lost.
+// recoverNeedlessly recovers after a power failure, with all directories. Then nothing may be lost.
 func (c *cluster) recoverNeedlessly(f *Fault, _, _ *machine) { c.newDisaster(f).happen(f) }
 
 // processor returns m, or the first processor if m is a replica.
@@ -188,7 +188,7 @@ func (d *disaster) recover() {
 	d.beginLoad(d.all())
 }
 
-// stopSurvivors stops the founders and the replicas, and gives each founder its folder.
+// stopSurvivors stops the founders and the replicas, and gives each founder its directory.
 func (d *disaster) stopSurvivors() {
 	var replica *machine
 	var height block.Height
@@ -363,7 +363,7 @@ func (d *disaster) startReplicas() {
 	}
 }
 
-// ahead reports whether the folder of a stopped replica ends with a block that the cluster lacks.
+// ahead reports whether the directory of a stopped replica ends with a block that the cluster lacks.
 func (d *disaster) ahead(m *machine) bool {
 	r, err := blockstore.OpenReader(m.disk, dataDir)
 	if err != nil {
@@ -373,7 +373,7 @@ func (d *disaster) ahead(m *machine) bool {
 	return d.lacks(r.Tip())
 }
 
-// holds reports whether the folder of a machine has a block. The node may run or stand by.
+// holds reports whether the directory of a machine has a block. The node may run or stand by.
 func (m *machine) holds(r recovery.Ref) bool {
 	copied := simulated.NewDisk(rand.New(rand.NewPCG(0, 0)))
 	copied.Restore(m.disk.Backup(dataDir))
@@ -398,7 +398,7 @@ func (c *cluster) lacks(h block.Height, hash block.Hash) bool {
 	})
 }
 
-// separate cuts or mends all links between two groups.
+// separate cuts or heals all links between two groups.
 func (c *cluster) separate(these, those []*machine, cut bool) {
 	for _, a := range these {
 		for _, b := range those {

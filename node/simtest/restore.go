@@ -21,26 +21,26 @@ const (
 const (
 	// keptSnapshots is how many snapshots a machine has at most: the oldest one, and the newest ones.
 	keptSnapshots = 4
-	// youngestSnapshot and longestSilence are the limits within which PROTOCOL.md R3 detects an old copy: its age, and
+	// youngestSnapshot and longestSilence are the limits within which PROTOCOL.md R3 detects a stale copy: its age, and
 	// the time for which the members that remember more are out of reach.
 	youngestSnapshot = 2 * time.Second
 	longestSilence   = 2 * time.Second
 )
 
-// snapshot is a copy of both folders of a machine.
+// snapshot is a copy of both directories of a machine.
 type snapshot struct {
 	at          time.Duration
 	history     *judge.History
 	data, state *simulated.Backup
 }
 
-// takeSnapshots copies the folders of all machines, in whatever state they are, if a coming fault restores some.
+// takeSnapshots copies the directories of all machines, in whatever state they are, if a coming fault restores some.
 func (c *cluster) takeSnapshots(coming []Fault) {
 	if !slices.ContainsFunc(coming, func(f Fault) bool { return f.Kind == restoredDisk || f.Kind == restoredTwo }) {
 		return
 	}
 	for _, m := range c.all() {
-		// Folders from before a recovery are the subject of recoverBesideOld.
+		// Directories from before a recovery are the subject of recoverBesideOld.
 		m.snapshots = slices.DeleteFunc(m.snapshots, func(s snapshot) bool { return s.history != c.history })
 		if len(m.snapshots) == keptSnapshots {
 			m.snapshots = slices.Delete(m.snapshots, 1, 2)
@@ -85,7 +85,7 @@ func (c *cluster) restoreTwo(f *Fault, m, _ *machine) {
 
 // restoreMachines starts machines from snapshots, while the other processors are out of reach for a time. The force of
 // the fault is the share of longestSilence, and the chance that a marker is restored, too. It returns the machines
-// whose data folders had to be emptied.
+// whose data directories had to be emptied.
 func (c *cluster) restoreMachines(f *Fault, machines ...*machine) (emptied []*machine) {
 	rng := f.random()
 	<-time.After(youngestSnapshot)
@@ -98,7 +98,7 @@ func (c *cluster) restoreMachines(f *Fault, machines ...*machine) (emptied []*ma
 		if rng.Float64() < f.Force {
 			copies = append(copies, s.state)
 		}
-		c.logf("%s gets %d folders of its snapshot at %v", m.id, len(copies), s.at)
+		c.logf("%s gets %d directories of its snapshot at %v", m.id, len(copies), s.at)
 		m.restore(copies...)
 	}
 	others := c.without(machines...)
@@ -113,7 +113,7 @@ func (c *cluster) restoreMachines(f *Fault, machines ...*machine) (emptied []*ma
 	c.separate(machines, others, false)
 	<-time.After(3 * time.Second)
 	for _, m := range machines {
-		// A folder of a replaced incarnation is not given up. Its node raises an alarm, and never becomes ready.
+		// A directory of a replaced incarnation is not given up. Its node raises an alarm, and never becomes ready.
 		if m.isRestored() && m.config != nil && !allReady([]*machine{m}) {
 			m.kill(false)
 			m.empty()
@@ -138,9 +138,9 @@ func (c *cluster) without(some ...*machine) []*machine {
 	return slices.DeleteFunc(slices.Clone(c.machines), func(m *machine) bool { return slices.Contains(some, m) })
 }
 
-// returnWithFolder removes a member from the cluster and from the config files of the others. Later it adds the member
-// again by key and address. The node keeps its folder, in which it is still a voter, and may be down in between.
-func (c *cluster) returnWithFolder(f *Fault, m, _ *machine) {
+// returnWithDir removes a member from the cluster and from the config files of the others. Later it adds the member
+// again by key and address. The node keeps its directory, in which it is still a voter, and may be down in between.
+func (c *cluster) returnWithDir(f *Fault, m, _ *machine) {
 	if !c.calm() {
 		return
 	}

@@ -19,7 +19,7 @@ func twoAreRestored(p *payer, a, b, c *machine) {
 	p.pay(a, 2)
 	acknowledged := a.node().Status().TipHash
 	if emptied := p.restoreMachines(&f, b, c); len(emptied) != 2 {
-		p.problem("%d of two old folders are out of use", len(emptied))
+		p.problem("%d of two old directories are out of use", len(emptied))
 		return
 	}
 	lose(b, c)
@@ -30,7 +30,7 @@ func twoAreRestored(p *payer, a, b, c *machine) {
 }
 
 func removedMemberReturns(p *payer, a, b, _ *machine) {
-	p.returnWithFolder(&Fault{For: time.Second}, b, nil)
+	p.returnWithDir(&Fault{For: time.Second}, b, nil)
 	p.pay(a, 1)
 }
 

@@ -48,7 +48,7 @@ type Report struct {
 	Starts      int // of all nodes
 	Leaders     int // elected nodes
 	Installs    int // snapshots that replaced a node's chain
-	Restores    int // old copies that took the place of a node's data
+	Restores    int // stale copies that took the place of a node's data
 	Recoveries  int // new clusters
 	Thefts      int // copies of a machine's files that the thief has made
 	Deposits    int // that a bridge has credited

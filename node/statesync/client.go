@@ -38,7 +38,7 @@ var (
 type Peer struct {
 	// Name identifies the peer in logs and errors. It must be unique.
 	Name string
-	// URL is the prefix of the protocol's paths: https://node2, http://10.0.0.1:7004/some/folder.
+	// URL is the prefix of the protocol's paths: https://node2, http://10.0.0.1:7004/some/directory.
 	URL string
 	// Client sends the requests. Use [LinkClient] for a node's peer port. Nil means a default client.
 	Client *http.Client

@@ -33,7 +33,7 @@ func TestWindow(t *testing.T) {
 		{"the same message again", b, false},
 		{"the first message after a restart", restarted, true},
 		{"a message of the run before", late, false},
-		{"the first message of a new data folder", replaced, true},
+		{"the first message of a new data directory", replaced, true},
 	} {
 		if got := w.Admit(step.m); got != step.want {
 			t.Errorf("step %d, %s: admitted is %v", i, step.what, got)
@@ -41,7 +41,7 @@ func TestWindow(t *testing.T) {
 	}
 }
 
-// A node that lost its data folder sends its first message as it did before. A late rejection of that one is none of
+// A node that lost its data directory sends its first message as it did before. A late rejection of that one is none of
 // this one.
 func TestNumbersOfIncarnationsDiffer(t *testing.T) {
 	before, after := NewSender(core.Inc{1, 2, 3}, 1), NewSender(core.Inc{1, 2, 4}, 1)

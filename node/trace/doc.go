@@ -27,7 +27,7 @@
 //	signed    the node uses the processor key to sign ref
 //	lease     the node holds the lease of term for another left nanoseconds; 0: it lost the lease
 //	alarm     a core reports a problem: text
-//	restored  a test replaced the data folder of node by an old copy
+//	restored  a test replaced the data directory of node by a stale copy
 //
 // # Limits
 //

@@ -30,7 +30,7 @@ const (
 	KindSigned    Kind = "signed"
 	KindLease     Kind = "lease"
 	KindAlarm     Kind = "alarm"
-	// KindRestored is a line of the test, not of a node: the folder of the node was replaced by an old copy.
+	// KindRestored is a line of the test, not of a node: the directory of the node was replaced by a stale copy.
 	KindRestored Kind = "restored"
 )
 

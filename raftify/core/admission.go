@@ -33,7 +33,7 @@ type AdmissionState uint8
 const (
 	// may join, also after a removal, and is promoted although there are MaxVoters; becomes AdmissionMember then
 	AdmissionInvited AdmissionState = iota + 1
-	AdmissionMember                 // joined by invitation, and may join again with an empty folder
+	AdmissionMember                 // joined by invitation, and may join again with an empty directory
 	AdmissionNoVote                 // an operator took its vote: is not promoted automatically
 	AdmissionRemoved                // was removed: may join only after another invitation
 )
@@ -158,7 +158,7 @@ func (c *Core) joinRefusal(m Message) string {
 		return "it is neither a configured peer nor added by an operator"
 	case !member || !present.Voter: // the configuration that added the sender may have been lost with its leader
 	case m.ClusterID != (ClusterID{}) && admission.State != AdmissionInvited:
-		return fmt.Sprintf("incarnation %v was replaced: an operator must add it again, or its folder be emptied",
+		return fmt.Sprintf("incarnation %v was replaced: an operator must add it again, or its directory be emptied",
 			m.Inc)
 	}
 	return ""

@@ -25,7 +25,7 @@ type bootstrap struct {
 	ticket  uint64
 	tickets map[NodeID]uint64 // proposer: the newest ticket of each member
 	number  uint64
-	alarmed bool // the alarm about an old folder was raised
+	alarmed bool // the alarm about an old directory was raised
 
 	// A node listens for a cluster from its first tick on. It does not bootstrap in a run in which it has heard one.
 	listenSince Instant
@@ -183,7 +183,7 @@ func (b *bootstrap) step(c *Core, now Instant, m Message) error {
 	if c.hs.Cfg.Version.Ver > 0 {
 		switch m.Type {
 		case MsgBootProbe, MsgBootPropose:
-			c.sendTerm(m.From) // the cluster exists, so the sender has lost its folder
+			c.sendTerm(m.From) // the cluster exists, so the sender has lost its directory
 		default:
 		}
 		return dropped("%v: this node has a configuration", m.Type)
@@ -254,15 +254,15 @@ func (b *bootstrap) stepPropose(c *Core, m Message) error {
 }
 
 // unpromised handles a configuration that reaches a node without one, when the node has not promised it. If this
-// incarnation is a voter in it, the folder was restored from a backup from before the promise, and the votes and
-// acknowledgements since then are missing (R26). The node takes no part until its folder is emptied.
+// incarnation is a voter in it, the directory was restored from a backup from before the promise, and the votes and
+// acknowledgements since then are missing (R26). The node takes no part until its directory is emptied.
 func (b *bootstrap) unpromised(c *Core, h Header, cfg Configuration) error {
 	if m, _ := cfg.Member(c.hs.ID); m.Voter && m.Inc == c.hs.Inc && !b.alarmed {
 		b.alarmed = true
 		c.event(Event{
 			Kind: EventAlarm, Peer: h.From, Seq: h.Boot,
-			Detail: "this data folder is older than the cluster that counts it " +
-				"as a voter: restored from a backup? This node takes no part until the folder is emptied; then it " +
+			Detail: "this data directory is older than the cluster that counts it " +
+				"as a voter: restored from a backup? This node takes no part until the directory is emptied; then it " +
 				"joins as a new one",
 		})
 	}

@@ -40,7 +40,7 @@ type Options struct {
 	// PeerInfo has an Admission.Info for each of Peers, or is empty. With it version 1 admits all of Peers, and from
 	// then on only the configuration admits a node: Peers does not (R26).
 	PeerInfo map[NodeID]string
-	// NeverBootstrap is set for a node that was in a cluster before and has lost its folder.
+	// NeverBootstrap is set for a node that was in a cluster before and has lost its directory.
 	NeverBootstrap bool
 	// AwaitPermission keeps this node from proposing a bootstrap until PermitBootstrap.
 	AwaitPermission bool
@@ -116,7 +116,7 @@ type Core struct {
 	// What runs have shown (R3).
 	seen              map[NodeID]memory
 	statementsChanged bool      // statements of other members are not in hs yet
-	firstStatement    Statement // what the folder had shown when this run began
+	firstStatement    Statement // what the directory had shown when this run began
 	ownStatement      Statement // the newest one of this run
 	statementSent     Instant   // when ownStatement was sent last
 	startupCheck      startupCheck
@@ -182,7 +182,7 @@ func New(opt Options) (*Core, error) {
 		return nil, errors.New("hard state needs an id, an incarnation and a boot number")
 	}
 	if opt.State.Stale {
-		return nil, ErrStaleFolder
+		return nil, ErrStaleDir
 	}
 	if opt.Rand == nil {
 		return nil, errors.New("options need a source of randomness")
@@ -190,7 +190,7 @@ func New(opt Options) (*Core, error) {
 	if opt.Hook == nil {
 		opt.Hook = &BasicHook{}
 	}
-	if opt.State.Vote.Kind == 0 { // a new folder
+	if opt.State.Vote.Kind == 0 { // a new directory
 		opt.State.Vote.Kind = VoteNone
 	}
 	c := &Core{
@@ -230,7 +230,7 @@ func (c *Core) Status() Status {
 		Term: c.hs.Term, Vote: c.hs.Vote, Role: c.role, TakingOver: c.takingOver, Transferring: c.transfer != nil,
 		Leader: c.leader, Cfg: c.hs.Cfg, DurableCfg: c.durableCfg, ClusterID: c.hs.ClusterID, Inc: c.hs.Inc,
 		Boot: c.hs.Boot, Backoff: c.failures,
-		Lease: c.lease(), Fitness: c.fitness, CheckingFolder: c.startupCheck.on,
+		Lease: c.lease(), Fitness: c.fitness, CheckingDir: c.startupCheck.on,
 	}
 }
 

@@ -360,7 +360,7 @@ func TestRevokedLeaseStaysRevoked(t *testing.T) {
 }
 
 // TestHeartbeatsStayShort: a member that has the configuration, and maybe a long register in it, does not get it again.
-// It does when it stops answering, since it may have lost its folder.
+// It does when it stops answering, since it may have lost its directory.
 func TestHeartbeatsStayShort(t *testing.T) {
 	s := newSolo(t, "123", nil)
 	s.lead()
@@ -484,7 +484,7 @@ func TestMembersAreBounded(t *testing.T) {
 		Membership: &core.Membership{}, Peers: []core.Peer{{ID: "z", Addr: "z:1"}},
 	})
 	s.must(err)
-	s.tick(core.DefaultTiming(1).ColdStart()) // the check of the folder has ended
+	s.tick(core.DefaultTiming(1).ColdStart()) // the check of the directory has ended
 	s.tick(200 * time.Millisecond)
 	s.durable(s.seq)
 	s.durable(s.seq)

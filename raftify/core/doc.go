@@ -57,9 +57,9 @@
 //
 // # Limits
 //
-// Members are not Byzantine. The core detects a data folder that was restored from a backup only if a member that can
-// be reached remembers more than the folder has (R3). If the smallest id loses its disk during the bootstrap, after
-// others have adopted version 1, an operator has to help.
+// Members are not Byzantine. The core detects a data directory that was restored from a backup only if a member that
+// can be reached remembers more than the directory has (R3). If the smallest id loses its disk during the bootstrap,
+// after others have adopted version 1, an operator has to help.
 //
 // Negative tests switch off single rules in a copy of this package, see scripts/mutants. Clone is for exploration.
 package core

@@ -30,11 +30,11 @@ const (
 	// the leader, Peer, answered this node's Leave; Detail has the reason of a refusal
 	EventLeave
 	EventFitness // this node's fitness to lead changed; Detail
-	// this folder is an old copy and is not used any more, durably; Detail has the reason
+	// this directory is a stale copy and is not used any more, durably; Detail has the reason
 	EventStale
 	// Cfg, with a changed register, was installed (on the leader) or adopted
 	EventRegister
-	// the check of this folder takes longer than MinElection, because members are missing (R3); Detail
+	// the check of this directory takes longer than MinElection, because members are missing (R3); Detail
 	EventAwaitsMembers
 	// this node takes no part in a bootstrap, because Peer is in a cluster; Detail
 	EventBootstrapRefused

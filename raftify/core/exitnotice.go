@@ -43,7 +43,7 @@ func (c *Core) ExitNotice() ExitNotice {
 }
 
 // endsRun reports whether a notice proves that run s has ended: it is for that run, or for a later one of the same
-// folder, which begins only after s has ended.
+// directory, which begins only after s has ended.
 func (c *Core) endsRun(d ExitNotice, s nodeRun) bool {
 	if d.ID != s.id || d.Inc != s.inc {
 		return false

@@ -82,7 +82,7 @@ func (c *Core) fitnessDelay() time.Duration {
 	return 0
 }
 
-// mayCampaign reports whether this node may campaign. It may not during the check of its folder, and not if its
+// mayCampaign reports whether this node may campaign. It may not during the check of its directory, and not if its
 // application could not finish a takeover. A leaving node campaigns only before the first term, because the others
 // learn the first configuration from the pre-vote of the node that made it.
 func (c *Core) mayCampaign() bool {

@@ -23,7 +23,7 @@ type Hook interface {
 	// Position returns the promised position, all of it durable. It never falls, also across restarts. An application
 	// without one returns the zero value.
 	Position() Position
-	// Forget drops the acknowledgements of id, because its folder was replaced by an old copy.
+	// Forget drops the acknowledgements of id, because its directory was replaced by a stale copy.
 	Forget(id NodeID)
 	// Elected starts a takeover. reports holds the attachments of a majority, this node's own included, sorted by id.
 	// After CmdMoreVotes it is called again, with all votes so far, until the takeover is written.

@@ -18,8 +18,8 @@ func (p Position) Compare(o Position) int {
 	return cmp.Or(cmp.Compare(p.Synced, o.Synced), cmp.Compare(p.Height, o.Height))
 }
 
-// Shown is what one run of a node has shown to others. A later run of the same folder must begin with at least as
-// much, otherwise the folder is an old copy (R3).
+// Shown is what one run of a node has shown to others. A later run of the same directory must begin with at least as
+// much, otherwise the directory is a stale copy (R3).
 type Shown struct {
 	ID            NodeID
 	Inc           Inc
@@ -37,22 +37,22 @@ type Statement struct {
 	Sig []byte
 }
 
-// run identifies one run of a folder.
+// run identifies one run of a directory.
 type run struct{ boot, session uint64 }
 
 func (s Shown) run() run { return run{s.Boot, s.Session} }
 
 // Lacks compares a run that has shown s with what its incarnation has shown before, o. It returns what is missing in
-// s, or "". All checks for old copies of a folder use it: with the node's own records, with the memory of its peers,
-// and with evidence.
+// s, or "". All checks for stale copies of a directory use it: with the node's own records, with the memory of its
+// peers, and with evidence.
 func (s Shown) Lacks(o Shown) string {
 	switch {
 	case s.ID != o.ID || s.Inc != o.Inc || s.run() == o.run():
 		return ""
 	case s.Boot < o.Boot:
-		return fmt.Sprintf("it is run %d of this folder, but run %d was seen before", s.Boot, o.Boot)
+		return fmt.Sprintf("it is run %d of this directory, but run %d was seen before", s.Boot, o.Boot)
 	case s.Boot == o.Boot:
-		return fmt.Sprintf("another run %d of this folder was seen before", o.Boot)
+		return fmt.Sprintf("another run %d of this directory was seen before", o.Boot)
 	case s.Term < o.Term:
 		return fmt.Sprintf("it is in term %d, but was in term %d before", s.Term, o.Term)
 	case s.Cfg.Compare(o.Cfg) < 0:
@@ -97,7 +97,7 @@ func (c *Core) signStatement(s Shown) Statement {
 type memory struct {
 	Shown          // the newest run that counts, with the greatest values of all runs so far
 	past    Shown  // the same when that run began
-	ended   [4]run // earlier runs that counted, the newest first; an old copy never has one of these sessions
+	ended   [4]run // earlier runs that counted, the newest first; a stale copy never has one of these sessions
 	refused run    // the newest run that does not count
 	// statement is the newest statement of the member, or zero. It is part of the hard state.
 	statement Statement
@@ -151,8 +151,8 @@ func (c *Core) checkRun(s Shown) error {
 		c.dropAcks(s.ID)
 		c.event(Event{
 			Kind: EventAlarm, Peer: s.ID, Seq: s.Boot,
-			Detail: fmt.Sprintf("%s runs on an old copy of its data folder: %s. "+
-				"It is ignored. Stop it, empty its data folder and start it again", s.ID, why),
+			Detail: fmt.Sprintf("%s runs on a stale copy of its data directory: %s. "+
+				"It is ignored. Stop it, empty its data directory and start it again", s.ID, why),
 		})
 		c.sendEvidence(m)
 		return dropped("run %d of %s does not count: %s", s.Boot, s.ID, why)
@@ -169,7 +169,7 @@ func (c *Core) checkRun(s Shown) error {
 	return nil
 }
 
-// dropAcks drops the acknowledgements of a member, since its folder may lack what it acknowledged.
+// dropAcks drops the acknowledgements of a member, since its directory may lack what it acknowledged.
 func (c *Core) dropAcks(id NodeID) {
 	if a, ok := c.acks[id]; ok {
 		a.cfgKey = ConfigVersion{}

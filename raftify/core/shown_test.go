@@ -21,7 +21,7 @@ func TestShownLacks(t *testing.T) {
 		"more of all":                   {func(s *core.Shown) { s.Term, s.Cfg.Ver, s.Pos.Height = 8, 4, 101 }, ""},
 		"fewer blocks of a later term":  {func(s *core.Shown) { s.Pos = core.Position{Synced: 7, Height: 90} }, ""},
 		"the same run, which grows":     {func(s *core.Shown) { s.Boot, s.Session, s.Term = 5, 50, 6 }, ""},
-		"another folder":                {func(s *core.Shown) { s.Inc, s.Boot = core.Inc{2}, 1 }, ""},
+		"another directory":             {func(s *core.Shown) { s.Inc, s.Boot = core.Inc{2}, 1 }, ""},
 		"another node":                  {func(s *core.Shown) { s.ID, s.Boot = "2", 1 }, ""},
 		"an earlier run":                {func(s *core.Shown) { s.Boot = 4 }, "run 5"},
 		"two runs of one number":        {func(s *core.Shown) { s.Boot = 5 }, "another run 5"},

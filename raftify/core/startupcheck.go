@@ -12,10 +12,10 @@ const coldStartTimeouts = 10
 // ColdStart returns how long nodes that have all just started wait for a missing member (R3).
 func (t Timing) ColdStart() time.Duration { return coldStartTimeouts * t.MinElection }
 
-// startupCheck asks all members whether they remember more of this node's incarnation than its folder has (R3). Until
-// it ends, the node does not vote, campaign or acknowledge. A quorum of answers would prove nothing, since the member
-// that remembers may be the missing one. To wait for all members would let one failed node and one restart stop the
-// cluster. So the check ends in three ways:
+// startupCheck asks all members whether they remember more of this node's incarnation than its directory has (R3).
+// Until it ends, the node does not vote, campaign or acknowledge. A quorum of answers would prove nothing, since the
+// member that remembers may be the missing one. To wait for all members would let one failed node and one restart stop
+// the cluster. So the check ends in three ways:
 //
 //   - All members have answered.
 //   - A member has answered whose own check is over, and MinElection has passed, in which the node could not vote
@@ -28,7 +28,7 @@ type startupCheck struct {
 	on        bool
 	start     Instant
 	last      Instant         // when the question was sent last
-	answered  map[NodeID]bool // members that remember no more than the folder has; nil: this run asks nobody
+	answered  map[NodeID]bool // members that remember no more than the directory has; nil: this run asks nobody
 	vouched   bool            // one of them had finished its own check
 	coldStart timer           // zero before the first contact
 	objected  bool            // a member remembers more and has no evidence: the check never ends
@@ -50,7 +50,7 @@ func (s *startupCheck) withholdsAck(leader NodeID) bool {
 }
 
 // beginStartupCheck is called when a node with a configuration starts, and when a node without one adopts its first.
-// A node without automatic membership could not join again with an empty folder, so it does not ask.
+// A node without automatic membership could not join again with an empty directory, so it does not ask.
 func (c *Core) beginStartupCheck(now Instant) {
 	if c.opt.Membership == nil || len(c.hs.Cfg.Members) < 2 {
 		return
@@ -99,8 +99,8 @@ func (c *Core) tickStartupCheck(now Instant) {
 		}
 		if !a.reported {
 			a.reported = true
-			c.event(Event{Kind: EventAwaitsMembers, Detail: fmt.Sprintf("%v may remember more than this folder has: "+
-				"no election before they answer, or until %v after the first contact with a member",
+			c.event(Event{Kind: EventAwaitsMembers, Detail: fmt.Sprintf("%v may remember more than this directory "+
+				"has: no election before they answer, or until %v after the first contact with a member",
 				c.unanswered(), c.timing.ColdStart())})
 		}
 	}
@@ -123,7 +123,7 @@ func (c *Core) question() Message {
 }
 
 // stillAsks reports whether a member has yet to compare the beginning of this run with its memory. Later statements
-// would hide an old copy: restored nodes that elect a leader soon have a higher term than the member remembers.
+// would hide a stale copy: restored nodes that elect a leader soon have a higher term than the member remembers.
 func (c *Core) stillAsks(id NodeID) bool { return c.startupCheck.awaits(id) }
 
 // checkConfigSender judges the statement that comes with a configuration, before the configuration is adopted. A
@@ -165,15 +165,15 @@ func (c *Core) stepPong(now Instant, m Message) {
 }
 
 // stepObjection handles a member's refusal of this run that comes without evidence. The member has seen messages that
-// are newer than the last statement. The folder stays usable, but this run never ends its check.
+// are newer than the last statement. The directory stays usable, but this run never ends its check.
 func (c *Core) stepObjection(m Message) error {
 	a := &c.startupCheck
 	sender, ok := c.hs.Cfg.Member(m.From)
 	if !a.on || a.objected || m.Seq != c.opt.Session || !ok || sender.Inc != m.Inc {
-		return dropped("%s claims without evidence that this folder is an old copy", m.From)
+		return dropped("%s claims without evidence that this directory is a stale copy", m.From)
 	}
 	a.objected = true
-	c.alarm("%s remembers more of this node than its data folder has, so this node does not vote. "+
-		"If the folder was restored or copied: stop the node, empty the folder and start it again", m.From)
+	c.alarm("%s remembers more of this node than its data directory has, so this node does not vote. "+
+		"If the directory was restored or copied: stop the node, empty the directory and start it again", m.From)
 	return nil
 }

@@ -20,7 +20,7 @@ func (c *Core) Step(now Instant, m Message) error {
 
 func (c *Core) step(now Instant, m Message) error {
 	if c.hs.Stale {
-		return dropped("this folder is an old copy")
+		return dropped("this directory is a stale copy")
 	}
 	if m.Type == 0 || m.Type >= msgEnd {
 		return dropped("unknown type %d", m.Type)
@@ -182,8 +182,8 @@ func (c *Core) invitedBy(h Header, cfg Configuration) bool {
 		c.opt.Membership != nil
 }
 
-// adoptFirst adopts the first configuration of a node. The folder may be a restored one, so the node asks the members
-// what they remember of it, as on startup.
+// adoptFirst adopts the first configuration of a node. The directory may be a restored one, so the node asks the
+// members what they remember of it, as on startup.
 func (c *Core) adoptFirst(now Instant, cfg Configuration) {
 	c.adoptConfig(now, cfg)
 	c.beginStartupCheck(now)

@@ -24,8 +24,8 @@ var update = flag.Bool("update", false, "rewrite the transcripts in testdata")
 //	bootstrap 3 of 4     starts four nodes without a configuration; three of them found the cluster
 //	members 3 of 4 1s    starts four nodes, three of them voters, with automatic membership and DemoteAfter 1s
 //	member promote 4     changes the membership on the leader: promote, demote, remove, leave, invite
-//	wipe 3, move 3 addr  empties the folder, or changes the address, from the next restart on
-//	backup 3, restore 3  copies the folder; restores the copy from the next restart on
+//	wipe 3, move 3 addr  empties the directory, or changes the address, from the next restart on
+//	backup 3, restore 3  copies the directory; restores the copy from the next restart on
 //	rand 2 100ms         sets the random delay of node 2
 //	tick 40ms [1 2]      lets time pass in steps of 10ms, and ticks the nodes; delivers nothing
 //	deliver [Vote 1->2]  delivers all messages and those that follow from them; or only messages of these types or

@@ -17,7 +17,7 @@ type Term uint64
 // NodeID names a node. It is unique in the cluster, and the node keeps it when it gets a new disk (see Inc).
 type NodeID string
 
-// Inc is an incarnation: 128 random bits that are made together with a data folder. A node that comes back with an
+// Inc is an incarnation: 128 random bits that are made together with a data directory. A node that comes back with an
 // empty disk has another incarnation and none of the rights of the old one.
 type Inc [16]byte
 
@@ -191,7 +191,7 @@ type HardState struct {
 	Vote      Vote
 	Cfg       Configuration
 	Promise   ClusterID // hash of the version-1 configuration that was promised during the bootstrap (R26)
-	Stale     bool      // this folder is an old copy and is never used again (see ErrStaleFolder)
+	Stale     bool      // this directory is a stale copy and is never used again (see ErrStaleDir)
 	// Statements holds the newest statement of each other member, sorted by id. The slice is never modified.
 	Statements []Statement
 }
@@ -218,7 +218,7 @@ const (
 	MsgPing        // probes a member that sent nothing for a while (R16), and carries a statement (R3)
 	MsgPong
 	MsgExitNotice // a run of a node has ended; only the signed notice in it counts (R23)
-	MsgStale      // evidence for a run that does not count: its folder is an old copy (R3)
+	MsgStale      // evidence for a run that does not count: its directory is a stale copy (R3)
 	MsgLeave      // a member asks its leader for a demotion (R16)
 	MsgLeaveResp  // the demotion is settled, or refused: Seq has the reason
 	MsgRegister   // a member asks its leader to change the register (R27)
@@ -249,7 +249,7 @@ type Header struct {
 	From, To  NodeID
 	Inc       Inc    // the sender's incarnation
 	Boot      uint64 // the sender's boot number
-	Session   uint64 // random for each run: two processes on one folder differ in it
+	Session   uint64 // random for each run: two processes on one directory differ in it
 	Term      Term   // the sender's term
 }
 
@@ -264,7 +264,7 @@ type Header struct {
 //	BootPropose  Cfg, Seq (ticket), Attachment (number)     BootPromise  Promise, Attachment (number)
 //	Join         Addr, Seq (token)                          JoinResp  Cfg, Seq (token)
 //	Ping         Seq (session if the sender wants a Pong, or 0), Statement (of the sender)
-//	Pong         Seq (of the Ping), OK (the sender still checks its own folder)
+//	Pong         Seq (of the Ping), OK (the sender still checks its own directory)
 //	ExitNotice   ExitNotice
 //	Stale        Statement, ExitNotice (both of the receiver), Seq (session of the run that does not count)
 //	Leave        CfgVersion, OK (one voter may remain)      LeaveResp OK, Seq (reason)
@@ -340,9 +340,9 @@ type Status struct {
 	Backoff    int // failures since the last commit; the limits double with each (R6)
 	Lease      Lease
 	Fitness    Fitness // of this node
-	// asks the members after startup whether they remember more than the folder has; does not vote or acknowledge yet
-	// (R3)
-	CheckingFolder bool
+	// asks the members after startup whether they remember more than the directory has; does not vote or acknowledge
+	// yet (R3)
+	CheckingDir bool
 }
 
 // Lease is a leader's right to act as the only one. It is a value, so reading it never blocks. Each reader compares

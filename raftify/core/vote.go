@@ -88,7 +88,7 @@ func (c *Core) stepPreVote(now Instant, m Message) error {
 	case c.sticky(now) && (m.From != c.leader || c.leader == ""):
 		c.refused(m.From, "pre-vote while %s", c.stickyReason())
 	case c.startupCheck.on:
-		c.refused(m.From, "pre-vote during the check of this folder")
+		c.refused(m.From, "pre-vote during the check of this directory")
 	default:
 		grant = true
 		c.yieldToSmallerID(now, m.From)
@@ -171,7 +171,7 @@ func (c *Core) stepVote(now Instant, m Message) error {
 		return dropped("vote request without a configuration")
 	}
 	if c.startupCheck.on {
-		c.refused(m.From, "vote for term %d during the check of this folder", m.Term)
+		c.refused(m.From, "vote for term %d during the check of this directory", m.Term)
 		c.sendDurable(m.From, Message{Type: MsgVoteResp}, false)
 		return nil
 	}

@@ -76,7 +76,7 @@ func (w *world) boot(n *tnode) {
 	n.hs.Boot++
 	n.opt.State, n.opt.Session, n.opt.Now = n.hs, uint64(1000*n.boot), n.clock(w.now)
 	c, err := core.New(n.opt)
-	if errors.Is(err, core.ErrStaleFolder) {
+	if errors.Is(err, core.ErrStaleDir) {
 		w.printf("%s: %v", n.id, err)
 		n.c = nil
 		return

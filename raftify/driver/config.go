@@ -19,7 +19,7 @@ import (
 var ErrNoKey = errors.New("more than one peer needs an encrypt key")
 
 // ErrOtherCluster is returned by New when the stored members do not match the peers. See Config.ListedOnly.
-var ErrOtherCluster = errors.New("the folder belongs to another cluster")
+var ErrOtherCluster = errors.New("the directory belongs to another cluster")
 
 // defaultPort is the default port of memberlist and of the original Raftify.
 const defaultPort = 7946
@@ -60,7 +60,8 @@ type Config struct {
 	DemoteAfter    time.Duration // how long a voter is silent before it is demoted (R16); 0: never
 	NeverBootstrap bool          // this node was in a cluster before, and must join one instead of founding it (R26)
 	// ListedOnly declares that the cluster consists of the nodes in Peers, and does not grow by invitations. Two
-	// mistakes are refused then: a node that is alone although MaxNodes is not 1, and a folder of other nodes' cluster.
+	// mistakes are refused then: a node that is alone although MaxNodes is not 1, and a directory of other nodes'
+	// cluster.
 	ListedOnly bool
 	LogLevel   string // the lowest level that is logged: DEBUG, INFO, WARN or ERROR
 }
@@ -188,7 +189,7 @@ func (c *Config) checkMembers(stored core.Configuration) error {
 		return nil
 	}
 	return fmt.Errorf("%w: it has only %d of the %d nodes in peer_list, and the others could elect a second leader: "+
-		"add fewer nodes at a time, or use an empty folder", ErrOtherCluster, known, len(c.peers()))
+		"add fewer nodes at a time, or use an empty directory", ErrOtherCluster, known, len(c.peers()))
 }
 
 // maxVoters returns the number of voters at which automatic promotion ends. With ListedOnly, a stored member that is

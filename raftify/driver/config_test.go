@@ -117,14 +117,14 @@ func leadsWithoutItsPeers(t *testing.T, listedOnly bool) error {
 	return nil
 }
 
-func TestFolderOfAnotherCluster(t *testing.T) {
+func TestDirOfAnotherCluster(t *testing.T) {
 	if err := leadsWithoutItsPeers(t, true); !errors.Is(err, ErrOtherCluster) {
 		t.Error(err)
 	}
 }
 
-// TestFolderOfAnotherCluster_Negative: Config.ListedOnly is the switch of the rule.
-func TestFolderOfAnotherCluster_Negative(t *testing.T) {
+// TestDirOfAnotherCluster_Negative: Config.ListedOnly is the switch of the rule.
+func TestDirOfAnotherCluster_Negative(t *testing.T) {
 	if err := leadsWithoutItsPeers(t, false); err != nil {
 		t.Errorf("the test does not detect that the rule is off: %v", err)
 	}

@@ -23,7 +23,7 @@ const (
 	maxKeyBytes    = 4 << 10
 )
 
-// LoadConfig reads a raftify.json. See ParseConfig. Paths of key files are relative to the folder of the file.
+// LoadConfig reads a raftify.json. See ParseConfig. Paths of key files are relative to the directory of the file.
 func LoadConfig(path string) (Config, error) {
 	data, err := readSmall(path, maxConfigBytes)
 	if err != nil {

@@ -82,7 +82,7 @@ func (n *Node) publishEvents(events []core.Event) {
 			n.rounds.onAnswered(e.Term, e.Seq)
 		}
 		if e.Kind == core.EventStale {
-			n.Fail(fmt.Errorf("%w (%s)", ErrStaleFolder, e.Detail))
+			n.Fail(fmt.Errorf("%w (%s)", ErrStaleDir, e.Detail))
 		}
 		if e.Kind == core.EventAlarm && e.Peer != n.cfg.ID && e.Seq != 0 {
 			e.Detail += n.describeRun(e.Peer, e.Seq)

@@ -15,11 +15,11 @@ import (
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
-// ErrLocked is returned by OpenFileStore when another process, or another FileStore, uses the folder.
-var ErrLocked = errors.New("folder is in use")
+// ErrLocked is returned by OpenFileStore when another process, or another FileStore, uses the directory.
+var ErrLocked = errors.New("directory is in use")
 
 // CorruptionError is returned when the vote file is damaged. A node must not start with it, because it may have
-// voted. Empty the folder: the node joins again as a new member.
+// voted. Empty the directory: the node joins again as a new member.
 type CorruptionError struct {
 	Path string
 	Err  error
@@ -59,21 +59,21 @@ type saveRequest struct {
 	done  func(error)
 }
 
-// OpenFileStore opens and locks a folder. It creates the folder if necessary. Close the store after the node that
-// uses it. It returns [ErrNewerFormat], and changes nothing, if a newer program has used the folder.
+// OpenFileStore opens and locks a directory. It creates the directory if necessary. Close the store after the node that
+// uses it. It returns [ErrNewerFormat], and changes nothing, if a newer program has used the directory.
 func OpenFileStore(dir string) (*FileStore, error) {
 	if err := checkVoteFile(dir); err != nil {
 		return nil, fmt.Errorf("vote file in %s: %w", dir, err)
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("open vote folder: %w", err)
+		return nil, fmt.Errorf("open vote directory: %w", err)
 	}
 	if err := syncDir(filepath.Dir(filepath.Clean(dir))); err != nil {
-		return nil, fmt.Errorf("open vote folder: %w", err)
+		return nil, fmt.Errorf("open vote directory: %w", err)
 	}
 	lock, err := os.OpenFile(filepath.Join(dir, voteLock), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("open vote folder: %w", err)
+		return nil, fmt.Errorf("open vote directory: %w", err)
 	}
 	if err := lockFile(lock); err != nil {
 		if errors.Is(err, syscall.EWOULDBLOCK) {
@@ -116,7 +116,7 @@ func (s *FileStore) Save(state []byte, done func(error)) {
 	wait.Wake(s.wake)
 }
 
-// Close writes what is queued, stops the writer and unlocks the folder.
+// Close writes what is queued, stops the writer and unlocks the directory.
 func (s *FileStore) Close() error {
 	s.mu.Lock()
 	if s.closed {

@@ -29,7 +29,7 @@ func TestFileStoreKeepsTheNewest(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new")
 	s := openStore(t, dir)
 	if b, err := s.Load(); b != nil || err != nil {
-		t.Fatalf("empty folder: %x, %v", b, err)
+		t.Fatalf("empty directory: %x, %v", b, err)
 	}
 	order := make(chan int, 200)
 	for i := range 200 {
@@ -73,11 +73,11 @@ func TestFileStoreCloseWritesWhatIsQueued(t *testing.T) {
 	}
 }
 
-func TestFileStoreLocksItsFolder(t *testing.T) {
+func TestFileStoreLocksItsDir(t *testing.T) {
 	dir := t.TempDir()
 	s := openStore(t, dir)
 	if _, err := OpenFileStore(dir); !errors.Is(err, ErrLocked) {
-		t.Fatalf("second store on one folder: %v", err)
+		t.Fatalf("second store on one directory: %v", err)
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
@@ -126,7 +126,7 @@ func TestFileStoreFailureIsFinal(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := saveWait(s, []byte("b")); err == nil {
-		t.Fatal("saved into a folder that is gone")
+		t.Fatal("saved into a directory that is gone")
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)

@@ -130,7 +130,7 @@ func TestOldVoteFiles(t *testing.T) {
 	}
 }
 
-// The vote file of a newer program is refused with a line that says so, and nothing in the folder changes. A damaged
+// The vote file of a newer program is refused with a line that says so, and nothing in the directory changes. A damaged
 // one is damaged.
 func TestNewerVoteFile(t *testing.T) {
 	for head, newer := range map[string]bool{
@@ -159,7 +159,7 @@ func TestNewerVoteFile(t *testing.T) {
 		left, err := fs.Glob(os.DirFS(dir), "*")
 		now, readErr := os.ReadFile(filepath.Join(dir, voteFile))
 		if err != nil || readErr != nil || len(left) != 1 || !bytes.Equal(now, content) {
-			t.Errorf("%q: the folder has %v, %q", head, left, now)
+			t.Errorf("%q: the directory has %v, %q", head, left, now)
 		}
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// The hard state is one version byte and a canonical msgpack array, like a message (see wire.go). A folder that must
+// The hard state is one version byte and a canonical msgpack array, like a message (see wire.go). A directory that must
 // not be used again has another version byte, so that older versions of this program refuse it too.
 const (
 	stateVersion = 1

@@ -97,7 +97,7 @@ func TestOrderWithinATurn(t *testing.T) {
 	case <-bounded(t).Done():
 		t.Fatal("no proposal")
 	}
-	// b returns with another folder. That needs another proposal and another write.
+	// b returns with another directory. That needs another proposal and another write.
 	from := 0
 	n.Post(func(now core.Instant, c *core.Core) {
 		from = len(log)

@@ -23,9 +23,9 @@ var (
 	ErrStarted = errors.New("the node was already started")
 	// ErrNotLeader is returned when the operation needs a leader whose takeover is done.
 	ErrNotLeader = core.ErrNotLeader
-	// ErrStaleFolder is returned by New, and passed to Options.Fatal, when the data folder is an old copy: this node
-	// has shown more than the folder has (R3).
-	ErrStaleFolder = core.ErrStaleFolder
+	// ErrStaleDir is returned by New, and passed to Options.Fatal, when the data directory is a stale copy: this node
+	// has shown more than the directory has (R3).
+	ErrStaleDir = core.ErrStaleDir
 )
 
 // Options are the parameters of a Node. Config and Store are required.
@@ -46,16 +46,16 @@ type Options struct {
 	OnReady func(core.Ready)
 	// OnEvent is called in the owner loop and must not block. May be nil.
 	OnEvent func(core.Event)
-	// Fatal is called once when a write has failed (R24) or the folder turned out to be an old copy (R3). The process
-	// should exit then. Fatal runs in a goroutine of the node after the loop has ended, and may call Close. Nil: the
-	// node only stops.
+	// Fatal is called once when a write has failed (R24) or the directory turned out to be a stale copy (R3). The
+	// process should exit then. Fatal runs in a goroutine of the node after the loop has ended, and may call Close.
+	// Nil: the node only stops.
 	Fatal func(error)
 	// NodeKey is this node's own key. It authenticates all messages for their sender and receiver (R3), so neither
 	// another node nor a holder of the gossip key can send in this node's name. It also signs statements. Either all
 	// nodes of a cluster have one, or none.
 	//
 	// Nil: the gossip key authenticates, and any holder of it can send in the name of any node. That includes the
-	// evidence with which a node gives its folder up as an old copy.
+	// evidence with which a node gives its directory up as a stale copy.
 	NodeKey ed25519.PrivateKey
 	// PeerKey returns the public key of another node, or nil. With a NodeKey, messages of a node without a public key
 	// are refused at once. The key verifies exit notices and statements (R23, R3). Any goroutine may call PeerKey, and

@@ -10,7 +10,7 @@ import (
 )
 
 // A statement describes what a node has shown of its own run (PROTOCOL R3). It is the evidence against every older copy
-// of the node's folder:
+// of the node's directory:
 //
 //	15 bytes  "baton/shown/v1\n": no other use of a node key signs bytes with this prefix
 //	1 + n     length of the id, the id
@@ -95,7 +95,7 @@ func signer(key ed25519.PrivateKey) func(core.Shown) []byte {
 }
 
 // publicKeyOf returns the key that verifies the statements and exit notices of a node, or nil. For this node it is
-// derived from the private key, because only that proves a claim about this node's folder.
+// derived from the private key, because only that proves a claim about this node's directory.
 func (n *Node) publicKeyOf(id core.NodeID) ed25519.PublicKey {
 	switch {
 	case id == n.cfg.ID && n.opt.NodeKey != nil:
@@ -120,8 +120,8 @@ func (n *Node) verifiedStatement(s *core.Statement) *core.Statement {
 	return nil
 }
 
-// Shown returns what this run may have shown to others. If a later run begins with less, its folder is an old copy
-// (see core.Shown.Lacks). An application can keep the result outside of the folder and detect such a copy itself.
+// Shown returns what this run may have shown to others. If a later run begins with less, its directory is a stale copy
+// (see core.Shown.Lacks). An application can keep the result outside of the directory and detect such a copy itself.
 // Shown is safe for concurrent use, also after Close.
 func (n *Node) Shown() core.Shown { return *n.shown.Load() }
 

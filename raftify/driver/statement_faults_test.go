@@ -11,7 +11,7 @@ import (
 
 // TestFalseClaims_Negative: if claims count without evidence, two datagrams stop a cluster.
 func TestFalseClaims_Negative(t *testing.T) {
-	if err := falseClaims(t, func(c *core.Core) { c.Break(core.FaultAnyClaim) }); !errors.Is(err, ErrStaleFolder) {
-		t.Errorf("the node did not give up its folder: %v", err)
+	if err := falseClaims(t, func(c *core.Core) { c.Break(core.FaultAnyClaim) }); !errors.Is(err, ErrStaleDir) {
+		t.Errorf("the node did not give up its directory: %v", err)
 	}
 }

@@ -76,11 +76,11 @@ func accused(t *testing.T, key ed25519.PrivateKey, off func(*core.Core)) (n *Nod
 		{ID: "b", Inc: core.Inc{2}, Voter: true},
 		{ID: "c", Inc: core.Inc{3}, Voter: true},
 	}
-	folder := core.HardState{
+	directory := core.HardState{
 		ID: "a", Inc: core.Inc{1}, Boot: 4, Term: 9, Vote: core.Vote{Kind: core.VoteNone}, ClusterID: core.ClusterID{1},
 		Cfg: core.NewConfig(core.ConfigVersion{CTerm: 9, Ver: 3}, ms),
 	}
-	raw, err := EncodeState(folder)
+	raw, err := EncodeState(directory)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -111,7 +111,7 @@ func accused(t *testing.T, key ed25519.PrivateKey, off func(*core.Core)) (n *Nod
 	return n, deliver, fatal
 }
 
-// claims returns false claims that the intact folder of "a" is an old copy.
+// claims returns false claims that the intact directory of "a" is a stale copy.
 func claims() map[string]core.Message {
 	own := core.Statement{Shown: core.Shown{
 		ID: "a", Inc: core.Inc{1}, Boot: 4, Session: 1, Term: 9, Cfg: core.ConfigVersion{CTerm: 9, Ver: 3},
@@ -134,8 +134,8 @@ func claims() map[string]core.Message {
 		"a statement without a signature": {Statement: bare},
 		"signed by the accuser":           {Statement: signed("b", later)},
 		"changed after it was signed":     {Statement: forged},
-		"what the folder has":             {Statement: signed("a", func(*core.Shown) {})},
-		"of another folder": {Statement: signed("a", func(s *core.Shown) {
+		"what the directory has":          {Statement: signed("a", func(*core.Shown) {})},
+		"of another directory": {Statement: signed("a", func(s *core.Shown) {
 			s.Inc, s.Boot = core.Inc{7}, 100
 		})},
 		"of the accuser": {Statement: signed("b", func(s *core.Shown) {
@@ -164,22 +164,22 @@ func falseClaims(t *testing.T, off func(*core.Core)) error {
 	if err := n.AwaitLoop(bounded(t)); err != nil {
 		return <-fatal
 	}
-	// The write that marks the folder may still be pending.
+	// The write that marks the directory may still be pending.
 	if raw, err := n.opt.Store.Load(); err != nil || raw[0] == staleVersion {
 		return errors.Join(err, <-fatal)
 	}
 	return nil
 }
 
-// TestFalseClaimsOfAnOldFolder: a false claim does not make a node give up its folder.
-func TestFalseClaimsOfAnOldFolder(t *testing.T) {
+// TestFalseClaimsOfAnOldDir: a false claim does not make a node give up its directory.
+func TestFalseClaimsOfAnOldDir(t *testing.T) {
 	if err := falseClaims(t, nil); err != nil {
-		t.Errorf("the node gave up its folder: %v", err)
+		t.Errorf("the node gave up its directory: %v", err)
 	}
 }
 
-// TestEvidenceOfAnOldFolder: a node accepts what it has signed itself: each part of a statement, and an exit notice.
-func TestEvidenceOfAnOldFolder(t *testing.T) {
+// TestEvidenceOfAnOldDir: a node accepts what it has signed itself: each part of a statement, and an exit notice.
+func TestEvidenceOfAnOldDir(t *testing.T) {
 	has := core.Shown{
 		ID: "a", Inc: core.Inc{1}, Boot: 4, Session: 1, Term: 9,
 		Cfg: core.ConfigVersion{CTerm: 9, Ver: 3},
@@ -209,7 +209,7 @@ func TestEvidenceOfAnOldFolder(t *testing.T) {
 		deliver(m)
 		select {
 		case err := <-fatal:
-			if !errors.Is(err, ErrStaleFolder) || !strings.Contains(err.Error(), "empty it") {
+			if !errors.Is(err, ErrStaleDir) || !strings.Contains(err.Error(), "empty it") {
 				t.Errorf("%q: %v", name, err)
 			}
 		case <-bounded(t).Done():
@@ -225,7 +225,7 @@ func TestEvidenceOfAnOldFolder(t *testing.T) {
 	})
 	select {
 	case err := <-fatal:
-		if !errors.Is(err, ErrStaleFolder) {
+		if !errors.Is(err, ErrStaleDir) {
 			t.Error(err)
 		}
 	case <-bounded(t).Done():

@@ -50,7 +50,7 @@ func loadState(s Store, id core.NodeID) (core.HardState, error) {
 		return core.HardState{}, fmt.Errorf("%w: it is of %q, and this node is %q", ErrWrongID, hs.ID, id)
 	}
 	if hs.Stale {
-		return core.HardState{}, ErrStaleFolder
+		return core.HardState{}, ErrStaleDir
 	}
 	hs.Boot++
 	out, err := EncodeState(hs)
@@ -67,7 +67,7 @@ func loadState(s Store, id core.NodeID) (core.HardState, error) {
 
 // ErrNewerFormat is returned for durable data of a newer program. Nothing was changed.
 var ErrNewerFormat = errors.New(
-	"written by a newer program: install that one, or empty the folder and the node joins again as a new member")
+	"written by a newer program: install that one, or empty the directory and the node joins again as a new member")
 
 // checkNewer returns [ErrNewerFormat] if b begins like the text prefix, which ends with a version such as "v1\n", but
 // has another version.
@@ -84,7 +84,7 @@ func checkNewer(b []byte, prefix string) error {
 		strings.TrimSpace(prefix[len(family):]))
 }
 
-// checkVoteFile returns [ErrNewerFormat] if a newer program has written the vote file of a folder.
+// checkVoteFile returns [ErrNewerFormat] if a newer program has written the vote file of a directory.
 func checkVoteFile(dir string) error {
 	head, err := readHead(filepath.Join(dir, voteFile), int64(len(voteMagic)+8))
 	if errors.Is(err, fs.ErrNotExist) {

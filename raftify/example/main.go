@@ -35,7 +35,7 @@ func main() {
 	flag.DurationVar(&p.every, "every", 200*time.Millisecond, "time between two payments")
 	flag.DurationVar(&p.linger, "linger", 0, "time that the job needs to end, to try a slow one")
 	config := flag.String("config", "raftify.json", "the payer's raftify.json")
-	data := flag.String("data", "", "the payer's folder")
+	data := flag.String("data", "", "the payer's directory")
 	serveBank := flag.Bool("serve-bank", false, "be the bank")
 	flag.Parse()
 	if *serveBank {

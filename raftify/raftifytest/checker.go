@@ -20,7 +20,7 @@ func (v *Violation) Error() string {
 	return fmt.Sprintf("%s broken at %v: %s", v.Invariant, v.At, v.Detail)
 }
 
-// incarnation is the history of one folder, across restarts.
+// incarnation is the history of one directory, across restarts.
 type incarnation struct {
 	written    *core.HardState                  // the newest one; nil before the first start
 	votes      map[core.Term]core.NodeID        // votes that it has sent
@@ -29,8 +29,8 @@ type incarnation struct {
 	version    core.ConfigVersion               // the newest configuration that it has acknowledged
 	acked      map[core.Term]core.ConfigVersion // the same for each term
 	installing bool                             // it has installed a configuration, and not written it yet
-	isCopy     bool                             // the folder was replaced by an old copy
-	noRights   bool                             // the copy must not use the rights of the folder
+	isCopy     bool                             // the directory was replaced by a stale copy
+	noRights   bool                             // the copy must not use the rights of the directory
 }
 
 // configKey identifies a configuration. Only the first configurations of two clusters may have the same version.
@@ -102,14 +102,14 @@ func (c *Checker) Fail(invariant, format string, args ...any) {
 	c.violations = append(c.violations, &Violation{invariant, c.Now, fmt.Sprintf(format, args...)})
 }
 
-// Restored is called when the folder of an incarnation was replaced by an old copy. From then on it must not vote,
+// Restored is called when the directory of an incarnation was replaced by a stale copy. From then on it must not vote,
 // campaign or lead (R3).
 func (c *Checker) Restored(inc core.Inc) {
 	c.of(inc).isCopy = true
 	c.of(inc).noRights = true
 }
 
-// Undetected is called for an old copy that R3 could not detect in time. It may use its rights, and be given up later.
+// Undetected is called for a stale copy that R3 could not detect in time. It may use its rights, and be given up later.
 func (c *Checker) Undetected(inc core.Inc) {
 	c.of(inc).isCopy = true
 	c.of(inc).noRights = false
@@ -121,7 +121,7 @@ func (c *Checker) Forget(inc core.Inc) {
 	c.Undetected(inc)
 }
 
-// IsCopy reports whether the folder of an incarnation was replaced by an old copy.
+// IsCopy reports whether the directory of an incarnation was replaced by a stale copy.
 func (c *Checker) IsCopy(inc core.Inc) bool { return c.of(inc).isCopy }
 
 // HasRights reports whether an incarnation may vote, campaign and lead (see Restored).
@@ -146,7 +146,7 @@ func (c *Checker) Started(hs core.HardState) {
 		c.Fail("I11", "%s restarts with configuration %v, but acknowledged %v before", hs.ID, hs.Cfg.Version, key)
 	}
 	if hs.Vote.Kind == 0 {
-		hs.Vote.Kind = core.VoteNone // a new folder
+		hs.Vote.Kind = core.VoteNone // a new directory
 	}
 	n.written = &hs
 }
@@ -229,7 +229,7 @@ func (c *Checker) Sent(m core.Message) {
 	n := c.of(m.Inc)
 	if n.noRights {
 		if m.Type == core.MsgVote || m.Type == core.MsgVoteResp && m.OK || m.Type == core.MsgHB {
-			c.Fail("R3", "%s, whose folder is an old copy, sends %v in term %d", m.From, m.Type, m.Term)
+			c.Fail("R3", "%s, whose directory is a stale copy, sends %v in term %d", m.From, m.Type, m.Term)
 		}
 		return
 	}

@@ -19,9 +19,9 @@ type Config struct {
 	FirstID rune
 	// Stopped leaves all nodes down, so that each can get its Node.App before Start.
 	Stopped bool
-	// > 0: all folders are empty, and this many nodes found the cluster; 0: all are voters of a first configuration
+	// > 0: all directories are empty, and this many nodes found the cluster; 0: all are voters of a first configuration
 	Expect int
-	// Voters is the number of nodes in the first configuration. The others have empty folders. It needs Membership.
+	// Voters is the number of nodes in the first configuration. The others have empty directories. It needs Membership.
 	// 0: all nodes.
 	Voters int
 	// Knows reports whether peer is in the peer list of id. Nil: every list has all nodes.

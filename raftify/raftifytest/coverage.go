@@ -20,7 +20,7 @@ func Branches() []string {
 		"vote request with exit notice", "no leases", "short leases", "stalled", "heartbeat repeated",
 		"disk lost", "joined", "change: add", "change: promote", "change: demote", "change: remove", "join refused",
 		"register request", "register changed", "register answered",
-		"restored folder", "restored copy of the newest run", "restored folder found",
+		"restored directory", "restored copy of the newest run", "restored directory found",
 	}
 }
 

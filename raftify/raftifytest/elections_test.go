@@ -67,7 +67,7 @@ func TestLostDiskDoesNotVote(t *testing.T) {
 		t.Error(err)
 	}
 	if l := r.Leader(); l != "" {
-		t.Errorf("%s leads with the vote of an empty folder", l)
+		t.Errorf("%s leads with the vote of an empty directory", l)
 	}
 	r.Start("1")
 	if err := r.demand(10 * minET); err != nil {

@@ -16,7 +16,7 @@ type FakeLeadership struct {
 	lead  *driver.Leadership
 }
 
-// Leadership returns a valid leadership with the token 1, for unit tests of a job. It needs no folder, network or
+// Leadership returns a valid leadership with the token 1, for unit tests of a job. It needs no directory, network or
 // goroutine.
 //
 //	lead := raftifytest.Leadership()

@@ -337,7 +337,7 @@ func TestRestartIsNotALeave(t *testing.T) {
 	}
 }
 
-// TestRemovedNodeStaysOutUntilInvited: a removed node with an intact folder joins only after an invitation.
+// TestRemovedNodeStaysOutUntilInvited: a removed node with an intact directory joins only after an invitation.
 func TestRemovedNodeStaysOutUntilInvited(t *testing.T) {
 	r := newRun(nil, raftifytest.Config{Seed: 1, Nodes: 4, Membership: automatic(5)})
 	r.lead(t)
@@ -355,7 +355,7 @@ func TestRemovedNodeStaysOutUntilInvited(t *testing.T) {
 	r.untilVoters(t, 20*minET, "1", "2", "3", "4")
 }
 
-// TestTwoNodesOfOneID: a second machine with an empty folder starts as 3 while 3 runs.
+// TestTwoNodesOfOneID: a second machine with an empty directory starts as 3 while 3 runs.
 func TestTwoNodesOfOneID(t *testing.T) {
 	r := newRun(nil, raftifytest.Config{Seed: 1, Membership: automatic(3)})
 	r.lead(t)

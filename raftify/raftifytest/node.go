@@ -25,7 +25,7 @@ type Node struct {
 	addr     string         // "": addr(ID)
 	durable  core.HardState // on the disk
 	backup   *backup        // may be nil
-	restored bool           // the folder is a backup
+	restored bool           // the directory is a backup
 	process
 }
 
@@ -51,7 +51,7 @@ func (n *Node) Paused() bool { return n.paused }
 // Durable returns the state that a restart would find if the machine lost power now.
 func (n *Node) Durable() core.HardState { return n.durable }
 
-// Inc returns the incarnation of the node's folder.
+// Inc returns the incarnation of the node's directory.
 func (n *Node) Inc() core.Inc { return n.durable.Inc }
 
 func (n *Node) now() core.Instant { return n.Clock.Now(n.c.now) }
@@ -118,7 +118,7 @@ func (n *Node) handle(rd *core.Ready) {
 		c.Checker.Happened(n.ID, n.durable.Inc, n.durable.Boot, e)
 		c.count(n, e)
 		if e.Kind == core.EventStale {
-			c.folderGivenUp(n)
+			c.dirGivenUp(n)
 			return
 		}
 	}

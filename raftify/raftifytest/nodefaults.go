@@ -9,8 +9,8 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// Start starts a node that is down. The new boot number is durable before anything else happens. A node whose folder
-// is marked as an old copy does not start.
+// Start starts a node that is down. The new boot number is durable before anything else happens. A node whose directory
+// is marked as a stale copy does not start.
 func (c *Cluster) Start(id core.NodeID) {
 	n := c.Node(id)
 	if n.core != nil || n.durable.Stale {
@@ -109,7 +109,7 @@ func (c *Cluster) Notify(to core.NodeID, d core.ExitNotice) {
 	})
 }
 
-// LoseDisk crashes a node and replaces its folder by an empty one with a new incarnation.
+// LoseDisk crashes a node and replaces its directory by an empty one with a new incarnation.
 func (c *Cluster) LoseDisk(id core.NodeID) {
 	c.Crash(id)
 	n := c.Node(id)

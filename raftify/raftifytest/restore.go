@@ -6,13 +6,13 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// backup is a copy of a folder. The Application keeps its own part.
+// backup is a copy of a directory. The Application keeps its own part.
 type backup struct {
 	core.HardState
 	pos core.Position
 }
 
-// Backup copies the present folder of a node. The node may be running.
+// Backup copies the present directory of a node. The node may be running.
 func (c *Cluster) Backup(id core.NodeID) {
 	n := c.Node(id)
 	hs := n.durable
@@ -20,8 +20,8 @@ func (c *Cluster) Backup(id core.NodeID) {
 	c.Tracef("%s is backed up: boot %d, term %d, vote %v", id, hs.Boot, hs.Term, hs.Vote)
 }
 
-// Restore crashes a node and replaces its folder by its last backup. From then on the checker fails if the node uses
-// a right of that folder.
+// Restore crashes a node and replaces its directory by its last backup. From then on the checker fails if the node uses
+// a right of that directory.
 func (c *Cluster) Restore(id core.NodeID) {
 	n := c.Node(id)
 	c.Crash(id)
@@ -32,11 +32,11 @@ func (c *Cluster) Restore(id core.NodeID) {
 	c.Tracef("%s is restored: boot %d, term %d, vote %v", id, n.durable.Boot, n.durable.Term, n.durable.Vote)
 }
 
-// folderGivenUp ends a process that has learned that its folder is an old copy.
-func (c *Cluster) folderGivenUp(n *Node) {
-	c.Count["restored folder found"]++
+// dirGivenUp ends a process that has learned that its directory is a stale copy.
+func (c *Cluster) dirGivenUp(n *Node) {
+	c.Count["restored directory found"]++
 	if !c.Checker.IsCopy(n.Inc()) {
-		c.Checker.Fail("R3", "%s gives up a folder that nobody restored", n.ID)
+		c.Checker.Fail("R3", "%s gives up a directory that nobody restored", n.ID)
 	}
 	c.Crash(n.ID)
 }
@@ -81,10 +81,11 @@ func (b *backup) shown() core.Shown {
 func (c *Cluster) NoFaultsBefore() time.Duration { return c.noFaultsBefore }
 
 // RestoreWithWitness starts a node from its backup while a member with evidence can answer. MayRestore must hold. No
-// other fault may begin until the node has checked its folder. Then the folder is emptied, as an operator must do.
+// other fault may begin until the node has checked its directory. Then the directory is emptied, as an operator must
+// do.
 func (c *Cluster) RestoreWithWitness(id core.NodeID) {
 	n := c.Node(id)
-	c.Count["restored folder"]++
+	c.Count["restored directory"]++
 	o := c.witness(n)
 	if n.backup.Boot == n.durable.Boot {
 		c.Count["restored copy of the newest run"]++
@@ -105,8 +106,8 @@ func (c *Cluster) RestoreWithWitness(id core.NodeID) {
 		m, _ := o.durable.Cfg.Member(n.ID)
 		if member := m.Inc == n.durable.Inc; n.core != nil && member {
 			c.Checker.Fail("R3",
-				"%s still runs on an old copy of its folder %v after its start, although %s has evidence", n.ID, wait,
-				o.ID)
+				"%s still runs on a stale copy of its directory %v after its start, although %s has evidence", n.ID,
+				wait, o.ID)
 			return
 		}
 		c.LoseDisk(n.ID)

@@ -7,8 +7,8 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// restoreThird starts 3 of four nodes from an old copy of its folder. 2 is paused, so it is the only node that still
-// has 3 in its configuration when the leader 1 has removed 3. It has the evidence, and resumes when 3 starts.
+// restoreThird starts 3 of four nodes from a stale copy of its directory. 2 is paused, so it is the only node that
+// still has 3 in its configuration when the leader 1 has removed 3. It has the evidence, and resumes when 3 starts.
 func restoreThird(t *testing.T, remove bool) *Cluster {
 	t.Helper()
 	c := NewCluster(Config{Seed: 1, Nodes: 4, Membership: &core.Membership{MaxVoters: 5}})
@@ -51,9 +51,9 @@ func restoreThird(t *testing.T, remove bool) *Cluster {
 	return c
 }
 
-// TestRestoredFolderOfRemovedMember: the node with the evidence learns of the removal before it can answer 3. The old
+// TestRestoredDirOfRemovedMember: the node with the evidence learns of the removal before it can answer 3. The stale
 // copy is not detected then, and need not be, because 3 is no member any more.
-func TestRestoredFolderOfRemovedMember(t *testing.T) {
+func TestRestoredDirOfRemovedMember(t *testing.T) {
 	c := restoreThird(t, true)
 	if w := c.witness(c.Node("3")); w.ID != "2" {
 		t.Fatalf("the node with the evidence is %s", w.ID)
@@ -62,18 +62,18 @@ func TestRestoredFolderOfRemovedMember(t *testing.T) {
 	if err := c.Run(3 * c.timing.MinElection); err != nil {
 		t.Error(err)
 	}
-	if n := c.Count["restored folder found"]; n != 0 {
-		t.Errorf("the old copy was detected %d times: this is another schedule", n)
+	if n := c.Count["restored directory found"]; n != 0 {
+		t.Errorf("the stale copy was detected %d times: this is another schedule", n)
 	}
 }
 
-// TestRestoredFolderOfMember: a member must not run on an old copy of its folder. Without an answer it does, and the
+// TestRestoredDirOfMember: a member must not run on a stale copy of its directory. Without an answer it does, and the
 // simulator reports it.
-func TestRestoredFolderOfMember(t *testing.T) {
+func TestRestoredDirOfMember(t *testing.T) {
 	c := restoreThird(t, false)
 	c.RestoreWithWitness("3")
-	if err := c.Run(3 * c.timing.MinElection); err != nil || c.Count["restored folder found"] != 1 {
-		t.Errorf("the old copy was not detected: %v", err)
+	if err := c.Run(3 * c.timing.MinElection); err != nil || c.Count["restored directory found"] != 1 {
+		t.Errorf("the stale copy was not detected: %v", err)
 	}
 
 	c = restoreThird(t, false)
@@ -82,6 +82,6 @@ func TestRestoredFolderOfMember(t *testing.T) {
 		c.Net.CutBoth(id, "3")
 	}
 	if err := c.Run(3 * c.timing.MinElection); err == nil {
-		t.Error("a member runs on an old copy of its folder, and this is not reported")
+		t.Error("a member runs on a stale copy of its directory, and this is not reported")
 	}
 }

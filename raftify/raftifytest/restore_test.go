@@ -9,9 +9,9 @@ import (
 	"github.com/baton-ha/baton/raftify/raftifytest"
 )
 
-// oldFolder returns a cluster of three in which 3 is about to start from a backup. After the backup 3 has started
+// oldDir returns a cluster of three in which 3 is about to start from a backup. After the backup 3 has started
 // once more and has voted for 2, which leads without 1. noticed is whether 1 has learned of that start.
-func oldFolder(t *testing.T, off func(*core.Core), noticed bool) *run {
+func oldDir(t *testing.T, off func(*core.Core), noticed bool) *run {
 	t.Helper()
 	r := newRun(off, raftifytest.Config{Seed: 1, Membership: automatic(3)})
 	r.lead(t)
@@ -44,7 +44,7 @@ func oldFolder(t *testing.T, off func(*core.Core), noticed bool) *run {
 // after the backup.
 func schedule35(t *testing.T, off func(*core.Core)) error {
 	t.Helper()
-	r := oldFolder(t, off, true)
+	r := oldDir(t, off, true)
 	r.arm()
 	r.armStarts()
 	r.Net.Mend("1", "3")
@@ -55,22 +55,22 @@ func schedule35(t *testing.T, off func(*core.Core)) error {
 		return err
 	}
 	if r.Node("3").Up() {
-		r.Checker.Fail("R3", "3 runs on its old folder")
+		r.Checker.Fail("R3", "3 runs on its old directory")
 	}
 	return r.Err()
 }
 
-// TestSchedule35RestoredFolder: the old copy is detected and never used again. With an empty folder the node joins.
-func TestSchedule35RestoredFolder(t *testing.T) {
+// TestSchedule35RestoredDir: the stale copy is detected and never used again. With an empty directory the node joins.
+func TestSchedule35RestoredDir(t *testing.T) {
 	pass(t, schedule35)
-	r := oldFolder(t, nil, true)
+	r := oldDir(t, nil, true)
 	r.Start("3")
 	if !r.RunUntil(minET, func() bool { return !r.Node("3").Up() }) {
-		t.Fatalf("3 runs on its old folder: %v", r.Err())
+		t.Fatalf("3 runs on its old directory: %v", r.Err())
 	}
 	hs := r.Node("3").Durable()
 	if _, err := core.New(core.Options{State: hs, Timing: core.DefaultTiming(1)}); !errors.Is(err,
-		core.ErrStaleFolder) {
+		core.ErrStaleDir) {
 		t.Errorf("the next start: %v", err)
 	}
 	r.Net.Heal()
@@ -80,10 +80,10 @@ func TestSchedule35RestoredFolder(t *testing.T) {
 }
 
 // restoredVote: 1 knows nothing of the newest run of 3, and 2 remembers it. 1 asks 3 for a vote at once, as in a
-// leadership transfer, which does not wait for MinElection. 3 has to check its folder first.
+// leadership transfer, which does not wait for MinElection. 3 has to check its directory first.
 func restoredVote(t *testing.T, off func(*core.Core)) error {
 	t.Helper()
-	r := oldFolder(t, off, false)
+	r := oldDir(t, off, false)
 	r.Net.Mend("1", "3")
 	r.Net.Mend("3", "1")
 	r.cutBoth([2]core.NodeID{"2", "3"}) // until 3 could have voted
@@ -107,13 +107,13 @@ func restoredVote(t *testing.T, off func(*core.Core)) error {
 			return err
 		}
 	}
-	r.Checker.Fail("R3", "3 runs on its old folder")
+	r.Checker.Fail("R3", "3 runs on its old directory")
 	return r.Err()
 }
 
-func TestRestoredFolderAsksBeforeItVotes(t *testing.T) { pass(t, restoredVote) }
+func TestRestoredDirAsksBeforeItVotes(t *testing.T) { pass(t, restoredVote) }
 
-// copyOfNewestRun: 3 starts from a copy of its folder that was made during its newest run. After that it has
+// copyOfNewestRun: 3 starts from a copy of its directory that was made during its newest run. After that it has
 // acknowledged another configuration of the same term, and nothing else. The others have restarted as well, and
 // remember it.
 func copyOfNewestRun(t *testing.T, off func(*core.Core)) error {
@@ -141,14 +141,14 @@ func copyOfNewestRun(t *testing.T, off func(*core.Core)) error {
 		return err
 	}
 	if r.Node("3").Up() {
-		r.Checker.Fail("R3", "3 runs on a copy of its newest run's folder")
+		r.Checker.Fail("R3", "3 runs on a copy of its newest run's directory")
 	}
 	return r.Err()
 }
 
 func TestCopyOfNewestRun(t *testing.T) { pass(t, copyOfNewestRun) }
 
-// killedRun: run 2 of node 3 is killed before anybody has received a message of it. 3 then starts from its folder of
+// killedRun: run 2 of node 3 is killed before anybody has received a message of it. 3 then starts from its directory of
 // run 1, so it is run 2 again. The others know the first run 2 only by its exit notice.
 func killedRun(t *testing.T, off func(*core.Core)) error {
 	t.Helper()
@@ -177,16 +177,16 @@ func killedRun(t *testing.T, off func(*core.Core)) error {
 		return err
 	}
 	if r.Node("3").Up() {
-		r.Checker.Fail("R3", "3 runs on its folder of run 1")
+		r.Checker.Fail("R3", "3 runs on its directory of run 1")
 	}
 	return r.Err()
 }
 
 func TestKilledRunIsRemembered(t *testing.T) { pass(t, killedRun) }
 
-// TestCopiedFolder: another machine starts with a copy of the folder of a running node. Where the copy is accepted,
+// TestCopiedDir: another machine starts with a copy of the directory of a running node. Where the copy is accepted,
 // the first node gives up.
-func TestCopiedFolder(t *testing.T) {
+func TestCopiedDir(t *testing.T) {
 	r := newRun(nil, raftifytest.Config{Seed: 1, Membership: automatic(3)})
 	r.lead(t)
 	copied := r.Node("3").Core().Header("1")
@@ -205,7 +205,7 @@ func TestCopiedFolder(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	if !r.RunUntil(minET, func() bool { return r.Count["restored folder found"] == 1 }) {
+	if !r.RunUntil(minET, func() bool { return r.Count["restored directory found"] == 1 }) {
 		t.Errorf("3 does not give up: %v", r.Err())
 	}
 	if err := r.Err(); err != nil {
@@ -213,11 +213,11 @@ func TestCopiedFolder(t *testing.T) {
 	}
 }
 
-// folderFromBeforeBootstrap: node 3 starts from a copy of its folder that is older than its first configuration, in
+// dirFromBeforeBootstrap: node 3 starts from a copy of its directory that is older than its first configuration, in
 // a cluster whose members have not changed. It must not vote. With promised, the copy has the promise that founded
 // the cluster, and the others remember what 3 has done since. Otherwise the others were restarted and remember
 // nothing.
-func folderFromBeforeBootstrap(promised bool) func(t *testing.T, off func(*core.Core)) error {
+func dirFromBeforeBootstrap(promised bool) func(t *testing.T, off func(*core.Core)) error {
 	return func(t *testing.T, off func(*core.Core)) error {
 		t.Helper()
 		r := newRun(off, raftifytest.Config{Seed: 1, Expect: 3, Membership: automatic(3)})
@@ -271,13 +271,13 @@ func folderFromBeforeBootstrap(promised bool) func(t *testing.T, off func(*core.
 			m, _ := r.Node(h).Core().Status().Cfg.Member("3")
 			return m.Voter && m.Inc == inc
 		}) {
-			t.Errorf("with an empty folder 3 does not vote again: %v", r.Err())
+			t.Errorf("with an empty directory 3 does not vote again: %v", r.Err())
 		}
 		return r.Err()
 	}
 }
 
-func TestFolderFromBeforeBootstrap(t *testing.T) {
-	pass(t, folderFromBeforeBootstrap(false))
-	pass(t, folderFromBeforeBootstrap(true))
+func TestDirFromBeforeBootstrap(t *testing.T) {
+	pass(t, dirFromBeforeBootstrap(false))
+	pass(t, dirFromBeforeBootstrap(true))
 }

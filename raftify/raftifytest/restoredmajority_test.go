@@ -41,11 +41,11 @@ func (r *run) restoreMajority() {
 	r.Start("3")
 }
 
-// demandGivenUp heals the network, and fails R3 unless 2 and 3 give their folders up.
+// demandGivenUp heals the network, and fails R3 unless 2 and 3 give their directories up.
 func (r *run) demandGivenUp() error {
 	r.Net.Heal()
-	if !r.RunUntil(2*coldStart, func() bool { return r.Count["restored folder found"] == 2 }) && r.Err() == nil {
-		r.Checker.Fail("R3", "an old copy of a folder is still in use")
+	if !r.RunUntil(2*coldStart, func() bool { return r.Count["restored directory found"] == 2 }) && r.Err() == nil {
+		r.Checker.Fail("R3", "a stale copy of a directory is still in use")
 	}
 	return r.Err()
 }
@@ -88,8 +88,8 @@ func restoredWithoutEvidence(t *testing.T, off func(*core.Core)) error {
 	}})
 	r.restoreMajority()
 	err := r.Run(3 * coldStart)
-	if r.Count["restored folder found"] > 0 {
-		t.Error("a folder was given up without evidence")
+	if r.Count["restored directory found"] > 0 {
+		t.Error("a directory was given up without evidence")
 	}
 	return err
 }
@@ -97,7 +97,8 @@ func restoredWithoutEvidence(t *testing.T, off func(*core.Core)) error {
 func TestObjectionWithoutEvidence(t *testing.T) { pass(t, restoredWithoutEvidence) }
 
 // lateWitness: 1 is away until the restored nodes have elected a leader. R3 cannot prevent that, so a second
-// cluster with a new checker begins at the restore. 1 must keep its register, and 2 and 3 must give their folders up.
+// cluster with a new checker begins at the restore. 1 must keep its register, and 2 and 3 must give their directories
+// up.
 func lateWitness(t *testing.T, off func(*core.Core)) error {
 	t.Helper()
 	before := newRun(off, raftifytest.Config{Seed: 1, Membership: automatic(3)})
@@ -128,8 +129,8 @@ func lateWitness(t *testing.T, off func(*core.Core)) error {
 
 func TestLateWitness(t *testing.T) { pass(t, lateWitness) }
 
-// replacedFolder: 3 starts from a backup of the disk that it had before its present one.
-func replacedFolder(t *testing.T, off func(*core.Core)) error {
+// replacedDir: 3 starts from a backup of the disk that it had before its present one.
+func replacedDir(t *testing.T, off func(*core.Core)) error {
 	t.Helper()
 	r := backedUpMajority(t, off, raftifytest.Config{})
 	r.LoseDisk("3")
@@ -144,9 +145,9 @@ func replacedFolder(t *testing.T, off func(*core.Core)) error {
 	return r.Err()
 }
 
-func TestReplacedFolderFollowsNobody(t *testing.T) { pass(t, replacedFolder) }
+func TestReplacedDirFollowsNobody(t *testing.T) { pass(t, replacedDir) }
 
-// TestOnlyAColdStartWaits measures the time to a leader after restarts with intact folders.
+// TestOnlyAColdStartWaits measures the time to a leader after restarts with intact directories.
 func TestOnlyAColdStartWaits(t *testing.T) {
 	for _, x := range []struct {
 		name         string
@@ -167,7 +168,7 @@ func TestOnlyAColdStartWaits(t *testing.T) {
 			r.Start(id)
 		}
 		began := r.Now()
-		r.RunUntil(2*coldStart, func() bool { return r.Holder() != "" && !r.Node("2").Core().Status().CheckingFolder })
+		r.RunUntil(2*coldStart, func() bool { return r.Holder() != "" && !r.Node("2").Core().Status().CheckingDir })
 		if took := r.Now() - began; took < x.wait || took > x.wait+2*minET+beat || r.Err() != nil {
 			t.Errorf("%s: a leader after %v, want %v and an election: %v", x.name, took, x.wait, r.Err())
 		}

@@ -56,7 +56,7 @@ func TestLeaseWithMixedTimings_Negative(t *testing.T) {
 	mustBreak(t, slowerLeader, []string{"I15"}, core.FaultLeaseOwnTiming)
 }
 
-func TestSchedule35RestoredFolder_Negative(t *testing.T) {
+func TestSchedule35RestoredDir_Negative(t *testing.T) {
 	mustBreak(t, schedule35, []string{"R3", "I1", "I2"}, core.FaultAnyRun)
 	mustBreak(t, schedule35, []string{"R3"}, core.FaultNoStaleAnswer)
 	mustBreak(t, restoredVote, []string{"R3"}, core.FaultNoStartupCheck)
@@ -66,10 +66,10 @@ func TestLateProposal_Negative(t *testing.T) {
 	mustBreak(t, lateProposal, []string{"I14"}, core.FaultLateProposal)
 }
 
-func TestFolderFromBeforeBootstrap_Negative(t *testing.T) {
-	mustBreak(t, folderFromBeforeBootstrap(false), []string{"R3"}, core.FaultOldRights, core.FaultNoStartupCheck)
+func TestDirFromBeforeBootstrap_Negative(t *testing.T) {
+	mustBreak(t, dirFromBeforeBootstrap(false), []string{"R3"}, core.FaultOldRights, core.FaultNoStartupCheck)
 	// The answer to the Join of a listening node exposes the copy, too.
-	mustBreak(t, folderFromBeforeBootstrap(true), []string{"R3"}, core.FaultNoStartupCheck, core.FaultBootstrapAtOnce)
+	mustBreak(t, dirFromBeforeBootstrap(true), []string{"R3"}, core.FaultNoStartupCheck, core.FaultBootstrapAtOnce)
 }
 
 func TestLeaveSurvivesDiskLoss_Negative(t *testing.T) {
@@ -101,8 +101,8 @@ func TestLateWitness_Negative(t *testing.T) {
 	mustBreak(t, lateWitness, []string{"R3"}, core.FaultAskOnce)
 }
 
-func TestReplacedFolderFollowsNobody_Negative(t *testing.T) {
-	mustBreak(t, replacedFolder, []string{"R3"}, core.FaultReplacedFollows)
+func TestReplacedDirFollowsNobody_Negative(t *testing.T) {
+	mustBreak(t, replacedDir, []string{"R3"}, core.FaultReplacedFollows)
 }
 
 func TestUnsafeChange_Negative(t *testing.T) {

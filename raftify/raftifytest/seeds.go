@@ -7,7 +7,7 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// RunSeed runs the random cluster of a seed: three, four or five nodes, sometimes with empty folders, for some
+// RunSeed runs the random cluster of a seed: three, four or five nodes, sometimes with empty directories, for some
 // seconds of random faults, and then Settle. It returns the cluster for its counters. trace and onCore may be nil.
 // onCore is called with each core at each start.
 func RunSeed(seed uint64, trace io.Writer, onCore func(*core.Core)) (*Cluster, error) {

@@ -90,7 +90,7 @@ func (c *Cluster) settle() (done bool, err error) {
 
 // coldStart returns how long a majority around hub may wait for missing members before it elects a leader (R3).
 func (c *Cluster) coldStart(hub core.NodeID) time.Duration {
-	if s := c.Node(hub).core.Status(); s.CheckingFolder || s.Cfg.Version.Ver == 0 {
+	if s := c.Node(hub).core.Status(); s.CheckingDir || s.Cfg.Version.Ver == 0 {
 		return c.timing.ColdStart()
 	}
 	return 0

@@ -311,7 +311,7 @@ func fsyncTime(dir string) (float64, error) {
 	if err != nil {
 		return 0, err
 	}
-	defer os.Remove(f.Name()) //nolint:errcheck // the folder is deleted later
+	defer os.Remove(f.Name()) //nolint:errcheck // the directory is deleted later
 	defer f.Close()           //nolint:errcheck // the file is no longer needed
 	var took []float64
 	for range 30 {

@@ -21,7 +21,7 @@ import (
 	"github.com/baton-ha/baton/scripts/bench/internal/load"
 )
 
-// testbed has the folder, the clusters and the other processes of a benchmark.
+// testbed has the directory, the clusters and the other processes of a benchmark.
 type testbed struct {
 	baton, before, dir string
 	noPeer, keep       bool
@@ -36,8 +36,8 @@ type testbed struct {
 func (t *testbed) flags(name string, basePort int) *flag.FlagSet {
 	fs := flag.NewFlagSet(name, flag.ContinueOnError)
 	fs.IntVar(&t.basePort, "base-port", basePort, "first of the used ports; each node uses 10")
-	fs.StringVar(&t.dir, "dir", "", "folder for the data, on the disk to measure (default: a temporary folder)")
-	fs.BoolVar(&t.keep, "keep", false, "keep the data folder")
+	fs.StringVar(&t.dir, "dir", "", "directory for the data, on the disk to measure (default: a temporary directory)")
+	fs.BoolVar(&t.keep, "keep", false, "keep the data directory")
 	return fs
 }
 
@@ -50,7 +50,7 @@ func (t *testbed) comparisonFlags(name string, basePort int) *flag.FlagSet {
 	return fs
 }
 
-// open parses the flags and creates the folder.
+// open parses the flags and creates the directory.
 func (t *testbed) open(fs *flag.FlagSet, args []string) (err error) {
 	if err := fs.Parse(args); err != nil {
 		return err
@@ -62,7 +62,7 @@ func (t *testbed) open(fs *flag.FlagSet, args []string) (err error) {
 	return err
 }
 
-// close stops all clusters and deletes a temporary folder. It keeps the logs of a failed run.
+// close stops all clusters and deletes a temporary directory. It keeps the logs of a failed run.
 func (t *testbed) close(failed bool) error {
 	t.stopSystems()
 	if !t.temporary {
@@ -117,8 +117,8 @@ func (t *testbed) addBaton(name, binary string, files config.InitOptions) (s *sy
 	return s, s.Init("baton", strings.Fields(binary), files)
 }
 
-func (t *testbed) startBaton(ctx context.Context, name, binary, folder string) error {
-	s, err := t.addBaton(name, binary, config.InitOptions{Out: filepath.Join(t.dir, folder), Fund: funds()})
+func (t *testbed) startBaton(ctx context.Context, name, binary, directory string) error {
+	s, err := t.addBaton(name, binary, config.InitOptions{Out: filepath.Join(t.dir, directory), Fund: funds()})
 	if err != nil {
 		return err
 	}

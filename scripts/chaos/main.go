@@ -106,10 +106,10 @@ func parse(args []string) (*settings, bool, error) {
 	f.Float64Var(&s.rate, "rate", 120, "operations per second that all clients attempt together")
 	f.BoolVar(&s.short, "short", false, "inject fewer kinds of faults, and end each fault sooner")
 	only := f.String("only", "", "inject only these kinds of faults, separated by commas (see --list)")
-	f.StringVar(&s.out, "out", "chaos-report", "folder of the report")
+	f.StringVar(&s.out, "out", "chaos-report", "directory of the report")
 	f.StringVar(&s.summary, "summary", "", "also write a summary in Markdown to this file")
 	f.BoolVar(&s.keep, "keep", false,
-		"keep logs, traces and data folders in the report's folder even if the run passes")
+		"keep logs, traces and data directories in the report's directory even if the run passes")
 	f.DurationVar(&s.hold, "hold", 6*time.Second, "longest duration of one fault")
 	f.Float64Var(&s.overlap, "overlap", 0.3, "probability that a second fault is injected during a fault")
 	f.BoolVar(&s.injected, "injected", false,

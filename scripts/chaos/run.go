@@ -234,7 +234,7 @@ func versions() []string {
 	return append(all, chain.LedgerVersion)
 }
 
-// close stops all nodes and removes hosts and disks. If keep is not empty, it first copies the nodes' data folders
+// close stops all nodes and removes hosts and disks. If keep is not empty, it first copies the nodes' data directories
 // there.
 func (t *testbed) close(keep string) error {
 	var errs []error
@@ -342,7 +342,7 @@ func (t *testbed) verdicts(ctx context.Context, r *report.Run) []*judge.Verdict 
 	all = append(all, blocks.CheckReceipts(ops, t.load.Violations()), money,
 		blocks.CheckOrder(ops, t.load.Accounts, t.load.Fund()),
 		histories.CheckLinearizable(ops, groups, members, blocks, limit))
-	all = append(all, t.checkDataFolders(ctx)) // stops the nodes, which completes their traces
+	all = append(all, t.checkDataDirs(ctx)) // stops the nodes, which completes their traces
 	return append(all, t.checkTraces(blocks)...)
 }
 
@@ -396,9 +396,9 @@ func (t *testbed) checkTraces(c *judge.Chain) []*judge.Verdict {
 	return vs
 }
 
-// checkDataFolders stops all nodes and verifies each data folder with `baton block verify`.
-func (t *testbed) checkDataFolders(ctx context.Context) *judge.Verdict {
-	v := judge.NewVerdict("every data folder is intact after its node has stopped", "R24 R25")
+// checkDataDirs stops all nodes and verifies each data directory with `baton block verify`.
+func (t *testbed) checkDataDirs(ctx context.Context) *judge.Verdict {
+	v := judge.NewVerdict("every data directory is intact after its node has stopped", "R24 R25")
 	for _, n := range t.cl.Nodes {
 		if _, err := n.Terminate(ctx, time.Minute); err != nil {
 			v.Fail("%v", err)
@@ -409,7 +409,7 @@ func (t *testbed) checkDataFolders(ctx context.Context) *judge.Verdict {
 			v.Fail("%s: %v", n.ID, err)
 		}
 	}
-	return v.Describe("%d folders verified with baton block verify", len(t.cl.Nodes))
+	return v.Describe("%d directories verified with baton block verify", len(t.cl.Nodes))
 }
 
 // addObservations adds the watcher's samples to the report.

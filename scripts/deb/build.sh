@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the Debian package of a program in the folder $1 and prints its path. NAME is the name of the program, and
-# MAIN the folder of its main package, which calls cli.Main with the same name. The default is baton. MAINTAINER,
+# Builds the Debian package of a program in the directory $1 and prints its path. NAME is the name of the program, and
+# MAIN the directory of its main package, which calls cli.Main with the same name. The default is baton. MAINTAINER,
 # HOMEPAGE and LICENSE are fields of the package; the default of MAINTAINER is the user of git. README.md, LICENSE
 # and CHANGELOG.md come from the program's module. The build is reproducible. SOURCE_DATE_EPOCH is the only time in
 # the package; its default is the time of the last commit.

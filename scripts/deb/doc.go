@@ -3,9 +3,9 @@
 // the units of scripts/systemd. The same sources and SOURCE_DATE_EPOCH give the same bytes.
 //
 // `make deb NAME=shop MAIN=DIR` builds the package of another program: its main package in DIR calls cli.Main("shop",
-// ...). All files, folders, the user and the units then have that name.
+// ...). All files, directories, the user and the units then have that name.
 //
-// The package owns no files in /etc/baton and /var/lib/baton, only empty folders. `baton init` creates the config
+// The package owns no files in /etc/baton and /var/lib/baton, only empty directories. `baton init` creates the config
 // files. Upgrade, removal and purge change neither them nor the data. An upgrade does not restart a node, because
 // operators choose when to restart each node of a cluster.
 //

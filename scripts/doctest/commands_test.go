@@ -72,7 +72,7 @@ func TestCommands(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	// A folder stands in for the reader's clone. There make does not build the program again.
+	// A directory stands in for the reader's clone. There make does not build the program again.
 	const clone = `go build -o ~/clone/bin/baton ./cmd/baton; cp Makefile ~/clone; cd ~/clone
 make() { command make --no-print-directory --old-file=build "$@"; }`
 	for _, c := range []struct{ name, document, prepare, findTools string }{
@@ -96,8 +96,8 @@ make() { command make --no-print-directory --old-file=build "$@"; }`
 	}
 }
 
-// prelude begins each script. The shell gets a home folder of its own, its first argument, and Go keeps its caches and
-// settings. curl tries again when a busy machine has no leader for a moment.
+// prelude begins each script. The shell gets a home directory of its own, its first argument, and Go keeps its caches
+// and settings. curl tries again when a busy machine has no leader for a moment.
 const prelude = `trap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT
 for name in GOCACHE GOMODCACHE GOPATH GOENV; do export "$name=$(go env $name)"; done
 export HOME=$1

@@ -35,15 +35,15 @@ func findAll(t *testing.T, file, pattern string) [][]string {
 	return matches
 }
 
-// files returns the files below a folder whose names end with suffix, except in generated folders.
-func files(t *testing.T, folder, suffix string) (out []string) {
+// files returns the files below a directory whose names end with suffix, except in generated directories.
+func files(t *testing.T, directory, suffix string) (out []string) {
 	t.Helper()
 	generated := []string{".git", "bin", "dist", "chaos-report", "node_modules", "testdata"}
-	err := fs.WalkDir(os.DirFS(repository), folder, func(file string, d fs.DirEntry, err error) error {
+	err := fs.WalkDir(os.DirFS(repository), directory, func(file string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
-		case d.IsDir() && file != folder && slices.Contains(generated, d.Name()):
+		case d.IsDir() && file != directory && slices.Contains(generated, d.Name()):
 			return fs.SkipDir
 		case strings.HasSuffix(file, suffix):
 			out = append(out, file)
@@ -51,7 +51,7 @@ func files(t *testing.T, folder, suffix string) (out []string) {
 		return nil
 	})
 	if err != nil || len(out) == 0 {
-		t.Fatalf("%d files *%s in %s: %v", len(out), suffix, folder, err)
+		t.Fatalf("%d files *%s in %s: %v", len(out), suffix, directory, err)
 	}
 	return out
 }

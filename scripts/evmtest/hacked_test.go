@@ -107,7 +107,7 @@ func (r *raid) start(program string, nodes ...*launch.Node) {
 	}
 }
 
-// restore starts the honest program with an empty folder.
+// restore starts the honest program with an empty directory.
 func (r *raid) restore(n *launch.Node, mode settings.Mode, pin settings.Pin) {
 	r.Helper()
 	n.Kill()

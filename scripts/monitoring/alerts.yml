@@ -3,7 +3,7 @@
 groups:
   - name: baton
     rules:
-      # The chain stands still.
+      # The chain is stalled.
       - alert: BatonNoLeader
         expr: max by (job) (baton_role{role="leader"}) == 0
         for: 30s

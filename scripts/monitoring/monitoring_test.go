@@ -1,4 +1,4 @@
-// Package monitoring tests the alert rules and the Grafana board in this folder, with promtool and with a Prometheus
+// Package monitoring tests the alert rules and the Grafana board in this directory, with promtool and with a Prometheus
 // that scrapes real nodes.
 package monitoring
 

@@ -50,7 +50,7 @@ const tablesDir = "scripts/mutants/tables"
 
 func main() {
 	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "usage: mutants FOLDER [OVERLAY...]")
+		fmt.Fprintln(os.Stderr, "usage: mutants DIR [OVERLAY...]")
 		os.Exit(2)
 	}
 	files, err := mutateAll(os.DirFS("."))

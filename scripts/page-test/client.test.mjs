@@ -9,7 +9,7 @@ import { gzipSync } from 'node:zlib';
 import { chromium } from 'playwright-core';
 import * as baton from '../../node/client/typescript/dist/index.js';
 import { Cluster, until } from './cluster.mjs';
-import { bundle, clientFolder, run, shopProgram, top, typeCheck } from './market-page.mjs';
+import { bundle, clientDir, run, shopProgram, top, typeCheck } from './market-page.mjs';
 import { checkOpenAPI } from './openapi.mjs';
 import { Proxy } from './proxy.mjs';
 import { scenarios } from './scenarios.mjs';
@@ -27,8 +27,8 @@ const fund = (to) =>
 
 before(
   async () => {
-    library = await bundle(path.join(clientFolder, 'dist/index.js'));
-    const internals = await bundle(path.join(clientFolder, 'test/internals.mjs'));
+    library = await bundle(path.join(clientDir, 'dist/index.js'));
+    const internals = await bundle(path.join(clientDir, 'test/internals.mjs'));
     server = createServer(({ url }, response) => {
       const script = { '/baton.js': library, '/internals.js': internals }[url];
       response
@@ -162,10 +162,10 @@ test('the packed package with the generated types', { timeout }, async (t) => {
   const installed = path.join(project, 'node_modules/@baton-ha/client');
   await mkdir(installed, { recursive: true });
   const [packed] = JSON.parse(
-    await run('npm', ['pack', '--json', '--ignore-scripts', '--pack-destination', project], { cwd: clientFolder }),
+    await run('npm', ['pack', '--json', '--ignore-scripts', '--pack-destination', project], { cwd: clientDir }),
   );
   await run('tar', ['-xzf', path.join(project, packed.filename), '-C', installed, '--strip-components=1']);
-  await symlink(path.join(clientFolder, 'node_modules/@noble'), path.join(project, 'node_modules/@noble'));
+  await symlink(path.join(clientDir, 'node_modules/@noble'), path.join(project, 'node_modules/@noble'));
   const genesis = path.join(cluster.dir, 'cluster/genesis.json');
   await run(shopProgram, ['client', 'typescript', '--out', path.join(project, 'shop'), '--genesis', genesis]);
   await writeFile(path.join(project, 'package.json'), '{"type":"module"}');

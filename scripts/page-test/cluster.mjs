@@ -1,4 +1,4 @@
-// A cluster of real baton processes on loopback, with all files in a temporary folder.
+// A cluster of real baton processes on loopback, with all files in a temporary directory.
 import { spawn, execFile } from 'node:child_process';
 import { mkdtemp, open, readFile, rm, writeFile } from 'node:fs/promises';
 import net from 'node:net';

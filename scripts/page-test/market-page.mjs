@@ -10,8 +10,8 @@ import { build } from 'esbuild';
 const self = fileURLToPath(import.meta.url);
 export const top = path.resolve(path.dirname(self), '../..');
 export const shopProgram = path.join(top, 'bin/market'); // with arguments it is the program shop
-export const clientFolder = path.join(top, 'node/client/typescript');
-export const marketFolder = path.join(top, 'node/example/market');
+export const clientDir = path.join(top, 'node/client/typescript');
+export const marketDir = path.join(top, 'node/example/market');
 
 // run runs a program and returns what it has printed. An error has that text too.
 export const run = (program, args, options) =>
@@ -20,7 +20,7 @@ export const run = (program, args, options) =>
     (e) => Promise.reject(new Error(`${e.message}${e.stdout}`)),
   );
 
-export const typeCheck = (folder) => run(path.join(clientFolder, 'node_modules/.bin/tsc'), ['-p', folder]);
+export const typeCheck = (directory) => run(path.join(clientDir, 'node_modules/.bin/tsc'), ['-p', directory]);
 
 // bundle returns a module with all that it imports, as one small file.
 export async function bundle(file) {
@@ -36,10 +36,10 @@ export async function bundle(file) {
 }
 
 export async function marketPage() {
-  await run(shopProgram, ['client', 'typescript', '--out', path.join(marketFolder, 'generated')]);
-  await typeCheck(marketFolder);
-  const code = await bundle(path.join(marketFolder, 'market.ts'));
+  await run(shopProgram, ['client', 'typescript', '--out', path.join(marketDir, 'generated')]);
+  await typeCheck(marketDir);
+  const code = await bundle(path.join(marketDir, 'market.ts'));
   return `// Code generated from market.ts by "make market-page". DO NOT EDIT.\n${code}`;
 }
 
-if (process.argv[1] === self) await writeFile(path.join(marketFolder, 'static/market.js'), await marketPage());
+if (process.argv[1] === self) await writeFile(path.join(marketDir, 'static/market.js'), await marketPage());

@@ -7,10 +7,10 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { chromium } from 'playwright-core';
 import { until } from './cluster.mjs';
-import { marketFolder, marketPage, shopProgram, top } from './market-page.mjs';
+import { marketDir, marketPage, shopProgram, top } from './market-page.mjs';
 
 test('the committed page is built from its source', async () => {
-  const committed = await readFile(path.join(marketFolder, 'static/market.js'), 'utf8');
+  const committed = await readFile(path.join(marketDir, 'static/market.js'), 'utf8');
   assert.ok(committed === (await marketPage()), 'run make market-page');
 });
 

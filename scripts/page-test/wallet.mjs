@@ -1,9 +1,9 @@
 // A stand-in for an Ethereum wallet such as MetaMask. It agrees to everything, and signs with one key.
 import { createRequire } from 'node:module';
 import path from 'node:path';
-import { clientFolder } from './market-page.mjs';
+import { clientDir } from './market-page.mjs';
 
-const resolve = createRequire(path.join(clientFolder, 'package.json')).resolve;
+const resolve = createRequire(path.join(clientDir, 'package.json')).resolve;
 const { secp256k1 } = await import(resolve('@noble/curves/secp256k1.js'));
 const { keccak_256 } = await import(resolve('@noble/hashes/sha3.js'));
 

@@ -7,7 +7,7 @@ set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 out=${1:?usage: build.sh DIR}/raftify
 if [ -e "$out" ] && [ ! -e "$out/go.mod" ]; then
-	echo "$out exists and is no module: choose another folder" >&2
+	echo "$out exists and is no module: choose another directory" >&2
 	exit 1
 fi
 rm -rf "$out"

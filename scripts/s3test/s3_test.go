@@ -173,7 +173,7 @@ func (w *testCluster) lastStoredBlock() (h int) {
 	return h
 }
 
-// importAndVerify imports the chain into a new folder and verifies it. want is the expected height.
+// importAndVerify imports the chain into a new directory and verifies it. want is the expected height.
 func (w *testCluster) importAndVerify(want int, args ...string) {
 	w.t.Helper()
 	fresh := filepath.Join(w.t.TempDir(), "data")
@@ -182,15 +182,15 @@ func (w *testCluster) importAndVerify(want int, args ...string) {
 	w.verify(fresh, want)
 }
 
-func (w *testCluster) verify(folder string, want int) {
+func (w *testCluster) verify(directory string, want int) {
 	w.t.Helper()
 	var v struct {
 		OK     bool
 		Height int
 		Hash   string
 	}
-	must(w.t, json.Unmarshal([]byte(w.must("block", "verify", "--execute", "--json", "--data-dir", folder, "--genesis",
-		w.genesis())), &v))
+	must(w.t, json.Unmarshal([]byte(w.must("block", "verify", "--execute", "--json", "--data-dir", directory,
+		"--genesis", w.genesis())), &v))
 	if !v.OK || v.Height != want {
 		w.t.Errorf("%+v, want height %d", v, want)
 	}

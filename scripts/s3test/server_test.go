@@ -53,7 +53,7 @@ func TestMain(m *testing.M) {
 	os.Exit(1)
 }
 
-// serve runs the object store. The folder has a file with its address.
+// serve runs the object store. The directory has a file with its address.
 func serve(dir string) error {
 	addr, err := os.ReadFile(filepath.Join(dir, "addr"))
 	if err != nil {

@@ -1,4 +1,4 @@
-# Runs two nodes on machines whose /etc/hosts is that of Debian's installer. B is the program, D a folder.
+# Runs two nodes on machines whose /etc/hosts is that of Debian's installer. B is the program, D a directory.
 mount -t tmpfs tmpfs /run
 "$B" init --nodes 2 --hosts alpha,beta --out "$D/c" >/dev/null
 printf '127.0.0.1 localhost\n127.0.1.1 alpha\n10.9.0.2 beta\n' >"$D/hosts1"

@@ -90,7 +90,7 @@ func RunBridge(ctx context.Context, opts BridgeOptions, screen *Screen) (*Bridge
 		return nil, err
 	}
 	screen.begin()
-	dir, err := opts.folder()
+	dir, err := opts.directory()
 	if err != nil {
 		return nil, err
 	}
@@ -105,7 +105,7 @@ func RunBridge(ctx context.Context, opts BridgeOptions, screen *Screen) (*Bridge
 	}
 	r.report.OK = len(r.report.Problems) == 0
 	r.report.Events = screen.history()
-	err = errors.Join(err, opts.removeFolder(ctx, dir, r.report.OK, &r.report.Dir))
+	err = errors.Join(err, opts.removeDir(ctx, dir, r.report.OK, &r.report.Dir))
 	switch {
 	case ctx.Err() != nil:
 		return r.report, errInterrupted

@@ -118,8 +118,8 @@ func (c *cluster) stopAll(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// verifyFolders verifies the data folders of all nodes. No node may run.
-func (c *cluster) verifyFolders(app chain.App) error {
+// verifyDirs verifies the data directories of all nodes. No node may run.
+func (c *cluster) verifyDirs(app chain.App) error {
 	genesis, err := judge.GenesisBlock(c.Genesis, app)
 	if err != nil {
 		return err
@@ -130,7 +130,7 @@ func (c *cluster) verifyFolders(app chain.App) error {
 		wg.Go(func() {
 			report, err := blockstore.VerifyDir(nil, n.Data, new(c.Genesis.Signers()), genesis.Hash())
 			if err == nil && !report.OK() {
-				err = fmt.Errorf("data folder of %s: %w", n.ID, errors.Join(report.Problems...))
+				err = fmt.Errorf("data directory of %s: %w", n.ID, errors.Join(report.Problems...))
 			}
 			errs[i] = err
 		})

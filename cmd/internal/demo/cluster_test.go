@@ -35,7 +35,7 @@ func TestNothingIsLostWhenAllNodesAreKilledAtOnce(t *testing.T) {
 	}
 	r.settle()
 	r.ok(r.stopAll(r.ctx))
-	r.ok(r.verifyFolders(r.opts.App))
+	r.ok(r.verifyDirs(r.opts.App))
 }
 
 // After SIGTERM the leader transfers leadership and exits with status 0. Clients notice only a pause.
@@ -75,7 +75,7 @@ func TestRestartContinuesFromTheLastBlock(t *testing.T) {
 	r.awaitAcks(30)
 	before := r.settle().Chains[0]
 	r.ok(r.stopAll(r.ctx))
-	r.ok(r.verifyFolders(r.opts.App))
+	r.ok(r.verifyDirs(r.opts.App))
 
 	r.ok(launch.Start(r.Nodes...))
 	r.ok(r.watcher.AwaitSameHeight(r.ctx, waitTimeout))
@@ -99,5 +99,5 @@ func TestRestartContinuesFromTheLastBlock(t *testing.T) {
 		t.Errorf("block %d does not continue the chain of height %d", next.Height, before.Height)
 	}
 	r.ok(r.stopAll(r.ctx))
-	r.ok(r.verifyFolders(r.opts.App))
+	r.ok(r.verifyDirs(r.opts.App))
 }

@@ -24,8 +24,8 @@ type Options struct {
 	App     chain.App
 	// Section is the application's section of the genesis file. Nil means none.
 	Section json.RawMessage
-	// Dir is the folder for the cluster's files, which must be empty or new. The files are kept. By default a temporary
-	// folder is used, which is removed unless Keep is set or the run has problems.
+	// Dir is the directory for the cluster's files, which must be empty or new. The files are kept. By default a
+	// temporary directory is used, which is removed unless Keep is set or the run has problems.
 	Dir  string
 	Keep bool
 	// Nodes is the number of nodes, 3 or 5.
@@ -69,20 +69,20 @@ func (o Options) Validate() error {
 	return errors.Join(p...)
 }
 
-// folder returns the folder for the files of a run.
-func (o *Options) folder() (string, error) {
+// directory returns the directory for the files of a run.
+func (o *Options) directory() (string, error) {
 	if o.Dir != "" {
 		if entries, err := os.ReadDir(o.Dir); err == nil && len(entries) > 0 {
-			return "", fmt.Errorf("--dir %s: %w; choose a new folder", o.Dir, config.ErrNotEmpty)
+			return "", fmt.Errorf("--dir %s: %w; choose a new directory", o.Dir, config.ErrNotEmpty)
 		}
 		return o.Dir, nil
 	}
 	return os.MkdirTemp("", string(o.Program)+"-demo-")
 }
 
-// removeFolder removes the folder of a run, unless it is wanted: by the options, or to analyse a run that was not ok.
+// removeDir removes the directory of a run, unless it is wanted: by the options, or to analyse a run that was not ok.
 // Then kept becomes its path.
-func (o *Options) removeFolder(ctx context.Context, dir string, ok bool, kept *string) error {
+func (o *Options) removeDir(ctx context.Context, dir string, ok bool, kept *string) error {
 	if o.Keep || o.Dir != "" || ctx.Err() == nil && !ok {
 		*kept = dir
 		return nil
@@ -103,7 +103,7 @@ func Run(ctx context.Context, opts Options, screen *Screen) (*Report, error) {
 		return nil, err
 	}
 	screen.begin()
-	dir, err := opts.folder()
+	dir, err := opts.directory()
 	if err != nil {
 		return nil, err
 	}
@@ -116,7 +116,7 @@ func Run(ctx context.Context, opts Options, screen *Screen) (*Report, error) {
 	problems := len(r.report.Problems)
 	r.report.OK = problems == 0
 	r.report.Events = screen.history()
-	err = errors.Join(err, opts.removeFolder(ctx, dir, r.report.OK, &r.report.Dir))
+	err = errors.Join(err, opts.removeDir(ctx, dir, r.report.OK, &r.report.Dir))
 	switch {
 	case ctx.Err() != nil:
 		return r.report, errInterrupted

@@ -41,7 +41,7 @@ func TestDemo(t *testing.T) {
 	t.Logf("%d acknowledged, latency %+v, failovers %+v, other leader changes %d, log errors %q",
 		tx.Acknowledged, got.LatencyMs, got.Failovers, got.LeaderChangesWithoutFault, got.LogErrors)
 	if !got.OK || len(got.Problems) > 0 || !got.OneChain || !got.MoneyConserved || !got.NoncesAgree ||
-		!got.FoldersGood {
+		!got.DirsGood {
 		t.Errorf("report is not good: %+v", got)
 	}
 	if tx.Lost+tx.Duplicated+tx.Misplaced+tx.Strangers != 0 || tx.Acknowledged < 6 || tx.PerSecond <= 0 {
@@ -94,7 +94,7 @@ func TestDemo(t *testing.T) {
 		}
 	}
 	if got.Dir != dir {
-		t.Errorf("folder is %q, want %q", got.Dir, dir)
+		t.Errorf("directory is %q, want %q", got.Dir, dir)
 	}
 	assertNoRace(t, dir, 3)
 }
@@ -191,7 +191,7 @@ func (o *output) read() (string, <-chan struct{}) {
 	return o.text.String(), o.changed
 }
 
-// running is a baton command with its own temporary folder.
+// running is a baton command with its own temporary directory.
 type running struct {
 	cmd    *exec.Cmd
 	tmp    string

@@ -21,7 +21,7 @@ type Report struct {
 	Nodes    int    `json:"nodes"`
 	Clients  int    `json:"clients"`
 	BasePort int    `json:"base_port"`
-	// Dir is the folder of the cluster's files, or "" if it was removed.
+	// Dir is the directory of the cluster's files, or "" if it was removed.
 	Dir string `json:"dir"`
 
 	// TrafficMs is the duration of the payments.
@@ -43,8 +43,8 @@ type Report struct {
 	OneChain       bool             `json:"one_chain"`
 	MoneyConserved bool             `json:"money_conserved"`
 	NoncesAgree    bool             `json:"nonces_agree"`
-	// FoldersGood is true if the data folders were verified after the nodes had stopped.
-	FoldersGood bool `json:"folders_good"`
+	// DirsGood is true if the data directories were verified after the nodes had stopped.
+	DirsGood bool `json:"folders_good"`
 	// LogErrors are the lines of the nodes' logs that report errors. They are no problems by themselves.
 	LogErrors []string `json:"log_errors"`
 	Events    []Event  `json:"events"`

@@ -301,7 +301,7 @@ func (r *run) failover(ctx context.Context, all bool) error {
 	})
 }
 
-// verify audits the cluster after the payments, stops it and verifies the data folders.
+// verify audits the cluster after the payments, stops it and verifies the data directories.
 func (r *run) verify(ctx context.Context) error {
 	r.screen.hint("waiting until all nodes have the same tip")
 	if err := r.watcher.AwaitSameHeight(ctx, waitTimeout); err != nil {
@@ -328,11 +328,11 @@ func (r *run) verify(ctx context.Context) error {
 		return err
 	}
 	r.screen.event(plain, "all nodes exited with status 0 after SIGTERM")
-	if err := r.verifyFolders(r.opts.App); err != nil {
+	if err := r.verifyDirs(r.opts.App); err != nil {
 		return err
 	}
-	r.report.FoldersGood = true
-	r.screen.event(plain, "all data folders verified")
+	r.report.DirsGood = true
+	r.screen.event(plain, "all data directories verified")
 	if r.report.Signers, err = r.signers(); err != nil {
 		return err
 	}

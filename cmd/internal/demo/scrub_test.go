@@ -20,7 +20,7 @@ func (r *rig) awaitMetric(n *launch.Node, name string, ok func(int) bool) {
 }
 
 // The disk of a stopped node is damaged. After its start the node finds the damage during normal operation and repairs
-// it from the other nodes. At the end all folders are intact.
+// it from the other nodes. At the end all directories are intact.
 func TestDamagedDiskIsRepairedUnderLoad(t *testing.T) {
 	long(t)
 	t.Setenv("BATON_SCRUB_INTERVAL", "1s")
@@ -29,7 +29,7 @@ func TestDamagedDiskIsRepairedUnderLoad(t *testing.T) {
 	n := r.killed(1, false)[0]
 	key := func(space byte, h uint64) []byte { return be.BigEndian.AppendUint64([]byte{space}, h) }
 	var db *pebble.DB
-	r.ok(launch.Await(r.ctx, waitTimeout, "the worker to release its folder", func() (_ bool, err error) {
+	r.ok(launch.Await(r.ctx, waitTimeout, "the worker to release its directory", func() (_ bool, err error) {
 		db, err = pebble.Open(n.Data, &pebble.Options{FormatMajorVersion: pebble.FormatWALSyncChunks})
 		return true, err
 	}))
@@ -42,5 +42,5 @@ func TestDamagedDiskIsRepairedUnderLoad(t *testing.T) {
 	r.awaitAcks(20)
 	r.settle()
 	r.ok(r.stopAll(r.ctx))
-	r.ok(r.verifyFolders(r.opts.App))
+	r.ok(r.verifyDirs(r.opts.App))
 }

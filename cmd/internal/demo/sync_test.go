@@ -8,7 +8,7 @@ import (
 	"github.com/baton-ha/baton/cmd/launch"
 )
 
-// emptied kills a follower and deletes its data folder.
+// emptied kills a follower and deletes its data directory.
 func (r *rig) emptied() *launch.Node {
 	r.Helper()
 	n := r.killed(1, false)[0]
@@ -16,7 +16,7 @@ func (r *rig) emptied() *launch.Node {
 	return n
 }
 
-// A node whose data folder is deleted under load installs a snapshot. Later it has the whole chain.
+// A node whose data directory is deleted under load installs a snapshot. Later it has the whole chain.
 func TestEmptiedNodeInstallsSnapshot(t *testing.T) {
 	long(t)
 	t.Setenv("BATON_STATE_CHECKPOINT_BLOCKS", "20")
@@ -35,7 +35,7 @@ func TestEmptiedNodeInstallsSnapshot(t *testing.T) {
 	r.settle()
 	r.awaitMetric(n, "baton_base_height", whole)
 	r.ok(r.stopAll(r.ctx))
-	r.ok(r.verifyFolders(r.opts.App))
+	r.ok(r.verifyDirs(r.opts.App))
 }
 
 // whole reports whether a chain with this first height is complete.
@@ -75,10 +75,10 @@ func TestKilledWhileItSyncs(t *testing.T) {
 	}
 	r.awaitMetric(n, "baton_base_height", whole)
 	r.ok(r.stopAll(r.ctx))
-	r.ok(r.verifyFolders(r.opts.App))
+	r.ok(r.verifyDirs(r.opts.App))
 }
 
-// A node with an empty folder joins nodes that have pruned most blocks. It follows without the pruned blocks.
+// A node with an empty directory joins nodes that have pruned most blocks. It follows without the pruned blocks.
 func TestNewNodeAmongPrunedNodes(t *testing.T) {
 	long(t)
 	t.Setenv("BATON_STATE_CHECKPOINT_BLOCKS", "100")
@@ -101,5 +101,5 @@ func TestNewNodeAmongPrunedNodes(t *testing.T) {
 	r.ok(r.finishPayments(r.ctx))
 	r.ok(r.watcher.AwaitSameHeight(r.ctx, waitTimeout))
 	r.ok(r.stopAll(r.ctx))
-	r.ok(r.verifyFolders(r.opts.App))
+	r.ok(r.verifyDirs(r.opts.App))
 }

@@ -27,7 +27,7 @@ type Sight struct {
 	Height int64
 	Round  int32
 	// Fresh is a height whose votes were all made after the import had begun. Its commit and the next one were read.
-	// It is zero if the chain stands still.
+	// It is zero if the chain is stalled.
 	Fresh int64
 	// Signature is the newest place with a vote of the validator, or zero if none was found.
 	Signature Place

@@ -17,7 +17,7 @@ const (
 )
 
 // guide runs the blocks of ../OPERATING.md. It has its own meaning for the commands that are not
-// baton-validator: services are processes of the test, and machines are folders.
+// baton-validator: services are processes of the test, and machines are directories.
 type guide struct {
 	net       *testnet
 	blocks    []guideBlock

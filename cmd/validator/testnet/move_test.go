@@ -110,7 +110,7 @@ func TestValidator(t *testing.T) {
 		t.Fatal(err)
 	}
 	restored.signer.start(t)
-	n.signs(t, "with an old folder on one machine")
+	n.signs(t, "with an old directory on one machine")
 	restored.signer.end(syscall.SIGKILL)
 	if err := os.RemoveAll(restored.data()); err != nil {
 		t.Fatal(err)
@@ -129,7 +129,7 @@ func TestValidator(t *testing.T) {
 	n.allVote(t)
 	n.latencies(t)
 	n.restoreTwo(t)
-	n.loseAllFolders(t)
+	n.loseAllDirs(t)
 	n.moveOut(t, g)
 	if !slices.ContainsFunc(slices.Collect(maps.Values(n.witness.extensions)), func(e map[string]bool) bool {
 		return len(e) > 1
@@ -138,7 +138,7 @@ func TestValidator(t *testing.T) {
 	}
 }
 
-// restoreTwo: two machines come back from snapshots, and must give their folders up.
+// restoreTwo: two machines come back from snapshots, and must give their directories up.
 func (n *testnet) restoreTwo(t *testing.T) {
 	t.Helper()
 	_, restored := n.roles(t)
@@ -160,21 +160,21 @@ func (n *testnet) restoreTwo(t *testing.T) {
 		m.signer.start(t)
 	}
 	for _, m := range restored {
-		until(t, m.id+" gives its folder up", func() bool {
+		until(t, m.id+" gives its directory up", func() bool {
 			log, _ := os.ReadFile(m.signer.log)
-			return bytes.Contains(log, []byte("the data folder is an old copy"))
+			return bytes.Contains(log, []byte("the data directory is a stale copy"))
 		})
 	}
 }
 
-// loseAllFolders: a cluster without memory signs nothing until an import has found its place on the chain.
-func (n *testnet) loseAllFolders(t *testing.T) {
+// loseAllDirs: a cluster without memory signs nothing until an import has found its place on the chain.
+func (n *testnet) loseAllDirs(t *testing.T) {
 	t.Helper()
 	for _, m := range n.machines {
 		m.signer.end(syscall.SIGKILL)
 	}
 	signatures, last := len(n.witness.all()), height(n.ip(0))
-	n.allRefuse(t, "with empty folders", func() {
+	n.allRefuse(t, "with empty directories", func() {
 		for _, m := range n.machines {
 			if err := os.RemoveAll(m.data()); err != nil {
 				t.Fatal(err)
@@ -184,10 +184,10 @@ func (n *testnet) loseAllFolders(t *testing.T) {
 	})
 	until(t, "the chain goes on", func() bool { return height(n.ip(0)) > last+2 })
 	if now := len(n.witness.all()); now > signatures {
-		t.Errorf("%d signatures with empty folders", now-signatures)
+		t.Errorf("%d signatures with empty directories", now-signatures)
 	}
 	n.machines[0].command(t, "import", "--from-chain")
-	n.signs(t, "after the loss of all folders and an import")
+	n.signs(t, "after the loss of all directories and an import")
 }
 
 func readState(t *testing.T, path string) place {

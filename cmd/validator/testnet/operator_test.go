@@ -148,7 +148,7 @@ func TestOperator(t *testing.T) {
 	m.refuses(t, "older than the validator's last signature", "import", "--state", n.oldState())
 	m.refuses(t, "older than the validator's last signature", "import", "--state", fresh)
 	m.command(t, "import", "--from-chain")
-	n.signs(t, "after the loss of all folders")
+	n.signs(t, "after the loss of all directories")
 
 	m.command(t, "export", "--state", n.oldState())
 	copyFile(t, n.oldState(), stale)

@@ -102,7 +102,7 @@ func TestUnixSocket(t *testing.T) {
 		t.Skip("needs root and setpriv")
 	}
 	t.Parallel()
-	dir := filepath.Join(programs, "unix") // other users can reach this folder
+	dir := filepath.Join(programs, "unix") // other users can reach this directory
 	run := filepath.Join(dir, "run")
 	command(t, programs, "sh", "-c", "chmod 755 . && rm -rf unix && mkdir -m 755 unix && mkdir -m 750 unix/run")
 	l := newLone(t, dir)

@@ -15,7 +15,7 @@ import (
 // program builds a program for all tests that need it, and returns its path.
 type program func() (string, error)
 
-// programs is the folder of the built programs.
+// programs is the directory of the built programs.
 var programs string
 
 func TestMain(m *testing.M) {
@@ -77,7 +77,7 @@ func buildSigner(name string, flags ...string) (string, error) {
 }
 
 // fromSources builds the command with the given name of a module, unless an environment variable has the path of the
-// program. Replacements in the go.mod of a module count only in its own folder, so it is built in a copy. newer are
+// program. Replacements in the go.mod of a module count only in its own directory, so it is built in a copy. newer are
 // modules to use in a newer version.
 func fromSources(name, variable, module string, newer ...string) (string, error) {
 	if path := os.Getenv(variable); path != "" {

@@ -167,7 +167,7 @@ func TestSpeed(t *testing.T) {
 	for _, roundTrip := range []time.Duration{0, 50 * time.Millisecond} {
 		fmt.Fprintf(&table, "\nwith a round trip of %v between the machines:\n", roundTrip)
 		t.Run(roundTrip.String(), func(t *testing.T) {
-			fresh := func() *site { return newSite(t, diskFolder(t), roundTrip) }
+			fresh := func() *site { return newSite(t, diskDir(t), roundTrip) }
 			own, other := fresh(), fresh()
 			ownNodes, otherNodes := own.nodes(t), other.nodes(t)
 			own.startSigners(t, 2)[0].importPlace(t, 0)
@@ -189,8 +189,8 @@ func TestSpeed(t *testing.T) {
 	t.Log(table.String())
 }
 
-// diskFolder returns an empty folder on a disk.
-func diskFolder(t *testing.T) string {
+// diskDir returns an empty directory on a disk.
+func diskDir(t *testing.T) string {
 	t.Helper()
 	//nolint:usetesting // TempDir cannot choose the disk
 	dir, err := os.MkdirTemp(os.Getenv("BATON_BENCH_DIR"), "speed")
@@ -201,7 +201,7 @@ func diskFolder(t *testing.T) string {
 	var fs syscall.Statfs_t
 	const tmpfs = 0x01021994
 	if err := syscall.Statfs(dir, &fs); err != nil || fs.Type == tmpfs {
-		t.Fatalf("%s is in memory (%v): set BATON_BENCH_DIR to a folder on a disk", dir, err)
+		t.Fatalf("%s is in memory (%v): set BATON_BENCH_DIR to a directory on a disk", dir, err)
 	}
 	return dir
 }

@@ -34,7 +34,7 @@ func (n *testnet) resumes(t *testing.T, when string) {
 	t.Logf("%-44s signs block %d after %d restarts", when, last, restarts)
 }
 
-// TestThird: the chain stands still without a validator that has a third of the voting power or more. The test does
+// TestThird: the chain is stalled without a validator that has a third of the voting power or more. The test does
 // what ../OPERATING.md says about such validators.
 func TestThird(t *testing.T) {
 	t.Parallel()
@@ -94,12 +94,12 @@ func TestThird(t *testing.T) {
 	for _, m := range n.machines {
 		args = append(args, "--rpc", "http://"+m.ip+":26657")
 	}
-	until(t, "the chain stands still, and the import succeeds", func() bool {
+	until(t, "the chain is stalled, and the import succeeds", func() bool {
 		out, err := n.machines[0].try(args...)
 		t.Log(out, err)
 		return err == nil
 	})
-	n.resumes(t, "after the loss of all folders")
+	n.resumes(t, "after the loss of all directories")
 	if err := judge(n.witness.all()); err != nil {
 		t.Error(err)
 	}

@@ -19,8 +19,8 @@ var static embed.FS
 const (
 	// Root is the path of the document as a pattern of [http.ServeMux]. It matches only "/".
 	Root = "/{$}"
-	// folder is the path of the other files.
-	folder = "/page/"
+	// directory is the path of the other files.
+	directory = "/page/"
 )
 
 // policy allows only what the page needs. See the package comment.
@@ -54,7 +54,7 @@ func Files() ([]*File, error) {
 		}
 		sum := sha256.Sum256(body)
 		f := &File{
-			Path: folder + path.Base(name), name: path.Base(name), contentType: contentType, body: body,
+			Path: directory + path.Base(name), name: path.Base(name), contentType: contentType, body: body,
 			tag: `"` + hex.EncodeToString(sum[:12]) + `"`,
 		}
 		switch f.name {

@@ -82,7 +82,7 @@ type NodeReport struct {
 	// ConfigTerm and ConfigVersion identify the node's configuration: the term of its leader, and its version.
 	ConfigTerm    uint64 `json:"config_term,omitempty"`
 	ConfigVersion uint64 `json:"config_version,omitempty"`
-	// Empty is true before the node's data folder has joined a cluster. NoFounder is why it founds none, if so.
+	// Empty is true before the node's data directory has joined a cluster. NoFounder is why it founds none, if so.
 	Empty     bool   `json:"empty,omitempty"`
 	NoFounder string `json:"no_founder,omitempty"`
 	// Permitted is true while the node has the permission to begin the chain.

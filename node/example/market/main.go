@@ -59,7 +59,7 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(dir) //nolint:errcheck // it is a temporary folder
+	defer os.RemoveAll(dir) //nolint:errcheck // it is a temporary directory
 	cluster := launch.NewCluster()
 	defer cluster.Close()
 	bank, bankKey, _ := ed25519.GenerateKey(nil) // never fails

@@ -26,7 +26,7 @@ import (
 // ErrNoPostgres is returned by NewPostgres if the server is not installed.
 var ErrNoPostgres = errors.New("PostgreSQL is not installed: apt-get install postgresql")
 
-// Postgres is a PostgreSQL server on loopback, with its files in a temporary folder.
+// Postgres is a PostgreSQL server on loopback, with its files in a temporary directory.
 type Postgres struct {
 	programs, dir string
 	port          int

@@ -45,10 +45,10 @@ type DiskFault struct {
 
 var errIO = &fs.PathError{Op: "fsync", Path: "disk", Err: syscall.EIO}
 
-// inode is a file or a folder.
+// inode is a file or a directory.
 type inode struct {
-	children map[string]*inode // of a folder
-	synced   map[string]*inode // the durable entries of a folder
+	children map[string]*inode // of a directory
+	synced   map[string]*inode // the durable entries of a directory
 
 	data    content
 	durable content
@@ -62,11 +62,11 @@ type span struct {
 	syncing  bool // an fsync has begun, so later writes are not part of it
 }
 
-func newFolder() *inode { return &inode{children: map[string]*inode{}, synced: map[string]*inode{}} }
+func newDir() *inode { return &inode{children: map[string]*inode{}, synced: map[string]*inode{}} }
 
 // NewDisk returns an empty disk. A power failure takes its losses from rng.
 func NewDisk(rng *rand.Rand) *Disk {
-	d := &Disk{root: newFolder(), locked: map[string]bool{}, rng: rng}
+	d := &Disk{root: newDir(), locked: map[string]bool{}, rng: rng}
 	d.changed = sync.NewCond(&d.mu)
 	return d
 }
@@ -86,8 +86,8 @@ func (d *Disk) Failed() bool {
 	return d.everFailed
 }
 
-// Crashed returns the disk after a power failure: all synced data, and each other page and folder entry with the same
-// random probability.
+// Crashed returns the disk after a power failure: all synced data, and each other page and directory entry with the
+// same random probability.
 func (d *Disk) Crashed() *Disk {
 	d.mu.Lock()
 	percent := []int{0, 0, 50, 100}[d.rng.IntN(4)]
@@ -99,8 +99,8 @@ func (d *Disk) Crashed() *Disk {
 // nobody sees its writes.
 func (d *Disk) Killed() *Disk { return d.copy(100) }
 
-// CopyFolder copies a folder as a snapshot of its volume does. The copy replaces a folder that is there already.
-func (d *Disk) CopyFolder(from, to string) error {
+// CopyDir copies a directory as a snapshot of its volume does. The copy replaces a directory that is there already.
+func (d *Disk) CopyDir(from, to string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	i, err := d.get(from)
@@ -126,28 +126,28 @@ func (d *Disk) copy(percent int) *Disk {
 	return n
 }
 
-// Backup returns a copy of a folder at this moment.
-func (d *Disk) Backup(folder string) *Backup {
+// Backup returns a copy of a directory at this moment.
+func (d *Disk) Backup(directory string) *Backup {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	i, err := d.get(folder)
+	i, err := d.get(directory)
 	if err != nil {
-		return &Backup{folder, newFolder()}
+		return &Backup{directory, newDir()}
 	}
-	return &Backup{folder, d.copyInode(i, 100, map[*inode]*inode{})}
+	return &Backup{directory, d.copyInode(i, 100, map[*inode]*inode{})}
 }
 
-// Backup is an old copy of a folder.
+// Backup is a stale copy of a directory.
 type Backup struct {
-	folder string
-	data   *inode
+	directory string
+	data      *inode
 }
 
-// Restore puts an old copy in the place of its folder. A copy can be restored once.
+// Restore puts a stale copy in the place of its directory. A copy can be restored once.
 func (d *Disk) Restore(b *Backup) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if dir, last, err := d.find(b.folder); err == nil {
+	if dir, last, err := d.find(b.directory); err == nil {
 		dir.children[last], dir.synced[last] = b.data, b.data
 	}
 }
@@ -157,7 +157,7 @@ func (d *Disk) copyInode(i *inode, percent int, done map[*inode]*inode) *inode {
 		return c // a hard link
 	}
 	if i.children != nil {
-		c := newFolder()
+		c := newDir()
 		done[i] = c
 		left := maps.Clone(i.synced)
 		if percent == 100 {
@@ -224,7 +224,7 @@ func (d *Disk) sync(i *inode, canWait bool) error {
 
 func notFound(op, name string) error { return &fs.PathError{Op: op, Path: name, Err: os.ErrNotExist} }
 
-// find returns the folder and the last element of a path. The caller holds mu.
+// find returns the directory and the last element of a path. The caller holds mu.
 func (d *Disk) find(name string) (dir *inode, last string, err error) {
 	dir = d.root
 	parts := strings.FieldsFunc(name, func(r rune) bool { return r == '/' })
@@ -359,7 +359,7 @@ func (d *Disk) MkdirAll(name string, _ os.FileMode) error {
 	dir := d.root
 	for _, p := range strings.FieldsFunc(name, func(r rune) bool { return r == '/' }) {
 		if dir.children[p] == nil {
-			dir.children[p] = newFolder()
+			dir.children[p] = newDir()
 		}
 		if dir = dir.children[p]; dir.children == nil {
 			return &fs.PathError{Op: "mkdir", Path: name, Err: syscall.ENOTDIR}
@@ -428,7 +428,7 @@ func (d *Disk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 
 func (*Disk) Unwrap() vfs.FS { return nil }
 
-// openFile is an open file or folder.
+// openFile is an open file or directory.
 type openFile struct {
 	d    *Disk
 	i    *inode

@@ -50,7 +50,7 @@ func TestFreeze(t *testing.T) {
 	})
 }
 
-// A restored folder has the files of the time of the backup, also after a power failure.
+// A restored directory has the files of the time of the backup, also after a power failure.
 func TestRestore(t *testing.T) {
 	d := NewDisk(rand.New(rand.NewPCG(1, 1)))
 	write := func(name, text string) {
@@ -74,6 +74,6 @@ func TestRestore(t *testing.T) {
 	text, err := blockstore.ReadFile(d, "/data/a")
 	names, _ := d.List("/data")
 	if string(text) != "old" || err != nil || len(names) != 1 {
-		t.Errorf("the folder has %q, and %q %v", names, text, err)
+		t.Errorf("the directory has %q, and %q %v", names, text, err)
 	}
 }

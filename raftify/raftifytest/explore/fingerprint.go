@@ -27,7 +27,7 @@ const (
 	preCandidate
 	candidate
 	leader
-	checkingFolder
+	checkingDir
 	bootstrapping
 	never
 )
@@ -48,8 +48,8 @@ func rules(t core.Timing) map[string]rule {
 		"Core.lastContact":   {maxAge: t.MinElection},
 		"Core.roundStart":    {maxAge: t.MinElection, during: preCandidate},
 		"Core.resend":        {maxAge: t.Heartbeat, during: preCandidate | candidate | leader},
-		"startupCheck.start": {maxAge: t.MinElection, during: checkingFolder},
-		"startupCheck.last":  {maxAge: t.Heartbeat, during: checkingFolder},
+		"startupCheck.start": {maxAge: t.MinElection, during: checkingDir},
+		"startupCheck.last":  {maxAge: t.Heartbeat, during: checkingDir},
 		"heardFrom.at":       {maxAge: t.MinElection},
 		"members.pingSent":   {maxAge: t.MinElection},
 		"members.joinSent":   {maxAge: 2 * t.MinElection},
@@ -65,7 +65,7 @@ func rules(t core.Timing) map[string]rule {
 	only(never, "Core", "firstStatement", "ownStatement", "statementSent") // need Options.Membership
 	only(never, "registerRequest", "judged", "changes")                    // a cache
 	only(bootstrapping, "Core", "boot")
-	only(checkingFolder, "startupCheck", "coldStart", "vouched", "objected", "reported")
+	only(checkingDir, "startupCheck", "coldStart", "vouched", "objected", "reported")
 	only(preCandidate, "Core", "grants", "yielded")
 	only(candidate, "Core", "candidacyTimer", "candidacyLimit", "voteRefused", "transferOf")
 	only(candidate|leader, "Core", "votes")
@@ -165,8 +165,8 @@ func phaseOf(s core.Status) phase {
 		p |= leader
 	default:
 	}
-	if s.CheckingFolder {
-		p |= checkingFolder
+	if s.CheckingDir {
+		p |= checkingDir
 	}
 	if s.Cfg.Version.Ver == 0 {
 		p |= bootstrapping

@@ -1,6 +1,6 @@
 // Package golden compares encoded messages and files with recorded ones. Only tests use it.
 //
-// Nodes of neighbouring releases work together while a cluster is upgraded, and each release opens the folders of
+// Nodes of neighbouring releases work together while a cluster is upgraded, and each release opens the directories of
 // earlier releases. So the recorded bytes stay as they are (PROTOCOL U11).
 package golden
 
@@ -26,7 +26,7 @@ const rule = "The bytes of a message never change: nodes of the release before c
 	"Give the new content a new kind of message, which old nodes answer with an error, and leave the old kind as it " +
 	"is (node/chain/PROTOCOL.md, U11)."
 
-// Check compares entries with those in a file of the test's folder. With update it writes the file instead. That is
+// Check compares entries with those in a file of the test's directory. With update it writes the file instead. That is
 // right for a new message, and for all others only as long as nothing is released.
 func Check(tb testing.TB, file string, update bool, entries []Entry) {
 	tb.Helper()

@@ -7,7 +7,7 @@ import (
 
 // Suite is a simulator with its record.
 type Suite struct {
-	File  string // the record, in the folder of the test
+	File  string // the record, in the directory of the test
 	About string
 	// Target is the number of seeds after which the record is complete.
 	Target  uint64

@@ -23,7 +23,7 @@
 //	                     voters=3       only three are members, and the others join
 //	                     promote=5      learners are promoted until there are five voters
 //	                     demote=TIME    silent voters are demoted after that time
-//	                     expect=3       all folders are empty, and three nodes found the cluster
+//	                     expect=3       all directories are empty, and three nodes found the cluster
 //	                     lease=TIME     the length of a lease
 //	                     term=4,9,4,4,4 the term of each node at its start
 //	elect 1              runs until 1 leads
@@ -51,7 +51,7 @@
 //	accepted                whether the last "member" was accepted
 //	1.up, 1.elected         whether 1 runs; whether it has won its term, also during the takeover
 //	1.term, 1.vote, 1.leader
-//	1.members, 1.learner    the size of its configuration; whether that has its present folder as a learner
+//	1.members, 1.learner    the size of its configuration; whether that has its present directory as a learner
 //
 // # The network
 //
@@ -71,8 +71,8 @@
 //	crash NODES [synced]              loses the writes that are not fsynced, or keeps them
 //	kill NODES                        is a crash after which the supervisor sends exit notices
 //	restart NODES, pause NODES, resume NODES
-//	wipe NODES                        is a crash that empties the folder
-//	backup NODES, restore NODES       copies the folder; is a crash that brings the copy back
+//	wipe NODES                        is a crash that empties the directory
+//	backup NODES, restore NODES       copies the directory; is a crash that brings the copy back
 //	nosync NODES, autosync NODES      lets fsyncs hang; resumes them
 //	disk NODES TIME                   sets the mean duration of an fsync
 //	clock NODES slow | fast           lets the clocks drift as much as allowed

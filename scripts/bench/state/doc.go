@@ -37,8 +37,8 @@
 // last checkpoint, which are half as many as between two checkpoints. Then it measures node.New, which opens the store,
 // loads the state and prepares the node.
 //
-// With --genesis, the program measures node.New with a new folder, with the same folder again, and with a different
-// genesis, which node.New must refuse.
+// With --genesis, the program measures node.New with a new directory, with the same directory again, and with a
+// different genesis, which node.New must refuse.
 //
-// The program deletes only the folders that it created under --dir.
+// The program deletes only the directories that it created under --dir.
 package main

@@ -15,8 +15,8 @@ import (
 	"github.com/baton-ha/baton/node/execution"
 )
 
-// startGenesis measures the start of a node with a genesis of many accounts: with a new folder, with the same folder
-// again, and with a different genesis, which must be refused.
+// startGenesis measures the start of a node with a genesis of many accounts: with a new directory, with the same
+// directory again, and with a different genesis, which must be refused.
 func startGenesis(ctx context.Context, o options) (err error) {
 	w, err := newTestChain(o)
 	if err != nil {

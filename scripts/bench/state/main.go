@@ -33,7 +33,7 @@ func main() {
 	flag.IntVar(&o.slice, "slice", 20_000, "number of transactions that one size executes in a turn")
 	flag.IntVar(&o.blocks, "blocks", 0, "measure the start of a node with a store of this many blocks instead")
 	flag.IntVar(&o.genesis, "genesis", 0, "measure the start of a node with a genesis of this many accounts instead")
-	flag.StringVar(&o.dir, "dir", "", "folder for the stores (default: the folder for temporary files)")
+	flag.StringVar(&o.dir, "dir", "", "directory for the stores (default: the directory for temporary files)")
 	limits := settings.Default().Limits
 	flag.Int64Var(&o.cache, "cache-mb", int64(limits.StoreCacheBytes>>20),
 		"size of the store's cache in MiB")

@@ -293,7 +293,7 @@ func (m *machine) logs() string {
 	return text
 }
 
-// run runs a block on the machine, as root in the home folder.
+// run runs a block on the machine, as root in the home directory.
 func (m *machine) run(script string) (string, error) {
 	cmd := exec.Command("chroot", m.root, "/bin/bash", "-c", "cd /root && set -euo pipefail\n"+script)
 	cmd.Env = []string{

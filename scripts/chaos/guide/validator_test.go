@@ -111,7 +111,7 @@ func furnishValidator(guide string, machines []*machine) error {
 	return nil
 }
 
-// initValidator runs the guide's init command in dir, and returns the folder with the files of the machines.
+// initValidator runs the guide's init command in dir, and returns the directory with the files of the machines.
 func initValidator(guide, dir string, key []byte) (string, error) {
 	line := regexp.MustCompile(`\n    baton-validator (init .*\n.*)`).FindStringSubmatch(guide)
 	if line == nil {

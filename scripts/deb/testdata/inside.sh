@@ -1,6 +1,6 @@
 #!/bin/bash
 # Runs as the first process of new namespaces. It mounts an overlay in memory over the root $1 and continues there. $2
-# is the folder with the packages. The exit status is 77 if no overlay can be mounted.
+# is the directory with the packages. The exit status is 77 if no overlay can be mounted.
 set -euo pipefail
 if [ "${3:-}" = "" ]; then
 	mount -t tmpfs -o size=1g tmpfs /mnt || exit 77
@@ -91,7 +91,7 @@ dpkg -r baton >/tmp/dpkg.log 2>&1 || { cat /tmp/dpkg.log; die "dpkg -r"; }
 [ "$(everything)" = "$before" ] || die "the removal touched data or configuration"
 dpkg --purge baton >/tmp/dpkg.log 2>&1 || { cat /tmp/dpkg.log; die "dpkg --purge"; }
 [ "$(everything)" = "$before" ] || die "the purge touched data or configuration"
-[ "$(ls -i -d /var/lib/baton/data)" = "$data" ] || die "the data folder was replaced"
+[ "$(ls -i -d /var/lib/baton/data)" = "$data" ] || die "the data directory was replaced"
 
 say "install again and start the node"
 install /packages/new.deb

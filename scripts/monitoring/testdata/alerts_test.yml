@@ -38,7 +38,7 @@ tests:
             exp_annotations:
               summary: "Transactions wait in baton, and no block becomes final"
               description: "Run `baton status` and `baton doctor`."
-  # One node that begins again with an empty data folder is no reason for the alert.
+  # One node that begins again with an empty data directory is no reason for the alert.
   - interval: 1m
     input_series:
       - {series: 'baton_height{job="baton", instance="a"}', values: '50+1x9 0 0 0 1+1x17'}

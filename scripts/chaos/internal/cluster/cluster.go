@@ -29,7 +29,7 @@ const (
 type Options struct {
 	// Binary is the path of the baton program.
 	Binary string
-	// Dir is an empty folder for the files of the cluster.
+	// Dir is an empty directory for the files of the cluster.
 	Dir string
 	// Hosts has one host for each node.
 	Hosts []*sandbox.Host
@@ -93,7 +93,7 @@ func New(ctx context.Context, o Options) (*Cluster, error) {
 			return nil, errors.Join(err, c.Close(""))
 		}
 	}
-	// The disk of node1 is not the data folder in which `init` has put the permission.
+	// The disk of node1 is not the data directory in which `init` has put the permission.
 	if _, err := c.Baton(ctx, "bootstrap", "--config", c.Nodes[0].Config); err != nil {
 		return nil, errors.Join(err, c.Close(""))
 	}
@@ -125,7 +125,7 @@ func (c *Cluster) Node(id string) *Node {
 	return c.Nodes[slices.IndexFunc(c.Nodes, func(n *Node) bool { return n.ID == id })]
 }
 
-// Close kills all processes and unmounts their disks. If dir is not empty, it first copies the data folders there.
+// Close kills all processes and unmounts their disks. If dir is not empty, it first copies the data directories there.
 func (c *Cluster) Close(dir string) error {
 	c.Cluster.Close()
 	var errs []error

@@ -25,7 +25,7 @@ func (n *Node) mount(sizeBytes int64) error {
 	return n.Configure("", "data_dir", n.Data)
 }
 
-// unmount removes the node's disk. If dir is not empty, it first copies the data folder there.
+// unmount removes the node's disk. If dir is not empty, it first copies the data directory there.
 func (n *Node) unmount(dir string) error {
 	if n.disk == "" {
 		return nil
@@ -65,7 +65,7 @@ func (n *Node) resize(sizeBytes int64) error {
 	return nil
 }
 
-// WipeData deletes the data folder. The node must not run.
+// WipeData deletes the data directory. The node must not run.
 func (n *Node) WipeData() error {
 	if n.Running() {
 		return fmt.Errorf("wipe %s: the node is running", n.ID)

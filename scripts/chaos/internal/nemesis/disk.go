@@ -24,7 +24,7 @@ func diskKinds() []Kind {
 		},
 		{
 			Name: "wiped-disk", Class: Disk, MinNodes: 3, Exclusive: true, Short: true,
-			Text: "a follower loses its data folder and joins again", inject: wipe,
+			Text: "a follower loses its data directory and joins again", inject: wipe,
 		},
 		{
 			Name: "bit-rot", Class: Disk, MinNodes: 3, Exclusive: true,
@@ -116,7 +116,7 @@ func wipe(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
 		w.release(i)
 		return nil, err
 	}
-	return w.restartOnHeal("the data folder of "+n.ID+" is deleted", i), nil
+	return w.restartOnHeal("the data directory of "+n.ID+" is deleted", i), nil
 }
 
 func flipBits(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {

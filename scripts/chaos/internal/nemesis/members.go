@@ -30,7 +30,7 @@ func memberKinds() []Kind {
 		},
 		{
 			Name: "member-remove", Class: Members, MinNodes: 3,
-			Text: "a follower is removed, loses its data folder and is added again later", inject: remove,
+			Text: "a follower is removed, loses its data directory and is added again later", inject: remove,
 		},
 	}
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// A node refuses to start with an old backup of its data folder, also after several attempts. With an empty folder it
-// comes back as a new incarnation, which has none of the old votes.
+// A node refuses to start with an old backup of its data directory, also after several attempts. With an empty
+// directory it comes back as a new incarnation, which has none of the old votes.
 func TestRestoredBackupIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, lead := running(t, 3, nil)
@@ -26,7 +26,7 @@ func TestRestoredBackupIsRefused(t *testing.T) {
 		old := c.nodes[who].raft.Status().Inc
 		c.stop(who)
 		const backup = "/backup"
-		c.copyFolder(c.cfgs[who].DataDir, backup)
+		c.copyDir(c.cfgs[who].DataDir, backup)
 		c.start(who)
 		c.pay(who, 1)
 		c.stop(who)
@@ -36,7 +36,7 @@ func TestRestoredBackupIsRefused(t *testing.T) {
 			if err == nil {
 				_ = n.Close()
 			}
-			if !errors.Is(err, driver.ErrStaleFolder) || !strings.Contains(err.Error(), backup) ||
+			if !errors.Is(err, driver.ErrStaleDir) || !strings.Contains(err.Error(), backup) ||
 				!strings.Contains(err.Error(), "empty it") {
 				t.Fatalf("error %v", err)
 			}
@@ -52,17 +52,17 @@ func TestRestoredBackupIsRefused(t *testing.T) {
 	})
 }
 
-// copyFolder copies a folder as a snapshot of its volume would, also while the node runs. It replaces the folder to.
-func (c *testCluster) copyFolder(from, to string) {
+// copyDir copies a directory as a snapshot of its volume would, also while the node runs. It replaces the directory to.
+func (c *testCluster) copyDir(from, to string) {
 	c.t.Helper()
-	if err := c.disk.CopyFolder(from, to); err != nil {
+	if err := c.disk.CopyDir(from, to); err != nil {
 		c.t.Fatal(err)
 	}
 }
 
-// copyOfTheNewestRun returns a cluster of three stopped nodes. The data folder of the node copied is replaced by a copy
-// from the node's newest run, so no run is missing in it. After the copy was made, this node and the leader committed
-// three blocks without the third node, away.
+// copyOfTheNewestRun returns a cluster of three stopped nodes. The data directory of the node copied is replaced by a
+// copy from the node's newest run, so no run is missing in it. After the copy was made, this node and the leader
+// committed three blocks without the third node, away.
 func copyOfTheNewestRun(t *testing.T) (c *testCluster, copied, away int, committed []block.Final) {
 	t.Helper()
 	c = newCluster(t, 3, nil)
@@ -72,7 +72,7 @@ func copyOfTheNewestRun(t *testing.T) (c *testCluster, copied, away int, committ
 	c.pay(lead, 1)
 	c.settled()
 	data, snapshot := c.cfgs[copied].DataDir, "/snapshot"
-	c.copyFolder(data, snapshot)
+	c.copyDir(data, snapshot)
 	c.stop(away)
 	c.pay(lead, 3)
 	for h := block.Height(2); h <= 4; h++ {
@@ -84,12 +84,12 @@ func copyOfTheNewestRun(t *testing.T) (c *testCluster, copied, away int, committ
 	}
 	c.stop(copied)
 	c.stop(lead)
-	c.copyFolder(snapshot, data)
+	c.copyDir(snapshot, data)
 	return c, copied, away, committed
 }
 
-// The marker in state_dir makes the node refuse a copy of its newest run's folder. The message says what happened and
-// what to do.
+// The marker in state_dir makes the node refuse a copy of its newest run's directory. The message says what happened
+// and what to do.
 func TestCopyOfTheNewestRunIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, copied, _, _ := copyOfTheNewestRun(t)
@@ -102,7 +102,7 @@ func TestCopyOfTheNewestRunIsRefused(t *testing.T) {
 				c.cfgs[copied].DataDir, c.cfgs[copied].StateDir, "restored from a backup",
 				"empty it",
 			} {
-				if !errors.Is(err, driver.ErrStaleFolder) || !strings.Contains(err.Error(), part) {
+				if !errors.Is(err, driver.ErrStaleDir) || !strings.Contains(err.Error(), part) {
 					t.Fatalf("error %v", err)
 				}
 			}
@@ -169,9 +169,9 @@ func TestTwoNodesOfOneID(t *testing.T) {
 	})
 }
 
-// Both folders of a node are restored from a backup, so the node itself cannot notice that they are old. The other
+// Both directories of a node are restored from a backup, so the node itself cannot notice that they are old. The other
 // nodes report it. The node stops with a message that says what happened and what to do, and does not start with these
-// folders again. With an empty data folder it comes back as a new incarnation.
+// directories again. With an empty data directory it comes back as a new incarnation.
 func TestRestoredDataAndStateAreFound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, lead := running(t, 3, nil)
@@ -180,11 +180,11 @@ func TestRestoredDataAndStateAreFound(t *testing.T) {
 		old := c.nodes[who].raft.Status().Inc
 		c.stop(who)
 		const backup = "/backup"
-		c.copyFolder(c.cfgs[who].StateDir, backup) // it contains the data folder
+		c.copyDir(c.cfgs[who].StateDir, backup) // it contains the data directory
 		c.start(who)
 		c.pay(who, 3)
 		c.stop(who)
-		c.copyFolder(backup, c.cfgs[who].StateDir)
+		c.copyDir(backup, c.cfgs[who].StateDir)
 		n, err := New(c.cfgs[who])
 		if err != nil {
 			t.Fatalf("the node cannot notice it alone: %v", err)
@@ -192,11 +192,11 @@ func TestRestoredDataAndStateAreFound(t *testing.T) {
 		ctx := within(t)
 		err = n.Run(ctx)
 		if ctx.Err() != nil {
-			t.Fatal("the node keeps running with old folders")
+			t.Fatal("the node keeps running with old directories")
 		}
 		for range 3 {
 			for _, part := range []string{c.cfgs[who].DataDir, "restored from a backup", "empty it"} {
-				if !errors.Is(err, driver.ErrStaleFolder) || !strings.Contains(err.Error(), part) {
+				if !errors.Is(err, driver.ErrStaleDir) || !strings.Contains(err.Error(), part) {
 					t.Fatalf("error %v", err)
 				}
 			}
@@ -215,9 +215,9 @@ func TestRestoredDataAndStateAreFound(t *testing.T) {
 	})
 }
 
-// twoRestoredMachines restores both folders of two nodes from snapshots that lack five blocks. The third node has the
-// blocks, and is silent for two seconds after the others have started. The result reports whether they signed another
-// block 2 in that time. If not, they must give their folders up when the third node answers.
+// twoRestoredMachines restores both directories of two nodes from snapshots that lack five blocks. The third node has
+// the blocks, and is silent for two seconds after the others have started. The result reports whether they signed
+// another block 2 in that time. If not, they must give their directories up when the third node answers.
 func twoRestoredMachines(t *testing.T, tune func(*Node)) (forked bool) {
 	t.Helper()
 	c, third := running(t, 3, nil)
@@ -231,14 +231,14 @@ func twoRestoredMachines(t *testing.T, tune func(*Node)) (forked bool) {
 		}
 	}
 	for _, i := range restored {
-		c.copyFolder(c.cfgs[i].StateDir, "/backup"+c.cfgs[i].ID) // it contains the data folder
+		c.copyDir(c.cfgs[i].StateDir, "/backup"+c.cfgs[i].ID) // it contains the data directory
 	}
 	c.pay(third, 5)
 	c.settled()
 	<-time.After(2 * time.Second) // statements are sent once a second
 	for _, i := range restored {
 		c.stop(i)
-		c.copyFolder("/backup"+c.cfgs[i].ID, c.cfgs[i].StateDir)
+		c.copyDir("/backup"+c.cfgs[i].ID, c.cfgs[i].StateDir)
 	}
 	silence(true)
 	for _, i := range restored {
@@ -252,7 +252,7 @@ func twoRestoredMachines(t *testing.T, tune func(*Node)) (forked bool) {
 	silence(false)
 	for _, i := range restored {
 		c.until("the restored node stops", func() bool { return len(c.nodes[i].done) > 0 })
-		if err := <-c.nodes[i].done; !errors.Is(err, driver.ErrStaleFolder) {
+		if err := <-c.nodes[i].done; !errors.Is(err, driver.ErrStaleDir) {
 			t.Errorf("node%d stopped with %v", i+1, err)
 		}
 		c.nodes[i] = nil

@@ -9,12 +9,12 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// A node that starts with a copy of its newest run's folder takes part in a fork: with the node that was away it signs
-// other blocks at the heights that were committed.
+// A node that starts with a copy of its newest run's directory takes part in a fork: with the node that was away it
+// signs other blocks at the heights that were committed.
 func TestCopyOfTheNewestRun_Negative(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, copied, away, committed := copyOfTheNewestRun(t)
-		c.cfgs[copied].mutant.rules = []string{anyFolder}
+		c.cfgs[copied].mutant.rules = []string{anyDir}
 		c.start(copied, away)
 		c.leader()
 		if _, err := finally(within(t), c.nodes[away], c.transfer(1, 0, pub(c.users[2]), "7")); err != nil {

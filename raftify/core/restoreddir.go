@@ -2,10 +2,10 @@ package core
 
 import "errors"
 
-// ErrStaleFolder is returned by New for a folder that is known to be an old copy: its incarnation has shown more than
-// the folder has, so it was restored from a backup, or copied. Promises and acknowledgements may be missing in it, so
-// it is never used again. With an empty folder the node joins as a new incarnation (R3).
-var ErrStaleFolder = errors.New("the data folder is an old copy, restored from a backup or copied: " +
+// ErrStaleDir is returned by New for a directory that is known to be a stale copy: its incarnation has shown more than
+// the directory has, so it was restored from a backup, or copied. Promises and acknowledgements may be missing in it,
+// so it is never used again. With an empty directory the node joins as a new incarnation (R3).
+var ErrStaleDir = errors.New("the data directory is a stale copy, restored from a backup or copied: " +
 	"empty it and start the node again, and it joins as a new one")
 
 // Proves returns what a run lacks according to the evidence that this node has, or "".
@@ -14,8 +14,8 @@ func (c *Core) Proves(s Shown) string {
 	return c.contradicts(s, &e)
 }
 
-// isEvidence reports whether a statement can prove that a folder is an old copy. In a cluster with node keys it needs a
-// signature. In one without them, a forger could send any other message in any node's name as well.
+// isEvidence reports whether a statement can prove that a directory is a stale copy. In a cluster with node keys it
+// needs a signature. In one without them, a forger could send any other message in any node's name as well.
 func (c *Core) isEvidence(s *Statement) bool {
 	return s != nil && s.Boot > 0 && (len(s.Sig) > 0 || c.opt.Sign == nil)
 }
@@ -52,21 +52,21 @@ func (c *Core) sendEvidence(m memory) {
 	}
 }
 
-// stepStale handles the claim that this folder is an old copy. Any node may send it. The node gives its folder up
-// only for evidence.
+// stepStale handles the claim that this directory is a stale copy. Any node may send it. The node gives its directory
+// up only for evidence.
 func (c *Core) stepStale(now Instant, m Message) error {
 	why := c.contradicts(c.firstStatement.Shown, &m)
 	if why == "" {
 		return c.stepObjection(m)
 	}
-	c.giveUpFolder(now, why)
+	c.giveUpDir(now, why)
 	return nil
 }
 
-// giveUpFolder marks this folder as unusable, durably. Otherwise each restart would raise the boot number, until the
-// folder could pass for the newest one.
-func (c *Core) giveUpFolder(now Instant, why string) {
-	c.stepDown(now, "this folder is an old copy", 0)
+// giveUpDir marks this directory as unusable, durably. Otherwise each restart would raise the boot number, until the
+// directory could pass for the newest one.
+func (c *Core) giveUpDir(now Instant, why string) {
+	c.stepDown(now, "this directory is a stale copy", 0)
 	c.hs.Stale, c.dirty = true, true
 	c.nextWrite.stale = why
 	c.out = nil
@@ -91,7 +91,7 @@ func (c *Core) noteReplaced(old Configuration) {
 	c.leader = ""
 	c.event(Event{
 		Kind: EventAlarm, Peer: c.hs.ID, Seq: c.hs.Boot,
-		Detail: "another data folder has replaced this one in the cluster: restored from a backup? If this node " +
-			"does not join again by itself, empty the folder",
+		Detail: "another data directory has replaced this one in the cluster: restored from a backup? If this node " +
+			"does not join again by itself, empty the directory",
 	})
 }
