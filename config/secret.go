@@ -272,8 +272,11 @@ func writeNew(path string, data []byte, mode fs.FileMode) (err error) {
 	return syncDir(filepath.Dir(path))
 }
 
-// replaceFile replaces the file path in one step. It does not overwrite a file path.new.
+// replaceFile replaces the file path, or the target of that link, in one step. It does not overwrite a file path.new.
 func replaceFile(path string, data []byte, mode fs.FileMode) error {
+	if target, err := filepath.EvalSymlinks(path); err == nil {
+		path = target
+	}
 	next := path + ".new"
 	if err := writeNew(next, data, mode); err != nil {
 		return err

@@ -164,3 +164,13 @@ func TestGossipKeyRing(t *testing.T) {
 		}
 	}
 }
+
+// Otherwise the plain key would stay at the target of the link after `key encrypt`.
+func TestReplaceSecretFollowsLink(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "key")
+	err := errors.Join(os.WriteFile(file, []byte("old"), 0o600), os.Symlink(file, file+".link"),
+		ReplaceSecretFile(file+".link", []byte("new")))
+	if got, _ := os.ReadFile(file); err != nil || string(got) != "new" {
+		t.Errorf("the file has %q: %v", got, err)
+	}
+}

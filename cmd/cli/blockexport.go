@@ -88,6 +88,9 @@ func newBlockExportCmd(p *program) *cobra.Command {
 func (p *program) exportTo(ctx context.Context, out, dataDir string, g *chain.Genesis,
 	r archive.Range,
 ) (s archive.Summary, err error) {
+	if out, err = regularTarget(out); err != nil {
+		return s, fmt.Errorf("--out: %w", err)
+	}
 	f, err := os.CreateTemp(filepath.Dir(out), filepath.Base(out)+".*.part")
 	if err != nil {
 		return s, fmt.Errorf("--out: %w", err)
@@ -108,6 +111,21 @@ func (p *program) exportTo(ctx context.Context, out, dataDir string, g *chain.Ge
 		return s, err
 	}
 	return s, os.Rename(f.Name(), out)
+}
+
+// regularTarget returns the file that a rename has to replace, so that neither a link nor a device is replaced.
+func regularTarget(path string) (string, error) {
+	if _, err := os.Lstat(path); errors.Is(err, os.ErrNotExist) {
+		return path, nil
+	}
+	info, err := os.Stat(path)
+	if err != nil {
+		return "", err
+	}
+	if !info.Mode().IsRegular() {
+		return "", fmt.Errorf("%s is not a regular file", path)
+	}
+	return filepath.EvalSymlinks(path)
 }
 
 // checkReplaceable returns an error if the file out has anything that the new archive lacks.
