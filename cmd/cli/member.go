@@ -118,21 +118,26 @@ func (c *memberChange) run(cmd *cobra.Command) error {
 // outcome describes the members after the change.
 func (c *memberChange) outcome(m wire.Members) string {
 	id := c.req.ID
-	silent := slices.ContainsFunc(m.Members, func(x wire.Member) bool { return x.ID == id && !x.Alive })
 	switch {
 	case c.req.Op == wire.MemberLeave:
 		return fmt.Sprintf("this node is no longer a voter: %s; %s member promote makes it a voter again", tolerance(m),
 			c.admin.program.Program)
 	case c.req.Op == wire.MemberRemove:
 		return id + " is removed: " + tolerance(m)
-	case c.req.Op == wire.MemberAdd && silent && c.req.Key == "":
+	case c.req.Op == wire.MemberAdd && silent(m, id) && c.req.Key == "":
 		return id + " is a member, but does not answer. Its key has not changed"
+	case c.req.Op == wire.MemberAdd && silent(m, id):
+		return id + " is a member with this key, but does not answer: start it, or look at its log"
 	case c.req.Op == wire.MemberPromote, votes(m, id):
 		return id + " is a voter: " + tolerance(m)
 	case slices.Contains(m.Invited, id):
 		return id + " may join: start it now; it becomes a learner, and a voter when it has caught up"
 	}
 	return id + " is a learner, and becomes a voter when it has caught up"
+}
+
+func silent(m wire.Members, id string) bool {
+	return slices.ContainsFunc(m.Members, func(x wire.Member) bool { return x.ID == id && !x.Alive })
 }
 
 // checkLoss refuses to take a vote away if the other voters could not go on. The leader also checks that they answer.
@@ -157,16 +162,16 @@ func (c *memberChange) checkLoss(ctx context.Context) error {
 	return err
 }
 
-// await polls the members until the member of the request is a voter.
+// await polls the members until the member of the request is a voter, and answers.
 func (c *memberChange) await(ctx context.Context) (wire.Members, error) {
 	for end := time.Now().Add(c.wait); ; {
 		var members wire.Members
 		switch err := c.admin.call(ctx, http.MethodGet, "/members", nil, &members); {
-		case err != nil, votes(members, c.req.ID):
+		case err != nil, votes(members, c.req.ID) && !silent(members, c.req.ID):
 			return members, err
 		case !time.Now().Before(end):
 			return members, fmt.Errorf(
-				"%s is no voter after %v; the cluster continues to try. Check that the node runs, and its log",
+				"%s does not vote after %v; the cluster continues to try. Check that the node runs, and its log",
 				c.req.ID, c.wait)
 		case !wait.Sleep(ctx, waitEvery):
 			return members, ctx.Err()

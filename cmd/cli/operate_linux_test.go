@@ -113,6 +113,7 @@ func TestOperatorsCommands(t *testing.T) {
 	until(t, on(2, "status"), "REMOVED: the key of this node is refused", "exit 2")
 	stop(2)
 	until(t, on(0, "member add --id node3"), "node3", "does not answer", "exit 0")
+	mustHave(t, refused(t, on(0, "member add --id node3 --wait 1ms")...), "node3 does not vote after")
 	confs[2] = filepath.Join(out, "config.json")
 	nodes[2] = start(t, confs[2])
 	well(other + ":7000")
