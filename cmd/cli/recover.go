@@ -273,20 +273,35 @@ func newRecoverKeepCmd(p *program) *cobra.Command {
 			"one stays halted. If both are kept and both run, both halt again, until keep is repeated on one.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			_, cfg, err := decision.open(p)
-			if err == nil {
-				err = recovery.Keep(cmd.Context(), cfg)
-			}
 			if err != nil {
 				return err
 			}
+			dropped := otherBranches(cmd.Context(), cfg)
+			if err := recovery.Keep(cmd.Context(), cfg); err != nil {
+				return err
+			}
 			awaitRestart(cmd.Context(), cfg.DataDir)
-			return printf(cmd, "the history of %s stays; the nodes of the other cluster are refused\n"+
-				"If that is the old cluster, run `%s key rotate-processor --root FILE`: clients that have seen the "+
-				"new one refuse it until then.\n", cfg.ID, p.Program)
+			return printf(cmd, "the history of %s stays; the nodes of the other cluster are refused\n%s"+
+				"If the old cluster stays, run `%s key rotate-processor --root FILE --force`: clients that have seen "+
+				"the new one refuse it until then.\n", cfg.ID, dropped, p.Program)
 		},
 	}
 	decision.add(cmd)
 	return cmd
+}
+
+// otherBranches describes the blocks that only other clusters have. It returns "" if they do not tell in time: they
+// must not be able to prevent a decision.
+func otherBranches(ctx context.Context, cfg recovery.Config) string {
+	ctx, cancel := context.WithTimeout(ctx, restartWait)
+	defer cancel()
+	var b strings.Builder
+	if o, err := recovery.Show(ctx, cfg); err == nil {
+		for _, f := range o.Forks {
+			writeBranch(&b, "The other cluster", f.Common, &f.Other)
+		}
+	}
+	return b.String()
 }
 
 // restartWait is how long `recover keep` waits for the cluster, so that the operator's next command finds it.

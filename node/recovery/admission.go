@@ -3,6 +3,7 @@ package recovery
 import (
 	"crypto/ed25519"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -46,6 +47,9 @@ func parseFounders(list []string) (ids []string, keys map[string]block.Key, err 
 			var key block.Key
 			if err := key.UnmarshalText([]byte(text)); err != nil {
 				return nil, nil, fmt.Errorf("the node key of %s: %w", id, err)
+			}
+			if slices.Contains(slices.Collect(maps.Values(keys)), key) {
+				return nil, nil, fmt.Errorf("the node key of %s is named twice", id)
 			}
 			keys[id] = key
 		}

@@ -63,6 +63,8 @@ type Report struct {
 	ConfigVersion uint64 `json:"config_version"`
 	// UnknownKeys are the founders whose node keys this node takes on trust.
 	UnknownKeys []string `json:"unknown_keys"`
+	// Overridden are the founders whose named key is not the one that the old cluster has left them with.
+	Overridden []string `json:"overridden_keys,omitempty"`
 }
 
 // String returns the report in several lines.
@@ -73,9 +75,14 @@ func (r *Report) String() string {
 		text += fmt.Sprintf("No answer from %s.\n", strings.Join(r.Silent, ", "))
 	}
 	if len(r.UnknownKeys) > 0 {
-		text += fmt.Sprintf("This node does not know the node key of %s. A thief with an old processor key could take "+
-			"that place:\nunless the peer port is closed to all others, repeat the command with --nodes ID=KEY,...\n",
+		text += fmt.Sprintf("This node does not know the node key of %s: a config file may be older than a "+
+			"revocation.\nA thief with an old processor key could take that place.\nUnless the peer port is closed to "+
+			"all others, repeat the command with --nodes ID=KEY,...\n",
 			strings.Join(r.UnknownKeys, ", "))
+	}
+	if len(r.Overridden) > 0 {
+		text += fmt.Sprintf("WARNING: the old cluster has another node key for %s than --nodes, or has removed the "+
+			"node.\nIf the named key is the older one, this undoes its revocation.\n", strings.Join(r.Overridden, ", "))
 	}
 	if len(r.Nodes) > 1 {
 		text += "This is the worst case so far. The other founders may have more, and the founding corrects it:\n"
@@ -129,6 +136,11 @@ func Start(ctx context.Context, cfg Config, o Options) (_ *Report, err error) {
 	}
 	r := &Report{ID: cfg.ID, ChainID: cfg.ChainID, Nodes: nodes, Silent: []string{}, ConfigVersion: newest.Version.Ver}
 	r.UnknownKeys = cfg.unknownFounders(&order)
+	for _, id := range nodes {
+		if last, stored := newest.Find(id); stored && keys[id] != (block.Key{}) && keys[id] != last.Key {
+			r.Overridden = append(r.Overridden, id)
+		}
+	}
 	all := []*Survey{own}
 	for _, reply := range replies {
 		if reply.Survey == nil {
@@ -211,7 +223,8 @@ func (a *Agent) prepare(ctx context.Context, own *Survey, order Order, o *Option
 	}
 	for _, s := range o.Sources {
 		if err := a.read(ctx, s, o.Genesis); err != nil {
-			return fmt.Errorf("%s: %w; the node does not start until `recover start` has succeeded", s.Name, err)
+			return fmt.Errorf("%s: %w; the node does not start until `recover start` has succeeded, with other "+
+				"sources or with none", s.Name, err)
 		}
 		if end, err = a.execute(o.Force); err != nil { //nolint:contextcheck // its writes are not interrupted
 			return err

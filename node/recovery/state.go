@@ -146,7 +146,7 @@ func (f *Founding) String() string {
 		ids = append(ids, n.ID)
 	}
 	return fmt.Sprintf("Cluster %v was founded by %s.\n%s", core.ClusterID(f.Cluster), strings.Join(ids, ", "),
-		lossText(f.Final, f.Tip))
+		lossText(f.Final, f.Tip)+"Possibly lost: revocations of node keys that only the lost disks had.\n")
 }
 
 // lossText names what a recovery keeps and what it can lose.

@@ -174,7 +174,20 @@ func founderVouchesForItself(p *payer, a, b, c *machine) {
 	both := []*machine{a, c}
 	p.order(c, both)
 	p.order(a, both)
-	p.mustRefuseFounder(a, "revoked or unknown")
+	if p.mustRefuseFounder(a, "revoked or unknown"); a.waiting() == "" {
+		return
+	}
+	p.halt(a)
+	p.halt(c)
+	key := "=" + block.KeyOf(stolen.Peer.Key).String()
+	if _, err := a.recoverStart(recovery.Options{Nodes: []string{a.id + key, c.id + key}}); err == nil ||
+		!strings.Contains(err.Error(), "twice") {
+		p.problem("one key for two founders: %v", err)
+	}
+	r, err := a.recoverStart(recovery.Options{Nodes: []string{a.id, c.id + key}})
+	if err != nil || !strings.Contains(r.String(), "undoes its revocation") {
+		p.problem("the operator names the revoked key: %v, %v", r, err)
+	}
 }
 
 func (p *payer) mustRefuseFounder(m *machine, why string) {
