@@ -233,6 +233,10 @@ func (d *disaster) found(founders []*machine) *recovery.Founding {
 			o.Sources = []recovery.Source{{Name: "archive", Archive: file}}
 		}
 		report, err := m.recoverStart(o)
+		if err != nil && strings.Contains(err.Error(), "lacks the processor key") { // an old backup may lack it
+			o.Force = true
+			report, err = m.recoverStart(o)
+		}
 		if err != nil {
 			d.problem("recover start on %s: %v", m.id, err)
 			return nil
