@@ -34,8 +34,10 @@ type kind struct {
 // kinds has all reasons, the most important one first.
 var kinds = []kind{
 	{wire.ReasonFrozen, true, patience, "Check the load of that machine, and restart the node."},
-	{wire.ReasonRemoved, true, 0,
-		"Stop this node. Only if its key has never leaked, run `baton member add` with that key on a member."},
+	{
+		wire.ReasonRemoved, true, 0,
+		"Stop this node. Only if its key has never leaked, run `baton member add` with that key on a member.",
+	},
 	{wire.ReasonNoCluster, false, patience, "Start the missing nodes, and open the ports between the machines."},
 	{
 		wire.ReasonNoMajority, true, 0,
