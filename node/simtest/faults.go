@@ -350,6 +350,9 @@ func (c *cluster) injectFaults() {
 	<-time.After(c.plan.For - time.Since(began))
 	c.until(time.Hour, func() bool { return c.active.Load() == 0 })
 	c.logf("all faults have ended")
+	if c.plan.Thief { // a short plan may end before the first payment, and then the checkers would test nothing
+		c.until(recoveryLimit, func() bool { l := c.leader(); return l != nil && l.height() > 0 })
+	}
 }
 
 // inject injects the fault with this index in the plan. It returns the machine, nil if there is none.
