@@ -238,12 +238,19 @@ func TestTransferContinues(t *testing.T) {
 	b := w.add(accounts(fewer(5000), 1, 0), 0)
 	server := w.smallServer(0)
 	mem := vfs.NewCrashableMem()
+	killed := w.newStore(mem)
 	var crashed *vfs.MemFS
 	var asked, at atomic.Int64
 	client := func() (*Client, *atomic.Int64) {
 		var got atomic.Int64
 		cfg := w.config(w.peer("a", http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 			if strings.HasPrefix(r.URL.Path, pathState) && asked.Add(1) == at.Load() {
+				// A goroutine of Pebble writes its log. Without a synced batch, the scheduler decides what is lost.
+				written := make(chan error, 1)
+				killed.Enqueue(blockstore.Batch{}, func(err error) { written <- err })
+				if err := <-written; err != nil {
+					t.Error(err)
+				}
 				crashed = mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
 			}
 			server.ServeHTTP(rw, r)
@@ -258,7 +265,7 @@ func TestTransferContinues(t *testing.T) {
 	at.Store(asked.Load() * 3 / 4)
 	asked.Store(0)
 	c, _ = client()
-	w.mustSync(c, w.newStore(mem))
+	w.mustSync(c, killed)
 	if crashed == nil {
 		t.Fatal("no crash")
 	}
