@@ -25,13 +25,13 @@ var (
 )
 
 // Submit brings tx to the leader and returns when it is final or impossible, see [Node.SubmitAll].
-func (n *Node) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
+func (n *Node) Submit(ctx context.Context, tx *block.Tx) (wire.Receipt, error) {
 	got := n.SubmitAll(ctx, []*block.Tx{tx}, wire.WaitFinal)[0]
 	return got.Receipt, got.Err
 }
 
 // SubmitAll implements api.Backend, see [submit.Tracker.Submit].
-func (n *Node) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []api.Outcome {
+func (n *Node) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []wire.Outcome {
 	start := time.Now()
 	out := n.submit.Submit(ctx, txs, wait)
 	if wait == wire.WaitAccepted {
@@ -52,7 +52,7 @@ func (n *Node) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) [
 		}
 		if err != nil {
 			n.log.Debug().Err(err).Stringer("tx", r.Hash).Msg("no events for a receipt")
-			out[i] = api.Outcome{Err: api.UnknownOutcome()} // all answers have the same events: the client asks again
+			out[i] = wire.Outcome{Err: wire.UnknownOutcome()} // all answers have the same events: the client asks again
 			continue
 		}
 		r.Events = wire.NewTxEvents(events, r.Index)
@@ -61,7 +61,7 @@ func (n *Node) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) [
 }
 
 // Status returns the status of this node, without a question to any other.
-func (n *Node) Status() api.Status {
+func (n *Node) Status() wire.Status {
 	s := n.raft.Status()
 	st := n.finals.State()
 	out := n.base.Status(st)
@@ -82,7 +82,7 @@ func (n *Node) Status() api.Status {
 			r.Height, r.CodeVersions = st.Height(), out.CodeVersions
 		}
 		admission, _ := s.Cfg.Admission(m.ID)
-		out.Members = append(out.Members, api.Member{
+		out.Members = append(out.Members, wire.Member{
 			ID: string(m.ID), Addr: m.Addr, Voter: m.Voter, Alive: m.Alive, Height: r.Height,
 			CodeVersions: r.CodeVersions, Held: admission.State == core.AdmissionNoVote, PublicKey: keyIn(admission),
 		})
@@ -135,10 +135,10 @@ func (n *Node) MemberChange(ctx context.Context, req wire.MemberRequest) error {
 }
 
 // Cluster returns the status of all members, as this node has received it.
-func (n *Node) Cluster() api.Cluster { return n.peerStatus.Cluster() }
+func (n *Node) Cluster() wire.Cluster { return n.peerStatus.Cluster() }
 
 // WatchCluster returns the same several times a second.
-func (n *Node) WatchCluster(ctx context.Context) <-chan *api.Cluster { return n.peerStatus.Watch(ctx) }
+func (n *Node) WatchCluster(ctx context.Context) <-chan *wire.Cluster { return n.peerStatus.Watch(ctx) }
 
 // selfStatus returns the status that this node gives to its peers.
 func (n *Node) selfStatus() wire.NodeReport {
@@ -199,7 +199,7 @@ func (e *engineObserver) Finalized(b *block.Block) {
 	e.metrics.finalized(b)
 	e.checkCode()
 	e.submit.Finalized(b)
-	e.base.Events.Publish(api.Event{Block: wire.NewBlockEvent(b)})
+	e.base.Events.Publish(wire.Event{Block: wire.NewBlockEvent(b)})
 	(*Node)(e).watchUpgrade()
 }
 
@@ -216,7 +216,7 @@ func (e *engineObserver) Installed(b *block.Block, st *chain.State) {
 	e.checkCode()
 	e.submit.Finalized(b)
 	e.submit.SnapshotInstalled(st)
-	e.base.Events.Publish(api.Event{Block: wire.NewBlockEvent(b)})
+	e.base.Events.Publish(wire.Event{Block: wire.NewBlockEvent(b)})
 	(*Node)(e).watchUpgrade()
 }
 

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/cluster"
 	"github.com/baton-ha/baton/node/health"
@@ -100,7 +99,7 @@ func (c *Config) whyNoFounder(imported blockstore.ImportState) string {
 func (n *Node) Bootstrap(ctx context.Context) error {
 	view := n.peerStatus.Survey(ctx)
 	if why := health.WhyNoBootstrap(&view); why != "" {
-		return api.Rejected(fmt.Sprintf("%v: %s", ErrChainExists, why))
+		return wire.Rejected(fmt.Sprintf("%v: %s", ErrChainExists, why))
 	}
 	proposer := n.cfg.InitialMembers()[0]
 	if proposer == n.cfg.ID {
@@ -110,13 +109,13 @@ func (n *Node) Bootstrap(ctx context.Context) error {
 	if _, refused := errors.AsType[*wire.Error](err); err == nil || refused {
 		return err
 	}
-	return api.Unavailable(fmt.Sprintf("%s begins the chain, and does not answer: %v", proposer, err))
+	return wire.Unavailable(fmt.Sprintf("%s begins the chain, and does not answer: %v", proposer, err))
 }
 
 // Bootstrap implements peerapi.Service. A request is passed on once only.
 func (p *peerHandler) Bootstrap(ctx context.Context) error {
 	if proposer := p.cfg.InitialMembers()[0]; proposer != p.cfg.ID {
-		return api.Rejected(fmt.Sprintf("the config files list different nodes: for %s the first one is %s", p.cfg.ID,
+		return wire.Rejected(fmt.Sprintf("the config files list different nodes: for %s the first one is %s", p.cfg.ID,
 			proposer))
 	}
 	return (*Node)(p).Bootstrap(ctx)

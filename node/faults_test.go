@@ -8,7 +8,6 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/base"
 	"github.com/baton-ha/baton/node/chain"
@@ -104,7 +103,7 @@ func TestFailureWhileBeingMade(t *testing.T) {
 
 func wantAPIError(t *testing.T, err error, status int, code wire.Code) {
 	t.Helper()
-	if ae, ok := errors.AsType[*api.Error](err); !ok || ae.Status != status || ae.Code != code {
+	if ae, ok := errors.AsType[*wire.Error](err); !ok || ae.Status != status || ae.Code != code {
 		t.Fatalf("error %v, want %d %s", err, status, code)
 	}
 }
@@ -112,7 +111,7 @@ func wantAPIError(t *testing.T, err error, status int, code wire.Code) {
 func wantBadNonce(t *testing.T, err error, expected uint64) {
 	t.Helper()
 	wantAPIError(t, err, 409, wire.CodeBadNonce)
-	if ae, _ := errors.AsType[*api.Error](err); ae.ExpectedNonce == nil || *ae.ExpectedNonce != expected {
+	if ae, _ := errors.AsType[*wire.Error](err); ae.ExpectedNonce == nil || *ae.ExpectedNonce != expected {
 		t.Errorf("expected nonce %v, want %d", ae.ExpectedNonce, expected)
 	}
 }

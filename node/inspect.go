@@ -5,12 +5,21 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"net"
+	"slices"
 	"time"
+
+	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/cluster"
+	"github.com/baton-ha/baton/node/health"
+	"github.com/baton-ha/baton/node/peer"
+	"github.com/baton-ha/baton/node/peerapi"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 var _ api.Operator = (*Node)(nil)
@@ -53,7 +62,7 @@ func (p *peerHandler) Inspect(ctx context.Context, topic wire.Topic) (any, error
 
 func (n *Node) checkup(ctx context.Context) wire.Checkup {
 	c := wire.Checkup{Paths: n.prober.Paths(ctx), ElectionTimeoutMs: n.examiner.ElectionTimeout.Milliseconds()}
-	cluster.MeasureFsync(n.cfg.Machine.Disk, n.cfg.DataDir, &c)
+	health.MeasureFsync(n.cfg.Machine.Disk, n.cfg.DataDir, &c)
 	if offset, known := n.clocks.Offset(); known && n.raft.Status().Cfg.Version.Ver > 0 {
 		c.ClockOffsetMs = new(offset.Milliseconds())
 	}
@@ -91,7 +100,7 @@ func (c *Config) Settings(gossipKeys [][]byte) wire.Settings {
 // Pause implements api.Operator.
 func (n *Node) Pause(ctx context.Context, length time.Duration) (wire.Paused, error) {
 	if n.loop.view.Load().Leader == "" {
-		return wire.Paused{}, api.NoLeader(0)
+		return wire.Paused{}, wire.NoLeader(0)
 	}
 	var p wire.Paused
 	if length > 0 {
@@ -99,4 +108,59 @@ func (n *Node) Pause(ctx context.Context, length time.Duration) (wire.Paused, er
 		p.Until = n.clocks.OwnMs() + (length - offset).Milliseconds()
 	}
 	return p, cluster.Pause(ctx, n.raft, p.Until)
+}
+
+// connectTimeout is how long InspectPeers waits for its connections to the peers.
+const connectTimeout = 3 * time.Second
+
+// uncounted is a counter that nobody reads.
+type uncounted struct{}
+
+func (uncounted) Inc() {}
+
+// The errors in the answers of [Config.InspectPeers].
+const (
+	NotRunning = "it does not run"                 // the node of the Config
+	KeyRefused = "it refuses the key of this node" // a peer that does not admit that node
+)
+
+// InspectPeers is [Node.Inspect] for a node that does not run. It connects to the peers with the node's key.
+func (c *Config) InspectPeers(ctx context.Context, topic wire.Topic) ([]wire.Inspection, error) {
+	cfg := c.Peer
+	// A second user of the node's key would displace the connections of the first.
+	for _, addr := range slices.Compact([]string{cfg.Listen, cfg.Self().Addr}) {
+		if conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", addr); err == nil {
+			return nil, errors.Join(fmt.Errorf("a process listens at %s, but %s has no admin socket: %s starts, "+
+				"stands by, or runs with another data directory or on another machine", addr,
+				c.DataDir, cfg.ID), conn.Close())
+		}
+	}
+	cfg.Listen = "127.0.0.1:0"
+	link, err := peer.New(cfg, peer.NoopHandler{}, zerolog.Nop())
+	if err != nil {
+		return nil, err
+	}
+	defer link.Close() //nolint:errcheck // only used for requests
+	link.Start()
+	dialling := func(p peer.Peer) bool {
+		failure, _ := link.Failure(p.ID)
+		return p.ID != cfg.ID && failure == "" && !slices.Contains(link.Connected(), p.ID)
+	}
+	limit, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	for waits := true; waits; {
+		waits = slices.ContainsFunc(cfg.Peers, dialling) && wait.Sleep(limit, 10*time.Millisecond)
+	}
+	all := cluster.Inspect(ctx, peerapi.NewClient(link, nil, uncounted{}), cfg.Peers, topic)
+	for i, a := range all {
+		switch failure, refused := link.Failure(a.ID); {
+		case a.ID == cfg.ID:
+			all[i].Error = NotRunning
+		case refused:
+			all[i].Error = KeyRefused
+		case failure != "" && a.Error != "":
+			all[i].Error = failure
+		}
+	}
+	return all, nil
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/cluster"
 	"github.com/baton-ha/baton/node/execution"
@@ -177,7 +176,7 @@ func (l *ownerLoop) publish(c *core.Core) {
 		l.node.submit.TakeoverAcked()
 	}
 	if v.Leader != old.Leader && (v.Leader != l.node.cfg.ID || v.Leading) || v.Leading != old.Leading {
-		l.node.base.Events.Publish(api.Event{Leader: &wire.LeaderEvent{Leader: v.Leader, Term: uint64(v.Term)}})
+		l.node.base.Events.Publish(wire.Event{Leader: &wire.LeaderEvent{Leader: v.Leader, Term: uint64(v.Term)}})
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/peer"
 	"github.com/baton-ha/baton/raftify/core"
@@ -42,7 +41,7 @@ func (c *testCluster) change(i int, req wire.MemberRequest) error {
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 		defer cancel()
 		err = c.nodes[i].MemberChange(ctx, req)
-		var busy *api.Error
+		var busy *wire.Error
 		return err == nil || errors.As(err, &busy) && busy.Status != 503
 	})
 	return err

@@ -21,6 +21,12 @@ import (
 // its leadership first. The next New goes back to an older state, and executes the blocks after it again.
 var ErrStateDamaged = execution.ErrStateDamaged
 
+// ErrWrongChain is returned by New when the data directory holds another chain than the genesis file.
+var ErrWrongChain = execution.ErrWrongChain
+
+// ErrWrongKey is returned by New when the processor key of the Config is no key of the chain.
+var ErrWrongKey = execution.ErrWrongKey
+
 // restoreOrRepair restores what is stored. If damage prevents that, it repairs blocks with the help of peers, before
 // this node takes part in anything, and replaces a damaged state by an older one.
 func (n *Node) restoreOrRepair(cfg execution.Config) (*execution.Restored, error) {

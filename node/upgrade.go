@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 )
@@ -23,13 +22,13 @@ func (n *Node) SetUpgradeTo(version string) { n.wanted.Set(version) }
 // listeners or approvers have confirmed, and all voters have the code, or with force a majority of them.
 func (n *Node) ProposeUpgrade(ctx context.Context, version string, force bool) error {
 	if err := chain.CheckVersion(version); err != nil {
-		return api.Malformed(err.Error())
+		return wire.Malformed(err.Error())
 	}
 	if why := n.finals.State().VersionProblem(version); why != "" {
-		return api.Rejected(why)
+		return wire.Rejected(why)
 	}
 	if err := n.upgrades.CheckProposal(ctx, version); err != nil {
-		return api.Rejected(err.Error())
+		return wire.Rejected(err.Error())
 	}
 	return n.submitUpgrade(ctx, chain.UpgradeMessage{Type: chain.ProposeUpgrade, Version: version, Force: force})
 }
@@ -38,12 +37,12 @@ func (n *Node) ProposeUpgrade(ctx context.Context, version string, force bool) e
 // there.
 func (n *Node) RehearseUpgrade(ctx context.Context, req wire.RehearsalRequest) (wire.Rehearsal, error) {
 	if n.Leading() && !req.Force {
-		return wire.Rehearsal{}, api.Rejected(
+		return wire.Rehearsal{}, wire.Rejected(
 			"this node leads, and a rehearsal would slow all clients down: ask another node, or add --force")
 	}
 	out, err := n.engine.Rehearse(ctx, req.Version, req.Blocks)
 	if err != nil {
-		return out, api.Rejected(err.Error())
+		return out, wire.Rejected(err.Error())
 	}
 	return out, nil
 }
@@ -51,7 +50,7 @@ func (n *Node) RehearseUpgrade(ctx context.Context, req wire.RehearsalRequest) (
 // CancelUpgrade removes the open proposal, and returns when that is final.
 func (n *Node) CancelUpgrade(ctx context.Context) error {
 	if p := n.finals.State().Proposal(); p != nil && p.Version == n.wanted.Get() {
-		return api.Rejected(fmt.Sprintf(
+		return wire.Rejected(fmt.Sprintf(
 			"the setting upgrade.to has version %s, so the leader would propose it again: change the setting on "+
 				"all nodes, reload them, and then cancel", p.Version))
 	}
@@ -69,7 +68,7 @@ func (n *Node) submitUpgrade(ctx context.Context, m chain.UpgradeMessage) error 
 	}
 	key, err := n.keys.Fetch(ctx, st.Signers().Newest().PublicKey)
 	if err != nil {
-		return api.Rejected(err.Error())
+		return wire.Rejected(err.Error())
 	}
 	tx, err := n.ex.SignUpgrade(st, key, m)
 	if err != nil {
@@ -120,7 +119,7 @@ func (w *upgradeWatch) next(st *chain.State) (events []wire.UpgradeEvent, pause 
 func (n *Node) watchUpgrade() {
 	events, pause := n.upgradeWatch.next(n.finals.State())
 	for i := range events {
-		n.base.Events.Publish(api.Event{Upgrade: &events[i]})
+		n.base.Events.Publish(wire.Event{Upgrade: &events[i]})
 		if events[i].Change == "activated" {
 			n.recorder.Upgraded(&events[i], n.finals.State().TimeMs())
 		}

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
@@ -54,7 +53,7 @@ func TestOldProgramRefusesNothingAsMalformed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if refused, ok := errors.AsType[*api.Error](parse(unknown)); !ok || refused.Code != wire.CodeNoLeader {
+	if refused, ok := errors.AsType[*wire.Error](parse(unknown)); !ok || refused.Code != wire.CodeNoLeader {
 		t.Errorf("block %d: %v", st.Height(), refused)
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/client"
 )
@@ -173,7 +173,7 @@ func askAdmin(ctx context.Context, id, dataDir, method, path string, body io.Rea
 	if err != nil {
 		return err
 	}
-	client := api.AdminClient(dataDir)
+	client := admin.Client(dataDir)
 	defer client.CloseIdleConnections()
 	resp, err := client.Do(req)
 	if err != nil {

@@ -20,7 +20,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/archive"
 	"github.com/baton-ha/baton/node/archive/objectstore"
@@ -184,7 +184,7 @@ func runningGenesis(ctx context.Context, dataDir string) (block.Hash, error) {
 // exportRunning requests an archive from a running node. It reads the archive like an import, to detect that it is
 // incomplete.
 func exportRunning(ctx context.Context, f *os.File, dataDir string, r archive.Range) (archive.Summary, error) {
-	body, err := api.AdminExport(ctx, dataDir, uint64(r.From), uint64(r.To), r.State)
+	body, err := admin.Export(ctx, dataDir, uint64(r.From), uint64(r.To), r.State)
 	if err != nil {
 		return archive.Summary{}, err
 	}
@@ -254,8 +254,8 @@ func openRunning(dataDir string) archive.Open {
 	return func(ctx context.Context, r archive.Range) (io.ReadCloser, error) {
 		const step = 100 * time.Millisecond
 		for left := exportWait; ; left -= step {
-			body, err := api.AdminExport(ctx, dataDir, uint64(r.From), uint64(r.To), r.State)
-			switch answer, refused := errors.AsType[*api.Error](err); {
+			body, err := admin.Export(ctx, dataDir, uint64(r.From), uint64(r.To), r.State)
+			switch answer, refused := errors.AsType[*wire.Error](err); {
 			case !refused:
 				return body, err
 			case answer.Code == wire.CodeNotFound:

@@ -17,7 +17,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/archive"
 	"github.com/baton-ha/baton/node/archive/objectstore"
@@ -221,7 +221,7 @@ func (p *program) warnUnsignedIn(cmd *cobra.Command, dir string) error {
 	r, err := blockstore.OpenReader(nil, dir)
 	if errors.Is(err, blockstore.ErrInUse) {
 		s, err := runningStatus(cmd.Context(), dir)
-		if errors.Is(err, api.ErrNoAdmin) {
+		if errors.Is(err, admin.ErrNoNode) {
 			return fmt.Errorf("%s is in use by a node that starts or stands by: stop it first", dir)
 		}
 		p.warnUnsignedOf(cmd, &s)

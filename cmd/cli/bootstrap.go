@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/health"
 	"github.com/baton-ha/baton/raftify/wait"
@@ -60,7 +60,7 @@ func (f *adminFlags) bootstrap(ctx context.Context, cfg *node.Config) error {
 	proposer := cfg.InitialMembers()[0]
 	for end := time.Now().Add(min(bootstrapWait, f.timeout)); ; {
 		err := f.call(ctx, http.MethodPost, "/bootstrap", nil, &struct{}{})
-		stopped := errors.Is(err, api.ErrNoAdmin)
+		stopped := errors.Is(err, admin.ErrNoNode)
 		if stopped && proposer == cfg.ID {
 			if view, err := f.survey(ctx); err == nil && health.WhyNoBootstrap(view) != "" {
 				return fmt.Errorf("%w: %s", node.ErrChainExists, health.WhyNoBootstrap(view))

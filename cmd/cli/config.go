@@ -17,7 +17,6 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/peer"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -206,7 +205,7 @@ func nodeConfig(files *config.Node) node.Config {
 		if p.ID == c.ID && c.Peer.Advertise != "" {
 			p.Addr = c.Peer.Advertise
 		}
-		cfg.Peer.Peers = append(cfg.Peer.Peers, peer.Peer{ID: p.ID, Addr: p.Addr, PublicKey: key})
+		cfg.Peer.Peers = append(cfg.Peer.Peers, node.Peer{ID: p.ID, Addr: p.Addr, PublicKey: key})
 	}
 	return cfg
 }

@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/health"
 )
@@ -187,7 +188,7 @@ func (f *adminFlags) compareWithCluster(ctx context.Context, files *config.Node)
 		var texts []string
 		switch {
 		case a.ID == cfg.ID:
-		case a.Error == keyRefused:
+		case a.Error == node.KeyRefused:
 			texts = []string{"the key of this node is refused: it was removed or replaced, or is not added yet"}
 		case a.Value != nil:
 			out.Compared = append(out.Compared, a.ID)

@@ -16,8 +16,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api/wire"
-	nodecluster "github.com/baton-ha/baton/node/cluster"
 	"github.com/baton-ha/baton/node/health"
 	"github.com/baton-ha/baton/raftify/driver"
 )
@@ -123,7 +123,7 @@ func (d *diagnosis) checkFiles(p *program, file string, c *config.Config, name s
 
 func (d *diagnosis) checkOwnDisk(c *config.Config) {
 	var own wire.Checkup
-	nodecluster.MeasureFsync(blockstore.Disk(), existingDir(c.Paths().DataDir), &own)
+	health.MeasureFsync(blockstore.Disk(), existingDir(c.Paths().DataDir), &own)
 	d.addDisk(c.ID, &own)
 }
 
@@ -153,7 +153,7 @@ func (d *diagnosis) checkCluster(ctx context.Context, admin *adminFlags, files *
 		return
 	}
 	stopped := ""
-	if slices.ContainsFunc(answers, func(a answerOf[wire.Checkup]) bool { return a.Error == notRunning }) {
+	if slices.ContainsFunc(answers, func(a answerOf[wire.Checkup]) bool { return a.Error == node.NotRunning }) {
 		stopped = files.Config.ID
 		d.checkOwnPorts(ctx, files)
 		d.checkOwnDisk(files.Config)

@@ -5,24 +5,15 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"slices"
 	"time"
 
-	"github.com/rs/zerolog"
-
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/api/wire"
-	nodecluster "github.com/baton-ha/baton/node/cluster"
-	"github.com/baton-ha/baton/node/peer"
-	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/raftify/wait"
 )
-
-// connectTimeout is how long a command waits for its connections to the peers.
-const connectTimeout = 3 * time.Second
 
 // answerOf is the decoded answer of one node. Value is nil if Error is set.
 type answerOf[T any] struct {
@@ -30,15 +21,12 @@ type answerOf[T any] struct {
 	Value *T
 }
 
-// notRunning is the error in the answer for the node of the config file, if that does not run.
-const notRunning = "it does not run"
-
 // inspect asks all members about a topic, through the node of the config file. If that node does not run, the command
 // connects to the peers with the node's key.
 func inspect[T any](ctx context.Context, f *adminFlags, topic wire.Topic) ([]answerOf[T], error) {
 	var all []wire.Inspection
 	err := f.call(ctx, http.MethodGet, "/inspect/"+string(topic), nil, &all)
-	if errors.Is(err, api.ErrNoAdmin) {
+	if errors.Is(err, admin.ErrNoNode) {
 		var files *config.Node
 		if files, err = f.program.Open(f.config); err == nil {
 			all, err = inspectPeers(ctx, files, topic)
@@ -60,56 +48,13 @@ func inspect[T any](ctx context.Context, f *adminFlags, topic wire.Topic) ([]ans
 	return out, err
 }
 
-// uncounted is a counter that nobody reads.
-type uncounted struct{}
-
-func (uncounted) Inc() {}
-
 func inspectPeers(ctx context.Context, files *config.Node, topic wire.Topic) ([]wire.Inspection, error) {
 	if files.Config.Replica() {
 		return nil, errors.New("a replica is no member of the cluster: use the config of a processor")
 	}
-	cfg := withStoredPeers(files).Peer
-	// A second user of the node's key would displace the connections of the first.
-	for _, addr := range slices.Compact([]string{cfg.Listen, cfg.Self().Addr}) {
-		if conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", addr); err == nil {
-			return nil, errors.Join(fmt.Errorf("a process listens at %s, but %s has no admin socket: %s starts, "+
-				"stands by, or runs with another data directory or on another machine", addr,
-				files.Config.Paths().DataDir, cfg.ID), conn.Close())
-		}
-	}
-	cfg.Listen = "127.0.0.1:0"
-	link, err := peer.New(cfg, peer.NoopHandler{}, zerolog.Nop())
-	if err != nil {
-		return nil, err
-	}
-	defer link.Close() //nolint:errcheck // only used for requests
-	link.Start()
-	dialling := func(p peer.Peer) bool {
-		failure, _ := link.Failure(p.ID)
-		return p.ID != cfg.ID && failure == "" && !slices.Contains(link.Connected(), p.ID)
-	}
-	limit, cancel := context.WithTimeout(ctx, connectTimeout)
-	defer cancel()
-	for waits := true; waits; {
-		waits = slices.ContainsFunc(cfg.Peers, dialling) && wait.Sleep(limit, 10*time.Millisecond)
-	}
-	all := nodecluster.Inspect(ctx, peerapi.NewClient(link, nil, uncounted{}), cfg.Peers, topic)
-	for i, a := range all {
-		switch failure, refused := link.Failure(a.ID); {
-		case a.ID == cfg.ID:
-			all[i].Error = notRunning
-		case refused:
-			all[i].Error = keyRefused
-		case failure != "" && a.Error != "":
-			all[i].Error = failure
-		}
-	}
-	return all, nil
+	cfg := withStoredPeers(files)
+	return cfg.InspectPeers(ctx, topic)
 }
-
-// keyRefused is the error in the answer of a peer that does not admit the node of the config file.
-const keyRefused = "it refuses the key of this node"
 
 // survey returns the newest view of the cluster: that of the leader, or else that of any member.
 func (f *adminFlags) survey(ctx context.Context) (*wire.Cluster, error) {

@@ -17,7 +17,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/health"
 )
@@ -61,9 +61,9 @@ func (f *adminFlags) transferFrom(ctx context.Context, c *wire.Cluster, id strin
 
 func newMemberReplaceCmd(p *program) *cobra.Command {
 	var (
-		admin adminFlags
-		opts  = config.JoinOptions{Replace: true}
-		force bool
+		socket adminFlags
+		opts   = config.JoinOptions{Replace: true}
+		force  bool
 	)
 	cmd := &cobra.Command{
 		Use: "replace --config FILE --id ID --host HOST --out DIR", Short: "Replace the machine of a member",
@@ -74,13 +74,13 @@ func newMemberReplaceCmd(p *program) *cobra.Command {
 			"chain, and gets the vote of the old one when it has caught up.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var own wire.Status
-			if err := admin.call(cmd.Context(), http.MethodGet, "/status", nil, &own); err != nil {
+			if err := socket.call(cmd.Context(), http.MethodGet, "/status", nil, &own); err != nil {
 				return err
 			}
 			if own.ID == opts.ID {
 				return fmt.Errorf("%s is the node of this config: run the command on another member", opts.ID)
 			}
-			c, err := admin.awaitSafe(cmd.Context(), settleTime, func(c *wire.Cluster) error {
+			c, err := socket.awaitSafe(cmd.Context(), settleTime, func(c *wire.Cluster) error {
 				m, known := memberOf(c, opts.ID)
 				if known && force && (!m.Voter || health.MayStop(c, m.ID) == nil) {
 					return nil
@@ -94,23 +94,23 @@ func newMemberReplaceCmd(p *program) *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("%s is not replaced: %w", opts.ID, err)
 			}
-			opts.Like = admin.config
+			opts.Like = socket.config
 			res, err := p.writeNewNode(opts)
 			if err != nil {
 				return fmt.Errorf("%s is not replaced: %w", opts.ID, err)
 			}
-			if err := admin.readmit(cmd.Context(), c, wire.MemberRequest{
+			if err := socket.readmit(cmd.Context(), c, wire.MemberRequest{
 				Op: wire.MemberReplace, ID: res.ID, Key: res.PublicKey, Addr: res.Gossip, PeerAddr: res.Peer,
 				Force: true,
 			}); err != nil {
 				return fmt.Errorf("%w; run the command again with an empty --out", err)
 			}
-			return printResult(cmd, admin.asJSON, res,
+			return printResult(cmd, socket.asJSON, res,
 				"the old machine of %s is locked out. Copy %s to %s on %s, and start the node there\n",
 				res.ID, opts.Out, p.ConfigDir(), opts.Host)
 		},
 	}
-	admin.add(cmd, p)
+	socket.add(cmd, p)
 	requireString(cmd, &opts.ID, "id", "id of the member (required)")
 	requireString(cmd, &opts.Host, "host", "address or host name of the new machine (required)")
 	requireString(cmd, &opts.Out, "out", "directory to write, which must be empty or new (required)")
@@ -121,9 +121,9 @@ func newMemberReplaceCmd(p *program) *cobra.Command {
 
 func newMemberMoveCmd(p *program) *cobra.Command {
 	var (
-		admin adminFlags
-		host  string
-		force bool
+		socket adminFlags
+		host   string
+		force  bool
 	)
 	cmd := &cobra.Command{
 		Use: "move --config FILE --host HOST", Short: "Give this node another address", Args: cobra.NoArgs,
@@ -133,7 +133,7 @@ func newMemberMoveCmd(p *program) *cobra.Command {
 			"If the node does not run, only its config file changes. At its start the node announces only\n" +
 			"its gossip address. Run the same command again then, so that the members get its peer address.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			move, err := p.PlanMove(admin.config, host)
+			move, err := p.PlanMove(socket.config, host)
 			if err != nil {
 				return err
 			}
@@ -142,11 +142,11 @@ func newMemberMoveCmd(p *program) *cobra.Command {
 					return fmt.Errorf("%s is not moved: %w; use --force if the name will exist later", move.ID, err)
 				}
 			}
-			err = admin.call(cmd.Context(), http.MethodGet, "/status", nil, new(wire.Status))
+			err = socket.call(cmd.Context(), http.MethodGet, "/status", nil, new(wire.Status))
 			if err == nil {
-				err = admin.announceMove(cmd.Context(), move, force)
+				err = socket.announceMove(cmd.Context(), move, force)
 			}
-			if err != nil && !errors.Is(err, api.ErrNoAdmin) {
+			if err != nil && !errors.Is(err, admin.ErrNoNode) {
 				return fmt.Errorf("%s is not moved: %w", move.ID, err)
 			}
 			again := ""
@@ -156,11 +156,11 @@ func newMemberMoveCmd(p *program) *cobra.Command {
 			if err := move.Write(); err != nil {
 				return err
 			}
-			return printResult(cmd, admin.asJSON, move.JoinResult, "%s has the address %s now: restart it there%s\n",
+			return printResult(cmd, socket.asJSON, move.JoinResult, "%s has the address %s now: restart it there%s\n",
 				move.ID, move.Gossip, again)
 		},
 	}
-	admin.add(cmd, p)
+	socket.add(cmd, p)
 	requireString(cmd, &host, "host", "new address or host name (required)")
 	cmd.Flags().BoolVar(&force, "force", false,
 		"also if the chain is stalled while the node is stopped, or if HOST cannot be resolved")
@@ -189,7 +189,7 @@ func (f *adminFlags) announceMove(ctx context.Context, move *config.Move, force 
 
 func newReinitCmd(p *program) *cobra.Command {
 	var (
-		admin         adminFlags
+		socket        adminFlags
 		force, remove bool
 	)
 	cmd := &cobra.Command{
@@ -199,7 +199,7 @@ func newReinitCmd(p *program) *cobra.Command {
 			"whether they have a leader, a working majority and all blocks without this node. Then it moves\n" +
 			"the data directory aside. At its next start the node fetches the chain, and gets its vote back.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg, err := p.Load(admin.config)
+			cfg, err := p.Load(socket.config)
 			if err != nil {
 				return err
 			}
@@ -215,7 +215,7 @@ func newReinitCmd(p *program) *cobra.Command {
 			}
 			defer lock.Close() //nolint:errcheck // the process ends
 			if !force && !cfg.Replica() {
-				if _, err := admin.awaitSafe(cmd.Context(), settleTime, func(c *wire.Cluster) error {
+				if _, err := socket.awaitSafe(cmd.Context(), settleTime, func(c *wire.Cluster) error {
 					return mayBeginAgain(c, cfg.ID)
 				}); errors.Is(err, errPaused) {
 					return fmt.Errorf("the data directory stays: %w", err)
@@ -225,7 +225,7 @@ func newReinitCmd(p *program) *cobra.Command {
 						p.Program)
 				}
 			}
-			precious := append(cfg.Files(), cfg.Paths().StateDir, admin.config)
+			precious := append(cfg.Files(), cfg.Paths().StateDir, socket.config)
 			// An index may have blocks that all nodes have pruned, and payments that a webhook has not received.
 			index, err := cfg.SQLiteFile()
 			if err != nil {
@@ -238,7 +238,7 @@ func newReinitCmd(p *program) *cobra.Command {
 			switch {
 			case err != nil:
 				return err
-			case admin.asJSON:
+			case socket.asJSON:
 				return printJSON(cmd, map[string]string{"data_dir": dir, "old_folder": kept})
 			case kept == "":
 				return printf(cmd, "%s is empty: start the node\n", dir)
@@ -246,7 +246,7 @@ func newReinitCmd(p *program) *cobra.Command {
 			return printf(cmd, "%s is empty: start the node, and delete %s when it has caught up\n", dir, kept)
 		},
 	}
-	admin.add(cmd, p)
+	socket.add(cmd, p)
 	cmd.Flags().BoolVar(&force, "force", false, "do not ask the other members")
 	cmd.Flags().BoolVar(&remove, "delete", false, "delete the content, for a mount point or a full disk")
 	return cmd

@@ -21,7 +21,6 @@ import (
 	"github.com/baton-ha/baton/cmd/internal/supervise"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 )
 
@@ -98,7 +97,7 @@ func (r *reloader) reload(_ context.Context, req wire.ReloadRequest) (wire.Reloa
 	done, err := r.apply(req)
 	if err != nil {
 		r.log.Error().Str("why", oneLine(err)).Msg("config not reloaded, nothing has changed")
-		return done, api.Rejected(oneLine(err))
+		return done, wire.Rejected(oneLine(err))
 	}
 	r.log.Log().Str(zerolog.LevelFieldName, zerolog.InfoLevel.String()).
 		Strs("changed", done.Changed).Strs("restart", done.Restart).Msg("config reloaded: " + reloadText(done))

@@ -29,10 +29,8 @@ import (
 	"github.com/baton-ha/baton/node/bridge/evm"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/node/index"
 	"github.com/baton-ha/baton/node/recovery"
-	"github.com/baton-ha/baton/node/replica"
 	"github.com/baton-ha/baton/node/sender"
 	"github.com/baton-ha/baton/node/trace"
 	"github.com/baton-ha/baton/raftify/wait"
@@ -190,10 +188,10 @@ type server interface {
 // newServer opens the processor or the replica that the files describe.
 func newServer(files *config.Node, cfg node.Config) (server, error) {
 	if files.Config.Replica() {
-		return replica.New(replica.Config{Config: cfg.Config, Upstream: files.Config.Upstream})
+		return node.NewReplica(cfg, files.Config.Upstream)
 	}
 	n, err := node.New(cfg)
-	if errors.Is(err, execution.ErrWrongKey) {
+	if errors.Is(err, node.ErrWrongKey) {
 		// The error of CheckProcessorKey names the file, so it comes first.
 		err = errors.Join(files.CheckProcessorKey(), err)
 	}
@@ -255,7 +253,7 @@ func (p *program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	}
 	cfg.Reload = reload.reload
 	n, err := openServer(cmd.Context(), files, cfg)
-	if errors.Is(err, execution.ErrWrongChain) {
+	if errors.Is(err, node.ErrWrongChain) {
 		return fmt.Errorf("%w; compare genesis.json with that of the other nodes, and if it is right run `%s reinit`",
 			err, p.Program)
 	}
@@ -286,7 +284,7 @@ func (p *program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	reports.Go(func() { roles(ctx) })
 	err = n.Run(ctx)
 	ended(err)
-	if errors.Is(err, execution.ErrStateDamaged) && parent.PID() > 0 {
+	if errors.Is(err, node.ErrStateDamaged) && parent.PID() > 0 {
 		cfg.Logger.Error().Err(err).Msg("restarting")
 		return exitError(statusRestart)
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/admin/admintest"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/health"
@@ -82,7 +82,7 @@ Next: Start the silent node, or fix the network. If its machine is lost: ` + "`b
 	}
 
 	standby := serve(t, func(w http.ResponseWriter, _ *http.Request) {
-		reply(t, w, http.StatusServiceUnavailable, api.Unavailable("this chain has two histories").Body())
+		reply(t, w, http.StatusServiceUnavailable, wire.Unavailable("this chain has two histories").Body())
 	})
 	for url, want := range map[string]string{closedURL(): "NO ANSWER: ", standby: "STANDBY: this chain has two"} {
 		if code, got, _ := baton(t, "status", "--api", url); code != 2 || !strings.HasPrefix(got, want) {
@@ -151,8 +151,8 @@ func TestLocalURL(t *testing.T) {
 
 // adminNode is the backend of an admin socket.
 type adminNode struct {
-	api.AdminBackend // for the methods that no test calls
-	to               chan string
+	admintest.Backend // for the methods that no test calls
+	to                chan string
 }
 
 func (n adminNode) Status() wire.Status { return testStatus }
@@ -218,15 +218,7 @@ func TestAdminCommands(t *testing.T) {
 	conf := filepath.Join(dir, "node1", "config.json")
 	data := filepath.Join(dir, "node1", "data")
 	node := adminNode{to: make(chan string, 2)}
-	admin := api.NewAdmin(data, node, zerolog.Nop())
-	if err := admin.Start(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := admin.Shutdown(context.WithoutCancel(t.Context())); err != nil {
-			t.Error(err)
-		}
-	})
+	admintest.Serve(t, data, node)
 
 	if got := good(t, "leader", "show", "--config", conf); got != "node2 leads, term 4\n" {
 		t.Errorf("leader show prints %q", got)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/fairshare"
 	"github.com/baton-ha/baton/node/internal/httpserver"
@@ -30,7 +31,6 @@ type Admin struct {
 	router  *router
 	http    *httpserver.Server
 	conns   fairshare.Listener
-	dir     *socketDir // keeps the short path of the directory valid
 }
 
 // NewAdmin returns the admin server of the node whose data directory is dataDir. It does not listen yet.
@@ -71,17 +71,13 @@ func NewAdmin(dataDir string, backend AdminBackend, log zerolog.Logger) *Admin {
 }
 
 // Start listens and serves in the background. ctx bounds only the call itself. It removes the socket of a dead process,
-// and returns [ErrAdminInUse] if another process serves the socket.
+// and returns [ErrInUse] if another process serves the socket.
 func (a *Admin) Start(ctx context.Context) error {
-	dir, err := openDir(a.dataDir)
+	l, err := admin.Listen(ctx, a.dataDir)
 	if err != nil {
-		return fmt.Errorf("admin socket: %w", err)
+		return err
 	}
-	l, err := listenAdmin(ctx, dir)
-	if err != nil {
-		return errors.Join(fmt.Errorf("admin socket in %s: %w", a.dataDir, err), dir.Close())
-	}
-	a.dir, a.conns.Listener = dir, l
+	a.conns.Listener = l
 	a.http.Start(&a.conns, nil)
 	return nil
 }
@@ -92,15 +88,10 @@ func (a *Admin) Failed() <-chan error { return a.http.Failed() }
 // Shutdown stops listening, removes the socket and waits for the running requests until ctx ends. It may be called more
 // than once, and without [Admin.Start].
 func (a *Admin) Shutdown(ctx context.Context) error {
-	err := a.http.Shutdown(ctx)
-	if err != nil {
-		err = fmt.Errorf("admin socket: %w", err)
+	if err := a.http.Shutdown(ctx); err != nil {
+		return fmt.Errorf("admin socket: %w", err)
 	}
-	if a.dir != nil {
-		err = errors.Join(err, a.dir.Close())
-		a.dir = nil
-	}
-	return err
+	return nil
 }
 
 // getLeader answers GET /leader.
@@ -119,7 +110,7 @@ func (a *Admin) getMembers(w http.ResponseWriter, _ *http.Request) error {
 func (a *Admin) getStatus(w http.ResponseWriter, _ *http.Request) error {
 	status := a.backend.Status()
 	if status.Members == nil {
-		status.Members = []Member{}
+		status.Members = []wire.Member{}
 	}
 	a.router.writeJSON(w, http.StatusOK, status)
 	return nil
@@ -129,10 +120,10 @@ func (a *Admin) getStatus(w http.ResponseWriter, _ *http.Request) error {
 func (a *Admin) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	body, err := io.ReadAll(io.LimitReader(r.Body, adminBodyBytes+1))
 	if err != nil {
-		return nil, Malformed("the request's body is incomplete")
+		return nil, wire.Malformed("the request's body is incomplete")
 	}
 	if len(body) > adminBodyBytes {
-		return nil, TooLarge(adminBodyBytes)
+		return nil, wire.TooLarge(adminBodyBytes)
 	}
 	a.router.readDeadline(w, time.Time{})
 	return body, nil
@@ -165,7 +156,7 @@ func (a *Admin) postMembers(w http.ResponseWriter, r *http.Request) error {
 	switch req.Op {
 	case wire.MemberAdd, wire.MemberReplace, wire.MemberRemove, wire.MemberPromote, wire.MemberLeave:
 	default:
-		return Malformed(fmt.Sprintf("op is %.32q: must be add, replace, remove, promote or leave", req.Op))
+		return wire.Malformed(fmt.Sprintf("op is %.32q: must be add, replace, remove, promote or leave", req.Op))
 	}
 	if req.ID == "" {
 		req.ID = a.backend.Status().ID
@@ -174,7 +165,7 @@ func (a *Admin) postMembers(w http.ResponseWriter, r *http.Request) error {
 	defer cancel()
 	if err := a.backend.MemberChange(ctx, req); err != nil {
 		if errors.Is(err, context.DeadlineExceeded) && r.Context().Err() == nil {
-			return Unavailable("not done within " + adminTransferTime.String() + "; it may still happen")
+			return wire.Unavailable("not done within " + adminTransferTime.String() + "; it may still happen")
 		}
 		return err
 	}
@@ -192,7 +183,7 @@ func (a *Admin) postTransfer(w http.ResponseWriter, r *http.Request) error {
 	defer cancel()
 	if err := a.backend.LeaderTransfer(ctx, req.To); err != nil {
 		if errors.Is(err, context.DeadlineExceeded) && r.Context().Err() == nil {
-			return Unavailable("no other node became leader within  " + adminTransferTime.String())
+			return wire.Unavailable("no other node became leader within  " + adminTransferTime.String())
 		}
 		return err
 	}
@@ -237,7 +228,7 @@ func (a *Admin) postUpgrade(w http.ResponseWriter, r *http.Request) error {
 	case wire.UpgradeCancel:
 		err = a.backend.CancelUpgrade(ctx)
 	default:
-		err = Malformed(fmt.Sprintf("op is %.32q: must be propose or cancel", req.Op))
+		err = wire.Malformed(fmt.Sprintf("op is %.32q: must be propose or cancel", req.Op))
 	}
 	if err != nil {
 		return err

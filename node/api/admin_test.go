@@ -17,6 +17,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 )
@@ -37,13 +38,13 @@ func startAdmin(t *testing.T, dir string, b api.AdminBackend) *api.Admin {
 	return a
 }
 
-func admin(t *testing.T, dir, method, path, body string) answer {
+func askAdmin(t *testing.T, dir, method, path, body string) answer {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), method, "http://admin"+path, strings.NewReader(body))
 	if err != nil {
 		t.Fatal(err)
 	}
-	resp, err := api.AdminClient(dir).Do(req)
+	resp, err := admin.Client(dir).Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,19 +61,19 @@ func TestAdmin(t *testing.T) {
 	}
 	dir := t.TempDir()
 	startAdmin(t, dir, b)
-	if a := admin(t, dir, "GET", "/leader", ""); a.status != 200 ||
+	if a := askAdmin(t, dir, "GET", "/leader", ""); a.status != 200 ||
 		a.body != `{"leader":"node1","term":3,"lease_ms":70}`+"\n" {
 		t.Errorf("leader: %d %s", a.status, a.body)
 	}
-	if a := admin(t, dir, "GET", "/members", ""); a.status != 200 ||
+	if a := askAdmin(t, dir, "GET", "/members", ""); a.status != 200 ||
 		a.body != `{"members":[],"config_version":0,"quorum":2}`+"\n" {
 		t.Errorf("members: %d %s", a.status, a.body)
 	}
-	if a := admin(t, dir, "GET", "/status", ""); a.status != 200 || !strings.Contains(a.body, `"members":[]`) {
+	if a := askAdmin(t, dir, "GET", "/status", ""); a.status != 200 || !strings.Contains(a.body, `"members":[]`) {
 		t.Errorf("status: %d %s", a.status, a.body)
 	}
 	for _, body := range []string{`{"to":"node2"}`, `{"to":""}`, `{}`, ``} {
-		if a := admin(t, dir, "POST", "/leader/transfer", body); a.status != 200 ||
+		if a := askAdmin(t, dir, "POST", "/leader/transfer", body); a.status != 200 ||
 			!strings.Contains(a.body, `"leader":"node1"`) {
 			t.Errorf("transfer %s: %d %s", body, a.status, a.body)
 		}
@@ -81,26 +82,26 @@ func TestAdmin(t *testing.T) {
 		t.Errorf("transferred to %q", to)
 	}
 	for _, bad := range []string{`{"to":1}`, `{"too":"x"}`, `x`, `{"to":"a","to":"b"}`} {
-		wantError(t, bad, admin(t, dir, "POST", "/leader/transfer", bad), 400, "malformed")
+		wantError(t, bad, askAdmin(t, dir, "POST", "/leader/transfer", bad), 400, "malformed")
 	}
-	wantError(t, "large", admin(t, dir, "POST", "/leader/transfer", strings.Repeat(" ", 9000)), 413, "too_large")
-	give = api.Rejected("node9 is no voter")
-	wantError(t, "refused", admin(t, dir, "POST", "/leader/transfer", `{"to":"node9"}`), 422, "rejected")
+	wantError(t, "large", askAdmin(t, dir, "POST", "/leader/transfer", strings.Repeat(" ", 9000)), 413, "too_large")
+	give = wire.Rejected("node9 is no voter")
+	wantError(t, "refused", askAdmin(t, dir, "POST", "/leader/transfer", `{"to":"node9"}`), 422, "rejected")
 	give = context.DeadlineExceeded
-	wantError(t, "too slow", admin(t, dir, "POST", "/leader/transfer", ``), 503, "unavailable")
-	wantError(t, "path", admin(t, dir, "GET", "/v1/status", ""), 404, "not_found")
-	if a := admin(t, dir, "POST", "/members", `{"op":"remove","id":"node3"}`); a.status != 200 ||
+	wantError(t, "too slow", askAdmin(t, dir, "POST", "/leader/transfer", ``), 503, "unavailable")
+	wantError(t, "path", askAdmin(t, dir, "GET", "/v1/status", ""), 404, "not_found")
+	if a := askAdmin(t, dir, "POST", "/members", `{"op":"remove","id":"node3"}`); a.status != 200 ||
 		!strings.Contains(a.body, `"members"`) {
 		t.Errorf("remove: %d %s", a.status, a.body)
 	}
-	if a := admin(t, dir, "POST", "/members", `{"op":"remove"}`); a.status != 200 {
+	if a := askAdmin(t, dir, "POST", "/members", `{"op":"remove"}`); a.status != 200 {
 		t.Errorf("leave: %d %s", a.status, a.body)
 	}
 	whole := wire.MemberRequest{
 		Op: "add", ID: "node4", Key: "00", Addr: "10.0.0.4:7000", PeerAddr: "10.0.0.4:7001",
 		Force: true,
 	}
-	if a := admin(t, dir, "POST", "/members",
+	if a := askAdmin(t, dir, "POST", "/members",
 		`{"op":"add","id":"node4","key":"00","addr":"10.0.0.4:7000",`+
 			`"peer_addr":"10.0.0.4:7001","force":true}`); a.status != 200 {
 		t.Errorf("add: %d %s", a.status, a.body)
@@ -109,13 +110,13 @@ func TestAdmin(t *testing.T) {
 	if !slices.Equal(b.changes, want) {
 		t.Errorf("changes %+v, want %+v", b.changes, want)
 	}
-	wantError(t, "unknown field", admin(t, dir, "POST", "/members", `{"op":"add","id":"a","colour":"red"}`), 400,
+	wantError(t, "unknown field", askAdmin(t, dir, "POST", "/members", `{"op":"add","id":"a","colour":"red"}`), 400,
 		"malformed")
-	wantError(t, "two objects", admin(t, dir, "POST", "/members", `{"op":"add","id":"a"}{}`), 400, "malformed")
-	wantError(t, "no object", admin(t, dir, "POST", "/members", ``), 400, "malformed")
-	wantError(t, "stranger", admin(t, dir, "POST", "/members", `{"op":"promote","id":"stranger"}`), 422, "rejected")
-	wantError(t, "op", admin(t, dir, "POST", "/members", `{"op":"explode","id":"node3"}`), 400, "malformed")
-	wantError(t, "method", admin(t, dir, "GET", "/leader/transfer", ""), 405, "method_not_allowed")
+	wantError(t, "two objects", askAdmin(t, dir, "POST", "/members", `{"op":"add","id":"a"}{}`), 400, "malformed")
+	wantError(t, "no object", askAdmin(t, dir, "POST", "/members", ``), 400, "malformed")
+	wantError(t, "stranger", askAdmin(t, dir, "POST", "/members", `{"op":"promote","id":"stranger"}`), 422, "rejected")
+	wantError(t, "op", askAdmin(t, dir, "POST", "/members", `{"op":"explode","id":"node3"}`), 400, "malformed")
+	wantError(t, "method", askAdmin(t, dir, "GET", "/leader/transfer", ""), 405, "method_not_allowed")
 }
 
 func TestAdminSocketFile(t *testing.T) {
@@ -125,19 +126,19 @@ func TestAdminSocketFile(t *testing.T) {
 	}
 	b := newBackend(0)
 	first := startAdmin(t, long, b)
-	path := filepath.Join(long, api.AdminSocket)
+	path := filepath.Join(long, admin.SocketName)
 	info, err := os.Lstat(path)
 	if err != nil || info.Mode() != fs.ModeSocket|0o600 {
 		t.Fatalf("%v %v", info, err)
 	}
-	if a := admin(t, long, "GET", "/status", ""); a.status != 200 {
+	if a := askAdmin(t, long, "GET", "/status", ""); a.status != 200 {
 		t.Errorf("%d %s", a.status, a.body)
 	}
 	second := api.NewAdmin(long, b, zerolog.Nop())
-	if err := second.Start(t.Context()); !errors.Is(err, api.ErrAdminInUse) {
+	if err := second.Start(t.Context()); !errors.Is(err, admin.ErrInUse) {
 		t.Errorf("beside a live one: %v", err)
 	}
-	if a := admin(t, long, "GET", "/status", ""); a.status != 200 {
+	if a := askAdmin(t, long, "GET", "/status", ""); a.status != 200 {
 		t.Errorf("the live one no longer answers: %d", a.status)
 	}
 	if err := first.Shutdown(t.Context()); err != nil {
@@ -146,14 +147,14 @@ func TestAdminSocketFile(t *testing.T) {
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("after the shutdown: %v", err)
 	}
-	if _, err := api.DialAdmin(t.Context(), long); !errors.Is(err, api.ErrNoAdmin) {
+	if _, err := admin.Dial(t.Context(), long); !errors.Is(err, admin.ErrNoNode) {
 		t.Errorf("nobody there: %v", err)
 	}
 }
 
 func TestAdminStaleSocket(t *testing.T) {
 	dir := t.TempDir()
-	path := filepath.Join(dir, api.AdminSocket)
+	path := filepath.Join(dir, admin.SocketName)
 	var lc net.ListenConfig
 	l, err := lc.Listen(t.Context(), "unix", path)
 	if err != nil {
@@ -161,11 +162,11 @@ func TestAdminStaleSocket(t *testing.T) {
 	}
 	l.(*net.UnixListener).SetUnlinkOnClose(false)
 	_ = l.Close() // as a killed process leaves it
-	if _, err := api.DialAdmin(t.Context(), dir); !errors.Is(err, api.ErrNoAdmin) {
+	if _, err := admin.Dial(t.Context(), dir); !errors.Is(err, admin.ErrNoNode) {
 		t.Errorf("stale socket: %v", err)
 	}
 	startAdmin(t, dir, newBackend(0))
-	if a := admin(t, dir, "GET", "/status", ""); a.status != 200 {
+	if a := askAdmin(t, dir, "GET", "/status", ""); a.status != 200 {
 		t.Errorf("%d %s", a.status, a.body)
 	}
 }
@@ -173,7 +174,7 @@ func TestAdminStaleSocket(t *testing.T) {
 // Start removes a stale socket but no other file.
 func TestAdminForeignFile(t *testing.T) {
 	dir := t.TempDir()
-	path := filepath.Join(dir, api.AdminSocket)
+	path := filepath.Join(dir, admin.SocketName)
 	if err := os.WriteFile(path, []byte("mine"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -187,7 +188,7 @@ func TestAdminForeignFile(t *testing.T) {
 	if err := api.NewAdmin(missing, newBackend(0), zerolog.Nop()).Start(t.Context()); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("no directory: %v", err)
 	}
-	if _, err := api.DialAdmin(t.Context(), missing); !errors.Is(err, api.ErrNoAdmin) {
+	if _, err := admin.Dial(t.Context(), missing); !errors.Is(err, admin.ErrNoNode) {
 		t.Errorf("no directory: %v", err)
 	}
 }
@@ -196,7 +197,7 @@ func TestAdminForeignFile(t *testing.T) {
 // client detects the incomplete archive.
 func TestAdminExport(t *testing.T) {
 	dir := t.TempDir()
-	if _, err := api.AdminExport(t.Context(), dir, 1, 2, false); !errors.Is(err, api.ErrNoAdmin) {
+	if _, err := admin.Export(t.Context(), dir, 1, 2, false); !errors.Is(err, admin.ErrNoNode) {
 		t.Errorf("no node: %v", err)
 	}
 	startAdmin(t, dir, newBackend(0))
@@ -209,7 +210,7 @@ func TestAdminExport(t *testing.T) {
 		{9, 3, "", "nothing there"},
 		{1, 13, "", "EOF"},
 	} {
-		body, err := api.AdminExport(t.Context(), dir, c.from, c.to, true)
+		body, err := admin.Export(t.Context(), dir, c.from, c.to, true)
 		var got []byte
 		if err == nil {
 			got, err = io.ReadAll(body)

@@ -3,10 +3,7 @@ package api
 import (
 	"bufio"
 	"cmp"
-	"context"
-	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"runtime/pprof"
 	"runtime/trace"
@@ -49,38 +46,6 @@ func (d *deadlineWriter) Write(b []byte) (int, error) {
 	return d.w.Write(b)
 }
 
-// AdminExport requests an archive of final blocks from the node whose data directory is dataDir, with the state if
-// state is true. From 0 means the first stored block, to 0 the newest final one. The caller must verify and close the
-// archive. The error is [ErrNoAdmin] or contains the node's [*Error].
-func AdminExport(ctx context.Context, dataDir string, from, to uint64, state bool) (io.ReadCloser, error) {
-	url := fmt.Sprintf("http://admin/export?from=%d&to=%d", from, to)
-	if state {
-		url += "&state=1"
-	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
-	if err != nil {
-		return nil, err
-	}
-	resp, err := AdminClient(dataDir).Do(req)
-	if err != nil {
-		return nil, fmt.Errorf("export: %w", err)
-	}
-	if resp.StatusCode == http.StatusOK {
-		return resp.Body, nil
-	}
-	defer resp.Body.Close() //nolint:errcheck // only read from
-	data, err := io.ReadAll(io.LimitReader(resp.Body, adminBodyBytes))
-	if err != nil {
-		return nil, fmt.Errorf("export: %w", err)
-	}
-	var answer wire.ErrorBody
-	if json.Unmarshal(data, &answer) != nil || answer.Error.Message == "" {
-		return nil, fmt.Errorf("export: the node answered %s", resp.Status)
-	}
-	return nil, fmt.Errorf("export: the node refused: %w",
-		&Error{Status: resp.StatusCode, Code: answer.Error.Code, Message: answer.Error.Message})
-}
-
 // maxProfileTime bounds the duration of a CPU profile or trace.
 const maxProfileTime = 5 * time.Minute
 
@@ -93,7 +58,7 @@ func (a *Admin) getProfile(w http.ResponseWriter, r *http.Request) error {
 		text := cmp.Or(r.URL.Query().Get(key), strconv.Itoa(def))
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 0 || n > most {
-			return 0, Malformed(fmt.Sprintf("%s is %s: must be 0 to %d", key, quote(text), most))
+			return 0, wire.Malformed(fmt.Sprintf("%s is %s: must be 0 to %d", key, quote(text), most))
 		}
 		return n, nil
 	}
@@ -111,12 +76,12 @@ func (a *Admin) getProfile(w http.ResponseWriter, r *http.Request) error {
 	default:
 		p := pprof.Lookup(name)
 		if p == nil {
-			return NotFound("there is no profile " + quote(name))
+			return wire.NotFound("there is no profile " + quote(name))
 		}
 		return p.WriteTo(w, debug)
 	}
 	if err := begin(w); err != nil {
-		return Unavailable("another profile is being taken")
+		return wire.Unavailable("another profile is being taken")
 	}
 	defer end()
 	wait.Sleep(r.Context(), time.Duration(seconds)*time.Second)

@@ -25,7 +25,7 @@ func (a *Admin) operator() (Operator, error) {
 	if o, ok := a.backend.(Operator); ok {
 		return o, nil
 	}
-	return nil, Rejected("a replica is no member of the cluster: use the config of a processor")
+	return nil, wire.Rejected("a replica is no member of the cluster: use the config of a processor")
 }
 
 // getInspection answers GET /inspect/{topic} with a list of [wire.Inspection].
@@ -49,7 +49,7 @@ func (a *Admin) postPause(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	if req.ForMs < 0 || req.ForMs > wire.MaxPause.Milliseconds() {
-		return Malformed(fmt.Sprintf("for_ms is %d: must be 0 to %d", req.ForMs, wire.MaxPause.Milliseconds()))
+		return wire.Malformed(fmt.Sprintf("for_ms is %d: must be 0 to %d", req.ForMs, wire.MaxPause.Milliseconds()))
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTime)
 	defer cancel()

@@ -49,8 +49,8 @@ func TestAppEvents(t *testing.T) {
 		r := openEvents(t, base+"/v1/events?"+query,
 			map[bool]string{true: "", false: "0"}[strings.Contains(query, "from")])
 		r.chunk()
-		wait(t, b.subscribed)                                            // everything stored is sent before
-		b.publish(api.Event{Leader: &wire.LeaderEvent{Leader: "node2"}}) // not wanted
+		wait(t, b.subscribed)                                             // everything stored is sent before
+		b.publish(wire.Event{Leader: &wire.LeaderEvent{Leader: "node2"}}) // not wanted
 		got := ""
 		for want != got {
 			text := r.chunk()
@@ -112,15 +112,15 @@ func TestAppEventsOfTheSender(t *testing.T) {
 func TestReceiptHasEvents(t *testing.T) {
 	b, _ := newShop()
 	events := wire.NewTxEvents(b.events[2], 0)
-	b.submit = func(_ context.Context, tx *block.Tx) (api.Receipt, error) {
-		return api.Receipt{Hash: tx.Hash(), Events: events}, nil
+	b.submit = func(_ context.Context, tx *block.Tx) (wire.Receipt, error) {
+		return wire.Receipt{Hash: tx.Hash(), Events: events}, nil
 	}
 	a := do(t, "POST", serve(t, b, nil)+"/v1/transactions", requestOf(t, block.SignTx(userKey, []byte("{}"))))
 	if want := `"events":[{"type":"sold","fields":{"item":"<pen>"}},{"type":"empty","fields":{}}]}`; !strings.Contains(
 		a.body, want) {
 		t.Errorf("%s lacks %s", a.body, want)
 	}
-	var r api.Receipt
+	var r wire.Receipt
 	if err := json.Unmarshal([]byte(a.body), &r); err != nil || r.Events != events || len(r.Events.List()) != 2 {
 		t.Errorf("%+v %v", r, err)
 	}

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"errors"
 	"io"
 	"net/url"
 
@@ -11,33 +10,6 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
-)
-
-// ErrNotFound is returned by a [Backend] when it has no such final block.
-var ErrNotFound = errors.New("not found")
-
-// These types have the same form in Go as in JSON.
-type (
-	// Receipt is the position of a final transaction in the chain.
-	Receipt = wire.Receipt
-	// Outcome is the result of one submitted transaction.
-	Outcome = wire.Outcome
-	// Account is the state of an account.
-	Account = wire.Account
-	// StateEntry is one entry of the state, present or not.
-	StateEntry = wire.StateEntry
-	// Status is the state of a node and its view of the cluster.
-	Status = wire.Status
-	// Member is one node of the cluster.
-	Member = wire.Member
-	// Cluster is a node's view of all members.
-	Cluster = wire.Cluster
-	// Leaders is the history of leaders.
-	Leaders = wire.Leaders
-	// Event is one entry of the event stream.
-	Event = wire.Event
-	// Error is an error answer to a client. The constructors of this package make one.
-	Error = wire.Error
 )
 
 // Backend is the part of a node that the API uses. All methods are called concurrently. An [*Error] in the error chain
@@ -49,9 +21,9 @@ type Backend interface {
 	//
 	// An [*Error] with [wire.CodeNoLeader] or [wire.CodeOverloaded] means that the transaction was never proposed. Any
 	// error that is no *Error means that the outcome is unknown.
-	SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []Outcome
+	SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []wire.Outcome
 	// Receipt returns the receipt of a final transaction, or false if this node has none.
-	Receipt(ctx context.Context, hash block.Hash) (Receipt, bool, error)
+	Receipt(ctx context.Context, hash block.Hash) (wire.Receipt, bool, error)
 	// Replay returns all that is needed to execute a final transaction again. An [*Error] explains a refusal.
 	Replay(ctx context.Context, hash block.Hash) (wire.Replay, error)
 	// Final returns the final block of height h. Height 0 is genesis, which is unsigned. It returns [ErrNotFound] for
@@ -65,12 +37,12 @@ type Backend interface {
 	ReadIndex(ctx context.Context) (block.Height, error)
 	// Account returns an account, or nonce 0 without balances if the account does not exist. PublicKey may be empty.
 	// The read is linearizable unless local is true; it returns [NoLeader] if that is impossible now.
-	Account(ctx context.Context, pub [32]byte, local bool) (Account, error)
+	Account(ctx context.Context, pub [32]byte, local bool) (wire.Account, error)
 	// ProvenAccount is Account with a proof of the same state.
-	ProvenAccount(ctx context.Context, pub [32]byte, local bool) (Account, error)
+	ProvenAccount(ctx context.Context, pub [32]byte, local bool) (wire.Account, error)
 	// StateEntry returns one entry of the state, like Account, and with a proof if proof is true. key has 1 to
 	// [merkle.MaxKeyBytes] bytes.
-	StateEntry(ctx context.Context, key []byte, local, proof bool) (StateEntry, error)
+	StateEntry(ctx context.Context, key []byte, local, proof bool) (wire.StateEntry, error)
 	// Events returns the events that the application emitted in a final block, nil if there are none.
 	Events(ctx context.Context, h block.Height) (*block.Events, error)
 	// QueryAt returns the JSON with which the application answers a query, and the height of the state that it has
@@ -90,14 +62,14 @@ type Backend interface {
 	Withdrawals(ctx context.Context, bridge string, q wire.WithdrawalQuery, local bool) (wire.Withdrawals, error)
 	Withdrawal(ctx context.Context, bridge string, id uint64, local bool) (wire.Withdrawal, error)
 	// Status returns the node's status. It is cheap and never waits for other nodes.
-	Status() Status
+	Status() wire.Status
 	// Cluster returns the node's view of all members. It is cheap and never waits for other nodes.
-	Cluster() Cluster
+	Cluster() wire.Cluster
 	// WatchCluster sends the node's view of all members several times a second. A slow reader gets only the newest one.
 	// The channel is closed when ctx ends or the node stops.
-	WatchCluster(ctx context.Context) <-chan *Cluster
+	WatchCluster(ctx context.Context) <-chan *wire.Cluster
 	// Leaders returns the history of leaders since the node started.
-	Leaders() Leaders
+	Leaders() wire.Leaders
 	// UpgradeStatus returns the code versions of the chain and the open proposal. It may ask the voters whether they
 	// are ready.
 	UpgradeStatus(ctx context.Context) (wire.Upgrade, error)
@@ -110,7 +82,7 @@ type Backend interface {
 	// Subscribe returns the events from now on. The node never waits for the reader: it closes the channel when the
 	// reader falls behind, when ctx ends or when the node stops. When a block event is sent, Latest is at least its
 	// height.
-	Subscribe(ctx context.Context) <-chan Event
+	Subscribe(ctx context.Context) <-chan wire.Event
 	// Gatherer returns the node's metrics.
 	Gatherer() prometheus.Gatherer
 }
@@ -118,7 +90,7 @@ type Backend interface {
 // AdminBackend is the part of a node that the admin socket uses. All methods are called concurrently.
 type AdminBackend interface {
 	// Status is the same as [Backend.Status].
-	Status() Status
+	Status() wire.Status
 	// LeaderTransfer transfers leadership to the voter to, or to the best voter if to is empty. It may be called on any
 	// node, and returns when another node leads. An [*Error] names the reason of a refusal.
 	LeaderTransfer(ctx context.Context, to string) error

@@ -34,17 +34,17 @@ func (s *Server) findBridge(ctx context.Context, r *http.Request, local bool) (*
 			return &all.Bridges[i], nil
 		}
 	}
-	return nil, NotFound("the chain has no such bridge")
+	return nil, wire.NotFound("the chain has no such bridge")
 }
 
 // getDeposit answers GET /v1/bridges/{name}/deposits/{tx}.
 func (s *Server) getDeposit(w http.ResponseWriter, r *http.Request) error {
 	tx, err := block.ParseHash(strings.TrimPrefix(r.PathValue("tx"), "0x"))
 	if err != nil {
-		return Malformed("tx: " + quote(r.PathValue("tx")) + " is not the hash of a transaction")
+		return wire.Malformed("tx: " + quote(r.PathValue("tx")) + " is not the hash of a transaction")
 	}
 	if s.roles == nil {
-		return NotFound("this node does not read the external chain: ask a listener, an approver or a submitter")
+		return wire.NotFound("this node does not read the external chain: ask a listener, an approver or a submitter")
 	}
 	return answerRead(s, w, r, func(ctx context.Context, local bool) (wire.Deposit, error) {
 		b, err := s.findBridge(ctx, r, local)
@@ -73,7 +73,7 @@ func (s *Server) getStatement(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	if s.roles == nil {
-		return NotFound("this node is no approver")
+		return wire.NotFound("this node is no approver")
 	}
 	statement, err := s.roles.Statement(h)
 	return s.router.reply(w, statement, err)

@@ -37,13 +37,13 @@ func (s *Server) getWithdrawals(w http.ResponseWriter, r *http.Request) error {
 	q := wire.WithdrawalQuery{Limit: limit}
 	if text := args.Get("after"); text != "" {
 		if q.After, err = strconv.ParseUint(text, 10, 64); err != nil {
-			return Malformed("after: " + quote(text) + " is not the id of a withdrawal")
+			return wire.Malformed("after: " + quote(text) + " is not the id of a withdrawal")
 		}
 	}
 	if text := args.Get("tx"); text != "" {
 		hash, err := block.ParseHash(text)
 		if err != nil {
-			return Malformed("tx: " + quote(text) + " is not the hash of a transaction")
+			return wire.Malformed("tx: " + quote(text) + " is not the hash of a transaction")
 		}
 		q.Tx = &hash
 	}
@@ -56,7 +56,7 @@ func (s *Server) getWithdrawals(w http.ResponseWriter, r *http.Request) error {
 func (s *Server) getWithdrawal(w http.ResponseWriter, r *http.Request) error {
 	id, err := strconv.ParseUint(r.PathValue("id"), 10, 64)
 	if err != nil {
-		return Malformed("id: " + quote(r.PathValue("id")) + " is not the id of a withdrawal")
+		return wire.Malformed("id: " + quote(r.PathValue("id")) + " is not the id of a withdrawal")
 	}
 	return answerRead(s, w, r, func(ctx context.Context, local bool) (wire.Withdrawal, error) {
 		out, err := s.backend.Withdrawal(ctx, r.PathValue("name"), id, local)

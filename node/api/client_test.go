@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/client"
 )
@@ -15,8 +14,8 @@ import (
 // The server and the Go client work together, also after a restart of the server.
 func TestWithClient(t *testing.T) {
 	b := newBackend(3)
-	b.submit = func(_ context.Context, _ *block.Tx) (api.Receipt, error) {
-		return api.Receipt{}, api.BadNonce(4)
+	b.submit = func(_ context.Context, _ *block.Tx) (wire.Receipt, error) {
+		return wire.Receipt{}, wire.BadNonce(4)
 	}
 	first, firstURL := start(t, b, nil)
 	secondURL := serve(t, b, nil)

@@ -34,20 +34,20 @@ func TestClusterAndLeaders(t *testing.T) {
 			t.Errorf("%s without anything: %s", path, a.body)
 		}
 	}
-	b.cluster = api.Cluster{Node: "node1", Leader: "node2", Term: 3, LeaseFullMs: 293, Members: []wire.ClusterMember{
+	b.cluster = wire.Cluster{Node: "node1", Leader: "node2", Term: 3, LeaseFullMs: 293, Members: []wire.ClusterMember{
 		{
 			ID: "node2", Voter: true, Alive: true, HeardMs: 40, RTTMicros: 600, Lag: 2,
 			NodeReport: wire.NodeReport{State: wire.StateLeader, LeaseMs: 200},
 		},
 	}}
-	b.leaders = api.Leaders{
+	b.leaders = wire.Leaders{
 		Node: "node1", Spans: []wire.LeaderSpan{{Leader: "node2", Term: 3, From: 1000, Micros: 5}},
 		Dropped: 7,
 	}
-	if got := into[api.Cluster](t, do(t, "GET", base+"/v1/cluster", "")); !reflect.DeepEqual(got, b.cluster) {
+	if got := into[wire.Cluster](t, do(t, "GET", base+"/v1/cluster", "")); !reflect.DeepEqual(got, b.cluster) {
 		t.Errorf("got %+v, want %+v", got, b.cluster)
 	}
-	if got := into[api.Leaders](t, do(t, "GET", base+"/v1/leaders", "")); !reflect.DeepEqual(got, b.leaders) {
+	if got := into[wire.Leaders](t, do(t, "GET", base+"/v1/leaders", "")); !reflect.DeepEqual(got, b.leaders) {
 		t.Errorf("got %+v, want %+v", got, b.leaders)
 	}
 }
@@ -95,7 +95,7 @@ func TestRecent(t *testing.T) {
 	chain := b.chain
 	b.final = func(_ context.Context, h block.Height) (block.Final, error) {
 		if h < 4 {
-			return block.Final{}, fmt.Errorf("block %d: %w", h, api.ErrNotFound)
+			return block.Final{}, fmt.Errorf("block %d: %w", h, wire.ErrNotFound)
 		}
 		return chain[h], nil
 	}
@@ -124,9 +124,9 @@ func TestEventsWithCluster(t *testing.T) {
 		b.mu.Lock()
 		ch := b.watchers[0]
 		b.mu.Unlock()
-		ch <- &api.Cluster{Node: "node1", Members: []wire.ClusterMember{}}
+		ch <- &wire.Cluster{Node: "node1", Members: []wire.ClusterMember{}}
 	}
-	b.publish(api.Event{Leader: &wire.LeaderEvent{Leader: "node2", Term: 4}}) // after it, both subscriptions are there
+	b.publish(wire.Event{Leader: &wire.LeaderEvent{Leader: "node2", Term: 4}}) // after it, both subscriptions are there
 	if got := r.chunk(); !strings.HasPrefix(got, "event: leader\n") {
 		t.Errorf("got %q", got)
 	}
@@ -165,7 +165,7 @@ func TestEventsOfPrunedBlocks(t *testing.T) {
 	chain := b.chain
 	b.final = func(_ context.Context, h block.Height) (block.Final, error) {
 		if h < 4 {
-			return block.Final{}, fmt.Errorf("block %d: %w", h, api.ErrNotFound)
+			return block.Final{}, fmt.Errorf("block %d: %w", h, wire.ErrNotFound)
 		}
 		return chain[h], nil
 	}

@@ -92,7 +92,7 @@ func checkHost(r *http.Request, also []string) error {
 		}) {
 		return nil
 	}
-	return &Error{
+	return &wire.Error{
 		Status: http.StatusMisdirectedRequest, Code: wire.CodeWrongHost,
 		Message: "the request is for host " + quote(r.Host) +
 			", but a loopback address serves only localhost; add the name to api.hosts",

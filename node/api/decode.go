@@ -33,7 +33,7 @@ func decodeTx(body []byte) (*block.Tx, error) { return decodeRequest(body, false
 // decodeRequest is decodeTx, which may also accept a request without any signature.
 func decodeRequest(body []byte, mayBeUnsigned bool) (*block.Tx, error) {
 	if !utf8.Valid(body) {
-		return nil, Malformed("the request is not UTF-8")
+		return nil, wire.Malformed("the request is not UTF-8")
 	}
 	var list []keySignature
 	payload, signature, ok := decodePlainTx(body)
@@ -46,13 +46,13 @@ func decodeRequest(body []byte, mayBeUnsigned bool) (*block.Tx, error) {
 		list = req.Signatures
 	}
 	if len(payload) == 0 {
-		return nil, Malformed(`payload: missing or empty; the request must be {"payload":"…","signature":"…"}`)
+		return nil, wire.Malformed(`payload: missing or empty; the request must be {"payload":"…","signature":"…"}`)
 	}
 	if len(payload) > block.MaxPayloadBytes {
-		return nil, TooLarge(block.MaxPayloadBytes)
+		return nil, wire.TooLarge(block.MaxPayloadBytes)
 	}
 	if len(list) > block.MaxTxSignatures {
-		return nil, Malformed(fmt.Sprintf("signatures: at most %d", block.MaxTxSignatures))
+		return nil, wire.Malformed(fmt.Sprintf("signatures: at most %d", block.MaxTxSignatures))
 	}
 	tx := &block.Tx{Payload: payload}
 	tx.Signature, ok = parseTxSignature(signature)
@@ -63,7 +63,7 @@ func decodeRequest(body []byte, mayBeUnsigned bool) (*block.Tx, error) {
 		ok = ok && valid
 	}
 	if !ok {
-		return nil, Malformed(fmt.Sprintf("signature: must be %d hex digits, or %d as external wallets return them",
+		return nil, wire.Malformed(fmt.Sprintf("signature: must be %d hex digits, or %d as external wallets return them",
 			2*block.SignatureBytes, 2*walletSignatureBytes))
 	}
 	return tx, nil
@@ -87,7 +87,7 @@ func decodeList(body []byte) ([]listItem, error) {
 	const notJSON = "the list is not valid JSON"
 	rest, closed := bytes.CutSuffix(bytes.Trim(body, jsonSpace)[1:], []byte("]"))
 	if !closed {
-		return nil, Malformed(notJSON)
+		return nil, wire.Malformed(notJSON)
 	}
 	var list []listItem
 	for more := len(bytes.TrimLeft(rest, jsonSpace)) > 0; more; {
@@ -98,7 +98,7 @@ func decodeList(body []byte) ([]listItem, error) {
 		element, rest, more = cutElement(rest)
 		tx, err := decodeTx(bytes.TrimLeft(element, jsonSpace))
 		if err != nil && !json.Valid(element) {
-			return nil, Malformed(notJSON)
+			return nil, wire.Malformed(notJSON)
 		}
 		list = append(list, listItem{tx, err})
 	}
@@ -156,14 +156,14 @@ func decodeJSON(body []byte, v any) error {
 	if len(text) > most {
 		text = strings.ToValidUTF8(text[:most], "") + "…"
 	}
-	return Malformed(text)
+	return wire.Malformed(text)
 }
 
 // parseHeight parses a height in decimal digits. name is the name of the parameter for the error.
 func parseHeight(name, text string) (block.Height, error) {
 	n, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		return 0, Malformed(name + ": " + quote(text) + " is not a height")
+		return 0, wire.Malformed(name + ": " + quote(text) + " is not a height")
 	}
 	return block.Height(n), nil
 }

@@ -34,7 +34,7 @@ func FuzzDecodeTx(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte) {
 		tx, err := decodeTx(body)
 		if err != nil {
-			var answer *Error
+			var answer *wire.Error
 			if !errors.As(err, &answer) || (answer.Status != 400 && answer.Status != 413) {
 				t.Fatalf("the error is no answer for a client: %v", err)
 			}

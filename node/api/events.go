@@ -66,7 +66,7 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	events := s.backend.Subscribe(ctx)
-	var cluster <-chan *Cluster // nil unless requested
+	var cluster <-chan *wire.Cluster // nil unless requested
 	if watched {
 		cluster = s.backend.WatchCluster(ctx)
 	}
@@ -88,7 +88,7 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) error {
 			if !open {
 				return errStreamEnd
 			}
-			if err := st.send(Event{Cluster: c}); err != nil {
+			if err := st.send(wire.Event{Cluster: c}); err != nil {
 				return err
 			}
 		case <-heartbeat.C:
@@ -112,7 +112,7 @@ func (s *Server) resumeAt(r *http.Request, query url.Values) (block.Height, erro
 	if text := query.Get("from"); text != "" {
 		from, err := parseHeight("from", text)
 		if err == nil && from == 0 {
-			err = Malformed("from: block events start at 1")
+			err = wire.Malformed("from: block events start at 1")
 		}
 		return from - 1, err
 	}
@@ -125,8 +125,8 @@ func (s *Server) checkStored(ctx context.Context, h block.Height) error {
 		return nil
 	}
 	err := s.withBlock(ctx, h, func(block.Final) error { return nil })
-	if errors.Is(err, ErrNotFound) {
-		return NotFound(fmt.Sprintf("this node does not keep block %d any more", h))
+	if errors.Is(err, wire.ErrNotFound) {
+		return wire.NotFound(fmt.Sprintf("this node does not keep block %d any more", h))
 	}
 	return err
 }
@@ -182,7 +182,7 @@ func (st *stream) replay(ctx context.Context, to block.Height) error {
 }
 
 // eventOf returns the event of a final block, without any field if the reader wants nothing of the block.
-func (st *stream) eventOf(ctx context.Context, h block.Height) (e Event, err error) {
+func (st *stream) eventOf(ctx context.Context, h block.Height) (e wire.Event, err error) {
 	if st.filter != nil {
 		e.App, err = st.s.appEvents(ctx, h, st.filter)
 		return e, err
@@ -195,7 +195,7 @@ func (st *stream) eventOf(ctx context.Context, h block.Height) (e Event, err err
 }
 
 // sendLive sends an event of the subscription. It skips a block that the reader has, and sends missing blocks first.
-func (st *stream) sendLive(ctx context.Context, e Event) error {
+func (st *stream) sendLive(ctx context.Context, e wire.Event) error {
 	switch {
 	case st.filter != nil && e.Block == nil:
 		return nil
@@ -214,7 +214,7 @@ func (st *stream) sendLive(ctx context.Context, e Event) error {
 
 // send writes one event. The memory for a large one counts for the client until the client has read it. If there is no
 // room, the stream ends, and the client resumes it.
-func (st *stream) send(e Event) error {
+func (st *stream) send(e wire.Event) error {
 	st.buf.Reset()
 	if e.App != nil {
 		if size := appEventsSize(e.App); size > smallAnswer {
@@ -246,7 +246,7 @@ func (st *stream) send(e Event) error {
 }
 
 // heightOf returns the height of the block that an event is about, 0 for other events.
-func heightOf(e Event) block.Height {
+func heightOf(e wire.Event) block.Height {
 	switch {
 	case e.Block != nil:
 		return e.Block.Height

@@ -75,7 +75,7 @@ func (r *eventReader) wantBlock(f block.Final) {
 	}
 }
 
-func blockEvent(f block.Final) api.Event { return api.Event{Block: wire.NewBlockEvent(f.Block)} }
+func blockEvent(f block.Final) wire.Event { return wire.Event{Block: wire.NewBlockEvent(f.Block)} }
 
 func TestEvents(t *testing.T) {
 	b := newBackend(3)
@@ -88,12 +88,12 @@ func TestEvents(t *testing.T) {
 	b.publish(blockEvent(b.chain[2])) // old: not sent again
 	b.publish(blockEvent(b.grow()))
 	r.wantBlock(b.chain[4])
-	b.publish(api.Event{Leader: &wire.LeaderEvent{Leader: "node2", Term: 4}})
-	b.publish(api.Event{TxFailed: &wire.TxFailedEvent{
+	b.publish(wire.Event{Leader: &wire.LeaderEvent{Leader: "node2", Term: 4}})
+	b.publish(wire.Event{TxFailed: &wire.TxFailedEvent{
 		Hash: block.Hash{1}, Code: wire.CodeRejected,
 		Message: "no\nmoney",
 	}})
-	b.publish(api.Event{Member: &wire.MemberEvent{ID: "node3", Change: "demoted", Alive: true, ConfigVersion: 2}})
+	b.publish(wire.Event{Member: &wire.MemberEvent{ID: "node3", Change: "demoted", Alive: true, ConfigVersion: 2}})
 	for _, want := range []string{
 		"event: leader\ndata: {\"leader\":\"node2\",\"term\":4}\n",
 		fmt.Sprintf("event: tx_failed\ndata: {\"hash\":\"%s\",\"code\":\"rejected\",\"message\":\"no\\nmoney\"}\n",
@@ -196,7 +196,7 @@ func TestEventsSlowReader(t *testing.T) {
 	conn := dial(t, base)
 	writeRaw(t, conn, "GET /v1/events HTTP/1.1\r\nHost: localhost\r\n\r\n")
 	wait(t, b.subscribed)
-	e := api.Event{TxFailed: &wire.TxFailedEvent{Message: strings.Repeat("x", 1<<20)}}
+	e := wire.Event{TxFailed: &wire.TxFailedEvent{Message: strings.Repeat("x", 1<<20)}}
 	for range 1000 {
 		select {
 		case b.subs[0].events <- e:

@@ -35,10 +35,10 @@ func processorPub() [32]byte { return [32]byte(processorKey.Public().(ed25519.Pu
 // backend is a chain in memory. Tests can replace every answer.
 type backend struct {
 	proposal    *wire.UpgradeProposal
-	submit      func(context.Context, *block.Tx) (api.Receipt, error)
+	submit      func(context.Context, *block.Tx) (wire.Receipt, error)
 	submitAsync func(context.Context, *block.Tx) (block.Hash, error)
-	account     func(context.Context, [32]byte, bool) (api.Account, error)
-	state       func(ctx context.Context, key []byte, local, proof bool) (api.StateEntry, error)
+	account     func(context.Context, [32]byte, bool) (wire.Account, error)
+	state       func(ctx context.Context, key []byte, local, proof bool) (wire.StateEntry, error)
 	final       func(context.Context, block.Height) (block.Final, error)
 	query       func(ctx context.Context, path string, args url.Values, local bool) ([]byte, error)
 	events      map[block.Height]*block.Events // not changed during a test
@@ -52,10 +52,10 @@ type backend struct {
 	reload      func(context.Context, wire.ReloadRequest) (wire.Reloaded, error)
 
 	mu       sync.Mutex
-	status   api.Status
-	cluster  api.Cluster
-	leaders  api.Leaders
-	watchers []chan *api.Cluster
+	status   wire.Status
+	cluster  wire.Cluster
+	leaders  wire.Leaders
+	watchers []chan *wire.Cluster
 	chain    []block.Final
 	subs     []subscriber
 
@@ -64,13 +64,13 @@ type backend struct {
 
 // subscriber is one open stream of the server.
 type subscriber struct {
-	events chan api.Event
+	events chan wire.Event
 	ctx    context.Context
 }
 
 // newBackend returns a chain of genesis and n blocks with one transaction each.
 func newBackend(n int) *backend {
-	b := &backend{subscribed: make(chan struct{}, 100), status: api.Status{
+	b := &backend{subscribed: make(chan struct{}, 100), status: wire.Status{
 		ID: "node1", State: wire.StateLeader, Term: 3, Leader: "node1", ChainID: "test", LeaseMs: 70, PID: 7, Quorum: 2,
 	}}
 	for range n + 1 {
@@ -104,7 +104,7 @@ func (b *backend) grow() block.Final {
 }
 
 // publish sends e to all subscribers and waits for them, so that no event is lost.
-func (b *backend) publish(e api.Event) {
+func (b *backend) publish(e wire.Event) {
 	b.mu.Lock()
 	subs := b.subs
 	b.mu.Unlock()
@@ -116,8 +116,8 @@ func (b *backend) publish(e api.Event) {
 	}
 }
 
-func (b *backend) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []api.Outcome {
-	out := make([]api.Outcome, len(txs))
+func (b *backend) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []wire.Outcome {
+	out := make([]wire.Outcome, len(txs))
 	for i, tx := range txs {
 		switch o := &out[i]; {
 		case wait == wire.WaitFinal && b.submit != nil:
@@ -125,26 +125,26 @@ func (b *backend) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait
 		case wait == wire.WaitAccepted && b.submitAsync != nil:
 			o.Receipt.Hash, o.Err = b.submitAsync(ctx, tx)
 		default:
-			o.Receipt = api.Receipt{Hash: tx.Hash(), Height: 4, Index: 1, BlockHash: block.Hash{9}}
+			o.Receipt = wire.Receipt{Hash: tx.Hash(), Height: 4, Index: 1, BlockHash: block.Hash{9}}
 		}
 	}
 	return out
 }
 
-func (b *backend) Receipt(_ context.Context, hash block.Hash) (api.Receipt, bool, error) {
+func (b *backend) Receipt(_ context.Context, hash block.Hash) (wire.Receipt, bool, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, f := range b.chain {
 		for i, tx := range f.Block.Txs {
 			if tx.Hash() == hash {
-				return api.Receipt{
+				return wire.Receipt{
 					Hash: hash, Height: f.Block.Header.Height, Index: uint32(i),
 					BlockHash: f.Block.Hash(),
 				}, true, nil
 			}
 		}
 	}
-	return api.Receipt{}, false, nil
+	return wire.Receipt{}, false, nil
 }
 
 func (b *backend) Final(ctx context.Context, h block.Height) (block.Final, error) {
@@ -154,7 +154,7 @@ func (b *backend) Final(ctx context.Context, h block.Height) (block.Final, error
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if int(h) >= len(b.chain) {
-		return block.Final{}, fmt.Errorf("block %d: %w", h, api.ErrNotFound)
+		return block.Final{}, fmt.Errorf("block %d: %w", h, wire.ErrNotFound)
 	}
 	return b.chain[h], nil
 }
@@ -177,24 +177,24 @@ func (b *backend) Latest(context.Context) block.Height {
 
 func (b *backend) ReadIndex(ctx context.Context) (block.Height, error) { return b.Latest(ctx), b.ready }
 
-func (b *backend) Account(ctx context.Context, pub [32]byte, local bool) (api.Account, error) {
+func (b *backend) Account(ctx context.Context, pub [32]byte, local bool) (wire.Account, error) {
 	if b.account != nil {
 		return b.account(ctx, pub, local)
 	}
-	return api.Account{Nonce: 5, Height: 2}, nil
+	return wire.Account{Nonce: 5, Height: 2}, nil
 }
 
-func (b *backend) ProvenAccount(ctx context.Context, pub [32]byte, local bool) (api.Account, error) {
+func (b *backend) ProvenAccount(ctx context.Context, pub [32]byte, local bool) (wire.Account, error) {
 	a, err := b.Account(ctx, pub, local)
 	a.Proof = &wire.StateProof{Key: pub[:]}
 	return a, err
 }
 
-func (b *backend) StateEntry(ctx context.Context, key []byte, local, proof bool) (api.StateEntry, error) {
+func (b *backend) StateEntry(ctx context.Context, key []byte, local, proof bool) (wire.StateEntry, error) {
 	if b.state != nil {
 		return b.state(ctx, key, local, proof)
 	}
-	return api.StateEntry{Key: key}, nil
+	return wire.StateEntry{Key: key}, nil
 }
 
 func (b *backend) Events(ctx context.Context, h block.Height) (*block.Events, error) {
@@ -208,14 +208,14 @@ func (b *backend) Events(ctx context.Context, h block.Height) (*block.Events, er
 func (b *backend) Bridges(context.Context, bool) (wire.Bridges, error) { return b.bridges, nil }
 
 func (b *backend) BridgeCount(context.Context, string, bool) (wire.BridgeCount, error) {
-	return wire.BridgeCount{}, api.NotFound("no bridge")
+	return wire.BridgeCount{}, wire.NotFound("no bridge")
 }
 
 func (b *backend) Withdrawals(_ context.Context, bridge string, q wire.WithdrawalQuery, _ bool) (wire.Withdrawals,
 	error,
 ) {
 	if bridge != "eth" {
-		return wire.Withdrawals{}, api.NotFound("no bridge")
+		return wire.Withdrawals{}, wire.NotFound("no bridge")
 	}
 	out := wire.Withdrawals{Withdrawals: []wire.Withdrawal{}}
 	for _, w := range b.withdrawals {
@@ -232,7 +232,7 @@ func (b *backend) Withdrawal(_ context.Context, _ string, id uint64, _ bool) (wi
 			return w, nil
 		}
 	}
-	return wire.Withdrawal{}, api.NotFound("no withdrawal")
+	return wire.Withdrawal{}, wire.NotFound("no withdrawal")
 }
 
 func (b *backend) QueryAt(
@@ -248,19 +248,19 @@ func (b *backend) DryRun(_ context.Context, tx *block.Tx) (wire.DryRun, error) {
 
 func (b *backend) Describe() chain.Description { return chain.Describe(chain.Ledger{}) }
 
-func (b *backend) Status() api.Status {
+func (b *backend) Status() wire.Status {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.status
 }
 
-func (b *backend) Cluster() api.Cluster { return b.cluster }
-func (b *backend) Leaders() api.Leaders { return b.leaders }
+func (b *backend) Cluster() wire.Cluster { return b.cluster }
+func (b *backend) Leaders() wire.Leaders { return b.leaders }
 
-func (b *backend) WatchCluster(context.Context) <-chan *api.Cluster {
+func (b *backend) WatchCluster(context.Context) <-chan *wire.Cluster {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	ch := make(chan *api.Cluster)
+	ch := make(chan *wire.Cluster)
 	b.watchers = append(b.watchers, ch)
 	return ch
 }
@@ -269,10 +269,10 @@ func (b *backend) Ready() error { return b.ready }
 
 func (b *backend) HoldsLease(context.Context) bool { return b.leading }
 
-func (b *backend) Subscribe(ctx context.Context) <-chan api.Event {
+func (b *backend) Subscribe(ctx context.Context) <-chan wire.Event {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	s := subscriber{make(chan api.Event), ctx} // unbuffered: what was sent was taken
+	s := subscriber{make(chan wire.Event), ctx} // unbuffered: what was sent was taken
 	b.subs = append(b.subs, s)
 	b.subscribed <- struct{}{}
 	return s.events
@@ -291,7 +291,7 @@ func (b *backend) Reload(ctx context.Context, req wire.ReloadRequest) (wire.Relo
 
 func (b *backend) Export(_ context.Context, w io.Writer, from, to block.Height, state bool) error {
 	if to > 0 && to < from {
-		return &api.Error{Status: 422, Code: wire.CodeRejected, Message: "nothing there"}
+		return &wire.Error{Status: 422, Code: wire.CodeRejected, Message: "nothing there"}
 	}
 	if _, err := fmt.Fprintf(w, "%d to %d, state %v", from, to, state); err != nil || to != 13 {
 		return err
@@ -304,7 +304,7 @@ func (b *backend) Export(_ context.Context, w io.Writer, from, to block.Height, 
 
 func (b *backend) MemberChange(_ context.Context, req wire.MemberRequest) error {
 	if req.ID == "stranger" {
-		return api.Rejected("no such member")
+		return wire.Rejected("no such member")
 	}
 	b.changes = append(b.changes, req)
 	return nil
@@ -316,7 +316,7 @@ func (b *backend) UpgradeStatus(context.Context) (wire.Upgrade, error) {
 
 func (b *backend) ProposeUpgrade(_ context.Context, version string, force bool) error {
 	if version == "1" {
-		return api.Rejected("the chain runs 1")
+		return wire.Rejected("the chain runs 1")
 	}
 	b.proposal = &wire.UpgradeProposal{Version: version, Force: force}
 	return nil
@@ -324,7 +324,7 @@ func (b *backend) ProposeUpgrade(_ context.Context, version string, force bool) 
 
 func (b *backend) RehearseUpgrade(_ context.Context, req wire.RehearsalRequest) (wire.Rehearsal, error) {
 	if req.Version == "1" {
-		return wire.Rehearsal{}, api.Rejected("the chain runs 1")
+		return wire.Rehearsal{}, wire.Rejected("the chain runs 1")
 	}
 	return wire.Rehearsal{Version: req.Version, To: req.Blocks}, nil
 }
@@ -375,10 +375,10 @@ func start(t *testing.T, b api.Backend, change func(*api.Config)) (*api.Server, 
 // gate makes each submission report on entered and then wait until leave is closed.
 func (b *backend) gate() (entered, leave chan struct{}) {
 	entered, leave = make(chan struct{}), make(chan struct{})
-	b.submit = func(_ context.Context, tx *block.Tx) (api.Receipt, error) {
+	b.submit = func(_ context.Context, tx *block.Tx) (wire.Receipt, error) {
 		entered <- struct{}{}
 		<-leave
-		return api.Receipt{Hash: tx.Hash()}, nil
+		return wire.Receipt{Hash: tx.Hash()}, nil
 	}
 	return entered, leave
 }
@@ -445,5 +445,5 @@ func requestOf(t *testing.T, tx *block.Tx) string {
 }
 
 func (*backend) Replay(context.Context, block.Hash) (wire.Replay, error) {
-	return wire.Replay{}, api.NotFound("no state")
+	return wire.Replay{}, wire.NotFound("no state")
 }

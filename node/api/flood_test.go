@@ -144,10 +144,10 @@ func TestGiveWayIsAnswered(t *testing.T) {
 	} {
 		b := newBackend(1)
 		entered := make(chan struct{}, 3)
-		b.submit = func(ctx context.Context, _ *block.Tx) (api.Receipt, error) {
+		b.submit = func(ctx context.Context, _ *block.Tx) (wire.Receipt, error) {
 			entered <- struct{}{}
 			<-ctx.Done()
-			return api.Receipt{}, ctx.Err()
+			return wire.Receipt{}, ctx.Err()
 		}
 		base := serve(t, b, func(c *api.Config) { c.OpenRequests = 2 })
 		first := flood(t, base, 1, c.request, c.begins)[0]

@@ -12,6 +12,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -34,9 +35,9 @@ func TestForgersShareNoBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var parser batchParser
 		b := newBackend(0)
-		b.submit = func(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
+		b.submit = func(ctx context.Context, tx *block.Tx) (wire.Receipt, error) {
 			api.ParseRequest(ctx, &parser, []*block.Tx{tx})
-			return api.Receipt{}, nil
+			return wire.Receipt{}, nil
 		}
 		cfg := defaultConfig()
 		cfg.Listen = "127.0.0.1:0"

@@ -122,12 +122,12 @@ func TestProfilesAreOnTheAdminSocketAlone(t *testing.T) {
 		"/debug/pprof/profile?seconds=0": "\x1f\x8b",
 		"/debug/pprof/trace?seconds=0":   "go 1",
 	} {
-		if a := admin(t, dir, "GET", path, ""); a.status != 200 || !strings.HasPrefix(a.body, magic) {
+		if a := askAdmin(t, dir, "GET", path, ""); a.status != 200 || !strings.HasPrefix(a.body, magic) {
 			t.Errorf("%s: %d %.20q", path, a.status, a.body)
 		}
 	}
-	wantError(t, "unknown", admin(t, dir, "GET", "/debug/pprof/none", ""), 404, "not_found")
-	wantError(t, "too long", admin(t, dir, "GET", "/debug/pprof/profile?seconds=301", ""), 400, "malformed")
+	wantError(t, "unknown", askAdmin(t, dir, "GET", "/debug/pprof/none", ""), 404, "not_found")
+	wantError(t, "too long", askAdmin(t, dir, "GET", "/debug/pprof/profile?seconds=301", ""), 400, "malformed")
 	base := serve(t, b, nil)
 	for _, path := range []string{"/debug/pprof/", "/debug/pprof/heap"} {
 		wantError(t, path, do(t, "GET", base+path, ""), 404, "not_found")
@@ -145,7 +145,7 @@ func TestAdminReload(t *testing.T) {
 	dir := t.TempDir()
 	startAdmin(t, dir, b)
 	for _, body := range []string{"", "{}", `{"gossip_keys":["ab"]}`} {
-		if a := admin(t, dir, "POST", "/reload", body); a.status != 200 ||
+		if a := askAdmin(t, dir, "POST", "/reload", body); a.status != 200 ||
 			a.body != `{"changed":["log.level"],"restart":[]}`+"\n" {
 			t.Errorf("%s: %d %s", body, a.status, a.body)
 		}
@@ -154,10 +154,10 @@ func TestAdminReload(t *testing.T) {
 		t.Errorf("asked with %+v", got)
 	}
 	for _, bad := range []string{`{"x":1}`, `{} {}`, `[]`} {
-		wantError(t, bad, admin(t, dir, "POST", "/reload", bad), 400, "malformed")
+		wantError(t, bad, askAdmin(t, dir, "POST", "/reload", bad), 400, "malformed")
 	}
-	give = api.Rejected("log.level is odd")
-	if e := wantError(t, "broken", admin(t, dir, "POST", "/reload", ""), 422,
+	give = wire.Rejected("log.level is odd")
+	if e := wantError(t, "broken", askAdmin(t, dir, "POST", "/reload", ""), 422,
 		"rejected"); e.Message != "log.level is odd" {
 		t.Errorf("said %q", e.Message)
 	}

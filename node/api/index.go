@@ -110,9 +110,9 @@ func (s *Server) getOldBalances(w http.ResponseWriter, r *http.Request, account 
 	var at wire.Moment
 	switch args := r.URL.Query(); {
 	case args.Has("proof"):
-		return Malformed("proof: only the newest state has proofs, so it cannot go with height or time")
+		return wire.Malformed("proof: only the newest state has proofs, so it cannot go with height or time")
 	case args.Has("height") && args.Has("time"):
-		return Malformed("give height or time, not both")
+		return wire.Malformed("give height or time, not both")
 	case args.Has("height"):
 		at.Height, err = heightParam(args, "height")
 	default:
@@ -123,7 +123,7 @@ func (s *Server) getOldBalances(w http.ResponseWriter, r *http.Request, account 
 	}
 	// A 404 would read as an account without money. A node that has passed the request on gets a 503 and asks the next.
 	if !s.hasIndex() && r.Header.Get(headerPassedOn) == "" {
-		return Malformed("height and time are unknown parameters here: " + noIndex)
+		return wire.Malformed("height and time are unknown parameters here: " + noIndex)
 	}
 	return answerIndexed(s, w, r, func(ctx context.Context, local bool) (wire.Balances, error) {
 		return s.index.BalancesAt(ctx, account, at, local)
@@ -156,7 +156,7 @@ func (s *Server) getAssetOwners(w http.ResponseWriter, r *http.Request) error {
 func (s *Server) getSearch(w http.ResponseWriter, r *http.Request) error {
 	text := r.URL.Query().Get("q")
 	if text == "" || len(text) > maxSearch {
-		return Malformed("q: must have 1 to " + formatInt(maxSearch) + " characters")
+		return wire.Malformed("q: must have 1 to " + formatInt(maxSearch) + " characters")
 	}
 	return answerIndexed(s, w, r, func(ctx context.Context, local bool) (wire.Search, error) {
 		return s.index.Search(ctx, text, local)
@@ -167,7 +167,7 @@ func (s *Server) getSearch(w http.ResponseWriter, r *http.Request) error {
 func parseAccount(r *http.Request) (block.Key, error) {
 	account, err := chain.ParseAccount(r.PathValue("pubkey"))
 	if err != nil {
-		return block.Key{}, Malformed("public key: must be 64 hex digits, or a 0x address with a valid checksum")
+		return block.Key{}, wire.Malformed("public key: must be 64 hex digits, or a 0x address with a valid checksum")
 	}
 	return block.Key(account), nil
 }
@@ -179,7 +179,7 @@ func parsePosition(args url.Values, name string) (*wire.Position, error) {
 	}
 	p := new(wire.Position)
 	if err := p.UnmarshalText([]byte(args.Get(name))); err != nil {
-		return nil, Malformed(name + ": " + quote(args.Get(name)) + " is " + err.Error())
+		return nil, wire.Malformed(name + ": " + quote(args.Get(name)) + " is " + err.Error())
 	}
 	return p, nil
 }
@@ -190,13 +190,13 @@ func parseTime(text string) (*int64, error) {
 	if err != nil {
 		t, err := time.Parse(time.RFC3339, strings.ReplaceAll(text, " ", "+")) // a query turns + into a space
 		if err != nil {
-			return nil, Malformed("time: " + quote(text) + " is neither Unix milliseconds nor like " +
+			return nil, wire.Malformed("time: " + quote(text) + " is neither Unix milliseconds nor like " +
 				"2026-12-31T23:59:59Z")
 		}
 		ms = t.UnixMilli()
 	}
 	if ms > time.Now().Add(clockTolerance).UnixMilli() {
-		return nil, Malformed("time: " + quote(text) + " is in the future")
+		return nil, wire.Malformed("time: " + quote(text) + " is in the future")
 	}
 	return &ms, nil
 }
@@ -213,13 +213,13 @@ func answerIndexed[T any](s *Server, w http.ResponseWriter, r *http.Request,
 	from := r.Header.Get(headerPassedOn)
 	switch {
 	case from != "" && from != s.backend.Status().Genesis.String():
-		return Unavailable("the node in api.indexers has another chain")
+		return wire.Unavailable("the node in api.indexers has another chain")
 	case s.index != nil:
 		return answerRead(s, w, r, read)
 	case from != "": // nodes that name each other must not pass a request around
-		return Unavailable("the node in api.indexers has no index")
+		return wire.Unavailable("the node in api.indexers has no index")
 	case len(s.cfg.Indexers) == 0:
-		return &Error{Status: http.StatusNotFound, Code: wire.CodeNoIndex, Message: noIndex}
+		return &wire.Error{Status: http.StatusNotFound, Code: wire.CodeNoIndex, Message: noIndex}
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.QueryTimeout)
 	defer cancel()
@@ -236,7 +236,7 @@ func answerIndexed[T any](s *Server, w http.ResponseWriter, r *http.Request,
 			s.indexer.Store(int64((at + 1) % count))
 		}
 	}
-	return Unavailable("no node of api.indexers answers")
+	return wire.Unavailable("no node of api.indexers answers")
 }
 
 const (

@@ -38,9 +38,9 @@ func statuses(t *testing.T, a answer) []int {
 
 func TestListAnswersEachTransaction(t *testing.T) {
 	b := newBackend(0)
-	refusals := map[string]error{"nonce": api.BadNonce(7), "leader": api.NoLeader(0), "disk": errors.New("secret")}
-	b.submit = func(_ context.Context, tx *block.Tx) (api.Receipt, error) {
-		return api.Receipt{Hash: tx.Hash(), Height: 4}, refusals[string(tx.Payload)]
+	refusals := map[string]error{"nonce": wire.BadNonce(7), "leader": wire.NoLeader(0), "disk": errors.New("secret")}
+	b.submit = func(_ context.Context, tx *block.Tx) (wire.Receipt, error) {
+		return wire.Receipt{Hash: tx.Hash(), Height: 4}, refusals[string(tx.Payload)]
 	}
 	base := serve(t, b, nil)
 	request := func(payload string) string { return requestOf(t, block.SignTx(userKey, []byte(payload))) }
@@ -75,9 +75,9 @@ func TestListAnswersEachTransaction(t *testing.T) {
 
 func TestListIsRefusedAsAWhole(t *testing.T) {
 	b := newBackend(0)
-	b.submit = func(context.Context, *block.Tx) (api.Receipt, error) {
+	b.submit = func(context.Context, *block.Tx) (wire.Receipt, error) {
 		t.Error("a transaction of a refused list was submitted")
-		return api.Receipt{}, nil
+		return wire.Receipt{}, nil
 	}
 	url := serve(t, b, nil) + "/v1/transactions"
 	wantError(t, "long", do(t, "POST", url, listOf(t, wire.MaxList+1)), 413, "too_large")
@@ -104,8 +104,8 @@ func TestListCountsAsManyRequests(t *testing.T) {
 // 429 promises that nothing was proposed, so it is not the answer when the receipts find no memory.
 func TestNoMemoryForReceipts(t *testing.T) {
 	b := newBackend(0)
-	b.submit = func(context.Context, *block.Tx) (api.Receipt, error) {
-		return api.Receipt{Events: wire.TxEvents(`["` + strings.Repeat("x", 64<<10) + `"]`)}, nil
+	b.submit = func(context.Context, *block.Tx) (wire.Receipt, error) {
+		return wire.Receipt{Events: wire.TxEvents(`["` + strings.Repeat("x", 64<<10) + `"]`)}, nil
 	}
 	url := serve(t, b, func(c *api.Config) {
 		c.BodyBytes = 32 << 10

@@ -73,7 +73,7 @@ const introduction = "Every node serves the whole API. The payload of a transact
 	"know the outcome, send the same bytes again, to any node: never sign them again with another nonce. Event " +
 	"lists the events of transactions. StreamEvent lists the data of the stream of events."
 
-func (d *document) build(routes []route, app chain.Description, status Status) (object, error) {
+func (d *document) build(routes []route, app chain.Description, status wire.Status) (object, error) {
 	// The types of the API get their names before those of the application, so they are the same on every chain.
 	var stream oneOf
 	for f := range reflect.TypeFor[wire.Event]().Fields() {

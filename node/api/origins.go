@@ -41,7 +41,7 @@ func isPreflight(r *http.Request) bool {
 // answerPreflight answers a request for which isPreflight is true.
 func (o origins) answerPreflight(w http.ResponseWriter, r *http.Request) error {
 	if origin := r.Header.Get("Origin"); origin == "" || !o.allow(origin) {
-		return &Error{
+		return &wire.Error{
 			Status: http.StatusForbidden, Code: wire.CodeWrongOrigin,
 			Message: "pages of " + quote(origin) + " may not use this node; add that origin to api.origins",
 		}

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api/wire"
 )
 
 // param is a wildcard of a route's path, or else a parameter of its query. The handler parses the value.
@@ -55,11 +56,11 @@ func (r *route) checkQuery(req *http.Request) error {
 		i := slices.IndexFunc(r.params, func(p param) bool { return p.name == name && !r.inPath(name) })
 		switch {
 		case i < 0 && !r.moreParams:
-			return Malformed("unknown parameter " + quote(name) + ": " + r.describeQuery())
+			return wire.Malformed("unknown parameter " + quote(name) + ": " + r.describeQuery())
 		case i >= 0 && len(query[name]) > 1 && !r.params[i].repeated:
-			return Malformed("the parameter " + quote(name) + " is given more than once")
+			return wire.Malformed("the parameter " + quote(name) + " is given more than once")
 		case i >= 0 && slices.Contains(query[name], ""):
-			return Malformed("the parameter " + quote(name) + " is empty")
+			return wire.Malformed("the parameter " + quote(name) + " is empty")
 		}
 	}
 	return nil
@@ -83,7 +84,7 @@ func (r *route) describeQuery() string {
 func parseQuery(r *http.Request) (url.Values, error) {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return nil, Malformed("the query is malformed: " + quote(r.URL.RawQuery))
+		return nil, wire.Malformed("the query is malformed: " + quote(r.URL.RawQuery))
 	}
 	return query, nil
 }
@@ -98,7 +99,7 @@ func limitParam(query url.Values, unset int, most uint64) (int, error) {
 	text := cmp.Or(query.Get("limit"), strconv.Itoa(unset))
 	n, err := strconv.ParseUint(text, 10, 64)
 	if err != nil || n == 0 {
-		return 0, Malformed("limit: " + quote(text) + " is not a number above 0")
+		return 0, wire.Malformed("limit: " + quote(text) + " is not a number above 0")
 	}
 	return int(min(n, most)), nil
 }

@@ -51,7 +51,7 @@ func StartPlaceholder(ctx context.Context, cfg Config, waiter Waiter, log zerolo
 			_, err := io.WriteString(w, standbyMetric)
 			return err
 		}
-		e := Unavailable(waiter.Waiting())
+		e := wire.Unavailable(waiter.Waiting())
 		if code, ok := codes[r.URL.Path]; ok {
 			e.Code = code
 		}

@@ -42,11 +42,11 @@ func (s *Server) getBlock(w http.ResponseWriter, r *http.Request) error {
 	} else {
 		answer, err = s.openBlock(r.Context(), h)
 	}
-	if errors.Is(err, ErrNotFound) {
+	if errors.Is(err, wire.ErrNotFound) {
 		if h < s.backend.Latest(r.Context()) {
-			return NotFound(fmt.Sprintf("block %d is pruned on this node", h))
+			return wire.NotFound(fmt.Sprintf("block %d is pruned on this node", h))
 		}
-		return NotFound(fmt.Sprintf("block %d is not final yet", h))
+		return wire.NotFound(fmt.Sprintf("block %d is not final yet", h))
 	}
 	if err != nil {
 		return err
@@ -57,7 +57,7 @@ func (s *Server) getBlock(w http.ResponseWriter, r *http.Request) error {
 	}
 	memory := requestOf(w).Hold(s.memory, int64(cap(answer.piece)))
 	if memory == nil {
-		return Overloaded(0)
+		return wire.Overloaded(0)
 	}
 	defer memory.Release()
 	w.Header().Set("Content-Type", "application/json")
@@ -114,7 +114,7 @@ func (s *Server) getBlocks(w http.ResponseWriter, r *http.Request) error {
 	latest := s.backend.Latest(r.Context())
 	memory := requestOf(w).Hold(s.memory, smallAnswer)
 	if memory == nil {
-		return Overloaded(0)
+		return wire.Overloaded(0)
 	}
 	defer memory.Release()
 	const opening = `{"blocks":[`
@@ -123,7 +123,7 @@ func (s *Server) getBlocks(w http.ResponseWriter, r *http.Request) error {
 	before, open := opening, s.openBlock
 	for i := 0; i < limit && from <= latest && written < rangeBytes; i++ {
 		answer, err := open(r.Context(), from)
-		if errors.Is(err, ErrNotFound) || written > 0 && errors.Is(err, context.DeadlineExceeded) {
+		if errors.Is(err, wire.ErrNotFound) || written > 0 && errors.Is(err, context.DeadlineExceeded) {
 			break
 		}
 		if err != nil {
@@ -131,7 +131,7 @@ func (s *Server) getBlocks(w http.ResponseWriter, r *http.Request) error {
 		}
 		if !memory.Resize(int64(cap(answer.piece))) {
 			if written == 0 {
-				return Overloaded(0)
+				return wire.Overloaded(0)
 			}
 			break
 		}
@@ -178,7 +178,7 @@ func (s *Server) getAccount(w http.ResponseWriter, r *http.Request) error {
 	if proof {
 		read = s.backend.ProvenAccount
 	}
-	return answerRead(s, w, r, func(ctx context.Context, local bool) (Account, error) {
+	return answerRead(s, w, r, func(ctx context.Context, local bool) (wire.Account, error) {
 		account, err := read(ctx, pub, local)
 		account.PublicKey = hex.EncodeToString(pub[:])
 		if account.Balances == nil {
@@ -200,7 +200,7 @@ func answerRead[T any](s *Server, w http.ResponseWriter, r *http.Request,
 	defer cancel()
 	value, err := read(ctx, local)
 	if errors.Is(err, context.DeadlineExceeded) {
-		return NoLeader(0)
+		return wire.NoLeader(0)
 	}
 	return s.router.reply(w, value, err)
 }
@@ -213,7 +213,7 @@ func parseConsistency(query url.Values) (local bool, err error) {
 	case "local":
 		return true, nil
 	}
-	return false, Malformed("consistency: " + quote(query.Get("consistency")) + " is neither linearizable nor local")
+	return false, wire.Malformed("consistency: " + quote(query.Get("consistency")) + " is neither linearizable nor local")
 }
 
 // parseSwitch parses a parameter that is 0 or 1. The default is 0.
@@ -224,7 +224,7 @@ func parseSwitch(query url.Values, name string) (bool, error) {
 	case "1", "true":
 		return true, nil
 	}
-	return false, Malformed(name + ": " + quote(query.Get(name)) + " is neither 0 nor 1")
+	return false, wire.Malformed(name + ": " + quote(query.Get(name)) + " is neither 0 nor 1")
 }
 
 // getState answers GET /v1/state/{key}, whether the entry is present or not.
@@ -232,7 +232,7 @@ func (s *Server) getState(w http.ResponseWriter, r *http.Request) error {
 	text := r.PathValue("key")
 	key, err := hex.DecodeString(text)
 	if err != nil || len(key) == 0 || len(key) > merkle.MaxKeyBytes {
-		return Malformed(fmt.Sprintf(
+		return wire.Malformed(fmt.Sprintf(
 			"key: must be the state key's bytes in hex, 1 to %d bytes; an account's is 612f (\"a/\") and its "+
 				"public key",
 			merkle.MaxKeyBytes))
@@ -241,7 +241,7 @@ func (s *Server) getState(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return answerRead(s, w, r, func(ctx context.Context, local bool) (StateEntry, error) {
+	return answerRead(s, w, r, func(ctx context.Context, local bool) (wire.StateEntry, error) {
 		return s.backend.StateEntry(ctx, key, local, proof)
 	})
 }
@@ -250,7 +250,7 @@ func (s *Server) getState(w http.ResponseWriter, r *http.Request) error {
 func (s *Server) getStatus(w http.ResponseWriter, _ *http.Request) error {
 	status := s.backend.Status()
 	if status.Members == nil {
-		status.Members = []Member{}
+		status.Members = []wire.Member{}
 	}
 	status.Index = s.hasIndex()
 	s.router.writeJSON(w, http.StatusOK, status)
@@ -266,7 +266,7 @@ func (s *Server) getHealth(w http.ResponseWriter, _ *http.Request) error {
 // getReady answers GET /readyz.
 func (s *Server) getReady(w http.ResponseWriter, _ *http.Request) error {
 	if err := s.backend.Ready(); err != nil {
-		return &Error{Status: http.StatusServiceUnavailable, Code: wire.CodeNotReady, Message: err.Error()}
+		return &wire.Error{Status: http.StatusServiceUnavailable, Code: wire.CodeNotReady, Message: err.Error()}
 	}
 	s.router.writeJSON(w, http.StatusOK, wire.Health{Status: "ready"})
 	return nil
@@ -281,13 +281,13 @@ func (s *Server) getLeader(w http.ResponseWriter, r *http.Request) error {
 		if status.Leader != "" && status.Leader != status.ID {
 			message = "this node does not lead; the leader is " + status.Leader
 		}
-		return &Error{Status: http.StatusServiceUnavailable, Code: wire.CodeNotLeader, Message: message}
+		return &wire.Error{Status: http.StatusServiceUnavailable, Code: wire.CodeNotLeader, Message: message}
 	}
 	s.router.writeJSON(w, http.StatusOK, leaderOf(status))
 	return nil
 }
 
-func leaderOf(status Status) wire.Leader {
+func leaderOf(status wire.Status) wire.Leader {
 	return wire.Leader{Leader: status.Leader, Term: status.Term, LeaseMs: status.LeaseMs}
 }
 
@@ -312,7 +312,7 @@ func (s *Server) getApp(w http.ResponseWriter, r *http.Request) error {
 	defer cancel()
 	answer, height, err := s.backend.QueryAt(ctx, r.PathValue("path"), args, at)
 	if errors.Is(err, context.DeadlineExceeded) {
-		return Unavailable("the application took too long to answer")
+		return wire.Unavailable("the application took too long to answer")
 	}
 	if err != nil {
 		return err

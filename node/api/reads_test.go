@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 )
 
@@ -157,12 +156,12 @@ func TestAccount(t *testing.T) {
 	var local bool
 	var give error
 	key := [32]byte{0xab, 31: 0xcd}
-	b.account = func(_ context.Context, pub [32]byte, l bool) (api.Account, error) {
+	b.account = func(_ context.Context, pub [32]byte, l bool) (wire.Account, error) {
 		local = l
 		if pub != key {
 			t.Errorf("key %x", pub)
 		}
-		return api.Account{Nonce: 5, Balances: map[string]string{"native": "7"}, Height: 2}, give
+		return wire.Account{Nonce: 5, Balances: map[string]string{"native": "7"}, Height: 2}, give
 	}
 	base := serve(t, b, nil)
 	url := fmt.Sprintf("%s/v1/accounts/%x", base, key[:])
@@ -179,7 +178,7 @@ func TestAccount(t *testing.T) {
 	wantError(t, "consistency", do(t, "GET", url+"?consistency=eventual", ""), 400, "malformed")
 	wantError(t, "short", do(t, "GET", base+"/v1/accounts/abcd", ""), 400, "malformed")
 	wantError(t, "not hex", do(t, "GET", base+"/v1/accounts/"+strings.Repeat("zz", 32), ""), 400, "malformed")
-	give = api.NoLeader(2 * time.Second)
+	give = wire.NoLeader(2 * time.Second)
 	a := do(t, "GET", url, "")
 	if wantError(t, "no leader", a, 503, "no_leader"); a.header.Get("Retry-After") != "2" {
 		t.Errorf("Retry-After %q", a.header.Get("Retry-After"))
@@ -205,7 +204,7 @@ func TestStatusAndHealth(t *testing.T) {
 	if a := do(t, "GET", base+"/v1/status", ""); a.status != 200 || a.body != want {
 		t.Errorf("got %s, want %s", a.body, want)
 	}
-	b.status.Members = []api.Member{{ID: "node1", Voter: true, Alive: true, Height: 4}}
+	b.status.Members = []wire.Member{{ID: "node1", Voter: true, Alive: true, Height: 4}}
 	if a := do(t, "GET", base+"/v1/status", ""); !strings.Contains(a.body,
 		`"members":[{"id":"node1","voter":true,"alive":true,"height":4}]`) {
 		t.Errorf("members: %s", a.body)
@@ -275,8 +274,8 @@ func TestUnknownPathsAndMethods(t *testing.T) {
 func TestState(t *testing.T) {
 	b := newBackend(0)
 	var give error
-	b.state = func(_ context.Context, key []byte, local, proof bool) (api.StateEntry, error) {
-		e := api.StateEntry{Key: key, Present: true, Value: fmt.Appendf(nil, "%t", local), Height: 2}
+	b.state = func(_ context.Context, key []byte, local, proof bool) (wire.StateEntry, error) {
+		e := wire.StateEntry{Key: key, Present: true, Value: fmt.Appendf(nil, "%t", local), Height: 2}
 		if proof {
 			e.Proof = &wire.StateProof{Key: key}
 		}
@@ -307,7 +306,7 @@ func TestState(t *testing.T) {
 		`"proof":{"key":"abab`) {
 		t.Errorf("account: %s", a.body)
 	}
-	give = api.NoLeader(0)
+	give = wire.NoLeader(0)
 	wantError(t, "no leader", do(t, "GET", base+"/v1/state/61", ""), 503, "no_leader")
 	give = context.DeadlineExceeded
 	wantError(t, "too slow", do(t, "GET", base+"/v1/state/61", ""), 503, "no_leader")

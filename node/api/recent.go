@@ -44,7 +44,7 @@ func (s *Server) getRecent(w http.ResponseWriter, r *http.Request) error {
 			}
 			return nil
 		})
-		if errors.Is(err, ErrNotFound) {
+		if errors.Is(err, wire.ErrNotFound) {
 			break // pruned
 		}
 		if err != nil {
@@ -69,7 +69,7 @@ func parseCount(query url.Values, name string, unset int) (int, error) {
 	text := cmp.Or(query.Get(name), strconv.Itoa(unset))
 	n, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		return 0, Malformed(name + ": " + quote(text) + " is not a number")
+		return 0, wire.Malformed(name + ": " + quote(text) + " is not a number")
 	}
 	return int(min(n, maxRecent)), nil
 }

@@ -75,7 +75,7 @@ func newRouter(log zerolog.Logger, m *metrics, writeTimeout time.Duration, route
 				if found.pool != nil {
 					place := requestOf(w).Hold(found.pool, 1)
 					if place == nil {
-						return Overloaded(0)
+						return wire.Overloaded(0)
 					}
 					defer place.Release()
 					if rt.server != nil && found.pool == rt.server.reads {
@@ -88,7 +88,7 @@ func newRouter(log zerolog.Logger, m *metrics, writeTimeout time.Duration, route
 	}
 	rt.mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		rt.serve(w, r, "other", func(http.ResponseWriter, *http.Request) error {
-			return NotFound("there is nothing at " + quote(r.URL.Path))
+			return wire.NotFound("there is nothing at " + quote(r.URL.Path))
 		})
 	})
 	return rt
@@ -149,17 +149,17 @@ func (rt *router) serve(w http.ResponseWriter, r *http.Request, path string, h h
 	if err == nil {
 		return
 	}
-	var answer *Error
+	var answer *wire.Error
 	switch {
 	case t.status == 0 && errors.As(err, &answer):
 	case t.status == 0 && req.GaveWay():
-		answer = Overloaded(0)
+		answer = wire.Overloaded(0)
 	case t.status != 0 || r.Context().Err() != nil:
 		// The answer has started, or the client is gone: close the connection.
 		rt.log.Debug().Err(err).Str("path", path).Msg("request aborted")
 		panic(http.ErrAbortHandler)
 	case errors.Is(err, context.DeadlineExceeded):
-		answer = Unavailable("the node took too long to answer, try again")
+		answer = wire.Unavailable("the node took too long to answer, try again")
 	default:
 		rt.log.Error().Err(err).Str("method", r.Method).Str("path", path).Msg("request failed")
 		answer = internal()
@@ -172,7 +172,7 @@ func (rt *router) serve(w http.ResponseWriter, r *http.Request, path string, h h
 }
 
 // writeError sends e as the answer.
-func (rt *router) writeError(w http.ResponseWriter, e *Error) {
+func (rt *router) writeError(w http.ResponseWriter, e *wire.Error) {
 	if e.RetryAfter > 0 {
 		w.Header().Set("Retry-After", strconv.Itoa(e.RetrySeconds()))
 	}
@@ -210,7 +210,7 @@ const smallAnswer = 4 << 10
 // writeBytes sends JSON as the answer, or 429 if there is no memory for it.
 func (rt *router) writeBytes(w http.ResponseWriter, status int, buf *bytes.Buffer) {
 	if !rt.tryWrite(w, status, buf) {
-		rt.writeError(w, Overloaded(0))
+		rt.writeError(w, wire.Overloaded(0))
 	}
 }
 
@@ -240,9 +240,32 @@ func (rt *router) readDeadline(w http.ResponseWriter, at time.Time) {
 	}
 }
 
-func methodNotAllowed(method, allow string) *Error {
-	return &Error{
+func methodNotAllowed(method, allow string) *wire.Error {
+	return &wire.Error{
 		Status: http.StatusMethodNotAllowed, Code: wire.CodeMethodNotAllowed,
 		Message: "method " + quote(method) + " is not known here, only " + allow,
+	}
+}
+
+// listTooLong is the answer to a list of more than wire.MaxList transactions: 413.
+func listTooLong() *wire.Error {
+	return &wire.Error{
+		Status: http.StatusRequestEntityTooLarge, Code: wire.CodeTooLarge,
+		Message: "the list has more than " + formatInt(wire.MaxList) + " transactions",
+	}
+}
+
+// tooManyRequests is the answer to a client that exceeds its rate limit: 429.
+func tooManyRequests(wait time.Duration) *wire.Error {
+	e := wire.Overloaded(wait)
+	e.Message = "too many requests from this address, try again later"
+	return e
+}
+
+// internal is the answer after an internal error, which is logged and not shown: 500.
+func internal() *wire.Error {
+	return &wire.Error{
+		Status: http.StatusInternalServerError, Code: wire.CodeInternal,
+		Message: "internal error; see the node's log",
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/settings"
 )
 
@@ -79,7 +80,7 @@ func (b *syncBuffer) String() string {
 
 func TestPanic(t *testing.T) {
 	b := newBackend(2)
-	b.account = func(context.Context, [32]byte, bool) (api.Account, error) { panic("broken account") }
+	b.account = func(context.Context, [32]byte, bool) (wire.Account, error) { panic("broken account") }
 	b.final = func(_ context.Context, h block.Height) (block.Final, error) {
 		if h == 2 {
 			panic("broken block")
@@ -129,10 +130,10 @@ func TestPanic(t *testing.T) {
 func TestShutdown(t *testing.T) {
 	b := newBackend(0)
 	entered, leave := make(chan struct{}), make(chan struct{})
-	b.submit = func(_ context.Context, tx *block.Tx) (api.Receipt, error) {
+	b.submit = func(_ context.Context, tx *block.Tx) (wire.Receipt, error) {
 		close(entered)
 		<-leave
-		return api.Receipt{Hash: tx.Hash()}, nil
+		return wire.Receipt{Hash: tx.Hash()}, nil
 	}
 	s, base := start(t, b, nil)
 	events := openEvents(t, base+"/v1/events", "")
@@ -168,10 +169,10 @@ func TestShutdown(t *testing.T) {
 func TestShutdownClosesConnections(t *testing.T) {
 	b := newBackend(0)
 	entered := make(chan struct{})
-	b.submit = func(ctx context.Context, _ *block.Tx) (api.Receipt, error) {
+	b.submit = func(ctx context.Context, _ *block.Tx) (wire.Receipt, error) {
 		close(entered)
 		<-ctx.Done()
-		return api.Receipt{}, ctx.Err()
+		return wire.Receipt{}, ctx.Err()
 	}
 	s, base := start(t, b, nil)
 	conn := dial(t, base)

@@ -27,7 +27,7 @@ func (s *Server) postTransaction(w http.ResponseWriter, r *http.Request) error {
 	query := r.URL.Query()
 	wait := cmp.Or(wire.Wait(query.Get("wait")), wire.WaitFinal)
 	if wait != wire.WaitFinal && wait != wire.WaitAccepted {
-		return Malformed("wait: " + quote(string(wait)) + " is neither final nor accepted")
+		return wire.Malformed("wait: " + quote(string(wait)) + " is neither final nor accepted")
 	}
 	dryRun, err := parseSwitch(query, "dry_run")
 	if err != nil {
@@ -35,7 +35,7 @@ func (s *Server) postTransaction(w http.ResponseWriter, r *http.Request) error {
 	}
 	memory := requestOf(w).Hold(s.memory, firstBytes)
 	if memory == nil {
-		return Overloaded(0)
+		return wire.Overloaded(0)
 	}
 	defer memory.Release()
 	body, err := s.readTxBody(w, r, memory)
@@ -68,7 +68,7 @@ func (s *Server) postTransaction(w http.ResponseWriter, r *http.Request) error {
 }
 
 // answerSize returns the usual size of the JSON for some outcomes, in bytes.
-func answerSize(outcomes ...Outcome) int {
+func answerSize(outcomes ...wire.Outcome) int {
 	const withoutEvents = 208
 	size := 0
 	for i := range outcomes {
@@ -78,7 +78,7 @@ func answerSize(outcomes ...Outcome) int {
 }
 
 // appendSuccess appends the answer for a transaction that is final, or accepted.
-func (s *Server) appendSuccess(buf []byte, r *Receipt, wait wire.Wait) []byte {
+func (s *Server) appendSuccess(buf []byte, r *wire.Receipt, wait wire.Wait) []byte {
 	if wait == wire.WaitAccepted {
 		return s.appendJSON(buf, wire.Accepted{Hash: r.Hash})
 	}
@@ -92,7 +92,7 @@ func (s *Server) appendJSON(buf []byte, v any) []byte {
 // dryRun answers POST /v1/transactions?dry_run=1.
 func (s *Server) dryRun(w http.ResponseWriter, r *http.Request, body []byte) error {
 	if isList(body) {
-		return Malformed("dry_run: takes one transaction, not a list")
+		return wire.Malformed("dry_run: takes one transaction, not a list")
 	}
 	tx, err := decodeRequest(body, true)
 	if err != nil {
@@ -123,7 +123,7 @@ func (s *Server) submitList(
 	}
 	outcomes := s.backend.SubmitAll(ctx, txs, wait)
 	if requestOf(w).GaveWay() {
-		return UnknownOutcome()
+		return wire.UnknownOutcome()
 	}
 	answer := append(make([]byte, 0, answerSize(outcomes...)), '[')
 	for i, item := range list {
@@ -139,7 +139,7 @@ func (s *Server) submitList(
 			}
 			item.err = s.submitError(r, item.tx, got.Err)
 		}
-		refusal, ok := errors.AsType[*Error](item.err)
+		refusal, ok := errors.AsType[*wire.Error](item.err)
 		if !ok {
 			return item.err // the client closed the connection
 		}
@@ -153,9 +153,9 @@ func (s *Server) submitList(
 // an account have no gap. The caller must release the place, unless it is nil.
 func (s *Server) admitList(r *fairshare.Request, list []listItem) *fairshare.Place {
 	var places *fairshare.Place
-	var refusal *Error
+	var refusal *wire.Error
 	now := time.Now()
-	take := func(n int) *Error {
+	take := func(n int) *wire.Error {
 		if wait, ok := s.rates.allow(now, r.Client.Addr()); !ok {
 			return tooManyRequests(wait)
 		}
@@ -163,7 +163,7 @@ func (s *Server) admitList(r *fairshare.Request, list []listItem) *fairshare.Pla
 			places = r.Hold(s.submits, 1)
 		}
 		if places == nil || !places.Resize(int64(n)) {
-			return Overloaded(0)
+			return wire.Overloaded(0)
 		}
 		return nil
 	}
@@ -182,7 +182,7 @@ func (s *Server) admitList(r *fairshare.Request, list []listItem) *fairshare.Pla
 // 504, because 429 would promise that nothing was proposed.
 func (s *Server) writeOutcome(w http.ResponseWriter, status int, answer []byte) error {
 	if !s.router.tryWrite(w, status, bytes.NewBuffer(append(answer, '\n'))) {
-		return UnknownOutcome()
+		return wire.UnknownOutcome()
 	}
 	return nil
 }
@@ -190,19 +190,19 @@ func (s *Server) writeOutcome(w http.ResponseWriter, status int, answer []byte) 
 // submitError maps an error of the backend to an answer. An unclassified error means that the outcome of the
 // transaction is unknown.
 func (s *Server) submitError(r *http.Request, tx *block.Tx, err error) error {
-	if answer, ok := errors.AsType[*Error](err); ok {
+	if answer, ok := errors.AsType[*wire.Error](err); ok {
 		return answer
 	}
 	// The context is read once. The router would answer 429 to a request that gave way between two readings.
 	if cause := context.Cause(r.Context()); errors.Is(cause, fairshare.ErrGaveWay) {
-		return UnknownOutcome()
+		return wire.UnknownOutcome()
 	} else if cause != nil {
 		return err // the client closed the connection
 	}
 	if !errors.Is(err, context.DeadlineExceeded) {
 		s.log.Error().Err(err).Stringer("tx", tx.Hash()).Msg("outcome of a transaction is unknown")
 	}
-	return UnknownOutcome()
+	return wire.UnknownOutcome()
 }
 
 // readTxBody reads the body of a request within the bounds of size, memory and time. memory grows with the body.
@@ -210,7 +210,7 @@ func (s *Server) readTxBody(w http.ResponseWriter, r *http.Request, memory *fair
 	limit := int64(s.cfg.BodyBytes)
 	if r.ContentLength > limit {
 		s.drain(w, r)
-		return nil, TooLarge(limit)
+		return nil, wire.TooLarge(limit)
 	}
 	// The deadline of the body is the server's read timeout, which started with the request.
 	stop := context.AfterFunc(r.Context(), func() { s.router.readDeadline(w, time.Unix(1, 0)) })
@@ -221,19 +221,19 @@ func (s *Server) readTxBody(w http.ResponseWriter, r *http.Request, memory *fair
 		return nil, fairshare.ErrGaveWay
 	case errors.Is(err, errNoMemory):
 		w.Header().Set("Connection", "close")
-		return nil, Overloaded(0)
+		return nil, wire.Overloaded(0)
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		w.Header().Set("Connection", "close")
-		return nil, &Error{
+		return nil, &wire.Error{
 			Status: http.StatusRequestTimeout, Code: wire.CodeSlowRequest,
 			Message: "the request did not arrive within " + s.cfg.BodyTimeout.String(),
 		}
 	case err != nil:
 		w.Header().Set("Connection", "close")
-		return nil, Malformed("the request's body is incomplete")
+		return nil, wire.Malformed("the request's body is incomplete")
 	case int64(len(body)) > limit:
 		s.drain(w, r)
-		return nil, TooLarge(limit)
+		return nil, wire.TooLarge(limit)
 	}
 	// The read deadline would end the request's context, but consensus may take longer.
 	s.router.readDeadline(w, time.Time{})
@@ -296,7 +296,7 @@ func (s *Server) getTransaction(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	if !found {
-		return NotFound("no final transaction " + hash.String() + " is known here")
+		return wire.NotFound("no final transaction " + hash.String() + " is known here")
 	}
 	s.router.writeJSON(w, http.StatusOK, receipt)
 	return nil
@@ -315,7 +315,7 @@ func (s *Server) getReplay(w http.ResponseWriter, r *http.Request) error {
 	defer cancel()
 	replay, err := s.backend.Replay(ctx, hash)
 	if errors.Is(err, context.DeadlineExceeded) {
-		return Rejected("the blocks since the last stored state take too long: lower state.checkpoint_blocks")
+		return wire.Rejected("the blocks since the last stored state take too long: lower state.checkpoint_blocks")
 	}
 	return s.router.reply(w, replay, err)
 }
@@ -324,7 +324,7 @@ func (s *Server) getReplay(w http.ResponseWriter, r *http.Request) error {
 func parseTxHash(r *http.Request) (block.Hash, error) {
 	hash, err := block.ParseHash(r.PathValue("hash"))
 	if err != nil {
-		return block.Hash{}, Malformed("hash: must be 64 hex digits")
+		return block.Hash{}, wire.Malformed("hash: must be 64 hex digits")
 	}
 	return hash, nil
 }

@@ -31,7 +31,7 @@ func TestGivingWayLateLeavesTheOutcomeUnknown(t *testing.T) {
 	defer cancel(nil)
 	r := httptest.NewRequestWithContext(lateContext{ctx, cancel}, http.MethodPost, pathTransactions, nil)
 	err := (&Server{log: zerolog.Nop()}).submitError(r, &block.Tx{}, context.DeadlineExceeded)
-	if answer, ok := errors.AsType[*Error](err); !ok || answer.Code != wire.CodeUnknownOutcome {
+	if answer, ok := errors.AsType[*wire.Error](err); !ok || answer.Code != wire.CodeUnknownOutcome {
 		t.Errorf("got %v", err)
 	}
 }

@@ -24,13 +24,13 @@ func TestSubmit(t *testing.T) {
 	payload := `{"chain_id":"test","é":"\u00e9<>&\"\n","big":12345678901234567890}`
 	tx := block.SignTx(userKey, []byte(payload))
 	var got *block.Tx
-	b.submit = func(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
+	b.submit = func(ctx context.Context, tx *block.Tx) (wire.Receipt, error) {
 		got = tx
 		deadline, ok := ctx.Deadline()
 		if left := time.Until(deadline); !ok || left > 30*time.Second || left < 20*time.Second {
 			t.Errorf("backend has %v", left)
 		}
-		return api.Receipt{Hash: tx.Hash(), Height: 4, Index: 1, BlockHash: block.Hash{9}}, nil
+		return wire.Receipt{Hash: tx.Hash(), Height: 4, Index: 1, BlockHash: block.Hash{9}}, nil
 	}
 	base := serve(t, b, nil)
 	for _, query := range []string{"", "?wait=final"} {
@@ -53,7 +53,7 @@ func TestSubmit(t *testing.T) {
 func TestSubmitErrors(t *testing.T) {
 	b := newBackend(0)
 	var give error
-	b.submit = func(context.Context, *block.Tx) (api.Receipt, error) { return api.Receipt{}, give }
+	b.submit = func(context.Context, *block.Tx) (wire.Receipt, error) { return wire.Receipt{}, give }
 	b.submitAsync = func(context.Context, *block.Tx) (block.Hash, error) { return block.Hash{}, give }
 	base := serve(t, b, nil)
 	body := requestOf(t, block.SignTx(userKey, []byte("{}")))
@@ -63,16 +63,15 @@ func TestSubmitErrors(t *testing.T) {
 		code   wire.Code
 		retry  string
 	}{
-		{api.Malformed("unknown message type"), 400, "malformed", ""},
-		{api.WrongChain("a", "b"), 400, "wrong_chain", ""},
-		{api.BadSignature(), 401, "bad_signature", ""},
-		{api.BadNonce(0), 409, "bad_nonce", ""},
-		{api.TooLarge(5), 413, "too_large", ""},
-		{api.Rejected("overspend"), 422, "rejected", ""},
-		{api.Overloaded(1500 * time.Millisecond), 429, "overloaded", "2"},
-		{api.NoLeader(0), 503, "no_leader", "1"},
-		{fmt.Errorf("forward: %w", api.NoLeader(3*time.Second)), 503, "no_leader", "3"},
-		{api.UnknownOutcome(), 504, "unknown_outcome", ""},
+		{wire.Malformed("unknown message type"), 400, "malformed", ""},
+		{wire.BadSignature(), 401, "bad_signature", ""},
+		{wire.BadNonce(0), 409, "bad_nonce", ""},
+		{wire.TooLarge(5), 413, "too_large", ""},
+		{wire.Rejected("overspend"), 422, "rejected", ""},
+		{wire.Overloaded(1500 * time.Millisecond), 429, "overloaded", "2"},
+		{wire.NoLeader(0), 503, "no_leader", "1"},
+		{fmt.Errorf("forward: %w", wire.NoLeader(3*time.Second)), 503, "no_leader", "3"},
+		{wire.UnknownOutcome(), 504, "unknown_outcome", ""},
 		{errors.New("secret of the disk"), 504, "unknown_outcome", ""},
 		{context.DeadlineExceeded, 504, "unknown_outcome", ""},
 	} {
@@ -99,9 +98,9 @@ func TestSubmitErrors(t *testing.T) {
 // A transaction without a result is answered 504 after the timeout.
 func TestSubmitTimeout(t *testing.T) {
 	b := newBackend(0)
-	b.submit = func(ctx context.Context, _ *block.Tx) (api.Receipt, error) {
+	b.submit = func(ctx context.Context, _ *block.Tx) (wire.Receipt, error) {
 		<-ctx.Done()
-		return api.Receipt{}, fmt.Errorf("wait: %w", ctx.Err())
+		return wire.Receipt{}, fmt.Errorf("wait: %w", ctx.Err())
 	}
 	base := serve(t, b, func(c *api.Config) { c.SubmitTimeout = 20 * time.Millisecond })
 	a := do(t, "POST", base+"/v1/transactions", requestOf(t, block.SignTx(userKey, []byte("{}"))))
@@ -112,20 +111,20 @@ func TestSubmitTimeout(t *testing.T) {
 func TestSubmitOutlivesRequestDeadlines(t *testing.T) {
 	t.Parallel()
 	b := newBackend(0)
-	b.submit = func(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
+	b.submit = func(ctx context.Context, tx *block.Tx) (wire.Receipt, error) {
 		select {
 		case <-time.After(time.Second):
-			return api.Receipt{Hash: tx.Hash()}, nil
+			return wire.Receipt{Hash: tx.Hash()}, nil
 		case <-ctx.Done():
-			return api.Receipt{}, ctx.Err()
+			return wire.Receipt{}, ctx.Err()
 		}
 	}
-	b.account = func(ctx context.Context, _ [32]byte, _ bool) (api.Account, error) {
+	b.account = func(ctx context.Context, _ [32]byte, _ bool) (wire.Account, error) {
 		select {
 		case <-time.After(time.Second):
-			return api.Account{}, nil
+			return wire.Account{}, nil
 		case <-ctx.Done():
-			return api.Account{}, ctx.Err()
+			return wire.Account{}, ctx.Err()
 		}
 	}
 	base := serve(t, b, func(c *api.Config) {
@@ -142,9 +141,9 @@ func TestSubmitOutlivesRequestDeadlines(t *testing.T) {
 
 func TestSubmitMalformed(t *testing.T) {
 	b := newBackend(0)
-	b.submit = func(context.Context, *block.Tx) (api.Receipt, error) {
+	b.submit = func(context.Context, *block.Tx) (wire.Receipt, error) {
 		t.Error("reached the backend")
-		return api.Receipt{}, nil
+		return wire.Receipt{}, nil
 	}
 	base := serve(t, b, nil)
 	sig := strings.Repeat("ab", 64)
@@ -289,11 +288,11 @@ func TestHeldBytes(t *testing.T) {
 func TestSubmitClientLeaves(t *testing.T) {
 	b := newBackend(0)
 	entered, left := make(chan struct{}), make(chan struct{})
-	b.submit = func(ctx context.Context, _ *block.Tx) (api.Receipt, error) {
+	b.submit = func(ctx context.Context, _ *block.Tx) (wire.Receipt, error) {
 		close(entered)
 		<-ctx.Done()
 		close(left)
-		return api.Receipt{}, ctx.Err()
+		return wire.Receipt{}, ctx.Err()
 	}
 	base := serve(t, b, nil)
 	conn := dial(t, base)

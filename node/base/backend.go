@@ -64,7 +64,7 @@ func (b *Backend) ReadersAddr() net.Addr {
 }
 
 // Subscribe returns the events from now on.
-func (b *Backend) Subscribe(ctx context.Context) <-chan api.Event {
+func (b *Backend) Subscribe(ctx context.Context) <-chan wire.Event {
 	return b.base.Events.Subscribe(ctx, subscriberBuffer)
 }
 
@@ -94,12 +94,12 @@ func (b *Backend) SetIndex(x Index) error {
 func (b *Backend) FinalChain() *execution.FinalChain { return b.base.Final }
 
 // Leaders returns who led when, as this node has seen it since it started.
-func (b *Backend) Leaders() api.Leaders { return b.base.Leaders.Leaders(b.base.cfg.ID, time.Now()) }
+func (b *Backend) Leaders() wire.Leaders { return b.base.Leaders.Leaders(b.base.cfg.ID, time.Now()) }
 
 // Reload implements api.AdminBackend with Config.Reload.
 func (b *Backend) Reload(ctx context.Context, req wire.ReloadRequest) (wire.Reloaded, error) {
 	if b.base.cfg.Reload == nil {
-		return wire.Reloaded{}, api.Rejected("this node has no configuration to read again")
+		return wire.Reloaded{}, wire.Rejected("this node has no configuration to read again")
 	}
 	return b.base.cfg.Reload(ctx, req)
 }
@@ -111,7 +111,7 @@ func (b *Backend) DryRun(ctx context.Context, tx *block.Tx) (wire.DryRun, error)
 		return wire.DryRun{}, submit.ClientError(err)
 	}
 	if b.base.cfg.API.RequireGenesis && !result.Tx.NamesGenesis() {
-		return wire.DryRun{}, api.GenesisMissing()
+		return wire.DryRun{}, wire.GenesisMissing()
 	}
 	out := wire.DryRun{
 		DryRun: true, Hash: tx.Hash(), Height: result.Events.Height, Events: wire.NewTxEvents(&result.Events, 0),
@@ -168,14 +168,14 @@ func (b *Backend) NewSender(key client.PrivateKey) *sender.Sender {
 }
 
 // Status returns the part of the status that is about the own chain. st is a final state.
-func (b *Base) Status(st *chain.State) api.Status {
+func (b *Base) Status(st *chain.State) wire.Status {
 	problems := b.Monitor.Problems()
 	versions := b.Executor.CodeVersions()
-	out := api.Status{
+	out := wire.Status{
 		ID: b.cfg.ID, Height: st.Height(), Base: b.Store.Base(), TipHash: st.BlockHash(), StateRoot: st.Root(),
 		ChainID: st.ChainID(), Genesis: b.Final.Genesis().Hash(), ChainVersion: st.ChainVersion(),
 		CodeVersion: strings.Join(versions, ","), CodeVersions: versions,
-		PID: os.Getpid(), SupervisorPID: b.cfg.SupervisorPID, Members: []api.Member{},
+		PID: os.Getpid(), SupervisorPID: b.cfg.SupervisorPID, Members: []wire.Member{},
 		Health: health.Summary(problems), Problems: problems,
 		Syncing: b.head.Follower.View().LeaderHeight > st.Height()+ReadyLag,
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/catchup"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/cluster"
@@ -48,7 +49,7 @@ type Base struct {
 	Store    *blockstore.Store
 	Executor *chain.Executor
 	Repairer *repair.Repairer
-	Events   pubsub.Topic[api.Event] // to the subscribers of the API
+	Events   pubsub.Topic[wire.Event] // to the subscribers of the API
 	Leaders  *cluster.LeaderHistory
 	Metrics  *prometheus.Registry
 	Monitor  *health.Monitor

@@ -13,7 +13,6 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/bridge/devchain"
 	"github.com/baton-ha/baton/node/bridge/evm"
@@ -222,7 +221,7 @@ func (a account) Send(_ context.Context, messages ...json.RawMessage) (wire.Rece
 	case err != nil:
 		return wire.Receipt{}, err
 	case results[0].Err != nil:
-		return wire.Receipt{}, api.Rejected(results[0].Err.Message)
+		return wire.Receipt{}, wire.Rejected(results[0].Err.Message)
 	}
 	a.w.st = next
 	return wire.Receipt{Hash: raw.Hash(), Height: b.Header.Height}, nil

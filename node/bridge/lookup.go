@@ -9,7 +9,6 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/bridge/evm"
 )
@@ -53,10 +52,10 @@ func NewLookup(cfg LookupConfig) *Lookup {
 func (l *Lookup) ask(ctx context.Context, b *wire.Bridge, question func(context.Context, *evm.Client) error) error {
 	cfg, ok := l.cfg.Providers[b.Name]
 	if !ok {
-		return api.NotFound("this node does not read the external chain of this bridge")
+		return wire.NotFound("this node does not read the external chain of this bridge")
 	}
 	if !l.limit.Allow() {
-		return api.Overloaded(time.Second)
+		return wire.Overloaded(time.Second)
 	}
 	cfg.ChainID = b.ChainID
 	if err := cfg.Contract.UnmarshalText([]byte(b.Contract)); err != nil {
@@ -70,7 +69,7 @@ func (l *Lookup) ask(ctx context.Context, b *wire.Bridge, question func(context.
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	if question(ctx, c) != nil {
-		return api.Unavailable("no provider of the external chain has the answer")
+		return wire.Unavailable("no provider of the external chain has the answer")
 	}
 	return nil
 }
@@ -117,11 +116,11 @@ func ExternalTx(ctx context.Context, c *evm.Client, b *wire.Bridge, w *wire.With
 // Statement implements [api.BridgeRoles].
 func (l *Lookup) Statement(h block.Height) (wire.Statement, error) {
 	if l.cfg.Approver == nil {
-		return wire.Statement{}, api.NotFound("this node is no approver")
+		return wire.Statement{}, wire.NotFound("this node is no approver")
 	}
 	h, hash, err := l.cfg.Chain.ExecutedBlock(h)
 	if err != nil {
-		return wire.Statement{}, api.NotFound(err.Error())
+		return wire.Statement{}, wire.NotFound(err.Error())
 	}
 	signature := l.cfg.Approver.Sign(statementDigest(l.cfg.ChainID, h, hash))
 	return wire.Statement{Height: h, Hash: hash, Signature: signature}, nil

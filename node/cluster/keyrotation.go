@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/node/internal/pubsub"
@@ -137,14 +136,14 @@ func (k *KeyRotation) Prepare(forRoot bool) (wire.RotationRequest, error) {
 	present := k.cfg.Ring.Key(newest.PublicKey)
 	switch {
 	case forRoot && signers.Root.Quorum == 0:
-		return wire.RotationRequest{}, api.Rejected("the genesis file of this chain has no root key")
+		return wire.RotationRequest{}, wire.Rejected("the genesis file of this chain has no root key")
 	case !forRoot && present == nil:
-		return wire.RotationRequest{}, api.Rejected(fmt.Sprintf(
+		return wire.RotationRequest{}, wire.Rejected(fmt.Sprintf(
 			"%s lacks the present processor key %s: ask another node, or use the root key", k.cfg.ID, newest.PublicKey))
 	}
 	_, key, _ := ed25519.GenerateKey(nil) // never fails
 	if err := k.cfg.Ring.Add(key); err != nil {
-		return wire.RotationRequest{}, api.Rejected(err.Error())
+		return wire.RotationRequest{}, wire.Rejected(err.Error())
 	}
 	g := block.Grant{PublicKey: block.KeyOf(key), Serial: newest.Serial, Signatures: []block.KeySignature{}}
 	if forRoot {
@@ -169,10 +168,10 @@ func (k *KeyRotation) Rotate(ctx context.Context, g block.Grant, force bool) err
 		}
 		if err := st.Signers().CheckGrant(k.genesis, &g); err != nil {
 			if given {
-				return api.Rejected(fmt.Sprintf("another rotation was first: the processor key is %s now",
+				return wire.Rejected(fmt.Sprintf("another rotation was first: the processor key is %s now",
 					st.Signers().Newest().PublicKey))
 			}
-			return api.Rejected(err.Error())
+			return wire.Rejected(err.Error())
 		}
 		if !given {
 			if err := k.give(ctx, g.PublicKey, force); err != nil {
@@ -212,13 +211,13 @@ func (k *KeyRotation) askLeader(ctx context.Context, g block.Grant) (err error) 
 func (k *KeyRotation) give(ctx context.Context, public block.Key, force bool) error {
 	key, err := k.cfg.Ring.Fetch(ctx, public)
 	if err != nil {
-		return api.Rejected(err.Error() + ": use the node that has made the request, or make a new request")
+		return wire.Rejected(err.Error() + ": use the node that has made the request, or make a new request")
 	}
 	for end := time.Now().Add(giveFor); ; {
 		cfg := k.cfg.Election.Status().Cfg
 		if err := k.checkCurrent(ctx, cfg); err != nil {
 			if time.Now().After(end) || !wait.Sleep(ctx, rotateRetry) {
-				return api.Rejected("nothing has changed, because " + err.Error() + ": start the voters that are down")
+				return wire.Rejected("nothing has changed, because " + err.Error() + ": start the voters that are down")
 			}
 			continue
 		}
@@ -233,7 +232,7 @@ func (k *KeyRotation) give(ctx context.Context, public block.Key, force bool) er
 			if majority {
 				advice += ", or use --force: they fetch the key when they return"
 			}
-			return api.Rejected(fmt.Sprintf("nothing has changed, because the new key is on %d of %d voters (%s): %s",
+			return wire.Rejected(fmt.Sprintf("nothing has changed, because the new key is on %d of %d voters (%s): %s",
 				voters-len(lacking), voters, strings.Join(lacking, "; "), advice))
 		}
 		wait.Sleep(ctx, rotateRetry)

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/peerapi"
@@ -59,7 +58,7 @@ func NewMembership(cfg MembershipConfig) *Membership { return &Membership{cfg: c
 func (m *Membership) Change(ctx context.Context, req wire.MemberRequest) error {
 	v := m.afterTakeover(ctx)
 	if v.Leader == "" {
-		return api.NoLeader(0)
+		return wire.NoLeader(0)
 	}
 	if v.Leading && req.ID == m.cfg.ID && (req.Op == wire.MemberRemove || req.Op == wire.MemberLeave) {
 		if err := checkRemovable(m.cfg.Election.Status().Cfg, req); err != nil {
@@ -69,7 +68,7 @@ func (m *Membership) Change(ctx context.Context, req wire.MemberRequest) error {
 			return err
 		}
 		if v = m.cfg.View.Load(); v.Leading || v.Leader == "" {
-			return api.NoLeader(0)
+			return wire.NoLeader(0)
 		}
 	}
 	if v.Leading {
@@ -105,7 +104,7 @@ func (m *Membership) changeAsLeader(ctx context.Context, req wire.MemberRequest)
 	case wire.MemberRemove, wire.MemberLeave:
 		_, isMember := m.cfg.Election.Status().Cfg.Member(id)
 		if req.Op == wire.MemberRemove && isMember && !req.Force && m.cfg.Backfill.Missing() {
-			return api.Rejected(fmt.Sprintf(
+			return wire.Rejected(fmt.Sprintf(
 				"the leader %s still fetches old blocks, and %s may be the only one that has them: try again "+
 					"later, or use --force if they may be lost", m.cfg.ID, req.ID))
 		}
@@ -118,7 +117,7 @@ func (m *Membership) changeAsLeader(ctx context.Context, req wire.MemberRequest)
 	case wire.MemberPromote:
 		return m.cfg.Election.PromoteMember(ctx, id)
 	}
-	return api.Malformed(fmt.Sprintf("unknown operation %.32q", req.Op))
+	return wire.Malformed(fmt.Sprintf("unknown operation %.32q", req.Op))
 }
 
 func (m *Membership) add(ctx context.Context, req wire.MemberRequest) error {
@@ -145,13 +144,13 @@ func (m *Membership) add(ctx context.Context, req wire.MemberRequest) error {
 func (m *Membership) checkAddable(cfg core.Configuration, req wire.MemberRequest) (peerapi.Admission, error) {
 	a, err := m.cfg.Peers.admission(cfg, req)
 	if err != nil {
-		return a, api.Rejected(err.Error())
+		return a, wire.Rejected(err.Error())
 	}
 	if a.Key == nil {
 		return a, nil
 	}
 	if req.ID == m.cfg.ID {
-		return a, api.Rejected(req.ID + " leads: it is a member")
+		return a, wire.Rejected(req.ID + " leads: it is a member")
 	}
 	if _, isMember := cfg.Member(core.NodeID(req.ID)); !isMember || req.Force {
 		return a, nil
@@ -160,7 +159,7 @@ func (m *Membership) checkAddable(cfg core.Configuration, req wire.MemberRequest
 		// A member that is connected may only be slow to answer the election.
 		if p.ID == req.ID && !p.PublicKey.Equal(a.Key) &&
 			(m.alive(req.ID) || slices.Contains(m.cfg.Client.Connected(), req.ID)) {
-			return a, api.Rejected(fmt.Sprintf(
+			return a, wire.Rejected(fmt.Sprintf(
 				"%s is a member that answers, with key %x: remove it first, or use --force if it is to "+
 					"be locked out at once", req.ID, []byte(p.PublicKey)))
 		}
@@ -177,7 +176,7 @@ func (m *Membership) checkReplaceable(cfg core.Configuration, id string) error {
 		return other == id || other != m.cfg.ID && (!m.alive(other) || !slices.Contains(connected, other))
 	})
 	if cfg.IsVoter(core.NodeID(id)) && len(working) < cfg.Majority() {
-		return api.Rejected(fmt.Sprintf("without %s only %s would vote, and %d voters are needed", id, join(working),
+		return wire.Rejected(fmt.Sprintf("without %s only %s would vote, and %d voters are needed", id, join(working),
 			cfg.Majority()))
 	}
 	return nil
@@ -197,13 +196,13 @@ func checkRemovable(cfg core.Configuration, req wire.MemberRequest) error {
 	case !cfg.IsVoter(core.NodeID(req.ID)):
 		return nil
 	case len(voters) == 1:
-		return api.Rejected(req.ID + " is the only voter: nothing would be left")
+		return wire.Rejected(req.ID + " is the only voter: nothing would be left")
 	case len(voters) == 2 && !req.Force:
 		left := voters[0]
 		if string(left) == req.ID {
 			left = voters[1]
 		}
-		return api.Rejected(fmt.Sprintf(
+		return wire.Rejected(fmt.Sprintf(
 			"only %s would be left to vote, and all would be lost with its disk: use --force if that is meant",
 			left))
 	}
@@ -212,7 +211,7 @@ func checkRemovable(cfg core.Configuration, req wire.MemberRequest) error {
 
 // explain converts an error of the election into one for the operator.
 func (m *Membership) explain(req wire.MemberRequest, err error) error {
-	rejected := func(format string, args ...any) error { return api.Rejected(fmt.Sprintf(format, args...)) }
+	rejected := func(format string, args ...any) error { return wire.Rejected(fmt.Sprintf(format, args...)) }
 	if refused, ok := errors.AsType[*wire.Error](err); ok {
 		return refused
 	}
@@ -305,7 +304,7 @@ func (m *Membership) TransferLeadership(ctx context.Context, to string) error {
 	v := m.afterTakeover(ctx)
 	switch {
 	case v.Leader == "":
-		return api.NoLeader(0)
+		return wire.NoLeader(0)
 	case v.Leader == to:
 		return nil
 	case !v.Leading:
@@ -314,10 +313,10 @@ func (m *Membership) TransferLeadership(ctx context.Context, to string) error {
 	err := m.cfg.Election.Transfer(ctx, core.NodeID(to))
 	switch {
 	case errors.Is(err, core.ErrNotVoter):
-		return api.Rejected(fmt.Sprintf("%q is not another voter of the cluster; the voters are %s", to,
+		return wire.Rejected(fmt.Sprintf("%q is not another voter of the cluster; the voters are %s", to,
 			join(m.cfg.Election.Status().Cfg.Voters())))
 	case errors.Is(err, core.ErrUnfit):
-		return api.Rejected(fmt.Sprintf("%q says that it is not fit to lead: see its status", to))
+		return wire.Rejected(fmt.Sprintf("%q says that it is not fit to lead: see its status", to))
 	case errors.Is(err, core.ErrUnreachable):
 		return unavailable(fmt.Sprintf("%q does not answer the leader", to))
 	case errors.Is(err, core.ErrTransferring), errors.Is(err, core.ErrNotLeader),

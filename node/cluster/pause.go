@@ -7,7 +7,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
@@ -55,7 +55,7 @@ func Pause(ctx context.Context, election *driver.Node, until int64) error {
 	case err != nil:
 		return fmt.Errorf("pause: %w", err)
 	case !bytes.Equal(value, request):
-		return api.Rejected("another operator has paused or resumed at the same moment: look at the status")
+		return wire.Rejected("another operator has paused or resumed at the same moment: look at the status")
 	}
 	return nil
 }

@@ -6,21 +6,14 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/raftify/driver"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
-const (
-	// probePause is the time between two tests of the network while there is a suspicion.
-	probePause = 5 * time.Second
-	// fsyncSamples is how many writes MeasureFsync makes, unless they take longer than fsyncTime together.
-	fsyncSamples = 15
-	fsyncTime    = 2 * time.Second
-	fsyncFile    = "fsync.probe"
-)
+// probePause is the time between two tests of the network while there is a suspicion.
+const probePause = 5 * time.Second
 
 // Prober tests the network to the other members: for an operator, and by itself while the chain makes no progress. It
 // is safe for concurrent use.
@@ -104,25 +97,5 @@ func (p *Prober) Run(ctx context.Context) {
 		p.largeLost = lost
 		p.mu.Unlock()
 		wait.Sleep(ctx, pause)
-	}
-}
-
-// MeasureFsync measures small writes to a directory, and sets the fields of c about them. It leaves no file.
-func MeasureFsync(disk blockstore.FS, dir string, c *wire.Checkup) {
-	path := disk.PathJoin(dir, fsyncFile)
-	defer disk.Remove(path) //nolint:errcheck // the next measurement replaces it
-	var took []time.Duration
-	for first := time.Now(); len(took) < fsyncSamples && time.Since(first) < fsyncTime; {
-		begun := time.Now()
-		if err := blockstore.WriteFile(disk, path, "this file measures the disk\n"); err != nil {
-			c.FsyncError = err.Error()
-			return
-		}
-		took = append(took, time.Since(begun))
-	}
-	if len(took) > 0 {
-		slices.Sort(took)
-		c.FsyncMicros = took[len(took)/2].Microseconds()
-		c.WorstFsyncMicros = took[len(took)-1].Microseconds()
 	}
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/growth"
 	"github.com/baton-ha/baton/node/mempool"
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/node/settings"
@@ -176,7 +175,7 @@ func (p *txPool) expire(now time.Duration) []removedTx {
 }
 
 // growthNow applies the growth limit at the present time. The pool itself has no clock.
-type growthNow struct{ limiter *growth.Limiter }
+type growthNow struct{ limiter *mempool.Limiter }
 
 func (g growthNow) Admits(bytes, held int) bool { return g.limiter.Admits(time.Now(), bytes, held) }
 

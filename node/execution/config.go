@@ -10,9 +10,9 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/growth"
 	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/keyring"
+	"github.com/baton-ha/baton/node/mempool"
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/node/statesync"
@@ -44,7 +44,7 @@ type Config struct {
 	// Backpressure bounds how far execution runs ahead of the finalizer. The zero value stands for DefaultBackpressure.
 	Backpressure Backpressure
 	// Growth limits how fast the chain grows.
-	Growth *growth.Limiter
+	Growth *mempool.Limiter
 	// Trace records signatures, nil records nothing.
 	Trace *trace.Writer
 

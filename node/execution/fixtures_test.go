@@ -15,10 +15,10 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/growth"
 	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/internal/storetest"
 	"github.com/baton-ha/baton/node/keyring"
+	"github.com/baton-ha/baton/node/mempool"
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/core"
@@ -147,7 +147,7 @@ func (w *world) config(r *recorder) Config {
 	return Config{
 		ID: "node1", Keys: keyring.Of(w.key), Store: w.store, Executor: w.ex, Sections: settings.Default(),
 		Logger: zerolog.Nop(),
-		Growth: &growth.Limiter{}, View: &r.view, Owner: r, Observer: r, Repairer: r, Loop: r, Clock: r,
+		Growth: &mempool.Limiter{}, View: &r.view, Owner: r, Observer: r, Repairer: r, Loop: r, Clock: r,
 	}
 }
 

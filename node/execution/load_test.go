@@ -8,7 +8,6 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/growth"
 	"github.com/baton-ha/baton/node/mempool"
 	"github.com/baton-ha/baton/node/replication"
 	"github.com/baton-ha/baton/node/settings"
@@ -95,7 +94,7 @@ func TestAnswersHaveLimits(t *testing.T) {
 	room := answersSize(large) * 3 / 2
 	for _, want := range []error{mempool.ErrFull, mempool.ErrChainLimit} {
 		limits := settings.Default().Limits
-		var limiter growth.Limiter
+		var limiter mempool.Limiter
 		if errors.Is(want, mempool.ErrFull) {
 			limits.MempoolBytes = room
 		} else {

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/peerapi"
@@ -54,7 +53,7 @@ func AskOtherNode(ex *chain.Executor, st *chain.State) error {
 	if why == nil {
 		return nil
 	}
-	other := api.NoLeader(0)
+	other := wire.NoLeader(0)
 	if ex.Observes(st) {
 		other.RetryAfter = wire.AtOnce // after the switch, which may come at any moment, clients need this node
 	}
@@ -72,7 +71,7 @@ func (f *FinalChain) AwaitExecuted(ctx context.Context, ex *chain.Executor, h bl
 			return nil, err
 		}
 		if st, err = f.Wait(ctx, st.Height()+1); err != nil {
-			return nil, api.NoLeader(0)
+			return nil, wire.NoLeader(0)
 		}
 	}
 	return st, nil

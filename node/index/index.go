@@ -12,7 +12,6 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/base"
 	"github.com/baton-ha/baton/node/chain"
@@ -41,7 +40,7 @@ type Node interface {
 	FinalChain() *execution.FinalChain
 	Final(ctx context.Context, h block.Height) (block.Final, error)
 	ReadIndex(ctx context.Context) (block.Height, error)
-	Status() api.Status
+	Status() wire.Status
 	SetIndex(base.Index) error
 }
 

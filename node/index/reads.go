@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/raftify/wait"
@@ -59,15 +58,15 @@ func (x *Index) read(ctx context.Context, local bool, fn func(*sql.Tx, *position
 			}
 			return fn(tx, p)
 		})
-		_, answer := errors.AsType[*api.Error](err)
+		_, answer := errors.AsType[*wire.Error](err)
 		switch {
 		case err == nil || answer:
 			return err
 		case !errors.Is(err, errBehind):
 			x.cfg.Logger.Debug().Err(err).Msg("read the index")
-			return api.Unavailable("the index cannot be read now: see the health of this node")
+			return wire.Unavailable("the index cannot be read now: see the health of this node")
 		case time.Since(begun) > readWait:
-			return api.Unavailable(fmt.Sprintf("the index has block %d of %d: try again, or read what it has with "+
+			return wire.Unavailable(fmt.Sprintf("the index has block %d of %d: try again, or read what it has with "+
 				"consistency=local", have, need))
 		}
 	}
@@ -183,11 +182,11 @@ func (x *Index) BalancesAt(ctx context.Context, account block.Key, at wire.Momen
 			bound = *at.Time
 		} else if at.Height > p.height() {
 			// A 404 would read as an account without money.
-			return api.Malformed(fmt.Sprintf("height: the newest block is %d", p.height()))
+			return wire.Malformed(fmt.Sprintf("height: the newest block is %d", p.height()))
 		}
 		err := tx.QueryRowContext(ctx, query, bound).Scan(&answer.Height, &answer.Time)
 		if errors.Is(err, sql.ErrNoRows) {
-			return api.Gone(fmt.Sprintf("that is before block %d, with which the index begins", p.first))
+			return wire.Gone(fmt.Sprintf("that is before block %d, with which the index begins", p.first))
 		}
 		if err != nil {
 			return err
@@ -232,7 +231,7 @@ func (x *Index) AssetOwners(ctx context.Context, asset, after string, limit int,
 	if after != "" {
 		balance, account, _ = strings.Cut(after, ".")
 		if _, err := chain.ParseAmount(balance); err != nil || !isHex(account) {
-			return page, api.Malformed("after: must be the value of next in an earlier answer")
+			return page, wire.Malformed("after: must be the value of next in an earlier answer")
 		}
 	}
 	query := x.db.dialect.Replace(`SELECT account, balance FROM balances
@@ -243,7 +242,7 @@ func (x *Index) AssetOwners(ctx context.Context, asset, after string, limit int,
 		err := tx.QueryRowContext(ctx, `SELECT supply, owners FROM assets WHERE asset = $1`, asset).
 			Scan(&page.Supply, &page.OwnerCount)
 		if errors.Is(err, sql.ErrNoRows) {
-			return api.NotFound("there is no such asset")
+			return wire.NotFound("there is no such asset")
 		}
 		if err != nil {
 			return err

@@ -8,7 +8,6 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/chain"
@@ -219,7 +218,7 @@ func (r *Reader) Withdrawal(ctx context.Context, bridge string, id uint64, local
 		return wire.Withdrawal{}, err
 	}
 	if id == 0 || id >= b.NextWithdrawal {
-		return wire.Withdrawal{}, api.NotFound("there is no withdrawal with this id yet")
+		return wire.Withdrawal{}, wire.NotFound("there is no withdrawal with this id yet")
 	}
 	w, err := st.Withdrawal(bridge, id)
 	if err != nil {
@@ -243,7 +242,7 @@ func closedWithdrawal(st *chain.State, bridge string, id uint64) (wire.Withdrawa
 		return wire.Withdrawal{}, err
 	}
 	if end == nil {
-		return wire.Withdrawal{}, api.NotFound("the chain has no result of this withdrawal")
+		return wire.Withdrawal{}, wire.NotFound("the chain has no result of this withdrawal")
 	}
 	out := wire.Withdrawal{ID: id, State: wire.WithdrawalReturned, ExternalBlock: end.At}
 	if end.Paid {
@@ -260,7 +259,7 @@ func (r *Reader) bridge(ctx context.Context, name string, local bool) (*chain.St
 	}
 	b, err := st.Bridge(name)
 	if err == nil && b == nil {
-		return nil, nil, api.NotFound("the chain has no such bridge")
+		return nil, nil, wire.NotFound("the chain has no such bridge")
 	}
 	return st, b, r.ClientError(st, err)
 }
@@ -291,7 +290,7 @@ func (r *Reader) withdrawals(ctx context.Context, st *chain.State, b *chain.Brid
 	calls, err := r.cfg.Orders.Calls(ctx, st, b, approved)
 	if err != nil {
 		r.cfg.Logger.Warn().Err(err).Str("bridge", b.Name).Msg("no signed payments")
-		return out, api.Unavailable("no processor has signed the payment: " + err.Error())
+		return out, wire.Unavailable("no processor has signed the payment: " + err.Error())
 	}
 	for i := range out {
 		if call, ok := calls[out[i].ID]; ok {

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -26,7 +26,7 @@ type DryRunGuard interface {
 func (r *Reader) Try(ctx context.Context, tx *block.Tx, now time.Time) (*chain.DryRun, error) {
 	guard := r.cfg.Guard
 	if guard != nil && guard.DiedInDryRun() {
-		return nil, api.Unavailable("this node refuses dry runs until it is restarted, because it died in one")
+		return nil, wire.Unavailable("this node refuses dry runs until it is restarted, because it died in one")
 	}
 	st, err := r.ConsistentState(ctx)
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/archive"
 )
 
@@ -22,11 +22,11 @@ func (r *Reader) Export(ctx context.Context, w io.Writer, from, to block.Height,
 	switch {
 	case err == nil || written.Bytes > 0:
 	case errors.Is(err, archive.ErrNothing):
-		return api.NotFound(err.Error())
+		return wire.NotFound(err.Error())
 	case errors.Is(err, blockstore.ErrPruned):
-		return api.Gone(err.Error())
+		return wire.Gone(err.Error())
 	case errors.Is(err, archive.ErrNoState):
-		return api.Rejected(err.Error())
+		return wire.Rejected(err.Error())
 	}
 	return err
 }

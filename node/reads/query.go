@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/execution"
@@ -40,10 +39,10 @@ func (r *Reader) stateAt(ctx context.Context, at wire.ReadAt) (*chain.State, err
 	defer cancel()
 	st, err := r.cfg.Final.StateAt(ctx, *at.Height)
 	if errors.Is(err, execution.ErrStateGone) {
-		return nil, api.Gone(err.Error())
+		return nil, wire.Gone(err.Error())
 	}
 	if err != nil {
-		return nil, api.Unavailable(fmt.Sprintf("block %d is not final on this node yet", *at.Height))
+		return nil, wire.Unavailable(fmt.Sprintf("block %d is not final on this node yet", *at.Height))
 	}
 	return st, nil
 }
@@ -103,18 +102,18 @@ func (r *Reader) queryError(st *chain.State, path string, err error) error {
 	if p, ok := errors.AsType[*chain.QueryPanicError](err); ok {
 		r.cfg.Logger.Error().Str("path", path).Str("panic", p.Text).Bytes("stack", p.Stack).
 			Msg("the application panicked in a query")
-		return &api.Error{
+		return &wire.Error{
 			Status: http.StatusInternalServerError, Code: wire.CodeInternal,
 			Message: "the application failed; see the node's log",
 		}
 	}
 	switch {
 	case errors.Is(err, chain.ErrNoQuery):
-		return api.NotFound(fmt.Sprintf("the application has nothing at %q", path))
+		return wire.NotFound(fmt.Sprintf("the application has nothing at %q", path))
 	case errors.Is(err, chain.ErrQueryArgs):
-		return api.Malformed(err.Error())
+		return wire.Malformed(err.Error())
 	case errors.Is(err, chain.ErrQuery), errors.Is(err, chain.ErrQueryTooLarge):
-		return api.Rejected(err.Error())
+		return wire.Rejected(err.Error())
 	}
 	return r.ClientError(st, err)
 }

@@ -16,7 +16,6 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/execution"
@@ -85,7 +84,7 @@ func (r *Reader) ReadIndex(ctx context.Context) (block.Height, error) {
 			return h, nil
 		}
 		if !wait.Sleep(ctx, indexRetry) {
-			return 0, api.NoLeader(0)
+			return 0, wire.NoLeader(0)
 		}
 	}
 }
@@ -114,16 +113,16 @@ func (r *Reader) readable(ctx context.Context, local bool) (*chain.State, error)
 // blocks may become final. Then st, or the block that proves it, may be pruned, and the client has to try again.
 func (r *Reader) ClientError(st *chain.State, err error) error {
 	if r.cfg.Final.Outdated(st, err) || errors.Is(err, blockstore.ErrPruned) {
-		return api.Unavailable("the state that this was to be read from was pruned meanwhile: try again")
+		return wire.Unavailable("the state that this was to be read from was pruned meanwhile: try again")
 	}
 	return r.cfg.Repairer.ClientError(err)
 }
 
 // Receipt returns the receipt of a final transaction, false if there is none.
-func (r *Reader) Receipt(ctx context.Context, hash block.Hash) (api.Receipt, bool, error) {
+func (r *Reader) Receipt(ctx context.Context, hash block.Hash) (wire.Receipt, bool, error) {
 	receipt, ok, err := r.cfg.History.Receipt(ctx, hash)
 	if errors.Is(err, repair.ErrReceiptGone) {
-		return api.Receipt{}, false, nil // a hash does not show whether the transaction is old or on its way
+		return wire.Receipt{}, false, nil // a hash does not show whether the transaction is old or on its way
 	}
 	if err != nil || !ok {
 		return receipt, ok, r.cfg.Repairer.ClientError(err)
@@ -143,7 +142,7 @@ func (r *Reader) Events(ctx context.Context, h block.Height) (*block.Events, err
 func (r *Reader) Final(ctx context.Context, h block.Height) (block.Final, error) {
 	f, err := r.cfg.History.Final(ctx, h)
 	if errors.Is(err, blockstore.ErrNotFound) || errors.Is(err, blockstore.ErrNotFinal) {
-		return f, api.ErrNotFound
+		return f, wire.ErrNotFound
 	}
 	return f, r.cfg.Repairer.ClientError(err)
 }
@@ -156,25 +155,25 @@ func (r *Reader) Latest(context.Context) block.Height { return r.cfg.Final.Heigh
 
 // Account reads an account from a final state. Unless local is set, that state includes everything that was final
 // before the call.
-func (r *Reader) Account(ctx context.Context, pub [32]byte, local bool) (api.Account, error) {
+func (r *Reader) Account(ctx context.Context, pub [32]byte, local bool) (wire.Account, error) {
 	return r.account(ctx, pub, local, false)
 }
 
 // ProvenAccount is Account with a proof.
-func (r *Reader) ProvenAccount(ctx context.Context, pub [32]byte, local bool) (api.Account, error) {
+func (r *Reader) ProvenAccount(ctx context.Context, pub [32]byte, local bool) (wire.Account, error) {
 	return r.account(ctx, pub, local, true)
 }
 
-func (r *Reader) account(ctx context.Context, pub chain.PublicKey, local, proof bool) (api.Account, error) {
+func (r *Reader) account(ctx context.Context, pub chain.PublicKey, local, proof bool) (wire.Account, error) {
 	st, err := r.readable(ctx, local)
 	if err != nil {
-		return api.Account{}, err
+		return wire.Account{}, err
 	}
 	acc, err := st.Account(pub)
 	if err != nil {
-		return api.Account{}, r.ClientError(st, fmt.Errorf("read account %v: %w", pub, err))
+		return wire.Account{}, r.ClientError(st, fmt.Errorf("read account %v: %w", pub, err))
 	}
-	a := api.Account{
+	a := wire.Account{
 		PublicKey: pub.String(), Nonce: acc.Nonce, Balances: acc.Balances, Height: st.Height(),
 		Keys: acc.Keys.Keys(), Threshold: acc.Keys.Quorum,
 	}
@@ -187,21 +186,21 @@ func (r *Reader) account(ctx context.Context, pub chain.PublicKey, local, proof 
 }
 
 // StateEntry reads one entry of a final state, as Account does, with a proof if asked for.
-func (r *Reader) StateEntry(ctx context.Context, key []byte, local, proof bool) (api.StateEntry, error) {
+func (r *Reader) StateEntry(ctx context.Context, key []byte, local, proof bool) (wire.StateEntry, error) {
 	st, err := r.readable(ctx, local)
 	if err != nil {
-		return api.StateEntry{}, err
+		return wire.StateEntry{}, err
 	}
 	e, err := r.entry(st, key, proof)
 	return e, r.ClientError(st, err)
 }
 
-func (r *Reader) entry(st *chain.State, key []byte, proof bool) (api.StateEntry, error) {
+func (r *Reader) entry(st *chain.State, key []byte, proof bool) (wire.StateEntry, error) {
 	value, ok, err := st.Map().Get(key)
 	if err != nil {
-		return api.StateEntry{}, fmt.Errorf("read state %x: %w", key, err)
+		return wire.StateEntry{}, fmt.Errorf("read state %x: %w", key, err)
 	}
-	e := api.StateEntry{Key: key, Present: ok, Value: value, Height: st.Height()}
+	e := wire.StateEntry{Key: key, Present: ok, Value: value, Height: st.Height()}
 	if !proof {
 		return e, nil
 	}

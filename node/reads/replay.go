@@ -9,7 +9,6 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 )
@@ -35,10 +34,10 @@ func (r *Reader) Replay(ctx context.Context, tx block.Hash) (wire.Replay, error)
 	case r.replaySlot <- struct{}{}:
 		defer func() { <-r.replaySlot }()
 	default:
-		return wire.Replay{}, api.Overloaded(0)
+		return wire.Replay{}, wire.Overloaded(0)
 	}
 	if wait := time.Until(r.nextReplay); wait > 0 {
-		return wire.Replay{}, api.Overloaded(wait)
+		return wire.Replay{}, wire.Overloaded(wait)
 	}
 	began := time.Now()
 	defer func() { r.nextReplay = time.Now().Add(replayPause * time.Since(began)) }()
@@ -49,21 +48,21 @@ func (r *Reader) Replay(ctx context.Context, tx block.Hash) (wire.Replay, error)
 
 	out, err := r.replay(ctx, receipt)
 	if errors.Is(err, chain.ErrNoCode) || errors.Is(err, merkle.ErrWitnessSize) {
-		return out, api.Rejected(fmt.Sprintf("this node cannot execute block %d again: %v", receipt.Height, err))
+		return out, wire.Rejected(fmt.Sprintf("this node cannot execute block %d again: %v", receipt.Height, err))
 	}
 	return out, r.ClientError(nil, err)
 }
 
 // finalReceipt returns the receipt of a transaction whose block is final here. A node that is behind catches up before
 // it answers 404, or else answers 503: clients treat a 404 as final, and ask no other node.
-func (r *Reader) finalReceipt(ctx context.Context, tx block.Hash) (api.Receipt, error) {
+func (r *Reader) finalReceipt(ctx context.Context, tx block.Hash) (wire.Receipt, error) {
 	for caughtUp := false; ; caughtUp = true {
 		receipt, found, err := r.Receipt(ctx, tx)
 		if err != nil || found && receipt.Height <= r.cfg.Final.Height() {
 			return receipt, err
 		}
 		if caughtUp {
-			return receipt, api.NotFound("no final transaction " + tx.String() + " is known here")
+			return receipt, wire.NotFound("no final transaction " + tx.String() + " is known here")
 		}
 		if _, err := r.ConsistentState(ctx); err != nil {
 			return receipt, err
@@ -71,7 +70,7 @@ func (r *Reader) finalReceipt(ctx context.Context, tx block.Hash) (api.Receipt, 
 	}
 }
 
-func (r *Reader) replay(ctx context.Context, of api.Receipt) (wire.Replay, error) {
+func (r *Reader) replay(ctx context.Context, of wire.Receipt) (wire.Replay, error) {
 	st, err := r.storedStateBefore(ctx, of.Height)
 	if err != nil {
 		return wire.Replay{}, err
@@ -122,7 +121,7 @@ func (r *Reader) storedStateBefore(ctx context.Context, h block.Height) (*chain.
 			merkle.WithCacheBytes(replayCache))
 	}
 	if h > maxFromGenesis || store.Base() > 1 {
-		return nil, api.NotFound(fmt.Sprintf(
+		return nil, wire.NotFound(fmt.Sprintf(
 			"this node keeps no state from before block %d: ask one with state.archive or a higher state.keep", h))
 	}
 	_, st, err := r.cfg.Executor.Genesis(nil)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
@@ -86,9 +86,9 @@ func (w *world) Stored() block.Height                       { return w.Height() 
 func (w *world) Events(block.Height) (*block.Events, error) { return w.events() }
 func (*world) HoldStates() func()                           { return func() {} }
 
-func (w *world) Receipt(tx block.Hash) (api.Receipt, bool, error) {
+func (w *world) Receipt(tx block.Hash) (wire.Receipt, bool, error) {
 	height, index, ok, err := w.Lookup(tx)
-	return api.Receipt{Hash: tx, Height: height, Index: index}, ok, err
+	return wire.Receipt{Hash: tx, Height: height, Index: index}, ok, err
 }
 
 func (w *world) Block(ctx context.Context, h block.Height) (block.Final, error) {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/peerapi"
 )
 
@@ -72,7 +72,7 @@ func (h *History) Final(ctx context.Context, height block.Height) (block.Final, 
 
 // Receipt returns the receipt of a final transaction, and false if it is certainly in no final block. It returns
 // ErrHistoryUnavailable if that cannot be found out now, and ErrReceiptGone if it cannot be found out any more.
-func (h *History) Receipt(ctx context.Context, tx block.Hash) (api.Receipt, bool, error) {
+func (h *History) Receipt(ctx context.Context, tx block.Hash) (wire.Receipt, bool, error) {
 	own := h.repairer.chain.Height()
 	rec, ok, base, err := h.LookUp(tx)
 	if ok || err != nil || base <= 1 {
@@ -115,13 +115,13 @@ func (h *History) Events(ctx context.Context, height block.Height) (*block.Event
 
 // LookUp looks for a transaction in the final blocks of this node. A transaction that is not found may be in a block
 // below base.
-func (h *History) LookUp(tx block.Hash) (rec api.Receipt, ok bool, base block.Height, err error) {
+func (h *History) LookUp(tx block.Hash) (rec wire.Receipt, ok bool, base block.Height, err error) {
 	store := h.repairer.cfg.Store
 	base = store.ReceiptBase()
 	rec, ok, err = h.repairer.chain.Receipt(tx)
 	hidden := block.Height(h.hidden.Load())
 	if rec.Height < hidden {
-		rec = api.Receipt{}
+		rec = wire.Receipt{}
 		ok = false
 	}
 	// During the look-up a snapshot install may have raised the base, or backfill lowered it.
@@ -151,14 +151,14 @@ func (h *History) acquireSlot(ctx context.Context) (release func(), err error) {
 }
 
 // askOthers asks all other members for a transaction. own is the final height of this node before its own look-up.
-func (h *History) askOthers(ctx context.Context, tx block.Hash, own block.Height) (api.Receipt, bool, error) {
+func (h *History) askOthers(ctx context.Context, tx block.Hash, own block.Height) (wire.Receipt, bool, error) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithTimeout(ctx, remoteTimeout)
 	defer cancel()
 	release, err := h.acquireSlot(ctx)
 	if err != nil {
-		return api.Receipt{}, false, err
+		return wire.Receipt{}, false, err
 	}
 	defer release()
 	type result struct {
@@ -182,13 +182,13 @@ func (h *History) askOthers(ctx context.Context, tx block.Hash, own block.Height
 		case a.Found:
 			return a.Receipt, true, nil
 		case a.Base <= 1 && a.Height >= own:
-			return api.Receipt{}, false, nil // this member has every block that is final on this node
+			return wire.Receipt{}, false, nil // this member has every block that is final on this node
 		case a.Height < own:
 			unknown = true
 		}
 	}
 	if unknown {
-		return api.Receipt{}, false, ErrHistoryUnavailable
+		return wire.Receipt{}, false, ErrHistoryUnavailable
 	}
-	return api.Receipt{}, false, ErrReceiptGone
+	return wire.Receipt{}, false, ErrReceiptGone
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/internal/storetest"
 	"github.com/baton-ha/baton/node/peerapi"
 )
@@ -31,7 +31,7 @@ func TestReceiptOfOthers(t *testing.T) {
 	tx, here := blocks[2].Txs[0].Hash(), blocks[6].Txs[0].Hash()
 	found := peerapi.ReceiptAnswer{
 		Found: true, Base: 1, Height: 8,
-		Receipt: api.Receipt{Hash: tx, Height: 2, BlockHash: blocks[2].Hash()},
+		Receipt: wire.Receipt{Hash: tx, Height: 2, BlockHash: blocks[2].Hash()},
 	}
 	all, behind, cut := peerapi.ReceiptAnswer{Base: 1, Height: 8}, peerapi.ReceiptAnswer{Base: 1, Height: 7},
 		peerapi.ReceiptAnswer{Base: 4, Height: 9}

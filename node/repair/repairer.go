@@ -24,7 +24,6 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/archive"
 	"github.com/baton-ha/baton/raftify/wait"
@@ -57,7 +56,7 @@ type Chain interface {
 	Stored() block.Height
 	Signers() block.Signers
 	Final(h block.Height) (block.Final, error)
-	Receipt(tx block.Hash) (api.Receipt, bool, error)
+	Receipt(tx block.Hash) (wire.Receipt, bool, error)
 	Events(h block.Height) (*block.Events, error)
 	HoldStates() (release func())
 }
@@ -454,5 +453,5 @@ func errDamaged() error {
 }
 
 func unavailable(message string) error {
-	return &api.Error{Status: 503, Code: wire.CodeUnavailable, RetryAfter: time.Second, Message: message}
+	return &wire.Error{Status: 503, Code: wire.CodeUnavailable, RetryAfter: time.Second, Message: message}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
@@ -95,7 +95,7 @@ func TestRepairedDuringTheFetch(t *testing.T) {
 }
 
 func isUnavailable(err error) bool {
-	answer, ok := errors.AsType[*api.Error](err)
+	answer, ok := errors.AsType[*wire.Error](err)
 	return ok && answer.Status == 503
 }
 

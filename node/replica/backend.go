@@ -63,7 +63,7 @@ func (x *examination) Examine(time.Time) []wire.Problem {
 }
 
 // Status returns the status of this replica, and the members as a processor has reported them.
-func (r *Replica) Status() api.Status {
+func (r *Replica) Status() wire.Status {
 	v := r.upstream.view()
 	out := r.base.Status(r.State())
 	out.State = wire.StateReplica
@@ -78,13 +78,13 @@ func (r *Replica) Status() api.Status {
 	}
 	for _, m := range v.Members {
 		out.Members = append(out.Members,
-			api.Member{ID: m.ID, Addr: m.Addr, Voter: m.Voter, Alive: m.Alive, Height: m.Height, Held: m.Held})
+			wire.Member{ID: m.ID, Addr: m.Addr, Voter: m.Voter, Alive: m.Alive, Height: m.Height, Held: m.Held})
 	}
 	return out
 }
 
 // Cluster returns the members as a processor has reported them, with the chain of this replica.
-func (r *Replica) Cluster() api.Cluster {
+func (r *Replica) Cluster() wire.Cluster {
 	v, st := r.upstream.view(), r.State()
 	out, age := v.Cluster, time.Since(v.at)
 	out.Node = r.cfg.ID
@@ -111,7 +111,7 @@ func (r *Replica) Cluster() api.Cluster {
 }
 
 // WatchCluster returns the same several times a second.
-func (r *Replica) WatchCluster(ctx context.Context) <-chan *api.Cluster {
+func (r *Replica) WatchCluster(ctx context.Context) <-chan *wire.Cluster {
 	ch := r.watchers.Subscribe(ctx, 1)
 	c := r.Cluster()
 	r.watchers.PublishLatest(&c)
@@ -125,7 +125,7 @@ var _ api.AdminBackend = (*Replica)(nil)
 
 // notMember is the answer to an operator who wants to change the cluster through a replica.
 func notMember() error {
-	return api.Rejected("a replica is no member of the cluster: use the config of a processor")
+	return wire.Rejected("a replica is no member of the cluster: use the config of a processor")
 }
 
 // LeaderTransfer implements api.AdminBackend.

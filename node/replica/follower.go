@@ -11,7 +11,6 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/base"
 	"github.com/baton-ha/baton/node/chain"
@@ -177,7 +176,7 @@ func (f *follower) View() *replication.View {
 
 // Finalized implements execution.Observer.
 func (f *follower) Finalized(b *block.Block) {
-	f.base.Events.Publish(api.Event{Block: wire.NewBlockEvent(b)})
+	f.base.Events.Publish(wire.Event{Block: wire.NewBlockEvent(b)})
 }
 
 // Installed implements execution.Observer.

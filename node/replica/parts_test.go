@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/client"
 )
@@ -51,7 +50,7 @@ func TestReadIndexIsShared(t *testing.T) {
 }
 
 func TestSubmitError(t *testing.T) {
-	rejected, overloaded := api.Rejected("no funds"), api.Overloaded(0)
+	rejected, overloaded := wire.Rejected("no funds"), wire.Overloaded(0)
 	for name, test := range map[string]struct {
 		err  error
 		want wire.Code
@@ -75,7 +74,7 @@ func TestSubmitError(t *testing.T) {
 		},
 		"not text": {client.ErrBadMessage, wire.CodeMalformed},
 	} {
-		if answer, ok := errors.AsType[*api.Error](submitError(test.err)); !ok || answer.Code != test.want {
+		if answer, ok := errors.AsType[*wire.Error](submitError(test.err)); !ok || answer.Code != test.want {
 			t.Errorf("%s: %v, want %s", name, answer, test.want)
 		}
 	}

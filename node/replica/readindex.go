@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/execution"
 )
 
@@ -76,7 +76,7 @@ func (r *Replica) askIndex(ctx context.Context) (block.Height, error) {
 	h, err := r.upstream.reads.ReadIndex(ctx)
 	r.follower.want(h)
 	if err == nil && (h < own || r.contradicted()) {
-		err = api.Unavailable(execution.ErrOtherHistory.Error())
+		err = wire.Unavailable(execution.ErrOtherHistory.Error())
 	}
 	return h, err
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/base"
 	"github.com/baton-ha/baton/node/catchup"
 	"github.com/baton-ha/baton/node/client"
@@ -67,7 +67,7 @@ type Replica struct {
 	upstream *upstream
 	index    readIndex
 	disk     *cluster.Health
-	watchers pubsub.Topic[*api.Cluster]
+	watchers pubsub.Topic[*wire.Cluster]
 }
 
 // New opens the data directory, executes the blocks since the newest checkpoint, and makes all parts. Nothing runs

@@ -13,7 +13,7 @@ import (
 )
 
 // Submit sends a transaction to the processors, and returns when its block is on this node, see [Replica.SubmitAll].
-func (r *Replica) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
+func (r *Replica) Submit(ctx context.Context, tx *block.Tx) (wire.Receipt, error) {
 	got := r.SubmitAll(ctx, []*block.Tx{tx}, wire.WaitFinal)[0]
 	return got.Receipt, got.Err
 }
@@ -23,8 +23,8 @@ func (r *Replica) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error)
 // a transaction take effect only once.
 //
 // Different clients never share a request to a processor: a gap in the nonces of one would delay them all.
-func (r *Replica) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []api.Outcome {
-	out := make([]api.Outcome, len(txs))
+func (r *Replica) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []wire.Outcome {
+	out := make([]wire.Outcome, len(txs))
 	if other := execution.AskOtherNode(r.base.Executor, r.base.Final.State()); other != nil { // PROTOCOL U12
 		for i, tx := range txs {
 			if receipt, found, err := r.Receipt(ctx, tx.Hash()); err == nil && found {
@@ -36,7 +36,7 @@ func (r *Replica) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait
 		return out
 	}
 	var valid []*block.Tx
-	var places []*api.Outcome
+	var places []*wire.Outcome
 	for i, p := range api.ParseRequest(ctx, r.base.Executor, txs) {
 		if p.Fault != nil {
 			out[i].Err = submit.ClientError(p.Fault)
@@ -60,16 +60,16 @@ func (r *Replica) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait
 
 // confirm returns the receipt of a transaction that a processor has answered as final, as soon as its signed block is
 // on this node.
-func (r *Replica) confirm(ctx context.Context, got api.Receipt) (api.Receipt, error) {
+func (r *Replica) confirm(ctx context.Context, got wire.Receipt) (wire.Receipt, error) {
 	r.follower.want(got.Height)
 	if _, err := r.base.Final.AwaitExecuted(ctx, r.base.Executor, got.Height); err != nil {
-		return api.Receipt{}, api.UnknownOutcome()
+		return wire.Receipt{}, wire.UnknownOutcome()
 	}
 	own, found, err := r.Receipt(ctx, got.Hash)
 	if err != nil || !found || own.Height != got.Height || own.Index != got.Index || own.BlockHash != got.BlockHash {
 		r.log.Warn().Err(err).Stringer("tx", got.Hash).Uint64("height", uint64(got.Height)).Bool("found", found).
 			Msg("the answer of a processor could not be verified")
-		return api.Receipt{}, api.UnknownOutcome()
+		return wire.Receipt{}, wire.UnknownOutcome()
 	}
 	return own, nil
 }
@@ -80,16 +80,16 @@ func submitError(err error) error {
 	answer, answered := errors.AsType[*client.APIError](err)
 	switch {
 	case errors.Is(err, client.ErrUnknownOutcome), errors.Is(err, client.ErrEarlierAttempt):
-		return api.UnknownOutcome()
+		return wire.UnknownOutcome()
 	case errors.Is(err, client.ErrUnavailable):
 		if answered && (answer.Code == wire.CodeOverloaded || answer.Code == wire.CodeNoSpace) {
 			return answer
 		}
-		return api.NoLeader(0)
+		return wire.NoLeader(0)
 	case answered:
 		return answer
 	case errors.Is(err, client.ErrBadMessage):
-		return api.Malformed("the payload is not UTF-8")
+		return wire.Malformed("the payload is not UTF-8")
 	}
 	return err
 }

@@ -10,7 +10,6 @@ import (
 	"sync"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
@@ -81,7 +80,7 @@ func (s *Sender) Send(ctx context.Context, messages ...json.RawMessage) (wire.Re
 			return wire.Receipt{}, err
 		}
 		r, err := s.trySubmit(ctx, tx)
-		if refused, ok := errors.AsType[*api.Error](err); !ok || refused.Code != wire.CodeBadNonce {
+		if refused, ok := errors.AsType[*wire.Error](err); !ok || refused.Code != wire.CodeBadNonce {
 			return r, err
 		}
 		// Another program uses the key, and was faster.
@@ -91,7 +90,7 @@ func (s *Sender) Send(ctx context.Context, messages ...json.RawMessage) (wire.Re
 // trySubmit submits a transaction and remembers it if its outcome is unknown.
 func (s *Sender) trySubmit(ctx context.Context, tx *block.Tx) (wire.Receipt, error) {
 	r, err := s.cfg.Node.Submit(ctx, tx)
-	refused, ok := errors.AsType[*api.Error](err)
+	refused, ok := errors.AsType[*wire.Error](err)
 	repeated := slices.Contains(s.unanswered, tx.Hash())
 	switch {
 	case err == nil:

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
@@ -56,7 +55,7 @@ func TestSend(t *testing.T) {
 		t.Fatal(err)
 	}
 	f := &fakeChain{t: t, st: st}
-	f.answers = []error{api.BadNonce(0), nil, api.UnknownOutcome(), context.Canceled, nil, nil}
+	f.answers = []error{wire.BadNonce(0), nil, wire.UnknownOutcome(), context.Canceled, nil, nil}
 	cfg := Config{
 		Key: testKey(2), Chain: client.Chain{ID: "test"}, Node: f,
 	}
@@ -70,15 +69,15 @@ func TestSend(t *testing.T) {
 		t.Errorf("submitted %v, pending %v", f.submitted, s.pending)
 	}
 	// Nothing is signed again after receipt_gone, neither for a new transaction nor for an earlier one.
-	*f = fakeChain{t: t, st: st, answers: []error{api.ReceiptGone(), api.UnknownOutcome(), api.ReceiptGone(), nil}}
+	*f = fakeChain{t: t, st: st, answers: []error{wire.ReceiptGone(), wire.UnknownOutcome(), wire.ReceiptGone(), nil}}
 	for i, want := range f.answers {
 		if _, err := s.Send(t.Context(), message); !errors.Is(err, want) || len(f.submitted) != i+1 {
 			t.Fatalf("call %d: %v after %d submissions", i, err, len(f.submitted))
 		}
 	}
 	// The same messages are the same transaction, and its first attempt may still be executed.
-	rejected := &api.Error{Status: 422, Code: wire.CodeRejected}
-	*f = fakeChain{t: t, st: st, answers: []error{rejected, api.UnknownOutcome(), rejected, rejected}}
+	rejected := &wire.Error{Status: 422, Code: wire.CodeRejected}
+	*f = fakeChain{t: t, st: st, answers: []error{rejected, wire.UnknownOutcome(), rejected, rejected}}
 	for i, want := range []bool{false, false, true} {
 		if _, err := s.Send(t.Context(), message); err == nil || errors.Is(err, client.ErrEarlierAttempt) != want {
 			t.Errorf("call %d: %v", i, err)

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/growth"
 )
 
 // Sections has all sections. Start from [Default].
@@ -54,8 +53,8 @@ func Default() Sections {
 			MempoolBytes: 64 << 20,
 			BlockTxs:     4096,
 			BlockBytes:   2 << 20,
-			ChainBytes:   growth.DefaultBytesPerSecond,
-			ChainBurst:   growth.DefaultBurst,
+			ChainBytes:   DefaultChainBytes,
+			ChainBurst:   DefaultChainBurst,
 			PeerQueue:    4096,
 			FreeBytes:    256 << 20,
 
@@ -210,7 +209,7 @@ type Limits struct {
 	BlockBytes int `json:"block_bytes"`
 	// ChainBytes bounds the average growth of the chain in bytes a second, and ChainBurst the growth at once after a
 	// pause. Near the limit, transactions are answered 429, large ones first. ChainBytes 0 means no limit. See
-	// node/growth.
+	// the Limiter of node/mempool.
 	ChainBytes int `json:"chain_bytes"`
 	ChainBurst int `json:"chain_burst"`
 	// PeerQueue bounds the messages that wait to be sent to one peer.
@@ -269,3 +268,9 @@ func (l *Limits) Check(p *Problems) {
 	positive(p, "Limits.AheadTxs", l.AheadTxs)
 	positive(p, "Limits.AheadWait", l.AheadWait)
 }
+
+// The default limits of the chain's growth: at full speed the burst lasts for more than two hours.
+const (
+	DefaultChainBytes = 1 << 20
+	DefaultChainBurst = 8 << 30
+)

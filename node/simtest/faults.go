@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/simtest/simulated"
 )
@@ -242,7 +241,7 @@ func (c *cluster) allVote() bool {
 			return false
 		}
 		s := n.Status()
-		if s.Base > 1 || len(s.Members) != len(c.machines) || slices.ContainsFunc(s.Members, func(m api.Member) bool {
+		if s.Base > 1 || len(s.Members) != len(c.machines) || slices.ContainsFunc(s.Members, func(m wire.Member) bool {
 			return !m.Voter
 		}) {
 			return false
@@ -322,7 +321,7 @@ func (c *cluster) changeMember(req wire.MemberRequest) error {
 // isMember reports whether m is a member in the configuration of the leader.
 func (c *cluster) isMember(m *machine) bool {
 	leader := c.leader()
-	return leader != nil && slices.ContainsFunc(leader.node().Status().Members, func(member api.Member) bool {
+	return leader != nil && slices.ContainsFunc(leader.node().Status().Members, func(member wire.Member) bool {
 		return member.ID == m.id
 	})
 }

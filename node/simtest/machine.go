@@ -11,7 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/node/recovery"
@@ -57,7 +57,7 @@ type server interface {
 	Latest(ctx context.Context) block.Height
 	State() *chain.State
 	ConsistentState(ctx context.Context) (*chain.State, error)
-	Status() api.Status
+	Status() wire.Status
 }
 
 // process is one run of a node.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/simtest/judge"
 )
@@ -56,7 +56,7 @@ func (m *machine) moveClock(by time.Duration) {
 // fewVoters reports whether one more change of the members could leave the running node as the only voter.
 func (m *machine) fewVoters() bool {
 	n := m.node()
-	return n != nil && len(slices.DeleteFunc(n.Status().Members, func(x api.Member) bool { return !x.Voter })) < 3
+	return n != nil && len(slices.DeleteFunc(n.Status().Members, func(x wire.Member) bool { return !x.Voter })) < 3
 }
 
 // checkTime checks the newest blocks, since the time of a chain never decreases. Other faults move the clocks of a

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/replication"
@@ -215,11 +215,11 @@ func (t *Tracker) onAnswer(f *forward, codes []byte) {
 			t.retryLater(p) // most likely that node is about to lead
 		case peerapi.ForwardOverloaded:
 			if !p.proposed {
-				t.finish(p, api.Receipt{}, api.Overloaded(0))
+				t.finish(p, wire.Receipt{}, wire.Overloaded(0))
 			}
 		case peerapi.ForwardNoSpace:
 			if !p.proposed && !p.queued { // a leader that was elected since may have space
-				t.finish(p, api.Receipt{}, api.NoSpace(0))
+				t.finish(p, wire.Receipt{}, wire.NoSpace(0))
 			}
 		}
 	}

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/peerapi"
 	"github.com/baton-ha/baton/node/replication"
@@ -24,7 +23,7 @@ func (b *bench) startOne(raw *block.Tx) (*pending, error) {
 	return s.p, s.answer.Err
 }
 
-func (b *bench) submitOne(raw *block.Tx) (api.Receipt, error) {
+func (b *bench) submitOne(raw *block.Tx) (wire.Receipt, error) {
 	got := b.Submit(b.t.Context(), []*block.Tx{raw}, wire.WaitFinal)[0]
 	return got.Receipt, got.Err
 }
@@ -67,7 +66,7 @@ func TestAnswerCountsAfterTheContext(t *testing.T) {
 	if _, err := p.wait(ctx); !errors.Is(err, context.Canceled) {
 		t.Errorf("without an answer: %v", err)
 	}
-	p.resolve(api.Receipt{Height: 3}, nil)
+	p.resolve(wire.Receipt{Height: 3}, nil)
 	for range 50 {
 		if r, err := p.wait(ctx); err != nil || r.Height != 3 {
 			t.Fatal(r, err)
@@ -138,7 +137,7 @@ func TestListWithoutRoomHasNoGap(t *testing.T) {
 	raw[1] = block.SignTx(b.keys[0], append(raw[1].Payload, ' '))
 	b.cfg.MaxPendingBytes = int64(raw[0].Size() + raw[2].Size())
 	for i, got := range b.Submit(t.Context(), raw, wire.WaitAccepted) {
-		refusal, _ := errors.AsType[*api.Error](got.Err)
+		refusal, _ := errors.AsType[*wire.Error](got.Err)
 		if overloaded := refusal != nil && refusal.Code == wire.CodeOverloaded; overloaded != (i > 0) {
 			t.Errorf("transaction %d: %v", i, got.Err)
 		}

@@ -46,13 +46,13 @@ type pending struct {
 	repeatUntil time.Duration // uptime at which the repeats end, see mayRepeat; 0 before the first one
 
 	done    chan struct{} // closed when there is an answer: receipt or err
-	receipt api.Receipt
+	receipt wire.Receipt
 	err     error
 }
 
 func (p *pending) mayBeProposed() bool { return p.proposed || p.forwarding }
 
-func (p *pending) resolve(r api.Receipt, err error) {
+func (p *pending) resolve(r wire.Receipt, err error) {
 	p.receipt, p.err = r, err
 	close(p.done)
 }
@@ -60,8 +60,8 @@ func (p *pending) resolve(r api.Receipt, err error) {
 // Submit brings up to [wire.MaxList] transactions to the leader, in their order, and returns an outcome for each. With
 // [wire.WaitFinal] it returns when all are final or impossible. When ctx ends before that, the others have the error of
 // ctx, and go on. With [wire.WaitAccepted] it returns when they are on their way to the leader.
-func (t *Tracker) Submit(ctx context.Context, raw []*block.Tx, wait wire.Wait) []api.Outcome {
-	out := make([]api.Outcome, len(raw))
+func (t *Tracker) Submit(ctx context.Context, raw []*block.Tx, wait wire.Wait) []wire.Outcome {
+	out := make([]wire.Outcome, len(raw))
 	for i, s := range t.start(ctx, raw) {
 		switch {
 		case s.p == nil:
@@ -76,7 +76,7 @@ func (t *Tracker) Submit(ctx context.Context, raw []*block.Tx, wait wire.Wait) [
 }
 
 // wait returns the answer. An answer that is there counts even after the end of ctx.
-func (p *pending) wait(ctx context.Context) (api.Receipt, error) {
+func (p *pending) wait(ctx context.Context) (wire.Receipt, error) {
 	select {
 	case <-p.done:
 	case <-ctx.Done():
@@ -85,14 +85,14 @@ func (p *pending) wait(ctx context.Context) (api.Receipt, error) {
 	case <-p.done:
 		return p.receipt, p.err
 	default:
-		return api.Receipt{}, ctx.Err()
+		return wire.Receipt{}, ctx.Err()
 	}
 }
 
 // started is a submitted transaction: its pending record, or else its answer.
 type started struct {
 	p      *pending
-	answer api.Outcome
+	answer wire.Outcome
 }
 
 // start checks transactions and starts them on their way.
@@ -124,7 +124,7 @@ func (t *Tracker) start(ctx context.Context, raw []*block.Tx) []started {
 		case used:
 			s.answer.Receipt = r
 		case t.cfg.RequireGenesis && !result.Tx.NamesGenesis():
-			s.answer.Err = api.GenesisMissing()
+			s.answer.Err = wire.GenesisMissing()
 		default:
 			s.p = &pending{tx: result.Tx, since: now, unusedAt: before.Height(), done: make(chan struct{})}
 		}
@@ -164,17 +164,17 @@ func Refusal(ex *chain.Executor, final Chain, p chain.Parsed) error {
 
 // unparsed answers a transaction that has a Refusal. An earlier version of the application may have executed it, and
 // its client would sign the messages again in the new format (PROTOCOL T4).
-func (t *Tracker) unparsed(raw *block.Tx, refusal error) (api.Receipt, error) {
+func (t *Tracker) unparsed(raw *block.Tx, refusal error) (wire.Receipt, error) {
 	fault, ok := errors.AsType[*chain.TxError](refusal)
 	if !ok || fault.Kind != chain.Malformed {
-		return api.Receipt{}, ClientError(refusal)
+		return wire.Receipt{}, ClientError(refusal)
 	}
 	r, found, _, err := t.cfg.History.LookUp(raw.Hash())
 	if err != nil {
-		return api.Receipt{}, t.cfg.Reader.ClientError(t.cfg.Chain.State(), err)
+		return wire.Receipt{}, t.cfg.Reader.ClientError(t.cfg.Chain.State(), err)
 	}
 	if !found {
-		return api.Receipt{}, ClientError(refusal)
+		return wire.Receipt{}, ClientError(refusal)
 	}
 	return r, nil
 }
@@ -199,11 +199,11 @@ func (t *Tracker) add(list []started) []*pending {
 			list[i].p = known
 		case full || len(t.pending) >= t.cfg.MaxPending || t.bytes+size > t.cfg.MaxPendingBytes:
 			full = true
-			list[i] = started{answer: api.Outcome{Err: api.Overloaded(0)}}
+			list[i] = started{answer: wire.Outcome{Err: wire.Overloaded(0)}}
 		case t.stopped:
-			list[i] = started{answer: api.Outcome{Err: api.NoLeader(0)}}
+			list[i] = started{answer: wire.Outcome{Err: wire.NoLeader(0)}}
 		case !t.canAnswer(p.tx, st):
-			list[i] = started{answer: api.Outcome{Err: execution.AskOtherNode(t.cfg.Executor, st)}}
+			list[i] = started{answer: wire.Outcome{Err: execution.AskOtherNode(t.cfg.Executor, st)}}
 		default:
 			t.serial++
 			p.serial = t.serial
@@ -247,29 +247,29 @@ func (t *Tracker) enqueue(p *pending) {
 // with this receipt, or the error is its answer. A nonce that is not used needs no look-up. Where this node lacks old
 // receipts, usedNonce asks other members and waits for them. With an unused nonce the error is a *chain.TxError if the
 // transaction's keys may not act for its account: strangers must not fill its places in the pool (PROTOCOL K7).
-func (t *Tracker) usedNonce(ctx context.Context, tx *chain.Tx, st *chain.State) (bool, api.Receipt, error) {
+func (t *Tracker) usedNonce(ctx context.Context, tx *chain.Tx, st *chain.State) (bool, wire.Receipt, error) {
 	next, fault, err := st.CheckSender(tx)
 	if fault != nil {
 		err = fault
 	}
 	if err != nil || tx.Nonce() >= next {
-		return false, api.Receipt{}, err
+		return false, wire.Receipt{}, err
 	}
 	r, found, err := t.receiptOfUsedNonce(ctx, tx.Hash())
 	if err == nil && !found {
-		err = api.BadNonce(next)
+		err = wire.BadNonce(next)
 	}
 	return true, r, err
 }
 
 // receiptOfUsedNonce looks for a transaction on all members. Its errors are answers for the client.
-func (t *Tracker) receiptOfUsedNonce(ctx context.Context, tx block.Hash) (api.Receipt, bool, error) {
+func (t *Tracker) receiptOfUsedNonce(ctx context.Context, tx block.Hash) (wire.Receipt, bool, error) {
 	r, found, err := t.cfg.History.Receipt(ctx, tx)
 	switch {
 	case errors.Is(err, repair.ErrHistoryUnavailable), err != nil && ctx.Err() != nil:
-		err = api.UnknownOutcome() // the members that have the receipt may have answered it before
+		err = wire.UnknownOutcome() // the members that have the receipt may have answered it before
 	case errors.Is(err, repair.ErrReceiptGone):
-		err = api.ReceiptGone()
+		err = wire.ReceiptGone()
 	}
 	return r, found, err
 }
@@ -314,7 +314,7 @@ func (t *Tracker) answer(b *block.Block) []*peerapi.Rejection {
 	}
 	for i, tx := range b.Txs {
 		if p := t.pending[tx.Hash()]; p != nil {
-			t.finish(p, api.Receipt{Hash: tx.Hash(), Height: b.Header.Height, Index: uint32(i), BlockHash: b.Hash()},
+			t.finish(p, wire.Receipt{Hash: tx.Hash(), Height: b.Header.Height, Index: uint32(i), BlockHash: b.Hash()},
 				nil)
 		}
 	}
@@ -330,14 +330,14 @@ func (t *Tracker) answer(b *block.Block) []*peerapi.Rejection {
 // giveUp answers a client without knowing the end of the transaction. The caller holds the lock.
 func (t *Tracker) giveUp(p *pending) {
 	if p.mayBeProposed() {
-		t.finish(p, api.Receipt{}, api.UnknownOutcome())
+		t.finish(p, wire.Receipt{}, wire.UnknownOutcome())
 	} else {
-		t.finish(p, api.Receipt{}, api.NoLeader(0))
+		t.finish(p, wire.Receipt{}, wire.NoLeader(0))
 	}
 }
 
 // finish removes p and answers the client. The caller holds the lock.
-func (t *Tracker) finish(p *pending, r api.Receipt, err error) {
+func (t *Tracker) finish(p *pending, r wire.Receipt, err error) {
 	h := p.tx.Hash()
 	if t.pending[h] != p {
 		return
@@ -361,11 +361,11 @@ func (t *Tracker) finish(p *pending, r api.Receipt, err error) {
 
 func (t *Tracker) publishFailure(hash block.Hash, err error) {
 	e := wire.TxFailedEvent{Hash: hash, Code: wire.CodeInternal, Message: err.Error()}
-	if refused, ok := errors.AsType[*api.Error](err); ok {
+	if refused, ok := errors.AsType[*wire.Error](err); ok {
 		e.Code, e.Message = refused.Code, refused.Message
 	}
 	e.Message = e.Message[:min(len(e.Message), peerapi.MaxMessageBytes)] // bounds the memory for slow subscribers
-	t.cfg.Events.Publish(api.Event{TxFailed: &e})
+	t.cfg.Events.Publish(wire.Event{TxFailed: &e})
 }
 
 // ClientError returns what a client is answered for an error of the executor.
@@ -376,19 +376,19 @@ func ClientError(err error) error {
 	}
 	switch te.Kind {
 	case chain.Malformed:
-		return api.Malformed(te.Message)
+		return wire.Malformed(te.Message)
 	case chain.WrongChain:
-		return &api.Error{Status: 400, Code: wire.CodeWrongChain, Message: te.Message}
+		return &wire.Error{Status: 400, Code: wire.CodeWrongChain, Message: te.Message}
 	case chain.BadSignature:
-		return &api.Error{Status: 401, Code: wire.CodeBadSignature, Message: te.Message}
+		return &wire.Error{Status: 401, Code: wire.CodeBadSignature, Message: te.Message}
 	case chain.BadNonce:
-		return api.BadNonce(te.ExpectedNonce)
+		return wire.BadNonce(te.ExpectedNonce)
 	case chain.Rejected:
-		return api.Rejected(te.Message)
+		return wire.Rejected(te.Message)
 	case chain.TooLarge:
-		return api.TooLarge(block.MaxPayloadBytes)
+		return wire.TooLarge(block.MaxPayloadBytes)
 	case chain.ChainLimit:
-		return api.ChainLimit(0)
+		return wire.ChainLimit(0)
 	}
 	return err
 }

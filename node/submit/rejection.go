@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/peerapi"
@@ -69,7 +68,7 @@ func (t *Tracker) settle(r *peerapi.Rejection) {
 		t.resubmit(p) // the block lost: the leader judges again
 		t.signal()
 	default:
-		t.finish(p, api.Receipt{}, ClientError(&r.Err))
+		t.finish(p, wire.Receipt{}, ClientError(&r.Err))
 	}
 }
 
@@ -141,7 +140,7 @@ const askAgainAfter = 300 * time.Millisecond
 func (t *Tracker) askReceipt(p *pending, r *peerapi.Rejection) {
 	for {
 		receipt, included, err := t.receiptOfUsedNonce(t.ctx, r.Hash)
-		answer, _ := errors.AsType[*api.Error](err)
+		answer, _ := errors.AsType[*wire.Error](err)
 		gone := answer != nil && answer.Code == wire.CodeReceiptGone
 		decided := err == nil || gone
 		t.mu.Lock()
@@ -149,11 +148,11 @@ func (t *Tracker) askReceipt(p *pending, r *peerapi.Rejection) {
 		switch {
 		case !waiting || !decided:
 		case gone && p.tx.Nonce() < r.Err.ExpectedNonce:
-			t.finish(p, api.Receipt{}, err)
+			t.finish(p, wire.Receipt{}, err)
 		case included:
 			t.finish(p, receipt, nil)
 		default:
-			t.finish(p, api.Receipt{}, ClientError(&r.Err))
+			t.finish(p, wire.Receipt{}, ClientError(&r.Err))
 		}
 		t.mu.Unlock()
 		if !waiting || decided {

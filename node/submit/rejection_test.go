@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/execution"
@@ -175,10 +174,10 @@ func TestOthersAreAskedOnce(t *testing.T) {
 	p := b.submit(0, 0)
 	b.respond(b.next("node2", false), peerapi.ForwardAccepted)
 	asked, answer := make(chan struct{}, 2), make(chan struct{})
-	b.receipts = func(block.Hash) (api.Receipt, bool, error) {
+	b.receipts = func(block.Hash) (wire.Receipt, bool, error) {
 		asked <- struct{}{}
 		<-answer
-		return api.Receipt{}, false, nil
+		return wire.Receipt{}, false, nil
 	}
 	b.finalize(b.raw(1, 0))
 	b.finalize(b.raw(1, 1))
@@ -215,7 +214,7 @@ func TestRejectedNonceWithoutOldReceipts(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := newBench(t)
-			b.receipts = func(block.Hash) (api.Receipt, bool, error) { return api.Receipt{}, false, api.ReceiptGone() }
+			b.receipts = func(block.Hash) (wire.Receipt, bool, error) { return wire.Receipt{}, false, wire.ReceiptGone() }
 			b.lead("node1", 1)
 			b.finalize(b.raw(1, 0))
 			p := b.submit(0, 5)

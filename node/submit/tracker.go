@@ -8,7 +8,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/execution"
 	"github.com/baton-ha/baton/node/internal/pubsub"
@@ -37,7 +37,7 @@ type Config struct {
 	Logger         zerolog.Logger
 
 	View     *pubsub.Value[replication.View] // of the owner loop
-	Events   *pubsub.Topic[api.Event]        // receives the transactions that are answered with an error
+	Events   *pubsub.Topic[wire.Event]       // receives the transactions that are answered with an error
 	Executor *chain.Executor
 	Election interface{ Status() core.Status } // *driver.Node
 	Health   interface{ NoSpace() bool }       // *cluster.Health
@@ -66,8 +66,8 @@ type Chain interface {
 
 // History finds final transactions, see [repair.History]. Only Receipt asks other members.
 type History interface {
-	LookUp(tx block.Hash) (r api.Receipt, found bool, base block.Height, err error)
-	Receipt(ctx context.Context, tx block.Hash) (r api.Receipt, found bool, err error)
+	LookUp(tx block.Hash) (r wire.Receipt, found bool, base block.Height, err error)
+	Receipt(ctx context.Context, tx block.Hash) (r wire.Receipt, found bool, err error)
 }
 
 // Reader reads the newest state, and turns the error of a read into the answer for a client, see reads.Reader.

@@ -14,7 +14,6 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/execution"
@@ -46,7 +45,7 @@ type bench struct {
 
 	requests chan request // Forward and Held to other nodes
 	sent     []peerapi.Rejection
-	receipts func(tx block.Hash) (api.Receipt, bool, error) // of other members
+	receipts func(tx block.Hash) (wire.Receipt, bool, error) // of other members
 }
 
 // request is a request that waits for its answer.
@@ -84,7 +83,7 @@ func newBench(t *testing.T) *bench {
 	b.Tracker = New(Config{
 		ID: "node1", Inc: core.Inc{1}, Boot: 1, MaxPending: 10_000, MaxPendingBytes: 1 << 20,
 		PendingFor: 30 * time.Second,
-		Logger:     zerolog.Nop(), View: &b.view, Events: &pubsub.Topic[api.Event]{}, Executor: b.exec,
+		Logger:     zerolog.Nop(), View: &b.view, Events: &pubsub.Topic[wire.Event]{}, Executor: b.exec,
 		Election: b, Health: b, Peers: peers{b}, Pool: pool{b}, Chain: b, History: b, Reader: b,
 	})
 	t.Cleanup(func() { _ = b.Close() })
@@ -210,7 +209,7 @@ func (b *bench) want(p *pending, code wire.Code) {
 	default:
 		b.t.Fatalf("no answer, want %q", code)
 	}
-	ae, _ := errors.AsType[*api.Error](p.err)
+	ae, _ := errors.AsType[*wire.Error](p.err)
 	if code == "" && p.err != nil || code != "" && (ae == nil || ae.Code != code) {
 		b.t.Fatalf("answered %v, want %q", p.err, code)
 	}
@@ -324,21 +323,21 @@ func (b *bench) HashAt(h block.Height) (block.Hash, error) {
 	return b.final[h].Hash(), nil
 }
 
-func (b *bench) LookUp(hash block.Hash) (api.Receipt, bool, block.Height, error) {
+func (b *bench) LookUp(hash block.Hash) (wire.Receipt, bool, block.Height, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, blk := range b.final[b.base:] {
 		for i, tx := range blk.Txs {
 			if tx.Hash() == hash {
-				return api.Receipt{Hash: hash, Height: blk.Header.Height, Index: uint32(i), BlockHash: blk.Hash()},
+				return wire.Receipt{Hash: hash, Height: blk.Header.Height, Index: uint32(i), BlockHash: blk.Hash()},
 					true, b.base, nil
 			}
 		}
 	}
-	return api.Receipt{}, false, b.base, nil
+	return wire.Receipt{}, false, b.base, nil
 }
 
-func (b *bench) Receipt(_ context.Context, hash block.Hash) (api.Receipt, bool, error) {
+func (b *bench) Receipt(_ context.Context, hash block.Hash) (wire.Receipt, bool, error) {
 	r, found, base, err := b.LookUp(hash)
 	if found || base <= 1 {
 		return r, found, err
@@ -430,7 +429,7 @@ func TestLimits(t *testing.T) {
 	b.cfg.MaxPending = 1
 	b.submit(0, 0)
 	_, err := b.startOne(b.raw(0, 1))
-	if ae, ok := errors.AsType[*api.Error](err); !ok || ae.Status != 429 {
+	if ae, ok := errors.AsType[*wire.Error](err); !ok || ae.Status != 429 {
 		t.Errorf("one more than may be pending: %v", err)
 	}
 }
@@ -485,8 +484,8 @@ func TestSnapshotInstalled(t *testing.T) {
 		r.answer <- []byte{peerapi.ForwardAccepted}
 	}
 	b.wg.Wait()
-	want := api.Receipt{Hash: included.tx.Hash(), Height: 1, BlockHash: block.Hash{7}}
-	b.receipts = func(tx block.Hash) (api.Receipt, bool, error) { return want, tx == want.Hash, nil }
+	want := wire.Receipt{Hash: included.tx.Hash(), Height: 1, BlockHash: block.Hash{7}}
+	b.receipts = func(tx block.Hash) (wire.Receipt, bool, error) { return want, tx == want.Hash, nil }
 	rival := block.SignTx(b.keys[1], fmt.Appendf(nil, `{"chain_id":"test","public_key":"%s","nonce":0,"messages":[`+
 		`{"type":"transfer","to":"%s","asset":"native","amount":"2"}]}`, b.pub(1), b.pub(0)))
 	blk, next, _, err := b.exec.Build(b.states[0], chain.BuildSpec{Proposer: "node2"},

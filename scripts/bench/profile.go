@@ -16,7 +16,7 @@ import (
 	"github.com/google/pprof/profile"
 
 	"github.com/baton-ha/baton/cmd/launch"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/scripts/bench/internal/load"
 )
 
@@ -113,7 +113,7 @@ func profileUnderLoad(ctx context.Context, n *launch.Node, above uint64, d time.
 	}); err != nil {
 		return nil, err
 	}
-	client := api.AdminClient(n.Data)
+	client := admin.Client(n.Data)
 	defer client.CloseIdleConnections()
 	url := fmt.Sprint("http://admin/debug/pprof/profile?seconds=", int(d.Seconds()))
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)

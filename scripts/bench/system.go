@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/cmd/launch"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/scripts/bench/internal/load"
 	"github.com/baton-ha/baton/scripts/bench/internal/proc"
@@ -106,7 +106,7 @@ func (s *system) start(ctx context.Context) error {
 
 // askAdmin posts JSON to the admin socket of a node, and returns the answer.
 func askAdmin(ctx context.Context, n *launch.Node, path string, body []byte) ([]byte, error) {
-	client := api.AdminClient(n.Data)
+	client := admin.Client(n.Data)
 	defer client.CloseIdleConnections()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://admin"+path, bytes.NewReader(body))
 	if err != nil {

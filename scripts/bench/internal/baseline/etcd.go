@@ -95,20 +95,20 @@ func RunEtcd(ctx context.Context, cfg Config) error {
 }
 
 // submit returns when a transaction is applied.
-func (e *Etcd) submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
+func (e *Etcd) submit(ctx context.Context, tx *block.Tx) (wire.Receipt, error) {
 	parsed, err := e.ex.Parse(tx)
 	if err != nil {
-		return api.Receipt{}, api.Malformed(err.Error())
+		return wire.Receipt{}, wire.Malformed(err.Error())
 	}
 	sender := parsed.Sender()
 	put := &etcdserverpb.PutRequest{Key: sender[:], Value: binary.BigEndian.AppendUint64(nil, parsed.Nonce()+1)}
 	for {
 		revision, err := e.put(ctx, put)
 		if err == nil {
-			return api.Receipt{Hash: tx.Hash(), Height: block.Height(revision)}, nil
+			return wire.Receipt{Hash: tx.Hash(), Height: block.Height(revision)}, nil
 		}
 		if ctx.Err() != nil {
-			return api.Receipt{}, api.UnknownOutcome()
+			return wire.Receipt{}, wire.UnknownOutcome()
 		}
 	}
 }
@@ -140,7 +140,7 @@ func (e *Etcd) put(ctx context.Context, r *etcdserverpb.PutRequest) (revision in
 }
 
 // SubmitAll implements api.Backend.
-func (e *Etcd) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []api.Outcome {
+func (e *Etcd) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []wire.Outcome {
 	return submitEach(ctx, e, txs, wait)
 }
 
@@ -150,12 +150,12 @@ func (e *Etcd) Latest(context.Context) block.Height {
 }
 
 // Account implements api.Backend. The accounts have a nonce but no balance.
-func (e *Etcd) Account(ctx context.Context, pub [32]byte, local bool) (api.Account, error) {
+func (e *Etcd) Account(ctx context.Context, pub [32]byte, local bool) (wire.Account, error) {
 	r, err := e.etcd.Server.Range(ctx, &etcdserverpb.RangeRequest{Key: pub[:], Serializable: local})
 	if err != nil {
-		return api.Account{}, fmt.Errorf("read an account: %w", err)
+		return wire.Account{}, fmt.Errorf("read an account: %w", err)
 	}
-	a := api.Account{PublicKey: chain.PublicKey(pub).String(), Height: block.Height(r.Header.Revision)}
+	a := wire.Account{PublicKey: chain.PublicKey(pub).String(), Height: block.Height(r.Header.Revision)}
 	if len(r.Kvs) > 0 {
 		a.Nonce = binary.BigEndian.Uint64(r.Kvs[0].Value)
 	}
@@ -172,10 +172,10 @@ func (e *Etcd) leader() string {
 }
 
 // Status implements api.Backend.
-func (e *Etcd) Status() api.Status {
-	s := api.Status{
+func (e *Etcd) Status() wire.Status {
+	s := wire.Status{
 		ID: e.id, State: wire.StateFollower, Term: e.etcd.Server.Term(), Leader: e.leader(),
-		Height: block.Height(e.etcd.Server.AppliedIndex()), PID: os.Getpid(), Members: []api.Member{},
+		Height: block.Height(e.etcd.Server.AppliedIndex()), PID: os.Getpid(), Members: []wire.Member{},
 	}
 	if e.Leading() {
 		s.State = wire.StateLeader

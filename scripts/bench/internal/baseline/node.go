@@ -203,9 +203,9 @@ func (n *Node) applyAsLeader(data []byte) (kind byte, number uint64, text string
 }
 
 // submit returns when a transaction is applied.
-func (n *Node) submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
+func (n *Node) submit(ctx context.Context, tx *block.Tx) (wire.Receipt, error) {
 	if _, err := n.ex.Parse(tx); err != nil {
-		return api.Receipt{}, api.Malformed(err.Error())
+		return wire.Receipt{}, wire.Malformed(err.Error())
 	}
 	data := encodeTx(tx)
 	_, leader := n.raft.LeaderWithID()
@@ -217,12 +217,12 @@ func (n *Node) submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
 	} else {
 		f := n.others[leader]
 		if f == nil {
-			return api.Receipt{}, api.NoLeader(0)
+			return wire.Receipt{}, wire.NoLeader(0)
 		}
 		a, err := f.forward(ctx, data)
 		switch {
 		case err != nil:
-			return api.Receipt{}, api.UnknownOutcome()
+			return wire.Receipt{}, wire.UnknownOutcome()
 		case len(a) == 9 && (a[0] == replyDone || a[0] == replyNonce):
 			kind = a[0]
 			number = binary.BigEndian.Uint64(a[1:])
@@ -233,17 +233,17 @@ func (n *Node) submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
 	}
 	switch kind {
 	case replyDone:
-		return api.Receipt{Hash: tx.Hash(), Height: block.Height(number)}, nil
+		return wire.Receipt{Hash: tx.Hash(), Height: block.Height(number)}, nil
 	case replyNonce:
-		return api.Receipt{}, api.BadNonce(number)
+		return wire.Receipt{}, wire.BadNonce(number)
 	case replyReject:
-		return api.Receipt{}, api.Rejected(text)
+		return wire.Receipt{}, wire.Rejected(text)
 	}
-	return api.Receipt{}, api.UnknownOutcome()
+	return wire.Receipt{}, wire.UnknownOutcome()
 }
 
 // SubmitAll implements api.Backend.
-func (n *Node) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []api.Outcome {
+func (n *Node) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []wire.Outcome {
 	return submitEach(ctx, n, txs, wait)
 }
 
@@ -251,24 +251,24 @@ func (n *Node) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) [
 func (n *Node) Latest(context.Context) block.Height { return block.Height(n.raft.AppliedIndex()) }
 
 // Account implements api.Backend. It reads the state of this node, which may be behind the leader's.
-func (n *Node) Account(_ context.Context, pub [32]byte, _ bool) (api.Account, error) {
+func (n *Node) Account(_ context.Context, pub [32]byte, _ bool) (wire.Account, error) {
 	h, applied := n.ledger.account(pub)
-	return api.Account{
+	return wire.Account{
 		PublicKey: chain.PublicKey(pub).String(), Nonce: h.Nonce, Height: block.Height(applied),
 		Balances: map[string]string{chain.NativeAsset: strconv.FormatUint(h.Balance, 10)},
 	}, nil
 }
 
 // Status implements api.Backend.
-func (n *Node) Status() api.Status {
+func (n *Node) Status() wire.Status {
 	_, leader := n.raft.LeaderWithID()
 	state := wire.StateFollower
 	if n.raft.State() == raft.Leader {
 		state = wire.StateLeader
 	}
-	return api.Status{
+	return wire.Status{
 		ID: n.cfg.ID, State: state, Term: n.raft.CurrentTerm(), Leader: string(leader),
-		Height: block.Height(n.raft.AppliedIndex()), PID: os.Getpid(), Members: []api.Member{},
+		Height: block.Height(n.raft.AppliedIndex()), PID: os.Getpid(), Members: []wire.Member{},
 	}
 }
 

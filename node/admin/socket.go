@@ -1,4 +1,4 @@
-package api
+package admin
 
 import (
 	"context"
@@ -6,27 +6,55 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"runtime"
+	"sync/atomic"
 	"syscall"
 )
 
 const (
-	// AdminSocket is the name of the admin socket in a node's data directory.
-	AdminSocket = "admin.sock"
+	// SocketName is the name of the admin socket in a node's data directory.
+	SocketName = "admin.sock"
 
 	adminMode = 0o600
 )
 
 var (
-	// ErrNoAdmin is returned when no process serves the admin socket of a data directory: the node does not run, or has
+	// ErrNoNode is returned when no process serves the admin socket of a data directory: the node does not run, or has
 	// another data directory.
-	ErrNoAdmin = errors.New("no node serves the admin socket")
-	// ErrAdminInUse is returned when another process serves the admin socket of a data directory.
-	ErrAdminInUse = errors.New("another process serves the admin socket")
+	ErrNoNode = errors.New("no node serves the admin socket")
+	// ErrInUse is returned when another process serves the admin socket of a data directory.
+	ErrInUse = errors.New("another process serves the admin socket")
 )
+
+// Listen listens on the admin socket of a data directory, whose path may be longer than a socket's. It replaces the
+// socket of a dead process, and returns [ErrInUse] if another process serves it. Close removes the socket.
+func Listen(ctx context.Context, dataDir string) (net.Listener, error) {
+	dir, err := openDir(dataDir)
+	if err != nil {
+		return nil, fmt.Errorf("admin socket: %w", err)
+	}
+	l, err := listenAdmin(ctx, dir)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("admin socket in %s: %w", dataDir, err), dir.Close())
+	}
+	return &listener{Listener: l, dir: dir}, nil
+}
+
+// listener keeps the short path of its socket valid until the socket is removed.
+type listener struct {
+	net.Listener
+	dir    *socketDir
+	closed atomic.Bool
+}
+
+func (l *listener) Close() error {
+	if l.closed.Swap(true) {
+		return net.ErrClosed
+	}
+	return errors.Join(l.Listener.Close(), l.dir.Close())
+}
 
 // listenAdmin listens on the socket in dir. The socket has its final mode before it accepts connections. Package net
 // has no step between bind and listen for that.
@@ -40,7 +68,7 @@ func listenAdmin(ctx context.Context, dir *socketDir) (net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("socket: %w", err)
 	}
-	file := os.NewFile(uintptr(fd), AdminSocket)
+	file := os.NewFile(uintptr(fd), SocketName)
 	defer file.Close() //nolint:errcheck // the listener has its own descriptor
 	// On Linux the file gets this mode from the start. Other systems refuse the call.
 	_ = file.Chmod(adminMode)
@@ -82,12 +110,12 @@ func removeStale(ctx context.Context, dir *socketDir) error {
 		return err
 	}
 	if info.Mode().Type() != fs.ModeSocket {
-		return fmt.Errorf("%s exists and is no socket; remove it", AdminSocket)
+		return fmt.Errorf("%s exists and is no socket; remove it", SocketName)
 	}
 	conn, err := dialAdmin(ctx, dir)
 	switch {
 	case err == nil:
-		return errors.Join(ErrAdminInUse, conn.Close())
+		return errors.Join(ErrInUse, conn.Close())
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return os.Remove(path)
 	default:
@@ -95,13 +123,13 @@ func removeStale(ctx context.Context, dir *socketDir) error {
 	}
 }
 
-// DialAdmin connects to the admin socket of the node whose data directory is dataDir. The path of the directory may be
-// longer than a socket's path. It returns [ErrNoAdmin] if no process serves the socket, and fs.ErrPermission if the
+// Dial connects to the admin socket of the node whose data directory is dataDir. The path of the directory may be
+// longer than a socket's path. It returns [ErrNoNode] if no process serves the socket, and fs.ErrPermission if the
 // caller may not use it.
-func DialAdmin(ctx context.Context, dataDir string) (net.Conn, error) {
+func Dial(ctx context.Context, dataDir string) (net.Conn, error) {
 	dir, err := openDir(dataDir)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%w: %w", ErrNoAdmin, err)
+		return nil, fmt.Errorf("%w: %w", ErrNoNode, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("admin socket: %w", err)
@@ -114,21 +142,10 @@ func DialAdmin(ctx context.Context, dataDir string) (net.Conn, error) {
 	case conn != nil:
 		return nil, errors.Join(err, conn.Close())
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
-		return nil, fmt.Errorf("%w in %s: does the node run?", ErrNoAdmin, dataDir)
+		return nil, fmt.Errorf("%w in %s: does the node run?", ErrNoNode, dataDir)
 	default:
 		return nil, fmt.Errorf("admin socket in %s: %w", dataDir, err)
 	}
-}
-
-// AdminClient returns an HTTP client that sends every request to the admin socket in dataDir, whatever host the URL
-// names: http://admin/status. The body of an error answer is a [wire.ErrorBody].
-func AdminClient(dataDir string) *http.Client {
-	return &http.Client{Transport: &http.Transport{
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return DialAdmin(ctx, dataDir)
-		},
-		DisableKeepAlives: true,
-	}}
 }
 
 func dialAdmin(ctx context.Context, dir *socketDir) (net.Conn, error) {
@@ -151,7 +168,7 @@ func openDir(path string) (*socketDir, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &socketDir{socket: fmt.Sprintf("/proc/self/fd/%d/%s", f.Fd(), AdminSocket), file: f}, nil
+	return &socketDir{socket: fmt.Sprintf("/proc/self/fd/%d/%s", f.Fd(), SocketName), file: f}, nil
 }
 
 // linkDir is openDir for systems without /proc.
@@ -160,7 +177,7 @@ func linkDir(path string) (*socketDir, error) {
 	if err != nil {
 		return nil, err
 	}
-	if socket := filepath.Join(path, AdminSocket); len(socket) < len(syscall.RawSockaddrUnix{}.Path) {
+	if socket := filepath.Join(path, SocketName); len(socket) < len(syscall.RawSockaddrUnix{}.Path) {
 		return &socketDir{socket: socket}, nil
 	}
 	temp, err := os.MkdirTemp("/tmp", "baton") // $TMPDIR may be too long as well
@@ -171,7 +188,7 @@ func linkDir(path string) (*socketDir, error) {
 	if err := os.Symlink(path, link); err != nil {
 		return nil, errors.Join(err, os.Remove(temp))
 	}
-	return &socketDir{socket: filepath.Join(link, AdminSocket), temp: temp}, nil
+	return &socketDir{socket: filepath.Join(link, SocketName), temp: temp}, nil
 }
 
 func (s *socketDir) Close() error {

@@ -1,10 +1,10 @@
-package api
+package wire
 
 import (
+	"errors"
 	"net/http"
+	"strconv"
 	"time"
-
-	"github.com/baton-ha/baton/node/api/wire"
 )
 
 // retryAfter is the default of the Retry-After header.
@@ -12,7 +12,7 @@ const retryAfter = time.Second
 
 // Malformed is the answer to a malformed request or transaction: 400.
 func Malformed(reason string) *Error {
-	return &Error{Status: http.StatusBadRequest, Code: wire.CodeMalformed, Message: reason}
+	return &Error{Status: http.StatusBadRequest, Code: CodeMalformed, Message: reason}
 }
 
 // GenesisMissing is the answer to a transaction that does not name block 0, on a node that requires it: 400.
@@ -21,18 +21,10 @@ func GenesisMissing() *Error {
 		`the payload has no "genesis", the hash of block 0, which this node requires (api.require_genesis)`)
 }
 
-// WrongChain is the answer to a transaction that was signed for another chain: 400.
-func WrongChain(got, want string) *Error {
-	return &Error{
-		Status: http.StatusBadRequest, Code: wire.CodeWrongChain,
-		Message: "the transaction is for chain " + quote(got) + ", this is chain " + quote(want),
-	}
-}
-
 // BadSignature is the answer to a transaction whose signature is invalid: 401.
 func BadSignature() *Error {
 	return &Error{
-		Status: http.StatusUnauthorized, Code: wire.CodeBadSignature,
+		Status: http.StatusUnauthorized, Code: CodeBadSignature,
 		Message: `the signature is not the public key's over "baton/tx/v1\n" and the payload`,
 	}
 }
@@ -40,7 +32,7 @@ func BadSignature() *Error {
 // BadNonce is the answer to a transaction with another nonce than the account's next one: 409.
 func BadNonce(expected uint64) *Error {
 	return &Error{
-		Status: http.StatusConflict, Code: wire.CodeBadNonce, ExpectedNonce: &expected,
+		Status: http.StatusConflict, Code: CodeBadNonce, ExpectedNonce: &expected,
 		Message: "the nonce is not the account's next one",
 	}
 }
@@ -48,7 +40,7 @@ func BadNonce(expected uint64) *Error {
 // ReceiptGone is the answer to a transaction whose nonce is used, when no node has all receipts: 410.
 func ReceiptGone() *Error {
 	return &Error{
-		Status: http.StatusGone, Code: wire.CodeReceiptGone,
+		Status: http.StatusGone, Code: CodeReceiptGone,
 		Message: "the nonce is used, and old receipts are gone: this transaction may have been executed, so do not " +
 			"sign it again with another nonce",
 	}
@@ -57,29 +49,21 @@ func ReceiptGone() *Error {
 // TooLarge is the answer to a body of more than limitBytes: 413.
 func TooLarge(limitBytes int64) *Error {
 	return &Error{
-		Status: http.StatusRequestEntityTooLarge, Code: wire.CodeTooLarge,
-		Message: "the request is larger than " + formatInt(limitBytes) + " bytes",
-	}
-}
-
-// listTooLong is the answer to a list of more than wire.MaxList transactions: 413.
-func listTooLong() *Error {
-	return &Error{
-		Status: http.StatusRequestEntityTooLarge, Code: wire.CodeTooLarge,
-		Message: "the list has more than " + formatInt(wire.MaxList) + " transactions",
+		Status: http.StatusRequestEntityTooLarge, Code: CodeTooLarge,
+		Message: "the request is larger than " + strconv.FormatInt(limitBytes, 10) + " bytes",
 	}
 }
 
 // Rejected is the answer to a transaction that the application rejects, and to another request that is refused: 422.
 func Rejected(reason string) *Error {
-	return &Error{Status: http.StatusUnprocessableEntity, Code: wire.CodeRejected, Message: reason}
+	return &Error{Status: http.StatusUnprocessableEntity, Code: CodeRejected, Message: reason}
 }
 
 // Overloaded is the answer of an overloaded node: 429. For a transaction it means that the transaction was never
 // proposed. After 0 means one second.
 func Overloaded(after time.Duration) *Error {
 	return &Error{
-		Status: http.StatusTooManyRequests, Code: wire.CodeOverloaded,
+		Status: http.StatusTooManyRequests, Code: CodeOverloaded,
 		Message: "the node is overloaded, try again later", RetryAfter: orDefault(after),
 	}
 }
@@ -88,17 +72,9 @@ func Overloaded(after time.Duration) *Error {
 // no block, and no node sends it to a leader any more. After 0 means one second.
 func ChainLimit(after time.Duration) *Error {
 	return &Error{
-		Status: http.StatusTooManyRequests, Code: wire.CodeOverloaded, RetryAfter: orDefault(after),
+		Status: http.StatusTooManyRequests, Code: CodeOverloaded, RetryAfter: orDefault(after),
 		Message: "the chain grows as fast as limits.chain_bytes allows, and large transactions are refused first: " +
 			"try again later",
-	}
-}
-
-// tooManyRequests is the answer to a client that exceeds its rate limit: 429.
-func tooManyRequests(wait time.Duration) *Error {
-	return &Error{
-		Status: http.StatusTooManyRequests, Code: wire.CodeOverloaded,
-		Message: "too many requests from this address, try again later", RetryAfter: orDefault(wait),
 	}
 }
 
@@ -106,7 +82,7 @@ func tooManyRequests(wait time.Duration) *Error {
 // proposed. Reads continue. After 0 means one second.
 func NoSpace(after time.Duration) *Error {
 	return &Error{
-		Status: http.StatusInsufficientStorage, Code: wire.CodeNoSpace,
+		Status: http.StatusInsufficientStorage, Code: CodeNoSpace,
 		Message:    "no node has room for new blocks: free disk space on the nodes; reads continue to work",
 		RetryAfter: orDefault(after),
 	}
@@ -116,7 +92,7 @@ func NoSpace(after time.Duration) *Error {
 // proposed. After 0 means one second.
 func NoLeader(after time.Duration) *Error {
 	return &Error{
-		Status: http.StatusServiceUnavailable, Code: wire.CodeNoLeader,
+		Status: http.StatusServiceUnavailable, Code: CodeNoLeader,
 		Message: "no leader can be reached, try again", RetryAfter: orDefault(after),
 	}
 }
@@ -124,33 +100,25 @@ func NoLeader(after time.Duration) *Error {
 // UnknownOutcome is the answer when a transaction may or may not become final: 504.
 func UnknownOutcome() *Error {
 	return &Error{
-		Status: http.StatusGatewayTimeout, Code: wire.CodeUnknownOutcome,
+		Status: http.StatusGatewayTimeout, Code: CodeUnknownOutcome,
 		Message: "the outcome of the transaction is not known yet: send the same transaction again",
 	}
 }
 
 // NotFound is the answer when something does not exist, or not yet: 404.
 func NotFound(what string) *Error {
-	return &Error{Status: http.StatusNotFound, Code: wire.CodeNotFound, Message: what}
+	return &Error{Status: http.StatusNotFound, Code: CodeNotFound, Message: what}
 }
 
 // Gone is the answer for a block or a state that this node does not have any more: 410.
 func Gone(what string) *Error {
-	return &Error{Status: http.StatusGone, Code: wire.CodeGone, Message: what}
-}
-
-// internal is the answer after an internal error, which is logged and not shown: 500.
-func internal() *Error {
-	return &Error{
-		Status: http.StatusInternalServerError, Code: wire.CodeInternal,
-		Message: "internal error; see the node's log",
-	}
+	return &Error{Status: http.StatusGone, Code: CodeGone, Message: what}
 }
 
 // Unavailable is the answer when this node cannot answer now: 503.
 func Unavailable(message string) *Error {
 	return &Error{
-		Status: http.StatusServiceUnavailable, Code: wire.CodeUnavailable, Message: message, RetryAfter: retryAfter,
+		Status: http.StatusServiceUnavailable, Code: CodeUnavailable, Message: message, RetryAfter: retryAfter,
 	}
 }
 
@@ -160,3 +128,6 @@ func orDefault(after time.Duration) time.Duration {
 	}
 	return after
 }
+
+// ErrNotFound is returned by a node that has no such final block.
+var ErrNotFound = errors.New("not found")

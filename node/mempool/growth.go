@@ -1,6 +1,17 @@
-// Package growth limits the growth of the chain, so that nobody can fill the disks of the nodes within hours.
+package mempool
+
+import (
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/baton-ha/baton/blockstore/block"
+)
+
+// Limiter limits the growth of the chain, so that nobody can fill the disks of the nodes within hours.
 //
-// Accounts are free, so a limit per client or account would have no effect. The [Limiter] is one token bucket for the
+// Accounts are free, so a limit per client or account would have no effect. It is one token bucket for the
 // whole chain: each final block takes its size out, and BytesPerSecond flow in, up to Burst. A leader asks the limiter
 // before it accepts a transaction. When less than half of Burst is left, the largest accepted transaction shrinks with
 // the rest:
@@ -17,24 +28,8 @@
 //
 // The limit is not a rule of the chain: a node never refuses another leader's block because of it. Every node counts
 // all blocks at their own times, so that a new leader continues with the same budget.
-package growth
-
-import (
-	"sync/atomic"
-	"time"
-
-	"golang.org/x/time/rate"
-
-	"github.com/baton-ha/baton/blockstore/block"
-)
-
-// The default limits: at full speed the burst lasts for more than two hours.
-const (
-	DefaultBytesPerSecond = 1 << 20
-	DefaultBurst          = 8 << 30
-)
-
-// Limiter is safe for concurrent use. The zero value has no limit.
+//
+// A Limiter is safe for concurrent use. The zero value has no limit.
 type Limiter struct {
 	bucket  atomic.Pointer[rate.Limiter] // nil means no limit
 	refused atomic.Uint64

@@ -1,4 +1,4 @@
-package api
+package admin
 
 import (
 	"errors"
@@ -23,7 +23,7 @@ func TestAdminSocketWithoutProc(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		conn, err := DialAdmin(t.Context(), data)
+		conn, err := Dial(t.Context(), data)
 		if err != nil {
 			t.Fatal(err)
 		}
