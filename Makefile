@@ -44,7 +44,7 @@ run: build ## the demo: three real processes, a killed leader, nothing lost
 build: ## bin/baton
 	$(GO) build -ldflags '$(LDFLAGS)' -o bin/baton ./cmd/baton
 
-test: gotest ## the quick tests, with Go alone, in minutes (PKG=./node/submit/...; TESTFLAGS=-race, -short=false)
+test: gotest ## the quick tests, with Go alone, in minutes (PKG=./node/internal/submit/...; TESTFLAGS=-race, -short=false)
 	@$(GOTEST) -short $(TESTFLAGS) $(PKG)
 
 # The linter reads no overlay, so it checks the mutation tests in a copy of the tree. The exceptions for cmd/ do not match
@@ -94,14 +94,14 @@ mutation-test: gotest mutants ## with a rule switched off, a checker must name t
 	@$(GOTEST) $(MUTANTS) -run Negative $(FAULTS)
 	@cd cmd/validator && $(GOTEST) -run Negative ./signstate
 
-SIMPKGS := ./blockstore ./node/nodetest ./node/simtest/judge ./node/simtest/simulated ./raftify/raftifytest/...
+SIMPKGS := ./blockstore ./node/sim/protocol ./node/sim/judge ./node/sim/simulated ./raftify/raftifytest/...
 sim-test: gotest ## the fixed seeds of all simulators, all states of three nodes, a crash at each disk operation
 	@$(GOTEST) $(SIMPKGS)
-	@$(GOTEST) ./node/simtest -seeds 1-40
-	@$(GOTEST) -run '^TestSimulation$$' ./node/simtest -operator -seeds 1-40
-	@$(GOTEST) -run '^TestSimulation$$' ./node/simtest -thief -seeds 1-20
+	@$(GOTEST) ./node/sim -seeds 1-40
+	@$(GOTEST) -run '^TestSimulation$$' ./node/sim -operator -seeds 1-40
+	@$(GOTEST) -run '^TestSimulation$$' ./node/sim -thief -seeds 1-20
 
-MODULES = $(filter-out scripts/lint/,$(dir $(wildcard cmd/*/go.mod scripts/*/go.mod)))
+MODULES = $(filter-out scripts/lint/,$(dir $(wildcard cmd/*/go.mod scripts/*/go.mod node/modules/*/*/go.mod)))
 vet: ## go vet of all other modules
 	for module in $(MODULES); do $(GO) -C $$module vet ./...; done
 
@@ -111,17 +111,17 @@ vet: ## go vet of all other modules
 # minutes, because Go's library is built again. With -break the mutants are added to the overlay.
 NODESIM = $(GO) run ./scripts/virtual bin/_virtual && \
 	$(if $(findstring -break,$(SIMFLAGS)),$(GO) run ./scripts/mutants bin/_virtual bin/_virtual/overlay.json &&) \
-	CGO_ENABLED=0 $(GO) test -overlay bin/_virtual/overlay.json -count=1 -timeout 0 -v ./node/simtest -patched
+	CGO_ENABLED=0 $(GO) test -overlay bin/_virtual/overlay.json -count=1 -timeout 0 -v ./node/sim -patched
 
 SEEDS ?= 1-200
 sim: ## other seeds of the simulators (SEEDS=FROM-TO; SIMFLAGS='-for 60s -log')
 	$(NODESIM) -run '^Test(SameCourse|Simulation)$$' -seeds '$(SEEDS)' $(SIMFLAGS)
-	BATON_SIM_SEEDS='$(SEEDS)' $(GO) test -count=1 -timeout 0 -run '^TestSimulation$$' -v ./node/nodetest
+	BATON_SIM_SEEDS='$(SEEDS)' $(GO) test -count=1 -timeout 0 -run '^TestSimulation$$' -v ./node/sim/protocol
 
 LONG ?= 10m
 sim-long: ## continue the records in testdata/long.json of all simulators (LONG=10m for each)
 	$(GO) test -timeout 0 -count=1 -run '^TestLong$$' -v ./raftify/raftifytest -long $(LONG)
-	$(GO) test -timeout 0 -count=1 -run '^TestLong$$' -v ./node/nodetest -long $(LONG)
+	$(GO) test -timeout 0 -count=1 -run '^TestLong$$' -v ./node/sim/protocol -long $(LONG)
 	$(NODESIM) -run '^TestLong$$' -for 35s -long $(LONG)
 	$(NODESIM) -run '^TestLong$$' -operator -long $(LONG)
 
@@ -172,7 +172,7 @@ bench-validator: ## time to a signature, compared with etcd, horcrux and a file 
 
 # solc comes from npm. The package has the compiler in it, so the result is the same everywhere.
 contract: ## compile the bridge's contract (needs npm; SOLCFLAGS=--check only compares)
-	cd node/bridge/evm/contract && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error && node build.cjs $(SOLCFLAGS)
+	cd node/modules/bridge/evm/contract && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error && node build.cjs $(SOLCFLAGS)
 
 market-page: market-build ## build the market's page after a change of market.ts or of the client (needs npm)
 	scripts/page-test/run.sh market-page
@@ -194,7 +194,7 @@ part-race: gotest
 	@$(GOTEST) -short -race ./...
 
 # The packages with tests that -short skips or shortens, except those of sim-test.
-LONGPKGS = $(filter-out $(shell $(GO) list -f '{{.Dir}}' $(SIMPKGS) ./node/simtest),$(shell \
+LONGPKGS = $(filter-out $(shell $(GO) list -f '{{.Dir}}' $(SIMPKGS) ./node/sim),$(shell \
 	for dir in $$($(GO) list -f '{{.Dir}}' ./...); do grep -qs 'testing\.Short()' $$dir/*_test.go && echo $$dir; done))
 part-long: gotest
 	@scripts/setup.sh tools
@@ -214,11 +214,11 @@ part-deb: gotest
 	@cd scripts/deb && $(GOTEST) -count=1 ./...
 
 part-s3: gotest
-	@cd scripts/s3test && $(GOTEST) -count=1 ./...
+	@cd node/modules/s3/s3test && $(GOTEST) -count=1 ./...
 
 part-evm: gotest
 	@scripts/setup.sh npm
-	@cd scripts/evmtest && $(GOTEST) -count=1 ./...
+	@cd node/modules/bridge/evmtest && $(GOTEST) -count=1 ./...
 
 part-validator: gotest
 	@scripts/setup.sh systemd
@@ -244,7 +244,7 @@ part-fuzz:
 
 part-long-race: gotest
 	@scripts/setup.sh race tools
-	@$(GOTEST) -count=1 -race $(LONGPKGS) $(SIMPKGS) ./node/simtest
+	@$(GOTEST) -count=1 -race $(LONGPKGS) $(SIMPKGS) ./node/sim
 
 # Programs that other targets need.
 
@@ -252,7 +252,7 @@ gotest:
 	@$(GO) build -o bin/gotest ./scripts/gotest
 
 market-build:
-	$(GO) build -o bin/market ./node/example/market
+	$(GO) build -o bin/market ./cmd/example/market
 
 chaos-build: build
 	$(GO) -C scripts/chaos build -o ../../bin/baton-chaos .

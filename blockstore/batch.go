@@ -30,7 +30,7 @@ type Batch struct {
 	Signed []Signed
 	// Events stores the events of committed blocks. They are deleted together with the receipts.
 	Events []*block.Events
-	// Recovery is the opaque state of package node/recovery.
+	// Recovery is the opaque state of package node/admin/recovery.
 	Recovery []byte
 	// Recertify replaces the certificates of all blocks that are committed now by certificates of this term. It is for
 	// the founders of a recovered cluster, whose blocks have certificates of another cluster or none.

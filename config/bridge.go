@@ -51,7 +51,7 @@ func (b Bridge) withDefaults() Bridge {
 	return b
 }
 
-// bridgeRoles are the roles of package node/bridge, with the file of each one's key.
+// bridgeRoles are the roles of package node/modules/bridge, with the file of each one's key.
 func (c *Config) bridgeRoles() []struct{ role, field, file string } {
 	all := []struct{ role, field, file string }{
 		{RoleListener, "keys.listener", c.Keys.Listener},

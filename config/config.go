@@ -72,7 +72,7 @@ const (
 	RoleAPI = "api"
 	// RoleIndexer is the role of a replica that writes the chain into an SQL database. See [Index].
 	RoleIndexer = "indexer"
-	// RoleListener, RoleApprover and RoleSubmitter are the roles of package node/bridge. They need Bridges and a key.
+	// RoleListener, RoleApprover and RoleSubmitter are the roles of package node/modules/bridge. They need Bridges and a key.
 	RoleListener  = "listener"
 	RoleApprover  = "approver"
 	RoleSubmitter = "submitter"

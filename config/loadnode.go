@@ -14,8 +14,8 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
-	"github.com/baton-ha/baton/node/archive/objectstore"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/s3"
 	"github.com/baton-ha/baton/node/settings"
 )
 
@@ -169,9 +169,9 @@ func LoadGenesis(path string) (*chain.Genesis, error) {
 
 // objectStore returns the options of the section. It reads the files that the section names. Its errors contain no
 // secrets.
-func (c *Config) objectStore() (o objectstore.Options, err error) {
+func (c *Config) objectStore() (o s3.Options, err error) {
 	s := &c.ObjectStore
-	o = objectstore.Options{Endpoint: s.Endpoint, Region: s.Region, AccessKey: s.AccessKey}
+	o = s3.Options{Endpoint: s.Endpoint, Region: s.Region, AccessKey: s.AccessKey}
 	if isFile(s.SecretKey) {
 		if o.SecretKey, err = c.firstLine(c.secrets(), s.SecretKey); err != nil {
 			return o, fmt.Errorf("object_store.secret_key: %w", err)
@@ -187,7 +187,7 @@ func (c *Config) objectStore() (o objectstore.Options, err error) {
 
 // ObjectStoreOptions returns the options of the object_store section of c, which may be nil. Missing values come from
 // the standard AWS environment. Package objectstore looks for missing credentials itself.
-func ObjectStoreOptions(c *Config, getenv func(string) string) (o objectstore.Options, err error) {
+func ObjectStoreOptions(c *Config, getenv func(string) string) (o s3.Options, err error) {
 	if c != nil {
 		if o, err = c.objectStore(); err != nil {
 			return o, err

@@ -10,31 +10,31 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/execution"
-	"github.com/baton-ha/baton/node/peer"
-	"github.com/baton-ha/baton/node/peerapi"
+	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/server"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
 var (
-	_ api.Backend      = (*Node)(nil)
-	_ api.AdminBackend = (*Node)(nil)
+	_ server.Backend      = (*Node)(nil)
+	_ server.AdminBackend = (*Node)(nil)
 )
 
 // Submit brings tx to the leader and returns when it is final or impossible, see [Node.SubmitAll].
-func (n *Node) Submit(ctx context.Context, tx *block.Tx) (wire.Receipt, error) {
-	got := n.SubmitAll(ctx, []*block.Tx{tx}, wire.WaitFinal)[0]
+func (n *Node) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
+	got := n.SubmitAll(ctx, []*block.Tx{tx}, api.WaitFinal)[0]
 	return got.Receipt, got.Err
 }
 
-// SubmitAll implements api.Backend, see [submit.Tracker.Submit].
-func (n *Node) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []wire.Outcome {
+// SubmitAll implements server.Backend, see [submit.Tracker.Submit].
+func (n *Node) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) []api.Outcome {
 	start := time.Now()
 	out := n.submit.Submit(ctx, txs, wait)
-	if wait == wire.WaitAccepted {
+	if wait == api.WaitAccepted {
 		return out
 	}
 	var height block.Height // of events and err; no transaction is in block 0
@@ -52,20 +52,20 @@ func (n *Node) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) [
 		}
 		if err != nil {
 			n.log.Debug().Err(err).Stringer("tx", r.Hash).Msg("no events for a receipt")
-			out[i] = wire.Outcome{Err: wire.UnknownOutcome()} // all answers have the same events: the client asks again
+			out[i] = api.Outcome{Err: api.UnknownOutcome()} // all answers have the same events: the client asks again
 			continue
 		}
-		r.Events = wire.NewTxEvents(events, r.Index)
+		r.Events = api.NewTxEvents(events, r.Index)
 	}
 	return out
 }
 
 // Status returns the status of this node, without a question to any other.
-func (n *Node) Status() wire.Status {
+func (n *Node) Status() api.Status {
 	s := n.raft.Status()
 	st := n.finals.State()
 	out := n.base.Status(st)
-	out.State = wire.State(s.Role.String())
+	out.State = api.State(s.Role.String())
 	out.Term = uint64(s.Term)
 	out.Leader = string(s.Leader)
 	out.ConfigVersion = s.Cfg.Version.Ver
@@ -74,7 +74,7 @@ func (n *Node) Status() wire.Status {
 	out.Observing = n.ex.Observes(st)
 	out.DurableHeight, _ = n.store.Tip()
 	if s.TakingOver {
-		out.State = wire.StateCandidate // it leads when its takeover is done
+		out.State = api.StateCandidate // it leads when its takeover is done
 	}
 	for _, m := range n.raft.Members() {
 		r := n.peerStatus.Report(string(m.ID))
@@ -82,7 +82,7 @@ func (n *Node) Status() wire.Status {
 			r.Height, r.CodeVersions = st.Height(), out.CodeVersions
 		}
 		admission, _ := s.Cfg.Admission(m.ID)
-		out.Members = append(out.Members, wire.Member{
+		out.Members = append(out.Members, api.Member{
 			ID: string(m.ID), Addr: m.Addr, Voter: m.Voter, Alive: m.Alive, Height: r.Height,
 			CodeVersions: r.CodeVersions, Held: admission.State == core.AdmissionNoVote, PublicKey: keyIn(admission),
 		})
@@ -124,26 +124,26 @@ func (n *Node) HoldsLease(ctx context.Context) bool {
 	return n.raft.Round(ctx) == nil && n.raft.Leading()
 }
 
-// LeaderTransfer implements api.AdminBackend.
+// LeaderTransfer implements server.AdminBackend.
 func (n *Node) LeaderTransfer(ctx context.Context, to string) error {
 	return n.membership.TransferLeadership(ctx, to)
 }
 
-// MemberChange implements api.AdminBackend.
-func (n *Node) MemberChange(ctx context.Context, req wire.MemberRequest) error {
+// MemberChange implements server.AdminBackend.
+func (n *Node) MemberChange(ctx context.Context, req api.MemberRequest) error {
 	return n.membership.Change(ctx, req)
 }
 
 // Cluster returns the status of all members, as this node has received it.
-func (n *Node) Cluster() wire.Cluster { return n.peerStatus.Cluster() }
+func (n *Node) Cluster() api.Cluster { return n.peerStatus.Cluster() }
 
 // WatchCluster returns the same several times a second.
-func (n *Node) WatchCluster(ctx context.Context) <-chan *wire.Cluster { return n.peerStatus.Watch(ctx) }
+func (n *Node) WatchCluster(ctx context.Context) <-chan *api.Cluster { return n.peerStatus.Watch(ctx) }
 
 // selfStatus returns the status that this node gives to its peers.
-func (n *Node) selfStatus() wire.NodeReport {
+func (n *Node) selfStatus() api.NodeReport {
 	s := n.Status()
-	r := wire.NodeReport{
+	r := api.NodeReport{
 		State: s.State, Term: s.Term, Leader: s.Leader, Height: s.Height, Tip: n.loop.view.Load().Tip.Height,
 		LeaseMs: s.LeaseMs,
 		Syncing: s.Syncing, Ready: n.Ready() == nil, Health: s.Health, UptimeMs: time.Since(n.start).Milliseconds(),
@@ -199,7 +199,7 @@ func (e *engineObserver) Finalized(b *block.Block) {
 	e.metrics.finalized(b)
 	e.checkCode()
 	e.submit.Finalized(b)
-	e.base.Events.Publish(wire.Event{Block: wire.NewBlockEvent(b)})
+	e.base.Events.Publish(api.Event{Block: api.NewBlockEvent(b)})
 	(*Node)(e).watchUpgrade()
 }
 
@@ -216,7 +216,7 @@ func (e *engineObserver) Installed(b *block.Block, st *chain.State) {
 	e.checkCode()
 	e.submit.Finalized(b)
 	e.submit.SnapshotInstalled(st)
-	e.base.Events.Publish(wire.Event{Block: wire.NewBlockEvent(b)})
+	e.base.Events.Publish(api.Event{Block: api.NewBlockEvent(b)})
 	(*Node)(e).watchUpgrade()
 }
 

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/cluster"
-	"github.com/baton-ha/baton/node/health"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 	"github.com/baton-ha/baton/raftify/wait"
@@ -95,27 +95,27 @@ func (c *Config) whyNoFounder(imported blockstore.ImportState) string {
 	return ""
 }
 
-// Bootstrap implements api.Operator. The proposer stores the permission, and other nodes pass the request on to it.
+// Bootstrap implements server.Operator. The proposer stores the permission, and other nodes pass the request on to it.
 func (n *Node) Bootstrap(ctx context.Context) error {
 	view := n.peerStatus.Survey(ctx)
 	if why := health.WhyNoBootstrap(&view); why != "" {
-		return wire.Rejected(fmt.Sprintf("%v: %s", ErrChainExists, why))
+		return api.Rejected(fmt.Sprintf("%v: %s", ErrChainExists, why))
 	}
 	proposer := n.cfg.InitialMembers()[0]
 	if proposer == n.cfg.ID {
 		return n.cfg.writePermission()
 	}
 	err := n.client.Bootstrap(ctx, proposer)
-	if _, refused := errors.AsType[*wire.Error](err); err == nil || refused {
+	if _, refused := errors.AsType[*api.Error](err); err == nil || refused {
 		return err
 	}
-	return wire.Unavailable(fmt.Sprintf("%s begins the chain, and does not answer: %v", proposer, err))
+	return api.Unavailable(fmt.Sprintf("%s begins the chain, and does not answer: %v", proposer, err))
 }
 
 // Bootstrap implements peerapi.Service. A request is passed on once only.
 func (p *peerHandler) Bootstrap(ctx context.Context) error {
 	if proposer := p.cfg.InitialMembers()[0]; proposer != p.cfg.ID {
-		return wire.Rejected(fmt.Sprintf("the config files list different nodes: for %s the first one is %s", p.cfg.ID,
+		return api.Rejected(fmt.Sprintf("the config files list different nodes: for %s the first one is %s", p.cfg.ID,
 			proposer))
 	}
 	return (*Node)(p).Bootstrap(ctx)

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 )
 
 // loseDisks stops all nodes, and leaves only their config.
@@ -50,7 +50,7 @@ func TestAllDisksAreLost(t *testing.T) {
 				t.Fatalf("%d nodes begin the chain again", size)
 			}
 			for i, n := range c.nodes {
-				c.problem(i, wire.ReasonNoCluster, "no permission to begin a chain")
+				c.problem(i, api.ReasonNoCluster, "no permission to begin a chain")
 				if err := n.Ready(); err == nil || !strings.Contains(err.Error(), "`baton bootstrap`") ||
 					!strings.Contains(err.Error(), "`baton recover start --from") {
 					t.Errorf("node%d says %v", i+1, err)
@@ -66,7 +66,7 @@ func TestBootstrapCommand(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.loseDisks()
 		c.start(2)
-		wantAPIError(t, c.nodes[2].Bootstrap(within(t)), 503, wire.CodeUnavailable)
+		wantAPIError(t, c.nodes[2].Bootstrap(within(t)), 503, api.CodeUnavailable)
 		c.start(0)
 		c.until("node1 has the permission", func() bool { return c.nodes[2].Bootstrap(within(t)) == nil })
 		if !c.cfgs[0].hasPermission() || c.cfgs[2].hasPermission() {
@@ -77,7 +77,7 @@ func TestBootstrapCommand(t *testing.T) {
 		c.pay(c.leader(), 1)
 		c.until("the permission is used up", func() bool { return !c.cfgs[0].hasPermission() })
 		for _, n := range c.nodes {
-			wantAPIError(t, n.Bootstrap(within(t)), 422, wire.CodeRejected)
+			wantAPIError(t, n.Bootstrap(within(t)), 422, api.CodeRejected)
 		}
 		c.stopAll()
 		if err := c.cfgs[0].PermitBootstrap(); !errors.Is(err, ErrChainExists) {
@@ -122,7 +122,7 @@ func strayPermission(t *testing.T, tune func(*Config)) bool {
 		t.Fatal(err)
 	}
 	c.start(0, 1)
-	c.problem(0, wire.ReasonNoCluster, "In a cluster without a leader: node2")
+	c.problem(0, api.ReasonNoCluster, "In a cluster without a leader: node2")
 	c.stopAll()
 	if err := c.disk.RemoveAll(c.cfgs[1].StateDir); err != nil {
 		t.Fatal(err)

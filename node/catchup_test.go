@@ -12,9 +12,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/catchup/statesync"
 	"github.com/baton-ha/baton/node/settings"
-	"github.com/baton-ha/baton/node/statesync"
 )
 
 // fresh gives a stopped node an empty data directory.
@@ -77,7 +77,7 @@ func TestStateSync(t *testing.T) {
 		c, lead := running(t, 3, nil)
 		away, other := (lead+1)%3, (lead+2)%3
 		ctx := within(t)
-		receipts := map[uint64]wire.Receipt{}
+		receipts := map[uint64]api.Receipt{}
 		for nonce := range uint64(60) {
 			if nonce == 20 {
 				c.stop(away)
@@ -127,7 +127,7 @@ func TestStateSync(t *testing.T) {
 				t.Errorf("block %d: %v", receipts[nonce].Height, err)
 			}
 		}
-		var bad *wire.Error
+		var bad *api.Error
 		if _, err := n.Submit(ctx, c.transfer(0, 7, pub(c.users[2]), "1")); !errors.As(err, &bad) || bad.Status != 409 {
 			t.Errorf("another transaction with a used nonce: %v", err)
 		}
@@ -142,7 +142,7 @@ func TestStateSync(t *testing.T) {
 		for nonce, r := range receipts {
 			have, ok, err := n.finals.Receipt(r.Hash)
 			events, _ := n.finals.Events(r.Height)
-			if have.Events = wire.NewTxEvents(events, r.Index); r.Events == "" || err != nil || !ok || have != r {
+			if have.Events = api.NewTxEvents(events, r.Index); r.Events == "" || err != nil || !ok || have != r {
 				t.Errorf("nonce %d, filled in: %+v %v %v, was %+v", nonce, have, ok, err, r)
 			}
 		}
@@ -260,7 +260,7 @@ func TestStateSyncOfOldDir(t *testing.T) {
 		n := c.nodes[away]
 		c.until("all that others have is filled in", func() bool { return n.store.Base() == 50 })
 		// Receipts that all nodes have pruned are not available any more.
-		var bad *wire.Error
+		var bad *api.Error
 		if _, err := n.Submit(within(t), c.transfer(0, 3, pub(c.users[1]), "1")); !errors.As(err, &bad) ||
 			bad.Status != 410 {
 			t.Errorf("a transaction of which nobody has the receipt: %v", err)

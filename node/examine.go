@@ -6,24 +6,24 @@ import (
 	"slices"
 	"time"
 
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/base"
-	"github.com/baton-ha/baton/node/health"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/base"
 )
 
 // examination is the Node as its monitor sees it.
 type examination Node
 
 // Examine implements health.Source.
-func (x *examination) Examine(now time.Time) []wire.Problem {
+func (x *examination) Examine(now time.Time) []api.Problem {
 	n := (*Node)(x)
 	f := n.facts()
 	problems := slices.Concat(n.examiner.Examine(f, now), n.health.Problems(), n.clocks.Problems())
 	if err := n.rotation.Check(); err != nil {
-		problems = append(problems, health.NewProblem(wire.ReasonProcessorKey, "%v", err))
+		problems = append(problems, health.NewProblem(api.ReasonProcessorKey, "%v", err))
 	}
 	if err := n.agent.Check(); err != nil {
-		problems = append(problems, health.NewProblem(wire.ReasonOtherCluster, "%v", err))
+		problems = append(problems, health.NewProblem(api.ReasonOtherCluster, "%v", err))
 	}
 	for _, m := range f.Cluster.Members {
 		if m.Alive && m.ID != n.cfg.ID && f.Links[m.ID].Failure != "" && !f.Links[m.ID].Connected {
@@ -31,11 +31,11 @@ func (x *examination) Examine(now time.Time) []wire.Problem {
 		}
 		if text := n.genesisCheck.Mismatch(m.ID); text != "" && f.Links[m.ID].Connected {
 			problems = append(problems,
-				health.NewProblem(wire.ReasonOtherChain, "%s (that machine is %s)", text, m.Addr))
+				health.NewProblem(api.ReasonOtherChain, "%s (that machine is %s)", text, m.Addr))
 		}
 	}
-	if _, found := health.Find(problems, wire.ReasonStalled, wire.ReasonNoCommit, wire.ReasonStuck,
-		wire.ReasonNoLeader); found {
+	if _, found := health.Find(problems, api.ReasonStalled, api.ReasonNoCommit, api.ReasonStuck,
+		api.ReasonNoLeader); found {
 		n.prober.Suspect()
 	}
 	return problems
@@ -80,15 +80,15 @@ func (n *Node) Ready() error {
 		return errors.New(p.Text)
 	}
 	if v.Leader == "" || v.Leader == n.cfg.ID && !v.Leading {
-		if p, found := health.Find(problems, wire.ReasonRemoved, wire.ReasonNoCluster, wire.ReasonNoMajority,
-			wire.ReasonNoLeader); found {
+		if p, found := health.Find(problems, api.ReasonRemoved, api.ReasonNoCluster, api.ReasonNoMajority,
+			api.ReasonNoLeader); found {
 			return fmt.Errorf("%s. %s", p.Text, p.Next)
 		}
 		return errors.New("no contact with a leader")
 	}
-	_, leaderLacksCode := health.Find(n.peerStatus.Report(v.Leader).Problems, wire.ReasonCodeMissing)
-	unlinked, isUnlinked := health.Find(problems, wire.ReasonPeerLink)
-	stuck, isStuck := health.Find(problems, wire.ReasonStuck)
+	_, leaderLacksCode := health.Find(n.peerStatus.Report(v.Leader).Problems, api.ReasonCodeMissing)
+	unlinked, isUnlinked := health.Find(problems, api.ReasonPeerLink)
+	stuck, isStuck := health.Find(problems, api.ReasonStuck)
 	switch {
 	case v.Leading:
 	case n.genesisCheck.Mismatch(v.Leader) != "":

@@ -8,11 +8,11 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/base"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/cluster"
-	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/internal/base"
+	"github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
@@ -101,17 +101,17 @@ func TestFailureWhileBeingMade(t *testing.T) {
 	})
 }
 
-func wantAPIError(t *testing.T, err error, status int, code wire.Code) {
+func wantAPIError(t *testing.T, err error, status int, code api.Code) {
 	t.Helper()
-	if ae, ok := errors.AsType[*wire.Error](err); !ok || ae.Status != status || ae.Code != code {
+	if ae, ok := errors.AsType[*api.Error](err); !ok || ae.Status != status || ae.Code != code {
 		t.Fatalf("error %v, want %d %s", err, status, code)
 	}
 }
 
 func wantBadNonce(t *testing.T, err error, expected uint64) {
 	t.Helper()
-	wantAPIError(t, err, 409, wire.CodeBadNonce)
-	if ae, _ := errors.AsType[*wire.Error](err); ae.ExpectedNonce == nil || *ae.ExpectedNonce != expected {
+	wantAPIError(t, err, 409, api.CodeBadNonce)
+	if ae, _ := errors.AsType[*api.Error](err); ae.ExpectedNonce == nil || *ae.ExpectedNonce != expected {
 		t.Errorf("expected nonce %v, want %d", ae.ExpectedNonce, expected)
 	}
 }
@@ -133,13 +133,13 @@ func TestRefusalsAreFinalOnEveryNode(t *testing.T) {
 			_, err := finally(ctx, n, c.transfer(0, 0, pub(c.users[2]), "6"))
 			wantBadNonce(t, err, 1)
 			_, err = finally(ctx, n, c.transfer(0, 1, pub(c.users[2]), "99999999"))
-			wantAPIError(t, err, 422, wire.CodeRejected)
+			wantAPIError(t, err, 422, api.CodeRejected)
 			_, err = finally(ctx, n, c.transfer(0, 7, pub(c.users[2]), "1"))
 			wantBadNonce(t, err, 1) // the nonce is too high
 			bad := *c.transfer(0, 1, pub(c.users[2]), "1")
 			bad.Signature[3] ^= 1
 			_, err = n.Submit(ctx, &bad)
-			wantAPIError(t, err, 401, wire.CodeBadSignature)
+			wantAPIError(t, err, 401, api.CodeBadSignature)
 			acc, err := n.Account(ctx, pub(c.users[1]), false)
 			if err != nil || acc.Balances["native"] != "1000005" {
 				t.Errorf("node%d: %+v %v", i+1, acc, err)
@@ -208,7 +208,7 @@ func TestMinorityServesNothingNew(t *testing.T) {
 		ctx := within(t)
 		c.until("the leader without a majority steps down", func() bool { return !c.nodes[lead].Leading() })
 		_, err := c.nodes[lead].Account(ctx, pub(c.users[0]), false)
-		wantAPIError(t, err, 503, wire.CodeNoLeader)
+		wantAPIError(t, err, 503, api.CodeNoLeader)
 		if _, err := c.nodes[lead].Account(ctx, pub(c.users[0]), true); err != nil {
 			t.Errorf("a local read needs no leader: %v", err)
 		}

@@ -9,7 +9,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/replication"
+	"github.com/baton-ha/baton/node/consensus/replication"
 )
 
 // A node that catches up block by block logs it at the start, once a second and at the end.

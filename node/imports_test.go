@@ -20,7 +20,7 @@ func TestImportsRunDownwards(t *testing.T) {
 			depth[strings.TrimSuffix("node/"+name, "/node")] = i
 		}
 	}
-	if depth["node/replication"] == 0 {
+	if depth["node/consensus/replication"] == 0 {
 		t.Fatal("ARCHITECTURE.md has no layers")
 	}
 	for name, own := range depth {

@@ -16,15 +16,15 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/health"
-	"github.com/baton-ha/baton/node/history"
-	"github.com/baton-ha/baton/node/simtest/simulated"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/admin/history"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/sim/simulated"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
 // problem waits until node i has a problem, and requires parts of its text.
-func (c *testCluster) problem(i int, reason wire.Reason, parts ...string) {
+func (c *testCluster) problem(i int, reason api.Reason, parts ...string) {
 	c.t.Helper()
 	c.until(fmt.Sprintf("node%d reports %s with %q", i+1, reason, parts), func() bool {
 		p, found := health.Find(c.nodes[i].Status().Problems, reason)
@@ -131,7 +131,7 @@ func TestWrongMTU(t *testing.T) {
 				go func() { _, _ = c.nodes[lead].Submit(t.Context(), c.transfer(user, nonce, pub(c.users[0]), "1")) }()
 			}
 		}
-		c.problem(lead, wire.ReasonLargePackets, "small messages", address((lead+1)%3), address((lead+2)%3))
+		c.problem(lead, api.ReasonLargePackets, "small messages", address((lead+1)%3), address((lead+2)%3))
 		c.verdict(lead, "critical", "MTU")
 		c.everywhere(func(r *simulated.Route) { r.MTU = 0 })
 		c.verdict(lead, "OK: 3 of 3")
@@ -160,7 +160,7 @@ func TestFullDisksAreReportedAndReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := running(t, 3, func(cfg *Config) { cfg.Limits.FreeBytes = 1 << 50 })
 		for i, n := range c.nodes {
-			c.problem(i, wire.ReasonDiskFull)
+			c.problem(i, api.ReasonDiskFull)
 			c.verdict(i, "NO SPACE")
 			if err := n.Ready(); err != nil || n.alarms(t) != 1 {
 				t.Errorf("node%d: %v alarms, ready: %v", i+1, n.alarms(t), err)
@@ -189,33 +189,33 @@ func TestWaitsAreExplained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.start(0, 1)
-		c.problem(0, wire.ReasonNoCluster, "Missing: node3 (127.0.0.3:7000)", "Empty: node2 (127.0.0.2:7000)")
+		c.problem(0, api.ReasonNoCluster, "Missing: node3 (127.0.0.3:7000)", "Empty: node2 (127.0.0.2:7000)")
 		c.start(2)
 		c.lead(0)
 		c.pay(0, 1)
 		c.verdict(0, "OK: 3 of 3")
 
-		remove := wire.MemberRequest{Op: wire.MemberRemove, ID: "node3"}
+		remove := api.MemberRequest{Op: api.MemberRemove, ID: "node3"}
 		if err := c.nodes[0].MemberChange(within(t), remove); err != nil {
 			t.Fatal(err)
 		}
-		c.problem(2, wire.ReasonRemoved, "this node was removed from the cluster")
+		c.problem(2, api.ReasonRemoved, "this node was removed from the cluster")
 		c.stop(2)
 
 		c.stop(1)
 		c.cfgs[1].DataDir = "/node2/other"
 		c.start(1)
-		c.problem(1, wire.ReasonNoCluster, "node2.member in state_dir", "In a cluster without a leader: node1")
-		c.problem(0, wire.ReasonNoMajority, "With an empty data directory: node2 (127.0.0.2:7000)")
+		c.problem(1, api.ReasonNoCluster, "node2.member in state_dir", "In a cluster without a leader: node1")
+		c.problem(0, api.ReasonNoMajority, "With an empty data directory: node2 (127.0.0.2:7000)")
 	})
 }
 
 // timeline returns the merged history of all nodes that node i reaches, without addresses.
 func (c *testCluster) timeline(i int) (text string) {
 	c.t.Helper()
-	var records [][]wire.HistoryEntry
-	for _, a := range c.nodes[i].Inspect(c.t.Context(), wire.TopicHistory) {
-		var entries []wire.HistoryEntry
+	var records [][]api.HistoryEntry
+	for _, a := range c.nodes[i].Inspect(c.t.Context(), api.TopicHistory) {
+		var entries []api.HistoryEntry
 		if a.Error == "" {
 			if err := json.Unmarshal(a.Answer, &entries); err != nil {
 				c.t.Fatal(err)

@@ -13,19 +13,19 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/cluster"
-	"github.com/baton-ha/baton/node/health"
-	"github.com/baton-ha/baton/node/peer"
-	"github.com/baton-ha/baton/node/peerapi"
+	"github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/node/internal/server"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
-var _ api.Operator = (*Node)(nil)
+var _ server.Operator = (*Node)(nil)
 
-// Inspect implements api.Operator.
-func (n *Node) Inspect(ctx context.Context, topic wire.Topic) []wire.Inspection {
+// Inspect implements server.Operator.
+func (n *Node) Inspect(ctx context.Context, topic api.Topic) []api.Inspection {
 	return cluster.Inspect(ctx, selfOrPeer{n}, n.peers.Allowed(), topic)
 }
 
@@ -33,7 +33,7 @@ func (n *Node) Inspect(ctx context.Context, topic wire.Topic) []wire.Inspection 
 type selfOrPeer struct{ n *Node }
 
 // Inspect implements cluster.Inspector.
-func (s selfOrPeer) Inspect(ctx context.Context, id string, topic wire.Topic) (json.RawMessage, error) {
+func (s selfOrPeer) Inspect(ctx context.Context, id string, topic api.Topic) (json.RawMessage, error) {
 	if id != s.n.cfg.ID {
 		return s.n.client.Inspect(ctx, id, topic)
 	}
@@ -45,23 +45,23 @@ func (s selfOrPeer) Inspect(ctx context.Context, id string, topic wire.Topic) (j
 }
 
 // Inspect implements peerapi.Service.
-func (p *peerHandler) Inspect(ctx context.Context, topic wire.Topic) (any, error) {
+func (p *peerHandler) Inspect(ctx context.Context, topic api.Topic) (any, error) {
 	n := (*Node)(p)
 	switch topic {
-	case wire.TopicCluster:
+	case api.TopicCluster:
 		return n.peerStatus.Survey(ctx), nil
-	case wire.TopicHistory:
+	case api.TopicHistory:
 		return n.journal.Entries(), nil
-	case wire.TopicCheckup:
+	case api.TopicCheckup:
 		return n.checkup(ctx), nil
-	case wire.TopicSettings:
+	case api.TopicSettings:
 		return n.settings(), nil
 	}
 	return nil, fmt.Errorf("this program does not know the topic %.32q", topic)
 }
 
-func (n *Node) checkup(ctx context.Context) wire.Checkup {
-	c := wire.Checkup{Paths: n.prober.Paths(ctx), ElectionTimeoutMs: n.examiner.ElectionTimeout.Milliseconds()}
+func (n *Node) checkup(ctx context.Context) api.Checkup {
+	c := api.Checkup{Paths: n.prober.Paths(ctx), ElectionTimeoutMs: n.examiner.ElectionTimeout.Milliseconds()}
 	health.MeasureFsync(n.cfg.Machine.Disk, n.cfg.DataDir, &c)
 	if offset, known := n.clocks.Offset(); known && n.raft.Status().Cfg.Version.Ver > 0 {
 		c.ClockOffsetMs = new(offset.Milliseconds())
@@ -69,7 +69,7 @@ func (n *Node) checkup(ctx context.Context) wire.Checkup {
 	return c
 }
 
-func (n *Node) settings() wire.Settings {
+func (n *Node) settings() api.Settings {
 	n.reload.Lock()
 	s := n.cfg.Settings(n.gossipKeys)
 	n.reload.Unlock()
@@ -82,8 +82,8 @@ func (n *Node) settings() wire.Settings {
 }
 
 // Settings returns the settings that must fit those of the other nodes, without the hash of block 0.
-func (c *Config) Settings(gossipKeys [][]byte) wire.Settings {
-	s := wire.Settings{
+func (c *Config) Settings(gossipKeys [][]byte) api.Settings {
+	s := api.Settings{
 		Performance: c.Raftify.Performance, ElectionTimeoutMs: c.Raftify.Timings().MinElection.Milliseconds(),
 		KickAfterMs: c.Raftify.DemoteAfter.Milliseconds(), Peers: map[string]string{},
 	}
@@ -97,12 +97,12 @@ func (c *Config) Settings(gossipKeys [][]byte) wire.Settings {
 	return s
 }
 
-// Pause implements api.Operator.
-func (n *Node) Pause(ctx context.Context, length time.Duration) (wire.Paused, error) {
+// Pause implements server.Operator.
+func (n *Node) Pause(ctx context.Context, length time.Duration) (api.Paused, error) {
 	if n.loop.view.Load().Leader == "" {
-		return wire.Paused{}, wire.NoLeader(0)
+		return api.Paused{}, api.NoLeader(0)
 	}
-	var p wire.Paused
+	var p api.Paused
 	if length > 0 {
 		offset, _ := n.clocks.Offset()
 		p.Until = n.clocks.OwnMs() + (length - offset).Milliseconds()
@@ -125,7 +125,7 @@ const (
 )
 
 // InspectPeers is [Node.Inspect] for a node that does not run. It connects to the peers with the node's key.
-func (c *Config) InspectPeers(ctx context.Context, topic wire.Topic) ([]wire.Inspection, error) {
+func (c *Config) InspectPeers(ctx context.Context, topic api.Topic) ([]api.Inspection, error) {
 	cfg := c.Peer
 	// A second user of the node's key would displace the connections of the first.
 	for _, addr := range slices.Compact([]string{cfg.Listen, cfg.Self().Addr}) {

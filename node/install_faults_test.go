@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/catchup/statesync"
 	"github.com/baton-ha/baton/node/settings"
-	"github.com/baton-ha/baton/node/statesync"
 )
 
 // With the rule disabled, a node that is elected during its own state transfer continues the transfer and writes no

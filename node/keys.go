@@ -5,9 +5,9 @@ import (
 	"errors"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/keyring"
-	"github.com/baton-ha/baton/node/recovery"
+	"github.com/baton-ha/baton/node/admin/recovery"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/consensus/keyring"
 )
 
 // KeyRing returns the settings of the node's processor keys, for [keyring.Open].
@@ -20,7 +20,7 @@ func (c Config) KeyRing() keyring.Config {
 }
 
 // PrepareRotation makes a new processor key on this node, and returns its grant: unsigned if it is for the root keys.
-func (n *Node) PrepareRotation(forRoot bool) (wire.RotationRequest, error) {
+func (n *Node) PrepareRotation(forRoot bool) (api.RotationRequest, error) {
 	return n.rotation.Prepare(forRoot)
 }
 
@@ -36,8 +36,8 @@ var ErrNewNodeKey = errors.New("the node restarts to use its new node key")
 
 // UseNodeKey ends Run if the node has another node key than the wanted one. It returns the key of this run, and the
 // leader that has reached the node with that key.
-func (n *Node) UseNodeKey(wanted block.Key) (wire.NodeKey, error) {
-	now := wire.NodeKey{Key: block.KeyOf(n.cfg.Peer.Key), Leader: n.loop.view.Load().Leader}
+func (n *Node) UseNodeKey(wanted block.Key) (api.NodeKey, error) {
+	now := api.NodeKey{Key: block.KeyOf(n.cfg.Peer.Key), Leader: n.loop.view.Load().Leader}
 	if now.Key != wanted {
 		n.base.Fail(ErrNewNodeKey)
 	}

@@ -10,13 +10,13 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/cluster"
-	"github.com/baton-ha/baton/node/execution"
-	"github.com/baton-ha/baton/node/health"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/consensus/trace"
+	"github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/pubsub"
-	"github.com/baton-ha/baton/node/replication"
-	"github.com/baton-ha/baton/node/trace"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -176,7 +176,7 @@ func (l *ownerLoop) publish(c *core.Core) {
 		l.node.submit.TakeoverAcked()
 	}
 	if v.Leader != old.Leader && (v.Leader != l.node.cfg.ID || v.Leading) || v.Leading != old.Leading {
-		l.node.base.Events.Publish(wire.Event{Leader: &wire.LeaderEvent{Leader: v.Leader, Term: uint64(v.Term)}})
+		l.node.base.Events.Publish(api.Event{Leader: &api.LeaderEvent{Leader: v.Leader, Term: uint64(v.Term)}})
 	}
 }
 

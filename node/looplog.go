@@ -8,9 +8,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/health"
-	"github.com/baton-ha/baton/node/replication"
-	"github.com/baton-ha/baton/node/trace"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/consensus/trace"
 	"github.com/baton-ha/baton/raftify/core"
 )
 

@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/peer"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -34,14 +34,14 @@ func (c *testCluster) untilVoters(is ...int) {
 }
 
 // change asks node i for a change of members. It repeats the request while the cluster is not able to make the change.
-func (c *testCluster) change(i int, req wire.MemberRequest) error {
+func (c *testCluster) change(i int, req api.MemberRequest) error {
 	c.t.Helper()
 	var err error
 	c.until("the change is decided", func() bool {
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 		defer cancel()
 		err = c.nodes[i].MemberChange(ctx, req)
-		var busy *wire.Error
+		var busy *api.Error
 		return err == nil || errors.As(err, &busy) && busy.Status != 503
 	})
 	return err
@@ -77,7 +77,7 @@ func TestMemberRemoveAndAdd(t *testing.T) {
 		c, lead := running(t, 3, nil)
 		who, asked := (lead+1)%3, (lead+2)%3
 		id := c.cfgs[who].ID
-		if err := c.change(asked, wire.MemberRequest{Op: wire.MemberRemove, ID: id}); err != nil {
+		if err := c.change(asked, api.MemberRequest{Op: api.MemberRemove, ID: id}); err != nil {
 			t.Fatal(err)
 		}
 		c.until("two voters", func() bool {
@@ -96,30 +96,30 @@ func TestMemberRemoveAndAdd(t *testing.T) {
 			t.Errorf("removed: %v", s.Removed)
 		}
 		// Of two voters none can be removed without force.
-		err := c.change(asked, wire.MemberRequest{Op: wire.MemberRemove, ID: c.cfgs[asked].ID})
-		wantAPIError(t, err, 422, wire.CodeRejected)
+		err := c.change(asked, api.MemberRequest{Op: api.MemberRemove, ID: c.cfgs[asked].ID})
+		wantAPIError(t, err, 422, api.CodeRejected)
 		if err := c.change(asked, c.addRequest(who)); err != nil {
 			t.Fatal(err)
 		}
 		c.until("it votes again", func() bool { return slices.Contains(c.voters(), core.NodeID(id)) })
-		for name, req := range map[string]wire.MemberRequest{
-			"unknown node without a key": {Op: wire.MemberAdd, ID: "nobody"},
-			"malformed key":              {Op: wire.MemberAdd, ID: "node9", Key: "abc", Addr: "127.0.0.1:1"},
+		for name, req := range map[string]api.MemberRequest{
+			"unknown node without a key": {Op: api.MemberAdd, ID: "nobody"},
+			"malformed key":              {Op: api.MemberAdd, ID: "node9", Key: "abc", Addr: "127.0.0.1:1"},
 			"key of another": {
-				Op: wire.MemberAdd, ID: "node9", Key: hex.EncodeToString(pubKey(testKey(1))),
+				Op: api.MemberAdd, ID: "node9", Key: hex.EncodeToString(pubKey(testKey(1))),
 				Addr: "127.0.0.1:1",
 			},
 			"no address": {
-				Op: wire.MemberAdd, ID: "node9",
+				Op: api.MemberAdd, ID: "node9",
 				Key: hex.EncodeToString(pubKey(testKey(99))),
 			},
 			"key of one that answers": {
-				Op: wire.MemberAdd, ID: c.cfgs[asked].ID,
+				Op: api.MemberAdd, ID: c.cfgs[asked].ID,
 				Key: hex.EncodeToString(pubKey(testKey(99))), Addr: "127.0.0.1:1",
 			},
-			"no such member":  {Op: wire.MemberRemove, ID: "nobody"},
-			"no such learner": {Op: wire.MemberPromote, ID: "nobody"},
-			"no such voter":   {Op: wire.MemberLeave, ID: "nobody"},
+			"no such member":  {Op: api.MemberRemove, ID: "nobody"},
+			"no such learner": {Op: api.MemberPromote, ID: "nobody"},
+			"no such voter":   {Op: api.MemberLeave, ID: "nobody"},
 		} {
 			if name == "key of one that answers" && c.nodes[asked].Leading() {
 				continue
@@ -128,7 +128,7 @@ func TestMemberRemoveAndAdd(t *testing.T) {
 				t.Errorf("%s: accepted", name)
 			} else {
 				t.Log(name+":", err)
-				wantAPIError(t, err, 422, wire.CodeRejected)
+				wantAPIError(t, err, 422, api.CodeRejected)
 			}
 		}
 	})
@@ -146,7 +146,7 @@ func removeTwoAtOnce(t *testing.T, op string, tune func(*Node)) (errs [2]error, 
 	c.pay(lead, 1)
 	var wg sync.WaitGroup
 	for k := range errs {
-		req := wire.MemberRequest{Op: op, ID: c.cfgs[(lead+1+k)%3].ID}
+		req := api.MemberRequest{Op: op, ID: c.cfgs[(lead+1+k)%3].ID}
 		wg.Go(func() { errs[k] = c.nodes[lead].MemberChange(within(t), req) })
 	}
 	wg.Wait()
@@ -158,14 +158,14 @@ func removeTwoAtOnce(t *testing.T, op string, tune func(*Node)) (errs [2]error, 
 // Only one of both requests succeeds: each is checked again when it has its turn (PROTOCOL R14).
 func TestTwoMembersRemovedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for _, op := range []string{wire.MemberLeave, wire.MemberRemove} {
+		for _, op := range []string{api.MemberLeave, api.MemberRemove} {
 			errs, voters := removeTwoAtOnce(t, op, func(*Node) {})
 			if len(voters) != 2 || (errs[0] == nil) == (errs[1] == nil) {
 				t.Errorf("%s: voters %v; answers %v and %v", op, voters, errs[0], errs[1])
 			}
 			for _, err := range errs {
 				if err != nil {
-					wantAPIError(t, err, 422, wire.CodeRejected)
+					wantAPIError(t, err, 422, api.CodeRejected)
 				}
 			}
 		}
@@ -186,9 +186,9 @@ func unknownFourthNode(t *testing.T) *testCluster {
 	})
 }
 
-func (c *testCluster) addRequest(i int) wire.MemberRequest {
-	return wire.MemberRequest{
-		Op: wire.MemberAdd, ID: c.cfgs[i].ID, Key: hex.EncodeToString(pubKey(c.cfgs[i].Peer.Key)),
+func (c *testCluster) addRequest(i int) api.MemberRequest {
+	return api.MemberRequest{
+		Op: api.MemberAdd, ID: c.cfgs[i].ID, Key: hex.EncodeToString(pubKey(c.cfgs[i].Peer.Key)),
 		Addr: address(i) + ":7000", PeerAddr: c.cfgs[i].Peer.Listen,
 	}
 }
@@ -235,7 +235,7 @@ func TestMemberAddOfUnknownNode(t *testing.T) {
 			return m.Voter && m.Inc != old
 		})
 		c.settled()
-		if err := c.change(0, wire.MemberRequest{Op: wire.MemberRemove, ID: "node4"}); err != nil {
+		if err := c.change(0, api.MemberRequest{Op: api.MemberRemove, ID: "node4"}); err != nil {
 			t.Fatal(err)
 		}
 		c.until("it is connected to no peer", func() bool { return len(c.nodes[3].link.Connected()) == 0 })
@@ -288,7 +288,7 @@ func TestLeaveAndPromote(t *testing.T) {
 		c, who := running(t, 4, nil)
 		id := c.cfgs[who].ID
 		events := c.nodes[(who+1)%4].Subscribe(t.Context())
-		if err := c.change(who, wire.MemberRequest{Op: wire.MemberLeave, ID: id}); err != nil {
+		if err := c.change(who, api.MemberRequest{Op: api.MemberLeave, ID: id}); err != nil {
 			t.Fatal(err)
 		}
 		c.until("three voters", func() bool {
@@ -307,7 +307,7 @@ func TestLeaveAndPromote(t *testing.T) {
 				t.Errorf("%+v", m)
 			}
 		}
-		if err := c.change(who, wire.MemberRequest{Op: wire.MemberPromote, ID: id}); err != nil {
+		if err := c.change(who, api.MemberRequest{Op: api.MemberPromote, ID: id}); err != nil {
 			t.Fatal(err)
 		}
 		c.untilVoters(0, 1, 2, 3)
@@ -318,9 +318,9 @@ func TestLeaveAndPromote(t *testing.T) {
 		}
 		c.start(who)
 		c.settled()
-		for _, op := range []string{wire.MemberPromote, wire.MemberAdd} { // of the leader, which is a voter already
+		for _, op := range []string{api.MemberPromote, api.MemberAdd} { // of the leader, which is a voter already
 			lead := c.leader()
-			if err := c.change(lead, wire.MemberRequest{Op: op, ID: c.cfgs[lead].ID}); err != nil {
+			if err := c.change(lead, api.MemberRequest{Op: op, ID: c.cfgs[lead].ID}); err != nil {
 				t.Errorf("%s of the leader: %v", op, err)
 			}
 		}
@@ -341,7 +341,7 @@ func TestLeaveAndPromote(t *testing.T) {
 func addedAgain(t *testing.T, restart bool, tune func(*Node)) bool {
 	t.Helper()
 	c := unknownFourthNode(t)
-	change := func(req wire.MemberRequest) {
+	change := func(req api.MemberRequest) {
 		if err := c.change(0, req); err != nil {
 			t.Fatal(err)
 		}
@@ -353,7 +353,7 @@ func addedAgain(t *testing.T, restart bool, tune func(*Node)) bool {
 	c.untilVoters(0, 1, 2, 3)
 	c.pay(3, 1)
 	inc := c.nodes[3].raft.Status().Inc
-	change(wire.MemberRequest{Op: wire.MemberRemove, ID: "node4"})
+	change(api.MemberRequest{Op: api.MemberRemove, ID: "node4"})
 	c.pay(0, 3)
 	if restart {
 		c.stop(3)
@@ -401,7 +401,7 @@ func TestPeerBeyondExpect(t *testing.T) {
 		c.cfgs = all
 		c.startAll()
 		c.untilVoters(0, 1, 2)
-		c.problem(3, wire.ReasonRemoved, "not added yet")
+		c.problem(3, api.ReasonRemoved, "not added yet")
 		c.untilVoters(0, 1, 2)
 	})
 }

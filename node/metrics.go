@@ -8,7 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/base"
+	"github.com/baton-ha/baton/node/internal/base"
 	"github.com/baton-ha/baton/raftify/core"
 )
 

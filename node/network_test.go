@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/simtest/simulated"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/sim/simulated"
 )
 
 // everywhere changes all routes between the nodes.
@@ -79,14 +79,14 @@ func TestReplacedKeyEndsDetours(t *testing.T) {
 		c, _ := running(t, 3, nil)
 		c.lead(0)
 		c.everywhere(func(r *simulated.Route) { r.NoDatagrams = true })
-		c.problem(2, wire.ReasonUDPLost, "node1 (127.0.0.1:7000)")
-		if err := c.nodes[0].MemberChange(within(t), wire.MemberRequest{
-			Op: wire.MemberAdd, ID: "node3", Key: fmt.Sprintf("%x", []byte(pubKey(testKey(77)))),
+		c.problem(2, api.ReasonUDPLost, "node1 (127.0.0.1:7000)")
+		if err := c.nodes[0].MemberChange(within(t), api.MemberRequest{
+			Op: api.MemberAdd, ID: "node3", Key: fmt.Sprintf("%x", []byte(pubKey(testKey(77)))),
 			Addr: "127.0.0.9:7000", Force: true,
 		}); err != nil {
 			t.Fatal(err)
 		}
-		c.problem(2, wire.ReasonRemoved, "the key of this node is refused by node1")
+		c.problem(2, api.ReasonRemoved, "the key of this node is refused by node1")
 		c.verdict(0, "Silent: node3")
 	})
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 )
 
 // settled checks that all running nodes have the same final chain with valid signatures, and returns its blocks.
@@ -59,10 +59,10 @@ func (c *testCluster) settled() []*block.Block {
 
 // finally submits a transaction until its outcome is final. Between two leaders nodes refuse it, or its outcome is
 // unknown.
-func finally(ctx context.Context, n *testNode, tx *block.Tx) (wire.Receipt, error) {
+func finally(ctx context.Context, n *testNode, tx *block.Tx) (api.Receipt, error) {
 	for {
 		r, err := n.Submit(ctx, tx)
-		if busy, ok := errors.AsType[*wire.Error](err); !ok || busy.Status != 503 && busy.Status != 504 {
+		if busy, ok := errors.AsType[*api.Error](err); !ok || busy.Status != 503 && busy.Status != 504 {
 			return r, err
 		}
 		select {

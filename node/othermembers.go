@@ -10,11 +10,11 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/execution"
-	"github.com/baton-ha/baton/node/peer"
-	"github.com/baton-ha/baton/node/peerapi"
-	"github.com/baton-ha/baton/node/replication"
-	"github.com/baton-ha/baton/node/statesync"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/settings"
 )
 

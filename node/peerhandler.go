@@ -6,10 +6,10 @@ import (
 	"fmt"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/peer"
-	"github.com/baton-ha/baton/node/peerapi"
-	"github.com/baton-ha/baton/node/replication"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -111,9 +111,9 @@ func (p *peerHandler) TryMigrate(ctx context.Context, on replication.Ref, versio
 
 func (p *peerHandler) Genesis() *block.Block { return p.finals.Genesis() }
 
-func (p *peerHandler) PeerStatus() wire.NodeReport { return (*Node)(p).selfStatus() }
+func (p *peerHandler) PeerStatus() api.NodeReport { return (*Node)(p).selfStatus() }
 
-func (p *peerHandler) Status() wire.Status { return (*Node)(p).Status() }
+func (p *peerHandler) Status() api.Status { return (*Node)(p).Status() }
 
 func (p *peerHandler) ChainIdentity() peerapi.ChainIdentity {
 	return peerapi.ChainIdentity{ChainID: p.cfg.Genesis.ChainID, Genesis: p.finals.Genesis().Hash()}
@@ -123,7 +123,7 @@ func (p *peerHandler) TransferLeadership(ctx context.Context, to string) error {
 	return p.membership.TransferForPeer(ctx, to)
 }
 
-func (p *peerHandler) ChangeMember(ctx context.Context, req wire.MemberRequest) error {
+func (p *peerHandler) ChangeMember(ctx context.Context, req api.MemberRequest) error {
 	return p.membership.ChangeForPeer(ctx, req)
 }
 

@@ -8,11 +8,11 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
-func member(t *testing.T, c *wire.Cluster, id string) wire.ClusterMember {
+func member(t *testing.T, c *api.Cluster, id string) api.ClusterMember {
 	t.Helper()
 	for _, m := range c.Members {
 		if m.ID == id {
@@ -20,7 +20,7 @@ func member(t *testing.T, c *wire.Cluster, id string) wire.ClusterMember {
 		}
 	}
 	t.Fatalf("no %s in %+v", id, c.Members)
-	return wire.ClusterMember{}
+	return api.ClusterMember{}
 }
 
 // Each node reports the status of all members: the leader, its lease, and each member's height. Subscribers see that
@@ -40,7 +40,7 @@ func TestClusterStatus(t *testing.T) {
 					m.Health != "ok" || m.API != c.url(j) || len(m.CodeVersions) != 1 {
 					return false
 				}
-				if m.State == wire.StateLeader && m.ID == all.Leader && m.LeaseMs > 0 && m.LeaseMs <= all.LeaseFullMs {
+				if m.State == api.StateLeader && m.ID == all.Leader && m.LeaseMs > 0 && m.LeaseMs <= all.LeaseFullMs {
 					leaders++
 				}
 			}

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/internal/execution"
 )
 
 // A new leader drops the transactions that its pool received in an earlier leadership. Other leaders may have answered

@@ -7,7 +7,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 )
@@ -56,7 +56,7 @@ func TestStateIsProvenAndPruned(t *testing.T) {
 				t.Fatalf("nothing %+v, %v", e, err)
 			}
 			if err := e.Proof.Verify(c.genesisHash(), block.Signers{First: block.KeyOf(testKey(3))}); !errors.Is(err,
-				wire.ErrBlockSignature) {
+				api.ErrBlockSignature) {
 				t.Fatalf("under another key: %v", err)
 			}
 			cl.Close()
@@ -124,7 +124,7 @@ func TestAnswersOfAnotherChain(t *testing.T) {
 			_, got["state"] = cl.State(t.Context(), []byte("nothing"))
 			_, got["block"] = cl.Block(t.Context(), 1)
 			_, got["blocks"] = cl.Blocks(t.Context(), 0, 2)
-			got["signed block"] = cl.VerifyBlock(t.Context(), wire.NewBlock(final, signers))
+			got["signed block"] = cl.VerifyBlock(t.Context(), api.NewBlock(final, signers))
 			if want != nil {
 				got["events"] = cl.VerifyEvents(t.Context(), &client.BlockEvents{Height: 1})
 			}

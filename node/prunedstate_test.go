@@ -7,11 +7,11 @@ import (
 	"testing/synctest"
 
 	"github.com/baton-ha/baton/blockstore"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/execution"
-	"github.com/baton-ha/baton/node/reads"
-	"github.com/baton-ha/baton/node/repair"
+	"github.com/baton-ha/baton/node/internal/catchup/repair"
+	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/reads"
 )
 
 // directory opens the data directory of the first node without starting the node. It is closed when the test ends.
@@ -52,7 +52,7 @@ func TestReadOfAStateThatWasPruned(t *testing.T) {
 					t.Errorf("at height %d: %v", st.Height(), told)
 				}
 				wantAPIError(t, n.ClientError(old, fmt.Errorf("proof: %w", blockstore.ErrPruned)), 503,
-					wire.CodeUnavailable)
+					api.CodeUnavailable)
 			}
 			tx, err := ex.Parse(c.transfer(0, nonce, pub(c.users[1]), "1"))
 			if err != nil {
@@ -64,6 +64,6 @@ func TestReadOfAStateThatWasPruned(t *testing.T) {
 		}
 		n := reader()
 		wantAPIError(t, n.ClientError(old, fmt.Errorf("read state: %w", blockstore.ErrNotFound)), 503,
-			wire.CodeUnavailable)
+			api.CodeUnavailable)
 	})
 }

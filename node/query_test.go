@@ -14,7 +14,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -67,12 +67,12 @@ func TestQueriesDoNotHurtTheNode(t *testing.T) {
 		})
 		c.startAll()
 		n := c.nodes[c.leader()]
-		for path, want := range map[string]wire.Code{
-			"panic": wire.CodeInternal, "refuse": wire.CodeRejected,
-			"other": wire.CodeNotFound,
+		for path, want := range map[string]api.Code{
+			"panic": api.CodeInternal, "refuse": api.CodeRejected,
+			"other": api.CodeNotFound,
 		} {
-			_, _, err := n.QueryAt(t.Context(), path, nil, wire.ReadAt{Local: true})
-			if e, ok := errors.AsType[*wire.Error](err); !ok || e.Code != want {
+			_, _, err := n.QueryAt(t.Context(), path, nil, api.ReadAt{Local: true})
+			if e, ok := errors.AsType[*api.Error](err); !ok || e.Code != want {
 				t.Errorf("%s: %v", path, err)
 			}
 		}
@@ -81,7 +81,7 @@ func TestQueriesDoNotHurtTheNode(t *testing.T) {
 		}
 		for range max(1, runtime.GOMAXPROCS(0)-1) { // occupies all places
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-			_, _, err := n.QueryAt(ctx, "hang", nil, wire.ReadAt{Local: true})
+			_, _, err := n.QueryAt(ctx, "hang", nil, api.ReadAt{Local: true})
 			if !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("hang: %v", err)
 			}
@@ -91,7 +91,7 @@ func TestQueriesDoNotHurtTheNode(t *testing.T) {
 			t.Errorf("a transaction while queries hang: %+v %v", r, err)
 		}
 		close(app.release)
-		if text, _, err := n.QueryAt(t.Context(), "height", nil, wire.ReadAt{}); err != nil || string(text) != "1" {
+		if text, _, err := n.QueryAt(t.Context(), "height", nil, api.ReadAt{}); err != nil || string(text) != "1" {
 			t.Errorf("after the hanging queries: %s %v", text, err)
 		}
 	})

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/settings"
@@ -66,7 +66,7 @@ func payLate(t *testing.T, tune func(*Config)) (string, error) {
 
 func TestLateClientPaysOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		if paid, err := payLate(t, nil); paid != "7" || !client.IsCode(err, wire.CodeReceiptGone) {
+		if paid, err := payLate(t, nil); paid != "7" || !client.IsCode(err, api.CodeReceiptGone) {
 			t.Errorf("a payment of 7 gave the receiver %s: %v", paid, err)
 		}
 	})

@@ -3,9 +3,9 @@ package node
 import (
 	"context"
 
+	"github.com/baton-ha/baton/node/admin/recovery"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/keyring"
-	"github.com/baton-ha/baton/node/recovery"
+	"github.com/baton-ha/baton/node/consensus/keyring"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/baton-ha/baton/node/submit"
+	"github.com/baton-ha/baton/node/internal/submit"
 )
 
 func withAnyCopy(n *Node) { n.submit.Break(submit.FaultAnyCopy) }

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/simtest/simulated"
+	"github.com/baton-ha/baton/node/sim/simulated"
 )
 
 // quickRejections starts a cluster whose leaders wait only briefly for a missing nonce. The nodes ask for outcomes
@@ -153,7 +153,7 @@ func executedAfter409(t *testing.T, rounds int, tune func(*Node)) (rejected, exe
 		clients.Go(func() {
 			for _, p := range all[u] {
 				_, err := c.nodes[o].Submit(ctx, p.early)
-				if ae, ok := errors.AsType[*wire.Error](err); !ok || ae.Status != 409 {
+				if ae, ok := errors.AsType[*api.Error](err); !ok || ae.Status != 409 {
 					t.Errorf("a nonce that is too high: %v", err)
 					return
 				}
@@ -163,7 +163,7 @@ func executedAfter409(t *testing.T, rounds int, tune func(*Node)) (rejected, exe
 					return
 				}
 				_, err = finally(ctx, c.nodes[lead], p.again)
-				if ae, ok := errors.AsType[*wire.Error](err); ok && ae.Status == 409 {
+				if ae, ok := errors.AsType[*api.Error](err); ok && ae.Status == 409 {
 					doubles.Add(1)
 				} else if err != nil {
 					t.Errorf("the payment that was signed again: %v", err)

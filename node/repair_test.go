@@ -13,8 +13,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/internal/storetest"
+	"github.com/baton-ha/baton/blockstore/storetest"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -108,7 +108,7 @@ func TestDamagedBlockIsNeverServed(t *testing.T) {
 		c.start(who)
 		n := c.nodes[who]
 		for range 3 {
-			var answer *wire.Error
+			var answer *api.Error
 			if f, err := n.Final(t.Context(), 3); !errors.As(err, &answer) || answer.Status != 503 {
 				t.Fatalf("alone: %+v %v", f, err)
 			}

@@ -5,7 +5,7 @@ package node
 import (
 	"testing"
 
-	"github.com/baton-ha/baton/node/replication"
+	"github.com/baton-ha/baton/node/consensus/replication"
 )
 
 // With the rule off, the execution of a winner waits for signatures that only this winner could make.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -19,7 +19,7 @@ type stubborn struct {
 	read                  *atomic.Bool
 }
 
-func (a stubborn) Work(context.Context, json.RawMessage, func(context.Context, ...any) (wire.Receipt, error)) error {
+func (a stubborn) Work(context.Context, json.RawMessage, func(context.Context, ...any) (api.Receipt, error)) error {
 	a.begun <- struct{}{}
 	<-a.release
 	return nil
@@ -46,7 +46,7 @@ func TestNodeStopsWithoutTheApplication(t *testing.T) {
 		n := c.nodes[c.leader()]
 		asked := make(chan error, 1)
 		go func() {
-			_, _, err := n.QueryAt(context.WithoutCancel(t.Context()), "", nil, wire.ReadAt{Local: true})
+			_, _, err := n.QueryAt(context.WithoutCancel(t.Context()), "", nil, api.ReadAt{Local: true})
 			asked <- err
 		}()
 		<-app.begun

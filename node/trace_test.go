@@ -13,9 +13,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/nodetest"
-	"github.com/baton-ha/baton/node/replication"
-	"github.com/baton-ha/baton/node/trace"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/consensus/trace"
+	"github.com/baton-ha/baton/node/sim/protocol"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -78,10 +78,10 @@ func TestTraceIsJudgedByTheCheckerOfTheSimulator(t *testing.T) {
 	var genesis *block.Block
 	var valid func(*block.Block) bool
 	synctest.Test(t, func(t *testing.T) { events, genesis, valid = recorded(t) })
-	judge := func(events []trace.Event) ([]string, nodetest.Coverage) {
-		c := nodetest.NewChecker(genesis)
+	judge := func(events []trace.Event) ([]string, protocol.Coverage) {
+		c := protocol.NewChecker(genesis)
 		c.Valid = valid
-		count, err := nodetest.Replay(c, events)
+		count, err := protocol.Replay(c, events)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -10,31 +10,31 @@ import (
 	"testing/synctest"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 )
 
 // post sends a transaction to one node over HTTP. It returns the status and the error, if any.
-func (c *testCluster) post(i int, tx *block.Tx) (int, *wire.Error) {
+func (c *testCluster) post(i int, tx *block.Tx) (int, *api.Error) {
 	c.t.Helper()
-	data, err := json.Marshal(wire.NewTxRequest(tx))
+	data, err := json.Marshal(api.NewTxRequest(tx))
 	if err != nil {
 		c.t.Error(err)
-		return 0, &wire.Error{}
+		return 0, &api.Error{}
 	}
 	//nolint:noctx // ends with the node
 	resp, err := c.http.Post(c.url(i)+"/v1/transactions", "application/json", bytes.NewReader(data))
 	if err != nil {
 		c.t.Error(err)
-		return 0, &wire.Error{}
+		return 0, &api.Error{}
 	}
 	defer resp.Body.Close() //nolint:errcheck // read to its end
-	var body wire.ErrorBody
+	var body api.ErrorBody
 	if err := json.NewDecoder(resp.Body).Decode(&body); err != nil {
 		c.t.Error(err)
 	}
-	return resp.StatusCode, &wire.Error{Code: body.Error.Code, Message: body.Error.Message}
+	return resp.StatusCode, &api.Error{Code: body.Error.Code, Message: body.Error.Message}
 }
 
 // noted is the ledger with a note in each transfer, so that transactions can be large.
@@ -70,7 +70,7 @@ func TestFloodOfSelfTransfers(t *testing.T) {
 		for _, n := range c.nodes {
 			n.SetChainLimit(1, burst) // the budget is not refilled during the test
 		}
-		if status, e := c.post(0, c.selfTransfer(0, 0, 0, 1_000_000)); status != 400 || e.Code != wire.CodeMalformed {
+		if status, e := c.post(0, c.selfTransfer(0, 0, 0, 1_000_000)); status != 400 || e.Code != api.CodeMalformed {
 			t.Errorf("a megabyte of white space: %d %+v", status, e)
 		}
 
@@ -160,7 +160,7 @@ func TestTransactionsNameTheGenesisBlock(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if status, e := c.post(0, tx); status != 400 || e.Code != wire.CodeWrongChain {
+		if status, e := c.post(0, tx); status != 400 || e.Code != api.CodeWrongChain {
 			t.Errorf("for another chain: %d %+v", status, e)
 		}
 		none := chain.PublicKey{}

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// UpgradeStatus implements api.AdminBackend.
-func (n *Node) UpgradeStatus(ctx context.Context) (wire.Upgrade, error) {
+// UpgradeStatus implements server.AdminBackend.
+func (n *Node) UpgradeStatus(ctx context.Context) (api.Upgrade, error) {
 	return n.upgrades.SharedStatus(ctx)
 }
 
@@ -22,27 +22,27 @@ func (n *Node) SetUpgradeTo(version string) { n.wanted.Set(version) }
 // listeners or approvers have confirmed, and all voters have the code, or with force a majority of them.
 func (n *Node) ProposeUpgrade(ctx context.Context, version string, force bool) error {
 	if err := chain.CheckVersion(version); err != nil {
-		return wire.Malformed(err.Error())
+		return api.Malformed(err.Error())
 	}
 	if why := n.finals.State().VersionProblem(version); why != "" {
-		return wire.Rejected(why)
+		return api.Rejected(why)
 	}
 	if err := n.upgrades.CheckProposal(ctx, version); err != nil {
-		return wire.Rejected(err.Error())
+		return api.Rejected(err.Error())
 	}
 	return n.submitUpgrade(ctx, chain.UpgradeMessage{Type: chain.ProposeUpgrade, Version: version, Force: force})
 }
 
-// RehearseUpgrade implements api.AdminBackend. On the leader it would take time from the clients, so it needs force
+// RehearseUpgrade implements server.AdminBackend. On the leader it would take time from the clients, so it needs force
 // there.
-func (n *Node) RehearseUpgrade(ctx context.Context, req wire.RehearsalRequest) (wire.Rehearsal, error) {
+func (n *Node) RehearseUpgrade(ctx context.Context, req api.RehearsalRequest) (api.Rehearsal, error) {
 	if n.Leading() && !req.Force {
-		return wire.Rehearsal{}, wire.Rejected(
+		return api.Rehearsal{}, api.Rejected(
 			"this node leads, and a rehearsal would slow all clients down: ask another node, or add --force")
 	}
 	out, err := n.engine.Rehearse(ctx, req.Version, req.Blocks)
 	if err != nil {
-		return out, wire.Rejected(err.Error())
+		return out, api.Rejected(err.Error())
 	}
 	return out, nil
 }
@@ -50,7 +50,7 @@ func (n *Node) RehearseUpgrade(ctx context.Context, req wire.RehearsalRequest) (
 // CancelUpgrade removes the open proposal, and returns when that is final.
 func (n *Node) CancelUpgrade(ctx context.Context) error {
 	if p := n.finals.State().Proposal(); p != nil && p.Version == n.wanted.Get() {
-		return wire.Rejected(fmt.Sprintf(
+		return api.Rejected(fmt.Sprintf(
 			"the setting upgrade.to has version %s, so the leader would propose it again: change the setting on "+
 				"all nodes, reload them, and then cancel", p.Version))
 	}
@@ -68,7 +68,7 @@ func (n *Node) submitUpgrade(ctx context.Context, m chain.UpgradeMessage) error 
 	}
 	key, err := n.keys.Fetch(ctx, st.Signers().Newest().PublicKey)
 	if err != nil {
-		return wire.Rejected(err.Error())
+		return api.Rejected(err.Error())
 	}
 	tx, err := n.ex.SignUpgrade(st, key, m)
 	if err != nil {
@@ -87,13 +87,13 @@ type upgradeWatch struct {
 
 // next returns the events of the block that led to the state st. If the block is the first of a version, pause is the
 // time since the previous block, otherwise 0.
-func (w *upgradeWatch) next(st *chain.State) (events []wire.UpgradeEvent, pause time.Duration) {
+func (w *upgradeWatch) next(st *chain.State) (events []api.UpgradeEvent, pause time.Duration) {
 	last := w.last
 	at := w.at
 	now := time.Now()
 	w.last, w.at = st, now
 	add := func(change, version string) {
-		events = append(events, wire.UpgradeEvent{Change: change, Version: version, Height: st.Height()})
+		events = append(events, api.UpgradeEvent{Change: change, Version: version, Height: st.Height()})
 	}
 	before, after := last.Proposal(), st.Proposal()
 	switch {
@@ -119,7 +119,7 @@ func (w *upgradeWatch) next(st *chain.State) (events []wire.UpgradeEvent, pause 
 func (n *Node) watchUpgrade() {
 	events, pause := n.upgradeWatch.next(n.finals.State())
 	for i := range events {
-		n.base.Events.Publish(wire.Event{Upgrade: &events[i]})
+		n.base.Events.Publish(api.Event{Upgrade: &events[i]})
 		if events[i].Change == "activated" {
 			n.recorder.Upgraded(&events[i], n.finals.State().TimeMs())
 		}

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/execution"
-	"github.com/baton-ha/baton/node/submit"
+	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/submit"
 )
 
 // After the last block of its chain version, an old program leaves unknown transactions to other nodes.
@@ -53,7 +53,7 @@ func TestOldProgramRefusesNothingAsMalformed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if refused, ok := errors.AsType[*wire.Error](parse(unknown)); !ok || refused.Code != wire.CodeNoLeader {
+	if refused, ok := errors.AsType[*api.Error](parse(unknown)); !ok || refused.Code != api.CodeNoLeader {
 		t.Errorf("block %d: %v", st.Height(), refused)
 	}
 }

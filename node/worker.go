@@ -12,10 +12,10 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/sender"
+	"github.com/baton-ha/baton/node/internal/sender"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -30,7 +30,7 @@ import (
 // still become final; the next call first finds out. [ReadState] reads the state.
 type Worker interface {
 	Work(ctx context.Context, section json.RawMessage,
-		send func(ctx context.Context, messages ...any) (wire.Receipt, error)) error
+		send func(ctx context.Context, messages ...any) (api.Receipt, error)) error
 }
 
 // ErrNoWork is returned by [ReadState] for a context that does not come from a call of Work.
@@ -164,14 +164,14 @@ func (w *worker) work(lease context.Context) {
 }
 
 // sendFor returns the function with which the work of an App sends its messages.
-func (w *worker) sendFor(app chain.App) func(ctx context.Context, messages ...any) (wire.Receipt, error) {
+func (w *worker) sendFor(app chain.App) func(ctx context.Context, messages ...any) (api.Receipt, error) {
 	var logged sync.Once // the work may ignore the error
-	return func(ctx context.Context, messages ...any) (wire.Receipt, error) {
+	return func(ctx context.Context, messages ...any) (api.Receipt, error) {
 		texts := make([]json.RawMessage, len(messages))
 		for i, m := range messages {
 			var err error
 			if texts[i], err = chain.EncodeMessage(app, m); err != nil {
-				return wire.Receipt{}, err
+				return api.Receipt{}, err
 			}
 		}
 		r, err := w.sender.Send(ctx, texts...)
@@ -195,7 +195,7 @@ func (w *worker) endWithVersion(ctx context.Context, end func(), version string)
 
 // callWorker turns a panic into an error.
 func callWorker(
-	ctx context.Context, w Worker, section json.RawMessage, send func(context.Context, ...any) (wire.Receipt, error),
+	ctx context.Context, w Worker, section json.RawMessage, send func(context.Context, ...any) (api.Receipt, error),
 ) (err error) {
 	defer func() {
 		if v := recover(); v != nil {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -25,7 +25,7 @@ type feed struct {
 func (f feed) CodeVersion() string { return f.version }
 
 func (f feed) Work(ctx context.Context, section json.RawMessage,
-	_ func(context.Context, ...any) (wire.Receipt, error),
+	_ func(context.Context, ...any) (api.Receipt, error),
 ) error {
 	f.calls <- f.version
 	return f.do(ctx, section)

@@ -66,7 +66,7 @@ func checkNames(part string, tests map[string]bool) (wrong []string) {
 // that these exist.
 func TestProtocolNamesExist(t *testing.T) {
 	var text []byte
-	for _, directory := range []string{"raftify", "node/chain", "node/bridge", "node/recovery", "node/keyring"} {
+	for _, directory := range []string{"raftify", "node/chain", "node/modules/bridge", "node/admin/recovery", "node/consensus/keyring"} {
 		document, err := os.ReadFile(filepath.Join(repository, directory, "PROTOCOL.md"))
 		if err != nil {
 			t.Fatal(err)

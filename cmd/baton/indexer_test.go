@@ -14,8 +14,8 @@ import (
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/index/indextest"
-	"github.com/baton-ha/baton/node/simtest/load"
+	"github.com/baton-ha/baton/node/modules/index/indextest"
+	"github.com/baton-ha/baton/node/sim/load"
 )
 
 // Under load, the writing indexer, the database and the leader are killed in turn. At the end every row equals the

@@ -22,7 +22,7 @@ import (
 
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 )
 
@@ -129,7 +129,7 @@ func (c *mixedCluster) until(what string, ok func() bool) {
 	}
 }
 
-func (c *mixedCluster) status(i int) (s wire.Status, err error) {
+func (c *mixedCluster) status(i int) (s api.Status, err error) {
 	one, err := client.New(c.urls[i:i+1], client.Options{})
 	if err != nil {
 		return s, err
@@ -211,7 +211,7 @@ func TestNeighbouringReleases(t *testing.T) {
 		id := fmt.Sprintf("node%d", i+1)
 		c.until(id+" leads", func() bool {
 			s, err := c.status(i)
-			if err == nil && s.State == wire.StateLeader {
+			if err == nil && s.State == api.StateLeader {
 				return true
 			}
 			// it may not be ready yet
@@ -236,7 +236,7 @@ func TestNeighbouringReleases(t *testing.T) {
 	stop()
 	load.Wait()
 
-	var first wire.Status
+	var first api.Status
 	c.until("all nodes have the same tip", func() bool {
 		var err error
 		if first, err = c.status(0); err != nil {

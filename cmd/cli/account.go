@@ -14,10 +14,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/health"
 )
 
 func newAccountCmd(p *program) *cobra.Command {
@@ -66,7 +66,7 @@ func newAccountShowCmd(p *program) *cobra.Command {
 				a, err := c.Account(ctx, account)
 				return a, balancesText(a.Height, a.Balances), err
 			}
-			moment := wire.Moment{Height: block.Height(height)}
+			moment := api.Moment{Height: block.Height(height)}
 			if t, err := time.Parse(time.RFC3339, at); err == nil {
 				moment.Time = new(t.UnixMilli())
 			} else if at != "" || height < 0 {
@@ -101,7 +101,7 @@ func newAccountHistoryCmd(p *program) *cobra.Command {
 			"effect on its balances. The newest one comes first, with --after the oldest one. It needs an\n"+
 			"indexer, or a node that knows one.",
 		func(ctx context.Context, c *client.Client, account []byte) (any, string, error) {
-			q := wire.HistoryQuery{Limit: limit}
+			q := api.HistoryQuery{Limit: limit}
 			var errs [3]error
 			q.Before, errs[0] = parsePosition("--before", before)
 			q.After, errs[1] = parsePosition("--after", after)
@@ -121,18 +121,18 @@ func newAccountHistoryCmd(p *program) *cobra.Command {
 }
 
 // parsePosition returns nil for the empty text.
-func parsePosition(flag, text string) (*wire.Position, error) {
+func parsePosition(flag, text string) (*api.Position, error) {
 	if text == "" {
 		return nil, nil
 	}
-	position := new(wire.Position)
+	position := new(api.Position)
 	if err := position.UnmarshalText([]byte(text)); err != nil {
 		return nil, fmt.Errorf("%s %.80q: %w", flag, text, err)
 	}
 	return position, nil
 }
 
-func transactionsText(page *wire.AccountHistory, forwards bool) string {
+func transactionsText(page *api.AccountHistory, forwards bool) string {
 	rows := [][]string{{"POSITION", "TIME", "TRANSACTION", "SENDER", "MESSAGES", "CHANGES"}}
 	for i := range page.Transactions {
 		tx := &page.Transactions[i]

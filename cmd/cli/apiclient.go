@@ -19,7 +19,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/admin"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 )
 
@@ -192,7 +192,7 @@ func answerError(id string, resp *http.Response) error {
 	if err != nil {
 		return fmt.Errorf("%s: read the answer: %w", id, err)
 	}
-	var answer wire.ErrorBody
+	var answer api.ErrorBody
 	if json.Unmarshal(data, &answer) != nil || answer.Error.Message == "" {
 		return fmt.Errorf("%s answered %s", id, resp.Status)
 	}
@@ -202,7 +202,7 @@ func answerError(id string, resp *http.Response) error {
 // nodeRefusal is an error answer of the node id.
 type nodeRefusal struct {
 	id, message string
-	code        wire.Code
+	code        api.Code
 }
 
 func (r *nodeRefusal) Error() string {

@@ -21,10 +21,10 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/archive"
-	"github.com/baton-ha/baton/node/archive/objectstore"
+	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/s3"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -59,7 +59,7 @@ func newBlockExportCmd(p *program) *cobra.Command {
 				return err
 			}
 			var s archive.Summary
-			if objectstore.IsURL(out) {
+			if s3.IsURL(out) {
 				objects, err := bucket.open(cmd, out, directory.config)
 				if err != nil {
 					return err
@@ -225,7 +225,7 @@ func (p *program) exportSet(
 		if hash, err = p.genesisHash(g); errors.Is(err, chain.ErrNoCode) {
 			hash, err = runningGenesis(ctx, dataDir)
 		}
-		var keys wire.Keys
+		var keys api.Keys
 		if err == nil {
 			err = askAdmin(ctx, "the node", dataDir, http.MethodGet, "/keys", nil, into("the node", &keys))
 		}
@@ -255,14 +255,14 @@ func openRunning(dataDir string) archive.Open {
 		const step = 100 * time.Millisecond
 		for left := exportWait; ; left -= step {
 			body, err := admin.Export(ctx, dataDir, uint64(r.From), uint64(r.To), r.State)
-			switch answer, refused := errors.AsType[*wire.Error](err); {
+			switch answer, refused := errors.AsType[*api.Error](err); {
 			case !refused:
 				return body, err
-			case answer.Code == wire.CodeNotFound:
+			case answer.Code == api.CodeNotFound:
 				return nil, fmt.Errorf("%w: %w", archive.ErrNothing, err)
-			case answer.Code == wire.CodeGone:
+			case answer.Code == api.CodeGone:
 				return nil, fmt.Errorf("%w: %w", blockstore.ErrPruned, err)
-			case answer.Code != wire.CodeOverloaded || left <= 0:
+			case answer.Code != api.CodeOverloaded || left <= 0:
 				return nil, err
 			case !wait.Sleep(ctx, step):
 				return nil, ctx.Err()
@@ -298,7 +298,7 @@ func (f *bucketFlags) log(cmd *cobra.Command) zerolog.Logger {
 }
 
 // open opens the bucket of a URL.
-func (f *bucketFlags) open(cmd *cobra.Command, url, configFile string) (*objectstore.Bucket, error) {
+func (f *bucketFlags) open(cmd *cobra.Command, url, configFile string) (*s3.Bucket, error) {
 	var cfg *config.Config
 	if configFile != "" {
 		var err error
@@ -312,7 +312,7 @@ func (f *bucketFlags) open(cmd *cobra.Command, url, configFile string) (*objects
 	}
 	o.Endpoint = cmp.Or(f.endpoint, o.Endpoint)
 	o.Region = cmp.Or(f.region, o.Region)
-	b, err := objectstore.Open(url, o, f.log(cmd))
+	b, err := s3.Open(url, o, f.log(cmd))
 	if err != nil {
 		return nil, fmt.Errorf("object store: %w", err)
 	}
@@ -338,7 +338,7 @@ func printTransfer(cmd *cobra.Command, what, file string, s *archive.Summary, da
 		File: file, ChainID: s.ChainID, From: s.From, To: s.To, Blocks: s.Blocks, Transactions: s.Transactions,
 		StateNodes: s.Nodes, Bytes: s.Bytes, Damaged: damaged,
 	}
-	if s.Blocks == 0 && objectstore.IsURL(file) {
+	if s.Blocks == 0 && s3.IsURL(file) {
 		return printResult(cmd, asJSON, result, "%s: nothing new\n", file)
 	}
 	state := ""

@@ -18,10 +18,10 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/archive"
-	"github.com/baton-ha/baton/node/archive/objectstore"
+	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/s3"
 )
 
 func newBlockImportCmd(p *program) *cobra.Command {
@@ -60,7 +60,7 @@ func newBlockImportCmd(p *program) *cobra.Command {
 			var objects archive.Objects
 			var file *os.File
 			switch {
-			case objectstore.IsURL(in):
+			case s3.IsURL(in):
 				if objects, err = bucket.open(cmd, in, directory.config); err != nil {
 					return err
 				}
@@ -210,7 +210,7 @@ func (p *program) warnUnsigned(cmd *cobra.Command, final, durable block.Height) 
 }
 
 // warnUnsignedOf is warnUnsigned for a running node. With a leader such blocks are final a moment later.
-func (p *program) warnUnsignedOf(cmd *cobra.Command, s *wire.Status) {
+func (p *program) warnUnsignedOf(cmd *cobra.Command, s *api.Status) {
 	if s.Leader == "" {
 		p.warnUnsigned(cmd, s.Height, s.DurableHeight)
 	}
@@ -239,7 +239,7 @@ func (p *program) warnUnsignedIn(cmd *cobra.Command, dir string) error {
 }
 
 // runningStatus asks the node that uses a data directory for its status.
-func runningStatus(ctx context.Context, dir string) (s wire.Status, err error) {
+func runningStatus(ctx context.Context, dir string) (s api.Status, err error) {
 	const name = "the running node"
 	err = askAdmin(ctx, name, dir, http.MethodGet, "/status", http.NoBody, into(name, &s))
 	return s, err

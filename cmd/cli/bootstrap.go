@@ -12,8 +12,8 @@ import (
 
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/admin"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/health"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -67,7 +67,7 @@ func (f *adminFlags) bootstrap(ctx context.Context, cfg *node.Config) error {
 			}
 			return errors.Join(cfg.PermitBootstrap(), restoreOwner(cfg.DataDir))
 		}
-		if refused, ok := errors.AsType[*nodeRefusal](err); !stopped && (!ok || refused.code != wire.CodeUnavailable) {
+		if refused, ok := errors.AsType[*nodeRefusal](err); !stopped && (!ok || refused.code != api.CodeUnavailable) {
 			return err
 		}
 		if time.Now().After(end) || !wait.Sleep(ctx, waitEvery) {

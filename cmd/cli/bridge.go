@@ -12,10 +12,10 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/bridge/evm"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
 )
 
 func newBridgeCmd(p *program) *cobra.Command {
@@ -54,7 +54,7 @@ func addRPC(cmd *cobra.Command, rpc *[]string) {
 var errNoBridges = errors.New("the chain has no bridges")
 
 // findBridge returns the bridge of the flag --name.
-func findBridge(all *wire.Bridges, name string) (*wire.Bridge, error) {
+func findBridge(all *api.Bridges, name string) (*api.Bridge, error) {
 	var names []string
 	for i := range all.Bridges {
 		if b := &all.Bridges[i]; b.Name == name || name == "" && len(all.Bridges) == 1 {
@@ -74,8 +74,8 @@ func findBridge(all *wire.Bridges, name string) (*wire.Bridge, error) {
 // bothChains has the clients of a command that works on a bridge.
 type bothChains struct {
 	chain    *client.Client
-	bridge   *wire.Bridge // as it was at the start
-	external *evm.Client  // of its contract, nil without --rpc
+	bridge   *api.Bridge // as it was at the start
+	external *evm.Client // of its contract, nil without --rpc
 }
 
 // open returns the clients of the flags, and a context with their timeout. payer may be nil. done closes all of them.
@@ -104,7 +104,7 @@ func (f *externalFlags) open(cmd *cobra.Command, payer *ethsig.PrivateKey,
 }
 
 // readBridge returns a bridge as the node has it now, and its contract.
-func (c *bothChains) readBridge(ctx context.Context, name string) (b *wire.Bridge, contract ethsig.Address, err error) {
+func (c *bothChains) readBridge(ctx context.Context, name string) (b *api.Bridge, contract ethsig.Address, err error) {
 	all, err := c.chain.Bridges(ctx)
 	if err == nil {
 		b, err = findBridge(&all, name)
@@ -119,10 +119,10 @@ func (c *bothChains) readBridge(ctx context.Context, name string) (b *wire.Bridg
 }
 
 // bridges returns the bridges of the chain.
-func (f *apiFlags) bridges(ctx context.Context) (wire.Bridges, error) {
+func (f *apiFlags) bridges(ctx context.Context) (api.Bridges, error) {
 	ctx, c, done, err := f.open(ctx)
 	if err != nil {
-		return wire.Bridges{}, err
+		return api.Bridges{}, err
 	}
 	defer done()
 	return c.Bridges(ctx)
@@ -148,7 +148,7 @@ func newBridgeStatusCmd(p *program) *cobra.Command {
 	return cmd
 }
 
-func describeBridges(all *wire.Bridges) string {
+func describeBridges(all *api.Bridges) string {
 	var out strings.Builder
 	line := func(format string, args ...any) { out.WriteString(fmt.Sprintf(format, args...) + "\n") }
 	if len(all.Bridges) == 0 {

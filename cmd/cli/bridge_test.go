@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/bridge"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge"
 )
 
 // A vote accepts all earlier resolutions, so the voter has to know their number.
@@ -23,9 +23,9 @@ func TestResolveCountsEarlierOnes(t *testing.T) {
 }
 
 func TestBridgeStatus(t *testing.T) {
-	all := wire.Bridges{Height: 9, Version: 2, Bridges: []wire.Bridge{{
+	all := api.Bridges{Height: 9, Version: 2, Bridges: []api.Bridge{{
 		Name: "eth", Contract: "0x01", ChainID: 7, Version: 2, Events: 4, Open: 1,
-		Assets: []wire.BridgeAsset{{Asset: "ETH", Supply: "980", Open: "20"}},
+		Assets: []api.BridgeAsset{{Asset: "ETH", Supply: "980", Open: "20"}},
 	}}}
 	url := serve(t, func(w http.ResponseWriter, _ *http.Request) { reply(t, w, http.StatusOK, all) })
 	want :=
@@ -45,11 +45,11 @@ func TestBridgeStatus(t *testing.T) {
 
 // On a chain without bridges the type of the message is unknown, which says nothing to a user.
 func TestWithdrawWithoutBridges(t *testing.T) {
-	node := &fakeNode{t: t, answer: refusal(t, http.StatusBadRequest, wire.CodeMalformed,
+	node := &fakeNode{t: t, answer: refusal(t, http.StatusBadRequest, api.CodeMalformed,
 		`message 0: unknown type "withdraw"`)}
 	url := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/v1/bridges" {
-			reply(t, w, http.StatusOK, wire.Bridges{})
+			reply(t, w, http.StatusOK, api.Bridges{})
 			return
 		}
 		node.serve(w, r)

@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/bridge"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge"
 )
 
 func newBridgeAuditCmd(p *program) *cobra.Command {
@@ -212,7 +212,7 @@ func resolution(a *bridge.Audit, event, earlier uint64, loss string, holders []s
 }
 
 // describeStop returns the lines of `bridge status` about a divergence.
-func describeStop(b *wire.Bridge) string {
+func describeStop(b *api.Bridge) string {
 	var out strings.Builder
 	if b.Stopped {
 		out.WriteString("  stopped: its assets do not move, see `bridge resolve`\n")

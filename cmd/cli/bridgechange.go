@@ -17,11 +17,11 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/bridge/evm"
-	"github.com/baton-ha/baton/node/bridge/evm/contract"
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/reads"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
 
@@ -112,7 +112,7 @@ const notInGenesis = "and --genesis does not have it: nothing was sent. After a 
 
 // confirmContract returns an error if a node reports another contract than the operator's files have. It is enough for
 // a vote to pause, which must not fail for a file of --changed that has only a limit.
-func confirmContract(own *chain.BridgeConfig, b *wire.Bridge) error {
+func confirmContract(own *chain.BridgeConfig, b *api.Bridge) error {
 	if own.ChainID != b.ChainID || own.Contract.String() != b.Contract {
 		return fmt.Errorf("the node reports contract %q on chain %d, %s", b.Contract, b.ChainID, notInGenesis)
 	}
@@ -120,7 +120,7 @@ func confirmContract(own *chain.BridgeConfig, b *wire.Bridge) error {
 }
 
 // confirmToken is confirmContract for a deposit: it also compares the token of an asset.
-func confirmToken(cmd *cobra.Command, path string, b *wire.Bridge, asset string, token ethsig.Address) error {
+func confirmToken(cmd *cobra.Command, path string, b *api.Bridge, asset string, token ethsig.Address) error {
 	_, own, err := ownBridge(cmd, path, b.Name)
 	if err != nil {
 		return err
@@ -134,11 +134,11 @@ func confirmToken(cmd *cobra.Command, path string, b *wire.Bridge, asset string,
 
 // confirmBridges is confirmContract for a vote for keys: it compares the newest contract of each bridge, and its
 // tokens, limits and delay. The chain would reject a vote that is made from outdated files.
-func confirmBridges(g *chain.Genesis, all *wire.Bridges) error {
+func confirmBridges(g *chain.Genesis, all *api.Bridges) error {
 	for _, b := range all.Bridges {
 		own := g.Bridge(b.Name)
 		if own == nil || own.Delay != b.Delay ||
-			!slices.EqualFunc(own.Assets, b.Assets, func(a chain.BridgeAsset, reported wire.BridgeAsset) bool {
+			!slices.EqualFunc(own.Assets, b.Assets, func(a chain.BridgeAsset, reported api.BridgeAsset) bool {
 				return a.Token.String() == reported.Token && a.Limit.String() == reported.Limit
 			}) {
 			return fmt.Errorf("the node reports a token, limit or delay of bridge %q, %s", b.Name, notInGenesis)
@@ -366,7 +366,7 @@ func (c *changeFlags) prepare(cmd *cobra.Command, p *program) (*setsFile, error)
 	if err := confirmBridges(g, &now); err != nil {
 		return nil, err
 	}
-	keys := reads.BridgeKeys(f.Processor, f.Listeners, f.Approvers)
+	keys := node.BridgeKeys(f.Processor, f.Listeners, f.Approvers)
 	if !c.newKeys && !reflect.DeepEqual(&keys, now.Keys) {
 		return nil, fmt.Errorf("--sets %s does not have the present keys: add --new-keys to replace them", c.sets)
 	}

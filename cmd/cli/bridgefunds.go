@@ -18,11 +18,11 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/bridge/devchain"
-	"github.com/baton-ha/baton/node/bridge/evm"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -94,7 +94,7 @@ func newBridgeDepositCmd(p *program) *cobra.Command {
 	return cmd
 }
 
-func tokenOf(b *wire.Bridge, asset string) (ethsig.Address, error) {
+func tokenOf(b *api.Bridge, asset string) (ethsig.Address, error) {
 	for i := range b.Assets {
 		if b.Assets[i].Asset == asset {
 			return ethsig.ParseAddress(b.Assets[i].Token)
@@ -131,7 +131,7 @@ func newBridgeRelayCmd(p *program) *cobra.Command {
 			if w.State.Closed() {
 				return fmt.Errorf("withdrawal %d is %s already", id, w.State)
 			}
-			if w.State == wire.WithdrawalOpen {
+			if w.State == api.WithdrawalOpen {
 				return fmt.Errorf("withdrawal %d has %d approvals, which are too few", id, w.Approvals)
 			}
 			if w.Order == nil {
@@ -191,7 +191,7 @@ func newTxWithdrawCmd(p *program) *cobra.Command {
 				return err
 			}
 			receipt, err := tx.submit(cmd, text)
-			if refused, ok := errors.AsType[*wire.Error](err); ok && refused.Code == wire.CodeMalformed &&
+			if refused, ok := errors.AsType[*api.Error](err); ok && refused.Code == api.CodeMalformed &&
 				!tx.hasBridges(cmd.Context()) {
 				return errNoBridges
 			}

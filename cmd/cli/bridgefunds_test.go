@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -36,14 +36,14 @@ func TestConfirmContract(t *testing.T) {
 	if err := os.WriteFile(path, text, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	good := wire.Bridge{Name: "eth", ChainID: 7, Contract: contract.String()}
+	good := api.Bridge{Name: "eth", ChainID: 7, Contract: contract.String()}
 	if err := confirmToken(&cobra.Command{}, path, &good, eth.Asset, eth.Token); err != nil {
 		t.Error(err)
 	}
-	for name, change := range map[string]func(b *wire.Bridge, a *chain.BridgeAsset){
-		"contract": func(b *wire.Bridge, _ *chain.BridgeAsset) { b.Contract = ethsig.Address{8}.String() },
-		"chain":    func(b *wire.Bridge, _ *chain.BridgeAsset) { b.ChainID++ },
-		"token":    func(_ *wire.Bridge, a *chain.BridgeAsset) { a.Token = ethsig.Address{8} },
+	for name, change := range map[string]func(b *api.Bridge, a *chain.BridgeAsset){
+		"contract": func(b *api.Bridge, _ *chain.BridgeAsset) { b.Contract = ethsig.Address{8}.String() },
+		"chain":    func(b *api.Bridge, _ *chain.BridgeAsset) { b.ChainID++ },
+		"token":    func(_ *api.Bridge, a *chain.BridgeAsset) { a.Token = ethsig.Address{8} },
 	} {
 		b, a := good, eth
 		if change(&b, &a); confirmToken(&cobra.Command{}, path, &b, a.Asset, a.Token) == nil {

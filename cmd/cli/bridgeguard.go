@@ -16,10 +16,10 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/bridge/evm"
-	"github.com/baton-ha/baton/node/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 )
 
 // limitFlags are the flags --delay and --limit.
@@ -100,7 +100,7 @@ func quorumWarning(quorum, n int) string {
 }
 
 // describeGuard returns the lines of `bridge status` about limits and the pause.
-func describeGuard(b *wire.Bridge) string {
+func describeGuard(b *api.Bridge) string {
 	var lines []string
 	for i := range b.Assets {
 		if a := &b.Assets[i]; a.Limit != "" && a.Limit != "0" {
@@ -115,7 +115,7 @@ func describeGuard(b *wire.Bridge) string {
 }
 
 // describeNewKeys returns the lines of `bridge status` about the keys and the change that wait for the delay.
-func describeNewKeys(all *wire.Bridges) string {
+func describeNewKeys(all *api.Bridges) string {
 	if all.NewKeys == nil {
 		return ""
 	}

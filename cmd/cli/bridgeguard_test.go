@@ -16,12 +16,12 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/bridge/devchain"
-	"github.com/baton-ha/baton/node/bridge/evm"
-	"github.com/baton-ha/baton/node/bridge/evm/contract"
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/reads"
+	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 )
 
 // deployed is a contract, and the files of a chain of which no node runs.
@@ -75,12 +75,12 @@ func (d *deployed) node(version uint64, contract ethsig.Address) string {
 		if r.URL.Path != "/v1/bridges" {
 			d.t.Errorf("the node gets %s %s", r.Method, r.URL)
 		}
-		b := wire.Bridge{
+		b := api.Bridge{
 			Name: "eth", ChainID: devchain.ChainID, Contract: contract.String(), Delay: d.g.Bridges[0].Delay,
-			Assets: []wire.BridgeAsset{{Asset: "ETH", Token: ethsig.Address{}.String(), Limit: "0"}},
+			Assets: []api.BridgeAsset{{Asset: "ETH", Token: ethsig.Address{}.String(), Limit: "0"}},
 		}
-		keys := reads.BridgeKeys(d.g.Processor.Bridge, d.g.Listeners, d.g.Approvers)
-		all := wire.Bridges{Version: version, Bridges: []wire.Bridge{b}, Keys: &keys}
+		keys := node.BridgeKeys(d.g.Processor.Bridge, d.g.Listeners, d.g.Approvers)
+		all := api.Bridges{Version: version, Bridges: []api.Bridge{b}, Keys: &keys}
 		if err := json.NewEncoder(w).Encode(all); err != nil {
 			d.t.Error(err)
 		}

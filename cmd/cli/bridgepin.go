@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/bridge"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/modules/bridge"
 )
 
 func newBridgePinCmd() *cobra.Command {

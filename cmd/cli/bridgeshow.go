@@ -13,9 +13,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/bridge"
-	"github.com/baton-ha/baton/node/bridge/evm"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/modules/bridge"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -100,13 +100,13 @@ func showProgress(ctx context.Context, cmd *cobra.Command, follow, asJSON bool, 
 	}
 }
 
-func (c *bothChains) readDeposit(ctx context.Context, tx block.Hash) (wire.Deposit, error) {
+func (c *bothChains) readDeposit(ctx context.Context, tx block.Hash) (api.Deposit, error) {
 	if c.external == nil {
 		return c.chain.Deposit(ctx, c.bridge.Name, tx)
 	}
 	b, contract, err := c.readBridge(ctx, c.bridge.Name) // it may have moved meanwhile
 	if err != nil {
-		return wire.Deposit{}, err
+		return api.Deposit{}, err
 	}
 	return c.external.At(contract).TrackDeposit(ctx, b, tx)
 }
@@ -115,21 +115,21 @@ func (c *bothChains) deposit(ctx context.Context, tx block.Hash) (progress, erro
 	d, err := c.readDeposit(ctx, tx)
 	p := progress{value: d, text: "the deposit is " + string(d.State)}
 	switch d.State {
-	case wire.DepositPending:
+	case api.DepositPending:
 		p.text += ": no external block has the transaction"
-	case wire.DepositMined:
+	case api.DepositMined:
 		p.text += fmt.Sprintf(" in block %d: %d more blocks", d.Block, d.BlocksLeft)
-	case wire.DepositFinal:
+	case api.DepositFinal:
 		p.text += ": it waits for the listeners"
-	case wire.DepositCredited:
+	case api.DepositCredited:
 		p.ended = true
 		for _, a := range d.Amounts {
 			p.text += fmt.Sprintf(": %s %s for account %s", a.Amount, a.Asset, a.Account)
 		}
-	case wire.DepositFailed:
+	case api.DepositFailed:
 		p.text = "the deposit has failed: the transaction has put nothing into the contract"
 		p.failed = true
-	case wire.DepositDisputed:
+	case api.DepositDisputed:
 		p.text += ": the chain and the contract disagree about the events, and the operators must decide"
 		p.failed = true
 	}
@@ -143,12 +143,12 @@ func (c *bothChains) withdrawal(ctx context.Context, id uint64) (progress, error
 	}
 	p := progress{
 		value: w, text: fmt.Sprintf("withdrawal %d is %s", id, w.State), ended: w.State.Closed(),
-		failed: w.State == wire.WithdrawalReturned,
+		failed: w.State == api.WithdrawalReturned,
 	}
-	if w.State == wire.WithdrawalOpen {
+	if w.State == api.WithdrawalOpen {
 		p.text += fmt.Sprintf(": %d approvals", w.Approvals)
 	}
-	if w.State == wire.WithdrawalApproved && w.Order == nil {
+	if w.State == api.WithdrawalApproved && w.Order == nil {
 		p.text += ", but " + unsigned
 	}
 	if w.ExternalBlock > 0 {

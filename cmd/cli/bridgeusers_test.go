@@ -15,11 +15,11 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/bridge"
-	"github.com/baton-ha/baton/node/bridge/devchain"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/modules/bridge"
+	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/settings"
 )
 
@@ -144,7 +144,7 @@ func (b *bridged) prune() {
 	noError(b.t, err)
 	sender := c.NewSender(devchain.Key(1))
 	self := chain.EVMAccount(devchain.Key(1).Address())
-	for status := (wire.Status{}); status.Base < 2; {
+	for status := (api.Status{}); status.Base < 2; {
 		if status.Height > 5000 {
 			b.t.Fatal("no block is deleted")
 		}

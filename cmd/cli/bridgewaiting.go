@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/node/bridge/evm"
-	"github.com/baton-ha/baton/node/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 )
 
 func newBridgeWaitingCmd() *cobra.Command {

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 )
 
 func TestClientTypeScript(t *testing.T) {
@@ -39,9 +39,9 @@ func TestDryRunSendsNoSignature(t *testing.T) {
 		if r.URL.RequestURI() != "/v1/transactions?dry_run=1" || strings.Contains(string(body), "signature") {
 			t.Errorf("%s: %s", r.URL, body)
 		}
-		reply(t, w, 200, wire.DryRun{
+		reply(t, w, 200, api.DryRun{
 			Height: 7, Events: `[{"type":"sold","fields":{"n":1}}]`,
-			Balances: []wire.BalanceChange{{Asset: "gold", Before: "9", After: "4"}},
+			Balances: []api.BalanceChange{{Asset: "gold", Before: "9", After: "4"}},
 		})
 	})
 	key, _ := newKeyFile(t)

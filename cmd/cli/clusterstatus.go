@@ -14,9 +14,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/health"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -30,16 +30,16 @@ const (
 
 // statusReport is the output of `status --json`. Without an answer of a node it has only the verdict.
 type statusReport struct {
-	*wire.Status
-	Verdict wire.Verdict         `json:"verdict"`
-	Nodes   []wire.ClusterMember `json:"nodes"`
+	*api.Status
+	Verdict api.Verdict         `json:"verdict"`
+	Nodes   []api.ClusterMember `json:"nodes"`
 
-	cluster wire.Cluster
+	cluster api.Cluster
 }
 
 func newStatusCmd(p *program) *cobra.Command {
 	var (
-		api           apiFlags
+		flags         apiFlags
 		asJSON, watch bool
 		limit         time.Duration
 	)
@@ -51,21 +51,21 @@ func newStatusCmd(p *program) *cobra.Command {
 			"The exit status is 0 if all is well, 1 if the chain works and something needs attention, and 2\n" +
 			"if transactions do not become final or no node answers.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			_, c, done, err := api.open(cmd.Context())
+			_, c, done, err := flags.open(cmd.Context())
 			if err != nil {
 				return err
 			}
 			defer done()
 			for end, promoted := time.Now().Add(limit), time.Now().Add(promotionTime); ; {
-				r := readStatus(cmd.Context(), c, api.timeout)
+				r := readStatus(cmd.Context(), c, flags.timeout)
 				if watch && cmd.Context().Err() != nil {
 					return nil
 				}
 				learners := limit > 0 && r.judgeLearners()
-				if r.Verdict.Level != wire.LevelOK {
+				if r.Verdict.Level != api.LevelOK {
 					promoted = time.Now().Add(promotionTime)
 				}
-				waits := r.Verdict.Level != wire.LevelOK || learners && time.Now().Before(promoted)
+				waits := r.Verdict.Level != api.LevelOK || learners && time.Now().Before(promoted)
 				if waits && time.Now().Before(end) && wait.Sleep(cmd.Context(), waitEvery) {
 					continue
 				}
@@ -81,7 +81,7 @@ func newStatusCmd(p *program) *cobra.Command {
 			}
 		},
 	}
-	api.add(cmd, p, true, 5*time.Second)
+	flags.add(cmd, p, true, 5*time.Second)
 	cmd.Flags().Lookup("timeout").Usage = "how long to wait for the answer of each node"
 	addJSON(cmd, &asJSON)
 	cmd.Flags().BoolVar(&watch, "watch", false, "print the status every second, until interrupted")
@@ -98,8 +98,8 @@ func (r *statusReport) judgeLearners() (found bool) {
 			continue
 		}
 		found = true
-		if r.Verdict.Level == wire.LevelOK && (!health.Fresh(m) || m.Empty || m.Syncing || !m.Ready) {
-			r.Verdict.Level = wire.LevelWarning
+		if r.Verdict.Level == api.LevelOK && (!health.Fresh(m) || m.Empty || m.Syncing || !m.Ready) {
+			r.Verdict.Level = api.LevelWarning
 			r.Verdict.Text = fmt.Sprintf("WARNING: %v. The learner %s has not caught up",
 				health.CountVoters(&r.cluster), health.Name(m.ID, m.Addr))
 		}
@@ -108,8 +108,8 @@ func (r *statusReport) judgeLearners() (found bool) {
 }
 
 // exitWith returns the result of a command that has printed a verdict.
-func exitWith(level wire.Level) error {
-	if level == wire.LevelOK {
+func exitWith(level api.Level) error {
+	if level == api.LevelOK {
 		return nil
 	}
 	return exitError(level.ExitStatus())
@@ -123,13 +123,13 @@ func readStatus(ctx context.Context, c *client.Client, timeout time.Duration) st
 	for _, url := range c.URLs() {
 		limit, cancel := context.WithTimeout(ctx, timeout)
 		status, err := c.StatusOf(limit, url)
-		var view wire.Cluster
+		var view api.Cluster
 		if err == nil {
 			view, err = c.ClusterOf(limit, url)
 		}
 		cancel()
 		r := statusReport{Status: &status, Verdict: view.Verdict, Nodes: view.Members, cluster: view}
-		switch refusal, refused := errors.AsType[*wire.Error](err); {
+		switch refusal, refused := errors.AsType[*api.Error](err); {
 		case err == nil && view.Leader != "":
 			return r
 		case err == nil:
@@ -148,7 +148,7 @@ func readStatus(ctx context.Context, c *client.Client, timeout time.Duration) st
 
 func criticalStatus(text, next string) statusReport {
 	return statusReport{
-		Verdict: wire.Verdict{Level: wire.LevelCritical, Text: text, Next: next}, Nodes: []wire.ClusterMember{},
+		Verdict: api.Verdict{Level: api.LevelCritical, Text: text, Next: next}, Nodes: []api.ClusterMember{},
 	}
 }
 
@@ -208,7 +208,7 @@ func table(rows [][]string) string {
 	return text.String()
 }
 
-func memberRow(c *wire.Cluster, m wire.ClusterMember) []string {
+func memberRow(c *api.Cluster, m api.ClusterMember) []string {
 	mark, role := "  ", "follower"
 	switch {
 	case m.ID == c.Leader:

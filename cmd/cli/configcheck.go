@@ -15,8 +15,8 @@ import (
 
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/health"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
 )
 
 // service is how systemd runs a config file. The zero value stands for a node that the caller runs itself.
@@ -175,7 +175,7 @@ type comparison struct {
 // compareWithCluster compares the files of a processor with the other nodes that run.
 func (f *adminFlags) compareWithCluster(ctx context.Context, files *config.Node) comparison {
 	out := comparison{Compared: []string{}, Differences: []string{}}
-	answers, err := inspect[wire.Settings](ctx, f, wire.TopicSettings)
+	answers, err := inspect[api.Settings](ctx, f, api.TopicSettings)
 	if err != nil {
 		out.Differences = append(out.Differences, "not compared with the cluster: "+oneLine(err))
 	}
@@ -211,7 +211,7 @@ func (f *adminFlags) compareWithCluster(ctx context.Context, files *config.Node)
 
 // differences returns how the settings of another node differ from those of the node self. It adds to fatal the texts
 // of those with which self cannot work.
-func differences(self string, own, other *wire.Settings, fatal map[string]bool) (texts []string) {
+func differences(self string, own, other *api.Settings, fatal map[string]bool) (texts []string) {
 	add := func(differs, isFatal bool, format string, args ...any) {
 		if differs {
 			texts = append(texts, fmt.Sprintf(format, args...))
@@ -225,7 +225,7 @@ func differences(self string, own, other *wire.Settings, fatal map[string]bool) 
 		"the election timeout is %d ms, here %d ms", other.ElectionTimeoutMs, own.ElectionTimeoutMs)
 	add(own.KickAfterMs != other.KickAfterMs, false, "raftify.kick_after is %d s, here %d s", other.KickAfterMs/1000,
 		own.KickAfterMs/1000)
-	accepts := func(a, b *wire.Settings) bool {
+	accepts := func(a, b *api.Settings) bool {
 		return len(b.GossipKeys) == 0 || slices.Contains(a.GossipKeys, b.GossipKeys[0])
 	}
 	add(!accepts(own, other) || !accepts(other, own), false, "the gossip key is another one")

@@ -12,7 +12,7 @@
 //
 // Each command has one constructor (newRunCmd in run.go), in the file of its subject. apiclient.go has the flags
 // and the clients for a node's API and admin socket. The commands only parse flags and print results; the work is done
-// by package config (files), node (a running node), node/client (the API) and node/archive (exports).
+// by package config (files), node (a running node), node/client (the API) and node/admin/archive (exports).
 //
 // `baton run` consists of two processes, a supervisor and the node: see cmd/internal/supervise.
 //

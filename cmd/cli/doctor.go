@@ -17,8 +17,8 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/health"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
@@ -35,22 +35,22 @@ const (
 
 // finding is one result of `doctor`.
 type finding struct {
-	Level   wire.Level `json:"level"`
-	Subject string     `json:"subject"`
-	Text    string     `json:"text"`
+	Level   api.Level `json:"level"`
+	Subject string    `json:"subject"`
+	Text    string    `json:"text"`
 }
 
 // diagnosis is the output of `doctor`.
 type diagnosis struct {
-	Level    wire.Level `json:"level"` // the worst one
-	Findings []finding  `json:"findings"`
+	Level    api.Level `json:"level"` // the worst one
+	Findings []finding `json:"findings"`
 	// Performance is the recommended raftify.performance, 0 if no round trip was measured.
 	Performance int `json:"performance"`
 
 	rtt, fsync time.Duration // the worst ones
 }
 
-func (d *diagnosis) add(level wire.Level, subject, format string, args ...any) {
+func (d *diagnosis) add(level api.Level, subject, format string, args ...any) {
 	d.Findings = append(d.Findings, finding{level, subject, fmt.Sprintf(format, args...)})
 	if d.Level == "" || level.ExitStatus() > d.Level.ExitStatus() {
 		d.Level = level
@@ -98,7 +98,7 @@ func addUser(cmd *cobra.Command, name *string) {
 
 // String returns the findings as a table.
 func (d *diagnosis) String() string {
-	marks := map[wire.Level]string{wire.LevelOK: "ok", wire.LevelWarning: "WARN", wire.LevelCritical: "FAIL"}
+	marks := map[api.Level]string{api.LevelOK: "ok", api.LevelWarning: "WARN", api.LevelCritical: "FAIL"}
 	var rows [][]string
 	for _, f := range d.Findings {
 		rows = append(rows, []string{marks[f.Level], f.Subject, f.Text})
@@ -109,20 +109,20 @@ func (d *diagnosis) String() string {
 func (d *diagnosis) checkFiles(p *program, file string, c *config.Config, name string) {
 	const subject = "permissions"
 	if as, err := p.checkAccess(file, c, name); err != nil {
-		d.add(wire.LevelCritical, subject, "%s", oneLine(err))
+		d.add(api.LevelCritical, subject, "%s", oneLine(err))
 	} else {
-		d.add(wire.LevelOK, subject, "%s can read the files and write to the directories; the keys are private",
+		d.add(api.LevelOK, subject, "%s can read the files and write to the directories; the keys are private",
 			cmp.Or(as, "this user"))
 	}
 	for _, path := range []string{file, c.Paths().Genesis, c.Paths().DataDir} {
 		if info, err := os.Stat(path); err == nil && info.Mode().Perm()&0o002 != 0 {
-			d.add(wire.LevelWarning, subject, "every user may change %s: run chmod o-w", path)
+			d.add(api.LevelWarning, subject, "every user may change %s: run chmod o-w", path)
 		}
 	}
 }
 
 func (d *diagnosis) checkOwnDisk(c *config.Config) {
-	var own wire.Checkup
+	var own api.Checkup
 	health.MeasureFsync(blockstore.Disk(), existingDir(c.Paths().DataDir), &own)
 	d.addDisk(c.ID, &own)
 }
@@ -140,20 +140,20 @@ func (d *diagnosis) checkOwnPorts(ctx context.Context, files *config.Node) {
 		errs = append(errs, err)
 	}
 	if err := errors.Join(errs...); err != nil {
-		d.add(wire.LevelCritical, c.ID, "cannot listen: %s", oneLine(err))
+		d.add(api.LevelCritical, c.ID, "cannot listen: %s", oneLine(err))
 	} else {
-		d.add(wire.LevelWarning, c.ID, "does not run, and its ports are free: start it to test the ways to it")
+		d.add(api.LevelWarning, c.ID, "does not run, and its ports are free: start it to test the ways to it")
 	}
 }
 
 func (d *diagnosis) checkCluster(ctx context.Context, admin *adminFlags, files *config.Node) {
-	answers, err := inspect[wire.Checkup](ctx, admin, wire.TopicCheckup)
+	answers, err := inspect[api.Checkup](ctx, admin, api.TopicCheckup)
 	if err != nil {
-		d.add(wire.LevelCritical, files.Config.ID, "%s", oneLine(err))
+		d.add(api.LevelCritical, files.Config.ID, "%s", oneLine(err))
 		return
 	}
 	stopped := ""
-	if slices.ContainsFunc(answers, func(a answerOf[wire.Checkup]) bool { return a.Error == node.NotRunning }) {
+	if slices.ContainsFunc(answers, func(a answerOf[api.Checkup]) bool { return a.Error == node.NotRunning }) {
 		stopped = files.Config.ID
 		d.checkOwnPorts(ctx, files)
 		d.checkOwnDisk(files.Config)
@@ -163,7 +163,7 @@ func (d *diagnosis) checkCluster(ctx context.Context, admin *adminFlags, files *
 		switch {
 		case a.ID == stopped:
 		case a.Value == nil:
-			d.add(wire.LevelCritical, a.ID, "no answer at %s: %s", a.Addr, a.Error)
+			d.add(api.LevelCritical, a.ID, "no answer at %s: %s", a.Addr, a.Error)
 		default:
 			d.addDisk(a.ID, a.Value)
 			d.addClock(a.ID, a.Value)
@@ -176,64 +176,64 @@ func (d *diagnosis) checkCluster(ctx context.Context, admin *adminFlags, files *
 		}
 	}
 	if len(timeouts) > 1 {
-		d.add(wire.LevelWarning, "timing", "the nodes have different election timeouts: see `baton config check`")
+		d.add(api.LevelWarning, "timing", "the nodes have different election timeouts: see `baton config check`")
 	}
 	d.recommend(files.Config.RaftTiming().MinElection, files.Config.Raftify.Performance)
 }
 
 func micros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
 
-func (d *diagnosis) addDisk(id string, c *wire.Checkup) {
+func (d *diagnosis) addDisk(id string, c *api.Checkup) {
 	median := micros(c.FsyncMicros)
 	d.fsync = max(d.fsync, median)
 	text := fmt.Sprintf("fsync takes %s, at worst %s", health.Length(median), health.Length(micros(c.WorstFsyncMicros)))
 	switch {
 	case c.FsyncError != "":
-		d.add(wire.LevelCritical, id+" disk", "%s", c.FsyncError)
+		d.add(api.LevelCritical, id+" disk", "%s", c.FsyncError)
 	case median > slowFsync:
-		d.add(wire.LevelWarning, id+" disk", "%s: every transaction waits for that, so use an SSD", text)
+		d.add(api.LevelWarning, id+" disk", "%s: every transaction waits for that, so use an SSD", text)
 	default:
-		d.add(wire.LevelOK, id+" disk", "%s", text)
+		d.add(api.LevelOK, id+" disk", "%s", text)
 	}
 }
 
-func (d *diagnosis) addClock(id string, c *wire.Checkup) {
+func (d *diagnosis) addClock(id string, c *api.Checkup) {
 	if c.ClockOffsetMs == nil {
-		d.add(wire.LevelWarning, id+" clock", "not compared: no majority of the voters answers this node")
+		d.add(api.LevelWarning, id+" clock", "not compared: no majority of the voters answers this node")
 		return
 	}
 	offset := (time.Duration(*c.ClockOffsetMs) * time.Millisecond).Abs()
-	level, advice := wire.LevelOK, ""
+	level, advice := api.LevelOK, ""
 	if offset > looseClock {
-		level, advice = wire.LevelWarning, ": check `timedatectl`"
+		level, advice = api.LevelWarning, ": check `timedatectl`"
 	}
 	if offset > wrongClock {
-		level = wire.LevelCritical
+		level = api.LevelCritical
 	}
 	d.add(level, id+" clock", "%s from the cluster's time%s", health.Length(offset), advice)
 }
 
-func (d *diagnosis) addPath(from string, p wire.Path) {
+func (d *diagnosis) addPath(from string, p api.Path) {
 	subject, found := from+" -> "+p.To, len(d.Findings)
 	d.rtt = max(d.rtt, micros(p.RTTMicros))
 	if p.GossipError != "" && p.PeerError != "" && !p.DatagramsBack {
-		d.add(wire.LevelCritical, subject, "nothing passes: %s", p.GossipError)
+		d.add(api.LevelCritical, subject, "nothing passes: %s", p.GossipError)
 		return
 	}
 	if p.GossipError != "" {
-		d.add(wire.LevelCritical, subject, "TCP to the gossip port fails: %s", p.GossipError)
+		d.add(api.LevelCritical, subject, "TCP to the gossip port fails: %s", p.GossipError)
 	} else if !p.Large {
-		d.add(wire.LevelCritical, subject, "small packets to %s pass, but large ones do not: an MTU is wrong", p.Addr)
+		d.add(api.LevelCritical, subject, "small packets to %s pass, but large ones do not: an MTU is wrong", p.Addr)
 	}
 	if p.PeerError != "" {
-		d.add(wire.LevelCritical, subject, "TCP to the peer port fails: %s", p.PeerError)
+		d.add(api.LevelCritical, subject, "TCP to the peer port fails: %s", p.PeerError)
 	}
 	if len(d.Findings) == found {
-		d.add(wire.LevelOK, subject, "round trip %s; TCP to both ports and large packets pass",
+		d.add(api.LevelOK, subject, "round trip %s; TCP to both ports and large packets pass",
 			health.Length(micros(p.RTTMicros)))
 	}
 	if !p.DatagramsBack {
-		d.add(wire.LevelCritical, p.To+" -> "+from, "UDP from %s to the gossip port does not arrive", p.Addr)
+		d.add(api.LevelCritical, p.To+" -> "+from, "UDP from %s to the gossip port does not arrive", p.Addr)
 	}
 }
 
@@ -245,9 +245,9 @@ func (d *diagnosis) recommend(timeout time.Duration, performance int) {
 	needed := max(timeoutRoundTrips*d.rtt, timeoutFsyncs*d.fsync)
 	const margin = 0.9 // a round trip of 31 ms needs no other level than one of 30
 	d.Performance = max(1, int(math.Ceil(margin*float64(needed)/float64(driver.TimingOf(1).MinElection))))
-	level := wire.LevelOK
+	level := api.LevelOK
 	if driver.TimingOf(d.Performance).MinElection > timeout {
-		level = wire.LevelWarning
+		level = api.LevelWarning
 	}
 	d.add(level, "timing", "raftify.performance should be at least %d on all nodes, for a round trip of %s and an "+
 		"fsync of %s; it is %d", d.Performance, health.Length(d.rtt), health.Length(d.fsync), performance)

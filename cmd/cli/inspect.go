@@ -11,20 +11,20 @@ import (
 
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // answerOf is the decoded answer of one node. Value is nil if Error is set.
 type answerOf[T any] struct {
-	wire.Inspection
+	api.Inspection
 	Value *T
 }
 
 // inspect asks all members about a topic, through the node of the config file. If that node does not run, the command
 // connects to the peers with the node's key.
-func inspect[T any](ctx context.Context, f *adminFlags, topic wire.Topic) ([]answerOf[T], error) {
-	var all []wire.Inspection
+func inspect[T any](ctx context.Context, f *adminFlags, topic api.Topic) ([]answerOf[T], error) {
+	var all []api.Inspection
 	err := f.call(ctx, http.MethodGet, "/inspect/"+string(topic), nil, &all)
 	if errors.Is(err, admin.ErrNoNode) {
 		var files *config.Node
@@ -48,7 +48,7 @@ func inspect[T any](ctx context.Context, f *adminFlags, topic wire.Topic) ([]ans
 	return out, err
 }
 
-func inspectPeers(ctx context.Context, files *config.Node, topic wire.Topic) ([]wire.Inspection, error) {
+func inspectPeers(ctx context.Context, files *config.Node, topic api.Topic) ([]api.Inspection, error) {
 	if files.Config.Replica() {
 		return nil, errors.New("a replica is no member of the cluster: use the config of a processor")
 	}
@@ -57,12 +57,12 @@ func inspectPeers(ctx context.Context, files *config.Node, topic wire.Topic) ([]
 }
 
 // survey returns the newest view of the cluster: that of the leader, or else that of any member.
-func (f *adminFlags) survey(ctx context.Context) (*wire.Cluster, error) {
-	answers, err := inspect[wire.Cluster](ctx, f, wire.TopicCluster)
+func (f *adminFlags) survey(ctx context.Context) (*api.Cluster, error) {
+	answers, err := inspect[api.Cluster](ctx, f, api.TopicCluster)
 	if err != nil {
 		return nil, err
 	}
-	rank := func(c *wire.Cluster) int {
+	rank := func(c *api.Cluster) int {
 		switch {
 		case c.Leader == c.Node:
 			return 3
@@ -73,7 +73,7 @@ func (f *adminFlags) survey(ctx context.Context) (*wire.Cluster, error) {
 		}
 		return 0
 	}
-	var best *wire.Cluster
+	var best *api.Cluster
 	errs := []error{errors.New("no member answers")}
 	for _, a := range answers {
 		if a.Value == nil {
@@ -92,8 +92,8 @@ func (f *adminFlags) survey(ctx context.Context) (*wire.Cluster, error) {
 const settleTime = 3 * time.Second
 
 // awaitSafe surveys the cluster until safe accepts it, but at least once and for at most limit.
-func (f *adminFlags) awaitSafe(ctx context.Context, limit time.Duration, safe func(*wire.Cluster) error,
-) (*wire.Cluster, error) {
+func (f *adminFlags) awaitSafe(ctx context.Context, limit time.Duration, safe func(*api.Cluster) error,
+) (*api.Cluster, error) {
 	for end := time.Now().Add(limit); ; {
 		c, err := f.survey(ctx)
 		if err == nil {
@@ -106,10 +106,10 @@ func (f *adminFlags) awaitSafe(ctx context.Context, limit time.Duration, safe fu
 }
 
 // memberOf returns a member of a cluster.
-func memberOf(c *wire.Cluster, id string) (wire.ClusterMember, bool) {
-	i := slices.IndexFunc(c.Members, func(m wire.ClusterMember) bool { return m.ID == id })
+func memberOf(c *api.Cluster, id string) (api.ClusterMember, bool) {
+	i := slices.IndexFunc(c.Members, func(m api.ClusterMember) bool { return m.ID == id })
 	if i < 0 {
-		return wire.ClusterMember{}, false
+		return api.ClusterMember{}, false
 	}
 	return c.Members[i], true
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/keyring"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/consensus/keyring"
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
 
@@ -54,7 +54,7 @@ func newKeyRotateCmd(p *program) *cobra.Command {
 				return f.writeRequest(cmd, req)
 			}
 			req.Force = f.force
-			var keys wire.Keys
+			var keys api.Keys
 			if err := f.admin.call(cmd.Context(), http.MethodPost, "/keys/rotate", req, &keys); err != nil {
 				return err
 			}
@@ -71,7 +71,7 @@ func newKeyRotateCmd(p *program) *cobra.Command {
 }
 
 // prepare returns the request of --grant or a new one, with the signatures of --root.
-func (f *rotateFlags) prepare(ctx context.Context) (req wire.RotationRequest, err error) {
+func (f *rotateFlags) prepare(ctx context.Context) (req api.RotationRequest, err error) {
 	roots, err := f.admin.program.loadKeys(f.roots)
 	if err != nil {
 		return req, fmt.Errorf("--root: %w", err)
@@ -79,7 +79,7 @@ func (f *rotateFlags) prepare(ctx context.Context) (req wire.RotationRequest, er
 	if f.grant != "" {
 		err = readJSONFile(f.grant, &req)
 	} else {
-		forRoot := wire.PrepareRequest{Root: len(roots) > 0 || f.request != ""}
+		forRoot := api.PrepareRequest{Root: len(roots) > 0 || f.request != ""}
 		err = f.admin.call(ctx, http.MethodPost, "/keys/prepare", forRoot, &req)
 	}
 	for _, key := range roots {
@@ -92,7 +92,7 @@ func (f *rotateFlags) prepare(ctx context.Context) (req wire.RotationRequest, er
 
 // grant adds the signature of a root key to a request. It refuses one that would outrank those of the next days: the
 // serial is the time of the request.
-func grant(req *wire.RotationRequest, root ed25519.PrivateKey) error {
+func grant(req *api.RotationRequest, root ed25519.PrivateKey) error {
 	if key := block.KeyOf(root); !slices.Contains(req.Roots, key) {
 		return fmt.Errorf("%s is no root key of the chain %s", key, req.ChainID)
 	}
@@ -104,7 +104,7 @@ func grant(req *wire.RotationRequest, root ed25519.PrivateKey) error {
 	return nil
 }
 
-func (f *rotateFlags) writeRequest(cmd *cobra.Command, req wire.RotationRequest) error {
+func (f *rotateFlags) writeRequest(cmd *cobra.Command, req api.RotationRequest) error {
 	if err := writeJSONFile(f.request, req); err != nil {
 		return err
 	}
@@ -114,7 +114,7 @@ func (f *rotateFlags) writeRequest(cmd *cobra.Command, req wire.RotationRequest)
 		f.request, req.Grant.PublicKey, f.admin.program.Program, f.admin.config)
 }
 
-func (f *rotateFlags) printRotation(cmd *cobra.Command, keys wire.Keys, key block.Key) error {
+func (f *rotateFlags) printRotation(cmd *cobra.Command, keys api.Keys, key block.Key) error {
 	if len(keys.Keys) == 0 || keys.Keys[len(keys.Keys)-1].PublicKey != key {
 		return fmt.Errorf("the key %s has been replaced since: make a new request", key)
 	}
@@ -178,7 +178,7 @@ func newKeyGrantCmd(p *program) *cobra.Command {
 			"needs no connection. The key that it names can sign the whole chain afterwards: compare it with\n" +
 			"the one that the request has printed.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var req wire.RotationRequest
+			var req api.RotationRequest
 			key, err := p.LoadKey(file)
 			if err := errors.Join(err, readJSONFile(args[0], &req)); err != nil {
 				return err

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 )
 
 // eventually polls a condition.
@@ -88,11 +88,11 @@ func TestLogWithoutReader(t *testing.T) {
 		t.Helper()
 		mustHave(t, good(t, "tx", "transfer", "--api", at(host), "--key", me, "--to", receiver, "--amount", "1",
 			"--timeout", patience.String()), fmt.Sprint("block ", height))
-		old := awaitStatus(t, at(host), "an answer", func(wire.Status) bool { return true })
+		old := awaitStatus(t, at(host), "an answer", func(api.Status) bool { return true })
 		if err := syscall.Kill(old.PID, syscall.SIGKILL); err != nil { // the supervisor logs that
 			t.Fatal(err)
 		}
-		awaitStatus(t, at(host), "a new worker", func(s wire.Status) bool { return s.PID != old.PID })
+		awaitStatus(t, at(host), "a new worker", func(s api.Status) bool { return s.PID != old.PID })
 	}
 	payAndKill(1)
 	if err := reader.Close(); err != nil {

@@ -18,15 +18,15 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/health"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
 )
 
 // errPaused is returned when a member cannot begin again because of a pause.
 var errPaused = errors.New("no node can join during the pause")
 
 // mayBeginAgain returns nil if a member may lose its data directory, and can join again with an empty one.
-func mayBeginAgain(c *wire.Cluster, id string) error {
+func mayBeginAgain(c *api.Cluster, id string) error {
 	if err := health.MayStop(c, id); err != nil {
 		return err
 	}
@@ -35,7 +35,7 @@ func mayBeginAgain(c *wire.Cluster, id string) error {
 		return errors.New("the cluster has no leader")
 	case c.PausedUntil > 0:
 		return fmt.Errorf("%w, until %s: resume first", errPaused, health.Date(c.PausedUntil))
-	case !slices.ContainsFunc(c.Members, func(m wire.ClusterMember) bool {
+	case !slices.ContainsFunc(c.Members, func(m api.ClusterMember) bool {
 		return m.ID != id && m.Alive && !m.Empty && !m.Backfilling
 	}):
 		return errors.New("all other members still fetch old blocks, so it may have the only copy of them")
@@ -44,19 +44,19 @@ func mayBeginAgain(c *wire.Cluster, id string) error {
 }
 
 // readmit gives a member another key or other addresses. A leader transfers its leadership first.
-func (f *adminFlags) readmit(ctx context.Context, c *wire.Cluster, req wire.MemberRequest) error {
+func (f *adminFlags) readmit(ctx context.Context, c *api.Cluster, req api.MemberRequest) error {
 	if err := f.transferFrom(ctx, c, req.ID); err != nil {
 		return err
 	}
-	return f.call(ctx, http.MethodPost, "/members", req, new(wire.Members))
+	return f.call(ctx, http.MethodPost, "/members", req, new(api.Members))
 }
 
 // transferFrom transfers the leadership to another voter if the member id leads.
-func (f *adminFlags) transferFrom(ctx context.Context, c *wire.Cluster, id string) error {
+func (f *adminFlags) transferFrom(ctx context.Context, c *api.Cluster, id string) error {
 	if c.Leader != id {
 		return nil
 	}
-	return f.call(ctx, http.MethodPost, "/leader/transfer", wire.TransferRequest{}, new(wire.Leader))
+	return f.call(ctx, http.MethodPost, "/leader/transfer", api.TransferRequest{}, new(api.Leader))
 }
 
 func newMemberReplaceCmd(p *program) *cobra.Command {
@@ -73,14 +73,14 @@ func newMemberReplaceCmd(p *program) *cobra.Command {
 			"Copy DIR to /etc/baton on HOST, start the node there, and delete DIR here. The node fetches the\n" +
 			"chain, and gets the vote of the old one when it has caught up.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var own wire.Status
+			var own api.Status
 			if err := socket.call(cmd.Context(), http.MethodGet, "/status", nil, &own); err != nil {
 				return err
 			}
 			if own.ID == opts.ID {
 				return fmt.Errorf("%s is the node of this config: run the command on another member", opts.ID)
 			}
-			c, err := socket.awaitSafe(cmd.Context(), settleTime, func(c *wire.Cluster) error {
+			c, err := socket.awaitSafe(cmd.Context(), settleTime, func(c *api.Cluster) error {
 				m, known := memberOf(c, opts.ID)
 				if known && force && (!m.Voter || health.MayStop(c, m.ID) == nil) {
 					return nil
@@ -99,8 +99,8 @@ func newMemberReplaceCmd(p *program) *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("%s is not replaced: %w", opts.ID, err)
 			}
-			if err := socket.readmit(cmd.Context(), c, wire.MemberRequest{
-				Op: wire.MemberReplace, ID: res.ID, Key: res.PublicKey, Addr: res.Gossip, PeerAddr: res.Peer,
+			if err := socket.readmit(cmd.Context(), c, api.MemberRequest{
+				Op: api.MemberReplace, ID: res.ID, Key: res.PublicKey, Addr: res.Gossip, PeerAddr: res.Peer,
 				Force: true,
 			}); err != nil {
 				return fmt.Errorf("%w; run the command again with an empty --out", err)
@@ -142,7 +142,7 @@ func newMemberMoveCmd(p *program) *cobra.Command {
 					return fmt.Errorf("%s is not moved: %w; use --force if the name will exist later", move.ID, err)
 				}
 			}
-			err = socket.call(cmd.Context(), http.MethodGet, "/status", nil, new(wire.Status))
+			err = socket.call(cmd.Context(), http.MethodGet, "/status", nil, new(api.Status))
 			if err == nil {
 				err = socket.announceMove(cmd.Context(), move, force)
 			}
@@ -168,7 +168,7 @@ func newMemberMoveCmd(p *program) *cobra.Command {
 }
 
 func (f *adminFlags) announceMove(ctx context.Context, move *config.Move, force bool) error {
-	c, err := f.awaitSafe(ctx, settleTime, func(c *wire.Cluster) error {
+	c, err := f.awaitSafe(ctx, settleTime, func(c *api.Cluster) error {
 		if err := health.MayStop(c, move.ID); err != nil && !force {
 			return fmt.Errorf("%w; use --force if the chain may stall meanwhile", err)
 		}
@@ -182,8 +182,8 @@ func (f *adminFlags) announceMove(ctx context.Context, move *config.Move, force 
 	if m.Held || c.Leader == "" || c.Leader == m.ID && health.CountVoters(c).Alive() == 1 {
 		return nil
 	}
-	return f.readmit(ctx, c, wire.MemberRequest{
-		Op: wire.MemberAdd, ID: move.ID, Key: move.PublicKey, Addr: move.Gossip, PeerAddr: move.Peer,
+	return f.readmit(ctx, c, api.MemberRequest{
+		Op: api.MemberAdd, ID: move.ID, Key: move.PublicKey, Addr: move.Gossip, PeerAddr: move.Peer,
 	})
 }
 
@@ -215,7 +215,7 @@ func newReinitCmd(p *program) *cobra.Command {
 			}
 			defer lock.Close() //nolint:errcheck // the process ends
 			if !force && !cfg.Replica() {
-				if _, err := socket.awaitSafe(cmd.Context(), settleTime, func(c *wire.Cluster) error {
+				if _, err := socket.awaitSafe(cmd.Context(), settleTime, func(c *api.Cluster) error {
 					return mayBeginAgain(c, cfg.ID)
 				}); errors.Is(err, errPaused) {
 					return fmt.Errorf("the data directory stays: %w", err)

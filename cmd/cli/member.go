@@ -14,8 +14,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/health"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -24,11 +24,11 @@ func newMemberListCmd(p *program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "list --config FILE", Short: "List the members of the cluster, with their node keys", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var status wire.Status
+			var status api.Status
 			if err := admin.call(cmd.Context(), http.MethodGet, "/status", nil, &status); err != nil {
 				return err
 			}
-			return printResult(cmd, admin.asJSON, wire.MembersOf(status), "%s", membersText(&status))
+			return printResult(cmd, admin.asJSON, api.MembersOf(status), "%s", membersText(&status))
 		},
 	}
 	admin.add(cmd, p)
@@ -36,9 +36,9 @@ func newMemberListCmd(p *program) *cobra.Command {
 }
 
 // membersText returns a table of the members, sorted by id, and a line for each invited or removed node.
-func membersText(s *wire.Status) string {
+func membersText(s *api.Status) string {
 	members := slices.Clone(s.Members)
-	slices.SortFunc(members, func(a, b wire.Member) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(members, func(a, b api.Member) int { return cmp.Compare(a.ID, b.ID) })
 	var top block.Height
 	for _, m := range members {
 		top = max(top, m.Height)
@@ -82,7 +82,7 @@ func membersText(s *wire.Status) string {
 // memberChange is a command that changes the membership.
 type memberChange struct {
 	admin adminFlags
-	req   wire.MemberRequest
+	req   api.MemberRequest
 	wait  time.Duration // for the vote of the member
 }
 
@@ -102,7 +102,7 @@ func (c *memberChange) run(cmd *cobra.Command) error {
 	if err := c.checkLoss(cmd.Context()); err != nil {
 		return err
 	}
-	var members wire.Members
+	var members api.Members
 	if err := c.admin.call(cmd.Context(), http.MethodPost, "/members", c.req, &members); err != nil {
 		return err
 	}
@@ -116,19 +116,19 @@ func (c *memberChange) run(cmd *cobra.Command) error {
 }
 
 // outcome describes the members after the change.
-func (c *memberChange) outcome(m wire.Members) string {
+func (c *memberChange) outcome(m api.Members) string {
 	id := c.req.ID
 	switch {
-	case c.req.Op == wire.MemberLeave:
+	case c.req.Op == api.MemberLeave:
 		return fmt.Sprintf("this node is no longer a voter: %s; %s member promote makes it a voter again", tolerance(m),
 			c.admin.program.Program)
-	case c.req.Op == wire.MemberRemove:
+	case c.req.Op == api.MemberRemove:
 		return id + " is removed: " + tolerance(m)
-	case c.req.Op == wire.MemberAdd && silent(m, id) && c.req.Key == "":
+	case c.req.Op == api.MemberAdd && silent(m, id) && c.req.Key == "":
 		return id + " is a member, but does not answer. Its key has not changed"
-	case c.req.Op == wire.MemberAdd && silent(m, id):
+	case c.req.Op == api.MemberAdd && silent(m, id):
 		return id + " is a member with this key, but does not answer: start it, or look at its log"
-	case c.req.Op == wire.MemberPromote, votes(m, id):
+	case c.req.Op == api.MemberPromote, votes(m, id):
 		return id + " is a voter: " + tolerance(m)
 	case slices.Contains(m.Invited, id):
 		return id + " may join: start it now; it becomes a learner, and a voter when it has caught up"
@@ -136,21 +136,21 @@ func (c *memberChange) outcome(m wire.Members) string {
 	return id + " is a learner, and becomes a voter when it has caught up"
 }
 
-func silent(m wire.Members, id string) bool {
-	return slices.ContainsFunc(m.Members, func(x wire.Member) bool { return x.ID == id && !x.Alive })
+func silent(m api.Members, id string) bool {
+	return slices.ContainsFunc(m.Members, func(x api.Member) bool { return x.ID == id && !x.Alive })
 }
 
 // checkLoss refuses to take a vote away if the other voters could not go on. The leader also checks that they answer.
 func (c *memberChange) checkLoss(ctx context.Context) error {
-	if c.req.Force || c.req.Op != wire.MemberRemove && c.req.Op != wire.MemberLeave {
+	if c.req.Force || c.req.Op != api.MemberRemove && c.req.Op != api.MemberLeave {
 		return nil
 	}
-	var own wire.Status
+	var own api.Status
 	if err := c.admin.call(ctx, http.MethodGet, "/status", nil, &own); err != nil {
 		return err
 	}
 	id := cmp.Or(c.req.ID, own.ID)
-	_, err := c.admin.awaitSafe(ctx, settleTime, func(view *wire.Cluster) error {
+	_, err := c.admin.awaitSafe(ctx, settleTime, func(view *api.Cluster) error {
 		if _, member := memberOf(view, id); !member || health.CountVoters(view).All <= 2 {
 			return nil // the leader explains these cases
 		}
@@ -163,9 +163,9 @@ func (c *memberChange) checkLoss(ctx context.Context) error {
 }
 
 // await polls the members until the member of the request is a voter, and answers.
-func (c *memberChange) await(ctx context.Context) (wire.Members, error) {
+func (c *memberChange) await(ctx context.Context) (api.Members, error) {
 	for end := time.Now().Add(c.wait); ; {
-		var members wire.Members
+		var members api.Members
 		switch err := c.admin.call(ctx, http.MethodGet, "/members", nil, &members); {
 		case err != nil, votes(members, c.req.ID) && !silent(members, c.req.ID):
 			return members, err
@@ -179,12 +179,12 @@ func (c *memberChange) await(ctx context.Context) (wire.Members, error) {
 	}
 }
 
-func votes(m wire.Members, id string) bool {
-	return slices.ContainsFunc(m.Members, func(x wire.Member) bool { return x.ID == id && x.Voter })
+func votes(m api.Members, id string) bool {
+	return slices.ContainsFunc(m.Members, func(x api.Member) bool { return x.ID == id && x.Voter })
 }
 
 // tolerance describes how many voters may fail.
-func tolerance(m wire.Members) string {
+func tolerance(m api.Members) string {
 	voters := 0
 	for _, x := range m.Members {
 		if x.Voter {
@@ -198,7 +198,7 @@ func tolerance(m wire.Members) string {
 }
 
 func newMemberAddCmd(p *program) *cobra.Command {
-	c := &memberChange{req: wire.MemberRequest{Op: wire.MemberAdd}}
+	c := &memberChange{req: api.MemberRequest{Op: api.MemberAdd}}
 	cmd := c.command(p, "add --config FILE --id ID [--key HEX --addr HOST:PORT [--peer-addr HOST:PORT]]",
 		"Add a node to the cluster",
 		"add lets a new or a removed node join. Its key and addresses become part of the cluster's configuration, so "+
@@ -238,7 +238,7 @@ func newMemberAddCmd(p *program) *cobra.Command {
 }
 
 func newMemberPromoteCmd(p *program) *cobra.Command {
-	c := &memberChange{req: wire.MemberRequest{Op: wire.MemberPromote}}
+	c := &memberChange{req: api.MemberRequest{Op: api.MemberPromote}}
 	cmd := c.command(p, "promote --config FILE --id ID", "Make a learner a voter",
 		"promote makes a learner that has caught up a voter. The cluster promotes learners automatically, except\n"+
 			"those that left (baton member leave).")
@@ -247,7 +247,7 @@ func newMemberPromoteCmd(p *program) *cobra.Command {
 }
 
 func newMemberLeaveCmd(p *program) *cobra.Command {
-	c := &memberChange{req: wire.MemberRequest{Op: wire.MemberLeave}}
+	c := &memberChange{req: api.MemberRequest{Op: api.MemberLeave}}
 	cmd := c.command(p, "leave --config FILE", "Make this node a learner",
 		"leave makes the node of the config file a learner immediately. A leader transfers leadership first. The "+
 			"node continues\n"+
@@ -259,7 +259,7 @@ func newMemberLeaveCmd(p *program) *cobra.Command {
 }
 
 func newMemberRemoveCmd(p *program) *cobra.Command {
-	c := &memberChange{req: wire.MemberRequest{Op: wire.MemberRemove}}
+	c := &memberChange{req: api.MemberRequest{Op: api.MemberRemove}}
 	cmd := c.command(p, "remove --config FILE --id ID", "Remove a member from the cluster",
 		"remove removes a voter or learner immediately, or withdraws an invitation. A leader transfers leadership\n"+
 			"first. The node cannot join again until `baton member add` names its key, not even with an empty data\n"+

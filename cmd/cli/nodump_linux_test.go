@@ -12,10 +12,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 )
 
-func leads(st wire.Status) bool { return st.State == wire.StateLeader }
+func leads(st api.Status) bool { return st.State == api.StateLeader }
 
 // Without --allow-debugger, a process with keys writes no core dump and cannot be inspected.
 func TestKeysAreNotReadable(t *testing.T) {

@@ -11,9 +11,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/blockstore"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/health"
-	"github.com/baton-ha/baton/node/history"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/admin/history"
+	"github.com/baton-ha/baton/node/api"
 )
 
 func newHistoryCmd(p *program) *cobra.Command {
@@ -32,14 +32,14 @@ func newHistoryCmd(p *program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			answers, err := inspect[[]wire.HistoryEntry](cmd.Context(), &admin, wire.TopicHistory)
+			answers, err := inspect[[]api.HistoryEntry](cmd.Context(), &admin, api.TopicHistory)
 			missing := []string{}
 			if err != nil && cfg.Replica() {
 				return err
 			} else if err != nil {
 				missing = append(missing, "the other nodes: "+oneLine(err))
 			}
-			var records [][]wire.HistoryEntry
+			var records [][]api.HistoryEntry
 			own := false
 			for _, a := range answers {
 				if a.Value != nil {
@@ -56,7 +56,7 @@ func newHistoryCmd(p *program) *cobra.Command {
 				}
 				records = append(records, journal.Entries())
 			}
-			entries := slices.DeleteFunc(history.Merge(records...), func(e wire.HistoryEntry) bool {
+			entries := slices.DeleteFunc(history.Merge(records...), func(e api.HistoryEntry) bool {
 				return since > 0 && time.Since(time.UnixMilli(e.Time)) > since
 			})
 			return printResult(cmd, admin.asJSON, map[string]any{"events": entries, "missing": missing}, "%s",
@@ -68,7 +68,7 @@ func newHistoryCmd(p *program) *cobra.Command {
 	return cmd
 }
 
-func historyText(entries []wire.HistoryEntry, missing []string) string {
+func historyText(entries []api.HistoryEntry, missing []string) string {
 	rows := [][]string{{"TIME (UTC)", "KIND", "EVENT"}}
 	for _, e := range entries {
 		text := e.Text
@@ -92,7 +92,7 @@ func newCheckCmd(p *program) *cobra.Command {
 			"and a majority of the voters besides ID answers, has caught up and can store blocks. It changes\n" +
 			"nothing, so two operators who check at the same time may both get a yes.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := admin.awaitSafe(cmd.Context(), wait, func(c *wire.Cluster) error { return health.MayStop(c, id) })
+			c, err := admin.awaitSafe(cmd.Context(), wait, func(c *api.Cluster) error { return health.MayStop(c, id) })
 			if admin.asJSON && c != nil {
 				answer := map[string]any{"id": id, "may_stop": err == nil}
 				if err != nil {
@@ -131,8 +131,8 @@ func newPauseCmd(p *program) *cobra.Command {
 			"joins, and no learner is promoted automatically. Elections and the chain go on. The pause outlives\n" +
 			"restarts and changes of the leader, and ends by itself. A second pause replaces the first.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if length < time.Second || length > wire.MaxPause {
-				return fmt.Errorf("--for is %v: want 1s to %v", length, wire.MaxPause)
+			if length < time.Second || length > api.MaxPause {
+				return fmt.Errorf("--for is %v: want 1s to %v", length, api.MaxPause)
 			}
 			return admin.setPause(cmd, length)
 		},
@@ -154,8 +154,8 @@ func newResumeCmd(p *program) *cobra.Command {
 }
 
 func (f *adminFlags) setPause(cmd *cobra.Command, length time.Duration) error {
-	var paused wire.Paused
-	err := f.call(cmd.Context(), http.MethodPost, "/pause", wire.PauseRequest{ForMs: length.Milliseconds()}, &paused)
+	var paused api.Paused
+	err := f.call(cmd.Context(), http.MethodPost, "/pause", api.PauseRequest{ForMs: length.Milliseconds()}, &paused)
 	switch {
 	case err != nil:
 		return err

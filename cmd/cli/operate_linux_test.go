@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 )
 
 // until repeats a command until its output, with the exit status as the last line, has all parts.
@@ -229,8 +229,8 @@ func TestConfigCheckAsAnotherUser(t *testing.T) {
 
 // Another key of this node is fatal. Other members, keys of others and gossip keys are warnings.
 func TestDifferences(t *testing.T) {
-	own := wire.Settings{GossipKeys: []string{"g"}, Peers: map[string]string{"a": "1", "b": "2", "c": "3"}}
-	other := wire.Settings{GossipKeys: []string{"h"}, Peers: map[string]string{"a": "8", "b": "9", "d": "4"}}
+	own := api.Settings{GossipKeys: []string{"g"}, Peers: map[string]string{"a": "1", "b": "2", "c": "3"}}
+	other := api.Settings{GossipKeys: []string{"h"}, Peers: map[string]string{"a": "8", "b": "9", "d": "4"}}
 	got := map[string]bool{}
 	differences("a", &own, &other, got)
 	want := map[string]bool{
@@ -262,14 +262,14 @@ func TestParseUnit(t *testing.T) {
 }
 
 func TestDoctorsJudgement(t *testing.T) {
-	good := wire.Path{To: "b", RTTMicros: 200, Large: true, DatagramsBack: true}
-	for want, change := range map[string]func(*wire.Path){
-		"ok a -> b round trip 0.2 ms":                          func(*wire.Path) {},
-		"FAIL b -> a UDP":                                      func(p *wire.Path) { p.DatagramsBack = false },
-		"FAIL a -> b small packets":                            func(p *wire.Path) { p.Large = false },
-		"FAIL a -> b TCP to the peer port":                     func(p *wire.Path) { p.PeerError = "x" },
-		"ok timing raftify.performance should be at least 1":   func(p *wire.Path) { p.RTTMicros = 31_000 },
-		"WARN timing raftify.performance should be at least 5": func(p *wire.Path) { p.RTTMicros = 150_000 },
+	good := api.Path{To: "b", RTTMicros: 200, Large: true, DatagramsBack: true}
+	for want, change := range map[string]func(*api.Path){
+		"ok a -> b round trip 0.2 ms":                          func(*api.Path) {},
+		"FAIL b -> a UDP":                                      func(p *api.Path) { p.DatagramsBack = false },
+		"FAIL a -> b small packets":                            func(p *api.Path) { p.Large = false },
+		"FAIL a -> b TCP to the peer port":                     func(p *api.Path) { p.PeerError = "x" },
+		"ok timing raftify.performance should be at least 1":   func(p *api.Path) { p.RTTMicros = 31_000 },
+		"WARN timing raftify.performance should be at least 5": func(p *api.Path) { p.RTTMicros = 150_000 },
 	} {
 		var d diagnosis
 		path := good
@@ -277,7 +277,7 @@ func TestDoctorsJudgement(t *testing.T) {
 		d.addPath("a", path)
 		d.recommend(300*time.Millisecond, 1)
 		mustHave(t, words(d.String()), want)
-		if (d.Level == wire.LevelOK) != strings.HasPrefix(want, "ok") {
+		if (d.Level == api.LevelOK) != strings.HasPrefix(want, "ok") {
 			t.Errorf("%s: level %s", want, d.Level)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -141,7 +141,7 @@ func (f *keysFlag) add(cmd *cobra.Command) {
 
 // read returns the unverified rotations of the file, none without the flag.
 func (f *keysFlag) read() ([]block.Rotation, error) {
-	var keys wire.Keys
+	var keys api.Keys
 	if f.file == "" {
 		return nil, nil
 	}
@@ -203,7 +203,7 @@ func (p *program) openTrust(genesis, configFile, hash string) (t trust, err erro
 // checkChain compares the chain that a block or a proof names with the known values.
 func (t trust) checkChain(id string, genesis block.Hash) error {
 	if t.chainID != "" && t.chainID != id || !t.genesis.IsZero() && t.genesis != genesis {
-		return fmt.Errorf("%w: %q with genesis block %s", wire.ErrOtherChain, id, genesis)
+		return fmt.Errorf("%w: %q with genesis block %s", api.ErrOtherChain, id, genesis)
 	}
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 )
 
@@ -23,11 +23,11 @@ type proven struct {
 	Genesis   block.Hash   `json:"genesis"`
 	Height    block.Height `json:"height"`
 	BlockHash block.Hash   `json:"block_hash"`
-	Key       wire.Hex     `json:"key"`
+	Key       api.Hex      `json:"key"`
 	Present   bool         `json:"present"`
-	Value     wire.Hex     `json:"value"`
+	Value     api.Hex      `json:"value"`
 	// Account is set if the answer was that for an account.
-	Account *wire.Account `json:"account,omitempty"`
+	Account *api.Account `json:"account,omitempty"`
 }
 
 func newProofVerifyCmd(p *program) *cobra.Command {
@@ -101,7 +101,7 @@ func readProofFile(cmd *cobra.Command, path string) ([]byte, error) {
 
 // verify verifies a proof, and compares the answer that contains it.
 func (t trust) verify(data []byte, keys keysFlag) (*proven, error) {
-	p, account, entry, err := wire.ReadProof(data)
+	p, account, entry, err := api.ReadProof(data)
 	switch {
 	case err != nil:
 		return nil, err
@@ -123,7 +123,7 @@ func (t trust) verify(data []byte, keys keysFlag) (*proven, error) {
 	}
 	err = p.Verify(p.ChainGenesis(), signers)
 	// Block 0 is not signed, but its hash may be known.
-	if err == nil || errors.Is(err, wire.ErrUnsigned) && p.Header.Height == 0 && !t.genesis.IsZero() {
+	if err == nil || errors.Is(err, api.ErrUnsigned) && p.Header.Height == 0 && !t.genesis.IsZero() {
 		err = t.checkChain(p.Header.ChainID, p.ChainGenesis())
 	}
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -36,7 +36,7 @@ func provenFiles(t *testing.T) (dir, genesis, account, absent, zero string) {
 	h.Genesis = first.Hash()
 	b := block.New(h, nil)
 	signed := block.Final{Block: b, Signature: block.Sign(files.ProcessorKey, b.Hash())}
-	prove := func(f block.Final, key []byte) *wire.StateProof {
+	prove := func(f block.Final, key []byte) *api.StateProof {
 		nodes, err := st.Map().Prove(key)
 		if err != nil {
 			t.Fatal(err)
@@ -45,7 +45,7 @@ func provenFiles(t *testing.T) (dir, genesis, account, absent, zero string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return wire.NewStateProof(f, files.Genesis.Signers(), key, value, ok, nodes)
+		return api.NewStateProof(f, files.Genesis.Signers(), key, value, ok, nodes)
 	}
 	write := func(name string, v any) string {
 		data, err := json.Marshal(v)
@@ -62,12 +62,12 @@ func provenFiles(t *testing.T) (dir, genesis, account, absent, zero string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	account = write("account.json", wire.Account{
+	account = write("account.json", api.Account{
 		PublicKey: user, Balances: map[string]string{"native": "77"}, Height: 1,
 		Proof: prove(signed, chain.AccountKey(pub)),
 	})
 	p := prove(signed, []byte("nothing"))
-	absent = write("absent.json", wire.StateEntry{Key: p.Key, Height: 1, Proof: p})
+	absent = write("absent.json", api.StateEntry{Key: p.Key, Height: 1, Proof: p})
 	zero = write("zero.json", prove(block.Final{Block: first}, []byte("c/chain_id")))
 	return dir, filepath.Join(dir, "genesis.json"), account, absent, zero
 }

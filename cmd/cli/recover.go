@@ -15,9 +15,9 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/archive/objectstore"
-	"github.com/baton-ha/baton/node/recovery"
+	"github.com/baton-ha/baton/node/admin/recovery"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/modules/s3"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/wait"
 )
@@ -78,7 +78,7 @@ func newRecoverShowCmd(p *program) *cobra.Command {
 			}
 			o, err := recovery.Show(cmd.Context(), cfg)
 			if errors.Is(err, blockstore.ErrInUse) {
-				var s wire.Status
+				var s api.Status
 				s, err = runningStatus(cmd.Context(), cfg.DataDir)
 				o = replicaOverview(&s)
 			}
@@ -94,7 +94,7 @@ func newRecoverShowCmd(p *program) *cobra.Command {
 }
 
 // replicaOverview returns the overview of a running replica. All its blocks are final.
-func replicaOverview(s *wire.Status) *recovery.Overview {
+func replicaOverview(s *api.Status) *recovery.Overview {
 	final := recovery.Ref{Height: s.Height, Hash: s.TipHash}
 	return recovery.NewOverview(&recovery.Survey{
 		Node: recovery.Node{ID: s.ID}, Term: core.Term(s.Term), Genesis: s.Genesis, Base: s.Base, Final: final,
@@ -248,7 +248,7 @@ func newRecoverStartCmd(p *program) *cobra.Command {
 func openSource(
 	cmd *cobra.Command, name string, bucket *bucketFlags, config string,
 ) (recovery.Source, io.Closer, error) {
-	if objectstore.IsURL(name) {
+	if s3.IsURL(name) {
 		objects, err := bucket.open(cmd, name, config)
 		return recovery.Source{Name: name, Objects: objects}, http.NoBody, err
 	}

@@ -11,8 +11,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/recovery"
+	"github.com/baton-ha/baton/node/admin/recovery"
+	"github.com/baton-ha/baton/node/api"
 )
 
 // crashedDir returns the directory of a stopped cluster of one node, and a second directory with the same three blocks,
@@ -99,7 +99,7 @@ func TestRecoverFromCrashedDir(t *testing.T) {
 
 	node := start(t, conf)
 	awaitStatus(t, at(host), "the last block is final",
-		func(s wire.Status) bool { return s.TipHash == report.Tip.Hash })
+		func(s api.Status) bool { return s.TipHash == report.Tip.Hash })
 	if code, log := node.wait(t); code != 0 {
 		t.Errorf("status %d: %s", code, log)
 	}
@@ -155,10 +155,10 @@ func TestBootstrap(t *testing.T) {
 		node := start(t, conf)
 		if running {
 			awaitStatus(t, at(host), "the node waits",
-				func(s wire.Status) bool { return strings.Contains(s.Health, "no permission") })
+				func(s api.Status) bool { return strings.Contains(s.Health, "no permission") })
 			permit()
 		}
-		awaitStatus(t, at(host), "the node leads", func(s wire.Status) bool { return s.Leader != "" })
+		awaitStatus(t, at(host), "the node leads", func(s api.Status) bool { return s.Leader != "" })
 		mustHave(t, refused(t, "bootstrap", "--config", conf), "has begun already")
 		if code, log := node.wait(t); code != 0 {
 			t.Errorf("status %d: %s", code, log)

@@ -13,8 +13,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/health"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
 )
 
 // rekey is one run of `member rekey`.
@@ -102,7 +102,7 @@ func (r *rekey) run(ctx context.Context) (_ block.Key, err error) {
 // to the node, so an answer may not come. admit returns an error only if the request has certainly had no effect.
 func (r *rekey) admit(ctx context.Context, key block.Key) error {
 	cfg := r.files.Config
-	c, err := r.admin.awaitSafe(ctx, settleTime, func(c *wire.Cluster) error {
+	c, err := r.admin.awaitSafe(ctx, settleTime, func(c *api.Cluster) error {
 		switch err := health.MayStop(c, cfg.ID); {
 		case c.Leader == "":
 			return fmt.Errorf("%s has no leader: see `%s status`", cfg.ID, r.admin.program.Program)
@@ -121,15 +121,15 @@ func (r *rekey) admit(ctx context.Context, key block.Key) error {
 		return err
 	}
 	self := nodeConfig(r.files)
-	req := wire.MemberRequest{
-		Op: wire.MemberReplace, ID: cfg.ID, Key: key.String(), Force: true, Addr: cfg.Raftify.Gossip(),
+	req := api.MemberRequest{
+		Op: api.MemberReplace, ID: cfg.ID, Key: key.String(), Force: true, Addr: cfg.Raftify.Gossip(),
 		PeerAddr: self.Peer.Self().Addr,
 	}
 	if r.force {
-		req.Op = wire.MemberAdd // the leader does not count the other voters again
+		req.Op = api.MemberAdd // the leader does not count the other voters again
 	}
 	err = r.admin.call(ctx, http.MethodPost, "/members", req, &struct{}{})
-	if refused, ok := errors.AsType[*nodeRefusal](err); ok && refused.code == wire.CodeRejected {
+	if refused, ok := errors.AsType[*nodeRefusal](err); ok && refused.code == api.CodeRejected {
 		return err
 	}
 	return nil
@@ -144,8 +144,8 @@ func (r *rekey) use(ctx context.Context, key ed25519.PrivateKey) error {
 	defer cancel()
 	last := errors.New("it does not answer")
 	for ; ctx.Err() == nil; <-time.After(100 * time.Millisecond) {
-		var now wire.NodeKey
-		switch err := r.admin.call(ctx, http.MethodPost, "/keys/node", wire.NodeKey{Key: block.KeyOf(key)}, &now); {
+		var now api.NodeKey
+		switch err := r.admin.call(ctx, http.MethodPost, "/keys/node", api.NodeKey{Key: block.KeyOf(key)}, &now); {
 		case err != nil && ctx.Err() == nil:
 			last = err
 		case err != nil:

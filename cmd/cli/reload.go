@@ -21,7 +21,7 @@ import (
 	"github.com/baton-ha/baton/cmd/internal/supervise"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 )
 
 func newReloadCmd(p *program) *cobra.Command {
@@ -43,11 +43,11 @@ func newReloadCmd(p *program) *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("%w (with SIGHUP the node reads them itself)", err)
 			}
-			var req wire.ReloadRequest
+			var req api.ReloadRequest
 			for _, k := range keys {
 				req.GossipKeys = append(req.GossipKeys, hex.EncodeToString(k))
 			}
-			var done wire.Reloaded
+			var done api.Reloaded
 			if err := admin.call(cmd.Context(), http.MethodPost, "/reload", req, &done); err != nil {
 				return err
 			}
@@ -58,7 +58,7 @@ func newReloadCmd(p *program) *cobra.Command {
 	return cmd
 }
 
-func reloadText(r wire.Reloaded) string {
+func reloadText(r api.Reloaded) string {
 	text := "nothing changed"
 	if len(r.Changed) > 0 {
 		text = "changed: " + strings.Join(r.Changed, ", ")
@@ -85,7 +85,7 @@ type reloader struct {
 }
 
 // reload reads the files again, applies the settings that can change, and logs and returns the changed keys.
-func (r *reloader) reload(_ context.Context, req wire.ReloadRequest) (wire.Reloaded, error) {
+func (r *reloader) reload(_ context.Context, req api.ReloadRequest) (api.Reloaded, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	select {
@@ -97,15 +97,15 @@ func (r *reloader) reload(_ context.Context, req wire.ReloadRequest) (wire.Reloa
 	done, err := r.apply(req)
 	if err != nil {
 		r.log.Error().Str("why", oneLine(err)).Msg("config not reloaded, nothing has changed")
-		return done, wire.Rejected(oneLine(err))
+		return done, api.Rejected(oneLine(err))
 	}
 	r.log.Log().Str(zerolog.LevelFieldName, zerolog.InfoLevel.String()).
 		Strs("changed", done.Changed).Strs("restart", done.Restart).Msg("config reloaded: " + reloadText(done))
 	return done, nil
 }
 
-func (r *reloader) apply(req wire.ReloadRequest) (wire.Reloaded, error) {
-	none := wire.Reloaded{Changed: []string{}, Restart: []string{}}
+func (r *reloader) apply(req api.ReloadRequest) (api.Reloaded, error) {
+	none := api.Reloaded{Changed: []string{}, Restart: []string{}}
 	next, err := r.program.Open(r.file)
 	if err != nil {
 		return none, err
@@ -144,7 +144,7 @@ func (r *reloader) apply(req wire.ReloadRequest) (wire.Reloaded, error) {
 		d.take("api.tls_cert", "api.tls_key")
 	}
 	slices.Sort(d.taken)
-	return wire.Reloaded{Changed: d.taken, Restart: append([]string{}, slices.Sorted(maps.Keys(d.open))...)}, nil
+	return api.Reloaded{Changed: d.taken, Restart: append([]string{}, slices.Sorted(maps.Keys(d.open))...)}, nil
 }
 
 // applyToProcessor applies the settings that only a processor can change.
@@ -223,7 +223,7 @@ func (r *reloader) onSignal(ctx context.Context, hangups <-chan os.Signal) {
 		case <-ctx.Done():
 			return
 		}
-		_, _ = r.reload(ctx, wire.ReloadRequest{})
+		_, _ = r.reload(ctx, api.ReloadRequest{})
 	}
 }
 

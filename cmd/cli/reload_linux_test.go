@@ -14,7 +14,7 @@ import (
 
 	"filippo.io/age"
 
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 )
 
 // edit changes a config.json like an operator.
@@ -67,12 +67,12 @@ func TestReload(t *testing.T) {
 		heard("READY=1")
 	}
 	node := start(t, conf)
-	st := awaitStatus(t, url, "it leads", func(st wire.Status) bool { return st.State == wire.StateLeader })
+	st := awaitStatus(t, url, "it leads", func(st api.Status) bool { return st.State == api.StateLeader })
 	heard("READY=1")
 
 	edit(t, conf, func(file map[string]any) { section(file, "log")["level"] = "debug" })
 	hangup(os.Getpid()) // this process is the supervisor
-	awaitStatus(t, url, "an answer that is logged at debug", func(wire.Status) bool { return true })
+	awaitStatus(t, url, "an answer that is logged at debug", func(api.Status) bool { return true })
 	edit(t, conf, func(file map[string]any) { section(file, "log")["level"] = "loud" })
 	hangup(st.PID) // the worker itself: a terminal that is closed sends it to both
 	mustHave(t, refused(t, "reload", "--config", conf), "log.level", "loud")
@@ -97,7 +97,7 @@ func TestReload(t *testing.T) {
 		filepath.Join(filepath.Dir(conf), "keys", "node.json")); err != nil {
 		t.Fatal(err)
 	}
-	var done wire.Reloaded
+	var done api.Reloaded
 	if err := json.Unmarshal([]byte(good(t, "reload", "--config", conf, "--json")), &done); err != nil {
 		t.Fatal(err)
 	}
@@ -159,7 +159,7 @@ func TestReloadPeersAndKeys(t *testing.T) {
 	_, conf := cluster(t, "--nodes", "3", "--hosts", host+","+ownHost()+","+ownHost())
 	key := filepath.Join(filepath.Dir(conf), "keys", "gossip.key")
 	node := start(t, conf)
-	awaitStatus(t, at(host), "it serves", func(wire.Status) bool { return true })
+	awaitStatus(t, at(host), "it serves", func(api.Status) bool { return true })
 	edit(t, conf, func(file map[string]any) {
 		section(file, "peer")["peers"].([]any)[1].(map[string]any)["addr"] = "127.0.0.1:1"
 		section(file, "raftify")["peer_list"].([]any)[1] = "127.0.0.1:2"
@@ -274,7 +274,7 @@ func TestEncryptedKeys(t *testing.T) {
 	edit(t, conf, func(file map[string]any) { section(file, "keys")["passphrase"] = "file:../phrase" })
 	mustHave(t, good(t, "config", "check", "--config", conf), "is good")
 	node := start(t, conf)
-	awaitStatus(t, at(host), "it leads", func(st wire.Status) bool { return st.State == wire.StateLeader })
+	awaitStatus(t, at(host), "it leads", func(st api.Status) bool { return st.State == api.StateLeader })
 	mustHave(t, good(t, "reload", "--config", conf), "nothing changed\n")
 	if code, log := node.wait(t); code != 0 {
 		t.Errorf("status %d, log:\n%s", code, log)

@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 )
 
@@ -69,7 +69,7 @@ func newReplayCmd(p *program) *cobra.Command {
 }
 
 // replay fetches a replay, and verifies it as far as the trusted values allow.
-func (f *apiFlags) replay(ctx context.Context, tx block.Hash, t trust) (*wire.Replay, error) {
+func (f *apiFlags) replay(ctx context.Context, tx block.Hash, t trust) (*api.Replay, error) {
 	f.chain = client.Chain{ID: t.chainID, Genesis: t.genesis}
 	if t.signers != nil {
 		f.signers = *t.signers
@@ -83,7 +83,7 @@ func (f *apiFlags) replay(ctx context.Context, tx block.Hash, t trust) (*wire.Re
 }
 
 // replayNotes returns lines about what could not be verified.
-func (p *program) replayNotes(r *wire.Replay, t trust) (notes string) {
+func (p *program) replayNotes(r *api.Replay, t trust) (notes string) {
 	if t.signers == nil {
 		notes = "note: the signature of the block is not verified: use --genesis\n"
 	}
@@ -105,7 +105,7 @@ func replayTestFile(name string) string { return "replay_" + name + "_test.go" }
 func replayDataFile(name string) string { return "testdata/replay_" + name + ".json" }
 
 // writeReplay writes the test and its data. It replaces no test, because somebody may have changed it.
-func writeReplay(dir, name string, pkg *testPackage, r *wire.Replay) error {
+func writeReplay(dir, name string, pkg *testPackage, r *api.Replay) error {
 	source, err := pkg.replayTest(name, r)
 	if err != nil {
 		return err

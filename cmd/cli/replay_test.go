@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 )
@@ -127,7 +127,7 @@ func main() {
 `
 
 // The transactions read a range and an answer from outside, and most of them come after a stored state and after others
-// in their block. node/example runs a test that the command has written.
+// in their block. cmd/example runs a test that the command has written.
 func TestReplay(t *testing.T) {
 	p, conf, url := diaryProgram(t)
 	_, key := newKeyFile(t)
@@ -152,7 +152,7 @@ func TestReplay(t *testing.T) {
 		}
 		txs = append(txs, tx)
 	}
-	for _, got := range c.SubmitAll(t.Context(), txs, wire.WaitFinal) {
+	for _, got := range c.SubmitAll(t.Context(), txs, api.WaitFinal) {
 		if got.Err != nil {
 			t.Fatal(got.Err)
 		}
@@ -188,13 +188,13 @@ func TestReplay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, forge := range map[string]func(r *wire.Replay){
-		"node":    func(r *wire.Replay) { r.Nodes[0][len(r.Nodes[0])-1]++ },
-		"root":    func(r *wire.Replay) { r.Parent.StateRoot[0]++ },
-		"payload": func(r *wire.Replay) { r.Block.Transactions[r.Index].Payload += " " },
-		"index":   func(r *wire.Replay) { r.Index = 99 },
+	for name, forge := range map[string]func(r *api.Replay){
+		"node":    func(r *api.Replay) { r.Nodes[0][len(r.Nodes[0])-1]++ },
+		"root":    func(r *api.Replay) { r.Parent.StateRoot[0]++ },
+		"payload": func(r *api.Replay) { r.Block.Transactions[r.Index].Payload += " " },
+		"index":   func(r *api.Replay) { r.Index = 99 },
 	} {
-		var r wire.Replay
+		var r api.Replay
 		readJSON(t, string(data), &r)
 		forge(&r)
 		replay, err := client.OpenReplay(&r, p.apps...)

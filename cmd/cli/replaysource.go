@@ -15,7 +15,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 )
 
 // testPackage is what a generated test needs of the Go package that it belongs to.
@@ -142,7 +142,7 @@ func TestReplay_%[6]s(t *testing.T) {
 `
 
 // replayTest returns the source of the test. All texts of the node are quoted in it.
-func (p *testPackage) replayTest(name string, r *wire.Replay) ([]byte, error) {
+func (p *testPackage) replayTest(name string, r *api.Replay) ([]byte, error) {
 	imports, err := p.appImports()
 	if err != nil {
 		return nil, err

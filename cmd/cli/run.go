@@ -24,15 +24,13 @@ import (
 	"github.com/baton-ha/baton/cmd/internal/supervise"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/bridge"
-	"github.com/baton-ha/baton/node/bridge/evm"
+	"github.com/baton-ha/baton/node/admin/recovery"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/index"
-	"github.com/baton-ha/baton/node/recovery"
-	"github.com/baton-ha/baton/node/sender"
-	"github.com/baton-ha/baton/node/trace"
+	"github.com/baton-ha/baton/node/consensus/trace"
+	"github.com/baton-ha/baton/node/modules/bridge"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/index"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -178,9 +176,9 @@ type server interface {
 	Run(ctx context.Context) error
 	Close() error
 	Started() <-chan struct{}
-	NewSender(key client.PrivateKey) *sender.Sender
+	NewSender(key client.PrivateKey) *node.Sender
 	AddMetrics(c prometheus.Collector) error
-	SetBridgeRoles(roles api.BridgeRoles)
+	SetBridgeRoles(roles node.BridgeRoles)
 	SetRateLimit(perSecond, burst int)
 	SetCertificate(cert tls.Certificate) error
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 )
 
 func newLeaderShowCmd(p *program) *cobra.Command {
@@ -30,7 +30,7 @@ func newLeaderShowCmd(p *program) *cobra.Command {
 
 // askLeader sends a request whose answer is the leader, and prints that.
 func (f *adminFlags) askLeader(cmd *cobra.Command, method, path string, in any) error {
-	var leader wire.Leader
+	var leader api.Leader
 	if err := f.call(cmd.Context(), method, path, in, &leader); err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ func newLeaderTransferCmd(p *program) *cobra.Command {
 		Long: "transfer makes another node that has all blocks the leader, without waiting for an election\n" +
 			"timeout. Without --to the leader chooses the node. The command fails if there is no such node.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return admin.askLeader(cmd, http.MethodPost, "/leader/transfer", wire.TransferRequest{To: to})
+			return admin.askLeader(cmd, http.MethodPost, "/leader/transfer", api.TransferRequest{To: to})
 		},
 	}
 	admin.add(cmd, p)

@@ -17,15 +17,15 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin/admintest"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/health"
 )
 
-var testStatus = wire.Status{
-	ID: "node1", State: wire.StateFollower, Term: 4, Leader: "node2", Height: 9, ChainID: "here", ConfigVersion: 1,
+var testStatus = api.Status{
+	ID: "node1", State: api.StateFollower, Term: 4, Leader: "node2", Height: 9, ChainID: "here", ConfigVersion: 1,
 	Quorum: 2,
-	Members: []wire.Member{
+	Members: []api.Member{
 		{ID: "node3", Voter: false, Alive: false, Height: 4},
 		{ID: "node2", Voter: true, Alive: true, Height: 10},
 		{ID: "node1", PublicKey: "0a", Voter: true, Alive: true, Height: 9},
@@ -38,18 +38,18 @@ const testMembers = `  node1  follower  alive  height 9   lag 1  term 4  key 0a
 `
 
 func TestStatus(t *testing.T) {
-	view := wire.Cluster{
+	view := api.Cluster{
 		Node: "node1", Time: 1_800_000_000_000, Leader: "node2", Height: 9, ConfigVersion: 1, Quorum: 2,
-		Members: []wire.ClusterMember{
+		Members: []api.ClusterMember{
 			{ID: "node1", Addr: "10.0.0.1:7000", Voter: true, Alive: true, Lag: 1},
 			{ID: "node2", Addr: "10.0.0.2:7000", Voter: true, Alive: true, HeardMs: 40, RTTMicros: 300},
 			{ID: "node3", Addr: "10.0.0.3:7000", Voter: true, HeardMs: 13_000},
 		},
 	}
 	for i, h := range []block.Height{9, 10, 4} {
-		view.Members[i].NodeReport = wire.NodeReport{Height: h, Term: 4, Version: "1.0", UptimeMs: 60_000}
+		view.Members[i].NodeReport = api.NodeReport{Height: h, Term: 4, Version: "1.0", UptimeMs: 60_000}
 	}
-	view.Members[1].Problems = []wire.Problem{health.NewProblem(wire.ReasonDiskLow, "little \x1b[2Jspace")}
+	view.Members[1].Problems = []api.Problem{health.NewProblem(api.ReasonDiskLow, "little \x1b[2Jspace")}
 	view.Verdict = health.Judge(&view)
 	url := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/v1/cluster" {
@@ -77,12 +77,12 @@ Next: Start the silent node, or fix the network. If its machine is lost: ` + "`b
 	var got statusReport
 	_, text, _ := baton(t, "status", "--json", "--api", url)
 	readJSON(t, text, &got)
-	if got.ID != "node1" || len(got.Members) != 3 || len(got.Nodes) != 3 || got.Verdict.Level != wire.LevelWarning {
+	if got.ID != "node1" || len(got.Members) != 3 || len(got.Nodes) != 3 || got.Verdict.Level != api.LevelWarning {
 		t.Errorf("status = %+v", got)
 	}
 
 	standby := serve(t, func(w http.ResponseWriter, _ *http.Request) {
-		reply(t, w, http.StatusServiceUnavailable, wire.Unavailable("this chain has two histories").Body())
+		reply(t, w, http.StatusServiceUnavailable, api.Unavailable("this chain has two histories").Body())
 	})
 	for url, want := range map[string]string{closedURL(): "NO ANSWER: ", standby: "STANDBY: this chain has two"} {
 		if code, got, _ := baton(t, "status", "--api", url); code != 2 || !strings.HasPrefix(got, want) {
@@ -99,10 +99,10 @@ func TestStatusWaitsForLearner(t *testing.T) {
 			return
 		}
 		n := asked.Add(1)
-		view := wire.Cluster{Node: "a", Leader: "a", ConfigVersion: 1, Quorum: 2, Members: []wire.ClusterMember{
+		view := api.Cluster{Node: "a", Leader: "a", ConfigVersion: 1, Quorum: 2, Members: []api.ClusterMember{
 			{ID: "a", Voter: true, Alive: true},
 			{ID: "b", Voter: true, Alive: true},
-			{ID: "c", Voter: n > 4, Alive: true, NodeReport: wire.NodeReport{Ready: n > 3}},
+			{ID: "c", Voter: n > 4, Alive: true, NodeReport: api.NodeReport{Ready: n > 3}},
 		}}
 		view.Verdict = health.Judge(&view)
 		reply(t, w, http.StatusOK, view)
@@ -155,56 +155,56 @@ type adminNode struct {
 	to                chan string
 }
 
-func (n adminNode) Status() wire.Status { return testStatus }
+func (n adminNode) Status() api.Status { return testStatus }
 
-func (n adminNode) Reload(context.Context, wire.ReloadRequest) (wire.Reloaded, error) {
-	return wire.Reloaded{}, nil
+func (n adminNode) Reload(context.Context, api.ReloadRequest) (api.Reloaded, error) {
+	return api.Reloaded{}, nil
 }
 
 func (n adminNode) Export(context.Context, io.Writer, block.Height, block.Height, bool) error {
 	return nil
 }
 
-func (n adminNode) UpgradeStatus(context.Context) (wire.Upgrade, error) {
-	return wire.Upgrade{
-		ChainVersion: "b", Versions: []wire.VersionRange{{Version: "a", From: 1, To: 812}, {Version: "b", From: 813}},
-		Proposal: &wire.UpgradeProposal{
-			Version: "c", ProposedAt: 900, Phase: wire.PhaseConfirming, Listeners: wire.Confirmed{Have: 1, Need: 2},
-			Ready: []string{"node1"}, Missing: []wire.NotReady{{ID: "node2", Why: "the program has b, a"}},
+func (n adminNode) UpgradeStatus(context.Context) (api.Upgrade, error) {
+	return api.Upgrade{
+		ChainVersion: "b", Versions: []api.VersionRange{{Version: "a", From: 1, To: 812}, {Version: "b", From: 813}},
+		Proposal: &api.UpgradeProposal{
+			Version: "c", ProposedAt: 900, Phase: api.PhaseConfirming, Listeners: api.Confirmed{Have: 1, Need: 2},
+			Ready: []string{"node1"}, Missing: []api.NotReady{{ID: "node2", Why: "the program has b, a"}},
 		},
-		Migration: &wire.Migration{Names: []string{"lots", "bids"}, Entries: 500, Problem: "key 7: no seller"},
+		Migration: &api.Migration{Names: []string{"lots", "bids"}, Entries: 500, Problem: "key 7: no seller"},
 	}, nil
 }
 
 func (n adminNode) ProposeUpgrade(_ context.Context, version string, _ bool) error {
 	if version == "b" {
-		return &wire.Error{Status: http.StatusUnprocessableEntity, Code: wire.CodeRejected, Message: "the chain runs b"}
+		return &api.Error{Status: http.StatusUnprocessableEntity, Code: api.CodeRejected, Message: "the chain runs b"}
 	}
 	return nil
 }
 
-func (n adminNode) RehearseUpgrade(_ context.Context, req wire.RehearsalRequest) (wire.Rehearsal, error) {
-	return wire.Rehearsal{
+func (n adminNode) RehearseUpgrade(_ context.Context, req api.RehearsalRequest) (api.Rehearsal, error) {
+	return api.Rehearsal{
 		ChainVersion: "b", Version: req.Version, From: 1, To: req.Blocks, Transactions: 9, RejectedCount: 1,
 		Deterministic: req.Version == "c",
-		Rejected:      []wire.RehearsalRejection{{Height: 3, Index: 1, Reason: "the shop is closed"}},
+		Rejected:      []api.RehearsalRejection{{Height: 3, Index: 1, Reason: "the shop is closed"}},
 		Different:     2, Prefixes: map[string]int{"shop": 2},
-		Migration: &wire.MigrationEstimate{
+		Migration: &api.MigrationEstimate{
 			Names: []string{"lots"}, Entries: 200_000, Tried: 50_000, Blocks: 800, StepMicros: 3000, Millis: 8000,
 		},
 		Stranded: 2, FirstStranded: "close", SwitchMicros: 40,
-		Differences: []wire.RehearsalDifference{{Prefix: "shop", Key: `"open"`, Present: `"1"`}},
+		Differences: []api.RehearsalDifference{{Prefix: "shop", Key: `"open"`, Present: `"1"`}},
 	}, nil
 }
 
 func (n adminNode) CancelUpgrade(context.Context) error { return nil }
 
-func (n adminNode) MemberChange(context.Context, wire.MemberRequest) error { return nil }
+func (n adminNode) MemberChange(context.Context, api.MemberRequest) error { return nil }
 
 func (n adminNode) LeaderTransfer(_ context.Context, to string) error {
 	if to == "node9" {
-		return &wire.Error{
-			Status: http.StatusUnprocessableEntity, Code: wire.CodeRejected,
+		return &api.Error{
+			Status: http.StatusUnprocessableEntity, Code: api.CodeRejected,
 			Message: "node9 is no voter",
 		}
 	}
@@ -223,7 +223,7 @@ func TestAdminCommands(t *testing.T) {
 	if got := good(t, "leader", "show", "--config", conf); got != "node2 leads, term 4\n" {
 		t.Errorf("leader show prints %q", got)
 	}
-	var leader wire.Leader
+	var leader api.Leader
 	readJSON(t, good(t, "leader", "show", "--json", "--config", conf), &leader)
 	if leader.Leader != "node2" || leader.Term != 4 {
 		t.Errorf("leader = %+v", leader)
@@ -256,7 +256,7 @@ proposed is c (block 900), confirming
 		"the migration lots takes about 8s on idle nodes, and longer on busy ones or with slow disks: "+
 			"200000 entries in 800 blocks of 3ms each",
 		"2 scheduled messages would wait for a version that decodes them, such as close")
-	var members wire.Members
+	var members api.Members
 	readJSON(t, good(t, "member", "list", "--json", "--config", conf), &members)
 	if len(members.Members) != 3 || members.Quorum != 2 || members.ConfigVersion != 1 {
 		t.Errorf("members = %+v", members)
@@ -290,18 +290,18 @@ func TestBlockShow(t *testing.T) {
 	dir, conf := cluster(t)
 	zero, first, pub := signedChain(t, dir)
 	signers := block.Signers{First: block.Key(pub)}
-	shown := wire.NewBlock(first, signers)
+	shown := api.NewBlock(first, signers)
 	url := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/v1/blocks/0":
-			reply(t, w, http.StatusOK, wire.NewBlock(block.Final{Block: zero}, signers))
+			reply(t, w, http.StatusOK, api.NewBlock(block.Final{Block: zero}, signers))
 		case "/v1/blocks/1", "/v1/blocks/latest":
 			reply(t, w, http.StatusOK, shown)
 		case "/v1/keys":
-			reply(t, w, http.StatusOK, wire.NewKeys(zero.Hash(), signers))
+			reply(t, w, http.StatusOK, api.NewKeys(zero.Hash(), signers))
 		default:
 			reply(t, w, http.StatusNotFound,
-				(&wire.Error{Code: wire.CodeNotFound, Message: "there is no such block yet"}).Body())
+				(&api.Error{Code: api.CodeNotFound, Message: "there is no such block yet"}).Body())
 		}
 	})
 	genesis := filepath.Join(dir, "genesis.json")
@@ -309,7 +309,7 @@ func TestBlockShow(t *testing.T) {
 		mustHave(t, good(t, "block", "show", height, "--api", url, "--genesis", genesis),
 			"height      1\n", first.Block.Hash().String(), "(verified)", `{"chain_id":"x"}`, hex.EncodeToString(pub))
 	}
-	var got wire.Block
+	var got api.Block
 	readJSON(t, good(t, "block", "show", "1", "--json", "--api", url), &got)
 	if got.Hash != first.Block.Hash() || len(got.Transactions) != 1 {
 		t.Errorf("block = %+v", got)

@@ -13,20 +13,20 @@ import (
 	"testing"
 	"time"
 
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 )
 
 // patience bounds every wait. A healthy machine needs only moments.
 const patience = 2 * time.Minute
 
 // awaitStatus polls a node's status until ok returns true.
-func awaitStatus(t *testing.T, url, what string, ok func(wire.Status) bool) wire.Status {
+func awaitStatus(t *testing.T, url, what string, ok func(api.Status) bool) api.Status {
 	t.Helper()
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	late := time.After(patience)
 	for {
-		var st wire.Status
+		var st api.Status
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url+"/v1/status", nil)
 		if err != nil {
 			t.Fatal(err)
@@ -106,7 +106,7 @@ func TestSupervisedRun(t *testing.T) {
 	manager := playManager(t)
 
 	node := start(t, conf)
-	leads := func(st wire.Status) bool { return st.State == wire.StateLeader }
+	leads := func(st api.Status) bool { return st.State == api.StateLeader }
 	first := awaitStatus(t, url, "it leads", leads)
 	if first.SupervisorPID != os.Getpid() || first.PID == os.Getpid() || first.PID == 0 {
 		t.Errorf("pid %d, supervisor %d, this is %d", first.PID, first.SupervisorPID, os.Getpid())
@@ -120,7 +120,7 @@ func TestSupervisedRun(t *testing.T) {
 	if err := syscall.Kill(first.PID, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	second := awaitStatus(t, url, "it leads again", func(st wire.Status) bool {
+	second := awaitStatus(t, url, "it leads again", func(st api.Status) bool {
 		return leads(st) && st.PID != first.PID
 	})
 	if second.SupervisorPID != os.Getpid() || second.Term <= first.Term {
@@ -147,8 +147,8 @@ func TestWorkerEndsWithItsSupervisor(t *testing.T) {
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
-		st := awaitStatus(t, url, "it leads", func(st wire.Status) bool {
-			return st.State == wire.StateLeader && st.PID != before
+		st := awaitStatus(t, url, "it leads", func(st api.Status) bool {
+			return st.State == api.StateLeader && st.PID != before
 		})
 		if st.SupervisorPID != cmd.Process.Pid {
 			t.Errorf("supervisor is %d, want %d", st.SupervisorPID, cmd.Process.Pid)
@@ -167,7 +167,7 @@ func TestRunWithoutSupervisor(t *testing.T) {
 	host := ownHost()
 	_, conf := cluster(t, "--nodes", "1", "--hosts", host)
 	node := start(t, conf, "--no-supervise")
-	st := awaitStatus(t, at(host), "it leads", func(st wire.Status) bool { return st.State == wire.StateLeader })
+	st := awaitStatus(t, at(host), "it leads", func(st api.Status) bool { return st.State == api.StateLeader })
 	if st.PID != os.Getpid() || st.SupervisorPID != 0 {
 		t.Errorf("pid %d, supervisor %d, this is %d", st.PID, st.SupervisorPID, os.Getpid())
 	}

@@ -18,7 +18,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/raftify/strictjson"
@@ -314,9 +314,9 @@ func (f *txFlags) withHint(err error) error {
 	case errors.Is(err, client.ErrUnknownOutcome):
 		return fmt.Errorf("%w; repeat the same command with --nonce %d to learn the outcome; %s", err, f.nonce,
 			firstAttemptHint)
-	case client.IsCode(err, wire.CodeReceiptGone):
+	case client.IsCode(err, api.CodeReceiptGone):
 		return fmt.Errorf("%w; look at the balances, or for nonce %d in an export of the old blocks", err, f.nonce)
-	case client.IsCode(err, wire.CodeBadNonce):
+	case client.IsCode(err, api.CodeBadNonce):
 		return fmt.Errorf("%w; another transaction of this account has used nonce %d, or an earlier one is missing",
 			err, f.nonce)
 	default:

@@ -12,7 +12,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 )
 
 const receiver = "c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3"
@@ -33,11 +33,11 @@ func (n *fakeNode) serve(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	switch {
 	case r.URL.Path == "/v1/blocks/0":
-		reply(n.t, w, http.StatusOK, wire.NewBlock(block.Final{Block: block0}, block.Signers{}))
+		reply(n.t, w, http.StatusOK, api.NewBlock(block.Final{Block: block0}, block.Signers{}))
 	case strings.HasPrefix(r.URL.Path, "/v1/accounts/"):
-		reply(n.t, w, http.StatusOK, wire.Account{PublicKey: r.URL.Path[len("/v1/accounts/"):], Nonce: 7})
+		reply(n.t, w, http.StatusOK, api.Account{PublicKey: r.URL.Path[len("/v1/accounts/"):], Nonce: 7})
 	case r.URL.Path == "/v1/transactions" && r.Method == http.MethodPost:
-		var req wire.TxRequest
+		var req api.TxRequest
 		if err := json.NewDecoder(r.Body).Decode(&req); err != nil {
 			n.t.Errorf("bad request: %v", err)
 		}
@@ -63,15 +63,15 @@ func reply(t *testing.T, w http.ResponseWriter, status int, v any) {
 func final(t *testing.T) func(w http.ResponseWriter, tx *block.Tx) {
 	t.Helper()
 	return func(w http.ResponseWriter, tx *block.Tx) {
-		reply(t, w, http.StatusOK, wire.Receipt{Hash: tx.Hash(), Height: 12, Index: 3, BlockHash: block.Hash{1}})
+		reply(t, w, http.StatusOK, api.Receipt{Hash: tx.Hash(), Height: 12, Index: 3, BlockHash: block.Hash{1}})
 	}
 }
 
-func refusal(t *testing.T, status int, code wire.Code, message string) func(w http.ResponseWriter, tx *block.Tx) {
+func refusal(t *testing.T, status int, code api.Code, message string) func(w http.ResponseWriter, tx *block.Tx) {
 	t.Helper()
 	return func(w http.ResponseWriter, _ *block.Tx) {
 		w.Header().Set("Retry-After", "60")
-		reply(t, w, status, (&wire.Error{Code: code, Message: message}).Body())
+		reply(t, w, status, (&api.Error{Code: code, Message: message}).Body())
 	}
 }
 
@@ -101,9 +101,9 @@ func TestTransferPayload(t *testing.T) {
 	if !tx.Verify(config.PublicKey(key)) {
 		t.Error("the signature is not the key's")
 	}
-	var receipt wire.Receipt
+	var receipt api.Receipt
 	readJSON(t, out, &receipt)
-	if receipt != (wire.Receipt{Hash: tx.Hash(), Height: 12, Index: 3, BlockHash: block.Hash{1}}) {
+	if receipt != (api.Receipt{Hash: tx.Hash(), Height: 12, Index: 3, BlockHash: block.Hash{1}}) {
 		t.Errorf("receipt = %+v", receipt)
 	}
 	mustHave(t, good(t, "tx", "transfer", "--api", url, "--key", file, "--to", receiver, "--amount", "5",
@@ -123,7 +123,7 @@ func TestSendAnyMessage(t *testing.T) {
 
 // The command skips a dead node and one without a leader. The third node receives the same transaction.
 func TestTransferTriesTheOtherNodes(t *testing.T) {
-	lost := &fakeNode{t: t, answer: refusal(t, http.StatusServiceUnavailable, wire.CodeNoLeader, "no leader")}
+	lost := &fakeNode{t: t, answer: refusal(t, http.StatusServiceUnavailable, api.CodeNoLeader, "no leader")}
 	well := &fakeNode{t: t, answer: final(t)}
 	file, _ := newKeyFile(t)
 	// The client starts with the node that answered last, which has no leader, and continues with the next one.
@@ -146,19 +146,19 @@ func TestTransferRefusals(t *testing.T) {
 		want   []string
 	}{
 		"rejected": {
-			refusal(t, http.StatusUnprocessableEntity, wire.CodeRejected, "balance is 3,\n5 is more"),
+			refusal(t, http.StatusUnprocessableEntity, api.CodeRejected, "balance is 3,\n5 is more"),
 			[]string{"rejected", "balance is 3,; 5 is more"},
 		},
 		"nonce": {
-			refusal(t, http.StatusConflict, wire.CodeBadNonce, "nonce 7 is used"),
+			refusal(t, http.StatusConflict, api.CodeBadNonce, "nonce 7 is used"),
 			[]string{"bad_nonce", "nonce 7"},
 		},
 		"unknown outcome": {
-			refusal(t, http.StatusGatewayTimeout, wire.CodeUnknownOutcome, "took too long"),
+			refusal(t, http.StatusGatewayTimeout, api.CodeUnknownOutcome, "took too long"),
 			[]string{"outcome", "--nonce 7"},
 		},
 		"no leader": {
-			refusal(t, http.StatusServiceUnavailable, wire.CodeNoLeader, "no leader"),
+			refusal(t, http.StatusServiceUnavailable, api.CodeNoLeader, "no leader"),
 			[]string{"no node accepted the request", "no_leader"},
 		},
 	} {

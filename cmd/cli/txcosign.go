@@ -15,7 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 )
 
@@ -29,7 +29,7 @@ func newTxCosignCmd(p *program) *cobra.Command {
 			"adds a signature to that file. It needs no connection. With --api it sends the transaction\n" +
 			"instead. A dry run sends no signature, and does not ask.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var req wire.TxRequest
+			var req api.TxRequest
 			key, err := p.LoadAccountKey(tx.key)
 			if err := errors.Join(err, readJSONFile(args[0], &req)); err != nil {
 				return err

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 )
 
 // A carriage return is white space in JSON, and a terminal would write the transfer over the message before it.
@@ -42,7 +42,7 @@ messages[1].note         "\x1b[2J\u202e"
 		{"--yes", "", shown, true},
 	} {
 		file := filepath.Join(t.TempDir(), "tx.json")
-		if err := writeJSONFile(file, wire.TxRequest{Payload: payload}); err != nil {
+		if err := writeJSONFile(file, api.TxRequest{Payload: payload}); err != nil {
 			t.Fatal(err)
 		}
 		before, errBefore := os.ReadFile(file)

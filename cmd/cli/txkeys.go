@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 )
@@ -122,7 +122,7 @@ var errNotSent = errors.New("the transaction was not sent")
 
 // saveTx writes a transaction as the body of a request. It returns errNotSent.
 func saveTx(cmd *cobra.Command, file string, tx *block.Tx) error {
-	if err := writeJSONFile(file, wire.NewTxRequest(tx)); err != nil {
+	if err := writeJSONFile(file, api.NewTxRequest(tx)); err != nil {
 		return err
 	}
 	if err := printf(cmd, "not sent: %s has transaction %s; `tx cosign` adds a signature, and sends it with --api\n",

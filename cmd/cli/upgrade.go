@@ -14,7 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/raftify/wait"
 )
@@ -49,7 +49,7 @@ func newUpgradeStatusCmd(p *program) *cobra.Command {
 func newUpgradeProposeCmd(p *program) *cobra.Command {
 	var (
 		admin adminFlags
-		req   = wire.UpgradeRequest{Op: wire.UpgradePropose}
+		req   = api.UpgradeRequest{Op: api.UpgradePropose}
 		wait  time.Duration
 	)
 	cmd := &cobra.Command{
@@ -88,7 +88,7 @@ func newUpgradeCancelCmd(p *program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "cancel --config FILE", Short: "Withdraw the proposed version", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			u, err := admin.upgrade(cmd.Context(), http.MethodPost, wire.UpgradeRequest{Op: wire.UpgradeCancel})
+			u, err := admin.upgrade(cmd.Context(), http.MethodPost, api.UpgradeRequest{Op: api.UpgradeCancel})
 			if err != nil {
 				return err
 			}
@@ -135,21 +135,21 @@ func newUpgradeConfirmCmd(p *program) *cobra.Command {
 }
 
 // upgrade asks the nodes about upgrades, with --config that node through its admin socket.
-func (f *apiFlags) upgrade(ctx context.Context) (wire.Upgrade, error) {
+func (f *apiFlags) upgrade(ctx context.Context) (api.Upgrade, error) {
 	if f.config != "" {
 		admin := adminFlags{program: f.program, config: f.config, timeout: f.timeout}
 		return admin.upgrade(ctx, http.MethodGet, nil)
 	}
 	ctx, c, done, err := f.open(ctx)
 	if err != nil {
-		return wire.Upgrade{}, err
+		return api.Upgrade{}, err
 	}
 	defer done()
 	return c.Upgrade(ctx)
 }
 
 // openProposal returns the open proposal, which must be of a version.
-func (f *txFlags) openProposal(ctx context.Context, version string) (*wire.UpgradeProposal, error) {
+func (f *txFlags) openProposal(ctx context.Context, version string) (*api.UpgradeProposal, error) {
 	u, err := f.api.upgrade(ctx)
 	switch {
 	case err != nil:
@@ -166,14 +166,14 @@ func (f *txFlags) openProposal(ctx context.Context, version string) (*wire.Upgra
 }
 
 // upgrade sends a request about upgrades to a node.
-func (f *adminFlags) upgrade(ctx context.Context, method string, in any) (u wire.Upgrade, err error) {
+func (f *adminFlags) upgrade(ctx context.Context, method string, in any) (u api.Upgrade, err error) {
 	return u, f.call(ctx, method, "/upgrade", in, &u)
 }
 
 // awaitVersion waits until the chain has made its first block with a version. now is the newest answer of the node.
-func (f *adminFlags) awaitVersion(ctx context.Context, now wire.Upgrade, version string,
+func (f *adminFlags) awaitVersion(ctx context.Context, now api.Upgrade, version string,
 	limit time.Duration,
-) (wire.Upgrade, error) {
+) (api.Upgrade, error) {
 	deadline := time.Now().Add(limit)
 	for {
 		switch p := now.Proposal; {
@@ -198,8 +198,8 @@ func (f *adminFlags) awaitVersion(ctx context.Context, now wire.Upgrade, version
 }
 
 // upgradeWaitsFor describes in one line what a proposal waits for.
-func upgradeWaitsFor(p *wire.UpgradeProposal) string {
-	if p.Phase == wire.PhaseConfirming {
+func upgradeWaitsFor(p *api.UpgradeProposal) string {
+	if p.Phase == api.PhaseConfirming {
 		return fmt.Sprintf("it is confirmed by %d of %d listeners and %d of %d approvers", p.Listeners.Have,
 			p.Listeners.Need, p.Approvers.Have, p.Approvers.Need)
 	}
@@ -213,7 +213,7 @@ func upgradeWaitsFor(p *wire.UpgradeProposal) string {
 	return strings.Join(parts, "; ")
 }
 
-func describeUpgrade(u *wire.Upgrade) string {
+func describeUpgrade(u *api.Upgrade) string {
 	var out strings.Builder
 	line := func(format string, args ...any) { out.WriteString(fmt.Sprintf(format, args...) + "\n") }
 	for _, v := range u.Versions {
@@ -239,7 +239,7 @@ func describeUpgrade(u *wire.Upgrade) string {
 		forced = ", forced"
 	}
 	line("proposed is %s (block %d)%s, %s", p.Version, p.ProposedAt, forced, p.Phase)
-	if p.Phase == wire.PhaseConfirming {
+	if p.Phase == api.PhaseConfirming {
 		line("  confirmed by %d of %d listeners and %d of %d approvers: one of the two sets has to confirm",
 			p.Listeners.Have, p.Listeners.Need, p.Approvers.Have, p.Approvers.Need)
 	}
@@ -258,7 +258,7 @@ const rehearsalTimeout = 10 * time.Minute
 func newUpgradeRehearseCmd(p *program) *cobra.Command {
 	var (
 		admin adminFlags
-		req   wire.RehearsalRequest
+		req   api.RehearsalRequest
 	)
 	cmd := &cobra.Command{
 		Use:   "rehearse --config FILE --to VERSION [--blocks 1000] [--force]",
@@ -275,7 +275,7 @@ func newUpgradeRehearseCmd(p *program) *cobra.Command {
 			if err := chain.CheckVersion(req.Version); err != nil {
 				return fmt.Errorf("--to: %w", err)
 			}
-			var r wire.Rehearsal
+			var r api.Rehearsal
 			if err := admin.call(cmd.Context(), http.MethodPost, "/upgrade/rehearse", req, &r); err != nil {
 				return err
 			}
@@ -299,7 +299,7 @@ func newUpgradeRehearseCmd(p *program) *cobra.Command {
 }
 
 // rehearsalText describes a rehearsal in a few lines.
-func rehearsalText(r *wire.Rehearsal) string {
+func rehearsalText(r *api.Rehearsal) string {
 	var b strings.Builder
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
 	if r.From > r.To {

@@ -12,14 +12,14 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 )
 
 func newBlockShowCmd(p *program) *cobra.Command {
 	var (
-		api     apiFlags
+		flags   apiFlags
 		genesis string
 		hash    string
 		asJSON  bool
@@ -33,20 +33,20 @@ func newBlockShowCmd(p *program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			trust, err := p.openTrust(genesis, api.config, hash)
+			trust, err := p.openTrust(genesis, flags.config, hash)
 			if err != nil {
 				return err
 			}
 			if trust.signers != nil {
-				api.signers = *trust.signers
+				flags.signers = *trust.signers
 			}
-			ctx, c, done, err := api.open(cmd.Context())
+			ctx, c, done, err := flags.open(cmd.Context())
 			if err != nil {
 				return err
 			}
 			defer done()
 			b, err := fetchBlock(ctx, c, height)
-			if height == nil && err == nil || client.IsCode(err, wire.CodeNotFound) {
+			if height == nil && err == nil || client.IsCode(err, api.CodeNotFound) {
 				if s, err := c.Status(ctx); err == nil {
 					p.warnUnsignedOf(cmd, &s)
 				}
@@ -61,7 +61,7 @@ func newBlockShowCmd(p *program) *cobra.Command {
 				trust.unboundNote(b.ChainGenesis()))
 		},
 	}
-	api.add(cmd, p, true, 10*time.Second)
+	flags.add(cmd, p, true, 10*time.Second)
 	cmd.Flags().StringVar(&genesis, "genesis", "", "genesis.json with the processor key for the signature")
 	addGenesisHash(cmd, &hash)
 	addJSON(cmd, &asJSON)
@@ -85,7 +85,7 @@ func fetchBlock(ctx context.Context, c *client.Client, height *block.Height) (*c
 		return c.LatestBlock(ctx)
 	}
 	b, err := c.Block(ctx, *height)
-	if client.IsCode(err, wire.CodeNotFound) {
+	if client.IsCode(err, api.CodeNotFound) {
 		return nil, fmt.Errorf("no final block of height %d yet: %w", *height, err)
 	}
 	if err == nil && b.Height != *height {

@@ -11,9 +11,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/bridge/devchain"
-	"github.com/baton-ha/baton/node/bridge/evm"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
 )
 
 // Names of the bridge that [Cluster.AddBridge] adds, and of its asset.

@@ -14,7 +14,7 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/simtest/judge"
+	"github.com/baton-ha/baton/node/sim/judge"
 )
 
 // Cluster is a set of nodes, each of which is a process. Add all nodes before other goroutines use the cluster.

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 )
 
@@ -40,13 +40,13 @@ func Await(ctx context.Context, limit time.Duration, what string, ready func() (
 
 // Sample is the result of one poll of a node.
 type Sample struct {
-	wire.Status           // the last one that the node has returned
-	At          time.Time // start of the request
-	Up          bool      // the node answered this request
+	api.Status           // the last one that the node has returned
+	At         time.Time // start of the request
+	Up         bool      // the node answered this request
 }
 
 // Leads reports whether the node answered as a leader with a valid lease.
-func (s *Sample) Leads() bool { return s.Up && s.State == wire.StateLeader && s.LeaseMs > 0 }
+func (s *Sample) Leads() bool { return s.Up && s.State == api.StateLeader && s.LeaseMs > 0 }
 
 // Watcher polls the status of all processors. It is safe for concurrent use.
 type Watcher struct {
@@ -99,7 +99,7 @@ func (w *Watcher) record(n *Node, s Sample) {
 	last := w.last[n.Index]
 	if !s.Up {
 		s.Status = last.Status
-	} else if s.State == wire.StateLeader {
+	} else if s.State == api.StateLeader {
 		if old, ok := w.terms[s.Term]; ok && old != n.ID {
 			w.doubleLeaders = append(w.doubleLeaders, fmt.Sprintf("both %s and %s led term %d", old, n.ID, s.Term))
 		}

@@ -8,7 +8,7 @@ import (
 	"net"
 	"net/http"
 
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 )
 
 // maxErrorBytes bounds the body of an error answer.
@@ -16,7 +16,7 @@ const maxErrorBytes = 8 << 10
 
 // Export requests an archive of final blocks from the node whose data directory is dataDir, with the state if
 // state is true. From 0 means the first stored block, to 0 the newest final one. The caller must verify and close the
-// archive. The error is [ErrNoNode] or contains the node's [*wire.Error].
+// archive. The error is [ErrNoNode] or contains the node's [*api.Error].
 func Export(ctx context.Context, dataDir string, from, to uint64, state bool) (io.ReadCloser, error) {
 	url := fmt.Sprintf("http://admin/export?from=%d&to=%d", from, to)
 	if state {
@@ -38,16 +38,16 @@ func Export(ctx context.Context, dataDir string, from, to uint64, state bool) (i
 	if err != nil {
 		return nil, fmt.Errorf("export: %w", err)
 	}
-	var answer wire.ErrorBody
+	var answer api.ErrorBody
 	if json.Unmarshal(data, &answer) != nil || answer.Error.Message == "" {
 		return nil, fmt.Errorf("export: the node answered %s", resp.Status)
 	}
 	return nil, fmt.Errorf("export: the node refused: %w",
-		&wire.Error{Status: resp.StatusCode, Code: answer.Error.Code, Message: answer.Error.Message})
+		&api.Error{Status: resp.StatusCode, Code: answer.Error.Code, Message: answer.Error.Message})
 }
 
 // Client returns an HTTP client that sends every request to the admin socket in dataDir, whatever host the URL
-// names: http://admin/status. The body of an error answer is a [wire.ErrorBody].
+// names: http://admin/status. The body of an error answer is a [api.ErrorBody].
 func Client(dataDir string) *http.Client {
 	return &http.Client{Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {

@@ -3,137 +3,116 @@ package api
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"encoding/json"
-	"fmt"
-	"net/url"
-	"strings"
-	"sync/atomic"
+	"errors"
+	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/chain"
 )
 
-// eventFilter selects events of the application: those of any of the types that concern the account. Without types all
-// count, and without an account too.
-type eventFilter struct {
-	types   map[string]bool
-	account string // 64 lower-case hex digits
-	quoted  []byte // account as a string in JSON
+// AppEvent is an event of the application, or of the chain itself, such as "transfer".
+type AppEvent struct {
+	// Type is the kind of event.
+	Type string `json:"type"`
+	// Fields is a JSON object.
+	Fields json.RawMessage `json:"fields"`
 }
 
-// parseEventFilter parses ?app=1, ?type=T and ?account=KEY. It returns nil if there is none of them.
-func parseEventFilter(query url.Values) (*eventFilter, error) {
-	app, err := parseSwitch(query, "app")
-	if err != nil {
-		return nil, err
-	}
-	f := &eventFilter{types: map[string]bool{}}
-	if text := query.Get("account"); text != "" {
-		account, err := chain.ParseAccount(text)
-		if err != nil {
-			return nil, wire.Malformed("account: " + quote(text) + " is not a public key of 64 hex digits, or a 0x address")
-		}
-		f.account = account.String()
-	}
-	if !app && !query.Has("type") && f.account == "" {
-		return nil, nil
-	}
-	for _, t := range query["type"] {
-		f.types[t] = true
-	}
-	f.quoted = []byte(`"` + f.account + `"`)
-	return f, nil
-}
+// TxEvents holds the events of a transaction as a JSON list, "" for none. Unlike a slice it can be compared.
+type TxEvents string
 
-// match reports whether the reader wants an event of a block. An event concerns the account that signed its
-// transaction, and each account whose key is a string in its fields.
-func (f *eventFilter) match(e *block.Event, by *senders) bool {
-	if len(f.types) > 0 && !f.types[e.Type] {
-		return false
+// NewTxEvents returns the events of the transaction at a position of a block. e may be nil.
+func NewTxEvents(e *block.Events, index uint32) TxEvents {
+	if e == nil {
+		return ""
 	}
-	return f.account == "" || by.of(e.Tx) == f.account || bytes.Contains(e.Fields, f.quoted)
-}
-
-// senders has the accounts that signed the transactions of a block. A payload may be large and have many events, and
-// all streams want the newest block at the same time. So they share it, and each payload is read once.
-type senders struct {
-	block    *block.Block
-	accounts []atomic.Pointer[string] // by transaction, nil until one is needed
-}
-
-// sendersOf returns the senders of a block, which are shared if the block is the one that was asked for last.
-func (s *Server) sendersOf(b *block.Block) *senders {
-	if last := s.senders.Load(); last != nil && last.block == b {
-		return last
-	}
-	by := &senders{b, make([]atomic.Pointer[string], len(b.Txs))}
-	s.senders.Store(by)
-	return by
-}
-
-func (s *senders) of(tx uint32) string {
-	if known := s.accounts[tx].Load(); known != nil {
-		return *known
-	}
-	account := senderOf(s.block.Txs[tx])
-	s.accounts[tx].Store(&account)
-	return account
-}
-
-// senderOf returns the account that signed a final transaction.
-func senderOf(tx *block.Tx) string {
-	var payload struct {
-		PublicKey string `json:"public_key"` // the sender only if Account is empty
-		Account   string `json:"account"`
-	}
-	if json.Unmarshal(tx.Payload, &payload) != nil {
-		return "" // impossible for a transaction in a block
-	}
-	return strings.ToLower(cmp.Or(payload.Account, payload.PublicKey))
-}
-
-// appEvents returns the events of a final block that the reader wants, nil if there are none.
-func (s *Server) appEvents(ctx context.Context, h block.Height, f *eventFilter) (out *wire.BlockEvents, err error) {
-	err = s.withSlot(ctx, func(ctx context.Context) error {
-		all, err := s.backend.Events(ctx, h)
-		if err != nil || all == nil {
-			return err
-		}
-		final, err := s.backend.Final(ctx, h)
-		if err != nil {
-			return err
-		}
-		by := s.sendersOf(final.Block)
-		for i := range all.List {
-			e := &all.List[i]
-			if int(e.Tx) >= len(final.Block.Txs) { // another member has invented them
-				return fmt.Errorf("an event of transaction %d in block %d, which has %d", e.Tx, h, len(final.Block.Txs))
-			}
-			if !f.match(e, by) {
-				continue
-			}
-			if out == nil {
-				out = &wire.BlockEvents{Height: h, Time: final.Block.Header.TimeMs, PreviousHash: all.Previous}
-			}
-			out.Events = append(out.Events, wire.TxEvent{
-				Tx: final.Block.Txs[e.Tx].Hash(), Index: e.Tx, AppEvent: wire.AppEvent{Type: e.Type, Fields: e.Fields},
-			})
-		}
-		return nil
+	// A block may have thousands of transactions, whose clients all want their events at the same time.
+	first, _ := slices.BinarySearchFunc(e.List, index, func(x block.Event, tx uint32) int {
+		return cmp.Compare(x.Tx, tx)
 	})
-	return out, err
+	// The JSON is written by hand because this runs for every transfer. A type needs no escapes, and the fields have no
+	// white space.
+	text := make([]byte, 0, 256)
+	separator := byte('[')
+	for i := first; i < len(e.List) && e.List[i].Tx == index; i++ {
+		text = append(text, separator)
+		text = append(text, `{"type":"`...)
+		text = append(text, e.List[i].Type...)
+		text = append(text, `","fields":`...)
+		text = append(text, e.List[i].Fields...)
+		text = append(text, '}')
+		separator = ','
+	}
+	if len(text) == 0 {
+		return ""
+	}
+	return TxEvents(append(text, ']'))
 }
 
-// eventFrame is at least what the JSON of an event has besides its type and its fields.
-const eventFrame = 160
-
-// appEventsSize returns at least the size of the JSON of e.
-func appEventsSize(e *wire.BlockEvents) int {
-	size := eventFrame
-	for i := range e.Events {
-		size += eventFrame + len(e.Events[i].Type) + len(e.Events[i].Fields)
+// List returns the events of any of the types, or all events without types.
+func (e TxEvents) List(types ...string) []AppEvent {
+	var list []AppEvent
+	if e != "" && json.Unmarshal([]byte(e), &list) != nil {
+		return nil // only a faulty server sends such a list
 	}
-	return size
+	return slices.DeleteFunc(list, func(x AppEvent) bool { return len(types) > 0 && !slices.Contains(types, x.Type) })
+}
+
+// MarshalJSON returns the list.
+func (e TxEvents) MarshalJSON() ([]byte, error) {
+	if e == "" {
+		return []byte("[]"), nil
+	}
+	return []byte(e), nil
+}
+
+// UnmarshalJSON reads a list.
+func (e *TxEvents) UnmarshalJSON(text []byte) error {
+	if bytes.ContainsAny(text, " \t\r\n") { // equal lists must be equal
+		var compact bytes.Buffer
+		if err := json.Compact(&compact, text); err != nil {
+			return err
+		}
+		text = compact.Bytes()
+	}
+	switch {
+	case string(text) == "[]" || string(text) == "null":
+		*e = ""
+	case bytes.HasPrefix(text, []byte("[{")):
+		*e = TxEvents(text)
+	default:
+		return errors.New("events: not a list of objects")
+	}
+	return nil
+}
+
+// BlockEvents has the events of a final block that a reader of the stream wants, in the order of execution.
+type BlockEvents struct {
+	Height block.Height `json:"height"`
+	Time   int64        `json:"time"` // Unix milliseconds
+	// PreviousHash is the hash of the newest earlier events, zero if there are none. With all events of the block,
+	// [BlockEvents.Hash] then gives the hash that the state has under "e/".
+	PreviousHash block.Hash `json:"previous_hash"`
+	Events       []TxEvent  `json:"events"`
+}
+
+// TxEvent is an [AppEvent] with its transaction.
+type TxEvent struct {
+	// Tx is the hash of the transaction, and Index its position in the block.
+	Tx    block.Hash `json:"tx"`
+	Index uint32     `json:"index"`
+	AppEvent
+}
+
+// Hash returns the hash of the events, see [block.Events.Hash]. The state has it only if no event of the block was
+// filtered out.
+func (e *BlockEvents) Hash() block.Hash { return e.Stored().Hash() }
+
+// Stored returns the events in the form that nodes store and hash.
+func (e *BlockEvents) Stored() *block.Events {
+	all := &block.Events{Height: e.Height, Previous: e.PreviousHash, List: make([]block.Event, len(e.Events))}
+	for i, x := range e.Events {
+		all.List[i] = block.Event{Tx: x.Index, Type: x.Type, Fields: x.Fields}
+	}
+	return all
 }

@@ -1,161 +1,55 @@
-package api_test
+package api
 
 import (
-	"context"
-	"crypto/ed25519"
-	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"net/url"
+	"math"
+	"reflect"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/api/wire"
 )
 
-// newShop returns a backend whose blocks 2 and 4 have events. Block 4 has one that names an account.
-func newShop() (b *backend, account string) {
-	b = newBackend(5)
-	account = strings.Repeat("ab", 32)
-	b.events = map[block.Height]*block.Events{
-		2: {Height: 2, List: []block.Event{
-			{Type: "sold", Fields: json.RawMessage(`{"item":"<pen>"}`)},
-			{Type: "empty", Fields: json.RawMessage(`{}`)},
-		}},
-		4: {
-			Height: 4, Previous: block.Hash{7},
-			List: []block.Event{{Type: "sold", Fields: json.RawMessage(`{"to":"` + account + `"}`)}},
-		},
+func TestTxEvents(t *testing.T) {
+	all := &block.Events{}
+	for i, tx := range []uint32{0, 2, 2, 2, 5} {
+		all.List = append(all.List, block.Event{Tx: tx, Type: fmt.Sprint(i), Fields: []byte(`{}`)})
 	}
-	return b, account
-}
-
-func TestAppEvents(t *testing.T) {
-	b, account := newShop()
-	base := serve(t, b, nil)
-	for query, want := range map[string]string{
-		"app=1":                               "2: sold empty 4: sold ",
-		"type=sold":                           "2: sold 4: sold ",
-		"type=empty&type=x":                   "2: empty ",
-		"account=" + account:                  "4: sold ",
-		"account=" + account + "&type=x":      "",
-		"type=sold&from=3":                    "4: sold ",
-		"account=" + strings.ToUpper(account): "4: sold ",
-	} {
-		r := openEvents(t, base+"/v1/events?"+query,
-			map[bool]string{true: "", false: "0"}[strings.Contains(query, "from")])
-		r.chunk()
-		wait(t, b.subscribed)                                             // everything stored is sent before
-		b.publish(wire.Event{Leader: &wire.LeaderEvent{Leader: "node2"}}) // not wanted
-		got := ""
-		for want != got {
-			text := r.chunk()
-			id, data, ok := strings.Cut(text, "\nevent: app\ndata: ")
-			var e wire.BlockEvents
-			if err := json.Unmarshal([]byte(data), &e); !ok || err != nil || id != fmt.Sprintf("id: %d", e.Height) {
-				t.Fatalf("%s: %q %v", query, text, err)
-			}
-			got += fmt.Sprintf("%d: ", e.Height)
-			for _, x := range e.Events {
-				got += x.Type + " "
-				if x.Tx != b.chain[e.Height].Block.Txs[0].Hash() {
-					t.Errorf("%s: event of transaction %s", query, x.Tx)
-				}
-			}
-			if !strings.HasPrefix(want, got) {
-				t.Fatalf("%s: got %s, want %s", query, got, want)
-			}
-			if query == "app=1" && e.Hash() != b.events[e.Height].Hash() {
-				t.Errorf("the reader of block %d gets another hash", e.Height)
-			}
+	for tx, want := range []string{"[0]", "[]", "[1 2 3]", "[]", "[]", "[4]", "[]"} {
+		types := []string{}
+		for _, e := range NewTxEvents(all, uint32(tx)).List() {
+			types = append(types, e.Type)
 		}
-		_ = r.body.Close()
-	}
-	a := do(t, "GET", base+"/v1/events?account=abc", "")
-	wantError(t, "account", a, 400, wire.CodeMalformed)
-}
-
-// A reader of rare events learns how far the search is. Otherwise it would give up after a while, and begin again for
-// ever.
-func TestSearchForRareEventsShowsItsPosition(t *testing.T) {
-	b, _ := newShop()
-	b.slowFrom = 4
-	base := serve(t, b, func(c *api.Config) { c.Heartbeat = time.Nanosecond })
-	r := openEvents(t, base+"/v1/events?type=rare&from=1", "")
-	r.chunk()
-	for h := 1; h < 4; h++ {
-		if got, want := r.chunk(), fmt.Sprintf(": still here\nid: %d\n", h); got != want {
-			t.Errorf("got %q, want %q", got, want)
+		if got := fmt.Sprint(types); got != want {
+			t.Errorf("transaction %d has the events %s, want %s", tx, got, want)
 		}
 	}
-}
-
-// The events of the transactions that an account has signed concern it.
-func TestAppEventsOfTheSender(t *testing.T) {
-	b, _ := newShop()
-	pub := hex.EncodeToString(userKey.Public().(ed25519.PublicKey))
-	tx := block.SignTx(userKey, []byte(`{"public_key":"`+strings.ToUpper(pub)+`"}`))
-	b.final = func(_ context.Context, h block.Height) (block.Final, error) {
-		return block.Final{Block: block.New(block.Header{Height: h}, []*block.Tx{tx})}, nil
-	}
-	r := openEvents(t, serve(t, b, nil)+"/v1/events?type=empty&account="+pub, "0")
-	r.chunk()
-	if got := r.chunk(); !strings.Contains(got, tx.Hash().String()) {
-		t.Errorf("got %q", got)
+	if got := NewTxEvents(nil, 0); got != "" {
+		t.Errorf("a block without events: %s", got)
 	}
 }
 
-func TestReceiptHasEvents(t *testing.T) {
-	b, _ := newShop()
-	events := wire.NewTxEvents(b.events[2], 0)
-	b.submit = func(_ context.Context, tx *block.Tx) (wire.Receipt, error) {
-		return wire.Receipt{Hash: tx.Hash(), Events: events}, nil
+func TestReceiptJSON(t *testing.T) {
+	events := &block.Events{List: []block.Event{{Type: "a/b", Fields: []byte(`{"text":"<é> \"\u2028"}`)}}}
+	full := Receipt{
+		Hash: block.Hash{0xab}, Height: math.MaxUint64, Index: math.MaxUint32, BlockHash: block.Hash{31: 1},
+		Events: NewTxEvents(events, 0),
 	}
-	a := do(t, "POST", serve(t, b, nil)+"/v1/transactions", requestOf(t, block.SignTx(userKey, []byte("{}"))))
-	if want := `"events":[{"type":"sold","fields":{"item":"<pen>"}},{"type":"empty","fields":{}}]}`; !strings.Contains(
-		a.body, want) {
-		t.Errorf("%s lacks %s", a.body, want)
-	}
-	var r wire.Receipt
-	if err := json.Unmarshal([]byte(a.body), &r); err != nil || r.Events != events || len(r.Events.List()) != 2 {
-		t.Errorf("%+v %v", r, err)
-	}
-	b.submit = nil
-	if a := do(t, "POST", serve(t, b, nil)+"/v1/transactions",
-		requestOf(t, block.SignTx(userKey, []byte("{}")))); strings.Contains(a.body, "events") {
-		t.Errorf("a receipt without events: %s", a.body)
-	}
-}
-
-func TestAppQuery(t *testing.T) {
-	b := newBackend(1)
-	b.query = func(_ context.Context, path string, args url.Values, local bool) ([]byte, error) {
-		switch path {
-		case "late":
-			return nil, fmt.Errorf("query: %w", context.DeadlineExceeded)
-		case "broken":
-			return nil, errors.New("secret")
-		}
-		return fmt.Appendf(nil, `["%s",%q,%v]`, path, args.Encode(), local), nil
-	}
-	base := serve(t, b, nil) + "/v1/app/"
-	for path, want := range map[string]string{
-		"book?proof=mine":           `["book","proof=mine",false]`,
-		"book/gold?depth=3":         `["book/gold","depth=3",false]`,
-		"book?consistency=local":    `["book","",true]`,
-		"?consistency=linearizable": `["","",false]`,
-	} {
-		if a := do(t, "GET", base+path, ""); a.status != 200 || a.body != want+"\n" ||
-			a.header.Get("Content-Type") != "application/json" {
-			t.Errorf("%s: %d %s", path, a.status, a.body)
+	for field, value := range reflect.ValueOf(full).Fields() {
+		if value.IsZero() {
+			t.Errorf("%s is not tested", field.Name)
 		}
 	}
-	wantError(t, "late", do(t, "GET", base+"late", ""), 503, wire.CodeUnavailable)
-	wantError(t, "broken", do(t, "GET", base+"broken", ""), 500, wire.CodeInternal)
-	wantError(t, "consistency", do(t, "GET", base+"book?consistency=x", ""), 400, wire.CodeMalformed)
-	wantError(t, "method", do(t, "POST", base+"book", ""), 405, wire.CodeMethodNotAllowed)
+	for _, r := range []Receipt{{}, full} {
+		var want strings.Builder
+		enc := json.NewEncoder(&want)
+		enc.SetEscapeHTML(false)
+		if err := enc.Encode(r); err != nil {
+			t.Fatal(err)
+		}
+		if got := string(r.AppendJSON(nil)) + "\n"; got != want.String() {
+			t.Errorf("got %s, want %s", got, want.String())
+		}
+	}
 }

@@ -1,86 +1,10 @@
-// Package api serves the HTTP API of a node. It also serves admin requests on a Unix socket in the data directory.
+// Package api has the JSON types and the errors of the HTTP API, the event stream and the admin socket. The server
+// (node/internal/server) and the client (node/client) share them. The package imports only blockstore's block and merkle
+// packages and the standard library, so that a client does not link a store.
 //
-//	client ──> fairshare.Listener ──> router ──> handler ──> Backend (package node)
-//	                                    │
-//	                                    └─ bounds, JSON errors, metrics
+// Users depend on the names of the fields: fields may be added but not renamed. Hashes, keys and signatures are
+// lower-case hex, amounts are decimal strings, and times are integers in Unix milliseconds.
 //
-// The package maps requests to calls of a [Backend] and results to JSON. The JSON types are in node/api/wire.
-//
-// # Promise
-//
-//   - POST /v1/transactions answers 200 only for a final transaction. A list of transactions is answered 200 with a
-//     list, in which each has its own receipt or error. It counts as many requests as it has elements.
-//   - 429, 503 and 507 mean that the transaction was never proposed.
-//   - 504 unknown_outcome means that the transaction may or may not become final. The client sends the same bytes
-//     again, to any node, and gets the final result.
-//   - Every error answer has the body {"error":{"code","message"}}, also for unknown paths and after panics.
-//   - Only final blocks are served.
-//
-// # Bounds
-//
-// [Config] bounds connections, requests of each kind, the memory for bodies and answers, and the time for headers,
-// bodies and reading an answer. When a bound is reached, the client that holds the most gives way to one that holds
-// less (package fairshare):
-//
-//   - An idle connection is closed first.
-//   - A running request is answered 429, a waiting transaction 504. An answer that has started is cut off.
-//   - If the client that holds the most makes the new request, that request is answered 429 with Retry-After.
-//
-// [Config.RateLimit] also bounds the rate of requests of each client address. Health checks are not bounded, so they
-// work on an overloaded node. An address that sends bad signatures does not delay those of others ([ParseRequest]).
-//
-// # Host names
-//
-// A request to a loopback address must name that address, localhost, the machine or one of [Config.Hosts] in its Host
-// header, or is answered 421. This prevents web pages from reading a node through DNS rebinding.
-//
-// # Web pages
-//
-// A browser shows an answer to a page of another origin only if [Config.Origins] has that origin. The check of the host
-// name applies to such pages too.
-//
-// # Routes
-//
-// routes.go has one table of all routes, with their parameters and the types of their bodies. The router refuses other
-// parameters and empty values. GET /v1/openapi.json is made from the table and from the types of the application.
-//
-// # State and proofs
-//
-// GET /v1/state/{key} reads one entry of the state. {key} is the key in hex; node/chain lists the keys. An account's
-// key is 612f ("a/") followed by its public key. GET /v1/accounts/{pubkey} decodes the same entry. With ?proof=1 both
-// answers have a proof that can be verified offline: the nodes from the root to the key, and the signed header of the
-// block.
-//
-// GET /v1/height answers a height that includes everything that was final on any node before the request. A node that
-// follows from outside of the cluster uses it for linearizable reads (package replica).
-//
-// # Events
-//
-// GET /v1/events is a stream of server-sent events. Block events have the height as their id and come without gaps. A
-// reader that reconnects to any node with Last-Event-ID (or ?from=H) gets the missed blocks first. If those blocks are
-// pruned, the answer is 404. Other events are sent once. The node disconnects a reader that falls behind. A reader of
-// ?cluster=1 also gets the state of all members several times a second.
-//
-// Readers of ?app=1, ?type=T (repeatable) or ?account=KEY get the events of the application instead, and no others. An
-// event of the stream has all that the reader wants of one block, and the height as its id. An event of the application
-// concerns the account that signed its transaction, and each account whose key is a string in its fields. The receipt
-// of a transaction has its events, too.
-//
-// The hash of the newest events is in the state under "e/" (652f), so a proof of that entry covers them and all earlier
-// ones: see wire.BlockEvents.Hash.
-//
-// # The application's own paths
-//
-// GET /v1/app/PATH answers what the application returns for PATH and the other parameters (chain.Querier).
-// ?consistency=local works as for accounts. ?at_height=H reads one of the newest states, so that a client can compare
-// the answers of several nodes.
-//
-// # Admin socket
-//
-// data_dir/admin.sock has mode 0600, so the file system decides who may administer the node. No admin request is served
-// over the network. The path of the data directory may be longer than the 107 bytes that a socket's path may have.
-//
-// # Concurrency
-//
-// Handlers run concurrently and call the backend concurrently.
+// A block's JSON has everything that the block's hash covers. [Block.Verify] therefore needs only the processor's
+// public key.
 package api

@@ -1,275 +1,147 @@
 package api
 
 import (
-	"bytes"
-	"context"
+	"encoding/json"
 	"errors"
-	"io"
-	"net/http"
-	"net/url"
+	"fmt"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/chain"
 )
 
-// Index answers from an SQL database of the chain. *index.Index implements it. Unless local is true, an answer includes
-// everything that was final before the call. An [*Error] names the reason of a refusal.
-type Index interface {
-	// AccountHistory returns a page of the transactions of an account. q.Limit is above 0.
-	AccountHistory(ctx context.Context, account block.Key, q wire.HistoryQuery, local bool) (wire.AccountHistory, error)
-	// BalancesAt returns the balances of an account after a block.
-	BalancesAt(ctx context.Context, account block.Key, at wire.Moment, local bool) (wire.Balances, error)
-	// Assets and AssetOwners return a page. after is empty, or Next of the page before. limit is above 0.
-	Assets(ctx context.Context, after string, limit int, local bool) (wire.Assets, error)
-	AssetOwners(ctx context.Context, asset, after string, limit int, local bool) (wire.AssetOwners, error)
-	// Search returns the assets, accounts, transactions and blocks whose name, key, hash or height begins with a text.
-	Search(ctx context.Context, text string, local bool) (wire.Search, error)
+// Position is the place of a transaction in the chain. Its text is "HEIGHT.INDEX".
+type Position struct {
+	Height block.Height
+	Index  uint32
 }
 
-// SetIndex gives the server an index. Call it before Start.
-func (s *Server) SetIndex(x Index) { s.index = x }
+// String returns the text.
+func (p Position) String() string { return fmt.Sprintf("%d.%d", p.Height, p.Index) }
 
-// hasIndex reports whether this node has an index, or knows a node with one.
-func (s *Server) hasIndex() bool { return s.index != nil || len(s.cfg.Indexers) > 0 }
+// MarshalText returns the text.
+func (p Position) MarshalText() ([]byte, error) { return []byte(p.String()), nil }
 
-const (
-	// defaultPage is the length of a page without a limit in the query, and maxPage the largest one.
-	defaultPage = 50
-	maxPage     = 500
-	// maxSearch bounds the text of a search.
-	maxSearch = 64
-)
-
-// Parameters of the routes of the index.
-var (
-	paramLimit     = param{name: "limit", value: valueNumber, doc: "The most entries: 50 by default, at most 500."}
-	paramAfterNext = param{name: "after", value: valueText, doc: "The value of next in the page before."}
-	valuePosition  = matching(`^[0-9]+\.[0-9]+$`)
-)
-
-// indexRoutes returns the routes that need an index.
-func (s *Server) indexRoutes() []route {
-	const get = http.MethodGet
-	return []route{{
-		method: get, path: "/v1/accounts/{pubkey}/transactions", pool: s.reads, handle: s.getAccountHistory,
-		name: "getAccountHistory", summary: "Returns a page of the transactions of an account. Needs an index.",
-		params: []param{
-			paramPubkey, paramLimit, paramConsistency,
-			{name: "before", value: valuePosition, doc: "Only transactions before this position, HEIGHT.INDEX."},
-			{name: "after", value: valuePosition, doc: "Only transactions after this position, the oldest first."},
-		},
-		answer: wire.AccountHistory{},
-	}, {
-		method: get, path: "/v1/assets", pool: s.reads, handle: s.getAssets,
-		name: "getAssets", summary: "Returns a page of all assets. Needs an index.", answer: wire.Assets{},
-		params: []param{paramAfterNext, paramLimit, paramConsistency},
-	}, {
-		method: get, path: "/v1/assets/{asset...}", pool: s.reads, handle: s.getAssetOwners,
-		name: "getAssetOwners", summary: "Returns an asset with a page of its owners. Needs an index.",
-		params: []param{
-			{name: "asset", value: valueText, doc: "The name of the asset."},
-			paramAfterNext, paramLimit,
-			paramConsistency,
-		},
-		answer: wire.AssetOwners{},
-	}, {
-		method: get, path: "/v1/search", pool: s.reads, handle: s.getSearch,
-		name: "search", summary: "Finds assets, accounts, transactions and blocks. Needs an index.",
-		params: []param{
-			{name: "q", value: valueText, doc: "A height, or the beginning of an asset's name, a key or a hash."},
-			paramConsistency,
-		},
-		answer: wire.Search{},
-	}}
+// UnmarshalText reads the text.
+func (p *Position) UnmarshalText(text []byte) error {
+	height, index, _ := strings.Cut(string(text), ".")
+	h, errHeight := strconv.ParseUint(height, 10, 63)
+	i, errIndex := strconv.ParseUint(index, 10, 31)
+	if errHeight != nil || errIndex != nil {
+		return errors.New("not a position such as 17.0, which is transaction 0 of block 17")
+	}
+	*p = Position{block.Height(h), uint32(i)}
+	return nil
 }
 
-// getAccountHistory answers GET /v1/accounts/{pubkey}/transactions.
-func (s *Server) getAccountHistory(w http.ResponseWriter, r *http.Request) error {
-	var q wire.HistoryQuery
-	var errs [4]error
-	var account block.Key
-	args := r.URL.Query()
-	account, errs[0] = parseAccount(r)
-	q.Before, errs[1] = parsePosition(args, "before")
-	q.After, errs[2] = parsePosition(args, "after")
-	q.Limit, errs[3] = limitParam(args, defaultPage, maxPage)
-	if err := errors.Join(errs[:]...); err != nil {
-		return err
-	}
-	return answerIndexed(s, w, r, func(ctx context.Context, local bool) (wire.AccountHistory, error) {
-		return s.index.AccountHistory(ctx, account, q, local)
-	})
+// HistoryQuery has the parameters of GET /v1/accounts/KEY/transactions.
+type HistoryQuery struct {
+	// Before and After select the transactions between them, and may be nil. With After the oldest one comes first,
+	// otherwise the newest one.
+	Before, After *Position
+	// Limit is the most transactions of a page. 0 is the server's default.
+	Limit int
 }
 
-// getOldBalances answers GET /v1/accounts/{pubkey} with height or time.
-func (s *Server) getOldBalances(w http.ResponseWriter, r *http.Request, account block.Key) (err error) {
-	var at wire.Moment
-	switch args := r.URL.Query(); {
-	case args.Has("proof"):
-		return wire.Malformed("proof: only the newest state has proofs, so it cannot go with height or time")
-	case args.Has("height") && args.Has("time"):
-		return wire.Malformed("give height or time, not both")
-	case args.Has("height"):
-		at.Height, err = heightParam(args, "height")
-	default:
-		at.Time, err = parseTime(args.Get("time"))
-	}
-	if err != nil {
-		return err
-	}
-	// A 404 would read as an account without money. A node that has passed the request on gets a 503 and asks the next.
-	if !s.hasIndex() && r.Header.Get(headerPassedOn) == "" {
-		return wire.Malformed("height and time are unknown parameters here: " + noIndex)
-	}
-	return answerIndexed(s, w, r, func(ctx context.Context, local bool) (wire.Balances, error) {
-		return s.index.BalancesAt(ctx, account, at, local)
-	})
+// AccountHistory is a page of the transactions that an account has signed, or whose events name it.
+type AccountHistory struct {
+	Transactions []HistoryTx `json:"transactions"`
+	// Next is missing on the last page. It is the value of after for the next page if the request had after, and
+	// otherwise that of before. A page of large transactions is shorter than the limit.
+	Next *Position `json:"next,omitempty"`
+	// The index has the transactions of the blocks above First, up to Height.
+	First  block.Height `json:"first"`
+	Height block.Height `json:"height"`
 }
 
-// getAssets answers GET /v1/assets.
-func (s *Server) getAssets(w http.ResponseWriter, r *http.Request) error {
-	limit, err := limitParam(r.URL.Query(), defaultPage, maxPage)
-	if err != nil {
-		return err
-	}
-	return answerIndexed(s, w, r, func(ctx context.Context, local bool) (wire.Assets, error) {
-		return s.index.Assets(ctx, r.URL.Query().Get("after"), limit, local)
-	})
+// HistoryTx is a transaction in the history of an account.
+type HistoryTx struct {
+	Position Position     `json:"position"`
+	Hash     block.Hash   `json:"hash"`
+	Height   block.Height `json:"height"`
+	Index    uint32       `json:"index"`
+	Time     int64        `json:"time"` // of the block, in Unix milliseconds
+	Sender   block.Key    `json:"sender"`
+	Nonce    uint64       `json:"nonce"`
+	// Messages and Events are as the database has them: the order of their fields may have changed.
+	Messages []json.RawMessage `json:"messages"`
+	Events   []AppEvent        `json:"events"`
+	// Changes has the effect on the balances of the account whose history this is.
+	Changes []AccountChange `json:"changes"`
 }
 
-// getAssetOwners answers GET /v1/assets/{asset}.
-func (s *Server) getAssetOwners(w http.ResponseWriter, r *http.Request) error {
-	limit, err := limitParam(r.URL.Query(), defaultPage, maxPage)
-	if err != nil {
-		return err
-	}
-	return answerIndexed(s, w, r, func(ctx context.Context, local bool) (wire.AssetOwners, error) {
-		return s.index.AssetOwners(ctx, r.PathValue("asset"), r.URL.Query().Get("after"), limit, local)
-	})
+// AccountChange is the effect of a transaction on one balance.
+type AccountChange struct {
+	Asset string `json:"asset"`
+	// Amount is a decimal integer, with a minus for a decrease. Balance is the balance after the transaction.
+	Amount  string `json:"amount"`
+	Balance string `json:"balance"`
 }
 
-// getSearch answers GET /v1/search.
-func (s *Server) getSearch(w http.ResponseWriter, r *http.Request) error {
-	text := r.URL.Query().Get("q")
-	if text == "" || len(text) > maxSearch {
-		return wire.Malformed("q: must have 1 to " + formatInt(maxSearch) + " characters")
-	}
-	return answerIndexed(s, w, r, func(ctx context.Context, local bool) (wire.Search, error) {
-		return s.index.Search(ctx, text, local)
-	})
+// Moment selects a block: the last one up to Time, in Unix milliseconds, or the one of Height if Time is nil.
+type Moment struct {
+	Height block.Height
+	Time   *int64
 }
 
-// parseAccount parses the wildcard {pubkey} of the path.
-func parseAccount(r *http.Request) (block.Key, error) {
-	account, err := chain.ParseAccount(r.PathValue("pubkey"))
-	if err != nil {
-		return block.Key{}, wire.Malformed("public key: must be 64 hex digits, or a 0x address with a valid checksum")
-	}
-	return block.Key(account), nil
+// Balances is the answer to GET /v1/accounts/KEY with height or time.
+type Balances struct {
+	PublicKey block.Key `json:"public_key"`
+	// Balances maps assets to decimal amounts, after the block of Height and Time.
+	Balances map[string]string `json:"balances"`
+	Height   block.Height      `json:"height"`
+	Time     int64             `json:"time"` // Unix milliseconds
 }
 
-// parsePosition returns nil if the parameter is missing.
-func parsePosition(args url.Values, name string) (*wire.Position, error) {
-	if !args.Has(name) {
-		return nil, nil
-	}
-	p := new(wire.Position)
-	if err := p.UnmarshalText([]byte(args.Get(name))); err != nil {
-		return nil, wire.Malformed(name + ": " + quote(args.Get(name)) + " is " + err.Error())
-	}
-	return p, nil
+// Asset is an asset with its issued total, and the number of accounts that hold some.
+type Asset struct {
+	Name       string `json:"asset"`
+	Supply     string `json:"supply"`
+	OwnerCount int64  `json:"owner_count"`
 }
 
-// parseTime returns Unix milliseconds. It refuses a time in the future.
-func parseTime(text string) (*int64, error) {
-	ms, err := strconv.ParseInt(text, 10, 64)
-	if err != nil {
-		t, err := time.Parse(time.RFC3339, strings.ReplaceAll(text, " ", "+")) // a query turns + into a space
-		if err != nil {
-			return nil, wire.Malformed("time: " + quote(text) + " is neither Unix milliseconds nor like " +
-				"2026-12-31T23:59:59Z")
-		}
-		ms = t.UnixMilli()
-	}
-	if ms > time.Now().Add(clockTolerance).UnixMilli() {
-		return nil, wire.Malformed("time: " + quote(text) + " is in the future")
-	}
-	return &ms, nil
+// Assets is a page of all assets, sorted by name.
+type Assets struct {
+	Assets []Asset `json:"assets"`
+	// Next is the value of after for the next page. It is missing on the last one.
+	Next   string       `json:"next,omitempty"`
+	Height block.Height `json:"height"`
 }
 
-// clockTolerance is how far the clock of a client may be ahead.
-const clockTolerance = 5 * time.Second
-
-const noIndex = "this node has no index: ask an indexer, or name one in api.indexers"
-
-// answerIndexed answers with read if this node has an index. Otherwise it passes the request on to an indexer.
-func answerIndexed[T any](s *Server, w http.ResponseWriter, r *http.Request,
-	read func(ctx context.Context, local bool) (T, error),
-) error {
-	from := r.Header.Get(headerPassedOn)
-	switch {
-	case from != "" && from != s.backend.Status().Genesis.String():
-		return wire.Unavailable("the node in api.indexers has another chain")
-	case s.index != nil:
-		return answerRead(s, w, r, read)
-	case from != "": // nodes that name each other must not pass a request around
-		return wire.Unavailable("the node in api.indexers has no index")
-	case len(s.cfg.Indexers) == 0:
-		return &wire.Error{Status: http.StatusNotFound, Code: wire.CodeNoIndex, Message: noIndex}
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.QueryTimeout)
-	defer cancel()
-	count, first := len(s.cfg.Indexers), int(s.indexer.Load())
-	for i := range count {
-		at := (first + i) % count
-		status, body, err := s.askIndexer(ctx, s.cfg.Indexers[at], r, requestOf(w).Client.Addr().String())
-		if err == nil && (status < http.StatusInternalServerError || i == count-1) {
-			s.router.writeBytes(w, status, body)
-			return nil
-		}
-		s.log.Debug().Err(err).Int("status", status).Str("indexer", s.cfg.Indexers[at]).Msg("pass a request on")
-		if r.Context().Err() == nil {
-			s.indexer.Store(int64((at + 1) % count))
-		}
-	}
-	return wire.Unavailable("no node of api.indexers answers")
+// AssetOwners is an asset with a page of its owners, the largest balance first. Each page is of the newest block, so an
+// owner whose balance changes between two requests can be in both pages or in none.
+type AssetOwners struct {
+	Asset
+	Owners []Owner `json:"owners"`
+	// Next is the value of after for the next page. It is missing on the last one.
+	Next   string       `json:"next,omitempty"`
+	Height block.Height `json:"height"`
 }
 
-const (
-	// headerPassedOn marks a request that a node has passed on. Its value is the genesis hash of that node's chain.
-	headerPassedOn = "Baton-Passed-On"
-	// askTimeout is how long one indexer may take, and maxIndexAnswer how large its answer may be.
-	askTimeout     = 4 * time.Second
-	maxIndexAnswer = 16 << 20
-)
+// Owner is an account that holds an asset.
+type Owner struct {
+	Account block.Key `json:"account"`
+	Balance string    `json:"balance"`
+}
 
-// askIndexer sends a request of a client to another node.
-func (s *Server) askIndexer(ctx context.Context, base string, r *http.Request, client string) (
-	status int, body *bytes.Buffer, err error,
-) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimRight(base, "/")+r.URL.RequestURI(), nil)
-	if err != nil {
-		return 0, nil, err
-	}
-	req.Header.Set(headerPassedOn, s.backend.Status().Genesis.String())
-	req.Header.Set("X-Forwarded-For", client)
-	resp, err := s.cfg.HTTP.Do(req)
-	if err != nil {
-		return 0, nil, err
-	}
-	defer resp.Body.Close() //nolint:errcheck // only read from
-	body = new(bytes.Buffer)
-	if _, err := body.ReadFrom(io.LimitReader(resp.Body, maxIndexAnswer+1)); err != nil {
-		return 0, nil, err
-	}
-	if body.Len() > maxIndexAnswer || resp.Header.Get("Content-Type") != "application/json" {
-		return 0, nil, errors.New("that is no answer of a node")
-	}
-	return resp.StatusCode, body, nil
+// Search is the answer to GET /v1/search.
+type Search struct {
+	Results []SearchResult `json:"results"`
+}
+
+// SearchResult is something that a search has found.
+type SearchResult struct {
+	// Kind is asset, account, transaction or block. ID is its name, key or hash.
+	Kind string `json:"kind"`
+	ID   string `json:"id"`
+	// Height is that of a transaction or block.
+	Height block.Height `json:"height"`
+}
+
+// Delivery is the body of a request to a webhook: its events of one block.
+type Delivery struct {
+	ChainID string       `json:"chain_id"`
+	Height  block.Height `json:"height"`
+	Time    int64        `json:"time"` // Unix milliseconds
+	Events  []TxEvent    `json:"events"`
 }

@@ -1,55 +1,67 @@
 package api
 
-import (
-	"context"
-	"net/http"
+import "github.com/baton-ha/baton/blockstore/block"
 
-	"github.com/baton-ha/baton/node/api/wire"
-)
-
-// getKeys answers GET /v1/keys from this node's newest final state.
-func (s *Server) getKeys(w http.ResponseWriter, _ *http.Request) error {
-	s.router.writeJSON(w, http.StatusOK, wire.NewKeys(s.backend.Status().Genesis, s.backend.Signers()))
-	return nil
+// Keys is the answer to GET /v1/keys: the keys that sign the blocks of a chain, with their proofs. A client takes the
+// first key and the root keys from its own genesis file, and verifies the rest with [block.Signers.Merge].
+type Keys struct {
+	// Genesis is the hash of block 0. All signatures cover it.
+	Genesis block.Hash `json:"genesis"`
+	Root    block.Root `json:"root"`
+	// Keys are in the order of their heights. The first one is that of the genesis file, and has no signatures.
+	Keys []Key `json:"keys"`
 }
 
-// getKeys answers GET /keys.
-func (a *Admin) getKeys(w http.ResponseWriter, _ *http.Request) error {
-	a.router.writeJSON(w, http.StatusOK, wire.NewKeys(a.backend.Status().Genesis, a.backend.Signers()))
-	return nil
+// Key is one processor key.
+type Key struct {
+	block.Rotation
+	// GrantedBy is "genesis", "processor" or "root". It follows from the serials, and no signature covers it.
+	GrantedBy string `json:"granted_by"`
 }
 
-// postPrepare answers POST /keys/prepare with the request for a new key.
-func (a *Admin) postPrepare(w http.ResponseWriter, r *http.Request) error {
-	var req wire.PrepareRequest
-	if err := a.readJSON(w, r, &req); err != nil {
-		return err
+// NewKeys returns the JSON form of a list.
+func NewKeys(genesis block.Hash, s block.Signers) Keys {
+	first := block.Rotation{Grant: block.Grant{PublicKey: s.First, Signatures: []block.KeySignature{}}, From: 1}
+	k := Keys{Genesis: genesis, Root: s.Root, Keys: []Key{{first, "genesis"}}}
+	for i, r := range s.Rotations {
+		by := "processor"
+		if r.Serial > k.Keys[i].Serial {
+			by = "root"
+		}
+		k.Keys = append(k.Keys, Key{r, by})
 	}
-	prepared, err := a.backend.PrepareRotation(req.Root)
-	return a.router.reply(w, prepared, err)
+	return k
 }
 
-// postRotate answers POST /keys/rotate with the keys after the rotation.
-func (a *Admin) postRotate(w http.ResponseWriter, r *http.Request) error {
-	var req wire.RotationRequest
-	if err := a.readJSON(w, r, &req); err != nil {
-		return err
+// Rotations returns the unverified rotations.
+func (k *Keys) Rotations() (list []block.Rotation) {
+	for _, key := range k.Keys[min(1, len(k.Keys)):] {
+		list = append(list, key.Rotation)
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTime)
-	defer cancel()
-	if err := a.backend.RotateProcessor(ctx, req.Grant, req.Force); err != nil {
-		return err
-	}
-	a.log.Info().Stringer("key", req.Grant.PublicKey).Msg("processor key replaced on request")
-	return a.getKeys(w, r)
+	return list
 }
 
-// postNodeKey answers POST /keys/node.
-func (a *Admin) postNodeKey(w http.ResponseWriter, r *http.Request) error {
-	var req wire.NodeKey
-	if err := a.readJSON(w, r, &req); err != nil {
-		return err
-	}
-	now, err := a.backend.UseNodeKey(req.Key)
-	return a.router.reply(w, now, err)
+// PrepareRequest is the body of POST /keys/prepare on the admin socket. The answer is a [RotationRequest].
+type PrepareRequest struct {
+	// Root leaves the grant for the root keys to sign.
+	Root bool `json:"root"`
+}
+
+// RotationRequest is the body of POST /keys/rotate on the admin socket, and the file that offline root keys sign. It
+// has no secret. The answer is a [Keys].
+type RotationRequest struct {
+	ChainID string     `json:"chain_id"`
+	Genesis block.Hash `json:"genesis"`
+	// Roots are the root keys of the chain, so that a mistaken key is noticed before it signs.
+	Roots []block.Key `json:"root_keys,omitempty"`
+	Grant block.Grant `json:"grant"`
+	// Force is content with a majority of the voters.
+	Force bool `json:"force,omitempty"`
+}
+
+// NodeKey is the body of POST /keys/node on the admin socket, with the node key that the node's files have now. The
+// answer has the key that the node runs with, and its leader.
+type NodeKey struct {
+	Key    block.Key `json:"key"`
+	Leader string    `json:"leader,omitempty"`
 }

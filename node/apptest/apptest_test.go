@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 )
@@ -122,7 +122,7 @@ func (market) Query(r chain.Reader, path string, _ url.Values) (any, error) {
 
 // Work sets the price of the section once, when this node begins to lead.
 func (market) Work(
-	ctx context.Context, section json.RawMessage, send func(ctx context.Context, messages ...any) (wire.Receipt, error),
+	ctx context.Context, section json.RawMessage, send func(ctx context.Context, messages ...any) (api.Receipt, error),
 ) error {
 	var s settings
 	if len(section) == 0 {
@@ -242,7 +242,7 @@ func TestCluster(t *testing.T) {
 				t.Errorf("events of block %d: %v", e.Height, err)
 			}
 			e.Events[0].Fields = json.RawMessage(`{"item":"house"}`)
-			if err := c.Client().VerifyEvents(t.Context(), e); !errors.Is(err, wire.ErrBadProof) {
+			if err := c.Client().VerifyEvents(t.Context(), e); !errors.Is(err, api.ErrBadProof) {
 				t.Errorf("invented events of block %d: %v", e.Height, err)
 			}
 		}
@@ -250,10 +250,10 @@ func TestCluster(t *testing.T) {
 			t.Errorf("receipt: %v", err)
 		}
 		more, other := bought, bought
-		more.Events = wire.TxEvents(strings.Replace(string(bought.Events), `"amount":"`, `"amount":"1`, 1))
+		more.Events = api.TxEvents(strings.Replace(string(bought.Events), `"amount":"`, `"amount":"1`, 1))
 		other.Hash[0]++
-		for _, forged := range []wire.Receipt{more, other} {
-			if err := c.Client().VerifyReceipt(t.Context(), forged); !errors.Is(err, wire.ErrBadProof) {
+		for _, forged := range []api.Receipt{more, other} {
+			if err := c.Client().VerifyReceipt(t.Context(), forged); !errors.Is(err, api.ErrBadProof) {
 				t.Errorf("forged receipt %+v: %v", forged, err)
 			}
 		}
@@ -285,7 +285,7 @@ func TestClusterOutlivesAnUndeterministicApplication(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
 		defer cancel()
-		if _, err := c.Sender("ann").Send(ctx, text); !client.IsCode(err, wire.CodeRejected) ||
+		if _, err := c.Sender("ann").Send(ctx, text); !client.IsCode(err, api.CodeRejected) ||
 			!strings.Contains(err.Error(), "not deterministic") {
 			t.Errorf("the transaction: %v", err)
 		}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 )
@@ -89,7 +89,7 @@ func (c *Chain) again(fn func() error) {
 
 // Send executes messages of an account as one transaction at [Chain.Now], which must be accepted. A message is a struct
 // that the application takes, see [chain.EncodeMessage].
-func (c *Chain) Send(from string, messages ...any) wire.Receipt {
+func (c *Chain) Send(from string, messages ...any) api.Receipt {
 	c.t.Helper()
 	r, refused := c.execute(from, messages)
 	if refused != nil {
@@ -108,7 +108,7 @@ func (c *Chain) Refused(from string, messages ...any) string {
 	return refused.Message
 }
 
-func (c *Chain) execute(from string, messages []any) (wire.Receipt, *chain.TxError) {
+func (c *Chain) execute(from string, messages []any) (api.Receipt, *chain.TxError) {
 	c.t.Helper()
 	account, err := c.state.Account(Account(from))
 	if err != nil {
@@ -124,7 +124,7 @@ func (c *Chain) execute(from string, messages []any) (wire.Receipt, *chain.TxErr
 	}
 	tx, err := c.ex.Parse(raw)
 	if refused, ok := errors.AsType[*chain.TxError](err); ok {
-		return wire.Receipt{}, refused
+		return api.Receipt{}, refused
 	}
 	spec := chain.BuildSpec{Proposer: "apptest", Term: 1, NowMs: c.nowMs}
 	b, next, results, err := c.buildWithAnswers(&spec, tx)
@@ -146,11 +146,11 @@ func (c *Chain) execute(from string, messages []any) (wire.Receipt, *chain.TxErr
 			}
 			return nil
 		})
-		return wire.Receipt{}, refused
+		return api.Receipt{}, refused
 	}
 	c.accept(b, next)
-	return wire.Receipt{
-		Hash: tx.Hash(), Height: next.Height(), BlockHash: b.Hash(), Events: wire.NewTxEvents(next.Events(), 0),
+	return api.Receipt{
+		Hash: tx.Hash(), Height: next.Height(), BlockHash: b.Hash(), Events: api.NewTxEvents(next.Events(), 0),
 	}, nil
 }
 

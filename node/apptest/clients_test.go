@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 )
@@ -56,7 +56,7 @@ func TestDryRunOnNodes(t *testing.T) {
 		if r.Hash != tried.Hash || r.Height != tried.Height || r.Events != tried.Events {
 			t.Errorf("receipt %+v after the dry run %+v", r, tried)
 		}
-		if _, err := try(1); !client.IsCode(err, wire.CodeRejected) {
+		if _, err := try(1); !client.IsCode(err, api.CodeRejected) {
 			t.Errorf("without funds: %v", err)
 		}
 	})
@@ -113,7 +113,7 @@ func TestQueryAtHeight(t *testing.T) {
 			body, _ := io.ReadAll(resp.Body)
 			var answer any
 			_ = json.Unmarshal(body, &answer)
-			if resp.StatusCode != status || resp.Header.Get(wire.HeaderHeight) != height ||
+			if resp.StatusCode != status || resp.Header.Get(api.HeaderHeight) != height ||
 				status == 200 && fmt.Sprint(answer) != height {
 				t.Errorf("%s: %d %v %s", query, resp.StatusCode, resp.Header, body)
 			}

@@ -21,11 +21,11 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/peer"
-	"github.com/baton-ha/baton/node/simtest/simulated"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
+	"github.com/baton-ha/baton/node/sim/simulated"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -332,7 +332,7 @@ func (c *Cluster) Sender(name string) *client.Sender {
 
 // Send sends messages of an account as one transaction, which must become final, whatever node leads. A message is a
 // struct that one of the installed versions of the application takes, see [chain.EncodeMessage].
-func (c *Cluster) Send(from string, messages ...any) wire.Receipt {
+func (c *Cluster) Send(from string, messages ...any) api.Receipt {
 	c.t.Helper()
 	texts, err := encodeMessages(c.versions(), messages)
 	if err != nil {
@@ -380,7 +380,7 @@ func (c *Cluster) Same() {
 		}
 		return true
 	})
-	var first *wire.Block
+	var first *api.Block
 	for i, n := range c.nodes {
 		if n == nil {
 			continue
@@ -389,7 +389,7 @@ func (c *Cluster) Same() {
 		if err != nil {
 			c.t.Fatalf("node %d: %v", i, err)
 		}
-		b := wire.NewBlock(f, n.Signers())
+		b := api.NewBlock(f, n.Signers())
 		if first == nil {
 			first = b
 		}

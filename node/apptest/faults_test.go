@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/execution"
-	"github.com/baton-ha/baton/node/submit"
+	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/submit"
 )
 
 // Without U12 the client of the old node waits until it tries another node by itself.

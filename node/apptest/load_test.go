@@ -17,7 +17,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 )
@@ -122,7 +122,7 @@ func payDuringFetch(c *Cluster, app oracle, request string) time.Duration {
 	asking.Go(func() {
 		_, err := c.Client().NewSender(Key("ann")).Send(c.t.Context(),
 			fmt.Appendf(nil, `{"type":"quote","of":%q}`, request))
-		if !client.IsCode(err, wire.CodeRejected) || strings.Contains(err.Error(), "secret") {
+		if !client.IsCode(err, api.CodeRejected) || strings.Contains(err.Error(), "secret") {
 			c.t.Errorf("%s: %v", request, err)
 		}
 	})
@@ -166,7 +166,7 @@ func TestLoadInCluster(t *testing.T) {
 		}
 		first := c.Leader()
 		time.AfterFunc(3500*time.Millisecond, c.nodes[first].Kill)
-		for i, got := range c.nodes[(first+1)%3].SubmitAll(t.Context(), list, wire.WaitFinal) {
+		for i, got := range c.nodes[(first+1)%3].SubmitAll(t.Context(), list, api.WaitFinal) {
 			if got.Err != nil {
 				t.Errorf("transaction %d: %v", i, got.Err)
 			}
@@ -201,9 +201,9 @@ func TestLoadsLeaveRoomForOthers(t *testing.T) {
 			list = append(list, build("ann", nonce, "1500ms"))
 		}
 		n := c.nodes[c.Leader()]
-		n.SubmitAll(t.Context(), list, wire.WaitAccepted)
+		n.SubmitAll(t.Context(), list, api.WaitAccepted)
 		synctest.Wait()
-		for _, got := range n.SubmitAll(t.Context(), append(list, build("bob", 0, "1ms")), wire.WaitFinal) {
+		for _, got := range n.SubmitAll(t.Context(), append(list, build("bob", 0, "1ms")), api.WaitFinal) {
 			if got.Err != nil {
 				t.Error(got.Err)
 			}
@@ -218,7 +218,7 @@ type topUp struct {
 }
 
 func (w topUp) Work(ctx context.Context, _ json.RawMessage,
-	send func(context.Context, ...any) (wire.Receipt, error),
+	send func(context.Context, ...any) (api.Receipt, error),
 ) error {
 	var n int
 	var err error

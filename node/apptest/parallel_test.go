@@ -13,7 +13,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 )
@@ -22,8 +22,8 @@ import (
 func (c *Cluster) add(i int) {
 	c.t.Helper()
 	cfg := c.cfgs[i]
-	if err := c.nodes[c.Leader()].MemberChange(c.t.Context(), wire.MemberRequest{
-		Op: wire.MemberAdd, ID: cfg.ID, Key: hex.EncodeToString(Key(cfg.ID).Public().(ed25519.PublicKey)),
+	if err := c.nodes[c.Leader()].MemberChange(c.t.Context(), api.MemberRequest{
+		Op: api.MemberAdd, ID: cfg.ID, Key: hex.EncodeToString(Key(cfg.ID).Public().(ed25519.PublicKey)),
 		Addr: cfg.Raftify.Peers[i].Addr, PeerAddr: cfg.Peer.Listen,
 	}); err != nil {
 		c.t.Fatal(err)

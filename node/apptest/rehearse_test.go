@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -46,10 +46,10 @@ func TestRehearse(t *testing.T) {
 		c.Send("ann", payment{Amount: chain.NewAmount(1)})
 		c.Send("ann", payment{Amount: chain.NewAmount(2)})
 		c.Send("ann", payment{Amount: chain.NewAmount(1)})
-		rehearse := func(version string) wire.Rehearsal {
+		rehearse := func(version string) api.Rehearsal {
 			t.Helper()
 			r, err := c.nodes[0].RehearseUpgrade(t.Context(),
-				wire.RehearsalRequest{Version: version, Blocks: 100, Force: true})
+				api.RehearsalRequest{Version: version, Blocks: 100, Force: true})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -63,7 +63,7 @@ func TestRehearse(t *testing.T) {
 		}
 		// Each payment counts twice, and the migration notes that there was none before.
 		if r.Different != 2 || r.Prefixes["tally"] != 2 ||
-			r.Differences[1] != (wire.RehearsalDifference{Prefix: "tally", Key: `"n"`, Present: `"3"`, New: `"6"`}) {
+			r.Differences[1] != (api.RehearsalDifference{Prefix: "tally", Key: `"n"`, Present: `"3"`, New: `"6"`}) {
 			t.Errorf("differences %+v", r.Differences)
 		}
 		r = rehearse("small")
@@ -79,13 +79,13 @@ func TestRehearse(t *testing.T) {
 			"tally-9": "this node's program has",
 		} {
 			_, err := c.nodes[0].RehearseUpgrade(t.Context(),
-				wire.RehearsalRequest{Version: version, Blocks: 100, Force: true})
+				api.RehearsalRequest{Version: version, Blocks: 100, Force: true})
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("%s: %v", version, err)
 			}
 		}
 		if _, err := c.nodes[0].RehearseUpgrade(t.Context(),
-			wire.RehearsalRequest{Version: "tally-2", Blocks: 100}); err == nil {
+			api.RehearsalRequest{Version: "tally-2", Blocks: 100}); err == nil {
 			t.Error("a rehearsal on the leader without force")
 		}
 		if c.nodes[0].State().Root() != before {

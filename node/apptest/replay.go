@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/merkle"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 )
@@ -24,7 +24,7 @@ type ReplayedTx struct {
 // the earlier transactions of that block. One of the versions must be the one that has executed the block.
 func Replay(tb testing.TB, file string, versions ...chain.App) *ReplayedTx {
 	tb.Helper()
-	var r wire.Replay
+	var r api.Replay
 	text, err := os.ReadFile(file)
 	if err == nil {
 		err = json.Unmarshal(text, &r)

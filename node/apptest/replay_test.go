@@ -9,20 +9,20 @@ import (
 	"testing/synctest"
 
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 )
 
 // A replay passes with the code of the chain, and names what other code does differently.
 func TestReplay(t *testing.T) {
-	var replay *wire.Replay
+	var replay *api.Replay
 	synctest.Test(t, func(t *testing.T) {
 		c := NewCluster(t, 1, newTally("tally-1", 1), Options{
 			Virtual: true, Balances: Balances{"ann": {"native": 100}, "bob": {"native": 1}},
 			Node: func(cfg *node.Config) { cfg.State.CheckpointBlocks = 4 },
 		})
-		var receipts []wire.Receipt
+		var receipts []api.Receipt
 		for range 10 {
 			receipts = append(receipts, c.Send("ann", payment{Amount: chain.NewAmount(1)}))
 		}
@@ -32,7 +32,7 @@ func TestReplay(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if _, err := c.Client().Replay(t.Context(), replay.Block.Hash); !client.IsCode(err, wire.CodeNotFound) {
+		if _, err := c.Client().Replay(t.Context(), replay.Block.Hash); !client.IsCode(err, api.CodeNotFound) {
 			t.Errorf("an unknown transaction: %v", err)
 		}
 	})

@@ -15,10 +15,10 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/simtest"
+	"github.com/baton-ha/baton/node/sim"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -47,10 +47,10 @@ const (
 type simRun struct {
 	*simulator
 	seed  uint64
-	plan  *simtest.Plan
+	plan  *sim.Plan
 	began time.Time
 
-	cluster *simtest.AppRun
+	cluster *sim.AppRun
 	client  *client.Client
 	ex      *chain.Executor
 	worker  string             // the public key of the worker
@@ -63,14 +63,14 @@ type simRun struct {
 	mu      sync.Mutex
 	failure *failure
 	state   *chain.State
-	places  map[block.Hash]wire.Receipt // of all transactions in the chain
+	places  map[block.Hash]api.Receipt // of all transactions in the chain
 	seen    seenValues
 	work    []*step // the transactions of the application's worker, at the time when the run saw them
 }
 
 // step is a step of the plan that was taken.
 type step struct {
-	simtest.Fault
+	sim.Fault
 	began time.Duration
 	text  string    // of a fault
 	txs   []*sentTx // of a client
@@ -78,7 +78,7 @@ type step struct {
 
 // ofMachine reports whether the application can notice the step only by the order and the timing of transactions.
 func (s *step) ofMachine() bool {
-	return !slices.Contains([]string{simtest.Send, "upgrade", "time-passes"}, s.Kind)
+	return !slices.Contains([]string{sim.Send, "upgrade", "time-passes"}, s.Kind)
 }
 
 func (s *step) String() string {
@@ -98,7 +98,7 @@ type sentTx struct {
 	outcome string
 	hash    block.Hash
 	final   bool
-	receipt wire.Receipt
+	receipt api.Receipt
 }
 
 func (s *sentTx) String() string { return fmt.Sprintf("%s sends %s: %s", s.from, s.message, s.outcome) }
@@ -152,7 +152,7 @@ func (r *simRun) execute(t *testing.T) {
 
 func (r *simRun) start(g *chain.Genesis) (err error) {
 	r.turns = map[string]chan struct{}{}
-	r.places = map[block.Hash]wire.Receipt{}
+	r.places = map[block.Hash]api.Receipt{}
 	r.seen = seenValues{}
 	if r.ex, err = chain.New(g, r.versions...); err != nil {
 		return err
@@ -160,9 +160,9 @@ func (r *simRun) start(g *chain.Genesis) (err error) {
 	if _, r.state, err = r.ex.Genesis(nil); err != nil {
 		return err
 	}
-	r.cluster, err = simtest.StartApp(simtest.Options{
+	r.cluster, err = sim.StartApp(sim.Options{
 		Seed: r.seed, Plan: r.plan,
-		App: &simtest.Application{Genesis: g, Processor: Key(processor), Versions: r.versions},
+		App: &sim.Application{Genesis: g, Processor: Key(processor), Versions: r.versions},
 		Tune: func(cfg *node.Config) {
 			cfg.AppKey = Key(Worker)
 			if r.Node != nil {
@@ -191,7 +191,7 @@ func (r *simRun) takeSteps(ctx context.Context) {
 		}
 		last = f.At
 		s := &step{Fault: f, began: time.Since(r.began)}
-		if f.Kind == simtest.Send {
+		if f.Kind == sim.Send {
 			r.beginSend(ctx, s)
 		} else {
 			s.text = r.cluster.Inject(i)
@@ -320,12 +320,12 @@ func (r *simRun) checkReason(reason, of string) {
 }
 
 // repeat sends a final transaction again a second later.
-func (r *simRun) repeat(run context.Context, tx *block.Tx, first wire.Receipt) {
+func (r *simRun) repeat(run context.Context, tx *block.Tx, first api.Receipt) {
 	ctx, cancel := context.WithTimeout(run, patience)
 	defer cancel()
 	wait.Sleep(ctx, time.Second)
 	again, err := r.client.Submit(ctx, tx)
-	if run.Err() != nil || client.IsCode(err, wire.CodeReceiptGone) { // days may have passed
+	if run.Err() != nil || client.IsCode(err, api.CodeReceiptGone) { // days may have passed
 		return
 	}
 	if err != nil || again.Height != first.Height || again.Index != first.Index {
@@ -380,7 +380,7 @@ func (r *simRun) apply(b *block.Block) {
 	r.mu.Lock()
 	r.state = next
 	for i, tx := range b.Txs {
-		r.places[tx.Hash()] = wire.Receipt{BlockHash: b.Hash(), Index: uint32(i)}
+		r.places[tx.Hash()] = api.Receipt{BlockHash: b.Hash(), Index: uint32(i)}
 		var payload struct {
 			Sender   string            `json:"public_key"`
 			Messages []json.RawMessage `json:"messages"`

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/simtest"
+	"github.com/baton-ha/baton/node/sim"
 )
 
 // Simulation describes the runs of [Simulate]. All fields are optional.
@@ -171,8 +171,8 @@ func (s *simulator) selection() (first, last uint64, only []int) {
 }
 
 // plan returns the plan of a seed with only some steps, or with all for nil.
-func (s *simulator) plan(seed uint64, only []int) *simtest.Plan {
-	plan := simtest.DrawAppPlan(seed, s.Sends, len(s.Upgrades))
+func (s *simulator) plan(seed uint64, only []int) *sim.Plan {
+	plan := sim.DrawAppPlan(seed, s.Sends, len(s.Upgrades))
 	if only != nil {
 		plan.Keep(only)
 	}
@@ -180,7 +180,7 @@ func (s *simulator) plan(seed uint64, only []int) *simtest.Plan {
 }
 
 // run runs a plan in a bubble of its own.
-func (s *simulator) run(seed uint64, plan *simtest.Plan) (r *simRun) {
+func (s *simulator) run(seed uint64, plan *sim.Plan) (r *simRun) {
 	r = &simRun{simulator: s, seed: seed, plan: plan}
 	ended := false
 	defer func() {
@@ -212,7 +212,7 @@ func (s *simulator) shorten(shortest *simRun) *simRun {
 	}
 	// Most failures need no fault of a machine, and runs without these take less time.
 	fails(stepIDs(slices.DeleteFunc(slices.Clone(shortest.steps), func(s *step) bool { return s.ofMachine() })))
-	simtest.Shorten(stepIDs(shortest.steps), fails)
+	sim.Shorten(stepIDs(shortest.steps), fails)
 	return shortest
 }
 

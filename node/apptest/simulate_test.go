@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -88,7 +88,7 @@ func TestSimulateWithLoads(t *testing.T) {
 // eager books a seat whenever its node begins to lead, and does not look whether an earlier leader has.
 type eager struct{ tickets }
 
-func (eager) Work(ctx context.Context, _ json.RawMessage, send func(context.Context, ...any) (wire.Receipt, error),
+func (eager) Work(ctx context.Context, _ json.RawMessage, send func(context.Context, ...any) (api.Receipt, error),
 ) error {
 	_, err := send(ctx, seat{"a"})
 	return err

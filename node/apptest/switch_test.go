@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 )
@@ -150,7 +150,7 @@ func checkOldNode(t *testing.T, c *Cluster, i int) {
 	_, read := n.Account(t.Context(), Account("ann"), false)
 	_, replayed := n.Replay(t.Context(), tx.Hash()) // it may be in a block that this node lacks
 	for _, err := range []error{sent, read, replayed} {
-		if !client.IsCode(err, wire.CodeNoLeader) || !strings.Contains(err.Error(), "install the new one") {
+		if !client.IsCode(err, api.CodeNoLeader) || !strings.Contains(err.Error(), "install the new one") {
 			t.Errorf("the old node answers %v", err)
 		}
 	}

@@ -15,10 +15,10 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/admin/recovery"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/recovery"
 )
 
 // tally counts payments. Version 2 counts each of them twice, and notes at its start how many there were.
@@ -215,7 +215,7 @@ func TestOldProgramAfterTheSwitch(t *testing.T) {
 			t.Errorf("a version that no node has: %v", err)
 		}
 		if _, err := c.Sender(processor).Send(t.Context(),
-			[]byte(`{"type":"initiate_upgrade","version":"tally-2"}`)); !client.IsCode(err, wire.CodeRejected) {
+			[]byte(`{"type":"initiate_upgrade","version":"tally-2"}`)); !client.IsCode(err, api.CodeRejected) {
 			t.Errorf("a client initiates the upgrade: %v", err)
 		}
 		if err := c.nodes[0].ProposeUpgrade(t.Context(), "tally-2", false); err != nil {

@@ -16,7 +16,7 @@ const (
 	// maxBridgeMoves bounds the moves of a bridge. The largest section then fills half of an entry of the state.
 	maxBridgeMoves = 128
 	// maxBridgeKeys bounds the listeners and approvers together. The contract stores them and the tokens in one
-	// transaction, whose gas is limited (EIP-7825). TestLargestSets in scripts/evmtest measures it.
+	// transaction, whose gas is limited (EIP-7825). TestLargestSets in node/modules/bridge/evmtest measures it.
 	maxBridgeKeys = 100
 	// maxPayGas leaves enough gas of a transaction for the signatures.
 	maxPayGas = 10_000_000

@@ -102,7 +102,7 @@
 //
 //	{"type":"load_answers","tx":"<64 hex>","answers":[{"request":"price/gold","answer":"MjA="}]}
 //
-// A chain whose genesis file has bridges (node/bridge/PROTOCOL.md) also has:
+// A chain whose genesis file has bridges (node/modules/bridge/PROTOCOL.md) also has:
 //
 //	Pay from the sender's account to an external address:
 //	{"type":"withdraw","bridge":"eth","to":"0x<40 hex>","asset":"ETH","amount":"5"}

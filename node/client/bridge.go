@@ -6,7 +6,7 @@ import (
 	"net/url"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -14,8 +14,8 @@ import (
 func (c *Client) Only(url string) (*Client, error) { return New([]string{url}, c.opts) }
 
 // BridgeCount has a node sum up the assets of a bridge in all accounts.
-func (c *Client) BridgeCount(ctx context.Context, bridge string) (wire.BridgeCount, error) {
-	return get[wire.BridgeCount](ctx, c, "/v1/bridges/"+url.PathEscape(bridge)+"/count", stateAnswerBytes)
+func (c *Client) BridgeCount(ctx context.Context, bridge string) (api.BridgeCount, error) {
+	return get[api.BridgeCount](ctx, c, "/v1/bridges/"+url.PathEscape(bridge)+"/count", stateAnswerBytes)
 }
 
 // BridgeRecord returns an event of a contract that the chain has executed, without a proof. It returns
@@ -31,14 +31,14 @@ func (c *Client) BridgeRecord(ctx context.Context, bridge string, id uint64) (*c
 
 // Deposit returns the state of the deposit in a transaction of the external chain. Only listeners, approvers and
 // submitters answer; other nodes return an [*APIError] with the code not_found.
-func (c *Client) Deposit(ctx context.Context, bridge string, tx block.Hash) (wire.Deposit, error) {
+func (c *Client) Deposit(ctx context.Context, bridge string, tx block.Hash) (api.Deposit, error) {
 	path := (&url.URL{Path: "/v1/bridges/" + bridge + "/deposits/0x" + tx.String()}).String()
-	return get[wire.Deposit](ctx, c, path, stateAnswerBytes)
+	return get[api.Deposit](ctx, c, path, stateAnswerBytes)
 }
 
 // Statement returns an approver's signed statement that it has executed a block, its newest one for height 0. It does
 // not verify the signature.
-func (c *Client) Statement(ctx context.Context, h Height) (wire.Statement, error) {
+func (c *Client) Statement(ctx context.Context, h Height) (api.Statement, error) {
 	path := "/v1/approver/statement?height=" + formatHeight(h)
-	return get[wire.Statement](ctx, c, path, smallAnswerBytes)
+	return get[api.Statement](ctx, c, path, smallAnswerBytes)
 }

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 )
 
 var (
@@ -35,21 +35,21 @@ type (
 	// Height is the position of a block in the chain.
 	Height = block.Height
 	// Receipt is the position of a final transaction in the chain.
-	Receipt = wire.Receipt
+	Receipt = api.Receipt
 	// Outcome is the result of one transaction of [Client.SubmitAll].
-	Outcome = wire.Outcome
+	Outcome = api.Outcome
 	// Account is the state of an account.
-	Account = wire.Account
+	Account = api.Account
 	// Status is a node's status and its view of the cluster.
-	Status = wire.Status
+	Status = api.Status
 	// Block is a final block.
-	Block = wire.Block
+	Block = api.Block
 	// Event is one entry of the event stream.
-	Event = wire.Event
+	Event = api.Event
 	// BlockEvents has the events that the application emitted in a block.
-	BlockEvents = wire.BlockEvents
+	BlockEvents = api.BlockEvents
 	// APIError is an error answer with its status, code, message and, for bad_nonce, the expected nonce.
-	APIError = wire.Error
+	APIError = api.Error
 )
 
 // Options configure a [Client]. A zero field means the default.
@@ -105,7 +105,7 @@ func New(urls []string, opts Options) (*Client, error) {
 		c.urls = append(c.urls, strings.TrimRight(u.String(), "/"))
 	}
 	for _, base := range c.urls {
-		for _, wait := range []wire.Wait{wire.WaitFinal, wire.WaitAccepted} {
+		for _, wait := range []api.Wait{api.WaitFinal, api.WaitAccepted} {
 			to := submitURL(base, wait)
 			c.gatherers[to] = &gatherer{client: c, url: to}
 		}
@@ -199,7 +199,7 @@ func classify(err error) outcome {
 		return unknown
 	}
 	switch {
-	case answer.Code == wire.CodeNoLeader || answer.Code == wire.CodeOverloaded || answer.Code == wire.CodeNoSpace:
+	case answer.Code == api.CodeNoLeader || answer.Code == api.CodeOverloaded || answer.Code == api.CodeNoSpace:
 		return notProposed
 	case answer.Code == "" || answer.Status >= 500 || answer.Status == http.StatusRequestTimeout:
 		return unknown

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 )
 
@@ -43,13 +43,13 @@ func TestSubmitFailover(t *testing.T) {
 	for name, ill := range map[string]http.HandlerFunc{
 		"hangs":           hang,
 		"dies mid-answer": die,
-		"no leader":       refuse(503, wire.CodeNoLeader),
-		"unavailable":     refuse(503, wire.CodeUnavailable),
-		"unknown outcome": refuse(504, wire.CodeUnknownOutcome),
-		"overloaded":      refuseFor(429, wire.CodeOverloaded, 60),
-		"no space":        refuseFor(507, wire.CodeNoSpace, 60),
-		"broken":          refuse(500, wire.CodeInternal),
-		"slow request":    refuse(408, wire.CodeSlowRequest),
+		"no leader":       refuse(503, api.CodeNoLeader),
+		"unavailable":     refuse(503, api.CodeUnavailable),
+		"unknown outcome": refuse(504, api.CodeUnknownOutcome),
+		"overloaded":      refuseFor(429, api.CodeOverloaded, 60),
+		"no space":        refuseFor(507, api.CodeNoSpace, 60),
+		"broken":          refuse(500, api.CodeInternal),
+		"slow request":    refuse(408, api.CodeSlowRequest),
 		"another server": func(w http.ResponseWriter, _ *http.Request) {
 			http.Error(w, "<html>not here</html>", http.StatusNotFound)
 		},
@@ -59,7 +59,7 @@ func TestSubmitFailover(t *testing.T) {
 		"garbage": func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "garbage") },
 		"endless": func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 2<<20)) },
 		"answer about another": func(w http.ResponseWriter, _ *http.Request) {
-			answer(w, 200, wire.Receipt{Hash: block.Hash{1}})
+			answer(w, 200, api.Receipt{Hash: block.Hash{1}})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -89,7 +89,7 @@ func TestSubmitFailover(t *testing.T) {
 
 // The node that gave the last final answer is used first.
 func TestSubmitUsesLastNodeFirst(t *testing.T) {
-	sick, healthy := newNode(t, refuse(503, wire.CodeNoLeader)), newNode(t, accept)
+	sick, healthy := newNode(t, refuse(503, api.CodeNoLeader)), newNode(t, accept)
 	c := newClient(t, nil, sick.url, healthy.url)
 	for range 3 {
 		if _, err := c.Submit(within(t, 10*time.Second), block.SignTx(key(1), []byte("{}"))); err != nil {
@@ -119,7 +119,7 @@ func TestSubmitSameBytes(t *testing.T) {
 		}
 	}
 	tx := block.SignTx(key(1), []byte("{\"x\":\"<>&\u2028é\\n\"}"))
-	a, b := newNode(t, record(refuse(504, wire.CodeUnknownOutcome))), newNode(t, record(accept))
+	a, b := newNode(t, record(refuse(504, api.CodeUnknownOutcome))), newNode(t, record(accept))
 	if _, err := newClient(t, nil, a.url, b.url).Submit(within(t, 10*time.Second), tx); err != nil {
 		t.Fatal(err)
 	}
@@ -134,13 +134,13 @@ func TestSubmitRefusals(t *testing.T) {
 	tx := block.SignTx(key(1), []byte("{}"))
 	for _, c := range []struct {
 		status int
-		code   wire.Code
+		code   api.Code
 	}{
-		{400, wire.CodeMalformed},
-		{400, wire.CodeWrongChain},
-		{401, wire.CodeBadSignature},
-		{413, wire.CodeTooLarge},
-		{422, wire.CodeRejected},
+		{400, api.CodeMalformed},
+		{400, api.CodeWrongChain},
+		{401, api.CodeBadSignature},
+		{413, api.CodeTooLarge},
+		{422, api.CodeRejected},
 	} {
 		other := newNode(t, accept)
 		n := newNode(t, refuse(c.status, c.code))
@@ -155,7 +155,7 @@ func TestSubmitRefusals(t *testing.T) {
 	}
 	nonce := uint64(8)
 	n := newNode(t, func(w http.ResponseWriter, _ *http.Request) {
-		answer(w, 409, (&wire.Error{Code: wire.CodeBadNonce, Message: "m", ExpectedNonce: &nonce}).Body())
+		answer(w, 409, (&api.Error{Code: api.CodeBadNonce, Message: "m", ExpectedNonce: &nonce}).Body())
 	})
 	_, err := newClient(t, nil, n.url).Submit(within(t, 10*time.Second), tx)
 	var e *client.APIError
@@ -169,9 +169,9 @@ func TestSubmitRefusals(t *testing.T) {
 func TestSubmitEarlierAttempt(t *testing.T) {
 	tx := block.SignTx(key(1), []byte("{}"))
 	for name, ill := range map[string]http.HandlerFunc{"hangs": hang, "dies": die} {
-		for code, want := range map[wire.Code]bool{
-			wire.CodeRejected: true, wire.CodeBadNonce: true,
-			wire.CodeMalformed: true, wire.CodeWrongChain: true, wire.CodeBadSignature: true, wire.CodeTooLarge: false,
+		for code, want := range map[api.Code]bool{
+			api.CodeRejected: true, api.CodeBadNonce: true,
+			api.CodeMalformed: true, api.CodeWrongChain: true, api.CodeBadSignature: true, api.CodeTooLarge: false,
 		} {
 			c := newClient(t, hedged, newNode(t, ill).url, newNode(t, refuse(422, code)).url)
 			_, err := c.Submit(within(t, 10*time.Second), tx)
@@ -184,13 +184,13 @@ func TestSubmitEarlierAttempt(t *testing.T) {
 
 // Submit succeeds after a time without a leader.
 func TestSubmitWaitsForLeader(t *testing.T) {
-	n := newNode(t, refuse(503, wire.CodeNoLeader))
+	n := newNode(t, refuse(503, api.CodeNoLeader))
 	n.become(func(w http.ResponseWriter, r *http.Request) {
 		if n.asked.Load() > 5 {
 			accept(w, r)
 			return
 		}
-		refuse(503, wire.CodeNoLeader)(w, r)
+		refuse(503, api.CodeNoLeader)(w, r)
 	})
 	c := newClient(t, nil, n.url)
 	if _, err := c.Submit(within(t, 10*time.Second), block.SignTx(key(1), []byte("{}"))); err != nil {
@@ -204,7 +204,7 @@ func TestSubmitRetryAfter(t *testing.T) {
 	n.become(func(w http.ResponseWriter, r *http.Request) {
 		if n.asked.Load() == 1 {
 			first = time.Now()
-			refuseFor(429, wire.CodeOverloaded, 1)(w, r)
+			refuseFor(429, api.CodeOverloaded, 1)(w, r)
 			return
 		}
 		second = time.Now()
@@ -228,11 +228,11 @@ func TestSubmitDeadline(t *testing.T) {
 		want error
 	}{
 		{"nobody there", []string{deadURL(t), deadURL(t)}, client.ErrUnavailable},
-		{"no leader", []string{newNode(t, refuse(503, wire.CodeNoLeader)).url, deadURL(t)}, client.ErrUnavailable},
-		{"overloaded", []string{newNode(t, refuse(429, wire.CodeOverloaded)).url}, client.ErrUnavailable},
+		{"no leader", []string{newNode(t, refuse(503, api.CodeNoLeader)).url, deadURL(t)}, client.ErrUnavailable},
+		{"overloaded", []string{newNode(t, refuse(429, api.CodeOverloaded)).url}, client.ErrUnavailable},
 		{"hangs", []string{newNode(t, hang).url}, client.ErrUnknownOutcome},
 		{"dies", []string{newNode(t, die).url, deadURL(t)}, client.ErrUnknownOutcome},
-		{"unknown", []string{newNode(t, refuse(504, wire.CodeUnknownOutcome)).url}, client.ErrUnknownOutcome},
+		{"unknown", []string{newNode(t, refuse(504, api.CodeUnknownOutcome)).url}, client.ErrUnknownOutcome},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -270,7 +270,7 @@ func TestConcurrentSubmits(t *testing.T) {
 		case 0:
 			die(w, r)
 		case 1:
-			refuse(503, wire.CodeNoLeader)(w, r)
+			refuse(503, api.CodeNoLeader)(w, r)
 		default:
 			accept(w, r)
 		}
@@ -303,9 +303,9 @@ func TestSubmitAsync(t *testing.T) {
 		if r.Method != http.MethodPost || r.URL.RequestURI() != "/v1/transactions?wait=accepted" {
 			t.Errorf("%s %s", r.Method, r.URL)
 		}
-		answer(w, 202, wire.Accepted{Hash: tx.Hash()})
+		answer(w, 202, api.Accepted{Hash: tx.Hash()})
 	})
-	hash, err := newClient(t, nil, newNode(t, refuse(503, wire.CodeNoLeader)).url,
+	hash, err := newClient(t, nil, newNode(t, refuse(503, api.CodeNoLeader)).url,
 		n.url).SubmitAsync(within(t, 10*time.Second), tx)
 	if err != nil || hash != tx.Hash() {
 		t.Errorf("%s %v", hash, err)
@@ -315,23 +315,23 @@ func TestSubmitAsync(t *testing.T) {
 func TestReads(t *testing.T) {
 	built := block.New(block.Header{ChainID: "test", Genesis: block.Hash{7}, Height: 4, Proposer: "n"},
 		[]*block.Tx{block.SignTx(key(2), []byte("x"))})
-	shown := wire.NewBlock(block.Final{Block: built, Signature: block.Sign(key(1), built.Hash())}, firstSigners)
-	receipt := wire.Receipt{Hash: block.Hash{1}, Height: 4}
-	account := wire.Account{PublicKey: "k", Nonce: 3, Balances: map[string]string{"native": "1"}}
+	shown := api.NewBlock(block.Final{Block: built, Signature: block.Sign(key(1), built.Hash())}, firstSigners)
+	receipt := api.Receipt{Hash: block.Hash{1}, Height: 4}
+	account := api.Account{PublicKey: "k", Nonce: 3, Balances: map[string]string{"native": "1"}}
 	hexPub := "8139770ea87d175f56a35466c34c7ecccb8d8a91b4ee37a25df60f5b8fc9b394" // of seed 02..02
 	routes := map[string]any{
 		"/v1/transactions/" + block.Hash{1}.String(): receipt,
 		"/v1/blocks/4":                                  shown,
 		"/v1/blocks/latest":                             shown,
-		"/v1/blocks?from=4&limit=2":                     wire.Blocks{Blocks: []*wire.Block{shown}},
+		"/v1/blocks?from=4&limit=2":                     api.Blocks{Blocks: []*api.Block{shown}},
 		"/v1/accounts/" + hexPub:                        account,
-		"/v1/accounts/" + hexPub + "?consistency=local": wire.Account{Nonce: 2},
-		"/v1/status":                                    wire.Status{ID: "node1", State: wire.StateLeader},
+		"/v1/accounts/" + hexPub + "?consistency=local": api.Account{Nonce: 2},
+		"/v1/status":                                    api.Status{ID: "node1", State: api.StateLeader},
 	}
 	n := newNode(t, func(w http.ResponseWriter, r *http.Request) {
 		v, ok := routes[r.URL.RequestURI()]
 		if !ok || r.Method != http.MethodGet {
-			refuse(404, wire.CodeNotFound)(w, r)
+			refuse(404, api.CodeNotFound)(w, r)
 			return
 		}
 		answer(w, 200, v)
@@ -341,7 +341,7 @@ func TestReads(t *testing.T) {
 	if got, err := c.Receipt(ctx, block.Hash{1}); err != nil || got != receipt {
 		t.Errorf("receipt: %+v %v", got, err)
 	}
-	if _, err := c.Receipt(ctx, block.Hash{2}); !client.IsCode(err, wire.CodeNotFound) {
+	if _, err := c.Receipt(ctx, block.Hash{2}); !client.IsCode(err, api.CodeNotFound) {
 		t.Errorf("unknown receipt: %v", err)
 	}
 	if got, err := c.Account(ctx, pub(2)); err != nil || got.Nonce != 3 || got.Balances["native"] != "1" {
@@ -358,7 +358,7 @@ func TestReads(t *testing.T) {
 		t.Errorf("block: %v", err)
 	}
 	other := block.Signers{First: block.KeyOf(key(2))}
-	if err := got.Verify(block.Hash{7}, other); !errors.Is(err, wire.ErrBlockSignature) {
+	if err := got.Verify(block.Hash{7}, other); !errors.Is(err, api.ErrBlockSignature) {
 		t.Errorf("block under another key: %v", err)
 	}
 	if got, err := c.LatestBlock(ctx); err != nil || got.Hash != built.Hash() {

@@ -8,11 +8,11 @@ import (
 	"unicode/utf8"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 )
 
 // DryRun is what a transaction would do: its events, and the balances that would change.
-type DryRun = wire.DryRun
+type DryRun = api.DryRun
 
 // DryRun has a node execute tx on the newest state without any effect. It sends only the payload, because a node could
 // submit a signed transaction. So tx needs no signatures, and they are not checked.

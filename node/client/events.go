@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -144,7 +144,7 @@ func (r *eventReader) read(ctx context.Context, base string) error {
 		silence.Reset(r.c.opts.StreamSilence)
 		line := lines.Bytes()
 		if len(line) == 0 {
-			if err := r.dispatch(id, wire.EventType(typ), data); err != nil || r.stopped {
+			if err := r.dispatch(id, api.EventType(typ), data); err != nil || r.stopped {
 				return err
 			}
 			id = ""
@@ -176,7 +176,7 @@ func (r *eventReader) read(ctx context.Context, base string) error {
 }
 
 // dispatch yields one event of the stream.
-func (r *eventReader) dispatch(id string, typ wire.EventType, data []byte) error {
+func (r *eventReader) dispatch(id string, typ api.EventType, data []byte) error {
 	if data == nil { // a comment or a position
 		h, err := strconv.ParseUint(id, 10, 64)
 		if err == nil && (!r.positionKnown || r.query != "" && block.Height(h) > r.last) {
@@ -184,8 +184,8 @@ func (r *eventReader) dispatch(id string, typ wire.EventType, data []byte) error
 		}
 		return nil
 	}
-	e, err := wire.ParseEvent(typ, data)
-	if errors.Is(err, wire.ErrUnknownEvent) {
+	e, err := api.ParseEvent(typ, data)
+	if errors.Is(err, api.ErrUnknownEvent) {
 		return nil
 	}
 	if err != nil {

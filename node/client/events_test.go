@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 )
 
@@ -36,7 +36,7 @@ func (s *script) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	s.mu.Unlock()
 	if !more {
-		refuse(503, wire.CodeUnavailable)(w, r)
+		refuse(503, api.CodeUnavailable)(w, r)
 		return
 	}
 	w.Header().Set("Content-Type", "text/event-stream")
@@ -139,11 +139,11 @@ func TestEventsSilence(t *testing.T) {
 }
 
 func TestEventsEnd(t *testing.T) {
-	n := newNode(t, refuse(400, wire.CodeMalformed))
+	n := newNode(t, refuse(400, api.CodeMalformed))
 	seen := 0
 	for _, err := range newClient(t, nil, n.url).Events(within(t, 10*time.Second), 0) {
 		seen++
-		if !client.IsCode(err, wire.CodeMalformed) {
+		if !client.IsCode(err, api.CodeMalformed) {
 			t.Errorf("got %v", err)
 		}
 	}

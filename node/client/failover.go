@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 )
 
 // target is the state of one node during a call.
@@ -144,9 +144,9 @@ func markEarlierAttempt(err error, elsewhere bool) error {
 	if !elsewhere {
 		return err
 	}
-	if IsCode(err, wire.CodeRejected) || IsCode(err, wire.CodeBadNonce) || IsCode(err, wire.CodeMalformed) ||
-		IsCode(err, wire.CodeBadSignature) || // the keys of an account can change
-		IsCode(err, wire.CodeWrongChain) { // one of the addresses may belong to another cluster
+	if IsCode(err, api.CodeRejected) || IsCode(err, api.CodeBadNonce) || IsCode(err, api.CodeMalformed) ||
+		IsCode(err, api.CodeBadSignature) || // the keys of an account can change
+		IsCode(err, api.CodeWrongChain) { // one of the addresses may belong to another cluster
 		return fmt.Errorf("%w; %w", err, ErrEarlierAttempt)
 	}
 	return err

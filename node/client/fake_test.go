@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 )
 
@@ -64,18 +64,18 @@ func answer(w http.ResponseWriter, status int, v any) {
 }
 
 // genesisBlock returns the genesis block of a chain with this id.
-func genesisBlock(chainID string) *wire.Block {
-	return wire.NewBlock(block.Final{Block: block.New(block.Header{ChainID: chainID, TimeMs: 1, ChainVersion: "1"},
+func genesisBlock(chainID string) *api.Block {
+	return api.NewBlock(block.Final{Block: block.New(block.Header{ChainID: chainID, TimeMs: 1, ChainVersion: "1"},
 		nil)}, block.Signers{})
 }
 
-func refuse(status int, code wire.Code) http.HandlerFunc {
+func refuse(status int, code api.Code) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
-		answer(w, status, (&wire.Error{Code: code, Message: string(code)}).Body())
+		answer(w, status, (&api.Error{Code: code, Message: string(code)}).Body())
 	}
 }
 
-func refuseFor(status int, code wire.Code, retryAfter int) http.HandlerFunc {
+func refuseFor(status int, code api.Code, retryAfter int) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Retry-After", strconv.Itoa(retryAfter))
 		refuse(status, code)(w, r)
@@ -84,13 +84,13 @@ func refuseFor(status int, code wire.Code, retryAfter int) http.HandlerFunc {
 
 // accept answers a submitted transaction with a receipt.
 func accept(w http.ResponseWriter, r *http.Request) {
-	var req wire.TxRequest
+	var req api.TxRequest
 	if err := json.NewDecoder(r.Body).Decode(&req); err != nil {
-		answer(w, 400, (&wire.Error{Code: wire.CodeMalformed, Message: err.Error()}).Body())
+		answer(w, 400, (&api.Error{Code: api.CodeMalformed, Message: err.Error()}).Body())
 		return
 	}
 	tx := &block.Tx{Payload: []byte(req.Payload), Signature: req.Signature}
-	answer(w, 200, wire.Receipt{Hash: tx.Hash(), Height: 7, Index: 2, BlockHash: block.Hash{5}})
+	answer(w, 200, api.Receipt{Hash: tx.Hash(), Height: 7, Index: 2, BlockHash: block.Hash{5}})
 }
 
 // hang reads a request and sends no answer until the client disconnects.

@@ -7,7 +7,7 @@ import (
 	"net/url"
 	"strconv"
 
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 )
 
 // indexAnswerBytes bounds an answer of an index: a page of 1 MiB and one large transaction.
@@ -15,9 +15,9 @@ const indexAnswerBytes = 16 << 20
 
 // AccountHistory returns a page of the transactions that an account has signed, or whose events name it. It includes
 // all that were final before the call. Like all answers of an index it has no proof: see [Client.VerifyReceipt]. A node
-// without an index answers [wire.CodeNoIndex].
-func (c *Client) AccountHistory(ctx context.Context, account ed25519.PublicKey, q wire.HistoryQuery) (
-	wire.AccountHistory, error,
+// without an index answers [api.CodeNoIndex].
+func (c *Client) AccountHistory(ctx context.Context, account ed25519.PublicKey, q api.HistoryQuery) (
+	api.AccountHistory, error,
 ) {
 	args := pageArgs("", q.Limit)
 	if q.Before != nil {
@@ -27,34 +27,34 @@ func (c *Client) AccountHistory(ctx context.Context, account ed25519.PublicKey, 
 		args.Set("after", q.After.String())
 	}
 	path := "/v1/accounts/" + hex.EncodeToString(account) + "/transactions?" + args.Encode()
-	return get[wire.AccountHistory](ctx, c, path, indexAnswerBytes)
+	return get[api.AccountHistory](ctx, c, path, indexAnswerBytes)
 }
 
-// BalancesAt returns the balances of an account after a block, from an index. The answer is [wire.CodeGone] for a block
+// BalancesAt returns the balances of an account after a block, from an index. The answer is [api.CodeGone] for a block
 // before the index begins.
-func (c *Client) BalancesAt(ctx context.Context, account ed25519.PublicKey, at wire.Moment) (wire.Balances, error) {
+func (c *Client) BalancesAt(ctx context.Context, account ed25519.PublicKey, at api.Moment) (api.Balances, error) {
 	query := "?height=" + formatHeight(at.Height)
 	if at.Time != nil {
 		query = "?time=" + strconv.FormatInt(*at.Time, 10)
 	}
-	return get[wire.Balances](ctx, c, "/v1/accounts/"+hex.EncodeToString(account)+query, indexAnswerBytes)
+	return get[api.Balances](ctx, c, "/v1/accounts/"+hex.EncodeToString(account)+query, indexAnswerBytes)
 }
 
 // Assets returns a page of all assets, from an index. after is empty, or Next of the page before. Limit 0 is the node's
 // default.
-func (c *Client) Assets(ctx context.Context, after string, limit int) (wire.Assets, error) {
-	return get[wire.Assets](ctx, c, "/v1/assets?"+pageArgs(after, limit).Encode(), indexAnswerBytes)
+func (c *Client) Assets(ctx context.Context, after string, limit int) (api.Assets, error) {
+	return get[api.Assets](ctx, c, "/v1/assets?"+pageArgs(after, limit).Encode(), indexAnswerBytes)
 }
 
 // AssetOwners returns an asset with a page of its owners, like [Client.Assets].
-func (c *Client) AssetOwners(ctx context.Context, asset, after string, limit int) (wire.AssetOwners, error) {
+func (c *Client) AssetOwners(ctx context.Context, asset, after string, limit int) (api.AssetOwners, error) {
 	path := "/v1/assets/" + url.PathEscape(asset) + "?" + pageArgs(after, limit).Encode()
-	return get[wire.AssetOwners](ctx, c, path, indexAnswerBytes)
+	return get[api.AssetOwners](ctx, c, path, indexAnswerBytes)
 }
 
 // Search returns what an index finds for a height, or for the beginning of an asset's name, a key or a hash.
-func (c *Client) Search(ctx context.Context, text string) (wire.Search, error) {
-	return get[wire.Search](ctx, c, "/v1/search?q="+url.QueryEscape(text), indexAnswerBytes)
+func (c *Client) Search(ctx context.Context, text string) (api.Search, error) {
+	return get[api.Search](ctx, c, "/v1/search?q="+url.QueryEscape(text), indexAnswerBytes)
 }
 
 func pageArgs(after string, limit int) url.Values {

@@ -11,8 +11,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/schema"
-	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 )
@@ -69,11 +69,11 @@ func (v *vectors) addTransactions(t *testing.T) {
 	t.Helper()
 	file := func(name string) keyVector {
 		key := vectorKey(name)
-		return keyVector{"ed25519", wire.Hex(key[ed25519.SeedSize:]), key.Seed()}
+		return keyVector{"ed25519", api.Hex(key[ed25519.SeedSize:]), key.Seed()}
 	}
 	ann, cat := file("ann"), file("cat")
 	wallet := keyVector{Type: "secp256k1", PrivateKey: file("wallet").PrivateKey}
-	wallet.PublicKey = wire.Hex(sure(client.AccountOf(sure(ethsig.NewPrivateKey(wallet.PrivateKey)))))
+	wallet.PublicKey = api.Hex(sure(client.AccountOf(sure(ethsig.NewPrivateKey(wallet.PrivateKey)))))
 	pay := fmt.Sprintf(`{"type":"transfer","to":"%s","asset":"native","amount":"5"}`, vectorAccount("bob"))
 	add := fmt.Sprintf(`{"type":"add_key","public_key":"%s","threshold":2}`, cat.PublicKey)
 	const odd = `{"type":"note","text":"<é€😀> \"\\\n","big":18446744073709551615,"list":[true,{}]}`
@@ -90,7 +90,7 @@ func (v *vectors) addTransactions(t *testing.T) {
 			one.Account = one.Keys[0].PublicKey
 		}
 		tx := one.build(t, v.Trust)
-		one.Request = wire.NewTxRequest(tx)
+		one.Request = api.NewTxRequest(tx)
 		one.Hash = tx.Hash()
 	}
 }
@@ -130,13 +130,13 @@ func (v *vectors) rotation(s block.Signers, to string, from block.Height, serial
 }
 
 func (v *vectors) addAccounts(first block.Signers, zero, one *block.Block, after *chain.State) {
-	prove := func(name string, st *chain.State, f block.Final, signers block.Signers) wire.Account {
+	prove := func(name string, st *chain.State, f block.Final, signers block.Signers) api.Account {
 		key, a := chain.AccountKey(vectorAccount(name)), sure(st.Account(vectorAccount(name)))
 		value, present, _ := st.Map().Get(key)
-		return wire.Account{
+		return api.Account{
 			PublicKey: vectorAccount(name).String(), Nonce: a.Nonce, Balances: a.Balances, Height: st.Height(),
 			Keys: a.Keys.Keys(), Threshold: a.Keys.Quorum,
-			Proof: wire.NewStateProof(f, signers, key, value, present, sure(st.Map().Prove(key))),
+			Proof: api.NewStateProof(f, signers, key, value, present, sure(st.Map().Prove(key))),
 		}
 	}
 	signed, rotated, stolen := signedBy("processor", one), first, first
@@ -147,7 +147,7 @@ func (v *vectors) addAccounts(first block.Signers, zero, one *block.Block, after
 	invented := zero.Header
 	invented.StateRoot = one.Header.StateRoot
 	bob := prove("bob", after, signed, first)
-	changed := func(change func(a *wire.Account)) wire.Account {
+	changed := func(change func(a *api.Account)) api.Account {
 		a := cloned(bob)
 		change(&a)
 		return a
@@ -164,45 +164,45 @@ func (v *vectors) addAccounts(first block.Signers, zero, one *block.Block, after
 		{"a key without a grant", false, prove("bob", after, signedBy("thief", one), stolen)},
 		{"another chain", false, prove("bob", after, signedBy("processor", block.New(foreign, one.Txs)), first)},
 		{"another block 0", false, inventedAnswer},
-		{"no signature", false, changed(func(a *wire.Account) { a.Proof.Signature = "" })},
-		{"no proof", false, changed(func(a *wire.Account) { a.Proof = nil })},
-		{"another balance", false, changed(func(a *wire.Account) { a.Balances["native"] = "16" })},
-		{"another nonce", false, changed(func(a *wire.Account) { a.Nonce++ })},
-		{"another account", false, changed(func(a *wire.Account) { a.PublicKey = vectorAccount("cat").String() })},
-		{"another header", false, changed(func(a *wire.Account) { a.Proof.Header.Time++ })},
-		{"another leaf", false, changed(func(a *wire.Account) {
+		{"no signature", false, changed(func(a *api.Account) { a.Proof.Signature = "" })},
+		{"no proof", false, changed(func(a *api.Account) { a.Proof = nil })},
+		{"another balance", false, changed(func(a *api.Account) { a.Balances["native"] = "16" })},
+		{"another nonce", false, changed(func(a *api.Account) { a.Nonce++ })},
+		{"another account", false, changed(func(a *api.Account) { a.PublicKey = vectorAccount("cat").String() })},
+		{"another header", false, changed(func(a *api.Account) { a.Proof.Header.Time++ })},
+		{"another leaf", false, changed(func(a *api.Account) {
 			old, last := bytes.Clone(a.Proof.Value), &a.Proof.Nodes[len(a.Proof.Nodes)-1]
 			a.Proof.Value[len(old)-1]++
 			a.Balances["native"] = "16"
 			*last = bytes.Replace(*last, old, a.Proof.Value, 1)
 		})},
-		{"an absence by too few nodes", false, changed(func(a *wire.Account) {
+		{"an absence by too few nodes", false, changed(func(a *api.Account) {
 			a.Balances = map[string]string{}
 			a.Proof.Present = false
 			a.Proof.Value = nil
 			a.Proof.Nodes = a.Proof.Nodes[:len(a.Proof.Nodes)-1]
 		})},
-		{"a node too many", false, changed(func(a *wire.Account) {
+		{"a node too many", false, changed(func(a *api.Account) {
 			a.Proof.Nodes = append(a.Proof.Nodes, a.Proof.Nodes[0])
 		})},
 	}
 }
 
 func (v *vectors) addBlocks(first block.Signers, zero, one *block.Block) {
-	good := *wire.NewBlock(signedBy("processor", one), first)
-	changed := func(change func(b *wire.Block)) wire.Block {
+	good := *api.NewBlock(signedBy("processor", one), first)
+	changed := func(change func(b *api.Block)) api.Block {
 		b := cloned(good)
 		change(&b)
 		return b
 	}
 	v.Blocks = []blockVector{
 		{"three transactions", true, good},
-		{"another key", false, *wire.NewBlock(signedBy("thief", one), first)},
-		{"another parent", false, changed(func(b *wire.Block) { b.ParentHash = zero.Header.StateRoot })},
-		{"a missing transaction", false, changed(func(b *wire.Block) { b.Transactions = b.Transactions[1:] })},
-		{"another payload", false, changed(func(b *wire.Block) { b.Transactions[0].Payload += " " })},
-		{"another hash of a transaction", false, changed(func(b *wire.Block) { b.Transactions[0].Hash[0]++ })},
-		{"a missing signature", false, changed(func(b *wire.Block) { b.Transactions[2].Signatures = nil })},
+		{"another key", false, *api.NewBlock(signedBy("thief", one), first)},
+		{"another parent", false, changed(func(b *api.Block) { b.ParentHash = zero.Header.StateRoot })},
+		{"a missing transaction", false, changed(func(b *api.Block) { b.Transactions = b.Transactions[1:] })},
+		{"another payload", false, changed(func(b *api.Block) { b.Transactions[0].Payload += " " })},
+		{"another hash of a transaction", false, changed(func(b *api.Block) { b.Transactions[0].Hash[0]++ })},
+		{"a missing signature", false, changed(func(b *api.Block) { b.Transactions[2].Signatures = nil })},
 	}
 }
 
@@ -238,10 +238,10 @@ func (v *vectors) addEvents(one *block.Block, first *block.Events) {
 	const odd = `{"z":1.50,"1":"\u00e9<é😀>","big":18446744073709551615,"fields":{}}`
 	second := &block.Events{Height: 4, Previous: first.Hash(), List: []block.Event{{Type: "odd", Fields: []byte(odd)}}}
 	for _, events := range []*block.Events{first, second} {
-		shown := wire.BlockEvents{Height: events.Height, Time: one.Header.TimeMs, PreviousHash: events.Previous}
+		shown := api.BlockEvents{Height: events.Height, Time: one.Header.TimeMs, PreviousHash: events.Previous}
 		for _, e := range events.List {
-			shown.Events = append(shown.Events, wire.TxEvent{
-				Tx: one.Txs[e.Tx].Hash(), Index: e.Tx, AppEvent: wire.AppEvent{Type: e.Type, Fields: e.Fields},
+			shown.Events = append(shown.Events, api.TxEvent{
+				Tx: one.Txs[e.Tx].Hash(), Index: e.Tx, AppEvent: api.AppEvent{Type: e.Type, Fields: e.Fields},
 			})
 		}
 		var text bytes.Buffer

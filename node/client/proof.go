@@ -11,30 +11,30 @@ import (
 	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
 // These types are those of the API's JSON.
 type (
 	// StateEntry is one entry of the state, present or not, with a proof.
-	StateEntry = wire.StateEntry
+	StateEntry = api.StateEntry
 	// StateProof proves the value of a key after a signed block.
-	StateProof = wire.StateProof
+	StateProof = api.StateProof
 )
 
 // State returns one entry of the state and verifies its proof. The proof must be of the chain of [Client.Chain], and
 // signed by the newest key of [Client.Signers]; an earlier key gives [ErrReplacedKey]. node/chain lists the entries.
 //
 // The proof shows that the state after block Height had this entry. Only the node's word shows that the block is
-// recent. Before the first signed block the error is [wire.ErrUnsigned].
+// recent. Before the first signed block the error is [api.ErrUnsigned].
 func (c *Client) State(ctx context.Context, key []byte) (StateEntry, error) {
 	e, err := get[StateEntry](ctx, c, "/v1/state/"+hex.EncodeToString(key)+"?proof=1", stateAnswerBytes)
 	if err != nil {
 		return StateEntry{}, err
 	}
 	if string(e.Key) != string(key) {
-		return StateEntry{}, fmt.Errorf("state %x: the answer is for %s: %w", key, e.Key, wire.ErrBadProof)
+		return StateEntry{}, fmt.Errorf("state %x: the answer is for %s: %w", key, e.Key, api.ErrBadProof)
 	}
 	if err := e.Check(); err != nil {
 		return StateEntry{}, err
@@ -50,7 +50,7 @@ func (c *Client) ProvenAccount(ctx context.Context, account ed25519.PublicKey) (
 	}
 	if a.PublicKey != hex.EncodeToString(account) {
 		return Account{}, fmt.Errorf("account %x: the answer is for %s: %w", []byte(account), a.PublicKey,
-			wire.ErrBadProof)
+			api.ErrBadProof)
 	}
 	if err := CheckAccount(&a); err != nil {
 		return Account{}, err
@@ -59,7 +59,7 @@ func (c *Client) ProvenAccount(ctx context.Context, account ed25519.PublicKey) (
 }
 
 // VerifyAccount verifies an account with its proof. genesis, signers and the errors are those of
-// [wire.StateProof.Verify]. A missing proof is [wire.ErrBadProof].
+// [api.StateProof.Verify]. A missing proof is [api.ErrBadProof].
 func VerifyAccount(a *Account, genesis block.Hash, signers block.Signers) error {
 	if err := CheckAccount(a); err != nil {
 		return err
@@ -67,10 +67,10 @@ func VerifyAccount(a *Account, genesis block.Hash, signers block.Signers) error 
 	return a.Proof.Verify(genesis, signers)
 }
 
-// CheckAccount returns [wire.ErrBadProof] if an account differs from its proof. It does not verify the proof.
+// CheckAccount returns [api.ErrBadProof] if an account differs from its proof. It does not verify the proof.
 func CheckAccount(a *Account) error {
 	bad := func(what string) error {
-		return fmt.Errorf("account %s: %s: %w", a.PublicKey, what, wire.ErrBadProof)
+		return fmt.Errorf("account %s: %s: %w", a.PublicKey, what, api.ErrBadProof)
 	}
 	key, err := chain.ParsePublicKey(a.PublicKey)
 	switch {
@@ -99,7 +99,7 @@ func CheckAccount(a *Account) error {
 }
 
 // ProvenEvents verifies and returns all events of a block. The block must have events. The call reads one proof with
-// [Client.State], and the events of all later blocks. The error matches [wire.ErrBadProof] if a node has changed, added
+// [Client.State], and the events of all later blocks. The error matches [api.ErrBadProof] if a node has changed, added
 // or removed an event, and [ErrOtherChain] if the proof is not of the chain of [Client.Chain]. The proof covers the
 // position of each transaction, not its hash: see [Client.VerifyReceipt].
 func (c *Client) ProvenEvents(ctx context.Context, height block.Height) (*BlockEvents, error) {
@@ -108,7 +108,7 @@ func (c *Client) ProvenEvents(ctx context.Context, height block.Height) (*BlockE
 		return nil, err
 	}
 	bad := func(problem string) error {
-		return fmt.Errorf("events of block %d: %s: %w", height, problem, wire.ErrBadProof)
+		return fmt.Errorf("events of block %d: %s: %w", height, problem, api.ErrBadProof)
 	}
 	newest, want, err := chain.DecodeEventsEntry(entry.Value)
 	if err != nil || newest < height {
@@ -147,11 +147,11 @@ func (c *Client) VerifyEvents(ctx context.Context, e *BlockEvents) error {
 	}
 	rest := all.Events
 	for _, shown := range e.Events {
-		i := slices.IndexFunc(rest, func(x wire.TxEvent) bool {
+		i := slices.IndexFunc(rest, func(x api.TxEvent) bool {
 			return x.Index == shown.Index && x.Type == shown.Type && bytes.Equal(x.Fields, shown.Fields)
 		})
 		if i < 0 {
-			return fmt.Errorf("block %d has no such event %s: %w", e.Height, shown.Type, wire.ErrBadProof)
+			return fmt.Errorf("block %d has no such event %s: %w", e.Height, shown.Type, api.ErrBadProof)
 		}
 		rest = rest[i+1:]
 	}
@@ -171,7 +171,7 @@ func (c *Client) VerifyReceipt(ctx context.Context, r Receipt) error {
 	}
 	if b.Height != r.Height || b.Hash != r.BlockHash || int(r.Index) >= len(b.Transactions) ||
 		b.Transactions[r.Index].Hash != r.Hash {
-		return fmt.Errorf("block %d does not have transaction %s there: %w", r.Height, r.Hash, wire.ErrBadProof)
+		return fmt.Errorf("block %d does not have transaction %s there: %w", r.Height, r.Hash, api.ErrBadProof)
 	}
 	if r.Events == "" {
 		return nil
@@ -180,8 +180,8 @@ func (c *Client) VerifyReceipt(ctx context.Context, r Receipt) error {
 	if err != nil {
 		return err
 	}
-	if wire.NewTxEvents(all.Stored(), r.Index) != r.Events {
-		return fmt.Errorf("transaction %s has other events: %w", r.Hash, wire.ErrBadProof)
+	if api.NewTxEvents(all.Stored(), r.Index) != r.Events {
+		return fmt.Errorf("transaction %s has other events: %w", r.Hash, api.ErrBadProof)
 	}
 	return nil
 }

@@ -5,14 +5,14 @@ import (
 	"fmt"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
 // Replay returns all that [OpenReplay] needs to execute a final transaction again. With Options.Signers it verifies the
 // signature of the block, which covers the rest. The code not_found also means that the node has pruned the state.
-func (c *Client) Replay(ctx context.Context, tx block.Hash) (*wire.Replay, error) {
-	r, err := get[wire.Replay](ctx, c, "/v1/transactions/"+tx.String()+"/replay", 2*blockAnswerBytes)
+func (c *Client) Replay(ctx context.Context, tx block.Hash) (*api.Replay, error) {
+	r, err := get[api.Replay](ctx, c, "/v1/transactions/"+tx.String()+"/replay", 2*blockAnswerBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -20,7 +20,7 @@ func (c *Client) Replay(ctx context.Context, tx block.Hash) (*wire.Replay, error
 		return nil, err
 	}
 	if r.Block.Transactions[r.Index].Hash != tx {
-		return nil, fmt.Errorf("replay of %s: the answer is for another transaction: %w", tx, wire.ErrBadProof)
+		return nil, fmt.Errorf("replay of %s: the answer is for another transaction: %w", tx, api.ErrBadProof)
 	}
 	if c.opts.Signers.First == (block.Key{}) {
 		return &r, nil
@@ -40,23 +40,23 @@ func (c *Client) Replay(ctx context.Context, tx block.Hash) (*wire.Replay, error
 }
 
 // checkReplay checks the hashes of the block and of its parent.
-func checkReplay(r *wire.Replay) error {
+func checkReplay(r *api.Replay) error {
 	if r.Block == nil || int(r.Index) >= len(r.Block.Transactions) {
-		return fmt.Errorf("replay without a transaction: %w", wire.ErrBadProof)
+		return fmt.Errorf("replay without a transaction: %w", api.ErrBadProof)
 	}
 	if _, err := r.Block.Recompute(); err != nil {
 		return err
 	}
 	if hash, err := r.Parent.Hash(); err != nil || hash != r.Block.ParentHash {
-		return fmt.Errorf("replay with another parent of block %d: %w", r.Block.Height, wire.ErrBadProof)
+		return fmt.Errorf("replay with another parent of block %d: %w", r.Block.Height, api.ErrBadProof)
 	}
 	return nil
 }
 
 // OpenReplay verifies a replay against the hash of its block, and prepares its transaction for the version of the
-// application that has executed it. The errors are [wire.ErrBadProof], and those of [wire.Block.Recompute] and
+// application that has executed it. The errors are [api.ErrBadProof], and those of [api.Block.Recompute] and
 // [chain.NewTxReplay].
-func OpenReplay(r *wire.Replay, apps ...chain.App) (*chain.TxReplay, error) {
+func OpenReplay(r *api.Replay, apps ...chain.App) (*chain.TxReplay, error) {
 	if err := checkReplay(r); err != nil {
 		return nil, err
 	}

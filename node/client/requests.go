@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 )
 
 const (
@@ -71,7 +71,7 @@ func (c *Client) QueryLocal(ctx context.Context, path string, args url.Values, a
 // ReadIndex returns a height that includes every transaction that was answered as final before the call. A node whose
 // state has at least this height can answer a linearizable read from it.
 func (c *Client) ReadIndex(ctx context.Context) (block.Height, error) {
-	h, err := get[wire.Height](ctx, c, "/v1/height", smallAnswerBytes)
+	h, err := get[api.Height](ctx, c, "/v1/height", smallAnswerBytes)
 	return h.Height, err
 }
 
@@ -101,7 +101,7 @@ func (c *Client) block(ctx context.Context, name string) (*Block, error) {
 // fewer if they are large. An empty result means that the answering node has no such blocks.
 func (c *Client) Blocks(ctx context.Context, from block.Height, limit int) ([]*Block, error) {
 	path := "/v1/blocks?from=" + formatHeight(from) + "&limit=" + strconv.Itoa(limit)
-	blocks, err := get[wire.Blocks](ctx, c, path, blockAnswerBytes)
+	blocks, err := get[api.Blocks](ctx, c, path, blockAnswerBytes)
 	if err == nil {
 		err = c.checkChain(blocks.Blocks...)
 	}
@@ -117,8 +117,8 @@ func (c *Client) Status(ctx context.Context) (Status, error) {
 }
 
 // Upgrade returns the code versions of the chain, and the proposed one.
-func (c *Client) Upgrade(ctx context.Context) (wire.Upgrade, error) {
-	return get[wire.Upgrade](ctx, c, "/v1/upgrade", smallAnswerBytes)
+func (c *Client) Upgrade(ctx context.Context) (api.Upgrade, error) {
+	return get[api.Upgrade](ctx, c, "/v1/upgrade", smallAnswerBytes)
 }
 
 // StatusOf returns the status of the node at url, one of [Client.URLs]. It sends one request.
@@ -132,11 +132,11 @@ func (c *Client) StatusOf(ctx context.Context, url string) (Status, error) {
 }
 
 // ClusterOf returns the state of all members, with the verdict, as the node at url sees it. It sends one request.
-func (c *Client) ClusterOf(ctx context.Context, url string) (wire.Cluster, error) {
-	var view wire.Cluster
+func (c *Client) ClusterOf(ctx context.Context, url string) (api.Cluster, error) {
+	var view api.Cluster
 	err := c.do(ctx, http.MethodGet, strings.TrimRight(url, "/")+"/v1/cluster", nil, smallAnswerBytes, &view)
 	if err != nil {
-		return wire.Cluster{}, fmt.Errorf("cluster of %s: %w", url, err)
+		return api.Cluster{}, fmt.Errorf("cluster of %s: %w", url, err)
 	}
 	return view, nil
 }
@@ -204,9 +204,9 @@ func (c *Client) request(ctx context.Context, method, url string, body []byte, h
 
 // apiError decodes an error answer.
 func apiError(resp *http.Response, data []byte) *APIError {
-	var body wire.ErrorBody
+	var body api.ErrorBody
 	if json.Unmarshal(data, &body) != nil {
-		body = wire.ErrorBody{}
+		body = api.ErrorBody{}
 	}
 	e := errorOf(resp.StatusCode, &body.Error)
 	if e.Message == "" {
@@ -218,7 +218,7 @@ func apiError(resp *http.Response, data []byte) *APIError {
 	return e
 }
 
-func errorOf(status int, d *wire.ErrorDetail) *APIError {
+func errorOf(status int, d *api.ErrorDetail) *APIError {
 	return &APIError{
 		Status: status, Code: d.Code, Message: d.Message, ExpectedNonce: d.ExpectedNonce,
 		RetryAfter: time.Duration(min(d.RetryAfter, math.MaxUint16)) * time.Second,
@@ -226,7 +226,7 @@ func errorOf(status int, d *wire.ErrorDetail) *APIError {
 }
 
 // IsCode reports whether err contains an error answer with this code.
-func IsCode(err error, code wire.Code) bool {
+func IsCode(err error, code api.Code) bool {
 	answer, ok := errors.AsType[*APIError](err)
 	return ok && answer.Code == code
 }
@@ -245,12 +245,12 @@ func encode(v any) ([]byte, error) {
 func formatHeight(h block.Height) string { return strconv.FormatUint(uint64(h), 10) }
 
 // Bridges returns all bridges of the chain.
-func (c *Client) Bridges(ctx context.Context) (wire.Bridges, error) {
-	return get[wire.Bridges](ctx, c, "/v1/bridges", stateAnswerBytes)
+func (c *Client) Bridges(ctx context.Context) (api.Bridges, error) {
+	return get[api.Bridges](ctx, c, "/v1/bridges", stateAnswerBytes)
 }
 
 // Withdrawals returns open withdrawals of a bridge. The nodes return at most 1000 at a time.
-func (c *Client) Withdrawals(ctx context.Context, bridge string, q wire.WithdrawalQuery) (wire.Withdrawals, error) {
+func (c *Client) Withdrawals(ctx context.Context, bridge string, q api.WithdrawalQuery) (api.Withdrawals, error) {
 	args := url.Values{}
 	if q.After > 0 {
 		args.Set("after", strconv.FormatUint(q.After, 10))
@@ -262,17 +262,17 @@ func (c *Client) Withdrawals(ctx context.Context, bridge string, q wire.Withdraw
 		args.Set("tx", q.Tx.String())
 	}
 	path := (&url.URL{Path: "/v1/bridges/" + bridge + "/withdrawals", RawQuery: args.Encode()}).String()
-	return get[wire.Withdrawals](ctx, c, path, stateAnswerBytes)
+	return get[api.Withdrawals](ctx, c, path, stateAnswerBytes)
 }
 
 // Withdrawal returns one withdrawal. If the id was never assigned, the error is an [*APIError] with the code not_found.
-func (c *Client) Withdrawal(ctx context.Context, bridge string, id uint64) (wire.Withdrawal, error) {
+func (c *Client) Withdrawal(ctx context.Context, bridge string, id uint64) (api.Withdrawal, error) {
 	path := (&url.URL{Path: "/v1/bridges/" + bridge + "/withdrawals/" + strconv.FormatUint(id, 10)}).String()
-	return get[wire.Withdrawal](ctx, c, path, smallAnswerBytes)
+	return get[api.Withdrawal](ctx, c, path, smallAnswerBytes)
 }
 
 // ErrOtherChain is returned when a block or a proof belongs to another chain than that of [Client.Chain].
-var ErrOtherChain = wire.ErrOtherChain
+var ErrOtherChain = api.ErrOtherChain
 
 // Chain identifies the chain for which a transaction is signed.
 type Chain struct {
@@ -321,7 +321,7 @@ func (c *Client) checkChain(blocks ...*Block) error {
 	}
 	for _, b := range blocks {
 		if b == nil {
-			return wire.ErrBadBlock
+			return api.ErrBadBlock
 		}
 		if want.ID != "" && want.ID != b.ChainID || !want.Genesis.IsZero() && want.Genesis != b.ChainGenesis() {
 			return fmt.Errorf("%w: %q with genesis block %s", ErrOtherChain, b.ChainID, b.ChainGenesis())

@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 )
 
 // Sender sends transactions of one account one after the other and counts their nonces. Make one with
@@ -64,7 +64,7 @@ func (s *Sender) Send(ctx context.Context, messages ...json.RawMessage) (Receipt
 	if s.pending != nil {
 		// Only the outcome matters here. A rejection also frees the nonce.
 		earlier := s.pending
-		if _, err := s.submit(ctx, earlier); s.pending != nil || IsCode(err, wire.CodeReceiptGone) {
+		if _, err := s.submit(ctx, earlier); s.pending != nil || IsCode(err, api.CodeReceiptGone) {
 			return Receipt{}, fmt.Errorf("earlier transaction %s: %w: %w", earlier.Hash(), errHeldBack, err)
 		}
 	}
@@ -92,7 +92,7 @@ func (s *Sender) Send(ctx context.Context, messages ...json.RawMessage) (Receipt
 		receipt, err := s.submit(ctx, tx)
 		// Only if another transaction has used the nonce is it certain that tx will never be executed. Then the
 		// messages may be signed again.
-		if IsCode(err, wire.CodeBadNonce) && s.known && s.next > nonce {
+		if IsCode(err, api.CodeBadNonce) && s.known && s.next > nonce {
 			continue
 		}
 		if slices.Contains(s.unanswered, tx.Hash()) && errors.Is(err, ErrUnavailable) {
@@ -134,9 +134,9 @@ func (s *Sender) Resolve(ctx context.Context) (Receipt, error) {
 func (s *Sender) submit(ctx context.Context, tx *block.Tx) (Receipt, error) {
 	receipt, err := s.c.Submit(ctx, tx)
 	switch {
-	case tx == s.pending && (IsCode(err, wire.CodeMalformed) || IsCode(err, wire.CodeWrongChain)):
+	case tx == s.pending && (IsCode(err, api.CodeMalformed) || IsCode(err, api.CodeWrongChain)):
 		// A node that cannot read the transaction does not know whether an earlier version has executed it.
-		err = &APIError{Status: http.StatusGone, Code: wire.CodeReceiptGone, Message: err.Error()}
+		err = &APIError{Status: http.StatusGone, Code: api.CodeReceiptGone, Message: err.Error()}
 	case slices.Contains(s.unanswered, tx.Hash()):
 		err = markEarlierAttempt(err, !errors.Is(err, ErrEarlierAttempt))
 	case errors.Is(err, ErrUnknownOutcome), errors.Is(err, ErrEarlierAttempt):
@@ -154,10 +154,10 @@ func (s *Sender) submit(ctx context.Context, tx *block.Tx) (Receipt, error) {
 		// Nothing was proposed. A transaction that was pending before remains pending.
 	case errors.As(err, &answer):
 		s.pending = nil
-		if answer.Code == wire.CodeReceiptGone {
+		if answer.Code == api.CodeReceiptGone {
 			s.known = false
 		}
-		if answer.Code == wire.CodeBadNonce {
+		if answer.Code == api.CodeBadNonce {
 			s.known = answer.ExpectedNonce != nil && *answer.ExpectedNonce > s.next
 			if s.known {
 				s.next = *answer.ExpectedNonce

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 )
 
@@ -33,10 +33,10 @@ func (l *ledger) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if r.Method == http.MethodGet {
-		answer(w, 200, wire.Account{Nonce: uint64(len(l.executed))})
+		answer(w, 200, api.Account{Nonce: uint64(len(l.executed))})
 		return
 	}
-	var req wire.TxRequest
+	var req api.TxRequest
 	var p struct{ Nonce uint64 }
 	if err := json.NewDecoder(r.Body).Decode(&req); err != nil {
 		panic(err)
@@ -53,10 +53,10 @@ func (l *ledger) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case p.Nonce < next && l.executed[p.Nonce] == hash:
 	case p.Nonce != next:
-		answer(w, 409, (&wire.Error{Code: wire.CodeBadNonce, Message: "m", ExpectedNonce: &next}).Body())
+		answer(w, 409, (&api.Error{Code: api.CodeBadNonce, Message: "m", ExpectedNonce: &next}).Body())
 		return
 	case l.reject:
-		answer(w, 422, (&wire.Error{Code: wire.CodeRejected, Message: "overspend"}).Body())
+		answer(w, 422, (&api.Error{Code: api.CodeRejected, Message: "overspend"}).Body())
 		return
 	default:
 		l.executed = append(l.executed, hash)
@@ -65,7 +65,7 @@ func (l *ledger) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		l.mute(w, r)
 		return
 	}
-	answer(w, 200, wire.Receipt{Hash: hash, Height: block.Height(p.Nonce + 1)})
+	answer(w, 200, api.Receipt{Hash: hash, Height: block.Height(p.Nonce + 1)})
 }
 
 func (l *ledger) set(change func()) {
@@ -120,7 +120,7 @@ func TestSenderCounts(t *testing.T) {
 	}
 	// A rejection uses no nonce.
 	l.set(func() { l.reject = true })
-	if _, err := s.Transfer(ctx, pay("1")); !client.IsCode(err, wire.CodeRejected) {
+	if _, err := s.Transfer(ctx, pay("1")); !client.IsCode(err, api.CodeRejected) {
 		t.Error(err)
 	}
 	l.set(func() { l.reject = false })
@@ -205,7 +205,7 @@ func TestSenderUnavailable(t *testing.T) {
 	if _, err := s.Transfer(within(t, 10*time.Second), pay("1")); err != nil {
 		t.Fatal(err)
 	}
-	l.set(func() { l.mute = refuse(503, wire.CodeNoLeader) })
+	l.set(func() { l.mute = refuse(503, api.CodeNoLeader) })
 	if _, err := s.Transfer(within(t, 2*time.Second), pay("2")); !errors.Is(err, client.ErrUnavailable) {
 		t.Fatal(err)
 	}
@@ -234,18 +234,18 @@ func TestSenderTurn(t *testing.T) {
 
 // The caller learns that the receipt of an earlier transaction is gone before anything new is signed.
 func TestSenderReportsGoneReceipt(t *testing.T) {
-	reportsGoneReceipt(t, http.StatusGone, wire.CodeReceiptGone)
-	reportsGoneReceipt(t, http.StatusBadRequest, wire.CodeMalformed) // after an upgrade
+	reportsGoneReceipt(t, http.StatusGone, api.CodeReceiptGone)
+	reportsGoneReceipt(t, http.StatusBadRequest, api.CodeMalformed) // after an upgrade
 }
 
-func reportsGoneReceipt(t *testing.T, status int, code wire.Code) {
+func reportsGoneReceipt(t *testing.T, status int, code api.Code) {
 	t.Helper()
 	l, s, _ := newSender(t, nil)
 	if _, err := s.Transfer(l.doubt(t, true), pay("1")); !errors.Is(err, client.ErrUnknownOutcome) {
 		t.Fatal(err)
 	}
 	l.set(func() { l.mute = refuse(status, code) })
-	if _, err := s.Transfer(t.Context(), pay("1")); !client.IsCode(err, wire.CodeReceiptGone) || l.count() != 1 {
+	if _, err := s.Transfer(t.Context(), pay("1")); !client.IsCode(err, api.CodeReceiptGone) || l.count() != 1 {
 		t.Fatalf("%d payments: %v", l.count(), err)
 	}
 	l.set(func() { l.mute = nil })
@@ -263,7 +263,7 @@ func TestSenderReportsEarlierAttempt(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	l.set(func() {
 		l.mute = func(w http.ResponseWriter, r *http.Request) {
-			refuse(503, wire.CodeNoLeader)(w, r)
+			refuse(503, api.CodeNoLeader)(w, r)
 			time.AfterFunc(50*time.Millisecond, cancel)
 		}
 	})
@@ -276,7 +276,7 @@ func TestSenderReportsEarlierAttempt(t *testing.T) {
 	})
 	rejected := func(what string, err error, earlier bool) {
 		t.Helper()
-		if !client.IsCode(err, wire.CodeRejected) || errors.Is(err, client.ErrEarlierAttempt) != earlier {
+		if !client.IsCode(err, api.CodeRejected) || errors.Is(err, client.ErrEarlierAttempt) != earlier {
 			t.Errorf("%s: %v", what, err)
 		}
 	}

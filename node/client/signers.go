@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 )
 
 var (
@@ -87,7 +87,7 @@ func (c *Client) Signers(ctx context.Context) (block.Signers, error) {
 func (c *Client) askForKeys(ctx context.Context, genesis block.Hash) (lists []block.Signers, err error) {
 	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
 	defer cancel()
-	answers := make([]wire.Keys, len(c.urls))
+	answers := make([]api.Keys, len(c.urls))
 	errs := make([]error, len(c.urls))
 	var requests sync.WaitGroup
 	for i, url := range c.urls {
@@ -121,13 +121,13 @@ func (c *Client) recentSigners(ctx context.Context) (Chain, block.Signers, error
 }
 
 // VerifyBlock verifies b's hash, its chain, and its signature by the key of its height. It learns of new keys by
-// itself. The errors are those of [wire.Block.Verify] and [Client.Signers].
+// itself. The errors are those of [api.Block.Verify] and [Client.Signers].
 func (c *Client) VerifyBlock(ctx context.Context, b *Block) error {
 	own, signers, err := c.recentSigners(ctx)
 	if err != nil {
 		return err
 	}
-	if err = b.Verify(own.Genesis, signers); !errors.Is(err, wire.ErrBlockSignature) {
+	if err = b.Verify(own.Genesis, signers); !errors.Is(err, api.ErrBlockSignature) {
 		return err
 	}
 	if signers, err = c.Signers(ctx); err != nil {

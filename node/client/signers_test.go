@@ -8,7 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 )
 
@@ -49,12 +49,12 @@ func proving(t *testing.T, signers block.Signers, h block.Height, by byte) http.
 	b := block.New(block.Header{
 		ChainID: "test", Genesis: keysChain.Genesis, Height: h, StateRoot: block.Hash(state.Root()),
 	}, nil)
-	p := wire.NewStateProof(block.Final{Block: b, Signature: block.Sign(key(by), b.Hash())}, signers, []byte("k"),
+	p := api.NewStateProof(block.Final{Block: b, Signature: block.Sign(key(by), b.Hash())}, signers, []byte("k"),
 		[]byte("v"), true, nodes)
 	return func(w http.ResponseWriter, r *http.Request) {
-		var answer any = wire.StateEntry{Key: p.Key, Present: true, Value: p.Value, Height: h, Proof: p}
+		var answer any = api.StateEntry{Key: p.Key, Present: true, Value: p.Value, Height: h, Proof: p}
 		if r.URL.Path == "/v1/keys" {
-			answer = wire.NewKeys(keysChain.Genesis, signers)
+			answer = api.NewKeys(keysChain.Genesis, signers)
 		}
 		_ = json.NewEncoder(w).Encode(answer)
 	}
@@ -85,8 +85,8 @@ func TestOneHonestNodeIsEnough(t *testing.T) {
 	}{
 		{"honest", honest, proving(t, firstSigners, 5, 1), nil},
 		{"honest beside a thief", honest, thief, nil},
-		{"the old key goes on", proving(t, firstSigners, 12, 1), honest, wire.ErrBlockSignature},
-		{"a key of the thief", thief, honest, wire.ErrBlockSignature},
+		{"the old key goes on", proving(t, firstSigners, 12, 1), honest, api.ErrBlockSignature},
+		{"a key of the thief", thief, honest, api.ErrBlockSignature},
 		{"an old height", proving(t, firstSigners, 9, 1), honest, client.ErrReplacedKey},
 		{"two heirs", thief, proving(t, rotatedBy(t, 1, 2), 12, 2), block.ErrKeyConflict},
 	} {
@@ -109,7 +109,7 @@ func TestClientNeverGoesBackToAnOldKey(t *testing.T) {
 	}{
 		{proving(t, firstSigners, 5, 1), nil},
 		{proving(t, rotatedBy(t, 1, 2), 12, 2), nil},
-		{proving(t, firstSigners, 13, 1), wire.ErrBlockSignature},
+		{proving(t, firstSigners, 13, 1), api.ErrBlockSignature},
 	} {
 		n.become(step.node)
 		if _, err := c.State(t.Context(), []byte("k")); !errors.Is(err, step.want) {
@@ -122,9 +122,9 @@ func TestClientNeverGoesBackToAnOldKey(t *testing.T) {
 func TestInventedGenesis(t *testing.T) {
 	zero := block.New(block.Header{ChainID: "test"}, nil)
 	thief := newNode(t, func(w http.ResponseWriter, r *http.Request) {
-		var answer any = wire.NewBlock(block.Final{Block: zero}, firstSigners)
+		var answer any = api.NewBlock(block.Final{Block: zero}, firstSigners)
 		if r.URL.Path == "/v1/keys" {
-			answer = wire.NewKeys(zero.Hash(), firstSigners)
+			answer = api.NewKeys(zero.Hash(), firstSigners)
 		}
 		_ = json.NewEncoder(w).Encode(answer)
 	})

@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 )
 
 // maxListBytes is the largest body of a list. Nodes accept it unless limits.body_bytes is lowered.
@@ -25,17 +25,17 @@ const maxListBytes = block.MaxPayloadBytes
 //
 // Many concurrent calls share requests, see the package's documentation.
 func (c *Client) Submit(ctx context.Context, tx *block.Tx) (Receipt, error) {
-	return c.submit(ctx, tx, wire.WaitFinal)
+	return c.submit(ctx, tx, api.WaitFinal)
 }
 
 // SubmitAsync sends tx to the first node that accepts it and returns the hash. It promises nothing durable;
 // [Client.Receipt] shows when the transaction is final. The errors are those of [Client.Submit].
 func (c *Client) SubmitAsync(ctx context.Context, tx *block.Tx) (block.Hash, error) {
-	r, err := c.submit(ctx, tx, wire.WaitAccepted)
+	r, err := c.submit(ctx, tx, api.WaitAccepted)
 	return r.Hash, err
 }
 
-func (c *Client) submit(ctx context.Context, tx *block.Tx, wait wire.Wait) (Receipt, error) {
+func (c *Client) submit(ctx context.Context, tx *block.Tx, wait api.Wait) (Receipt, error) {
 	req, err := newTxRequest(tx)
 	if err != nil {
 		return Receipt{}, fmt.Errorf("submit %s: %w", tx.Hash(), err)
@@ -51,10 +51,10 @@ func (c *Client) submit(ctx context.Context, tx *block.Tx, wait wire.Wait) (Rece
 }
 
 // SubmitAll sends any number of transactions in their order, as lists, and returns the outcome of each in the same
-// order. An outcome is what [Client.Submit] returns, or with [wire.WaitAccepted] what [Client.SubmitAsync] returns. The
+// order. An outcome is what [Client.Submit] returns, or with [api.WaitAccepted] what [Client.SubmitAsync] returns. The
 // transactions do not depend on each other, except through the nonces of an account. Only those without a final answer
 // are sent again.
-func (c *Client) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []Outcome {
+func (c *Client) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) []Outcome {
 	all := make([]*submission, len(txs))
 	for i, tx := range txs {
 		req, err := newTxRequest(tx)
@@ -91,7 +91,7 @@ type submission struct {
 // listCall sends one list to one node after the other. Its attempts may run concurrently.
 type listCall struct {
 	client *Client
-	wait   wire.Wait
+	wait   api.Wait
 
 	mu   sync.Mutex
 	list []*submission
@@ -145,7 +145,7 @@ func (l *listCall) attempt(ctx context.Context, base string) (struct{}, error) {
 	return struct{}{}, again
 }
 
-// txRequest is an encoded wire.TxRequest.
+// txRequest is an encoded api.TxRequest.
 type txRequest struct {
 	hash block.Hash
 	body []byte
@@ -155,17 +155,17 @@ func newTxRequest(tx *block.Tx) (txRequest, error) {
 	if !utf8.Valid(tx.Payload) {
 		return txRequest{}, fmt.Errorf("the payload is not UTF-8: %w", ErrBadMessage)
 	}
-	body, err := encode(wire.NewTxRequest(tx))
+	body, err := encode(api.NewTxRequest(tx))
 	return txRequest{hash: tx.Hash(), body: body}, err
 }
 
 // fitsList reports whether a list of n requests, whose bodies have size bytes, has room for another one.
 func fitsList(n, size int, next txRequest) bool {
-	return n == 0 || n < wire.MaxList && size+len(next.body)+n+len("[]") <= maxListBytes
+	return n == 0 || n < api.MaxList && size+len(next.body)+n+len("[]") <= maxListBytes
 }
 
-func submitURL(base string, wait wire.Wait) string {
-	if wait == wire.WaitAccepted {
+func submitURL(base string, wait api.Wait) string {
+	if wait == api.WaitAccepted {
 		return base + "/v1/transactions?wait=accepted"
 	}
 	return base + "/v1/transactions"
@@ -219,7 +219,7 @@ func (c *Client) postList(ctx context.Context, url string, requests []txRequest,
 	body := slices.Concat([]byte("["), bytes.Join(bodies, []byte(",")), []byte("]"))
 	var answers []struct {
 		Receipt
-		Error *wire.ErrorDetail `json:"error"`
+		Error *api.ErrorDetail `json:"error"`
 	}
 	if err := c.do(ctx, http.MethodPost, url, body, int64(len(requests))*receiptAnswerBytes, &answers); err != nil {
 		return err

@@ -16,15 +16,15 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 )
 
 // listNodes is a transport that plays the nodes of a cluster, in virtual time.
 type listNodes struct {
-	delay    time.Duration          // of each answer
-	longest  int                    // longer lists are answered 413; 0 for no limit
-	refusals map[string]*wire.Error // by host and payload, such as "a/7"
+	delay    time.Duration         // of each answer
+	longest  int                   // longer lists are answered 413; 0 for no limit
+	refusals map[string]*api.Error // by host and payload, such as "a/7"
 
 	mu    sync.Mutex
 	sizes []int    // of the requests
@@ -41,13 +41,13 @@ func (n *listNodes) RoundTrip(r *http.Request) (*http.Response, error) {
 	if single {
 		body = slices.Concat([]byte("["), body, []byte("]"))
 	}
-	var list []wire.TxRequest
+	var list []api.TxRequest
 	if err := json.NewDecoder(bytes.NewReader(body)).Decode(&list); err != nil {
 		return nil, err
 	}
 	w := httptest.NewRecorder()
 	if n.longest > 0 && len(list) > n.longest {
-		refuse(413, wire.CodeTooLarge)(w, r)
+		refuse(413, api.CodeTooLarge)(w, r)
 		return w.Result(), nil
 	}
 	status := 200
@@ -61,7 +61,7 @@ func (n *listNodes) RoundTrip(r *http.Request) (*http.Response, error) {
 			status = e.Status
 			answers = append(answers, e.ListBody())
 		} else {
-			answers = append(answers, wire.Receipt{Hash: (&block.Tx{Payload: []byte(req.Payload)}).Hash(), Height: 7})
+			answers = append(answers, api.Receipt{Hash: (&block.Tx{Payload: []byte(req.Payload)}).Hash(), Height: 7})
 		}
 	}
 	n.mu.Unlock()
@@ -100,11 +100,11 @@ func TestConcurrentCallsShareRequests(t *testing.T) {
 	}{
 		{8, alone, time.Second},
 		{100, slices.Concat(alone, []int{92}), time.Second + time.Millisecond},
-		{600, slices.Concat(alone, []int{80, wire.MaxList}), time.Second + time.Millisecond},
+		{600, slices.Concat(alone, []int{80, api.MaxList}), time.Second + time.Millisecond},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			rejected := &wire.Error{Status: 422, Code: wire.CodeRejected}
-			nodes := &listNodes{delay: time.Second, refusals: map[string]*wire.Error{"a/5": rejected, "a/50": rejected}}
+			rejected := &api.Error{Status: 422, Code: api.CodeRejected}
+			nodes := &listNodes{delay: time.Second, refusals: map[string]*api.Error{"a/5": rejected, "a/50": rejected}}
 			cl := nodes.client(t)
 			begun := time.Now()
 			var wg sync.WaitGroup
@@ -112,7 +112,7 @@ func TestConcurrentCallsShareRequests(t *testing.T) {
 				wg.Go(func() {
 					r, err := cl.Submit(t.Context(), tx)
 					if i == 5 || i == 50 {
-						if !client.IsCode(err, wire.CodeRejected) || errors.Is(err, client.ErrEarlierAttempt) {
+						if !client.IsCode(err, api.CodeRejected) || errors.Is(err, client.ErrEarlierAttempt) {
 							t.Errorf("call %d: %v", i, err)
 						}
 					} else if err != nil || r.Hash != tx.Hash() {
@@ -158,21 +158,21 @@ func TestCallLeavesItsList(t *testing.T) {
 
 func TestSubmitAllRepeatsOnlyWhatIsOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		rejected := &wire.Error{Status: 422, Code: wire.CodeRejected}
-		busy := &wire.Error{Status: 429, Code: wire.CodeOverloaded, RetryAfter: time.Hour}
-		unknown := &wire.Error{Status: 504, Code: wire.CodeUnknownOutcome}
-		nodes := &listNodes{refusals: map[string]*wire.Error{
+		rejected := &api.Error{Status: 422, Code: api.CodeRejected}
+		busy := &api.Error{Status: 429, Code: api.CodeOverloaded, RetryAfter: time.Hour}
+		unknown := &api.Error{Status: 504, Code: api.CodeUnknownOutcome}
+		nodes := &listNodes{refusals: map[string]*api.Error{
 			"a/1": rejected, "a/2": busy, "a/3": unknown, "b/3": rejected, "a/4": unknown, "b/4": busy,
 			"a/5": busy, "b/5": busy,
 		}}
 		txs := append(numbered(6), &block.Tx{Payload: []byte{0xff}})
-		got := nodes.client(t).SubmitAll(within(t, time.Minute), txs, wire.WaitFinal)
+		got := nodes.client(t).SubmitAll(within(t, time.Minute), txs, api.WaitFinal)
 		for i, want := range []error{
 			nil, rejected, nil, client.ErrEarlierAttempt, client.ErrUnknownOutcome, client.ErrUnavailable,
 			client.ErrBadMessage,
 		} {
 			err := got[i].Err
-			if i == 1 && client.IsCode(err, wire.CodeRejected) && !errors.Is(err, client.ErrEarlierAttempt) {
+			if i == 1 && client.IsCode(err, api.CodeRejected) && !errors.Is(err, client.ErrEarlierAttempt) {
 				continue
 			}
 			if !errors.Is(err, want) || err == nil && got[i].Receipt.Hash != txs[i].Hash() {
@@ -188,8 +188,8 @@ func TestSubmitAllRepeatsOnlyWhatIsOpen(t *testing.T) {
 // Long lists, and lists that are too large for a node, are divided and keep their order.
 func TestSubmitAllKeepsTheOrder(t *testing.T) {
 	nodes := &listNodes{longest: 100}
-	txs := numbered(wire.MaxList + 30)
-	for i, got := range nodes.client(t).SubmitAll(t.Context(), txs, wire.WaitFinal) {
+	txs := numbered(api.MaxList + 30)
+	for i, got := range nodes.client(t).SubmitAll(t.Context(), txs, api.WaitFinal) {
 		if got.Err != nil || got.Receipt.Hash != txs[i].Hash() || nodes.got[i] != fmt.Sprint("a/", i) {
 			t.Fatalf("transaction %d: %+v, the node got %s", i, got, nodes.got[i])
 		}
@@ -199,10 +199,10 @@ func TestSubmitAllKeepsTheOrder(t *testing.T) {
 // The second half of a divided list waits for the first one. A node would reject it for the gap in the nonces.
 func TestDividedListHasNoGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		busy := &wire.Error{Status: 429, Code: wire.CodeOverloaded}
-		gap := &wire.Error{Status: 409, Code: wire.CodeBadNonce}
-		nodes := &listNodes{longest: 2, refusals: map[string]*wire.Error{"a/1": busy, "a/2": gap, "a/3": gap}}
-		for i, got := range nodes.client(t).SubmitAll(t.Context(), numbered(4), wire.WaitFinal) {
+		busy := &api.Error{Status: 429, Code: api.CodeOverloaded}
+		gap := &api.Error{Status: 409, Code: api.CodeBadNonce}
+		nodes := &listNodes{longest: 2, refusals: map[string]*api.Error{"a/1": busy, "a/2": gap, "a/3": gap}}
+		for i, got := range nodes.client(t).SubmitAll(t.Context(), numbered(4), api.WaitFinal) {
 			if got.Err != nil {
 				t.Errorf("transaction %d: %v", i, got.Err)
 			}

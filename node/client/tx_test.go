@@ -10,7 +10,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 )
 
@@ -136,7 +136,7 @@ func TestChainIsAskedForOnce(t *testing.T) {
 	}
 	// A block whose hash does not match its content is no genesis block.
 	zero.Hash = block.Hash{2}
-	if _, err := newClient(t, nil, n.url).Chain(t.Context()); !errors.Is(err, wire.ErrBlockHash) {
+	if _, err := newClient(t, nil, n.url).Chain(t.Context()); !errors.Is(err, api.ErrBlockHash) {
 		t.Error(err)
 	}
 }

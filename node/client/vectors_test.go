@@ -14,8 +14,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/api/schema"
-	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/client"
 )
 
@@ -35,38 +35,38 @@ type vectors struct {
 }
 
 type keyVector struct {
-	Type       string   `json:"type"`
-	PublicKey  wire.Hex `json:"public_key"`
-	PrivateKey wire.Hex `json:"private_key"`
+	Type       string  `json:"type"`
+	PublicKey  api.Hex `json:"public_key"`
+	PrivateKey api.Hex `json:"private_key"`
 }
 
 type txVector struct {
-	Name      string         `json:"name"`
-	Keys      []keyVector    `json:"keys"`
-	Account   wire.Hex       `json:"account"`
-	Nonce     uint64         `json:"nonce"`
-	MaxHeight block.Height   `json:"max_height,omitempty"`
-	Messages  []string       `json:"messages"`
-	Request   wire.TxRequest `json:"request"`
-	Hash      block.Hash     `json:"hash"`
+	Name      string        `json:"name"`
+	Keys      []keyVector   `json:"keys"`
+	Account   api.Hex       `json:"account"`
+	Nonce     uint64        `json:"nonce"`
+	MaxHeight block.Height  `json:"max_height,omitempty"`
+	Messages  []string      `json:"messages"`
+	Request   api.TxRequest `json:"request"`
+	Hash      block.Hash    `json:"hash"`
 }
 
 type answerVector struct {
-	Status  int       `json:"status"`
-	Code    wire.Code `json:"code"`
-	Outcome string    `json:"outcome"`
+	Status  int      `json:"status"`
+	Code    api.Code `json:"code"`
+	Outcome string   `json:"outcome"`
 }
 
 type accountVector struct {
-	Name   string       `json:"name"`
-	Valid  bool         `json:"valid"`
-	Answer wire.Account `json:"answer"`
+	Name   string      `json:"name"`
+	Valid  bool        `json:"valid"`
+	Answer api.Account `json:"answer"`
 }
 
 type blockVector struct {
-	Name   string     `json:"name"`
-	Valid  bool       `json:"valid"`
-	Answer wire.Block `json:"answer"`
+	Name   string    `json:"name"`
+	Valid  bool      `json:"valid"`
+	Answer api.Block `json:"answer"`
 }
 
 type rotationVector struct {
@@ -123,7 +123,7 @@ func TestVectors(t *testing.T) {
 	genesis, signers := all.Trust.Genesis, block.Signers{First: all.Trust.Processor, Root: all.Trust.Root}
 	for _, v := range all.Transactions {
 		tx := v.build(t, all.Trust)
-		if got := wire.NewTxRequest(tx); fmt.Sprint(got) != fmt.Sprint(v.Request) || tx.Hash() != v.Hash {
+		if got := api.NewTxRequest(tx); fmt.Sprint(got) != fmt.Sprint(v.Request) || tx.Hash() != v.Hash {
 			t.Errorf("%s: %+v with the hash %s", v.Name, got, tx.Hash())
 		}
 	}
@@ -150,7 +150,7 @@ func TestVectors(t *testing.T) {
 		}
 	}
 	for _, v := range all.Events {
-		if got := sure(wire.ParseEvent(wire.EventApp, []byte(v.Data))).App.Hash(); got != v.Hash {
+		if got := sure(api.ParseEvent(api.EventApp, []byte(v.Data))).App.Hash(); got != v.Hash {
 			t.Errorf("events %s: hash %s", v.Data, got)
 		}
 	}
@@ -159,7 +159,7 @@ func TestVectors(t *testing.T) {
 // outcomeOf returns what a client concludes from an answer of its first node. The second node rejects the transaction.
 func outcomeOf(t *testing.T, v answerVector, tx *block.Tx) string {
 	t.Helper()
-	node := func(status int, code wire.Code) string {
+	node := func(status int, code api.Code) string {
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(status)
 			_, _ = fmt.Fprintf(w, `{"error":{"code":%q,"message":"m"}}`, code)
@@ -167,7 +167,7 @@ func outcomeOf(t *testing.T, v answerVector, tx *block.Tx) string {
 		t.Cleanup(s.Close)
 		return s.URL
 	}
-	c := sure(client.New([]string{node(v.Status, v.Code), node(499, wire.CodeRejected)}, client.Options{}))
+	c := sure(client.New([]string{node(v.Status, v.Code), node(499, api.CodeRejected)}, client.Options{}))
 	defer c.Close()
 	_, err := c.Submit(t.Context(), tx)
 	switch answer, _ := errors.AsType[*client.APIError](err); {

@@ -209,7 +209,7 @@ type Limits struct {
 	BlockBytes int `json:"block_bytes"`
 	// ChainBytes bounds the average growth of the chain in bytes a second, and ChainBurst the growth at once after a
 	// pause. Near the limit, transactions are answered 429, large ones first. ChainBytes 0 means no limit. See
-	// the Limiter of node/mempool.
+	// the Limiter of node/internal/execution/mempool.
 	ChainBytes int `json:"chain_bytes"`
 	ChainBurst int `json:"chain_burst"`
 	// PeerQueue bounds the messages that wait to be sent to one peer.

@@ -9,7 +9,7 @@ import (
 )
 
 // processStart and monoAtStart are the same instant. time.Now reads the monotonic clock without a system call, but its
-// results have no common origin with those of other processes, which traces compare (node/trace).
+// results have no common origin with those of other processes, which traces compare (node/consensus/trace).
 var (
 	processStart = time.Now()
 	monoAtStart  = gettime(unix.CLOCK_MONOTONIC, 0)

@@ -17,7 +17,7 @@
 //	Rand         the only source of randomness of a run: a seed determines all faults and their rates
 //	Checker      checks what nodes write, send and report, and names the broken invariant
 //
-// Package node/nodetest runs the block chain as an Application. Package schedule plays text files on a Cluster.
+// Package node/sim/protocol runs the block chain as an Application. Package schedule plays text files on a Cluster.
 //
 // # Invariants
 //

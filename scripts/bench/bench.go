@@ -16,8 +16,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/cmd/launch"
-	"github.com/baton-ha/baton/scripts/bench/internal/load"
-	"github.com/baton-ha/baton/scripts/bench/internal/proc"
+	"github.com/baton-ha/baton/node/bench/internal/load"
+	"github.com/baton-ha/baton/node/bench/internal/proc"
 )
 
 type options struct {

@@ -15,15 +15,15 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/node/bridge"
-	"github.com/baton-ha/baton/node/bridge/devchain"
-	"github.com/baton-ha/baton/node/bridge/evm"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/bench/internal/load"
+	"github.com/baton-ha/baton/node/bench/internal/proc"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/modules/bridge"
+	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/settings"
-	"github.com/baton-ha/baton/scripts/bench/internal/load"
-	"github.com/baton-ha/baton/scripts/bench/internal/proc"
 )
 
 // bridgeOptions are the flags of `bench bridge`.
@@ -207,9 +207,9 @@ func (b *bridgeBench) withdrawals(ctx context.Context) error {
 	}
 	opened := time.Now()
 	approved, err := until(ctx, "approvals", func() (bool, error) {
-		list, err := b.api.Withdrawals(ctx, launch.BridgeName, wire.WithdrawalQuery{Limit: b.count})
-		return err == nil && !slices.ContainsFunc(list.Withdrawals, func(w wire.Withdrawal) bool {
-			return w.State != wire.WithdrawalApproved
+		list, err := b.api.Withdrawals(ctx, launch.BridgeName, api.WithdrawalQuery{Limit: b.count})
+		return err == nil && !slices.ContainsFunc(list.Withdrawals, func(w api.Withdrawal) bool {
+			return w.State != api.WithdrawalApproved
 		}), err
 	})
 	if err != nil {

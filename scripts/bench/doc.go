@@ -1,7 +1,7 @@
 // Command bench measures baton and a peer system in the same run and reports ratios.
 //
 // Each system has three real processes on loopback, with data directories on the same disk and real fsyncs. Both have
-// the HTTP API of package node/api and receive the same signed transactions. The peer is a small ledger on
+// the HTTP API of package node/internal/server and receive the same signed transactions. The peer is a small ledger on
 // hashicorp/raft with raft-wal (package baseline). Each of its nodes verifies each signature once, by itself and with
 // the same library as baton, and applies the transfer. But it hashes no state, signs no block and does not encrypt the
 // traffic between its nodes. The ratios include this extra work of baton, and the gain of its batches of signatures.

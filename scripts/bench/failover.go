@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/cmd/launch"
-	"github.com/baton-ha/baton/scripts/bench/internal/load"
+	"github.com/baton-ha/baton/node/bench/internal/load"
 )
 
 // failoverOptions are the flags of `bench failover`.

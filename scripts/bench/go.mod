@@ -1,4 +1,4 @@
-module github.com/baton-ha/baton/scripts/bench
+module github.com/baton-ha/baton/node/bench
 
 go 1.26.0
 

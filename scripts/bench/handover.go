@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/cmd/launch"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/scripts/bench/internal/load"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/bench/internal/load"
 )
 
 // handoverOptions are the flags of `bench handover`.
@@ -115,7 +115,7 @@ func (t *transferTimes) measure(ctx context.Context, method string, clients int)
 	leader := st.leader
 	nonces := make([]uint64, nodes*clients)
 	for i := range nonces {
-		var acc wire.Account
+		var acc api.Account
 		if err := leader.GetJSON(ctx, requestTimeout, "/v1/accounts/"+publicHex(i), &acc); err != nil {
 			return err
 		}
@@ -150,7 +150,7 @@ func (t *transferTimes) measure(ctx context.Context, method string, clients int)
 				return false
 			}
 			st, err := status(ctx, n)
-			return err == nil && st.State == wire.StateLeader
+			return err == nil && st.State == api.StateLeader
 		}), nil
 	}); err != nil {
 		return err

@@ -12,8 +12,8 @@ import (
 
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/index/indextest"
-	"github.com/baton-ha/baton/scripts/bench/internal/load"
+	"github.com/baton-ha/baton/node/bench/internal/load"
+	"github.com/baton-ha/baton/node/modules/index/indextest"
 )
 
 // indexBench is a cluster with an indexer that runs only while it is measured.

@@ -11,8 +11,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/baton-ha/baton/scripts/bench/internal/baseline"
-	"github.com/baton-ha/baton/scripts/bench/internal/load"
+	"github.com/baton-ha/baton/node/bench/internal/baseline"
+	"github.com/baton-ha/baton/node/bench/internal/load"
 )
 
 func main() {

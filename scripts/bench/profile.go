@@ -17,7 +17,7 @@ import (
 
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/node/admin"
-	"github.com/baton-ha/baton/scripts/bench/internal/load"
+	"github.com/baton-ha/baton/node/bench/internal/load"
 )
 
 // profiledFrom is the smallest number of transactions on their way for which a load is profiled.
@@ -37,9 +37,9 @@ var uses = []activity{
 	{"Pebble", []string{"cockroachdb/pebble", "baton/blockstore.", "execution.(*checkpointer)"}},
 	{"hashing and the state tree", []string{"sha256", "merkle."}},
 	{"decoding and execution", []string{"node/chain."}},
-	{"pool and waiting clients", []string{"node/submit.", "node/mempool.", "execution.(*txPool)"}},
+	{"pool and waiting clients", []string{"node/internal/submit.", "node/internal/execution/mempool.", "execution.(*txPool)"}},
 	{"HTTP", []string{"net/http."}},
-	{"network between nodes", []string{"node/peer.", "node/peerapi."}},
+	{"network between nodes", []string{"node/internal/transport/peer.", "node/internal/transport/peerapi."}},
 	{"scheduler", []string{"runtime.mcall", "runtime.schedule", "runtime.mstart", "runtime.morestack"}},
 	{"other", []string{""}},
 }

@@ -9,8 +9,8 @@ import (
 	"text/tabwriter"
 	"time"
 
-	simload "github.com/baton-ha/baton/node/simtest/load"
-	"github.com/baton-ha/baton/scripts/bench/internal/load"
+	"github.com/baton-ha/baton/node/bench/internal/load"
+	simload "github.com/baton-ha/baton/node/sim/load"
 )
 
 // Targets that the report compares the results with.

@@ -15,9 +15,9 @@ import (
 
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/node/admin"
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/scripts/bench/internal/load"
-	"github.com/baton-ha/baton/scripts/bench/internal/proc"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/bench/internal/load"
+	"github.com/baton-ha/baton/node/bench/internal/proc"
 )
 
 const (
@@ -44,7 +44,7 @@ func (s *system) addrs() (all []string) {
 	return all
 }
 
-func status(ctx context.Context, n *launch.Node) (st wire.Status, err error) {
+func status(ctx context.Context, n *launch.Node) (st api.Status, err error) {
 	err = n.GetJSON(ctx, requestTimeout, "/v1/status", &st)
 	return st, err
 }
@@ -59,7 +59,7 @@ type state struct {
 
 func (s *system) state(ctx context.Context) (state, error) {
 	sum := state{settled: true}
-	var first wire.Status
+	var first api.Status
 	agreed := true
 	for i, n := range s.Nodes {
 		st, err := status(ctx, n)
@@ -69,7 +69,7 @@ func (s *system) state(ctx context.Context) (state, error) {
 		if i == 0 {
 			first = st
 		}
-		if st.State == wire.StateLeader {
+		if st.State == api.StateLeader {
 			sum.leader = n
 		}
 		sum.pids = append(sum.pids, st.PID)
@@ -128,7 +128,7 @@ func askAdmin(ctx context.Context, n *launch.Node, path string, body []byte) ([]
 func (s *system) check(ctx context.Context, nonces []uint64) error {
 	for _, n := range s.Nodes {
 		for i, want := range nonces {
-			var acc wire.Account
+			var acc api.Account
 			if err := launch.Await(ctx, 10*time.Second, "the last block", func() (bool, error) {
 				err := n.GetJSON(ctx, requestTimeout, "/v1/accounts/"+publicHex(i)+"?consistency=local", &acc)
 				return acc.Nonce == want, err

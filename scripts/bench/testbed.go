@@ -16,9 +16,9 @@ import (
 
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/bench/internal/baseline"
+	"github.com/baton-ha/baton/node/bench/internal/load"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/scripts/bench/internal/baseline"
-	"github.com/baton-ha/baton/scripts/bench/internal/load"
 )
 
 // testbed has the directory, the clusters and the other processes of a benchmark.

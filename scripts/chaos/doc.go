@@ -2,9 +2,9 @@
 // promise. `make chaos` runs it.
 //
 // A run tests a cluster of three `baton` processes, and then one of five. Each process has a host of its own, which is
-// a network namespace (internal/sandbox). Clients send payments through all nodes (node/simtest/load). Meanwhile the
+// a network namespace (internal/sandbox). Clients send payments through all nodes (node/sim/load). Meanwhile the
 // program injects faults (internal/nemesis). A seed, which is printed, determines their order. At the end the program
-// compares all answers that clients received with the blocks of every node (node/simtest/judge). It writes report.html
+// compares all answers that clients received with the blocks of every node (node/sim/judge). It writes report.html
 // for operators, and report.json for CI systems (internal/report).
 //
 //	hosts (sandbox) -- packets (fabric) -- hosts         baton-chaos

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/baton-ha/baton/node/simtest/judge"
+	"github.com/baton-ha/baton/node/sim/judge"
 )
 
 // mutant is a rule that the tested program switches off, and the invariants that a run must then report as broken.

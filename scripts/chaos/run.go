@@ -16,9 +16,9 @@ import (
 
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/simtest/judge"
-	"github.com/baton-ha/baton/node/simtest/judge/histories"
-	"github.com/baton-ha/baton/node/simtest/load"
+	"github.com/baton-ha/baton/node/sim/judge"
+	"github.com/baton-ha/baton/node/sim/judge/histories"
+	"github.com/baton-ha/baton/node/sim/load"
 	"github.com/baton-ha/baton/scripts/chaos/internal/cluster"
 	"github.com/baton-ha/baton/scripts/chaos/internal/fabric"
 	"github.com/baton-ha/baton/scripts/chaos/internal/nemesis"

@@ -105,7 +105,7 @@ func TestPackageOfAnotherProgram(t *testing.T) {
 	requireTools(t, "dpkg-deb")
 	dir := t.TempDir()
 	output(t, "dpkg-deb", "--raw-extract",
-		build(t, "v1.0.0", "NAME=shop", "MAIN=../../node/example", "MAINTAINER=Ann <ann@example.com>"), dir)
+		build(t, "v1.0.0", "NAME=shop", "MAIN=../../cmd/example", "MAINTAINER=Ann <ann@example.com>"), dir)
 	for file, want := range map[string]string{
 		"usr/lib/systemd/system/shop.service":        "ExecStart=/usr/bin/shop run --config /etc/shop/config.json",
 		"usr/lib/systemd/system/shop@.service":       "SHOP_KEYS_NODE=%d/node.json",

@@ -58,7 +58,7 @@ func TestReadmeFigures(t *testing.T) {
 		Seconds    float64 `json:"simulated_seconds"`
 		Violations []json.RawMessage
 	}
-	if err := json.Unmarshal([]byte(read(t, "node/simtest/testdata/long.json")), &record); err != nil {
+	if err := json.Unmarshal([]byte(read(t, "node/sim/testdata/long.json")), &record); err != nil {
 		t.Fatal(err)
 	}
 	mustHaveFigures(t, readme, "the simulator's runs, hours and violations",
@@ -82,18 +82,18 @@ func TestAPIIsComplete(t *testing.T) {
 	const document = "node/docs/API.md"
 	paths := map[string]string{}
 	constant := regexp.MustCompile(`(path\w+) += "(.*)"`)
-	for _, file := range files(t, "node/api", ".go") {
+	for _, file := range files(t, "node/internal/server", ".go") {
 		for _, m := range constant.FindAllStringSubmatch(read(t, file), -1) {
 			paths[m[1]] = m[2]
 		}
 	}
 	var rows []string
-	for _, file := range []string{"node/api/routes.go", "node/api/index.go"} {
+	for _, file := range []string{"node/internal/server/routes.go", "node/internal/server/index.go"} {
 		for _, m := range findAll(t, file, `method: (?:http\.Method)?(\w+), path: (?:(\w+)|"(.*?)")`) {
 			rows = append(rows, fmt.Sprintf("| `%s %s` |", strings.ToUpper(m[1]), paths[m[2]]+m[3]))
 		}
 	}
-	for _, m := range findAll(t, "node/api/wire/errors.go", `(?s)// Code\w+ \((\d+).*? Code = "(\w+)"`) {
+	for _, m := range findAll(t, "node/api/errors.go", `(?s)// Code\w+ \((\d+).*? Code = "(\w+)"`) {
 		rows = append(rows, fmt.Sprintf("| %s | `%s` |", m[1], m[2]))
 	}
 	for _, row := range rows {

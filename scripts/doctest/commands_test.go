@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/cmd/launch"
-	"github.com/baton-ha/baton/node/index/indextest"
+	"github.com/baton-ha/baton/node/modules/index/indextest"
 )
 
 // command is a command of a console block with the output that it must have. In the output, … stands for any text.
@@ -60,8 +60,8 @@ func commandsOf(t *testing.T, document string) (commands []command) {
 
 // The code in the walk-through is the code of the example.
 func TestExampleCode(t *testing.T) {
-	for _, block := range blocks(t, "node/example/README.md", "go") {
-		if !strings.Contains(read(t, "node/example/shop/trade.go"), block) {
+	for _, block := range blocks(t, "cmd/example/README.md", "go") {
+		if !strings.Contains(read(t, "cmd/example/shop/trade.go"), block) {
 			t.Errorf("shop/trade.go does not have this code:\n%s", block)
 		}
 	}
@@ -78,8 +78,8 @@ make() { command make --no-print-directory --old-file=build "$@"; }`
 	for _, c := range []struct{ name, document, prepare, findTools string }{
 		{"readme", "README.md", clone, "hash curl make"},
 		{"api", "node/docs/API.md", clone, "hash curl jq && openssl version | grep '^OpenSSL [3-9]'"},
-		{"example", "node/example/README.md", "cd node/example", "hash curl sed"},
-		{"index", "node/docs/INDEX.md", "cd node/example", "hash curl jq sqlite3 python3 openssl psql"},
+		{"example", "cmd/example/README.md", "cd cmd/example", "hash curl sed"},
+		{"index", "node/docs/INDEX.md", "cd cmd/example", "hash curl jq sqlite3 python3 openssl psql"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			err := exec.CommandContext(t.Context(), "bash", "-c", c.findTools).Run()

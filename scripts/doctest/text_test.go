@@ -105,7 +105,7 @@ func TestNamesExist(t *testing.T) {
 // names of files.
 func TestSchedulesExist(t *testing.T) {
 	schedules := files(t, "raftify/raftifytest/testdata/schedules", ".txt")
-	schedules = append(schedules, files(t, "node/nodetest/testdata/schedules", ".txt")...)
+	schedules = append(schedules, files(t, "node/sim/protocol/testdata/schedules", ".txt")...)
 	name := regexp.MustCompile("`TestSchedules(_Negative)?/(\\w+)`")
 	for _, file := range files(t, ".", ".md") {
 		for _, m := range name.FindAllStringSubmatch(read(t, file), -1) {

@@ -90,7 +90,7 @@ linters:
           allow: [github.com/baton-ha/baton/blockstore]
         node:
           list-mode: lax
-          files: ["**/node/**.go", "!**/node/example/**.go"] # the example is a program
+          files: ["**/node/**.go"]
           deny: *ours
           allow:
             - github.com/baton-ha/baton/raftify
@@ -98,7 +98,7 @@ linters:
             - github.com/baton-ha/baton/node
         node-parts-meet-only-in-node:
           list-mode: lax
-          files: ["**/node/*/**.go", "!**/node/nodetest/**.go", "!**/node/simtest/**.go", "!**/node/apptest/**.go", "!**/node/example/**.go", "!**/node/replica/*_test.go", "!**/node/index/*_test.go"]
+          files: ["**/node/*/**.go", "!**/node/sim/**.go", "!**/node/apptest/**.go", "!**/node/internal/replica/*_test.go", "!**/node/modules/index/*_test.go"]
           deny:
             - pkg: github.com/baton-ha/baton/node$
               desc: "parts of a node do not know the whole"
@@ -117,7 +117,7 @@ linters:
               desc: "viper stays in config"
         pebble-only-in-blockstore:
           list-mode: lax
-          files: ["$all", "!$test", "!**/storetest/*.go", "!**/faultmachine/*.go", "!**/simtest/**.go", "!**/blockstore/**.go"] # tests replace or damage the disk of a node
+          files: ["$all", "!$test", "!**/faultmachine/*.go", "!**/sim/**.go", "!**/blockstore/**.go"] # tests replace or damage the disk of a node
           deny:
             - pkg: github.com/cockroachdb/pebble
               desc: "Pebble stays in blockstore"
@@ -127,20 +127,20 @@ linters:
           deny:
             - pkg: github.com/hashicorp/memberlist
               desc: "memberlist stays in raftify"
-        minio-only-in-objectstore:
+        minio-only-in-s3:
           list-mode: lax
-          files: ["$all", "!**/node/archive/objectstore/*.go"]
+          files: ["$all", "!**/node/modules/s3/*.go"]
           deny:
             - pkg: github.com/minio/minio-go
-              desc: "the S3 client stays in node/archive/objectstore"
+              desc: "the S3 client stays in node/modules/s3"
         sql-drivers-only-in-index:
           list-mode: lax
-          files: ["$all", "!**/node/index/**.go"]
+          files: ["$all", "!**/node/modules/index/**.go"]
           deny:
             - pkg: github.com/jackc/pgx
-              desc: "the SQL drivers stay in node/index"
+              desc: "the SQL drivers stay in node/modules/index"
             - pkg: modernc.org/sqlite
-              desc: "the SQL drivers stay in node/index"
+              desc: "the SQL drivers stay in node/modules/index"
         secp256k1-only-in-ethsig:
           list-mode: lax
           files: ["$all", "!**/blockstore/ethsig/*.go"]
@@ -165,20 +165,20 @@ linters:
     generated: strict
     rules:
       # Drivers: what owns goroutines, sockets and the clock. The pure cores, the store and node/chain are not among them.
-      - path: ^(raftify/[^/]+\.go|raftify/(driver|example|wait)/|raftify/raftifytest/(explore|long)/|node/[^/]+\.go|node/(api|apptest|archive/objectstore|base|bridge|catchup|client|cluster|execution|health|history|index|peer|reads|recovery|repair|replica|simtest|statesync)/|cmd/|config/init\.go|scripts/)
+      - path: ^(raftify/[^/]+\.go|raftify/(driver|example|wait)/|raftify/raftifytest/(explore|long)/|node/[^/]+\.go|node/(admin/(health|history|recovery)|apptest|client|modules/(bridge|index|s3))/|node/sim/([^/]+\.go|judge|load|simulated)|node/internal/(base|catchup|cluster|execution/[^/]+\.go|reads|replica|server|transport/peer/)|cmd/|config/init\.go|scripts/)
         linters: [forbidigo]
         text: time\.Now
       # cobra hands the context over inside the command.
-      - path: ^(cmd|node/example/market)/
+      - path: ^cmd/
         linters: [contextcheck]
-      - path: ^(cmd/|scripts/|raftify/example/|node/example/market/)
+      - path: ^(cmd/|scripts/|raftify/example/)
         linters: [forbidigo]
         text: only cmd prints and exits
       # These functions are the bodies of tests, not helpers.
       - linters: [thelper]
         source: inCluster\(t,
       # Those of vfs.FS are documented there.
-      - path: ^node/simtest/simulated/
+      - path: ^node/sim/simulated/
         linters: [revive]
         text: exported method
       # This code is quoted in a guide.

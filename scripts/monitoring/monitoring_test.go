@@ -18,8 +18,8 @@ import (
 	"github.com/baton-ha/baton/cmd/cli"
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/health"
 )
 
 // asBaton is set in the environment of processes that must run as baton.
@@ -79,7 +79,7 @@ func TestRules(t *testing.T) {
 // Every alert of bridges has a test, and uses only metrics that the roles have.
 func TestBridgeRules(t *testing.T) {
 	rules := read(t, "bridge-alerts.yml")
-	files, err := filepath.Glob("../../node/bridge/*.go")
+	files, err := filepath.Glob("../../node/modules/bridge/*.go")
 	must(t, err)
 	var code strings.Builder
 	for _, file := range files {

@@ -11,7 +11,7 @@ const self = fileURLToPath(import.meta.url);
 export const top = path.resolve(path.dirname(self), '../..');
 export const shopProgram = path.join(top, 'bin/market'); // with arguments it is the program shop
 export const clientDir = path.join(top, 'node/client/typescript');
-export const marketDir = path.join(top, 'node/example/market');
+export const marketDir = path.join(top, 'cmd/example/market');
 
 // run runs a program and returns what it has printed. An error has that text too.
 export const run = (program, args, options) =>

@@ -12,12 +12,12 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/bridge"
-	"github.com/baton-ha/baton/node/bridge/devchain"
-	"github.com/baton-ha/baton/node/bridge/evm"
-	"github.com/baton-ha/baton/node/bridge/funds"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/modules/bridge"
+	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/funds"
 	"github.com/baton-ha/baton/node/settings"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/simtest/judge"
+	"github.com/baton-ha/baton/node/sim/judge"
 )
 
 const (

@@ -34,7 +34,7 @@ func TestProgramHasNoSimulator(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v: %s", err, list)
 	}
-	for _, name := range []string{"raftifytest", "nodetest", "simtest", "simulated", "histories", "porcupine"} {
+	for _, name := range []string{"raftifytest", "sim/protocol", "sim", "simulated", "histories", "porcupine"} {
 		if strings.Contains(string(list), "/"+name+"\n") {
 			t.Errorf("the program imports %s", name)
 		}

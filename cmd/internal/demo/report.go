@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/simtest/judge"
-	"github.com/baton-ha/baton/node/simtest/load"
+	"github.com/baton-ha/baton/node/sim/judge"
+	"github.com/baton-ha/baton/node/sim/load"
 )
 
 // Report is the result of a run. Times are in milliseconds. Those of events count from the start of the run.

@@ -14,9 +14,9 @@ import (
 
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/simtest/load"
+	"github.com/baton-ha/baton/node/sim/load"
 )
 
 // run is one run of the demo. Only the goroutine of do uses it.
@@ -297,7 +297,7 @@ func (r *run) failover(ctx context.Context, all bool) error {
 	r.report.Failovers = append(r.report.Failovers, f)
 	return r.await(ctx, id+" to vote again", func() bool { // the next kill needs its vote
 		state := r.watcher.Status(n.Index).State
-		return state == wire.StateFollower || state == wire.StateLeader
+		return state == api.StateFollower || state == api.StateLeader
 	})
 }
 

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-ha/baton/node/simtest/load"
+	"github.com/baton-ha/baton/node/sim/load"
 )
 
 // Screen prints a run while it happens. It is safe for concurrent use.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/cmd/launch"
-	"github.com/baton-ha/baton/node/trace"
+	"github.com/baton-ha/baton/node/consensus/trace"
 	"github.com/baton-ha/baton/raftify/core"
 )
 

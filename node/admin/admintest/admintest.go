@@ -8,16 +8,16 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/server"
 )
 
 // Backend answers the requests in place of a node.
-type Backend = api.AdminBackend
+type Backend = server.AdminBackend
 
 // Serve serves the admin socket of a data directory until the test ends.
 func Serve(tb testing.TB, dataDir string, b Backend) {
 	tb.Helper()
-	s := api.NewAdmin(dataDir, b, zerolog.Nop())
+	s := server.NewAdmin(dataDir, b, zerolog.Nop())
 	if err := s.Start(tb.Context()); err != nil {
 		tb.Fatal(err)
 	}

@@ -15,7 +15,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -83,7 +83,7 @@ type Set struct {
 	comments map[string]string
 }
 
-// NewSet returns an empty set. comments is the result of [wire.Comments], or nil.
+// NewSet returns an empty set. comments is the result of [api.Comments], or nil.
 func NewSet(comments map[string]string) *Set {
 	return &Set{Named: map[string]*Schema{}, names: map[reflect.Type]string{}, comments: comments}
 }
@@ -123,7 +123,7 @@ func (s *Set) named(t reflect.Type) (ref, fresh *Schema) {
 }
 
 func (s *Set) comment(t reflect.Type, field string) string {
-	if t.PkgPath() != reflect.TypeFor[wire.Receipt]().PkgPath() {
+	if t.PkgPath() != reflect.TypeFor[api.Receipt]().PkgPath() {
 		return ""
 	}
 	return s.comments[strings.TrimSuffix(t.Name()+"."+field, ".")]
@@ -147,7 +147,7 @@ func textForm(t reflect.Type) *Schema {
 		return text("A whole number below 2^256, as decimal digits.", "^(0|[1-9][0-9]{0,77})$", "5")
 	case reflect.TypeFor[ethsig.Address]():
 		return text("An Ethereum address.", "^0x[0-9a-fA-F]{40}$", "0x"+strings.Repeat("12", 20))
-	case reflect.TypeFor[wire.Hex]():
+	case reflect.TypeFor[api.Hex]():
 		return text("Bytes in hex.", "^([0-9a-f]{2})*$", "652f")
 	}
 	return nil
@@ -168,8 +168,8 @@ func (s *Set) Of(t reflect.Type) *Schema {
 		return ref
 	}
 	switch kind := t.Kind(); {
-	case t == reflect.TypeFor[wire.TxEvents]():
-		return s.Of(reflect.TypeFor[[]wire.AppEvent]())
+	case t == reflect.TypeFor[api.TxEvents]():
+		return s.Of(reflect.TypeFor[[]api.AppEvent]())
 	case kind == reflect.Pointer:
 		return s.Of(t.Elem())
 	case t == reflect.TypeFor[json.Number]():

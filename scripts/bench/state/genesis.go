@@ -12,7 +12,7 @@ import (
 
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/execution"
+	"github.com/baton-ha/baton/node/internal/execution"
 )
 
 // startGenesis measures the start of a node with a genesis of many accounts: with a new directory, with the same

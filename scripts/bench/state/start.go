@@ -15,7 +15,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/peer"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/raftify/core"
 )
 

@@ -1,4 +1,4 @@
-// Deposits and withdrawals with an Ethereum wallet. node/bridge/PROTOCOL.md has the rules.
+// Deposits and withdrawals with an Ethereum wallet. node/modules/bridge/PROTOCOL.md has the rules.
 import { keccak_256 } from '@noble/hashes/sha3.js';
 import { accountOf, addressOf } from './accounts.js';
 import { hex, utf8 } from './bytes.js';

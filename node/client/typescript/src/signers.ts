@@ -1,4 +1,4 @@
-// The keys that sign blocks: rules K1 to K3 of node/keyring/PROTOCOL.md.
+// The keys that sign blocks: rules K1 to K3 of node/consensus/keyring/PROTOCOL.md.
 import { type Bytes, digest, join, uint, unhex } from './bytes.js';
 import { check } from './errors.js';
 import { isSafeKey, verify } from './keys.js';

@@ -1,6 +1,6 @@
 // Package baseline implements the systems that baton is compared with. [Node] is a ledger of accounts on
 // hashicorp/raft. It uses raft-wal for the log and the stable store, raft's own TCP transport, and the HTTP API of
-// node/api.
+// node/internal/server.
 //
 // A node verifies each transaction once. If a client or another node sends the transaction, the node verifies it on
 // receipt. Otherwise the node verifies it when the log entry is applied, on all cores. Followers forward transactions

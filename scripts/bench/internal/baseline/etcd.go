@@ -19,8 +19,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/server"
 )
 
 // Timeouts of the etcd peer. etcd requires an election timeout of at least ten heartbeat
@@ -40,8 +40,8 @@ type Etcd struct {
 }
 
 var (
-	_ api.Backend      = (*Etcd)(nil)
-	_ api.AdminBackend = (*Etcd)(nil)
+	_ server.Backend      = (*Etcd)(nil)
+	_ server.AdminBackend = (*Etcd)(nil)
 )
 
 // RunEtcd runs a node until ctx ends. Then it transfers the leadership and closes the API and etcd.
@@ -77,7 +77,7 @@ func RunEtcd(ctx context.Context, cfg Config) error {
 	}
 	defer n.etcd.Close()
 	log := zerolog.New(os.Stderr).Level(zerolog.InfoLevel)
-	admin := api.NewAdmin(cfg.DataDir, n, log)
+	admin := server.NewAdmin(cfg.DataDir, n, log)
 	if err := admin.Start(ctx); err != nil {
 		return err
 	}
@@ -95,20 +95,20 @@ func RunEtcd(ctx context.Context, cfg Config) error {
 }
 
 // submit returns when a transaction is applied.
-func (e *Etcd) submit(ctx context.Context, tx *block.Tx) (wire.Receipt, error) {
+func (e *Etcd) submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
 	parsed, err := e.ex.Parse(tx)
 	if err != nil {
-		return wire.Receipt{}, wire.Malformed(err.Error())
+		return api.Receipt{}, api.Malformed(err.Error())
 	}
 	sender := parsed.Sender()
 	put := &etcdserverpb.PutRequest{Key: sender[:], Value: binary.BigEndian.AppendUint64(nil, parsed.Nonce()+1)}
 	for {
 		revision, err := e.put(ctx, put)
 		if err == nil {
-			return wire.Receipt{Hash: tx.Hash(), Height: block.Height(revision)}, nil
+			return api.Receipt{Hash: tx.Hash(), Height: block.Height(revision)}, nil
 		}
 		if ctx.Err() != nil {
-			return wire.Receipt{}, wire.UnknownOutcome()
+			return api.Receipt{}, api.UnknownOutcome()
 		}
 	}
 }
@@ -139,23 +139,23 @@ func (e *Etcd) put(ctx context.Context, r *etcdserverpb.PutRequest) (revision in
 	return resp.Header.Revision, nil
 }
 
-// SubmitAll implements api.Backend.
-func (e *Etcd) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []wire.Outcome {
+// SubmitAll implements server.Backend.
+func (e *Etcd) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) []api.Outcome {
 	return submitEach(ctx, e, txs, wait)
 }
 
-// Latest implements api.Backend.
+// Latest implements server.Backend.
 func (e *Etcd) Latest(context.Context) block.Height {
 	return block.Height(e.etcd.Server.AppliedIndex())
 }
 
-// Account implements api.Backend. The accounts have a nonce but no balance.
-func (e *Etcd) Account(ctx context.Context, pub [32]byte, local bool) (wire.Account, error) {
+// Account implements server.Backend. The accounts have a nonce but no balance.
+func (e *Etcd) Account(ctx context.Context, pub [32]byte, local bool) (api.Account, error) {
 	r, err := e.etcd.Server.Range(ctx, &etcdserverpb.RangeRequest{Key: pub[:], Serializable: local})
 	if err != nil {
-		return wire.Account{}, fmt.Errorf("read an account: %w", err)
+		return api.Account{}, fmt.Errorf("read an account: %w", err)
 	}
-	a := wire.Account{PublicKey: chain.PublicKey(pub).String(), Height: block.Height(r.Header.Revision)}
+	a := api.Account{PublicKey: chain.PublicKey(pub).String(), Height: block.Height(r.Header.Revision)}
 	if len(r.Kvs) > 0 {
 		a.Nonce = binary.BigEndian.Uint64(r.Kvs[0].Value)
 	}
@@ -171,19 +171,19 @@ func (e *Etcd) leader() string {
 	return ""
 }
 
-// Status implements api.Backend.
-func (e *Etcd) Status() wire.Status {
-	s := wire.Status{
-		ID: e.id, State: wire.StateFollower, Term: e.etcd.Server.Term(), Leader: e.leader(),
-		Height: block.Height(e.etcd.Server.AppliedIndex()), PID: os.Getpid(), Members: []wire.Member{},
+// Status implements server.Backend.
+func (e *Etcd) Status() api.Status {
+	s := api.Status{
+		ID: e.id, State: api.StateFollower, Term: e.etcd.Server.Term(), Leader: e.leader(),
+		Height: block.Height(e.etcd.Server.AppliedIndex()), PID: os.Getpid(), Members: []api.Member{},
 	}
 	if e.Leading() {
-		s.State = wire.StateLeader
+		s.State = api.StateLeader
 	}
 	return s
 }
 
-// Ready implements api.Backend.
+// Ready implements server.Backend.
 func (e *Etcd) Ready() error {
 	if e.etcd.Server.Lead() == 0 {
 		return errors.New("no leader")
@@ -194,10 +194,10 @@ func (e *Etcd) Ready() error {
 // Leading reports whether this node leads.
 func (e *Etcd) Leading() bool { return e.etcd.Server.Leader() == e.etcd.Server.MemberID() }
 
-// HoldsLease implements api.Backend.
+// HoldsLease implements server.Backend.
 func (e *Etcd) HoldsLease(context.Context) bool { return e.Leading() }
 
-// LeaderTransfer implements api.AdminBackend. It works only on the leader and ignores the chosen successor.
+// LeaderTransfer implements server.AdminBackend. It works only on the leader and ignores the chosen successor.
 func (e *Etcd) LeaderTransfer(ctx context.Context, _ string) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -211,40 +211,40 @@ func (e *Etcd) LeaderTransfer(ctx context.Context, _ string) error {
 
 var errNotOffered = errors.New("the peer does not support this request")
 
-// MemberChange implements api.AdminBackend.
-func (e *Etcd) MemberChange(context.Context, wire.MemberRequest) error { return errNotOffered }
+// MemberChange implements server.AdminBackend.
+func (e *Etcd) MemberChange(context.Context, api.MemberRequest) error { return errNotOffered }
 
-// ProposeUpgrade implements api.AdminBackend.
+// ProposeUpgrade implements server.AdminBackend.
 func (e *Etcd) ProposeUpgrade(context.Context, string, bool) error { return errNotOffered }
 
-// CancelUpgrade implements api.AdminBackend.
+// CancelUpgrade implements server.AdminBackend.
 func (e *Etcd) CancelUpgrade(context.Context) error { return errNotOffered }
 
-// RehearseUpgrade implements api.AdminBackend.
-func (e *Etcd) RehearseUpgrade(context.Context, wire.RehearsalRequest) (wire.Rehearsal, error) {
-	return wire.Rehearsal{}, errNotOffered
+// RehearseUpgrade implements server.AdminBackend.
+func (e *Etcd) RehearseUpgrade(context.Context, api.RehearsalRequest) (api.Rehearsal, error) {
+	return api.Rehearsal{}, errNotOffered
 }
 
-// Reload implements api.AdminBackend.
-func (e *Etcd) Reload(context.Context, wire.ReloadRequest) (wire.Reloaded, error) {
-	return wire.Reloaded{}, errNotOffered
+// Reload implements server.AdminBackend.
+func (e *Etcd) Reload(context.Context, api.ReloadRequest) (api.Reloaded, error) {
+	return api.Reloaded{}, errNotOffered
 }
 
-// Export implements api.AdminBackend.
+// Export implements server.AdminBackend.
 func (e *Etcd) Export(context.Context, io.Writer, block.Height, block.Height, bool) error {
 	return errNotOffered
 }
 
-// Signers implements api.AdminBackend.
+// Signers implements server.AdminBackend.
 func (e *Etcd) Signers() block.Signers { return block.Signers{} }
 
-// PrepareRotation implements api.AdminBackend.
-func (e *Etcd) PrepareRotation(bool) (wire.RotationRequest, error) {
-	return wire.RotationRequest{}, errNotOffered
+// PrepareRotation implements server.AdminBackend.
+func (e *Etcd) PrepareRotation(bool) (api.RotationRequest, error) {
+	return api.RotationRequest{}, errNotOffered
 }
 
-// RotateProcessor implements api.AdminBackend.
+// RotateProcessor implements server.AdminBackend.
 func (e *Etcd) RotateProcessor(context.Context, block.Grant, bool) error { return errNotOffered }
 
-// UseNodeKey implements api.AdminBackend.
-func (e *Etcd) UseNodeKey(block.Key) (wire.NodeKey, error) { return wire.NodeKey{}, errNotOffered }
+// UseNodeKey implements server.AdminBackend.
+func (e *Etcd) UseNodeKey(block.Key) (api.NodeKey, error) { return api.NodeKey{}, errNotOffered }

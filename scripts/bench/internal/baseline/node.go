@@ -21,8 +21,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/api/wire"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/server"
 	"github.com/baton-ha/baton/node/settings"
 )
 
@@ -53,7 +53,7 @@ type Node struct {
 	backend
 }
 
-var _ api.Backend = (*Node)(nil)
+var _ server.Backend = (*Node)(nil)
 
 // Run runs a node until ctx ends.
 func Run(ctx context.Context, cfg Config) error {
@@ -101,12 +101,12 @@ func loadGenesis(path string) (*chain.Executor, *chain.Genesis, error) {
 }
 
 // serve serves the HTTP API of a node until ctx ends or the node fails.
-func serve(ctx context.Context, listen string, b api.Backend, log zerolog.Logger, failed <-chan error) error {
+func serve(ctx context.Context, listen string, b server.Backend, log zerolog.Logger, failed <-chan error) error {
 	defaults := settings.Default()
-	cfg := api.Config{API: defaults.API, Limits: defaults.Limits}
+	cfg := server.Config{API: defaults.API, Limits: defaults.Limits}
 	cfg.Listen = listen
 	cfg.Page = false
-	server, err := api.New(cfg, b, log)
+	server, err := server.New(cfg, b, log)
 	if err != nil {
 		return err
 	}
@@ -203,9 +203,9 @@ func (n *Node) applyAsLeader(data []byte) (kind byte, number uint64, text string
 }
 
 // submit returns when a transaction is applied.
-func (n *Node) submit(ctx context.Context, tx *block.Tx) (wire.Receipt, error) {
+func (n *Node) submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
 	if _, err := n.ex.Parse(tx); err != nil {
-		return wire.Receipt{}, wire.Malformed(err.Error())
+		return api.Receipt{}, api.Malformed(err.Error())
 	}
 	data := encodeTx(tx)
 	_, leader := n.raft.LeaderWithID()
@@ -217,12 +217,12 @@ func (n *Node) submit(ctx context.Context, tx *block.Tx) (wire.Receipt, error) {
 	} else {
 		f := n.others[leader]
 		if f == nil {
-			return wire.Receipt{}, wire.NoLeader(0)
+			return api.Receipt{}, api.NoLeader(0)
 		}
 		a, err := f.forward(ctx, data)
 		switch {
 		case err != nil:
-			return wire.Receipt{}, wire.UnknownOutcome()
+			return api.Receipt{}, api.UnknownOutcome()
 		case len(a) == 9 && (a[0] == replyDone || a[0] == replyNonce):
 			kind = a[0]
 			number = binary.BigEndian.Uint64(a[1:])
@@ -233,46 +233,46 @@ func (n *Node) submit(ctx context.Context, tx *block.Tx) (wire.Receipt, error) {
 	}
 	switch kind {
 	case replyDone:
-		return wire.Receipt{Hash: tx.Hash(), Height: block.Height(number)}, nil
+		return api.Receipt{Hash: tx.Hash(), Height: block.Height(number)}, nil
 	case replyNonce:
-		return wire.Receipt{}, wire.BadNonce(number)
+		return api.Receipt{}, api.BadNonce(number)
 	case replyReject:
-		return wire.Receipt{}, wire.Rejected(text)
+		return api.Receipt{}, api.Rejected(text)
 	}
-	return wire.Receipt{}, wire.UnknownOutcome()
+	return api.Receipt{}, api.UnknownOutcome()
 }
 
-// SubmitAll implements api.Backend.
-func (n *Node) SubmitAll(ctx context.Context, txs []*block.Tx, wait wire.Wait) []wire.Outcome {
+// SubmitAll implements server.Backend.
+func (n *Node) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) []api.Outcome {
 	return submitEach(ctx, n, txs, wait)
 }
 
-// Latest implements api.Backend.
+// Latest implements server.Backend.
 func (n *Node) Latest(context.Context) block.Height { return block.Height(n.raft.AppliedIndex()) }
 
-// Account implements api.Backend. It reads the state of this node, which may be behind the leader's.
-func (n *Node) Account(_ context.Context, pub [32]byte, _ bool) (wire.Account, error) {
+// Account implements server.Backend. It reads the state of this node, which may be behind the leader's.
+func (n *Node) Account(_ context.Context, pub [32]byte, _ bool) (api.Account, error) {
 	h, applied := n.ledger.account(pub)
-	return wire.Account{
+	return api.Account{
 		PublicKey: chain.PublicKey(pub).String(), Nonce: h.Nonce, Height: block.Height(applied),
 		Balances: map[string]string{chain.NativeAsset: strconv.FormatUint(h.Balance, 10)},
 	}, nil
 }
 
-// Status implements api.Backend.
-func (n *Node) Status() wire.Status {
+// Status implements server.Backend.
+func (n *Node) Status() api.Status {
 	_, leader := n.raft.LeaderWithID()
-	state := wire.StateFollower
+	state := api.StateFollower
 	if n.raft.State() == raft.Leader {
-		state = wire.StateLeader
+		state = api.StateLeader
 	}
-	return wire.Status{
+	return api.Status{
 		ID: n.cfg.ID, State: state, Term: n.raft.CurrentTerm(), Leader: string(leader),
-		Height: block.Height(n.raft.AppliedIndex()), PID: os.Getpid(), Members: []wire.Member{},
+		Height: block.Height(n.raft.AppliedIndex()), PID: os.Getpid(), Members: []api.Member{},
 	}
 }
 
-// Ready implements api.Backend.
+// Ready implements server.Backend.
 func (n *Node) Ready() error {
 	if _, leader := n.raft.LeaderWithID(); leader == "" {
 		return errors.New("no leader")
@@ -283,5 +283,5 @@ func (n *Node) Ready() error {
 // Leading reports whether this node leads.
 func (n *Node) Leading() bool { return n.raft.State() == raft.Leader }
 
-// HoldsLease implements api.Backend.
+// HoldsLease implements server.Backend.
 func (n *Node) HoldsLease(context.Context) bool { return n.Leading() }

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api/wire"
+	"github.com/baton-ha/baton/node/api"
 )
 
 // transfer returns the JSON of a signed transaction, which transfers 1 to each account in to.
@@ -63,7 +63,7 @@ func (c *conn) close() { _ = c.Close() }
 
 var contentLength = []byte("Content-Length: ")
 
-// do sends a request and reads the response. The response must have a content length, as those of node/api have.
+// do sends a request and reads the response. The response must have a content length, as those of node/internal/server have.
 func (c *conn) do(req []byte) (status int, body []byte, err error) {
 	if _, err := c.Write(req); err != nil {
 		return 0, nil, err
@@ -103,7 +103,7 @@ func listStatus(answer []byte) (int, error) {
 	if !bytes.Contains(answer, []byte(`"error"`)) {
 		return 200, nil
 	}
-	var list []wire.ErrorBody
+	var list []api.ErrorBody
 	if err := json.Unmarshal(answer, &list); err != nil {
 		return 0, err
 	}

@@ -5,7 +5,7 @@
 // In a window, each client has its own connection, and an account for each transaction of a request. It sends the next
 // request after the last one is final. The transactions are signed before the window starts. The HTTP client does as
 // little as possible: it writes each request at once and reads the answer up to its content length. The clients of
-// node/simtest/load would take too much CPU time from the nodes.
+// node/sim/load would take too much CPU time from the nodes.
 package load
 
 import (
@@ -26,8 +26,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/baton-ha/baton/node/api/wire"
-	"github.com/baton-ha/baton/scripts/bench/internal/proc"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/bench/internal/proc"
 )
 
 // Key returns the private key of account i.
@@ -54,9 +54,9 @@ func ParseShape(text string) (Shape, error) {
 }
 
 func (s Shape) check() error {
-	if s.Clients < 1 || s.List < 1 || s.List > wire.MaxList || s.Clients > Accounts/s.List {
+	if s.Clients < 1 || s.List < 1 || s.List > api.MaxList || s.Clients > Accounts/s.List {
 		return fmt.Errorf("%d clients with lists of %d: want lists of 1 to %d, and 1 to %d transactions in all",
-			s.Clients, s.List, wire.MaxList, Accounts)
+			s.Clients, s.List, api.MaxList, Accounts)
 	}
 	return nil
 }

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/cmd/launch"
-	"github.com/baton-ha/baton/node/simtest/load"
+	"github.com/baton-ha/baton/node/sim/load"
 	"github.com/baton-ha/baton/scripts/chaos/internal/cluster"
 	"github.com/baton-ha/baton/scripts/chaos/internal/fabric"
 )

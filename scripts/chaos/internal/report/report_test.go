@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/baton-ha/baton/node/simtest/judge"
-	"github.com/baton-ha/baton/node/simtest/load"
+	"github.com/baton-ha/baton/node/sim/judge"
+	"github.com/baton-ha/baton/node/sim/load"
 	"github.com/baton-ha/baton/scripts/chaos/internal/nemesis"
 )
 

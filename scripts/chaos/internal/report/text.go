@@ -8,7 +8,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/baton-ha/baton/node/simtest/judge"
+	"github.com/baton-ha/baton/node/sim/judge"
 )
 
 // WriteText writes a summary of one cluster for the terminal.

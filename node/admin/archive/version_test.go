@@ -1,0 +1,143 @@
+package archive
+
+import (
+	"bytes"
+	"errors"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/storetest"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// shop is an application with several versions.
+type shop struct {
+	chain.Ledger
+	version string
+}
+
+func (shop) Name() string          { return "shop" }
+func (s shop) CodeVersion() string { return s.version }
+
+// switched returns the store of a node whose chain has switched from version a to version b with block 3. The state
+// after that is stored.
+func switched(t *testing.T, g *chain.Genesis) *blockstore.Store {
+	t.Helper()
+	s := storetest.Open(t, vfs.NewMem())
+	ex, err := chain.New(g, shop{version: "b"}, shop{version: "a"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	b, st, err := ex.Genesis(s)
+	if err != nil {
+		t.Fatal(err)
+	}
+	storetest.Write(t, s, blockstore.Batch{Append: []*block.Block{b}})
+	for _, m := range []string{chain.ProposeUpgrade, chain.InitiateUpgrade, chain.ActivateUpgrade} {
+		tx, err := ex.SignUpgrade(st, processor, chain.UpgradeMessage{Type: m, Version: "b"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var results []chain.TxResult
+		b, st, results, err = ex.Build(st, chain.BuildSpec{Proposer: "node1", Term: 1, MaxBytes: 1 << 20, MaxTxs: 10},
+			[]*chain.Tx{tx})
+		if err != nil || b == nil {
+			t.Fatal(results, err)
+		}
+		h, hash := b.Header.Height, b.Hash()
+		storetest.Write(t, s, blockstore.Batch{
+			Append: []*block.Block{b}, Commit: &blockstore.Commit{Height: h, Hash: hash, CTerm: 1, From: h},
+			Signed: []blockstore.Signed{{Height: h, Hash: hash, Signature: block.Sign(processor, hash)}},
+		})
+	}
+	if _, err := s.SaveState(t.Context(), st.Map().Freeze(), st.Height(), st.BlockHash()); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// A program that has only the second version of a chain imports it from the state on. It needs to know the hash of
+// block 0.
+func TestImportWithoutTheFirstVersion(t *testing.T) {
+	g := genesis()
+	g.ChainVersion = "a"
+	src := switched(t, g)
+	zero, err := src.HashAt(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	whole, newest := export(t, src, Range{}), export(t, src, Range{State: true})
+	run := func(fs vfs.FS, trusted block.Hash, read func(*Importer) error) error {
+		ex, err := chain.New(g, shop{version: "b"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s := storetest.Open(t, fs)
+		defer closed(t, s)
+		im, err := NewImporter(t.Context(), s, ex, limits())
+		if err != nil {
+			t.Fatal(err)
+		}
+		im.TrustGenesis(trusted)
+		if err := read(im); err != nil {
+			return err
+		}
+		if have, err := s.HashAt(0); err != nil || have != zero || im.Height() != 3 {
+			t.Errorf("the directory has %v, %v up to %d", have, err, im.Height())
+		}
+		_, err = im.Finish()
+		return err
+	}
+	file := func(archive []byte) func(*Importer) error {
+		return func(im *Importer) error { return im.Read(t.Context(), bytes.NewReader(archive)) }
+	}
+	for name, tt := range map[string]struct {
+		trusted block.Hash
+		read    func(*Importer) error
+		want    error
+	}{
+		"state": {zero, file(newest), nil},
+		"state twice": {zero, func(im *Importer) error {
+			return errors.Join(file(newest)(im), file(newest)(im))
+		}, nil},
+		"unknown hash": {block.Hash{}, file(newest), chain.ErrNoCode},
+		"another hash": {block.Hash{1}, file(newest), ErrRefused},
+		"first blocks": {zero, file(whole), chain.ErrNoCode},
+	} {
+		if err := run(vfs.NewMem(), tt.trusted, tt.read); !errors.Is(err, tt.want) {
+			t.Errorf("%s: %v, want %v", name, err, tt.want)
+		}
+	}
+
+	// After a failed import the directory has block 0, and its hash is not needed any more. From an object store the
+	// importer takes the state by itself.
+	objects := newBucket()
+	for _, r := range []Range{{}, {State: true}} {
+		if _, err := NewSet(objects, zero, zerolog.Nop()).Export(t.Context(), Pipe(src, signers), signers,
+			r); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for name, read := range map[string]func(*Importer) error{
+		"file": file(newest),
+		"object store": func(im *Importer) error {
+			damaged, err := NewSet(objects, im.Genesis(), zerolog.Nop()).Import(t.Context(), im, false)
+			if len(damaged) > 0 {
+				t.Errorf("damaged objects: %v", damaged)
+			}
+			return err
+		},
+	} {
+		fs := vfs.NewMem()
+		if err := run(fs, zero, file(whole)); !errors.Is(err, chain.ErrNoCode) {
+			t.Fatal(err)
+		}
+		if err := run(fs, block.Hash{}, read); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

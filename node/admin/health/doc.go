@@ -1,0 +1,77 @@
+// Package health turns the state of a node and of its cluster into sentences for an operator: what is wrong, on which
+// machine, and what to do. Nothing here takes part in an election or in replication, and nothing is durable.
+//
+//	Facts ──▶ Examiner ──▶ problems ──▶ Monitor ──▶ log, alarms, metrics, the report to the other members
+//	                                                                              │
+//	                    Judge (the verdict), MayStop, MayRemove ◀── api.Cluster ◀┘
+//
+// A node is judged by the work that gets done. An idle chain is healthy.
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/baton-ha/baton/node/api"
+)
+
+// Name returns the id of a member with its address. Two machines may have one id.
+func Name(id, addr string) string {
+	if addr == "" {
+		return id
+	}
+	return fmt.Sprintf("%s (%s)", id, addr)
+}
+
+func names(members []api.ClusterMember) string {
+	texts := make([]string, len(members))
+	for i, m := range members {
+		texts[i] = Name(m.ID, m.Addr)
+	}
+	return strings.Join(texts, ", ")
+}
+
+// Length returns a duration as people read it: 40 ms, 1.5 s, 13 s, 7 min, 5 h, 12 d.
+func Length(d time.Duration) string {
+	switch {
+	case d < time.Millisecond:
+		return fmt.Sprintf("%.1f ms", d.Seconds()*1000)
+	case d < time.Second:
+		return fmt.Sprintf("%d ms", d.Milliseconds())
+	case d < 10*time.Second:
+		return fmt.Sprintf("%.1f s", d.Seconds())
+	case d < 2*time.Minute:
+		return fmt.Sprintf("%.0f s", d.Seconds())
+	case d < 2*time.Hour:
+		return fmt.Sprintf("%.0f min", d.Minutes())
+	case d < 48*time.Hour:
+		return fmt.Sprintf("%.0f h", d.Hours())
+	}
+	return fmt.Sprintf("%.0f d", d.Hours()/24)
+}
+
+// Date returns Unix milliseconds as a date and a time in UTC.
+func Date(ms int64) string { return time.UnixMilli(ms).UTC().Format("2006-01-02 15:04:05 UTC") }
+
+// Find returns the first problem with one of the reasons.
+func Find(problems []api.Problem, reasons ...api.Reason) (api.Problem, bool) {
+	i := slices.IndexFunc(problems, func(p api.Problem) bool { return slices.Contains(reasons, p.Reason) })
+	if i < 0 {
+		return api.Problem{}, false
+	}
+	return problems[i], true
+}
+
+// Summary returns "ok", or the texts of the problems.
+func Summary(problems []api.Problem) string {
+	if len(problems) == 0 {
+		return "ok"
+	}
+	texts := make([]string, len(problems))
+	for i, p := range problems {
+		texts[i] = p.Text
+	}
+	return strings.Join(texts, "; ")
+}

@@ -1,0 +1,276 @@
+package health
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+)
+
+// stepDownsAlarm is how many leaderships in a row must end without a commit until that is a problem.
+const stepDownsAlarm = 2
+
+// Facts are the state of a processor at one moment.
+type Facts struct {
+	// Cluster has the processor's own report among the members, unless it was removed.
+	Cluster *api.Cluster
+	// Tip is the height of its newest block, final or not, and LeaderHeight the final height of its leader.
+	Tip, LeaderHeight block.Height
+	// LoopAge is the time since the owner loop ran.
+	LoopAge time.Duration
+	// OldestWait is how long the oldest transaction of its clients has been waiting.
+	OldestWait time.Duration
+	// Sync is set during the transfer of a state.
+	Sync *api.SyncStatus
+	// Syncing is true while it is far behind its leader.
+	Syncing bool
+	// NoCode is true while it cannot execute the next block, which is a problem of its own.
+	NoCode bool
+	// StepDowns counts the leaderships that it has given up for lack of a commit since its start.
+	StepDowns uint64
+	// Founders are the ids of the nodes that found the cluster. NoFounder is why this node founds none, or "".
+	Founders  []string
+	NoFounder string
+	// Stranger names a node with a leader that is not in the config, and RemovedBy a node that has removed this one.
+	Stranger, RemovedBy string
+	Links               map[string]Link // by id
+}
+
+// Link is the state of the connections to another member.
+type Link struct {
+	Connected bool // the peer link
+	// KeyRefused is set if the member has refused the key of this node, and Failure has the last error of the link.
+	KeyRefused bool
+	Failure    string
+	// DatagramsLost is set if its messages arrive only over TCP, and LargeLost if only small packets pass.
+	DatagramsLost, LargeLost bool
+}
+
+// Examiner finds the problems of a processor that show in its work: waits, stalls and faults of the network. It is for
+// one goroutine.
+type Examiner struct {
+	// ElectionTimeout is the shortest one. All limits grow with it.
+	ElectionTimeout time.Duration
+
+	height    block.Height
+	stepDowns uint64               // Facts.StepDowns when the height changed
+	stepDown  time.Time            // when that count last grew
+	counted   uint64               // Facts.StepDowns then
+	since     map[string]time.Time // of each condition that holds
+}
+
+// Frozen returns a problem if the owner loop has not run for too long. The node's view of the cluster is old then.
+func Frozen(loopAge, electionTimeout time.Duration) (api.Problem, bool) {
+	if loopAge <= max(time.Second, 2*electionTimeout) {
+		return api.Problem{}, false
+	}
+	return NewProblem(api.ReasonFrozen, "the owner loop has not run for %s", Length(loopAge)), true
+}
+
+// held reports whether a condition has held in all calls for at least d.
+func (e *Examiner) held(name string, holds bool, d time.Duration, now time.Time) bool {
+	if !holds {
+		delete(e.since, name)
+		return false
+	}
+	if e.since == nil {
+		e.since = map[string]time.Time{}
+	}
+	if e.since[name].IsZero() {
+		e.since[name] = now
+	}
+	return now.Sub(e.since[name]) >= d
+}
+
+// Examine returns the problems. Call it about twice a second.
+func (e *Examiner) Examine(f *Facts, now time.Time) []api.Problem {
+	if p, frozen := Frozen(f.LoopAge, e.ElectionTimeout); frozen {
+		clear(e.since)
+		return []api.Problem{p}
+	}
+	problems := e.network(f, now)
+	if p, waits := e.wait(f, now); waits {
+		problems = append(problems, p)
+	}
+	return append(problems, e.progress(f, now)...)
+}
+
+// wait returns what a node without a leader waits for.
+func (e *Examiner) wait(f *Facts, now time.Time) (api.Problem, bool) {
+	c := f.Cluster
+	waited := time.Duration(c.LeaderlessMs) * time.Millisecond
+	limit := max(patience, 4*e.ElectionTimeout)
+	settled := e.held("member", c.ConfigVersion > 0, limit, now) // the wait for a cluster was another one
+	if c.Leader != "" || c.ConfigVersion > 0 && (waited < limit || !settled) {
+		return api.Problem{}, false
+	}
+	refusing := those(c, func(m api.ClusterMember) bool { return f.Links[m.ID].KeyRefused })
+	switch {
+	case slices.Contains(c.Removed, c.Node):
+		return NewProblem(api.ReasonRemoved, "this node was removed from the cluster"), true
+	case f.RemovedBy != "":
+		return NewProblem(api.ReasonRemoved, "this node was removed from the cluster of %s, or a recovery has left "+
+			"it out", f.RemovedBy), true
+	case len(refusing) > 0 && waited >= patience:
+		return NewProblem(api.ReasonRemoved, "the key of this node is refused by %s: this node was removed or "+
+			"replaced, or is not added yet", names(refusing)), true
+	case c.ConfigVersion == 0:
+		return noCluster(f), true
+	}
+	p := leaderless(c)
+	p.Text = "no contact with a leader: " + p.Text
+	return p, true
+}
+
+// those returns the other members for which a condition holds.
+func those(c *api.Cluster, holds func(api.ClusterMember) bool) []api.ClusterMember {
+	return slices.DeleteFunc(slices.Clone(c.Members), func(m api.ClusterMember) bool {
+		return m.ID == c.Node || !holds(m)
+	})
+}
+
+// noCluster returns what a node without a configuration waits for (PROTOCOL R26).
+func noCluster(f *Facts) api.Problem {
+	c := f.Cluster
+	const joins = "waiting to join a cluster that has a leader"
+	if f.Stranger != "" {
+		p := NewProblem(api.ReasonNoCluster, "waiting to join the cluster of %s, which is not in this node's config",
+			f.Stranger)
+		p.Next = "If that lasts, write new files for this machine with `baton member layout` there."
+		return p
+	}
+	if led := those(c, func(m api.ClusterMember) bool { return Fresh(m) && m.Leader != "" }); len(led) > 0 {
+		p := NewProblem(api.ReasonNoCluster, "waiting until the leader %s admits this node", led[0].Leader)
+		p.Next = "If that lasts, read the log of the leader. During `baton pause` no node is admitted."
+		return p
+	}
+	text := joins + "; this node founds none, because " + f.NoFounder
+	lost := f.NoFounder != ""
+	if !lost {
+		text = fmt.Sprintf("%s, or until all of %s run with new data directories and found one", joins,
+			strings.Join(f.Founders, ", "))
+	}
+	add := func(label string, holds func(api.ClusterMember) bool) {
+		if found := those(c, holds); len(found) > 0 {
+			text += ". " + label + ": " + names(found)
+		}
+	}
+	add("Missing", func(m api.ClusterMember) bool { return !Fresh(m) })
+	add("Empty", func(m api.ClusterMember) bool { return Fresh(m) && m.Empty })
+	add("In a cluster without a leader", func(m api.ClusterMember) bool { return Fresh(m) && !m.Empty })
+	for _, m := range those(c, Fresh) {
+		if m.Empty && m.NoFounder != "" {
+			text += fmt.Sprintf(". %s founds none, because %s", m.ID, m.NoFounder)
+		}
+		lost = lost || !m.Empty || m.NoFounder != ""
+	}
+	permitted := slices.ContainsFunc(c.Members, func(m api.ClusterMember) bool { return m.Permitted })
+	if !lost && !permitted {
+		text += ". The nodes that answer have no permission to begin a chain"
+	}
+	p := NewProblem(api.ReasonNoCluster, "%s", text)
+	switch {
+	case lost:
+		p.Next = "Start the nodes that still have their data. If the majority is lost for good: `baton recover start`."
+	case !permitted:
+		p.Next = "For a new chain start all nodes; if they still wait, run `baton bootstrap` on one machine. " +
+			"Never do that for a chain that has run before: mount its data and restart, or if all disks are lost run " +
+			"`baton recover start --from BACKUP`."
+	}
+	return p
+}
+
+// WhyNoBootstrap returns what shows that the chain of a cluster has begun, or "" (PROTOCOL R26).
+func WhyNoBootstrap(c *api.Cluster) string {
+	if c.ConfigVersion > 0 {
+		return c.Node + " is in a cluster"
+	}
+	for _, m := range c.Members {
+		switch {
+		case !Fresh(m):
+		case !m.Empty:
+			return m.ID + " is in a cluster"
+		case m.NoFounder != "":
+			return m.ID + " founds no cluster, because " + m.NoFounder
+		}
+	}
+	return ""
+}
+
+// network returns the faults of the ways to members that are alive.
+func (e *Examiner) network(f *Facts, now time.Time) (problems []api.Problem) {
+	c := f.Cluster
+	if lost := those(c, func(m api.ClusterMember) bool { return f.Links[m.ID].DatagramsLost }); len(lost) > 0 {
+		problems = append(problems, NewProblem(api.ReasonUDPLost,
+			"UDP from %s does not arrive; the election uses TCP instead", names(lost)))
+	}
+	if lost := those(c, func(m api.ClusterMember) bool { return f.Links[m.ID].LargeLost }); len(lost) > 0 {
+		problems = append(problems, NewProblem(api.ReasonLargePackets,
+			"small messages to %s pass, but large ones do not: an MTU is wrong", names(lost)))
+	}
+	maps.DeleteFunc(e.since, func(name string, _ time.Time) bool {
+		id, ofLink := strings.CutPrefix(name, "link ")
+		_, known := f.Links[id]
+		return ofLink && !known
+	})
+	unlinked := those(c, func(m api.ClusterMember) bool {
+		return e.held("link "+m.ID, m.Alive && !f.Links[m.ID].Connected, e.limit(), now) &&
+			!f.Links[m.ID].LargeLost
+	})
+	if len(unlinked) > 0 {
+		problems = append(problems, NewProblem(api.ReasonPeerLink,
+			"the gossip port of %s answers, but the peer port does not (%s)", names(unlinked),
+			f.Links[unlinked[0].ID].Failure))
+	}
+	return problems
+}
+
+// limit is how long work may wait.
+func (e *Examiner) limit() time.Duration { return max(5*time.Second, 10*e.ElectionTimeout) }
+
+// progress returns the problems of a chain that has work and does not grow.
+func (e *Examiner) progress(f *Facts, now time.Time) (problems []api.Problem) {
+	c := f.Cluster
+	still := c.Height == e.height
+	if !still {
+		e.height = c.Height
+		e.stepDowns = f.StepDowns
+	}
+	if f.StepDowns != e.counted {
+		e.counted = f.StepDowns
+		e.stepDown = now
+	}
+	if f.Sync != nil {
+		problems = append(problems, NewProblem(api.ReasonBehind, "fetching the state of block %d: %.0f %% are here",
+			f.Sync.Height, 100*f.Sync.Done))
+	} else if f.Syncing {
+		problems = append(problems, NewProblem(api.ReasonBehind, "%d blocks behind the leader",
+			max(f.LeaderHeight, c.Height)-c.Height))
+	}
+	behind := f.LeaderHeight > c.Height || f.Sync != nil || f.NoCode
+	if e.held("stuck", still && behind && f.Sync == nil && !f.NoCode && c.Leader != "", 2*e.limit(), now) {
+		problems = append(problems, NewProblem(api.ReasonStuck,
+			"the leader has later blocks, but this node stays at height %d", c.Height))
+	}
+	// Without a majority the wait for it is the problem.
+	expected := still && !behind && c.ConfigVersion > 0 && CountVoters(c).Spare() >= 0
+	blocks := e.held("blocks", expected && f.Tip > c.Height, e.limit(), now)
+	clients := e.held("clients", expected, e.limit(), now) && f.OldestWait >= e.limit() && c.Leader != ""
+	lacking := ""
+	if late := those(c, func(m api.ClusterMember) bool { return m.Voter && m.Tip < f.Tip }); len(late) > 0 {
+		lacking = fmt.Sprintf("; block %d has not reached %s", f.Tip, names(late))
+	}
+	switch count := f.StepDowns - e.stepDowns; {
+	case count >= stepDownsAlarm && (blocks || now.Sub(e.stepDown) < time.Minute):
+		problems = append(problems, NewProblem(api.ReasonNoCommit,
+			"this node has stepped down %d times for no commit in time%s", count, lacking))
+	case blocks && c.Leader != "", clients:
+		problems = append(problems, NewProblem(api.ReasonStalled,
+			"transactions wait, but no block after %d becomes final%s", c.Height, lacking))
+	}
+	return problems
+}

@@ -1,0 +1,210 @@
+package health
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+const (
+	examineEvery = 500 * time.Millisecond
+	// patience is how long a node waits for something before that is a problem.
+	patience = 3 * time.Second
+	// A problem that lasts is logged again: after repeatChanged if its text has changed, otherwise after repeatSame.
+	repeatChanged = time.Minute
+	repeatSame    = 10 * time.Minute
+)
+
+// kind has the properties of a reason.
+type kind struct {
+	reason api.Reason
+	alarm  bool          // the cluster cannot fix it: it is logged as an error, and counted
+	quiet  time.Duration // it is logged only when it has lasted so long
+	next   string
+}
+
+// kinds has all reasons, the most important one first.
+var kinds = []kind{
+	{api.ReasonFrozen, true, patience, "Check the load of that machine, and restart the node."},
+	{
+		api.ReasonRemoved, true, 0,
+		"Stop this node. Only if its key has never leaked, run `baton member add` with that key on a member.",
+	},
+	{api.ReasonNoCluster, false, patience, "Start the missing nodes, and open the ports between the machines."},
+	{
+		api.ReasonNoMajority, true, 0,
+		"Start the silent machines, or fix the network. If their disks are lost: `baton recover`.",
+	},
+	{api.ReasonCutOff, true, patience, "Check the processors, and the network to them."},
+	{
+		api.ReasonLargePackets, true, 0,
+		"Set the MTU of the machines to that of the network between them, or let ICMP pass.",
+	},
+	{api.ReasonOtherChain, true, 0, "Give all machines the same genesis.json."},
+	{api.ReasonOtherCluster, true, 0, "Stop that machine, or close the peer port to it. See RECOVERY.md."},
+	{api.ReasonCodeMissing, true, 0, "Install the newer program on that machine, and restart the node."},
+	{api.ReasonProcessorKey, true, 0, "Compare /v1/keys on the nodes, and see KEYS.md."},
+	{api.ReasonDiskFull, true, 0, "Free space on that disk, enlarge it, or lower limits.free_bytes."},
+	{api.ReasonDiskFailing, true, patience, "Check that disk. If its content is lost: `baton reinit`."},
+	{api.ReasonNoCommit, true, 0, "Check the disks of the named nodes, and run `baton doctor`."},
+	{api.ReasonNoLeader, false, 0, "If it lasts, read the logs of the voters, and run `baton doctor`."},
+	{api.ReasonStalled, true, 0, "Read the log of the leader, and run `baton doctor`."},
+	{api.ReasonPeerLink, true, 0, "Open the peer port between these machines. `baton doctor` tests it."},
+	{api.ReasonStuck, true, 0, "Read the log of that node. If its data directory is bad: `baton reinit`."},
+	{
+		api.ReasonDamaged, true, patience,
+		"Start a node that has the block. If only a signature is lost, let the damaged node lead: it signs again. " +
+			"Use `baton reinit` only if another node has all of its blocks.",
+	},
+	{api.ReasonClock, true, 0, "Check `timedatectl` on all machines."},
+	{api.ReasonChainTime, true, 0, "Check `timedatectl` on all machines."},
+	{api.ReasonUDPLost, true, 0, "Open the gossip port for UDP between these machines."},
+	{api.ReasonIndex, true, 0, "The chain goes on, and the index catches up when that is fixed."},
+	{api.ReasonWebhook, true, patience, "Check the receiver. It gets all events when it works again."},
+	{api.ReasonIndexBehind, false, 0, "If the distance grows, check the load and the disk of the database."},
+	{api.ReasonApplication, false, 0, "Fix what the application needs on that machine."},
+	{api.ReasonDiskLow, false, 0, "Free space on that disk, or set retention.blocks."},
+	{api.ReasonCertificate, false, 0, "Renew api.tls_cert, and run `baton reload`."},
+	{api.ReasonBehind, false, patience, "Wait until the node has caught up."},
+}
+
+// The kinds of alarms that are events and no lasting problems. All other kinds are reasons.
+const (
+	AlarmElection    = "election"
+	AlarmReplication = "replication"
+	AlarmOldDir      = "old_folder"
+)
+
+func rank(r api.Reason) int {
+	return slices.IndexFunc(kinds, func(k kind) bool { return k.reason == r })
+}
+
+// Reasons returns all reasons that this program reports.
+func Reasons() []api.Reason {
+	out := make([]api.Reason, len(kinds))
+	for i, k := range kinds {
+		out[i] = k.reason
+	}
+	return out
+}
+
+// NewProblem returns a problem with the next step for its reason, which must be one of Reasons.
+func NewProblem(reason api.Reason, format string, args ...any) api.Problem {
+	return api.Problem{Reason: reason, Text: fmt.Sprintf(format, args...), Next: kinds[rank(reason)].next}
+}
+
+// Source finds the problems of a node. A Monitor calls it from one goroutine. It must not wait for I/O.
+type Source interface {
+	Examine(now time.Time) []api.Problem
+}
+
+// Monitor owns the present problems of a node. It logs when one begins and ends, and is the collector of the metrics
+// baton_health and baton_alarms_total. It is safe for concurrent use.
+type Monitor struct {
+	log      zerolog.Logger
+	alarms   *prometheus.CounterVec
+	gauges   *prometheus.GaugeVec
+	wake     chan struct{}
+	problems atomic.Pointer[[]api.Problem]
+	lasting  map[api.Reason]*episode // of Run
+}
+
+// episode is a problem from its beginning to its end.
+type episode struct {
+	begun, logged time.Time
+	text          string // as it was logged
+}
+
+// NewMonitor returns a Monitor without problems, and registers its metrics.
+func NewMonitor(log zerolog.Logger, metrics prometheus.Registerer) *Monitor {
+	m := &Monitor{log: log, wake: make(chan struct{}, 1), lasting: map[api.Reason]*episode{}}
+	m.alarms = prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "baton_alarms_total",
+		Help: "Events and problems of this node that need an operator, by kind. Each has an error in the log.",
+	}, []string{"kind"})
+	m.gauges = prometheus.NewGaugeVec(prometheus.GaugeOpts{
+		Name: "baton_health",
+		Help: "1 while this node has the problem that the label names, otherwise 0. All are 0 on a healthy node.",
+	}, []string{"reason"})
+	metrics.MustRegister(m.alarms, m.gauges)
+	// A series that begins at 0 has an increase at its first alarm.
+	for _, name := range []string{AlarmElection, AlarmReplication, AlarmOldDir} {
+		m.alarms.WithLabelValues(name)
+	}
+	for _, k := range kinds {
+		if k.alarm {
+			m.alarms.WithLabelValues(string(k.reason))
+		}
+	}
+	m.update(nil, time.Time{})
+	return m
+}
+
+// Alarm counts an event that the caller logs.
+func (m *Monitor) Alarm(kind string) { m.alarms.WithLabelValues(kind).Inc() }
+
+// Problems returns the problems, the most important one first. They are at most half a second old. The caller must not
+// change the list.
+func (m *Monitor) Problems() []api.Problem { return *m.problems.Load() }
+
+// CheckNow examines the node at once, because something has changed.
+func (m *Monitor) CheckNow() {
+	wait.Wake(m.wake)
+}
+
+// Run examines the node until ctx ends.
+func (m *Monitor) Run(ctx context.Context, source Source) {
+	for now := range wait.Ticks(ctx, examineEvery, m.wake) {
+		m.update(source.Examine(now), now)
+	}
+}
+
+func (m *Monitor) update(problems []api.Problem, now time.Time) {
+	slices.SortStableFunc(problems, func(a, b api.Problem) int { return rank(a.Reason) - rank(b.Reason) })
+	for _, k := range kinds {
+		found := slices.DeleteFunc(slices.Clone(problems), func(p api.Problem) bool { return p.Reason != k.reason })
+		value := 0.0
+		if len(found) > 0 {
+			value = 1
+			m.lasts(k, api.Problem{Text: Summary(found), Next: found[0].Next}, now)
+		} else if e := m.lasting[k.reason]; e != nil {
+			delete(m.lasting, k.reason)
+			if !e.logged.IsZero() {
+				m.log.Info().Str("reason", string(k.reason)).Msgf("over after %s: %s", Length(now.Sub(e.begun)), e.text)
+			}
+		}
+		m.gauges.WithLabelValues(string(k.reason)).Set(value)
+	}
+	m.problems.Store(&problems)
+}
+
+// lasts logs a problem if that is due.
+func (m *Monitor) lasts(k kind, p api.Problem, now time.Time) {
+	e := m.lasting[k.reason]
+	if e == nil {
+		e = &episode{begun: now}
+		m.lasting[k.reason] = e
+	}
+	first, age := e.logged.IsZero(), now.Sub(e.logged)
+	if now.Sub(e.begun) < k.quiet || !first && age < repeatSame && (age < repeatChanged || p.Text == e.text) {
+		return
+	}
+	level := zerolog.WarnLevel
+	if k.alarm {
+		level = zerolog.ErrorLevel
+	}
+	if k.alarm && first {
+		m.Alarm(string(k.reason))
+	}
+	e.logged = now
+	e.text = p.Text
+	m.log.WithLevel(level).Str("reason", string(k.reason)).Msgf("%s. %s", p.Text, p.Next)
+}

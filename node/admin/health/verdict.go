@@ -1,0 +1,284 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/baton-ha/baton/node/api"
+)
+
+const (
+	// reportLasts is how long the report of a member counts. Members are asked every second.
+	reportLasts = 5 * time.Second
+	// recoveryLasts is how long a verdict mentions a recovery.
+	recoveryLasts = 24 * time.Hour
+)
+
+// Fresh reports whether the report of a member is new enough to count.
+func Fresh(m api.ClusterMember) bool {
+	return m.HeardMs >= 0 && m.HeardMs <= reportLasts.Milliseconds()
+}
+
+// Voters is the count of the voters of a cluster.
+type Voters struct {
+	All, Quorum int
+	// Silent do not answer. Empty answer, but have lost their data directories, and with those their votes.
+	Silent, Empty []api.ClusterMember
+}
+
+// CountVoters counts the voters of c.
+func CountVoters(c *api.Cluster) Voters {
+	v := Voters{Quorum: c.Quorum}
+	founding := c.Height == 0 && c.Term <= 1 && c.Leader == "" // the reports may be older than the cluster
+	for _, m := range c.Members {
+		switch {
+		case !m.Voter:
+			continue
+		case Fresh(m) && m.Empty && !founding:
+			v.Empty = append(v.Empty, m)
+		case !m.Alive:
+			v.Silent = append(v.Silent, m)
+		}
+		v.All++
+	}
+	return v
+}
+
+// Alive returns the number of voters that answer and can vote.
+func (v Voters) Alive() int { return v.All - len(v.Silent) - len(v.Empty) }
+
+// Spare returns how many more voters may fail. It is negative without a majority.
+func (v Voters) Spare() int { return v.Alive() - v.Quorum }
+
+// String returns the count in words: "4 of 5 voters, 1 more may fail".
+func (v Voters) String() string {
+	switch spare := v.Spare(); {
+	case spare < 0 && v.Alive() == 1:
+		return fmt.Sprintf("1 of %d voters answers, %d are needed", v.All, v.Quorum)
+	case spare < 0:
+		return fmt.Sprintf("%d of %d voters answer, %d are needed", v.Alive(), v.All, v.Quorum)
+	case spare == 0:
+		return fmt.Sprintf("%d of %d voters, no more may fail", v.Alive(), v.All)
+	default:
+		return fmt.Sprintf("%d of %d voters, %d more may fail", v.Alive(), v.All, spare)
+	}
+}
+
+// missing returns the sentences that name the missing voters, each with a full stop before it.
+func (v Voters) missing() (text string) {
+	if len(v.Silent) > 0 {
+		text += ". Silent: " + names(v.Silent)
+	}
+	if len(v.Empty) > 0 {
+		text += ". With an empty data directory: " + names(v.Empty)
+	}
+	return text
+}
+
+// leaderless returns the problem of a cluster without a leader. The text has only the cause.
+func leaderless(c *api.Cluster) api.Problem {
+	v := CountVoters(c)
+	if v.Spare() < 0 {
+		return NewProblem(api.ReasonNoMajority, "%v%s", v, v.missing())
+	}
+	for _, m := range c.Members {
+		if Fresh(m) && m.ID != c.Node && m.State == api.StateLeader && m.Term >= c.Term && c.LeaderlessMs > 1000 {
+			return NewProblem(api.ReasonNoLeader, "%s leads, but its heartbeats do not arrive at %s%s",
+				Name(m.ID, m.Addr), c.Node, v.missing())
+		}
+	}
+	state := "an election is running"
+	if slices.ContainsFunc(c.Members, func(m api.ClusterMember) bool { return m.ID == c.Node && m.Starting }) {
+		state = "this node has just started, and asks the others whether its data directory is up to date"
+	}
+	return NewProblem(api.ReasonNoLeader, "%d of %d voters answer, %s%s", v.Alive(), v.All, state, v.missing())
+}
+
+// Judge returns the verdict on a cluster, as the node c.Node sees it.
+func Judge(c *api.Cluster) api.Verdict {
+	notes, problems := review(c)
+	out := api.Verdict{Level: api.LevelCritical, Notes: notes}
+	if head, p, found := outage(c, problems); found {
+		out.Text = head + ": " + p.Text
+		out.Next = p.Next
+		out.Notes = slices.DeleteFunc(notes, func(note string) bool { return note == p.Text })
+		return out
+	}
+	v := CountVoters(c)
+	lost := slices.ContainsFunc(c.Members, func(m api.ClusterMember) bool { return !m.Alive && !m.Held })
+	switch {
+	case lost:
+		out.Next = "Start the silent node, or fix the network. If its machine is lost: `baton member replace`."
+	case len(problems) > 0:
+		out.Next = problems[0].Next
+	case len(v.Empty) == 0:
+		out.Level = api.LevelOK
+		out.Text = "OK: " + v.String()
+		return out
+	}
+	out.Level = api.LevelWarning
+	out.Text = "WARNING: " + v.String() + v.missing()
+	return out
+}
+
+// outage returns why no transaction becomes final through the node c.Node. problems are those of all members.
+func outage(c *api.Cluster, problems []api.Problem) (head string, p api.Problem, found bool) {
+	heads := map[api.Reason]string{
+		api.ReasonFrozen: "FROZEN", api.ReasonRemoved: "REMOVED", api.ReasonCutOff: "CUT OFF",
+		api.ReasonNoCluster: "NO CLUSTER", api.ReasonDiskFull: "NO SPACE", api.ReasonCodeMissing: "NO CODE",
+		api.ReasonNoCommit: "STALLED", api.ReasonStalled: "STALLED", api.ReasonLargePackets: "STALLED",
+	}
+	if p, found = Find(c.Problems, api.ReasonFrozen, api.ReasonRemoved, api.ReasonCutOff); found {
+		return heads[p.Reason], p, true
+	}
+	if c.ConfigVersion == 0 {
+		if p, found = Find(c.Problems, api.ReasonNoCluster); !found {
+			p = NewProblem(api.ReasonNoCluster, "this node has just started")
+		}
+		return heads[p.Reason], p, true
+	}
+	stalled, isStalled := Find(problems, api.ReasonNoCommit, api.ReasonStalled)
+	cause, hasCause := Find(problems, api.ReasonLargePackets, api.ReasonOtherChain, api.ReasonCodeMissing,
+		api.ReasonDiskFailing, api.ReasonNoCommit, api.ReasonPeerLink, api.ReasonChainTime)
+	if c.Leader == "" {
+		if p = leaderless(c); p.Reason == api.ReasonNoLeader && hasCause {
+			p.Next = cause.Next
+		}
+		return "NO LEADER for " + Length(time.Duration(c.LeaderlessMs)*time.Millisecond), p, true
+	}
+	i := slices.IndexFunc(c.Members, func(m api.ClusterMember) bool { return m.ID == c.Leader && Fresh(m) })
+	if i >= 0 {
+		if p, found = Find(c.Members[i].Problems, api.ReasonDiskFull, api.ReasonCodeMissing); found {
+			return heads[p.Reason], about(c.Members[i], p), true
+		}
+	}
+	if isStalled && hasCause {
+		stalled.Next = cause.Next
+	}
+	return heads[stalled.Reason], stalled, isStalled
+}
+
+// about returns a problem with the name of its node.
+func about(m api.ClusterMember, p api.Problem) api.Problem {
+	p.Text = Name(m.ID, m.Addr) + ": " + p.Text
+	return p
+}
+
+// review returns the notes of a verdict, and the problems of all members, the most important one first.
+func review(c *api.Cluster) (notes []string, problems []api.Problem) {
+	all := c.Members
+	if !slices.ContainsFunc(all, func(m api.ClusterMember) bool { return m.ID == c.Node }) {
+		self := api.ClusterMember{ID: c.Node, Voter: true, NodeReport: api.NodeReport{Problems: c.Problems}}
+		all = append(slices.Clip(all), self) // a replica
+	}
+	var facts []string
+	for _, m := range all {
+		name := Name(m.ID, m.Addr)
+		switch {
+		case m.Voter || c.ConfigVersion == 0:
+		case m.Held:
+			facts = append(facts, name+" has left, and has no vote until `baton member promote`")
+		case m.Alive:
+			facts = append(facts, name+" is a learner")
+		default:
+			facts = append(facts, name+" is silent, and has no vote any more")
+		}
+		for _, p := range m.Problems {
+			waits := slices.Contains([]api.Reason{
+				api.ReasonNoLeader, api.ReasonNoMajority, api.ReasonNoCluster, api.ReasonCutOff, api.ReasonRemoved,
+			}, p.Reason)
+			// Without a leader the verdict has the wait. With one, a member that has just found it waits no longer.
+			if Fresh(m) && (!waits || c.Leader != "" && m.Leader == "") {
+				problems = append(problems, about(m, p))
+			}
+		}
+	}
+	slices.SortStableFunc(problems, func(a, b api.Problem) int { return cmp.Compare(rank(a.Reason), rank(b.Reason)) })
+	for _, p := range problems {
+		notes = append(notes, p.Text)
+	}
+	for _, id := range c.Invited {
+		facts = append(facts, id+" is invited, and has not joined yet")
+	}
+	if c.PausedUntil > 0 {
+		facts = append(facts, "automatic changes of the members are paused until "+Date(c.PausedUntil))
+	}
+	if c.RecoveredAt > 0 && c.Time-c.RecoveredAt < recoveryLasts.Milliseconds() {
+		facts = append(facts, "a recovery founded this cluster at "+Date(c.RecoveredAt)+
+			"; `baton history` shows which blocks it kept")
+	}
+	return append(notes, facts...), problems
+}
+
+// MayStop returns nil if the chain goes on while the member id is stopped. The error names the voters that are missing
+// for that. c should be the answer about api.TopicCluster.
+func MayStop(c *api.Cluster, id string) error { return mayLose(c, id, c.Quorum) }
+
+// MayRemove is MayStop for a member that gives up its vote, which can make the majority smaller.
+func MayRemove(c *api.Cluster, id string) error { return mayLose(c, id, (CountVoters(c).All-1)/2+1) }
+
+func mayLose(c *api.Cluster, id string, quorum int) error {
+	i := slices.IndexFunc(c.Members, func(m api.ClusterMember) bool { return m.ID == id })
+	switch {
+	case i < 0:
+		return fmt.Errorf("%.64q is no member; the members are %s", id, names(c.Members))
+	case c.ConfigVersion == 0 && c.Node != id:
+		return fmt.Errorf("%s is in no cluster yet, and cannot judge that: ask a member", c.Node)
+	case !c.Members[i].Voter:
+		return nil
+	case c.Leader == "":
+		return fmt.Errorf("the cluster has no leader: %s", leaderless(c).Text)
+	}
+	working, missing := 0, ""
+	for _, m := range c.Members {
+		if !m.Voter || m.ID == id {
+			continue
+		}
+		if why := cmp.Or(unfit(m), unlinked(c, m, id)); why != "" {
+			missing += "; " + Name(m.ID, m.Addr) + " " + why
+		} else {
+			working++
+		}
+	}
+	if working < quorum {
+		return fmt.Errorf("working voters without it: %d, needed: %d%s", working, quorum, missing)
+	}
+	return nil
+}
+
+// unlinked returns which voter besides stopped cannot send blocks to m, "" if all can. That voter may lead next.
+func unlinked(c *api.Cluster, m api.ClusterMember, stopped string) string {
+	for _, from := range c.Members {
+		p, found := Find(from.Problems, api.ReasonPeerLink)
+		if found && from.Voter && from.ID != stopped && Fresh(from) && strings.Contains(p.Text, Name(m.ID, m.Addr)) {
+			return "has no peer link from " + from.ID
+		}
+	}
+	return ""
+}
+
+// unfit returns why a voter cannot be counted on for the next block, "" if it can.
+func unfit(m api.ClusterMember) string {
+	if !m.Alive || !Fresh(m) {
+		return "does not answer"
+	}
+	if p, found := Find(m.Problems, api.ReasonFrozen, api.ReasonCodeMissing, api.ReasonDiskFull,
+		api.ReasonDiskFailing, api.ReasonStuck, api.ReasonLargePackets, api.ReasonDamaged,
+		api.ReasonProcessorKey); found {
+		return "reports: " + p.Text
+	}
+	switch {
+	case m.Empty:
+		return "has an empty data directory"
+	case m.Stopping:
+		return "is stopping"
+	case m.Starting:
+		return "has just started"
+	case !m.Ready || m.Syncing:
+		return "has not caught up"
+	}
+	return ""
+}

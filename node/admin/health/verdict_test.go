@@ -1,0 +1,145 @@
+package health
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/node/api"
+)
+
+// five returns a healthy cluster that n1 leads, as n2 sees it.
+func five() *api.Cluster {
+	c := &api.Cluster{Node: "n2", Leader: "n1", ConfigVersion: 1, Quorum: 3, Time: 1e12}
+	for i := 1; i <= 5; i++ {
+		c.Members = append(c.Members, api.ClusterMember{
+			ID: fmt.Sprint("n", i), Addr: fmt.Sprint("h", i), Voter: true, Alive: true,
+			NodeReport: api.NodeReport{Ready: true, Leader: "n1"},
+		})
+	}
+	return c
+}
+
+func kill(c *api.Cluster, indexes ...int) {
+	for _, i := range indexes {
+		c.Members[i].Alive = false
+		c.Members[i].HeardMs = 13_000
+	}
+}
+
+func ail(c *api.Cluster, i int, reason api.Reason) {
+	c.Members[i].Problems = append(c.Members[i].Problems, NewProblem(reason, "%s!", reason))
+}
+
+// unlink gives member i the problems of a node whose peer link to another member has been down for a minute.
+func unlink(c *api.Cluster, i int, to string) {
+	f := &Facts{Cluster: c, Links: map[string]Link{}}
+	for _, m := range c.Members {
+		f.Links[m.ID] = Link{Connected: m.ID != to}
+	}
+	var e Examiner
+	e.Examine(f, time.Unix(1, 0))
+	c.Members[i].Problems = e.Examine(f, time.Unix(61, 0))
+}
+
+func TestJudge(t *testing.T) {
+	for _, test := range []struct {
+		change     func(*api.Cluster)
+		status     int
+		text, next string
+	}{
+		{func(*api.Cluster) {}, 0, "OK: 5 of 5 voters, 2 more may fail", ""},
+		{func(c *api.Cluster) { c.PausedUntil = 2e12 }, 0, "OK: 5 of 5", ""},
+		{func(c *api.Cluster) { kill(c, 4) }, 1, "4 of 5 voters, 1 more may fail. Silent: n5 (h5)", "replace"},
+		{func(c *api.Cluster) { kill(c, 4); c.Members[4].Voter = false }, 1, "WARNING: 4 of 4", "replace"},
+		{func(c *api.Cluster) { c.Members[4] = api.ClusterMember{ID: "n5", Held: true} }, 0, "OK: 4 of 4", ""},
+		{func(c *api.Cluster) { c.Members[2].Empty = true }, 1, "With an empty data directory: n3 (h3)", ""},
+		{func(c *api.Cluster) { ail(c, 2, api.ReasonDiskFull) }, 1, "WARNING: 5 of 5", "Free space"},
+		{func(c *api.Cluster) { ail(c, 0, api.ReasonDiskFull) }, 2, "NO SPACE: n1 (h1): disk_full!", "Free space"},
+		{func(c *api.Cluster) { ail(c, 2, api.ReasonNoLeader) }, 0, "OK", ""}, // an old report
+		{func(c *api.Cluster) { ail(c, 4, api.ReasonStalled); kill(c, 4) }, 1, "WARNING", "replace"},
+		{
+			func(c *api.Cluster) { ail(c, 0, api.ReasonStalled); ail(c, 3, api.ReasonLargePackets) },
+			2, "STALLED: n1 (h1): stalled!", "MTU",
+		},
+		{func(c *api.Cluster) { c.Leader, c.LeaderlessMs = "", 400 }, 2, "NO LEADER for 400 ms: 5 of 5", "doctor"},
+		{
+			func(c *api.Cluster) { c.Leader, c.LeaderlessMs = "", 13_000; kill(c, 0, 3, 4) }, 2,
+			"NO LEADER for 13 s: 2 of 5 voters answer, 3 are needed. Silent: n1 (h1), n4 (h4), n5 (h5)", "recover",
+		},
+		{func(c *api.Cluster) { c.Problems = []api.Problem{{Reason: api.ReasonFrozen}} }, 2, "FROZEN", ""},
+	} {
+		c := five()
+		test.change(c)
+		if v := Judge(c); v.Level.ExitStatus() != test.status || !strings.Contains(v.Text, test.text) ||
+			!strings.Contains(v.Next, test.next) || test.status == 0 && v.Next != "" {
+			t.Errorf("%+v, want status %d, %q and %q", v, test.status, test.text, test.next)
+		}
+	}
+}
+
+func TestMayStop(t *testing.T) {
+	for _, test := range []struct {
+		change       func(*api.Cluster)
+		id           string
+		stop, remove string // a part of the refusal
+	}{
+		{func(*api.Cluster) {}, "n1", "", ""},
+		{func(*api.Cluster) {}, "n9", "no member", "no member"},
+		{func(c *api.Cluster) { kill(c, 3, 4) }, "n3", "n4 (h4) does not answer", "needed: 3"},
+		{func(c *api.Cluster) { kill(c, 3, 4) }, "n4", "", ""},
+		{func(c *api.Cluster) { kill(c, 4); c.Members[3].Ready = false }, "n3", "has not caught up", "caught up"},
+		{func(c *api.Cluster) { kill(c, 4); c.Members[3].Stopping = true }, "n3", "is stopping", "is stopping"},
+		{func(c *api.Cluster) { kill(c, 4); c.Members[3].Starting = true }, "n3", "just started", "just started"},
+		{func(c *api.Cluster) { kill(c, 4); ail(c, 3, api.ReasonDiskFull) }, "n3", "disk_full!", "disk_full!"},
+		{func(c *api.Cluster) { c.Members = c.Members[:4]; kill(c, 3) }, "n3", "needed: 3", ""},
+		{func(c *api.Cluster) { kill(c, 4); unlink(c, 1, "n4") }, "n1", "n4 (h4) has no peer link from n2", "n4"},
+		{func(c *api.Cluster) { kill(c, 4); unlink(c, 1, "n4") }, "n2", "", ""},
+		{func(c *api.Cluster) { kill(c, 4); unlink(c, 1, "n4") }, "n4", "", ""},
+		{func(c *api.Cluster) { c.Leader = "" }, "n3", "no leader", "no leader"},
+	} {
+		c := five()
+		test.change(c)
+		for i, err := range []error{MayStop(c, test.id), MayRemove(c, test.id)} {
+			if want := []string{test.stop, test.remove}[i]; (err == nil) != (want == "") ||
+				!strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("%s: %v, want %q", test.id, err, want)
+			}
+		}
+	}
+}
+
+// A chain is judged by its progress: an idle one and a busy one are healthy.
+func TestProgress(t *testing.T) {
+	for want, change := range map[api.Reason]func(*Facts){
+		"idle":              func(*Facts) {},
+		"busy":              func(f *Facts) { f.Cluster.Height++; f.Tip, f.OldestWait = 99, time.Minute },
+		"rejecting":         func(f *Facts) { f.OldestWait = 2 * time.Second },
+		api.ReasonStalled:   func(f *Facts) { f.OldestWait += time.Second },
+		api.ReasonNoCommit:  func(f *Facts) { f.Tip = 1; f.StepDowns++ },
+		api.ReasonStuck:     func(f *Facts) { f.LeaderHeight = 3 },
+		api.ReasonFrozen:    func(f *Facts) { f.LoopAge += time.Second },
+		api.ReasonPeerLink:  func(f *Facts) { f.Links["n3"] = Link{} },
+		api.ReasonBehind:    func(f *Facts) { f.Sync = &api.SyncStatus{} },
+		api.ReasonNoLeader:  func(f *Facts) { f.Cluster.Leader = ""; f.Cluster.LeaderlessMs += 1000 },
+		api.ReasonNoCluster: func(f *Facts) { f.Cluster.Leader, f.Cluster.ConfigVersion = "", 0 },
+	} {
+		f := &Facts{Cluster: five(), Links: map[string]Link{}}
+		for _, m := range f.Cluster.Members {
+			f.Links[m.ID] = Link{Connected: true}
+		}
+		e := Examiner{ElectionTimeout: 300 * time.Millisecond}
+		var got []api.Problem
+		for second := range 12 {
+			change(f)
+			got = e.Examine(f, time.Unix(int64(second), 0))
+		}
+		if healthy := rank(want) < 0; healthy && len(got) > 0 || !healthy && (len(got) != 1 || got[0].Reason != want) {
+			t.Errorf("%s: %+v", want, got)
+		}
+		if text := Summary(got); want == api.ReasonNoCommit && !strings.Contains(text, "reached n1 (h1), n3") {
+			t.Errorf("the peers are not named: %s", text)
+		}
+	}
+}

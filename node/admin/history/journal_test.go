@@ -1,0 +1,67 @@
+package history
+
+import (
+	"fmt"
+	"os"
+	"reflect"
+	"slices"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/node/api"
+)
+
+// Many events of one kind displace no other kind, and a damaged line costs only itself.
+func TestJournal(t *testing.T) {
+	dir := t.TempDir()
+	j, err := Open(blockstore.Disk(), dir, "a")
+	if err != nil {
+		t.Fatal(err)
+	}
+	recovery := api.HistoryEntry{Kind: kindRecovery, Key: "r"}
+	if !j.add(recovery) || j.add(recovery) {
+		t.Error("an entry with a key must be added once")
+	}
+	for i := range 2 * maxOfKind {
+		j.add(api.HistoryEntry{Kind: kindLeader, Key: fmt.Sprint(i)})
+	}
+	if err := j.write(); err != nil {
+		t.Fatal(err)
+	}
+	raw, err := os.ReadFile(j.path)
+	if err == nil {
+		err = os.WriteFile(j.path, slices.Concat([]byte("{\"ti\n"), raw), 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	again, err := Open(blockstore.Disk(), dir, "a")
+	if got := again.Entries(); err != nil || !reflect.DeepEqual(got, j.Entries()) || len(got) != maxOfKind+1 ||
+		got[0].Key != "r" || got[1].Key != fmt.Sprint(maxOfKind) {
+		t.Errorf("%d entries, %v", len(got), err)
+	}
+}
+
+func TestMerge(t *testing.T) {
+	entry := func(ms int64, kind, member, key, text string, by ...string) api.HistoryEntry {
+		return api.HistoryEntry{Time: ms, Kind: kind, Member: member, Key: key, Text: text, SeenBy: by}
+	}
+	got := Merge([]api.HistoryEntry{
+		entry(100, kindSilent, "c", "", "first", "a"),
+		entry(300, kindLeader, "b", "2", "no reason", "a"),
+		entry(2000, kindSilent, "c", "", "second", "a"),
+	}, []api.HistoryEntry{
+		entry(150, kindSilent, "c", "", "first", "b"),
+		entry(310, kindLeader, "b", "2", "reason", "b"),
+		entry(60_000, kindSilent, "c", "", "third", "b"),
+	})
+	want := []api.HistoryEntry{
+		entry(100, kindSilent, "c", "", "first", "a", "b"),
+		entry(300, kindLeader, "b", "2", "reason", "a", "b"),
+		entry(2000, kindSilent, "c", "", "second", "a"),
+		entry(60_000, kindSilent, "c", "", "third", "b"),
+	}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("%+v", got)
+	}
+}

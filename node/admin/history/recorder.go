@@ -1,0 +1,256 @@
+package history
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+const (
+	lookEvery = 250 * time.Millisecond
+	// reasonWait is how long a follower waits for the leader's report, which has the reason of the election.
+	reasonWait = 2 * time.Second
+)
+
+// Config has the dependencies of a Recorder.
+type Config struct {
+	ID       string
+	Journal  *Journal
+	Election *driver.Node
+	Leaders  *cluster.LeaderHistory
+	Peers    *cluster.PeerStatus
+	Logger   zerolog.Logger
+}
+
+// Recorder adds the events that a processor sees to its journal, and logs them. So the log of any node tells the story
+// of an incident. Event, Configuration and Cause are for the owner loop; the other methods are for any goroutine.
+type Recorder struct {
+	cfg Config
+
+	// Of the owner loop.
+	members  core.Configuration
+	leader   core.NodeID // the newest that was known
+	cause    string      // why that leader is gone
+	lostTerm core.Term   // the term whose loss was logged last
+
+	// Of Run.
+	alive map[core.NodeID]bool
+	term  uint64 // of the newest leader that is recorded
+}
+
+// NewRecorder returns a Recorder. The election must not run yet.
+func NewRecorder(cfg Config) *Recorder {
+	return &Recorder{cfg: cfg, members: cfg.Election.Status().Cfg, alive: map[core.NodeID]bool{}}
+}
+
+// record adds an entry, and logs it if it is new. The time of the entry is now, unless it has one.
+func (r *Recorder) record(level zerolog.Level, e api.HistoryEntry, format string, args ...any) {
+	if e.Time == 0 {
+		e.Time = time.Now().UnixMilli()
+	}
+	e.Text = fmt.Sprintf(format, args...)
+	e.SeenBy = []string{r.cfg.ID}
+	if r.cfg.Journal.add(e) {
+		r.cfg.Logger.WithLevel(level).Msg(e.Text)
+	}
+}
+
+// name returns the id of a member with its address.
+func (r *Recorder) name(id core.NodeID) string {
+	for _, m := range r.cfg.Election.Members() {
+		if m.ID == id {
+			return health.Name(string(id), m.Addr)
+		}
+	}
+	return string(id)
+}
+
+// key returns a key that is unique in the life of a chain, which may have several clusters.
+func (r *Recorder) key(parts ...any) string {
+	return r.cfg.Election.Status().ClusterID.String() + " " + strings.TrimSpace(fmt.Sprintln(parts...))
+}
+
+// Started records the start of this node, with the version of its program.
+func (r *Recorder) Started(version string) {
+	level, after := zerolog.DebugLevel, "" // the node logs its start when that has succeeded
+	if r.cfg.Journal.lastKind(r.cfg.ID, kindStart, kindStop) == kindStart {
+		level, after = zerolog.WarnLevel, "; its last run had no orderly end"
+	}
+	r.record(level, api.HistoryEntry{Kind: kindStart, Member: r.cfg.ID}, "%s starts with version %s%s",
+		r.name(core.NodeID(r.cfg.ID)), version, after)
+}
+
+// Stopping records that this node stops. err is nil for an orderly stop.
+func (r *Recorder) Stopping(err error) {
+	e, name := api.HistoryEntry{Kind: kindStop, Member: r.cfg.ID}, r.name(core.NodeID(r.cfg.ID))
+	if err == nil {
+		r.record(zerolog.InfoLevel, e, "%s stops on request", name)
+	} else {
+		r.record(zerolog.DebugLevel, e, "%s stops: %s", name, strings.ReplaceAll(err.Error(), "\n", "; "))
+	}
+}
+
+// Recovered records the recovery that has founded the cluster, once.
+func (r *Recorder) Recovered(at time.Time, report string) {
+	r.record(zerolog.DebugLevel, api.HistoryEntry{Time: at.UnixMilli(), Kind: kindRecovery, Key: r.key(kindRecovery)},
+		"Recovery: %s", strings.Join(strings.Fields(report), " "))
+}
+
+// Upgraded records that the chain has switched to a version of the application.
+func (r *Recorder) Upgraded(e *api.UpgradeEvent, blockTimeMs int64) {
+	r.record(zerolog.DebugLevel, api.HistoryEntry{Time: blockTimeMs, Kind: kindVersion, Key: "version " + e.Version},
+		"the chain runs version %s of the application at block %d", e.Version, e.Height)
+}
+
+// Configuration records what has changed in a configuration.
+func (r *Recorder) Configuration(cfg core.Configuration) {
+	old := r.members
+	if cfg.Version == old.Version {
+		return
+	}
+	r.members = cfg
+	ver := cfg.Version.Ver
+	switch {
+	case ver != old.Version.Ver+1: // the nodes that saw each step have recorded them
+		return
+	case ver == 1:
+		var names []string
+		for _, m := range cfg.Members {
+			names = append(names, health.Name(string(m.ID), m.Addr))
+		}
+		r.record(zerolog.InfoLevel, api.HistoryEntry{Kind: kindMember, Key: r.key("founded")},
+			"the cluster is founded by %s", strings.Join(names, ", "))
+		return
+	}
+	texts := map[string]string{
+		"added": "joins as a learner", "removed": "is removed", "promoted": "becomes a voter",
+		"demoted": "loses its vote", "moved": "has a new address",
+	}
+	for _, e := range cluster.MemberChanges(old, cfg) {
+		m, ok := cfg.Member(core.NodeID(e.ID))
+		if !ok || e.Change == "removed" {
+			m, _ = old.Member(core.NodeID(e.ID))
+		}
+		r.record(zerolog.InfoLevel, api.HistoryEntry{Kind: kindMember, Member: e.ID, Key: r.key(ver, e.ID, e.Change)},
+			"%s %s; voters: %d", health.Name(e.ID, m.Addr), texts[e.Change], len(cfg.Voters()))
+	}
+	if until := cluster.PausedUntil(cfg); until != cluster.PausedUntil(old) {
+		text := "automatic changes of the members are resumed"
+		if until > 0 {
+			text = "automatic changes of the members are paused until " + health.Date(until)
+		}
+		r.record(zerolog.InfoLevel, api.HistoryEntry{Kind: kindPause, Key: r.key(ver, kindPause, until)}, "%s", text)
+	}
+}
+
+// Event follows the election, to know why a leadership has ended.
+func (r *Recorder) Event(e core.Event) {
+	self := core.NodeID(r.cfg.ID)
+	switch {
+	case e.Kind == core.EventLeader && e.Peer != "" && e.Peer != self:
+		r.leader = e.Peer
+		r.cause = ""
+	case e.Kind == core.EventTransfer && e.Peer != "" && e.Role == core.RoleLeader:
+		why := ""
+		if f := r.cfg.Election.Status().Fitness; f != core.Fit {
+			why = ", because it is " + f.String() + " to lead"
+		}
+		r.record(zerolog.InfoLevel, api.HistoryEntry{Kind: kindTransfer, Member: r.cfg.ID},
+			"%s transfers the leadership to %s%s", r.name(self), r.name(e.Peer), why)
+	case e.Kind == core.EventTransfer && e.Peer != "":
+		r.cause = fmt.Sprintf("%s transferred the leadership", e.Peer)
+	case e.Kind == core.EventStepDown:
+		r.leader = self
+		r.cause = fmt.Sprintf("%s had stepped down: %s", self, e.Detail)
+		if !strings.HasPrefix(e.Detail, "higher term") { // otherwise the next leader has the reason
+			r.record(zerolog.WarnLevel, api.HistoryEntry{Kind: kindStepDown, Member: r.cfg.ID}, "%s steps down: %s",
+				r.name(self), e.Detail)
+		}
+	case e.Kind == core.EventRole && e.Role == core.RolePreCandidate && r.cause == "" && r.leader != "":
+		r.cause = fmt.Sprintf("%s was lost: %s", r.leader, e.Detail)
+		if e.Term != r.lostTerm {
+			r.lostTerm = e.Term
+			r.cfg.Logger.Warn().Msgf("the leader %s is lost: %s", r.name(r.leader), e.Detail)
+		}
+	}
+}
+
+// Cause returns why this node, which has just become the leader, was elected.
+func (r *Recorder) Cause() string {
+	if r.cause == "" {
+		return "the first election since its start"
+	}
+	return r.cause
+}
+
+// Run records leaders, and members that become silent or return, until ctx ends.
+func (r *Recorder) Run(ctx context.Context) {
+	for wait.Sleep(ctx, lookEvery) {
+		r.lookAtMembers()
+		r.lookAtLeaders()
+	}
+}
+
+func (r *Recorder) lookAtMembers() {
+	members := r.cfg.Election.Members()
+	voters := health.Voters{Quorum: r.cfg.Election.Status().Cfg.Majority()}
+	for _, m := range members {
+		if m.Voter {
+			voters.All++
+		}
+		if m.Voter && !m.Alive {
+			voters.Silent = append(voters.Silent, api.ClusterMember{})
+		}
+	}
+	alive := make(map[core.NodeID]bool, len(members))
+	for _, m := range members {
+		id, name := string(m.ID), health.Name(string(m.ID), m.Addr)
+		alive[m.ID] = m.Alive
+		switch {
+		case voters.All == 0 || m.Self || m.Alive == r.alive[m.ID]:
+		case !m.Alive && m.Heard:
+			e := api.HistoryEntry{Time: time.Now().Add(-m.LastHeard).UnixMilli(), Kind: kindSilent, Member: id}
+			r.record(zerolog.WarnLevel, e, "%s is silent: %v", name, voters)
+		case m.Alive && r.cfg.Journal.lastKind(id, kindSilent, kindReturned) == kindSilent:
+			r.record(zerolog.InfoLevel, api.HistoryEntry{Kind: kindReturned, Member: id}, "%s answers again: %v", name,
+				voters)
+		}
+	}
+	r.alive = alive
+}
+
+func (r *Recorder) lookAtLeaders() {
+	if s := r.cfg.Election.Status(); s.Leader != "" {
+		report := r.cfg.Peers.Report(string(s.Leader))
+		r.cfg.Leaders.SetReason(core.Term(report.Term), report.LeaderReason)
+	}
+	spans := r.cfg.Leaders.Leaders(r.cfg.ID, time.Now()).Spans
+	for i, s := range spans {
+		if s.Leader == "" || s.Term <= r.term {
+			continue
+		}
+		if s.Reason == "" && i == len(spans)-1 && s.Micros < reasonWait.Microseconds() {
+			return
+		}
+		r.term = s.Term
+		text := ""
+		if i > 1 && spans[i-1].Leader == "" { // the first span is the start of this node
+			text = ", after " + health.Length(time.Duration(spans[i-1].Micros)*time.Microsecond) + " without a leader"
+		}
+		if s.Reason != "" {
+			text += ": " + s.Reason
+		}
+		e := api.HistoryEntry{Time: s.From, Kind: kindLeader, Member: s.Leader, Key: r.key("leads", s.Term)}
+		r.record(zerolog.InfoLevel, e, "%s leads in term %d%s", r.name(core.NodeID(s.Leader)), s.Term, text)
+	}
+}

@@ -1,0 +1,341 @@
+package recovery
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/subtle"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+var (
+	// ErrStandby is returned when no node may run on a data directory at present. The caller runs a [Standby] instead.
+	ErrStandby = errors.New("the node stands by")
+	// ErrForeignImport is returned by Watch when the directory was imported with final blocks that the cluster lacks.
+	ErrForeignImport = errors.New("the data directory was imported with blocks that the cluster does not have")
+)
+
+const (
+	watchEvery = time.Second
+	// sightingLasts is how long a node counts as running after its last survey.
+	sightingLasts = 5 * time.Second
+)
+
+// Member is the node that runs on the directory.
+type Member interface {
+	Status() api.Status
+	State() *chain.State
+}
+
+// Agent owns the [State] of an open data directory, and exchanges surveys with other nodes. It is safe for concurrent
+// use.
+type Agent struct {
+	cfg     Config
+	store   *blockstore.Store
+	member  Member // nil in a Standby
+	client  *client
+	changed chan struct{}           // holds one element after a change of state
+	stored  atomic.Pointer[keyList] // see keys
+
+	mu        sync.Mutex
+	state     State
+	waiting   string              // what a founder waits for
+	logged    time.Time           // when waiting was logged last
+	ready     bool                // see Survey.Ready
+	sightings map[string]sighting // by peer address
+	unproven  sighting            // the newest node of another cluster that has proved nothing
+	asking    map[string]bool     // addresses with a running request
+	informed  map[string]string   // ids of the nodes of this cluster that have the present state, by address
+}
+
+// sighting is the newest survey of another node.
+type sighting struct {
+	*Survey
+	at time.Time
+}
+
+// NewAgent returns the agent of a node. It returns [ErrStandby] if the node must not run.
+func NewAgent(cfg Config, store *blockstore.Store, member Member) (*Agent, error) {
+	a, err := newAgent(cfg, store)
+	if err != nil {
+		return nil, err
+	}
+	a.member = member
+	return a, a.standby()
+}
+
+func newAgent(cfg Config, store *blockstore.Store) (a *Agent, err error) {
+	a = &Agent{
+		cfg: cfg, store: store, changed: make(chan struct{}, 1),
+		sightings: map[string]sighting{}, asking: map[string]bool{}, informed: map[string]string{},
+	}
+	if a.state, err = decodeState(store.Recovery()); err != nil {
+		return nil, err
+	}
+	a.client = newClient(&cfg)
+	return a, nil
+}
+
+// Protocol returns the value for peer.Config.Shared.
+func (a *Agent) Protocol() *peer.SharedProtocol { return a.client.protocol.ServedBy(a) }
+
+// standby returns ErrStandby with its reason, or nil if a node may run.
+func (a *Agent) standby() error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if why := a.state.idle(); why != "" {
+		return fmt.Errorf("%w: %s", ErrStandby, why)
+	}
+	return nil
+}
+
+// Survey returns the survey of this node.
+func (a *Agent) Survey() (*Survey, error) {
+	s, err := surveyOf(a.store)
+	if err != nil {
+		return nil, err
+	}
+	a.cfg.describe(s)
+	if s.Standby = a.member == nil; !s.Standby {
+		s.Leader = a.member.Status().Leader
+	}
+	s.Root = a.keys().root()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	s.Disputes = a.state.Disputes // they count before they are durable
+	if len(s.Disputes) > 0 {
+		s.Signature = ed25519.Sign(a.cfg.Peer.Key, s.signedBytes())
+	}
+	s.Waiting = s.idle()
+	s.Time = time.Now().Unix()
+	s.Addresses = union(s.Addresses, slices.Collect(maps.Keys(a.sightings)))
+	if s.Order != nil && a.waiting != "" {
+		s.Waiting = a.waiting
+		s.Ready = a.ready
+	}
+	return s, nil
+}
+
+// Stranger returns a node that has a leader and is not in this node's config, or nil if none has answered lately.
+func (a *Agent) Stranger() *Node {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, s := range a.sightings {
+		known := slices.ContainsFunc(a.cfg.Peer.Peers, func(p peer.Peer) bool { return p.ID == s.ID })
+		if !known && s.Leader != "" && time.Since(s.at) < sightingLasts {
+			return &s.Node
+		}
+	}
+	return nil
+}
+
+// RemovedBy returns a node that has a leader and counts this node as removed, or nil if none has answered lately.
+func (a *Agent) RemovedBy() *Node {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, addr := range slices.Sorted(maps.Keys(a.sightings)) {
+		s := a.sightings[addr]
+		if s.Leader != "" && slices.Contains(s.Removed, a.cfg.ID) && time.Since(s.at) < sightingLasts {
+			return &s.Node
+		}
+	}
+	return nil
+}
+
+// Recovered returns about when a recovery founded this cluster, and its report. The time is zero without a recovery.
+func (a *Agent) Recovered() (at time.Time, report string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if f := a.state.Founding; f != nil {
+		return time.Unix(int64(f.Term), 0), f.String()
+	}
+	return at, ""
+}
+
+// ServeConn implements peer.ConnServer.
+func (a *Agent) ServeConn(ctx context.Context, raw net.Conn, secret block.Key) {
+	conn := stream{raw}
+	proven := a.client.proves(secret)
+	var from io.Reader = conn
+	if !proven {
+		from = io.LimitReader(raw, maxBriefBytes) // within the deadline of the handshake
+	}
+	var q request
+	if _, err := readMessage(from, &q); err != nil {
+		return
+	}
+	if !proven {
+		q.Op = opSurvey
+		if q.Survey != nil {
+			q.Survey = q.Survey.brief()
+			q.Survey.unproven = true
+		}
+	}
+	reply, err := a.answer(ctx, q)
+	switch {
+	case err != nil:
+		reply = answer{Error: err.Error()}
+	case !proven:
+		reply = answer{Error: errNoKey.Error(), Survey: reply.Survey.brief()}
+	}
+	if writeMessage(conn, reply) != nil || err != nil || q.Op != opExport {
+		return
+	}
+	if _, err := archive.Export(ctx, conn, a.store, a.cfg.local(a.store).signers(), q.Range); err != nil {
+		a.cfg.Logger.Error().Err(err).Msg("recovery: cannot send the chain to another founder")
+	}
+}
+
+func (a *Agent) answer(ctx context.Context, q request) (reply answer, err error) {
+	switch q.Op {
+	case opSurvey:
+		// The answer is made first: it still names the leader if the request halts this node.
+		if reply.Survey, err = a.Survey(); err == nil && q.Survey != nil {
+			a.receive(reply.Survey, q.Survey)
+		}
+	case opBlocks:
+		blocks, err := readBlocks(a.store, q.Range.From, q.Range.To)
+		for _, b := range blocks {
+			reply.Blocks = append(reply.Blocks, b.Encode())
+		}
+		return reply, err
+	case opExport:
+	case opKeep:
+		if subtle.ConstantTimeCompare(q.Proof, a.cfg.keepProof()) != 1 {
+			return reply, errors.New("only a command with this node's own key can keep its cluster")
+		}
+		err = a.keep(ctx)
+	default:
+		err = fmt.Errorf("unknown request %.32q", q.Op)
+	}
+	return reply, err
+}
+
+// inCluster reports whether the directory belongs to a cluster. A founder has left its old one.
+func (s *Survey) inCluster() bool { return !s.Cluster.IsZero() && s.Order == nil }
+
+// save queues the state for the disk, and wakes watch. A halt does not wait for the disk. The caller holds mu.
+func (a *Agent) save() {
+	a.store.Enqueue(blockstore.Batch{Recovery: a.state.encode()}, nil)
+	clear(a.informed)
+	wait.Wake(a.changed)
+}
+
+// Watch looks for other clusters of the chain. It returns [ErrStandby] or [ErrForeignImport] as soon as the node has to
+// stop, and nil when ctx ends.
+func (a *Agent) Watch(ctx context.Context) error {
+	if err := a.watchUntil(ctx, true); err != nil {
+		return err
+	}
+	return a.standby()
+}
+
+// watchUntil exchanges surveys until the directory is halted, or no longer halted, or until ctx ends.
+func (a *Agent) watchUntil(ctx context.Context, halted bool) error {
+	var requests sync.WaitGroup
+	defer requests.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	tick := time.NewTicker(watchEvery)
+	defer tick.Stop()
+	for (a.standby() != nil) != halted {
+		own, err := a.Survey()
+		if err != nil {
+			return err
+		}
+		for _, addr := range a.due(own) {
+			requests.Go(func() {
+				if err := a.visit(ctx, addr, own); errors.Is(err, ErrForeignImport) {
+					cancel(err)
+				}
+			})
+		}
+		select {
+		case <-tick.C:
+		case <-a.changed:
+		case <-ctx.Done():
+			if err := context.Cause(ctx); errors.Is(err, ErrForeignImport) {
+				return err
+			}
+			return nil
+		}
+	}
+	return nil
+}
+
+// due returns the addresses to visit now: all but those of living members that have the present state. So a healthy
+// cluster sends nothing.
+func (a *Agent) due(own *Survey) (addrs []string) {
+	living := map[string]bool{}
+	if a.member != nil {
+		for _, m := range a.member.Status().Members {
+			living[m.ID] = m.Alive
+		}
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, addr := range own.Addresses {
+		if addr != own.PeerAddr && !a.asking[addr] && (!living[a.informed[addr]] || a.unconfirmed(own)) {
+			a.asking[addr] = true
+			delete(a.informed, addr)
+			addrs = append(addrs, addr)
+		}
+	}
+	return addrs
+}
+
+// visit exchanges surveys with the node at an address.
+func (a *Agent) visit(ctx context.Context, addr string, own *Survey) error {
+	r := a.client.exchange(ctx, addr, own)
+	other := r.Survey
+	a.mu.Lock()
+	delete(a.asking, addr)
+	if other != nil && own.inCluster() && other.Cluster == own.Cluster && slices.Equal(own.Disputes, a.state.Disputes) {
+		a.informed[addr] = other.ID
+	}
+	a.mu.Unlock()
+	if s := r.heard(); s != nil {
+		a.receive(own, s)
+	}
+	if other == nil || !a.unconfirmed(own) {
+		return nil
+	}
+	return a.checkImport(ctx, own, other, remote{a.client, addr})
+}
+
+// unconfirmed reports whether the directory has imported blocks and has never followed a leader.
+func (a *Agent) unconfirmed(own *Survey) bool { return own.Final.Height > 0 && a.store.Synced() == 0 }
+
+// checkImport returns ErrForeignImport if another node proves that its cluster lacks this directory's newest final
+// block (PROTOCOL F5): it has another final block there, or a recovery has ended the chain of that block's term below
+// it.
+func (a *Agent) checkImport(ctx context.Context, own, other *Survey, from chainSource) error {
+	if !other.inCluster() || other.Leader == "" {
+		return nil
+	}
+	differs, err := differAt(ctx, a.cfg.local(a.store), from, min(own.Final.Height, other.Final.Height))
+	if err != nil {
+		return err
+	}
+	if differs || other.Founding.lost(own) {
+		return fmt.Errorf("%w: block %d is not in the chain of %.64q; compare them with `recover show`, and see "+
+			"RECOVERY.md; keep this directory: it may be the last copy of that block",
+			ErrForeignImport, own.Final.Height, other.ID)
+	}
+	return nil
+}

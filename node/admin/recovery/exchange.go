@@ -1,0 +1,278 @@
+package recovery
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/consensus/keyring"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
+)
+
+// A connection carries one request and one answer, each a JSON object. An archive follows the answer to opExport.
+const (
+	protocolName = "baton-recovery/1"
+
+	opSurvey = "survey" // exchange surveys; a command sends none
+	opBlocks = "blocks" // stored blocks of a range, final or not
+	opExport = "export" // an archive of a range
+	opKeep   = "keep"   // see Keep
+
+	maxMessageBytes = 64 << 20
+	maxBriefBytes   = 16 << 10                // of a request without a valid processor key
+	dialTimeout     = 1500 * time.Millisecond // allows for one lost packet
+	surveyTimeout   = 4 * time.Second
+	readTimeout     = 15 * time.Second // the sender may have lost its power
+	writeTimeout    = time.Minute      // the receiver executes blocks meanwhile
+)
+
+type request struct {
+	Op     string        `json:"op"`
+	Survey *Survey       `json:"survey,omitempty"`
+	Range  archive.Range `json:"range,omitzero"`
+	Proof  []byte        `json:"proof,omitempty"` // see Config.keepProof
+}
+
+type answer struct {
+	Error  string   `json:"error,omitempty"`
+	Survey *Survey  `json:"survey,omitempty"`
+	Blocks [][]byte `json:"blocks,omitempty"`
+}
+
+// errUnreachable is returned when nothing accepts a connection at an address.
+var errUnreachable = errors.New("no answer")
+
+// stream is a connection that fails after some time without progress.
+type stream struct{ net.Conn }
+
+func (s stream) Read(p []byte) (int, error) {
+	_ = s.SetReadDeadline(time.Now().Add(readTimeout)) // the read reports a closed connection
+	return s.Conn.Read(p)
+}
+
+func (s stream) Write(p []byte) (int, error) {
+	_ = s.SetReadDeadline(time.Now().Add(readTimeout)) // the first write does the handshake
+	_ = s.SetWriteDeadline(time.Now().Add(writeTimeout))
+	return s.Conn.Write(p)
+}
+
+func writeMessage(w io.Writer, message any) error {
+	raw, err := json.Marshal(message)
+	if err == nil {
+		_, err = w.Write(raw)
+	}
+	return err
+}
+
+// readMessage decodes a message, and returns a reader of the bytes after it.
+func readMessage(r io.Reader, message any) (rest io.Reader, err error) {
+	d := json.NewDecoder(io.LimitReader(r, maxMessageBytes))
+	err = d.Decode(message)
+	return io.MultiReader(d.Buffered(), r), err
+}
+
+// client sends requests to other processors of the chain.
+type client struct {
+	net      peer.Network
+	keys     *keyring.Ring
+	protocol *peer.SharedProtocol
+}
+
+func newClient(c *Config) *client {
+	source := c.Executor.GenesisSource()
+	return &client{c.Peer.Net, c.Keys, peer.NewSharedProtocol(protocolName, source[:], c.Keys)}
+}
+
+// errNoKey is returned if two nodes have no processor key in common, or only revoked ones (PROTOCOL K6).
+var errNoKey = errors.New("the two nodes share no processor key that is valid for both: give the one that lacks it " +
+	"the file of `key export-processor` as its processor key")
+
+// proves reports whether the secret of a connection is a valid processor key.
+func (c *client) proves(secret block.Key) bool {
+	return secret != block.Key{} && !c.keys.Revoked(secret)
+}
+
+// call sends a request. It passes the archive after the answer to im, if that is not nil. With errNoKey the answer
+// may have a brief survey.
+func (c *client) call(ctx context.Context, addr string, q request, im *archive.Importer) (a answer, err error) {
+	dialling, cancel := context.WithTimeout(ctx, dialTimeout)
+	raw, err := c.net.DialContext(dialling, "tcp", addr)
+	cancel()
+	if err != nil {
+		return a, fmt.Errorf("%w: %w", errUnreachable, err)
+	}
+	defer raw.Close() //nolint:errcheck // the answer is complete
+	defer context.AfterFunc(ctx, func() { _ = raw.Close() })()
+	secured := c.protocol.Client(raw)
+	conn := stream{secured}
+	_ = raw.SetDeadline(time.Now().Add(readTimeout)) // the handshake reports a closed connection
+	err = secured.HandshakeContext(ctx)
+	secret, _ := c.protocol.Secret(secured)
+	proven := c.proves(secret)
+	if !proven && q.Survey != nil {
+		q.Survey = q.Survey.brief()
+	}
+	if err == nil {
+		err = writeMessage(conn, q)
+	}
+	var rest io.Reader
+	if err == nil {
+		rest, err = readMessage(conn, &a)
+	}
+	switch {
+	case ctx.Err() != nil:
+		return answer{}, ctx.Err()
+	case err != nil:
+		return answer{}, err
+	case !proven && a.Survey != nil:
+		a.Survey.unproven = true
+		return answer{Survey: a.Survey.brief()}, errNoKey
+	case !proven || a.Error == errNoKey.Error():
+		return a, errNoKey
+	case a.Error != "":
+		return answer{}, errors.New(a.Error)
+	case im != nil:
+		return a, im.Read(ctx, bufio.NewReader(rest))
+	}
+	return a, nil
+}
+
+// exchange sends own, which may be nil, and returns the reply of the node at an address.
+func (c *client) exchange(ctx context.Context, addr string, own *Survey) Reply {
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	a, err := c.call(ctx, addr, request{Op: opSurvey, Survey: own}, nil)
+	r := Reply{Addr: addr, Listens: !errors.Is(err, errUnreachable)}
+	switch {
+	case err != nil:
+		r.Error = err.Error()
+		r.brief = a.Survey
+	case a.Survey == nil:
+		r.Error = "the answer has no survey"
+	default:
+		r.Survey = a.Survey
+	}
+	return r
+}
+
+// Reply is the result of asking one address.
+type Reply struct {
+	Addr string `json:"addr"`
+	// Survey is nil if there was no answer. Error then has the reason.
+	Survey *Survey `json:"survey,omitempty"`
+	Error  string  `json:"error,omitempty"`
+	// Listens is set if something accepts connections at the address.
+	Listens bool `json:"listens"`
+
+	brief *Survey // in the place of Survey, if the nodes share no valid processor key
+}
+
+// heard returns the whole or the brief survey, nil if there is neither.
+func (r *Reply) heard() *Survey { return cmp.Or(r.Survey, r.brief) }
+
+// askAll asks all addresses that own knows, and those that the answers name. With introduce it sends own to them.
+func (c *client) askAll(ctx context.Context, own *Survey, introduce bool) (all []Reply) {
+	var sent *Survey
+	if introduce {
+		sent = own
+	}
+	asked := []string{own.PeerAddr}
+	for known := own.Addresses; ; {
+		next := slices.DeleteFunc(union(known), func(addr string) bool { return slices.Contains(asked, addr) })
+		if len(next) == 0 {
+			return all
+		}
+		replies := make([]Reply, len(next))
+		var requests sync.WaitGroup
+		for i, addr := range next {
+			requests.Go(func() { replies[i] = c.exchange(ctx, addr, sent) })
+		}
+		requests.Wait()
+		for _, r := range replies {
+			if r.Survey != nil {
+				known = union(known, r.Survey.Addresses)
+			}
+		}
+		asked = append(asked, next...)
+		all = append(all, replies...)
+	}
+}
+
+// chainSource has the blocks of a chain: a [remote] node or a [local] directory.
+type chainSource interface {
+	// blocks is readBlocks.
+	blocks(ctx context.Context, from, to block.Height) ([]*block.Block, error)
+	// export passes an archive of a range to im.
+	export(ctx context.Context, r archive.Range, im *archive.Importer) error
+}
+
+// remote is the node at an address.
+type remote struct {
+	client *client
+	addr   string
+}
+
+func (r remote) blocks(ctx context.Context, from, to block.Height) ([]*block.Block, error) {
+	a, err := r.client.call(ctx, r.addr, request{Op: opBlocks, Range: archive.Range{From: from, To: to}}, nil)
+	if err != nil {
+		return nil, err
+	}
+	blocks := make([]*block.Block, len(a.Blocks))
+	for i, raw := range a.Blocks {
+		if blocks[i], err = block.Decode(raw); err != nil {
+			return nil, err
+		}
+	}
+	return blocks, nil
+}
+
+func (r remote) export(ctx context.Context, of archive.Range, im *archive.Importer) error {
+	_, err := r.client.call(ctx, r.addr, request{Op: opExport, Range: of}, im)
+	return err
+}
+
+// local is a directory of this machine.
+type local struct {
+	directory directory
+	first     block.Signers
+}
+
+func (c *Config) local(f directory) local { return local{f, c.Signers} }
+
+// signers returns the keys of the directory. An export reports the damage that hides one.
+func (l local) signers() block.Signers {
+	signers, _ := archive.StoredSigners(l.directory, l.first, l.directory.Committed().Height)
+	return signers
+}
+
+func (l local) blocks(_ context.Context, from, to block.Height) ([]*block.Block, error) {
+	return readBlocks(l.directory, from, to)
+}
+
+func (l local) export(ctx context.Context, of archive.Range, im *archive.Importer) error {
+	r, err := archive.Pipe(l.directory, l.signers())(ctx, of)
+	if err != nil {
+		return err
+	}
+	return errors.Join(im.Read(ctx, bufio.NewReader(r)), r.Close())
+}
+
+// differAt reports whether two chains both have a block at a height, and the blocks differ.
+func differAt(ctx context.Context, a, b chainSource, h block.Height) (bool, error) {
+	first, err := a.blocks(ctx, h, h)
+	if len(first) == 0 {
+		return false, err
+	}
+	second, err := b.blocks(ctx, h, h)
+	return len(second) > 0 && first[0].Hash() != second[0].Hash(), err
+}

@@ -1,0 +1,206 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// Overview is the result of [Show].
+type Overview struct {
+	*Survey
+	Running bool `json:"running"`
+	// Trusted is false if the directory is known to lack something that its node has acknowledged, see Problems.
+	Trusted       bool         `json:"trusted"`
+	FinalHeight   block.Height `json:"final_height"`
+	DurableHeight block.Height `json:"durable_height"`
+	// Others are the replies of all known addresses.
+	Others []Reply `json:"others"`
+	// Forks has one entry for each other cluster among them.
+	Forks []Fork `json:"forks,omitempty"`
+}
+
+// NewOverview returns the overview of one node without others.
+func NewOverview(s *Survey, running bool) *Overview {
+	return &Overview{
+		Survey: s, Running: running, Trusted: len(s.Problems) == 0, FinalHeight: s.Final.Height,
+		DurableHeight: s.Position.Tip.Height, Others: []Reply{},
+	}
+}
+
+// Fork compares the best chains of two clusters.
+type Fork struct {
+	// Common is the last height at which they do not differ. Heights that one of them has pruned count as equal.
+	Common block.Height `json:"common_height"`
+	Own    Branch       `json:"own"`
+	Other  Branch       `json:"other"`
+}
+
+// Branch has the blocks above Fork.Common.
+type Branch struct {
+	Node    string       `json:"node"`
+	Cluster block.Hash   `json:"cluster,omitzero"`
+	Tip     block.Height `json:"tip"`
+	// Transactions are those of the blocks up to the height Listed. That is below Tip if there are too many.
+	Transactions []Transaction `json:"transactions"`
+	Listed       block.Height  `json:"listed"`
+}
+
+// Transaction is a transaction of a [Branch].
+type Transaction struct {
+	Height  block.Height `json:"height"`
+	Hash    block.Hash   `json:"hash"`
+	Payload string       `json:"payload"`
+}
+
+// maxListedPages bounds the memory of a Branch.
+const maxListedPages = 16
+
+// Show describes the directory of a running or stopped node and asks all known addresses. It changes nothing. For a
+// running replica it returns [blockstore.ErrInUse].
+func Show(ctx context.Context, cfg Config) (_ *Overview, err error) {
+	own := &Survey{}
+	reader, err := blockstore.OpenReader(cfg.Disk, cfg.DataDir)
+	running := errors.Is(err, blockstore.ErrInUse) && cfg.Keys != nil
+	switch {
+	case err == nil:
+		defer func() { err = errors.Join(err, reader.Close()) }()
+		if own, err = cfg.inspect(reader); err != nil {
+			return nil, err
+		}
+	case blockstore.IsDamage(err):
+		own.Problems = []string{err.Error()}
+	case errors.Is(err, os.ErrNotExist):
+		own.Problems = []string{"the directory is empty"}
+	case !running:
+		return nil, err
+	}
+	cfg.describe(own)
+	if cfg.Keys == nil {
+		return NewOverview(own, false), nil
+	}
+	c := newClient(&cfg)
+	var blocks chainSource = cfg.local(reader)
+	if running {
+		blocks = remote{c, cfg.Peer.Listen}
+		r := c.exchange(ctx, cfg.Peer.Listen, nil)
+		if own = r.Survey; own == nil {
+			return nil, fmt.Errorf("the data directory is in use, and no node answers at %s: %s", r.Addr, r.Error)
+		}
+	}
+	o := NewOverview(own, running)
+	o.Others = append(o.Others, c.askAll(ctx, own, false)...)
+	return o, o.compare(ctx, c, blocks)
+}
+
+// inspect returns the survey of a stopped node, with the problems that its start would find.
+func (c *Config) inspect(r *blockstore.Reader) (*Survey, error) {
+	s, err := surveyOf(r)
+	if err != nil {
+		return nil, err
+	}
+	problems := []error{r.Unusable()}
+	if s.Order == nil {
+		synced, height, _ := r.Position()
+		position := core.Position{Synced: core.Term(synced), Height: uint64(height)}
+		marker := cluster.NewMarker(c.Disk, c.StateDir, c.ID, c.ChainID)
+		problems = append(problems, marker.CheckDir(r.Election(), position))
+	}
+	for _, err := range problems {
+		if err != nil {
+			s.Problems = append(s.Problems, err.Error())
+		}
+	}
+	return s, nil
+}
+
+// compare sets Forks. own has the blocks of this node.
+func (o *Overview) compare(ctx context.Context, c *client, own chainSource) error {
+	if o.Genesis.IsZero() {
+		return nil
+	}
+	var others []block.Hash
+	nodes := map[block.Hash][]*Survey{o.Cluster: {o.Survey}}
+	sources := map[*Survey]chainSource{o.Survey: own}
+	for _, r := range o.Others {
+		if s := r.Survey; s != nil && !s.Cluster.IsZero() {
+			if nodes[s.Cluster] == nil {
+				others = append(others, s.Cluster)
+			}
+			nodes[s.Cluster] = append(nodes[s.Cluster], s)
+			sources[s] = remote{c, r.Addr}
+		}
+	}
+	_, ours := best(nodes[o.Cluster])
+	for _, id := range others {
+		_, theirs := best(nodes[id])
+		common, err := lastCommon(ctx, sources[ours], sources[theirs],
+			min(ours.Position.Tip.Height, theirs.Position.Tip.Height))
+		f := Fork{Common: common}
+		if err == nil {
+			err = errors.Join(f.Own.list(ctx, ours, sources[ours], common),
+				f.Other.list(ctx, theirs, sources[theirs], common))
+		}
+		if err != nil {
+			return fmt.Errorf("compare %s with %s: %w", ours.ID, theirs.ID, err)
+		}
+		if !o.Cluster.IsZero() || f.Own.Tip > common { // a new node that is only behind has no history of its own
+			o.Forks = append(o.Forks, f)
+		}
+	}
+	return nil
+}
+
+// lastCommon returns the greatest height up to top at which two chains do not differ.
+func lastCommon(ctx context.Context, a, b chainSource, top block.Height) (common block.Height, err error) {
+	for common < top {
+		middle := top - (top-common)/2
+		differs, err := differAt(ctx, a, b, middle)
+		if err != nil {
+			return 0, err
+		}
+		if differs {
+			top = middle - 1
+		} else {
+			common = middle
+		}
+	}
+	return common, nil
+}
+
+// list sets the branch to the blocks of a node above a height.
+func (b *Branch) list(ctx context.Context, s *Survey, from chainSource, above block.Height) error {
+	*b = Branch{
+		Node: s.ID, Cluster: s.Cluster, Tip: s.Position.Tip.Height, Listed: above, Transactions: []Transaction{},
+	}
+	for range maxListedPages {
+		page, err := from.blocks(ctx, max(b.Listed+1, s.Base), b.Tip)
+		if len(page) == 0 {
+			return err
+		}
+		for _, blk := range page {
+			b.Listed = blk.Header.Height
+			for _, tx := range blk.Txs {
+				b.Transactions = append(b.Transactions, Transaction{b.Listed, tx.Hash(), string(tx.Payload)})
+			}
+		}
+	}
+	return nil
+}
+
+// Keep decides that the history of this node's cluster stays, whatever another cluster has reported. The node must run.
+// It passes the decision on to all others. If the other cluster runs and was kept too, both halt, and Keep returns an
+// error.
+func Keep(ctx context.Context, cfg Config) error {
+	_, err := newClient(&cfg).call(ctx, cfg.Peer.Listen, request{Op: opKeep, Proof: cfg.keepProof()}, nil)
+	if errors.Is(err, errUnreachable) {
+		return fmt.Errorf("%s: %w; start the node first", cfg.ID, err)
+	}
+	return err
+}

@@ -1,0 +1,139 @@
+package api
+
+import "github.com/baton-ha/baton/blockstore/block"
+
+// Cluster is the state of all members as one node knows it. The data of the other members is from their last status
+// report.
+type Cluster struct {
+	// Node is the id of the answering node.
+	Node string `json:"node"`
+	// Time is the node's clock in Unix milliseconds.
+	Time         int64        `json:"time"`
+	ChainID      string       `json:"chain_id"`
+	ChainVersion string       `json:"chain_version"`
+	Term         uint64       `json:"term"`
+	Leader       string       `json:"leader"` // empty if no leader is known or its takeover is not complete
+	Height       block.Height `json:"height"`
+	TipHash      block.Hash   `json:"tip_hash"`
+	StateRoot    block.Hash   `json:"state_root"`
+	// LeaseFullMs is the duration of a new lease in milliseconds, or 0 if leases are disabled.
+	LeaseFullMs   int64           `json:"lease_full_ms"`
+	ConfigVersion uint64          `json:"config_version"`
+	Quorum        int             `json:"quorum"`
+	Members       []ClusterMember `json:"members"` // sorted by id
+	// Invited and Removed are those of [Status].
+	Invited []string `json:"invited,omitempty"`
+	Removed []string `json:"removed,omitempty"`
+	// Verdict judges all of this.
+	Verdict Verdict `json:"verdict"`
+	// Problems are those of the answering node, which need not be a member.
+	Problems []Problem `json:"problems,omitempty"`
+	// LeaderlessMs is for how long the node has had no leader, 0 while it has one.
+	LeaderlessMs int64 `json:"leaderless_ms,omitempty"`
+	// PausedUntil is the end of a pause of the automatic changes of the members, and RecoveredAt when a recovery
+	// founded the cluster. Both are in Unix milliseconds, and 0 if there is none.
+	PausedUntil int64 `json:"paused_until,omitempty"`
+	RecoveredAt int64 `json:"recovered_at,omitempty"`
+}
+
+// ClusterMember is one node of a [Cluster].
+type ClusterMember struct {
+	ID    string `json:"id"`
+	Addr  string `json:"addr"` // host:port of its gossip port
+	Voter bool   `json:"voter"`
+	Alive bool   `json:"alive"`
+	Held  bool   `json:"held,omitempty"`
+	// HeardMs is the age of the data below in milliseconds. It is 0 for the answering node, and -1 if no report has
+	// arrived yet; the data below is then zero.
+	HeardMs int64 `json:"heard_ms"`
+	// RTTMicros is the round-trip time of the last status request in microseconds.
+	RTTMicros int64 `json:"rtt_us"`
+	NodeReport
+	// Lag is the number of final blocks that the node is behind the leader, if known.
+	Lag block.Height `json:"lag"`
+}
+
+// NodeReport is the status that a node reports to the other members.
+type NodeReport struct {
+	State  State        `json:"state"` // empty if unknown
+	Term   uint64       `json:"term"`
+	Leader string       `json:"leader"`
+	Height block.Height `json:"height"` // newest final block
+	Tip    block.Height `json:"tip"`    // newest block of the node's chain, final or not
+	// LeaseMs is the rest of the node's own lease at the time of the report.
+	LeaseMs int64 `json:"lease_ms"`
+	Syncing bool  `json:"syncing"`
+	Ready   bool  `json:"ready"`
+	// Health is the same as [Status.Health].
+	Health   string `json:"health"`
+	UptimeMs int64  `json:"uptime_ms"`
+	// ClockMs is the node's wall clock at the time of the report, in Unix milliseconds.
+	ClockMs int64 `json:"clock_ms"`
+	// API is the URL of the node's own API. It is empty until the API listens.
+	API string `json:"api"`
+	// CodeVersions are those of [Status].
+	CodeVersions []string `json:"code_versions,omitempty"`
+	// Version is that of the node's program.
+	Version string `json:"version,omitempty"`
+	// Problems are the parts of Health.
+	Problems []Problem `json:"problems,omitempty"`
+	// LeaderReason is why the node was elected, while it leads.
+	LeaderReason string `json:"leader_reason,omitempty"`
+	// ConfigTerm and ConfigVersion identify the node's configuration: the term of its leader, and its version.
+	ConfigTerm    uint64 `json:"config_term,omitempty"`
+	ConfigVersion uint64 `json:"config_version,omitempty"`
+	// Empty is true before the node's data directory has joined a cluster. NoFounder is why it founds none, if so.
+	Empty     bool   `json:"empty,omitempty"`
+	NoFounder string `json:"no_founder,omitempty"`
+	// Permitted is true while the node has the permission to begin the chain.
+	Permitted bool `json:"permitted,omitempty"`
+	// Starting is true while the node does not vote because it has just started, and Stopping before it ends.
+	Starting bool `json:"starting,omitempty"`
+	Stopping bool `json:"stopping,omitempty"`
+	// Backfilling is true while the node fetches the blocks below a snapshot, or their events.
+	Backfilling bool `json:"backfilling,omitempty"`
+}
+
+// Leaders is the history of leaders since the answering node started: the answer to GET /v1/leaders.
+type Leaders struct {
+	// Node is the id of the answering node.
+	Node string `json:"node"`
+	// Time is the node's clock in Unix milliseconds.
+	Time int64 `json:"time"`
+	// Spans are the periods from the oldest to the current one, without gaps.
+	Spans []LeaderSpan `json:"spans"`
+	// Dropped is the number of older spans that were removed.
+	Dropped uint64 `json:"dropped"`
+}
+
+// LeaderSpan is a period with one leader and one term, or without a leader.
+type LeaderSpan struct {
+	// Leader is empty if no leader was known.
+	Leader string `json:"leader"`
+	// Term is the leader's term. Without a leader it is the highest known term.
+	Term uint64 `json:"term"`
+	// From is the start in Unix milliseconds, by the node's clock.
+	From int64 `json:"from"`
+	// Micros is the duration in microseconds, by a monotonic clock.
+	Micros int64 `json:"us"`
+	// Reason is why the leader was elected. It is empty until the leader has reported that.
+	Reason string `json:"reason,omitempty"`
+}
+
+// Recent is the answer to GET /v1/recent: the newest blocks and transactions, newest first.
+type Recent struct {
+	Height       block.Height  `json:"height"`
+	Blocks       []*BlockEvent `json:"blocks"`
+	Transactions []RecentTx    `json:"transactions"`
+}
+
+// RecentTx is a short form of a transaction.
+type RecentTx struct {
+	Hash   block.Hash   `json:"hash"`
+	Height block.Height `json:"height"`
+	Index  uint32       `json:"index"`
+	Time   int64        `json:"time"` // time of its block, Unix milliseconds
+	// Payload is the start of the payload. PayloadBytes is the length of the whole payload.
+	Payload      string `json:"payload"`
+	PayloadBytes int    `json:"payload_bytes"`
+}

@@ -1,0 +1,230 @@
+package api
+
+import (
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/merkle"
+)
+
+// ErrBadProof is returned when a proof does not prove what it states: the header has another hash, a node does not
+// belong to the state root, the nodes lead to another key, or the value differs.
+var ErrBadProof = errors.New("not a proof of what it states")
+
+// Header has everything that a block's hash covers. The hash can be checked without the transactions.
+type Header struct {
+	Height       block.Height `json:"height"`
+	ParentHash   block.Hash   `json:"parent_hash"`
+	Time         int64        `json:"time"` // Unix milliseconds
+	ChainID      string       `json:"chain_id"`
+	Genesis      block.Hash   `json:"genesis"` // hash of block 0; zero in block 0
+	ChainVersion string       `json:"chain_version"`
+	StateRoot    block.Hash   `json:"state_root"`
+	Proposer     string       `json:"proposer"`
+	Term         uint64       `json:"term"`
+	TxRoot       block.Hash   `json:"tx_root"`
+	TxCount      uint32       `json:"tx_count"`
+}
+
+// NewHeader returns the JSON form of h.
+func NewHeader(h *block.Header) Header {
+	return Header{
+		Height: h.Height, ParentHash: h.Parent, Time: h.TimeMs, ChainID: h.ChainID, ChainVersion: h.ChainVersion,
+		StateRoot: h.StateRoot, Proposer: h.Proposer, Term: h.Term, TxRoot: h.TxRoot, TxCount: h.TxCount,
+		Genesis: h.Genesis,
+	}
+}
+
+// Raw returns the header as its block has it.
+func (h *Header) Raw() block.Header {
+	return block.Header{
+		ChainID: h.ChainID, Height: h.Height, Parent: h.ParentHash, TimeMs: h.Time, ChainVersion: h.ChainVersion,
+		StateRoot: h.StateRoot, Proposer: h.Proposer, Term: h.Term, TxRoot: h.TxRoot, TxCount: h.TxCount,
+		Genesis: h.Genesis,
+	}
+}
+
+// Hash returns the block's hash. It returns [ErrBadBlock] if a text exceeds [block.MaxStringBytes].
+func (h *Header) Hash() (block.Hash, error) {
+	for _, f := range []struct{ name, value string }{
+		{"chain_id", h.ChainID}, {"chain_version", h.ChainVersion}, {"proposer", h.Proposer},
+	} {
+		if len(f.value) > block.MaxStringBytes {
+			return block.Hash{}, fmt.Errorf("block %d: %s of %d bytes: %w", h.Height, f.name, len(f.value), ErrBadBlock)
+		}
+	}
+	header := h.Raw()
+	return header.Hash(), nil
+}
+
+// Hex is a byte string that is encoded in hex in JSON.
+type Hex []byte
+
+// String returns the lower-case hex digits.
+func (h Hex) String() string { return hex.EncodeToString(h) }
+
+// MarshalText returns the lower-case hex digits.
+func (h Hex) MarshalText() ([]byte, error) { return hex.AppendEncode(nil, h), nil }
+
+// UnmarshalText decodes hex digits. It returns [block.ErrBadHex] for other texts.
+func (h *Hex) UnmarshalText(text []byte) error {
+	out := make([]byte, hex.DecodedLen(len(text)))
+	if _, err := hex.Decode(out, text); err != nil {
+		return fmt.Errorf("%w: %w", block.ErrBadHex, err)
+	}
+	*h = out
+	return nil
+}
+
+// StateEntry is the answer to GET /v1/state/{key}: one entry of the state, present or not.
+type StateEntry struct {
+	Key     Hex  `json:"key"`
+	Present bool `json:"present"`
+	// Value is empty if the entry is not present.
+	Value Hex `json:"value"`
+	// Height is the final height of the state that was read.
+	Height block.Height `json:"height"`
+	// Proof is set if it was requested.
+	Proof *StateProof `json:"proof,omitempty"`
+}
+
+// StateProof proves that the state after a signed block had an entry, or had no entry with that key.
+// [StateProof.Verify] needs only the hash of block 0 and the keys of the genesis file.
+type StateProof struct {
+	Key     Hex  `json:"key"`
+	Present bool `json:"present"`
+	Value   Hex  `json:"value"`
+	// Nodes are the encoded nodes from the state's root to the key.
+	Nodes []Hex `json:"nodes"`
+	// Header is the block's header. It has the state root.
+	Header Header `json:"header"`
+	// BlockHash is the hash of the header, Signature the processor's signature of it, and Signer the processor's public
+	// key. Signature and Signer are in hex, and empty for genesis.
+	BlockHash block.Hash `json:"block_hash"`
+	Signature string     `json:"signature"`
+	Signer    string     `json:"signer"`
+	// Rotations lead from the key of the genesis file to Signer.
+	Rotations []block.Rotation `json:"rotations,omitempty"`
+}
+
+// NewStateProof returns a proof. f is the block. signers and nodes ([merkle.Map.Prove]) come from the state after f.
+func NewStateProof(
+	f block.Final, signers block.Signers, key, value []byte, present bool, nodes [][]byte,
+) *StateProof {
+	p := &StateProof{
+		Key: key, Present: present, Value: value, Nodes: make([]Hex, len(nodes)), Header: NewHeader(&f.Block.Header),
+		BlockHash: f.Block.Hash(), Rotations: signers.Rotations,
+	}
+	for i, n := range nodes {
+		p.Nodes[i] = n
+	}
+	p.Signature, p.Signer = signedBy(f, signers)
+	return p
+}
+
+// Recompute checks the nodes against the state root and the header against the stated block hash, which it returns. It
+// does not check the signature. The error matches [ErrBadProof], [ErrBlockHash] or [ErrBadBlock].
+func (p *StateProof) Recompute() (block.Hash, error) {
+	hash, err := p.Header.Hash()
+	if err != nil {
+		return block.Hash{}, err
+	}
+	if hash != p.BlockHash {
+		return block.Hash{}, fmt.Errorf("header %d has hash %s, not the stated %s: %w", p.Header.Height, hash,
+			p.BlockHash, ErrBlockHash)
+	}
+	nodes := make([][]byte, len(p.Nodes))
+	for i, n := range p.Nodes {
+		nodes[i] = n
+	}
+	value, present, err := merkle.VerifyProof(merkle.Hash(p.Header.StateRoot), p.Key, nodes)
+	if err != nil {
+		return block.Hash{}, fmt.Errorf("key %s: %w: %w", p.Key, ErrBadProof, err)
+	}
+	if present != p.Present || string(value) != string(p.Value) {
+		return block.Hash{}, fmt.Errorf("key %s: another value is proven: %w", p.Key, ErrBadProof)
+	}
+	return hash, nil
+}
+
+// Verify checks the proof, that its chain has the block 0 with the hash genesis, and the block's signature by the key
+// of its height. The caller must have genesis and signers from a trusted source, such as the genesis file. The
+// rotations of the proof count as far as signers has no newer ones.
+//
+// If it returns nil, Key had Value (or no value, if Present is false) after the block Header.Height of that chain. The
+// error matches one of [StateProof.Recompute], [ErrOtherChain], [ErrBlockSignature], [ErrUnsigned] or one of
+// [block.Signers.Merge]. A proof of height 0 is always unsigned.
+func (p *StateProof) Verify(genesis block.Hash, signers block.Signers) error {
+	hash, err := p.Recompute()
+	if err != nil {
+		return err
+	}
+	if err := checkGenesis(p.Header.Height, p.Header.ChainID, p.ChainGenesis(), genesis); err != nil {
+		return err
+	}
+	if signers, err = signers.Merge(genesis, p.Rotations); err != nil {
+		return err
+	}
+	return verifySignature(signers, p.Header.Height, hash, p.Signature, p.Signer)
+}
+
+// ChainGenesis returns the stated hash of block 0 of the proof's chain.
+func (p *StateProof) ChainGenesis() block.Hash {
+	if p.Header.Height == 0 {
+		return p.BlockHash
+	}
+	return p.Header.Genesis
+}
+
+// Check returns [ErrBadProof] if the entry has no proof or differs from it. [StateProof.Verify] verifies the proof
+// itself.
+func (e *StateEntry) Check() error {
+	p := e.Proof
+	if p == nil {
+		return fmt.Errorf("state entry %s: no proof: %w", e.Key, ErrBadProof)
+	}
+	if string(p.Key) != string(e.Key) || p.Present != e.Present || string(p.Value) != string(e.Value) ||
+		p.Header.Height != e.Height {
+		return fmt.Errorf("state entry %s: the proof is for another entry: %w", e.Key, ErrBadProof)
+	}
+	return nil
+}
+
+// ReadProof decodes the JSON of a proof, or of an answer with a "proof". It also returns the account or the state entry
+// if the JSON is such an answer. It returns [ErrBadProof] if there is no proof.
+func ReadProof(data []byte) (p *StateProof, account *Account, entry *StateEntry, err error) {
+	var kind struct {
+		Proof     json.RawMessage `json:"proof"`
+		PublicKey *string         `json:"public_key"`
+		Header    json.RawMessage `json:"header"`
+	}
+	if err := json.Unmarshal(data, &kind); err != nil {
+		return nil, nil, nil, fmt.Errorf("read proof: %w: %w", ErrBadProof, err)
+	}
+	switch {
+	case kind.Header != nil:
+		p = &StateProof{}
+		err = json.Unmarshal(data, p)
+	case kind.Proof == nil:
+		return nil, nil, nil, fmt.Errorf("read proof: the answer has no proof; request it with ?proof=1: %w",
+			ErrBadProof)
+	case kind.PublicKey != nil:
+		account = &Account{}
+		err = json.Unmarshal(data, account)
+		p = account.Proof
+	default:
+		entry = &StateEntry{}
+		err = json.Unmarshal(data, entry)
+		p = entry.Proof
+	}
+	if err != nil {
+		return nil, nil, nil, fmt.Errorf("read proof: %w: %w", ErrBadProof, err)
+	}
+	if p == nil {
+		return nil, nil, nil, fmt.Errorf("read proof: the proof is null: %w", ErrBadProof)
+	}
+	return p, account, entry, nil
+}

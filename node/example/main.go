@@ -1,9 +1,0 @@
-// Command shop is an example of an application on baton: a market. README.md walks through it.
-package main
-
-import (
-	"github.com/baton-ha/baton/cmd/cli"
-	"github.com/baton-ha/baton/node/example/shop"
-)
-
-func main() { cli.Main("shop", shop.New()) }

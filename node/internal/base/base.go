@@ -1,0 +1,361 @@
+// Package base has the parts that every node has: the store, the executor, the final chain, reads, repair, catch-up and
+// the servers. A [Head] extends the chain: on a processor (package node) by election and replication, on a replica
+// (package replica) with the blocks that processors have signed.
+//
+// The owner of a Base calls Open, restores the final chain, and calls Connect. Then it calls StartTasks, Run, Drain
+// and Stop, and closes Store. Applications need only [Config] and the methods of [Backend].
+package base
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/catchup"
+	"github.com/baton-ha/baton/node/internal/catchup/repair"
+	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/pubsub"
+	"github.com/baton-ha/baton/node/internal/reads"
+	"github.com/baton-ha/baton/node/internal/sender"
+	"github.com/baton-ha/baton/node/internal/server"
+	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
+)
+
+// ErrKilled is returned by Run after Kill.
+var ErrKilled = errors.New("the node was killed")
+
+// Base is a node without its head. Its fields do not change once it runs.
+type Base struct {
+	// Open sets these.
+	Backend  *Backend
+	Store    *blockstore.Store
+	Executor *chain.Executor
+	Repairer *repair.Repairer
+	Events   pubsub.Topic[api.Event] // to the subscribers of the API
+	Leaders  *cluster.LeaderHistory
+	Metrics  *prometheus.Registry
+	Monitor  *health.Monitor
+
+	// Connect sets these.
+	Final     *execution.FinalChain
+	History   *repair.History
+	Scrubber  *repair.Scrubber
+	Installer *catchup.Installer
+	Backfill  *catchup.Backfill
+	Sync      *statesync.Server
+	head      Head
+	server    *server.Server
+	admin     *server.Admin
+	index     Index // may be nil
+
+	cfg     *Config
+	files   Files
+	genesis execution.GenesisSource
+
+	ctx         context.Context // of all tasks
+	cancel      context.CancelFunc
+	tasks       sync.WaitGroup
+	up          chan struct{}               // closed when the API listens
+	fatal       chan error                  // the first error that stops the node
+	election    atomic.Pointer[driver.Node] // see SetElection
+	readersAddr atomic.Pointer[net.Addr]    // see serveReaders
+}
+
+// Head has the parts in which a processor and a replica differ.
+type Head struct {
+	// Node embeds Backend, and adds the methods that are missing there.
+	Node interface {
+		server.Backend
+		server.AdminBackend
+		sender.Node
+	}
+	Follower catchup.Follower
+	Health   health.Source
+	// Election and Members are nil on a replica.
+	Election catchup.Election
+	Members  catchup.Members
+	// Others are the other members, or the processors of a replica.
+	Others interface {
+		repair.Others
+		catchup.Archive
+		reads.Leader
+	}
+	Orders reads.Orders
+	// Blocks fetches single blocks, and States snapshots. NewSyncClient makes both.
+	Blocks, States *statesync.Client
+}
+
+// Open opens the data directory. genesis is asked if this program cannot make block 0. cfg must be valid; Open
+// completes and keeps it.
+func Open(cfg *Config, files Files, genesis execution.GenesisSource) (_ *Base, err error) {
+	if cfg.Sync.Mode == settings.ModeArchive {
+		cfg.State.Archive = true
+	}
+	b := &Base{
+		Leaders: cluster.NewLeaderHistory(time.Now()), Metrics: prometheus.NewRegistry(),
+		cfg: cfg, files: files, genesis: genesis,
+		up: make(chan struct{}), fatal: make(chan error, 1),
+	}
+	b.Backend = &Backend{base: b}
+	b.Monitor = health.NewMonitor(cfg.Logger, b.Metrics)
+	if b.Executor, err = cfg.NewExecutor(); err != nil {
+		return nil, err
+	}
+	b.Store, err = blockstore.Open(blockstore.Options{
+		Dir: cfg.DataDir, FS: cfg.Machine.Disk, CacheBytes: int64(cfg.Limits.StoreCacheBytes), OpenFiles: files.Store,
+		Fatal: b.Fail, Status: cfg.Status, Logger: cfg.Logger,
+	})
+	if err != nil {
+		return nil, b.DirError(err)
+	}
+	b.Repairer = repair.New(repair.Config{
+		Store: b.Store, Signers: cfg.Genesis.Signers(), Genesis: b, Logger: cfg.Logger,
+	})
+	b.ctx, b.cancel = context.WithCancel(context.Background())
+	return b, nil
+}
+
+// DirError adds the name of the data directory to err.
+func (b *Base) DirError(err error) error {
+	return fmt.Errorf("data directory %s: %w", b.cfg.DataDir, err)
+}
+
+// Logger returns the logger of a part.
+func (b *Base) Logger(part string) zerolog.Logger {
+	return b.cfg.Logger.With().Str("part", part).Logger()
+}
+
+// MakeGenesis makes block 0 from the genesis file. A program without its code asks other nodes.
+func (b *Base) MakeGenesis() (*block.Block, error) {
+	genesis, _, err := b.Executor.Genesis(nil)
+	if errors.Is(err, chain.ErrNoCode) {
+		return b.genesis.AskGenesis()
+	}
+	return genesis, err
+}
+
+// ExecutionConfig returns the settings of a node that neither votes nor signs.
+func (b *Base) ExecutionConfig(o execution.Observer) execution.Config {
+	return execution.Config{
+		ID: b.cfg.ID, Sections: b.cfg.Sections, Trusted: statesync.Pinned(b.cfg.Sync.Pin), MayObserve: true,
+		Store: b.Store, Executor: b.Executor, Repairer: b.Repairer, Genesis: b.genesis, Owner: b, Observer: o,
+		Stopping: b.ctx.Done(), Logger: b.cfg.Logger,
+	}
+}
+
+// NewSyncClient returns a client for the verified blocks and states of peers. genesis is the hash of block 0.
+func (b *Base) NewSyncClient(genesis block.Hash, peers statesync.PeerList) *statesync.Client {
+	return statesync.NewClient(statesync.ClientConfig{
+		ChainID: b.cfg.Genesis.ChainID, Genesis: genesis, Signers: b, Trusted: statesync.Pinned(b.cfg.Sync.Pin),
+		Cluster: b, Peers: peers, Net: b.cfg.Machine.Net, Logger: b.Logger("sync"),
+	})
+}
+
+// Signers returns the processor keys of the final chain, and before Connect those of the genesis file.
+func (b *Base) Signers() block.Signers {
+	if b.Final == nil {
+		return b.cfg.Genesis.Signers()
+	}
+	return b.Final.Signers()
+}
+
+// Connect makes the parts that need the final chain or the head. Nothing runs yet.
+func (b *Base) Connect(final *execution.FinalChain, head Head) (err error) {
+	cfg, genesis := b.cfg, final.Genesis().Hash()
+	b.Final = final
+	b.head = head
+	b.Repairer.Connect(final, head.Blocks)
+	b.History = repair.NewHistory(head.Others, b.Repairer)
+	b.Scrubber = repair.NewScrubber(cfg.Scrub, b.Repairer, genesis)
+	b.Installer = catchup.NewInstaller(cfg.Sync, b.CatchupDeps())
+	b.Backfill = catchup.NewBackfill(b.CatchupDeps())
+	b.Backend.Reader = reads.New(reads.Config{
+		Store: b.Store, Final: final, History: b.History, Executor: b.Executor, Repairer: b.Repairer,
+		Leader: head.Others, Orders: head.Orders, Guard: cfg.DryRunGuard, Logger: cfg.Logger,
+	})
+	b.Sync = statesync.NewServer(statesync.ServerConfig{
+		Store: b.Store, Chain: final, Signers: final, Cluster: b, Repairer: b.Repairer,
+		ChainID: cfg.Genesis.ChainID, Genesis: genesis, Rate: int64(cfg.Sync.Rate), Logger: b.Logger("sync"),
+	})
+	b.registerMetrics()
+	if b.server, err = server.New(cfg.apiConfig(), head.Node, b.Logger("api")); err != nil {
+		return fmt.Errorf("api: %w", err)
+	}
+	b.admin = server.NewAdmin(cfg.DataDir, head.Node, b.Logger("admin"))
+	return nil
+}
+
+// CatchupDeps returns the parts that package catchup uses.
+func (b *Base) CatchupDeps() catchup.Deps {
+	h := &b.head
+	return catchup.Deps{
+		Store: b.Store, Chain: b.Final, Executor: b.Executor, Repairer: b.Repairer, Owner: b,
+		Follower: h.Follower, Election: h.Election, Members: h.Members, States: h.States, Archive: h.Others,
+		CheckpointEvery: block.Height(b.cfg.State.CheckpointBlocks), Retention: b.cfg.Retention,
+		Logger: b.cfg.Logger,
+	}
+}
+
+// SetElection sets the election of a processor. From now on, Fail also stops the election. SetElection returns an
+// earlier failure: the store may fail before all parts are made.
+func (b *Base) SetElection(e *driver.Node) error {
+	b.election.Store(e)
+	select {
+	case err := <-b.fatal:
+		return err
+	default:
+		return nil
+	}
+}
+
+// ClusterID returns the id of the cluster that this node is a member of, zeros for none.
+func (b *Base) ClusterID() core.ClusterID {
+	if e := b.election.Load(); e != nil {
+		return e.Status().ClusterID
+	}
+	return core.ClusterID{}
+}
+
+// ClusterName returns that id in hex, "" for none.
+func (b *Base) ClusterName() string {
+	if id := b.ClusterID(); id != (core.ClusterID{}) {
+		return hex.EncodeToString(id[:])
+	}
+	return ""
+}
+
+// MissingCode returns why this program cannot execute the next block, nil if it can.
+func (b *Base) MissingCode() error { return execution.MissingCode(b.Executor, b.Final.State()) }
+
+// Fail ends Run with err, and stops the election at once. The first error counts.
+func (b *Base) Fail(err error) {
+	if errors.Is(err, driver.ErrStaleDir) {
+		err = b.DirError(err)
+	}
+	select {
+	case b.fatal <- err:
+	default:
+	}
+	if e := b.election.Load(); e != nil {
+		e.Fail(err)
+	}
+}
+
+// Context returns the context of all tasks. Stop ends it.
+func (b *Base) Context() context.Context { return b.ctx }
+
+// Go runs each task on a goroutine of its own. Stop waits for them.
+func (b *Base) Go(tasks ...func(context.Context)) {
+	for _, task := range tasks {
+		b.tasks.Go(func() { task(b.ctx) })
+	}
+}
+
+// StartTasks starts repair, catch-up, the monitor and the index. Call it before Run.
+func (b *Base) StartTasks() {
+	oldEvents := &catchup.OldEvents{Deps: b.CatchupDeps()}
+	b.Go(b.Repairer.Run, b.Scrubber.Run, b.Installer.Run, b.Backfill.Run, oldEvents.Run, b.monitor)
+	if b.index != nil {
+		b.Go(b.index.Run)
+	}
+}
+
+// Run starts the servers, and returns nil when ctx ends. It returns an error if the node has to stop:
+// execution.ErrStateDamaged, or the error of a part. Everything runs on until Drain and Stop.
+func (b *Base) Run(ctx context.Context) error {
+	if err := b.serveReaders(ctx); err != nil {
+		return err
+	}
+	if b.cfg.Machine.Net == nil {
+		if err := b.admin.Start(ctx); err != nil {
+			return fmt.Errorf("admin socket: %w", err)
+		}
+	}
+	if err := b.server.Start(ctx); err != nil {
+		return fmt.Errorf("api: %w", err)
+	}
+	close(b.up)
+	b.cfg.Logger.Info().Str("api", b.Backend.APIAddr()).Uint64("height", uint64(b.Final.Height())).
+		Str("version", b.cfg.Version).Msg("node started")
+	var err error
+	select {
+	case <-ctx.Done():
+	case cause := <-b.Repairer.StateLost():
+		err = errors.Join(execution.ErrStateDamaged, cause)
+	case err = <-b.fatal:
+	case err = <-b.server.Failed():
+	case err = <-b.admin.Failed():
+	}
+	return err
+}
+
+// serveReaders serves states and final blocks to clients that are no members, on a listener of its own, until the node
+// stops.
+func (b *Base) serveReaders(ctx context.Context) error {
+	addr := b.cfg.Sync.Listen
+	if addr == "" {
+		return nil
+	}
+	ln, err := b.cfg.Machines.Listen(ctx, b.cfg.Machine.Network(), addr)
+	if err != nil {
+		return fmt.Errorf("listen for readers on %s: %w", addr, err)
+	}
+	listening := ln.Addr()
+	b.readersAddr.Store(&listening)
+	readers := statesync.Readers{
+		Handler: server.CheckHosts(b.cfg.apiConfig(), b.Sync), MaxConns: b.files.Readers,
+		Certificate: b.cfg.API.Certificate, Logger: b.cfg.Logger,
+	}
+	b.Go(func(ctx context.Context) {
+		if err := readers.Serve(ctx, ln); err != nil {
+			b.Fail(err)
+		}
+	})
+	return nil
+}
+
+// DrainTimeout is how long the requests of clients may take when the node stops.
+const DrainTimeout = 3 * time.Second
+
+// Drain closes the API and the admin socket. Requests that are left when ctx ends are cut off.
+func (b *Base) Drain(ctx context.Context) (err error) {
+	for _, late := range []error{b.server.Shutdown(ctx), b.admin.Shutdown(ctx)} {
+		if !errors.Is(late, ctx.Err()) {
+			err = errors.Join(err, late)
+		}
+	}
+	return err
+}
+
+// Stop ends the context of all tasks, closes the given parts in their order, and waits for the tasks and for the
+// queries of the application. The store stays open.
+func (b *Base) Stop(parts ...io.Closer) (err error) {
+	b.cancel()
+	for _, p := range parts {
+		err = errors.Join(err, p.Close())
+	}
+	b.tasks.Wait()
+	b.Backend.EndQueries()
+	if b.index != nil {
+		err = errors.Join(err, b.index.Close())
+	}
+	return err
+}

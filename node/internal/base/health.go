@@ -1,0 +1,72 @@
+package base
+
+import (
+	"context"
+	"runtime"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
+)
+
+// certificateWarning is how long before its expiry a certificate is a problem.
+const certificateWarning = 14 * 24 * time.Hour
+
+// Examine implements health.Source: it adds the problems that every node can have to those of the head.
+func (b *Base) Examine(now time.Time) []api.Problem {
+	problems := b.head.Health.Examine(now)
+	if err := b.MissingCode(); err != nil {
+		problems = append(problems, health.NewProblem(api.ReasonCodeMissing, "%v", err))
+	}
+	if err := b.Repairer.Failure(); err != nil {
+		problems = append(problems, health.NewProblem(api.ReasonDamaged, "%v", err))
+	}
+	if b.index != nil {
+		problems = append(problems, b.index.Examine(now)...)
+	}
+	if end, ok := b.server.CertificateExpiry(); ok && end.Sub(now) < certificateWarning {
+		problems = append(problems, health.NewProblem(api.ReasonCertificate,
+			"the certificate of the API is valid only until %s", health.Date(end.UnixMilli())))
+	}
+	return problems
+}
+
+func (b *Base) monitor(ctx context.Context) { b.Monitor.Run(ctx, b) }
+
+// registerMetrics registers the metrics that every node has.
+func (b *Base) registerMetrics() {
+	build := prometheus.NewGauge(prometheus.GaugeOpts{
+		Name: "baton_build_info", Help: "Always 1. The labels name the node, its chain and the version of its program.",
+		ConstLabels: prometheus.Labels{
+			"node": b.cfg.ID, "chain_id": b.cfg.Genesis.ChainID, "version": b.cfg.Version,
+			"goversion": runtime.Version(),
+		},
+	})
+	build.Set(1)
+	// The process collector needs /proc/stat for this time, which the systemd units hide.
+	started := prometheus.NewGauge(prometheus.GaugeOpts{
+		Name: "baton_start_time_seconds", Help: "Unix time at which this node started.",
+	})
+	started.SetToCurrentTime()
+	b.Metrics.MustRegister(build, started, Collector(b.collect), Collector(b.collectHealth),
+		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+}
+
+func (b *Base) collectHealth(s Samples) {
+	c := b.head.Node.Cluster()
+	voters := health.CountVoters(&c)
+	s.Gauge("verdict", "Verdict of `baton status` on this node: 0 is OK, 1 a warning, 2 critical.",
+		float64(c.Verdict.Level.ExitStatus()))
+	s.Gauge("voters", "Voters of the cluster, 0 before this node has joined one.", float64(voters.All))
+	s.Gauge("voters_alive", "Voters that answer this node, itself included.", float64(voters.Alive()))
+	s.Gauge("failures_tolerated", "How many more voters may fail until the majority is lost; negative without one.",
+		float64(voters.Spare()))
+	s.Gauge("paused", "1 while an operator has paused the automatic changes of the members.", Truth(c.PausedUntil > 0))
+	if end, ok := b.server.CertificateExpiry(); ok {
+		s.Gauge("certificate_expiry_timestamp_seconds", "Unix time at which the TLS certificate of the API expires.",
+			float64(end.Unix()))
+	}
+}

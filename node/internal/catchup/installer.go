@@ -1,0 +1,324 @@
+package catchup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+const (
+	// checkEvery is how often a node compares its height with the others. A new node fetches no blocks during its first
+	// checks after it has found a leader, since a state may be better.
+	checkEvery  = 500 * time.Millisecond
+	firstChecks = 2
+	// observeEvery is the same for a node that observes: when the chain switches it stands still until such nodes have
+	// the newest state.
+	observeEvery = 50 * time.Millisecond
+
+	firstRetry, longestRetry = time.Second, 30 * time.Second
+
+	progressEvery = 2 * time.Second // between log lines
+	warnEvery     = time.Minute
+
+	commitTermRetry   = 200 * time.Millisecond
+	commitTermTimeout = 5 * time.Second
+)
+
+var (
+	// ErrElected is returned by Install when this node was elected during the transfer.
+	ErrElected = errors.New("this node was elected")
+	// errBlocksAreBetter is returned when no offered state is worth a transfer.
+	errBlocksAreBetter = errors.New("blocks are the better way")
+)
+
+// Installer installs a snapshot when blocks would take too long, or when nobody has them any more. Make one with
+// NewInstaller. Its methods are safe for concurrent use, but only one Install may run at a time.
+type Installer struct {
+	cfg    settings.Sync
+	deps   Deps
+	signal chan struct{} // prunedBelow has changed
+
+	mu          sync.Mutex
+	prunedBelow block.Height // another node has no blocks below this height, and this node needs some of them
+	busy        bool
+	warned      time.Time // when the operator was warned last that blocks do not suffice
+}
+
+// NewInstaller returns an Installer. It does nothing before Run.
+func NewInstaller(cfg settings.Sync, deps Deps) *Installer {
+	return &Installer{cfg: cfg, deps: deps, signal: make(chan struct{}, 1)}
+}
+
+// Progress returns how far the transfer of a state is, or the last one was, and whether one is under way.
+func (i *Installer) Progress() (p statesync.Progress, busy bool) {
+	i.mu.Lock()
+	busy = i.busy
+	i.mu.Unlock()
+	return i.deps.States.Progress(), busy
+}
+
+// Pruned reports that a peer has no blocks below base any more, and that this node needs some of them. It does not
+// block.
+func (i *Installer) Pruned(base block.Height, peer string) {
+	allowed := i.mayInstall()
+	i.mu.Lock()
+	i.prunedBelow = max(i.prunedBelow, base)
+	warn := !allowed && time.Since(i.warned) >= warnEvery
+	if warn {
+		i.warned = time.Now()
+	}
+	i.mu.Unlock()
+	if warn {
+		i.deps.Logger.Error().Str("peer", peer).Uint64("base", uint64(base)).Str("mode", string(i.cfg.Mode)).
+			Msg("blocks that this node needs are gone there; if all others have pruned them, add an archive to " +
+				"sync.sources, or take a state: an approver with `bridge pin`, any other node with sync.mode state")
+	}
+	wait.Wake(i.signal)
+}
+
+// mayInstall reports whether the mode allows a snapshot at the present height.
+func (i *Installer) mayInstall() bool {
+	return i.cfg.Mode == settings.ModeState || i.cfg.Mode.From() > 0 && i.deps.Chain.Height() == 0
+}
+
+// Run installs snapshots when they are wanted, until ctx ends.
+func (i *Installer) Run(ctx context.Context) {
+	// A new node fetches no blocks until it has checked whether a state is better.
+	waiting, checks := i.deps.Chain.Height() == 0 && i.mayInstall(), 0
+	if waiting {
+		i.deps.Follower.SetSnapshotPending(true)
+	}
+	retry := firstRetry
+	timer := time.NewTimer(checkEvery)
+	defer timer.Stop()
+	for {
+		select {
+		case <-timer.C:
+		case <-i.signal:
+		case <-ctx.Done():
+			return
+		}
+		pause, wanted := checkEvery, i.wanted()
+		if i.observes() {
+			pause, retry = observeEvery, observeEvery
+		}
+		if i.deps.Follower.View().Leader != "" {
+			checks++
+		}
+		if wanted || checks > firstChecks {
+			if waiting && !wanted {
+				i.deps.Follower.SetSnapshotPending(false)
+			}
+			waiting = false
+		}
+		if wanted {
+			err := i.tryInstall(ctx)
+			switch {
+			case err == nil:
+				retry = firstRetry
+			case ctx.Err() != nil:
+				return
+			case errors.Is(err, statesync.ErrUntrusted), errors.Is(err, blockstore.ErrFailed):
+				i.deps.Owner.Fail(err)
+				return
+			case errors.Is(err, ErrElected):
+				i.deps.Logger.Info().Err(err).Msg("sync: the transfer of a state has ended")
+			default:
+				if !errors.Is(err, errBlocksAreBetter) && !i.observes() { // an observer asks all the time
+					i.deps.Logger.Warn().Err(err).Dur("again_in", retry).Msg("sync: no snapshot could be installed")
+				}
+				pause, retry = retry, min(2*retry, longestRetry)
+			}
+		}
+		timer.Reset(pause)
+	}
+}
+
+// observes reports whether this program has only code for later blocks. Then it installs each newer state (U4).
+func (i *Installer) observes() bool {
+	return i.deps.Executor != nil && i.deps.Executor.Observes(i.deps.Chain.State())
+}
+
+// wanted reports whether a snapshot may be better than blocks: this node follows others, and lacks more blocks than a
+// restart executes, or some that another node has pruned.
+func (i *Installer) wanted() bool {
+	v := i.deps.Follower.View()
+	if i.observes() {
+		return v.Members > 1 && i.deps.Follower.HighestPeer() > i.deps.Chain.Height()
+	}
+	if v.Role == core.RoleLeader || v.Members < 2 || !i.mayInstall() {
+		return false
+	}
+	if i.cfg.Mode.From() > 0 {
+		return i.deps.Follower.HighestPeer() >= i.cfg.Mode.From()
+	}
+	own := i.deps.Chain.Height()
+	return i.lacksPruned(own) || !i.cfg.PreferBlocks && i.deps.Follower.HighestPeer() > own+i.deps.CheckpointEvery
+}
+
+// lacksPruned reports whether another node has pruned blocks that follow the final height own.
+func (i *Installer) lacksPruned(own block.Height) bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return i.prunedBelow > own+1
+}
+
+// tryInstall installs a snapshot that others offer, if that is better than blocks.
+func (i *Installer) tryInstall(ctx context.Context) error {
+	defer i.deps.Follower.SetSnapshotPending(false) // a new node has paused it before
+	offer, err := i.offer(ctx)
+	if err != nil {
+		return fmt.Errorf("look for a state: %w", err)
+	}
+	header := &offer.Final.Block.Header
+	if err := i.checkWorth(header.Height); err != nil {
+		return err
+	}
+	if ex := i.deps.Executor; ex != nil && !ex.HasCode(header.ChainVersion) && !i.observes() { // PROTOCOL U3
+		return fmt.Errorf(
+			"the state of block %d has version %s, which this program does not have: install the newer one",
+			header.Height, header.ChainVersion)
+	}
+	return i.Install(ctx, offer)
+}
+
+func (i *Installer) offer(ctx context.Context) (statesync.Offer, error) {
+	if i.cfg.Mode.From() > 0 {
+		return i.deps.States.At(ctx, i.cfg.Mode.From())
+	}
+	return i.deps.States.Newest(ctx)
+}
+
+// checkWorth returns errBlocksAreBetter if the state of a height is not worth its transfer.
+//
+// The rule counts blocks. Up to the distance between two checkpoints, which a restart executes too, a node executes the
+// missing blocks. Beyond that it installs the state: only the difference to its own state is sent, a few nodes of the
+// tree for each missed transaction, without bodies and signatures. That is less than the blocks, except after a large
+// genesis, which is a checkpoint itself.
+func (i *Installer) checkWorth(h block.Height) error {
+	own := i.deps.Chain.Height()
+	switch {
+	case h <= i.deps.Store.Committed().Height:
+		return fmt.Errorf("%w: the newest state that is offered is that of block %d, this node is at %d",
+			errBlocksAreBetter, h, own)
+	case i.observes() || i.lacksPruned(own) || i.cfg.Mode.From() > 0 || h > own+i.deps.CheckpointEvery:
+		return nil
+	}
+	return errBlocksAreBetter
+}
+
+// Install fetches the state of an offer and installs it. Meanwhile this node fetches no blocks. It returns ErrElected
+// when this node is elected: no checkpoints are written during a transfer, and a leader without them would soon build
+// no more blocks. The next transfer goes on with the verified part.
+func (i *Installer) Install(ctx context.Context, offer statesync.Offer) (err error) {
+	i.setBusy(true)
+	defer i.setBusy(false)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer func() {
+		if err != nil && errors.Is(context.Cause(ctx), ErrElected) {
+			err = ErrElected
+		}
+	}()
+	wg.Go(func() {
+		if i.deps.Election != nil && i.deps.Election.AwaitElected(ctx) {
+			cancel(ErrElected)
+		}
+	})
+	wg.Go(func() { i.logProgress(ctx) })
+
+	log := i.deps.Logger
+	h := uint64(offer.Final.Block.Header.Height)
+	began := time.Now()
+	log.Info().Uint64("height", h).Uint64("own_height", uint64(i.deps.Chain.Height())).Strs("from", offer.Peers).
+		Msg("sync: fetching a state")
+	writer, snapshot, err := i.deps.States.Transfer(ctx, i.deps.Store, offer)
+	if err != nil {
+		return fmt.Errorf("transfer the state of block %d: %w", h, err)
+	}
+	defer writer.Close()
+	if err := i.installFetched(ctx, snapshot); err != nil {
+		return err
+	}
+	p := i.deps.States.Progress()
+	log.Info().Uint64("height", uint64(snapshot.Final.Block.Header.Height)).Uint64("bytes", p.Bytes).
+		Uint64("nodes", p.Nodes).Dur("took", time.Since(began)).
+		Msg("sync: snapshot installed, following by blocks from here")
+	return nil
+}
+
+func (i *Installer) setBusy(on bool) {
+	i.mu.Lock()
+	i.busy = on
+	i.mu.Unlock()
+	i.deps.Follower.SetSnapshotPending(on)
+}
+
+// logProgress logs the progress of a transfer until ctx ends.
+func (i *Installer) logProgress(ctx context.Context) {
+	for wait.Sleep(ctx, progressEvery) {
+		p := i.deps.States.Progress()
+		i.deps.Logger.Info().Uint64("height", uint64(p.Height)).Float64("done", p.Done).Uint64("bytes", p.Bytes).
+			Uint64("pieces", p.Pieces).Uint64("known", p.Known).Float64("bytes_per_second", p.BytesPerSecond).
+			Dur("remaining", p.Remaining).Msg("sync: state on its way")
+	}
+}
+
+// installFetched installs a state that is stored. A candidate waits for the end of the election first.
+func (i *Installer) installFetched(ctx context.Context, s *blockstore.SnapshotInstall) error {
+	b := s.Final.Block
+	term, err := i.commitTerm(ctx, replication.Ref{Height: b.Header.Height, Hash: b.Hash()})
+	if err != nil {
+		return err
+	}
+	s.Final.CTerm = uint64(term)
+	for {
+		err := i.deps.Follower.ReplaceChain(ctx, s)
+		if !errors.Is(err, replication.ErrLeaderOrCandidate) || !i.deps.Election.AwaitFollower(ctx) {
+			return err
+		}
+	}
+}
+
+// commitTerm returns the greatest term in a commit certificate of a block: from a message to this node, or from the
+// disk of a member. The signature proves that the block is final, but not which leader counted its commit, and the
+// value of the own chain depends on that (PROTOCOL R11). Only members of the same cluster answer.
+func (i *Installer) commitTerm(ctx context.Context, ref replication.Ref) (core.Term, error) {
+	if i.deps.Members == nil {
+		return 0, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, commitTermTimeout)
+	defer cancel()
+	for {
+		best, err := i.deps.Election.CommitTerm(ctx, ref)
+		if err != nil {
+			return 0, err
+		}
+		for _, id := range i.deps.Members.Connected() {
+			term, err := i.deps.Members.CommitTerm(ctx, id, ref)
+			if err != nil {
+				i.deps.Logger.Debug().Err(err).Str("peer", id).Stringer("block", ref).Msg("sync: ask for a certificate")
+				continue
+			}
+			best = max(best, term)
+		}
+		if best > 0 {
+			return best, nil
+		}
+		if !wait.Sleep(ctx, commitTermRetry) {
+			return 0, fmt.Errorf("no member has a certificate of block %v", ref)
+		}
+	}
+}

@@ -1,0 +1,229 @@
+package catchup
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/storetest"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// others are the other nodes. They offer the state of the last block.
+type others struct {
+	blocks []*block.Block
+	fetch  func(ctx context.Context) error // called by Transfer
+	terms  map[string]core.Term            // of certificates, by member
+}
+
+func (o *others) offer() statesync.Offer {
+	return statesync.Offer{Final: storetest.Final(o.blocks[len(o.blocks)-1])}
+}
+
+func (o *others) Newest(context.Context) (statesync.Offer, error) { return o.offer(), nil }
+
+func (o *others) At(context.Context, block.Height) (statesync.Offer, error) { return o.offer(), nil }
+
+func (o *others) Progress() statesync.Progress { return statesync.Progress{} }
+
+func (o *others) Transfer(ctx context.Context, into *blockstore.Store,
+	offer statesync.Offer,
+) (*blockstore.SnapshotWriter, *blockstore.SnapshotInstall, error) {
+	w, err := into.NewSnapshotWriter(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := o.fetch(ctx); err != nil {
+		w.Close()
+		return nil, nil, err
+	}
+	return w, &blockstore.SnapshotInstall{Final: offer.Final}, nil
+}
+
+func (o *others) Connected() []string { return []string{"node2", "node3", "node4"} }
+
+func (o *others) CommitTerm(_ context.Context, id string, _ replication.Ref) (core.Term, error) {
+	if term, ok := o.terms[id]; ok {
+		return term, nil
+	}
+	return 0, errors.New("no answer")
+}
+
+// node is what the Installer of a test does with its node.
+type node struct {
+	Chain
+	highest block.Height
+
+	mu       sync.Mutex
+	paused   []bool
+	installs []blockstore.SnapshotInstall
+	elected  chan struct{}
+	failed   chan error
+	view     replication.View
+	height   block.Height
+}
+
+// newInstaller returns an Installer of a node that has genesis only.
+func newInstaller(t *testing.T, cfg settings.Sync, o *others) (*Installer, *node) {
+	t.Helper()
+	s := storetest.Open(t, vfs.NewMem())
+	storetest.WriteChain(t, s, o.blocks[:1])
+	n := &node{
+		elected: make(chan struct{}), failed: make(chan error, 1), highest: block.Height(len(o.blocks) - 1),
+		view: replication.View{Role: core.RoleFollower, Members: 3, Leader: "node2"},
+	}
+	return NewInstaller(cfg, Deps{
+		Store: s, States: o, Members: o, CheckpointEvery: 10, Chain: n, Follower: n, Election: n, Owner: n,
+	}), n
+}
+
+func (n *node) Height() block.Height             { return n.height }
+func (n *node) HighestPeer() block.Height        { return n.highest }
+func (n *node) View() *replication.View          { return &n.view }
+func (n *node) Fail(err error)                   { n.failed <- err }
+func (*node) AwaitFollower(context.Context) bool { return true }
+
+func (*node) CommitTerm(context.Context, replication.Ref) (core.Term, error) { return 3, nil }
+
+func (n *node) AwaitElected(ctx context.Context) bool {
+	select {
+	case <-n.elected:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+func (n *node) SetSnapshotPending(on bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.paused = append(n.paused, on)
+}
+
+func (n *node) ReplaceChain(_ context.Context, s *blockstore.SnapshotInstall) error {
+	n.installs = append(n.installs, *s)
+	if len(n.installs) == 1 {
+		return replication.ErrLeaderOrCandidate // a candidate
+	}
+	return nil
+}
+
+func TestWanted(t *testing.T) {
+	from := func(h block.Height) settings.Sync { return settings.Sync{Mode: settings.ModeFrom(h)} }
+	for name, test := range map[string]struct {
+		cfg    settings.Sync
+		height block.Height // the others are at 20
+		pruned block.Height
+		change func(v *replication.View)
+		want   bool
+	}{
+		"new":                      {cfg: settings.Default().Sync, want: true},
+		"far behind":               {cfg: settings.Default().Sync, height: 9, want: true},
+		"a little behind":          {cfg: settings.Default().Sync, height: 10},
+		"the next block is pruned": {cfg: settings.Default().Sync, height: 10, pruned: 12, want: true},
+		"only older ones are":      {cfg: settings.Default().Sync, height: 10, pruned: 11},
+		"mode block":               {cfg: settings.Sync{Mode: settings.ModeBlock}, pruned: 12},
+		"mode archive":             {cfg: settings.Sync{Mode: settings.ModeArchive}},
+		"mode from":                {cfg: from(20), want: true},
+		"mode from, not there yet": {cfg: from(21)},
+		"mode from, has blocks":    {cfg: from(5), height: 1},
+		"a leader": {cfg: settings.Default().Sync, change: func(v *replication.View) {
+			v.Role = core.RoleLeader
+		}},
+		"a node that is on its own": {cfg: settings.Default().Sync, change: func(v *replication.View) {
+			v.Members = 1
+		}},
+	} {
+		i, n := newInstaller(t, test.cfg, &others{blocks: storetest.Chain(20)})
+		n.height = test.height
+		if test.change != nil {
+			test.change(&n.view)
+		}
+		i.Pruned(test.pruned, "node2")
+		if got := i.wanted(); got != test.want {
+			t.Errorf("%s: %v", name, got)
+		}
+	}
+}
+
+// A fetched state is installed with the greatest term that a member of the cluster has in its certificate, once the
+// node may.
+func TestInstall(t *testing.T) {
+	o := &others{
+		blocks: storetest.Chain(20), terms: map[string]core.Term{"node2": 2, "node4": 5},
+		fetch: func(context.Context) error { return nil },
+	}
+	i, n := newInstaller(t, settings.Default().Sync, o)
+	if err := i.tryInstall(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if len(n.installs) != 2 || n.installs[1].Final.CTerm != 5 {
+		t.Errorf("%d attempts: %+v", len(n.installs), n.installs)
+	}
+	if _, busy := i.Progress(); busy || !n.paused[0] || n.paused[len(n.paused)-1] {
+		t.Errorf("busy %v, fetching of blocks was paused: %v", busy, n.paused)
+	}
+	n.height = 15
+	if err := i.tryInstall(t.Context()); !errors.Is(err, errBlocksAreBetter) {
+		t.Errorf("a little behind: %v", err)
+	}
+}
+
+// A node that is elected ends its transfer.
+func TestTransferEndsWithElection(t *testing.T) {
+	o := &others{blocks: storetest.Chain(20)}
+	i, n := newInstaller(t, settings.Default().Sync, o)
+	o.fetch = func(ctx context.Context) error {
+		if _, busy := i.Progress(); !busy {
+			t.Error("not busy during a transfer")
+		}
+		close(n.elected)
+		<-ctx.Done()
+		return ctx.Err()
+	}
+	if err := i.Install(t.Context(), o.offer()); !errors.Is(err, ErrElected) || len(n.installs) > 0 {
+		t.Errorf("%v, installed %v", err, n.installs)
+	}
+}
+
+// What contradicts the trusted block stops the node.
+func TestRunFails(t *testing.T) {
+	o := &others{blocks: storetest.Chain(20), fetch: func(context.Context) error { return statesync.ErrUntrusted }}
+	i, n := newInstaller(t, settings.Default().Sync, o)
+	i.Pruned(5, "node2") // Run checks at once
+	i.Run(t.Context())
+	if err := <-n.failed; !errors.Is(err, statesync.ErrUntrusted) {
+		t.Error(err)
+	}
+	if want := []bool{true, true, false, false}; !slices.Equal(n.paused, want) {
+		t.Errorf("fetching of blocks was paused: %v, want %v", n.paused, want)
+	}
+}
+
+func TestCheckStored(t *testing.T) {
+	blocks := storetest.Chain(8)
+	s := storetest.Open(t, vfs.NewMem())
+	storetest.WriteChain(t, s, blocks)
+	other := block.Hash{7}
+	for trusted, want := range map[statesync.TrustedBlock]error{
+		{}: nil, {Height: 3, Hash: blocks[3].Hash()}: nil, {Height: 3, Hash: other}: statesync.ErrUntrusted,
+		{Height: 9, Hash: other}: nil,
+	} {
+		if err := CheckStored(s, trusted); !errors.Is(err, want) {
+			t.Errorf("%+v: %v", trusted, err)
+		}
+	}
+	storetest.Prune(t, s, 5)
+	if err := CheckStored(s, statesync.TrustedBlock{Height: 3, Hash: other}); err != nil {
+		t.Errorf("pruned: %v", err)
+	}
+}

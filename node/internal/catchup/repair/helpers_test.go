@@ -1,0 +1,102 @@
+package repair
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/storetest"
+	"github.com/baton-ha/baton/node/api"
+)
+
+// damaged returns a store with all blocks final, whose records were changed behind its back by edit.
+func damaged(t *testing.T, blocks []*block.Block, edit func(db *pebble.DB) error) *blockstore.Store {
+	t.Helper()
+	fs := vfs.NewMem()
+	s := storetest.Open(t, fs)
+	storetest.WriteChain(t, s, blocks)
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+	storetest.Edit(t, fs, storetest.Dir, edit)
+	return storetest.Open(t, fs)
+}
+
+// record is the key of a record of the store by kind and height; package blockstore has the layout.
+func record(kind byte, h block.Height) []byte {
+	return binary.BigEndian.AppendUint64([]byte{kind}, uint64(h))
+}
+
+func overwrite(db *pebble.DB, key []byte) error { return db.Set(key, []byte("nonsense"), pebble.Sync) }
+
+var errNoPeer = errors.New("no peer is connected")
+
+// intact reports whether the store has every block without damage.
+func intact(s *blockstore.Store, blocks []*block.Block) bool {
+	for h, b := range blocks {
+		if _, err := s.CheckBlock(block.Height(h), b.Hash(),
+			&block.Signers{First: block.KeyOf(storetest.Processor)}); err != nil {
+			return false
+		}
+	}
+	return true
+}
+
+func until(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); !ok(); {
+		if time.Now().After(deadline) {
+			t.Fatalf("waited in vain until %s", what)
+		}
+		time.Sleep(time.Millisecond) //nolint:forbidigo // polls a condition
+	}
+}
+
+// world is the chain of a node and its peers. Tests replace the functions.
+type world struct {
+	*blockstore.Store
+	blocks []*block.Block
+	fetch  func(context.Context, block.Height) (block.Final, error)
+	events func() (*block.Events, error)
+}
+
+// newWorld has a peer with all blocks.
+func newWorld(s *blockstore.Store, blocks []*block.Block) *world {
+	return &world{Store: s, blocks: blocks, fetch: func(_ context.Context, h block.Height) (block.Final, error) {
+		return storetest.Final(blocks[h]), nil
+	}}
+}
+
+func (w *world) repairer() *Repairer {
+	r := New(Config{Store: w.Store, Signers: w.Signers(), Genesis: w})
+	r.Connect(w, w)
+	return r
+}
+
+func (w *world) MakeGenesis() (*block.Block, error)         { return w.blocks[0], nil }
+func (w *world) Height() block.Height                       { return block.Height(len(w.blocks) - 1) }
+func (w *world) Stored() block.Height                       { return w.Height() }
+func (w *world) Events(block.Height) (*block.Events, error) { return w.events() }
+func (*world) HoldStates() func()                           { return func() {} }
+
+func (w *world) Receipt(tx block.Hash) (api.Receipt, bool, error) {
+	height, index, ok, err := w.Lookup(tx)
+	return api.Receipt{Hash: tx, Height: height, Index: index}, ok, err
+}
+
+func (w *world) Block(ctx context.Context, h block.Height) (block.Final, error) {
+	return w.fetch(ctx, h)
+}
+
+func (w *world) UrgentBlock(ctx context.Context, h block.Height) (block.Final, error) {
+	return w.fetch(ctx, h)
+}
+
+func (*world) Signers() block.Signers { return block.Signers{First: block.KeyOf(storetest.Processor)} }

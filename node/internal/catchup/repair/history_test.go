@@ -1,0 +1,162 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/storetest"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+)
+
+// pruned returns a store that has only the blocks from base on.
+func pruned(t *testing.T, blocks []*block.Block, base block.Height) *blockstore.Store {
+	t.Helper()
+	s := storetest.Open(t, vfs.NewMem())
+	storetest.WriteChain(t, s, blocks)
+	storetest.Prune(t, s, base)
+	return s
+}
+
+// A transaction that is in no block of this node is looked up on all other members. Without their answers it stays
+// open.
+func TestReceiptOfOthers(t *testing.T) {
+	blocks := storetest.Chain(8)
+	s := pruned(t, blocks, 5)
+	tx, here := blocks[2].Txs[0].Hash(), blocks[6].Txs[0].Hash()
+	found := peerapi.ReceiptAnswer{
+		Found: true, Base: 1, Height: 8,
+		Receipt: api.Receipt{Hash: tx, Height: 2, BlockHash: blocks[2].Hash()},
+	}
+	all, behind, cut := peerapi.ReceiptAnswer{Base: 1, Height: 8}, peerapi.ReceiptAnswer{Base: 1, Height: 7},
+		peerapi.ReceiptAnswer{Base: 4, Height: 9}
+	for name, test := range map[string]struct {
+		answers map[string]peerapi.ReceiptAnswer // a member that is not there does not answer
+		want    bool
+		err     error
+	}{
+		"found":              {map[string]peerapi.ReceiptAnswer{"node2": cut, "node3": found}, true, nil},
+		"found by the last":  {map[string]peerapi.ReceiptAnswer{"node3": found}, true, nil},
+		"nowhere":            {map[string]peerapi.ReceiptAnswer{"node3": all}, false, nil},
+		"pruned everywhere":  {map[string]peerapi.ReceiptAnswer{"node2": cut, "node3": cut}, false, ErrReceiptGone},
+		"one does not reply": {map[string]peerapi.ReceiptAnswer{"node2": cut}, false, ErrHistoryUnavailable},
+		"one is behind": {
+			map[string]peerapi.ReceiptAnswer{"node2": cut, "node3": behind},
+			false,
+			ErrHistoryUnavailable,
+		},
+		"nobody replies": {nil, false, ErrHistoryUnavailable},
+	} {
+		h := NewHistory(&members{ids: []string{"node2", "node3"}, receipts: test.answers},
+			newWorld(s, blocks).repairer())
+		rec, ok, err := h.Receipt(t.Context(), tx)
+		if ok != test.want || !errors.Is(err, test.err) || ok && rec != found.Receipt {
+			t.Errorf("%s: %+v, %v, %v", name, rec, ok, err)
+		}
+		if rec, ok, err := h.Receipt(t.Context(), here); err != nil || !ok || rec.Height != 6 {
+			t.Errorf("%s: of this node: %+v, %v, %v", name, rec, ok, err)
+		}
+		if a, err := h.Answer(tx); err != nil || a.Found || a.Base != 5 || a.Height != 8 {
+			t.Errorf("%s: another member is told %+v, %v", name, a, err)
+		}
+	}
+}
+
+// A block below the base comes from a peer, if the node has any.
+func TestFinalOfOthers(t *testing.T) {
+	blocks := storetest.Chain(8)
+	s := pruned(t, blocks, 5)
+	w := newWorld(s, blocks)
+	var fetchErr error
+	w.fetch = func(_ context.Context, h block.Height) (block.Final, error) {
+		return storetest.Final(blocks[h]), fetchErr
+	}
+	others := &members{ids: []string{"node2"}}
+	h := NewHistory(others, w.repairer())
+	for height := block.Height(1); height <= 8; height++ {
+		if f, err := h.Final(t.Context(), height); err != nil || f.Block.Hash() != blocks[height].Hash() {
+			t.Errorf("block %d: %v", height, err)
+		}
+	}
+	fetchErr = errNoPeer
+	if _, err := h.Final(t.Context(), 2); !errors.Is(err, ErrHistoryUnavailable) ||
+		!isUnavailable(w.repairer().ClientError(err)) {
+		t.Errorf("no peer has it: %v", err)
+	}
+	others.ids = nil
+	if _, err := h.Final(t.Context(), 2); !errors.Is(err, blockstore.ErrPruned) {
+		t.Errorf("a single node: %v", err)
+	}
+}
+
+// Events that are not here come from any member that has them. That nobody has them any more is an answer only if all
+// say so.
+func TestEventsOfOthers(t *testing.T) {
+	blocks := storetest.Chain(2)
+	s := storetest.Open(t, vfs.NewMem())
+	some := &block.Events{Height: 1}
+	for name, test := range map[string]struct {
+		own     error
+		answers map[string]error // nil is some
+		want    *block.Events
+		err     error
+	}{
+		"here":         {want: some},
+		"damaged here": {own: errNoPeer, err: errNoPeer},
+		"the second has it": {
+			own: blockstore.ErrNoEvents, answers: map[string]error{"node2": errNoPeer, "node3": nil},
+			want: some,
+		},
+		"pruned here":        {own: blockstore.ErrPruned, answers: map[string]error{"node2": nil}, want: some},
+		"not final here yet": {own: blockstore.ErrNotFinal, answers: map[string]error{"node2": nil}, want: some},
+		"gone everywhere": {
+			own:     blockstore.ErrPruned,
+			answers: map[string]error{"node2": blockstore.ErrNoEvents, "node3": blockstore.ErrNoEvents},
+		},
+		"one does not reply": {
+			own:     blockstore.ErrPruned,
+			answers: map[string]error{"node2": errNoPeer, "node3": blockstore.ErrNoEvents}, err: ErrHistoryUnavailable,
+		},
+	} {
+		answer := func(err error) (*block.Events, error) {
+			if err != nil {
+				return nil, err
+			}
+			return some, nil
+		}
+		w := newWorld(s, blocks)
+		w.events = func() (*block.Events, error) { return answer(test.own) }
+		h := NewHistory(&members{
+			ids:    []string{"node2", "node3"},
+			events: func(id string) (*block.Events, error) { return answer(test.answers[id]) },
+		}, w.repairer())
+		if got, err := h.Events(t.Context(), 1); got != test.want || !errors.Is(err, test.err) {
+			t.Errorf("%s: %+v %v", name, got, err)
+		}
+	}
+}
+
+// members are the other members. A member without an entry in receipts does not answer.
+type members struct {
+	ids      []string
+	receipts map[string]peerapi.ReceiptAnswer
+	events   func(id string) (*block.Events, error)
+}
+
+func (m *members) IDs() []string { return m.ids }
+
+func (m *members) Receipt(_ context.Context, id string, _ block.Hash) (peerapi.ReceiptAnswer, error) {
+	if a, ok := m.receipts[id]; ok {
+		return a, nil
+	}
+	return peerapi.ReceiptAnswer{}, errNoPeer
+}
+
+func (m *members) Events(_ context.Context, id string, _ block.Height) (*block.Events, error) {
+	return m.events(id)
+}

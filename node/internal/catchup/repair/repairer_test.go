@@ -1,0 +1,141 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/blockstore/storetest"
+	"github.com/baton-ha/baton/node/api"
+)
+
+// run runs r until the test ends.
+func run(t *testing.T, r *Repairer) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	wg.Go(func() { r.Run(ctx) })
+	t.Cleanup(func() { cancel(); wg.Wait() })
+}
+
+// The hash of a block is in its own index entry and in the block above. If both are damaged, the block above is
+// repaired first.
+func TestRepairNow(t *testing.T) {
+	blocks := storetest.Chain(8)
+	s := damaged(t, blocks, func(db *pebble.DB) error {
+		return errors.Join(db.DeleteRange(record('b', 3), record('b', 6), pebble.Sync),
+			db.DeleteRange(record('h', 3), record('h', 6), pebble.Sync))
+	})
+	r := newWorld(s, blocks).repairer()
+	_, err := s.Block(3)
+	if !r.RepairNow(t.Context(), err) || !intact(s, blocks) || r.Repaired() != 3 || r.Failure() != nil {
+		t.Errorf("%v: %d repaired, %v", err, r.Repaired(), r.Failure())
+	}
+	for _, err := range []error{nil, errNoPeer, &blockstore.CorruptionError{Height: 9}, &merkle.CorruptionError{}} {
+		if r.RepairNow(t.Context(), err) {
+			t.Errorf("%v was repaired", err)
+		}
+	}
+}
+
+// A reported block is repaired as soon as a peer has it. Until then Failure says why it is not, and clients receive
+// 503.
+func TestReportedBlockIsRepairedLater(t *testing.T) {
+	blocks := storetest.Chain(5)
+	s := damaged(t, blocks, func(db *pebble.DB) error { return overwrite(db, record('b', 2)) })
+	w := newWorld(s, blocks)
+	peer := make(chan struct{})
+	w.fetch = func(_ context.Context, h block.Height) (block.Final, error) {
+		select {
+		case <-peer:
+			return storetest.Final(blocks[h]), nil
+		default:
+			return block.Final{}, errNoPeer
+		}
+	}
+	r := w.repairer()
+	run(t, r)
+	if f, err := r.Final(t.Context(), 2); !isUnavailable(err) {
+		t.Errorf("without a peer: %+v, %v", f, err)
+	}
+	until(t, "the repair has failed", func() bool { return errors.Is(r.Failure(), errNoPeer) })
+	close(peer)
+	if f, err := r.Final(t.Context(), 2); err != nil || f.Block.Hash() != blocks[2].Hash() {
+		t.Errorf("with a peer: %+v, %v", f, err)
+	}
+	until(t, "the block is repaired", func() bool { return intact(s, blocks) && r.Failure() == nil })
+}
+
+// A block that two goroutines find damaged is written once.
+func TestRepairedDuringTheFetch(t *testing.T) {
+	blocks := storetest.Chain(5)
+	s := damaged(t, blocks, func(db *pebble.DB) error { return overwrite(db, record('b', 2)) })
+	w := newWorld(s, blocks)
+	var r *Repairer
+	first := true
+	w.fetch = func(ctx context.Context, h block.Height) (block.Final, error) {
+		if first {
+			first = false
+			if err := r.check(ctx, h, blocks[h].Hash()); err != nil {
+				t.Error(err)
+			}
+		}
+		return storetest.Final(blocks[h]), nil
+	}
+	r = w.repairer()
+	if err := r.check(t.Context(), 2, blocks[2].Hash()); err != nil || r.Repaired() != 1 || !intact(s, blocks) {
+		t.Errorf("%d repairs, %v", r.Repaired(), err)
+	}
+}
+
+func isUnavailable(err error) bool {
+	answer, ok := errors.AsType[*api.Error](err)
+	return ok && answer.Status == 503
+}
+
+// Another block than the chain names is not written and not served, whoever has signed it.
+func TestAnotherBlockIsRefused(t *testing.T) {
+	blocks := storetest.Chain(5)
+	s := damaged(t, blocks, func(db *pebble.DB) error { return overwrite(db, record('b', 2)) })
+	w := newWorld(s, blocks)
+	w.fetch = func(context.Context, block.Height) (block.Final, error) { return storetest.Final(blocks[3]), nil }
+	r := w.repairer()
+	if err := r.check(t.Context(), 2, blocks[2].Hash()); err == nil || r.Repaired() > 0 {
+		t.Errorf("repaired: %v", err)
+	}
+	if f, err := r.Final(t.Context(), 2); !isUnavailable(err) {
+		t.Errorf("served: %+v, %v", f, err)
+	}
+}
+
+// Damaged state is recorded in the store, and the node is told once.
+func TestStateLost(t *testing.T) {
+	blocks := storetest.Chain(1)
+	s := damaged(t, blocks, func(*pebble.DB) error { return nil })
+	w := newWorld(s, blocks)
+	r := w.repairer()
+	lost := r.StateLost()
+	cause := &merkle.CorruptionError{}
+	for range 2 {
+		if !r.Report(cause) {
+			t.Error("not taken for damage")
+		}
+	}
+	run(t, r)
+	if err := <-lost; !errors.Is(err, cause) {
+		t.Errorf("reported %v", err)
+	}
+	if marked, err := s.StateDamaged(); err != nil || !marked || r.Damaged() != 1 {
+		t.Errorf("recorded: %v, %v; %d damaged", marked, err, r.Damaged())
+	}
+	r.StateDamaged(cause)
+	if len(lost) > 0 {
+		t.Error("the node is told twice")
+	}
+}

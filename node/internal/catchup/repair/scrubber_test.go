@@ -1,0 +1,70 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/storetest"
+	"github.com/baton-ha/baton/node/settings"
+)
+
+// A pass finds damage of every kind and repairs it. What it cannot repair is left to the Repairer.
+func TestScrub(t *testing.T) {
+	blocks := storetest.Chain(12)
+	tx := blocks[7].Txs[0].Hash()
+	s := damaged(t, blocks, func(db *pebble.DB) error {
+		return errors.Join(
+			overwrite(db, record('b', 0)), overwrite(db, record('b', 3)), db.Delete(record('h', 5), pebble.Sync),
+			db.Delete(append([]byte{'t'}, tx[:]...), pebble.Sync),
+			db.Set(record('s', 9), make([]byte, 64), pebble.Sync),
+			db.Delete(record('s', 11), pebble.Sync),
+		)
+	})
+	w := newWorld(s, blocks)
+	connected := false
+	w.fetch = func(_ context.Context, h block.Height) (block.Final, error) {
+		if !connected {
+			return block.Final{}, errNoPeer
+		}
+		return storetest.Final(blocks[h]), nil
+	}
+	r := w.repairer()
+	scrubber := NewScrubber(settings.Scrub{BytesPerSecond: 1 << 30}, r, blocks[0].Hash())
+	if err := scrubber.Pass(t.Context()); !errors.Is(err, errNoPeer) || r.Repaired() != 3 {
+		t.Errorf("without a peer: %v, %d repaired", err, r.Repaired())
+	}
+	connected = true
+	run(t, r)
+	until(t, "the rest is repaired", func() bool { return r.Repaired() == 6 && intact(s, blocks) })
+	if err := scrubber.Pass(t.Context()); err != nil || r.Repaired() != 6 || scrubber.Bytes() == 0 {
+		t.Errorf("again: %v, %d repaired", err, r.Repaired())
+	}
+}
+
+// A pass reads as fast as it may, whatever the size of what it reads.
+func TestScrubRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := NewScrubber(settings.Scrub{BytesPerSecond: 1 << 20}, nil, block.Hash{})
+		spend := func(size, total int) time.Duration {
+			begun := time.Now()
+			for range total / size {
+				if err := s.spend(t.Context(), size); err != nil {
+					t.Fatal(err)
+				}
+			}
+			return time.Since(begun).Round(time.Millisecond)
+		}
+		spend(spendAtOnce, maxSpend) // after a pause some bytes are free
+		for _, size := range []int{nodeCost, spendAtOnce, 1 << 20} {
+			if took := spend(size, 32<<20); took < 31*time.Second || took > 33*time.Second {
+				t.Errorf("32 MiB in parts of %d bytes took %v at a MiB a second", size, took)
+			}
+		}
+	})
+}

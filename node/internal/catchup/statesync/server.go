@@ -1,0 +1,375 @@
+package statesync
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/node/internal/transport/fairshare"
+	"github.com/baton-ha/baton/node/internal/transport/httpserver"
+)
+
+// ServerConfig configures a Server.
+type ServerConfig struct {
+	// Store is the store to read from. The caller keeps ownership.
+	Store *blockstore.Store
+	// Chain may have the newest blocks earlier than the store. Nil stands for a store whose states are never pruned.
+	Chain Chain
+	// Signers has the rotations of the processor key. Nil means none.
+	Signers SignerList
+	// Cluster is named to members in each answer. It may be nil.
+	Cluster Cluster
+	// ChainID and Genesis identify the chain. Genesis is the hash of block 0.
+	ChainID string
+	Genesis block.Hash
+	// Rate bounds the bytes a second for all clients together. 0 means no limit. Repairs of members are not limited.
+	Rate int64
+	// MaxRequests bounds the concurrent requests of members, and separately those of other clients. Further requests
+	// are answered 503. The default is 8.
+	MaxRequests int
+	Logger      zerolog.Logger
+	// Repairer receives the errors about damage: *repair.Repairer. If it is nil, they are only logged.
+	Repairer interface{ Report(err error) bool }
+}
+
+// Chain is the final chain of a node, see execution.FinalChain.
+type Chain interface {
+	Final(h block.Height) (block.Final, error)
+	// HoldStates is called when a client starts to fetch a state.
+	HoldStates() (release func())
+}
+
+// storedChain is the Chain of a store without a node.
+type storedChain struct{ *blockstore.Store }
+
+func (storedChain) HoldStates() (release func()) { return func() {} }
+
+const (
+	// A client must read an answer with at least minRate bytes a second, after grace for the first bytes.
+	minRate = 16 << 10
+	grace   = 20 * time.Second
+	// holdIdle is how long after the last request states may be pruned, and holdMax bounds the whole time. After
+	// holdMax the server holds no states for holdIdle, so that old states can be pruned.
+	holdIdle, holdMax = time.Minute, time.Hour
+)
+
+// Server serves the states, final blocks and headers of one store. It is read-only, safe for concurrent use and does
+// not authenticate clients.
+//
+// [Server.ServeConn] serves members and [Server.ServeHTTP] other clients. The two have separate limits. When the limit
+// of the other clients is reached, the client with the most requests gives way.
+type Server struct {
+	cfg       ServerConfig
+	mux       *http.ServeMux
+	rate      *rate
+	pruneLock *pruneLock
+	cache     *stateCache
+	bodies    sync.Pool // *[]byte of answers
+	encoder   *zstd.Encoder
+	maxAnswer int // pieceBytes
+
+	members, others *fairshare.Pool // bound the running requests
+	// bodyTimeout is the time for sending the body of a request.
+	bodyTimeout time.Duration
+
+	reading sync.RWMutex // shared by the requests that read the store
+	closed  bool
+
+	conns *connListener
+	http  *http.Server
+	start sync.Once
+	sent  atomic.Uint64
+	wg    sync.WaitGroup
+}
+
+// NewServer returns a server. The caller must close it.
+func NewServer(cfg ServerConfig) *Server {
+	cfg.MaxRequests = cmp.Or(cfg.MaxRequests, 8)
+	if cfg.Chain == nil {
+		cfg.Chain = storedChain{cfg.Store}
+	}
+	zip, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(2),
+		zstd.WithWindowSize(maxWindow))
+	invariant(err == nil, "compressor: %v", err)
+	s := &Server{
+		cfg: cfg, mux: http.NewServeMux(), rate: newRate(cfg.Rate),
+		members: fairshare.NewPool(int64(cfg.MaxRequests)), others: fairshare.NewPool(int64(cfg.MaxRequests)),
+		pruneLock: &pruneLock{chain: cfg.Chain, idle: holdIdle, max: holdMax},
+		cache:     &stateCache{store: cfg.Store}, encoder: zip, conns: newConnListener(), maxAnswer: pieceBytes,
+		bodyTimeout: grace,
+		bodies:      sync.Pool{New: func() any { return new([]byte) }},
+	}
+	s.mux.HandleFunc("GET "+pathStates, s.answer(s.serveStates))
+	s.mux.HandleFunc("GET "+pathState+"{hash}", s.answer(s.serveSubtree))
+	s.mux.HandleFunc("POST "+pathNodes, s.answer(s.serveNodes))
+	s.mux.HandleFunc("GET "+pathBlocks, s.answer(s.serveBlocks))
+	s.mux.HandleFunc("GET "+pathHeaders, s.answer(s.serveHeaders))
+	s.mux.HandleFunc("GET "+pathEvents, s.answer(s.serveEvents))
+	s.mux.HandleFunc("GET "+pathKeys, s.answer(s.serveKeys))
+	repair := s.answer(s.serveRepair)
+	fromMember := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if cfg.Cluster != nil {
+			w.Header().Set(headerCluster, cfg.Cluster.ClusterName())
+		}
+		if r.URL.Path == pathRepair {
+			handle(repair, w, r)
+			return
+		}
+		// The pool counts all members as one client, so that no member displaces another.
+		s.serve(w, r, s.members, netip.AddrPort{})
+	})
+	s.http = &http.Server{
+		Handler: fromMember, ConnState: s.conns.state, ReadHeaderTimeout: grace, IdleTimeout: 2 * time.Minute,
+		MaxHeaderBytes: 16 << 10,
+		ErrorLog:       httpserver.ErrorLog(cfg.Logger),
+	}
+	return s
+}
+
+func (s *Server) serveMembers() {
+	if err := s.http.Serve(s.conns); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
+		s.cfg.Logger.Error().Err(err).Msg("sync: server for members stopped")
+	}
+}
+
+// ServeHTTP answers a request of a client that is no member.
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	s.serve(w, r, s.others, fairshare.ParseClient(r.RemoteAddr))
+}
+
+func (s *Server) serve(w http.ResponseWriter, r *http.Request, pool *fairshare.Pool, client netip.AddrPort) {
+	req := fairshare.NewRequest(w, r, client)
+	defer req.End()
+	place := req.Hold(pool, 1)
+	if place == nil {
+		w.Header().Set("Retry-After", "1")
+		http.Error(w, "busy", http.StatusServiceUnavailable)
+		return
+	}
+	defer place.Release()
+	handle(s.mux, w, req.Request)
+}
+
+// handle calls h. A broken invariant ends the process.
+func handle(h http.Handler, w http.ResponseWriter, r *http.Request) {
+	defer func() {
+		if fault := recover(); fault != nil {
+			httpserver.EndIfBroken(fault)
+			panic(fault) // net/http logs it and closes the connection
+		}
+	}()
+	h.ServeHTTP(w, r)
+}
+
+// ServeConn serves a connection of a member that has negotiated [ALPN]. It returns when the connection is closed, as
+// peer.Config.ALPN requires.
+func (s *Server) ServeConn(conn net.Conn, _ string) {
+	s.start.Do(func() { s.wg.Go(s.serveMembers) })
+	s.conns.serve(conn)
+}
+
+// Sent returns the bytes in the bodies of all answers.
+func (s *Server) Sent() uint64 { return s.sent.Load() }
+
+// SetRate changes ServerConfig.Rate.
+func (s *Server) SetRate(bytesPerSecond int64) { s.rate.set(bytesPerSecond) }
+
+// Close closes the connections of ServeConn and releases the states. After it no request reads the store. It does not
+// wait until the answers to requests of ServeHTTP are sent.
+func (s *Server) Close() error {
+	err := errors.Join(s.conns.Close(), s.http.Close())
+	s.wg.Wait()
+	s.reading.Lock() // http.Server.Close does not wait for requests
+	s.closed = true
+	s.reading.Unlock()
+	s.pruneLock.close()
+	if err != nil {
+		return fmt.Errorf("close sync server: %w", err)
+	}
+	return nil
+}
+
+// reply is an answer before it is sent.
+type reply struct {
+	body         []byte
+	etag         string // set if the answer never changes
+	compressible bool   // blocks and headers; states are mostly hashes and keys
+	urgent       bool   // not limited by ServerConfig.Rate
+}
+
+// statusError is an error with the HTTP status to answer.
+type statusError struct {
+	status int
+	text   string
+}
+
+func (e *statusError) Error() string { return e.text }
+
+func statusErrorf(status int, format string, args ...any) error {
+	return &statusError{status, fmt.Sprintf(format, args...)}
+}
+
+// answer returns a handler for fn, which appends the body of the answer to buf.
+func (s *Server) answer(fn func(r *http.Request, h http.Header, buf []byte) (reply, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if err := s.readBody(w, r); err != nil {
+			s.writeError(w, r, err)
+			return
+		}
+		buf := s.bodies.Get().(*[]byte)
+		defer func() {
+			if cap(*buf) <= 4*pieceBytes {
+				s.bodies.Put(buf)
+			}
+		}()
+		s.reading.RLock()
+		out, err := reply{}, statusErrorf(http.StatusServiceUnavailable, "the node stops")
+		if !s.closed {
+			out, err = fn(r, w.Header(), (*buf)[:0])
+		}
+		s.reading.RUnlock()
+		if err != nil {
+			s.writeError(w, r, err)
+			return
+		}
+		*buf = out.body
+		s.send(w, r, out)
+	}
+}
+
+// readBody reads the body of a request into memory, within bodyTimeout.
+func (s *Server) readBody(w http.ResponseWriter, r *http.Request) error {
+	if r.ContentLength == 0 {
+		return nil
+	}
+	control := http.NewResponseController(w)
+	if err := control.SetReadDeadline(time.Now().Add(s.bodyTimeout)); err != nil &&
+		!errors.Is(err, http.ErrNotSupported) {
+		return fmt.Errorf("set the read deadline: %w", err)
+	}
+	body, err := readAtMost(r.Body, maxPositionsBytes)
+	if err != nil {
+		return statusErrorf(http.StatusBadRequest, "body: %v", err)
+	}
+	r.Body = io.NopCloser(bytes.NewReader(body))
+	if err := control.SetReadDeadline(time.Time{}); err != nil && !errors.Is(err, http.ErrNotSupported) {
+		return fmt.Errorf("clear the read deadline: %w", err)
+	}
+	return nil
+}
+
+// writeError sends an error. It reports damage of the store and hides the details from the client.
+func (s *Server) writeError(w http.ResponseWriter, r *http.Request, err error) {
+	if no, ok := errors.AsType[*statusError](err); ok {
+		http.Error(w, no.text, no.status)
+		return
+	}
+	if r.Context().Err() != nil {
+		return // the client is gone
+	}
+	_, blockDamage := errors.AsType[*blockstore.CorruptionError](err)
+	_, stateDamage := errors.AsType[*merkle.CorruptionError](err)
+	switch {
+	case (blockDamage || stateDamage) && s.cfg.Repairer != nil:
+		s.cfg.Repairer.Report(err)
+	default:
+		s.cfg.Logger.Error().Err(err).Str("path", r.URL.Path).Msg("sync: request failed")
+	}
+	http.Error(w, "internal error", http.StatusInternalServerError)
+}
+
+func (s *Server) send(w http.ResponseWriter, r *http.Request, out reply) {
+	head := w.Header()
+	head.Set("Content-Type", "application/octet-stream")
+	head.Set("Cache-Control", "no-store")
+	if out.etag != "" {
+		head.Set("Cache-Control", "public, max-age=31536000, immutable")
+		head.Set("Etag", out.etag)
+		if r.Header.Get("If-None-Match") == out.etag {
+			w.WriteHeader(http.StatusNotModified)
+			return
+		}
+	}
+	body := out.body
+	if out.compressible && r.Header.Get("Accept-Encoding") == "zstd" {
+		packed := s.bodies.Get().(*[]byte)
+		defer s.bodies.Put(packed)
+		*packed = s.encoder.EncodeAll(body, (*packed)[:0])
+		body = *packed
+		head.Set("Content-Encoding", "zstd")
+	}
+	head.Set("Content-Length", strconv.Itoa(len(body)))
+	s.write(r.Context(), w, body, out.urgent)
+}
+
+// write sends a body, at the configured rate unless it is urgent. It stops if the client reads more slowly than
+// minRate.
+func (s *Server) write(ctx context.Context, w http.ResponseWriter, body []byte, urgent bool) {
+	control := http.NewResponseController(w)
+	sent := 0
+	defer func() { s.sent.Add(uint64(sent)) }()
+	for part := range slices.Chunk(body, minBurst) {
+		if !urgent && s.rate.wait(ctx, len(part)) != nil {
+			return
+		}
+		// Some writers do not support deadlines. Those of net/http do.
+		if err := control.SetWriteDeadline(time.Now().Add(grace + minBurst*time.Second/minRate)); err != nil &&
+			!errors.Is(err, http.ErrNotSupported) {
+			return
+		}
+		if ctx.Err() != nil { // the request gave way before the new deadline was set
+			return
+		}
+		n, err := w.Write(part)
+		sent += n
+		if err != nil {
+			return
+		}
+	}
+}
+
+// heights parses the range of heights of a request.
+func heights(r *http.Request) (from, to block.Height, err error) {
+	var n [2]uint64
+	for i, name := range []string{"from", "to"} {
+		if n[i], err = strconv.ParseUint(r.URL.Query().Get(name), 10, 64); err != nil {
+			return 0, 0, statusErrorf(http.StatusBadRequest, "%s: not a height", name)
+		}
+	}
+	if n[0] == 0 || n[1] < n[0] {
+		return 0, 0, statusErrorf(http.StatusBadRequest, "blocks %d to %d", n[0], n[1])
+	}
+	return block.Height(n[0]), block.Height(n[1]), nil
+}
+
+// readAtMost reads a body of at most limit bytes.
+func readAtMost(r io.Reader, limit int) ([]byte, error) {
+	b, err := io.ReadAll(io.LimitReader(r, int64(limit)+1))
+	if err == nil && len(b) > limit {
+		err = malformed("more than %d bytes", limit)
+	}
+	return b, err
+}
+
+func invariant(ok bool, format string, args ...any) {
+	if !ok {
+		panic("statesync: invariant broken: " + fmt.Sprintf(format, args...))
+	}
+}

@@ -1,0 +1,209 @@
+package cluster
+
+import (
+	"crypto/ed25519"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"sync/atomic"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+// PeerList owns the list of nodes that may connect, and keeps the peer link up to date with it. Only the configuration
+// of the cluster admits a node, and names its key (PROTOCOL K8). The config file has addresses, and the first contacts
+// of a node that has never had a configuration.
+//
+// Start, Update, Offer and Refresh are for the owner loop. The other methods are safe for concurrent use.
+type PeerList struct {
+	self    peer.Peer
+	link    PeerSetter
+	stored  StoredPeers // of an earlier run
+	log     zerolog.Logger
+	changed chan struct{} // holds one element after a new configuration
+
+	configured atomic.Pointer[[]peer.Peer] // of the config file; a stored list is never changed
+	allowed    atomic.Pointer[[]peer.Peer] // the result; a stored list is never changed
+
+	applied atomic.Pointer[core.Configuration] // a copy of current for other goroutines
+
+	current core.Configuration // the newest; the zero value before there is one
+	offered core.Configuration // before there is one: that of the newest answer to a join request
+}
+
+// PeerSetter is the part of peer.Link that a PeerList needs.
+type PeerSetter interface {
+	SetPeers(peers []peer.Peer) error
+	Reached(id string) string
+}
+
+// NewPeerList returns the list of the node of a config. It allows no other node before Start.
+func NewPeerList(cfg peer.Config, stored StoredPeers, link PeerSetter, log zerolog.Logger) *PeerList {
+	p := &PeerList{self: cfg.Self(), link: link, stored: stored, log: log, changed: make(chan struct{}, 1)}
+	p.configured.Store(&cfg.Peers)
+	p.allowed.Store(&[]peer.Peer{p.self})
+	return p
+}
+
+// FirstAdmissions returns the value for driver.Options.PeerInfo: the keys and addresses of a config file.
+func FirstAdmissions(links []peer.Peer, gossip []core.Peer) map[core.NodeID]string {
+	infos := map[core.NodeID]string{}
+	for _, x := range links {
+		a := peerapi.Admission{Key: x.PublicKey, PeerAddr: x.Addr, Listed: true}
+		if i := slices.IndexFunc(gossip, func(g core.Peer) bool { return string(g.ID) == x.ID }); i >= 0 {
+			a.GossipAddr = gossip[i].Addr
+		}
+		infos[core.NodeID(x.ID)] = a.Encode()
+	}
+	return infos
+}
+
+// Allowed returns the nodes that may connect at present. The caller must not change the list.
+func (p *PeerList) Allowed() []peer.Peer { return *p.allowed.Load() }
+
+// Configured returns the peers of the config file. The caller must not change the list.
+func (p *PeerList) Configured() []peer.Peer { return *p.configured.Load() }
+
+// SetConfigured replaces the peers of the config file. They count from the next Refresh on.
+func (p *PeerList) SetConfigured(peers []peer.Peer) { p.configured.Store(&peers) }
+
+// Key returns the public key of a node that may connect, nil for others.
+func (p *PeerList) Key(id core.NodeID) ed25519.PublicKey {
+	for _, x := range p.Allowed() {
+		if x.ID == string(id) {
+			return x.PublicKey
+		}
+	}
+	return nil
+}
+
+// Start sets the configuration that the node starts with.
+func (p *PeerList) Start(cfg core.Configuration) error {
+	p.current = cfg
+	return p.apply()
+}
+
+// Update sets a new configuration and returns the previous configuration. changed is false if cfg is not new.
+func (p *PeerList) Update(cfg core.Configuration) (old core.Configuration, changed bool) {
+	if cfg.Version == p.current.Version {
+		return cfg, false
+	}
+	old, p.current = p.current, cfg
+	p.Refresh()
+	return old, true
+}
+
+// Offer takes the keys in an answer to a join request. Without them a node that has no configuration could not ask to
+// join while a member leads that it does not know.
+func (p *PeerList) Offer(cfg core.Configuration) {
+	if p.current.Version.Ver == 0 && cfg.Version.Compare(p.offered.Version) > 0 {
+		p.offered = cfg
+		p.Refresh()
+	}
+}
+
+// Refresh gives the link the present list. If the link refuses it, the old list stays.
+func (p *PeerList) Refresh() {
+	if err := p.apply(); err != nil {
+		p.log.Error().Err(err).Msg("the peers of the new configuration are not usable: the old ones stay")
+	}
+}
+
+func (p *PeerList) apply() error {
+	p.applied.Store(new(p.current))
+	wait.Wake(p.changed)
+	peers := p.in(p.current)
+	if p.current.Version.Ver == 0 {
+		peers = p.contacts()
+	}
+	if err := p.link.SetPeers(peers); err != nil {
+		return err
+	}
+	p.allowed.Store(&peers)
+	return nil
+}
+
+// in returns this node and the nodes that a configuration admits.
+func (p *PeerList) in(cfg core.Configuration) []peer.Peer {
+	configured := p.Configured()
+	return PeersOf(cfg, configured).over([]peer.Peer{p.self}, p.self, configured)
+}
+
+// contacts returns the nodes that may connect while this node has no configuration. The answer of a member that is
+// behind does not bring back a key that this node knows to be replaced.
+func (p *PeerList) contacts() []peer.Peer {
+	configured := p.Configured()
+	known := p.stored.Contacts(peer.Config{ID: p.self.ID, Peers: configured})
+	offered := PeersOf(p.offered, configured).withAddresses(p.stored)
+	switch {
+	case !p.stored.binds(p.self):
+		return offered.over(known, p.self, configured)
+	case offered.Version.Compare(p.stored.Version) > 0:
+		return offered.over([]peer.Peer{p.self}, p.self, configured)
+	}
+	return known
+}
+
+// admission reads the key and the addresses in an operator's request to add a node, and compares them with the admitted
+// nodes. For an admitted node the request may contain none; the result is empty then.
+func (p *PeerList) admission(cfg core.Configuration, req api.MemberRequest) (peerapi.Admission, error) {
+	var none peerapi.Admission
+	if req.Key == "" {
+		switch before, known := cfg.Admission(core.NodeID(req.ID)); {
+		case req.Addr != "" || req.PeerAddr != "":
+			return none, fmt.Errorf("an address of %s without its key: name both", req.ID)
+		case !known || before.State == core.AdmissionRemoved:
+			return none, fmt.Errorf("the cluster admits no key for %q: name it with --key and --addr; `key show` on "+
+				"that machine prints its present key, and an older one may have leaked", req.ID)
+		}
+		return none, nil
+	}
+	public, err := chain.ParsePublicKey(req.Key)
+	if err != nil {
+		return none, fmt.Errorf("key %.80q is not a public key of %d hex digits", req.Key, 2*ed25519.PublicKeySize)
+	}
+	a := peerapi.Admission{Key: public[:], GossipAddr: req.Addr, PeerAddr: req.PeerAddr}
+	for _, x := range p.in(cfg) {
+		if x.PublicKey.Equal(a.Key) && x.ID != req.ID {
+			return none, fmt.Errorf("key %s is that of %s", req.Key, x.ID)
+		}
+	}
+	for _, x := range p.Configured() {
+		if a.PeerAddr == "" && x.ID == req.ID && x.PublicKey.Equal(a.Key) {
+			a.PeerAddr = x.Addr
+		}
+	}
+	if a.PeerAddr == "" {
+		if a.PeerAddr, err = peerAddrFromGossip(req.Addr); err != nil {
+			return none, fmt.Errorf("gossip address %.80q: %w", req.Addr, err)
+		}
+	}
+	for _, addr := range []string{a.PeerAddr, a.GossipAddr} {
+		if _, err := peerAddrFromGossip(addr); err != nil && addr != "" || len(addr) > peerapi.MaxAddrBytes {
+			return none, fmt.Errorf("address %.80q: want host:port", addr)
+		}
+	}
+	return a, nil
+}
+
+// peerAddrFromGossip returns the address of a node's peer link if it was set up by `baton init`: the gossip port plus
+// one.
+func peerAddrFromGossip(addr string) (string, error) {
+	host, text, err := net.SplitHostPort(addr)
+	if err != nil || host == "" {
+		return "", fmt.Errorf("want host:port")
+	}
+	port, err := strconv.ParseUint(text, 10, 16)
+	if err != nil || port == 0 || port == 65535 {
+		return "", fmt.Errorf("want a port from 1 to 65534, not %q", text)
+	}
+	return net.JoinHostPort(host, strconv.FormatUint(port+1, 10)), nil
+}

@@ -1,0 +1,193 @@
+package cluster
+
+import (
+	"encoding/hex"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// peerSetter records the newest list, and refuses all lists while err is set.
+type peerSetter struct {
+	ids []string
+	err error
+}
+
+func (s *peerSetter) SetPeers(peers []peer.Peer) error {
+	if s.err != nil {
+		return s.err
+	}
+	s.ids = nil
+	for _, p := range peers {
+		s.ids = append(s.ids, p.ID)
+	}
+	return nil
+}
+
+func (*peerSetter) Reached(string) string { return "" }
+
+func admit(id string, state core.AdmissionState, seed byte) core.Admission {
+	a := core.Admission{ID: core.NodeID(id), State: state}
+	if seed > 0 {
+		a.Info = peerapi.Admission{Key: testKey(seed), PeerAddr: "10.0.0.9:7001"}.Encode()
+	}
+	return a
+}
+
+func newPeerList(n int, stored StoredPeers, link PeerSetter) *PeerList {
+	return NewPeerList(peer.Config{ID: "node1", Peers: testPeers(n)}, stored, link, zerolog.Nop())
+}
+
+func admitting(version uint64, admissions ...core.Admission) core.Configuration {
+	return core.NewConfig(core.ConfigVersion{Ver: version}, nil, admissions...)
+}
+
+// wantKeys compares the nodes that may connect, besides node1, with the seeds of their keys.
+func wantKeys(t *testing.T, what string, p *PeerList, want map[string]byte) {
+	t.Helper()
+	for id, seed := range want {
+		if !p.Key(core.NodeID(id)).Equal(testKey(seed)) {
+			t.Errorf("%s: %s has not the key %d", what, id, seed)
+		}
+	}
+	if ids := p.link.(*peerSetter).ids; len(p.Allowed()) != len(want)+1 || len(ids) != len(want)+1 {
+		t.Errorf("%s: the link has %v, want node1 and %v", what, ids, want)
+	}
+}
+
+func TestPeerList(t *testing.T) {
+	var link peerSetter
+	p := newPeerList(3, StoredPeers{}, &link)
+	if err := p.Start(core.Configuration{}); err != nil {
+		t.Fatal(err)
+	}
+	wantKeys(t, "without a configuration", p, map[string]byte{"node2": 2, "node3": 3})
+	p.Offer(admitting(1, admit("node2", core.AdmissionRemoved, 0), admit("node5", core.AdmissionMember, 5)))
+	wantKeys(t, "after an answer to a join request", p, map[string]byte{"node3": 3, "node5": 5})
+
+	cfg := admitting(2, admit("node1", core.AdmissionRemoved, 0), admit("node3", core.AdmissionMember, 7),
+		admit("node4", core.AdmissionInvited, 4), admit("node6", core.AdmissionRemoved, 6))
+	admitted := map[string]byte{"node3": 7, "node4": 4}
+	if _, changed := p.Update(cfg); !changed {
+		t.Error("a new configuration changes nothing")
+	}
+	wantKeys(t, "the config file admits nobody", p, admitted)
+	if _, changed := p.Update(cfg); changed {
+		t.Error("the same configuration again is reported as a change")
+	}
+	p.Offer(admitting(9, admit("node5", core.AdmissionMember, 5)))
+	wantKeys(t, "a member needs no answer to a join request", p, admitted)
+
+	link.err = errors.New("refused")
+	if old, changed := p.Update(admitting(3, admit("node2", core.AdmissionMember, 2))); !changed ||
+		old.Version != cfg.Version {
+		t.Errorf("the configuration before was %v", old.Version)
+	}
+	link.err = nil
+	wantKeys(t, "a list that the link refuses", p, admitted)
+	p.Refresh()
+	wantKeys(t, "the same list accepted", p, map[string]byte{"node2": 2})
+}
+
+// The config file has node1 to node4, each with its first key.
+func TestContactsOfAnEmptyNode(t *testing.T) {
+	file := PeersFile{Disk: blockstore.Disk(), Dir: t.TempDir(), ID: "node1"}
+	start := func() *PeerList {
+		t.Helper()
+		stored, err := file.Read()
+		p := newPeerList(4, stored, &peerSetter{})
+		if err := errors.Join(err, p.Start(core.Configuration{})); err != nil {
+			t.Fatal(err)
+		}
+		return p
+	}
+	if err := file.write(PeersOf(admitting(5, admit("node1", core.AdmissionMember, 1),
+		admit("node2", core.AdmissionRemoved, 2), admit("node3", core.AdmissionMember, 7),
+		admit("node5", core.AdmissionRemoved, 0)), testPeers(4))); err != nil {
+		t.Fatal(err)
+	}
+	p := start()
+	wantKeys(t, "the stored configuration counts alone", p, map[string]byte{"node3": 7})
+	p.Offer(admitting(4, admit("node3", core.AdmissionMember, 3)))
+	wantKeys(t, "an older answer", p, map[string]byte{"node3": 7})
+	p.Offer(admitting(6, admit("node3", core.AdmissionMember, 8), admit("node6", core.AdmissionMember, 6)))
+	wantKeys(t, "a newer answer", p, map[string]byte{"node3": 8, "node6": 6})
+}
+
+// The address of the config file counts until an operator gives the cluster another one.
+func TestAddressesAreHints(t *testing.T) {
+	links := testPeers(3)
+	links[1].Addr, links[2].Addr = "proxy:2", "proxy:3"
+	cfg := testConfiguration(4)
+	cfg.Admissions[2] = admit("node3", core.AdmissionMember, 3)
+	var got []string
+	for _, x := range NewPeerList(peer.Config{ID: "node1", Peers: links}, StoredPeers{}, nil, zerolog.Nop()).in(cfg) {
+		got = append(got, x.Addr)
+	}
+	if want := []string{"10.0.0.1:7001", "proxy:2", "10.0.0.9:7001", "10.0.0.4:7001"}; !slices.Equal(got, want) {
+		t.Errorf("addresses %v, want %v", got, want)
+	}
+}
+
+func TestAdmissionRequest(t *testing.T) {
+	p := newPeerList(5, StoredPeers{}, &peerSetter{})
+	cfg := testConfiguration(3)
+	cfg.Admissions = append(cfg.Admissions, admit("node4", core.AdmissionRemoved, 4))
+	key := func(seed byte) string { return hex.EncodeToString(testKey(seed)) }
+	for name, x := range map[string]struct {
+		req  api.MemberRequest
+		peer string // address of the result, "" for an empty result
+		err  string
+	}{
+		"member":                  {api.MemberRequest{ID: "node2"}, "", ""},
+		"removed, without a key":  {api.MemberRequest{ID: "node4"}, "", "admits no key"},
+		"only in the config file": {api.MemberRequest{ID: "node5"}, "", "admits no key"},
+		"address without a key": {
+			api.MemberRequest{ID: "node2", Addr: "10.0.0.2:7000"},
+			"",
+			"without its key",
+		},
+		"key of another node": {
+			api.MemberRequest{ID: "node5", Key: key(2), Addr: "10.0.0.5:7000"},
+			"",
+			"is that of node2",
+		},
+		"malformed key": {
+			api.MemberRequest{ID: "node5", Key: "abc", Addr: "10.0.0.5:7000"},
+			"",
+			"not a public key",
+		},
+		"no address": {api.MemberRequest{ID: "node7", Key: key(7)}, "", "want host:port"},
+		"malformed peer address": {
+			api.MemberRequest{ID: "node5", Key: key(5), PeerAddr: "10.0.0.5"},
+			"",
+			"want host:port",
+		},
+		"peer address from the gossip's": {
+			api.MemberRequest{ID: "node5", Key: key(5), Addr: "10.0.0.5:7000"},
+			"10.0.0.5:7001", "",
+		},
+		"both addresses": {api.MemberRequest{
+			ID: "node5", Key: key(5), Addr: "a:7000",
+			PeerAddr: "b:9",
+		}, "b:9", ""},
+		"address of a configured peer": {api.MemberRequest{ID: "node2", Key: key(2)}, "10.0.0.2:7001", ""},
+	} {
+		a, err := p.admission(cfg, x.req)
+		if (err == nil) != (x.err == "") || err != nil && !strings.Contains(err.Error(), x.err) {
+			t.Errorf("%s: error %v, want %q", name, err, x.err)
+		}
+		if a.PeerAddr != x.peer || (a.Key == nil) != (x.peer == "") {
+			t.Errorf("%s: %+v, want the peer address %q", name, a, x.peer)
+		}
+	}
+}

@@ -1,0 +1,18 @@
+// Package cluster holds a node's view of the other members of its cluster, the status that it gives them, and
+// the changes that an operator makes to the membership. Nothing here takes part in an election or in replication;
+// raftify and node/consensus/replication do.
+//
+//	PeerList         which nodes may connect, with their keys and addresses
+//	PeersFile        a copy of these outside the data directory, for commands and for a start with an empty directory
+//	Membership       adds, promotes and removes members, and transfers the leadership
+//	PeerStatus       the status of all members, for operators
+//	LeaderHistory    who led when
+//	Health           whether this node should lead: its disk, its free space, the application's own check
+//	FailureDetector  early signs that another node's process has ended
+//	Prober           tests of the network to the members
+//	GenesisCheck     whether peers run the same chain
+//	Marker           a file outside the data directory that shows when the directory is a stale copy
+//
+// Each type is independent of the others, except that Membership changes the PeerList. Only the Marker and the
+// PeersFile are durable.
+package cluster

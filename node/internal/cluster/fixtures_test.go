@@ -1,0 +1,147 @@
+package cluster
+
+import (
+	"context"
+	"crypto/ed25519"
+	"fmt"
+	"sync"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/pubsub"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+func testKey(seed byte) ed25519.PublicKey {
+	return ed25519.NewKeyFromSeed(append(make([]byte, ed25519.SeedSize-1), seed)).Public().(ed25519.PublicKey)
+}
+
+// testPeers returns node1 to noden.
+func testPeers(n int) []peer.Peer {
+	var out []peer.Peer
+	for i := 1; i <= n; i++ {
+		out = append(out, peer.Peer{
+			ID: fmt.Sprintf("node%d", i), Addr: fmt.Sprintf("10.0.0.%d:7001", i),
+			PublicKey: testKey(byte(i)),
+		})
+	}
+	return out
+}
+
+// testConfiguration returns the first configuration of a cluster with the voters node1 to noden.
+func testConfiguration(n int) core.Configuration {
+	cfg := core.Configuration{Version: core.ConfigVersion{Ver: 1}}
+	for _, p := range testPeers(n) {
+		cfg.Members = append(cfg.Members,
+			core.Member{ID: core.NodeID(p.ID), Inc: core.Inc{1}, Addr: p.Addr, Voter: true})
+		cfg.Admissions = append(cfg.Admissions, core.Admission{
+			ID: core.NodeID(p.ID), State: core.AdmissionMember,
+			Info: FirstAdmissions([]peer.Peer{p}, nil)[core.NodeID(p.ID)],
+		})
+	}
+	return cfg
+}
+
+// testLink is a peerapi.Link to members in the same process.
+type testLink struct {
+	mu      sync.Mutex
+	members map[string]peerapi.Service
+}
+
+// client returns a client of node1.
+func (l *testLink) client() *peerapi.Client {
+	return peerapi.NewClient(l, nil, counter(func() {}))
+}
+
+func (l *testLink) set(id string, s peerapi.Service) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.members == nil {
+		l.members = map[string]peerapi.Service{}
+	}
+	l.members[id] = s
+}
+
+func (l *testLink) Request(ctx context.Context, to string, kind byte, payload []byte) ([]byte, error) {
+	l.mu.Lock()
+	s := l.members[to]
+	l.mu.Unlock()
+	if s == nil {
+		return nil, peer.ErrNotConnected
+	}
+	b, err := peerapi.Serve(ctx, s, "node1", kind, payload)
+	if err != nil {
+		return nil, &peer.RemoteError{Peer: to, Text: err.Error()}
+	}
+	return b, nil
+}
+
+func (l *testLink) Send(string, byte, []byte) error { return peer.ErrNotConnected }
+
+func (l *testLink) Connected() []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	var ids []string
+	for _, p := range testPeers(9) { // sorted
+		if l.members[p.ID] != nil {
+			ids = append(ids, p.ID)
+		}
+	}
+	return ids
+}
+
+// counter calls itself for each count.
+type counter func()
+
+func (c counter) Inc() { c() }
+
+type publisher func(api.Event)
+
+func (p publisher) Publish(e api.Event) { p(e) }
+
+func viewOf(v *replication.View) *pubsub.Value[replication.View] {
+	var out pubsub.Value[replication.View]
+	out.Store(v)
+	return &out
+}
+
+// upgradeNode is the node n1 around an Upgrades or a WantedVersion.
+type upgradeNode struct {
+	st       *chain.State
+	view     replication.View
+	answers  trials
+	onTrial  func()
+	switched int // to version 2
+	proposed []string
+	refusal  error // of proposals
+}
+
+func (u *upgradeNode) config(members core.Configuration) UpgradeConfig {
+	return UpgradeConfig{
+		ID: "n1", Election: &fakeElection{cfg: members}, View: viewOf(&u.view), Client: u.answers,
+		Chain: u, Engine: u, Proposer: u,
+	}
+}
+
+func (u *upgradeNode) State() *chain.State { return u.st }
+
+func (u *upgradeNode) TryMigrate(ctx context.Context, on replication.Ref, v string) (peerapi.Trial, error) {
+	if u.onTrial != nil {
+		u.onTrial()
+	}
+	return u.answers.TryMigrate(ctx, "n1", on, v)
+}
+
+func (u *upgradeNode) Initiate(p *chain.Proposal) {
+	if p.Version == "2" {
+		u.switched++
+	}
+}
+
+func (u *upgradeNode) ProposeUpgrade(_ context.Context, v string, _ bool) error {
+	u.proposed = append(u.proposed, v)
+	return u.refusal
+}

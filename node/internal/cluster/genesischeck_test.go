@@ -1,0 +1,43 @@
+package cluster
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+)
+
+// chainPeer answers only the question for its chain.
+type chainPeer struct {
+	peerapi.Service
+	chain peerapi.ChainIdentity
+}
+
+func (p chainPeer) ChainIdentity() peerapi.ChainIdentity { return p.chain }
+
+func TestGenesisCheck(t *testing.T) {
+	own := peerapi.ChainIdentity{ChainID: "test", Genesis: block.Hash{1}}
+	var link testLink
+	link.set("node2", chainPeer{chain: peerapi.ChainIdentity{ChainID: "other", Genesis: block.Hash{2}}})
+	link.set("node3", chainPeer{chain: own})
+	link.set("node4", chainPeer{chain: peerapi.ChainIdentity{ChainID: "test", Genesis: block.Hash{3}}})
+	g := NewGenesisCheck(own, link.client(), zerolog.Nop())
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), genesisEvery/2)
+		defer cancel()
+		g.Run(ctx)
+	})
+	for id, want := range map[string]string{"node2": "chain id", "node4": "genesis block"} {
+		if got := g.Mismatch(id); !strings.Contains(got, want) || !strings.Contains(got, id) {
+			t.Errorf("%s: %q, want the difference in the %s", id, got, want)
+		}
+	}
+	if got := g.Mismatch("node3"); got != "" {
+		t.Errorf("node3 runs the same chain: %q", got)
+	}
+}

@@ -1,0 +1,252 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+const (
+	healthEvery   = 500 * time.Millisecond
+	healthTimeout = 2 * time.Second // a check that takes longer has failed
+	probeEvery    = 5 * time.Second
+	probeFile     = "write.probe"
+	reserveShare  = 4 // the reserve is a quarter of HealthConfig.FreeBytes (PROTOCOL R24)
+)
+
+var errLowSpace = errors.New("little free space")
+
+// ErrNoSpace is the result of a check that found less free space than the reserve.
+var ErrNoSpace = errors.New("no free space in reserve")
+
+// HealthConfig has the settings and dependencies of a Health.
+type HealthConfig struct {
+	// DataDir is the directory whose disk must accept writes.
+	DataDir string
+	// Disk is the file system of that directory.
+	Disk blockstore.FS
+	// FreeBytes is how much free space that disk should have; 0 is not checked.
+	FreeBytes uint64
+	// Code returns why this program cannot execute the next block, nil if it can. It is nil for no check.
+	Code interface{ MissingCode() error }
+	// Clock checks the wall clock, see Clocks.Check. It is nil for no check.
+	Clock interface{ Check() error }
+	// Keys checks the processor key, see KeyRotation.Check. It is nil for no check.
+	Keys interface{ Check() error }
+	// App is the application's own check, nil for none.
+	App func(ctx context.Context) error
+}
+
+// FitnessSetter is the part of driver.Node that Health needs.
+type FitnessSetter interface {
+	SetFitness(f core.Fitness) bool
+	AwaitLoop(ctx context.Context) error
+}
+
+// Health checks whether this node should lead, and owns the result. It reports the result to the election, which moves
+// the leadership to a healthy node if there is one. An error of the store itself is not its concern: that error ends
+// the node (PROTOCOL R24).
+type Health struct {
+	cfg      HealthConfig
+	election FitnessSetter
+	wake     chan struct{} // holds one element while a check is due at once
+	stopping atomic.Bool   // this node must not be elected again, even if all checks pass
+	noSpace  atomic.Bool
+
+	mu       sync.Mutex
+	reported core.Fitness // the newest that the election has received
+	problems []api.Problem
+}
+
+// NewHealth returns a Health that reports to election, which is nil on a replica.
+func NewHealth(cfg HealthConfig, election FitnessSetter) *Health {
+	return &Health{cfg: cfg, election: election, wake: make(chan struct{}, 1)}
+}
+
+// CheckNow starts a check immediately, because something has changed.
+func (h *Health) CheckNow() {
+	wait.Wake(h.wake)
+}
+
+// Problems returns the problems of the disk and of the application. The caller must not change the list.
+func (h *Health) Problems() []api.Problem {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.problems
+}
+
+// NoSpace reports whether the reserved disk space is used up. As the leader this node must accept no new transactions
+// then (PROTOCOL R24).
+func (h *Health) NoSpace() bool { return h.noSpace.Load() }
+
+// Stopping reports whether RefuseLeadership was called.
+func (h *Health) Stopping() bool { return h.stopping.Load() }
+
+// Run repeats all checks until ctx ends.
+func (h *Health) Run(ctx context.Context) {
+	disk := asyncCheck{every: probeEvery, fn: func(context.Context) error {
+		return probeDisk(h.cfg.Disk, h.cfg.DataDir)
+	}}
+	app := asyncCheck{fn: h.cfg.App}
+	defer app.finish()
+	defer disk.finish()
+	for range wait.Ticks(ctx, healthEvery, h.wake) {
+		space := checkFreeSpace(h.cfg.Disk, h.cfg.DataDir, h.cfg.FreeBytes)
+		var code, clock, keys error
+		if h.cfg.Keys != nil {
+			keys = h.cfg.Keys.Check()
+		}
+		if h.cfg.Clock != nil {
+			clock = h.cfg.Clock.Check()
+		}
+		if h.cfg.Code != nil {
+			code = h.cfg.Code.MissingCode()
+		}
+		h.set(errors.Join(space, disk.poll(ctx)), app.poll(ctx), errors.Join(code, clock, keys))
+	}
+}
+
+// RefuseLeadership makes sure that a node that is about to stop is not elected any more: the cluster would lose its
+// leader again immediately. It returns when the election has received that, or when ctx ends. The node still votes and
+// acknowledges. A leader that nobody can replace keeps leading.
+func (h *Health) RefuseLeadership(ctx context.Context) {
+	h.stopping.Store(true)
+	h.report(core.Leaving)
+	_ = h.election.AwaitLoop(ctx) // an election that has stopped elects nobody
+}
+
+// set stores the result of all checks. Other parts report the problem in other.
+func (h *Health) set(disk, app, other error) {
+	err, fitness := errors.Join(disk, app, other), core.Fit
+	if errors.Is(err, ErrNoSpace) {
+		fitness = core.Unable
+	} else if err != nil {
+		fitness = core.Unfit
+	}
+	h.noSpace.Store(fitness == core.Unable)
+	var problems []api.Problem
+	if disk != nil {
+		problems = append(problems, problemOf(disk, api.ReasonDiskFailing))
+	}
+	if app != nil {
+		problems = append(problems, problemOf(app, api.ReasonApplication))
+	}
+	h.mu.Lock()
+	h.problems = problems
+	h.mu.Unlock()
+	h.report(fitness)
+}
+
+// problemOf returns the problem for the error of a check. reason is for errors that are not about free space.
+func problemOf(err error, reason api.Reason) api.Problem {
+	if errors.Is(err, ErrNoSpace) {
+		reason = api.ReasonDiskFull
+	} else if errors.Is(err, errLowSpace) {
+		reason = api.ReasonDiskLow
+	}
+	return health.NewProblem(reason, "%.500s", strings.ReplaceAll(err.Error(), "\n", "; "))
+}
+
+// report passes a change of the fitness to the election.
+func (h *Health) report(f core.Fitness) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.stopping.Load() {
+		f = core.Leaving
+	}
+	if f != h.reported && h.election != nil {
+		h.reported = f
+		h.election.SetFitness(f)
+	}
+}
+
+// asyncCheck runs a function that may never return. A new call starts only after the last one has returned.
+type asyncCheck struct {
+	every time.Duration
+	fn    func(ctx context.Context) error // nil always passes
+
+	running chan error // receives the result; nil while no call is running
+	started time.Time
+	last    error
+}
+
+// poll returns the newest result. A call that has been running for too long is an error.
+func (c *asyncCheck) poll(ctx context.Context) error {
+	if c.fn == nil {
+		return nil
+	}
+	if c.running == nil && (c.started.IsZero() || time.Since(c.started) >= c.every) {
+		c.running, c.started = make(chan error, 1), time.Now()
+		go func(result chan error) {
+			ctx, cancel := context.WithTimeout(ctx, healthTimeout)
+			defer cancel()
+			result <- c.fn(ctx)
+		}(c.running)
+	}
+	if c.running == nil {
+		return c.last
+	}
+	select {
+	case c.last = <-c.running:
+		c.running = nil
+	case <-time.After(healthEvery / 10):
+		if d := time.Since(c.started); d > healthTimeout {
+			c.last = fmt.Errorf("no answer for %v", d.Round(time.Second))
+		}
+	case <-ctx.Done():
+	}
+	return c.last
+}
+
+// finish waits for a running call, but not longer than healthTimeout: a disk that hangs must not keep the node from
+// stopping.
+func (c *asyncCheck) finish() {
+	if c.running == nil {
+		return
+	}
+	select {
+	case <-c.running: //nolint:errcheck // the result is not needed any more
+	case <-time.After(healthTimeout):
+	}
+}
+
+// checkFreeSpace compares the free space on the disk of a directory with the bytes wanted.
+func checkFreeSpace(disk blockstore.FS, dir string, want uint64) error {
+	if want == 0 {
+		return nil
+	}
+	usage, err := disk.GetDiskUsage(dir)
+	if err != nil {
+		return fmt.Errorf("data directory: %w", err)
+	}
+	const mib = 1 << 20
+	switch free := usage.AvailBytes; {
+	case free < want/reserveShare:
+		return fmt.Errorf("data directory: %w: %d MiB are free, %d MiB are wanted", ErrNoSpace, free/mib,
+			want/reserveShare/mib)
+	case free < want:
+		return fmt.Errorf("data directory: %w: %d MiB, %d MiB are wanted", errLowSpace, free/mib, want/mib)
+	}
+	return nil
+}
+
+// probeDisk writes and syncs a small file. Without it, a leader that has no traffic notices a lost disk only at its
+// next block.
+func probeDisk(disk blockstore.FS, dir string) error {
+	if err := blockstore.WriteFile(disk, filepath.Join(dir, probeFile),
+		"this file shows that the directory takes writes\n"); err != nil {
+		return fmt.Errorf("data directory: %w", err)
+	}
+	return nil
+}

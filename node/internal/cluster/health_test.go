@@ -1,0 +1,133 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// fitnessLog is an election that records what Health reports.
+type fitnessLog []core.Fitness
+
+func (l *fitnessLog) SetFitness(f core.Fitness) bool {
+	*l = append(*l, f)
+	return true
+}
+
+func (l *fitnessLog) AwaitLoop(context.Context) error { return nil }
+
+// The election is told of each change once. A node that is about to stop stays unelectable, whatever the checks find
+// afterwards.
+func TestHealthReportsFitness(t *testing.T) {
+	var log fitnessLog
+	h := NewHealth(HealthConfig{Disk: blockstore.Disk()}, &log)
+	h.set(nil, errors.New("the licence server does not answer"), nil)
+	h.set(nil, errors.New("the licence server does not answer"), nil)
+	if got := health.Summary(h.Problems()); !strings.Contains(got, "licence server") || h.NoSpace() {
+		t.Errorf("status %q", got)
+	}
+	h.set(errors.Join(errLowSpace, ErrNoSpace), nil, nil)
+	if !h.NoSpace() {
+		t.Error("a node without free space must refuse transactions")
+	}
+	h.set(nil, nil, nil)
+	if got := health.Summary(h.Problems()); got != "ok" || h.NoSpace() {
+		t.Errorf("status %q after all checks passed", got)
+	}
+	h.RefuseLeadership(t.Context())
+	h.set(nil, nil, nil)
+	h.set(errLowSpace, nil, nil)
+	if want := (fitnessLog{core.Unfit, core.Unable, core.Fit, core.Leaving}); !slices.Equal(log, want) {
+		t.Errorf("the election was told %v, want %v", log, want)
+	}
+}
+
+// callback is an election that passes on what Health reports.
+type callback func(core.Fitness)
+
+func (f callback) SetFitness(x core.Fitness) bool {
+	f(x)
+	return true
+}
+
+func (callback) AwaitLoop(context.Context) error { return nil }
+
+func TestHealthRun(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	app := func(context.Context) error { return errors.New("the licence server does not answer") }
+	h := NewHealth(HealthConfig{Disk: blockstore.Disk(), DataDir: t.TempDir(), FreeBytes: 1, App: app},
+		callback(func(f core.Fitness) {
+			if f == core.Unfit {
+				cancel()
+			}
+		}))
+	h.Run(ctx) // until the election knows the result
+	if got := health.Summary(h.Problems()); got != "the licence server does not answer" {
+		t.Errorf("status %q", got)
+	}
+}
+
+func TestCheckFreeSpace(t *testing.T) {
+	dir := t.TempDir()
+	if err := checkFreeSpace(blockstore.Disk(), dir, 1); err != nil {
+		t.Error(err)
+	}
+	if err := checkFreeSpace(blockstore.Disk(), dir, 1<<62); !errors.Is(err, ErrNoSpace) {
+		t.Errorf("4 EiB are wanted: %v", err)
+	}
+	if err := checkFreeSpace(blockstore.Disk(), filepath.Join(dir, "none"), 1); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("a directory that does not exist: %v", err)
+	}
+}
+
+func TestProbeDisk(t *testing.T) {
+	dir := t.TempDir()
+	for range 2 {
+		if err := probeDisk(blockstore.Disk(), dir); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := probeDisk(blockstore.Disk(), filepath.Join(dir, "none")); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("a directory that does not exist: %v", err)
+	}
+}
+
+// A check that hangs counts as failed and is not called again. When it returns, its result counts.
+func TestCheckThatHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		release := make(chan struct{})
+		var calls atomic.Int32
+		c := asyncCheck{every: time.Second, fn: func(context.Context) error { calls.Add(1); <-release; return nil }}
+		var err error
+		for range 20 {
+			if err = c.poll(t.Context()); err != nil {
+				break
+			}
+			time.Sleep(healthEvery) //nolint:forbidigo // fake clock
+		}
+		if err == nil || calls.Load() != 1 {
+			t.Fatalf("%d calls, last result %v", calls.Load(), err)
+		}
+		close(release)
+		synctest.Wait()
+		if err := c.poll(t.Context()); err != nil {
+			t.Errorf("the check has passed, the result is %v", err)
+		}
+		time.Sleep(2 * time.Second) //nolint:forbidigo // fake clock
+		if err := c.poll(t.Context()); err != nil || calls.Load() != 2 {
+			t.Errorf("%d calls, %v", calls.Load(), err)
+		}
+		c.finish()
+	})
+}

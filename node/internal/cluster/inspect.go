@@ -1,0 +1,48 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
+)
+
+// Inspector asks one node about a topic. *peerapi.Client implements it.
+type Inspector interface {
+	Inspect(ctx context.Context, id string, topic api.Topic) (json.RawMessage, error)
+}
+
+// The time for an answer. A checkup waits for several lost packets, a survey for one silent peer.
+const (
+	inspectTimeout = 2 * pollTimeout
+	checkupTimeout = 20 * time.Second
+)
+
+// Inspect asks nodes about a topic at the same time. The answers are sorted by id.
+func Inspect(ctx context.Context, through Inspector, nodes []peer.Peer, topic api.Topic) []api.Inspection {
+	limit := inspectTimeout
+	if topic == api.TopicCheckup {
+		limit = checkupTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	out := make([]api.Inspection, len(nodes))
+	var requests sync.WaitGroup
+	for i, p := range nodes {
+		requests.Go(func() {
+			answer, err := through.Inspect(ctx, p.ID, topic)
+			out[i] = api.Inspection{ID: p.ID, Addr: p.Addr, Answer: answer}
+			if err != nil {
+				out[i].Error = err.Error()
+			}
+		})
+	}
+	requests.Wait()
+	slices.SortFunc(out, func(a, b api.Inspection) int { return strings.Compare(a.ID, b.ID) })
+	return out
+}

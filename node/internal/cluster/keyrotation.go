@@ -1,0 +1,339 @@
+package cluster
+
+import (
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/consensus/keyring"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/pubsub"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+const (
+	// keysEvery is how often the ring is compared with the chain.
+	keysEvery = 250 * time.Millisecond
+	// keysLag is how many blocks a node may be behind, and still check its keys.
+	keysLag = 50
+	// giveTimeout bounds one round in which a key is sent to the members, and giveFor all rounds.
+	giveTimeout = 2 * time.Second
+	giveFor     = 5 * time.Second
+	// rotateRetry is the time after which the request to the leader is repeated.
+	rotateRetry = 100 * time.Millisecond
+	// recoveryRotationFor bounds one attempt at the rotation after a recovery.
+	recoveryRotationFor = 10 * time.Second
+)
+
+// KeyRotationConfig has the settings and dependencies of a KeyRotation.
+type KeyRotationConfig struct {
+	ID       string // of this node
+	Ring     *keyring.Ring
+	Election interface{ Status() core.Status }
+	Cluster  execution.Cluster
+	View     *pubsub.Value[replication.View]
+	Chain    *execution.FinalChain
+	Engine   *execution.Engine
+	Client   *peerapi.Client
+}
+
+// KeyRotation replaces the processor key, and keeps the ring of this node up to date. Any member can begin a rotation.
+// The keys are in the ring and the result is in the chain, so a rotation that is interrupted leaves nothing to clean
+// up.
+type KeyRotation struct {
+	cfg      KeyRotationConfig
+	genesis  block.Hash
+	followed block.Key // the newest key that the ring has followed; of Run
+
+	mu      sync.Mutex
+	problem error // see Check
+}
+
+// NewKeyRotation returns a KeyRotation. Run starts it.
+func NewKeyRotation(cfg KeyRotationConfig) *KeyRotation {
+	return &KeyRotation{cfg: cfg, genesis: cfg.Chain.Genesis().Hash()}
+}
+
+func (k *KeyRotation) signers() block.Signers { return k.cfg.Chain.State().Signers() }
+
+// Run fetches the present key if this node lacks it, until ctx ends. On the first leader after a recovery it replaces
+// the key (PROTOCOL K5).
+func (k *KeyRotation) Run(ctx context.Context) {
+	failures := 0
+	for range wait.Ticks(ctx, keysEvery, nil) {
+		err := k.maintain(ctx)
+		if failures++; err == nil {
+			failures = 0
+		} else if failures < int(time.Second/keysEvery) {
+			err = nil // the members may not be connected yet
+		}
+		k.mu.Lock()
+		k.problem = err
+		k.mu.Unlock()
+	}
+}
+
+// Check returns why this node cannot sign new blocks with a durable key, nil if it can.
+func (k *KeyRotation) Check() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.problem
+}
+
+func (k *KeyRotation) maintain(ctx context.Context) error {
+	v, st := k.cfg.View.Load(), k.cfg.Chain.State()
+	if v.LeaderHeight > st.Height()+keysLag {
+		return nil // the keys of old blocks do not matter
+	}
+	signers := st.Signers()
+	if _, err := k.cfg.Ring.Fetch(ctx, signers.Newest().PublicKey); err != nil {
+		return fmt.Errorf("%w: start a member that has it, or replace it with `key rotate-processor --root`", err)
+	}
+	if newest := signers.Newest().PublicKey; newest != k.followed || !k.cfg.Ring.Durable() {
+		if err := k.cfg.Ring.Follow(signers); err != nil {
+			return err
+		}
+		k.followed = newest
+	}
+	if v.Leading && k.cfg.Cluster.Founded() > signers.Newest().Founded {
+		return k.rotateAfterRecovery(ctx)
+	}
+	if v.Leader != "" && k.cfg.Ring.Outdated(signers) {
+		return errors.New("this chain lacks a rotation by the root key, so clients that have seen it refuse all new " +
+			"blocks: run `key rotate-processor --root`")
+	}
+	return nil
+}
+
+func (k *KeyRotation) rotateAfterRecovery(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, recoveryRotationFor)
+	defer cancel()
+	request, err := k.Prepare(false)
+	if err == nil {
+		err = k.Rotate(ctx, request.Grant, true)
+	}
+	if err != nil && k.cfg.Cluster.Founded() > k.signers().Newest().Founded {
+		return fmt.Errorf("the recovered cluster makes no block before it has a new processor key: %w", err)
+	}
+	return nil
+}
+
+// Prepare makes a new key and stores it on this node. It returns the grant of the key: unsigned for the root keys, or
+// else signed with the present key. An error for the operator is a *api.Error.
+func (k *KeyRotation) Prepare(forRoot bool) (api.RotationRequest, error) {
+	signers := k.signers()
+	newest := signers.Newest()
+	present := k.cfg.Ring.Key(newest.PublicKey)
+	switch {
+	case forRoot && signers.Root.Quorum == 0:
+		return api.RotationRequest{}, api.Rejected("the genesis file of this chain has no root key")
+	case !forRoot && present == nil:
+		return api.RotationRequest{}, api.Rejected(fmt.Sprintf(
+			"%s lacks the present processor key %s: ask another node, or use the root key", k.cfg.ID, newest.PublicKey))
+	}
+	_, key, _ := ed25519.GenerateKey(nil) // never fails
+	if err := k.cfg.Ring.Add(key); err != nil {
+		return api.RotationRequest{}, api.Rejected(err.Error())
+	}
+	g := block.Grant{PublicKey: block.KeyOf(key), Serial: newest.Serial, Signatures: []block.KeySignature{}}
+	if forRoot {
+		// The time also orders the grants of two clusters, and those that never reached a chain.
+		g.Serial = max(g.Serial+1, uint64(max(time.Now().Unix(), 0)))
+	} else {
+		g.Sign(k.genesis, present)
+	}
+	return api.RotationRequest{
+		ChainID: k.cfg.Chain.State().ChainID(), Genesis: k.genesis, Roots: signers.Root.PublicKeys, Grant: g,
+	}, nil
+}
+
+// Rotate sends the key of a grant to all members, and returns when a final block has made it the processor key. It
+// needs all voters, or with force a majority of them (PROTOCOL K4). It may be repeated. An error for the operator is a
+// *api.Error.
+func (k *KeyRotation) Rotate(ctx context.Context, g block.Grant, force bool) error {
+	for given := false; ; given = true {
+		st := k.cfg.Chain.State()
+		if _, done := st.Signers().Find(g.PublicKey); done {
+			return k.cfg.Ring.Follow(st.Signers())
+		}
+		if err := st.Signers().CheckGrant(k.genesis, &g); err != nil {
+			if given {
+				return api.Rejected(fmt.Sprintf("another rotation was first: the processor key is %s now",
+					st.Signers().Newest().PublicKey))
+			}
+			return api.Rejected(err.Error())
+		}
+		if !given {
+			if err := k.give(ctx, g.PublicKey, force); err != nil {
+				return err
+			}
+		}
+		err := k.askLeader(ctx, g)
+		if ctx.Err() != nil {
+			return unavailable(fmt.Sprintf("no block with the new key %s has become final (%v); that may still "+
+				"happen: see /v1/keys", g.PublicKey, errors.Join(err, ctx.Err())))
+		}
+	}
+}
+
+// askLeader sends a grant to the leader, and waits a moment for a change of the key.
+func (k *KeyRotation) askLeader(ctx context.Context, g block.Grant) (err error) {
+	before := k.cfg.Chain.State()
+	asking, cancel := context.WithTimeout(ctx, giveTimeout)
+	defer cancel()
+	switch v := k.cfg.View.Load(); {
+	case v.Leading:
+		err = k.RotateForPeer(asking, g)
+	case v.Leader == "" || v.Leader == k.cfg.ID:
+		err = errors.New("there is no leader")
+	default:
+		err = k.cfg.Client.Rotate(asking, v.Leader, g)
+	}
+	waiting, cancel := context.WithTimeout(ctx, rotateRetry)
+	defer cancel()
+	for st := before; st != nil && len(st.Signers().Rotations) == len(before.Signers().Rotations); {
+		st, _ = k.cfg.Chain.Wait(waiting, st.Height()+1)
+	}
+	return err
+}
+
+// give sends a key to all members, until enough voters have it on disk.
+func (k *KeyRotation) give(ctx context.Context, public block.Key, force bool) error {
+	key, err := k.cfg.Ring.Fetch(ctx, public)
+	if err != nil {
+		return api.Rejected(err.Error() + ": use the node that has made the request, or make a new request")
+	}
+	for end := time.Now().Add(giveFor); ; {
+		cfg := k.cfg.Election.Status().Cfg
+		if err := k.checkCurrent(ctx, cfg); err != nil {
+			if time.Now().After(end) || !wait.Sleep(ctx, rotateRetry) {
+				return api.Rejected("nothing has changed, because " + err.Error() + ": start the voters that are down")
+			}
+			continue
+		}
+		voters := len(cfg.Voters())
+		lacking := k.giveOnce(ctx, cfg, key)
+		majority := 2*(voters-len(lacking)) > voters
+		if majority && (force || len(lacking) == 0) {
+			return nil
+		}
+		if time.Now().After(end) || ctx.Err() != nil {
+			advice := "start the voters that are down"
+			if majority {
+				advice += ", or use --force: they fetch the key when they return"
+			}
+			return api.Rejected(fmt.Sprintf("nothing has changed, because the new key is on %d of %d voters (%s): %s",
+				voters-len(lacking), voters, strings.Join(lacking, "; "), advice))
+		}
+		wait.Sleep(ctx, rotateRetry)
+	}
+}
+
+// checkCurrent returns an error if the leader may have a newer configuration than cfg. An older one may admit a node
+// key that is revoked, so no node with one gets or sends a new processor key (PROTOCOL K8).
+func (k *KeyRotation) checkCurrent(ctx context.Context, cfg core.Configuration) error {
+	v := k.cfg.View.Load()
+	if v.Leading {
+		return nil
+	}
+	if v.Leader == "" || v.Leader == k.cfg.ID {
+		return fmt.Errorf("%s has no leader, and its list of the members may be old", k.cfg.ID)
+	}
+	ctx, cancel := context.WithTimeout(ctx, giveTimeout)
+	defer cancel()
+	newest, err := k.versionOf(ctx, v.Leader)
+	if err != nil {
+		return fmt.Errorf("the leader %s does not confirm the list of the members: %w", v.Leader, err)
+	}
+	if newest.Compare(cfg.Version) > 0 {
+		return fmt.Errorf("%s has an older list of the members than its leader", k.cfg.ID)
+	}
+	return nil
+}
+
+// versionOf asks a member for the version of its configuration.
+func (k *KeyRotation) versionOf(ctx context.Context, id string) (core.ConfigVersion, error) {
+	r, err := k.cfg.Client.Status(ctx, id)
+	return core.ConfigVersion{CTerm: core.Term(r.ConfigTerm), Ver: r.ConfigVersion}, err
+}
+
+// giveTo sends a key to a member that has cfg, or a newer configuration.
+func (k *KeyRotation) giveTo(ctx context.Context, id string, cfg core.Configuration, key ed25519.PrivateKey) error {
+	has, err := k.versionOf(ctx, id)
+	if err != nil {
+		return err
+	}
+	if has.Compare(cfg.Version) < 0 {
+		return errors.New("it has an old list of the members")
+	}
+	return k.cfg.Client.GiveKey(ctx, id, key)
+}
+
+// giveOnce sends a key to each member. It returns the voters that do not have it, each with the reason.
+func (k *KeyRotation) giveOnce(ctx context.Context, cfg core.Configuration, key ed25519.PrivateKey) []string {
+	ctx, cancel := context.WithTimeout(ctx, giveTimeout)
+	defer cancel()
+	lacking := make([]string, len(cfg.Members))
+	var requests sync.WaitGroup
+	for i, m := range cfg.Members {
+		requests.Go(func() {
+			var err error
+			if id := string(m.ID); id == k.cfg.ID {
+				err = k.cfg.Ring.Add(key)
+			} else {
+				err = k.giveTo(ctx, id, cfg, key)
+			}
+			if err != nil && m.Voter {
+				lacking[i] = fmt.Sprintf("%s: %v", m.ID, err)
+			}
+		})
+	}
+	requests.Wait()
+	return slices.DeleteFunc(lacking, func(why string) bool { return why == "" })
+}
+
+// RotateForPeer makes this leader build the block of a rotation.
+func (k *KeyRotation) RotateForPeer(ctx context.Context, g block.Grant) error {
+	if !k.cfg.View.Load().Leading {
+		return fmt.Errorf("%s does not lead", k.cfg.ID)
+	}
+	if _, err := k.cfg.Ring.Fetch(ctx, g.PublicKey); err != nil {
+		return err
+	}
+	k.cfg.Engine.Rotate(g)
+	return nil
+}
+
+// TakeKey stores a key of another member.
+func (k *KeyRotation) TakeKey(from string, key ed25519.PrivateKey) error {
+	if err := k.checkMember(from); err != nil {
+		return err
+	}
+	return k.cfg.Ring.Add(key)
+}
+
+// AnswerKey returns a key for another member, nil if this node lacks it.
+func (k *KeyRotation) AnswerKey(from string, key block.Key) (ed25519.PrivateKey, error) {
+	if err := k.checkMember(from); err != nil {
+		return nil, err
+	}
+	return k.cfg.Ring.Key(key), nil
+}
+
+// checkMember refuses a node that may connect and has not joined.
+func (k *KeyRotation) checkMember(id string) error {
+	if _, ok := k.cfg.Election.Status().Cfg.Member(core.NodeID(id)); !ok {
+		return fmt.Errorf("%s is no member for %s", id, k.cfg.ID)
+	}
+	return nil
+}

@@ -1,0 +1,52 @@
+package cluster
+
+import (
+	"fmt"
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+func TestLeaderHistory(t *testing.T) {
+	start := time.UnixMilli(1_000_000)
+	at := func(ms int) time.Time { return start.Add(time.Duration(ms) * time.Millisecond) }
+	h := NewLeaderHistory(at(0))
+	h.Record("", 1, at(5)) // terms without a leader are one span
+	h.Record("a", 2, at(10))
+	h.Record("a", 2, at(20)) // already recorded
+	h.Record("", 2, at(30))
+	h.Record("", 4, at(35))
+	h.Record("", 3, at(36)) // an older term changes nothing
+	h.Record("b", 4, at(40))
+	h.Record("b", 6, at(50)) // the same leader, elected again
+	got := h.Leaders("x", at(100))
+	want := []api.LeaderSpan{
+		{Leader: "", Term: 1, From: 1_000_000, Micros: 10_000},
+		{Leader: "a", Term: 2, From: 1_000_010, Micros: 20_000},
+		{Leader: "", Term: 4, From: 1_000_030, Micros: 10_000},
+		{Leader: "b", Term: 4, From: 1_000_040, Micros: 10_000},
+		{Leader: "b", Term: 6, From: 1_000_050, Micros: 50_000},
+	}
+	if got.Node != "x" || got.Time != 1_000_100 || got.Dropped != 0 || !reflect.DeepEqual(got.Spans, want) {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+func TestLeaderHistoryIsBounded(t *testing.T) {
+	h := NewLeaderHistory(time.UnixMilli(0))
+	for i := range maxSpans + 9 {
+		h.Record(fmt.Sprint(i%2), core.Term(i), time.UnixMilli(int64(i)))
+	}
+	got := h.Leaders("x", time.UnixMilli(1000))
+	if len(got.Spans) != maxSpans || got.Dropped != 10 || got.Spans[0].Term != 9 ||
+		got.Spans[maxSpans-1].Micros != 1000*(1000-int64(maxSpans)-8) {
+		t.Errorf("%d spans, %d dropped, first %+v, last %+v", len(got.Spans), got.Dropped, got.Spans[0],
+			got.Spans[len(got.Spans)-1])
+	}
+	if cap(h.spans) > 4*maxSpans {
+		t.Errorf("memory for %d spans", cap(h.spans))
+	}
+}

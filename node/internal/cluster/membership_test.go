@@ -1,0 +1,341 @@
+package cluster
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
+)
+
+// fakeElection carries out changes immediately, after the checks of the caller.
+type fakeElection struct {
+	cfg   core.Configuration
+	err   error    // of each change
+	calls []string // what was carried out
+	// meanwhile is called before a change has its turn.
+	meanwhile func()
+	moved     func(to core.NodeID)
+	elected   func() // if set, the node has won the election, and each Status calls it
+}
+
+func (e *fakeElection) Status() core.Status {
+	if e.elected == nil {
+		return core.Status{Cfg: e.cfg}
+	}
+	e.elected()
+	return core.Status{Cfg: e.cfg, Role: core.RoleLeader}
+}
+
+func (e *fakeElection) Members() []driver.Member {
+	var out []driver.Member
+	for _, m := range e.cfg.Members {
+		out = append(out, driver.Member{ID: m.ID, Voter: m.Voter, Alive: m.ID != "node3"})
+	}
+	return out
+}
+
+func (e *fakeElection) change(call string, id core.NodeID, checks []driver.Check) error {
+	if e.meanwhile != nil {
+		e.meanwhile()
+	}
+	for _, check := range checks {
+		if err := check(e.cfg); err != nil {
+			return err
+		}
+	}
+	if e.err == nil {
+		e.calls = append(e.calls, call+" "+string(id))
+	}
+	return e.err
+}
+
+func (e *fakeElection) InviteMember(_ context.Context, id core.NodeID, _ string, checks ...driver.Check) error {
+	return e.change("invite", id, checks)
+}
+
+func (e *fakeElection) RemoveMember(_ context.Context, id core.NodeID, checks ...driver.Check) error {
+	return e.change("remove", id, checks)
+}
+
+func (e *fakeElection) LeaveMember(_ context.Context, id core.NodeID, checks ...driver.Check) error {
+	return e.change("leave", id, checks)
+}
+
+func (e *fakeElection) PromoteMember(_ context.Context, id core.NodeID) error {
+	return e.change("promote", id, nil)
+}
+
+func (e *fakeElection) Transfer(_ context.Context, to core.NodeID) error {
+	err := e.change("transfer", to, nil)
+	if err == nil && e.moved != nil {
+		e.moved(to)
+	}
+	return err
+}
+
+// leadingPeer accepts the requests that are for the leader.
+type leadingPeer struct {
+	peerapi.Service
+	got []any
+	err error
+}
+
+func (p *leadingPeer) ChangeMember(_ context.Context, req api.MemberRequest) error {
+	p.got = append(p.got, req)
+	return p.err
+}
+
+func (p *leadingPeer) TransferLeadership(_ context.Context, to string) error {
+	p.got = append(p.got, to)
+	return p.err
+}
+
+type backfill bool
+
+func (b backfill) Missing() bool { return bool(b) }
+
+// newMembership returns the Membership of node1, which leads a cluster of n voters.
+func newMembership(n int) (*Membership, *fakeElection, *replication.View, *testLink) {
+	election, view, link := &fakeElection{cfg: testConfiguration(n)}, &replication.View{Leader: "node1", Leading: true},
+		&testLink{}
+	peers := newPeerList(n, StoredPeers{}, &peerSetter{})
+	return NewMembership(MembershipConfig{
+		ID: "node1", Election: election, Client: link.client(), Peers: peers, View: viewOf(view),
+		Backfill: backfill(false),
+	}), election, view, link
+}
+
+func wantStatus(t *testing.T, err error, status int, text string) {
+	t.Helper()
+	if refused, ok := errors.AsType[*api.Error](err); !ok || refused.Status != status ||
+		!strings.Contains(refused.Message, text) {
+		t.Errorf("error %v, want %d and %q", err, status, text)
+	}
+}
+
+func TestLeaderChangesMembers(t *testing.T) {
+	for name, x := range map[string]struct {
+		voters int
+		req    api.MemberRequest
+		err    error // of the election
+		want   string
+		status int // of a refusal
+		text   string
+	}{
+		"add": {
+			3,
+			api.MemberRequest{Op: api.MemberAdd, ID: "node2"},
+			nil, "invite node2",
+			0, "",
+		},
+		"remove": {
+			3,
+			api.MemberRequest{Op: api.MemberRemove, ID: "node3"},
+			nil,
+			"remove node3", 0, "",
+		},
+		"leave": {
+			3,
+			api.MemberRequest{Op: api.MemberLeave, ID: "node2"},
+			nil,
+			"leave node2", 0, "",
+		},
+		"promote": {
+			3,
+			api.MemberRequest{Op: api.MemberPromote, ID: "node2"},
+			nil,
+			"promote node2", 0, "",
+		},
+		"remove the second voter": {
+			2,
+			api.MemberRequest{Op: api.MemberRemove, ID: "node2"},
+			nil, "", 422,
+			"only node1 would be left",
+		},
+		"remove the second voter, forced": {
+			2,
+			api.MemberRequest{Op: api.MemberRemove, ID: "node2", Force: true},
+			nil,
+			"remove node2", 0, "",
+		},
+		"new key of a member that answers": {3, api.MemberRequest{
+			Op: api.MemberAdd, ID: "node2", Key: hex.EncodeToString(testKey(9)), Addr: "10.0.0.2:7000",
+		}, nil, "", 422, "a member that answers"},
+		"new key of a member that is down": {3, api.MemberRequest{
+			Op: api.MemberAdd, ID: "node3", Key: hex.EncodeToString(testKey(9)), Addr: "10.0.0.3:7000",
+		}, nil, "invite node3", 0, ""},
+		"unknown operation": {3, api.MemberRequest{Op: "swap", ID: "node2"}, nil, "", 400, "unknown operation"},
+		"unknown member": {
+			3,
+			api.MemberRequest{Op: api.MemberPromote, ID: "node9"},
+			core.ErrNotMember, "", 422,
+			"the members are node1, node2, node3",
+		},
+		"already so": {
+			3,
+			api.MemberRequest{Op: api.MemberPromote, ID: "node2"},
+			core.ErrNoChange, "", 0,
+			"",
+		},
+		"leadership was lost": {
+			3,
+			api.MemberRequest{Op: api.MemberPromote, ID: "node2"},
+			core.ErrNotLeader, "", 503,
+			"",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m, election, _, _ := newMembership(x.voters)
+			election.err = x.err
+			err := m.Change(t.Context(), x.req)
+			if x.status != 0 {
+				wantStatus(t, err, x.status, x.text)
+			} else if err != nil {
+				t.Error(err)
+			}
+			if got := strings.Join(election.calls, ", "); got != x.want {
+				t.Errorf("carried out: %q, want %q", got, x.want)
+			}
+		})
+	}
+}
+
+// New machines have only the state at first. The old ones are not removed before the leader has their blocks, except by
+// force.
+func TestOldBlocksAreNotRemoved(t *testing.T) {
+	m, election, _, _ := newMembership(3)
+	m.cfg.Backfill = backfill(true)
+	req := api.MemberRequest{Op: api.MemberRemove, ID: "node2"}
+	wantStatus(t, m.Change(t.Context(), req), 422, "node2 may be the only one that has them")
+	req.Force = true
+	if err := m.Change(t.Context(), req); err != nil || len(election.calls) != 1 {
+		t.Errorf("forced: %v, %v", election.calls, err)
+	}
+}
+
+// removeWhileAnotherLeaves has a voter removed while another one leaves. Each of both changes alone leaves two voters.
+func removeWhileAnotherLeaves(t *testing.T, prepare func(*Membership)) (*fakeElection, error) {
+	t.Helper()
+	m, election, _, _ := newMembership(3)
+	prepare(m)
+	election.meanwhile = func() { election.cfg.Members[2].Voter = false }
+	return election, m.Change(t.Context(), api.MemberRequest{Op: api.MemberRemove, ID: "node2"})
+}
+
+// A request is checked when the change has its turn (PROTOCOL R14).
+func TestMembersAreCheckedInTurn(t *testing.T) {
+	election, err := removeWhileAnotherLeaves(t, func(*Membership) {})
+	wantStatus(t, err, 422, "only node1 would be left")
+	if len(election.calls) > 0 {
+		t.Errorf("carried out: %v", election.calls)
+	}
+}
+
+// Two operators replace two of three voters at the same time. The second request must not lock out the majority.
+func TestReplacementIsCheckedInTurn(t *testing.T) {
+	m, election, _, link := newMembership(3)
+	link.set("node2", &leadingPeer{})
+	req := api.MemberRequest{
+		Op: api.MemberReplace, ID: "node3", Key: hex.EncodeToString(testKey(9)), Addr: "10.0.0.9:7000", Force: true,
+	}
+	if err := m.Change(t.Context(), req); err != nil {
+		t.Fatal(err)
+	}
+	election.meanwhile = func() { link.set("node2", nil) }
+	wantStatus(t, m.Change(t.Context(), req), 422, "only node1 would vote")
+	if len(election.calls) != 1 {
+		t.Errorf("carried out: %v", election.calls)
+	}
+}
+
+// A leader that is to be removed transfers its leadership first. The new leader removes it.
+func TestLeaderRemovesItself(t *testing.T) {
+	m, election, view, link := newMembership(3)
+	next := &leadingPeer{}
+	link.set("node2", next)
+	election.moved = func(core.NodeID) { *view = replication.View{Leader: "node2"} }
+	req := api.MemberRequest{Op: api.MemberRemove, ID: "node1"}
+	if err := m.Change(t.Context(), req); err != nil || !reflect.DeepEqual(next.got, []any{req}) {
+		t.Errorf("%v, the new leader received %v", err, next.got)
+	}
+}
+
+// A request that follows a transfer at once reaches the new leader before its takeover has ended.
+func TestChangeWaitsForTakeover(t *testing.T) {
+	m, election, view, _ := newMembership(3)
+	view.Leading = false
+	election.elected = func() { m.cfg.View.Store(&replication.View{Leader: "node1", Leading: true}) }
+	err := m.ChangeForPeer(t.Context(), api.MemberRequest{Op: api.MemberPromote, ID: "node3"})
+	if err != nil || len(election.calls) != 1 {
+		t.Errorf("%v, calls %v", err, election.calls)
+	}
+}
+
+func TestRequestsGoToTheLeader(t *testing.T) {
+	m, _, view, link := newMembership(3)
+	*view = replication.View{}
+	req := api.MemberRequest{Op: api.MemberPromote, ID: "node3"}
+	wantStatus(t, m.Change(t.Context(), req), 503, "")
+	wantStatus(t, m.TransferLeadership(t.Context(), ""), 503, "")
+	*view = replication.View{Leader: "node2"}
+	wantStatus(t, m.Change(t.Context(), req), 503, "ask the leader node2") // it is not connected
+	leader := &leadingPeer{err: &api.Error{Status: 422, Code: api.CodeRejected, Message: "no"}}
+	link.set("node2", leader)
+	wantStatus(t, m.Change(t.Context(), req), 422, "no")
+	wantStatus(t, m.TransferLeadership(t.Context(), "node3"), 422, "no")
+	if !reflect.DeepEqual(leader.got, []any{req, "node3"}) {
+		t.Errorf("the leader received %v", leader.got)
+	}
+	if err := m.TransferLeadership(t.Context(), "node2"); err != nil {
+		t.Errorf("node2 leads already: %v", err)
+	}
+	for _, err := range []error{m.ChangeForPeer(t.Context(), req), m.TransferForPeer(t.Context(), "")} {
+		if err == nil || !strings.Contains(err.Error(), "node1 does not lead") {
+			t.Errorf("a request that was passed on twice: %v", err)
+		}
+	}
+}
+
+func TestTransferErrors(t *testing.T) {
+	for cause, status := range map[error]int{
+		core.ErrNotVoter: 422, core.ErrUnfit: 422, core.ErrUnreachable: 503, core.ErrTransferring: 503,
+		driver.ErrTransferFailed: 503,
+	} {
+		m, election, _, _ := newMembership(3)
+		election.err = cause
+		wantStatus(t, m.TransferLeadership(t.Context(), "node2"), status, "")
+	}
+}
+
+func TestObservePublishesDifferences(t *testing.T) {
+	m, election, _, _ := newMembership(3)
+	var got []api.MemberEvent
+	m.cfg.Events = publisher(func(e api.Event) { got = append(got, *e.Member) })
+	m.Observe(election.cfg)
+	got = nil
+	next := testConfiguration(4)
+	next.Version.Ver = 2
+	next.Members[0].Inc = core.Inc{2} // a new data directory
+	next.Members[1].Voter = false
+	next.Members = append(next.Members[:2], next.Members[3])
+	m.Observe(next)
+	m.Observe(next)
+	want := []api.MemberEvent{
+		{ID: "node1", Change: "removed", Alive: true, ConfigVersion: 2},
+		{ID: "node3", Change: "removed", ConfigVersion: 2},
+		{ID: "node1", Change: "added", Voter: true, Alive: true, ConfigVersion: 2},
+		{ID: "node2", Change: "demoted", Alive: true, ConfigVersion: 2},
+		{ID: "node4", Change: "added", Voter: true, ConfigVersion: 2},
+	}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("published %+v\nwant %+v", got, want)
+	}
+}

@@ -1,0 +1,286 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/pubsub"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+const (
+	pollEvery        = time.Second
+	pollWatchedEvery = 100 * time.Millisecond // while there are subscribers
+	pollTimeout      = 3 * time.Second
+	// pollUnsettledEvery applies while a peer reports another leader than this node has, so that old news end soon.
+	pollUnsettledEvery = 250 * time.Millisecond
+)
+
+// StatusConfig gives a PeerStatus access to its own node.
+type StatusConfig struct {
+	Self     Self
+	Election interface { // *driver.Node
+		Members() []driver.Member
+		Status() core.Status
+	}
+	View *pubsub.Value[replication.View] // of the owner loop
+	// Clocks receives the clocks of the peers.
+	Clocks *Clocks
+	// Lease is the length of a full lease.
+	Lease  time.Duration
+	Events Publisher
+	// Leaders has the time without a leader, and RecoveredAt is that of api.Cluster.
+	Leaders     *LeaderHistory
+	RecoveredAt int64
+}
+
+// Self is the node of a PeerStatus.
+type Self interface {
+	// PeerStatus returns the status that this node gives to its peers.
+	PeerStatus() api.NodeReport
+	// Status returns the status for clients, without a request to a peer.
+	Status() api.Status
+}
+
+// PeerStatus owns the status of all other members: what each answered last when it was asked. It is for operators.
+// Nothing is decided by it except whether to look for a snapshot, and the cluster's time.
+type PeerStatus struct {
+	cfg      StatusConfig
+	client   *peerapi.Client
+	signal   chan struct{} // holds one element while a poll is due at once
+	watchers pubsub.Topic[*api.Cluster]
+	requests sync.WaitGroup
+
+	mu       sync.Mutex
+	answers  map[string]statusAnswer
+	inFlight map[string]bool
+}
+
+type statusAnswer struct {
+	status api.NodeReport
+	at     time.Time
+	rtt    time.Duration
+	own    block.Height // this node's own final height when the answer came
+}
+
+// NewPeerStatus returns a PeerStatus without answers.
+func NewPeerStatus(cfg StatusConfig, client *peerapi.Client) *PeerStatus {
+	return &PeerStatus{
+		cfg: cfg, client: client, signal: make(chan struct{}, 1), answers: map[string]statusAnswer{},
+		inFlight: map[string]bool{},
+	}
+}
+
+// Run asks the other members for their status until ctx ends, more often while there are subscribers. It also publishes
+// which members stop or start to answer the election.
+func (p *PeerStatus) Run(ctx context.Context) {
+	defer p.watchers.Close()
+	defer p.requests.Wait()
+	timer := time.NewTimer(time.Nanosecond) // timers of 0 crash the race detector in testing/synctest (Go 1.26)
+	defer timer.Stop()
+	var alive map[string]bool
+	for {
+		select {
+		case <-timer.C:
+		case <-p.signal:
+		case <-ctx.Done():
+			return
+		}
+		alive = p.publishLiveness(alive)
+		if !slices.Contains(p.pollAll(ctx), p.cfg.View.Load().Leader) {
+			p.publish() // otherwise the leader's answer publishes, with its newest lease
+		}
+		if p.watchers.Active() {
+			timer.Reset(pollWatchedEvery)
+		} else if p.unsettled() {
+			timer.Reset(pollUnsettledEvery)
+		} else {
+			timer.Reset(pollEvery)
+		}
+	}
+}
+
+func (p *PeerStatus) unsettled() bool {
+	leader := p.cfg.View.Load().Leader
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, a := range p.answers {
+		if time.Since(a.at) < pollTimeout && (a.status.Leader != leader || a.status.Empty && leader != "") {
+			return true
+		}
+	}
+	return false
+}
+
+// Poll makes Run ask and publish immediately, because something has changed.
+func (p *PeerStatus) Poll() {
+	wait.Wake(p.signal)
+}
+
+// pollAll asks every connected peer that has answered the last request, and returns their ids.
+func (p *PeerStatus) pollAll(ctx context.Context) []string {
+	var asked []string
+	for _, id := range p.client.Connected() {
+		p.mu.Lock()
+		busy := p.inFlight[id]
+		p.inFlight[id] = true
+		p.mu.Unlock()
+		if !busy {
+			asked = append(asked, id)
+			p.requests.Go(func() {
+				p.poll(ctx, id)
+				p.mu.Lock()
+				defer p.mu.Unlock()
+				delete(p.inFlight, id)
+			})
+		}
+	}
+	return asked
+}
+
+func (p *PeerStatus) poll(ctx context.Context, id string) {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	start := time.Now()
+	status, err := p.client.Status(ctx, id)
+	now, own := time.Now(), p.cfg.Self.Status().Height
+	if err == nil && now.Sub(start) <= pollTimeout { // this process may have been paused
+		p.cfg.Clocks.record(id, status.ClockMs, now)
+	}
+	p.mu.Lock()
+	if err == nil {
+		p.answers[id] = statusAnswer{status, now, now.Sub(start), own}
+	}
+	p.mu.Unlock()
+	if id == p.cfg.View.Load().Leader {
+		p.publish()
+	}
+}
+
+// Survey asks all peers, and then returns the status of all members. Only those that have answered count as alive.
+func (p *PeerStatus) Survey(ctx context.Context) api.Cluster {
+	begun := time.Now()
+	var requests sync.WaitGroup
+	for _, id := range p.client.Connected() {
+		requests.Go(func() { p.poll(ctx, id) })
+	}
+	requests.Wait()
+	c := p.Cluster()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i := range c.Members {
+		m := &c.Members[i]
+		m.Alive = m.Alive && (m.ID == c.Node || !p.answers[m.ID].at.Before(begun))
+	}
+	c.Verdict = health.Judge(&c)
+	return c
+}
+
+// Report returns the last report of a peer, a zero one if there is none.
+func (p *PeerStatus) Report(id string) api.NodeReport {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.answers[id].status
+}
+
+// Watch returns the status of the cluster several times a second. The channel is closed when ctx or Run ends. A slow
+// reader receives only the newest status.
+func (p *PeerStatus) Watch(ctx context.Context) <-chan *api.Cluster {
+	ch := p.watchers.Subscribe(ctx, 1)
+	p.Poll()
+	return ch
+}
+
+// Watched reports whether there are subscribers.
+func (p *PeerStatus) Watched() bool { return p.watchers.Active() }
+
+func (p *PeerStatus) publish() {
+	if p.watchers.Active() {
+		c := p.Cluster()
+		p.watchers.PublishLatest(&c)
+	}
+}
+
+// Cluster returns the status of all members.
+func (p *PeerStatus) Cluster() api.Cluster {
+	s := p.cfg.Self.Status()
+	self := p.cfg.Self.PeerStatus()
+	now := time.Now()
+	out := api.Cluster{
+		Node: s.ID, Time: now.UnixMilli(), ChainID: s.ChainID, ChainVersion: s.ChainVersion, Term: s.Term,
+		Leader: s.Leader,
+		Height: s.Height, TipHash: s.TipHash, StateRoot: s.StateRoot, ConfigVersion: s.ConfigVersion, Quorum: s.Quorum,
+		Invited: s.Invited, Removed: s.Removed, Members: make([]api.ClusterMember, 0, len(s.Members)),
+		LeaseFullMs: p.cfg.Lease.Milliseconds(), Problems: s.Problems, RecoveredAt: p.cfg.RecoveredAt,
+	}
+	if out.Leader == s.ID && s.State != api.StateLeader {
+		out.Leader = "" // elected, but the takeover is not done
+	}
+	if leader, _, since := p.cfg.Leaders.Present(); leader == "" && out.Leader == "" {
+		out.LeaderlessMs = now.Sub(since).Milliseconds()
+	}
+	if until := PausedUntil(p.cfg.Election.Status().Cfg); until > self.ClockMs {
+		out.PausedUntil = until
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	// Each lag is computed at the instant of an answer, when the heights of both nodes are known. Otherwise a peer that
+	// answered a moment ago would seem to be behind.
+	ownLag := block.Height(0)
+	if leader, ok := p.answers[s.Leader]; ok && s.Leader != s.ID {
+		ownLag = lag(leader.status.Height, leader.own)
+	}
+	for _, m := range s.Members {
+		v := api.ClusterMember{ID: m.ID, Addr: m.Addr, Voter: m.Voter, Alive: m.Alive, Held: m.Held, HeardMs: -1}
+		a, ok := p.answers[m.ID]
+		switch {
+		case m.ID == s.ID:
+			v.HeardMs = 0
+			v.NodeReport = self
+			v.Lag = ownLag
+		case ok:
+			v.HeardMs = now.Sub(a.at).Milliseconds()
+			v.RTTMicros = a.rtt.Microseconds()
+			v.NodeReport = a.status
+			v.Lag = lag(ownLag+a.own, a.status.Height)
+		}
+		out.Members = append(out.Members, v)
+	}
+	slices.SortFunc(out.Members, func(a, b api.ClusterMember) int { return strings.Compare(a.ID, b.ID) })
+	out.Verdict = health.Judge(&out)
+	return out
+}
+
+// lag returns how many blocks a node at height h is behind a leader.
+func lag(leader, h block.Height) block.Height { return max(leader, h) - h }
+
+// publishLiveness publishes which members have stopped or started to answer since the last call, whose result is last.
+func (p *PeerStatus) publishLiveness(last map[string]bool) map[string]bool {
+	members := p.cfg.Election.Members()
+	alive := make(map[string]bool, len(members))
+	for _, m := range members {
+		id := string(m.ID)
+		alive[id] = m.Alive
+		if was, known := last[id]; known && was != m.Alive {
+			change := "dead"
+			if m.Alive {
+				change = "alive"
+			}
+			p.cfg.Events.Publish(api.Event{Member: &api.MemberEvent{
+				ID: id, Change: change, Voter: m.Voter, Alive: m.Alive,
+				ConfigVersion: p.cfg.Self.Status().ConfigVersion,
+			}})
+		}
+	}
+	return alive
+}

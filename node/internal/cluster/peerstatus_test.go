@@ -1,0 +1,99 @@
+package cluster
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
+)
+
+// statusPeer answers only the question for its status.
+type statusPeer struct {
+	peerapi.Service
+	status api.NodeReport
+}
+
+func (p statusPeer) PeerStatus() api.NodeReport { return p.status }
+
+// statusNode is node1. node2 is alive in every second look at the members.
+type statusNode struct{ alive bool }
+
+func (*statusNode) PeerStatus() api.NodeReport {
+	return api.NodeReport{State: api.StateFollower, Height: 95}
+}
+
+func (*statusNode) Status() api.Status {
+	return api.Status{
+		ID: "node1", State: api.StateFollower, Leader: "node2", Height: 95,
+		Members: []api.Member{{ID: "node4"}, {ID: "node3"}, {ID: "node2"}, {ID: "node1"}},
+	}
+}
+
+// statusElection is the election of a statusNode.
+type statusElection struct{ *statusNode }
+
+func (statusElection) Status() core.Status { return core.Status{} }
+
+func (s *statusNode) Members() []driver.Member { // only called by Run
+	s.alive = !s.alive
+	return []driver.Member{{ID: "node2", Alive: s.alive}}
+}
+
+// node1 has 95 blocks, and its leader node2 has 100. node3 has 90. node4 does not answer.
+func TestPeerStatus(t *testing.T) {
+	var link testLink
+	link.set("node2", statusPeer{status: api.NodeReport{State: api.StateLeader, Height: 100}})
+	link.set("node3", statusPeer{status: api.NodeReport{State: api.StateFollower, Height: 90}})
+	events := make(chan api.Event, 10)
+	self := &statusNode{alive: true}
+	p := NewPeerStatus(StatusConfig{
+		Clocks: NewClocks(ClocksConfig{}), Leaders: NewLeaderHistory(time.Now()),
+		Self: self, Election: statusElection{self},
+		View: viewOf(&replication.View{Leader: "node2"}), Lease: 200 * time.Millisecond,
+		Events: publisher(func(e api.Event) {
+			select {
+			case events <- e:
+			default:
+			}
+		}),
+	}, link.client())
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		p.Run(ctx)
+	}()
+	lags := map[string]block.Height{"node1": 5, "node2": 0, "node3": 10, "node4": 0}
+	complete := false
+	for c := range p.Watch(ctx) {
+		if complete = len(c.Members) == 4 && c.LeaseFullMs == 200; !complete {
+			t.Fatalf("%+v", c)
+		}
+		for _, m := range c.Members {
+			complete = complete && m.Lag == lags[m.ID] && (m.HeardMs >= 0) == (m.ID != "node4")
+		}
+		if complete {
+			break
+		}
+	}
+	if !complete {
+		t.Error("the status of the cluster was never complete")
+	}
+	if a, b := p.Report("node3"), p.Report("node4"); a.Height != 90 || b.Height != 0 {
+		t.Errorf("heights %d and %d", a.Height, b.Height)
+	}
+	if e := <-events; e.Member == nil || e.Member.ID != "node2" || e.Member.Change != "alive" {
+		t.Errorf("%+v, want that node2 answers again", e.Member)
+	}
+	cancel()
+	<-done
+	for range p.Watch(t.Context()) { // closed, because Run has ended
+	}
+}

@@ -1,0 +1,223 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
+)
+
+// StoredPeers has the admissions of one configuration, with the last known addresses. The zero value stands for no
+// configuration. A value is never modified.
+type StoredPeers struct {
+	Version core.ConfigVersion `json:"version"`
+	Peers   []StoredPeer       `json:"peers"`
+}
+
+// StoredPeer is one admission.
+type StoredPeer struct {
+	ID string `json:"id"`
+	// Key is zero after `member remove`. A node that a recovery has left out is Removed, and keeps its key.
+	Key     block.Key `json:"key,omitzero"`
+	Removed bool      `json:"removed,omitempty"`
+	Peer    string    `json:"peer_addr,omitempty"`
+	Gossip  string    `json:"gossip_addr,omitempty"`
+	// Admitted and Configured are the peer addresses in the admission and in the config file at that time. A later
+	// change of either one replaces Peer.
+	Admitted   string `json:"admitted_addr,omitempty"`
+	Configured string `json:"configured_addr,omitempty"`
+}
+
+// PeersOf returns the admissions of a configuration. configured are the peers of the config file, and may be nil.
+func PeersOf(cfg core.Configuration, configured []peer.Peer) StoredPeers {
+	s := StoredPeers{Version: cfg.Version}
+	for _, a := range cfg.Admissions {
+		x := StoredPeer{ID: string(a.ID), Removed: true, Configured: addrOf(configured, string(a.ID))}
+		if info, err := peerapi.DecodeAdmission(a.Info); err == nil {
+			x.Key = block.Key(info.Key)
+			x.Removed = a.State == core.AdmissionRemoved
+			x.Peer, x.Admitted = info.PeerAddr, info.PeerAddr
+			x.Gossip = info.GossipAddr
+			if info.Listed && x.Configured != "" {
+				x.Peer = x.Configured
+			}
+		}
+		s.Peers = append(s.Peers, x)
+	}
+	return s
+}
+
+func addrOf(peers []peer.Peer, id string) string {
+	if i := slices.IndexFunc(peers, func(p peer.Peer) bool { return p.ID == id }); i >= 0 {
+		return peers[i].Addr
+	}
+	return ""
+}
+
+// Find returns the admission of an id.
+func (s StoredPeers) Find(id string) (StoredPeer, bool) {
+	if i := slices.IndexFunc(s.Peers, func(x StoredPeer) bool { return x.ID == id }); i >= 0 {
+		return s.Peers[i], true
+	}
+	return StoredPeer{}, false
+}
+
+// withAddresses returns s with the addresses of an earlier value, for the nodes whose admission has not changed since.
+func (s StoredPeers) withAddresses(earlier StoredPeers) StoredPeers {
+	s.Peers = slices.Clone(s.Peers)
+	for i, x := range s.Peers {
+		if old, _ := earlier.Find(x.ID); old.Key == x.Key && old.Admitted == x.Admitted &&
+			old.Configured == x.Configured {
+			s.Peers[i].Peer, s.Peers[i].Gossip = old.Peer, old.Gossip
+		}
+	}
+	return s
+}
+
+// over returns the peers of base without those that s has an admission for, and the nodes that s admits. The entry of
+// self in base stays. configured are the peers of the config file.
+func (s StoredPeers) over(base []peer.Peer, self peer.Peer, configured []peer.Peer) []peer.Peer {
+	out := slices.DeleteFunc(slices.Clone(base), func(p peer.Peer) bool {
+		return p.ID != self.ID && slices.ContainsFunc(s.Peers, func(x StoredPeer) bool {
+			return x.ID == p.ID || x.Key == block.Key(p.PublicKey)
+		})
+	})
+	for _, x := range s.Peers {
+		if x.Removed || x.ID == self.ID || slices.Equal(x.Key[:], self.PublicKey) {
+			continue
+		}
+		if now := addrOf(configured, x.ID); now != x.Configured && now != "" {
+			x.Peer = now
+		}
+		out = append(out, peer.Peer{ID: x.ID, Addr: x.Peer, PublicKey: x.Key[:]})
+	}
+	return out
+}
+
+// binds reports whether s alone names the nodes that self may join. It does not without a configuration, and if
+// self has got new files since.
+func (s StoredPeers) binds(self peer.Peer) bool {
+	own, _ := s.Find(self.ID)
+	return slices.Equal(own.Key[:], self.PublicKey)
+}
+
+// Contacts returns the node of a config, and the nodes that it connects to while it has no configuration (PROTOCOL K8).
+func (s StoredPeers) Contacts(cfg peer.Config) []peer.Peer {
+	if self := cfg.Self(); s.binds(self) {
+		return s.over([]peer.Peer{self}, self, cfg.Peers)
+	}
+	return s.over(cfg.Peers, cfg.Self(), cfg.Peers)
+}
+
+// GossipAddrs returns the last known gossip addresses.
+func (s StoredPeers) GossipAddrs() map[core.NodeID]string {
+	addrs := map[core.NodeID]string{}
+	for _, x := range s.Peers {
+		addrs[core.NodeID(x.ID)] = x.Gossip
+	}
+	return addrs
+}
+
+// PeersFile is a file in state_dir with the StoredPeers of a node's newest configuration. A node with an empty data
+// directory has no other copy, and commands cannot open the data directory of a running node.
+type PeersFile struct {
+	Disk blockstore.FS
+	Dir  string // with "" there is no file
+	ID   string // of the node
+}
+
+func (f PeersFile) path() string { return filepath.Join(f.Dir, f.ID+".peers.json") }
+
+// Read returns the content of the file, or the zero value if there is no file.
+func (f PeersFile) Read() (s StoredPeers, err error) {
+	if f.Dir == "" {
+		return s, nil
+	}
+	raw, err := blockstore.ReadFile(f.Disk, f.path())
+	if errors.Is(err, os.ErrNotExist) {
+		return s, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(raw, &s)
+	}
+	if err != nil {
+		return s, fmt.Errorf("%s is unreadable; delete it, and the node writes it again: %w", f.path(), err)
+	}
+	return s, nil
+}
+
+func (f PeersFile) write(s StoredPeers) error {
+	text, _ := json.MarshalIndent(s, "", "  ") // cannot fail for this type
+	return blockstore.ReplaceFile(f.Disk, f.path(), string(text)+"\n")
+}
+
+// Newest returns the newest configuration that a node has stored: that of the file, or that of its data directory if
+// the node is stopped. configured are the peers of its config file.
+func (f PeersFile) Newest(dataDir string, configured []peer.Peer) (StoredPeers, error) {
+	s, err := f.Read()
+	if err != nil {
+		return s, err
+	}
+	r, err := blockstore.OpenReader(f.Disk, dataDir)
+	if err != nil {
+		return s, nil //nolint:nilerr // the directory is in use, empty or damaged
+	}
+	if hs, err := driver.DecodeState(r.Election()); err == nil && string(hs.ID) == f.ID && hs.Cfg.Version.Ver > 0 &&
+		hs.Cfg.Version.Compare(s.Version) >= 0 {
+		s = PeersOf(hs.Cfg, configured).withAddresses(s)
+	}
+	return s, r.Close()
+}
+
+// Record keeps the file up to date until ctx ends: at once for a new configuration, and about once a second for
+// addresses.
+func (p *PeerList) Record(ctx context.Context, file PeersFile) {
+	tick := time.NewTicker(markerEvery)
+	defer tick.Stop()
+	written := p.stored
+	for failed := false; file.Dir != "" && ctx.Err() == nil; {
+		select {
+		case <-tick.C:
+		case <-p.changed:
+		case <-ctx.Done():
+		}
+		now := p.present(written)
+		if now.Version.Ver == 0 || reflect.DeepEqual(now, written) {
+			continue
+		}
+		err := file.write(now)
+		if err == nil {
+			written = now
+		} else if !failed {
+			p.log.Error().Err(err).
+				Msg("with an empty data directory this node would not know the new keys or addresses of its peers")
+		}
+		failed = err != nil
+	}
+}
+
+// present returns the admissions of the present configuration, with the addresses at which the link has reached the
+// members. The others keep their addresses of before.
+func (p *PeerList) present(before StoredPeers) StoredPeers {
+	cfg := p.applied.Load()
+	s := PeersOf(*cfg, p.Configured()).withAddresses(before)
+	for i, x := range s.Peers {
+		member, isMember := cfg.Member(core.NodeID(x.ID))
+		if addr := p.link.Reached(x.ID); addr != "" && isMember {
+			s.Peers[i].Peer, s.Peers[i].Gossip = addr, member.Addr
+		}
+	}
+	return s
+}

@@ -1,0 +1,271 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/pubsub"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+const (
+	// readyEvery is how often the leader asks whether all voters are ready for a proposed version.
+	readyEvery = 500 * time.Millisecond
+	// The voters spend at most one in trialShare of their time on trials, and there is one at least every longestPause.
+	trialShare   = 20
+	longestPause = 5 * time.Second
+	// readyTimeout is how long one voter may take to answer.
+	readyTimeout = 2 * time.Second
+	// notReadyLogEvery is how often the leader logs which voters are not ready.
+	notReadyLogEvery = time.Minute
+)
+
+// UpgradeConfig has the settings and dependencies of an Upgrades and a WantedVersion.
+type UpgradeConfig struct {
+	ID       string
+	Election interface{ Status() core.Status } // *driver.Node
+	View     *pubsub.Value[replication.View]   // of the owner loop
+	Chain    interface{ State() *chain.State } // *execution.FinalChain
+	Engine   Engine
+	Client   MigrationTester
+	Proposer Proposer
+	Logger   zerolog.Logger
+}
+
+// Engine is the part of execution.Engine that an Upgrades needs.
+type Engine interface {
+	TryMigrate(ctx context.Context, on replication.Ref, version string) (peerapi.Trial, error)
+	Initiate(p *chain.Proposal)
+}
+
+// MigrationTester is the part of peerapi.Client that an Upgrades needs.
+type MigrationTester interface {
+	TryMigrate(ctx context.Context, id string, on replication.Ref, version string) (peerapi.Trial, error)
+}
+
+// Upgrades runs on the leader. It switches the chain to a proposed code version as soon as all voters are ready
+// (PROTOCOL U7).
+type Upgrades struct {
+	cfg    UpgradeConfig
+	logged time.Time // when the voters that are not ready were last logged
+	about  block.Height
+	shared sharedUpgradeStatus
+}
+
+// NewUpgrades returns an Upgrades. It does nothing before Run.
+func NewUpgrades(cfg UpgradeConfig) *Upgrades {
+	return &Upgrades{cfg: cfg, shared: sharedUpgradeStatus{turn: make(chan struct{}, 1)}}
+}
+
+// Run works until ctx ends.
+func (u *Upgrades) Run(ctx context.Context) {
+	for pause := readyEvery; wait.Sleep(ctx, pause); {
+		began := time.Now()
+		st := u.cfg.Chain.State()
+		if p := st.Proposal(); p != nil && u.cfg.View.Load().Leading && st.ProposalProblem() == "" {
+			u.switchIfReady(ctx, st, p)
+		}
+		pause = min(max(readyEvery, trialShare*time.Since(began)), longestPause)
+	}
+}
+
+func (u *Upgrades) switchIfReady(ctx context.Context, st *chain.State, p *chain.Proposal) {
+	ready, missing := u.Ready(ctx, st, p.Version)
+	if !u.cfg.View.Load().Leading {
+		return // the next leader asks again
+	}
+	if u.enough(ready, p.Force) {
+		u.cfg.Engine.Initiate(p)
+		return
+	}
+	if ctx.Err() == nil && (u.about != p.Height || time.Since(u.logged) >= notReadyLogEvery) {
+		u.about, u.logged = p.Height, time.Now()
+		u.cfg.Logger.Warn().Str("version", p.Version).Str("missing", describeMissing(missing)).
+			Msg(
+				"the chain does not switch to the proposed version yet: install a program with this version on these " +
+					"nodes")
+	}
+}
+
+// enough reports whether as many nodes are ready as there are voters, or with force a majority of that number: the
+// votes follow the code (PROTOCOL U7, U9). A learner that has left does not count, because it gets no vote (PROTOCOL
+// R16).
+func (u *Upgrades) enough(ready []string, force bool) bool {
+	cfg, have := u.cfg.Election.Status().Cfg, 0
+	for _, id := range ready {
+		if a, _ := cfg.Admission(core.NodeID(id)); a.State != core.AdmissionNoVote {
+			have++
+		}
+	}
+	if force {
+		return have >= cfg.Majority()
+	}
+	return have >= len(cfg.Voters())
+}
+
+func describeMissing(missing []api.NotReady) string {
+	texts := make([]string, len(missing))
+	for i, m := range missing {
+		texts[i] = m.ID + ": " + m.Why
+	}
+	return strings.Join(texts, "; ")
+}
+
+// Ready returns the members that can execute blocks of a version, and the voters that cannot. A member is ready if it
+// has the code, and the trial of its migration gives the same state root as on the first one with the same state: st,
+// or the newest state of a node that observes. A learner that is not ready is listed only if it has the code.
+func (u *Upgrades) Ready(ctx context.Context, st *chain.State, version string) (ready []string,
+	missing []api.NotReady,
+) {
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
+	on := replication.Ref{Height: st.Height(), Hash: st.BlockHash()}
+	members := u.cfg.Election.Status().Cfg.Members // sorted by id
+	trials, errs := make([]peerapi.Trial, len(members)), make([]error, len(members))
+	var wg sync.WaitGroup
+	for i, m := range members {
+		wg.Go(func() {
+			if string(m.ID) == u.cfg.ID {
+				trials[i], errs[i] = u.cfg.Engine.TryMigrate(ctx, on, version)
+			} else {
+				trials[i], errs[i] = u.cfg.Client.TryMigrate(ctx, string(m.ID), on, version)
+			}
+		})
+	}
+	wg.Wait()
+	first := map[replication.Ref]int{} // the first member with a trial on this state
+	for i, m := range members {
+		why := ""
+		j, known := first[trials[i].On]
+		switch {
+		case errs[i] != nil && !m.Voter:
+			continue
+		case errs[i] != nil:
+			why = errs[i].Error()
+		case trials[i] == (peerapi.Trial{}):
+			why = noStateYet
+		case known && trials[i].Root != trials[j].Root:
+			why = fmt.Sprintf("its code of version %s is not that of %s: the trials of the migration differ", version,
+				members[j].ID)
+		case !known:
+			first[trials[i].On] = i
+		}
+		if why != "" {
+			missing = append(missing, api.NotReady{ID: string(m.ID), Why: why})
+		} else {
+			ready = append(ready, string(m.ID))
+		}
+	}
+	return ready, missing
+}
+
+// Status returns the versions of the chain and the open proposal. It asks all voters whether they are ready.
+func (u *Upgrades) Status(ctx context.Context) api.Upgrade {
+	st := u.cfg.Chain.State()
+	out := api.Upgrade{ChainVersion: st.ChainVersion()}
+	for _, v := range st.Versions() {
+		out.Versions = append(out.Versions, api.VersionRange(v))
+	}
+	p := st.Proposal()
+	if p == nil {
+		// A node without the new code stays at the last old block. It only sees that the leader has committed more.
+		if st.SwitchFrom() != "" && u.cfg.View.Load().LeaderHeight <= st.Height() {
+			out.Proposal = &api.UpgradeProposal{
+				Version: st.ChainVersion(), Phase: api.PhaseActivating,
+				Ready: []string{}, Missing: []api.NotReady{},
+			}
+		}
+		return out
+	}
+	listeners, approvers := st.Listeners(), st.Approvers()
+	ready, missing := u.Ready(ctx, st, p.Version)
+	out.Proposal = &api.UpgradeProposal{
+		Version: p.Version, ProposedAt: p.Height, Phase: api.PhaseSwitching, Force: p.Force,
+		Listeners: api.Confirmed{Have: p.Confirmations(&listeners), Need: listeners.Quorum},
+		Approvers: api.Confirmed{Have: p.Confirmations(&approvers), Need: approvers.Quorum},
+		Ready:     append([]string{}, ready...), Missing: append([]api.NotReady{}, missing...),
+	}
+	switch {
+	case st.ProposalProblem() != "":
+		out.Proposal.Phase = api.PhaseConfirming
+	case !u.enough(ready, p.Force):
+		out.Proposal.Phase = api.PhaseWaiting
+	}
+	return out
+}
+
+// noStateYet is why a new node that observes is not ready. At the block of a proposal all nodes store their state,
+// which it can install.
+const noStateYet = "it has the code, and no state of the chain yet"
+
+// CheckProposal returns why a version should not be proposed, nil if some node has its code.
+func (u *Upgrades) CheckProposal(ctx context.Context, version string) error {
+	ready, missing := u.Ready(ctx, u.cfg.Chain.State(), version)
+	if len(ready) == 0 && !slices.ContainsFunc(missing, func(m api.NotReady) bool { return m.Why == noStateYet }) {
+		return fmt.Errorf("no node has code %s: install it first; %s", version, describeMissing(missing))
+	}
+	return nil
+}
+
+// sharedUpgradeStatus is the newest status that callers of SharedStatus got. All of them may use it for a while,
+// because every voter runs trials of the migration for each new one.
+type sharedUpgradeStatus struct {
+	turn   chan struct{} // holds one element while a caller asks the voters
+	about  upgradeState
+	status api.Upgrade
+	until  time.Time // when the next caller asks again
+}
+
+// upgradeState is the part of a chain's state that an upgrade changes.
+type upgradeState struct {
+	version, switchFrom string
+	proposed            block.Height
+	confirmed           int
+}
+
+func upgradeStateOf(st *chain.State) upgradeState {
+	s := upgradeState{version: st.ChainVersion(), switchFrom: st.SwitchFrom()}
+	if p := st.Proposal(); p != nil {
+		s.proposed, s.confirmed = p.Height, len(p.Confirmed)
+	}
+	return s
+}
+
+// SharedStatus is Status for any number of callers. The data about the chain is current. The data about the voters is a
+// few seconds old at most.
+func (u *Upgrades) SharedStatus(ctx context.Context) (api.Upgrade, error) {
+	s := &u.shared
+	select {
+	case s.turn <- struct{}{}:
+	case <-ctx.Done():
+		return api.Upgrade{}, ctx.Err()
+	}
+	defer func() { <-s.turn }()
+	st := u.cfg.Chain.State()
+	if about := upgradeStateOf(st); about != s.about || !time.Now().Before(s.until) {
+		began := time.Now()
+		status := u.Status(ctx)
+		if ctx.Err() != nil { // an answer of voters that had no time is of no use to others
+			return status, nil
+		}
+		s.about, s.status = about, status
+		s.until = time.Now().Add(min(max(readyEvery, trialShare*time.Since(began)), longestPause))
+	}
+	status := s.status
+	if m := st.Migration(); m != nil {
+		status.Migration = &api.Migration{Names: m.Names, Entries: m.Entries, Problem: m.Problem}
+	}
+	return status, nil
+}

@@ -1,0 +1,196 @@
+package cluster
+
+import (
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// trials are the answers of the voters: a state root, or the reason why a voter is not ready.
+type trials map[string]any
+
+func (t trials) TryMigrate(_ context.Context, id string, on replication.Ref, _ string) (peerapi.Trial, error) {
+	switch answer := t[id].(type) {
+	case int:
+		return peerapi.Trial{On: on, Root: block.Hash{byte(answer)}}, nil
+	case peerapi.Trial:
+		return answer, nil
+	case string:
+		return peerapi.Trial{}, errors.New(answer)
+	}
+	return peerapi.Trial{}, errors.New("it is down")
+}
+
+// A chain may switch to nodes that have no vote yet. Those that observe run their trials on a state of their own.
+func TestObserversAreReady(t *testing.T) {
+	own := replication.Ref{Height: 7}
+	cfg := core.NewConfig(core.ConfigVersion{Ver: 1}, []core.Member{
+		{ID: "n1", Voter: true}, {ID: "n2", Voter: true}, {ID: "n3", Voter: true}, {ID: "n4"}, {ID: "n5"}, {ID: "n6"},
+	})
+	const old = "the program has 1"
+	for name, c := range map[string]struct {
+		answers trials
+		ready   int
+		missing string // a part of the description
+		enough  bool
+	}{
+		"three": {trials{
+			"n1": old, "n2": old, "n3": old, "n4": peerapi.Trial{On: own, Root: block.Hash{5}},
+			"n5": peerapi.Trial{On: own, Root: block.Hash{5}}, "n6": 4,
+		}, 3, "n1: " + old, true},
+		"another build": {trials{
+			"n1": old, "n2": old, "n3": old, "n4": peerapi.Trial{On: own, Root: block.Hash{5}},
+			"n5": peerapi.Trial{On: own, Root: block.Hash{6}}, "n6": 4,
+		}, 2, "n5: its code", false},
+		"no state yet": {
+			trials{"n1": old, "n2": old, "n3": old, "n4": peerapi.Trial{}, "n5": peerapi.Trial{}},
+			0, "n4: " + noStateYet, false,
+		},
+		"one instead": {trials{"n1": 1, "n2": old, "n3": 1, "n4": 1}, 3, "n2: " + old, true},
+	} {
+		n := &upgradeNode{st: plainState(t), answers: c.answers}
+		u := NewUpgrades(n.config(cfg))
+		ready, missing := u.Ready(t.Context(), plainState(t), "2")
+		if len(ready) != c.ready || !strings.Contains(describeMissing(missing), c.missing) ||
+			u.enough(ready, false) != c.enough {
+			t.Errorf("%s: ready %v, missing %v", name, ready, missing)
+		}
+		if err := u.CheckProposal(t.Context(), "2"); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+// The chain does not switch because of a node that has left: it gets no vote, and the others could commit nothing.
+func TestNodeThatHasLeftIsNotReady(t *testing.T) {
+	members := []core.Member{{ID: "n1", Voter: true}, {ID: "n2", Voter: true}, {ID: "n3"}}
+	left := core.Admission{ID: "n3", State: core.AdmissionNoVote}
+	for _, c := range []struct {
+		admissions []core.Admission
+		enough     bool
+	}{{nil, true}, {[]core.Admission{left}, false}} {
+		cfg := core.NewConfig(core.ConfigVersion{Ver: 1}, members, c.admissions...)
+		u := NewUpgrades(UpgradeConfig{Election: &fakeElection{cfg: cfg}})
+		for _, force := range []bool{false, true} {
+			if got := u.enough([]string{"n1", "n3"}, force); got != c.enough {
+				t.Errorf("admissions %v, force %t: enough is %t", c.admissions, force, got)
+			}
+		}
+	}
+}
+
+// plainState returns the state of a new chain.
+func plainState(t *testing.T) *chain.State {
+	t.Helper()
+	_, st := newState(t)
+	return st
+}
+
+func newState(t *testing.T) (*chain.Executor, *chain.State) {
+	t.Helper()
+	key := processorKey()
+	e, err := chain.New(&chain.Genesis{
+		ChainID: "test", ChainVersion: chain.LedgerVersion, Created: time.Unix(1_700_000_000, 0).UTC(),
+		Processor: chain.Processor{PublicKey: chain.PublicKey(key.Public().(ed25519.PublicKey))},
+	}, chain.Ledger{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, st, err := e.Genesis(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return e, st
+}
+
+func processorKey() ed25519.PrivateKey { return ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)) }
+
+// proposedState returns a state with a proposal of version 2 that needs no confirmation.
+func proposedState(t *testing.T) *chain.State {
+	t.Helper()
+	return stateWithProposal(t, false)
+}
+
+func stateWithProposal(t *testing.T, force bool) *chain.State {
+	t.Helper()
+	e, st := newState(t)
+	tx, err := e.SignUpgrade(st, processorKey(),
+		chain.UpgradeMessage{Type: chain.ProposeUpgrade, Version: "2", Force: force})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, st, _, err = e.Build(st, chain.BuildSpec{}, []*chain.Tx{tx}); err != nil || st.Proposal() == nil {
+		t.Fatal(err, "nothing is proposed")
+	}
+	return st
+}
+
+// The leader switches the chain only when all voters have the same code of the proposed version. Learners do not count.
+func TestSwitchWaitsForAllVoters(t *testing.T) {
+	waiting, forced := stateWithProposal(t, false), stateWithProposal(t, true)
+	cfg := core.NewConfig(core.ConfigVersion{Ver: 1}, []core.Member{
+		{ID: "n1", Voter: true}, {ID: "n2", Voter: true}, {ID: "n3", Voter: true}, {ID: "n4"},
+	})
+	for name, c := range map[string]struct {
+		leads   bool
+		answers trials
+		missing string // "" if the chain switches
+		deposed bool   // the leadership ends during the trials
+		force   bool   // the proposal is forced
+	}{
+		"all are ready": {true, trials{"n1": 1, "n2": 1, "n3": 1, "n4": "a learner"}, "", false, false},
+		"one lacks the code": {
+			true,
+			trials{"n1": 1, "n2": "the program has 1", "n3": 1},
+			"n2: the program has 1",
+			false, false,
+		},
+		"another build": {
+			true,
+			trials{"n1": 1, "n2": 1, "n3": 2},
+			"n3: its code of version 2 is not that of n1",
+			false, false,
+		},
+		"a follower":      {false, trials{"n1": 1, "n2": 1, "n3": 1}, "-", false, false},
+		"a leader before": {true, trials{"n1": 1, "n2": 1, "n3": 1}, "-", true, false},
+		"forced":          {true, trials{"n1": 1, "n2": "the program has 1", "n3": 1}, "", false, true},
+		"forced, a minority": {
+			true,
+			trials{"n1": 1, "n2": "the program has 1", "n3": "the program has 1"},
+			"n2: the program has 1", false, true,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				st := waiting
+				if c.force {
+					st = forced
+				}
+				n := &upgradeNode{st: st, answers: c.answers, view: replication.View{Leading: c.leads}}
+				n.onTrial = func() { n.view.Leading = c.leads && !c.deposed }
+				u := NewUpgrades(n.config(cfg))
+				ctx, cancel := context.WithTimeout(t.Context(), 3*readyEvery)
+				defer cancel()
+				u.Run(ctx)
+				if (n.switched > 0) != (c.missing == "") {
+					t.Errorf("initiated %d times", n.switched)
+				}
+				_, missing := u.Ready(t.Context(), st, "2")
+				if got := describeMissing(missing); c.leads && !c.deposed && !c.force &&
+					(!strings.HasPrefix(got, c.missing) || (got == "") != (c.missing == "")) {
+					t.Errorf("missing: %q, want %q", got, c.missing)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,358 @@
+package execution
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/execution/mempool"
+	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// Copy names one copy of a transaction: the node that sent it, and the number of the message that brought it (PROTOCOL
+// T1).
+type Copy struct {
+	Node   string
+	Number uint64
+}
+
+// Rejection is the leader's rejection of a transaction. It answers the copies that were in the pool.
+type Rejection struct {
+	Tx        block.Hash
+	Err       chain.TxError
+	DecidedOn replication.Ref // the block on whose state this was decided
+	Copies    []Copy
+}
+
+// Uptime is the clock of the pool.
+func (e *Engine) Uptime() time.Duration { return time.Since(e.start) }
+
+// Lead empties the pool. From then on it takes copies for the leadership of term, 0 for none.
+func (e *Engine) Lead(term core.Term) { e.pool.lead(term) }
+
+// Add takes a copy of a transaction into the pool. now is the engine's Uptime. The errors are those of
+// [mempool.Pool.Add], but a second copy of a transaction is no error: it replaces an earlier one of the same node.
+func (e *Engine) Add(tx *chain.Tx, c Copy, now time.Duration) error { return e.pool.add(tx, c, now) }
+
+// Holds reports whether the pool has a copy of a transaction that node sent for the leadership of term.
+func (e *Engine) Holds(node string, term core.Term, tx block.Hash) bool {
+	return e.pool.holds(node, term, tx)
+}
+
+// RejectNonce rejects a transaction that Add refused with [mempool.ErrTooManyAhead], if its nonce is still too high.
+func (e *Engine) RejectNonce(tx *chain.Tx, term core.Term, c Copy) {
+	e.rejectNonce(removedTx{tx, term, []Copy{c}})
+}
+
+// RejectSize rejects a transaction that Add refused with [mempool.ErrChainLimit].
+func (e *Engine) RejectSize(tx *chain.Tx, term core.Term, c Copy) {
+	e.rejectSize(removedTx{tx, term, []Copy{c}})
+}
+
+// PoolSize returns how many transactions wait for a block, and their bytes.
+func (e *Engine) PoolSize() (txs, bytes int) { return e.pool.txs.Len(), e.pool.txs.Bytes() }
+
+// txPool holds the transactions that wait for a block while this node leads, and the copies that brought them. A
+// transaction enters and leaves together with its copies, under one lock. So a rejection names exactly the copies that
+// can no longer be executed (PROTOCOL T3). Safe for concurrent use.
+type txPool struct {
+	txs    *mempool.Pool // Take and Return leave the copies as they are
+	limits settings.Limits
+	growth mempool.Growth // nil admits everything
+
+	mu     sync.Mutex
+	term   core.Term // of the leadership whose copies are taken, 0 for none
+	copies map[block.Hash][]Copy
+	// answers has the data from outside for transactions in the pool, and loading the fetch of each account.
+	answers map[block.Hash][]chain.Answer
+	loading map[chain.PublicKey]*load
+	// answerBytes is the size of all answers. behind counts the transactions that wait for the load of an earlier one.
+	answerBytes int
+	behind      struct{ txs, bytes int }
+}
+
+// removedTx is a transaction that is not in the pool any more, or never was, with its copies for the leadership of a
+// term.
+type removedTx struct {
+	tx     *chain.Tx
+	term   core.Term
+	copies []Copy
+}
+
+func newTxPool(limits settings.Limits, growth mempool.Growth) *txPool {
+	return &txPool{
+		txs: mempool.New(limits, growth), limits: limits, growth: growth, copies: map[block.Hash][]Copy{},
+		answers: map[block.Hash][]chain.Answer{}, loading: map[chain.PublicKey]*load{},
+	}
+}
+
+// forget removes the copies and answers of a transaction that has left the pool. The caller holds the lock.
+func (p *txPool) forget(tx block.Hash) {
+	delete(p.copies, tx)
+	p.answerBytes -= answersSize(p.answers[tx]...)
+	delete(p.answers, tx)
+}
+
+func (p *txPool) lead(term core.Term) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.txs.Clear()
+	clear(p.copies)
+	clear(p.answers)
+	clear(p.loading)
+	p.answerBytes = 0
+	p.behind.txs = 0
+	p.behind.bytes = 0
+	p.term = term
+}
+
+func (p *txPool) add(tx *chain.Tx, c Copy, now time.Duration) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err := p.txs.Add(tx, now); err != nil && !errors.Is(err, mempool.ErrDuplicate) {
+		return err
+	}
+	h := tx.Hash()
+	p.copies[h] = append(slices.DeleteFunc(p.copies[h], func(o Copy) bool { return o.Node == c.Node }), c)
+	return nil
+}
+
+func (p *txPool) holds(node string, term core.Term, tx block.Hash) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return term == p.term && slices.ContainsFunc(p.copies[tx], func(c Copy) bool { return c.Node == node })
+}
+
+// resolve removes what a block, or the attempt to build one, has decided, and returns the rejections. Results of an
+// earlier leadership do not count.
+func (p *txPool) resolve(term core.Term, txs []*chain.Tx, results []chain.TxResult,
+	decidedOn replication.Ref,
+) []Rejection {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if term != p.term {
+		p.txs.Return(txs)
+		return nil
+	}
+	dropped := p.txs.Resolve(txs, results)
+	var out []Rejection
+	for i, r := range results {
+		h := txs[i].Hash()
+		switch r.Outcome {
+		case chain.OutcomeRejected, chain.OutcomeNonceTooLow:
+			out = append(out, Rejection{Tx: h, Err: *r.Err, DecidedOn: decidedOn, Copies: p.copies[h]})
+			p.forget(h)
+		case chain.OutcomeIncluded:
+			p.forget(h) // the block answers them
+		case chain.OutcomeNonceTooHigh, chain.OutcomeBlockFull, chain.OutcomeLoading:
+		}
+	}
+	for _, tx := range dropped {
+		p.forget(tx.Hash()) // the origins ask, and send it again
+	}
+	return out
+}
+
+// expire removes and returns the transactions that have waited too long for an earlier nonce.
+func (p *txPool) expire(now time.Duration) []removedTx {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	var out []removedTx
+	for _, tx := range p.txs.Expire(now) {
+		h := tx.Hash()
+		out = append(out, removedTx{tx, p.term, p.copies[h]})
+		p.forget(h)
+	}
+	return out
+}
+
+// growthNow applies the growth limit at the present time. The pool itself has no clock.
+type growthNow struct{ limiter *mempool.Limiter }
+
+func (g growthNow) Admits(bytes, held int) bool { return g.limiter.Admits(time.Now(), bytes, held) }
+
+// buildOn builds one block on t and proposes it. It returns false if there was nothing to do. due means that the block
+// is needed without transactions of clients, too.
+func (e *Engine) buildOn(ctx context.Context, t target, nowMs int64, due bool) (bool, error) {
+	limits := &e.cfg.Limits
+	txs := e.pool.txs.Take(limits.BlockTxs, limits.BlockBytes)
+	if len(txs) == 0 && !due {
+		return false, nil
+	}
+	generation := e.states.currentGeneration()
+	parent := e.states.get(t.tip.Hash)
+	if parent == nil {
+		// This node cannot reproduce the tip, see Restore. Either the other voters refuse it too, or it becomes
+		// committed and the finalizer stops this node.
+		e.pool.txs.Return(txs)
+		e.clearTarget(t)
+		e.cfg.Logger.Error().Stringer("tip", t.tip).Msg("no state of the tip to build on")
+		return false, nil
+	}
+	spec := chain.BuildSpec{
+		Proposer: e.cfg.ID, Term: uint64(t.term), NowMs: nowMs,
+		MaxBytes: limits.BlockBytes, MaxTxs: limits.BlockTxs, Refuse: e.suspects.refuse(), DueFailed: e.logDueFailure,
+		Answers: e.pool.answersOf(txs), Key: e.cfg.Keys.Key(parent.Signers().Newest().PublicKey),
+	}
+	supervisor := e.cfg.Supervisor
+	if supervisor != nil {
+		spec.Executing = func(tx block.Hash) { supervisor.Executing(tx) }
+	}
+	b, next, results, err := e.cfg.Executor.Build(parent, spec, txs)
+	if supervisor != nil {
+		supervisor.Executing(block.Hash{})
+	}
+	if err != nil {
+		e.pool.txs.Return(txs)
+		if e.final.Outdated(parent, err) { // other nodes have led since
+			e.clearTarget(t)
+			return true, nil
+		}
+		return false, fmt.Errorf("build on %v: %w", t.tip, err)
+	}
+	p := proposal{on: t, block: b, txs: txs, results: results}
+	for _, l := range e.pool.setAside(&p) {
+		go e.load(ctx, t.term, parent.ChainVersion(), l)
+	}
+	if b == nil {
+		e.resolve(p)
+		return true, nil
+	}
+	e.propose(p, next, generation)
+	return true, nil
+}
+
+// propose passes a block to the owner loop, and keeps the state after it. The engine builds nothing until it has the
+// result: a commit may name the block's parent as the tip again meanwhile (PROTOCOL T3).
+func (e *Engine) propose(p proposal, next *chain.State, generation uint64) {
+	e.states.put(next, generation)
+	e.mu.Lock()
+	e.proposing = true
+	e.mu.Unlock()
+	if !e.cfg.Loop.Propose(p.block, func(err error) { e.proposed(p, err) }) {
+		e.pool.txs.Return(p.txs)
+	}
+}
+
+// proposed records what the replication core did with a block. Owner loop.
+func (e *Engine) proposed(p proposal, err error) {
+	p.err = err
+	e.clearTarget(p.on)
+	e.mu.Lock()
+	e.proposing = false
+	if err == nil {
+		e.inflight.add(p.block, time.Now())
+	}
+	e.built = append(e.built, p)
+	e.mu.Unlock()
+	// Without rejections and waiting transactions nobody needs the results now: the commit wakes the engine.
+	if err != nil || e.pool.txs.Len() > 0 || !allIncluded(p.results) {
+		e.signal()
+	}
+}
+
+func allIncluded(results []chain.TxResult) bool {
+	return !slices.ContainsFunc(results, func(r chain.TxResult) bool { return r.Outcome != chain.OutcomeIncluded })
+}
+
+// logPanicEvery is how often a panic of the application is logged: any client may be able to cause one.
+const logPanicEvery = 10 * time.Second
+
+// resolve removes from the pool what a proposal has decided, and reports the rejections. They were decided on the state
+// after the block that was built, or after the tip if there was none.
+func (e *Engine) resolve(p proposal) {
+	if p.err != nil {
+		e.cfg.Logger.Debug().Err(p.err).Msg("a block that was built here was not proposed")
+		e.pool.txs.Return(p.txs)
+		return
+	}
+	decidedOn := p.on.tip
+	if b := p.block; b != nil {
+		decidedOn = replication.Ref{Height: b.Header.Height, Hash: b.Hash()}
+		e.cfg.Growth.Grown(time.Now(), time.UnixMilli(b.Header.TimeMs), b.Size())
+		e.resolved.Store(&target{tip: decidedOn, term: p.on.term})
+	}
+	for _, r := range p.results {
+		if r.Err == nil || r.Err.Stack == nil {
+			continue
+		}
+		if time.Since(e.panicLogged) > logPanicEvery {
+			e.panicLogged = time.Now()
+			e.cfg.Logger.Error().Str("panic", r.Err.Message).Bytes("stack", r.Err.Stack).
+				Msg("the application panicked: the transaction is rejected")
+		}
+		r.Err.Stack = nil // many rejections may wait for the takeover or for their block
+	}
+	if rejections := e.pool.resolve(p.on.term, p.txs, p.results, decidedOn); len(rejections) > 0 {
+		e.cfg.Observer.Rejected(p.on.term, rejections)
+	}
+}
+
+// rejectNonce rejects a transaction whose nonce is not its account's next one.
+func (e *Engine) rejectNonce(x removedTx) {
+	next, tip, ok := e.nonceAtTip(x)
+	if !ok || next == x.tx.Nonce() {
+		// this node cannot decide, or the missing transaction has just arrived: the origins ask, and send another copy
+		return
+	}
+	e.reject(x, nonceError(x.tx, next), tip)
+}
+
+// rejectSize rejects a transaction by which the chain may not grow now. An earlier leader may have taken another copy
+// of it. So this is decided on a state, as every rejection is (PROTOCOL T3).
+func (e *Engine) rejectSize(x removedTx) {
+	next, tip, ok := e.nonceAtTip(x)
+	switch {
+	case !ok: // the origins ask, and send another copy
+	case next > x.tx.Nonce(): // this transaction is in the chain, or another one with its nonce
+		e.reject(x, nonceError(x.tx, next), tip)
+	default:
+		e.reject(x, chain.TxError{Kind: chain.ChainLimit, Message: mempool.ErrChainLimit.Error()}, tip)
+	}
+}
+
+func (e *Engine) reject(x removedTx, reason chain.TxError, decidedOn replication.Ref) {
+	e.cfg.Observer.Rejected(x.term, []Rejection{{Tx: x.tx.Hash(), Err: reason, DecidedOn: decidedOn, Copies: x.copies}})
+}
+
+func nonceError(tx *chain.Tx, next uint64) chain.TxError {
+	return chain.TxError{
+		Kind: chain.BadNonce, ExpectedNonce: next, Message: fmt.Sprintf("nonce is %d, expected %d", tx.Nonce(), next),
+	}
+}
+
+// nonceAtTip returns the next nonce of a transaction's sender in the state of this leader's tip, and the tip. It
+// returns false if this node does not lead in the transaction's term, or has no such state. An older state is not
+// enough to decide on: a block above it, of an earlier leader or of this one, may hold the transaction.
+func (e *Engine) nonceAtTip(x removedTx) (next uint64, tip replication.Ref, ok bool) {
+	v := e.cfg.View.Load()
+	if !v.Leading || v.Term != x.term {
+		return 0, tip, false
+	}
+	if r := e.resolved.Load(); r != nil && r.term == v.Term && r.tip.Height > v.Tip.Height {
+		return 0, tip, false // the owner loop is about to publish a newer tip
+	}
+	st := e.states.get(v.Tip.Hash)
+	if st == nil {
+		return 0, tip, false
+	}
+	acc, err := st.Account(x.tx.Sender())
+	switch {
+	case err == nil:
+		return acc.Nonce, replication.Ref{Height: st.Height(), Hash: st.BlockHash()}, true
+	case e.final.Outdated(st, err):
+	case blockstore.IsStateUnusable(err):
+		e.cfg.Repairer.StateDamaged(err)
+	default:
+		e.cfg.Owner.Fail(fmt.Errorf("read nonce: %w", err))
+	}
+	return 0, tip, false
+}

@@ -1,0 +1,169 @@
+package execution
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus/keyring"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/consensus/trace"
+	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/internal/execution/mempool"
+	"github.com/baton-ha/baton/node/internal/pubsub"
+	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// Config has the settings and dependencies of an Engine. Restore needs only the fields up to Logger.
+type Config struct {
+	settings.Sections
+	// ID is the name of this node, the proposer of the blocks that it builds.
+	ID string
+	// Keys sign the blocks while this node is the leader.
+	Keys     *keyring.Ring
+	Store    *blockstore.Store
+	Executor *chain.Executor
+	Logger   zerolog.Logger
+
+	// AppSection is the application's section of the config file, for a [chain.Loader].
+	AppSection json.RawMessage
+	// Supervisor is nil without one.
+	Supervisor Supervisor
+
+	// MayObserve means that this node has no vote, so its program may lack the code of the present blocks (PROTOCOL
+	// U4). Genesis asks the other nodes for block 0, which such a program cannot make.
+	MayObserve bool
+	Genesis    GenesisSource
+
+	// Backpressure bounds how far execution runs ahead of the finalizer. The zero value stands for DefaultBackpressure.
+	Backpressure Backpressure
+	// Growth limits how fast the chain grows.
+	Growth *mempool.Limiter
+	// Trace records signatures, nil records nothing.
+	Trace *trace.Writer
+
+	// View is the newest state of the owner loop.
+	View *pubsub.Value[replication.View]
+	// Trusted is a block that the chain must have.
+	Trusted statesync.TrustedBlock
+	// Stopping is closed when the node stops.
+	Stopping <-chan struct{}
+
+	Owner    Owner
+	Observer Observer
+	Repairer Repairer
+	Loop     Loop
+	Clock    Clock
+	// Cluster may be nil in the first cluster of a chain.
+	Cluster Cluster
+	// Disk may be nil if there is always room.
+	Disk Disk
+}
+
+// Disk is the disk of this node's data directory.
+type Disk interface {
+	// NoSpace reports whether it lacks room for new blocks.
+	NoSpace() bool
+}
+
+// Cluster is the cluster that this node leads: *node.Node.
+type Cluster interface {
+	// Founded returns the term in which a recovery has founded it, 0 for the first cluster of a chain.
+	Founded() uint64
+}
+
+// Owner is the node that runs the engine: *base.Base.
+type Owner interface {
+	// Fail stops the node with an error.
+	Fail(err error)
+}
+
+// GenesisSource asks other nodes for block 0.
+type GenesisSource interface {
+	AskGenesis() (*block.Block, error)
+}
+
+// Supervisor outlives the process of a node, and remembers the work in which earlier processes ended.
+type Supervisor interface {
+	// Executing is called with each transaction of a block that this node builds, before the application executes it,
+	// and with zeros after the last one.
+	Executing(tx [32]byte)
+	// Trying is the same for the trials of a migration, which run beside the transactions.
+	Trying(migration [32]byte)
+	// Culprits returns the transactions and migrations in which earlier processes ended. A leader rejects them.
+	Culprits() [][32]byte
+}
+
+// Clock gives new blocks their time.
+type Clock interface {
+	// BlockTimeMs returns the time in Unix milliseconds, or false if no block may be built now (PROTOCOL T5).
+	BlockTimeMs() (int64, bool)
+}
+
+// Observer receives what was decided.
+type Observer interface {
+	// Finalized is called for each final block, in the order of heights, when FinalChain has it. It must not wait for
+	// later ones.
+	Finalized(b *block.Block)
+	// Installed is called when an installed snapshot is durable and FinalChain ends with it. The blocks between the
+	// last final block and b are not on this node. It must not wait for later blocks.
+	Installed(b *block.Block, st *chain.State)
+	// Rejected is called with the transactions that this node, as the leader of a term, has rejected.
+	Rejected(term core.Term, rejections []Rejection)
+}
+
+// Repairer repairs damaged data.
+type Repairer interface {
+	// RepairNow repairs the block that err reports as damaged. It returns true if the block can be read again.
+	RepairNow(ctx context.Context, err error) bool
+	// Report starts the repair of what err reports as damaged. It returns false if err is about something else.
+	Report(err error) bool
+	// StateDamaged stops the node: its stored state cannot be used any more.
+	StateDamaged(cause error)
+}
+
+// Loop is the owner loop, which has the replication core. The functions that its methods are given run in one step of
+// the loop: what they check still holds when the core acts on it (PROTOCOL R1, R8). The methods do not wait for that
+// step. They return false if there will be none because the node stops.
+type Loop interface {
+	// Propose proposes a block that this node built as the leader. proposed gets the result in the same step.
+	Propose(b *block.Block, proposed func(error)) bool
+	// Executed reports the result of an execution, which result returns in the loop's step.
+	Executed(b block.Hash, result func() Result) bool
+	// Install replaces the own chain by a snapshot if start, called in the loop's step, returns true. done gets the
+	// result. If that is nil the loop calls [Engine.BeginInstall] as soon as the change is written.
+	Install(s *Snapshot, start func() bool, done func(error)) bool
+	// WithChain calls use with the replication core.
+	WithChain(use func(OwnChain)) bool
+}
+
+// Result is the result of executing a block.
+type Result uint8
+
+const (
+	// ResultNone means that nobody waits for a result any more, that the parent has none, or that this program does not
+	// have the code that executes the block (PROTOCOL U2).
+	ResultNone Result = iota
+	// ResultReproduced means that the execution gives the block's state root.
+	ResultReproduced
+	// ResultMismatch means that it does not, or that the block is invalid.
+	ResultMismatch
+)
+
+var (
+	// ErrWrongChain is returned by Restore when the data directory holds another chain than the genesis file.
+	ErrWrongChain = errors.New("data directory belongs to another chain")
+	// ErrWrongKey is returned when the processor key of the config is not in the chain's state.
+	ErrWrongKey = keyring.ErrWrongKey
+	// ErrRolledBack is returned when the chain does not hold the newest block whose signature this node has stored.
+	ErrRolledBack = errors.New("the chain does not hold its newest signed block: rolled-back data directory?")
+)
+
+// heightBelow returns the height n below h, 0 if there is none.
+func heightBelow(h, n block.Height) block.Height { return max(h, n) - n }

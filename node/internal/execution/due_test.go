@@ -1,0 +1,62 @@
+package execution
+
+import (
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus/replication"
+)
+
+// alarmApp is a ledger with work that is due a minute after the genesis.
+type alarmApp struct{ chain.Ledger }
+
+func (alarmApp) Genesis(ctx *chain.Context, g *chain.Genesis) error {
+	_, err := ctx.At(ctx.Time().Add(time.Minute),
+		map[string]any{"type": "transfer", "to": g.Processor.PublicKey, "asset": "native", "amount": "1"})
+	return err
+}
+
+type fullDisk bool
+
+func (d fullDisk) NoSpace() bool { return bool(d) }
+
+func TestDueDelay(t *testing.T) {
+	w := newWorld(t)
+	w.ex = w.executor(w.genesis, alarmApp{})
+	genesis, st, err := w.ex.Genesis(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	on, dueMs := target{tip: replication.Ref{Hash: st.BlockHash()}, term: 1}, st.TimeMs()+60_000
+	for name, c := range map[string]struct {
+		nowMs          int64
+		full, inFlight bool
+		want           time.Duration
+	}{
+		"long before":       {nowMs: dueMs - 50_000, want: longestDueWait},
+		"just before":       {nowMs: dueMs - 1, want: time.Millisecond},
+		"due":               {nowMs: dueMs},
+		"a full disk":       {nowMs: dueMs, full: true, want: longestDueWait},
+		"a block in flight": {nowMs: dueMs, inFlight: true, want: untilSignal},
+	} {
+		cfg := w.config(newRecorder())
+		cfg.Disk = fullDisk(c.full)
+		e := w.engineWith(cfg, st, st)
+		if c.inFlight {
+			e.inflight.add(genesis, time.Now())
+		}
+		if got := e.dueDelay(on, c.nowMs); got != c.want {
+			t.Errorf("%s: %v, want %v", name, got, c.want)
+		}
+	}
+
+	r := newRecorder()
+	var proposed *block.Block
+	r.propose = func(b *block.Block, _ func(error)) { proposed = b }
+	if _, err := w.engine(r, st, st).buildOn(t.Context(), on, dueMs, true); err != nil ||
+		proposed == nil || len(proposed.Txs) != 1 {
+		t.Errorf("without a client this node proposes %+v, %v", proposed, err)
+	}
+}

@@ -1,0 +1,169 @@
+package execution
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/blockstore/storetest"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus/replication"
+)
+
+// A small block is executed where it arrives, if its parent was. A bad block, or one on an unknown parent, is left to
+// the engine, whose result counts.
+func TestTryExecuteInline(t *testing.T) {
+	w := newWorld(t)
+	states, blocks := w.chained(2)
+	e := w.engine(newRecorder(), states[0], states[0])
+	bad := blocks[1].Header
+	bad.StateRoot[0] ^= 1
+	for _, tt := range []struct {
+		name string
+		b    *block.Block
+		want bool
+	}{
+		{"unknown parent", blocks[2], false},
+		{"bad root", block.New(bad, blocks[1].Txs), false},
+		{"too large", block.New(blocks[1].Header, slices.Repeat(blocks[1].Txs, smallBlockTxs+1)), false},
+		{"good", blocks[1], true},
+		{"again", blocks[1], true},
+		{"its child", blocks[2], true},
+	} {
+		if got := e.TryExecuteInline(tt.b); got != tt.want {
+			t.Errorf("%s: %v, want %v", tt.name, got, tt.want)
+		}
+		if got := e.HasState(tt.b.Hash()); got != tt.want {
+			t.Errorf("%s: its state is kept: %v", tt.name, got)
+		}
+	}
+}
+
+// A request may wait in the engine while its block, executed where it arrived, and later blocks become final. When the
+// states below are evicted the request has no result, and nothing is wrong with the node.
+func TestLateRequestToExecute(t *testing.T) {
+	w := newWorld(t)
+	states, blocks := w.chained(keepStates + 4)
+	e := w.engine(newRecorder(), states[0], states[0])
+	for h := 1; h < len(blocks); h++ {
+		if !e.TryExecuteInline(blocks[h]) {
+			t.Fatalf("block %d was not executed where it arrived", h)
+		}
+		e.final.add(block.Final{Block: blocks[h]}, states[h])
+		e.states.evictBelow(block.Height(h), 0)
+	}
+	for h := 1; h < len(blocks); h++ {
+		ok, err := e.reproduce(t.Context(), blocks[h], 0)
+		if kept := h+keepStates > len(blocks)-1; kept != (ok && err == nil) || !kept && !errors.Is(err, errOvertaken) {
+			t.Errorf("block %d of %d: %v, %v", h, len(blocks)-1, ok, err)
+		}
+	}
+	// A fork below the final blocks has no result either.
+	fork := blocks[2].Header
+	fork.Term++
+	if ok, err := e.reproduce(t.Context(), block.New(fork, blocks[2].Txs), 0); ok || !errors.Is(err, errOvertaken) {
+		t.Errorf("fork: %v, %v", ok, err)
+	}
+}
+
+// Blocks are requested before the result of their parent is known. When the parent is refused they have no result, and
+// the node goes on: it has to report the refusal to the leader (PROTOCOL R13).
+func TestChildOfARefusedBlock(t *testing.T) {
+	w, r := newWorld(t), newRecorder()
+	states, blocks := w.chained(0)
+	w.storeGenesis()
+	e := w.engine(r, states[0], states[0])
+	bad := child(blocks[0], 1)
+	next := child(bad, 0)
+	for b, want := range map[*block.Block]Result{bad: ResultMismatch, next: ResultNone, child(next, 0): ResultNone} {
+		e.Execute(b)
+		if _, err := e.runPending(t.Context()); err != nil {
+			t.Errorf("block %d: %v", b.Header.Height, err)
+		}
+		if got, ok := r.results[b.Hash()]; !ok || got != want {
+			t.Errorf("block %d: result %v, want %v", b.Header.Height, got, want)
+		}
+	}
+}
+
+// A block on one that a damaged executor left in the own chain cannot be reproduced either. That is a result like any
+// other, and no reason to stop (PROTOCOL R13).
+func TestBlockOnOneThatCannotBeReproduced(t *testing.T) {
+	w := newWorld(t)
+	states, blocks := w.chained(0)
+	w.storeGenesis()
+	bad := child(blocks[0], 1)
+	next := child(bad, 0)
+	storetest.Write(t, w.store, blockstore.Batch{Append: []*block.Block{bad, next}})
+	for _, b := range []*block.Block{bad, next, child(next, 0)} {
+		if ok, err := w.engine(newRecorder(), states[0], states[0]).reproduce(t.Context(), b, 0); ok || err != nil {
+			t.Errorf("block %d: %v, %v", b.Header.Height, ok, err)
+		}
+	}
+}
+
+// leaving is a store whose state nodes are pruned at some moment.
+type leaving struct {
+	*blockstore.Store
+	gone bool
+}
+
+func (l *leaving) Node(id merkle.NodeID) ([]byte, error) {
+	if l.gone {
+		return nil, blockstore.ErrNotFound
+	}
+	return l.Store.Node(id)
+}
+
+// Work on a state may take so long that many blocks above it become final in another way, and the state is pruned. Then
+// the work ends without a result, and the node goes on. A newer state that lacks nodes is damaged.
+func TestWorkOnAStateThatWasPruned(t *testing.T) {
+	w := newWorld(t)
+	cfg := w.config(newRecorder())
+	cfg.State.CheckpointBlocks = 1
+	all, genesis, err := restoreStates(&cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	first, after := w.build(all.get(genesis.Hash()), w.tx(0, 0))
+	w.commit(first)
+	cp, err := w.store.SaveState(t.Context(), after.Map(), 1, first.Hash())
+	if err != nil {
+		t.Fatal(err)
+	}
+	second, _ := w.build(after, w.tx(1, 0))
+	later, _ := w.chained(keepStates + 2)
+	waiting := w.tx(2, 7)
+	for final, outdated := range map[int]bool{1: false, keepStates + 1: false, keepStates + 2: true} {
+		nodes := &leaving{Store: w.store}
+		old, err := chain.LoadState(nodes, cp.Root, cp.RootNode, cp.Height, cp.Hash, first.Header.TimeMs,
+			merkle.WithCacheBytes(0))
+		if err != nil {
+			t.Fatal(err)
+		}
+		r := newRecorder()
+		tip := replication.Ref{Height: 1, Hash: first.Hash()}
+		r.view.Store(&replication.View{Leading: true, Tip: tip})
+		e := w.engine(r, later[final], old)
+		nodes.gone = true
+		if ok, err := e.reproduce(t.Context(), second, 0); ok || errors.Is(err, errOvertaken) != outdated ||
+			blockstore.IsStateUnusable(err) == outdated {
+			t.Errorf("final %d: a block to execute: %v, %v", final, ok, err)
+		}
+		if err := e.Add(waiting, Copy{}, 0); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := e.buildOn(t.Context(), target{tip: tip}, 0, false); (err == nil) != outdated || err != nil &&
+			!blockstore.IsStateUnusable(err) || e.pool.txs.Len() != 1 {
+			t.Errorf("final %d: a block to build: %v, %d transactions are left", final, err, e.pool.txs.Len())
+		}
+		e.RejectNonce(waiting, 0, Copy{})
+		if lost := len(r.damaged) > 0; lost == outdated || len(r.failed) > 0 || len(r.rejected) > 0 {
+			t.Errorf("final %d: a nonce to read: damage %v, failures %v, rejections %v", final, r.damaged, r.failed,
+				r.rejected)
+		}
+	}
+}

@@ -1,0 +1,274 @@
+package execution
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+// finalizer adds committed blocks to the final chain, in the order of heights, each when it has its signature
+// (PROTOCOL R12). It has one goroutine; its lock protects only what push adds.
+type finalizer struct {
+	cfg          *Config
+	states       *stateCache
+	final        *FinalChain
+	signatures   *Signatures
+	checkpointer *checkpointer
+	wake         chan struct{}
+
+	mu           sync.Mutex
+	todo         []finalTask
+	targetHeight block.Height // the newest height that was ever in todo
+	backlog      backlog
+
+	// Of the finalizer's goroutine.
+	refused  uint64 // transactions that the growth limit had refused at loggedAt
+	loggedAt time.Time
+}
+
+// finalTask is a committed block to make final.
+type finalTask struct {
+	ref        replication.Ref // without a hash if block is nil
+	generation uint64          // of states, when the block was committed
+	commitTerm core.Term       // of the certificate of this very height, 0 if it is not known
+	block      *block.Block    // nil if it is not in memory: then it is read from the store
+	install    *Snapshot       // the block of an installed snapshot, which is signed already
+}
+
+func newFinalizer(cfg *Config, states *stateCache, final *FinalChain, c *checkpointer) *finalizer {
+	return &finalizer{
+		cfg: cfg, states: states, final: final, signatures: newSignatures(cfg, final), checkpointer: c,
+		wake: make(chan struct{}, 1),
+	}
+}
+
+// push adds blocks, ascending by height. Owner loop.
+func (f *finalizer) push(tasks ...finalTask) {
+	f.mu.Lock()
+	f.todo = append(f.todo, tasks...)
+	for _, t := range tasks {
+		f.targetHeight = max(f.targetHeight, t.ref.Height)
+		f.backlog.add(t)
+	}
+	f.mu.Unlock()
+	wait.Wake(f.wake)
+}
+
+func (f *finalizer) run(ctx context.Context) {
+	for {
+		f.mu.Lock()
+		todo := f.todo
+		f.todo = nil
+		f.mu.Unlock()
+		for _, t := range todo {
+			if ctx.Err() != nil {
+				return
+			}
+			if err := f.finalize(ctx, t); err != nil {
+				f.cfg.Owner.Fail(fmt.Errorf("finalize block %v: %w", t.ref, err))
+				return
+			}
+		}
+		select {
+		case <-f.wake:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (f *finalizer) finalize(ctx context.Context, t finalTask) error {
+	if t.install != nil {
+		f.publishInstalled(ctx, t.install)
+		return nil
+	}
+	err := f.publish(ctx, t)
+	if errors.Is(err, context.Canceled) || f.states.replaced(t.generation) {
+		return nil // a snapshot install has replaced the block or its state, or the node stops
+	}
+	return err
+}
+
+// publish checks a committed block, waits for its signature and publishes it.
+func (f *finalizer) publish(ctx context.Context, t finalTask) error {
+	b, err := f.read(ctx, t)
+	if err != nil {
+		return err
+	}
+	t.ref.Hash = b.Hash()
+	st := f.states.get(t.ref.Hash)
+	if st == nil {
+		return errors.New("state of a committed block is not in memory")
+	}
+	if err := f.cfg.Trusted.Check(t.ref.Height, t.ref.Hash); err != nil {
+		return err
+	}
+	if err := f.cfg.Keys.CheckConfigured(st.Signers(), t.ref.Height); err != nil {
+		return err
+	}
+	replaced := func() bool { return f.states.replaced(t.generation) }
+	signature, err := f.signatures.await(ctx, t.ref, st.Signers(), replaced)
+	if err != nil || !f.store(t, signature, st.Events()) {
+		return err
+	}
+	f.final.add(block.Final{Block: b, Signature: signature, CTerm: uint64(t.commitTerm)}, st)
+	f.signatures.forgetUpTo(t.ref.Height)
+	f.states.evictBelow(t.ref.Height, b.Size())
+	if b.Header.Proposer != f.cfg.ID { // own blocks count when their transactions leave the pool
+		f.cfg.Growth.Grown(time.Now(), time.UnixMilli(b.Header.TimeMs), b.Size())
+	}
+	f.logRefused()
+	f.cfg.Observer.Finalized(b)
+	f.checkpointer.offer(ctx, st)
+	return nil
+}
+
+// read returns the block of a task, repaired if it is damaged.
+func (f *finalizer) read(ctx context.Context, t finalTask) (*block.Block, error) {
+	b := t.block
+	if b == nil {
+		var err error
+		if b, err = f.cfg.Store.Block(t.ref.Height); err != nil && f.cfg.Repairer.RepairNow(ctx, err) {
+			b, err = f.cfg.Store.Block(t.ref.Height)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("read it: %w", err)
+		}
+	}
+	if !t.ref.Hash.IsZero() && b.Hash() != t.ref.Hash {
+		return nil, fmt.Errorf("own chain has %v there", b.Hash())
+	}
+	return b, nil
+}
+
+// store queues the signature and the events of a block, which may be nil, for writing. It returns false if a snapshot
+// install has replaced the block. An install starts a new generation before it is queued, so no signature of a replaced
+// block is queued behind it.
+func (f *finalizer) store(t finalTask, signature block.Signature, events *block.Events) bool {
+	batch := blockstore.Batch{
+		Signed: []blockstore.Signed{{Height: t.ref.Height, Hash: t.ref.Hash, Signature: signature}}, NoSync: true,
+	}
+	if events != nil {
+		batch.Events = []*block.Events{events}
+	}
+	return f.states.during(t.generation, func() {
+		f.cfg.Store.Enqueue(batch, func(err error) {
+			if err != nil {
+				return // the store stops the node
+			}
+			f.final.setStored(t.ref.Height)
+			if signature.IsZero() { // a member that is away may still have it
+				f.cfg.Repairer.Report(blockstore.MissingSignature(t.ref.Height))
+			}
+		})
+	})
+}
+
+// logRefused logs, at most once a minute, that the growth limit has refused transactions.
+func (f *finalizer) logRefused() {
+	refused := f.cfg.Growth.Refused()
+	if refused == f.refused || time.Since(f.loggedAt) < time.Minute {
+		return
+	}
+	f.cfg.Logger.Warn().Uint64("refused", refused-f.refused).
+		Msg("the chain grows faster than limits.chain_bytes allows: transactions are refused, large ones first")
+	f.refused, f.loggedAt = refused, time.Now()
+}
+
+// Backpressure bounds how far execution runs ahead of the finalizer. Each executed block leaves a state in memory, and
+// the finalizer waits for the checkpointer when states come faster than they can be written.
+//
+// This cannot deadlock: the finalizer needs states that are in memory already, the store, the checkpointer and
+// signatures. The winner of an election signs in its owner loop, also during its takeover. None of these waits for an
+// engine. A follower may know of commits that the winner does not. But these are at most the blocks that were in
+// flight, and Live applies to the blocks above them.
+type Backpressure struct {
+	// Committed is how many committed blocks may be executed here and not final, and CommittedBytes how large their
+	// bodies may be together, the newest one not counted.
+	Committed      block.Height
+	CommittedBytes int
+	// Live is the same for blocks that the leader has not committed either. It is larger, since the commit may wait for
+	// this node, which then holds back only to save its memory. Their bodies may have the same ratio to CommittedBytes.
+	Live block.Height
+	// UnwrittenBytes is how much new state may be only in memory before the finalizer waits for a checkpoint. 0 means
+	// four times state.checkpoint_bytes.
+	UnwrittenBytes int64
+}
+
+// DefaultBackpressure returns bounds for a machine with a few gigabytes of memory.
+func DefaultBackpressure() Backpressure {
+	return Backpressure{Committed: 256, CommittedBytes: 32 << 20, Live: 8 * 256}
+}
+
+// mustBeFinalBefore returns the height that has to be final before block h is executed.
+func (e *Engine) mustBeFinalBefore(h block.Height) block.Height {
+	bp := e.cfg.Backpressure
+	blocks, bytes := bp.Live, int(bp.Live/max(bp.Committed, 1))*bp.CommittedBytes
+	if h <= e.cfg.View.Load().LeaderHeight {
+		blocks, bytes = bp.Committed, bp.CommittedBytes
+	}
+	return e.finalizer.mustBeFinal(e.final.Height(), blocks, bytes)
+}
+
+// waitForFinalizer waits until block h may be executed. It returns false if ctx ends first. The caller holds no lock.
+func (e *Engine) waitForFinalizer(ctx context.Context, h block.Height) bool {
+	_, err := e.final.Wait(ctx, e.mustBeFinalBefore(h))
+	return err == nil
+}
+
+// mustBeFinal returns the height that has to be final before more blocks are executed: above it there are at most so
+// many blocks, and so many bytes of them. The newest block never counts for the bytes. final is the height that is
+// final now.
+func (f *finalizer) mustBeFinal(final, blocks block.Height, bytes int) block.Height {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.backlog.drop(final)
+	return max(heightBelow(f.targetHeight, blocks), f.backlog.above(bytes))
+}
+
+// backlog holds the sizes of the blocks that are not final yet, ascending by height. Bodies that are not in memory
+// count 0. The finalizer's lock protects it.
+type backlog struct {
+	blocks []blockSize
+	bytes  int
+}
+
+type blockSize struct {
+	height block.Height
+	bytes  int
+}
+
+func (b *backlog) add(t finalTask) {
+	if t.block != nil {
+		b.blocks = append(b.blocks, blockSize{t.ref.Height, t.block.Size()})
+		b.bytes += t.block.Size()
+	}
+}
+
+// drop removes the blocks up to final.
+func (b *backlog) drop(final block.Height) {
+	for len(b.blocks) > 0 && b.blocks[0].height <= final {
+		b.bytes -= b.blocks[0].bytes
+		b.blocks = b.blocks[1:]
+	}
+}
+
+// above returns the lowest height above which there are at most so many bytes, or only the newest block. It returns 0
+// if all fit.
+func (b *backlog) above(bytes int) block.Height {
+	left := b.bytes
+	for i := 0; i < len(b.blocks)-1 && left > bytes; i++ {
+		if left -= b.blocks[i].bytes; left <= bytes || i == len(b.blocks)-2 {
+			return b.blocks[i].height
+		}
+	}
+	return 0
+}

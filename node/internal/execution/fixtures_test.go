@@ -1,0 +1,274 @@
+package execution
+
+import (
+	"context"
+	"crypto/ed25519"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/storetest"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/consensus/keyring"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/execution/mempool"
+	"github.com/baton-ha/baton/node/internal/pubsub"
+	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// patience bounds every wait; the machine may be slow and the race detector on.
+const patience = 3 * time.Minute
+
+// world is a chain with the built-in ledger, and the store of one node.
+type world struct {
+	t       *testing.T
+	genesis *chain.Genesis
+	key     ed25519.PrivateKey
+	users   []ed25519.PrivateKey
+	ex      *chain.Executor
+	fs      vfs.FS
+	store   *blockstore.Store
+}
+
+func public(k ed25519.PrivateKey) (p chain.PublicKey) {
+	copy(p[:], k.Public().(ed25519.PublicKey))
+	return p
+}
+
+func newWorld(t *testing.T) *world {
+	t.Helper()
+	w := &world{t: t, key: storetest.Key(200), fs: vfs.NewMem()}
+	w.genesis = &chain.Genesis{
+		ChainID: "test", ChainVersion: chain.LedgerVersion, Created: time.Unix(1_700_000_000, 0).UTC(),
+		Processor: chain.Processor{PublicKey: public(w.key)}, Balances: map[chain.PublicKey]map[string]chain.Amount{},
+	}
+	for i := range 8 {
+		k := storetest.Key(byte(100 + i))
+		w.users = append(w.users, k)
+		w.genesis.Balances[public(k)] = map[string]chain.Amount{chain.NativeAsset: chain.NewAmount(1_000_000)}
+	}
+	w.ex = w.executor(w.genesis, chain.Ledger{})
+	w.store = storetest.Open(t, w.fs)
+	return w
+}
+
+func (w *world) executor(g *chain.Genesis, app chain.App) *chain.Executor {
+	w.t.Helper()
+	ex, err := chain.New(g, app)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return ex
+}
+
+// tx returns a payment of 1 by a user to user 7.
+func (w *world) tx(user int, nonce uint64) *chain.Tx {
+	w.t.Helper()
+	return w.payment(user, 7, nonce, "1")
+}
+
+func (w *world) payment(user, payee int, nonce uint64, amount string) *chain.Tx {
+	w.t.Helper()
+	to := public(w.users[payee])
+	raw, err := client.BuildTransfer(client.Chain{ID: "test"}, w.users[user], nonce,
+		client.Transfer{To: to[:], Asset: chain.NativeAsset, Amount: amount})
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	tx, err := w.ex.Parse(raw)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return tx
+}
+
+// build returns a block with one transaction on a state, and the state after it.
+func (w *world) build(on *chain.State, tx *chain.Tx) (*block.Block, *chain.State) {
+	w.t.Helper()
+	b, next, _, err := w.ex.Build(on, chain.BuildSpec{Proposer: "other", Term: 1}, []*chain.Tx{tx})
+	if err != nil || b == nil {
+		w.t.Fatal(b, err)
+	}
+	return b, next
+}
+
+// chained returns the state after genesis and after each of n blocks on it, and the blocks. None of it is stored.
+func (w *world) chained(n uint64) ([]*chain.State, []*block.Block) {
+	w.t.Helper()
+	genesis, st, err := w.ex.Genesis(nil)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	states, blocks := []*chain.State{st}, []*block.Block{genesis}
+	for nonce := range n {
+		b, next := w.build(st, w.tx(0, nonce))
+		states, blocks, st = append(states, next), append(blocks, b), next
+	}
+	return states, blocks
+}
+
+// storeGenesis stores block 0.
+func (w *world) storeGenesis() {
+	w.t.Helper()
+	genesis, _, err := w.ex.Genesis(nil)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	storetest.Write(w.t, w.store, blockstore.Batch{Append: []*block.Block{genesis}})
+}
+
+// commit stores blocks above genesis as committed.
+func (w *world) commit(blocks ...*block.Block) {
+	w.t.Helper()
+	last := blocks[len(blocks)-1]
+	storetest.Write(w.t, w.store, blockstore.Batch{Append: blocks, Commit: &blockstore.Commit{
+		Height: last.Header.Height, Hash: last.Hash(), CTerm: 1, From: blocks[0].Header.Height,
+	}})
+}
+
+// sign stores the signature of a committed block.
+func (w *world) sign(b *block.Block) {
+	w.t.Helper()
+	storetest.Write(w.t, w.store, blockstore.Batch{Signed: []blockstore.Signed{
+		{Height: b.Header.Height, Hash: b.Hash(), Signature: block.Sign(w.key, b.Hash())},
+	}})
+}
+
+// config returns the Config of a node whose other parts are r.
+func (w *world) config(r *recorder) Config {
+	return Config{
+		ID: "node1", Keys: keyring.Of(w.key), Store: w.store, Executor: w.ex, Sections: settings.Default(),
+		Logger: zerolog.Nop(),
+		Growth: &mempool.Limiter{}, View: &r.view, Owner: r, Observer: r, Repairer: r, Loop: r, Clock: r,
+	}
+}
+
+func (*recorder) BlockTimeMs() (int64, bool) { return time.Now().UnixMilli(), true }
+
+// engine returns an Engine that does not run. Its final chain ends with the state final, and its cache has these
+// states.
+func (w *world) engine(r *recorder, final *chain.State, cached ...*chain.State) *Engine {
+	w.t.Helper()
+	return w.engineWith(w.config(r), final, cached...)
+}
+
+func (w *world) engineWith(cfg Config, final *chain.State, cached ...*chain.State) *Engine {
+	w.t.Helper()
+	genesis, _, err := w.ex.Genesis(nil)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	states := newStateCache()
+	for _, st := range cached {
+		states.put(st, 0)
+	}
+	return New(cfg, &Restored{Final: NewFinalChain(w.store, genesis, final), states: states})
+}
+
+// child returns a block on another one that only a damaged executor makes: root is xored into the state root.
+func child(of *block.Block, root byte) *block.Block {
+	h := of.Header
+	h.Height, h.Parent, h.StateRoot[0], h.Proposer = h.Height+1, of.Hash(), h.StateRoot[0]^root, "test"
+	return block.New(h, nil)
+}
+
+// recorder stands for the other parts of a node, and records what they are told. It repairs nothing.
+type recorder struct {
+	view    pubsub.Value[replication.View]
+	propose func(b *block.Block, proposed func(error))
+	install func(s *Snapshot, start func() bool, done func(error))
+	// The replication core has block in memory. With rolledBack it lacks every block.
+	block      *block.Block
+	rolledBack bool
+
+	mu        sync.Mutex
+	finalized []block.Height
+	installed []block.Height
+	rejected  []Rejection
+	results   map[block.Hash]Result
+	damaged   []error // causes of StateDamaged
+	failed    []error
+}
+
+func newRecorder() *recorder {
+	r := &recorder{results: map[block.Hash]Result{}}
+	r.view.Store(&replication.View{Role: core.RoleLeader})
+	return r
+}
+
+func (r *recorder) Finalized(b *block.Block) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.finalized = append(r.finalized, b.Header.Height)
+}
+
+func (r *recorder) Installed(b *block.Block, _ *chain.State) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.installed = append(r.installed, b.Header.Height)
+}
+
+func (r *recorder) Rejected(_ core.Term, rejections []Rejection) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.rejected = append(r.rejected, rejections...)
+}
+
+func (r *recorder) RepairNow(context.Context, error) bool { return false }
+func (r *recorder) Report(err error) bool                 { return blockstore.IsDamage(err) }
+
+func (r *recorder) StateDamaged(cause error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.damaged = append(r.damaged, cause)
+}
+
+func (r *recorder) Fail(err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.failed = append(r.failed, err)
+}
+
+func (r *recorder) Propose(b *block.Block, proposed func(error)) bool {
+	r.propose(b, proposed)
+	return true
+}
+
+func (r *recorder) Executed(b block.Hash, result func() Result) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.results[b] = result()
+	return true
+}
+
+func (r *recorder) Install(s *Snapshot, start func() bool, done func(error)) bool {
+	r.install(s, start, done)
+	return true
+}
+
+func (r *recorder) WithChain(use func(OwnChain)) bool {
+	use(r)
+	return true
+}
+
+func (r *recorder) BlockAt(h block.Height) (*block.Block, bool) {
+	return r.block, r.block != nil && r.block.Header.Height == h
+}
+
+func (r *recorder) MaySign(replication.Ref) bool { return r.view.Load().Role == core.RoleLeader }
+func (r *recorder) Lacks(replication.Ref) bool   { return r.rolledBack }
+
+// errors returns everything that would have stopped the node.
+func (r *recorder) errors() []error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return append(slices.Clone(r.failed), r.damaged...)
+}

@@ -1,0 +1,62 @@
+package execution
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/storetest"
+)
+
+// signed returns a block with the signature of the processors.
+func (w *world) signed(b *block.Block) block.Final {
+	return block.Final{Block: b, Signature: block.Sign(w.key, b.Hash())}
+}
+
+// A follower reproduces each block before it publishes it, and continues from its directory.
+func TestFollower(t *testing.T) {
+	w, r := newWorld(t), newRecorder()
+	cfg := w.config(r)
+	cfg.Keys = nil
+	f, err := NewFollower(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, blocks := w.chained(5)
+	for _, b := range blocks[1:4] {
+		if err := f.Add(t.Context(), w.signed(b)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for name, b := range map[string]*block.Block{
+		"wrong state root": child(blocks[3], 1), "gap": blocks[5],
+		"old block": blocks[3],
+	} {
+		if err := f.Add(t.Context(), w.signed(b)); !errors.Is(err, ErrNotReproduced) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+	if got, err := f.Final().Final(3); err != nil || got.Block.Hash() != blocks[3].Hash() || f.Final().Height() != 3 {
+		t.Errorf("the chain ends at %d with %+v %v", f.Final().Height(), got, err)
+	}
+	if !slices.Equal(r.finalized, []block.Height{1, 2, 3}) {
+		t.Errorf("published: %v", r.finalized)
+	}
+
+	if err := w.store.Close(); err != nil {
+		t.Fatal(err)
+	}
+	w.store = storetest.Open(t, w.fs)
+	cfg.Store = w.store
+	if f, err = NewFollower(cfg); err != nil || f.Final().Height() != 3 {
+		t.Fatalf("after a restart: %v", err)
+	}
+	if err := f.Add(t.Context(), w.signed(blocks[4])); err != nil {
+		t.Error(err)
+	}
+	sig, err := w.store.Final(2)
+	if err != nil || sig.Signature != w.signed(blocks[2]).Signature {
+		t.Errorf("the stored signature is %x %v", sig.Signature, err)
+	}
+}

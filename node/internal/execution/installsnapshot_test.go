@@ -1,0 +1,228 @@
+package execution
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/storetest"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus/replication"
+)
+
+// transfer stores the state after a block in w's store, as a transfer from another node does.
+func (w *world) transfer(b *block.Block, st *chain.State) *blockstore.SnapshotInstall {
+	w.t.Helper()
+	tr, err := w.store.NewSnapshotWriter(w.t.Context())
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.t.Cleanup(tr.Close)
+	part := tr.Subtree(nil, st.Map().Root(), false)
+	for {
+		pos, _, ok := part.Want()
+		if !ok {
+			break
+		}
+		node, err := st.Map().NodeAt(pos)
+		if err == nil {
+			err = part.Add(node)
+		}
+		if err != nil {
+			w.t.Fatal(err)
+		}
+	}
+	if _, err := part.Commit(); err != nil {
+		w.t.Fatal(err)
+	}
+	install, err := tr.Finish(block.Final{Block: b, Signature: block.Sign(w.key, b.Hash()), CTerm: 1})
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return install
+}
+
+// A snapshot is installed when the replication core accepts it. Until then its install can be cancelled, and tried
+// again. It is published when it is durable, and execution continues from it.
+func TestInstallSnapshot(t *testing.T) {
+	w, r := newWorld(t), newRecorder()
+	states, blocks := w.chained(7)
+	cfg := w.config(r)
+	restored, err := Restore(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	e := New(cfg, restored)
+	s, err := e.OpenSnapshot(w.transfer(blocks[5], states[5]))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	ctx, cancel := context.WithCancel(t.Context())
+	var late func() bool
+	r.install = func(_ *Snapshot, start func() bool, _ func(error)) {
+		late = start
+		cancel()
+	}
+	if err := e.InstallSnapshot(ctx, s); !errors.Is(err, context.Canceled) || late() {
+		t.Errorf("an install that was cancelled before the owner loop came to it still starts: %v", err)
+	}
+	r.install = func(_ *Snapshot, start func() bool, done func(error)) {
+		if !start() {
+			t.Error("an install that was tried again does not start")
+		}
+		done(replication.ErrLeaderOrCandidate)
+	}
+	if err := e.InstallSnapshot(t.Context(), s); !errors.Is(err, replication.ErrLeaderOrCandidate) ||
+		e.final.Height() != 0 {
+		t.Errorf("refused: %v", err)
+	}
+
+	begun, durable := make(chan struct{}), make(chan struct{})
+	r.install = func(s *Snapshot, start func() bool, done func(error)) {
+		if !start() {
+			t.Error("an install that was refused does not start")
+		}
+		done(nil)
+		w.store.Enqueue(blockstore.Batch{Install: e.BeginInstall(s), Synced: new(uint64(1))}, func(err error) {
+			<-durable
+			if err != nil {
+				t.Error(err)
+			}
+			s.Written()
+		})
+		s.Queued()
+		close(begun)
+	}
+	run, stop := context.WithCancel(t.Context())
+	defer stop()
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		e.Run(run)
+	}()
+	installed := make(chan error, 1)
+	go func() { installed <- e.InstallSnapshot(t.Context(), s) }()
+	<-begun
+	if e.final.Height() != 0 || len(installed) > 0 {
+		t.Error("a snapshot is published before it is durable")
+	}
+	close(durable)
+	if err := <-installed; err != nil {
+		t.Fatal(err)
+	}
+	if _, err := e.final.Wait(within(t), 5); err != nil {
+		t.Fatal(err)
+	}
+	e.Finalize(5, 1, r) // it is final already
+	for _, b := range blocks[6:] {
+		if !e.TryExecuteInline(b) {
+			t.Fatalf("block %d on the snapshot is not executed", b.Header.Height)
+		}
+	}
+	w.commit(blocks[6:]...)
+	e.Finalize(7, 1, r)
+	if st, err := e.final.Wait(within(t), 7); err != nil || st.Root() != states[7].Root() {
+		t.Errorf("the chain does not continue from the snapshot: %v", err)
+	}
+	stop()
+	<-ended
+	if errs := r.errors(); len(errs) > 0 || len(r.installed) != 1 || r.installed[0] != 5 || len(r.finalized) != 2 ||
+		e.final.Installs() != 1 {
+		t.Errorf("errors %v, installed %v, finalized %v", errs, r.installed, r.finalized)
+	}
+}
+
+// within ends with the test's patience.
+func within(t *testing.T) context.Context {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// finalizeReplaced returns a finalizer, the task of a final block, and what finalize returns for the task after a
+// snapshot install.
+func finalizeReplaced(t *testing.T, tune func(*Engine)) (*finalizer, finalTask, error) {
+	t.Helper()
+	w := newWorld(t)
+	states, blocks := w.chained(2)
+	w.storeGenesis()
+	w.commit(blocks[1:]...)
+	e := w.engine(newRecorder(), states[1], states...)
+	tune(e)
+	f, task := e.finalizer, finalTask{ref: replication.Ref{Height: 2, Hash: blocks[2].Hash()}, block: blocks[2]}
+	if err := f.finalize(t.Context(), task); err != nil || e.final.Height() != 2 {
+		t.Fatalf("before the install: %v", err)
+	}
+	e.states.reset(states[0])
+	return f, task, f.finalize(t.Context(), task)
+}
+
+// A finalizer that is about to publish a block when a snapshot install begins finds the block replaced, not its state
+// missing. It queues no signature behind the install.
+func TestFinalizerMeetsAnInstall(t *testing.T) {
+	f, task, err := finalizeReplaced(t, func(*Engine) {})
+	if err != nil {
+		t.Errorf("the node would stop with: %v", err)
+	}
+	if f.store(task, block.Signature{}, nil) {
+		t.Error("a signature of a replaced block was queued")
+	}
+}
+
+// executeReplaced executes a block that was requested before a snapshot install. The install is queued and not durable:
+// the store still has the parent, and more blocks below it than the engine executes again.
+func executeReplaced(t *testing.T, tune func(*Engine)) (Result, error) {
+	t.Helper()
+	w, r := newWorld(t), newRecorder()
+	const tip = maxRebuild + 2
+	states, blocks := w.chained(tip + 1)
+	w.storeGenesis()
+	storetest.Write(t, w.store, blockstore.Batch{Append: blocks[1 : tip+1]})
+	e := w.engine(r, states[0], states[:tip+1]...)
+	tune(e)
+	e.Execute(blocks[tip+1])
+	e.states.reset(states[0])
+	e.states.evictBelow(keepStates, 0) // the installed state is elsewhere
+	err := e.execute(t.Context(), e.requests[0])
+	return r.results[blocks[tip+1].Hash()], err
+}
+
+func TestEngineMeetsAnInstall(t *testing.T) {
+	if result, err := executeReplaced(t, func(*Engine) {}); err != nil || result != ResultNone {
+		t.Errorf("result %v; the node would stop with: %v", result, err)
+	}
+}
+
+// A snapshot install that begins between an execution and the step of the owner loop takes the result away (PROTOCOL
+// R1, R8).
+func TestInstallOvertakesAResult(t *testing.T) {
+	w, r := newWorld(t), newRecorder()
+	states, blocks := w.chained(1)
+	cfg := w.config(r)
+	late := &lateLoop{recorder: r}
+	cfg.Loop = late
+	e := w.engineWith(cfg, states[0], states[0])
+	late.before = func() { e.states.reset(states[0]) }
+	e.Execute(blocks[1])
+	if err := e.execute(t.Context(), e.requests[0]); err != nil {
+		t.Fatal(err)
+	}
+	if got, ok := r.results[blocks[1].Hash()]; !ok || got != ResultNone {
+		t.Errorf("result %v of an earlier generation reaches the replication core", got)
+	}
+}
+
+// lateLoop is an owner loop in which something else happens before it takes a result.
+type lateLoop struct {
+	*recorder
+	before func()
+}
+
+func (l *lateLoop) Executed(b block.Hash, result func() Result) bool {
+	l.before()
+	return l.recorder.Executed(b, result)
+}

@@ -1,0 +1,177 @@
+package execution
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/execution/mempool"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// maxFetches bounds the calls of the application's Fetch that run at the same time.
+const maxFetches = 256
+
+// load is the fetch of one answer. Its transactions stay taken from the pool until the fetch ends, so that no block
+// waits for them (PROTOCOL L3).
+type load struct {
+	request string
+	// txs has the transaction that needs the answer, and then later ones of its account. In the pool those would
+	// expire while they wait for its nonce.
+	txs []*chain.Tx
+}
+
+// answersOf returns the answers that were fetched for some transactions.
+func (p *txPool) answersOf(txs []*chain.Tx) map[block.Hash][]chain.Answer {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.answers) == 0 {
+		return nil
+	}
+	found := map[block.Hash][]chain.Answer{}
+	for _, tx := range txs {
+		if answers := p.answers[tx.Hash()]; answers != nil {
+			found[tx.Hash()] = slices.Clone(answers)
+		}
+	}
+	return found
+}
+
+// setAside removes the transactions that wait for an answer from a proposal. It returns the loads that have to begin.
+// An account has one load at a time.
+func (p *txPool) setAside(from *proposal) (begin []load) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if from.on.term != p.term {
+		return nil // resolve returns them all
+	}
+	kept := 0
+	for i, tx := range from.txs {
+		r := from.results[i]
+		switch l := p.loading[tx.Sender()]; {
+		case l != nil && (r.Outcome == chain.OutcomeLoading || r.Outcome == chain.OutcomeNonceTooHigh):
+			p.putBehind(l, tx)
+		case r.Outcome == chain.OutcomeLoading:
+			l = &load{request: r.Request, txs: []*chain.Tx{tx}}
+			p.loading[tx.Sender()] = l
+			begin = append(begin, *l)
+		default:
+			from.txs[kept] = tx
+			from.results[kept] = r
+			kept++
+		}
+	}
+	from.txs = from.txs[:kept]
+	from.results = from.results[:kept]
+	return begin
+}
+
+// putBehind lets a transaction wait for the load of its account, or drops it: the origins ask, and send it again. Each
+// answer returns all that wait to the pool, and the next of them may load, too. So without limits one account could
+// keep the pool full for hours. The caller holds the lock.
+func (p *txPool) putBehind(l *load, tx *chain.Tx) {
+	if tx.Nonce() == l.txs[0].Nonce() || len(l.txs) > p.limits.BlockTxs ||
+		p.behind.txs >= p.limits.MempoolTxs/2 || p.behind.bytes+tx.Size() > p.limits.MempoolBytes/2 {
+		p.txs.Drop(tx.Hash())
+		p.forget(tx.Hash())
+		return
+	}
+	l.txs = append(l.txs, tx)
+	p.behind.txs++
+	p.behind.bytes += tx.Size()
+}
+
+// answersSize returns about how many bytes answers take in a block.
+func answersSize(answers ...chain.Answer) (bytes int) {
+	for _, a := range answers {
+		bytes += len(a.Request) + base64.StdEncoding.EncodedLen(len(a.Data))
+	}
+	return bytes
+}
+
+// answered ends the load for a transaction, unless the leadership of term has ended. An answer may be a thousand times
+// as large as its transaction, so the limits of the pool and of the chain's growth apply to it. If they leave no room,
+// the answer counts as failed, and the error is [mempool.ErrFull] or [mempool.ErrChainLimit].
+func (p *txPool) answered(term core.Term, tx *chain.Tx, a chain.Answer) (err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	l := p.loading[tx.Sender()]
+	if term != p.term || l == nil || l.txs[0] != tx || l.request != a.Request {
+		return nil
+	}
+	earlier := p.answers[tx.Hash()]
+	switch size, own := answersSize(a), answersSize(earlier...); {
+	case a.Failed:
+	case p.answerBytes+size > p.limits.MempoolBytes:
+		err = mempool.ErrFull
+	case p.growth != nil && !p.growth.Admits(own+size, p.txs.Bytes()+p.answerBytes-own):
+		err = mempool.ErrChainLimit
+	}
+	if err != nil {
+		a = chain.Answer{Request: a.Request, Failed: true}
+	}
+	p.answers[tx.Hash()] = append(earlier, a)
+	p.answerBytes += answersSize(a)
+	delete(p.loading, tx.Sender())
+	for _, later := range l.txs[1:] {
+		p.behind.txs--
+		p.behind.bytes -= later.Size()
+	}
+	p.txs.Return(l.txs)
+	return err
+}
+
+// fetchLogSampler limits the log of failed fetches: any client may be able to cause them.
+func fetchLogSampler() zerolog.Sampler {
+	return &zerolog.BurstSampler{Burst: 10, Period: 10 * time.Second}
+}
+
+// load fetches an answer for the leadership of term, and returns the transactions to the pool.
+func (e *Engine) load(ctx context.Context, term core.Term, version string, l load) {
+	tx := l.txs[0]
+	a, err := e.fetch(ctx, version, l.request)
+	if ctx.Err() != nil {
+		return // the node stops
+	}
+	if err != nil {
+		a = chain.Answer{Request: l.request, Failed: true}
+	}
+	if err = errors.Join(err, e.pool.answered(term, tx, a)); err != nil {
+		e.fetchLog.Warn().Err(err).Stringer("tx", tx.Hash()).Str("request", l.request).
+			Msg("the application got no data from outside: the transaction is rejected")
+	}
+}
+
+// fetch returns after [chain.FetchTimeout] at the latest. A Fetch that does not end keeps its place among maxFetches.
+func (e *Engine) fetch(ctx context.Context, version, request string) (chain.Answer, error) {
+	ctx, cancel := context.WithTimeout(ctx, chain.FetchTimeout)
+	defer cancel()
+	type result struct {
+		answer chain.Answer
+		err    error
+	}
+	done := make(chan result, 1)
+	for place := e.fetches; ; {
+		select {
+		case place <- struct{}{}:
+			place = nil
+			go func() {
+				defer func() { <-e.fetches }()
+				a, err := e.cfg.Executor.Fetch(ctx, version, e.cfg.AppSection, request)
+				done <- result{a, err}
+			}()
+		case r := <-done:
+			return r.answer, r.err
+		case <-ctx.Done():
+			return chain.Answer{}, fmt.Errorf("no answer within %v, with %d fetches running", chain.FetchTimeout,
+				len(e.fetches))
+		}
+	}
+}

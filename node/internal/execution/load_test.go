@@ -1,0 +1,121 @@
+package execution
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/execution/mempool"
+	"github.com/baton-ha/baton/node/settings"
+)
+
+// beginLoad adds transactions of one account in term 1, and sets them aside: those with the first one's nonce load.
+func beginLoad(t *testing.T, p *txPool, txs ...*chain.Tx) {
+	t.Helper()
+	for _, tx := range txs {
+		if err := p.add(tx, Copy{"a", 1}, 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	built := proposal{on: target{term: 1}, txs: p.txs.Take(len(txs), 1<<20)}
+	for _, tx := range built.txs {
+		r := chain.TxResult{Outcome: chain.OutcomeNonceTooHigh}
+		if tx.Nonce() == txs[0].Nonce() {
+			r = chain.TxResult{Outcome: chain.OutcomeLoading, Request: "r"}
+		}
+		built.results = append(built.results, r)
+	}
+	if begin := p.setAside(&built); len(begin) != 1 || len(built.txs) > 0 {
+		t.Fatalf("%d loads begin, and %d transactions are not set aside", len(begin), len(built.txs))
+	}
+}
+
+// Transactions that wait for loads leave room in the pool for other clients.
+func TestLoadsDoNotFillThePool(t *testing.T) {
+	w := newWorld(t)
+	limits := settings.Default().Limits
+	limits.MempoolTxs = 12
+	limits.BlockTxs = 4
+	p := newTxPool(limits, nil)
+	p.lead(1)
+	for range 2 { // the answers free all places
+		var first []*chain.Tx
+		for user, want := range []int{1 + limits.BlockTxs, 1 + limits.MempoolTxs/2 - limits.BlockTxs} {
+			var txs []*chain.Tx
+			for nonce := range uint64(7) {
+				txs = append(txs, w.tx(user, nonce))
+			}
+			beginLoad(t, p, txs...)
+			first = append(first, txs[0])
+			held := slices.IndexFunc(txs, func(tx *chain.Tx) bool { return !p.holds("a", 1, tx.Hash()) })
+			if held != want {
+				t.Fatalf("account %d: the first transaction that was dropped is %d, want %d", user, held, want)
+			}
+		}
+		for _, tx := range first {
+			if err := p.answered(1, tx, chain.Answer{Request: "r"}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		includeAll(p)
+	}
+}
+
+// includeAll empties the pool as a block does.
+func includeAll(p *txPool) {
+	txs := p.txs.Take(p.txs.Len(), 1<<20)
+	p.resolve(1, txs, slices.Repeat([]chain.TxResult{{Outcome: chain.OutcomeIncluded}}, len(txs)), replication.Ref{})
+}
+
+// Transactions with one nonce would all be executed again after each failed fetch.
+func TestLoadKeepsNoRival(t *testing.T) {
+	w := newWorld(t)
+	p := newTxPool(settings.Default().Limits, nil)
+	p.lead(1)
+	first := w.tx(0, 0)
+	rival, err := w.ex.Parse(block.SignTx(w.users[0], append(slices.Clone(first.Raw().Payload), ' ')))
+	if err != nil {
+		t.Fatal(err)
+	}
+	beginLoad(t, p, first, rival)
+	if !p.holds("a", 1, first.Hash()) || p.holds("a", 1, rival.Hash()) {
+		t.Error("the pool does not hold exactly the first transaction")
+	}
+}
+
+// A small transaction with a large answer does not get around the limits of the pool and of the chain's growth.
+func TestAnswersHaveLimits(t *testing.T) {
+	w := newWorld(t)
+	large := chain.Answer{Request: "r", Data: make([]byte, chain.MaxAnswerBytes)}
+	room := answersSize(large) * 3 / 2
+	for _, want := range []error{mempool.ErrFull, mempool.ErrChainLimit} {
+		limits := settings.Default().Limits
+		var limiter mempool.Limiter
+		if errors.Is(want, mempool.ErrFull) {
+			limits.MempoolBytes = room
+		} else {
+			limiter.Set(time.Now(), 1, room)
+		}
+		p := newTxPool(limits, growthNow{&limiter})
+		p.lead(1)
+		for user, want := range []error{nil, want} {
+			tx := w.tx(user, 0)
+			beginLoad(t, p, tx)
+			err := p.answered(1, tx, large)
+			if got := p.answers[tx.Hash()][0]; !errors.Is(err, want) || got.Failed != (want != nil) {
+				t.Errorf("answer %d: %v, want %v; failed: %t", user, err, want, got.Failed)
+			}
+			p.txs.Take(1, 1<<20) // a block is being built
+		}
+		for user := range 2 {
+			p.forget(w.tx(user, 0).Hash())
+		}
+		if p.answerBytes != 0 {
+			t.Errorf("%d bytes of answers are left", p.answerBytes)
+		}
+	}
+}

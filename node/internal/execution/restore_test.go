@@ -1,0 +1,172 @@
+package execution
+
+import (
+	"errors"
+	"maps"
+	"sync/atomic"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/storetest"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// countingApp counts how many messages are executed, and how often genesis is made.
+type countingApp struct {
+	chain.Ledger
+	executed, made *atomic.Int64
+}
+
+func (a countingApp) Genesis(ctx *chain.Context, g *chain.Genesis) error {
+	a.made.Add(1)
+	return a.Ledger.Genesis(ctx, g)
+}
+
+func (a countingApp) Execute(ctx *chain.Context, m chain.Message) error {
+	a.executed.Add(1)
+	return a.Ledger.Execute(ctx, m)
+}
+
+// restart closes the store, opens it again and restores the state after the tip.
+func (w *world) restart(cfg *Config) (*chain.State, error) {
+	w.t.Helper()
+	if err := w.store.Close(); err != nil {
+		w.t.Fatal(err)
+	}
+	w.store = storetest.Open(w.t, w.fs)
+	cfg.Store = w.store
+	all, genesis, err := restoreStates(cfg)
+	if err != nil {
+		return nil, err
+	}
+	tip, hash := w.store.Tip()
+	if tip == 0 {
+		hash = genesis.Hash()
+	}
+	return all.get(hash), nil
+}
+
+// A restart executes the blocks since the newest checkpoint, each once, and no older ones.
+func TestRestoreExecutesOnlyWhatCameAfterTheCheckpoint(t *testing.T) {
+	w := newWorld(t)
+	app := countingApp{executed: &atomic.Int64{}, made: &atomic.Int64{}}
+	w.ex = w.executor(w.genesis, app)
+	cfg := w.config(newRecorder())
+	cfg.State.CheckpointBlocks = 7
+	st, err := w.restart(&cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	const blocks = 40
+	checkpoints := 0
+	for h := block.Height(1); h <= blocks; h++ {
+		var b *block.Block
+		b, st = w.build(st, w.tx(0, uint64(h)-1))
+		w.commit(b)
+		if st.Map().Frozen() {
+			checkpoints++
+			if _, err := w.store.SaveState(t.Context(), st.Map(), h, b.Hash()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if h%3 > 0 {
+			continue
+		}
+		cp, _ := w.store.Checkpoint()
+		app.executed.Store(0)
+		app.made.Store(0)
+		root := st.Root()
+		if st, err = w.restart(&cfg); err != nil || st.Root() != root {
+			t.Fatalf("restart at %d: another state, %v", h, err)
+		}
+		if got, want := app.executed.Load(), int64(h-cp.Height); got != want || want >= 7 {
+			t.Fatalf("restart at %d, checkpoint at %d: %d blocks were executed", h, cp.Height, got)
+		}
+	}
+	if app.made.Load() != 0 {
+		t.Errorf("a restart with a checkpoint made genesis %d times", app.made.Load())
+	}
+	if checkpoints != blocks/7 {
+		t.Errorf("%d checkpoints", checkpoints)
+	}
+}
+
+// A directory recognizes its own genesis without making it. It refuses one that differs in one balance, and one that
+// another App adds to.
+func TestRestoreKnowsItsGenesis(t *testing.T) {
+	w := newWorld(t)
+	cfg := w.config(newRecorder())
+	cfg.State.CheckpointBytes = 1 // even a small genesis is a checkpoint
+	start := func(g *chain.Genesis, app chain.App) error {
+		t.Helper()
+		cfg.Executor = w.executor(g, app)
+		st, err := w.restart(&cfg)
+		if err != nil {
+			return err
+		}
+		want, fresh, err := cfg.Executor.Genesis(nil)
+		if cp, ok := w.store.Checkpoint(); err != nil || !ok || cp.Height != 0 {
+			t.Fatalf("checkpoint %+v %t, genesis %v", cp, ok, err)
+		}
+		if st == nil || st.BlockHash() != want.Hash() || st.Root() != fresh.Root() {
+			t.Fatalf("the state of genesis is %v, want that of %v", st, want.Hash())
+		}
+		return nil
+	}
+	app := countingApp{executed: &atomic.Int64{}, made: &atomic.Int64{}}
+	for i, want := range []int64{2, 1, 1} { // the test makes it once
+		app.made.Store(0)
+		if err := start(w.genesis, app); err != nil || app.made.Load() != want {
+			t.Fatalf("start %d: genesis was made %d times, %v", i, app.made.Load(), err)
+		}
+	}
+	other := *w.genesis
+	other.Balances = maps.Clone(other.Balances)
+	other.Balances[public(w.users[0])] = map[string]chain.Amount{chain.NativeAsset: chain.NewAmount(1)}
+	if err := start(&other, app); !errors.Is(err, ErrWrongChain) {
+		t.Errorf("another balance: %v", err)
+	}
+	if err := start(w.genesis, donor{app}); !errors.Is(err, ErrWrongChain) {
+		t.Errorf("another app: %v", err)
+	}
+	if err := start(w.genesis, app); err != nil {
+		t.Errorf("its own: %v", err)
+	}
+}
+
+// donor is an App that adds to genesis.
+type donor struct{ countingApp }
+
+func (donor) Name() string { return "donor" }
+
+func (donor) Genesis(ctx *chain.Context, _ *chain.Genesis) error {
+	return ctx.Set([]byte("given"), []byte("more"))
+}
+
+// A block that a damaged executor left above the commit does not keep a node from starting. A committed one does.
+func TestRestoreWithABlockThatCannotBeReproduced(t *testing.T) {
+	w := newWorld(t)
+	cfg := w.config(newRecorder())
+	if _, _, err := restoreStates(&cfg); err != nil {
+		t.Fatal(err)
+	}
+	genesis, err := w.store.Block(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	bad := child(genesis, 1)
+	storetest.Write(t, w.store, blockstore.Batch{Append: []*block.Block{bad, child(bad, 0)}})
+	all, _, err := restoreStates(&cfg)
+	if err != nil {
+		t.Fatalf("uncommitted: %v", err)
+	}
+	if all.get(genesis.Hash()) == nil || all.get(bad.Hash()) != nil {
+		t.Error("there must be a state of genesis and none of the block")
+	}
+	storetest.Write(t, w.store,
+		blockstore.Batch{Commit: &blockstore.Commit{Height: 1, Hash: bad.Hash(), CTerm: 1, From: 1}})
+	if _, _, err := restoreStates(&cfg); !isRefusal(err) {
+		t.Errorf("committed: %v", err)
+	}
+}

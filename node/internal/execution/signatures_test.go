@@ -1,0 +1,224 @@
+package execution
+
+import (
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/storetest"
+	"github.com/baton-ha/baton/node/consensus/keyring"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// members answers for the other members. The member "silent" never does.
+type members struct {
+	answer peerapi.Signatures
+	key    ed25519.PrivateKey
+}
+
+func (members) Connected() []string { return []string{"node2", "silent"} }
+
+func (m members) Signatures(ctx context.Context, id string, _ block.Height) (peerapi.Signatures, error) {
+	if id == "silent" {
+		<-ctx.Done()
+		return peerapi.Signatures{}, ctx.Err()
+	}
+	return m.answer, nil
+}
+
+func (m members) AskKey(context.Context, string, block.Key) (ed25519.PrivateKey, error) {
+	return m.key, nil
+}
+
+// unsigned is a follower whose block 1 is committed and waits for its signature.
+type unsigned struct {
+	*Engine
+	r     *recorder
+	key   ed25519.PrivateKey
+	valid block.Signature
+	done  chan error
+}
+
+// waitUnsigned starts the finalizer's work on block 1. It is called in a bubble of testing/synctest.
+func waitUnsigned(t *testing.T, tune func(*unsigned)) *unsigned {
+	t.Helper()
+	w := newWorld(t)
+	states, blocks := w.chained(1)
+	w.storeGenesis()
+	w.commit(blocks[1])
+	u := &unsigned{r: newRecorder(), key: w.key, valid: block.Sign(w.key, blocks[1].Hash()), done: make(chan error, 1)}
+	u.r.view.Store(&replication.View{Role: core.RoleFollower})
+	u.Engine = w.engine(u.r, states[0], states...)
+	tune(u)
+	go func() { u.done <- u.finalizer.finalize(t.Context(), finalTask{ref: replication.Ref{Height: 1}}) }()
+	synctest.Wait()
+	return u
+}
+
+func (u *unsigned) elect() {
+	u.r.view.Store(&replication.View{Role: core.RoleLeader})
+	u.Signatures().Elected()
+}
+
+// signature returns the signature with which block 1 is final, zero if it is not.
+func (u *unsigned) signature() block.Signature {
+	synctest.Wait()
+	f, _ := u.final.Final(1)
+	return f.Signature
+}
+
+// afterForgery returns the signature of block 1 on a follower that has received a wrong one, and whether it is valid
+// after the right one has come, too.
+func afterForgery(t *testing.T, tune func(*Engine)) (first block.Signature, valid bool) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		u := waitUnsigned(t, func(u *unsigned) { tune(u.Engine) })
+		u.Signatures().Receive(1, block.Sign(u.key, block.Hash{1}))
+		<-time.After(time.Minute) // of virtual time
+		first = u.signature()
+		u.Signatures().Receive(1, u.valid)
+		valid = u.signature() == u.valid
+	})
+	return first, valid
+}
+
+// A follower has the key. Still it waits for the leader's signature, and verifies it.
+func TestFollowerVerifiesAndNeverSigns(t *testing.T) {
+	if first, valid := afterForgery(t, func(*Engine) {}); !first.IsZero() || !valid {
+		t.Errorf("final with %v, then valid: %v", first, valid)
+	}
+}
+
+// A member that does not answer delays nothing.
+func TestWaysToASignature(t *testing.T) {
+	withoutKey := func(u *unsigned, m members) {
+		u.cfg.Keys, _ = keyring.Open(keyring.Config{Key: storetest.Key(201), From: 9}) // a later key, and no file
+		u.cfg.Keys.Connect(m)
+		u.Signatures().Connect(m)
+		u.elect()
+	}
+	for name, c := range map[string]struct {
+		before, after func(*unsigned)
+		within        time.Duration
+	}{
+		"a member has it": {within: askAfter, before: func(u *unsigned) {
+			u.Signatures().Connect(members{answer: peerapi.Signatures{List: []block.Signature{u.valid}}})
+		}},
+		"it arrives during the requests": {
+			before: func(u *unsigned) { u.Signatures().Connect(members{}) },
+			after:  func(u *unsigned) { u.Signatures().Receive(1, u.valid) },
+		},
+		"this node wins an election": {
+			before: func(u *unsigned) { u.Signatures().Connect(members{}) }, after: (*unsigned).elect,
+		},
+		"the leader fetches the key": {within: askAfter, before: func(u *unsigned) {
+			withoutKey(u, members{key: u.key})
+		}},
+		"the leader takes a signature for lack of the key": {within: askAfter, before: func(u *unsigned) {
+			withoutKey(u, members{answer: peerapi.Signatures{List: []block.Signature{u.valid}}})
+		}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			u := waitUnsigned(t, c.before)
+			if c.after != nil {
+				<-time.After(2 * askAfter)
+				c.after(u)
+			}
+			<-time.After(c.within + 1)
+			if u.signature() != u.valid || len(u.done) == 0 {
+				t.Errorf("%s: block 1 is not final", name)
+			}
+		})
+	}
+}
+
+// The members have pruned a block that is committed here. It is final, and is not served without its signature.
+func TestPrunedSignatureStopsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		u := waitUnsigned(t, func(u *unsigned) { u.Signatures().Connect(members{answer: peerapi.Signatures{Base: 2}}) })
+		err := <-u.done
+		if _, served := u.final.Final(1); err != nil || u.final.Height() != 1 || !blockstore.IsDamage(served) {
+			t.Errorf("height %d, %v; the block is read with %v", u.final.Height(), err, served)
+		}
+	})
+}
+
+// A certificate carries the signatures that its receiver lacks.
+func TestRecentSignatures(t *testing.T) {
+	w := newWorld(t)
+	states, _ := w.chained(0)
+	s := w.engine(newRecorder(), states[0]).Signatures()
+	s.Receive(2, block.Signature{2}, block.Signature{3}, block.Signature{4})
+	s.Receive(maxAhead+1, block.Signature{9})
+	for _, c := range []struct {
+		h, count block.Height
+		want     []block.Signature
+	}{
+		{4, 1, []block.Signature{{4}}},
+		{4, 4, []block.Signature{{2}, {3}, {4}}},
+		{5, 2, []block.Signature{{4}, {}}},
+		{4, 0, nil},
+		{maxAhead + 1, 1, []block.Signature{{}}},
+	} {
+		if got := s.Recent(c.h, c.count); !slices.Equal(got, c.want) {
+			t.Errorf("%d up to height %d: %v", c.count, c.h, got)
+		}
+	}
+}
+
+// signRolledBack lets a leader sign whose chain lacks its newest signed block.
+func signRolledBack(t *testing.T, tune func(*Engine)) (signed bool, err error) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		u := waitUnsigned(t, func(u *unsigned) {
+			tune(u.Engine)
+			u.r.rolledBack = true
+			u.elect()
+		})
+		err, signed = <-u.done, !u.signature().IsZero()
+	})
+	return signed, err
+}
+
+// A node whose chain lacks its newest signed block signs nothing (PROTOCOL R12).
+func TestRolledBackNodeSignsNothing(t *testing.T) {
+	if signed, err := signRolledBack(t, func(*Engine) {}); !errors.Is(err, ErrRolledBack) || signed {
+		t.Errorf("signed: %v, %v", signed, err)
+	}
+}
+
+// A node starts with committed blocks that have no signatures. They are not final, and it does not sign them.
+func TestRestoreSignsNothing(t *testing.T) {
+	w := newWorld(t)
+	_, blocks := w.chained(30)
+	w.storeGenesis()
+	w.commit(blocks[1:]...)
+	w.sign(blocks[1])
+	cfg := w.config(newRecorder())
+	cfg.State.CheckpointBlocks = 3
+	restored, err := Restore(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	signed, _ := w.store.SignerRecord()
+	if cp, _ := w.store.Checkpoint(); restored.Final.Height() != 1 || signed != 1 || cp.Height > 1 {
+		t.Errorf("final %d, signed %d, checkpoint %d", restored.Final.Height(), signed, cp.Height)
+	}
+	e := New(cfg, restored)
+	ctx, stop := context.WithCancel(within(t))
+	ended := make(chan struct{})
+	go func() { e.Run(ctx); close(ended) }()
+	if _, err := e.final.Wait(ctx, 30); err != nil {
+		t.Errorf("as the leader: %v", err)
+	}
+	stop()
+	<-ended
+}

@@ -1,0 +1,72 @@
+package execution
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/consensus/keyring"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// OwnChain is the replication core: *replication.Chain. Only the owner loop may call it.
+type OwnChain interface {
+	BlockAt(h block.Height) (*block.Block, bool)
+	MaySign(r replication.Ref) bool
+	Lacks(r replication.Ref) bool
+}
+
+var errNotElected = errors.New("only the leader signs")
+
+// signer is the only code that signs blocks (PROTOCOL R12). It signs in the owner loop, so this node's role and the
+// commit are checked in the same step that uses the key (R1).
+type signer struct {
+	cfg   *Config
+	final *FinalChain
+}
+
+// sign signs a committed block with the key of its height. It returns errNotElected, [keyring.ErrMissing], or an error
+// that must stop the node. Owner loop.
+func (s *signer) sign(own OwnChain, ref replication.Ref, signers block.Signers) (block.Signature, error) {
+	if !own.MaySign(ref) {
+		return block.Signature{}, errNotElected
+	}
+	st := s.final.State()
+	if last := (replication.Ref{Height: st.Height(), Hash: st.BlockHash()}); own.Lacks(last) {
+		return block.Signature{}, fmt.Errorf("%w (signed %v)", ErrRolledBack, last)
+	}
+	if err := s.cfg.Trusted.Check(ref.Height, ref.Hash); err != nil {
+		return block.Signature{}, err
+	}
+	public := signers.At(ref.Height)
+	key := s.cfg.Keys.Key(public)
+	if key == nil {
+		return block.Signature{}, fmt.Errorf("%w %s", keyring.ErrMissing, public)
+	}
+	s.cfg.Trace.Signed(ref.Height, ref.Hash)
+	return block.Sign(key, ref.Hash), nil
+}
+
+// signInLoop is sign for the other goroutines. It waits for a step of the owner loop, or until ctx ends.
+func (s *signer) signInLoop(ctx context.Context, ref replication.Ref, signers block.Signers) (block.Signature, error) {
+	if s.cfg.View.Load().Role != core.RoleLeader {
+		return block.Signature{}, errNotElected
+	}
+	var signature block.Signature
+	result := make(chan error, 1)
+	if !s.cfg.Loop.WithChain(func(own OwnChain) {
+		var err error
+		signature, err = s.sign(own, ref, signers)
+		result <- err
+	}) {
+		return block.Signature{}, errNotElected
+	}
+	select {
+	case err := <-result:
+		return signature, err
+	case <-ctx.Done():
+		return block.Signature{}, errNotElected
+	}
+}

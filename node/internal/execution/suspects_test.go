@@ -1,0 +1,112 @@
+package execution
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus/replication"
+)
+
+// moodyApp writes its mood for each payment, besides the payment.
+type moodyApp struct {
+	chain.Ledger
+	mood func() string
+}
+
+func (a moodyApp) Execute(ctx *chain.Context, m chain.Message) error {
+	if err := ctx.Set([]byte("mood"), []byte(a.mood())); err != nil {
+		return err
+	}
+	return a.Ledger.Execute(ctx, m)
+}
+
+// log is a log that may be read while it is written.
+type log struct {
+	mu   sync.Mutex
+	text bytes.Buffer
+}
+
+func (l *log) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(p)
+}
+
+func (l *log) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.String()
+}
+
+// An application that depends on chance or on a clock in seconds is named, with the transaction and the key. When this
+// node leads, it rejects the transaction, and takes others.
+func TestUndeterministicApplicationIsNamed(t *testing.T) {
+	for name, mood := range map[string]func() string{
+		"chance": func() string { return fmt.Sprint(rand.Uint64()) },
+		"clock":  func() string { return fmt.Sprint(time.Now().Unix()) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t)
+			leader := w.executor(w.genesis, moodyApp{mood: func() string { return "of the leader" }})
+			w.ex = w.executor(w.genesis, moodyApp{mood: mood})
+			w.storeGenesis()
+			_, st, err := w.ex.Genesis(nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			bad, good := w.tx(0, 0), w.tx(1, 0)
+			b, _, _, err := leader.Build(st, chain.BuildSpec{Proposer: "other", Term: 1}, []*chain.Tx{bad})
+			if err != nil {
+				t.Fatal(err)
+			}
+			r, out := newRecorder(), &log{}
+			cfg := w.config(r)
+			cfg.Logger = zerolog.New(out)
+			e := w.engineWith(cfg, st, st)
+			done := make(chan struct{})
+			go func() { e.explainLater(t.Context()); close(done) }()
+			if err := e.execute(t.Context(), request{b, 0}); err != nil {
+				t.Fatal(err)
+			}
+			if r.results[b.Hash()] != ResultMismatch {
+				t.Fatalf("result %v", r.results)
+			}
+			for deadline := time.Now().Add(patience); e.suspects.refuse() == nil; {
+				if time.Now().After(deadline) {
+					t.Fatalf("the application is not blamed: %s", out)
+				}
+				time.Sleep(time.Millisecond) //nolint:forbidigo // polls a condition
+			}
+			for _, part := range []string{"not deterministic", bad.Hash().String(), `the key \"mood\"`} {
+				if !strings.Contains(out.String(), part) {
+					t.Errorf("the log lacks %s: %s", part, out)
+				}
+			}
+
+			var proposed *block.Block
+			r.propose = func(b *block.Block, _ func(error)) { proposed = b }
+			e.Lead(2)
+			for _, tx := range []*chain.Tx{bad, good} {
+				if err := e.Add(tx, Copy{Node: "node1"}, 0); err != nil {
+					t.Fatal(err)
+				}
+			}
+			on := target{tip: replication.Ref{Hash: st.BlockHash()}, term: 2}
+			if _, err := e.buildOn(t.Context(), on, 0, false); err != nil {
+				t.Fatal(err)
+			}
+			if proposed == nil || len(proposed.Txs) != 1 || proposed.Txs[0].Hash() != good.Hash() {
+				t.Errorf("this node proposes %+v", proposed)
+			}
+		})
+	}
+}

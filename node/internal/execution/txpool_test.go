@@ -1,0 +1,170 @@
+package execution
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// A rejection names the newest copy of each node that was in the pool, and these leave the pool with it (PROTOCOL T3).
+func TestRejectionNamesTheCopiesThatAreGone(t *testing.T) {
+	w := newWorld(t)
+	p := newTxPool(settings.Default().Limits, nil)
+	p.lead(3)
+	tx, other := w.tx(0, 0), w.tx(1, 0)
+	for _, c := range []Copy{{"a", 1}, {"b", 9}, {"a", 2}} {
+		if err := p.add(tx, c, 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := p.add(other, Copy{"b", 9}, 0); err != nil {
+		t.Fatal(err)
+	}
+	for _, tt := range []struct {
+		node string
+		term core.Term
+		want bool
+	}{{"a", 3, true}, {"b", 3, true}, {"c", 3, false}, {"a", 2, false}} {
+		if got := p.holds(tt.node, tt.term, tx.Hash()); got != tt.want {
+			t.Errorf("a copy of %s for term %d is held: %v", tt.node, tt.term, got)
+		}
+	}
+	no := []chain.TxResult{{Outcome: chain.OutcomeRejected, Err: &chain.TxError{Kind: chain.Rejected, Message: "no"}}}
+	at := replication.Ref{Height: 7}
+	taken := p.txs.Take(1, 1<<20)
+	if out := p.resolve(2, taken, no, at); len(out) > 0 || !p.holds("a", 3, taken[0].Hash()) &&
+		!p.holds("b", 3, taken[0].Hash()) {
+		t.Errorf("a result of an earlier leadership counts: %+v", out)
+	}
+	rejected := map[block.Hash]Rejection{}
+	for range 2 {
+		for _, r := range p.resolve(3, p.txs.Take(1, 1<<20), no, at) {
+			rejected[r.Tx] = r
+		}
+	}
+	if r := rejected[tx.Hash()]; !slices.Equal(r.Copies, []Copy{{"b", 9}, {"a", 2}}) || r.DecidedOn != at ||
+		r.Err.Message != "no" {
+		t.Errorf("%+v", r)
+	}
+	if r := rejected[other.Hash()]; !slices.Equal(r.Copies, []Copy{{"b", 9}}) {
+		t.Errorf("%+v", r)
+	}
+	if p.holds("a", 3, tx.Hash()) || p.txs.Len() != 0 || len(p.copies) != 0 {
+		t.Errorf("%d transactions and the copies of %d are left", p.txs.Len(), len(p.copies))
+	}
+}
+
+// A leadership begins with an empty pool: transactions from before may have been answered by another leader since.
+func TestLeadershipBeginsWithAnEmptyPool(t *testing.T) {
+	w := newWorld(t)
+	p := newTxPool(settings.Default().Limits, nil)
+	p.lead(1)
+	tx := w.tx(0, 0)
+	if err := p.add(tx, Copy{"a", 1}, 0); err != nil {
+		t.Fatal(err)
+	}
+	p.lead(2)
+	if p.txs.Len() != 0 || p.holds("a", 1, tx.Hash()) || p.holds("a", 2, tx.Hash()) {
+		t.Error("a transaction of the earlier leadership is left")
+	}
+}
+
+// A transaction that has waited too long for an earlier nonce leaves the pool with its copies.
+func TestExpiredTransactionsLeaveWithTheirCopies(t *testing.T) {
+	w := newWorld(t)
+	limits := settings.Default().Limits
+	p := newTxPool(limits, nil)
+	p.lead(1)
+	tx := w.tx(0, 5)
+	if err := p.add(tx, Copy{"a", 1}, 0); err != nil {
+		t.Fatal(err)
+	}
+	ahead := []chain.TxResult{{Outcome: chain.OutcomeNonceTooHigh, Err: &chain.TxError{Kind: chain.BadNonce}}}
+	if out := p.resolve(1, p.txs.Take(1, 1<<20), ahead, replication.Ref{}); len(out) > 0 || !p.holds("a", 1,
+		tx.Hash()) {
+		t.Errorf("a transaction with a nonce that is too high does not wait: %+v", out)
+	}
+	if out := p.expire(limits.AheadWait - 1); len(out) > 0 {
+		t.Errorf("%d transactions expired too early", len(out))
+	}
+	out := p.expire(limits.AheadWait)
+	if len(out) != 1 || out[0].tx != tx || out[0].term != 1 || !slices.Equal(out[0].copies, []Copy{{"a", 1}}) ||
+		p.holds("a", 1, tx.Hash()) {
+		t.Errorf("%+v", out)
+	}
+}
+
+// A new leader rejects nothing on an older state than that after its takeover: a block above it may hold the
+// transaction.
+func TestRejectionOfANonceNeedsTheTakeover(t *testing.T) {
+	w, r := newWorld(t), newRecorder()
+	states, blocks := w.chained(0)
+	e := w.engine(r, states[0], states[0])
+	tip := replication.Ref{Hash: blocks[0].Hash()}
+	for _, step := range []struct {
+		v    replication.View
+		want int
+	}{
+		{replication.View{Term: 1, Leading: true, Tip: tip}, 0},
+		{replication.View{Term: 2, Tip: tip}, 0},
+		// cannot be reproduced here
+		{replication.View{Term: 2, Leading: true, Tip: replication.Ref{Height: 1, Hash: block.Hash{1}}}, 0},
+		{replication.View{Term: 2, Leading: true, Tip: tip}, 1},
+	} {
+		r.view.Store(&step.v)
+		e.RejectNonce(w.tx(0, 7), 2, Copy{"a", 1})
+		if got := len(r.rejected); got != step.want {
+			t.Errorf("%+v: %d rejections, want %d", step.v, got, step.want)
+		}
+	}
+	if x := r.rejected[0]; x.Err.Kind != chain.BadNonce || x.DecidedOn != tip ||
+		!slices.Equal(x.Copies, []Copy{{"a", 1}}) {
+		t.Errorf("%+v", x)
+	}
+}
+
+// A transaction by which the chain may not grow may be in a block of an earlier leader, or in a newer one of this
+// leader than the published tip. So it is rejected on the state of the newest block only.
+func TestRejectionOfASizeNeedsTheTip(t *testing.T) {
+	w, r := newWorld(t), newRecorder()
+	states, blocks := w.chained(1)
+	e := w.engine(r, states[0], states...)
+	tip := replication.Ref{Hash: blocks[0].Hash()}
+	r.view.Store(&replication.View{Term: 2, Leading: true, Tip: tip})
+	e.resolved.Store(&target{replication.Ref{Height: 1}, 2})
+	if e.RejectSize(w.tx(0, 0), 2, Copy{"a", 1}); len(r.rejected) != 0 {
+		t.Error("rejected on an older state than that after this leader's newest block")
+	}
+	e.resolved.Store(&target{replication.Ref{Height: 1}, 1})
+	e.RejectSize(w.tx(0, 0), 2, Copy{"a", 1})
+	if len(r.rejected) != 1 || r.rejected[0].Err.Kind != chain.ChainLimit || r.rejected[0].DecidedOn != tip {
+		t.Fatalf("%d rejections: %+v", len(r.rejected), r.rejected)
+	}
+	r.view.Store(&replication.View{Term: 2, Leading: true, Tip: replication.Ref{Height: 1, Hash: blocks[1].Hash()}})
+	e.RejectSize(w.tx(0, 0), 2, Copy{"a", 1})
+	if len(r.rejected) != 2 || r.rejected[1].Err.Kind != chain.BadNonce || r.rejected[1].Err.ExpectedNonce != 1 {
+		t.Errorf("a transaction that is in the chain: %+v", r.rejected)
+	}
+}
+
+// Many rejections may wait for the takeover, so they do not keep the stack of an application that panicked.
+func TestRejectionsHaveNoStacks(t *testing.T) {
+	w, r := newWorld(t), newRecorder()
+	states, _ := w.chained(0)
+	e := w.engine(r, states[0], states[0])
+	e.Lead(1)
+	e.resolve(proposal{on: target{term: 1}, txs: []*chain.Tx{w.tx(0, 0)}, results: []chain.TxResult{
+		{
+			Outcome: chain.OutcomeRejected,
+			Err:     &chain.TxError{Kind: chain.Rejected, Message: "no", Stack: make([]byte, 1<<20)},
+		},
+	}})
+	if len(r.rejected) != 1 || r.rejected[0].Err.Message != "no" || r.rejected[0].Err.Stack != nil {
+		t.Errorf("%d rejections: %+v", len(r.rejected), r.rejected)
+	}
+}

@@ -1,0 +1,217 @@
+// Package reads answers the reads of the API from the final chain of a node: blocks, receipts, accounts, proofs, and
+// the queries of the application. A processor and a replica both embed a Reader.
+//
+// A read is linearizable unless the client asks for a local one: the Reader first gets a height that includes
+// everything that was final on any node before the call, waits until this node has it, and reads that state.
+package reads
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/catchup/repair"
+	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+const (
+	// readWait is how long a read waits for a leader.
+	readWait = 3 * time.Second
+	// indexRetry is the pause after a request for a read index has failed.
+	indexRetry = 10 * time.Millisecond
+)
+
+// Config has the settings and dependencies of a Reader.
+type Config struct {
+	Store    *blockstore.Store
+	Final    *execution.FinalChain
+	History  *repair.History
+	Executor *chain.Executor
+	Repairer *repair.Repairer
+	Leader   Leader
+	Orders   Orders
+	Guard    DryRunGuard // nil without a supervisor
+	Logger   zerolog.Logger
+}
+
+// Leader is the way to the leader, which may be this node.
+type Leader interface {
+	// ReadIndex returns a height that includes everything that was final on any node before the call (PROTOCOL R20).
+	ReadIndex(ctx context.Context) (block.Height, error)
+}
+
+// Reader answers reads. Make one with New. It is safe for concurrent use.
+type Reader struct {
+	cfg        Config
+	querySlots chan struct{}
+	dryRunSlot chan struct{}   // holds one element during a dry run
+	running    context.Context // of all queries
+	endQueries context.CancelFunc
+	replaySlot chan struct{} // holds one element during a replay
+	nextReplay time.Time     // earliest start of the next replay; guarded by replaySlot
+}
+
+// New returns a Reader. One core stays free for the chain, because nothing stops a query that loops without reading the
+// state.
+func New(cfg Config) *Reader {
+	r := &Reader{cfg: cfg, querySlots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)-1))}
+	r.dryRunSlot = make(chan struct{}, 1)
+	r.replaySlot = make(chan struct{}, 1)
+	r.running, r.endQueries = context.WithCancel(context.Background())
+	return r
+}
+
+// State returns the state after the newest final block of this node. Other nodes may have newer ones.
+func (r *Reader) State() *chain.State { return r.cfg.Final.State() }
+
+// ReadIndex returns a height that includes everything that was final on any node before the call. It returns the API's
+// 503 if no leader can be reached in time.
+func (r *Reader) ReadIndex(ctx context.Context) (block.Height, error) {
+	ctx, cancel := context.WithTimeout(ctx, readWait)
+	defer cancel()
+	for {
+		h, err := r.cfg.Leader.ReadIndex(ctx)
+		if err == nil {
+			return h, nil
+		}
+		if !wait.Sleep(ctx, indexRetry) {
+			return 0, api.NoLeader(0)
+		}
+	}
+}
+
+// ConsistentState returns a final state that includes everything that was final on any node before the call: a
+// linearizable read (PROTOCOL R20). It returns the API's 503 if no leader can be reached in time.
+func (r *Reader) ConsistentState(ctx context.Context) (*chain.State, error) {
+	ctx, cancel := context.WithTimeout(ctx, readWait)
+	defer cancel()
+	h, err := r.ReadIndex(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return r.cfg.Final.AwaitExecuted(ctx, r.cfg.Executor, h)
+}
+
+// readable returns a final state. Unless local is set, it includes everything that was final before the call.
+func (r *Reader) readable(ctx context.Context, local bool) (*chain.State, error) {
+	if local {
+		return r.cfg.Final.State(), nil
+	}
+	return r.ConsistentState(ctx)
+}
+
+// ClientError returns the answer to a client for an error of reading st, nil for nil. While a slow request reads, many
+// blocks may become final. Then st, or the block that proves it, may be pruned, and the client has to try again.
+func (r *Reader) ClientError(st *chain.State, err error) error {
+	if r.cfg.Final.Outdated(st, err) || errors.Is(err, blockstore.ErrPruned) {
+		return api.Unavailable("the state that this was to be read from was pruned meanwhile: try again")
+	}
+	return r.cfg.Repairer.ClientError(err)
+}
+
+// Receipt returns the receipt of a final transaction, false if there is none.
+func (r *Reader) Receipt(ctx context.Context, hash block.Hash) (api.Receipt, bool, error) {
+	receipt, ok, err := r.cfg.History.Receipt(ctx, hash)
+	if errors.Is(err, repair.ErrReceiptGone) {
+		return api.Receipt{}, false, nil // a hash does not show whether the transaction is old or on its way
+	}
+	if err != nil || !ok {
+		return receipt, ok, r.cfg.Repairer.ClientError(err)
+	}
+	e, err := r.Events(ctx, receipt.Height)
+	receipt.Events = api.NewTxEvents(e, receipt.Index)
+	return receipt, err == nil, err
+}
+
+// Events returns the events of a final block, nil if it has none.
+func (r *Reader) Events(ctx context.Context, h block.Height) (*block.Events, error) {
+	e, err := r.cfg.History.Events(ctx, h)
+	return e, r.cfg.Repairer.ClientError(err)
+}
+
+// Final returns a final block, api.ErrNotFound above the newest.
+func (r *Reader) Final(ctx context.Context, h block.Height) (block.Final, error) {
+	f, err := r.cfg.History.Final(ctx, h)
+	if errors.Is(err, blockstore.ErrNotFound) || errors.Is(err, blockstore.ErrNotFinal) {
+		return f, api.ErrNotFound
+	}
+	return f, r.cfg.Repairer.ClientError(err)
+}
+
+// Signers returns the processor keys of all final blocks.
+func (r *Reader) Signers() block.Signers { return r.cfg.Final.Signers() }
+
+// Latest returns the newest final height.
+func (r *Reader) Latest(context.Context) block.Height { return r.cfg.Final.Height() }
+
+// Account reads an account from a final state. Unless local is set, that state includes everything that was final
+// before the call.
+func (r *Reader) Account(ctx context.Context, pub [32]byte, local bool) (api.Account, error) {
+	return r.account(ctx, pub, local, false)
+}
+
+// ProvenAccount is Account with a proof.
+func (r *Reader) ProvenAccount(ctx context.Context, pub [32]byte, local bool) (api.Account, error) {
+	return r.account(ctx, pub, local, true)
+}
+
+func (r *Reader) account(ctx context.Context, pub chain.PublicKey, local, proof bool) (api.Account, error) {
+	st, err := r.readable(ctx, local)
+	if err != nil {
+		return api.Account{}, err
+	}
+	acc, err := st.Account(pub)
+	if err != nil {
+		return api.Account{}, r.ClientError(st, fmt.Errorf("read account %v: %w", pub, err))
+	}
+	a := api.Account{
+		PublicKey: pub.String(), Nonce: acc.Nonce, Balances: acc.Balances, Height: st.Height(),
+		Keys: acc.Keys.Keys(), Threshold: acc.Keys.Quorum,
+	}
+	if !proof {
+		return a, nil
+	}
+	entry, err := r.entry(st, chain.AccountKey(pub), true)
+	a.Proof = entry.Proof
+	return a, r.ClientError(st, err)
+}
+
+// StateEntry reads one entry of a final state, as Account does, with a proof if asked for.
+func (r *Reader) StateEntry(ctx context.Context, key []byte, local, proof bool) (api.StateEntry, error) {
+	st, err := r.readable(ctx, local)
+	if err != nil {
+		return api.StateEntry{}, err
+	}
+	e, err := r.entry(st, key, proof)
+	return e, r.ClientError(st, err)
+}
+
+func (r *Reader) entry(st *chain.State, key []byte, proof bool) (api.StateEntry, error) {
+	value, ok, err := st.Map().Get(key)
+	if err != nil {
+		return api.StateEntry{}, fmt.Errorf("read state %x: %w", key, err)
+	}
+	e := api.StateEntry{Key: key, Present: ok, Value: value, Height: st.Height()}
+	if !proof {
+		return e, nil
+	}
+	nodes, err := st.Map().Prove(key)
+	if err != nil {
+		return e, fmt.Errorf("prove state %x: %w", key, err)
+	}
+	f, err := r.cfg.Final.Final(st.Height())
+	if err != nil {
+		return e, fmt.Errorf("prove state %x: %w", key, err)
+	}
+	e.Proof = api.NewStateProof(f, st.Signers(), key, value, ok, nodes)
+	return e, nil
+}

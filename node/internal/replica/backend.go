@@ -1,0 +1,166 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/base"
+	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/server"
+)
+
+var _ server.Backend = (*Replica)(nil)
+
+// readyAge is how old the view of the cluster may be on a ready replica. A processor sends one ten times a second.
+const readyAge = 3 * time.Second
+
+// Ready returns nil if this replica has caught up with a cluster that has a leader.
+func (r *Replica) Ready() error {
+	if err := r.follower.outdated(); err != nil {
+		return err
+	}
+	v, own := r.upstream.view(), r.State().Height()
+	switch {
+	case time.Since(v.at) > readyAge:
+		return errors.New("cut off from the processors")
+	case v.Leader == "":
+		return errors.New("the processors have no leader")
+	case r.contradicted():
+		return execution.ErrOtherHistory
+	case v.highest > own+base.ReadyLag:
+		return fmt.Errorf("%d blocks behind the processors", v.highest-own)
+	}
+	return nil
+}
+
+// examination is the Replica as its monitor sees it.
+type examination Replica
+
+// Examine implements health.Source.
+func (x *examination) Examine(time.Time) []api.Problem {
+	r := (*Replica)(x)
+	problems, v := slices.Clone(r.disk.Problems()), r.upstream.view()
+	switch err := r.Ready(); {
+	case err == nil, time.Since(v.at) <= readyAge && v.Leader == "": // the processors report the latter
+		return problems
+	case time.Since(v.at) > readyAge:
+		return append(problems, health.NewProblem(api.ReasonCutOff, "no processor answers at %s",
+			strings.Join(r.cfg.Upstream, ", ")))
+	case r.contradicted():
+		p := health.NewProblem(api.ReasonOtherChain, "%v", err)
+		p.Next = "Keep the data directory of this replica: it may be the last copy of its blocks. See RECOVERY.md."
+		return append(problems, p)
+	default:
+		return append(problems, health.NewProblem(api.ReasonBehind, "%v", err))
+	}
+}
+
+// Status returns the status of this replica, and the members as a processor has reported them.
+func (r *Replica) Status() api.Status {
+	v := r.upstream.view()
+	out := r.base.Status(r.State())
+	out.State = api.StateReplica
+	out.Term = v.Term
+	out.Leader = v.Leader
+	out.ConfigVersion = v.ConfigVersion
+	out.Quorum = v.Quorum
+	out.Invited = v.Invited
+	out.Removed = v.Removed
+	if time.Since(v.at) > readyAge {
+		out.Leader = ""
+	}
+	for _, m := range v.Members {
+		out.Members = append(out.Members,
+			api.Member{ID: m.ID, Addr: m.Addr, Voter: m.Voter, Alive: m.Alive, Height: m.Height, Held: m.Held})
+	}
+	return out
+}
+
+// Cluster returns the members as a processor has reported them, with the chain of this replica.
+func (r *Replica) Cluster() api.Cluster {
+	v, st := r.upstream.view(), r.State()
+	out, age := v.Cluster, time.Since(v.at)
+	out.Node = r.cfg.ID
+	out.Height = st.Height()
+	out.TipHash = st.BlockHash()
+	out.StateRoot = st.Root()
+	out.Time = time.Now().UnixMilli()
+	out.ChainID = st.ChainID()
+	out.ChainVersion = st.ChainVersion()
+	if age > readyAge {
+		out.Leader = ""
+	}
+	out.Members = make([]api.ClusterMember, len(v.Members))
+	for i, m := range v.Members {
+		if m.HeardMs >= 0 {
+			m.HeardMs += age.Milliseconds()
+		}
+		m.Alive = m.Alive && age <= readyAge
+		out.Members[i] = m
+	}
+	out.Problems = r.base.Monitor.Problems()
+	out.Verdict = health.Judge(&out)
+	return out
+}
+
+// WatchCluster returns the same several times a second.
+func (r *Replica) WatchCluster(ctx context.Context) <-chan *api.Cluster {
+	ch := r.watchers.Subscribe(ctx, 1)
+	c := r.Cluster()
+	r.watchers.PublishLatest(&c)
+	return ch
+}
+
+// HoldsLease returns false: a replica never leads.
+func (r *Replica) HoldsLease(context.Context) bool { return false }
+
+var _ server.AdminBackend = (*Replica)(nil)
+
+// notMember is the answer to an operator who wants to change the cluster through a replica.
+func notMember() error {
+	return api.Rejected("a replica is no member of the cluster: use the config of a processor")
+}
+
+// LeaderTransfer implements server.AdminBackend.
+func (*Replica) LeaderTransfer(context.Context, string) error { return notMember() }
+
+// MemberChange implements server.AdminBackend.
+func (*Replica) MemberChange(context.Context, api.MemberRequest) error { return notMember() }
+
+// UpgradeStatus returns what a processor answers.
+func (r *Replica) UpgradeStatus(ctx context.Context) (api.Upgrade, error) {
+	u, err := r.upstream.txs.Upgrade(ctx) // the client for reads does not wait long enough
+	if err != nil {
+		return api.Upgrade{}, submitError(err)
+	}
+	return u, nil
+}
+
+// ProposeUpgrade implements server.AdminBackend.
+func (*Replica) ProposeUpgrade(context.Context, string, bool) error { return notMember() }
+
+// RehearseUpgrade implements server.AdminBackend.
+func (*Replica) RehearseUpgrade(context.Context, api.RehearsalRequest) (api.Rehearsal, error) {
+	return api.Rehearsal{}, notMember()
+}
+
+// PrepareRotation implements server.AdminBackend.
+func (*Replica) PrepareRotation(bool) (api.RotationRequest, error) {
+	return api.RotationRequest{}, notMember()
+}
+
+// RotateProcessor implements server.AdminBackend.
+func (*Replica) RotateProcessor(context.Context, block.Grant, bool) error { return notMember() }
+
+// UseNodeKey implements server.AdminBackend.
+func (*Replica) UseNodeKey(block.Key) (api.NodeKey, error) { return api.NodeKey{}, notMember() }
+
+// CancelUpgrade implements server.AdminBackend.
+func (*Replica) CancelUpgrade(context.Context) error { return notMember() }

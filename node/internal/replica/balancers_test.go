@@ -1,0 +1,195 @@
+package replica_test
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+)
+
+// balance runs a balancer with its file in scripts/balancers, and returns its URL. fill changes the file for this
+// machine.
+func balance(t *testing.T, file string, replicas [2]string, host string, fill func(text, dir string) string,
+	command ...string,
+) string {
+	t.Helper()
+	if _, err := exec.LookPath(command[0]); err != nil {
+		if os.Getenv("CI") == "true" {
+			t.Fatalf("%v: CI needs this program", err)
+		}
+		t.Skip(err)
+	}
+	text, err := os.ReadFile(filepath.Join("../../../scripts/balancers", file))
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir, addr := t.TempDir(), freeAddr(t, host)
+	filled := strings.NewReplacer("10.0.0.11:7002", replicas[0], "10.0.0.12:7002", replicas[1],
+		"bind :7002", "bind "+addr, "listen 7002", "listen "+addr).Replace(fill(string(text), dir))
+	path := filepath.Join(dir, file)
+	if err := os.WriteFile(path, []byte(filled), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	var out bytes.Buffer
+	cmd := exec.CommandContext(t.Context(), command[0], append(command[1:], path)...) // killed when the test ends
+	cmd.Stdout, cmd.Stderr = &out, &out
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		_ = cmd.Wait()
+		if t.Failed() {
+			t.Logf("%s: %s", command[0], out.String())
+		}
+	})
+	return "http://" + addr
+}
+
+var balancers = map[string]struct {
+	file    string
+	fill    func(text, dir string) string
+	command []string
+}{
+	"haproxy": {"haproxy.cfg", func(text, _ string) string { return text }, []string{"haproxy", "-db", "-f"}},
+	"nginx": {"nginx.conf", func(text, dir string) string {
+		return "daemon off;\nmaster_process off;\nerror_log stderr;\npid " + dir + "/pid;\n" +
+			strings.Replace(text, "http {",
+				"http {\nclient_body_temp_path "+dir+"/body;\nproxy_temp_path "+dir+"/proxy;\n"+
+					"fastcgi_temp_path "+dir+"/f;\nuwsgi_temp_path "+dir+"/u;\nscgi_temp_path "+dir+"/s;\n", 1)
+	}, []string{"nginx", "-c"}},
+}
+
+// Behind each balancer, the death of a replica loses no read, and each transaction takes effect once.
+func TestBalancers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	for name, test := range balancers {
+		t.Run(name, func(t *testing.T) {
+			w := makeWorld(t, 1, false) // the balancers are real processes
+			replicas := []*running{w.start(w.config("replica1")), w.start(w.config("replica2"))}
+			w.ready(replicas...)
+			addrs := [2]string{replicas[0].APIAddr(), replicas[1].APIAddr()}
+			url := balance(t, test.file, addrs, w.host, test.fill, test.command...)
+			w.until("the balancer serves", func() bool { return serves(url) })
+			w.load(url, replicas[0].Kill)
+		})
+	}
+}
+
+func serves(url string) bool {
+	resp, err := http.Get(url + "/readyz") //nolint:noctx // polls this test's own server
+	if err != nil {
+		return false
+	}
+	_ = resp.Body.Close()
+	return resp.StatusCode == http.StatusOK
+}
+
+// A replica takes a transaction and dies. The other one would reject it, although the first attempt may still be
+// executed. The client must not get that rejection.
+func TestBalancersRepeatNoTransaction(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	for name, test := range balancers {
+		t.Run(name, func(t *testing.T) {
+			w := makeWorld(t, 1, false)
+			var posts atomic.Int64
+			var addrs [2]string
+			for i := range addrs {
+				replica := httptest.NewServer(http.HandlerFunc(func(answer http.ResponseWriter, r *http.Request) {
+					if r.Method != http.MethodPost {
+						return
+					}
+					if posts.Add(1) == 1 {
+						panic(http.ErrAbortHandler)
+					}
+					answer.WriteHeader(http.StatusUnprocessableEntity)
+				}))
+				t.Cleanup(replica.Close)
+				addrs[i] = replica.Listener.Addr().String()
+			}
+			url := balance(t, test.file, addrs, w.host, test.fill, test.command...)
+			w.until("the balancer serves", func() bool { return serves(url) })
+			// The connection has been used, if the balancer allows that. A browser repeats a POST if such a connection
+			// ends without an answer.
+			//nolint:noctx // this test's own server
+			resp, err := http.Post(url+"/v1/transactions", "application/json", strings.NewReader("{}"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			_ = resp.Body.Close()
+			if resp.StatusCode != http.StatusBadGateway {
+				t.Errorf("the client got %s", resp.Status)
+			}
+			if n := posts.Load(); n != 1 {
+				t.Errorf("the replicas got the transaction %d times", n)
+			}
+		})
+	}
+}
+
+// load sends transactions and reads through url, and calls kill in the middle. The Go client repeats the transactions.
+// Each read is sent once. None may fail.
+func (w *world) load(url string, kill func()) {
+	t := w.t
+	c, err := client.New([]string{url}, client.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	const senders, each = 8, 30
+	var sent atomic.Int64
+	var all sync.WaitGroup
+	for s := range senders {
+		name := fmt.Sprintf("sender%d", s)
+		all.Go(func() {
+			for nonce := range uint64(each) {
+				if sent.Add(1) == senders*each/2 {
+					kill()
+				}
+				var resp *http.Response
+				_, err := c.Submit(ctx, w.transfer(name, nonce))
+				if err == nil {
+					//nolint:noctx // this test's own server
+					resp, err = http.Get(fmt.Sprintf("%s/v1/accounts/%x", url, key(name)))
+				}
+				if err != nil {
+					t.Errorf("%s, transaction %d: %v", name, nonce, err)
+					return
+				}
+				text, _ := io.ReadAll(resp.Body)
+				_ = resp.Body.Close()
+				var a api.Account
+				if err := json.Unmarshal(text, &a); resp.StatusCode != http.StatusOK || err != nil ||
+					a.Nonce != nonce+1 {
+					t.Errorf("%s, transaction %d: %s %s", name, nonce, resp.Status, text)
+					return
+				}
+			}
+		})
+	}
+	all.Wait()
+	a, err := w.Client().Account(t.Context(), key("carol"))
+	if err != nil || a.Balances[chain.NativeAsset] != fmt.Sprint(senders*each) {
+		t.Errorf("the receiver has %+v %v, want %d", a, err, senders*each)
+	}
+}

@@ -1,0 +1,503 @@
+package replica_test
+
+import (
+	"context"
+	"crypto/ed25519"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/apptest"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/replica"
+)
+
+// patience bounds every wait; the machine may be slow and the race detector on.
+const patience = 2 * time.Minute
+
+// world is a cluster of processors with replicas, all in this process.
+type world struct {
+	*apptest.Cluster
+	t        *testing.T
+	genesis  *chain.Genesis
+	node     node.Config // of a processor
+	virtual  bool        // it is in a bubble of testing/synctest
+	host     string      // of the processors, if the world is not virtual
+	sources  []string
+	urls     []string
+	machines int // besides the processors
+}
+
+// newWorld returns a virtual world.
+func newWorld(t *testing.T, processors int) *world {
+	t.Helper()
+	return makeWorld(t, processors, true)
+}
+
+func makeWorld(t *testing.T, processors int, virtual bool) *world {
+	t.Helper()
+	w := &world{t: t, virtual: virtual}
+	balances := apptest.Balances{"ann": {chain.NativeAsset: 1_000_000}}
+	for i := range 8 {
+		balances[fmt.Sprintf("sender%d", i)] = map[string]uint64{chain.NativeAsset: 1000}
+	}
+	w.Cluster = apptest.NewCluster(t, processors, chain.Ledger{}, apptest.Options{
+		Balances: balances, Virtual: virtual,
+		Node: func(cfg *node.Config) {
+			w.host, _, _ = net.SplitHostPort(cfg.API.Listen)
+			cfg.Sync.Listen, cfg.State.CheckpointBlocks = w.address(w.host, 7003), 10
+			w.sources, w.urls, w.genesis = append(w.sources, "http://"+cfg.Sync.Listen),
+				append(w.urls, "http://"+cfg.API.Listen), cfg.Genesis
+			w.node = *cfg
+		},
+	})
+	return w
+}
+
+// address returns an address to listen on. Only a virtual world can choose the port.
+func (w *world) address(host string, port int) string {
+	w.t.Helper()
+	if w.virtual {
+		return fmt.Sprintf("%s:%d", host, port)
+	}
+	return freeAddr(w.t, host)
+}
+
+// machine returns another machine and its IP address.
+func (w *world) machine() (node.Machine, string) {
+	if !w.virtual {
+		return node.Machine{}, w.host
+	}
+	w.machines++
+	ip := fmt.Sprintf("127.0.2.%d", w.machines)
+	return w.Machine(ip), ip
+}
+
+// serve runs a server on another machine until the replicas have stopped, and returns its URL.
+func (w *world) serve(h http.HandlerFunc) string {
+	w.t.Helper()
+	machine, ip := w.machine()
+	l, err := machine.Net.Listen(w.t.Context(), "tcp", ip+":80")
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	s := httptest.Server{Listener: l, Config: &http.Server{Handler: h, ReadHeaderTimeout: patience}}
+	s.Start()
+	w.t.Cleanup(s.Close)
+	return s.URL
+}
+
+// usedPorts counts the ports that freeAddr has tried.
+var usedPorts atomic.Int32
+
+// freeAddr returns a free port on a host. It is below the ports that the kernel chooses: the cluster
+// has reserved some of those, and may not listen on them yet.
+func freeAddr(t *testing.T, host string) string {
+	t.Helper()
+	const firstPort = 26000
+	for range 100 {
+		addr := fmt.Sprint(host, ":", firstPort+usedPorts.Add(1)%5000)
+		if l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", addr); err == nil {
+			_ = l.Close()
+			return addr
+		}
+	}
+	t.Fatalf("no free port on %s", host)
+	return ""
+}
+
+// config returns the config of a new replica with an empty directory.
+func (w *world) config(id string) replica.Config {
+	cfg := replica.DefaultConfig()
+	cfg.ID, cfg.DataDir, cfg.Genesis = id, filepath.Join(w.t.TempDir(), "data"), w.genesis
+	machine, ip := w.machine()
+	cfg.Machine = machine
+	cfg.Upstream, cfg.Sync.Sources, cfg.API.Listen = w.urls, w.sources, w.address(ip, 7002)
+	cfg.State.CheckpointBlocks = 10
+	cfg.Logger = zerolog.New(zerolog.NewTestWriter(w.t)).Level(zerolog.WarnLevel).With().Str("replica", id).Logger()
+	return cfg
+}
+
+// running is a replica with a client of its own.
+type running struct {
+	*replica.Replica
+	api  *client.Client
+	url  string
+	stop func()
+}
+
+// start runs a replica until stop is called or the test ends.
+func (w *world) start(cfg replica.Config) *running {
+	w.t.Helper()
+	r, err := replica.New(cfg)
+	if err != nil {
+		w.t.Fatalf("%s: %v", cfg.ID, err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan error, 1)
+	go func() { done <- r.Run(ctx) }()
+	ended := false
+	out := &running{Replica: r, url: "http://" + cfg.API.Listen, stop: func() {
+		if ended {
+			return
+		}
+		ended = true
+		cancel()
+		if err := <-done; err != nil && !errors.Is(err, replica.ErrKilled) {
+			w.t.Errorf("%s: %v", cfg.ID, err)
+		}
+	}}
+	w.t.Cleanup(out.stop)
+	select {
+	case <-r.Started():
+	case err := <-done:
+		done <- err
+		w.t.Fatalf("%s: %v", cfg.ID, err)
+	}
+	if out.api, err = client.New([]string{out.url}, client.Options{HTTP: w.HTTP()}); err != nil {
+		w.t.Fatal(err)
+	}
+	return out
+}
+
+func (w *world) until(what string, ok func() bool) {
+	w.t.Helper()
+	for deadline := time.Now().Add(patience); !ok(); {
+		if time.Now().After(deadline) {
+			w.t.Fatalf("waited %v in vain until %s", patience, what)
+		}
+		time.Sleep(2 * time.Millisecond) //nolint:forbidigo // polls a condition
+	}
+}
+
+func (w *world) ready(rs ...*running) {
+	w.t.Helper()
+	for _, r := range rs {
+		w.until(r.Status().ID+" is ready", func() bool { return r.Ready() == nil })
+	}
+}
+
+func key(name string) ed25519.PublicKey { return apptest.Key(name).Public().(ed25519.PublicKey) }
+
+// pay transfers one coin from ann to bob.
+func (w *world) pay() api.Receipt {
+	w.t.Helper()
+	r, err := w.Sender("ann").Transfer(w.t.Context(),
+		client.Transfer{To: key("bob"), Asset: chain.NativeAsset, Amount: "1"})
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return r
+}
+
+func (w *world) transfer(from string, nonce uint64) *block.Tx {
+	w.t.Helper()
+	tx, err := client.BuildTransfer(client.Chain{ID: w.genesis.ChainID}, apptest.Key(from), nonce,
+		client.Transfer{To: key("carol"), Asset: chain.NativeAsset, Amount: "1"})
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return tx
+}
+
+// A transaction that a processor has answered is in the next read of every replica.
+func TestReadsAreLinearizable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3)
+		replicas := []*running{w.start(w.config("replica1")), w.start(w.config("replica2"))}
+		w.ready(replicas...)
+		for i := range uint64(50) {
+			if i == 25 {
+				w.Kill(w.Leader())
+			}
+			receipt := w.pay()
+			for _, r := range replicas {
+				a, err := r.api.Account(t.Context(), key("ann"))
+				if err != nil || a.Nonce != i+1 || a.Height < receipt.Height {
+					t.Fatalf("%s after transaction %d in block %d: %+v %v", r.Status().ID, i, receipt.Height, a, err)
+				}
+			}
+		}
+		b, err := replicas[0].api.LatestBlock(t.Context())
+		if err != nil || b.Verify(replicas[0].Base().Final.Genesis().Hash(), w.genesis.Signers()) != nil {
+			t.Errorf("newest block: %+v %v", b, err)
+		}
+	})
+}
+
+// offersState reports whether a node has a state to install: in the answer, states follow after three other frames.
+func (w *world) offersState(url string) bool {
+	t := w.t
+	t.Helper()
+	resp, err := w.HTTP().Get(url + "/sync/v1/states") //nolint:noctx // the node is in this process
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close() //nolint:errcheck // only read from
+	body, err := io.ReadAll(resp.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	frames := 0
+	for ; len(body) >= 4; frames++ {
+		body = body[4+binary.BigEndian.Uint32(body):]
+	}
+	return frames > 3
+}
+
+// A replica that begins with an empty directory installs a snapshot, and one that was stopped goes on from its
+// directory.
+func TestFollow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3)
+		for range 45 {
+			w.pay()
+		}
+		for _, url := range w.sources { // checkpoints are written beside the blocks
+			w.until(url+" offers a state", func() bool { return w.offersState(url) })
+		}
+		cfg := w.config("replica1")
+		r := w.start(cfg)
+		w.until("it has caught up", func() bool { return r.State().Height() >= 45 })
+		if r.Base().Final.Installs() == 0 {
+			t.Error("it has executed all blocks instead of installing a snapshot")
+		}
+		w.until("the older blocks are here", func() bool { return r.Base().Store.Base() <= 1 })
+		r.stop()
+		w.pay()
+		r = w.start(cfg)
+		if h := r.State().Height(); h == 0 || r.Base().Final.Installs() != 0 {
+			t.Errorf("after a restart it begins at height %d", h)
+		}
+		last := w.pay()
+		got, err := r.api.Receipt(t.Context(), last.Hash)
+		w.until("it has the last block", func() bool {
+			got, err = r.api.Receipt(t.Context(), last.Hash)
+			return err == nil
+		})
+		if got != last {
+			t.Errorf("receipt %+v, the processor answered %+v", got, last)
+		}
+		r.stop()
+		w.node.DataDir = cfg.DataDir
+		if _, err := node.New(w.node); !errors.Is(err, blockstore.ErrImporting) {
+			t.Errorf("a processor in the directory of a replica: %v", err)
+		}
+	})
+}
+
+// Each transaction through a replica takes effect once, although the leader is killed, and has the same answer
+// everywhere.
+func TestTransactions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3)
+		replicas := []*running{w.start(w.config("replica1")), w.start(w.config("replica2"))}
+		w.ready(replicas...)
+		const count = 40
+		for i := range uint64(count) {
+			if i == count/2 {
+				w.Kill(w.Leader())
+			}
+			tx := w.transfer("ann", i)
+			first, err := replicas[i%2].api.Submit(t.Context(), tx)
+			if err != nil {
+				t.Fatalf("transaction %d: %v", i, err)
+			}
+			again, err := replicas[(i+1)%2].api.Submit(t.Context(), tx)
+			if err != nil || again != first {
+				t.Fatalf("transaction %d again: %+v %v, first %+v", i, again, err, first)
+			}
+			if r, found, err := replicas[i%2].Receipt(t.Context(), tx.Hash()); !found || err != nil || r != first {
+				t.Fatalf("the replica that answered has receipt %+v %v %v", r, found, err)
+			}
+		}
+		a, err := replicas[0].api.Account(t.Context(), key("carol"))
+		if err != nil || a.Balances[chain.NativeAsset] != fmt.Sprint(count) {
+			t.Errorf("the receiver has %+v %v, want %d", a, err, count)
+		}
+		_, err = replicas[0].api.Submit(t.Context(), w.transfer("carol", 7))
+		if !client.IsCode(err, api.CodeBadNonce) {
+			t.Errorf("a wrong nonce: %v", err)
+		}
+		if hash, err := replicas[0].api.SubmitAsync(t.Context(), w.transfer("ann", count)); err != nil {
+			t.Error(err)
+		} else {
+			w.until("it is final", func() bool {
+				_, err := replicas[1].api.Receipt(t.Context(), hash)
+				return err == nil
+			})
+		}
+	})
+}
+
+// A list keeps its order on the way through a replica, and a bad transaction fails alone.
+func TestList(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3)
+		r := w.start(w.config("replica1"))
+		w.ready(r)
+		const count = 150 // more than may wait for an earlier nonce
+		forged := w.transfer("ann", count)
+		forged.Signature[40] ^= 1
+		txs := []*block.Tx{forged, w.transfer("carol", 7)}
+		for i := range uint64(count) {
+			txs = append(txs, w.transfer("ann", i))
+		}
+		first := r.api.SubmitAll(t.Context(), txs, api.WaitFinal)
+		again := w.Client().SubmitAll(t.Context(), txs, api.WaitFinal)
+		for _, got := range [][]api.Outcome{first, again} {
+			if !client.IsCode(got[0].Err, api.CodeBadSignature) || !client.IsCode(got[1].Err, api.CodeBadNonce) {
+				t.Errorf("the bad transactions: %v", got[:2])
+			}
+		}
+		for i := 2; i < len(txs); i++ {
+			if first[i].Err != nil || first[i].Receipt.Height == 0 || again[i] != first[i] {
+				t.Fatalf("transaction %d: %+v, again %+v", i, first[i], again[i])
+			}
+		}
+	})
+}
+
+// A replica that is cut off does not give old data for new.
+func TestCutOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		r := w.start(w.config("replica1"))
+		w.ready(r)
+		w.pay()
+		w.until("it has the block", func() bool { return r.State().Height() == 1 })
+		w.Stop(0)
+		status := func(path string) int {
+			req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, r.url+path, http.NoBody)
+			if err != nil {
+				t.Fatal(err)
+			}
+			resp, err := w.HTTP().Do(req)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer resp.Body.Close() //nolint:errcheck // only the status counts
+			return resp.StatusCode
+		}
+		w.until("it is not ready", func() bool { return status("/readyz") == http.StatusServiceUnavailable })
+		account := fmt.Sprintf("/v1/accounts/%x", key("ann"))
+		for path, want := range map[string]int{
+			"/healthz": 200, "/leader": 503, account: 503, account + "?consistency=local": 200, "/v1/blocks/1": 200,
+			"/": 200,
+		} {
+			if got := status(path); got != want {
+				t.Errorf("GET %s: %d, want %d", path, got, want)
+			}
+		}
+		w.Start(0)
+		w.ready(r)
+		if got := status(account); got != 200 {
+			t.Errorf("after the processor is back: %d", got)
+		}
+	})
+}
+
+// A replica can follow other replicas: they serve everything that processors serve to a replica.
+func TestReplicaOfReplicas(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		w.pay()
+		first := w.config("replica1")
+		first.Sync.Listen = strings.Replace(first.API.Listen, ":7002", ":7003", 1)
+		w.start(first)
+		second := w.config("replica2")
+		second.Upstream, second.Sync.Sources = []string{"http://" + first.API.Listen},
+			[]string{"http://" + first.Sync.Listen}
+		r := w.start(second)
+		w.ready(r)
+		for i := range uint64(5) {
+			receipt, err := r.api.Submit(t.Context(), w.transfer("ann", i+1))
+			if err != nil || receipt.Height != block.Height(2*i+2) {
+				t.Fatalf("transaction %d: %+v %v", i, receipt, err)
+			}
+			if _, err := w.Client().Submit(t.Context(), w.transfer("sender0", i)); err != nil {
+				t.Fatal(err)
+			}
+			if a, err := r.api.Account(t.Context(), key("sender0")); err != nil || a.Nonce != i+1 {
+				t.Fatalf("read %d: %+v %v", i, a, err)
+			}
+		}
+	})
+}
+
+// nextLedger is a later version of the ledger.
+type nextLedger struct{ chain.Ledger }
+
+func (nextLedger) CodeVersion() string { return "next" }
+
+// A replica whose program is older than the chain stays at the last block that it can execute, and says what to do.
+// With the new program it goes on.
+func TestOldReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		cfg := w.config("old")
+		r := w.start(cfg)
+		early := w.transfer("ann", 0)
+		if _, err := r.api.Submit(t.Context(), early); err != nil {
+			t.Fatal(err)
+		}
+		w.Stop(0)
+		w.Install(0, nextLedger{}, chain.Ledger{})
+		w.Start(0)
+		w.Leader()
+		w.Propose("next")
+		w.AwaitVersion("next")
+		w.until("the replica says that it is too old", func() bool {
+			err := r.Ready()
+			return err != nil && strings.Contains(err.Error(), "the chain runs next") &&
+				strings.Contains(err.Error(), "replicas are upgraded first")
+		})
+		last := r.State().Height()
+		if r.State().LastSwitch() != last {
+			t.Errorf("the replica is at block %d, the last old one is %d", last, r.State().LastSwitch())
+		}
+		if _, err := r.api.Block(t.Context(), last); err != nil {
+			t.Errorf("it serves no reads: %v", err)
+		}
+		if _, err := r.Submit(t.Context(), w.transfer("ann", 1)); !client.IsCode(err, api.CodeNoLeader) {
+			t.Errorf("a transaction whose block it cannot execute: %v", err)
+		}
+		if receipt, err := r.Submit(t.Context(), early); err != nil || receipt.Height != 1 {
+			t.Errorf("a transaction that it has executed: %+v, %v", receipt, err)
+		}
+		families, err := r.Gatherer().Gather()
+		if err != nil {
+			t.Fatal(err)
+		}
+		missing := 0.0
+		for _, f := range families {
+			if f.GetName() == "baton_code_missing" {
+				missing = f.GetMetric()[0].GetGauge().GetValue()
+			}
+		}
+		if missing != 1 {
+			t.Errorf("baton_code_missing is %v", missing)
+		}
+		r.stop()
+		cfg.Apps = []chain.App{nextLedger{}, chain.Ledger{}}
+		r = w.start(cfg)
+		w.until("the new program goes on", func() bool { return r.Ready() == nil && r.State().Height() > last })
+	})
+}

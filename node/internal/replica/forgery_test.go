@@ -1,0 +1,90 @@
+package replica_test
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/client"
+)
+
+// A processor that lies about a transaction, or serves blocks that it has signed itself, deceives nobody.
+func TestLyingProcessor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		w.pay()
+		cfg := w.config("replica1")
+		tx := w.transfer("ann", 1)
+		behind, err := url.Parse(w.URL(0))
+		if err != nil {
+			t.Fatal(err)
+		}
+		honest := httputil.NewSingleHostReverseProxy(behind)
+		honest.Transport = w.HTTP().Transport
+		liar := w.serve(func(rw http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodPost {
+				_, _ = fmt.Fprintf(rw, `{"hash":%q,"height":1,"index":0,"block_hash":%q}`, tx.Hash(), tx.Hash())
+				return
+			}
+			if r.URL.Path == "/v1/transactions/"+tx.Hash().String() {
+				_, _ = fmt.Fprintf(rw, `{"hash":%q,"height":1,"index":0,"block_hash":%q}`, tx.Hash(), tx.Hash())
+				return
+			}
+			honest.ServeHTTP(rw, r)
+		})
+		cfg.Upstream = []string{liar}
+		r := w.start(cfg)
+		r.Want(1)
+		w.until("it has the block", func() bool { return r.State().Height() == 1 })
+		if _, err := r.Submit(t.Context(), tx); !client.IsCode(err, api.CodeUnknownOutcome) {
+			t.Errorf("the lie was passed on: %v", err)
+		}
+		if answer, err := r.Processors().Receipt(t.Context(), liar, tx.Hash()); err == nil && answer.Found {
+			t.Errorf("the receipt was believed: %+v", answer)
+		}
+	})
+}
+
+// A block whose signature is wrong is never shown: the replica takes it from another processor.
+func TestForgedBlock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		w.pay()
+		behind, err := url.Parse(w.sources[0])
+		if err != nil {
+			t.Fatal(err)
+		}
+		var forged atomic.Int32
+		proxy := httputil.NewSingleHostReverseProxy(behind)
+		proxy.Transport = w.HTTP().Transport
+		proxy.ModifyResponse = func(resp *http.Response) error {
+			body, err := io.ReadAll(resp.Body)
+			if err == nil && resp.StatusCode == http.StatusOK && resp.Request.URL.Path == "/sync/v1/blocks" {
+				forged.Add(1)
+				body[len(body)-20] ^= 1 // the last 8 bytes are a term, the 64 before the signature
+			}
+			resp.Body = io.NopCloser(bytes.NewReader(body))
+			return err
+		}
+		forger := w.serve(func(rw http.ResponseWriter, r *http.Request) {
+			r.Header.Set("Accept-Encoding", "identity")
+			proxy.ServeHTTP(rw, r)
+		})
+		cfg := w.config("replica1")
+		cfg.Sync.Sources = []string{forger, w.sources[0]}
+		r := w.start(cfg)
+		w.until("it has the block", func() bool { return r.State().Height() == 1 })
+		b, err := r.api.LatestBlock(t.Context())
+		if err != nil || b.Height != 1 || b.Verify(b.ParentHash, w.genesis.Signers()) != nil ||
+			forged.Load() == 0 {
+			t.Errorf("after %d forged answers it shows %+v %v", forged.Load(), b, err)
+		}
+	})
+}

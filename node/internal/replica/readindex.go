@@ -1,0 +1,90 @@
+package replica
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/execution"
+)
+
+// indexTimeout bounds one request for a read index.
+const indexTimeout = time.Second
+
+// readIndex asks a processor for the height that linearizable reads must include. All reads that wait at the same time
+// share one request. A read never uses a request that was sent before the read began. Safe for concurrent use.
+type readIndex struct {
+	leader interface {
+		askIndex(ctx context.Context) (block.Height, error)
+	}
+
+	mu     sync.Mutex
+	asking bool
+	next   *indexRound // of the reads that wait for the next request, nil if there are none
+}
+
+// indexRound is one request, and its result when done is closed.
+type indexRound struct {
+	done   chan struct{}
+	height block.Height
+	err    error
+}
+
+// get returns a height that includes everything that was final on any node before the call.
+func (r *readIndex) get(ctx context.Context) (block.Height, error) {
+	r.mu.Lock()
+	if r.next == nil {
+		r.next = &indexRound{done: make(chan struct{})}
+	}
+	round := r.next
+	if !r.asking {
+		r.asking = true
+		go r.askAll(context.WithoutCancel(ctx))
+	}
+	r.mu.Unlock()
+	select {
+	case <-round.done:
+		return round.height, round.err
+	case <-ctx.Done():
+		return 0, ctx.Err()
+	}
+}
+
+// askAll sends one request after the other while reads wait.
+func (r *readIndex) askAll(ctx context.Context) {
+	for {
+		r.mu.Lock()
+		round := r.next
+		r.next = nil
+		r.asking = round != nil
+		r.mu.Unlock()
+		if round == nil {
+			return
+		}
+		bounded, cancel := context.WithTimeout(ctx, indexTimeout)
+		round.height, round.err = r.leader.askIndex(bounded)
+		cancel()
+		close(round.done)
+	}
+}
+
+// askIndex asks the leader for a read index. It refuses reads of blocks that the leader's chain does not have.
+func (r *Replica) askIndex(ctx context.Context) (block.Height, error) {
+	own := r.State().Height()
+	h, err := r.upstream.reads.ReadIndex(ctx)
+	r.follower.want(h)
+	if err == nil && (h < own || r.contradicted()) {
+		err = api.Unavailable(execution.ErrOtherHistory.Error())
+	}
+	return h, err
+}
+
+// contradicted reports whether this replica has another block in the place of a processor's newest final block
+// (PROTOCOL F5). The processor's word is not signed, so the replica only stops serving while that lasts.
+func (r *Replica) contradicted() bool {
+	v := r.upstream.view()
+	own, err := r.base.Store.HashAt(v.Height)
+	return err == nil && v.Height > 0 && own != v.TipHash
+}

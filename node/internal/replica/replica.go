@@ -1,0 +1,170 @@
+package replica
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/base"
+	"github.com/baton-ha/baton/node/internal/catchup"
+	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/pubsub"
+)
+
+// Config configures a Replica. Start from DefaultConfig.
+type Config struct {
+	// Config.Sync.Sources are the URLs of the processors' read-only listeners for states and blocks.
+	base.Config
+	// Upstream are the URLs of the APIs of processors. One working URL is enough.
+	Upstream []string
+}
+
+// DefaultConfig returns a Config without id, directory, genesis and addresses.
+func DefaultConfig() Config { return Config{Config: base.DefaultConfig()} }
+
+// Validate reports every problem of c.
+func (c *Config) Validate() error {
+	errs := []error{c.Config.Validate()}
+	if c.Genesis == nil {
+		errs = append(errs, errors.New("a replica needs a genesis"))
+	}
+	if len(c.Upstream) == 0 {
+		errs = append(errs, errors.New("upstream: a replica needs the API of at least one processor"))
+	}
+	if len(c.Sync.Sources) == 0 {
+		errs = append(errs,
+			errors.New("sync sources: a replica needs the read-only listener of at least one processor"))
+	}
+	if err := errors.Join(errs...); err != nil {
+		return fmt.Errorf("replica: %w", err)
+	}
+	return nil
+}
+
+var (
+	// ErrNotReplica is returned by New for the data directory of a processor.
+	ErrNotReplica = errors.New("a processor has run in this directory: choose another one for the replica")
+	// ErrKilled is returned by Run after Kill.
+	ErrKilled = base.ErrKilled
+)
+
+// Replica follows a chain and serves its API. Make one with New, and call Run once.
+type Replica struct {
+	*base.Backend
+	cfg      Config
+	log      zerolog.Logger
+	base     *base.Base
+	follower *follower
+	upstream *upstream
+	index    readIndex
+	disk     *cluster.Health
+	watchers pubsub.Topic[*api.Cluster]
+}
+
+// New opens the data directory, executes the blocks since the newest checkpoint, and makes all parts. Nothing runs
+// before Run. It returns blockstore.ErrInUse, ErrNotReplica, execution.ErrWrongChain, or an error about damaged data.
+func New(cfg Config) (*Replica, error) {
+	if err := cfg.Validate(); err != nil {
+		return nil, err
+	}
+	files, err := base.FileLimit()
+	if err != nil {
+		return nil, err
+	}
+	cfg.Limits.Connections = min(cfg.Limits.Connections, max(files/2, 1))
+	cfg.Machines.Others = nil
+	for _, text := range cfg.Upstream {
+		if u, err := url.Parse(text); err == nil { // newUpstream reports the others
+			cfg.Machines.Others = append(cfg.Machines.Others, u.Host)
+		}
+	}
+	r := &Replica{cfg: cfg, log: cfg.Logger}
+	if r.base, err = base.Open(&r.cfg.Config, base.ShareFiles(files), (*processors)(r)); err != nil {
+		return nil, err
+	}
+	if err := r.makeParts(); err != nil {
+		return nil, errors.Join(err, r.base.Store.Close())
+	}
+	return r, nil
+}
+
+// prepareStore marks the data directory, so that no processor starts in it: its blocks were never acknowledged to a
+// leader.
+func prepareStore(store *blockstore.Store, cfg *Config) error {
+	if store.Election() != nil {
+		return ErrNotReplica
+	}
+	if store.Import() != blockstore.Importing {
+		if err := store.SetImport(blockstore.Importing); err != nil {
+			return err
+		}
+	}
+	if damaged, err := store.StateDamaged(); err != nil {
+		return err
+	} else if damaged {
+		if err := execution.RollBackState(store, cfg.Logger, nil); err != nil {
+			return err
+		}
+	}
+	return catchup.CheckStored(store, statesync.Pinned(cfg.Sync.Pin))
+}
+
+func (r *Replica) makeParts() (err error) {
+	cfg, b := &r.cfg, r.base
+	r.Backend = b.Backend
+	if err := prepareStore(b.Store, cfg); err != nil {
+		return b.DirError(err)
+	}
+	f := &follower{base: b, log: r.log, signal: make(chan struct{}, 1)}
+	if f.chain, err = execution.NewFollower(b.ExecutionConfig(f)); err != nil {
+		return fmt.Errorf("%w; a replica can begin again with an empty directory", b.DirError(err))
+	}
+	identity := client.Chain{ID: cfg.Genesis.ChainID, Genesis: f.chain.Final().Genesis().Hash()}
+	if r.upstream, err = newUpstream(cfg.Upstream, identity, cfg.Machine.HTTP()); err != nil {
+		return err
+	}
+	f.upstream = r.upstream
+	f.source = b.NewSyncClient(identity.Genesis, statesync.Sources(cfg.Sync.Sources))
+	r.follower = f
+	r.index.leader = r
+	r.disk = cluster.NewHealth(cluster.HealthConfig{
+		Disk: cmp.Or(cfg.Machine.Disk, blockstore.Disk()), DataDir: cfg.DataDir,
+		FreeBytes: uint64(cfg.Limits.FreeBytes),
+	}, nil)
+	others := (*processors)(r)
+	return b.Connect(f.chain.Final(), base.Head{
+		Node: r, Follower: f, Others: others, Orders: others, Blocks: f.source, States: f.source,
+		Health: (*examination)(r),
+	})
+}
+
+// Run runs the replica until ctx ends, and then returns nil. It returns an error if the replica had to stop.
+func (r *Replica) Run(ctx context.Context) error {
+	r.base.StartTasks()
+	r.base.Go(r.follower.chain.Run, r.follower.run, r.follower.source.WatchKeys, r.watchAll, r.disk.Run)
+	err := r.base.Run(ctx)
+	drain, end := context.WithTimeout(context.WithoutCancel(ctx), base.DrainTimeout)
+	defer end()
+	if errors.Is(err, ErrKilled) {
+		end()
+	}
+	r.base.Events.Close()
+	r.watchers.Close()
+	return errors.Join(err, r.base.Drain(drain), r.Close())
+}
+
+// Close closes a replica that was never run.
+func (r *Replica) Close() error {
+	err := r.base.Stop()
+	r.upstream.close()
+	return errors.Join(err, r.base.Sync.Close(), r.base.Store.Close())
+}

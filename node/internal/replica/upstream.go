@@ -1,0 +1,155 @@
+package replica
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/pubsub"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+const (
+	// viewPatience is how long a processor may be silent, or without a leader, before the replica turns to another one.
+	viewPatience = time.Second
+	// viewRetry is the pause after all processors have failed.
+	viewRetry = 100 * time.Millisecond
+)
+
+// view is the state of the cluster as a processor reports it.
+type view struct {
+	api.Cluster
+	at      time.Time    // when it arrived
+	highest block.Height // the greatest final height of any member
+}
+
+// upstream owns this replica's view of the cluster, and the clients of the processors' APIs. Safe for concurrent
+// use.
+type upstream struct {
+	each  map[string]*client.Client // one for each URL
+	reads *client.Client            // of all; it begins with the leader
+	txs   *client.Client            // of all
+
+	newest pubsub.Value[view]
+}
+
+// newUpstream returns clients of the processors at urls. Their requests are sent by http, nil for the default.
+func newUpstream(urls []string, chain client.Chain, http *http.Client) (*upstream, error) {
+	u := &upstream{each: map[string]*client.Client{}}
+	quick := client.Options{
+		HTTP: http, Chain: chain, Hedge: 200 * time.Millisecond, AttemptTimeout: indexTimeout,
+		BackoffMin: 10 * time.Millisecond,
+		BackoffMax: 200 * time.Millisecond, StreamSilence: viewPatience,
+	}
+	var err error
+	for _, url := range urls {
+		if u.each[url], err = client.New([]string{url}, quick); err != nil {
+			return nil, fmt.Errorf("upstream: %w", err)
+		}
+	}
+	if u.reads, err = client.New(urls, quick); err != nil {
+		return nil, fmt.Errorf("upstream: %w", err)
+	}
+	if u.txs, err = client.New(urls, client.Options{HTTP: http, Chain: chain}); err != nil {
+		return nil, fmt.Errorf("upstream: %w", err)
+	}
+	u.newest.Store(&view{})
+	return u, nil
+}
+
+func (u *upstream) close() {
+	u.reads.Close()
+	u.txs.Close()
+	for _, c := range u.each {
+		c.Close()
+	}
+}
+
+// view returns the newest view of the cluster. It is old if no processor answers.
+func (u *upstream) view() *view { return u.newest.Load() }
+
+// watchAll reads the events of one processor after the other until ctx ends.
+func (r *Replica) watchAll(ctx context.Context) {
+	first := rand.IntN(len(r.cfg.Upstream)) // spreads the replicas over the processors
+	for failed := 0; ctx.Err() == nil; {
+		for i := range r.cfg.Upstream {
+			url := r.cfg.Upstream[(first+i)%len(r.cfg.Upstream)]
+			if r.watch(ctx, url) {
+				failed = 0
+				continue
+			}
+			failed++
+			if failed >= len(r.cfg.Upstream) && !wait.Sleep(ctx, viewRetry) {
+				return
+			}
+		}
+	}
+}
+
+// watch reads the events of a processor until that is silent, or without a leader, for viewPatience. It returns false
+// if the processor was of no use.
+func (r *Replica) watch(ctx context.Context, url string) (useful bool) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	patience := time.AfterFunc(viewPatience, cancel)
+	defer patience.Stop()
+	for e, err := range r.upstream.each[url].ClusterEvents(ctx) {
+		if err != nil {
+			r.log.Warn().Err(err).Str("upstream", url).Msg("a processor gives no events")
+			return false
+		}
+		if e.Cluster != nil && e.Cluster.Leader != "" {
+			patience.Reset(viewPatience)
+			if !useful {
+				r.upstream.txs.Prefer(url) // so that the events of its transactions arrive here
+			}
+			useful = true
+		}
+		r.receive(e)
+	}
+	return useful
+}
+
+// receive handles an event of a processor. Block events of this node come from its own chain.
+func (r *Replica) receive(e api.Event) {
+	switch {
+	case e.Block != nil:
+		r.follower.want(e.Block.Height)
+	case e.Cluster != nil:
+		v := &view{Cluster: *e.Cluster, at: time.Now(), highest: e.Cluster.Height}
+		for i := range v.Members {
+			m := &v.Members[i]
+			v.highest = max(v.highest, m.Height)
+			if m.ID == v.Leader {
+				r.upstream.reads.Prefer(m.API)
+			}
+		}
+		r.upstream.newest.Store(v)
+		r.viewed(v)
+		r.follower.want(v.highest)
+	default:
+		r.base.Events.Publish(e)
+	}
+}
+
+// viewed publishes a new view of the cluster.
+func (r *Replica) viewed(v *view) {
+	r.base.Leaders.Record(v.Leader, core.Term(v.Term), v.at)
+	for _, m := range v.Members {
+		r.base.Leaders.SetReason(core.Term(m.Term), m.LeaderReason)
+	}
+	if _, cutOff := health.Find(r.base.Monitor.Problems(), api.ReasonCutOff); cutOff {
+		r.base.Monitor.CheckNow()
+	}
+	if r.watchers.Active() {
+		c := r.Cluster()
+		r.watchers.PublishLatest(&c)
+	}
+}

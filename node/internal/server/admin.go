@@ -1,0 +1,253 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/node/admin"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/transport/fairshare"
+	"github.com/baton-ha/baton/node/internal/transport/httpserver"
+)
+
+const (
+	adminConns        = 32
+	adminTimeout      = 10 * time.Second
+	adminTransferTime = 30 * time.Second
+	adminBodyBytes    = 8 << 10
+)
+
+// Admin serves a node's admin socket. Call [Admin.Start] once, then [Admin.Shutdown].
+type Admin struct {
+	dataDir string
+	backend AdminBackend
+	log     zerolog.Logger
+	router  *router
+	http    *httpserver.Server
+	conns   fairshare.Listener
+}
+
+// NewAdmin returns the admin server of the node whose data directory is dataDir. It does not listen yet.
+func NewAdmin(dataDir string, backend AdminBackend, log zerolog.Logger) *Admin {
+	a := &Admin{dataDir: dataDir, backend: backend, log: log}
+	a.conns.Pool = fairshare.NewPool(adminConns)
+	one := fairshare.NewPool(1)
+	a.router = newRouter(log, nil, adminTimeout, []route{
+		{method: http.MethodGet, path: "/leader", handle: a.getLeader},
+		{method: http.MethodPost, path: "/leader/transfer", pool: one, handle: a.postTransfer},
+		{method: http.MethodGet, path: "/members", handle: a.getMembers},
+		{method: http.MethodPost, path: "/members", pool: one, handle: a.postMembers},
+		{method: http.MethodGet, path: "/status", handle: a.getStatus},
+		{method: http.MethodGet, path: "/inspect/{topic}", handle: a.getInspection},
+		{method: http.MethodPost, path: "/pause", pool: one, handle: a.postPause},
+		{method: http.MethodPost, path: "/bootstrap", pool: one, handle: a.postBootstrap},
+		{method: http.MethodPost, path: "/reload", pool: one, handle: a.postReload},
+		{method: http.MethodGet, path: "/keys", handle: a.getKeys},
+		{method: http.MethodPost, path: "/keys/prepare", handle: a.postPrepare},
+		{method: http.MethodPost, path: "/keys/rotate", handle: a.postRotate},
+		{method: http.MethodPost, path: "/keys/node", handle: a.postNodeKey},
+		{method: http.MethodGet, path: "/upgrade", handle: a.getUpgrade},
+		{method: http.MethodPost, path: "/upgrade", pool: one, handle: a.postUpgrade},
+		{method: http.MethodPost, path: "/upgrade/rehearse", pool: fairshare.NewPool(1), handle: a.postRehearsal},
+		{
+			method: http.MethodGet, path: "/debug/pprof/{name}", pool: fairshare.NewPool(1), handle: a.getProfile,
+			params: []param{{name: "seconds"}, {name: "debug"}},
+		},
+		{
+			method: http.MethodGet, path: "/export", pool: fairshare.NewPool(1), handle: a.getExport,
+			params: []param{{name: "from"}, {name: "to"}, {name: "state"}},
+		},
+	})
+	a.http = httpserver.New(a.router, httpserver.Timeouts{
+		Header: adminTimeout, Read: adminTimeout, Write: adminTimeout, Idle: adminTimeout,
+	}, 16<<10, log)
+	return a
+}
+
+// Start listens and serves in the background. ctx bounds only the call itself. It removes the socket of a dead process,
+// and returns [ErrInUse] if another process serves the socket.
+func (a *Admin) Start(ctx context.Context) error {
+	l, err := admin.Listen(ctx, a.dataDir)
+	if err != nil {
+		return err
+	}
+	a.conns.Listener = l
+	a.http.Start(&a.conns, nil)
+	return nil
+}
+
+// Failed receives one error if the server stops without [Admin.Shutdown].
+func (a *Admin) Failed() <-chan error { return a.http.Failed() }
+
+// Shutdown stops listening, removes the socket and waits for the running requests until ctx ends. It may be called more
+// than once, and without [Admin.Start].
+func (a *Admin) Shutdown(ctx context.Context) error {
+	if err := a.http.Shutdown(ctx); err != nil {
+		return fmt.Errorf("admin socket: %w", err)
+	}
+	return nil
+}
+
+// getLeader answers GET /leader.
+func (a *Admin) getLeader(w http.ResponseWriter, _ *http.Request) error {
+	a.router.writeJSON(w, http.StatusOK, leaderOf(a.backend.Status()))
+	return nil
+}
+
+// getMembers answers GET /members.
+func (a *Admin) getMembers(w http.ResponseWriter, _ *http.Request) error {
+	a.router.writeJSON(w, http.StatusOK, api.MembersOf(a.backend.Status()))
+	return nil
+}
+
+// getStatus answers GET /status.
+func (a *Admin) getStatus(w http.ResponseWriter, _ *http.Request) error {
+	status := a.backend.Status()
+	if status.Members == nil {
+		status.Members = []api.Member{}
+	}
+	a.router.writeJSON(w, http.StatusOK, status)
+	return nil
+}
+
+// readBody reads the body and then removes the read deadline, because the answer may take long.
+func (a *Admin) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
+	body, err := io.ReadAll(io.LimitReader(r.Body, adminBodyBytes+1))
+	if err != nil {
+		return nil, api.Malformed("the request's body is incomplete")
+	}
+	if len(body) > adminBodyBytes {
+		return nil, api.TooLarge(adminBodyBytes)
+	}
+	a.router.readDeadline(w, time.Time{})
+	return body, nil
+}
+
+// readJSON reads and decodes the body.
+func (a *Admin) readJSON(w http.ResponseWriter, r *http.Request, v any) error {
+	body, err := a.readBody(w, r)
+	if err != nil {
+		return err
+	}
+	return decodeJSON(body, v)
+}
+
+// readOptionalJSON is readJSON for a body that may be empty.
+func (a *Admin) readOptionalJSON(w http.ResponseWriter, r *http.Request, v any) error {
+	body, err := a.readBody(w, r)
+	if err != nil || len(body) == 0 {
+		return err
+	}
+	return decodeJSON(body, v)
+}
+
+// postMembers answers POST /members with the members after the change.
+func (a *Admin) postMembers(w http.ResponseWriter, r *http.Request) error {
+	var req api.MemberRequest
+	if err := a.readJSON(w, r, &req); err != nil {
+		return err
+	}
+	switch req.Op {
+	case api.MemberAdd, api.MemberReplace, api.MemberRemove, api.MemberPromote, api.MemberLeave:
+	default:
+		return api.Malformed(fmt.Sprintf("op is %.32q: must be add, replace, remove, promote or leave", req.Op))
+	}
+	if req.ID == "" {
+		req.ID = a.backend.Status().ID
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTime)
+	defer cancel()
+	if err := a.backend.MemberChange(ctx, req); err != nil {
+		if errors.Is(err, context.DeadlineExceeded) && r.Context().Err() == nil {
+			return api.Unavailable("not done within " + adminTransferTime.String() + "; it may still happen")
+		}
+		return err
+	}
+	a.log.Info().Str("op", req.Op).Str("member", req.ID).Msg("membership changed on request")
+	return a.getMembers(w, r)
+}
+
+// postTransfer answers POST /leader/transfer with the leader after the transfer. The body may be empty.
+func (a *Admin) postTransfer(w http.ResponseWriter, r *http.Request) error {
+	var req api.TransferRequest
+	if err := a.readOptionalJSON(w, r, &req); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTime)
+	defer cancel()
+	if err := a.backend.LeaderTransfer(ctx, req.To); err != nil {
+		if errors.Is(err, context.DeadlineExceeded) && r.Context().Err() == nil {
+			return api.Unavailable("no other node became leader within  " + adminTransferTime.String())
+		}
+		return err
+	}
+	a.log.Info().Str("to", req.To).Msg("leadership transferred on request")
+	return a.getLeader(w, r)
+}
+
+// postReload answers POST /reload with the changed keys. The body may be empty.
+func (a *Admin) postReload(w http.ResponseWriter, r *http.Request) error {
+	var req api.ReloadRequest
+	if err := a.readOptionalJSON(w, r, &req); err != nil {
+		return err
+	}
+	done, err := a.backend.Reload(r.Context(), req)
+	return a.router.reply(w, done, err)
+}
+
+// getUpgrade answers GET /upgrade.
+func (a *Admin) getUpgrade(w http.ResponseWriter, r *http.Request) error {
+	status, err := a.backend.UpgradeStatus(r.Context())
+	return a.router.reply(w, status, err)
+}
+
+// getUpgrade answers GET /v1/upgrade.
+func (s *Server) getUpgrade(w http.ResponseWriter, r *http.Request) error {
+	status, err := s.backend.UpgradeStatus(r.Context())
+	return s.router.reply(w, status, err)
+}
+
+// postUpgrade answers POST /upgrade with the state of the upgrade after the request.
+func (a *Admin) postUpgrade(w http.ResponseWriter, r *http.Request) error {
+	var req api.UpgradeRequest
+	if err := a.readJSON(w, r, &req); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTime)
+	defer cancel()
+	var err error
+	switch req.Op {
+	case api.UpgradePropose:
+		err = a.backend.ProposeUpgrade(ctx, req.Version, req.Force)
+	case api.UpgradeCancel:
+		err = a.backend.CancelUpgrade(ctx)
+	default:
+		err = api.Malformed(fmt.Sprintf("op is %.32q: must be propose or cancel", req.Op))
+	}
+	if err != nil {
+		return err
+	}
+	a.log.Info().Str("op", req.Op).Str("version", req.Version).Msg("upgrade changed on request")
+	return a.getUpgrade(w, r)
+}
+
+// rehearsalTime is how long a rehearsal may take.
+const rehearsalTime = 30 * time.Minute
+
+// postRehearsal answers POST /upgrade/rehearse when the rehearsal has ended.
+func (a *Admin) postRehearsal(w http.ResponseWriter, r *http.Request) error {
+	var req api.RehearsalRequest
+	if err := a.readJSON(w, r, &req); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), rehearsalTime)
+	defer cancel()
+	result, err := a.backend.RehearseUpgrade(ctx, req)
+	return a.router.reply(w, result, err)
+}

@@ -1,0 +1,89 @@
+package server
+
+import (
+	"bufio"
+	"cmp"
+	"fmt"
+	"net/http"
+	"runtime/pprof"
+	"runtime/trace"
+	"strconv"
+	"time"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+// exportWriteTimeout is how long a reader may take for each write of an export. The reader may be uploading the
+// previous part.
+const exportWriteTimeout = 10 * time.Minute
+
+// getExport answers GET /export?from=H&to=H&state=1 with an archive. The reader detects an archive that was cut off.
+func (a *Admin) getExport(w http.ResponseWriter, r *http.Request) error {
+	query := r.URL.Query()
+	from, badFrom := heightParam(query, "from")
+	to, badTo := heightParam(query, "to")
+	if err := cmp.Or(badFrom, badTo); err != nil {
+		return err
+	}
+	buf := bufio.NewWriterSize(&deadlineWriter{w}, 1<<20)
+	w.Header().Set("Content-Type", "application/octet-stream")
+	err := a.backend.Export(r.Context(), buf, from, to, query.Get("state") == "1")
+	if err == nil {
+		err = buf.Flush()
+	}
+	if err != nil {
+		a.log.Warn().Err(err).Msg("export failed")
+	}
+	return err
+}
+
+// deadlineWriter starts a new deadline for each write.
+type deadlineWriter struct{ w http.ResponseWriter }
+
+func (d *deadlineWriter) Write(b []byte) (int, error) {
+	resetDeadline(d.w, exportWriteTimeout)
+	return d.w.Write(b)
+}
+
+// maxProfileTime bounds the duration of a CPU profile or trace.
+const maxProfileTime = 5 * time.Minute
+
+// getProfile answers GET /debug/pprof/{name}. "profile" is a CPU profile and "trace" an execution trace, both over
+// ?seconds (default 10). Any other name is a current profile of the runtime, such as heap or goroutine; ?debug=1 gives
+// text. Only the admin socket serves profiles, because they show memory contents and cost CPU time.
+func (a *Admin) getProfile(w http.ResponseWriter, r *http.Request) error {
+	name := r.PathValue("name")
+	number := func(key string, def, most int) (int, error) {
+		text := cmp.Or(r.URL.Query().Get(key), strconv.Itoa(def))
+		n, err := strconv.Atoi(text)
+		if err != nil || n < 0 || n > most {
+			return 0, api.Malformed(fmt.Sprintf("%s is %s: must be 0 to %d", key, quote(text), most))
+		}
+		return n, nil
+	}
+	seconds, badSeconds := number("seconds", 10, int(maxProfileTime.Seconds()))
+	debug, badDebug := number("debug", 0, 2)
+	if err := cmp.Or(badSeconds, badDebug); err != nil {
+		return err
+	}
+	w.Header().Set("Content-Type", "application/octet-stream")
+	begin, end := pprof.StartCPUProfile, pprof.StopCPUProfile
+	switch name {
+	case "profile":
+	case "trace":
+		begin, end = trace.Start, trace.Stop
+	default:
+		p := pprof.Lookup(name)
+		if p == nil {
+			return api.NotFound("there is no profile " + quote(name))
+		}
+		return p.WriteTo(w, debug)
+	}
+	if err := begin(w); err != nil {
+		return api.Unavailable("another profile is being taken")
+	}
+	defer end()
+	wait.Sleep(r.Context(), time.Duration(seconds)*time.Second)
+	return nil
+}

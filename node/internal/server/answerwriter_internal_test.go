@@ -1,0 +1,60 @@
+package server
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// pacedWriter reads at a fixed rate and fails at the deadline, like a connection.
+type pacedWriter struct {
+	http.ResponseWriter
+	perSecond int
+	due       time.Time
+}
+
+func (w *pacedWriter) SetWriteDeadline(due time.Time) error {
+	w.due = due
+	return nil
+}
+
+func (w *pacedWriter) Write(p []byte) (int, error) {
+	took := time.Duration(len(p)) * time.Second / time.Duration(w.perSecond)
+	if left := time.Until(w.due); took > left {
+		time.Sleep(left) //nolint:forbidigo // the clock is a fake one
+		return 0, http.ErrHandlerTimeout
+	}
+	time.Sleep(took) //nolint:forbidigo // the clock is a fake one
+	return len(p), nil
+}
+
+// The deadline depends on the progress of the client: a slow client gets a large answer, a stopped one is disconnected
+// soon.
+func TestDeadlineFollowsProgress(t *testing.T) {
+	for _, c := range []struct {
+		perSecond int
+		whole     bool
+		within    time.Duration
+	}{
+		{100 << 10, true, 328 * time.Second}, // longer than any patience, for 32 MiB
+		{32 << 10, false, 32 * time.Second},  // half of the least rate, after the first patience
+		{1 << 10, false, 15 * time.Second},   // hardly anything
+		{64 << 20, true, 500 * time.Millisecond},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := &pacedWriter{ResponseWriter: httptest.NewRecorder(), perSecond: c.perSecond}
+			answer := &answerWriter{
+				ResponseWriter: w, control: http.NewResponseController(w),
+				stallTimeout: 15 * time.Second,
+			}
+			time.Sleep(time.Hour) //nolint:forbidigo // of the handler, which does not count
+			begun := time.Now()
+			n, err := answer.Write(make([]byte, 32<<20))
+			if took := time.Since(begun); (err == nil) != c.whole || (n == 32<<20) != c.whole || took > c.within {
+				t.Errorf("at %d bytes a second: %d bytes, %v after %v", c.perSecond, n, err, took)
+			}
+		})
+	}
+}

@@ -1,0 +1,156 @@
+package server
+
+import (
+	"bytes"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/api"
+)
+
+// FuzzDecodeTx compares the decoder with encoding/json: both give the same result for every body that the decoder
+// accepts. The result also survives a round trip.
+func FuzzDecodeTx(f *testing.F) {
+	sig := strings.Repeat("ab", 64)
+	for _, seed := range []string{
+		`{"payload":"{\"a\":1}","signature":"` + sig + `"}`,
+		` { "signature" : "` + sig + `" , "payload" : "\u00e9\n<" } `,
+		`{"payload":"x","payload":"y","signature":"` + sig + `"}`,
+		`{"payload":"\"\\\/\b\f\n\r\té","signature":"` + sig + "\"}\r\n",
+		`{"payload":"\u00e9","signature":"` + sig + `"}`, `{"payload":"x","signature":"` + sig + `"}{`,
+		"{\"payload\":\"\n\",\"signature\":\"" + sig + `"}`, `{"payload":"\x","signature":"` + sig + `"}`,
+		`{"payload":"\ud800","signature":"` + sig + `"}`,
+		`{}`, `[`, `{"a`, "\xff", `{"payload":[[[[`,
+	} {
+		f.Add([]byte(seed))
+	}
+	f.Fuzz(func(t *testing.T, body []byte) {
+		tx, err := decodeTx(body)
+		if err != nil {
+			var answer *api.Error
+			if !errors.As(err, &answer) || (answer.Status != 400 && answer.Status != 413) {
+				t.Fatalf("the error is no answer for a client: %v", err)
+			}
+			if !utf8.ValidString(answer.Message) || len(answer.Message) > 500 {
+				t.Fatalf("message of %d bytes: %q", len(answer.Message), answer.Message)
+			}
+			return
+		}
+		if payload, signature, plain := decodePlainTx(body); plain {
+			var general txRequest
+			if err := decodeJSON(body, &general); err != nil || general.Payload != string(payload) ||
+				general.Signature != signature {
+				t.Fatalf("the fast decoder returns %q %q, the general one %v, %v", payload, signature, general, err)
+			}
+		}
+		var naive map[string]string
+		if err := json.Unmarshal(body, &naive); err != nil {
+			t.Fatalf("accepted invalid JSON: %v", err)
+		}
+		same := strings.EqualFold(naive["signature"], tx.Signature.String()) ||
+			len(naive["signature"]) >= 2*walletSignatureBytes
+		if len(naive) != 2 || naive["payload"] != string(tx.Payload) || !same {
+			t.Fatalf("read %q %s of %q", tx.Payload, tx.Signature, body)
+		}
+		again, err := json.Marshal(api.NewTxRequest(tx))
+		if err != nil {
+			t.Fatal(err)
+		}
+		back, err := decodeTx(again)
+		if err != nil || back.Hash() != tx.Hash() || back.Signature != tx.Signature {
+			t.Fatalf("round trip: %v", err)
+		}
+	})
+}
+
+// Signatures of external wallets are shortened.
+func TestWalletSignature(t *testing.T) {
+	key, err := ethsig.GenerateKey()
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := block.SignTxWallet(key, []byte("{}"))
+	long := append(bytes.Clone(want.Signature[:]), 27+want.Signature[32]>>7)
+	long[32] &= 0x7f
+	for _, text := range []string{hex.EncodeToString(long), "0x" + hex.EncodeToString(long), want.Signature.String()} {
+		if tx, err := decodeTx(fmt.Appendf(nil, `{"payload":"{}","signature":%q}`, text)); err != nil ||
+			tx.Signature != want.Signature {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+	for _, text := range []string{
+		"0x" + want.Signature.String(), hex.EncodeToString(long[:64]) + "05",
+		strings.Repeat("g", 130),
+	} {
+		if _, err := decodeTx(fmt.Appendf(nil, `{"payload":"{}","signature":%q}`, text)); err == nil {
+			t.Errorf("%s is accepted", text)
+		}
+	}
+}
+
+// The fast decoder accepts the usual form of a request, and nothing that is cut off.
+func TestDecodePlainTx(t *testing.T) {
+	body := `{"payload":"{\"amount\":\"5\",\"é\":\"a\\\\b\\n\"}","signature":"ab"}`
+	payload, signature, plain := decodePlainTx([]byte(body + "\n"))
+	if !plain || string(payload) != `{"amount":"5","é":"a\\b\n"}` || signature != "ab" {
+		t.Errorf("%q %q %v", payload, signature, plain)
+	}
+	for cut := range body {
+		if payload, signature, plain := decodePlainTx([]byte(body[:cut])); plain {
+			t.Errorf("%q: %q %q", body[:cut], payload, signature)
+		}
+	}
+}
+
+// BenchmarkDecodeTx compares the fast decoder with the general one, on the body of a transfer.
+func BenchmarkDecodeTx(b *testing.B) {
+	payload := fmt.Sprintf(`{"chain_id":"baton","sender":%q,"nonce":7,"transfer":{"to":%[1]q,"amount":"5"}}`,
+		strings.Repeat("ab", 32))
+	body := fmt.Appendf(nil, ` {"payload":%q,"signature":%q}`, payload, strings.Repeat("cd", 64))
+	for name, body := range map[string][]byte{"plain": body[1:], "general": body} {
+		b.Run(name, func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				if _, err := decodeTx(body); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
+}
+
+// FuzzDecodeList compares the decoder with encoding/json and decodeTx.
+func FuzzDecodeList(f *testing.F) {
+	tx := `{"payload":"{\"a\":[1,\"\\\\\"]}","signature":"` + strings.Repeat("ab", 64) + `"}`
+	for _, seed := range []string{
+		"[]", " [ ] ", "[", "[,]", "[" + tx + "]", "[" + tx + ",]", "[" + tx + "]]", "[" + tx + tx + "]",
+		"[\n" + tx + " ,\t" + tx + "\n]\n", `[1,"a,\"",[2,3],{"a":{},"b":0},null,` + tx + "]", `["]`, "[1],[2]",
+	} {
+		f.Add([]byte(seed))
+	}
+	f.Fuzz(func(t *testing.T, body []byte) {
+		if !isList(body) || bytes.Count(body, []byte(",")) >= api.MaxList || bytes.Count(body, []byte("[")) > 1000 {
+			return
+		}
+		var elements []json.RawMessage
+		naiveErr := json.Unmarshal(body, &elements)
+		list, err := decodeList(body)
+		if (err == nil) != (naiveErr == nil) || len(list) != len(elements) {
+			t.Fatalf("%d elements, %v; encoding/json has %d, %v", len(list), err, len(elements), naiveErr)
+		}
+		for i, item := range list {
+			tx, err := decodeTx(elements[i])
+			if (err == nil) != (item.err == nil) ||
+				err == nil && (tx.Hash() != item.tx.Hash() || tx.Signature != item.tx.Signature) {
+				t.Fatalf("element %d: %v, alone %v", i, item.err, err)
+			}
+		}
+	})
+}

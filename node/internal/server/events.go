@@ -1,0 +1,270 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+)
+
+// errStreamEnd ends a stream in good order. The reader can reconnect and resume.
+var errStreamEnd = errors.New("stream ended")
+
+// reconnectMs is how long a browser waits before it reconnects.
+const reconnectMs = 1000
+
+// getEvents answers GET /v1/events.
+func (s *Server) getEvents(w http.ResponseWriter, r *http.Request) error {
+	err := s.streamEvents(w, r)
+	if errors.Is(err, errStreamEnd) {
+		return nil // the client receives a complete answer
+	}
+	return err
+}
+
+func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) error {
+	query := r.URL.Query()
+	watched, err := parseSwitch(query, "cluster")
+	if err != nil {
+		return err
+	}
+	filter, err := parseEventFilter(query)
+	if err != nil {
+		return err
+	}
+	last, err := s.resumeAt(r, query)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	if err := s.checkStored(ctx, last+1); err != nil {
+		return err
+	}
+	st := &stream{s: s, w: w, rc: http.NewResponseController(w), last: last, filter: filter}
+	w.Header().Set("Content-Type", "text/event-stream")
+	w.Header().Set("X-Accel-Buffering", "no") // proxies must not buffer events
+	w.WriteHeader(http.StatusOK)
+	if r.Method == http.MethodHead {
+		return nil // a HEAD answer has no body
+	}
+	// An id without data is no event. It gives a reader that is disconnected before its first block the position to
+	// resume at.
+	if err := st.write(fmt.Appendf(nil, "id: %d\nretry: %d\n\n", last, reconnectMs)); err != nil {
+		return err
+	}
+	// The first replay has no subscription, which would overflow during a long replay. The second one sends the blocks
+	// that became final during the first one. Blocks that come twice are recognised by their height.
+	if err := st.replay(ctx, s.backend.Latest(ctx)); err != nil {
+		return err
+	}
+	events := s.backend.Subscribe(ctx)
+	var cluster <-chan *api.Cluster // nil unless requested
+	if watched {
+		cluster = s.backend.WatchCluster(ctx)
+	}
+	if err := st.replay(ctx, s.backend.Latest(ctx)); err != nil {
+		return err
+	}
+	heartbeat := time.NewTicker(s.cfg.Heartbeat)
+	defer heartbeat.Stop()
+	for {
+		select {
+		case e, open := <-events:
+			if !open {
+				return errStreamEnd
+			}
+			if err := st.sendLive(ctx, e); err != nil {
+				return err
+			}
+		case c, open := <-cluster:
+			if !open {
+				return errStreamEnd
+			}
+			if err := st.send(api.Event{Cluster: c}); err != nil {
+				return err
+			}
+		case <-heartbeat.C:
+			if err := st.heartbeat(); err != nil {
+				return err
+			}
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-s.closing:
+			return errStreamEnd
+		}
+	}
+}
+
+// resumeAt returns the height of the last block that the reader has: the one in Last-Event-ID, else the one below
+// ?from, else the newest final block.
+func (s *Server) resumeAt(r *http.Request, query url.Values) (block.Height, error) {
+	if id := r.Header.Get("Last-Event-ID"); id != "" {
+		return parseHeight("Last-Event-ID", id)
+	}
+	if text := query.Get("from"); text != "" {
+		from, err := parseHeight("from", text)
+		if err == nil && from == 0 {
+			err = api.Malformed("from: block events start at 1")
+		}
+		return from - 1, err
+	}
+	return s.backend.Latest(r.Context()), nil
+}
+
+// checkStored returns a 404 if block h is pruned. Otherwise a reader would reconnect for ever.
+func (s *Server) checkStored(ctx context.Context, h block.Height) error {
+	if h > s.backend.Latest(ctx) {
+		return nil
+	}
+	err := s.withBlock(ctx, h, func(block.Final) error { return nil })
+	if errors.Is(err, api.ErrNotFound) {
+		return api.NotFound(fmt.Sprintf("this node does not keep block %d any more", h))
+	}
+	return err
+}
+
+// stream writes events to one reader. Only its handler uses it.
+type stream struct {
+	s    *Server
+	w    http.ResponseWriter
+	rc   *http.ResponseController
+	last block.Height // the newest block that the reader has
+	buf  bytes.Buffer
+	// written is when something was sent last.
+	written time.Time
+	// filter is set for a reader that wants only events of the application. Then last is the newest block whose events
+	// the reader has, and an event has all that it wants of a block.
+	filter *eventFilter
+}
+
+// heartbeat shows that the connection works. A reader of rare events also gets the position to resume at.
+func (st *stream) heartbeat() error {
+	if st.filter != nil {
+		return st.write(fmt.Appendf(nil, ": still here\nid: %d\n\n", st.last))
+	}
+	return st.write([]byte(": still here\n\n"))
+}
+
+// replay sends the blocks above st.last, up to and including height to.
+func (st *stream) replay(ctx context.Context, to block.Height) error {
+	for st.last < to {
+		select {
+		case <-st.s.closing:
+			return errStreamEnd
+		default:
+		}
+		e, err := st.eventOf(ctx, st.last+1)
+		if err != nil {
+			return fmt.Errorf("event of block %d: %w", st.last+1, err)
+		}
+		if e.Data() == nil { // nothing that the reader wants
+			st.last++
+			if time.Since(st.written) >= st.s.cfg.Heartbeat { // otherwise the reader may give up, and would begin again
+				if err := st.heartbeat(); err != nil {
+					return err
+				}
+			}
+			continue
+		}
+		if err := st.send(e); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// eventOf returns the event of a final block, without any field if the reader wants nothing of the block.
+func (st *stream) eventOf(ctx context.Context, h block.Height) (e api.Event, err error) {
+	if st.filter != nil {
+		e.App, err = st.s.appEvents(ctx, h, st.filter)
+		return e, err
+	}
+	err = st.s.withBlock(ctx, h, func(f block.Final) error {
+		e.Block = api.NewBlockEvent(f.Block)
+		return nil
+	})
+	return e, err
+}
+
+// sendLive sends an event of the subscription. It skips a block that the reader has, and sends missing blocks first.
+func (st *stream) sendLive(ctx context.Context, e api.Event) error {
+	switch {
+	case st.filter != nil && e.Block == nil:
+		return nil
+	case st.filter != nil:
+		return st.replay(ctx, e.Block.Height)
+	case e.Block == nil:
+		return st.send(e)
+	case e.Block.Height <= st.last:
+		return nil
+	}
+	if err := st.replay(ctx, e.Block.Height-1); err != nil {
+		return err
+	}
+	return st.send(e)
+}
+
+// send writes one event. The memory for a large one counts for the client until the client has read it. If there is no
+// room, the stream ends, and the client resumes it.
+func (st *stream) send(e api.Event) error {
+	st.buf.Reset()
+	if e.App != nil {
+		if size := appEventsSize(e.App); size > smallAnswer {
+			place := requestOf(st.w).Hold(st.s.memory, min(int64(size), int64(st.s.cfg.HeldBytes)))
+			if place == nil {
+				return errStreamEnd
+			}
+			defer place.Release()
+			defer func() { st.buf = bytes.Buffer{} }()
+			st.buf.Grow(size)
+		}
+	}
+	height := heightOf(e)
+	if height > 0 {
+		fmt.Fprintf(&st.buf, "id: %d\n", height)
+	}
+	fmt.Fprintf(&st.buf, "event: %s\ndata: ", e.Type())
+	enc := json.NewEncoder(&st.buf) // ends the line
+	enc.SetEscapeHTML(false)        // the hash of an application's events covers their bytes
+	if err := enc.Encode(e.Data()); err != nil {
+		return fmt.Errorf("event %s: %w", e.Type(), err)
+	}
+	st.buf.WriteByte('\n')
+	if err := st.write(st.buf.Bytes()); err != nil {
+		return err
+	}
+	st.last = max(st.last, height)
+	return nil
+}
+
+// heightOf returns the height of the block that an event is about, 0 for other events.
+func heightOf(e api.Event) block.Height {
+	switch {
+	case e.Block != nil:
+		return e.Block.Height
+	case e.App != nil:
+		return e.App.Height
+	}
+	return 0
+}
+
+// write sends p without buffering. It fails if the reader does not read in time.
+func (st *stream) write(p []byte) error {
+	st.written = time.Now()
+	resetDeadline(st.w, st.s.cfg.WriteTimeout)
+	if _, err := st.w.Write(p); err != nil {
+		return fmt.Errorf("write event: %w", err)
+	}
+	if err := st.rc.Flush(); err != nil {
+		return fmt.Errorf("write event: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,71 @@
+package server_test
+
+import (
+	"context"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/server"
+)
+
+// batchParser records whether the newest transaction has shared a batch. The payload names its fault.
+type batchParser struct{ shared bool }
+
+func (p *batchParser) ParseRequest(raw []*block.Tx) []chain.Parsed {
+	parsed := p.ParseAll(raw)
+	p.shared = true
+	return parsed
+}
+
+func (p *batchParser) ParseAll(raw []*block.Tx) []chain.Parsed {
+	p.shared = false
+	faults := map[string]*chain.TxError{"forged": {Kind: chain.BadSignature}, "malformed": {Kind: chain.Malformed}}
+	return []chain.Parsed{{Fault: faults[string(raw[0].Payload)]}}
+}
+
+func TestForgersShareNoBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var parser batchParser
+		b := newBackend(0)
+		b.submit = func(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
+			server.ParseRequest(ctx, &parser, []*block.Tx{tx})
+			return api.Receipt{}, nil
+		}
+		cfg := defaultConfig()
+		cfg.Listen = "127.0.0.1:0"
+		s, err := server.New(cfg, b, zerolog.Nop())
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i, step := range []struct {
+			after         time.Duration
+			from, payload string
+			shared        bool
+		}{
+			{0, "192.0.2.1:1", "malformed", true},
+			{0, "192.0.2.1:1", "forged", true},
+			{0, "192.0.2.2:1", "good", true},
+			{0, "192.0.2.1:2", "good", false}, // another connection
+			{9 * time.Second, "192.0.2.1:1", "forged", false},
+			{9 * time.Second, "192.0.2.1:1", "good", false},
+			{3 * time.Second, "192.0.2.1:1", "good", true},
+		} {
+			time.Sleep(step.after) //nolint:forbidigo // virtual time
+			body := requestOf(t, block.SignTx(userKey, []byte(step.payload)))
+			r := httptest.NewRequestWithContext(t.Context(), "POST", "/v1/transactions", strings.NewReader(body))
+			r.RemoteAddr = step.from
+			w := httptest.NewRecorder()
+			if s.Handler().ServeHTTP(w, r); w.Code != 200 || parser.shared != step.shared {
+				t.Errorf("step %d, %+v: status %d, shared: %v", i, step, w.Code, parser.shared)
+			}
+		}
+	})
+}

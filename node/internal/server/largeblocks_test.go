@@ -1,0 +1,69 @@
+package server_test
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"net/http"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/server"
+)
+
+func liveBytes() int {
+	runtime.GC()
+	runtime.GC() // the second one empties the pools of encoding/json
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return int(m.HeapAlloc)
+}
+
+// Clients that do not read their large blocks hold neither those blocks nor a place among the running reads. When they
+// read on, their answers are whole, although the cache has dropped their blocks long ago.
+func TestUnreadBlocksCostNothing(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	const readers, size = 24, 512 << 10
+	b := newBackend(1)
+	txs := []*block.Tx{block.SignTx(userKey, []byte(strings.Repeat("x", size)))}
+	blocks := make([]*block.Block, readers+1)
+	for h := range blocks {
+		blocks[h] = block.New(block.Header{Height: block.Height(h)}, txs)
+	}
+	var loads atomic.Int32
+	b.final = func(_ context.Context, h block.Height) (block.Final, error) {
+		loads.Add(1)
+		return block.Final{Block: blocks[h]}, nil
+	}
+	base := serve(t, b, func(c *server.Config) {
+		small(c)
+		c.Connections = 100
+	})
+	before := liveBytes()
+	var slow []*http.Response
+	for h := 1; h <= readers; h++ {
+		conn := dial(t, base) // from the address of the other client, and more than OpenReads
+		writeRaw(t, conn, "GET /v1/blocks/%d HTTP/1.1\r\nHost: localhost\r\n\r\n", h)
+		resp, err := http.ReadResponse(bufio.NewReader(conn), nil) //nolint:bodyclose // read closes it
+		if err != nil || resp.StatusCode != http.StatusOK {
+			t.Fatalf("reader %d: %v, %v", h, resp, err)
+		}
+		slow = append(slow, resp)
+	}
+	if held := liveBytes() - before; held > readers*size/2 {
+		t.Errorf("%d readers of %d bytes hold %d bytes", readers, size, held)
+	}
+	wantServed(t, base)
+	for i, resp := range slow {
+		got := read(t, resp).body
+		loaded := loads.Load()
+		if want := do(t, "GET", fmt.Sprintf("%s/v1/blocks/%d", base, i+1), "").body; got != want || len(got) < size {
+			t.Fatalf("reader %d got %d bytes, a fast one %d, after %d loads", i+1, len(got), len(want), loaded)
+		}
+	}
+}

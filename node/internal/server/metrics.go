@@ -1,0 +1,61 @@
+package server
+
+import (
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/baton-ha/baton/node/internal/transport/fairshare"
+)
+
+// metrics has the metrics of the API in a registry of its own. /metrics joins it with the node's metrics.
+type metrics struct {
+	registry *prometheus.Registry
+	requests *prometheus.CounterVec
+	seconds  *prometheus.HistogramVec
+}
+
+func newMetrics(s *Server) *metrics {
+	m := &metrics{
+		registry: prometheus.NewRegistry(),
+		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "baton_api_requests_total",
+			Help: "Requests answered, by path, method and status; status 0: " +
+				"the connection was closed before an answer.",
+		}, []string{"path", "method", "status"}),
+		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+			Name:    "baton_api_request_seconds",
+			Help:    "Time from the end of a request's header to the end of its answer.",
+			Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30},
+		}, []string{"path"}),
+	}
+	m.registry.MustRegister(m.requests, m.seconds)
+	gauge := func(name, help string, p *fairshare.Pool) {
+		used := func() float64 { return float64(p.Used()) }
+		m.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, used))
+	}
+	gauge("baton_api_submits", "Transactions that clients wait for.", s.submits)
+	gauge("baton_api_reads", "Running reads.", s.reads)
+	gauge("baton_api_streams", "Open event streams.", s.streams)
+	gauge("baton_api_connections", "Open connections.", s.conns.Pool)
+	gauge("baton_api_held_bytes", "Memory of request bodies and answers.", s.memory)
+	return m
+}
+
+// observe counts one request. All unsupported methods share one label, so that clients cannot create labels.
+func (m *metrics) observe(path, method string, status int, took time.Duration) {
+	if m == nil {
+		return
+	}
+	switch method {
+	case http.MethodGet, http.MethodHead, http.MethodPost:
+	default:
+		method = "other"
+	}
+	m.requests.WithLabelValues(path, method, strconv.Itoa(status)).Inc()
+	if path != pathEvents {
+		m.seconds.WithLabelValues(path).Observe(took.Seconds())
+	}
+}

@@ -1,0 +1,234 @@
+package server
+
+import (
+	"encoding/json"
+	"net/http"
+	"reflect"
+	"strings"
+	"sync"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/api/schema"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// openAPICache has the document of one version of the application.
+type openAPICache struct {
+	routes []route // all routes except those of pages
+
+	mu      sync.Mutex
+	version string
+	text    json.RawMessage
+}
+
+// getOpenAPI answers GET /v1/openapi.json.
+func (s *Server) getOpenAPI(w http.ResponseWriter, _ *http.Request) error {
+	text, err := s.openAPI()
+	return s.router.reply(w, text, err)
+}
+
+func (s *Server) openAPI() (json.RawMessage, error) {
+	app, c := s.backend.Describe(), &s.document
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.text != nil && c.version == app.Version {
+		return c.text, nil
+	}
+	comments, err := api.Comments()
+	if err != nil {
+		return nil, err
+	}
+	d := &document{set: schema.NewSet(comments), paths: map[string]object{}}
+	all, err := d.build(c.routes, app, s.backend.Status())
+	if err != nil {
+		return nil, err
+	}
+	c.version = app.Version
+	c.text, err = json.Marshal(all)
+	return c.text, err
+}
+
+// object is a JSON object.
+type object = map[string]any
+
+// document collects the parts of an OpenAPI document.
+type document struct {
+	set   *schema.Set
+	paths map[string]object // the operations by path and method
+}
+
+// payload describes the signed text of a transaction, which package chain reads.
+type payload struct {
+	ChainID   string          `json:"chain_id" help:"The name of the chain."`
+	Genesis   block.Hash      `json:"genesis,omitzero" help:"The hash of block 0. No other chain executes the payload."`
+	PublicKey chain.PublicKey `json:"public_key" help:"The key that signs."`
+	Account   chain.PublicKey `json:"account,omitzero" help:"The account, if its id is not public_key."`
+	Nonce     uint64          `json:"nonce" help:"The number of the account's earlier transactions."`
+	MaxHeight uint64          `json:"max_height,omitzero" help:"No higher block may contain the transaction."`
+}
+
+const introduction = "Every node serves the whole API. The payload of a transaction is the JSON of a Payload. Sign " +
+	"the line baton/tx/v1, a line feed and the payload with Ed25519, and send the payload as a string. If you do not " +
+	"know the outcome, send the same bytes again, to any node: never sign them again with another nonce. Event " +
+	"lists the events of transactions. StreamEvent lists the data of the stream of events."
+
+func (d *document) build(routes []route, app chain.Description, status api.Status) (object, error) {
+	// The types of the API get their names before those of the application, so they are the same on every chain.
+	var stream oneOf
+	for f := range reflect.TypeFor[api.Event]().Fields() {
+		stream = append(stream, reflect.Zero(f.Type).Interface())
+	}
+	d.set.Define("StreamEvent", d.schemaOf(stream))
+	message, event := &schema.Schema{}, &schema.Schema{}
+	signed := d.set.Input(reflect.TypeFor[payload]())
+	signed.Add("messages", &schema.Schema{Type: "array", Items: d.set.Define("Message", message)}, true)
+	signedRef := d.set.Define("Payload", signed)
+	d.set.Define("Event", event)
+	d.schemaOf(api.TxRequest{})
+	request := d.set.Named["TxRequest"]
+	request.Required = []string{"payload"} // a dry run needs no signature
+	request.Additional = false
+	request.Properties[0].Schema.ContentMediaType = "application/json"
+	request.Properties[0].Schema.ContentSchema = signedRef
+	var query route
+	for _, r := range routes {
+		d.add(r, "API")
+		if r.moreParams {
+			query = r
+		}
+	}
+
+	message.AnyOf = d.messages(app)
+	event.AnyOf = d.events(app)
+	for _, q := range app.Queries {
+		d.addQuery(query, q, app.Name)
+	}
+	example := d.set.Example(signed).(object)
+	example["chain_id"] = status.ChainID
+	example["genesis"] = status.Genesis
+	example["nonce"] = 0
+	signed.Examples = []any{example}
+	text, err := json.Marshal(example)
+	request.Examples = []any{object{"payload": string(text)}}
+	d.addExamples()
+	return object{
+		"openapi": "3.1.0", "paths": d.paths, "components": object{"schemas": d.set.Named},
+		"info": object{"title": app.Name, "version": app.Version, "description": introduction},
+	}, err
+}
+
+// messages defines a schema for each type of message, and returns references to them.
+func (d *document) messages(app chain.Description) (refs []*schema.Schema) {
+	define := func(name string, fields *schema.Schema) {
+		typ := schema.Property{Name: "type", Schema: &schema.Schema{Type: "string", Const: name}}
+		fields.Properties = append(schema.Properties{typ}, fields.Properties...)
+		fields.Required = append(fields.Required, "type")
+		refs = append(refs, d.set.Define(name+" message", fields))
+	}
+	for _, name := range app.Opaque {
+		define(name, &schema.Schema{Type: "object"})
+	}
+	for _, m := range app.Messages {
+		define(m.Name, d.set.Fields(m.Fields))
+	}
+	return refs
+}
+
+// events defines a schema for each type of event, and returns references to them.
+func (d *document) events(app chain.Description) (refs []*schema.Schema) {
+	for _, e := range app.Events {
+		event := &schema.Schema{Type: "object"}
+		event.Add("type", &schema.Schema{Type: "string", Const: e.Name}, true)
+		event.Add("fields", d.set.Of(e.Fields), true)
+		refs = append(refs, d.set.Define(e.Name+" event", event))
+	}
+	return refs
+}
+
+// addQuery adds the path of a typed query. r is the route of all queries.
+func (d *document) addQuery(r route, q chain.QueryType, app string) {
+	r.path = strings.Replace(r.path, "{path...}", q.Path, 1)
+	r.name += "." + q.Path
+	r.summary = "Answers the query " + q.Path + " of the application."
+	r.answer = d.set.Answer(q)
+	r.params = r.params[1:] // without the path
+	op := d.add(r, app)
+	for _, arg := range q.Args {
+		op["parameters"] = append(op["parameters"].([]object), object{
+			"name": arg.Name, "in": "query", "description": arg.Help, "schema": d.set.Input(arg.Type),
+			"required": !arg.Optional && arg.Type.Kind() != reflect.Slice,
+		})
+	}
+}
+
+// add adds the operation of a route and returns it.
+func (d *document) add(r route, tag string) object {
+	params := []object{}
+	for _, p := range r.params {
+		one := object{"name": p.name, "in": "query", "description": p.doc, "schema": p.value}
+		if r.inPath(p.name) {
+			one["in"] = "path"
+			one["required"] = true
+		}
+		if p.repeated {
+			one["schema"] = object{"type": "array", "items": p.value}
+		}
+		params = append(params, one)
+	}
+	answer := object{r.media: object{"schema": object{"type": "string"}}}
+	if r.media == "" {
+		answer = d.content(r.answer)
+	}
+	answers := object{
+		"200":     object{"description": "Success.", "content": answer},
+		"default": object{"description": "An error. Decide by its code.", "content": d.content(api.ErrorBody{})},
+	}
+	if r.accepted != nil {
+		answers["202"] = object{"description": "Accepted, but not final.", "content": d.content(r.accepted)}
+	}
+	op := object{
+		"operationId": r.name, "summary": r.summary, "tags": []string{tag}, "parameters": params, "responses": answers,
+	}
+	if r.request != nil {
+		op["requestBody"] = object{"required": true, "content": d.content(r.request)}
+	}
+	path := strings.ReplaceAll(r.path, "...}", "}")
+	if d.paths[path] == nil {
+		d.paths[path] = object{}
+	}
+	d.paths[path][strings.ToLower(r.method)] = op
+	return op
+}
+
+func (d *document) content(body any) object {
+	return object{"application/json": object{"schema": d.schemaOf(body)}}
+}
+
+// schemaOf returns the schema of a body of a route.
+func (d *document) schemaOf(body any) *schema.Schema {
+	switch body := body.(type) {
+	case *schema.Schema:
+		return body
+	case []oneOf:
+		return &schema.Schema{Type: "array", Items: d.schemaOf(body[0])}
+	case oneOf:
+		out := &schema.Schema{}
+		for _, one := range body {
+			out.AnyOf = append(out.AnyOf, d.schemaOf(one))
+		}
+		return out
+	}
+	return d.set.Of(reflect.TypeOf(body))
+}
+
+// addExamples gives each named schema an example, unless it has one.
+func (d *document) addExamples() {
+	examples := map[*schema.Schema]any{} // they do not depend on the order in which they are made
+	for _, s := range d.set.Named {
+		examples[s] = d.set.Example(s)
+	}
+	for s, example := range examples {
+		s.Examples = []any{example}
+	}
+}

@@ -1,0 +1,105 @@
+package server
+
+import (
+	"cmp"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+)
+
+// param is a wildcard of a route's path, or else a parameter of its query. The handler parses the value.
+type param struct {
+	name, doc string
+	value     valueSchema
+	repeated  bool // the query may have it more than once
+}
+
+// valueSchema is the JSON Schema of a parameter's value.
+type valueSchema map[string]any
+
+// Usual values of parameters.
+var (
+	valueText    = valueSchema{"type": "string"}
+	valueNumber  = valueSchema{"type": "integer", "minimum": 0}
+	valueSwitch  = choice("0", "1", "false", "true")
+	valueHex32   = matching("^[0-9a-fA-F]{64}$")
+	valueAccount = matching("^([0-9a-fA-F]{64}|0x[0-9a-fA-F]{40})$")
+)
+
+func choice(values ...string) valueSchema { return valueSchema{"type": "string", "enum": values} }
+
+func matching(pattern string) valueSchema { return valueSchema{"type": "string", "pattern": pattern} }
+
+// inPath reports whether name is a wildcard of the path.
+func (r *route) inPath(name string) bool {
+	return strings.Contains(r.path, "{"+name+"}") || strings.Contains(r.path, "{"+name+"...}")
+}
+
+// checkQuery refuses a parameter that the route does not declare, or that is repeated or empty. If the parameter were
+// ignored, the client would get the answer to another question without noticing. The parameters that only moreParams
+// allows are not checked: for an application the empty text may be a value.
+func (r *route) checkQuery(req *http.Request) error {
+	if req.URL.RawQuery == "" {
+		return nil
+	}
+	query, err := parseQuery(req)
+	if err != nil {
+		return err
+	}
+	for _, name := range slices.Sorted(maps.Keys(query)) {
+		i := slices.IndexFunc(r.params, func(p param) bool { return p.name == name && !r.inPath(name) })
+		switch {
+		case i < 0 && !r.moreParams:
+			return api.Malformed("unknown parameter " + quote(name) + ": " + r.describeQuery())
+		case i >= 0 && len(query[name]) > 1 && !r.params[i].repeated:
+			return api.Malformed("the parameter " + quote(name) + " is given more than once")
+		case i >= 0 && slices.Contains(query[name], ""):
+			return api.Malformed("the parameter " + quote(name) + " is empty")
+		}
+	}
+	return nil
+}
+
+// describeQuery names the parameters of the query, for an error.
+func (r *route) describeQuery() string {
+	var names []string
+	for _, p := range r.params {
+		if !r.inPath(p.name) {
+			names = append(names, p.name)
+		}
+	}
+	if names == nil {
+		return "this path has no parameters"
+	}
+	return "this path has only " + strings.Join(names, ", ")
+}
+
+// parseQuery parses the query and returns an error for malformed parts, which net/url would drop silently.
+func parseQuery(r *http.Request) (url.Values, error) {
+	query, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return nil, api.Malformed("the query is malformed: " + quote(r.URL.RawQuery))
+	}
+	return query, nil
+}
+
+// heightParam parses a parameter that is a height. The default is 0.
+func heightParam(query url.Values, name string) (block.Height, error) {
+	return parseHeight(name, cmp.Or(query.Get(name), "0"))
+}
+
+// limitParam parses the parameter limit, whose default is unset. It reduces a number above most to most.
+func limitParam(query url.Values, unset int, most uint64) (int, error) {
+	text := cmp.Or(query.Get("limit"), strconv.Itoa(unset))
+	n, err := strconv.ParseUint(text, 10, 64)
+	if err != nil || n == 0 {
+		return 0, api.Malformed("limit: " + quote(text) + " is not a number above 0")
+	}
+	return int(min(n, most)), nil
+}

@@ -1,0 +1,73 @@
+package server
+
+import (
+	"context"
+	"io"
+	"net/http"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/transport/fairshare"
+	"github.com/baton-ha/baton/node/internal/transport/httpserver"
+)
+
+// Waiter is a process that cannot run its node yet.
+type Waiter interface {
+	// Waiting returns what the process waits for. It is called concurrently.
+	Waiting() string
+}
+
+// Placeholder listens on the address of the API while no node runs. It serves /healthz and the metric baton_standby,
+// and answers all other requests with 503 and the reason.
+type Placeholder struct {
+	http *httpserver.Server
+}
+
+// placeholderConns bounds the connections. The answers take no time.
+const placeholderConns = 256
+
+const standbyMetric = "# HELP baton_standby 1 while a recovery or a second history keeps the node from running.\n" +
+	"# TYPE baton_standby gauge\nbaton_standby 1\n"
+
+// StartPlaceholder listens and serves in the background. ctx bounds only the call itself.
+func StartPlaceholder(ctx context.Context, cfg Config, waiter Waiter, log zerolog.Logger) (*Placeholder, error) {
+	l, err := cfg.listen(ctx)
+	if err != nil {
+		return nil, err
+	}
+	codes := map[string]api.Code{
+		pathTransactions: api.CodeNoLeader, pathReady: api.CodeNotReady, pathLeader: api.CodeNotLeader,
+	}
+	rt := newRouter(log, nil, cfg.WriteTimeout, nil)
+	rt.origins = cfg.Origins
+	answer := func(w http.ResponseWriter, r *http.Request) error {
+		switch r.URL.Path {
+		case pathHealth:
+			rt.writeJSON(w, http.StatusOK, api.Health{Status: "ok"})
+			return nil
+		case pathMetrics:
+			w.Header().Set("Content-Type", "text/plain; version=0.0.4")
+			_, err := io.WriteString(w, standbyMetric)
+			return err
+		}
+		e := api.Unavailable(waiter.Waiting())
+		if code, ok := codes[r.URL.Path]; ok {
+			e.Code = code
+		}
+		return e
+	}
+	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { rt.serve(w, r, "other", answer) })
+	p := &Placeholder{httpserver.New(CheckHosts(cfg, handler), cfg.timeouts(), cfg.HeaderBytes, log)}
+	var cert certificate
+	cert.p.Store(cfg.Certificate)
+	p.http.Start(&fairshare.Listener{Listener: l, Pool: fairshare.NewPool(placeholderConns)}, cert.config())
+	return p, nil
+}
+
+// Close closes the listener and all connections at once.
+func (p *Placeholder) Close(ctx context.Context) {
+	ctx, cancel := context.WithCancel(ctx)
+	cancel()
+	_ = p.http.Shutdown(ctx) // reports only that ctx has ended
+}

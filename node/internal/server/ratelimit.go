@@ -1,0 +1,79 @@
+package server
+
+import (
+	"net/netip"
+	"sync"
+	"time"
+)
+
+// maxTracked bounds the number of client addresses in each of the two generations.
+const maxTracked = 32 << 10
+
+// limiter limits the rate of requests of each client address. It is safe for concurrent use.
+//
+// For each address it stores only one instant: the time at which the address has used nothing of its limit again. An
+// address without an entry has used nothing. When a generation is full, the limiter drops the previous one, which can
+// only give clients more requests.
+type limiter struct {
+	mu       sync.Mutex
+	cost     time.Duration // time that one request uses up; 0 means no limit
+	burst    time.Duration // how far the stored instant may be ahead of now
+	max      int
+	current  map[netip.Addr]time.Time
+	previous map[netip.Addr]time.Time
+}
+
+func newLimiter(perSecond, burst int) *limiter {
+	l := &limiter{max: maxTracked}
+	l.set(perSecond, burst)
+	return l
+}
+
+// set changes the rate to perSecond requests, with bursts of up to burst requests. perSecond 0 means no limit; burst 0
+// means burst = perSecond.
+func (l *limiter) set(perSecond, burst int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.current, l.previous = map[netip.Addr]time.Time{}, nil
+	l.cost, l.burst = 0, 0
+	if perSecond <= 0 {
+		return
+	}
+	if burst <= 0 {
+		burst = perSecond
+	}
+	l.cost = max(time.Second/time.Duration(perSecond), 1)
+	l.burst = time.Duration(burst) * l.cost
+}
+
+// allow counts one request of a client. If ok is false, the client may try again after wait.
+func (l *limiter) allow(now time.Time, addr netip.Addr) (wait time.Duration, ok bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.cost == 0 {
+		return 0, true
+	}
+	due, known := l.current[addr]
+	if !known {
+		due, known = l.previous[addr]
+	}
+	if !known || due.Before(now) {
+		due = now
+	}
+	due = due.Add(l.cost)
+	if ahead := due.Sub(now); ahead > l.burst {
+		return ahead - l.burst, false
+	}
+	if len(l.current) >= l.max {
+		l.previous, l.current = l.current, make(map[netip.Addr]time.Time)
+	}
+	l.current[addr] = due
+	return 0, true
+}
+
+// inUse reports whether a client has used any of its limit.
+func (l *limiter) inUse(now time.Time, addr netip.Addr) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.current[addr].After(now) || l.previous[addr].After(now)
+}

@@ -1,0 +1,343 @@
+package server
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/node/api"
+)
+
+const (
+	// MaxRange is the largest number of blocks in one answer.
+	MaxRange = 1000
+	// defaultRange is the number of blocks without a limit in the query.
+	defaultRange = 100
+	// An answer ends after the first block with which it exceeds rangeBytes.
+	rangeBytes = 32 << 20
+)
+
+// getBlock answers GET /v1/blocks/{height|latest}.
+func (s *Server) getBlock(w http.ResponseWriter, r *http.Request) error {
+	var h block.Height
+	var err error
+	if text := r.PathValue("height"); text == "latest" {
+		h = s.backend.Latest(r.Context())
+	} else if h, err = parseHeight("height", text); err != nil {
+		return err
+	}
+	var answer *blockAnswer
+	if r.Method == http.MethodHead {
+		err = s.withBlock(r.Context(), h, func(block.Final) error { return nil })
+	} else {
+		answer, err = s.openBlock(r.Context(), h)
+	}
+	if errors.Is(err, api.ErrNotFound) {
+		if h < s.backend.Latest(r.Context()) {
+			return api.NotFound(fmt.Sprintf("block %d is pruned on this node", h))
+		}
+		return api.NotFound(fmt.Sprintf("block %d is not final yet", h))
+	}
+	if err != nil {
+		return err
+	}
+	if r.Method == http.MethodHead {
+		writeHead(w)
+		return nil
+	}
+	memory := requestOf(w).Hold(s.memory, int64(cap(answer.piece)))
+	if memory == nil {
+		return api.Overloaded(0)
+	}
+	defer memory.Release()
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Content-Length", strconv.Itoa(answer.size))
+	return s.writeBlock(r.Context(), w.(*answerWriter), answer)
+}
+
+// writeHead answers HEAD without a Content-Length, where computing the length would be expensive.
+func writeHead(w http.ResponseWriter) {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(http.StatusOK)
+}
+
+// maxBlocksInUse is how many blocks are read and encoded at a time. Each needs a few times its size in memory.
+const maxBlocksInUse = 8
+
+// withSlot calls use, which reads a block or its events. It bounds how many blocks are in use at a time.
+func (s *Server) withSlot(ctx context.Context, use func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.QueryTimeout)
+	defer cancel()
+	select {
+	case s.blockSlots <- struct{}{}:
+		defer func() { <-s.blockSlots }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	return use(ctx)
+}
+
+// withBlock calls use with a final block.
+func (s *Server) withBlock(ctx context.Context, h block.Height, use func(block.Final) error) error {
+	return s.withSlot(ctx, func(ctx context.Context) error {
+		f, err := s.backend.Final(ctx, h)
+		if err != nil {
+			return err
+		}
+		return use(f)
+	})
+}
+
+// getBlocks answers GET /v1/blocks?from=H&limit=N. It writes each block before it reads the next one. The answer has at
+// least one block, but ends early when it becomes too large or when memory is short.
+func (s *Server) getBlocks(w http.ResponseWriter, r *http.Request) error {
+	from, badFrom := heightParam(r.URL.Query(), "from")
+	limit, badLimit := limitParam(r.URL.Query(), defaultRange, MaxRange)
+	if err := cmp.Or(badFrom, badLimit); err != nil {
+		return err
+	}
+
+	if r.Method == http.MethodHead {
+		writeHead(w)
+		return nil
+	}
+	latest := s.backend.Latest(r.Context())
+	memory := requestOf(w).Hold(s.memory, smallAnswer)
+	if memory == nil {
+		return api.Overloaded(0)
+	}
+	defer memory.Release()
+	const opening = `{"blocks":[`
+	w.Header().Set("Content-Type", "application/json")
+	written := 0
+	before, open := opening, s.openBlock
+	for i := 0; i < limit && from <= latest && written < rangeBytes; i++ {
+		answer, err := open(r.Context(), from)
+		if errors.Is(err, api.ErrNotFound) || written > 0 && errors.Is(err, context.DeadlineExceeded) {
+			break
+		}
+		if err != nil {
+			return err
+		}
+		if !memory.Resize(int64(cap(answer.piece))) {
+			if written == 0 {
+				return api.Overloaded(0)
+			}
+			break
+		}
+		if _, err := io.WriteString(w, before); err != nil {
+			return fmt.Errorf("write block %d: %w", from, err)
+		}
+		if err := s.writeBlock(r.Context(), w.(*answerWriter), answer); err != nil {
+			return err
+		}
+		written += answer.size
+		before = ","
+		open = s.openNext
+		from++
+	}
+	if _, err := io.WriteString(w, strings.TrimSuffix(before, ",")+"]}\n"); err != nil {
+		return fmt.Errorf("write end of range: %w", err)
+	}
+	return nil
+}
+
+// getHeight answers GET /v1/height. A state of at least this height gives a linearizable read.
+func (s *Server) getHeight(w http.ResponseWriter, r *http.Request) error {
+	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.QueryTimeout)
+	defer cancel()
+	h, err := s.backend.ReadIndex(ctx)
+	return s.router.reply(w, api.Height{Height: h}, err)
+}
+
+// getAccount answers GET /v1/accounts/{pubkey}.
+func (s *Server) getAccount(w http.ResponseWriter, r *http.Request) error {
+	pub, err := parseAccount(r)
+	if err != nil {
+		return err
+	}
+	query := r.URL.Query()
+	if query.Has("height") || query.Has("time") {
+		return s.getOldBalances(w, r, pub)
+	}
+	proof, err := parseSwitch(query, "proof")
+	if err != nil {
+		return err
+	}
+	read := s.backend.Account
+	if proof {
+		read = s.backend.ProvenAccount
+	}
+	return answerRead(s, w, r, func(ctx context.Context, local bool) (api.Account, error) {
+		account, err := read(ctx, pub, local)
+		account.PublicKey = hex.EncodeToString(pub[:])
+		if account.Balances == nil {
+			account.Balances = map[string]string{}
+		}
+		return account, err
+	})
+}
+
+// answerRead sends what read returns from a state with the consistency of the request.
+func answerRead[T any](s *Server, w http.ResponseWriter, r *http.Request,
+	read func(ctx context.Context, local bool) (T, error),
+) error {
+	local, err := parseConsistency(r.URL.Query())
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.QueryTimeout)
+	defer cancel()
+	value, err := read(ctx, local)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return api.NoLeader(0)
+	}
+	return s.router.reply(w, value, err)
+}
+
+// parseConsistency reports whether a read may be answered from this node's own state.
+func parseConsistency(query url.Values) (local bool, err error) {
+	switch query.Get("consistency") {
+	case "", "linearizable":
+		return false, nil
+	case "local":
+		return true, nil
+	}
+	return false, api.Malformed("consistency: " + quote(query.Get("consistency")) + " is neither linearizable nor local")
+}
+
+// parseSwitch parses a parameter that is 0 or 1. The default is 0.
+func parseSwitch(query url.Values, name string) (bool, error) {
+	switch query.Get(name) {
+	case "", "0", "false":
+		return false, nil
+	case "1", "true":
+		return true, nil
+	}
+	return false, api.Malformed(name + ": " + quote(query.Get(name)) + " is neither 0 nor 1")
+}
+
+// getState answers GET /v1/state/{key}, whether the entry is present or not.
+func (s *Server) getState(w http.ResponseWriter, r *http.Request) error {
+	text := r.PathValue("key")
+	key, err := hex.DecodeString(text)
+	if err != nil || len(key) == 0 || len(key) > merkle.MaxKeyBytes {
+		return api.Malformed(fmt.Sprintf(
+			"key: must be the state key's bytes in hex, 1 to %d bytes; an account's is 612f (\"a/\") and its "+
+				"public key",
+			merkle.MaxKeyBytes))
+	}
+	proof, err := parseSwitch(r.URL.Query(), "proof")
+	if err != nil {
+		return err
+	}
+	return answerRead(s, w, r, func(ctx context.Context, local bool) (api.StateEntry, error) {
+		return s.backend.StateEntry(ctx, key, local, proof)
+	})
+}
+
+// getStatus answers GET /v1/status.
+func (s *Server) getStatus(w http.ResponseWriter, _ *http.Request) error {
+	status := s.backend.Status()
+	if status.Members == nil {
+		status.Members = []api.Member{}
+	}
+	status.Index = s.hasIndex()
+	s.router.writeJSON(w, http.StatusOK, status)
+	return nil
+}
+
+// getHealth answers GET /healthz. It shows that the process serves requests.
+func (s *Server) getHealth(w http.ResponseWriter, _ *http.Request) error {
+	s.router.writeJSON(w, http.StatusOK, api.Health{Status: "ok"})
+	return nil
+}
+
+// getReady answers GET /readyz.
+func (s *Server) getReady(w http.ResponseWriter, _ *http.Request) error {
+	if err := s.backend.Ready(); err != nil {
+		return &api.Error{Status: http.StatusServiceUnavailable, Code: api.CodeNotReady, Message: err.Error()}
+	}
+	s.router.writeJSON(w, http.StatusOK, api.Health{Status: "ready"})
+	return nil
+}
+
+// getLeader answers GET /leader with 200 only on the node that leads under a valid lease.
+func (s *Server) getLeader(w http.ResponseWriter, r *http.Request) error {
+	leads := s.backend.HoldsLease(r.Context())
+	status := s.backend.Status() // read after HoldsLease, which may renew the lease
+	if !leads || status.LeaseMs == 0 {
+		message := "this node does not lead, and no leader is known"
+		if status.Leader != "" && status.Leader != status.ID {
+			message = "this node does not lead; the leader is " + status.Leader
+		}
+		return &api.Error{Status: http.StatusServiceUnavailable, Code: api.CodeNotLeader, Message: message}
+	}
+	s.router.writeJSON(w, http.StatusOK, leaderOf(status))
+	return nil
+}
+
+func leaderOf(status api.Status) api.Leader {
+	return api.Leader{Leader: status.Leader, Term: status.Term, LeaseMs: status.LeaseMs}
+}
+
+// getApp answers GET /v1/app/{path...} with what the application answers.
+func (s *Server) getApp(w http.ResponseWriter, r *http.Request) error {
+	args := r.URL.Query()
+	local, err := parseConsistency(args)
+	if err != nil {
+		return err
+	}
+	at := api.ReadAt{Local: local}
+	if args.Has("at_height") {
+		h, err := heightParam(args, "at_height")
+		if err != nil {
+			return err
+		}
+		at.Height = &h
+	}
+	args.Del("consistency")
+	args.Del("at_height")
+	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.QueryTimeout)
+	defer cancel()
+	answer, height, err := s.backend.QueryAt(ctx, r.PathValue("path"), args, at)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return api.Unavailable("the application took too long to answer")
+	}
+	if err != nil {
+		return err
+	}
+	w.Header().Set(api.HeaderHeight, strconv.FormatUint(uint64(height), 10))
+	s.router.writeBytes(w, http.StatusOK, bytes.NewBuffer(append(answer, '\n')))
+	return nil
+}
+
+// getCluster answers GET /v1/cluster.
+func (s *Server) getCluster(w http.ResponseWriter, _ *http.Request) error {
+	c := s.backend.Cluster()
+	if c.Members == nil {
+		c.Members = []api.ClusterMember{}
+	}
+	s.router.writeJSON(w, http.StatusOK, c)
+	return nil
+}
+
+// getLeaders answers GET /v1/leaders.
+func (s *Server) getLeaders(w http.ResponseWriter, _ *http.Request) error {
+	l := s.backend.Leaders()
+	if l.Spans == nil {
+		l.Spans = []api.LeaderSpan{}
+	}
+	s.router.writeJSON(w, http.StatusOK, l)
+	return nil
+}

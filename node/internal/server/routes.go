@@ -1,0 +1,205 @@
+package server
+
+import (
+	"encoding/json"
+	"net/http"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/transport/fairshare"
+)
+
+// Paths of the API that other code names.
+const (
+	pathTransactions = "/v1/transactions"
+	pathEvents       = "/v1/events"
+	pathHealth       = "/healthz"
+	pathReady        = "/readyz"
+	pathLeader       = "/leader"
+	pathMetrics      = "/metrics"
+)
+
+// route is one method of one path. The router and the OpenAPI document are both made from the routes.
+type route struct {
+	method, path string
+	pool         *fairshare.Pool // bounds the running requests, unless it is nil
+	handle       handler
+
+	// name is the name of the operation in generated clients, and summary one sentence for their users.
+	name, summary string
+	// params has the wildcards of path, and all parameters of the query. The router refuses any other parameter, unless
+	// moreParams is set.
+	params     []param
+	moreParams bool
+	// request and answer are values of the types that the bodies have as JSON. Nil means no body. accepted is the
+	// answer with the status 202.
+	request, answer, accepted any
+	// media is the content type of an answer that is not JSON.
+	media string
+}
+
+// oneOf is a body that has one of several types.
+type oneOf []any
+
+// Parameters that several routes have.
+var (
+	paramConsistency = param{
+		name: "consistency", value: choice("linearizable", "local"),
+		doc: "With local the node answers from its own state, which may be old, and needs no leader.",
+	}
+	paramProof  = param{name: "proof", value: valueSwitch, doc: "Adds a proof that can be verified offline."}
+	paramPubkey = param{name: "pubkey", value: valueAccount, doc: "The account's first key, or a 0x address."}
+	paramBridge = param{name: "name", value: valueText, doc: "The name of the bridge."}
+)
+
+// routes returns all routes but those of the index and of pages. scrape serves the metrics.
+func (s *Server) routes(scrape http.Handler) []route {
+	const get = http.MethodGet
+	return []route{{
+		method: http.MethodPost, path: pathTransactions, pool: s.submits, handle: s.postTransaction,
+		name: "submit", summary: "Sends a transaction, or a list of them. Sending the same bytes again is safe.",
+		params: []param{
+			{name: "wait", value: choice("final", "accepted"), doc: "With accepted the answer promises nothing."},
+			{name: "dry_run", value: valueSwitch, doc: "Only shows what one transaction would do. It may be unsigned."},
+		},
+		request:  oneOf{api.TxRequest{}, []api.TxRequest{}},
+		answer:   oneOf{api.Receipt{}, api.DryRun{}, []oneOf{{api.Receipt{}, api.Accepted{}, api.ErrorBody{}}}},
+		accepted: api.Accepted{},
+	}, {
+		method: get, path: "/v1/transactions/{hash}", pool: s.reads, handle: s.getTransaction,
+		name: "getReceipt", summary: "Returns the receipt of a final transaction.", answer: api.Receipt{},
+		params: []param{{name: "hash", value: valueHex32, doc: "The hash of the transaction."}},
+	}, {
+		method: get, path: "/v1/transactions/{hash}/replay", pool: s.reads, handle: s.getReplay,
+		name: "getReplay", summary: "Returns all that is needed to execute a transaction again.", answer: api.Replay{},
+		params: []param{{name: "hash", value: valueHex32, doc: "The hash of the transaction."}},
+	}, {
+		method: get, path: "/v1/blocks", pool: s.reads, handle: s.getBlocks,
+		name: "getBlocks", summary: "Returns final blocks in ascending order.", answer: api.Blocks{},
+		params: []param{
+			{name: "from", value: valueNumber, doc: "The first height. The default is 0."},
+			{name: "limit", value: valueNumber, doc: "The most blocks: 100 by default, at most 1000."},
+		},
+	}, {
+		method: get, path: "/v1/blocks/{height}", pool: s.reads, handle: s.getBlock,
+		name: "getBlock", summary: "Returns a final block.", answer: api.Block{},
+		params: []param{{name: "height", value: matching("^([0-9]+|latest)$"), doc: "A height, or latest."}},
+	}, {
+		method: get, path: "/v1/height", pool: s.reads, handle: s.getHeight, answer: api.Height{},
+		name: "getHeight", summary: "Returns a height that includes all that was final before the request.",
+	}, {
+		method: get, path: "/v1/accounts/{pubkey}", pool: s.reads, handle: s.getAccount,
+		name: "getAccount", summary: "Returns the nonce, balances and keys of an account.",
+		params: []param{
+			paramPubkey, paramConsistency, paramProof,
+			{name: "height", value: valueNumber, doc: "Only the balances, after this block. Needs an index."},
+			{name: "time", value: valueText, doc: "Like height, by a time: RFC 3339 or Unix milliseconds."},
+		},
+		answer: oneOf{api.Account{}, api.Balances{}},
+	}, {
+		method: get, path: "/v1/state/{key}", pool: s.reads, handle: s.getState,
+		name: "getState", summary: "Returns one entry of the state, present or not.", answer: api.StateEntry{},
+		params: []param{
+			{name: "key", value: matching("^([0-9a-fA-F]{2})+$"), doc: "The bytes of the key in hex."},
+			paramConsistency, paramProof,
+		},
+	}, {
+		method: get, path: "/v1/app/{path...}", pool: s.reads, handle: s.getApp,
+		name: "query", summary: "Asks the application, which gets all other parameters.", answer: json.RawMessage{},
+		params: []param{
+			{name: "path", value: valueText, doc: "The name of the query."},
+			paramConsistency,
+			{name: "at_height", value: valueNumber, doc: "Reads the state after this block, one of the newest."},
+		},
+		moreParams: true,
+	}, {
+		method: get, path: pathEvents, pool: s.streams, handle: s.getEvents, media: "text/event-stream",
+		name: "getEvents", summary: "Streams events. Last-Event-ID or from resumes the stream on any node.",
+		params: []param{
+			{name: "from", value: valueNumber, doc: "The first height. The default is the next block."},
+			{name: "cluster", value: valueSwitch, doc: "Adds the state of all members, several times a second."},
+			{name: "app", value: valueSwitch, doc: "Selects the events of transactions instead of the node's."},
+			{name: "type", value: valueText, repeated: true, doc: "Like app, but only events of these types."},
+			{name: "account", value: valueAccount, doc: "Like app, but only events that concern this account."},
+		},
+	}, {
+		method: get, path: "/v1/bridges", pool: s.reads, handle: s.getBridges,
+		name: "getBridges", summary: "Returns the bridges to other chains.", answer: api.Bridges{},
+		params: []param{paramConsistency},
+	}, {
+		method: get, path: "/v1/bridges/{name}/count", pool: s.reads, handle: s.getBridgeCount,
+		name: "getBridgeCount", summary: "Sums up the assets of a bridge in all accounts.", answer: api.BridgeCount{},
+		params: []param{paramBridge, paramConsistency},
+	}, {
+		method: get, path: "/v1/bridges/{name}/withdrawals", pool: s.reads, handle: s.getWithdrawals,
+		name: "getWithdrawals", summary: "Returns the open withdrawals of a bridge.", answer: api.Withdrawals{},
+		params: []param{
+			paramBridge, paramConsistency,
+			{name: "after", value: valueNumber, doc: "Only withdrawals with a higher id."},
+			{name: "limit", value: valueNumber, doc: "The most withdrawals: 100 by default, at most 1000."},
+			{name: "tx", value: valueHex32, doc: "Only the withdrawals of this transaction."},
+		},
+	}, {
+		method: get, path: "/v1/bridges/{name}/withdrawals/{id}", pool: s.reads, handle: s.getWithdrawal,
+		name: "getWithdrawal", summary: "Returns a withdrawal, open or closed.", answer: api.Withdrawal{},
+		params: []param{
+			paramBridge, {name: "id", value: valueNumber, doc: "The id of the withdrawal."}, paramConsistency,
+		},
+	}, {
+		method: get, path: "/v1/bridges/{name}/deposits/{tx}", pool: s.reads, handle: s.getDeposit,
+		name: "getDeposit", summary: "Returns the state of a deposit. Needs a node with a role of the bridge.",
+		params: []param{
+			paramBridge, paramConsistency,
+			{name: "tx", value: matching("^(0x)?[0-9a-fA-F]{64}$"), doc: "The transaction on the external chain."},
+		},
+		answer: api.Deposit{},
+	}, {
+		method: get, path: "/v1/approver/statement", pool: s.reads, handle: s.getStatement, answer: api.Statement{},
+		name: "getStatement", summary: "Returns an approver's signature of a block that it has executed.",
+		params: []param{{name: "height", value: valueNumber, doc: "The default is the newest block."}},
+	}, {
+		method: get, path: "/v1/keys", pool: s.reads, handle: s.getKeys,
+		name: "getKeys", summary: "Returns the keys that sign blocks, with their grants.", answer: api.Keys{},
+	}, {
+		method: get, path: "/v1/recent", pool: s.reads, handle: s.getRecent,
+		name: "getRecent", summary: "Returns the newest blocks and transactions, shortened.", answer: api.Recent{},
+		params: []param{
+			{name: "blocks", value: valueNumber, doc: "How many blocks: 10 by default, at most 50."},
+			{name: "transactions", value: valueNumber, doc: "How many transactions: 20 by default, at most 50."},
+		},
+	}, {
+		method: get, path: "/v1/status", handle: s.getStatus,
+		name: "getStatus", summary: "Returns the state of this node.", answer: api.Status{},
+	}, {
+		method: get, path: "/v1/cluster", handle: s.getCluster,
+		name: "getCluster", summary: "Returns this node's view of all members.", answer: api.Cluster{},
+	}, {
+		method: get, path: "/v1/leaders", handle: s.getLeaders,
+		name: "getLeaders", summary: "Returns the leaders since this node started.", answer: api.Leaders{},
+	}, {
+		method: get, path: "/v1/upgrade", pool: s.reads, handle: s.getUpgrade,
+		name: "getUpgrade", summary: "Returns the code versions and the open proposal.", answer: api.Upgrade{},
+	}, {
+		method: get, path: "/v1/openapi.json", pool: s.reads, handle: s.getOpenAPI,
+		name: "getOpenAPI", summary: "Returns this document. /docs shows it.", answer: map[string]any{},
+	}, {
+		method: get, path: pathHealth, handle: s.getHealth,
+		name: "getHealth", summary: "Answers 200 while the process serves requests.", answer: api.Health{},
+	}, {
+		method: get, path: pathReady, handle: s.getReady,
+		name: "getReady", summary: "Answers 200 while the node is caught up and has a leader.", answer: api.Health{},
+	}, {
+		method: get, path: pathLeader, handle: s.getLeader,
+		name: "getLeader", summary: "Answers 200 only on the leader.", answer: api.Leader{},
+	}, {
+		method: get, path: pathMetrics, pool: s.scrapes, handle: plainHandler(scrape), media: "text/plain",
+		name: "getMetrics", summary: "Returns the metrics for Prometheus.",
+	}}
+}
+
+// plainHandler adapts a handler that sends its errors itself.
+func plainHandler(h http.Handler) handler {
+	return func(w http.ResponseWriter, r *http.Request) error {
+		h.ServeHTTP(w, r)
+		return nil
+	}
+}

@@ -1,0 +1,219 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/node/internal/server/page"
+	"github.com/baton-ha/baton/node/internal/transport/fairshare"
+	"github.com/baton-ha/baton/node/internal/transport/httpserver"
+)
+
+// Server serves the API of one node. Make it with [New], then [Server.Start], then once [Server.Shutdown].
+type Server struct {
+	cfg     Config
+	backend Backend
+	log     zerolog.Logger
+	router  *router
+	http    *httpserver.Server
+
+	conns                            fairshare.Listener
+	submits, reads, streams, scrapes *fairshare.Pool // bound the running requests
+	memory                           *fairshare.Pool // bounds the bytes of bodies and answers
+	blockSlots                       chan struct{}   // one element for each block in use
+	rangeSlots                       chan struct{}   // see openNext
+	large                            *largeBlocks
+	hosts                            []string // accepted in the Host header
+	uncounted                        []string // paths outside of the rate limit
+	document                         openAPICache
+	rates                            *limiter
+	forgers                          *limiter // see ParseRequest
+	cert                             certificate
+	senders                          atomic.Pointer[senders] // of the block that an event stream asked for last
+
+	roles   BridgeRoles  // may be nil
+	index   Index        // may be nil
+	indexer atomic.Int64 // position in cfg.Indexers of the node that is asked first
+
+	closing   chan struct{} // closed when the streams must end
+	closeOnce sync.Once
+}
+
+// New returns a server that does not listen yet. The error lists all problems of cfg.
+func New(cfg Config, backend Backend, log zerolog.Logger) (*Server, error) {
+	if err := cfg.Validate(); err != nil {
+		return nil, err
+	}
+	s := &Server{
+		cfg: cfg, backend: backend, log: log,
+		submits:    fairshare.NewPool(int64(cfg.OpenRequests)),
+		reads:      fairshare.NewPool(int64(cfg.OpenReads)),
+		streams:    fairshare.NewPool(int64(cfg.EventStreams)),
+		scrapes:    fairshare.NewPool(4), // collecting metrics is expensive and rarely needed
+		memory:     fairshare.NewPool(int64(cfg.HeldBytes)),
+		blockSlots: make(chan struct{}, maxBlocksInUse),
+		large:      newLargeBlocks(cfg.HeldBytes),
+		rangeSlots: make(chan struct{}, max(min(runtime.GOMAXPROCS(0), maxBlocksInUse)/2, 1)),
+		closing:    make(chan struct{}),
+		rates:      newLimiter(cfg.RateLimit, cfg.RateBurst),
+		forgers:    newForgers(),
+	}
+	s.conns = fairshare.Listener{
+		Pool: fairshare.NewPool(int64(cfg.Connections)), Proxies: cfg.proxies(),
+		WriteBuffer: pieceBytes,
+	}
+	s.cert.p.Store(cfg.Certificate)
+	m := newMetrics(s)
+	scrape := promhttp.HandlerFor(prometheus.Gatherers{backend.Gatherer(), m.registry}, promhttp.HandlerOpts{})
+	routes := append(s.routes(scrape), s.indexRoutes()...)
+	s.document.routes = routes
+	// These paths do not count for the rate limit: health checks, metrics and the page's files, which a browser
+	// requests all at once.
+	s.uncounted = []string{pathHealth, pathReady, pathLeader, pathMetrics}
+	if cfg.Page {
+		pages, err := s.pageRoutes()
+		if err != nil {
+			return nil, err
+		}
+		for _, p := range pages {
+			s.uncounted = append(s.uncounted, p.path)
+		}
+		routes = append(routes, pages...)
+	}
+	s.router = newRouter(log, m, cfg.WriteTimeout, routes)
+	s.router.proxies = cfg.proxies()
+	s.router.origins = cfg.Origins
+	s.router.memory = s.memory
+	s.hosts = cfg.hosts()
+	s.router.server = s
+	s.http = httpserver.New(s.router, cfg.timeouts(), cfg.HeaderBytes, log)
+	return s, nil
+}
+
+// admit returns the answer for a request with a wrong Host header or above the rate limit, and nil for all others.
+func (s *Server) admit(now time.Time, r *fairshare.Request, path string) error {
+	if err := checkHost(r.Request, s.hosts); err != nil {
+		return err
+	}
+	if slices.Contains(s.uncounted, path) {
+		return nil
+	}
+	if wait, ok := s.rates.allow(now, r.Client.Addr()); !ok {
+		return tooManyRequests(wait)
+	}
+	return nil
+}
+
+// Handler returns the server's handler for use with another listener. The bounds on connections and header times do not
+// apply there.
+func (s *Server) Handler() http.Handler { return s.router }
+
+// Start listens and serves in the background. ctx bounds only the call itself.
+func (s *Server) Start(ctx context.Context) error {
+	l, err := s.cfg.listen(ctx)
+	if err != nil {
+		return err
+	}
+	s.conns.Listener = l
+	s.http.Start(&s.conns, s.cert.config())
+	return nil
+}
+
+// Addr returns the listener's address, or nil before [Server.Start].
+func (s *Server) Addr() net.Addr {
+	if s.conns.Listener == nil {
+		return nil
+	}
+	return s.conns.Addr()
+}
+
+// Failed receives one error if the server stops without [Server.Shutdown].
+func (s *Server) Failed() <-chan error { return s.http.Failed() }
+
+// Shutdown stops listening, ends the event streams and waits for the running requests until ctx ends. It then closes
+// the remaining connections and returns ctx's error. It does not undo transactions that clients still wait for.
+// Shutdown may be called more than once, and without [Server.Start].
+func (s *Server) Shutdown(ctx context.Context) error {
+	if s.cfg.HTTP != nil {
+		defer s.cfg.HTTP.CloseIdleConnections()
+	}
+	s.closeOnce.Do(func() { close(s.closing) })
+	if err := s.http.Shutdown(ctx); err != nil {
+		return fmt.Errorf("api: %w", err)
+	}
+	return nil
+}
+
+// pageRoutes returns the routes of the status page.
+func (s *Server) pageRoutes() ([]route, error) {
+	files, err := page.Files()
+	if err != nil {
+		return nil, err
+	}
+	var routes []route
+	for _, f := range files {
+		// Other sites add parameters to links, for example for tracking. The pages ignore them.
+		routes = append(routes, route{
+			method: http.MethodGet, path: f.Path, pool: s.reads, handle: plainHandler(f), moreParams: true,
+		})
+	}
+	return routes, nil
+}
+
+// certificate is the API's certificate. It can be replaced while the server runs.
+type certificate struct {
+	p atomic.Pointer[tls.Certificate]
+}
+
+func (c *certificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+	if cert := c.p.Load(); cert != nil {
+		return cert, nil
+	}
+	return nil, errors.New("no certificate")
+}
+
+// config returns the TLS config of the listener, or nil without a certificate. It allows only HTTP/1.1, because the
+// bounds of this package count connections.
+func (c *certificate) config() *tls.Config {
+	if c.p.Load() == nil {
+		return nil
+	}
+	return &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: c.get, NextProtos: []string{"http/1.1"}}
+}
+
+// ErrNoTLS is returned by SetCertificate when the API is served without TLS.
+var ErrNoTLS = errors.New("the API is served without TLS")
+
+// SetCertificate replaces the certificate for new connections.
+func (s *Server) SetCertificate(cert tls.Certificate) error {
+	if s.cfg.Certificate == nil {
+		return ErrNoTLS
+	}
+	s.cert.p.Store(&cert)
+	return nil
+}
+
+// CertificateExpiry returns when the present certificate expires, and false without one.
+func (s *Server) CertificateExpiry() (time.Time, bool) {
+	cert := s.cert.p.Load()
+	if cert == nil || cert.Leaf == nil {
+		return time.Time{}, false
+	}
+	return cert.Leaf.NotAfter, true
+}
+
+// SetRateLimit changes Config.RateLimit and Config.RateBurst. All clients start with an unused limit.
+func (s *Server) SetRateLimit(perSecond, burst int) { s.rates.set(perSecond, burst) }

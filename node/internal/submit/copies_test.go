@@ -1,0 +1,100 @@
+package submit
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+func TestWindow(t *testing.T) {
+	inc := core.Inc{1}
+	first, second := NewSender(inc, 1), NewSender(inc, 2)
+	a := first.Next(3)
+	b := first.Next(3)
+	first.Done(a.Number) // given up
+	c := first.Next(3)
+	late := first.Next(3)
+	restarted := second.Next(3)
+	other := NewSender(core.Inc{2}, 1)
+	replaced := other.Next(3)
+	var w Window
+	for i, step := range []struct {
+		what string
+		m    peerapi.Stamp
+		want bool
+	}{
+		{"a message that overtook two others", c, true},
+		{"the same message again", c, false},
+		{"a message that was given up", a, false},
+		{"a message that the origin waits for", b, true},
+		{"the same message again", b, false},
+		{"the first message after a restart", restarted, true},
+		{"a message of the run before", late, false},
+		{"the first message of a new data directory", replaced, true},
+	} {
+		if got := w.Admit(step.m); got != step.want {
+			t.Errorf("step %d, %s: admitted is %v", i, step.what, got)
+		}
+	}
+}
+
+// A node that lost its data directory sends its first message as it did before. A late rejection of that one is none of
+// this one.
+func TestNumbersOfIncarnationsDiffer(t *testing.T) {
+	before, after := NewSender(core.Inc{1, 2, 3}, 1), NewSender(core.Inc{1, 2, 4}, 1)
+	seen := map[uint64]bool{}
+	for range 100 {
+		seen[before.Next(1).Number] = true
+	}
+	for range 100 {
+		if m := after.Next(1); seen[m.Number] {
+			t.Fatalf("both have a message %d", m.Number)
+		}
+	}
+	last := NewSender(core.Inc{255, 255, 255, 255}, 1)
+	if next := NewSender(core.Inc{}, 2); last.Next(1).Number >= next.Next(1).Number {
+		t.Error("a restart does not continue above the run before")
+	}
+}
+
+// TestWindowAgainstTheRule compares Window with the rule that it stands for, over messages that are lost, repeated and
+// reordered: a message is taken at most once, and never after one that was sent when the origin had given it up.
+func TestWindowAgainstTheRule(t *testing.T) {
+	for seed := range uint64(300) {
+		rng := rand.New(rand.NewPCG(seed, 1))
+		var sent []peerapi.Stamp
+		var taken []peerapi.Stamp
+		var w Window
+		s := NewSender(core.Inc{1}, 1)
+		for boot := uint64(1); len(sent) < 60; {
+			switch k := rng.IntN(10); {
+			case k < 4:
+				sent = append(sent, s.Next(1))
+			case k < 6 && len(s.open) > 0:
+				s.Done(s.open[rng.IntN(len(s.open))])
+			case k == 6 && rng.IntN(8) == 0:
+				boot++
+				s = NewSender(core.Inc{1}, boot)
+			case len(sent) > 0:
+				m := sent[rng.IntN(len(sent))]
+				got := w.Admit(m)
+				for _, other := range taken {
+					again := other.Number == m.Number
+					givenUp := other.Number > m.Number && !slices.Contains(other.Open, m.Number)
+					if got && (again || givenUp) {
+						t.Fatalf("seed %d: message %+v is taken after %+v", seed, m, other)
+					}
+				}
+				if !got && !slices.ContainsFunc(taken, func(o peerapi.Stamp) bool { return o.Number >= m.Number }) {
+					t.Fatalf("seed %d: the newest message %+v is not taken", seed, m)
+				}
+				if got {
+					taken = append(taken, m)
+				}
+			}
+		}
+	}
+}

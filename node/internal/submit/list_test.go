@@ -1,0 +1,172 @@
+package submit
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// startOne starts a request with one transaction. A receipt that is known at once is in an answered record.
+func (b *bench) startOne(raw *block.Tx) (*pending, error) {
+	s := b.start(b.t.Context(), []*block.Tx{raw})[0]
+	if s.p == nil && s.answer.Err == nil {
+		s.p = &pending{done: make(chan struct{})}
+		s.p.resolve(s.answer.Receipt, nil)
+	}
+	return s.p, s.answer.Err
+}
+
+func (b *bench) submitOne(raw *block.Tx) (api.Receipt, error) {
+	got := b.Submit(b.t.Context(), []*block.Tx{raw}, api.WaitFinal)[0]
+	return got.Receipt, got.Err
+}
+
+// A list is not divided between two messages, which could reach the leader in the wrong order.
+func TestListTravelsInOneMessage(t *testing.T) {
+	b := newBench(t)
+	sizes := []int{2, api.MaxList, 3, 4}
+	var nonce uint64
+	for _, n := range sizes {
+		var list []*block.Tx
+		for range n {
+			list = append(list, b.raw(0, nonce))
+			nonce++
+		}
+		b.start(t.Context(), list)
+	}
+	nonce = 0
+	v := &replication.View{Leader: "node1", Term: 1, Leading: true}
+	b.LeaderChanged(v)
+	for _, want := range []int{2, api.MaxList, 3 + 4} {
+		f := b.nextForward(v)
+		if len(f.batch) != want {
+			t.Fatalf("a message of %d copies, want %d", len(f.batch), want)
+		}
+		for _, p := range f.batch {
+			if p.tx.Nonce() != nonce {
+				t.Fatalf("nonce %d, want %d", p.tx.Nonce(), nonce)
+			}
+			nonce++
+		}
+	}
+}
+
+// The end of the context does not hide an answer that is there.
+func TestAnswerCountsAfterTheContext(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	p := &pending{done: make(chan struct{})}
+	if _, err := p.wait(ctx); !errors.Is(err, context.Canceled) {
+		t.Errorf("without an answer: %v", err)
+	}
+	p.resolve(api.Receipt{Height: 3}, nil)
+	for range 50 {
+		if r, err := p.wait(ctx); err != nil || r.Height != 3 {
+			t.Fatal(r, err)
+		}
+	}
+}
+
+// startList starts a request with n transactions of one account, and returns their hashes.
+func (b *bench) startList(n uint64) (hashes []block.Hash) {
+	var raw []*block.Tx
+	for i := range n {
+		raw = append(raw, b.raw(0, i))
+		hashes = append(hashes, raw[i].Hash())
+	}
+	b.start(b.t.Context(), raw)
+	return hashes
+}
+
+// A leader keeps only a few transactions that arrive before an earlier nonce. So new copies keep the order of a list.
+func TestListIsSentAgainInItsOrder(t *testing.T) {
+	for name, c := range map[string]struct {
+		code  byte // the answer to the first message
+		leads string
+		term  core.Term
+	}{
+		"another leader":    {peerapi.ForwardAccepted, "node3", 2},
+		"not leading yet":   {peerapi.ForwardNotLeader, "node2", 1},
+		"a lost connection": {codeUnanswered, "node2", 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := newBench(t)
+			want := b.startList(200)
+			b.lead("node2", 1)
+			b.respond(b.next("node2", false), c.code)
+			if c.term != 1 {
+				b.lead(c.leads, c.term)
+			}
+			b.pass(sweepEvery)
+			if !slices.Equal(b.next(c.leads, false).hashes, want) {
+				t.Error("the copies have another order than the list")
+			}
+		})
+	}
+}
+
+// The rest of a list is not divided either, when its first transaction is final.
+func TestRestOfListTravelsInOneMessage(t *testing.T) {
+	b := newBench(t)
+	b.lead("node1", 1)
+	b.submit(1, 0)
+	b.submit(1, 1)
+	b.startList(api.MaxList)
+	b.sendQueued()
+	b.finalize(b.raw(0, 0))
+	v := &replication.View{Leader: "node1", Term: 2, Leading: true}
+	b.LeaderChanged(v)
+	for _, want := range []int{2, api.MaxList - 1} {
+		if f := b.nextForward(v); len(f.batch) != want {
+			t.Fatalf("a message of %d copies, want %d", len(f.batch), want)
+		}
+	}
+}
+
+// A smaller transaction is not admitted behind one without room. It would be rejected for the gap in the nonces.
+func TestListWithoutRoomHasNoGap(t *testing.T) {
+	b := newBench(t)
+	raw := []*block.Tx{b.raw(0, 0), b.raw(0, 1), b.raw(0, 2)}
+	raw[1] = block.SignTx(b.keys[0], append(raw[1].Payload, ' '))
+	b.cfg.MaxPendingBytes = int64(raw[0].Size() + raw[2].Size())
+	for i, got := range b.Submit(t.Context(), raw, api.WaitAccepted) {
+		refusal, _ := errors.AsType[*api.Error](got.Err)
+		if overloaded := refusal != nil && refusal.Code == api.CodeOverloaded; overloaded != (i > 0) {
+			t.Errorf("transaction %d: %v", i, got.Err)
+		}
+	}
+}
+
+// The sender loads the view and then takes the lock. The owner loop stores the view and then calls LeaderChanged.
+// Either may pause in between.
+func TestCopiesGoToThePresentLeader(t *testing.T) {
+	b := newBench(t)
+	b.lead("node2", 1)
+	b.submit(0, 0)
+	b.respond(b.next("node2", false), peerapi.ForwardAccepted)
+	b.start(t.Context(), []*block.Tx{b.raw(0, 1)})
+	old, present := b.view.Load(), &replication.View{Leader: "node1", Term: 2, Leading: true}
+	if b.nextForward(present) != nil {
+		t.Fatal("nonce 1 goes to the new leader before nonce 0 is queued again")
+	}
+	b.LeaderChanged(present)
+	if f := b.nextForward(old); f != nil {
+		b.wg.Done()
+		t.Fatal("copies go to the replaced leader")
+	}
+	ctx, cancel := b.untilReplaced("node2")
+	defer cancel()
+	if ctx.Err() == nil {
+		t.Error("a request to the replaced leader waits for its timeout")
+	}
+	if f := b.nextForward(present); f == nil || len(f.batch) != 2 {
+		t.Errorf("the message to the new leader: %+v", f)
+	}
+}

@@ -1,0 +1,167 @@
+package submit
+
+import (
+	"errors"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+)
+
+// ReceiveRejection records a leader's rejection of a copy. The client is answered once the block that it was decided on
+// is final. It counts only for the newest copy: then no other copy is left, or none can ever be executed (PROTOCOL T3).
+func (t *Tracker) ReceiveRejection(r peerapi.Rejection) {
+	t.mu.Lock()
+	p := t.pending[r.Hash]
+	if p == nil || p.number != r.Number {
+		t.mu.Unlock()
+		return
+	}
+	p.rejection = &r
+	t.rejected[r.Hash] = p
+	t.mu.Unlock()
+	t.settle(&r)
+}
+
+// settle answers the client if the block that r was decided on is final. It reads from the store, and so never under
+// the lock, which the owner loop takes too.
+func (t *Tracker) settle(r *peerapi.Rejection) {
+	if r.DecidedOn.Height > t.cfg.Chain.State().Height() {
+		return
+	}
+	hash, err := t.cfg.Chain.HashAt(r.DecidedOn.Height)
+	if errors.Is(err, blockstore.ErrPruned) {
+		t.mu.Lock()
+		if p := t.pending[r.Hash]; p != nil && p.rejection == r {
+			t.resubmit(p)
+			t.signal()
+		}
+		t.mu.Unlock()
+		return
+	}
+	if err != nil {
+		t.cfg.Logger.Error().Err(err).Msg("cannot compare a rejection with the chain")
+		return
+	}
+	receipt, included, base, err := t.cfg.History.LookUp(r.Hash)
+	if err != nil {
+		t.cfg.Logger.Error().Err(err).Msg("cannot look up a rejected transaction")
+		return
+	}
+	overtook := t.overtook(r)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	p := t.pending[r.Hash]
+	switch {
+	case p == nil || p.rejection != r: // answered since, or rejected again
+	case included:
+		t.finish(p, receipt, nil)
+	case overtook && p.mayRepeat(t.cfg.Pool.Uptime()):
+		t.discardRejection(p) // not resubmit: the leader would reject an immediate copy again
+	case hash == r.DecidedOn.Hash && r.Err.Kind == chain.BadNonce && base > p.unusedAt+1:
+		// The transaction itself may have used the nonce, in a block that is not here. Other members are asked, once.
+		delete(t.rejected, r.Hash)
+		t.wg.Go(func() { t.askReceipt(p, r) })
+	case hash != r.DecidedOn.Hash:
+		t.resubmit(p) // the block lost: the leader judges again
+		t.signal()
+	default:
+		t.finish(p, api.Receipt{}, ClientError(&r.Err))
+	}
+}
+
+// accountNonce is a nonce of an account.
+type accountNonce struct {
+	account chain.PublicKey
+	nonce   uint64
+}
+
+// overtook reports whether r rejects a copy only because it reached the leader before earlier ones. Then the client has
+// left no gap: the missing nonces have been used since, or the first and the last of them are pending here. Messages
+// overtake each other, and a copy that is sent again follows later ones.
+func (t *Tracker) overtook(r *peerapi.Rejection) bool {
+	t.mu.Lock()
+	p := t.pending[r.Hash]
+	t.mu.Unlock()
+	if p == nil || r.Err.Kind != chain.BadNonce || p.tx.Nonce() <= r.Err.ExpectedNonce {
+		return false
+	}
+	sender, nonce := p.tx.Sender(), p.tx.Nonce()
+	for {
+		st := t.cfg.Chain.State()
+		account, err := st.Account(sender)
+		if err != nil || account.Nonce >= nonce {
+			return true // the leader judges again
+		}
+		t.mu.Lock()
+		coming := t.nonces[accountNonce{sender, account.Nonce}] > 0 && t.nonces[accountNonce{sender, nonce - 1}] > 0
+		t.mu.Unlock()
+		if coming || t.cfg.Chain.State() == st { // a newer block may have taken them out of pending
+			return coming
+		}
+	}
+}
+
+// repeatFor is how long a copy that overtook others is sent again. It leaves time to resend the earlier ones if they
+// were lost. Without a limit, a client could keep a failing nonce pending and have all later ones resent many times.
+const repeatFor = forwardTimeout + defaultAskAfter
+
+// mayRepeat reports whether p may be sent again. The first call starts the period of repeatFor. The caller holds the
+// lock.
+func (p *pending) mayRepeat(now time.Duration) bool {
+	if p.repeatUntil == 0 {
+		p.repeatUntil = now + repeatFor
+	}
+	return now < p.repeatUntil
+}
+
+// resubmit sends a transaction to the leader again. The caller holds the lock.
+func (t *Tracker) resubmit(p *pending) {
+	t.discardRejection(p)
+	t.enqueue(p)
+}
+
+// discardRejection forgets the newest copy and its rejection, so the next sweep queues a new copy. The caller holds the
+// lock.
+func (t *Tracker) discardRejection(p *pending) {
+	p.rejection = nil
+	p.term = 0
+	p.number = 0
+	delete(t.rejected, p.tx.Hash())
+}
+
+// askAgainAfter is the pause after a question that no member could answer.
+const askAgainAfter = 300 * time.Millisecond
+
+// askReceipt answers a transaction whose nonce was used, maybe by itself, in a part of the chain that only other
+// members have.
+func (t *Tracker) askReceipt(p *pending, r *peerapi.Rejection) {
+	for {
+		receipt, included, err := t.receiptOfUsedNonce(t.ctx, r.Hash)
+		answer, _ := errors.AsType[*api.Error](err)
+		gone := answer != nil && answer.Code == api.CodeReceiptGone
+		decided := err == nil || gone
+		t.mu.Lock()
+		waiting := t.pending[r.Hash] == p && p.rejection == r
+		switch {
+		case !waiting || !decided:
+		case gone && p.tx.Nonce() < r.Err.ExpectedNonce:
+			t.finish(p, api.Receipt{}, err)
+		case included:
+			t.finish(p, receipt, nil)
+		default:
+			t.finish(p, api.Receipt{}, ClientError(&r.Err))
+		}
+		t.mu.Unlock()
+		if !waiting || decided {
+			return
+		}
+		select {
+		case <-time.After(askAgainAfter):
+		case <-t.ctx.Done():
+			return
+		}
+	}
+}

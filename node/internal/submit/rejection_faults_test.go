@@ -1,0 +1,33 @@
+//go:build faults
+
+package submit
+
+import (
+	"testing"
+
+	"github.com/baton-ha/baton/node/api"
+)
+
+// Without the rules a client is answered for an old copy, while the leader has a newer one in its pool.
+func TestRejectionOfAnOldCopy_Negative(t *testing.T) {
+	b := newBench(t)
+	b.Break(FaultAnyCopy)
+	b.want(rejectedOldCopy(b), api.CodeRejected)
+}
+
+// Without them a leader takes a copy that its origin has given up.
+func TestMessageThatWasGivenUp_Negative(t *testing.T) {
+	b := newBench(t)
+	b.Break(FaultAnyCopy)
+	if !copiesAfterGivingUp(b) {
+		t.Error("the old message was refused")
+	}
+}
+
+func TestReceiptOfAnOldVersion_Negative(t *testing.T) {
+	b := newBench(t)
+	b.Break(FaultOldVersion)
+	if _, err := b.submitOne(executeOldVersion(b)); err == nil {
+		t.Error("the executed transaction has its receipt without the rule")
+	}
+}

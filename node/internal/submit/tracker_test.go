@@ -1,0 +1,519 @@
+package submit
+
+import (
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/pubsub"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// bench is the node1 of a cluster of three around one Tracker. The test plays the owner loop, the executor and the
+// other nodes.
+type bench struct {
+	*Tracker
+	t    *testing.T
+	exec *chain.Executor
+	keys []ed25519.PrivateKey
+
+	mu     sync.Mutex
+	now    time.Duration
+	view   pubsub.Value[replication.View]
+	states []*chain.State // after each final block
+	final  []*block.Block
+	base   block.Height // lowest block that is here
+
+	pool map[block.Hash][]execution.Copy // of the leadership poolTerm
+	term core.Term
+	full error // returned by Add if not nil
+
+	requests chan request // Forward and Held to other nodes
+	sent     []peerapi.Rejection
+	receipts func(tx block.Hash) (api.Receipt, bool, error) // of other members
+}
+
+// request is a request that waits for its answer.
+type request struct {
+	leader string
+	stamp  peerapi.Stamp
+	hashes []block.Hash
+	held   bool // a question, not a message with copies
+	answer chan []byte
+}
+
+func newBench(t *testing.T) *bench {
+	t.Helper()
+	b := &bench{t: t, pool: map[block.Hash][]execution.Copy{}, requests: make(chan request)}
+	g := &chain.Genesis{
+		ChainID: "test", ChainVersion: chain.LedgerVersion, Created: time.Unix(1_700_000_000, 0),
+		Processor: chain.Processor{PublicKey: chain.PublicKey{2}},
+		Balances:  map[chain.PublicKey]map[string]chain.Amount{},
+	}
+	for i := range 3 {
+		key := ed25519.NewKeyFromSeed(slices.Repeat([]byte{byte(i + 1)}, ed25519.SeedSize))
+		b.keys = append(b.keys, key)
+		g.Balances[b.pub(i)] = map[string]chain.Amount{chain.NativeAsset: chain.NewAmount(1000)}
+	}
+	var err error
+	if b.exec, err = chain.New(g, chain.Ledger{}); err != nil {
+		t.Fatal(err)
+	}
+	zero, st, err := b.exec.Genesis(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b.states, b.final = []*chain.State{st}, []*block.Block{zero}
+	b.view.Store(&replication.View{})
+	b.Tracker = New(Config{
+		ID: "node1", Inc: core.Inc{1}, Boot: 1, MaxPending: 10_000, MaxPendingBytes: 1 << 20,
+		PendingFor: 30 * time.Second,
+		Logger:     zerolog.Nop(), View: &b.view, Events: &pubsub.Topic[api.Event]{}, Executor: b.exec,
+		Election: b, Health: b, Peers: peers{b}, Pool: pool{b}, Chain: b, History: b, Reader: b,
+	})
+	t.Cleanup(func() { _ = b.Close() })
+	return b
+}
+
+func (b *bench) pub(user int) chain.PublicKey {
+	return chain.PublicKey(b.keys[user].Public().(ed25519.PublicKey))
+}
+
+func (b *bench) raw(user int, nonce uint64) *block.Tx {
+	return block.SignTx(b.keys[user], fmt.Appendf(nil, `{"chain_id":"test","public_key":"%s","nonce":%d,"messages":[`+
+		`{"type":"transfer","to":"%s","asset":"native","amount":"1"}]}`, b.pub(user), nonce, b.pub(0)))
+}
+
+func (b *bench) Uptime() time.Duration {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.now
+}
+
+// pass lets time pass, and then has pending transactions checked.
+func (b *bench) pass(d time.Duration) {
+	b.mu.Lock()
+	b.now += d
+	b.mu.Unlock()
+	b.sweep()
+	b.sendQueued()
+}
+
+// lead has a node lead a term, with its takeover done and acknowledged.
+func (b *bench) lead(leader string, term core.Term) {
+	v := replication.View{Leader: leader, Term: term, Leading: leader == "node1", TakeoverAcked: leader == "node1"}
+	was := b.view.Load()
+	b.view.Store(&v)
+	if was.Leading {
+		b.Lead(0)
+	}
+	if v.Leading {
+		b.Lead(term)
+	}
+	b.LeaderChanged(&v)
+	if v.Leading {
+		b.TakeoverAcked()
+	}
+	b.sendQueued()
+}
+
+// submit starts a transaction of a client.
+func (b *bench) submit(user int, nonce uint64) *pending {
+	b.t.Helper()
+	p, err := b.startOne(b.raw(user, nonce))
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	b.sendQueued()
+	return p
+}
+
+// next returns the next request to another node.
+func (b *bench) next(leader string, held bool) request {
+	b.t.Helper()
+	r := <-b.requests
+	if r.leader != leader || r.held != held {
+		b.t.Fatalf("request to %s, a question: %v; want one to %s, %v", r.leader, r.held, leader, held)
+	}
+	return r
+}
+
+// respond answers a request with one code for each transaction, and returns when the Tracker has the answer.
+func (b *bench) respond(r request, code byte) {
+	r.answer <- slices.Repeat([]byte{code}, len(r.hashes))
+	b.wg.Wait()
+}
+
+// rejection is the rejection of the newest copy of p, decided on the newest final block.
+func (b *bench) rejection(p *pending) peerapi.Rejection {
+	top := b.final[len(b.final)-1]
+	b.Tracker.mu.Lock()
+	defer b.Tracker.mu.Unlock()
+	return peerapi.Rejection{
+		Hash: p.tx.Hash(), Number: p.number, Err: chain.TxError{Kind: chain.Rejected, Message: "no"},
+		DecidedOn: replication.Ref{Height: top.Header.Height, Hash: top.Hash()},
+	}
+}
+
+// finalize makes a final block of transactions.
+func (b *bench) finalize(txs ...*block.Tx) {
+	b.t.Helper()
+	var parsed []*chain.Tx
+	for _, raw := range txs {
+		tx, err := b.exec.Parse(raw)
+		if err != nil {
+			b.t.Fatal(err)
+		}
+		parsed = append(parsed, tx)
+	}
+	blk, next, _, err := b.exec.Build(b.states[len(b.states)-1], chain.BuildSpec{Proposer: "node2", Term: 1}, parsed)
+	if err != nil || len(blk.Txs) != len(txs) {
+		b.t.Fatalf("block %+v: %v", blk, err)
+	}
+	b.mu.Lock()
+	b.states, b.final = append(b.states, next), append(b.final, blk)
+	b.mu.Unlock()
+	b.Finalized(blk)
+}
+
+func (b *bench) wantOpen(p *pending) {
+	b.t.Helper()
+	select {
+	case <-p.done:
+		b.t.Fatalf("answered %+v, %v", p.receipt, p.err)
+	default:
+	}
+}
+
+// want checks the answer of a transaction, which must be there: code "" is a receipt.
+func (b *bench) want(p *pending, code api.Code) {
+	b.t.Helper()
+	b.wg.Wait()
+	select {
+	case <-p.done:
+	default:
+		b.t.Fatalf("no answer, want %q", code)
+	}
+	ae, _ := errors.AsType[*api.Error](p.err)
+	if code == "" && p.err != nil || code != "" && (ae == nil || ae.Code != code) {
+		b.t.Fatalf("answered %v, want %q", p.err, code)
+	}
+}
+
+type peers struct{ b *bench }
+
+func (p peers) ask(ctx context.Context, r request) ([]byte, error) {
+	r.answer = make(chan []byte, 1)
+	select {
+	case p.b.requests <- r:
+	case <-ctx.Done():
+		return nil, peer.ErrNotConnected
+	}
+	select {
+	case codes := <-r.answer:
+		return codes, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+func (p peers) Forward(ctx context.Context, leader string, s peerapi.Stamp, txs []*block.Tx) ([]byte, error) {
+	hashes := make([]block.Hash, len(txs))
+	for i, tx := range txs {
+		hashes[i] = tx.Hash()
+	}
+	return p.ask(ctx, request{leader: leader, stamp: s, hashes: hashes})
+}
+
+func (p peers) Held(ctx context.Context, leader string, _ core.Term, hashes []block.Hash) ([]byte, error) {
+	return p.ask(ctx, request{leader: leader, hashes: hashes, held: true})
+}
+
+func (p peers) SendRejection(_ string, r peerapi.Rejection) error {
+	p.b.mu.Lock()
+	defer p.b.mu.Unlock()
+	p.b.sent = append(p.b.sent, r)
+	return nil
+}
+
+func (*bench) Status() core.Status {
+	members := []core.Member{{ID: "node1", Inc: core.Inc{1}}, {ID: "node2", Inc: core.Inc{2}}}
+	return core.Status{Cfg: core.Configuration{Members: members}}
+}
+
+func (*bench) NoSpace() bool                               { return false }
+func (*bench) ClientError(_ *chain.State, err error) error { return err }
+
+// pool is the bench as a Pool. The Tracker has a method Lead, too.
+type pool struct{ *bench }
+
+func (p pool) Lead(term core.Term) { p.poolLead(term) }
+
+func (p pool) RejectNonce(tx *chain.Tx, term core.Term, c execution.Copy) {
+	p.reject(chain.BadNonce)(tx, term, c)
+}
+
+func (p pool) RejectSize(tx *chain.Tx, term core.Term, c execution.Copy) {
+	p.reject(chain.ChainLimit)(tx, term, c)
+}
+
+func (b *bench) poolLead(term core.Term) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.term = term
+	clear(b.pool)
+}
+
+func (b *bench) Add(tx *chain.Tx, c execution.Copy, _ time.Duration) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.full != nil {
+		return b.full
+	}
+	b.pool[tx.Hash()] = append(b.pool[tx.Hash()], c)
+	return nil
+}
+
+func (b *bench) Holds(node string, term core.Term, tx block.Hash) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return term == b.term && slices.ContainsFunc(b.pool[tx], func(c execution.Copy) bool { return c.Node == node })
+}
+
+// reject returns a function of the pool that rejects a transaction for a reason.
+func (b *bench) reject(reason chain.ErrorKind) func(*chain.Tx, core.Term, execution.Copy) {
+	return func(tx *chain.Tx, term core.Term, c execution.Copy) {
+		st := b.State()
+		b.Rejected(term, []execution.Rejection{{
+			Tx: tx.Hash(), Err: chain.TxError{Kind: reason}, Copies: []execution.Copy{c},
+			DecidedOn: replication.Ref{Height: st.Height(), Hash: st.BlockHash()},
+		}})
+	}
+}
+
+func (b *bench) ConsistentState(context.Context) (*chain.State, error) { return b.State(), nil }
+
+func (b *bench) State() *chain.State {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.states[len(b.states)-1]
+}
+
+func (b *bench) HashAt(h block.Height) (block.Hash, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if h < b.base {
+		return block.Hash{}, blockstore.ErrPruned
+	}
+	return b.final[h].Hash(), nil
+}
+
+func (b *bench) LookUp(hash block.Hash) (api.Receipt, bool, block.Height, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, blk := range b.final[b.base:] {
+		for i, tx := range blk.Txs {
+			if tx.Hash() == hash {
+				return api.Receipt{Hash: hash, Height: blk.Header.Height, Index: uint32(i), BlockHash: blk.Hash()},
+					true, b.base, nil
+			}
+		}
+	}
+	return api.Receipt{}, false, b.base, nil
+}
+
+func (b *bench) Receipt(_ context.Context, hash block.Hash) (api.Receipt, bool, error) {
+	r, found, base, err := b.LookUp(hash)
+	if found || base <= 1 {
+		return r, found, err
+	}
+	return b.receipts(hash)
+}
+
+// A client gets one answer across two changes of the leader: a rejection by an earlier leader does not count.
+func TestOneAnswerAcrossLeaders(t *testing.T) {
+	b := newBench(t)
+	p := b.submit(0, 0) // there is no leader
+	b.lead("node2", 1)
+	b.respond(b.next("node2", false), peerapi.ForwardAccepted)
+	late := b.rejection(p)
+	b.lead("node3", 2)
+	b.respond(b.next("node3", false), peerapi.ForwardAccepted)
+	b.ReceiveRejection(late)
+	b.wantOpen(p)
+	again, err := b.startOne(b.raw(0, 0))
+	if err != nil || again != p {
+		t.Errorf("submitted again while it is pending: %v, %v", again, err)
+	}
+	b.finalize(b.raw(0, 0))
+	b.want(p, "")
+	if p.receipt.Height != 1 || b.Load() != (Load{}) {
+		t.Errorf("receipt %+v, left %+v", p.receipt, b.Load())
+	}
+	after, err := b.startOne(b.raw(0, 0))
+	if err != nil || after.receipt != p.receipt {
+		t.Errorf("submitted again: %+v, %v", after, err)
+	}
+}
+
+// What waits for a leader stands in the queue once. Answered transactions do not stay there for as long as there is no
+// leader.
+func TestQueueIsBounded(t *testing.T) {
+	b := newBench(t)
+	for nonce := range uint64(3 * maxForwardTxs) {
+		p := b.submit(0, nonce)
+		b.Tracker.mu.Lock()
+		b.giveUp(p)
+		b.Tracker.mu.Unlock()
+	}
+	if len(b.queue) > maxForwardTxs+1 {
+		t.Errorf("%d answered transactions wait for a leader", len(b.queue))
+	}
+	const live = 20
+	for nonce := range uint64(live) {
+		b.submit(0, nonce)
+	}
+	for range 2 * maxForwardTxs {
+		b.LeaderChanged(&replication.View{Leader: "node2", Term: 2})
+	}
+	if len(b.queue) > maxForwardTxs+1+live {
+		t.Errorf("%d transactions stand in the queue %d times", live, len(b.queue))
+	}
+	b.lead("node2", 2)
+	if r := b.next("node2", false); len(r.hashes) != live || len(b.queue) != 0 {
+		t.Errorf("%d transactions are sent and %d are left, want %d and 0", len(r.hashes), len(b.queue), live)
+	}
+}
+
+// The answer of a client depends on whether a leader may have proposed the transaction.
+func TestGivingUp(t *testing.T) {
+	b := newBench(t)
+	unseen := b.submit(0, 0)
+	b.pass(noLeaderAfter + 1)
+	b.want(unseen, api.CodeNoLeader)
+
+	b.lead("node2", 1)
+	seen := b.submit(1, 0)
+	b.respond(b.next("node2", false), peerapi.ForwardAccepted)
+	b.lead("", 1)
+	b.pass(noLeaderAfter + 1)
+	b.wantOpen(seen)
+	b.pass(30 * time.Second)
+	b.want(seen, api.CodeUnknownOutcome)
+
+	left := b.submit(2, 0)
+	b.Stop()
+	b.want(left, api.CodeNoLeader)
+	if _, err := b.startOne(b.raw(2, 1)); err == nil {
+		t.Error("a stopped node takes a transaction")
+	}
+}
+
+func TestLimits(t *testing.T) {
+	b := newBench(t)
+	b.cfg.MaxPending = 1
+	b.submit(0, 0)
+	_, err := b.startOne(b.raw(0, 1))
+	if ae, ok := errors.AsType[*api.Error](err); !ok || ae.Status != 429 {
+		t.Errorf("one more than may be pending: %v", err)
+	}
+}
+
+// The answers of a leader that takes no copy.
+func TestLeaderWithoutRoom(t *testing.T) {
+	for code, want := range map[byte]api.Code{
+		peerapi.ForwardOverloaded: api.CodeOverloaded, peerapi.ForwardNoSpace: api.CodeNoSpace,
+	} {
+		b := newBench(t)
+		b.lead("node2", 1)
+		p := b.submit(0, 0)
+		b.respond(b.next("node2", false), code)
+		b.want(p, want)
+	}
+}
+
+// A leader that is silent is asked, and gets another copy only of what it does not have (T1).
+func TestSilentLeaderIsAsked(t *testing.T) {
+	b := newBench(t)
+	b.lead("node2", 1)
+	p := b.submit(0, 0)
+	first := b.next("node2", false)
+	b.respond(first, peerapi.ForwardAccepted)
+	b.pass(defaultAskAfter + 1)
+	b.respond(b.next("node2", true), 1)
+	b.sendQueued()
+	if b.Load().Forwards != 0 {
+		t.Error("a second copy of what the leader has")
+	}
+	b.pass(defaultAskAfter + 1)
+	b.respond(b.next("node2", true), 0)
+	b.sendQueued()
+	second := b.next("node2", false)
+	if second.stamp.Number <= first.stamp.Number || len(second.stamp.Open) > 0 {
+		t.Errorf("first %+v, then %+v", first.stamp, second.stamp)
+	}
+	b.wantOpen(p)
+}
+
+// After a snapshot install the blocks that may hold a pending transaction are not here. Other members know its end.
+func TestSnapshotInstalled(t *testing.T) {
+	b := newBench(t)
+	b.lead("node2", 1)
+	open := b.submit(0, 1)
+	b.respond(b.next("node2", false), peerapi.ForwardAccepted)
+	r := b.rejection(open)
+	r.DecidedOn = replication.Ref{Height: 1, Hash: block.Hash{1}}
+	b.ReceiveRejection(r)
+	included, lost := b.submit(0, 0), b.submit(1, 0)
+	for _, r := range []request{b.next("node2", false), b.next("node2", false)} {
+		r.answer <- []byte{peerapi.ForwardAccepted}
+	}
+	b.wg.Wait()
+	want := api.Receipt{Hash: included.tx.Hash(), Height: 1, BlockHash: block.Hash{7}}
+	b.receipts = func(tx block.Hash) (api.Receipt, bool, error) { return want, tx == want.Hash, nil }
+	rival := block.SignTx(b.keys[1], fmt.Appendf(nil, `{"chain_id":"test","public_key":"%s","nonce":0,"messages":[`+
+		`{"type":"transfer","to":"%s","asset":"native","amount":"2"}]}`, b.pub(1), b.pub(0)))
+	blk, next, _, err := b.exec.Build(b.states[0], chain.BuildSpec{Proposer: "node2"},
+		[]*chain.Tx{included.tx, b.parse(rival)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	b.mu.Lock()
+	b.states, b.final, b.base = append(b.states, next), append(b.final, blk), 2
+	b.mu.Unlock()
+	b.SnapshotInstalled(next)
+	b.want(included, "")
+	b.want(lost, api.CodeBadNonce)
+	if included.receipt != want {
+		t.Errorf("receipt %+v", included.receipt)
+	}
+	b.sendQueued()
+	if r := b.next("node2", false); r.hashes[0] != open.tx.Hash() {
+		t.Error("the leader is not asked again about the one that it rejected on a block that is not here")
+	}
+	b.wantOpen(open)
+}
+
+func (b *bench) parse(raw *block.Tx) *chain.Tx {
+	b.t.Helper()
+	tx, err := b.exec.Parse(raw)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	return tx
+}

@@ -1,0 +1,232 @@
+package peer
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/transport/fairshare"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+func (l *Link) acceptLoop() {
+	var pause time.Duration
+	for {
+		raw, err := l.ln.Accept()
+		if err == nil {
+			pause = 0
+			pending := l.limiter.enter(raw)
+			if pending == nil {
+				_ = raw.Close()
+				l.countRefused(raw.RemoteAddr(), refusal("too many connections"))
+				continue
+			}
+			l.wg.Go(func() { l.serve(raw, pending) })
+			continue
+		}
+		if l.ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
+			return
+		}
+		// The usual cause is a lack of file descriptors. Connections that end release some.
+		if suppressed, ok := l.warn.allow(time.Now()); ok {
+			l.log.Error().Err(err).Uint64("suppressed", suppressed).Msg("accept peer connection")
+		}
+		pause = min(max(2*pause, 5*time.Millisecond), time.Second)
+		if !wait.Sleep(l.ctx, pause) {
+			return
+		}
+	}
+}
+
+// countRefused counts a refused connection. It logs a limited number of them.
+func (l *Link) countRefused(from net.Addr, err error) {
+	l.count.refused.Add(1)
+	if suppressed, ok := l.warn.allow(time.Now()); ok {
+		l.log.Warn().Stringer("from", from).Err(err).Uint64("suppressed", suppressed).Msg("peer connection refused")
+	}
+}
+
+// serve handles an incoming connection until it ends. pending is its place until the peer has proved a key.
+func (l *Link) serve(raw net.Conn, pending *fairshare.Place) {
+	defer pending.Release()
+	defer func() { _ = raw.Close() }()
+	r, conn, err := l.authenticate(raw)
+	var secret block.Key
+	if err == nil && r == nil {
+		secret, _ = l.cfg.Shared.Secret(conn)
+	}
+	if err == nil && (r != nil || secret != block.Key{}) { // a stranger takes no place of a peer
+		if place := l.limiter.admit(pending); place != nil {
+			defer place.Release()
+		} else {
+			err = refusal("too many connections")
+		}
+	}
+	if err != nil {
+		if l.ctx.Err() == nil {
+			l.countRefused(raw.RemoteAddr(), err)
+		}
+		return
+	}
+	if r == nil {
+		defer context.AfterFunc(l.ctx, func() { _ = raw.Close() })()
+		l.cfg.Shared.server.ServeConn(l.ctx, conn, secret)
+		return
+	}
+	if proto := conn.ConnectionState().NegotiatedProtocol; proto != Proto {
+		stop := context.AfterFunc(r.ctx, func() { _ = raw.Close() })
+		defer stop()
+		if err := raw.SetDeadline(time.Time{}); err != nil {
+			return // closed in the meantime
+		}
+		l.count.accepts.Add(1)
+		l.cfg.ALPN[proto](conn, r.id)
+		return
+	}
+	w := newFrameConn(&l.cfg, &l.count, raw, conn)
+	stop := context.AfterFunc(r.ctx, func() { w.close(ErrClosed) })
+	defer stop()
+	role, err := l.receiveHello(r, w)
+	if err != nil {
+		if r.ctx.Err() == nil {
+			l.countRefused(raw.RemoteAddr(), fmt.Errorf("peer %s: %w", r.id, err))
+		}
+		return
+	}
+	l.count.accepts.Add(1)
+	r.setIncoming(role, w)
+	defer r.clearIncoming(role, w)
+	r.redial() // the peer is reachable again
+	if role == roleRPC {
+		err = l.serveRequests(r, w)
+	} else {
+		err = l.serveMessages(r, w)
+	}
+	if r.ctx.Err() == nil {
+		l.log.Debug().Str("peer", r.id).Stringer("conn", role).Err(err).Msg("connection from peer ended")
+	}
+}
+
+// authenticate does the TLS handshake and returns the peer whose key was proved, nil for the shared protocol.
+func (l *Link) authenticate(raw net.Conn) (*remote, *tls.Conn, error) {
+	if err := raw.SetDeadline(time.Now().Add(l.cfg.HandshakeTimeout)); err != nil {
+		return nil, nil, err
+	}
+	conn := tls.Server(newNonblockingConn(raw), l.server)
+	if err := conn.HandshakeContext(l.ctx); err != nil {
+		return nil, nil, err
+	}
+	if l.cfg.Shared != nil {
+		if _, ok := l.cfg.Shared.Secret(conn); ok {
+			return nil, conn, nil
+		}
+	}
+	key, err := leafKey(conn.ConnectionState())
+	if err != nil {
+		return nil, nil, err
+	}
+	r := l.remoteOf(key)
+	if r == nil {
+		return nil, nil, errWrongKey // removed during the handshake
+	}
+	return r, conn, nil
+}
+
+// receiveHello reads the hello of an authenticated peer and answers it.
+func (l *Link) receiveHello(r *remote, w *frameConn) (role, error) {
+	c, body, err := w.next()
+	if err != nil {
+		return 0, fmt.Errorf("read hello: %w", err)
+	}
+	if c != classHello {
+		return 0, protocolError(fmt.Sprintf("frame of class %d instead of a hello", c))
+	}
+	h, err := decodeHello(body)
+	if err == nil && h.from != r.id {
+		err = refusal(fmt.Sprintf("the peer's id is %q, but this node's config has its key for %q", cleanText(h.from),
+			r.id))
+	}
+	if err == nil && h.to != l.cfg.ID {
+		err = refusal(fmt.Sprintf("the peer's config has the id %q for this node, whose id is %q", cleanText(h.to),
+			l.cfg.ID))
+	}
+	if err != nil {
+		// the error does not matter: the connection is closed in any case
+		_ = w.writeGreeting(classRefused, []byte(cleanText(err.Error())))
+		return 0, err
+	}
+	if err := w.writeGreeting(classWelcome, nil); err != nil {
+		return 0, fmt.Errorf("write welcome: %w", err)
+	}
+	return h.role, w.finishGreeting(l.cfg.MaxFrameBytes)
+}
+
+// serveMessages passes the messages of an incoming stream to the handler. If the connection replaces an older one, it
+// first waits for the running call for that one. A replaced connection delivers nothing more.
+func (l *Link) serveMessages(r *remote, w *frameConn) error {
+	holdsSlot := false
+	defer func() {
+		if holdsSlot {
+			<-r.slots.in
+		}
+	}()
+	return w.run(func(c class, body []byte) error {
+		if c != classMessage {
+			return protocolError(fmt.Sprintf("frame of class %d on a stream", c))
+		}
+		kind, payload, err := cutKind(body)
+		if err != nil {
+			return err
+		}
+		if !holdsSlot {
+			select {
+			case r.slots.in <- struct{}{}:
+				holdsSlot = true
+			case <-w.done:
+				return w.cause
+			}
+		}
+		if w.closed() {
+			return w.cause
+		}
+		l.h.HandleMessage(r.id, kind, payload)
+		return nil
+	})
+}
+
+// connLimiter bounds the incoming connections. When the limit of unauthenticated connections is reached, the address
+// with the most of them loses its oldest one. Peers prove their key within milliseconds, so clients without a key
+// cannot block them.
+type connLimiter struct {
+	pending       *fairshare.Pool // connections without a proved key
+	authenticated *fairshare.Pool // authenticated connections; they are never displaced
+}
+
+func newConnLimiter(maxPending, maxOpen int) *connLimiter {
+	return &connLimiter{fairshare.NewPool(int64(maxPending)), fairshare.NewPool(int64(maxOpen - maxPending))}
+}
+
+// enter returns a place for a new connection, or nil if there is none.
+func (l *connLimiter) enter(c net.Conn) *fairshare.Place {
+	place := l.pending.Take(fairshare.ClientOf(c.RemoteAddr()), 1, func() { _ = c.Close() }) // does not block
+	if place != nil {
+		place.SetIdle(true)
+	}
+	return place
+}
+
+// admit moves an authenticated connection to the second pool. It returns nil if the connection was displaced before or
+// the pool is full. The pool counts all peers as one client, so that no peer displaces another.
+func (l *connLimiter) admit(pending *fairshare.Place) *fairshare.Place {
+	if !pending.Release() {
+		return nil
+	}
+	return l.authenticated.Take(netip.AddrPort{}, 1, func() {})
+}
+
+func (l *connLimiter) size() int64 { return l.pending.Used() + l.authenticated.Used() }

@@ -1,0 +1,200 @@
+package peerapi
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+func encodeFetch(f replication.Fetch, cluster core.ClusterID) []byte {
+	return encode(uint64(f.From), uint64(f.To.Height), f.To.Hash[:], cluster[:])
+}
+
+func decodeFetch(b []byte) (f replication.Fetch, cluster core.ClusterID, err error) {
+	d := newReader(b, 4)
+	f.From, f.To.Height = block.Height(d.Uint()), block.Height(d.Uint())
+	d.Fixed(f.To.Hash[:])
+	d.Fixed(cluster[:])
+	return f, cluster, d.End()
+}
+
+// Signatures is the answer to [Client.Signatures].
+type Signatures struct {
+	// List begins with the requested height. A zero signature is missing. The receiver verifies the others.
+	List []block.Signature
+	// Base is the lowest height that the member has. The blocks below it are final.
+	Base block.Height
+}
+
+func encodeSignatures(s Signatures) []byte {
+	return encode(replication.JoinSignatures(s.List), uint64(s.Base))
+}
+
+func decodeSignatures(b []byte) (Signatures, error) {
+	d := newReader(b, 2)
+	s := Signatures{List: replication.ReadSignatures(d), Base: block.Height(d.Uint())}
+	if err := d.End(); err != nil {
+		return Signatures{}, err
+	}
+	return s, nil
+}
+
+func encodeNumber(n uint64) []byte { return encode(n) }
+
+func decodeNumber(b []byte) (uint64, error) {
+	d := newReader(b, 1)
+	n := d.Uint()
+	return n, d.End()
+}
+
+func encodeHash(h block.Hash) []byte { return encode(h[:]) }
+
+func decodeHash(b []byte) (h block.Hash, err error) {
+	d := newReader(b, 1)
+	d.Fixed(h[:])
+	return h, d.End()
+}
+
+func encodeTrial(t Trial) []byte { return encode(uint64(t.On.Height), t.On.Hash[:], t.Root[:]) }
+
+func decodeTrial(b []byte) (t Trial, err error) {
+	d := newReader(b, 3)
+	t.On.Height = block.Height(d.Uint())
+	d.Fixed(t.On.Hash[:])
+	d.Fixed(t.Root[:])
+	return t, d.End()
+}
+
+// answerEvents encodes the events of a block, or that this member does not have them.
+func answerEvents(e *block.Events, err error) ([]byte, error) {
+	switch {
+	case errors.Is(err, blockstore.ErrNoEvents), errors.Is(err, blockstore.ErrPruned):
+		return encode(uint64(0), []byte{}), nil
+	case err != nil:
+		return nil, err
+	case e == nil:
+		return encode(uint64(1), []byte{}), nil
+	}
+	return encode(uint64(1), e.Encode()), nil
+}
+
+func decodeEvents(b []byte, h block.Height) (*block.Events, error) {
+	d := newReader(b, 2)
+	known, data := d.Uint(), d.Bytes(len(b))
+	if err := d.End(); err != nil {
+		return nil, err
+	}
+	if known == 0 {
+		return nil, blockstore.ErrNoEvents
+	}
+	if len(data) == 0 {
+		return nil, nil
+	}
+	e, err := block.DecodeEvents(h, data)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrMalformed, err)
+	}
+	return e, nil
+}
+
+// encodeOlderEvents encodes events with their height, 0 for none.
+func encodeOlderEvents(e *block.Events) []byte {
+	if e == nil {
+		return encode(uint64(0), []byte{})
+	}
+	return encode(uint64(e.Height), e.Encode())
+}
+
+func decodeOlderEvents(b []byte) (*block.Events, error) {
+	d := newReader(b, 2)
+	h, data := block.Height(d.Uint()), d.Bytes(len(b))
+	if err := d.End(); err != nil || h == 0 && len(data) == 0 {
+		return nil, err
+	}
+	e, err := block.DecodeEvents(h, data)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("%w: %w", ErrMalformed, err)
+	case h == 0:
+		return nil, fmt.Errorf("%w: events of block 0", ErrMalformed)
+	}
+	return e, nil
+}
+
+// BlockReader is the part of the store that ReadChain needs. Its answers change during the call: blocks above the
+// commit are cut and replaced.
+type BlockReader interface {
+	Tip() (block.Height, block.Hash)
+	Base() block.Height
+	Committed() blockstore.Commit
+	HashAt(h block.Height) (block.Hash, error)
+	Block(h block.Height) (*block.Block, error)
+	CTermAt(h block.Height) (uint64, error)
+}
+
+const (
+	maxFetchBytes  = 4 << 20
+	maxFetchBlocks = 256
+)
+
+// ReadChain returns the blocks that answer q: the stored chain from q.From up to q.To if that block is in it, otherwise
+// up to the commit. It returns a *replication.PrunedError if the chain begins higher. The caller adds the signatures.
+//
+// A long answer ends early, and then with a certified block if possible, so that the asking node can use all of it. For
+// that it may exceed the usual size, but never maxBytes.
+func ReadChain(store BlockReader, q replication.Fetch, maxBytes int) ([]replication.Certified, error) {
+	// A block and the certificate of its height are read one after the other. They certainly match only up to this
+	// height.
+	committed := store.Committed().Height
+	end := committed
+	if tip, _ := store.Tip(); q.To.Height <= tip {
+		if hash, err := store.HashAt(q.To.Height); err == nil && hash == q.To.Hash {
+			end = max(end, q.To.Height)
+		}
+	}
+	var out []replication.Certified
+	size, full := 0, false
+	for h := max(q.From, 1); h <= end; h++ {
+		b, err := store.Block(h)
+		if errors.Is(err, blockstore.ErrPruned) && len(out) == 0 {
+			return nil, &replication.PrunedError{Base: store.Base()}
+		}
+		if err != nil {
+			return nil, fmt.Errorf("read block %d: %w", h, err)
+		}
+		cterm := uint64(0)
+		if h <= committed {
+			if cterm, err = store.CTermAt(h); err != nil {
+				return nil, fmt.Errorf("read certificate %d: %w", h, err)
+			}
+		}
+		if size += b.Size() + block.SignatureBytes + 18; size > maxBytes {
+			break
+		}
+		out = append(out, replication.Certified{Block: b, CTerm: core.Term(cterm)})
+		full = full || size >= maxFetchBytes || len(out) >= maxFetchBlocks
+		if full && cterm > 0 {
+			break
+		}
+	}
+	return out, nil
+}
+
+// maxVersionBytes bounds the name of a code version.
+const maxVersionBytes = 64
+
+func encodeTryMigrate(on replication.Ref, version string) []byte {
+	return encode(uint64(on.Height), on.Hash[:], []byte(version))
+}
+
+func decodeTryMigrate(b []byte) (on replication.Ref, version string, err error) {
+	d := newReader(b, 3)
+	on.Height = block.Height(d.Uint())
+	d.Fixed(on.Hash[:])
+	version = string(d.Bytes(maxVersionBytes))
+	return on, version, d.End()
+}

@@ -1,0 +1,67 @@
+package peerapi
+
+import (
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/consensus/replication"
+)
+
+// replacing is a store whose uncommitted block is replaced by another one, which is committed at once, while it is
+// read.
+type replacing struct {
+	old, other *block.Block
+	reads      int
+	at         int // before which read it is replaced
+}
+
+func (r *replacing) now() (*block.Block, block.Height) {
+	r.reads++
+	if r.reads > r.at {
+		return r.other, 1
+	}
+	return r.old, 0
+}
+
+func (r *replacing) Tip() (block.Height, block.Hash) { b, _ := r.now(); return 1, b.Hash() }
+func (r *replacing) Base() block.Height              { return 0 }
+func (r *replacing) Committed() blockstore.Commit {
+	_, h := r.now()
+	return blockstore.Commit{Height: h}
+}
+
+func (r *replacing) HashAt(block.Height) (block.Hash, error)  { b, _ := r.now(); return b.Hash(), nil }
+func (r *replacing) Block(block.Height) (*block.Block, error) { b, _ := r.now(); return b, nil }
+func (r *replacing) CTermAt(block.Height) (uint64, error) {
+	_, c := r.now()
+	return 7 * uint64(c), nil
+}
+
+// The certificate of a height never goes out with a block that stood there before (R11).
+func TestServedCertificateBelongsToItsBlock(t *testing.T) {
+	zero := block.New(block.Header{ChainID: "test"}, nil)
+	child := func(ms int64) *block.Block {
+		return block.New(block.Header{ChainID: "test", Height: 1, Parent: zero.Hash(), TimeMs: ms}, nil)
+	}
+	old, other := child(1), child(2)
+	certified := 0
+	for at := range 8 {
+		s := &replacing{old: old, other: other, at: at}
+		out, err := ReadChain(s, replication.Fetch{From: 1, To: replication.Ref{Height: 1, Hash: old.Hash()}}, 1<<20)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, b := range out {
+			if b.CTerm != 0 && b.Block != other {
+				t.Errorf("replaced before read %d: certificate of term %d for another block", at, b.CTerm)
+			}
+			if b.CTerm != 0 {
+				certified++
+			}
+		}
+	}
+	if certified == 0 {
+		t.Error("no certificate was served at all")
+	}
+}

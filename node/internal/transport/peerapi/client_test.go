@@ -1,0 +1,341 @@
+package peerapi
+
+import (
+	"context"
+	"crypto/ed25519"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// loopback is a Link whose only peer is fakeMember.
+type loopback struct{ member *fakeMember }
+
+func (l loopback) Request(ctx context.Context, to string, kind byte, payload []byte) ([]byte, error) {
+	if to != "node2" {
+		return nil, peer.ErrUnknownPeer
+	}
+	b, err := Serve(ctx, l.member, "node1", kind, payload)
+	if err != nil {
+		return nil, &peer.RemoteError{Peer: to, Text: err.Error()}
+	}
+	return b, nil
+}
+
+func (l loopback) Send(_ string, kind byte, payload []byte) error {
+	return Receive(l.member, "node1", kind, payload)
+}
+
+func (l loopback) Connected() []string { return []string{"node2"} }
+
+var (
+	testCluster = core.ClusterID{7}
+	testRef     = replication.Ref{Height: 3, Hash: block.Hash{2}}
+	testBlock   = block.New(block.Header{Height: 3}, nil)
+	testStatus  = api.NodeReport{
+		State: api.StateLeader, Term: 3, Leader: "node1", Height: 9, Tip: 11, LeaseMs: 200, Ready: true, Health: "ok",
+		UptimeMs: 5000, ClockMs: 1_700_000_000_000,
+		API: "http://10.0.0.1:7002", CodeVersions: []string{"shop-2", "shop-1"},
+	}
+	testReceipt = ReceiptAnswer{Receipt: api.Receipt{
+		Hash: block.Hash{5}, Height: 4, Index: 1,
+		BlockHash: block.Hash{6},
+	}, Found: true, Base: 2, Height: 9}
+	testEvents     = &block.Events{Height: 3, List: []block.Event{{Tx: 1, Type: "sold", Fields: []byte(`{"a":1}`)}}}
+	testSignatures = Signatures{List: []block.Signature{{1}, {2}}, Base: 2}
+	refusal        = &api.Error{Status: 422, Code: api.CodeRejected, Message: "no"}
+)
+
+// fakeMember answers with the values above, and records its arguments.
+type fakeMember struct {
+	got    []any
+	pruned bool
+}
+
+func (m *fakeMember) record(args ...any) { m.got = args }
+
+func (m *fakeMember) Keys() KeyService { return m }
+
+func (m *fakeMember) TakeKey(string, ed25519.PrivateKey) error { return nil }
+
+func (m *fakeMember) AnswerKey(string, block.Key) (ed25519.PrivateKey, error) { return testKey(3), nil }
+
+func (m *fakeMember) Signatures(_ context.Context, from block.Height) Signatures {
+	m.record(from)
+	return testSignatures
+}
+
+func (m *fakeMember) RotateForPeer(context.Context, block.Grant) error { return nil }
+
+func (m *fakeMember) ClusterID() core.ClusterID { return testCluster }
+
+func (m *fakeMember) Forward(_ context.Context, from string, s Stamp, txs []*block.Tx) ([]byte, error) {
+	m.record(from, s, txs)
+	return make([]byte, len(txs)), nil
+}
+
+func (m *fakeMember) Held(from string, term core.Term, hashes []block.Hash) []byte {
+	m.record(from, term, hashes)
+	return []byte{1} // whatever was asked
+}
+
+func (m *fakeMember) Fetch(q replication.Fetch) ([]replication.Certified, error) {
+	m.record(q)
+	if m.pruned {
+		return nil, &replication.PrunedError{Base: 8}
+	}
+	return []replication.Certified{{Block: testBlock, CTerm: 2}}, nil
+}
+
+func (m *fakeMember) CommitTerm(ref replication.Ref) (core.Term, error) {
+	m.record(ref)
+	return 4, nil
+}
+
+func (m *fakeMember) Receipt(tx block.Hash) (ReceiptAnswer, error) {
+	m.record(tx)
+	return testReceipt, nil
+}
+
+func (m *fakeMember) Events(h block.Height) (*block.Events, error) {
+	m.record(h)
+	switch h {
+	case 1:
+		return nil, nil
+	case 2:
+		return nil, fmt.Errorf("block 2: %w", blockstore.ErrPruned)
+	}
+	return testEvents, nil
+}
+
+func (m *fakeMember) EventsBelow(h block.Height) (*block.Events, error) {
+	m.record(h)
+	if h <= testEvents.Height {
+		return nil, nil
+	}
+	return testEvents, nil
+}
+
+func (m *fakeMember) ReadIndex(context.Context) (block.Height, error) {
+	m.record()
+	return 0, errors.New("node2 does not lead")
+}
+
+func (m *fakeMember) PeerStatus() api.NodeReport { return testStatus }
+
+func (m *fakeMember) Inspect(_ context.Context, topic api.Topic) (any, error) { return topic, nil }
+
+func (m *fakeMember) TryMigrate(_ context.Context, on replication.Ref, version string) (Trial, error) {
+	if version != "new" {
+		return Trial{}, errors.New("no code for " + version)
+	}
+	return Trial{On: on, Root: block.Hash{9}}, nil
+}
+
+func (m *fakeMember) Genesis() *block.Block { return block.New(block.Header{ChainID: "test"}, nil) }
+
+func (m *fakeMember) ChainIdentity() ChainIdentity {
+	return ChainIdentity{ChainID: "test", Genesis: block.Hash{1}}
+}
+
+func (m *fakeMember) TransferLeadership(_ context.Context, to string) error {
+	m.record(to)
+	return nil
+}
+
+func (m *fakeMember) Bootstrap(context.Context) error { return nil }
+
+func (m *fakeMember) ChangeMember(_ context.Context, req api.MemberRequest) error {
+	m.record(req)
+	return fmt.Errorf("change a member: %w", refusal)
+}
+
+func (m *fakeMember) ReceiveChain(msg replication.Message) { m.record(msg) }
+func (m *fakeMember) ReceiveRejection(r Rejection)         { m.record(r) }
+
+// Each request arrives as it was sent, and its answer too.
+func TestRequests(t *testing.T) {
+	stamp := Stamp{Inc: core.Inc{1}, Term: 2, Number: 9, Open: []uint64{7}}
+	txs := []*block.Tx{block.SignTx(testKey(1), []byte("{}"))}
+	q := replication.Fetch{From: 2, To: testRef}
+	member := api.MemberRequest{Op: api.MemberRemove, ID: "node3", Force: true}
+	hashes := []block.Hash{{1}}
+	for name, x := range map[string]struct {
+		call func(ctx context.Context, c *Client) (any, error)
+		args []any
+		want any
+		err  string
+	}{
+		"forward": {
+			call: func(ctx context.Context, c *Client) (any, error) { return c.Forward(ctx, "node2", stamp, txs) },
+			args: []any{"node1", stamp, txs}, want: []byte{0},
+		},
+		"held": {
+			call: func(ctx context.Context, c *Client) (any, error) { return c.Held(ctx, "node2", 5, hashes) },
+			args: []any{"node1", core.Term(5), hashes}, want: []byte{1},
+		},
+		"commit term": {
+			call: func(ctx context.Context, c *Client) (any, error) { return c.CommitTerm(ctx, "node2", testRef) },
+			args: []any{testRef}, want: core.Term(4),
+		},
+		"signatures": {
+			call: func(ctx context.Context, c *Client) (any, error) { return c.Signatures(ctx, "node2", 3) },
+			args: []any{block.Height(3)}, want: testSignatures,
+		},
+		"receipt": {
+			call: func(ctx context.Context, c *Client) (any, error) { return c.Receipt(ctx, "node2", block.Hash{5}) },
+			args: []any{block.Hash{5}}, want: testReceipt,
+		},
+		"events": {
+			call: func(ctx context.Context, c *Client) (any, error) { return c.Events(ctx, "node2", 3) },
+			args: []any{block.Height(3)}, want: testEvents,
+		},
+		"no events": {
+			call: func(ctx context.Context, c *Client) (any, error) { return c.Events(ctx, "node2", 1) },
+			args: []any{block.Height(1)}, want: (*block.Events)(nil),
+		},
+		"pruned events": {
+			call: func(ctx context.Context, c *Client) (any, error) { return c.Events(ctx, "node2", 2) },
+			args: []any{block.Height(2)}, want: (*block.Events)(nil), err: blockstore.ErrNoEvents.Error(),
+		},
+		"older events": {
+			call: func(ctx context.Context, c *Client) (any, error) { return c.EventsBelow(ctx, "node2", 9) },
+			args: []any{block.Height(9)}, want: testEvents,
+		},
+		"no older events": {
+			call: func(ctx context.Context, c *Client) (any, error) { return c.EventsBelow(ctx, "node2", 3) },
+			args: []any{block.Height(3)}, want: (*block.Events)(nil),
+		},
+		"read index": {
+			call: func(ctx context.Context, c *Client) (any, error) { return c.ReadIndex(ctx, "node2") },
+			want: block.Height(0), err: "node2: node2 does not lead",
+		},
+		"inspect": {
+			call: func(ctx context.Context, c *Client) (any, error) { return c.Inspect(ctx, "node2", "x") },
+			want: json.RawMessage(`"x"`),
+		},
+		"status": {
+			call: func(ctx context.Context, c *Client) (any, error) { return c.Status(ctx, "node2") },
+			want: testStatus,
+		},
+		"chain identity": {
+			call: func(ctx context.Context, c *Client) (any, error) { return c.ChainIdentity(ctx, "node2") },
+			want: ChainIdentity{ChainID: "test", Genesis: block.Hash{1}},
+		},
+		"transfer": {
+			call: func(ctx context.Context, c *Client) (any, error) {
+				return nil, c.TransferLeadership(ctx, "node2", "node3")
+			},
+			args: []any{"node3"},
+		},
+		"change a member": {
+			call: func(ctx context.Context, c *Client) (any, error) {
+				return nil, c.ChangeMember(ctx, "node2", member)
+			},
+			args: []any{member}, err: refusal.Error(),
+		},
+		"fetch": {
+			call: func(ctx context.Context, c *Client) (any, error) {
+				blocks, err := c.Fetch(ctx, "node2", q)
+				if err != nil || len(blocks) != 1 {
+					return blocks, err
+				}
+				return []any{blocks[0].Block.Hash(), blocks[0].CTerm}, nil
+			},
+			args: []any{q}, want: []any{testBlock.Hash(), core.Term(2)},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			member := &fakeMember{}
+			c := NewClient(loopback{member}, inCluster(testCluster), nil)
+			got, err := x.call(t.Context(), c)
+			if text := fmt.Sprint(err); x.err == "" && err != nil || x.err != "" && text != x.err {
+				t.Errorf("error %v, want %q", err, x.err)
+			}
+			if !reflect.DeepEqual(got, x.want) {
+				t.Errorf("answer %+v, want %+v", got, x.want)
+			}
+			if len(member.got) != len(x.args) || len(x.args) > 0 && !reflect.DeepEqual(member.got, x.args) {
+				t.Errorf("the member received %+v, want %+v", member.got, x.args)
+			}
+		})
+	}
+}
+
+func TestMalformedAnswerIsCounted(t *testing.T) {
+	malformed := 0
+	c := NewClient(loopback{&fakeMember{}}, nil, counter(func() { malformed++ }))
+	if _, err := c.Held(t.Context(), "node2", 5, make([]block.Hash, 2)); !errors.Is(err, ErrMalformed) ||
+		malformed != 1 {
+		t.Errorf("one code for two transactions: %v, counted %d times", err, malformed)
+	}
+}
+
+func TestPrunedChain(t *testing.T) {
+	c := NewClient(loopback{&fakeMember{pruned: true}}, inCluster(testCluster), nil)
+	_, err := c.Fetch(t.Context(), "node2", replication.Fetch{From: 1})
+	if pruned, ok := errors.AsType[*replication.PrunedError](err); !ok || pruned.Base != 8 {
+		t.Errorf("error %v, want the height from which on there are blocks", err)
+	}
+}
+
+// A member of another cluster receives no certificates of this one (R3).
+func TestOtherClusterIsRefused(t *testing.T) {
+	for _, id := range []core.ClusterID{{}, {8}} {
+		member := &fakeMember{}
+		c := NewClient(loopback{member}, inCluster(id), nil)
+		if _, err := c.Fetch(t.Context(), "node2", replication.Fetch{From: 1}); err == nil {
+			t.Errorf("cluster %v received blocks", id)
+		}
+		if _, err := c.CommitTerm(t.Context(), "node2", testRef); err == nil {
+			t.Errorf("cluster %v received the term of a certificate", id)
+		}
+		if member.got != nil {
+			t.Errorf("a request of cluster %v was answered", id)
+		}
+	}
+}
+
+func TestMessages(t *testing.T) {
+	member := &fakeMember{}
+	c := NewClient(loopback{member}, nil, nil)
+	r := Rejection{
+		Hash: block.Hash{1}, Number: 4, Err: chain.TxError{Kind: chain.BadNonce, Message: "nonce"},
+		DecidedOn: testRef,
+	}
+	if err := c.SendRejection("node2", r); err != nil || !reflect.DeepEqual(member.got, []any{r}) {
+		t.Errorf("%v, the member received %+v", err, member.got)
+	}
+	m := replication.Message{Type: replication.MsgAck, Ref: testRef}
+	m.From, m.To = "node1", "node2"
+	if err := c.SendChain(&m); err != nil || !reflect.DeepEqual(member.got, []any{m}) {
+		t.Errorf("%v, the member received %+v", err, member.got)
+	}
+	member.got = nil
+	m.From = "node3"
+	if err := c.SendChain(&m); !errors.Is(err, ErrMalformed) || member.got != nil {
+		t.Errorf("a message with the name of another member: %v, %v", err, member.got)
+	}
+	if err := Receive(member, "node1", 99, nil); !errors.Is(err, ErrUnknownKind) {
+		t.Errorf("unknown kind: %v", err)
+	}
+}
+
+// counter calls itself for each count.
+type counter func()
+
+func (c counter) Inc() { c() }
+
+type inCluster core.ClusterID
+
+func (i inCluster) ClusterID() core.ClusterID { return core.ClusterID(i) }

@@ -1,0 +1,127 @@
+package peerapi
+
+import (
+	"crypto/ed25519"
+	"errors"
+	"reflect"
+	"runtime"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+func testKey(seed byte) ed25519.PrivateKey {
+	return ed25519.NewKeyFromSeed(append(make([]byte, ed25519.SeedSize-1), seed))
+}
+
+// roundTrip requires that a decoded value is the same after it was encoded and decoded once more, and that each error
+// of a decoder is an ErrMalformed.
+func roundTrip[T any](t *testing.T, in []byte, decode func([]byte) (T, error), encode func(T) []byte) {
+	t.Helper()
+	v, err := decode(in)
+	if err != nil {
+		if !errors.Is(err, ErrMalformed) {
+			t.Fatalf("%x: %v", in, err)
+		}
+		return
+	}
+	if v2, err := decode(encode(v)); err != nil || !reflect.DeepEqual(v, v2) {
+		t.Fatalf("%x: %+v became %+v (%v)", in, v, v2, err)
+	}
+}
+
+// FuzzCodec gives any bytes to each decoder of this package.
+func FuzzCodec(f *testing.F) {
+	type fetch struct {
+		what    replication.Fetch
+		cluster core.ClusterID
+	}
+	type copies struct {
+		stamp Stamp
+		txs   []*block.Tx
+	}
+	type held struct {
+		term   core.Term
+		hashes []block.Hash
+	}
+	ref := replication.Ref{Height: 3, Hash: block.Hash{2}}
+	f.Add(encodeForward(Stamp{}, nil))
+	f.Add(encodeForward(Stamp{Inc: core.Inc{1}, Term: 2, Number: 1 << 41, Open: []uint64{5, 6}},
+		[]*block.Tx{block.SignTx(testKey(1), []byte("{}")), block.SignTx(testKey(2), []byte(`{"a":1}`))}))
+	f.Add(encodeHeld(7, []block.Hash{{1}, {2}}))
+	f.Add(encodeRejection(Rejection{
+		Hash: block.Hash{1}, Number: 9, Err: chain.TxError{Kind: chain.BadNonce, Message: "nonce", ExpectedNonce: 7},
+		DecidedOn: ref,
+	}))
+	f.Add(encodeReceipt(ReceiptAnswer{Receipt: api.Receipt{Height: 5, Index: 2}, Found: true, Base: 1, Height: 9}))
+	f.Add(encodeFetch(replication.Fetch{From: 1, To: ref}, core.ClusterID{4}))
+	f.Add(encodeOlderEvents(testEvents))
+	f.Add(encodeHash(ref.Hash))
+	f.Add(encodeNumber(1 << 40))
+	f.Add(encodeStatus(testStatus))
+	f.Add(encodeIdentity(ChainIdentity{ChainID: "test", Genesis: block.Hash{1}}))
+	refusal, err := encodeResult(&api.Error{Status: 422, Code: api.CodeRejected, Message: "no"})
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(refusal)
+	f.Add([]byte(Admission{
+		Key: testKey(1).Public().(ed25519.PublicKey), PeerAddr: "10.0.0.1:7001",
+		GossipAddr: "10.0.0.1:7000",
+	}.Encode()))
+	f.Add([]byte{0xdd, 0xff, 0xff, 0xff, 0xff, codecVersion, 0xc6, 0xff, 0xff, 0xff, 0xff}) // declares 4 GiB
+	f.Add([]byte{0x93, codecVersion, 0xc6, 0xff, 0xff, 0xff, 0xff})
+	f.Fuzz(func(t *testing.T, b []byte) {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		roundTrip(t, b,
+			func(b []byte) (copies, error) { s, txs, err := decodeForward(b); return copies{s, txs}, err },
+			func(v copies) []byte { return encodeForward(v.stamp, v.txs) })
+		roundTrip(t, b,
+			func(b []byte) (held, error) { term, hashes, err := decodeHeld(b); return held{term, hashes}, err },
+			func(v held) []byte { return encodeHeld(v.term, v.hashes) })
+		roundTrip(t, b, decodeRejection, encodeRejection)
+		roundTrip(t, b, func(b []byte) (ReceiptAnswer, error) { return decodeReceipt(b, block.Hash{1}) }, encodeReceipt)
+		roundTrip(t, b,
+			func(b []byte) (fetch, error) { what, cluster, err := decodeFetch(b); return fetch{what, cluster}, err },
+			func(v fetch) []byte { return encodeFetch(v.what, v.cluster) })
+		roundTrip(t, b, decodeOlderEvents, encodeOlderEvents)
+		roundTrip(t, b, decodeHash, encodeHash)
+		roundTrip(t, b, decodeNumber, encodeNumber)
+		roundTrip(t, b, decodeStatus, encodeStatus)
+		roundTrip(t, b, decodeIdentity, encodeIdentity)
+		roundTrip(t, b, func(b []byte) (Admission, error) {
+			return DecodeAdmission(string(b))
+		}, func(a Admission) []byte { return []byte(a.Encode()) })
+		var refusal *api.Error
+		if err := decodeResult(b); err != nil && !errors.As(err, &refusal) && !errors.Is(err, ErrMalformed) {
+			t.Fatalf("%x: %v", b, err)
+		}
+		runtime.ReadMemStats(&after)
+		if grown := after.TotalAlloc - before.TotalAlloc; grown > uint64(4<<20+200*len(b)) {
+			t.Fatalf("%d bytes made the decoders allocate %d", len(b), grown)
+		}
+	})
+}
+
+// The encoding of the longest Admission fits into the configuration, and a part of it is refused.
+func TestAdmission(t *testing.T) {
+	long := string(make([]byte, MaxAddrBytes))
+	want := Admission{Key: testKey(1).Public().(ed25519.PublicKey), PeerAddr: long, GossipAddr: long, Listed: true}
+	info := want.Encode()
+	if len(info) > core.MaxAdmissionInfoBytes {
+		t.Errorf("%d bytes, the configuration allows %d", len(info), core.MaxAdmissionInfoBytes)
+	}
+	if got, err := DecodeAdmission(info); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("%+v, %v", got, err)
+	}
+	for i := range len(info) {
+		if _, err := DecodeAdmission(info[:i]); !errors.Is(err, ErrMalformed) {
+			t.Fatalf("the first %d bytes: %v", i, err)
+		}
+	}
+}

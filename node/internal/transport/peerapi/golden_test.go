@@ -1,0 +1,118 @@
+package peerapi
+
+import (
+	"context"
+	"crypto/ed25519"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/raftifytest/golden"
+)
+
+var update = flag.Bool("update", false, "rewrite the recorded messages in testdata")
+
+// recorder is a link that records the requests of a Client, and the answers of a member.
+type recorder struct {
+	loopback
+	all *[]golden.Entry
+}
+
+func (r recorder) Request(ctx context.Context, to string, kind byte, payload []byte) ([]byte, error) {
+	answer, err := r.loopback.Request(ctx, to, kind, payload)
+	*r.all = append(*r.all, golden.Entry{Name: fmt.Sprintf("request-%d", kind), Bytes: payload})
+	if err == nil {
+		*r.all = append(*r.all, golden.Entry{Name: fmt.Sprintf("answer-%d", kind), Bytes: answer})
+	}
+	return answer, err
+}
+
+// The requests between members and their answers are those of the release before (PROTOCOL U11).
+func TestGoldenMessages(t *testing.T) {
+	var all []golden.Entry
+	c := NewClient(recorder{loopback{&fakeMember{}}, &all}, inCluster(core.ClusterID{4}), counter(func() {}))
+	ref := replication.Ref{Height: 3, Hash: block.Hash{2}}
+	txs := []*block.Tx{block.SignTx(testKey(1), []byte("{}")), block.SignTx(testKey(2), []byte(`{"a":1}`))}
+	ctx := t.Context()
+	_, _ = c.Forward(ctx, "node2", Stamp{Inc: core.Inc{1}, Term: 2, Number: 1 << 41, Open: []uint64{5, 6}}, txs)
+	_, _ = c.Held(ctx, "node2", 7, []block.Hash{{1}, {2}})
+	_, _ = c.Fetch(ctx, "node2", replication.Fetch{From: 1, To: ref})
+	_, _ = c.CommitTerm(ctx, "node2", ref)
+	_, _ = c.Signatures(ctx, "node2", 3)
+	_, _ = c.Receipt(ctx, "node2", block.Hash{5})
+	_, _ = c.Events(ctx, "node2", 3)
+	_, _ = c.EventsBelow(ctx, "node2", 9)
+	_, _ = c.TryMigrate(ctx, "node2", ref, "new")
+	_, _ = c.Genesis(ctx, "node2")
+	_, _ = c.ReadIndex(ctx, "node2")
+	_, _ = c.Status(ctx, "node2")
+	_, _ = c.Inspect(ctx, "node2", api.TopicHistory)
+	_, _ = c.ChainIdentity(ctx, "node2")
+	_ = c.TransferLeadership(ctx, "node2", "node3")
+	_ = c.ChangeMember(ctx, "node2", api.MemberRequest{
+		Op: api.MemberAdd, ID: "node4", Key: "ab",
+		Addr: "10.0.0.4:7000", PeerAddr: "10.0.0.4:7001",
+	})
+	_ = c.GiveKey(ctx, "node2", testKey(3))
+	_, _ = c.AskKey(ctx, "node2", block.Key{3})
+	grant := block.Grant{PublicKey: block.KeyOf(testKey(3)), Serial: 5}
+	grant.Sign(block.Hash{7}, testKey(1))
+	_ = c.Rotate(ctx, "node2", grant)
+	_ = c.Bootstrap(ctx, "node2")
+
+	// Every kind that Serve knows is here.
+	for kind := 1; kind < 256; kind++ {
+		_, err := Serve(ctx, &fakeMember{}, "node1", byte(kind), []byte("?"))
+		known := err == nil || !strings.Contains(err.Error(), "request kind")
+		recorded := false
+		for _, e := range all {
+			recorded = recorded || e.Name == fmt.Sprintf("request-%d", kind)
+		}
+		if known != recorded {
+			t.Errorf("request kind %d: known %v, recorded %v", kind, known, recorded)
+		}
+	}
+
+	refused, err := encodeResult(refusal)
+	if err != nil {
+		t.Fatal(err)
+	}
+	all = append(all, golden.Entry{Name: "refusal", Bytes: refused},
+		golden.Entry{Name: "message-rejection", Bytes: encodeRejection(Rejection{
+			Hash: block.Hash{1}, Number: 9,
+			Err: chain.TxError{Kind: chain.BadNonce, Message: "nonce", ExpectedNonce: 7}, DecidedOn: ref,
+		})},
+		golden.Entry{Name: "admission", Bytes: []byte(Admission{
+			Key: testKey(1).Public().(ed25519.PublicKey), PeerAddr: "10.0.0.1:7001", GossipAddr: "10.0.0.1:7000",
+		}.Encode())})
+	golden.Check(t, "testdata/messages.golden", *update, all)
+}
+
+// An unknown kind is answered with an error that does not end the connection, and an unknown message is dropped.
+func TestUnknownKinds(t *testing.T) {
+	if _, err := Serve(t.Context(), &fakeMember{}, "node1", 200, nil); !errors.Is(err, ErrUnknownKind) {
+		t.Errorf("request: %v", err)
+	}
+	if err := Receive(nil, "node1", 200, nil); !errors.Is(err, ErrUnknownKind) {
+		t.Errorf("message: %v", err)
+	}
+	// A field that a newer release adds to a JSON request would be refused here, so there must be none.
+	var fields map[string]any
+	data, err := json.Marshal(api.MemberRequest{Op: "x", Force: true, Key: "x", Addr: "x", PeerAddr: "x"})
+	if err == nil {
+		err = json.Unmarshal(data, &fields)
+	}
+	if err != nil || len(fields) != 6 {
+		t.Errorf(
+			"a member request has the fields %v, %v. Old nodes refuse a new one: make a new kind of request instead",
+			fields, err)
+	}
+}

@@ -1,0 +1,292 @@
+package bridge
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+)
+
+// followState has new roles take their contracts from the state.
+func (w *world) followState() {
+	w.changeLink = func(l *Link) {
+		l.Providers = &evm.Config{
+			URLs: []string{w.url}, Chain: testChain, Key: devchain.Key(3), Patience: time.Millisecond,
+		}
+	}
+}
+
+// change has the processor and the listeners vote for a change with the present keys.
+func (w *world) change(c *chain.BridgeChange) error {
+	w.Helper()
+	bridges, err := w.st.Bridges()
+	w.check(err)
+	for _, k := range slices.Concat(w.listeners[:quorum], []*ethsig.PrivateKey{w.processor}) {
+		m := chain.RotateMessage{
+			Version: w.st.BridgeVersion() + 1, Processor: w.genesis.Processor.Bridge, Listeners: w.genesis.Listeners,
+			Approvers: w.genesis.Approvers, Change: c,
+		}
+		for i := range bridges {
+			digest := m.Digest(testChain, &bridges[i].BridgeConfig)
+			m.Signatures = append(m.Signatures,
+				chain.RotateSignature{Bridge: bridges[i].Name, Signature: k.Sign(digest)})
+		}
+		if err := send(w.Context(), account{w, k}, m); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (w *world) deployFrom(origin contract.Origin, sets chain.BridgeSets) (d evm.Deployment) {
+	w.Helper()
+	var err error
+	w.mining(func() { d, err = w.client(devchain.Key(0)).DeployFrom(w.Context(), origin, sets) })
+	w.check(err)
+	return d
+}
+
+// orderMove deploys a successor, and has two groups vote for it.
+func (w *world) orderMove() ethsig.Address {
+	w.Helper()
+	w.followState()
+	sets := w.st.BridgeSets(w.bridge())
+	heir := w.deployFrom(contract.Origin{Predecessor: w.bridge().Contract}, sets).Contract
+	w.check(w.change(&chain.BridgeChange{Bridge: testBridge, Contract: heir}))
+	return heir
+}
+
+// The funds, an approved withdrawal and a deposit that the chain has not seen yet all arrive. New keys and a second
+// move follow before the first contract has moved.
+func TestMove(t *testing.T) {
+	w := newWorld(t)
+	w.depositFor(0, w.user, 100)
+	w.deposit(devchain.Token, 70)
+	w.settle(w.approvers...)
+	first := w.bridge().Contract
+	w.must(w.user, ethWithdrawal(w.user, 30))
+	for _, k := range w.approvers {
+		w.try(w.role("approver", k))
+	}
+	second := w.orderMove()
+	w.depositFor(0, w.user, 5)
+	w.check(w.change(nil))
+	sets := w.st.BridgeSets(w.bridge())
+	third := w.deployFrom(contract.Origin{Predecessor: second}, sets).Contract
+	w.check(w.change(&chain.BridgeChange{Bridge: testBridge, Contract: third}))
+	for range 8 {
+		_ = w.step(w.role("submitter", devchain.Key(3))) // a closed contract refuses it
+		w.mine()
+		if a := w.audit(); !a.Backed {
+			t.Fatalf("during the move: %+v", a)
+		}
+		for i := range listeners {
+			w.try(w.role("listener", w.listeners[i]))
+			w.try(w.role("approver", w.approvers[i]))
+		}
+	}
+	w.depositFor(0, w.user, 1)
+	w.settle(w.approvers...)
+	got := []string{
+		w.held(ethsig.Address{}, w.user.Address()), w.held(ethsig.Address{}, third), w.held(devchain.Token, third),
+		w.held(ethsig.Address{}, first), w.held(ethsig.Address{}, second),
+	}
+	if !slices.Equal(got, []string{"30", "76", "70", "0", "0"}) || w.bridge().Contract != third {
+		t.Errorf("%v, contract %s", got, w.bridge().Contract)
+	}
+	w.wantExact()
+}
+
+// inventMove has lying listeners invent a deposit, and then the move that two groups have ordered.
+func (w *world) inventMove(thief *ethsig.PrivateKey) (heir ethsig.Address) {
+	w.Helper()
+	w.depositFor(0, w.user, 100)
+	w.settle(w.approvers...)
+	heir = w.orderMove()
+	w.inventFor(thief, 90)
+	w.lie(chain.BridgeEvent{Kind: chain.EventConfigured, Version: 2})
+	w.must(thief, ethWithdrawal(thief, 90))
+	return heir
+}
+
+// A move does not hide a divergence, and a resolution can undo one.
+func TestInventedMove(t *testing.T) {
+	w := newWorld(t)
+	thief := testKey(t, 70)
+	heir := w.inventMove(thief)
+	w.watch(w.approvers...)
+	if b := w.bridge(); b.Contract != heir || !b.Diverged {
+		t.Fatalf("%+v", b)
+	}
+	w.resolve(testKey(t, 72))
+	w.settle(w.approvers...)
+	if a, b := w.held(ethsig.Address{}, thief.Address()), w.held(ethsig.Address{}, heir); a != "0" || b != "100" {
+		t.Errorf("the thief has %s, and the new contract %s", a, b)
+	}
+	w.wantExact()
+}
+
+// A further bridge begins at the present version of the keys, and gets a further token.
+func TestAddBridgeAndToken(t *testing.T) {
+	w := newWorld(t)
+	w.settle(w.approvers...)
+	w.followState()
+	sets := w.st.BridgeSets(w.bridge())
+	sets.Tokens = sets.Tokens[:1]
+	d := w.deployFrom(contract.Origin{Version: 2}, sets)
+	c := w.clientOf(d.Contract, devchain.Key(0))
+	if _, err := c.CheckDeployment(t.Context(), d.Tx, contract.Origin{Version: 2}, sets); err != nil {
+		t.Error(err)
+	}
+	if _, err := c.CheckDeployment(t.Context(), d.Tx, contract.Origin{Version: 3}, sets); err == nil {
+		t.Error("another deployment is accepted")
+	}
+	base := chain.BridgeConfig{
+		Name: "base", ChainID: devchain.ChainID, Contract: d.Contract, Start: d.Block, PayGas: 300_000,
+		FeeAccount: chain.PublicKey{5}, Assets: []chain.BridgeAsset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}},
+	}
+	token := []chain.BridgeAsset{{Asset: "USD", Token: devchain.Token, MinWithdraw: chain.NewAmount(1)}}
+	w.check(w.change(&chain.BridgeChange{New: base}))
+	w.check(w.change(&chain.BridgeChange{Bridge: "base", Assets: token}))
+	for want, bad := range map[string]*chain.BridgeChange{
+		"used already":  {Bridge: testBridge, Contract: d.Contract},
+		"appears twice": {Bridge: testBridge, Assets: token},
+		"want either":   {Bridge: testBridge}, "no bridge": {Bridge: "none", Assets: token},
+	} {
+		if err := w.change(bad); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %q", err, want)
+		}
+	}
+	w.settle(w.approvers...)
+
+	w.genesis.Bridges = []chain.BridgeConfig{base} // new roles are for this one
+	work := func() {
+		for range 3 {
+			for i := range listeners {
+				w.try(w.role("listener", w.listeners[i]))
+				w.try(w.role("approver", w.approvers[i]))
+			}
+			w.try(w.role("submitter", devchain.Key(3)))
+			w.mine()
+		}
+	}
+	work()
+	var err error
+	w.mining(func() { _, err = c.Deposit(t.Context(), accountOf(w.user), devchain.Token, chain.NewAmount(50)) })
+	w.check(err)
+	work()
+	w.must(w.user,
+		chain.WithdrawMessage{Bridge: "base", To: w.user.Address(), Asset: "USD", Amount: chain.NewAmount(20)})
+	work()
+	if in, out := w.balance(w.user, "USD"), w.held(devchain.Token, w.user.Address()); in != "30" || out != "20" {
+		t.Errorf("the user has %s on the chain, and %s outside", in, out)
+	}
+}
+
+// passDelay lets an hour pass on both chains, and the pending keys take effect on the baton chain.
+func (w *world) passDelay() {
+	w.Helper()
+	w.nowMs = w.st.TimeMs() + time.Hour.Milliseconds()
+	w.must(w.processor, chain.ActivateKeysMessage{})
+	w.external.Skip(time.Hour)
+	w.mine()
+}
+
+// A limit and the delay change after the old delay. The order of the first change keeps its own limit, although the
+// chain has made a second one before the contract has got it.
+func TestChangeLimitAndDelay(t *testing.T) {
+	w := newLimitedWorld(t)
+	limit := func(asset string, n uint64) *chain.BridgeChange {
+		limits := []chain.BridgeLimit{{Asset: asset, Limit: chain.NewAmount(n)}}
+		return &chain.BridgeChange{Bridge: testBridge, Limits: limits}
+	}
+	for want, bad := range map[string]*chain.BridgeChange{
+		"has this limit already": limit("ETH", 100), "is no asset": limit("GOLD", 1),
+		"delay is the present one": {Delay: 3600}, "at most 2592000": {Delay: 1 << 31},
+		"moved_at needs contract": {Delay: 60, MovedAt: 2},
+		"moved_at is 2":           {Bridge: testBridge, Contract: ethsig.Address{8}, MovedAt: 2},
+	} {
+		if err := w.change(bad); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %q", err, want)
+		}
+	}
+	w.check(w.change(limit("ETH", 200)))
+	w.passDelay()
+	second := limit("ETH", 300)
+	second.Delay = 60
+	w.check(w.change(second))
+	w.passDelay()
+	for range 2 {
+		w.submit()
+		w.external.Skip(time.Hour)
+		w.mine()
+		w.settle(w.approvers...)
+	}
+	to := ethsig.Address{1}
+	w.withdraw(to, "ETH", 300)
+	w.settle(w.approvers...)
+	w.withdraw(to, "ETH", 301)
+	w.submit()
+	if held := w.held(ethsig.Address{}, to); held != "300" {
+		t.Errorf("the receiver has %s at once", held)
+	}
+	w.external.Skip(time.Minute)
+	w.mine()
+	w.settle(w.approvers...)
+	if held := w.held(ethsig.Address{}, to); held != "601" {
+		t.Errorf("the receiver has %s after the new delay", held)
+	}
+}
+
+// The chain takes a move back, but the contract makes it. Watchers report that, and two groups let the chain follow.
+func TestMoveThatIsTakenBackTooLate(t *testing.T) {
+	w := newLimitedWorld(t)
+	old := w.bridge().Contract
+	heir := w.orderMove()
+	move, err := w.st.ConfigureOrder(w.bridge())
+	w.check(err)
+	w.submit()
+	w.check(w.change(nil))
+	w.external.Skip(time.Hour)
+	w.mine()
+	w.call(devchain.Key(1), &old, 0, contract.Configure(move))
+	w.call(devchain.Key(1), &heir, 5, contract.Deposit(accountOf(w.user), ethsig.Address{}, chain.NewAmount(5)))
+	w.mine()
+	w.must(w.user, ethWithdrawal(w.user, 30))
+	for i := range listeners {
+		w.try(w.role("listener", w.listeners[i]))
+		w.try(w.role("approver", w.approvers[i]))
+	}
+	if w.watchContract()["bridge_keys_differ"] != 1 {
+		t.Error("no alarm for a contract that has moved without the chain")
+	}
+
+	w.check(w.change(&chain.BridgeChange{Bridge: testBridge, Contract: heir, MovedAt: move.Version}))
+	w.passDelay()
+	w.settle(w.approvers...)
+	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "975"})
+	w.wantExact()
+	if b := w.bridge(); b.Contract != heir || b.Version != 3 || w.watchContract()["bridge_keys_differ"] != 0 {
+		t.Errorf("%+v", b)
+	}
+}
+
+func TestRemoveLimit(t *testing.T) {
+	w := newLimitedWorld(t)
+	w.check(w.change(&chain.BridgeChange{Bridge: testBridge, Limits: []chain.BridgeLimit{{Asset: "ETH"}}}))
+	w.submit()
+	w.passDelay()
+	w.settle(w.approvers...)
+	to := ethsig.Address{1}
+	w.withdraw(to, "ETH", 500)
+	w.submit()
+	if held := w.held(ethsig.Address{}, to); held != "500" {
+		t.Errorf("the receiver has %s at once", held)
+	}
+}

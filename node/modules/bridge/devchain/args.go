@@ -1,0 +1,77 @@
+package devchain
+
+import (
+	"bytes"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+)
+
+// args reads the arguments of a call.
+type args struct {
+	contract.Words
+	selector []byte
+}
+
+func decodeCall(data []byte) args {
+	if len(data) < 4 {
+		return args{}
+	}
+	return args{contract.Words{Data: data[4:]}, data[:4]}
+}
+
+func (a *args) is(signature string) bool {
+	return bytes.Equal(a.selector, contract.Selector(signature))
+}
+
+// small reads a number that counts words or bytes of the data, and offset one that leads to a word.
+func (a *args) small(i int) int {
+	v := a.Uint(i)
+	if v > uint64(len(a.Data)) {
+		a.Failed = true
+		return 0
+	}
+	return int(v)
+}
+
+func (a *args) offset(i int) int {
+	v := a.small(i)
+	a.Failed = a.Failed || v%32 != 0
+	return v / 32
+}
+
+func (a *args) bytes(i int) []byte {
+	at := a.offset(i)
+	length := a.small(at)
+	if a.Failed || 32*(at+1)+length > len(a.Data) {
+		a.Failed = true
+		return nil
+	}
+	return a.Data[32*(at+1):][:length]
+}
+
+// sets reads the struct that begins at word i.
+func (a *args) sets(i int) chain.BridgeSets {
+	list := func(field int) (members []ethsig.Address) {
+		at := i + a.offset(i+field)
+		for n := range a.small(at) {
+			if a.Failed {
+				return nil
+			}
+			members = append(members, a.Address(at+1+n))
+		}
+		return members
+	}
+	var limits []chain.Amount
+	at := i + a.offset(i+8)
+	for n := range a.small(at) {
+		limits = append(limits, a.Amount(at+1+n))
+	}
+	return chain.BridgeSets{
+		Processor: a.Address(i), ListenerQuorum: int(uint16(a.Uint(i + 1))), ApproverQuorum: int(uint16(a.Uint(i + 2))),
+		PayGas:    uint32(a.Uint(i + 3)),
+		Delay:     uint32(a.Uint(i + 4)),
+		Listeners: list(5), Approvers: list(6), Tokens: list(7), Limits: limits,
+	}
+}

@@ -1,0 +1,264 @@
+package devchain
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/big"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
+)
+
+// ChainID is the number of every devchain.
+const ChainID = 1337
+
+// Keys is the number of funded accounts.
+const Keys = 10
+
+var (
+	// Token is the address of the ERC-20 token.
+	Token = ethsig.Address{0: 0x70, 1: 0xce, 19: 1}
+	// Refuser is an address that refuses Ether.
+	Refuser = ethsig.Address{0: 0xee, 19: 1}
+)
+
+// Key returns the private key of funded account n, from 0 to [Keys]-1. These keys are public.
+func Key(n int) *ethsig.PrivateKey {
+	if n < 0 || n >= Keys {
+		panic(fmt.Sprintf("devchain has no key %d", n))
+	}
+	seed := ethsig.Keccak256(fmt.Appendf(nil, "baton devchain %d", n))
+	key, err := ethsig.NewPrivateKey(seed[:])
+	if err != nil {
+		panic(err)
+	}
+	return key
+}
+
+// Funds returns what each funded account has at the beginning, both in wei and in units of the token: 10^24.
+func Funds() chain.Amount {
+	a, err := chain.ParseAmount("1000000000000000000000000")
+	if err != nil {
+		panic(err)
+	}
+	return a
+}
+
+// Config of a chain.
+type Config struct {
+	// Period between two blocks of [Chain.Run]. Default: 200 ms.
+	Period time.Duration
+	// FinalAfter is the number of confirmations after which a block is final. Default: 2.
+	FinalAfter uint64
+	// File keeps the chain. If it is empty, the chain is only in memory.
+	File string
+}
+
+// Chain is a chain of one process. It is safe for concurrent use.
+type Chain struct {
+	config Config
+	file   *os.File
+
+	mu     sync.Mutex
+	number uint64        // of the newest block
+	now    uint64        // time of the newest block, in Unix seconds
+	ahead  time.Duration // of the machine's clock
+	blocks []block       // those with transactions
+	ledger *ledger
+	pool   []*signedTx // in the order of arrival
+}
+
+type block struct {
+	number, time uint64
+	txs          []*signedTx
+}
+
+type signedTx struct {
+	*ethwire.Tx
+	raw    []byte
+	hash   ethwire.Hash
+	sender ethsig.Address
+}
+
+// New opens the chain. It makes blocks only in [Chain.Run] and [Chain.Mine].
+func New(config Config) (*Chain, error) {
+	if config.Period < 0 {
+		return nil, fmt.Errorf("the period of the blocks is %v: want more than 0", config.Period)
+	}
+	config.Period = cmp.Or(config.Period, 200*time.Millisecond)
+	config.FinalAfter = cmp.Or(config.FinalAfter, 2)
+	c := &Chain{config: config}
+	if config.File != "" {
+		if err := c.open(config.File); err != nil {
+			return nil, fmt.Errorf("the file of the chain: %w", err)
+		}
+	}
+	c.ledger = replay(c.blocks)
+	return c, nil
+}
+
+// Close closes the file.
+func (c *Chain) Close() error {
+	if c.file == nil {
+		return nil
+	}
+	return c.file.Close()
+}
+
+// Run makes a block every [Config.Period], until the context ends or a write fails.
+func (c *Chain) Run(ctx context.Context) error {
+	t := time.NewTicker(c.config.Period)
+	defer t.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-t.C:
+			if err := c.Mine(); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// Mine makes a block with all transactions that can be executed.
+func (c *Chain) Mine() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mine(uint64(time.Now().Add(c.ahead).Unix()))
+}
+
+// MineAt is [Chain.Mine] for a block of this Unix time, or of the time of the block before if that is later.
+func (c *Chain) MineAt(seconds uint64) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mine(seconds)
+}
+
+// Skip puts the clock of later blocks forward.
+func (c *Chain) Skip(d time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.ahead += d
+}
+
+func (c *Chain) mine(seconds uint64) error {
+	c.now = max(c.now, seconds)
+	c.ledger.now = c.now
+	b := block{number: c.number + 1, time: c.now}
+	for included := true; included; {
+		included = false
+		c.pool = slices.DeleteFunc(c.pool, func(t *signedTx) bool {
+			next := c.ledger.nonces[t.sender]
+			if t.Nonce == next {
+				c.ledger.execute(t, b.number)
+				b.txs, included = append(b.txs, t), true
+			}
+			return t.Nonce <= next
+		})
+	}
+	c.number = b.number
+	if len(b.txs) == 0 {
+		return nil
+	}
+	c.blocks = append(c.blocks, b)
+	return c.write(b)
+}
+
+// Reorg replaces the newest blocks by empty ones. Their transactions wait for a block again, unless forget is set.
+func (c *Chain) Reorg(depth uint64, forget bool) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	first := c.number + 1 - min(depth, c.number)
+	at := slices.IndexFunc(c.blocks, func(b block) bool { return b.number >= first })
+	if at < 0 {
+		return nil
+	}
+	var removed []*signedTx
+	for _, b := range c.blocks[at:] {
+		removed = append(removed, b.txs...)
+	}
+	if !forget {
+		c.pool = append(removed, c.pool...)
+	}
+	c.blocks = slices.Clone(c.blocks[:at])
+	c.ledger = replay(c.blocks)
+	c.ledger.now = c.now
+	return c.write(block{number: first})
+}
+
+func replay(blocks []block) *ledger {
+	l := newLedger()
+	for _, b := range blocks {
+		l.now = b.time
+		for _, t := range b.txs {
+			l.execute(t, b.number)
+		}
+	}
+	return l
+}
+
+// after returns the state after a block.
+func (c *Chain) after(number uint64) *ledger {
+	at := slices.IndexFunc(c.blocks, func(b block) bool { return b.number > number })
+	if at < 0 {
+		return c.ledger
+	}
+	return replay(c.blocks[:at])
+}
+
+// add puts a transaction into the pool, by the rules and with the errors of go-ethereum.
+func (c *Chain) add(raw []byte) (ethwire.Hash, error) {
+	tx, sender, err := ethwire.DecodeTx(raw)
+	if err != nil {
+		return ethwire.Hash{}, err
+	}
+	t := &signedTx{tx, raw, ethsig.Keccak256(raw), sender}
+	switch {
+	case tx.ChainID != ChainID:
+		return t.hash, errors.New("invalid chain id for signer")
+	case tx.Nonce < c.ledger.nonces[sender]:
+		return t.hash, errors.New("nonce too low")
+	}
+	if _, ok := c.ledger.balances[holding{owner: sender}].Sub(amountOf(tx.Value)); !ok {
+		return t.hash, errInsufficient
+	}
+	for i, old := range c.pool {
+		if old.sender != sender || old.Nonce != tx.Nonce {
+			continue
+		}
+		if old.hash == t.hash {
+			return t.hash, errors.New("already known")
+		}
+		if tx.MaxFee < raised(old.MaxFee) || tx.Tip < raised(old.Tip) {
+			return t.hash, errors.New("replacement transaction underpriced")
+		}
+		c.pool[i] = t
+		return t.hash, nil
+	}
+	c.pool = append(c.pool, t)
+	return t.hash, nil
+}
+
+// raised returns the lowest fee that replaces this one.
+func raised(fee uint64) uint64 { return fee + fee/10 }
+
+// pending returns the number of transactions of the sender in blocks, and in the pool behind them.
+func (c *Chain) pending(sender ethsig.Address) uint64 {
+	next := c.ledger.nonces[sender]
+	for slices.ContainsFunc(c.pool, func(t *signedTx) bool { return t.sender == sender && t.Nonce == next }) {
+		next++
+	}
+	return next
+}
+
+func amountOf(v *big.Int) chain.Amount {
+	return chain.AmountFromBytes32([32]byte(v.FillBytes(make([]byte, 32))))
+}

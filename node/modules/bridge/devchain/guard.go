@@ -1,0 +1,130 @@
+package devchain
+
+import (
+	"slices"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
+)
+
+// guardState has the limits, the delays and the pause of a bridge. Times are Unix seconds.
+type guardState struct {
+	pausedUntil, heldUntil, keysAt uint64
+	pauses, stops, holds           uint64
+	waitingSince                   uint64 // a block
+	nextPause                      [3]uint64
+	quotas                         map[ethsig.Address]quota
+	waits                          map[[32]byte]wait
+}
+
+// quota is the Allowance of Bridge.sol.
+type quota struct {
+	used  chain.Amount
+	until uint64
+}
+
+type wait struct{ until, stops uint64 }
+
+// spend returns the quota of a token after a payment, and whether the limit allows the payment now.
+func (b *bridge) spend(now uint64, token ethsig.Address, amount chain.Amount) (quota, bool) {
+	q := b.quotas[token]
+	var limit chain.Amount // of a token that is not listed
+	i := slices.Index(b.sets.Tokens, token)
+	if i >= 0 {
+		limit = b.sets.Limits[i]
+	}
+	if b.sets.Delay == 0 || i >= 0 && (limit.IsZero() || limit.Bytes32()[0] != 0) {
+		return q, true
+	}
+	if now >= q.until {
+		q.used = chain.Amount{}
+		q.until = now + uint64(b.sets.Delay)
+	}
+	var ok bool
+	q.used, ok = q.used.Add(amount)
+	return q, ok && q.used.Cmp(limit) <= 0
+}
+
+// announce is _hasWaited of Bridge.sol. Both results are nil if the order for sets is due.
+func (b *bridge) announce(l *ledger, digest, hash [32]byte, to ethsig.Address) (func() ethwire.Log, error) {
+	waited, announced := b.waits[digest]
+	switch {
+	case b.sets.Delay == 0:
+	case !announced:
+		return func() ethwire.Log {
+			b.keysAt = b.beginWait(l, digest)
+			order := contract.Announced{Version: b.version + 1, Sets: hash, Successor: to, Until: b.keysAt}
+			return order.Log(b.address)
+		}, nil
+	case l.now < waited.until:
+		return nil, refusal("TooEarly")
+	}
+	return nil, nil
+}
+
+func (b *bridge) beginWait(l *ledger, digest [32]byte) (until uint64) {
+	if b.heldUntil == 0 && b.keysAt == 0 {
+		b.waitingSince = l.number
+	}
+	until = l.now + uint64(b.sets.Delay)
+	b.waits[digest] = wait{until, b.stops}
+	return until
+}
+
+// groups returns the groups that have signed: 0 the processor, 1 the listeners, 2 the approvers. It returns none if a
+// signature is wrong.
+func (b *bridge) groups(digest [32]byte, signatures []byte) (groups []int) {
+	by, ok := b.signers(digest, signatures)
+	if !ok || !ascending(by) {
+		return nil
+	}
+	var count [3]int
+	for _, a := range by {
+		switch r := b.roles[a]; {
+		case a == b.sets.Processor:
+			count[0]++
+		case r == listener || r == approver:
+			count[r]++
+		default:
+			return nil
+		}
+	}
+	for g, quorum := range []int{1, b.sets.ListenerQuorum, b.sets.ApproverQuorum} {
+		if count[g] >= quorum {
+			groups = append(groups, g)
+		}
+	}
+	return groups
+}
+
+func (b *bridge) guard(now uint64, action chain.GuardAction, signatures []byte) (func() ethwire.Log, error) {
+	round := &b.pauses
+	if action == chain.GuardStop {
+		round = &b.stops
+	}
+	groups := b.groups(b.domain().Guard(action, *round), signatures)
+	if action < chain.GuardPause || action > chain.GuardStop || len(groups) < action.Groups() {
+		return nil, refusal("BadSignatures")
+	}
+	turn := slices.IndexFunc(groups, func(g int) bool { return now >= b.nextPause[g] })
+	if action == chain.GuardPause && turn < 0 {
+		return nil, refusal("TooEarly")
+	}
+	return func() ethwire.Log {
+		switch action {
+		case chain.GuardPause:
+			length := chain.PauseSeconds(b.sets.Delay)
+			b.pausedUntil = max(b.pausedUntil, now+length)
+			b.nextPause[groups[turn]] = now + 2*length
+		case chain.GuardResume:
+			b.pausedUntil = 0
+		case chain.GuardStop:
+			b.holds = 0
+			b.heldUntil = 0
+		}
+		*round++
+		return contract.GuardedLog(b.address, action, *round-1)
+	}, nil
+}

@@ -1,0 +1,110 @@
+package contract
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
+)
+
+// The logs that are not part of the history.
+var (
+	topicHeld      = ethwire.Hash(ethsig.Keccak256([]byte("Held(uint64,address,address,uint256,uint64)")))
+	topicAnnounced = ethwire.Hash(ethsig.Keccak256([]byte("Announced(uint64,bytes32,address,uint64)")))
+	topicGuarded   = ethwire.Hash(ethsig.Keccak256([]byte("Guarded(uint8,uint64)")))
+)
+
+// IsNotice reports whether a log is about a held payment, announced sets or an action of the guard. These are no
+// events: they have no id, and are not part of the history.
+func IsNotice(l *ethwire.Log) bool {
+	return len(l.Topics) > 0 &&
+		(l.Topics[0] == topicHeld || l.Topics[0] == topicAnnounced || l.Topics[0] == topicGuarded)
+}
+
+// Held is a payment above a limit.
+type Held struct {
+	Withdrawal uint64         `json:"withdrawal"`
+	Token      ethsig.Address `json:"token"`
+	To         ethsig.Address `json:"to"`
+	Amount     chain.Amount   `json:"amount"`
+	// Until is the end of the delay in Unix seconds, and Tx the external transaction that has begun it.
+	Until uint64       `json:"until"`
+	Tx    ethwire.Hash `json:"tx"`
+}
+
+// Log returns the notice of the payment, without its transaction.
+func (h *Held) Log(contract ethsig.Address) ethwire.Log {
+	return notice(contract, topicHeld, h.Withdrawal, Address(h.Token), Address(h.To), Amount(h.Amount), Uint(h.Until))
+}
+
+// Announced is an order for new sets.
+type Announced struct {
+	Version uint64 `json:"version"`
+	// Sets is their [chain.BridgeSets.Hash].
+	Sets ethwire.Hash `json:"sets"`
+	// Successor is the contract that gets all assets, or zero.
+	Successor ethsig.Address `json:"successor,omitzero"`
+	// Until is the end of the delay in Unix seconds, and Tx the external transaction that has begun it.
+	Until uint64       `json:"until"`
+	Tx    ethwire.Hash `json:"tx"`
+}
+
+// Log returns the notice of the order, without its transaction.
+func (a *Announced) Log(contract ethsig.Address) ethwire.Log {
+	return notice(contract, topicAnnounced, a.Version, a.Sets[:], Address(a.Successor), Uint(a.Until))
+}
+
+// Is reports whether a is the announcement of an order. The order may be nil.
+func (a *Announced) Is(o *chain.ConfigureOrder) bool {
+	return o != nil && a.Version == o.Version && a.Sets == o.Sets.Hash() && a.Successor == o.Successor
+}
+
+// GuardedLog returns the notice of an action.
+func GuardedLog(contract ethsig.Address, action chain.GuardAction, round uint64) ethwire.Log {
+	return notice(contract, topicGuarded, uint64(action), Uint(round))
+}
+
+func notice(contract ethsig.Address, topic ethwire.Hash, subject uint64, words ...[]byte) ethwire.Log {
+	topics := []ethwire.Hash{topic, ethwire.Hash(Uint(subject))}
+	return ethwire.Log{Address: contract, Topics: topics, Data: join(words...)}
+}
+
+// Waiting has the orders that wait in a contract for the delay, or that are due and not executed, the oldest first.
+type Waiting struct {
+	Payments []Held      `json:"payments"`
+	Sets     []Announced `json:"sets"`
+}
+
+// Apply adds the orders that a log begins, and removes those that it ends. It returns [ErrBadLog].
+func (w *Waiting) Apply(l *ethwire.Log) error {
+	if !IsNotice(l) {
+		e, _, err := DecodeLog(l)
+		switch e.Kind {
+		case chain.EventDone:
+			w.Payments = slices.DeleteFunc(w.Payments, func(h Held) bool { return h.Withdrawal == e.Withdrawal })
+		case chain.EventConfigured:
+			w.Sets = nil
+		}
+		return err
+	}
+	var in *Words
+	switch tx := l.TransactionHash; l.Topics[0] {
+	case topicHeld:
+		in = logWords(l, 2, 4)
+		w.Payments = append(w.Payments, Held{in.Uint(1), in.Address(2), in.Address(3), in.Amount(4), in.Uint(5), tx})
+	case topicAnnounced:
+		in = logWords(l, 2, 3)
+		w.Sets = append(w.Sets, Announced{in.Uint(1), in.Word(2), in.Address(3), in.Uint(4), tx})
+	default: // topicGuarded
+		in = logWords(l, 2, 1)
+		if in.Uint(1) == uint64(chain.GuardStop) {
+			w.Payments = nil
+		}
+	}
+	if in.Failed {
+		return fmt.Errorf("%w: notice", ErrBadLog)
+	}
+	return nil
+}

@@ -1,0 +1,322 @@
+package evm_test
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
+)
+
+// collect follows the events as a listener does, a few at a time.
+func collect(w *world, c *evm.Client, limit int) []chain.BridgeEvent {
+	w.Helper()
+	var all []chain.BridgeEvent
+	last, at := uint64(0), w.start
+	for {
+		events, err := c.Events(w.Context(), last, at, limit)
+		if err != nil {
+			w.Fatal(err)
+		}
+		if len(events) == 0 {
+			return all
+		}
+		if len(events) > limit {
+			w.Fatalf("%d events, the limit is %d", len(events), limit)
+		}
+		all = append(all, events...)
+		last, at = events[len(events)-1].ID, events[len(events)-1].At
+	}
+}
+
+func (w *world) checkEvents(events []chain.BridgeEvent, want int) {
+	w.Helper()
+	if len(events) != want {
+		w.Fatalf("%d events, want %d", len(events), want)
+	}
+	var history [32]byte
+	for i, e := range events {
+		if e.ID != uint64(i+1) {
+			w.Fatalf("event %d has id %d", i+1, e.ID)
+		}
+		history = e.Extend(history)
+	}
+	got, err := w.client(evm.Config{}).History(w.Context(), uint64(want), events[want-1].At)
+	if err != nil || got != history {
+		w.Errorf("history %x, %v, want %x", got, err, history)
+	}
+}
+
+// limited refuses requests for logs of more than a number of blocks.
+func limited(most uint64) func(http.ResponseWriter, string, []byte) bool {
+	return func(w http.ResponseWriter, method string, body []byte) bool {
+		var q struct {
+			Params []struct{ FromBlock, ToBlock ethwire.Quantity }
+		}
+		if method != "eth_getLogs" || json.Unmarshal(body, &q) != nil ||
+			uint64(q.Params[0].ToBlock-q.Params[0].FromBlock) < most {
+			return false
+		}
+		w.WriteHeader(http.StatusBadRequest)
+		reply(w, `{"jsonrpc":"2.0","id":null,"error":{"code":-32600,"message":"block range is too wide"}}`)
+		return true
+	}
+}
+
+func TestEvents(t *testing.T) {
+	w := newWorld(t)
+	w.deposit(3)
+	w.mine(5000) // longer than the first range
+	w.deposit(4)
+	w.mine(2)
+	for _, most := range []uint64{1 << 40, 700} {
+		p := w.provider(limited(most))
+		for _, limit := range []int{1, 3, 100} {
+			c := w.client(evm.Config{URLs: []string{p.url}})
+			events := collect(w, c, limit)
+			w.checkEvents(events, 8)
+			if e := events[1]; e.Kind != chain.EventDeposit || e.Account != (chain.PublicKey{7}) ||
+				e.Amount != chain.NewAmount(1) {
+				t.Errorf("event 2 is %+v", e)
+			}
+		}
+	}
+
+	events := collect(w, w.client(evm.Config{}), 100)
+	at := events[len(events)-1].At
+	// Without new events, a poll does not read old blocks again.
+	p := w.provider(nil)
+	c := w.client(evm.Config{URLs: []string{p.url}})
+	w.mine(10_000)
+	for range 10 {
+		if events, err := c.Events(t.Context(), 8, at, 10); err != nil || len(events) > 0 {
+			t.Fatal(events, err)
+		}
+	}
+	w.deposit(1)
+	w.mine(2)
+	if events, err := c.Events(t.Context(), 8, at, 10); err != nil || len(events) != 1 {
+		t.Fatal(events, err)
+	}
+	if n := p.count("eth_getLogs"); n != 2 { // the block of the known event, and the new blocks
+		t.Errorf("%d requests for logs", n)
+	}
+}
+
+// An event is returned when its block is final, and not before.
+func TestFinality(t *testing.T) {
+	w := newWorld(t)
+	w.mine(2)
+	for finality, confirmations := range map[string]int{"finalized": 2, "safe": 2, "latest": 0, "0": 0, "7": 7} {
+		c := w.client(evm.Config{Finality: finality})
+		w.mine(10)
+		events := collect(w, c, 100)
+		last := events[len(events)-1]
+		at := depositAt(w)
+		for n := range confirmations {
+			if events, err := c.Events(t.Context(), last.ID, last.At, 10); err != nil || len(events) != 0 {
+				t.Errorf("%s: %d events after %d confirmations, %v", finality, len(events), n, err)
+			}
+			if _, err := c.History(t.Context(), last.ID+1, at); !errors.Is(err, evm.ErrNotFinal) {
+				t.Errorf("%s: history after %d confirmations: %v", finality, n, err)
+			}
+			w.mine(1)
+		}
+		if events, err := c.Events(t.Context(), last.ID, last.At, 10); err != nil || len(events) != 1 ||
+			events[0].At != at {
+			t.Errorf("%s: %v after %d confirmations, %v", finality, events, confirmations, err)
+		}
+	}
+}
+
+// depositAt makes a deposit in the newest block, and returns its number.
+func depositAt(w *world) uint64 {
+	w.Helper()
+	done := make(chan error)
+	p := w.provider(nil)
+	c := w.client(evm.Config{URLs: []string{p.url}, Key: devchain.Key(0)})
+	go func() {
+		_, err := c.Deposit(w.Context(), chain.PublicKey{7}, ethsig.Address{}, chain.NewAmount(1))
+		done <- err
+	}()
+	for p.count("eth_getTransactionReceipt") == 0 { // the transaction is in the pool
+		<-time.After(time.Millisecond)
+	}
+	w.mine(1)
+	if err := <-done; err != nil {
+		w.Fatal(err)
+	}
+	h, err := c.Holdings(w.Context(), nil)
+	if err != nil {
+		w.Fatal(err)
+	}
+	return h.Block
+}
+
+// A faulty provider is replaced by the next one. Alone, it causes an error, and never a wrong result.
+func TestFaultyProviders(t *testing.T) {
+	w := newWorld(t)
+	w.deposit(6)
+	w.mine(3)
+	faults := map[string]func(http.ResponseWriter, string, []byte) bool{
+		"garbage":      func(w http.ResponseWriter, _ string, _ []byte) bool { reply(w, "<html>502"); return true },
+		"empty":        func(http.ResponseWriter, string, []byte) bool { return true },
+		"null":         answer("null"),
+		"another type": answer(`{"a":[1,2]}`),
+		"huge": func(w http.ResponseWriter, _ string, _ []byte) bool {
+			_, _ = io.CopyN(w, zeros{}, 20<<20)
+			return true
+		},
+		"slow": func(http.ResponseWriter, string, []byte) bool {
+			<-time.After(300 * time.Millisecond)
+			return true
+		},
+		"other chain": on("eth_chainId", answer(`"0x1"`)),
+		"other answer": func(w http.ResponseWriter, _ string, _ []byte) bool {
+			reply(w, `{"id":99999,"result":"0x539"}`)
+			return true
+		},
+		"redirect": func(w http.ResponseWriter, _ string, _ []byte) bool {
+			w.Header().Set("Location", "/x")
+			w.WriteHeader(307)
+			return true
+		},
+		"error": func(w http.ResponseWriter, _ string, _ []byte) bool {
+			reply(w, `{"error":{"code":-32005,"message":"`+strings.Repeat("x", 1000)+`"}}`)
+			return true
+		},
+		"no logs": on("eth_getLogs", answer("[]")),
+		"one event gone": w.changeLogs(func(logs []ethwire.Log) []ethwire.Log {
+			return append(logs[:2:2], logs[3:]...)
+		}),
+		"first gone":      w.changeLogs(func(logs []ethwire.Log) []ethwire.Log { return logs[1:] }),
+		"changed amount":  w.changeLogs(func(logs []ethwire.Log) []ethwire.Log { logs[3].Data[31]++; return logs }),
+		"changed account": w.changeLogs(func(logs []ethwire.Log) []ethwire.Log { logs[3].Topics[2][0]++; return logs }),
+		"other contract":  w.changeLogs(func(logs []ethwire.Log) []ethwire.Log { logs[3].Address[0]++; return logs }),
+		"removed":         w.changeLogs(func(logs []ethwire.Log) []ethwire.Log { logs[3].Removed = true; return logs }),
+		"no topics":       w.changeLogs(func(logs []ethwire.Log) []ethwire.Log { logs[3].Topics = nil; return logs }),
+		"no data":         w.changeLogs(func(logs []ethwire.Log) []ethwire.Log { logs[3].Data = nil; return logs }),
+	}
+	for name, fault := range faults {
+		t.Run(name, func(t *testing.T) {
+			bad, good := w.provider(fault), w.provider(nil)
+			alone := w.client(evm.Config{URLs: []string{bad.url + "/secret"}, Timeout: 100 * time.Millisecond})
+			events, err := alone.Events(t.Context(), 0, w.start, 100)
+			if err == nil {
+				t.Errorf("events %v", events)
+			} else if strings.Contains(err.Error(), "secret") || len(err.Error()) > 1000 {
+				t.Errorf("the error has the URL, or is too long: %v", err)
+			}
+			both := w.client(evm.Config{URLs: []string{bad.url, good.url}, Timeout: 100 * time.Millisecond})
+			w.checkEvents(collect(w, both, 100), 7)
+			if before := bad.count("eth_getLogs") + bad.count("eth_chainId"); before > 0 {
+				collect(w, both, 100)
+				if bad.count("eth_getLogs")+bad.count("eth_chainId") != before {
+					t.Error("the client goes back to the faulty provider")
+				}
+			}
+		})
+	}
+}
+
+func reply(w http.ResponseWriter, text string) { _, _ = io.WriteString(w, text) } // the client may have gone
+
+type zeros struct{}
+
+func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }
+
+// answer returns a result to every request.
+func answer(result string) func(http.ResponseWriter, string, []byte) bool {
+	return func(w http.ResponseWriter, _ string, body []byte) bool {
+		var q struct{ ID json.RawMessage }
+		_ = json.Unmarshal(body, &q) // the provider has checked it
+		reply(w, fmt.Sprintf(`{"jsonrpc":"2.0","id":%s,"result":%s}`, q.ID, result))
+		return true
+	}
+}
+
+func on(method string, f func(http.ResponseWriter, string, []byte) bool) func(http.ResponseWriter, string,
+	[]byte) bool {
+	return func(w http.ResponseWriter, got string, body []byte) bool { return got == method && f(w, got, body) }
+}
+
+// changeLogs answers requests for logs with changed ones.
+func (w *world) changeLogs(change func([]ethwire.Log) []ethwire.Log) func(http.ResponseWriter, string, []byte) bool {
+	return on("eth_getLogs", func(out http.ResponseWriter, _ string, body []byte) bool {
+		r := httptest.NewRequestWithContext(w.Context(), http.MethodPost, "/", bytes.NewReader(body))
+		resp := httptest.NewRecorder()
+		w.chain.ServeHTTP(resp, r)
+		var a struct{ Result []ethwire.Log }
+		if err := json.Unmarshal(resp.Body.Bytes(), &a); err != nil {
+			w.Error(err)
+			return true
+		}
+		if len(a.Result) > 4 {
+			a.Result = change(a.Result)
+		}
+		text, err := json.Marshal(a.Result)
+		if err != nil {
+			w.Error(err)
+		}
+		return answer(string(text))(out, "", body)
+	})
+}
+
+// After a reorganisation of final blocks, the histories differ.
+func TestFinalReorganisation(t *testing.T) {
+	w := newWorld(t)
+	w.deposit(2)
+	w.mine(2)
+	c := w.client(evm.Config{})
+	events := collect(w, c, 10)
+	last := events[len(events)-1]
+	if _, err := c.History(t.Context(), last.ID, last.At); err != nil {
+		t.Fatal(err)
+	}
+	h, err := c.Holdings(t.Context(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := w.chain.Reorg(h.Block-last.At+1, true); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.History(t.Context(), last.ID, last.At); !errors.Is(err, evm.ErrNoEvent) {
+		t.Errorf("history of a removed event: %v", err)
+	}
+	if events, err := c.Events(t.Context(), last.ID, last.At, 10); err != nil || len(events) != 0 {
+		t.Errorf("events after a removed one: %v, %v", events, err)
+	}
+}
+
+// A provider that keeps the client busy for ever, here with a final block that is far ahead, does not stop it if there
+// are others.
+func TestBusyProvider(t *testing.T) {
+	w := newWorld(t)
+	w.deposit(1)
+	w.mine(40)
+	bad := w.provider(on("eth_getBlockByNumber", answer(`{"number":"0x7fffffffffffffff","baseFeePerGas":"0x1"}`)))
+	c := w.client(evm.Config{URLs: []string{bad.url, w.url}})
+	var err error
+	for range 2 {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		var events []chain.BridgeEvent
+		events, err = c.Events(ctx, 0, w.start, 10)
+		cancel()
+		if err == nil && len(events) == 2 {
+			return
+		}
+	}
+	t.Errorf("no events: %v", err)
+}

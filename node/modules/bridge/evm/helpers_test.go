@@ -1,0 +1,206 @@
+package evm_test
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
+)
+
+// The accounts of the devchain by role. Account 0 deploys and deposits.
+const (
+	gasKey       = 1
+	processorKey = 2
+	listenerKey  = 3
+	approver1Key = 4
+	approver2Key = 5
+)
+
+// world is a devchain with a contract.
+type world struct {
+	*testing.T
+	chain    *devchain.Chain
+	contract ethsig.Address
+	start    uint64
+	url      string
+}
+
+func sets() chain.BridgeSets {
+	a := func(n int) ethsig.Address { return devchain.Key(n).Address() }
+	return chain.BridgeSets{
+		Processor: a(processorKey), ListenerQuorum: 1, ApproverQuorum: 2, PayGas: 300_000,
+		Listeners: []ethsig.Address{a(listenerKey)}, Approvers: []ethsig.Address{a(approver1Key), a(approver2Key)},
+		Tokens: []ethsig.Address{{}, devchain.Token},
+	}
+}
+
+func newWorld(t *testing.T) *world {
+	t.Helper()
+	t.Parallel() // the tests wait most of the time
+	c, err := devchain.New(devchain.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := httptest.NewServer(c)
+	t.Cleanup(server.Close)
+	w := &world{T: t, chain: c, url: server.URL}
+	w.mining(func() {
+		w.contract, w.start, err = w.client(evm.Config{Key: devchain.Key(0)}).Deploy(t.Context(), sets())
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return w
+}
+
+// mining makes blocks while f runs.
+func (w *world) mining(f func()) {
+	w.Helper()
+	ctx, stop := context.WithCancel(w.Context())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for ctx.Err() == nil {
+			w.mine(1)
+			select {
+			case <-time.After(10 * time.Millisecond):
+			case <-ctx.Done():
+			}
+		}
+	}()
+	f()
+	stop()
+	<-done
+}
+
+func (w *world) mine(blocks int) {
+	w.Helper()
+	for range blocks {
+		if err := w.chain.Mine(); err != nil {
+			w.Fatal(err)
+		}
+	}
+}
+
+// client returns a client of the contract. Without URLs in the config, it uses the devchain directly.
+func (w *world) client(config evm.Config) *evm.Client {
+	w.Helper()
+	if config.URLs == nil {
+		config.URLs = []string{w.url}
+	}
+	config.ChainID, config.Chain, config.Contract = devchain.ChainID, "demo", w.contract
+	c, err := evm.New(config)
+	if err != nil {
+		w.Fatal(err)
+	}
+	w.Cleanup(c.Close)
+	return c
+}
+
+// deposit makes n deposits of 1, 2, … wei, each in a block of its own.
+func (w *world) deposit(n int) {
+	w.Helper()
+	c := w.client(evm.Config{Key: devchain.Key(0)})
+	w.mining(func() {
+		for i := range n {
+			if _, err := c.Deposit(w.Context(), chain.PublicKey{7}, ethsig.Address{},
+				chain.NewAmount(uint64(i+1))); err != nil {
+				w.Fatal(err)
+			}
+		}
+	})
+}
+
+// order returns a signed payment of 1 wei.
+func (w *world) order(id uint64, to ethsig.Address) *chain.PaymentOrder {
+	d := contract.Domain{ChainID: devchain.ChainID, Contract: w.contract, ChainHash: contract.ChainHash("demo")}
+	o := &chain.PaymentOrder{Withdrawal: chain.Withdrawal{ID: id, To: to, Amount: chain.NewAmount(1)}}
+	digest := d.Withdraw(o.ID, o.Token, o.To, o.Amount)
+	signers := []*ethsig.PrivateKey{devchain.Key(approver1Key), devchain.Key(approver2Key)}
+	slices.SortFunc(signers, func(a, b *ethsig.PrivateKey) int {
+		x, y := a.Address(), b.Address()
+		return bytes.Compare(x[:], y[:])
+	})
+	for _, key := range append([]*ethsig.PrivateKey{devchain.Key(processorKey)}, signers...) {
+		s := key.Sign(digest)
+		o.Signatures = append(o.Signatures, s[:]...)
+	}
+	return o
+}
+
+// provider is a JSON-RPC server with faults in front of the devchain.
+type provider struct {
+	url string
+	// intercept answers a request itself if it returns true.
+	intercept func(w http.ResponseWriter, method string, body []byte) bool
+
+	mu    sync.Mutex
+	calls map[string]int
+	sent  []*ethwire.Tx // that reached it
+}
+
+func (w *world) provider(intercept func(w http.ResponseWriter, method string, body []byte) bool) *provider {
+	w.Helper()
+	p := &provider{intercept: intercept, calls: make(map[string]int)}
+	server := httptest.NewServer(http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
+		body, err := io.ReadAll(r.Body)
+		if err != nil {
+			return // the client has given up
+		}
+		var q struct {
+			Method string
+			Params []json.RawMessage
+		}
+		if err := json.Unmarshal(body, &q); err != nil {
+			w.Errorf("malformed request %q", body)
+			return
+		}
+		p.mu.Lock()
+		p.calls[q.Method]++
+		if q.Method == "eth_sendRawTransaction" {
+			var raw ethwire.Data
+			if err := json.Unmarshal(q.Params[0], &raw); err != nil {
+				w.Error(err)
+			}
+			tx, _, err := ethwire.DecodeTx(raw)
+			if err != nil {
+				w.Error(err)
+			}
+			p.sent = append(p.sent, tx)
+		}
+		p.mu.Unlock()
+		if p.intercept != nil && p.intercept(out, q.Method, body) {
+			return
+		}
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		w.chain.ServeHTTP(out, r)
+	}))
+	w.Cleanup(server.Close)
+	p.url = server.URL
+	return p
+}
+
+func (p *provider) count(method string) int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.calls[method]
+}
+
+func (p *provider) transactions() []*ethwire.Tx {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.Clone(p.sent)
+}

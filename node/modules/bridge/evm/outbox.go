@@ -1,0 +1,336 @@
+package evm
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/big"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
+)
+
+var (
+	// ErrEarlierRun is returned while unknown transactions of the same key wait for a block. They are usually those of
+	// an earlier run. The caller should try again: sending the same payment twice would cost gas for nothing.
+	ErrEarlierRun = errors.New("waiting for transactions that an earlier run has sent")
+	// ErrNonceUsed is returned when a block has come since the client read its nonces. The caller should try again.
+	ErrNonceUsed = errors.New("the nonce is already in a block")
+	// ErrFee is returned when a transaction needs a higher fee than [Config.MaxFeeGwei].
+	ErrFee = errors.New("the fee on the external chain is above max_fee_gwei")
+)
+
+const (
+	gwei   = 1_000_000_000
+	maxGas = 1 << 24 // of one transaction (EIP-7825)
+
+	// refreshEvery is the time for which the client uses nonces and fees before it asks again.
+	refreshEvery = 500 * time.Millisecond
+)
+
+var (
+	errNoKey       = errors.New("there is no key to send transactions with")
+	errUnderpriced = errors.New("the fee is too low to replace a transaction")
+)
+
+// task identifies the purpose of a transaction, so that a repeated call does not send it twice.
+type task struct {
+	kind string
+	id   uint64
+}
+
+// transaction is in no block yet, as far as the client knows.
+type transaction struct {
+	task     task
+	tx       ethwire.Tx
+	hash     ethwire.Hash
+	accepted bool      // by a provider
+	sent     time.Time // the last time
+}
+
+// outbox has the transactions in flight, by nonce. A nonce belongs to its transaction until it is in a block: a missing
+// nonce would stop all later ones.
+type outbox struct {
+	asking chan struct{} // has an element while a call asks for nonces and fees
+
+	mu        sync.Mutex
+	flight    map[uint64]*transaction
+	refreshed time.Time
+	surprises int       // how often a nonce was used that seemed free
+	mined     uint64    // nonces in blocks
+	pending   uint64    // the same with those that providers hold
+	unknown   time.Time // since when an unknown transaction has the next nonce, zero if there is none
+	tip, fee  uint64    // for new transactions, in wei
+}
+
+// post sends a transaction, or looks after the one that it has sent for this task. It does not wait for a block.
+func (c *Client) post(ctx context.Context, t task, to *ethsig.Address, value *big.Int, data []byte) (ethwire.Hash,
+	error,
+) {
+	if c.config.Key == nil {
+		return ethwire.Hash{}, errNoKey
+	}
+	if err := c.refresh(ctx); err != nil {
+		return ethwire.Hash{}, err
+	}
+	if hash, found, err := c.tend(ctx, t); found {
+		return hash, err
+	}
+	gas, err := c.estimate(ctx, to, value, data)
+	if err != nil {
+		return ethwire.Hash{}, err
+	}
+	sent, err := c.outbox.add(t, ethwire.Tx{ChainID: c.config.ChainID, Gas: gas, To: to, Value: value, Data: data},
+		c.config.Patience)
+	if err != nil {
+		return ethwire.Hash{}, err
+	}
+	return c.send(ctx, sent)
+}
+
+// add gives the transaction the lowest free nonce. If another call has added one for this task meanwhile, add returns
+// that one.
+func (o *outbox) add(t task, tx ethwire.Tx, patience time.Duration) (*transaction, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if sent := o.find(t); sent != nil {
+		return sent, nil
+	}
+	nonce := o.mined
+	for o.flight[nonce] != nil {
+		nonce++
+	}
+	now := time.Now()
+	if nonce >= o.pending {
+		o.unknown = time.Time{}
+	} else if o.unknown.IsZero() {
+		o.unknown = now
+	}
+	if !o.unknown.IsZero() && now.Sub(o.unknown) < patience {
+		return nil, ErrEarlierRun
+	}
+	tx.Nonce = nonce
+	tx.Tip = o.tip
+	tx.MaxFee = o.fee
+	o.flight[nonce] = &transaction{task: t, tx: tx}
+	return o.flight[nonce], nil
+}
+
+func (o *outbox) find(t task) *transaction {
+	for _, sent := range o.flight {
+		if sent.task == t {
+			return sent
+		}
+	}
+	return nil
+}
+
+// refresh asks for nonces and fees, unless they are new.
+func (c *Client) refresh(ctx context.Context) error {
+	o := &c.outbox
+	select {
+	case o.asking <- struct{}{}:
+		defer func() { <-o.asking }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	o.mu.Lock()
+	known, surprises := time.Since(o.refreshed) < refreshEvery, o.surprises
+	o.mu.Unlock()
+	if known {
+		return nil
+	}
+	return c.try(ctx, func(p *provider) error {
+		var mined, pending, tip ethwire.Quantity
+		sender := c.config.Key.Address()
+		if err := p.call(ctx, &mined, "eth_getTransactionCount", sender, latest); err != nil {
+			return err
+		}
+		if err := p.call(ctx, &pending, "eth_getTransactionCount", sender, "pending"); err != nil {
+			return err
+		}
+		if err := p.call(ctx, &tip, "eth_maxPriorityFeePerGas"); err != nil {
+			return err
+		}
+		b, err := p.block(ctx, latest)
+		if err != nil {
+			return err
+		}
+		highest := c.config.MaxFeeGwei * gwei
+		if uint64(tip) > highest || uint64(b.BaseFee) > highest-uint64(tip) {
+			return ErrFee
+		}
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		o.mined, o.pending = uint64(mined), uint64(pending)
+		if o.surprises == surprises { // otherwise the answer may be older
+			o.refreshed = time.Now()
+		}
+		o.tip = uint64(tip)
+		o.fee = min(2*uint64(b.BaseFee)+o.tip, highest) // the base fee can double within 6 blocks
+		maps.DeleteFunc(o.flight, func(nonce uint64, _ *transaction) bool { return nonce < o.mined })
+		return nil
+	})
+}
+
+// tend sends transactions again that need it: the oldest transaction, which all others wait for, and the task's
+// transaction. It returns the hash of the task's transaction, and false if there is none.
+func (c *Client) tend(ctx context.Context, t task) (ethwire.Hash, bool, error) {
+	o := &c.outbox
+	o.mu.Lock()
+	oldest, own := o.flight[o.mined], o.find(t)
+	o.mu.Unlock()
+	if oldest != nil && oldest != own {
+		_, _ = c.sendAgain(ctx, oldest) // its own callers get the error
+	}
+	if own == nil {
+		return ethwire.Hash{}, false, nil
+	}
+	hash, err := c.sendAgain(ctx, own)
+	return hash, true, err
+}
+
+// sendAgain does nothing while the transaction may still get into a block as it is.
+func (c *Client) sendAgain(ctx context.Context, t *transaction) (ethwire.Hash, error) {
+	o := &c.outbox
+	o.mu.Lock()
+	wait := refreshEvery
+	if t.accepted {
+		wait = c.config.Patience
+	}
+	if time.Since(t.sent) < wait {
+		defer o.mu.Unlock()
+		return t.hash, nil
+	}
+	if o.gapBefore(t.tx.Nonce) { // a provider has reported a wrong nonce: the next call takes another one
+		delete(o.flight, t.tx.Nonce)
+		defer o.mu.Unlock()
+		return t.hash, nil
+	}
+	t.sent = time.Now() // no other call sends it now
+	t.tx.Tip, t.tx.MaxFee = max(t.tx.Tip, o.tip), max(t.tx.MaxFee, o.fee)
+	if t.accepted {
+		c.use(int(c.first.Load()) + 1) // this provider may report wrong fees
+		// with the highest fee it is sent as it is, because providers may have lost it
+		_ = t.raiseFee(c.config.MaxFeeGwei * gwei)
+	}
+	o.mu.Unlock()
+	return c.send(ctx, t)
+}
+
+// gapBefore reports whether an earlier nonce has no transaction, neither here nor at the providers.
+func (o *outbox) gapBefore(nonce uint64) bool {
+	for n := max(o.mined, o.pending); n < nonce; n++ {
+		if o.flight[n] == nil {
+			return true
+		}
+	}
+	return false
+}
+
+// raiseFee raises the fee by an eighth. Nodes replace a transaction only by one that pays at least a tenth more.
+func (t *transaction) raiseFee(highest uint64) error {
+	fee := t.tx.MaxFee + t.tx.MaxFee/8 + 1
+	if fee > highest {
+		return ErrFee
+	}
+	t.tx.MaxFee, t.tx.Tip = fee, min(fee, t.tx.Tip+t.tx.Tip/8+1)
+	return nil
+}
+
+// send signs the transaction and sends it to the providers. An unknown transaction may have its nonce, so send raises
+// the fee until a provider accepts it.
+func (c *Client) send(ctx context.Context, t *transaction) (ethwire.Hash, error) {
+	o := &c.outbox
+	for {
+		o.mu.Lock()
+		tx, again := t.tx, t.accepted
+		t.sent = time.Now()
+		o.mu.Unlock()
+
+		raw, hash := tx.Sign(c.config.Key)
+		err := c.sendRaw(ctx, raw, again)
+
+		o.mu.Lock()
+		t.hash = hash
+		switch {
+		case err == nil:
+			t.accepted = true
+		case errors.Is(err, ErrNonceUsed):
+			delete(o.flight, tx.Nonce)
+			o.refreshed = time.Time{}
+			o.surprises++
+		case errors.Is(err, errUnderpriced):
+			if err = t.raiseFee(c.config.MaxFeeGwei * gwei); err == nil {
+				o.mu.Unlock()
+				continue
+			}
+		}
+		o.mu.Unlock()
+		return hash, err
+	}
+}
+
+// sendRaw sends to one provider the first time, and to all of them later: a provider may have kept the transaction to
+// itself.
+func (c *Client) sendRaw(ctx context.Context, raw []byte, again bool) error {
+	send := func(p *provider) error {
+		var hash ethwire.Hash
+		err := p.call(ctx, &hash, "eth_sendRawTransaction", ethwire.Data(raw))
+		return sendError(err)
+	}
+	if !again {
+		return c.try(ctx, send)
+	}
+	var problems []error
+	for _, p := range c.providers {
+		if err := send(p); err != nil {
+			problems = append(problems, err)
+		}
+	}
+	if len(problems) < len(c.providers) {
+		return nil
+	}
+	return errors.Join(problems...)
+}
+
+// sendError translates the texts of the common nodes.
+func sendError(err error) error {
+	var answer *rpcError
+	if !errors.As(err, &answer) {
+		return err
+	}
+	has := func(texts ...string) bool {
+		return slices.ContainsFunc(texts, func(s string) bool {
+			return strings.Contains(strings.ToLower(answer.Message), s)
+		})
+	}
+	switch {
+	case has("already known", "known transaction", "already imported", "already exists"):
+		return nil
+	case has("nonce too low", "oldnonce", "old nonce"):
+		return fmt.Errorf("%w: %w", ErrNonceUsed, err)
+	case has("underpriced", "replacementnotallowed", "fee too low to replace", "gas price too low to replace"):
+		return fmt.Errorf("%w: %w", errUnderpriced, err)
+	}
+	return err
+}
+
+// estimate returns the gas for a transaction, or a [RefusedError] if it would fail.
+func (c *Client) estimate(ctx context.Context, to *ethsig.Address, value *big.Int, data []byte) (uint64, error) {
+	call := map[string]any{"from": c.config.Key.Address(), "data": ethwire.Data(data)}
+	if to != nil {
+		call["to"] = to
+	}
+	if value != nil {
+		call["value"] = "0x" + value.Text(16)
+	}
+	var gas ethwire.Quantity
+	err := c.try(ctx, func(p *provider) error { return p.call(ctx, &gas, "eth_estimateGas", call) })
+	return min(uint64(gas)+uint64(gas)/10, maxGas), err
+}

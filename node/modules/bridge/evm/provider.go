@@ -1,0 +1,168 @@
+package evm
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
+)
+
+// maxAnswer bounds the memory for an answer. Logs of the bridge have 700 bytes each.
+const maxAnswer = 8 << 20
+
+var errTooLarge = fmt.Errorf("the answer has more than %d bytes", maxAnswer)
+
+// errNull is returned when the provider does not have a block or a receipt.
+var errNull = errors.New("the result is null")
+
+// RefusedError is returned when the contract refuses a call.
+type RefusedError struct {
+	// Reason is the name of the contract's error, or the provider's text.
+	Reason string
+}
+
+func (e *RefusedError) Error() string { return "refused by the contract: " + e.Reason }
+
+// rpcError is an error that the provider returned.
+type rpcError struct {
+	Code    int             `json:"code"`
+	Message string          `json:"message"`
+	Data    json.RawMessage `json:"data"`
+}
+
+func (e *rpcError) Error() string {
+	const most = 200 // of a text that a provider chooses
+	message := e.Message
+	if len(message) > most {
+		message = message[:most] + "…"
+	}
+	return fmt.Sprintf("%q (%d)", message, e.Code)
+}
+
+// provider is a JSON-RPC server.
+type provider struct {
+	url     string
+	http    *http.Client
+	timeout time.Duration
+	checked atomic.Bool // its chain id is the expected one
+	ids     atomic.Uint64
+
+	mu   sync.Mutex
+	span uint64 // blocks in a request for logs
+}
+
+// check asks for the chain id, once.
+func (p *provider) check(ctx context.Context, want uint64) error {
+	if p.checked.Load() {
+		return nil
+	}
+	var id ethwire.Quantity
+	if err := p.call(ctx, &id, "eth_chainId"); err != nil {
+		return err
+	}
+	if uint64(id) != want {
+		return fmt.Errorf("chain id is %d, not %d", id, want)
+	}
+	p.checked.Store(true)
+	return nil
+}
+
+// call sends a request and decodes the result. It returns a [RefusedError] if a call of the contract failed, and an
+// *rpcError for all other errors that the provider returned. Errors do not contain the URL, which may have a secret.
+func (p *provider) call(ctx context.Context, result any, method string, params ...any) error {
+	if err := p.request(ctx, result, method, params); err != nil {
+		return fmt.Errorf("%s: %w", method, err)
+	}
+	return nil
+}
+
+func (p *provider) request(ctx context.Context, result any, method string, params []any) error {
+	id := p.ids.Add(1)
+	if params == nil {
+		params = []any{}
+	}
+	body, err := json.Marshal(map[string]any{"jsonrpc": "2.0", "id": id, "method": method, "params": params})
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, p.timeout)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, p.url, bytes.NewReader(body))
+	if err != nil {
+		return errors.New("bad URL")
+	}
+	req.Header.Set("Content-Type", "application/json")
+	resp, err := p.http.Do(req)
+	if err != nil {
+		return withoutURL(err)
+	}
+	defer func() { _ = resp.Body.Close() }()
+	text, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
+	if err != nil {
+		return withoutURL(err)
+	}
+	if len(text) > maxAnswer {
+		return errTooLarge
+	}
+	return decodeAnswer(text, resp.StatusCode, id, result)
+}
+
+func decodeAnswer(text []byte, status int, id uint64, result any) error {
+	var a struct {
+		ID     json.RawMessage `json:"id"`
+		Result json.RawMessage `json:"result"`
+		Error  *rpcError       `json:"error"`
+	}
+	if err := json.Unmarshal(text, &a); err != nil {
+		return fmt.Errorf("HTTP status %d, and no JSON-RPC answer", status)
+	}
+	if a.Error != nil {
+		return refusal(a.Error)
+	}
+	if string(a.ID) != fmt.Sprint(id) {
+		return errors.New("answer to another request")
+	}
+	if a.Result == nil {
+		return fmt.Errorf("HTTP status %d, and no result", status)
+	}
+	if string(a.Result) == "null" {
+		return errNull
+	}
+	if err := json.Unmarshal(a.Result, result); err != nil {
+		return fmt.Errorf("malformed result: %w", err)
+	}
+	return nil
+}
+
+// refusal returns a [RefusedError] if the error comes from an executed call.
+func refusal(e *rpcError) error {
+	var returned ethwire.Data
+	if json.Unmarshal(e.Data, &returned) == nil {
+		if reason := contract.Reason(returned); reason != "" {
+			return &RefusedError{Reason: reason}
+		}
+	}
+	if e.Code == 3 || strings.Contains(e.Message, "execution reverted") {
+		return &RefusedError{Reason: e.Error()}
+	}
+	return e
+}
+
+// withoutURL removes the URL that net/http puts into its errors.
+func withoutURL(err error) error {
+	if u, ok := errors.AsType[*url.Error](err); ok {
+		return u.Err
+	}
+	return err
+}

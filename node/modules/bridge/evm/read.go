@@ -1,0 +1,206 @@
+package evm
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/big"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
+)
+
+const latest = "latest"
+
+// view calls a function of a contract that returns n words.
+func (p *provider) view(ctx context.Context, to ethsig.Address, data []byte, block any, n int,
+) (*contract.Words, error) {
+	var out ethwire.Data
+	err := p.call(ctx, &out, "eth_call", map[string]any{"to": to, "data": ethwire.Data(data)}, block)
+	if err == nil && len(out) != 32*n {
+		err = fmt.Errorf("eth_call: malformed result: %d bytes, want %d", len(out), 32*n)
+	}
+	return &contract.Words{Data: out}, err
+}
+
+// views calls functions of a contract that have no arguments and return one word, and returns these words.
+func (p *provider) views(ctx context.Context, to ethsig.Address, block any, names ...string) (*contract.Words, error) {
+	all := &contract.Words{}
+	for _, name := range names {
+		w, err := p.view(ctx, to, contract.View(name), block, 1)
+		if err != nil {
+			return all, err
+		}
+		all.Data = append(all.Data, w.Data...)
+	}
+	return all, nil
+}
+
+// checked returns the error of a call, or else one if its result had a word that is too large for its type.
+func checked(w *contract.Words, err error) error {
+	if err == nil && w.Failed {
+		return errors.New("eth_call: malformed result: a number or an address is too long")
+	}
+	return err
+}
+
+func (p *provider) viewUint(ctx context.Context, to ethsig.Address, name string) (uint64, error) {
+	w, err := p.views(ctx, to, latest, name)
+	v := w.Uint(0)
+	return v, checked(w, err)
+}
+
+// Paid reports whether the contract has ended the withdrawal, also if the receiver refused it. It reads the newest
+// block, final or not.
+func (c *Client) Paid(ctx context.Context, id uint64) (bool, error) {
+	paid, err := c.PaidAll(ctx, []uint64{id})
+	return paid[id], err
+}
+
+// PaidAll is [Client.Paid] for many withdrawals. It sends a request for each 256 successive ids.
+func (c *Client) PaidAll(ctx context.Context, ids []uint64) (map[uint64]bool, error) {
+	paid := make(map[uint64]bool, len(ids))
+	err := c.try(ctx, func(p *provider) error {
+		words := make(map[uint64]*big.Int)
+		for _, id := range ids {
+			bits := words[id/256]
+			if bits == nil {
+				w, err := p.view(ctx, c.config.Contract, contract.Paid(id/256), latest, 1)
+				if err != nil {
+					return err
+				}
+				bits = w.Amount(0).Big()
+				words[id/256] = bits
+			}
+			paid[id] = bits.Bit(int(id%256)) == 1
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return paid, nil
+}
+
+// Version returns the version of the keys that the contract has in the newest block, final or not.
+func (c *Client) Version(ctx context.Context) (version uint64, err error) {
+	err = c.try(ctx, func(p *provider) error {
+		version, err = p.viewUint(ctx, c.config.Contract, "version")
+		return err
+	})
+	return version, err
+}
+
+// Check returns an error if the contract does not belong to the bridge: if it is of another baton chain, or has other
+// sets. While a rotation is on its way, the contract may have a later version of the sets than b. Then the sets are not
+// compared. The code may be that of another release: see [Client.CheckDeployment].
+func (c *Client) Check(ctx context.Context, b *chain.Bridge, sets chain.BridgeSets) error {
+	return c.try(ctx, func(p *provider) error {
+		var code ethwire.Data
+		if err := p.call(ctx, &code, "eth_getCode", c.config.Contract, latest); err != nil {
+			return err
+		}
+		if len(code) == 0 {
+			return fmt.Errorf("there is no contract at %s", c.config.Contract)
+		}
+		w, err := p.views(ctx, c.config.Contract, latest, "chain", "version", "sets")
+		owner := w.Word(0)
+		got := w.Uint(1)
+		hash := w.Word(2)
+		if err := checked(w, err); err != nil {
+			return err
+		}
+		if owner != contract.ChainHash(c.config.Chain) {
+			return fmt.Errorf("the contract at %s is of another baton chain than %q", c.config.Contract, c.config.Chain)
+		}
+		if got < b.Version {
+			return fmt.Errorf("the contract has version %d of the keys, and the baton chain has executed version %d",
+				got, b.Version)
+		}
+		if got == b.Version && hash != sets.Hash() {
+			return errors.New("the contract has other keys or tokens than the baton chain")
+		}
+		return nil
+	})
+}
+
+// Balance returns how much Ether (token zero) or how much of a token the address has.
+func (c *Client) Balance(ctx context.Context, token, owner ethsig.Address) (amount chain.Amount, err error) {
+	err = c.try(ctx, func(p *provider) error {
+		amount, err = p.balance(ctx, token, owner, latest)
+		return err
+	})
+	return amount, err
+}
+
+func (p *provider) balance(ctx context.Context, token, owner ethsig.Address, block any) (chain.Amount, error) {
+	if !token.IsZero() {
+		w, err := p.view(ctx, token, contract.BalanceOf(owner), block, 1)
+		return w.Amount(0), err
+	}
+	var text string
+	if err := p.call(ctx, &text, "eth_getBalance", owner, block); err != nil {
+		return chain.Amount{}, err
+	}
+	n, ok := new(big.Int).SetString(text, 0)
+	if !ok || n.Sign() < 0 || n.BitLen() > 256 {
+		return chain.Amount{}, errors.New("eth_getBalance: malformed result")
+	}
+	return chain.AmountFromBytes32([32]byte(n.FillBytes(make([]byte, 32)))), nil
+}
+
+// Holdings is the contract after an external block.
+type Holdings struct {
+	// Block is the number of the newest external block, final or not.
+	Block uint64
+	// Events and History are the id of the newest event, and the running hash.
+	Events  uint64
+	History [32]byte
+	// Successor is the contract to which this one has moved, or zero.
+	Successor ethsig.Address
+	// Amounts are those that the contract holds, by token.
+	Amounts map[ethsig.Address]chain.Amount
+}
+
+// Holdings reads all values after the same block. With the final events up to [Holdings.Events], they show whether the
+// baton chain's assets are backed.
+func (c *Client) Holdings(ctx context.Context, tokens []ethsig.Address) (*Holdings, error) {
+	var h Holdings
+	err := c.try(ctx, func(p *provider) error {
+		head, err := p.head(ctx, latest)
+		if err != nil {
+			return err
+		}
+		block := ethwire.Quantity(head)
+		w, err := p.views(ctx, c.config.Contract, block, "events", "history", "successor")
+		h = Holdings{Block: head, Events: w.Uint(0), History: w.Word(1), Successor: w.Address(2)}
+		if err := checked(w, err); err != nil {
+			return err
+		}
+		h.Amounts = make(map[ethsig.Address]chain.Amount)
+		for _, token := range tokens {
+			if h.Amounts[token], err = p.balance(ctx, token, c.config.Contract, block); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &h, nil
+}
+
+// Sent returns the number of transactions of the config's key that are in blocks. Refused ones count.
+func (c *Client) Sent(ctx context.Context) (uint64, error) {
+	if c.config.Key == nil {
+		return 0, errNoKey
+	}
+	var n ethwire.Quantity
+	err := c.try(ctx, func(p *provider) error {
+		return p.call(ctx, &n, "eth_getTransactionCount", c.config.Key.Address(), latest)
+	})
+	return uint64(n), err
+}

@@ -1,0 +1,206 @@
+package evmtest
+
+import (
+	"slices"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+)
+
+const (
+	delay       = time.Hour
+	pauseLength = delay + 24*time.Hour
+)
+
+// limited replaces the lab's contract by one with 1000 wei, which pays 100 of them at once in an hour.
+func (l *lab) limited() chain.BridgeSets {
+	s := l.sets()
+	s.Delay = uint32(delay / time.Second)
+	s.Limits = []chain.Amount{chain.NewAmount(100)}
+	l.domain.Contract = l.deploy(batonChain, &s)
+	l.deposit(ether, 1000)
+	return s
+}
+
+// skip makes a block that is so much later.
+func (l *lab) skip(d time.Duration) {
+	l.Helper()
+	l.node.backend.Rollback() // waits until the pool has dropped the transactions of the last block
+	if err := l.node.backend.AdjustTime(d); err != nil {
+		l.Fatal(err)
+	}
+}
+
+func (l *lab) guardState() evm.GuardState {
+	l.Helper()
+	g, err := l.client(nil).GuardState(l.Context())
+	if err != nil {
+		l.Fatal(err)
+	}
+	return g
+}
+
+// guard returns the call for an action in the present round.
+func (l *lab) guard(action chain.GuardAction, keys ...*ethsig.PrivateKey) []byte {
+	g := l.guardState()
+	digest := l.domain.Guard(action, g.Round(action))
+	return contract.Guard(&chain.GuardOrder{Action: action, Signatures: sign(digest, sorted(keys...)...)})
+}
+
+// accepts sends a call that must succeed, and returns its event or nil.
+func (l *lab) accepts(name string, data []byte) *chain.BridgeEvent {
+	l.Helper()
+	r := l.send(gas, &l.domain.Contract, 0, 5_000_000, data)
+	if r.Status != 1 {
+		l.Fatalf("%s: refused", name)
+	}
+	l.Logf("%s: %d gas", name, r.GasUsed)
+	return l.event(r)
+}
+
+// holds sends a payment that must wait.
+func (l *lab) holds(name string, data []byte) {
+	l.Helper()
+	if e := l.accepts(name, data); e != nil {
+		l.Fatalf("%s did not wait: %+v", name, e)
+	}
+	l.refuses(name+" again", "TooEarly", 0, data)
+}
+
+// B14, B16
+func limits(l *lab) {
+	l.limited()
+	if l.pay(1, ether, l.domain.Contract, 100) || !l.pay(2, ether, fresh, 60) {
+		l.Fatal("wrong results within the limit")
+	}
+	if e := l.accepts("the rest of the limit", l.good(3, ether, fresh, 40)); e == nil || e.Payer != gas.Address() {
+		l.Fatalf("the rest of the limit made %+v", e)
+	}
+	l.holds("one above the limit", l.good(4, ether, fresh, 1))
+	l.holds("a token that is not listed", l.good(5, fresh, fresh, 1))
+	l.pay(6, l.tokens[0], fresh, 1<<40) // it has no limit
+	l.skip(delay)
+	l.holds("another amount for a number that has waited", l.good(4, ether, fresh, 800))
+	if !l.pay(4, ether, fresh, 1) || !l.pay(7, ether, fresh, 100) {
+		l.Error("not paid after the delay, or in the next period")
+	}
+
+	l.holds("everything", l.good(8, ether, fresh, 799))
+	l.refuses("a stop by less than a group", "BadSignatures", 0, l.guard(chain.GuardStop, listeners[0], approvers[0]))
+	stop := l.guard(chain.GuardStop, listeners[:2]...)
+	l.accepts("stop", stop)
+	l.holds("after the stop", l.good(9, ether, fresh, 200))
+	l.refuses("the same stop again", "BadSignatures", 0, stop)
+	l.skip(delay)
+	if l.pay(8, ether, fresh, 799) || l.guardState().HeldUntil == 0 || !l.pay(9, ether, fresh, 200) {
+		l.Error("the stop has hit the wrong payment, or the other one cannot be seen")
+	}
+	if g := l.guardState(); g.HeldUntil != 0 {
+		l.Errorf("nothing is held: %+v", g)
+	}
+	if held := l.balance(ether, l.domain.Contract); held != "599" {
+		l.Errorf("the contract holds %s", held)
+	}
+}
+
+// B15
+func pauses(l *lab) {
+	l.limited()
+	check := func(name, reason string) {
+		l.Helper()
+		l.refuses("a deposit "+name, reason, 5, contract.Deposit(account, ether, chain.NewAmount(5)))
+		l.refuses("a payment "+name, reason, 0, l.good(1, ether, fresh, 5))
+	}
+	l.refuses("less than a group", "BadSignatures", 0, l.guard(chain.GuardPause, listeners[0], approvers[0]))
+	l.refuses("an unknown action", "BadSignatures", 0, l.guard(4, processor, approvers[0], approvers[1]))
+	l.accepts("pause", l.guard(chain.GuardPause, processor))
+	check("in a pause", "Paused")
+	l.refuses("one group resumes", "BadSignatures", 0, l.guard(chain.GuardResume, approvers...))
+	resume := l.guard(chain.GuardResume, append(listeners[:2:2], approvers[:2]...)...)
+	l.accepts("resume", resume)
+	check("after the pause", "")
+	l.refuses("the same group again", "TooEarly", 0, l.guard(chain.GuardPause, processor))
+
+	l.accepts("two groups pause", l.guard(chain.GuardPause, append(listeners[:2:2], approvers[:2]...)...))
+	l.refuses("the old end of a pause", "BadSignatures", 0, resume)
+	l.refuses("the second of these groups", "", 0, l.guard(chain.GuardPause, approvers...))
+	l.skip(pauseLength - time.Hour)
+	check("shortly before the end", "Paused")
+	l.skip(time.Hour)
+	check("after the end", "")
+	l.refuses("the same group after the end", "TooEarly", 0, l.guard(chain.GuardPause, listeners...))
+	l.skip(pauseLength)
+	l.refuses("the same group much later", "", 0, l.guard(chain.GuardPause, listeners...))
+}
+
+// B17: a thief has the keys of the processor and of the listeners.
+func delayedKeys(l *lab) {
+	present := l.limited()
+	next := present
+	next.Approvers = addresses([]*ethsig.PrivateKey{user, stranger})
+	next.Delay = 0
+	theft := contract.Configure(l.rotation(2, next, processor, listeners[0], listeners[1]))
+	l.holds("new keys", theft)
+	if g := l.guardState(); g.KeysAt <= g.Now {
+		l.Errorf("the keys cannot be seen: %+v", g)
+	}
+	pay := contract.Withdraw(l.order(1, ether, fresh, 5, processor, user, stranger))
+	l.refuses("keys that wait", "BadSignatures", 0, pay)
+	l.refuses("one group takes back", "BadSignatures", 0, contract.Configure(l.rotation(2, present, approvers...)))
+	back := contract.Configure(l.rotation(2, present, processor, approvers[0], approvers[1]))
+	if e := l.accepts("take back", back); e == nil || l.guardState().KeysAt != 0 {
+		l.Fatal("the keys were not taken back")
+	}
+	l.skip(delay)
+	l.refuses("keys that were taken back", "BadSignatures", 0, theft)
+
+	// A pause does not keep a hacked group in office.
+	l.accepts("pause", l.guard(chain.GuardPause, approvers...))
+	wanted := contract.Configure(l.rotation(3, next, processor, listeners[0], listeners[1]))
+	l.holds("wanted keys", wanted)
+	l.skip(delay)
+	if e := l.accepts("keys after the delay", wanted); e == nil || e.Sets != next.Hash() {
+		l.Errorf("the keys made %+v", e)
+	}
+	l.refuses("new keys in the pause", "Paused", 0, pay)
+}
+
+// Every order that waits can be listed, until it has ended.
+func waitingOrders(l *lab) {
+	present := l.limited()
+	expect := func(when string, payments []uint64, sets int) contract.Waiting {
+		l.Helper()
+		w, err := l.client(nil).Waiting(l.Context())
+		var ids []uint64
+		for _, h := range w.Payments {
+			ids = append(ids, h.Withdrawal)
+		}
+		if err != nil || !slices.Equal(ids, payments) || len(w.Sets) != sets {
+			l.Fatalf("%s: %+v, %v", when, w, err)
+		}
+		return w
+	}
+	expect("at first", nil, 0)
+	l.holds("a payment", l.good(1, ether, fresh, 200))
+	l.holds("a second one", l.good(2, ether, fresh, 300))
+	next := present
+	next.PayGas++
+	order := l.rotation(2, next, processor, listeners[0], listeners[1])
+	l.holds("keys", contract.Configure(order))
+	w := expect("three orders", []uint64{1, 2}, 1)
+	order.Version = 2
+	if h := w.Payments[1]; h.To != fresh || h.Amount != chain.NewAmount(300) || !w.Sets[0].Is(order) {
+		l.Errorf("%+v", w)
+	}
+	l.skip(delay)
+	l.pay(1, ether, fresh, 200)
+	expect("one is paid", []uint64{2}, 1)
+	l.accepts("stop", l.guard(chain.GuardStop, processor))
+	expect("stopped", nil, 1)
+	l.holds("a third one", l.good(3, ether, fresh, 400))
+	l.accepts("take back", contract.Configure(l.rotation(2, present, processor, approvers[0], approvers[1])))
+	expect("taken back", []uint64{3}, 0)
+}

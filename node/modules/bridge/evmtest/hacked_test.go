@@ -1,0 +1,286 @@
+package evmtest
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/cmd/launch"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/catchup"
+	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/modules/bridge"
+	"github.com/baton-ha/baton/node/settings"
+)
+
+// raid is a chain of processes with a bridge to go-ethereum. Two of three approvers sign a payment, and the contract
+// pays 100 wei at once in a day. The thief is stranger, and withdraws to fresh.
+type raid struct {
+	*lab
+	honest, hacked      string // the programs
+	genesis             string // the file
+	processors          []*launch.Node
+	approvers           []*launch.Node
+	listener, submitter *launch.Node
+	api                 *client.Client // of the processors
+}
+
+// thefts are the amounts of the thief's withdrawals, which follow one of the user. The first reaches the limit, and the
+// second is the rest of the contract.
+var thefts = []uint64{90, 900}
+
+func newRaid(t *testing.T) *raid {
+	t.Helper()
+	dir := t.TempDir()
+	r := &raid{
+		lab: &lab{TB: t, node: startNode(t, Current)}, genesis: filepath.Join(dir, "genesis.json"),
+		honest: build(t, "./cmd/baton"), hacked: build(t, "node/modules/bridge/evmtest/testdata/hacked.go"),
+	}
+	cluster := launch.NewCluster()
+	t.Cleanup(cluster.Close)
+	port, err := launch.FindPorts(t.Context(), 8)
+	r.check(err)
+	r.check(cluster.Init("baton", []string{r.honest}, config.InitOptions{
+		Out: dir, ChainID: batonChain, Nodes: 3, BasePort: port,
+		Listeners: config.KofN{K: 1, N: 1}, Approvers: config.KofN{K: 2, N: 3}, Submitters: 1,
+	}))
+	r.processors = slices.Clone(cluster.Nodes)
+	r.api, err = cluster.Client(0)
+	r.check(err)
+	payer := writeKey(t, gas)
+	r.mining(100*time.Millisecond, func() {
+		r.run("bridge", "deploy", "--dir", dir, "--name", "eth", "--rpc", r.node.URL, "--key", payer,
+			"--asset", "ETH=native", "--min-withdraw", "ETH=1", "--limit", "ETH=100", "--delay", "24h",
+			"--finality", "latest", "--poll", "100ms")
+	})
+	g, err := config.LoadGenesis(r.genesis)
+	r.check(err)
+	r.domain.Contract = g.Bridges[0].Contract
+	role := func(id string) *launch.Node {
+		file := filepath.Join(dir, id, "config.json")
+		cfg, err := config.Program("baton").Load(file)
+		r.check(err)
+		return cluster.Add(file, "http://"+cfg.API.Listen)
+	}
+	r.approvers = []*launch.Node{role("approver1"), role("approver2"), role("approver3")}
+	r.listener = role("listener1")
+	r.submitter = role("submitter1")
+	var key struct{ Address ethsig.Address }
+	r.check(json.Unmarshal(r.run("key", "show", "--json", "--key", r.submitter.Dir+"/keys/submitter.json"), &key))
+	r.send(gas, &key.Address, 1e18, 21_000, nil)
+	r.start(r.honest, cluster.Nodes...)
+	return r
+}
+
+// run returns the output of a command of the honest program.
+func (r *raid) run(args ...string) []byte {
+	r.Helper()
+	var stderr strings.Builder
+	cmd := exec.CommandContext(r.Context(), r.honest, args...)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		r.Fatalf("%v: %v\n%s", args, err, &stderr)
+	}
+	return out
+}
+
+// start stops the nodes, and starts them with a program and an empty log.
+func (r *raid) start(program string, nodes ...*launch.Node) {
+	r.Helper()
+	launch.Kill(nodes...)
+	for _, n := range nodes {
+		n.Command = []string{program, "run", "--no-supervise", "--config", n.Config}
+		r.check(errors.Join(os.RemoveAll(n.Log), n.Start()))
+	}
+}
+
+// restore starts the honest program with an empty directory.
+func (r *raid) restore(n *launch.Node, mode settings.Mode, pin settings.Pin) {
+	r.Helper()
+	n.Kill()
+	r.check(errors.Join(os.RemoveAll(n.Data), n.Configure("sync", "mode", mode), n.Configure("sync", "pin", pin)))
+	r.start(r.honest, n)
+}
+
+func (r *raid) until(what string, ok func() bool) {
+	r.Helper()
+	ctx, cancel := context.WithTimeout(r.Context(), 3*time.Minute)
+	defer cancel()
+	for !ok() {
+		if err := launch.Sleep(ctx, 50*time.Millisecond); err != nil {
+			for _, n := range slices.Concat(r.processors, r.approvers, []*launch.Node{r.listener, r.submitter}) {
+				r.Logf("%s: %s", n.ID, launch.Tail(n.Log, 4))
+			}
+			r.Fatalf("wait until %s: %v", what, err)
+		}
+	}
+}
+
+// status returns the zero value while the node does not answer.
+func (r *raid) status(n *launch.Node) (s api.Status) {
+	_ = n.GetJSON(r.Context(), time.Minute, "/v1/status", &s)
+	return s
+}
+
+func (r *raid) withdraw(key *ethsig.PrivateKey, to ethsig.Address, amount uint64) {
+	r.Helper()
+	m := chain.WithdrawMessage{Bridge: "eth", To: to, Asset: "ETH", Amount: chain.NewAmount(amount)}
+	text, err := json.Marshal(m)
+	r.check(err)
+	_, err = r.api.NewSender(key).Send(r.Context(), text)
+	r.check(err)
+}
+
+// useHonestly deposits 1000 wei and withdraws 10. It returns a pin of the approvers.
+func (r *raid) useHonestly() bridge.Pin {
+	own := chain.EVMAccount(user.Address())
+	_, err := r.client(user).Deposit(r.Context(), own, ether, chain.NewAmount(1000))
+	r.check(err)
+	r.until("the deposit is credited", func() bool {
+		account, _ := r.processors[0].Get(r.Context(), "/v1/accounts/"+own.String()) // it may not listen yet
+		return strings.Contains(string(account), `"ETH":"1000"`)
+	})
+	r.withdraw(user, user.Address(), 10)
+	r.until("the user is paid", func() bool {
+		w, err := r.api.Withdrawal(r.Context(), "eth", 1)
+		return err == nil && w.State == api.WithdrawalPaid
+	})
+	var urls []string
+	for _, n := range r.approvers {
+		r.until(n.ID+" has blocks", func() bool { return r.status(n).Height > 0 })
+		urls = append(urls, n.URL)
+	}
+	var pin bridge.Pin
+	out := r.run("bridge", "pin", "--genesis", r.genesis, "--first-keys", "--json", "--api", strings.Join(urls, ","))
+	r.check(json.Unmarshal(out, &pin))
+	return pin
+}
+
+// hack gives the processors and the submitter to the thief, who invents a balance and withdraws it.
+func (r *raid) hack() {
+	for _, n := range r.processors {
+		r.check(errors.Join(n.Configure("retention", "blocks", 1000), n.Configure("state", "checkpoint_blocks", 50)))
+	}
+	r.listener.Kill()
+	r.start(r.hacked, append(slices.Clone(r.processors), r.submitter)...)
+	own := chain.EVMAccount(stranger.Address())
+	_, err := r.api.NewSender(stranger).Transfer(r.Context(), client.Transfer{To: own[:], Asset: "ETH", Amount: "9999"})
+	r.check(err)
+	for _, amount := range thefts {
+		r.withdraw(stranger, fresh, amount)
+	}
+}
+
+// deleteBlocks makes blocks that the honest program accepts, until no processor has those of the theft.
+func (r *raid) deleteBlocks() {
+	sender := r.api.NewSender(stranger)
+	to := chain.EVMAccount(fresh)
+	block := func() client.Receipt {
+		receipt, err := sender.Transfer(r.Context(), client.Transfer{To: to[:], Asset: "ETH", Amount: "1"})
+		r.check(err)
+		return receipt
+	}
+	first := block().Height
+	for range 1000 {
+		block()
+	}
+	for _, n := range r.processors {
+		r.until(n.ID+" has deleted blocks", func() bool {
+			block()
+			return r.status(n).Base > first
+		})
+	}
+}
+
+// wantRefusal waits until the log of each approver has the reason. The thief must have no approval and no Ether.
+func (r *raid) wantRefusal(reason string, nodes ...*launch.Node) {
+	r.Helper()
+	for _, n := range nodes {
+		r.until(fmt.Sprintf("%s logs %q", n.ID, reason), func() bool {
+			log, err := os.ReadFile(n.Log)
+			r.check(err)
+			r.wantNoTheft()
+			return strings.Contains(string(log), reason)
+		})
+	}
+}
+
+func (r *raid) wantNoTheft() {
+	r.Helper()
+	for i := range thefts {
+		w, err := r.api.Withdrawal(r.Context(), "eth", uint64(2+i))
+		if err != nil || w.State != api.WithdrawalOpen || w.Approvals != 0 {
+			r.Fatalf("the thief's withdrawal: %+v, %v", w, err)
+		}
+	}
+	if left := r.balance(ether, r.domain.Contract); left != "990" {
+		r.Fatalf("the contract has %s wei left", left)
+	}
+}
+
+// TestHackedProcessors replaces the program of the processors by one that invents money. The approvers run the honest
+// program, and refuse in whatever way they are restored (B6, B13). The negative twin is the last step, on the same
+// chain: with a pin from the processors (against B26) the thief gets as much as the limit allows (B14).
+func TestHackedProcessors(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	r := newRaid(t)
+	running, second, third := r.approvers[0], r.approvers[1], r.approvers[2]
+	r.mining(200*time.Millisecond, func() {
+		old := r.useHonestly()
+		launch.Kill(second, third)
+		r.hack()
+
+		t.Log("the processors have all blocks")
+		r.restore(second, settings.ModeBlock, settings.Pin{})
+		r.restore(third, settings.ModeBlock, settings.Pin{})
+		r.wantRefusal(execution.ErrNotReproduced.Error(), running, second, third)
+
+		t.Log("the processors offer only a snapshot")
+		r.deleteBlocks()
+		r.start(r.honest, running)
+		r.restore(second, settings.ModeBlock, settings.Pin{})
+		r.restore(third, settings.ModeFrom(old.Height), settings.Pin{Height: int(old.Height), Hash: old.Hash.String()})
+		r.wantRefusal("blocks that this node needs are gone", running, second)
+		r.wantRefusal("above the trusted block", third)
+
+		t.Log("an operator asks for the snapshot")
+		r.restore(second, settings.ModeState, settings.Pin{})
+		r.wantRefusal("an approver trusts no state of others", second)
+
+		t.Log("an operator takes the snapshot as a replica, and adds the role afterwards")
+		tip := r.status(r.processors[0])
+		r.check(second.Configure("", "roles", []string{config.RoleAPI}))
+		r.restore(second, settings.ModeState, settings.Pin{})
+		r.until("the replica has caught up", func() bool { return r.status(second).Height >= tip.Height })
+		r.check(errors.Join(second.Configure("", "roles", []string{config.RoleApprover}),
+			second.Configure("sync", "mode", settings.ModeBlock)))
+		r.start(r.honest, second)
+		r.wantRefusal("nothing is approved: "+catchup.ErrNotExecuted.Error(), second)
+
+		t.Log("negative: two operators take a pin from a processor")
+		pin := settings.Pin{Height: int(tip.Height), Hash: tip.TipHash.String()}
+		r.restore(second, settings.ModeFrom(tip.Height), pin)
+		r.restore(third, settings.ModeFrom(tip.Height), pin)
+		r.until("the contract has paid one withdrawal and holds the other", func() bool {
+			return r.balance(ether, fresh) != "0" && r.guardState().HeldUntil != 0
+		})
+		if stolen := r.balance(ether, fresh); stolen != "90" {
+			t.Errorf("the thief has %s wei, want the rest of the limit", stolen)
+		}
+	})
+}

@@ -1,0 +1,258 @@
+package evmtest
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/modules/bridge"
+	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+)
+
+// heist is a chain whose processors are hacked. An honest user has 1000 wei on it, and the thief is stranger.
+type heist struct {
+	*lab
+	ex     *chain.Executor
+	st     *chain.State
+	newest *block.Block
+}
+
+func newHeist(t *testing.T) *heist {
+	t.Helper()
+	h := &heist{lab: newLab(t, Current, nil)}
+	set := func(keys []*ethsig.PrivateKey) chain.SignerSet {
+		s := chain.SignerSet{Quorum: 2}
+		for _, k := range keys {
+			s.PublicKeys = append(s.PublicKeys, chain.EVMAccount(k.Address()))
+		}
+		return s
+	}
+	g := &chain.Genesis{
+		ChainID: batonChain, ChainVersion: chain.LedgerVersion, Created: time.Unix(1, 0),
+		Processor: chain.Processor{PublicKey: chain.PublicKey{5}, Bridge: chain.EVMAccount(processor.Address())},
+		Listeners: set(listeners), Approvers: set(approvers),
+		Bridges: []chain.BridgeConfig{{
+			Name: "eth", ChainID: devchain.ChainID, PayGas: 300_000, Delay: 3600, FeeAccount: chain.PublicKey{5},
+			Assets: []chain.BridgeAsset{{Asset: "ETH", MinWithdraw: chain.NewAmount(1), Limit: chain.NewAmount(100)}},
+		}},
+	}
+	sets, _ := g.BridgeSets("eth")
+	h.domain.Contract = h.deploy(batonChain, &sets)
+	g.Bridges[0].Contract = h.domain.Contract
+	h.deposit(ether, 1000)
+	var err error
+	h.ex, err = chain.New(g, chain.Ledger{})
+	h.check(err)
+	_, h.st, err = h.ex.Genesis(nil)
+	h.check(err)
+	events, err := h.client(nil).Events(t.Context(), 0, 0, 10)
+	h.check(err)
+	h.attest(events...)
+	return h
+}
+
+// execute makes a block with one message.
+func (h *heist) execute(key *ethsig.PrivateKey, message any) {
+	h.Helper()
+	text, err := json.Marshal(message)
+	h.check(err)
+	own, err := h.st.Account(chain.EVMAccount(key.Address()))
+	h.check(err)
+	raw, err := client.Build(client.Chain{ID: batonChain}, key, own.Nonce, 0, text)
+	h.check(err)
+	tx, err := h.ex.Parse(raw)
+	h.check(err)
+	b, next, results, err := h.ex.Build(h.st, chain.BuildSpec{Proposer: "a", Term: 1}, []*chain.Tx{tx})
+	if err != nil || b == nil {
+		h.Fatalf("%s: %+v, %v", text, results, err)
+	}
+	h.newest = b
+	h.st = next
+}
+
+func (h *heist) attest(events ...chain.BridgeEvent) {
+	for _, k := range listeners[:2] {
+		h.execute(k, chain.AttestMessage{Bridge: "eth", Events: events})
+	}
+}
+
+func (h *heist) bridge() *chain.Bridge {
+	b, err := h.st.Bridge("eth")
+	h.check(err)
+	return b
+}
+
+// inventBalance is the program of the hacked processors: it gives the thief a copy of the user's account.
+func (h *heist) inventBalance() {
+	funds, _, err := h.st.Map().Get(chain.AccountKey(account))
+	h.check(err)
+	forged, err := h.st.Map().Update([]merkle.Change{
+		{Key: chain.AccountKey(chain.EVMAccount(stranger.Address())), Value: funds},
+	})
+	h.check(err)
+	store, err := blockstore.Open(blockstore.Options{Dir: h.TempDir(), Logger: zerolog.Nop()})
+	h.check(err)
+	h.Cleanup(func() { h.check(store.Close()) })
+	zero := block.New(block.Header{StateRoot: forged.Root()}, nil)
+	h.check(store.Write(blockstore.Batch{Append: []*block.Block{zero}}))
+	saved, err := store.SaveState(h.Context(), forged.Freeze(), 0, zero.Hash())
+	h.check(err)
+	h.st, err = chain.LoadState(store, saved.Root, saved.RootNode, h.st.Height(), h.newest.Hash(), h.st.TimeMs())
+	h.check(err)
+}
+
+// approverNode is the node of one approver, and its log. It ends the run when the approver has signed or refused.
+type approverNode struct {
+	bridge.Chain // the methods that an approver does not call
+	st           *chain.State
+	unexecuted   error
+	approvals    chan chain.ApproveMessage
+	end          context.CancelFunc
+}
+
+func (n *approverNode) Ready() error                     { return nil }
+func (n *approverNode) State() *chain.State              { return n.st }
+func (n *approverNode) CheckExecuted(block.Height) error { return n.unexecuted }
+
+func (n *approverNode) ConsistentState(context.Context) (*chain.State, error) { return n.st, nil }
+
+func (n *approverNode) WaitHeight(ctx context.Context, _ block.Height) (*chain.State, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+func (n *approverNode) Send(_ context.Context, messages ...json.RawMessage) (api.Receipt, error) {
+	var m chain.ApproveMessage
+	err := json.Unmarshal(messages[0], &m)
+	if len(m.Withdrawals) > 0 && len(n.approvals) == 0 {
+		n.approvals <- m
+		n.end()
+	}
+	return api.Receipt{}, err
+}
+
+func (n *approverNode) Write(line []byte) (int, error) {
+	if bytes.Contains(line, []byte(`"role":"approver"`)) && bytes.Contains(line, []byte("failed")) {
+		n.end()
+	}
+	return len(line), nil
+}
+
+// lyingProvider confirms the history that the hacked chain has.
+type lyingProvider struct {
+	bridge.External
+	history [32]byte
+}
+
+func (p lyingProvider) History(context.Context, uint64, uint64) ([32]byte, error) {
+	return p.history, nil
+}
+
+// approve runs a real approver on the hacked chain's state. The chain gets its signatures, if there are any.
+func (h *heist) approve(key *ethsig.PrivateKey, unexecuted error, deceived bool) {
+	ctx, end := context.WithCancel(h.Context())
+	defer end()
+	n := &approverNode{st: h.st, unexecuted: unexecuted, approvals: make(chan chain.ApproveMessage, 1), end: end}
+	link := bridge.Link{Name: "eth", External: h.client(nil), Poll: time.Millisecond}
+	if deceived {
+		link.External = lyingProvider{link.External, h.bridge().History}
+	}
+	bridge.New(bridge.Config{
+		Chain: n, Links: []bridge.Link{link}, Approver: &bridge.Voter{Key: key, Sender: n}, Logger: zerolog.New(n),
+	}).Run(ctx)
+	if len(n.approvals) > 0 {
+		h.execute(key, <-n.approvals)
+	}
+}
+
+// cash sends the thief's withdrawals to the contract, with all signatures that the thief has.
+func (h *heist) cash() {
+	open, err := h.st.Withdrawals("eth", 0, 10)
+	h.check(err)
+	for i := range open {
+		own := processor.Sign(h.st.WithdrawalDigest(h.bridge(), &open[i]))
+		order := chain.PaymentOrder{Withdrawal: open[i], Signatures: own[:]}
+		for _, a := range open[i].Approvals {
+			order.Signatures = slices.Concat(order.Signatures, a.Signature[:])
+		}
+		h.send(stranger, &h.domain.Contract, 0, 2_000_000, contract.Withdraw(&order))
+	}
+}
+
+// TestTheft lets hacked processors and a quorum of lying listeners invent money, and withdraw 100 and 900 wei.
+// The rows without a rule, or with a deceived quorum, show that the theft works otherwise, and where the limit ends it.
+func TestTheft(t *testing.T) {
+	restored := errors.New("the state is from a snapshot")
+	for _, test := range []struct {
+		name             string
+		balance, deposit bool     // what is invented
+		unexecuted       [3]error // what the node of each approver reports about its state
+		deceived         int      // approvers with a lying provider
+		stop             bool
+		stolen           string
+	}{
+		{name: "restored approvers", balance: true, unexecuted: [3]error{restored, restored, restored}, stolen: "0"},
+		{name: "lying listeners", deposit: true, stolen: "0"},
+		{
+			name: "lying listeners, a deceived approver and a deceived restored one", deposit: true,
+			unexecuted: [3]error{1: restored}, deceived: 2, stolen: "0",
+		},
+		{
+			name: "everything, and an approver with a pin from the processors", balance: true, deposit: true,
+			unexecuted: [3]error{nil, restored, restored}, deceived: 3, stolen: "0",
+		},
+		{name: "a deceived quorum, and a stop", deposit: true, deceived: 2, stop: true, stolen: "100"},
+		{name: "a deceived quorum, and nobody watches", deposit: true, deceived: 2, stolen: "1000"},
+		{name: "restored approvers without B13, and a stop", balance: true, stop: true, stolen: "100"},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			h := newHeist(t)
+			if test.deposit {
+				b := h.bridge()
+				h.attest(chain.BridgeEvent{
+					ID: b.Events + 1, At: b.At, Kind: chain.EventDeposit,
+					Account: chain.EVMAccount(stranger.Address()), Amount: chain.NewAmount(2000),
+				})
+			}
+			honest := h.st
+			if test.balance {
+				h.inventBalance()
+			}
+			for i, amount := range []uint64{100, 900} {
+				h.execute(stranger,
+					chain.WithdrawMessage{Bridge: "eth", To: fresh, Asset: "ETH", Amount: chain.NewAmount(amount)})
+				if _, err := h.ex.Apply(honest, h.newest); i == 0 && (err != nil) != test.balance {
+					t.Fatalf("an approver that executes the block: %v", err)
+				}
+			}
+			for i, k := range approvers {
+				if open, _ := h.st.Withdrawal("eth", 1); len(open.Approvals) < 2 {
+					h.approve(k, test.unexecuted[i], i < test.deceived)
+				}
+			}
+			h.cash()
+			if test.stop { // without the chain
+				h.accepts("stop", h.guard(chain.GuardStop, approvers[1:]...))
+			}
+			h.skip(delay)
+			h.cash()
+			if stolen := h.balance(ether, fresh); stolen != test.stolen {
+				t.Errorf("the thief has %s, want %s", stolen, test.stolen)
+			}
+		})
+	}
+}

@@ -1,0 +1,59 @@
+//go:build faults
+
+package bridge
+
+import (
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+)
+
+// If approvers do not compare the histories, an invented deposit leaves the contract, with the funds of others.
+func TestInventedDepositsCannotLeave_Negative(t *testing.T) {
+	w := newWorld(t)
+	thief := w.invent()
+	w.changeLink = func(l *Link) { l.faults = faults{FaultAnyHistory} }
+	for _, k := range w.approvers[:quorum] {
+		w.try(w.role("approver", k))
+	}
+	for range 3 {
+		w.try(w.role("submitter", devchain.Key(3)))
+		w.mine()
+	}
+	if held := w.held(ethsig.Address{}, thief); held != "90" {
+		t.Errorf("the thief has %s without the rule", held)
+	}
+}
+
+// If approvers do not ask for paid numbers, the second withdrawal of a number is ready, and can never be paid.
+func TestPaidNumberIsNotApprovedAgain_Negative(t *testing.T) {
+	w := newWorld(t)
+	w.changeLink = func(l *Link) { l.faults = faults{FaultPaidNumber} }
+	w.reuseNumber()
+	for _, k := range w.approvers[:quorum] {
+		w.try(w.role("approver", k))
+	}
+	if list, err := w.st.Withdrawals(testBridge, 0, 10); err != nil || len(list) != 1 ||
+		len(list[0].Approvals) != quorum {
+		t.Errorf("without the rule: %+v, %v", list, err)
+	}
+}
+
+// If approvers sign on a state of others, invented balances leave the contract.
+func TestInventedStateIsNotApproved_Negative(t *testing.T) {
+	w := newWorld(t)
+	w.changeLink = func(l *Link) { l.faults = faults{FaultAnyState} }
+	if stolen := w.stealInSnapshot(); stolen != "90" {
+		t.Errorf("the thief has %s without the rule", stolen)
+	}
+}
+
+// In the order of the ids, a withdrawal waits for the whole flood before it.
+func TestFloodDelaysNobody_Negative(t *testing.T) {
+	w := newWorld(t)
+	w.changeLink = func(l *Link) { l.faults = faults{FaultOldestFirst} }
+	if paid := w.payBehindFlood(); paid != "0" {
+		t.Errorf("the receiver has %s without the rule", paid)
+	}
+}

@@ -1,0 +1,170 @@
+// Package funds has users who move funds in and out through a bridge, for demonstrations and simulations.
+package funds
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+// Config of a [User].
+type Config struct {
+	API *client.Client
+	// Contract sends all deposits from its account. Several users may share it.
+	Contract *evm.Client
+	// Bridge has the ether of the external chain as Asset.
+	Bridge, Asset string
+	// Limit bounds each wait.
+	Limit time.Duration
+	// Poll is the time between two questions whether an amount has arrived.
+	Poll time.Duration
+}
+
+// User is an account of an external wallet. It deposits an amount, and withdraws a part of it to a new address, again
+// and again.
+type User struct {
+	cfg    Config
+	wallet *ethsig.PrivateKey
+	sender *client.Sender
+
+	balance   uint64 // on the chain
+	receivers []receiver
+	// Deposits are the times from a deposit's transaction to its credit, Withdrawals those from a withdrawal to its
+	// payment.
+	Deposits, Withdrawals []time.Duration
+}
+
+// receiver is an address that should have received an amount once.
+type receiver struct {
+	address ethsig.Address
+	amount  uint64
+}
+
+// NewUser returns a user with a new wallet.
+func NewUser(cfg Config) (*User, error) {
+	wallet, err := ethsig.GenerateKey()
+	if err != nil {
+		return nil, fmt.Errorf("generate a wallet: %w", err)
+	}
+	return &User{cfg: cfg, wallet: wallet, sender: cfg.API.NewSender(wallet)}, nil
+}
+
+func (u *User) account() chain.PublicKey { return chain.EVMAccount(u.wallet.Address()) }
+
+// Run moves funds until stop is closed. The last withdrawal is paid when it returns.
+func (u *User) Run(ctx context.Context, stop <-chan struct{}) error {
+	for round := uint64(1); ; round++ {
+		select {
+		case <-stop:
+			return nil
+		default:
+		}
+		amount := 1000 + round
+		if err := u.deposit(ctx, amount); err != nil {
+			return err
+		}
+		if err := u.withdraw(ctx, amount/2); err != nil {
+			return err
+		}
+	}
+}
+
+func (u *User) deposit(ctx context.Context, amount uint64) error {
+	begin := time.Now()
+	if _, err := u.cfg.Contract.Deposit(ctx, u.account(), ethsig.Address{}, chain.NewAmount(amount)); err != nil {
+		return fmt.Errorf("deposit: %w", err)
+	}
+	u.balance += amount
+	err := u.await(ctx, "the credit of a deposit", func(ctx context.Context) (bool, error) {
+		account := u.account()
+		a, err := u.cfg.API.Account(ctx, account[:])
+		return a.Balances[u.cfg.Asset] == fmt.Sprint(u.balance), err
+	})
+	u.Deposits = append(u.Deposits, time.Since(begin))
+	return err
+}
+
+func (u *User) withdraw(ctx context.Context, amount uint64) error {
+	key, err := ethsig.GenerateKey()
+	if err != nil {
+		return fmt.Errorf("generate a receiver: %w", err)
+	}
+	to := receiver{key.Address(), amount}
+	text, err := json.Marshal(chain.WithdrawMessage{
+		Bridge: u.cfg.Bridge, To: to.address, Asset: u.cfg.Asset,
+		Amount: chain.NewAmount(amount),
+	})
+	if err != nil {
+		return fmt.Errorf("encode a withdrawal: %w", err)
+	}
+	begin := time.Now()
+	if err := u.send(ctx, text); err != nil {
+		return fmt.Errorf("withdraw: %w", err)
+	}
+	u.balance -= amount
+	u.receivers = append(u.receivers, to)
+	err = u.await(ctx, "the payment of a withdrawal", func(ctx context.Context) (bool, error) {
+		held, err := u.cfg.Contract.Balance(ctx, ethsig.Address{}, to.address)
+		return !held.IsZero(), err
+	})
+	u.Withdrawals = append(u.Withdrawals, time.Since(begin))
+	return err
+}
+
+// send sends a message, and finds out about an unknown outcome.
+func (u *User) send(ctx context.Context, message json.RawMessage) error {
+	_, err := u.sender.Send(ctx, message)
+	for errors.Is(err, client.ErrUnknownOutcome) && ctx.Err() == nil {
+		_, err = u.sender.Resolve(ctx)
+	}
+	if client.IsCode(err, api.CodeReceiptGone) {
+		return nil // only this user has the key, so the message itself has used the nonce
+	}
+	return err
+}
+
+// await waits until ready returns true. Errors are temporary, because nodes are killed.
+func (u *User) await(parent context.Context, what string, ready func(ctx context.Context) (bool, error)) error {
+	ctx, cancel := context.WithTimeout(parent, u.cfg.Limit)
+	defer cancel()
+	for {
+		ok, err := ready(ctx)
+		if ok && err == nil {
+			return nil
+		}
+		if !wait.Sleep(ctx, u.cfg.Poll) {
+			return fmt.Errorf("wait for %s of %s: %w", what, u.account(), errors.Join(context.Cause(ctx), err))
+		}
+	}
+}
+
+// Check compares the balances on both chains with those that follow from the user's own transactions.
+func (u *User) Check(ctx context.Context) (problems []string, err error) {
+	account := u.account()
+	a, err := u.cfg.API.Account(ctx, account[:])
+	if err != nil {
+		return nil, fmt.Errorf("read account %s: %w", account, err)
+	}
+	if got := a.Balances[u.cfg.Asset]; got != fmt.Sprint(u.balance) && (u.balance > 0 || got != "") {
+		problems = append(problems, fmt.Sprintf("account %s has %s, expected %d", account, got, u.balance))
+	}
+	for _, to := range u.receivers {
+		held, err := u.cfg.Contract.Balance(ctx, ethsig.Address{}, to.address)
+		if err != nil {
+			return nil, fmt.Errorf("read the balance of a receiver: %w", err)
+		}
+		if held != chain.NewAmount(to.amount) {
+			problems = append(problems, fmt.Sprintf("receiver %s has %s, expected %d", to.address, held, to.amount))
+		}
+	}
+	return problems, nil
+}

@@ -1,0 +1,163 @@
+package bridge
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+)
+
+// burgleWithRetiredApprovers has a thief use approver keys that the contract has replaced. The resolution undoes that
+// replacement too, so the newest keys in the chain's history are the thief's.
+func (w *world) burgleWithRetiredApprovers() (thief *ethsig.PrivateKey) {
+	w.Helper()
+	retired, keep := w.approvers, w.bridge().Events
+	fresh := []*ethsig.PrivateKey{testKey(w.T, 60), testKey(w.T, 61)}
+	w.rotate(fresh...)
+	w.submit()
+	w.approvers = fresh
+	w.passDelay()
+	w.settle(w.approvers...)
+
+	w.rotate(retired...)
+	w.passDelay()
+	thief, m := w.prepareBurglary()
+	m.Keep = keep
+	for _, k := range slices.Concat(retired[:quorum], []*ethsig.PrivateKey{w.processor}) {
+		w.must(k, m)
+	}
+	w.rotate(w.approvers...)
+	w.passDelay()
+	for _, k := range w.listeners[:quorum] {
+		w.try(w.role("listener", k))
+	}
+	return thief
+}
+
+func TestRetiredApproversCannotResolve(t *testing.T) {
+	w := newLimitedWorld(t)
+	if got := w.loot(w.burgleWithRetiredApprovers()); got != "0" || !w.bridge().Stopped() {
+		t.Errorf("the thief has %s, %+v", got, w.bridge().BridgeTrouble)
+	}
+}
+
+// announceBehindADecoy has hacked processors and listeners move the chain to a quiet contract of their own, and then
+// announce keys in the true one. It returns the metrics of a watcher.
+func (w *world) announceBehindADecoy() map[string]float64 {
+	w.Helper()
+	sets := w.st.BridgeSets(w.bridge())
+	decoy := w.deployFrom(contract.Origin{Version: 2}, sets).Contract
+	w.check(w.change(&chain.BridgeChange{Bridge: testBridge, Contract: decoy}))
+	w.passDelay()
+	w.lie(chain.BridgeEvent{Kind: chain.EventConfigured, Version: 2})
+	w.rotateDirectly(testKey(w.T, 60), testKey(w.T, 61))
+	return w.watchAs("submitter", devchain.Key(3))
+}
+
+func TestWatcherStaysWithTheFunds(t *testing.T) {
+	w := newLimitedWorld(t)
+	w.followState()
+	got := w.announceBehindADecoy()
+	if got["bridge_new_keys_seconds"] == 0 || got["bridge_keys_differ"] != 1 {
+		t.Errorf("metrics %v", got)
+	}
+
+	w = newLimitedWorld(t)
+	w.orderMove()
+	w.submit()
+	w.passDelay()
+	w.submit()
+	for _, k := range w.listeners {
+		w.try(w.role("listener", k))
+	}
+	w.withdraw(ethsig.Address{1}, "ETH", 500)
+	w.submit()
+	if got := w.watchContract(); got["bridge_held_seconds"] == 0 || got["bridge_keys_differ"] != 0 {
+		t.Errorf("metrics after a true move: %v", got)
+	}
+}
+
+// cutOff is a node to which the processors send nothing.
+type cutOff struct{ *world }
+
+func (cutOff) Ready() error { return errors.New("no leader") }
+
+func TestWatcherNeedsNoProcessors(t *testing.T) {
+	w := newLimitedWorld(t)
+	w.rotateDirectly(testKey(t, 60), testKey(t, 61))
+	cfg := w.roles("approver", w.approvers[0]).cfg
+	cfg.Chain = cutOff{w}
+	awake := slices.DeleteFunc(New(cfg).loops, (*loop).rests)
+	if len(awake) != 1 {
+		t.Fatalf("%d roles work", len(awake))
+	}
+	w.try(awake[0])
+	if g := awake[0].step.(*watcher).guard.Load(); g.KeysAt == 0 {
+		t.Errorf("the watcher has %+v", g)
+	}
+}
+
+// Hacked processors show two chains, in which the same funds leave under different numbers. The contract pays both only
+// if some approver signs on both: one that is hacked too, or restored in between.
+func TestTwoChainsOfHackedProcessors(t *testing.T) {
+	for want, second := range map[string][]int{"40": {2}, "80": {0, 2}} {
+		w := newLimitedWorld(t)
+		thief := testKey(t, 70)
+		w.check(w.transfer(w.user, thief, 41))
+		order := func(id uint64, by ...int) []byte {
+			for _, i := range by {
+				w.try(w.role("approver", w.approvers[i]))
+			}
+			open, err := w.st.Withdrawal(testBridge, id)
+			w.check(err)
+			if o, ok := w.st.PaymentOrder(w.bridge(), open, w.processor); ok {
+				return contract.Withdraw(o)
+			}
+			return nil
+		}
+		fork := w.st
+		w.must(thief, ethWithdrawal(thief, 40))
+		first := order(1, 0, 1)
+		w.st = fork
+		w.must(thief, ethWithdrawal(thief, 1))
+		w.must(thief, ethWithdrawal(thief, 40))
+		if data := order(2, second...); data != nil {
+			w.call(devchain.Key(1), &w.bridge().Contract, 0, data)
+		}
+		w.call(devchain.Key(1), &w.bridge().Contract, 0, first)
+		w.mine()
+		if got := w.held(ethsig.Address{}, thief.Address()); got != want {
+			t.Errorf("approvers %v on the second chain: the thief has %s", second, got)
+		}
+	}
+}
+
+// Each change of the contract rewrites all open withdrawals, so lying listeners must not be able to repeat one.
+func TestInventedVersionsMoveOnce(t *testing.T) {
+	w := newWorld(t)
+	heir := w.inventMove(testKey(t, 70))
+	w.lie(chain.BridgeEvent{Kind: chain.EventConfigured, Version: 1})
+	r, err := w.st.BridgeRecord(testBridge, w.bridge().Events)
+	w.check(err)
+	if b := w.bridge(); b.Contract != heir || r.Version() != 2 {
+		t.Errorf("contract %s, version %d", b.Contract, r.Version())
+	}
+}
+
+// A further bridge without a name is not checked as a bridge, so the state must not get it.
+func TestNamelessBridgeIsRejected(t *testing.T) {
+	for _, asset := range []string{"A", strings.Repeat("A", 600)} {
+		w := newLimitedWorld(t)
+		c := &chain.BridgeChange{Delay: 60}
+		c.New.FeeAccount = chain.PublicKey{5}
+		c.New.Assets = []chain.BridgeAsset{{Asset: asset, MinWithdraw: chain.NewAmount(1)}}
+		if err := w.change(c); err == nil || !strings.Contains(err.Error(), "new has no name") {
+			t.Errorf("an asset of %d characters: %v", len(asset), err)
+		}
+	}
+}

@@ -1,0 +1,358 @@
+package bridge
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+)
+
+const (
+	testChain  = "test"
+	testBridge = "eth"
+	listeners  = 3
+	approvers  = 3
+	quorum     = 2
+)
+
+// world has both chains. Every transaction of the baton chain gets a block of its own, and mine makes blocks of the
+// external one.
+type world struct {
+	*testing.T
+	ex        *chain.Executor
+	st        *chain.State
+	external  *devchain.Chain
+	url       string
+	genesis   *chain.Genesis
+	processor *ethsig.PrivateKey
+	listeners []*ethsig.PrivateKey
+	approvers []*ethsig.PrivateKey
+	user      *ethsig.PrivateKey
+
+	nowMs      int64 // the clock of the baton chain
+	submitted  int
+	unexecuted error // the result of CheckExecuted
+
+	finality   string      // of the clients, the default if empty
+	changeLink func(*Link) // if not nil, changes the links of new roles
+}
+
+// testKey returns a key that depends only on n.
+func testKey(t *testing.T, n byte) *ethsig.PrivateKey {
+	t.Helper()
+	k, err := ethsig.NewPrivateKey(bytes.Repeat([]byte{n}, ethsig.PrivateKeyBytes))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return k
+}
+
+// newWorld returns a world with the bridge testBridge. The others have no contract.
+func newWorld(t *testing.T, others ...chain.BridgeConfig) *world {
+	t.Helper()
+	return newWorldWith(t, func(g *chain.Genesis) { g.Bridges = append(g.Bridges, others...) })
+}
+
+// newWorldWith is newWorld with a change of the genesis file.
+func newWorldWith(t *testing.T, change func(*chain.Genesis)) *world {
+	t.Helper()
+	w := &world{T: t, processor: testKey(t, 1), user: testKey(t, 2)}
+	var err error
+	if w.external, err = devchain.New(devchain.Config{}); err != nil {
+		t.Fatal(err)
+	}
+	server := httptest.NewServer(w.external)
+	t.Cleanup(server.Close)
+	w.url = server.URL
+	set := func(first byte, n int) ([]*ethsig.PrivateKey, chain.SignerSet) {
+		keys, s := make([]*ethsig.PrivateKey, n), chain.SignerSet{Quorum: quorum}
+		for i := range keys {
+			keys[i] = testKey(t, first+byte(i))
+			s.PublicKeys = append(s.PublicKeys, chain.EVMAccount(keys[i].Address()))
+		}
+		return keys, s
+	}
+	g := &chain.Genesis{
+		ChainID: testChain, ChainVersion: chain.LedgerVersion, Created: time.Unix(1, 0),
+		Processor: chain.Processor{PublicKey: chain.PublicKey{5}, Bridge: chain.EVMAccount(w.processor.Address())},
+		Bridges: []chain.BridgeConfig{{
+			Name: testBridge, ChainID: devchain.ChainID, PayGas: 300_000, FeeAccount: chain.PublicKey{5},
+			Assets: []chain.BridgeAsset{
+				{Asset: "ETH", MinWithdraw: chain.NewAmount(1)},
+				{Asset: "TOK", Token: devchain.Token, MinWithdraw: chain.NewAmount(1)},
+			},
+		}},
+	}
+	change(g)
+	w.listeners, g.Listeners = set(20, listeners)
+	w.approvers, g.Approvers = set(40, approvers)
+	b := &g.Bridges[0]
+	sets, _ := g.BridgeSets(testBridge)
+	w.mining(func() { b.Contract, b.Start, err = w.client(devchain.Key(0)).Deploy(t.Context(), sets) })
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.genesis = g
+	if w.ex, err = chain.New(g, chain.Ledger{}); err != nil {
+		t.Fatal(err)
+	}
+	if _, w.st, err = w.ex.Genesis(nil); err != nil {
+		t.Fatal(err)
+	}
+	return w
+}
+
+// mining makes external blocks while f runs.
+func (w *world) mining(f func()) {
+	ctx, stop := context.WithCancel(w.Context())
+	done := make(chan error, 1)
+	go func() { done <- w.external.Run(ctx) }()
+	f()
+	stop()
+	if err := <-done; err != nil {
+		w.Fatal(err)
+	}
+}
+
+// mine makes external blocks, until the newest one with transactions is final.
+func (w *world) mine() {
+	w.Helper()
+	for range 4 {
+		if err := w.external.Mine(); err != nil {
+			w.Fatal(err)
+		}
+	}
+}
+
+// client returns a client of the contract with its own memory. payer may be nil.
+func (w *world) client(payer *ethsig.PrivateKey) *evm.Client {
+	w.Helper()
+	var contract ethsig.Address
+	if w.genesis != nil {
+		contract = w.genesis.Bridges[0].Contract
+	}
+	return w.clientOf(contract, payer)
+}
+
+func (w *world) clientOf(contract ethsig.Address, payer *ethsig.PrivateKey) *evm.Client {
+	w.Helper()
+	c, err := evm.New(evm.Config{
+		URLs: []string{w.url}, ChainID: devchain.ChainID, Chain: testChain, Key: payer, Patience: time.Millisecond,
+		Finality: w.finality, Contract: contract,
+	})
+	if err != nil {
+		w.Fatal(err)
+	}
+	w.Cleanup(c.Close)
+	return c
+}
+
+// State, WaitHeight, ConsistentState, Ready, CheckExecuted and Withdrawals implement [Chain].
+func (w *world) State() *chain.State { return w.st }
+
+func (w *world) WaitHeight(ctx context.Context, h block.Height) (*chain.State, error) {
+	if w.st.Height() >= h {
+		return w.st, nil
+	}
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+func (w *world) ConsistentState(context.Context) (*chain.State, error) { return w.st, nil }
+
+func (w *world) CheckExecuted(block.Height) error { return w.unexecuted }
+
+func (w *world) Ready() error { return nil }
+
+func (w *world) Withdrawals(_ context.Context, name string, q api.WithdrawalQuery, _ bool) (api.Withdrawals, error) {
+	b, err := w.st.Bridge(name)
+	if err != nil {
+		return api.Withdrawals{}, err
+	}
+	open, err := w.st.Withdrawals(name, q.After, q.Limit)
+	var out api.Withdrawals
+	for i := range open {
+		x := api.Withdrawal{ID: open[i].ID}
+		if order, ok := w.st.PaymentOrder(b, &open[i], w.processor); ok {
+			x.Order = &api.Order{Data: contract.Withdraw(order)}
+		}
+		out.Withdrawals = append(out.Withdrawals, x)
+	}
+	return out, err
+}
+
+// account sends transactions of one key.
+type account struct {
+	w   *world
+	key *ethsig.PrivateKey
+}
+
+func (a account) Send(_ context.Context, messages ...json.RawMessage) (api.Receipt, error) {
+	a.w.submitted++
+	own, err := a.w.st.Account(chain.EVMAccount(a.key.Address()))
+	if err != nil {
+		return api.Receipt{}, err
+	}
+	raw, err := client.Build(client.Chain{ID: testChain}, a.key, own.Nonce, 0, messages...)
+	if err != nil {
+		return api.Receipt{}, err
+	}
+	tx, err := a.w.ex.Parse(raw)
+	if err != nil {
+		return api.Receipt{}, err
+	}
+	b, next, results, err := a.w.ex.Build(a.w.st, chain.BuildSpec{Proposer: "a", Term: 1, NowMs: a.w.nowMs},
+		[]*chain.Tx{tx})
+	switch {
+	case err != nil:
+		return api.Receipt{}, err
+	case results[0].Err != nil:
+		return api.Receipt{}, api.Rejected(results[0].Err.Message)
+	}
+	a.w.st = next
+	return api.Receipt{Hash: raw.Hash(), Height: b.Header.Height}, nil
+}
+
+func (w *world) must(key *ethsig.PrivateKey, message any) {
+	w.Helper()
+	if err := send(w.Context(), account{w, key}, message); err != nil {
+		w.Fatal(err)
+	}
+}
+
+// role returns a new process with one role. Its external client knows nothing yet.
+func (w *world) role(role string, key *ethsig.PrivateKey) *loop {
+	w.Helper()
+	return w.roles(role, key).loops[0]
+}
+
+func (w *world) roles(role string, key *ethsig.PrivateKey) *Roles {
+	w.Helper()
+	cfg := Config{Chain: w, Logger: zerolog.Nop()}
+	var payer *ethsig.PrivateKey
+	switch role {
+	case "listener":
+		cfg.Listener = &Voter{key, account{w, key}}
+	case "approver":
+		cfg.Approver = &Voter{key, account{w, key}}
+	default:
+		a := key.Address()
+		cfg.Submitter, payer = &a, key
+	}
+	for i := range w.genesis.Bridges {
+		b := &w.genesis.Bridges[i]
+		cfg.Links = append(cfg.Links, Link{
+			Name: b.Name, Poll: time.Second, External: w.clientOf(b.Contract, payer),
+		})
+		if w.changeLink != nil {
+			w.changeLink(&cfg.Links[i])
+		}
+	}
+	return New(cfg)
+}
+
+// step does one step of a role.
+func (w *world) step(l *loop) error {
+	_, err := l.once(w.Context(), w.st)
+	return err
+}
+
+func (w *world) balance(of *ethsig.PrivateKey, asset string) string {
+	w.Helper()
+	a, err := w.st.Account(chain.EVMAccount(of.Address()))
+	if err != nil {
+		w.Fatal(err)
+	}
+	return a.Balances[asset]
+}
+
+func (w *world) deposit(token ethsig.Address, amount uint64) {
+	w.Helper()
+	var err error
+	w.mining(func() {
+		_, err = w.client(devchain.Key(0)).Deposit(w.Context(), chain.EVMAccount(w.user.Address()), token,
+			chain.NewAmount(amount))
+	})
+	if err != nil {
+		w.Fatal(err)
+	}
+	w.mine()
+}
+
+func (w *world) bridge() *chain.Bridge {
+	w.Helper()
+	b, err := w.st.Bridge(testBridge)
+	if err != nil {
+		w.Fatal(err)
+	}
+	return b
+}
+
+func (w *world) open() int {
+	w.Helper()
+	list, err := w.st.Withdrawals(testBridge, 0, 1000)
+	if err != nil {
+		w.Fatal(err)
+	}
+	return len(list)
+}
+
+func (w *world) withdraw(to ethsig.Address, asset string, amount uint64) {
+	w.Helper()
+	w.must(w.user, chain.WithdrawMessage{Bridge: testBridge, To: to, Asset: asset, Amount: chain.NewAmount(amount)})
+}
+
+// held returns what an address has on the external chain.
+func (w *world) held(token, owner ethsig.Address) string {
+	w.Helper()
+	a, err := w.client(nil).Balance(w.Context(), token, owner)
+	if err != nil {
+		w.Fatal(err)
+	}
+	return a.String()
+}
+
+// settle has new processes of all roles do one step each, until all withdrawals are closed and all events executed.
+func (w *world) settle(approvers ...*ethsig.PrivateKey) {
+	w.Helper()
+	for range 30 {
+		for _, k := range w.listeners {
+			w.try(w.role("listener", k))
+		}
+		for _, k := range approvers {
+			w.try(w.role("approver", k))
+		}
+		w.try(w.role("submitter", devchain.Key(3)))
+		w.mine()
+		h, err := w.clientOf(w.bridge().Contract, nil).Holdings(w.Context(), nil)
+		if err != nil {
+			w.Fatal(err)
+		}
+		if w.open() == 0 && h.Events == w.bridge().Events {
+			return
+		}
+	}
+	w.Fatalf("%d withdrawals are open, %d events executed", w.open(), w.bridge().Events)
+}
+
+// try does a step that may find nothing to do.
+func (w *world) try(l *loop) {
+	w.Helper()
+	if err := w.step(l); err != nil && !errors.Is(err, evm.ErrEarlierRun) {
+		w.Fatalf("%s: %v", l.role, err)
+	}
+}

@@ -1,0 +1,73 @@
+package bridge
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
+)
+
+// batch is how many events or withdrawals one message may have.
+const batch = 256
+
+// listener attests final events of the contract.
+type listener struct {
+	link  *Link
+	voter *Voter
+
+	seen atomic.Uint64 // newest final event of the contract
+}
+
+func (l *listener) step(ctx context.Context, b *chain.Bridge, st *chain.State) (pause, error) {
+	if err := l.voter.check("listener", st.BridgeSets(b).Listeners); err != nil {
+		return pause{}, err
+	}
+	switch err := sameHistory(ctx, l.link, b); {
+	case errors.Is(err, evm.ErrNotFinal): // other listeners are ahead
+		return pause{poll: true}, nil
+	case err != nil:
+		return pause{}, err
+	}
+	events, err := l.link.External.Events(ctx, b.Events, max(b.At, b.Start), batch)
+	if err != nil {
+		return pause{}, fmt.Errorf("read events: %w", err)
+	}
+	l.seen.Store(b.Events + uint64(len(events)))
+	votes, err := st.Votes(b.Name, chain.EVMAccount(l.voter.Key.Address()))
+	if err != nil {
+		return pause{}, err
+	}
+	next := pause{poll: true}
+	if len(events) == batch {
+		next.events = events[batch-1].ID // then those behind may be attested
+	}
+	first := slices.IndexFunc(events, func(e chain.BridgeEvent) bool { return votes[e.ID] != e })
+	if first < 0 {
+		return next, nil
+	}
+	l.link.counts.attest.Add(1)
+	err = send(ctx, l.voter.Sender, chain.AttestMessage{Bridge: b.Name, Events: events[first:]})
+	if redundant(err) {
+		err = nil // executed meanwhile
+	}
+	return next, err
+}
+
+// sameHistory returns [ErrDiverged] if the contract's running hash of all events differs from the chain's hash, and
+// [evm.ErrNotFinal] if the provider does not have the chain's newest event yet.
+func sameHistory(ctx context.Context, link *Link, b *chain.Bridge) error {
+	history, err := link.External.History(ctx, b.Events, b.At)
+	switch {
+	case errors.Is(err, evm.ErrNoEvent):
+		return fmt.Errorf("%w: event %d: %w", ErrDiverged, b.Events, err)
+	case err != nil:
+		return fmt.Errorf("read the history of events: %w", err)
+	case history != b.History:
+		return fmt.Errorf("%w: event %d has history %x there and %x here", ErrDiverged, b.Events, history, b.History)
+	}
+	return nil
+}

@@ -1,0 +1,321 @@
+package bridge
+
+import (
+	"flag"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
+)
+
+// The effects of a siege's actions. Many actions are refused, so the test counts what the chains show afterwards.
+const (
+	sawPayment     = "a payment"
+	sawHoard       = "an end of a withdrawal by a hoarded order"
+	sawForgery     = "a withdrawal in a forged state"
+	sawLie         = "an invented event"
+	sawFork        = "a fork of an executed event"
+	sawResolution  = "a resolution"
+	sawPause       = "a pause"
+	sawResume      = "an early end of a pause"
+	sawHold        = "a held payment"
+	sawLatePayment = "a payment after the delay"
+	sawStop        = "a stop of a held payment"
+	sawKeys        = "new keys on both chains"
+	sawLimit       = "a new limit on both chains"
+	sawTakeBack    = "a take-back of what the contract had announced"
+	sawMove        = "a move"
+)
+
+var effects = []string{
+	sawPayment, sawHoard, sawForgery, sawLie, sawFork, sawResolution, sawPause, sawResume, sawHold, sawLatePayment,
+	sawStop, sawKeys, sawLimit, sawTakeBack, sawMove,
+}
+
+func (s *siege) note(effect string, happened bool) {
+	if happened {
+		s.happened[effect]++
+	}
+}
+
+// sight is the state of the contract that has the funds.
+type sight struct {
+	evm.GuardState
+	contract        ethsig.Address
+	version, events uint64
+	keys            [32]byte
+	held            chain.Amount
+}
+
+// contracts calls f for each contract that has had the funds, the oldest first.
+func (s *siege) contracts(f func(ethsig.Address, *evm.Client, *evm.Holdings)) {
+	for at := s.genesis.Bridges[0].Contract; !at.IsZero(); {
+		c := s.reader.At(at)
+		h, err := c.Holdings(s.Context(), []ethsig.Address{{}})
+		s.check(err)
+		f(at, c, h)
+		at = h.Successor
+	}
+}
+
+func (s *siege) look() (v sight) {
+	s.contracts(func(at ethsig.Address, _ *evm.Client, h *evm.Holdings) {
+		v = sight{contract: at, events: h.Events, held: h.Amounts[ethsig.Address{}]}
+	})
+	var err error
+	c := s.reader.At(v.contract)
+	v.GuardState, err = c.GuardState(s.Context())
+	s.check(err)
+	keys, err := c.Keys(s.Context())
+	s.check(err)
+	v.version = keys.Version
+	v.keys = keys.Hash
+	return v
+}
+
+// observe calls f, which makes no fork, and notes its effects on the contract.
+func (s *siege) observe(f func()) {
+	was := s.look()
+	f()
+	is := s.look()
+	if is.contract != was.contract {
+		s.note(sawMove, true)
+		return
+	}
+	s.note(sawPayment, is.held.Cmp(was.held) < 0)
+	s.note(sawPause, is.Paused() && !was.Paused())
+	s.note(sawResume, was.Paused() && is.PausedUntil == 0)
+	s.note(sawHold, is.HeldUntil > was.HeldUntil)
+	s.note(sawLatePayment, was.HeldUntil != 0 && is.HeldUntil == 0 && is.Stops == was.Stops)
+	s.note(sawStop, was.HeldUntil != 0 && is.Stops > was.Stops)
+	s.note(sawTakeBack, was.KeysAt != 0 && is.version > was.version && is.keys == was.keys)
+}
+
+// action is something that the users, the operators, the attacker or the external chain do.
+type action int
+
+const (
+	doDeposit action = iota
+	doWithdraw
+	doWork
+	doPass
+	doRepair
+	doLieAlone
+	doLieAsQuorum
+	doFork
+	doHoard
+	doSpendHoard
+	doRestore
+	doRestart
+	doPause
+	doStop
+	doChange
+	actions
+)
+
+// drawDeck returns the actions of a run, each as often as its weight. The weights of the troubles differ from run to
+// run: with all of them at once, the bridge would hardly ever pay.
+func (s *siege) drawDeck() (deck []action) {
+	usual := map[action]int{doDeposit: 4, doWithdraw: 6, doWork: 12, doPass: 4, doRepair: 3, doChange: 1}
+	for a := range actions {
+		deck = append(deck, slices.Repeat([]action{a}, usual[a]+s.rand.IntN(3))...)
+	}
+	return deck
+}
+
+func (s *siege) act(a action) {
+	b := s.bridge()
+	user := s.rand.IntN(len(s.users))
+	thief := s.pick(s.thieves)
+	amount := 1 + s.rand.Uint64N(100)
+	switch a {
+	case doDeposit:
+		s.depositFor(5+user, s.users[user], amount)
+	case doWithdraw:
+		s.withdrawSome(s.users[user], amount)
+	case doPass:
+		s.pass(tick * time.Duration(1+amount%4))
+	case doRepair:
+		s.observe(s.repair)
+		s.note(sawResolution, s.bridge().Resolutions > b.Resolutions)
+	case doLieAlone:
+		s.lieAlone(thief, amount)
+	case doLieAsQuorum:
+		s.lieAsQuorum(thief, amount)
+		s.note(sawLie, s.bridge().Events > b.Events)
+	case doFork:
+		agreed := s.audit().Divergence == nil
+		s.fork(s.rand.Uint64N(s.head()-s.first+1)>>s.rand.IntN(4), amount%2 == 0)
+		s.note(sawFork, agreed && s.audit().Divergence != nil)
+	case doHoard:
+		s.withdrawSome(s.users[user], amount)
+		s.hoard()
+		if amount%2 == 0 {
+			s.act(doSpendHoard)
+		}
+	case doSpendHoard:
+		before := s.look().events
+		s.spendHoard()
+		s.note(sawHoard, s.look().events > before)
+	case doRestore:
+		s.restoreApprover(thief)
+	case doRestart:
+		delete(s.running, s.pick(s.present().all()))
+	case doPause:
+		s.guard(chain.GuardPause)
+	case doStop:
+		if s.guardState().HeldUntil != 0 || amount%8 == 0 { // an early vote stops the next held payment
+			s.guard(chain.GuardStop)
+		}
+	case doChange:
+		s.changeBridge(amount)
+	default:
+		s.observe(s.work)
+	}
+}
+
+func (s *siege) withdrawSome(user *ethsig.PrivateKey, amount uint64) {
+	s.attempt(user, ethWithdrawal(user, 1+min(s.number(s.balance(user, "ETH")), amount)/2))
+}
+
+// changeBridge orders new keys, a move or a limit, or takes back what waits. The attacker sends no such order to the
+// contract, so a take-back that the chain accepts reaches the contract in time.
+func (s *siege) changeBridge(n uint64) {
+	switch {
+	case s.keysWait():
+		if n%2 == 0 {
+			s.order(s.present(), nil)
+		}
+	case n%5 < 2:
+		s.replaceKey()
+	case n%5 < 4:
+		s.move()
+	default:
+		limits := []chain.BridgeLimit{{Asset: "ETH", Limit: chain.NewAmount(n / 2)}}
+		s.order(s.present(), &chain.BridgeChange{Bridge: testBridge, Limits: limits})
+	}
+}
+
+// quiet reports whether the chains agree about events and keys, and neither keys nor a pause wait for their time.
+func (s *siege) quiet() bool {
+	sets := s.st.BridgeSets(s.bridge())
+	b, v := s.bridge(), s.look()
+	return !b.Diverged && !s.keysWait() && !s.paused() && v.events == b.Events && v.version == s.st.BridgeVersion() &&
+		v.keys == sets.Hash() && s.audit().Divergence == nil
+}
+
+// until lets all roles and the operators work, and time pass, until the chains are quiet and done returns true.
+func (s *siege) until(what string, done func() bool) {
+	s.Helper()
+	for range 50 {
+		s.repair()
+		s.workFrom(0)
+		s.workFrom(0)
+		if s.quiet() && done() {
+			return
+		}
+		s.pass(3 * tick)
+	}
+	s.Fatalf("wait until %s: %d withdrawals are open\nchain: %+v\ncontract: %+v\nsubmitter: %v", what, s.open(),
+		s.bridge(), s.look(), s.step(s.role("submitter", devchain.Key(3))))
+}
+
+// finish ends the attack, and lets all users withdraw all that they have.
+func (s *siege) finish() {
+	s.spendHoard()
+	s.until("the chains agree", func() bool { return true })
+	s.depositFor(1, s.fund, 1_000_000)
+	s.until("all are paid", func() bool {
+		if s.bridge().Stopped() {
+			return false
+		}
+		for _, k := range slices.Concat(s.users, s.thieves) { // again, if a vote from before has stopped it
+			if has := s.number(s.balance(k, "ETH")); has > 0 {
+				s.must(k, ethWithdrawal(k, has))
+			}
+		}
+		return s.open() == 0
+	})
+	s.spendHoard()
+}
+
+// judge returns the first promise that the contract has not kept.
+func (s *siege) judge() error {
+	deposited := map[chain.PublicKey]uint64{}
+	last := position{at: s.bridge().Start}
+	s.contracts(func(_ ethsig.Address, c *evm.Client, h *evm.Holdings) {
+		events, err := last.advance(s.Context(), c, h)
+		s.check(err)
+		for _, e := range events {
+			deposited[e.Account] += s.number(e.Amount.String())
+		}
+	})
+	var excess uint64 // was paid for deposits that a fork has removed
+	for _, k := range slices.Concat(s.users, s.thieves) {
+		in, out := deposited[accountOf(k)], s.number(s.held(ethsig.Address{}, k.Address()))
+		if out < in || in == 0 && out > 0 && slices.Contains(s.thieves, k) {
+			return fmt.Errorf("%s has deposited %d and received %d", k.Address(), in, out)
+		}
+		excess += out - in
+	}
+	a := s.audit()
+	if lost := deposited[accountOf(s.fund)] - s.number(s.balance(s.fund, "ETH")); !a.Backed ||
+		a.Assets[0].Held != a.Assets[0].Accounts || lost != excess {
+		return fmt.Errorf("the loss account has lost %d for %d: %+v", lost, excess, a)
+	}
+	return nil
+}
+
+// besiege runs a siege, and adds its effects to happened. Every fourth seed has no delay.
+func besiege(t *testing.T, seed uint64, happened map[string]int) {
+	t.Helper()
+	delay := siegeDelay
+	if seed%4 == 3 {
+		delay = 0
+	}
+	s := newSiege(t, seed, delay)
+	s.happened = happened
+	keys, limit := s.present().all(), s.bridge().Assets[0].Limit
+	deck := s.drawDeck()
+	for range 150 {
+		s.act(deck[s.rand.IntN(len(deck))])
+	}
+	s.finish()
+	s.check(s.judge())
+	s.note(sawKeys, !slices.Equal(s.present().all(), keys))
+	s.note(sawLimit, delay > 0 && s.bridge().Assets[0].Limit != limit)
+}
+
+var siegeSeeds = flag.Uint64("siege.seeds", 12, "least number of seeds of TestRandomSiege")
+
+// The contract pays the thieves nothing, and each user at least what the final external chain has as deposits. The loss
+// account pays exactly for the rest.
+//
+// A seed does not decide the order of concurrent payments. So the test takes further seeds while an effect is missing.
+func TestRandomSiege(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	seeds := *siegeSeeds
+	happened := map[string]int{}
+	complete := true // false if -run leaves out a seed
+	for seed := uint64(0); seed < seeds || complete && len(happened) < len(effects) && seed < 2*seeds+20; seed++ {
+		ran := false
+		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
+			ran = true
+			besiege(t, seed, happened)
+		})
+		complete = complete && ran
+	}
+	for _, effect := range effects {
+		t.Logf("%4d times %s", happened[effect], effect)
+		if complete && happened[effect] == 0 {
+			t.Errorf("no run had %s", effect)
+		}
+	}
+}

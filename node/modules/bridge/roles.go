@@ -1,0 +1,401 @@
+package bridge
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+// Chain is the node in this process: a processor or a replica.
+type Chain interface {
+	// Ready returns nil if the node has caught up and is in contact with a leader.
+	Ready() error
+	// State returns the state after the newest final block of the node.
+	State() *chain.State
+	// CheckExecuted returns nil if the node has computed its state of this height itself, from genesis or from a block
+	// that its operator trusts.
+	CheckExecuted(h block.Height) error
+	// WaitHeight returns the state when the node has a final block of this height or above.
+	WaitHeight(ctx context.Context, h block.Height) (*chain.State, error)
+	// ConsistentState returns a state that includes everything that was final on any node before the call.
+	ConsistentState(ctx context.Context) (*chain.State, error)
+	// Withdrawals returns open withdrawals. Ready withdrawals have the signed call for the contract.
+	Withdrawals(ctx context.Context, bridge string, q api.WithdrawalQuery, local bool) (api.Withdrawals, error)
+}
+
+// Sender signs messages with the key of a role, and returns when their transaction is final.
+type Sender interface {
+	Send(ctx context.Context, messages ...json.RawMessage) (api.Receipt, error)
+}
+
+// External is the contract of a bridge. Package evm implements it.
+type External interface {
+	Events(ctx context.Context, after, at uint64, limit int) ([]chain.BridgeEvent, error)
+	History(ctx context.Context, id, at uint64) ([32]byte, error)
+	PaidAll(ctx context.Context, ids []uint64) (map[uint64]bool, error)
+	Relay(ctx context.Context, id uint64, call []byte) (tx string, err error)
+	Configure(ctx context.Context, o *chain.ConfigureOrder) (tx string, err error)
+	GuardState(ctx context.Context) (evm.GuardState, error)
+	Waiting(ctx context.Context) (contract.Waiting, error)
+	Keys(ctx context.Context) (evm.Keys, error)
+	Guard(ctx context.Context, o *chain.GuardOrder) (tx string, err error)
+	Version(ctx context.Context) (uint64, error)
+	Check(ctx context.Context, b *chain.Bridge, sets chain.BridgeSets) error
+	Balance(ctx context.Context, token, owner ethsig.Address) (chain.Amount, error)
+}
+
+// Link is the way to the contract of one bridge.
+type Link struct {
+	// Name is the name of the bridge in the genesis file.
+	Name     string
+	External External
+	// Providers replaces External if it is not nil. Then the chain id and the contract are those of the state, so the
+	// roles follow a move, and the bridge need not exist yet.
+	Providers *evm.Config
+	// Poll is the time between two questions for new events.
+	Poll time.Duration
+	// Rank and Patience delay a submitter: it sends a payment after Rank times Patience, so that several do not pay for
+	// the same gas.
+	Rank     int
+	Patience time.Duration
+
+	counts   *counts
+	contract ethsig.Address // of External, zero without Providers
+}
+
+// Voter is a role with a vote on the chain.
+type Voter struct {
+	Key    *ethsig.PrivateKey
+	Sender Sender // with the same key
+}
+
+// check returns an error if the chain has no such key in the set of a role. A rotation may have removed it.
+func (v *Voter) check(role string, set []ethsig.Address) error {
+	if own := v.Key.Address(); !slices.Contains(set, own) {
+		return fmt.Errorf("the key of address %s is not that of a present %s of the chain", own, role)
+	}
+	return nil
+}
+
+// Config configures [Roles].
+type Config struct {
+	Chain Chain
+	Links []Link
+	// Listener and Approver are nil without the role.
+	Listener, Approver *Voter
+	// Submitter is the account on the external chains that pays for transactions, nil without the role.
+	Submitter *ethsig.Address
+	Logger    zerolog.Logger
+}
+
+// Roles runs the loops of all roles. Make one with New, and call Run once.
+type Roles struct {
+	cfg   Config
+	loops []*loop
+
+	mu     sync.Mutex
+	oldest map[string]oldest // by bridge
+}
+
+// New returns the roles of cfg.
+func New(cfg Config) *Roles {
+	r := &Roles{cfg: cfg, oldest: map[string]oldest{}}
+	for i := range cfg.Links {
+		cfg.Links[i].counts = &counts{}
+		link := new(cfg.Links[i])
+		add := func(role string, s stepper) {
+			r.loops = append(r.loops, &loop{
+				role: role, link: link, chain: cfg.Chain, step: s, checked: skipsCheck(s),
+				log: cfg.Logger.With().Str("role", role).Str("bridge", link.Name).Logger(),
+			})
+			link = new(cfg.Links[i]) // each loop has its own, see follow
+		}
+		if v := cfg.Listener; v != nil {
+			add("listener", &listener{link: link, voter: v})
+		}
+		if v := cfg.Approver; v != nil {
+			add("approver", &approver{link: link, chain: cfg.Chain, voter: v})
+		}
+		if cfg.Submitter != nil {
+			add("submitter", &submitter{
+				link: link, chain: cfg.Chain, payer: *cfg.Submitter, maxInFlight: paymentsInFlight,
+			})
+		}
+		if v := cfg.Listener; v != nil {
+			add("listener-dispute", &disputer{link: link, voter: v, group: 1})
+		}
+		if v := cfg.Approver; v != nil {
+			add("approver-dispute", &disputer{link: link, voter: v, group: 2})
+		}
+		add("watcher", &watcher{
+			link: link, chain: cfg.Chain, voter: cmp.Or(cfg.Listener, cfg.Approver),
+			log: cfg.Logger.With().Str("bridge", link.Name).Logger(),
+		})
+	}
+	return r
+}
+
+// Run runs the roles until ctx ends.
+func (r *Roles) Run(ctx context.Context) {
+	var wg sync.WaitGroup
+	for _, l := range r.loops {
+		wg.Go(func() { l.run(ctx) })
+	}
+	wg.Wait()
+}
+
+// stepper does the next thing that is missing, if there is one.
+type stepper interface {
+	step(ctx context.Context, b *chain.Bridge, st *chain.State) (pause, error)
+}
+
+// pause is a wait for more work. It ends as soon as one of its conditions holds. The zero value means at once.
+type pause struct {
+	poll   bool   // after the link's poll interval
+	block  bool   // after the next block
+	events uint64 // if not 0, when the chain has executed this event
+}
+
+// shortPause bounds how often a loop reads the state of a busy chain.
+const shortPause = 20 * time.Millisecond
+
+// ErrDiverged is returned while the two chains do not agree on the events of the contract (PROTOCOL B6, B10).
+var ErrDiverged = errors.New(
+	"the chain and the contract disagree about the events: nothing is paid until `bridge resolve` has ended that")
+
+// loop runs one role for one bridge.
+type loop struct {
+	role  string
+	link  *Link
+	chain Chain
+	step  stepper
+	log   zerolog.Logger
+
+	checked bool        // the contract is that of the bridge
+	client  *evm.Client // made of Link.Providers
+
+	mu       sync.Mutex
+	failing  string // text of the last error, "" after a success
+	diverged bool
+	// logged is the error in the log until "works again" follows it.
+	logged             string
+	loggedAt, failedAt time.Time
+}
+
+func (l *loop) run(ctx context.Context) {
+	defer l.closeClient()
+	for ctx.Err() == nil {
+		st := l.chain.State()
+		if l.rests() { // the node logs and reports why
+			l.wait(ctx, pause{poll: true}, st.Height())
+			continue
+		}
+		next, err := l.once(ctx, st)
+		if ctx.Err() != nil {
+			return
+		}
+		l.result(err)
+		if err != nil {
+			next = pause{poll: true}
+		}
+		l.wait(ctx, next, st.Height())
+	}
+}
+
+// rests reports whether the role waits until the node is ready. A watcher does not: hacked processors could cut it off.
+func (l *loop) rests() bool {
+	_, watches := l.step.(*watcher)
+	return !watches && l.chain.Ready() != nil
+}
+
+// stepTimeout bounds a step, so that one that waits for other nodes is reported.
+const stepTimeout = time.Minute
+
+func (l *loop) once(ctx context.Context, st *chain.State) (pause, error) {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	b, err := st.Bridge(l.link.Name)
+	if err != nil {
+		return pause{}, err
+	}
+	if b == nil {
+		return pause{}, fmt.Errorf("the chain has no bridge %q", l.link.Name)
+	}
+	if err := l.follow(ctx, b); err != nil {
+		return pause{}, err
+	}
+	if !l.checked && b.Version == st.BridgeVersion() { // otherwise the contract waits for new keys
+		if err := l.link.External.Check(ctx, b, st.BridgeSets(b)); err != nil {
+			return pause{}, fmt.Errorf("check the contract: %w", err)
+		}
+		l.checked = true
+	}
+	return l.step.step(ctx, b, st)
+}
+
+// follow connects the loop's link to the present contract of the bridge. A watcher follows only the moves that the
+// contracts have made: hacked processors and listeners could show it a quiet contract of their own (PROTOCOL B24).
+func (l *loop) follow(ctx context.Context, b *chain.Bridge) error {
+	if l.link.Providers == nil || l.link.contract == b.Contract {
+		return nil
+	}
+	if _, watches := l.step.(*watcher); !watches {
+		return l.connect(b, b.Contract)
+	}
+	holder := b.ContractAt(0)
+	if l.client == nil {
+		if err := l.connect(b, holder); err != nil {
+			return err
+		}
+	}
+	for i := 0; i < len(b.Moves) && holder != b.Contract; i++ {
+		keys, err := l.client.At(holder).Keys(ctx)
+		if err != nil {
+			return fmt.Errorf("ask for the successor of %s: %w", holder, err)
+		}
+		if keys.Successor != b.Moves[i].To {
+			break
+		}
+		holder = keys.Successor
+	}
+	return l.connect(b, holder)
+}
+
+func (l *loop) connect(b *chain.Bridge, to ethsig.Address) error {
+	if l.link.contract == to {
+		return nil
+	}
+	cfg := *l.link.Providers
+	cfg.ChainID = b.ChainID
+	cfg.Contract = to
+	client, err := evm.New(cfg)
+	if err != nil {
+		return err
+	}
+	l.closeClient()
+	l.client = client
+	l.link.contract = to
+	l.link.External = client
+	l.checked = skipsCheck(l.step)
+	return nil
+}
+
+func (l *loop) closeClient() {
+	if l.client != nil {
+		l.client.Close()
+	}
+}
+
+// skipsCheck reports whether a role runs without [External.Check]. A divergence may be the reason why the check fails,
+// and a contract with other keys needs watching most.
+func skipsCheck(s stepper) bool {
+	switch s.(type) {
+	case *disputer, *watcher:
+		return true
+	}
+	return false
+}
+
+// wait returns when there may be more to do.
+func (l *loop) wait(ctx context.Context, next pause, height block.Height) {
+	if next == (pause{}) {
+		return
+	}
+	if next.poll {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, l.link.Poll)
+		defer cancel()
+	}
+	if !next.block && next.events == 0 {
+		<-ctx.Done()
+		return
+	}
+	for wait.Sleep(ctx, shortPause) {
+		st, err := l.chain.WaitHeight(ctx, height+1)
+		if err != nil || next.block { // the only errors are those of ctx
+			return
+		}
+		if b, err := st.Bridge(l.link.Name); err != nil || b.Events >= next.events {
+			return // the next step reports the error
+		}
+		height = st.Height()
+	}
+}
+
+// calm is how long a role must work before the log reports that, and the least time between two lines about errors.
+const calm = time.Minute
+
+// result logs an error once, until the role works again or has another error. A new divergence is logged at once.
+func (l *loop) result(err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	wasDiverged := l.diverged
+	l.diverged = errors.Is(err, ErrDiverged)
+	if err == nil {
+		if l.logged != "" && time.Since(l.failedAt) >= calm {
+			l.logged = ""
+			l.log.Info().Msg("works again")
+		}
+		l.failing = ""
+		return
+	}
+	if _, refused := errors.AsType[*rejectedError](err); refused {
+		l.link.counts.refused.Add(1)
+	} else if !l.diverged {
+		l.link.counts.failed.Add(1)
+	}
+	l.failing = err.Error()
+	l.failedAt = time.Now()
+	if l.failing != l.logged && (time.Since(l.loggedAt) >= calm || l.diverged && !wasDiverged) {
+		l.logged = l.failing
+		l.loggedAt = l.failedAt
+		level := zerolog.WarnLevel
+		if l.diverged {
+			level = zerolog.ErrorLevel
+		}
+		l.log.WithLevel(level).Err(err).Msg("failed: trying again")
+	}
+}
+
+// send sends one message. It returns a *rejectedError when the chain rejects the message: others have been faster, or
+// the state has changed.
+func send(ctx context.Context, s Sender, message any) error {
+	text, err := json.Marshal(message)
+	if err != nil {
+		return fmt.Errorf("encode message: %w", err)
+	}
+	_, err = s.Send(ctx, text)
+	if refused, ok := errors.AsType[*api.Error](err); ok && refused.Code == api.CodeRejected {
+		return &rejectedError{refused}
+	}
+	return err
+}
+
+// rejectedError is returned for a message that the chain has rejected.
+type rejectedError struct{ cause *api.Error }
+
+func (e *rejectedError) Error() string { return "the chain rejected the message: " + e.cause.Message }
+
+// redundant reports whether err means that the chain has everything that the message contained.
+func redundant(err error) bool {
+	rejected, ok := errors.AsType[*rejectedError](err)
+	return ok && rejected.cause.Message == nothingNew
+}
+
+// nothingNew is the text with which the chain rejects a message without new votes.
+const nothingNew = "nothing new"

@@ -1,0 +1,444 @@
+package bridge
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+)
+
+// Every step is done by a process that has just started. Funds get in and out once.
+func TestFundsByRolesThatRememberNothing(t *testing.T) {
+	w := newWorld(t)
+	w.deposit(ethsig.Address{}, 100)
+	w.deposit(devchain.Token, 70)
+	w.settle(w.approvers...)
+	if eth, tok := w.balance(w.user, "ETH"), w.balance(w.user, "TOK"); eth != "100" || tok != "70" {
+		t.Fatalf("the deposits gave %s and %s", eth, tok)
+	}
+	one, two := ethsig.Address{1}, ethsig.Address{2}
+	w.withdraw(one, "ETH", 30)
+	w.withdraw(two, "TOK", 50)
+	w.withdraw(devchain.Refuser, "ETH", 20)
+	w.settle(w.approvers...)
+	if a, b, c := w.held(ethsig.Address{}, one), w.held(devchain.Token, two),
+		w.held(ethsig.Address{}, devchain.Refuser); a != "30" || b != "50" || c != "0" {
+		t.Errorf("the receivers have %s, %s and %s", a, b, c)
+	}
+	if eth, tok := w.balance(w.user, "ETH"), w.balance(w.user, "TOK"); eth != "70" || tok != "20" {
+		t.Errorf("the user has %s and %s", eth, tok)
+	}
+	if held := w.held(ethsig.Address{}, w.genesis.Bridges[0].Contract); held != "70" {
+		t.Errorf("the contract holds %s", held)
+	}
+}
+
+// Further processes with the same key do no harm, and roles that find nothing to do send nothing.
+func TestRolesSendNothingTwice(t *testing.T) {
+	w := newWorld(t)
+	w.deposit(ethsig.Address{}, 100)
+	w.settle(w.approvers...)
+	before := w.submitted
+	for _, k := range w.listeners {
+		w.try(w.role("listener", k))
+		w.try(w.role("listener", k))
+	}
+	for _, k := range w.approvers {
+		w.try(w.role("approver", k))
+	}
+	if w.submitted != before {
+		t.Errorf("%d transactions about nothing", w.submitted-before)
+	}
+	// The third listener is late: others were faster.
+	w.deposit(ethsig.Address{}, 5)
+	late := w.role("listener", w.listeners[2])
+	old := w.st
+	for _, k := range w.listeners[:quorum] {
+		w.try(w.role("listener", k))
+	}
+	if _, err := late.once(t.Context(), old); err != nil {
+		t.Errorf("a late listener: %v", err)
+	}
+	if w.balance(w.user, "ETH") != "105" {
+		t.Errorf("the user has %s", w.balance(w.user, "ETH"))
+	}
+}
+
+// A role with a key that is not in the genesis file, or no longer in the state, reports that at once and sends nothing.
+func TestKeyWithoutVote(t *testing.T) {
+	w := newWorld(t)
+	for role, key := range map[string]*ethsig.PrivateKey{"listener": w.approvers[0], "approver": w.listeners[0]} {
+		if err := w.step(w.role(role, key)); err == nil ||
+			!strings.Contains(err.Error(), "not that of a present "+role) {
+			t.Errorf("a %s with another key: %v", role, err)
+		}
+	}
+	if w.submitted != 0 {
+		t.Errorf("%d transactions were sent", w.submitted)
+	}
+}
+
+// A lying listener neither credits nor blocks a deposit.
+func TestOneLyingListener(t *testing.T) {
+	w := newWorld(t)
+	w.deposit(ethsig.Address{}, 100)
+	next := w.bridge().Events + 1
+	honest := w.role("listener", w.listeners[1])
+	w.try(honest)
+	if seen := honest.step.(*listener).seen.Load(); seen != 2 { // the first keys and the deposit
+		t.Errorf("the metrics have event %d as the newest, want 2", seen)
+	}
+	lie := chain.BridgeEvent{
+		ID: next, At: 1, Kind: chain.EventDeposit, Account: chain.PublicKey{9},
+		Amount: chain.NewAmount(1_000_000),
+	}
+	w.must(w.listeners[0], chain.AttestMessage{Bridge: testBridge, Events: []chain.BridgeEvent{lie}})
+	for _, k := range w.listeners[1:] {
+		w.try(w.role("listener", k))
+	}
+	if w.balance(w.user, "ETH") != "100" {
+		t.Errorf("the user has %s", w.balance(w.user, "ETH"))
+	}
+}
+
+// invent has a quorum of lying listeners credit a deposit that the contract does not have. A withdrawal of it is open
+// then.
+//
+//nolint:unparam,nolintlint // only the negative tests use the result
+func (w *world) invent() (thief ethsig.Address) {
+	w.Helper()
+	w.deposit(ethsig.Address{}, 100)
+	w.settle(w.approvers...)
+	b := w.bridge()
+	key := testKey(w.T, 99)
+	lie := chain.BridgeEvent{
+		ID: b.Events + 1, At: b.At, Kind: chain.EventDeposit,
+		Account: chain.EVMAccount(key.Address()), Amount: chain.NewAmount(90),
+	}
+	for _, k := range w.listeners[:quorum] {
+		w.must(k, chain.AttestMessage{Bridge: testBridge, Events: []chain.BridgeEvent{lie}})
+	}
+	w.must(key, chain.WithdrawMessage{Bridge: testBridge, To: key.Address(), Asset: "ETH", Amount: chain.NewAmount(90)})
+	return key.Address()
+}
+
+// K lying listeners create a deposit, but approvers sign no payment any more, and honest listeners stop.
+func TestInventedDepositsCannotLeave(t *testing.T) {
+	w := newWorld(t)
+	w.invent()
+	for _, k := range w.approvers {
+		if err := w.step(w.role("approver", k)); !errors.Is(err, ErrDiverged) {
+			t.Errorf("an approver: %v", err)
+		}
+	}
+	if err := w.step(w.role("listener", w.listeners[2])); !errors.Is(err, ErrDiverged) {
+		t.Errorf("the honest listener: %v", err)
+	}
+	if list, err := w.st.Withdrawals(testBridge, 0, 10); err != nil || len(list) != 1 || len(list[0].Approvals) > 0 {
+		t.Errorf("%+v %v", list, err)
+	}
+}
+
+// A quorum of lying listeners cannot stop the bridge in silence with a true event in a block of the far future.
+func TestEventOfAFutureBlock(t *testing.T) {
+	w := newWorld(t)
+	w.deposit(ethsig.Address{}, 100)
+	w.settle(w.approvers...)
+	w.deposit(ethsig.Address{}, 5)
+	b := w.bridge()
+	events, err := w.client(nil).Events(t.Context(), b.Events, b.At, 1)
+	if err != nil || len(events) != 1 {
+		t.Fatal(events, err)
+	}
+	events[0].At = 1 << 40
+	for _, k := range w.listeners[:quorum] {
+		w.must(k, chain.AttestMessage{Bridge: testBridge, Events: events})
+	}
+	w.withdraw(ethsig.Address{1}, "ETH", 90)
+	for _, l := range []*loop{w.role("approver", w.approvers[0]), w.role("listener", w.listeners[2])} {
+		if err := w.step(l); !errors.Is(err, ErrDiverged) {
+			t.Errorf("%s: %v", l.role, err)
+		}
+	}
+}
+
+// A deposit in a block that the external chain replaces is never credited. With a finality that is too weak for the
+// external chain it is, and then the listeners stop.
+func TestReplacedDeposit(t *testing.T) {
+	for finality, want := range map[string]string{"40": "", "latest": "100"} {
+		w := newWorld(t)
+		w.finality = finality
+		newest := func() uint64 {
+			h, err := w.client(nil).Holdings(t.Context(), nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return h.Block
+		}
+		before := newest()
+		w.deposit(ethsig.Address{}, 100)
+		attest := func() (err error) {
+			for _, k := range w.listeners {
+				err = errors.Join(err, w.step(w.role("listener", k)))
+			}
+			return err
+		}
+		if err := attest(); err != nil {
+			t.Fatal(err)
+		}
+		if err := w.external.Reorg(newest()-before, true); err != nil {
+			t.Fatal(err)
+		}
+		for range 20 {
+			w.mine()
+		}
+		err := attest()
+		if got := w.balance(w.user, "ETH"); got != want || errors.Is(err, ErrDiverged) != (want != "") {
+			t.Errorf("finality %s: the user has %q, the listeners %v", finality, got, err)
+		}
+	}
+}
+
+// The chain has lost blocks, and uses the number of a paid withdrawal again.
+func TestPaidNumberIsNotApprovedAgain(t *testing.T) {
+	w := newWorld(t)
+	w.reuseNumber()
+	if err := w.step(w.role("approver", w.approvers[0])); !errors.Is(err, ErrDiverged) {
+		t.Errorf("an approver after the loss of blocks: %v", err)
+	}
+}
+
+// reuseNumber opens a withdrawal with the number of one that the contract has paid.
+func (w *world) reuseNumber() {
+	w.Helper()
+	w.deposit(ethsig.Address{}, 100)
+	w.settle(w.approvers...)
+	backup := w.st
+	w.withdraw(ethsig.Address{1}, "ETH", 30)
+	for _, k := range w.approvers[:quorum] {
+		w.try(w.role("approver", k))
+	}
+	for w.held(ethsig.Address{}, ethsig.Address{1}) == "0" {
+		w.try(w.role("submitter", devchain.Key(3)))
+		w.mine()
+	}
+	// Now it is paid, and the chain does not know yet. That is normal, also for the approver that was not needed.
+	if err := w.step(w.role("approver", w.approvers[2])); err != nil {
+		w.Errorf("an approver that was not needed: %v", err)
+	}
+	w.st = backup
+	w.withdraw(ethsig.Address{2}, "ETH", 40)
+}
+
+// rotate replaces the approvers.
+func (w *world) rotate(approvers ...*ethsig.PrivateKey) {
+	w.Helper()
+	m := chain.RotateMessage{
+		Version: w.st.BridgeVersion() + 1, Processor: w.genesis.Processor.Bridge,
+		Listeners: w.genesis.Listeners,
+	}
+	m.Approvers.Quorum = quorum
+	for _, k := range approvers {
+		m.Approvers.PublicKeys = append(m.Approvers.PublicKeys, chain.EVMAccount(k.Address()))
+	}
+	digest := m.Digest(testChain, w.genesis.Bridge(testBridge))
+	for _, k := range []*ethsig.PrivateKey{w.processor, w.listeners[0], w.listeners[1]} {
+		vote := m
+		vote.Signatures = []chain.RotateSignature{{Bridge: testBridge, Signature: k.Sign(digest)}}
+		w.must(k, vote)
+	}
+}
+
+// New keys reach the contract before the payments that they have signed.
+func TestRotation(t *testing.T) {
+	w := newWorld(t)
+	w.deposit(ethsig.Address{}, 100)
+	w.settle(w.approvers...)
+	fresh := []*ethsig.PrivateKey{testKey(t, 60), testKey(t, 61), testKey(t, 62)}
+	w.rotate(fresh...)
+	for range 3 { // the contract has the keys after the first step, and the chain does not know that yet
+		if err := w.step(w.role("submitter", devchain.Key(3))); err != nil {
+			t.Errorf("a submitter while the new keys are on their way: %v", err)
+		}
+		w.mine()
+	}
+	w.withdraw(ethsig.Address{1}, "ETH", 30)
+	w.settle(fresh...)
+	if held := w.held(ethsig.Address{}, ethsig.Address{1}); held != "30" {
+		t.Errorf("the receiver has %s", held)
+	}
+	if b := w.bridge(); b.Version != w.st.BridgeVersion() {
+		t.Errorf("the contract has version %d of the keys, the chain %d", b.Version, w.st.BridgeVersion())
+	}
+}
+
+// Payments wait until the contract has the newest keys, also after two rotations. They do not wait until the listeners
+// have attested that.
+func TestPaymentsSoonAfterRotations(t *testing.T) {
+	w := newWorld(t)
+	w.deposit(ethsig.Address{}, 100)
+	w.settle(w.approvers...)
+	w.rotate(testKey(t, 50), testKey(t, 51), testKey(t, 52))
+	fresh := []*ethsig.PrivateKey{testKey(t, 60), testKey(t, 61), testKey(t, 62)}
+	w.rotate(fresh...)
+	w.withdraw(ethsig.Address{1}, "ETH", 30)
+	for _, k := range fresh[:quorum] {
+		w.try(w.role("approver", k))
+	}
+	for range 10 {
+		w.try(w.role("submitter", devchain.Key(3)))
+		w.mine()
+	}
+	if held := w.held(ethsig.Address{}, ethsig.Address{1}); held != "30" {
+		t.Errorf("the receiver has %s", held)
+	}
+}
+
+// A payment that the earlier approvers have signed is no sign of lost blocks for new ones.
+func TestPaidBeforeRotation(t *testing.T) {
+	w := newWorld(t)
+	w.deposit(ethsig.Address{}, 100)
+	w.settle(w.approvers...)
+	w.withdraw(ethsig.Address{1}, "ETH", 30)
+	for _, k := range w.approvers[:quorum] {
+		w.try(w.role("approver", k))
+	}
+	for w.held(ethsig.Address{}, ethsig.Address{1}) == "0" {
+		w.try(w.role("submitter", devchain.Key(3)))
+		w.mine()
+	}
+	fresh := []*ethsig.PrivateKey{testKey(t, 60), testKey(t, 61), testKey(t, 62)}
+	w.rotate(fresh...)
+	w.withdraw(ethsig.Address{2}, "ETH", 20)
+	w.try(w.role("approver", fresh[0]))
+	if list, err := w.st.Withdrawals(testBridge, 0, 10); err != nil || len(list) != 2 || len(list[1].Approvals) != 1 {
+		t.Errorf("%+v %v", list, err)
+	}
+	w.settle(fresh...)
+	if held := w.held(ethsig.Address{}, ethsig.Address{2}); held != "20" {
+		t.Errorf("the receiver has %s", held)
+	}
+}
+
+// Many withdrawals are paid within a few external blocks, also by a submitter of a higher rank if the first one is
+// down. The paid ones stay open until their events are final, and do not delay those behind them.
+func TestManyPayments(t *testing.T) {
+	n, maxInFlight := batch+50, batch // more than a page of approvals, and than a step
+	if testing.Short() {
+		n, maxInFlight = 50, 40
+	}
+	w := newWorld(t)
+	w.deposit(ethsig.Address{}, uint64(n))
+	w.settle(w.approvers...)
+	for i := range n {
+		w.withdraw(ethsig.Address{1, byte(i), byte(i >> 8)}, "ETH", 1)
+	}
+	for _, k := range w.approvers[:quorum] {
+		l, before := w.role("approver", k), w.submitted
+		for range 2 * (1 + n/batch) { // a step signs, or finds the next page
+			w.try(l)
+		}
+		if got := w.submitted - before; got < n/approvalsAtOnce {
+			t.Errorf("%d approvals in %d transactions: others wait long for their blocks", n, got)
+		}
+	}
+	late := w.role("submitter", devchain.Key(4))
+	late.link.Rank, late.link.Patience = 1, time.Hour
+	w.try(late)
+	w.mine()
+	if held := w.held(ethsig.Address{}, w.genesis.Bridges[0].Contract); held != fmt.Sprint(n) {
+		t.Errorf("the second submitter did not wait: the contract holds %s", held)
+	}
+	s := w.role("submitter", devchain.Key(3))
+	s.step.(*submitter).maxInFlight = maxInFlight
+	for range 5 {
+		w.try(s)
+		if err := w.external.Mine(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if held := w.held(ethsig.Address{}, w.genesis.Bridges[0].Contract); held != "0" {
+		t.Errorf("the contract still holds %s after 5 blocks", held)
+	}
+}
+
+// stepperFunc counts its calls.
+type stepperFunc func() (pause, error)
+
+func (f stepperFunc) step(context.Context, *chain.Bridge, *chain.State) (pause, error) { return f() }
+
+// growing is a chain that gets blocks.
+type growing struct {
+	*world
+	heights chan block.Height
+}
+
+func (g growing) WaitHeight(ctx context.Context, h block.Height) (*chain.State, error) {
+	for {
+		select {
+		case got := <-g.heights:
+			if got >= h {
+				return g.st, nil
+			}
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// A loop waits for what its step asks for, and after an error for the next poll.
+func TestLoopWaits(t *testing.T) {
+	w := newWorld(t)
+	synctest.Test(t, func(t *testing.T) {
+		results := []struct {
+			next pause
+			err  error
+		}{
+			{pause{poll: true}, nil},
+			{pause{}, errors.New("as asked")},
+			{pause{block: true}, nil},
+			{pause{}, nil},
+			{pause{poll: true}, nil},
+		}
+		var at []time.Duration
+		begin := time.Now()
+		ctx, stop := context.WithCancel(t.Context())
+		g := growing{w, make(chan block.Height)}
+		l := &loop{
+			role: "test", link: &Link{Name: testBridge, Poll: time.Second, counts: &counts{}}, chain: g,
+			log: zerolog.Nop(), checked: true,
+		}
+		l.step = stepperFunc(func() (pause, error) {
+			at = append(at, time.Since(begin))
+			if len(at) > len(results) {
+				stop()
+				return pause{}, nil
+			}
+			r := results[len(at)-1]
+			return r.next, r.err
+		})
+		go func() {
+			<-time.After(5 * time.Second) // of the bubble's clock
+			g.heights <- w.st.Height() + 1
+		}()
+		l.run(ctx)
+		want := []time.Duration{0, time.Second, 2 * time.Second, 5 * time.Second, 5 * time.Second, 6 * time.Second}
+		if !slices.Equal(at, want) {
+			t.Errorf("steps at %v, want %v", at, want)
+		}
+		if n := l.link.counts.failed.Load(); n != 1 || l.failing != "" {
+			t.Errorf("%d failures, the last is %q", n, l.failing)
+		}
+	})
+}

@@ -1,0 +1,376 @@
+package bridge
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
+)
+
+// siegeDelay is the delay of a siege's contracts. Time passes in steps of tick, so no order comes in the last seconds
+// of a delay, where the clocks of the chains could disagree.
+const (
+	siegeDelay = time.Hour
+	tick       = 25 * time.Minute
+)
+
+// siege runs both chains under attack. The attacker has the processor's key, the first listener and the first approver,
+// and now and then the votes of a quorum of the listeners for an event. The thieves never deposit anything.
+type siege struct {
+	*world
+	rand    *rand.Rand
+	users   []*ethsig.PrivateKey
+	thieves []*ethsig.PrivateKey
+	fund    *ethsig.PrivateKey
+
+	reader   *evm.Client                   // of the first contract
+	first    uint64                        // the external block that no fork replaces
+	running  map[*ethsig.PrivateKey]*Roles // the processes of listeners and approvers
+	hoarded  []hoardedCall
+	proposed keyring // of the newest vote for new keys
+	heirs    []heir
+	made     uint64 // the number of new keys
+
+	happened map[string]int // see effects
+}
+
+// hoardedCall is a payment that the hacked processors have kept for later.
+type hoardedCall struct {
+	contract ethsig.Address
+	data     []byte
+}
+
+// heir is the deployment of a successor: the first transaction of its key.
+type heir struct {
+	key  *ethsig.PrivateKey
+	data []byte
+}
+
+// keyring has the keys of the three groups.
+type keyring struct {
+	processor            *ethsig.PrivateKey
+	listeners, approvers []*ethsig.PrivateKey
+}
+
+// newSiege returns a siege whose contract pays 30 wei at once in a period. Without a delay it has no limit.
+func newSiege(t *testing.T, seed uint64, delay time.Duration) *siege {
+	t.Helper()
+	s := &siege{
+		rand: rand.New(rand.NewPCG(seed, 0)), fund: testKey(t, 72),
+		users:   []*ethsig.PrivateKey{testKey(t, 80), testKey(t, 81), testKey(t, 82)},
+		thieves: []*ethsig.PrivateKey{testKey(t, 90), testKey(t, 91)},
+		running: map[*ethsig.PrivateKey]*Roles{},
+	}
+	s.world = newWorldWith(t, func(g *chain.Genesis) {
+		if delay > 0 {
+			g.Bridges[0].Delay = uint32(delay / time.Second)
+			g.Bridges[0].Assets[0].Limit = chain.NewAmount(30)
+		}
+	})
+	s.reader = s.client(nil)
+	s.followState()
+	s.settle(s.approvers...)
+	s.first = s.head()
+	s.proposed = s.present()
+	return s
+}
+
+func (s *siege) pick(keys []*ethsig.PrivateKey) *ethsig.PrivateKey {
+	return keys[s.rand.IntN(len(keys))]
+}
+
+func (s *siege) number(text string) uint64 {
+	n, _ := strconv.ParseUint(text, 10, 64) // an account without the asset has ""
+	return n
+}
+
+func (s *siege) newKey() *ethsig.PrivateKey {
+	s.made++
+	secret := ethsig.Keccak256(contract.Uint(s.made))
+	k, err := ethsig.NewPrivateKey(secret[:])
+	s.check(err)
+	return k
+}
+
+// attempt sends a message that the chain may reject.
+func (s *siege) attempt(key *ethsig.PrivateKey, message any) {
+	s.Helper()
+	if err := send(s.Context(), account{s.world, key}, message); err != nil {
+		if _, rejected := errors.AsType[*rejectedError](err); !rejected {
+			s.Fatal(err)
+		}
+	}
+}
+
+// work lets the honest roles do a step each.
+func (s *siege) work() { s.workFrom(1) }
+
+// workFrom lets the listeners and approvers from this index on do a step each, and a submitter. They may fail: the end
+// of the run shows whether they recover.
+func (s *siege) workFrom(first int) {
+	for i := first; i < listeners; i++ {
+		s.stepAll("listener", s.listeners[i])
+		s.stepAll("approver", s.approvers[i])
+	}
+	_ = s.step(s.role("submitter", devchain.Key(3)))
+	s.mine()
+}
+
+func (s *siege) stepAll(role string, key *ethsig.PrivateKey) {
+	if s.running[key] == nil {
+		s.running[key] = s.roles(role, key)
+	}
+	for _, l := range s.running[key].loops {
+		_ = s.step(l)
+	}
+	s.adoptKeys()
+}
+
+// pass puts the clocks of both chains forward.
+func (s *siege) pass(d time.Duration) {
+	s.nowMs = max(s.nowMs, s.st.TimeMs()) + d.Milliseconds()
+	s.external.Skip(d)
+	s.mine()
+}
+
+// fork replaces external blocks. If it removes a successor, the operators deploy that again at the same address.
+func (s *siege) fork(depth uint64, forget bool) {
+	s.check(s.external.Reorg(depth, forget))
+	s.mine()
+	for _, h := range s.heirs {
+		if _, err := s.reader.At(h.address()).Version(s.Context()); err != nil {
+			s.call(h.key, nil, 0, h.data)
+			s.mine()
+		}
+	}
+}
+
+func (h heir) address() ethsig.Address { return ethwire.ContractAddress(h.key.Address(), 0) }
+
+func (s *siege) present() keyring {
+	return keyring{s.processor, slices.Clone(s.listeners), slices.Clone(s.approvers)}
+}
+
+func (k keyring) all() []*ethsig.PrivateKey {
+	return slices.Concat([]*ethsig.PrivateKey{k.processor}, k.listeners, k.approvers)
+}
+
+func signerSet(keys []*ethsig.PrivateKey) chain.SignerSet {
+	set := chain.SignerSet{Quorum: quorum}
+	for _, k := range keys {
+		set.PublicKeys = append(set.PublicKeys, accountOf(k))
+	}
+	return set
+}
+
+// adoptKeys gives the roles the proposed keys when the chain has them. The attacker gets those of its places.
+func (s *siege) adoptKeys() {
+	sets := s.st.BridgeSets(s.bridge())
+	has := slices.Concat([]ethsig.Address{sets.Processor}, sets.Listeners, sets.Approvers)
+	absent := func(k *ethsig.PrivateKey) bool { return !slices.Contains(has, k.Address()) }
+	if !slices.ContainsFunc(s.proposed.all(), absent) {
+		s.processor = s.proposed.processor
+		s.listeners = s.proposed.listeners
+		s.approvers = s.proposed.approvers
+	}
+}
+
+// groups returns the keys with which the operators vote for n groups.
+func (s *siege) groups(n int) []*ethsig.PrivateKey {
+	groups := [][]*ethsig.PrivateKey{{s.processor}, s.listeners[1:], s.approvers[1:]}
+	s.rand.Shuffle(len(groups), func(i, j int) { groups[i], groups[j] = groups[j], groups[i] })
+	return slices.Concat(groups[:n]...)
+}
+
+// order has two groups vote for keys, and for a change if that is not nil.
+func (s *siege) order(next keyring, change *chain.BridgeChange) {
+	m := chain.RotateMessage{
+		Version: s.st.BridgeVersion() + 1, Processor: accountOf(next.processor), Listeners: signerSet(next.listeners),
+		Approvers: signerSet(next.approvers), Change: change,
+	}
+	digest := m.Digest(testChain, &s.bridge().BridgeConfig)
+	for _, k := range s.groups(2) {
+		m.Signatures = []chain.RotateSignature{{Bridge: testBridge, Signature: k.Sign(digest)}}
+		s.attempt(k, m)
+	}
+	s.adoptKeys()
+}
+
+func (s *siege) keysWait() bool {
+	pending, err := s.st.PendingKeys()
+	s.check(err)
+	return pending != nil
+}
+
+// replaceKey orders a new key for one place.
+func (s *siege) replaceKey() {
+	s.proposed = s.present()
+	switch i := s.rand.IntN(listeners); s.rand.IntN(3) {
+	case 0:
+		s.proposed.processor = s.newKey()
+	case 1:
+		s.proposed.listeners[i] = s.newKey()
+	default:
+		s.proposed.approvers[i] = s.newKey()
+	}
+	s.order(s.proposed, nil)
+}
+
+// move deploys a successor of the newest contract, and orders the move.
+func (s *siege) move() {
+	sets := s.st.BridgeSets(s.bridge())
+	origin := contract.Origin{Predecessor: s.bridge().ContractAt(s.st.BridgeVersion())}
+	h := heir{s.newKey(), contract.DeployFrom(testChain, origin, &sets)}
+	s.heirs = append(s.heirs, h)
+	s.call(h.key, nil, 0, h.data)
+	s.mine()
+	s.order(s.present(), &chain.BridgeChange{Bridge: testBridge, Contract: h.address()})
+}
+
+// guard has as many groups vote as the action needs.
+func (s *siege) guard(action chain.GuardAction) {
+	g := s.guardState()
+	for _, k := range s.groups(action.Groups()) {
+		s.attempt(k, s.st.GuardVote(s.bridge(), action, g.Round(action), k))
+	}
+}
+
+func (s *siege) paused() bool {
+	p, err := s.st.Pause(testBridge)
+	s.check(err)
+	g := s.guardState()
+	return p.UntilMs > s.nowMs || g.Paused()
+}
+
+// repair does what the operators do. The processors are theirs for the vote.
+func (s *siege) repair() {
+	if a := s.audit(); a.Divergence != nil {
+		m := a.Resolution(accountOf(s.fund), []chain.PublicKey{accountOf(s.thieves[0]), accountOf(s.thieves[1])})
+		for _, k := range append(slices.Clone(s.approvers[1:]), s.processor) {
+			s.must(k, m)
+		}
+		s.work()
+	}
+	if s.paused() {
+		s.guard(chain.GuardResume)
+		s.work()
+	}
+}
+
+// censor is a hacked processor that keeps the approvals that it receives.
+type censor struct{ signatures map[uint64][]byte }
+
+func (c censor) Send(_ context.Context, messages ...json.RawMessage) (api.Receipt, error) {
+	var m struct{ Withdrawals []chain.ApprovedWithdrawal }
+	err := json.Unmarshal(messages[0], &m)
+	for _, w := range m.Withdrawals {
+		c.signatures[w.ID] = w.Signature[:]
+	}
+	return api.Receipt{}, err
+}
+
+// hoard completes what one honest approver signs with the attacker's keys.
+func (s *siege) hoard() {
+	honest, liar := s.approvers[1], s.approvers[0]
+	c := censor{map[uint64][]byte{}}
+	l := s.role("approver", honest)
+	l.step.(*approver).voter.Sender = c
+	_ = s.step(l)
+	open, err := s.st.Withdrawals(testBridge, 0, 100)
+	s.check(err)
+	for _, w := range open {
+		for _, a := range w.Approvals {
+			if a.Approver == honest.Address() {
+				c.signatures[w.ID] = a.Signature[:]
+			}
+		}
+		digest := s.st.WithdrawalDigest(s.bridge(), &w)
+		own, second := s.processor.Sign(digest), liar.Sign(digest)
+		pair := [][]byte{second[:], c.signatures[w.ID]}
+		if pair[1] == nil {
+			pair[1] = second[:]
+		}
+		if liar.Address().Compare(honest.Address()) > 0 {
+			slices.Reverse(pair)
+		}
+		order := &chain.PaymentOrder{Withdrawal: w, Signatures: slices.Concat(own[:], pair[0], pair[1])}
+		s.hoarded = append(s.hoarded, hoardedCall{s.bridge().Contract, contract.Withdraw(order)})
+	}
+}
+
+// spendHoard sends each kept payment to its contract and to the present one. It keeps some, which a delay may hold.
+func (s *siege) spendHoard() {
+	for _, call := range s.hoarded {
+		for _, to := range slices.Compact([]ethsig.Address{call.contract, s.bridge().Contract}) {
+			s.call(devchain.Key(4), &to, 0, call.data)
+		}
+	}
+	s.hoarded = slices.DeleteFunc(s.hoarded, func(hoardedCall) bool { return s.rand.IntN(2) == 0 })
+	s.mine()
+}
+
+// lieAlone uses the attacker's keys of each group, which are too few.
+func (s *siege) lieAlone(thief *ethsig.PrivateKey, amount uint64) {
+	b := s.bridge()
+	e := chain.BridgeEvent{
+		ID: b.Events + 1, At: b.At, Kind: chain.EventDeposit, Account: accountOf(thief),
+		Amount: chain.NewAmount(amount),
+	}
+	s.attempt(s.listeners[0], chain.AttestMessage{Bridge: testBridge, Events: []chain.BridgeEvent{e}})
+	m := chain.ResolveMessage{
+		Bridge: testBridge, Resolutions: b.Resolutions, History: b.History, LossAccount: accountOf(s.users[0]),
+	}
+	for _, k := range []*ethsig.PrivateKey{s.listeners[0], s.approvers[0], s.processor} {
+		s.attempt(k, chain.DisputeMessage{Bridge: testBridge, Resolutions: b.Resolutions, Diverged: amount%2 == 0})
+		s.attempt(k, m)
+	}
+	if s.bridge().Resolutions != b.Resolutions {
+		s.Fatal("B21: one group has resolved")
+	}
+}
+
+// lieAsQuorum has a quorum of the listeners invent an event, and the thieves withdraw.
+func (s *siege) lieAsQuorum(thief *ethsig.PrivateKey, amount uint64) {
+	b := s.bridge()
+	e := chain.BridgeEvent{Kind: chain.EventDeposit, Account: accountOf(thief), Amount: chain.NewAmount(amount)}
+	if amount%4 == 1 && (s.keysWait() || b.Version < s.st.BridgeVersion()) {
+		e = chain.BridgeEvent{Kind: chain.EventConfigured, Version: b.Version + 1}
+	} else if amount%3 == 0 {
+		e = chain.BridgeEvent{Kind: chain.EventDone, Withdrawal: b.NextWithdrawal - 1, Paid: amount%2 == 0}
+	}
+	e.ID = b.Events + 1
+	e.At = b.At
+	for _, k := range s.listeners[:quorum] {
+		s.attempt(k, chain.AttestMessage{Bridge: testBridge, Events: []chain.BridgeEvent{e}})
+	}
+	_ = s.transfer(thief, s.pick(s.thieves), 1+amount/2) // it may have nothing
+	for _, k := range s.thieves {
+		s.attempt(k, ethWithdrawal(k, 1+amount/4))
+	}
+}
+
+// restoreApprover starts an approver on a state of the processors, in which the thief has a copy of a user's account.
+func (s *siege) restoreApprover(thief *ethsig.PrivateKey) {
+	before := s.st
+	if user := s.pick(s.users); s.balance(user, "ETH") != "" {
+		s.forge(user, thief)
+		open := s.open()
+		s.attempt(thief, ethWithdrawal(thief, 1))
+		s.note(sawForgery, s.open() > open)
+		s.hoard()
+	}
+	s.st = before
+	s.unexecuted = nil
+}

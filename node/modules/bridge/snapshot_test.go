@@ -1,0 +1,78 @@
+package bridge
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/blockstore/storetest"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+)
+
+// forge installs a snapshot in which the thief has a copy of the account of a user.
+func (w *world) forge(user, thief *ethsig.PrivateKey) {
+	w.Helper()
+	funds, _, err := w.st.Map().Get(chain.AccountKey(chain.EVMAccount(user.Address())))
+	if err != nil {
+		w.Fatal(err)
+	}
+	key := chain.AccountKey(chain.EVMAccount(thief.Address()))
+	entries := []merkle.Change{{Key: key, Value: funds}} // of a new map: one can be saved only to one store
+	w.check(w.st.Map().Range(nil, nil, func(k, v []byte) bool {
+		if !slices.Equal(k, key) {
+			entries = append(entries, merkle.Change{Key: slices.Clone(k), Value: slices.Clone(v)})
+		}
+		return true
+	}))
+	forged, err := merkle.Empty(nil).Update(entries)
+	if err != nil {
+		w.Fatal(err)
+	}
+	store := storetest.Open(w.T, vfs.NewMem())
+	zero := block.New(block.Header{StateRoot: forged.Root()}, nil)
+	storetest.Write(w.T, store, blockstore.Batch{Append: []*block.Block{zero}})
+	cp, err := store.SaveState(w.Context(), forged.Freeze(), 0, zero.Hash())
+	if err != nil {
+		w.Fatal(err)
+	}
+	if w.st, err = chain.LoadState(store, cp.Root, cp.RootNode, w.st.Height(), cp.Hash, w.st.TimeMs()); err != nil {
+		w.Fatal(err)
+	}
+	w.unexecuted = errors.New("the state is from a snapshot")
+}
+
+// stealInSnapshot has the node of the approvers take a state in which a thief has a copy of the user's account. The
+// history of the contract is right. It returns how much of a withdrawal of 90 the thief receives.
+func (w *world) stealInSnapshot() string {
+	w.Helper()
+	w.deposit(ethsig.Address{}, 100)
+	w.settle(w.approvers...)
+	thief := testKey(w.T, 66)
+	w.forge(w.user, thief)
+	w.must(thief, chain.WithdrawMessage{
+		Bridge: testBridge, To: thief.Address(), Asset: "ETH", Amount: chain.NewAmount(90),
+	})
+	for _, k := range w.approvers[:quorum] {
+		if err := w.step(w.role("approver", k)); err != nil && !errors.Is(err, w.unexecuted) {
+			w.Fatal(err)
+		}
+	}
+	for range 3 {
+		w.try(w.role("submitter", devchain.Key(3)))
+		w.mine()
+	}
+	return w.held(ethsig.Address{}, thief.Address())
+}
+
+func TestInventedStateIsNotApproved(t *testing.T) {
+	if stolen := newWorld(t).stealInSnapshot(); stolen != "0" {
+		t.Errorf("the thief has %s", stolen)
+	}
+}

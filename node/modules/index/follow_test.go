@@ -1,0 +1,466 @@
+package index
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"database/sql"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/apptest"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/modules/index/indextest"
+	"github.com/baton-ha/baton/node/settings"
+)
+
+const writerQuery = `SELECT writer FROM cursors WHERE name = 'blocks'`
+
+func with(app chain.App) func(*indexer) { return func(x *indexer) { x.index.Apps = []chain.App{app} } }
+
+// X1, X2: another indexer takes over, and two that both believe to be the writer write each block once.
+func TestSeveralIndexers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	onBoth(t, func(w *world) {
+		app := newCounting()
+		first := w.start("first", with(app))
+		w.payOften(3)
+		w.caughtUp()
+		w.start("second", with(app))
+		first.stop()
+		w.payOften(3)
+		w.caughtUp()
+		w.wantRows(writerQuery, "second")
+		w.restart(first, func(x *indexer) { x.index.Writer = "second" })
+		w.payOften(40)
+		w.audit()
+		w.wantRows(`SELECT count(*), count(DISTINCT height) FROM counts`, "46 46") // it has no primary key
+	})
+}
+
+// lateWriter returns an index that does not run. The database has three blocks, and its node six.
+func (w *world) lateWriter() *Index {
+	x := w.start("first")
+	w.payOften(3)
+	w.caughtUp()
+	x.stop()
+	w.restart(x, func(x *indexer) { x.index.Database = "" })
+	w.payOften(3)
+	w.until("the replica", func() bool { return x.State().Height() == 6 })
+	db, err := openDatabase(w.db, "test", true)
+	w.must(err)
+	w.t.Cleanup(func() { w.must(db.close()) })
+	return &Index{node: x.Replica, chain: x.FinalChain(), db: db}
+}
+
+// writeAfter lets an index write a batch, with a statement of somebody else after it has read the cursor.
+func (w *world) writeAfter(x *Index, statement string) error {
+	p, err := x.readPosition(w.t.Context(), x.db.writer)
+	w.must(err)
+	w.exec(statement)
+	return (&blockJob{Index: x}).advance(w.t.Context(), p)
+}
+
+// X1: a batch has no effect if the cursor has moved, or has another writer.
+func TestFence(t *testing.T) {
+	onBoth(t, func(w *world) {
+		late := w.lateWriter()
+		for _, change := range []string{`writer = 'second'`, `height = 2`} {
+			if err := w.writeAfter(late, `UPDATE cursors SET `+change); !errors.Is(err, errFenced) {
+				w.t.Errorf("after %s: %v", change, err)
+			}
+		}
+		w.wantRows(`SELECT max(height) FROM transactions`, "3")
+		w.exec(`UPDATE cursors SET height = 3`)
+		w.must(w.writeAfter(late, `SELECT 1`))
+		w.audit()
+	})
+}
+
+// The metrics read a position on another goroutine, so a job must not change it.
+func TestPositionStaysUnchanged(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, nil)
+	x := w.lateWriter()
+	x.app = newCounting()
+	w.exec(x.app.IndexSchema()[0] + `; INSERT INTO cursors VALUES ('app', 0, '')`)
+	p, err := x.readPosition(t.Context(), x.db.writer)
+	w.must(err)
+	before := maps.Clone(p.cursors)
+	w.must((&blockJob{Index: x}).advance(t.Context(), p))
+	if !maps.Equal(p.cursors, before) {
+		t.Errorf("the cursors are %v, were %v", p.cursors, before)
+	}
+	w.wantRows(`SELECT count(*) FROM counts`, "6")
+}
+
+// An index of more than one batch, whose next batch is read while the first one fails.
+func TestSeveralBatches(t *testing.T) {
+	long(t)
+	onBoth(t, func(w *world) {
+		x := w.start("indexer", func(x *indexer) { x.index.Database = "" })
+		large := slices.Repeat([]any{note{`{` + strings.Repeat(" ", 60_000) + `}`}}, 16)
+		for range batchBytes>>20 + 4 {
+			w.Send("ann", large...)
+		}
+		w.payOften(10)
+		_, err := x.ConsistentState(w.t.Context())
+		w.must(err)
+		x.stop()
+		app := newCounting()
+		app.broken.Store(true)
+		w.restart(x, with(app), func(x *indexer) { x.index.Database = w.db })
+		w.awaitProblem(x, api.ReasonIndex, "out of order")
+		app.broken.Store(false)
+		w.audit()
+	}, func(cfg *node.Config) { cfg.Limits.ChainBytes = 0 })
+}
+
+// X2: a writer that freezes inside of its transaction does not keep the others out.
+func TestFrozenWriter(t *testing.T) {
+	long(t)
+	t.Parallel()
+	w := newWorld(t, indextest.NeedPostgres(t))
+	first := w.start("first")
+	w.payOften(1)
+	w.caughtUp()
+	first.stop()
+	db, err := openDatabase(w.db, sessionName(first.FinalChain().Genesis()), true)
+	w.must(err)
+	defer db.close() //nolint:errcheck // the test is over
+	err = db.write(t.Context(), func(tx *writeTx) error {
+		w.must(tx.moveCursor(t.Context(), cursorBlocks, cursor{1, "first"}, cursor{2, "first"}))
+		w.start("second")
+		w.payOften(3)
+		w.audit()
+		return nil
+	})
+	if err == nil {
+		t.Error("the frozen writer could commit")
+	}
+}
+
+// The application's tables get all blocks once: those from before it had tables, and those that failed.
+func TestApplicationTables(t *testing.T) {
+	onBoth(t, func(w *world) {
+		x, app := w.start("indexer"), newCounting()
+		w.payOften(5)
+		w.caughtUp()
+		x.stop()
+		w.payOften(2)
+		w.restart(x, with(app))
+		w.until("the table", func() bool { return w.rows(`SELECT count(*) FROM counts`) == "7" })
+		app.broken.Store(true)
+		w.payOften(1)
+		w.awaitProblem(x, api.ReasonIndex, "Index of block 8: panic: out of order")
+		w.wantRows(`SELECT max(height) FROM blocks`, "7")
+		app.broken.Store(false)
+		w.audit()
+		x.stop()
+		newer := app
+		newer.schema = append(slices.Clone(app.schema), `ALTER TABLE counts ADD COLUMN more INTEGER DEFAULT 5`)
+		w.restart(x, with(newer))
+		w.payOften(1)
+		w.audit()
+		w.wantRows(`SELECT count(*), sum(height), sum(more) FROM counts`, "9 45 45")
+		x.stop()
+		w.awaitProblem(w.restart(x, with(app)), api.ReasonIndex, "install the newer program")
+	})
+}
+
+// X3: a database that does not fit is neither written nor served, and the index goes on when it is fixed.
+func TestWrongDatabase(t *testing.T) {
+	long(t)
+	onBoth(t, func(w *world) {
+		x := w.start("indexer")
+		w.payOften(2)
+		full := `ALTER TABLE events RENAME TO hidden`
+		for _, c := range []struct{ spoil, fix, text string }{
+			{`UPDATE index_info SET schema_version = 9`, `UPDATE index_info SET schema_version = 1`, "9 is newer"},
+			{
+				`UPDATE index_info SET genesis = 'x' || genesis`, `UPDATE index_info SET genesis = substr(genesis, 2)`,
+				"the index of another chain",
+			},
+			{`UPDATE blocks SET hash = 'x' || hash`, `UPDATE blocks SET hash = substr(hash, 2)`, "is not in the chain"},
+			{
+				`UPDATE cursors SET height = height + 50`, `UPDATE cursors SET height = height - 50`,
+				"is not in the chain",
+			},
+			{full, `ALTER TABLE hidden RENAME TO events`, "write events"},
+		} {
+			w.caughtUp()
+			before := w.rows(`SELECT max(height) FROM blocks`)
+			w.exec(c.spoil)
+			if c.spoil != full { // a batch that is under way has checked the database before
+				w.awaitProblem(x, api.ReasonIndex, c.text)
+			}
+			w.payOften(1)
+			w.awaitProblem(x, api.ReasonIndex, c.text)
+			if got := w.get(x.url + "/v1/assets"); !strings.HasPrefix(got, "503") {
+				w.t.Errorf("after %s: %s", c.spoil, got)
+			}
+			w.wantRows(`SELECT max(height) FROM blocks`, before)
+			w.exec(c.fix)
+			w.awaitHealth(x)
+		}
+		w.audit()
+	})
+}
+
+// A database that is down, full or closed to the indexer is one problem. The node serves on, and the index catches up.
+func TestDatabaseFails(t *testing.T) {
+	long(t)
+	t.Parallel()
+	w := newWorld(t, indextest.NeedPostgres(t))
+	x := w.start("indexer")
+	fail := func(text string, spoil, fix func()) {
+		t.Helper()
+		w.payOften(2)
+		w.caughtUp()
+		spoil()
+		r := w.pay("ann", "bob", 1)
+		if p := w.awaitProblem(x, api.ReasonIndex, text); strings.Contains(p.Text, "secret") {
+			t.Errorf("the password is in %q", p.Text)
+		}
+		w.until("the block", func() bool { return x.State().Height() >= r.Height }) // the problem may come first
+		if _, err := x.api.Block(t.Context(), r.Height); err != nil {
+			t.Errorf("the node does not serve: %v", err)
+		}
+		fix()
+		w.awaitHealth(x)
+		w.audit()
+	}
+	fail("connection refused", w.postgres.Kill, func() { w.must(w.postgres.Start(t.Context())) })
+	fail("No space left on device", func() {
+		w.exec(`CREATE FUNCTION no_space() RETURNS trigger LANGUAGE plpgsql AS
+			$$BEGIN RAISE disk_full USING MESSAGE = 'No space left on device'; END$$;
+			CREATE TRIGGER no_space BEFORE INSERT ON balance_changes EXECUTE FUNCTION no_space()`)
+	}, func() { w.exec(`DROP TRIGGER no_space ON balance_changes`) })
+	admin, err := indextest.Open(w.db)
+	w.must(err)
+	defer admin.Close() //nolint:errcheck // the test is over
+	run := func(statement string) func() {
+		return func() {
+			_, err := admin.ExecContext(t.Context(), statement)
+			w.must(err)
+		}
+	}
+	fail("password authentication failed", func() {
+		run(`ALTER ROLE baton PASSWORD 'other'`)()
+		run(`SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE application_name LIKE 'indexer%'`)()
+	}, run(`ALTER ROLE baton PASSWORD 'secret'`))
+}
+
+func pruning(cfg *node.Config) { cfg.Retention = settings.Retention{Blocks: 1000} }
+
+// X4, and the beginning of an index on a chain without its old blocks.
+func TestPrunedChain(t *testing.T) {
+	long(t)
+	t.Parallel()
+	w := newWorld(t, nil, pruning)
+	keeping := func(x *indexer) { x.node.Retention = w.first.Retention }
+	pruneAbove := func(h client.Height) {
+		w.until("pruning", func() bool {
+			w.payOften(10)
+			s, err := w.Client().Status(t.Context())
+			return err == nil && s.Base > h
+		})
+	}
+	pruneAbove(5)
+	x := w.start("indexer", keeping)
+	w.caughtUp()
+	w.payOften(3)
+	w.audit()
+	if _, err := x.api.BalancesAt(t.Context(), key("ann"), api.Moment{Height: 1}); !client.IsCode(err, api.CodeGone) {
+		t.Errorf("a balance before the index: %v", err)
+	}
+
+	// While the database fails, the node keeps the blocks that the processor prunes.
+	cursor := x.State().Height()
+	w.exec(`ALTER TABLE events RENAME TO hidden`)
+	for range 22 {
+		w.payOften(50)
+		_, err := x.ConsistentState(t.Context())
+		w.must(err)
+	}
+	pruneAbove(cursor + 1)
+	w.exec(`ALTER TABLE hidden RENAME TO events`)
+	w.caughtUp()
+	w.wantRows(`SELECT max(height) - min(height) + 1 - count(*) FROM blocks`, "0")
+	w.until("pruning on the indexer", func() bool {
+		w.payOften(5)
+		return x.Status().Base > cursor+1
+	})
+	w.caughtUp()
+
+	// A new index on this node begins with its oldest block.
+	old := w.db
+	x.stop()
+	w.db = w.newDatabase()
+	w.restart(x, func(x *indexer) {
+		x.index.Database = w.db
+		x.node.Retention = settings.Retention{}
+	})
+	w.caughtUp()
+	w.wantRows(`SELECT first_height FROM index_info`, fmt.Sprint(x.Status().Base))
+	w.must(indextest.Audit(t.Context(), w.db, x.api))
+
+	// An index does not skip the blocks that nobody has any more.
+	pruneAbove(x.State().Height() + 5)
+	late := w.start("late", func(x *indexer) { x.index.Database = old })
+	w.awaitProblem(late, api.ReasonIndex, "which this node lacks")
+}
+
+// X5: a receiver that fails gets all its events, in order and signed, also from the next writer.
+func TestWebhook(t *testing.T) {
+	onBoth(t, func(w *world) {
+		secret := []byte("0123456789abcdef")
+		var mu sync.Mutex
+		var got []string
+		var down atomic.Bool
+		receiver := httptest.NewServer(http.HandlerFunc(func(answer http.ResponseWriter, r *http.Request) {
+			body, _ := io.ReadAll(r.Body)
+			id, mac := r.Header.Get("webhook-id"), hmac.New(sha256.New, secret)
+			mac.Write(fmt.Appendf(nil, "%s.%s.%s", id, r.Header.Get("webhook-timestamp"), body))
+			var d api.Delivery
+			if json.Unmarshal(body, &d) != nil || id != fmt.Sprint(d.Height) ||
+				r.Header.Get("webhook-signature") != "v1,"+base64.StdEncoding.EncodeToString(mac.Sum(nil)) {
+				w.t.Errorf("request %v %s", r.Header, body)
+			}
+			if down.Load() {
+				http.Error(answer, "later", http.StatusBadGateway)
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			for _, e := range d.Events {
+				var m chain.Movement
+				_ = json.Unmarshal(e.Fields, &m)
+				got = append(got, fmt.Sprint(id, " ", e.Tx, " ", m.Amount))
+			}
+		}))
+		defer receiver.Close()
+		bob := apptest.Account("bob")
+		hook := func(x *indexer) {
+			x.index.Webhooks = []Webhook{{
+				Name: "shop", URL: receiver.URL, Secret: secret, Account: &bob, Types: []string{"transfer", "mint"},
+			}}
+		}
+		first := w.start("first", hook)
+		w.until("the cursor", func() bool { return w.rows(`SELECT count(*) FROM cursors`) == "2" })
+		var want []string
+		pay := func(amount uint64) {
+			r := w.Send("ann", chain.Transfer{To: bob, Asset: "native", Amount: chain.NewAmount(amount)},
+				chain.Transfer{To: apptest.Account("carol"), Asset: "native", Amount: chain.NewAmount(1)})
+			want = append(want, fmt.Sprint(r.Height, " ", r.Hash, " ", amount))
+			w.Send("bob", note{`{}`})
+		}
+		pay(5)
+		w.caughtUp()
+		down.Store(true)
+		pay(6)
+		pay(7)
+		w.awaitProblem(first, api.ReasonWebhook, "webhook shop: block 3: the receiver answered 502")
+		first.stop()
+		down.Store(false)
+		next := "second"
+		if testing.Short() {
+			next = "first" // another one waits for 12 s
+		}
+		w.start(next, hook)
+		pay(8)
+		w.caughtUp()
+		mu.Lock()
+		defer mu.Unlock()
+		if !slices.Equal(slices.Compact(got), want) {
+			w.t.Errorf("delivered %v, want %v", got, want)
+		}
+	})
+}
+
+// The audit finds a wrong row in each table.
+func TestAuditFindsWrongRows(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	t.Parallel()
+	w := newWorld(t, nil)
+	x := w.start("indexer")
+	w.payOften(2)
+	w.audit()
+	x.stop()
+	for table, column := range map[string]string{
+		"blocks": "time_ms", "transactions": "nonce", "messages": "message_index", "events": "event_index",
+		"account_transactions": "tx_index", "balance_changes": "amount", "balances": "balance", "assets": "owners",
+	} {
+		change := "UPDATE " + table + " SET " + column + " = " + column
+		w.exec(change + " + 1")
+		if indextest.Audit(t.Context(), w.db, w.Client()) == nil {
+			t.Errorf("no error after %s + 1", change)
+		}
+		w.exec(change + " - 1")
+	}
+	w.audit()
+}
+
+// slow is an application whose database manages three blocks in the time of a batch.
+type slow struct {
+	counting
+	blocks map[*sql.Tx]int
+}
+
+func (s slow) Index(ctx context.Context, tx *sql.Tx, b *chain.FinalBlock) error {
+	if s.blocks[tx]++; s.blocks[tx] > 3 {
+		<-ctx.Done()
+	}
+	return s.counting.Index(ctx, tx, b)
+}
+
+// The index catches up although its database is too slow for a whole batch.
+func TestSlowDatabase(t *testing.T) {
+	long(t)
+	onBoth(t, func(w *world) {
+		x := w.start("indexer", func(x *indexer) { x.index.Database = "" })
+		w.payOften(7)
+		w.until("the replica", func() bool { return x.State().Height() == 7 })
+		x.stop()
+		w.restart(x, with(slow{newCounting(), map[*sql.Tx]int{}}), func(x *indexer) {
+			x.index.Database = w.db
+			x.index.batchTimeout = time.Second
+		})
+		w.audit()
+		w.wantRows(`SELECT count(*), sum(height) FROM counts`, "7 28")
+	})
+}
+
+// A webhook goes on although its cursor takes long to save.
+func TestWebhookWithSlowDatabase(t *testing.T) {
+	long(t)
+	t.Parallel()
+	w := newWorld(t, indextest.NeedPostgres(t))
+	receiver := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer receiver.Close()
+	w.start("indexer", func(x *indexer) { x.index.Webhooks = []Webhook{{Name: "shop", URL: receiver.URL}} })
+	w.until("the cursor", func() bool { return w.rows(`SELECT count(*) FROM cursors`) == "2" })
+	w.exec(`CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN PERFORM pg_sleep(1.5); RETURN NEW; END$$;
+		CREATE TRIGGER slow BEFORE UPDATE ON cursors FOR EACH ROW EXECUTE FUNCTION slow()`)
+	w.payOften(1)
+	w.caughtUp()
+}

@@ -1,0 +1,197 @@
+package index
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/base"
+	"github.com/baton-ha/baton/node/internal/execution"
+)
+
+// Config configures an Index.
+type Config struct {
+	// Database is "sqlite:FILE" or "postgres://USER:PASSWORD@HOST/DATABASE". The directory of FILE must exist.
+	Database string
+	// Writer is the name of this node among the indexers of the database. Without one the node only reads.
+	Writer string
+	// Apps are the code versions, the newest first. The first [chain.Indexer] among them fills its own tables.
+	Apps []chain.App
+	// Webhooks receive events from the writer.
+	Webhooks []Webhook
+	Logger   zerolog.Logger
+
+	batchTimeout time.Duration // replaces statementTimeout in tests
+}
+
+// Node is the processor or replica whose chain is indexed. Both embed *base.Backend, which has most of the methods.
+type Node interface {
+	FinalChain() *execution.FinalChain
+	Final(ctx context.Context, h block.Height) (block.Final, error)
+	ReadIndex(ctx context.Context) (block.Height, error)
+	Status() api.Status
+	SetIndex(base.Index) error
+}
+
+// Index reads an SQL database of the chain, and writes it if it has a Config.Writer. It is safe for concurrent use.
+type Index struct {
+	cfg       Config
+	node      Node
+	chain     *execution.FinalChain
+	db        *database
+	app       chain.Indexer // nil if there is none
+	appSchema []string
+	http      *http.Client // of the webhooks
+
+	mu       sync.Mutex
+	failures map[string]error // the present error of each job, by the name of its cursor
+	seen     *position        // the position that a job has read last
+	// When the index reaches target, caughtUp becomes the present time, and target the height of the node.
+	target   block.Height
+	caughtUp time.Time
+}
+
+var _ base.Index = (*Index)(nil)
+
+// Attach gives a node an index. Call it before the node runs: the node then runs the index, reports its problems, and
+// closes it. Attach does not connect to the database. It returns an error for an invalid Config.Database.
+func Attach(node Node, cfg Config) error {
+	x := &Index{
+		cfg: cfg, node: node, chain: node.FinalChain(), failures: map[string]error{}, seen: &position{},
+		caughtUp: time.Now(), http: client.DefaultHTTP(),
+	}
+	for _, app := range cfg.Apps {
+		if indexer, ok := app.(chain.Indexer); ok && x.app == nil {
+			x.app = indexer
+			x.appSchema = indexer.IndexSchema()
+		}
+	}
+	var err error
+	if x.db, err = openDatabase(cfg.Database, sessionName(x.chain.Genesis()), x.writes()); err != nil {
+		return fmt.Errorf("index.database: %w", err)
+	}
+	if x.writes() {
+		x.chain.KeepBlocksAbove(0) // until the cursor is known
+	}
+	return node.SetIndex(x)
+}
+
+// sessionName returns the name by which the writers of a chain find each other's sessions in PostgreSQL.
+func sessionName(genesis *block.Block) string { return "indexer of " + genesis.Hash().String()[:16] }
+
+func (x *Index) writes() bool { return x.cfg.Writer != "" }
+
+// Run follows the chain until ctx ends. It retries after all errors, and reports them through Examine.
+func (x *Index) Run(ctx context.Context) {
+	var jobs sync.WaitGroup
+	blocks := &blockJob{Index: x, ready: make(chan struct{})}
+	jobs.Go(func() { x.follow(ctx, blocks, blocksPatience) })
+	select {
+	case <-blocks.ready:
+	case <-ctx.Done():
+	}
+	for i := range x.cfg.Webhooks {
+		jobs.Go(func() { x.follow(ctx, &webhookJob{x, &x.cfg.Webhooks[i]}, webhookPatience) })
+	}
+	jobs.Wait()
+}
+
+// Close closes the connections to the database.
+func (x *Index) Close() error {
+	x.http.CloseIdleConnections()
+	return x.db.close()
+}
+
+// observe records the position that a job has read.
+func (x *Index) observe(p *position) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.seen = p
+	if p.height() >= x.target {
+		x.target = x.chain.Height()
+		x.caughtUp = time.Now()
+	}
+}
+
+func (x *Index) setFailure(job string, err error) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.failures[job] = err
+}
+
+// behindAfter is how long a block may be missing in the index before that is a problem.
+const behindAfter = 10 * time.Second
+
+// Examine implements health.Source.
+func (x *Index) Examine(now time.Time) (problems []api.Problem) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if err := x.failures[cursorBlocks]; err != nil {
+		return []api.Problem{health.NewProblem(api.ReasonIndex, "the index database %s: %s", x.db.name, oneLine(err))}
+	}
+	if now.Sub(x.caughtUp) > behindAfter {
+		problems = append(problems, health.NewProblem(api.ReasonIndexBehind,
+			"the index database %s is slow or being filled: it has block %d of %d", x.db.name, x.seen.height(),
+			x.chain.Height()))
+	}
+	for i := range x.cfg.Webhooks {
+		name := x.cfg.Webhooks[i].cursor()
+		if err := x.failures[name]; err != nil {
+			problems = append(problems, health.NewProblem(api.ReasonWebhook, "%s: %s", name, oneLine(err)))
+		}
+	}
+	return problems
+}
+
+// oneLine returns the text of an error without line breaks, which pgx puts between its attempts to connect.
+func oneLine(err error) string { return strings.Join(strings.Fields(err.Error()), " ") }
+
+// Describe implements prometheus.Collector.
+func (*Index) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (x *Index) Collect(ch chan<- prometheus.Metric) {
+	x.mu.Lock()
+	p := x.seen
+	x.mu.Unlock()
+	s := base.Samples(ch)
+	s.Gauge("index_height", "Height of the newest block in the index database.", float64(p.height()))
+	s.Gauge("index_writer", "1 while this node writes the index database.",
+		base.Truth(x.writes() && p.cursors[cursorBlocks].writer == x.cfg.Writer))
+	desc := base.Desc("webhook_height", "Height up to which a webhook has received its events.", "name")
+	for i := range x.cfg.Webhooks {
+		w := &x.cfg.Webhooks[i]
+		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(p.cursors[w.cursor()].height), w.Name)
+	}
+}
+
+// checkHistory returns an error if the index has a block that the chain does not have (X3). That happens after a
+// recovery that has lost blocks.
+func (x *Index) checkHistory(ctx context.Context, p *position) error {
+	h := p.height()
+	if h > x.chain.Height() {
+		// The index has only final blocks, and p was read before.
+		if newest, err := x.node.ReadIndex(ctx); err == nil && h > newest {
+			return errOtherHistory(newest + 1)
+		}
+	} else if hash, err := x.chain.HashAt(h); err == nil && h > 0 && hash.String() != p.hash {
+		return errOtherHistory(h)
+	}
+	return nil
+}
+
+func errOtherHistory(h block.Height) error {
+	return fmt.Errorf("its block %d is not in the chain, as after a recovery that lost blocks: keep it as the record "+
+		"of the loss, and use an empty database", h)
+}

@@ -1,0 +1,107 @@
+package s3
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+
+	"github.com/minio/minio-go/v7"
+
+	"github.com/baton-ha/baton/node/admin/archive"
+)
+
+// maxResumes is how often in a row a read resumes without receiving a byte.
+const maxResumes = 5
+
+// Open implements [archive.Objects].
+func (b *Bucket) Open(ctx context.Context, name string) (io.ReadCloser, error) {
+	o := &object{bucket: b, ctx: ctx, key: b.prefix + name}
+	if err := o.open(); err != nil {
+		return nil, fmt.Errorf("read %s: %w", o.key, err)
+	}
+	return o, nil
+}
+
+// object reads an object from start to end. It opens a new connection when one breaks.
+type object struct {
+	bucket *Bucket
+	ctx    context.Context
+	key    string
+	etag   string
+	size   int64 // from the first answer
+	offset int64
+	body   io.ReadCloser // nil after a failure
+}
+
+// open requests the object from the current offset on. It returns [archive.ErrChanged] if the object is not the same
+// any more.
+func (o *object) open() error {
+	opts := minio.GetObjectOptions{}
+	if o.etag != "" {
+		if err := errors.Join(opts.SetMatchETag(o.etag), opts.SetRange(o.offset, 0)); err != nil {
+			return err
+		}
+	}
+	body, info, header, err := o.bucket.api.GetObject(o.ctx, o.bucket.bucket, o.key, opts)
+	if status := statusOf(err); status == http.StatusNotFound || status == http.StatusPreconditionFailed {
+		return archive.ErrChanged // the object was listed before
+	}
+	if err != nil {
+		return err
+	}
+	switch {
+	case o.etag == "" && info.ETag != "" && header.Get("Content-Length") != "":
+		o.etag, o.size = info.ETag, info.Size
+	case o.etag != "" && info.ETag == o.etag &&
+		header.Get("Content-Range") == fmt.Sprintf("bytes %d-%d/%d", o.offset, o.size-1, o.size):
+	default:
+		return errors.Join(archive.ErrChanged, body.Close())
+	}
+	o.body = body
+	return nil
+}
+
+// Read implements io.Reader.
+func (o *object) Read(p []byte) (int, error) {
+	if len(p) == 0 {
+		return 0, nil
+	}
+	for resumes := 0; o.offset < o.size; resumes++ {
+		if o.body == nil {
+			if err := o.open(); err != nil {
+				return 0, fmt.Errorf("read %s: %w", o.key, err)
+			}
+		}
+		n, err := o.body.Read(p[:min(int64(len(p)), o.size-o.offset)])
+		if o.offset += int64(n); n > 0 || err == nil {
+			return n, nil // the next call returns the error
+		}
+		_ = o.body.Close() // the connection is broken
+		o.body = nil
+		if resumes == maxResumes || o.ctx.Err() != nil {
+			// The error must not match io.EOF.
+			//nolint:errorlint // see above
+			return 0, fmt.Errorf("read %s: connection broke after %d of %d bytes: %s", o.key, o.offset, o.size, err)
+		}
+	}
+	return 0, io.EOF
+}
+
+// Close implements io.Closer.
+func (o *object) Close() error {
+	if o.body == nil {
+		return nil
+	}
+	return o.body.Close()
+}
+
+// statusOf returns the HTTP status of an error answer, or 0 for any other error.
+func statusOf(err error) int {
+	answer := minio.ErrorResponse{}
+	if errors.As(err, &answer) {
+		return answer.StatusCode
+	}
+	return 0
+}

@@ -1,0 +1,103 @@
+package s3
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/rs/zerolog"
+)
+
+const (
+	// idleTimeout is how long a connection may be without traffic.
+	idleTimeout = time.Minute
+	// dialTimeout bounds the TCP connect, and separately the TLS handshake.
+	dialTimeout = 15 * time.Second
+	// maxAnswerBytes bounds every answer except objects. A page of a listing has 1000 names of at most 1 KiB.
+	maxAnswerBytes = 8 << 20
+)
+
+var errAnswerTooLong = errors.New("the store's answer is too long")
+
+func newTransport(ca *x509.CertPool, idle time.Duration, log zerolog.Logger) http.RoundTripper {
+	dialer := &net.Dialer{Timeout: dialTimeout}
+	return &boundedTransport{log: log, next: &http.Transport{
+		Proxy: http.ProxyFromEnvironment,
+		DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := dialer.DialContext(ctx, network, addr)
+			if err != nil {
+				return nil, err
+			}
+			return &idleConn{conn, idle}, nil
+		},
+		TLSClientConfig:        &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: ca},
+		TLSHandshakeTimeout:    dialTimeout,
+		MaxResponseHeaderBytes: 64 << 10,
+		MaxIdleConnsPerHost:    2,
+		DisableCompression:     true,
+	}}
+}
+
+// idleConn is a connection that fails after some time without traffic. HTTP/1.1 uses one direction at a time.
+type idleConn struct {
+	net.Conn
+	idle time.Duration
+}
+
+func (c *idleConn) Read(b []byte) (int, error) {
+	if err := c.SetDeadline(time.Now().Add(c.idle)); err != nil {
+		return 0, err
+	}
+	return c.Conn.Read(b)
+}
+
+func (c *idleConn) Write(b []byte) (int, error) {
+	if err := c.SetDeadline(time.Now().Add(c.idle)); err != nil {
+		return 0, err
+	}
+	return c.Conn.Write(b)
+}
+
+// boundedTransport bounds the length of all answers except objects, which are read as a stream. It logs failed
+// requests.
+type boundedTransport struct {
+	next http.RoundTripper
+	log  zerolog.Logger
+}
+
+// RoundTrip implements http.RoundTripper.
+func (t *boundedTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	resp, err := t.next.RoundTrip(req)
+	if err != nil {
+		t.log.Warn().Err(err).Str("method", req.Method).Str("path",
+			req.URL.Path).Msg("request to the object store failed")
+		return nil, err
+	}
+	if resp.StatusCode >= http.StatusBadRequest {
+		t.log.Warn().Int("status", resp.StatusCode).Str("method", req.Method).Str("path",
+			req.URL.Path).Msg("object store returned an error")
+	}
+	if object := req.Method == http.MethodGet && req.URL.RawQuery == ""; !object {
+		resp.Body = &boundedBody{resp.Body, maxAnswerBytes}
+	}
+	return resp, nil
+}
+
+type boundedBody struct {
+	io.ReadCloser
+	left int
+}
+
+func (b *boundedBody) Read(p []byte) (int, error) {
+	if b.left <= 0 {
+		return 0, errAnswerTooLong
+	}
+	n, err := b.ReadCloser.Read(p[:min(len(p), b.left)])
+	b.left -= n
+	return n, err
+}

@@ -1,0 +1,333 @@
+package sim
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/admin/recovery"
+	"github.com/baton-ha/baton/node/api"
+	membership "github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+)
+
+// In the stories of this file a thief has the first files of c. Most of them are in keyStories.
+
+func TestOldNodeKeyAfterRecovery(t *testing.T) { mustHaveNoProblems(t, oldKeyAfterRecovery) }
+
+func TestOldNodeKeyAfterRemove(t *testing.T) { mustHaveNoProblems(t, oldKeyAfterRemove) }
+
+// replaceNodeKey runs `member rekey` on a follower, and returns its files from before.
+func (p *payer) replaceNodeKey(m *machine) (old node.Config) {
+	p.t.Helper()
+	old = *m.config
+	p.halt(m)
+	key, i := newKey(2, 3, 9), slices.Index(p.machines, m)
+	m.config.Peer.Key = key
+	m.config.Peer.Peers = slices.Clone(old.Peer.Peers)
+	m.config.Peer.Peers[i].PublicKey = publicKey(key)
+	req := m.addRequest()
+	req.Force = true
+	p.await("the leader admits the new key", func() bool { return p.changeMember(req) == nil })
+	m.start()
+	p.await("the node is back", func() bool { return allReady([]*machine{m}) })
+	return old
+}
+
+// restoreFiles gives a machine empty directories and old files.
+func (p *payer) restoreFiles(m *machine, files node.Config) {
+	lose(m)
+	_ = errors.Join(m.disk.RemoveAll(stateDir), m.disk.MkdirAll(stateDir, 0)) // cannot fail
+	*m.config = files
+}
+
+// joins starts a machine, and reports whether it becomes a member with its present files.
+func (p *payer) joins(m *machine) bool {
+	m.start()
+	return p.until(10*time.Second, func() bool { return allReady([]*machine{m}) })
+}
+
+type noCounter struct{}
+
+func (noCounter) Inc() {}
+
+// connect starts a peer link with some files on the machine at, which is off.
+func (p *payer) connect(files node.Config, at *machine, h peer.Handler) (_ *peer.Link, end func()) {
+	p.t.Helper()
+	host := p.net.NewHost(at.id, at.addr)
+	files.Peer.Net = host
+	link, err := peer.New(files.Peer, h, zerolog.Nop())
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	link.Start()
+	return link, func() {
+		_ = link.Close()
+		host.Kill(false)
+	}
+}
+
+// getsKey reports whether the holder of some files gets the newest processor key of from, if he asks for it.
+func (p *payer) getsKey(files node.Config, at, from *machine) bool {
+	p.t.Helper()
+	link, end := p.connect(files, at, peer.NoopHandler{})
+	defer end()
+	return p.until(3*time.Second, func() bool {
+		ring, err := from.ring()
+		if err != nil {
+			p.t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(p.t.Context(), time.Second)
+		defer cancel()
+		newest := block.KeyOf(ring.Keys()[0])
+		key, _ := peerapi.NewClient(link, nil, noCounter{}).AskKey(ctx, from.id, newest)
+		return len(key) == ed25519.PrivateKeySize
+	})
+}
+
+func oldKeyAfterRecovery(p *payer, a, b, c *machine) {
+	stolen := p.replaceNodeKey(c)
+	present := *c.config
+	lose(b, c)
+	p.recoverAlone(a)
+	p.restoreFiles(c, stolen)
+	if p.joins(c) || p.joins(b) {
+		p.problem("K9: a node has joined that the recovery has not named")
+		return
+	}
+	if err := p.changeMember(api.MemberRequest{Op: api.MemberAdd, ID: c.id}); err == nil {
+		p.problem("K9: %s is added without a key", c.id)
+	}
+	p.restoreFiles(c, present)
+	p.add(c)
+	if !p.joins(c) {
+		p.problem("%s does not join with its present key", c.id)
+	}
+}
+
+// The revocation also outlasts a recovery that has left c out, and the loss of the survivor's data directory.
+func founderWithOldKey(p *payer, a, b, c *machine) {
+	stolen := p.replaceNodeKey(c)
+	present := *c.config
+	lose(b, c)
+	p.recoverAlone(a)
+	p.await("the new cluster has its key", func() bool { return rotated(a) })
+	var file bytes.Buffer
+	if err := a.node().Export(p.t.Context(), &file, 0, 0, false); err != nil {
+		p.t.Fatal(err)
+	}
+	p.halt(a)
+	a.empty()
+	p.restoreFiles(c, stolen)
+	both := []*machine{a, c}
+	p.order(c, both)
+	p.order(a, both, file.Bytes())
+	if !p.until(10*time.Second, func() bool {
+		return strings.Contains(a.waiting(), "revoked or unknown") && strings.Contains(c.waiting(), "member layout")
+	}) {
+		p.problem("K9: the founders do not refuse the revoked key: %q, %q", a.waiting(), c.waiting())
+		return
+	}
+	p.halt(c)
+	if _, err := c.recoverStart(recovery.Options{Nodes: []string{a.id, c.id}}); !errors.Is(err, recovery.ErrRefused) {
+		p.problem("K9: recover start with the revoked key: %v", err)
+	}
+	p.restoreFiles(c, present)
+	p.order(c, both)
+	p.await("the cluster is founded with the present key", func() bool { return allReady(both) })
+	p.await("the key of a node that was left out is revoked", func() bool {
+		return p.changeMember(api.MemberRequest{Op: api.MemberRemove, ID: b.id}) == nil
+	})
+	p.halt(a)
+	p.halt(c)
+	p.order(a, []*machine{a, b})
+	p.await("the founder waits", func() bool { return a.waiting() != "" })
+	if _, err := b.recoverStart(recovery.Options{Nodes: []string{a.id, b.id}}); err == nil ||
+		!strings.Contains(err.Error(), "was removed") {
+		p.problem("K9: recover start on a removed node: %v", err)
+	}
+}
+
+// The thief claims a configuration that is newer than all others, and has his key.
+func founderVouchesForItself(p *payer, a, b, c *machine) {
+	stolen := p.replaceNodeKey(c)
+	lose(b)
+	p.restoreFiles(c, stolen)
+	claim := membership.StoredPeers{Peers: []membership.StoredPeer{{ID: c.id, Key: block.KeyOf(stolen.Peer.Key)}}}
+	claim.Version.CTerm, claim.Version.Ver = 999, 999
+	text, err := json.Marshal(claim)
+	if err := errors.Join(err, blockstore.ReplaceFile(c.disk, c.peersFile(), string(text))); err != nil {
+		p.t.Fatal(err)
+	}
+	both := []*machine{a, c}
+	p.order(c, both)
+	p.order(a, both)
+	if p.mustRefuseFounder(a, "revoked or unknown"); a.waiting() == "" {
+		return
+	}
+	p.halt(a)
+	p.halt(c)
+	key := "=" + block.KeyOf(stolen.Peer.Key).String()
+	if _, err := a.recoverStart(recovery.Options{Nodes: []string{a.id + key, c.id + key}}); err == nil ||
+		!strings.Contains(err.Error(), "twice") {
+		p.problem("one key for two founders: %v", err)
+	}
+	r, err := a.recoverStart(recovery.Options{Nodes: []string{a.id, c.id + key}})
+	if err != nil || !strings.Contains(r.String(), "undoes its revocation") {
+		p.problem("the operator names the revoked key: %v, %v", r, err)
+	}
+}
+
+func (p *payer) mustRefuseFounder(m *machine, why string) {
+	if p.until(10*time.Second, func() bool { return allReady([]*machine{m}) }) || !strings.Contains(m.waiting(), why) {
+		p.problem("K9: %s does not refuse the thief: %q", m.id, m.waiting())
+	}
+}
+
+// No founder has a configuration, so only the operator knows the key of c.
+func thiefTakesNewID(p *payer, a, b, c *machine) {
+	stolen := p.replaceNodeKey(c)
+	present := *c.config
+	p.await("all have the blocks", p.settled())
+	file := p.export(a, false)
+	lose(b)
+	p.restoreFiles(a, *a.config)
+	p.restoreFiles(c, stolen)
+	both := []*machine{a, c}
+	for _, key := range []string{"", "=" + block.KeyOf(present.Peer.Key).String()} {
+		r, err := a.recoverStart(recovery.Options{
+			Nodes: []string{a.id, c.id + key}, Sources: []recovery.Source{{Archive: bytes.NewReader(file)}},
+		})
+		if err != nil || strings.Contains(r.String(), "does not know the node key of "+c.id) != (key == "") {
+			p.t.Fatal(r, err)
+		}
+	}
+	a.start()
+	p.order(c, both)
+	if p.mustRefuseFounder(a, "--nodes names"); a.waiting() == "" {
+		return
+	}
+	p.restoreFiles(c, present)
+	p.order(c, both)
+	p.await("the cluster is founded with the named key", func() bool { return allReady(both) })
+}
+
+func oldKeyAfterRemove(p *payer, _, _, c *machine) {
+	stolen := p.replaceNodeKey(c)
+	present := *c.config
+	p.insist(api.MemberRequest{Op: api.MemberRemove, ID: c.id}, func() bool { return !p.isMember(c) })
+	err := p.changeMember(api.MemberRequest{Op: api.MemberAdd, ID: c.id})
+	p.restoreFiles(c, stolen)
+	if p.joins(c) || err == nil || !strings.Contains(err.Error(), "--key") {
+		p.problem("K8: the revoked key has joined, or the refusal is %v", err)
+		return
+	}
+	p.restoreFiles(c, present)
+	p.add(c)
+	if !p.joins(c) {
+		p.problem("%s does not join with its present key", c.id)
+	}
+}
+
+// The thief has a cluster of his own, and invites b, which has lost its data directory and keeps its processor keys.
+func thiefMeetsEmptyNode(p *payer, a, b, c *machine) {
+	file := p.export(a, false)
+	stolen := p.replaceNodeKey(c)
+	p.rotate(a, true, false)
+	p.halt(b)
+	b.empty()
+	p.halt(a)
+	p.restoreFiles(c, stolen)
+	p.recoverAlone(c, file)
+	p.add(b)
+	b.start()
+	if p.until(10*time.Second, func() bool { return b.node() != nil && b.node().Status().ConfigVersion > 0 }) {
+		p.problem("K8: %s has joined the cluster of the thief", b.id)
+	}
+	b.kill(false)
+}
+
+// b has only the files of a backup, into which the operator has put the present processor key.
+func thiefMeetsRestoredNode(p *payer, a, b, c *machine) {
+	stolen := p.replaceNodeKey(c)
+	p.rotate(a, true, false)
+	ring, err := a.ring()
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	lose(a, c)
+	backup := *b.config
+	backup.ProcessorKey, backup.ProcessorKeyFrom = ring.Present()
+	p.restoreFiles(b, backup)
+	b.start()
+	if p.getsKey(stolen, c, b) {
+		p.problem("K8: a node without a configuration has given the processor key away")
+	}
+}
+
+// eavesdropper keeps all requests, and answers each like a member with the newest configuration.
+type eavesdropper struct {
+	peer.NoopHandler
+	requests chan []byte
+}
+
+func (e eavesdropper) HandleRequest(_ context.Context, _ string, _ byte, payload []byte) ([]byte, error) {
+	e.requests <- payload
+	return json.Marshal(api.NodeReport{State: api.StateFollower, ConfigTerm: 1 << 40, ConfigVersion: 1 << 40})
+}
+
+// b is cut off and misses the revocation. The operator begins the rotation there.
+func thiefMeetsStaleNode(p *payer, a, b, c *machine) {
+	stolen := *c.config
+	p.isolate(b, true)
+	_ = p.changeMember(api.MemberRequest{ // c is disconnected before it acknowledges
+		Op: api.MemberAdd, ID: c.id, Key: block.KeyOf(newKey(2, 3, 9)).String(), Addr: c.addRequest().Addr,
+		Force: true,
+	})
+	lose(c)
+	p.cut(b, c, false)
+	p.cut(a, c, true)
+	thief := eavesdropper{requests: make(chan []byte, 1<<12)}
+	_, end := p.connect(stolen, c, thief)
+	defer end()
+	p.await("the node polls the thief", func() bool { return len(thief.requests) > 0 })
+	_ = p.rotateAt(b, true, true)
+	ring, err := b.ring()
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	for len(thief.requests) > 0 {
+		if bytes.Contains(<-thief.requests, ring.Keys()[0].Seed()) {
+			p.problem("K8: %s has sent the new processor key to a revoked node key", b.id)
+			return
+		}
+	}
+}
+
+func TestRecoverStartNamesLostRevocations(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		p.replaceNodeKey(c)
+		version := a.node().Status().ConfigVersion
+		p.restoreFiles(b, *b.config)
+		lose(c)
+		p.halt(a)
+		for m, want := range map[*machine]string{a: "revocations of node keys after version", b: "all revocations"} {
+			r, err := m.recoverStart(recovery.Options{Nodes: []string{a.id, b.id}})
+			if err != nil || !strings.Contains(r.String(), want) || (r.ConfigVersion == version) != (m == a) {
+				p.problem("want %q, got %v: %v", want, r, err)
+			}
+		}
+	})
+}

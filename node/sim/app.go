@@ -1,0 +1,50 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// app is the application of all simulated chains: payments, and notes that make transactions and the state large. All
+// its versions do the same.
+type app struct {
+	chain.Handlers
+	version string
+}
+
+var _ chain.Migrator = app{}
+
+// firstVersion is the version of the genesis block.
+const firstVersion = "sim-1"
+
+type note struct {
+	Text string `json:"text"`
+}
+
+// entryBytes is the size of the entries that a note is stored in.
+const entryBytes = 1000
+
+func newApp(version string) app {
+	return app{version: version, Handlers: chain.Handlers{
+		chain.Transfers(),
+		chain.On("note", func(ctx *chain.Context, n note) error {
+			for i, part := range slices.Collect(slices.Chunk([]byte(n.Text), entryBytes)) {
+				if err := ctx.Set(fmt.Appendf(nil, "note %d/%d", ctx.Height(), i), part); err != nil {
+					return err
+				}
+			}
+			return nil
+		}),
+	}}
+}
+
+func (app) Name() string                                 { return "sim" }
+func (a app) CodeVersion() string                        { return a.version }
+func (app) Genesis(*chain.Context, *chain.Genesis) error { return nil }
+
+// Migrate implements chain.Migrator.
+func (a app) Migrate(ctx *chain.Context, from string) error {
+	return ctx.Set([]byte("version before "+a.version), []byte(from))
+}

@@ -1,0 +1,292 @@
+package sim
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/replica"
+	"github.com/baton-ha/baton/node/modules/bridge"
+	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/funds"
+	"github.com/baton-ha/baton/node/sim/judge"
+	"github.com/baton-ha/baton/node/sim/simulated"
+)
+
+// In a run with a bridge each replica is a listener, an approver and a submitter.
+const (
+	bridgeName    = "ext"
+	bridgeAsset   = "ETH"
+	bridgeParties = 3
+	bridgeQuorum  = 2
+	bridgeUsers   = 2
+
+	externalName   = "external"
+	externalPeriod = time.Second // between the blocks of the external chain
+	externalFinal  = 2           // confirmations until a block is final
+)
+
+// external is the other end of the bridge, and its users.
+type external struct {
+	chain    *devchain.Chain
+	url      string
+	dial     func(ctx context.Context, network, address string) (net.Conn, error) // from the host of the users
+	contract ethsig.Address
+	seed     uint64
+	stop     func() // ends the external chain
+
+	ending  chan struct{}  // closed when the users begin nothing new
+	moving  sync.WaitGroup // the users
+	cancel  func()         // ends them at once
+	api     *client.Client // of the users and of the checks
+	users   []*funds.User
+	clients []*evm.Client
+}
+
+// walletKey returns the key of a role, or of the processors.
+func walletKey(seed uint64, role byte, i int) *ethsig.PrivateKey {
+	var s [ethsig.PrivateKeyBytes]byte
+	binary.BigEndian.PutUint64(s[:], seed)
+	s[30], s[31] = role, byte(i+1)
+	key, err := ethsig.NewPrivateKey(s[:])
+	if err != nil {
+		panic(err) // the role makes it more than 0, and it is below the order of the curve
+	}
+	return key
+}
+
+const (
+	roleProcessor = iota + 1
+	roleListener
+	roleApprover
+)
+
+// newExternal starts an external chain with a contract, and adds the bridge to the genesis file.
+func newExternal(n *simulated.Network, dial func(context.Context, string, string) (net.Conn, error), seed uint64,
+	g *chain.Genesis,
+) (*external, error) {
+	addr := netip.MustParseAddr("10.0.3.1")
+	c, err := devchain.New(devchain.Config{Period: externalPeriod, FinalAfter: externalFinal})
+	if err != nil {
+		return nil, fmt.Errorf("external chain: %w", err)
+	}
+	l, err := n.NewHost(externalName, addr).Listen(context.Background(), "tcp", addr.String()+":8545")
+	if err != nil {
+		return nil, fmt.Errorf("external chain: %w", err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	server := &http.Server{Handler: c, ReadHeaderTimeout: time.Minute}
+	go func() { _ = server.Serve(l) }() // ends with Close
+	go func() { _ = c.Run(ctx) }()      // only writes to a file can fail
+	x := &external{chain: c, url: "http://" + l.Addr().String(), dial: dial, seed: seed, ending: make(chan struct{})}
+	x.stop = func() {
+		cancel()
+		_ = server.Close()
+		for _, c := range x.clients {
+			c.Close()
+		}
+	}
+	g.Processor.Bridge = chain.EVMAccount(walletKey(seed, roleProcessor, 0).Address())
+	g.Listeners, g.Approvers = signers(seed, roleListener), signers(seed, roleApprover)
+	g.Bridges = []chain.BridgeConfig{{
+		Name: bridgeName, ChainID: devchain.ChainID, PayGas: 300_000, FeeAccount: g.Processor.PublicKey,
+		Assets: []chain.BridgeAsset{{Asset: bridgeAsset, MinWithdraw: chain.NewAmount(1)}},
+	}}
+	sets, _ := g.BridgeSets(bridgeName)
+	deployer, err := x.client(dial, devchain.Key(0), "latest")
+	if err != nil {
+		return nil, err
+	}
+	defer deployer.Close()
+	b := &g.Bridges[0]
+	if b.Contract, b.Start, err = deployer.Deploy(ctx, sets); err != nil {
+		return nil, fmt.Errorf("deploy the contract: %w", err)
+	}
+	x.contract = b.Contract
+	return x, nil
+}
+
+func signers(seed uint64, role byte) chain.SignerSet {
+	s := chain.SignerSet{Quorum: bridgeQuorum}
+	for i := range bridgeParties {
+		s.PublicKeys = append(s.PublicKeys, chain.EVMAccount(walletKey(seed, role, i).Address()))
+	}
+	return s
+}
+
+// client returns a client of the contract.
+func (x *external) client(dial func(context.Context, string, string) (net.Conn, error), payer *ethsig.PrivateKey,
+	finality string,
+) (*evm.Client, error) {
+	c, err := evm.New(evm.Config{
+		URLs: []string{x.url}, ChainID: devchain.ChainID, Chain: chainID, Contract: x.contract, Finality: finality,
+		Key:      payer,
+		Patience: 5 * time.Second, Timeout: 2 * time.Second, Dial: dial,
+	})
+	if err != nil {
+		return nil, fmt.Errorf("client of the contract: %w", err)
+	}
+	return c, nil
+}
+
+// replicaWithRoles is a replica that moves funds.
+type replicaWithRoles struct {
+	*replica.Replica
+	contract *evm.Client
+	roles    *bridge.Roles
+}
+
+// withRoles gives the replica of a machine its roles.
+func (x *external) withRoles(r *replica.Replica, p *process, i int, cfg *replica.Config) (server, error) {
+	payer := devchain.Key(1 + i)
+	contract, err := x.client(p.host.DialContext, payer, "finalized")
+	if err != nil {
+		return nil, err
+	}
+	voter := func(role byte) *bridge.Voter {
+		key := walletKey(x.seed, role, i)
+		return &bridge.Voter{Key: key, Sender: r.NewSender(key)}
+	}
+	address := payer.Address()
+	return &replicaWithRoles{r, contract, bridge.New(bridge.Config{
+		Chain: r, Logger: cfg.Logger, Listener: voter(roleListener), Approver: voter(roleApprover), Submitter: &address,
+		Links: []bridge.Link{{
+			Name: bridgeName, External: contract, Poll: externalPeriod, Rank: i,
+			Patience: 5 * time.Second,
+		}},
+	})}, nil
+}
+
+// Run implements server.
+func (r *replicaWithRoles) Run(parent context.Context) error {
+	ctx, cancel := context.WithCancel(parent)
+	defer r.contract.Close()
+	var roles sync.WaitGroup
+	defer roles.Wait()
+	defer cancel()
+	roles.Go(func() {
+		select {
+		case <-r.Started():
+			r.roles.Run(ctx)
+		case <-ctx.Done():
+		}
+	})
+	return r.Replica.Run(parent)
+}
+
+// startUsers has the users move funds until endUsers.
+func (c *cluster) startUsers(parent context.Context) error {
+	x := c.external
+	if x == nil {
+		return nil
+	}
+	var err error
+	if x.api, err = client.New(c.urls(), client.Options{HTTP: c.http}); err != nil {
+		return fmt.Errorf("client of the users: %w", err)
+	}
+	ctx, cancel := context.WithCancel(parent)
+	x.cancel = cancel
+	for i := range bridgeUsers {
+		contract, err := x.client(x.dial, devchain.Key(devchain.Keys-1-i), "latest")
+		if err != nil {
+			return err
+		}
+		u, err := funds.NewUser(funds.Config{
+			API: x.api, Contract: contract, Bridge: bridgeName, Asset: bridgeAsset,
+			Limit: c.plan.For + recoveryLimit, Poll: externalPeriod,
+		})
+		if err != nil {
+			return fmt.Errorf("user of the bridge: %w", err)
+		}
+		x.clients, x.users = append(x.clients, contract), append(x.users, u)
+		x.moving.Go(func() {
+			if err := u.Run(ctx, x.ending); err != nil {
+				c.problem("funds: %v", err)
+			}
+		})
+	}
+	return nil
+}
+
+// endUsers returns when the last withdrawals are paid, or ctx ends.
+func (c *cluster) endUsers(ctx context.Context) {
+	x := c.external
+	if x == nil {
+		return
+	}
+	close(x.ending)
+	defer context.AfterFunc(ctx, x.cancel)()
+	x.moving.Wait()
+}
+
+// checkFunds waits until both chains agree, and compares all amounts.
+func (c *cluster) checkFunds(parent context.Context, r *Report) *judge.Verdict {
+	ctx, cancel := context.WithTimeout(parent, recoveryLimit)
+	defer cancel()
+	v := judge.NewVerdict("all deposits are credited and all withdrawals paid, once", "B1")
+	x := c.external
+	if x == nil {
+		v.Result = judge.Skip
+		return v.Describe("the chain has no bridge")
+	}
+	var audit *bridge.Audit
+	var err error
+	if !c.until(recoveryLimit, func() bool {
+		audit, err = bridge.NewAudit(ctx, x.api, bridgeName, x.clients[0])
+		return err == nil && audit.Executed == audit.Events && audit.Assets[0].Open == "0"
+	}) {
+		v.Fail("the two chains do not agree %v after the last transaction: %+v, %v", recoveryLimit, audit, err)
+		return v
+	}
+	if a := audit.Assets[0]; !audit.Backed || a.Held != a.Supply {
+		v.Fail("the contract holds %s, and all accounts %s", a.Held, a.Supply)
+	}
+	for _, u := range x.users {
+		problems, err := u.Check(ctx)
+		if err != nil {
+			v.Fail("%v", err)
+		}
+		for _, p := range problems {
+			v.Fail("%s", p)
+		}
+		r.Deposits, r.Withdrawals = r.Deposits+len(u.Deposits), r.Withdrawals+len(u.Withdrawals)
+	}
+	return v.Describe("%d deposits, %d withdrawals", r.Deposits, r.Withdrawals)
+}
+
+// confirmUpgrade has the listeners and approvers confirm a proposed version until the chain has enough of them.
+func (c *cluster) confirmUpgrade(version string, at block.Height) {
+	if c.external == nil {
+		return
+	}
+	text, err := json.Marshal(chain.UpgradeMessage{Type: chain.ConfirmUpgrade, Version: version, ProposedAt: at})
+	if err != nil {
+		panic(err)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), recoveryLimit)
+	defer cancel()
+	for _, role := range []byte{roleListener, roleApprover} {
+		for i := range bridgeQuorum {
+			sender := c.external.api.NewSender(walletKey(c.external.seed, role, i))
+			for _, err := sender.Send(ctx, text); ctx.Err() == nil; _, err = sender.Send(ctx, text) {
+				c.logf("a confirmation of %s: %v", version, err)
+				// it has counted before, or is not needed any more
+				if err == nil || client.IsCode(err, api.CodeRejected) {
+					break
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,373 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/sim/simulated"
+)
+
+// faultKind is a kind of fault. inject causes one at machine m, or between m and other.
+type faultKind struct {
+	name              string
+	weights           []int // one of them is drawn for each run
+	shortest, longest time.Duration
+	inject            func(c *cluster, f *Fault, m, other *machine)
+}
+
+var faultKinds = []faultKind{
+	// The network.
+	{"cut", []int{0, 15}, 10 * time.Millisecond, 3 * time.Second, func(c *cluster, f *Fault, m, other *machine) {
+		c.net.Change(m.id, other.id, func(p *simulated.Route) { p.Cut = true })
+		c.after(f.For, func() { c.net.Change(m.id, other.id, func(p *simulated.Route) { p.Cut = false }) })
+	}},
+	{"isolate", []int{0, 10}, 100 * time.Millisecond, 8 * time.Second, func(c *cluster, f *Fault, m, _ *machine) {
+		c.isolate(m, true)
+		c.after(f.For, func() { c.isolate(m, false) })
+	}},
+	{
+		"slow-network",
+		[]int{0, 15},
+		100 * time.Millisecond, 10 * time.Second,
+		func(c *cluster, f *Fault, m, other *machine) {
+			delay := time.Millisecond + f.of(150*time.Millisecond)
+			c.net.Change(m.id, other.id, func(p *simulated.Route) {
+				p.Delay, p.Jitter, p.Loss, p.Repeat = delay, delay/2, 0.1, 0.1
+			})
+			c.after(f.For, func() { c.net.Change(m.id, other.id, c.setRoute) })
+		},
+	},
+	{"other-majority", []int{0, 0, 10}, 100 * time.Millisecond, 5 * time.Second, (*cluster).changeMajority},
+
+	// Processes.
+	{"kill", []int{0, 10, 20}, 0, 0, func(c *cluster, f *Fault, m, _ *machine) {
+		c.takeDown(f, m, func() {
+			m.kill(false)
+		})
+	}},
+	{"stop", []int{0, 10}, 0, 0, func(c *cluster, f *Fault, m, _ *machine) {
+		c.takeDown(f, m, func() {
+			if err := m.stop(); err != nil {
+				c.problem("%s stops with %v", m.id, err)
+			}
+		})
+	}},
+	{"freeze", []int{0, 10, 20}, 10 * time.Millisecond, 5 * time.Second, func(c *cluster, f *Fault, m, _ *machine) {
+		if thaw := m.freeze(); thaw != nil {
+			c.after(f.For, thaw)
+		}
+	}},
+
+	// Machines.
+	{"power", []int{0, 10, 20}, 0, 0, func(c *cluster, f *Fault, m, _ *machine) {
+		c.takeDown(f, m, func() {
+			m.kill(true)
+		})
+	}},
+	{"power-all", []int{0, 0, 5}, 0, 0, func(c *cluster, f *Fault, _, _ *machine) {
+		for i, m := range c.all() {
+			m.kill(true)
+			c.after(50*time.Millisecond+f.of(c.plan.Away)*time.Duration(i+1)/time.Duration(len(c.all())), m.start)
+		}
+	}},
+	{"clock-jump", []int{0, 5}, 0, 0, func(_ *cluster, f *Fault, m, _ *machine) {
+		m.clock.Jump(f.of(2*time.Hour) - time.Hour)
+	}},
+	{"clock-years-ahead", []int{0, 5}, time.Second, 4 * time.Second, (*cluster).setClockAhead},
+
+	// Disks.
+	{
+		"slow-disk",
+		[]int{0, 15, 30},
+		100 * time.Millisecond, 10 * time.Second,
+		func(c *cluster, f *Fault, m, _ *machine) {
+			c.diskFault(f, m, simulated.DiskFault{Slow: time.Millisecond + f.of(c.plan.Sync)})
+		},
+	},
+	{"hanging-disk", []int{0, 5}, 100 * time.Millisecond, 6 * time.Second, func(c *cluster, f *Fault, m, _ *machine) {
+		c.diskFault(f, m, simulated.DiskFault{Hang: true})
+	}},
+	{"failing-disk", []int{0, 0, 5}, 100 * time.Millisecond, time.Second, func(c *cluster, f *Fault, m, _ *machine) {
+		c.diskFault(f, m, simulated.DiskFault{Fail: true})
+	}},
+	{"full-disk", []int{0, 0, 5}, 100 * time.Millisecond, 5 * time.Second, func(c *cluster, f *Fault, m, _ *machine) {
+		c.diskFault(f, m, simulated.DiskFault{Full: true})
+	}},
+	{"emptied-disk", []int{0, 5}, 0, 0, func(c *cluster, f *Fault, m, _ *machine) {
+		if c.allVote() { // otherwise two copies of a block could be lost
+			c.takeDown(f, m, func() {
+				m.kill(true)
+				m.empty()
+			})
+		}
+	}},
+	{restoredDisk, []int{0, 0, 10}, 0, 8 * time.Second, (*cluster).restoreOne},
+
+	// Operators.
+	{"transfer", []int{0, 10}, 0, 0, func(c *cluster, _ *Fault, m, _ *machine) {
+		if l := c.leader(); l != nil && l != m {
+			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+			defer cancel()
+			c.logf("%s transfers the leadership to %s: %v", l.id, m.id, l.node().LeaderTransfer(ctx, m.id))
+		}
+	}},
+	{"remove", []int{0, 0, 10}, 0, 5 * time.Second, (*cluster).removeAndAdd},
+	{"upgrade", []int{0, 0, 10}, 0, 3 * time.Second, (*cluster).upgrade},
+
+	// Clients.
+	{"burst", []int{0, 0, 10}, 0, 0, func(c *cluster, f *Fault, _, _ *machine) { c.load.Burst(1+int(f.Force*200), 0) }},
+	{"large", []int{0, 0, 10}, 0, 0, func(c *cluster, f *Fault, _, _ *machine) {
+		c.load.Burst(4, int(f.Force*f.Force*900_000))
+	}},
+	{"late-client", []int{0, 5}, 500 * time.Millisecond, 2 * time.Second, (*cluster).payLate},
+	{"hostile", []int{0, 0, 10}, 100 * time.Millisecond, 5 * time.Second, (*cluster).attack},
+}
+
+// bridgeKinds are the kinds that only runs with a bridge have.
+var bridgeKinds = []faultKind{
+	{"reorganized", []int{10}, 0, 0, func(c *cluster, f *Fault, _, _ *machine) {
+		_ = c.external.chain.Reorg(1+uint64(f.Force*externalFinal), false) // it has no file
+	}},
+	{"no-provider", []int{10}, time.Second, 10 * time.Second, func(c *cluster, f *Fault, _, _ *machine) {
+		m := c.replicas[f.ID%len(c.replicas)]
+		c.net.Change(m.id, externalName, func(p *simulated.Route) { p.Cut = true })
+		c.after(f.For, func() { c.net.Change(m.id, externalName, func(p *simulated.Route) { p.Cut = false }) })
+	}},
+}
+
+// recoveryKinds are the kinds that bring back a majority or a member. Only the plans of DrawOperatorPlan have them.
+var recoveryKinds = []faultKind{
+	{"recover", []int{30}, 0, 3 * time.Second, (*cluster).loseMachines},
+	{"recover-beside-old", []int{10}, 0, time.Second, (*cluster).recoverBesideOld},
+	{"recover-needlessly", []int{5}, 0, time.Second, (*cluster).recoverNeedlessly},
+	{restoredTwo, []int{15}, 0, 3 * time.Second, (*cluster).restoreTwo},
+	{"returned-member", []int{10}, 0, 5 * time.Second, (*cluster).returnWithDir},
+}
+
+// operatorKinds are the names of the other kinds in which a person acts or errs.
+var operatorKinds = []string{"emptied-disk", restoredDisk, "remove", "transfer", "clock-years-ahead", "late-client"}
+
+func allKinds() []faultKind {
+	return append(slices.Concat(faultKinds, bridgeKinds, recoveryKinds, keyKinds, revocationKinds, backupKinds,
+		disasterKinds, thiefKinds), timePasses)
+}
+
+// of returns the part of d that the force of the fault gives.
+func (f *Fault) of(d time.Duration) time.Duration { return time.Duration(f.Force * float64(d)) }
+
+// random returns the source of the fault's further choices.
+func (f *Fault) random() *rand.Rand { return rand.New(rand.NewPCG(uint64(f.At), uint64(f.For))) }
+
+// after calls end after d. The faults of a run have ended when all of these calls have returned.
+func (c *cluster) after(d time.Duration, end func()) {
+	c.active.Add(1)
+	time.AfterFunc(d, func() {
+		defer c.active.Add(-1)
+		end()
+	})
+}
+
+func (c *cluster) isolate(m *machine, cut bool) {
+	for _, other := range c.all() {
+		if m != other {
+			c.cut(m, other, cut)
+		}
+	}
+}
+
+// cut changes both directions between two machines.
+func (c *cluster) cut(a, b *machine, cut bool) {
+	c.net.Change(a.id, b.id, func(p *simulated.Route) { p.Cut = cut })
+	c.net.Change(b.id, a.id, func(p *simulated.Route) { p.Cut = cut })
+}
+
+func (c *cluster) diskFault(f *Fault, m *machine, what simulated.DiskFault) {
+	m.mu.Lock()
+	d := m.disk
+	m.mu.Unlock()
+	d.SetFault(what)
+	c.after(f.For, func() { d.SetFault(simulated.DiskFault{}) })
+}
+
+// changeMajority has one majority commit blocks without some nodes, and then another one without the rest. Only m is in
+// both. Its disk becomes slow, and it loses its power between them. So no node of the new majority has what m
+// acknowledged and did not sync.
+func (c *cluster) changeMajority(f *Fault, m, _ *machine) {
+	i := slices.Index(c.machines, m)
+	if i < 0 {
+		return
+	}
+	var first, second []*machine
+	for k := 1; k < len(c.machines); k++ {
+		other := c.machines[(i+k)%len(c.machines)]
+		if k%2 == 0 {
+			first = append(first, other)
+		} else {
+			second = append(second, other)
+		}
+	}
+	isolateAll := func(out []*machine, cut bool) {
+		for _, o := range out {
+			c.isolate(o, cut)
+		}
+	}
+	isolateAll(second, true)
+	setDisk := func(what simulated.DiskFault) {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.disk.SetFault(what)
+	}
+	c.after(f.For/2, func() { setDisk(simulated.DiskFault{Slow: f.of(c.plan.Sync), Hang: f.Force > 0.5}) })
+	c.after(f.For, func() {
+		m.kill(true)
+		setDisk(simulated.DiskFault{}) // the fault is still there if no node ran
+		isolateAll(second, false)
+		isolateAll(first, true)
+		m.start()
+		c.after(f.For, func() { isolateAll(first, false) })
+	})
+}
+
+// allVote reports whether all nodes run, have caught up, have all old blocks, and are voters.
+func (c *cluster) allVote() bool {
+	for _, m := range c.machines {
+		n := m.node()
+		if n == nil || n.Ready() != nil {
+			return false
+		}
+		s := n.Status()
+		if s.Base > 1 || len(s.Members) != len(c.machines) || slices.ContainsFunc(s.Members, func(m api.Member) bool {
+			return !m.Voter
+		}) {
+			return false
+		}
+	}
+	return true
+}
+
+// takeDown ends a node and starts it again later, unless too many are down.
+func (c *cluster) takeDown(f *Fault, m *machine, end func()) {
+	down := 0
+	for _, other := range c.machines {
+		if other.node() == nil {
+			down++
+		}
+	}
+	if m.server() == nil || down >= c.plan.Down {
+		c.logf("%s is left alone: %d nodes are down", m.id, down)
+		return
+	}
+	end()
+	c.after(50*time.Millisecond+f.of(c.plan.Away), m.start)
+}
+
+// removeAndAdd removes a member and adds it again, as an operator does who repeats a command until it succeeds. The
+// machine may get a new disk meanwhile.
+func (c *cluster) removeAndAdd(f *Fault, m, _ *machine) {
+	if leader := c.leader(); leader == nil || leader == m || slices.Contains(c.replicas, m) {
+		return
+	}
+	c.active.Add(1)
+	go func() {
+		defer c.active.Add(-1)
+		err := c.changeMember(api.MemberRequest{Op: api.MemberRemove, ID: m.id})
+		if err == nil && !c.isMember(m) && f.Force < 0.5 && m.node() != nil {
+			m.kill(true)
+			m.empty()
+			m.start()
+		}
+		<-time.After(f.For)
+		c.insist(m.addRequest(), func() bool { return c.isMember(m) })
+	}()
+}
+
+// addRequest returns the request of `member add` with the key and the address of a machine.
+func (m *machine) addRequest() api.MemberRequest {
+	return api.MemberRequest{
+		Op: api.MemberAdd, ID: m.id, Key: block.KeyOf(m.config.Peer.Key).String(), Addr: m.addr.String() + ":7000",
+	}
+}
+
+// insist repeats a change of the members until it has had its effect.
+func (c *cluster) insist(req api.MemberRequest, done func() bool) {
+	for end := time.Now().Add(recoveryLimit); time.Now().Before(end); <-time.After(time.Second) {
+		if _ = c.changeMember(req); done() { // a repeated change is refused
+			return
+		}
+	}
+	c.problem("%s of %s has no effect", req.Op, req.ID)
+}
+
+var errNoLeader = errors.New("no node leads")
+
+// changeMember asks the leader for a change.
+func (c *cluster) changeMember(req api.MemberRequest) error {
+	leader := c.leader()
+	if leader == nil {
+		return errNoLeader
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	err := leader.node().MemberChange(ctx, req)
+	c.logf("%s of %s by %s: %v", req.Op, req.ID, leader.id, err)
+	return err
+}
+
+// isMember reports whether m is a member in the configuration of the leader.
+func (c *cluster) isMember(m *machine) bool {
+	leader := c.leader()
+	return leader != nil && slices.ContainsFunc(leader.node().Status().Members, func(member api.Member) bool {
+		return member.ID == m.id
+	})
+}
+
+// injectFaults injects the faults of the plan, and returns when all have ended and all nodes are started.
+func (c *cluster) injectFaults() {
+	began := time.Now()
+	collected := began
+	for i := range c.plan.Faults {
+		f := &c.plan.Faults[i]
+		<-time.After(f.At - time.Since(began))
+		if time.Since(collected) > 10*time.Second {
+			collected = time.Now()
+			collectGarbage()
+		}
+		start := time.Now()
+		if c.plan.Thief { // its acts follow each other closely, and none is left out
+			c.takeBackups()
+			c.until(recoveryLimit, func() bool { return c.leader() != nil })
+		}
+		c.inject(i)
+		c.checkIntruder()
+		began = began.Add(time.Since(start)) // the next faults keep their distance
+	}
+	<-time.After(c.plan.For - time.Since(began))
+	c.until(time.Hour, func() bool { return c.active.Load() == 0 })
+	c.logf("all faults have ended")
+	if c.plan.Thief { // a short plan may end before the first payment, and then the checkers would test nothing
+		c.until(recoveryLimit, func() bool { l := c.leader(); return l != nil && l.height() > 0 })
+	}
+}
+
+// inject injects the fault with this index in the plan. It returns the machine, nil if there is none.
+func (c *cluster) inject(i int) *machine {
+	f := &c.plan.Faults[i]
+	c.logf("%v", f)
+	c.takeSnapshots(c.plan.Faults[i:])
+	m := c.leader()
+	if f.On != atLeader {
+		m = c.all()[f.On]
+	}
+	if m == nil {
+		return nil
+	}
+	other := c.machines[(slices.Index(c.machines, m)+f.Other)%len(c.machines)]
+	kinds := allKinds()
+	kinds[slices.IndexFunc(kinds, func(k faultKind) bool { return k.name == f.Kind })].inject(c, f, m, other)
+	return m
+}

@@ -1,0 +1,97 @@
+package sim
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"time"
+
+	"github.com/baton-ha/baton/raftify/driver"
+)
+
+// attackEvery is the time between two attempts of a hostile client.
+const attackEvery = 20 * time.Millisecond
+
+// attack has a hostile host send requests, frames and datagrams that no node should get to all ports of the machines.
+// Some of its connections stay open, and some answers are never read.
+func (c *cluster) attack(f *Fault, _, _ *machine) {
+	h := c.net.NewHost("hostile", netip.MustParseAddr("10.0.2.1"))
+	rng := rand.New(rand.NewPCG(uint64(f.ID), uint64(f.For)))
+	ctx, cancel := context.WithCancel(context.Background())
+	c.after(f.For, func() {
+		cancel()
+		h.Kill(false)
+	})
+	go func() {
+		datagrams, err := h.ListenPacket(ctx, "udp", "10.0.2.1:0")
+		if err != nil {
+			c.problem("the hostile client has no port: %v", err)
+			return
+		}
+		for ; ctx.Err() == nil; <-time.After(attackEvery) {
+			m := c.machines[rng.IntN(len(c.machines))]
+			gossip := netip.AddrPortFrom(m.addr, 7000)
+			if rng.IntN(4) == 0 {
+				// may fail when the host is killed
+				_, _ = datagrams.(driver.DatagramConn).WriteToUDPAddrPort(noise(rng, 1500), gossip)
+				continue
+			}
+			text, to := hostileText(rng),
+				oneOf(rng, m.apiAddr(), m.readersAddr(), m.addr.String()+":7001", gossip.String())
+			keep := rng.IntN(4) == 0
+			go func() {
+				conn, err := h.DialContext(ctx, "tcp", to)
+				if err != nil {
+					return
+				}
+				_, _ = conn.Write(text) // the node may have closed the connection
+				if !keep {
+					_ = conn.SetReadDeadline(time.Now().Add(time.Second))
+					_, _ = conn.Read(make([]byte, 1<<12))
+					_ = conn.Close()
+				}
+			}()
+		}
+	}()
+}
+
+func noise(rng *rand.Rand, most int) []byte {
+	b := make([]byte, rng.IntN(most))
+	for i := range b {
+		b[i] = byte(rng.Uint32())
+	}
+	return b
+}
+
+// hostileText returns the start of a connection that a node must survive.
+func hostileText(rng *rand.Rand) []byte {
+	post := func(length int, body []byte) []byte {
+		return fmt.Appendf(nil, "POST /v1/transactions HTTP/1.1\r\nHost: 10.0.0.1:7002\r\nContent-Length: %d\r\n\r\n%s",
+			length, body)
+	}
+	switch rng.IntN(10) {
+	case 0:
+		return post(1<<40, nil)
+	case 1: // announces a large body and sends none
+		return post(1<<20, []byte("{"))
+	case 2: // too large
+		return post(2<<20, bytes.Repeat([]byte(" "), 2<<20))
+	case 3: // deeply nested
+		body := bytes.Repeat([]byte("["), 1<<18)
+		return post(len(body), body)
+	case 4:
+		body := []byte(`{"payload":"{\"chain_id\":\"sim\",\"nonce\":0,\"messages\":[]}","signature":"00"}`)
+		return post(len(body), body)
+	case 5: // an event stream that nobody reads
+		return []byte("GET /v1/events HTTP/1.1\r\nHost: 10.0.0.1:7002\r\n\r\n")
+	case 6: // many answers that nobody reads
+		return bytes.Repeat([]byte("GET /v1/blocks?from=0&limit=1000 HTTP/1.1\r\nHost: 10.0.0.1:7002\r\n\r\n"), 100)
+	case 7: // the start of a TLS connection
+		return append([]byte{22, 3, 1, 255, 255, 1}, noise(rng, 1000)...)
+	case 8: // a frame that announces its greatest length
+		return append([]byte{255, 255, 255, 255}, noise(rng, 1000)...)
+	}
+	return noise(rng, 1<<14)
+}

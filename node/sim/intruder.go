@@ -1,0 +1,312 @@
+package sim
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/admin/recovery"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/node/sim/simulated"
+)
+
+// intruder is a thief who copies all files of a machine before its node key is revoked, and keeps them. With each of
+// these keys he dials all machines for the rest of the run, and asks for every processor key.
+type intruder struct {
+	loot   []*loot
+	copies int // made so far
+
+	mu     sync.Mutex
+	wanted []block.Key // the public keys of all rotations that an operator has begun
+}
+
+// loot is a copy of the files of a machine.
+type loot struct {
+	files  node.Config
+	disk   *simulated.Disk
+	addr   netip.Addr  // of the thief's machine for this copy
+	had    []block.Key // the processor keys that existed at that time
+	serial uint64      // of the chain at that time
+	link   *peer.Link  // at addr
+	hangUp func()
+
+	peer.NoopHandler
+	mu       sync.Mutex
+	received []byte // through its links
+}
+
+func (l *loot) key() block.Key { return block.KeyOf(l.files.Peer.Key) }
+
+func (l *loot) receive(b []byte) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.received = append(l.received, b...)
+}
+
+// HandleRequest keeps a request, and answers like a member with the newest configuration.
+func (l *loot) HandleRequest(_ context.Context, _ string, _ byte, payload []byte) ([]byte, error) {
+	l.receive(payload)
+	return json.Marshal(api.NodeReport{State: api.StateFollower, ConfigTerm: 1 << 40, ConfigVersion: 1 << 40})
+}
+
+// Inc is the counter of malformed answers.
+func (*loot) Inc() {}
+
+func (t *intruder) want(key block.Key) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !slices.Contains(t.wanted, key) {
+		t.wanted = append(t.wanted, key)
+	}
+}
+
+// find returns the copy with a node key, or nil.
+func (t *intruder) find(key block.Key) *loot {
+	if i := slices.IndexFunc(t.loot, func(l *loot) bool { return l.key() == key }); i >= 0 {
+		return t.loot[i]
+	}
+	return nil
+}
+
+// forget ends the use of a copy, because the run ends or its node key counts again.
+func (t *intruder) forget(l *loot) {
+	l.hangUp()
+	t.loot = slices.DeleteFunc(t.loot, func(other *loot) bool { return other == l })
+}
+
+// copyFiles returns a copy of all files of a machine. The thief uses it after [cluster.revoked].
+func (c *cluster) copyFiles(m *machine) *loot {
+	c.intruder.copies++
+	l := &loot{
+		files: *m.config, disk: simulated.NewDisk(rand.New(rand.NewPCG(c.seed, 5))),
+		addr: netip.AddrFrom4([4]byte{10, 9, 0, byte(c.intruder.copies)}),
+	}
+	l.disk.Restore(m.disk.Backup(dataDir))
+	l.disk.Restore(m.disk.Backup(stateDir))
+	for _, other := range c.machines {
+		if ring, err := other.ring(); err == nil {
+			l.serial = max(l.serial, ring.Serial())
+			for _, key := range ring.Keys() {
+				l.had = append(l.had, block.KeyOf(key))
+			}
+		}
+	}
+	return l
+}
+
+// revoked gives the thief a copy whose node key the operator has revoked.
+func (c *cluster) revoked(l *loot) {
+	c.logf("the thief has the files of %s with the revoked key %.8s", l.files.ID, l.key())
+	l.link, l.hangUp = c.dial(l, l.addr)
+	c.intruder.loot = append(c.intruder.loot, l)
+}
+
+// dial starts a peer link with a stolen key at an address, and asks for keys until hangUp is called.
+func (c *cluster) dial(l *loot, addr netip.Addr) (_ *peer.Link, hangUp func()) {
+	host := c.net.NewHost("thief", addr)
+	cfg := layout(l.files, addr, c.machines).Peer
+	cfg.Net = host
+	link, err := peer.New(cfg, l, zerolog.Nop())
+	if err != nil {
+		panic(err) // the address is free
+	}
+	link.Start()
+	ctx, cancel := context.WithCancel(context.Background())
+	var asking sync.WaitGroup
+	asking.Go(func() {
+		for ; ctx.Err() == nil; <-time.After(50 * time.Millisecond) {
+			c.askForKeys(ctx, l, link)
+		}
+	})
+	return link, func() {
+		cancel()
+		_ = link.Close()
+		asking.Wait()
+		host.Kill(false)
+	}
+}
+
+func (c *cluster) askForKeys(ctx context.Context, l *loot, link *peer.Link) {
+	c.intruder.mu.Lock()
+	wanted := slices.Clone(c.intruder.wanted)
+	c.intruder.mu.Unlock()
+	for _, id := range link.Connected() {
+		for _, key := range wanted {
+			limited, cancel := context.WithTimeout(ctx, time.Second)
+			private, _ := peerapi.NewClient(link, nil, l).AskKey(limited, id, key)
+			cancel()
+			l.receive(private)
+		}
+	}
+}
+
+// checkIntruder checks that no configuration admits a revoked node key, and that the thief has got no processor key.
+// Then it gives him the present addresses and public keys.
+func (c *cluster) checkIntruder() {
+	for _, l := range c.intruder.loot {
+		l.mu.Lock()
+		received := slices.Clone(l.received)
+		l.mu.Unlock()
+		for _, m := range c.machines {
+			if ring, err := m.ring(); err == nil {
+				for _, key := range ring.Keys() {
+					public := block.KeyOf(key)
+					if !slices.Contains(l.had, public) && bytes.Contains(received, key.Seed()) {
+						l.had = append(l.had, public) // one report is enough
+						c.problem("K8: the thief has got the processor key %.8s as %s", public, l.files.ID)
+					}
+				}
+			}
+			if n := m.node(); n != nil && n.Leading() && l.admittedBy(n) {
+				c.problem("K8: %s admits the revoked key %.8s of %s", m.id, l.key(), l.files.ID)
+			}
+		}
+		_ = l.link.SetPeers(layout(l.files, l.addr, c.machines).Peer.Peers) // the list is valid
+	}
+	if l := c.leader(); l != nil {
+		c.intruder.want(l.node().Signers().Newest().PublicKey)
+	}
+}
+
+// admittedBy reports whether the configuration of a running node has a stolen key, or the node answers its holder.
+func (l *loot) admittedBy(n *node.Node) bool {
+	s, key := n.Status(), l.key().String()
+	answers := slices.Contains(l.link.Connected(), s.ID)
+	if answers { // the connection may be that of a process that has lost its power
+		ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond)
+		defer cancel()
+		_, err := peerapi.NewClient(l.link, nil, l).Status(ctx, s.ID)
+		answers = err == nil
+	}
+	return answers || slices.Contains(s.InvitedKeys, key) ||
+		slices.ContainsFunc(s.Members, func(member api.Member) bool { return member.PublicKey == key })
+}
+
+// thiefMachine returns a machine at an address that runs the usual program with stolen files.
+func (c *cluster) thiefMachine(l *loot, addr netip.Addr, withData bool) *machine {
+	m := c.newMachine("thief", 200)
+	m.addr = addr
+	m.stolen = true
+	m.disk.Restore(l.disk.Backup(stateDir))
+	_ = m.disk.Remove(stateDir + "/" + l.files.ID + ".peers.json") // he knows the present keys
+	if withData {
+		m.disk.Restore(l.disk.Backup(dataDir))
+	}
+	m.config = new(layout(l.files, addr, c.machines))
+	m.config.Logger = c.logger("thief")
+	m.open = func(p *process) (server, error) { return node.New(p.configure(*m.config)) }
+	return m
+}
+
+// pick returns one of the thief's copies when no other fault lasts, or nil.
+func (c *cluster) pick(rng *rand.Rand) *loot {
+	if len(c.intruder.loot) == 0 || !c.calm() {
+		return nil
+	}
+	return oneOf(rng, c.intruder.loot...)
+}
+
+// intrude lets the thief run a node with one of his copies, or only listen with it. He may take the address of the real
+// machine, which is off then. The operator may replace the processor key meanwhile.
+func (c *cluster) intrude(f *Fault, m, _ *machine) {
+	rng := f.random()
+	l := c.pick(rng)
+	if l == nil {
+		return
+	}
+	addr := netip.MustParseAddr("10.9.1.1")
+	everybody := slices.Concat(c.machines, c.retired)
+	owner := everybody[slices.IndexFunc(everybody, func(m *machine) bool { return m.id == l.files.ID })]
+	if rng.IntN(2) == 0 {
+		addr = owner.addr
+		if i := slices.IndexFunc(c.machines, func(m *machine) bool { return m.addr == addr }); i >= 0 {
+			c.halt(c.machines[i])
+			defer c.machines[i].start()
+		}
+	}
+	thief := c.thiefMachine(l, addr, rng.IntN(2) == 0)
+	if addr == owner.addr && rng.IntN(2) == 0 {
+		_, hangUp := c.dial(l, addr)
+		defer hangUp()
+	} else {
+		thief.start()
+	}
+	<-time.After(time.Second)
+	if c.overrule(l); f.Force < 0.5 {
+		c.rotateUntilDone(m, f.Force < 0.25, true)
+	}
+	<-time.After(500 * time.Millisecond)
+	if allReady([]*machine{thief}) {
+		c.problem("K8: the thief follows the leader as %s", l.files.ID)
+	}
+	c.dismiss(thief, l)
+}
+
+// usurp lets the thief recover a cluster of his own out of reach, and invite the real nodes. Then the two meet.
+func (c *cluster) usurp(f *Fault, m, _ *machine) {
+	l := c.pick(f.random())
+	if l == nil {
+		return
+	}
+	thief := c.thiefMachine(l, netip.MustParseAddr("10.9.1.1"), true)
+	c.isolate(thief, true)
+	if _, err := thief.recoverStart(recovery.Options{Nodes: []string{l.files.ID}, Force: true}); err == nil {
+		thief.start()
+	}
+	if c.until(5*time.Second, func() bool { return allReady([]*machine{thief}) }) {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		_ = thief.node().MemberChange(ctx, m.addRequest()) // it may have his id
+		cancel()
+	}
+	emptied := f.Force < 0.3 // the node has to find a cluster
+	if emptied {
+		m.kill(true)
+		m.empty()
+	}
+	c.isolate(thief, false)
+	m.start()
+	<-time.After(2 * time.Second)
+	if thief.waiting() != "" {
+		_ = thief.keep() // the real cluster may outrank his one
+		<-time.After(time.Second)
+	}
+	c.dismiss(thief, l)
+}
+
+// dismiss ends a visit of the thief, and adds the keys of his machine to what he has received.
+func (c *cluster) dismiss(thief *machine, l *loot) {
+	thief.kill(false)
+	if ring, err := thief.ring(); err == nil {
+		for _, key := range ring.Keys() {
+			l.receive(key)
+		}
+	}
+	<-time.After(100 * time.Millisecond) // his last surveys arrive
+	c.overrule(l)
+}
+
+// overrule runs `recover keep` on each node that the thief has halted. After a grant of the root keys he must not halt
+// a node that has followed it.
+func (c *cluster) overrule(l *loot) {
+	for _, m := range c.machines {
+		if m.waiting() == "" {
+			continue
+		}
+		if ring, err := m.ring(); err == nil && ring.Serial() > l.serial {
+			c.problem("K6: the thief has halted %s with revoked keys", m.id)
+		}
+		_ = m.keep() // it fails if the decision of another node has just restarted this one
+		c.await("F4: the operator overrules the thief on "+m.id, func() bool { return m.node() != nil })
+	}
+}

@@ -1,0 +1,463 @@
+package sim
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/admin/recovery"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/consensus/keyring"
+	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/node/sim/simulated"
+)
+
+// keyStories are stories like those of recoveries.
+var keyStories = []struct {
+	name, rule, broken string
+	tell               func(p *payer, a, b, c *machine)
+}{
+	{"each height has its key", "K1-first-key", "I10:", eachHeightHasItsKey},
+	{"a voter is off", "K4-no-wait", "K4:", voterIsOff},
+	{"the old cluster goes on", "K5-same-key", "I10:", oldClusterGoesOn},
+	{"a thief founds a cluster", "K6-revoked", "K6:", thiefFoundsCluster},
+	{"a thief halts a new node", "K6-relayed", "K6:", thiefHaltsNewNode},
+	{"a founder with a revoked node key", "K9-any-key", "K9:", founderWithOldKey},
+	{"a founder vouches for itself", "K9-claim", "K9:", founderVouchesForItself},
+	{"a thief takes the id of a new founder", "K9-unnamed", "K9:", thiefTakesNewID},
+	{"a thief meets an empty node", "K8-contacts", "K8:", thiefMeetsEmptyNode},
+	{"a thief meets a node without a configuration", "K8-no-member", "K8:", thiefMeetsRestoredNode},
+	{"a thief meets a node that is behind", "K8-stale", "K8:", thiefMeetsStaleNode},
+}
+
+func TestKeyRotation(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	for _, s := range keyStories {
+		t.Run(s.name, func(t *testing.T) { mustHaveNoProblems(t, s.tell) })
+	}
+}
+
+func mustHaveNoProblems(t *testing.T, tell func(p *payer, a, b, c *machine)) {
+	t.Helper()
+	if problems := problemsOf(t, tell); problems != "" {
+		t.Error(problems)
+	}
+}
+
+func (p *payer) rotate(m *machine, byRoot, force bool) {
+	p.t.Helper()
+	if err := p.rotateAt(m, byRoot, force); err != nil {
+		p.t.Fatal(err)
+	}
+}
+
+// client returns a client that has only the genesis file.
+func (p *payer) client(on ...*machine) *client.Client {
+	p.t.Helper()
+	c, err := client.New(urls(on), client.Options{HTTP: p.http, Signers: p.genesis.Signers()})
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	return c
+}
+
+// verifyAll verifies all blocks of some nodes, and returns the number of their signers.
+func (p *payer) verifyAll(on ...*machine) int {
+	p.t.Helper()
+	signers := map[string]bool{}
+	for _, m := range on {
+		c := p.client(m)
+		blocks, err := c.Blocks(p.t.Context(), 1, 1000)
+		for _, b := range blocks {
+			err = errors.Join(err, c.VerifyBlock(p.t.Context(), b))
+			signers[b.Signer] = true
+		}
+		if err != nil {
+			p.problem("I10: %s: %v", m.id, err)
+		}
+	}
+	return len(signers)
+}
+
+func eachHeightHasItsKey(p *payer, a, b, c *machine) {
+	for i, m := range []*machine{a, b, c} {
+		p.rotate(m, i == 1, false)
+		p.pay(m, 1)
+	}
+	p.await("all have the blocks", p.settled())
+	if n := p.verifyAll(a, b, c); n != 4 {
+		p.problem("%d keys have signed", n)
+	}
+}
+
+func voterIsOff(p *payer, a, b, c *machine) {
+	p.halt(c)
+	err := p.rotateAt(b, false, false)
+	if err == nil || !strings.Contains(err.Error(), c.id+":") || !strings.Contains(err.Error(), "--force") {
+		p.problem("K4: without %s: %v", c.id, err)
+		return
+	}
+	thaw := a.freeze()
+	if err := p.rotateAt(b, false, true); err == nil || !strings.Contains(err.Error(), "voters that are down") {
+		p.problem("K4: alone: %v", err)
+	}
+	thaw()
+	p.await("a node leads", func() bool { return allReady([]*machine{a, b}) })
+	p.rotate(b, false, true)
+	p.pay(a, 2)
+	c.start()
+	p.await("the voter is back", p.settled())
+	p.halt(a)
+	p.restart(c)
+	p.await("the voter has restarted", func() bool { return allReady([]*machine{b, c}) })
+	p.pay(c, 1)
+	p.verifyAll(c)
+}
+
+// The operator is wrong about the old machines, and the two clusters never meet.
+func oldClusterGoesOn(p *payer, a, _, c *machine) {
+	p.isolate(c, true)
+	p.recoverAlone(c)
+	p.pay(c, 1)
+	p.nonce--
+	p.pay(a, 1)
+	old, err := p.client(a).Block(p.t.Context(), 4)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	both := p.client(a, c)
+	if err := both.VerifyBlock(p.t.Context(), old); !errors.Is(err, api.ErrBlockSignature) {
+		p.problem("I10: the block of the old cluster: %v", err)
+	}
+	if _, err := both.State(p.t.Context(), []byte("c/chain_id")); err == nil {
+		p.problem("I10: a client accepts the state of the old cluster")
+	}
+	// The operator keeps the old cluster, and says so with the root key.
+	p.rotate(a, true, true)
+	if _, err := both.Signers(p.t.Context()); err != nil {
+		p.t.Fatal(err)
+	}
+	if err := both.VerifyBlock(p.t.Context(), old); err != nil {
+		p.problem("after the decision: %v", err)
+	}
+}
+
+// revokeWithout cuts a machine off, and replaces the key by the root key. It returns when the others have noted that.
+func (p *payer) revokeWithout(cut *machine, others ...*machine) {
+	p.isolate(cut, true)
+	p.rotate(others[0], true, true)
+	for _, m := range others {
+		p.await("the key is revoked", func() bool {
+			ring, err := m.ring()
+			return err == nil && ring.Revoked(block.KeyOf(cut.config.ProcessorKey))
+		})
+	}
+}
+
+// A thief has all files of c, and founds a later cluster with them.
+func thiefFoundsCluster(p *payer, a, b, c *machine) {
+	p.revokeWithout(c, a, b)
+	p.recoverAlone(c)
+	p.isolate(c, false)
+	if p.until(10*time.Second, func() bool { return !allReady([]*machine{a, b}) }) {
+		p.problem("K6: a revoked key has halted the cluster")
+	}
+}
+
+// The thief halts c, which has not learned of the revocation yet. Then c has the new key, and talks to the others.
+func thiefHaltsNewNode(p *payer, a, b, c *machine) {
+	stolen := keyring.Of(a.config.ProcessorKey)
+	p.revokeWithout(c, a, b)
+	p.forge(c, stolen, recovery.Survey{})
+	p.await("the node is halted", func() bool { return c.waiting() != "" })
+	ring, err := a.ring()
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	c.config.ProcessorKey, c.config.ProcessorKeyFrom = ring.Present()
+	p.restart(c)
+	p.isolate(c, false)
+	if p.until(10*time.Second, func() bool { return a.waiting()+b.waiting() != "" }) {
+		p.problem("K6: a revoked key has halted the cluster")
+	}
+}
+
+// The survivor has a block that is not signed, and has lost the key for it.
+func TestRecoveryOfBlocksWithoutTheirKey(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		p.rotate(a, false, false)
+		p.await("all have the block", p.settled())
+		p.loseLeaderAfterReceipt(a, b, c)
+		ring := b.config.KeyRing()
+		if err := b.disk.Remove(ring.Path()); err != nil {
+			p.t.Fatal(err)
+		}
+		o := recovery.Options{Nodes: []string{b.id}}
+		if _, err := b.recoverStart(o); err == nil || !strings.Contains(err.Error(), "blocks 5 to 5 are not signed") {
+			p.problem("without force: %v", err)
+		}
+		o.Force = true
+		if r, err := b.recoverStart(o); err != nil || r.LostFrom != 5 {
+			p.t.Fatal(r, err)
+		}
+		b.start()
+		p.await("the founder leads", func() bool { return p.leader() == b })
+		p.rotate(b, true, false)
+	})
+}
+
+// The leader loses its power at each step of a rotation that another node has begun.
+func TestLeaderDiesInRotation(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	mustHaveNoProblems(t, func(p *payer, _, _, _ *machine) {
+		const steps = 12
+		for _, from := range p.machines {
+			for _, to := range p.machines {
+				p.net.Change(from.id, to.id, func(r *simulated.Route) { r.Delay = 2 * time.Millisecond })
+			}
+		}
+		for step := range steps {
+			leader := p.leader()
+			other := p.machines[0]
+			if other == leader {
+				other = p.machines[1]
+			}
+			time.AfterFunc(time.Duration(step)*time.Millisecond+time.Microsecond, func() { leader.kill(true) })
+			p.rotate(other, step%3 == 0, true)
+			p.await("the leader is dead", func() bool { return leader.node() == nil })
+			leader.start()
+			p.await("all have the blocks", p.settled())
+		}
+		if n := p.verifyAll(p.machines...); n != steps+1 {
+			p.problem("%d keys have signed", n)
+		}
+	})
+}
+
+func TestTwoRotationsAtOnce(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		var errs [2]error
+		var wg sync.WaitGroup
+		for i, m := range []*machine{b, c} {
+			wg.Go(func() { errs[i] = p.rotateAt(m, false, false) })
+		}
+		wg.Wait()
+		if (errs[0] == nil) == (errs[1] == nil) || !strings.Contains(fmt.Sprint(errs), "another rotation was first") {
+			p.problem("the results are %v", errs)
+		}
+		p.pay(a, 1)
+	})
+}
+
+// A rotation takes the place of one block: no payment waits longer than for that block and its own.
+func TestRotationMakesNoPause(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, _ *machine) {
+		for _, m := range p.machines {
+			m.disk.SetFault(simulated.DiskFault{Slow: 2 * time.Millisecond})
+		}
+		longest := func(done func() bool) (most time.Duration) {
+			for !done() {
+				began := time.Now()
+				p.pay(b, 1)
+				most = max(most, time.Since(began))
+			}
+			return most
+		}
+		usual := longest(func() bool { return p.nonce > 20 })
+		rotated := make(chan error, 1)
+		go func() { rotated <- p.rotateAt(a, true, false) }()
+		if during := longest(func() bool { return len(rotated) > 0 }); during > 3*usual || <-rotated != nil {
+			p.problem("a payment has taken %v, usually %v", during, usual)
+		}
+	})
+}
+
+func loseWithKeys(machines ...*machine) {
+	lose(machines...)
+	for _, m := range machines {
+		ring := m.config.KeyRing()
+		_ = m.disk.Remove(ring.Path()) // it is there after a rotation
+	}
+}
+
+// All machines are lost with their newer keys. The backups have the first key, and there is an archive.
+func TestRecoveryWithoutTheKey(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	for _, withState := range []bool{false, true} {
+		mustHaveNoProblems(t, func(p *payer, a, b, _ *machine) {
+			p.rotate(a, false, false)
+			p.pay(a, 2)
+			file := p.export(a, withState)
+			loseWithKeys(p.machines...)
+			p.order(a, []*machine{a}, file)
+			p.await("the node says what to do", func() bool {
+				return a.node() != nil && strings.Contains(a.node().Status().Health, "rotate-processor --root")
+			})
+			if err := p.rotateAt(a, false, false); err == nil || !strings.Contains(err.Error(), "use the root key") {
+				p.problem("without the root key: %v", err)
+			}
+			p.rotate(a, true, false)
+			p.pay(a, 1)
+			if !withState {
+				b.config.Sync.Mode = settings.ModeBlock
+			}
+			p.add(b)
+			b.start() // nobody has the key of blocks 4 to 6
+			p.await("the new node has all blocks", func() bool { return b.height() == 8 })
+			if !withState {
+				p.verifyAll(b)
+			}
+		})
+	}
+}
+
+// A node has committed blocks whose key it never had, and starts again.
+func TestStartWithoutTheKey(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, _, c *machine) {
+		p.rotate(a, false, false)
+		p.await("all have the block", p.settled())
+		p.halt(c)
+		ring := c.config.KeyRing()
+		store, err := blockstore.Open(blockstore.Options{Dir: dataDir, FS: c.disk})
+		if err != nil {
+			p.t.Fatal(err)
+		}
+		p.pay(a, 1)
+		next, err := a.node().Final(p.t.Context(), 5)
+		if err == nil {
+			err = store.Write(blockstore.Batch{
+				Append: []*block.Block{next.Block},
+				Commit: &blockstore.Commit{Height: 5, Hash: next.Block.Hash(), CTerm: next.CTerm},
+			})
+		}
+		if err := errors.Join(err, store.Close(), c.disk.Remove(ring.Path())); err != nil {
+			p.t.Fatal(err)
+		}
+		c.start()
+		p.await("the node is back", p.settled())
+		p.verifyAll(c)
+	})
+}
+
+// An archive of the old cluster ends where a known rotation begins.
+func TestImportKnowsTheKeys(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		p.isolate(c, true)
+		p.recoverAlone(c)
+		p.await("the new cluster has its key", func() bool { return c.height() == 4 })
+		p.pay(a, 45)
+		p.machines = []*machine{a, b}
+		files := [][]byte{p.export(a, false), p.export(a, true)}
+		p.machines = []*machine{a, b, c}
+		for i, file := range files {
+			store, err := blockstore.Open(blockstore.Options{Dir: fmt.Sprint("/import", i), FS: c.disk})
+			if err != nil {
+				p.t.Fatal(err)
+			}
+			im, err := archive.NewImporter(p.t.Context(), store, c.recoveryConfig(c.run).Executor, settings.Default())
+			if err != nil {
+				p.t.Fatal(err)
+			}
+			im.TrustRotations(c.node().Signers().Rotations)
+			if err := im.Read(p.t.Context(), bytes.NewReader(file)); !errors.Is(err, archive.ErrRefused) ||
+				im.Height() > 3 {
+				p.problem("imported up to block %d: %v", im.Height(), err)
+			}
+			if err := store.Close(); err != nil {
+				p.t.Fatal(err)
+			}
+		}
+	})
+}
+
+// A node that lags knows a new key of an account at once, and refuses strangers without taking their transactions.
+func TestKeysAreCheckedOnReceipt(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, _ *machine) {
+		owner, second := newKey(1, 2, 0), newKey(1, 2, 5)
+		shared := client.AccountKeys{Account: publicKey(owner), Keys: []client.PrivateKey{second}}
+		send := func(m *machine, key client.PrivateKey, nonce uint64, message string) error {
+			tx, err := client.Build(client.Chain{ID: chainID}, key, nonce, 0, []byte(message))
+			if err != nil {
+				p.t.Fatal(err)
+			}
+			ctx, cancel := context.WithTimeout(p.t.Context(), 10*time.Second)
+			defer cancel()
+			_, err = p.client(m).Submit(ctx, tx)
+			return err
+		}
+		add := fmt.Sprintf(`{"type":"add_key","public_key":"%x"}`, publicKey(second))
+		began := time.Now()
+		err := send(b, shared, 9, add)
+		if !client.IsCode(err, api.CodeBadSignature) || time.Since(began) > time.Second {
+			p.problem("a stranger with a future nonce, after %v: %v", time.Since(began), err)
+		}
+		p.net.Change(a.id, b.id, func(r *simulated.Route) { r.Delay = 50 * time.Millisecond })
+		both := client.AccountKeys{Account: shared.Account, Keys: []client.PrivateKey{second, owner}}
+		remove := fmt.Sprintf(`{"type":"remove_key","public_key":"%x","threshold":1}`, publicKey(owner))
+		if err := errors.Join(
+			send(a, owner, 3, add), send(b, shared, 4, `{"type":"set_threshold","threshold":2}`),
+			send(b, both, 5, remove), send(a, owner, 3, add), // the first receipt stays
+		); err != nil {
+			p.problem("%v", err)
+		}
+		if err := send(a, owner, 6, add); !client.IsCode(err, api.CodeBadSignature) {
+			p.problem("the removed key: %v", err)
+		}
+		p.await("all have the blocks", p.settled())
+		p.verifyAll(p.machines...)
+		account, err := p.client(b).ProvenAccount(p.t.Context(), shared.Account)
+		if err != nil || account.Threshold != 1 || len(account.Keys) != 1 || account.Keys[0] != block.KeyOf(second) {
+			p.problem("the account is %+v: %v", account, err)
+		}
+	})
+}
+
+// All nodes get new keys, one after the other. No config file knows the key of another node afterwards.
+func TestOldNodeKeyIsRefused(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	mustHaveNoProblems(t, func(p *payer, a, _, _ *machine) {
+		for i, m := range p.machines {
+			if p.leader() == m {
+				p.restart(m)
+				p.await("another node leads", p.settled())
+			}
+			key, cfg := newKey(2, 3, i), m.config
+			err := p.leader().node().MemberChange(p.t.Context(), api.MemberRequest{
+				Op: api.MemberAdd, ID: m.id, Key: block.KeyOf(key).String(), Force: true,
+				Addr: cfg.Raftify.Peers[i].Addr, PeerAddr: cfg.Peer.Listen,
+			})
+			p.restart(m)
+			if err != nil || p.until(5*time.Second, func() bool { return allReady([]*machine{m}) }) {
+				p.problem("%s follows with its old key, or %v", m.id, err)
+			}
+			p.halt(m)
+			cfg.Peer.Key = key
+			cfg.Peer.Peers = slices.Clone(cfg.Peer.Peers)
+			cfg.Peer.Peers[i].PublicKey = publicKey(key)
+			m.start()
+			p.await("the node is back", p.settled())
+		}
+		lose(a)
+		a.start()
+		p.await("the node with an empty directory is back", p.settled())
+		p.pay(a, 1)
+	})
+}

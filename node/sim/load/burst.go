@@ -1,0 +1,132 @@
+package load
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/client"
+)
+
+// maxWaiting is the number of transactions of one account that a node keeps while earlier ones are missing.
+const maxWaiting = 64
+
+// NoteType is the type of a message that has a text and pays nothing. Only applications for tests have it.
+const NoteType = "note"
+
+// Burst sends payments of a separate account at once, each through a random node, until all are final. Each has a
+// note with some bytes, 0 for none. Burst returns at once, and does nothing while no account of Config.Bursts is idle.
+// Finish waits for the answers. Call it between Start and Finish.
+func (l *Load) Burst(payments, noteBytes int) {
+	if b := l.takeIdle(); b != nil {
+		l.writers.Go(func() {
+			defer b.release()
+			b.send(payments, noteBytes)
+		})
+	}
+}
+
+// takeIdle returns an account of Config.Bursts that sends nothing, nil if there is none.
+func (l *Load) takeIdle() *burstAccount {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.idle) == 0 {
+		return nil
+	}
+	b := l.idle[0]
+	l.idle = l.idle[1:]
+	return b
+}
+
+func (b *burstAccount) release() {
+	b.l.mu.Lock()
+	defer b.l.mu.Unlock()
+	b.l.idle = append(b.l.idle, b)
+}
+
+// burstAccount sends bursts.
+type burstAccount struct {
+	l       *Load
+	ctx     context.Context
+	account int
+	nonce   uint64
+}
+
+func (b *burstAccount) send(payments, noteBytes int) {
+	rng := rand.New(rand.NewPCG(b.l.cfg.Seed, uint64(b.account)<<32|b.nonce))
+	free := make(chan struct{}, maxWaiting)
+	var open sync.WaitGroup
+	for range payments {
+		free <- struct{}{}
+		op := Op{
+			Client: b.account, Group: b.l.cfg.Groups, Kind: Transfer, Account: b.account, To: b.l.burstPayee(b.account),
+			Amount: 1, Nonce: b.nonce, Call: b.l.now(),
+		}
+		b.nonce++
+		node := rng.IntN(len(b.l.urls))
+		open.Go(func() {
+			b.pay(&op, node, noteBytes)
+			<-free
+		})
+	}
+	open.Wait()
+}
+
+// pay sends a payment until it is final. A node may reject it while an earlier one is missing.
+func (b *burstAccount) pay(op *Op, node, noteBytes int) {
+	l := b.l
+	defer func() {
+		op.Return = l.now()
+		l.record(*op)
+	}()
+	messages := []json.RawMessage{fmt.Appendf(nil, `{"type":"transfer","to":"%s","asset":"native","amount":"1"}`,
+		l.Accounts[op.To].Pub)}
+	if noteBytes > 0 {
+		messages = append(messages, fmt.Appendf(nil, `{"type":"%s","text":"%s"}`, NoteType,
+			strings.Repeat("n", noteBytes)))
+	}
+	tx, err := client.Build(client.Chain{ID: l.chainID}, l.Accounts[op.Account].Key, op.Nonce, 0, messages...)
+	if err != nil {
+		l.reportViolation("build a payment: %v", err)
+		return
+	}
+	op.Hash = tx.Hash()
+	cl, err := l.client(node)
+	if err != nil {
+		l.reportViolation("client of a burst: %v", err)
+		return
+	}
+	for b.ctx.Err() == nil {
+		op.Tries++
+		try, cancel := context.WithTimeout(b.ctx, retryEvery)
+		op.Receipt, err = cl.Submit(try, tx)
+		cancel()
+		if err == nil {
+			op.Outcome = Done
+			return
+		}
+		if l.expired(err) {
+			return
+		}
+		if answer, ok := errors.AsType[*client.APIError](err); ok && answer.Code != api.CodeBadNonce {
+			l.reportViolation("I16: payment %s of a burst is rejected: %v", op.Hash, err)
+			return
+		}
+		select {
+		case <-time.After(100 * time.Millisecond):
+		case <-b.ctx.Done():
+		}
+	}
+}
+
+// burstPayee returns the next account of the group of bursts.
+func (l *Load) burstPayee(account int) int {
+	first := l.cfg.Groups * l.cfg.Members
+	return first + (account-first+1)%l.cfg.Bursts
+}

@@ -1,0 +1,100 @@
+package load
+
+import (
+	"context"
+	"crypto/ed25519"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"sync/atomic"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/client"
+)
+
+// PayLate asks a client.Sender for one payment. The client loses the answer, and is offline until away returns. away
+// gets the lost receipt, and may have the nodes forget it. PayLate returns when the client has an answer, and does
+// nothing while no account of Config.Bursts is idle. Call it between Start and Finish.
+func (l *Load) PayLate(ctx context.Context, away func(client.Receipt)) {
+	b := l.takeIdle()
+	if b == nil {
+		return
+	}
+	l.late.Store(true)
+	network := &outage{RoundTripper: l.http.Transport, lost: make(chan client.Receipt, 1)}
+	o := l.options()
+	o.HTTP = &http.Client{Transport: network}
+	cl, err := client.New(l.urls, o)
+	if err != nil {
+		l.reportViolation("a late client: %v", err)
+		return
+	}
+	op := Op{
+		Client: b.account, Group: l.cfg.Groups, Kind: Transfer, Account: b.account, To: l.burstPayee(b.account),
+		Amount: 1, Nonce: b.nonce, Call: l.now(), Tries: 1, Outcome: Done,
+	}
+	var got client.Receipt
+	answered := make(chan struct{})
+	go func() {
+		defer close(answered)
+		to := l.Accounts[op.To].Key.Public().(ed25519.PublicKey)
+		got, err = cl.NewSender(l.Accounts[op.Account].Key).Transfer(ctx, client.Transfer{To: to, Amount: "1"})
+	}()
+	select {
+	case op.Receipt = <-network.lost:
+	case <-answered:
+		l.reportViolation("I14: the payment of a late client did not become final: %v", err)
+		return
+	}
+	op.Hash = op.Receipt.Hash
+	op.Return = l.now()
+	l.record(op)
+	away(op.Receipt)
+	network.state.Store(outageOver)
+	<-answered
+	if got != op.Receipt && !l.expired(err) {
+		l.reportViolation("I16: a late client repeats payment %s, and gets the receipt %+v and the error %v",
+			op.Hash, got, err)
+		return // its next nonce is unknown
+	}
+	b.nonce++
+	b.release()
+}
+
+// expired reports whether err is receipt_gone, and a right answer.
+func (l *Load) expired(err error) bool {
+	return l.late.Load() && client.IsCode(err, api.CodeReceiptGone)
+}
+
+// The states of an outage.
+const (
+	outageAhead = iota
+	outageLasts
+	outageOver
+)
+
+// outage is the network of a client. It fails when the first receipt arrives, and passes that to lost.
+type outage struct {
+	http.RoundTripper
+	state atomic.Int32
+	lost  chan client.Receipt
+}
+
+var errOffline = errors.New("the client is offline")
+
+// RoundTrip implements http.RoundTripper.
+func (o *outage) RoundTrip(r *http.Request) (*http.Response, error) {
+	state := o.state.Load()
+	if state == outageLasts {
+		return nil, errOffline
+	}
+	resp, err := o.RoundTripper.RoundTrip(r)
+	if err != nil || state == outageOver || r.Method != http.MethodPost || resp.StatusCode != http.StatusOK {
+		return resp, err
+	}
+	var receipt client.Receipt
+	if json.NewDecoder(resp.Body).Decode(&receipt) == nil && o.state.CompareAndSwap(outageAhead, outageLasts) {
+		o.lost <- receipt
+	}
+	return nil, errors.Join(errOffline, resp.Body.Close())
+}

@@ -1,0 +1,286 @@
+package sim
+
+import (
+	"encoding/json"
+	"errors"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/admin/recovery"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/consensus/keyring"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
+)
+
+// meetings are stories like those of recoveries, in which two clusters meet.
+var meetings = []struct {
+	name, rule, broken string
+	tell               func(p *payer, a, b, c *machine)
+}{
+	{"both sites have used the root key", "F4-no-root", "I10:", bothSitesUseTheRootKey},
+	{"a stranger repeats a rotation", "F4-any-root", "F4:", strangerRepeatsRotation},
+	{"a replaced key halts the cluster", "F4-remote-keep", "F4:", replacedKeyHaltsCluster},
+	{"a thief keeps another's cluster", "F4-any-keeper", "F4:", thiefKeepsOtherCluster},
+	{"a thief reports a decision of a member", "F4-any-member", "F4:", thiefKeepsOtherCluster},
+	{"the old machines have no block of their own", "F4-no-end", "F4:", powerReturns},
+	{"an old machine has a block that is not final", "F4-any-end", "I16:", oldBlockIsNotFinal},
+}
+
+// forge sends a survey to a machine, from a stranger's address, and returns the answer. A survey without a cluster gets
+// a later one.
+func (p *payer) forge(to *machine, keys *keyring.Ring, s recovery.Survey) (answer struct{ Survey recovery.Survey }) {
+	p.t.Helper()
+	source := to.recoveryConfig(to.run).Executor.GenesisSource()
+	raw, err := p.net.NewHost("thief", netip.MustParseAddr("10.9.9.9")).DialContext(p.t.Context(), "tcp",
+		to.config.Peer.Listen)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	if s.Cluster == (block.Hash{}) {
+		copy(s.Cluster[16:], "recovery\x01")
+	}
+	conn := peer.NewSharedProtocol("baton-recovery/1", source[:], keys).Client(raw)
+	err = json.NewEncoder(conn).Encode(map[string]any{"op": "survey", "survey": s})
+	if err := errors.Join(err, json.NewDecoder(conn).Decode(&answer), raw.Close()); err != nil {
+		p.t.Fatal(err)
+	}
+	return answer
+}
+
+func (m *machine) reports(reason api.Reason) bool {
+	n := m.node()
+	return n != nil && slices.ContainsFunc(n.Cluster().Members, func(member api.ClusterMember) bool {
+		return slices.ContainsFunc(member.Problems, func(p api.Problem) bool { return p.Reason == reason })
+	})
+}
+
+// splitByRootKey lets a and b replace the key with the root key. Then c recovers alone from their blocks, with only the
+// first key, and uses the root key, too. The clusters cannot reach each other yet.
+func (p *payer) splitByRootKey(a, b, c *machine) {
+	loseWithKeys(c)
+	p.revokeWithout(c, a, b)
+	p.machines = []*machine{a, b}
+	file := p.export(a, false)
+	p.machines = []*machine{a, b, c}
+	p.order(c, []*machine{c}, file)
+	p.await("the founder leads", func() bool { return c.node() != nil && c.node().Leading() })
+	p.rotate(c, true, false)
+}
+
+// The clusters share only a key that both have revoked.
+func bothSitesUseTheRootKey(p *payer, a, b, c *machine) {
+	p.splitByRootKey(a, b, c)
+	p.isolate(c, false)
+	old := []*machine{a, b}
+	if !p.cluster.await("I10: the cluster with the earlier grant halts", func() bool { return allStandBy(old) }) {
+		return
+	}
+	p.await("the other one raises an alarm", func() bool { return c.reports(api.ReasonOtherCluster) })
+	p.pay(c, 1)
+	p.nonce--
+
+	// The operator wants the old cluster. That must not make two that sign.
+	if err := a.keep(); err == nil || !strings.Contains(err.Error(), "stop the other cluster") || !allStandBy(old) {
+		p.problem("I10: both clusters are kept: %v", err)
+	}
+	p.halt(c)
+	if err := a.keep(); err != nil {
+		p.t.Fatal(err)
+	}
+	p.await("the old cluster goes on", func() bool { return allReady(old) })
+	p.rotate(a, true, true)
+	c.start()
+	p.await("the root key has decided", func() bool { return c.waiting() != "" && a.reports(api.ReasonOtherCluster) })
+	p.pay(a, 1)
+}
+
+// Each machine of the new cluster has only a key that the old cluster has never seen.
+func TestClustersWithoutACommonKey(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		p.splitByRootKey(a, b, c)
+		p.halt(c)
+		ring, err := c.ring()
+		file := c.config.KeyRing()
+		if err := errors.Join(err, c.disk.Remove(file.Path())); err != nil {
+			p.t.Fatal(err)
+		}
+		c.config.ProcessorKey, c.config.ProcessorKeyFrom = ring.Present()
+		p.isolate(c, false)
+		c.start()
+		p.await("the old cluster halts", func() bool { return allStandBy([]*machine{a, b}) })
+		p.await("the new one raises an alarm", func() bool { return c.reports(api.ReasonOtherCluster) })
+	})
+}
+
+// The old cluster has revoked the founder's only key, and returns while the founder waits for another one.
+func TestFounderWithRevokedKeyWaits(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		p.revokeWithout(c, a, b)
+		p.order(c, []*machine{c, {id: "node4"}})
+		p.isolate(c, false)
+		p.await("the founder names the leader", func() bool { return strings.Contains(c.waiting(), "has a leader") })
+	})
+}
+
+// Everybody can read the rotations. A stranger shows one to a node that is behind, and a forged one to the leader.
+func strangerRepeatsRotation(p *payer, a, b, c *machine) {
+	p.revokeWithout(c, a, b)
+	stranger := keyring.Of(newKey(0, 9, 0))
+	root := a.node().Signers().Rotations
+	got := p.forge(c, stranger, recovery.Survey{Leader: "thief", Root: root}).Survey
+	if got.ID != c.id || len(got.Addresses)+len(got.Voters) > 0 {
+		p.problem("a stranger gets the survey %+v", got)
+	}
+	forged := root[0]
+	forged.Serial++
+	p.forge(a, stranger, recovery.Survey{Leader: "thief", Root: []block.Rotation{forged}})
+	p.isolate(c, false)
+	if p.until(3*time.Second, func() bool { return a.waiting()+c.waiting() != "" }) {
+		p.problem("F4: a stranger has halted a node")
+	}
+}
+
+// A thief has the files of c from before an ordinary rotation, founds a cluster, and keeps it first.
+func replacedKeyHaltsCluster(p *payer, a, b, c *machine) {
+	own := []*machine{a, b}
+	p.isolate(c, true)
+	p.rotate(a, false, true)
+	p.recoverAlone(c)
+	p.isolate(c, false)
+	p.await("all halt", func() bool { return allStandBy(p.machines) })
+	thiefKeeps := func() {
+		if err := c.keep(); err != nil {
+			p.t.Fatal(err)
+		}
+		p.await("the nodes know of that", func() bool { return allReady([]*machine{c}) })
+		p.await("the nodes know of that", func() bool {
+			return a.show().Disputes[0].Round == c.show().Disputes[0].Round
+		})
+	}
+	thiefKeeps()
+	if why := a.waiting(); strings.Contains(why, "away") || !strings.Contains(why, "`recover keep`") {
+		p.problem("the advice is: %s", why)
+	}
+	if err := a.keep(); err == nil || !strings.Contains(err.Error(), "kept too") {
+		p.problem("F4: both clusters are kept: %v", err)
+		return
+	}
+	p.await("both halt again", func() bool { return allStandBy(p.machines) })
+	thiefKeeps()
+	p.halt(c)
+	if err := b.keep(); err != nil {
+		p.problem("F4: the operator cannot overrule the thief: %v", err)
+		return
+	}
+	p.await("the cluster goes on", func() bool { return allReady(own) })
+	p.rotate(a, true, true)
+	p.await("the key is revoked", func() bool {
+		return !slices.ContainsFunc(own, func(m *machine) bool {
+			r, err := m.ring()
+			return err != nil || r.Serial() == 0
+		})
+	})
+	c.start()
+	p.await("the root key halts the thief", func() bool { return c.waiting() != "" })
+	p.pay(a, 1)
+}
+
+// A thief with a processor key tries to end a halt: by the command, and by the survey of a member that was kept.
+func thiefKeepsOtherCluster(p *payer, a, b, c *machine) {
+	p.isolate(c, true)
+	p.pay(a, 1)
+	p.recoverAlone(c)
+	p.isolate(c, false)
+	p.await("all halt", func() bool { return allStandBy(p.machines) })
+
+	remote := c.recoveryConfig(c.run)
+	remote.Peer.Listen = a.config.Peer.Listen
+	if err := recovery.Keep(p.t.Context(), remote); err == nil || !strings.Contains(err.Error(), "own key") {
+		p.problem("F4: recover keep from another machine: %v", err)
+	}
+	stolen := keyring.Of(c.config.ProcessorKey)
+	s := p.forge(b, stolen, recovery.Survey{Cluster: a.show().Cluster}).Survey
+	s.Disputes[0].Kept = true
+	p.forge(a, stolen, s)
+	if p.until(3*time.Second, func() bool { return a.keeps() || b.keeps() }) {
+		p.problem("F4: the thief has kept the cluster")
+	}
+}
+
+// The old machines have a leader again before they meet the recovered cluster.
+func powerReturns(p *payer, a, b, c *machine) {
+	old := []*machine{a, b}
+	for _, m := range old {
+		m.kill(true)
+	}
+	p.recoverAlone(c)
+	p.pay(c, 1)
+	p.isolate(c, true)
+	for _, m := range old {
+		m.start()
+	}
+	p.await("the old cluster has a leader", func() bool { return allReady(old) })
+	p.isolate(c, false)
+	p.await("the old cluster halts", func() bool { return allStandBy(old) })
+	if !p.until(10*time.Second, func() bool { return allReady([]*machine{c}) && c.keeps() }) {
+		p.problem("F4: the recovered cluster does not go on: %s", c.waiting())
+		return
+	}
+	p.pay(c, 1)
+
+	// One decision overrules that.
+	if err := a.keep(); err != nil {
+		p.t.Fatal(err)
+	}
+	p.await("the old cluster goes on alone", func() bool { return allReady(old) && c.waiting() != "" })
+}
+
+func (m *machine) keeps() bool {
+	disputes := m.show().Disputes
+	return len(disputes) == 1 && disputes[0].Kept
+}
+
+// The leader a has acknowledged a block, and is lost with its disk. Only b has it, and does not know of its commit. The
+// third voter is halted, too.
+func oldBlockIsNotFinal(p *payer, a, b, c *machine) {
+	file := p.export(a, false)
+	p.halt(c)
+	third := c.disk.Backup(dataDir)
+	p.loseLeaderAfterReceipt(a, b, c)
+	c.disk.Restore(third)
+	p.recoverAlone(a, file)
+	for _, m := range []*machine{c, b} {
+		m.start()
+		p.await("the old machine halts", func() bool { return m.waiting() != "" })
+	}
+	if o := b.show(); o.FinalHeight != 3 || o.DurableHeight != 4 {
+		p.t.Errorf("the old machine shows %+v", o)
+	}
+	p.await("the recovered cluster decides", func() bool { return a.waiting() != "" || a.keeps() })
+	if p.until(5*time.Second, a.keeps) {
+		p.problem("I16: the recovered cluster goes on without block 4")
+	}
+}
+
+// The config file of the survivor a still has the replaced node key of c.
+func TestStandbyRefusesRevokedNodeKey(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		stolen := p.replaceNodeKey(c)
+		present := *c.config
+		lose(b, c)
+		p.order(a, []*machine{a, b})
+		connects := func(files node.Config) bool {
+			link, end := p.connect(files, c, peer.NoopHandler{})
+			defer end()
+			return p.until(3*time.Second, func() bool { return slices.Contains(link.Connected(), a.id) })
+		}
+		if connects(stolen) || !connects(present) {
+			p.problem("K8: the standby takes the key of %s from its config file", c.id)
+		}
+	})
+}

@@ -1,0 +1,193 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/sim/simulated"
+)
+
+// payer sends payments one after the other.
+type payer struct {
+	*cluster
+	t     *testing.T
+	nonce uint64
+}
+
+// newPayer starts a cluster with some rules switched off.
+func newPayer(t *testing.T, size int, breaks ...string) *payer {
+	t.Helper()
+	key := publicKey(newKey(1, 2, 0))
+	o := Options{Seed: 1, Plan: &Plan{Nodes: size}, Break: breaks}
+	c, err := newCluster(o, map[string]uint64{fmt.Sprintf("%x", key): 1000})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range c.machines {
+		m.start()
+	}
+	p := &payer{cluster: c, t: t}
+	p.await("a node leads", func() bool { return c.leader() != nil })
+	p.await("all nodes are ready", c.settled())
+	return p
+}
+
+func (p *payer) await(what string, ok func() bool) {
+	p.t.Helper()
+	if !p.until(recoveryLimit, ok) {
+		p.t.Fatalf("waited %v in vain until %s: %s", recoveryLimit, what, p.heights())
+	}
+}
+
+// pay sends payments through a node until count are final.
+func (p *payer) pay(m *machine, count int) {
+	p.t.Helper()
+	for range count {
+		to := publicKey(newKey(1, 2, 1))
+		tx, err := client.BuildTransfer(client.Chain{ID: chainID}, newKey(1, 2, 0), p.nonce,
+			client.Transfer{To: to, Amount: strconv.Itoa(1)})
+		if err != nil {
+			p.t.Fatal(err)
+		}
+		p.await("a payment is final", func() bool {
+			ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+			defer cancel()
+			_, err := m.node().Submit(ctx, tx)
+			return err == nil
+		})
+		p.nonce++
+	}
+}
+
+// only cuts all links but the given ones.
+func (p *payer) only(links ...[2]*machine) {
+	for _, a := range p.machines {
+		for _, b := range p.machines {
+			keep := slices.Contains(links, [2]*machine{a, b}) || slices.Contains(links, [2]*machine{b, a})
+			p.net.Change(a.id, b.id, func(r *simulated.Route) { r.Cut = !keep })
+		}
+	}
+}
+
+// star cuts all links but those between a hub and other nodes.
+func (p *payer) star(hub *machine, others ...*machine) {
+	var links [][2]*machine
+	for _, m := range others {
+		links = append(links, [2]*machine{hub, m})
+	}
+	p.only(links...)
+}
+
+func (p *payer) heal() {
+	for _, a := range p.machines {
+		for _, b := range p.machines {
+			p.net.Change(a.id, b.id, func(r *simulated.Route) { r.Cut = false })
+		}
+	}
+}
+
+// installs returns how many snapshots a node has installed.
+func (p *payer) installs(m *machine) float64 {
+	p.t.Helper()
+	families, err := m.node().Gatherer().Gather()
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	for _, f := range families {
+		if f.GetName() == "baton_sync_states_total" {
+			return f.GetMetric()[0].GetCounter().GetValue()
+		}
+	}
+	p.t.Fatal("no metric of the installed snapshots")
+	return 0
+}
+
+// Partial partitions, as in the Omni-Paxos paper, and some more: commits go on as long as one node is connected both
+// ways to a majority (I14). Afterwards all nodes have one chain.
+func TestPartialPartitions(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	for name, run := range map[string]func(p *payer, lead, hub *machine, rest []*machine){
+		"quorum loss: the leader and all others reach only a hub": func(p *payer, lead, hub *machine, rest []*machine) {
+			p.star(hub, append(rest, lead)...)
+			p.pay(hub, 10)
+		},
+		"constrained election: the hub was away and is behind, the leader is gone": func(p *payer, _, hub *machine,
+			rest []*machine,
+		) {
+			p.isolate(hub, true)
+			p.pay(rest[0], 20)
+			p.star(hub, rest...)
+			p.pay(hub, 10)
+		},
+		"chained: each node reaches only its neighbours": func(p *payer, lead, hub *machine, rest []*machine) {
+			before := p.installs(rest[2])
+			p.only([2]*machine{rest[0], lead}, [2]*machine{lead, hub}, [2]*machine{hub, rest[1]},
+				[2]*machine{rest[1], rest[2]})
+			for range 5 {
+				p.pay(hub, 2)
+				h := hub.node().Latest(p.t.Context())
+				p.await("the ends of the chain follow", func() bool {
+					return rest[1].node().Latest(p.t.Context()) >= h && rest[2].node().Latest(p.t.Context()) >= h
+				})
+			}
+			if n := p.installs(rest[2]) - before; n > 0 {
+				p.t.Errorf("a node that follows a follower installed %v snapshots", n)
+			}
+		},
+		"the leader receives nothing": func(p *payer, lead, hub *machine, _ []*machine) {
+			for _, m := range p.machines {
+				p.net.Change(m.id, lead.id, func(r *simulated.Route) { r.Cut = true })
+			}
+			p.pay(hub, 10)
+		},
+		"nobody receives the leader": func(p *payer, lead, hub *machine, _ []*machine) {
+			for _, m := range p.machines {
+				p.net.Change(lead.id, m.id, func(r *simulated.Route) { r.Cut = true })
+			}
+			p.pay(hub, 10)
+		},
+		"the link between the leader and a follower comes and goes": func(p *payer, lead, hub *machine, _ []*machine) {
+			ctx, cancel := context.WithCancel(p.t.Context())
+			defer cancel()
+			go func() {
+				for cut := true; ctx.Err() == nil; cut = !cut {
+					p.net.Change(lead.id, hub.id, func(r *simulated.Route) { r.Cut = cut })
+					p.net.Change(hub.id, lead.id, func(r *simulated.Route) { r.Cut = cut })
+					<-time.After(70 * time.Millisecond)
+				}
+				p.heal()
+			}()
+			p.pay(hub, 20)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p := newPayer(t, 5)
+				lead := p.leader()
+				i := slices.Index(p.machines, lead)
+				at := func(k int) *machine { return p.machines[(i+k)%5] }
+				run(p, lead, at(1), []*machine{at(2), at(3), at(4)})
+				p.heal()
+				p.await("all nodes have one chain", p.settled())
+				p.pay(lead, 3)
+				for _, m := range p.machines {
+					if err := m.stop(); err != nil {
+						t.Error(err)
+					}
+				}
+				for _, text := range p.problems {
+					t.Error(text)
+				}
+				<-time.After(2 * time.Minute) // timers that nobody stops
+			})
+		})
+	}
+}

@@ -1,0 +1,208 @@
+package sim
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Plan is the course of a run: the cluster, its clients, and each fault with its time. The seed determines it. No fault
+// depends on the others, so a failed run can be repeated with a part of them.
+type Plan struct {
+	Nodes    int
+	Replicas int
+	Bridge   bool          // there is an external chain, and the replicas move funds
+	Thief    bool          // the operator keeps backups, and a thief copies the files of revoked nodes
+	Distance time.Duration // delay between the machines: one rack, or several places
+	Drift    int64         // largest error of a clock, in millionths
+	Away     time.Duration // longest time that a node is down
+	Sync     time.Duration // longest time that an fsync takes on a slow disk
+	Down     int           // most nodes that single faults take down at a time
+	Rate     float64       // operations a second that the clients attempt
+	For      time.Duration // time with faults
+	Faults   []Fault       // in the order of their times
+}
+
+// Fault is a fault of a plan.
+type Fault struct {
+	ID    int // in the order of the draw, from 1
+	At    time.Duration
+	Kind  string
+	On    int           // machine, counted from 0, or atLeader; replicas come last
+	Other int           // a second machine, counted from the first one on
+	For   time.Duration // if the fault lasts
+	Force float64       // from 0 to 1, in the range of its kind
+}
+
+// atLeader is the machine whose node leads when the fault begins.
+const atLeader = -1
+
+// DrawPlan returns the plan of a seed, with faults for some time. A run has only some of the kinds of faults: with all
+// of them at once, all runs would be alike. without names kinds that take no part in the draw.
+func DrawPlan(seed uint64, d time.Duration, without ...string) *Plan {
+	rng := rand.New(rand.NewPCG(seed, 3))
+	p := &Plan{
+		Nodes: oneOf(rng, 3, 3, 3, 5), Replicas: oneOf(rng, 0, 0, 1), Distance: between(rng, 0, 20*time.Millisecond),
+		Drift: oneOf(rng, int64(0), 100, 9000),
+		Away:  oneOf(rng, 2*time.Second, 5*time.Second, 20*time.Second),
+		Sync:  oneOf(rng, 10*time.Millisecond, 200*time.Millisecond, 3*time.Second), For: d,
+	}
+	p.Down = oneOf(rng, 1, 1, p.Nodes/2, p.Nodes)
+	if p.Bridge = oneOf(rng, false, false, false, true); p.Bridge {
+		p.Replicas = bridgeParties
+	}
+	kinds := slices.DeleteFunc(slices.Clone(faultKinds), func(k faultKind) bool {
+		return slices.Contains(without, k.name)
+	})
+	if p.Bridge {
+		kinds = append(kinds, bridgeKinds...)
+	}
+	total, weights := 0, make([]int, len(kinds))
+	for i, k := range kinds {
+		weights[i] = oneOf(rng, k.weights...)
+		total += weights[i]
+	}
+	every := oneOf(rng, time.Second, 2*time.Second, 5*time.Second)
+	for at := between(rng, 0, every); at < d && total > 0; at += between(rng, 0, every) {
+		pick, i := rng.IntN(total), 0
+		for pick >= weights[i] {
+			pick -= weights[i]
+			i++
+		}
+		p.add(rng, &kinds[i], at)
+	}
+	p.Rate = oneOf(rng, 5.0, 5, 10, 10, 20, 60)
+	return p
+}
+
+// DrawOperatorPlan returns a short plan with what people do by hand: one or two recoveries or other acts, each right
+// after an ordinary fault, and up to two rotations of the processor key at any time.
+func DrawOperatorPlan(seed uint64) *Plan {
+	rng := rand.New(rand.NewPCG(seed, 4))
+	p := &Plan{
+		Nodes: oneOf(rng, 3, 3, 3, 5), Replicas: oneOf(rng, 0, 0, 1), Distance: between(rng, 0, 20*time.Millisecond),
+		Away: 2 * time.Second, Sync: 200 * time.Millisecond, Down: 1, Rate: oneOf(rng, 5.0, 10, 20),
+	}
+	var ordinary, acts []faultKind
+	for _, k := range faultKinds {
+		if slices.Contains(operatorKinds, k.name) {
+			acts = append(acts, slices.Repeat([]faultKind{k}, 5)...)
+		} else {
+			ordinary = append(ordinary, k)
+		}
+	}
+	acts = append(acts, weighted(recoveryKinds)...)
+	for range oneOf(rng, 1, 1, 2) {
+		for _, kinds := range [][]faultKind{ordinary, acts} {
+			p.For += between(rng, 0, time.Second)
+			p.add(rng, &kinds[rng.IntN(len(kinds))], p.For)
+		}
+	}
+	for range rng.IntN(3) {
+		p.add(rng, &keyKinds[rng.IntN(len(keyKinds))], between(rng, 0, p.For+time.Second))
+	}
+	slices.SortStableFunc(p.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
+	p.For += 2 * time.Second
+	return p
+}
+
+// DrawThiefPlan returns a short plan in which the acts of an operator follow each other: a revocation of a node key,
+// and then up to four of revocations, rotations, restores and recoveries. Some come right after an ordinary fault, and
+// after most of them the thief tries his copies.
+func DrawThiefPlan(seed uint64) *Plan {
+	rng := rand.New(rand.NewPCG(seed, 6))
+	p := &Plan{
+		Nodes: oneOf(rng, 3, 3, 3, 3, 3, 3, 3, 5), Distance: between(rng, 0, 10*time.Millisecond), Thief: true,
+		Away: time.Second, Sync: 200 * time.Millisecond, Down: 1, Rate: 2, For: time.Second,
+	}
+	draw := func(kinds []faultKind) {
+		p.For += between(rng, 0, 300*time.Millisecond)
+		p.add(rng, &kinds[rng.IntN(len(kinds))], p.For)
+	}
+	acts := slices.Concat(weighted(revocationKinds, backupKinds, disasterKinds), keyKinds, keyKinds,
+		kindsNamed("recover", "recover-beside-old", "remove"))
+	draw(revocationKinds)
+	for range 2 + rng.IntN(3) {
+		if rng.IntN(3) == 0 {
+			draw(kindsNamed("kill", "power", "power-all", "stop", "cut", "transfer", "emptied-disk"))
+		}
+		draw(acts)
+		if rng.IntN(3) > 0 {
+			draw(weighted(thiefKinds))
+		}
+	}
+	p.For += time.Second
+	return p
+}
+
+// weighted returns each kind of some lists as often as its first weight says.
+func weighted(lists ...[]faultKind) (all []faultKind) {
+	for _, k := range slices.Concat(lists...) {
+		all = append(all, slices.Repeat([]faultKind{k}, k.weights[0])...)
+	}
+	return all
+}
+
+func kindsNamed(names ...string) []faultKind {
+	return slices.DeleteFunc(allKinds(), func(k faultKind) bool { return !slices.Contains(names, k.name) })
+}
+
+// add draws a fault of a kind.
+func (p *Plan) add(rng *rand.Rand, k *faultKind, at time.Duration) {
+	f := Fault{
+		ID: len(p.Faults) + 1, At: at, Kind: k.name, On: rng.IntN(p.Nodes + p.Replicas), Other: 1 + rng.IntN(p.Nodes-1),
+		For: between(rng, k.shortest, max(k.longest, k.shortest+1)), Force: rng.Float64(),
+	}
+	if rng.IntN(3) == 0 {
+		f.On = atLeader
+	}
+	p.Faults = append(p.Faults, f)
+}
+
+func oneOf[T any](rng *rand.Rand, of ...T) T { return of[rng.IntN(len(of))] }
+
+func between(rng *rand.Rand, least, most time.Duration) time.Duration {
+	return least + time.Duration(rng.Int64N(int64(most-least)))
+}
+
+// Keep removes all faults but those with the given IDs.
+func (p *Plan) Keep(ids []int) {
+	p.Faults = slices.DeleteFunc(p.Faults, func(f Fault) bool { return !slices.Contains(ids, f.ID) })
+}
+
+// String describes the plan in one line.
+func (p *Plan) String() string {
+	var b strings.Builder
+	if p.Bridge {
+		b.WriteString("a bridge, ")
+	}
+	fmt.Fprintf(&b,
+		"%d nodes, %d replicas, %v apart, clocks within %d ppm, up to %d down for %v, fsyncs up to %v, %v operations "+
+			"a second, %d faults:",
+		p.Nodes, p.Replicas, p.Distance.Round(time.Microsecond), p.Drift, p.Down, p.Away, p.Sync, p.Rate, len(p.Faults))
+	for _, k := range allKinds() {
+		n := 0
+		for _, f := range p.Faults {
+			if f.Kind == k.name {
+				n++
+			}
+		}
+		if n > 0 {
+			fmt.Fprintf(&b, " %s=%d", k.name, n)
+		}
+	}
+	return b.String()
+}
+
+// String describes the fault.
+func (f Fault) String() string {
+	on := "the leader"
+	if f.On != atLeader {
+		on = fmt.Sprintf("machine %d", f.On+1)
+	}
+	return fmt.Sprintf("fault %d after %v: %s at %s (other machine +%d, for %v, force %.2f)",
+		f.ID, f.At.Round(time.Millisecond), f.Kind, on, f.Other, f.For.Round(time.Millisecond), f.Force)
+}

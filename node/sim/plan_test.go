@@ -1,0 +1,67 @@
+package sim
+
+import (
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestShorten(t *testing.T) {
+	var all []int
+	for i := range 40 {
+		all = append(all, i+1)
+	}
+	for _, want := range [][]int{{}, {7}, {3, 40}, {1, 2, 17, 33}, all} {
+		runs := 0
+		got := Shorten(all, func(part []int) bool {
+			runs++
+			return !slices.ContainsFunc(want, func(id int) bool { return !slices.Contains(part, id) })
+		})
+		if !slices.Equal(got, want) {
+			t.Errorf("%d are left, want %d", got, want)
+		}
+		if len(want) < 5 && runs > 60 {
+			t.Errorf("%d runs for %d", runs, want)
+		}
+	}
+}
+
+// The plan of a seed is the same each time, and each kind of fault is in some plan.
+func TestDrawPlan(t *testing.T) {
+	kinds := map[string]bool{}
+	for seed := uint64(1); seed <= 100; seed++ {
+		p := DrawPlan(seed, *virtual)
+		if p.String() != DrawPlan(seed, *virtual).String() {
+			t.Errorf("seed %d has two plans", seed)
+		}
+		for _, f := range slices.Concat(p.Faults, DrawOperatorPlan(seed).Faults, DrawAppPlan(seed, 0, 0).Faults,
+			DrawThiefPlan(seed).Faults) {
+			kinds[f.Kind] = true
+		}
+	}
+	for _, k := range allKinds() {
+		if !kinds[k.name] {
+			t.Errorf("no plan has the fault %q", k.name)
+		}
+	}
+}
+
+// With the runtime of scripts/virtual, a seed takes the same course each time: all traces are the same. It runs only
+// with -patched (make sim).
+func TestSameCourse(t *testing.T) {
+	if !*patched {
+		return
+	}
+	digest := func(r run) string {
+		text, _ := r.output(t.Context())
+		_, text, _ = strings.Cut(text, "digest ")
+		text, _, _ = strings.Cut(text, ",")
+		return text
+	}
+	for seed := uint64(1); seed <= 3; seed++ {
+		first, second := digest(run{seed: seed}), digest(run{seed: seed})
+		if first == "" || first != second {
+			t.Errorf("seed %d has the digests %q and %q", seed, first, second)
+		}
+	}
+}

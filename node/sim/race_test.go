@@ -1,0 +1,11 @@
+//go:build race
+
+package sim
+
+// defaultSeeds is small: the race detector makes a run ten times slower.
+const defaultSeeds = "1-1"
+
+const gcSetting = "GOGC=100"
+
+// withIndex is false: the race detector makes SQLite too slow.
+const withIndex = false

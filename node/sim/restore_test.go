@@ -1,0 +1,50 @@
+package sim
+
+import "time"
+
+// restores are stories as in recoveries, with the faults of restore.go.
+var restores = []struct {
+	name, rule, broken string
+	tell               func(p *payer, a, b, c *machine)
+}{
+	{"two machines are restored", "R3-cold", "R3:", twoAreRestored},
+	{"a replaced disk is restored", "R3-replaced", "R3:", replacedDiskReturns},
+	{"a removed member returns", "R26-rejoin", "R26:", removedMemberReturns},
+}
+
+// The followers come back without two blocks. The leader has them, and keeps them in a recovery.
+func twoAreRestored(p *payer, a, b, c *machine) {
+	f := Fault{Kind: restoredTwo, Force: 1}
+	p.takeSnapshots([]Fault{f})
+	p.pay(a, 2)
+	acknowledged := a.node().Status().TipHash
+	if emptied := p.restoreMachines(&f, b, c); len(emptied) != 2 {
+		p.problem("%d of two old directories are out of use", len(emptied))
+		return
+	}
+	lose(b, c)
+	p.recoverAlone(a)
+	if p.lacks(5, acknowledged) {
+		p.problem("I16: block 5 is lost")
+	}
+}
+
+func removedMemberReturns(p *payer, a, b, _ *machine) {
+	p.returnWithDir(&Fault{For: time.Second}, b, nil)
+	p.pay(a, 1)
+}
+
+// A follower gets the snapshot of a disk that has been replaced since.
+func replacedDiskReturns(p *payer, a, b, _ *machine) {
+	f := Fault{Kind: restoredDisk, Force: 1}
+	p.takeSnapshots([]Fault{f})
+	lose(b)
+	b.start()
+	p.await("the new disk votes", p.allVote)
+	p.pay(a, 1)
+	if len(p.restoreMachines(&f, b)) != 1 {
+		p.problem("R3: the replaced incarnation is ready")
+		return
+	}
+	p.await("all vote again", p.allVote)
+}

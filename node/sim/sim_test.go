@@ -1,0 +1,247 @@
+package sim
+
+import (
+	"bytes"
+	"context"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"runtime"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/cryptotest"
+	"testing/synctest"
+	"time"
+)
+
+var (
+	seeds    = flag.String("seeds", defaultSeeds, "the seeds of TestSimulation, first and last")
+	virtual  = flag.Duration("for", 20*time.Second, "virtual time with faults")
+	verbose  = flag.Bool("log", false, "show the faults and the logs of the nodes")
+	rules    = flag.String("break", "", "rules to switch off, separated by commas, with the overlay of scripts/mutants")
+	only     = flag.String("only", "", "inject only these faults of the plan: their numbers, separated by commas")
+	shorten  = flag.Duration("shorten", 2*time.Minute, "how long to look for the faults that matter when a seed fails")
+	patched  = flag.Bool("patched", false, "the program was built with the runtime of scripts/virtual")
+	operator = flag.Bool("operator", false, "draw what people do by hand: the plans of DrawOperatorPlan")
+	theft    = flag.Bool("thief", false, "draw revocations, restores and recoveries with a thief: DrawThiefPlan")
+	one      = flag.Uint64("seed", 0, "run only this seed, in this process")
+)
+
+// patience is the real time for one run. A run can stand still: a goroutine holds a mutex while it waits for virtual
+// time to pass, and another one waits for the mutex. Then it ends with the stacks of all goroutines.
+const patience = 10 * time.Minute
+
+// TestSimulation runs a cluster with random faults for each seed. Each seed has its own process, because the goroutines
+// of a node with a failed disk never end.
+func TestSimulation(t *testing.T) {
+	if *one != 0 {
+		runSeed(t, *one)
+		return
+	}
+	var from, to uint64
+	if _, err := fmt.Sscanf(*seeds, "%d-%d", &from, &to); err != nil || from == 0 || to < from {
+		t.Fatalf("-seeds %s: want FIRST-LAST, from 1", *seeds)
+	}
+	next := atomic.Uint64{}
+	next.Store(from - 1)
+	var workers sync.WaitGroup
+	for range runtime.GOMAXPROCS(0) {
+		workers.Go(func() {
+			for seed := next.Add(1); seed <= to; seed = next.Add(1) {
+				r := run{seed: seed, rules: *rules, only: *only, operator: *operator, thief: *theft}
+				text, failed := r.output(t.Context())
+				if failed == "" {
+					t.Log(text)
+					continue
+				}
+				t.Errorf("%s\nrepeat it: %v\n%s", text, r, r.shortened(t.Context(), failed))
+			}
+		})
+	}
+	workers.Wait()
+}
+
+// run is a run of one seed in a process of its own.
+type run struct {
+	seed     uint64
+	rules    string
+	only     string // numbers of faults; "" means all, and "0" none
+	operator bool
+	thief    bool
+}
+
+// plan returns the plan of the run.
+func (r run) plan() *Plan {
+	plan := DrawPlan(r.seed, *virtual)
+	if r.rules != "" { // a new kind would change the plans of the seeds that find the broken rules
+		plan = DrawPlan(r.seed, *virtual, "clock-years-ahead", "late-client")
+	}
+	if r.operator {
+		plan = DrawOperatorPlan(r.seed)
+	}
+	if r.thief {
+		plan = DrawThiefPlan(r.seed)
+	}
+	plan.keep(r.only)
+	return plan
+}
+
+// String returns the command that repeats the run.
+func (r run) String() string {
+	flags := fmt.Sprintf("-for %v -log", *virtual)
+	if r.only != "" {
+		flags += " -only " + r.only
+	}
+	if r.operator {
+		flags += " -operator"
+	}
+	if r.thief {
+		flags += " -thief"
+	}
+	if r.rules != "" {
+		flags += " -break " + r.rules
+	}
+	if *patched {
+		return fmt.Sprintf("make sim SEEDS=%d-%d SIMFLAGS='%s'", r.seed, r.seed, flags)
+	}
+	test := "go test"
+	if r.rules != "" {
+		test = "make mutants && go test -overlay bin/_mutants/overlay.json"
+	}
+	return fmt.Sprintf("%s ./node/sim -count=1 -run '^TestSimulation$' -v -seeds %d-%d %s", test, r.seed,
+		r.seed, flags)
+}
+
+// output returns the report, and the first check that failed or "".
+func (r run) output(ctx context.Context) (text, failed string) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, os.Args[0], "-test.run=^TestSimulation$", "-test.timeout=0",
+		fmt.Sprintf("-seed=%d", r.seed), fmt.Sprintf("-for=%v", *virtual),
+		fmt.Sprintf("-log=%t", *verbose), "-break="+r.rules, "-only="+r.only, fmt.Sprintf("-operator=%t", r.operator),
+		fmt.Sprintf("-thief=%t", r.thief))
+	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(syscall.SIGQUIT) }, 10*time.Second
+	// Nothing but the seed may determine the order of goroutines, as far as that is possible. See scripts/virtual.
+	cmd.Env = append(os.Environ(), fmt.Sprintf("BATON_SEED=%d", r.seed), "GOMAXPROCS=1", gcSetting, "GOMEMLIMIT=3GiB",
+		"GODEBUG=asyncpreemptoff=1")
+	var out bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &out, &out
+	if *verbose {
+		cmd.Stderr = os.Stderr
+	}
+	err := cmd.Run()
+	text = strings.TrimSpace(out.String())
+	if err == nil {
+		return text, ""
+	}
+	_, failed, found := strings.Cut(text, "\n  FAIL ")
+	if !found {
+		return fmt.Sprintf("seed %d: %v\n%s", r.seed, err, text), err.Error()
+	}
+	failed, _, _ = strings.Cut(failed, ": ")
+	return text, failed
+}
+
+// shortened looks for the faults without which the same check does not fail, and returns a text about them.
+func (r run) shortened(ctx context.Context, failed string) string {
+	plan := r.plan()
+	var ids []int
+	for _, f := range plan.Faults {
+		ids = append(ids, f.ID)
+	}
+	runs := 0
+	began := time.Now()
+	ids = Shorten(ids, func(part []int) bool {
+		if time.Since(began) > *shorten {
+			return false
+		}
+		runs++
+		r.only = list(part)
+		_, again := r.output(ctx)
+		return again == failed
+	})
+	if runs == 0 {
+		return ""
+	}
+	r.only = list(ids)
+	plan.keep(r.only)
+	text := fmt.Sprintf("%d of its faults are left after %d further runs: %v", len(ids), runs, r)
+	for _, f := range plan.Faults {
+		text += fmt.Sprintf("\n  %v", f)
+	}
+	return text
+}
+
+// list returns the flag -only for these faults.
+func list(ids []int) string {
+	if len(ids) == 0 {
+		return "0"
+	}
+	text := fmt.Sprint(ids)
+	return strings.ReplaceAll(text[1:len(text)-1], " ", ",")
+}
+
+// keep removes the faults that are not in the flag -only.
+func (p *Plan) keep(only string) {
+	if only == "" {
+		return
+	}
+	var ids []int
+	for text := range strings.SplitSeq(only, ",") {
+		id, err := strconv.Atoi(text)
+		if err != nil {
+			panic(fmt.Sprintf("-only %s: want numbers of faults", only))
+		}
+		ids = append(ids, id)
+	}
+	p.Keep(ids)
+}
+
+// runSeed runs a seed, prints its report and ends the process.
+func runSeed(t *testing.T, seed uint64) {
+	t.Helper()
+	cryptotest.SetGlobalRandom(t, seed)
+	directory := t.TempDir()
+	synctest.Test(t, func(*testing.T) {
+		var log io.Writer
+		if *verbose {
+			log = os.Stderr
+		}
+		plan := run{seed: seed, rules: *rules, only: *only, operator: *operator, thief: *theft}.plan()
+		o := Options{Seed: seed, Plan: plan, Log: log}
+		if withIndex {
+			o.Index = sqliteIndex("sqlite:" + directory + "/index.sqlite")
+		}
+		if *rules != "" {
+			o.Break = strings.Split(*rules, ",")
+		}
+		if *rules != "" && !plan.Thief {
+			plan.Rate = 60 // more transactions show a broken rule sooner
+		}
+		r, err := Run(o)
+		if err != nil {
+			r = &Report{}
+		}
+		text := fmt.Sprintf(
+			"seed %d: height %d, %d payments, %d starts, %v in %v of CPU, digest %s, leaders=%d installs=%d "+
+				"restores=%d recoveries=%d thefts=%d deposits=%d withdrawals=%d\n  %v", seed, r.Height, r.Acks,
+			r.Starts, r.Time.Round(time.Second), cpuTime().Round(100*time.Millisecond), r.Digest, r.Leaders, r.Installs,
+			r.Restores, r.Recoveries, r.Thefts, r.Deposits, r.Withdrawals, plan)
+		bad := r.Violations()
+		if err != nil {
+			bad = append(bad, err.Error())
+		}
+		for _, v := range bad {
+			text += "\n  FAIL " + v
+		}
+		_ = os.RemoveAll(directory) // Exit skips the cleanup
+		fmt.Println(text)           //nolint:forbidigo // the output of a process of its own
+		os.Exit(min(len(bad), 1))   //nolint:forbidigo // the goroutines of a failed disk never end
+	})
+}

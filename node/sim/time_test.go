@@ -1,0 +1,42 @@
+package sim
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// timeFaults have the kind of a fault, its rule, and the violation without that rule.
+var timeFaults = []struct{ kind, rule, broken string }{
+	{"clock-years-ahead", "T5-own-clock", "T5: the newest block"},
+	{"late-client", "T4-gone", "I16: a late client repeats"},
+}
+
+// violationsOf runs a plan with one fault at the leader, and with some rules switched off.
+func violationsOf(t *testing.T, kind string, breaks ...string) (text string) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		r, err := Run(Options{Seed: 1, Break: breaks, Plan: &Plan{
+			Nodes: 3, Rate: 10, For: 3 * time.Second,
+			Faults: []Fault{{ID: 1, At: 2 * time.Second, Kind: kind, On: atLeader, For: 3 * time.Second, Force: 0.5}},
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		<-time.After(2 * time.Minute) // timers that nobody stops
+		text = strings.Join(r.Violations(), "\n")
+	})
+	return text
+}
+
+func TestTimeFaults(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	for _, f := range timeFaults {
+		if text := violationsOf(t, f.kind); text != "" {
+			t.Errorf("%s: %s", f.kind, text)
+		}
+	}
+}

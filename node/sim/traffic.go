@@ -1,0 +1,71 @@
+package sim
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/baton-ha/baton/node/sim/judge"
+	"github.com/baton-ha/baton/node/sim/load"
+)
+
+// traffic is one set of clients with accounts of their own. A recovery ends it, because its clients cannot go on after
+// the loss of a payment.
+type traffic struct {
+	*load.Load
+	history *judge.History // of the cluster that it has used; nil before it begins
+	cancel  context.CancelFunc
+}
+
+// newTraffic returns the clients that a plan may need, and the balances of their accounts.
+func newTraffic(o Options) (all []*traffic, fund map[string]uint64) {
+	count := 1
+	recoveries := slices.Concat(recoveryKinds, disasterKinds)
+	for _, f := range o.Plan.Faults {
+		if slices.ContainsFunc(recoveries, func(k faultKind) bool { return k.name == f.Kind }) {
+			count += 2
+		}
+	}
+	fund = map[string]uint64{}
+	for i := range uint64(count) {
+		l := load.New(load.Config{
+			Groups: groups, Members: members, Readers: 2, Bursts: members, Rate: o.Plan.Rate, Seed: o.Seed + i<<40,
+		})
+		maps.Copy(fund, l.Fund())
+		all = append(all, &traffic{Load: l})
+	}
+	return all, fund
+}
+
+// beginLoad starts the next set of clients, which use these machines.
+func (c *cluster) beginLoad(on []*machine) {
+	t := c.traffic[slices.Index(c.traffic, c.load)+1]
+	ctx, cancel := context.WithCancel(context.Background())
+	t.history = c.history
+	t.cancel = cancel
+	t.UseHTTP(c.http)
+	c.load = t
+	if err := t.Start(ctx, chainID, urls(on)); err != nil {
+		c.problem("start the clients: %v", err)
+	}
+}
+
+// endLoad ends the present clients without waiting for answers.
+func (c *cluster) endLoad() {
+	c.load.cancel()
+	c.load.Finish(context.Background())
+}
+
+// checkTraffic compares the answers that all clients got with the chain.
+func (c *cluster) checkTraffic(chain *judge.Chain, r *Report) (all []*judge.Verdict) {
+	var ops []load.Op
+	var violations []string
+	for _, t := range c.traffic[:slices.Index(c.traffic, c.load)+1] {
+		binding := t.history.Binding(t.Ops(), chain)
+		ops = append(ops, binding...)
+		violations = append(violations, t.Violations()...)
+		all = append(all, chain.CheckOrder(binding, t.Accounts, c.fund))
+		r.Acks += t.Acks()
+	}
+	return append(all, chain.CheckReceipts(ops, violations))
+}
