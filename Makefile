@@ -6,7 +6,7 @@ SHELL       := /bin/bash
 GO       ?= go
 MODULE   := github.com/baton-ha/baton
 VERSION  ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
-LDFLAGS  := -s -w -X $(MODULE)/cmd/cli.version=$(VERSION)
+LDFLAGS  := -s -w -X $(MODULE)/cmd/cli/command.version=$(VERSION)
 LINT     := $(GO) tool -modfile=scripts/lint/go.mod golangci-lint
 LINTARGS := --config scripts/lint/golangci.yml
 
@@ -57,7 +57,7 @@ lint: ## the linters
 	rm -rf bin/_lint && mkdir -p bin/_lint/scripts
 	cp -R go.mod go.sum blockstore cmd config node raftify bin/_lint && cp -R scripts/lint bin/_lint/scripts
 	$(GO) run ./scripts/mutants bin/_lint
-	cd bin/_lint && $(LINT) run $(LINTARGS) --disable lll --build-tags $(TAGS),faults $(FAULTS) ./cmd/cli
+	cd bin/_lint && $(LINT) run $(LINTARGS) --disable lll --build-tags $(TAGS),faults $(FAULTS) ./cmd/cli/command
 	rm -rf bin/_lint
 
 fmt: ## format the code as the linters require

@@ -18,15 +18,21 @@ import (
 // BridgeOptions are the options of [Program.AddBridge].
 type BridgeOptions struct {
 	// Dir is the directory that [Program.Init] has written. No node of it may have run.
-	Dir string
-	// Bridge is the new bridge. Contract and Start follow from Deploy. A zero FeeAccount means the processor's account.
-	Bridge chain.BridgeConfig
+	Dir    string
+	Bridge NewBridge
 	// Link is the way to the external chain, for the configs of the roles.
 	Link Bridge
 	// RPC has the providers of the roles that do not use those of Link, by role.
 	RPC map[string][]string
-	// Deploy creates the contract with these sets, and returns its address and the block in which it is.
-	Deploy func(chainID string, sets chain.BridgeSets) (contract ethsig.Address, start uint64, err error)
+}
+
+// NewBridge is the part of [Program.AddBridge] that needs the bridge module. bridge.Deployment implements it.
+type NewBridge interface {
+	Name() string
+	// AddTo adds the bridge to a genesis, with a made-up contract.
+	AddTo(g *chain.Genesis)
+	// Deploy creates the contract, puts it into the genesis, and returns its address and the block in which it is.
+	Deploy(g *chain.Genesis) (contract ethsig.Address, start uint64, err error)
 }
 
 // BridgeResult lists what AddBridge wrote.
@@ -48,18 +54,12 @@ func (p Program) AddBridge(opts BridgeOptions) (*BridgeResult, error) {
 		return nil, err
 	}
 	g := b.genesis
-	if len(g.Bridges) == 0 {
+	if g.Processor.Bridge == (chain.PublicKey{}) {
 		if err := b.generateKeys(); err != nil {
 			return nil, err
 		}
 	}
-	if opts.Bridge.FeeAccount == (chain.PublicKey{}) {
-		opts.Bridge.FeeAccount = g.Processor.PublicKey
-	}
-	g.Bridges = append(g.Bridges, opts.Bridge)
-	added := &g.Bridges[len(g.Bridges)-1]
-	// so that everything else is checked before the contract costs anything
-	added.Contract, added.Start = ethsig.Address{1}, 1
+	opts.Bridge.AddTo(g)
 	configs, err := b.configs()
 	if err := errors.Join(g.Validate(), err); err != nil {
 		return nil, err
@@ -71,13 +71,12 @@ func (p Program) AddBridge(opts BridgeOptions) (*BridgeResult, error) {
 	if err := b.writeKeys(); err != nil {
 		return nil, err
 	}
-	sets, ok := g.BridgeSets(added.Name)
-	invariant(ok, "no bridge %s", added.Name)
-	if added.Contract, added.Start, err = opts.Deploy(g.ChainID, sets); err != nil {
+	contract, start, err := opts.Bridge.Deploy(g)
+	if err != nil {
 		return nil, errors.Join(fmt.Errorf("create the contract: %w", err), b.removeKeys())
 	}
 	res := &BridgeResult{
-		Name: added.Name, Contract: added.Contract.String(), Start: added.Start, Submitters: submitters,
+		Name: opts.Bridge.Name(), Contract: contract.String(), Start: start, Submitters: submitters,
 	}
 	for _, cfg := range configs {
 		path := b.configPath(cfg.ID)
@@ -110,7 +109,7 @@ type roleNode struct {
 
 // load reads the files, and checks that no node has run.
 func (b *bridgeLayout) load() (err error) {
-	if b.genesis, err = LoadGenesis(filepath.Join(b.Dir, genesisName)); err != nil {
+	if b.genesis, err = b.program.LoadGenesis(filepath.Join(b.Dir, genesisName)); err != nil {
 		return err
 	}
 	if b.genesis.Listeners.Quorum == 0 || b.genesis.Approvers.Quorum == 0 {
@@ -263,7 +262,7 @@ func (b *bridgeLayout) configs() ([]*Config, error) {
 			cfg.Keys.Submitter = file
 		}
 		link := b.Link.withDefaults()
-		link.Name = b.Bridge.Name
+		link.Name = b.Bridge.Name()
 		if urls := b.RPC[r.role]; len(urls) > 0 {
 			link.RPC = urls
 		}

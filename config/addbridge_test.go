@@ -9,20 +9,26 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // bridgeOptions add the bridge eth to a cluster. The contract is not on any chain.
 func bridgeOptions(dir string) BridgeOptions {
 	return BridgeOptions{
-		Dir: dir,
-		Bridge: chain.BridgeConfig{
-			Name: "eth", ChainID: 7, PayGas: 300_000,
-			Assets: []chain.BridgeAsset{{Asset: "ETH", MinWithdraw: chain.NewAmount(1)}},
+		Dir:  dir,
+		Link: Bridge{RPC: []string{"http://127.0.0.1:8545"}},
+		Bridge: &bridge.Deployment{
+			Bridge: ledger.BridgeConfig{
+				Name: "eth", ChainID: 7, PayGas: 300_000,
+				Assets: []ledger.BridgeAsset{{Asset: "ETH", MinWithdraw: chain.NewAmount(1)}},
+			},
+			Create: func(string, ledger.BridgeSets) (ethsig.Address, uint64, error) { return ethsig.Address{9}, 12, nil },
 		},
-		Link:   Bridge{RPC: []string{"http://127.0.0.1:8545"}},
-		Deploy: func(string, chain.BridgeSets) (ethsig.Address, uint64, error) { return ethsig.Address{9}, 12, nil },
 	}
 }
+
+func deployment(o *BridgeOptions) *bridge.Deployment { return o.Bridge.(*bridge.Deployment) }
 
 func bridgeCluster(t *testing.T) string {
 	t.Helper()
@@ -35,9 +41,9 @@ func bridgeCluster(t *testing.T) string {
 func TestAddBridge(t *testing.T) {
 	dir := bridgeCluster(t)
 	opts := bridgeOptions(dir)
-	var sets chain.BridgeSets
+	var sets ledger.BridgeSets
 	contract := ethsig.Address{8}
-	opts.Deploy = func(_ string, s chain.BridgeSets) (ethsig.Address, uint64, error) {
+	deployment(&opts).Create = func(_ string, s ledger.BridgeSets) (ethsig.Address, uint64, error) {
 		sets = s
 		contract[0]++
 		return contract, 12, nil
@@ -59,8 +65,8 @@ func TestAddBridge(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if n.Genesis.Bridges[0].Contract != (ethsig.Address{9}) || n.Genesis.Bridges[0].Start != 12 {
-			t.Errorf("%s: %+v", path, n.Genesis.Bridges)
+		if ledger.Bridges(n.Genesis)[0].Contract != (ethsig.Address{9}) || ledger.Bridges(n.Genesis)[0].Start != 12 {
+			t.Errorf("%s: %+v", path, ledger.Bridges(n.Genesis))
 		}
 		if other := ports[n.Config.API.Listen]; other != "" {
 			t.Errorf("%s and %s have the address %s", other, path, n.Config.API.Listen)
@@ -84,7 +90,8 @@ func TestAddBridge(t *testing.T) {
 	}
 
 	// A second bridge has the same keys.
-	opts.Bridge.Name, opts.Bridge.Assets = "base", []chain.BridgeAsset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}}
+	deployment(&opts).Bridge.Name = "base"
+	deployment(&opts).Bridge.Assets = []ledger.BridgeAsset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}}
 	before := sets
 	if _, err := baton.AddBridge(opts); err != nil {
 		t.Fatal(err)
@@ -139,14 +146,14 @@ func TestAddBridgeRefuses(t *testing.T) {
 		change func(o *BridgeOptions)
 		want   string
 	}{
-		"name":              {func(o *BridgeOptions) { o.Bridge.Name = "ETH" }, "name"},
-		"no asset":          {func(o *BridgeOptions) { o.Bridge.Assets = nil }, "asset"},
+		"name":              {func(o *BridgeOptions) { deployment(o).Bridge.Name = "ETH" }, "name"},
+		"no asset":          {func(o *BridgeOptions) { deployment(o).Bridge.Assets = nil }, "asset"},
 		"finality":          {func(o *BridgeOptions) { o.Link.Finality = "soon" }, "finality"},
-		"gas":               {func(o *BridgeOptions) { o.Bridge.PayGas = 0 }, "pay_gas"},
+		"gas":               {func(o *BridgeOptions) { deployment(o).Bridge.PayGas = 0 }, "pay_gas"},
 		"no such directory": {func(o *BridgeOptions) { o.Dir = t.TempDir() }, "genesis"},
 	} {
 		opts := bridgeOptions(dir)
-		opts.Deploy = func(string, chain.BridgeSets) (ethsig.Address, uint64, error) {
+		deployment(&opts).Create = func(string, ledger.BridgeSets) (ethsig.Address, uint64, error) {
 			t.Errorf("%s: a contract was created", name)
 			return ethsig.Address{}, 0, nil
 		}
@@ -156,7 +163,7 @@ func TestAddBridgeRefuses(t *testing.T) {
 		}
 	}
 	opts := bridgeOptions(dir)
-	opts.Deploy = func(string, chain.BridgeSets) (ethsig.Address, uint64, error) {
+	deployment(&opts).Create = func(string, ledger.BridgeSets) (ethsig.Address, uint64, error) {
 		return ethsig.Address{}, 0, errors.New("no gas")
 	}
 	if _, err := baton.AddBridge(opts); err == nil || !strings.Contains(err.Error(), "no gas") {

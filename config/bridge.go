@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/settings"
 )
 
@@ -151,7 +152,7 @@ func (n *Node) loadBridges(secrets *secrets) error {
 		*to = key
 		errs = append(errs, err)
 	}
-	if !c.Replica() && n.Genesis != nil && len(n.Genesis.Bridges) > 0 {
+	if !c.Replica() && n.Genesis != nil && n.Genesis.Processor.Bridge != (chain.PublicKey{}) {
 		load(c.Keys.Bridge, &n.BridgeKey)
 	}
 	keys := map[string]**ethsig.PrivateKey{

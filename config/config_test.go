@@ -13,12 +13,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
 
 // baton is the program of the tests.
-const baton = Program("baton")
+var baton = Program{Name: "baton", Modules: []chain.Module{ledger.Module{}}}
 
 // testCluster writes a cluster of n nodes with reproducible keys and returns its directory.
 func testCluster(t *testing.T, opts InitOptions) string {

@@ -35,7 +35,7 @@ func TestExamples(t *testing.T) {
 				golden(t, example, string(fresh))
 			}
 			if i == 0 {
-				_, err = LoadGenesis(example)
+				_, err = baton.LoadGenesis(example)
 			} else {
 				_, err = baton.Load(example)
 			}

@@ -29,7 +29,7 @@ func writeGenesis(t *testing.T, text string) string {
 }
 
 func TestLoadGenesis(t *testing.T) {
-	g, err := LoadGenesis(writeGenesis(t, goodGenesis))
+	g, err := baton.LoadGenesis(writeGenesis(t, goodGenesis))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,14 +72,14 @@ func TestLoadGenesisRefuses(t *testing.T) {
 			t.Fatalf("%s changes nothing", tt.name)
 		}
 		path := writeGenesis(t, text)
-		_, err := LoadGenesis(path)
+		_, err := baton.LoadGenesis(path)
 		if !errors.Is(err, chain.ErrBadGenesis) || !strings.Contains(err.Error(), path) ||
 			!strings.Contains(strings.TrimPrefix(err.Error(), "genesis "+path), tt.want) {
 			t.Errorf("%s: %v, want %q", tt.name, err, tt.want)
 		}
 	}
 	missing := filepath.Join(t.TempDir(), "none.json")
-	if _, err := LoadGenesis(missing); !errors.Is(err, os.ErrNotExist) || !strings.Contains(err.Error(), missing) {
+	if _, err := baton.LoadGenesis(missing); !errors.Is(err, os.ErrNotExist) || !strings.Contains(err.Error(), missing) {
 		t.Errorf("missing file: %v", err)
 	}
 }

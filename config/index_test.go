@@ -26,7 +26,7 @@ func TestIndexSection(t *testing.T) {
 		{"indexer", strings.Replace(hook, `"name"`, `"account":"ann","name"`, 1), "", "error: webhooks[0].account"},
 	} {
 		out := t.TempDir()
-		if _, err := Program("baton").Init(InitOptions{Out: out, Nodes: 1, Indexers: 1}); err != nil {
+		if _, err := baton.Init(InitOptions{Out: out, Nodes: 1, Indexers: 1}); err != nil {
 			t.Fatal(err)
 		}
 		dir := filepath.Join(out, "indexer1")
@@ -38,7 +38,7 @@ func TestIndexSection(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		n, err := Program("baton").Open(filepath.Join(dir, "config.json"))
+		n, err := baton.Open(filepath.Join(dir, "config.json"))
 		if want, refused := strings.CutPrefix(c.want, "error: "); refused {
 			if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "password") {
 				t.Errorf("%s %s: %v, want %s without the password", c.roles, c.index, err, want)

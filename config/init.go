@@ -116,7 +116,7 @@ func (o *InitOptions) complete(program Program) error {
 	o.BasePort = cmp.Or(o.BasePort, 7000)
 	o.ChainVersion = cmp.Or(o.ChainVersion, chain.LedgerVersion)
 	if o.ChainID == "" {
-		o.ChainID = string(program) + "-" + hex.EncodeToString(randomBytes(4))
+		o.ChainID = program.Name + "-" + hex.EncodeToString(randomBytes(4))
 	}
 	if o.Now.IsZero() {
 		o.Now = time.Now()

@@ -16,36 +16,44 @@ import (
 	"github.com/go-viper/mapstructure/v2"
 	"github.com/spf13/viper"
 
+	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
 
-// Program is the name of a program that runs nodes, such as "baton". The environment variables and the directories of a
-// node are named after its program.
-type Program string
+// Program is a program that runs nodes.
+type Program struct {
+	// Name is a name such as "baton". The environment variables and the directories of a node are named after it.
+	Name string
+	// Modules read their sections of a genesis file. A file with the section of another module is refused.
+	Modules []chain.Module
+}
+
+// String returns the name.
+func (p Program) String() string { return p.Name }
 
 // programName matches the names that are valid for a user, a systemd unit and, in capitals, an environment variable.
 var programName = regexp.MustCompile(`^[a-z][a-z0-9-]{0,30}$`)
 
-// Validate returns an error if p is no valid name.
+// Validate returns an error if p has no valid name.
 func (p Program) Validate() error {
-	if !programName.MatchString(string(p)) {
+	if !programName.MatchString(p.Name) {
 		return fmt.Errorf(
-			"program name %q: want 1 to 31 lower-case letters, digits and hyphens, starting with a letter", string(p))
+			"program name %q: want 1 to 31 lower-case letters, digits and hyphens, starting with a letter", p.Name)
 	}
 	return nil
 }
 
 // EnvName returns the environment variable that overrides a key. key is a full key such as "api.listen".
 func (p Program) EnvName(key string) string {
-	return strings.ToUpper(strings.NewReplacer(".", "_", "-", "_").Replace(string(p) + "." + key))
+	return strings.ToUpper(strings.NewReplacer(".", "_", "-", "_").Replace(p.Name + "." + key))
 }
 
 // ConfigDir returns the directory in which the packaged service has its config: /etc/NAME.
-func (p Program) ConfigDir() string { return filepath.Join("/etc", string(p)) }
+func (p Program) ConfigDir() string { return filepath.Join("/etc", p.Name) }
 
 // StateDir returns the StateDirectory of the packaged service: /var/lib/NAME.
-func (p Program) StateDir() string { return filepath.Join("/var/lib", string(p)) }
+func (p Program) StateDir() string { return filepath.Join("/var/lib", p.Name) }
 
 // maxConfigBytes bounds the size of config.json.
 const maxConfigBytes = 1 << 20

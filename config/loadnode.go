@@ -15,7 +15,6 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/modules/s3"
 	"github.com/baton-ha/baton/node/settings"
 )
 
@@ -55,7 +54,7 @@ func (p Program) Open(path string) (*Node, error) {
 	paths := cfg.Paths()
 	var errs []error
 	check := func(err error) { errs = append(errs, err) }
-	n.Genesis, err = LoadGenesis(paths.Genesis)
+	n.Genesis, err = p.LoadGenesis(paths.Genesis)
 	check(err)
 	secrets := cfg.secrets()
 	if !cfg.Replica() {
@@ -155,12 +154,12 @@ const maxGenesisBytes = 64 << 20
 
 // LoadGenesis reads and validates the genesis.json at path. [chain.Genesis] describes the content. The error names the
 // file.
-func LoadGenesis(path string) (*chain.Genesis, error) {
+func (p Program) LoadGenesis(path string) (*chain.Genesis, error) {
 	data, err := readBounded(path, maxGenesisBytes)
 	if err != nil {
 		return nil, fmt.Errorf("genesis: %w", err)
 	}
-	g, err := chain.ParseGenesis(data)
+	g, err := chain.ParseGenesis(data, p.Modules...)
 	if err != nil {
 		return nil, fmt.Errorf("genesis %s: %w", path, err)
 	}
@@ -169,9 +168,9 @@ func LoadGenesis(path string) (*chain.Genesis, error) {
 
 // objectStore returns the options of the section. It reads the files that the section names. Its errors contain no
 // secrets.
-func (c *Config) objectStore() (o s3.Options, err error) {
+func (c *Config) objectStore() (o settings.ObjectStore, err error) {
 	s := &c.ObjectStore
-	o = s3.Options{Endpoint: s.Endpoint, Region: s.Region, AccessKey: s.AccessKey}
+	o = settings.ObjectStore{Endpoint: s.Endpoint, Region: s.Region, AccessKey: s.AccessKey}
 	if isFile(s.SecretKey) {
 		if o.SecretKey, err = c.firstLine(c.secrets(), s.SecretKey); err != nil {
 			return o, fmt.Errorf("object_store.secret_key: %w", err)
@@ -186,8 +185,8 @@ func (c *Config) objectStore() (o s3.Options, err error) {
 }
 
 // ObjectStoreOptions returns the options of the object_store section of c, which may be nil. Missing values come from
-// the standard AWS environment. Package objectstore looks for missing credentials itself.
-func ObjectStoreOptions(c *Config, getenv func(string) string) (o s3.Options, err error) {
+// the standard AWS environment. Package s3 looks for missing credentials itself.
+func ObjectStoreOptions(c *Config, getenv func(string) string) (o settings.ObjectStore, err error) {
 	if c != nil {
 		if o, err = c.objectStore(); err != nil {
 			return o, err

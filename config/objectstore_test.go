@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/baton-ha/baton/node/modules/s3"
 	"github.com/baton-ha/baton/node/settings"
 )
 
@@ -49,7 +48,7 @@ func TestObjectStoreOptions(t *testing.T) {
 	}
 	getenv := func(name string) string { return env[name] }
 	o, err := ObjectStoreOptions(nil, getenv)
-	if want := (s3.Options{Endpoint: "https://first", Region: "there"}); err != nil || o != want {
+	if want := (settings.ObjectStore{Endpoint: "https://first", Region: "there"}); err != nil || o != want {
 		t.Errorf("%+v %v", o, err)
 	}
 	c := DefaultConfig()
@@ -64,7 +63,7 @@ func TestObjectStoreOptions(t *testing.T) {
 			t.Fatal(err)
 		}
 		o, err = ObjectStoreOptions(&c, getenv)
-		want := s3.Options{Endpoint: "https://mine", Region: "here", AccessKey: "who", SecretKey: "hidden"}
+		want := settings.ObjectStore{Endpoint: "https://mine", Region: "here", AccessKey: "who", SecretKey: "hidden"}
 		if good && (err != nil || o != want) || !good && (err == nil || strings.Contains(err.Error(), "hidden")) {
 			t.Errorf("%q: %+v %v", text, o, err)
 		}

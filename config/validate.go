@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/modules/s3"
 	"github.com/baton-ha/baton/node/settings"
 )
 
@@ -255,11 +254,11 @@ func (c *Config) validateListeners(p *settings.Problems) {
 
 func (o *ObjectStore) validate(p *settings.Problems) {
 	if o.Endpoint != "" {
-		if _, err := s3.ParseEndpoint(o.Endpoint); err != nil {
+		if _, err := settings.ParseEndpoint(o.Endpoint); err != nil {
 			p.Add("object_store.endpoint", "(hidden)", "%s", strings.TrimPrefix(err.Error(), "must be "))
 		}
 	}
-	if err := s3.CheckRegion(o.Region); err != nil {
+	if err := settings.CheckRegion(o.Region); err != nil {
 		p.Add("object_store.region", o.Region, "letters, digits and dashes")
 	}
 	switch {

@@ -14,7 +14,6 @@ import (
 	"github.com/baton-ha/baton/node/internal/catchup/statesync"
 	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/execution"
-	"github.com/baton-ha/baton/node/internal/reads"
 	"github.com/baton-ha/baton/node/internal/submit"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
@@ -49,7 +48,7 @@ func (n *Node) makeParts() (err error) {
 	others := (*otherMembers)(n)
 	err = b.Connect(n.finals, base.Head{
 		Node: n, Health: (*examination)(n), Follower: n.loop, Election: n.loop, Members: n.client,
-		Others: others, Orders: reads.SignOrders(cfg.BridgeKey), Blocks: n.oldBlocks,
+		Others: others, Blocks: n.oldBlocks,
 		States: b.NewSyncClient(genesis, others),
 	})
 	if err != nil {

@@ -63,7 +63,7 @@ func killAll(t *testing.T, program, database string, server *indextest.Postgres)
 	opts.BasePort, err = launch.FindPorts(ctx, opts.Nodes+opts.Indexers)
 	must(err)
 	defer c.Close()
-	must(c.Init("baton", []string{program}, opts))
+	must(c.Init(config.Program{Name: "baton"}, []string{program}, opts))
 	for _, n := range c.Roles {
 		must(n.Configure("index", "database", database))
 	}

@@ -12,8 +12,10 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // Names of the bridge that [Cluster.AddBridge] adds, and of its asset.
@@ -42,6 +44,7 @@ func ServeDevchain(ctx context.Context, period time.Duration) (string, error) {
 func (c *Cluster) AddBridge(
 	ctx context.Context, program config.Program, binary []string, link config.Bridge, payer *ethsig.PrivateKey,
 ) (contract evm.Config, start uint64, err error) {
+	program.Modules = []chain.Module{ledger.Module{}}
 	contract = evm.Config{URLs: link.RPC, Chain: c.Genesis.ChainID, Finality: "latest", Key: payer}
 	if contract.ChainID, err = evm.ChainID(ctx, link.RPC); err != nil {
 		return contract, 0, fmt.Errorf("external chain: %w", err)
@@ -53,15 +56,17 @@ func (c *Cluster) AddBridge(
 	defer deployer.Close()
 	dir := filepath.Dir(c.Nodes[0].Dir)
 	added, err := program.AddBridge(config.BridgeOptions{
-		Dir: dir,
-		Bridge: chain.BridgeConfig{
-			Name: BridgeName, ChainID: contract.ChainID, PayGas: 300_000,
-			Assets: []chain.BridgeAsset{{Asset: BridgeAsset, MinWithdraw: chain.NewAmount(1)}},
-		},
+		Dir:  dir,
 		Link: link,
-		Deploy: func(_ string, sets chain.BridgeSets) (ethsig.Address, uint64, error) {
-			contract.Contract, start, err = deployer.Deploy(ctx, sets)
-			return contract.Contract, start, err
+		Bridge: bridge.Deployment{
+			Bridge: ledger.BridgeConfig{
+				Name: BridgeName, ChainID: contract.ChainID, PayGas: 300_000,
+				Assets: []ledger.BridgeAsset{{Asset: BridgeAsset, MinWithdraw: chain.NewAmount(1)}},
+			},
+			Create: func(_ string, sets ledger.BridgeSets) (ethsig.Address, uint64, error) {
+				contract.Contract, start, err = deployer.Deploy(ctx, sets)
+				return contract.Contract, start, err
+			},
 		},
 	})
 	if err != nil {
@@ -75,7 +80,7 @@ func (c *Cluster) AddBridge(
 		command := slices.Concat(binary, []string{"run", "--no-supervise", "--config", path})
 		c.Roles = append(c.Roles, c.newNode(path, "http://"+cfg.API.Listen, command))
 	}
-	c.Genesis, err = config.LoadGenesis(filepath.Join(dir, "genesis.json"))
+	c.Genesis, err = program.LoadGenesis(filepath.Join(dir, "genesis.json"))
 	return contract, start, err
 }
 

@@ -56,7 +56,7 @@ func (c *Cluster) Init(program config.Program, binary []string, opts config.Init
 			c.Roles = append(c.Roles, c.newNode(path, files.APIURLs[i], command))
 		}
 	}
-	c.Genesis, err = config.LoadGenesis(filepath.Join(opts.Out, "genesis.json"))
+	c.Genesis, err = program.LoadGenesis(filepath.Join(opts.Out, "genesis.json"))
 	return err
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/sim"
 )
 
 // ReplayedTx is a transaction of a real chain that is about to be executed again.
@@ -31,7 +32,7 @@ func Replay(tb testing.TB, file string, versions ...chain.App) *ReplayedTx {
 	}
 	tx := &ReplayedTx{t: tb}
 	if err == nil {
-		tx.replay, err = client.OpenReplay(&r, versions...)
+		tx.replay, err = client.OpenReplay(&r, sim.Modules(), versions...)
 	}
 	if err != nil {
 		tb.Fatalf("%s: %v", file, err)

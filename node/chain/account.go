@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 // Account is the data of one public key. An account without any transaction is the zero Account.
@@ -22,8 +24,6 @@ const (
 	accountWithKeys = 2
 	// maxAssets bounds the number of assets of a genesis file. maxHoldings bounds those of an account.
 	maxAssets = 65535
-	// maxNameBytes bounds the names of assets, chains, versions and Apps.
-	maxNameBytes = 64
 )
 
 // holding is the balance of one asset, above zero.
@@ -68,7 +68,7 @@ func (a *account) set(asset string, amount Amount) {
 	}
 }
 
-// encode returns the stored form of an account, see doc.go.
+// encode returns the stored form of an account, see FORMAT.md.
 func (a *account) encode() []byte {
 	size := 1 + 8 + 2
 	for _, h := range a.holdings {
@@ -86,11 +86,11 @@ func (a *account) append(buf []byte) []byte {
 	for _, h := range a.holdings {
 		buf = append(buf, byte(len(h.asset)))
 		buf = append(buf, h.asset...)
-		buf = h.amount.appendBytes(buf)
+		buf = h.amount.AppendShort(buf)
 	}
 	if a.keys != nil {
 		buf[start] = accountWithKeys
-		buf = append(buf, a.keys.encode()...)
+		buf = append(buf, a.keys.Encode()...)
 	}
 	return buf
 }
@@ -115,15 +115,15 @@ func decodeAccount(data []byte) (account, error) {
 		a.holdings = make([]holding, count)
 	}
 	for i := range a.holdings {
-		asset, rest, ok := takeShort(data, maxNameBytes)
+		asset, rest, ok := codec.TakeShort(data, codec.MaxNameBytes)
 		if !ok || len(asset) == 0 {
 			return bad("asset name truncated or of invalid length")
 		}
-		number, rest, ok := takeShort(rest, AmountBytes)
+		number, rest, ok := codec.TakeShort(rest, AmountBytes)
 		if !ok {
 			return bad("amount truncated or too long")
 		}
-		amount, ok := amountFromBytes(number)
+		amount, ok := AmountFromBytes(number)
 		if !ok || amount.IsZero() {
 			return bad("amount is zero or has leading zeros")
 		}
@@ -134,7 +134,7 @@ func decodeAccount(data []byte) (account, error) {
 		data = rest
 	}
 	if withKeys {
-		keys, ok := decodeSigners(data)
+		keys, ok := DecodeSignerSet(data)
 		if !ok || keys.Quorum == 0 {
 			return bad("invalid keys")
 		}
@@ -143,18 +143,6 @@ func decodeAccount(data []byte) (account, error) {
 		return bad("trailing bytes")
 	}
 	return a, nil
-}
-
-// takeShort takes a length byte and that many bytes, at most longest, from the front of data.
-func takeShort(data []byte, longest int) (taken, rest []byte, ok bool) {
-	if len(data) == 0 {
-		return nil, nil, false
-	}
-	n := int(data[0])
-	if n > longest || n > len(data)-1 {
-		return nil, nil, false
-	}
-	return data[1 : 1+n], data[1+n:], true
 }
 
 // DecodeAccount decodes the state's value under [AccountKey], for example from a proof. It returns [ErrBadState] for

@@ -42,3 +42,16 @@ func (k PublicKey) CheckOwner() error {
 	}
 	return nil
 }
+
+// EVMAccount returns the account of an Ethereum address on chains with a bridge: 12 zero bytes and the address.
+func EVMAccount(a ethsig.Address) PublicKey {
+	var k PublicKey
+	copy(k[len(k)-len(a):], a[:])
+	return k
+}
+
+// EVMAddress returns the address of an account made by [EVMAccount], and false for another account.
+func (k PublicKey) EVMAddress() (ethsig.Address, bool) {
+	a := ethsig.Address(k[len(k)-ethsig.AddressBytes:])
+	return a, k == EVMAccount(a)
+}

@@ -37,7 +37,7 @@ func decodeKeyMessage(typ string, f *Fields) (*KeyMessage, error) {
 	if typ == SetThreshold || f.Has("threshold") {
 		n := f.Uint64("threshold")
 		if n < 1 || n > MaxAccountKeys {
-			f.fail("threshold", fmt.Sprintf("is not from 1 to %d", MaxAccountKeys))
+			f.Fail("threshold", fmt.Sprintf("is not from 1 to %d", MaxAccountKeys))
 		}
 		m.Threshold = int(n)
 	}
@@ -67,7 +67,7 @@ func (m *KeyMessage) execute(r *execution, ctx *Context) error {
 		return err
 	}
 	keys := cell.account.keysOf(id)
-	if err := m.apply(&keys, len(now.bridges) > 0); err != nil {
+	if err := m.apply(&keys, slices.ContainsFunc(r.overlay.modules, activeModule.Wallets)); err != nil {
 		return err
 	}
 	if keys.Quorum > len(keys.PublicKeys) {
@@ -84,7 +84,7 @@ func (m *KeyMessage) execute(r *execution, ctx *Context) error {
 
 // apply changes a sorted set. wallets is whether external wallets can sign on this chain (PROTOCOL B12).
 func (m *KeyMessage) apply(keys *SignerSet, wallets bool) error {
-	i, has := slices.BinarySearchFunc(keys.PublicKeys, m.PublicKey, comparePublicKeys)
+	i, has := slices.BinarySearchFunc(keys.PublicKeys, m.PublicKey, PublicKey.Compare)
 	_, wallet := m.PublicKey.EVMAddress()
 	switch {
 	case m.Type == SetThreshold:

@@ -91,14 +91,14 @@ func AmountFromBytes32(b [AmountBytes]byte) (a Amount) {
 	return a
 }
 
-// appendBytes appends a length byte and the big-endian bytes without leading zeros.
-func (a Amount) appendBytes(dst []byte) []byte {
+// AppendShort appends a length byte and the big-endian bytes without leading zeros.
+func (a Amount) AppendShort(dst []byte) []byte {
 	all, size := a.n.Bytes32(), a.n.ByteLen()
 	return append(append(dst, byte(size)), all[AmountBytes-size:]...)
 }
 
-// amountFromBytes reads big-endian bytes without leading zeros.
-func amountFromBytes(b []byte) (a Amount, ok bool) {
+// AmountFromBytes reads big-endian bytes without leading zeros. It returns false for any others.
+func AmountFromBytes(b []byte) (a Amount, ok bool) {
 	if len(b) > AmountBytes || (len(b) > 0 && b[0] == 0) {
 		return Amount{}, false
 	}

@@ -69,11 +69,11 @@ func TestAmountAgreesWithBig(t *testing.T) {
 			(ok && toBig(part).Cmp(want) != 0) {
 			t.Fatalf("%s * %d / %d = %s, %v, want %s", x, by, over, part, ok, want)
 		}
-		enc := a.appendBytes(nil)
+		enc := a.AppendShort(nil)
 		if len(enc) != 1+len(x.Bytes()) || string(enc[1:]) != string(x.Bytes()) {
 			t.Fatalf("%s as bytes %x", x, enc)
 		}
-		if back, ok := amountFromBytes(enc[1:]); !ok || back != a {
+		if back, ok := AmountFromBytes(enc[1:]); !ok || back != a {
 			t.Fatalf("%x read as %s, %v", enc, back, ok)
 		}
 	}

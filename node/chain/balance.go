@@ -8,11 +8,12 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 // maxHoldings is how many assets an account can hold. So many always fit an entry of the state.
 const maxHoldings = (merkle.MaxValueBytes - 1 - 8 - 2 - (1 + 4 + 32*MaxAccountKeys)) /
-	(1 + maxNameBytes + 1 + AmountBytes)
+	(1 + codec.MaxNameBytes + 1 + AmountBytes)
 
 // Balance returns an account's balance of an asset, which is zero for an unknown account or asset. The App must return
 // an error unchanged, because it comes from the store.
@@ -40,9 +41,9 @@ func (c *Context) Supply(asset string) (total Amount, exists bool, err error) {
 
 // Transfer moves an amount from one account to another, which is created if necessary. A transfer of zero is valid and
 // changes nothing. The App must check that the sender may use the account from. Transfer returns [ErrUnsafeKey] for the
-// receiver, [ErrUnknownAsset], [ErrInsufficientFunds], [ErrTooManyAssets], [ErrOverflow] or
-// [ErrBridgeStopped], and has no effect then. The App must return any other error unchanged, because it comes from the
-// store.
+// receiver, [ErrUnknownAsset], [ErrInsufficientFunds], [ErrTooManyAssets] or [ErrOverflow], and has no effect then.
+// The App must return any other error unchanged, because it comes from the store, or from a bridge that has stopped the
+// asset.
 //
 // Transfer, PayFee, Mint and Burn emit an event if they change a balance, see [Movement]. A transaction has room for
 // about 10,000 of these. Beyond that they return [ErrBadEvent].
@@ -62,7 +63,7 @@ func (c *Context) pay(event string, from, to PublicKey, asset string, amount Amo
 	c.overlay.enter()
 	var err error
 	if c.tx != nil && c.dueMs == 0 { // due work and migrations cannot be sent again later
-		err = c.checkMoves(asset)
+		err = c.checkAsset(Module.CheckTransfer, asset)
 	}
 	if err == nil {
 		err = c.transfer(event, from, to, asset, amount)
@@ -73,15 +74,15 @@ func (c *Context) pay(event string, from, to PublicKey, asset string, amount Amo
 
 // Mint creates an amount of an asset and gives it to an account. An asset exists from its first Mint on, even of zero.
 // Mint returns [ErrBadName], [ErrUnsafeKey], [ErrTooManyAssets], or [ErrOverflow] if the total supply would not fit,
-// and has no effect then. An App cannot mint an asset of a bridge: [ErrBridgedAsset]. It must return any other error
-// unchanged, because it comes from the store.
+// and has no effect then. The App must return any other error unchanged, because it comes from the store, or from
+// a bridge: an App cannot mint its assets.
 func (c *Context) Mint(to PublicKey, asset string, amount Amount) error {
 	if err := c.roomForMovement(); err != nil {
 		return err
 	}
 	c.overlay.enter()
-	err := ErrBridgedAsset
-	if !c.bridged(asset) {
+	err := c.checkAsset(Module.CheckSupply, asset)
+	if err == nil {
 		err = c.mint(to, asset, amount)
 	}
 	c.overlay.inContextCall = false
@@ -89,16 +90,15 @@ func (c *Context) Mint(to PublicKey, asset string, amount Amount) error {
 }
 
 // Burn takes an amount of an asset from an account and destroys it. The App must check that the sender may use the
-// account. Burn returns [ErrUnknownAsset] or [ErrInsufficientFunds], and has no effect then. An App cannot burn an
-// asset of a bridge: [ErrBridgedAsset], see [Context.Withdraw]. It must return any other error unchanged, because it
-// comes from the store.
+// account. Burn returns [ErrUnknownAsset] or [ErrInsufficientFunds], and has no effect then. The App must return any
+// other error unchanged, because it comes from the store, or from a bridge: an App cannot burn its assets.
 func (c *Context) Burn(from PublicKey, asset string, amount Amount) error {
 	if err := c.roomForMovement(); err != nil {
 		return err
 	}
 	c.overlay.enter()
-	err := ErrBridgedAsset
-	if !c.bridged(asset) {
+	err := c.checkAsset(Module.CheckSupply, asset)
+	if err == nil {
 		err = c.burn(from, asset, amount)
 	}
 	c.overlay.inContextCall = false
@@ -135,7 +135,7 @@ func (c *Context) transfer(event string, from, to PublicKey, asset string, amoun
 		return err
 	}
 	if supply.value == nil {
-		return fmt.Errorf("%w %s", ErrUnknownAsset, quoted([]byte(asset)))
+		return fmt.Errorf("%w %s", ErrUnknownAsset, codec.Quoted([]byte(asset)))
 	}
 	payer, err := o.account(from)
 	if err != nil {
@@ -161,8 +161,8 @@ func (c *Context) transfer(event string, from, to PublicKey, asset string, amoun
 
 func (c *Context) mint(to PublicKey, asset string, amount Amount) error {
 	o := c.overlay
-	if !validName(asset) {
-		return fmt.Errorf("asset %s: %w", quoted([]byte(asset)), ErrBadName)
+	if !codec.ValidName(asset) {
+		return fmt.Errorf("asset %s: %w", codec.Quoted([]byte(asset)), ErrBadName)
 	}
 	if !block.SafeKey(to) {
 		return fmt.Errorf("the receiver is %w", ErrUnsafeKey)
@@ -186,7 +186,7 @@ func (c *Context) mint(to PublicKey, asset string, amount Amount) error {
 	if !amount.IsZero() || supply.value == nil {
 		c.emitMovement(EventMint, Movement{To: &to, Asset: asset, Amount: amount})
 	}
-	o.write(supply, total.appendBytes(nil))
+	o.write(supply, total.AppendShort(nil))
 	if !amount.IsZero() {
 		o.change(payee).set(asset, sum)
 	}
@@ -200,7 +200,7 @@ func (c *Context) burn(from PublicKey, asset string, amount Amount) error {
 		return err
 	}
 	if supply.value == nil {
-		return fmt.Errorf("%w %s", ErrUnknownAsset, quoted([]byte(asset)))
+		return fmt.Errorf("%w %s", ErrUnknownAsset, codec.Quoted([]byte(asset)))
 	}
 	payer, err := o.account(from)
 	if err != nil {
@@ -212,7 +212,7 @@ func (c *Context) burn(from PublicKey, asset string, amount Amount) error {
 	}
 	total, ok := decodeSupply(supply.value).Sub(amount)
 	invariant(ok, "an account holds more %s than was issued", asset)
-	o.write(supply, total.appendBytes(nil))
+	o.write(supply, total.AppendShort(nil))
 	o.change(payer).set(asset, left)
 	c.emitMovement(EventBurn, Movement{From: &from, Asset: asset, Amount: amount})
 	return nil
@@ -250,8 +250,8 @@ func decodeSupply(value []byte) Amount {
 	if value == nil {
 		return Amount{}
 	}
-	number, rest, ok := takeShort(value, AmountBytes)
-	a, valid := amountFromBytes(number)
+	number, rest, ok := codec.TakeShort(value, AmountBytes)
+	a, valid := AmountFromBytes(number)
 	invariant(ok && valid && len(rest) == 0, "malformed supply %x", value)
 	return a
 }

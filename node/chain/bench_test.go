@@ -1,32 +1,11 @@
 package chain
 
 import (
-	"encoding/json"
 	"fmt"
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
 )
-
-// BenchmarkSignatures compares the transactions of external wallets with the usual ones, as a leader receives them.
-func BenchmarkSignatures(b *testing.B) {
-	e := newExecutor(b, bridgeGenesis())
-	w := newEVMWallet(1)
-	for name, raw := range map[string]*block.Tx{
-		"ed25519": newWallets(1)[0].transfer(0, w.pub, "1"),
-		"wallet":  w.send(b, 0, json.RawMessage(transferJSON(feeAccount, NativeAsset, "1"))),
-	} {
-		b.Run(name, func(b *testing.B) {
-			b.ReportAllocs()
-			for b.Loop() {
-				e.verified = newVerifiedSet(1)
-				if _, err := e.Parse(raw); err != nil {
-					b.Fatal(err)
-				}
-			}
-		})
-	}
-}
 
 func BenchmarkParse(b *testing.B) {
 	ws := newWallets(2)

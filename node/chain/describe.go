@@ -37,8 +37,9 @@ func Emits[E any](typ string) EventType { return EventType{Name: typ, Fields: re
 // apptest fails a test in which an event does not fit it.
 type Emitter interface{ EventTypes() []EventType }
 
-// Describe returns what an App shows of its types: as a [Describer], as an [Emitter], and by [Queries].
-func Describe(app App) Description {
+// Describe returns what an App shows of its types: as a [Describer], as an [Emitter], and by [Queries]. It adds
+// the types of the chain itself and of modules.
+func Describe(app App, modules ...Module) Description {
 	d := Description{Name: app.Name(), Version: app.CodeVersion()}
 	switch described := app.(type) {
 	case Describer:
@@ -48,15 +49,22 @@ func Describe(app App) Description {
 	default:
 		d.Opaque = app.MessageTypes()
 	}
-	for _, m := range userMessages() {
-		if !slices.Contains(app.MessageTypes(), m.Name) { // only on chains with bridges is "withdraw" the chain's own
+	own := userMessages()
+	var ofModules []EventType
+	for _, m := range modules {
+		messages, events := m.Describe()
+		own = append(own, messages...)
+		ofModules = append(ofModules, events...)
+	}
+	for _, m := range own {
+		if !slices.Contains(app.MessageTypes(), m.Name) { // on a chain without a module, an App may use its names
 			d.Messages = append(d.Messages, m)
 		}
 	}
 	if e, ok := app.(Emitter); ok {
 		d.Events = e.EventTypes()
 	}
-	d.Events = slices.Concat(d.Events, ownEventTypes())
+	d.Events = slices.Concat(d.Events, movementTypes(), ofModules, dueEventTypes())
 	if q, ok := app.(interface{ QueryTypes() []QueryType }); ok {
 		d.Queries = q.QueryTypes()
 	}
@@ -66,9 +74,9 @@ func Describe(app App) Description {
 // Describe returns the description of the App that answers for a state, or of the newest App without that code.
 func (e *Executor) Describe(s *State) Description {
 	if code := e.codeFor(s.AppVersion()); code != nil {
-		return Describe(code.app)
+		return Describe(code.app, e.genesis.Modules...)
 	}
-	return Describe(e.apps[0].app)
+	return Describe(e.apps[0].app, e.genesis.Modules...)
 }
 
 // userMessages describes the messages of the chain itself that any account may send.
@@ -82,35 +90,30 @@ func userMessages() []MessageType {
 	}
 	return Handlers{
 		On[keyChange](AddKey, nil), On[keyChange](RemoveKey, nil), On[threshold](SetThreshold, nil),
-		On[WithdrawMessage](withdrawType, nil),
 	}.Messages()
 }
 
-// ownEventTypes describes the events of the chain itself.
-func ownEventTypes() []EventType {
+// movementTypes describes the events that move assets.
+func movementTypes() []EventType {
 	type transferFields struct {
 		From   PublicKey `json:"from"`
 		To     PublicKey `json:"to"`
 		Asset  string    `json:"asset"`
 		Amount Amount    `json:"amount"`
 	}
-	type rotatedFields struct {
-		Version uint64 `json:"version"`
+	return []EventType{
+		Emits[transferFields](EventTransfer), Emits[transferFields](EventFee),
+		Emits[Movement](EventMint), Emits[Movement](EventBurn),
 	}
+}
+
+// dueEventTypes describes the events of timers and migrations.
+func dueEventTypes() []EventType {
 	type migratedFields struct {
 		Name    string `json:"name"`
 		Entries uint64 `json:"entries"`
 	}
 	return []EventType{
-		Emits[transferFields](EventTransfer), Emits[transferFields](EventFee),
-		Emits[Movement](EventMint), Emits[Movement](EventBurn),
-		Emits[BridgeEventFields](EventBridgeDeposit), Emits[BridgeEventFields](EventBridgeWithdrawal),
-		Emits[BridgeEventFields](EventBridgePaid), Emits[BridgeEventFields](EventBridgeReturned),
-		Emits[BridgeEventFields](EventBridgeSurplus), Emits[rotatedFields](EventBridgeRotated),
-		Emits[announcedFields](EventBridgeAnnounced), Emits[guardFields](EventBridgeGuarded),
-		Emits[feeFields](EventBridgeFeeSet),
-		Emits[bridgeNameFields](EventBridgeStopped), Emits[bridgeNameFields](EventBridgeContinued),
-		Emits[BridgeEventFields](EventBridgeReopened), Emits[resolvedFields](EventBridgeResolved),
 		Emits[dueEvent](EventDueFailed), Emits[dueEvent](EventDuePostponed), Emits[migratedFields](EventMigrated),
 	}
 }

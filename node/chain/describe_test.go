@@ -9,7 +9,7 @@ func TestDescribeKey(t *testing.T) {
 		accountPrefix + "\x01\xab":   {"accounts", "01ab"},
 		supplyPrefix + "gold":        {"assets", "gold"},
 		appPrefix + "cards\x00owner": {"cards", `"owner"`},
-		string(bridgeKey("eth")):     {"bridges", `"eth"`},
+		"b/eth":                      {"bridges", `"eth"`},
 		keyEvents:                    {"events", ""},
 	} {
 		if part, name := DescribeKey([]byte(key)); part != want[0] || name != want[1] {

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 // DryRun is what a transaction would do as the only one of the next block.
@@ -55,7 +56,7 @@ func (e *Executor) DryRun(ctx context.Context, s *State, raw *block.Tx, nowMs in
 	case err != nil:
 		return nil, fmt.Errorf("dry run: %w", err)
 	case ex.loads.missing != "":
-		return nil, txErrorf(Rejected, "a dry run cannot load %s from outside", quoted([]byte(ex.loads.missing)))
+		return nil, txErrorf(Rejected, "a dry run cannot load %s from outside", codec.Quoted([]byte(ex.loads.missing)))
 	case fault != nil:
 		return nil, fault
 	}

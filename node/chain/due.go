@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 // RunDue is the type of the message that executes the first due work. It is alone in its transaction, whose account is
@@ -273,7 +274,7 @@ func (ex *execution) attempt(do func() (*TxError, error)) (fault *TxError, err e
 
 func (ex *execution) duePayload(nonce uint64, m dueMessage) []byte {
 	m.Type = RunDue
-	text, err := compactJSON(m)
+	text, err := codec.CompactJSON(m)
 	invariant(err == nil, "encode %s: %v", RunDue, err)
 	return fmt.Appendf(nil, `{"chain_id":%q,"public_key":"%s","nonce":%d,"messages":[%s]}`,
 		ex.parent.params.chainID, ex.timekeeper, nonce, text)

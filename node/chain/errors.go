@@ -17,6 +17,13 @@ var (
 	ErrRootMismatch = errors.New("state root mismatch")
 	// ErrNoCode is returned when no [App] of the executor has the chain's code version.
 	ErrNoCode = errors.New("no code for the chain version")
+	// ErrBadApp is returned by [New] for an App with an invalid name, an invalid or repeated code version, or with no,
+	// repeated or empty message types.
+	ErrBadApp = errors.New("bad app")
+	// ErrBadGenesis is returned for a malformed or invalid genesis file.
+	ErrBadGenesis = errors.New("bad genesis")
+	// ErrNoModule is returned by [Context.Call] on a chain without the module.
+	ErrNoModule = errors.New("the chain has no such module")
 	// ErrBadState is returned for stored state that this package does not write.
 	ErrBadState = errors.New("malformed state")
 
@@ -33,8 +40,6 @@ var (
 	ErrEntrySize = errors.New("key or value of a bad size")
 	// ErrTooManyAssets is returned to an App when an account would hold more assets than fit its entry.
 	ErrTooManyAssets = errors.New("the account holds too many different assets")
-	// ErrBridgedAsset is returned to an App that would create or destroy an amount which a bridge's contract holds.
-	ErrBridgedAsset = errors.New("only deposits and withdrawals change the total of a bridge's asset")
 	// ErrBadName is returned to an App for the name of an asset or a type of event that is not 1 to 64 characters of
 	// A-Z a-z 0-9 . _ : / -.
 	ErrBadName = errors.New("not 1 to 64 characters of A-Z a-z 0-9 . _ : / -")

@@ -1,14 +1,13 @@
 package chain
 
 import (
-	"bytes"
 	"encoding/binary"
 	"encoding/hex"
-	"encoding/json"
 	"fmt"
 	"strings"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 const (
@@ -48,7 +47,7 @@ type Movement struct {
 }
 
 // maxMovementBytes is the largest size of an event with a Movement.
-const maxMovementBytes = len(`{"from":"","to":"","asset":"","amount":""}`) + 2*64 + maxNameBytes + 78 +
+const maxMovementBytes = len(`{"from":"","to":"","asset":"","amount":""}`) + 2*64 + codec.MaxNameBytes + 78 +
 	len(EventTransfer) + eventCost
 
 // json returns what encoding/json makes of m, in a tenth of the time. The name of an asset needs no escapes.
@@ -86,7 +85,7 @@ func (c *Context) roomForMovement() error {
 // emitOwn adds an event of the chain itself, which has no limit: listeners decide how many events a transaction
 // executes.
 func (c *Context) emitOwn(typ string, fields any) {
-	text, err := compactJSON(fields)
+	text, err := codec.CompactJSON(fields)
 	invariant(err == nil, "encode %s: %v", typ, err)
 	c.overlay.addEvent(block.Event{Tx: c.txIndex, Type: typ, Fields: text})
 }
@@ -99,8 +98,8 @@ func (c *Context) emitOwn(typ string, fields any) {
 // "due.*" and "migration.done". The App's events of a transaction have at most 64 KiB. Emit returns [ErrBadName] or
 // [ErrBadEvent], and has no effect then.
 func (c *Context) Emit(typ string, fields any) error {
-	if !validName(typ) {
-		return fmt.Errorf("event type %s: %w", quoted([]byte(typ)), ErrBadName)
+	if !codec.ValidName(typ) {
+		return fmt.Errorf("event type %s: %w", codec.Quoted([]byte(typ)), ErrBadName)
 	}
 	if ownEvent(typ) {
 		return fmt.Errorf("%w: %s is an event of the chain itself: choose another type", ErrBadEvent, typ)
@@ -120,7 +119,7 @@ func (c *Context) newEvent(typ string, fields any) (block.Event, error) {
 	text := []byte("{}")
 	if fields != nil {
 		var err error
-		if text, err = compactJSON(fields); err != nil {
+		if text, err = codec.CompactJSON(fields); err != nil {
 			return block.Event{}, fmt.Errorf("%w: %s: %w", ErrBadEvent, typ, err)
 		}
 	}
@@ -140,17 +139,6 @@ func eventSize(e block.Event) int { return len(e.Type) + len(e.Fields) + eventCo
 func (o *overlay) addEvent(e block.Event) {
 	o.eventBytes += eventSize(e)
 	o.events = append(o.events, e)
-}
-
-// compactJSON returns the JSON of v without white space and HTML escapes.
-func compactJSON(v any) ([]byte, error) {
-	var buf bytes.Buffer
-	enc := json.NewEncoder(&buf)
-	enc.SetEscapeHTML(false)
-	if err := enc.Encode(v); err != nil {
-		return nil, err
-	}
-	return bytes.TrimRight(buf.Bytes(), "\n"), nil
 }
 
 // EventsKey returns the state's key for the hash of the newest events. [DecodeEventsEntry] decodes its value.

@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"bytes"
 	"crypto/ed25519"
 	"crypto/sha256"
 	"encoding/binary"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 // rememberedSignatures is the number of valid signatures that are not verified again. They take about 110 bytes each.
@@ -22,11 +24,13 @@ const rememberedSignatures = 1 << 15
 // rememberedSenders is the number of accounts whose signatures take less time.
 const rememberedSenders = 4096
 
-// ErrBadApp is returned by [New] for an App with an invalid name, an invalid or repeated code version, or with no,
-// repeated or empty message types.
-var ErrBadApp = errors.New("bad app")
-
 // Executor executes transactions and blocks. It holds no state of the chain, and is safe for concurrent use.
+//
+//	e, err := chain.New(genesis, chain.Ledger{})       // one App for each code version
+//	block0, state, err := e.Genesis(store)             // or chain.LoadState(store, root, node, height, hash, time)
+//	tx, err := e.Parse(raw)                            // without the state: format, chain, signature
+//	b, next, results, err := e.Build(state, spec, []*chain.Tx{tx})   // the leader
+//	next, err := e.Apply(state, b)                     // all other nodes
 type Executor struct {
 	genesis          *Genesis
 	apps             []*appCode
@@ -53,15 +57,15 @@ func withApps(g *Genesis, apps []App) (*Executor, error) {
 		genesis: g, verified: newVerifiedSet(rememberedSignatures),
 		signatures: block.NewVerifier(rememberedSenders), timekeeper: timekeeperKey(),
 	}
-	own := ownTypes(g)
+	own, ofModules := ownTypes(), moduleTypes(g.Modules)
 	for _, app := range apps {
-		c := &appCode{app: app, types: slices.Clone(app.MessageTypes()), own: own}
+		c := &appCode{app: app, types: slices.Clone(app.MessageTypes()), own: own, modules: ofModules}
 		switch name, version := app.Name(), app.CodeVersion(); {
-		case !validName(name) || !validName(version):
+		case !codec.ValidName(name) || !codec.ValidName(version):
 			return nil, fmt.Errorf("%w: name %q, code version %q", ErrBadApp, name, version)
 		case len(c.types) == 0:
 			return nil, fmt.Errorf("%w: %s %s has no message types", ErrBadApp, name, version)
-		case slices.ContainsFunc(c.types, func(t string) bool { return slices.Contains(own, ownType(t)) }):
+		case slices.ContainsFunc(c.types, c.reserved):
 			return nil, fmt.Errorf("%w: %s %s has a message type of the chain itself", ErrBadApp, name, version)
 		case e.codeFor(version) != nil:
 			return nil, fmt.Errorf("%w: two Apps with code version %q", ErrBadApp, version)
@@ -137,6 +141,14 @@ func (e *Executor) GenesisSource() [32]byte {
 		}
 		put(value)
 	})
+	for _, m := range e.genesis.Modules {
+		m.Genesis(e.genesis, func(key, value []byte) {
+			if bytes.HasPrefix(key, []byte(paramPrefix)) { // the other entries follow from these
+				put(key)
+				put(value)
+			}
+		})
+	}
 	for _, k := range e.genesis.accounts() {
 		a := e.genesis.account(k)
 		put(k[:])
@@ -183,7 +195,9 @@ func (e *Executor) Genesis(store merkle.NodeStore, opts ...merkle.Option) (*bloc
 	}
 	timeMs := g.Created.UnixMilli()
 	o, app := newOverlay(base), e.codeFor(g.ChainVersion).app
-	o.bridges = p.bridges
+	if o.modules, err = e.activeModules(&State{tree: base, params: p}); err != nil {
+		return nil, nil, fmt.Errorf("genesis state: %w", err)
+	}
 	o.code = e.codeFor(g.ChainVersion)
 	if err := errors.Join(o.adoptRecurring(timeMs), o.markMigrations()); err != nil {
 		return nil, nil, fmt.Errorf("genesis state: %w", err)
@@ -257,14 +271,13 @@ func genesisChanges(g *Genesis) []merkle.Change {
 	g.params(put)
 	supply, fits, _ := g.sumBalances()
 	invariant(fits, "genesis was not validated")
-	for i := range g.Bridges {
-		put(bridgeKey(g.Bridges[i].Name), (&bridgeProgress{nextWithdrawal: 1}).encode())
-		for _, a := range g.Bridges[i].Assets {
-			supply[a.Asset] = Amount{}
+	for _, m := range g.Modules {
+		for _, asset := range m.Genesis(g, put) {
+			supply[asset] = Amount{}
 		}
 	}
 	for _, asset := range slices.Sorted(maps.Keys(supply)) {
-		put([]byte(supplyPrefix+asset), supply[asset].appendBytes(nil))
+		put([]byte(supplyPrefix+asset), supply[asset].AppendShort(nil))
 	}
 	for _, k := range g.accounts() {
 		a := g.account(k)
@@ -279,10 +292,10 @@ func (g *Genesis) params(put func(key, value []byte)) {
 	put([]byte(keyChainVersion), []byte(g.ChainVersion))
 	put([]byte(keyCreated), []byte(g.Created.UTC().Format(time.RFC3339Nano)))
 	put([]byte(keyProcessor), g.Processor.PublicKey[:])
-	put([]byte(keyListeners), g.Listeners.encode())
-	put([]byte(keyApprovers), g.Approvers.encode())
+	put([]byte(keyListeners), g.Listeners.Encode())
+	put([]byte(keyApprovers), g.Approvers.Encode())
 	if g.Root.Quorum > 0 {
-		put([]byte(keyRoot), g.Root.encode())
+		put([]byte(keyRoot), g.Root.Encode())
 	}
 	if g.TxAccesses > 0 {
 		put([]byte(keyTxAccesses), binary.BigEndian.AppendUint64(nil, g.TxAccesses))
@@ -292,18 +305,12 @@ func (g *Genesis) params(put func(key, value []byte)) {
 		invariant(err == nil, "genesis was not validated: %v", err)
 		put([]byte(keyApp), app)
 	}
-	if len(g.Bridges) > 0 {
-		bridges, err := compactJSON(g.Bridges)
-		invariant(err == nil, "encode bridges: %v", err)
-		put([]byte(keyBridges), bridges)
-		put([]byte(keyBridgeProcessor), encodeBridgeProcessor(g.Processor.Bridge, 1))
-	}
 }
 
 // optionalParam reports whether only some chains have a parameter.
 func optionalParam(key string) bool {
 	switch key {
-	case keyRoot, keyTxAccesses, keyApp, keyBridges, keyBridgeProcessor:
+	case keyRoot, keyTxAccesses, keyApp:
 		return true
 	}
 	return false
@@ -328,9 +335,7 @@ type execution struct {
 	upgrade       bool
 	paramsChanged bool // a transaction may have changed a chain parameter
 
-	loads        txLoads   // of the newest transaction
-	credited     PublicKey // the account that the newest event of a bridge has credited
-	feeForwarded bool      // that event has moved a fee
+	loads txLoads // of the newest transaction
 }
 
 func (e *Executor) start(parent *State, timeMs int64) (*execution, error) {
@@ -338,9 +343,13 @@ func (e *Executor) start(parent *State, timeMs int64) (*execution, error) {
 	if c == nil {
 		return nil, fmt.Errorf("%w: %q", ErrNoCode, parent.params.chainVersion)
 	}
+	modules, err := e.activeModules(parent)
+	if err != nil {
+		return nil, err
+	}
 	o := newOverlay(parent.tree)
 	o.accessLimit = parent.params.txAccesses
-	o.bridges = parent.params.bridges
+	o.modules = modules
 	o.code = c
 	return &execution{
 		parent: parent, code: c, overlay: o, height: parent.height + 1, timeMs: timeMs,
@@ -469,6 +478,11 @@ func (ex *execution) finish() (*State, error) {
 	} else if ex.overlay.queueChanged {
 		p = new(*p)
 		if p.dueMs, err = readNextDue(tree); err != nil {
+			return nil, err
+		}
+	}
+	for _, m := range ex.overlay.modules { // no block leaves parameters that the next one cannot read
+		if _, err := p.module(m.Module, tree.Get); err != nil {
 			return nil, err
 		}
 	}

@@ -375,7 +375,7 @@ func TestLoadState(t *testing.T) {
 		t.Errorf("loaded %+v", loaded)
 	}
 	if g := testGenesis(ws); loaded.Signers().At(1) != block.Key(g.Processor.PublicKey) ||
-		loaded.Listeners().Quorum != 1 || !slices.Equal(loaded.Listeners().PublicKeys, g.Listeners.sorted()) ||
+		loaded.Listeners().Quorum != 1 || !slices.Equal(loaded.Listeners().PublicKeys, g.Listeners.Sorted()) ||
 		loaded.Approvers().Quorum != 0 {
 		t.Errorf("parameters %+v", loaded.params)
 	}

@@ -1,11 +1,13 @@
 package chain
 
 import (
+	"encoding"
 	"errors"
 	"fmt"
 	"strconv"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 // maxFields bounds the number of fields of an object.
@@ -33,6 +35,15 @@ func newFields(v value, what string) (*Fields, error) {
 	return &Fields{list: v.list}, nil
 }
 
+// ParseFields reads a JSON object as strictly as the chain reads a message. what names it in errors.
+func ParseFields(data []byte, what string) (*Fields, error) {
+	v, err := scanJSON(data, appLimits())
+	if err != nil {
+		return nil, err
+	}
+	return newFields(v, what)
+}
+
 // Err returns the first error, or an error if a field was not read: [ErrBadField].
 func (f *Fields) Err() error {
 	if f.err != nil {
@@ -40,7 +51,7 @@ func (f *Fields) Err() error {
 	}
 	for i := range f.list {
 		if f.used&(1<<i) == 0 {
-			return fmt.Errorf("%w: unknown field %s", ErrBadField, quoted(f.list[i].name))
+			return fmt.Errorf("%w: unknown field %s", ErrBadField, codec.Quoted(f.list[i].name))
 		}
 	}
 	return nil
@@ -69,16 +80,17 @@ func (f *Fields) take(name string, kind valueKind) (value, bool) {
 		f.used |= 1 << i
 		v := f.list[i].value
 		if v.kind != kind {
-			f.fail(name, fmt.Sprintf("is %s, expected %s", v.kind, kind))
+			f.Fail(name, fmt.Sprintf("is %s, expected %s", v.kind, kind))
 			return value{}, false
 		}
 		return v, true
 	}
-	f.fail(name, "is missing")
+	f.Fail(name, "is missing")
 	return value{}, false
 }
 
-func (f *Fields) fail(name, problem string) {
+// Fail records a problem of a field, such as "is too long", unless f has an error already.
+func (f *Fields) Fail(name, problem string) {
 	if f.err == nil {
 		f.err = fmt.Errorf("%w: %q %s", ErrBadField, name, problem)
 	}
@@ -95,7 +107,7 @@ func (f *Fields) Uint64(name string) uint64 {
 	v, _ := f.take(name, kindNumber)
 	n, ok := plainUint64(v.text)
 	if !ok {
-		f.fail(name, "is not a plain integer from 0 to 2^64-1")
+		f.Fail(name, "is not a plain integer from 0 to 2^64-1")
 	}
 	return n
 }
@@ -119,7 +131,7 @@ func (f *Fields) PublicKey(name string) PublicKey {
 	v, _ := f.take(name, kindString)
 	k, problem := safeKey(v.text)
 	if problem != "" {
-		f.fail(name, problem)
+		f.Fail(name, problem)
 	}
 	return k
 }
@@ -141,7 +153,7 @@ func (f *Fields) hash(name string) *block.Hash {
 	v, _ := f.take(name, kindString)
 	h, err := block.ParseHash(string(v.text))
 	if err != nil {
-		f.fail(name, "is not a hash of 64 hex digits")
+		f.Fail(name, "is not a hash of 64 hex digits")
 	}
 	return &h
 }
@@ -150,7 +162,7 @@ func (f *Fields) anyKey(name string) PublicKey {
 	v, _ := f.take(name, kindString)
 	k, err := parsePublicKey(v.text)
 	if err != nil {
-		f.fail(name, "is "+err.Error())
+		f.Fail(name, "is "+err.Error())
 	}
 	return k
 }
@@ -160,7 +172,7 @@ func (f *Fields) Amount(name string) Amount {
 	v, _ := f.take(name, kindString)
 	a, problem := amountOf(v.text, false)
 	if problem != "" {
-		f.fail(name, problem)
+		f.Fail(name, problem)
 	}
 	return a
 }
@@ -213,4 +225,15 @@ func (f *Fields) Object(name string) *Fields {
 		return &Fields{err: err}
 	}
 	return o
+}
+
+// Text reads a string field with a type's own method.
+func (f *Fields) Text(name string, into encoding.TextUnmarshaler) {
+	v, ok := f.take(name, kindString)
+	if !ok {
+		return
+	}
+	if err := into.UnmarshalText(v.text); err != nil {
+		f.Fail(name, "is "+err.Error())
+	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 // NativeAsset is the asset that exists on every chain, even if no account has any.
@@ -19,9 +20,6 @@ const NativeAsset = "native"
 
 // maxSigners bounds the size of a [SignerSet].
 const maxSigners = 1024
-
-// ErrBadGenesis is returned for a malformed or invalid genesis file.
-var ErrBadGenesis = errors.New("bad genesis")
 
 // Genesis is the content of a genesis file, which defines the initial state of a chain. Its JSON form is the file's.
 type Genesis struct {
@@ -45,9 +43,8 @@ type Genesis struct {
 	TxAccesses uint64 `json:"tx_accesses,omitempty"`
 	// App is the section of the application, a JSON object. [Genesis.AppFields] reads it.
 	App json.RawMessage `json:"app,omitempty"`
-	// Bridges are the contracts on external chains that hold assets of this chain. With a bridge, external wallets own
-	// accounts, and the listeners and approvers are such accounts, see [EVMAccount].
-	Bridges []BridgeConfig `json:"bridges,omitempty"`
+	// Modules have the other sections of the file, such as "bridges".
+	Modules []Module `json:"-"`
 
 	appFields *Fields
 }
@@ -70,11 +67,8 @@ func (g *Genesis) AppFields() *Fields {
 	}
 	f := &Fields{}
 	if len(g.App) > 0 {
-		v, err := scanJSON(g.App, appLimits())
-		if err == nil {
-			f, err = newFields(v, "the section app")
-		}
-		if err != nil {
+		var err error
+		if f, err = ParseFields(g.App, "the section app"); err != nil {
 			f = &Fields{err: err} // Validate reports it
 		}
 	}
@@ -123,12 +117,23 @@ func (g Genesis) MarshalJSON() ([]byte, error) {
 			s.PublicKeys = []PublicKey{}
 		}
 	}
-	return json.Marshal(c)
+	text, err := json.Marshal(c)
+	if err != nil {
+		return nil, err
+	}
+	for _, m := range g.Modules {
+		section, err := json.Marshal(m)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", m.Name(), err)
+		}
+		text = fmt.Appendf(text[:len(text)-1], `,%q:%s}`, m.Name(), section)
+	}
+	return text, nil
 }
 
-// ParseGenesis reads and validates a genesis file. Unknown, missing and repeated fields are refused. It returns
-// [ErrBadGenesis] with a description.
-func ParseGenesis(data []byte) (*Genesis, error) {
+// ParseGenesis reads and validates a genesis file. Unknown, missing and repeated fields are refused, and so is the
+// section of a module that is not among modules. It returns [ErrBadGenesis] with a description.
+func ParseGenesis(data []byte, modules ...Module) (*Genesis, error) {
 	v, err := scanJSON(data, limits{depth: 1 + maxPayloadDepth, values: 1 << 24})
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBadGenesis, err)
@@ -151,13 +156,12 @@ func ParseGenesis(data []byte) (*Genesis, error) {
 		g.App = app.appendCanonical(nil)
 	}
 	if f.Has("root") {
-		if g.Root, err = readSigners(f.Object("root")); err != nil {
+		if g.Root, err = ReadSignerSet(f.Object("root")); err != nil {
 			return nil, fmt.Errorf("%w: root: %w", ErrBadGenesis, err)
 		}
 	}
-	var bridges value
-	if f.Has("bridges") {
-		bridges, _ = f.take("bridges", kindArray)
+	if g.Modules, err = readModules(f, modules); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrBadGenesis, err)
 	}
 	if err := f.Err(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBadGenesis, err)
@@ -169,14 +173,11 @@ func ParseGenesis(data []byte) (*Genesis, error) {
 	if err := processor.Err(); err != nil {
 		return nil, fmt.Errorf("%w: processor: %w", ErrBadGenesis, err)
 	}
-	if g.Listeners, err = readSigners(listeners); err != nil {
+	if g.Listeners, err = ReadSignerSet(listeners); err != nil {
 		return nil, fmt.Errorf("%w: listeners: %w", ErrBadGenesis, err)
 	}
-	if g.Approvers, err = readSigners(approvers); err != nil {
+	if g.Approvers, err = ReadSignerSet(approvers); err != nil {
 		return nil, fmt.Errorf("%w: approvers: %w", ErrBadGenesis, err)
-	}
-	if g.Bridges, err = readBridges(bridges); err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrBadGenesis, err)
 	}
 	if g.Created, err = time.Parse(time.RFC3339Nano, created); err != nil {
 		return nil, fmt.Errorf("%w: created: %w", ErrBadGenesis, err)
@@ -190,7 +191,31 @@ func ParseGenesis(data []byte) (*Genesis, error) {
 	return g, nil
 }
 
-func readSigners(f *Fields) (SignerSet, error) {
+// readModules returns those modules that have content in the fields of a genesis file.
+func readModules(file *Fields, modules []Module) (used []Module, err error) {
+	const bridges = "bridges"
+	if file.Has(bridges) && !slices.ContainsFunc(modules, func(m Module) bool { return m.Name() == bridges }) {
+		return nil, errors.New(bridges + ": this program was built without that module (package cmd/cli/bridge)")
+	}
+	for _, m := range modules {
+		if !file.Has(m.Name()) {
+			continue
+		}
+		if m, err = m.Read(file); err != nil {
+			return nil, err
+		}
+		if m != nil {
+			used = append(used, m)
+		}
+	}
+	return used, nil
+}
+
+// wallets reports whether Ethereum wallets own accounts on the chain (PROTOCOL B12).
+func (g *Genesis) wallets() bool { return slices.ContainsFunc(g.Modules, Module.Wallets) }
+
+// ReadSignerSet reads an object with the fields quorum and public_keys. It does not check [SignerSet.Problem].
+func ReadSignerSet(f *Fields) (SignerSet, error) {
 	quorum := f.Uint64("quorum")
 	list, _ := f.take("public_keys", kindArray)
 	if err := f.Err(); err != nil {
@@ -216,7 +241,7 @@ func readBalances(v value) (map[PublicKey]map[string]Amount, error) {
 		name, holdings := v.list[i].name, v.list[i].value
 		k, err := parsePublicKey(name)
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", quoted(name), err)
+			return nil, fmt.Errorf("%s: %w", codec.Quoted(name), err)
 		}
 		if _, twice := balances[k]; twice {
 			return nil, fmt.Errorf("%s appears twice", k)
@@ -230,7 +255,7 @@ func readBalances(v value) (map[PublicKey]map[string]Amount, error) {
 			a, err := ParseAmount(string(number.text))
 			if err != nil || number.kind != kindString {
 				return nil, fmt.Errorf("%s: %s: not a string with a plain decimal integer below 2^256", k,
-					quoted(asset))
+					codec.Quoted(asset))
 			}
 			byAsset[string(asset)] = a
 		}
@@ -246,9 +271,9 @@ func (g *Genesis) Validate() error {
 		problems = append(problems, fmt.Errorf("%w: %s", ErrBadGenesis, fmt.Sprintf(format, args...)))
 	}
 	for _, f := range []struct{ field, value string }{{"chain_id", g.ChainID}, {"chain_version", g.ChainVersion}} {
-		if !validName(f.value) {
-			report("%s: %s is not 1 to %d of the characters A-Z a-z 0-9 . _ : / -", f.field, quoted([]byte(f.value)),
-				maxNameBytes)
+		if !codec.ValidName(f.value) {
+			report("%s: %s is not 1 to %d of the characters A-Z a-z 0-9 . _ : / -", f.field, codec.Quoted([]byte(f.value)),
+				codec.MaxNameBytes)
 		}
 	}
 	if g.Created.IsZero() || g.Created.UnixMilli() < 0 || g.Created.UTC().Year() > 9999 {
@@ -261,7 +286,7 @@ func (g *Genesis) Validate() error {
 		field string
 		set   SignerSet
 	}{{"listeners", g.Listeners}, {"approvers", g.Approvers}, {"root", g.Root}} {
-		if p := s.set.problem(); p != "" {
+		if p := s.set.Problem(); p != "" {
 			report("%s: %s", s.field, p)
 		}
 	}
@@ -276,7 +301,15 @@ func (g *Genesis) Validate() error {
 			report("app: %v", err)
 		}
 	}
-	g.validateBridges(report)
+	if g.Processor.Bridge != (PublicKey{}) && !g.wallets() {
+		report("processor.bridge: is only for a chain with bridges")
+	}
+	for i, m := range g.Modules {
+		if slices.ContainsFunc(g.Modules[:i], func(other Module) bool { return other.Name() == m.Name() }) {
+			report("%s: appears twice", m.Name())
+		}
+		m.Validate(g, report)
+	}
 	g.validateBalances(report)
 	return errors.Join(problems...)
 }
@@ -284,7 +317,7 @@ func (g *Genesis) Validate() error {
 func (g *Genesis) validateBalances(report func(format string, args ...any)) {
 	supply, fits, full := g.sumBalances()
 	for asset := range supply {
-		full = full && validName(asset)
+		full = full && codec.ValidName(asset)
 	}
 	for k, byAsset := range g.Balances {
 		full = full && block.SafeKey(k) && len(byAsset) <= maxHoldings
@@ -314,9 +347,9 @@ func (g *Genesis) reportBalances(report func(format string, args ...any)) {
 			report("balances.%s: %d assets, at most %d", k, len(byAsset), maxHoldings)
 		}
 		for _, asset := range slices.Sorted(maps.Keys(byAsset)) {
-			if !validName(asset) {
+			if !codec.ValidName(asset) {
 				report("balances.%s: asset %s is not 1 to %d of the characters A-Z a-z 0-9 . _ : / -",
-					k, quoted([]byte(asset)), maxNameBytes)
+					k, codec.Quoted([]byte(asset)), codec.MaxNameBytes)
 			}
 			if byAsset[asset].IsZero() {
 				report("balances.%s.%s: is zero", k, asset)
@@ -325,10 +358,10 @@ func (g *Genesis) reportBalances(report func(format string, args ...any)) {
 	}
 }
 
-// problem describes the first problem of a set. It returns "" if there is none.
-func (s *SignerSet) problem() string {
+// Problem describes the first problem of a set. It returns "" if there is none.
+func (s *SignerSet) Problem() string {
 	n := len(s.PublicKeys)
-	sorted := s.sorted()
+	sorted := s.Sorted()
 	switch {
 	case n > maxSigners:
 		return fmt.Sprintf("%d public_keys, at most %d", n, maxSigners)
@@ -347,16 +380,16 @@ func (s *SignerSet) problem() string {
 	return ""
 }
 
-// sorted returns a sorted copy of the keys.
-func (s *SignerSet) sorted() []PublicKey {
+// Sorted returns a sorted copy of the keys.
+func (s *SignerSet) Sorted() []PublicKey {
 	keys := slices.Clone(s.PublicKeys)
-	slices.SortFunc(keys, comparePublicKeys)
+	slices.SortFunc(keys, PublicKey.Compare)
 	return keys
 }
 
 // accounts returns the accounts with a balance, sorted.
 func (g *Genesis) accounts() []PublicKey {
-	return slices.SortedFunc(maps.Keys(g.Balances), comparePublicKeys)
+	return slices.SortedFunc(maps.Keys(g.Balances), PublicKey.Compare)
 }
 
 // sumBalances returns the total of each asset. fits is false if a total exceeds 256 bits. full is false if an account
@@ -393,30 +426,13 @@ func (g *Genesis) clone() *Genesis {
 	c.Listeners.PublicKeys = slices.Clone(g.Listeners.PublicKeys)
 	c.Approvers.PublicKeys = slices.Clone(g.Approvers.PublicKeys)
 	c.Root.PublicKeys = slices.Clone(g.Root.PublicKeys)
-	c.Bridges = slices.Clone(g.Bridges)
-	for i := range c.Bridges {
-		c.Bridges[i].Assets = slices.Clone(g.Bridges[i].Assets)
+	c.Modules = slices.Clone(g.Modules)
+	for i, m := range c.Modules {
+		c.Modules[i] = m.Clone()
 	}
 	c.Balances = make(map[PublicKey]map[string]Amount, len(g.Balances))
 	for k, byAsset := range g.Balances {
 		c.Balances[k] = maps.Clone(byAsset)
 	}
 	return &c
-}
-
-func comparePublicKeys(a, b PublicKey) int { return bytes.Compare(a[:], b[:]) }
-
-// validName reports whether s has 1 to 64 characters that need no escaping anywhere.
-func validName(s string) bool {
-	if len(s) == 0 || len(s) > maxNameBytes {
-		return false
-	}
-	for _, c := range []byte(s) {
-		switch {
-		case c >= 'A' && c <= 'Z', c >= 'a' && c <= 'z', c >= '0' && c <= '9', strings.IndexByte("._:/-", c) >= 0:
-		default:
-			return false
-		}
-	}
-	return true
 }

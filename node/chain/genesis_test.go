@@ -257,155 +257,8 @@ type renamed struct {
 
 func (r renamed) CodeVersion() string { return r.version }
 
-func TestGenesisWithBridges(t *testing.T) {
-	g := bridgeGenesis()
-	data, err := json.Marshal(g)
-	if err != nil {
-		t.Fatal(err)
-	}
-	back, err := ParseGenesis(data)
-	if err != nil {
-		t.Fatalf("%v in %s", err, data)
-	}
-	if !reflect.DeepEqual(back, g) {
-		t.Errorf("%s\nread back as %+v", data, back)
-	}
-	_, s := newChain(t, g)
-	b, err := s.Bridge("eth")
-	if err != nil || !reflect.DeepEqual(b.BridgeConfig, g.Bridges[0]) || b.NextWithdrawal != 1 || b.Events != 0 {
-		t.Fatalf("bridge %+v, %v", b, err)
-	}
-	sets := s.BridgeSets(b)
-	if want, _ := g.BridgeSets("eth"); !reflect.DeepEqual(sets, want) {
-		t.Errorf("sets %+v, the genesis file has %+v", sets, want)
-	}
-	for want, change := range map[string]func(g *Genesis, b *BridgeConfig){
-		"processor.bridge: is only for a chain with bridges": func(g *Genesis,
-			_ *BridgeConfig,
-		) {
-			g.Bridges = nil
-		},
-		"processor.bridge: " + newWallet(1).pub.String() + " is no account": func(g *Genesis,
-			_ *BridgeConfig,
-		) {
-			g.Processor.Bridge = newWallet(1).pub
-		},
-		"processor.bridge: the zero address has no key": func(g *Genesis,
-			_ *BridgeConfig,
-		) {
-			g.Processor.Bridge = PublicKey{}
-		},
-		"listeners: a chain with bridges needs a quorum above 0": func(g *Genesis,
-			_ *BridgeConfig,
-		) {
-			g.Listeners = SignerSet{}
-		},
-		"is among listeners too": func(g *Genesis,
-			_ *BridgeConfig,
-		) {
-			g.Approvers = g.Listeners
-		},
-		"is among the tokens too": func(_ *Genesis,
-			b *BridgeConfig,
-		) {
-			b.Assets[1].Token = newEVMWallet(20).key.Address()
-		},
-		`bridges[0].name: "Eth" is not`: func(_ *Genesis,
-			b *BridgeConfig,
-		) {
-			b.Name = "Eth"
-		},
-		"bridges[1].name: eth appears twice": func(g *Genesis,
-			b *BridgeConfig,
-		) {
-			g.Bridges = append(g.Bridges, *b)
-		},
-		"bridges[1].assets[0].asset: ETH appears twice": func(g *Genesis,
-			b *BridgeConfig,
-		) {
-			g.Bridges = append(g.Bridges, *b)
-		},
-		"bridges[0].chain_id: is zero": func(_ *Genesis,
-			b *BridgeConfig,
-		) {
-			b.ChainID = 0
-		},
-		"bridges[0].contract: is zero": func(_ *Genesis,
-			b *BridgeConfig,
-		) {
-			b.Contract = [20]byte{}
-		},
-		"bridges[1].contract: " + g.Bridges[0].Contract.String() + " appears twice": func(g *Genesis,
-			b *BridgeConfig,
-		) {
-			g.Bridges = append(g.Bridges, *b)
-		},
-		"bridges[0].pay_gas: 10000001, at most": func(_ *Genesis,
-			b *BridgeConfig,
-		) {
-			b.PayGas = maxPayGas + 1
-		},
-		"listeners and approvers: 101 keys": func(g *Genesis,
-			_ *BridgeConfig,
-		) {
-			g.Listeners = signerSet(1, newEVMWallets(100, 98)...)
-		},
-		"bridges[0].pay_gas: is zero": func(_ *Genesis,
-			b *BridgeConfig,
-		) {
-			b.PayGas = 0
-		},
-		"bridges[0].fee_account: is " + ErrUnsafeKey.Error(): func(_ *Genesis,
-			b *BridgeConfig,
-		) {
-			b.FeeAccount = PublicKey{}
-		},
-		"bridges[0].assets: 0, at least 1": func(_ *Genesis,
-			b *BridgeConfig,
-		) {
-			b.Assets = nil
-		},
-		"bridges[0].assets[0].asset: native cannot be of a bridge": func(_ *Genesis,
-			b *BridgeConfig,
-		) {
-			b.Assets[0].Asset = NativeAsset
-		},
-		"bridges[0].assets[0].asset: gold is in balances": func(_ *Genesis,
-			b *BridgeConfig,
-		) {
-			b.Assets[0].Asset = "gold"
-		},
-		"bridges[0].assets[1].token: 0x0000000000000000000000000000000000000000 app": func(_ *Genesis,
-			b *BridgeConfig,
-		) {
-			b.Assets[1].Token = [20]byte{}
-		},
-		"bridges[0].assets[0].fee: 10 is not below min_withdraw, 10": func(_ *Genesis,
-			b *BridgeConfig,
-		) {
-			b.Assets[0].Fee = NewAmount(10)
-		},
-	} {
-		g := bridgeGenesis()
-		change(g, &g.Bridges[0])
-		if err := g.Validate(); !errors.Is(err, ErrBadGenesis) || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %q", err, want)
-		}
-	}
-	before := newExecutor(t, g)
-	g.Bridges[0].Assets[0].Fee = NewAmount(4)
-	if newExecutor(t, g).GenesisSource() == before.GenesisSource() {
-		t.Error("the source does not cover the bridges")
-	}
-}
-
 // FuzzParseGenesis: what is accepted is written and read back as the same, and gives a chain.
 func FuzzParseGenesis(f *testing.F) {
-	bridges, err := json.Marshal(bridgeGenesis())
-	if err != nil {
-		f.Fatal(err)
-	}
-	f.Add(bridges)
 	f.Add([]byte(genesisText()))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		g, err := ParseGenesis(data)
@@ -423,16 +276,13 @@ func FuzzParseGenesis(f *testing.F) {
 		if err != nil {
 			t.Fatalf("%v in %s", err, text)
 		}
-		b, s, err := newExecutor(t, g, renamed{version: g.ChainVersion}).Genesis(nil)
+		b, _, err := newExecutor(t, g, renamed{version: g.ChainVersion}).Genesis(nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if other, _, err := newExecutor(t, back, renamed{version: g.ChainVersion}).Genesis(nil); err != nil ||
 			other.Hash() != b.Hash() {
 			t.Errorf("read back as another chain: %v", err)
-		}
-		if all, err := s.Bridges(); err != nil || len(all) != len(g.Bridges) {
-			t.Errorf("%d bridges, %v", len(all), err)
 		}
 	})
 }

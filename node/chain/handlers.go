@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 // Handler decodes and executes the messages of one type. Make one with [On] or [OnTime]. [Every] and [Migration] return
@@ -166,7 +168,7 @@ func (h Handlers) typesOf(t reflect.Type) []string {
 // Handlers takes, or anything else whose JSON is an object with a "type". A struct that several Handlers take needs its
 // type, for example in a struct that embeds it.
 func EncodeMessage(app App, m any) (json.RawMessage, error) {
-	text, err := compactJSON(m)
+	text, err := codec.CompactJSON(m)
 	if err != nil {
 		return nil, fmt.Errorf("message %T: %w", m, err)
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 type side string
@@ -56,7 +57,7 @@ func TestReadFieldsRoundTrip(t *testing.T) {
 		Legs: []leg{{"gold", 3}, {"a\"<", 255}},
 		Best: leg{"x", 0}, Tags: []string{"1", ""},
 	}
-	text, err := compactJSON(want)
+	text, err := codec.CompactJSON(want)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -186,27 +186,3 @@ func TestRotateProcessor(t *testing.T) {
 		t.Errorf("the processor key as the root key: %v", err)
 	}
 }
-
-func TestWalletIsAKeyLikeOthers(t *testing.T) {
-	ann := newWallet(0)
-	key, err := ethsig.GenerateKey()
-	if err != nil {
-		t.Fatal(err)
-	}
-	g := bridgeGenesis()
-	g.Balances[ann.pub] = map[string]Amount{NativeAsset: NewAmount(5)}
-	e, s := newChain(t, g)
-	s, refusal := try(t, e, s, ann.messages(0, 0, keyJSON(AddKey, EVMAccount(key.Address()), 2)))
-	tx := ann.transfer(1, newWallet(1).pub, "1")
-	wallet := block.KeySignature{PublicKey: block.Key(EVMAccount(key.Address())), Signature: tx.Signature}
-	if next, _ := try(t, e, s, &block.Tx{
-		Payload: tx.Payload, Signature: tx.Signature, Signatures: []block.KeySignature{wallet},
-	}); next != s || refusal != "" {
-		t.Fatalf("without the wallet's signature: executed, or %q", refusal)
-	}
-	wallet.Signature = block.SignTxWallet(key, tx.Payload).Signature
-	tx.Signatures = []block.KeySignature{wallet}
-	if _, refusal := try(t, e, s, tx); refusal != "" {
-		t.Error(refusal)
-	}
-}

@@ -1,6 +1,10 @@
 package chain
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/baton-ha/baton/node/internal/codec"
+)
 
 // LedgerVersion is the code version of [Ledger].
 const LedgerVersion = "1"
@@ -40,8 +44,8 @@ func (Ledger) MessageTypes() []string { return []string{transferType} }
 // Decode returns a [Transfer].
 func (Ledger) Decode(_ string, fields *Fields) (any, error) {
 	t := Transfer{To: fields.PublicKey("to"), Asset: fields.String("asset"), Amount: fields.Amount("amount")}
-	if len(t.Asset) > maxNameBytes {
-		return nil, fmt.Errorf("%w: \"asset\" has %d bytes, at most %d", ErrBadField, len(t.Asset), maxNameBytes)
+	if len(t.Asset) > codec.MaxNameBytes {
+		return nil, fmt.Errorf("%w: \"asset\" has %d bytes, at most %d", ErrBadField, len(t.Asset), codec.MaxNameBytes)
 	}
 	return t, fields.Err()
 }

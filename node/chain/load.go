@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 // Loader is implemented by an [App] that uses data from outside the chain, see [Context.Load].
@@ -75,10 +76,10 @@ func (c *Context) Load(request string) ([]byte, error) {
 		return nil, l.err
 	}
 	// The error stays if CheckAnswer panics and the App recovers.
-	l.err = fmt.Errorf("%w %s: the check of the answer has not ended", ErrLoad, quoted([]byte(request)))
+	l.err = fmt.Errorf("%w %s: the check of the answer has not ended", ErrLoad, codec.Quoted([]byte(request)))
 	answer, err := l.load(struct{ Reader }{c}, c.txIndex, request)
 	if l.err = nil; err != nil {
-		l.err = fmt.Errorf("%w %s: %w", ErrLoad, quoted([]byte(request)), err)
+		l.err = fmt.Errorf("%w %s: %w", ErrLoad, codec.Quoted([]byte(request)), err)
 	}
 	return answer, l.err
 }
@@ -159,7 +160,7 @@ type answersMessage struct {
 
 func decodeAnswers(f *Fields) (*answersMessage, error) {
 	m := &answersMessage{Type: LoadAnswers}
-	f.text("tx", &m.Tx)
+	f.Text("tx", &m.Tx)
 	for _, o := range f.Objects("answers") {
 		request := o.String("request")
 		data, err := base64.StdEncoding.AppendDecode([]byte{}, []byte(o.String("answer")))
@@ -220,7 +221,7 @@ func (b *blockBuilder) needsAnswer() TxResult {
 	default:
 		return TxResult{Outcome: OutcomeLoading, Request: l.missing}
 	}
-	fault := txErrorf(Rejected, "%v %s: %s", ErrLoad, quoted([]byte(l.missing)), why)
+	fault := txErrorf(Rejected, "%v %s: %s", ErrLoad, codec.Quoted([]byte(l.missing)), why)
 	return TxResult{Outcome: OutcomeRejected, Err: fault}
 }
 
@@ -228,7 +229,7 @@ func (b *blockBuilder) needsAnswer() TxResult {
 // fit.
 func (b *blockBuilder) appendWithAnswers(tx *Tx) (TxResult, error) {
 	ex := b.execution
-	payload, err := compactJSON(map[string]any{
+	payload, err := codec.CompactJSON(map[string]any{
 		"chain_id": ex.parent.params.chainID, "genesis": ex.genesis, "public_key": block.KeyOf(b.spec.Key), "nonce": 0,
 		"messages": []answersMessage{{LoadAnswers, tx.hash, ex.loads.used}},
 	})

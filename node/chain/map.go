@@ -12,11 +12,19 @@ import (
 	"strings"
 
 	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
-// ErrMapChanged is returned by the methods of a [Map] whose name was used with another type of key or with other
-// indexes. The new version needs a [MovedMap].
-var ErrMapChanged = errors.New("the map is stored in another form")
+var (
+	// ErrMapChanged is returned by the methods of a [Map] whose name was used with another type of key or with other
+	// indexes. The new version needs a [MovedMap].
+	ErrMapChanged = errors.New("the map is stored in another form")
+	// ErrBadSpan is returned for a [Span] whose values do not fit the fields of the key, and for a cursor that no page has
+	// returned.
+	ErrBadSpan = errors.New("bad span")
+	// ErrMoving is returned by Range and Page of a [MovedMap] and of its indexes, while the order is not known yet.
+	ErrMoving = errors.New("the entries are being migrated, and have no order yet: try again later")
+)
 
 // Map is a part of an App's state with typed keys and values, in the order of the keys. It holds no data itself, so it
 // can be a variable of the package, and is safe for concurrent use.
@@ -61,7 +69,7 @@ func NewMap[K, V any](name string, indexes ...MapIndex[K, V]) *Map[K, V] {
 
 // mustDeclare panics for a fault in the declaration of a Map or an Index. The program ends at its start then.
 func mustDeclare(name string, err error) {
-	if err == nil && !validName(name) {
+	if err == nil && !codec.ValidName(name) {
 		err = fmt.Errorf("its name is %w", ErrBadName)
 	}
 	if err != nil {
@@ -180,7 +188,7 @@ func (m *Map[K, V]) decodeKey(stored []byte) (key K, err error) {
 
 // encodeValue returns the JSON of a value. The pointer lets JSON find methods with a pointer receiver.
 func (m *Map[K, V]) encodeValue(value *V) ([]byte, error) {
-	text, err := compactJSON(value)
+	text, err := codec.CompactJSON(value)
 	if err != nil {
 		return nil, fmt.Errorf("write a value of %s: %w", m.name, err)
 	}
@@ -221,7 +229,7 @@ func (m *Map[K, V]) write(ctx *Context, key K, text []byte) error {
 		return err
 	}
 	// The limit does not depend on the name, so each entry fits a ConvertedMap.
-	longest := merkle.MaxKeyBytes - len(appKey(ctx.app, nil)) - maxNameBytes + len(m.name)
+	longest := merkle.MaxKeyBytes - len(appKey(ctx.app, nil)) - codec.MaxNameBytes + len(m.name)
 	tooLong := func(k []byte) bool { return len(k) > longest }
 	if text != nil && (tooLong(stored) || slices.ContainsFunc(fresh, tooLong) || len(text) > merkle.MaxValueBytes) {
 		return ErrEntrySize

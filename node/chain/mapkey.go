@@ -3,17 +3,14 @@ package chain
 import (
 	"bytes"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"reflect"
 	"slices"
 	"strings"
 	"time"
-)
 
-// ErrBadSpan is returned for a [Span] whose values do not fit the fields of the key, and for a cursor that no page has
-// returned.
-var ErrBadSpan = errors.New("bad span")
+	"github.com/baton-ha/baton/node/internal/codec"
+)
 
 // keyLayout encodes keys so that the order of the bytes is the order of the keys. It has the fields of a struct, at any
 // depth, or one field for another type. No encoded field is a prefix of another value of that field.
@@ -283,7 +280,7 @@ func (s Span) bounds(prefix []byte, l keyLayout) (bounds, error) {
 		return bounds{}, err
 	}
 	to, err := l.encodeFirst(prefix, slices.Concat(s.prefix, s.to))
-	return bounds{from: from, to: prefixEnd(to), reverse: s.reverse, moved: s.moved}, err
+	return bounds{from: from, to: codec.PrefixEnd(to), reverse: s.reverse, moved: s.moved}, err
 }
 
 func (b *bounds) contain(key []byte) bool {

@@ -5,13 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 // maxUnmoved is the number of entries of the old Map that a Range of a MovedMap converts and sorts at once.
 const maxUnmoved = 2000
-
-// ErrMoving is returned by Range and Page of a [MovedMap] and of its indexes, while the order is not known yet.
-var ErrMoving = errors.New("the entries are being migrated, and have no order yet: try again later")
 
 // MovedMap returns a [Map] that takes over the entries of a Map of the version before: with other keys, other values or
 // other indexes. It needs a new name. Add its [Map.Migration] to the Handlers of the new version, which moves any
@@ -152,7 +151,7 @@ func (m *move[OldK, OldV, K, V]) batch(r Reader, o *order[K, V], b *bounds) ([]E
 	}
 	to := b.to
 	if g := group(to); len(g) < len(to) {
-		to = prefixEnd(g)
+		to = codec.PrefixEnd(g)
 	}
 	toOld := func(position []byte) []byte { return slices.Concat([]byte(m.from.name), position[len(m.to.name):]) }
 	var entries []Entry[K, V]
@@ -178,7 +177,7 @@ func (m *move[OldK, OldV, K, V]) batch(r Reader, o *order[K, V], b *bounds) ([]E
 	if b.reverse {
 		b.to = first
 	} else {
-		b.from = prefixEnd(first)
+		b.from = codec.PrefixEnd(first)
 	}
 	return entries, last, err
 }
@@ -215,7 +214,7 @@ func (o *order[K, V]) withoutMapKey(position []byte) []byte {
 
 func (m *move[OldK, OldV, K, V]) all(r Reader) (entries []Entry[K, V], err error) {
 	left := 0
-	if err := r.Range(m.from.prefix, prefixEnd(m.from.prefix), func(_, _ []byte) bool {
+	if err := r.Range(m.from.prefix, codec.PrefixEnd(m.from.prefix), func(_, _ []byte) bool {
 		left++
 		return left <= maxUnmoved
 	}); err != nil {
@@ -233,7 +232,7 @@ func (m *move[OldK, OldV, K, V]) all(r Reader) (entries []Entry[K, V], err error
 }
 
 func (m *move[OldK, OldV, K, V]) migration() Handler {
-	return Migration(m.to.name, m.from.prefix, prefixEnd(m.from.prefix), func(ctx *Context, stored, text []byte) error {
+	return Migration(m.to.name, m.from.prefix, codec.PrefixEnd(m.from.prefix), func(ctx *Context, stored, text []byte) error {
 		old, err := m.from.order().entry(ctx, stored, text)
 		if err != nil {
 			return err

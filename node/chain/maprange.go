@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 // MaxPage is the greatest number of entries in a [Page].
@@ -139,7 +141,7 @@ func (o *order[K, V]) page(r Reader, s Span, cursor string, limit int) (Page[K, 
 	if cursor != "" {
 		last, err := base64.RawURLEncoding.DecodeString(cursor)
 		if err != nil {
-			return Page[K, V]{}, fmt.Errorf("%w: %s is no cursor", ErrBadSpan, quoted([]byte(cursor)))
+			return Page[K, V]{}, fmt.Errorf("%w: %s is no cursor", ErrBadSpan, codec.Quoted([]byte(cursor)))
 		}
 		b.skip(slices.Concat(o.prefix, last))
 	}

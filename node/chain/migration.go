@@ -9,6 +9,8 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 // EventMigrated is the type of the event after the last step of a [Migration]. Its fields are name and entries.
@@ -335,7 +337,7 @@ func (t *MigrationTrial) Left(ctx context.Context) (entries int, err error) {
 func (t *MigrationTrial) Stranded(ctx context.Context) (count int, first string, err error) {
 	code, from := t.executor.codeFor(t.State.ChainVersion()), []byte(keyWorkPrefix)
 	var bad error
-	err = t.State.tree.Range(from, prefixEnd(from), func(key, value []byte) bool {
+	err = t.State.tree.Range(from, codec.PrefixEnd(from), func(key, value []byte) bool {
 		var w *work
 		if w, bad = decodeWork(timerOfKey(string(key)), bytes.Clone(value)); bad != nil || w.migrates() {
 			return bad == nil

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 type fill struct {
@@ -98,7 +99,7 @@ func TestMigrationOverManyBlocks(t *testing.T) {
 
 // payOut is a migration that gives gold for each entry, and fails at one of them.
 func payOut(m itemMaps, name string, failAt int) Handler {
-	return Migration(name, m.old.prefix, prefixEnd(m.old.prefix), func(ctx *Context, key, _ []byte) error {
+	return Migration(name, m.old.prefix, codec.PrefixEnd(m.old.prefix), func(ctx *Context, key, _ []byte) error {
 		if n, _ := m.old.decodeKey(key); n == failAt {
 			panic("a surprise")
 		}
@@ -242,7 +243,7 @@ func TestLongestKeyFitsAMapOfAnyName(t *testing.T) {
 	for errors.Is(old.Set(ctx, key, 1), ErrEntrySize) {
 		key = key[1:]
 	}
-	renamed := ConvertedMap(strings.Repeat("b", maxNameBytes), old, func(_ string, n int) int { return n })
+	renamed := ConvertedMap(strings.Repeat("b", codec.MaxNameBytes), old, func(_ string, n int) int { return n })
 	if err := renamed.Set(ctx, key, 2); err != nil || len(key) < 400 {
 		t.Errorf("a key of %d bytes: %v", len(key), err)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 // overlay holds the reads and changes of a block under execution, above an immutable map. The changes since begin can
@@ -27,7 +28,7 @@ type overlay struct {
 	// readOnly means that nothing is kept of what is read: a query may read the whole state.
 	readOnly bool
 
-	bridges []BridgeConfig // nobody but the chain mints or burns their assets
+	modules []activeModule // those of the chain, in the order of the genesis; nil if readOnly
 
 	code         *appCode // decodes the messages of [Context.At]; nil if readOnly
 	queueChanged bool     // a transaction may have changed the queue of work
@@ -340,7 +341,7 @@ func (o *overlay) supply(asset string) (*entryCell, error) {
 	if c, ok := o.assets[asset]; ok {
 		return c, nil
 	}
-	if !validName(asset) {
+	if !codec.ValidName(asset) {
 		return &entryCell{}, nil
 	}
 	c, err := o.entry([]byte(supplyPrefix + asset))

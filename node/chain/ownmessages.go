@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -18,32 +19,11 @@ type ownType string
 
 // alone reports whether the message must be the only one of its transaction.
 func (t ownType) alone() bool {
-	return !slices.Contains([]ownType{AddKey, RemoveKey, SetThreshold, withdrawType}, t)
+	return !slices.Contains([]ownType{AddKey, RemoveKey, SetThreshold}, t)
 }
 
 func (t ownType) decode(f *Fields) (ownMessage, error) {
 	switch t {
-	case withdrawType:
-		m, err := ReadFields[WithdrawMessage](f)
-		return &m, err
-	case attestType:
-		return decodeAttest(f)
-	case approveType:
-		return decodeApprove(f)
-	case rotateType:
-		return decodeRotate(f)
-	case guardType:
-		return decodeGuard(f)
-	case activateKeysType:
-		return &ActivateKeysMessage{}, f.Err()
-	case setFeeType:
-		m, err := ReadFields[SetFeeMessage](f)
-		return &m, err
-	case disputeType:
-		m, err := ReadFields[DisputeMessage](f)
-		return &m, err
-	case resolveType:
-		return decodeResolve(f)
 	case RotateProcessor:
 		return decodeRotateProcessor(f)
 	case LoadAnswers:
@@ -57,18 +37,22 @@ func (t ownType) decode(f *Fields) (ownMessage, error) {
 	}
 }
 
-// ownTypes returns the types of the chain of a genesis file. A chain without bridges knows nothing of them (PROTOCOL
-// B12).
-func ownTypes(g *Genesis) []ownType {
-	types := []ownType{
+// ownTypes returns the types that every chain has. Modules add others.
+func ownTypes() []ownType {
+	return []ownType{
 		ProposeUpgrade, CancelUpgrade, ConfirmUpgrade, InitiateUpgrade, ActivateUpgrade,
 		RotateProcessor, LoadAnswers, RunDue, AddKey, RemoveKey, SetThreshold,
 	}
-	if len(g.Bridges) > 0 {
-		types = append(types, withdrawType, disputeType, resolveType, attestType, approveType, rotateType, guardType,
-			activateKeysType, setFeeType)
-	}
-	return types
+}
+
+// reserved reports whether a type of message belongs to the chain itself or to one of its modules.
+func (c *appCode) reserved(typ string) bool {
+	return slices.Contains(c.own, ownType(typ)) ||
+		slices.ContainsFunc(c.modules, func(t moduleType) bool { return t.Name == typ })
+}
+
+func notAlone(typ string) error {
+	return fmt.Errorf("%s must be the only message of its transaction", typ)
 }
 
 // firstMessage decodes the first message of a transaction without an App. It returns nil unless that is a valid message

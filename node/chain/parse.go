@@ -83,8 +83,7 @@ func (e *Executor) parsePart(raw []*block.Tx, out []Parsed, how verification) {
 		}
 		own := len(checks)
 		checks = p.Tx.appendChecks(checks)
-		// Only on a chain with bridges do external wallets own accounts (PROTOCOL B12).
-		if len(e.genesis.Bridges) > 0 {
+		if e.genesis.wallets() {
 			checks = checks[:own+len(e.verifyWallets(p, checks[own:]))]
 		}
 		for range checks[own:] {

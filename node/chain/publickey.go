@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"bytes"
 	"crypto/ed25519"
 	"encoding/hex"
 	"errors"
@@ -25,6 +26,9 @@ func parsePublicKey(s []byte) (PublicKey, error) {
 	}
 	return k, nil
 }
+
+// Compare orders keys by their bytes. It returns -1, 0 or 1.
+func (k PublicKey) Compare(other PublicKey) int { return bytes.Compare(k[:], other[:]) }
 
 // String returns the 64 lower-case hex digits.
 func (k PublicKey) String() string { return hex.EncodeToString(k[:]) }

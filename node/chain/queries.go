@@ -9,6 +9,8 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
+
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 // ErrQueryArgs is returned by [Queries.Query] for a parameter that is unknown, missing, repeated or invalid.
@@ -99,7 +101,7 @@ func (q Queries) queryProblem() error {
 	var problems []error
 	for i, h := range q {
 		switch {
-		case !validName(h.typ.Path):
+		case !codec.ValidName(h.typ.Path):
 			h.err = ErrBadName
 		case slices.ContainsFunc(q[:i], func(other QueryHandler) bool { return other.typ.Path == h.typ.Path }):
 			h.err = errors.New("it appears twice")
@@ -121,7 +123,7 @@ func isList(t reflect.Type) bool { return t.Kind() == reflect.Slice && !isText(t
 func readArgs(fields []MessageField, args url.Values, into reflect.Value) error {
 	for _, name := range slices.Sorted(maps.Keys(args)) {
 		if !slices.ContainsFunc(fields, func(f MessageField) bool { return f.Name == name }) {
-			return fmt.Errorf("unknown %w %s", ErrQueryArgs, quoted([]byte(name)))
+			return fmt.Errorf("unknown %w %s", ErrQueryArgs, codec.Quoted([]byte(name)))
 		}
 	}
 	for _, f := range fields {

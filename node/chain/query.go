@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 // Querier is implemented by an App that answers questions of clients about its state. Every node serves GET
@@ -69,7 +71,7 @@ func (e *Executor) Query(ctx context.Context, s *State, path string, args url.Va
 		if err != nil {
 			return fmt.Errorf("%w: %w", ErrQuery, err)
 		}
-		if answer, err = compactJSON(v); err != nil {
+		if answer, err = codec.CompactJSON(v); err != nil {
 			return fmt.Errorf("%w: its answer has no JSON: %w", ErrQuery, err)
 		}
 		return nil

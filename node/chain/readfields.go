@@ -54,7 +54,7 @@ func readStruct(f *Fields, layout []fieldLayout, into reflect.Value) {
 			return
 		}
 		if problem := l.read(v, into.Field(l.index)); problem != "" {
-			f.fail(l.Name, problem)
+			f.Fail(l.Name, problem)
 			return
 		}
 	}

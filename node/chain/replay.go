@@ -46,15 +46,25 @@ type TxReplay struct {
 }
 
 // NewTxReplay executes the transactions of a block that come before the one with this index. nodes come from
-// [Executor.Witness], and are verified with the header of the block's parent. No genesis file is needed. The error may
-// be [ErrInvalidBlock], [ErrBadApp], [ErrNoCode] or [merkle.ErrNotInWitness].
-func NewTxReplay(parent *block.Header, b *block.Block, index int, nodes [][]byte, apps ...App) (*TxReplay, error) {
+// [Executor.Witness], and are verified with the header of the block's parent. No genesis file is needed: the state
+// shows which of the modules the chain has. The error may be [ErrInvalidBlock], [ErrBadApp], [ErrNoCode] or [merkle.ErrNotInWitness].
+func NewTxReplay(
+	parent *block.Header, b *block.Block, index int, nodes [][]byte, modules []Module, apps ...App,
+) (*TxReplay, error) {
 	w := merkle.NewWitness(parent.StateRoot, nodes)
 	s, err := LoadState(w, parent.StateRoot, merkle.WitnessRoot, parent.Height, parent.Hash(), parent.TimeMs)
 	if err != nil {
 		return nil, err
 	}
-	e, err := withApps(&Genesis{ChainID: s.ChainID(), Bridges: s.params.bridges}, apps)
+	g := &Genesis{ChainID: s.ChainID()}
+	for _, m := range modules {
+		if p, err := s.ModuleParams(m); err != nil {
+			return nil, err
+		} else if p != nil {
+			g.Modules = append(g.Modules, m)
+		}
+	}
+	e, err := withApps(g, apps)
 	if err != nil {
 		return nil, err
 	}

@@ -26,10 +26,10 @@ func decodeRotateProcessor(f *Fields) (*rotationMessage, error) {
 	m.Serial = f.Uint64("serial")
 	m.From = block.Height(f.Uint64("from"))
 	m.Founded = f.Uint64("founded")
-	f.text("acceptance", &m.Acceptance)
+	f.Text("acceptance", &m.Acceptance)
 	for _, o := range f.Objects("signatures") {
 		s := block.KeySignature{PublicKey: block.Key(o.PublicKey("public_key"))}
-		o.text("signature", &s.Signature)
+		o.Text("signature", &s.Signature)
 		if err := o.Err(); err != nil {
 			return nil, err
 		}
@@ -65,7 +65,7 @@ func (s *SignerSet) root() block.Root {
 
 // Keys returns the keys of the set, sorted, and nil for the empty set.
 func (s *SignerSet) Keys() (keys []block.Key) {
-	for _, k := range s.sorted() {
+	for _, k := range s.Sorted() {
 		keys = append(keys, block.Key(k))
 	}
 	return keys
@@ -82,7 +82,7 @@ func (p *params) readSigners(first PublicKey, get func(key []byte) ([]byte, bool
 		return fmt.Errorf("read %s: %w", keyRoot, err)
 	}
 	if ok {
-		if root, ok = decodeSigners(data); !ok {
+		if root, ok = DecodeSignerSet(data); !ok {
 			return fmt.Errorf("%w: %s", ErrBadState, keyRoot)
 		}
 	}

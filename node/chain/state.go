@@ -8,12 +8,14 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
-// Prefixes and keys of the state; doc.go describes the values.
+// Prefixes and keys of the state; FORMAT.md describes the values.
 const (
 	paramPrefix   = "c/"
 	accountPrefix = "a/"
@@ -35,11 +37,7 @@ const (
 	keyRoot           = paramPrefix + "root"
 	keyRotationPrefix = paramPrefix + "key/" // the rotations of the processor key
 
-	keyBridges = paramPrefix + "bridges"
-	// the processor's key for the bridges, and the version of all their keys
-	keyBridgeProcessor = paramPrefix + "bridge_processor"
-	keyRotatePrefix    = paramPrefix + "rotate/" // the votes to replace these keys
-	bridgePrefix       = "b/"                    // see bridgestate.go
+	bridgePrefix = "b/" // reserved for the module of this name
 
 	keyEvents = "e/" // the hash of the newest events
 
@@ -92,16 +90,6 @@ func appKey(app string, key []byte) []byte {
 	return append(full, key...)
 }
 
-// prefixEnd returns the least key that is above all keys with a prefix, nil if there is none.
-func prefixEnd(prefix []byte) []byte {
-	for i, b := range slices.Backward(prefix) {
-		if b != 0xff {
-			return append(slices.Clone(prefix[:i]), b+1)
-		}
-	}
-	return nil
-}
-
 // params holds the decoded chain parameters.
 type params struct {
 	chainID      string
@@ -117,9 +105,7 @@ type params struct {
 	dueMs        int64          // time of the first work in the queue, 0 without any; only for a whole state
 	migration    *MigrationProgress
 
-	bridges         []BridgeConfig
-	bridgeProcessor PublicKey
-	bridgeVersion   uint64 // of bridgeProcessor, listeners and approvers
+	modules *sync.Map // the results of Module.Params by name, as far as they were needed
 }
 
 // State is the state of the chain after one block. It is immutable and safe for concurrent use. Methods that read the
@@ -224,7 +210,7 @@ func (s *State) Supplies() (map[string]Amount, error) {
 func (s *State) rangePrefix(prefix string, fn func(name, value []byte) (more bool, err error)) error {
 	from := []byte(prefix)
 	var failed error
-	err := s.tree.Range(from, prefixEnd(from), func(key, value []byte) (more bool) {
+	err := s.tree.Range(from, codec.PrefixEnd(from), func(key, value []byte) (more bool) {
 		more, failed = fn(key[len(prefix):], value)
 		return more && failed == nil
 	})
@@ -275,7 +261,7 @@ func readParams(get func(key []byte) ([]byte, bool, error)) (*params, error) {
 		}
 		values[i] = v
 	}
-	p := &params{chainID: string(values[0]), chainVersion: string(values[1])}
+	p := &params{chainID: string(values[0]), chainVersion: string(values[1]), modules: &sync.Map{}}
 	if len(values[2]) != len(p.processor) {
 		return nil, fmt.Errorf("%w: %s has %d bytes", ErrBadState, keyProcessor, len(values[2]))
 	}
@@ -283,10 +269,10 @@ func readParams(get func(key []byte) ([]byte, bool, error)) (*params, error) {
 		return nil, err
 	}
 	var ok bool
-	if p.listeners, ok = decodeSigners(values[3]); !ok {
+	if p.listeners, ok = DecodeSignerSet(values[3]); !ok {
 		return nil, fmt.Errorf("%w: %s", ErrBadState, keyListeners)
 	}
-	if p.approvers, ok = decodeSigners(values[4]); !ok {
+	if p.approvers, ok = DecodeSignerSet(values[4]); !ok {
 		return nil, fmt.Errorf("%w: %s", ErrBadState, keyApprovers)
 	}
 	accesses, ok, err := get([]byte(keyTxAccesses))
@@ -306,9 +292,6 @@ func readParams(get func(key []byte) ([]byte, bool, error)) (*params, error) {
 	if p.migration, err = readMigration(get); err != nil {
 		return nil, err
 	}
-	if err := p.readBridges(get); err != nil {
-		return nil, err
-	}
 	return p, nil
 }
 
@@ -316,19 +299,19 @@ const signersVersion = 1
 
 func (s *SignerSet) clone() SignerSet { return SignerSet{s.Quorum, slices.Clone(s.PublicKeys)} }
 
-// encode returns the stored form of a signer set, see doc.go.
-func (s *SignerSet) encode() []byte {
+// Encode returns the stored form of the set, see FORMAT.md.
+func (s *SignerSet) Encode() []byte {
 	buf := make([]byte, 0, 1+4+len(s.PublicKeys)*len(PublicKey{}))
 	buf = append(buf, signersVersion)
 	buf = binary.BigEndian.AppendUint32(buf, uint32(s.Quorum))
-	for _, k := range s.sorted() {
+	for _, k := range s.Sorted() {
 		buf = append(buf, k[:]...)
 	}
 	return buf
 }
 
-// decodeSigners decodes the output of encode.
-func decodeSigners(data []byte) (SignerSet, bool) {
+// DecodeSignerSet decodes the output of [SignerSet.Encode]. It returns false for anything else.
+func DecodeSignerSet(data []byte) (SignerSet, bool) {
 	const keyBytes = len(PublicKey{})
 	if len(data) < 5 || data[0] != signersVersion || (len(data)-5)%keyBytes != 0 {
 		return SignerSet{}, false
@@ -340,5 +323,14 @@ func decodeSigners(data []byte) (SignerSet, bool) {
 	for data = data[5:]; len(data) > 0; data = data[keyBytes:] {
 		s.PublicKeys = append(s.PublicKeys, PublicKey(data[:keyBytes]))
 	}
-	return s, s.problem() == "" && slices.IsSortedFunc(s.PublicKeys, comparePublicKeys)
+	return s, s.Problem() == "" && slices.IsSortedFunc(s.PublicKeys, PublicKey.Compare)
+}
+
+// Supply returns how much of an asset all accounts hold, zero for an unknown asset.
+func (s *State) Supply(asset string) (Amount, error) {
+	value, _, err := s.tree.Get([]byte(supplyPrefix + asset))
+	if err != nil {
+		return Amount{}, fmt.Errorf("read supply of %s: %w", asset, err)
+	}
+	return decodeSupply(value), nil
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 // valueKind is the type of a JSON value.
@@ -239,7 +241,7 @@ func (s *scanner) object(depth int) (value, error) {
 		}
 	}
 	if name, twice := duplicate(list); twice {
-		return value{}, fmt.Errorf("%w: field %s is repeated", errJSON, quoted(name))
+		return value{}, fmt.Errorf("%w: field %s is repeated", errJSON, codec.Quoted(name))
 	}
 	return value{kind: kindObject, list: slices.Clone(list)}, nil
 }
@@ -451,13 +453,4 @@ func (s *scanner) hex4() (rune, bool) {
 	}
 	s.at += 5
 	return r, true
-}
-
-// quoted shortens and quotes input for an error message.
-func quoted(text []byte) string {
-	const longest = 32
-	if len(text) > longest {
-		return fmt.Sprintf("%q...", text[:longest])
-	}
-	return fmt.Sprintf("%q", text)
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 // maxWorkBytes bounds the JSON of a message that is executed later.
@@ -145,7 +146,7 @@ func (w *work) encode() []byte {
 func decodeWork(t Timer, data []byte) (*work, error) {
 	const head = 1 + 8 + 8 + 1 + len(PublicKey{})
 	if len(data) > head && data[0] == workVersion {
-		if spec, message, ok := takeShort(data[head:], maxSpecBytes); ok {
+		if spec, message, ok := codec.TakeShort(data[head:], maxSpecBytes); ok {
 			return &work{
 				timer: t, dueMs: int64(binary.BigEndian.Uint64(data[1:])),
 				queuedMs: int64(binary.BigEndian.Uint64(data[9:])), postponed: data[17],
@@ -172,7 +173,7 @@ func timerOfKey(key string) Timer { return Timer(binary.BigEndian.Uint64([]byte(
 // readNextDue returns the time of the first work in the queue, 0 if there is none.
 func readNextDue(tree *merkle.Map) (timeMs int64, err error) {
 	from := []byte(keyQueuePrefix)
-	err = tree.Range(from, prefixEnd(from), func(key, _ []byte) bool {
+	err = tree.Range(from, codec.PrefixEnd(from), func(key, _ []byte) bool {
 		timeMs = int64(binary.BigEndian.Uint64(key[len(from):]))
 		return false
 	})
@@ -223,7 +224,7 @@ func (o *overlay) removeWork(w *work) error {
 func (o *overlay) adoptRecurring(nowMs int64) error {
 	stored := map[string]Timer{}
 	from := []byte(keyRecurringPrefix)
-	if err := o.walk(from, prefixEnd(from), func(key string, value []byte) bool {
+	if err := o.walk(from, codec.PrefixEnd(from), func(key string, value []byte) bool {
 		stored[key] = Timer(binary.BigEndian.Uint64(value))
 		return true
 	}); err != nil {
@@ -282,7 +283,7 @@ func (c *appCode) readWork() error {
 	for _, h := range embeds.handlers() {
 		switch {
 		case h.migration != nil:
-			if name := h.migration.name; !validName(name) || c.findMigration(name) != nil {
+			if name := h.migration.name; !codec.ValidName(name) || c.findMigration(name) != nil {
 				return fmt.Errorf("the name %q of a migration is invalid or appears twice", name)
 			}
 			c.migrations = append(c.migrations, h.migration)

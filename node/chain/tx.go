@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 // MaxMessages is the maximal number of messages in a transaction.
@@ -17,7 +18,7 @@ const (
 	maxPayloadValues = 16384
 )
 
-// maxPaddingShare limits the padding of a payload to this fraction, see doc.go.
+// maxPaddingShare limits the padding of a payload to this fraction, see FORMAT.md.
 const maxPaddingShare = 2
 
 // Message is a decoded message of a transaction.
@@ -188,9 +189,10 @@ const maxNonce = 1<<64 - 1
 
 // appCode is an App, its message types and those of the chain itself.
 type appCode struct {
-	app   App
-	types []string
-	own   []ownType
+	app     App
+	types   []string
+	own     []ownType
+	modules []moduleType
 
 	dueTypes   []string // the types that due work may have: types, and those of OnTime
 	recurring  []work
@@ -231,12 +233,17 @@ func (c *appCode) decodeMessage(v value, alone bool) (Message, error) {
 		}
 		return Message{Type: known, Value: decoded}, nil
 	}
+	for i := range c.modules {
+		if t := &c.modules[i]; string(typ.text) == t.Name {
+			return t.decode(f, alone)
+		}
+	}
 	own := ownType(typ.text)
 	switch {
 	case !slices.Contains(c.own, own):
-		return Message{}, fmt.Errorf("unknown type %s", quoted(typ.text))
+		return Message{}, fmt.Errorf("unknown type %s", codec.Quoted(typ.text))
 	case own.alone() && !alone:
-		return Message{}, fmt.Errorf("%s must be the only message of its transaction", own)
+		return Message{}, notAlone(string(own))
 	}
 	m, err := own.decode(f)
 	if err == nil {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 func kindOf(err error) ErrorKind {
@@ -179,11 +180,11 @@ func TestPaddingIsAtMostHalf(t *testing.T) {
 			"of all kinds", strings.Repeat("\n", 100) + strings.Replace(text, ":", strings.Repeat(" \r\t", 200)+":", 1),
 			Malformed,
 		},
-		{"in a string", asset(strings.Repeat(" ", maxNameBytes)), 0},
-		{"a name longer than any asset has", asset(strings.Repeat("x", maxNameBytes+1)), Malformed},
+		{"in a string", asset(strings.Repeat(" ", codec.MaxNameBytes)), 0},
+		{"a name longer than any asset has", asset(strings.Repeat("x", codec.MaxNameBytes+1)), Malformed},
 		{"some letters escaped", asset(strings.Repeat(`\u0078`, 10)), 0},
-		{"all letters escaped", asset(strings.Repeat(`\u0078`, maxNameBytes)), Malformed},
-		{"other characters escaped", asset(strings.Repeat(`\u0026`, maxNameBytes)), 0},
+		{"all letters escaped", asset(strings.Repeat(`\u0078`, codec.MaxNameBytes)), Malformed},
+		{"other characters escaped", asset(strings.Repeat(`\u0026`, codec.MaxNameBytes)), 0},
 	} {
 		if _, err := e.Parse(ws[0].sign(c.payload)); kindOf(err) != c.want {
 			t.Errorf("%s: %v, want kind %d", c.name, err, c.want)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 // The types of the messages that change the chain version. Each is alone in its transaction, and no App may have them.
@@ -53,8 +54,8 @@ type UpgradeMessage struct {
 
 // CheckVersion returns an error if a text cannot be the name of a code version.
 func CheckVersion(version string) error {
-	if !validName(version) {
-		return fmt.Errorf("version %s is %w", quoted([]byte(version)), ErrBadName)
+	if !codec.ValidName(version) {
+		return fmt.Errorf("version %s is %w", codec.Quoted([]byte(version)), ErrBadName)
 	}
 	return nil
 }
@@ -73,7 +74,7 @@ func decodeUpgrade(typ string, f *Fields) (*UpgradeMessage, error) {
 	if err := f.Err(); err != nil {
 		return nil, err
 	}
-	if typ != CancelUpgrade && !validName(m.Version) {
+	if typ != CancelUpgrade && !codec.ValidName(m.Version) {
 		return nil, fmt.Errorf("version: %w", ErrBadName)
 	}
 	return m, nil
@@ -139,7 +140,7 @@ func decodeProposal(data []byte) (*Proposal, bool) {
 	for ; len(data) > 0; data = data[keyBytes:] {
 		p.Confirmed = append(p.Confirmed, PublicKey(data[:keyBytes]))
 	}
-	return p, validName(p.Version)
+	return p, codec.ValidName(p.Version)
 }
 
 // Proposal returns the open proposal of another version, nil if there is none. The caller must not modify it.
@@ -199,7 +200,7 @@ func (s *State) Versions() []VersionRange {
 func readVersions(tree *merkle.Map) (all []VersionRange, err error) {
 	var bad error
 	from := []byte(keyWasPrefix)
-	err = tree.Range(from, prefixEnd(from), func(key, value []byte) bool {
+	err = tree.Range(from, codec.PrefixEnd(from), func(key, value []byte) bool {
 		if len(value) != 8 {
 			bad = fmt.Errorf("%w: %s has %d bytes", ErrBadState, key, len(value))
 			return false

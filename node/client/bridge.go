@@ -2,12 +2,10 @@ package client
 
 import (
 	"context"
-	"encoding/hex"
 	"net/url"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 )
 
 // Only returns a client with the same options that asks only the node at url.
@@ -16,17 +14,6 @@ func (c *Client) Only(url string) (*Client, error) { return New([]string{url}, c
 // BridgeCount has a node sum up the assets of a bridge in all accounts.
 func (c *Client) BridgeCount(ctx context.Context, bridge string) (api.BridgeCount, error) {
 	return get[api.BridgeCount](ctx, c, "/v1/bridges/"+url.PathEscape(bridge)+"/count", stateAnswerBytes)
-}
-
-// BridgeRecord returns an event of a contract that the chain has executed, without a proof. It returns
-// [chain.ErrBadState] if the chain has not.
-func (c *Client) BridgeRecord(ctx context.Context, bridge string, id uint64) (*chain.BridgeRecord, error) {
-	key := hex.EncodeToString(chain.BridgeRecordKey(bridge, id))
-	e, err := get[StateEntry](ctx, c, "/v1/state/"+key, stateAnswerBytes)
-	if err != nil {
-		return nil, err
-	}
-	return chain.DecodeBridgeRecord(id, e.Value)
 }
 
 // Deposit returns the state of the deposit in a transaction of the external chain. Only listeners, approvers and

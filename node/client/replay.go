@@ -54,9 +54,9 @@ func checkReplay(r *api.Replay) error {
 }
 
 // OpenReplay verifies a replay against the hash of its block, and prepares its transaction for the version of the
-// application that has executed it. The errors are [api.ErrBadProof], and those of [api.Block.Recompute] and
+// application that has executed it. modules are those of the program. The errors are [api.ErrBadProof], and those of [api.Block.Recompute] and
 // [chain.NewTxReplay].
-func OpenReplay(r *api.Replay, apps ...chain.App) (*chain.TxReplay, error) {
+func OpenReplay(r *api.Replay, modules []chain.Module, apps ...chain.App) (*chain.TxReplay, error) {
 	if err := checkReplay(r); err != nil {
 		return nil, err
 	}
@@ -64,5 +64,5 @@ func OpenReplay(r *api.Replay, apps ...chain.App) (*chain.TxReplay, error) {
 	for i, n := range r.Nodes {
 		nodes[i] = n
 	}
-	return chain.NewTxReplay(new(r.Parent.Raw()), r.Block.Raw(), int(r.Index), nodes, apps...)
+	return chain.NewTxReplay(new(r.Parent.Raw()), r.Block.Raw(), int(r.Index), nodes, modules, apps...)
 }

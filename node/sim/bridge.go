@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
@@ -21,6 +22,7 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/funds"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 	"github.com/baton-ha/baton/node/sim/judge"
 	"github.com/baton-ha/baton/node/sim/simulated"
 )
@@ -100,17 +102,17 @@ func newExternal(n *simulated.Network, dial func(context.Context, string, string
 	}
 	g.Processor.Bridge = chain.EVMAccount(walletKey(seed, roleProcessor, 0).Address())
 	g.Listeners, g.Approvers = signers(seed, roleListener), signers(seed, roleApprover)
-	g.Bridges = []chain.BridgeConfig{{
+	ledger.SetBridges(g, ledger.BridgeConfig{
 		Name: bridgeName, ChainID: devchain.ChainID, PayGas: 300_000, FeeAccount: g.Processor.PublicKey,
-		Assets: []chain.BridgeAsset{{Asset: bridgeAsset, MinWithdraw: chain.NewAmount(1)}},
-	}}
-	sets, _ := g.BridgeSets(bridgeName)
+		Assets: []ledger.BridgeAsset{{Asset: bridgeAsset, MinWithdraw: chain.NewAmount(1)}},
+	})
+	sets, _ := ledger.GenesisSets(g, bridgeName)
 	deployer, err := x.client(dial, devchain.Key(0), "latest")
 	if err != nil {
 		return nil, err
 	}
 	defer deployer.Close()
-	b := &g.Bridges[0]
+	b := &ledger.Bridges(g)[0]
 	if b.Contract, b.Start, err = deployer.Deploy(ctx, sets); err != nil {
 		return nil, fmt.Errorf("deploy the contract: %w", err)
 	}
@@ -145,7 +147,6 @@ func (x *external) client(dial func(context.Context, string, string) (net.Conn, 
 type replicaWithRoles struct {
 	*replica.Replica
 	contract *evm.Client
-	roles    *bridge.Roles
 }
 
 // withRoles gives the replica of a machine its roles.
@@ -155,35 +156,32 @@ func (x *external) withRoles(r *replica.Replica, p *process, i int, cfg *replica
 	if err != nil {
 		return nil, err
 	}
-	voter := func(role byte) *bridge.Voter {
-		key := walletKey(x.seed, role, i)
-		return &bridge.Voter{Key: key, Sender: r.NewSender(key)}
-	}
-	address := payer.Address()
-	return &replicaWithRoles{r, contract, bridge.New(bridge.Config{
-		Chain: r, Logger: cfg.Logger, Listener: voter(roleListener), Approver: voter(roleApprover), Submitter: &address,
+	if err := bridge.Attach(r, bridge.ServiceConfig{
+		ChainID: chainID, Logger: cfg.Logger, Submitter: new(payer.Address()),
+		Listener: walletKey(x.seed, roleListener, i), Approver: walletKey(x.seed, roleApprover, i),
 		Links: []bridge.Link{{
-			Name: bridgeName, External: contract, Poll: externalPeriod, Rank: i,
-			Patience: 5 * time.Second,
+			Name: bridgeName, External: contract, Poll: externalPeriod, Rank: i, Patience: 5 * time.Second,
 		}},
-	})}, nil
+	}); err != nil {
+		return nil, err
+	}
+	return &replicaWithRoles{r, contract}, nil
 }
 
-// Run implements server.
-func (r *replicaWithRoles) Run(parent context.Context) error {
-	ctx, cancel := context.WithCancel(parent)
-	defer r.contract.Close()
-	var roles sync.WaitGroup
-	defer roles.Wait()
-	defer cancel()
-	roles.Go(func() {
-		select {
-		case <-r.Started():
-			r.roles.Run(ctx)
-		case <-ctx.Done():
-		}
+// attach gives a processor the key that signs payments.
+func (x *external) attach(n *node.Node, cfg *node.Config) error {
+	return bridge.Attach(n, bridge.ServiceConfig{
+		ChainID: chainID, Logger: cfg.Logger, Processor: walletKey(x.seed, roleProcessor, 0),
 	})
-	return r.Replica.Run(parent)
+}
+
+// Modules returns the modules that a simulated chain may have.
+func Modules() []chain.Module { return []chain.Module{ledger.Module{}} }
+
+// Run implements server.
+func (r *replicaWithRoles) Run(ctx context.Context) error {
+	defer r.contract.Close()
+	return r.Replica.Run(ctx)
 }
 
 // startUsers has the users move funds until endUsers.

@@ -149,9 +149,6 @@ func newCluster(o Options, fund map[string]uint64) (*cluster, error) {
 		cfg.API.Listen, cfg.API.Page, cfg.Sync.Listen = m.apiAddr(), false, m.readersAddr()
 		smallLimits(&cfg.Sections)
 		cfg.Logger = c.logger(m.id)
-		if c.external != nil {
-			cfg.BridgeKey = walletKey(o.Seed, roleProcessor, 0)
-		}
 		if o.Tune != nil {
 			o.Tune(&cfg)
 		}
@@ -216,6 +213,11 @@ func (c *cluster) openNode(p *process, cfg node.Config) (server, error) {
 	n, err := node.New(cfg)
 	if err != nil {
 		return nil, err
+	}
+	if c.external != nil {
+		if err := c.external.attach(n, &cfg); err != nil {
+			return nil, errors.Join(err, n.Close())
+		}
 	}
 	c.breakRules(n)
 	remember(c, p.m.id, n)

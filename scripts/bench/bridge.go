@@ -23,6 +23,7 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 	"github.com/baton-ha/baton/node/settings"
 )
 
@@ -99,7 +100,7 @@ func (b *bridgeBench) startAll(ctx context.Context, bed *testbed) error {
 		return err
 	}
 	link := config.Bridge{RPC: []string{rpc}, Poll: settings.Duration(bridgePoll)}
-	cfg, start, err := b.cluster.AddBridge(ctx, "baton", strings.Fields(b.baton), link, devchain.Key(0))
+	cfg, start, err := b.cluster.AddBridge(ctx, config.Program{Name: "baton"}, strings.Fields(b.baton), link, devchain.Key(0))
 	if err != nil {
 		return err
 	}
@@ -192,7 +193,7 @@ func (b *bridgeBench) deposits(ctx context.Context) error {
 func (b *bridgeBench) withdrawals(ctx context.Context) error {
 	begin := time.Now()
 	err := b.each(func(i int) error {
-		text, err := json.Marshal(chain.WithdrawMessage{
+		text, err := json.Marshal(ledger.WithdrawMessage{
 			Bridge: launch.BridgeName, To: b.wallets[i].Address(), Asset: launch.BridgeAsset,
 			Amount: chain.NewAmount(bridgeUnit),
 		})

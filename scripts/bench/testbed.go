@@ -114,7 +114,7 @@ func (t *testbed) addBaton(name, binary string, files config.InitOptions) (s *sy
 	s, files.BasePort = t.add(name)
 	files.Nodes = nodes
 	files.ChainID = chainID
-	return s, s.Init("baton", strings.Fields(binary), files)
+	return s, s.Init(config.Program{Name: "baton"}, strings.Fields(binary), files)
 }
 
 func (t *testbed) startBaton(ctx context.Context, name, binary, directory string) error {

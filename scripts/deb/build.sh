@@ -41,7 +41,7 @@ put_renamed() { # like put, for a text about baton
 }
 mkdir -p "$usr/bin"
 build() { # build FILE
-	"$go" -C "$main" build -trimpath -buildvcs=false -ldflags "-s -w -X github.com/baton-ha/baton/cmd/cli.version=$version" -o "$1" .
+	"$go" -C "$main" build -trimpath -buildvcs=false -ldflags "-s -w -X github.com/baton-ha/baton/cmd/cli/command.version=$version" -o "$1" .
 }
 CGO_ENABLED=0 GOFLAGS= build "$usr/bin/$DEB_NAME"
 put_renamed 644 scripts/systemd/baton.service "lib/systemd/system/$DEB_NAME.service"

@@ -197,7 +197,7 @@ func TestRealPrometheus(t *testing.T) {
 	must(t, err)
 	dir, c := t.TempDir(), launch.NewCluster()
 	t.Cleanup(c.Close)
-	must(t, c.Init("baton", os.Args[:1], config.InitOptions{Nodes: 3, Out: dir, BasePort: base}))
+	must(t, c.Init(config.Program{Name: "baton"}, os.Args[:1], config.InitOptions{Nodes: 3, Out: dir, BasePort: base}))
 	must(t, c.Nodes[2].Configure("limits", "free_bytes", 1<<50))
 	must(t, launch.Start(c.Nodes...))
 	p := startPrometheus(t, base+3*launch.PortStep, c.URLs())

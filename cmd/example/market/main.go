@@ -28,6 +28,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 	"github.com/baton-ha/baton/node/settings"
 )
 
@@ -100,7 +101,7 @@ func startNodes(ctx context.Context, cluster *launch.Cluster, dir, origin string
 	if err != nil {
 		return err
 	}
-	if err := cluster.Init("shop", []string{self}, config.InitOptions{
+	if err := cluster.Init(config.Program{Name: "shop"}, []string{self}, config.InitOptions{
 		Out: dir, BasePort: port, ChainVersion: shop.New().CodeVersion(),
 		Fund: map[string]map[string]string{hex.EncodeToString(bank): {"native": "1000000000", "gold": "1000000000"}},
 
@@ -126,7 +127,7 @@ func addBridge(ctx context.Context, cluster *launch.Cluster, self, dir string) e
 		return err
 	}
 	link := config.Bridge{RPC: []string{rpc}, Poll: settings.Duration(500 * time.Millisecond)}
-	if _, _, err := cluster.AddBridge(ctx, "shop", []string{self}, link, devchain.Key(0)); err != nil {
+	if _, _, err := cluster.AddBridge(ctx, config.Program{Name: "shop"}, []string{self}, link, devchain.Key(0)); err != nil {
 		return err
 	}
 	key := filepath.Join(dir, "wallet.json")
@@ -158,7 +159,7 @@ func newHandler(cluster *launch.Cluster, bankKey ed25519.PrivateKey) (http.Handl
 	mux.HandleFunc("GET /chain.json", func(w http.ResponseWriter, _ *http.Request) {
 		trust := schema.NewTrust(cluster.Genesis, zero.Hash())
 		_ = json.NewEncoder(w).Encode(map[string]any{
-			"nodes": cluster.URLs(), "trust": trust, "bridge": cluster.Genesis.Bridges[0],
+			"nodes": cluster.URLs(), "trust": trust, "bridge": ledger.Bridges(cluster.Genesis)[0],
 		})
 	})
 	mux.HandleFunc("POST /welcome/{account}", func(w http.ResponseWriter, r *http.Request) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/sim/judge"
@@ -101,10 +102,10 @@ type silentApp struct{ chain.Ledger }
 func (silentApp) MessageTypes() []string { return []string{"note"} }
 
 func TestOptions(t *testing.T) {
-	if err := DefaultOptions("baton", chain.Ledger{}).Validate(); err != nil {
+	if err := DefaultOptions(config.Program{Name: "baton"}, chain.Ledger{}).Validate(); err != nil {
 		t.Error(err)
 	}
-	if err := DefaultOptions("silent", silentApp{}).Validate(); err == nil ||
+	if err := DefaultOptions(config.Program{Name: "silent"}, silentApp{}).Validate(); err == nil ||
 		!strings.Contains(err.Error(), "no message type transfer") {
 		t.Errorf("an application without payments: %v", err)
 	}

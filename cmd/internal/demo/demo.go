@@ -77,7 +77,7 @@ func (o *Options) directory() (string, error) {
 		}
 		return o.Dir, nil
 	}
-	return os.MkdirTemp("", string(o.Program)+"-demo-")
+	return os.MkdirTemp("", o.Program.Name+"-demo-")
 }
 
 // removeDir removes the directory of a run, unless it is wanted: by the options, or to analyse a run that was not ok.

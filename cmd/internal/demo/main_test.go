@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 )
@@ -41,7 +42,7 @@ func newRigOf(t *testing.T, nodes, users int) *rig {
 	t.Helper()
 	ctx := t.Context()
 	r := &run{
-		opts:   Options{Program: "baton", Binary: binary, App: chain.Ledger{}, Nodes: nodes, Clients: users},
+		opts:   Options{Program: config.Program{Name: "baton"}, Binary: binary, App: chain.Ledger{}, Nodes: nodes, Clients: users},
 		screen: &Screen{Out: t.Output()}, report: &Report{}, dir: t.TempDir(),
 	}
 	r.screen.begin()

@@ -74,20 +74,28 @@ func (b *Backend) Gatherer() prometheus.Gatherer { return b.base.Metrics }
 // AddMetrics adds the metrics of something else in this process.
 func (b *Backend) AddMetrics(c prometheus.Collector) error { return b.base.Metrics.Register(c) }
 
-// Index is an SQL database of the chain. *index.Index implements it.
-type Index interface {
-	server.Index
-	health.Source
+// Service is a module that runs beside the chain, such as the index or the roles of a bridge.
+//
+// A service that is also a [health.Source] reports its problems in the node's health. One that is a [server.Index] or a
+// [server.Bridges] answers the routes of that name.
+type Service interface {
 	prometheus.Collector
+	// Run works until ctx ends. The node calls it once, before its API listens.
 	Run(ctx context.Context)
+	// Close is called when the node closes, also if Run was not.
 	Close() error
 }
 
-// SetIndex gives the node an index, which it runs, serves and closes. Call it before Run.
-func (b *Backend) SetIndex(x Index) error {
-	b.base.index = x
-	b.base.server.SetIndex(x)
-	return b.AddMetrics(x)
+// AddService gives the node a service, which it runs, serves and closes. Call it before Run.
+func (b *Backend) AddService(s Service) error {
+	b.base.services = append(b.base.services, s)
+	if index, ok := s.(server.Index); ok {
+		b.base.server.SetIndex(index)
+	}
+	if bridges, ok := s.(server.Bridges); ok {
+		b.base.server.SetBridges(bridges)
+	}
+	return b.AddMetrics(s)
 }
 
 // FinalChain returns the final blocks that this node has, for an index.
@@ -155,9 +163,6 @@ func (b *Backend) ExecutedBlock(h block.Height) (block.Height, block.Hash, error
 	}
 	return h, hash, nil
 }
-
-// SetBridgeRoles adds the answers of a listener, approver or submitter to the API. Call it before Run.
-func (b *Backend) SetBridgeRoles(roles server.BridgeRoles) { b.base.server.SetBridgeRoles(roles) }
 
 // NewSender returns a sender of transactions of the key's account. key may be nil.
 func (b *Backend) NewSender(key client.PrivateKey) *sender.Sender {

@@ -64,7 +64,7 @@ type Base struct {
 	head      Head
 	server    *server.Server
 	admin     *server.Admin
-	index     Index // may be nil
+	services  []Service
 
 	cfg     *Config
 	files   Files
@@ -98,7 +98,6 @@ type Head struct {
 		catchup.Archive
 		reads.Leader
 	}
-	Orders reads.Orders
 	// Blocks fetches single blocks, and States snapshots. NewSyncClient makes both.
 	Blocks, States *statesync.Client
 }
@@ -189,7 +188,7 @@ func (b *Base) Connect(final *execution.FinalChain, head Head) (err error) {
 	b.Backfill = catchup.NewBackfill(b.CatchupDeps())
 	b.Backend.Reader = reads.New(reads.Config{
 		Store: b.Store, Final: final, History: b.History, Executor: b.Executor, Repairer: b.Repairer,
-		Leader: head.Others, Orders: head.Orders, Guard: cfg.DryRunGuard, Logger: cfg.Logger,
+		Leader: head.Others, Guard: cfg.DryRunGuard, Logger: cfg.Logger,
 	})
 	b.Sync = statesync.NewServer(statesync.ServerConfig{
 		Store: b.Store, Chain: final, Signers: final, Cluster: b, Repairer: b.Repairer,
@@ -269,12 +268,12 @@ func (b *Base) Go(tasks ...func(context.Context)) {
 	}
 }
 
-// StartTasks starts repair, catch-up, the monitor and the index. Call it before Run.
+// StartTasks starts repair, catch-up, the monitor and the services. Call it before Run.
 func (b *Base) StartTasks() {
 	oldEvents := &catchup.OldEvents{Deps: b.CatchupDeps()}
 	b.Go(b.Repairer.Run, b.Scrubber.Run, b.Installer.Run, b.Backfill.Run, oldEvents.Run, b.monitor)
-	if b.index != nil {
-		b.Go(b.index.Run)
+	for _, s := range b.services {
+		b.Go(s.Run)
 	}
 }
 
@@ -354,8 +353,8 @@ func (b *Base) Stop(parts ...io.Closer) (err error) {
 	}
 	b.tasks.Wait()
 	b.Backend.EndQueries()
-	if b.index != nil {
-		err = errors.Join(err, b.index.Close())
+	for _, s := range b.services {
+		err = errors.Join(err, s.Close())
 	}
 	return err
 }

@@ -66,7 +66,10 @@ func (c *Config) Validate() error {
 }
 
 func (c *Config) apiConfig() server.Config {
-	return server.Config{API: c.API, Limits: c.Limits, Net: c.Machine.Net, Machines: c.Machines, HTTP: c.Machine.HTTP()}
+	return server.Config{
+		API: c.API, Limits: c.Limits, Net: c.Machine.Net, Machines: c.Machines, HTTP: c.Machine.HTTP(),
+		HasModules: len(c.Genesis.Modules) > 0,
+	}
 }
 
 // NewExecutor returns an executor of the genesis with the code of Apps.

@@ -24,8 +24,10 @@ func (b *Base) Examine(now time.Time) []api.Problem {
 	if err := b.Repairer.Failure(); err != nil {
 		problems = append(problems, health.NewProblem(api.ReasonDamaged, "%v", err))
 	}
-	if b.index != nil {
-		problems = append(problems, b.index.Examine(now)...)
+	for _, s := range b.services {
+		if source, ok := s.(health.Source); ok {
+			problems = append(problems, source.Examine(now)...)
+		}
 	}
 	if end, ok := b.server.CertificateExpiry(); ok && end.Sub(now) < certificateWarning {
 		problems = append(problems, health.NewProblem(api.ReasonCertificate,

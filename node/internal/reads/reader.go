@@ -38,7 +38,6 @@ type Config struct {
 	Executor *chain.Executor
 	Repairer *repair.Repairer
 	Leader   Leader
-	Orders   Orders
 	Guard    DryRunGuard // nil without a supervisor
 	Logger   zerolog.Logger
 }
@@ -214,4 +213,10 @@ func (r *Reader) entry(st *chain.State, key []byte, proof bool) (api.StateEntry,
 	}
 	e.Proof = api.NewStateProof(f, st.Signers(), key, value, ok, nodes)
 	return e, nil
+}
+
+// WaitHeight returns the state when this node has a final block of this height or above. Its only errors are those of
+// ctx.
+func (r *Reader) WaitHeight(ctx context.Context, h block.Height) (*chain.State, error) {
+	return r.cfg.Final.Wait(ctx, h)
 }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 )
@@ -89,29 +88,5 @@ func (p *processors) Receipt(ctx context.Context, url string, tx block.Hash) (pe
 	return peerapi.ReceiptAnswer{Receipt: r, Found: true, Base: 1, Height: max(status.Height, r.Height)}, nil
 }
 
-// ordersAtOnce is how many signed payments a replica asks for at a time.
-const ordersAtOnce = 1000
-
-// Calls asks the processors for the signed calls of approved withdrawals. The contract verifies them.
-func (p *processors) Calls(ctx context.Context, _ *chain.State, b *chain.Bridge,
-	approved []chain.Withdrawal,
-) (map[uint64][]byte, error) {
-	calls := make(map[uint64][]byte, len(approved))
-	after, last := approved[0].ID-1, approved[len(approved)-1].ID
-	for after < last {
-		page, err := p.upstream.reads.Withdrawals(ctx, b.Name, api.WithdrawalQuery{After: after, Limit: ordersAtOnce})
-		if err != nil {
-			return nil, err
-		}
-		for i := range page.Withdrawals {
-			if w := &page.Withdrawals[i]; w.Order != nil {
-				calls[w.ID] = w.Order.Data
-			}
-		}
-		if len(page.Withdrawals) < ordersAtOnce {
-			break
-		}
-		after = page.Withdrawals[ordersAtOnce-1].ID
-	}
-	return calls, nil
-}
+// Upstream returns a client of the processors, for a [base.Service] that needs their answers.
+func (r *Replica) Upstream() *client.Client { return r.upstream.reads }

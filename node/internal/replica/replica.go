@@ -142,7 +142,7 @@ func (r *Replica) makeParts() (err error) {
 	}, nil)
 	others := (*processors)(r)
 	return b.Connect(f.chain.Final(), base.Head{
-		Node: r, Follower: f, Others: others, Orders: others, Blocks: f.source, States: f.source,
+		Node: r, Follower: f, Others: others, Blocks: f.source, States: f.source,
 		Health: (*examination)(r),
 	})
 }

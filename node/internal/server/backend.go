@@ -53,14 +53,6 @@ type Backend interface {
 	DryRun(ctx context.Context, tx *block.Tx) (api.DryRun, error)
 	// Describe returns the types of the application in the chain's present version.
 	Describe() chain.Description
-	// Bridges returns all bridges of the chain. It chooses the state as Account does.
-	Bridges(ctx context.Context, local bool) (api.Bridges, error)
-	// BridgeCount sums up the assets of a bridge in all accounts.
-	BridgeCount(ctx context.Context, bridge string, local bool) (api.BridgeCount, error)
-	// Withdrawals returns open withdrawals of a bridge, and Withdrawal one of any state. An [*Error] names the reason
-	// of a refusal.
-	Withdrawals(ctx context.Context, bridge string, q api.WithdrawalQuery, local bool) (api.Withdrawals, error)
-	Withdrawal(ctx context.Context, bridge string, id uint64, local bool) (api.Withdrawal, error)
 	// Status returns the node's status. It is cheap and never waits for other nodes.
 	Status() api.Status
 	// Cluster returns the node's view of all members. It is cheap and never waits for other nodes.

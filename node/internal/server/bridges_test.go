@@ -7,6 +7,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/server"
 )
 
 func TestBridges(t *testing.T) {
@@ -49,6 +50,20 @@ func TestBridges(t *testing.T) {
 	} {
 		if a := do(t, http.MethodGet, url+path, ""); a.status != want {
 			t.Errorf("%s: %d %s", path, a.status, a.body)
+		}
+	}
+}
+
+// Clients take an empty list as proof that no wallet can own an account. So a node without the module gives it only
+// for a chain without bridges.
+func TestWithoutTheBridgeModule(t *testing.T) {
+	for hasModules, want := range map[bool]int{false: http.StatusOK, true: http.StatusServiceUnavailable} {
+		url := serve(t, newBackend(0), func(c *server.Config) { c.HasModules = hasModules })
+		if got := do(t, http.MethodGet, url+"/v1/bridges", ""); got.status != want {
+			t.Errorf("modules %v: %+v", hasModules, got)
+		}
+		if got := do(t, http.MethodGet, url+"/v1/bridges/eth/withdrawals", ""); got.status != http.StatusNotFound {
+			t.Errorf("modules %v: %+v", hasModules, got)
 		}
 	}
 }

@@ -28,6 +28,8 @@ type Config struct {
 	Net Network
 	// HTTP passes requests on to Indexers. It may be nil if there are none.
 	HTTP *http.Client
+	// HasModules is true if the genesis file has a module. Then only its service can tell which bridges there are.
+	HasModules bool
 }
 
 // Network opens listeners, as [net.ListenConfig] does.

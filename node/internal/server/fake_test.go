@@ -207,6 +207,18 @@ func (b *backend) Events(ctx context.Context, h block.Height) (*block.Events, er
 
 func (b *backend) Bridges(context.Context, bool) (api.Bridges, error) { return b.bridges, nil }
 
+func (*backend) Deposit(context.Context, *api.Bridge, block.Hash) (api.Deposit, error) {
+	return api.Deposit{}, api.NotFound("no provider")
+}
+
+func (*backend) ExternalTx(context.Context, *api.Bridge, *api.Withdrawal) (string, error) {
+	return "", api.NotFound("no provider")
+}
+
+func (*backend) Statement(block.Height) (api.Statement, error) {
+	return api.Statement{}, api.NotFound("no approver")
+}
+
 func (b *backend) BridgeCount(context.Context, string, bool) (api.BridgeCount, error) {
 	return api.BridgeCount{}, api.NotFound("no bridge")
 }
@@ -353,6 +365,9 @@ func start(t *testing.T, b server.Backend, change func(*server.Config)) (*server
 	s, err := server.New(cfg, b, zerolog.Nop())
 	if err != nil {
 		t.Fatal(err)
+	}
+	if fake, ok := b.(*backend); ok && fake.bridges.Bridges != nil {
+		s.SetBridges(fake)
 	}
 	if err := s.Start(t.Context()); err != nil {
 		t.Fatal(err)

@@ -126,11 +126,11 @@ func (s *Server) routes(scrape http.Handler) []route {
 		name: "getBridges", summary: "Returns the bridges to other chains.", answer: api.Bridges{},
 		params: []param{paramConsistency},
 	}, {
-		method: get, path: "/v1/bridges/{name}/count", pool: s.reads, handle: s.getBridgeCount,
+		method: get, path: "/v1/bridges/{name}/count", pool: s.reads, handle: s.withBridges(s.getBridgeCount),
 		name: "getBridgeCount", summary: "Sums up the assets of a bridge in all accounts.", answer: api.BridgeCount{},
 		params: []param{paramBridge, paramConsistency},
 	}, {
-		method: get, path: "/v1/bridges/{name}/withdrawals", pool: s.reads, handle: s.getWithdrawals,
+		method: get, path: "/v1/bridges/{name}/withdrawals", pool: s.reads, handle: s.withBridges(s.getWithdrawals),
 		name: "getWithdrawals", summary: "Returns the open withdrawals of a bridge.", answer: api.Withdrawals{},
 		params: []param{
 			paramBridge, paramConsistency,
@@ -139,13 +139,13 @@ func (s *Server) routes(scrape http.Handler) []route {
 			{name: "tx", value: valueHex32, doc: "Only the withdrawals of this transaction."},
 		},
 	}, {
-		method: get, path: "/v1/bridges/{name}/withdrawals/{id}", pool: s.reads, handle: s.getWithdrawal,
+		method: get, path: "/v1/bridges/{name}/withdrawals/{id}", pool: s.reads, handle: s.withBridges(s.getWithdrawal),
 		name: "getWithdrawal", summary: "Returns a withdrawal, open or closed.", answer: api.Withdrawal{},
 		params: []param{
 			paramBridge, {name: "id", value: valueNumber, doc: "The id of the withdrawal."}, paramConsistency,
 		},
 	}, {
-		method: get, path: "/v1/bridges/{name}/deposits/{tx}", pool: s.reads, handle: s.getDeposit,
+		method: get, path: "/v1/bridges/{name}/deposits/{tx}", pool: s.reads, handle: s.withBridges(s.getDeposit),
 		name: "getDeposit", summary: "Returns the state of a deposit. Needs a node with a role of the bridge.",
 		params: []param{
 			paramBridge, paramConsistency,
@@ -153,7 +153,7 @@ func (s *Server) routes(scrape http.Handler) []route {
 		},
 		answer: api.Deposit{},
 	}, {
-		method: get, path: "/v1/approver/statement", pool: s.reads, handle: s.getStatement, answer: api.Statement{},
+		method: get, path: "/v1/approver/statement", pool: s.reads, handle: s.withBridges(s.getStatement), answer: api.Statement{},
 		name: "getStatement", summary: "Returns an approver's signature of a block that it has executed.",
 		params: []param{{name: "height", value: valueNumber, doc: "The default is the newest block."}},
 	}, {

@@ -44,7 +44,7 @@ type Server struct {
 	cert                             certificate
 	senders                          atomic.Pointer[senders] // of the block that an event stream asked for last
 
-	roles   BridgeRoles  // may be nil
+	bridges Bridges      // may be nil
 	index   Index        // may be nil
 	indexer atomic.Int64 // position in cfg.Indexers of the node that is asked first
 

@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // approvalsAtOnce bounds the approvals of a transaction. Each node takes about 0.3 ms for one, and other transactions
@@ -27,7 +27,7 @@ type approver struct {
 	skipped                       bool           // some of these wait for the end of a stop
 }
 
-func (a *approver) step(ctx context.Context, b *chain.Bridge, st *chain.State) (pause, error) {
+func (a *approver) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (pause, error) {
 	if err := a.chain.CheckExecuted(st.Height()); err != nil {
 		return pause{}, fmt.Errorf("nothing is approved: %w", err)
 	}
@@ -48,7 +48,7 @@ func (a *approver) step(ctx context.Context, b *chain.Bridge, st *chain.State) (
 		return pause{}, err
 	}
 	a.skipped = a.skipped || b.Stopped()
-	wanted := slices.DeleteFunc(slices.Clone(open), func(w chain.Withdrawal) bool {
+	wanted := slices.DeleteFunc(slices.Clone(open), func(w ledger.Withdrawal) bool {
 		return !a.missing(&w, &sets) || frozen(b, &w)
 	})
 	if len(wanted) == 0 {
@@ -70,9 +70,9 @@ func (a *approver) step(ctx context.Context, b *chain.Bridge, st *chain.State) (
 		return pause{poll: true}, nil
 	}
 	for part := range slices.Chunk(wanted, approvalsAtOnce) {
-		m := chain.ApproveMessage{Bridge: b.Name}
+		m := ledger.ApproveMessage{Bridge: b.Name}
 		for i := range part {
-			m.Withdrawals = append(m.Withdrawals, chain.ApprovedWithdrawal{
+			m.Withdrawals = append(m.Withdrawals, ledger.ApprovedWithdrawal{
 				ID: part[i].ID, Signature: a.voter.Key.Sign(st.WithdrawalDigest(b, &part[i])),
 			})
 		}
@@ -86,17 +86,17 @@ func (a *approver) step(ctx context.Context, b *chain.Bridge, st *chain.State) (
 }
 
 // missing reports whether a withdrawal needs this approver's signature.
-func (a *approver) missing(w *chain.Withdrawal, sets *chain.BridgeSets) bool {
-	return !slices.ContainsFunc(w.Approvals, func(x chain.Approval) bool {
+func (a *approver) missing(w *ledger.Withdrawal, sets *ledger.BridgeSets) bool {
+	return !slices.ContainsFunc(w.Approvals, func(x ledger.Approval) bool {
 		return x.Approver == a.voter.Key.Address()
 	}) && !approved(w, sets)
 }
 
 // frozen reports whether a withdrawal waits because its bridge is stopped (PROTOCOL B22). A void one pays nothing.
-func frozen(b *chain.Bridge, w *chain.Withdrawal) bool { return b.Stopped() && !w.Void }
+func frozen(b *ledger.Bridge, w *ledger.Withdrawal) bool { return b.Stopped() && !w.Void }
 
 // approved reports whether a quorum of the current approvers has signed a withdrawal.
-func approved(w *chain.Withdrawal, sets *chain.BridgeSets) bool {
+func approved(w *ledger.Withdrawal, sets *ledger.BridgeSets) bool {
 	return sets.Approvals(w) >= sets.ApproverQuorum
 }
 
@@ -104,7 +104,7 @@ func approved(w *chain.Withdrawal, sets *chain.BridgeSets) bool {
 // meanwhile, or by approvers that a rotation has replaced. Otherwise the chain has lost blocks and uses the number
 // again: unpaid returns [ErrDiverged]. That is judged on a state that includes everything before the question, because
 // this node may be behind.
-func (a *approver) unpaid(ctx context.Context, b *chain.Bridge, list []chain.Withdrawal) ([]chain.Withdrawal, error) {
+func (a *approver) unpaid(ctx context.Context, b *ledger.Bridge, list []ledger.Withdrawal) ([]ledger.Withdrawal, error) {
 	ids := make([]uint64, len(list))
 	for i := range list {
 		ids[i] = list[i].ID
@@ -116,9 +116,13 @@ func (a *approver) unpaid(ctx context.Context, b *chain.Bridge, list []chain.Wit
 	if !slices.ContainsFunc(ids, func(id uint64) bool { return paid[id] }) {
 		return list, nil
 	}
-	now, err := a.chain.ConsistentState(ctx)
+	newest, err := a.chain.ConsistentState(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("read the newest state: %w", err)
+	}
+	now, err := ledger.Open(newest)
+	if err != nil {
+		return nil, err
 	}
 	current, err := now.Bridge(b.Name)
 	if err != nil {
@@ -141,5 +145,5 @@ func (a *approver) unpaid(ctx context.Context, b *chain.Bridge, list []chain.Wit
 				ErrDiverged, id)
 		}
 	}
-	return slices.DeleteFunc(list, func(w chain.Withdrawal) bool { return paid[w.ID] }), nil
+	return slices.DeleteFunc(list, func(w ledger.Withdrawal) bool { return paid[w.ID] }), nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // Audit compares the assets in the state of one node with what the contract of a bridge holds (PROTOCOL B1, B25).
@@ -38,8 +39,8 @@ type Audit struct {
 type Divergence struct {
 	Common uint64 `json:"common"`
 	// OnChain has at most the first [chain.MaxUndoneEvents]. The sums of an audit know only of those.
-	OnChain    []*chain.BridgeRecord `json:"on_chain"`
-	OnContract []chain.BridgeEvent   `json:"on_contract"`
+	OnChain    []*ledger.BridgeRecord `json:"on_chain"`
+	OnContract []ledger.BridgeEvent   `json:"on_contract"`
 }
 
 // AuditedAsset has the sums of one asset, decimal.
@@ -61,10 +62,10 @@ type AuditedAsset struct {
 	Missing string `json:"missing"`
 }
 
-// Node is the source of an audit, such as a [client.Client].
-type Node interface {
+// AuditedNode is the source of an audit, such as a [client.Client].
+type AuditedNode interface {
 	BridgeCount(ctx context.Context, bridge string) (api.BridgeCount, error)
-	BridgeRecord(ctx context.Context, bridge string, id uint64) (*chain.BridgeRecord, error)
+	UnprovenState(ctx context.Context, key []byte) (client.StateEntry, error)
 	Withdrawal(ctx context.Context, bridge string, id uint64) (api.Withdrawal, error)
 }
 
@@ -74,7 +75,7 @@ const auditTries = 10
 var errChanged = errors.New("the chains changed during the audit")
 
 // NewAudit reads both chains. contract must read the newest external block, whether it is final or not.
-func NewAudit(ctx context.Context, node Node, name string, contract *evm.Client) (*Audit, error) {
+func NewAudit(ctx context.Context, node AuditedNode, name string, contract *evm.Client) (*Audit, error) {
 	for try := 1; ; try++ {
 		x := auditor{node: node, contract: contract, sums: map[ethsig.Address]*tokenSums{}}
 		a, err := x.run(ctx, name)
@@ -86,24 +87,24 @@ func NewAudit(ctx context.Context, node Node, name string, contract *evm.Client)
 
 // Resolution returns the vote that ends the divergence, or books a loss if there is none. Of more than
 // [chain.MaxUndoneEvents] events it undoes the newest ones.
-func (a *Audit) Resolution(lossAccount chain.PublicKey, holders []chain.PublicKey) chain.ResolveMessage {
+func (a *Audit) Resolution(lossAccount chain.PublicKey, holders []chain.PublicKey) ledger.ResolveMessage {
 	b := &a.count.Bridge
-	m := chain.ResolveMessage{
+	m := ledger.ResolveMessage{
 		Bridge: b.Name, Resolutions: b.Resolutions, History: b.History, Keep: b.Events, Holders: holders,
 		LossAccount: lossAccount,
 	}
 	if a.Divergence != nil {
-		m.Keep -= min(b.Events-a.Divergence.Common, chain.MaxUndoneEvents)
+		m.Keep -= min(b.Events-a.Divergence.Common, ledger.MaxUndoneEvents)
 	}
 	return m
 }
 
 // auditor is one attempt of an audit.
 type auditor struct {
-	node     Node
+	node     AuditedNode
 	contract *evm.Client
 	bridge   *api.Bridge
-	assets   chain.BridgeConfig // only the contracts, and the names and tokens of the assets
+	assets   ledger.BridgeConfig // only the contracts, and the names and tokens of the assets
 	sums     map[ethsig.Address]*tokenSums
 }
 
@@ -138,7 +139,7 @@ func (x *auditor) run(ctx context.Context, name string) (*Audit, error) {
 		if tokens[i], err = ethsig.ParseAddress(b.Assets[i].Token); err != nil {
 			return nil, fmt.Errorf("asset %s: %w", b.Assets[i].Asset, err)
 		}
-		x.assets.Assets = append(x.assets.Assets, chain.BridgeAsset{Asset: b.Assets[i].Asset, Token: tokens[i]})
+		x.assets.Assets = append(x.assets.Assets, ledger.BridgeAsset{Asset: b.Assets[i].Asset, Token: tokens[i]})
 	}
 	if err := x.readContracts(); err != nil {
 		return nil, fmt.Errorf("the node's answer: %w", err)
@@ -190,13 +191,13 @@ func (x *auditor) readContracts() error {
 		from, err1 := ethsig.ParseAddress(m.From)
 		to, err2 := ethsig.ParseAddress(m.To)
 		err = errors.Join(err, err1, err2)
-		x.assets.Moves = append(x.assets.Moves, chain.BridgeMove{Version: m.Version, From: from, To: to})
+		x.assets.Moves = append(x.assets.Moves, ledger.BridgeMove{Version: m.Version, From: from, To: to})
 	}
 	return err
 }
 
-func (x *auditor) record(ctx context.Context, id uint64) (*chain.BridgeRecord, error) {
-	r, err := x.node.BridgeRecord(ctx, x.bridge.Name, id)
+func (x *auditor) record(ctx context.Context, id uint64) (*ledger.BridgeRecord, error) {
+	r, err := x.chainRecord(ctx, id)
 	if errors.Is(err, chain.ErrBadState) { // undone meanwhile
 		err = errors.Join(errChanged, err)
 	}
@@ -204,7 +205,7 @@ func (x *auditor) record(ctx context.Context, id uint64) (*chain.BridgeRecord, e
 }
 
 // newestCommon returns the newest event that both chains have in the same external block, nil if there is none.
-func (x *auditor) newestCommon(ctx context.Context) (common *chain.BridgeRecord, err error) {
+func (x *auditor) newestCommon(ctx context.Context) (common *ledger.BridgeRecord, err error) {
 	same, differs := uint64(0), x.bridge.Events+1
 	for id := x.bridge.Events; id > same; id = (same + differs) / 2 {
 		r, err := x.record(ctx, id)
@@ -242,7 +243,7 @@ func (x *auditor) compare(ctx context.Context, tokens []ethsig.Address) (*Diverg
 	if d.Common == x.bridge.Events && last.history != x.bridge.History {
 		return nil, nil, errChanged
 	}
-	for id := d.Common + 1; id <= min(x.bridge.Events, d.Common+chain.MaxUndoneEvents); id++ {
+	for id := d.Common + 1; id <= min(x.bridge.Events, d.Common+ledger.MaxUndoneEvents); id++ {
 		r, err := x.record(ctx, id)
 		if err != nil {
 			return nil, nil, err
@@ -270,8 +271,8 @@ type position struct {
 }
 
 // advance returns the events up to those of held, and verifies that they lead to its history.
-func (p *position) advance(ctx context.Context, c *evm.Client, held *evm.Holdings) ([]chain.BridgeEvent, error) {
-	var all []chain.BridgeEvent
+func (p *position) advance(ctx context.Context, c *evm.Client, held *evm.Holdings) ([]ledger.BridgeEvent, error) {
+	var all []ledger.BridgeEvent
 	for p.id < held.Events {
 		events, err := c.Events(ctx, p.id, p.at, int(min(batch, held.Events-p.id)))
 		if err != nil {
@@ -296,7 +297,7 @@ func (p *position) advance(ctx context.Context, c *evm.Client, held *evm.Holding
 func (x *auditor) sumEvents(ctx context.Context, d *Divergence) error {
 	own := slices.Clone(d.OnChain)
 	for _, e := range d.OnContract {
-		i := slices.IndexFunc(own, func(r *chain.BridgeRecord) bool {
+		i := slices.IndexFunc(own, func(r *ledger.BridgeRecord) bool {
 			o := &r.Event
 			return o.Kind == e.Kind && o.Account == e.Account && o.Token == e.Token && o.Amount == e.Amount &&
 				o.Withdrawal == e.Withdrawal && o.Paid == e.Paid
@@ -304,10 +305,10 @@ func (x *auditor) sumEvents(ctx context.Context, d *Divergence) error {
 		switch {
 		case i >= 0:
 			own = slices.Delete(own, i, i+1)
-		case e.Kind == chain.EventDeposit:
+		case e.Kind == ledger.EventDeposit:
 			sum := &x.sumsOf(e.Token).deposited
 			sum.Add(sum, e.Amount.Big())
-		case e.Kind == chain.EventDone && e.Paid:
+		case e.Kind == ledger.EventDone && e.Paid:
 			if err := x.addPaid(ctx, e.Withdrawal); err != nil {
 				return err
 			}
@@ -336,7 +337,7 @@ func (x *auditor) addPaid(ctx context.Context, id uint64) error {
 			return addDecimal(&x.sumsOf(a.Token).paid, w.Amount)
 		}
 	}
-	switch _, err := x.node.BridgeRecord(ctx, x.bridge.Name, x.bridge.Events+1); {
+	switch _, err := x.chainRecord(ctx, x.bridge.Events+1); {
 	case err == nil:
 		return errChanged // the chain may have executed the event
 	case errors.Is(err, chain.ErrBadState):
@@ -344,4 +345,13 @@ func (x *auditor) addPaid(ctx context.Context, id uint64) error {
 	default:
 		return err
 	}
+}
+
+// chainRecord returns an event that the chain has executed. It returns [chain.ErrBadState] if the chain has not.
+func (x *auditor) chainRecord(ctx context.Context, id uint64) (*ledger.BridgeRecord, error) {
+	e, err := x.node.UnprovenState(ctx, ledger.BridgeRecordKey(x.bridge.Name, id))
+	if err != nil {
+		return nil, err
+	}
+	return ledger.DecodeBridgeRecord(id, e.Value)
 }

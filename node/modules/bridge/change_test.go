@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // followState has new roles take their contracts from the state.
@@ -23,19 +24,19 @@ func (w *world) followState() {
 }
 
 // change has the processor and the listeners vote for a change with the present keys.
-func (w *world) change(c *chain.BridgeChange) error {
+func (w *world) change(c *ledger.BridgeChange) error {
 	w.Helper()
 	bridges, err := w.st.Bridges()
 	w.check(err)
 	for _, k := range slices.Concat(w.listeners[:quorum], []*ethsig.PrivateKey{w.processor}) {
-		m := chain.RotateMessage{
+		m := ledger.RotateMessage{
 			Version: w.st.BridgeVersion() + 1, Processor: w.genesis.Processor.Bridge, Listeners: w.genesis.Listeners,
 			Approvers: w.genesis.Approvers, Change: c,
 		}
 		for i := range bridges {
 			digest := m.Digest(testChain, &bridges[i].BridgeConfig)
 			m.Signatures = append(m.Signatures,
-				chain.RotateSignature{Bridge: bridges[i].Name, Signature: k.Sign(digest)})
+				ledger.RotateSignature{Bridge: bridges[i].Name, Signature: k.Sign(digest)})
 		}
 		if err := send(w.Context(), account{w, k}, m); err != nil {
 			return err
@@ -44,7 +45,7 @@ func (w *world) change(c *chain.BridgeChange) error {
 	return nil
 }
 
-func (w *world) deployFrom(origin contract.Origin, sets chain.BridgeSets) (d evm.Deployment) {
+func (w *world) deployFrom(origin contract.Origin, sets ledger.BridgeSets) (d evm.Deployment) {
 	w.Helper()
 	var err error
 	w.mining(func() { d, err = w.client(devchain.Key(0)).DeployFrom(w.Context(), origin, sets) })
@@ -58,7 +59,7 @@ func (w *world) orderMove() ethsig.Address {
 	w.followState()
 	sets := w.st.BridgeSets(w.bridge())
 	heir := w.deployFrom(contract.Origin{Predecessor: w.bridge().Contract}, sets).Contract
-	w.check(w.change(&chain.BridgeChange{Bridge: testBridge, Contract: heir}))
+	w.check(w.change(&ledger.BridgeChange{Bridge: testBridge, Contract: heir}))
 	return heir
 }
 
@@ -79,7 +80,7 @@ func TestMove(t *testing.T) {
 	w.check(w.change(nil))
 	sets := w.st.BridgeSets(w.bridge())
 	third := w.deployFrom(contract.Origin{Predecessor: second}, sets).Contract
-	w.check(w.change(&chain.BridgeChange{Bridge: testBridge, Contract: third}))
+	w.check(w.change(&ledger.BridgeChange{Bridge: testBridge, Contract: third}))
 	for range 8 {
 		_ = w.step(w.role("submitter", devchain.Key(3))) // a closed contract refuses it
 		w.mine()
@@ -110,7 +111,7 @@ func (w *world) inventMove(thief *ethsig.PrivateKey) (heir ethsig.Address) {
 	w.settle(w.approvers...)
 	heir = w.orderMove()
 	w.inventFor(thief, 90)
-	w.lie(chain.BridgeEvent{Kind: chain.EventConfigured, Version: 2})
+	w.lie(ledger.BridgeEvent{Kind: ledger.EventConfigured, Version: 2})
 	w.must(thief, ethWithdrawal(thief, 90))
 	return heir
 }
@@ -147,14 +148,14 @@ func TestAddBridgeAndToken(t *testing.T) {
 	if _, err := c.CheckDeployment(t.Context(), d.Tx, contract.Origin{Version: 3}, sets); err == nil {
 		t.Error("another deployment is accepted")
 	}
-	base := chain.BridgeConfig{
+	base := ledger.BridgeConfig{
 		Name: "base", ChainID: devchain.ChainID, Contract: d.Contract, Start: d.Block, PayGas: 300_000,
-		FeeAccount: chain.PublicKey{5}, Assets: []chain.BridgeAsset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}},
+		FeeAccount: chain.PublicKey{5}, Assets: []ledger.BridgeAsset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}},
 	}
-	token := []chain.BridgeAsset{{Asset: "USD", Token: devchain.Token, MinWithdraw: chain.NewAmount(1)}}
-	w.check(w.change(&chain.BridgeChange{New: base}))
-	w.check(w.change(&chain.BridgeChange{Bridge: "base", Assets: token}))
-	for want, bad := range map[string]*chain.BridgeChange{
+	token := []ledger.BridgeAsset{{Asset: "USD", Token: devchain.Token, MinWithdraw: chain.NewAmount(1)}}
+	w.check(w.change(&ledger.BridgeChange{New: base}))
+	w.check(w.change(&ledger.BridgeChange{Bridge: "base", Assets: token}))
+	for want, bad := range map[string]*ledger.BridgeChange{
 		"used already":  {Bridge: testBridge, Contract: d.Contract},
 		"appears twice": {Bridge: testBridge, Assets: token},
 		"want either":   {Bridge: testBridge}, "no bridge": {Bridge: "none", Assets: token},
@@ -165,7 +166,7 @@ func TestAddBridgeAndToken(t *testing.T) {
 	}
 	w.settle(w.approvers...)
 
-	w.genesis.Bridges = []chain.BridgeConfig{base} // new roles are for this one
+	ledger.SetBridges(w.genesis, base) // new roles are for this one
 	work := func() {
 		for range 3 {
 			for i := range listeners {
@@ -182,7 +183,7 @@ func TestAddBridgeAndToken(t *testing.T) {
 	w.check(err)
 	work()
 	w.must(w.user,
-		chain.WithdrawMessage{Bridge: "base", To: w.user.Address(), Asset: "USD", Amount: chain.NewAmount(20)})
+		ledger.WithdrawMessage{Bridge: "base", To: w.user.Address(), Asset: "USD", Amount: chain.NewAmount(20)})
 	work()
 	if in, out := w.balance(w.user, "USD"), w.held(devchain.Token, w.user.Address()); in != "30" || out != "20" {
 		t.Errorf("the user has %s on the chain, and %s outside", in, out)
@@ -193,7 +194,7 @@ func TestAddBridgeAndToken(t *testing.T) {
 func (w *world) passDelay() {
 	w.Helper()
 	w.nowMs = w.st.TimeMs() + time.Hour.Milliseconds()
-	w.must(w.processor, chain.ActivateKeysMessage{})
+	w.must(w.processor, ledger.ActivateKeysMessage{})
 	w.external.Skip(time.Hour)
 	w.mine()
 }
@@ -202,11 +203,11 @@ func (w *world) passDelay() {
 // chain has made a second one before the contract has got it.
 func TestChangeLimitAndDelay(t *testing.T) {
 	w := newLimitedWorld(t)
-	limit := func(asset string, n uint64) *chain.BridgeChange {
-		limits := []chain.BridgeLimit{{Asset: asset, Limit: chain.NewAmount(n)}}
-		return &chain.BridgeChange{Bridge: testBridge, Limits: limits}
+	limit := func(asset string, n uint64) *ledger.BridgeChange {
+		limits := []ledger.BridgeLimit{{Asset: asset, Limit: chain.NewAmount(n)}}
+		return &ledger.BridgeChange{Bridge: testBridge, Limits: limits}
 	}
-	for want, bad := range map[string]*chain.BridgeChange{
+	for want, bad := range map[string]*ledger.BridgeChange{
 		"has this limit already": limit("ETH", 100), "is no asset": limit("GOLD", 1),
 		"delay is the present one": {Delay: 3600}, "at most 2592000": {Delay: 1 << 31},
 		"moved_at needs contract": {Delay: 60, MovedAt: 2},
@@ -267,7 +268,7 @@ func TestMoveThatIsTakenBackTooLate(t *testing.T) {
 		t.Error("no alarm for a contract that has moved without the chain")
 	}
 
-	w.check(w.change(&chain.BridgeChange{Bridge: testBridge, Contract: heir, MovedAt: move.Version}))
+	w.check(w.change(&ledger.BridgeChange{Bridge: testBridge, Contract: heir, MovedAt: move.Version}))
 	w.passDelay()
 	w.settle(w.approvers...)
 	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "975"})
@@ -279,7 +280,7 @@ func TestMoveThatIsTakenBackTooLate(t *testing.T) {
 
 func TestRemoveLimit(t *testing.T) {
 	w := newLimitedWorld(t)
-	w.check(w.change(&chain.BridgeChange{Bridge: testBridge, Limits: []chain.BridgeLimit{{Asset: "ETH"}}}))
+	w.check(w.change(&ledger.BridgeChange{Bridge: testBridge, Limits: []ledger.BridgeLimit{{Asset: "ETH"}}}))
 	w.submit()
 	w.passDelay()
 	w.settle(w.approvers...)

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // disputer compares the histories of both chains for a listener or an approver, also while that has nothing to do. It
@@ -19,7 +19,7 @@ type disputer struct {
 	group int // index in [chain.Pause.NextMs]
 
 	// unverified is the bridge as it was at the time since, when the provider could not confirm its newest event.
-	unverified *chain.Bridge
+	unverified *ledger.Bridge
 	since      time.Time
 }
 
@@ -28,7 +28,7 @@ const clockSkew = 5 * time.Minute
 
 // compare is sameHistory, but does not wait for ever. Lying listeners could otherwise keep the newest event in a block
 // that is not final yet, by adding one after the other.
-func (d *disputer) compare(ctx context.Context, b *chain.Bridge) error {
+func (d *disputer) compare(ctx context.Context, b *ledger.Bridge) error {
 	found := sameHistory(ctx, d.link, b)
 	switch old := d.unverified; {
 	case !errors.Is(found, evm.ErrNotFinal):
@@ -59,7 +59,7 @@ func (d *disputer) compare(ctx context.Context, b *chain.Bridge) error {
 	return err
 }
 
-func (d *disputer) step(ctx context.Context, b *chain.Bridge, st *chain.State) (pause, error) {
+func (d *disputer) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (pause, error) {
 	next := pause{poll: true}
 	found := d.compare(ctx, b)
 	diverged := errors.Is(found, ErrDiverged)
@@ -69,7 +69,7 @@ func (d *disputer) step(ctx context.Context, b *chain.Bridge, st *chain.State) (
 	case found != nil && !diverged: // an outage decides nothing
 		return next, found
 	case diverged != slices.Contains(b.Disputes, d.voter.Key.Address()):
-		m := chain.DisputeMessage{Bridge: b.Name, Resolutions: b.Resolutions, Diverged: diverged}
+		m := ledger.DisputeMessage{Bridge: b.Name, Resolutions: b.Resolutions, Diverged: diverged}
 		if err := send(ctx, d.voter.Sender, m); err != nil && !redundant(err) {
 			return next, errors.Join(found, err)
 		}
@@ -80,7 +80,7 @@ func (d *disputer) step(ctx context.Context, b *chain.Bridge, st *chain.State) (
 }
 
 // pauseContract votes for a pause, unless there is one. So the groups take turns.
-func (d *disputer) pauseContract(ctx context.Context, b *chain.Bridge, st *chain.State) error {
+func (d *disputer) pauseContract(ctx context.Context, b *ledger.Bridge, st *ledger.State) error {
 	p, err := st.Pause(b.Name)
 	if err != nil || time.Now().UnixMilli() < max(p.UntilMs, p.NextMs[d.group]) {
 		return err
@@ -89,7 +89,7 @@ func (d *disputer) pauseContract(ctx context.Context, b *chain.Bridge, st *chain
 	if err != nil {
 		return fmt.Errorf("ask for a pause: %w", err)
 	}
-	err = send(ctx, d.voter.Sender, st.GuardVote(b, chain.GuardPause, guard.Round(chain.GuardPause), d.voter.Key))
+	err = send(ctx, d.voter.Sender, st.GuardVote(b, ledger.GuardPause, guard.Round(ledger.GuardPause), d.voter.Key))
 	if redundant(err) {
 		return nil
 	}

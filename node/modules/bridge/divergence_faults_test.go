@@ -2,16 +2,12 @@
 
 package bridge
 
-import (
-	"testing"
-
-	"github.com/baton-ha/baton/node/chain"
-)
+import "testing"
 
 // Without the stop, a thief moves an invented credit away before it is taken back.
 func TestResolveInventedDeposit_Negative(t *testing.T) {
 	w := newWorld(t)
-	w.ex.Break(chain.FaultMovesWhileStopped)
+	w.ex.Break(ledger.FaultMovesWhileStopped)
 	w.settle(w.approvers...)
 	w.inventFor(w.user, 5)
 	w.watch(w.approvers...)
@@ -23,7 +19,7 @@ func TestResolveInventedDeposit_Negative(t *testing.T) {
 // Without the second group, the listeners undo a true deposit.
 func TestResolveNeedsTwoGroups_Negative(t *testing.T) {
 	w := newWorld(t)
-	w.ex.Break(chain.FaultOneGroupResolves)
+	w.ex.Break(ledger.FaultOneGroupResolves)
 	w.depositFor(0, w.user, 100)
 	w.settle(w.approvers...)
 	m := w.audit().Resolution(accountOf(w.user), nil)
@@ -39,7 +35,7 @@ func TestResolveNeedsTwoGroups_Negative(t *testing.T) {
 // Without debts, a deposit that a fork has moved counts twice.
 func TestResolveMovedDeposit_Negative(t *testing.T) {
 	w := newWorld(t)
-	w.ex.Break(chain.FaultNoDebt)
+	w.ex.Break(ledger.FaultNoDebt)
 	w.forkAfterSpending(testKey(t, 70), false)
 	w.resolve(testKey(t, 72))
 	w.settle(w.approvers...)
@@ -69,17 +65,17 @@ func TestInventedMove_Negative(t *testing.T) {
 // Without each of the three rules, the processor and the listeners take the funds of a user at once.
 func TestResolveNeedsTheApprovers_Negative(t *testing.T) {
 	w := newLimitedWorld(t)
-	w.ex.Break(chain.FaultResolveWithoutApprovers)
+	w.ex.Break(ledger.FaultResolveWithoutApprovers)
 	if got := w.loot(w.burgle()); got != "90" {
 		t.Errorf("without the approvers, the thief has %s", got)
 	}
 	w = newLimitedWorld(t)
-	w.ex.Break(chain.FaultResolveWithAnyKeys)
+	w.ex.Break(ledger.FaultResolveWithAnyKeys)
 	if got := w.loot(w.burgleWithOwnApprovers()); got != "90" {
 		t.Errorf("with approvers of the thief, the thief has %s", got)
 	}
 	w = newLimitedWorld(t)
-	w.ex.Break(chain.FaultResolveWithRetiredKeys)
+	w.ex.Break(ledger.FaultResolveWithRetiredKeys)
 	if got := w.loot(w.burgleWithRetiredApprovers()); got != "90" {
 		t.Errorf("with retired approvers, the thief has %s", got)
 	}

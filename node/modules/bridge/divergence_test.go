@@ -16,11 +16,12 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/reads"
+	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 func accountOf(k *ethsig.PrivateKey) chain.PublicKey { return chain.EVMAccount(k.Address()) }
@@ -32,15 +33,16 @@ func (w *world) check(err error) {
 	}
 }
 
-// BridgeCount, BridgeRecord and Withdrawal implement [Node].
+// BridgeCount, UnprovenState and Withdrawal implement [AuditedNode].
 func (w *world) BridgeCount(ctx context.Context, name string) (api.BridgeCount, error) {
 	b, err := w.st.Bridge(name)
 	w.check(err)
-	return reads.CountBridge(ctx, w.st, b)
+	return CountBridge(ctx, w.st, b)
 }
 
-func (w *world) BridgeRecord(_ context.Context, name string, id uint64) (*chain.BridgeRecord, error) {
-	return w.st.BridgeRecord(name, id)
+func (w *world) UnprovenState(_ context.Context, key []byte) (client.StateEntry, error) {
+	value, _, err := w.st.Map().Get(key)
+	return client.StateEntry{Value: value}, err
 }
 
 func (w *world) Withdrawal(_ context.Context, name string, id uint64) (api.Withdrawal, error) {
@@ -145,7 +147,7 @@ func (w *world) resume() {
 			return
 		}
 		for _, k := range slices.Concat(w.listeners[1:], w.approvers[1:]) {
-			vote := w.st.GuardVote(w.bridge(), chain.GuardResume, g.Pauses, k)
+			vote := w.st.GuardVote(w.bridge(), ledger.GuardResume, g.Pauses, k)
 			if err := send(w.Context(), account{w, k}, vote); !redundant(err) {
 				w.check(err)
 			}
@@ -155,18 +157,18 @@ func (w *world) resume() {
 }
 
 // lie has a quorum of listeners attest the next event.
-func (w *world) lie(e chain.BridgeEvent) {
+func (w *world) lie(e ledger.BridgeEvent) {
 	w.Helper()
 	e.ID = w.bridge().Events + 1
 	e.At = w.bridge().At
 	for _, k := range w.listeners[:quorum] {
-		w.must(k, chain.AttestMessage{Bridge: testBridge, Events: []chain.BridgeEvent{e}})
+		w.must(k, ledger.AttestMessage{Bridge: testBridge, Events: []ledger.BridgeEvent{e}})
 	}
 }
 
 func (w *world) inventFor(to *ethsig.PrivateKey, amount uint64) {
 	w.Helper()
-	w.lie(chain.BridgeEvent{Kind: chain.EventDeposit, Account: accountOf(to), Amount: chain.NewAmount(amount)})
+	w.lie(ledger.BridgeEvent{Kind: ledger.EventDeposit, Account: accountOf(to), Amount: chain.NewAmount(amount)})
 }
 
 func (w *world) head() uint64 {
@@ -192,8 +194,8 @@ func (w *world) wantExact() {
 	}
 }
 
-func ethWithdrawal(of *ethsig.PrivateKey, amount uint64) chain.WithdrawMessage {
-	return chain.WithdrawMessage{Bridge: testBridge, To: of.Address(), Asset: "ETH", Amount: chain.NewAmount(amount)}
+func ethWithdrawal(of *ethsig.PrivateKey, amount uint64) ledger.WithdrawMessage {
+	return ledger.WithdrawMessage{Bridge: testBridge, To: of.Address(), Asset: "ETH", Amount: chain.NewAmount(amount)}
 }
 
 // The credit of stolen listener keys is in the thief's account, in a withdrawal and with a helper. All of it is taken
@@ -300,7 +302,7 @@ func TestResolveInventedPayment(t *testing.T) {
 	w.depositFor(0, w.user, 100)
 	w.settle(w.approvers...)
 	w.must(w.user, ethWithdrawal(w.user, 30))
-	w.lie(chain.BridgeEvent{Kind: chain.EventDone, Withdrawal: 1, Paid: true})
+	w.lie(ledger.BridgeEvent{Kind: ledger.EventDone, Withdrawal: 1, Paid: true})
 	w.watch(w.approvers...)
 	w.resolve(testKey(t, 72))
 	w.settle(w.approvers...)
@@ -334,21 +336,21 @@ func TestResolveNeedsTwoGroups(t *testing.T) {
 
 // The stop of one bridge, or an outage of its provider, leaves the assets of another one alone.
 func TestTroubleOfAnotherBridge(t *testing.T) {
-	w := newWorld(t, chain.BridgeConfig{
+	w := newWorld(t, ledger.BridgeConfig{
 		Name: "base", ChainID: devchain.ChainID, Contract: ethsig.Address{7}, PayGas: 300_000,
 		FeeAccount: chain.PublicKey{5},
-		Assets:     []chain.BridgeAsset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}},
+		Assets:     []ledger.BridgeAsset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}},
 	})
 	w.depositFor(0, w.user, 100)
 	w.settle(w.approvers...)
-	lie := chain.BridgeEvent{
-		ID: 1, At: 1, Kind: chain.EventDeposit, Account: accountOf(w.user), Amount: chain.NewAmount(90),
+	lie := ledger.BridgeEvent{
+		ID: 1, At: 1, Kind: ledger.EventDeposit, Account: accountOf(w.user), Amount: chain.NewAmount(90),
 	}
 	for i := range quorum {
-		w.must(w.listeners[i], chain.AttestMessage{Bridge: "base", Events: []chain.BridgeEvent{lie}})
+		w.must(w.listeners[i], ledger.AttestMessage{Bridge: "base", Events: []ledger.BridgeEvent{lie}})
 	}
 	for i := range quorum {
-		w.must(w.approvers[i], chain.DisputeMessage{Bridge: "base", Diverged: true})
+		w.must(w.approvers[i], ledger.DisputeMessage{Bridge: "base", Diverged: true})
 	}
 	sale := fmt.Appendf(nil, `{"type":"transfer","to":"%s","asset":"BASE","amount":"1"}`, accountOf(w.processor))
 	if _, err := (account{w, w.user}).Send(t.Context(), sale); err == nil ||

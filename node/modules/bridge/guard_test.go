@@ -15,14 +15,15 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // newLimitedWorld has a user with 1000 ETH, of which the contract pays 100 at once in an hour.
 func newLimitedWorld(t *testing.T) *world {
 	t.Helper()
 	w := newWorldWith(t, func(g *chain.Genesis) {
-		g.Bridges[0].Delay = 3600
-		g.Bridges[0].Assets[0].Limit = chain.NewAmount(100)
+		ledger.Bridges(g)[0].Delay = 3600
+		ledger.Bridges(g)[0].Assets[0].Limit = chain.NewAmount(100)
 	})
 	w.deposit(ethsig.Address{}, 1000)
 	w.settle(w.approvers...)
@@ -57,7 +58,7 @@ func (w *world) watchAs(role string, key *ethsig.PrivateKey) map[string]float64 
 	return metrics
 }
 
-func (w *world) voteTo(action chain.GuardAction, keys ...*ethsig.PrivateKey) {
+func (w *world) voteTo(action ledger.GuardAction, keys ...*ethsig.PrivateKey) {
 	w.Helper()
 	g, err := w.client(nil).GuardState(w.Context())
 	if err != nil {
@@ -77,7 +78,7 @@ func TestLargePaymentsWait(t *testing.T) {
 	if held := w.held(ethsig.Address{}, to); held != "30" || w.watchContract()["bridge_held_seconds"] == 0 {
 		t.Fatalf("the receiver has %s, metrics %v", held, w.watchContract())
 	}
-	w.voteTo(chain.GuardStop, w.processor)
+	w.voteTo(ledger.GuardStop, w.processor)
 	w.settle(w.approvers...)
 	if have := w.balance(w.user, "ETH"); have != "970" {
 		t.Errorf("the user has %s after the stop", have)
@@ -96,14 +97,14 @@ func TestDuePaymentIsStillReported(t *testing.T) {
 	w := newLimitedWorld(t)
 	w.withdraw(ethsig.Address{1}, "ETH", 500)
 	w.submit()
-	w.voteTo(chain.GuardPause, w.processor)
+	w.voteTo(ledger.GuardPause, w.processor)
 	w.submit()
 	w.external.Skip(2 * time.Hour)
 	w.mine()
 	if w.watchContract()["bridge_held_seconds"] == 0 {
 		t.Error("no alarm for a payment that is made when the pause ends")
 	}
-	w.voteTo(chain.GuardResume, w.processor, w.approvers[0], w.approvers[1])
+	w.voteTo(ledger.GuardResume, w.processor, w.approvers[0], w.approvers[1])
 	w.settle(w.approvers...)
 	if w.watchContract()["bridge_held_seconds"] != 0 {
 		t.Error("an alarm after the payment")
@@ -139,7 +140,7 @@ func TestForeignOrders(t *testing.T) {
 	expect("a payment to another receiver", 1)
 	w.rotateDirectly(testKey(t, 62), testKey(t, 63))
 	expect("and other keys", 2)
-	w.voteTo(chain.GuardStop, w.processor)
+	w.voteTo(ledger.GuardStop, w.processor)
 	w.submit()
 	w.rotateDirectly(w.approvers...)
 	expect("stopped and taken back", 0)
@@ -158,11 +159,11 @@ func (w *world) rotateDirectly(approvers ...*ethsig.PrivateKey) {
 	for _, k := range approvers {
 		next.Approvers.PublicKeys = append(next.Approvers.PublicKeys, chain.EVMAccount(k.Address()))
 	}
-	m := chain.RotateMessage{
+	m := ledger.RotateMessage{
 		Version: version + 1, Processor: next.Processor.Bridge, Listeners: next.Listeners, Approvers: next.Approvers,
 	}
-	o := m.Order(next.Bridge(testBridge))
-	digest := m.Digest(testChain, next.Bridge(testBridge))
+	o := m.Order(ledger.Bridges(&next).Bridge(testBridge))
+	digest := m.Digest(testChain, ledger.Bridges(&next).Bridge(testBridge))
 	by := []*ethsig.PrivateKey{w.processor, w.listeners[0], w.listeners[1]}
 	slices.SortFunc(by, func(a, b *ethsig.PrivateKey) int { return a.Address().Compare(b.Address()) })
 	for _, k := range by {
@@ -220,12 +221,12 @@ func TestPauseOfBothChains(t *testing.T) {
 	w := newLimitedWorld(t)
 	to := ethsig.Address{1}
 	w.withdraw(to, "ETH", 30)
-	w.voteTo(chain.GuardPause, w.listeners[:quorum]...)
+	w.voteTo(ledger.GuardPause, w.listeners[:quorum]...)
 	w.submit()
 	if held := w.held(ethsig.Address{}, to); held != "0" || w.watchContract()["bridge_paused_seconds"] == 0 {
 		t.Fatalf("the receiver has %s, metrics %v", held, w.watchContract())
 	}
-	w.voteTo(chain.GuardResume, w.processor, w.approvers[0], w.approvers[1])
+	w.voteTo(ledger.GuardResume, w.processor, w.approvers[0], w.approvers[1])
 	w.settle(w.approvers...)
 	if held := w.held(ethsig.Address{}, to); held != "30" {
 		t.Errorf("the receiver has %s after the pause", held)
@@ -272,7 +273,7 @@ func (w *world) payBehindFlood() string {
 	w.must(w.user,
 		map[string]any{"type": "transfer", "to": chain.EVMAccount(other.Address()), "asset": "ETH", "amount": "5"})
 	w.must(other,
-		chain.WithdrawMessage{Bridge: testBridge, To: other.Address(), Asset: "ETH", Amount: chain.NewAmount(5)})
+		ledger.WithdrawMessage{Bridge: testBridge, To: other.Address(), Asset: "ETH", Amount: chain.NewAmount(5)})
 	for _, k := range w.approvers[:quorum] {
 		w.try(w.role("approver", k))
 	}
@@ -295,16 +296,16 @@ func TestFloodDelaysNobody(t *testing.T) {
 
 // 10,000 withdrawals of one unit, of one account or of as many, delay neither another account nor the oldest one.
 func TestTurns(t *testing.T) {
-	b := &chain.Bridge{BridgeConfig: chain.BridgeConfig{Assets: []chain.BridgeAsset{{MinWithdraw: chain.NewAmount(1)}}}}
+	b := &ledger.Bridge{BridgeConfig: ledger.BridgeConfig{Assets: []ledger.BridgeAsset{{MinWithdraw: chain.NewAmount(1)}}}}
 	for accounts, amount := range map[int]uint64{1: 1, 10_000: 2} {
-		var waiting []*chain.Withdrawal
+		var waiting []*ledger.Withdrawal
 		for i := range 10_000 {
 			n := i % accounts
-			waiting = append(waiting, &chain.Withdrawal{
+			waiting = append(waiting, &ledger.Withdrawal{
 				ID: uint64(i + 1), Account: chain.PublicKey{1, byte(n), byte(n >> 8)}, Amount: chain.NewAmount(1),
 			})
 		}
-		waiting = append(waiting, &chain.Withdrawal{ID: 10_001, Amount: chain.NewAmount(amount)})
+		waiting = append(waiting, &ledger.Withdrawal{ID: 10_001, Amount: chain.NewAmount(amount)})
 		got := new(turns).choose(b, waiting, 3)
 		if slices.Sort(got); !slices.Equal(got, []uint64{1, 2, 10_001}) {
 			t.Errorf("%d accounts: %v", accounts, got)
@@ -336,10 +337,10 @@ func TestVoteBeforeAMoveSpoilsNoPause(t *testing.T) {
 	w := newWorld(t)
 	w.settle(w.approvers...)
 	heir := w.orderMove()
-	w.must(w.listeners[2], w.st.GuardVote(w.bridge(), chain.GuardPause, 1, w.listeners[2]))
+	w.must(w.listeners[2], w.st.GuardVote(w.bridge(), ledger.GuardPause, 1, w.listeners[2]))
 	w.submit()
 	w.settle(w.approvers...)
-	w.must(w.processor, w.st.GuardVote(w.bridge(), chain.GuardPause, w.guardState().Pauses, w.processor))
+	w.must(w.processor, w.st.GuardVote(w.bridge(), ledger.GuardPause, w.guardState().Pauses, w.processor))
 	w.submit()
 	if g := w.guardState(); w.bridge().Contract != heir || !g.Paused() {
 		t.Errorf("contract %s has %+v", w.bridge().Contract, g)

@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // burgleWithRetiredApprovers has a thief use approver keys that the contract has replaced. The resolution undoes that
@@ -52,9 +53,9 @@ func (w *world) announceBehindADecoy() map[string]float64 {
 	w.Helper()
 	sets := w.st.BridgeSets(w.bridge())
 	decoy := w.deployFrom(contract.Origin{Version: 2}, sets).Contract
-	w.check(w.change(&chain.BridgeChange{Bridge: testBridge, Contract: decoy}))
+	w.check(w.change(&ledger.BridgeChange{Bridge: testBridge, Contract: decoy}))
 	w.passDelay()
-	w.lie(chain.BridgeEvent{Kind: chain.EventConfigured, Version: 2})
+	w.lie(ledger.BridgeEvent{Kind: ledger.EventConfigured, Version: 2})
 	w.rotateDirectly(testKey(w.T, 60), testKey(w.T, 61))
 	return w.watchAs("submitter", devchain.Key(3))
 }
@@ -141,7 +142,7 @@ func TestTwoChainsOfHackedProcessors(t *testing.T) {
 func TestInventedVersionsMoveOnce(t *testing.T) {
 	w := newWorld(t)
 	heir := w.inventMove(testKey(t, 70))
-	w.lie(chain.BridgeEvent{Kind: chain.EventConfigured, Version: 1})
+	w.lie(ledger.BridgeEvent{Kind: ledger.EventConfigured, Version: 1})
 	r, err := w.st.BridgeRecord(testBridge, w.bridge().Events)
 	w.check(err)
 	if b := w.bridge(); b.Contract != heir || r.Version() != 2 {
@@ -153,9 +154,9 @@ func TestInventedVersionsMoveOnce(t *testing.T) {
 func TestNamelessBridgeIsRejected(t *testing.T) {
 	for _, asset := range []string{"A", strings.Repeat("A", 600)} {
 		w := newLimitedWorld(t)
-		c := &chain.BridgeChange{Delay: 60}
+		c := &ledger.BridgeChange{Delay: 60}
 		c.New.FeeAccount = chain.PublicKey{5}
-		c.New.Assets = []chain.BridgeAsset{{Asset: asset, MinWithdraw: chain.NewAmount(1)}}
+		c.New.Assets = []ledger.BridgeAsset{{Asset: asset, MinWithdraw: chain.NewAmount(1)}}
 		if err := w.change(c); err == nil || !strings.Contains(err.Error(), "new has no name") {
 			t.Errorf("an asset of %d characters: %v", len(asset), err)
 		}

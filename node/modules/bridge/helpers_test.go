@@ -19,6 +19,7 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 const (
@@ -34,7 +35,7 @@ const (
 type world struct {
 	*testing.T
 	ex        *chain.Executor
-	st        *chain.State
+	st        *ledger.State
 	external  *devchain.Chain
 	url       string
 	genesis   *chain.Genesis
@@ -62,9 +63,9 @@ func testKey(t *testing.T, n byte) *ethsig.PrivateKey {
 }
 
 // newWorld returns a world with the bridge testBridge. The others have no contract.
-func newWorld(t *testing.T, others ...chain.BridgeConfig) *world {
+func newWorld(t *testing.T, others ...ledger.BridgeConfig) *world {
 	t.Helper()
-	return newWorldWith(t, func(g *chain.Genesis) { g.Bridges = append(g.Bridges, others...) })
+	return newWorldWith(t, func(g *chain.Genesis) { ledger.SetBridges(g, append(ledger.Bridges(g), others...)...) })
 }
 
 // newWorldWith is newWorld with a change of the genesis file.
@@ -89,19 +90,19 @@ func newWorldWith(t *testing.T, change func(*chain.Genesis)) *world {
 	g := &chain.Genesis{
 		ChainID: testChain, ChainVersion: chain.LedgerVersion, Created: time.Unix(1, 0),
 		Processor: chain.Processor{PublicKey: chain.PublicKey{5}, Bridge: chain.EVMAccount(w.processor.Address())},
-		Bridges: []chain.BridgeConfig{{
+		Modules: []chain.Module{ledger.Module{{
 			Name: testBridge, ChainID: devchain.ChainID, PayGas: 300_000, FeeAccount: chain.PublicKey{5},
-			Assets: []chain.BridgeAsset{
+			Assets: []ledger.BridgeAsset{
 				{Asset: "ETH", MinWithdraw: chain.NewAmount(1)},
 				{Asset: "TOK", Token: devchain.Token, MinWithdraw: chain.NewAmount(1)},
 			},
-		}},
+		}}},
 	}
 	change(g)
 	w.listeners, g.Listeners = set(20, listeners)
 	w.approvers, g.Approvers = set(40, approvers)
-	b := &g.Bridges[0]
-	sets, _ := g.BridgeSets(testBridge)
+	b := &ledger.Bridges(g)[0]
+	sets, _ := ledger.GenesisSets(g, testBridge)
 	w.mining(func() { b.Contract, b.Start, err = w.client(devchain.Key(0)).Deploy(t.Context(), sets) })
 	if err != nil {
 		t.Fatal(err)
@@ -110,11 +111,20 @@ func newWorldWith(t *testing.T, change func(*chain.Genesis)) *world {
 	if w.ex, err = chain.New(g, chain.Ledger{}); err != nil {
 		t.Fatal(err)
 	}
-	if _, w.st, err = w.ex.Genesis(nil); err != nil {
-		t.Fatal(err)
-	}
+	_, first, err := w.ex.Genesis(nil)
+	w.setState(first, err)
 	return w
 }
+
+func (w *world) setState(st *chain.State, err error) {
+	w.Helper()
+	w.check(err)
+	w.st, err = ledger.Open(st)
+	w.check(err)
+}
+
+// ClientError implements [States].
+func (*world) ClientError(_ *chain.State, err error) error { return err }
 
 // mining makes external blocks while f runs.
 func (w *world) mining(f func()) {
@@ -143,7 +153,7 @@ func (w *world) client(payer *ethsig.PrivateKey) *evm.Client {
 	w.Helper()
 	var contract ethsig.Address
 	if w.genesis != nil {
-		contract = w.genesis.Bridges[0].Contract
+		contract = ledger.Bridges(w.genesis)[0].Contract
 	}
 	return w.clientOf(contract, payer)
 }
@@ -162,17 +172,17 @@ func (w *world) clientOf(contract ethsig.Address, payer *ethsig.PrivateKey) *evm
 }
 
 // State, WaitHeight, ConsistentState, Ready, CheckExecuted and Withdrawals implement [Chain].
-func (w *world) State() *chain.State { return w.st }
+func (w *world) State() *chain.State { return w.st.State }
 
 func (w *world) WaitHeight(ctx context.Context, h block.Height) (*chain.State, error) {
 	if w.st.Height() >= h {
-		return w.st, nil
+		return w.st.State, nil
 	}
 	<-ctx.Done()
 	return nil, ctx.Err()
 }
 
-func (w *world) ConsistentState(context.Context) (*chain.State, error) { return w.st, nil }
+func (w *world) ConsistentState(context.Context) (*chain.State, error) { return w.st.State, nil }
 
 func (w *world) CheckExecuted(block.Height) error { return w.unexecuted }
 
@@ -215,7 +225,7 @@ func (a account) Send(_ context.Context, messages ...json.RawMessage) (api.Recei
 	if err != nil {
 		return api.Receipt{}, err
 	}
-	b, next, results, err := a.w.ex.Build(a.w.st, chain.BuildSpec{Proposer: "a", Term: 1, NowMs: a.w.nowMs},
+	b, next, results, err := a.w.ex.Build(a.w.st.State, chain.BuildSpec{Proposer: "a", Term: 1, NowMs: a.w.nowMs},
 		[]*chain.Tx{tx})
 	switch {
 	case err != nil:
@@ -223,7 +233,7 @@ func (a account) Send(_ context.Context, messages ...json.RawMessage) (api.Recei
 	case results[0].Err != nil:
 		return api.Receipt{}, api.Rejected(results[0].Err.Message)
 	}
-	a.w.st = next
+	a.w.setState(next, nil)
 	return api.Receipt{Hash: raw.Hash(), Height: b.Header.Height}, nil
 }
 
@@ -242,7 +252,7 @@ func (w *world) role(role string, key *ethsig.PrivateKey) *loop {
 
 func (w *world) roles(role string, key *ethsig.PrivateKey) *Roles {
 	w.Helper()
-	cfg := Config{Chain: w, Logger: zerolog.Nop()}
+	cfg := Config{Chain: w, Withdrawals: w, Logger: zerolog.Nop()}
 	var payer *ethsig.PrivateKey
 	switch role {
 	case "listener":
@@ -253,8 +263,8 @@ func (w *world) roles(role string, key *ethsig.PrivateKey) *Roles {
 		a := key.Address()
 		cfg.Submitter, payer = &a, key
 	}
-	for i := range w.genesis.Bridges {
-		b := &w.genesis.Bridges[i]
+	for i := range ledger.Bridges(w.genesis) {
+		b := &ledger.Bridges(w.genesis)[i]
 		cfg.Links = append(cfg.Links, Link{
 			Name: b.Name, Poll: time.Second, External: w.clientOf(b.Contract, payer),
 		})
@@ -267,7 +277,7 @@ func (w *world) roles(role string, key *ethsig.PrivateKey) *Roles {
 
 // step does one step of a role.
 func (w *world) step(l *loop) error {
-	_, err := l.once(w.Context(), w.st)
+	_, err := l.once(w.Context(), w.st.State)
 	return err
 }
 
@@ -293,7 +303,7 @@ func (w *world) deposit(token ethsig.Address, amount uint64) {
 	w.mine()
 }
 
-func (w *world) bridge() *chain.Bridge {
+func (w *world) bridge() *ledger.Bridge {
 	w.Helper()
 	b, err := w.st.Bridge(testBridge)
 	if err != nil {
@@ -313,7 +323,7 @@ func (w *world) open() int {
 
 func (w *world) withdraw(to ethsig.Address, asset string, amount uint64) {
 	w.Helper()
-	w.must(w.user, chain.WithdrawMessage{Bridge: testBridge, To: to, Asset: asset, Amount: chain.NewAmount(amount)})
+	w.must(w.user, ledger.WithdrawMessage{Bridge: testBridge, To: to, Asset: asset, Amount: chain.NewAmount(amount)})
 }
 
 // held returns what an address has on the external chain.

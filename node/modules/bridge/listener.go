@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // batch is how many events or withdrawals one message may have.
@@ -22,7 +23,7 @@ type listener struct {
 	seen atomic.Uint64 // newest final event of the contract
 }
 
-func (l *listener) step(ctx context.Context, b *chain.Bridge, st *chain.State) (pause, error) {
+func (l *listener) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (pause, error) {
 	if err := l.voter.check("listener", st.BridgeSets(b).Listeners); err != nil {
 		return pause{}, err
 	}
@@ -45,12 +46,12 @@ func (l *listener) step(ctx context.Context, b *chain.Bridge, st *chain.State) (
 	if len(events) == batch {
 		next.events = events[batch-1].ID // then those behind may be attested
 	}
-	first := slices.IndexFunc(events, func(e chain.BridgeEvent) bool { return votes[e.ID] != e })
+	first := slices.IndexFunc(events, func(e ledger.BridgeEvent) bool { return votes[e.ID] != e })
 	if first < 0 {
 		return next, nil
 	}
 	l.link.counts.attest.Add(1)
-	err = send(ctx, l.voter.Sender, chain.AttestMessage{Bridge: b.Name, Events: events[first:]})
+	err = send(ctx, l.voter.Sender, ledger.AttestMessage{Bridge: b.Name, Events: events[first:]})
 	if redundant(err) {
 		err = nil // executed meanwhile
 	}
@@ -59,7 +60,7 @@ func (l *listener) step(ctx context.Context, b *chain.Bridge, st *chain.State) (
 
 // sameHistory returns [ErrDiverged] if the contract's running hash of all events differs from the chain's hash, and
 // [evm.ErrNotFinal] if the provider does not have the chain's newest event yet.
-func sameHistory(ctx context.Context, link *Link, b *chain.Bridge) error {
+func sameHistory(ctx context.Context, link *Link, b *ledger.Bridge) error {
 	history, err := link.External.History(ctx, b.Events, b.At)
 	switch {
 	case errors.Is(err, evm.ErrNoEvent):

@@ -37,7 +37,7 @@ type LookupConfig struct {
 	Providers map[string]evm.Config
 }
 
-// Lookup implements [server.BridgeRoles]. It has its own connections, so clients do not change which provider a role uses.
+// Lookup implements a part of [server.Bridges]. It has its own connections, so clients do not change which provider a role uses.
 type Lookup struct {
 	cfg   LookupConfig
 	limit *rate.Limiter
@@ -52,7 +52,8 @@ func NewLookup(cfg LookupConfig) *Lookup {
 func (l *Lookup) ask(ctx context.Context, b *api.Bridge, question func(context.Context, *evm.Client) error) error {
 	cfg, ok := l.cfg.Providers[b.Name]
 	if !ok {
-		return api.NotFound("this node does not read the external chain of this bridge")
+		return api.NotFound(
+			"this node does not read the external chain of this bridge: ask a listener, an approver or a submitter")
 	}
 	if !l.limit.Allow() {
 		return api.Overloaded(time.Second)
@@ -74,7 +75,7 @@ func (l *Lookup) ask(ctx context.Context, b *api.Bridge, question func(context.C
 	return nil
 }
 
-// Deposit implements [server.BridgeRoles].
+// Deposit implements a part of [server.Bridges].
 func (l *Lookup) Deposit(ctx context.Context, b *api.Bridge, tx block.Hash) (d api.Deposit, err error) {
 	err = l.ask(ctx, b, func(ctx context.Context, c *evm.Client) error {
 		d, err = c.TrackDeposit(ctx, b, tx)
@@ -83,7 +84,7 @@ func (l *Lookup) Deposit(ctx context.Context, b *api.Bridge, tx block.Hash) (d a
 	return d, err
 }
 
-// ExternalTx implements [server.BridgeRoles].
+// ExternalTx implements a part of [server.Bridges].
 func (l *Lookup) ExternalTx(ctx context.Context, b *api.Bridge, w *api.Withdrawal) (tx string, err error) {
 	err = l.ask(ctx, b, func(ctx context.Context, c *evm.Client) error {
 		tx, err = ExternalTx(ctx, c, b, w)
@@ -113,7 +114,7 @@ func ExternalTx(ctx context.Context, c *evm.Client, b *api.Bridge, w *api.Withdr
 	return "", problems
 }
 
-// Statement implements [server.BridgeRoles].
+// Statement implements a part of [server.Bridges].
 func (l *Lookup) Statement(h block.Height) (api.Statement, error) {
 	if l.cfg.Approver == nil {
 		return api.Statement{}, api.NotFound("this node is no approver")

@@ -11,9 +11,6 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/catchup/repair"
-	"github.com/baton-ha/baton/node/internal/execution"
-	"github.com/baton-ha/baton/node/internal/reads"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
 )
@@ -153,13 +150,8 @@ func TestWithdrawalWithoutTheProcessorsKey(t *testing.T) {
 	for _, k := range w.approvers {
 		w.try(w.role("approver", k))
 	}
-	genesis, _, err := w.ex.Genesis(nil)
-	w.check(err)
 	for key, signs := range map[*ethsig.PrivateKey]bool{w.processor: true, testKey(t, 60): false} {
-		r := reads.New(reads.Config{
-			Final: execution.NewFinalChain(nil, genesis, w.st), Repairer: repair.New(repair.Config{}),
-			Orders: reads.SignOrders(key), Logger: zerolog.Nop(),
-		})
+		r := &Reader{node: w, payments: &paymentSigner{PrivateKey: key}, log: zerolog.Nop()}
 		got, err := r.Withdrawal(t.Context(), testBridge, 1, true)
 		if err != nil || got.State != api.WithdrawalApproved || (got.Order != nil) != signs {
 			t.Errorf("%+v, %v", got, err)

@@ -6,7 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // counts are those of one bridge since the start of the process.
@@ -37,7 +37,10 @@ func (r *Roles) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(prometheus.NewDesc("baton_"+name, help, labels, nil), kind, v, values...)
 	}
 	gauge := func(name, help string, v float64, bridge string) { emit(prometheus.GaugeValue, name, help, v, bridge) }
-	st := r.cfg.Chain.State()
+	st, err := ledger.Open(r.cfg.Chain.State())
+	if err != nil {
+		return // the loops log it
+	}
 	for i := range r.cfg.Links {
 		name := r.cfg.Links[i].Name
 		b, err := st.Bridge(name)
@@ -95,7 +98,7 @@ func oneIf(condition bool) float64 {
 
 // collectVotes sends the metrics that name listeners (PROTOCOL B28). They come from the state, so a listener cannot
 // hide its votes from the other nodes.
-func collectVotes(ch chan<- prometheus.Metric, st *chain.State, b *chain.Bridge) {
+func collectVotes(ch chan<- prometheus.Metric, st *ledger.State, b *ledger.Bridge) {
 	for _, key := range st.Listeners().PublicKeys {
 		address, _ := key.EVMAddress()
 		gauge := func(name, help string, v uint64) {
@@ -114,7 +117,7 @@ func collectVotes(ch chan<- prometheus.Metric, st *chain.State, b *chain.Bridge)
 
 // countOpen returns how many withdrawals are open and how many of them are ready, up to [paymentsInSight], and the
 // first id, 0 for none.
-func countOpen(st *chain.State, b *chain.Bridge) (open, ready int, first uint64, err error) {
+func countOpen(st *ledger.State, b *ledger.Bridge) (open, ready int, first uint64, err error) {
 	sets := st.BridgeSets(b)
 	list, err := st.Withdrawals(b.Name, 0, paymentsInSight)
 	for i := range list {

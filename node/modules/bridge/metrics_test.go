@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // named returns the values above 0 of a metric, by listener.
@@ -35,10 +36,10 @@ func TestLyingListenerIsNamed(t *testing.T) {
 	w.mine()
 	w.settle()
 	liar := w.listeners[0].Address().String()
-	lie := chain.BridgeEvent{
-		ID: 2, At: 1, Kind: chain.EventDeposit, Account: chain.PublicKey{9}, Amount: chain.NewAmount(5),
+	lie := ledger.BridgeEvent{
+		ID: 2, At: 1, Kind: ledger.EventDeposit, Account: chain.PublicKey{9}, Amount: chain.NewAmount(5),
 	}
-	w.must(w.listeners[0], chain.AttestMessage{Bridge: testBridge, Events: []chain.BridgeEvent{lie}})
+	w.must(w.listeners[0], ledger.AttestMessage{Bridge: testBridge, Events: []ledger.BridgeEvent{lie}})
 	if got := w.named("baton_bridge_listener_ahead"); len(got) != 1 || got[liar] != 1 {
 		t.Errorf("ahead: %v", got)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // The effects of a siege's actions. Many actions are refused, so the test counts what the chains show afterwards.
@@ -54,7 +55,7 @@ type sight struct {
 
 // contracts calls f for each contract that has had the funds, the oldest first.
 func (s *siege) contracts(f func(ethsig.Address, *evm.Client, *evm.Holdings)) {
-	for at := s.genesis.Bridges[0].Contract; !at.IsZero(); {
+	for at := ledger.Bridges(s.genesis)[0].Contract; !at.IsZero(); {
 		c := s.reader.At(at)
 		h, err := c.Holdings(s.Context(), []ethsig.Address{{}})
 		s.check(err)
@@ -167,10 +168,10 @@ func (s *siege) act(a action) {
 	case doRestart:
 		delete(s.running, s.pick(s.present().all()))
 	case doPause:
-		s.guard(chain.GuardPause)
+		s.guard(ledger.GuardPause)
 	case doStop:
 		if s.guardState().HeldUntil != 0 || amount%8 == 0 { // an early vote stops the next held payment
-			s.guard(chain.GuardStop)
+			s.guard(ledger.GuardStop)
 		}
 	case doChange:
 		s.changeBridge(amount)
@@ -196,8 +197,8 @@ func (s *siege) changeBridge(n uint64) {
 	case n%5 < 4:
 		s.move()
 	default:
-		limits := []chain.BridgeLimit{{Asset: "ETH", Limit: chain.NewAmount(n / 2)}}
-		s.order(s.present(), &chain.BridgeChange{Bridge: testBridge, Limits: limits})
+		limits := []ledger.BridgeLimit{{Asset: "ETH", Limit: chain.NewAmount(n / 2)}}
+		s.order(s.present(), &ledger.BridgeChange{Bridge: testBridge, Limits: limits})
 	}
 }
 

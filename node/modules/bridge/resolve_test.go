@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // The fee of an invented payment returns, and goes to the submitter that makes the real one.
@@ -18,13 +19,13 @@ func TestResolveTakesTheFeeBack(t *testing.T) {
 	for name, payer := range map[string]ethsig.Address{"to a thief": thief.Address(), "to nobody": {}} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorldWith(t, func(g *chain.Genesis) {
-				g.Bridges[0].Assets[0].MinWithdraw = chain.NewAmount(10)
-				g.Bridges[0].Assets[0].Fee = chain.NewAmount(4)
+				ledger.Bridges(g)[0].Assets[0].MinWithdraw = chain.NewAmount(10)
+				ledger.Bridges(g)[0].Assets[0].Fee = chain.NewAmount(4)
 			})
 			w.depositFor(0, w.user, 100)
 			w.settle(w.approvers...)
 			w.must(w.user, ethWithdrawal(w.user, 30))
-			w.lie(chain.BridgeEvent{Kind: chain.EventDone, Withdrawal: 1, Paid: true, Payer: payer})
+			w.lie(ledger.BridgeEvent{Kind: ledger.EventDone, Withdrawal: 1, Paid: true, Payer: payer})
 			w.watch(w.approvers...)
 			w.resolve(testKey(t, 72))
 			w.settle(w.approvers...)
@@ -41,12 +42,12 @@ func TestEventsOfTheFutureAreDisputed(t *testing.T) {
 	w.settle(w.approvers...)
 	l := w.roles("approver", w.approvers[0]).loops[1]
 	lie := func() error {
-		e := chain.BridgeEvent{
-			ID: w.bridge().Events + 1, At: w.head() + 5000, Kind: chain.EventDeposit, Account: accountOf(w.user),
+		e := ledger.BridgeEvent{
+			ID: w.bridge().Events + 1, At: w.head() + 5000, Kind: ledger.EventDeposit, Account: accountOf(w.user),
 			Amount: chain.NewAmount(5),
 		}
 		for _, k := range w.listeners[:quorum] {
-			w.must(k, chain.AttestMessage{Bridge: testBridge, Events: []chain.BridgeEvent{e}})
+			w.must(k, ledger.AttestMessage{Bridge: testBridge, Events: []ledger.BridgeEvent{e}})
 		}
 		return w.step(l)
 	}
@@ -64,12 +65,12 @@ func TestEventsOfTheFutureAreDisputed(t *testing.T) {
 // While a further bridge waits for the delay, the first one credits deposits, and no other change is accepted.
 func TestAddedBridgeDelaysNoOther(t *testing.T) {
 	w := newLimitedWorld(t)
-	base := chain.BridgeConfig{
+	base := ledger.BridgeConfig{
 		Name: "base", ChainID: devchain.ChainID, Contract: ethsig.Address{7}, PayGas: 300_000, Delay: 3600,
-		FeeAccount: chain.PublicKey{5}, Assets: []chain.BridgeAsset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}},
+		FeeAccount: chain.PublicKey{5}, Assets: []ledger.BridgeAsset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}},
 	}
-	w.check(w.change(&chain.BridgeChange{New: base}))
-	if w.change(&chain.BridgeChange{Bridge: testBridge, Contract: ethsig.Address{8}}) == nil {
+	w.check(w.change(&ledger.BridgeChange{New: base}))
+	if w.change(&ledger.BridgeChange{Bridge: testBridge, Contract: ethsig.Address{8}}) == nil {
 		t.Error("a move is accepted while another change waits")
 	}
 	w.submit()
@@ -138,7 +139,7 @@ func (w *world) burgle(more ...*ethsig.PrivateKey) *ethsig.PrivateKey {
 
 // prepareBurglary gives the thief an invented credit by way of a second account. It returns the vote that books the
 // loss to the user.
-func (w *world) prepareBurglary() (thief *ethsig.PrivateKey, m chain.ResolveMessage) {
+func (w *world) prepareBurglary() (thief *ethsig.PrivateKey, m ledger.ResolveMessage) {
 	w.Helper()
 	mule := testKey(w.T, 71)
 	thief = testKey(w.T, 70)
@@ -212,7 +213,7 @@ func TestResolveKeepsATakeBack(t *testing.T) {
 	w := newLimitedWorld(t)
 	w.rotate(testKey(t, 60), testKey(t, 61))
 	w.submit()
-	w.lie(chain.BridgeEvent{Kind: chain.EventConfigured, Version: 2})
+	w.lie(ledger.BridgeEvent{Kind: ledger.EventConfigured, Version: 2})
 	w.rotate(w.approvers...)
 	w.watch(w.approvers...)
 	w.resolve(testKey(t, 72))
@@ -233,7 +234,7 @@ func TestResolveHugeWithdrawal(t *testing.T) {
 	thief := testKey(t, 70)
 	half := chain.AmountFromBytes32([32]byte{8: 0x80}) // 2^191
 	for range 2 {
-		w.lie(chain.BridgeEvent{Kind: chain.EventDeposit, Account: accountOf(thief), Amount: half})
+		w.lie(ledger.BridgeEvent{Kind: ledger.EventDeposit, Account: accountOf(thief), Amount: half})
 	}
 	m := ethWithdrawal(thief, 0)
 	m.Amount, _ = half.Add(half)
@@ -247,13 +248,13 @@ func TestResolveHugeWithdrawal(t *testing.T) {
 // An added asset does not exist before its first deposit, and a divergence keeps that deposit out.
 func TestResolveWithAnUnusedToken(t *testing.T) {
 	w := newWorld(t)
-	w.check(w.change(&chain.BridgeChange{Bridge: testBridge, Assets: []chain.BridgeAsset{
+	w.check(w.change(&ledger.BridgeChange{Bridge: testBridge, Assets: []ledger.BridgeAsset{
 		{Asset: "GOLD", Token: ethsig.Address{0x60}, MinWithdraw: chain.NewAmount(1)},
 	}}))
 	w.settle(w.approvers...)
 	w.inventFor(w.user, 5)
 	w.watch(w.approvers...)
-	m := chain.ResolveMessage{
+	m := ledger.ResolveMessage{
 		Bridge: testBridge, History: w.bridge().History, Keep: w.bridge().Events - 1, LossAccount: accountOf(w.user),
 	}
 	for _, k := range append(w.approvers[:quorum:quorum], w.processor) {

@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -34,6 +35,10 @@ type Chain interface {
 	WaitHeight(ctx context.Context, h block.Height) (*chain.State, error)
 	// ConsistentState returns a state that includes everything that was final on any node before the call.
 	ConsistentState(ctx context.Context) (*chain.State, error)
+}
+
+// WithdrawalReader is the [Reader] of the node.
+type WithdrawalReader interface {
 	// Withdrawals returns open withdrawals. Ready withdrawals have the signed call for the contract.
 	Withdrawals(ctx context.Context, bridge string, q api.WithdrawalQuery, local bool) (api.Withdrawals, error)
 }
@@ -45,17 +50,17 @@ type Sender interface {
 
 // External is the contract of a bridge. Package evm implements it.
 type External interface {
-	Events(ctx context.Context, after, at uint64, limit int) ([]chain.BridgeEvent, error)
+	Events(ctx context.Context, after, at uint64, limit int) ([]ledger.BridgeEvent, error)
 	History(ctx context.Context, id, at uint64) ([32]byte, error)
 	PaidAll(ctx context.Context, ids []uint64) (map[uint64]bool, error)
 	Relay(ctx context.Context, id uint64, call []byte) (tx string, err error)
-	Configure(ctx context.Context, o *chain.ConfigureOrder) (tx string, err error)
+	Configure(ctx context.Context, o *ledger.ConfigureOrder) (tx string, err error)
 	GuardState(ctx context.Context) (evm.GuardState, error)
 	Waiting(ctx context.Context) (contract.Waiting, error)
 	Keys(ctx context.Context) (evm.Keys, error)
-	Guard(ctx context.Context, o *chain.GuardOrder) (tx string, err error)
+	Guard(ctx context.Context, o *ledger.GuardOrder) (tx string, err error)
 	Version(ctx context.Context) (uint64, error)
-	Check(ctx context.Context, b *chain.Bridge, sets chain.BridgeSets) error
+	Check(ctx context.Context, b *ledger.Bridge, sets ledger.BridgeSets) error
 	Balance(ctx context.Context, token, owner ethsig.Address) (chain.Amount, error)
 }
 
@@ -95,7 +100,9 @@ func (v *Voter) check(role string, set []ethsig.Address) error {
 // Config configures [Roles].
 type Config struct {
 	Chain Chain
-	Links []Link
+	// Withdrawals gives a submitter the signed calls.
+	Withdrawals WithdrawalReader
+	Links       []Link
 	// Listener and Approver are nil without the role.
 	Listener, Approver *Voter
 	// Submitter is the account on the external chains that pays for transactions, nil without the role.
@@ -133,7 +140,8 @@ func New(cfg Config) *Roles {
 		}
 		if cfg.Submitter != nil {
 			add("submitter", &submitter{
-				link: link, chain: cfg.Chain, payer: *cfg.Submitter, maxInFlight: paymentsInFlight,
+				withdrawals: r.cfg.Withdrawals,
+				link:        link, chain: cfg.Chain, payer: *cfg.Submitter, maxInFlight: paymentsInFlight,
 			})
 		}
 		if v := cfg.Listener; v != nil {
@@ -161,7 +169,7 @@ func (r *Roles) Run(ctx context.Context) {
 
 // stepper does the next thing that is missing, if there is one.
 type stepper interface {
-	step(ctx context.Context, b *chain.Bridge, st *chain.State) (pause, error)
+	step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (pause, error)
 }
 
 // pause is a wait for more work. It ends as soon as one of its conditions holds. The zero value means at once.
@@ -226,9 +234,13 @@ func (l *loop) rests() bool {
 // stepTimeout bounds a step, so that one that waits for other nodes is reported.
 const stepTimeout = time.Minute
 
-func (l *loop) once(ctx context.Context, st *chain.State) (pause, error) {
+func (l *loop) once(ctx context.Context, state *chain.State) (pause, error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
+	st, err := ledger.Open(state)
+	if err != nil {
+		return pause{}, err
+	}
 	b, err := st.Bridge(l.link.Name)
 	if err != nil {
 		return pause{}, err
@@ -250,7 +262,7 @@ func (l *loop) once(ctx context.Context, st *chain.State) (pause, error) {
 
 // follow connects the loop's link to the present contract of the bridge. A watcher follows only the moves that the
 // contracts have made: hacked processors and listeners could show it a quiet contract of their own (PROTOCOL B24).
-func (l *loop) follow(ctx context.Context, b *chain.Bridge) error {
+func (l *loop) follow(ctx context.Context, b *ledger.Bridge) error {
 	if l.link.Providers == nil || l.link.contract == b.Contract {
 		return nil
 	}
@@ -276,7 +288,7 @@ func (l *loop) follow(ctx context.Context, b *chain.Bridge) error {
 	return l.connect(b, holder)
 }
 
-func (l *loop) connect(b *chain.Bridge, to ethsig.Address) error {
+func (l *loop) connect(b *ledger.Bridge, to ethsig.Address) error {
 	if l.link.contract == to {
 		return nil
 	}
@@ -330,8 +342,12 @@ func (l *loop) wait(ctx context.Context, next pause, height block.Height) {
 		if err != nil || next.block { // the only errors are those of ctx
 			return
 		}
-		if b, err := st.Bridge(l.link.Name); err != nil || b.Events >= next.events {
+		bridges, err := ledger.Open(st)
+		if err != nil {
 			return // the next step reports the error
+		}
+		if b, err := bridges.Bridge(l.link.Name); err != nil || b.Events >= next.events {
+			return
 		}
 		height = st.Height()
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // Every step is done by a process that has just started. Funds get in and out once.
@@ -39,7 +40,7 @@ func TestFundsByRolesThatRememberNothing(t *testing.T) {
 	if eth, tok := w.balance(w.user, "ETH"), w.balance(w.user, "TOK"); eth != "70" || tok != "20" {
 		t.Errorf("the user has %s and %s", eth, tok)
 	}
-	if held := w.held(ethsig.Address{}, w.genesis.Bridges[0].Contract); held != "70" {
+	if held := w.held(ethsig.Address{}, ledger.Bridges(w.genesis)[0].Contract); held != "70" {
 		t.Errorf("the contract holds %s", held)
 	}
 }
@@ -67,7 +68,7 @@ func TestRolesSendNothingTwice(t *testing.T) {
 	for _, k := range w.listeners[:quorum] {
 		w.try(w.role("listener", k))
 	}
-	if _, err := late.once(t.Context(), old); err != nil {
+	if _, err := late.once(t.Context(), old.State); err != nil {
 		t.Errorf("a late listener: %v", err)
 	}
 	if w.balance(w.user, "ETH") != "105" {
@@ -99,11 +100,11 @@ func TestOneLyingListener(t *testing.T) {
 	if seen := honest.step.(*listener).seen.Load(); seen != 2 { // the first keys and the deposit
 		t.Errorf("the metrics have event %d as the newest, want 2", seen)
 	}
-	lie := chain.BridgeEvent{
-		ID: next, At: 1, Kind: chain.EventDeposit, Account: chain.PublicKey{9},
+	lie := ledger.BridgeEvent{
+		ID: next, At: 1, Kind: ledger.EventDeposit, Account: chain.PublicKey{9},
 		Amount: chain.NewAmount(1_000_000),
 	}
-	w.must(w.listeners[0], chain.AttestMessage{Bridge: testBridge, Events: []chain.BridgeEvent{lie}})
+	w.must(w.listeners[0], ledger.AttestMessage{Bridge: testBridge, Events: []ledger.BridgeEvent{lie}})
 	for _, k := range w.listeners[1:] {
 		w.try(w.role("listener", k))
 	}
@@ -122,14 +123,14 @@ func (w *world) invent() (thief ethsig.Address) {
 	w.settle(w.approvers...)
 	b := w.bridge()
 	key := testKey(w.T, 99)
-	lie := chain.BridgeEvent{
-		ID: b.Events + 1, At: b.At, Kind: chain.EventDeposit,
+	lie := ledger.BridgeEvent{
+		ID: b.Events + 1, At: b.At, Kind: ledger.EventDeposit,
 		Account: chain.EVMAccount(key.Address()), Amount: chain.NewAmount(90),
 	}
 	for _, k := range w.listeners[:quorum] {
-		w.must(k, chain.AttestMessage{Bridge: testBridge, Events: []chain.BridgeEvent{lie}})
+		w.must(k, ledger.AttestMessage{Bridge: testBridge, Events: []ledger.BridgeEvent{lie}})
 	}
-	w.must(key, chain.WithdrawMessage{Bridge: testBridge, To: key.Address(), Asset: "ETH", Amount: chain.NewAmount(90)})
+	w.must(key, ledger.WithdrawMessage{Bridge: testBridge, To: key.Address(), Asset: "ETH", Amount: chain.NewAmount(90)})
 	return key.Address()
 }
 
@@ -163,7 +164,7 @@ func TestEventOfAFutureBlock(t *testing.T) {
 	}
 	events[0].At = 1 << 40
 	for _, k := range w.listeners[:quorum] {
-		w.must(k, chain.AttestMessage{Bridge: testBridge, Events: events})
+		w.must(k, ledger.AttestMessage{Bridge: testBridge, Events: events})
 	}
 	w.withdraw(ethsig.Address{1}, "ETH", 90)
 	for _, l := range []*loop{w.role("approver", w.approvers[0]), w.role("listener", w.listeners[2])} {
@@ -244,7 +245,7 @@ func (w *world) reuseNumber() {
 // rotate replaces the approvers.
 func (w *world) rotate(approvers ...*ethsig.PrivateKey) {
 	w.Helper()
-	m := chain.RotateMessage{
+	m := ledger.RotateMessage{
 		Version: w.st.BridgeVersion() + 1, Processor: w.genesis.Processor.Bridge,
 		Listeners: w.genesis.Listeners,
 	}
@@ -252,10 +253,10 @@ func (w *world) rotate(approvers ...*ethsig.PrivateKey) {
 	for _, k := range approvers {
 		m.Approvers.PublicKeys = append(m.Approvers.PublicKeys, chain.EVMAccount(k.Address()))
 	}
-	digest := m.Digest(testChain, w.genesis.Bridge(testBridge))
+	digest := m.Digest(testChain, ledger.Bridges(w.genesis).Bridge(testBridge))
 	for _, k := range []*ethsig.PrivateKey{w.processor, w.listeners[0], w.listeners[1]} {
 		vote := m
-		vote.Signatures = []chain.RotateSignature{{Bridge: testBridge, Signature: k.Sign(digest)}}
+		vote.Signatures = []ledger.RotateSignature{{Bridge: testBridge, Signature: k.Sign(digest)}}
 		w.must(k, vote)
 	}
 }
@@ -357,7 +358,7 @@ func TestManyPayments(t *testing.T) {
 	late.link.Rank, late.link.Patience = 1, time.Hour
 	w.try(late)
 	w.mine()
-	if held := w.held(ethsig.Address{}, w.genesis.Bridges[0].Contract); held != fmt.Sprint(n) {
+	if held := w.held(ethsig.Address{}, ledger.Bridges(w.genesis)[0].Contract); held != fmt.Sprint(n) {
 		t.Errorf("the second submitter did not wait: the contract holds %s", held)
 	}
 	s := w.role("submitter", devchain.Key(3))
@@ -368,7 +369,7 @@ func TestManyPayments(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if held := w.held(ethsig.Address{}, w.genesis.Bridges[0].Contract); held != "0" {
+	if held := w.held(ethsig.Address{}, ledger.Bridges(w.genesis)[0].Contract); held != "0" {
 		t.Errorf("the contract still holds %s after 5 blocks", held)
 	}
 }
@@ -376,7 +377,7 @@ func TestManyPayments(t *testing.T) {
 // stepperFunc counts its calls.
 type stepperFunc func() (pause, error)
 
-func (f stepperFunc) step(context.Context, *chain.Bridge, *chain.State) (pause, error) { return f() }
+func (f stepperFunc) step(context.Context, *ledger.Bridge, *ledger.State) (pause, error) { return f() }
 
 // growing is a chain that gets blocks.
 type growing struct {
@@ -389,7 +390,7 @@ func (g growing) WaitHeight(ctx context.Context, h block.Height) (*chain.State, 
 		select {
 		case got := <-g.heights:
 			if got >= h {
-				return g.st, nil
+				return g.st.State, nil
 			}
 		case <-ctx.Done():
 			return nil, ctx.Err()

@@ -17,6 +17,7 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // siegeDelay is the delay of a siege's contracts. Time passes in steps of tick, so no order comes in the last seconds
@@ -75,8 +76,8 @@ func newSiege(t *testing.T, seed uint64, delay time.Duration) *siege {
 	}
 	s.world = newWorldWith(t, func(g *chain.Genesis) {
 		if delay > 0 {
-			g.Bridges[0].Delay = uint32(delay / time.Second)
-			g.Bridges[0].Assets[0].Limit = chain.NewAmount(30)
+			ledger.Bridges(g)[0].Delay = uint32(delay / time.Second)
+			ledger.Bridges(g)[0].Assets[0].Limit = chain.NewAmount(30)
 		}
 	})
 	s.reader = s.client(nil)
@@ -195,14 +196,14 @@ func (s *siege) groups(n int) []*ethsig.PrivateKey {
 }
 
 // order has two groups vote for keys, and for a change if that is not nil.
-func (s *siege) order(next keyring, change *chain.BridgeChange) {
-	m := chain.RotateMessage{
+func (s *siege) order(next keyring, change *ledger.BridgeChange) {
+	m := ledger.RotateMessage{
 		Version: s.st.BridgeVersion() + 1, Processor: accountOf(next.processor), Listeners: signerSet(next.listeners),
 		Approvers: signerSet(next.approvers), Change: change,
 	}
 	digest := m.Digest(testChain, &s.bridge().BridgeConfig)
 	for _, k := range s.groups(2) {
-		m.Signatures = []chain.RotateSignature{{Bridge: testBridge, Signature: k.Sign(digest)}}
+		m.Signatures = []ledger.RotateSignature{{Bridge: testBridge, Signature: k.Sign(digest)}}
 		s.attempt(k, m)
 	}
 	s.adoptKeys()
@@ -236,11 +237,11 @@ func (s *siege) move() {
 	s.heirs = append(s.heirs, h)
 	s.call(h.key, nil, 0, h.data)
 	s.mine()
-	s.order(s.present(), &chain.BridgeChange{Bridge: testBridge, Contract: h.address()})
+	s.order(s.present(), &ledger.BridgeChange{Bridge: testBridge, Contract: h.address()})
 }
 
 // guard has as many groups vote as the action needs.
-func (s *siege) guard(action chain.GuardAction) {
+func (s *siege) guard(action ledger.GuardAction) {
 	g := s.guardState()
 	for _, k := range s.groups(action.Groups()) {
 		s.attempt(k, s.st.GuardVote(s.bridge(), action, g.Round(action), k))
@@ -264,7 +265,7 @@ func (s *siege) repair() {
 		s.work()
 	}
 	if s.paused() {
-		s.guard(chain.GuardResume)
+		s.guard(ledger.GuardResume)
 		s.work()
 	}
 }
@@ -273,7 +274,7 @@ func (s *siege) repair() {
 type censor struct{ signatures map[uint64][]byte }
 
 func (c censor) Send(_ context.Context, messages ...json.RawMessage) (api.Receipt, error) {
-	var m struct{ Withdrawals []chain.ApprovedWithdrawal }
+	var m struct{ Withdrawals []ledger.ApprovedWithdrawal }
 	err := json.Unmarshal(messages[0], &m)
 	for _, w := range m.Withdrawals {
 		c.signatures[w.ID] = w.Signature[:]
@@ -305,7 +306,7 @@ func (s *siege) hoard() {
 		if liar.Address().Compare(honest.Address()) > 0 {
 			slices.Reverse(pair)
 		}
-		order := &chain.PaymentOrder{Withdrawal: w, Signatures: slices.Concat(own[:], pair[0], pair[1])}
+		order := &ledger.PaymentOrder{Withdrawal: w, Signatures: slices.Concat(own[:], pair[0], pair[1])}
 		s.hoarded = append(s.hoarded, hoardedCall{s.bridge().Contract, contract.Withdraw(order)})
 	}
 }
@@ -324,16 +325,16 @@ func (s *siege) spendHoard() {
 // lieAlone uses the attacker's keys of each group, which are too few.
 func (s *siege) lieAlone(thief *ethsig.PrivateKey, amount uint64) {
 	b := s.bridge()
-	e := chain.BridgeEvent{
-		ID: b.Events + 1, At: b.At, Kind: chain.EventDeposit, Account: accountOf(thief),
+	e := ledger.BridgeEvent{
+		ID: b.Events + 1, At: b.At, Kind: ledger.EventDeposit, Account: accountOf(thief),
 		Amount: chain.NewAmount(amount),
 	}
-	s.attempt(s.listeners[0], chain.AttestMessage{Bridge: testBridge, Events: []chain.BridgeEvent{e}})
-	m := chain.ResolveMessage{
+	s.attempt(s.listeners[0], ledger.AttestMessage{Bridge: testBridge, Events: []ledger.BridgeEvent{e}})
+	m := ledger.ResolveMessage{
 		Bridge: testBridge, Resolutions: b.Resolutions, History: b.History, LossAccount: accountOf(s.users[0]),
 	}
 	for _, k := range []*ethsig.PrivateKey{s.listeners[0], s.approvers[0], s.processor} {
-		s.attempt(k, chain.DisputeMessage{Bridge: testBridge, Resolutions: b.Resolutions, Diverged: amount%2 == 0})
+		s.attempt(k, ledger.DisputeMessage{Bridge: testBridge, Resolutions: b.Resolutions, Diverged: amount%2 == 0})
 		s.attempt(k, m)
 	}
 	if s.bridge().Resolutions != b.Resolutions {
@@ -344,16 +345,16 @@ func (s *siege) lieAlone(thief *ethsig.PrivateKey, amount uint64) {
 // lieAsQuorum has a quorum of the listeners invent an event, and the thieves withdraw.
 func (s *siege) lieAsQuorum(thief *ethsig.PrivateKey, amount uint64) {
 	b := s.bridge()
-	e := chain.BridgeEvent{Kind: chain.EventDeposit, Account: accountOf(thief), Amount: chain.NewAmount(amount)}
+	e := ledger.BridgeEvent{Kind: ledger.EventDeposit, Account: accountOf(thief), Amount: chain.NewAmount(amount)}
 	if amount%4 == 1 && (s.keysWait() || b.Version < s.st.BridgeVersion()) {
-		e = chain.BridgeEvent{Kind: chain.EventConfigured, Version: b.Version + 1}
+		e = ledger.BridgeEvent{Kind: ledger.EventConfigured, Version: b.Version + 1}
 	} else if amount%3 == 0 {
-		e = chain.BridgeEvent{Kind: chain.EventDone, Withdrawal: b.NextWithdrawal - 1, Paid: amount%2 == 0}
+		e = ledger.BridgeEvent{Kind: ledger.EventDone, Withdrawal: b.NextWithdrawal - 1, Paid: amount%2 == 0}
 	}
 	e.ID = b.Events + 1
 	e.At = b.At
 	for _, k := range s.listeners[:quorum] {
-		s.attempt(k, chain.AttestMessage{Bridge: testBridge, Events: []chain.BridgeEvent{e}})
+		s.attempt(k, ledger.AttestMessage{Bridge: testBridge, Events: []ledger.BridgeEvent{e}})
 	}
 	_ = s.transfer(thief, s.pick(s.thieves), 1+amount/2) // it may have nothing
 	for _, k := range s.thieves {

@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // forge installs a snapshot in which the thief has a copy of the account of a user.
@@ -42,9 +43,7 @@ func (w *world) forge(user, thief *ethsig.PrivateKey) {
 	if err != nil {
 		w.Fatal(err)
 	}
-	if w.st, err = chain.LoadState(store, cp.Root, cp.RootNode, w.st.Height(), cp.Hash, w.st.TimeMs()); err != nil {
-		w.Fatal(err)
-	}
+	w.setState(chain.LoadState(store, cp.Root, cp.RootNode, w.st.Height(), cp.Hash, w.st.TimeMs()))
 	w.unexecuted = errors.New("the state is from a snapshot")
 }
 
@@ -56,7 +55,7 @@ func (w *world) stealInSnapshot() string {
 	w.settle(w.approvers...)
 	thief := testKey(w.T, 66)
 	w.forge(w.user, thief)
-	w.must(thief, chain.WithdrawMessage{
+	w.must(thief, ledger.WithdrawMessage{
 		Bridge: testBridge, To: thief.Address(), Asset: "ETH", Amount: chain.NewAmount(90),
 	})
 	for _, k := range w.approvers[:quorum] {

@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 const (
@@ -30,9 +31,10 @@ const (
 
 // submitter sends signed payments to the contract. It repeats each one until the withdrawal is closed.
 type submitter struct {
-	link  *Link
-	chain Chain
-	payer ethsig.Address
+	withdrawals WithdrawalReader
+	link        *Link
+	chain       Chain
+	payer       ethsig.Address
 	// maxInFlight is how many payments may be in flight.
 	maxInFlight int
 	// payments has the ready withdrawals. After a restart the delay of Link.Rank begins again.
@@ -53,7 +55,7 @@ type payment struct {
 // balanceEvery is how often a submitter reads its balance, for the metrics.
 const balanceEvery = time.Minute
 
-func (s *submitter) step(ctx context.Context, b *chain.Bridge, st *chain.State) (pause, error) {
+func (s *submitter) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (pause, error) {
 	if time.Since(s.balanceAt) > balanceEvery {
 		wei, err := s.link.External.Balance(ctx, ethsig.Address{}, s.payer)
 		if err != nil {
@@ -85,13 +87,13 @@ func (s *submitter) step(ctx context.Context, b *chain.Bridge, st *chain.State) 
 
 // guard sends an order to pause, stop or resume, if the chain has one for the contract's round. It returns true while
 // that is on its way: no payment may overtake it.
-func (s *submitter) guard(ctx context.Context, b *chain.Bridge, st *chain.State, g *evm.GuardState) (bool, error) {
-	for _, action := range chain.GuardActions() {
+func (s *submitter) guard(ctx context.Context, b *ledger.Bridge, st *ledger.State, g *evm.GuardState) (bool, error) {
+	for _, action := range ledger.GuardActions() {
 		order, err := st.GuardOrder(b.Name, action, g.Round(action))
 		if err != nil {
 			return false, err
 		}
-		if order == nil || action == chain.GuardStop && g.HeldUntil == 0 {
+		if order == nil || action == ledger.GuardStop && g.HeldUntil == 0 {
 			continue // a group must not use up the gas with stops of nothing
 		}
 		_, err = s.link.External.Guard(ctx, order)
@@ -108,7 +110,7 @@ func (s *submitter) guard(ctx context.Context, b *chain.Bridge, st *chain.State,
 
 // configure sends new keys to the contract: once to announce them, and again after the delay. It returns true while
 // payments have to wait, because the chain has keys that the contract does not have in any block.
-func (s *submitter) configure(ctx context.Context, b *chain.Bridge, st *chain.State) (bool, error) {
+func (s *submitter) configure(ctx context.Context, b *ledger.Bridge, st *ledger.State) (bool, error) {
 	if order, err := st.ConfigureOrder(b); err != nil || order == nil {
 		return false, err
 	}
@@ -130,13 +132,13 @@ func (s *submitter) configure(ctx context.Context, b *chain.Bridge, st *chain.St
 }
 
 // ready returns the open withdrawals that a quorum has approved, by id.
-func (s *submitter) ready(b *chain.Bridge, st *chain.State) ([]chain.Withdrawal, error) {
+func (s *submitter) ready(b *ledger.Bridge, st *ledger.State) ([]ledger.Withdrawal, error) {
 	sets := st.BridgeSets(b)
 	open, err := st.Withdrawals(b.Name, 0, paymentsInSight)
 	if err != nil {
 		return nil, err
 	}
-	ready := slices.DeleteFunc(open, func(w chain.Withdrawal) bool { return !approved(&w, &sets) || frozen(b, &w) })
+	ready := slices.DeleteFunc(open, func(w ledger.Withdrawal) bool { return !approved(&w, &sets) || frozen(b, &w) })
 	payments := make(map[uint64]*payment, len(ready))
 	first := time.Now().Add(time.Duration(s.link.Rank) * s.link.Patience)
 	for i := range ready {
@@ -150,7 +152,7 @@ func (s *submitter) ready(b *chain.Bridge, st *chain.State) ([]chain.Withdrawal,
 }
 
 // due returns the signed payments to send now: those in flight, and as many new ones as there is room for.
-func (s *submitter) due(ctx context.Context, b *chain.Bridge, ready []chain.Withdrawal) ([]api.Withdrawal, error) {
+func (s *submitter) due(ctx context.Context, b *ledger.Bridge, ready []ledger.Withdrawal) ([]api.Withdrawal, error) {
 	ids := make([]uint64, len(ready))
 	for i := range ready {
 		ids[i] = ready[i].ID
@@ -160,7 +162,7 @@ func (s *submitter) due(ctx context.Context, b *chain.Bridge, ready []chain.With
 		return nil, fmt.Errorf("ask for payments: %w", err)
 	}
 	var chosen []uint64
-	var waiting []*chain.Withdrawal
+	var waiting []*ledger.Withdrawal
 	now := time.Now()
 	for i, id := range ids {
 		switch p := s.payments[id]; {
@@ -179,7 +181,7 @@ func (s *submitter) due(ctx context.Context, b *chain.Bridge, ready []chain.With
 		for run < len(chosen) && chosen[run] == chosen[run-1]+1 {
 			run++
 		}
-		page, err := s.chain.Withdrawals(ctx, b.Name, api.WithdrawalQuery{After: chosen[0] - 1, Limit: run}, true)
+		page, err := s.withdrawals.Withdrawals(ctx, b.Name, api.WithdrawalQuery{After: chosen[0] - 1, Limit: run}, true)
 		if err != nil {
 			return nil, fmt.Errorf("read signed payments: %w", err)
 		}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // turns chooses the next payments (PROTOCOL B18). Every second one is the oldest, so each has its turn. The others go
@@ -12,8 +13,8 @@ import (
 type turns struct{ taken int }
 
 // choose returns the ids of at most n withdrawals. waiting is sorted by id.
-func (t *turns) choose(b *chain.Bridge, waiting []*chain.Withdrawal, n int) []uint64 {
-	lists := [2][]*chain.Withdrawal{waiting, waiting}
+func (t *turns) choose(b *ledger.Bridge, waiting []*ledger.Withdrawal, n int) []uint64 {
+	lists := [2][]*ledger.Withdrawal{waiting, waiting}
 	if len(waiting) > n {
 		lists[0] = fairOrder(b, waiting)
 	}
@@ -33,7 +34,7 @@ func (t *turns) choose(b *chain.Bridge, waiting []*chain.Withdrawal, n int) []ui
 
 // fairOrder sorts by the number of earlier withdrawals of the same account, and then by the amount in multiples of its
 // asset's smallest withdrawal.
-func fairOrder(b *chain.Bridge, waiting []*chain.Withdrawal) []*chain.Withdrawal {
+func fairOrder(b *ledger.Bridge, waiting []*ledger.Withdrawal) []*ledger.Withdrawal {
 	number := func(a chain.Amount) float64 {
 		f, _ := a.Big().Float64()
 		return f
@@ -52,7 +53,7 @@ func fairOrder(b *chain.Bridge, waiting []*chain.Withdrawal) []*chain.Withdrawal
 		places[w.ID] = place{count[w.Account], (number(w.Amount) + number(w.Fee)) / least[w.Asset]}
 		count[w.Account]++
 	}
-	return slices.SortedFunc(slices.Values(waiting), func(x, y *chain.Withdrawal) int {
+	return slices.SortedFunc(slices.Values(waiting), func(x, y *ledger.Withdrawal) int {
 		p, q := places[x.ID], places[y.ID]
 		return cmp.Or(cmp.Compare(p.earlier, q.earlier), cmp.Compare(q.size, p.size), cmp.Compare(x.ID, y.ID))
 	})

@@ -9,9 +9,9 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // watcher reports what waits in the contract: a delay helps only if somebody notices it, and a thief sends orders to
@@ -33,7 +33,7 @@ type watcher struct {
 // rereadWaiting is how often a watcher reads the logs of waiting orders while the contract's guard state is unchanged.
 const rereadWaiting = time.Minute
 
-func (w *watcher) step(ctx context.Context, b *chain.Bridge, st *chain.State) (pause, error) {
+func (w *watcher) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (pause, error) {
 	now, err := w.link.External.GuardState(ctx)
 	if err != nil {
 		return pause{}, fmt.Errorf("ask for pauses and delays: %w", err)
@@ -61,7 +61,7 @@ func (w *watcher) step(ctx context.Context, b *chain.Bridge, st *chain.State) (p
 
 // compareOrders counts the waiting orders that the chain does not have. Otherwise a thief could hide behind an honest
 // order, whose alarm the operators have seen already.
-func (w *watcher) compareOrders(ctx context.Context, b *chain.Bridge, st *chain.State) error {
+func (w *watcher) compareOrders(ctx context.Context, b *ledger.Bridge, st *ledger.State) error {
 	if time.Since(w.readAt) > rereadWaiting {
 		waiting, err := w.link.External.Waiting(ctx)
 		if err != nil {
@@ -102,7 +102,7 @@ func (w *watcher) compareOrders(ctx context.Context, b *chain.Bridge, st *chain.
 
 // compareKeys notes if the contract has keys, a version of them or a successor that the chain does not have, or if
 // only the chain has moved. Then payments or the next rotation fail.
-func (w *watcher) compareKeys(ctx context.Context, b *chain.Bridge, st *chain.State) error {
+func (w *watcher) compareKeys(ctx context.Context, b *ledger.Bridge, st *ledger.State) error {
 	sets := st.BridgeSets(b)
 	keys, err := w.link.External.Keys(ctx)
 	if err != nil {
@@ -129,10 +129,10 @@ func (w *watcher) compareKeys(ctx context.Context, b *chain.Bridge, st *chain.St
 }
 
 // activateKeys comes last in a step: hacked processors must not keep the watcher from the contract.
-func (w *watcher) activateKeys(ctx context.Context, st *chain.State) error {
+func (w *watcher) activateKeys(ctx context.Context, st *ledger.State) error {
 	pending, err := st.PendingKeys()
 	if err == nil && pending != nil && w.voter != nil && time.Now().After(pending.Due) {
-		err = send(ctx, w.voter.Sender, chain.ActivateKeysMessage{})
+		err = send(ctx, w.voter.Sender, ledger.ActivateKeysMessage{})
 	}
 	if err != nil && !redundant(err) {
 		return fmt.Errorf("activate new keys: %w", err)

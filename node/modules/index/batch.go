@@ -11,6 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // batch holds the rows of some blocks.
@@ -113,15 +114,15 @@ func isHex(text string) bool { return strings.Trim(text, "0123456789abcdef") == 
 // addEvent adds what an event of the chain itself means for balances and withdrawals.
 func (b *batch) addEvent(e block.Event, height, index int64) error {
 	switch e.Type {
-	case chain.EventBridgeWithdrawal:
+	case ledger.EventBridgeWithdrawal:
 		row, err := withdrawalRow(e, height, "open")
 		b.opened.add(row...)
 		return err
-	case chain.EventBridgePaid:
+	case ledger.EventBridgePaid:
 		return b.updateWithdrawal(e, height, "paid")
-	case chain.EventBridgeReturned:
+	case ledger.EventBridgeReturned:
 		return b.updateWithdrawal(e, height, "returned")
-	case chain.EventBridgeReopened:
+	case ledger.EventBridgeReopened:
 		return b.updateWithdrawal(e, nil, "open")
 	}
 	if !chain.IsMovement(e.Type) {
@@ -133,7 +134,7 @@ func (b *batch) addEvent(e block.Event, height, index int64) error {
 
 // withdrawalRow returns the row of the withdrawal of an event. Its first two values are the primary key.
 func withdrawalRow(e block.Event, height any, state string) ([]any, error) {
-	var w chain.BridgeEventFields
+	var w ledger.BridgeEventFields
 	if err := json.Unmarshal(e.Fields, &w); err != nil {
 		return nil, err
 	}

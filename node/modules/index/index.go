@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/base"
 	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/server"
 )
 
 // Config configures an Index.
@@ -41,7 +42,7 @@ type Node interface {
 	Final(ctx context.Context, h block.Height) (block.Final, error)
 	ReadIndex(ctx context.Context) (block.Height, error)
 	Status() api.Status
-	SetIndex(base.Index) error
+	AddService(base.Service) error
 }
 
 // Index reads an SQL database of the chain, and writes it if it has a Config.Writer. It is safe for concurrent use.
@@ -62,7 +63,11 @@ type Index struct {
 	caughtUp time.Time
 }
 
-var _ base.Index = (*Index)(nil)
+var _ interface {
+	base.Service
+	server.Index
+	health.Source
+} = (*Index)(nil)
 
 // Attach gives a node an index. Call it before the node runs: the node then runs the index, reports its problems, and
 // closes it. Attach does not connect to the database. It returns an error for an invalid Config.Database.
@@ -84,7 +89,7 @@ func Attach(node Node, cfg Config) error {
 	if x.writes() {
 		x.chain.KeepBlocksAbove(0) // until the cursor is known
 	}
-	return node.SetIndex(x)
+	return node.AddService(x)
 }
 
 // sessionName returns the name by which the writers of a chain find each other's sessions in PostgreSQL.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // openingRows is how many opening balances are in memory at a time.
@@ -169,7 +170,11 @@ func writeOpening(ctx context.Context, tx *writeTx, b *batch, st *chain.State, f
 }
 
 // addOpenWithdrawals adds the withdrawals of a state that were opened up to a height.
-func (b *batch) addOpenWithdrawals(st *chain.State, upTo block.Height) error {
+func (b *batch) addOpenWithdrawals(state *chain.State, upTo block.Height) error {
+	st, err := ledger.Open(state)
+	if err != nil {
+		return err
+	}
 	bridges, err := st.Bridges()
 	if err != nil {
 		return err

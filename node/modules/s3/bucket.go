@@ -11,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 // partBytes is the size of the parts of an upload, and the memory that an upload needs.
@@ -39,7 +40,7 @@ func open(url string, o Options, log zerolog.Logger, idle time.Duration, partByt
 	if err != nil {
 		return nil, fmt.Errorf("endpoint: %w", err)
 	}
-	if err := CheckRegion(o.Region); err != nil {
+	if err := settings.CheckRegion(o.Region); err != nil {
 		return nil, fmt.Errorf("region: %w", err)
 	}
 	creds, err := o.credentials()

@@ -6,6 +6,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // args reads the arguments of a call.
@@ -52,7 +53,7 @@ func (a *args) bytes(i int) []byte {
 }
 
 // sets reads the struct that begins at word i.
-func (a *args) sets(i int) chain.BridgeSets {
+func (a *args) sets(i int) ledger.BridgeSets {
 	list := func(field int) (members []ethsig.Address) {
 		at := i + a.offset(i+field)
 		for n := range a.small(at) {
@@ -68,7 +69,7 @@ func (a *args) sets(i int) chain.BridgeSets {
 	for n := range a.small(at) {
 		limits = append(limits, a.Amount(at+1+n))
 	}
-	return chain.BridgeSets{
+	return ledger.BridgeSets{
 		Processor: a.Address(i), ListenerQuorum: int(uint16(a.Uint(i + 1))), ApproverQuorum: int(uint16(a.Uint(i + 2))),
 		PayGas:    uint32(a.Uint(i + 3)),
 		Delay:     uint32(a.Uint(i + 4)),

@@ -9,6 +9,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 type role byte
@@ -23,7 +24,7 @@ const (
 type bridge struct {
 	address   ethsig.Address
 	chainHash [32]byte
-	sets      chain.BridgeSets
+	sets      ledger.BridgeSets
 	setsHash  [32]byte
 	roles     map[ethsig.Address]role
 	version   uint64
@@ -58,7 +59,7 @@ func deploy(address ethsig.Address, data []byte) (*bridge, func() ethwire.Log, e
 	return b, apply, err
 }
 
-func (b *bridge) call(l *ledger, sender ethsig.Address, value chain.Amount, data []byte) (func(), error) {
+func (b *bridge) call(l *accounting, sender ethsig.Address, value chain.Amount, data []byte) (func(), error) {
 	a := decodeCall(data)
 	var apply func() ethwire.Log
 	var err error
@@ -71,13 +72,13 @@ func (b *bridge) call(l *ledger, sender ethsig.Address, value chain.Amount, data
 		return nil, errRefused
 	case a.is("withdraw(uint64,address,address,uint256,bytes)"):
 		apply, err = b.withdraw(l, sender,
-			&chain.Withdrawal{ID: a.Uint(0), Token: a.Address(1), To: a.Address(2), Amount: a.Amount(3)}, a.bytes(4))
+			&ledger.Withdrawal{ID: a.Uint(0), Token: a.Address(1), To: a.Address(2), Amount: a.Amount(3)}, a.bytes(4))
 	case a.is("configure((address,uint16,uint16,uint32,uint32,address[],address[],address[],uint256[]),bytes)"):
 		apply, err = b.configure(l, a.sets(a.offset(0)), a.bytes(1), a.Failed)
 	case a.is(contract.MoveSignature):
 		apply, err = b.move(l, a.sets(a.offset(0)), a.Address(1), a.bytes(2))
 	case a.is("guard(uint8,bytes)") && a.Uint(0) < 256:
-		apply, err = b.guard(l.now, chain.GuardAction(a.Uint(0)), a.bytes(1))
+		apply, err = b.guard(l.now, ledger.GuardAction(a.Uint(0)), a.bytes(1))
 	default:
 		return nil, errRefused
 	}
@@ -93,7 +94,7 @@ func (b *bridge) call(l *ledger, sender ethsig.Address, value chain.Amount, data
 	}, nil
 }
 
-func (b *bridge) deposit(l *ledger, sender ethsig.Address, value chain.Amount, account chain.PublicKey,
+func (b *bridge) deposit(l *accounting, sender ethsig.Address, value chain.Amount, account chain.PublicKey,
 	asset ethsig.Address, amount chain.Amount,
 ) (func() ethwire.Log, error) {
 	expected := amount
@@ -129,11 +130,11 @@ func (b *bridge) deposit(l *ledger, sender ethsig.Address, value chain.Amount, a
 		if !asset.IsZero() {
 			l.allowed[allowance{sender, b.address}] = rest
 		}
-		return b.record(chain.BridgeEvent{Kind: chain.EventDeposit, Account: account, Token: asset, Amount: amount})
+		return b.record(ledger.BridgeEvent{Kind: ledger.EventDeposit, Account: account, Token: asset, Amount: amount})
 	}, nil
 }
 
-func (b *bridge) withdraw(l *ledger, sender ethsig.Address, w *chain.Withdrawal,
+func (b *bridge) withdraw(l *accounting, sender ethsig.Address, w *ledger.Withdrawal,
 	signatures []byte,
 ) (func() ethwire.Log, error) {
 	if b.isPaid(w.ID) {
@@ -182,11 +183,11 @@ func (b *bridge) withdraw(l *ledger, sender ethsig.Address, w *chain.Withdrawal,
 		if paid && !held {
 			b.quotas[w.Token] = after
 		}
-		return b.record(chain.BridgeEvent{Kind: chain.EventDone, Withdrawal: w.ID, Paid: paid, Payer: sender})
+		return b.record(ledger.BridgeEvent{Kind: ledger.EventDone, Withdrawal: w.ID, Paid: paid, Payer: sender})
 	}, nil
 }
 
-func (b *bridge) configure(l *ledger, next chain.BridgeSets, signatures []byte,
+func (b *bridge) configure(l *accounting, next ledger.BridgeSets, signatures []byte,
 	failed bool,
 ) (func() ethwire.Log, error) {
 	if failed {
@@ -205,7 +206,7 @@ func (b *bridge) configure(l *ledger, next chain.BridgeSets, signatures []byte,
 	return b.configureTo(next, false)
 }
 
-func (b *bridge) configureTo(s chain.BridgeSets, failed bool) (func() ethwire.Log, error) {
+func (b *bridge) configureTo(s ledger.BridgeSets, failed bool) (func() ethwire.Log, error) {
 	if failed || s.Processor.IsZero() || s.PayGas == 0 || s.ListenerQuorum == 0 ||
 		s.ListenerQuorum > len(s.Listeners) ||
 		s.ApproverQuorum == 0 || s.ApproverQuorum > len(s.Approvers) || len(s.Limits) != len(s.Tokens) {
@@ -229,7 +230,7 @@ func (b *bridge) configureTo(s chain.BridgeSets, failed bool) (func() ethwire.Lo
 		b.setsHash = s.Hash()
 		b.roles = roles
 		b.keysAt = 0
-		return b.record(chain.BridgeEvent{Kind: chain.EventConfigured, Version: b.version, Sets: b.setsHash})
+		return b.record(ledger.BridgeEvent{Kind: ledger.EventConfigured, Version: b.version, Sets: b.setsHash})
 	}, nil
 }
 
@@ -237,7 +238,7 @@ func (b *bridge) domain() *contract.Domain {
 	return &contract.Domain{ChainID: ChainID, Contract: b.address, ChainHash: b.chainHash}
 }
 
-func (b *bridge) record(e chain.BridgeEvent) ethwire.Log {
+func (b *bridge) record(e ledger.BridgeEvent) ethwire.Log {
 	b.events++
 	e.ID = b.events
 	b.history = e.Extend(b.history)

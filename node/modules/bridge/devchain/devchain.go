@@ -66,13 +66,13 @@ type Chain struct {
 	config Config
 	file   *os.File
 
-	mu     sync.Mutex
-	number uint64        // of the newest block
-	now    uint64        // time of the newest block, in Unix seconds
-	ahead  time.Duration // of the machine's clock
-	blocks []block       // those with transactions
-	ledger *ledger
-	pool   []*signedTx // in the order of arrival
+	mu         sync.Mutex
+	number     uint64        // of the newest block
+	now        uint64        // time of the newest block, in Unix seconds
+	ahead      time.Duration // of the machine's clock
+	blocks     []block       // those with transactions
+	accounting *accounting
+	pool       []*signedTx // in the order of arrival
 }
 
 type block struct {
@@ -100,7 +100,7 @@ func New(config Config) (*Chain, error) {
 			return nil, fmt.Errorf("the file of the chain: %w", err)
 		}
 	}
-	c.ledger = replay(c.blocks)
+	c.accounting = replay(c.blocks)
 	return c, nil
 }
 
@@ -151,14 +151,14 @@ func (c *Chain) Skip(d time.Duration) {
 
 func (c *Chain) mine(seconds uint64) error {
 	c.now = max(c.now, seconds)
-	c.ledger.now = c.now
+	c.accounting.now = c.now
 	b := block{number: c.number + 1, time: c.now}
 	for included := true; included; {
 		included = false
 		c.pool = slices.DeleteFunc(c.pool, func(t *signedTx) bool {
-			next := c.ledger.nonces[t.sender]
+			next := c.accounting.nonces[t.sender]
 			if t.Nonce == next {
-				c.ledger.execute(t, b.number)
+				c.accounting.execute(t, b.number)
 				b.txs, included = append(b.txs, t), true
 			}
 			return t.Nonce <= next
@@ -189,12 +189,12 @@ func (c *Chain) Reorg(depth uint64, forget bool) error {
 		c.pool = append(removed, c.pool...)
 	}
 	c.blocks = slices.Clone(c.blocks[:at])
-	c.ledger = replay(c.blocks)
-	c.ledger.now = c.now
+	c.accounting = replay(c.blocks)
+	c.accounting.now = c.now
 	return c.write(block{number: first})
 }
 
-func replay(blocks []block) *ledger {
+func replay(blocks []block) *accounting {
 	l := newLedger()
 	for _, b := range blocks {
 		l.now = b.time
@@ -206,10 +206,10 @@ func replay(blocks []block) *ledger {
 }
 
 // after returns the state after a block.
-func (c *Chain) after(number uint64) *ledger {
+func (c *Chain) after(number uint64) *accounting {
 	at := slices.IndexFunc(c.blocks, func(b block) bool { return b.number > number })
 	if at < 0 {
-		return c.ledger
+		return c.accounting
 	}
 	return replay(c.blocks[:at])
 }
@@ -224,10 +224,10 @@ func (c *Chain) add(raw []byte) (ethwire.Hash, error) {
 	switch {
 	case tx.ChainID != ChainID:
 		return t.hash, errors.New("invalid chain id for signer")
-	case tx.Nonce < c.ledger.nonces[sender]:
+	case tx.Nonce < c.accounting.nonces[sender]:
 		return t.hash, errors.New("nonce too low")
 	}
-	if _, ok := c.ledger.balances[holding{owner: sender}].Sub(amountOf(tx.Value)); !ok {
+	if _, ok := c.accounting.balances[holding{owner: sender}].Sub(amountOf(tx.Value)); !ok {
 		return t.hash, errInsufficient
 	}
 	for i, old := range c.pool {
@@ -252,7 +252,7 @@ func raised(fee uint64) uint64 { return fee + fee/10 }
 
 // pending returns the number of transactions of the sender in blocks, and in the pool behind them.
 func (c *Chain) pending(sender ethsig.Address) uint64 {
-	next := c.ledger.nonces[sender]
+	next := c.accounting.nonces[sender]
 	for slices.ContainsFunc(c.pool, func(t *signedTx) bool { return t.sender == sender && t.Nonce == next }) {
 		next++
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // start serves a chain that makes blocks quickly.
@@ -38,9 +39,9 @@ func client(t *testing.T, url string, contract ethsig.Address, key int) *evm.Cli
 	return c
 }
 
-func sets() chain.BridgeSets {
+func sets() ledger.BridgeSets {
 	a := func(n int) ethsig.Address { return devchain.Key(n).Address() }
-	return chain.BridgeSets{
+	return ledger.BridgeSets{
 		Processor: a(9), ListenerQuorum: 1, ApproverQuorum: 1, PayGas: 300_000,
 		Listeners: []ethsig.Address{a(8)}, Approvers: []ethsig.Address{a(7)},
 		Tokens: []ethsig.Address{{}, devchain.Token},

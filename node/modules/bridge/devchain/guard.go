@@ -7,6 +7,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // guardState has the limits, the delays and the pause of a bridge. Times are Unix seconds.
@@ -48,7 +49,7 @@ func (b *bridge) spend(now uint64, token ethsig.Address, amount chain.Amount) (q
 }
 
 // announce is _hasWaited of Bridge.sol. Both results are nil if the order for sets is due.
-func (b *bridge) announce(l *ledger, digest, hash [32]byte, to ethsig.Address) (func() ethwire.Log, error) {
+func (b *bridge) announce(l *accounting, digest, hash [32]byte, to ethsig.Address) (func() ethwire.Log, error) {
 	waited, announced := b.waits[digest]
 	switch {
 	case b.sets.Delay == 0:
@@ -64,7 +65,7 @@ func (b *bridge) announce(l *ledger, digest, hash [32]byte, to ethsig.Address) (
 	return nil, nil
 }
 
-func (b *bridge) beginWait(l *ledger, digest [32]byte) (until uint64) {
+func (b *bridge) beginWait(l *accounting, digest [32]byte) (until uint64) {
 	if b.heldUntil == 0 && b.keysAt == 0 {
 		b.waitingSince = l.number
 	}
@@ -99,28 +100,28 @@ func (b *bridge) groups(digest [32]byte, signatures []byte) (groups []int) {
 	return groups
 }
 
-func (b *bridge) guard(now uint64, action chain.GuardAction, signatures []byte) (func() ethwire.Log, error) {
+func (b *bridge) guard(now uint64, action ledger.GuardAction, signatures []byte) (func() ethwire.Log, error) {
 	round := &b.pauses
-	if action == chain.GuardStop {
+	if action == ledger.GuardStop {
 		round = &b.stops
 	}
 	groups := b.groups(b.domain().Guard(action, *round), signatures)
-	if action < chain.GuardPause || action > chain.GuardStop || len(groups) < action.Groups() {
+	if action < ledger.GuardPause || action > ledger.GuardStop || len(groups) < action.Groups() {
 		return nil, refusal("BadSignatures")
 	}
 	turn := slices.IndexFunc(groups, func(g int) bool { return now >= b.nextPause[g] })
-	if action == chain.GuardPause && turn < 0 {
+	if action == ledger.GuardPause && turn < 0 {
 		return nil, refusal("TooEarly")
 	}
 	return func() ethwire.Log {
 		switch action {
-		case chain.GuardPause:
-			length := chain.PauseSeconds(b.sets.Delay)
+		case ledger.GuardPause:
+			length := ledger.PauseSeconds(b.sets.Delay)
 			b.pausedUntil = max(b.pausedUntil, now+length)
 			b.nextPause[groups[turn]] = now + 2*length
-		case chain.GuardResume:
+		case ledger.GuardResume:
 			b.pausedUntil = 0
-		case chain.GuardStop:
+		case ledger.GuardStop:
 			b.holds = 0
 			b.heldUntil = 0
 		}

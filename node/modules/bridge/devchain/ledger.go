@@ -21,8 +21,8 @@ type refusal string
 
 func (r refusal) Error() string { return "execution reverted: " + string(r) }
 
-// ledger is the state after a block.
-type ledger struct {
+// accounting is the state after a block.
+type accounting struct {
 	now      uint64 // time of the block, in Unix seconds
 	number   uint64 // of the newest block with a transaction
 	nonces   map[ethsig.Address]uint64
@@ -46,8 +46,8 @@ type receipt struct {
 	Logs            []ethwire.Log    `json:"logs"`
 }
 
-func newLedger() *ledger {
-	l := &ledger{
+func newLedger() *accounting {
+	l := &accounting{
 		nonces:   make(map[ethsig.Address]uint64),
 		balances: make(map[holding]chain.Amount),
 		allowed:  make(map[allowance]chain.Amount),
@@ -62,7 +62,7 @@ func newLedger() *ledger {
 }
 
 // execute adds the receipt of a transaction. A refused one only uses its nonce.
-func (l *ledger) execute(t *signedTx, number uint64) {
+func (l *accounting) execute(t *signedTx, number uint64) {
 	r := receipt{TransactionHash: t.hash, BlockNumber: ethwire.Quantity(number), Logs: []ethwire.Log{}}
 	l.number = number
 	nonce := l.nonces[t.sender]
@@ -81,7 +81,7 @@ func (l *ledger) execute(t *signedTx, number uint64) {
 
 // call checks a call without changing anything. The returned function applies it. It returns the address of a new
 // contract.
-func (l *ledger) call(sender ethsig.Address, nonce uint64, to *ethsig.Address, wei *big.Int,
+func (l *accounting) call(sender ethsig.Address, nonce uint64, to *ethsig.Address, wei *big.Int,
 	data []byte,
 ) (func() *ethsig.Address, error) {
 	if wei.BitLen() > 256 {
@@ -123,7 +123,7 @@ func (l *ledger) call(sender ethsig.Address, nonce uint64, to *ethsig.Address, w
 }
 
 // transfer checks a transfer of Ether or of the token.
-func (l *ledger) transfer(token, from, to ethsig.Address, amount chain.Amount) (func(), error) {
+func (l *accounting) transfer(token, from, to ethsig.Address, amount chain.Amount) (func(), error) {
 	rest, ok := l.balances[holding{token, from}].Sub(amount)
 	if !ok || (token.IsZero() && (to == Refuser || to == Token || l.bridges[to] != nil)) {
 		return nil, errRefused
@@ -136,7 +136,7 @@ func (l *ledger) transfer(token, from, to ethsig.Address, amount chain.Amount) (
 }
 
 // callToken executes approve and transfer of the token.
-func (l *ledger) callToken(sender ethsig.Address, data []byte) (func(), error) {
+func (l *accounting) callToken(sender ethsig.Address, data []byte) (func(), error) {
 	a := decodeCall(data)
 	other, amount := a.Address(0), a.Amount(1)
 	if a.Failed {
@@ -152,7 +152,7 @@ func (l *ledger) callToken(sender ethsig.Address, data []byte) (func(), error) {
 }
 
 // view answers a call that changes nothing.
-func (l *ledger) view(to ethsig.Address, data []byte) ([]byte, error) {
+func (l *accounting) view(to ethsig.Address, data []byte) ([]byte, error) {
 	if b := l.bridges[to]; b != nil {
 		return b.view(l.now, data)
 	}

@@ -2,8 +2,8 @@ package devchain
 
 import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // closed reports whether the contract waits for its predecessor, or has moved.
@@ -14,7 +14,7 @@ func (b *bridge) isPaid(id uint64) bool {
 	return b.paid[id] || b.previous != nil && b.previous.isPaid(id)
 }
 
-func (b *bridge) move(l *ledger, next chain.BridgeSets, to ethsig.Address, signatures []byte) (func() ethwire.Log,
+func (b *bridge) move(l *accounting, next ledger.BridgeSets, to ethsig.Address, signatures []byte) (func() ethwire.Log,
 	error,
 ) {
 	hash := next.Hash()
@@ -55,6 +55,6 @@ func (b *bridge) move(l *ledger, next chain.BridgeSets, to ethsig.Address, signa
 		b.version++
 		b.setsHash = hash
 		b.keysAt = 0
-		return b.record(chain.BridgeEvent{Kind: chain.EventConfigured, Version: b.version, Sets: hash})
+		return b.record(ledger.BridgeEvent{Kind: ledger.EventConfigured, Version: b.version, Sets: hash})
 	}, nil
 }

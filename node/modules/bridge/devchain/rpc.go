@@ -123,7 +123,7 @@ func (c *Chain) serve(q *request) (any, error) {
 		if tag == "pending" {
 			return ethwire.Quantity(c.pending(owner)), problem
 		}
-		return ethwire.Quantity(c.ledger.nonces[owner]), problem
+		return ethwire.Quantity(c.accounting.nonces[owner]), problem
 	case "eth_getBalance":
 		var owner ethsig.Address
 		param(0, &owner)
@@ -133,7 +133,7 @@ func (c *Chain) serve(q *request) (any, error) {
 	case "eth_getCode":
 		var address ethsig.Address
 		param(0, &address)
-		if b := c.ledger.bridges[address]; b != nil {
+		if b := c.accounting.bridges[address]; b != nil {
 			return ethwire.Data(contract.Deployed(b.chainHash)), problem
 		}
 		return ethwire.Data{}, problem
@@ -162,7 +162,7 @@ func (c *Chain) serve(q *request) (any, error) {
 	case "eth_getTransactionReceipt":
 		var hash ethwire.Hash
 		param(0, &hash)
-		if r, ok := c.ledger.receipts[hash]; ok {
+		if r, ok := c.accounting.receipts[hash]; ok {
 			return r, problem
 		}
 		return nil, problem
@@ -200,7 +200,7 @@ func (c *Chain) logs(q *request) (any, error) {
 		return nil, err
 	}
 	found := []ethwire.Log{}
-	for _, l := range c.ledger.logs {
+	for _, l := range c.accounting.logs {
 		if l.Address == filter.Address && l.BlockNumber >= filter.FromBlock && l.BlockNumber <= filter.ToBlock {
 			found = append(found, l)
 		}
@@ -213,7 +213,7 @@ func (c *Chain) estimate(call *callParams) (any, error) {
 	if !ok || wei.Sign() < 0 {
 		return nil, errors.New("malformed value")
 	}
-	_, err := c.ledger.call(call.From, c.ledger.nonces[call.From], call.To, wei, call.Data)
+	_, err := c.accounting.call(call.From, c.accounting.nonces[call.From], call.To, wei, call.Data)
 	return ethwire.Quantity(callGas), err
 }
 

@@ -5,9 +5,9 @@ import (
 	"errors"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // GuardState has the pause and the delays of a contract. Times are Unix seconds of the external chain.
@@ -26,8 +26,8 @@ type GuardState struct {
 func (g *GuardState) Paused() bool { return g.Now < g.PausedUntil }
 
 // Round returns the round that a vote for the action has to name.
-func (g *GuardState) Round(action chain.GuardAction) uint64 {
-	if action == chain.GuardStop {
+func (g *GuardState) Round(action ledger.GuardAction) uint64 {
+	if action == ledger.GuardStop {
 		return g.Stops
 	}
 	return g.Pauses
@@ -89,7 +89,7 @@ func (c *Client) Keys(ctx context.Context) (k Keys, err error) {
 }
 
 // Guard sends an order to pause, resume or stop. Repeat it as [Client.Pay], until the contract has another round.
-func (c *Client) Guard(ctx context.Context, o *chain.GuardOrder) (tx string, err error) {
+func (c *Client) Guard(ctx context.Context, o *ledger.GuardOrder) (tx string, err error) {
 	return text(c.post(ctx, task{o.Action.String(), o.Round}, &c.config.Contract, nil, contract.Guard(o)))
 }
 

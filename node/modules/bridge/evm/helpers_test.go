@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // The accounts of the devchain by role. Account 0 deploys and deposits.
@@ -38,9 +39,9 @@ type world struct {
 	url      string
 }
 
-func sets() chain.BridgeSets {
+func sets() ledger.BridgeSets {
 	a := func(n int) ethsig.Address { return devchain.Key(n).Address() }
-	return chain.BridgeSets{
+	return ledger.BridgeSets{
 		Processor: a(processorKey), ListenerQuorum: 1, ApproverQuorum: 2, PayGas: 300_000,
 		Listeners: []ethsig.Address{a(listenerKey)}, Approvers: []ethsig.Address{a(approver1Key), a(approver2Key)},
 		Tokens: []ethsig.Address{{}, devchain.Token},
@@ -125,9 +126,9 @@ func (w *world) deposit(n int) {
 }
 
 // order returns a signed payment of 1 wei.
-func (w *world) order(id uint64, to ethsig.Address) *chain.PaymentOrder {
+func (w *world) order(id uint64, to ethsig.Address) *ledger.PaymentOrder {
 	d := contract.Domain{ChainID: devchain.ChainID, Contract: w.contract, ChainHash: contract.ChainHash("demo")}
-	o := &chain.PaymentOrder{Withdrawal: chain.Withdrawal{ID: id, To: to, Amount: chain.NewAmount(1)}}
+	o := &ledger.PaymentOrder{Withdrawal: ledger.Withdrawal{ID: id, To: to, Amount: chain.NewAmount(1)}}
 	digest := d.Withdraw(o.ID, o.Token, o.To, o.Amount)
 	signers := []*ethsig.PrivateKey{devchain.Key(approver1Key), devchain.Key(approver2Key)}
 	slices.SortFunc(signers, func(a, b *ethsig.PrivateKey) int {

@@ -19,6 +19,7 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 var receiver = ethsig.Address{0xaa, 1}
@@ -281,7 +282,7 @@ func TestRefusedPayment(t *testing.T) {
 	w := newWorld(t)
 	w.deposit(10)
 	c := w.client(evm.Config{Key: devchain.Key(gasKey)})
-	pay := func(o *chain.PaymentOrder, reason string) {
+	pay := func(o *ledger.PaymentOrder, reason string) {
 		t.Helper()
 		var refused *evm.RefusedError
 		_, err := c.Pay(t.Context(), o)
@@ -321,7 +322,7 @@ func TestRefusedPayment(t *testing.T) {
 func TestCheck(t *testing.T) {
 	w := newWorld(t)
 	c := w.client(evm.Config{})
-	b := &chain.Bridge{Version: 1}
+	b := &ledger.Bridge{Version: 1}
 	if err := c.Check(t.Context(), b, sets()); err != nil {
 		t.Error(err)
 	}
@@ -330,10 +331,10 @@ func TestCheck(t *testing.T) {
 	if c.Check(t.Context(), b, other) == nil {
 		t.Error("other tokens were accepted")
 	}
-	if c.Check(t.Context(), &chain.Bridge{Version: 2}, sets()) == nil {
+	if c.Check(t.Context(), &ledger.Bridge{Version: 2}, sets()) == nil {
 		t.Error("a contract that is behind the chain was accepted")
 	}
-	if err := c.Check(t.Context(), &chain.Bridge{}, other); err != nil {
+	if err := c.Check(t.Context(), &ledger.Bridge{}, other); err != nil {
 		t.Errorf("during a rotation: %v", err)
 	}
 	foreign, err := evm.New(

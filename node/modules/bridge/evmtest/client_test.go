@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // mining makes a block in each period while f runs.
@@ -85,7 +86,7 @@ func testClient(t *testing.T, rules Rules) {
 			}
 		}
 	})
-	if err := c.Check(t.Context(), &chain.Bridge{Version: 1}, s); err != nil {
+	if err := c.Check(t.Context(), &ledger.Bridge{Version: 1}, s); err != nil {
 		t.Error(err)
 	}
 

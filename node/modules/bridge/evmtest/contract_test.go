@@ -9,6 +9,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // attacks use the funds of the first one. "rotation" changes the keys, and those behind it deploy their own contract.
@@ -79,9 +80,9 @@ func deposits(l *lab) {
 }
 
 func signatures(l *lab) {
-	order := func(keys ...*ethsig.PrivateKey) *chain.PaymentOrder { return l.order(100, ether, fresh, 5, keys...) }
+	order := func(keys ...*ethsig.PrivateKey) *ledger.PaymentOrder { return l.order(100, ether, fresh, 5, keys...) }
 	p, a := processor, approvers
-	for name, o := range map[string]*chain.PaymentOrder{
+	for name, o := range map[string]*ledger.PaymentOrder{
 		"processor alone":           order(p),
 		"one approver":              order(p, a[0]),
 		"the same approver twice":   order(p, a[0], a[0]),
@@ -94,22 +95,22 @@ func signatures(l *lab) {
 		l.refuses(name, "BadSignatures", 0, contract.Withdraw(o))
 	}
 	good := order(p, a[0], a[1])
-	change := func(name string, f func(o *chain.PaymentOrder)) {
+	change := func(name string, f func(o *ledger.PaymentOrder)) {
 		o := *good
 		o.Signatures = slices.Clone(good.Signatures)
 		f(&o)
 		l.refuses(name, "BadSignatures", 0, contract.Withdraw(&o))
 	}
-	change("other id", func(o *chain.PaymentOrder) { o.ID++ })
-	change("other token", func(o *chain.PaymentOrder) { o.Token = l.tokens[0] })
-	change("other receiver", func(o *chain.PaymentOrder) { o.To[3]++ })
-	change("other amount", func(o *chain.PaymentOrder) { o.Amount = chain.NewAmount(6) })
-	change("zeros", func(o *chain.PaymentOrder) { clear(o.Signatures) })
-	change("cut off", func(o *chain.PaymentOrder) { o.Signatures = o.Signatures[:64] })
-	change("by descending address", func(o *chain.PaymentOrder) {
+	change("other id", func(o *ledger.PaymentOrder) { o.ID++ })
+	change("other token", func(o *ledger.PaymentOrder) { o.Token = l.tokens[0] })
+	change("other receiver", func(o *ledger.PaymentOrder) { o.To[3]++ })
+	change("other amount", func(o *ledger.PaymentOrder) { o.Amount = chain.NewAmount(6) })
+	change("zeros", func(o *ledger.PaymentOrder) { clear(o.Signatures) })
+	change("cut off", func(o *ledger.PaymentOrder) { o.Signatures = o.Signatures[:64] })
+	change("by descending address", func(o *ledger.PaymentOrder) {
 		o.Signatures = slices.Concat(o.Signatures[:64], o.Signatures[128:], o.Signatures[64:128])
 	})
-	change("second signature, made by flipping s", func(o *chain.PaymentOrder) {
+	change("second signature, made by flipping s", func(o *ledger.PaymentOrder) {
 		order, _ := new(big.Int).SetString("fffffffffffffffffffffffffffffffebaaedce6af48a03bbfd25e8cd0364141", 16)
 		s := o.Signatures[32:64]
 		parity := s[0] & 0x80
@@ -129,7 +130,7 @@ func replay(l *lab) {
 	l.refuses("sent again", "AlreadyDone", 0, pay)
 	l.refuses("the same id again", "AlreadyDone", 0, l.good(200, ether, fresh, 6))
 
-	w := chain.Withdrawal{ID: 201, To: fresh, Amount: chain.NewAmount(5)}
+	w := ledger.Withdrawal{ID: 201, To: fresh, Amount: chain.NewAmount(5)}
 	for name, change := range map[string]func(*contract.Domain){
 		"external chain": func(d *contract.Domain) { d.ChainID = 1 },
 		"contract":       func(d *contract.Domain) { d.Contract[0]++ },
@@ -304,8 +305,8 @@ func tokens(l *lab) {
 	}
 }
 
-func (l *lab) rotation(version uint64, next chain.BridgeSets, keys ...*ethsig.PrivateKey) *chain.ConfigureOrder {
-	return &chain.ConfigureOrder{
+func (l *lab) rotation(version uint64, next ledger.BridgeSets, keys ...*ethsig.PrivateKey) *ledger.ConfigureOrder {
+	return &ledger.ConfigureOrder{
 		Version: version, Sets: next,
 		Signatures: sign(l.domain.Configure(version, next.Hash()), sorted(keys...)...),
 	}
@@ -331,16 +332,16 @@ func rotation(l *lab) {
 	}
 	l.refuses("the current version", "BadSignatures", 0, contract.Configure(l.rotation(1, next, p, a[0], a[1])))
 	l.refuses("two versions ahead", "BadSignatures", 0, contract.Configure(l.rotation(3, next, p, a[0], a[1])))
-	for name, change := range map[string]func(*chain.BridgeSets){
-		"no processor":             func(s *chain.BridgeSets) { s.Processor = ethsig.Address{} },
-		"no gas":                   func(s *chain.BridgeSets) { s.PayGas = 0 },
-		"quorum 0":                 func(s *chain.BridgeSets) { s.ApproverQuorum = 0 },
-		"quorum above the members": func(s *chain.BridgeSets) { s.ListenerQuorum = 4 },
-		"one member twice":         func(s *chain.BridgeSets) { s.Approvers = []ethsig.Address{fresh, fresh} },
-		"one key in two groups":    func(s *chain.BridgeSets) { s.Approvers = s.Listeners },
-		"processor approves":       func(s *chain.BridgeSets) { s.Approvers = []ethsig.Address{fresh, s.Processor} },
-		"address zero":             func(s *chain.BridgeSets) { s.Approvers = []ethsig.Address{{}, fresh} },
-		"one token twice":          func(s *chain.BridgeSets) { s.Tokens = []ethsig.Address{fresh, fresh} },
+	for name, change := range map[string]func(*ledger.BridgeSets){
+		"no processor":             func(s *ledger.BridgeSets) { s.Processor = ethsig.Address{} },
+		"no gas":                   func(s *ledger.BridgeSets) { s.PayGas = 0 },
+		"quorum 0":                 func(s *ledger.BridgeSets) { s.ApproverQuorum = 0 },
+		"quorum above the members": func(s *ledger.BridgeSets) { s.ListenerQuorum = 4 },
+		"one member twice":         func(s *ledger.BridgeSets) { s.Approvers = []ethsig.Address{fresh, fresh} },
+		"one key in two groups":    func(s *ledger.BridgeSets) { s.Approvers = s.Listeners },
+		"processor approves":       func(s *ledger.BridgeSets) { s.Approvers = []ethsig.Address{fresh, s.Processor} },
+		"address zero":             func(s *ledger.BridgeSets) { s.Approvers = []ethsig.Address{{}, fresh} },
+		"one token twice":          func(s *ledger.BridgeSets) { s.Tokens = []ethsig.Address{fresh, fresh} },
 	} {
 		s := next
 		change(&s)

@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // request sends a JSON-RPC request and decodes the result.
@@ -108,7 +109,7 @@ func TestDevchain(t *testing.T) {
 		return receipts[0].Status == 1
 	}
 
-	sets := chain.BridgeSets{
+	sets := ledger.BridgeSets{
 		Processor: processor.Address(), ListenerQuorum: 2, ApproverQuorum: 2, PayGas: 300_000,
 		Listeners: addresses(listeners), Approvers: addresses(approvers),
 		Tokens: []ethsig.Address{ether, devchain.Token},
@@ -143,7 +144,7 @@ func TestDevchain(t *testing.T) {
 	version := uint64(1)
 	l := &lab{TB: t, node: n, domain: d}
 	client := l.client(nil)
-	var held []chain.Withdrawal
+	var held []ledger.Withdrawal
 	announced := sets
 	for range steps {
 		token := []ethsig.Address{ether, devchain.Token, devchain.Token, fresh}[r.IntN(4)]
@@ -153,7 +154,7 @@ func TestDevchain(t *testing.T) {
 			l.skip(time.Duration(r.IntN(30_000)) * time.Second)
 			follow()
 		case 9:
-			action := []chain.GuardAction{1, 2, 2, 2, 3, 4}[r.IntN(6)]
+			action := []ledger.GuardAction{1, 2, 2, 2, 3, 4}[r.IntN(6)]
 			count("guard", both("guard", gas, &d.Contract, 0, l.guard(action, signers()...)))
 		case 0, 1, 2:
 			wei := uint64(0)
@@ -173,7 +174,7 @@ func TestDevchain(t *testing.T) {
 			if pick(10) {
 				amount = 1 << 50
 			}
-			w := chain.Withdrawal{
+			w := ledger.Withdrawal{
 				ID: uint64(r.IntN(600)), Token: token, To: receivers[r.IntN(len(receivers))],
 				Amount: chain.NewAmount(amount),
 			}
@@ -201,7 +202,7 @@ func TestDevchain(t *testing.T) {
 				next = announced
 			}
 			announced = next
-			o := &chain.ConfigureOrder{
+			o := &ledger.ConfigureOrder{
 				Sets:       next,
 				Signatures: sign(d.Configure(version+1, next.Hash()), sorted(signers()...)...),
 			}

@@ -8,6 +8,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 const (
@@ -16,7 +17,7 @@ const (
 )
 
 // limited replaces the lab's contract by one with 1000 wei, which pays 100 of them at once in an hour.
-func (l *lab) limited() chain.BridgeSets {
+func (l *lab) limited() ledger.BridgeSets {
 	s := l.sets()
 	s.Delay = uint32(delay / time.Second)
 	s.Limits = []chain.Amount{chain.NewAmount(100)}
@@ -44,14 +45,14 @@ func (l *lab) guardState() evm.GuardState {
 }
 
 // guard returns the call for an action in the present round.
-func (l *lab) guard(action chain.GuardAction, keys ...*ethsig.PrivateKey) []byte {
+func (l *lab) guard(action ledger.GuardAction, keys ...*ethsig.PrivateKey) []byte {
 	g := l.guardState()
 	digest := l.domain.Guard(action, g.Round(action))
-	return contract.Guard(&chain.GuardOrder{Action: action, Signatures: sign(digest, sorted(keys...)...)})
+	return contract.Guard(&ledger.GuardOrder{Action: action, Signatures: sign(digest, sorted(keys...)...)})
 }
 
 // accepts sends a call that must succeed, and returns its event or nil.
-func (l *lab) accepts(name string, data []byte) *chain.BridgeEvent {
+func (l *lab) accepts(name string, data []byte) *ledger.BridgeEvent {
 	l.Helper()
 	r := l.send(gas, &l.domain.Contract, 0, 5_000_000, data)
 	if r.Status != 1 {
@@ -89,8 +90,8 @@ func limits(l *lab) {
 	}
 
 	l.holds("everything", l.good(8, ether, fresh, 799))
-	l.refuses("a stop by less than a group", "BadSignatures", 0, l.guard(chain.GuardStop, listeners[0], approvers[0]))
-	stop := l.guard(chain.GuardStop, listeners[:2]...)
+	l.refuses("a stop by less than a group", "BadSignatures", 0, l.guard(ledger.GuardStop, listeners[0], approvers[0]))
+	stop := l.guard(ledger.GuardStop, listeners[:2]...)
 	l.accepts("stop", stop)
 	l.holds("after the stop", l.good(9, ether, fresh, 200))
 	l.refuses("the same stop again", "BadSignatures", 0, stop)
@@ -114,26 +115,26 @@ func pauses(l *lab) {
 		l.refuses("a deposit "+name, reason, 5, contract.Deposit(account, ether, chain.NewAmount(5)))
 		l.refuses("a payment "+name, reason, 0, l.good(1, ether, fresh, 5))
 	}
-	l.refuses("less than a group", "BadSignatures", 0, l.guard(chain.GuardPause, listeners[0], approvers[0]))
+	l.refuses("less than a group", "BadSignatures", 0, l.guard(ledger.GuardPause, listeners[0], approvers[0]))
 	l.refuses("an unknown action", "BadSignatures", 0, l.guard(4, processor, approvers[0], approvers[1]))
-	l.accepts("pause", l.guard(chain.GuardPause, processor))
+	l.accepts("pause", l.guard(ledger.GuardPause, processor))
 	check("in a pause", "Paused")
-	l.refuses("one group resumes", "BadSignatures", 0, l.guard(chain.GuardResume, approvers...))
-	resume := l.guard(chain.GuardResume, append(listeners[:2:2], approvers[:2]...)...)
+	l.refuses("one group resumes", "BadSignatures", 0, l.guard(ledger.GuardResume, approvers...))
+	resume := l.guard(ledger.GuardResume, append(listeners[:2:2], approvers[:2]...)...)
 	l.accepts("resume", resume)
 	check("after the pause", "")
-	l.refuses("the same group again", "TooEarly", 0, l.guard(chain.GuardPause, processor))
+	l.refuses("the same group again", "TooEarly", 0, l.guard(ledger.GuardPause, processor))
 
-	l.accepts("two groups pause", l.guard(chain.GuardPause, append(listeners[:2:2], approvers[:2]...)...))
+	l.accepts("two groups pause", l.guard(ledger.GuardPause, append(listeners[:2:2], approvers[:2]...)...))
 	l.refuses("the old end of a pause", "BadSignatures", 0, resume)
-	l.refuses("the second of these groups", "", 0, l.guard(chain.GuardPause, approvers...))
+	l.refuses("the second of these groups", "", 0, l.guard(ledger.GuardPause, approvers...))
 	l.skip(pauseLength - time.Hour)
 	check("shortly before the end", "Paused")
 	l.skip(time.Hour)
 	check("after the end", "")
-	l.refuses("the same group after the end", "TooEarly", 0, l.guard(chain.GuardPause, listeners...))
+	l.refuses("the same group after the end", "TooEarly", 0, l.guard(ledger.GuardPause, listeners...))
 	l.skip(pauseLength)
-	l.refuses("the same group much later", "", 0, l.guard(chain.GuardPause, listeners...))
+	l.refuses("the same group much later", "", 0, l.guard(ledger.GuardPause, listeners...))
 }
 
 // B17: a thief has the keys of the processor and of the listeners.
@@ -158,7 +159,7 @@ func delayedKeys(l *lab) {
 	l.refuses("keys that were taken back", "BadSignatures", 0, theft)
 
 	// A pause does not keep a hacked group in office.
-	l.accepts("pause", l.guard(chain.GuardPause, approvers...))
+	l.accepts("pause", l.guard(ledger.GuardPause, approvers...))
 	wanted := contract.Configure(l.rotation(3, next, processor, listeners[0], listeners[1]))
 	l.holds("wanted keys", wanted)
 	l.skip(delay)
@@ -198,7 +199,7 @@ func waitingOrders(l *lab) {
 	l.skip(delay)
 	l.pay(1, ether, fresh, 200)
 	expect("one is paid", []uint64{2}, 1)
-	l.accepts("stop", l.guard(chain.GuardStop, processor))
+	l.accepts("stop", l.guard(ledger.GuardStop, processor))
 	expect("stopped", nil, 1)
 	l.holds("a third one", l.good(3, ether, fresh, 400))
 	l.accepts("take back", contract.Configure(l.rotation(2, present, processor, approvers[0], approvers[1])))

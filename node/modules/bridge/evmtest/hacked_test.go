@@ -22,6 +22,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/catchup"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/modules/bridge"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 	"github.com/baton-ha/baton/node/settings"
 )
 
@@ -52,7 +53,7 @@ func newRaid(t *testing.T) *raid {
 	t.Cleanup(cluster.Close)
 	port, err := launch.FindPorts(t.Context(), 8)
 	r.check(err)
-	r.check(cluster.Init("baton", []string{r.honest}, config.InitOptions{
+	r.check(cluster.Init(config.Program{Name: "baton"}, []string{r.honest}, config.InitOptions{
 		Out: dir, ChainID: batonChain, Nodes: 3, BasePort: port,
 		Listeners: config.KofN{K: 1, N: 1}, Approvers: config.KofN{K: 2, N: 3}, Submitters: 1,
 	}))
@@ -65,12 +66,12 @@ func newRaid(t *testing.T) *raid {
 			"--asset", "ETH=native", "--min-withdraw", "ETH=1", "--limit", "ETH=100", "--delay", "24h",
 			"--finality", "latest", "--poll", "100ms")
 	})
-	g, err := config.LoadGenesis(r.genesis)
+	g, err := config.Program{Modules: []chain.Module{ledger.Module{}}}.LoadGenesis(r.genesis)
 	r.check(err)
-	r.domain.Contract = g.Bridges[0].Contract
+	r.domain.Contract = ledger.Bridges(g)[0].Contract
 	role := func(id string) *launch.Node {
 		file := filepath.Join(dir, id, "config.json")
-		cfg, err := config.Program("baton").Load(file)
+		cfg, err := config.Program{Name: "baton"}.Load(file)
 		r.check(err)
 		return cluster.Add(file, "http://"+cfg.API.Listen)
 	}
@@ -137,7 +138,7 @@ func (r *raid) status(n *launch.Node) (s api.Status) {
 
 func (r *raid) withdraw(key *ethsig.PrivateKey, to ethsig.Address, amount uint64) {
 	r.Helper()
-	m := chain.WithdrawMessage{Bridge: "eth", To: to, Asset: "ETH", Amount: chain.NewAmount(amount)}
+	m := ledger.WithdrawMessage{Bridge: "eth", To: to, Asset: "ETH", Amount: chain.NewAmount(amount)}
 	text, err := json.Marshal(m)
 	r.check(err)
 	_, err = r.api.NewSender(key).Send(r.Context(), text)

@@ -19,6 +19,7 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 const batonChain = "demo"
@@ -84,7 +85,7 @@ func (l *lab) check(err error) {
 	}
 }
 
-func (l *lab) deploy(chainID string, s *chain.BridgeSets) ethsig.Address {
+func (l *lab) deploy(chainID string, s *ledger.BridgeSets) ethsig.Address {
 	l.Helper()
 	data := contract.Deploy(chainID, s)
 	if l.code != nil {
@@ -97,8 +98,8 @@ func (l *lab) deploy(chainID string, s *chain.BridgeSets) ethsig.Address {
 	return ethsig.Address(r.ContractAddress)
 }
 
-func (l *lab) sets() chain.BridgeSets {
-	return chain.BridgeSets{
+func (l *lab) sets() ledger.BridgeSets {
+	return ledger.BridgeSets{
 		Processor: processor.Address(), ListenerQuorum: 2, ApproverQuorum: 2, PayGas: 300_000,
 		Listeners: addresses(listeners), Approvers: addresses(approvers),
 		Tokens: append([]ethsig.Address{ether}, l.tokens...),
@@ -191,7 +192,7 @@ func (l *lab) refuses(name, reason string, wei int64, data []byte) {
 	}
 }
 
-func (l *lab) deposit(token ethsig.Address, amount int64) *chain.BridgeEvent {
+func (l *lab) deposit(token ethsig.Address, amount int64) *ledger.BridgeEvent {
 	l.Helper()
 	wei := amount
 	if token != ether {
@@ -204,7 +205,7 @@ func (l *lab) deposit(token ethsig.Address, amount int64) *chain.BridgeEvent {
 }
 
 // event returns the event that a transaction made, nil if it failed.
-func (l *lab) event(r *types.Receipt) *chain.BridgeEvent {
+func (l *lab) event(r *types.Receipt) *ledger.BridgeEvent {
 	l.Helper()
 	for _, x := range r.Logs {
 		if ethsig.Address(x.Address) != l.domain.Contract {
@@ -229,14 +230,14 @@ func (l *lab) event(r *types.Receipt) *chain.BridgeEvent {
 // order returns a payment that the keys have signed: the first one, and the others by ascending address.
 func (l *lab) order(id uint64, token, to ethsig.Address, amount uint64,
 	keys ...*ethsig.PrivateKey,
-) *chain.PaymentOrder {
-	return signOrder(&l.domain, chain.Withdrawal{ID: id, Token: token, To: to, Amount: chain.NewAmount(amount)},
+) *ledger.PaymentOrder {
+	return signOrder(&l.domain, ledger.Withdrawal{ID: id, Token: token, To: to, Amount: chain.NewAmount(amount)},
 		keys...)
 }
 
-func signOrder(d *contract.Domain, w chain.Withdrawal, keys ...*ethsig.PrivateKey) *chain.PaymentOrder {
+func signOrder(d *contract.Domain, w ledger.Withdrawal, keys ...*ethsig.PrivateKey) *ledger.PaymentOrder {
 	digest := d.Withdraw(w.ID, w.Token, w.To, w.Amount)
-	return &chain.PaymentOrder{
+	return &ledger.PaymentOrder{
 		Withdrawal: w,
 		Signatures: slices.Concat(sign(digest, keys[0]), sign(digest, sorted(keys[1:]...)...)),
 	}
@@ -266,7 +267,7 @@ func (l *lab) pay(id uint64, token, to ethsig.Address, amount uint64) bool {
 	l.Helper()
 	r := l.send(gas, &l.domain.Contract, 0, 2_000_000, l.good(id, token, to, amount))
 	e := l.event(r)
-	if e == nil || e.Kind != chain.EventDone || e.Withdrawal != id {
+	if e == nil || e.Kind != ledger.EventDone || e.Withdrawal != id {
 		l.Fatalf("payment %d made the event %+v", id, e)
 	}
 	return e.Paid

@@ -10,10 +10,11 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // deployHeir deploys a successor of the lab's contract.
-func (l *lab) deployHeir(sets *chain.BridgeSets) *types.Receipt {
+func (l *lab) deployHeir(sets *ledger.BridgeSets) *types.Receipt {
 	l.Helper()
 	data := contract.DeployFrom(batonChain, contract.Origin{Predecessor: l.domain.Contract, Code: l.code}, sets)
 	return l.send(gas, nil, 0, 10_000_000, data)
@@ -36,7 +37,7 @@ func attackMove(l *lab) {
 	}
 	move := func(to ethsig.Address, keys ...*ethsig.PrivateKey) []byte {
 		signatures := sign(old.Move(2, sets.Hash(), heir), sorted(keys...)...)
-		return contract.Configure(&chain.ConfigureOrder{Sets: sets, Successor: to, Signatures: signatures})
+		return contract.Configure(&ledger.ConfigureOrder{Sets: sets, Successor: to, Signatures: signatures})
 	}
 	deposit := contract.Deposit(account, ether, chain.NewAmount(1))
 	l.refuses("one group", "BadSignatures", 0, move(heir, approvers...))
@@ -85,7 +86,7 @@ func attackDelayedMove(l *lab) {
 	heir := ethsig.Address(l.deployHeir(&sets).ContractAddress)
 	move := func() []byte {
 		signatures := sign(l.domain.Move(2, sets.Hash(), heir), sorted(processor, approvers[0], approvers[1])...)
-		return contract.Configure(&chain.ConfigureOrder{Sets: sets, Successor: heir, Signatures: signatures})
+		return contract.Configure(&ledger.ConfigureOrder{Sets: sets, Successor: heir, Signatures: signatures})
 	}
 	l.send(gas, &l.domain.Contract, 0, 5_000_000, move())
 	l.refuses("during the delay", "TooEarly", 0, move())
@@ -118,15 +119,15 @@ func TestMoveToOtherCode(t *testing.T) {
 	}
 	signatures := sign(l.domain.Move(2, sets.Hash(), heir), sorted(processor, approvers[0], approvers[1])...)
 	l.send(gas, &l.domain.Contract, 0, 5_000_000,
-		contract.Configure(&chain.ConfigureOrder{Sets: sets, Successor: heir, Signatures: signatures}))
-	if err := c.Check(t.Context(), &chain.Bridge{Version: 2}, sets); err != nil {
+		contract.Configure(&ledger.ConfigureOrder{Sets: sets, Successor: heir, Signatures: signatures}))
+	if err := c.Check(t.Context(), &ledger.Bridge{Version: 2}, sets); err != nil {
 		t.Error(err)
 	}
 	l.domain.Contract = heir
 	if !l.pay(1, ether, fresh, 100) {
 		t.Error("the successor does not pay")
 	}
-	l.accepts("pause", l.guard(chain.GuardPause, processor))
+	l.accepts("pause", l.guard(ledger.GuardPause, processor))
 	if g := l.guardState(); g.PausedUntil-g.Now != 2*24*60*60 {
 		t.Errorf("the correction has no effect: %+v", g)
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // The contract can replace its sets by the largest ones that a genesis file may have. Otherwise such a rotation would
@@ -39,7 +39,7 @@ func TestLargestSets(t *testing.T) {
 		digest := l.domain.Configure(2, s.Hash())
 		signers := append([]*ethsig.PrivateKey{processor}, approvers...)
 		slices.SortFunc(signers, func(a, b *ethsig.PrivateKey) int { return compare(a.Address(), b.Address()) })
-		order := chain.ConfigureOrder{Version: 2, Sets: s}
+		order := ledger.ConfigureOrder{Version: 2, Sets: s}
 		for _, k := range signers {
 			signed := k.Sign(digest)
 			order.Signatures = append(order.Signatures, signed[:]...)

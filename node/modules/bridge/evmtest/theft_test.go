@@ -21,13 +21,14 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // heist is a chain whose processors are hacked. An honest user has 1000 wei on it, and the thief is stranger.
 type heist struct {
 	*lab
 	ex     *chain.Executor
-	st     *chain.State
+	st     *ledger.State
 	newest *block.Block
 }
 
@@ -45,20 +46,20 @@ func newHeist(t *testing.T) *heist {
 		ChainID: batonChain, ChainVersion: chain.LedgerVersion, Created: time.Unix(1, 0),
 		Processor: chain.Processor{PublicKey: chain.PublicKey{5}, Bridge: chain.EVMAccount(processor.Address())},
 		Listeners: set(listeners), Approvers: set(approvers),
-		Bridges: []chain.BridgeConfig{{
+		Modules: []chain.Module{ledger.Module{{
 			Name: "eth", ChainID: devchain.ChainID, PayGas: 300_000, Delay: 3600, FeeAccount: chain.PublicKey{5},
-			Assets: []chain.BridgeAsset{{Asset: "ETH", MinWithdraw: chain.NewAmount(1), Limit: chain.NewAmount(100)}},
-		}},
+			Assets: []ledger.BridgeAsset{{Asset: "ETH", MinWithdraw: chain.NewAmount(1), Limit: chain.NewAmount(100)}},
+		}}},
 	}
-	sets, _ := g.BridgeSets("eth")
+	sets, _ := ledger.GenesisSets(g, "eth")
 	h.domain.Contract = h.deploy(batonChain, &sets)
-	g.Bridges[0].Contract = h.domain.Contract
+	ledger.Bridges(g)[0].Contract = h.domain.Contract
 	h.deposit(ether, 1000)
 	var err error
 	h.ex, err = chain.New(g, chain.Ledger{})
 	h.check(err)
-	_, h.st, err = h.ex.Genesis(nil)
-	h.check(err)
+	_, first, err := h.ex.Genesis(nil)
+	h.setState(first, err)
 	events, err := h.client(nil).Events(t.Context(), 0, 0, 10)
 	h.check(err)
 	h.attest(events...)
@@ -76,21 +77,21 @@ func (h *heist) execute(key *ethsig.PrivateKey, message any) {
 	h.check(err)
 	tx, err := h.ex.Parse(raw)
 	h.check(err)
-	b, next, results, err := h.ex.Build(h.st, chain.BuildSpec{Proposer: "a", Term: 1}, []*chain.Tx{tx})
+	b, next, results, err := h.ex.Build(h.st.State, chain.BuildSpec{Proposer: "a", Term: 1}, []*chain.Tx{tx})
 	if err != nil || b == nil {
 		h.Fatalf("%s: %+v, %v", text, results, err)
 	}
 	h.newest = b
-	h.st = next
+	h.setState(next, nil)
 }
 
-func (h *heist) attest(events ...chain.BridgeEvent) {
+func (h *heist) attest(events ...ledger.BridgeEvent) {
 	for _, k := range listeners[:2] {
-		h.execute(k, chain.AttestMessage{Bridge: "eth", Events: events})
+		h.execute(k, ledger.AttestMessage{Bridge: "eth", Events: events})
 	}
 }
 
-func (h *heist) bridge() *chain.Bridge {
+func (h *heist) bridge() *ledger.Bridge {
 	b, err := h.st.Bridge("eth")
 	h.check(err)
 	return b
@@ -111,24 +112,29 @@ func (h *heist) inventBalance() {
 	h.check(store.Write(blockstore.Batch{Append: []*block.Block{zero}}))
 	saved, err := store.SaveState(h.Context(), forged.Freeze(), 0, zero.Hash())
 	h.check(err)
-	h.st, err = chain.LoadState(store, saved.Root, saved.RootNode, h.st.Height(), h.newest.Hash(), h.st.TimeMs())
+	h.setState(chain.LoadState(store, saved.Root, saved.RootNode, h.st.Height(), h.newest.Hash(), h.st.TimeMs()))
+}
+
+func (h *heist) setState(st *chain.State, err error) {
+	h.check(err)
+	h.st, err = ledger.Open(st)
 	h.check(err)
 }
 
 // approverNode is the node of one approver, and its log. It ends the run when the approver has signed or refused.
 type approverNode struct {
 	bridge.Chain // the methods that an approver does not call
-	st           *chain.State
+	st           *ledger.State
 	unexecuted   error
-	approvals    chan chain.ApproveMessage
+	approvals    chan ledger.ApproveMessage
 	end          context.CancelFunc
 }
 
 func (n *approverNode) Ready() error                     { return nil }
-func (n *approverNode) State() *chain.State              { return n.st }
+func (n *approverNode) State() *chain.State              { return n.st.State }
 func (n *approverNode) CheckExecuted(block.Height) error { return n.unexecuted }
 
-func (n *approverNode) ConsistentState(context.Context) (*chain.State, error) { return n.st, nil }
+func (n *approverNode) ConsistentState(context.Context) (*chain.State, error) { return n.st.State, nil }
 
 func (n *approverNode) WaitHeight(ctx context.Context, _ block.Height) (*chain.State, error) {
 	<-ctx.Done()
@@ -136,7 +142,7 @@ func (n *approverNode) WaitHeight(ctx context.Context, _ block.Height) (*chain.S
 }
 
 func (n *approverNode) Send(_ context.Context, messages ...json.RawMessage) (api.Receipt, error) {
-	var m chain.ApproveMessage
+	var m ledger.ApproveMessage
 	err := json.Unmarshal(messages[0], &m)
 	if len(m.Withdrawals) > 0 && len(n.approvals) == 0 {
 		n.approvals <- m
@@ -166,7 +172,7 @@ func (p lyingProvider) History(context.Context, uint64, uint64) ([32]byte, error
 func (h *heist) approve(key *ethsig.PrivateKey, unexecuted error, deceived bool) {
 	ctx, end := context.WithCancel(h.Context())
 	defer end()
-	n := &approverNode{st: h.st, unexecuted: unexecuted, approvals: make(chan chain.ApproveMessage, 1), end: end}
+	n := &approverNode{st: h.st, unexecuted: unexecuted, approvals: make(chan ledger.ApproveMessage, 1), end: end}
 	link := bridge.Link{Name: "eth", External: h.client(nil), Poll: time.Millisecond}
 	if deceived {
 		link.External = lyingProvider{link.External, h.bridge().History}
@@ -185,7 +191,7 @@ func (h *heist) cash() {
 	h.check(err)
 	for i := range open {
 		own := processor.Sign(h.st.WithdrawalDigest(h.bridge(), &open[i]))
-		order := chain.PaymentOrder{Withdrawal: open[i], Signatures: own[:]}
+		order := ledger.PaymentOrder{Withdrawal: open[i], Signatures: own[:]}
 		for _, a := range open[i].Approvals {
 			order.Signatures = slices.Concat(order.Signatures, a.Signature[:])
 		}
@@ -223,8 +229,8 @@ func TestTheft(t *testing.T) {
 			h := newHeist(t)
 			if test.deposit {
 				b := h.bridge()
-				h.attest(chain.BridgeEvent{
-					ID: b.Events + 1, At: b.At, Kind: chain.EventDeposit,
+				h.attest(ledger.BridgeEvent{
+					ID: b.Events + 1, At: b.At, Kind: ledger.EventDeposit,
 					Account: chain.EVMAccount(stranger.Address()), Amount: chain.NewAmount(2000),
 				})
 			}
@@ -234,8 +240,8 @@ func TestTheft(t *testing.T) {
 			}
 			for i, amount := range []uint64{100, 900} {
 				h.execute(stranger,
-					chain.WithdrawMessage{Bridge: "eth", To: fresh, Asset: "ETH", Amount: chain.NewAmount(amount)})
-				if _, err := h.ex.Apply(honest, h.newest); i == 0 && (err != nil) != test.balance {
+					ledger.WithdrawMessage{Bridge: "eth", To: fresh, Asset: "ETH", Amount: chain.NewAmount(amount)})
+				if _, err := h.ex.Apply(honest.State, h.newest); i == 0 && (err != nil) != test.balance {
 					t.Fatalf("an approver that executes the block: %v", err)
 				}
 			}
@@ -246,7 +252,7 @@ func TestTheft(t *testing.T) {
 			}
 			h.cash()
 			if test.stop { // without the chain
-				h.accepts("stop", h.guard(chain.GuardStop, approvers[1:]...))
+				h.accepts("stop", h.guard(ledger.GuardStop, approvers[1:]...))
 			}
 			h.skip(delay)
 			h.cash()

@@ -15,11 +15,12 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // TestVectors runs the vectors of node/chain, which computes histories and signatures itself, on the contract.
 func TestVectors(t *testing.T) {
-	text, err := os.ReadFile("../../../chain/testdata/bridge.json")
+	text, err := os.ReadFile("../ledger/testdata/bridge.json")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,7 +29,7 @@ func TestVectors(t *testing.T) {
 		Chain    string         `json:"baton_chain"`
 		Contract ethsig.Address `json:"contract"`
 		Sets     struct {
-			Fields chain.BridgeSets
+			Fields ledger.BridgeSets
 			Hash   block.Hash
 		}
 		Events []struct {
@@ -51,7 +52,7 @@ func TestVectors(t *testing.T) {
 		}
 		Configure struct {
 			Version    uint64
-			Sets       chain.BridgeSets
+			Sets       ledger.BridgeSets
 			Hash       block.Hash
 			Digest     block.Hash
 			Signatures hexBytes
@@ -88,7 +89,7 @@ func TestVectors(t *testing.T) {
 	check(0, r)
 	for i, e := range v.Events[1:] {
 		switch {
-		case e.Kind == chain.EventDeposit:
+		case e.Kind == ledger.EventDeposit:
 			wei, err := strconv.ParseInt(e.Amount.String(), 10, 64)
 			if err != nil {
 				t.Fatal(err)
@@ -103,8 +104,8 @@ func TestVectors(t *testing.T) {
 				t.Fatalf("no payment for withdrawal %d", e.Withdrawal)
 			}
 			p := v.Payment
-			o := &chain.PaymentOrder{
-				Withdrawal: chain.Withdrawal{ID: p.ID, Token: p.Token, To: p.To, Amount: p.Amount},
+			o := &ledger.PaymentOrder{
+				Withdrawal: ledger.Withdrawal{ID: p.ID, Token: p.Token, To: p.To, Amount: p.Amount},
 				Signatures: p.Signatures,
 			}
 			if got := l.domain.Withdraw(o.ID, o.Token, o.To, o.Amount); got != p.Digest {
@@ -116,7 +117,7 @@ func TestVectors(t *testing.T) {
 			check(i+1, l.send(deployer, &v.Contract, 0, 2_000_000, contract.Withdraw(o)))
 		}
 	}
-	next := &chain.ConfigureOrder{
+	next := &ledger.ConfigureOrder{
 		Version: v.Configure.Version, Sets: v.Configure.Sets,
 		Signatures: v.Configure.Signatures,
 	}

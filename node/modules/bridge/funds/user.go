@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -99,7 +100,7 @@ func (u *User) withdraw(ctx context.Context, amount uint64) error {
 		return fmt.Errorf("generate a receiver: %w", err)
 	}
 	to := receiver{key.Address(), amount}
-	text, err := json.Marshal(chain.WithdrawMessage{
+	text, err := json.Marshal(ledger.WithdrawMessage{
 		Bridge: u.cfg.Bridge, To: to.address, Asset: u.cfg.Asset,
 		Amount: chain.NewAmount(amount),
 	})

@@ -65,23 +65,6 @@ func (b backend) DryRun(context.Context, *block.Tx) (api.DryRun, error) {
 // Describe implements server.Backend.
 func (b backend) Describe() chain.Description { return chain.Describe(chain.Ledger{}) }
 
-// Bridges implements server.Backend. The peer has no bridges.
-func (b backend) Bridges(context.Context, bool) (api.Bridges, error) { return api.Bridges{}, nil }
-
-func (b backend) BridgeCount(context.Context, string, bool) (api.BridgeCount, error) {
-	return api.BridgeCount{}, nil
-}
-
-// Withdrawals implements server.Backend.
-func (b backend) Withdrawals(context.Context, string, api.WithdrawalQuery, bool) (api.Withdrawals, error) {
-	return api.Withdrawals{}, api.NotFound("this ledger has no bridges")
-}
-
-// Withdrawal implements server.Backend.
-func (b backend) Withdrawal(context.Context, string, uint64, bool) (api.Withdrawal, error) {
-	return api.Withdrawal{}, api.NotFound("this ledger has no bridges")
-}
-
 // Subscribe implements server.Backend. The peer has no events.
 func (b backend) Subscribe(ctx context.Context) <-chan api.Event {
 	c := make(chan api.Event)

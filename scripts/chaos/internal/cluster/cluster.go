@@ -71,7 +71,7 @@ func New(ctx context.Context, o Options) (*Cluster, error) {
 		return nil, err
 	}
 	var err error
-	if c.Genesis, err = config.LoadGenesis(filepath.Join(o.Dir, "cluster", "genesis.json")); err != nil {
+	if c.Genesis, err = (config.Program{}).LoadGenesis(filepath.Join(o.Dir, "cluster", "genesis.json")); err != nil {
 		return nil, fmt.Errorf("read genesis: %w", err)
 	}
 	for i, h := range o.Hosts {

@@ -157,7 +157,7 @@ func remove(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
 				return err
 			}
 		}
-		files, err := config.Program("baton").Load(n.Config)
+		files, err := config.Program{Name: "baton"}.Load(n.Config)
 		if err != nil {
 			return err
 		}

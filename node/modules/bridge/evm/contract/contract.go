@@ -17,6 +17,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 //go:embed Bridge.json
@@ -61,7 +62,7 @@ func Selector(signature string) []byte {
 func ChainHash(chainID string) [32]byte { return sha256.Sum256([]byte(chainID)) }
 
 // Deploy returns the data of the transaction that creates a contract for the baton chain with this id.
-func Deploy(chainID string, sets *chain.BridgeSets) []byte {
+func Deploy(chainID string, sets *ledger.BridgeSets) []byte {
 	return DeployFrom(chainID, Origin{}, sets)
 }
 
@@ -88,7 +89,7 @@ func ParseArtifact(data []byte) ([]byte, error) {
 }
 
 // DeployFrom is [Deploy] for a running chain.
-func DeployFrom(chainID string, o Origin, sets *chain.BridgeSets) []byte {
+func DeployFrom(chainID string, o Origin, sets *ledger.BridgeSets) []byte {
 	hash := ChainHash(chainID)
 	if o.Code == nil {
 		o.Code = load().code
@@ -116,7 +117,7 @@ func Deposit(account chain.PublicKey, token ethsig.Address, amount chain.Amount)
 }
 
 // Withdraw returns the data of the payment that the order allows.
-func Withdraw(o *chain.PaymentOrder) []byte {
+func Withdraw(o *ledger.PaymentOrder) []byte {
 	return join(withdraw, Uint(o.ID), Address(o.Token), Address(o.To), Amount(o.Amount), Uint(5*32),
 		Uint(uint64(len(o.Signatures))), o.Signatures)
 }
@@ -134,7 +135,7 @@ const MoveSignature = "move((address,uint16,uint16,uint32,uint32,address[],addre
 	"address,bytes)"
 
 // Configure returns the data of the call that replaces the sets, and moves the contract if the order has a successor.
-func Configure(o *chain.ConfigureOrder) []byte {
+func Configure(o *ledger.ConfigureOrder) []byte {
 	sets := o.Sets.ABI()
 	if !o.Successor.IsZero() {
 		return join(Selector(MoveSignature), Uint(96), Address(o.Successor), Uint(uint64(96+len(sets))), sets,
@@ -144,7 +145,7 @@ func Configure(o *chain.ConfigureOrder) []byte {
 }
 
 // Guard returns the data of the call that pauses, resumes or stops.
-func Guard(o *chain.GuardOrder) []byte {
+func Guard(o *ledger.GuardOrder) []byte {
 	return join(guard, Uint(uint64(o.Action)), Uint(64), Uint(uint64(len(o.Signatures))), o.Signatures)
 }
 
@@ -225,7 +226,7 @@ func (d *Domain) Configure(version uint64, sets [32]byte) [32]byte {
 }
 
 // Guard returns what groups sign for an action in a round.
-func (d *Domain) Guard(action chain.GuardAction, round uint64) [32]byte {
+func (d *Domain) Guard(action ledger.GuardAction, round uint64) [32]byte {
 	return d.Digest("Guard(uint8 action,uint64 round)", Uint(uint64(action)), Uint(round))
 }
 

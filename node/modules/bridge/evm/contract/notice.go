@@ -7,6 +7,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // The logs that are not part of the history.
@@ -57,12 +58,12 @@ func (a *Announced) Log(contract ethsig.Address) ethwire.Log {
 }
 
 // Is reports whether a is the announcement of an order. The order may be nil.
-func (a *Announced) Is(o *chain.ConfigureOrder) bool {
+func (a *Announced) Is(o *ledger.ConfigureOrder) bool {
 	return o != nil && a.Version == o.Version && a.Sets == o.Sets.Hash() && a.Successor == o.Successor
 }
 
 // GuardedLog returns the notice of an action.
-func GuardedLog(contract ethsig.Address, action chain.GuardAction, round uint64) ethwire.Log {
+func GuardedLog(contract ethsig.Address, action ledger.GuardAction, round uint64) ethwire.Log {
 	return notice(contract, topicGuarded, uint64(action), Uint(round))
 }
 
@@ -82,9 +83,9 @@ func (w *Waiting) Apply(l *ethwire.Log) error {
 	if !IsNotice(l) {
 		e, _, err := DecodeLog(l)
 		switch e.Kind {
-		case chain.EventDone:
+		case ledger.EventDone:
 			w.Payments = slices.DeleteFunc(w.Payments, func(h Held) bool { return h.Withdrawal == e.Withdrawal })
-		case chain.EventConfigured:
+		case ledger.EventConfigured:
 			w.Sets = nil
 		}
 		return err
@@ -99,7 +100,7 @@ func (w *Waiting) Apply(l *ethwire.Log) error {
 		w.Sets = append(w.Sets, Announced{in.Uint(1), in.Word(2), in.Address(3), in.Uint(4), tx})
 	default: // topicGuarded
 		in = logWords(l, 2, 1)
-		if in.Uint(1) == uint64(chain.GuardStop) {
+		if in.Uint(1) == uint64(ledger.GuardStop) {
 			w.Payments = nil
 		}
 	}

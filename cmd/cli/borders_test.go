@@ -1,0 +1,40 @@
+package cli
+
+import (
+	"os/exec"
+	"strings"
+	"testing"
+)
+
+const module = "github.com/baton-ha/baton/"
+
+// linked returns the import paths of a package and of all that it links.
+func linked(t *testing.T, pkg string) []string {
+	t.Helper()
+	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", module+pkg).CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	return strings.Fields(string(out))
+}
+
+// A program links a module and its libraries only if it lists the module.
+func TestModulesCanBeLeftOut(t *testing.T) {
+	const bridge, index, s3 = module + "node/modules/bridge", module + "node/modules/index", module + "node/modules/s3"
+	const sqlite, postgres, minio = "modernc.org/", "github.com/jackc/", "github.com/minio/minio-go"
+	const sim = module + "node/sim"
+	for pkg, absent := range map[string][]string{
+		"cmd/cli/command": {bridge, index, s3, sqlite, postgres, minio, sim},
+		"cmd/cli/bridge":  {index, s3, sqlite, postgres, minio, sim},
+		"cmd/cli/index":   {bridge + "/evm", bridge + "/devchain", s3, minio, sim}, // it reads the bridge's ledger
+		"cmd/cli/s3":      {bridge, index, sqlite, postgres, sim},
+	} {
+		for _, path := range linked(t, pkg) {
+			for _, prefix := range absent {
+				if strings.HasPrefix(path, prefix) {
+					t.Errorf("%s links %s", pkg, path)
+				}
+			}
+		}
+	}
+}

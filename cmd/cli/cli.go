@@ -1,0 +1,38 @@
+// Package cli is the command line of a program that runs a node of a cluster, creates new clusters and manages running
+// ones. The program needs one line:
+//
+//	func main() { cli.Main("shop", shop.New()) }
+//
+// It is named shop in all help texts and errors, its environment variables start with SHOP_, and its service uses
+// /etc/shop and /var/lib/shop. shop.New() is a [chain.App]. If it has a method Messages, as with [chain.Handlers], each
+// message type has a command. If it is a [Commander], it has commands of its own.
+//
+// That program has all modules: the bridge, the index, the object store and the demo. One that lists its modules links
+// nothing of the others:
+//
+//	func main() { command.Main("shop", []command.Module{index.Module{}}, shop.New()) }
+//
+// Package command has the commands of every program. The packages bridge, index, s3 and demo beside it have a module
+// each.
+package cli
+
+import (
+	"github.com/baton-ha/baton/cmd/cli/bridge"
+	"github.com/baton-ha/baton/cmd/cli/command"
+	"github.com/baton-ha/baton/cmd/cli/demo"
+	"github.com/baton-ha/baton/cmd/cli/index"
+	"github.com/baton-ha/baton/cmd/cli/s3"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// Commander is implemented by an application that has commands of its own, see [command.Commander].
+type Commander = command.Commander
+
+// Main runs the command line of this process and exits. name is the name of the program. versions are the code versions
+// of its application, newest first.
+func Main(name string, versions ...chain.App) { command.Main(name, Modules(), versions...) }
+
+// Modules returns all modules.
+func Modules() []command.Module {
+	return []command.Module{bridge.Module{}, index.Module{}, s3.Module{}, demo.Module{}}
+}

@@ -1,0 +1,166 @@
+package command
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
+	"github.com/baton-ha/baton/cmd/cli/internal/output"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+)
+
+func newAccountCmd(p *Program) *cobra.Command {
+	return flagset.Group("account", "Show the balances and the history of an account", newAccountShowCmd(p),
+		newAccountHistoryCmd(p))
+}
+
+// accountCmd returns a command that reads the account of its argument with the nodes of --api.
+func accountCmd(p *Program, use, short, long string,
+	read func(ctx context.Context, c *client.Client, account []byte) (answer any, text string, err error),
+) *cobra.Command {
+	var nodes APIFlags
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use: use + " ACCOUNT --api URL", Short: short, Long: long, Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			account, err := chain.ParseAccount(args[0])
+			if err != nil {
+				return fmt.Errorf("account %.80q: want the 64 hex digits that `%s key show` prints, or a 0x address",
+					args[0], p.Program)
+			}
+			ctx, c, done, err := nodes.Open(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer done()
+			answer, text, err := read(ctx, c, account[:])
+			if err != nil {
+				return err
+			}
+			return output.Result(cmd, asJSON, answer, "%s", text)
+		},
+	}
+	nodes.Add(cmd, p, false, 15*time.Second)
+	flagset.AddJSON(cmd, &asJSON)
+	return cmd
+}
+
+func newAccountShowCmd(p *Program) *cobra.Command {
+	var height int64
+	var at string
+	cmd := accountCmd(p, "show", "Show the balances of an account",
+		"show prints the newest balances. Those at a height or a time need an indexer.",
+		func(ctx context.Context, c *client.Client, account []byte) (any, string, error) {
+			if height == -1 && at == "" {
+				a, err := c.Account(ctx, account)
+				return a, balancesText(a.Height, a.Balances), err
+			}
+			moment := api.Moment{Height: block.Height(height)}
+			if t, err := time.Parse(time.RFC3339, at); err == nil {
+				moment.Time = new(t.UnixMilli())
+			} else if at != "" || height < 0 {
+				return nil, "", errors.New("want --height 0 or more, or --time like 2026-12-31T23:59:59Z")
+			}
+			b, err := c.BalancesAt(ctx, account, moment)
+			return b, balancesText(b.Height, b.Balances), err
+		})
+	cmd.Flags().Int64Var(&height, "height", -1, "show the balances after this block; -1 is the newest one")
+	cmd.Flags().StringVar(&at, "time", "", "show the balances at this time, such as 2026-12-31T23:59:59Z")
+	cmd.MarkFlagsMutuallyExclusive("height", "time")
+	return cmd
+}
+
+func balancesText(h block.Height, balances map[string]string) string {
+	if len(balances) == 0 {
+		return fmt.Sprintf("nothing after block %d\n", h)
+	}
+	var text strings.Builder
+	fmt.Fprintf(&text, "after block %d:\n", h)
+	for _, asset := range slices.Sorted(maps.Keys(balances)) {
+		fmt.Fprintln(&text, balances[asset], asset)
+	}
+	return text.String()
+}
+
+func newAccountHistoryCmd(p *Program) *cobra.Command {
+	var before, after string
+	var limit int
+	cmd := accountCmd(p, "history", "List the transactions of an account",
+		"history lists the transactions that an account has signed, or whose events name it, with their\n"+
+			"effect on its balances. The newest one comes first, with --after the oldest one. It needs an\n"+
+			"indexer, or a node that knows one.",
+		func(ctx context.Context, c *client.Client, account []byte) (any, string, error) {
+			q := api.HistoryQuery{Limit: limit}
+			var errs [3]error
+			q.Before, errs[0] = parsePosition("--before", before)
+			q.After, errs[1] = parsePosition("--after", after)
+			if limit < 1 {
+				errs[2] = fmt.Errorf("--limit is %d: want 1 or more", limit)
+			}
+			if err := errors.Join(errs[:]...); err != nil {
+				return nil, "", err
+			}
+			page, err := c.AccountHistory(ctx, account, q)
+			return page, transactionsText(&page, q.After != nil), err
+		})
+	cmd.Flags().StringVar(&before, "before", "", "list only transactions before this position, such as 17.0")
+	cmd.Flags().StringVar(&after, "after", "", "list only transactions after this position; 0.0 is the beginning")
+	cmd.Flags().IntVar(&limit, "limit", 20, "the most transactions to list, up to 500")
+	return cmd
+}
+
+// parsePosition returns nil for the empty text.
+func parsePosition(flag, text string) (*api.Position, error) {
+	if text == "" {
+		return nil, nil
+	}
+	position := new(api.Position)
+	if err := position.UnmarshalText([]byte(text)); err != nil {
+		return nil, fmt.Errorf("%s %.80q: %w", flag, text, err)
+	}
+	return position, nil
+}
+
+func transactionsText(page *api.AccountHistory, forwards bool) string {
+	rows := [][]string{{"POSITION", "TIME", "TRANSACTION", "SENDER", "MESSAGES", "CHANGES"}}
+	for i := range page.Transactions {
+		tx := &page.Transactions[i]
+		var types, changes []string
+		for _, m := range tx.Messages {
+			var fields map[string]any
+			_ = json.Unmarshal(m, &fields) // an object without a type shows as such
+			types = append(types, strings.Trim(strconv.Quote(fmt.Sprint(fields["type"])), `"`))
+		}
+		for _, c := range tx.Changes {
+			changes = append(changes, strings.Replace("+"+c.Amount, "+-", "-", 1)+" "+c.Asset+" = "+c.Balance)
+		}
+		rows = append(rows, []string{
+			tx.Position.String(), health.Date(tx.Time), fmt.Sprintf("%.12s", tx.Hash.String()),
+			fmt.Sprintf("%.12s", tx.Sender.String()), strings.Join(slices.Compact(types), ", "),
+			strings.Join(changes, ", "),
+		})
+	}
+	text := table(rows)
+	switch {
+	case page.Next != nil && forwards:
+		text += "newer ones: --after " + page.Next.String() + "\n"
+	case page.Next != nil:
+		text += "older ones: --before " + page.Next.String() + "\n"
+	case page.First > 0:
+		text += fmt.Sprintf("the index has no transactions up to block %d\n", page.First)
+	}
+	return text
+}

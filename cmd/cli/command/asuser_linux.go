@@ -1,0 +1,42 @@
+package command
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/user"
+	"runtime"
+	"strconv"
+
+	"golang.org/x/sys/unix"
+)
+
+// asUser calls f with the rights of a user to files, so that the kernel decides, access control lists included. f must
+// not start goroutines. Only root can take the rights of another user.
+func asUser(u *user.User, f func() error) error {
+	uid, errUser := strconv.Atoi(u.Uid)
+	gid, errGroup := strconv.Atoi(u.Gid)
+	if err := errors.Join(errUser, errGroup); err != nil {
+		return err
+	}
+	if uid == os.Geteuid() {
+		return f()
+	}
+	var groups []int
+	names, _ := u.GroupIds() // without them the main group counts
+	for _, name := range names {
+		if id, err := strconv.Atoi(name); err == nil {
+			groups = append(groups, id)
+		}
+	}
+	result := make(chan error)
+	go func() {
+		runtime.LockOSThread() // forever: the thread has other rights, and ends with this goroutine
+		if err := errors.Join(unix.Setgroups(groups), unix.Setfsgid(gid), unix.Setfsuid(uid)); err != nil {
+			result <- fmt.Errorf("only root can check for another user: %w", err)
+			return
+		}
+		result <- f()
+	}()
+	return <-result
+}

@@ -1,0 +1,176 @@
+package command
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
+	"github.com/baton-ha/baton/cmd/cli/internal/output"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+func newInitCmd(p *Program) *cobra.Command {
+	var (
+		opts                 config.InitOptions
+		fund                 []string
+		app                  string
+		listeners, approvers string
+		asJSON               bool
+	)
+	var root string
+	var rootKeys []string
+	cmd := &cobra.Command{
+		Use:   "init --out DIR [--nodes N]",
+		Short: "Write the files of a new cluster",
+		Long: "init writes DIR/genesis.json and, for each node I, DIR/nodeI/config.json and DIR/nodeI/keys.\n" +
+			"Without --hosts all nodes are on 127.0.0.1, with ports that differ by ten. With --hosts each\n" +
+			"node uses base-port (gossip), base-port+1 (peers) and base-port+2 (API) on its own host. DIR\n" +
+			"must be empty or new. init creates all keys. Move each node's directory and genesis.json to its\n" +
+			"host, keep the directory roots offline, and delete the rest.\n\n" +
+			"DIR/node1/data has the permission to begin the chain, which the first start uses up. A copy from\n" +
+			"before that start still has it, and is no backup. With --systemd, or if you change node1's\n" +
+			"data_dir, `baton bootstrap` gives the permission.",
+		Example: "  baton init --nodes 3 --out cluster --fund $(baton key new --out me.json)=1000000",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if cmd.Flags().Changed("nodes") && opts.Nodes < 1 {
+				return fmt.Errorf("--nodes is %d: want at least 1", opts.Nodes)
+			}
+			if !cmd.Flags().Changed("nodes") && len(opts.Hosts) > 0 {
+				opts.Nodes = len(opts.Hosts)
+			}
+			opts.ChainVersion = p.Apps[0].CodeVersion()
+			var err error
+			if opts.Fund, err = parseFund(fund); err != nil {
+				return err
+			}
+			if opts.Listeners, err = parseQuorum("--listeners", listeners); err != nil {
+				return err
+			}
+			if opts.Approvers, err = parseQuorum("--approvers", approvers); err != nil {
+				return err
+			}
+			if opts.Root, err = parseQuorum("--root", root); err != nil {
+				return err
+			}
+			for _, text := range rootKeys {
+				key, err := chain.ParsePublicKey(text)
+				if err != nil {
+					return fmt.Errorf("--root-key %.80q: %w", text, err)
+				}
+				opts.RootKeys = append(opts.RootKeys, key)
+			}
+			if opts.App, err = flagset.ReadSection(app); err != nil {
+				return err
+			}
+			opts.Check = func(g *chain.Genesis) error {
+				_, err := p.genesisHash(g)
+				return err
+			}
+			res, err := p.Init(opts)
+			if err != nil {
+				return fmt.Errorf("init: %w", err)
+			}
+			return output.Result(cmd, asJSON, res, "%s", initText(p.Program, opts, res))
+		},
+	}
+	f := cmd.Flags()
+	f.IntVar(&opts.Nodes, "nodes", 3, "number of nodes")
+	flagset.RequireString(cmd, &opts.Out, "out", "directory to write, which must be empty or new (required)")
+	f.StringVar(&opts.ChainID, "chain-id", "", "id of the chain (default: baton- and 8 random digits)")
+	f.StringSliceVar(&opts.Hosts, "hosts", nil, "one address or host name for each node: a,b,c")
+	f.IntVar(&opts.BasePort, "base-port", 7000, "first port")
+	f.StringArrayVar(&fund, "fund", nil,
+		"PUBKEYHEX=AMOUNT[:ASSET]: initial balance of an account, by default of the asset native; may be repeated")
+	flagset.AddApp(cmd, &app)
+	f.BoolVar(&opts.Systemd, "systemd", false,
+		"write nodeI for the packaged units, to be copied to /etc/baton on its host, or to /etc/baton/nodeI without "+
+			"--hosts")
+	f.StringVar(&listeners, "listeners", "", "K/N: create N listener keys with a quorum of K")
+	f.StringVar(&approvers, "approvers", "", "K/N: create N approver keys with a quorum of K")
+	f.StringVar(&root, "root", "", "K/N: K of N root keys can replace a leaked processor key (default 1/1)")
+	f.StringArrayVar(&rootKeys, "root-key", nil, "public key of a root key that was made elsewhere; may be repeated")
+	f.IntVar(&opts.Submitters, "submitters", 0, "create keys for this many submitters of a bridge, see bridge deploy")
+	f.IntVar(&opts.Replicas, "replicas", 0, "write this many replicas, which serve the API without a vote")
+	f.IntVar(&opts.Indexers, "indexers", 0, "write this many indexers, which keep the history in an SQL database")
+	flagset.AddJSON(cmd, &asJSON)
+	return cmd
+}
+
+// parseFund returns the balances by account and asset.
+func parseFund(list []string) (map[string]map[string]string, error) {
+	fund := map[string]map[string]string{}
+	for _, text := range list {
+		key, amount, ok := strings.Cut(text, "=")
+		if !ok {
+			return nil, fmt.Errorf("--fund is %q: want PUBKEYHEX=AMOUNT[:ASSET]", text)
+		}
+		amount, asset, ok := strings.Cut(amount, ":")
+		if !ok {
+			asset = chain.NativeAsset
+		}
+		key = strings.ToLower(key)
+		if account, err := chain.ParseAccount(key); err == nil && strings.HasPrefix(key, "0x") {
+			key = account.String()
+		}
+		if _, twice := fund[key][asset]; twice {
+			return nil, fmt.Errorf("--fund has %s twice for the asset %s: use the sum of the amounts", key, asset)
+		}
+		if fund[key] == nil {
+			fund[key] = map[string]string{}
+		}
+		fund[key][asset] = amount
+	}
+	return fund, nil
+}
+
+func parseQuorum(flag, text string) (config.KofN, error) {
+	if text == "" {
+		return config.KofN{}, nil
+	}
+	q, err := config.ParseKofN(text)
+	if err != nil {
+		return q, fmt.Errorf("%s: %w", flag, err)
+	}
+	return q, nil
+}
+
+// initText describes the next steps for a new cluster.
+func initText(program config.Program, opts config.InitOptions, res *config.InitResult) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "wrote %s of chain %s; start its nodes with\n", filepath.Join(res.Dir, "genesis.json"), res.ChainID)
+	for i, path := range res.Configs {
+		fmt.Fprintf(&b, "  %s    # %s\n", startCommand(program, opts, i, path), res.APIURLs[i])
+	}
+	if opts.Systemd {
+		file := filepath.Join(program.ConfigDir(), "config.json")
+		if len(opts.Hosts) == 0 {
+			file = filepath.Join(program.ConfigDir(), "node1", "config.json")
+		}
+		fmt.Fprintf(&b, "then let the chain begin, once and on one machine:\n  %s bootstrap --config %s\n", program,
+			file)
+	}
+	if res.Roots != "" {
+		fmt.Fprintf(&b, "move %s to a safe place offline: no node needs it, and it replaces a leaked key\n", res.Roots)
+	}
+	return b.String()
+}
+
+// startCommand returns the shell command that starts node i, whose config.json is at path.
+func startCommand(program config.Program, opts config.InitOptions, i int, path string) string {
+	directory, etc := filepath.Dir(path), program.ConfigDir()
+	switch {
+	case !opts.Systemd || i >= opts.Nodes: // a replica has no directory for the units
+		return fmt.Sprintf("%s run --config %s", program, path)
+	case len(opts.Hosts) == 0:
+		return fmt.Sprintf("cp -a %s %s/ && systemctl enable --now %s@%s", directory, etc, program,
+			filepath.Base(directory))
+	default:
+		return fmt.Sprintf("scp -pr %s/. root@%s:%s/ && ssh root@%[2]s systemctl enable --now %[4]s", directory,
+			opts.Hosts[i], etc, program)
+	}
+}

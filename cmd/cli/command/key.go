@@ -1,0 +1,269 @@
+package command
+
+import (
+	"cmp"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
+	"github.com/baton-ha/baton/cmd/cli/internal/output"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/client"
+)
+
+func newKeyNewCmd(p *Program) *cobra.Command {
+	var (
+		out, from, typ  string
+		asJSON, encrypt bool
+	)
+	cmd := &cobra.Command{
+		Use: "new [--out FILE] [--type ed25519|secp256k1] [--encrypt]", Short: "Create a key", Args: cobra.NoArgs,
+		Long: "new creates an Ed25519 key, or with --type secp256k1 the key of an Ethereum address, as the\n" +
+			"roles of a bridge need it. With --out it writes a new key file of mode 0600 and prints the\n" +
+			"public key. Without --out it prints the key file, including the private key. With --encrypt the\n" +
+			"file is encrypted.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			key, data, err := newAccountKey(typ)
+			if err != nil {
+				return err
+			}
+			if encrypt {
+				if data, err = encryptWith(p, from, data); err != nil {
+					return err
+				}
+			}
+			if out == "" {
+				_, err := cmd.OutOrStdout().Write(data)
+				return err
+			}
+			if err := createSecret(out, data); err != nil {
+				return err
+			}
+			return printPublic(cmd, key, out, asJSON)
+		},
+	}
+	cmd.Flags().StringVar(&out, "out", "", "file to write")
+	cmd.Flags().StringVar(&typ, "type", config.KeyType, "ed25519 or secp256k1")
+	cmd.Flags().BoolVar(&encrypt, "encrypt", false, "encrypt the key with a passphrase")
+	addPassphrase(cmd, p, &from)
+	flagset.AddJSON(cmd, &asJSON)
+	return cmd
+}
+
+// newAccountKey returns a new key and the content of its file.
+func newAccountKey(typ string) (client.PrivateKey, []byte, error) {
+	switch typ {
+	case config.KeyType:
+		key := config.NewKey()
+		return key, config.EncodeKey(key), nil
+	case config.KeyTypeWallet:
+		key, err := ethsig.GenerateKey()
+		if err != nil {
+			return nil, nil, err
+		}
+		return key, config.EncodeWalletKey(key), nil
+	}
+	return nil, nil, fmt.Errorf("--type is %q: want %s or %s", typ, config.KeyType, config.KeyTypeWallet)
+}
+
+// publicKey is the JSON output of key commands. It never contains the private key.
+type publicKey struct {
+	Type      string `json:"type"`
+	PublicKey string `json:"public_key"`
+	File      string `json:"file"`
+	// Address is the address on external chains, of a key that has one.
+	Address string `json:"address,omitempty"`
+}
+
+func newKeyShowCmd(p *Program) *cobra.Command {
+	var (
+		file   string
+		asJSON bool
+	)
+	cmd := &cobra.Command{
+		Use: "show --key FILE", Short: "Print the public key of a key file", Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			key, err := p.LoadAccountKey(file)
+			if err != nil {
+				return err
+			}
+			return printPublic(cmd, key, file, asJSON)
+		},
+	}
+	flagset.AddKey(cmd, &file)
+	flagset.AddJSON(cmd, &asJSON)
+	return cmd
+}
+
+func printPublic(cmd *cobra.Command, key client.PrivateKey, file string, asJSON bool) error {
+	account, err := client.AccountOf(key)
+	if err != nil {
+		return err
+	}
+	p := publicKey{Type: config.KeyType, PublicKey: hex.EncodeToString(account), File: file}
+	if wallet, ok := key.(*ethsig.PrivateKey); ok {
+		p.Type, p.Address = config.KeyTypeWallet, wallet.Address().String()
+	}
+	return output.Result(cmd, asJSON, p, "%s\n", p.PublicKey)
+}
+
+func newKeyGossipCmd() *cobra.Command {
+	var out string
+	cmd := &cobra.Command{
+		Use: "gossip [--out FILE]", Short: "Create a gossip key", Args: cobra.NoArgs,
+		Long: "gossip creates a gossip key of 32 bytes. With --out it writes a new file of mode 0600.\n" +
+			"RARE-WORK.md describes how to change the key of a running cluster.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			text := config.NewGossipKey()
+			if out == "" {
+				return output.Text(cmd, "%s", text)
+			}
+			return createSecret(out, []byte(text))
+		},
+	}
+	cmd.Flags().StringVar(&out, "out", "", "file to write")
+	return cmd
+}
+
+func newKeyEncryptCmd(p *Program) *cobra.Command {
+	var f secretFlags
+	cmd := &cobra.Command{
+		Use: "encrypt --key FILE [--out FILE]", Short: "Encrypt a key file or a gossip key with a passphrase",
+		Args: cobra.NoArgs,
+		Long: "encrypt converts a key file or a gossip key into an age file (scrypt). Nodes decrypt it with the\n" +
+			"passphrase that keys.passphrase in config.json names. Disks and backups may still contain the\n" +
+			"old file: encrypt keys before you use them, or create new ones.\n\n" +
+			"With --key - it encrypts data from a pipe, such as an archive of the directory with all keys.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			data, err := f.read(cmd)
+			if err != nil {
+				return err
+			}
+			sealed, err := encryptWith(p, f.from, data)
+			if err != nil {
+				return err
+			}
+			if f.file == pipe {
+				return f.write(cmd, sealed, "%s is written")
+			}
+			return f.write(cmd, sealed,
+				"%s is encrypted; set keys.passphrase in config.json to the source of its passphrase")
+		},
+	}
+	f.add(cmd, p)
+	return cmd
+}
+
+// read returns the data to encrypt: a key file, or any data from a pipe.
+func (f *secretFlags) read(cmd *cobra.Command) ([]byte, error) {
+	if f.file == pipe {
+		if f.out == "" {
+			return nil, errors.New("--out is missing: data from a pipe has no file to replace")
+		}
+		return config.ReadSecrets(cmd.InOrStdin())
+	}
+	data, err := config.ReadSecretFile(f.file)
+	if err != nil {
+		return nil, err
+	}
+	if config.Encrypted(data) {
+		return nil, fmt.Errorf("%s is encrypted already", f.file)
+	}
+	if err := config.CheckSecret(data); err != nil {
+		return nil, fmt.Errorf("%s: %w", f.file, err)
+	}
+	return data, nil
+}
+
+func newKeyDecryptCmd(p *Program) *cobra.Command {
+	var f secretFlags
+	cmd := &cobra.Command{
+		Use: "decrypt --key FILE [--out FILE]", Short: "Decrypt a key file or an archive of keys", Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			data, err := config.ReadSecretFile(f.file)
+			if err != nil {
+				return err
+			}
+			if !config.Encrypted(data) {
+				return fmt.Errorf("%s is not encrypted", f.file)
+			}
+			phrase, err := passphrase(p, f.from)
+			if err != nil {
+				return err
+			}
+			plain, err := config.DecryptSecret(data, phrase)
+			if err != nil {
+				return fmt.Errorf("%s: %w", f.file, err)
+			}
+			return f.write(cmd, plain, "%s is no longer encrypted")
+		},
+	}
+	f.add(cmd, p)
+	return cmd
+}
+
+// secretFlags are the input file, the output file and the source of the passphrase.
+type secretFlags struct {
+	file, out, from string
+}
+
+func (f *secretFlags) add(cmd *cobra.Command, p *Program) {
+	flagset.AddKey(cmd, &f.file)
+	cmd.Flags().StringVar(&f.out, "out", "", "file to write, or - for stdout (default: replace the input file)")
+	addPassphrase(cmd, p, &f.from)
+}
+
+func passphrase(p *Program, from string) (string, error) {
+	from = cmp.Or(from, os.Getenv(p.EnvName("keys.passphrase")))
+	if from == "" {
+		return "", errors.New("no passphrase: use --passphrase-from file:PATH, env:NAME or credential:NAME")
+	}
+	return config.Passphrase(from).Read()
+}
+
+// encryptWith encrypts data with the passphrase of --passphrase-from.
+func encryptWith(p *Program, from string, data []byte) ([]byte, error) {
+	phrase, err := passphrase(p, from)
+	if err != nil {
+		return nil, err
+	}
+	return config.EncryptSecret(data, phrase)
+}
+
+// pipe is the file name that means stdin or stdout.
+const pipe = "-"
+
+// write writes data to the selected file or to stdout. It then prints done, a format for the name of the file.
+func (f *secretFlags) write(cmd *cobra.Command, data []byte, done string) error {
+	var err error
+	switch f.out {
+	case pipe:
+		_, err := cmd.OutOrStdout().Write(data)
+		return err
+	case "", f.file:
+		err = config.ReplaceSecretFile(f.file, data)
+	default:
+		err = createSecret(f.out, data)
+	}
+	if err != nil {
+		return err
+	}
+	return output.Text(cmd, done+"\n", cmp.Or(f.out, f.file))
+}
+
+// createSecret writes a new file.
+func createSecret(path string, data []byte) error {
+	err := config.WriteSecretFile(path, data)
+	if errors.Is(err, os.ErrExist) {
+		return fmt.Errorf("%s exists and is not overwritten: choose another file", path)
+	}
+	if err != nil {
+		return fmt.Errorf("write key: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,71 @@
+package command
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
+	"github.com/baton-ha/baton/node/api"
+)
+
+// A mistaken key or a request from the future does not spoil the file.
+func TestGrant(t *testing.T) {
+	root, key := newKeyFile(t)
+	file, other := filepath.Join(t.TempDir(), "request.json"), filepath.Join(t.TempDir(), "other.json")
+	good(t, "key", "new", "--out", other)
+	req := api.RotationRequest{ChainID: "c", Roots: []block.Key{block.KeyOf(key)}}
+	write := func(at time.Time) {
+		req.Grant = block.Grant{Serial: uint64(at.Unix()), Signatures: []block.KeySignature{}}
+		if err := writeJSONFile(file, req); err != nil {
+			t.Fatal(err)
+		}
+	}
+	write(time.Now().Add(48 * time.Hour))
+	clitest.MustHave(t, refused(t, "key", "grant", "--key", root, file), "check the clocks")
+	write(time.Now())
+	clitest.MustHave(t, refused(t, "key", "grant", "--key", other, file), "no root key of the chain c")
+	clitest.MustHave(t, good(t, "key", "grant", "--key", root, file), "request.json: 1")
+}
+
+func TestOutputSparesKeyFiles(t *testing.T) {
+	file, _ := newKeyFile(t)
+	before, _ := os.ReadFile(file)
+	url := clitest.Serve(t, (&fakeNode{t: t}).serve)
+	clitest.MustHave(t, refused(t, "tx", "transfer", "--api", url, "--key", file, "--to", receiver, "--amount", "5",
+		"--save", file), "has a private key")
+	_, conf := cluster(t, "--hosts", ownHost())
+	clitest.MustHave(t, refused(t, "block", "export", "--config", conf, "--out", file), "has a private key")
+	if after, err := os.ReadFile(file); err != nil || !slices.Equal(before, after) {
+		t.Errorf("the key file has changed: %v", err)
+	}
+}
+
+// A change is sent only if keys that have signed it can act for the account afterwards.
+func TestKeyChangesDoNotLockOut(t *testing.T) {
+	file, key := newKeyFile(t)
+	spare := filepath.Join(t.TempDir(), "spare.json")
+	own, spareKey := block.KeyOf(key).String(), strings.TrimSpace(good(t, "key", "new", "--out", spare))
+	url := clitest.Serve(t, (&fakeNode{t: t, answer: final(t)}).serve)
+	for command, safe := range map[string]bool{
+		"add-key --public-key " + spareKey:                                      true,
+		"add-key --threshold 2 --public-key " + spareKey:                        false,
+		"set-threshold --threshold 2":                                           false,
+		"set-threshold --threshold 2 --cosigner " + spare:                       true,
+		"remove-key --public-key " + spareKey:                                   true,
+		"remove-key --public-key " + own:                                        false,
+		"remove-key --force --public-key " + own:                                true,
+		"remove-key --threshold 1 --cosigner " + spare + " --public-key " + own: true,
+	} {
+		args := strings.Fields("tx " + command + " --api " + url + " --key " + file)
+		if safe {
+			clitest.MustHave(t, good(t, args...), "final")
+		} else {
+			clitest.MustHave(t, refused(t, args...), "sign with keys that stay")
+		}
+	}
+}

@@ -1,0 +1,95 @@
+package command
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"slices"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/rs/zerolog"
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/settings"
+)
+
+// Module is an optional part of a program. The packages bridge, index, s3 and demo in cmd/cli have one each. A module
+// implements some of [Commands], [TxCommands], [ChainModule], [NodeModule] and [ObjectStore].
+type Module interface {
+	// Name returns the name of the module's package.
+	Name() string
+}
+
+// Commands is a [Module] with commands.
+type Commands interface {
+	Commands(p *Program) []*cobra.Command
+}
+
+// TxCommands is a [Module] with commands below tx.
+type TxCommands interface {
+	TxCommands(p *Program) []*cobra.Command
+}
+
+// ChainModule is a [Module] with a section of the genesis file, and rules of the chain.
+type ChainModule interface {
+	Chain() chain.Module
+}
+
+// NodeModule is a [Module] that runs beside the chain.
+type NodeModule interface {
+	// Attach adds the module's service to a node that does not run yet, if the files ask for one.
+	Attach(p *Program, files *config.Node, n Node, log zerolog.Logger) error
+}
+
+// ObjectStore is a [Module] that opens the bucket of an s3:// URL.
+type ObjectStore interface {
+	OpenBucket(url string, store settings.ObjectStore, log zerolog.Logger) (archive.Objects, error)
+}
+
+// Node is a *node.Node or a *node.Replica. A module asserts the further methods that it needs.
+type Node interface {
+	Run(ctx context.Context) error
+	Close() error
+	Started() <-chan struct{}
+	AddMetrics(c prometheus.Collector) error
+	SetRateLimit(perSecond, burst int)
+	SetCertificate(cert tls.Certificate) error
+}
+
+// modulesWith returns the modules of a program that implement an interface.
+func modulesWith[T any](p *Program) (found []T) {
+	for _, m := range p.modules {
+		if t, ok := m.(T); ok {
+			found = append(found, t)
+		}
+	}
+	return found
+}
+
+func missingModule(what, module string) error {
+	return fmt.Errorf("%s: this program was built without that module (package cmd/cli/%s)", what, module)
+}
+
+// Open is [config.Program.Open]. It also refuses a config with the section of a module that the program lacks.
+func (p *Program) Open(path string) (*config.Node, error) {
+	files, err := p.Program.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	for _, section := range []struct {
+		key, module string
+		used        bool
+	}{
+		{"bridges", "bridge", len(files.Config.Bridges) > 0},
+		{"index.database", "index", files.Database != ""},
+		{"object_store", "s3", files.Config.ObjectStore != config.ObjectStore{}},
+	} {
+		if section.used && !slices.ContainsFunc(p.modules, func(m Module) bool { return m.Name() == section.module }) {
+			return nil, fmt.Errorf("config %s: %w", path, missingModule(section.key, section.module))
+		}
+	}
+	return files, nil
+}

@@ -1,0 +1,37 @@
+package command
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// A program without a module refuses the files and the URLs that need it, and names the package.
+func TestMissingModules(t *testing.T) {
+	bare := New("baton", nil, chain.Ledger{})
+	dir, conf := cluster(t, "--indexers", "1")
+	clitest.Good(t, bare, "config", "check", "--config", conf)
+	for _, name := range []string{"bridge", "devchain", "demo"} {
+		clitest.MustHave(t, clitest.Refused(t, bare, name), "unknown command")
+	}
+	clitest.MustHave(t, clitest.Refused(t, bare, "block", "import", "--config", conf, "--in", "s3://bucket"),
+		"s3://bucket", "cmd/cli/s3")
+	indexer := filepath.Join(dir, "indexer1", "config.json")
+	for _, command := range [][]string{{"config", "check"}, {"run", "--no-supervise", "--allow-debugger"}} {
+		clitest.MustHave(t, clitest.Refused(t, bare, append(command, "--config", indexer)...),
+			"index.database", "cmd/cli/index")
+	}
+
+	path := filepath.Join(dir, "genesis.json")
+	genesis, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(path, append([]byte(`{"bridges":[{}],`), genesis[1:]...), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	clitest.MustHave(t, clitest.Refused(t, bare, "config", "check", "--config", conf), "bridges", "cmd/cli/bridge")
+}

@@ -1,0 +1,285 @@
+package command
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
+	"github.com/baton-ha/baton/node/api"
+)
+
+// until repeats a command until its output, with the exit status as the last line, has all parts.
+func until(t *testing.T, args []string, parts ...string) {
+	t.Helper()
+	var out bytes.Buffer
+	done := false
+	defer func() {
+		if !done {
+			t.Log(out.String())
+		}
+	}()
+	eventually(t, fmt.Sprintf("%v prints %q", args, parts), func() bool {
+		out.Reset()
+		fmt.Fprintf(&out, "\nexit %d", batonProgram().Execute(t.Context(), args, &out, &out))
+		return !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(out.String(), part) })
+	})
+	done = true
+}
+
+// The day of an operator, on three processes. Commands are repeated, because a busy machine may hold an election.
+func TestOperatorsCommands(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	hosts := []string{ownHost(), ownHost(), ownHost()}
+	dir, _ := cluster(t, "--hosts", strings.Join(hosts, ","))
+	confs := make([]string, 3)
+	nodes := make([]*running, 3)
+	for i := range confs {
+		confs[i] = filepath.Join(dir, fmt.Sprint("node", i+1), "config.json")
+	}
+	on := func(i int, command string) []string { return append(strings.Fields(command), "--config", confs[i]) }
+	stop := func(i int) {
+		t.Helper()
+		if code, log := nodes[i].wait(t); code != 0 {
+			t.Fatalf("status %d, log:\n%s", code, log)
+		}
+	}
+	well := func(parts ...string) {
+		t.Helper()
+		until(t, on(0, "status"), append(parts, ": 3 of 3 voters, 1 more may fail")...)
+		until(t, on(0, "check --stop node1"), "may stop; then: 2 of 3 voters", "exit 0")
+	}
+	nodes[0] = start(t, confs[0])
+	until(t, on(0, "status"), "NO CLUSTER", "Missing: node2 ("+hosts[1], "exit 2")
+	until(t, on(1, "doctor"), "does not run, and its ports are free", "node1 disk", "nothing passes", "exit 2")
+	nodes[1], nodes[2] = start(t, confs[1]), start(t, confs[2])
+	well("OK: ", "exit 0")
+	until(t, on(0, "doctor"), "node3 -> node2  round trip", "node2 clock", "raftify.performance should be at least")
+
+	// A stopped node is compared with the cluster, and begins again only if the cluster can do without it.
+	clitest.MustHave(t, refused(t, on(2, "reinit")...), "stop the node first")
+	stop(2)
+	until(t, on(0, "status"), "WARNING: 2 of 3 voters, no more may fail. Silent: node3 ("+hosts[2], "exit 1")
+	until(t, on(0, "check --stop node2"), "do not stop node2", "node3 ("+hosts[2]+":7000) does not answer", "exit 1")
+	until(t, on(1, "member leave"), "no majority", "does not answer", "exit 1")
+	if err := replace(confs[2], `"performance": 1`, `"performance": 2`); err != nil {
+		t.Fatal(err)
+	}
+	until(t, on(2, "config check"), "compared with node1, node2", "raftify.performance is 1, here 2", "exit 0")
+	until(t, on(0, "pause --for 10m"), "paused until", "exit 0")
+	until(t, on(2, "reinit"), "directory stays: no node", "resume first", "exit 1")
+	until(t, on(1, "resume"), "resumed", "exit 0")
+	stop(1)
+	until(t, on(0, "status"), "NO LEADER for", "1 of 3 voters answers", "baton recover", "exit 2")
+	clitest.MustHave(t, refused(t, on(2, "reinit")...), "the cluster may need it")
+	nodes[1] = start(t, confs[1])
+	until(t, on(2, "reinit"), "is empty", "exit 0")
+	if old, _ := filepath.Glob(filepath.Join(dir, "node3/data.old-*/*")); len(old) == 0 {
+		t.Error("the old data directory is gone")
+	}
+	nodes[2] = start(t, confs[2])
+	until(t, on(0, "history"), "node3 ("+hosts[2]+":7000) becomes a voter", "stops on request", "are resumed")
+	well()
+
+	clitest.MustHave(t, refused(t, on(1, "member move --host nosuch.invalid")...), "is not moved", "nosuch.invalid")
+	moved := ownHost()
+	until(t, on(1, "member move --host "+moved), "restart it there", "exit 0")
+	stop(1)
+	nodes[1] = start(t, confs[1])
+	well(moved + ":7000")
+	stop(1)
+	moved = ownHost() // while it does not run
+	clitest.MustHave(t, good(t, on(1, "member move --host "+moved)...), "restart it there, and run this command again")
+	nodes[1] = start(t, confs[1])
+	until(t, on(1, "member move --host "+moved), "restart it there\n", "exit 0")
+	well(moved + ":7000")
+
+	other, out := ownHost(), filepath.Join(t.TempDir(), "new")
+	well("OK: ")
+	clitest.MustHave(t, refused(t, on(0, "member replace --id node3 --host "+other+" --out "+out)...), "is healthy")
+	eventually(t, "node3 is replaced", func() bool {
+		code, _, _ := baton(t, on(0, "member replace --force --id node3 --host "+other+" --out "+out)...)
+		return code == 0 || os.RemoveAll(out) != nil
+	})
+	until(t, on(2, "status"), "REMOVED: the key of this node is refused", "exit 2")
+	stop(2)
+	until(t, on(0, "member add --id node3"), "node3", "does not answer", "exit 0")
+	clitest.MustHave(t, refused(t, on(0, "member add --id node3 --wait 1ms")...), "node3 does not vote after")
+	confs[2] = filepath.Join(out, "config.json")
+	nodes[2] = start(t, confs[2])
+	well(other + ":7000")
+	until(t, on(0, "config check"), "compared with node2, node3", "exit 0")
+
+	// The config file of node1 has no right address of another node any more. The old machine of node3 is free.
+	layout := func() {
+		t.Helper()
+		out := filepath.Join(t.TempDir(), "node4")
+		good(t, on(0, "member layout --id node4 --host "+hosts[2]+" --out "+out)...)
+		text, err := os.ReadFile(filepath.Join(out, "config.json"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		key := strings.TrimSpace(good(t, "key", "show", "--key", filepath.Join(confs[2], "../keys/node.json")))
+		clitest.MustHave(t, string(text), moved+":7000", moved+":7001", other+":7000", other+":7001", key)
+		until(t, on(1, "member list"), "key "+key)
+	}
+	layout()
+	stop(0)
+	layout()
+	until(t, on(0, "config check"), "compared with node2, node3", "exit 0")
+	until(t, on(0, "reinit --delete"), "is empty", "exit 0")
+	nodes[0] = start(t, confs[0])
+	well("OK: ")
+
+	// The config file of node2 has an old address of the leader, and node2 has no record of the new one.
+	until(t, on(0, "leader transfer --to node3"), "node3 leads")
+	stop(1)
+	until(t, on(1, "reinit --delete"), "is empty", "exit 0")
+	if err := os.Remove(filepath.Join(dir, "node2", "node2.peers.json")); err != nil {
+		t.Fatal(err)
+	}
+	nodes[1] = start(t, confs[1])
+	until(t, on(1, "status"), "OK: 3 of 3 voters")
+	for i := range nodes {
+		stop(i)
+	}
+	until(t, on(0, "history"), "the cluster is founded", "Without the records of node2", "exit 0")
+}
+
+// The processor key may be the only copy.
+func TestReinitKeepsKeys(t *testing.T) {
+	_, conf := cluster(t)
+	data := filepath.Join(filepath.Dir(conf), "data")
+	key := filepath.Join(data, "processor.json")
+	if err := errors.Join(os.MkdirAll(data, 0o700), os.WriteFile(key, nil, 0o600),
+		replace(conf, "keys/processor.json", "data/processor.json")); err != nil {
+		t.Fatal(err)
+	}
+	clitest.MustHave(t, refused(t, "reinit", "--force", "--delete", "--config", conf), "also has "+key)
+}
+
+// An index may be the only copy of old blocks.
+func TestReinitKeepsIndex(t *testing.T) {
+	dir, _ := cluster(t, "--indexers", "1")
+	index := filepath.Join(dir, "indexer1", "data", "index.sqlite")
+	if err := errors.Join(os.MkdirAll(filepath.Dir(index), 0o700), os.WriteFile(index, nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	reinit := []string{"reinit", "--delete", "--config", filepath.Join(dir, "indexer1", "config.json")}
+	clitest.MustHave(t, refused(t, reinit...), "also has "+index)
+	if err := os.Remove(index); err != nil {
+		t.Fatal(err)
+	}
+	good(t, reinit...)
+}
+
+// The path of the index may be in a file. Without that file nobody knows where the index is.
+func TestReinitKeepsIndexThatAFileNames(t *testing.T) {
+	dir, _ := cluster(t, "--indexers", "1")
+	dir = filepath.Join(dir, "indexer1")
+	index := filepath.Join(dir, "data", "own.sqlite")
+	if err := errors.Join(os.MkdirAll(filepath.Dir(index), 0o700), os.WriteFile(index, nil, 0o600),
+		replace(filepath.Join(dir, "config.json"), `"roles"`, `"index": {"database": "file:database"}, "roles"`),
+	); err != nil {
+		t.Fatal(err)
+	}
+	reinit := []string{"reinit", "--delete", "--config", filepath.Join(dir, "config.json")}
+	clitest.MustHave(t, refused(t, reinit...), "the data directory stays", "index.database")
+	if err := os.WriteFile(filepath.Join(dir, "database"), []byte("sqlite:data/own.sqlite\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	clitest.MustHave(t, refused(t, reinit...), "also has "+index)
+	if err := os.Remove(index); err != nil {
+		t.Fatal(err)
+	}
+	good(t, reinit...)
+}
+
+func TestEmptyDirWithinOneSecond(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for range 3 {
+		if _, err := emptyDir(dir, false); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// A file that root can read and the service cannot is found.
+func TestConfigCheckAsAnotherUser(t *testing.T) {
+	if _, err := user.Lookup("nobody"); err != nil || os.Geteuid() != 0 {
+		t.Skip("needs root, and the user nobody")
+	}
+	_, conf := cluster(t)
+	clitest.MustHave(t, refused(t, "config", "check", "--local", "--config", conf, "--user", "nobody"), "as the user nobody",
+		"keys/node.json: permission denied", "write to")
+	good(t, "config", "check", "--local", "--config", conf, "--user", "root")
+}
+
+// Another key of this node is fatal. Other members, keys of others and gossip keys are warnings.
+func TestDifferences(t *testing.T) {
+	own := api.Settings{GossipKeys: []string{"g"}, Peers: map[string]string{"a": "1", "b": "2", "c": "3"}}
+	other := api.Settings{GossipKeys: []string{"h"}, Peers: map[string]string{"a": "8", "b": "9", "d": "4"}}
+	got := map[string]bool{}
+	differences("a", &own, &other, got)
+	want := map[string]bool{
+		"a has the key 8, in peer.peers here 1":        true,
+		"b has the key 9, in peer.peers here 2":        false,
+		"c is no member, and is in peer.peers here":    false,
+		"d is a member, and is not in peer.peers here": false,
+		"the gossip key is another one":                false,
+	}
+	if !maps.Equal(got, want) || len(differences("a", &own, &own, got)) > 0 {
+		t.Errorf("%v", got)
+	}
+}
+
+func TestParseUnit(t *testing.T) {
+	unit, err := os.ReadFile("../../../scripts/systemd/baton.service")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := parseUnit(string(unit))
+	if s.user != "baton" || s.stateDir != "/var/lib/baton" ||
+		!slices.Contains(s.credentials, "/etc/baton/keys/node.json") {
+		t.Errorf("%+v", s)
+	}
+	s = parseUnit(string(unit) + "LoadCredential=\nLoadCredential=a:/b\n")
+	if !slices.Equal(s.credentials, []string{"/b"}) {
+		t.Errorf("after a drop-in: %+v", s)
+	}
+}
+
+func TestDoctorsJudgement(t *testing.T) {
+	good := api.Path{To: "b", RTTMicros: 200, Large: true, DatagramsBack: true}
+	for want, change := range map[string]func(*api.Path){
+		"ok a -> b round trip 0.2 ms":                          func(*api.Path) {},
+		"FAIL b -> a UDP":                                      func(p *api.Path) { p.DatagramsBack = false },
+		"FAIL a -> b small packets":                            func(p *api.Path) { p.Large = false },
+		"FAIL a -> b TCP to the peer port":                     func(p *api.Path) { p.PeerError = "x" },
+		"ok timing raftify.performance should be at least 1":   func(p *api.Path) { p.RTTMicros = 31_000 },
+		"WARN timing raftify.performance should be at least 5": func(p *api.Path) { p.RTTMicros = 150_000 },
+	} {
+		var d diagnosis
+		path := good
+		change(&path)
+		d.addPath("a", path)
+		d.recommend(300*time.Millisecond, 1)
+		clitest.MustHave(t, words(d.String()), want)
+		if (d.Level == api.LevelOK) != strings.HasPrefix(want, "ok") {
+			t.Errorf("%s: level %s", want, d.Level)
+		}
+	}
+}

@@ -1,0 +1,139 @@
+package command
+
+import (
+	"bytes"
+	"io"
+	"os"
+	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/cmd/internal/terminal"
+	"github.com/baton-ha/baton/config"
+)
+
+// logTime is RFC 3339 with milliseconds.
+const logTime = "2006-01-02T15:04:05.000Z07:00"
+
+// logGate is a log level that can change. The level of a zerolog.Logger cannot, because every part of the program has
+// its own copy. logGate is safe for concurrent use.
+type logGate struct{ least atomic.Int32 }
+
+// Sample implements zerolog.Sampler.
+func (g *logGate) Sample(level zerolog.Level) bool { return int32(level) >= g.least.Load() }
+
+// set changes the level, which must be valid.
+func (g *logGate) set(level string) {
+	l, err := zerolog.ParseLevel(level)
+	if err != nil {
+		l = zerolog.InfoLevel
+	}
+	g.least.Store(int32(l))
+}
+
+// newLogger returns a logger for a valid config section.
+func newLogger(to io.Writer, c config.Log) zerolog.Logger {
+	log, _ := newGatedLogger(to, c)
+	return log
+}
+
+// newGatedLogger is like newLogger. The returned gate changes the level of the logger and of all loggers derived from
+// it.
+func newGatedLogger(to io.Writer, c config.Log) (zerolog.Logger, *logGate) {
+	gate := &logGate{}
+	gate.set(c.Level)
+	if c.Format == "console" {
+		to = zerolog.ConsoleWriter{
+			Out: to, NoColor: true, TimeFormat: logTime, TimeLocation: time.UTC,
+			FormatMessage: terminal.LogMessage,
+		}
+	}
+	// The timestamp of zerolog has whole seconds unless a global variable is changed.
+	stamp := zerolog.HookFunc(func(e *zerolog.Event, _ zerolog.Level, _ string) {
+		e.Str(zerolog.TimestampFieldName, time.Now().UTC().Format(logTime))
+	})
+	return zerolog.New(to).Hook(stamp).Sample(gate), gate
+}
+
+// holdBytes bounds the buffer of a holdingWriter.
+const holdBytes = 1 << 20
+
+// holdingWriter buffers the log until release is called. If the start fails, the log is dropped and the error is the
+// only output. It is safe for concurrent use.
+type holdingWriter struct {
+	mu   sync.Mutex
+	to   io.Writer
+	held bytes.Buffer
+	free bool
+}
+
+// Write buffers p, or writes it after release. It drops p if the buffer is full.
+func (w *holdingWriter) Write(p []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.free {
+		return w.to.Write(p)
+	}
+	if w.held.Len()+len(p) <= holdBytes {
+		w.held.Write(p)
+	}
+	return len(p), nil
+}
+
+// release writes the buffer. Later writes are not buffered.
+func (w *holdingWriter) release() error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.free = true
+	_, err := w.held.WriteTo(w.to)
+	return err
+}
+
+// gcHeadroomBytes is the minimum growth of the heap between two garbage collections. A node with a small state has a
+// few MiB of live memory but creates tens of MiB of garbage a second. With the runtime's default it would collect
+// several times a second.
+const gcHeadroomBytes = 64 << 20
+
+// tuneGC applies gcHeadroomBytes, unless the operator has set GOGC.
+func tuneGC() {
+	if os.Getenv("GOGC") != "" {
+		return
+	}
+	h := &headroom{percent: 100}
+	h.adjust()
+	runtime.SetFinalizer(&collected{h}, (*collected).again)
+}
+
+// collected is unreachable from the start, so that its finalizer runs after every collection.
+type collected struct{ h *headroom }
+
+func (c *collected) again() {
+	c.h.adjust()
+	runtime.SetFinalizer(c, (*collected).again)
+}
+
+type headroom struct{ percent int }
+
+// adjust sets the percentage for the next collection from the live memory after the last one.
+func (h *headroom) adjust() {
+	sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+	metrics.Read(sample)
+	if sample[0].Value.Kind() != metrics.KindUint64 {
+		return // not supported by this runtime
+	}
+	percent := gcPercent(sample[0].Value.Uint64())
+	if d := percent - h.percent; d > h.percent/8 || d < -h.percent/8 { // SetGCPercent stops the program for a moment
+		debug.SetGCPercent(percent)
+		h.percent = percent
+	}
+}
+
+// gcPercent returns the allowed growth of the heap for an amount of live memory.
+func gcPercent(liveBytes uint64) int {
+	return int(max(100, gcHeadroomBytes*100/max(liveBytes, 4<<20)))
+}

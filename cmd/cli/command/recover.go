@@ -1,0 +1,321 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
+	"github.com/baton-ha/baton/cmd/cli/internal/output"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/admin/recovery"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+func newRecoverCmd(p *Program) *cobra.Command {
+	return flagset.Group("recover", "Go on after the majority of the nodes is lost for good",
+		newRecoverShowCmd(p), newRecoverStartCmd(p), newRecoverKeepCmd(p))
+}
+
+// openRecovery loads the files of a node.
+func (p *Program) openRecovery(file string) (*config.Node, recovery.Config, error) {
+	files, err := p.openNode(file)
+	if err != nil {
+		return nil, recovery.Config{}, err
+	}
+	cfg := nodeConfig(files)
+	cfg.Apps = p.Apps
+	r, err := cfg.Recovery()
+	return files, r, err
+}
+
+// decisionFlags select the processor on which an operator decides something that cannot be undone.
+type decisionFlags struct{ config, chainID string }
+
+func (f *decisionFlags) add(cmd *cobra.Command) {
+	requireConfig(cmd, &f.config)
+	flagset.RequireString(cmd, &f.chainID, "chain-id", "id of the chain, as a confirmation (required)")
+}
+
+func (f *decisionFlags) open(p *Program) (*config.Node, recovery.Config, error) {
+	files, cfg, err := p.openRecovery(f.config)
+	switch {
+	case err != nil:
+	case f.chainID != cfg.ChainID:
+		err = fmt.Errorf("--chain-id is %q, but %s belongs to the chain %q", f.chainID, f.config, cfg.ChainID)
+	case files.Config.Replica():
+		err = fmt.Errorf("%s is a replica and has no processor key: write the files of a processor for this machine "+
+			"with `%s member layout`, and keep the data directory", cfg.ID, p.Program)
+	}
+	return files, cfg, err
+}
+
+func newRecoverShowCmd(p *Program) *cobra.Command {
+	var (
+		file   string
+		asJSON bool
+	)
+	cmd := &cobra.Command{
+		Use: "show --config FILE", Short: "Show what a node has left", Args: cobra.NoArgs,
+		Long: "show prints the newest final height, the newest durable height and the term of a node or replica,\n" +
+			"and whether its data directory can be trusted. The node may run or not; nothing is changed. A\n" +
+			"processor also asks all addresses that it knows. If nodes of another cluster of the chain answer,\n" +
+			"it lists the transactions that each cluster has alone.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			_, cfg, err := p.openRecovery(file)
+			if err != nil {
+				return err
+			}
+			o, err := recovery.Show(cmd.Context(), cfg)
+			if errors.Is(err, blockstore.ErrInUse) {
+				var s api.Status
+				s, err = runningStatus(cmd.Context(), cfg.DataDir)
+				o = replicaOverview(&s)
+			}
+			if err != nil {
+				return err
+			}
+			return output.Result(cmd, asJSON, o, "%s", overviewText(o))
+		},
+	}
+	requireConfig(cmd, &file)
+	flagset.AddJSON(cmd, &asJSON)
+	return cmd
+}
+
+// replicaOverview returns the overview of a running replica. All its blocks are final.
+func replicaOverview(s *api.Status) *recovery.Overview {
+	final := recovery.Ref{Height: s.Height, Hash: s.TipHash}
+	return recovery.NewOverview(&recovery.Survey{
+		Node: recovery.Node{ID: s.ID}, Term: core.Term(s.Term), Genesis: s.Genesis, Base: s.Base, Final: final,
+		Position: recovery.Position{Tip: final},
+	}, true)
+}
+
+func overviewText(o *recovery.Overview) string {
+	var b strings.Builder
+	process := "stopped"
+	if o.Running {
+		process = "running"
+	}
+	trusted := "yes, as far as this machine can tell"
+	if !o.Trusted {
+		trusted = "no: " + oneLine(errors.New(strings.Join(o.Problems, "\n")))
+	}
+	fmt.Fprintf(&b, "node            %s, %s\ncluster         %s\nfinal height    %d\ndurable height  %d\n"+
+		"term            %d\ntrusted         %s\n",
+		o.ID, process, clusterText(o.Survey), o.FinalHeight, o.DurableHeight, o.Term, trusted)
+	if o.Waiting != "" {
+		fmt.Fprintf(&b, "stands by       %s\n", o.Waiting)
+	}
+	if o.Founding != nil {
+		fmt.Fprintf(&b, "\n%s", o.Founding)
+	}
+	if len(o.Others) > 0 {
+		b.WriteString("\n")
+	}
+	for _, r := range o.Others {
+		switch s := r.Survey; {
+		case s != nil:
+			fmt.Fprintf(&b, "%s  %s: final %d, durable %d, term %d, cluster %s\n", r.Addr, s.ID, s.Final.Height,
+				s.Position.Tip.Height, s.Term, clusterText(s))
+		case r.Listens:
+			fmt.Fprintf(&b, "%s  listens, but gives no answer: %s\n", r.Addr, r.Error)
+		default:
+			fmt.Fprintf(&b, "%s  no answer\n", r.Addr)
+		}
+	}
+	for _, f := range o.Forks {
+		fmt.Fprintf(&b, "\nBoth clusters have the blocks up to %d.\n", f.Common)
+		writeBranch(&b, "This cluster", f.Common, &f.Own)
+		writeBranch(&b, "The other cluster", f.Common, &f.Other)
+	}
+	return b.String()
+}
+
+func clusterText(s *recovery.Survey) string {
+	id := core.ClusterID(s.Cluster).String()
+	switch {
+	case s.Order != nil:
+		return "to be founded"
+	case s.Cluster.IsZero():
+		return "none"
+	case s.Waiting != "":
+		return id + ", halted"
+	case s.Leader != "":
+		return id + ", led by " + s.Leader
+	}
+	return id + " with the voters " + strings.Join(s.Voters, ",")
+}
+
+// shownTransactions is how many transactions of a branch the text has.
+const shownTransactions = 20
+
+func writeBranch(b *strings.Builder, name string, common block.Height, br *recovery.Branch) {
+	fmt.Fprintf(b, "%s (%v, as on %s) ", name, core.ClusterID(br.Cluster), br.Node)
+	if br.Tip <= common {
+		b.WriteString("has no others.\n")
+		return
+	}
+	fmt.Fprintf(b, "alone has blocks %d to %d:\n", common+1, br.Tip)
+	shown := br.Transactions[:min(len(br.Transactions), shownTransactions)]
+	for _, tx := range shown {
+		fmt.Fprintf(b, "  block %d  %s  %.400s\n", tx.Height, tx.Hash, strings.Join(strings.Fields(tx.Payload), " "))
+	}
+	if more := len(br.Transactions) - len(shown); more > 0 {
+		fmt.Fprintf(b, "  and %d more up to block %d; --json lists them\n", more, br.Listed)
+	}
+}
+
+func newRecoverStartCmd(p *Program) *cobra.Command {
+	var (
+		decision    decisionFlags
+		bucket      bucketFlags
+		o           recovery.Options
+		from        []string
+		genesisHash string
+		asJSON      bool
+	)
+	cmd := &cobra.Command{
+		Use: "start --config FILE --nodes ID,... --chain-id ID [--from SOURCE]...", Args: cobra.NoArgs,
+		Short: "Found a new cluster from the best of all that is left",
+		Long: "start makes a stopped node a founder of a new cluster. Run it with the same --nodes on each of\n" +
+			"these nodes, then start them. They compare their chains, all adopt the best one, and go on from\n" +
+			"there. A founder's data directory may be that of a processor or a replica, a stale copy, or empty.\n\n" +
+			"Blocks that only the lost machines had are lost. start names their heights, and writes that to\n" +
+			"ID.recovery.txt in state_dir. It refuses while the old cluster has a leader, or while a node answers\n" +
+			"that is not in --nodes. It cannot see machines behind a cut network: switch those off first.\n\n" +
+			"The new cluster admits only the nodes in --nodes, until `baton member add`. A founder is refused if\n" +
+			"another founder or a source has stored that its node key was replaced or removed. A revocation that\n" +
+			"only the lost machines had stored is lost. ID=KEY in --nodes names the public node key of a founder,\n" +
+			"which `baton key show` prints. Give it for each new machine: otherwise only its id is checked.\n\n" +
+			"--from adds the blocks of another source: the data directory of a stopped node or replica, a file of\n" +
+			"`baton block export`, or s3://BUCKET/PREFIX. One founder is enough for that. " + bucketHelp,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			files, cfg, err := decision.open(p)
+			if err == nil && genesisHash != "" {
+				o.Genesis, err = p.givenGenesis(files.Genesis, genesisHash)
+			}
+			if err != nil {
+				return err
+			}
+			for _, name := range from {
+				source, closer, err := openSource(cmd, name, &bucket, decision.config)
+				if err != nil {
+					return fmt.Errorf("--from: %w", err)
+				}
+				defer closer.Close() //nolint:errcheck // only read from
+				o.Sources = append(o.Sources, source)
+			}
+			report, err := recovery.Start(cmd.Context(), cfg, o)
+			if errors.Is(err, blockstore.ErrInUse) {
+				return fmt.Errorf("%s runs: stop the node first; `%s recover show` shows whether its cluster has a "+
+					"leader", cfg.ID, p.Program)
+			}
+			if err := errors.Join(err, restoreOwner(cfg.DataDir), restoreOwner(cfg.ReportFile())); err != nil {
+				return err
+			}
+			return output.Result(cmd, asJSON, report, "%sThis report is in %s.\nStart this node now. The cluster is "+
+				"founded when all of %s were started after this command.\n", report, cfg.ReportFile(),
+				strings.Join(report.Nodes, ", "))
+		},
+	}
+	decision.add(cmd)
+	bucket.add(cmd, p)
+	cmd.Flags().StringSliceVar(&o.Nodes, "nodes", nil, "all founders, with this node, as ID or ID=KEY (required)")
+	cobra.CheckErr(cmd.MarkFlagRequired("nodes"))
+	cmd.Flags().StringArrayVar(&from, "from", nil,
+		"data directory, exported file or s3://BUCKET/PREFIX; may be repeated")
+	cmd.Flags().StringVar(&genesisHash, "genesis-hash", "",
+		"hash of block 0, for a program without the chain's first version")
+	cmd.Flags().BoolVar(&o.Force, "force", false,
+		"ignore addresses at which another program listens, and drop blocks that cannot be reproduced or signed")
+	flagset.AddJSON(cmd, &asJSON)
+	return cmd
+}
+
+// openSource opens the value of a flag --from.
+func openSource(
+	cmd *cobra.Command, name string, bucket *bucketFlags, config string,
+) (recovery.Source, io.Closer, error) {
+	if settings.IsBucketURL(name) {
+		objects, err := bucket.open(cmd, name, config)
+		return recovery.Source{Name: name, Objects: objects}, http.NoBody, err
+	}
+	if info, err := os.Stat(name); err != nil || !info.IsDir() {
+		file, err := os.Open(name)
+		return recovery.Source{Name: name, Archive: file}, file, err
+	}
+	directory, err := blockstore.OpenReader(nil, name)
+	if errors.Is(err, blockstore.ErrInUse) {
+		err = fmt.Errorf("a node runs in %s: stop it first", name)
+	}
+	return recovery.Source{Name: name, Directory: directory}, directory, err
+}
+
+func newRecoverKeepCmd(p *Program) *cobra.Command {
+	var decision decisionFlags
+	cmd := &cobra.Command{
+		Use: "keep --config FILE --chain-id ID", Short: "Decide which of two histories stays", Args: cobra.NoArgs,
+		Long: "A cluster halts when it meets another cluster of its chain that may have replaced it, or that may\n" +
+			"have blocks of its own. Compare them with `baton recover show`. Then run keep on one running node of\n" +
+			"the cluster that stays. That cluster goes on, whatever the other one has reported, and the other\n" +
+			"one stays halted. If both are kept and both run, both halt again, until keep is repeated on one.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			_, cfg, err := decision.open(p)
+			if err != nil {
+				return err
+			}
+			dropped := otherBranches(cmd.Context(), cfg)
+			if err := recovery.Keep(cmd.Context(), cfg); err != nil {
+				return err
+			}
+			awaitRestart(cmd.Context(), cfg.DataDir)
+			return output.Text(cmd, "the history of %s stays; the nodes of the other cluster are refused\n%s"+
+				"If the old cluster stays, run `%s key rotate-processor --root FILE --force`: clients that have seen "+
+				"the new one refuse it until then.\n", cfg.ID, dropped, p.Program)
+		},
+	}
+	decision.add(cmd)
+	return cmd
+}
+
+// otherBranches describes the blocks that only other clusters have. It returns "" if they do not tell in time: they
+// must not be able to prevent a decision.
+func otherBranches(ctx context.Context, cfg recovery.Config) string {
+	ctx, cancel := context.WithTimeout(ctx, restartWait)
+	defer cancel()
+	var b strings.Builder
+	if o, err := recovery.Show(ctx, cfg); err == nil {
+		for _, f := range o.Forks {
+			writeBranch(&b, "The other cluster", f.Common, &f.Other)
+		}
+	}
+	return b.String()
+}
+
+// restartWait is how long `recover keep` waits for the cluster, so that the operator's next command finds it.
+const restartWait = 10 * time.Second
+
+// awaitRestart waits until the node of a data directory has a leader. The other voters may be off, so it may get none.
+func awaitRestart(ctx context.Context, dataDir string) {
+	ctx, cancel := context.WithTimeout(ctx, restartWait)
+	defer cancel()
+	for range wait.Ticks(ctx, restartWait/100, nil) {
+		if s, err := runningStatus(ctx, dataDir); err == nil && s.Leader != "" {
+			return
+		}
+	}
+}

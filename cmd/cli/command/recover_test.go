@@ -1,0 +1,172 @@
+package command
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
+	"github.com/baton-ha/baton/node/admin/recovery"
+	"github.com/baton-ha/baton/node/api"
+)
+
+// crashedDir returns the directory of a stopped cluster of one node, and a second directory with the same three blocks,
+// in which the last one is not known to be final.
+func crashedDir(t *testing.T, host string) (conf, data, crashed string) {
+	t.Helper()
+	me := filepath.Join(t.TempDir(), "me.json")
+	pub := strings.TrimSpace(good(t, "key", "new", "--out", me))
+	dir, conf := cluster(t, "--nodes", "1", "--hosts", host, "--fund", pub+"=100", "--chain-id", "mine")
+	node := start(t, conf, "--no-supervise")
+	for range 3 {
+		good(t, "tx", "transfer", "--api", at(host), "--key", me, "--to", strings.Repeat("1", 64), "--amount", "1")
+	}
+	clitest.MustHave(t, refused(t, "recover", "start", "--config", conf, "--nodes", "node1", "--chain-id", "mine"),
+		"stop the node")
+	clitest.MustHave(t, refused(t, "recover", "keep", "--config", conf, "--chain-id", "mine"), "nothing to decide")
+	clitest.MustHave(t, good(t, "recover", "show", "--config", conf), "node1, running", "durable height  3", "led by node1")
+	node.wait(t)
+
+	data = filepath.Join(dir, "node1", "data")
+	crashed = filepath.Join(dir, "crashed")
+	file := filepath.Join(dir, "two.baton")
+	good(t, "block", "export", "--config", conf, "--out", file, "--to", "2")
+	// The refused export leaves the two blocks, and a longer one replaces a shorter one.
+	clitest.MustHave(t, refused(t, "block", "export", "--config", conf, "--out", file, "--to", "1"), "is not replaced")
+	link, pipe := file+".link", file+".pipe"
+	if err := errors.Join(os.Symlink(file, link), syscall.Mkfifo(pipe, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	clitest.MustHave(t, refused(t, "block", "export", "--config", conf, "--out", pipe), "not a regular file")
+	good(t, "block", "export", "--config", conf, "--out", link, "--to", "2")
+	if _, err := os.Readlink(link); err != nil {
+		t.Errorf("the export has replaced the link: %v", err)
+	}
+	for _, to := range []string{"1", "2"} {
+		good(t, "block", "export", "--config", conf, "--out", file+".growing", "--to", to)
+	}
+	good(t, "block", "import", "--config", conf, "--in", file, "--data-dir", crashed)
+	from, errFrom := blockstore.OpenReader(nil, data)
+	to, errTo := blockstore.Open(blockstore.Options{Dir: crashed})
+	if err := errors.Join(errFrom, errTo); err != nil {
+		t.Fatal(err)
+	}
+	last, err := from.Block(3)
+	if err == nil {
+		err = to.Write(blockstore.Batch{Append: []*block.Block{last}})
+	}
+	if err := errors.Join(err, from.Close(), to.Close()); err != nil {
+		t.Fatal(err)
+	}
+	return conf, data, crashed
+}
+
+func TestRecoverFromCrashedDir(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	host := ownHost()
+	conf, data, crashed := crashedDir(t, host)
+	for _, command := range [][]string{{"block", "verify"}, {"block", "export", "--out", crashed + ".baton"}} {
+		code, _, stderr := batonProgram().run(t, append(command, "--config", conf, "--data-dir", crashed)...)
+		if code != 0 {
+			t.Errorf("%v ends with %d", command, code)
+		}
+		clitest.MustHave(t, stderr, "blocks 3 to 3", "recover start")
+	}
+	if err := os.RemoveAll(data); err != nil {
+		t.Fatal(err)
+	}
+	clitest.MustHave(t, good(t, "recover", "show", "--config", conf), "no: the directory is empty")
+
+	order := func(args ...string) []string {
+		return append([]string{"recover", "start", "--config", conf}, args...)
+	}
+	clitest.MustHave(t, refused(t, order("--nodes", "node1", "--chain-id", "yours")...), `the chain "mine"`)
+	clitest.MustHave(t, refused(t, order("--nodes", "node2", "--chain-id", "mine")...), "node1")
+	clitest.MustHave(t, refused(t, order("--nodes", "node1", "--chain-id", "mine", "--from", conf)...), "does not start until")
+	clitest.MustHave(t, refused(t, "run", "--config", conf, "--no-supervise"), "run it again")
+	var report recovery.Report
+	clitest.ReadJSON(t, good(t, order("--nodes", "node1", "--chain-id", "mine", "--from", crashed, "--json")...), &report)
+	if report.Final.Height != 2 || report.Tip.Height != 3 || report.LostFrom != 3 {
+		t.Errorf("%+v", report)
+	}
+
+	node := start(t, conf)
+	awaitStatus(t, at(host), "the last block is final",
+		func(s api.Status) bool { return s.TipHash == report.Tip.Hash })
+	if code, log := node.wait(t); code != 0 {
+		t.Errorf("status %d: %s", code, log)
+	}
+	good(t, "block", "verify", "--config", conf, "--execute")
+	text, err := os.ReadFile(filepath.Join(filepath.Dir(conf), "node1.recovery.txt"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	clitest.MustHave(t, string(text), "was founded by node1", "Possibly lost: blocks from height 3 on")
+}
+
+// Files that root writes for a node belong to the owner of the directory above them. Other users own them anyway.
+func TestRecoverKeepsTheOwner(t *testing.T) {
+	_, conf := cluster(t, "--nodes", "1", "--chain-id", "mine")
+	home, user := filepath.Dir(conf), os.Geteuid()
+	if user == 0 {
+		user = 12345
+	}
+	if err := os.Chown(home, user, -1); err != nil {
+		t.Fatal(err)
+	}
+	good(t, "recover", "start", "--config", conf, "--nodes", "node1", "--chain-id", "mine")
+	for _, name := range []string{"data", "node1.recovery.txt"} {
+		err := filepath.Walk(filepath.Join(home, name), func(path string, info fs.FileInfo, err error) error {
+			if err == nil && int(info.Sys().(*syscall.Stat_t).Uid) != user {
+				t.Errorf("%s does not belong to user %d", path, user)
+			}
+			return err
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// The files for systemd have no permission. `bootstrap` gives it once, before or after the start.
+func TestBootstrap(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	for _, running := range []bool{false, true} {
+		host := ownHost()
+		_, conf := cluster(t, "--systemd", "--hosts", host, "--chain-id", "mine")
+		state := t.TempDir()
+		if err := errors.Join(replace(conf, "/var/lib/baton/data", state+"/data"),
+			replace(conf, `"/var/lib/baton"`, `"`+state+`"`)); err != nil {
+			t.Fatal(err)
+		}
+		permit := func() { clitest.MustHave(t, good(t, "bootstrap", "--config", conf), "chain mine begins") }
+		if !running {
+			permit()
+		}
+		node := start(t, conf)
+		if running {
+			awaitStatus(t, at(host), "the node waits",
+				func(s api.Status) bool { return strings.Contains(s.Health, "no permission") })
+			permit()
+		}
+		awaitStatus(t, at(host), "the node leads", func(s api.Status) bool { return s.Leader != "" })
+		clitest.MustHave(t, refused(t, "bootstrap", "--config", conf), "has begun already")
+		if code, log := node.wait(t); code != 0 {
+			t.Errorf("status %d: %s", code, log)
+		}
+		clitest.MustHave(t, refused(t, "bootstrap", "--config", conf), "has begun already")
+		if _, err := os.Stat(filepath.Join(state, "data", "bootstrap")); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("the permission is left: %v", err)
+		}
+	}
+}

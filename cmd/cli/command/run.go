@@ -1,0 +1,368 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/rs/zerolog"
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/cmd/internal/logqueue"
+	"github.com/baton-ha/baton/cmd/internal/supervise"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/admin/recovery"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus/trace"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+func newRunCmd(p *Program) *cobra.Command {
+	var (
+		file, traceFile     string
+		noSupervise, worker bool
+		debugger            bool
+		versions            []string
+	)
+	cmd := &cobra.Command{
+		Use: "run --config FILE", Short: "Run a node", Args: cobra.NoArgs,
+		Long: "run runs one node until SIGTERM or SIGINT. The node then transfers leadership, closes and exits\n" +
+			"with status 0. A second signal ends it immediately. Logs go to stderr; if their reader is\n" +
+			"too slow, lines are dropped and counted.\n\n" +
+			"The command starts the node as a separate worker process. If the worker dies, the command\n" +
+			"notifies the other nodes, so that they need not wait for a timeout, and restarts it. With\n" +
+			"--no-supervise there is only one process.\n\n" +
+			"With \"roles\": [\"api\"] in the config the node is a replica: it follows the chain and serves the\n" +
+			"API, without a vote and keys.\n\n" +
+			"The worker has the node's keys in memory. Without --allow-debugger it writes no core dump, and\n" +
+			"only root can attach a debugger.",
+		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			stderr := cmd.ErrOrStderr()
+			if _, file := stderr.(*os.File); !file {
+				stderr = zerolog.SyncWriter(stderr)
+			}
+			logs := logqueue.New(stderr)
+			cmd.SetErr(logs)
+			defer func() {
+				if status := p.printError(logs, err); status != 0 {
+					err = exitError(status)
+				}
+				logs.Close()
+			}()
+			if !noSupervise && !worker {
+				return p.superviseNode(cmd, stderr, file, traceFile, debugger, versions)
+			}
+			if len(versions) > 0 {
+				demonstrated := *p
+				demonstrated.Apps = chain.Renamed(p.Apps[0], versions)
+				p = &demonstrated
+			}
+			if !debugger {
+				if err := forbidDumps(); err != nil {
+					return err
+				}
+			}
+			hangups, done := hangups()
+			defer done()
+			parent := supervise.Alone()
+			if worker {
+				if parent, err = supervise.Attach(func() { os.Exit(1) }); err != nil {
+					return err
+				}
+			}
+			n, err := p.openNode(file)
+			if err != nil {
+				return err
+			}
+			cmd.SetContext(parent.Context(cmd.Context()))
+			for err == nil && cmd.Context().Err() == nil {
+				switch err = p.runNode(cmd, file, n, parent, traceFile, hangups); {
+				case errors.Is(err, recovery.ErrStandby):
+					n, err = p.standBy(cmd, file, parent)
+				case errors.Is(err, node.ErrNewNodeKey):
+					// A unit of systemd has a copy of the old key. It ends here, and its restart brings the new one.
+					if n, err = p.openNode(file); err != nil {
+						err = fmt.Errorf("%w, and needs a new process for that: %w", node.ErrNewNodeKey, err)
+					}
+				}
+			}
+			return err
+		},
+	}
+	requireConfig(cmd, &file)
+	cmd.Flags().StringVar(&traceFile, "trace", "",
+		"append the node's messages, writes and decisions to this file as JSON lines, for a checker")
+	cmd.Flags().BoolVar(&noSupervise, "no-supervise", false,
+		"run the node in this process, for debuggers and for containers that restart it")
+	cmd.Flags().BoolVar(&debugger, "allow-debugger", false, "allow core dumps and debuggers, which can read the keys")
+	cmd.Flags().BoolVar(&worker, "worker", false, "run as the worker of a supervisor")
+	cmd.Flags().StringSliceVar(&versions, "versions", nil,
+		"for demonstrations: have the application under these versions, the newest first")
+	cobra.CheckErr(errors.Join(cmd.Flags().MarkHidden("worker"), cmd.Flags().MarkHidden("versions")))
+	return cmd
+}
+
+// exitError is the exit status of a command that has already printed its error or its result.
+type exitError int
+
+func (e exitError) Error() string { return fmt.Sprintf("the node ended with status %d", int(e)) }
+
+// superviseNode runs the node as a worker process. The worker reads the config and reports its errors. It has its
+// own queue in front of stderr.
+func (p *Program) superviseNode(cmd *cobra.Command, stderr io.Writer, file, traceFile string, debugger bool,
+	versions []string,
+) error {
+	self, err := os.Executable()
+	if err != nil {
+		return fmt.Errorf("start the worker: %w; use --no-supervise to run without one", err)
+	}
+	worker := []string{self, "run", "--config", file, "--worker"}
+	if traceFile != "" {
+		worker = append(worker, "--trace", traceFile)
+	}
+	if debugger {
+		worker = append(worker, "--allow-debugger")
+	}
+	if len(versions) > 0 {
+		worker = append(worker, "--versions", strings.Join(versions, ","))
+	}
+	hangups, done := hangups()
+	defer done()
+	status, err := supervise.Run(cmd.Context(), supervise.Options{
+		Command: worker, Reload: hangups,
+		Stdout: cmd.OutOrStdout(), Stderr: stderr,
+		Logger: func(level, format string) zerolog.Logger {
+			log := newLogger(cmd.ErrOrStderr(), config.Log{Level: level, Format: format})
+			cmd.ErrOrStderr().(*logqueue.Queue).ReportTo(log)
+			return log
+		},
+		Notify: supervise.NotifySystemd,
+	})
+	if err == nil && status != 0 {
+		return exitError(status)
+	}
+	return err
+}
+
+// hangups returns a channel for SIGHUP, which then no longer ends the process.
+func hangups() (_ <-chan os.Signal, done func()) {
+	ch := make(chan os.Signal, 1)
+	signal.Notify(ch, syscall.SIGHUP)
+	return ch, func() { signal.Stop(ch) }
+}
+
+// newServer opens the processor or the replica that the files describe.
+func newServer(files *config.Node, cfg node.Config) (Node, error) {
+	if files.Config.Replica() {
+		return node.NewReplica(cfg, files.Config.Upstream)
+	}
+	n, err := node.New(cfg)
+	if errors.Is(err, node.ErrWrongKey) {
+		// The error of CheckProcessorKey names the file, so it comes first.
+		err = errors.Join(files.CheckProcessorKey(), err)
+	}
+	return n, err
+}
+
+// runNode runs a processor or a replica until it stops.
+func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, parent *supervise.Parent,
+	traceFile string, hangups <-chan os.Signal,
+) error {
+	tuneGC()
+	logs := cmd.ErrOrStderr().(*logqueue.Queue)
+	held := &holdingWriter{to: logs}
+	log, gate := newGatedLogger(held, files.Config.Log)
+	logs.ReportTo(log)
+	metrics := []prometheus.Collector{logs.Metric("baton_log_lines_lost_total",
+		"Log lines that were dropped because the reader of the log was too slow or had ended.")}
+	cfg := nodeConfig(files)
+	cfg.Logger = log
+	cfg.Apps = p.Apps
+	cfg.Version = codeVersion(p.version)
+	cfg.SupervisorPID = parent.PID()
+	cfg.Status = func(text string) {
+		_ = held.release() // the log of a long start is written at once
+		_ = parent.Status(text)
+	}
+	if slices.ContainsFunc(p.Apps, func(a chain.App) bool { _, builtIn := a.(chain.Ledger); return !builtIn }) {
+		cfg.Supervisor = parent // no transaction ends or blocks the built-in ledger
+		cfg.DryRunGuard = parent
+	}
+	if !files.Config.Replica() {
+		if err := os.MkdirAll(cfg.StateDir, 0o700); err != nil {
+			return fmt.Errorf("state_dir: %w", err)
+		}
+		if err := files.DropUnusedPermission(); err != nil {
+			return err
+		}
+	}
+	if traceFile != "" && !files.Config.Replica() {
+		f, err := os.OpenFile(traceFile, os.O_CREATE|os.O_APPEND|os.O_RDWR, 0o600) // waits for no reader
+		if err != nil {
+			return fmt.Errorf("--trace: %w", err)
+		}
+		defer f.Close() //nolint:errcheck // the important data was written before it took effect
+		cfg.Trace = trace.New(f, log)
+		// A checker needs each line before its effect, which only a regular file can take without a reader.
+		if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() {
+			lines := logqueue.New(f)
+			defer lines.Close()
+			lines.ReportTo(log.With().Str("part", "trace").Logger())
+			cfg.Trace = trace.New(lines, log)
+			metrics = append(metrics, lines.Metric("baton_trace_lines_lost_total",
+				"Lines of --trace that were dropped because the reader of the pipe was too slow or had ended."))
+		}
+	}
+	reload := &reloader{
+		program: p, file: file, gate: gate, log: log, parent: parent, files: *files,
+		values: valuesOf(files.Config), gossipKeys: files.GossipKeys,
+	}
+	cfg.Reload = reload.reload
+	n, err := openServer(cmd.Context(), files, cfg)
+	if errors.Is(err, node.ErrWrongChain) {
+		return fmt.Errorf("%w; compare genesis.json with that of the other nodes, and if it is right run `%s reinit`",
+			err, p.Program)
+	}
+	if err != nil {
+		return err
+	}
+	for _, m := range modulesWith[NodeModule](p) {
+		err = errors.Join(err, m.Attach(p, files, n, log))
+	}
+	for _, m := range metrics {
+		err = errors.Join(err, n.AddMetrics(m))
+	}
+	if err == nil {
+		err = held.release()
+	}
+	if err != nil {
+		return errors.Join(err, n.Close())
+	}
+	reload.server = n
+	if err := greet(parent, n, files.Config.Log); err != nil {
+		return errors.Join(err, n.Close())
+	}
+	ctx, ended := context.WithCancelCause(cmd.Context())
+	var reports sync.WaitGroup
+	defer reports.Wait()
+	reports.Go(func() { report(ctx, parent, n) })
+	reports.Go(func() { parent.EndIfStuck(ctx, stuckAfter) })
+	reports.Go(func() { reload.onSignal(ctx, hangups) })
+	err = n.Run(ctx)
+	ended(err)
+	if errors.Is(err, node.ErrStateDamaged) && parent.PID() > 0 {
+		cfg.Logger.Error().Err(err).Msg("restarting")
+		return exitError(statusRestart)
+	}
+	return err
+}
+
+// standBy runs in the place of a node until that may run again, and returns the node's files.
+func (p *Program) standBy(cmd *cobra.Command, file string, parent *supervise.Parent) (*config.Node, error) {
+	files, cfg, err := p.openRecovery(file)
+	if err != nil {
+		return nil, err
+	}
+	cfg.Logger = newLogger(cmd.ErrOrStderr(), files.Config.Log)
+	s, err := recovery.NewStandby(cmd.Context(), cfg)
+	if err != nil {
+		return nil, err
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- s.Run(cmd.Context()) }()
+	_ = parent.Ready() // a missing supervisor ends the context
+	for {
+		_ = errors.Join(parent.Status(s.Waiting()), parent.Watchdog())
+		select {
+		case <-time.After(reportInterval):
+		case err := <-ended:
+			_ = parent.Status("running")
+			return files, err
+		}
+	}
+}
+
+// stuckAfter is how long an application may execute one transaction. Its accesses to the state are limited, so it can
+// only be in an endless loop of its own.
+const stuckAfter = 30 * time.Second
+
+// statusRestart is the exit status of a worker that requests a restart.
+const statusRestart = 3
+
+// dirTimeout is how long a worker waits for a data directory that is in use. After its supervisor was killed, the
+// previous worker transfers leadership before it ends.
+const dirTimeout = 3 * time.Second
+
+// openServer calls newServer. Under a supervisor it waits for a data directory that is in use.
+func openServer(ctx context.Context, files *config.Node, cfg node.Config) (Node, error) {
+	ctx, cancel := context.WithTimeout(ctx, dirTimeout)
+	defer cancel()
+	for {
+		n, err := newServer(files, cfg)
+		if cfg.SupervisorPID == 0 || !errors.Is(err, blockstore.ErrInUse) || !wait.Sleep(ctx, 10*time.Millisecond) {
+			return n, err
+		}
+	}
+}
+
+// greet sends the log settings to the supervisor, and the exit notice of a processor. A replica has none.
+func greet(parent *supervise.Parent, s Node, log config.Log) error {
+	hello := supervise.Hello{LogLevel: log.Level, LogFormat: log.Format}
+	n, ok := s.(*node.Node)
+	if !ok {
+		return parent.Hello(hello)
+	}
+	hello.Notice = n.ExitNotice()
+	return errors.Join(parent.Hello(hello), parent.Targets(n.NoticeTargets()))
+}
+
+// reportInterval is how often a node reports that its owner loop runs, and the targets of its exit notice. The
+// watchdog's timeout must be several times as long.
+const reportInterval = time.Second
+
+// report sends the state of a node to the supervisor and the service manager until ctx ends. It ignores errors:
+// a missing supervisor is detected elsewhere.
+func report(ctx context.Context, parent *supervise.Parent, s Node) {
+	started := s.Started()
+	tick := time.NewTicker(reportInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-started:
+			started = nil
+			_ = parent.Ready()
+		case <-tick.C:
+			if n, ok := s.(*node.Node); ok {
+				checkLoop(ctx, n, parent)
+			} else {
+				_ = parent.Watchdog()
+			}
+		case <-ctx.Done():
+			if !errors.Is(context.Cause(ctx), recovery.ErrStandby) { // then the process goes on
+				_ = parent.Stopping()
+			}
+			return
+		}
+	}
+}
+
+// checkLoop reports that the owner loop of a node runs, and the targets of its exit notice.
+func checkLoop(ctx context.Context, n *node.Node, parent *supervise.Parent) {
+	ctx, cancel := context.WithTimeout(ctx, reportInterval)
+	defer cancel()
+	if n.CheckLoop(ctx) == nil {
+		_ = parent.Watchdog()
+	}
+	_ = parent.Targets(n.NoticeTargets())
+}

@@ -1,0 +1,421 @@
+package command
+
+import (
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"encoding"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
+	"github.com/baton-ha/baton/cmd/cli/internal/output"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/raftify/strictjson"
+)
+
+// newTxCmd returns the tx commands. There is one for each message type that a version of the
+// application describes.
+func newTxCmd(p *Program) *cobra.Command {
+	send := newTxSendCmd(p)
+	cmds := newTxKeyCmds(p)
+	for _, m := range modulesWith[TxCommands](p) {
+		cmds = append(cmds, m.TxCommands(p)...)
+	}
+	own := append(slices.Clone(cmds), send)
+	transfer := chain.Handlers{chain.Transfers()}.Messages()[0]
+	for _, m := range p.messages(transfer) {
+		name := m.name
+		if slices.ContainsFunc(own, func(c *cobra.Command) bool { return c.Name() == name }) {
+			name = messagePrefix + name
+		}
+		switch newest := m.forms[0].MessageType; {
+		case !m.uniform():
+			cmds = append(cmds, newChangedMessageCmd(p, name, m))
+		case reflect.DeepEqual(newest, transfer):
+			cmds = append(cmds, newTxTransferCmd(p))
+		default:
+			cmds = append(cmds, newMessageCmd(p, name, newest))
+		}
+	}
+	return flagset.Group("tx", "Send transactions", append(cmds, send)...)
+}
+
+// messagePrefix is the prefix of a message type or field whose name another command or flag has.
+const messagePrefix = "message-"
+
+func newMessageCmd(p *Program, name string, m chain.MessageType) *cobra.Command {
+	var tx TxFlags
+	flags := map[string]*pflag.Flag{} // by field
+	cmd := &cobra.Command{
+		Use: name, Short: "Send a message of type " + m.Name, Args: cobra.NoArgs,
+		Long: fmt.Sprintf("%s signs and sends a transaction with one message of type %s.\n%s", name, m.Name, TxLong),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			text, err := encodeMessage(m, flags)
+			if err != nil {
+				return err
+			}
+			return tx.send(cmd, text)
+		},
+	}
+	tx.Add(cmd, p)
+	use := []string{name, "--api URL[,URL..] --key FILE"}
+	for _, field := range m.Fields {
+		flag := addFieldFlag(cmd, field)
+		flag.Value = &fieldFlag{typ: field.Type}
+		flags[field.Name] = flag
+		if isRequired(field) {
+			flag.Usage += " (required)"
+			cobra.CheckErr(cmd.MarkFlagRequired(flag.Name))
+		}
+		use = append(use, fieldUsage(field, flag))
+	}
+	cmd.Use = strings.Join(use, " ")
+	return cmd
+}
+
+// addFieldFlag adds a text flag for a field, under a name that cmd does not have yet.
+func addFieldFlag(cmd *cobra.Command, field chain.MessageField) *pflag.Flag {
+	name := strings.ReplaceAll(field.Name, "_", "-")
+	if cmd.Flags().Lookup(name) != nil || name == "help" {
+		name = messagePrefix + name
+	}
+	cmd.Flags().String(name, "", cmp.Or(field.Help, "the message's "+field.Name))
+	flag := cmd.Flags().Lookup(name)
+	if field.Type.Kind() == reflect.Bool {
+		flag.NoOptDefVal = "true"
+	}
+	return flag
+}
+
+func isRequired(field chain.MessageField) bool {
+	return !field.Optional && field.Type.Kind() != reflect.Bool
+}
+
+// fieldUsage returns the flag of a field for a usage line.
+func fieldUsage(field chain.MessageField, flag *pflag.Flag) string {
+	text := "--" + flag.Name + " " + (&fieldFlag{typ: field.Type}).Type()
+	if isRequired(field) {
+		return text
+	}
+	return "[" + strings.TrimSuffix(text, " bool") + "]"
+}
+
+// fieldFlag is the flag of a message field. It accepts only texts that the field's Go type accepts.
+type fieldFlag struct {
+	typ   reflect.Type
+	text  string          // as it was given
+	value json.RawMessage // nil without the flag
+}
+
+// isText reports whether the field is a string in JSON.
+func (f *fieldFlag) isText() bool {
+	return f.typ.Kind() == reflect.String ||
+		reflect.PointerTo(f.typ).Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
+}
+
+func (f *fieldFlag) isUint() bool {
+	return f.typ.Kind() >= reflect.Uint && f.typ.Kind() <= reflect.Uint64
+}
+
+// Set implements [pflag.Value].
+func (f *fieldFlag) Set(text string) error {
+	f.text = text
+	if f.typ == reflect.TypeFor[chain.PublicKey]() {
+		account, err := chain.ParseAccount(text)
+		if err != nil {
+			return err
+		}
+		text = account.String()
+	}
+	value := json.RawMessage(text)
+	if f.isText() {
+		var err error
+		if value, err = json.Marshal(text); err != nil {
+			return err
+		}
+	}
+	err := json.Unmarshal(value, reflect.New(f.typ).Interface())
+	switch {
+	case err != nil && f.isText():
+		return err
+	case err != nil && f.isUint():
+		return fmt.Errorf("want a whole number below 2^%d", f.typ.Bits())
+	case err != nil:
+		return fmt.Errorf("want %s", strictjson.TypeName(f.typ))
+	}
+	f.value = value
+	return nil
+}
+
+// String implements [pflag.Value].
+func (f *fieldFlag) String() string { return f.text }
+
+// Type implements [pflag.Value]. It returns the form of the values for the usage line.
+func (f *fieldFlag) Type() string {
+	switch {
+	case f.typ == reflect.TypeFor[chain.PublicKey]():
+		return "PUBKEYHEX"
+	case f.typ == reflect.TypeFor[chain.Amount](), f.isUint():
+		return "N"
+	case f.isText():
+		return "TEXT"
+	case f.typ.Kind() == reflect.Bool:
+		return "bool"
+	default:
+		return "JSON"
+	}
+}
+
+// TxFlags are the common flags of the tx commands.
+type TxFlags struct {
+	API       APIFlags
+	Key       string
+	cosigners []string
+	account   string
+	Save      string
+	chainID   string
+	Genesis   string
+	nonce     uint64
+	maxHeight uint64
+	dryRun    bool
+	AsJSON    bool
+}
+
+// Add adds the flags.
+func (f *TxFlags) Add(cmd *cobra.Command, p *Program) {
+	f.API.Add(cmd, p, false, time.Minute)
+	flagset.AddKey(cmd, &f.Key)
+	cmd.Flags().StringVar(&f.account, "account", "",
+		"id of the account, 64 hex digits (default: the public key of --key)")
+	cmd.Flags().StringArrayVar(&f.cosigners, "cosigner", nil, "file of a further key that signs; may be repeated")
+	cmd.Flags().StringVar(&f.Save, "save", "", "write the transaction to this file for tx cosign, and do not send it")
+	cmd.Flags().StringVar(&f.chainID, "chain-id", "", "id of the chain (default: that of the nodes)")
+	cmd.Flags().StringVar(&f.Genesis, "genesis", "",
+		"genesis.json of the chain, or the hash of block 0 in hex; the transaction is valid only "+
+			"on that chain (default: the hash that the nodes report)")
+	cmd.Flags().Uint64Var(&f.nonce, "nonce", 0,
+		"nonce of the transaction (default: the account's next one); with a nonce, a repeated "+
+			"command sends the same transaction again")
+	cmd.Flags().Uint64Var(&f.maxHeight, "max-height", 0,
+		"last height at which the transaction may be executed (default: any)")
+	f.addDryRun(cmd)
+	cmd.MarkFlagsMutuallyExclusive("dry-run", "save")
+	flagset.AddJSON(cmd, &f.AsJSON)
+}
+
+func (f *TxFlags) addDryRun(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "only print the events and the balances that would change")
+}
+
+// TxLong is the part of the help that all tx commands share.
+const TxLong = "The transaction is executed at most once. After a lost connection or a change of the " +
+	"leader, the same signed\n" +
+	"transaction is sent to the next node until it is final. The receipt names its block."
+
+// send signs a transaction with message, sends it until it is final and prints the receipt.
+func (f *TxFlags) send(cmd *cobra.Command, message json.RawMessage) error {
+	receipt, err := f.Submit(cmd, message)
+	if err != nil {
+		return IgnoreNotSent(err)
+	}
+	return f.printReceipt(cmd, receipt)
+}
+
+func (f *TxFlags) printReceipt(cmd *cobra.Command, receipt client.Receipt) error {
+	return output.Result(cmd, f.AsJSON, receipt, "final: transaction %s has index %d in block %d (%s)\n",
+		receipt.Hash, receipt.Index, receipt.Height, receipt.BlockHash)
+}
+
+// Submit signs a transaction with message, and sends it until it is final. With --save or --dry-run it returns
+// errNotSent.
+func (f *TxFlags) Submit(cmd *cobra.Command, message json.RawMessage) (client.Receipt, error) {
+	keys, err := f.keys()
+	if err != nil {
+		return client.Receipt{}, err
+	}
+	if f.API.chain, err = f.chain(); err != nil {
+		return client.Receipt{}, err
+	}
+	ctx, c, done, err := f.API.Open(cmd.Context())
+	if err != nil {
+		return client.Receipt{}, err
+	}
+	defer done()
+	signed, err := c.Chain(ctx)
+	if err != nil {
+		return client.Receipt{}, fmt.Errorf("read the chain id: %w", err)
+	}
+	if !cmd.Flags().Changed("nonce") {
+		if f.nonce, err = nextNonce(ctx, c, keys.Account); err != nil {
+			return client.Receipt{}, err
+		}
+	}
+	tx, err := client.Build(signed, keys, f.nonce, block.Height(f.maxHeight), message)
+	if err != nil {
+		return client.Receipt{}, err
+	}
+	if f.dryRun {
+		return client.Receipt{}, f.printDryRun(ctx, cmd, c, tx)
+	}
+	if f.Save != "" {
+		return client.Receipt{}, saveTx(cmd, f.Save, tx)
+	}
+	receipt, err := c.Submit(ctx, tx)
+	if err != nil {
+		return client.Receipt{}, f.withHint(err)
+	}
+	return receipt, nil
+}
+
+// chain returns the chain of the flags. The nodes are asked for missing parts.
+func (f *TxFlags) chain() (client.Chain, error) {
+	known := client.Chain{ID: f.chainID}
+	if f.Genesis == "" {
+		return known, nil
+	}
+	if hash, err := block.ParseHash(f.Genesis); err == nil {
+		known.Genesis = hash
+		return known, nil
+	}
+	g, err := f.API.program.LoadGenesis(f.Genesis)
+	if err != nil {
+		return known, fmt.Errorf("--genesis: %w", err)
+	}
+	if f.chainID != "" && f.chainID != g.ChainID {
+		return known, fmt.Errorf("--chain-id is %q, but the chain of %s is %q", f.chainID, f.Genesis, g.ChainID)
+	}
+	known.ID = g.ChainID
+	if known.Genesis, err = f.API.program.genesisHash(g); errors.Is(err, chain.ErrNoCode) {
+		err = fmt.Errorf("--genesis %s: %w: give the hash of block 0 instead, %s", f.Genesis, err, whereGenesisIs)
+	}
+	return known, err
+}
+
+func nextNonce(ctx context.Context, c *client.Client, pub ed25519.PublicKey) (uint64, error) {
+	account, err := c.Account(ctx, pub)
+	if err != nil {
+		return 0, fmt.Errorf("read the account's nonce: %w", err)
+	}
+	return account.Nonce, nil
+}
+
+// firstAttemptHint follows the advice to send a transaction again. The second process knows nothing of the first one.
+const firstAttemptHint = "if that is refused, this attempt may still be executed until the nonce is used"
+
+// withHint adds a hint to an error.
+func (f *TxFlags) withHint(err error) error {
+	switch {
+	case errors.Is(err, client.ErrUnknownOutcome):
+		return fmt.Errorf("%w; repeat the same command with --nonce %d to learn the outcome; %s", err, f.nonce,
+			firstAttemptHint)
+	case client.IsCode(err, api.CodeReceiptGone):
+		return fmt.Errorf("%w; look at the balances, or for nonce %d in an export of the old blocks", err, f.nonce)
+	case client.IsCode(err, api.CodeBadNonce):
+		return fmt.Errorf("%w; another transaction of this account has used nonce %d, or an earlier one is missing",
+			err, f.nonce)
+	default:
+		return err
+	}
+}
+
+func newTxSendCmd(p *Program) *cobra.Command {
+	var (
+		tx   TxFlags
+		text string
+	)
+	cmd := &cobra.Command{
+		Use:   "send --api URL[,URL..] --key FILE --message JSON",
+		Short: "Send any message from the key's account",
+		Long: "send signs and sends a transaction with one message, a JSON object with a type.\n" +
+			TxLong,
+		Example: `  baton tx send --api http://127.0.0.1:7002 --key me.json --message '{"type":"transfer",...}'`,
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			var message map[string]json.RawMessage
+			if err := json.Unmarshal([]byte(text), &message); err != nil || message["type"] == nil {
+				return fmt.Errorf("--message is %q: want a JSON object with a \"type\"", text)
+			}
+			return tx.send(cmd, json.RawMessage(text))
+		},
+	}
+	tx.Add(cmd, p)
+	flagset.RequireString(cmd, &text, "message", "the message, a JSON object (required)")
+	return cmd
+}
+
+func newTxTransferCmd(p *Program) *cobra.Command {
+	var (
+		tx                TxFlags
+		to, asset, amount string
+	)
+	cmd := &cobra.Command{
+		Use:   "transfer --api URL[,URL..] --key FILE --to PUBKEYHEX --amount N [--asset native]",
+		Short: "Transfer an amount from the key's account",
+		Long: "transfer transfers an amount of an asset from the account of --key.\n" +
+			TxLong,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			receiver, err := tx.Receiver(cmd.Context(), to)
+			if err != nil {
+				return err
+			}
+			message, err := client.Transfer{To: receiver[:], Asset: asset, Amount: amount}.Message()
+			if err != nil {
+				return fmt.Errorf("--amount: %w", err)
+			}
+			return tx.send(cmd, message)
+		},
+	}
+	tx.Add(cmd, p)
+	flagset.RequireString(cmd, &to, "to", "account of the receiver: 64 hex digits or a 0x address (required)")
+	flagset.RequireString(cmd, &amount, "amount", "amount, a whole number (required)")
+	cmd.Flags().StringVar(&asset, "asset", client.NativeAsset, "asset to transfer")
+	return cmd
+}
+
+// HasBridges returns false if the chain has no bridges. It returns true if no node answers.
+func (f *TxFlags) HasBridges(ctx context.Context) bool {
+	all, err := f.API.Bridges(ctx)
+	return err != nil || len(all.Bridges) > 0
+}
+
+// ParseReceiver returns the account of a flag --to. It refuses one that nobody can own.
+func ParseReceiver(text string) (chain.PublicKey, error) {
+	account, err := chain.ParseAccount(text)
+	if err == nil {
+		err = account.CheckOwner()
+	}
+	if err != nil {
+		return account, fmt.Errorf("--to: %.80q: %w", text, err)
+	}
+	return account, nil
+}
+
+// receiver is ParseReceiver on a chain with a bridge. On other chains every key can receive, such as an application's
+// purse, but no address of a wallet. With --save no node is asked, and both are accepted.
+func (f *TxFlags) Receiver(ctx context.Context, text string) (chain.PublicKey, error) {
+	account, err := ParseReceiver(text)
+	online := f.Save == ""
+	if key, notKey := chain.ParsePublicKey(text); notKey == nil {
+		if err != nil && online && f.HasBridges(ctx) { // nobody owns the key
+			return account, err
+		}
+		return key, nil
+	}
+	if err == nil && online && !f.HasBridges(ctx) { // the text is a 0x address
+		return account, fmt.Errorf("--to: %w: only on a chain with a bridge can a wallet sign", chain.ErrNoOwner)
+	}
+	return account, err
+}

@@ -1,0 +1,184 @@
+package command
+
+import (
+	"crypto/ed25519"
+	"encoding/hex"
+	"encoding/json"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api"
+)
+
+const receiver = "c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3"
+
+// block0 is the genesis block of fakeNode's chain.
+var block0 = block.New(block.Header{ChainID: "here", TimeMs: 1, ChainVersion: "1"}, nil)
+
+// fakeNode is a node with the chain "here", on which the sender's next nonce is 7.
+type fakeNode struct {
+	t      *testing.T
+	answer func(w http.ResponseWriter, tx *block.Tx)
+
+	mu  sync.Mutex
+	txs []*block.Tx
+}
+
+func (n *fakeNode) serve(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Content-Type", "application/json")
+	switch {
+	case r.URL.Path == "/v1/blocks/0":
+		clitest.Reply(n.t, w, http.StatusOK, api.NewBlock(block.Final{Block: block0}, block.Signers{}))
+	case strings.HasPrefix(r.URL.Path, "/v1/accounts/"):
+		clitest.Reply(n.t, w, http.StatusOK, api.Account{PublicKey: r.URL.Path[len("/v1/accounts/"):], Nonce: 7})
+	case r.URL.Path == "/v1/transactions" && r.Method == http.MethodPost:
+		var req api.TxRequest
+		if err := json.NewDecoder(r.Body).Decode(&req); err != nil {
+			n.t.Errorf("bad request: %v", err)
+		}
+		tx := &block.Tx{Payload: []byte(req.Payload), Signature: req.Signature}
+		n.mu.Lock()
+		n.txs = append(n.txs, tx)
+		n.mu.Unlock()
+		n.answer(w, tx)
+	default:
+		n.t.Errorf("unexpected %s %s", r.Method, r.URL)
+		http.NotFound(w, r)
+	}
+}
+
+func final(t *testing.T) func(w http.ResponseWriter, tx *block.Tx) {
+	t.Helper()
+	return func(w http.ResponseWriter, tx *block.Tx) {
+		clitest.Reply(t, w, http.StatusOK, api.Receipt{Hash: tx.Hash(), Height: 12, Index: 3, BlockHash: block.Hash{1}})
+	}
+}
+
+func refusal(t *testing.T, status int, code api.Code, message string) func(w http.ResponseWriter, tx *block.Tx) {
+	t.Helper()
+	return func(w http.ResponseWriter, _ *block.Tx) {
+		w.Header().Set("Retry-After", "60")
+		clitest.Reply(t, w, status, (&api.Error{Code: code, Message: message}).Body())
+	}
+}
+
+func newKeyFile(t *testing.T) (path string, key ed25519.PrivateKey) {
+	t.Helper()
+	key = ed25519.NewKeyFromSeed([]byte(strings.Repeat("k", 32)))
+	path = filepath.Join(t.TempDir(), "me.json")
+	if err := config.WriteKey(path, key); err != nil {
+		t.Fatal(err)
+	}
+	return path, key
+}
+
+func TestTransferPayload(t *testing.T) {
+	node := &fakeNode{t: t, answer: final(t)}
+	file, key := newKeyFile(t)
+	url := clitest.Serve(t, node.serve)
+	out := good(t, "tx", "transfer", "--api", url, "--key", file, "--to", strings.ToUpper(receiver), "--amount", "5",
+		"--json")
+	tx := node.txs[0]
+	want := `{"chain_id":"here","genesis":"` + block0.Hash().String() + `","public_key":"` +
+		hex.EncodeToString(config.PublicKey(key)) +
+		`","nonce":7,"messages":[{"type":"transfer","to":"` + receiver + `","asset":"native","amount":"5"}]}`
+	if string(tx.Payload) != want {
+		t.Errorf("payload is %s, want %s", tx.Payload, want)
+	}
+	if !tx.Verify(config.PublicKey(key)) {
+		t.Error("the signature is not the key's")
+	}
+	var receipt api.Receipt
+	clitest.ReadJSON(t, out, &receipt)
+	if receipt != (api.Receipt{Hash: tx.Hash(), Height: 12, Index: 3, BlockHash: block.Hash{1}}) {
+		t.Errorf("receipt = %+v", receipt)
+	}
+	clitest.MustHave(t, good(t, "tx", "transfer", "--api", url, "--key", file, "--to", receiver, "--amount", "5",
+		"--nonce", "0", "--chain-id", "there", "--genesis", strings.Repeat("0a", 32), "--asset", "gold", "--max-height",
+		"99"), tx.Hash().String()[:0], "block 12")
+	clitest.MustHave(t, string(node.txs[1].Payload), `"chain_id":"there"`, `"genesis":"0a0a`, `"nonce":0`, `"asset":"gold"`,
+		`"max_height":99`)
+}
+
+func TestSendAnyMessage(t *testing.T) {
+	node := &fakeNode{t: t, answer: final(t)}
+	file, _ := newKeyFile(t)
+	good(t, "tx", "send", "--api", clitest.Serve(t, node.serve), "--key", file, "--message",
+		`{ "type": "note", "text": "a<b&c" }`)
+	clitest.MustHave(t, string(node.txs[0].Payload), `"messages":[{"type":"note","text":"a<b&c"}]`)
+}
+
+// The command skips a dead node and one without a leader. The third node receives the same transaction.
+func TestTransferTriesTheOtherNodes(t *testing.T) {
+	lost := &fakeNode{t: t, answer: refusal(t, http.StatusServiceUnavailable, api.CodeNoLeader, "no leader")}
+	well := &fakeNode{t: t, answer: final(t)}
+	file, _ := newKeyFile(t)
+	// The client starts with the node that answered last, which has no leader, and continues with the next one.
+	urls := strings.Join([]string{closedURL(), clitest.Serve(t, lost.serve), clitest.Serve(t, well.serve)}, ",")
+	good(t, "tx", "transfer", "--api", urls, "--key", file, "--to", receiver, "--amount", "5")
+	if len(lost.txs) == 0 || len(well.txs) != 1 || lost.txs[0].Hash() != well.txs[0].Hash() ||
+		lost.txs[0].Signature != well.txs[0].Signature {
+		t.Errorf("the first node got %d, the second %d", len(lost.txs), len(well.txs))
+	}
+}
+
+func TestTransferRefusals(t *testing.T) {
+	file, _ := newKeyFile(t)
+	args := func(url string, more ...string) []string {
+		return append([]string{"tx", "transfer", "--api", url, "--key", file, "--to", receiver, "--amount", "5"},
+			more...)
+	}
+	for name, tt := range map[string]struct {
+		answer func(w http.ResponseWriter, tx *block.Tx)
+		want   []string
+	}{
+		"rejected": {
+			refusal(t, http.StatusUnprocessableEntity, api.CodeRejected, "balance is 3,\n5 is more"),
+			[]string{"rejected", "balance is 3,; 5 is more"},
+		},
+		"nonce": {
+			refusal(t, http.StatusConflict, api.CodeBadNonce, "nonce 7 is used"),
+			[]string{"bad_nonce", "nonce 7"},
+		},
+		"unknown outcome": {
+			refusal(t, http.StatusGatewayTimeout, api.CodeUnknownOutcome, "took too long"),
+			[]string{"outcome", "--nonce 7"},
+		},
+		"no leader": {
+			refusal(t, http.StatusServiceUnavailable, api.CodeNoLeader, "no leader"),
+			[]string{"no node accepted the request", "no_leader"},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			node := &fakeNode{t: t, answer: tt.answer}
+			clitest.MustHave(t, refused(t, args(clitest.Serve(t, node.serve), "--timeout", "2s")...), tt.want...)
+		})
+	}
+	url := closedURL()
+	clitest.MustHave(t, refused(t, args(url, "--timeout", "1s")...), url)
+}
+
+// On a chain without bridges the type of the message is unknown, which says nothing to a user.
+func TestWithdrawWithoutBridges(t *testing.T) {
+	node := &fakeNode{t: t, answer: refusal(t, http.StatusBadRequest, api.CodeMalformed,
+		`message 0: unknown type "withdraw"`)}
+	url := clitest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/bridges" {
+			clitest.Reply(t, w, http.StatusOK, api.Bridges{})
+			return
+		}
+		node.serve(w, r)
+	})
+	file, _ := newKeyFile(t)
+	text := refused(t, "tx", "withdraw", "--api", url, "--key", file, "--bridge", "eth", "--asset", "ETH", "--amount",
+		"5",
+		"--to", "0x00000000000000000000000000000000000000aa")
+	clitest.MustHave(t, text, "the chain has no bridges")
+}

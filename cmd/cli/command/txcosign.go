@@ -1,0 +1,207 @@
+package command
+
+import (
+	"bufio"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/client"
+)
+
+func newTxCosignCmd(p *Program) *cobra.Command {
+	tx := TxFlags{API: APIFlags{program: p}}
+	var yes bool
+	cmd := &cobra.Command{
+		Use: "cosign FILE --key FILE [--api URL[,URL..]]", Short: "Add a signature to a saved transaction",
+		Args: cobra.ExactArgs(1),
+		Long: "cosign shows each field of the transaction in a file of --save on stderr, and asks before it\n" +
+			"adds a signature to that file. It needs no connection. With --api it sends the transaction\n" +
+			"instead. A dry run sends no signature, and does not ask.",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var req api.TxRequest
+			key, err := p.LoadAccountKey(tx.Key)
+			if err := errors.Join(err, readJSONFile(args[0], &req)); err != nil {
+				return err
+			}
+			if len(tx.API.urls) == 0 && tx.dryRun {
+				return errors.New("--dry-run needs --api")
+			}
+			review, err := newPayloadReview(req.Payload)
+			if err != nil {
+				return fmt.Errorf("%s: %w", args[0], err)
+			}
+			own, err := client.AccountOf(key)
+			if err != nil {
+				return err
+			}
+			cmd.PrintErr(review.fields.String())
+			if !yes && !tx.dryRun && !confirm(cmd, review.question(own)) {
+				return errors.New("nothing was signed: answer yes, or use --yes in a script")
+			}
+			signed, err := client.Cosign(req.Tx(), key)
+			if err != nil {
+				return err
+			}
+			if len(tx.API.urls) == 0 {
+				return IgnoreNotSent(saveTx(cmd, args[0], signed))
+			}
+			ctx, c, done, err := tx.API.Open(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer done()
+			if tx.dryRun {
+				return IgnoreNotSent(tx.printDryRun(ctx, cmd, c, signed))
+			}
+			receipt, err := c.Submit(ctx, signed)
+			if errors.Is(err, client.ErrUnknownOutcome) {
+				return fmt.Errorf("%w; %s", err, firstAttemptHint)
+			} else if err != nil {
+				return err
+			}
+			return tx.printReceipt(cmd, receipt)
+		},
+	}
+	flagset.AddKey(cmd, &tx.Key)
+	cmd.Flags().StringSliceVar(&tx.API.urls, "api", nil, "API addresses of one or more nodes: http://host:port[,...]")
+	cmd.Flags().DurationVar(&tx.API.timeout, "timeout", time.Minute, "how long to retry")
+	cmd.Flags().BoolVar(&yes, "yes", false, "sign without asking")
+	tx.addDryRun(cmd)
+	flagset.AddJSON(cmd, &tx.AsJSON)
+	return cmd
+}
+
+// confirm asks on stderr, and reports whether the next line of stdin is yes.
+func confirm(cmd *cobra.Command, question string) bool {
+	cmd.PrintErr(question + " [yes/no] ")
+	answer := make(chan string, 1)
+	go func() { // a signal does not interrupt the read
+		line, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n')
+		answer <- line
+	}()
+	var line string
+	select {
+	case line = <-answer:
+	case <-cmd.Context().Done():
+	}
+	if !strings.HasSuffix(line, "\n") {
+		cmd.PrintErrln()
+	}
+	return slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(line)))
+}
+
+// payloadReview is the text that a person reads before signing a payload of somebody else. The author of the payload
+// controls neither its layout nor any character outside of printable ASCII.
+type payloadReview struct {
+	fields strings.Builder // a line for each value, in the order of the payload
+	types  map[string]int  // the number of messages of each type
+
+	account, publicKey string // the values of these fields, in quotes
+}
+
+func newPayloadReview(payload string) (*payloadReview, error) {
+	if !json.Valid([]byte(payload)) {
+		return nil, errors.New("the payload is not JSON")
+	}
+	tokens := json.NewDecoder(strings.NewReader(payload))
+	tokens.UseNumber()
+	r := &payloadReview{types: map[string]int{}}
+	return r, r.addValue(tokens, "")
+}
+
+// maxPathBytes bounds the path of a value, which each line repeats.
+const maxPathBytes = 1000
+
+var (
+	plainName   = regexp.MustCompile(`^\w+$`)
+	messageType = regexp.MustCompile(`^\.messages\[\d+\]\.type$`)
+)
+
+// addValue adds the next JSON value. It reads tokens, because a map would drop the first of two equal fields.
+func (r *payloadReview) addValue(tokens *json.Decoder, path string) error {
+	if len(path) > maxPathBytes {
+		return errors.New("the payload is nested too deeply, or the name of a field is too long")
+	}
+	token, err := tokens.Token()
+	if err != nil {
+		return err
+	}
+	var text string
+	switch token := token.(type) {
+	case json.Delim:
+		if tokens.More() {
+			return r.addElements(tokens, path, token == '{')
+		}
+		end, err := tokens.Token()
+		if err != nil {
+			return err
+		}
+		text = fmt.Sprintf("%v%v", token, end)
+	case string:
+		text = strconv.QuoteToASCII(token)
+	case nil:
+		text = "null"
+	default:
+		text = fmt.Sprint(token)
+	}
+	switch {
+	case messageType.MatchString(path):
+		r.types[text]++
+	case path == ".account":
+		r.account = text
+	case path == ".public_key":
+		r.publicKey = text
+	}
+	fmt.Fprintf(&r.fields, "%-24s %s\n", strings.TrimPrefix(path, "."), text)
+	return nil
+}
+
+// addElements adds the rest of an object or an array.
+func (r *payloadReview) addElements(tokens *json.Decoder, path string, object bool) error {
+	for i := 0; tokens.More(); i++ {
+		element := fmt.Sprintf("%s[%d]", path, i)
+		if object {
+			token, err := tokens.Token()
+			if err != nil {
+				return err
+			}
+			name := fmt.Sprint(token)
+			if !plainName.MatchString(name) {
+				name = strconv.QuoteToASCII(name)
+			}
+			element = path + "." + name
+		}
+		if err := r.addValue(tokens, element); err != nil {
+			return err
+		}
+	}
+	_, err := tokens.Token()
+	return err
+}
+
+// question names the account and all types of messages again, because a long payload moves its first lines off the
+// screen. A signature is also valid for own, the account of the signing key itself.
+func (r *payloadReview) question(own []byte) string {
+	whose := "the"
+	account := cmp.Or(r.account, r.publicKey)
+	if strings.EqualFold(account, fmt.Sprintf(`"%x"`, own)) {
+		whose = "YOUR OWN"
+	}
+	var counts []string
+	for _, name := range slices.Sorted(maps.Keys(r.types)) {
+		counts = append(counts, fmt.Sprintf("%d x %.70s", r.types[name], name))
+	}
+	return fmt.Sprintf("Sign %s for %s account %.70s?", strings.Join(counts, ", "), whose, account)
+}

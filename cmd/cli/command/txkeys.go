@@ -1,0 +1,162 @@
+package command
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/cmd/cli/internal/output"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+)
+
+// newTxKeyCmds returns the commands for the keys of an account.
+func newTxKeyCmds(p *Program) []*cobra.Command {
+	return []*cobra.Command{
+		newTxKeyCmd(p, chain.AddKey, "add-key", "Give the account a further key",
+			"The account keeps its id, its nonce and its balances. Sign with the new key by --key and --account."),
+		newTxKeyCmd(p, chain.RemoveKey, "remove-key", "Take a key from the account",
+			"Keys that stay must sign this: that proves that they work. The last key cannot be removed."),
+		newTxKeyCmd(p, chain.SetThreshold, "set-threshold", "Set how many keys of the account must sign",
+			"Further keys sign by --cosigner, or on their own machines by --save and `baton tx cosign`."),
+		newTxCosignCmd(p),
+	}
+}
+
+func newTxKeyCmd(p *Program, typ, name, short, long string) *cobra.Command {
+	var (
+		tx    TxFlags
+		key   string
+		force bool
+	)
+	m := chain.KeyMessage{Type: typ}
+	cmd := &cobra.Command{
+		Use: name + " --api URL[,URL..] --key FILE", Short: short, Args: cobra.NoArgs,
+		Long: fmt.Sprintf("%s sends a message of type %s.\n%s\n%s", name, typ, long, TxLong),
+		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			if typ != chain.SetThreshold {
+				if m.PublicKey, err = chain.ParseAccount(key); err != nil {
+					return fmt.Errorf("--public-key: %w", err)
+				}
+			}
+			if cmd.Flags().Changed("threshold") && m.Threshold < 1 {
+				return fmt.Errorf("--threshold is %d: want at least 1", m.Threshold)
+			}
+			if !force && tx.Save == "" {
+				if err := tx.checkKeysThatStay(&m); err != nil {
+					return err
+				}
+			}
+			text, err := json.Marshal(m)
+			if err != nil {
+				return err
+			}
+			return tx.send(cmd, text)
+		},
+	}
+	tx.Add(cmd, p)
+	cmd.Flags().IntVar(&m.Threshold, "threshold", 0, "how many keys must sign from now on (default: as before)")
+	cmd.Flags().BoolVar(&force, "force", false, "also if the keys that sign now cannot act for the account afterwards")
+	required, use := "threshold", " --threshold N"
+	if typ != chain.SetThreshold {
+		required, use = "public-key", " --public-key PUBKEYHEX [--threshold N]"
+		cmd.Flags().StringVar(&key, required, "", "public key, 64 hex digits (required)")
+	}
+	cmd.Use += use
+	cobra.CheckErr(cmd.MarkFlagRequired(required))
+	return cmd
+}
+
+// checkKeysThatStay refuses a change after which the account needs a key that has not shown that it works.
+func (f *TxFlags) checkKeysThatStay(m *chain.KeyMessage) error {
+	keys, err := f.keys()
+	if err != nil {
+		return err
+	}
+	staying := 0
+	for _, key := range keys.Keys {
+		public, err := client.AccountOf(key)
+		if err != nil {
+			return err
+		}
+		if m.Type != chain.RemoveKey || chain.PublicKey(public) != m.PublicKey {
+			staying++
+		}
+	}
+	if needed := cmp.Or(m.Threshold, len(keys.Keys)); staying < needed {
+		return fmt.Errorf("afterwards the account may need %d keys, and %d that stay would sign this change: sign "+
+			"with keys that stay (--key, --cosigner), which proves that they work, or use --force", needed, staying)
+	}
+	return nil
+}
+
+// keys returns the keys of --key and --cosigner, for the account of --account.
+func (f *TxFlags) keys() (keys client.AccountKeys, err error) {
+	for _, file := range append([]string{f.Key}, f.cosigners...) {
+		key, err := f.API.program.LoadAccountKey(file)
+		if err != nil {
+			return keys, err
+		}
+		keys.Keys = append(keys.Keys, key)
+	}
+	if f.account == "" {
+		keys.Account, err = client.AccountOf(keys.Keys[0])
+		return keys, err
+	}
+	account, err := chain.ParseAccount(f.account)
+	if err != nil {
+		return keys, fmt.Errorf("--account: %.80q: %w", f.account, err)
+	}
+	keys.Account = account[:]
+	return keys, nil
+}
+
+// errNotSent ends a command with --save or --dry-run. It is no failure.
+var errNotSent = errors.New("the transaction was not sent")
+
+// saveTx writes a transaction as the body of a request. It returns errNotSent.
+func saveTx(cmd *cobra.Command, file string, tx *block.Tx) error {
+	if err := writeJSONFile(file, api.NewTxRequest(tx)); err != nil {
+		return err
+	}
+	if err := output.Text(cmd, "not sent: %s has transaction %s; `tx cosign` adds a signature, and sends it with --api\n",
+		file, tx.Hash()); err != nil {
+		return err
+	}
+	return errNotSent
+}
+
+// printDryRun prints what tx would do. It returns errNotSent.
+func (f *TxFlags) printDryRun(ctx context.Context, cmd *cobra.Command, c *client.Client, tx *block.Tx) error {
+	result, err := c.DryRun(ctx, tx)
+	if err != nil {
+		return err
+	}
+	var text strings.Builder
+	fmt.Fprintf(&text, "not sent: transaction %s would succeed in block %d\n", result.Hash, result.Height)
+	for _, e := range result.Events.List() {
+		fmt.Fprintf(&text, "event    %s %s\n", e.Type, e.Fields)
+	}
+	for _, b := range result.Balances {
+		fmt.Fprintf(&text, "balance  %s %s: %s -> %s\n", b.Account, b.Asset, b.Before, b.After)
+	}
+	if err := output.Result(cmd, f.AsJSON, result, "%s", text.String()); err != nil {
+		return err
+	}
+	return errNotSent
+}
+
+// IgnoreNotSent returns nil for the error of [TxFlags.Submit] after --save or --dry-run, and any other error as it is.
+func IgnoreNotSent(err error) error {
+	if errors.Is(err, errNotSent) {
+		return nil
+	}
+	return err
+}

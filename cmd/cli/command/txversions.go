@@ -1,0 +1,137 @@
+package command
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// message is a type of message in all versions of the application that have it.
+type message struct {
+	name  string
+	forms []messageForm // the newest first
+}
+
+// messageForm is a type of message in one version.
+type messageForm struct {
+	chain.MessageType
+	version string
+}
+
+// messages returns the message types of all versions: the chain may still run an older one. An application that does
+// not describe its messages is taken to have the transfer of the built-in ledger, if it has that type.
+func (p *Program) messages(transfer chain.MessageType) (all []message) {
+	for _, app := range p.Apps {
+		var types []chain.MessageType
+		if d, ok := app.(chain.Describer); ok {
+			types = d.Messages()
+		} else if slices.Contains(app.MessageTypes(), transfer.Name) {
+			types = append(types, transfer)
+		}
+		for _, t := range types {
+			i := slices.IndexFunc(all, func(m message) bool { return m.name == t.Name })
+			if i < 0 {
+				i = len(all)
+				all = append(all, message{name: t.Name})
+			}
+			all[i].forms = append(all[i].forms, messageForm{t, app.CodeVersion()})
+		}
+	}
+	return all
+}
+
+// uniform reports whether all versions that have the message read the same fields.
+func (m *message) uniform() bool {
+	return !slices.ContainsFunc(m.forms, func(f messageForm) bool {
+		return !slices.EqualFunc(f.Fields, m.forms[0].Fields, func(a, b chain.MessageField) bool {
+			return a.Name == b.Name && a.Type == b.Type && a.Optional == b.Optional
+		})
+	})
+}
+
+// newChangedMessageCmd returns the command for a message whose fields differ between the versions. It has the flags of
+// all of them, and sends the form of the version that the chain runs.
+func newChangedMessageCmd(p *Program, name string, m message) *cobra.Command {
+	var tx TxFlags
+	flags := map[string]*pflag.Flag{} // by field
+	cmd := &cobra.Command{
+		Use: name + " --api URL[,URL..] --key FILE", Short: "Send a message of type " + m.name, Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			version, err := tx.chainVersion(cmd.Context())
+			if err != nil {
+				return err
+			}
+			i := slices.IndexFunc(m.forms, func(f messageForm) bool { return f.version == version })
+			if i < 0 {
+				return fmt.Errorf("the chain runs %s, for which this program has no message %s", version, m.name)
+			}
+			text, err := encodeMessage(m.forms[i].MessageType, flags)
+			if err != nil {
+				return fmt.Errorf("the chain runs %s: %w", version, err)
+			}
+			return tx.send(cmd, text)
+		},
+	}
+	tx.Add(cmd, p)
+	cmd.Long = fmt.Sprintf("%s signs and sends a transaction with one message of type %s. Its flags depend on the\n"+
+		"version that the chain runs:\n\n", name, m.name)
+	for _, form := range m.forms {
+		var use []string
+		for _, field := range form.Fields {
+			if flags[field.Name] == nil {
+				flags[field.Name] = addFieldFlag(cmd, field) // its text is checked when the version is known
+			}
+			use = append(use, fieldUsage(field, flags[field.Name]))
+		}
+		cmd.Long += fmt.Sprintf("  %s: %s\n", form.version, strings.Join(use, " "))
+	}
+	cmd.Long += "\n" + TxLong
+	return cmd
+}
+
+// encodeMessage returns the message with the values of the flags, which are listed by field.
+func encodeMessage(m chain.MessageType, flags map[string]*pflag.Flag) (json.RawMessage, error) {
+	message := map[string]json.RawMessage{"type": fmt.Appendf(nil, "%q", m.Name)}
+	for _, field := range m.Fields {
+		switch flag := flags[field.Name]; {
+		case flag.Changed:
+			f := fieldFlag{typ: field.Type}
+			if err := f.Set(flag.Value.String()); err != nil {
+				return nil, fmt.Errorf("--%s: %w", flag.Name, err)
+			}
+			message[field.Name] = f.value
+		case field.Type.Kind() == reflect.Bool:
+			message[field.Name] = json.RawMessage("false")
+		case !field.Optional:
+			return nil, fmt.Errorf("its %s needs --%s", m.Name, flag.Name)
+		}
+	}
+	for field, flag := range flags {
+		if flag.Changed && message[field] == nil {
+			return nil, fmt.Errorf("its %s has no --%s", m.Name, flag.Name)
+		}
+	}
+	return json.Marshal(message)
+}
+
+// chainVersion returns the version that executes the next block.
+func (f *TxFlags) chainVersion(ctx context.Context) (string, error) {
+	ctx, c, done, err := f.API.Open(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer done()
+	status, err := c.Status(ctx)
+	if err != nil {
+		return "", fmt.Errorf("read the version of the chain: %w", err)
+	}
+	return status.ChainVersion, nil
+}

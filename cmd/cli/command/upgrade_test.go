@@ -1,0 +1,210 @@
+package command
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// upgradeable is a chain of one node that began with shop-1. Its program has shop-2 too.
+type upgradeable struct {
+	older, newer *Program
+	dir, conf    string
+}
+
+func newUpgradeable(t *testing.T, initArgs ...string) *upgradeable {
+	t.Helper()
+	u := &upgradeable{
+		older: New("shop", allModules, shop{version: "shop-1"}),
+		newer: New("shop", allModules, shop{version: "shop-2"}, shop{version: "shop-1"}),
+		dir:   filepath.Join(t.TempDir(), "cluster"),
+	}
+	args := append([]string{"init", "--out", u.dir, "--nodes", "1", "--hosts", ownHost()}, initArgs...)
+	if code, _, stderr := u.older.run(t, args...); code != 0 {
+		t.Fatal(stderr)
+	}
+	u.conf = filepath.Join(u.dir, "node1", "config.json")
+	return u
+}
+
+// start runs the node with a program until stop is called.
+func (u *upgradeable) start(t *testing.T, p *Program) (stop func()) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	t.Cleanup(cancel)
+	var log bytes.Buffer
+	ended := make(chan int, 1)
+	go func() {
+		ended <- p.Execute(ctx, []string{"run", "--no-supervise", "--config", u.conf}, &bytes.Buffer{}, &log)
+	}()
+	return func() {
+		t.Helper()
+		cancel()
+		if code := <-ended; code != 0 {
+			t.Fatal(log.String())
+		}
+	}
+}
+
+// await repeats a command until it prints a text.
+func (u *upgradeable) await(t *testing.T, want string, args ...string) {
+	t.Helper()
+	for begun := time.Now(); ; {
+		_, stdout, stderr := u.newer.run(t, append(args, "--config", u.conf)...)
+		if strings.Contains(stdout, want) {
+			return
+		}
+		if time.Since(begun) > patience {
+			t.Fatalf("%v: %s%s", args, stdout, stderr)
+		}
+	}
+}
+
+// A chain switches to the next version by command. Later an older program cannot execute its blocks, and does not call
+// the directory damaged.
+func TestVerifyWithAnOlderProgram(t *testing.T) {
+	u := newUpgradeable(t)
+	stop := u.start(t, u.newer)
+	u.await(t, "version shop-2 since block 3\nnothing is proposed", "upgrade", "propose", "--to", "shop-2", "--wait",
+		"1m")
+	stop()
+	if code, stdout, stderr := u.newer.run(t, "block", "verify", "--execute", "--config", u.conf); code != 0 ||
+		!strings.Contains(stdout, "is good: 3 blocks") {
+		t.Errorf("the newer program: %s%s", stdout, stderr)
+	}
+	code, _, stderr := u.older.run(t, "block", "verify", "--execute", "--config", u.conf)
+	if code != 1 || !strings.Contains(stderr, `no code for the chain version: "shop-2"`) ||
+		strings.Contains(stderr, "damaged") {
+		t.Errorf("the older program: status %d, %s", code, stderr)
+	}
+}
+
+// Every mistake with an upgrade gets one line that says what to do, and changes nothing.
+func TestUpgradeMistakes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	u := newUpgradeable(t, "--listeners", "1/1")
+	api := "http://" + apiListen(t, u.conf)
+	listener, stranger := filepath.Join(u.dir, "listeners", "listener1.json"),
+		filepath.Join(u.dir, "node1", "keys", "node.json")
+	confirm := func(key, to string, more ...string) []string {
+		return append([]string{"upgrade", "confirm", "--api", api, "--key", key, "--to", to}, more...)
+	}
+	propose := func(to string, more ...string) []string {
+		return append([]string{"upgrade", "propose", "--config", u.conf, "--to", to}, more...)
+	}
+	status := func() string {
+		t.Helper()
+		code, stdout, stderr := u.newer.run(t, "upgrade", "status", "--api", api, "--json")
+		if code != 0 {
+			t.Fatal(stderr)
+		}
+		_, block, _ := u.newer.run(t, "block", "show", "latest", "--config", u.conf)
+		return stdout + block
+	}
+	mistake := func(want string, args []string) {
+		t.Helper()
+		before := status()
+		code, stdout, stderr := u.newer.run(t, args...)
+		if code != 1 || strings.Count(stderr, "\n") != 1 || !strings.Contains(stderr, want) {
+			t.Errorf("%v: status %d, %s%s, want %q", args, code, stdout, stderr, want)
+		}
+		if after := status(); after != before {
+			t.Errorf("%v has changed\n%s to\n%s", args, before, after)
+		}
+	}
+
+	stop := u.start(t, u.newer)
+	u.await(t, "version shop-1 since block 1", "upgrade", "status")
+	u.await(t, `"state": "leader"`, "status", "--json") // its takeover is done
+	rehearse := []string{"upgrade", "rehearse", "--config", u.conf, "--to", "shop-2"}
+	mistake("this node leads", rehearse)
+	if code, stdout, stderr := u.newer.run(t, append(rehearse, "--force")...); code != 0 ||
+		!strings.Contains(stdout, "0 transactions are rejected now") {
+		t.Errorf("rehearse: status %d, %s%s", code, stdout, stderr)
+	}
+	mistake("version \"shop 2\" is not 1 to 64 characters", propose("shop 2"))
+	mistake("the chain runs shop-1 already", propose("shop-1"))
+	mistake("no node has code shop-3: install it first; node1: the program has shop-2, shop-1", propose("shop-3"))
+	mistake("nothing is proposed", []string{"upgrade", "cancel", "--config", u.conf})
+	mistake("nothing is proposed: an operator begins with", confirm(listener, "shop-2"))
+
+	if code, _, stderr := u.newer.run(t, propose("shop-2", "--wait", "1ms")...); code != 1 ||
+		!strings.Contains(stderr,
+			"does not run shop-2 after 1ms, and the proposal stays: it is confirmed by 0 of 1 listeners") {
+		t.Errorf("status %d, %s", code, stderr)
+	}
+	mistake("proposed is shop-2 (block 1), not shop-3: nothing was confirmed", confirm(listener, "shop-3"))
+	mistake("proposed is shop-2 (block 1): look at what is proposed now, and confirm that",
+		confirm(listener, "shop-2", "--proposed-at", "7"))
+	mistake("not a listener or approver", confirm(stranger, "shop-2"))
+	if code, _, stderr := u.newer.run(t, confirm(listener, "shop-2")...); code != 0 {
+		t.Fatal(stderr)
+	}
+	u.await(t, "version shop-2 since block 4\nnothing is proposed", "upgrade", "status")
+	mistake("shop-1 was used for blocks 1 to 3: give the code a new version", propose("shop-1"))
+	mistake("the chain runs shop-2 already: there is nothing to confirm", confirm(listener, "shop-2"))
+	stop()
+
+	// Programs that do not fit the directory.
+	before := dirContent(t, u.dir)
+	code, _, stderr := u.older.run(t, "run", "--no-supervise", "--config", u.conf)
+	if code != 1 || strings.Count(stderr, "\n") != 1 ||
+		!strings.Contains(stderr, "has version shop-2, this program has shop-1: install the newer program") {
+		t.Errorf("an old program: status %d, %s", code, stderr)
+	}
+	onlyNew := New("shop", allModules, shop{version: "shop-3"})
+	code, _, stderr = onlyNew.run(t, "run", "--no-supervise", "--config", u.conf)
+	if code != 1 || strings.Count(stderr, "\n") != 1 || !strings.Contains(stderr, "shop-3") {
+		t.Errorf("a program without the chain's versions: status %d, %s", code, stderr)
+	}
+	if after := dirContent(t, u.dir); after != before {
+		t.Errorf("files outside the database were changed:\n%s\nnow\n%s", before, after)
+	}
+	stop = u.start(t, u.newer)
+	u.await(t, "version shop-2 since block 4\nnothing is proposed", "upgrade", "status")
+	stop()
+}
+
+// apiListen returns api.listen of a config.
+func apiListen(t *testing.T, conf string) string {
+	t.Helper()
+	data, err := os.ReadFile(conf)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var c struct {
+		API struct {
+			Listen string `json:"listen"`
+		} `json:"api"`
+	}
+	if err := json.Unmarshal(data, &c); err != nil {
+		t.Fatal(err)
+	}
+	return c.API.Listen
+}
+
+// dirContent returns the files below a directory, without those of the database, whose log each start renews.
+func dirContent(t *testing.T, dir string) string {
+	t.Helper()
+	var out strings.Builder
+	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() || filepath.Base(filepath.Dir(path)) == "data" {
+			return err
+		}
+		data, err := os.ReadFile(path)
+		out.WriteString(path + " " + string(data) + "\n")
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return out.String()
+}

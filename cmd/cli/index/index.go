@@ -1,0 +1,42 @@
+// Package index is the module that writes the chain into SQLite or PostgreSQL, answers histories and calls webhooks.
+package index
+
+import (
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/cmd/cli/command"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/index"
+)
+
+// Module is the module, for [command.Main].
+type Module struct{}
+
+var _ command.NodeModule = Module{}
+
+// Name implements [command.Module].
+func (Module) Name() string { return "index" }
+
+// Attach attaches an index to the node if the config has a database.
+func (Module) Attach(p *command.Program, files *config.Node, n command.Node, log zerolog.Logger) error {
+	c := files.Config
+	if files.Database == "" {
+		return nil
+	}
+	cfg := index.Config{Database: files.Database, Apps: p.Apps, Logger: log.With().Str("part", "index").Logger()}
+	if c.HasRole(config.RoleIndexer) {
+		cfg.Writer = c.ID
+	}
+	for i, w := range c.Index.Webhooks {
+		hook := index.Webhook{Name: w.Name, URL: w.URL, Secret: files.WebhookSecrets[i], Types: w.Types}
+		if account, err := chain.ParseAccount(w.Account); err == nil {
+			hook.Account = &account
+		}
+		cfg.Webhooks = append(cfg.Webhooks, hook)
+	}
+	return index.Attach(n.(index.Node), cfg)
+}
+
+var _, _ index.Node = (*node.Node)(nil), (*node.Replica)(nil)

@@ -1,0 +1,63 @@
+// Package flagset has the flags that the commands of several packages share.
+package flagset
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+// Group returns a command that only has subcommands. Without a valid subcommand it returns an error.
+func Group(use, short string, subs ...*cobra.Command) *cobra.Command {
+	names := make([]string, len(subs))
+	for i, sub := range subs {
+		names[i] = sub.Name()
+	}
+	g := &cobra.Command{
+		Use: use, Short: short,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			what := "no command"
+			if len(args) > 0 {
+				what = fmt.Sprintf("unknown command %q", args[0])
+			}
+			return fmt.Errorf("%s after %s: want one of %s", what, cmd.CommandPath(), strings.Join(names, ", "))
+		},
+	}
+	g.AddCommand(subs...)
+	return g
+}
+
+// AddJSON adds the flag --json, which every command that prints data has.
+func AddJSON(cmd *cobra.Command, asJSON *bool) {
+	cmd.Flags().BoolVar(asJSON, "json", false, "print JSON")
+}
+
+// AddKey adds the flag --key, which is required.
+func AddKey(cmd *cobra.Command, file *string) { RequireString(cmd, file, "key", "key file (required)") }
+
+// RequireString adds a text flag without which the command does not run.
+func RequireString(cmd *cobra.Command, value *string, name, usage string) {
+	cmd.Flags().StringVar(value, name, "", usage)
+	cobra.CheckErr(cmd.MarkFlagRequired(name))
+}
+
+// AddApp adds the flag --app, for [ReadSection].
+func AddApp(cmd *cobra.Command, app *string) {
+	cmd.Flags().StringVar(app, "app", "",
+		"settings of the application, for the section app of genesis.json: a file, or JSON text")
+}
+
+// ReadSection returns the JSON object of --app, which is a file or the text itself. Without the flag it returns nil.
+func ReadSection(app string) (json.RawMessage, error) {
+	if app == "" || strings.HasPrefix(strings.TrimSpace(app), "{") {
+		return json.RawMessage(app), nil
+	}
+	text, err := os.ReadFile(app)
+	if err != nil {
+		return nil, fmt.Errorf("--app: %w", err)
+	}
+	return text, nil
+}

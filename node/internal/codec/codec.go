@@ -1,0 +1,71 @@
+// Package codec has the small parts of the formats that package chain shares with its modules and collections. Their
+// results are in state roots and in the texts of rejections.
+package codec
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// MaxNameBytes bounds the names of assets, chains, versions and Apps.
+const MaxNameBytes = 64
+
+// CompactJSON returns the JSON of v without white space and HTML escapes.
+func CompactJSON(v any) ([]byte, error) {
+	var buf bytes.Buffer
+	enc := json.NewEncoder(&buf)
+	enc.SetEscapeHTML(false)
+	if err := enc.Encode(v); err != nil {
+		return nil, err
+	}
+	return bytes.TrimRight(buf.Bytes(), "\n"), nil
+}
+
+// PrefixEnd returns the least key that is above all keys with a prefix, nil if there is none.
+func PrefixEnd(prefix []byte) []byte {
+	for i, b := range slices.Backward(prefix) {
+		if b != 0xff {
+			return append(slices.Clone(prefix[:i]), b+1)
+		}
+	}
+	return nil
+}
+
+// ValidName reports whether s has 1 to 64 characters that need no escaping anywhere.
+func ValidName(s string) bool {
+	if len(s) == 0 || len(s) > MaxNameBytes {
+		return false
+	}
+	for _, c := range []byte(s) {
+		switch {
+		case c >= 'A' && c <= 'Z', c >= 'a' && c <= 'z', c >= '0' && c <= '9', strings.IndexByte("._:/-", c) >= 0:
+		default:
+			return false
+		}
+	}
+	return true
+}
+
+// Quoted shortens and quotes input for an error message.
+func Quoted(text []byte) string {
+	const longest = 32
+	if len(text) > longest {
+		return fmt.Sprintf("%q...", text[:longest])
+	}
+	return fmt.Sprintf("%q", text)
+}
+
+// TakeShort takes a length byte and that many bytes, at most longest, from the front of data.
+func TakeShort(data []byte, longest int) (taken, rest []byte, ok bool) {
+	if len(data) == 0 {
+		return nil, nil, false
+	}
+	n := int(data[0])
+	if n > longest || n > len(data)-1 {
+		return nil, nil, false
+	}
+	return data[1 : 1+n], data[1+n:], true
+}

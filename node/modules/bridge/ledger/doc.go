@@ -1,0 +1,14 @@
+// Package ledger is the part of the bridge that runs on the chain: its messages, its state and its section of the
+// genesis file. It is a [chain.Module], and as pure as package chain.
+//
+//	attest    listeners report the contract's events; a quorum executes them
+//	withdraw  a user opens a withdrawal; an App calls [Withdraw]
+//	approve   approvers sign withdrawals
+//	rotate, activate_keys, set_fee   two of three groups change keys, assets and fees
+//	guard, dispute, resolve          the groups pause the bridge, and end a divergence from the contract
+//
+// [Open] reads the bridges of a state, and [Bridges] those of a genesis file. FORMAT.md has the messages and the bytes
+// of the state, and ../PROTOCOL.md the rules B1 to B29.
+//
+// [Withdraw] and the events are for applications. All else may change with every release.
+package ledger

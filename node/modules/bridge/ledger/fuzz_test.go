@@ -1,0 +1,127 @@
+package ledger
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"reflect"
+	"slices"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// FuzzBridgeEntries: each value of the state that a decoder accepts has one form.
+func FuzzBridgeEntries(f *testing.F) {
+	g := bridgeGenesis()
+	a, b := newEVMWallet(1).key.Address(), newEVMWallet(2).key.Address()
+	m := RotateMessage{Processor: newEVMWallet(3).pub, Listeners: g.Listeners, Approvers: g.Approvers}
+	f.Add((&bridgeProgress{events: 7, nextWithdrawal: 2}).encode())
+	f.Add(encodeVariants([]eventVariant{
+		{deposit(1, chain.PublicKey{1}, a, 5), []ethsig.Address{a}},
+		{done(1, 2, true), []ethsig.Address{b}},
+	}))
+	f.Add(encodeVariants([]eventVariant{{
+		BridgeEvent{ID: 1, Kind: EventConfigured, Version: 3},
+		[]ethsig.Address{a, b},
+	}}))
+	f.Add((&Withdrawal{Asset: "ETH", Amount: chain.NewAmount(5), Approvals: []Approval{{Approver: a}}}).encode())
+	f.Add((&rotation{m.encodeKeys(), make([]byte, 64)}).encode())
+	f.Add(m.encodeKeys())
+	f.Fuzz(func(t *testing.T, data []byte) {
+		again := func(kind string, ok bool, encode func() []byte) {
+			if ok && !bytes.Equal(encode(), data) {
+				t.Errorf("%s: %x is a second form of %x", kind, data, encode())
+			}
+		}
+		p, ok := decodeBridgeProgress(data)
+		again("progress", ok, p.encode)
+		v, ok := decodeVariants(1, data)
+		again("votes", ok, func() []byte { return encodeVariants(v) })
+		w, ok := Bridges(g)[0].decodeWithdrawal(1, data)
+		again("withdrawal", ok, func() []byte { return w.encode() })
+		r, ok := decodeRotation(data)
+		again("rotation", ok, r.encode)
+		k, ok := decodeKeys(data)
+		again("keys", ok, func() []byte { return k.encodeKeys() })
+	})
+}
+
+// FuzzBridgeMessage: all nodes agree on every message of a listener, and no message stops them.
+func FuzzBridgeMessage(f *testing.F) {
+	b := newBridgeTest(f, bridgeGenesis())
+	user, listener := newEVMWallet(1), newEVMWallet(20)
+	b.attest(deposit(1, listener.pub, ethsig.Address{}, 100), deposit(2, user.pub, ethsig.Address{}, 100))
+	b.must(user, withdrawal("eth", ethsig.Address{1}, "ETH", 20))
+	account, err := b.s.Account(listener.pub)
+	if err != nil {
+		f.Fatal(err)
+	}
+	for _, m := range []any{
+		withdrawal("eth", ethsig.Address{1}, "ETH", 20),
+		AttestMessage{"eth", []BridgeEvent{
+			done(3, 1, false),
+			{ID: 4, Kind: EventConfigured, Version: 1},
+			deposit(5, user.pub, testToken, 1),
+		}},
+		ApproveMessage{"eth", []ApprovedWithdrawal{{ID: 1}}},
+		b.rotation(listener, 2, newEVMWallet(10), signerSet(1, newEVMWallet(40)), signerSet(1, newEVMWallet(41))),
+	} {
+		text, err := json.Marshal(m)
+		if err != nil {
+			f.Fatal(err)
+		}
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, message []byte) {
+		if !json.Valid(message) {
+			return
+		}
+		tx, err := b.e.Parse(listener.send(t, account.Nonce, json.RawMessage(slices.Clone(message))))
+		if err != nil {
+			if _, ok := errors.AsType[*chain.TxError](err); !ok {
+				t.Errorf("not a TxError: %v", err)
+			}
+			return
+		}
+		blk, next, results := mustBuild(t, b.e, b.s, tx)
+		if blk == nil {
+			if results[0].Err == nil {
+				t.Errorf("no reason: %+v", results[0])
+			}
+			return
+		}
+		other, err := newExecutor(t, bridgeGenesis()).Apply(b.s.State, blk)
+		if err != nil || other.Root() != next.Root() {
+			t.Errorf("another node: %v", err)
+		}
+	})
+}
+
+// FuzzGenesis: an accepted section gives a chain with its bridges, and is read back as the same.
+func FuzzGenesis(f *testing.F) {
+	file, err := json.Marshal(bridgeGenesis())
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(file)
+	f.Fuzz(func(t *testing.T, data []byte) {
+		g, err := chain.ParseGenesis(data, Module{})
+		if err != nil || g.ChainVersion != chain.LedgerVersion || len(g.App) > 0 {
+			return
+		}
+		text, err := json.Marshal(g)
+		if err != nil {
+			t.Fatal(err)
+		}
+		back, err := chain.ParseGenesis(text, Module{})
+		if err != nil || !reflect.DeepEqual(Bridges(back), Bridges(g)) {
+			t.Fatalf("%v in %s", err, text)
+		}
+		_, s := newChain(t, g)
+		if all, err := s.Bridges(); err != nil || len(all) != len(Bridges(g)) {
+			t.Errorf("%d bridges, %v", len(all), err)
+		}
+	})
+}

@@ -1,0 +1,274 @@
+package ledger
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/codec"
+)
+
+// Limits of the section "bridges".
+const (
+	maxBridges      = 16
+	maxBridgeAssets = 32
+	// maxBridgeMoves bounds the moves of a bridge. The largest section then fills half of an entry of the state.
+	maxBridgeMoves = 128
+	// maxBridgeKeys bounds the listeners and approvers together. The contract stores them and the tokens in one
+	// transaction, whose gas is limited (EIP-7825). TestLargestSets in node/modules/bridge/evmtest measures it.
+	maxBridgeKeys = 100
+	// maxPayGas leaves enough gas of a transaction for the signatures.
+	maxPayGas = 10_000_000
+	// maxDelay is 30 days. A longer one is more likely a mistake, and would lock keys and payments.
+	maxDelay = 30 * 24 * 60 * 60
+)
+
+var validBridgeName = regexp.MustCompile(`^[a-z][a-z0-9-]{0,15}$`)
+
+// Read implements [chain.Module].
+func (Module) Read(file *chain.Fields) (chain.Module, error) {
+	bridges, err := readBridges(file)
+	if len(bridges) == 0 {
+		return nil, err
+	}
+	return bridges, nil
+}
+
+// readBridges reads the section among the fields of a genesis file. These have the error if it is no list of objects.
+func readBridges(file *chain.Fields) (Module, error) {
+	var bridges Module
+	for i, f := range file.Objects(section) {
+		b, err := chain.ReadFields[BridgeConfig](f)
+		if err != nil {
+			return nil, fmt.Errorf("bridges[%d]: %w", i, err)
+		}
+		bridges = append(bridges, b)
+	}
+	return bridges, nil
+}
+
+// Bridges returns the bridges of a genesis file, none if it has no such section. They share their memory with g.
+func Bridges(g *chain.Genesis) Module {
+	for _, m := range g.Modules {
+		if bridges, ok := m.(Module); ok {
+			return bridges
+		}
+	}
+	return nil
+}
+
+// SetBridges replaces the bridges of a genesis file. Without any it removes the section.
+func SetBridges(g *chain.Genesis, bridges ...BridgeConfig) {
+	g.Modules = slices.DeleteFunc(slices.Clone(g.Modules), func(m chain.Module) bool { return m.Name() == section })
+	if len(bridges) > 0 {
+		g.Modules = append(g.Modules, Module(bridges))
+	}
+}
+
+// Clone implements [chain.Module].
+func (m Module) Clone() chain.Module {
+	c := slices.Clone(m)
+	for i := range c {
+		c[i].Assets = slices.Clone(m[i].Assets)
+		c[i].Moves = slices.Clone(m[i].Moves)
+	}
+	return c
+}
+
+// Genesis implements [chain.Module].
+func (m Module) Genesis(g *chain.Genesis, put func(key, value []byte)) (assets []string) {
+	text, err := codec.CompactJSON(m)
+	invariant(err == nil, "encode bridges: %v", err)
+	put([]byte(keyBridges), text)
+	put([]byte(keyBridgeProcessor), encodeBridgeProcessor(g.Processor.Bridge, 1))
+	for i := range m {
+		put(bridgeKey(m[i].Name), (&bridgeProgress{nextWithdrawal: 1}).encode())
+		for _, a := range m[i].Assets {
+			assets = append(assets, a.Asset)
+		}
+	}
+	return assets
+}
+
+// Validate implements [chain.Module].
+func (m Module) Validate(g *chain.Genesis, report func(format string, args ...any)) {
+	if len(m) == 0 {
+		report("bridges: none; leave the module out")
+		return
+	}
+	for i := range m {
+		if len(m[i].Moves) > 0 {
+			report("bridges[%d]: moves are set by the chain", i)
+		}
+	}
+	validateBridges(g, m, report)
+}
+
+// validateBridges checks bridges against each other, and against the keys and the balances of g.
+func validateBridges(g *chain.Genesis, bridges []BridgeConfig, report func(format string, args ...any)) {
+	if len(bridges) > maxBridges {
+		report("bridges: %d, at most %d", len(bridges), maxBridges)
+	}
+	if p := bridgeKeysProblem(g.Processor.Bridge, &g.Listeners, &g.Approvers, bridges); p != "" {
+		report("%s", p)
+	}
+	taken := map[string]string{}
+	for _, byAsset := range g.Balances {
+		for asset := range byAsset {
+			taken[asset] = "is in balances"
+		}
+	}
+	taken[chain.NativeAsset] = "cannot be of a bridge"
+	for i := range bridges {
+		b := &bridges[i]
+		bad := func(format string, args ...any) { report("bridges[%d].%s", i, fmt.Sprintf(format, args...)) }
+		switch {
+		case !validBridgeName.MatchString(b.Name):
+			bad("name: %s is not 1 to 16 of the characters a-z 0-9 -, with a letter first", codec.Quoted([]byte(b.Name)))
+		case findBridge(bridges[:i], b.Name) != nil:
+			bad("name: %s appears twice", b.Name)
+		}
+		for _, f := range []struct {
+			field string
+			zero  bool
+		}{{"chain_id", b.ChainID == 0}, {"contract", b.Contract.IsZero()}, {"pay_gas", b.PayGas == 0}} {
+			if f.zero {
+				bad("%s: is zero", f.field)
+			}
+		}
+		if b.Delay > maxDelay || b.Delay != bridges[0].Delay {
+			bad("delay: %d, at most %d and the same for all bridges, which share their keys", b.Delay, maxDelay)
+		}
+		if b.PayGas > maxPayGas {
+			bad("pay_gas: %d, at most %d", b.PayGas, maxPayGas)
+		}
+		if slices.ContainsFunc(bridges[:i], func(o BridgeConfig) bool {
+			return o.ChainID == b.ChainID && o.Contract == b.Contract
+		}) {
+			bad("contract: %s appears twice, and each of its deposits would be credited twice", b.Contract)
+		}
+		if !block.SafeKey(b.FeeAccount) {
+			bad("fee_account: is %s", chain.ErrUnsafeKey)
+		}
+		if n := len(b.Assets); n == 0 || n > maxBridgeAssets {
+			bad("assets: %d, at least 1 and at most %d", n, maxBridgeAssets)
+		}
+		for j, a := range b.Assets {
+			switch {
+			case !codec.ValidName(a.Asset):
+				bad("assets[%d].asset: %s is not 1 to %d of the characters A-Z a-z 0-9 . _ : / -", j,
+					codec.Quoted([]byte(a.Asset)), codec.MaxNameBytes)
+			case taken[a.Asset] != "":
+				bad("assets[%d].asset: %s %s", j, a.Asset, taken[a.Asset])
+			}
+			taken[a.Asset] = "appears twice"
+			if slices.ContainsFunc(b.Assets[:j], func(o BridgeAsset) bool { return o.Token == a.Token }) {
+				bad("assets[%d].token: %s appears twice", j, a.Token)
+			}
+			if !a.Limit.IsZero() && b.Delay == 0 {
+				bad("assets[%d].limit: needs a delay above 0", j)
+			}
+			if a.Fee.Cmp(a.MinWithdraw) >= 0 {
+				bad("assets[%d].fee: %s is not below min_withdraw, %s", j, a.Fee, a.MinWithdraw)
+			}
+		}
+	}
+}
+
+// bridgeKeysProblem describes the first reason why the contracts of the bridges would refuse these keys. It returns ""
+// if there is none.
+func bridgeKeysProblem(processor chain.PublicKey, listeners, approvers *chain.SignerSet, bridges []BridgeConfig) string {
+	if n := len(listeners.PublicKeys) + len(approvers.PublicKeys); n > maxBridgeKeys {
+		return fmt.Sprintf("listeners and approvers: %d keys, a chain with bridges has at most %d", n, maxBridgeKeys)
+	}
+	seen := map[chain.PublicKey]string{}
+	for i := range bridges {
+		for _, a := range bridges[i].Assets {
+			seen[chain.EVMAccount(a.Token)] = "the tokens" // with zero, which is ether
+		}
+	}
+	for _, group := range []struct {
+		name string
+		set  *chain.SignerSet
+	}{{"processor.bridge", &chain.SignerSet{1, []chain.PublicKey{processor}}}, {"listeners", listeners}, {"approvers", approvers}} {
+		if group.set.Quorum == 0 {
+			return group.name + ": a chain with bridges needs a quorum above 0"
+		}
+		for _, k := range group.set.PublicKeys {
+			a, ok := k.EVMAddress()
+			switch {
+			case !ok:
+				return fmt.Sprintf("%s: %s is no account of an external wallet: 24 zeros and an address", group.name, k)
+			case a.IsZero():
+				return group.name + ": the zero address has no key"
+			case seen[k] != "":
+				return fmt.Sprintf("%s: %s is among %s too", group.name, a, seen[k])
+			}
+		}
+		for _, k := range group.set.PublicKeys {
+			seen[k] = group.name
+		}
+	}
+	return ""
+}
+
+// Bridge returns the bridge of this name, or nil.
+func (m Module) Bridge(name string) *BridgeConfig { return findBridge(m, name) }
+
+func findBridge(bridges []BridgeConfig, name string) *BridgeConfig {
+	if i := slices.IndexFunc(bridges, func(b BridgeConfig) bool { return b.Name == name }); i >= 0 {
+		return &bridges[i]
+	}
+	return nil
+}
+
+// asset returns an asset of the bridge, nil if there is none of this name.
+func (b *BridgeConfig) asset(name string) *BridgeAsset {
+	if i := slices.IndexFunc(b.Assets, func(a BridgeAsset) bool { return a.Asset == name }); i >= 0 {
+		return &b.Assets[i]
+	}
+	return nil
+}
+
+// token returns the asset of a token, nil if there is none.
+func (b *BridgeConfig) token(token ethsig.Address) *BridgeAsset {
+	if i := slices.IndexFunc(b.Assets, func(a BridgeAsset) bool { return a.Token == token }); i >= 0 {
+		return &b.Assets[i]
+	}
+	return nil
+}
+
+// sets returns the sets for the contract of the bridge.
+func (b *BridgeConfig) sets(processor chain.PublicKey, listeners, approvers *chain.SignerSet) BridgeSets {
+	addresses := func(s *chain.SignerSet) []ethsig.Address {
+		list := make([]ethsig.Address, len(s.PublicKeys))
+		for i, k := range s.Sorted() {
+			list[i], _ = k.EVMAddress()
+		}
+		return list
+	}
+	s := BridgeSets{
+		ListenerQuorum: listeners.Quorum, ApproverQuorum: approvers.Quorum, PayGas: b.PayGas, Delay: b.Delay,
+		Listeners: addresses(listeners), Approvers: addresses(approvers),
+	}
+	s.Processor, _ = processor.EVMAddress()
+	for _, a := range b.Assets {
+		s.Tokens = append(s.Tokens, a.Token)
+		s.Limits = append(s.Limits, a.Limit)
+	}
+	return s
+}
+
+// GenesisSets returns the first sets for the contract of a bridge. It needs only the bridge's fields Name, PayGas and Assets,
+// so that the contract can be deployed before its address is in the genesis file. It returns false if there is no such
+// bridge.
+func GenesisSets(g *chain.Genesis, name string) (BridgeSets, bool) {
+	b := Bridges(g).Bridge(name)
+	if b == nil {
+		return BridgeSets{}, false
+	}
+	return b.sets(g.Processor.Bridge, &g.Listeners, &g.Approvers), true
+}

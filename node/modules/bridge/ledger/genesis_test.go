@@ -1,0 +1,153 @@
+package ledger
+
+import (
+	"encoding/json"
+	"errors"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/baton-ha/baton/node/chain"
+)
+
+func TestGenesisWithBridges(t *testing.T) {
+	g := bridgeGenesis()
+	data, err := json.Marshal(g)
+	if err != nil {
+		t.Fatal(err)
+	}
+	back, err := chain.ParseGenesis(data, Module{})
+	if err != nil {
+		t.Fatalf("%v in %s", err, data)
+	}
+	if !reflect.DeepEqual(back, g) {
+		t.Errorf("%s\nread back as %+v", data, back)
+	}
+	_, s := newChain(t, g)
+	b, err := s.Bridge("eth")
+	if err != nil || !reflect.DeepEqual(b.BridgeConfig, Bridges(g)[0]) || b.NextWithdrawal != 1 || b.Events != 0 {
+		t.Fatalf("bridge %+v, %v", b, err)
+	}
+	sets := s.BridgeSets(b)
+	if want, _ := GenesisSets(g, "eth"); !reflect.DeepEqual(sets, want) {
+		t.Errorf("sets %+v, the genesis file has %+v", sets, want)
+	}
+	for want, change := range map[string]func(g *chain.Genesis, b *BridgeConfig){
+		"processor.bridge: is only for a chain with bridges": func(g *chain.Genesis,
+			_ *BridgeConfig,
+		) {
+			g.Modules = nil
+		},
+		"processor.bridge: " + newWallet(1).pub.String() + " is no account": func(g *chain.Genesis,
+			_ *BridgeConfig,
+		) {
+			g.Processor.Bridge = newWallet(1).pub
+		},
+		"processor.bridge: the zero address has no key": func(g *chain.Genesis,
+			_ *BridgeConfig,
+		) {
+			g.Processor.Bridge = chain.PublicKey{}
+		},
+		"listeners: a chain with bridges needs a quorum above 0": func(g *chain.Genesis,
+			_ *BridgeConfig,
+		) {
+			g.Listeners = chain.SignerSet{}
+		},
+		"is among listeners too": func(g *chain.Genesis,
+			_ *BridgeConfig,
+		) {
+			g.Approvers = g.Listeners
+		},
+		"is among the tokens too": func(_ *chain.Genesis,
+			b *BridgeConfig,
+		) {
+			b.Assets[1].Token = newEVMWallet(20).key.Address()
+		},
+		`bridges[0].name: "Eth" is not`: func(_ *chain.Genesis,
+			b *BridgeConfig,
+		) {
+			b.Name = "Eth"
+		},
+		"bridges[1].name: eth appears twice": func(g *chain.Genesis,
+			b *BridgeConfig,
+		) {
+			SetBridges(g, append(Bridges(g), *b)...)
+		},
+		"bridges[1].assets[0].asset: ETH appears twice": func(g *chain.Genesis,
+			b *BridgeConfig,
+		) {
+			SetBridges(g, append(Bridges(g), *b)...)
+		},
+		"bridges[0].chain_id: is zero": func(_ *chain.Genesis,
+			b *BridgeConfig,
+		) {
+			b.ChainID = 0
+		},
+		"bridges[0].contract: is zero": func(_ *chain.Genesis,
+			b *BridgeConfig,
+		) {
+			b.Contract = [20]byte{}
+		},
+		"bridges[1].contract: " + Bridges(g)[0].Contract.String() + " appears twice": func(g *chain.Genesis,
+			b *BridgeConfig,
+		) {
+			SetBridges(g, append(Bridges(g), *b)...)
+		},
+		"bridges[0].pay_gas: 10000001, at most": func(_ *chain.Genesis,
+			b *BridgeConfig,
+		) {
+			b.PayGas = maxPayGas + 1
+		},
+		"listeners and approvers: 101 keys": func(g *chain.Genesis,
+			_ *BridgeConfig,
+		) {
+			g.Listeners = signerSet(1, newEVMWallets(100, 98)...)
+		},
+		"bridges[0].pay_gas: is zero": func(_ *chain.Genesis,
+			b *BridgeConfig,
+		) {
+			b.PayGas = 0
+		},
+		"bridges[0].fee_account: is " + chain.ErrUnsafeKey.Error(): func(_ *chain.Genesis,
+			b *BridgeConfig,
+		) {
+			b.FeeAccount = chain.PublicKey{}
+		},
+		"bridges[0].assets: 0, at least 1": func(_ *chain.Genesis,
+			b *BridgeConfig,
+		) {
+			b.Assets = nil
+		},
+		"bridges[0].assets[0].asset: native cannot be of a bridge": func(_ *chain.Genesis,
+			b *BridgeConfig,
+		) {
+			b.Assets[0].Asset = chain.NativeAsset
+		},
+		"bridges[0].assets[0].asset: gold is in balances": func(_ *chain.Genesis,
+			b *BridgeConfig,
+		) {
+			b.Assets[0].Asset = "gold"
+		},
+		"bridges[0].assets[1].token: 0x0000000000000000000000000000000000000000 app": func(_ *chain.Genesis,
+			b *BridgeConfig,
+		) {
+			b.Assets[1].Token = [20]byte{}
+		},
+		"bridges[0].assets[0].fee: 10 is not below min_withdraw, 10": func(_ *chain.Genesis,
+			b *BridgeConfig,
+		) {
+			b.Assets[0].Fee = chain.NewAmount(10)
+		},
+	} {
+		g := bridgeGenesis()
+		change(g, &Bridges(g)[0])
+		if err := g.Validate(); !errors.Is(err, chain.ErrBadGenesis) || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %q", err, want)
+		}
+	}
+	before := newExecutor(t, g)
+	Bridges(g)[0].Assets[0].Fee = chain.NewAmount(4)
+	if newExecutor(t, g).GenesisSource() == before.GenesisSource() {
+		t.Error("the source does not cover the bridges")
+	}
+}

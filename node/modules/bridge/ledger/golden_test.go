@@ -1,0 +1,179 @@
+package ledger
+
+import (
+	"encoding/json"
+	"flag"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+var updateBlocks = flag.Bool("update-blocks", false, "write testdata/blocks.txt")
+
+// transcript sends messages, and records each block or rejection.
+type transcript struct {
+	*guarded
+	lines []string
+	types map[string]bool // of the messages in blocks
+}
+
+func (r *transcript) send(message any, by ...evmWallet) {
+	r.Helper()
+	var head struct{ Type string }
+	if text, err := json.Marshal(message); err != nil || json.Unmarshal(text, &head) != nil {
+		r.Fatal(message, err)
+	}
+	for _, w := range by {
+		if refused := r.try(w, message); refused != "" {
+			r.note("%s rejected: %s", head.Type, refused)
+			continue
+		}
+		r.types[head.Type] = true
+		r.note("%s in block %d %s %s", head.Type, r.s.Height(), r.s.BlockHash(), r.eventTypes())
+	}
+}
+
+func (r *transcript) note(format string, args ...any) {
+	r.lines = append(r.lines, strings.TrimSpace(fmt.Sprintf(format, args...)))
+}
+
+func (r *transcript) events(events ...BridgeEvent) {
+	r.send(AttestMessage{"eth", events}, r.listeners[:2]...)
+}
+
+// twoGroups returns the processor and a quorum of the approvers.
+func (r *transcript) twoGroups() []evmWallet {
+	return append([]evmWallet{r.processor}, r.approvers[:2]...)
+}
+
+func (r *transcript) change(version uint64, c BridgeChange) {
+	m := RotateMessage{
+		Version: version, Processor: r.processor.pub, Change: &c,
+		Listeners: signerSet(2, r.listeners...), Approvers: signerSet(2, r.approvers...),
+	}
+	for _, by := range r.twoGroups() {
+		m.Signatures = []RotateSignature{{"eth", by.key.Sign(m.Digest("test", &r.bridge().BridgeConfig))}}
+		r.send(m, by)
+	}
+}
+
+func (r *transcript) payments() {
+	r.send(withdrawal("eth", ethsig.Address{8}, "ETH", 9), r.user)
+	r.send(withdrawal("eth", ethsig.Address{8}, "ETH", 5000), r.user)
+	r.send(withdrawal("eth", ethsig.Address{8}, "ETH", 100), r.user, r.user)
+	r.send(map[string]any{"type": "leave", "asset": "ETH", "n": 50}, r.user)
+	r.send(map[string]any{"type": "mint", "asset": "ETH", "n": 50}, r.user)
+	for _, by := range append(r.approvers[:2:2], r.user) {
+		signature := by.key.Sign(r.s.WithdrawalDigest(r.bridge(), r.withdrawal(1)))
+		r.send(ApproveMessage{"eth", []ApprovedWithdrawal{{1, signature}}}, by)
+	}
+	paid := done(3, 1, true)
+	paid.Payer = ethsig.Address{9}
+	r.send(AttestMessage{"eth", []BridgeEvent{done(3, 1, false)}}, r.listeners[2])
+	r.events(paid, done(4, 2, false), deposit(5, r.user.pub, ethsig.Address{0x60}, 7))
+	r.send(SetFeeMessage{"eth", "ETH", chain.NewAmount(20), chain.NewAmount(4)}, r.twoGroups()...)
+}
+
+func (r *transcript) emergency() {
+	for _, action := range []GuardAction{GuardStop, GuardPause, GuardResume} {
+		for _, by := range r.twoGroups() {
+			r.send(r.s.GuardVote(r.bridge(), action, 0, by.key), by)
+		}
+		r.send(withdrawal("eth", ethsig.Address{8}, "ETH", 20), r.user)
+	}
+}
+
+// divergence undoes a deposit that its account has spent, and the ends of two withdrawals.
+func (r *transcript) divergence() {
+	thief := newEVMWallet(2)
+	r.events(deposit(6, thief.pub, ethsig.Address{}, 500))
+	r.send(withdrawal("eth", ethsig.Address{7}, "ETH", 200), thief)
+	pay := map[string]any{"type": "transfer", "to": r.user.pub, "asset": "ETH", "amount": "100"}
+	r.send(pay, thief)
+	r.send(DisputeMessage{"eth", 0, true}, r.approvers[:2]...)
+	r.send(pay, thief)
+	r.send(ResolveMessage{Bridge: "eth", History: r.bridge().History, Keep: 2, LossAccount: feeAccount},
+		r.twoGroups()...)
+	r.send(DisputeMessage{"eth", 1, false}, r.approvers[:2]...)
+	sets := r.s.BridgeSets(r.bridge())
+	r.events(deposit(3, thief.pub, ethsig.Address{}, 1000), deposit(4, feeAccount, ethsig.Address{}, 1000),
+		BridgeEvent{ID: 5, Kind: EventConfigured, Version: 1, Sets: sets.Hash()})
+}
+
+func (r *transcript) changes() {
+	gold := BridgeAsset{Asset: "GOLD", Token: ethsig.Address{0x60}, MinWithdraw: chain.NewAmount(1)}
+	r.change(2, BridgeChange{Bridge: "eth", Assets: []BridgeAsset{gold}, Contract: ethsig.Address{0xc0, 2}})
+	r.send(map[string]any{"type": "mint", "asset": "GOLD", "n": 5}, r.user)
+	r.events(BridgeEvent{ID: 6, Kind: EventConfigured, Version: 2}, deposit(7, r.user.pub, gold.Token, 5))
+	r.send(ActivateKeysMessage{}, r.user)
+	r.skip(time.Hour)
+	r.send(ActivateKeysMessage{}, r.user)
+	r.change(3, BridgeChange{New: BridgeConfig{
+		Name: "base", ChainID: 8453, Contract: testContract, PayGas: 1, Delay: 3600, FeeAccount: feeAccount,
+		Assets: []BridgeAsset{{Asset: "base/ETH", MinWithdraw: chain.NewAmount(1)}},
+	}})
+	r.skip(time.Hour)
+	r.send(ActivateKeysMessage{}, r.user)
+}
+
+// Stored chains must execute as they did: the hash of a block covers its state root, and that covers the events.
+func TestGoldenBlocks(t *testing.T) {
+	g := bridgeGenesis()
+	Bridges(g)[0].Delay = 3600
+	app := newMinter().(minter)
+	app.Handlers = append(app.Handlers, chain.Transfers())
+	r := &transcript{types: map[string]bool{}, guarded: &guarded{
+		bridgeTest: newBridgeTest(t, g, app), processor: newEVMWallet(10), user: newEVMWallet(1),
+		listeners: newEVMWallets(20, 3), approvers: newEVMWallets(30, 3),
+	}}
+	file, err := json.Marshal(g)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.note("genesis file %s", file)
+	r.note("genesis source %x, block %s", r.e.GenesisSource(), r.s.BlockHash())
+	r.events(BridgeEvent{ID: 1, Kind: EventConfigured, Version: 1}, deposit(2, r.user.pub, ethsig.Address{}, 1000))
+	r.payments()
+	r.emergency()
+	r.divergence()
+	r.changes()
+	for _, typ := range []string{
+		withdrawType, attestType, approveType, rotateType, guardType, activateKeysType, setFeeType, disputeType,
+		resolveType,
+	} {
+		if !r.types[typ] {
+			t.Errorf("no block has the message %s", typ)
+		}
+	}
+	w := newBridgeWorld(t, 1, nil)
+	if err := w.run(100); err != nil {
+		t.Fatal(err)
+	}
+	r.note("a random run ends with block %d %s", w.s.Height(), w.s.BlockHash())
+
+	const path = "testdata/blocks.txt"
+	if *updateBlocks {
+		if err := os.WriteFile(path, []byte(strings.Join(r.lines, "\n")+"\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := strings.Split(strings.TrimSpace(string(text)), "\n")
+	for i := range min(len(want), len(r.lines)) {
+		if r.lines[i] != want[i] {
+			t.Fatalf("%s:%d:\n%s\nbut now:\n%s", path, i+1, want[i], r.lines[i])
+		}
+	}
+	if !slices.Equal(r.lines, want) {
+		t.Errorf("%d lines, %s has %d", len(r.lines), path, len(want))
+	}
+}

@@ -1,0 +1,225 @@
+package ledger
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/codec"
+)
+
+// evmWallet is an external wallet. Its key depends only on its number.
+type evmWallet struct {
+	key *ethsig.PrivateKey
+	pub chain.PublicKey
+}
+
+func newEVMWallet(n byte) evmWallet {
+	k, err := ethsig.NewPrivateKey(bytes.Repeat([]byte{n}, ethsig.PrivateKeyBytes))
+	if err != nil {
+		panic(err)
+	}
+	return evmWallet{k, chain.EVMAccount(k.Address())}
+}
+
+func newEVMWallets(from, n int) []evmWallet {
+	ws := make([]evmWallet, n)
+	for i := range ws {
+		ws[i] = newEVMWallet(byte(from + i))
+	}
+	return ws
+}
+
+// send signs a transaction with the JSON of messages.
+func (w evmWallet) send(tb testing.TB, nonce uint64, messages ...any) *block.Tx {
+	tb.Helper()
+	text, err := json.Marshal(messages)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return block.SignTxWallet(w.key, fmt.Appendf(nil, `{"chain_id":"test","public_key":"%s","nonce":%d,"messages":%s}`,
+		w.pub, nonce, text))
+}
+
+func signerSet(quorum int, ws ...evmWallet) chain.SignerSet {
+	s := chain.SignerSet{Quorum: quorum}
+	for _, w := range ws {
+		s.PublicKeys = append(s.PublicKeys, w.pub)
+	}
+	return s
+}
+
+var (
+	testContract = ethsig.Address{0xc0, 1}
+	testToken    = ethsig.Address{0xdd, 2}
+	feeAccount   = newWallet(77).pub
+)
+
+// bridgeGenesis has the bridge eth with ETH (withdrawals cost 3 of at least 10) and USDC (free of charge). Wallet 10 is
+// the processor, 2 of 20 to
+// 22 are the listeners, 2 of 30 to 32 the approvers.
+func bridgeGenesis() *chain.Genesis {
+	g := plainGenesis()
+	g.Processor.Bridge = newEVMWallet(10).pub
+	g.Listeners, g.Approvers = signerSet(2, newEVMWallets(20, 3)...), signerSet(2, newEVMWallets(30, 3)...)
+	SetBridges(g, BridgeConfig{
+		Name: "eth", ChainID: 1337, Contract: testContract, Start: 5, PayGas: 300_000, FeeAccount: feeAccount,
+		Assets: []BridgeAsset{
+			{Asset: "ETH", MinWithdraw: chain.NewAmount(10), Fee: chain.NewAmount(3)},
+			{Asset: "USDC", Token: testToken, MinWithdraw: chain.NewAmount(1)},
+		},
+	})
+	return g
+}
+
+// bridgeTest executes transactions of external wallets, each in a block of its own.
+type bridgeTest struct {
+	testing.TB
+	e *chain.Executor
+	s *State
+}
+
+func newBridgeTest(tb testing.TB, g *chain.Genesis, apps ...chain.App) *bridgeTest {
+	tb.Helper()
+	e, s := newChain(tb, g, apps...)
+	return &bridgeTest{tb, e, s}
+}
+
+// try executes a transaction and returns why it is refused, "" if it is not.
+func (t *bridgeTest) try(by evmWallet, messages ...any) string {
+	t.Helper()
+	a, err := t.s.Account(by.pub)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return t.execute(by.send(t, a.Nonce, messages...))
+}
+
+// execute is try for a signed transaction.
+func (t *bridgeTest) execute(raw *block.Tx) string {
+	t.Helper()
+	tx, err := t.e.Parse(raw)
+	if err != nil {
+		return err.Error()
+	}
+	b, next, results := mustBuild(t, t.e, t.s, tx)
+	if b == nil {
+		return results[0].Err.Message
+	}
+	if other, err := t.e.Apply(t.s.State, b); err != nil || other.Root() != next.Root() {
+		t.Fatalf("another node executes block %d differently: %v", b.Header.Height, err)
+	}
+	t.s = next
+	return ""
+}
+
+func (t *bridgeTest) must(by evmWallet, messages ...any) {
+	t.Helper()
+	if refused := t.try(by, messages...); refused != "" {
+		t.Fatal(refused)
+	}
+}
+
+func (t *bridgeTest) bridge() *Bridge {
+	t.Helper()
+	b, err := t.s.Bridge("eth")
+	if err != nil || b == nil {
+		t.Fatal(b, err)
+	}
+	return b
+}
+
+func (t *bridgeTest) withdrawal(id uint64) *Withdrawal {
+	t.Helper()
+	w, err := t.s.Withdrawal("eth", id)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return w
+}
+
+// attest has the first two listeners vote for events.
+func (t *bridgeTest) attest(events ...BridgeEvent) {
+	t.Helper()
+	for _, l := range newEVMWallets(20, 2) {
+		t.must(l, AttestMessage{"eth", events})
+	}
+}
+
+func (t *bridgeTest) approve(by evmWallet, ids ...uint64) string {
+	t.Helper()
+	m := ApproveMessage{Bridge: "eth"}
+	for _, id := range ids {
+		a := ApprovedWithdrawal{ID: id}
+		if w := t.withdrawal(id); w != nil {
+			a.Signature = by.key.Sign(t.s.WithdrawalDigest(t.bridge(), w))
+		}
+		m.Withdrawals = append(m.Withdrawals, a)
+	}
+	return t.try(by, m)
+}
+
+// rotation returns a vote of a key for new keys, with a signature for each bridge.
+func (t *bridgeTest) rotation(by evmWallet, version uint64, processor evmWallet, listeners,
+	approvers chain.SignerSet,
+) RotateMessage {
+	t.Helper()
+	m := RotateMessage{Version: version, Processor: processor.pub, Listeners: listeners, Approvers: approvers}
+	bridges, err := t.s.Bridges()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range bridges {
+		digest := m.Digest("test", &bridges[i].BridgeConfig)
+		m.Signatures = append(m.Signatures, RotateSignature{bridges[i].Name, by.key.Sign(digest)})
+	}
+	return m
+}
+
+// rotateVotes returns the keys of all votes in the state, also of voters that have left.
+func (t *bridgeTest) rotateVotes() (votes []*RotateMessage) {
+	t.Helper()
+	prefix := []byte(keyRotatePrefix)
+	if err := t.s.Map().Range(prefix, codec.PrefixEnd(prefix), func(_, value []byte) bool {
+		vote, _ := decodeRotation(value)
+		m, ok := decodeKeys(vote.keys)
+		if !ok {
+			t.Errorf("malformed vote %x", value)
+		}
+		votes = append(votes, m)
+		return true
+	}); err != nil {
+		t.Fatal(err)
+	}
+	return votes
+}
+
+func deposit(id uint64, account chain.PublicKey, token ethsig.Address, amount uint64) BridgeEvent {
+	return BridgeEvent{
+		ID: id, At: 100 + id, Kind: EventDeposit, Account: account, Token: token,
+		Amount: chain.NewAmount(amount),
+	}
+}
+
+func done(id, withdrawal uint64, paid bool) BridgeEvent {
+	return BridgeEvent{ID: id, At: 100 + id, Kind: EventDone, Withdrawal: withdrawal, Paid: paid}
+}
+
+// eventTypes returns the types of the events of the newest block.
+func (t *bridgeTest) eventTypes() string {
+	text := ""
+	if events := t.s.Events(); events != nil {
+		for _, e := range events.List {
+			text += e.Type + " "
+		}
+	}
+	return text
+}
+
+func withdrawal(bridge string, to ethsig.Address, asset string, amount uint64) WithdrawMessage {
+	return WithdrawMessage{Bridge: bridge, To: to, Asset: asset, Amount: chain.NewAmount(amount)}
+}

@@ -1,0 +1,593 @@
+package ledger
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/codec"
+)
+
+// A deposit goes in, a part of it out again, and the contract refuses one payment.
+func TestBridge(t *testing.T) {
+	b := newBridgeTest(t, bridgeGenesis())
+	user, to := newEVMWallet(1), ethsig.Address{0xaa}
+	configured := BridgeEvent{ID: 1, At: 90, Kind: EventConfigured, Version: 1, Sets: [32]byte{9}}
+	b.attest(configured, deposit(2, user.pub, ethsig.Address{}, 100), deposit(3, user.pub, testToken, 7))
+	if got := b.eventTypes(); got != "mint bridge.deposit mint bridge.deposit " {
+		t.Errorf("events %q", got)
+	}
+	if eth, usdc := balance(t, b.s, user.pub, "ETH"), balance(t, b.s, user.pub, "USDC"); eth != "100" || usdc != "7" {
+		t.Fatalf("%s ETH, %s USDC", eth, usdc)
+	}
+
+	b.must(user, withdrawal("eth", to, "ETH", 60), withdrawal("eth", to, "USDC", 7))
+	first, second := b.withdrawal(1), b.withdrawal(2)
+	want := &Withdrawal{
+		ID: 1, Account: user.pub, Asset: "ETH", To: to, Amount: chain.NewAmount(57), Fee: chain.NewAmount(3), Tx: first.Tx,
+		Height: b.s.Height(),
+	}
+	if !reflect.DeepEqual(first, want) || first.Tx.IsZero() || second.Token != testToken {
+		t.Errorf("withdrawals %+v, %+v", first, second)
+	}
+	if eth, fee := balance(t, b.s, user.pub, "ETH"), balance(t, b.s, feeAccount, "ETH"); eth != "40" || fee != "3" {
+		t.Errorf("the user has %s ETH, the fee account %s", eth, fee)
+	}
+
+	processor, approvers := newEVMWallet(10), newEVMWallets(30, 3)
+	for i, a := range approvers {
+		if _, ready := b.s.PaymentOrder(b.bridge(), b.withdrawal(1), processor.key); ready != (i >= 2) {
+			t.Errorf("%d approvals: ready %v", i, ready)
+		}
+		if refused := b.approve(a, 1, 2); refused != "" {
+			t.Fatal(refused)
+		}
+	}
+	order, ready := b.s.PaymentOrder(b.bridge(), b.withdrawal(1), processor.key)
+	if !ready || len(order.Signatures) != 3*ethsig.SignatureBytes {
+		t.Fatalf("order %+v, %v", order, ready)
+	}
+	var last ethsig.Address
+	for i := range 3 {
+		a, ok := ethsig.Recover(b.s.WithdrawalDigest(b.bridge(), first), [64]byte(order.Signatures[64*i:]))
+		if !ok || i == 0 && a != processor.key.Address() || i > 0 &&
+			(!hasAddress(&b.s.params.approvers, a) || i > 1 && a.Compare(last) <= 0) {
+			t.Errorf("signature %d is that of %s", i, a)
+		}
+		last = a
+	}
+	if _, ready := b.s.PaymentOrder(b.bridge(), b.withdrawal(1), approvers[0].key); ready {
+		t.Error("an order with the signature of another key than the processor's")
+	}
+
+	b.attest(done(4, 2, false), done(5, 1, true))
+	if got := b.eventTypes(); got != "mint bridge.returned bridge.paid " {
+		t.Errorf("events %q", got)
+	}
+	if eth, usdc := balance(t, b.s, user.pub, "ETH"), balance(t, b.s, user.pub, "USDC"); eth != "40" || usdc != "7" {
+		t.Errorf("in the end %s ETH, %s USDC", eth, usdc)
+	}
+	if open, err := b.s.Withdrawals("eth", 0, 10); err != nil || len(open) != 0 {
+		t.Errorf("open: %+v, %v", open, err)
+	}
+	history := configured.Extend([32]byte{})
+	for _, e := range []BridgeEvent{
+		deposit(2, user.pub, ethsig.Address{}, 100), deposit(3, user.pub, testToken, 7),
+		done(4, 2, false), done(5, 1, true),
+	} {
+		history = e.Extend(history)
+	}
+	if s := b.bridge(); s.Events != 5 || s.At != 105 || s.History != history || s.NextWithdrawal != 3 ||
+		s.Version != 1 {
+		t.Errorf("bridge %+v", s)
+	}
+}
+
+// Each rejection of the messages has the text that users know.
+func TestBridgeRejections(t *testing.T) {
+	b := newBridgeTest(t, bridgeGenesis())
+	user, to := newEVMWallet(1), ethsig.Address{0xaa}
+	listeners, approvers := newEVMWallets(20, 3), newEVMWallets(30, 3)
+	b.attest(deposit(1, user.pub, ethsig.Address{}, 100))
+	b.must(user, withdrawal("eth", to, "ETH", 50))
+	b.must(listeners[0], AttestMessage{"eth", []BridgeEvent{deposit(2, user.pub, ethsig.Address{}, 1)}})
+	if refused := b.approve(approvers[0], 1); refused != "" {
+		t.Fatal(refused)
+	}
+	withdraw := func(to ethsig.Address, asset string, amount uint64) WithdrawMessage {
+		return withdrawal("eth", to, asset, amount)
+	}
+	sets := func(quorum int) chain.SignerSet { return signerSet(quorum, newEVMWallets(40, 2)...) }
+	next := b.rotation(approvers[0], 2, newEVMWallet(10), sets(1), signerSet(1, approvers...))
+	b.must(approvers[0], next)
+	wrong := next
+	wrong.Signatures = []RotateSignature{}
+	for _, c := range []struct {
+		by      evmWallet
+		message any
+		want    string
+	}{
+		{user, withdrawal("x", to, "ETH", 50), `no bridge "x"`},
+		{user, withdraw(to, chain.NativeAsset, 50), "asset is not of this bridge"},
+		{user, withdraw(to, "ETH", 9), "below min_withdraw"},
+		{user, withdraw(ethsig.Address{}, "ETH", 10), "to the zero address or the contract"},
+		{user, withdraw(testContract, "ETH", 10), "to the zero address or the contract"},
+		{user, withdraw(to, "ETH", 51), "insufficient funds: the account holds 50 ETH, 51 are needed"},
+		{user, AttestMessage{"eth", []BridgeEvent{deposit(2, user.pub, ethsig.Address{}, 1)}}, "not a listener"},
+		{
+			approvers[0],
+			AttestMessage{"eth", []BridgeEvent{deposit(2, user.pub, ethsig.Address{}, 1)}},
+			"not a listener",
+		},
+		{
+			listeners[0],
+			AttestMessage{"eth", []BridgeEvent{done(259, 1, true)}},
+			"more than 256 ahead of the next event",
+		},
+		{
+			listeners[0],
+			AttestMessage{"eth", []BridgeEvent{done(math.MaxUint64, 1, true)}},
+			"more than 256 ahead of the next event",
+		},
+		{
+			listeners[0],
+			AttestMessage{"eth", []BridgeEvent{done(1, 1, true), deposit(2, user.pub, ethsig.Address{}, 1)}},
+			"nothing new",
+		},
+		{listeners[0], ApproveMessage{"eth", []ApprovedWithdrawal{{ID: 1}}}, "not an approver"},
+		{
+			approvers[1],
+			ApproveMessage{"eth", []ApprovedWithdrawal{{ID: 1}}},
+			"signature is not the sender's over withdrawal 1",
+		},
+		{
+			approvers[1],
+			ApproveMessage{
+				"eth",
+				[]ApprovedWithdrawal{{1, block.Signature(b.withdrawal(1).Approvals[0].Signature)}},
+			},
+			"signature is not the sender's over withdrawal 1",
+		},
+		{approvers[1], ApproveMessage{"eth", []ApprovedWithdrawal{{ID: 2}}}, "nothing new"},
+		{approvers[0], ApproveMessage{"eth", []ApprovedWithdrawal{{ID: 1}}}, "nothing new"},
+		{user, next, "not a validator"},
+		{
+			approvers[1], b.rotation(approvers[1], 3, newEVMWallet(10), sets(1), signerSet(1, approvers...)),
+			"version is not the next",
+		},
+		{
+			approvers[1], b.rotation(approvers[1], 2, newEVMWallet(10), sets(3), signerSet(1, approvers...)),
+			"bad sets (as in genesis): quorum 3 of 2 public_keys",
+		},
+		{
+			approvers[1], b.rotation(approvers[1], 2, newEVMWallet(40), sets(1), signerSet(1, approvers...)),
+			"bad sets (as in genesis): listeners: " + newEVMWallet(40).key.Address().String() +
+				" is among processor.bridge too",
+		},
+		{approvers[1], next, "signature missing or wrong for bridge eth"},
+		{approvers[1], wrong, "signature missing or wrong for bridge eth"},
+		{approvers[0], next, "nothing new"},
+	} {
+		if got := b.try(c.by, c.message); got != c.want {
+			t.Errorf("%+v: %q, want %q", c.message, got, c.want)
+		}
+	}
+	if got := b.try(listeners[0], AttestMessage{"eth", []BridgeEvent{done(258, 1, true)}}); got != "" {
+		t.Errorf("256 ahead of event 2: %s", got)
+	}
+}
+
+// Approvals before a wrong signature count, so that nobody can have them checked again and again.
+func TestWrongApproval(t *testing.T) {
+	b := newBridgeTest(t, bridgeGenesis())
+	user, approver := newEVMWallet(1), newEVMWallet(30)
+	b.attest(deposit(1, user.pub, ethsig.Address{}, 100))
+	w := withdrawal("eth", ethsig.Address{1}, "ETH", 20)
+	b.must(user, w, w, w)
+	sign := func(id uint64) ApprovedWithdrawal {
+		return ApprovedWithdrawal{id, approver.key.Sign(b.s.WithdrawalDigest(b.bridge(), b.withdrawal(id)))}
+	}
+	all := []ApprovedWithdrawal{sign(1), {ID: 2}, sign(3)}
+	b.must(approver, ApproveMessage{"eth", all})
+	if a, c := len(b.withdrawal(1).Approvals), len(b.withdrawal(2).Approvals)+len(b.withdrawal(3).Approvals); a != 1 ||
+		c != 0 {
+		t.Errorf("%d and %d approvals", a, c)
+	}
+	if got := b.try(approver, ApproveMessage{"eth", all}); got != "signature is not the sender's over withdrawal 2" {
+		t.Error(got)
+	}
+}
+
+// Malformed messages get 400, and nothing that a contract can emit is malformed.
+func TestBridgeDecoding(t *testing.T) {
+	b := newBridgeTest(t, bridgeGenesis())
+	listener := newEVMWallet(20)
+	for _, text := range []string{
+		`{"type":"attest","bridge":"eth","events":[]}`,
+		`{"type":"attest","bridge":"eth","events":[{"id":0,"at":1,"kind":"done","withdrawal":1,"paid":true}]}`,
+		`{"type":"attest","bridge":"eth","events":[{"id":1,"at":1,"kind":"done","withdrawal":1}]}`,
+		`{"type":"attest","bridge":"eth","events":[{"id":1,"at":1,"kind":"done","withdrawal":1,"paid":true,"more":1}]}`,
+		`{"type":"attest","bridge":"eth","events":[{"id":1,"at":1,"kind":"x"}]}`,
+		`{"type":"attest","bridge":"eth","events":[{"id":1,"at":1,"kind":"done","withdrawal":1,"paid":true},{"id":3,` +
+			`"at":1,"kind":"done","withdrawal":1,"paid":true}]}`,
+		`{"type":"approve","bridge":"eth","withdrawals":[]}`,
+		`{"type":"approve","bridge":"eth","withdrawals":[{"id":1,"signature":"00"}]}`,
+		`{"type":"withdraw","bridge":"eth","to":"0xAa00000000000000000000000000000000000000",` +
+			`"asset":"ETH","amount":"0"}`,
+		`{"type":"withdraw","bridge":"eth","to":"00","asset":"ETH","amount":"1"}`,
+		`{"type":"rotate","version":2}`,
+	} {
+		if _, err := b.e.Parse(listener.send(t, 0, json.RawMessage(text))); err == nil ||
+			!strings.HasPrefix(err.Error(), "malformed: ") {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+	two := []any{
+		AttestMessage{"eth", []BridgeEvent{done(1, 1, true)}},
+		json.RawMessage(transferJSON(feeAccount, chain.NativeAsset, "1")),
+	}
+	if _, err := b.e.Parse(listener.send(t, 0, two...)); err == nil ||
+		err.Error() != "malformed: message 0: attest must be the only message of its transaction" {
+		t.Error(err)
+	}
+	most, _ := chain.ParseAmount("115792089237316195423570985008687907853269984665640564039457584007913129639935")
+	for i, e := range []BridgeEvent{
+		{Kind: EventDeposit, Account: chain.PublicKey{31: 1}, Token: ethsig.Address{7}, Amount: most}, // an unknown token
+		// a key that anybody can sign for
+		{Kind: EventDeposit, Account: chain.PublicKey{0: 1}, Token: ethsig.Address{}, Amount: chain.Amount{}},
+		{Kind: EventDone, At: math.MaxUint64, Withdrawal: math.MaxUint64},
+		{Kind: EventConfigured, Version: math.MaxUint64},
+	} {
+		e.ID = uint64(i + 1)
+		b.attest(e)
+		if got := b.bridge(); got.Events != e.ID || got.At != e.At {
+			t.Errorf("%+v is not executed: %+v", e, got)
+		}
+	}
+}
+
+// A lying listener neither credits nor blocks an event, whatever it does with its vote.
+func TestLyingListener(t *testing.T) {
+	b := newBridgeTest(t, bridgeGenesis())
+	liar, honest, user := newEVMWallet(20), newEVMWallets(21, 2), newEVMWallet(1)
+	truth := []BridgeEvent{deposit(1, user.pub, ethsig.Address{}, 5), deposit(2, user.pub, ethsig.Address{}, 6)}
+	for amount := range uint64(5) {
+		b.must(liar, AttestMessage{
+			"eth",
+			[]BridgeEvent{
+				deposit(1, liar.pub, ethsig.Address{}, 1000+amount),
+				deposit(2, liar.pub, ethsig.Address{}, 7),
+			},
+		})
+	}
+	votes, err := b.s.Votes("eth", liar.pub)
+	if err != nil || len(votes) != 2 || votes[1].Amount != chain.NewAmount(1004) {
+		t.Errorf("votes %+v, %v", votes, err)
+	}
+	b.must(honest[0], AttestMessage{"eth", truth[1:]}) // ahead of the next one
+	b.must(honest[1], AttestMessage{"eth", truth})
+	if b.bridge().Events != 0 {
+		t.Error("executed with one vote for event 1")
+	}
+	b.must(honest[0], AttestMessage{"eth", truth})
+	if eth := balance(t, b.s, user.pub, "ETH"); b.bridge().Events != 2 || eth != "11" ||
+		balance(t, b.s, liar.pub, "ETH") != "0" {
+		t.Errorf("after %d events the user has %s", b.bridge().Events, eth)
+	}
+}
+
+// What an account cannot receive goes to the fee account, and what that cannot receive either is passed over. Nothing
+// blocks the next events.
+func TestDepositsThatNobodyCanHave(t *testing.T) {
+	b := newBridgeTest(t, bridgeGenesis())
+	b.attest(deposit(1, chain.PublicKey{0: 1}, ethsig.Address{}, 5), deposit(2, feeAccount, ethsig.Address{1}, 6))
+	if got := b.eventTypes(); got != "mint bridge.deposit bridge.surplus " ||
+		balance(t, b.s, feeAccount, "ETH") != "5" {
+		t.Errorf("events %q, the fee account has %s", got, balance(t, b.s, feeAccount, "ETH"))
+	}
+	most, _ := chain.ParseAmount("115792089237316195423570985008687907853269984665640564039457584007913129639935")
+	b.attest(BridgeEvent{ID: 3, Kind: EventDeposit, Account: feeAccount, Amount: most},
+		deposit(4, feeAccount, ethsig.Address{}, 1))
+	if got := b.eventTypes(); got != "bridge.surplus mint bridge.deposit " ||
+		balance(t, b.s, feeAccount, "ETH") != "6" {
+		t.Errorf("events %q, the fee account has %s", got, balance(t, b.s, feeAccount, "ETH"))
+	}
+}
+
+// minter is an App that mints, burns and withdraws for its senders.
+type minter struct{ chain.Handlers }
+
+func (minter) Name() string                                 { return "minter" }
+func (minter) CodeVersion() string                          { return chain.LedgerVersion }
+func (minter) Genesis(*chain.Context, *chain.Genesis) error { return nil }
+
+type mintMessage struct {
+	Asset string `json:"asset"`
+	N     uint64 `json:"n"`
+}
+
+func newMinter() chain.App {
+	return minter{chain.Handlers{
+		chain.On("mint", func(ctx *chain.Context, m mintMessage) error {
+			return ctx.Mint(ctx.Sender(), m.Asset, chain.NewAmount(m.N))
+		}),
+		chain.On("burn", func(ctx *chain.Context, m mintMessage) error {
+			return ctx.Burn(ctx.Sender(), m.Asset, chain.NewAmount(m.N))
+		}),
+		chain.On("leave", func(ctx *chain.Context, m mintMessage) error {
+			id, err := Withdraw(ctx, ctx.Sender(), "eth", ethsig.Address{9}, m.Asset, chain.NewAmount(m.N))
+			if err != nil {
+				return err
+			}
+			return ctx.Set([]byte("id"), []byte{byte(id)})
+		}),
+	}}
+}
+
+// An App cannot create or destroy what the contract holds, but it can withdraw for an account.
+func TestAppOnABridge(t *testing.T) {
+	b := newBridgeTest(t, bridgeGenesis(), newMinter())
+	user := newEVMWallet(1)
+	b.attest(deposit(1, user.pub, ethsig.Address{}, 500))
+	message := func(typ, asset string, n uint64) json.RawMessage {
+		return fmt.Appendf(nil, `{"type":%q,"asset":%q,"n":%d}`, typ, asset, n)
+	}
+	for _, typ := range []string{"mint", "burn"} {
+		if got := b.try(user, message(typ, "ETH", 1)); got != ErrBridgedAsset.Error() {
+			t.Errorf("%s: %q", typ, got)
+		}
+		b.must(user, message(typ, "points", 1))
+	}
+	b.must(user, message("leave", "ETH", 50), withdrawal("eth", ethsig.Address{8}, "ETH", 20))
+	if w := b.withdrawal(1); w == nil || w.To != (ethsig.Address{9}) || w.Amount != chain.NewAmount(47) ||
+		b.withdrawal(2) == nil {
+		t.Errorf("withdrawal %+v", w)
+	}
+	if got := b.try(user, message("leave", "ETH", 9)); got != "below min_withdraw" {
+		t.Error(got)
+	}
+}
+
+// Others can fill the fee account with assets of their own. Withdrawals go on, without a fee.
+func TestFullFeeAccount(t *testing.T) {
+	g := bridgeGenesis()
+	g.Balances[feeAccount] = map[string]chain.Amount{}
+	// as many as fit an entry of the state
+	for i := range (merkle.MaxValueBytes - 1 - 8 - 2 - (1 + 4 + 32*chain.MaxAccountKeys)) / (2 + 64 + 32) {
+		g.Balances[feeAccount][fmt.Sprint("spam-", i)] = chain.NewAmount(1)
+	}
+	b := newBridgeTest(t, g)
+	user := newEVMWallet(1)
+	b.attest(deposit(1, user.pub, ethsig.Address{}, 50), deposit(2, feeAccount, ethsig.Address{}, 50))
+	if got := b.eventTypes(); got != "mint bridge.deposit bridge.surplus " {
+		t.Errorf("events %q", got)
+	}
+	b.must(user, withdrawal("eth", ethsig.Address{8}, "ETH", 20))
+	if w := b.withdrawal(1); w.Amount != chain.NewAmount(20) {
+		t.Errorf("withdrawal %+v", w)
+	}
+}
+
+// Two of three groups replace the keys. Votes and approvals of keys that have left do not count, and those of new ones
+// do.
+func TestRotate(t *testing.T) {
+	b := newBridgeTest(t, bridgeGenesis())
+	listeners, approvers, user := newEVMWallets(20, 3), newEVMWallets(30, 3), newEVMWallet(1)
+	b.attest(deposit(1, user.pub, ethsig.Address{}, 100))
+	b.must(user, withdrawal("eth", ethsig.Address{8}, "ETH", 20))
+	for _, a := range approvers[:2] {
+		if refused := b.approve(a, 1); refused != "" {
+			t.Fatal(refused)
+		}
+	}
+	second := deposit(2, user.pub, ethsig.Address{}, 1)
+	b.must(listeners[0], AttestMessage{"eth", []BridgeEvent{second}})
+
+	newListeners, newApprovers := signerSet(1, listeners[0], newEVMWallet(40)),
+		signerSet(2, approvers[0], newEVMWallet(50))
+	vote := func(by evmWallet) {
+		t.Helper()
+		b.must(by, b.rotation(by, 2, newEVMWallet(60), newListeners, newApprovers))
+	}
+	vote(listeners[0])
+	vote(approvers[0])
+	vote(approvers[1]) // one group
+	if votes := b.rotateVotes(); len(votes) != 3 || votes[0].Processor != newEVMWallet(60).pub ||
+		b.s.BridgeVersion() != 1 {
+		t.Fatalf("votes %+v", votes)
+	}
+	vote(newEVMWallet(10)) // the processor is the second group
+	if got := b.eventTypes(); b.s.BridgeVersion() != 2 || got != "bridge.rotated mint bridge.deposit " {
+		t.Fatalf("version %d, events %q", b.s.BridgeVersion(), got) // one vote is a quorum of the new listeners
+	}
+	if votes := b.rotateVotes(); len(votes) != 0 {
+		t.Errorf("votes %+v", votes)
+	}
+	sets := b.s.BridgeSets(b.bridge())
+	if sets.Processor != newEVMWallet(60).key.Address() || sets.ListenerQuorum != 1 ||
+		len(sets.Approvers) != 2 || !slices.Equal(sets.Tokens, []ethsig.Address{{}, testToken}) {
+		t.Errorf("sets %+v", sets)
+	}
+
+	if _, ready := b.s.PaymentOrder(b.bridge(), b.withdrawal(1), newEVMWallet(60).key); ready {
+		t.Error("the approval of a key that has left counts")
+	}
+	if refused := b.approve(newEVMWallet(50), 1); refused != "" {
+		t.Fatal(refused)
+	}
+	if _, ready := b.s.PaymentOrder(b.bridge(), b.withdrawal(1), newEVMWallet(60).key); !ready ||
+		len(b.withdrawal(1).Approvals) != 2 {
+		t.Errorf("not ready: %+v", b.withdrawal(1))
+	}
+	if got := b.try(listeners[1], AttestMessage{
+		"eth",
+		[]BridgeEvent{deposit(3, user.pub, ethsig.Address{}, 1)},
+	}); got != "not a listener" {
+		t.Error(got)
+	}
+
+	// The contract gets the sets with the signatures of both groups, and reports them.
+	b.must(newEVMWallet(40), AttestMessage{"eth", []BridgeEvent{{ID: 3, Kind: EventConfigured, Version: 1}}})
+	order, err := b.s.ConfigureOrder(b.bridge())
+	if err != nil || order == nil || order.Version != 2 || !reflect.DeepEqual(order.Sets, sets) ||
+		len(order.Signatures) != 4*ethsig.SignatureBytes {
+		t.Fatalf("order %+v, %v", order, err)
+	}
+	b.must(newEVMWallet(40), AttestMessage{
+		"eth",
+		[]BridgeEvent{{ID: 4, Kind: EventConfigured, Version: 2, Sets: sets.Hash()}},
+	})
+	if order, err := b.s.ConfigureOrder(b.bridge()); order != nil || err != nil {
+		t.Errorf("order %+v, %v", order, err)
+	}
+}
+
+// The signatures of a vote stay valid for the contract, whatever its sender votes for later. So the vote counts on the
+// chain too.
+func TestRotateVotesStay(t *testing.T) {
+	b := newBridgeTest(t, bridgeGenesis())
+	approvers, processor := newEVMWallets(30, 3), newEVMWallet(10)
+	vote := func(by evmWallet, next byte) string {
+		return b.try(by, b.rotation(by, 2, newEVMWallet(next), signerSet(1, newEVMWallet(40)),
+			signerSet(1, newEVMWallet(41))))
+	}
+	for next := range byte(maxRotateVotes) {
+		if refused := vote(processor, 60+next); refused != "" {
+			t.Fatal(refused)
+		}
+	}
+	if got := vote(processor, 60); got != "nothing new" {
+		t.Error(got)
+	}
+	if got := vote(processor, 59); got != "voted for 8 other keys already" {
+		t.Error(got)
+	}
+	for _, a := range approvers[:2] {
+		if refused := vote(a, 61); refused != "" {
+			t.Fatal(refused)
+		}
+	}
+	if sets := b.s.BridgeSets(b.bridge()); b.s.BridgeVersion() != 2 ||
+		sets.Processor != newEVMWallet(61).key.Address() {
+		t.Errorf("version %d, %+v: the contract accepts the keys, and the chain does not have them",
+			b.s.BridgeVersion(), sets)
+	}
+	if votes := b.rotateVotes(); len(votes) != 0 {
+		t.Errorf("votes %+v", votes)
+	}
+}
+
+// Each of two contracts gets the signatures that are for it, also when it has missed a rotation.
+func TestRotateTwoBridges(t *testing.T) {
+	g := bridgeGenesis()
+	other := Bridges(g)[0]
+	other.Name, other.ChainID, other.Assets = "base", 8453,
+		[]BridgeAsset{{Asset: "ETH.base", MinWithdraw: chain.NewAmount(1)}}
+	SetBridges(g, append(Bridges(g), other)...)
+	b := newBridgeTest(t, g)
+	processor, approvers := newEVMWallet(10), newEVMWallets(30, 2)
+	for version := uint64(2); version <= 3; version++ {
+		for _, k := range append(approvers, processor) { // they stay, the listeners change
+			b.must(k, b.rotation(k, version, processor, signerSet(1, newEVMWallet(byte(40+version))),
+				signerSet(2, approvers...)))
+		}
+	}
+	listener := newEVMWallet(43)
+	for next := uint64(2); next <= 3; next++ {
+		for _, name := range []string{"eth", "base"} {
+			before := next - 1
+			b.must(listener, AttestMessage{name, []BridgeEvent{{ID: before, Kind: EventConfigured, Version: before}}})
+			bridge, err := b.s.Bridge(name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			order, err := b.s.ConfigureOrder(bridge)
+			if err != nil || order == nil || order.Version != next ||
+				order.Sets.Listeners[0] != newEVMWallet(byte(40+next)).key.Address() {
+				t.Fatalf("%s: order %+v, %v", name, order, err)
+			}
+			by := signers(bridge.configureDigest("test", next, &order.Sets), order.Signatures)
+			if len(by) != 3 ||
+				!ascends(by, []ethsig.Address{
+					processor.key.Address(), approvers[0].key.Address(),
+					approvers[1].key.Address(),
+				}) {
+				t.Errorf("%s: version %d is signed by %v", name, next, by)
+			}
+		}
+	}
+}
+
+// The entries fit the state with the largest sets, when all votes differ.
+func TestLargestSets(t *testing.T) {
+	const largestSet = 1024 // of a genesis file
+	var variants []eventVariant
+	w := Withdrawal{Asset: strings.Repeat("x", codec.MaxNameBytes)}
+	m := RotateMessage{}
+	for i := range largestSet {
+		a := ethsig.Address{byte(i >> 8), byte(i), 1}
+		variants = append(variants, eventVariant{deposit(1, chain.PublicKey{}, a, 1), []ethsig.Address{a}})
+		w.Approvals = append(w.Approvals, Approval{Approver: a})
+		m.Listeners.PublicKeys = append(m.Listeners.PublicKeys, chain.EVMAccount(a))
+	}
+	m.Approvers = m.Listeners
+	order := rotation{m.encodeKeys(), make([]byte, (1+2*largestSet)*ethsig.SignatureBytes)}
+	for name, entry := range map[string][]byte{
+		"event": encodeVariants(variants), "withdrawal": w.encode(),
+		"rotation": order.encode(),
+	} {
+		if len(entry) > 1<<20 {
+			t.Errorf("%s: %d bytes", name, len(entry))
+		}
+	}
+}
+
+// A chain without bridges knows neither the messages nor external wallets (PROTOCOL B12).
+func TestNoBridge(t *testing.T) {
+	e, s := newChain(t, plainGenesis())
+	w := newEVMWallet(1)
+	for want, message := range map[string]any{
+		`malformed: message 0: unknown type "withdraw"`: WithdrawMessage{
+			Bridge: "eth",
+			Amount: chain.NewAmount(1),
+		},
+		`malformed: message 0: unknown type "attest"`:  AttestMessage{Bridge: "eth"},
+		`malformed: message 0: unknown type "approve"`: ApproveMessage{Bridge: "eth"},
+		`malformed: message 0: unknown type "rotate"`:  RotateMessage{},
+		"bad_signature: the signature is not that of public_key over this payload": json.RawMessage(
+			transferJSON(feeAccount, chain.NativeAsset, "1")),
+	} {
+		if _, err := e.Parse(w.send(t, 0, message)); err == nil || err.Error() != want {
+			t.Errorf("%v, want %s", err, want)
+		}
+	}
+	if err := s.Map().Range([]byte(bridgePrefix), []byte("b0"), func(key, _ []byte) bool {
+		t.Errorf("entry %q", key)
+		return true
+	}); err != nil {
+		t.Error(err)
+	}
+	if bridges, err := s.Bridges(); err != nil || len(bridges) != 0 {
+		t.Errorf("%+v, %v", bridges, err)
+	}
+	if _, err := s.Withdrawals("eth", 0, 1); !errors.Is(err, ErrNoBridge) {
+		t.Error(err)
+	}
+
+	named := minter{chain.Handlers{chain.On("withdraw", func(*chain.Context, mintMessage) error { return nil })}}
+	if _, err := chain.New(plainGenesis(), named); err != nil {
+		t.Errorf("without bridges an App may have a message withdraw: %v", err)
+	}
+	if _, err := chain.New(bridgeGenesis(), named); !errors.Is(err, chain.ErrBadApp) {
+		t.Errorf("with bridges: %v", err)
+	}
+}

@@ -1,0 +1,171 @@
+package ledger
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// section is the name of the module, and of its section of the genesis file.
+const section = "bridges"
+
+// Module is the section "bridges" of a genesis file, and the rules of the chain for it. Pass Module{} to
+// [chain.ParseGenesis].
+type Module []BridgeConfig
+
+// ErrBridgedAsset is returned to an App that would create or destroy an amount which a bridge's contract holds.
+var ErrBridgedAsset = errors.New("only deposits and withdrawals change the total of a bridge's asset")
+
+// Name implements [chain.Module].
+func (Module) Name() string { return section }
+
+// Wallets implements [chain.Module]: listeners, approvers and most users have Ethereum keys (PROTOCOL B12).
+func (Module) Wallets() bool { return true }
+
+// Messages implements [chain.Module].
+func (Module) Messages() []chain.ModuleMessageType {
+	return []chain.ModuleMessageType{
+		{Name: withdrawType, Decode: decodeFields[WithdrawMessage]},
+		{Name: attestType, Alone: true, Decode: decodeAttest},
+		{Name: approveType, Alone: true, Decode: decodeApprove},
+		{Name: rotateType, Alone: true, Decode: decodeRotate},
+		{Name: guardType, Alone: true, Decode: decodeGuard},
+		{Name: activateKeysType, Alone: true, Decode: decodeFields[ActivateKeysMessage]},
+		{Name: setFeeType, Alone: true, Decode: decodeFields[SetFeeMessage]},
+		{Name: disputeType, Alone: true, Decode: decodeFields[DisputeMessage]},
+		{Name: resolveType, Alone: true, Decode: decodeResolve},
+	}
+}
+
+// decodeFields decodes a message whose fields need no further check.
+func decodeFields[M any, P interface {
+	*M
+	chain.ModuleMessage
+}](f *chain.Fields) (chain.ModuleMessage, error) {
+	m, err := chain.ReadFields[M](f)
+	return P(&m), err
+}
+
+// Describe implements [chain.Module].
+func (Module) Describe() ([]chain.MessageType, []chain.EventType) {
+	movement := chain.Emits[BridgeEventFields]
+	return chain.Handlers{chain.On[WithdrawMessage](withdrawType, nil)}.Messages(), []chain.EventType{
+		movement(EventBridgeDeposit), movement(EventBridgeWithdrawal), movement(EventBridgePaid),
+		movement(EventBridgeReturned), movement(EventBridgeSurplus),
+		chain.Emits[rotatedFields](EventBridgeRotated), chain.Emits[announcedFields](EventBridgeAnnounced),
+		chain.Emits[guardFields](EventBridgeGuarded), chain.Emits[feeFields](EventBridgeFeeSet),
+		chain.Emits[bridgeNameFields](EventBridgeStopped), chain.Emits[bridgeNameFields](EventBridgeContinued),
+		movement(EventBridgeReopened), chain.Emits[resolvedFields](EventBridgeResolved),
+	}
+}
+
+// CheckTransfer implements [chain.Module]. It returns [ErrBridgeStopped].
+func (Module) CheckTransfer(h chain.Host, asset string) error {
+	return (&execution{Host: h}).checkMoves(asset)
+}
+
+// CheckSupply implements [chain.Module]. It returns [ErrBridgedAsset].
+func (Module) CheckSupply(h chain.Host, asset string) error {
+	if (&execution{Host: h}).bridged(asset) {
+		return ErrBridgedAsset
+	}
+	return nil
+}
+
+// Call implements [chain.Module] for [Withdraw].
+func (Module) Call(h chain.Host, request any) (any, error) {
+	r, ok := request.(withdrawRequest)
+	if !ok {
+		return nil, fmt.Errorf("the bridge has no request %T", request)
+	}
+	return (&execution{Host: h}).withdraw(r.from, r.message)
+}
+
+// params are the decoded parameters of the bridges.
+type params struct {
+	chainID         string
+	listeners       chain.SignerSet
+	approvers       chain.SignerSet
+	bridges         []BridgeConfig
+	bridgeProcessor chain.PublicKey
+	bridgeVersion   uint64 // of bridgeProcessor, listeners and approvers
+}
+
+// Params implements [chain.Module].
+func (Module) Params(get func(key []byte) ([]byte, bool, error), core chain.CoreParams) (any, error) {
+	data, ok, err := get([]byte(keyBridges))
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", keyBridges, err)
+	}
+	if !ok {
+		return nil, nil
+	}
+	p := &params{chainID: core.ChainID, listeners: core.Listeners, approvers: core.Approvers}
+	file, err := chain.ParseFields(fmt.Appendf(nil, `{%q:%s}`, section, data), "it")
+	if err == nil {
+		p.bridges, err = readBridges(file)
+	}
+	if err != nil || len(p.bridges) == 0 {
+		return nil, errors.Join(fmt.Errorf("%w: %s", chain.ErrBadState, keyBridges), err)
+	}
+	keys, _, err := get([]byte(keyBridgeProcessor))
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", keyBridgeProcessor, err)
+	}
+	if len(keys) != 1+len(p.bridgeProcessor)+8 || keys[0] != bridgeLayout {
+		return nil, fmt.Errorf("%w: %s", chain.ErrBadState, keyBridgeProcessor)
+	}
+	p.bridgeProcessor = chain.PublicKey(keys[1:])
+	p.bridgeVersion = binary.BigEndian.Uint64(keys[1+len(p.bridgeProcessor):])
+	return p, nil
+}
+
+// State is a state of the chain, with methods that read its bridges. It is immutable and safe for concurrent use.
+type State struct {
+	*chain.State
+	params *params
+}
+
+// Open returns the bridges of a state, which may have none. It returns an error of the store or [chain.ErrBadState].
+func Open(s *chain.State) (*State, error) {
+	decoded, err := s.ModuleParams(Module{})
+	if err != nil {
+		return nil, err
+	}
+	p, ok := decoded.(*params)
+	if !ok {
+		p = &params{}
+	}
+	return &State{s, p}, nil
+}
+
+// execution is the execution of one message, or of one call of the App.
+type execution struct {
+	chain.Host
+	credited     chain.PublicKey // the account that the newest event of a contract has credited
+	feeForwarded bool            // that event has moved a fee
+}
+
+// parent returns the parameters after the block before. Withdrawals and the App use them, so a change of the bridges
+// affects users from the next block on.
+func (ex *execution) parent() *params { return ex.ParentParams().(*params) }
+
+// params returns the parameters with the changes of this block. The messages of the three groups use them.
+func (ex *execution) params() (*params, error) {
+	decoded, err := ex.Params()
+	if err != nil {
+		return nil, err
+	}
+	return decoded.(*params), nil
+}
+
+func (ex *execution) sender() chain.PublicKey { return ex.Tx().Sender() }
+
+// invariant panics when this program violates a rule of this package. It never judges input.
+func invariant(ok bool, format string, args ...any) {
+	if !ok {
+		panic("ledger: invariant broken: " + fmt.Sprintf(format, args...))
+	}
+}

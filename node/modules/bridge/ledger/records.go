@@ -1,0 +1,93 @@
+package ledger
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// The keys of what a bridge records for its users and operators. No rule of the chain reads these entries.
+const (
+	bridgeEnds     = "/end/"
+	bridgeOutvoted = "/outvoted/"
+)
+
+// WithdrawalEnd is the result of a closed withdrawal.
+type WithdrawalEnd struct {
+	// Paid is false if the amount has returned to the account.
+	Paid bool
+	// At is the external block in which the contract has ended the withdrawal.
+	At uint64
+}
+
+// recordEnd keeps the result of the withdrawal that an event ends.
+func (ex *execution) recordEnd(b *BridgeConfig, end *BridgeEvent) error {
+	value := binary.BigEndian.AppendUint64([]byte{bridgeLayout, boolByte(end.Paid)}, end.At)
+	return ex.Set(bridgeItemKey(b.Name, bridgeEnds, end.Withdrawal), value)
+}
+
+// WithdrawalEnd returns the result of a withdrawal, or nil if none is recorded.
+func (s *State) WithdrawalEnd(bridge string, id uint64) (*WithdrawalEnd, error) {
+	value, err := fixedEntry(s.Map().Get, bridgeItemKey(bridge, bridgeEnds, id), 1+8)
+	if value == nil {
+		return nil, err
+	}
+	return &WithdrawalEnd{Paid: value[0] == 1, At: binary.BigEndian.Uint64(value[1:])}, nil
+}
+
+func outvotedKey(bridge string, listener ethsig.Address) []byte {
+	return append(bridgeKey(bridge+bridgeOutvoted), listener[:]...)
+}
+
+// recordOutvoted marks the listeners that have voted for another content than the elected one (PROTOCOL B28).
+func (ex *execution) recordOutvoted(b *BridgeConfig, variants []eventVariant, elected int) error {
+	value := binary.BigEndian.AppendUint64([]byte{bridgeLayout}, variants[elected].event.ID)
+	for i := range variants {
+		if i == elected {
+			continue
+		}
+		for _, listener := range variants[i].voters {
+			if err := ex.Set(outvotedKey(b.Name, listener), value); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// Outvoted returns the id of the newest event that the chain has executed against the vote of a listener, 0 for none.
+func (s *State) Outvoted(bridge string, listener chain.PublicKey) (uint64, error) {
+	address, _ := listener.EVMAddress()
+	value, err := fixedEntry(s.Map().Get, outvotedKey(bridge, address), 8)
+	if value == nil {
+		return 0, err
+	}
+	return binary.BigEndian.Uint64(value), nil
+}
+
+// Attested returns the id of the newest event that is executed, or for which a listener has voted.
+func (s *State) Attested(b *Bridge, listener chain.PublicKey) (uint64, error) {
+	votes, err := s.Votes(b.Name, listener)
+	newest := b.Events
+	for id := range votes {
+		newest = max(newest, id)
+	}
+	return newest, err
+}
+
+// fixedEntry returns a value of size bytes without its leading layout byte, nil if the key is absent.
+func fixedEntry(get func(key []byte) ([]byte, bool, error), key []byte, size int) ([]byte, error) {
+	value, ok, err := get(key)
+	if err == nil && ok && (len(value) != 1+size || value[0] != bridgeLayout) {
+		err = chain.ErrBadState
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read %q: %w", key, err)
+	}
+	if !ok {
+		return nil, nil
+	}
+	return value[1:], nil
+}

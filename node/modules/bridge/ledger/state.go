@@ -1,0 +1,380 @@
+package ledger
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/codec"
+)
+
+// Keys of the state. FORMAT.md describes the values.
+const (
+	keyBridges         = "c/bridges"
+	keyBridgeProcessor = "c/bridge_processor" // the processor's key for the bridges, and the version of all their keys
+	keyRotatePrefix    = "c/rotate/"          // the votes to replace these keys
+	bridgePrefix       = "b/"
+)
+
+// The keys of a bridge, behind its name. FORMAT.md describes the values.
+const (
+	bridgeEvents      = "/e/" // pending events
+	bridgeWithdrawals = "/w/" // open withdrawals
+	bridgeRotations   = "/c/" // sets that the contract does not have yet
+)
+
+func bridgeKey(name string) []byte { return []byte(bridgePrefix + name) }
+
+func bridgeItemKey(name, kind string, id uint64) []byte {
+	return binary.BigEndian.AppendUint64([]byte(bridgePrefix+name+kind), id)
+}
+
+// bridgeProgress is the part of a bridge that changes.
+type bridgeProgress struct {
+	events, at     uint64
+	history        [32]byte
+	nextWithdrawal uint64
+	version        uint64
+	sets           [32]byte // the hash of that version
+}
+
+const (
+	bridgeLayout        = 1 // the version of all values here
+	bridgeProgressBytes = 1 + 8 + 8 + 32 + 8 + 8 + 32
+	withdrawalBytes     = 1 + 32 + 20 + 32 + 8 // without the asset, the amount and the approvals
+	voidBit             = 0x80                 // in the first byte of a withdrawal
+	approvalBytes       = ethsig.AddressBytes + ethsig.SignatureBytes
+)
+
+func (p *bridgeProgress) encode() []byte {
+	buf := append(make([]byte, 0, bridgeProgressBytes), bridgeLayout)
+	buf = binary.BigEndian.AppendUint64(buf, p.events)
+	buf = binary.BigEndian.AppendUint64(buf, p.at)
+	buf = append(buf, p.history[:]...)
+	buf = binary.BigEndian.AppendUint64(buf, p.nextWithdrawal)
+	return append(binary.BigEndian.AppendUint64(buf, p.version), p.sets[:]...)
+}
+
+func decodeBridgeProgress(data []byte) (p bridgeProgress, ok bool) {
+	if len(data) != bridgeProgressBytes || data[0] != bridgeLayout {
+		return p, false
+	}
+	u64 := func(at int) uint64 { return binary.BigEndian.Uint64(data[at:]) }
+	return bridgeProgress{
+		events: u64(1), at: u64(9), history: [32]byte(data[17:]), nextWithdrawal: u64(49),
+		version: u64(57), sets: [32]byte(data[65:]),
+	}, true
+}
+
+func encodeBridgeProcessor(k chain.PublicKey, version uint64) []byte {
+	return binary.BigEndian.AppendUint64(append([]byte{bridgeLayout}, k[:]...), version)
+}
+
+// eventVariant is a version of a pending event, with the listeners that have voted for it.
+type eventVariant struct {
+	event  BridgeEvent
+	voters []ethsig.Address
+}
+
+// The kinds of events as bytes. The contract has the same numbers.
+const (
+	kindDeposit = iota + 1
+	kindDone
+	kindConfigured
+)
+
+func encodeVariants(variants []eventVariant) []byte {
+	buf := []byte{bridgeLayout}
+	for i := range variants {
+		e := &variants[i].event
+		buf = binary.BigEndian.AppendUint64(buf, e.At)
+		switch e.Kind {
+		case EventDeposit:
+			amount := e.Amount.Bytes32()
+			buf = slices.Concat(buf, []byte{kindDeposit}, e.Account[:], e.Token[:], amount[:])
+		case EventDone:
+			buf = binary.BigEndian.AppendUint64(append(buf, kindDone), e.Withdrawal)
+			buf = append(append(buf, boolByte(e.Paid)), e.Payer[:]...)
+		case EventConfigured:
+			buf = binary.BigEndian.AppendUint64(append(buf, kindConfigured), e.Version)
+			buf = append(buf, e.Sets[:]...)
+		}
+		buf = binary.BigEndian.AppendUint16(buf, uint16(len(variants[i].voters)))
+		for _, a := range variants[i].voters {
+			buf = append(buf, a[:]...)
+		}
+	}
+	return buf
+}
+
+func boolByte(b bool) byte {
+	if b {
+		return 1
+	}
+	return 0
+}
+
+// decodeVariants decodes the output of encodeVariants for event id.
+func decodeVariants(id uint64, data []byte) ([]eventVariant, bool) {
+	if len(data) < 2 || data[0] != bridgeLayout {
+		return nil, false
+	}
+	r := stateReader{data: data[1:]}
+	var variants []eventVariant
+	for len(r.data) > 0 {
+		e := BridgeEvent{ID: id, At: r.u64()}
+		switch r.take(1)[0] {
+		case kindDeposit:
+			e.Kind = EventDeposit
+			e.Account = chain.PublicKey(r.take(32))
+			e.Token = ethsig.Address(r.take(20))
+			e.Amount = chain.AmountFromBytes32([32]byte(r.take(32)))
+		case kindDone:
+			e.Kind, e.Withdrawal = EventDone, r.u64()
+			paid := r.take(1)[0]
+			e.Paid, r.bad = paid == 1, r.bad || paid > 1
+			e.Payer = ethsig.Address(r.take(ethsig.AddressBytes))
+		case kindConfigured:
+			e.Kind = EventConfigured
+			e.Version = r.u64()
+			e.Sets = [32]byte(r.take(32))
+		default:
+			return nil, false
+		}
+		n := int(binary.BigEndian.Uint16(r.take(2)))
+		if n == 0 || r.bad || n*ethsig.AddressBytes > len(r.data) {
+			return nil, false
+		}
+		v := eventVariant{event: e, voters: make([]ethsig.Address, n)}
+		for i := range v.voters {
+			v.voters[i] = ethsig.Address(r.take(ethsig.AddressBytes))
+		}
+		variants = append(variants, v)
+	}
+	return variants, !r.bad
+}
+
+// stateReader reads fixed lengths from a value of the state. Behind the end it returns zeros and sets bad.
+type stateReader struct {
+	data []byte
+	bad  bool
+}
+
+func (r *stateReader) take(n int) []byte {
+	if n > len(r.data) {
+		r.data, r.bad = nil, true
+		return make([]byte, n)
+	}
+	taken := r.data[:n]
+	r.data = r.data[n:]
+	return taken
+}
+
+func (r *stateReader) u64() uint64 { return binary.BigEndian.Uint64(r.take(8)) }
+
+// encode returns the stored form, without the id, which is in the key, and the token, which follows from the asset.
+func (w *Withdrawal) encode() []byte {
+	buf := make([]byte, 0, withdrawalBytes+1+len(w.Asset)+1+2*chain.AmountBytes+approvalBytes*len(w.Approvals))
+	buf = append(buf, bridgeLayout|boolByte(w.Void)*voidBit)
+	buf = append(buf, w.Account[:]...)
+	buf = append(buf, w.To[:]...)
+	buf = append(buf, w.Tx[:]...)
+	buf = binary.BigEndian.AppendUint64(buf, uint64(w.Height))
+	buf = append(append(buf, byte(len(w.Asset))), w.Asset...)
+	buf = w.Amount.AppendShort(buf)
+	fee := w.Fee.Bytes32()
+	buf = append(buf, fee[:]...)
+	for i := range w.Approvals {
+		buf = append(buf, w.Approvals[i].Approver[:]...)
+		buf = append(buf, w.Approvals[i].Signature[:]...)
+	}
+	return buf
+}
+
+func (b *BridgeConfig) decodeWithdrawal(id uint64, data []byte) (*Withdrawal, bool) {
+	if len(data) < withdrawalBytes || data[0]&^voidBit != bridgeLayout {
+		return nil, false
+	}
+	r := stateReader{data: data[1:]}
+	w := &Withdrawal{
+		ID: id, Account: chain.PublicKey(r.take(32)), To: ethsig.Address(r.take(20)), Tx: block.Hash(r.take(32)),
+		Height: block.Height(r.u64()), Void: data[0]&voidBit != 0,
+	}
+	name, rest, ok := codec.TakeShort(r.data, codec.MaxNameBytes)
+	if !ok {
+		return nil, false
+	}
+	number, rest, ok := codec.TakeShort(rest, chain.AmountBytes)
+	asset := b.asset(string(name))
+	if !ok || asset == nil || len(rest)%approvalBytes != chain.AmountBytes {
+		return nil, false
+	}
+	w.Asset, w.Token = asset.Asset, asset.Token
+	if w.Amount, ok = chain.AmountFromBytes(number); !ok {
+		return nil, false
+	}
+	w.Fee = chain.AmountFromBytes32([chain.AmountBytes]byte(rest))
+	for r.data = rest[chain.AmountBytes:]; len(r.data) > 0; {
+		w.Approvals = append(w.Approvals,
+			Approval{
+				ethsig.Address(r.take(ethsig.AddressBytes)),
+				[ethsig.SignatureBytes]byte(r.take(ethsig.SignatureBytes)),
+			})
+	}
+	return w, slices.IsSortedFunc(w.Approvals, func(a, b Approval) int { return a.Approver.Compare(b.Approver) })
+}
+
+// Bridges returns all bridges in the order of the genesis file.
+func (s *State) Bridges() ([]Bridge, error) {
+	bridges := make([]Bridge, len(s.params.bridges))
+	for i := range bridges {
+		c := &s.params.bridges[i]
+		data, _, err := s.Map().Get(bridgeKey(c.Name))
+		if err != nil {
+			return nil, fmt.Errorf("read bridge %s: %w", c.Name, err)
+		}
+		p, ok := decodeBridgeProgress(data)
+		if !ok {
+			return nil, fmt.Errorf("%w: bridge %s", chain.ErrBadState, c.Name)
+		}
+		bridges[i] = Bridge{
+			BridgeConfig: *c, Events: p.events, At: p.at, History: p.history, NextWithdrawal: p.nextWithdrawal,
+			Version: p.version,
+		}
+		bridges[i].Assets = slices.Clone(c.Assets)
+		bridges[i].Moves = slices.Clone(c.Moves)
+		bridges[i].Contract = c.ContractAt(p.version)
+		if bridges[i].BridgeTrouble, err = readTrouble(s.Map().Get, c.Name); err != nil {
+			return nil, err
+		}
+	}
+	return bridges, nil
+}
+
+// Bridge returns a bridge, nil if there is none of this name.
+func (s *State) Bridge(name string) (*Bridge, error) {
+	all, err := s.Bridges()
+	if err != nil {
+		return nil, err
+	}
+	if i := slices.IndexFunc(all, func(b Bridge) bool { return b.Name == name }); i >= 0 {
+		return &all[i], nil
+	}
+	return nil, nil
+}
+
+// ErrNoBridge is returned for the name of a bridge that the chain does not have.
+var ErrNoBridge = errors.New("no such bridge")
+
+func (s *State) bridgeConfig(name string) (*BridgeConfig, error) {
+	if b := findBridge(s.params.bridges, name); b != nil {
+		return b, nil
+	}
+	return nil, fmt.Errorf("%w: %s", ErrNoBridge, codec.Quoted([]byte(name)))
+}
+
+// BridgeSets returns the newest sets for the contract of a bridge of this state.
+func (s *State) BridgeSets(b *Bridge) BridgeSets {
+	return b.sets(s.params.bridgeProcessor, &s.params.listeners, &s.params.approvers)
+}
+
+// bridgeItems calls fn for the items of one kind with ids above after, in the order of their ids, until fn returns
+// false for more. It returns [ErrBadState] if fn returns false for ok.
+func (s *State) bridgeItems(name, kind string, after uint64, fn func(id uint64, value []byte) (more, ok bool)) error {
+	if after+1 == 0 {
+		return nil
+	}
+	prefix := bridgeKey(name + kind)
+	valid := true
+	err := s.Map().Range(bridgeItemKey(name, kind, after+1), codec.PrefixEnd(prefix), func(key, value []byte) (more bool) {
+		if valid = len(key) == len(prefix)+8; valid {
+			more, valid = fn(binary.BigEndian.Uint64(key[len(prefix):]), value)
+		}
+		return more && valid
+	})
+	if err == nil && !valid {
+		err = chain.ErrBadState
+	}
+	if err != nil {
+		return fmt.Errorf("read bridge %s: %w", name, err)
+	}
+	return nil
+}
+
+// Withdrawals returns open withdrawals with ids above after, in the order of their ids, at most limit. It returns
+// [ErrNoBridge].
+func (s *State) Withdrawals(bridge string, after uint64, limit int) ([]Withdrawal, error) {
+	b, err := s.bridgeConfig(bridge)
+	if err != nil || limit <= 0 {
+		return nil, err
+	}
+	var list []Withdrawal
+	err = s.bridgeItems(bridge, bridgeWithdrawals, after, func(id uint64, value []byte) (more, ok bool) {
+		w, ok := b.decodeWithdrawal(id, value)
+		if ok {
+			list = append(list, *w)
+		}
+		return len(list) < limit, ok
+	})
+	return list, err
+}
+
+// Withdrawal returns an open withdrawal. It returns nil for one that is closed, and for an id that was never assigned:
+// one from [Bridge.NextWithdrawal] on. It returns [ErrNoBridge].
+func (s *State) Withdrawal(bridge string, id uint64) (*Withdrawal, error) {
+	b, err := s.bridgeConfig(bridge)
+	if err != nil {
+		return nil, err
+	}
+	return b.withdrawal(s.Map().Get, id)
+}
+
+func (b *BridgeConfig) withdrawal(get func(key []byte) ([]byte, bool, error), id uint64) (*Withdrawal, error) {
+	data, ok, err := get(bridgeItemKey(b.Name, bridgeWithdrawals, id))
+	if err != nil {
+		return nil, fmt.Errorf("read withdrawal %d: %w", id, err)
+	}
+	if !ok {
+		return nil, nil
+	}
+	w, ok := b.decodeWithdrawal(id, data)
+	if !ok {
+		return nil, fmt.Errorf("%w: withdrawal %d", chain.ErrBadState, id)
+	}
+	return w, nil
+}
+
+// Votes returns the events that a listener has voted for and that are not executed yet, by id. It returns
+// [ErrNoBridge].
+func (s *State) Votes(bridge string, listener chain.PublicKey) (map[uint64]BridgeEvent, error) {
+	if _, err := s.bridgeConfig(bridge); err != nil {
+		return nil, err
+	}
+	votes := map[uint64]BridgeEvent{}
+	a, _ := listener.EVMAddress()
+	err := s.bridgeItems(bridge, bridgeEvents, 0, func(id uint64, value []byte) (more, ok bool) {
+		variants, ok := decodeVariants(id, value)
+		for i := range variants {
+			if slices.Contains(variants[i].voters, a) {
+				votes[id] = variants[i].event
+			}
+		}
+		return true, ok
+	})
+	return votes, err
+}
+
+// Approvals returns how many of the approvers in the sets have signed a withdrawal.
+func (s *BridgeSets) Approvals(w *Withdrawal) int {
+	n := 0
+	for i := range w.Approvals {
+		if slices.Contains(s.Approvers, w.Approvals[i].Approver) {
+			n++
+		}
+	}
+	return n
+}

@@ -1,0 +1,103 @@
+package ledger
+
+import (
+	"bytes"
+	"encoding/hex"
+	"encoding/json"
+	"flag"
+	"os"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+)
+
+var update = flag.Bool("update", false, "rewrite testdata")
+
+type hexBytes []byte
+
+func (b hexBytes) MarshalText() ([]byte, error) { return hex.AppendEncode(nil, b), nil }
+
+// TestBridgeVectors compares hashes and signatures with testdata/bridge.json. The contract must accept them, so they
+// never change. Its address is the one that it gets in the first transaction of the key with 32 bytes 1.
+func TestBridgeVectors(t *testing.T) {
+	g := bridgeGenesis()
+	deployer := newEVMWallet(1).key.Address()
+	created := ethsig.Keccak256([]byte{0xd6, 0x94}, deployer[:], []byte{0x80}) // RLP of the address and nonce 0
+	Bridges(g)[0].Contract = ethsig.Address(created[12:])
+	b := newBridgeTest(t, g)
+	sets, _ := GenesisSets(g, "eth")
+
+	user := newEVMWallet(2)
+	events := []BridgeEvent{
+		{ID: 1, At: 1, Kind: EventConfigured, Version: 1, Sets: sets.Hash()},
+		deposit(2, user.pub, ethsig.Address{}, 1_000_000),
+		deposit(3, newWallet(0).pub, testToken, 7), done(4, 1, true), done(5, 2, false),
+	}
+	events[3].Payer, events[4].Payer = deployer, deployer
+	var history [32]byte
+	var histories []hexBytes
+	for i := range events {
+		history = events[i].Extend(history)
+		histories = append(histories, bytes.Clone(history[:]))
+	}
+	b.attest(events[:3]...)
+	b.must(user, withdrawal("eth", ethsig.Address{0xaa, 0xbb}, "ETH", 500_003))
+	for _, a := range newEVMWallets(30, 2) {
+		if refused := b.approve(a, 1); refused != "" {
+			t.Fatal(refused)
+		}
+	}
+	order, ready := b.s.PaymentOrder(b.bridge(), b.withdrawal(1), newEVMWallet(10).key)
+	if !ready {
+		t.Fatal("the payment is not ready")
+	}
+	payment := b.s.WithdrawalDigest(b.bridge(), b.withdrawal(1))
+	next := func(by evmWallet) RotateMessage {
+		return b.rotation(by, 2, newEVMWallet(11), signerSet(1, newEVMWallets(40, 2)...),
+			signerSet(2, newEVMWallets(50, 2)...))
+	}
+	message := next(user)
+	rotate := message.Digest(b.s.params.chainID, &b.bridge().BridgeConfig)
+	for _, k := range append(newEVMWallets(30, 2), newEVMWallet(10)) {
+		b.must(k, next(k))
+	}
+	configure, err := b.s.ConfigureOrder(b.bridge())
+	if err != nil || configure == nil {
+		t.Fatal(configure, err)
+	}
+	setsHash, nextHash := sets.Hash(), configure.Sets.Hash()
+	got, err := json.MarshalIndent(map[string]any{
+		"baton_chain": "test", "external_chain": 1337, "deployer": deployer, "contract": Bridges(g)[0].Contract,
+		"sets":    map[string]any{"fields": sets, "abi": hexBytes(sets.ABI()), "hash": hexBytes(setsHash[:])},
+		"events":  events,
+		"history": histories,
+		"payment": map[string]any{
+			"id": order.ID, "token": order.Token, "to": order.To, "amount": order.Amount,
+			"digest": hexBytes(payment[:]), "signatures": hexBytes(order.Signatures),
+		},
+		"configure": map[string]any{
+			"version": configure.Version, "sets": configure.Sets, "hash": hexBytes(nextHash[:]),
+			"digest":     hexBytes(rotate[:]),
+			"signatures": hexBytes(configure.Signatures),
+		},
+	}, "", "  ")
+	if err != nil {
+		t.Fatal(err)
+	}
+	const path = "testdata/bridge.json"
+	if *update {
+		if err := os.MkdirAll("testdata", 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(path, append(got, '\n'), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if string(got)+"\n" != string(want) {
+		t.Errorf("differs from %s; got:\n%s", path, got)
+	}
+}

@@ -1,0 +1,96 @@
+package ledger
+
+import (
+	"encoding/json"
+	"fmt"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// BenchmarkSignatures compares the transactions of external wallets with the usual ones, as a leader receives them.
+func BenchmarkSignatures(b *testing.B) {
+	w := newEVMWallet(1)
+	for name, raw := range map[string]*block.Tx{
+		"ed25519": newWallet(0).send(0, transferJSON(w.pub, chain.NativeAsset, "1")),
+		"wallet":  w.send(b, 0, json.RawMessage(transferJSON(feeAccount, chain.NativeAsset, "1"))),
+	} {
+		b.Run(name, func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				b.StopTimer()
+				e := newExecutor(b, bridgeGenesis()) // it remembers no signature
+				b.StartTimer()
+				if _, err := e.Parse(raw); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
+}
+
+func TestWalletIsAKeyLikeOthers(t *testing.T) {
+	ann, second := newWallet(0), newEVMWallet(1)
+	b := newBridgeTest(t, bridgeGenesis())
+	add := fmt.Sprintf(`{"type":"add_key","public_key":"%s","threshold":2}`, second.pub)
+	if refused := b.execute(ann.send(0, add)); refused != "" {
+		t.Fatal(refused)
+	}
+	tx := ann.send(1, transferJSON(feeAccount, chain.NativeAsset, "1"))
+	cosigned := func(s block.Signature) *block.Tx {
+		return &block.Tx{
+			Payload: tx.Payload, Signature: tx.Signature,
+			Signatures: []block.KeySignature{{PublicKey: block.Key(second.pub), Signature: s}},
+		}
+	}
+	if b.execute(cosigned(tx.Signature)) == "" {
+		t.Fatal("executed without the wallet's signature")
+	}
+	if refused := b.execute(cosigned(block.SignTxWallet(second.key, tx.Payload).Signature)); refused != "" {
+		t.Error(refused)
+	}
+}
+
+// A wallet's transaction has one valid signature.
+func TestWalletSignature(t *testing.T) {
+	g := bridgeGenesis()
+	w := newEVMWallet(1)
+	g.Balances[w.pub] = map[string]chain.Amount{chain.NativeAsset: chain.NewAmount(10)}
+	b := newBridgeTest(t, g)
+	raw := w.send(t, 0, json.RawMessage(transferJSON(feeAccount, chain.NativeAsset, "4")))
+	for i := range len(raw.Signature) * 8 {
+		other := block.Tx{Payload: raw.Payload, Signature: raw.Signature}
+		other.Signature[i/8] ^= 1 << (i % 8)
+		if _, err := b.e.Parse(&other); err == nil {
+			t.Fatalf("valid with another bit %d", i)
+		}
+	}
+	b.must(w, json.RawMessage(transferJSON(feeAccount, chain.NativeAsset, "4")))
+	if got := balance(t, b.s, feeAccount, chain.NativeAsset); got != "4" {
+		t.Error(got)
+	}
+	// Ed25519 accounts work as before.
+	pay := newWallet(0).send(0, transferJSON(w.pub, chain.NativeAsset, "1"))
+	if refused := b.execute(pay); refused != "" || balance(t, b.s, w.pub, chain.NativeAsset) != "7" {
+		t.Errorf("not paid: %q", refused)
+	}
+}
+
+// Listeners and approvers of a chain with bridges confirm upgrades with their wallets.
+func TestWalletConfirmsAnUpgrade(t *testing.T) {
+	b := newBridgeTest(t, bridgeGenesis())
+	propose, err := json.Marshal(chain.UpgradeMessage{Type: chain.ProposeUpgrade, Version: "next"})
+	if refused := b.execute(processor.send(0, string(propose))); err != nil || refused != "" {
+		t.Fatal(err, refused)
+	}
+	confirm := chain.UpgradeMessage{Type: chain.ConfirmUpgrade, Version: "next", ProposedAt: b.s.Height()}
+	b.must(newEVMWallet(20), confirm)
+	if got, want := b.s.ProposalProblem(), "confirmed by 1 of 2 listeners and 0 of 2 approvers"; got != want {
+		t.Errorf("%q, want %q", got, want)
+	}
+	b.must(newEVMWallet(21), confirm)
+	if got := b.s.ProposalProblem(); got != "" {
+		t.Error(got)
+	}
+}

@@ -1,0 +1,226 @@
+package ledger
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/codec"
+)
+
+// The types of the events of bridges. Their fields are those of [BridgeEventFields]. The changes of balances have
+// events of their own, see [Movement].
+const (
+	EventBridgeDeposit    = "bridge.deposit"    // an account has received a deposit
+	EventBridgeWithdrawal = "bridge.withdrawal" // a withdrawal is open
+	EventBridgePaid       = "bridge.paid"       // the contract has paid a withdrawal
+	EventBridgeReturned   = "bridge.returned"   // the receiver has refused, and the account has its amount back
+	EventBridgeSurplus    = "bridge.surplus"    // the contract holds an amount that no account can receive
+	EventBridgeRotated    = "bridge.rotated"    // the bridges have new keys
+)
+
+// BridgeEventFields has the fields of the events of bridges.
+type BridgeEventFields struct {
+	Bridge string `json:"bridge"`
+	// of the contract's event for a deposit and a surplus, otherwise of the withdrawal
+	ID      uint64          `json:"id"`
+	Account chain.PublicKey `json:"account"`
+	Asset   string          `json:"asset,omitempty"`
+	Token   *ethsig.Address `json:"token,omitempty"` // of a surplus
+	Amount  chain.Amount    `json:"amount"`
+	To      *ethsig.Address `json:"to,omitempty"` // of a withdrawal
+}
+
+// bridged reports whether an asset belongs to a bridge.
+func (ex *execution) bridged(asset string) bool {
+	for i := range ex.parent().bridges {
+		if ex.parent().bridges[i].asset(asset) != nil {
+			return true
+		}
+	}
+	return ex.reserved(asset)
+}
+
+// Withdraw opens a withdrawal for an App, as the message "withdraw" does for its sender, and returns its id. The bridge
+// pays to an address on the external chain. The App must check that the sender may use the account from. Withdraw
+// returns an error and has no effect if the bridge would reject the message; it returns [chain.ErrBadEvent] if the
+// transaction has too many events.
+func Withdraw(
+	ctx *chain.Context, from chain.PublicKey, bridge string, to ethsig.Address, asset string, amount chain.Amount,
+) (uint64, error) {
+	m := WithdrawMessage{Bridge: bridge, To: to, Asset: asset, Amount: amount}
+	answer, err := ctx.Call(section, withdrawRequest{from, m})
+	if errors.Is(err, chain.ErrNoModule) {
+		return 0, noBridge(bridge)
+	}
+	id, _ := answer.(uint64)
+	return id, err
+}
+
+// withdrawRequest is the request of [Withdraw] to [Module.Call].
+type withdrawRequest struct {
+	from    chain.PublicKey
+	message WithdrawMessage
+}
+
+// Execute opens a withdrawal from the sender's account.
+func (m *WithdrawMessage) Execute(h chain.Host) error {
+	ex := &execution{Host: h}
+	_, err := ex.withdraw(ex.sender(), *m)
+	return err
+}
+
+func (ex *execution) withdraw(from chain.PublicKey, m WithdrawMessage) (uint64, error) {
+	b := findBridge(ex.parent().bridges, m.Bridge)
+	if b == nil {
+		return 0, noBridge(m.Bridge)
+	}
+	asset := b.asset(m.Asset)
+	switch {
+	case asset == nil:
+		return 0, errors.New("asset is not of this bridge")
+	case m.Amount.Cmp(asset.MinWithdraw) < 0:
+		return 0, errors.New("below min_withdraw")
+	case m.To.IsZero() || b.hasContract(m.To):
+		return 0, errors.New("to the zero address or the contract")
+	}
+	if err := ex.checkNotPaused(b); err != nil {
+		return 0, err
+	}
+	if err := ex.checkMoves(m.Asset); err != nil {
+		return 0, err
+	}
+	if err := ex.CheckFunds(from, m.Asset, m.Amount); err != nil {
+		return 0, err
+	}
+	p, err := ex.bridgeProgress(b)
+	if err != nil {
+		return 0, err
+	}
+	room, err := ex.CanReceive(b.FeeAccount, m.Asset, asset.Fee)
+	if err != nil {
+		return 0, err
+	}
+	fee := asset.Fee
+	if !room {
+		fee = chain.Amount{} // others could fill the fee account with assets to stop all withdrawals
+	}
+	w := Withdrawal{ID: p.nextWithdrawal, Account: from, Asset: m.Asset, Token: asset.Token, To: m.To, Height: ex.Height()}
+	w.Fee = fee
+	w.Amount, _ = m.Amount.Sub(fee) // the fee is below min_withdraw
+	if w.Amount.Cmp(m.MinReceived) < 0 {
+		return 0, fmt.Errorf("the fee of %s leaves less than min_received", fee)
+	}
+	if ex.Tx() != nil {
+		w.Tx = ex.Tx().Hash()
+	}
+	if err := ex.RoomForMovement(); err != nil {
+		return 0, err
+	}
+	p.nextWithdrawal++
+	ex.Emit(EventBridgeWithdrawal, w.eventFields(b))
+	return w.ID, errors.Join(
+		ex.Transfer(chain.EventFee, from, b.FeeAccount, m.Asset, fee),
+		ex.Burn(from, m.Asset, w.Amount),
+		ex.Set(bridgeKey(b.Name), p.encode()),
+		ex.setWithdrawal(b, &w),
+	)
+}
+
+func (w *Withdrawal) eventFields(b *BridgeConfig) BridgeEventFields {
+	return BridgeEventFields{Bridge: b.Name, ID: w.ID, Account: w.Account, Asset: w.Asset, Amount: w.Amount, To: &w.To}
+}
+
+func noBridge(name string) error { return fmt.Errorf("no bridge %s", codec.Quoted([]byte(name))) }
+
+// bridge returns the present parameters, and the bridge among them that a message names.
+func (ex *execution) bridge(name string) (*params, *BridgeConfig, error) {
+	now, err := ex.params()
+	if err != nil {
+		return nil, nil, err
+	}
+	b := findBridge(now.bridges, name)
+	if b == nil {
+		return nil, nil, noBridge(name)
+	}
+	return now, b, nil
+}
+
+func (ex *execution) bridgeProgress(b *BridgeConfig) (*bridgeProgress, error) {
+	data, _, err := ex.Get(bridgeKey(b.Name))
+	if err != nil {
+		return nil, err
+	}
+	p, ok := decodeBridgeProgress(data)
+	invariant(ok, "malformed bridge %s in the state", b.Name)
+	return &p, nil
+}
+
+func (ex *execution) setWithdrawal(b *BridgeConfig, w *Withdrawal) error {
+	return ex.Set(bridgeItemKey(b.Name, bridgeWithdrawals, w.ID), w.encode())
+}
+
+// Execute adds the approvals that are new. A withdrawal that is closed by now is no error: approvers sign while others
+// pay.
+//
+// The approvals before a wrong signature count. So each check of a signature, but for one in a transaction, leaves an
+// approval behind, and an approver cannot keep the leader busy with checks.
+func (m *ApproveMessage) Execute(h chain.Host) error {
+	ex := &execution{Host: h}
+	now, b, err := ex.bridge(m.Bridge)
+	if err != nil {
+		return err
+	}
+	approver, _ := ex.sender().EVMAddress()
+	if !hasAddress(&now.approvers, approver) {
+		return errors.New("not an approver")
+	}
+	if b, err = ex.current(b); err != nil {
+		return err
+	}
+	added := false
+	for i := range m.Withdrawals {
+		w, err := b.withdrawal(ex.Get, m.Withdrawals[i].ID)
+		if err != nil {
+			return ex.Fail(err)
+		}
+		if w == nil || slices.ContainsFunc(w.Approvals, func(a Approval) bool { return a.Approver == approver }) {
+			continue
+		}
+		ex.Charge(signatureAccesses)
+		if by, ok := ethsig.Recover(b.withdrawalDigest(now.chainID, w), m.Withdrawals[i].Signature); !ok ||
+			by != approver {
+			if added {
+				break
+			}
+			return fmt.Errorf("signature is not the sender's over withdrawal %d", w.ID)
+		}
+		// Without the approvals of approvers that have left, the entry has at most one for each member.
+		w.Approvals = slices.DeleteFunc(w.Approvals, func(a Approval) bool {
+			return !hasAddress(&now.approvers, a.Approver)
+		})
+		w.Approvals = append(w.Approvals, Approval{approver, m.Withdrawals[i].Signature})
+		slices.SortFunc(w.Approvals, func(a, b Approval) int { return a.Approver.Compare(b.Approver) })
+		if err := ex.setWithdrawal(b, w); err != nil {
+			return err
+		}
+		added = true
+	}
+	if !added {
+		return errNothingNew
+	}
+	return nil
+}
+
+var errNothingNew = errors.New("nothing new")
+
+// signatureAccesses is how many accesses to the state take as long as the check of a signature in [ethsig].
+const signatureAccesses = 200
+
+// hasAddress reports whether an external wallet is a member. The keys must be sorted.
+func hasAddress(s *chain.SignerSet, a ethsig.Address) bool {
+	_, ok := slices.BinarySearchFunc(s.PublicKeys, chain.EVMAccount(a), chain.PublicKey.Compare)
+	return ok
+}

@@ -1,0 +1,270 @@
+package bridge
+
+import (
+	"context"
+	"slices"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
+)
+
+// States are the final states of a node.
+type States interface {
+	// State and ConsistentState are those of [Chain].
+	State() *chain.State
+	ConsistentState(ctx context.Context) (*chain.State, error)
+	// ClientError returns the answer to a client for an error of reading st, nil for nil.
+	ClientError(st *chain.State, err error) error
+}
+
+// Reader answers the reads of clients about bridges. It is safe for concurrent use.
+type Reader struct {
+	node     States
+	payments Payments
+	log      zerolog.Logger
+}
+
+// state returns a final state. Unless local is set, it includes everything that was final before the call.
+func (r *Reader) state(ctx context.Context, local bool) (*ledger.State, error) {
+	st := r.node.State()
+	if !local {
+		var err error
+		if st, err = r.node.ConsistentState(ctx); err != nil {
+			return nil, err
+		}
+	}
+	bridges, err := ledger.Open(st)
+	return bridges, r.node.ClientError(st, err)
+}
+
+// Bridges returns all bridges.
+func (r *Reader) Bridges(ctx context.Context, local bool) (api.Bridges, error) {
+	st, err := r.state(ctx, local)
+	if err != nil {
+		return api.Bridges{}, err
+	}
+	out := api.Bridges{Height: st.Height(), Version: st.BridgeVersion(), Bridges: []api.Bridge{}}
+	all, err := st.Bridges()
+	for i := 0; i < len(all) && err == nil; i++ {
+		var b api.Bridge
+		b, err = describe(st, &all[i])
+		out.Bridges = append(out.Bridges, b)
+	}
+	if err == nil && len(all) > 0 {
+		out.Keys = new(BridgeKeys(st.BridgeProcessor(), st.Listeners(), st.Approvers()))
+		out.NewKeys, err = newKeys(st)
+	}
+	return out, r.node.ClientError(st.State, err)
+}
+
+func newKeys(st *ledger.State) (*api.PendingKeys, error) {
+	p, err := st.PendingKeys()
+	if err != nil || p == nil {
+		return nil, err
+	}
+	return &api.PendingKeys{
+		DueMs: p.Due.UnixMilli(), Keys: BridgeKeys(p.Keys.Processor, p.Keys.Listeners, p.Keys.Approvers),
+		Changes: p.Keys.Change.Describe(),
+	}, nil
+}
+
+// BridgeKeys returns the JSON form of the keys of the three groups.
+func BridgeKeys(processor chain.PublicKey, listeners, approvers chain.SignerSet) api.BridgeKeys {
+	group := func(s chain.SignerSet) api.BridgeGroup {
+		g := api.BridgeGroup{Quorum: s.Quorum}
+		for _, k := range s.PublicKeys {
+			g.PublicKeys = append(g.PublicKeys, k.String())
+		}
+		slices.Sort(g.PublicKeys)
+		return g
+	}
+	return api.BridgeKeys{Processor: processor.String(), Listeners: group(listeners), Approvers: group(approvers)}
+}
+
+func describe(st *ledger.State, b *ledger.Bridge) (api.Bridge, error) {
+	out := api.Bridge{
+		Name: b.Name, ChainID: b.ChainID, Contract: b.Contract.String(), Version: b.Version, Events: b.Events,
+		History: b.History, Start: b.Start,
+		At:     max(b.At, b.Start),
+		Assets: []api.BridgeAsset{}, Listeners: []api.BridgeListener{}, Approvers: []string{},
+	}
+	pause, err := st.Pause(b.Name)
+	if err != nil {
+		return out, err
+	}
+	out.Delay = b.Delay
+	out.PausedUntilMs = pause.UntilMs
+	pending := map[string]chain.Amount{}
+	err = eachWithdrawal(st, b.Name, 0, func(w *ledger.Withdrawal) bool {
+		out.Open++
+		pending[w.Asset], _ = pending[w.Asset].Add(w.Amount) // no overflow: the contract holds the sum
+		return true
+	})
+	if err != nil {
+		return out, err
+	}
+	for _, a := range b.Assets {
+		supply, err := st.Supply(a.Asset)
+		if err != nil {
+			return out, err
+		}
+		out.Assets = append(out.Assets, api.BridgeAsset{
+			Asset: a.Asset, Token: a.Token.String(), Supply: supply.String(), Open: pending[a.Asset].String(),
+			MinWithdraw: a.MinWithdraw.String(), Fee: a.Fee.String(), Limit: a.Limit.String(),
+		})
+	}
+	describeTrouble(b, &out)
+	for _, m := range b.Moves {
+		out.Moves = append(out.Moves, api.BridgeMove{Version: m.Version, From: m.From.String(), To: m.To.String()})
+	}
+	for _, k := range st.Listeners().PublicKeys {
+		l := api.BridgeListener{PublicKey: k.String()}
+		if l.Attested, err = st.Attested(b, k); err != nil {
+			return out, err
+		}
+		if l.Outvoted, err = st.Outvoted(b.Name, k); err != nil {
+			return out, err
+		}
+		out.Listeners = append(out.Listeners, l)
+	}
+	for _, k := range st.Approvers().PublicKeys {
+		out.Approvers = append(out.Approvers, k.String())
+	}
+	return out, nil
+}
+
+// pageOfWithdrawals is how many withdrawals are in memory at a time.
+const pageOfWithdrawals = 1000
+
+// eachWithdrawal calls fn for the open withdrawals with ids above after, until fn returns false.
+func eachWithdrawal(st *ledger.State, bridge string, after uint64, fn func(w *ledger.Withdrawal) bool) error {
+	for {
+		page, err := st.Withdrawals(bridge, after, pageOfWithdrawals)
+		if err != nil {
+			return err
+		}
+		for i := range page {
+			if !fn(&page[i]) {
+				return nil
+			}
+		}
+		if len(page) < pageOfWithdrawals {
+			return nil
+		}
+		after = page[len(page)-1].ID
+	}
+}
+
+// Withdrawals returns open withdrawals of a bridge. Ready withdrawals have their orders.
+func (r *Reader) Withdrawals(ctx context.Context, bridge string, q api.WithdrawalQuery, local bool) (api.Withdrawals,
+	error,
+) {
+	st, b, err := r.bridge(ctx, bridge, local)
+	if err != nil {
+		return api.Withdrawals{}, err
+	}
+	var list []ledger.Withdrawal
+	err = eachWithdrawal(st, bridge, q.After, func(w *ledger.Withdrawal) bool {
+		if q.Tx == nil || *q.Tx == w.Tx {
+			list = append(list, *w)
+		}
+		return len(list) < q.Limit
+	})
+	if err != nil {
+		return api.Withdrawals{}, r.node.ClientError(st.State, err)
+	}
+	out, err := r.withdrawals(ctx, st, b, list)
+	return api.Withdrawals{Height: st.Height(), Withdrawals: out}, err
+}
+
+// Withdrawal returns one withdrawal. An approved one lacks its order if no processor signs it, as after new keys.
+func (r *Reader) Withdrawal(ctx context.Context, bridge string, id uint64, local bool) (api.Withdrawal, error) {
+	st, b, err := r.bridge(ctx, bridge, local)
+	if err != nil {
+		return api.Withdrawal{}, err
+	}
+	if id == 0 || id >= b.NextWithdrawal {
+		return api.Withdrawal{}, api.NotFound("there is no withdrawal with this id yet")
+	}
+	w, err := st.Withdrawal(bridge, id)
+	if err != nil {
+		return api.Withdrawal{}, r.node.ClientError(st.State, err)
+	}
+	if w == nil {
+		out, err := closedWithdrawal(st, bridge, id)
+		return out, r.node.ClientError(st.State, err)
+	}
+	out, err := r.withdrawals(ctx, st, b, []ledger.Withdrawal{*w})
+	if len(out) == 0 {
+		return api.Withdrawal{}, err
+	}
+	return out[0], nil
+}
+
+// closedWithdrawal returns a withdrawal that is no longer open.
+func closedWithdrawal(st *ledger.State, bridge string, id uint64) (api.Withdrawal, error) {
+	end, err := st.WithdrawalEnd(bridge, id)
+	if err != nil {
+		return api.Withdrawal{}, err
+	}
+	if end == nil {
+		return api.Withdrawal{}, api.NotFound("the chain has no result of this withdrawal")
+	}
+	out := api.Withdrawal{ID: id, State: api.WithdrawalReturned, ExternalBlock: end.At}
+	if end.Paid {
+		out.State = api.WithdrawalPaid
+	}
+	return out, nil
+}
+
+// bridge returns a state and one of its bridges.
+func (r *Reader) bridge(ctx context.Context, name string, local bool) (*ledger.State, *ledger.Bridge, error) {
+	st, err := r.state(ctx, local)
+	if err != nil {
+		return nil, nil, err
+	}
+	b, err := st.Bridge(name)
+	if err == nil && b == nil {
+		return nil, nil, api.NotFound("the chain has no such bridge")
+	}
+	return st, b, r.node.ClientError(st.State, err)
+}
+
+// withdrawals returns withdrawals as clients see them. If no processor signs, it returns them without orders, and an
+// error.
+func (r *Reader) withdrawals(ctx context.Context, st *ledger.State, b *ledger.Bridge,
+	list []ledger.Withdrawal,
+) ([]api.Withdrawal, error) {
+	sets := st.BridgeSets(b)
+	out := make([]api.Withdrawal, len(list))
+	var approved []ledger.Withdrawal
+	for i := range list {
+		w := &list[i]
+		out[i] = api.Withdrawal{
+			ID: w.ID, State: api.WithdrawalOpen, Account: w.Account.String(), Asset: w.Asset,
+			Amount: w.Amount.String(), To: w.To.String(),
+			Tx: &w.Tx, Approvals: sets.Approvals(w),
+		}
+		if out[i].Approvals >= sets.ApproverQuorum {
+			out[i].State = api.WithdrawalApproved
+			approved = append(approved, *w)
+		}
+	}
+	if len(approved) == 0 {
+		return out, nil
+	}
+	calls, err := r.payments.Calls(ctx, st, b, approved)
+	if err != nil {
+		r.log.Warn().Err(err).Str("bridge", b.Name).Msg("no signed payments")
+		return out, api.Unavailable("no processor has signed the payment: " + err.Error())
+	}
+	for i := range out {
+		if call, ok := calls[out[i].ID]; ok {
+			out[i].Order = &api.Order{To: b.Contract.String(), Data: call}
+		}
+	}
+	return out, nil
+}
