@@ -144,7 +144,7 @@ func (n *Node) WatchCluster(ctx context.Context) <-chan *api.Cluster { return n.
 func (n *Node) selfStatus() api.NodeReport {
 	s := n.Status()
 	r := api.NodeReport{
-		State: s.State, Term: s.Term, Leader: s.Leader, Height: s.Height, Tip: n.loop.view.Load().Tip.Height,
+		State: s.State, Term: s.Term, Leader: s.Leader, Height: s.Height, Tip: n.view.Load().Tip.Height,
 		LeaseMs: s.LeaseMs,
 		Syncing: s.Syncing, Ready: n.Ready() == nil, Health: s.Health, UptimeMs: time.Since(n.start).Milliseconds(),
 		API:          n.apiURL(),

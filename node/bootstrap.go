@@ -13,7 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 	"github.com/baton-ha/baton/raftify/wait"
@@ -87,7 +87,7 @@ func (c *Config) whyNoFounder(imported blockstore.ImportState) string {
 	switch {
 	case imported == blockstore.ImportedJoins:
 		return "its chain was imported"
-	case cluster.NewMarker(c.disk(), c.StateDir, c.ID, "").Exists():
+	case consensus.NewMarker(c.disk(), c.StateDir, c.ID, "").Exists():
 		return c.ID + ".member in state_dir records that it was a member"
 	case c.ProcessorKeyFrom > 0:
 		return "its processor key is that of a rotation"

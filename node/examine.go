@@ -44,7 +44,7 @@ func (x *examination) Examine(now time.Time) []api.Problem {
 // facts collects the state of the parts.
 func (n *Node) facts() *health.Facts {
 	c, s := n.Cluster(), n.Status()
-	v := n.loop.view.Load()
+	v := n.view.Load()
 	f := &health.Facts{
 		Cluster: &c, Tip: v.Tip.Height, LeaderHeight: v.LeaderHeight, LoopAge: n.raft.LoopAge(),
 		OldestWait: n.submit.OldestWait(), Sync: s.Sync, Syncing: s.Syncing, StepDowns: n.uncommitted.Load(),
@@ -73,7 +73,7 @@ func (n *Node) facts() *health.Facts {
 // Ready returns nil if this node has caught up and is in contact with a leader. A problem that all nodes share, such as
 // full disks, is no reason for an error: a load balancer would drop all of them, and reads still work.
 func (n *Node) Ready() error {
-	v := n.loop.view.Load()
+	v := n.view.Load()
 	h := n.finals.Height()
 	problems := n.base.Monitor.Problems()
 	if p, frozen := health.Frozen(n.raft.LoopAge(), n.examiner.ElectionTimeout); frozen {

@@ -10,8 +10,8 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/internal/base"
-	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
@@ -73,7 +73,7 @@ func TestFailureWhileBeingMade(t *testing.T) {
 			fails(func() { n.base.Fail(full) }, func() {
 				var err error
 				if n.raft, err = driver.New(driver.Options{
-					Config: c.cfgs[0].Raftify, Store: electionStore{store},
+					Config: c.cfgs[0].Raftify, Store: consensus.ElectionStore{Store: store},
 					Net: c.cfgs[0].Machine.Net, Clock: c.cfgs[0].Machine.Clock,
 				}); err != nil {
 					t.Fatal(err)
@@ -258,7 +258,7 @@ func TestEmptyDirOfAMemberDoesNotBootstrap(t *testing.T) {
 		c.start(0)
 		c.leader()
 		c.stop(0)
-		if !cluster.NewMarker(c.disk, c.cfgs[0].StateDir, c.cfgs[0].ID, c.genesis.ChainID).Exists() {
+		if !consensus.NewMarker(c.disk, c.cfgs[0].StateDir, c.cfgs[0].ID, c.genesis.ChainID).Exists() {
 			t.Fatal("nothing records that the node was a member")
 		}
 		c.fresh(0)

@@ -99,7 +99,7 @@ func (c *Config) Settings(gossipKeys [][]byte) api.Settings {
 
 // Pause implements server.Operator.
 func (n *Node) Pause(ctx context.Context, length time.Duration) (api.Paused, error) {
-	if n.loop.view.Load().Leader == "" {
+	if n.view.Load().Leader == "" {
 		return api.Paused{}, api.NoLeader(0)
 	}
 	var p api.Paused

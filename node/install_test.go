@@ -48,7 +48,7 @@ func (n *Node) hangingInstaller() *catchup.Installer {
 func (n *Node) awaiting() (role core.Role, awaits bool) {
 	answer := make(chan struct{})
 	n.raft.Post(func(_ core.Instant, c *core.Core) {
-		role, awaits = c.Status().Role, n.loop.fetchPaused
+		role, awaits = c.Status().Role, n.loop.FetchPaused()
 		close(answer)
 	})
 	<-answer
@@ -128,7 +128,7 @@ func TestInstallOnSlowDisk(t *testing.T) {
 		})
 		n := c.nodes[away]
 		tr := <-fetched
-		c.until("the install is queued", func() bool { return n.loop.view.Load().Tip.Height >= 20 })
+		c.until("the install is queued", func() bool { return n.view.Load().Tip.Height >= 20 })
 		tr.Close()
 		old, saved := n.finals.State(), make(chan error, 1)
 		if old.Height() != 0 {

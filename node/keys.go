@@ -37,7 +37,7 @@ var ErrNewNodeKey = errors.New("the node restarts to use its new node key")
 // UseNodeKey ends Run if the node has another node key than the wanted one. It returns the key of this run, and the
 // leader that has reached the node with that key.
 func (n *Node) UseNodeKey(wanted block.Key) (api.NodeKey, error) {
-	now := api.NodeKey{Key: block.KeyOf(n.cfg.Peer.Key), Leader: n.loop.view.Load().Leader}
+	now := api.NodeKey{Key: block.KeyOf(n.cfg.Peer.Key), Leader: n.view.Load().Leader}
 	if now.Key != wanted {
 		n.base.Fail(ErrNewNodeKey)
 	}

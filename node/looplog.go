@@ -7,10 +7,8 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/consensus/replication"
-	"github.com/baton-ha/baton/node/consensus/trace"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -85,60 +83,4 @@ func (f *followLog) appended() {
 func (f *followLog) line(text string) {
 	f.log.Info().Stringer("block", f.last).Uint64("term", uint64(f.term)).Int("records", f.count).Msg(text)
 	f.count = 0
-}
-
-// tracedChain records the calls of the election core that only the replication core receives.
-type tracedChain struct {
-	*replication.Chain
-	t *trace.Writer
-}
-
-func (c tracedChain) Elected(now core.Instant, term core.Term, reports []core.Report) {
-	c.t.Elected(term, reports)
-	c.Chain.Elected(now, term, reports)
-}
-
-// hook returns the functions that the election core calls.
-func (l *ownerLoop) hook() core.Hook {
-	if l.trace == nil {
-		return l.chain
-	}
-	return tracedChain{l.chain, l.trace}
-}
-
-// traceStart records the state with which this run begins. Nothing runs yet.
-func (l *ownerLoop) traceStart(genesis block.Hash) {
-	if l.trace == nil {
-		return
-	}
-	synced, tip, hash := l.node.store.Position()
-	if tip == 0 {
-		hash = genesis
-	}
-	l.trace.Start(core.NodeID(l.node.cfg.ID), l.node.raft.Status(), core.Term(synced),
-		replication.Ref{Height: tip, Hash: hash}, l.chain.Commit())
-	l.trace.Flush()
-}
-
-// traceElection returns the function that records the election core, nil without a trace.
-func (l *ownerLoop) traceElection() func(core.Ready) {
-	if l.trace == nil {
-		return nil
-	}
-	return l.trace.Election
-}
-
-// traceChain records what the replication core wants, before it is carried out.
-func (l *ownerLoop) traceChain(c *core.Core, r *replication.Ready) {
-	if l.trace != nil {
-		l.trace.Chain(core.NodeID(l.node.cfg.ID), c.Status().Role == core.RoleLeader, r)
-	}
-}
-
-// traceStep ends the record of a step.
-func (l *ownerLoop) traceStep(now core.Instant, c *core.Core) {
-	if l.trace != nil {
-		l.trace.Stepped(now, c.Status().Lease, l.chain.Commit())
-		l.trace.Flush()
-	}
 }

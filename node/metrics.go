@@ -66,7 +66,7 @@ func (m *metrics) submitted(since time.Time) { m.submit.Observe(time.Since(since
 func (n *Node) collect(ch base.Samples) {
 	gauge := ch.Gauge
 	counter := ch.Counter
-	s, v := n.raft.Status(), n.loop.view.Load()
+	s, v := n.raft.Status(), n.view.Load()
 	gauge("term", "Number of the newest election that this node knows.", float64(s.Term))
 	for role := core.RoleFollower; role <= core.RoleLearner; role++ {
 		ch <- prometheus.MustNewConstMetric(base.Desc("role", "1 for the node's role in the election.", "role"),

@@ -10,9 +10,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/catchup/statesync"
-	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/wait"
@@ -62,10 +62,10 @@ func (o *otherMembers) Peers() []statesync.Peer {
 
 // ReadIndex gets the read index from the leader, which may be this node.
 func (o *otherMembers) ReadIndex(ctx context.Context) (block.Height, error) {
-	v := o.loop.view.Load()
+	v := o.view.Load()
 	switch {
 	case v.Leading:
-		return o.loop.readIndex(ctx)
+		return o.loop.ReadIndex(ctx)
 	case v.Leader == "" || v.Leader == o.cfg.ID:
 		return 0, fmt.Errorf("no leader is known")
 	}
@@ -130,7 +130,7 @@ func (c connectedPeers) Peers() []statesync.Peer {
 // repairMembers is the repair.Members of a processor.
 type repairMembers struct {
 	client     *peerapi.Client
-	signatures *execution.Signatures // nil before the chain is restored
+	signatures *consensus.Signatures // nil before the chain is restored
 }
 
 func (m repairMembers) Signature(ctx context.Context, h block.Height, hash block.Hash, signers block.Signers) (

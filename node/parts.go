@@ -8,6 +8,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/node/admin/history"
 	"github.com/baton-ha/baton/node/admin/recovery"
+	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/base"
 	"github.com/baton-ha/baton/node/internal/catchup"
@@ -17,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/submit"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
@@ -28,8 +30,8 @@ func (n *Node) makeParts() (err error) {
 	n.store = b.Store
 	n.ex = b.Executor
 	n.metrics = newMetrics(b.Metrics)
-	n.loop = &ownerLoop{node: n, log: n.log, trace: cfg.Trace, followLog: followLog{log: n.log}}
-	n.loop.view.Store(&replication.View{})
+	n.followLog.log = n.log
+	n.view.Store(&replication.View{})
 	n.growth.Set(n.start, cfg.Limits.ChainBytes, cfg.Limits.ChainBurst)
 	if n.agent, err = recovery.NewAgent(cfg.recovery(n.ex, n.keys), n.store, n); err != nil {
 		return err
@@ -47,8 +49,8 @@ func (n *Node) makeParts() (err error) {
 	n.oldBlocks = b.NewSyncClient(genesis, connectedPeers{n.link, n.members, cfg.Sync.Sources})
 	others := (*otherMembers)(n)
 	err = b.Connect(n.finals, base.Head{
-		Node: n, Health: (*examination)(n), Follower: n.loop, Election: n.loop, Members: n.client,
-		Others: others, Blocks: n.oldBlocks,
+		Node: n, Health: (*examination)(n), Follower: (*catchingUp)(n), Election: (*catchingUp)(n),
+		Members: n.client, Others: others, Blocks: n.oldBlocks,
 		States: b.NewSyncClient(genesis, others),
 	})
 	if err != nil {
@@ -60,10 +62,9 @@ func (n *Node) makeParts() (err error) {
 		ID: cfg.ID, Inc: run.Inc, Boot: run.Boot, RequireGenesis: cfg.API.RequireGenesis, Logger: n.log,
 		MaxPending: cfg.Limits.PendingTxs, MaxPendingBytes: int64(cfg.Limits.PendingBytes),
 		PendingFor: cfg.Limits.PendingFor, AskAfter: cfg.askAfter,
-		View: &n.loop.view, Events: &b.Events, Executor: n.ex, Election: n.raft, Health: n.health,
+		View: &n.view, Events: &b.Events, Executor: n.ex, Election: n.raft, Health: n.health,
 		Peers: n.client, Pool: n.engine, Chain: n.finals, History: b.History, Reader: n.Reader,
 	})
-	n.loop.traceStart(genesis)
 	b.Metrics.MustRegister(base.Collector(n.collect))
 	return b.SetElection(n.raft)
 }
@@ -87,8 +88,8 @@ func (n *Node) makeEngine() error {
 	cfg.Growth = &n.growth
 	cfg.AppSection = n.cfg.AppSection
 	cfg.Trace = n.cfg.Trace
-	cfg.View = &n.loop.view
-	cfg.Loop = n.loop
+	cfg.View = &n.view
+	cfg.Loop = &n.loop
 	cfg.Clock = (*nodeClock)(n)
 	cfg.Disk = (*nodeDisk)(n)
 	restored, err := n.restoreOrRepair(cfg)
@@ -123,12 +124,14 @@ func (n *Node) listenForPeers() (err error) {
 // makeElection makes the two cores, and the driver that runs them.
 func (n *Node) makeElection() (err error) {
 	cfg, clock := &n.cfg, n.cfg.Machine.Clock
-	genesis := n.finals.Genesis().Hash()
-	if n.loop.chain, err = newChain(cfg, n.store, genesis, n.engine.CodeAfter, clock.Now()); err != nil {
-		return err
+	n.marker = consensus.NewMarker(cfg.Machine.Disk, cfg.StateDir, cfg.ID, cfg.Genesis.ChainID)
+	loop := consensus.Config{
+		ID: core.NodeID(cfg.ID), Genesis: n.finals.Genesis().Hash(), MinElection: cfg.Raftify.Timings().MinElection,
+		MaxInflight: cfg.Limits.Inflight, Store: n.store, Marker: n.marker, Signatures: n.engine.Signatures(),
+		Executor: n.engine, Peers: n.client, Observer: (*loopObserver)(n), Tasks: n.base,
+		Trace: cfg.Trace, Logger: n.log,
 	}
-	n.marker = cluster.NewMarker(cfg.Machine.Disk, cfg.StateDir, cfg.ID, cfg.Genesis.ChainID)
-	if err := n.marker.CheckDir(n.store.Election(), n.loop.chain.Position()); err != nil {
+	if err := n.loop.Open(loop, clock.Now()); err != nil {
 		return n.base.DirError(err)
 	}
 	n.noFounder = cfg.whyNoFounder(n.store.Import())
@@ -136,14 +139,10 @@ func (n *Node) makeElection() (err error) {
 	n.peers = cluster.NewPeerList(cfg.Peer, n.storedPeers, n.link, n.log)
 	rcfg := cfg.Raftify
 	rcfg.ServiceAddr = cfg.Peer.Self().Addr
-	rcfg.NeverBootstrap = rcfg.NeverBootstrap || unfounded(n.store) &&
-		(n.marker.Exists() || n.store.Import() == blockstore.ImportedJoins)
-	n.raft, err = driver.New(driver.Options{
-		Config: rcfg, Store: electionStore{n.store}, Hook: n.loop.hook(),
-		Logger:    electionLogger(n.log),
-		AfterStep: n.loop.afterStep, OnReady: n.loop.traceElection(), OnEvent: n.electionEvent, Fatal: n.base.Fail,
+	n.raft, err = n.loop.NewElection(driver.Options{
+		Config: rcfg, Logger: electionLogger(n.log), OnEvent: n.electionEvent, Fatal: n.base.Fail,
 		Clock: clock, Net: cfg.Machine.Net, Rand: cfg.Machine.Rand,
-		NodeKey: cfg.Peer.Key, PeerKey: n.peers.Key, OnJoinAnswer: n.peers.Offer, ChangeRegister: cluster.ChangePause,
+		NodeKey: cfg.Peer.Key, PeerKey: n.peers.Key, OnJoinAnswer: n.peers.Offer,
 		LastAddrs: n.storedPeers.GossipAddrs(), AwaitPermission: !n.permitted.Load(),
 		PeerInfo: cluster.FirstAdmissions(cfg.Peer.Peers, cfg.Raftify.Peers),
 	})
@@ -151,12 +150,9 @@ func (n *Node) makeElection() (err error) {
 		return n.base.DirError(err)
 	}
 	if err != nil {
-		return fmt.Errorf("election: %w", err)
-	}
-	n.link.Follow(n.raft)
-	if err := n.marker.Write(n.raft.Shown()); err != nil {
 		return err
 	}
+	n.link.Follow(n.raft)
 	if err := n.peers.Start(n.raft.Status().Cfg); err != nil {
 		return fmt.Errorf("peer link: %w", err)
 	}
@@ -165,7 +161,7 @@ func (n *Node) makeElection() (err error) {
 
 // makeClusterParts makes the parts that watch the other members, and change them for an operator.
 func (n *Node) makeClusterParts() {
-	cfg, view := &n.cfg, &n.loop.view
+	cfg, view := &n.cfg, &n.view
 	timings := cfg.Raftify.Timings()
 	n.membership = cluster.NewMembership(cluster.MembershipConfig{
 		ID: cfg.ID, Election: n.raft, Client: n.client, Peers: n.peers, View: view, Events: &n.base.Events,

@@ -7,6 +7,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
@@ -39,7 +40,7 @@ func (p *peerHandler) HandleRequest(ctx context.Context, from string, kind byte,
 	return peerapi.Serve(ctx, p, from, kind, payload)
 }
 
-func (p *peerHandler) ReceiveChain(m replication.Message) { p.loop.receive(m) }
+func (p *peerHandler) ReceiveChain(m replication.Message) { p.loop.Receive(m) }
 
 func (p *peerHandler) ReceiveRejection(r peerapi.Rejection) {
 	p.submit.ReceiveRejection(r)
@@ -67,7 +68,7 @@ func (p *peerHandler) Fetch(q replication.Fetch) ([]replication.Certified, error
 	return blocks, err
 }
 
-func (p *peerHandler) Signatures(ctx context.Context, from block.Height) peerapi.Signatures {
+func (p *peerHandler) Signatures(ctx context.Context, from block.Height) consensus.SignatureList {
 	return p.engine.Signatures().Answer(ctx, from)
 }
 
@@ -102,7 +103,7 @@ func (p *peerHandler) EventsBelow(h block.Height) (*block.Events, error) {
 }
 
 func (p *peerHandler) ReadIndex(ctx context.Context) (block.Height, error) {
-	return p.loop.readIndex(ctx)
+	return p.loop.ReadIndex(ctx)
 }
 
 func (p *peerHandler) TryMigrate(ctx context.Context, on replication.Ref, version string) (peerapi.Trial, error) {
@@ -131,7 +132,7 @@ func (p *peerHandler) Keys() peerapi.KeyService { return p.rotation }
 
 func (p *peerHandler) PeerUp(id string) {
 	p.log.Debug().Str("peer", id).Msg("peer link up")
-	p.loop.peerUp(id)
+	p.loop.PeerUp(id)
 	p.peerStatus.Poll() // a leader may wait for this clock
 }
 

@@ -61,7 +61,7 @@ func (c *testCluster) submitting(i, leader int, tx *block.Tx, arrives bool) <-ch
 			return c.nodes[i].submit.Load().Forwards > 0
 		}
 		n := c.nodes[leader]
-		return n.submit.Held(c.cfgs[i].ID, n.loop.view.Load().Term, []block.Hash{tx.Hash()})[0] == 1
+		return n.submit.Held(c.cfgs[i].ID, n.view.Load().Term, []block.Hash{tx.Hash()})[0] == 1
 	})
 	return answer
 }

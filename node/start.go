@@ -7,7 +7,6 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/catchup/statesync"
 	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/execution"
@@ -110,68 +109,4 @@ func (n *Node) linkBeforeStart() (*peer.Link, error) {
 func hasVote(store *blockstore.Store) bool {
 	hs, err := driver.DecodeState(store.Election())
 	return err == nil && hs.Cfg.IsVoter(hs.ID)
-}
-
-// newChain returns the replication core with the stored chain.
-func newChain(
-	cfg *Config, store *blockstore.Store, genesis block.Hash, code func(block.Hash) replication.NextCode,
-	now core.Instant,
-) (*replication.Chain, error) {
-	tip, hash := store.Tip()
-	if tip == 0 {
-		hash = genesis
-	}
-	committed := store.Committed()
-	if committed.Height == 0 {
-		committed.Hash = genesis
-	}
-	opt := replication.Options{
-		ID: core.NodeID(cfg.ID), Reader: storeReader{store}, Synced: core.Term(store.Synced()),
-		Tip: replication.Ref{Height: tip, Hash: hash}, Nacked: core.Term(store.Nacked()),
-		Commit: replication.CommitRecord{
-			Ref: replication.Ref{Height: committed.Height, Hash: committed.Hash}, CTerm: core.Term(committed.CTerm),
-			From: committed.From,
-		},
-		MinElection: cfg.Raftify.Timings().MinElection, MaxInflight: cfg.Limits.Inflight, CodeAfter: code, Now: now,
-	}
-	if lost := store.MissingTail(); lost != nil {
-		opt.PromisedPosition = &replication.Position{
-			SyncedTerm: core.Term(lost.SyncedTerm),
-			Tip:        replication.Ref{Height: lost.Height, Hash: lost.Tip},
-		}
-		opt.BlocksAboveTip = lost.BlocksAboveTip
-	}
-	c, err := replication.New(opt)
-	if err != nil {
-		return nil, fmt.Errorf("chain: %w", err)
-	}
-	return c, nil
-}
-
-// unfounded reports whether the data directory has no part in a cluster: neither a configuration nor the promise to
-// found one. With the marker it was emptied, or is a copy from before the cluster was founded (PROTOCOL R26).
-func unfounded(store *blockstore.Store) bool {
-	raw := store.Election()
-	if raw == nil {
-		return true
-	}
-	hs, err := driver.DecodeState(raw)
-	return err == nil && hs.Cfg.Version.Ver == 0 && hs.Promise == (core.ClusterID{})
-}
-
-// storeReader answers the replication core from the store.
-type storeReader struct{ s *blockstore.Store }
-
-func (r storeReader) HashAt(h block.Height) (block.Hash, bool) {
-	hash, err := r.s.HashAt(h)
-	return hash, err == nil
-}
-
-// electionStore puts the election's hard state into the one queue of writes (PROTOCOL R1).
-type electionStore struct{ s *blockstore.Store }
-
-func (e electionStore) Load() ([]byte, error) { return e.s.Election(), nil }
-
-func (e electionStore) Save(state []byte, done func(error)) {
-	e.s.Enqueue(blockstore.Batch{Election: state}, done)
 }

@@ -5,8 +5,6 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"sync"
-
-	"github.com/baton-ha/baton/blockstore/ethsig"
 )
 
 const (
@@ -87,27 +85,16 @@ func hashTx(payload []byte) Hash {
 
 // Verify reports whether Signature is pub's signature of the payload. It returns false for a key of the wrong length.
 func (t *Tx) Verify(pub ed25519.PublicKey) bool {
-	return verify(pub, txSignedBytes(t.Payload), t.Signature[:])
+	return verify(pub, TxSignedBytes(t.Payload), t.Signature[:])
 }
 
 // SignTx returns a transaction signed by key. It does not copy the payload.
 func SignTx(key ed25519.PrivateKey, payload []byte) *Tx {
-	return &Tx{Payload: payload, Signature: Signature(sign(key, txSignedBytes(payload)))}
+	return &Tx{Payload: payload, Signature: Signature(sign(key, TxSignedBytes(payload)))}
 }
 
-// VerifyWallet reports whether Signature comes from an external wallet: the key of an Ethereum address has signed the
-// same bytes as a text (personal_sign).
-func (t *Tx) VerifyWallet(a ethsig.Address) bool {
-	by, ok := ethsig.Recover(ethsig.PersonalDigest(txSignedBytes(t.Payload)), t.Signature)
-	return ok && by == a
-}
-
-// SignTxWallet returns a transaction signed as an external wallet signs it. It does not copy the payload.
-func SignTxWallet(key *ethsig.PrivateKey, payload []byte) *Tx {
-	return &Tx{Payload: payload, Signature: key.Sign(ethsig.PersonalDigest(txSignedBytes(payload)))}
-}
-
-func txSignedBytes(payload []byte) []byte {
+// TxSignedBytes returns the bytes that the signature of a transaction with this payload covers.
+func TxSignedBytes(payload []byte) []byte {
 	buf := make([]byte, 0, len(txDomain)+len(payload))
 	return append(append(buf, txDomain...), payload...)
 }

@@ -34,7 +34,7 @@ func drawCheck(kind, n byte) Check {
 		f.nonceTorsion = uint64(n >> 3)
 	}
 	payload := []byte{n}
-	message := txSignedBytes(payload)
+	message := TxSignedBytes(payload)
 	e := f.sign("", message[0], message[1:])
 	c := Check{Key: [32]byte(e.key), Payload: payload, Signature: Signature(e.signature)}
 	addToS := func(d *big.Int) {
@@ -69,7 +69,7 @@ func drawCheck(kind, n byte) Check {
 func wantPlainResults(t *testing.T, checks []Check) {
 	t.Helper()
 	for i, c := range checks {
-		message := txSignedBytes(c.Payload)
+		message := TxSignedBytes(c.Payload)
 		want := plainZIP215(c.Key[:], message, c.Signature[:])
 		if single := verify(c.Key[:], message, c.Signature[:]); c.Valid != want || single != want {
 			t.Errorf("check %d of %d: %v in the batch, %v alone, want %v: %x", i, len(checks), c.Valid, single, want,

@@ -106,3 +106,12 @@ func Compact(wallet [SignatureBytes + 1]byte) (sig [SignatureBytes]byte, ok bool
 func PersonalDigest(text []byte) [32]byte {
 	return Keccak256([]byte("\x19Ethereum Signed Message:\n"+strconv.Itoa(len(text))), text)
 }
+
+// VerifyText reports whether the key of an address has signed a text, as a wallet does with personal_sign.
+func VerifyText(a Address, text []byte, signature [SignatureBytes]byte) bool {
+	by, ok := Recover(PersonalDigest(text), signature)
+	return ok && by == a
+}
+
+// SignText signs a text as a wallet does with personal_sign.
+func (k *PrivateKey) SignText(text []byte) [SignatureBytes]byte { return k.Sign(PersonalDigest(text)) }

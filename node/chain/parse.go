@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/ethsig"
 )
 
 // Parsed is the result of parsing one transaction. Exactly one field is set.
@@ -113,7 +114,7 @@ func (e *Executor) verifyWallets(p *Parsed, checks []block.Check) []block.Check 
 	valid := true
 	checks = slices.DeleteFunc(checks, func(c block.Check) bool {
 		a, wallet := PublicKey(c.Key).EVMAddress()
-		valid = valid && (!wallet || (&block.Tx{Payload: c.Payload, Signature: c.Signature}).VerifyWallet(a))
+		valid = valid && (!wallet || ethsig.VerifyText(a, block.TxSignedBytes(c.Payload), c.Signature))
 		return wallet
 	})
 	if !valid {

@@ -134,7 +134,9 @@ func signerOf(key PrivateKey) (account ed25519.PublicKey, sign func(payload []by
 	case *ethsig.PrivateKey:
 		a := k.Address()
 		account = append(make([]byte, ed25519.PublicKeySize-len(a)), a[:]...)
-		return account, func(payload []byte) *block.Tx { return block.SignTxWallet(k, payload) }, nil
+		return account, func(payload []byte) *block.Tx {
+			return &block.Tx{Payload: payload, Signature: k.SignText(block.TxSignedBytes(payload))}
+		}, nil
 	}
 	return nil, nil, fmt.Errorf("private key of type %T: %w", key, ErrBadMessage)
 }

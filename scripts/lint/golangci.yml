@@ -77,7 +77,7 @@ linters:
           list-mode: lax
           files: ["**/blockstore/block/*.go"]
           deny: *ours
-          allow: [github.com/baton-ha/baton/blockstore/block, github.com/baton-ha/baton/blockstore/ethsig]
+          allow: [github.com/baton-ha/baton/blockstore/block]
         merkle:
           list-mode: lax
           files: ["**/blockstore/merkle/*.go"]

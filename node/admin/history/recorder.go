@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
@@ -144,7 +145,7 @@ func (r *Recorder) Configuration(cfg core.Configuration) {
 		r.record(zerolog.InfoLevel, api.HistoryEntry{Kind: kindMember, Member: e.ID, Key: r.key(ver, e.ID, e.Change)},
 			"%s %s; voters: %d", health.Name(e.ID, m.Addr), texts[e.Change], len(cfg.Voters()))
 	}
-	if until := cluster.PausedUntil(cfg); until != cluster.PausedUntil(old) {
+	if until := consensus.PausedUntil(cfg); until != consensus.PausedUntil(old) {
 		text := "automatic changes of the members are resumed"
 		if until > 0 {
 			text = "automatic changes of the members are paused until " + health.Date(until)

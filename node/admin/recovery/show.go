@@ -8,7 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -109,7 +109,7 @@ func (c *Config) inspect(r *blockstore.Reader) (*Survey, error) {
 	if s.Order == nil {
 		synced, height, _ := r.Position()
 		position := core.Position{Synced: core.Term(synced), Height: uint64(height)}
-		marker := cluster.NewMarker(c.Disk, c.StateDir, c.ID, c.ChainID)
+		marker := consensus.NewMarker(c.Disk, c.StateDir, c.ID, c.ChainID)
 		problems = append(problems, marker.CheckDir(r.Election(), position))
 	}
 	for _, err := range problems {

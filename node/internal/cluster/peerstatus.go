@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
@@ -229,7 +230,7 @@ func (p *PeerStatus) Cluster() api.Cluster {
 	if leader, _, since := p.cfg.Leaders.Present(); leader == "" && out.Leader == "" {
 		out.LeaderlessMs = now.Sub(since).Milliseconds()
 	}
-	if until := PausedUntil(p.cfg.Election.Status().Cfg); until > self.ClockMs {
+	if until := consensus.PausedUntil(p.cfg.Election.Status().Cfg); until > self.ClockMs {
 		out.PausedUntil = until
 	}
 	p.mu.Lock()

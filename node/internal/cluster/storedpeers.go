@@ -184,7 +184,7 @@ func (f PeersFile) Newest(dataDir string, configured []peer.Peer) (StoredPeers, 
 // Record keeps the file up to date until ctx ends: at once for a new configuration, and about once a second for
 // addresses.
 func (p *PeerList) Record(ctx context.Context, file PeersFile) {
-	tick := time.NewTicker(markerEvery)
+	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	written := p.stored
 	for failed := false; file.Dir != "" && ctx.Err() == nil; {

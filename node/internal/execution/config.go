@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/consensus/keyring"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/consensus/trace"
@@ -128,41 +129,26 @@ type Repairer interface {
 	StateDamaged(cause error)
 }
 
-// Loop is the owner loop, which has the replication core. The functions that its methods are given run in one step of
+// Loop is the owner loop: *consensus.Loop. The functions that its methods are given run in one step of
 // the loop: what they check still holds when the core acts on it (PROTOCOL R1, R8). The methods do not wait for that
 // step. They return false if there will be none because the node stops.
 type Loop interface {
 	// Propose proposes a block that this node built as the leader. proposed gets the result in the same step.
 	Propose(b *block.Block, proposed func(error)) bool
 	// Executed reports the result of an execution, which result returns in the loop's step.
-	Executed(b block.Hash, result func() Result) bool
+	Executed(b block.Hash, result func() consensus.Result) bool
 	// Install replaces the own chain by a snapshot if start, called in the loop's step, returns true. done gets the
-	// result. If that is nil the loop calls [Engine.BeginInstall] as soon as the change is written.
-	Install(s *Snapshot, start func() bool, done func(error)) bool
+	// result. If that is nil the loop calls [Snapshot.Begin] as soon as the change is written.
+	Install(s consensus.Snapshot, start func() bool, done func(error)) bool
 	// WithChain calls use with the replication core.
-	WithChain(use func(OwnChain)) bool
+	WithChain(use func(consensus.OwnChain)) bool
 }
-
-// Result is the result of executing a block.
-type Result uint8
-
-const (
-	// ResultNone means that nobody waits for a result any more, that the parent has none, or that this program does not
-	// have the code that executes the block (PROTOCOL U2).
-	ResultNone Result = iota
-	// ResultReproduced means that the execution gives the block's state root.
-	ResultReproduced
-	// ResultMismatch means that it does not, or that the block is invalid.
-	ResultMismatch
-)
 
 var (
 	// ErrWrongChain is returned by Restore when the data directory holds another chain than the genesis file.
 	ErrWrongChain = errors.New("data directory belongs to another chain")
 	// ErrWrongKey is returned when the processor key of the config is not in the chain's state.
 	ErrWrongKey = keyring.ErrWrongKey
-	// ErrRolledBack is returned when the chain does not hold the newest block whose signature this node has stored.
-	ErrRolledBack = errors.New("the chain does not hold its newest signed block: rolled-back data directory?")
 )
 
 // heightBelow returns the height n below h, 0 if there is none.

@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/wait"
@@ -110,7 +111,7 @@ func New(cfg Config, r *Restored) *Engine {
 }
 
 // Signatures returns the part that makes, receives and serves the signatures of blocks.
-func (e *Engine) Signatures() *Signatures { return e.finalizer.signatures }
+func (e *Engine) Signatures() *consensus.Signatures { return e.finalizer.signatures }
 
 // Run runs the engine and its parts until ctx ends.
 func (e *Engine) Run(ctx context.Context) {
@@ -286,7 +287,7 @@ func (e *Engine) Committed(h block.Height) []time.Time {
 
 // Finalize hands the blocks up to the height h, which is committed, to the finalizer. The leader signs them first. term
 // is the term of the commit certificate. Owner loop.
-func (e *Engine) Finalize(h block.Height, term core.Term, own OwnChain) {
+func (e *Engine) Finalize(h block.Height, term core.Term, own consensus.OwnChain) {
 	tasks := e.tasksUpTo(h, term)
 	for i := range tasks {
 		t := &tasks[i]
@@ -296,7 +297,7 @@ func (e *Engine) Finalize(h block.Height, term core.Term, own OwnChain) {
 		}
 		t.block, t.ref.Hash = b, b.Hash()
 		if st := e.states.get(t.ref.Hash); st != nil {
-			e.Signatures().signCommitted(own, t.ref, st.Signers())
+			e.Signatures().SignCommitted(own, t.ref, st.Signers())
 		}
 	}
 	e.finalizer.push(tasks...)

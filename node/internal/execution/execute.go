@@ -9,6 +9,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus"
 )
 
 var (
@@ -47,21 +48,21 @@ func (e *Engine) TryExecuteInline(b *block.Block) bool {
 // execute executes a block and reports the result to the replication core.
 func (e *Engine) execute(ctx context.Context, r request) error {
 	ok, err := e.reproduce(ctx, r.block, r.generation)
-	result := ResultMismatch
+	result := consensus.ResultMismatch
 	switch {
 	case errors.Is(err, errNoParent), errors.Is(err, errOvertaken), errors.Is(err, chain.ErrNoCode), err != nil &&
 		e.states.replaced(r.generation):
 		// Blocks are requested before the results of their parents are known. A block whose parent was refused has no
 		// result. And an execution may not find what a snapshot install replaces.
-		result = ResultNone
+		result = consensus.ResultNone
 	case err != nil:
 		return fmt.Errorf("execute block %d: %w", r.block.Header.Height, err)
 	case ok:
-		result = ResultReproduced
+		result = consensus.ResultReproduced
 	}
-	e.cfg.Loop.Executed(r.block.Hash(), func() Result {
+	e.cfg.Loop.Executed(r.block.Hash(), func() consensus.Result {
 		if e.states.replaced(r.generation) {
-			return ResultNone
+			return consensus.ResultNone
 		}
 		return result
 	})

@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/merkle"
 	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/consensus/replication"
 )
 
@@ -78,7 +79,7 @@ func TestChildOfARefusedBlock(t *testing.T) {
 	e := w.engine(r, states[0], states[0])
 	bad := child(blocks[0], 1)
 	next := child(bad, 0)
-	for b, want := range map[*block.Block]Result{bad: ResultMismatch, next: ResultNone, child(next, 0): ResultNone} {
+	for b, want := range map[*block.Block]consensus.Result{bad: consensus.ResultMismatch, next: consensus.ResultNone, child(next, 0): consensus.ResultNone} {
 		e.Execute(b)
 		if _, err := e.runPending(t.Context()); err != nil {
 			t.Errorf("block %d: %v", b.Header.Height, err)

@@ -2,7 +2,11 @@
 
 package execution
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/baton-ha/baton/node/consensus"
+)
 
 // With the rule off, a block that a snapshot install has replaced stops the node.
 func TestNegativeWorkOnReplacedBlocks(t *testing.T) {
@@ -17,7 +21,7 @@ func TestNegativeWorkOnReplacedBlocks(t *testing.T) {
 
 // With the rule off, a node signs a block of a chain that lacks its newest signed block.
 func TestNegativeRolledBackNodeSigns(t *testing.T) {
-	signed, err := signRolledBack(t, func(e *Engine) { e.Break(FaultSignRolledBack) })
+	signed, err := signRolledBack(t, func(e *Engine) { e.Break(Fault(consensus.FaultSignRolledBack)) })
 	if !signed || err != nil {
 		t.Errorf("signed: %v, %v", signed, err)
 	}
@@ -25,7 +29,7 @@ func TestNegativeRolledBackNodeSigns(t *testing.T) {
 
 // With the rule off, a follower serves a block with a wrong signature.
 func TestNegativeUnverifiedSignature(t *testing.T) {
-	if first, _ := afterForgery(t, func(e *Engine) { e.Break(FaultUnverified) }); first.IsZero() {
+	if first, _ := afterForgery(t, func(e *Engine) { e.Break(Fault(consensus.FaultUnverified)) }); first.IsZero() {
 		t.Error("the wrong signature was dropped")
 	}
 }

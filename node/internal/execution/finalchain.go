@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus/replication"
 )
 
 // FinalChain is the chain that leaves the node: committed and signed blocks, and the state after the newest one. Recent
@@ -162,6 +163,12 @@ func (f *FinalChain) State() *chain.State {
 // Signers returns the processor keys of all final blocks.
 func (f *FinalChain) Signers() block.Signers { return f.State().Signers() }
 
+// Tip returns the newest final block.
+func (f *FinalChain) Tip() replication.Ref {
+	st := f.State()
+	return replication.Ref{Height: st.Height(), Hash: st.BlockHash()}
+}
+
 // Height returns the height of the newest final block.
 func (f *FinalChain) Height() block.Height { return f.State().Height() }
 
@@ -207,8 +214,8 @@ func (f *FinalChain) Final(h block.Height) (block.Final, error) {
 	return b, nil
 }
 
-// recentSignature returns the signature of a block that is in memory, otherwise the zero signature.
-func (f *FinalChain) recentSignature(h block.Height) block.Signature {
+// RecentSignature returns the signature of a block that is in memory, otherwise the zero signature.
+func (f *FinalChain) RecentSignature(h block.Height) block.Signature {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	return f.recent[h].Signature

@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/wait"
@@ -20,7 +21,7 @@ type finalizer struct {
 	cfg          *Config
 	states       *stateCache
 	final        *FinalChain
-	signatures   *Signatures
+	signatures   *consensus.Signatures
 	checkpointer *checkpointer
 	wake         chan struct{}
 
@@ -45,7 +46,11 @@ type finalTask struct {
 
 func newFinalizer(cfg *Config, states *stateCache, final *FinalChain, c *checkpointer) *finalizer {
 	return &finalizer{
-		cfg: cfg, states: states, final: final, signatures: newSignatures(cfg, final), checkpointer: c,
+		cfg: cfg, states: states, final: final, checkpointer: c,
+		signatures: consensus.NewSignatures(consensus.SignerConfig{
+			Keys: cfg.Keys, Store: cfg.Store, Final: final, Loop: cfg.Loop, View: cfg.View, Trusted: cfg.Trusted,
+			Repairer: cfg.Repairer, Trace: cfg.Trace, Logger: cfg.Logger,
+		}),
 		wake: make(chan struct{}, 1),
 	}
 }
@@ -115,12 +120,12 @@ func (f *finalizer) publish(ctx context.Context, t finalTask) error {
 		return err
 	}
 	replaced := func() bool { return f.states.replaced(t.generation) }
-	signature, err := f.signatures.await(ctx, t.ref, st.Signers(), replaced)
+	signature, err := f.signatures.Await(ctx, t.ref, st.Signers(), replaced)
 	if err != nil || !f.store(t, signature, st.Events()) {
 		return err
 	}
 	f.final.add(block.Final{Block: b, Signature: signature, CTerm: uint64(t.commitTerm)}, st)
-	f.signatures.forgetUpTo(t.ref.Height)
+	f.signatures.ForgetUpTo(t.ref.Height)
 	f.states.evictBelow(t.ref.Height, b.Size())
 	if b.Header.Proposer != f.cfg.ID { // own blocks count when their transactions leave the pool
 		f.cfg.Growth.Grown(time.Now(), time.UnixMilli(b.Header.TimeMs), b.Size())

@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/consensus/keyring"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution/mempool"
@@ -193,13 +194,13 @@ type recorder struct {
 	finalized []block.Height
 	installed []block.Height
 	rejected  []Rejection
-	results   map[block.Hash]Result
+	results   map[block.Hash]consensus.Result
 	damaged   []error // causes of StateDamaged
 	failed    []error
 }
 
 func newRecorder() *recorder {
-	r := &recorder{results: map[block.Hash]Result{}}
+	r := &recorder{results: map[block.Hash]consensus.Result{}}
 	r.view.Store(&replication.View{Role: core.RoleLeader})
 	return r
 }
@@ -242,19 +243,19 @@ func (r *recorder) Propose(b *block.Block, proposed func(error)) bool {
 	return true
 }
 
-func (r *recorder) Executed(b block.Hash, result func() Result) bool {
+func (r *recorder) Executed(b block.Hash, result func() consensus.Result) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.results[b] = result()
 	return true
 }
 
-func (r *recorder) Install(s *Snapshot, start func() bool, done func(error)) bool {
-	r.install(s, start, done)
+func (r *recorder) Install(s consensus.Snapshot, start func() bool, done func(error)) bool {
+	r.install(s.(*Snapshot), start, done)
 	return true
 }
 
-func (r *recorder) WithChain(use func(OwnChain)) bool {
+func (r *recorder) WithChain(use func(consensus.OwnChain)) bool {
 	use(r)
 	return true
 }

@@ -9,14 +9,14 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/replication"
-	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // Snapshot is a committed block whose state was transferred to this node. The install passes through these steps:
 //
-//	OpenSnapshot -> InstallSnapshot -> Loop.Install -> BeginInstall -> Queued -> Written -> published
+//	OpenSnapshot -> InstallSnapshot -> Loop.Install -> Begin -> Queued -> Written -> published
 //	(------- any goroutine -------)    (------------ owner loop ------------)    (store)    (finalizer)
 type Snapshot struct {
+	engine  *Engine
 	install *blockstore.SnapshotInstall
 	state   *chain.State
 	queued  chan struct{} // closed when the change is in the queue of the store
@@ -56,7 +56,7 @@ func (s *Snapshot) request() {
 // Final returns the block of the snapshot, with its signature and the term of its commit certificate.
 func (s *Snapshot) Final() block.Final { return s.install.Final }
 
-// Queued records that the change which BeginInstall returned is in the queue of the store. Owner loop.
+// Queued records that the change which Begin returned is in the queue of the store. Owner loop.
 func (s *Snapshot) Queued() { close(s.queued) }
 
 // Written records that the change is durable.
@@ -76,7 +76,9 @@ func (e *Engine) OpenSnapshot(install *blockstore.SnapshotInstall) (*Snapshot, e
 	if ex := e.cfg.Executor; !ex.HasCode(st.ChainVersion()) && !ex.HasCode(b.Header.ChainVersion) && !ex.Observes(st) {
 		return nil, tooOld(ex, b.Header.Height, b.Header.ChainVersion)
 	}
-	return &Snapshot{install: install, state: st, queued: make(chan struct{}), written: make(chan struct{})}, nil
+	return &Snapshot{
+		engine: e, install: install, state: st, queued: make(chan struct{}), written: make(chan struct{}),
+	}, nil
 }
 
 // InstallSnapshot replaces the own chain by a snapshot and returns when that is durable. The replication core may
@@ -110,15 +112,16 @@ func (e *Engine) InstallSnapshot(ctx context.Context, s *Snapshot) error {
 	}
 }
 
-// BeginInstall starts a new generation of states with the snapshot, and returns the change to write. Everything that
+// Begin starts a new generation of states with the snapshot, and returns the change to write. Everything that
 // executes or finalizes blocks of the old generation ends without a result from then on. The finalizer publishes the
 // snapshot when it is durable. Owner loop.
-func (e *Engine) BeginInstall(s *Snapshot) *blockstore.SnapshotInstall {
+func (s *Snapshot) Begin() *blockstore.SnapshotInstall {
+	e := s.engine
 	b := s.install.Final.Block
 	e.states.reset(s.state)
 	e.queuedFinal = b.Header.Height
 	e.finalizer.push(finalTask{ref: replication.Ref{Height: b.Header.Height, Hash: b.Hash()}, install: s})
-	wait.Wake(e.finalizer.signatures.changed) // the finalizer may wait for the signature of a replaced block
+	e.Signatures().Wake() // the finalizer may wait for the signature of a replaced block
 	return s.install
 }
 
@@ -131,7 +134,7 @@ func (f *finalizer) publishInstalled(ctx context.Context, s *Snapshot) {
 	}
 	b := s.install.Final.Block
 	f.final.install(s.install.Final, s.state)
-	f.signatures.forgetUpTo(b.Header.Height)
+	f.signatures.ForgetUpTo(b.Header.Height)
 	f.cfg.Observer.Installed(b, s.state)
 	f.cfg.Logger.Warn().Uint64("height", uint64(b.Header.Height)).Stringer("hash", b.Hash()).
 		Msg("snapshot installed: this node lacks the blocks below it, or will fetch them later")

@@ -9,6 +9,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/consensus/replication"
 )
 
@@ -86,7 +87,7 @@ func TestInstallSnapshot(t *testing.T) {
 			t.Error("an install that was refused does not start")
 		}
 		done(nil)
-		w.store.Enqueue(blockstore.Batch{Install: e.BeginInstall(s), Synced: new(uint64(1))}, func(err error) {
+		w.store.Enqueue(blockstore.Batch{Install: s.Begin(), Synced: new(uint64(1))}, func(err error) {
 			<-durable
 			if err != nil {
 				t.Error(err)
@@ -175,7 +176,7 @@ func TestFinalizerMeetsAnInstall(t *testing.T) {
 
 // executeReplaced executes a block that was requested before a snapshot install. The install is queued and not durable:
 // the store still has the parent, and more blocks below it than the engine executes again.
-func executeReplaced(t *testing.T, tune func(*Engine)) (Result, error) {
+func executeReplaced(t *testing.T, tune func(*Engine)) (consensus.Result, error) {
 	t.Helper()
 	w, r := newWorld(t), newRecorder()
 	const tip = maxRebuild + 2
@@ -192,7 +193,7 @@ func executeReplaced(t *testing.T, tune func(*Engine)) (Result, error) {
 }
 
 func TestEngineMeetsAnInstall(t *testing.T) {
-	if result, err := executeReplaced(t, func(*Engine) {}); err != nil || result != ResultNone {
+	if result, err := executeReplaced(t, func(*Engine) {}); err != nil || result != consensus.ResultNone {
 		t.Errorf("result %v; the node would stop with: %v", result, err)
 	}
 }
@@ -211,7 +212,7 @@ func TestInstallOvertakesAResult(t *testing.T) {
 	if err := e.execute(t.Context(), e.requests[0]); err != nil {
 		t.Fatal(err)
 	}
-	if got, ok := r.results[blocks[1].Hash()]; !ok || got != ResultNone {
+	if got, ok := r.results[blocks[1].Hash()]; !ok || got != consensus.ResultNone {
 		t.Errorf("result %v of an earlier generation reaches the replication core", got)
 	}
 }
@@ -222,7 +223,7 @@ type lateLoop struct {
 	before func()
 }
 
-func (l *lateLoop) Executed(b block.Hash, result func() Result) bool {
+func (l *lateLoop) Executed(b block.Hash, result func() consensus.Result) bool {
 	l.before()
 	return l.recorder.Executed(b, result)
 }

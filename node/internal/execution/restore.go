@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus"
 )
 
 // Restored is what Restore found in a data directory.
@@ -78,7 +79,7 @@ func checkSignerRecord(store *blockstore.Store) error {
 	case err != nil && (blockstore.IsDamage(err) || !errors.Is(err, blockstore.ErrNotFound)):
 		return fmt.Errorf("read the hash of the newest signed block: %w", err)
 	case err != nil || have != hash:
-		return fmt.Errorf("%w: signed %d/%v", ErrRolledBack, h, hash)
+		return fmt.Errorf("%w: signed %d/%v", consensus.ErrRolledBack, h, hash)
 	}
 	return nil
 }

@@ -12,24 +12,24 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/storetest"
+	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/consensus/keyring"
 	"github.com/baton-ha/baton/node/consensus/replication"
-	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
 // members answers for the other members. The member "silent" never does.
 type members struct {
-	answer peerapi.Signatures
+	answer consensus.SignatureList
 	key    ed25519.PrivateKey
 }
 
 func (members) Connected() []string { return []string{"node2", "silent"} }
 
-func (m members) Signatures(ctx context.Context, id string, _ block.Height) (peerapi.Signatures, error) {
+func (m members) Signatures(ctx context.Context, id string, _ block.Height) (consensus.SignatureList, error) {
 	if id == "silent" {
 		<-ctx.Done()
-		return peerapi.Signatures{}, ctx.Err()
+		return consensus.SignatureList{}, ctx.Err()
 	}
 	return m.answer, nil
 }
@@ -65,7 +65,7 @@ func waitUnsigned(t *testing.T, tune func(*unsigned)) *unsigned {
 
 func (u *unsigned) elect() {
 	u.r.view.Store(&replication.View{Role: core.RoleLeader})
-	u.Signatures().Elected()
+	u.Signatures().Wake()
 }
 
 // signature returns the signature with which block 1 is final, zero if it is not.
@@ -109,8 +109,8 @@ func TestWaysToASignature(t *testing.T) {
 		before, after func(*unsigned)
 		within        time.Duration
 	}{
-		"a member has it": {within: askAfter, before: func(u *unsigned) {
-			u.Signatures().Connect(members{answer: peerapi.Signatures{List: []block.Signature{u.valid}}})
+		"a member has it": {within: consensus.AskAfter, before: func(u *unsigned) {
+			u.Signatures().Connect(members{answer: consensus.SignatureList{List: []block.Signature{u.valid}}})
 		}},
 		"it arrives during the requests": {
 			before: func(u *unsigned) { u.Signatures().Connect(members{}) },
@@ -119,17 +119,17 @@ func TestWaysToASignature(t *testing.T) {
 		"this node wins an election": {
 			before: func(u *unsigned) { u.Signatures().Connect(members{}) }, after: (*unsigned).elect,
 		},
-		"the leader fetches the key": {within: askAfter, before: func(u *unsigned) {
+		"the leader fetches the key": {within: consensus.AskAfter, before: func(u *unsigned) {
 			withoutKey(u, members{key: u.key})
 		}},
-		"the leader takes a signature for lack of the key": {within: askAfter, before: func(u *unsigned) {
-			withoutKey(u, members{answer: peerapi.Signatures{List: []block.Signature{u.valid}}})
+		"the leader takes a signature for lack of the key": {within: consensus.AskAfter, before: func(u *unsigned) {
+			withoutKey(u, members{answer: consensus.SignatureList{List: []block.Signature{u.valid}}})
 		}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			u := waitUnsigned(t, c.before)
 			if c.after != nil {
-				<-time.After(2 * askAfter)
+				<-time.After(2 * consensus.AskAfter)
 				c.after(u)
 			}
 			<-time.After(c.within + 1)
@@ -143,7 +143,7 @@ func TestWaysToASignature(t *testing.T) {
 // The members have pruned a block that is committed here. It is final, and is not served without its signature.
 func TestPrunedSignatureStopsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		u := waitUnsigned(t, func(u *unsigned) { u.Signatures().Connect(members{answer: peerapi.Signatures{Base: 2}}) })
+		u := waitUnsigned(t, func(u *unsigned) { u.Signatures().Connect(members{answer: consensus.SignatureList{Base: 2}}) })
 		err := <-u.done
 		if _, served := u.final.Final(1); err != nil || u.final.Height() != 1 || !blockstore.IsDamage(served) {
 			t.Errorf("height %d, %v; the block is read with %v", u.final.Height(), err, served)
@@ -157,7 +157,7 @@ func TestRecentSignatures(t *testing.T) {
 	states, _ := w.chained(0)
 	s := w.engine(newRecorder(), states[0]).Signatures()
 	s.Receive(2, block.Signature{2}, block.Signature{3}, block.Signature{4})
-	s.Receive(maxAhead+1, block.Signature{9})
+	s.Receive(consensus.MaxAhead+1, block.Signature{9})
 	for _, c := range []struct {
 		h, count block.Height
 		want     []block.Signature
@@ -166,7 +166,7 @@ func TestRecentSignatures(t *testing.T) {
 		{4, 4, []block.Signature{{2}, {3}, {4}}},
 		{5, 2, []block.Signature{{4}, {}}},
 		{4, 0, nil},
-		{maxAhead + 1, 1, []block.Signature{{}}},
+		{consensus.MaxAhead + 1, 1, []block.Signature{{}}},
 	} {
 		if got := s.Recent(c.h, c.count); !slices.Equal(got, c.want) {
 			t.Errorf("%d up to height %d: %v", c.count, c.h, got)
@@ -190,7 +190,7 @@ func signRolledBack(t *testing.T, tune func(*Engine)) (signed bool, err error) {
 
 // A node whose chain lacks its newest signed block signs nothing (PROTOCOL R12).
 func TestRolledBackNodeSignsNothing(t *testing.T) {
-	if signed, err := signRolledBack(t, func(*Engine) {}); !errors.Is(err, ErrRolledBack) || signed {
+	if signed, err := signRolledBack(t, func(*Engine) {}); !errors.Is(err, consensus.ErrRolledBack) || signed {
 		t.Errorf("signed: %v, %v", signed, err)
 	}
 }

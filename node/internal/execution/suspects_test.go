@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/consensus/replication"
 )
 
@@ -77,7 +78,7 @@ func TestUndeterministicApplicationIsNamed(t *testing.T) {
 			if err := e.execute(t.Context(), request{b, 0}); err != nil {
 				t.Fatal(err)
 			}
-			if r.results[b.Hash()] != ResultMismatch {
+			if r.results[b.Hash()] != consensus.ResultMismatch {
 				t.Fatalf("result %v", r.results)
 			}
 			for deadline := time.Now().Add(patience); e.suspects.refuse() == nil; {

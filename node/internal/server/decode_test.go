@@ -76,7 +76,7 @@ func TestWalletSignature(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := block.SignTxWallet(key, []byte("{}"))
+	want := &block.Tx{Payload: []byte("{}"), Signature: key.SignText(block.TxSignedBytes([]byte("{}")))}
 	long := append(bytes.Clone(want.Signature[:]), 27+want.Signature[32]>>7)
 	long[32] &= 0x7f
 	for _, text := range []string{hex.EncodeToString(long), "0x" + hex.EncodeToString(long), want.Signature.String()} {

@@ -2,7 +2,11 @@
 
 package bridge
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
+)
 
 // Without the stop, a thief moves an invented credit away before it is taken back.
 func TestResolveInventedDeposit_Negative(t *testing.T) {

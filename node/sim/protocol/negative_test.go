@@ -133,7 +133,7 @@ func TestEverySwitchHasATwin_Negative(t *testing.T) {
 		}
 		tests = append(tests, src...)
 	}
-	src, err := os.ReadFile("../../../scripts/mutants/tables/node/replication.txt")
+	src, err := os.ReadFile("../../../scripts/mutants/tables/node/consensus/replication.txt")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -22,23 +23,15 @@ func decodeFetch(b []byte) (f replication.Fetch, cluster core.ClusterID, err err
 	return f, cluster, d.End()
 }
 
-// Signatures is the answer to [Client.Signatures].
-type Signatures struct {
-	// List begins with the requested height. A zero signature is missing. The receiver verifies the others.
-	List []block.Signature
-	// Base is the lowest height that the member has. The blocks below it are final.
-	Base block.Height
-}
-
-func encodeSignatures(s Signatures) []byte {
+func encodeSignatures(s consensus.SignatureList) []byte {
 	return encode(replication.JoinSignatures(s.List), uint64(s.Base))
 }
 
-func decodeSignatures(b []byte) (Signatures, error) {
+func decodeSignatures(b []byte) (consensus.SignatureList, error) {
 	d := newReader(b, 2)
-	s := Signatures{List: replication.ReadSignatures(d), Base: block.Height(d.Uint())}
+	s := consensus.SignatureList{List: replication.ReadSignatures(d), Base: block.Height(d.Uint())}
 	if err := d.End(); err != nil {
-		return Signatures{}, err
+		return consensus.SignatureList{}, err
 	}
 	return s, nil
 }

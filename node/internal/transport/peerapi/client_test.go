@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/raftify/core"
@@ -52,7 +53,7 @@ var (
 		BlockHash: block.Hash{6},
 	}, Found: true, Base: 2, Height: 9}
 	testEvents     = &block.Events{Height: 3, List: []block.Event{{Tx: 1, Type: "sold", Fields: []byte(`{"a":1}`)}}}
-	testSignatures = Signatures{List: []block.Signature{{1}, {2}}, Base: 2}
+	testSignatures = consensus.SignatureList{List: []block.Signature{{1}, {2}}, Base: 2}
 	refusal        = &api.Error{Status: 422, Code: api.CodeRejected, Message: "no"}
 )
 
@@ -70,7 +71,7 @@ func (m *fakeMember) TakeKey(string, ed25519.PrivateKey) error { return nil }
 
 func (m *fakeMember) AnswerKey(string, block.Key) (ed25519.PrivateKey, error) { return testKey(3), nil }
 
-func (m *fakeMember) Signatures(_ context.Context, from block.Height) Signatures {
+func (m *fakeMember) Signatures(_ context.Context, from block.Height) consensus.SignatureList {
 	m.record(from)
 	return testSignatures
 }

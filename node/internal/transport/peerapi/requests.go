@@ -21,6 +21,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/raftify/core"
@@ -142,7 +143,7 @@ func (c *Client) Fetch(ctx context.Context, id string, q replication.Fetch) ([]r
 }
 
 // Signatures asks for the signatures of the heights from one on (PROTOCOL R12).
-func (c *Client) Signatures(ctx context.Context, id string, from block.Height) (Signatures, error) {
+func (c *Client) Signatures(ctx context.Context, id string, from block.Height) (consensus.SignatureList, error) {
 	payload := encodeFetch(replication.Fetch{From: from}, c.cluster.ClusterID())
 	return request(ctx, c, id, kindSignatures, payload, decodeSignatures)
 }
@@ -269,7 +270,7 @@ type Service interface {
 	Forward(ctx context.Context, from string, s Stamp, txs []*block.Tx) ([]byte, error)
 	Held(from string, term core.Term, hashes []block.Hash) []byte
 	Fetch(q replication.Fetch) ([]replication.Certified, error)
-	Signatures(ctx context.Context, from block.Height) Signatures
+	Signatures(ctx context.Context, from block.Height) consensus.SignatureList
 	CommitTerm(ref replication.Ref) (core.Term, error)
 	Receipt(tx block.Hash) (ReceiptAnswer, error)
 	Events(h block.Height) (*block.Events, error)

@@ -41,8 +41,9 @@ func (w evmWallet) send(tb testing.TB, nonce uint64, messages ...any) *block.Tx 
 	if err != nil {
 		tb.Fatal(err)
 	}
-	return block.SignTxWallet(w.key, fmt.Appendf(nil, `{"chain_id":"test","public_key":"%s","nonce":%d,"messages":%s}`,
-		w.pub, nonce, text))
+	payload := fmt.Appendf(nil, `{"chain_id":"test","public_key":"%s","nonce":%d,"messages":%s}`,
+		w.pub, nonce, text)
+	return &block.Tx{Payload: payload, Signature: w.key.SignText(block.TxSignedBytes(payload))}
 }
 
 func signerSet(quorum int, ws ...evmWallet) chain.SignerSet {

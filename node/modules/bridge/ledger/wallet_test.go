@@ -47,7 +47,7 @@ func TestWalletIsAKeyLikeOthers(t *testing.T) {
 	if b.execute(cosigned(tx.Signature)) == "" {
 		t.Fatal("executed without the wallet's signature")
 	}
-	if refused := b.execute(cosigned(block.SignTxWallet(second.key, tx.Payload).Signature)); refused != "" {
+	if refused := b.execute(cosigned(second.key.SignText(block.TxSignedBytes(tx.Payload)))); refused != "" {
 		t.Error(refused)
 	}
 }

@@ -1,4 +1,4 @@
-package cluster
+package consensus
 
 import (
 	"errors"
@@ -20,7 +20,7 @@ func storedElection(t *testing.T, boot uint64, term core.Term) []byte {
 	t.Helper()
 	raw, err := driver.EncodeState(core.HardState{
 		ID: "node1", Inc: core.Inc{1}, Boot: boot, Term: term,
-		Vote: core.Vote{Kind: core.VoteNone}, Cfg: testConfiguration(1),
+		Vote: core.Vote{Kind: core.VoteNone}, Cfg: oneMember(),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -35,7 +35,7 @@ func TestMarker(t *testing.T) {
 	if err := m.Write(shown); err != nil || m.Exists() {
 		t.Fatalf("a node that is no member has a marker (%v)", err)
 	}
-	shown.Cfg = testConfiguration(1).Version
+	shown.Cfg = oneMember().Version
 	m.Run(stoppedElection(shown), zerolog.Nop())
 
 	m = NewMarker(blockstore.Disk(), dir, "node1", "test") // the next run
@@ -75,7 +75,7 @@ func TestMarker(t *testing.T) {
 
 func TestNoMarker(t *testing.T) {
 	m := NewMarker(blockstore.Disk(), "", "node1", "test")
-	if err := m.Write(core.Shown{Cfg: testConfiguration(1).Version}); err != nil || m.Exists() {
+	if err := m.Write(core.Shown{Cfg: oneMember().Version}); err != nil || m.Exists() {
 		t.Errorf("a marker without a directory: %v", err)
 	}
 	if err := m.CheckDir([]byte("anything"), core.Position{}); err != nil {
@@ -91,4 +91,11 @@ func (stoppedElection) Stopped() <-chan struct{} {
 	stopped := make(chan struct{})
 	close(stopped)
 	return stopped
+}
+
+func oneMember() core.Configuration {
+	return core.Configuration{
+		Version: core.ConfigVersion{Ver: 1},
+		Members: []core.Member{{ID: "node1", Inc: core.Inc{1}, Addr: "node1:7001", Voter: true}},
+	}
 }

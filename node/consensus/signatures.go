@@ -1,4 +1,4 @@
-package execution
+package consensus
 
 import (
 	"context"
@@ -13,16 +13,15 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/consensus/keyring"
 	"github.com/baton-ha/baton/node/consensus/replication"
-	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
-	// maxAhead is how far above the final chain signatures are kept.
-	maxAhead = 8192
-	// askAfter is how long a committed block waits for its signature before the members are asked. The pause doubles
+	// MaxAhead is how far above the final chain signatures are kept.
+	MaxAhead = 8192
+	// AskAfter is how long a committed block waits for its signature before the members are asked. The pause doubles
 	// after each round of requests. askTimeout bounds the pause and the round.
-	askAfter   = 20 * time.Millisecond
+	AskAfter   = 20 * time.Millisecond
 	askTimeout = 500 * time.Millisecond
 	// unsignedLogAfter is how long a block waits before that is logged, and unsignedLogEvery how often it is logged.
 	unsignedLogAfter = 2 * time.Second
@@ -34,21 +33,28 @@ var (
 	errSignaturePruned = errors.New("the members have pruned the signature")
 )
 
+// SignatureList is the answer of a member that is asked for signatures.
+type SignatureList struct {
+	// List begins with the requested height. A zero signature is missing. The receiver verifies the others.
+	List []block.Signature
+	// Base is the lowest height that the member has. The blocks below it are final.
+	Base block.Height
+}
+
 // Members are the other members: *peerapi.Client.
 type Members interface {
 	Connected() []string
-	Signatures(ctx context.Context, id string, from block.Height) (peerapi.Signatures, error)
+	Signatures(ctx context.Context, id string, from block.Height) (SignatureList, error)
 }
 
 // Signatures provides the signature of each committed block (PROTOCOL R12). The leader makes it. The other nodes
 // receive it with the commit or with the fetched block, or else ask the members for it. The zero signature stands for
 // none. Safe for concurrent use.
 type Signatures struct {
-	cfg     *Config
-	final   *FinalChain
+	cfg     *SignerConfig
 	signer  signer
 	members Members       // nil before Connect
-	changed chan struct{} // await has to look again
+	changed chan struct{} // Await has to look again
 
 	mu    sync.Mutex
 	floor block.Height                      // the final chain has the heights up to here
@@ -61,14 +67,15 @@ type pendingSignature struct {
 	checked   bool // it was made or verified here
 }
 
-func newSignatures(cfg *Config, final *FinalChain) *Signatures {
+// NewSignatures returns the signatures of a node that starts with the final chain of cfg.
+func NewSignatures(cfg SignerConfig) *Signatures {
 	return &Signatures{
-		cfg: cfg, final: final, signer: signer{cfg, final}, changed: make(chan struct{}, 1),
-		floor: final.Height(), ahead: map[block.Height]pendingSignature{},
+		cfg: &cfg, signer: signer{&cfg}, changed: make(chan struct{}, 1),
+		floor: cfg.Final.Tip().Height, ahead: map[block.Height]pendingSignature{},
 	}
 }
 
-// Connect sets the members that are asked for missing signatures. Call it before the Engine runs.
+// Connect sets the members that are asked for missing signatures. Call it before the node runs.
 func (s *Signatures) Connect(m Members) { s.members = m }
 
 // Receive keeps the signatures of the heights from first on. Each one is verified when its block is committed.
@@ -77,15 +84,15 @@ func (s *Signatures) Receive(first block.Height, list ...block.Signature) {
 	defer s.mu.Unlock()
 	for i, signature := range list {
 		h := first + block.Height(i)
-		if _, have := s.ahead[h]; !have && !signature.IsZero() && h > s.floor && h-s.floor <= maxAhead {
+		if _, have := s.ahead[h]; !have && !signature.IsZero() && h > s.floor && h-s.floor <= MaxAhead {
 			s.ahead[h] = pendingSignature{signature: signature}
 			wait.Wake(s.changed)
 		}
 	}
 }
 
-// Elected reports that this node has won an election, so that it signs the block that waits. Owner loop.
-func (s *Signatures) Elected() { wait.Wake(s.changed) }
+// Wake has Await look again: this node has won an election, or a snapshot has replaced the block that waits.
+func (s *Signatures) Wake() { wait.Wake(s.changed) }
 
 // keep keeps a signature that needs no verification.
 func (s *Signatures) keep(h block.Height, signature block.Signature) {
@@ -97,8 +104,8 @@ func (s *Signatures) keep(h block.Height, signature block.Signature) {
 	}
 }
 
-// forgetUpTo drops the signatures that the final chain has taken over.
-func (s *Signatures) forgetUpTo(h block.Height) {
+// ForgetUpTo drops the signatures that the final chain has taken over.
+func (s *Signatures) ForgetUpTo(h block.Height) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if h == s.floor+1 {
@@ -121,7 +128,7 @@ func (s *Signatures) inMemory(h block.Height) block.Signature {
 	if p, ok := s.pending(h); ok {
 		return p.signature
 	}
-	return s.final.recentSignature(h) // the final chain has it before forgetUpTo drops it
+	return s.cfg.Final.RecentSignature(h) // the final chain has it before ForgetUpTo drops it
 }
 
 // Recent returns the signatures of at most count heights up to h, for a message: those that are in memory, in ascending
@@ -141,7 +148,7 @@ func (s *Signatures) Recent(h, count block.Height) (list []block.Signature) {
 // At returns the signature of a height for a member, who verifies it.
 func (s *Signatures) At(h block.Height) block.Signature {
 	signature := s.inMemory(h)
-	if signature.IsZero() && h <= s.final.Height() {
+	if signature.IsZero() && h <= s.cfg.Final.Tip().Height {
 		signature, _ = s.cfg.Store.Signature(h) // the member asks for a missing one, and Answer reports the damage
 	}
 	return signature
@@ -149,8 +156,8 @@ func (s *Signatures) At(h block.Height) block.Signature {
 
 // Answer returns the signatures from a height on, for a member that lacks the first one. If that one is damaged here,
 // the leader signs the block again.
-func (s *Signatures) Answer(ctx context.Context, from block.Height) peerapi.Signatures {
-	out := peerapi.Signatures{Base: s.cfg.Store.Base()}
+func (s *Signatures) Answer(ctx context.Context, from block.Height) SignatureList {
+	out := SignatureList{Base: s.cfg.Store.Base()}
 	for h := from; len(out.List) < replication.MaxSignatures; h++ {
 		signature := s.At(h)
 		if signature.IsZero() && h > from {
@@ -158,10 +165,10 @@ func (s *Signatures) Answer(ctx context.Context, from block.Height) peerapi.Sign
 		}
 		out.List = append(out.List, signature)
 	}
-	if from == 0 || from > s.final.Stored() {
+	if from == 0 || from > s.cfg.Final.Stored() {
 		return out
 	}
-	signers := s.final.Signers()
+	signers := s.cfg.Final.Signers()
 	if hash, err := s.cfg.Store.TrustedHash(from); err == nil && !signers.Verify(from, hash, out.List[0]) {
 		s.cfg.Repairer.Report(blockstore.MissingSignature(from))
 		out.List[0], _ = s.signer.signInLoop(ctx, replication.Ref{Height: from, Hash: hash}, signers)
@@ -169,12 +176,12 @@ func (s *Signatures) Answer(ctx context.Context, from block.Height) peerapi.Sign
 	return out
 }
 
-// signCommitted signs a block in the step that has committed it, if this node leads. So the signature leaves with the
-// commit. Blocks are signed in order: after an error await tries again, and reports it. Owner loop.
-func (s *Signatures) signCommitted(own OwnChain, ref replication.Ref, signers block.Signers) {
+// SignCommitted signs a block in the step that has committed it, if this node leads. So the signature leaves with the
+// commit. Blocks are signed in order: after an error Await tries again, and reports it. Owner loop.
+func (s *Signatures) SignCommitted(own OwnChain, ref replication.Ref, signers block.Signers) {
 	_, signed := s.pending(ref.Height)
 	_, follows := s.pending(ref.Height - 1)
-	if signed || !follows && s.final.Height() < ref.Height-1 {
+	if signed || !follows && s.cfg.Final.Tip().Height < ref.Height-1 {
 		return
 	}
 	if signature, err := s.signer.sign(own, ref, signers); err == nil {
@@ -196,10 +203,10 @@ func (s *Signatures) verified(ref replication.Ref, signers block.Signers) (block
 	return block.Signature{}, false
 }
 
-// await returns the signature of the next block of the final chain, however long that takes. It returns the zero
+// Await returns the signature of the next block of the final chain, however long that takes. It returns the zero
 // signature if the members have pruned the block, and [context.Canceled] when ctx ends or obsolete returns true.
 // Finalizer.
-func (s *Signatures) await(
+func (s *Signatures) Await(
 	ctx context.Context, ref replication.Ref, signers block.Signers, obsolete func() bool,
 ) (block.Signature, error) {
 	if signature, ok := s.verified(ref, signers); ok {
@@ -231,7 +238,7 @@ func (s *Signatures) await(
 // arrives meanwhile nor a new leader.
 func (s *Signatures) askUntilFound(ctx context.Context, ref replication.Ref, signers block.Signers) {
 	logAt := time.Now().Add(unsignedLogAfter)
-	for pause := askAfter; wait.Sleep(ctx, pause); pause = min(2*pause, askTimeout) {
+	for pause := AskAfter; wait.Sleep(ctx, pause); pause = min(2*pause, askTimeout) {
 		signature, err := s.Obtain(ctx, ref, signers)
 		if err == nil || errors.Is(err, errSignaturePruned) {
 			s.keep(ref.Height, signature)
@@ -274,7 +281,7 @@ func (s *Signatures) ask(ctx context.Context, ref replication.Ref, signers block
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	ids := s.members.Connected()
-	answers := make(chan peerapi.Signatures, len(ids))
+	answers := make(chan SignatureList, len(ids))
 	for _, id := range ids {
 		requests.Go(func() {
 			answer, _ := s.members.Signatures(ctx, id, ref.Height) // an error counts as an empty answer

@@ -1,13 +1,17 @@
-package execution
+package consensus
 
 import (
 	"context"
 	"errors"
 	"fmt"
 
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/consensus/keyring"
 	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/consensus/trace"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -18,13 +22,45 @@ type OwnChain interface {
 	Lacks(r replication.Ref) bool
 }
 
+// SignerConfig has the keys of a node, and the neighbours of its [Signatures].
+type SignerConfig struct {
+	Keys  *keyring.Ring
+	Store *blockstore.Store
+	Final FinalChain
+	// Loop is the [Loop], and View what it has published last.
+	Loop interface{ WithChain(use func(OwnChain)) bool }
+	View interface{ Load() *replication.View }
+	// Trusted returns an error for a block that contradicts the one which the operator has pinned.
+	Trusted interface {
+		Check(h block.Height, hash block.Hash) error
+	}
+	// Repairer starts the repair of a damaged signature.
+	Repairer interface{ Report(err error) bool }
+	// Trace records each use of a key. It is nil in production.
+	Trace  *trace.Writer
+	Logger zerolog.Logger
+}
+
+// FinalChain has the blocks that are committed and signed: *execution.FinalChain.
+type FinalChain interface {
+	// Tip returns the newest of them.
+	Tip() replication.Ref
+	// Stored returns the newest height whose signature the store has.
+	Stored() block.Height
+	Signers() block.Signers
+	// RecentSignature returns the signature of a height if it is in memory, and otherwise zero.
+	RecentSignature(h block.Height) block.Signature
+}
+
+// ErrRolledBack is returned when the chain does not hold the newest block whose signature this node has stored.
+var ErrRolledBack = errors.New("the chain does not hold its newest signed block: rolled-back data directory?")
+
 var errNotElected = errors.New("only the leader signs")
 
 // signer is the only code that signs blocks (PROTOCOL R12). It signs in the owner loop, so this node's role and the
 // commit are checked in the same step that uses the key (R1).
 type signer struct {
-	cfg   *Config
-	final *FinalChain
+	cfg *SignerConfig
 }
 
 // sign signs a committed block with the key of its height. It returns errNotElected, [keyring.ErrMissing], or an error
@@ -33,8 +69,7 @@ func (s *signer) sign(own OwnChain, ref replication.Ref, signers block.Signers) 
 	if !own.MaySign(ref) {
 		return block.Signature{}, errNotElected
 	}
-	st := s.final.State()
-	if last := (replication.Ref{Height: st.Height(), Hash: st.BlockHash()}); own.Lacks(last) {
+	if last := s.cfg.Final.Tip(); own.Lacks(last) {
 		return block.Signature{}, fmt.Errorf("%w (signed %v)", ErrRolledBack, last)
 	}
 	if err := s.cfg.Trusted.Check(ref.Height, ref.Hash); err != nil {

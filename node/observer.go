@@ -1,0 +1,109 @@
+package node
+
+import (
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// loopObserver is the consensus.Observer of a node. The owner loop calls its methods, so they never wait.
+type loopObserver Node
+
+// Configuration implements consensus.Observer.
+func (n *loopObserver) Configuration(cfg core.Configuration) {
+	n.membership.Observe(cfg)
+	n.recorder.Configuration(cfg)
+}
+
+// Dropped implements consensus.Observer.
+func (n *loopObserver) Dropped() { n.metrics.dropped.Inc() }
+
+// ViewChanged publishes the view, and passes the changes to the parts. A new leader takes forwarded transactions before
+// others can see that it leads.
+func (n *loopObserver) ViewChanged(old, v *replication.View) {
+	if v.Leading && (!old.Leading || v.Term != old.Term) {
+		n.submit.Lead(v.Term)
+	}
+	n.view.Store(v)
+	if old.Leading && !v.Leading {
+		n.submit.Lead(0)
+		n.engine.EndLeadership()
+	}
+	if v.Leader != old.Leader || v.Leading != old.Leading || v.Term != old.Term {
+		n.submit.LeaderChanged(v)
+		n.recordLeader(v)
+	}
+	if v.TakeoverAcked && (!old.TakeoverAcked || v.Term != old.Term) {
+		n.submit.TakeoverAcked()
+	}
+	if v.Leader != old.Leader && (v.Leader != n.cfg.ID || v.Leading) || v.Leading != old.Leading {
+		n.base.Events.Publish(api.Event{Leader: &api.LeaderEvent{Leader: v.Leader, Term: uint64(v.Term)}})
+	}
+}
+
+// recordLeader records who leads. A node that was elected leads from the end of its takeover on.
+func (n *loopObserver) recordLeader(v *replication.View) {
+	leader := v.Leader
+	if leader == n.cfg.ID && !v.Leading {
+		leader = ""
+	}
+	now := time.Now()
+	// The time without a leader begins at the last message of the old one, not when this node notices its absence.
+	if old, _, _ := n.base.Leaders.Present(); old != leader && old != "" {
+		for _, m := range n.raft.Members() {
+			if string(m.ID) == old && m.Heard && !m.Self {
+				n.base.Leaders.Record("", v.Term, now.Add(-m.LastHeard))
+			}
+		}
+	}
+	n.base.Leaders.Record(leader, v.Term, now)
+	if leader == n.cfg.ID {
+		n.base.Leaders.SetReason(v.Term, n.recorder.Cause())
+	}
+	n.base.Monitor.CheckNow()
+	n.peerStatus.Poll()
+}
+
+// Event counts or logs an event of the replication core.
+func (n *loopObserver) Event(e replication.Event) {
+	about := func(line *zerolog.Event) *zerolog.Event {
+		return line.Str("event", e.Kind.String()).Stringer("block", e.Ref)
+	}
+	switch e.Kind {
+	case replication.EventCommitted:
+		for _, at := range n.engine.Committed(e.Ref.Height) {
+			n.metrics.commit.Observe(time.Since(at).Seconds())
+		}
+	case replication.EventTip:
+	case replication.EventAppended:
+		n.followLog.appended()
+	case replication.EventCut:
+		about(n.log.Warn()).Msg("own chain cut back: these blocks were never committed")
+	case replication.EventSynced:
+		n.followLog.synced(e.Ref, e.CTerm, time.Now())
+	case replication.EventTakeover:
+		about(n.log.Info()).Uint64("term", uint64(e.CTerm)).Msg("takeover done, this node leads")
+	case replication.EventVoterChainSkipped:
+		about(n.log.Warn()).Msg(
+			"the blocks of a voter's chain do not come: this node takes over without them, as a majority allows")
+	case replication.EventNacked:
+		about(n.log.Error()).Str("leader", string(e.Peer)).
+			Msg("this node cannot reproduce the leader's block: it acknowledges nothing more in this term")
+	case replication.EventSnapshotInstalled:
+		about(n.log.Info()).Uint64("term", uint64(e.CTerm)).
+			Msg("snapshot installed: the own chain begins at a committed block")
+	case replication.EventPruned:
+		n.base.Installer.Pruned(e.Ref.Height, string(e.Peer))
+	case replication.EventRepaired:
+		about(n.log.Warn()).Uint64("term", uint64(e.CTerm)).
+			Msg("damaged blocks of the own chain are back, or a later leader's took their place")
+	case replication.EventAlarm:
+		n.base.Monitor.Alarm(health.AlarmReplication)
+		about(n.log.Error()).Msg(e.Detail)
+	}
+}
