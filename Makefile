@@ -91,8 +91,8 @@ deb: ## the Debian package, in dist/; NAME and MAIN (a main package) select anot
 ##@ Further parts of .ci/run
 
 mutation-test: gotest mutants ## with a rule switched off, a checker must name the broken invariant (FAULTS: packages)
-	@$(GOTEST) $(MUTANTS) -run Negative $(FAULTS)
-	@cd cmd/validator && $(GOTEST) -run Negative ./signstate
+	@$(GOTEST) $(MUTANTS) -run Mutation $(FAULTS)
+	@cd cmd/validator && $(GOTEST) -run Mutation ./signstate
 
 SIMPKGS := ./blockstore ./node/sim/protocol ./node/sim/judge ./node/sim/simulated ./raftify/raftifytest/...
 sim-test: gotest ## the fixed seeds of all simulators, all states of three nodes, a crash at each disk operation

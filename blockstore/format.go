@@ -120,11 +120,11 @@ func (k formats) check(f dirFormat) error {
 	case f.to > k.newest:
 		return fmt.Errorf(
 			"data directory has format %s, this program knows %s: install the newer program, or empty the "+
-				"directory and the node comes back as a newcomer", f, known)
+				"directory and the node comes back as a new member", f, known)
 	case f.from < k.oldest():
 		return fmt.Errorf(
 			"data directory has format %s, this program knows %s: run a program between the two first, or empty the "+
-				"directory and the node comes back as a newcomer", f, known)
+				"directory and the node comes back as a new member", f, known)
 	}
 	return nil
 }

@@ -20,7 +20,7 @@ const (
 	ImportNone ImportState = iota
 	// Importing means that the import is incomplete.
 	Importing
-	// ImportedJoins means that the chain was imported and must not be used to found a cluster.
+	// ImportedJoins means that the chain was imported and must not be used to form a cluster.
 	ImportedJoins
 )
 

@@ -10,7 +10,7 @@ import (
 
 // If Close releases the maintenance lock before the install is durable, a checkpoint or the next snapshot deletes the
 // new state.
-func TestNegativeInstallReleasesLockEarly(t *testing.T) {
+func TestMutationInstallReleasesLockEarly(t *testing.T) {
 	for _, name := range []string{"checkpoint", "next transfer"} {
 		s := beginInstall(t, func(o *Options) { o.faults = faults{faultReleaseEarly} })
 		result := make(chan error, 1)
@@ -39,7 +39,7 @@ func waitQueued(s *Store) {
 }
 
 // If the base is published late, readers report the deleted blocks as damaged or unknown.
-func TestNegativeBaseIsPublishedLate(t *testing.T) {
+func TestMutationBaseIsPublishedLate(t *testing.T) {
 	s := beginInstall(t, func(o *Options) { o.faults = faults{faultBaseLate} })
 	bad := errors.Join(s.wrongReads()...)
 	s.release()

@@ -19,11 +19,11 @@ func bridgeOptions(dir string) BridgeOptions {
 		Dir:  dir,
 		Link: Bridge{RPC: []string{"http://127.0.0.1:8545"}},
 		Bridge: &bridge.Deployment{
-			Bridge: ledger.BridgeConfig{
+			Bridge: ledger.Config{
 				Name: "eth", ChainID: 7, PayGas: 300_000,
-				Assets: []ledger.BridgeAsset{{Asset: "ETH", MinWithdraw: chain.NewAmount(1)}},
+				Assets: []ledger.Asset{{Asset: "ETH", MinWithdraw: chain.NewAmount(1)}},
 			},
-			Create: func(string, ledger.BridgeSets) (ethsig.Address, uint64, error) { return ethsig.Address{9}, 12, nil },
+			Create: func(string, ledger.Sets) (ethsig.Address, uint64, error) { return ethsig.Address{9}, 12, nil },
 		},
 	}
 }
@@ -41,9 +41,9 @@ func bridgeCluster(t *testing.T) string {
 func TestAddBridge(t *testing.T) {
 	dir := bridgeCluster(t)
 	opts := bridgeOptions(dir)
-	var sets ledger.BridgeSets
+	var sets ledger.Sets
 	contract := ethsig.Address{8}
-	deployment(&opts).Create = func(_ string, s ledger.BridgeSets) (ethsig.Address, uint64, error) {
+	deployment(&opts).Create = func(_ string, s ledger.Sets) (ethsig.Address, uint64, error) {
 		sets = s
 		contract[0]++
 		return contract, 12, nil
@@ -91,7 +91,7 @@ func TestAddBridge(t *testing.T) {
 
 	// A second bridge has the same keys.
 	deployment(&opts).Bridge.Name = "base"
-	deployment(&opts).Bridge.Assets = []ledger.BridgeAsset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}}
+	deployment(&opts).Bridge.Assets = []ledger.Asset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}}
 	before := sets
 	if _, err := baton.AddBridge(opts); err != nil {
 		t.Fatal(err)
@@ -153,7 +153,7 @@ func TestAddBridgeRefuses(t *testing.T) {
 		"no such directory": {func(o *BridgeOptions) { o.Dir = t.TempDir() }, "genesis"},
 	} {
 		opts := bridgeOptions(dir)
-		deployment(&opts).Create = func(string, ledger.BridgeSets) (ethsig.Address, uint64, error) {
+		deployment(&opts).Create = func(string, ledger.Sets) (ethsig.Address, uint64, error) {
 			t.Errorf("%s: a contract was created", name)
 			return ethsig.Address{}, 0, nil
 		}
@@ -163,7 +163,7 @@ func TestAddBridgeRefuses(t *testing.T) {
 		}
 	}
 	opts := bridgeOptions(dir)
-	deployment(&opts).Create = func(string, ledger.BridgeSets) (ethsig.Address, uint64, error) {
+	deployment(&opts).Create = func(string, ledger.Sets) (ethsig.Address, uint64, error) {
 		return ethsig.Address{}, 0, errors.New("no gas")
 	}
 	if _, err := baton.AddBridge(opts); err == nil || !strings.Contains(err.Error(), "no gas") {

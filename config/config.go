@@ -72,7 +72,8 @@ const (
 	RoleAPI = "api"
 	// RoleIndexer is the role of a replica that writes the chain into an SQL database. See [Index].
 	RoleIndexer = "indexer"
-	// RoleListener, RoleApprover and RoleSubmitter are the roles of package node/modules/bridge. They need Bridges and a key.
+	// RoleListener, RoleApprover and RoleSubmitter are the roles of package node/modules/bridge. They need Bridges and
+	// a key.
 	RoleListener  = "listener"
 	RoleApprover  = "approver"
 	RoleSubmitter = "submitter"
@@ -109,7 +110,7 @@ type Raftify struct {
 	ID string `json:"id"`
 	// MaxNodes is the largest number of nodes that the cluster may have.
 	MaxNodes int `json:"max_nodes"`
-	// Expect is the number of nodes that found the cluster: those with the smallest ids. It must be more than half of
+	// Expect is the number of nodes that form the cluster: those with the smallest ids. It must be more than half of
 	// PeerList.
 	Expect int `json:"expect"`
 	// Encrypt is the gossip key in hex (16, 24 or 32 bytes), or file:PATH of a file that has it. During a change of the

@@ -3,7 +3,7 @@
 //
 //   - config.json, one for each node: [Program.Load] reads it with viper, applies the environment and validates the
 //     result.
-//   - genesis.json, one for each chain: [LoadGenesis].
+//   - genesis.json, one for each chain: [Program.LoadGenesis].
 //   - Key files, one Ed25519 key each: [Program.LoadKey] and [WriteKey]. Gossip keys: [Config.GossipKeys].
 //
 // [Program.Open] reads all files of one node and checks them against each other. `baton run` and `baton config check`

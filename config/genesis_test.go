@@ -79,7 +79,8 @@ func TestLoadGenesisRefuses(t *testing.T) {
 		}
 	}
 	missing := filepath.Join(t.TempDir(), "none.json")
-	if _, err := baton.LoadGenesis(missing); !errors.Is(err, os.ErrNotExist) || !strings.Contains(err.Error(), missing) {
+	if _, err := baton.LoadGenesis(missing); !errors.Is(err, os.ErrNotExist) ||
+		!strings.Contains(err.Error(), missing) {
 		t.Errorf("missing file: %v", err)
 	}
 }

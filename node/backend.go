@@ -158,7 +158,7 @@ func (n *Node) selfStatus() api.NodeReport {
 		r.LeaderReason = reason
 	}
 	if r.Empty {
-		r.NoFounder = n.noFounder
+		r.NoBootstrap = n.noBootstrap
 		r.Permitted = n.permitted.Load()
 	}
 	return r
@@ -204,7 +204,7 @@ func (e *engineObserver) Finalized(b *block.Block) {
 }
 
 // checkCode tells the election at once whether this node can build the first block of another version: the chain
-// stands still meanwhile.
+// stalls meanwhile.
 func (e *engineObserver) checkCode() {
 	if st := e.finals.State(); st.LastSwitch() == st.Height() && st.Height() > 0 {
 		e.health.CheckNow()

@@ -58,7 +58,7 @@ func (c *Config) PermitBootstrap() error {
 			return err
 		}
 	}
-	if why := c.whyNoFounder(blockstore.ImportNone); why != "" {
+	if why := c.whyNoBootstrap(blockstore.ImportNone); why != "" {
 		return fmt.Errorf("%w: %s", ErrChainExists, why)
 	}
 	return c.writePermission()
@@ -82,8 +82,8 @@ func (c *Config) hasPermission() bool {
 	return err == nil
 }
 
-// whyNoFounder returns why the files of this node rule out a bootstrap, or "".
-func (c *Config) whyNoFounder(imported blockstore.ImportState) string {
+// whyNoBootstrap returns why the files of this node rule out a bootstrap, or "".
+func (c *Config) whyNoBootstrap(imported blockstore.ImportState) string {
 	switch {
 	case imported == blockstore.ImportedJoins:
 		return "its chain was imported"
@@ -97,7 +97,7 @@ func (c *Config) whyNoFounder(imported blockstore.ImportState) string {
 
 // Bootstrap implements server.Operator. The proposer stores the permission, and other nodes pass the request on to it.
 func (n *Node) Bootstrap(ctx context.Context) error {
-	view := n.peerStatus.Survey(ctx)
+	view := n.peerStatus.Collect(ctx)
 	if why := health.WhyNoBootstrap(&view); why != "" {
 		return api.Rejected(fmt.Sprintf("%v: %s", ErrChainExists, why))
 	}

@@ -21,8 +21,8 @@ func (c *testCluster) loseDisks() {
 	}
 }
 
-// founds reports whether a running node gets a configuration within many election timeouts.
-func (c *testCluster) founds() bool {
+// formsCluster reports whether a running node gets a configuration within many election timeouts.
+func (c *testCluster) formsCluster() bool {
 	<-time.After(time.Minute)
 	for _, n := range c.nodes {
 		if n != nil && n.Status().ConfigVersion > 0 {
@@ -32,14 +32,14 @@ func (c *testCluster) founds() bool {
 	return false
 }
 
-// beginsAgain starts the nodes of a chain after the loss of all disks, and reports whether they found a cluster.
+// beginsAgain starts the nodes of a chain after the loss of all disks, and reports whether they form a cluster.
 func beginsAgain(t *testing.T, size int, tune func(*Config)) (*testCluster, bool) {
 	t.Helper()
 	c, lead := running(t, size, tune)
 	c.pay(lead, 1)
 	c.loseDisks()
 	c.startAll()
-	return c, c.founds()
+	return c, c.formsCluster()
 }
 
 func TestAllDisksAreLost(t *testing.T) {
@@ -128,7 +128,7 @@ func strayPermission(t *testing.T, tune func(*Config)) bool {
 		t.Fatal(err)
 	}
 	c.startAll()
-	return c.founds()
+	return c.formsCluster()
 }
 
 func TestStrayPermission(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 
 // A node that starts with a copy of its newest run's directory takes part in a fork: with the node that was away it
 // signs other blocks at the heights that were committed.
-func TestCopyOfTheNewestRun_Negative(t *testing.T) {
+func TestCopyOfTheNewestRun_Mutation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, copied, away, committed := copyOfTheNewestRun(t)
 		c.cfgs[copied].mutant.rules = []string{anyDir}
@@ -35,7 +35,7 @@ func TestCopyOfTheNewestRun_Negative(t *testing.T) {
 	})
 }
 
-func TestAllDisksAreLost_Negative(t *testing.T) {
+func TestAllDisksAreLost_Mutation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if _, again := beginsAgain(t, 3, func(cfg *Config) { cfg.mutant.rules = []string{emptyIsNew} }); !again {
 			t.Error("the chain does not begin again, although it needs no permission")
@@ -43,7 +43,7 @@ func TestAllDisksAreLost_Negative(t *testing.T) {
 	})
 }
 
-func TestStrayPermission_Negative(t *testing.T) {
+func TestStrayPermission_Mutation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if !strayPermission(t, func(cfg *Config) { cfg.mutant.rules = []string{keepPermission} }) {
 			t.Error("the chain does not begin again, although the permission stays")

@@ -9,15 +9,28 @@
 // honest, and nobody restores old disks or runs a second cluster with the key (node/docs/SAFETY.md). The final
 // answer to a transaction never changes, on any node.
 //
+// # Supported packages
+//
+// Other programs may import these. All other packages of this module may change with every release.
+//
+//	cmd/cli             Main: a whole program for an application, with all modules
+//	cmd/cli/command     Main with a list of modules: cmd/cli/bridge, index, s3 and demo
+//	node/chain          what an application sees
+//	node/apptest        tests for an application
+//	node/modules/bridge/ledger   Withdraw, and the events of bridges
+//	node/client         the client of the HTTP API; node/api has its types and errors
+//	blockstore/block    blocks, transactions and their signatures
+//	node                a processor or a replica inside a program of your own; node/settings has its settings
+//	raftify             the leader election alone
+//
 // # Structure
 //
-//	client -> api -> submit -> execution -> replication -> blockstore
-//	                                            |
-//	                                         raftify elects the leader
+//	client -> server -> submit -> execution -> consensus -> blockstore
+//	                                               |
+//	                                            raftify elects the leader
 //
-// docs/ARCHITECTURE.md says which part owns which state. It follows a transaction, a takeover and a snapshot
-// install file by file, and has a table of where to find things. This package itself connects the parts, starts and
-// stops them, and carries out what the replication core wants (loop.go).
+// Package consensus is the core, on which the promise rests. This package connects the parts, and starts and stops
+// them. docs/ARCHITECTURE.md has the tree, and follows a transaction, a takeover and a snapshot install file by file.
 //
 // # Durable data
 //

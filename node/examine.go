@@ -48,9 +48,9 @@ func (n *Node) facts() *health.Facts {
 	f := &health.Facts{
 		Cluster: &c, Tip: v.Tip.Height, LeaderHeight: v.LeaderHeight, LoopAge: n.raft.LoopAge(),
 		OldestWait: n.submit.OldestWait(), Sync: s.Sync, Syncing: s.Syncing, StepDowns: n.uncommitted.Load(),
-		NoFounder: n.noFounder, NoCode: n.base.MissingCode() != nil, Links: map[string]health.Link{},
+		NoBootstrap: n.noBootstrap, NoCode: n.base.MissingCode() != nil, Links: map[string]health.Link{},
 	}
-	f.Founders = n.cfg.InitialMembers()
+	f.InitialMembers = n.cfg.InitialMembers()
 	if other := n.agent.Stranger(); other != nil {
 		f.Stranger = health.Name(other.ID, other.PeerAddr)
 	}

@@ -46,7 +46,7 @@ func (c *testCluster) importInto(i int, data []byte, finish bool) (base block.He
 }
 
 // A running node exports its whole chain, or the end of it with the state. A new node can start from such an archive
-// once the import is complete. It first joins without a vote, cannot found a cluster, and then becomes a voter.
+// once the import is complete. It first joins without a vote, cannot form a cluster, and then becomes a voter.
 func TestImportedNodeJoins(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")

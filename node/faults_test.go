@@ -251,7 +251,7 @@ func TestStoreFailureStopsTheNode(t *testing.T) {
 	})
 }
 
-// A node whose marker records an earlier membership never founds another cluster (R26).
+// A node whose marker records an earlier membership never forms another cluster (R26).
 func TestEmptyDirOfAMemberDoesNotBootstrap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
@@ -265,7 +265,7 @@ func TestEmptyDirOfAMemberDoesNotBootstrap(t *testing.T) {
 		c.start(0)
 		<-time.After(10 * c.cfgs[0].Raftify.Timings().MinElection)
 		if s := c.nodes[0].raft.Status(); s.Cfg.Version != (core.ConfigVersion{}) || c.nodes[0].Leading() {
-			t.Fatalf("a member with an empty directory founded a cluster: %+v", s.Cfg)
+			t.Fatalf("a member with an empty directory formed a cluster: %+v", s.Cfg)
 		}
 	})
 }

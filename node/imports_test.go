@@ -3,6 +3,7 @@ package node
 import (
 	"go/build"
 	"os"
+	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
@@ -33,5 +34,32 @@ func TestImportsRunDownwards(t *testing.T) {
 				t.Errorf("%s imports %s, which is not below it", name, path)
 			}
 		}
+	}
+}
+
+func goTool(t *testing.T, args ...string) string {
+	t.Helper()
+	out, err := exec.CommandContext(t.Context(), "go", args...).CombinedOutput()
+	if err != nil {
+		t.Fatalf("go %v: %v: %s", args, err, out)
+	}
+	return string(out)
+}
+
+// Nothing in node imports a module, but for the modules themselves and the simulator with its users.
+func TestNodeImportsNoModule(t *testing.T) {
+	exempt := regexp.MustCompile(`/node/(modules|sim|apptest)\b`)
+	for line := range strings.Lines(goTool(t, "list", "-f", `{{.ImportPath}} {{.Deps}}`, "./...", "../config")) {
+		pkg, deps, _ := strings.Cut(line, " ")
+		if !exempt.MatchString(pkg) && strings.Contains(deps, "/node/modules/") {
+			t.Errorf("%s imports a module", pkg)
+		}
+	}
+}
+
+// The first page that the author of an application reads stays short.
+func TestChainDocIsShort(t *testing.T) {
+	if lines := strings.Count(goTool(t, "doc", "./chain"), "\n"); lines > 200 {
+		t.Errorf("go doc ./node/chain has %d lines, at most 200", lines)
 	}
 }

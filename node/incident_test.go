@@ -257,7 +257,7 @@ func TestPauseAndHistory(t *testing.T) {
 		<-time.After(time.Second)
 		got := c.timeline(0)
 		for _, once := range []string{
-			"the cluster is founded by node1, node2", "paused until", "without a leader: node4 was lost: no heartbeat",
+			"the cluster is formed by node1, node2", "paused until", "without a leader: node4 was lost: no heartbeat",
 			"node4 loses its vote", "node4 answers again", "node4 becomes a voter", "node2 stops on request",
 		} {
 			if strings.Count(got, once) != 1 {

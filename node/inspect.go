@@ -49,7 +49,7 @@ func (p *peerHandler) Inspect(ctx context.Context, topic api.Topic) (any, error)
 	n := (*Node)(p)
 	switch topic {
 	case api.TopicCluster:
-		return n.peerStatus.Survey(ctx), nil
+		return n.peerStatus.Collect(ctx), nil
 	case api.TopicHistory:
 		return n.journal.Entries(), nil
 	case api.TopicCheckup:
@@ -136,7 +136,7 @@ func (c *Config) InspectPeers(ctx context.Context, topic api.Topic) ([]api.Inspe
 		}
 	}
 	cfg.Listen = "127.0.0.1:0"
-	link, err := peer.New(cfg, peer.NoopHandler{}, zerolog.Nop())
+	link, err := peer.New(cfg, peer.NoopHandler{}, zerolog.Nop()) //nolint:contextcheck // it runs until Close
 	if err != nil {
 		return nil, err
 	}

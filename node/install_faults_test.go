@@ -13,7 +13,7 @@ import (
 
 // With the rule disabled, a node that is elected during its own state transfer continues the transfer and writes no
 // checkpoint.
-func TestNegativeLeaderGoesOnWithItsTransfer(t *testing.T) {
+func TestMutationLeaderGoesOnWithItsTransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, func(cfg *Config) { cfg.State.CheckpointBlocks, cfg.Sync.Mode = 2, settings.ModeBlock })
 		ended := make(chan error, 1)

@@ -44,5 +44,5 @@ func (n *Node) UseNodeKey(wanted block.Key) (api.NodeKey, error) {
 	return now, nil
 }
 
-// Founded returns the term in which a recovery has founded this node's cluster, 0 for the first cluster of a chain.
-func (n *Node) Founded() uint64 { return uint64(recovery.FoundedIn(block.Hash(n.base.ClusterID()))) }
+// Formed returns the term in which a recovery has formed this node's cluster, 0 for the first cluster of a chain.
+func (n *Node) Formed() uint64 { return uint64(recovery.FormedIn(block.Hash(n.base.ClusterID()))) }

@@ -10,7 +10,7 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-func TestTwoMembersRemovedAtOnce_Negative(t *testing.T) {
+func TestTwoMembersRemovedAtOnce_Mutation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, voters := removeTwoAtOnce(t, api.MemberLeave, func(n *Node) { n.Break(checkEarly) })
 		if len(voters) != 1 {
@@ -19,7 +19,7 @@ func TestTwoMembersRemovedAtOnce_Negative(t *testing.T) {
 	})
 }
 
-func TestRemovedMemberReturnsWithItsDir_Negative(t *testing.T) {
+func TestRemovedMemberReturnsWithItsDir_Mutation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if addedAgain(t, false, func(n *Node) { n.Break(string(core.FaultVoterNeverJoins)) }) {
 			t.Error("node4 votes again without a Join")
@@ -27,7 +27,7 @@ func TestRemovedMemberReturnsWithItsDir_Negative(t *testing.T) {
 	})
 }
 
-func TestTwoRestoredMachines_Negative(t *testing.T) {
+func TestTwoRestoredMachines_Mutation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if !twoRestoredMachines(t, func(n *Node) { n.Break(string(core.FaultNoColdStart)) }) {
 			t.Error("the restored nodes sign no second block 2, although they do not wait")

@@ -55,7 +55,7 @@ func TestDatagramsLostOnOneLink(t *testing.T) {
 	}
 }
 
-// Without any datagram a cluster is founded, and replaces its leader.
+// Without any datagram a cluster is formed, and replaces its leader.
 func TestNoDatagramsAtAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
@@ -74,7 +74,7 @@ func TestNoDatagramsAtAll(t *testing.T) {
 }
 
 // A member gets another key while its messages take TCP. The connections of the old machine end.
-func TestReplacedKeyEndsDetours(t *testing.T) {
+func TestReplacedKeyEndsFallbacks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := running(t, 3, nil)
 		c.lead(0)

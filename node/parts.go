@@ -48,7 +48,7 @@ func (n *Node) makeParts() (err error) {
 	genesis := n.finals.Genesis().Hash()
 	n.oldBlocks = b.NewSyncClient(genesis, connectedPeers{n.link, n.members, cfg.Sync.Sources})
 	others := (*otherMembers)(n)
-	err = b.Connect(n.finals, base.Head{
+	err = b.Connect(n.finals, base.Role{
 		Node: n, Health: (*examination)(n), Follower: (*catchingUp)(n), Election: (*catchingUp)(n),
 		Members: n.client, Others: others, Blocks: n.oldBlocks,
 		States: b.NewSyncClient(genesis, others),
@@ -134,8 +134,8 @@ func (n *Node) makeElection() (err error) {
 	if err := n.loop.Open(loop, clock.Now()); err != nil {
 		return n.base.DirError(err)
 	}
-	n.noFounder = cfg.whyNoFounder(n.store.Import())
-	n.permitted.Store(n.noFounder == "" && cfg.hasPermission())
+	n.noBootstrap = cfg.whyNoBootstrap(n.store.Import())
+	n.permitted.Store(n.noBootstrap == "" && cfg.hasPermission())
 	n.peers = cluster.NewPeerList(cfg.Peer, n.storedPeers, n.link, n.log)
 	rcfg := cfg.Raftify
 	rcfg.ServiceAddr = cfg.Peer.Self().Addr

@@ -11,8 +11,9 @@ import (
 
 func withAnyCopy(n *Node) { n.submit.Break(submit.FaultAnyCopy) }
 
-// Without the rules for copies, a client receives 409 while a newer copy of its transaction is still on its way.
-func TestRejected409StaysOut_Negative(t *testing.T) {
+// Without the rules for forwarded transactions, a client receives 409 while a newer forwarded transaction of its
+// transaction is still on its way.
+func TestRejected409StaysOut_Mutation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if rejected, executed := executedAfter409(t, 6, withAnyCopy); executed == 0 {
 			t.Errorf("none of %d that were answered 409 was executed", rejected)
@@ -20,16 +21,17 @@ func TestRejected409StaysOut_Negative(t *testing.T) {
 	})
 }
 
-// Without the rules for copies, a leader executes a transaction that it received in an earlier leadership.
-func TestRejected422StaysOut_Negative(t *testing.T) {
+// Without the rules for forwarded transactions, a leader executes a transaction that it received in an earlier
+// leadership.
+func TestRejected422StaysOut_Mutation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if !executedAfter422(t, withAnyCopy) {
-			t.Error("the old copy was not executed")
+			t.Error("the old forwarding was not executed")
 		}
 	})
 }
 
-func TestLateClientPaysOnce_Negative(t *testing.T) {
+func TestLateClientPaysOnce_Mutation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if paid, err := payLate(t, func(cfg *Config) { cfg.mutant.rules = []string{goneIsBadNonce} }); paid != "14" {
 			t.Errorf("without the rule a payment of 7 gave the receiver %s: %v", paid, err)
@@ -39,7 +41,7 @@ func TestLateClientPaysOnce_Negative(t *testing.T) {
 
 func trustOwnClock(cfg *Config) { cfg.mutant.rules = []string{ownClock} }
 
-func TestLeaderWithWrongClock_Negative(t *testing.T) {
+func TestLeaderWithWrongClock_Mutation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if ahead := leadWithWrongClock(t, tenYears, trustOwnClock); ahead < tenYears/2 {
 			t.Errorf("without the rule the block is only %v ahead", ahead)
@@ -47,7 +49,7 @@ func TestLeaderWithWrongClock_Negative(t *testing.T) {
 	})
 }
 
-func TestGenesisInTheFuture_Negative(t *testing.T) {
+func TestGenesisInTheFuture_Mutation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if _, err := payBeforeGenesis(t, trustOwnClock); err != nil {
 			t.Errorf("without the rule no block of the future was signed: %v", err)

@@ -93,9 +93,9 @@ func TestRejected409StaysOut(t *testing.T) {
 	})
 }
 
-// executedAfter422 delays a copy of a transaction on its way to a leader. The next leader rejects the transaction. Then
-// the first leader leads again, the account receives money, and the copy arrives. The function reports whether the
-// transaction is executed.
+// executedAfter422 delays a forwarded transaction on its way to a leader. The next leader rejects the transaction. Then
+// the first leader leads again, the account receives money, and the forwarded transaction arrives. The function reports
+// whether the transaction is executed.
 func executedAfter422(t *testing.T, tune func(*Node)) bool {
 	t.Helper()
 	c := quickRejections(t, tune)

@@ -185,7 +185,7 @@ func TestStartRepairsWhatItNeeds(t *testing.T) {
 
 // A damaged state is never used, wherever the damage is. The node returns to an older stored state or to genesis and
 // executes the later blocks again.
-func TestDamagedStateIsMadeAnew(t *testing.T) {
+func TestDamagedStateIsRebuilt(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // With the rule off, the execution of a winner waits for signatures that only this winner could make.
-func TestNegativeSignsOnlyAfterTakeover(t *testing.T) {
+func TestMutationSignsOnlyAfterTakeover(t *testing.T) {
 	if takeOverUnsigned(t, func(n *Node) { n.Break(string(replication.FaultSignAfterTakeover)) }) {
 		t.Error("the takeover is complete")
 	}

@@ -33,7 +33,7 @@ type Config struct {
 	// AdvertiseAddr is this node's address, as host or host:port. Default: its entry in Peers.
 	AdvertiseAddr string
 
-	// Expect is the number of nodes that found the cluster at the very first start: those with the smallest ids. It
+	// Expect is the number of nodes that form the cluster at the very first start: those with the smallest ids. It
 	// must be more than half of Peers. If all of these nodes lose their directories and hear no cluster, they found a
 	// new one, see the package's documentation. Default: all.
 	Expect int

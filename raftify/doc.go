@@ -61,8 +61,8 @@
 // empty directory, one instance at a time. Without a majority of the voters' directories that cluster has no leader.
 //
 // If the [Config.Expect] first instances all start with empty directories, they bootstrap a new cluster: its register
-// is empty, and its tokens begin anew. They listen for one election timeout first, and do not bootstrap if a message of
-// the old cluster reaches any of them by then. If none does, because of a cut network or new addresses, and the old
+// is empty, and its tokens begin again. They listen for one election timeout first, and do not bootstrap if a message
+// of the old cluster reaches any of them by then. If none does, because of a cut network or new addresses, and the old
 // cluster still has a majority on other instances, two leaders are active. Both log an error when they meet, and
 // neither stops. So empty the directories one at a time, or else stop all instances of the old cluster first.
 //

@@ -66,7 +66,10 @@ func checkNames(part string, tests map[string]bool) (wrong []string) {
 // that these exist.
 func TestProtocolNamesExist(t *testing.T) {
 	var text []byte
-	for _, directory := range []string{"raftify", "node/chain", "node/modules/bridge", "node/admin/recovery", "node/consensus/keyring"} {
+	for _, directory := range []string{
+		"raftify", "node/chain", "node/modules/bridge", "node/admin/recovery",
+		"node/consensus/keyring",
+	} {
 		document, err := os.ReadFile(filepath.Join(repository, directory, "PROTOCOL.md"))
 		if err != nil {
 			t.Fatal(err)
@@ -94,7 +97,7 @@ func TestProtocolNamesExist(t *testing.T) {
 	}
 	for _, at := range starts {
 		part, _, _ := strings.Cut(string(text[at[0]:]), "\n\n")
-		labels := []string{"*Code:*", "*Tests:*", "*Negative:*"}
+		labels := []string{"*Code:*", "*Tests:*", "*Mutation:*"}
 		if at[4] >= 0 { // an invariant
 			part, _, _ = strings.Cut(part[1:], "\n- ")
 			labels = []string{"*Checker:*"}

@@ -110,8 +110,8 @@ type Rotation struct {
 	Grant
 	// From is the height of the block with the rotation. The new key signs that block and the later ones.
 	From Height `json:"from"`
-	// Founded is the term in which a recovery has founded the cluster that made the rotation, 0 for the first cluster.
-	Founded uint64 `json:"founded"`
+	// Formed is the term in which a recovery has formed the cluster that made the rotation, 0 for the first cluster.
+	Formed uint64 `json:"founded"`
 	// Acceptance is the new key's signature of all other fields and of the previous rotation. So the holder of an older
 	// key can change neither the height nor the earlier list.
 	Acceptance Signature `json:"acceptance"`
@@ -120,7 +120,7 @@ type Rotation struct {
 // Encode returns the bytes of a rotation, see doc.go.
 func (r *Rotation) Encode() []byte {
 	buf := append([]byte{rotationLayout}, r.PublicKey[:]...)
-	for _, n := range []uint64{r.Serial, uint64(r.From), r.Founded} {
+	for _, n := range []uint64{r.Serial, uint64(r.From), r.Formed} {
 		buf = binary.BigEndian.AppendUint64(buf, n)
 	}
 	return append(appendKeySignatures(buf, r.Signatures), r.Acceptance[:]...)
@@ -140,7 +140,7 @@ func DecodeRotations(data []byte) (list []Rotation, err error) {
 		x.PublicKey = Key(r.hash())
 		x.Serial = r.u64()
 		x.From = Height(r.u64())
-		x.Founded = r.u64()
+		x.Formed = r.u64()
 		x.Signatures = r.keySignatures(MaxRootKeys)
 		copy(x.Acceptance[:], r.take(SignatureBytes))
 		if r.err != nil {

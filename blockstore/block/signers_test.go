@@ -77,7 +77,7 @@ func TestBadRotations(t *testing.T) {
 		"to a root key":              rotation(s, 101, 20, 5, 2),
 		"at the same height":         rotation(s, 3, 10, 5, 2),
 		"moved to another height":    changed(func(r *Rotation) { r.From++ }),
-		"of another cluster":         changed(func(r *Rotation) { r.Founded++ }),
+		"of another cluster":         changed(func(r *Rotation) { r.Formed++ }),
 		"accepted after another one": rotation(rotated(t, firstSigners, 2, 9, 5, 101, 102), 3, 20, 5, 2),
 	} {
 		if got, err := s.Append(someGenesis, r); !errors.Is(err, ErrBadRotation) || len(got.Rotations) != 1 {

@@ -59,11 +59,11 @@ func (c *Cluster) AddBridge(
 		Dir:  dir,
 		Link: link,
 		Bridge: bridge.Deployment{
-			Bridge: ledger.BridgeConfig{
+			Bridge: ledger.Config{
 				Name: BridgeName, ChainID: contract.ChainID, PayGas: 300_000,
-				Assets: []ledger.BridgeAsset{{Asset: BridgeAsset, MinWithdraw: chain.NewAmount(1)}},
+				Assets: []ledger.Asset{{Asset: BridgeAsset, MinWithdraw: chain.NewAmount(1)}},
 			},
-			Create: func(_ string, sets ledger.BridgeSets) (ethsig.Address, uint64, error) {
+			Create: func(_ string, sets ledger.Sets) (ethsig.Address, uint64, error) {
 				contract.Contract, start, err = deployer.Deploy(ctx, sets)
 				return contract.Contract, start, err
 			},

@@ -200,7 +200,7 @@ func editConfig(cfg *config, peers []core.Peer, keys map[string]string) (next co
 	return next, election, nil
 }
 
-// setPeers writes the machines into the section raftify. Only all of them together may found a cluster.
+// setPeers writes the machines into the section raftify. Only all of them together may form a cluster.
 func setPeers(election map[string]any, peers []core.Peer) {
 	var list []string
 	for _, p := range peers {

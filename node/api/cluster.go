@@ -31,7 +31,7 @@ type Cluster struct {
 	// LeaderlessMs is for how long the node has had no leader, 0 while it has one.
 	LeaderlessMs int64 `json:"leaderless_ms,omitempty"`
 	// PausedUntil is the end of a pause of the automatic changes of the members, and RecoveredAt when a recovery
-	// founded the cluster. Both are in Unix milliseconds, and 0 if there is none.
+	// formed the cluster. Both are in Unix milliseconds, and 0 if there is none.
 	PausedUntil int64 `json:"paused_until,omitempty"`
 	RecoveredAt int64 `json:"recovered_at,omitempty"`
 }
@@ -82,9 +82,9 @@ type NodeReport struct {
 	// ConfigTerm and ConfigVersion identify the node's configuration: the term of its leader, and its version.
 	ConfigTerm    uint64 `json:"config_term,omitempty"`
 	ConfigVersion uint64 `json:"config_version,omitempty"`
-	// Empty is true before the node's data directory has joined a cluster. NoFounder is why it founds none, if so.
-	Empty     bool   `json:"empty,omitempty"`
-	NoFounder string `json:"no_founder,omitempty"`
+	// Empty is true before the node's data directory has joined a cluster. NoBootstrap is why it forms none, if so.
+	Empty       bool   `json:"empty,omitempty"`
+	NoBootstrap string `json:"no_founder,omitempty"`
 	// Permitted is true while the node has the permission to begin the chain.
 	Permitted bool `json:"permitted,omitempty"`
 	// Starting is true while the node does not vote because it has just started, and Stopping before it ends.

@@ -1,6 +1,6 @@
 // Package api has the JSON types and the errors of the HTTP API, the event stream and the admin socket. The server
-// (node/internal/server) and the client (node/client) share them. The package imports only blockstore's block and merkle
-// packages and the standard library, so that a client does not link a store.
+// (node/internal/server) and the client (node/client) share them. The package imports only blockstore's block and
+// merkle packages and the standard library, so that a client does not link a store.
 //
 // Users depend on the names of the fields: fields may be added but not renamed. Hashes, keys and signatures are
 // lower-case hex, amounts are decimal strings, and times are integers in Unix milliseconds.

@@ -72,7 +72,7 @@ func executeBuy(ctx *chain.Context, m buy) error {
 	if _, sold, err := ctx.Get([]byte("owner/" + m.Item)); err != nil || sold {
 		return errors.Join(err, fmt.Errorf("%s is sold", m.Item))
 	}
-	if err := ctx.Transfer(ctx.Sender(), chain.Purse("market", "till"), chain.NativeAsset, price); err != nil {
+	if err := ctx.Transfer(ctx.Sender(), chain.ModuleAccount("market", "till"), chain.NativeAsset, price); err != nil {
 		return err
 	}
 	if err := ctx.Emit("sold", map[string]any{"item": m.Item, "to": ctx.Sender(), "price": price}); err != nil {
@@ -149,7 +149,8 @@ func TestChain(t *testing.T) {
 		!strings.Contains(string(events[1].Fields), `"item":"book"`) {
 		t.Errorf("events %+v", events)
 	}
-	if got := c.Balance("ann", "native") + " " + c.BalanceOf(chain.Purse("market", "till"), "native"); got != "40 60" {
+	till := chain.ModuleAccount("market", "till")
+	if got := c.Balance("ann", "native") + " " + c.BalanceOf(till, "native"); got != "40 60" {
 		t.Errorf("ann and the till have %s", got)
 	}
 	if reason := c.Refused("bob", buy{"pen"}); reason != "pen is sold" {

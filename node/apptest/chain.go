@@ -207,7 +207,7 @@ func (c *Chain) Query(path string, answer any) error {
 // Balance returns the balance of an account.
 func (c *Chain) Balance(of, asset string) string { return c.BalanceOf(Account(of), asset) }
 
-// BalanceOf is Balance for an account without a name, such as a [chain.Purse].
+// BalanceOf is Balance for an account without a name, such as a [chain.ModuleAccount].
 func (c *Chain) BalanceOf(of chain.PublicKey, asset string) string {
 	c.t.Helper()
 	amount, err := c.Reader().Balance(of, asset)

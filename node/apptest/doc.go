@@ -12,10 +12,10 @@
 // [New] runs the application alone, with one block for each transaction. It executes each transaction several times,
 // also at another date and in other time zones. The test fails, and names the key, if the results differ: then the
 // application depends on a clock, on the machine's zone, on random numbers or on the order of a Go map, and its nodes
-// could not agree. Due work and migrations get the same check. It changes time.Local for a moment, which parallel tests
-// can see.
+// could not agree. Scheduled messages and migrations get the same check. It changes time.Local for a moment, which
+// parallel tests can see.
 //
-// The clock of such a chain is stalled until the test moves it. So a deadline can be tested to the millisecond:
+// The clock of such a chain does not advance until the test moves it. So a deadline can be tested to the millisecond:
 //
 //	end := c.Now().Add(time.Hour)
 //	c.Send("ann", house.Open{End: end})

@@ -12,7 +12,7 @@ import (
 )
 
 // Without U12 the client of the old node waits until it tries another node by itself.
-func TestSwitchIsQuick_Negative(t *testing.T) {
+func TestSwitchIsQuick_Mutation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, waited := switchBeside(t, "follows", func(c *Cluster) {
 			synctest.Wait()
@@ -25,7 +25,7 @@ func TestSwitchIsQuick_Negative(t *testing.T) {
 }
 
 // Without L3 a source that does not answer stops all clients.
-func TestLoadInCluster_Negative(t *testing.T) {
+func TestLoadInCluster_Mutation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		app := newOracle(t)
 		c := NewCluster(t, 1, app, Options{Virtual: true, Balances: Balances{"bob": {"native": 9}}})

@@ -124,7 +124,7 @@ func TestParallelMachines(t *testing.T) {
 		n, err1 := count(st.View("tally"), "n")
 		before, err2 := count(st.View("tally"), "before")
 		versions := st.Versions()
-		till, err3 := st.View("tally").Balance(chain.Purse("tally", "till"), "native")
+		till, err3 := st.View("tally").Balance(chain.ModuleAccount("tally", "till"), "native")
 		if err1 != nil || err2 != nil || err3 != nil {
 			t.Fatal(err1, err2, err3)
 		}

@@ -405,7 +405,8 @@ func (r *simRun) apply(b *block.Block) {
 	r.mu.Unlock()
 	for _, e := range events {
 		if e.Type == chain.EventDueFailed || e.Type == chain.EventDuePostponed {
-			r.checkReason(string(e.Fields), fmt.Sprintf("due work in block %d: %s", b.Header.Height, e.Fields))
+			r.checkReason(string(e.Fields), fmt.Sprintf("a scheduled message in block %d: %s", b.Header.Height,
+				e.Fields))
 		}
 	}
 	r.checkRule(next)

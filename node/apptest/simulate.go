@@ -61,7 +61,7 @@ const (
 // APPTEST_SEEDS=1-500 in the environment selects other runs, and APPTEST_STEPS=4,17 only some of their steps. A seed
 // fixes the steps, but not the order of goroutines: a failure that needs a narrow race may take several attempts. Do
 // not call Simulate in a bubble of testing/synctest. Fetch and Work must not use the network, not even a test server:
-// virtual time stands still while a connection is open. Embed the App in a type that replaces these methods.
+// virtual time stops while a connection is open. Embed the App in a type that replaces these methods.
 func Simulate(t *testing.T, app chain.App, check func(r chain.Reader) error, s ...Simulation) {
 	t.Helper()
 	if len(s) > 1 {

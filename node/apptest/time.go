@@ -20,9 +20,9 @@ func (c *Chain) Wait(d time.Duration) []block.Event {
 	return c.WaitUntil(c.Now().Add(d))
 }
 
-// WaitUntil sets the chain's clock to a later time. It does not wait itself. Due work and the steps of a migration are
-// executed at their times, up to and including t. WaitUntil returns their events. Work that fails does not fail the
-// test: it is logged, and has the event [chain.EventDueFailed] or [chain.EventDuePostponed].
+// WaitUntil sets the chain's clock to a later time. It does not wait itself. Scheduled messages and the steps of a
+// migration are executed at their times, up to and including t. WaitUntil returns their events. Work that fails does
+// not fail the test: it is logged, and has the event [chain.EventDueFailed] or [chain.EventDuePostponed].
 func (c *Chain) WaitUntil(t time.Time) (events []block.Event) {
 	c.t.Helper()
 	if t.Before(c.Now()) {

@@ -138,7 +138,7 @@ func failureOf(t *testing.T, app chain.App, o Options, test func(c *Chain)) stri
 	return f.text
 }
 
-func TestFaultsOfDueWorkAreNamed(t *testing.T) {
+func TestFaultsOfScheduledAreNamed(t *testing.T) {
 	app := newBank("1")
 	for how, want := range map[string]string{
 		"clock": `the key "now"`, "map": `the key "first"`, "zone": "time zone", "time": "timer 1",
@@ -223,8 +223,8 @@ func TestUndeterministicWorkIsPostponed(t *testing.T) {
 	}
 }
 
-// Due work can be replayed as any transaction can.
-func TestReplayOfDueWork(t *testing.T) {
+// A scheduled message can be replayed as any transaction can.
+func TestReplayOfScheduled(t *testing.T) {
 	app, file := newBank("1", chain.Every("* * * * *", interest{})), filepath.Join(t.TempDir(), "replay.json")
 	var effects []string
 	synctest.Test(t, func(t *testing.T) {

@@ -34,7 +34,7 @@ type payment struct {
 
 func newTally(version string, weight int) tally {
 	return tally{version: version, Handlers: chain.Handlers{chain.On("pay", func(ctx *chain.Context, m payment) error {
-		if err := ctx.Transfer(ctx.Sender(), chain.Purse("tally", "till"), "native", m.Amount); err != nil {
+		if err := ctx.Transfer(ctx.Sender(), chain.ModuleAccount("tally", "till"), "native", m.Amount); err != nil {
 			return err
 		}
 		n, err := count(ctx, "n")
@@ -169,7 +169,7 @@ func TestRollingUpgrade(t *testing.T) {
 		if err1 != nil || err2 != nil {
 			t.Fatal(err1, err2)
 		}
-		till, err := view.Balance(chain.Purse("tally", "till"), "native")
+		till, err := view.Balance(chain.ModuleAccount("tally", "till"), "native")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -27,7 +27,7 @@ func ParseAccount(text string) (PublicKey, error) {
 }
 
 // CheckOwner returns [ErrNoOwner] unless k is a usable Ed25519 key or the account of an external wallet. It finds about
-// half of all typing errors in a key. A [Purse] has no owner either.
+// half of all typing errors in a key. A [ModuleAccount] has no owner either.
 func (k PublicKey) CheckOwner() error {
 	_, wallet := k.EVMAddress()
 	switch padding := make([]byte, len(k)-ethsig.AddressBytes); {

@@ -23,7 +23,7 @@ func TestParseAccount(t *testing.T) {
 	}
 	for _, text := range []string{
 		"0x" + strings.Repeat("0", 40), "01" + strings.Repeat("0", 62), address + zeros, strings.Repeat("ab", 32),
-		Purse("shop", "escrow").String(),
+		ModuleAccount("shop", "escrow").String(),
 	} {
 		if got, err := ParseAccount(text); err != nil || !errors.Is(got.CheckOwner(), ErrNoOwner) {
 			t.Errorf("%s has an owner: %v", text, err)

@@ -90,8 +90,8 @@ type Context struct {
 	dueMs   int64 // see Due
 }
 
-// Sender returns the account that signed the transaction. In Genesis and in migrations it is zero. In due work it is
-// the Sender of the call of [Context.At], and zero for [Every].
+// Sender returns the account that signed the transaction. In Genesis and in migrations it is zero. In a scheduled
+// message it is the Sender of the call of [Context.At], and zero for [Every].
 func (c *Context) Sender() PublicKey {
 	if c.tx == nil {
 		return PublicKey{}
@@ -113,7 +113,7 @@ func (c *Context) Height() block.Height { return c.height }
 
 // TimeMs returns the time of the new block in Unix milliseconds. It is never below the parent's, and may be equal.
 // A minority of wrong clocks cannot move it ahead by more than 5 s. It can be behind, and it does not advance without
-// transactions or due work. Rule T5 of raftify/PROTOCOL.md has the promise for deadlines.
+// transactions or scheduled messages. Rule T5 of raftify/PROTOCOL.md has the promise for deadlines.
 func (c *Context) TimeMs() int64 { return c.timeMs }
 
 // Time is [Context.TimeMs] as a time in UTC. Use it instead of time.UnixMilli, whose result is in the machine's zone.

@@ -62,7 +62,7 @@ func (c *Context) pay(event string, from, to PublicKey, asset string, amount Amo
 	}
 	c.overlay.enter()
 	var err error
-	if c.tx != nil && c.dueMs == 0 { // due work and migrations cannot be sent again later
+	if c.tx != nil && c.dueMs == 0 { // scheduled messages and migrations cannot be sent again later
 		err = c.checkAsset(Module.CheckTransfer, asset)
 	}
 	if err == nil {
@@ -105,10 +105,10 @@ func (c *Context) Burn(from PublicKey, asset string, amount Amount) error {
 	return err
 }
 
-// Purse returns an account that nobody can sign for, because its key is no point of the curve. Only the App moves what
-// it holds. Use one for an escrow, fees or a treasury. The same names always give the same account, and others another
-// one.
-func Purse(app, name string) PublicKey {
+// ModuleAccount returns an account that nobody can sign for, because its key is no point of the curve. Only the App
+// moves what it holds. Use one for an escrow, fees or a treasury. The same names always give the same account, and
+// others another one.
+func ModuleAccount(app, name string) PublicKey {
 	const domain = "baton/purse/v1\n"
 	text := append([]byte(domain), app...)
 	text = append(text, 0) // names of Apps have no zero byte

@@ -27,7 +27,7 @@ type BuildSpec struct {
 	// key, which signs the [LoadAnswers] of the block. Without it, a transaction that calls Load is rejected.
 	Answers map[block.Hash][]Answer
 	Key     ed25519.PrivateKey
-	// DueFailed, if not nil, is called for due work that fails or is postponed. work names it for people.
+	// DueFailed, if not nil, is called for a scheduled message that fails or is postponed. work names it for people.
 	DueFailed func(work string, fault *TxError)
 }
 
@@ -66,8 +66,8 @@ type TxResult struct {
 // it, and a result for each candidate. If none is included, the block is nil and the state is parent. The first
 // candidate that does not fit closes the block, so that smaller ones cannot delay it forever.
 //
-// Build adds the transactions for due work itself, before those of clients (PROTOCOL W1). So there may be a block
-// without candidates. These transactions do not count for the limits of spec.
+// Build adds the transactions for scheduled messages itself, before those of clients (PROTOCOL W1). So there may be a
+// block without candidates. These transactions do not count for the limits of spec.
 //
 // An error comes from the node store, or is [ErrNoCode], or reports an invalid spec. Then there are no results.
 func (e *Executor) Build(
@@ -140,7 +140,7 @@ type blockBuilder struct {
 	execution *execution
 	spec      BuildSpec
 	left      remaining
-	format    remaining // the room that the block format leaves after the due work; it bounds left
+	format    remaining // the room that the block format leaves after the scheduled messages; it bounds left
 	txs       []*block.Tx
 	closed    bool
 }

@@ -40,11 +40,11 @@ func TestSchedule(t *testing.T) {
 }
 
 func FuzzStoredWork(f *testing.F) {
-	f.Add((&work{dueMs: 1, spec: "* * * * *", message: []byte("{}")}).encode())
+	f.Add((&scheduledMessage{dueMs: 1, spec: "* * * * *", message: []byte("{}")}).encode())
 	f.Add((&MigrationProgress{Names: []string{"a"}}).encode())
 	f.Add([]byte("*/5 1-3 1,2 * 0"))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		if w, err := decodeWork(1, data); err == nil && string(w.encode()) != string(data) {
+		if w, err := decodeScheduled(1, data); err == nil && string(w.encode()) != string(data) {
 			t.Errorf("work %x is encoded as %x", data, w.encode())
 		}
 		p, err := readMigration(func([]byte) ([]byte, bool, error) { return data, true, nil })

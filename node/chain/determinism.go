@@ -118,8 +118,9 @@ func (r *Recording) Compare(other *Recording) *NondeterminismError {
 	return nil
 }
 
-// DifferingWork returns all transactions with due work that have other changes in another recording of the same block.
-func (r *Recording) DifferingWork(other *Recording) (txs []block.Hash) {
+// DifferingScheduled returns all transactions of scheduled messages that have other changes in another recording of the
+// same block.
+func (r *Recording) DifferingScheduled(other *Recording) (txs []block.Hash) {
 	for i := range min(len(r.txs), len(other.txs)) {
 		if a := &r.txs[i]; a.due && !maps.EqualFunc(a.changes, other.txs[i].changes, bytes.Equal) {
 			txs = append(txs, a.hash)
@@ -144,7 +145,7 @@ func describeKey(key string) string {
 		return "the supply of " + key[len(supplyPrefix):]
 	case strings.HasPrefix(key, keyEvents):
 		return "event " + key[len(keyEvents):]
-	case strings.HasPrefix(key, keyWorkPrefix), strings.HasPrefix(key, keyQueuePrefix):
+	case strings.HasPrefix(key, keyScheduledPrefix), strings.HasPrefix(key, keyQueuePrefix):
 		return fmt.Sprintf("the work of At with the timer %d", timerOfKey(key))
 	case strings.HasPrefix(key, appPrefix):
 		_, own, _ := strings.Cut(key, "\x00")

@@ -19,7 +19,7 @@
 //	}
 //
 //	func buy(ctx *chain.Context, m Buy) error {
-//		if err := ctx.Transfer(ctx.Sender(), chain.Purse("shop", "till"), "native", m.Price); err != nil {
+//		if err := ctx.Transfer(ctx.Sender(), chain.ModuleAccount("shop", "till"), "native", m.Price); err != nil {
 //			return err
 //		}
 //		return ctx.Set([]byte("owner/"+m.Item), []byte(ctx.Sender().String()))
@@ -28,8 +28,8 @@
 //	wanted                                     use
 //	typed state, indexes, pages                [Map], [Index], [Value], [Counter]
 //	state as bytes, in byte order              [Context] Get, Set, Delete, Range, RangeBack
-//	assets; an escrow or a treasury            [Context] Balance, Supply, Transfer, Mint, Burn; [Purse]
-//	work at a time                             [Context.At] and [Every], with [OnTime]
+//	assets; an escrow or a treasury            [Context] Balance, Supply, Transfer, Mint, Burn; [ModuleAccount]
+//	scheduled messages                             [Context.At] and [Every], with [OnTime]
 //	another form of the state in a new version [Migrator]; for many entries [ConvertedMap], [MovedMap], [Migration]
 //	what happened, for clients                 [Context] Emit: receipts, and GET /v1/events?type=…&account=…
 //	settings in the genesis file               [Genesis.AppFields] with [ReadFields]

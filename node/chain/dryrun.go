@@ -31,7 +31,7 @@ type BalanceChange struct {
 // without any signature counts as signed by all keys of its account. A refusal is a [*TxError]. Other errors are
 // [ErrNoCode], those of ctx and those of the node store. When ctx ends, DryRun ends with the next access to the state.
 //
-// Due work is not executed first, and a transaction that calls [Context.Load] is rejected.
+// Scheduled messages are not executed first, and a transaction that calls [Context.Load] is rejected.
 func (e *Executor) DryRun(ctx context.Context, s *State, raw *block.Tx, nowMs int64) (*DryRun, error) {
 	tx, err := e.parseForDryRun(s, raw)
 	if err != nil {

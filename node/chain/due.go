@@ -14,12 +14,12 @@ import (
 	"github.com/baton-ha/baton/node/internal/codec"
 )
 
-// RunDue is the type of the message that executes the first due work. It is alone in its transaction, whose account is
-// [Timekeeper]. Only [Executor.Build] makes it.
+// RunDue is the type of the message that executes the first scheduled message. It is alone in its transaction, whose
+// account is [Timekeeper]. Only [Executor.Build] makes it.
 const RunDue = "run_due"
 
-// The types of the events about due work. Their fields are timer, due (Unix milliseconds), reason, and except for a
-// step of a migration, message.
+// The types of the events about scheduled messages. Their fields are timer, due (Unix milliseconds), reason, and except
+// for a step of a migration, message.
 const (
 	// EventDueFailed means that the message had no effect, and is not repeated.
 	EventDueFailed = "due.failed"
@@ -27,9 +27,9 @@ const (
 	EventDuePostponed = "due.postponed"
 )
 
-// No further due work begins in a block that has reached one of these bounds (PROTOCOL W2).
+// No further scheduled message begins in a block that has reached one of these bounds (PROTOCOL W2).
 const (
-	maxDueWork       = 256
+	maxScheduled     = 256
 	maxDueAccesses   = 10_000
 	maxDueEventBytes = 1 << 20
 )
@@ -44,7 +44,7 @@ const (
 
 // Timekeeper returns the account of the transactions with [RunDue]. Its key is no secret: the state decides whether
 // such a transaction is valid, the account can send nothing else, and no node takes one from a client (PROTOCOL W4).
-// With an account of its own, due work uses no nonce that an operator may have signed.
+// With an account of its own, a scheduled message uses no nonce that an operator may have signed.
 func Timekeeper() PublicKey { return PublicKey(timekeeperKey()[ed25519.SeedSize:]) }
 
 func timekeeperKey() ed25519.PrivateKey {
@@ -81,7 +81,7 @@ func (t *Tx) runsDue() bool {
 	return ok
 }
 
-// dueProgress is the due work that a block has so far.
+// dueProgress counts the scheduled messages that a block has so far.
 type dueProgress struct {
 	count    int
 	accesses int
@@ -91,14 +91,14 @@ type dueProgress struct {
 
 // nextDue returns the work that has to be the next transaction, nil if there is none. Work that the block itself
 // schedules is due after the block's time.
-func (ex *execution) nextDue() (*work, error) {
+func (ex *execution) nextDue() (*scheduledMessage, error) {
 	d, p := &ex.due, ex.parent.params
 	switch {
 	case p.dueMs == 0, p.dueMs > ex.timeMs, d.over:
 		return nil, nil
 	case ex.initiated, p.switchFrom != "" && ex.included == 0: // PROTOCOL U5, U6
 		return nil, nil
-	case d.count >= maxDueWork || d.accesses >= maxDueAccesses || ex.overlay.eventBytes >= maxDueEventBytes:
+	case d.count >= maxScheduled || d.accesses >= maxDueAccesses || ex.overlay.eventBytes >= maxDueEventBytes:
 		return nil, nil
 	}
 	from := d.last
@@ -115,10 +115,10 @@ func (ex *execution) nextDue() (*work, error) {
 	if d.over = first == 0; d.over {
 		return nil, nil
 	}
-	return ex.overlay.work(first)
+	return ex.overlay.scheduled(first)
 }
 
-// checkDue is the part of check that is about due work.
+// checkDue is the part of check that is about scheduled messages.
 func (ex *execution) checkDue(tx *Tx) (TxOutcome, *TxError, error) {
 	if tx.runsDue() != (tx.sender == ex.timekeeper) {
 		return OutcomeRejected, txErrorf(Rejected, "only the timekeeper sends %s, and nothing else", RunDue), nil
@@ -164,7 +164,7 @@ func (m *dueMessage) execute(r *execution, ctx *Context) error {
 }
 
 // run executes work, in the transaction of ctx.
-func (ex *execution) run(ctx *Context, w *work) error {
+func (ex *execution) run(ctx *Context, w *scheduledMessage) error {
 	own := *ctx
 	if w.migrates() {
 		own.tx = nil
@@ -174,7 +174,7 @@ func (ex *execution) run(ctx *Context, w *work) error {
 	if err := ex.retire(*w); err != nil {
 		return err
 	}
-	m, err := ex.code.decodeWork(w.message)
+	m, err := ex.code.decodeScheduled(w.message)
 	if err != nil {
 		return fmt.Errorf("version %s cannot decode it: %w", ex.code.app.CodeVersion(), err)
 	}
@@ -186,17 +186,17 @@ func (ex *execution) run(ctx *Context, w *work) error {
 }
 
 // retire removes work from the queue. Recurring work enters it again.
-func (ex *execution) retire(w work) error {
-	if err := ex.overlay.removeWork(&w); err != nil || w.spec == "" {
+func (ex *execution) retire(w scheduledMessage) error {
+	if err := ex.overlay.removeScheduled(&w); err != nil || w.spec == "" {
 		return err
 	}
 	w.recurAfter(w.dueMs)
-	return ex.overlay.putWork(&w)
+	return ex.overlay.putScheduled(&w)
 }
 
 // recordFailure verifies that work fails, and leaves only the event of that. It postpones the work if an upgrade may be
 // the reason (PROTOCOL W3).
-func (ex *execution) recordFailure(ctx *Context, w *work, reason string) error {
+func (ex *execution) recordFailure(ctx *Context, w *scheduledMessage, reason string) error {
 	fault, err := ex.attempt(func() (*TxError, error) { return asFault(ex.run(ctx, w)), ex.overlay.err })
 	if err != nil {
 		return err
@@ -223,7 +223,7 @@ func (ex *execution) recordFailure(ctx *Context, w *work, reason string) error {
 }
 
 // postpone moves work to a later time. Nothing is lost, and a corrected program can execute it then.
-func (ex *execution) postpone(ctx *Context, w *work, reason string) error {
+func (ex *execution) postpone(ctx *Context, w *scheduledMessage, reason string) error {
 	later := *w
 	delay := firstPostponement << w.postponed
 	if delay < longestPostponement {
@@ -238,7 +238,7 @@ func (ex *execution) postpone(ctx *Context, w *work, reason string) error {
 	event := w.event(reason)
 	event.Until = later.queuedMs
 	ctx.emitOwn(EventDuePostponed, event)
-	return errors.Join(ex.overlay.removeWork(w), ex.overlay.putWork(&later))
+	return errors.Join(ex.overlay.removeScheduled(w), ex.overlay.putScheduled(&later))
 }
 
 type dueEvent struct {
@@ -249,7 +249,7 @@ type dueEvent struct {
 	Reason  string          `json:"reason"`
 }
 
-func (w *work) event(reason string) dueEvent {
+func (w *scheduledMessage) event(reason string) dueEvent {
 	return dueEvent{Timer: w.timer, Due: w.dueMs, Message: w.message, Reason: reason}
 }
 
@@ -287,14 +287,15 @@ func (b *blockBuilder) addDue() error {
 		if w == nil {
 			return err
 		}
-		if err := b.addWork(w); err != nil {
+		if err := b.addScheduled(w); err != nil {
 			return err
 		}
 	}
 }
 
-// addWork adds the transaction that executes work, or else the one with its failure, or else the one that postpones it.
-func (b *blockBuilder) addWork(w *work) error {
+// addScheduled adds the transaction that executes work, or else the one with its failure, or else the one that
+// postpones it.
+func (b *blockBuilder) addScheduled(w *scheduledMessage) error {
 	fault, refused, err := b.tryDue(dueMessage{Timer: w.timer})
 	if fault == nil || err != nil {
 		return err

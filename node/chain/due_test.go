@@ -235,7 +235,7 @@ func (l *timeline) accepts(d time.Duration, txs ...*block.Tx) bool {
 	return errors.Is(err, ErrRootMismatch)
 }
 
-func TestDueWorkRunsInOrder(t *testing.T) {
+func TestScheduledRunsInOrder(t *testing.T) {
 	l := newTimeline(t, newDiary("a"))
 	l.send(plan{In: 20, Text: "c"}, plan{In: 10, Text: "a"}, plan{In: 20, Text: "sender"}, plan{In: 10, Text: "b"},
 		plan{In: 21, Text: "late"})
@@ -245,7 +245,7 @@ func TestDueWorkRunsInOrder(t *testing.T) {
 	if b, _ := l.after(9 * time.Millisecond); b != nil {
 		t.Fatal("a block before the time")
 	}
-	l.spec.MaxTxs = 1 // due work does not take the room of clients
+	l.spec.MaxTxs = 1 // a scheduled message does not take the room of clients
 	b, results := l.after(11*time.Millisecond, l.tx(plan{Text: "now"}))
 	if len(b.Txs) != 5 || results[0].Outcome != OutcomeIncluded || results[0].Index != 4 {
 		t.Errorf("%d transactions, %+v", len(b.Txs), results)
@@ -284,8 +284,8 @@ func TestStop(t *testing.T) {
 	}
 }
 
-func TestDueWorkIsBounded(t *testing.T) {
-	for text, want := range map[string][]int{"light": {maxDueWork, maxDueWork, 88}, "heavy": {3, 3, 1}} {
+func TestScheduledIsBounded(t *testing.T) {
+	for text, want := range map[string][]int{"light": {maxScheduled, maxScheduled, 88}, "heavy": {3, 3, 1}} {
 		l := newTimeline(t, newDiary("a"))
 		l.send(plan{In: 1, Text: text, Count: uint64(want[0] + want[1] + want[2])})
 		var got []int
@@ -303,7 +303,7 @@ func TestDueWorkIsBounded(t *testing.T) {
 }
 
 // Work that fails in any way leaves one event and nothing else, and the work after it is executed.
-func TestFailureOfDueWorkIsAnEvent(t *testing.T) {
+func TestFailureOfScheduledIsAnEvent(t *testing.T) {
 	for text, reason := range map[string]string{
 		"bad error": "it is", "bad silence": "without a text", "bad panic": "panicked: it is bad",
 		"bad exit": "ended its goroutine", "bad loop": "accesses the state more than",
@@ -364,7 +364,7 @@ func wrongBlocks(l *timeline) map[string]func() bool {
 	}
 }
 
-func TestFollowersVerifyDueWork(t *testing.T) {
+func TestFollowersVerifyScheduled(t *testing.T) {
 	l := newTimeline(t, newDiary("a"))
 	for name, accepted := range wrongBlocks(l) {
 		if accepted() {
@@ -376,7 +376,7 @@ func TestFollowersVerifyDueWork(t *testing.T) {
 	}
 }
 
-func TestClientsCannotSendDueWork(t *testing.T) {
+func TestClientsCannotSendScheduled(t *testing.T) {
 	l := newTimeline(t, newDiary("a"))
 	if _, err := l.leader.Parse(l.user.messages(0, 0, `{"type":"note","text":"a"}`)); err == nil {
 		t.Error("a message of OnTime is accepted")
@@ -405,11 +405,11 @@ func TestAtRefuses(t *testing.T) {
 		UpgradeMessage{Type: CancelUpgrade},
 		map[string]string{"type": "note"},
 	} {
-		if _, err := ctx.At(ctx.Time(), m); !errors.Is(err, ErrBadWork) {
+		if _, err := ctx.At(ctx.Time(), m); !errors.Is(err, ErrBadSchedule) {
 			t.Errorf("%T: %v", m, err)
 		}
 	}
-	if _, err := ctx.At(time.Unix(1<<50, 0), note{}); !errors.Is(err, ErrBadWork) || ex.overlay.queueChanged {
+	if _, err := ctx.At(time.Unix(1<<50, 0), note{}); !errors.Is(err, ErrBadSchedule) || ex.overlay.queueChanged {
 		t.Errorf("a time far away: %v", err)
 	}
 }
@@ -463,7 +463,7 @@ func TestBadDeclarationsOfWork(t *testing.T) {
 func TestTimeOfAMessageIsInUTC(t *testing.T) {
 	type deadline struct{ End time.Time }
 	code := &appCode{app: newDiary("a", On[deadline]("deadline", nil)), dueTypes: []string{"deadline"}}
-	m, err := code.decodeWork([]byte(`{"type":"deadline","End":"2026-03-29T01:30:00+01:00"}`))
+	m, err := code.decodeScheduled([]byte(`{"type":"deadline","End":"2026-03-29T01:30:00+01:00"}`))
 	if want := (deadline{time.Date(2026, 3, 29, 0, 30, 0, 0, time.UTC)}); err != nil || m.Value != want {
 		t.Errorf("%v, %v", m.Value, err)
 	}

@@ -98,7 +98,7 @@ func (c *appCode) readDeclarations() error {
 			return fmt.Errorf("message type %q is empty or appears twice", typ)
 		}
 	}
-	return c.readWork()
+	return c.readSchedules()
 }
 
 // codeFor returns the App of a chain version, nil if there is none.

@@ -9,7 +9,7 @@ import (
 )
 
 // Each of these transactions is accepted when its rule is switched off.
-func TestNegativeTransactions(t *testing.T) {
+func TestMutationTransactions(t *testing.T) {
 	ws := newWallets(2)
 	for _, c := range []struct {
 		rule Fault
@@ -38,7 +38,7 @@ func TestNegativeTransactions(t *testing.T) {
 }
 
 // Without its rule, each of these blocks of a switch is accepted.
-func TestNegativeUpgrades(t *testing.T) {
+func TestMutationUpgrades(t *testing.T) {
 	ws := newWallets(1)
 	proposed := func(e *Executor) *State {
 		_, s, err := e.Genesis(nil)
@@ -87,7 +87,7 @@ func TestNegativeUpgrades(t *testing.T) {
 	}
 }
 
-func TestNegativeKeys(t *testing.T) {
+func TestMutationKeys(t *testing.T) {
 	ws := newWallets(2)
 	for rule, tx := range map[Fault]func(e *Executor, s *State) *Tx{
 		FaultAnyGrant: func(e *Executor, s *State) *Tx { return rotationTo(t, e, s, ws[0], ws[1], 0, 1) },
@@ -108,7 +108,7 @@ func TestNegativeKeys(t *testing.T) {
 }
 
 // Without its rule, a follower accepts each of these blocks. TestForgedLoadsAreRefused shows the opposite.
-func TestNegativeLoads(t *testing.T) {
+func TestMutationLoads(t *testing.T) {
 	ws := newWallets(1)
 	blocks := forgedLoads(t, ws)
 	for name, rule := range map[string]Fault{
@@ -123,7 +123,7 @@ func TestNegativeLoads(t *testing.T) {
 	}
 }
 
-func TestNegativeDueWork(t *testing.T) {
+func TestMutationScheduled(t *testing.T) {
 	for name, rule := range map[string]Fault{
 		"client first": FaultClientFirst, "second first": FaultAnyTimer, "false failure": FaultFalseFailure,
 		"other account": FaultAnyTimekeeper, "other message": FaultAnyTimekeeper,
@@ -137,8 +137,8 @@ func TestNegativeDueWork(t *testing.T) {
 
 	l := newTimeline(t, newDiary("a"))
 	l.leader.Break(FaultUnboundedDue)
-	l.send(plan{In: 1, Text: "a", Count: maxDueWork + 1})
-	if b, _, _ := mustBuild(t, l.leader, l.state); len(b.Txs) <= maxDueWork || l.accepts(time.Second, b.Txs...) {
+	l.send(plan{In: 1, Text: "a", Count: maxScheduled + 1})
+	if b, _, _ := mustBuild(t, l.leader, l.state); len(b.Txs) <= maxScheduled || l.accepts(time.Second, b.Txs...) {
 		t.Errorf("%s: a block with %d transactions, or a follower accepts it", FaultUnboundedDue, len(b.Txs))
 	}
 
@@ -149,7 +149,7 @@ func TestNegativeDueWork(t *testing.T) {
 	}
 }
 
-func TestNegativeMigration(t *testing.T) {
+func TestMutationMigration(t *testing.T) {
 	l := stuckMigration(t)
 	l.leader.Break(FaultDropMigration)
 	l.follower.Break(FaultDropMigration)
@@ -158,7 +158,7 @@ func TestNegativeMigration(t *testing.T) {
 	}
 }
 
-func TestNegativeIndex(t *testing.T) {
+func TestMutationIndex(t *testing.T) {
 	m, ctx := newItemMaps(), newContext()
 	ctx.overlay.code = &appCode{faults: []Fault{FaultStaleIndex}}
 	must(t, m.items.Set(ctx, itemKey{}, item{"a", 1}))

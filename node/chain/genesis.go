@@ -272,7 +272,8 @@ func (g *Genesis) Validate() error {
 	}
 	for _, f := range []struct{ field, value string }{{"chain_id", g.ChainID}, {"chain_version", g.ChainVersion}} {
 		if !codec.ValidName(f.value) {
-			report("%s: %s is not 1 to %d of the characters A-Z a-z 0-9 . _ : / -", f.field, codec.Quoted([]byte(f.value)),
+			report("%s: %s is not 1 to %d of the characters A-Z a-z 0-9 . _ : / -", f.field,
+				codec.Quoted([]byte(f.value)),
 				codec.MaxNameBytes)
 		}
 	}

@@ -124,8 +124,8 @@ func TestLoad(t *testing.T) {
 	}
 }
 
-// A rehearsal finds the answers although the new version has other due work than the block.
-func TestRehearsalOfLoadAfterDueWork(t *testing.T) {
+// A rehearsal finds the answers although the new version has other scheduled message than the block.
+func TestRehearsalOfLoadAfterScheduled(t *testing.T) {
 	ws := newWallets(1)
 	e, s := newChain(t, testGenesis(ws), newLoading())
 	b, _ := buildLoading(t, e, s, 0, asking(ws[0], "a"))

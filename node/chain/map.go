@@ -19,8 +19,8 @@ var (
 	// ErrMapChanged is returned by the methods of a [Map] whose name was used with another type of key or with other
 	// indexes. The new version needs a [MovedMap].
 	ErrMapChanged = errors.New("the map is stored in another form")
-	// ErrBadSpan is returned for a [Span] whose values do not fit the fields of the key, and for a cursor that no page has
-	// returned.
+	// ErrBadSpan is returned for a [Span] whose values do not fit the fields of the key, and for a cursor that no page
+	// has returned.
 	ErrBadSpan = errors.New("bad span")
 	// ErrMoving is returned by Range and Page of a [MovedMap] and of its indexes, while the order is not known yet.
 	ErrMoving = errors.New("the entries are being migrated, and have no order yet: try again later")

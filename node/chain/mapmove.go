@@ -232,20 +232,21 @@ func (m *move[OldK, OldV, K, V]) all(r Reader) (entries []Entry[K, V], err error
 }
 
 func (m *move[OldK, OldV, K, V]) migration() Handler {
-	return Migration(m.to.name, m.from.prefix, codec.PrefixEnd(m.from.prefix), func(ctx *Context, stored, text []byte) error {
-		old, err := m.from.order().entry(ctx, stored, text)
-		if err != nil {
-			return err
-		}
-		e, err := m.converted(old.Key, old.Value)
-		if err != nil {
-			return err
-		}
-		if err := m.checkIndexes(old, e); err != nil {
-			return err
-		}
-		return m.to.Set(ctx, e.Key, e.Value) // which removes the old entry
-	})
+	return Migration(m.to.name, m.from.prefix, codec.PrefixEnd(m.from.prefix),
+		func(ctx *Context, stored, text []byte) error {
+			old, err := m.from.order().entry(ctx, stored, text)
+			if err != nil {
+				return err
+			}
+			e, err := m.converted(old.Key, old.Value)
+			if err != nil {
+				return err
+			}
+			if err := m.checkIndexes(old, e); err != nil {
+				return err
+			}
+			return m.to.Set(ctx, e.Key, e.Value) // which removes the old entry
+		})
 }
 
 // unmoved is the place of an entry that is still in the old Map.

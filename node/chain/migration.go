@@ -39,9 +39,9 @@ type migration struct {
 //
 // The migration begins with the switch to the first version that has one of this name, and never on a chain that starts
 // with such a version. It calls change for each entry with from <= key < to, in byte order. Nil as to means no upper
-// end. The calls are due work, in steps of up to 250 entries, with the transactions of clients between them. So the
-// new version has to read both forms until the event [EventMigrated]. change also gets the entries that were written
-// ahead of it since the switch: give the new form other keys, or a mark.
+// end. The calls are scheduled messages, in steps of up to 250 entries, with the transactions of clients between them.
+// So the new version has to read both forms until the event [EventMigrated]. change also gets the entries that were
+// written ahead of it since the switch: give the new form other keys, or a mark.
 //
 // Migrations run one after the other, in the order of the Handlers. If change fails, its step has no effect and is
 // postponed, see [EventDuePostponed]. The chain goes on, and a later version can correct change. The chain does not
@@ -162,9 +162,9 @@ func (ex *execution) beginMigrations() error {
 // scheduleStep stores the progress, and replaces the work for the next step.
 func (ex *execution) scheduleStep(p *MigrationProgress) error {
 	o := ex.overlay
-	old, err := o.work(p.timer)
+	old, err := o.scheduled(p.timer)
 	if old != nil {
-		err = o.removeWork(old)
+		err = o.removeScheduled(old)
 	}
 	if err != nil {
 		return err
@@ -173,11 +173,11 @@ func (ex *execution) scheduleStep(p *MigrationProgress) error {
 		return ex.setParam(keyMigration, nil)
 	}
 	dueMs := ex.timeMs + StepPause.Milliseconds()
-	w := work{timer: p.timer, dueMs: dueMs, queuedMs: dueMs}
+	w := scheduledMessage{timer: p.timer, dueMs: dueMs, queuedMs: dueMs}
 	if old == nil {
-		err = o.addWork(&w)
+		err = o.addScheduled(&w)
 	} else {
-		err = o.putWork(&w)
+		err = o.putScheduled(&w)
 	}
 	p.timer = w.timer
 	p.Problem = ""
@@ -335,14 +335,14 @@ func (t *MigrationTrial) Left(ctx context.Context) (entries int, err error) {
 // Stranded counts the waiting work that the version cannot decode, and describes the first. That work would be
 // postponed. It returns an error of ctx or of the node store.
 func (t *MigrationTrial) Stranded(ctx context.Context) (count int, first string, err error) {
-	code, from := t.executor.codeFor(t.State.ChainVersion()), []byte(keyWorkPrefix)
+	code, from := t.executor.codeFor(t.State.ChainVersion()), []byte(keyScheduledPrefix)
 	var bad error
 	err = t.State.tree.Range(from, codec.PrefixEnd(from), func(key, value []byte) bool {
-		var w *work
-		if w, bad = decodeWork(timerOfKey(string(key)), bytes.Clone(value)); bad != nil || w.migrates() {
+		var w *scheduledMessage
+		if w, bad = decodeScheduled(timerOfKey(string(key)), bytes.Clone(value)); bad != nil || w.migrates() {
 			return bad == nil
 		}
-		if _, err := code.decodeWork(w.message); err != nil {
+		if _, err := code.decodeScheduled(w.message); err != nil {
 			if count++; count == 1 {
 				first = fmt.Sprintf("%s: %v", w, err)
 			}

@@ -190,7 +190,7 @@ func TestMoveThatChangesAKeptIndexFails(t *testing.T) {
 	}
 }
 
-func TestRehearsalOfDueWork(t *testing.T) {
+func TestRehearsalOfScheduled(t *testing.T) {
 	forgetful := diary{Handlers{On("plan", func(*Context, plan) error { return nil })}, "b"}
 	l := newTimeline(t, newDiary("a"), forgetful, newDiary("same"))
 	l.send(plan{In: 1, Text: "a"}, plan{In: 1, Text: "b"})

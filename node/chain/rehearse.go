@@ -16,7 +16,8 @@ type Rehearsal struct {
 	Rejected     []RejectedTx
 }
 
-// RejectedTx is a transaction of the chain that another version rejects. Due work that fails has no Index and no Hash.
+// RejectedTx is a transaction of the chain that another version rejects. A scheduled message that fails has no Index
+// and no Hash.
 type RejectedTx struct {
 	Height block.Height
 	Index  int
@@ -99,7 +100,7 @@ func (e *Executor) rehearseBlock(ctx context.Context, b *block.Block, out *Rehea
 		if tx.Upgrade() != nil { // it is about the versions of the chain
 			return r.useNonce(tx.raw)
 		}
-		r.loads.fetched = recordedAnswers(b, i) // with other due work, i is not the index in this execution
+		r.loads.fetched = recordedAnswers(b, i) // with other scheduled messages, i is not the index in this execution
 		fault, err := r.checkAndExecute(tx)
 		if err == nil && fault != nil {
 			err = rejected(i, fault)

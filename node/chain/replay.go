@@ -47,7 +47,8 @@ type TxReplay struct {
 
 // NewTxReplay executes the transactions of a block that come before the one with this index. nodes come from
 // [Executor.Witness], and are verified with the header of the block's parent. No genesis file is needed: the state
-// shows which of the modules the chain has. The error may be [ErrInvalidBlock], [ErrBadApp], [ErrNoCode] or [merkle.ErrNotInWitness].
+// shows which of the modules the chain has. The error may be [ErrInvalidBlock], [ErrBadApp], [ErrNoCode] or
+// [merkle.ErrNotInWitness].
 func NewTxReplay(
 	parent *block.Header, b *block.Block, index int, nodes [][]byte, modules []Module, apps ...App,
 ) (*TxReplay, error) {

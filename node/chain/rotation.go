@@ -25,7 +25,7 @@ func decodeRotateProcessor(f *Fields) (*rotationMessage, error) {
 	m.PublicKey = block.Key(f.PublicKey("public_key"))
 	m.Serial = f.Uint64("serial")
 	m.From = block.Height(f.Uint64("from"))
-	m.Founded = f.Uint64("founded")
+	m.Formed = f.Uint64("founded")
 	f.Text("acceptance", &m.Acceptance)
 	for _, o := range f.Objects("signatures") {
 		s := block.KeySignature{PublicKey: block.Key(o.PublicKey("public_key"))}
@@ -104,9 +104,9 @@ func (p *params) readSigners(first PublicKey, get func(key []byte) ([]byte, bool
 	}
 }
 
-// SignRotation returns the transaction that makes key the processor key from the block after s on. founded is for
+// SignRotation returns the transaction that makes key the processor key from the block after s on. formed is for
 // [block.Rotation]. The error is [block.ErrBadRotation] if the grant is not valid on s.
-func (e *Executor) SignRotation(s *State, g block.Grant, founded uint64, key ed25519.PrivateKey) (*Tx, error) {
+func (e *Executor) SignRotation(s *State, g block.Grant, formed uint64, key ed25519.PrivateKey) (*Tx, error) {
 	genesis, err := e.genesisHash()
 	if err != nil {
 		return nil, err
@@ -114,7 +114,7 @@ func (e *Executor) SignRotation(s *State, g block.Grant, founded uint64, key ed2
 	if err := s.Signers().CheckGrant(genesis, &g); err != nil {
 		return nil, err
 	}
-	r := s.Signers().Accept(genesis, block.Rotation{Grant: g, From: s.height + 1, Founded: founded}, key)
+	r := s.Signers().Accept(genesis, block.Rotation{Grant: g, From: s.height + 1, Formed: formed}, key)
 	return e.signOwn(s, key, rotationMessage{RotateProcessor, r})
 }
 

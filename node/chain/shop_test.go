@@ -217,12 +217,12 @@ func TestAccountHoldsOnlyWhatFitsItsEntry(t *testing.T) {
 	}
 }
 
-func TestPurseHasNoKey(t *testing.T) {
+func TestModuleAccountHasNoKey(t *testing.T) {
 	seen := map[PublicKey]bool{}
 	for i := range 200 {
-		k := Purse("shop", fmt.Sprint(i))
-		if seen[k] || Purse("shop", fmt.Sprint(i)) != k || Purse("sho", "p"+fmt.Sprint(i)) == k {
-			t.Fatalf("purse %d is not its own account", i)
+		k := ModuleAccount("shop", fmt.Sprint(i))
+		if seen[k] || ModuleAccount("shop", fmt.Sprint(i)) != k || ModuleAccount("sho", "p"+fmt.Sprint(i)) == k {
+			t.Fatalf("module account %d is not its own account", i)
 		}
 		seen[k] = true
 		if !keyless(k) || !block.SafeKey(k) {
@@ -238,10 +238,10 @@ func TestPurseHasNoKey(t *testing.T) {
 		t.Error("a wallet counts as keyless")
 	}
 	c := newShopChain(t)
-	purse := Purse("shop", "fees")
-	c.must(0, typed("pay", map[string]any{"of": purse, "asset": NativeAsset, "amount": "5"}))
-	if got := balance(t, c.s, purse, NativeAsset); got != "5" {
-		t.Errorf("the purse holds %s", got)
+	fees := ModuleAccount("shop", "fees")
+	c.must(0, typed("pay", map[string]any{"of": fees, "asset": NativeAsset, "amount": "5"}))
+	if got := balance(t, c.s, fees, NativeAsset); got != "5" {
+		t.Errorf("the module account holds %s", got)
 	}
 }
 

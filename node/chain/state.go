@@ -43,7 +43,7 @@ const (
 
 	timePrefix         = "t/"
 	keyLastTimer       = timePrefix + "n"
-	keyWorkPrefix      = timePrefix + "w/" // work by its Timer
+	keyScheduledPrefix = timePrefix + "w/" // work by its Timer
 	keyQueuePrefix     = timePrefix + "q/" // Timers by their time
 	keyRecurringPrefix = timePrefix + "e/" // the Timers of Every
 

@@ -16,9 +16,9 @@ import (
 // maxWorkBytes bounds the JSON of a message that is executed later.
 const maxWorkBytes = 8 << 10
 
-// ErrBadWork is returned by [Context.At] for a message that the App cannot decode or that is too large, and for a time
-// after the year 9999.
-var ErrBadWork = errors.New("bad work")
+// ErrBadSchedule is returned by [Context.At] for a message that the App cannot decode or that is too large, and for a
+// time after the year 9999.
+var ErrBadSchedule = errors.New("bad work")
 
 // Timer names work that [Context.At] has scheduled. No number is used twice, and zero names none.
 type Timer uint64
@@ -55,31 +55,32 @@ func Every(spec string, message any) Handler {
 // struct that one of the App's Handlers takes, usually one of [OnTime], see [EncodeMessage]. Its JSON has at most 8
 // KiB. The version of the App that runs at t decodes it.
 //
-// Due work is executed in the order of its times, and for equal times in the order of the calls. Each has a transaction
-// of its own, with the usual limits. If the message fails it has no effect, is not repeated, and the chain emits the
-// event "due.failed". Only if the version cannot decode it, or while a [Migration] runs, it is postponed instead.
+// Scheduled messages are executed in the order of their times, and for equal times in the order of the calls. Each has
+// a transaction of its own, with the usual limits. If the message fails it has no effect, is not repeated, and the
+// chain emits the event "due.failed". Only if the version cannot decode it, or while a [Migration] runs, it is
+// postponed instead.
 //
-// A block has at most 256 pieces of work, and the rest follows in the next blocks. Transactions of clients can come
+// A block has at most 256 scheduled messages, and the rest follows in the next blocks. Transactions of clients can come
 // before that rest: a message that depends on a deadline has to check [Context.Time], too.
 //
-// At returns [ErrBadWork], and has no effect then. The App must return any other error unchanged, because it comes from
-// the store.
+// At returns [ErrBadSchedule], and has no effect then. The App must return any other error unchanged, because it comes
+// from the store.
 func (c *Context) At(t time.Time, message any) (Timer, error) {
 	o := c.overlay
-	text, err := o.code.encodeWork(message)
+	text, err := o.code.encodeScheduled(message)
 	if err != nil {
 		return 0, err
 	}
 	if t.UTC().Year() > 9999 {
-		return 0, fmt.Errorf("%w: its time is after the year 9999", ErrBadWork)
+		return 0, fmt.Errorf("%w: its time is after the year 9999", ErrBadSchedule)
 	}
 	dueMs := c.timeMs + 1
 	if t.After(c.Time()) {
 		dueMs = t.Add(time.Millisecond - 1).UnixMilli() // never early
 	}
-	w := work{dueMs: dueMs, queuedMs: dueMs, sender: c.Sender(), message: text}
+	w := scheduledMessage{dueMs: dueMs, queuedMs: dueMs, sender: c.Sender(), message: text}
 	o.enter()
-	err = o.addWork(&w)
+	err = o.addScheduled(&w)
 	o.inContextCall = false
 	return w.timer, err
 }
@@ -89,17 +90,17 @@ func (c *Context) At(t time.Time, message any) (Timer, error) {
 func (c *Context) Stop(t Timer) (bool, error) {
 	o := c.overlay
 	o.enter()
-	w, err := o.work(t)
+	w, err := o.scheduled(t)
 	waits := w != nil && w.spec == "" && !w.migrates()
 	if waits {
-		err = o.removeWork(w)
+		err = o.removeScheduled(w)
 	}
 	o.inContextCall = false
 	return waits, err
 }
 
 // Due returns the time for which the running work was scheduled, in UTC. It may be long before [Context.Time], for
-// example after the cluster was down. Outside of due work it is the zero time.
+// example after the cluster was down. Outside of scheduled messages it is the zero time.
 func (c *Context) Due() time.Time {
 	if c.dueMs == 0 {
 		return time.Time{}
@@ -107,12 +108,12 @@ func (c *Context) Due() time.Time {
 	return time.UnixMilli(c.dueMs).UTC()
 }
 
-// NextDue returns the time from which the next block begins with due work, in Unix milliseconds, and false if no work
-// waits.
+// NextDue returns the time from which the next block begins with scheduled messages, in Unix milliseconds, and false if
+// no work waits.
 func (s *State) NextDue() (timeMs int64, ok bool) { return s.params.dueMs, s.params.dueMs != 0 }
 
-// work is a message that waits for its time, or the next step of the migrations.
-type work struct {
+// scheduledMessage is a message that waits for its time, or the next step of the migrations.
+type scheduledMessage struct {
 	timer     Timer
 	dueMs     int64
 	queuedMs  int64 // later than dueMs if it was postponed
@@ -122,19 +123,19 @@ type work struct {
 	message   []byte // JSON; empty for a step of the migrations
 }
 
-func (w *work) migrates() bool { return len(w.message) == 0 }
+func (w *scheduledMessage) migrates() bool { return len(w.message) == 0 }
 
 // String names the work for people.
-func (w *work) String() string {
+func (w *scheduledMessage) String() string {
 	if w.migrates() {
 		return "a step of the migration"
 	}
-	return fmt.Sprintf("due work %.200s", w.message)
+	return fmt.Sprintf("a scheduled message %.200s", w.message)
 }
 
 const workVersion = 1
 
-func (w *work) encode() []byte {
+func (w *scheduledMessage) encode() []byte {
 	buf := binary.BigEndian.AppendUint64([]byte{workVersion}, uint64(w.dueMs))
 	buf = binary.BigEndian.AppendUint64(buf, uint64(w.queuedMs))
 	buf = append(append(buf, w.postponed), w.sender[:]...)
@@ -142,12 +143,12 @@ func (w *work) encode() []byte {
 	return append(buf, w.message...)
 }
 
-// decodeWork decodes the output of encode. It returns [ErrBadState] for anything else.
-func decodeWork(t Timer, data []byte) (*work, error) {
+// decodeScheduled decodes the output of encode. It returns [ErrBadState] for anything else.
+func decodeScheduled(t Timer, data []byte) (*scheduledMessage, error) {
 	const head = 1 + 8 + 8 + 1 + len(PublicKey{})
 	if len(data) > head && data[0] == workVersion {
 		if spec, message, ok := codec.TakeShort(data[head:], maxSpecBytes); ok {
-			return &work{
+			return &scheduledMessage{
 				timer: t, dueMs: int64(binary.BigEndian.Uint64(data[1:])),
 				queuedMs: int64(binary.BigEndian.Uint64(data[9:])), postponed: data[17],
 				sender: PublicKey(data[18:head]), spec: string(spec), message: message,
@@ -159,7 +160,9 @@ func decodeWork(t Timer, data []byte) (*work, error) {
 
 const maxSpecBytes = 255
 
-func workKey(t Timer) []byte { return binary.BigEndian.AppendUint64([]byte(keyWorkPrefix), uint64(t)) }
+func scheduledKey(t Timer) []byte {
+	return binary.BigEndian.AppendUint64([]byte(keyScheduledPrefix), uint64(t))
+}
 
 // queueKey returns the key that orders the work: by time, then by Timer (PROTOCOL W1).
 func queueKey(timeMs int64, t Timer) []byte {
@@ -183,21 +186,21 @@ func readNextDue(tree *merkle.Map) (timeMs int64, err error) {
 	return timeMs, nil
 }
 
-// work returns the work of a Timer, nil if there is none.
-func (o *overlay) work(t Timer) (*work, error) {
-	data, ok, err := o.get(workKey(t))
+// scheduled returns the work of a Timer, nil if there is none.
+func (o *overlay) scheduled(t Timer) (*scheduledMessage, error) {
+	data, ok, err := o.get(scheduledKey(t))
 	if !ok {
 		return nil, err
 	}
-	w, err := decodeWork(t, data)
+	w, err := decodeScheduled(t, data)
 	if err != nil {
 		return nil, o.fail(err)
 	}
 	return w, nil
 }
 
-// addWork gives work the next Timer, and queues it.
-func (o *overlay) addWork(w *work) error {
+// addScheduled gives work the next Timer, and queues it.
+func (o *overlay) addScheduled(w *scheduledMessage) error {
 	last, ok, err := o.get([]byte(keyLastTimer))
 	if err != nil {
 		return err
@@ -206,17 +209,18 @@ func (o *overlay) addWork(w *work) error {
 	if ok {
 		w.timer += Timer(binary.BigEndian.Uint64(last))
 	}
-	return errors.Join(o.set([]byte(keyLastTimer), binary.BigEndian.AppendUint64(nil, uint64(w.timer))), o.putWork(w))
+	return errors.Join(o.set([]byte(keyLastTimer), binary.BigEndian.AppendUint64(nil, uint64(w.timer))),
+		o.putScheduled(w))
 }
 
-func (o *overlay) putWork(w *work) error {
+func (o *overlay) putScheduled(w *scheduledMessage) error {
 	o.queueChanged = true
-	return errors.Join(o.set(workKey(w.timer), w.encode()), o.set(queueKey(w.queuedMs, w.timer), []byte{}))
+	return errors.Join(o.set(scheduledKey(w.timer), w.encode()), o.set(queueKey(w.queuedMs, w.timer), []byte{}))
 }
 
-func (o *overlay) removeWork(w *work) error {
+func (o *overlay) removeScheduled(w *scheduledMessage) error {
 	o.queueChanged = true
-	return errors.Join(o.set(workKey(w.timer), nil), o.set(queueKey(w.queuedMs, w.timer), nil))
+	return errors.Join(o.set(scheduledKey(w.timer), nil), o.set(queueKey(w.queuedMs, w.timer), nil))
 }
 
 // adoptRecurring makes the recurring work in the state that of the code. Work that stays keeps its next time, even if
@@ -237,7 +241,7 @@ func (o *overlay) adoptRecurring(nowMs int64) error {
 			continue
 		}
 		w.recurAfter(nowMs)
-		if err := o.addWork(&w); err != nil {
+		if err := o.addScheduled(&w); err != nil {
 			return err
 		}
 		if err := o.set([]byte(key), binary.BigEndian.AppendUint64(nil, uint64(w.timer))); err != nil {
@@ -245,24 +249,24 @@ func (o *overlay) adoptRecurring(nowMs int64) error {
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(stored)) {
-		w, err := o.work(stored[key])
+		w, err := o.scheduled(stored[key])
 		if err != nil {
 			return err
 		}
-		if err := errors.Join(o.removeWork(w), o.set([]byte(key), nil)); err != nil {
+		if err := errors.Join(o.removeScheduled(w), o.set([]byte(key), nil)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (w *work) recurringKey() string {
+func (w *scheduledMessage) recurringKey() string {
 	hash := sha256.Sum256(fmt.Appendf(nil, "%s\x00%s", w.spec, w.message))
 	return keyRecurringPrefix + string(hash[:])
 }
 
 // recurAfter sets recurring work to its first time after a time.
-func (w *work) recurAfter(timeMs int64) {
+func (w *scheduledMessage) recurAfter(timeMs int64) {
 	s, err := parseSchedule(w.spec)
 	invariant(err == nil, "schedule %q: %v", w.spec, err)
 	w.dueMs = s.next(timeMs)
@@ -273,8 +277,8 @@ func (w *work) recurAfter(timeMs int64) {
 // handlers returns the Handlers that an App embeds.
 func (h Handlers) handlers() Handlers { return h }
 
-// readWork finds the work that the App declares, and checks it.
-func (c *appCode) readWork() error {
+// readSchedules finds the work that the App declares, and checks it.
+func (c *appCode) readSchedules() error {
 	c.dueTypes = slices.Clone(c.types)
 	embeds, ok := c.app.(interface{ handlers() Handlers })
 	if !ok {
@@ -311,39 +315,40 @@ func (c *appCode) addRecurring(r *recurring) error {
 	if len(r.spec) > maxSpecBytes {
 		return fmt.Errorf("it has more than %d bytes", maxSpecBytes)
 	}
-	text, err := c.encodeWork(r.message)
+	text, err := c.encodeScheduled(r.message)
 	if err != nil {
 		return err
 	}
-	w := work{spec: r.spec, message: text}
-	if slices.ContainsFunc(c.recurring, func(o work) bool { return o.recurringKey() == w.recurringKey() }) {
+	w := scheduledMessage{spec: r.spec, message: text}
+	if slices.ContainsFunc(c.recurring, func(o scheduledMessage) bool { return o.recurringKey() == w.recurringKey() }) {
 		return errors.New("it appears twice with one message")
 	}
 	c.recurring = append(c.recurring, w)
 	return nil
 }
 
-// encodeWork returns the JSON of a message that this code can decode.
-func (c *appCode) encodeWork(message any) ([]byte, error) {
+// encodeScheduled returns the JSON of a message that this code can decode.
+func (c *appCode) encodeScheduled(message any) ([]byte, error) {
 	text, err := EncodeMessage(c.app, message)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrBadWork, err)
+		return nil, fmt.Errorf("%w: %w", ErrBadSchedule, err)
 	}
 	if len(text) > maxWorkBytes {
-		return nil, fmt.Errorf("%w: message %T has %d bytes, at most %d", ErrBadWork, message, len(text), maxWorkBytes)
+		return nil, fmt.Errorf("%w: message %T has %d bytes, at most %d", ErrBadSchedule, message, len(text),
+			maxWorkBytes)
 	}
-	if _, err := c.decodeWork(text); err != nil {
-		return nil, fmt.Errorf("%w: the App cannot decode message %T: %w", ErrBadWork, message, err)
+	if _, err := c.decodeScheduled(text); err != nil {
+		return nil, fmt.Errorf("%w: the App cannot decode message %T: %w", ErrBadSchedule, message, err)
 	}
 	return text, nil
 }
 
-func (c *appCode) decodes(w *work) bool {
-	_, err := c.decodeWork(w.message)
+func (c *appCode) decodes(w *scheduledMessage) bool {
+	_, err := c.decodeScheduled(w.message)
 	return err == nil
 }
 
-func (c *appCode) decodeWork(text []byte) (Message, error) {
+func (c *appCode) decodeScheduled(text []byte) (Message, error) {
 	v, _, err := scanWithPadding(text, limits{depth: maxPayloadDepth, values: maxPayloadValues})
 	if err != nil {
 		return Message{}, err

@@ -194,8 +194,8 @@ type appCode struct {
 	own     []ownType
 	modules []moduleType
 
-	dueTypes   []string // the types that due work may have: types, and those of OnTime
-	recurring  []work
+	dueTypes   []string // the types that a scheduled message may have: types, and those of OnTime
+	recurring  []scheduledMessage
 	migrations []*migration
 }
 

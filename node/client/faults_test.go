@@ -9,7 +9,7 @@ import (
 )
 
 // With a rule off, a client takes the state that a thief signs with a replaced key.
-func TestNegativeReplacedKey(t *testing.T) {
+func TestMutationReplacedKey(t *testing.T) {
 	honest := proving(t, rotatedBy(t, 9, 2), 12, 2)
 	for rule, c := range map[client.Fault]*client.Client{
 		client.FaultOneNode:   verifying(t, proving(t, firstSigners, 12, 1), honest),

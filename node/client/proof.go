@@ -29,7 +29,8 @@ func (c *Client) UnprovenState(ctx context.Context, key []byte) (StateEntry, err
 }
 
 // State returns one entry of the state and verifies its proof. The proof must be of the chain of [Client.Chain], and
-// signed by the newest key of [Client.Signers]; an earlier key gives [ErrReplacedKey]. node/chain/FORMAT.md lists the entries.
+// signed by the newest key of [Client.Signers]; an earlier key gives [ErrReplacedKey]. node/chain/FORMAT.md lists the
+// entries.
 //
 // The proof shows that the state after block Height had this entry. Only the node's word shows that the block is
 // recent. Before the first signed block the error is [api.ErrUnsigned].

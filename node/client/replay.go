@@ -54,8 +54,8 @@ func checkReplay(r *api.Replay) error {
 }
 
 // OpenReplay verifies a replay against the hash of its block, and prepares its transaction for the version of the
-// application that has executed it. modules are those of the program. The errors are [api.ErrBadProof], and those of [api.Block.Recompute] and
-// [chain.NewTxReplay].
+// application that has executed it. modules are those of the program. The errors are [api.ErrBadProof], and those of
+// [api.Block.Recompute] and [chain.NewTxReplay].
 func OpenReplay(r *api.Replay, modules []chain.Module, apps ...chain.App) (*chain.TxReplay, error) {
 	if err := checkReplay(r); err != nil {
 		return nil, err

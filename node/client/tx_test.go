@@ -39,7 +39,8 @@ func TestBuildWithAWallet(t *testing.T) {
 	}
 	tx, err := client.BuildTransfer(client.Chain{ID: "c"}, wallet, 0, client.Transfer{To: pub(2), Amount: "5"})
 	a := wallet.Address()
-	if err != nil || !ethsig.VerifyText(a, block.TxSignedBytes(tx.Payload), tx.Signature) || ethsig.VerifyText(ethsig.Address{}, block.TxSignedBytes(tx.Payload), tx.Signature) {
+	if err != nil || !ethsig.VerifyText(a, block.TxSignedBytes(tx.Payload), tx.Signature) ||
+		ethsig.VerifyText(ethsig.Address{}, block.TxSignedBytes(tx.Payload), tx.Signature) {
 		t.Fatal("signature", err)
 	}
 	if want := fmt.Sprintf(`"public_key":"%s%x"`, strings.Repeat("0", 24), a[:]); !strings.Contains(string(tx.Payload),

@@ -21,9 +21,9 @@ import (
 // copy. For one goroutine at a time.
 type Marker struct {
 	disk    blockstore.FS
-	path    string     // "" if there is no file: then nothing is recorded and nothing is checked
-	text    string     // the first line of the file, for operators
-	written core.Shown // the content of the file, as far as this run wrote it
+	path    string             // "" if there is no file: then nothing is recorded and nothing is checked
+	text    string             // the first line of the file, for operators
+	written core.HighWaterMark // the content of the file, as far as this run wrote it
 }
 
 // markerEvery is how often the marker is written while the node acknowledges new blocks.
@@ -67,7 +67,10 @@ func (m *Marker) CheckDir(election []byte, position core.Position) error {
 	if err != nil || recorded == nil {
 		return err
 	}
-	now := core.Shown{ID: hs.ID, Inc: hs.Inc, Boot: hs.Boot + 1, Term: hs.Term, Cfg: hs.Cfg.Version, Pos: position}
+	now := core.HighWaterMark{
+		ID: hs.ID, Inc: hs.Inc, Boot: hs.Boot + 1, Term: hs.Term, Cfg: hs.Cfg.Version,
+		Pos: position,
+	}
 	if missing := now.Lacks(*recorded); missing != "" {
 		return fmt.Errorf("%w (%s, as %s says)", driver.ErrStaleDir, missing, m.path)
 	}
@@ -75,7 +78,7 @@ func (m *Marker) CheckDir(election []byte, position core.Position) error {
 }
 
 // read returns nil if there is no marker.
-func (m *Marker) read() (*core.Shown, error) {
+func (m *Marker) read() (*core.HighWaterMark, error) {
 	raw, err := blockstore.ReadFile(m.disk, m.path)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, nil
@@ -94,16 +97,16 @@ func (m *Marker) read() (*core.Shown, error) {
 			"%s is damaged; delete it, and only the other nodes notice whether the data directory is a stale copy: %w",
 			m.path, err)
 	}
-	return &s.Shown, nil
+	return &s.HighWaterMark, nil
 }
 
 // Write brings the file up to date. It writes nothing before the node is a member of a cluster.
-func (m *Marker) Write(s core.Shown) error {
+func (m *Marker) Write(s core.HighWaterMark) error {
 	if m.path == "" || s == m.written || s.Cfg.Ver == 0 {
 		return nil
 	}
 	if err := blockstore.ReplaceFile(m.disk, m.path,
-		fmt.Sprintf("%s\n%x\n", m.text, driver.EncodeStatement(core.Statement{Shown: s}))); err != nil {
+		fmt.Sprintf("%s\n%x\n", m.text, driver.EncodeStatement(core.Statement{HighWaterMark: s}))); err != nil {
 		return fmt.Errorf("record what this node has shown: %w", err)
 	}
 	m.written = s
@@ -112,7 +115,7 @@ func (m *Marker) Write(s core.Shown) error {
 
 // MarkerSource is the part of driver.Node that a Marker needs.
 type MarkerSource interface {
-	Shown() core.Shown
+	HighWaterMark() core.HighWaterMark
 	Stopped() <-chan struct{}
 }
 
@@ -128,7 +131,7 @@ func (m *Marker) Run(election MarkerSource, log zerolog.Logger) {
 		case <-election.Stopped():
 			running = false
 		}
-		err := m.Write(election.Shown())
+		err := m.Write(election.HighWaterMark())
 		if err != nil && !failed {
 			log.Error().Err(err).Msg("a stale copy of the data directory may not be noticed")
 		}

@@ -31,7 +31,7 @@ func storedElection(t *testing.T, boot uint64, term core.Term) []byte {
 func TestMarker(t *testing.T) {
 	dir := t.TempDir()
 	m := NewMarker(blockstore.Disk(), dir, "node1", "test")
-	shown := core.Shown{ID: "node1", Inc: core.Inc{1}, Boot: 5, Session: 9, Term: 3}
+	shown := core.HighWaterMark{ID: "node1", Inc: core.Inc{1}, Boot: 5, Session: 9, Term: 3}
 	if err := m.Write(shown); err != nil || m.Exists() {
 		t.Fatalf("a node that is no member has a marker (%v)", err)
 	}
@@ -75,7 +75,7 @@ func TestMarker(t *testing.T) {
 
 func TestNoMarker(t *testing.T) {
 	m := NewMarker(blockstore.Disk(), "", "node1", "test")
-	if err := m.Write(core.Shown{Cfg: oneMember().Version}); err != nil || m.Exists() {
+	if err := m.Write(core.HighWaterMark{Cfg: oneMember().Version}); err != nil || m.Exists() {
 		t.Errorf("a marker without a directory: %v", err)
 	}
 	if err := m.CheckDir([]byte("anything"), core.Position{}); err != nil {
@@ -83,9 +83,9 @@ func TestNoMarker(t *testing.T) {
 	}
 }
 
-type stoppedElection core.Shown
+type stoppedElection core.HighWaterMark
 
-func (s stoppedElection) Shown() core.Shown { return core.Shown(s) }
+func (s stoppedElection) HighWaterMark() core.HighWaterMark { return core.HighWaterMark(s) }
 
 func (stoppedElection) Stopped() <-chan struct{} {
 	stopped := make(chan struct{})

@@ -89,11 +89,11 @@ func (l *Loop) Open(cfg Config, now core.Instant) (err error) {
 	return cfg.Marker.CheckDir(cfg.Store.Election(), l.chain.Position())
 }
 
-// NewElection makes the election whose owner loop this is. It sets the options that connect the two, and the store. Call
-// it once, after Open. The caller starts and closes the result.
+// NewElection makes the election whose owner loop this is. It sets the options that connect the two, and the store.
+// Call it once, after Open. The caller starts and closes the result.
 func (l *Loop) NewElection(o driver.Options) (*driver.Node, error) {
 	store, marker := l.cfg.Store, l.cfg.Marker
-	if unfounded(store) && (marker.Exists() || store.Import() == blockstore.ImportedJoins) {
+	if neverJoined(store) && (marker.Exists() || store.Import() == blockstore.ImportedJoins) {
 		o.Config.NeverBootstrap = true
 	}
 	o.Store = ElectionStore{store}
@@ -106,7 +106,7 @@ func (l *Loop) NewElection(o driver.Options) (*driver.Node, error) {
 		return nil, fmt.Errorf("election: %w", err)
 	}
 	l.election = election
-	if err := marker.Write(election.Shown()); err != nil {
+	if err := marker.Write(election.HighWaterMark()); err != nil {
 		return nil, err
 	}
 	l.traceStart()
@@ -147,9 +147,9 @@ func newChain(cfg *Config, now core.Instant) (*replication.Chain, error) {
 	return c, nil
 }
 
-// unfounded reports whether the data directory has no part in a cluster: neither a configuration nor the promise to
-// found one. With the marker it was emptied, or is a copy from before the cluster was founded (PROTOCOL R26).
-func unfounded(store *blockstore.Store) bool {
+// neverJoined reports whether the data directory has no part in a cluster: neither a configuration nor the promise to
+// form one. With the marker it was emptied, or is a copy from before the cluster was formed (PROTOCOL R26).
+func neverJoined(store *blockstore.Store) bool {
 	raw := store.Election()
 	if raw == nil {
 		return true

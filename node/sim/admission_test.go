@@ -118,7 +118,7 @@ func oldKeyAfterRecovery(p *payer, a, b, c *machine) {
 }
 
 // The revocation also outlasts a recovery that has left c out, and the loss of the survivor's data directory.
-func founderWithOldKey(p *payer, a, b, c *machine) {
+func initialMemberWithOldKey(p *payer, a, b, c *machine) {
 	stolen := p.replaceNodeKey(c)
 	present := *c.config
 	lose(b, c)
@@ -137,7 +137,7 @@ func founderWithOldKey(p *payer, a, b, c *machine) {
 	if !p.until(10*time.Second, func() bool {
 		return strings.Contains(a.waiting(), "revoked or unknown") && strings.Contains(c.waiting(), "member layout")
 	}) {
-		p.problem("K9: the founders do not refuse the revoked key: %q, %q", a.waiting(), c.waiting())
+		p.problem("K9: the initial members do not refuse the revoked key: %q, %q", a.waiting(), c.waiting())
 		return
 	}
 	p.halt(c)
@@ -146,14 +146,14 @@ func founderWithOldKey(p *payer, a, b, c *machine) {
 	}
 	p.restoreFiles(c, present)
 	p.order(c, both)
-	p.await("the cluster is founded with the present key", func() bool { return allReady(both) })
+	p.await("the cluster is formed with the present key", func() bool { return allReady(both) })
 	p.await("the key of a node that was left out is revoked", func() bool {
 		return p.changeMember(api.MemberRequest{Op: api.MemberRemove, ID: b.id}) == nil
 	})
 	p.halt(a)
 	p.halt(c)
 	p.order(a, []*machine{a, b})
-	p.await("the founder waits", func() bool { return a.waiting() != "" })
+	p.await("the initial member waits", func() bool { return a.waiting() != "" })
 	if _, err := b.recoverStart(recovery.Options{Nodes: []string{a.id, b.id}}); err == nil ||
 		!strings.Contains(err.Error(), "was removed") {
 		p.problem("K9: recover start on a removed node: %v", err)
@@ -161,7 +161,7 @@ func founderWithOldKey(p *payer, a, b, c *machine) {
 }
 
 // The thief claims a configuration that is newer than all others, and has his key.
-func founderVouchesForItself(p *payer, a, b, c *machine) {
+func initialMemberVouchesForItself(p *payer, a, b, c *machine) {
 	stolen := p.replaceNodeKey(c)
 	lose(b)
 	p.restoreFiles(c, stolen)
@@ -174,7 +174,7 @@ func founderVouchesForItself(p *payer, a, b, c *machine) {
 	both := []*machine{a, c}
 	p.order(c, both)
 	p.order(a, both)
-	if p.mustRefuseFounder(a, "revoked or unknown"); a.waiting() == "" {
+	if p.mustRefuseInitialMember(a, "revoked or unknown"); a.waiting() == "" {
 		return
 	}
 	p.halt(a)
@@ -182,7 +182,7 @@ func founderVouchesForItself(p *payer, a, b, c *machine) {
 	key := "=" + block.KeyOf(stolen.Peer.Key).String()
 	if _, err := a.recoverStart(recovery.Options{Nodes: []string{a.id + key, c.id + key}}); err == nil ||
 		!strings.Contains(err.Error(), "twice") {
-		p.problem("one key for two founders: %v", err)
+		p.problem("one key for two initial members: %v", err)
 	}
 	r, err := a.recoverStart(recovery.Options{Nodes: []string{a.id, c.id + key}})
 	if err != nil || !strings.Contains(r.String(), "undoes its revocation") {
@@ -190,13 +190,13 @@ func founderVouchesForItself(p *payer, a, b, c *machine) {
 	}
 }
 
-func (p *payer) mustRefuseFounder(m *machine, why string) {
+func (p *payer) mustRefuseInitialMember(m *machine, why string) {
 	if p.until(10*time.Second, func() bool { return allReady([]*machine{m}) }) || !strings.Contains(m.waiting(), why) {
 		p.problem("K9: %s does not refuse the thief: %q", m.id, m.waiting())
 	}
 }
 
-// No founder has a configuration, so only the operator knows the key of c.
+// No initial member has a configuration, so only the operator knows the key of c.
 func thiefTakesNewID(p *payer, a, b, c *machine) {
 	stolen := p.replaceNodeKey(c)
 	present := *c.config
@@ -216,12 +216,12 @@ func thiefTakesNewID(p *payer, a, b, c *machine) {
 	}
 	a.start()
 	p.order(c, both)
-	if p.mustRefuseFounder(a, "--nodes names"); a.waiting() == "" {
+	if p.mustRefuseInitialMember(a, "--nodes names"); a.waiting() == "" {
 		return
 	}
 	p.restoreFiles(c, present)
 	p.order(c, both)
-	p.await("the cluster is founded with the named key", func() bool { return allReady(both) })
+	p.await("the cluster is formed with the named key", func() bool { return allReady(both) })
 }
 
 func oldKeyAfterRemove(p *payer, _, _, c *machine) {

@@ -102,9 +102,9 @@ func newExternal(n *simulated.Network, dial func(context.Context, string, string
 	}
 	g.Processor.Bridge = chain.EVMAccount(walletKey(seed, roleProcessor, 0).Address())
 	g.Listeners, g.Approvers = signers(seed, roleListener), signers(seed, roleApprover)
-	ledger.SetBridges(g, ledger.BridgeConfig{
+	ledger.SetBridges(g, ledger.Config{
 		Name: bridgeName, ChainID: devchain.ChainID, PayGas: 300_000, FeeAccount: g.Processor.PublicKey,
-		Assets: []ledger.BridgeAsset{{Asset: bridgeAsset, MinWithdraw: chain.NewAmount(1)}},
+		Assets: []ledger.Asset{{Asset: bridgeAsset, MinWithdraw: chain.NewAmount(1)}},
 	})
 	sets, _ := ledger.GenesisSets(g, bridgeName)
 	deployer, err := x.client(dial, devchain.Key(0), "latest")

@@ -32,7 +32,7 @@
 // key is revoked, and keeps them. He dials all machines with these keys and asks for processor keys, runs nodes, also
 // at the address of the real one, and recovers a cluster of his own. No leader may admit or answer him, he may get no
 // newer processor key, and `recover keep` must end each halt that he causes. A copy is given up only if a recovery has
-// no survivor that knows of its revocation, and a founder has its key.
+// no survivor that knows of its revocation, and an initial member has its key.
 //
 // Package apptest runs the application of a user on the same machines, with clients and checks of its own ([StartApp]).
 //
@@ -50,8 +50,8 @@
 //     each time. With the ordinary runtime the seed determines the faults, but not the order of goroutines, and a
 //     failure may need several attempts to repeat.
 //   - Computing takes no virtual time, so nothing here tests speed.
-//   - The database's log and the fsyncs of directories are never slow: with the ordinary runtime, virtual time stands
-//     still while a goroutine waits for a mutex.
+//   - The database's log and the fsyncs of directories are never slow: with the ordinary runtime, virtual time stops
+//     while a goroutine waits for a mutex.
 //   - No run lasts as long as a retention. For a late client the nodes hide old receipts instead of pruning them.
 //   - A frozen process stops when it reads its clocks or receives something, not in between.
 //   - Kernels, real disks, signals and the admin socket are tested by scripts/chaos.

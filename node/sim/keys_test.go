@@ -30,11 +30,11 @@ var keyStories = []struct {
 	{"each height has its key", "K1-first-key", "I10:", eachHeightHasItsKey},
 	{"a voter is off", "K4-no-wait", "K4:", voterIsOff},
 	{"the old cluster goes on", "K5-same-key", "I10:", oldClusterGoesOn},
-	{"a thief founds a cluster", "K6-revoked", "K6:", thiefFoundsCluster},
+	{"a thief forms a cluster", "K6-revoked", "K6:", thiefFormsCluster},
 	{"a thief halts a new node", "K6-relayed", "K6:", thiefHaltsNewNode},
-	{"a founder with a revoked node key", "K9-any-key", "K9:", founderWithOldKey},
-	{"a founder vouches for itself", "K9-claim", "K9:", founderVouchesForItself},
-	{"a thief takes the id of a new founder", "K9-unnamed", "K9:", thiefTakesNewID},
+	{"an initial member with a revoked node key", "K9-any-key", "K9:", initialMemberWithOldKey},
+	{"an initial member vouches for itself", "K9-claim", "K9:", initialMemberVouchesForItself},
+	{"a thief takes the id of a new initial member", "K9-unnamed", "K9:", thiefTakesNewID},
 	{"a thief meets an empty node", "K8-contacts", "K8:", thiefMeetsEmptyNode},
 	{"a thief meets a node without a configuration", "K8-no-member", "K8:", thiefMeetsRestoredNode},
 	{"a thief meets a node that is behind", "K8-stale", "K8:", thiefMeetsStaleNode},
@@ -166,8 +166,8 @@ func (p *payer) revokeWithout(cut *machine, others ...*machine) {
 	}
 }
 
-// A thief has all files of c, and founds a later cluster with them.
-func thiefFoundsCluster(p *payer, a, b, c *machine) {
+// A thief has all files of c, and forms a later cluster with them.
+func thiefFormsCluster(p *payer, a, b, c *machine) {
 	p.revokeWithout(c, a, b)
 	p.recoverAlone(c)
 	p.isolate(c, false)
@@ -180,7 +180,7 @@ func thiefFoundsCluster(p *payer, a, b, c *machine) {
 func thiefHaltsNewNode(p *payer, a, b, c *machine) {
 	stolen := keyring.Of(a.config.ProcessorKey)
 	p.revokeWithout(c, a, b)
-	p.forge(c, stolen, recovery.Survey{})
+	p.forge(c, stolen, recovery.NodeStatus{})
 	p.await("the node is halted", func() bool { return c.waiting() != "" })
 	ring, err := a.ring()
 	if err != nil {
@@ -213,7 +213,7 @@ func TestRecoveryOfBlocksWithoutTheirKey(t *testing.T) {
 			p.t.Fatal(r, err)
 		}
 		b.start()
-		p.await("the founder leads", func() bool { return p.leader() == b })
+		p.await("the initial member leads", func() bool { return p.leader() == b })
 		p.rotate(b, true, false)
 	})
 }

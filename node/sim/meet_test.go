@@ -33,7 +33,9 @@ var meetings = []struct {
 
 // forge sends a survey to a machine, from a stranger's address, and returns the answer. A survey without a cluster gets
 // a later one.
-func (p *payer) forge(to *machine, keys *keyring.Ring, s recovery.Survey) (answer struct{ Survey recovery.Survey }) {
+func (p *payer) forge(
+	to *machine, keys *keyring.Ring, s recovery.NodeStatus,
+) (answer struct{ Survey recovery.NodeStatus }) {
 	p.t.Helper()
 	source := to.recoveryConfig(to.run).Executor.GenesisSource()
 	raw, err := p.net.NewHost("thief", netip.MustParseAddr("10.9.9.9")).DialContext(p.t.Context(), "tcp",
@@ -68,7 +70,7 @@ func (p *payer) splitByRootKey(a, b, c *machine) {
 	file := p.export(a, false)
 	p.machines = []*machine{a, b, c}
 	p.order(c, []*machine{c}, file)
-	p.await("the founder leads", func() bool { return c.node() != nil && c.node().Leading() })
+	p.await("the initial member leads", func() bool { return c.node() != nil && c.node().Leading() })
 	p.rotate(c, true, false)
 }
 
@@ -117,13 +119,15 @@ func TestClustersWithoutACommonKey(t *testing.T) {
 	})
 }
 
-// The old cluster has revoked the founder's only key, and returns while the founder waits for another one.
-func TestFounderWithRevokedKeyWaits(t *testing.T) {
+// The old cluster has revoked the initial member's only key, and returns while the initial member waits for another
+// one.
+func TestInitialMemberWithRevokedKeyWaits(t *testing.T) {
 	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
 		p.revokeWithout(c, a, b)
 		p.order(c, []*machine{c, {id: "node4"}})
 		p.isolate(c, false)
-		p.await("the founder names the leader", func() bool { return strings.Contains(c.waiting(), "has a leader") })
+		p.await("the initial member names the leader",
+			func() bool { return strings.Contains(c.waiting(), "has a leader") })
 	})
 }
 
@@ -132,20 +136,20 @@ func strangerRepeatsRotation(p *payer, a, b, c *machine) {
 	p.revokeWithout(c, a, b)
 	stranger := keyring.Of(newKey(0, 9, 0))
 	root := a.node().Signers().Rotations
-	got := p.forge(c, stranger, recovery.Survey{Leader: "thief", Root: root}).Survey
+	got := p.forge(c, stranger, recovery.NodeStatus{Leader: "thief", Root: root}).Survey
 	if got.ID != c.id || len(got.Addresses)+len(got.Voters) > 0 {
 		p.problem("a stranger gets the survey %+v", got)
 	}
 	forged := root[0]
 	forged.Serial++
-	p.forge(a, stranger, recovery.Survey{Leader: "thief", Root: []block.Rotation{forged}})
+	p.forge(a, stranger, recovery.NodeStatus{Leader: "thief", Root: []block.Rotation{forged}})
 	p.isolate(c, false)
 	if p.until(3*time.Second, func() bool { return a.waiting()+c.waiting() != "" }) {
 		p.problem("F4: a stranger has halted a node")
 	}
 }
 
-// A thief has the files of c from before an ordinary rotation, founds a cluster, and keeps it first.
+// A thief has the files of c from before an ordinary rotation, forms a cluster, and keeps it first.
 func replacedKeyHaltsCluster(p *payer, a, b, c *machine) {
 	own := []*machine{a, b}
 	p.isolate(c, true)
@@ -204,7 +208,7 @@ func thiefKeepsOtherCluster(p *payer, a, b, c *machine) {
 		p.problem("F4: recover keep from another machine: %v", err)
 	}
 	stolen := keyring.Of(c.config.ProcessorKey)
-	s := p.forge(b, stolen, recovery.Survey{Cluster: a.show().Cluster}).Survey
+	s := p.forge(b, stolen, recovery.NodeStatus{Cluster: a.show().Cluster}).Survey
 	s.Disputes[0].Kept = true
 	p.forge(a, stolen, s)
 	if p.until(3*time.Second, func() bool { return a.keeps() || b.keeps() }) {

@@ -266,7 +266,7 @@ func (c *cluster) recoverFromBackups(f *Fault, m, _ *machine) {
 	d.backUp(m)
 	known := len(d.with(survives)) > 0
 	present := map[*machine]node.Config{}
-	var outdated []*machine // founders with a revoked node key
+	var outdated []*machine // initial members with a revoked node key
 	for _, m := range c.machines {
 		m.kill(true)
 		if d.fates[m] != replaced && d.fates[m] != fromArchive {
@@ -280,7 +280,7 @@ func (c *cluster) recoverFromBackups(f *Fault, m, _ *machine) {
 		}
 	}
 	if known && len(outdated) > 0 {
-		d.refuseFounders(outdated)
+		d.refuseInitialMembers(outdated)
 		for _, m := range outdated {
 			m.wipe()
 			*m.config = present[m]
@@ -302,23 +302,24 @@ func (c *cluster) recoverFromBackups(f *Fault, m, _ *machine) {
 	}
 }
 
-// refuseFounders attempts a recovery in which some founders have revoked node keys, and a survivor knows that.
-func (d *disaster) refuseFounders(outdated []*machine) {
+// refuseInitialMembers attempts a recovery in which some initial members have revoked node keys, and a survivor knows
+// that.
+func (d *disaster) refuseInitialMembers(outdated []*machine) {
 	d.endLoad()
 	var o recovery.Options
-	for _, m := range d.founders() {
+	for _, m := range d.initialMembers() {
 		o.Nodes = append(o.Nodes, m.id)
 	}
-	d.shareValidKey(d.founders())
-	for _, m := range d.founders() {
+	d.shareValidKey(d.initialMembers())
+	for _, m := range d.initialMembers() {
 		if _, err := m.recoverStart(o); err == nil {
 			m.start()
 		}
 	}
 	if d.until(2*time.Second, func() bool { return outdated[0].node() != nil }) {
-		d.problem("K9: %s has become a founder with a revoked key", outdated[0].id)
+		d.problem("K9: %s has become an initial member with a revoked key", outdated[0].id)
 	}
-	for _, m := range d.founders() {
+	for _, m := range d.initialMembers() {
 		d.halt(m)
 	}
 }
@@ -363,11 +364,11 @@ func (c *cluster) switchSite(f *Fault, m, _ *machine) {
 	c.history = &judge.History{}
 	c.histories = append(c.histories, c.history)
 	d.archives[second[0]] = &export
-	if c.history.Founding = d.found(second); c.history.Founding == nil {
+	if c.history.Formation = d.found(second); c.history.Formation == nil {
 		return
 	}
 	for _, h := range c.histories[:len(c.histories)-1] {
-		h.Lose(c.history.Founding.Final.Height + 1)
+		h.Lose(c.history.Formation.Final.Height + 1)
 	}
 	if d.rng.IntN(3) > 0 {
 		c.returnPower(first)

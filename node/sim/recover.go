@@ -22,14 +22,14 @@ import (
 type fate int
 
 const (
-	survives    fate = iota // a founder with its own directory
-	restored                // a founder with a stale copy of its directory
-	fromArchive             // a founder with an empty directory and an old archive
-	fromReplica             // a founder with the directory of a replica
-	replaced                // a founder with an empty directory
-	joinsLater              // no founder: it starts with an empty directory after the recovery
-	returns                 // no founder: it starts with its old directory after the recovery
-	cutOff                  // no founder: it runs all the time, behind a cut network
+	survives    fate = iota // an initial member with its own directory
+	restored                // an initial member with a stale copy of its directory
+	fromArchive             // an initial member with an empty directory and an old archive
+	fromReplica             // an initial member with the directory of a replica
+	replaced                // an initial member with an empty directory
+	joinsLater              // no initial member: it starts with an empty directory after the recovery
+	returns                 // no initial member: it starts with its old directory after the recovery
+	cutOff                  // no initial member: it runs all the time, behind a cut network
 )
 
 // disaster is the course of one recovery.
@@ -39,7 +39,7 @@ type disaster struct {
 	fates    map[*machine]fate
 	copies   map[*machine]*simulated.Backup
 	archives map[*machine]*bytes.Buffer
-	left     block.Height // the greatest final height that the founders or their sources have certainly
+	left     block.Height // the greatest final height that the initial members or their sources have certainly
 }
 
 func (c *cluster) newDisaster(f *Fault) *disaster {
@@ -56,11 +56,11 @@ func (d *disaster) with(fates ...fate) []*machine {
 	})
 }
 
-func (d *disaster) founders() []*machine {
+func (d *disaster) initialMembers() []*machine {
 	return d.with(survives, restored, fromArchive, fromReplica, replaced)
 }
 
-// loseMachines draws a fate for each machine, and recovers. The founder m has blocks in any case.
+// loseMachines draws a fate for each machine, and recovers. The initial member m has blocks in any case.
 func (c *cluster) loseMachines(f *Fault, m, _ *machine) {
 	d := c.newDisaster(f)
 	for _, other := range c.machines {
@@ -107,7 +107,7 @@ func (d *disaster) happen(f *Fault) {
 		d.logf("%s has the fate %d", m.id, d.fates[m])
 		d.backUp(m)
 	}
-	for _, m := range d.founders() {
+	for _, m := range d.initialMembers() {
 		if len(d.with(cutOff)) > 0 || d.rng.IntN(3) == 0 {
 			d.isolate(m, true)
 		}
@@ -137,26 +137,26 @@ func (d *disaster) backUp(m *machine) {
 // recover does what the guide tells an operator to do, and returns when all machines are in one cluster again.
 func (d *disaster) recover() {
 	d.endLoad()
-	founders := d.founders()
+	initialMembers := d.initialMembers()
 	d.stopSurvivors()
 	for _, m := range d.machines {
 		d.isolate(m, false)
 	}
-	d.separate(founders, d.with(cutOff), true)
+	d.separate(initialMembers, d.with(cutOff), true)
 	old := d.history
 	d.history = &judge.History{}
 	d.histories = append(d.histories, d.history)
-	f := d.found(founders)
+	f := d.found(initialMembers)
 	if f == nil {
 		return
 	}
 	if f.Final.Height < d.left {
 		d.problem("I16: the recovery keeps the final blocks up to %d, but block %d was left", f.Final.Height, d.left)
 	}
-	d.history.Founding = f
+	d.history.Formation = f
 	losers := d.with(returns, cutOff)
 	if len(losers) > 0 {
-		losers = d.meet(old, founders, losers)
+		losers = d.meet(old, initialMembers, losers)
 	}
 	if intact := 2*len(d.with(survives)) > len(d.machines); d.history != old && !intact {
 		for _, h := range d.histories[:len(d.histories)-1] {
@@ -168,7 +168,7 @@ func (d *disaster) recover() {
 	}
 	for _, m := range append(losers, d.with(joinsLater)...) {
 		m.empty()
-		if slices.Contains(founders, m) {
+		if slices.Contains(initialMembers, m) {
 			_ = m.disk.Remove(m.peersFile()) // it may have none yet
 		}
 		if d.plan.Thief && slices.ContainsFunc(d.machines, m.misses) {
@@ -178,7 +178,7 @@ func (d *disaster) recover() {
 		m.history = d.history
 		m.start()
 	}
-	for _, m := range d.machines { // a recovered cluster admits only its founders
+	for _, m := range d.machines { // a recovered cluster admits only its initial members
 		if !d.isMember(m) {
 			d.insist(m.addRequest(), func() bool { return d.isMember(m) })
 		}
@@ -188,7 +188,7 @@ func (d *disaster) recover() {
 	d.beginLoad(d.all())
 }
 
-// stopSurvivors stops the founders and the replicas, and gives each founder its directory.
+// stopSurvivors stops the initial members and the replicas, and gives each initial member its directory.
 func (d *disaster) stopSurvivors() {
 	var replica *machine
 	var height block.Height
@@ -199,7 +199,7 @@ func (d *disaster) stopSurvivors() {
 		}
 		d.halt(m)
 	}
-	for _, m := range d.founders() {
+	for _, m := range d.initialMembers() {
 		d.left = max(d.left, m.height())
 		d.halt(m)
 		switch fate := d.fates[m]; {
@@ -214,20 +214,20 @@ func (d *disaster) stopSurvivors() {
 	}
 }
 
-// found runs `recover start` on each founder and starts it. Some lose their power meanwhile.
-func (d *disaster) found(founders []*machine) *recovery.Founding {
+// found runs `recover start` on each initial member and starts it. Some lose their power meanwhile.
+func (d *disaster) found(initialMembers []*machine) *recovery.Formation {
 	var ids []string
-	for _, m := range founders {
+	for _, m := range initialMembers {
 		id := m.id
-		if refusesKeyOf(founders, m) {
+		if refusesKeyOf(initialMembers, m) {
 			id += "=" + block.KeyOf(m.config.Peer.Key).String()
 		}
 		ids = append(ids, id)
 	}
-	d.shareValidKey(founders)
+	d.shareValidKey(initialMembers)
 	named := block.Height(0)
-	for _, i := range d.rng.Perm(len(founders)) {
-		m := founders[i]
+	for _, i := range d.rng.Perm(len(initialMembers)) {
+		m := initialMembers[i]
 		o := recovery.Options{Nodes: ids}
 		if file := d.archives[m]; file != nil {
 			o.Sources = []recovery.Source{{Name: "archive", Archive: file}}
@@ -247,40 +247,41 @@ func (d *disaster) found(founders []*machine) *recovery.Founding {
 		<-time.After(between(d.rng, 0, time.Second))
 	}
 	for range d.rng.IntN(3) {
-		m := oneOf(d.rng, founders...)
+		m := oneOf(d.rng, initialMembers...)
 		<-time.After(between(d.rng, 0, 2*time.Second))
 		m.kill(true)
 		m.start()
 	}
-	// The first founder may have started, and followed a grant of the root keys, before another one has the founding.
+	// The first initial member may have started, and followed a grant of the root keys, before another one has the
+	// formation.
 	d.until(recoveryLimit, func() bool {
-		return allReady(founders) || slices.ContainsFunc(founders, lacksValidKey)
+		return allReady(initialMembers) || slices.ContainsFunc(initialMembers, lacksValidKey)
 	})
-	if slices.ContainsFunc(founders, lacksValidKey) {
-		for _, m := range founders {
+	if slices.ContainsFunc(initialMembers, lacksValidKey) {
+		for _, m := range initialMembers {
 			d.halt(m)
 		}
-		d.shareValidKey(founders)
-		for _, m := range founders {
+		d.shareValidKey(initialMembers)
+		for _, m := range initialMembers {
 			m.start()
 		}
 	}
-	if !d.await("the founders have a leader", func() bool { return allReady(founders) }) {
+	if !d.await("the initial members have a leader", func() bool { return allReady(initialMembers) }) {
 		return nil
 	}
-	if !d.until(5*time.Second, func() bool { return rotated(founders[0]) }) {
-		d.rotateUntilDone(founders[0], true, true) // no founder has the present key
+	if !d.until(5*time.Second, func() bool { return rotated(initialMembers[0]) }) {
+		d.rotateUntilDone(initialMembers[0], true, true) // no initial member has the present key
 	}
-	f := founders[0].show().Founding
+	f := initialMembers[0].show().Formation
 	if f != nil && named > f.Final.Height+1 {
-		d.problem("I16: recover start has promised block %d, the founding only %d", named-1, f.Final.Height)
+		d.problem("I16: recover start has promised block %d, the formation only %d", named-1, f.Final.Height)
 	}
 	return f
 }
 
-// refusesKeyOf reports whether a founder has stored another node key of m. Then the operator must name the key.
-func refusesKeyOf(founders []*machine, m *machine) bool {
-	return slices.ContainsFunc(founders, func(other *machine) bool {
+// refusesKeyOf reports whether an initial member has stored another node key of m. Then the operator must name the key.
+func refusesKeyOf(initialMembers []*machine, m *machine) bool {
+	return slices.ContainsFunc(initialMembers, func(other *machine) bool {
 		file := membership.PeersFile{Disk: other.disk, Dir: stateDir, ID: other.id}
 		inFile, _ := file.Read() // recover start reports the errors
 		inStore, _ := membership.PeersFile{Disk: other.disk, ID: other.id}.Newest(dataDir, nil)
@@ -292,22 +293,22 @@ func refusesKeyOf(founders []*machine, m *machine) bool {
 
 func (m *machine) peersFile() string { return filepath.Join(stateDir, m.id+".peers.json") }
 
-// lacksValidKey reports whether the standby of a machine asks for the processor key of another founder.
+// lacksValidKey reports whether the standby of a machine asks for the processor key of another initial member.
 func lacksValidKey(m *machine) bool { return strings.Contains(m.waiting(), "`key export-processor`") }
 
 // rotated reports whether the recovered cluster of a machine has replaced the processor key.
 func rotated(m *machine) bool {
 	n := m.node()
-	return n != nil && n.Signers().Newest().Founded == n.Founded()
+	return n != nil && n.Signers().Newest().Formed == n.Formed()
 }
 
 // meet lets the new cluster make blocks, and then brings machines of the old one back. It returns the machines whose
 // history does not stay.
-func (d *disaster) meet(old *judge.History, founders, former []*machine) (losers []*machine) {
-	d.beginLoad(founders)
+func (d *disaster) meet(old *judge.History, initialMembers, former []*machine) (losers []*machine) {
+	d.beginLoad(initialMembers)
 	<-time.After(between(d.rng, 0, 2*time.Second))
 	d.endLoad()
-	d.separate(founders, former, false)
+	d.separate(initialMembers, former, false)
 	for _, m := range former {
 		m.start()
 	}
@@ -315,22 +316,22 @@ func (d *disaster) meet(old *judge.History, founders, former []*machine) (losers
 		return former
 	}
 	if 2*len(former) <= len(d.machines) {
-		if d.until(3*time.Second, func() bool { return allStandBy(founders[:1]) }) {
+		if d.until(3*time.Second, func() bool { return allStandBy(initialMembers[:1]) }) {
 			d.problem("a minority of the old cluster has halted the new one")
 		}
 		return former
 	}
 	<-time.After(3 * time.Second) // all nodes learn whether an operator has to decide
-	if !slices.ContainsFunc(former, func(m *machine) bool { return !founders[0].holds(m.show().Position.Tip) }) {
-		d.await("F4: the new cluster goes on", func() bool { return allReady(founders) })
+	if !slices.ContainsFunc(former, func(m *machine) bool { return !initialMembers[0].holds(m.show().Position.Tip) }) {
+		d.await("F4: the new cluster goes on", func() bool { return allReady(initialMembers) })
 		return former
 	}
-	if !d.await("I10: the new cluster stops signing", func() bool { return allStandBy(founders) }) {
+	if !d.await("I10: the new cluster stops signing", func() bool { return allStandBy(initialMembers) }) {
 		return former
 	}
-	winners := founders
+	winners := initialMembers
 	losers = former
-	if forks := founders[0].show().Forks; len(forks) != 1 {
+	if forks := initialMembers[0].show().Forks; len(forks) != 1 {
 		d.problem("recover show lists %d other clusters", len(forks))
 	} else if d.rng.IntN(2) == 0 {
 		winners, losers = losers, winners
@@ -465,7 +466,7 @@ func (m *machine) show() *recovery.Overview {
 	o, err := recovery.Show(context.Background(), m.recoveryConfig(p))
 	if err != nil {
 		m.c.problem("recover show on %s: %v", m.id, err)
-		return recovery.NewOverview(&recovery.Survey{}, false)
+		return recovery.NewOverview(&recovery.NodeStatus{}, false)
 	}
 	return o
 }

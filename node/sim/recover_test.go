@@ -35,7 +35,7 @@ var recoveries = []struct {
 
 // problemsOf runs a story with some rules switched off.
 //
-//nolint:unparam,nolintlint // only the negative tests give breaks
+//nolint:unparam,nolintlint // only the mutation tests give breaks
 func problemsOf(t *testing.T, tell func(p *payer, a, b, c *machine), breaks ...string) (problems string) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -72,11 +72,11 @@ func TestRecovery(t *testing.T) {
 }
 
 // order stops a node, runs `recover start` with some archives, and starts the node.
-func (p *payer) order(m *machine, founders []*machine, archives ...[]byte) {
+func (p *payer) order(m *machine, initialMembers []*machine, archives ...[]byte) {
 	p.t.Helper()
 	p.halt(m)
 	var o recovery.Options
-	for _, f := range founders {
+	for _, f := range initialMembers {
 		o.Nodes = append(o.Nodes, f.id)
 	}
 	for _, file := range archives {
@@ -92,7 +92,7 @@ func (p *payer) order(m *machine, founders []*machine, archives ...[]byte) {
 func (p *payer) recoverAlone(m *machine, archives ...[]byte) {
 	p.t.Helper()
 	p.order(m, []*machine{m}, archives...)
-	p.await("the founder leads", func() bool { return allReady([]*machine{m}) })
+	p.await("the initial member leads", func() bool { return allReady([]*machine{m}) })
 }
 
 // add runs `member add` with the key of a machine.
@@ -119,9 +119,9 @@ func lose(machines ...*machine) {
 }
 
 func oldClusterLives(p *payer, a, b, c *machine) {
-	refused := func(why string, founders ...string) {
-		_, err := c.recoverStart(recovery.Options{Nodes: founders})
-		if !errors.Is(err, recovery.ErrRefused) || !strings.Contains(err.Error(), why) || c.show().Order != nil {
+	refused := func(why string, initialMembers ...string) {
+		_, err := c.recoverStart(recovery.Options{Nodes: initialMembers})
+		if !errors.Is(err, recovery.ErrRefused) || !strings.Contains(err.Error(), why) || c.show().Intent != nil {
 			p.problem("F1: want a refusal with %q, got %v", why, err)
 		}
 	}
@@ -155,17 +155,17 @@ func durableBlock(p *payer, a, b, c *machine) {
 	for _, m := range []*machine{a, c} {
 		p.order(m, p.machines)
 	}
-	p.await("the founders say what they wait for", func() bool {
+	p.await("the initial members say what they wait for", func() bool {
 		return strings.HasSuffix(a.waiting(), fmt.Sprintf("waiting for %s (no answer)", b.id))
 	})
 	p.order(b, p.machines)
-	p.await("the cluster is founded", p.settled())
+	p.await("the cluster is formed", p.settled())
 	if p.lacks(4, acknowledged) {
 		p.problem("I16: block 4 is lost")
 	}
 }
 
-// The founder with the longest archive is cut off right after the founding.
+// The initial member with the longest archive is cut off right after the formation.
 func differentArchives(p *payer, a, _, _ *machine) {
 	shorter := p.export(a, false)
 	p.pay(a, 2)
@@ -238,7 +238,7 @@ func oldMachinesReturn(p *payer, a, b, c *machine) {
 	p.pay(a, 1)
 }
 
-// The lost blocks have a term that the founder has never seen.
+// The lost blocks have a term that the initial member has never seen.
 func importWithLostBlocks(p *payer, a, b, _ *machine) {
 	shorter := p.export(a, false)
 	for range 2 {
@@ -277,7 +277,7 @@ func importWithLostBlocks(p *payer, a, b, _ *machine) {
 }
 
 // A second recovery takes nothing of the history that the first one has ended, and is the later one although its
-// founder knows nothing of the first.
+// initial member knows nothing of the first.
 func TestSecondRecovery(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")

@@ -33,7 +33,7 @@ var (
 	one      = flag.Uint64("seed", 0, "run only this seed, in this process")
 )
 
-// patience is the real time for one run. A run can stand still: a goroutine holds a mutex while it waits for virtual
+// patience is the real time for one run. A run can stall: a goroutine holds a mutex while it waits for virtual
 // time to pass, and another one waits for the mutex. Then it ends with the stacks of all goroutines.
 const patience = 10 * time.Minute
 

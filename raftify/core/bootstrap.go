@@ -9,7 +9,7 @@ import (
 	"slices"
 )
 
-// bootstrap founds a cluster (R26). The members of version 1 are the Expect smallest ids of the peer list. The
+// bootstrap forms a cluster (R26). The members of version 1 are the Expect smallest ids of the peer list. The
 // smallest id proposes it. All members promise it durably before it is written.
 type bootstrap struct {
 	members  []NodeID // nil: this node has no part in the bootstrap

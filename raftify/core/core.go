@@ -34,7 +34,7 @@ type Options struct {
 	State   HardState
 	Session uint64 // random for each run
 	Addr    string // this node's own address, for the configuration
-	// Peers and Expect found the cluster: version 1 of the configuration has the Expect smallest ids (R26).
+	// Peers and Expect form the cluster: version 1 of the configuration has the Expect smallest ids (R26).
 	Peers  []Peer
 	Expect int
 	// PeerInfo has an Admission.Info for each of Peers, or is empty. With it version 1 admits all of Peers, and from
@@ -53,7 +53,7 @@ type Options struct {
 	Rand           func(n int64) int64 // returns a random number in [0, n)
 	// Sign signs a statement with this node's own key. It is called at startup, and then about once a second. Nil:
 	// the statements have no signature, and count as evidence without one (R3).
-	Sign func(Shown) []byte
+	Sign func(HighWaterMark) []byte
 	Now  Instant
 }
 
@@ -199,9 +199,9 @@ func New(opt Options) (*Core, error) {
 		seen: map[NodeID]memory{}, role: RoleFollower, lastContact: opt.Now, statementSent: opt.Now,
 	}
 	for _, s := range opt.State.Statements {
-		c.seen[s.ID] = memory{Shown: s.Shown, statement: s}
+		c.seen[s.ID] = memory{HighWaterMark: s.HighWaterMark, statement: s}
 	}
-	c.firstStatement = c.signStatement(c.Shown())
+	c.firstStatement = c.signStatement(c.HighWaterMark())
 	c.ownStatement = c.firstStatement
 	c.role = c.idleRole()
 	c.resetTimer(opt.Now)

@@ -230,7 +230,7 @@ func TestHungDiskBoundsTheQueue(t *testing.T) {
 	}
 }
 
-// TestLeaseOrdersHeartbeatsByNumber: the monotonic clock stands still while two voters acknowledge different
+// TestLeaseOrdersHeartbeatsByNumber: the monotonic clock stops while two voters acknowledge different
 // heartbeats. The lease counts from the older one (R21).
 func TestLeaseOrdersHeartbeatsByNumber(t *testing.T) {
 	s := newSolo(t, "12345", nil)
@@ -275,7 +275,7 @@ func TestLeaseOrdersHeartbeatsByNumber(t *testing.T) {
 	}
 }
 
-// TestExpectMustBeAMajority: otherwise two groups of the peer list could each found a cluster (R26).
+// TestExpectMustBeAMajority: otherwise two groups of the peer list could each form a cluster (R26).
 func TestExpectMustBeAMajority(t *testing.T) {
 	peers := []core.Peer{{ID: "1"}, {ID: "2"}, {ID: "3"}, {ID: "4"}, {ID: "5"}, {ID: "6"}}
 	for _, tt := range []struct {

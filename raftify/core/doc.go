@@ -61,5 +61,5 @@
 // can be reached remembers more than the directory has (R3). If the smallest id loses its disk during the bootstrap,
 // after others have adopted version 1, an operator has to help.
 //
-// Negative tests switch off single rules in a copy of this package, see scripts/mutants. Clone is for exploration.
+// Mutation tests switch off single rules in a copy of this package, see scripts/mutants. Clone is for exploration.
 package core

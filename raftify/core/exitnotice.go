@@ -27,8 +27,8 @@ type nodeRun struct {
 }
 
 // shown returns what a notice proves about its node: that the run existed.
-func (n ExitNotice) shown() Shown {
-	return Shown{ID: n.ID, Inc: n.Inc, Boot: n.Boot, Session: n.Session}
+func (n ExitNotice) shown() HighWaterMark {
+	return HighWaterMark{ID: n.ID, Inc: n.Inc, Boot: n.Boot, Session: n.Session}
 }
 
 // exitedRun is the newest run of a node that has an exit notice.
@@ -55,7 +55,7 @@ func (c *Core) endsRun(d ExitNotice, s nodeRun) bool {
 // Otherwise it was part of a vote request, and the sender of that campaigns first.
 func (c *Core) onExitNotice(now Instant, d ExitNotice, direct bool) error {
 	if d.ID == c.hs.ID {
-		if d.shown() != (Shown{ID: c.hs.ID, Inc: c.hs.Inc, Boot: c.hs.Boot, Session: c.opt.Session}) {
+		if d.shown() != (HighWaterMark{ID: c.hs.ID, Inc: c.hs.Inc, Boot: c.hs.Boot, Session: c.opt.Session}) {
 			return dropped("exit notice for another run of this node")
 		}
 		// Other nodes may not be sticky to this run any more, and ignore its messages. Only a restart helps.
@@ -70,7 +70,7 @@ func (c *Core) onExitNotice(now Instant, d ExitNotice, direct bool) error {
 		return dropped("exit notice for %v, which is no member", d)
 	}
 	last := c.memoryOf(d.ID, d.Inc)
-	if d.shown().Lacks(Shown{ID: d.ID, Inc: d.Inc, Boot: last.Boot, Session: last.Session}) != "" {
+	if d.shown().Lacks(HighWaterMark{ID: d.ID, Inc: d.Inc, Boot: last.Boot, Session: last.Session}) != "" {
 		return dropped("exit notice for %v, which has started again since", d)
 	}
 	if g, ok := c.exitedRuns[d.ID]; !ok || g.Inc != d.Inc || g.Boot < d.Boot {
@@ -79,7 +79,7 @@ func (c *Core) onExitNotice(now Instant, d ExitNotice, direct bool) error {
 		}
 		c.exitedRuns[d.ID] = exitedRun{d, now}
 		c.event(Event{Kind: EventExitNotice, Peer: d.ID, Seq: d.Boot})
-		s := last.Shown
+		s := last.HighWaterMark
 		s.Boot, s.Session = d.Boot, d.Session
 		_ = c.checkRun(s) // remembers also a run that only its exit notice has shown
 	}

@@ -54,7 +54,7 @@ type Hook interface {
 	// Outdated reports whether id, a member that answers, cannot take part in anything new. It counts as a silent voter
 	// (R16).
 	Outdated(id NodeID) bool
-	// AwaitsVoters reports whether the application stands still until other members have votes. Then they get them at
+	// AwaitsVoters reports whether the application stalls until other members have votes. Then they get them at
 	// once (R17).
 	AwaitsVoters() bool
 	// Commands returns the queued commands and clears the queue.

@@ -83,7 +83,7 @@ func (c *Core) stepJoin(now Instant, m Message) error {
 	if m.Inc == (Inc{}) || m.Addr == "" {
 		return dropped("join of %s without an incarnation or address", m.From)
 	}
-	if last := c.memoryOf(m.From, m.Inc); c.shownBy(m.Header).Lacks(last.Shown) != "" {
+	if last := c.memoryOf(m.From, m.Inc); c.shownBy(m.Header).Lacks(last.HighWaterMark) != "" {
 		c.sendEvidence(last)
 		return dropped("join of %s, boot %d after %d", m.From, m.Boot, last.Boot)
 	}

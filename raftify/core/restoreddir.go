@@ -9,7 +9,7 @@ var ErrStaleDir = errors.New("the data directory is a stale copy, restored from 
 	"empty it and start the node again, and it joins as a new one")
 
 // Proves returns what a run lacks according to the evidence that this node has, or "".
-func (c *Core) Proves(s Shown) string {
+func (c *Core) Proves(s HighWaterMark) string {
 	e := c.evidence(c.memoryOf(s.ID, s.Inc))
 	return c.contradicts(s, &e)
 }
@@ -33,10 +33,10 @@ func (c *Core) evidence(m memory) Message {
 }
 
 // contradicts returns what a run lacks according to the evidence in a message, or "".
-func (c *Core) contradicts(s Shown, m *Message) string {
+func (c *Core) contradicts(s HighWaterMark, m *Message) string {
 	why := ""
 	if c.isEvidence(m.Statement) {
-		why = s.Lacks(m.Statement.Shown)
+		why = s.Lacks(m.Statement.HighWaterMark)
 	}
 	if m.ExitNotice != nil && len(m.ExitNotice.Sig) > 0 && why == "" {
 		why = s.Lacks(m.ExitNotice.shown())
@@ -55,7 +55,7 @@ func (c *Core) sendEvidence(m memory) {
 // stepStale handles the claim that this directory is a stale copy. Any node may send it. The node gives its directory
 // up only for evidence.
 func (c *Core) stepStale(now Instant, m Message) error {
-	why := c.contradicts(c.firstStatement.Shown, &m)
+	why := c.contradicts(c.firstStatement.HighWaterMark, &m)
 	if why == "" {
 		return c.stepObjection(m)
 	}

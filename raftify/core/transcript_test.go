@@ -21,7 +21,7 @@ var update = flag.Bool("update", false, "rewrite the transcripts in testdata")
 // indentation is a command, an indented line is output, and # begins a comment.
 //
 //	cluster 3            starts three voters; node n draws n*30ms as its random delay (see rand)
-//	bootstrap 3 of 4     starts four nodes without a configuration; three of them found the cluster
+//	bootstrap 3 of 4     starts four nodes without a configuration; three of them form the cluster
 //	members 3 of 4 1s    starts four nodes, three of them voters, with automatic membership and DemoteAfter 1s
 //	member promote 4     changes the membership on the leader: promote, demote, remove, leave, invite
 //	wipe 3, move 3 addr  empties the directory, or changes the address, from the next restart on
@@ -176,7 +176,7 @@ func (w *world) create(args []string, count string, expect int) {
 		tn.opt = core.Options{
 			Addr: m.Addr, Peers: peers, Expect: expect, Timing: core.DefaultTiming(1),
 			Rand: func(int64) int64 { return int64(tn.rnd) },
-			Sign: func(core.Shown) []byte { return []byte("signed") }, ChangeRegister: addLetter,
+			Sign: func(core.HighWaterMark) []byte { return []byte("signed") }, ChangeRegister: addLetter,
 		}
 		w.nodes = append(w.nodes, tn)
 		w.boot(tn)

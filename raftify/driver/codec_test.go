@@ -54,7 +54,7 @@ func sampleMessages() []core.Message {
 		{Type: core.MsgPreVote, Header: h, NextTerm: 301, Cfg: sampleConfig(3), ExitNotice: sampleExitNotice()},
 		{Type: core.MsgPing, Header: h, Seq: 1 << 63, Statement: &signed},
 		{
-			Type: core.MsgStale, Header: h, Statement: &core.Statement{Shown: signed.Shown},
+			Type: core.MsgStale, Header: h, Statement: &core.Statement{HighWaterMark: signed.HighWaterMark},
 			ExitNotice: sampleExitNotice(),
 		},
 		{Type: core.MsgExitNotice, Header: core.Header{From: "c", To: "b"}, ExitNotice: sampleExitNotice()},
@@ -178,7 +178,7 @@ func TestBiggestMessageFits(t *testing.T) {
 		cfg.Members = append(cfg.Members, core.Member{ID: id(i), Addr: m.Addr})
 		cfg.Admissions = append(cfg.Admissions, core.Admission{ID: id(i), State: core.AdmissionRemoved, Info: info})
 		statements = append(statements, core.Statement{
-			Shown: core.Shown{
+			HighWaterMark: core.HighWaterMark{
 				ID: id(i), Inc: core.Inc{1}, Boot: math.MaxUint64, Session: math.MaxUint64, Term: math.MaxUint64,
 				Cfg: core.ConfigVersion{CTerm: math.MaxUint64, Ver: math.MaxUint64},
 				Pos: core.Position{Synced: math.MaxUint64, Height: math.MaxUint64},
@@ -220,7 +220,7 @@ func sampleStates() []core.HardState {
 		},
 		{
 			ID: "a", Inc: core.Inc{1}, Boot: 2, Vote: core.Vote{Kind: core.VoteNone},
-			Statements: []core.Statement{sampleStatement("b"), {Shown: sampleStatement("c").Shown}},
+			Statements: []core.Statement{sampleStatement("b"), {HighWaterMark: sampleStatement("c").HighWaterMark}},
 		},
 	}
 }

@@ -58,7 +58,7 @@ type Config struct {
 	// Timing replaces the durations that follow from Performance, if it is not nil. It should be the same on all nodes.
 	Timing         *core.Timing
 	DemoteAfter    time.Duration // how long a voter is silent before it is demoted (R16); 0: never
-	NeverBootstrap bool          // this node was in a cluster before, and must join one instead of founding it (R26)
+	NeverBootstrap bool          // this node was in a cluster before, and must join one instead of forming it (R26)
 	// ListedOnly declares that the cluster consists of the nodes in Peers, and does not grow by invitations. Two
 	// mistakes are refused then: a node that is alone although MaxNodes is not 1, and a directory of other nodes'
 	// cluster.
@@ -110,7 +110,7 @@ func (c *Config) Validate() error {
 	}
 	if 2*c.Expect <= n || c.Expect > n {
 		add("expect is %d: must be more than half of the %d peers and at most all, so that only one cluster can be "+
-			"founded: write %d", c.Expect, n, n)
+			"formed: write %d", c.Expect, n, n)
 	}
 	switch {
 	case len(c.Encrypt) == 0:

@@ -123,8 +123,8 @@ func TestDirOfAnotherCluster(t *testing.T) {
 	}
 }
 
-// TestDirOfAnotherCluster_Negative: Config.ListedOnly is the switch of the rule.
-func TestDirOfAnotherCluster_Negative(t *testing.T) {
+// TestDirOfAnotherCluster_Mutation: Config.ListedOnly is the switch of the rule.
+func TestDirOfAnotherCluster_Mutation(t *testing.T) {
 	if err := leadsWithoutItsPeers(t, false); err != nil {
 		t.Errorf("the test does not detect that the rule is off: %v", err)
 	}

@@ -50,7 +50,7 @@ const (
 	kindMessage   byte = 1 + iota // a message of the election
 	kindGossip                    // a packet of memberlist
 	kindChallenge                 // the number of a refused datagram; the challenge is in its usual place
-	kindDetour                    // a stream with copies of messages, see detour.go
+	kindFallback                  // a stream with copies of messages, see fallback.go
 	kindProbe                     // a stream or an empty datagram that tests the network, see probe.go
 )
 

@@ -10,7 +10,7 @@
 //
 // One goroutine at a time, the owner loop, uses the core (loop.go). It never waits for the disk or the network.
 //
-// Messages are datagrams. While those are lost between two nodes, they also take a TCP connection (detour.go).
+// Messages are datagrams. While those are lost between two nodes, they also take a TCP connection (fallback.go).
 //
 // # Durable state
 //
@@ -34,7 +34,7 @@
 //
 // # If you know hashicorp/raft
 //
-//	raft.NewRaft, BootstrapCluster      Open; the first Config.Expect nodes found the cluster together
+//	raft.NewRaft, BootstrapCluster      Open; the first Config.Expect nodes form the cluster together
 //	raft.LeaderCh                       Node.Leadership, a context for each leadership
 //	raft.VerifyLeader                   Node.Round; or Node.Lease, without a message
 //	raft.State, Leader, Stats           Node.State, Leader, Members, Status, Stats

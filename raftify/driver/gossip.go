@@ -85,7 +85,7 @@ func openGossip(cfg *Config, keys nodeKeys, network Network, deliver func(core.M
 		packets: make(chan outgoing, sendQueue), ctx: ctx, cancel: cancel,
 		unknownNodes: newLimiter(time.Minute), announced: map[core.NodeID]addrs{},
 		alive: map[core.NodeID]bool{}, long: map[core.NodeID]chan outgoing{},
-		paths: paths{timing: cfg.Timings(), detours: map[detourKey]chan []byte{}},
+		paths: paths{timing: cfg.Timings(), fallbacks: map[fallbackKey]chan []byte{}},
 	}
 	g.setPeers(cfg)
 	mc, err := g.memberlistConfig(cfg, keys, cmp.Or(network, SystemNetwork()))
@@ -213,7 +213,7 @@ func (g *gossip) Send(to core.NodeID, addr string, m core.Message) {
 		g.count.noAddress.Add(1)
 		return
 	}
-	defer g.detour(detourKey{to, o.ap}, b, isRequest(&m))
+	defer g.fallback(fallbackKey{to, o.ap}, b, isRequest(&m))
 	if o.b, err = g.sessions.seal(to, kindMessage, b, o.ap); err == nil {
 		ok, err = g.sockets.sender.send(o.b, o.ap)
 	}

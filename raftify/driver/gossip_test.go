@@ -217,7 +217,7 @@ func TestGossipClusterKillAndRestart(t *testing.T) {
 }
 
 // TestGossipWrongKey: a node with another key can neither send nor receive. It has the smallest id, so the others
-// cannot found the cluster without it.
+// cannot form the cluster without it.
 func TestGossipWrongKey(t *testing.T) {
 	g := newGossipCluster(t)
 	var mu sync.Mutex

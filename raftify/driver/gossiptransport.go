@@ -172,9 +172,9 @@ func (s *gossipTransport) serve(conn net.Conn, v *incomingConn) error {
 	}
 	s.incoming.authenticated(v)
 	switch kind {
-	case kindDetour:
+	case kindFallback:
 		defer conn.Close() //nolint:errcheck // the peer may have closed it
-		return s.gossip.readDetour(stream)
+		return s.gossip.readFallback(stream)
 	case kindProbe:
 		s.gossip.answerProbe(stream)
 		return conn.Close()

@@ -134,7 +134,7 @@ func (n *Node) watchLease(l *Leadership) {
 			return
 		}
 		select {
-		case <-time.After(min(left, n.timing.Heartbeat)): // timers stand still while the machine sleeps
+		case <-time.After(min(left, n.timing.Heartbeat)): // timers stop while the machine sleeps
 		case <-changed:
 		case <-l.ctx.Done():
 		case <-n.stopped:

@@ -67,7 +67,7 @@ func (n *Node) loop() {
 // drainInbox handles all waiting inputs, in batches of the capacity of msgs and posts, and lets time pass. It returns
 // the time until the next tick if no input arrives. If ok is false, the loop ends.
 func (n *Node) drainInbox(msgs []core.Message, posts []input) (quiet time.Duration, ok bool) {
-	defer n.publishShown()
+	defer n.publishHighWaterMark()
 	for {
 		msgs, posts = n.inbox.take(msgs, posts)
 		now, ok := n.process(msgs, posts)

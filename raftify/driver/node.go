@@ -114,7 +114,7 @@ type Node struct {
 	alarms        *limiter
 
 	status    atomic.Pointer[core.Status]
-	shown     atomic.Pointer[core.Shown]
+	shown     atomic.Pointer[core.HighWaterMark]
 	failed    atomic.Bool // a write has failed: nothing may be sent any more
 	subs      subscribers
 	lastHeard lastHeard
@@ -187,8 +187,8 @@ func New(opt Options) (*Node, error) {
 		send:    n.transmit, count: func() { n.counters.repeated.Add(1) }, log: n.log, done: make(chan struct{}),
 	}
 	n.publish()
-	n.shown.Store(&core.Shown{})
-	n.publishShown()
+	n.shown.Store(&core.HighWaterMark{})
+	n.publishHighWaterMark()
 	return n, nil
 }
 

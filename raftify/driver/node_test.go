@@ -167,7 +167,7 @@ type fakeHolder struct {
 
 func (f fakeHolder) held() (core.Term, bool) { return f.term, f.on() }
 
-// TestLeaseCheckCanFail is the negative twin of checkLeases: it detects two leases at the same time, and accepts two
+// TestLeaseCheckCanFail is the mutation test of checkLeases: it detects two leases at the same time, and accepts two
 // in turn.
 func TestLeaseCheckCanFail(t *testing.T) {
 	yes := func() bool { return true }

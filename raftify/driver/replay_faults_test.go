@@ -4,8 +4,8 @@ package driver
 
 import "testing"
 
-// TestNegativeReplay: without the window a recorded heartbeat keeps the follower sticky.
-func TestNegativeReplay(t *testing.T) {
+// TestMutationReplay: without the window a recorded heartbeat keeps the follower sticky.
+func TestMutationReplay(t *testing.T) {
 	follower := nodePairs(t, "b", testPeerKey)
 	follower.faults = faults{FaultReplay}
 	if campaignsDuringReplay(t, follower) {

@@ -25,8 +25,8 @@ const (
 	maxStatementBytes = statementFixed + maxIDBytes + ed25519.SignatureSize
 )
 
-// encodeShown returns the signed bytes: a statement without its signature.
-func encodeShown(s core.Shown) []byte {
+// encodeHighWaterMark returns the signed bytes: a statement without its signature.
+func encodeHighWaterMark(s core.HighWaterMark) []byte {
 	invariant(len(s.ID) <= maxIDBytes, "id of %d bytes", len(s.ID))
 	b := make([]byte, 0, maxStatementBytes)
 	b = append(b, statementPrefix...)
@@ -42,7 +42,9 @@ func encodeShown(s core.Shown) []byte {
 }
 
 // EncodeStatement returns the encoded form of a statement. It panics if the id is longer than a Config allows.
-func EncodeStatement(s core.Statement) []byte { return append(encodeShown(s.Shown), s.Sig...) }
+func EncodeStatement(s core.Statement) []byte {
+	return append(encodeHighWaterMark(s.HighWaterMark), s.Sig...)
+}
 
 // ParseStatement reads what EncodeStatement has written, and returns ErrMalformed for everything else. It does not
 // check the signature: see VerifyStatement. The result shares no memory with b.
@@ -83,15 +85,15 @@ func ParseStatement(b []byte) (core.Statement, error) {
 // VerifyStatement reports whether the owner of a key has signed s.
 func VerifyStatement(key ed25519.PublicKey, s core.Statement) bool {
 	return len(key) == ed25519.PublicKeySize && len(s.ID) > 0 && len(s.ID) <= maxIDBytes &&
-		ed25519.Verify(key, encodeShown(s.Shown), s.Sig)
+		ed25519.Verify(key, encodeHighWaterMark(s.HighWaterMark), s.Sig)
 }
 
 // signer returns the function that signs this node's statements, or nil without a key.
-func signer(key ed25519.PrivateKey) func(core.Shown) []byte {
+func signer(key ed25519.PrivateKey) func(core.HighWaterMark) []byte {
 	if key == nil {
 		return nil
 	}
-	return func(s core.Shown) []byte { return ed25519.Sign(key, encodeShown(s)) }
+	return func(s core.HighWaterMark) []byte { return ed25519.Sign(key, encodeHighWaterMark(s)) }
 }
 
 // publicKeyOf returns the key that verifies the statements and exit notices of a node, or nil. For this node it is
@@ -112,7 +114,7 @@ func (n *Node) verifiedStatement(s *core.Statement) *core.Statement {
 	key := n.publicKeyOf(s.ID)
 	switch {
 	case key == nil:
-		return &core.Statement{Shown: s.Shown}
+		return &core.Statement{HighWaterMark: s.HighWaterMark}
 	case VerifyStatement(key, *s):
 		return s
 	}
@@ -120,14 +122,14 @@ func (n *Node) verifiedStatement(s *core.Statement) *core.Statement {
 	return nil
 }
 
-// Shown returns what this run may have shown to others. If a later run begins with less, its directory is a stale copy
-// (see core.Shown.Lacks). An application can keep the result outside of the directory and detect such a copy itself.
-// Shown is safe for concurrent use, also after Close.
-func (n *Node) Shown() core.Shown { return *n.shown.Load() }
+// HighWaterMark returns what this run may have shown to others. If a later run begins with less, its directory is a
+// stale copy (see core.HighWaterMark.Lacks). An application can keep the result outside of the directory and detect
+// such a copy itself. HighWaterMark is safe for concurrent use, also after Close.
+func (n *Node) HighWaterMark() core.HighWaterMark { return *n.shown.Load() }
 
-// publishShown updates the result of Shown. It is called in the owner loop, or before that starts.
-func (n *Node) publishShown() {
-	if s := n.core.Shown(); s != *n.shown.Load() {
+// publishHighWaterMark updates the result of HighWaterMark. It is called in the owner loop, or before that starts.
+func (n *Node) publishHighWaterMark() {
+	if s := n.core.HighWaterMark(); s != *n.shown.Load() {
 		n.shown.Store(&s)
 	}
 }

@@ -12,12 +12,12 @@ import (
 )
 
 func sampleStatement(id core.NodeID) core.Statement {
-	s := core.Statement{Shown: core.Shown{
+	s := core.Statement{HighWaterMark: core.HighWaterMark{
 		ID: id, Inc: core.Inc{3, 2, 1}, Boot: 7, Session: 1<<64 - 2, Term: 300,
 		Cfg: core.ConfigVersion{CTerm: 299, Ver: 12},
 		Pos: core.Position{Synced: 298, Height: 1 << 40},
 	}}
-	s.Sig = signer(testKey(id))(s.Shown)
+	s.Sig = signer(testKey(id))(s.HighWaterMark)
 	return s
 }
 
@@ -51,7 +51,7 @@ func TestStatementRoundTrip(t *testing.T) {
 
 func FuzzParseStatement(f *testing.F) {
 	f.Add(EncodeStatement(sampleStatement("a")))
-	f.Add(encodeShown(sampleStatement("a").Shown))
+	f.Add(encodeHighWaterMark(sampleStatement("a").HighWaterMark))
 	f.Add([]byte(statementPrefix))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		s, err := ParseStatement(b)
@@ -113,19 +113,19 @@ func accused(t *testing.T, key ed25519.PrivateKey, off func(*core.Core)) (n *Nod
 
 // claims returns false claims that the intact directory of "a" is a stale copy.
 func claims() map[string]core.Message {
-	own := core.Statement{Shown: core.Shown{
+	own := core.Statement{HighWaterMark: core.HighWaterMark{
 		ID: "a", Inc: core.Inc{1}, Boot: 4, Session: 1, Term: 9, Cfg: core.ConfigVersion{CTerm: 9, Ver: 3},
 	}}
-	signed := func(key core.NodeID, change func(*core.Shown)) *core.Statement {
+	signed := func(key core.NodeID, change func(*core.HighWaterMark)) *core.Statement {
 		s := own
-		change(&s.Shown)
-		s.Sig = signer(testKey(key))(s.Shown)
+		change(&s.HighWaterMark)
+		s.Sig = signer(testKey(key))(s.HighWaterMark)
 		return &s
 	}
-	later := func(s *core.Shown) { s.Boot = 100 }
+	later := func(s *core.HighWaterMark) { s.Boot = 100 }
 	bare := signed("a", later)
 	bare.Sig = nil
-	forged := signed("a", func(*core.Shown) {})
+	forged := signed("a", func(*core.HighWaterMark) {})
 	forged.Term = 100
 	notice, _ := ParseExitNotice(SignExitNotice(testKey("b"),
 		core.ExitNotice{ID: "a", Inc: core.Inc{1}, Boot: 100, Session: 1}))
@@ -134,11 +134,11 @@ func claims() map[string]core.Message {
 		"a statement without a signature": {Statement: bare},
 		"signed by the accuser":           {Statement: signed("b", later)},
 		"changed after it was signed":     {Statement: forged},
-		"what the directory has":          {Statement: signed("a", func(*core.Shown) {})},
-		"of another directory": {Statement: signed("a", func(s *core.Shown) {
+		"what the directory has":          {Statement: signed("a", func(*core.HighWaterMark) {})},
+		"of another directory": {Statement: signed("a", func(s *core.HighWaterMark) {
 			s.Inc, s.Boot = core.Inc{7}, 100
 		})},
-		"of the accuser": {Statement: signed("b", func(s *core.Shown) {
+		"of the accuser": {Statement: signed("b", func(s *core.HighWaterMark) {
 			s.ID, s.Boot = "b", 100
 		})},
 		"an exit notice with the signature of another node": {ExitNotice: &notice},
@@ -180,23 +180,23 @@ func TestFalseClaimsOfAnOldDir(t *testing.T) {
 
 // TestEvidenceOfAnOldDir: a node accepts what it has signed itself: each part of a statement, and an exit notice.
 func TestEvidenceOfAnOldDir(t *testing.T) {
-	has := core.Shown{
+	has := core.HighWaterMark{
 		ID: "a", Inc: core.Inc{1}, Boot: 4, Session: 1, Term: 9,
 		Cfg: core.ConfigVersion{CTerm: 9, Ver: 3},
 	}
-	for name, change := range map[string]func(*core.Shown){
-		"a later run":              func(s *core.Shown) { s.Boot = 6 },
-		"a run of the same number": func(s *core.Shown) { s.Boot = 5 },
-		"a higher term":            func(s *core.Shown) { s.Term++ },
-		"a newer configuration":    func(s *core.Shown) { s.Cfg.Ver++ },
-		"more data":                func(s *core.Shown) { s.Pos = core.Position{Synced: 9, Height: 1} },
+	for name, change := range map[string]func(*core.HighWaterMark){
+		"a later run":              func(s *core.HighWaterMark) { s.Boot = 6 },
+		"a run of the same number": func(s *core.HighWaterMark) { s.Boot = 5 },
+		"a higher term":            func(s *core.HighWaterMark) { s.Term++ },
+		"a newer configuration":    func(s *core.HighWaterMark) { s.Cfg.Ver++ },
+		"more data":                func(s *core.HighWaterMark) { s.Pos = core.Position{Synced: 9, Height: 1} },
 		"":                         nil,
 	} {
 		m := core.Message{Type: core.MsgStale, Header: core.Header{From: "b", To: "a"}}
 		if change != nil {
 			s := has
 			change(&s)
-			m.Statement = &core.Statement{Shown: s, Sig: signer(testKey("a"))(s)}
+			m.Statement = &core.Statement{HighWaterMark: s, Sig: signer(testKey("a"))(s)}
 		} else {
 			notice, err := ParseExitNotice(SignExitNotice(testKey("a"),
 				core.ExitNotice{ID: "a", Inc: core.Inc{1}, Boot: 5, Session: 1}))
@@ -221,7 +221,7 @@ func TestEvidenceOfAnOldDir(t *testing.T) {
 	s := has
 	s.Boot = 100
 	deliver(core.Message{
-		Type: core.MsgStale, Header: core.Header{From: "b", To: "a"}, Statement: &core.Statement{Shown: s},
+		Type: core.MsgStale, Header: core.Header{From: "b", To: "a"}, Statement: &core.Statement{HighWaterMark: s},
 	})
 	select {
 	case err := <-fatal:

@@ -34,7 +34,7 @@ const (
 	emptyRecordBytes = 16
 )
 
-var streamKinds = []byte{kindMessage, kindGossip, kindDetour, kindProbe}
+var streamKinds = []byte{kindMessage, kindGossip, kindFallback, kindProbe}
 
 // stream is an authenticated, encrypted connection. One goroutine may read and another one may write.
 type stream struct {

@@ -19,7 +19,7 @@ type Config struct {
 	FirstID rune
 	// Stopped leaves all nodes down, so that each can get its Node.App before Start.
 	Stopped bool
-	// > 0: all directories are empty, and this many nodes found the cluster; 0: all are voters of a first configuration
+	// > 0: all directories are empty, and this many nodes form the cluster; 0: all are voters of a first configuration
 	Expect int
 	// Voters is the number of nodes in the first configuration. The others have empty directories. It needs Membership.
 	// 0: all nodes.

@@ -11,7 +11,7 @@ import (
 type Faults struct {
 	Crash, Kill, CrashAll, Pause, Suspend, StepClock float64
 	SlowDisk, HangDisk                               float64
-	Partition, OneWay, Isolate, Chain, Mend          float64
+	Partition, OneWay, Isolate, Chain, Heal          float64
 	Transfer, Suspect, Read, Notice, Register        float64
 	Wipe, Change                                     float64 // only with Config.Membership
 	Restore                                          float64 // only with Config.Membership
@@ -29,7 +29,7 @@ func DrawFaults(r *Rand) Faults {
 		Crash: rate(0.1, 3), CrashAll: rate(0.05, 0.3), Pause: rate(0.1, 3), Suspend: rate(0.1, 2),
 		StepClock: rate(0.1, 2),
 		SlowDisk:  rate(0.1, 1), HangDisk: rate(0.1, 1),
-		Partition: rate(0.1, 2), OneWay: rate(0.1, 4), Isolate: rate(0.1, 2), Chain: rate(0.1, 1), Mend: rate(0.3, 3),
+		Partition: rate(0.1, 2), OneWay: rate(0.1, 4), Isolate: rate(0.1, 2), Chain: rate(0.1, 1), Heal: rate(0.3, 3),
 		Transfer: rate(0.1, 5), Suspect: rate(0.1, 10), Read: rate(1, 20),
 		Wipe: rate(0.1, 2), Change: rate(0.3, 10),
 		Kill: rate(0.1, 3), Notice: rate(0.3, 10),
@@ -237,8 +237,8 @@ func (c *Cluster) injectCuts(f Faults, every func(float64, func())) {
 		}
 		if r.Chance(0.7) {
 			c.After(r.Between(time.Millisecond, 2*time.Second), func() {
-				c.Net.Mend(a, b)
-				c.Net.Mend(b, a)
+				c.Net.HealLink(a, b)
+				c.Net.HealLink(b, a)
 			})
 		}
 	}
@@ -281,5 +281,5 @@ func (c *Cluster) injectCuts(f Faults, every func(float64, func())) {
 			}
 		}
 	})
-	every(f.Mend, func() { c.Net.Heal() })
+	every(f.Heal, func() { c.Net.Heal() })
 }

@@ -164,17 +164,17 @@ func (n *Net) CutBoth(a, b core.NodeID) {
 	n.Cut(b, a)
 }
 
-// Mend repairs a link in one direction. Kept packets arrive after a while.
-func (n *Net) Mend(from, to core.NodeID) { n.mend(n.link(from, to)) }
+// HealLink repairs a link in one direction. Kept packets arrive after a while.
+func (n *Net) HealLink(from, to core.NodeID) { n.heal(n.link(from, to)) }
 
 // Heal repairs all links.
 func (n *Net) Heal() {
 	for i := range n.links {
-		n.mend(&n.links[i])
+		n.heal(&n.links[i])
 	}
 }
 
-func (n *Net) mend(l *link) {
+func (n *Net) heal(l *link) {
 	l.cut = false
 	for _, p := range l.kept {
 		n.post(p)

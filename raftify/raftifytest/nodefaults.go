@@ -23,7 +23,7 @@ func (c *Cluster) Start(id core.NodeID) {
 			peers = append(peers, core.Peer{ID: p.ID, Addr: addr(p.ID)})
 		}
 	}
-	sign := func(core.Shown) []byte { return signature }
+	sign := func(core.HighWaterMark) []byte { return signature }
 	if c.cfg.NoNodeKeys {
 		sign = nil
 	}

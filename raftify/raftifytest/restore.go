@@ -73,8 +73,8 @@ func (c *Cluster) witness(n *Node) *Node {
 }
 
 // shown returns the state that the next run on the backup shows.
-func (b *backup) shown() core.Shown {
-	return core.Shown{ID: b.ID, Inc: b.Inc, Boot: b.Boot + 1, Term: b.Term, Cfg: b.Cfg.Version, Pos: b.pos}
+func (b *backup) shown() core.HighWaterMark {
+	return core.HighWaterMark{ID: b.ID, Inc: b.Inc, Boot: b.Boot + 1, Term: b.Term, Cfg: b.Cfg.Version, Pos: b.pos}
 }
 
 // NoFaultsBefore returns the true time before which no new fault may begin (see RestoreWithWitness).
@@ -93,8 +93,8 @@ func (c *Cluster) RestoreWithWitness(id core.NodeID) {
 	c.repair(o)
 	c.repair(n)
 	c.Net.SetReliable(o.ID, n.ID, true)
-	c.Net.Mend(o.ID, n.ID)
-	c.Net.Mend(n.ID, o.ID)
+	c.Net.HealLink(o.ID, n.ID)
+	c.Net.HealLink(n.ID, o.ID)
 	c.Restore(n.ID)
 	wait := 2 * c.timing.MinElection
 	c.noFaultsBefore = c.now + wait

@@ -47,8 +47,8 @@ func schedule35(t *testing.T, off func(*core.Core)) error {
 	r := oldDir(t, off, true)
 	r.arm()
 	r.armStarts()
-	r.Net.Mend("1", "3")
-	r.Net.Mend("3", "1")
+	r.Net.HealLink("1", "3")
+	r.Net.HealLink("3", "1")
 	r.cutBoth([2]core.NodeID{"2", "3"})
 	r.Start("3")
 	if err := r.Run(10 * minET); err != nil {
@@ -84,8 +84,8 @@ func TestSchedule35RestoredDir(t *testing.T) {
 func restoredVote(t *testing.T, off func(*core.Core)) error {
 	t.Helper()
 	r := oldDir(t, off, false)
-	r.Net.Mend("1", "3")
-	r.Net.Mend("3", "1")
+	r.Net.HealLink("1", "3")
+	r.Net.HealLink("3", "1")
 	r.cutBoth([2]core.NodeID{"2", "3"}) // until 3 could have voted
 	r.armStarts()
 	r.Start("3")
@@ -93,8 +93,8 @@ func restoredVote(t *testing.T, off func(*core.Core)) error {
 	cfg := r.Node("1").Core().Status().Cfg
 	for i := range 20 {
 		if i == 4 {
-			r.Net.Mend("2", "3")
-			r.Net.Mend("3", "2")
+			r.Net.HealLink("2", "3")
+			r.Net.HealLink("3", "2")
 		}
 		if !r.Node("3").Up() {
 			return r.Err()
@@ -193,7 +193,7 @@ func TestCopiedDir(t *testing.T) {
 	copied.Boot = copied.Boot + 1
 	copied.Session = copied.Session + 1
 	r.Checker.Restored(copied.Inc) // each of the two has less than both have shown
-	began := core.Statement{Sig: []byte("signed"), Shown: core.Shown{
+	began := core.Statement{Sig: []byte("signed"), HighWaterMark: core.HighWaterMark{
 		ID: "3", Inc: copied.Inc, Boot: copied.Boot, Session: copied.Session, Term: copied.Term,
 		Cfg: r.Node("3").Core().Status().Cfg.Version,
 	}}
@@ -214,7 +214,7 @@ func TestCopiedDir(t *testing.T) {
 }
 
 // dirFromBeforeBootstrap: node 3 starts from a copy of its directory that is older than its first configuration, in
-// a cluster whose members have not changed. It must not vote. With promised, the copy has the promise that founded
+// a cluster whose members have not changed. It must not vote. With promised, the copy has the promise that formed
 // the cluster, and the others remember what 3 has done since. Otherwise the others were restarted and remember
 // nothing.
 func dirFromBeforeBootstrap(promised bool) func(t *testing.T, off func(*core.Core)) error {

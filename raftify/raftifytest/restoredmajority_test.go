@@ -58,8 +58,8 @@ func restoredMajority(t *testing.T, off func(*core.Core)) error {
 	r.cutBoth([2]core.NodeID{"1", "2"}, [2]core.NodeID{"1", "3"}, [2]core.NodeID{"2", "3"})
 	r.restoreMajority()
 	r.spend(t, 3*coldStart)
-	r.Net.Mend("2", "3")
-	r.Net.Mend("3", "2")
+	r.Net.HealLink("2", "3")
+	r.Net.HealLink("3", "2")
 	if err := r.Run(coldStart - minET); err != nil {
 		return err
 	}

@@ -24,8 +24,8 @@ func (e *elections) Break(rules []string) {
 	e.arm()
 }
 
-func TestSchedules_Negative(t *testing.T) {
-	schedule.TestTwins(t, func(t *testing.T) schedule.Mutant {
+func TestSchedules_Mutation(t *testing.T) {
+	schedule.TestMutants(t, func(t *testing.T) schedule.Mutant {
 		t.Helper()
 		return &elections{t: t}
 	})
@@ -48,87 +48,87 @@ func mustBreak(t *testing.T, play func(*testing.T, func(*core.Core)) error, inva
 	t.Log(v)
 }
 
-func TestLeaveKeepsTwoVoters_Negative(t *testing.T) {
+func TestLeaveKeepsTwoVoters_Mutation(t *testing.T) {
 	mustBreak(t, twoLeave, []string{"R16"}, core.FaultLeaveToOne)
 }
 
-func TestLeaseWithMixedTimings_Negative(t *testing.T) {
+func TestLeaseWithMixedTimings_Mutation(t *testing.T) {
 	mustBreak(t, slowerLeader, []string{"I15"}, core.FaultLeaseOwnTiming)
 }
 
-func TestSchedule35RestoredDir_Negative(t *testing.T) {
+func TestSchedule35RestoredDir_Mutation(t *testing.T) {
 	mustBreak(t, schedule35, []string{"R3", "I1", "I2"}, core.FaultAnyRun)
 	mustBreak(t, schedule35, []string{"R3"}, core.FaultNoStaleAnswer)
 	mustBreak(t, restoredVote, []string{"R3"}, core.FaultNoStartupCheck)
 }
 
-func TestLateProposal_Negative(t *testing.T) {
+func TestLateProposal_Mutation(t *testing.T) {
 	mustBreak(t, lateProposal, []string{"I14"}, core.FaultLateProposal)
 }
 
-func TestDirFromBeforeBootstrap_Negative(t *testing.T) {
+func TestDirFromBeforeBootstrap_Mutation(t *testing.T) {
 	mustBreak(t, dirFromBeforeBootstrap(false), []string{"R3"}, core.FaultOldRights, core.FaultNoStartupCheck)
 	// The answer to the Join of a listening node exposes the copy, too.
 	mustBreak(t, dirFromBeforeBootstrap(true), []string{"R3"}, core.FaultNoStartupCheck, core.FaultBootstrapAtOnce)
 }
 
-func TestLeaveSurvivesDiskLoss_Negative(t *testing.T) {
+func TestLeaveSurvivesDiskLoss_Mutation(t *testing.T) {
 	mustBreak(t, leaveAndLoseDisk, []string{"R16"}, core.FaultForgetLeave)
 }
 
-func TestKilledRunIsRemembered_Negative(t *testing.T) {
-	mustBreak(t, killedRun, []string{"R3"}, core.FaultForgetShown)
+func TestKilledRunIsRemembered_Mutation(t *testing.T) {
+	mustBreak(t, killedRun, []string{"R3"}, core.FaultForgetHighWaterMark)
 }
 
-func TestCopyOfNewestRun_Negative(t *testing.T) {
-	mustBreak(t, copyOfNewestRun, []string{"R3"}, core.FaultForgetShown)
+func TestCopyOfNewestRun_Mutation(t *testing.T) {
+	mustBreak(t, copyOfNewestRun, []string{"R3"}, core.FaultForgetHighWaterMark)
 	mustBreak(t, copyOfNewestRun, []string{"R3"}, core.FaultNoMemory)
 }
 
-func TestRestoredMajorityWaits_Negative(t *testing.T) {
+func TestRestoredMajorityWaits_Mutation(t *testing.T) {
 	mustBreak(t, restoredMajority, []string{"R3"}, core.FaultNoColdStart)
 }
 
-func TestRestoredWithoutNodeKeys_Negative(t *testing.T) {
+func TestRestoredWithoutNodeKeys_Mutation(t *testing.T) {
 	mustBreak(t, restoredWithoutKeys, []string{"R3"}, core.FaultOnlySigned)
 }
 
-func TestObjectionWithoutEvidence_Negative(t *testing.T) {
+func TestObjectionWithoutEvidence_Mutation(t *testing.T) {
 	mustBreak(t, restoredWithoutEvidence, []string{"R3"}, core.FaultNoObjection)
 }
 
-func TestLateWitness_Negative(t *testing.T) {
+func TestLateWitness_Mutation(t *testing.T) {
 	mustBreak(t, lateWitness, []string{"R3"}, core.FaultAskOnce)
 }
 
-func TestReplacedDirFollowsNobody_Negative(t *testing.T) {
+func TestReplacedDirFollowsNobody_Mutation(t *testing.T) {
 	mustBreak(t, replacedDir, []string{"R3"}, core.FaultReplacedFollows)
 }
 
-func TestUnsafeChange_Negative(t *testing.T) {
+func TestUnsafeChange_Mutation(t *testing.T) {
 	mustBreak(t, unsafeChange, []string{"I14"}, core.FaultUnsafeChange)
 	mustBreak(t, leaveDuringFailure, []string{"I14"}, core.FaultUnsafeChange)
 }
 
-func TestStalledMachineKeepsLeader_Negative(t *testing.T) {
+func TestStalledMachineKeepsLeader_Mutation(t *testing.T) {
 	mustBreak(t, standStill, []string{"R18"}, core.FaultNoStallGrace)
 }
 
-func TestPreVoteGrantedInALowerTerm_Negative(t *testing.T) {
+func TestPreVoteGrantedInALowerTerm_Mutation(t *testing.T) {
 	mustBreak(t, lowerTermGrant(nobodyElse), []string{"I14"}, core.FaultDropGrant)
 }
 
-func TestNodesWithoutSpaceElectALeader_Negative(t *testing.T) {
+func TestNodesWithoutSpaceElectALeader_Mutation(t *testing.T) {
 	mustBreak(t, noSpace, []string{"I14"}, core.FaultNoSpaceNever)
 }
 
-func TestVoteIsDurableBeforeItIsSent_Negative(t *testing.T) {
+func TestVoteIsDurableBeforeItIsSent_Mutation(t *testing.T) {
 	mustBreak(t, voterCrash, []string{"I2"}, core.FaultNoPersist)
 	mustBreak(t, voterCrash, []string{"I2"}, core.FaultNoVotePersist)
 }
 
-// TestTwoVotes_Negative: random faults find the violation.
-func TestTwoVotes_Negative(t *testing.T) {
+// TestTwoVotes_Mutation: random faults find the violation.
+func TestTwoVotes_Mutation(t *testing.T) {
 	for seed := uint64(1); seed <= 50; seed++ {
 		_, err := raftifytest.RunSeed(seed, nil, func(c *core.Core) { c.Break(core.FaultTwoVotes) })
 		if v, ok := errors.AsType[*raftifytest.Violation](err); ok {
@@ -142,11 +142,11 @@ func TestTwoVotes_Negative(t *testing.T) {
 	t.Error("no seed noticed that nodes vote twice")
 }
 
-func TestRegisterSurvivesItsLeader_Negative(t *testing.T) {
+func TestRegisterSurvivesItsLeader_Mutation(t *testing.T) {
 	mustBreak(t, registerLeaderLost, []string{"I19"}, core.FaultNoConfigQuorum)
 }
 
-func TestRegisterIsReadFromTheNewestLeader_Negative(t *testing.T) {
+func TestRegisterIsReadFromTheNewestLeader_Mutation(t *testing.T) {
 	mustBreak(t, registerOldLeader, []string{"I19"}, core.FaultRegisterUnconfirmed)
 }
 
@@ -171,9 +171,9 @@ func TestEveryFaultHasANegativeTest(t *testing.T) {
 	if len(names) < 15 {
 		t.Fatalf("found only %d switches", len(names))
 	}
-	twins := schedule.RulesWithTwins(t)
+	mutants := schedule.RulesWithMutants(t)
 	for _, m := range names {
-		if elsewhere[m[1]] == "" && !twins[m[2]] && !strings.Contains(string(here), "core."+m[1]) {
+		if elsewhere[m[1]] == "" && !mutants[m[2]] && !strings.Contains(string(here), "core."+m[1]) {
 			t.Errorf("no test switches off %s", m[1])
 		}
 	}

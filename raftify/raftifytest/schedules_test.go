@@ -23,7 +23,7 @@ func (e *elections) Boot(cfg raftifytest.Config) *raftifytest.Cluster {
 }
 
 func (e *elections) Elect(id core.NodeID)                 { e.elect(e.t, id) }
-func (e *elections) Mend(from, to core.NodeID)            { e.Net.Mend(from, to) }
+func (e *elections) HealLink(from, to core.NodeID)        { e.Net.HealLink(from, to) }
 func (*elections) Command(*schedule.World, []string) bool { return false }
 func (*elections) Fact(core.NodeID, string) any           { return nil }
 func (*elections) Payloads() []string                     { return nil }
@@ -37,7 +37,7 @@ func TestSchedules(t *testing.T) {
 }
 
 // The remaining schedules compute their steps. A function with the parameter off switches off rules (nil: none), and
-// returns the violation that a checker has found. Its twin in schedules_faults_test.go requires the violation.
+// returns the violation that a checker has found. Its mutant in schedules_faults_test.go requires the violation.
 
 // shortLease returns timings with a lease that is much shorter than the election timeout.
 func shortLease(lease time.Duration) core.Timing {

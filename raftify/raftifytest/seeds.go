@@ -52,7 +52,7 @@ func RunSeed(seed uint64, trace io.Writer, onCore func(*core.Core)) (*Cluster, e
 	case c.timing.Lease < c.timing.MinElection:
 		c.Count["short leases"]++
 	}
-	if cfg.Expect > 0 { // the cluster is founded under faults, and must exist after them
+	if cfg.Expect > 0 { // the cluster is formed under faults, and must exist after them
 		c.Inject(faults, r.Between(0, time.Second))
 		if err := c.Run(2 * time.Second); err != nil {
 			return c, err

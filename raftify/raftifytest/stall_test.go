@@ -141,8 +141,8 @@ func TestStalledLoopIsReplaced(t *testing.T) {
 	}
 }
 
-// TestStalledLoopIsReplaced_Negative: if the repeater never stops, a node that hangs leads forever.
-func TestStalledLoopIsReplaced_Negative(t *testing.T) {
+// TestStalledLoopIsReplaced_Mutation: if the repeater never stops, a node that hangs leads forever.
+func TestStalledLoopIsReplaced_Mutation(t *testing.T) {
 	var v *raftifytest.Violation
 	if err := stallOnce(t, time.Hour); !errors.As(err, &v) || v.Invariant != "I14" {
 		t.Errorf("with a thread that never stops: %v, want I14 broken", err)

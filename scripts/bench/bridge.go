@@ -100,7 +100,8 @@ func (b *bridgeBench) startAll(ctx context.Context, bed *testbed) error {
 		return err
 	}
 	link := config.Bridge{RPC: []string{rpc}, Poll: settings.Duration(bridgePoll)}
-	cfg, start, err := b.cluster.AddBridge(ctx, config.Program{Name: "baton"}, strings.Fields(b.baton), link, devchain.Key(0))
+	cfg, start, err := b.cluster.AddBridge(ctx, config.Program{Name: "baton"}, strings.Fields(b.baton), link,
+		devchain.Key(0))
 	if err != nil {
 		return err
 	}

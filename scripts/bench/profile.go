@@ -37,7 +37,10 @@ var uses = []activity{
 	{"Pebble", []string{"cockroachdb/pebble", "baton/blockstore.", "execution.(*checkpointer)"}},
 	{"hashing and the state tree", []string{"sha256", "merkle."}},
 	{"decoding and execution", []string{"node/chain."}},
-	{"pool and waiting clients", []string{"node/internal/submit.", "node/internal/execution/mempool.", "execution.(*txPool)"}},
+	{"pool and waiting clients", []string{
+		"node/internal/submit.", "node/internal/execution/mempool.",
+		"execution.(*txPool)",
+	}},
 	{"HTTP", []string{"net/http."}},
 	{"network between nodes", []string{"node/internal/transport/peer.", "node/internal/transport/peerapi."}},
 	{"scheduler", []string{"runtime.mcall", "runtime.schedule", "runtime.mstart", "runtime.morestack"}},

@@ -44,7 +44,7 @@ func TestReadmeFigures(t *testing.T) {
 
 	var rules, negative int
 	for _, file := range files(t, ".", "PROTOCOL.md") {
-		for _, m := range findAll(t, file, `(?ms)^\*\*[A-Z]\d+ .*?\*Negative:\*\s+(\S+)`) {
+		for _, m := range findAll(t, file, `(?ms)^\*\*[A-Z]\d+ .*?\*Mutation:\*\s+(\S+)`) {
 			rules++
 			if strings.HasPrefix(m[1], "`Test") {
 				negative++

@@ -101,12 +101,12 @@ func TestNamesExist(t *testing.T) {
 	}
 }
 
-// The schedules that documents name exist, and have a twin if the name is that of one. A name is the beginning of the
+// The schedules that documents name exist, and have a mutant if the name is that of one. A name is the beginning of the
 // names of files.
 func TestSchedulesExist(t *testing.T) {
 	schedules := files(t, "raftify/raftifytest/testdata/schedules", ".txt")
 	schedules = append(schedules, files(t, "node/sim/protocol/testdata/schedules", ".txt")...)
-	name := regexp.MustCompile("`TestSchedules(_Negative)?/(\\w+)`")
+	name := regexp.MustCompile("`TestSchedules(_Mutation)?/(\\w+)`")
 	for _, file := range files(t, ".", ".md") {
 		for _, m := range name.FindAllStringSubmatch(read(t, file), -1) {
 			if !slices.ContainsFunc(schedules, func(schedule string) bool {

@@ -1,8 +1,8 @@
-// Command mutants adds the switches for negative tests to copies of the product's files, and writes the list of the
+// Command mutants adds the switches for mutation tests to copies of the product's files, and writes the list of the
 // copies for `go test -overlay`. The product itself has no switches. Run it at the root of the repository:
 //
 //	go run ./scripts/mutants bin/_mutants [OVERLAY...]
-//	go test -tags faults -overlay bin/_mutants/overlay.json -run Negative ./node/sim/protocol
+//	go test -tags faults -overlay bin/_mutants/overlay.json -run Mutation ./node/sim/protocol
 //
 // The list includes each further OVERLAY, because go accepts only one. One build has all switches, and a test selects
 // some with a method Break. The copies keep the line numbers of the product.

@@ -1,4 +1,4 @@
-// Tests the page of the example's market as a newcomer uses it: `make market`, two tabs, and the printed kill command.
+// Tests the page of the example's market as a new member uses it: `make market`, two tabs, and the printed kill command.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';

@@ -100,16 +100,16 @@ func describeAudit(a *bridge.Audit) string {
 	return out.String()
 }
 
-func describeBridgeEvent(e *ledger.BridgeEvent) string {
+func describeBridgeEvent(e *ledger.Event) string {
 	what := fmt.Sprintf("version %d of the keys", e.Version)
 	switch {
-	case e.Kind == ledger.EventDeposit && e.Token.IsZero():
+	case e.Kind == ledger.KindDeposit && e.Token.IsZero():
 		what = fmt.Sprintf("deposit of %s wei for %s", e.Amount, e.Account)
-	case e.Kind == ledger.EventDeposit:
+	case e.Kind == ledger.KindDeposit:
 		what = fmt.Sprintf("deposit of %s of token %s for %s", e.Amount, e.Token, e.Account)
-	case e.Kind == ledger.EventDone && e.Paid:
+	case e.Kind == ledger.KindDone && e.Paid:
 		what = fmt.Sprintf("withdrawal %d is paid", e.Withdrawal)
-	case e.Kind == ledger.EventDone:
+	case e.Kind == ledger.KindDone:
 		what = fmt.Sprintf("withdrawal %d is not paid", e.Withdrawal)
 	}
 	return fmt.Sprintf("event %d in external block %d, %s", e.ID, e.At, what)
@@ -131,7 +131,7 @@ func newBridgeResolveCmd(p *command.Program) *cobra.Command {
 			"these groups have voted with the same flags, the chain undoes its events from --event on. On a\n" +
 			"bridge with a delay, the approvers must be one of the two. The chain takes each credit back\n" +
 			"from its account and from that account's open withdrawals, then from each --holder, and the\n" +
-			"rest from --loss-account. If that has too little, the assets stand still until a deposit to it\n" +
+			"rest from --loss-account. If that has too little, the assets do not move until a deposit to it\n" +
 			"covers the rest, or a vote without --event names other accounts.\n\n" +
 			"A vote also accepts all earlier resolutions. --earlier is their number by your own records:\n" +
 			"hacked processors and listeners can make one without the approvers.\n\n" +

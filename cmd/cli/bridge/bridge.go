@@ -28,8 +28,8 @@ func newBridgeCmd(p *command.Program) *cobra.Command {
 		newBridgeDeployCmd(p), newBridgeStatusCmd(p), newBridgeAuditCmd(p), newBridgeDepositCmd(p),
 		newBridgeShowCmd(p), newBridgePinCmd(), newBridgeResolveCmd(p), newBridgeWaitingCmd(),
 		newBridgeRelayCmd(p), newBridgeRotateCmd(p),
-		newBridgeGuardCmd(p, ledger.GuardPause), newBridgeGuardCmd(p, ledger.GuardResume),
-		newBridgeGuardCmd(p, ledger.GuardStop), newBridgeDirectCmd(p), newBridgeFeeCmd(p), newBridgeChangeCmd(p)))
+		newBridgeGuardCmd(p, ledger.EmergencyPause), newBridgeGuardCmd(p, ledger.EmergencyResume),
+		newBridgeGuardCmd(p, ledger.EmergencyStop), newBridgeDirectCmd(p), newBridgeFeeCmd(p), newBridgeChangeCmd(p)))
 }
 
 // ether is the name of the external chain's own asset on the command line.
@@ -222,7 +222,7 @@ func newBridgeDeployCmd(p *command.Program) *cobra.Command {
 				return fmt.Errorf("--rpc: %w", err)
 			}
 			var warning string
-			added.Create = func(chainID string, sets ledger.BridgeSets) (ethsig.Address, uint64, error) {
+			added.Create = func(chainID string, sets ledger.Sets) (ethsig.Address, uint64, error) {
 				warning = quorumWarning(sets.ApproverQuorum, len(sets.Approvers))
 				c, err := evm.New(evm.Config{
 					URLs: opts.Link.RPC, ChainID: added.Bridge.ChainID, Chain: chainID,
@@ -271,7 +271,7 @@ func newBridgeDeployCmd(p *command.Program) *cobra.Command {
 }
 
 // parseAssets returns the assets of the flags --asset, --min-withdraw and --fee.
-func parseAssets(list []string, withdraws, fees map[string]string) ([]ledger.BridgeAsset, error) {
+func parseAssets(list []string, withdraws, fees map[string]string) ([]ledger.Asset, error) {
 	amount := func(flag string, by map[string]string, name, def string) (chain.Amount, error) {
 		text, ok := by[name]
 		if !ok {
@@ -287,10 +287,10 @@ func parseAssets(list []string, withdraws, fees map[string]string) ([]ledger.Bri
 		}
 		return a, nil
 	}
-	var assets []ledger.BridgeAsset
+	var assets []ledger.Asset
 	for _, text := range list {
 		name, token, ok := strings.Cut(text, "=")
-		a := ledger.BridgeAsset{Asset: name}
+		a := ledger.Asset{Asset: name}
 		var err error
 		if ok && token != ether {
 			a.Token, err = ethsig.ParseAddress(token)
@@ -373,7 +373,7 @@ func newBridgeRotateCmd(p *command.Program) *cobra.Command {
 				signature := key.Sign(m.Digest(g.ChainID, b))
 				m.Signatures = append(m.Signatures, ledger.RotateSignature{Bridge: b.Name, Signature: signature})
 			}
-			return vote(cmd, &tx, m, ledger.EventBridgeAnnounced, ledger.EventBridgeRotated)
+			return vote(cmd, &tx, m, ledger.EventAnnounced, ledger.EventRotated)
 		},
 	}
 	tx.Add(cmd, p)

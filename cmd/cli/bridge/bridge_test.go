@@ -38,7 +38,7 @@ func TestBridgeStatus(t *testing.T) {
 	all.Bridges[0].Version = 1 // after a rotation
 	clitest.MustHave(t, good(t, "bridge", "status", "--api", url),
 		"the chain has version 2 of the keys, the contract had version 1 at its last executed event\n")
-	all.Bridges[0].Version = 3 // after an order without the chain
+	all.Bridges[0].Version = 3 // after a signed call without the chain
 	clitest.MustHave(t, good(t, "bridge", "status", "--api", url), "version 2 of the keys, the contract had version 3")
 	all.Bridges = nil
 	clitest.MustHave(t, good(t, "bridge", "status", "--api", url), "the chain has no bridges\n")

@@ -34,8 +34,8 @@ type setsFile struct {
 	Listeners chain.SignerSet `json:"listeners"`
 	Approvers chain.SignerSet `json:"approvers"`
 
-	Version uint64              `json:"version,omitempty"`
-	Change  ledger.BridgeChange `json:"change,omitzero"`
+	Version uint64        `json:"version,omitempty"`
+	Change  ledger.Change `json:"change,omitzero"`
 	// DeployedBy is the external transaction that has created the contract of the change.
 	DeployedBy block.Hash `json:"deployed_by,omitzero"`
 }
@@ -96,7 +96,7 @@ func bridgeGenesis(cmd *cobra.Command, path string) (*chain.Genesis, error) {
 }
 
 // ownBridge is bridgeGenesis, and returns one of its bridges too. The name may be empty if there is only one.
-func ownBridge(cmd *cobra.Command, path, name string) (*chain.Genesis, *ledger.BridgeConfig, error) {
+func ownBridge(cmd *cobra.Command, path, name string) (*chain.Genesis, *ledger.Config, error) {
 	g, err := bridgeGenesis(cmd, path)
 	switch {
 	case err != nil:
@@ -115,7 +115,7 @@ const notInGenesis = "and --genesis does not have it: nothing was sent. After a 
 
 // confirmContract returns an error if a node reports another contract than the operator's files have. It is enough for
 // a vote to pause, which must not fail for a file of --changed that has only a limit.
-func confirmContract(own *ledger.BridgeConfig, b *api.Bridge) error {
+func confirmContract(own *ledger.Config, b *api.Bridge) error {
 	if own.ChainID != b.ChainID || own.Contract.String() != b.Contract {
 		return fmt.Errorf("the node reports contract %q on chain %d, %s", b.Contract, b.ChainID, notInGenesis)
 	}
@@ -128,7 +128,7 @@ func confirmToken(cmd *cobra.Command, path string, b *api.Bridge, asset string, 
 	if err != nil {
 		return err
 	}
-	same := func(a ledger.BridgeAsset) bool { return a.Asset == asset && a.Token == token }
+	same := func(a ledger.Asset) bool { return a.Asset == asset && a.Token == token }
 	if !slices.ContainsFunc(own.Assets, same) {
 		return fmt.Errorf("the node reports token %s for %s, %s", token, asset, notInGenesis)
 	}
@@ -141,7 +141,7 @@ func confirmBridges(g *chain.Genesis, all *api.Bridges) error {
 	for _, b := range all.Bridges {
 		own := ledger.Bridges(g).Bridge(b.Name)
 		if own == nil || own.Delay != b.Delay ||
-			!slices.EqualFunc(own.Assets, b.Assets, func(a ledger.BridgeAsset, reported api.BridgeAsset) bool {
+			!slices.EqualFunc(own.Assets, b.Assets, func(a ledger.Asset, reported api.BridgeAsset) bool {
 				return a.Token.String() == reported.Token && a.Limit.String() == reported.Limit
 			}) {
 			return fmt.Errorf("the node reports a token, limit or delay of bridge %q, %s", b.Name, notInGenesis)
@@ -163,9 +163,9 @@ func addCode(cmd *cobra.Command, path *string) {
 
 // newContract describes the contract that a change needs.
 type newContract struct {
-	bridge ledger.BridgeConfig // with the new contract
+	bridge ledger.Config // with the new contract
 	origin contract.Origin
-	sets   ledger.BridgeSets
+	sets   ledger.Sets
 }
 
 // newContractOf returns nil if the message needs no contract. code is the flag --code.
@@ -185,7 +185,7 @@ func newContractOf(g *chain.Genesis, m *ledger.RotateMessage, code string) (*new
 	default:
 		return nil, nil
 	}
-	n.sets = m.Order(&n.bridge).Sets
+	n.sets = m.Call(&n.bridge).Sets
 	if code != "" {
 		data, err := os.ReadFile(code)
 		if err == nil {
@@ -277,7 +277,8 @@ func newBridgeChangeCmd(p *command.Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return output.Text(cmd, "%s has the change: read it, and vote with `bridge rotate --sets %[1]s`\n  %s\n", c.out,
+			return output.Text(cmd, "%s has the change: read it, and vote with `bridge rotate --sets %[1]s`\n  %s\n",
+				c.out,
 				strings.Join(f.Change.Describe(), "\n  "))
 		},
 	}
@@ -304,7 +305,7 @@ func newBridgeChangeCmd(p *command.Program) *cobra.Command {
 }
 
 // change returns the change of the flags. A contract that it needs has a placeholder as its address.
-func (c *changeFlags) change(ctx context.Context, g *chain.Genesis) (*ledger.BridgeChange, error) {
+func (c *changeFlags) change(ctx context.Context, g *chain.Genesis) (*ledger.Change, error) {
 	if len(ledger.Bridges(g)) == 0 {
 		return nil, errNoBridges
 	}
@@ -313,7 +314,7 @@ func (c *changeFlags) change(ctx context.Context, g *chain.Genesis) (*ledger.Bri
 	if b.Assets, err = parseAssets(c.assets, c.withdraws, c.fees); err != nil {
 		return nil, err
 	}
-	var change ledger.BridgeChange
+	var change ledger.Change
 	if change.Delay, err = c.limits.seconds(); err != nil {
 		return nil, err
 	}
@@ -369,7 +370,7 @@ func (c *changeFlags) prepare(cmd *cobra.Command, p *command.Program) (*setsFile
 	if err := confirmBridges(g, &now); err != nil {
 		return nil, err
 	}
-	keys := bridge.BridgeKeys(f.Processor, f.Listeners, f.Approvers)
+	keys := bridge.KeysOf(f.Processor, f.Listeners, f.Approvers)
 	if !c.newKeys && !reflect.DeepEqual(&keys, now.Keys) {
 		return nil, fmt.Errorf("--sets %s does not have the present keys: add --new-keys to replace them", c.sets)
 	}

@@ -51,7 +51,7 @@ func (f *limitFlags) seconds() (uint32, error) {
 }
 
 // apply sets the limits of the given assets. It returns the limits that name other assets, sorted by name.
-func (f *limitFlags) apply(assets []ledger.BridgeAsset) (others []ledger.BridgeLimit, err error) {
+func (f *limitFlags) apply(assets []ledger.Asset) (others []ledger.Limit, err error) {
 	for _, name := range slices.Sorted(maps.Keys(f.limits)) {
 		var limit chain.Amount
 		if text := f.limits[name]; text != noLimit {
@@ -59,17 +59,17 @@ func (f *limitFlags) apply(assets []ledger.BridgeAsset) (others []ledger.BridgeL
 				return nil, fmt.Errorf("--limit of %s is %q: want a whole number above 0, or %s", name, text, noLimit)
 			}
 		}
-		if i := slices.IndexFunc(assets, func(a ledger.BridgeAsset) bool { return a.Asset == name }); i >= 0 {
+		if i := slices.IndexFunc(assets, func(a ledger.Asset) bool { return a.Asset == name }); i >= 0 {
 			assets[i].Limit = limit
 		} else {
-			others = append(others, ledger.BridgeLimit{Asset: name, Limit: limit})
+			others = append(others, ledger.Limit{Asset: name, Limit: limit})
 		}
 	}
 	return others, nil
 }
 
 // applyToNew sets the delay of a new bridge, and the limits of its assets.
-func (f *limitFlags) applyToNew(b *ledger.BridgeConfig) error {
+func (f *limitFlags) applyToNew(b *ledger.Config) error {
 	others, err := f.apply(b.Assets)
 	if len(others) > 0 {
 		return fmt.Errorf("--limit: there is no --asset %s", others[0].Asset)
@@ -81,14 +81,14 @@ func (f *limitFlags) applyToNew(b *ledger.BridgeConfig) error {
 }
 
 // deployAdvice returns what an operator has to know about a new bridge.
-func deployAdvice(b *ledger.BridgeConfig, submitters []string) string {
+func deployAdvice(b *ledger.Config, submitters []string) string {
 	var lines []string
 	for _, address := range submitters {
 		lines = append(lines, fmt.Sprintf("submitter %s needs Ether for gas: it pays nothing without\n", address))
 	}
 	for i := range b.Assets {
 		if a := &b.Assets[i]; a.Limit.IsZero() {
-			lines = append(lines, a.Asset+" has no --limit: one valid order can take all of it\n")
+			lines = append(lines, a.Asset+" has no --limit: one valid signed call can take all of it\n")
 		}
 	}
 	return strings.Join(lines, "")
@@ -159,7 +159,7 @@ func vote(cmd *cobra.Command, f *command.TxFlags, message any, decisions ...stri
 const groupsLong = "A group is the processor (keys/bridge.json), a quorum of the listeners, or a quorum of the\n" +
 	"approvers. Each member votes with its own --key.\n"
 
-func newBridgeGuardCmd(p *command.Program, action ledger.GuardAction) *cobra.Command {
+func newBridgeGuardCmd(p *command.Program, action ledger.EmergencyAction) *cobra.Command {
 	var (
 		tx command.TxFlags
 		to externalFlags
@@ -168,12 +168,12 @@ func newBridgeGuardCmd(p *command.Program, action ledger.GuardAction) *cobra.Com
 		"pause needs one group. For the bridge's delay and a day, the chain rejects withdrawals, and the\n"+
 			"contract deposits and payments. The group can pause again after twice that time.\n"
 	switch action {
-	case ledger.GuardResume:
+	case ledger.EmergencyResume:
 		short, long = "Vote to end the pause of a bridge", "resume needs two groups, and ends a pause.\n"
-	case ledger.GuardStop:
+	case ledger.EmergencyStop:
 		short, long = "Vote to stop the payments that wait for the delay",
 			"stop needs one group. All payments above a limit that wait in the contract return to their accounts.\n"
-	case ledger.GuardPause:
+	case ledger.EmergencyPause:
 	}
 	cmd := &cobra.Command{
 		Use: action.String() + " --api URL[,URL..] --rpc URL --genesis FILE --key FILE", Short: short,
@@ -203,9 +203,9 @@ func newBridgeGuardCmd(p *command.Program, action ledger.GuardAction) *cobra.Com
 			if err != nil {
 				return fmt.Errorf("read the contract's round: %w", err)
 			}
-			m := ledger.GuardMessage{Bridge: own.Name, Action: action, Round: state.Round(action)}
-			m.Signature = key.Sign(own.GuardDigest(g.ChainID, action, m.Round))
-			return vote(cmd, &tx, m, ledger.EventBridgeGuarded)
+			m := ledger.EmergencyMessage{Bridge: own.Name, Action: action, Round: state.Round(action)}
+			m.Signature = key.Sign(own.EmergencyDigest(g.ChainID, action, m.Round))
+			return vote(cmd, &tx, m, ledger.EventEmergency)
 		},
 	}
 	tx.Add(cmd, p)
@@ -233,7 +233,7 @@ func newBridgeFeeCmd(p *command.Program) *cobra.Command {
 			if m.MinWithdraw, err = chain.ParseAmount(least); err != nil {
 				return fmt.Errorf("--min-withdraw is %q: %w", least, err)
 			}
-			return vote(cmd, &tx, m, ledger.EventBridgeFeeSet)
+			return vote(cmd, &tx, m, ledger.EventFeeSet)
 		},
 	}
 	tx.Add(cmd, p)
@@ -256,13 +256,14 @@ func newBridgeDirectCmd(p *command.Program) *cobra.Command {
 	var d directFlags
 	cmd := &cobra.Command{
 		Use:       "direct pause|resume|stop|rotate --genesis FILE --name NAME --rpc URL --key FILE [--payer FILE]",
-		Short:     "Sign an order for the contract, and send it without the chain",
+		Short:     "Sign a call of the contract, and send it without the chain",
 		ValidArgs: []string{"pause", "resume", "stop", "rotate"},
 		Args:      cobra.MatchAll(cobra.ExactArgs(1), cobra.OnlyValidArgs),
 		Long: "direct is for the day on which the processors are down or hacked. Without --payer it prints the\n" +
-			"signature of --key. The last signer adds those of the others with --signature, and sends the order\n" +
-			"with the gas of --payer. rotate with the present keys in --sets takes back announced keys. The\n" +
-			"chain does not learn of the order: send the same votes to it when it works again.\n" + groupsLong,
+			"signature of --key. The last signer adds those of the others with --signature, and sends the\n" +
+			"signed call with the gas of --payer. rotate with the present keys in --sets takes back announced\n" +
+			"keys. The chain does not learn of the signed call: send the same votes to it when it works again." +
+			groupsLong,
 		RunE: func(cmd *cobra.Command, args []string) error { return d.run(cmd, p, args[0]) },
 	}
 	flagset.AddKey(cmd, &d.key)
@@ -272,7 +273,7 @@ func newBridgeDirectCmd(p *command.Program) *cobra.Command {
 	flagset.RequireString(cmd, &d.name, "name", "name of the bridge (required)")
 	f.StringVar(&d.contract, "contract", "", "address of the contract (default: that of --genesis)")
 	f.StringVar(&d.sets, "sets", "", "file with the keys for rotate, as in bridge rotate")
-	f.StringVar(&d.payer, "payer", "", "key file of the external account that sends the order")
+	f.StringVar(&d.payer, "payer", "", "key file of the external account that sends the signed call")
 	f.StringSliceVar(&d.signatures, "signature", nil, "signature of another member; may be repeated")
 	f.DurationVar(&d.timeout, "timeout", 5*time.Minute, "how long to wait for the external chain")
 	return cmd
@@ -324,16 +325,16 @@ func (d *directFlags) run(cmd *cobra.Command, p *command.Program, what string) e
 	if err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
-	if err := output.Text(cmd, "the contract has accepted the order in transaction %s\n", tx); err != nil ||
+	if err := output.Text(cmd, "the contract has accepted the signed call in transaction %s\n", tx); err != nil ||
 		order.configure == nil {
 		return err
 	}
 	return printRotation(ctx, cmd, external, order.configure)
 }
 
-// printRotation prints the effect of an order for keys. With a wrong file, an order to take keys back only announces
-// further ones, and those of a thief still wait.
-func printRotation(ctx context.Context, cmd *cobra.Command, external *evm.Client, o *ledger.ConfigureOrder) error {
+// printRotation prints the effect of a signed call for keys. With a wrong file, a signed call to take keys back only
+// announces further ones, and those of a thief still wait.
+func printRotation(ctx context.Context, cmd *cobra.Command, external *evm.Client, o *ledger.SignedConfigureCall) error {
 	version, err := external.Version(ctx)
 	if err != nil {
 		return fmt.Errorf("read the version of the contract's keys: %w", err)
@@ -346,11 +347,11 @@ func printRotation(ctx context.Context, cmd *cobra.Command, external *evm.Client
 		"Vote for the same keys with bridge rotate, or the next rotation will not reach the contract.\n", o.Version)
 }
 
-// directOrder is an order without signatures: new sets, or else an action.
+// directOrder is a call of the contract without signatures: new sets, or else an action.
 type directOrder struct {
 	digest    [32]byte
-	configure *ledger.ConfigureOrder
-	guard     ledger.GuardOrder
+	configure *ledger.SignedConfigureCall
+	guard     ledger.SignedEmergencyCall
 }
 
 func (o *directOrder) call(signatures []byte) []byte {
@@ -365,11 +366,11 @@ func (o *directOrder) call(signatures []byte) []byte {
 func (d *directFlags) order(ctx context.Context, external *evm.Client, g *chain.Genesis, what string,
 ) (*directOrder, error) {
 	b := ledger.Bridges(g).Bridge(d.name)
-	for _, action := range ledger.GuardActions() {
+	for _, action := range ledger.EmergencyActions() {
 		if action.String() == what {
 			state, err := external.GuardState(ctx)
-			o := &directOrder{guard: ledger.GuardOrder{Action: action, Round: state.Round(action)}}
-			o.digest = b.GuardDigest(g.ChainID, action, o.guard.Round)
+			o := &directOrder{guard: ledger.SignedEmergencyCall{Action: action, Round: state.Round(action)}}
+			o.digest = b.EmergencyDigest(g.ChainID, action, o.guard.Round)
 			return o, err
 		}
 	}
@@ -385,7 +386,7 @@ func (d *directFlags) order(ctx context.Context, external *evm.Client, g *chain.
 		return nil, err
 	}
 	m.Version++
-	return &directOrder{digest: m.Digest(g.ChainID, b), configure: m.Order(b)}, nil
+	return &directOrder{digest: m.Digest(g.ChainID, b), configure: m.Call(b)}, nil
 }
 
 // sortSignatures returns the signatures by the addresses of their signers, each once.

@@ -80,7 +80,7 @@ func (d *deployed) node(version uint64, contract ethsig.Address) string {
 			Name: "eth", ChainID: devchain.ChainID, Contract: contract.String(), Delay: ledger.Bridges(d.g)[0].Delay,
 			Assets: []api.BridgeAsset{{Asset: "ETH", Token: ethsig.Address{}.String(), Limit: "0"}},
 		}
-		keys := bridge.BridgeKeys(d.g.Processor.Bridge, d.g.Listeners, d.g.Approvers)
+		keys := bridge.KeysOf(d.g.Processor.Bridge, d.g.Listeners, d.g.Approvers)
 		all := api.Bridges{Version: version, Bridges: []api.Bridge{b}, Keys: &keys}
 		if err := json.NewEncoder(w).Encode(all); err != nil {
 			d.t.Error(err)
@@ -100,7 +100,8 @@ func TestBridgeDirect(t *testing.T) {
 	clitest.MustHave(t, refused(t, direct("pause", "listener", "--payer", d.payer)...), "TooEarly")
 	clitest.MustHave(t, refused(t, direct("resume", "listener", "--payer", d.payer)...), "BadSignatures")
 	other := strings.TrimSpace(good(t, direct("resume", "approver")...))
-	clitest.MustHave(t, good(t, direct("resume", "listener", "--payer", d.payer, "--signature", other)...), "has accepted")
+	clitest.MustHave(t, good(t, direct("resume", "listener", "--payer", d.payer, "--signature", other)...),
+		"has accepted")
 
 	rotate := func(sets string) string {
 		other := strings.TrimSpace(good(t, direct("rotate", "approver", "--sets", sets)...))
@@ -118,7 +119,7 @@ func TestBridgeDirect(t *testing.T) {
 func TestVotesAreForTheOwnContract(t *testing.T) {
 	d := deployBridge(t)
 	liar := d.node(1, ethsig.Address{1})
-	for _, action := range ledger.GuardActions() {
+	for _, action := range ledger.EmergencyActions() {
 		text := refused(t, d.args(action.String(), "--api", liar, "--key", d.key("listener"))...)
 		clitest.MustHave(t, text, "--genesis does not have it: nothing was sent")
 	}
@@ -136,7 +137,8 @@ func TestBridgeChange(t *testing.T) {
 	present := d.sets(d.g.Listeners, d.g.Approvers)
 	args, _ := change(1, present, "--limit", "ETH=5")
 	clitest.MustHave(t, refused(t, args...), "needs a delay above 0")
-	clitest.MustHave(t, good(t, append(args, "--delay", "1h")...), "the delay becomes 1h0m0s", "asset ETH gets the limit 5")
+	clitest.MustHave(t, good(t, append(args, "--delay", "1h")...), "the delay becomes 1h0m0s",
+		"asset ETH gets the limit 5")
 	clitest.MustHave(t, refused(t, append(args, "--delay", "2h")...), "exists, and may be needed")
 	args, _ = change(1, d.sets(d.g.Approvers, d.g.Listeners), "--delay", "1h")
 	clitest.MustHave(t, refused(t, args...), "does not have the present keys")
@@ -160,7 +162,7 @@ func TestBridgeChange(t *testing.T) {
 		noError(t, err)
 		signatures = append(signatures, fmt.Sprintf("%x", key.Sign(digest)))
 	}
-	order := move.message().Order(old)
+	order := move.message().Call(old)
 	order.Signatures, err = sortSignatures(digest, signatures)
 	noError(t, err)
 	c, err := evm.New(

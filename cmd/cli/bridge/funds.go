@@ -117,7 +117,7 @@ func newBridgeRelayCmd(p *command.Program) *cobra.Command {
 		Use: "relay --api URL --rpc URL --key FILE --id N", Short: "Send an approved withdrawal to the contract",
 		Args: cobra.NoArgs,
 		Long: "relay does what a submitter does, for one withdrawal. The external account of --key pays the\n" +
-			"gas. Anybody may do this: the order has all signatures that the contract requires.",
+			"gas. Anybody may do this: the signed call has all signatures that the contract requires.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			payer, err := p.LoadWalletKey(key)
 			if err != nil {
@@ -211,7 +211,8 @@ func newTxWithdrawCmd(p *command.Program) *cobra.Command {
 					return fmt.Errorf("withdrawal %d is still open: %w", out.ID, err)
 				}
 			}
-			return output.Result(cmd, tx.AsJSON, out, "withdrawal %d of bridge %s is %s\n", out.ID, m.Bridge, out.Result)
+			return output.Result(cmd, tx.AsJSON, out, "withdrawal %d of bridge %s is %s\n", out.ID, m.Bridge,
+				out.Result)
 		},
 	}
 	tx.Add(cmd, p)
@@ -235,8 +236,8 @@ type withdrawn struct {
 // withdrawalOf returns the id of the withdrawal that a transaction has opened.
 func withdrawalOf(r client.Receipt) (uint64, error) {
 	for _, e := range r.Events.List() {
-		if e.Type == ledger.EventBridgeWithdrawal {
-			var fields ledger.BridgeEventFields
+		if e.Type == ledger.EventWithdrawal {
+			var fields ledger.EventFields
 			err := json.Unmarshal(e.Fields, &fields)
 			return fields.ID, err
 		}
@@ -245,13 +246,15 @@ func withdrawalOf(r client.Receipt) (uint64, error) {
 }
 
 // awaitClosed waits until a withdrawal that was opened in block from is closed. It returns paid or returned.
-func awaitClosed(parent context.Context, f *command.TxFlags, from block.Height, bridge string, id uint64) (string, error) {
+func awaitClosed(
+	parent context.Context, f *command.TxFlags, from block.Height, bridge string, id uint64,
+) (string, error) {
 	ctx, c, done, err := f.API.Open(parent)
 	if err != nil {
 		return "", err
 	}
 	defer done()
-	results := map[string]string{ledger.EventBridgePaid: "paid", ledger.EventBridgeReturned: "returned"}
+	results := map[string]string{ledger.EventPaid: "paid", ledger.EventReturned: "returned"}
 	filter := client.AppFilter{Types: slices.Collect(maps.Keys(results))}
 	for events, err := range c.AppEvents(ctx, from, filter) {
 		if err != nil {
@@ -259,7 +262,7 @@ func awaitClosed(parent context.Context, f *command.TxFlags, from block.Height, 
 		}
 		for i := range events.Events {
 			e := &events.Events[i]
-			var closed ledger.BridgeEventFields
+			var closed ledger.EventFields
 			if json.Unmarshal(e.Fields, &closed) == nil && closed.Bridge == bridge && closed.ID == id {
 				return results[e.Type], nil
 			}

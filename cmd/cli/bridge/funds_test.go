@@ -20,13 +20,13 @@ func TestConfirmContract(t *testing.T) {
 	set := func(n byte) chain.SignerSet {
 		return chain.SignerSet{Quorum: 1, PublicKeys: []chain.PublicKey{chain.EVMAccount(ethsig.Address{n})}}
 	}
-	eth, contract := ledger.BridgeAsset{Asset: "ETH", MinWithdraw: chain.NewAmount(1)}, ethsig.Address{9}
+	eth, contract := ledger.Asset{Asset: "ETH", MinWithdraw: chain.NewAmount(1)}, ethsig.Address{9}
 	g := chain.Genesis{
 		ChainID: "test", ChainVersion: "1", Created: time.Unix(1, 0), Listeners: set(2), Approvers: set(3),
 		Processor: chain.Processor{PublicKey: chain.PublicKey{5}, Bridge: set(1).PublicKeys[0]},
 		Modules: []chain.Module{ledger.Module{{
 			Name: "eth", ChainID: 7, Contract: contract, PayGas: 300_000, FeeAccount: chain.PublicKey{5},
-			Assets: []ledger.BridgeAsset{eth},
+			Assets: []ledger.Asset{eth},
 		}}},
 	}
 	text, err := json.Marshal(&g)
@@ -41,10 +41,10 @@ func TestConfirmContract(t *testing.T) {
 	if err := confirmToken(&cobra.Command{}, path, &good, eth.Asset, eth.Token); err != nil {
 		t.Error(err)
 	}
-	for name, change := range map[string]func(b *api.Bridge, a *ledger.BridgeAsset){
-		"contract": func(b *api.Bridge, _ *ledger.BridgeAsset) { b.Contract = ethsig.Address{8}.String() },
-		"chain":    func(b *api.Bridge, _ *ledger.BridgeAsset) { b.ChainID++ },
-		"token":    func(_ *api.Bridge, a *ledger.BridgeAsset) { a.Token = ethsig.Address{8} },
+	for name, change := range map[string]func(b *api.Bridge, a *ledger.Asset){
+		"contract": func(b *api.Bridge, _ *ledger.Asset) { b.Contract = ethsig.Address{8}.String() },
+		"chain":    func(b *api.Bridge, _ *ledger.Asset) { b.ChainID++ },
+		"token":    func(_ *api.Bridge, a *ledger.Asset) { a.Token = ethsig.Address{8} },
 	} {
 		b, a := good, eth
 		if change(&b, &a); confirmToken(&cobra.Command{}, path, &b, a.Asset, a.Token) == nil {

@@ -23,7 +23,7 @@ import (
 // followEvery is the time between two questions for the state of a deposit or withdrawal.
 const followEvery = time.Second
 
-// unsigned explains an approved withdrawal without an order.
+// unsigned explains an approved withdrawal without a signed call.
 const unsigned = "no processor has signed it: after new keys, each one needs the new keys/bridge.json"
 
 // progress is the state of a deposit or withdrawal.

@@ -26,8 +26,8 @@ func newBridgeWaitingCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "waiting --genesis FILE --rpc URL [--sets FILE]",
 		Short: "List the payments and keys that wait in the contract", Args: cobra.NoArgs,
-		Long: "waiting asks only the provider, so it also lists orders that never were on the chain. Compare a\n" +
-			"payment with `bridge show`. The contract shows only a hash of new keys: name the file of\n" +
+		Long: "waiting asks only the provider, so it also lists signed calls that never were on the chain.\n" +
+			"Compare a payment with `bridge show`. The contract shows only a hash of new keys: name the file of\n" +
 			"`bridge rotate` that you expect with --sets.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			g, b, err := ownBridge(cmd, genesis, name)
@@ -76,8 +76,8 @@ func checkNotMoved(ctx context.Context, external *evm.Client) error {
 	return err
 }
 
-// describeWaiting returns a line for each order. expected may be nil.
-func describeWaiting(w *contract.Waiting, b *ledger.BridgeConfig, expected *setsFile) string {
+// describeWaiting returns a line for each signed call. expected may be nil.
+func describeWaiting(w *contract.Waiting, b *ledger.Config, expected *setsFile) string {
 	if len(w.Payments)+len(w.Sets) == 0 {
 		return fmt.Sprintf("nothing waits in contract %s\n", b.Contract)
 	}
@@ -85,7 +85,7 @@ func describeWaiting(w *contract.Waiting, b *ledger.BridgeConfig, expected *sets
 	due := func(until uint64) string { return time.Unix(int64(until), 0).UTC().Format(time.RFC3339) }
 	for _, h := range w.Payments {
 		asset := "of token " + h.Token.String()
-		if i := slices.IndexFunc(b.Assets, func(a ledger.BridgeAsset) bool { return a.Token == h.Token }); i >= 0 {
+		if i := slices.IndexFunc(b.Assets, func(a ledger.Asset) bool { return a.Token == h.Token }); i >= 0 {
 			asset = b.Assets[i].Asset
 		}
 		fmt.Fprintf(&out, "withdrawal %d: %s %s to %s, due at %s, sent by %s\n", h.Withdrawal, h.Amount, asset, h.To,
@@ -97,7 +97,7 @@ func describeWaiting(w *contract.Waiting, b *ledger.BridgeConfig, expected *sets
 			m := expected.message()
 			m.Version = a.Version
 			what = "NOT THE KEYS of --sets (or a file of --changed is missing), but " + what
-			if a.Is(m.Order(b)) {
+			if a.Is(m.Call(b)) {
 				what = "the keys of --sets"
 			}
 		}

@@ -27,7 +27,7 @@ func newBootstrapCmd(p *Program) *cobra.Command {
 		Use: "bootstrap --config FILE", Short: "Let a new chain begin", Args: cobra.NoArgs,
 		Long: "bootstrap permits the first start of a chain. Start the nodes, and run it once, on one machine.\n" +
 			"On the node with the smallest id it also works before the start. The permission is used up when the\n" +
-			"cluster is founded. Without --systemd, `baton init` has given it already.\n\n" +
+			"cluster is formed. Without --systemd, `baton init` has given it already.\n\n" +
 			"Never run it for a chain that has run before, and never from a script that runs at each start. It\n" +
 			"refuses if a node shows that the chain has begun. After the loss of all disks no node can show that:\n" +
 			"the chain would begin again at block 0, and spent money could be spent again. Use\n" +
@@ -48,7 +48,8 @@ func newBootstrapCmd(p *Program) *cobra.Command {
 				ChainID string   `json:"chain_id"`
 				Nodes   []string `json:"nodes"`
 			}{files.Genesis.ChainID, cfg.InitialMembers()}
-			return output.Result(cmd, admin.asJSON, result, "chain %s begins as soon as all of %s run\n", result.ChainID,
+			return output.Result(cmd, admin.asJSON, result, "chain %s begins as soon as all of %s run\n",
+				result.ChainID,
 				strings.Join(result.Nodes, ", "))
 		},
 	}
@@ -63,7 +64,7 @@ func (f *adminFlags) bootstrap(ctx context.Context, cfg *node.Config) error {
 		err := f.call(ctx, http.MethodPost, "/bootstrap", nil, &struct{}{})
 		stopped := errors.Is(err, admin.ErrNoNode)
 		if stopped && proposer == cfg.ID {
-			if view, err := f.survey(ctx); err == nil && health.WhyNoBootstrap(view) != "" {
+			if view, err := f.clusterStatus(ctx); err == nil && health.WhyNoBootstrap(view) != "" {
 				return fmt.Errorf("%w: %s", node.ErrChainExists, health.WhyNoBootstrap(view))
 			}
 			return errors.Join(cfg.PermitBootstrap(), restoreOwner(cfg.DataDir))

@@ -156,7 +156,7 @@ func criticalStatus(text, next string) statusReport {
 
 // withName puts the name of this program into the commands that a text names.
 func (p *Program) withName(text string) string {
-	return strings.ReplaceAll(text, "`baton ", "`"+p.Program.Name+" ")
+	return strings.ReplaceAll(text, "`baton ", "`"+p.Name+" ")
 }
 
 func (p *Program) printStatus(cmd *cobra.Command, r *statusReport, asJSON, watch bool) error {

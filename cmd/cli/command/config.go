@@ -68,7 +68,8 @@ func newConfigCheckCmd(p *Program) *cobra.Command {
 				comparison
 			}{true, n.Genesis.ChainID, n.Config, others}
 			if n.Config.Replica() {
-				return output.Result(cmd, admin.asJSON, result, "%s is good: replica %s of chain %s\n", file, n.Config.ID,
+				return output.Result(cmd, admin.asJSON, result, "%s is good: replica %s of chain %s\n", file,
+					n.Config.ID,
 					n.Genesis.ChainID)
 			}
 			text := fmt.Sprintf("%s is good: %s of %d nodes, chain %s\n", file, n.Config.ID, len(n.Config.Peer.Peers),
@@ -76,7 +77,8 @@ func newConfigCheckCmd(p *Program) *cobra.Command {
 			if len(others.Compared) > 0 {
 				text += "compared with " + strings.Join(others.Compared, ", ") + "\n"
 			}
-			return output.Result(cmd, admin.asJSON, result, "%s", p.withName(text+output.Lines("warning: ", others.Differences)))
+			return output.Result(cmd, admin.asJSON, result, "%s",
+				p.withName(text+output.Lines("warning: ", others.Differences)))
 		},
 	}
 	admin.add(cmd, p)
@@ -146,8 +148,8 @@ func newDocsManCmd(p *Program) *cobra.Command {
 		Long: "man writes one page for each command. SOURCE_DATE_EPOCH sets their date.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			head := &doc.GenManHeader{
-				Section: "1", Source: p.Program.Name + " " + p.version,
-				Manual: p.Program.Name,
+				Section: "1", Source: p.Name + " " + p.version,
+				Manual: p.Name,
 			}
 			if text := os.Getenv("SOURCE_DATE_EPOCH"); text != "" {
 				seconds, err := strconv.ParseInt(text, 10, 64)

@@ -32,7 +32,7 @@ var unitDirs = []string{"/lib/systemd/system", "/usr/lib/systemd/system", "/etc/
 // serviceOf returns the packaged service that runs a config file.
 func (p *Program) serviceOf(file string) service {
 	path, _ := filepath.Abs(file) // without it no service matches
-	name, instance := p.Program.Name, ""
+	name, instance := p.Name, ""
 	units := []string{name + ".service"}
 	if filepath.Dir(filepath.Dir(path)) == p.ConfigDir() {
 		instance = filepath.Base(filepath.Dir(path))

@@ -56,8 +56,8 @@ func inspectPeers(ctx context.Context, files *config.Node, topic api.Topic) ([]a
 	return cfg.InspectPeers(ctx, topic)
 }
 
-// survey returns the newest view of the cluster: that of the leader, or else that of any member.
-func (f *adminFlags) survey(ctx context.Context) (*api.Cluster, error) {
+// clusterStatus returns the newest view of the cluster: that of the leader, or else that of any member.
+func (f *adminFlags) clusterStatus(ctx context.Context) (*api.Cluster, error) {
 	answers, err := inspect[api.Cluster](ctx, f, api.TopicCluster)
 	if err != nil {
 		return nil, err
@@ -91,11 +91,11 @@ func (f *adminFlags) survey(ctx context.Context) (*api.Cluster, error) {
 // settleTime is how long a command that stops or removes a node waits for a cluster that is busy with an election.
 const settleTime = 3 * time.Second
 
-// awaitSafe surveys the cluster until safe accepts it, but at least once and for at most limit.
+// awaitSafe asks the cluster until safe accepts it, but at least once and for at most limit.
 func (f *adminFlags) awaitSafe(ctx context.Context, limit time.Duration, safe func(*api.Cluster) error,
 ) (*api.Cluster, error) {
 	for end := time.Now().Add(limit); ; {
-		c, err := f.survey(ctx)
+		c, err := f.clusterStatus(ctx)
 		if err == nil {
 			err = safe(c)
 		}

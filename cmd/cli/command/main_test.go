@@ -190,7 +190,8 @@ func TestInitAndConfigCheck(t *testing.T) {
 		Configs []string `json:"configs"`
 		APIURLs []string `json:"api_urls"`
 	}
-	clitest.ReadJSON(t, good(t, "init", "--json", "--hosts", "10.0.0.1,10.0.0.2", "--out", filepath.Join(t.TempDir(), "h")),
+	clitest.ReadJSON(t, good(t, "init", "--json", "--hosts", "10.0.0.1,10.0.0.2", "--out",
+		filepath.Join(t.TempDir(), "h")),
 		&made)
 	if len(made.Configs) != 2 || made.APIURLs[1] != "http://10.0.0.2:7002" {
 		t.Errorf("init = %+v", made)

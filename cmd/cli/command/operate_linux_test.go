@@ -153,7 +153,7 @@ func TestOperatorsCommands(t *testing.T) {
 	for i := range nodes {
 		stop(i)
 	}
-	until(t, on(0, "history"), "the cluster is founded", "Without the records of node2", "exit 0")
+	until(t, on(0, "history"), "the cluster is formed", "Without the records of node2", "exit 0")
 }
 
 // The processor key may be the only copy.
@@ -223,7 +223,8 @@ func TestConfigCheckAsAnotherUser(t *testing.T) {
 		t.Skip("needs root, and the user nobody")
 	}
 	_, conf := cluster(t)
-	clitest.MustHave(t, refused(t, "config", "check", "--local", "--config", conf, "--user", "nobody"), "as the user nobody",
+	clitest.MustHave(t, refused(t, "config", "check", "--local", "--config", conf, "--user", "nobody"),
+		"as the user nobody",
 		"keys/node.json: permission denied", "write to")
 	good(t, "config", "check", "--local", "--config", conf, "--user", "root")
 }

@@ -98,7 +98,7 @@ func newRecoverShowCmd(p *Program) *cobra.Command {
 // replicaOverview returns the overview of a running replica. All its blocks are final.
 func replicaOverview(s *api.Status) *recovery.Overview {
 	final := recovery.Ref{Height: s.Height, Hash: s.TipHash}
-	return recovery.NewOverview(&recovery.Survey{
+	return recovery.NewOverview(&recovery.NodeStatus{
 		Node: recovery.Node{ID: s.ID}, Term: core.Term(s.Term), Genesis: s.Genesis, Base: s.Base, Final: final,
 		Position: recovery.Position{Tip: final},
 	}, true)
@@ -116,18 +116,18 @@ func overviewText(o *recovery.Overview) string {
 	}
 	fmt.Fprintf(&b, "node            %s, %s\ncluster         %s\nfinal height    %d\ndurable height  %d\n"+
 		"term            %d\ntrusted         %s\n",
-		o.ID, process, clusterText(o.Survey), o.FinalHeight, o.DurableHeight, o.Term, trusted)
+		o.ID, process, clusterText(o.NodeStatus), o.FinalHeight, o.DurableHeight, o.Term, trusted)
 	if o.Waiting != "" {
 		fmt.Fprintf(&b, "stands by       %s\n", o.Waiting)
 	}
-	if o.Founding != nil {
-		fmt.Fprintf(&b, "\n%s", o.Founding)
+	if o.Formation != nil {
+		fmt.Fprintf(&b, "\n%s", o.Formation)
 	}
 	if len(o.Others) > 0 {
 		b.WriteString("\n")
 	}
 	for _, r := range o.Others {
-		switch s := r.Survey; {
+		switch s := r.Status; {
 		case s != nil:
 			fmt.Fprintf(&b, "%s  %s: final %d, durable %d, term %d, cluster %s\n", r.Addr, s.ID, s.Final.Height,
 				s.Position.Tip.Height, s.Term, clusterText(s))
@@ -145,11 +145,11 @@ func overviewText(o *recovery.Overview) string {
 	return b.String()
 }
 
-func clusterText(s *recovery.Survey) string {
+func clusterText(s *recovery.NodeStatus) string {
 	id := core.ClusterID(s.Cluster).String()
 	switch {
-	case s.Order != nil:
-		return "to be founded"
+	case s.Intent != nil:
+		return "to be formed"
 	case s.Cluster.IsZero():
 		return "none"
 	case s.Waiting != "":
@@ -191,18 +191,21 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "start --config FILE --nodes ID,... --chain-id ID [--from SOURCE]...", Args: cobra.NoArgs,
 		Short: "Found a new cluster from the best of all that is left",
-		Long: "start makes a stopped node a founder of a new cluster. Run it with the same --nodes on each of\n" +
-			"these nodes, then start them. They compare their chains, all adopt the best one, and go on from\n" +
-			"there. A founder's data directory may be that of a processor or a replica, a stale copy, or empty.\n\n" +
+		Long: "start makes a stopped node an initial member of a new cluster. Run it with the same --nodes on\n" +
+			"each of these nodes, then start them. They compare their chains, all adopt the best one, and go on\n" +
+			"from there. An initial member's data directory may be that of a processor or a replica, a stale\n" +
+			"copy, or empty.\n\n" +
 			"Blocks that only the lost machines had are lost. start names their heights, and writes that to\n" +
-			"ID.recovery.txt in state_dir. It refuses while the old cluster has a leader, or while a node answers\n" +
-			"that is not in --nodes. It cannot see machines behind a cut network: switch those off first.\n\n" +
-			"The new cluster admits only the nodes in --nodes, until `baton member add`. A founder is refused if\n" +
-			"another founder or a source has stored that its node key was replaced or removed. A revocation that\n" +
-			"only the lost machines had stored is lost. ID=KEY in --nodes names the public node key of a founder,\n" +
-			"which `baton key show` prints. Give it for each new machine: otherwise only its id is checked.\n\n" +
-			"--from adds the blocks of another source: the data directory of a stopped node or replica, a file of\n" +
-			"`baton block export`, or s3://BUCKET/PREFIX. One founder is enough for that. " + bucketHelp,
+			"ID.recovery.txt in state_dir. It refuses while the old cluster has a leader, or while a node\n" +
+			"answers that is not in --nodes. It cannot see machines behind a cut network: switch those off\n" +
+			"first.\n\n" +
+			"The new cluster admits only the nodes in --nodes, until `baton member add`. An initial member is\n" +
+			"refused if another initial member or a source has stored that its node key was replaced or\n" +
+			"removed. A revocation that only the lost machines had stored is lost. ID=KEY in --nodes names the\n" +
+			"public node key of an initial member, which `baton key show` prints. Give it for each new machine:\n" +
+			"otherwise only its id is checked.\n\n" +
+			"--from adds the blocks of another source: the data directory of a stopped node or replica, a file\n" +
+			"of `baton block export`, or s3://BUCKET/PREFIX. One initial member is enough for that. " + bucketHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			files, cfg, err := decision.open(p)
 			if err == nil && genesisHash != "" {
@@ -228,13 +231,14 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 				return err
 			}
 			return output.Result(cmd, asJSON, report, "%sThis report is in %s.\nStart this node now. The cluster is "+
-				"founded when all of %s were started after this command.\n", report, cfg.ReportFile(),
+				"formed when all of %s were started after this command.\n", report, cfg.ReportFile(),
 				strings.Join(report.Nodes, ", "))
 		},
 	}
 	decision.add(cmd)
 	bucket.add(cmd, p)
-	cmd.Flags().StringSliceVar(&o.Nodes, "nodes", nil, "all founders, with this node, as ID or ID=KEY (required)")
+	cmd.Flags().StringSliceVar(&o.Nodes, "nodes", nil,
+		"all initial members, with this node, as ID or ID=KEY (required)")
 	cobra.CheckErr(cmd.MarkFlagRequired("nodes"))
 	cmd.Flags().StringArrayVar(&from, "from", nil,
 		"data directory, exported file or s3://BUCKET/PREFIX; may be repeated")

@@ -30,7 +30,8 @@ func crashedDir(t *testing.T, host string) (conf, data, crashed string) {
 	clitest.MustHave(t, refused(t, "recover", "start", "--config", conf, "--nodes", "node1", "--chain-id", "mine"),
 		"stop the node")
 	clitest.MustHave(t, refused(t, "recover", "keep", "--config", conf, "--chain-id", "mine"), "nothing to decide")
-	clitest.MustHave(t, good(t, "recover", "show", "--config", conf), "node1, running", "durable height  3", "led by node1")
+	clitest.MustHave(t, good(t, "recover", "show", "--config", conf), "node1, running", "durable height  3",
+		"led by node1")
 	node.wait(t)
 
 	data = filepath.Join(dir, "node1", "data")
@@ -90,10 +91,12 @@ func TestRecoverFromCrashedDir(t *testing.T) {
 	}
 	clitest.MustHave(t, refused(t, order("--nodes", "node1", "--chain-id", "yours")...), `the chain "mine"`)
 	clitest.MustHave(t, refused(t, order("--nodes", "node2", "--chain-id", "mine")...), "node1")
-	clitest.MustHave(t, refused(t, order("--nodes", "node1", "--chain-id", "mine", "--from", conf)...), "does not start until")
+	clitest.MustHave(t, refused(t, order("--nodes", "node1", "--chain-id", "mine", "--from", conf)...),
+		"does not start until")
 	clitest.MustHave(t, refused(t, "run", "--config", conf, "--no-supervise"), "run it again")
 	var report recovery.Report
-	clitest.ReadJSON(t, good(t, order("--nodes", "node1", "--chain-id", "mine", "--from", crashed, "--json")...), &report)
+	clitest.ReadJSON(t, good(t, order("--nodes", "node1", "--chain-id", "mine", "--from", crashed, "--json")...),
+		&report)
 	if report.Final.Height != 2 || report.Tip.Height != 3 || report.LostFrom != 3 {
 		t.Errorf("%+v", report)
 	}
@@ -109,7 +112,7 @@ func TestRecoverFromCrashedDir(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	clitest.MustHave(t, string(text), "was founded by node1", "Possibly lost: blocks from height 3 on")
+	clitest.MustHave(t, string(text), "was formed by node1", "Possibly lost: blocks from height 3 on")
 }
 
 // Files that root writes for a node belong to the owner of the directory above them. Other users own them anyway.

@@ -55,7 +55,8 @@ func newReplayCmd(p *Program) *cobra.Command {
 			if err := writeReplay(dir, name, pkg, r); err != nil {
 				return err
 			}
-			return output.Text(cmd, "wrote %s and %s\n%sdebug it in that directory: dlv test -- -test.run TestReplay_%s\n",
+			return output.Text(cmd,
+				"wrote %s and %s\n%sdebug it in that directory: dlv test -- -test.run TestReplay_%s\n",
 				filepath.Join(dir, replayTestFile(name)), filepath.Join(dir, replayDataFile(name)),
 				p.replayNotes(r, trust), name)
 		},

@@ -52,7 +52,7 @@ func (p *Program) printError(stderr io.Writer, err error) int {
 	if status, ok := errors.AsType[exitError](err); ok || err == nil {
 		return int(status)
 	}
-	fmt.Fprintln(stderr, p.Program.Name+": "+oneLine(err)) //nolint:errcheck // nothing can be done about it
+	fmt.Fprintln(stderr, p.Name+": "+oneLine(err)) //nolint:errcheck // nothing can be done about it
 	return 1
 }
 
@@ -67,7 +67,8 @@ func newRoot(p *Program) *cobra.Command {
 		SilenceErrors: true,
 		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	docs := flagset.Group("docs", "Write the documentation for packages of baton", newDocsManCmd(p), newDocsConfigCmd(p))
+	docs := flagset.Group("docs", "Write the documentation for packages of baton", newDocsManCmd(p),
+		newDocsConfigCmd(p))
 	docs.Hidden = true
 	root.AddCommand(
 		newInitCmd(p), newRunCmd(p), docs, newStatusCmd(p), newReloadCmd(p),
@@ -77,7 +78,8 @@ func newRoot(p *Program) *cobra.Command {
 		flagset.Group("key", "Create, encrypt and replace keys", newKeyNewCmd(p), newKeyShowCmd(p), newKeyGossipCmd(),
 			newKeyEncryptCmd(p), newKeyDecryptCmd(p), newKeyRotateCmd(p), newKeyGrantCmd(p), newKeyExportCmd(p)),
 		flagset.Group("debug", "Debug a running node", newDebugPprofCmd(p)),
-		newTxCmd(p), newAccountCmd(p), flagset.Group("client", "Write clients of the application", newClientTypeScriptCmd(p)),
+		newTxCmd(p), newAccountCmd(p), flagset.Group("client", "Write clients of the application",
+			newClientTypeScriptCmd(p)),
 		flagset.Group("block", "Show, verify, export and import blocks", newBlockShowCmd(p), newBlockVerifyCmd(p),
 			newBlockExportCmd(p), newBlockImportCmd(p)),
 		flagset.Group("proof", "Verify proofs of the state", newProofVerifyCmd(p)),
@@ -90,7 +92,7 @@ func newRoot(p *Program) *cobra.Command {
 	for _, m := range modulesWith[Commands](p) {
 		root.AddCommand(m.Commands(p)...)
 	}
-	useName(root, p.Program.Name)
+	useName(root, p.Name)
 	if app, ok := p.Apps[0].(Commander); ok {
 		for _, own := range app.Commands() {
 			for _, cmd := range root.Commands() {

@@ -120,13 +120,16 @@ func TestRunServesUntilItIsStopped(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		clitest.MustHave(t, refused(t, "block", "import", "--in", half, "--data-dir", fresh, "--genesis", genesis), half,
+		clitest.MustHave(t, refused(t, "block", "import", "--in", half, "--data-dir", fresh, "--genesis", genesis),
+			half,
 			"empty it")
 		clitest.MustHave(t, good(t, "block", "import", "--in", file, "--data-dir", fresh, "--genesis", genesis),
 			"blocks 1 to 1")
-		clitest.MustHave(t, good(t, "block", "verify", "--execute", "--data-dir", fresh, "--genesis", genesis), "1 signed",
+		clitest.MustHave(t, good(t, "block", "verify", "--execute", "--data-dir", fresh, "--genesis", genesis),
+			"1 signed",
 			"1 transactions")
-		clitest.MustHave(t, refused(t, "block", "import", "--in", file, "--data-dir", fresh, "--genesis", genesis), "not empty")
+		clitest.MustHave(t, refused(t, "block", "import", "--in", file, "--data-dir", fresh, "--genesis", genesis),
+			"not empty")
 	}
 
 	// A program that has only a later version of the application still exports and verifies the directory.

@@ -47,7 +47,8 @@ func TestRunReplica(t *testing.T) {
 	replicaConf := writeReplica(t, dir, host, own)
 	clitest.MustHave(t, good(t, "config", "check", "--config", replicaConf), "replica replica1")
 	replica := start(t, replicaConf)
-	clitest.MustHave(t, good(t, "tx", "transfer", "--api", at(own), "--key", me, "--to", receiver, "--amount", "5"), "block 2")
+	clitest.MustHave(t, good(t, "tx", "transfer", "--api", at(own), "--key", me, "--to", receiver, "--amount", "5"),
+		"block 2")
 	clitest.MustHave(t, good(t, "block", "show", "latest", "--config", replicaConf), "(verified)", receiver)
 	limit, status := time.Now().Add(time.Minute), ""
 	// what is known of the members may be a moment old

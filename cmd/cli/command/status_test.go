@@ -234,7 +234,8 @@ func TestAdminCommands(t *testing.T) {
 	if a, b := <-node.to, <-node.to; a != "node1" || b != "" {
 		t.Errorf("transferred to %q and %q", a, b)
 	}
-	clitest.MustHave(t, refused(t, "leader", "transfer", "--config", conf, "--to", "node9"), "node9 is no voter", "rejected")
+	clitest.MustHave(t, refused(t, "leader", "transfer", "--config", conf, "--to", "node9"), "node9 is no voter",
+		"rejected")
 	if got := good(t, "member", "list", "--config", conf); got != testMembers {
 		t.Errorf("member list prints\n%s", got)
 	}
@@ -253,7 +254,8 @@ proposed is c (block 900), confirming
 		}
 	}
 	clitest.MustHave(t, refused(t, "upgrade", "propose", "--config", conf, "--to", "b"), "the chain runs b")
-	clitest.MustHave(t, good(t, "upgrade", "rehearse", "--config", conf, "--to", "c"), "the switch stops the chain for 40µs",
+	clitest.MustHave(t, good(t, "upgrade", "rehearse", "--config", conf, "--to", "c"),
+		"the switch stops the chain for 40µs",
 		"the migration lots takes about 8s on idle nodes, and longer on busy ones or with slow disks: "+
 			"200000 entries in 800 blocks of 3ms each",
 		"2 scheduled messages would wait for a version that decodes them, such as close")
@@ -318,7 +320,8 @@ func TestBlockShow(t *testing.T) {
 	clitest.MustHave(t, refused(t, "block", "show", "2", "--api", url), "height 2")
 
 	other, _ := cluster(t)
-	clitest.MustHave(t, refused(t, "block", "show", "1", "--api", url, "--genesis", filepath.Join(other, "genesis.json")),
+	clitest.MustHave(t, refused(t, "block", "show", "1", "--api", url, "--genesis",
+		filepath.Join(other, "genesis.json")),
 		"signature")
 	clitest.MustHave(t, refused(t, "block", "show", "1", "--api", url, "--genesis-hash", block.Hash{1}.String()),
 		"another chain")
@@ -363,7 +366,8 @@ func TestBlockVerify(t *testing.T) {
 	}
 
 	other, _ := cluster(t)
-	clitest.MustHave(t, refused(t, "block", "verify", "--data-dir", data, "--genesis", filepath.Join(other, "genesis.json")),
+	clitest.MustHave(t, refused(t, "block", "verify", "--data-dir", data, "--genesis",
+		filepath.Join(other, "genesis.json")),
 		"is damaged", "genesis", "and 1 more", "start the node")
 	missing := filepath.Join(dir, "none")
 	clitest.MustHave(t, refused(t, "block", "verify", "--data-dir", missing, "--config", conf), missing)

@@ -403,8 +403,8 @@ func ParseReceiver(text string) (chain.PublicKey, error) {
 	return account, nil
 }
 
-// receiver is ParseReceiver on a chain with a bridge. On other chains every key can receive, such as an application's
-// purse, but no address of a wallet. With --save no node is asked, and both are accepted.
+// Receiver is ParseReceiver on a chain with a bridge. On other chains every key can receive, such as an application's
+// module account, but no address of a wallet. With --save no node is asked, and both are accepted.
 func (f *TxFlags) Receiver(ctx context.Context, text string) (chain.PublicKey, error) {
 	account, err := ParseReceiver(text)
 	online := f.Save == ""

@@ -102,7 +102,8 @@ func TestTransferPayload(t *testing.T) {
 	clitest.MustHave(t, good(t, "tx", "transfer", "--api", url, "--key", file, "--to", receiver, "--amount", "5",
 		"--nonce", "0", "--chain-id", "there", "--genesis", strings.Repeat("0a", 32), "--asset", "gold", "--max-height",
 		"99"), tx.Hash().String()[:0], "block 12")
-	clitest.MustHave(t, string(node.txs[1].Payload), `"chain_id":"there"`, `"genesis":"0a0a`, `"nonce":0`, `"asset":"gold"`,
+	clitest.MustHave(t, string(node.txs[1].Payload), `"chain_id":"there"`, `"genesis":"0a0a`, `"nonce":0`,
+		`"asset":"gold"`,
 		`"max_height":99`)
 }
 

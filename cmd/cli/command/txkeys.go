@@ -126,7 +126,8 @@ func saveTx(cmd *cobra.Command, file string, tx *block.Tx) error {
 	if err := writeJSONFile(file, api.NewTxRequest(tx)); err != nil {
 		return err
 	}
-	if err := output.Text(cmd, "not sent: %s has transaction %s; `tx cosign` adds a signature, and sends it with --api\n",
+	if err := output.Text(cmd,
+		"not sent: %s has transaction %s; `tx cosign` adds a signature, and sends it with --api\n",
 		file, tx.Hash()); err != nil {
 		return err
 	}

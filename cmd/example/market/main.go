@@ -127,7 +127,8 @@ func addBridge(ctx context.Context, cluster *launch.Cluster, self, dir string) e
 		return err
 	}
 	link := config.Bridge{RPC: []string{rpc}, Poll: settings.Duration(500 * time.Millisecond)}
-	if _, _, err := cluster.AddBridge(ctx, config.Program{Name: "shop"}, []string{self}, link, devchain.Key(0)); err != nil {
+	if _, _, err := cluster.AddBridge(ctx, config.Program{Name: "shop"}, []string{self}, link,
+		devchain.Key(0)); err != nil {
 		return err
 	}
 	key := filepath.Join(dir, "wallet.json")

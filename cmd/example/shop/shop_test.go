@@ -28,7 +28,7 @@ func TestBuyTakesTheCheapestOffers(t *testing.T) {
 	r := c.Send("bob", Buy{Asset: "gold", Count: 15, Limit: 30})
 
 	// 10 for 20 each and 5 for 30 each, of which the market gets a tenth.
-	fees := c.BalanceOf(chain.Purse("shop", "fees"), "native")
+	fees := c.BalanceOf(chain.ModuleAccount("shop", "fees"), "native")
 	if bob, ann := c.Balance("bob", "native"), c.Balance("ann", "native"); bob != "650" || ann != "315" ||
 		fees != "35" {
 		t.Errorf("native: bob %s, ann %s, fees %s", bob, ann, fees)

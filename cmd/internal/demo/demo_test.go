@@ -56,7 +56,7 @@ func TestDemo(t *testing.T) {
 	var killed []string
 	for _, f := range got.Failovers {
 		killed = append(killed, f.Killed)
-		// on a machine that stands still it may be back before another one leads
+		// on a machine that stalls it may be back before another one leads
 		if f.Killed == f.Leader && f.GapMs < 1000 {
 			t.Errorf("%s was killed and led again at once: %+v", f.Killed, f)
 		}

@@ -42,7 +42,10 @@ func newRigOf(t *testing.T, nodes, users int) *rig {
 	t.Helper()
 	ctx := t.Context()
 	r := &run{
-		opts:   Options{Program: config.Program{Name: "baton"}, Binary: binary, App: chain.Ledger{}, Nodes: nodes, Clients: users},
+		opts: Options{
+			Program: config.Program{Name: "baton"}, Binary: binary, App: chain.Ledger{}, Nodes: nodes,
+			Clients: users,
+		},
 		screen: &Screen{Out: t.Output()}, report: &Report{}, dir: t.TempDir(),
 	}
 	r.screen.begin()

@@ -131,7 +131,7 @@ func TestTransferUnderLoad(t *testing.T) {
 		asked := time.Now()
 		out, err := exec.CommandContext(r.ctx, binary, "leader", "transfer", "--config",
 			n.Config).CombinedOutput()
-		if err != nil { // on a machine that stands still the target may not take over in time
+		if err != nil { // on a machine that stalls the target may not take over in time
 			if refused++; refused > 20 {
 				t.Fatalf("leader transfer, %d times: %v: %s", refused, err, out)
 			}

@@ -31,7 +31,7 @@
 //	  ready, stopping, turned, reloading     for the service manager
 //	supervisor -> worker   "reload\n" or "stop\n"; the end of the pipe means that the supervisor is gone
 //
-// Descriptor 5 is memory that the supervisor shares with its workers (culprits.go). Writing a transaction to it costs
+// Descriptor 5 is memory that the supervisor shares with its workers (poison.go). Writing a transaction to it costs
 // nanoseconds, and the supervisor can read it after the worker has died.
 //
 // The worker signs the notice in advance. The supervisor has no key and reads no config.

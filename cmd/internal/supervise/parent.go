@@ -17,9 +17,9 @@ import (
 
 // Parent receives the state of this process: a supervisor, or else the service manager. It is safe for concurrent use.
 type Parent struct {
-	pid      int
-	quit     func()    // ends the process immediately
-	culprits *culprits // nil without a supervisor
+	pid    int
+	quit   func()  // ends the process immediately
+	poison *poison // nil without a supervisor
 
 	mu      sync.Mutex
 	out     io.Writer // nil without a supervisor
@@ -43,12 +43,12 @@ func Attach(quit func()) (*Parent, error) {
 	// Child processes must not keep the pipes open, because the end of a pipe reports the end of this process.
 	syscall.CloseOnExec(toSupervisor)
 	syscall.CloseOnExec(fromSupervisor)
-	culprits, err := inheritMemory()
+	poison, err := inheritMemory()
 	if err != nil {
 		return nil, err
 	}
 	return &Parent{
-		pid: os.Getppid(), quit: quit, culprits: culprits, out: out, in: in,
+		pid: os.Getppid(), quit: quit, poison: poison, out: out, in: in,
 		reloads: make(chan struct{}, 1),
 	}, nil
 }

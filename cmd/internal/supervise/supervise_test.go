@@ -68,7 +68,7 @@ func work(acts []string) int {
 			p.Executing(named(act[len("executing:"):]))
 		case strings.HasPrefix(act, "knows:"):
 			var known []string
-			for _, tx := range p.Culprits() {
+			for _, tx := range p.Poison() {
 				known = append(known, string(tx[:1]))
 			}
 			if got := strings.Join(known, ""); got != act[len("knows:"):] {
@@ -321,7 +321,7 @@ func TestLinesAreBounded(t *testing.T) {
 
 // A transaction in which the program fails or does not end counts at once. One in which the worker is killed counts the
 // second time, since anybody may have killed it.
-func TestNextWorkersKnowTheCulprits(t *testing.T) {
+func TestNextWorkersKnowThePoison(t *testing.T) {
 	r := start(t,
 		"hello:1+executing:x+executing:a+panics",
 		"hello:2+knows:a+executing:b+killed",
@@ -334,7 +334,7 @@ func TestNextWorkersKnowTheCulprits(t *testing.T) {
 }
 
 // The trial of a migration counts as a transaction does. If both were running, only the second death counts.
-func TestTrialsAreCulprits(t *testing.T) {
+func TestTrialsArePoison(t *testing.T) {
 	f, c, err := shareMemory()
 	if err != nil {
 		t.Fatal(err)
@@ -344,7 +344,7 @@ func TestTrialsAreCulprits(t *testing.T) {
 	for _, x := range []struct {
 		tx, trial, found string
 	}{{"", "a", "a"}, {"b", "c", ""}, {"d", "c", "c"}, {"d", "", "d"}, {"", "", ""}} {
-		p := &Parent{culprits: c}
+		p := &Parent{poison: c}
 		p.Executing(named(x.tx))
 		p.Trying(named(x.trial))
 		found := ""
@@ -357,7 +357,7 @@ func TestTrialsAreCulprits(t *testing.T) {
 	}
 }
 
-func TestOldCulpritsAreForgotten(t *testing.T) {
+func TestOldPoisonAreForgotten(t *testing.T) {
 	f, c, err := shareMemory()
 	if err != nil {
 		t.Fatal(err)
@@ -367,11 +367,11 @@ func TestOldCulpritsAreForgotten(t *testing.T) {
 	for i := range n + 2 {
 		c.running.set(hash{byte(i), byte(i >> 8), 1})
 		if len(c.blame(map[hash]int{}, true)) != 1 {
-			t.Fatalf("culprit %d is not found", i)
+			t.Fatalf("poison transaction %d is not found", i)
 		}
 	}
 	known := c.known()
 	if len(known) != n || known[1] != (hash{byte(n + 1), byte((n + 1) >> 8), 1}) || known[2] != (hash{2, 0, 1}) {
-		t.Errorf("%d culprits, the first are %x", len(known), known[:3])
+		t.Errorf("%d poison transactions, the first are %x", len(known), known[:3])
 	}
 }

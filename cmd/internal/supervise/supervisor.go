@@ -46,7 +46,7 @@ type Options struct {
 // worker.
 func Run(ctx context.Context, opt Options) (status int, err error) {
 	s := &supervisor{opt: opt, log: zerolog.Nop()}
-	if s.memory, s.culprits, err = shareMemory(); err != nil {
+	if s.memory, s.poison, err = shareMemory(); err != nil {
 		return 1, err
 	}
 	defer s.memory.Close() //nolint:errcheck // nobody reads it any more
@@ -65,7 +65,7 @@ func Run(ctx context.Context, opt Options) (status int, err error) {
 			return end.status(), nil
 		}
 		_, killed := end.signal()
-		for _, h := range s.culprits.blame(deaths, !killed && end.state.ExitCode() == statusFatal) {
+		for _, h := range s.poison.blame(deaths, !killed && end.state.ExitCode() == statusFatal) {
 			if h == anyDryRun() {
 				s.log.Error().Msg("the worker died while the application executed a dry run: this node refuses dry " +
 					"runs until its supervisor is started again")
@@ -94,10 +94,10 @@ func Run(ctx context.Context, opt Options) (status int, err error) {
 const statusFatal = 2
 
 type supervisor struct {
-	opt      Options
-	memory   *os.File
-	culprits *culprits
-	log      zerolog.Logger // while a worker runs, only the reader of its pipe uses it
+	opt    Options
+	memory *os.File
+	poison *poison
+	log    zerolog.Logger // while a worker runs, only the reader of its pipe uses it
 }
 
 // exitStatus describes how a worker ended.

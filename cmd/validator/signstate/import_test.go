@@ -159,7 +159,7 @@ func TestUnseenVote(t *testing.T) {
 	}
 }
 
-func TestUnseenVote_Negative(t *testing.T) {
+func TestUnseenVote_Mutation(t *testing.T) {
 	if err := voteAfterStaleFile(t, rules{blind: true}); err != nil {
 		t.Errorf("without M11 the vote is refused as well: %v", err)
 	}
@@ -180,7 +180,7 @@ func TestTruePlaceIsNotLowered(t *testing.T) {
 	}
 }
 
-func TestTruePlaceIsNotLowered_Negative(t *testing.T) {
+func TestTruePlaceIsNotLowered_Mutation(t *testing.T) {
 	if err := voteAfterSecondImport(t, rules{anyLower: true}); err != nil {
 		t.Errorf("without M12 the vote is refused as well: %v", err)
 	}

@@ -23,7 +23,7 @@ const (
 	maxImportDistance = 1000
 )
 
-// rules has the rules that negative tests switch off. Change uses the zero value.
+// rules has the rules that mutation tests switch off. Change uses the zero value.
 type rules struct {
 	anyJump   bool // M9
 	anyImport bool // M10

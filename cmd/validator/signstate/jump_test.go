@@ -108,7 +108,7 @@ func TestImportOfTheExportedState(t *testing.T) {
 	}
 }
 
-func TestJumps_Negative(t *testing.T) {
+func TestJumps_Mutation(t *testing.T) {
 	r := importedAt(t, rules{anyJump: true}, 100)
 	if err := errors.Join(r.vote("a", 101, 0), r.vote("a", math.MaxInt64, 0)); err != nil {
 		t.Fatal(err)
@@ -118,7 +118,7 @@ func TestJumps_Negative(t *testing.T) {
 	}
 }
 
-func TestOldImportSignsNothing_Negative(t *testing.T) {
+func TestOldImportSignsNothing_Mutation(t *testing.T) {
 	if _, err := voteAfterOldImport(t, rules{anyImport: true}); err != nil {
 		t.Errorf("without M10 the vote is refused as well: %v", err)
 	}

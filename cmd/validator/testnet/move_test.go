@@ -85,7 +85,7 @@ func TestValidator(t *testing.T) {
 
 	leader, _ = n.roles(t)
 	leader.both(func(s *service) { s.signal(syscall.SIGSTOP) })
-	n.signs(t, "while the leader's machine stands still")
+	n.signs(t, "while the leader's machine stalls")
 	leader.both(func(s *service) { s.signal(syscall.SIGCONT) })
 	n.signs(t, "after it goes on")
 

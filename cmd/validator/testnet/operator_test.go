@@ -169,8 +169,8 @@ func TestOperator(t *testing.T) {
 	}
 }
 
-// TestOperator_Negative: without the chain an old file passes, and the judge must find the double sign.
-func TestOperator_Negative(t *testing.T) {
+// TestOperator_Mutation: without the chain an old file passes, and the judge must find the double sign.
+func TestOperator_Mutation(t *testing.T) {
 	t.Parallel()
 	n := newTestnet(t, "kvstore", build(t, signer))
 	startSentry := n.addLateSentry(t, n.machines[0])

@@ -103,8 +103,8 @@ func TestContestedPlaces(t *testing.T) {
 	}
 }
 
-// TestJudge_Negative switches M1 off: each machine decides alone what it signs. The judge must find a double sign.
-func TestJudge_Negative(t *testing.T) {
+// TestJudge_Mutation switches M1 off: each machine decides alone what it signs. The judge must find a double sign.
+func TestJudge_Mutation(t *testing.T) {
 	t.Parallel()
 	n := newTestnet(t, "kvstore", build(t, faultySigner), "BATON_VALIDATOR_FAULT=M1")
 	for _, m := range n.machines {
@@ -122,8 +122,8 @@ func TestJudge_Negative(t *testing.T) {
 	t.Log(judge(n.witness.all()))
 }
 
-// TestContestedPlaces_Negative: without M1 the machines sign different votes at once.
-func TestContestedPlaces_Negative(t *testing.T) {
+// TestContestedPlaces_Mutation: without M1 the machines sign different votes at once.
+func TestContestedPlaces_Mutation(t *testing.T) {
 	t.Parallel()
 	n := newTestnet(t, "kvstore", build(t, faultySigner), "BATON_VALIDATOR_FAULT=M1")
 	contest(t, n)(10)

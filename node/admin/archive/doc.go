@@ -29,7 +29,7 @@
 //
 // An interrupted import continues when it is run again with the same chain. Until it is complete, nodes refuse the
 // directory ([blockstore.ErrImporting]). After that the directory has blocks and a state, but no vote (PROTOCOL.md
-// R26). It joins a cluster, and founds one only through package recovery.
+// R26). It joins a cluster, and forms one only through package recovery.
 //
 // # Several files
 //

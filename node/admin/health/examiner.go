@@ -32,9 +32,9 @@ type Facts struct {
 	NoCode bool
 	// StepDowns counts the leaderships that it has given up for lack of a commit since its start.
 	StepDowns uint64
-	// Founders are the ids of the nodes that found the cluster. NoFounder is why this node founds none, or "".
-	Founders  []string
-	NoFounder string
+	// InitialMembers are the ids of the nodes that form the cluster. NoBootstrap is why this node forms none, or "".
+	InitialMembers []string
+	NoBootstrap    string
 	// Stranger names a node with a leader that is not in the config, and RemovedBy a node that has removed this one.
 	Stranger, RemovedBy string
 	Links               map[string]Link // by id
@@ -148,11 +148,11 @@ func noCluster(f *Facts) api.Problem {
 		p.Next = "If that lasts, read the log of the leader. During `baton pause` no node is admitted."
 		return p
 	}
-	text := joins + "; this node founds none, because " + f.NoFounder
-	lost := f.NoFounder != ""
+	text := joins + "; this node forms none, because " + f.NoBootstrap
+	lost := f.NoBootstrap != ""
 	if !lost {
 		text = fmt.Sprintf("%s, or until all of %s run with new data directories and found one", joins,
-			strings.Join(f.Founders, ", "))
+			strings.Join(f.InitialMembers, ", "))
 	}
 	add := func(label string, holds func(api.ClusterMember) bool) {
 		if found := those(c, holds); len(found) > 0 {
@@ -163,10 +163,10 @@ func noCluster(f *Facts) api.Problem {
 	add("Empty", func(m api.ClusterMember) bool { return Fresh(m) && m.Empty })
 	add("In a cluster without a leader", func(m api.ClusterMember) bool { return Fresh(m) && !m.Empty })
 	for _, m := range those(c, Fresh) {
-		if m.Empty && m.NoFounder != "" {
-			text += fmt.Sprintf(". %s founds none, because %s", m.ID, m.NoFounder)
+		if m.Empty && m.NoBootstrap != "" {
+			text += fmt.Sprintf(". %s forms none, because %s", m.ID, m.NoBootstrap)
 		}
-		lost = lost || !m.Empty || m.NoFounder != ""
+		lost = lost || !m.Empty || m.NoBootstrap != ""
 	}
 	permitted := slices.ContainsFunc(c.Members, func(m api.ClusterMember) bool { return m.Permitted })
 	if !lost && !permitted {
@@ -194,8 +194,8 @@ func WhyNoBootstrap(c *api.Cluster) string {
 		case !Fresh(m):
 		case !m.Empty:
 			return m.ID + " is in a cluster"
-		case m.NoFounder != "":
-			return m.ID + " founds no cluster, because " + m.NoFounder
+		case m.NoBootstrap != "":
+			return m.ID + " forms no cluster, because " + m.NoBootstrap
 		}
 	}
 	return ""

@@ -32,12 +32,12 @@ type Voters struct {
 // CountVoters counts the voters of c.
 func CountVoters(c *api.Cluster) Voters {
 	v := Voters{Quorum: c.Quorum}
-	founding := c.Height == 0 && c.Term <= 1 && c.Leader == "" // the reports may be older than the cluster
+	formation := c.Height == 0 && c.Term <= 1 && c.Leader == "" // the reports may be older than the cluster
 	for _, m := range c.Members {
 		switch {
 		case !m.Voter:
 			continue
-		case Fresh(m) && m.Empty && !founding:
+		case Fresh(m) && m.Empty && !formation:
 			v.Empty = append(v.Empty, m)
 		case !m.Alive:
 			v.Silent = append(v.Silent, m)
@@ -207,7 +207,7 @@ func review(c *api.Cluster) (notes []string, problems []api.Problem) {
 		facts = append(facts, "automatic changes of the members are paused until "+Date(c.PausedUntil))
 	}
 	if c.RecoveredAt > 0 && c.Time-c.RecoveredAt < recoveryLasts.Milliseconds() {
-		facts = append(facts, "a recovery founded this cluster at "+Date(c.RecoveredAt)+
+		facts = append(facts, "a recovery formed this cluster at "+Date(c.RecoveredAt)+
 			"; `baton history` shows which blocks it kept")
 	}
 	return append(notes, facts...), problems

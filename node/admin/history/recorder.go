@@ -101,7 +101,7 @@ func (r *Recorder) Stopping(err error) {
 	}
 }
 
-// Recovered records the recovery that has founded the cluster, once.
+// Recovered records the recovery that has formed the cluster, once.
 func (r *Recorder) Recovered(at time.Time, report string) {
 	r.record(zerolog.DebugLevel, api.HistoryEntry{Time: at.UnixMilli(), Kind: kindRecovery, Key: r.key(kindRecovery)},
 		"Recovery: %s", strings.Join(strings.Fields(report), " "))
@@ -130,7 +130,7 @@ func (r *Recorder) Configuration(cfg core.Configuration) {
 			names = append(names, health.Name(string(m.ID), m.Addr))
 		}
 		r.record(zerolog.InfoLevel, api.HistoryEntry{Kind: kindMember, Key: r.key("founded")},
-			"the cluster is founded by %s", strings.Join(names, ", "))
+			"the cluster is formed by %s", strings.Join(names, ", "))
 		return
 	}
 	texts := map[string]string{

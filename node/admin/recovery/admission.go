@@ -19,11 +19,11 @@ func (c *Config) peersFile() cluster.PeersFile {
 }
 
 // storedKeys returns the node keys that the directories of this node and of its sources have.
-func (a *Agent) storedKeys(own *Survey, sources []Source) (cluster.StoredPeers, error) {
+func (a *Agent) storedKeys(own *NodeStatus, sources []Source) (cluster.StoredPeers, error) {
 	file, err := a.cfg.peersFile().Read()
 	all := []cluster.StoredPeers{keysIn(a.store), file}
-	if own.Order != nil {
-		all = append(all, own.Order.Known)
+	if own.Intent != nil {
+		all = append(all, own.Intent.Known)
 	}
 	for _, s := range sources {
 		if s.Directory != nil {
@@ -38,8 +38,8 @@ func keysIn(f directory) cluster.StoredPeers {
 	return cluster.PeersOf(hs.Cfg, nil)
 }
 
-// parseFounders returns the sorted ids of a list of ID or ID=KEY, and the keys.
-func parseFounders(list []string) (ids []string, keys map[string]block.Key, err error) {
+// parseInitialMembers returns the sorted ids of a list of ID or ID=KEY, and the keys.
+func parseInitialMembers(list []string) (ids []string, keys map[string]block.Key, err error) {
 	keys = map[string]block.Key{}
 	for _, entry := range list {
 		id, text, named := strings.Cut(entry, "=")
@@ -57,13 +57,13 @@ func parseFounders(list []string) (ids []string, keys map[string]block.Key, err 
 	return union(ids), keys, nil
 }
 
-// knownKeys returns the node keys that this founder and the others have stored. A node that this founder refuses does
-// not count.
-func (c *Config) knownKeys(own *Order, replies []Reply) cluster.StoredPeers {
+// knownKeys returns the node keys that this initial member and the others have stored. A node that this initial member
+// refuses does not count.
+func (c *Config) knownKeys(own *Intent, replies []Reply) cluster.StoredPeers {
 	all := []cluster.StoredPeers{own.Known}
 	for _, r := range replies {
-		if s := r.Survey; s != nil && s.Order != nil && c.checkKey(s.Node, own, own.Known) == nil {
-			all = append(all, s.Order.Known)
+		if s := r.Status; s != nil && s.Intent != nil && c.checkKey(s.Node, own, own.Known) == nil {
+			all = append(all, s.Intent.Known)
 		}
 	}
 	return newestKeys(all...)
@@ -83,10 +83,10 @@ func newestKeys(all ...cluster.StoredPeers) cluster.StoredPeers {
 	return newest
 }
 
-// checkKey returns an error if a founder has another key than the operator has named. Without a named key, it returns
-// an error if the old cluster had the id, and has not left it with this key. newest is what all founders know. It only
-// adds refusals to those of the own order, because a thief can claim any configuration.
-func (c *Config) checkKey(n Node, own *Order, newest cluster.StoredPeers) error {
+// checkKey returns an error if an initial member has another key than the operator has named. Without a named key, it
+// returns an error if the old cluster had the id, and has not left it with this key. newest is what all initial members
+// know. It only adds refusals to those of the own intent, because a thief can claim any configuration.
+func (c *Config) checkKey(n Node, own *Intent, newest cluster.StoredPeers) error {
 	key := block.Key(n.Key)
 	if named, ok := own.Keys[n.ID]; ok {
 		if named != key {
@@ -94,7 +94,7 @@ func (c *Config) checkKey(n Node, own *Order, newest cluster.StoredPeers) error 
 		}
 		return nil
 	}
-	const advice = "write the files of a founder with a new id, with `member layout`"
+	const advice = "write the files of an initial member with a new id, with `member layout`"
 	for _, known := range []cluster.StoredPeers{own.Known, newest} {
 		switch last, found := known.Find(n.ID); {
 		case !found || last.Key == key:
@@ -109,8 +109,9 @@ func (c *Config) checkKey(n Node, own *Order, newest cluster.StoredPeers) error 
 	return nil
 }
 
-// unknownFounders returns the other founders whose keys an order has neither from the operator nor from a directory.
-func (c *Config) unknownFounders(o *Order) []string {
+// unknownInitialMembers returns the other initial members whose keys an intent has neither from the operator nor from a
+// directory.
+func (c *Config) unknownInitialMembers(o *Intent) []string {
 	return slices.DeleteFunc(slices.Clone(o.Nodes), func(id string) bool {
 		_, named := o.Keys[id]
 		_, stored := o.Known.Find(id)
@@ -125,12 +126,12 @@ const (
 	keepDomain     = "baton/recovery/keep/v1\n"
 )
 
-func (s *Survey) signedBytes() []byte {
+func (s *NodeStatus) signedBytes() []byte {
 	return slices.Concat([]byte(disputesDomain), s.Cluster[:], (&State{Disputes: s.Disputes}).encode())
 }
 
-// signedByMember reports whether a node of this node's configuration has signed the disputes of a survey.
-func (a *Agent) signedByMember(s *Survey) bool {
+// signedByMember reports whether a node of this node's configuration has signed the disputes of a status.
+func (a *Agent) signedByMember(s *NodeStatus) bool {
 	member, found := keysIn(a.store).Find(s.ID)
 	return found && !member.Removed && ed25519.Verify(member.Key[:], s.signedBytes(), s.Signature)
 }
@@ -144,6 +145,6 @@ func revocationText(version uint64) string {
 	if version == 0 {
 		lost = "all revocations of node keys, because no configuration is left so far"
 	}
-	return "Possibly lost: " + lost + ".\nThe new cluster admits only the founders, until `member add`.\n" +
-		"If the files of a founder are older than a revocation, run `member rekey` there afterwards.\n"
+	return "Possibly lost: " + lost + ".\nThe new cluster admits only the initial members, until `member add`.\n" +
+		"If the files of an initial member are older than a revocation, run `member rekey` there afterwards.\n"
 }

@@ -32,7 +32,7 @@ var (
 
 const (
 	watchEvery = time.Second
-	// sightingLasts is how long a node counts as running after its last survey.
+	// sightingLasts is how long a node counts as running after its last status.
 	sightingLasts = 5 * time.Second
 )
 
@@ -42,7 +42,7 @@ type Member interface {
 	State() *chain.State
 }
 
-// Agent owns the [State] of an open data directory, and exchanges surveys with other nodes. It is safe for concurrent
+// Agent owns the [State] of an open data directory, and exchanges statuses with other nodes. It is safe for concurrent
 // use.
 type Agent struct {
 	cfg     Config
@@ -54,18 +54,18 @@ type Agent struct {
 
 	mu        sync.Mutex
 	state     State
-	waiting   string              // what a founder waits for
+	waiting   string              // what an initial member waits for
 	logged    time.Time           // when waiting was logged last
-	ready     bool                // see Survey.Ready
+	ready     bool                // see Status.Ready
 	sightings map[string]sighting // by peer address
 	unproven  sighting            // the newest node of another cluster that has proved nothing
 	asking    map[string]bool     // addresses with a running request
 	informed  map[string]string   // ids of the nodes of this cluster that have the present state, by address
 }
 
-// sighting is the newest survey of another node.
+// sighting is the newest status of another node.
 type sighting struct {
-	*Survey
+	*NodeStatus
 	at time.Time
 }
 
@@ -104,9 +104,9 @@ func (a *Agent) standby() error {
 	return nil
 }
 
-// Survey returns the survey of this node.
-func (a *Agent) Survey() (*Survey, error) {
-	s, err := surveyOf(a.store)
+// Status returns the status of this node.
+func (a *Agent) Status() (*NodeStatus, error) {
+	s, err := statusOf(a.store)
 	if err != nil {
 		return nil, err
 	}
@@ -124,7 +124,7 @@ func (a *Agent) Survey() (*Survey, error) {
 	s.Waiting = s.idle()
 	s.Time = time.Now().Unix()
 	s.Addresses = union(s.Addresses, slices.Collect(maps.Keys(a.sightings)))
-	if s.Order != nil && a.waiting != "" {
+	if s.Intent != nil && a.waiting != "" {
 		s.Waiting = a.waiting
 		s.Ready = a.ready
 	}
@@ -157,11 +157,11 @@ func (a *Agent) RemovedBy() *Node {
 	return nil
 }
 
-// Recovered returns about when a recovery founded this cluster, and its report. The time is zero without a recovery.
+// Recovered returns about when a recovery formed this cluster, and its report. The time is zero without a recovery.
 func (a *Agent) Recovered() (at time.Time, report string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if f := a.state.Founding; f != nil {
+	if f := a.state.Formation; f != nil {
 		return time.Unix(int64(f.Term), 0), f.String()
 	}
 	return at, ""
@@ -180,10 +180,10 @@ func (a *Agent) ServeConn(ctx context.Context, raw net.Conn, secret block.Key) {
 		return
 	}
 	if !proven {
-		q.Op = opSurvey
-		if q.Survey != nil {
-			q.Survey = q.Survey.brief()
-			q.Survey.unproven = true
+		q.Op = opStatus
+		if q.Status != nil {
+			q.Status = q.Status.brief()
+			q.Status.unproven = true
 		}
 	}
 	reply, err := a.answer(ctx, q)
@@ -191,22 +191,22 @@ func (a *Agent) ServeConn(ctx context.Context, raw net.Conn, secret block.Key) {
 	case err != nil:
 		reply = answer{Error: err.Error()}
 	case !proven:
-		reply = answer{Error: errNoKey.Error(), Survey: reply.Survey.brief()}
+		reply = answer{Error: errNoKey.Error(), Status: reply.Status.brief()}
 	}
 	if writeMessage(conn, reply) != nil || err != nil || q.Op != opExport {
 		return
 	}
 	if _, err := archive.Export(ctx, conn, a.store, a.cfg.local(a.store).signers(), q.Range); err != nil {
-		a.cfg.Logger.Error().Err(err).Msg("recovery: cannot send the chain to another founder")
+		a.cfg.Logger.Error().Err(err).Msg("recovery: cannot send the chain to another initial member")
 	}
 }
 
 func (a *Agent) answer(ctx context.Context, q request) (reply answer, err error) {
 	switch q.Op {
-	case opSurvey:
+	case opStatus:
 		// The answer is made first: it still names the leader if the request halts this node.
-		if reply.Survey, err = a.Survey(); err == nil && q.Survey != nil {
-			a.receive(reply.Survey, q.Survey)
+		if reply.Status, err = a.Status(); err == nil && q.Status != nil {
+			a.receive(reply.Status, q.Status)
 		}
 	case opBlocks:
 		blocks, err := readBlocks(a.store, q.Range.From, q.Range.To)
@@ -226,8 +226,8 @@ func (a *Agent) answer(ctx context.Context, q request) (reply answer, err error)
 	return reply, err
 }
 
-// inCluster reports whether the directory belongs to a cluster. A founder has left its old one.
-func (s *Survey) inCluster() bool { return !s.Cluster.IsZero() && s.Order == nil }
+// inCluster reports whether the directory belongs to a cluster. An initial member has left its old one.
+func (s *NodeStatus) inCluster() bool { return !s.Cluster.IsZero() && s.Intent == nil }
 
 // save queues the state for the disk, and wakes watch. A halt does not wait for the disk. The caller holds mu.
 func (a *Agent) save() {
@@ -245,7 +245,7 @@ func (a *Agent) Watch(ctx context.Context) error {
 	return a.standby()
 }
 
-// watchUntil exchanges surveys until the directory is halted, or no longer halted, or until ctx ends.
+// watchUntil exchanges statuses until the directory is halted, or no longer halted, or until ctx ends.
 func (a *Agent) watchUntil(ctx context.Context, halted bool) error {
 	var requests sync.WaitGroup
 	defer requests.Wait()
@@ -254,7 +254,7 @@ func (a *Agent) watchUntil(ctx context.Context, halted bool) error {
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()
 	for (a.standby() != nil) != halted {
-		own, err := a.Survey()
+		own, err := a.Status()
 		if err != nil {
 			return err
 		}
@@ -280,7 +280,7 @@ func (a *Agent) watchUntil(ctx context.Context, halted bool) error {
 
 // due returns the addresses to visit now: all but those of living members that have the present state. So a healthy
 // cluster sends nothing.
-func (a *Agent) due(own *Survey) (addrs []string) {
+func (a *Agent) due(own *NodeStatus) (addrs []string) {
 	living := map[string]bool{}
 	if a.member != nil {
 		for _, m := range a.member.Status().Members {
@@ -299,10 +299,10 @@ func (a *Agent) due(own *Survey) (addrs []string) {
 	return addrs
 }
 
-// visit exchanges surveys with the node at an address.
-func (a *Agent) visit(ctx context.Context, addr string, own *Survey) error {
+// visit exchanges statuses with the node at an address.
+func (a *Agent) visit(ctx context.Context, addr string, own *NodeStatus) error {
 	r := a.client.exchange(ctx, addr, own)
-	other := r.Survey
+	other := r.Status
 	a.mu.Lock()
 	delete(a.asking, addr)
 	if other != nil && own.inCluster() && other.Cluster == own.Cluster && slices.Equal(own.Disputes, a.state.Disputes) {
@@ -319,12 +319,14 @@ func (a *Agent) visit(ctx context.Context, addr string, own *Survey) error {
 }
 
 // unconfirmed reports whether the directory has imported blocks and has never followed a leader.
-func (a *Agent) unconfirmed(own *Survey) bool { return own.Final.Height > 0 && a.store.Synced() == 0 }
+func (a *Agent) unconfirmed(own *NodeStatus) bool {
+	return own.Final.Height > 0 && a.store.Synced() == 0
+}
 
 // checkImport returns ErrForeignImport if another node proves that its cluster lacks this directory's newest final
 // block (PROTOCOL F5): it has another final block there, or a recovery has ended the chain of that block's term below
 // it.
-func (a *Agent) checkImport(ctx context.Context, own, other *Survey, from chainSource) error {
+func (a *Agent) checkImport(ctx context.Context, own, other *NodeStatus, from chainSource) error {
 	if !other.inCluster() || other.Leader == "" {
 		return nil
 	}
@@ -332,7 +334,7 @@ func (a *Agent) checkImport(ctx context.Context, own, other *Survey, from chainS
 	if err != nil {
 		return err
 	}
-	if differs || other.Founding.lost(own) {
+	if differs || other.Formation.lost(own) {
 		return fmt.Errorf("%w: block %d is not in the chain of %.64q; compare them with `recover show`, and see "+
 			"RECOVERY.md; keep this directory: it may be the last copy of that block",
 			ErrForeignImport, own.Final.Height, other.ID)

@@ -77,9 +77,9 @@ type finding struct {
 	ended    bool // a majority of its voters has halted, and no node holds such a block
 }
 
-// learn applies the survey of another node to the state of a node of the cluster own, and reports whether the state has
+// learn applies the status of another node to the state of a node of the cluster own, and reports whether the state has
 // changed. serial is that of the node's key ring.
-func (s *State) learn(own block.Hash, serial uint64, from *Survey, f finding) (changed bool) {
+func (s *State) learn(own block.Hash, serial uint64, from *NodeStatus, f finding) (changed bool) {
 	if from.Cluster != own {
 		d, found := s.judge(own, from, f)
 		d.Serial = serial
@@ -87,8 +87,8 @@ func (s *State) learn(own block.Hash, serial uint64, from *Survey, f finding) (c
 		full := i < 0 && len(s.Disputes) >= maxDisputes && s.idle() != "" // a further halt changes nothing
 		return found && !full && s.merge(d)
 	}
-	if s.Founding == nil && from.Founding != nil && from.Founding.clusterID() == own {
-		s.Founding = from.Founding
+	if s.Formation == nil && from.Formation != nil && from.Formation.clusterID() == own {
+		s.Formation = from.Formation
 		changed = true
 	}
 	for _, d := range from.Disputes {
@@ -100,8 +100,8 @@ func (s *State) learn(own block.Hash, serial uint64, from *Survey, f finding) (c
 	return changed
 }
 
-// judge returns the dispute that follows from the survey of a node of another cluster, if one does.
-func (s *State) judge(own block.Hash, from *Survey, f finding) (_ Dispute, found bool) {
+// judge returns the dispute that follows from the status of a node of another cluster, if one does.
+func (s *State) judge(own block.Hash, from *NodeStatus, f finding) (_ Dispute, found bool) {
 	ours, _ := s.dispute(from.Cluster)
 	theirs, _ := from.dispute(own)
 	d := Dispute{With: from.Cluster, Round: min(theirs.Round, ours.Round+maxRoundStep)}
@@ -109,7 +109,7 @@ func (s *State) judge(own block.Hash, from *Survey, f finding) (_ Dispute, found
 	switch {
 	case ours.Kept && (theirs.Kept && theirs.Round == ours.Round || f.outranks && led):
 		d.Round = ours.Round + 1 // a cluster that outranks this one ignores it, so it counts as kept
-	case theirs.Round > 0 || FoundedIn(from.Cluster) >= FoundedIn(own) || led || f.rival:
+	case theirs.Round > 0 || FormedIn(from.Cluster) >= FormedIn(own) || led || f.rival:
 	case f.ended:
 		d.Kept = true
 	default:

@@ -1,35 +1,37 @@
-// Package recovery founds a new cluster when the majority of the old one is lost for good, and lets at most one sign
+// Package recovery forms a new cluster when the majority of the old one is lost for good, and lets at most one sign
 // if that majority returns. The rules are F1 to F5 of PROTOCOL.md; node/docs/RECOVERY.md is the guide.
 //
 // # Promise
 //
-//   - The new cluster has every final block that a founder or one of the given sources has. Above those it has the
-//     blocks that an election among the founders would choose.
-//   - No founder votes before all founders have the same chain on disk.
+//   - The new cluster has every final block that an initial member or one of the given sources has. Above those it has
+//     the blocks that an election among the initial members would choose.
+//   - No initial member votes before all initial members have the same chain on disk.
 //   - A node that has learned of a second cluster of its chain signs nothing, unless its own cluster is the chosen one.
 //   - The operator of a cluster can end each of its halts, whatever other nodes have sent.
 //
 // # The states of a data directory
 //
-//	          Start                 all founders have the best chain
+//	          Start                 all initial members have the best chain
 //	any ───────────────> ordered ─────────────────────────────────────> member <─────┐
 //	                    (Standby)                                   (Agent.Watch)    │ Keep
 //	                                                  another cluster │              │
 //	                                                                  └─────────> halted
 //	                                                                             (Standby)
 //
-// No node runs on a directory that is ordered or halted. [Standby] runs in its place: it has no election and no signer.
+// No node runs on a directory that has an intent or is halted. [Standby] runs in its place: it has no election and no
+// signer.
 //
-// # Surveys
+// # Statuses
 //
-// All decisions follow from [Survey] values, which nodes exchange on the peer port. Both sides prove a key that is
+// All decisions follow from [NodeStatus] values, which nodes exchange on the peer port. Both sides prove a key that is
 // derived from a processor key and the genesis file. So the nodes of two clusters recognize each other, although
 // neither has the other's node key, and nobody else can halt them. A key that the root keys have revoked does not
 // count. A rotation that the root keys have granted counts on any connection.
 //
 // # Durable data
 //
-// [State] is one record of the block store. A founder writes it together with the hard state of the new cluster.
+// [State] is one record of the block store. An initial member writes it together with the hard state of the new
+// cluster.
 //
 // # Limits
 //

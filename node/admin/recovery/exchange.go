@@ -23,7 +23,7 @@ import (
 const (
 	protocolName = "baton-recovery/1"
 
-	opSurvey = "survey" // exchange surveys; a command sends none
+	opStatus = "survey" // exchange statuses; a command sends none
 	opBlocks = "blocks" // stored blocks of a range, final or not
 	opExport = "export" // an archive of a range
 	opKeep   = "keep"   // see Keep
@@ -31,22 +31,22 @@ const (
 	maxMessageBytes = 64 << 20
 	maxBriefBytes   = 16 << 10                // of a request without a valid processor key
 	dialTimeout     = 1500 * time.Millisecond // allows for one lost packet
-	surveyTimeout   = 4 * time.Second
+	statusTimeout   = 4 * time.Second
 	readTimeout     = 15 * time.Second // the sender may have lost its power
 	writeTimeout    = time.Minute      // the receiver executes blocks meanwhile
 )
 
 type request struct {
 	Op     string        `json:"op"`
-	Survey *Survey       `json:"survey,omitempty"`
+	Status *NodeStatus   `json:"survey,omitempty"`
 	Range  archive.Range `json:"range,omitzero"`
 	Proof  []byte        `json:"proof,omitempty"` // see Config.keepProof
 }
 
 type answer struct {
-	Error  string   `json:"error,omitempty"`
-	Survey *Survey  `json:"survey,omitempty"`
-	Blocks [][]byte `json:"blocks,omitempty"`
+	Error  string      `json:"error,omitempty"`
+	Status *NodeStatus `json:"survey,omitempty"`
+	Blocks [][]byte    `json:"blocks,omitempty"`
 }
 
 // errUnreachable is returned when nothing accepts a connection at an address.
@@ -103,7 +103,7 @@ func (c *client) proves(secret block.Key) bool {
 }
 
 // call sends a request. It passes the archive after the answer to im, if that is not nil. With errNoKey the answer
-// may have a brief survey.
+// may have a brief status.
 func (c *client) call(ctx context.Context, addr string, q request, im *archive.Importer) (a answer, err error) {
 	dialling, cancel := context.WithTimeout(ctx, dialTimeout)
 	raw, err := c.net.DialContext(dialling, "tcp", addr)
@@ -119,8 +119,8 @@ func (c *client) call(ctx context.Context, addr string, q request, im *archive.I
 	err = secured.HandshakeContext(ctx)
 	secret, _ := c.protocol.Secret(secured)
 	proven := c.proves(secret)
-	if !proven && q.Survey != nil {
-		q.Survey = q.Survey.brief()
+	if !proven && q.Status != nil {
+		q.Status = q.Status.brief()
 	}
 	if err == nil {
 		err = writeMessage(conn, q)
@@ -134,9 +134,9 @@ func (c *client) call(ctx context.Context, addr string, q request, im *archive.I
 		return answer{}, ctx.Err()
 	case err != nil:
 		return answer{}, err
-	case !proven && a.Survey != nil:
-		a.Survey.unproven = true
-		return answer{Survey: a.Survey.brief()}, errNoKey
+	case !proven && a.Status != nil:
+		a.Status.unproven = true
+		return answer{Status: a.Status.brief()}, errNoKey
 	case !proven || a.Error == errNoKey.Error():
 		return a, errNoKey
 	case a.Error != "":
@@ -148,19 +148,19 @@ func (c *client) call(ctx context.Context, addr string, q request, im *archive.I
 }
 
 // exchange sends own, which may be nil, and returns the reply of the node at an address.
-func (c *client) exchange(ctx context.Context, addr string, own *Survey) Reply {
-	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+func (c *client) exchange(ctx context.Context, addr string, own *NodeStatus) Reply {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	a, err := c.call(ctx, addr, request{Op: opSurvey, Survey: own}, nil)
+	a, err := c.call(ctx, addr, request{Op: opStatus, Status: own}, nil)
 	r := Reply{Addr: addr, Listens: !errors.Is(err, errUnreachable)}
 	switch {
 	case err != nil:
 		r.Error = err.Error()
-		r.brief = a.Survey
-	case a.Survey == nil:
-		r.Error = "the answer has no survey"
+		r.brief = a.Status
+	case a.Status == nil:
+		r.Error = "the answer has no status"
 	default:
-		r.Survey = a.Survey
+		r.Status = a.Status
 	}
 	return r
 }
@@ -168,21 +168,21 @@ func (c *client) exchange(ctx context.Context, addr string, own *Survey) Reply {
 // Reply is the result of asking one address.
 type Reply struct {
 	Addr string `json:"addr"`
-	// Survey is nil if there was no answer. Error then has the reason.
-	Survey *Survey `json:"survey,omitempty"`
-	Error  string  `json:"error,omitempty"`
+	// Status is nil if there was no answer. Error then has the reason.
+	Status *NodeStatus `json:"survey,omitempty"`
+	Error  string      `json:"error,omitempty"`
 	// Listens is set if something accepts connections at the address.
 	Listens bool `json:"listens"`
 
-	brief *Survey // in the place of Survey, if the nodes share no valid processor key
+	brief *NodeStatus // in the place of Status, if the nodes share no valid processor key
 }
 
-// heard returns the whole or the brief survey, nil if there is neither.
-func (r *Reply) heard() *Survey { return cmp.Or(r.Survey, r.brief) }
+// heard returns the whole or the brief status, nil if there is neither.
+func (r *Reply) heard() *NodeStatus { return cmp.Or(r.Status, r.brief) }
 
 // askAll asks all addresses that own knows, and those that the answers name. With introduce it sends own to them.
-func (c *client) askAll(ctx context.Context, own *Survey, introduce bool) (all []Reply) {
-	var sent *Survey
+func (c *client) askAll(ctx context.Context, own *NodeStatus, introduce bool) (all []Reply) {
+	var sent *NodeStatus
 	if introduce {
 		sent = own
 	}
@@ -199,8 +199,8 @@ func (c *client) askAll(ctx context.Context, own *Survey, introduce bool) (all [
 		}
 		requests.Wait()
 		for _, r := range replies {
-			if r.Survey != nil {
-				known = union(known, r.Survey.Addresses)
+			if r.Status != nil {
+				known = union(known, r.Status.Addresses)
 			}
 		}
 		asked = append(asked, next...)

@@ -12,8 +12,8 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// receive handles the survey of another node (PROTOCOL F4).
-func (a *Agent) receive(own, other *Survey) {
+// receive handles the status of another node (PROTOCOL F4).
+func (a *Agent) receive(own, other *NodeStatus) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.meet(own, other) {
@@ -21,8 +21,8 @@ func (a *Agent) receive(own, other *Survey) {
 	}
 }
 
-// meet records a survey, and reports whether the state has changed. The caller holds mu.
-func (a *Agent) meet(own, other *Survey) bool {
+// meet records a status, and reports whether the state has changed. The caller holds mu.
+func (a *Agent) meet(own, other *NodeStatus) bool {
 	foreign := own.inCluster() && other.inCluster() && other.Cluster != own.Cluster
 	outranks := foreign && a.outranks(other) &&
 		(!other.unproven || a.keys().excludes(other.Root[len(other.Root)-1], own.Cluster))
@@ -42,7 +42,7 @@ func (a *Agent) meet(own, other *Survey) bool {
 		f = weigh(a.running(other.Cluster), func(tip Ref) bool { return a.holds(own, tip) })
 		f.outranks = outranks
 	}
-	if foreign && (before.Survey == nil || before.Cluster != other.Cluster) {
+	if foreign && (before.NodeStatus == nil || before.Cluster != other.Cluster) {
 		a.cfg.Logger.Error().Str("peer", other.ID).Stringer("cluster", core.ClusterID(other.Cluster)).
 			Bool("later_root_grant", outranks).
 			Msg("a node of another cluster of this chain answers: `recover show` compares the two")
@@ -59,53 +59,53 @@ func (a *Agent) Check() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s := a.unproven
-	if s.Survey == nil || time.Since(s.at) >= sightingLasts {
+	if s.NodeStatus == nil || time.Since(s.at) >= sightingLasts {
 		return nil
 	}
 	return fmt.Errorf("%.64q at %.64q reports another cluster of this chain, %v, and has no valid processor key: it "+
 		"is an old machine, or a thief's", s.ID, s.PeerAddr, core.ClusterID(s.Cluster))
 }
 
-// running returns the recent surveys of the nodes of a cluster. The caller holds mu.
-func (a *Agent) running(cluster block.Hash) (all []*Survey) {
+// running returns the recent statuses of the nodes of a cluster. The caller holds mu.
+func (a *Agent) running(cluster block.Hash) (all []*NodeStatus) {
 	for _, s := range a.sightings {
 		if s.inCluster() && s.Cluster == cluster && time.Since(s.at) < sightingLasts {
-			all = append(all, s.Survey)
+			all = append(all, s.NodeStatus)
 		}
 	}
 	return all
 }
 
-// holds reports whether the chain of this directory has a block. A pruned one counts only if the founding names it.
-func (a *Agent) holds(own *Survey, r Ref) bool {
-	if f := own.Founding; r.Height == 0 || f != nil && (r == f.Tip || r == f.Final) {
+// holds reports whether the chain of this directory has a block. A pruned one counts only if the formation names it.
+func (a *Agent) holds(own *NodeStatus, r Ref) bool {
+	if f := own.Formation; r.Height == 0 || f != nil && (r == f.Tip || r == f.Final) {
 		return true
 	}
 	hash, err := a.store.HashAt(r.Height)
 	return err == nil && hash == r.Hash
 }
 
-// weigh returns the finding about a cluster from the surveys of some of its nodes, at least one. It counts the voters
+// weigh returns the finding about a cluster from the statuses of some of its nodes, at least one. It counts the voters
 // of the newest configuration by their incarnations, as an election does.
-func weigh(nodes []*Survey, holds func(Ref) bool) finding {
-	newest := slices.MaxFunc(nodes, func(a, b *Survey) int { return a.Seats.Version.Compare(b.Seats.Version) })
-	majority := func(counts func(*Survey) bool) bool {
+func weigh(nodes []*NodeStatus, holds func(Ref) bool) finding {
+	newest := slices.MaxFunc(nodes, func(a, b *NodeStatus) int { return a.Seats.Version.Compare(b.Seats.Version) })
+	majority := func(counts func(*NodeStatus) bool) bool {
 		missing := slices.DeleteFunc(slices.Clone(newest.Seats.Voters), func(voter core.Inc) bool {
-			return slices.ContainsFunc(nodes, func(s *Survey) bool { return s.Seats.Own == voter && counts(s) })
+			return slices.ContainsFunc(nodes, func(s *NodeStatus) bool { return s.Seats.Own == voter && counts(s) })
 		})
 		return 2*len(missing) < len(newest.Seats.Voters)
 	}
 	// A damaged directory may have acknowledged blocks that it does not show.
-	if slices.ContainsFunc(nodes, func(s *Survey) bool { return len(s.Problems) > 0 || !holds(s.Position.Tip) }) {
-		return finding{rival: majority(func(*Survey) bool { return true })}
+	if slices.ContainsFunc(nodes, func(s *NodeStatus) bool { return len(s.Problems) > 0 || !holds(s.Position.Tip) }) {
+		return finding{rival: majority(func(*NodeStatus) bool { return true })}
 	}
-	return finding{ended: majority(func(s *Survey) bool { return s.Standby && s.idle() != "" })}
+	return finding{ended: majority(func(s *NodeStatus) bool { return s.Standby && s.idle() != "" })}
 }
 
 // keep decides all disputes for this node's cluster, and returns when that is durable. It asks the other nodes first,
 // so that this cluster does not start beside another one that was kept before.
 func (a *Agent) keep(ctx context.Context) error {
-	own, err := a.Survey()
+	own, err := a.Status()
 	if err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func (a *Agent) keys() *keyList {
 	return l
 }
 
-// root returns the value for Survey.Root.
+// root returns the value for Status.Root.
 func (l *keyList) root() []block.Rotation {
 	serial := l.Newest().Serial
 	if serial == 0 {
@@ -172,11 +172,11 @@ func (l *keyList) root() []block.Rotation {
 // excludes reports whether a rotation that the list lacks cannot be in the chain of a cluster. Otherwise the node may
 // only be behind, and anybody can show it a rotation of its own cluster.
 func (l *keyList) excludes(r block.Rotation, cluster block.Hash) bool {
-	return r.From <= l.height || r.Founded > uint64(FoundedIn(cluster)) || r.Founded < l.Newest().Founded
+	return r.From <= l.height || r.Formed > uint64(FormedIn(cluster)) || r.Formed < l.Newest().Formed
 }
 
-// outranks reports whether a survey has a rotation by the root keys that is later than all that this node knows.
-func (a *Agent) outranks(s *Survey) bool {
+// outranks reports whether a status has a rotation by the root keys that is later than all that this node knows.
+func (a *Agent) outranks(s *NodeStatus) bool {
 	if len(s.Root) == 0 {
 		return false
 	}

@@ -25,8 +25,11 @@ func refOf(chain string) (r Ref) {
 	return r
 }
 
-func (d disk) survey() *Survey {
-	s := &Survey{Final: refOf(d.chain[:d.final]), Position: Position{Synced: core.Term(d.synced), Tip: refOf(d.chain)}}
+func (d disk) status() *NodeStatus {
+	s := &NodeStatus{
+		Final:    refOf(d.chain[:d.final]),
+		Position: Position{Synced: core.Term(d.synced), Tip: refOf(d.chain)},
+	}
 	for h := d.final + 1; h <= len(d.chain); h++ {
 		s.Tail = append(s.Tail, refOf(d.chain[:h]).Hash)
 	}
@@ -103,7 +106,7 @@ func explore[S comparable](first S, next func(S) []S, check func(S) error) (stat
 }
 
 // checkChoice recovers each state of the model from each set of disks, together with an archive of each length.
-func checkChoice(choose func([]*Survey) *Survey) (states int, err error) {
+func checkChoice(choose func([]*NodeStatus) *NodeStatus) (states int, err error) {
 	return explore(world{}, world.next, func(w world) error {
 		for _, left := range [][]disk{nil, w.disks[:1], w.disks[:2], w.disks[:]} { // the model is symmetric
 			for archived := range len(w.committed) + 1 {
@@ -111,10 +114,10 @@ func checkChoice(choose func([]*Survey) *Survey) (states int, err error) {
 				if archived > 0 {
 					archive.synced = w.committed[archived-1]
 				}
-				all := []*Survey{archive.survey()}
+				all := []*NodeStatus{archive.status()}
 				want := archived
 				for _, d := range left {
-					all = append(all, d.survey())
+					all = append(all, d.status())
 					want = max(want, d.final)
 				}
 				if len(left) >= 2 {
@@ -130,28 +133,29 @@ func checkChoice(choose func([]*Survey) *Survey) (states int, err error) {
 }
 
 func TestModelOfTheChoice(t *testing.T) {
-	states, err := checkChoice(func(all []*Survey) *Survey { _, chosen := best(all); return chosen })
+	states, err := checkChoice(func(all []*NodeStatus) *NodeStatus { _, chosen := best(all); return chosen })
 	if err != nil || states < 1000 {
 		t.Errorf("%d states: %v", states, err)
 	}
 	t.Logf("%d states", states)
-	for name, compare := range map[string]func(a, b *Survey) int{
-		"position":     func(a, b *Survey) int { return a.Position.compare(b.Position) },
-		"final height": func(a, b *Survey) int { return int(a.Final.Height) - int(b.Final.Height) },
-		"length":       func(a, b *Survey) int { return int(a.Position.Tip.Height) - int(b.Position.Tip.Height) },
+	for name, compare := range map[string]func(a, b *NodeStatus) int{
+		"position":     func(a, b *NodeStatus) int { return a.Position.compare(b.Position) },
+		"final height": func(a, b *NodeStatus) int { return int(a.Final.Height) - int(b.Final.Height) },
+		"length":       func(a, b *NodeStatus) int { return int(a.Position.Tip.Height) - int(b.Position.Tip.Height) },
 	} {
-		if _, err := checkChoice(func(all []*Survey) *Survey { return slices.MaxFunc(all, compare) }); err == nil {
+		choose := func(all []*NodeStatus) *NodeStatus { return slices.MaxFunc(all, compare) }
+		if _, err := checkChoice(choose); err == nil {
 			t.Errorf("the choice by the %s alone loses nothing", name)
 		}
 	}
 }
 
-// A founder that has adopted the best chain by its state must not become the source for one that needs blocks.
+// An initial member that has adopted the best chain by its state must not become the source for one that needs blocks.
 func TestChoiceHasTheOldBlocks(t *testing.T) {
 	d := disk{chain: "\x01\x01\x01", synced: 1, final: 3}
-	byState, whole := d.survey(), d.survey()
+	byState, whole := d.status(), d.status()
 	byState.Base = 3
-	if _, chosen := best([]*Survey{byState, whole}); chosen != whole {
+	if _, chosen := best([]*NodeStatus{byState, whole}); chosen != whole {
 		t.Errorf("the chosen chain begins at block %d", chosen.Base)
 	}
 }
@@ -180,24 +184,24 @@ func (m meeting) with(node int, s *State) meeting {
 
 func (m meeting) runs(node int) bool { return !m.has[node] || m.disputes[node].Kept }
 
-var clusters = [2]block.Hash{{1}, (&Founding{Term: 5}).clusterID()}
+var clusters = [2]block.Hash{{1}, (&Formation{Term: 5}).clusterID()}
 
-// receive passes a survey on. A node that runs may name a leader.
+// receive passes a status on. A node that runs may name a leader.
 func (m meeting) receive(to, from int, led bool, f finding) meeting {
-	survey := &Survey{Cluster: clusters[from/2], State: *m.state(from)}
+	status := &NodeStatus{Cluster: clusters[from/2], State: *m.state(from)}
 	if led && m.runs(from) {
-		survey.Leader = "leader"
+		status.Leader = "leader"
 	}
 	f.ended = f.ended && !m.runs(from/2*2) && !m.runs(from/2*2+1)
 	if to/2 != from/2 && m.outranking >= 0 {
 		if m.outranking == to/2 {
 			return m
 		}
-		survey = survey.brief()
+		status = status.brief()
 		f = finding{outranks: true}
 	}
 	s := m.state(to)
-	s.learn(clusters[to/2], 0, survey, f)
+	s.learn(clusters[to/2], 0, status, f)
 	return m.with(to, s)
 }
 
@@ -207,7 +211,7 @@ func (m meeting) keep(node int) meeting {
 	return m.with(node, s)
 }
 
-// spread lets all pairs of some nodes exchange surveys, until nothing changes.
+// spread lets all pairs of some nodes exchange statuses, until nothing changes.
 func (m meeting) spread(f finding, nodes ...int) meeting {
 	for before := (meeting{outranking: -2}); before != m; {
 		before = m
@@ -265,7 +269,7 @@ func (m meeting) check() error {
 	return nil
 }
 
-// The nodes exchange surveys in any order, and operators decide on any node.
+// The nodes exchange statuses in any order, and operators decide on any node.
 func TestModelOfDisputes(t *testing.T) {
 	total := 0
 	for _, outranking := range []int{-1, 0, 1} {
@@ -285,7 +289,7 @@ func TestKeepEndsEveryHalt(t *testing.T) {
 		for cluster := range 2 { // the stranger may claim to be a member
 			s := &State{}
 			forged := Dispute{With: clusters[1-cluster], Serial: math.MaxUint64, Round: round}
-			s.learn(clusters[0], 7, &Survey{Cluster: clusters[cluster], State: State{Disputes: []Dispute{forged}}},
+			s.learn(clusters[0], 7, &NodeStatus{Cluster: clusters[cluster], State: State{Disputes: []Dispute{forged}}},
 				finding{})
 			if s.idle() == "" || s.Disputes[0].Serial != 7 || !s.keep(7) || s.idle() != "" {
 				t.Errorf("round %d: %+v", round, s)
@@ -299,9 +303,9 @@ func TestKeepEndsEveryHalt(t *testing.T) {
 func TestModelOfTheEnd(t *testing.T) {
 	ended := 0
 	_, err := explore(world{}, world.next, func(w world) error {
-		var halted []*Survey
+		var halted []*NodeStatus
 		for i, d := range w.disks { // the model is symmetric
-			s := d.survey()
+			s := d.status()
 			s.Standby = true
 			s.Disputes = []Dispute{{}}
 			s.Seats = Seats{Own: core.Inc{byte(i)}, Voters: []core.Inc{{0}, {1}, {2}}}
@@ -327,20 +331,20 @@ func TestModelOfTheEnd(t *testing.T) {
 }
 
 func TestOnlyHaltedVotersEndACluster(t *testing.T) {
-	for name, change := range map[string]func(*Survey){
-		"":                         func(*Survey) {},
-		"its node still runs":      func(s *Survey) { s.Standby = false },
-		"it was kept":              func(s *Survey) { s.Disputes[0].Kept = true },
-		"its directory is new":     func(s *Survey) { s.Seats.Own = core.Inc{9} },
-		"its directory is damaged": func(s *Survey) { s.Problems = []string{"damaged"} },
-		"it knows other voters": func(s *Survey) {
+	for name, change := range map[string]func(*NodeStatus){
+		"":                         func(*NodeStatus) {},
+		"its node still runs":      func(s *NodeStatus) { s.Standby = false },
+		"it was kept":              func(s *NodeStatus) { s.Disputes[0].Kept = true },
+		"its directory is new":     func(s *NodeStatus) { s.Seats.Own = core.Inc{9} },
+		"its directory is damaged": func(s *NodeStatus) { s.Problems = []string{"damaged"} },
+		"it knows other voters": func(s *NodeStatus) {
 			s.Seats.Version.Ver++
 			s.Seats.Voters = append(s.Seats.Voters, core.Inc{3})
 		},
 	} {
-		var nodes []*Survey
+		var nodes []*NodeStatus
 		for i := range byte(2) {
-			nodes = append(nodes, &Survey{
+			nodes = append(nodes, &NodeStatus{
 				Standby: true, State: State{Disputes: []Dispute{{}}},
 				Seats: Seats{Own: core.Inc{i}, Voters: []core.Inc{{0}, {1}, {2}}},
 			})
@@ -353,7 +357,10 @@ func TestOnlyHaltedVotersEndACluster(t *testing.T) {
 }
 
 func FuzzDecodeState(f *testing.F) {
-	f.Add((&State{Order: &Order{Nodes: []string{"a"}}, Founding: &Founding{Term: 2}, Disputes: []Dispute{{}}}).encode())
+	f.Add((&State{
+		Intent: &Intent{Nodes: []string{"a"}}, Formation: &Formation{Term: 2},
+		Disputes: []Dispute{{}},
+	}).encode())
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		s, err := decodeState(raw)
 		if err != nil {

@@ -14,7 +14,7 @@ import (
 
 // Overview is the result of [Show].
 type Overview struct {
-	*Survey
+	*NodeStatus
 	Running bool `json:"running"`
 	// Trusted is false if the directory is known to lack something that its node has acknowledged, see Problems.
 	Trusted       bool         `json:"trusted"`
@@ -27,9 +27,9 @@ type Overview struct {
 }
 
 // NewOverview returns the overview of one node without others.
-func NewOverview(s *Survey, running bool) *Overview {
+func NewOverview(s *NodeStatus, running bool) *Overview {
 	return &Overview{
-		Survey: s, Running: running, Trusted: len(s.Problems) == 0, FinalHeight: s.Final.Height,
+		NodeStatus: s, Running: running, Trusted: len(s.Problems) == 0, FinalHeight: s.Final.Height,
 		DurableHeight: s.Position.Tip.Height, Others: []Reply{},
 	}
 }
@@ -65,7 +65,7 @@ const maxListedPages = 16
 // Show describes the directory of a running or stopped node and asks all known addresses. It changes nothing. For a
 // running replica it returns [blockstore.ErrInUse].
 func Show(ctx context.Context, cfg Config) (_ *Overview, err error) {
-	own := &Survey{}
+	own := &NodeStatus{}
 	reader, err := blockstore.OpenReader(cfg.Disk, cfg.DataDir)
 	running := errors.Is(err, blockstore.ErrInUse) && cfg.Keys != nil
 	switch {
@@ -90,7 +90,7 @@ func Show(ctx context.Context, cfg Config) (_ *Overview, err error) {
 	if running {
 		blocks = remote{c, cfg.Peer.Listen}
 		r := c.exchange(ctx, cfg.Peer.Listen, nil)
-		if own = r.Survey; own == nil {
+		if own = r.Status; own == nil {
 			return nil, fmt.Errorf("the data directory is in use, and no node answers at %s: %s", r.Addr, r.Error)
 		}
 	}
@@ -99,14 +99,14 @@ func Show(ctx context.Context, cfg Config) (_ *Overview, err error) {
 	return o, o.compare(ctx, c, blocks)
 }
 
-// inspect returns the survey of a stopped node, with the problems that its start would find.
-func (c *Config) inspect(r *blockstore.Reader) (*Survey, error) {
-	s, err := surveyOf(r)
+// inspect returns the status of a stopped node, with the problems that its start would find.
+func (c *Config) inspect(r *blockstore.Reader) (*NodeStatus, error) {
+	s, err := statusOf(r)
 	if err != nil {
 		return nil, err
 	}
 	problems := []error{r.Unusable()}
-	if s.Order == nil {
+	if s.Intent == nil {
 		synced, height, _ := r.Position()
 		position := core.Position{Synced: core.Term(synced), Height: uint64(height)}
 		marker := consensus.NewMarker(c.Disk, c.StateDir, c.ID, c.ChainID)
@@ -126,10 +126,10 @@ func (o *Overview) compare(ctx context.Context, c *client, own chainSource) erro
 		return nil
 	}
 	var others []block.Hash
-	nodes := map[block.Hash][]*Survey{o.Cluster: {o.Survey}}
-	sources := map[*Survey]chainSource{o.Survey: own}
+	nodes := map[block.Hash][]*NodeStatus{o.Cluster: {o.NodeStatus}}
+	sources := map[*NodeStatus]chainSource{o.NodeStatus: own}
 	for _, r := range o.Others {
-		if s := r.Survey; s != nil && !s.Cluster.IsZero() {
+		if s := r.Status; s != nil && !s.Cluster.IsZero() {
 			if nodes[s.Cluster] == nil {
 				others = append(others, s.Cluster)
 			}
@@ -175,7 +175,7 @@ func lastCommon(ctx context.Context, a, b chainSource, top block.Height) (common
 }
 
 // list sets the branch to the blocks of a node above a height.
-func (b *Branch) list(ctx context.Context, s *Survey, from chainSource, above block.Height) error {
+func (b *Branch) list(ctx context.Context, s *NodeStatus, from chainSource, above block.Height) error {
 	*b = Branch{
 		Node: s.ID, Cluster: s.Cluster, Tip: s.Position.Tip.Height, Listed: above, Transactions: []Transaction{},
 	}

@@ -21,12 +21,13 @@ import (
 )
 
 const (
-	foundEvery = 250 * time.Millisecond // pause between two rounds of a founder
-	logEvery   = 30 * time.Second       // a reason to wait that stays the same
+	formEvery = 250 * time.Millisecond // pause between two rounds of an initial member
+	logEvery  = 30 * time.Second       // a reason to wait that stays the same
 )
 
-// Standby runs in the place of a node whose directory is ordered to found a cluster, or halted. It exchanges surveys on
-// the peer port, and answers all clients with 503 and the reason. Make one with NewStandby, and call Run once.
+// Standby runs in the place of a node whose directory has the intent to form a cluster, or is halted. It exchanges
+// statuses on the peer port, and answers all clients with 503 and the reason. Make one with NewStandby, and call Run
+// once.
 type Standby struct {
 	agent *Agent
 	link  *peer.Link
@@ -48,7 +49,7 @@ func NewStandby(ctx context.Context, cfg Config) (_ *Standby, err error) {
 	if s.agent, err = newAgent(cfg, store); err != nil {
 		return nil, err
 	}
-	if o := s.agent.state.Order; o != nil && !o.Complete {
+	if o := s.agent.state.Intent; o != nil && !o.Complete {
 		return nil, fmt.Errorf("data directory %s: `recover start` has not succeeded: run it again", cfg.DataDir)
 	}
 	stored, _ := cfg.peersFile().Read() // the next start of the node reports an error
@@ -79,10 +80,10 @@ func (s *Standby) Waiting() string {
 // Run returns nil when a node may run on the directory, or when ctx ends. It closes the directory and the ports.
 func (s *Standby) Run(ctx context.Context) (err error) {
 	a := s.agent
-	ordered := a.state.Order != nil
+	ordered := a.state.Intent != nil
 	s.link.Start()
 	if ordered {
-		err = a.found(ctx)
+		err = a.form(ctx)
 	} else {
 		err = s.awaitDecision(ctx)
 	}
@@ -101,8 +102,8 @@ func (s *Standby) awaitDecision(ctx context.Context) (err error) {
 	return err
 }
 
-// found takes the steps of a founder until the cluster is founded or ctx ends (PROTOCOL F3).
-func (a *Agent) found(ctx context.Context) error {
+// form takes the steps of an initial member until the cluster is formed or ctx ends (PROTOCOL F3).
+func (a *Agent) form(ctx context.Context) error {
 	for {
 		f, ready, err := a.step(ctx)
 		switch {
@@ -115,11 +116,11 @@ func (a *Agent) found(ctx context.Context) error {
 		case err != nil:
 			a.wait(err.Error(), ready)
 		}
-		wait.Sleep(ctx, foundEvery)
+		wait.Sleep(ctx, formEvery)
 	}
 }
 
-// wait publishes what a founder waits for.
+// wait publishes what an initial member waits for.
 func (a *Agent) wait(why string, ready bool) {
 	a.mu.Lock()
 	log := why != a.waiting || time.Since(a.logged) >= logEvery
@@ -134,30 +135,31 @@ func (a *Agent) wait(why string, ready bool) {
 	}
 }
 
-// step asks all nodes once and acts on their answers. It returns the founding, or else what this founder waits for and
-// whether it is ready.
-func (a *Agent) step(ctx context.Context) (f *Founding, ready bool, waits error) {
-	own, err := a.Survey()
+// step asks all nodes once and acts on their answers. It returns the formation, or else what this initial member waits
+// for and whether it is ready.
+func (a *Agent) step(ctx context.Context) (f *Formation, ready bool, waits error) {
+	own, err := a.Status()
 	if err != nil {
 		return nil, false, err
 	}
 	replies := a.client.askAll(ctx, own, true)
 	for _, r := range replies {
-		if s := r.Survey; s != nil && s.inCluster() && s.Founding != nil && a.foundedWith(own, s.Founding) {
-			return s.Founding, true, nil
+		if s := r.Status; s != nil && s.inCluster() && s.Formation != nil && a.formedWith(own, s.Formation) {
+			return s.Formation, true, nil
 		}
 	}
-	if err := a.refusal(own.Order.Nodes, replies, true); err != nil {
+	if err := a.refusal(own.Intent.Nodes, replies, true); err != nil {
 		return nil, false, err
 	}
-	all, err := a.cfg.founders(own, replies)
+	all, err := a.cfg.initialMembers(own, replies)
 	if err != nil {
 		return nil, false, err
 	}
 	final, chosen := best(all)
 	tip := chosen.Position.Tip
 	if tip.Height == 0 {
-		return nil, false, errors.New("no founder has a block: stop one, and run `recover start` there with --from")
+		return nil, false, errors.New(
+			"no initial member has a block: stop one, and run `recover start` there with --from")
 	}
 	if !a.endsAt(own, tip) {
 		a.wait(fmt.Sprintf("fetching the blocks up to %d from %s", tip.Height, chosen.ID), false)
@@ -172,37 +174,38 @@ func (a *Agent) step(ctx context.Context) (f *Founding, ready bool, waits error)
 		}
 	}
 	if all[0] != own {
-		return nil, true, fmt.Errorf("waiting until %s founds the cluster", all[0].ID)
+		return nil, true, fmt.Errorf("waiting until %s forms the cluster", all[0].ID)
 	}
-	return newFounding(all, final, chosen), true, nil
+	return newFormation(all, final, chosen), true, nil
 }
 
-func (a *Agent) endsAt(s *Survey, tip Ref) bool {
+func (a *Agent) endsAt(s *NodeStatus, tip Ref) bool {
 	return s.Position.Tip == tip
 }
 
-// foundedWith reports whether a founding has counted this order and this chain, and has the founders of this order.
-func (a *Agent) foundedWith(own *Survey, f *Founding) bool {
-	return a.endsAt(own, f.Tip) && slices.Contains(f.Founders, Founder{own.Node, own.Order.Nonce}) &&
-		slices.EqualFunc(f.Founders, own.Order.Nodes, func(n Founder, id string) bool {
-			return n.ID == id && a.cfg.checkKey(n.Node, own.Order, own.Order.Known) == nil
+// formedWith reports whether a formation has counted this intent and this chain, and has the initial members of this
+// intent.
+func (a *Agent) formedWith(own *NodeStatus, f *Formation) bool {
+	return a.endsAt(own, f.Tip) && slices.Contains(f.InitialMembers, InitialMember{own.Node, own.Intent.Nonce}) &&
+		slices.EqualFunc(f.InitialMembers, own.Intent.Nodes, func(n InitialMember, id string) bool {
+			return n.ID == id && a.cfg.checkKey(n.Node, own.Intent, own.Intent.Known) == nil
 		})
 }
 
-// founders returns the surveys of all founders, sorted by id. The error names those that are missing.
-func (c *Config) founders(own *Survey, replies []Reply) ([]*Survey, error) {
-	known := c.knownKeys(own.Order, replies)
-	if err := c.checkKey(own.Node, own.Order, known); err != nil {
+// initialMembers returns the statuses of all initial members, sorted by id. The error names those that are missing.
+func (c *Config) initialMembers(own *NodeStatus, replies []Reply) ([]*NodeStatus, error) {
+	known := c.knownKeys(own.Intent, replies)
+	if err := c.checkKey(own.Node, own.Intent, known); err != nil {
 		return nil, err
 	}
-	byID := map[string]*Survey{own.ID: own}
+	byID := map[string]*NodeStatus{own.ID: own}
 	refused := map[string]error{}
 	for _, r := range replies {
-		s := r.Survey
+		s := r.Status
 		if s == nil {
 			continue
 		}
-		if err := c.checkKey(s.Node, own.Order, known); err != nil {
+		if err := c.checkKey(s.Node, own.Intent, known); err != nil {
 			refused[s.ID] = err
 			continue
 		}
@@ -212,18 +215,18 @@ func (c *Config) founders(own *Survey, replies []Reply) ([]*Survey, error) {
 			return nil, fmt.Errorf("two nodes have the id %s, at %s and %s: stop one", s.ID, twin.PeerAddr, s.PeerAddr)
 		}
 	}
-	var all []*Survey
+	var all []*NodeStatus
 	var missing []string
-	for _, id := range own.Order.Nodes {
+	for _, id := range own.Intent.Nodes {
 		switch s := byID[id]; {
 		case s == nil && refused[id] != nil:
 			missing = append(missing, fmt.Sprintf("%s (%v)", id, refused[id]))
 		case s == nil:
 			missing = append(missing, id+" (no answer)")
-		case s.Order == nil:
+		case s.Intent == nil:
 			missing = append(missing, id+" (it runs without that command: stop it first)")
-		case !slices.Equal(s.Order.Nodes, own.Order.Nodes):
-			missing = append(missing, fmt.Sprintf("%s (it has --nodes %s)", id, strings.Join(s.Order.Nodes, ",")))
+		case !slices.Equal(s.Intent.Nodes, own.Intent.Nodes):
+			missing = append(missing, fmt.Sprintf("%s (it has --nodes %s)", id, strings.Join(s.Intent.Nodes, ",")))
 		default:
 			all = append(all, s)
 		}
@@ -234,11 +237,11 @@ func (c *Config) founders(own *Survey, replies []Reply) ([]*Survey, error) {
 		}
 	}
 	if len(missing) > 0 {
-		return nil, fmt.Errorf("each founder must be started after `recover start --nodes %s`; waiting for %s",
-			strings.Join(own.Order.Nodes, ","), strings.Join(missing, ", "))
+		return nil, fmt.Errorf("each initial member must be started after `recover start --nodes %s`; waiting for %s",
+			strings.Join(own.Intent.Nodes, ","), strings.Join(missing, ", "))
 	}
 	for _, s := range all {
-		if i := slices.IndexFunc(all, s.Founding.lost); i >= 0 {
+		if i := slices.IndexFunc(all, s.Formation.lost); i >= 0 {
 			return nil, fmt.Errorf("%s has the history that an earlier recovery of %s has ended: compare them with "+
 				"`recover show`, and recover without the data of one; keep both directories", all[i].ID, s.ID)
 		}
@@ -246,21 +249,21 @@ func (c *Config) founders(own *Survey, replies []Reply) ([]*Survey, error) {
 	return all, nil
 }
 
-func newFounding(all []*Survey, final Ref, chosen *Survey) *Founding {
-	f := &Founding{Final: final, Tip: chosen.Position.Tip}
+func newFormation(all []*NodeStatus, final Ref, chosen *NodeStatus) *Formation {
+	f := &Formation{Final: final, Tip: chosen.Position.Tip}
 	var clocks []int64
 	var known []cluster.StoredPeers
 	for _, s := range all {
 		clocks = append(clocks, s.Time)
-		f.Founders = append(f.Founders, Founder{s.Node, s.Order.Nonce})
+		f.InitialMembers = append(f.InitialMembers, InitialMember{s.Node, s.Intent.Nonce})
 		f.Term = max(f.Term, s.Term+1)
 		f.Addresses = union(f.Addresses, s.Addresses)
-		known = append(known, s.Order.Known)
+		known = append(known, s.Intent.Known)
 	}
 	slices.Sort(clocks)
 	f.Term = max(f.Term, core.Term(max(clocks[(len(clocks)-1)/2], 0)))
 	for _, x := range newestKeys(known...).Peers {
-		if !slices.Contains(chosen.Order.Nodes, x.ID) {
+		if !slices.Contains(chosen.Intent.Nodes, x.ID) {
 			f.Removed = append(f.Removed, Node{x.ID, x.Peer, x.Gossip, chain.PublicKey(x.Key)})
 		}
 	}
@@ -269,7 +272,7 @@ func newFounding(all []*Survey, final Ref, chosen *Survey) *Founding {
 }
 
 // become makes the directory that of a voter of the new cluster, in one write.
-func (a *Agent) become(f *Founding) error {
+func (a *Agent) become(f *Formation) error {
 	hard, err := driver.EncodeState(f.hardState(a.cfg.ID))
 	if err != nil {
 		return fmt.Errorf("hard state of the new cluster: %w", err)
@@ -279,7 +282,7 @@ func (a *Agent) become(f *Founding) error {
 	}
 	b := blockstore.Batch{Election: hard, Synced: new(uint64(f.Term)), Recertify: uint64(f.Term)}
 	a.mu.Lock()
-	a.state = State{Founding: f}
+	a.state = State{Formation: f}
 	b.Recovery = a.state.encode()
 	a.mu.Unlock()
 	if err := a.store.Write(b); err != nil {
@@ -287,6 +290,6 @@ func (a *Agent) become(f *Founding) error {
 	}
 	a.cfg.Logger.Warn().Stringer("cluster", core.ClusterID(f.Cluster)).Uint64("height", uint64(f.Tip.Height)).
 		Uint64("possibly_lost_from", uint64(f.Final.Height+1)).Str("report", a.cfg.ReportFile()).
-		Msg("the new cluster is founded")
+		Msg("the new cluster is formed")
 	return nil
 }

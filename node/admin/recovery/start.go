@@ -26,19 +26,20 @@ var ErrRefused = errors.New("recovery refused")
 
 // Options are an operator's choices for [Start].
 type Options struct {
-	// Nodes are the ids of all founders, this node included. ID=KEY also names the public node key, in hex.
+	// Nodes are the ids of all initial members, this node included. ID=KEY also names the public node key, in hex.
 	Nodes []string
 	// Sources are read in their order.
 	Sources []Source
 	// Genesis is the hash of block 0. Only a program without the chain's first version needs it, for an empty
 	// directory.
 	Genesis block.Hash
-	// Force ignores addresses that accept a connection and give no survey, and drops durable blocks above the commit
+	// Force ignores addresses that accept a connection and give no status, and drops durable blocks above the commit
 	// that this program cannot reproduce, or this node cannot sign.
 	Force bool
 }
 
-// Source is a copy of the chain beside the directories of the founders. It has a name and one of the other fields.
+// Source is a copy of the chain beside the directories of the initial members. It has a name and one of the other
+// fields.
 type Source struct {
 	Name      string
 	Directory *blockstore.Reader
@@ -46,12 +47,12 @@ type Source struct {
 	Objects   archive.Objects
 }
 
-// Report is the result of [Start]. The founders that have not answered can only make the loss smaller.
+// Report is the result of [Start]. The initial members that have not answered can only make the loss smaller.
 type Report struct {
 	ID      string   `json:"id"`
 	ChainID string   `json:"chain_id"`
 	Nodes   []string `json:"nodes"`
-	// Final and Tip are those of the best chain so far, as in [Founding].
+	// Final and Tip are those of the best chain so far, as in [Formation].
 	Final Ref `json:"final"`
 	Tip   Ref `json:"tip"`
 	// LostFrom is the lowest height that may be lost.
@@ -61,9 +62,9 @@ type Report struct {
 	// ConfigVersion is that of the newest configuration that is left, 0 if there is none. Later revocations of node
 	// keys are lost.
 	ConfigVersion uint64 `json:"config_version"`
-	// UnknownKeys are the founders whose node keys this node takes on trust.
+	// UnknownKeys are the initial members whose node keys this node takes on trust.
 	UnknownKeys []string `json:"unknown_keys"`
-	// Overridden are the founders whose named key is not the one that the old cluster has left them with.
+	// Overridden are the initial members whose named key is not the one that the old cluster has left them with.
 	Overridden []string `json:"overridden_keys,omitempty"`
 }
 
@@ -85,21 +86,22 @@ func (r *Report) String() string {
 			"node.\nIf the named key is the older one, this undoes its revocation.\n", strings.Join(r.Overridden, ", "))
 	}
 	if len(r.Nodes) > 1 {
-		text += "This is the worst case so far. The other founders may have more, and the founding corrects it:\n"
+		text += "This is the worst case so far. The other initial members may have more, and the " +
+			"formation corrects it:\n"
 	}
 	return text + lossText(r.Final, r.Tip) + revocationText(r.ConfigVersion)
 }
 
-// Start orders a stopped node to found a new cluster with others, and reads the sources into its directory. From then
-// on the directory has no part in its old cluster. The founding happens in [Standby]. Start may be repeated, and must
+// Start orders a stopped node to form a new cluster with others, and reads the sources into its directory. From then
+// on the directory has no part in its old cluster. The formation happens in [Standby]. Start may be repeated, and must
 // be after an error in a source. It returns [ErrRefused] and [blockstore.ErrInUse], among other errors.
 func Start(ctx context.Context, cfg Config, o Options) (_ *Report, err error) {
-	nodes, keys, err := parseFounders(o.Nodes)
+	nodes, keys, err := parseInitialMembers(o.Nodes)
 	if err != nil {
 		return nil, err
 	}
 	if !slices.Contains(nodes, cfg.ID) || nodes[0] == "" || len(nodes) > core.MaxMembers {
-		return nil, fmt.Errorf("the founders are %q: want up to %d ids, with this node's own, %s",
+		return nil, fmt.Errorf("the initial members are %q: want up to %d ids, with this node's own, %s",
 			strings.Join(o.Nodes, ","), core.MaxMembers, cfg.ID)
 	}
 	store, err := cfg.openStore()
@@ -111,7 +113,7 @@ func Start(ctx context.Context, cfg Config, o Options) (_ *Report, err error) {
 	if err != nil {
 		return nil, err
 	}
-	own, err := a.Survey()
+	own, err := a.Status()
 	if err != nil {
 		return nil, err
 	}
@@ -123,7 +125,7 @@ func Start(ctx context.Context, cfg Config, o Options) (_ *Report, err error) {
 	if err != nil {
 		return nil, err
 	}
-	order := Order{Nodes: nodes, Position: own.Position, Keys: keys, Known: known}
+	order := Intent{Nodes: nodes, Position: own.Position, Keys: keys, Known: known}
 	newest := cfg.knownKeys(&order, replies)
 	if err := cfg.checkKey(own.Node, &order, newest); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrRefused, err)
@@ -131,22 +133,22 @@ func Start(ctx context.Context, cfg Config, o Options) (_ *Report, err error) {
 	if err := a.prepare(ctx, own, order, &o); err != nil {
 		return nil, err
 	}
-	if own, err = a.Survey(); err != nil {
+	if own, err = a.Status(); err != nil {
 		return nil, err
 	}
 	r := &Report{ID: cfg.ID, ChainID: cfg.ChainID, Nodes: nodes, Silent: []string{}, ConfigVersion: newest.Version.Ver}
-	r.UnknownKeys = cfg.unknownFounders(&order)
+	r.UnknownKeys = cfg.unknownInitialMembers(&order)
 	for _, id := range nodes {
 		if last, stored := newest.Find(id); stored && keys[id] != (block.Key{}) && keys[id] != last.Key {
 			r.Overridden = append(r.Overridden, id)
 		}
 	}
-	all := []*Survey{own}
+	all := []*NodeStatus{own}
 	for _, reply := range replies {
-		if reply.Survey == nil {
+		if reply.Status == nil {
 			r.Silent = append(r.Silent, reply.Addr)
 		} else {
-			all = append(all, reply.Survey)
+			all = append(all, reply.Status)
 		}
 	}
 	final, chosen := best(all)
@@ -161,20 +163,20 @@ const stepDownTimeouts = 8
 
 // awaitStepDown asks all nodes until none names a leader, or until the leader has outlasted a loss of its majority. The
 // survivors name their leader for a moment after that loss.
-func (a *Agent) awaitStepDown(ctx context.Context, own *Survey) []Reply {
+func (a *Agent) awaitStepDown(ctx context.Context, own *NodeStatus) []Reply {
 	end := time.Now().Add(stepDownTimeouts * a.cfg.MinElection)
 	for {
 		late := time.Now().After(end)
 		replies := a.client.askAll(ctx, own, false)
 		led := slices.ContainsFunc(replies, func(r Reply) bool { return r.heard() != nil && r.heard().Leader != "" })
-		if late || !led || !wait.Sleep(ctx, foundEvery) {
+		if late || !led || !wait.Sleep(ctx, formEvery) {
 			return replies
 		}
 	}
 }
 
 // refusal returns ErrRefused if a reply shows that the old cluster is not gone (PROTOCOL F1).
-func (a *Agent) refusal(founders []string, replies []Reply, force bool) error {
+func (a *Agent) refusal(initialMembers []string, replies []Reply, force bool) error {
 	for _, r := range replies {
 		if s := r.heard(); s != nil && s.Leader != "" && (!s.unproven || a.outranks(s)) {
 			return fmt.Errorf("%w: %.64q at %s belongs to a cluster that has a leader, %.64q; a node with an empty "+
@@ -182,10 +184,10 @@ func (a *Agent) refusal(founders []string, replies []Reply, force bool) error {
 		}
 	}
 	for _, r := range replies {
-		switch s := r.Survey; {
-		case s != nil && !slices.Contains(founders, s.ID):
-			return fmt.Errorf("%w: %s answers at %s and is not among the founders: add it to --nodes, or stop it for "+
-				"good", ErrRefused, s.ID, r.Addr)
+		switch s := r.Status; {
+		case s != nil && !slices.Contains(initialMembers, s.ID):
+			return fmt.Errorf("%w: %s answers at %s and is not among the initial members: add it to --nodes, "+
+				"or stop it for good", ErrRefused, s.ID, r.Addr)
 		case s == nil && r.Listens && !force:
 			return fmt.Errorf("%w: something listens at %s and does not answer (%s): it may be a paused node; stop "+
 				"it, or use --force if it is no node of this chain", ErrRefused, r.Addr, r.Error)
@@ -203,14 +205,14 @@ func (c *Config) explainDamage(err error) error {
 	return err
 }
 
-// prepare writes the order and reads the sources.
-func (a *Agent) prepare(ctx context.Context, own *Survey, order Order, o *Options) error {
+// prepare writes the intent and reads the sources.
+func (a *Agent) prepare(ctx context.Context, own *NodeStatus, order Intent, o *Options) error {
 	end, err := a.execute(o.Force) //nolint:contextcheck // its writes are not interrupted
 	if err != nil {
 		return err
 	}
-	if own.Order != nil && slices.Equal(own.Order.Nodes, order.Nodes) {
-		order.Nonce = own.Order.Nonce // another founder may have counted it
+	if own.Intent != nil && slices.Equal(own.Intent.Nodes, order.Nodes) {
+		order.Nonce = own.Intent.Nonce // another initial member may have counted it
 	} else {
 		_, _ = rand.Read(order.Nonce[:]) // never fails
 	}
@@ -218,7 +220,7 @@ func (a *Agent) prepare(ctx context.Context, own *Survey, order Order, o *Option
 	if missing := a.store.MissingTail(); missing != nil {
 		first.Synced = new(missing.SyncedTerm + 1) // ends the promise to the old cluster to repair these blocks
 	}
-	if err := a.writeOrder(first, order); err != nil {
+	if err := a.writeIntent(first, order); err != nil {
 		return err
 	}
 	for _, s := range o.Sources {
@@ -233,18 +235,18 @@ func (a *Agent) prepare(ctx context.Context, own *Survey, order Order, o *Option
 			return err
 		}
 	}
-	order = *a.state.Order
+	order = *a.state.Intent
 	order.Complete = true
-	return a.writeOrder(blockstore.Batch{}, order)
+	return a.writeIntent(blockstore.Batch{}, order)
 }
 
-// writeOrder writes a batch together with the order.
-func (a *Agent) writeOrder(b blockstore.Batch, o Order) error {
+// writeIntent writes a batch together with the intent.
+func (a *Agent) writeIntent(b blockstore.Batch, o Intent) error {
 	if tip, _ := a.store.Tip(); tip == 0 {
 		b.Cut = nil // the store may be empty
 	}
 	a.mu.Lock()
-	a.state = State{Order: &o, Founding: a.state.Founding}
+	a.state = State{Intent: &o, Formation: a.state.Formation}
 	b.Recovery = a.state.encode()
 	a.mu.Unlock()
 	return a.store.Write(b)
@@ -313,11 +315,11 @@ func (a *Agent) read(ctx context.Context, s Source, genesis block.Hash) error {
 			return err
 		})
 	}
-	own, err := a.Survey()
+	own, err := a.Status()
 	if err != nil {
 		return err
 	}
-	other, err := surveyOf(s.Directory)
+	other, err := statusOf(s.Directory)
 	if err != nil {
 		return err
 	}
@@ -325,7 +327,7 @@ func (a *Agent) read(ctx context.Context, s Source, genesis block.Hash) error {
 		return errors.New("the directory has no blocks")
 	}
 	from := a.cfg.local(s.Directory)
-	if _, chosen := best([]*Survey{own, other}); chosen == other {
+	if _, chosen := best([]*NodeStatus{own, other}); chosen == other {
 		return a.adopt(ctx, own, other, from)
 	}
 	return a.adoptFinal(ctx, own, other, from)
@@ -341,7 +343,7 @@ func (a *Agent) importing(ctx context.Context, genesis block.Hash, read func(*ar
 		return err
 	}
 	im.TrustGenesis(genesis)
-	if f := a.state.Founding; f != nil {
+	if f := a.state.Formation; f != nil {
 		im.RefuseLost(f.Tip.Height, uint64(f.Term))
 	}
 	if err := read(im); err != nil || im.Height() == 0 {
@@ -352,7 +354,7 @@ func (a *Agent) importing(ctx context.Context, genesis block.Hash, read func(*ar
 }
 
 // adoptFinal adds the final blocks of another chain that are not final in the directory.
-func (a *Agent) adoptFinal(ctx context.Context, own, other *Survey, from chainSource) error {
+func (a *Agent) adoptFinal(ctx context.Context, own, other *NodeStatus, from chainSource) error {
 	h := min(own.Final.Height, other.Final.Height)
 	differs, err := differAt(ctx, a.cfg.local(a.store), from, h)
 	if err != nil {
@@ -388,7 +390,7 @@ func unlinked(theirs, own block.Height) error {
 
 // adopt makes the directory's chain equal to another one, which best has chosen. The blocks above the final ones stay
 // unsigned: the first leader of the new cluster commits them by its takeover (PROTOCOL R12).
-func (a *Agent) adopt(ctx context.Context, own, other *Survey, from chainSource) error {
+func (a *Agent) adopt(ctx context.Context, own, other *NodeStatus, from chainSource) error {
 	if err := a.adoptFinal(ctx, own, other, from); err != nil {
 		return err
 	}
@@ -411,7 +413,7 @@ func (a *Agent) adopt(ctx context.Context, own, other *Survey, from chainSource)
 			return fmt.Errorf("its chain does not continue block %d of this directory", end.Height)
 		}
 	}
-	order := *own.Order
+	order := *own.Intent
 	order.Position = other.Position
-	return a.writeOrder(blockstore.Batch{Cut: &commit.Height, Append: tail}, order)
+	return a.writeIntent(blockstore.Batch{Cut: &commit.Height, Append: tail}, order)
 }

@@ -16,10 +16,10 @@ import (
 
 // State is what a data directory stores about recoveries. Its values are replaced, never modified.
 type State struct {
-	// Order is set from [Start] until the new cluster is founded.
-	Order *Order `json:"order,omitempty"`
-	// Founding is set if a recovery has founded the cluster of this directory.
-	Founding *Founding `json:"founding,omitempty"`
+	// Intent is set from [Start] until the new cluster is formed.
+	Intent *Intent `json:"order,omitempty"`
+	// Formation is set if a recovery has formed the cluster of this directory.
+	Formation *Formation `json:"founding,omitempty"`
 	// Disputes has one entry for each other cluster of the chain that this cluster has met.
 	Disputes []Dispute `json:"disputes,omitempty"`
 }
@@ -39,9 +39,9 @@ func (s *State) encode() []byte {
 	return raw
 }
 
-// Order is an operator's order to found a new cluster with this directory.
-type Order struct {
-	// Nodes are the ids of all founders, sorted.
+// Intent is the operator's decision to form a new cluster with this directory.
+type Intent struct {
+	// Nodes are the ids of all initial members, sorted.
 	Nodes []string `json:"nodes"`
 	// Nonce is random. It determines the directory's incarnation in the new cluster.
 	Nonce block.Hash `json:"nonce"`
@@ -63,62 +63,62 @@ type Node struct {
 	Key        chain.PublicKey `json:"key,omitzero"`
 }
 
-// Founder is a node of a [Founding], with the nonce of its order.
-type Founder struct {
+// InitialMember is a node of a [Formation], with the nonce of its intent.
+type InitialMember struct {
 	Node
 	Nonce block.Hash `json:"nonce"`
 }
 
-// Founding describes how a recovery has founded a cluster. The founder with the smallest id makes it.
-type Founding struct {
-	Cluster  block.Hash `json:"cluster"`
-	Founders []Founder  `json:"founders"`
-	// Term is above all terms that the founders know, and at least the median of their clocks in Unix seconds. So it is
-	// also above the terms that only lost machines knew, and a later recovery has a greater one.
+// Formation describes how a recovery has formed a cluster. The initial member with the smallest id makes it.
+type Formation struct {
+	Cluster        block.Hash      `json:"cluster"`
+	InitialMembers []InitialMember `json:"founders"`
+	// Term is above all terms that the initial members know, and at least the median of their clocks in Unix seconds.
+	// So it is also above the terms that only lost machines knew, and a later recovery has a greater one.
 	Term core.Term `json:"term"`
 	// Final is the newest final block that was left. Acknowledged blocks above it may be lost.
 	Final Ref `json:"final"`
-	// Tip is the end of the chain that all founders have.
+	// Tip is the end of the chain that all initial members have.
 	Tip Ref `json:"tip"`
 	// Removed are the other nodes of the old cluster, with their last keys. After `member remove` there is none.
 	Removed []Node `json:"removed,omitempty"`
-	// Addresses are the peer addresses that any founder knew. The new cluster watches them.
+	// Addresses are the peer addresses that any initial member knew. The new cluster watches them.
 	Addresses []string `json:"addresses"`
 }
 
-// The id of a recovered cluster ends with recoveredMark and the term of its founding. So each member can order two
+// The id of a recovered cluster ends with recoveredMark and the term of its formation. So each member can order two
 // clusters by their ids alone.
 const recoveredMark = "recovery"
 
 // clusterID returns the id of the cluster, which depends on all other fields.
-func (f *Founding) clusterID() block.Hash {
+func (f *Formation) clusterID() block.Hash {
 	others := *f
 	others.Cluster = block.Hash{}
-	id := sha256.Sum256((&State{Founding: &others}).encode())
+	id := sha256.Sum256((&State{Formation: &others}).encode())
 	copy(id[16:], recoveredMark)
 	binary.BigEndian.PutUint64(id[24:], uint64(f.Term))
 	return id
 }
 
-// FoundedIn returns the term in which a recovery has founded a cluster, 0 for the first cluster of a chain.
-func FoundedIn(cluster block.Hash) core.Term {
+// FormedIn returns the term in which a recovery has formed a cluster, 0 for the first cluster of a chain.
+func FormedIn(cluster block.Hash) core.Term {
 	if string(cluster[16:24]) != recoveredMark {
 		return 0
 	}
 	return core.Term(binary.BigEndian.Uint64(cluster[24:]))
 }
 
-// lost reports whether a chain has final blocks of the history that the founding has ended. f may be nil.
-func (f *Founding) lost(s *Survey) bool {
+// lost reports whether a chain has final blocks of the history that the formation has ended. f may be nil.
+func (f *Formation) lost(s *NodeStatus) bool {
 	return f != nil && s.Final.Height > f.Tip.Height && s.Position.Synced <= f.Term
 }
 
-// hardState returns the first hard state of a founder. All founders are voters. Their admissions carry keys and
-// addresses, so no config file has to list the new machines. No other node is admitted (PROTOCOL K9).
-func (f *Founding) hardState(id string) core.HardState {
+// hardState returns the first hard state of an initial member. All initial members are voters. Their admissions carry
+// keys and addresses, so no config file has to list the new machines. No other node is admitted (PROTOCOL K9).
+func (f *Formation) hardState(id string) core.HardState {
 	var members []core.Member
 	var admissions []core.Admission
-	for _, n := range f.Founders {
+	for _, n := range f.InitialMembers {
 		id := core.NodeID(n.ID)
 		info := peerapi.Admission{Key: n.Key[:], PeerAddr: n.PeerAddr, GossipAddr: n.GossipAddr}
 		members = append(members, core.Member{ID: id, Inc: core.Inc(n.Nonce[:]), Addr: n.GossipAddr, Voter: true})
@@ -139,13 +139,13 @@ func (f *Founding) hardState(id string) core.HardState {
 	}
 }
 
-// String returns the report of the founding, in several lines.
-func (f *Founding) String() string {
+// String returns the report of the formation, in several lines.
+func (f *Formation) String() string {
 	var ids []string
-	for _, n := range f.Founders {
+	for _, n := range f.InitialMembers {
 		ids = append(ids, n.ID)
 	}
-	return fmt.Sprintf("Cluster %v was founded by %s.\n%s", core.ClusterID(f.Cluster), strings.Join(ids, ", "),
+	return fmt.Sprintf("Cluster %v was formed by %s.\n%s", core.ClusterID(f.Cluster), strings.Join(ids, ", "),
 		lossText(f.Final, f.Tip)+"Possibly lost: revocations of node keys that only the lost disks had.\n")
 }
 
@@ -164,8 +164,8 @@ func lossText(final, tip Ref) string {
 
 // idle returns why no node may run on the directory, or "".
 func (s *State) idle() string {
-	if s.Order != nil {
-		return "this node is to found a new cluster with " + strings.Join(s.Order.Nodes, ",")
+	if s.Intent != nil {
+		return "this node is to form a new cluster with " + strings.Join(s.Intent.Nodes, ",")
 	}
 	for _, d := range s.Disputes {
 		if !d.Kept {

@@ -208,7 +208,7 @@ func (c *content) equal(o *content) bool {
 // counts until the chain has reached its height, and after a recovery, which may have lost its rotation.
 func (r *Ring) CheckConfigured(s block.Signers, h block.Height) error {
 	key := block.KeyOf(r.cfg.Key)
-	if _, listed := s.Find(key); listed || r.cfg.From > 0 && (h < r.cfg.From || s.Newest().Founded > 0) {
+	if _, listed := s.Find(key); listed || r.cfg.From > 0 && (h < r.cfg.From || s.Newest().Formed > 0) {
 		return nil
 	}
 	return fmt.Errorf("%w: it is %s, the chain's is %s", ErrWrongKey, key, s.Newest().PublicKey)

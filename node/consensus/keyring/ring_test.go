@@ -111,7 +111,7 @@ func TestOnlyTheRootRevokes(t *testing.T) {
 
 func TestCheckConfigured(t *testing.T) {
 	recovered := list(0)
-	recovered.Rotations[0].Founded = 5
+	recovered.Rotations[0].Formed = 5
 	for _, c := range []struct {
 		key          byte
 		from, height block.Height

@@ -10,7 +10,7 @@ import (
 )
 
 // Without U2 the nodes whose programs lack a block's code refuse it, and the leader drops it and steps down.
-func TestNoCode_Negative(t *testing.T) {
+func TestNoCode_Mutation(t *testing.T) {
 	for _, broken := range []bool{false, true} {
 		w := &world{t: t}
 		all := ""

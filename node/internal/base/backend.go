@@ -168,7 +168,7 @@ func (b *Backend) ExecutedBlock(h block.Height) (block.Height, block.Hash, error
 func (b *Backend) NewSender(key client.PrivateKey) *sender.Sender {
 	return sender.New(sender.Config{
 		Key: key, Chain: client.Chain{ID: b.base.cfg.Genesis.ChainID, Genesis: b.base.Final.Genesis().Hash()},
-		Node: b.base.head.Node,
+		Node: b.base.role.Node,
 	})
 }
 
@@ -182,7 +182,7 @@ func (b *Base) Status(st *chain.State) api.Status {
 		CodeVersion: strings.Join(versions, ","), CodeVersions: versions,
 		PID: os.Getpid(), SupervisorPID: b.cfg.SupervisorPID, Members: []api.Member{},
 		Health: health.Summary(problems), Problems: problems,
-		Syncing: b.head.Follower.View().LeaderHeight > st.Height()+ReadyLag,
+		Syncing: b.role.Follower.View().LeaderHeight > st.Height()+ReadyLag,
 	}
 	if p, busy := b.Installer.Progress(); busy {
 		out.Syncing = true
@@ -230,12 +230,12 @@ func Truth(ok bool) float64 {
 }
 
 func (b *Base) collect(s Samples) {
-	s.Gauge("ready", "1 while the node is caught up and in contact with a leader.", Truth(b.head.Node.Ready() == nil))
+	s.Gauge("ready", "1 while the node is caught up and in contact with a leader.", Truth(b.role.Node.Ready() == nil))
 	s.Gauge("code_missing", "1 while this program lacks the code of the next block: install the newer one.",
 		Truth(b.MissingCode() != nil))
 	s.Gauge("height", "Height of the newest final block on this node.", float64(b.Final.Height()))
 	s.Gauge("leader_height", "Newest final height that the leader is known to have.",
-		float64(b.head.Follower.View().LeaderHeight))
+		float64(b.role.Follower.View().LeaderHeight))
 	s.Gauge("base_height", "Lowest height from which on all blocks are stored.", float64(b.Store.Base()))
 	if u, err := b.Store.DiskUsage(); err == nil {
 		s.Gauge("disk_store_bytes", "Bytes that the data directory takes.", float64(u.StoreBytes))

@@ -1,5 +1,5 @@
 // Package base has the parts that every node has: the store, the executor, the final chain, reads, repair, catch-up and
-// the servers. A [Head] extends the chain: on a processor (package node) by election and replication, on a replica
+// the servers. A [Role] extends the chain: on a processor (package node) by election and replication, on a replica
 // (package replica) with the blocks that processors have signed.
 //
 // The owner of a Base calls Open, restores the final chain, and calls Connect. Then it calls StartTasks, Run, Drain
@@ -61,7 +61,7 @@ type Base struct {
 	Installer *catchup.Installer
 	Backfill  *catchup.Backfill
 	Sync      *statesync.Server
-	head      Head
+	role      Role
 	server    *server.Server
 	admin     *server.Admin
 	services  []Service
@@ -79,8 +79,8 @@ type Base struct {
 	readersAddr atomic.Pointer[net.Addr]    // see serveReaders
 }
 
-// Head has the parts in which a processor and a replica differ.
-type Head struct {
+// Role has the parts in which a processor and a replica differ.
+type Role struct {
 	// Node embeds Backend, and adds the methods that are missing there.
 	Node interface {
 		server.Backend
@@ -177,10 +177,10 @@ func (b *Base) Signers() block.Signers {
 }
 
 // Connect makes the parts that need the final chain or the head. Nothing runs yet.
-func (b *Base) Connect(final *execution.FinalChain, head Head) (err error) {
+func (b *Base) Connect(final *execution.FinalChain, head Role) (err error) {
 	cfg, genesis := b.cfg, final.Genesis().Hash()
 	b.Final = final
-	b.head = head
+	b.role = head
 	b.Repairer.Connect(final, head.Blocks)
 	b.History = repair.NewHistory(head.Others, b.Repairer)
 	b.Scrubber = repair.NewScrubber(cfg.Scrub, b.Repairer, genesis)
@@ -204,7 +204,7 @@ func (b *Base) Connect(final *execution.FinalChain, head Head) (err error) {
 
 // CatchupDeps returns the parts that package catchup uses.
 func (b *Base) CatchupDeps() catchup.Deps {
-	h := &b.head
+	h := &b.role
 	return catchup.Deps{
 		Store: b.Store, Chain: b.Final, Executor: b.Executor, Repairer: b.Repairer, Owner: b,
 		Follower: h.Follower, Election: h.Election, Members: h.Members, States: h.States, Archive: h.Others,

@@ -17,7 +17,7 @@ const certificateWarning = 14 * 24 * time.Hour
 
 // Examine implements health.Source: it adds the problems that every node can have to those of the head.
 func (b *Base) Examine(now time.Time) []api.Problem {
-	problems := b.head.Health.Examine(now)
+	problems := b.role.Health.Examine(now)
 	if err := b.MissingCode(); err != nil {
 		problems = append(problems, health.NewProblem(api.ReasonCodeMissing, "%v", err))
 	}
@@ -58,7 +58,7 @@ func (b *Base) registerMetrics() {
 }
 
 func (b *Base) collectHealth(s Samples) {
-	c := b.head.Node.Cluster()
+	c := b.role.Node.Cluster()
 	voters := health.CountVoters(&c)
 	s.Gauge("verdict", "Verdict of `baton status` on this node: 0 is OK, 1 a warning, 2 critical.",
 		float64(c.Verdict.Level.ExitStatus()))

@@ -21,7 +21,7 @@ const (
 	// checks after it has found a leader, since a state may be better.
 	checkEvery  = 500 * time.Millisecond
 	firstChecks = 2
-	// observeEvery is the same for a node that observes: when the chain switches it stands still until such nodes have
+	// observeEvery is the same for a node that observes: when the chain switches it stalls until such nodes have
 	// the newest state.
 	observeEvery = 50 * time.Millisecond
 

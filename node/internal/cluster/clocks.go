@@ -157,7 +157,7 @@ func checkChainTime(st *chain.State, agreed time.Time) error {
 		return fmt.Errorf(`"created" of the genesis file is in the future: no block is made before %s; correct the `+
 			"clocks, or create the cluster again", at.Format(time.RFC3339))
 	default:
-		return fmt.Errorf("the chain's time is ahead of the clocks: it stands still until they reach %s",
+		return fmt.Errorf("the chain's time is ahead of the clocks: it does not advance until they reach %s",
 			at.Format(time.RFC3339))
 	}
 }

@@ -4,7 +4,7 @@ package cluster
 
 import "testing"
 
-func TestMembersAreCheckedInTurn_Negative(t *testing.T) {
+func TestMembersAreCheckedInTurn_Mutation(t *testing.T) {
 	election, err := removeWhileAnotherLeaves(t, func(m *Membership) { m.Break(FaultCheckEarly) })
 	if err != nil || len(election.calls) != 1 {
 		t.Errorf("the test above does not depend on the check: %v, %v", err, election.calls)

@@ -105,7 +105,7 @@ func (k *KeyRotation) maintain(ctx context.Context) error {
 		}
 		k.followed = newest
 	}
-	if v.Leading && k.cfg.Cluster.Founded() > signers.Newest().Founded {
+	if v.Leading && k.cfg.Cluster.Formed() > signers.Newest().Formed {
 		return k.rotateAfterRecovery(ctx)
 	}
 	if v.Leader != "" && k.cfg.Ring.Outdated(signers) {
@@ -122,7 +122,7 @@ func (k *KeyRotation) rotateAfterRecovery(ctx context.Context) error {
 	if err == nil {
 		err = k.Rotate(ctx, request.Grant, true)
 	}
-	if err != nil && k.cfg.Cluster.Founded() > k.signers().Newest().Founded {
+	if err != nil && k.cfg.Cluster.Formed() > k.signers().Newest().Formed {
 		return fmt.Errorf("the recovered cluster makes no block before it has a new processor key: %w", err)
 	}
 	return nil

@@ -168,8 +168,8 @@ func (p *PeerStatus) poll(ctx context.Context, id string) {
 	}
 }
 
-// Survey asks all peers, and then returns the status of all members. Only those that have answered count as alive.
-func (p *PeerStatus) Survey(ctx context.Context) api.Cluster {
+// Collect asks all peers, and then returns the status of all members. Only those that have answered count as alive.
+func (p *PeerStatus) Collect(ctx context.Context) api.Cluster {
 	begun := time.Now()
 	var requests sync.WaitGroup
 	for _, id := range p.client.Connected() {

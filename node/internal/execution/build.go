@@ -17,60 +17,63 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// Copy names one copy of a transaction: the node that sent it, and the number of the message that brought it (PROTOCOL
-// T1).
-type Copy struct {
+// Forwarding names one forwarding of a transaction: the node that sent it, and the number of the message that brought
+// it (PROTOCOL T1).
+type Forwarding struct {
 	Node   string
 	Number uint64
 }
 
-// Rejection is the leader's rejection of a transaction. It answers the copies that were in the pool.
+// Rejection is the leader's rejection of a transaction. It answers the forwardings that were in the pool.
 type Rejection struct {
 	Tx        block.Hash
 	Err       chain.TxError
 	DecidedOn replication.Ref // the block on whose state this was decided
-	Copies    []Copy
+	Copies    []Forwarding
 }
 
 // Uptime is the clock of the pool.
 func (e *Engine) Uptime() time.Duration { return time.Since(e.start) }
 
-// Lead empties the pool. From then on it takes copies for the leadership of term, 0 for none.
+// Lead empties the pool. From then on it takes forwarded transactions for the leadership of term, 0 for none.
 func (e *Engine) Lead(term core.Term) { e.pool.lead(term) }
 
-// Add takes a copy of a transaction into the pool. now is the engine's Uptime. The errors are those of
-// [mempool.Pool.Add], but a second copy of a transaction is no error: it replaces an earlier one of the same node.
-func (e *Engine) Add(tx *chain.Tx, c Copy, now time.Duration) error { return e.pool.add(tx, c, now) }
+// Add takes a forwarded transaction into the pool. now is the engine's Uptime. The errors are those of
+// [mempool.Pool.Add], but a second forwarding of a transaction is no error: it replaces an earlier one of the same
+// node.
+func (e *Engine) Add(tx *chain.Tx, c Forwarding, now time.Duration) error {
+	return e.pool.add(tx, c, now)
+}
 
-// Holds reports whether the pool has a copy of a transaction that node sent for the leadership of term.
+// Holds reports whether the pool has a forwarded transaction that node sent for the leadership of term.
 func (e *Engine) Holds(node string, term core.Term, tx block.Hash) bool {
 	return e.pool.holds(node, term, tx)
 }
 
 // RejectNonce rejects a transaction that Add refused with [mempool.ErrTooManyAhead], if its nonce is still too high.
-func (e *Engine) RejectNonce(tx *chain.Tx, term core.Term, c Copy) {
-	e.rejectNonce(removedTx{tx, term, []Copy{c}})
+func (e *Engine) RejectNonce(tx *chain.Tx, term core.Term, c Forwarding) {
+	e.rejectNonce(removedTx{tx, term, []Forwarding{c}})
 }
 
 // RejectSize rejects a transaction that Add refused with [mempool.ErrChainLimit].
-func (e *Engine) RejectSize(tx *chain.Tx, term core.Term, c Copy) {
-	e.rejectSize(removedTx{tx, term, []Copy{c}})
+func (e *Engine) RejectSize(tx *chain.Tx, term core.Term, c Forwarding) {
+	e.rejectSize(removedTx{tx, term, []Forwarding{c}})
 }
 
 // PoolSize returns how many transactions wait for a block, and their bytes.
 func (e *Engine) PoolSize() (txs, bytes int) { return e.pool.txs.Len(), e.pool.txs.Bytes() }
 
-// txPool holds the transactions that wait for a block while this node leads, and the copies that brought them. A
-// transaction enters and leaves together with its copies, under one lock. So a rejection names exactly the copies that
-// can no longer be executed (PROTOCOL T3). Safe for concurrent use.
+// txPool holds the transactions that wait for a block while this node leads, and the forwardings that brought them. A
+// transaction enters and leaves together with its forwardings, under one lock. So a rejection names exactly the
+// forwarded transactions that can no longer be executed (PROTOCOL T3). Safe for concurrent use.
 type txPool struct {
-	txs    *mempool.Pool // Take and Return leave the copies as they are
+	txs    *mempool.Pool // Take and Return leave the forwardings as they are
 	limits settings.Limits
 	growth mempool.Growth // nil admits everything
 
 	mu     sync.Mutex
-	term   core.Term // of the leadership whose copies are taken, 0 for none
-	copies map[block.Hash][]Copy
+	term   core.Term // of the leadership whose forwarded transactions are taken, 0 for none
+	copies map[block.Hash][]Forwarding
 	// answers has the data from outside for transactions in the pool, and loading the fetch of each account.
 	answers map[block.Hash][]chain.Answer
 	loading map[chain.PublicKey]*load
@@ -79,22 +82,22 @@ type txPool struct {
 	behind      struct{ txs, bytes int }
 }
 
-// removedTx is a transaction that is not in the pool any more, or never was, with its copies for the leadership of a
-// term.
+// removedTx is a transaction that is not in the pool any more, or never was, with its forwardings for the leadership of
+// a term.
 type removedTx struct {
 	tx     *chain.Tx
 	term   core.Term
-	copies []Copy
+	copies []Forwarding
 }
 
 func newTxPool(limits settings.Limits, growth mempool.Growth) *txPool {
 	return &txPool{
-		txs: mempool.New(limits, growth), limits: limits, growth: growth, copies: map[block.Hash][]Copy{},
+		txs: mempool.New(limits, growth), limits: limits, growth: growth, copies: map[block.Hash][]Forwarding{},
 		answers: map[block.Hash][]chain.Answer{}, loading: map[chain.PublicKey]*load{},
 	}
 }
 
-// forget removes the copies and answers of a transaction that has left the pool. The caller holds the lock.
+// forget removes the forwardings and answers of a transaction that has left the pool. The caller holds the lock.
 func (p *txPool) forget(tx block.Hash) {
 	delete(p.copies, tx)
 	p.answerBytes -= answersSize(p.answers[tx]...)
@@ -114,21 +117,21 @@ func (p *txPool) lead(term core.Term) {
 	p.term = term
 }
 
-func (p *txPool) add(tx *chain.Tx, c Copy, now time.Duration) error {
+func (p *txPool) add(tx *chain.Tx, c Forwarding, now time.Duration) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err := p.txs.Add(tx, now); err != nil && !errors.Is(err, mempool.ErrDuplicate) {
 		return err
 	}
 	h := tx.Hash()
-	p.copies[h] = append(slices.DeleteFunc(p.copies[h], func(o Copy) bool { return o.Node == c.Node }), c)
+	p.copies[h] = append(slices.DeleteFunc(p.copies[h], func(o Forwarding) bool { return o.Node == c.Node }), c)
 	return nil
 }
 
 func (p *txPool) holds(node string, term core.Term, tx block.Hash) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return term == p.term && slices.ContainsFunc(p.copies[tx], func(c Copy) bool { return c.Node == node })
+	return term == p.term && slices.ContainsFunc(p.copies[tx], func(c Forwarding) bool { return c.Node == node })
 }
 
 // resolve removes what a block, or the attempt to build one, has decided, and returns the rejections. Results of an
@@ -199,7 +202,7 @@ func (e *Engine) buildOn(ctx context.Context, t target, nowMs int64, due bool) (
 	}
 	spec := chain.BuildSpec{
 		Proposer: e.cfg.ID, Term: uint64(t.term), NowMs: nowMs,
-		MaxBytes: limits.BlockBytes, MaxTxs: limits.BlockTxs, Refuse: e.suspects.refuse(), DueFailed: e.logDueFailure,
+		MaxBytes: limits.BlockBytes, MaxTxs: limits.BlockTxs, Refuse: e.poison.refuse(), DueFailed: e.logDueFailure,
 		Answers: e.pool.answersOf(txs), Key: e.cfg.Keys.Key(parent.Signers().Newest().PublicKey),
 	}
 	supervisor := e.cfg.Supervisor
@@ -300,18 +303,19 @@ func (e *Engine) resolve(p proposal) {
 func (e *Engine) rejectNonce(x removedTx) {
 	next, tip, ok := e.nonceAtTip(x)
 	if !ok || next == x.tx.Nonce() {
-		// this node cannot decide, or the missing transaction has just arrived: the origins ask, and send another copy
+		// this node cannot decide, or the missing transaction has just arrived: the origins ask, and send another
+		// forwarding
 		return
 	}
 	e.reject(x, nonceError(x.tx, next), tip)
 }
 
-// rejectSize rejects a transaction by which the chain may not grow now. An earlier leader may have taken another copy
-// of it. So this is decided on a state, as every rejection is (PROTOCOL T3).
+// rejectSize rejects a transaction by which the chain may not grow now. An earlier leader may have taken another
+// forwarding of it. So this is decided on a state, as every rejection is (PROTOCOL T3).
 func (e *Engine) rejectSize(x removedTx) {
 	next, tip, ok := e.nonceAtTip(x)
 	switch {
-	case !ok: // the origins ask, and send another copy
+	case !ok: // the origins ask, and send another forwarding
 	case next > x.tx.Nonce(): // this transaction is in the chain, or another one with its nonce
 		e.reject(x, nonceError(x.tx, next), tip)
 	default:

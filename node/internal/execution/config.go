@@ -75,8 +75,8 @@ type Disk interface {
 
 // Cluster is the cluster that this node leads: *node.Node.
 type Cluster interface {
-	// Founded returns the term in which a recovery has founded it, 0 for the first cluster of a chain.
-	Founded() uint64
+	// Formed returns the term in which a recovery has formed it, 0 for the first cluster of a chain.
+	Formed() uint64
 }
 
 // Owner is the node that runs the engine: *base.Base.
@@ -97,8 +97,9 @@ type Supervisor interface {
 	Executing(tx [32]byte)
 	// Trying is the same for the trials of a migration, which run beside the transactions.
 	Trying(migration [32]byte)
-	// Culprits returns the transactions and migrations in which earlier processes ended. A leader rejects them.
-	Culprits() [][32]byte
+	// Poison transactions returns the transactions and migrations in which earlier processes ended. A leader rejects
+	// them.
+	Poison() [][32]byte
 }
 
 // Clock gives new blocks their time.

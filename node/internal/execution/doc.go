@@ -23,7 +23,7 @@
 // # Owners
 //
 //	Engine         the blocks to execute and those in flight, under its lock; one goroutine executes and builds
-//	txPool         the transactions that wait for a block, with their copies, under its lock
+//	txPool         the transactions that wait for a block, with their forwardings, under its lock
 //	stateCache     the states that can be built on, under its lock
 //	Signatures     the signatures of blocks that are not final yet, under its lock; the signer runs in the owner loop
 //	finalizer      the committed blocks that wait for a signature; one goroutine publishes them in order

@@ -10,9 +10,9 @@ import (
 // longestDueWait is the time after which a leader looks at its clock again, which may have jumped.
 const longestDueWait = time.Second
 
-// dueDelay returns how long the leader waits before it builds a block for due work alone (PROTOCOL W1). 0: build it
-// now. Such a block waits for the commit of those in flight, so a long queue of work does not delay the blocks of
-// clients.
+// dueDelay returns how long the leader waits before it builds a block for scheduled messages alone (PROTOCOL W1). 0:
+// build it now. Such a block waits for the commit of those in flight, so a long queue of work does not delay the blocks
+// of clients.
 func (e *Engine) dueDelay(t target, nowMs int64) time.Duration {
 	parent := e.states.get(t.tip.Hash)
 	if parent == nil {
@@ -44,8 +44,8 @@ func sooner(a, b time.Duration) time.Duration {
 	return min(a, b)
 }
 
-// hasWork reports whether work waits for its time in a state, which may be nil.
-func hasWork(st *chain.State) bool {
+// hasScheduled reports whether work waits for its time in a state, which may be nil.
+func hasScheduled(st *chain.State) bool {
 	if st == nil {
 		return false
 	}
@@ -53,10 +53,10 @@ func hasWork(st *chain.State) bool {
 	return waits
 }
 
-// suspectDueWork has this node postpone the due work of a block that it cannot reproduce, if that work is still next
-// when it leads. Each block would have to begin with it. So work whose result depends on the machine would stop the
-// chain for good (PROTOCOL W3).
-func (e *Engine) suspectDueWork(b *block.Block) {
+// postponeScheduled has this node postpone the scheduled messages of a block that it cannot reproduce, if they are
+// still next when it leads. Each block would have to begin with it. So work whose result depends on the machine would
+// stop the chain for good (PROTOCOL W3).
+func (e *Engine) postponeScheduled(b *block.Block) {
 	timekeeper := chain.Timekeeper()
 	for _, raw := range b.Txs {
 		tx, err := e.cfg.Executor.Parse(raw)
@@ -64,17 +64,17 @@ func (e *Engine) suspectDueWork(b *block.Block) {
 		case err != nil, !tx.LeaderOnly():
 			return
 		case tx.Sender() == timekeeper:
-			e.suspects.add(tx.Hash(), "nodes got different results for a block with this work")
+			e.poison.add(tx.Hash(), "nodes got different results for a block with this work")
 		}
 	}
 }
 
-// logDueFailure logs due work that has failed or was postponed in a block of this leader.
+// logDueFailure logs a scheduled message that has failed or was postponed in a block of this leader.
 func (e *Engine) logDueFailure(work string, fault *chain.TxError) {
 	if time.Since(e.dueLogged) < logPanicEvery {
 		return
 	}
 	e.dueLogged = time.Now()
 	e.cfg.Logger.Warn().Str("work", work).Str("reason", fault.Message).Bytes("stack", fault.Stack).
-		Msg("due work of the application has failed: the events due.failed and due.postponed list all of it")
+		Msg("a scheduled message of the application has failed: the events due.failed and due.postponed list all of it")
 }

@@ -34,10 +34,10 @@ type Engine struct {
 
 	queuedFinal block.Height // the newest height that was handed to the finalizer; of the owner loop
 	refused     *mismatch    // the block that reproduce has just refused, nil if none; of the engine's goroutine
-	suspects    suspects
+	poison      poisonTxs
 	unexplained chan *mismatch
 	panicLogged time.Time // when a panic of the application was last logged; of the engine's goroutine
-	dueLogged   time.Time // the same for a failure of due work
+	dueLogged   time.Time // the same for a failure of scheduled messages
 
 	workWaits atomic.Bool // the state of the newest target has work that waits for its time
 
@@ -49,9 +49,9 @@ type Engine struct {
 
 	initiate atomic.Pointer[chain.Proposal] // see Initiate
 	grant    atomic.Pointer[block.Grant]    // see Rotate
-	// founded is Cluster.Founded in the term foundedAt; of the engine's goroutine
-	founded   uint64
-	foundedAt core.Term
+	// formed is Cluster.Formed in the term formedAt; of the engine's goroutine
+	formed   uint64
+	formedAt core.Term
 	// the tip that this node could not build on, see buildUpgrade; of the engine's goroutine
 	noCodeUntil block.Height
 	trial       chan struct{} // holds a value while a migration is tried, see TryMigrate
@@ -99,8 +99,8 @@ func New(cfg Config, r *Restored) *Engine {
 		fetches: make(chan struct{}, maxFetches), fetchLog: cfg.Logger.Sample(fetchLogSampler()),
 	}
 	if cfg.Supervisor != nil {
-		for _, tx := range cfg.Supervisor.Culprits() {
-			e.suspects.add(tx, "this node died or did not finish when it executed this transaction")
+		for _, tx := range cfg.Supervisor.Poison() {
+			e.poison.add(tx, "this node died or did not finish when it executed this transaction")
 		}
 	}
 	e.pool = newTxPool(cfg.Limits, growthNow{cfg.Growth})
@@ -239,7 +239,7 @@ func (e *Engine) Execute(b *block.Block) {
 func (e *Engine) BuildOn(tip replication.Ref, term core.Term) {
 	e.setTarget(&target{tip: tip, term: term})
 	st := e.states.get(tip.Hash)
-	e.workWaits.Store(hasWork(st))
+	e.workWaits.Store(hasScheduled(st))
 	if st != nil && st.SwitchFrom() != "" || e.grant.Load() != nil {
 		e.signal() // the leader makes the next block without a transaction of a client
 	}

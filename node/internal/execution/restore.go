@@ -178,7 +178,7 @@ func wrongProgram(ex *chain.Executor, st *chain.State, h block.Height, version s
 	}
 	return fmt.Errorf(
 		"%w: block %d has version %s, this program has only %s: install one that has %s too, or empty the directory, "+
-			"and the node comes back as a newcomer when the chain has switched", chain.ErrNoCode, h, version,
+			"and the node comes back as a new member when the chain has switched", chain.ErrNoCode, h, version,
 		strings.Join(ex.CodeVersions(), ", "), version)
 }
 
@@ -268,7 +268,7 @@ func adoptGenesis(cfg *Config) (*block.Block, *chain.State, error) {
 
 // ErrStateDamaged is returned when stored state cannot be read any more (PROTOCOL R25). RollBackState goes back to an
 // older one.
-var ErrStateDamaged = errors.New("stored state is damaged: the next start makes it anew")
+var ErrStateDamaged = errors.New("stored state is damaged: the next start rebuilds it")
 
 // RollBackState makes the newest intact state the current one, or genesis if all blocks are stored. Restore then
 // executes the blocks after it.
@@ -292,7 +292,7 @@ func RollBackState(store *blockstore.Store, log zerolog.Logger, cause error) err
 	if store.Base() > 1 {
 		return fmt.Errorf(
 			"no stored state is intact, and the blocks below %d are gone: this directory cannot be repaired, "+
-				"empty it, and the node comes back as a newcomer: %w", store.Base(),
+				"empty it, and the node comes back as a new member: %w", store.Base(),
 			errors.Join(ErrStateDamaged, cause))
 	}
 	log.Warn().AnErr("cause", cause).Msg("damaged state dropped: all blocks are executed again")

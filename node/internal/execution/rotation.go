@@ -17,19 +17,19 @@ func (e *Engine) Rotate(g block.Grant) {
 }
 
 // buildRotation builds the block of a rotation. done means that no other block may be built now: a cluster that a
-// recovery has founded begins with a rotation (PROTOCOL K5).
+// recovery has formed begins with a rotation (PROTOCOL K5).
 func (e *Engine) buildRotation(t target, parent *chain.State, nowMs int64) (done bool, err error) {
-	if e.foundedAt != t.term && e.cfg.Cluster != nil {
-		e.founded = e.cfg.Cluster.Founded()
-		e.foundedAt = t.term
+	if e.formedAt != t.term && e.cfg.Cluster != nil {
+		e.formed = e.cfg.Cluster.Formed()
+		e.formedAt = t.term
 	}
-	due := e.founded > parent.Signers().Newest().Founded
+	due := e.formed > parent.Signers().Newest().Formed
 	g := e.grant.Swap(nil)
 	if g == nil {
 		return due, nil
 	}
 	generation := e.states.currentGeneration()
-	tx, err := e.cfg.Executor.SignRotation(parent, *g, e.founded, e.cfg.Keys.Key(g.PublicKey))
+	tx, err := e.cfg.Executor.SignRotation(parent, *g, e.formed, e.cfg.Keys.Key(g.PublicKey))
 	if errors.Is(err, block.ErrBadRotation) { // a repeated request, or another rotation was first
 		return due, nil
 	}

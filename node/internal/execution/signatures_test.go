@@ -143,7 +143,9 @@ func TestWaysToASignature(t *testing.T) {
 // The members have pruned a block that is committed here. It is final, and is not served without its signature.
 func TestPrunedSignatureStopsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		u := waitUnsigned(t, func(u *unsigned) { u.Signatures().Connect(members{answer: consensus.SignatureList{Base: 2}}) })
+		u := waitUnsigned(t, func(u *unsigned) {
+			u.Signatures().Connect(members{answer: consensus.SignatureList{Base: 2}})
+		})
 		err := <-u.done
 		if _, served := u.final.Final(1); err != nil || u.final.Height() != 1 || !blockstore.IsDamage(served) {
 			t.Errorf("height %d, %v; the block is read with %v", u.final.Height(), err, served)

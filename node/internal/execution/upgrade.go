@@ -195,7 +195,7 @@ func (e *Engine) TryMigrate(ctx context.Context, on replication.Ref, version str
 		return peerapi.Trial{}, fmt.Errorf("the program has %s", strings.Join(e.cfg.Executor.CodeVersions(), ", "))
 	}
 	id := trialHash(version)
-	if e.suspects.find(id) != "" {
+	if e.poison.find(id) != "" {
 		return peerapi.Trial{}, errors.New(
 			"the program ended in an earlier trial of the migration: install a corrected one, or restart the " +
 				"service to try again")
@@ -234,7 +234,7 @@ func (e *Engine) TryMigrate(ctx context.Context, on replication.Ref, version str
 	}
 }
 
-// trialHash stands for the migration to a version in Supervisor.Culprits.
+// trialHash stands for the migration to a version in Supervisor.Poison.
 func trialHash(version string) block.Hash { return sha256.Sum256([]byte("baton/trial/" + version)) }
 
 func (e *Engine) tryMigrate(ctx context.Context, on replication.Ref, version string) (peerapi.Trial, error) {

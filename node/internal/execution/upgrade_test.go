@@ -216,7 +216,7 @@ func TestDeadlyMigrationIsNotTriedAgain(t *testing.T) {
 	if len(trying) != 2 || trying[0].IsZero() || !trying[1].IsZero() {
 		t.Fatalf("tried %v", trying)
 	}
-	s.culprits = [][32]byte{trying[0]}
+	s.poison = [][32]byte{trying[0]}
 	if _, err := w.engineWith(cfg, st, st).TryMigrate(t.Context(), on, "next"); err == nil ||
 		!strings.Contains(err.Error(), "ended in an earlier trial") {
 		t.Error(err)
@@ -228,10 +228,10 @@ func TestDeadlyMigrationIsNotTriedAgain(t *testing.T) {
 
 // supervisor records the trials of migrations.
 type supervisor struct {
-	tried    []block.Hash
-	culprits [][32]byte
+	tried  []block.Hash
+	poison [][32]byte
 }
 
-func (*supervisor) Executing([32]byte)     {}
-func (s *supervisor) Trying(h [32]byte)    { s.tried = append(s.tried, h) }
-func (s *supervisor) Culprits() [][32]byte { return s.culprits }
+func (*supervisor) Executing([32]byte)   {}
+func (s *supervisor) Trying(h [32]byte)  { s.tried = append(s.tried, h) }
+func (s *supervisor) Poison() [][32]byte { return s.poison }

@@ -141,7 +141,7 @@ func (r *Replica) makeParts() (err error) {
 		FreeBytes: uint64(cfg.Limits.FreeBytes),
 	}, nil)
 	others := (*processors)(r)
-	return b.Connect(f.chain.Final(), base.Head{
+	return b.Connect(f.chain.Final(), base.Role{
 		Node: r, Follower: f, Others: others, Blocks: f.source, States: f.source,
 		Health: (*examination)(r),
 	})

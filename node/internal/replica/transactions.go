@@ -18,9 +18,9 @@ func (r *Replica) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error)
 	return got.Receipt, got.Err
 }
 
-// SubmitAll implements server.Backend. It refuses the transactions that no processor would accept, and sends the others to
-// the processors. It tries other processors while some do not answer. Each gives the same answer, since the nonce lets
-// a transaction take effect only once.
+// SubmitAll implements server.Backend. It refuses the transactions that no processor would accept, and sends the others
+// to the processors. It tries other processors while some do not answer. Each gives the same answer, since the nonce
+// lets a transaction take effect only once.
 //
 // Different clients never share a request to a processor: a gap in the nonces of one would delay them all.
 func (r *Replica) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) []api.Outcome {

@@ -71,7 +71,7 @@ func NewAdmin(dataDir string, backend AdminBackend, log zerolog.Logger) *Admin {
 }
 
 // Start listens and serves in the background. ctx bounds only the call itself. It removes the socket of a dead process,
-// and returns [ErrInUse] if another process serves the socket.
+// and returns [admin.ErrInUse] if another process serves the socket.
 func (a *Admin) Start(ctx context.Context) error {
 	l, err := admin.Listen(ctx, a.dataDir)
 	if err != nil {

@@ -185,7 +185,8 @@ func TestAdminForeignFile(t *testing.T) {
 		t.Errorf("%q %v", data, err)
 	}
 	missing := filepath.Join(dir, "missing")
-	if err := server.NewAdmin(missing, newBackend(0), zerolog.Nop()).Start(t.Context()); !errors.Is(err, fs.ErrNotExist) {
+	if err := server.NewAdmin(missing, newBackend(0), zerolog.Nop()).Start(t.Context()); !errors.Is(err,
+		fs.ErrNotExist) {
 		t.Errorf("no directory: %v", err)
 	}
 	if _, err := admin.Dial(t.Context(), missing); !errors.Is(err, admin.ErrNoNode) {

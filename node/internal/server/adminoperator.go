@@ -14,10 +14,10 @@ type Operator interface {
 	// Inspect asks this node and all its peers about a topic. It returns within half a minute.
 	Inspect(ctx context.Context, topic api.Topic) []api.Inspection
 	// Pause stops the automatic changes of the members for a time; 0 resumes them. It may be called on any node, and
-	// returns when a majority has the change. An [*Error] names the reason of a refusal.
+	// returns when a majority has the change. An [*api.Error] names the reason of a refusal.
 	Pause(ctx context.Context, length time.Duration) (api.Paused, error)
-	// Bootstrap permits the first start of the chain. It may be called on any node. An [*Error] names the reason of a
-	// refusal.
+	// Bootstrap permits the first start of the chain. It may be called on any node. An [*api.Error] names the reason of
+	// a refusal.
 	Bootstrap(ctx context.Context) error
 }
 

@@ -33,7 +33,8 @@ func parseEventFilter(query url.Values) (*eventFilter, error) {
 	if text := query.Get("account"); text != "" {
 		account, err := chain.ParseAccount(text)
 		if err != nil {
-			return nil, api.Malformed("account: " + quote(text) + " is not a public key of 64 hex digits, or a 0x address")
+			return nil, api.Malformed(
+				"account: " + quote(text) + " is not a public key of 64 hex digits, or a 0x address")
 		}
 		f.account = account.String()
 	}

@@ -12,31 +12,32 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// Backend is the part of a node that the API uses. All methods are called concurrently. An [*Error] in the error chain
-// is sent to the client; any other error is logged and hidden.
+// Backend is the part of a node that the API uses. All methods are called concurrently. An [*api.Error] in the error
+// chain is sent to the client; any other error is logged and hidden.
 type Backend interface {
 	// SubmitAll forwards up to [api.MaxList] transactions to the leader, in their order, and returns an outcome for
 	// each. With [api.WaitFinal] it returns when all are final or rejected, also after leader changes, or when ctx
 	// ends. With [api.WaitAccepted] it only checks them and starts to forward them, which promises nothing durable.
 	//
-	// An [*Error] with [api.CodeNoLeader] or [api.CodeOverloaded] means that the transaction was never proposed. Any
-	// error that is no *Error means that the outcome is unknown.
+	// An [*api.Error] with [api.CodeNoLeader] or [api.CodeOverloaded] means that the transaction was never proposed.
+	// Any error that is no *Error means that the outcome is unknown.
 	SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) []api.Outcome
 	// Receipt returns the receipt of a final transaction, or false if this node has none.
 	Receipt(ctx context.Context, hash block.Hash) (api.Receipt, bool, error)
-	// Replay returns all that is needed to execute a final transaction again. An [*Error] explains a refusal.
+	// Replay returns all that is needed to execute a final transaction again. An [*api.Error] explains a refusal.
 	Replay(ctx context.Context, hash block.Hash) (api.Replay, error)
-	// Final returns the final block of height h. Height 0 is genesis, which is unsigned. It returns [ErrNotFound] for
-	// pruned blocks and above the newest final block.
+	// Final returns the final block of height h. Height 0 is genesis, which is unsigned. It returns [api.ErrNotFound]
+	// for pruned blocks and above the newest final block.
 	Final(ctx context.Context, h block.Height) (block.Final, error)
 	// Signers returns the processor keys of all final blocks.
 	Signers() block.Signers
 	// Latest returns the newest final height of this node.
 	Latest(ctx context.Context) block.Height
-	// ReadIndex returns a height that includes everything that was final on any node before the call, or [NoLeader].
+	// ReadIndex returns a height that includes everything that was final on any node before the call, or
+	// [api.NoLeader].
 	ReadIndex(ctx context.Context) (block.Height, error)
 	// Account returns an account, or nonce 0 without balances if the account does not exist. PublicKey may be empty.
-	// The read is linearizable unless local is true; it returns [NoLeader] if that is impossible now.
+	// The read is linearizable unless local is true; it returns [api.NoLeader] if that is impossible now.
 	Account(ctx context.Context, pub [32]byte, local bool) (api.Account, error)
 	// ProvenAccount is Account with a proof of the same state.
 	ProvenAccount(ctx context.Context, pub [32]byte, local bool) (api.Account, error)
@@ -46,10 +47,10 @@ type Backend interface {
 	// Events returns the events that the application emitted in a final block, nil if there are none.
 	Events(ctx context.Context, h block.Height) (*block.Events, error)
 	// QueryAt returns the JSON with which the application answers a query, and the height of the state that it has
-	// read. An [*Error] names the reason of a refusal.
+	// read. An [*api.Error] names the reason of a refusal.
 	QueryAt(ctx context.Context, path string, args url.Values, at api.ReadAt) ([]byte, block.Height, error)
 	// DryRun executes a transaction, which may be unsigned, on the state of a linearizable read, and keeps nothing. An
-	// [*Error] names the reason of a refusal.
+	// [*api.Error] names the reason of a refusal.
 	DryRun(ctx context.Context, tx *block.Tx) (api.DryRun, error)
 	// Describe returns the types of the application in the chain's present version.
 	Describe() chain.Description
@@ -84,37 +85,37 @@ type AdminBackend interface {
 	// Status is the same as [Backend.Status].
 	Status() api.Status
 	// LeaderTransfer transfers leadership to the voter to, or to the best voter if to is empty. It may be called on any
-	// node, and returns when another node leads. An [*Error] names the reason of a refusal.
+	// node, and returns when another node leads. An [*api.Error] names the reason of a refusal.
 	LeaderTransfer(ctx context.Context, to string) error
 	// MemberChange changes the membership. It may be called on any node, and returns when a majority has the change.
 	// The operation is [api.MemberAdd], [api.MemberReplace], [api.MemberRemove], [api.MemberPromote] or
 	// [api.MemberLeave]. A change that is already in effect is no error. A leader transfers leadership before it
-	// leaves. An [*Error] names the reason of a refusal.
+	// leaves. An [*api.Error] names the reason of a refusal.
 	MemberChange(ctx context.Context, req api.MemberRequest) error
 	// UpgradeStatus is the same as [Backend.UpgradeStatus].
 	UpgradeStatus(ctx context.Context) (api.Upgrade, error)
 	// ProposeUpgrade proposes a code version. The chain switches when all voters have it, or with force when a majority
 	// has it. CancelUpgrade removes the proposal. Both may be called on any node, and return when that is final. An
-	// [*Error] names the reason of a refusal.
+	// [*api.Error] names the reason of a refusal.
 	ProposeUpgrade(ctx context.Context, version string, force bool) error
 	CancelUpgrade(ctx context.Context) error
 	// RehearseUpgrade executes the newest blocks with another code version, and returns how the result differs. An
-	// [*Error] names the reason if that is not possible.
+	// [*api.Error] names the reason if that is not possible.
 	RehearseUpgrade(ctx context.Context, req api.RehearsalRequest) (api.Rehearsal, error)
 	// Signers is the same as [Backend.Signers].
 	Signers() block.Signers
 	// PrepareRotation makes a new processor key, and returns its grant: unsigned if it is for the root keys.
 	// RotateProcessor returns when the key of a grant has signed a final block. It needs all voters, or with force a
-	// majority. An [*Error] names the reason of a refusal.
+	// majority. An [*api.Error] names the reason of a refusal.
 	PrepareRotation(forRoot bool) (api.RotationRequest, error)
 	RotateProcessor(ctx context.Context, g block.Grant, force bool) error
 	// UseNodeKey restarts the node if it runs with another node key. It returns the key of this run.
 	UseNodeKey(wanted block.Key) (api.NodeKey, error)
 	// Reload reads the node's config again and applies the changes that need no restart. After an error nothing has
-	// changed; an [*Error] names the reason.
+	// changed; an [*api.Error] names the reason.
 	Reload(ctx context.Context, req api.ReloadRequest) (api.Reloaded, error)
 	// Export writes an archive of final blocks (see package archive), with the state if state is true. From 0 means the
-	// first stored block, to 0 the newest final one. It returns an [*Error] only before it writes anything. After a
+	// first stored block, to 0 the newest final one. It returns an [*api.Error] only before it writes anything. After a
 	// later error the archive is incomplete.
 	Export(ctx context.Context, w io.Writer, from, to block.Height, state bool) error
 }

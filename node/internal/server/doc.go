@@ -46,10 +46,10 @@
 //
 // # State and proofs
 //
-// GET /v1/state/{key} reads one entry of the state. {key} is the key in hex; node/chain/FORMAT.md lists the keys. An account's
-// key is 612f ("a/") followed by its public key. GET /v1/accounts/{pubkey} decodes the same entry. With ?proof=1 both
-// answers have a proof that can be verified offline: the nodes from the root to the key, and the signed header of the
-// block.
+// GET /v1/state/{key} reads one entry of the state. {key} is the key in hex; node/chain/FORMAT.md lists the keys. An
+// account's key is 612f ("a/") followed by its public key. GET /v1/accounts/{pubkey} decodes the same entry. With
+// ?proof=1 both answers have a proof that can be verified offline: the nodes from the root to the key, and the signed
+// header of the block.
 //
 // GET /v1/height answers a height that includes everything that was final on any node before the request. A node that
 // follows from outside of the cluster uses it for linearizable reads (package replica).

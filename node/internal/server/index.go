@@ -17,7 +17,7 @@ import (
 )
 
 // Index answers from an SQL database of the chain. *index.Index implements it. Unless local is true, an answer includes
-// everything that was final before the call. An [*Error] names the reason of a refusal.
+// everything that was final before the call. An [*api.Error] names the reason of a refusal.
 type Index interface {
 	// AccountHistory returns a page of the transactions of an account. q.Limit is above 0.
 	AccountHistory(ctx context.Context, account block.Key, q api.HistoryQuery, local bool) (api.AccountHistory, error)

@@ -213,7 +213,8 @@ func parseConsistency(query url.Values) (local bool, err error) {
 	case "local":
 		return true, nil
 	}
-	return false, api.Malformed("consistency: " + quote(query.Get("consistency")) + " is neither linearizable nor local")
+	return false, api.Malformed(
+		"consistency: " + quote(query.Get("consistency")) + " is neither linearizable nor local")
 }
 
 // parseSwitch parses a parameter that is 0 or 1. The default is 0.

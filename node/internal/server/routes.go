@@ -153,8 +153,9 @@ func (s *Server) routes(scrape http.Handler) []route {
 		},
 		answer: api.Deposit{},
 	}, {
-		method: get, path: "/v1/approver/statement", pool: s.reads, handle: s.withBridges(s.getStatement), answer: api.Statement{},
-		name: "getStatement", summary: "Returns an approver's signature of a block that it has executed.",
+		method: get, path: "/v1/approver/statement", pool: s.reads, handle: s.withBridges(s.getStatement),
+		answer: api.Statement{},
+		name:   "getStatement", summary: "Returns an approver's signature of a block that it has executed.",
 		params: []param{{name: "height", value: valueNumber, doc: "The default is the newest block."}},
 	}, {
 		method: get, path: "/v1/keys", pool: s.reads, handle: s.getKeys,

@@ -17,9 +17,9 @@ import (
 // maxHeldRejections bounds the rejections that wait until a takeover is acknowledged. The origins of the others ask.
 const maxHeldRejections = 65536
 
-// Lead empties the pool and accepts copies for term. Term 0 accepts none. Copies that came before were
-// for an earlier leadership: their origins send the transactions to the present leader (PROTOCOL T2). The owner loop
-// calls it.
+// Lead empties the pool and accepts forwarded transactions for term. Term 0 accepts none. Forwarded transactions that
+// came before were for an earlier leadership: their origins send the transactions to the present leader (PROTOCOL T2).
+// The owner loop calls it.
 func (t *Tracker) Lead(term core.Term) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -41,7 +41,7 @@ func (t *Tracker) TakeoverAcked() {
 	}
 }
 
-// Forward takes the copies in a message of another member, and returns a code for each.
+// Forward takes the forwarded transactions in a message of another member, and returns a code for each.
 func (t *Tracker) Forward(ctx context.Context, from string, s peerapi.Stamp, raw []*block.Tx) []byte {
 	// Other members learn of an election before the takeover is done.
 	t.cfg.View.Wait(ctx, func(v *replication.View) bool { return v.Leading || v.Role != core.RoleLeader })
@@ -56,9 +56,9 @@ func (t *Tracker) Forward(ctx context.Context, from string, s peerapi.Stamp, raw
 	return t.admit(from, s, txs)
 }
 
-// Held returns 1 for each transaction whose newest copy from a member is in the pool, otherwise 0.
+// Held returns 1 for each transaction whose newest forwarding from a member is in the pool, otherwise 0.
 func (t *Tracker) Held(from string, term core.Term, hashes []block.Hash) []byte {
-	t.mu.Lock() // between two messages, not while the copies of one enter the pool
+	t.mu.Lock() // between two messages, not while the forwarded transactions of one enter the pool
 	defer t.mu.Unlock()
 	held := make([]byte, len(hashes))
 	for i, h := range hashes {
@@ -69,8 +69,8 @@ func (t *Tracker) Held(from string, term core.Term, hashes []block.Hash) []byte 
 	return held
 }
 
-// admit takes the copies of one message into the pool, all or none, and returns a code for each. A transaction that did
-// not parse is nil.
+// admit takes the forwarded transactions of one message into the pool, all or none, and returns a code for each. A
+// transaction that did not parse is nil.
 func (t *Tracker) admit(from string, s peerapi.Stamp, txs []*chain.Tx) []byte {
 	codes := make([]byte, len(txs))
 	var tooFar, tooLarge []*chain.Tx
@@ -86,7 +86,7 @@ func (t *Tracker) admit(from string, s peerapi.Stamp, txs []*chain.Tx) []byte {
 		return slices.Repeat([]byte{code}, len(txs))
 	}
 	term, now := t.leads, t.cfg.Pool.Uptime()
-	c := execution.Copy{Node: from, Number: s.Number}
+	c := execution.Forwarding{Node: from, Number: s.Number}
 	for i, tx := range txs {
 		codes[i] = peerapi.ForwardOverloaded
 		if tx == nil {
@@ -117,14 +117,14 @@ func (t *Tracker) admit(from string, s peerapi.Stamp, txs []*chain.Tx) []byte {
 	return codes
 }
 
-// admits reports whether the present leadership may execute the copies in a message: they were made for it, and no
-// later message of their origin has replaced them (PROTOCOL T2). The caller holds the lock.
+// admits reports whether the present leadership may execute the forwarded transactions in a message: they were made for
+// it, and no later message of their origin has replaced them (PROTOCOL T2). The caller holds the lock.
 func (t *Tracker) admits(from string, s peerapi.Stamp) bool {
 	if t.leads == 0 || s.Term != t.leads {
 		return false
 	}
 	if from == t.cfg.ID {
-		return true // admit compares each copy with what is pending here
+		return true // admit compares each forwarded transaction with what is pending here
 	}
 	if m, ok := t.cfg.Election.Status().Cfg.Member(core.NodeID(from)); !ok || m.Inc != s.Inc {
 		return false
@@ -157,7 +157,7 @@ func (t *Tracker) Rejected(term core.Term, rejections []execution.Rejection) {
 	t.deliver(rejections)
 }
 
-// deliver sends each rejection to the origins of the copies.
+// deliver sends each rejection to the origins of the forwarded transactions.
 func (t *Tracker) deliver(rejections []execution.Rejection) {
 	for _, x := range rejections {
 		for _, c := range x.Copies {
@@ -179,9 +179,9 @@ type Window struct {
 	open   []uint64 // earlier messages that did not arrive and that the origin waited for when it sent the newest
 }
 
-// Admit reports whether the copies in a message may be taken. It returns true at most once for each message, and never
-// for one that the origin had given up when it sent another that was admitted. The caller has checked the term, and
-// that the incarnation is the one that the configuration has for the origin.
+// Admit reports whether the forwarded transactions in a message may be taken. It returns true at most once for each
+// message, and never for one that the origin had given up when it sent another that was admitted. The caller has
+// checked the term, and that the incarnation is the one that the configuration has for the origin.
 func (w *Window) Admit(m peerapi.Stamp) bool {
 	if m.Inc != w.inc {
 		*w = Window{inc: m.Inc}

@@ -25,10 +25,11 @@ const (
 	maxForwards = 2
 )
 
-// codeUnanswered stands for the code of a copy when no answer came: the copy may be in a block. Leaders never send it.
+// codeUnanswered stands for the code of a forwarded transaction when no answer came: it may be
+// in a block. Leaders never send it.
 const codeUnanswered = 0
 
-// forward is one message with copies of transactions to the leader of a term.
+// forward is one message with forwarded transactions to the leader of a term.
 type forward struct {
 	leader string
 	stamp  peerapi.Stamp
@@ -72,16 +73,16 @@ func (t *Tracker) sendQueued() {
 	}
 }
 
-// takesCopies reports whether copies can be sent to the leader now. This node takes its own only when its takeover is
-// done.
-func (t *Tracker) takesCopies(v *replication.View) bool {
+// canForward reports whether forwarded transactions can be sent to the leader now. This node takes its own only when
+// its takeover is done.
+func (t *Tracker) canForward(v *replication.View) bool {
 	return v.Leader != "" && (v.Leader != t.cfg.ID || v.Leading)
 }
 
 // nextForward removes a batch from the queue and makes the message for it. It returns nil if there is no batch, or no
 // room for a message.
 func (t *Tracker) nextForward(v *replication.View) *forward {
-	if !t.takesCopies(v) {
+	if !t.canForward(v) {
 		return nil
 	}
 	t.mu.Lock()
@@ -225,21 +226,21 @@ func (t *Tracker) onAnswer(f *forward, codes []byte) {
 	}
 }
 
-// retryLater marks p for a new copy in the next sweep, and brings that sweep forward. The caller holds the lock.
+// retryLater marks p for a new forwarding in the next sweep, and brings that sweep forward. The caller holds the lock.
 func (t *Tracker) retryLater(p *pending) {
 	p.term, t.retrySoon = 0, true
 	t.signal()
 }
 
-// question asks whether the leader still has the newest copy of a transaction.
+// question asks whether the leader still has the newest forwarding of a transaction.
 type question struct {
 	*pending
 	copy uint64 // the number of its message
 }
 
 // ask finds out which transactions the leader does not have any more although no answer came: its rejection may have
-// been lost, or it had no room. Another copy is made only of those. The network may delay a question for any time,
-// which it may not do with a copy.
+// been lost, or it had no room. Another forwarding is made only of those. The network may delay a question for any
+// time, which it may not do with a forwarded transaction.
 func (t *Tracker) ask(v *replication.View, silent []question) {
 	for batch := range slices.Chunk(silent, maxForwardTxs) {
 		hashes := make([]block.Hash, len(batch))

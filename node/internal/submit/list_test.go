@@ -47,7 +47,7 @@ func TestListTravelsInOneMessage(t *testing.T) {
 	for _, want := range []int{2, api.MaxList, 3 + 4} {
 		f := b.nextForward(v)
 		if len(f.batch) != want {
-			t.Fatalf("a message of %d copies, want %d", len(f.batch), want)
+			t.Fatalf("a message of %d forwarded transactions, want %d", len(f.batch), want)
 		}
 		for _, p := range f.batch {
 			if p.tx.Nonce() != nonce {
@@ -85,7 +85,8 @@ func (b *bench) startList(n uint64) (hashes []block.Hash) {
 	return hashes
 }
 
-// A leader keeps only a few transactions that arrive before an earlier nonce. So new copies keep the order of a list.
+// A leader keeps only a few transactions that arrive before an earlier nonce. So new forwardings keep the order of a
+// list.
 func TestListIsSentAgainInItsOrder(t *testing.T) {
 	for name, c := range map[string]struct {
 		code  byte // the answer to the first message
@@ -106,7 +107,7 @@ func TestListIsSentAgainInItsOrder(t *testing.T) {
 			}
 			b.pass(sweepEvery)
 			if !slices.Equal(b.next(c.leads, false).hashes, want) {
-				t.Error("the copies have another order than the list")
+				t.Error("the forwarded transactions have another order than the list")
 			}
 		})
 	}
@@ -125,7 +126,7 @@ func TestRestOfListTravelsInOneMessage(t *testing.T) {
 	b.LeaderChanged(v)
 	for _, want := range []int{2, api.MaxList - 1} {
 		if f := b.nextForward(v); len(f.batch) != want {
-			t.Fatalf("a message of %d copies, want %d", len(f.batch), want)
+			t.Fatalf("a message of %d forwarded transactions, want %d", len(f.batch), want)
 		}
 	}
 }
@@ -159,7 +160,7 @@ func TestCopiesGoToThePresentLeader(t *testing.T) {
 	b.LeaderChanged(present)
 	if f := b.nextForward(old); f != nil {
 		b.wg.Done()
-		t.Fatal("copies go to the replaced leader")
+		t.Fatal("forwarded transactions go to the replaced leader")
 	}
 	ctx, cancel := b.untilReplaced("node2")
 	defer cancel()

@@ -20,7 +20,7 @@ import (
 //
 //	queued -> forwarding -> held -> in a final block: answered
 //	   ^          |          | \--> rejection -> its block is final: answered
-//	   +----------+----------+----------+   another leader, a lost copy, or a rejection on a lost block
+//	   +----------+----------+----------+   another leader, a lost forwarding, or a rejection on a lost block
 //
 // proposed is independent of these steps, and is never reset.
 type pending struct {
@@ -31,17 +31,18 @@ type pending struct {
 	serial   uint64 // position in the order of submission
 	rest     int    // number of the transactions behind this one in its list
 
-	// The newest copy went to the leader of this term, in the message with this number. Zero: send a new copy, and
-	// ignore rejections of older copies.
+	// The newest forwarding went to the leader of this term, in the message with this number. Zero: send a new
+	// forwarding, and ignore rejections of older forwardings.
 	term       core.Term
 	number     uint64
 	queued     bool          // in Tracker.queue
 	forwarding bool          // the message was neither answered nor given up
-	held       bool          // the leader has taken the newest copy into its pool
-	confirmed  time.Duration // uptime when the leader last answered for the newest copy
-	proposed   bool          // some leader may have put a copy into a block
+	held       bool          // the leader has taken the newest forwarding into its pool
+	confirmed  time.Duration // uptime when the leader last answered for the newest forwarding
+	proposed   bool          // some leader may have put a forwarded transaction into a block
 
-	// rejection is a leader's rejection of the newest copy. It counts once the block that it was decided on is final.
+	// rejection is a leader's rejection of the newest forwarding. It counts once the block that it was decided on is
+	// final.
 	rejection   *peerapi.Rejection
 	repeatUntil time.Duration // uptime at which the repeats end, see mayRepeat; 0 before the first one
 
@@ -349,7 +350,8 @@ func (t *Tracker) finish(p *pending, r api.Receipt, err error) {
 		delete(t.nonces, nonce)
 	}
 	if p.forwarding {
-		// The client may submit the same bytes again at once. The message with this copy must not count after that.
+		// The client may submit the same bytes again at once. The message with this forwarding must not count after
+		// that.
 		t.sender.Done(p.number)
 	}
 	t.bytes -= int64(p.tx.Size())

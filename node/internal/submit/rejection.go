@@ -10,8 +10,9 @@ import (
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 )
 
-// ReceiveRejection records a leader's rejection of a copy. The client is answered once the block that it was decided on
-// is final. It counts only for the newest copy: then no other copy is left, or none can ever be executed (PROTOCOL T3).
+// ReceiveRejection records a leader's rejection of a forwarded transaction. The client is answered once the block that
+// it was decided on is final. It counts only for the newest forwarding: then no other forwarding is left, or none can
+// ever be executed (PROTOCOL T3).
 func (t *Tracker) ReceiveRejection(r peerapi.Rejection) {
 	t.mu.Lock()
 	p := t.pending[r.Hash]
@@ -59,7 +60,7 @@ func (t *Tracker) settle(r *peerapi.Rejection) {
 	case included:
 		t.finish(p, receipt, nil)
 	case overtook && p.mayRepeat(t.cfg.Pool.Uptime()):
-		t.discardRejection(p) // not resubmit: the leader would reject an immediate copy again
+		t.discardRejection(p) // not resubmit: the leader would reject an immediate forwarding again
 	case hash == r.DecidedOn.Hash && r.Err.Kind == chain.BadNonce && base > p.unusedAt+1:
 		// The transaction itself may have used the nonce, in a block that is not here. Other members are asked, once.
 		delete(t.rejected, r.Hash)
@@ -78,9 +79,9 @@ type accountNonce struct {
 	nonce   uint64
 }
 
-// overtook reports whether r rejects a copy only because it reached the leader before earlier ones. Then the client has
-// left no gap: the missing nonces have been used since, or the first and the last of them are pending here. Messages
-// overtake each other, and a copy that is sent again follows later ones.
+// overtook reports whether r rejects a forwarded transaction only because it reached the leader before earlier ones.
+// Then the client has left no gap: the missing nonces have been used since, or the first and the last of them are
+// pending here. Messages overtake each other, and a forwarded transaction that is sent again follows later ones.
 func (t *Tracker) overtook(r *peerapi.Rejection) bool {
 	t.mu.Lock()
 	p := t.pending[r.Hash]
@@ -104,8 +105,9 @@ func (t *Tracker) overtook(r *peerapi.Rejection) bool {
 	}
 }
 
-// repeatFor is how long a copy that overtook others is sent again. It leaves time to resend the earlier ones if they
-// were lost. Without a limit, a client could keep a failing nonce pending and have all later ones resent many times.
+// repeatFor is how long a forwarded transaction that overtook others is sent again. It leaves time to resend the
+// earlier ones if they were lost. Without a limit, a client could keep a failing nonce pending and have all later ones
+// resent many times.
 const repeatFor = forwardTimeout + defaultAskAfter
 
 // mayRepeat reports whether p may be sent again. The first call starts the period of repeatFor. The caller holds the
@@ -123,8 +125,8 @@ func (t *Tracker) resubmit(p *pending) {
 	t.enqueue(p)
 }
 
-// discardRejection forgets the newest copy and its rejection, so the next sweep queues a new copy. The caller holds the
-// lock.
+// discardRejection forgets the newest forwarding and its rejection, so the next sweep queues a new forwarding. The
+// caller holds the lock.
 func (t *Tracker) discardRejection(p *pending) {
 	p.rejection = nil
 	p.term = 0

@@ -8,15 +8,15 @@ import (
 	"github.com/baton-ha/baton/node/api"
 )
 
-// Without the rules a client is answered for an old copy, while the leader has a newer one in its pool.
-func TestRejectionOfAnOldCopy_Negative(t *testing.T) {
+// Without the rules a client is answered for an old forwarding, while the leader has a newer one in its pool.
+func TestRejectionOfAnOldCopy_Mutation(t *testing.T) {
 	b := newBench(t)
 	b.Break(FaultAnyCopy)
 	b.want(rejectedOldCopy(b), api.CodeRejected)
 }
 
-// Without them a leader takes a copy that its origin has given up.
-func TestMessageThatWasGivenUp_Negative(t *testing.T) {
+// Without them a leader takes a forwarded transaction that its origin has given up.
+func TestMessageThatWasGivenUp_Mutation(t *testing.T) {
 	b := newBench(t)
 	b.Break(FaultAnyCopy)
 	if !copiesAfterGivingUp(b) {
@@ -24,7 +24,7 @@ func TestMessageThatWasGivenUp_Negative(t *testing.T) {
 	}
 }
 
-func TestReceiptOfAnOldVersion_Negative(t *testing.T) {
+func TestReceiptOfAnOldVersion_Mutation(t *testing.T) {
 	b := newBench(t)
 	b.Break(FaultOldVersion)
 	if _, err := b.submitOne(executeOldVersion(b)); err == nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// rejectedOldCopy has a leader reject a copy of a transaction after the origin has made a newer one, and returns the
+// rejectedOldCopy has a leader reject a forwarded transaction after the origin has made a newer one, and returns the
 // transaction.
 func rejectedOldCopy(b *bench) *pending {
 	b.lead("node2", 1)
@@ -30,7 +30,8 @@ func rejectedOldCopy(b *bench) *pending {
 	return p
 }
 
-// answerQuestion has the leader say that it does not have the copy any more. Without the rules it is not asked.
+// answerQuestion has the leader say that it does not have the forwarded transaction any more. Without the rules it is
+// not asked.
 func (b *bench) answerQuestion() {
 	b.Tracker.mu.Lock()
 	asking := b.asking
@@ -40,7 +41,7 @@ func (b *bench) answerQuestion() {
 	}
 }
 
-// A rejection answers the client only if it names the newest copy (T3, I18).
+// A rejection answers the client only if it names the newest forwarding (T3, I18).
 func TestRejectionOfAnOldCopy(t *testing.T) {
 	b := newBench(t)
 	p := rejectedOldCopy(b)
@@ -50,7 +51,7 @@ func TestRejectionOfAnOldCopy(t *testing.T) {
 }
 
 // copiesAfterGivingUp sends a leader a message that its origin has given up, after a later one. It reports whether the
-// copies in the old message are taken.
+// forwarded transactions in the old message are taken.
 func copiesAfterGivingUp(b *bench) bool {
 	b.lead("node1", 1)
 	origin := NewSender(core.Inc{2}, 1)
@@ -66,11 +67,11 @@ func copiesAfterGivingUp(b *bench) bool {
 // A leader takes no message that the origin had given up when it sent another one (T2).
 func TestMessageThatWasGivenUp(t *testing.T) {
 	if copiesAfterGivingUp(newBench(t)) {
-		t.Error("its copies are in the pool")
+		t.Error("its forwarded transactions are in the pool")
 	}
 }
 
-// A leader takes copies for its own leadership only, and from members only (T2).
+// A leader takes forwarded transactions for its own leadership only, and from members only (T2).
 func TestCopiesOfOthers(t *testing.T) {
 	b := newBench(t)
 	b.lead("node1", 2)
@@ -104,7 +105,7 @@ func TestRejectionWaitsForTheTakeover(t *testing.T) {
 	b.Lead(1) // no majority yet
 	x := execution.Rejection{
 		Tx: p.tx.Hash(), Err: chain.TxError{Kind: chain.Rejected, Message: "no"}, DecidedOn: b.rejection(p).DecidedOn,
-		Copies: []execution.Copy{{Node: "node1", Number: p.number}, {Node: "node2", Number: 5}},
+		Copies: []execution.Forwarding{{Node: "node1", Number: p.number}, {Node: "node2", Number: 5}},
 	}
 	b.Rejected(1, []execution.Rejection{x})
 	b.wantOpen(p)
@@ -114,7 +115,7 @@ func TestRejectionWaitsForTheTakeover(t *testing.T) {
 		t.Errorf("sent to node2: %+v", b.sent)
 	}
 	other := b.submit(1, 0)
-	x.Tx, x.Copies = other.tx.Hash(), []execution.Copy{{Node: "node1", Number: other.number}}
+	x.Tx, x.Copies = other.tx.Hash(), []execution.Forwarding{{Node: "node1", Number: other.number}}
 	b.Rejected(0, []execution.Rejection{x})
 	b.wantOpen(other) // decided by an earlier leadership
 }
@@ -148,8 +149,8 @@ func TestRejectionOnALostBlock(t *testing.T) {
 	b.wantOpen(p)
 }
 
-// A client that is answered while a copy is on its way may submit the same bytes again and be rejected. The message
-// with the old copy does not count any more then.
+// A client that is answered while a forwarded transaction is on its way may submit the same bytes again and be
+// rejected. The message with the old forwarding does not count any more then.
 func TestMessageOfAnAnsweredTransaction(t *testing.T) {
 	b := newBench(t)
 	b.lead("node2", 2)
@@ -281,7 +282,7 @@ func TestRejectionOfACopyThatOvertook(t *testing.T) {
 			b.wantOpen(p)
 			b.pass(sweepEvery)
 			if copies := b.pool[p.tx.Hash()]; len(copies) != 2 {
-				t.Errorf("the leader got the copies %v", copies)
+				t.Errorf("the leader got the forwarded transactions %v", copies)
 			}
 			for nonce := c.final; nonce <= 3; nonce++ {
 				b.finalize(b.raw(0, nonce))

@@ -52,10 +52,10 @@ type Config struct {
 type Pool interface {
 	Uptime() time.Duration
 	Lead(term core.Term)
-	Add(tx *chain.Tx, c execution.Copy, now time.Duration) error
+	Add(tx *chain.Tx, c execution.Forwarding, now time.Duration) error
 	Holds(node string, term core.Term, tx block.Hash) bool
-	RejectNonce(tx *chain.Tx, term core.Term, c execution.Copy)
-	RejectSize(tx *chain.Tx, term core.Term, c execution.Copy)
+	RejectNonce(tx *chain.Tx, term core.Term, c execution.Forwarding)
+	RejectSize(tx *chain.Tx, term core.Term, c execution.Forwarding)
 }
 
 // Chain is the final chain, see [execution.FinalChain].
@@ -84,7 +84,8 @@ type Peers interface {
 }
 
 // Tracker follows the transactions of this node's clients until they are final or impossible. While this node leads, it
-// also takes the copies that other members send. Make one with New. Its methods are safe for concurrent use.
+// also takes the forwarded transactions that other members send. Make one with New. Its methods are safe for concurrent
+// use.
 type Tracker struct {
 	cfg    Config
 	wake   chan struct{}
@@ -111,7 +112,7 @@ type Tracker struct {
 	session   session
 	term      core.Term // of the session's leader
 
-	leads          core.Term             // the leadership whose copies are taken, 0 for none
+	leads          core.Term             // the leadership whose forwarded transactions are taken, 0 for none
 	acked          bool                  // a majority has acknowledged its takeover
 	heldRejections []execution.Rejection // sent when acked is set
 	windows        map[string]*Window    // by origin
@@ -254,7 +255,7 @@ func (t *Tracker) LeaderChanged(v *replication.View) {
 	}
 	if t.session.leader != v.Leader {
 		if t.session.end != nil {
-			t.session.end() // the copies in unanswered requests go to the new leader
+			t.session.end() // the forwarded transactions in unanswered requests go to the new leader
 		}
 		t.session, t.retry = session{leader: v.Leader}, retryAfter
 		t.session.ctx, t.session.end = context.WithCancel(t.ctx)

@@ -31,11 +31,11 @@ func (a *approver) step(ctx context.Context, b *ledger.Bridge, st *ledger.State)
 	if err := a.chain.CheckExecuted(st.Height()); err != nil {
 		return pause{}, fmt.Errorf("nothing is approved: %w", err)
 	}
-	sets := st.BridgeSets(b)
+	sets := st.Sets(b)
 	if err := a.voter.check("approver", sets.Approvers); err != nil {
 		return pause{}, err
 	}
-	if v := st.BridgeVersion(); v != a.version || b.Contract != a.contract || b.Resolutions != a.resolutions ||
+	if v := st.KeysVersion(); v != a.version || b.Contract != a.contract || b.Resolutions != a.resolutions ||
 		a.skipped && !b.Stopped() {
 		a.version = v
 		a.contract = b.Contract
@@ -86,7 +86,7 @@ func (a *approver) step(ctx context.Context, b *ledger.Bridge, st *ledger.State)
 }
 
 // missing reports whether a withdrawal needs this approver's signature.
-func (a *approver) missing(w *ledger.Withdrawal, sets *ledger.BridgeSets) bool {
+func (a *approver) missing(w *ledger.Withdrawal, sets *ledger.Sets) bool {
 	return !slices.ContainsFunc(w.Approvals, func(x ledger.Approval) bool {
 		return x.Approver == a.voter.Key.Address()
 	}) && !approved(w, sets)
@@ -96,7 +96,7 @@ func (a *approver) missing(w *ledger.Withdrawal, sets *ledger.BridgeSets) bool {
 func frozen(b *ledger.Bridge, w *ledger.Withdrawal) bool { return b.Stopped() && !w.Void }
 
 // approved reports whether a quorum of the current approvers has signed a withdrawal.
-func approved(w *ledger.Withdrawal, sets *ledger.BridgeSets) bool {
+func approved(w *ledger.Withdrawal, sets *ledger.Sets) bool {
 	return sets.Approvals(w) >= sets.ApproverQuorum
 }
 
@@ -104,7 +104,9 @@ func approved(w *ledger.Withdrawal, sets *ledger.BridgeSets) bool {
 // meanwhile, or by approvers that a rotation has replaced. Otherwise the chain has lost blocks and uses the number
 // again: unpaid returns [ErrDiverged]. That is judged on a state that includes everything before the question, because
 // this node may be behind.
-func (a *approver) unpaid(ctx context.Context, b *ledger.Bridge, list []ledger.Withdrawal) ([]ledger.Withdrawal, error) {
+func (a *approver) unpaid(
+	ctx context.Context, b *ledger.Bridge, list []ledger.Withdrawal,
+) ([]ledger.Withdrawal, error) {
 	ids := make([]uint64, len(list))
 	for i := range list {
 		ids[i] = list[i].ID
@@ -128,10 +130,10 @@ func (a *approver) unpaid(ctx context.Context, b *ledger.Bridge, list []ledger.W
 	if err != nil {
 		return nil, err
 	}
-	sets := now.BridgeSets(current)
+	sets := now.Sets(current)
 	// Once the chain has executed the contract's event of the newest keys, it has closed all payments that earlier
 	// approvers have signed.
-	earlierKeys := current.Version != now.BridgeVersion()
+	earlierKeys := current.Version != now.KeysVersion()
 	for _, id := range ids {
 		if !paid[id] || earlierKeys {
 			continue

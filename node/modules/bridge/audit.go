@@ -38,9 +38,9 @@ type Audit struct {
 // Divergence has the events after the newest one that both chains have.
 type Divergence struct {
 	Common uint64 `json:"common"`
-	// OnChain has at most the first [chain.MaxUndoneEvents]. The sums of an audit know only of those.
-	OnChain    []*ledger.BridgeRecord `json:"on_chain"`
-	OnContract []ledger.BridgeEvent   `json:"on_contract"`
+	// OnChain has at most the first [ledger.MaxUndoneEvents]. The sums of an audit know only of those.
+	OnChain    []*ledger.Record `json:"on_chain"`
+	OnContract []ledger.Event   `json:"on_contract"`
 }
 
 // AuditedAsset has the sums of one asset, decimal.
@@ -86,7 +86,7 @@ func NewAudit(ctx context.Context, node AuditedNode, name string, contract *evm.
 }
 
 // Resolution returns the vote that ends the divergence, or books a loss if there is none. Of more than
-// [chain.MaxUndoneEvents] events it undoes the newest ones.
+// [ledger.MaxUndoneEvents] events it undoes the newest ones.
 func (a *Audit) Resolution(lossAccount chain.PublicKey, holders []chain.PublicKey) ledger.ResolveMessage {
 	b := &a.count.Bridge
 	m := ledger.ResolveMessage{
@@ -104,7 +104,7 @@ type auditor struct {
 	node     AuditedNode
 	contract *evm.Client
 	bridge   *api.Bridge
-	assets   ledger.BridgeConfig // only the contracts, and the names and tokens of the assets
+	assets   ledger.Config // only the contracts, and the names and tokens of the assets
 	sums     map[ethsig.Address]*tokenSums
 }
 
@@ -139,7 +139,7 @@ func (x *auditor) run(ctx context.Context, name string) (*Audit, error) {
 		if tokens[i], err = ethsig.ParseAddress(b.Assets[i].Token); err != nil {
 			return nil, fmt.Errorf("asset %s: %w", b.Assets[i].Asset, err)
 		}
-		x.assets.Assets = append(x.assets.Assets, ledger.BridgeAsset{Asset: b.Assets[i].Asset, Token: tokens[i]})
+		x.assets.Assets = append(x.assets.Assets, ledger.Asset{Asset: b.Assets[i].Asset, Token: tokens[i]})
 	}
 	if err := x.readContracts(); err != nil {
 		return nil, fmt.Errorf("the node's answer: %w", err)
@@ -191,12 +191,12 @@ func (x *auditor) readContracts() error {
 		from, err1 := ethsig.ParseAddress(m.From)
 		to, err2 := ethsig.ParseAddress(m.To)
 		err = errors.Join(err, err1, err2)
-		x.assets.Moves = append(x.assets.Moves, ledger.BridgeMove{Version: m.Version, From: from, To: to})
+		x.assets.Moves = append(x.assets.Moves, ledger.Move{Version: m.Version, From: from, To: to})
 	}
 	return err
 }
 
-func (x *auditor) record(ctx context.Context, id uint64) (*ledger.BridgeRecord, error) {
+func (x *auditor) record(ctx context.Context, id uint64) (*ledger.Record, error) {
 	r, err := x.chainRecord(ctx, id)
 	if errors.Is(err, chain.ErrBadState) { // undone meanwhile
 		err = errors.Join(errChanged, err)
@@ -205,7 +205,7 @@ func (x *auditor) record(ctx context.Context, id uint64) (*ledger.BridgeRecord, 
 }
 
 // newestCommon returns the newest event that both chains have in the same external block, nil if there is none.
-func (x *auditor) newestCommon(ctx context.Context) (common *ledger.BridgeRecord, err error) {
+func (x *auditor) newestCommon(ctx context.Context) (common *ledger.Record, err error) {
 	same, differs := uint64(0), x.bridge.Events+1
 	for id := x.bridge.Events; id > same; id = (same + differs) / 2 {
 		r, err := x.record(ctx, id)
@@ -271,8 +271,8 @@ type position struct {
 }
 
 // advance returns the events up to those of held, and verifies that they lead to its history.
-func (p *position) advance(ctx context.Context, c *evm.Client, held *evm.Holdings) ([]ledger.BridgeEvent, error) {
-	var all []ledger.BridgeEvent
+func (p *position) advance(ctx context.Context, c *evm.Client, held *evm.Holdings) ([]ledger.Event, error) {
+	var all []ledger.Event
 	for p.id < held.Events {
 		events, err := c.Events(ctx, p.id, p.at, int(min(batch, held.Events-p.id)))
 		if err != nil {
@@ -297,7 +297,7 @@ func (p *position) advance(ctx context.Context, c *evm.Client, held *evm.Holding
 func (x *auditor) sumEvents(ctx context.Context, d *Divergence) error {
 	own := slices.Clone(d.OnChain)
 	for _, e := range d.OnContract {
-		i := slices.IndexFunc(own, func(r *ledger.BridgeRecord) bool {
+		i := slices.IndexFunc(own, func(r *ledger.Record) bool {
 			o := &r.Event
 			return o.Kind == e.Kind && o.Account == e.Account && o.Token == e.Token && o.Amount == e.Amount &&
 				o.Withdrawal == e.Withdrawal && o.Paid == e.Paid
@@ -305,10 +305,10 @@ func (x *auditor) sumEvents(ctx context.Context, d *Divergence) error {
 		switch {
 		case i >= 0:
 			own = slices.Delete(own, i, i+1)
-		case e.Kind == ledger.EventDeposit:
+		case e.Kind == ledger.KindDeposit:
 			sum := &x.sumsOf(e.Token).deposited
 			sum.Add(sum, e.Amount.Big())
-		case e.Kind == ledger.EventDone && e.Paid:
+		case e.Kind == ledger.KindDone && e.Paid:
 			if err := x.addPaid(ctx, e.Withdrawal); err != nil {
 				return err
 			}
@@ -348,10 +348,10 @@ func (x *auditor) addPaid(ctx context.Context, id uint64) error {
 }
 
 // chainRecord returns an event that the chain has executed. It returns [chain.ErrBadState] if the chain has not.
-func (x *auditor) chainRecord(ctx context.Context, id uint64) (*ledger.BridgeRecord, error) {
-	e, err := x.node.UnprovenState(ctx, ledger.BridgeRecordKey(x.bridge.Name, id))
+func (x *auditor) chainRecord(ctx context.Context, id uint64) (*ledger.Record, error) {
+	e, err := x.node.UnprovenState(ctx, ledger.RecordKey(x.bridge.Name, id))
 	if err != nil {
 		return nil, err
 	}
-	return ledger.DecodeBridgeRecord(id, e.Value)
+	return ledger.DecodeRecord(id, e.Value)
 }

@@ -24,17 +24,17 @@ func (w *world) followState() {
 }
 
 // change has the processor and the listeners vote for a change with the present keys.
-func (w *world) change(c *ledger.BridgeChange) error {
+func (w *world) change(c *ledger.Change) error {
 	w.Helper()
 	bridges, err := w.st.Bridges()
 	w.check(err)
 	for _, k := range slices.Concat(w.listeners[:quorum], []*ethsig.PrivateKey{w.processor}) {
 		m := ledger.RotateMessage{
-			Version: w.st.BridgeVersion() + 1, Processor: w.genesis.Processor.Bridge, Listeners: w.genesis.Listeners,
+			Version: w.st.KeysVersion() + 1, Processor: w.genesis.Processor.Bridge, Listeners: w.genesis.Listeners,
 			Approvers: w.genesis.Approvers, Change: c,
 		}
 		for i := range bridges {
-			digest := m.Digest(testChain, &bridges[i].BridgeConfig)
+			digest := m.Digest(testChain, &bridges[i].Config)
 			m.Signatures = append(m.Signatures,
 				ledger.RotateSignature{Bridge: bridges[i].Name, Signature: k.Sign(digest)})
 		}
@@ -45,7 +45,7 @@ func (w *world) change(c *ledger.BridgeChange) error {
 	return nil
 }
 
-func (w *world) deployFrom(origin contract.Origin, sets ledger.BridgeSets) (d evm.Deployment) {
+func (w *world) deployFrom(origin contract.Origin, sets ledger.Sets) (d evm.Deployment) {
 	w.Helper()
 	var err error
 	w.mining(func() { d, err = w.client(devchain.Key(0)).DeployFrom(w.Context(), origin, sets) })
@@ -57,9 +57,9 @@ func (w *world) deployFrom(origin contract.Origin, sets ledger.BridgeSets) (d ev
 func (w *world) orderMove() ethsig.Address {
 	w.Helper()
 	w.followState()
-	sets := w.st.BridgeSets(w.bridge())
+	sets := w.st.Sets(w.bridge())
 	heir := w.deployFrom(contract.Origin{Predecessor: w.bridge().Contract}, sets).Contract
-	w.check(w.change(&ledger.BridgeChange{Bridge: testBridge, Contract: heir}))
+	w.check(w.change(&ledger.Change{Bridge: testBridge, Contract: heir}))
 	return heir
 }
 
@@ -78,9 +78,9 @@ func TestMove(t *testing.T) {
 	second := w.orderMove()
 	w.depositFor(0, w.user, 5)
 	w.check(w.change(nil))
-	sets := w.st.BridgeSets(w.bridge())
+	sets := w.st.Sets(w.bridge())
 	third := w.deployFrom(contract.Origin{Predecessor: second}, sets).Contract
-	w.check(w.change(&ledger.BridgeChange{Bridge: testBridge, Contract: third}))
+	w.check(w.change(&ledger.Change{Bridge: testBridge, Contract: third}))
 	for range 8 {
 		_ = w.step(w.role("submitter", devchain.Key(3))) // a closed contract refuses it
 		w.mine()
@@ -111,7 +111,7 @@ func (w *world) inventMove(thief *ethsig.PrivateKey) (heir ethsig.Address) {
 	w.settle(w.approvers...)
 	heir = w.orderMove()
 	w.inventFor(thief, 90)
-	w.lie(ledger.BridgeEvent{Kind: ledger.EventConfigured, Version: 2})
+	w.lie(ledger.Event{Kind: ledger.KindConfigured, Version: 2})
 	w.must(thief, ethWithdrawal(thief, 90))
 	return heir
 }
@@ -138,7 +138,7 @@ func TestAddBridgeAndToken(t *testing.T) {
 	w := newWorld(t)
 	w.settle(w.approvers...)
 	w.followState()
-	sets := w.st.BridgeSets(w.bridge())
+	sets := w.st.Sets(w.bridge())
 	sets.Tokens = sets.Tokens[:1]
 	d := w.deployFrom(contract.Origin{Version: 2}, sets)
 	c := w.clientOf(d.Contract, devchain.Key(0))
@@ -148,14 +148,14 @@ func TestAddBridgeAndToken(t *testing.T) {
 	if _, err := c.CheckDeployment(t.Context(), d.Tx, contract.Origin{Version: 3}, sets); err == nil {
 		t.Error("another deployment is accepted")
 	}
-	base := ledger.BridgeConfig{
+	base := ledger.Config{
 		Name: "base", ChainID: devchain.ChainID, Contract: d.Contract, Start: d.Block, PayGas: 300_000,
-		FeeAccount: chain.PublicKey{5}, Assets: []ledger.BridgeAsset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}},
+		FeeAccount: chain.PublicKey{5}, Assets: []ledger.Asset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}},
 	}
-	token := []ledger.BridgeAsset{{Asset: "USD", Token: devchain.Token, MinWithdraw: chain.NewAmount(1)}}
-	w.check(w.change(&ledger.BridgeChange{New: base}))
-	w.check(w.change(&ledger.BridgeChange{Bridge: "base", Assets: token}))
-	for want, bad := range map[string]*ledger.BridgeChange{
+	token := []ledger.Asset{{Asset: "USD", Token: devchain.Token, MinWithdraw: chain.NewAmount(1)}}
+	w.check(w.change(&ledger.Change{New: base}))
+	w.check(w.change(&ledger.Change{Bridge: "base", Assets: token}))
+	for want, bad := range map[string]*ledger.Change{
 		"used already":  {Bridge: testBridge, Contract: d.Contract},
 		"appears twice": {Bridge: testBridge, Assets: token},
 		"want either":   {Bridge: testBridge}, "no bridge": {Bridge: "none", Assets: token},
@@ -203,11 +203,11 @@ func (w *world) passDelay() {
 // chain has made a second one before the contract has got it.
 func TestChangeLimitAndDelay(t *testing.T) {
 	w := newLimitedWorld(t)
-	limit := func(asset string, n uint64) *ledger.BridgeChange {
-		limits := []ledger.BridgeLimit{{Asset: asset, Limit: chain.NewAmount(n)}}
-		return &ledger.BridgeChange{Bridge: testBridge, Limits: limits}
+	limit := func(asset string, n uint64) *ledger.Change {
+		limits := []ledger.Limit{{Asset: asset, Limit: chain.NewAmount(n)}}
+		return &ledger.Change{Bridge: testBridge, Limits: limits}
 	}
-	for want, bad := range map[string]*ledger.BridgeChange{
+	for want, bad := range map[string]*ledger.Change{
 		"has this limit already": limit("ETH", 100), "is no asset": limit("GOLD", 1),
 		"delay is the present one": {Delay: 3600}, "at most 2592000": {Delay: 1 << 31},
 		"moved_at needs contract": {Delay: 60, MovedAt: 2},
@@ -250,7 +250,7 @@ func TestMoveThatIsTakenBackTooLate(t *testing.T) {
 	w := newLimitedWorld(t)
 	old := w.bridge().Contract
 	heir := w.orderMove()
-	move, err := w.st.ConfigureOrder(w.bridge())
+	move, err := w.st.ConfigureCall(w.bridge())
 	w.check(err)
 	w.submit()
 	w.check(w.change(nil))
@@ -268,7 +268,7 @@ func TestMoveThatIsTakenBackTooLate(t *testing.T) {
 		t.Error("no alarm for a contract that has moved without the chain")
 	}
 
-	w.check(w.change(&ledger.BridgeChange{Bridge: testBridge, Contract: heir, MovedAt: move.Version}))
+	w.check(w.change(&ledger.Change{Bridge: testBridge, Contract: heir, MovedAt: move.Version}))
 	w.passDelay()
 	w.settle(w.approvers...)
 	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "975"})
@@ -280,7 +280,7 @@ func TestMoveThatIsTakenBackTooLate(t *testing.T) {
 
 func TestRemoveLimit(t *testing.T) {
 	w := newLimitedWorld(t)
-	w.check(w.change(&ledger.BridgeChange{Bridge: testBridge, Limits: []ledger.BridgeLimit{{Asset: "ETH"}}}))
+	w.check(w.change(&ledger.Change{Bridge: testBridge, Limits: []ledger.Limit{{Asset: "ETH"}}}))
 	w.submit()
 	w.passDelay()
 	w.settle(w.approvers...)

@@ -11,7 +11,7 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-func describeTrouble(b *ledger.Bridge, out *api.Bridge) {
+func describeDivergence(b *ledger.Bridge, out *api.Bridge) {
 	out.Stopped = b.Stopped()
 	out.Resolutions = b.Resolutions
 	out.Unconfirmed = b.Unconfirmed != block.Hash{}

@@ -12,9 +12,9 @@ import (
 // Deployment is a bridge for the genesis file of a new chain. It implements config.NewBridge.
 type Deployment struct {
 	// Bridge gets its Contract and Start from Create. A zero FeeAccount means the processor's account.
-	Bridge ledger.BridgeConfig
+	Bridge ledger.Config
 	// Create creates the contract with these sets, and returns its address and the block in which it is.
-	Create func(chainID string, sets ledger.BridgeSets) (contract ethsig.Address, start uint64, err error)
+	Create func(chainID string, sets ledger.Sets) (contract ethsig.Address, start uint64, err error)
 }
 
 // Name returns the name of the bridge.

@@ -16,7 +16,7 @@ import (
 type disputer struct {
 	link  *Link
 	voter *Voter
-	group int // index in [chain.Pause.NextMs]
+	group int // index in [ledger.Pause.NextMs]
 
 	// unverified is the bridge as it was at the time since, when the provider could not confirm its newest event.
 	unverified *ledger.Bridge
@@ -89,7 +89,8 @@ func (d *disputer) pauseContract(ctx context.Context, b *ledger.Bridge, st *ledg
 	if err != nil {
 		return fmt.Errorf("ask for a pause: %w", err)
 	}
-	err = send(ctx, d.voter.Sender, st.GuardVote(b, ledger.GuardPause, guard.Round(ledger.GuardPause), d.voter.Key))
+	err = send(ctx, d.voter.Sender, st.EmergencyVote(b, ledger.EmergencyPause, guard.Round(ledger.EmergencyPause),
+		d.voter.Key))
 	if redundant(err) {
 		return nil
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // Without the stop, a thief moves an invented credit away before it is taken back.
-func TestResolveInventedDeposit_Negative(t *testing.T) {
+func TestResolveInventedDeposit_Mutation(t *testing.T) {
 	w := newWorld(t)
 	w.ex.Break(ledger.FaultMovesWhileStopped)
 	w.settle(w.approvers...)
@@ -21,7 +21,7 @@ func TestResolveInventedDeposit_Negative(t *testing.T) {
 }
 
 // Without the second group, the listeners undo a true deposit.
-func TestResolveNeedsTwoGroups_Negative(t *testing.T) {
+func TestResolveNeedsTwoGroups_Mutation(t *testing.T) {
 	w := newWorld(t)
 	w.ex.Break(ledger.FaultOneGroupResolves)
 	w.depositFor(0, w.user, 100)
@@ -37,7 +37,7 @@ func TestResolveNeedsTwoGroups_Negative(t *testing.T) {
 }
 
 // Without debts, a deposit that a fork has moved counts twice.
-func TestResolveMovedDeposit_Negative(t *testing.T) {
+func TestResolveMovedDeposit_Mutation(t *testing.T) {
 	w := newWorld(t)
 	w.ex.Break(ledger.FaultNoDebt)
 	w.forkAfterSpending(testKey(t, 70), false)
@@ -49,7 +49,7 @@ func TestResolveMovedDeposit_Negative(t *testing.T) {
 }
 
 // If approvers do not compare the history of the new contract, they sign for a credit invented before the move.
-func TestInventedMove_Negative(t *testing.T) {
+func TestInventedMove_Mutation(t *testing.T) {
 	w := newWorld(t)
 	w.inventMove(testKey(t, 70))
 	follow := w.changeLink
@@ -67,7 +67,7 @@ func TestInventedMove_Negative(t *testing.T) {
 }
 
 // Without each of the three rules, the processor and the listeners take the funds of a user at once.
-func TestResolveNeedsTheApprovers_Negative(t *testing.T) {
+func TestResolveNeedsTheApprovers_Mutation(t *testing.T) {
 	w := newLimitedWorld(t)
 	w.ex.Break(ledger.FaultResolveWithoutApprovers)
 	if got := w.loot(w.burgle()); got != "90" {
@@ -86,7 +86,7 @@ func TestResolveNeedsTheApprovers_Negative(t *testing.T) {
 }
 
 // If a watcher follows the chain's moves, hacked processors and listeners announce keys without an alarm.
-func TestWatcherStaysWithTheFunds_Negative(t *testing.T) {
+func TestWatcherStaysWithTheFunds_Mutation(t *testing.T) {
 	w := newLimitedWorld(t)
 	w.followState()
 	follow := w.changeLink

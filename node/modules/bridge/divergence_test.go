@@ -147,7 +147,7 @@ func (w *world) resume() {
 			return
 		}
 		for _, k := range slices.Concat(w.listeners[1:], w.approvers[1:]) {
-			vote := w.st.GuardVote(w.bridge(), ledger.GuardResume, g.Pauses, k)
+			vote := w.st.EmergencyVote(w.bridge(), ledger.EmergencyResume, g.Pauses, k)
 			if err := send(w.Context(), account{w, k}, vote); !redundant(err) {
 				w.check(err)
 			}
@@ -157,18 +157,18 @@ func (w *world) resume() {
 }
 
 // lie has a quorum of listeners attest the next event.
-func (w *world) lie(e ledger.BridgeEvent) {
+func (w *world) lie(e ledger.Event) {
 	w.Helper()
 	e.ID = w.bridge().Events + 1
 	e.At = w.bridge().At
 	for _, k := range w.listeners[:quorum] {
-		w.must(k, ledger.AttestMessage{Bridge: testBridge, Events: []ledger.BridgeEvent{e}})
+		w.must(k, ledger.AttestMessage{Bridge: testBridge, Events: []ledger.Event{e}})
 	}
 }
 
 func (w *world) inventFor(to *ethsig.PrivateKey, amount uint64) {
 	w.Helper()
-	w.lie(ledger.BridgeEvent{Kind: ledger.EventDeposit, Account: accountOf(to), Amount: chain.NewAmount(amount)})
+	w.lie(ledger.Event{Kind: ledger.KindDeposit, Account: accountOf(to), Amount: chain.NewAmount(amount)})
 }
 
 func (w *world) head() uint64 {
@@ -190,7 +190,7 @@ func (w *world) wantBalances(want map[*ethsig.PrivateKey]string) {
 func (w *world) wantExact() {
 	w.Helper()
 	if a := w.audit(); !a.Backed || a.Assets[0].Held != a.Assets[0].Accounts || w.bridge().Stopped() {
-		w.Errorf("%+v, %+v", a, w.bridge().BridgeTrouble)
+		w.Errorf("%+v, %+v", a, w.bridge().Divergence)
 	}
 }
 
@@ -266,7 +266,7 @@ func TestResolveLostDeposit(t *testing.T) {
 	w.forkAfterSpending(shop, true)
 	w.resolve(fund)
 	if b := w.bridge(); b.Diverged || b.Missing["ETH"].String() != "35" || w.audit().Assets[0].Missing != "35" {
-		t.Fatalf("%+v", b.BridgeTrouble)
+		t.Fatalf("%+v", b.Divergence)
 	}
 	if err := send(t.Context(), account{w, shop}, ethWithdrawal(shop, 10)); err == nil {
 		t.Error("a withdrawal while the contract holds too little")
@@ -302,7 +302,7 @@ func TestResolveInventedPayment(t *testing.T) {
 	w.depositFor(0, w.user, 100)
 	w.settle(w.approvers...)
 	w.must(w.user, ethWithdrawal(w.user, 30))
-	w.lie(ledger.BridgeEvent{Kind: ledger.EventDone, Withdrawal: 1, Paid: true})
+	w.lie(ledger.Event{Kind: ledger.KindDone, Withdrawal: 1, Paid: true})
 	w.watch(w.approvers...)
 	w.resolve(testKey(t, 72))
 	w.settle(w.approvers...)
@@ -327,7 +327,7 @@ func TestResolveNeedsTwoGroups(t *testing.T) {
 		t.Fatal("resolved without two groups")
 	}
 	w.inventFor(w.user, 5)
-	for key, want := range map[*ethsig.PrivateKey]string{w.user: "not a validator", w.processor: "has changed"} {
+	for key, want := range map[*ethsig.PrivateKey]string{w.user: "not a bridge signer", w.processor: "has changed"} {
 		if err := send(t.Context(), account{w, key}, m); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
@@ -335,19 +335,19 @@ func TestResolveNeedsTwoGroups(t *testing.T) {
 }
 
 // The stop of one bridge, or an outage of its provider, leaves the assets of another one alone.
-func TestTroubleOfAnotherBridge(t *testing.T) {
-	w := newWorld(t, ledger.BridgeConfig{
+func TestDivergenceOfAnotherBridge(t *testing.T) {
+	w := newWorld(t, ledger.Config{
 		Name: "base", ChainID: devchain.ChainID, Contract: ethsig.Address{7}, PayGas: 300_000,
 		FeeAccount: chain.PublicKey{5},
-		Assets:     []ledger.BridgeAsset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}},
+		Assets:     []ledger.Asset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}},
 	})
 	w.depositFor(0, w.user, 100)
 	w.settle(w.approvers...)
-	lie := ledger.BridgeEvent{
-		ID: 1, At: 1, Kind: ledger.EventDeposit, Account: accountOf(w.user), Amount: chain.NewAmount(90),
+	lie := ledger.Event{
+		ID: 1, At: 1, Kind: ledger.KindDeposit, Account: accountOf(w.user), Amount: chain.NewAmount(90),
 	}
 	for i := range quorum {
-		w.must(w.listeners[i], ledger.AttestMessage{Bridge: "base", Events: []ledger.BridgeEvent{lie}})
+		w.must(w.listeners[i], ledger.AttestMessage{Bridge: "base", Events: []ledger.Event{lie}})
 	}
 	for i := range quorum {
 		w.must(w.approvers[i], ledger.DisputeMessage{Bridge: "base", Diverged: true})

@@ -10,7 +10,7 @@ import (
 )
 
 // If approvers do not compare the histories, an invented deposit leaves the contract, with the funds of others.
-func TestInventedDepositsCannotLeave_Negative(t *testing.T) {
+func TestInventedDepositsCannotLeave_Mutation(t *testing.T) {
 	w := newWorld(t)
 	thief := w.invent()
 	w.changeLink = func(l *Link) { l.faults = faults{FaultAnyHistory} }
@@ -27,7 +27,7 @@ func TestInventedDepositsCannotLeave_Negative(t *testing.T) {
 }
 
 // If approvers do not ask for paid numbers, the second withdrawal of a number is ready, and can never be paid.
-func TestPaidNumberIsNotApprovedAgain_Negative(t *testing.T) {
+func TestPaidNumberIsNotApprovedAgain_Mutation(t *testing.T) {
 	w := newWorld(t)
 	w.changeLink = func(l *Link) { l.faults = faults{FaultPaidNumber} }
 	w.reuseNumber()
@@ -41,7 +41,7 @@ func TestPaidNumberIsNotApprovedAgain_Negative(t *testing.T) {
 }
 
 // If approvers sign on a state of others, invented balances leave the contract.
-func TestInventedStateIsNotApproved_Negative(t *testing.T) {
+func TestInventedStateIsNotApproved_Mutation(t *testing.T) {
 	w := newWorld(t)
 	w.changeLink = func(l *Link) { l.faults = faults{FaultAnyState} }
 	if stolen := w.stealInSnapshot(); stolen != "90" {
@@ -50,7 +50,7 @@ func TestInventedStateIsNotApproved_Negative(t *testing.T) {
 }
 
 // In the order of the ids, a withdrawal waits for the whole flood before it.
-func TestFloodDelaysNobody_Negative(t *testing.T) {
+func TestFloodDelaysNobody_Mutation(t *testing.T) {
 	w := newWorld(t)
 	w.changeLink = func(l *Link) { l.faults = faults{FaultOldestFirst} }
 	if paid := w.payBehindFlood(); paid != "0" {

@@ -58,14 +58,14 @@ func (w *world) watchAs(role string, key *ethsig.PrivateKey) map[string]float64 
 	return metrics
 }
 
-func (w *world) voteTo(action ledger.GuardAction, keys ...*ethsig.PrivateKey) {
+func (w *world) voteTo(action ledger.EmergencyAction, keys ...*ethsig.PrivateKey) {
 	w.Helper()
 	g, err := w.client(nil).GuardState(w.Context())
 	if err != nil {
 		w.Fatal(err)
 	}
 	for _, k := range keys {
-		w.must(k, w.st.GuardVote(w.bridge(), action, g.Round(action), k))
+		w.must(k, w.st.EmergencyVote(w.bridge(), action, g.Round(action), k))
 	}
 }
 
@@ -78,7 +78,7 @@ func TestLargePaymentsWait(t *testing.T) {
 	if held := w.held(ethsig.Address{}, to); held != "30" || w.watchContract()["bridge_held_seconds"] == 0 {
 		t.Fatalf("the receiver has %s, metrics %v", held, w.watchContract())
 	}
-	w.voteTo(ledger.GuardStop, w.processor)
+	w.voteTo(ledger.EmergencyStop, w.processor)
 	w.settle(w.approvers...)
 	if have := w.balance(w.user, "ETH"); have != "970" {
 		t.Errorf("the user has %s after the stop", have)
@@ -97,14 +97,14 @@ func TestDuePaymentIsStillReported(t *testing.T) {
 	w := newLimitedWorld(t)
 	w.withdraw(ethsig.Address{1}, "ETH", 500)
 	w.submit()
-	w.voteTo(ledger.GuardPause, w.processor)
+	w.voteTo(ledger.EmergencyPause, w.processor)
 	w.submit()
 	w.external.Skip(2 * time.Hour)
 	w.mine()
 	if w.watchContract()["bridge_held_seconds"] == 0 {
 		t.Error("no alarm for a payment that is made when the pause ends")
 	}
-	w.voteTo(ledger.GuardResume, w.processor, w.approvers[0], w.approvers[1])
+	w.voteTo(ledger.EmergencyResume, w.processor, w.approvers[0], w.approvers[1])
 	w.settle(w.approvers...)
 	if w.watchContract()["bridge_held_seconds"] != 0 {
 		t.Error("an alarm after the payment")
@@ -121,13 +121,13 @@ func TestForeignOrders(t *testing.T) {
 		w.external.Skip(time.Second)
 		w.try(l)
 		if got := l.step.(*watcher).foreign.Load(); got != want {
-			t.Errorf("%s: %d foreign orders, want %d", when, got, want)
+			t.Errorf("%s: %d foreign signed calls, want %d", when, got, want)
 		}
 	}
 	w.withdraw(ethsig.Address{1}, "ETH", 500)
 	w.rotate(testKey(t, 60), testKey(t, 61))
 	w.submit()
-	expect("honest orders", 0)
+	expect("honest signed calls", 0)
 	if waiting := l.step.(*watcher).waiting; len(waiting.Payments) != 1 || len(waiting.Sets) != 1 {
 		t.Fatalf("%+v", waiting)
 	}
@@ -140,13 +140,13 @@ func TestForeignOrders(t *testing.T) {
 	expect("a payment to another receiver", 1)
 	w.rotateDirectly(testKey(t, 62), testKey(t, 63))
 	expect("and other keys", 2)
-	w.voteTo(ledger.GuardStop, w.processor)
+	w.voteTo(ledger.EmergencyStop, w.processor)
 	w.submit()
 	w.rotateDirectly(w.approvers...)
 	expect("stopped and taken back", 0)
 }
 
-// rotateDirectly sends the contract an order for other approvers, without the chain.
+// rotateDirectly sends the contract a signed call for other approvers, without the chain.
 func (w *world) rotateDirectly(approvers ...*ethsig.PrivateKey) {
 	w.Helper()
 	c := w.client(devchain.Key(0))
@@ -162,7 +162,7 @@ func (w *world) rotateDirectly(approvers ...*ethsig.PrivateKey) {
 	m := ledger.RotateMessage{
 		Version: version + 1, Processor: next.Processor.Bridge, Listeners: next.Listeners, Approvers: next.Approvers,
 	}
-	o := m.Order(ledger.Bridges(&next).Bridge(testBridge))
+	o := m.Call(ledger.Bridges(&next).Bridge(testBridge))
 	digest := m.Digest(testChain, ledger.Bridges(&next).Bridge(testBridge))
 	by := []*ethsig.PrivateKey{w.processor, w.listeners[0], w.listeners[1]}
 	slices.SortFunc(by, func(a, b *ethsig.PrivateKey) int { return a.Address().Compare(b.Address()) })
@@ -199,7 +199,7 @@ func TestKeysThatDiffer(t *testing.T) {
 	w.rotate(w.approvers...)
 	w.external.Skip(time.Hour)
 	w.mine()
-	w.rotateDirectly(fresh...) // before a submitter has sent the order that takes them back
+	w.rotateDirectly(fresh...) // before a submitter has sent the signed call that takes them back
 	w.try(w.role("listener", w.listeners[0]))
 	w.try(w.role("listener", w.listeners[1]))
 	expect("taken back too late", 1)
@@ -221,12 +221,12 @@ func TestPauseOfBothChains(t *testing.T) {
 	w := newLimitedWorld(t)
 	to := ethsig.Address{1}
 	w.withdraw(to, "ETH", 30)
-	w.voteTo(ledger.GuardPause, w.listeners[:quorum]...)
+	w.voteTo(ledger.EmergencyPause, w.listeners[:quorum]...)
 	w.submit()
 	if held := w.held(ethsig.Address{}, to); held != "0" || w.watchContract()["bridge_paused_seconds"] == 0 {
 		t.Fatalf("the receiver has %s, metrics %v", held, w.watchContract())
 	}
-	w.voteTo(ledger.GuardResume, w.processor, w.approvers[0], w.approvers[1])
+	w.voteTo(ledger.EmergencyResume, w.processor, w.approvers[0], w.approvers[1])
 	w.settle(w.approvers...)
 	if held := w.held(ethsig.Address{}, to); held != "30" {
 		t.Errorf("the receiver has %s after the pause", held)
@@ -255,9 +255,9 @@ func TestKeysWaitOnBothChains(t *testing.T) {
 		w.withdraw(ethsig.Address{1}, "ETH", 10)
 		w.settle(next...)
 	}
-	if b := w.bridge(); b.Version != 3 || w.st.BridgeVersion() != 3 ||
+	if b := w.bridge(); b.Version != 3 || w.st.KeysVersion() != 3 ||
 		w.held(ethsig.Address{}, ethsig.Address{1}) != "40" {
-		t.Errorf("versions %d and %d", b.Version, w.st.BridgeVersion())
+		t.Errorf("versions %d and %d", b.Version, w.st.KeysVersion())
 	}
 }
 
@@ -296,7 +296,7 @@ func TestFloodDelaysNobody(t *testing.T) {
 
 // 10,000 withdrawals of one unit, of one account or of as many, delay neither another account nor the oldest one.
 func TestTurns(t *testing.T) {
-	b := &ledger.Bridge{BridgeConfig: ledger.BridgeConfig{Assets: []ledger.BridgeAsset{{MinWithdraw: chain.NewAmount(1)}}}}
+	b := &ledger.Bridge{Config: ledger.Config{Assets: []ledger.Asset{{MinWithdraw: chain.NewAmount(1)}}}}
 	for accounts, amount := range map[int]uint64{1: 1, 10_000: 2} {
 		var waiting []*ledger.Withdrawal
 		for i := range 10_000 {
@@ -306,7 +306,7 @@ func TestTurns(t *testing.T) {
 			})
 		}
 		waiting = append(waiting, &ledger.Withdrawal{ID: 10_001, Amount: chain.NewAmount(amount)})
-		got := new(turns).choose(b, waiting, 3)
+		got := new(fairQueue).choose(b, waiting, 3)
 		if slices.Sort(got); !slices.Equal(got, []uint64{1, 2, 10_001}) {
 			t.Errorf("%d accounts: %v", accounts, got)
 		}
@@ -332,15 +332,15 @@ func TestNoFloodOfFailures(t *testing.T) {
 }
 
 // One listener votes for the first round of the successor while the chain has the old contract. The successor would
-// refuse each order with that signature, and so stay in this round.
+// refuse each signed call with that signature, and so stay in this round.
 func TestVoteBeforeAMoveSpoilsNoPause(t *testing.T) {
 	w := newWorld(t)
 	w.settle(w.approvers...)
 	heir := w.orderMove()
-	w.must(w.listeners[2], w.st.GuardVote(w.bridge(), ledger.GuardPause, 1, w.listeners[2]))
+	w.must(w.listeners[2], w.st.EmergencyVote(w.bridge(), ledger.EmergencyPause, 1, w.listeners[2]))
 	w.submit()
 	w.settle(w.approvers...)
-	w.must(w.processor, w.st.GuardVote(w.bridge(), ledger.GuardPause, w.guardState().Pauses, w.processor))
+	w.must(w.processor, w.st.EmergencyVote(w.bridge(), ledger.EmergencyPause, w.guardState().Pauses, w.processor))
 	w.submit()
 	if g := w.guardState(); w.bridge().Contract != heir || !g.Paused() {
 		t.Errorf("contract %s has %+v", w.bridge().Contract, g)

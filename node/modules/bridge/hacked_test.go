@@ -43,7 +43,7 @@ func (w *world) burgleWithRetiredApprovers() (thief *ethsig.PrivateKey) {
 func TestRetiredApproversCannotResolve(t *testing.T) {
 	w := newLimitedWorld(t)
 	if got := w.loot(w.burgleWithRetiredApprovers()); got != "0" || !w.bridge().Stopped() {
-		t.Errorf("the thief has %s, %+v", got, w.bridge().BridgeTrouble)
+		t.Errorf("the thief has %s, %+v", got, w.bridge().Divergence)
 	}
 }
 
@@ -51,11 +51,11 @@ func TestRetiredApproversCannotResolve(t *testing.T) {
 // announce keys in the true one. It returns the metrics of a watcher.
 func (w *world) announceBehindADecoy() map[string]float64 {
 	w.Helper()
-	sets := w.st.BridgeSets(w.bridge())
+	sets := w.st.Sets(w.bridge())
 	decoy := w.deployFrom(contract.Origin{Version: 2}, sets).Contract
-	w.check(w.change(&ledger.BridgeChange{Bridge: testBridge, Contract: decoy}))
+	w.check(w.change(&ledger.Change{Bridge: testBridge, Contract: decoy}))
 	w.passDelay()
-	w.lie(ledger.BridgeEvent{Kind: ledger.EventConfigured, Version: 2})
+	w.lie(ledger.Event{Kind: ledger.KindConfigured, Version: 2})
 	w.rotateDirectly(testKey(w.T, 60), testKey(w.T, 61))
 	return w.watchAs("submitter", devchain.Key(3))
 }
@@ -116,7 +116,7 @@ func TestTwoChainsOfHackedProcessors(t *testing.T) {
 			}
 			open, err := w.st.Withdrawal(testBridge, id)
 			w.check(err)
-			if o, ok := w.st.PaymentOrder(w.bridge(), open, w.processor); ok {
+			if o, ok := w.st.PaymentCall(w.bridge(), open, w.processor); ok {
 				return contract.Withdraw(o)
 			}
 			return nil
@@ -142,8 +142,8 @@ func TestTwoChainsOfHackedProcessors(t *testing.T) {
 func TestInventedVersionsMoveOnce(t *testing.T) {
 	w := newWorld(t)
 	heir := w.inventMove(testKey(t, 70))
-	w.lie(ledger.BridgeEvent{Kind: ledger.EventConfigured, Version: 1})
-	r, err := w.st.BridgeRecord(testBridge, w.bridge().Events)
+	w.lie(ledger.Event{Kind: ledger.KindConfigured, Version: 1})
+	r, err := w.st.Record(testBridge, w.bridge().Events)
 	w.check(err)
 	if b := w.bridge(); b.Contract != heir || r.Version() != 2 {
 		t.Errorf("contract %s, version %d", b.Contract, r.Version())
@@ -154,9 +154,9 @@ func TestInventedVersionsMoveOnce(t *testing.T) {
 func TestNamelessBridgeIsRejected(t *testing.T) {
 	for _, asset := range []string{"A", strings.Repeat("A", 600)} {
 		w := newLimitedWorld(t)
-		c := &ledger.BridgeChange{Delay: 60}
+		c := &ledger.Change{Delay: 60}
 		c.New.FeeAccount = chain.PublicKey{5}
-		c.New.Assets = []ledger.BridgeAsset{{Asset: asset, MinWithdraw: chain.NewAmount(1)}}
+		c.New.Assets = []ledger.Asset{{Asset: asset, MinWithdraw: chain.NewAmount(1)}}
 		if err := w.change(c); err == nil || !strings.Contains(err.Error(), "new has no name") {
 			t.Errorf("an asset of %d characters: %v", len(asset), err)
 		}

@@ -63,7 +63,7 @@ func testKey(t *testing.T, n byte) *ethsig.PrivateKey {
 }
 
 // newWorld returns a world with the bridge testBridge. The others have no contract.
-func newWorld(t *testing.T, others ...ledger.BridgeConfig) *world {
+func newWorld(t *testing.T, others ...ledger.Config) *world {
 	t.Helper()
 	return newWorldWith(t, func(g *chain.Genesis) { ledger.SetBridges(g, append(ledger.Bridges(g), others...)...) })
 }
@@ -92,7 +92,7 @@ func newWorldWith(t *testing.T, change func(*chain.Genesis)) *world {
 		Processor: chain.Processor{PublicKey: chain.PublicKey{5}, Bridge: chain.EVMAccount(w.processor.Address())},
 		Modules: []chain.Module{ledger.Module{{
 			Name: testBridge, ChainID: devchain.ChainID, PayGas: 300_000, FeeAccount: chain.PublicKey{5},
-			Assets: []ledger.BridgeAsset{
+			Assets: []ledger.Asset{
 				{Asset: "ETH", MinWithdraw: chain.NewAmount(1)},
 				{Asset: "TOK", Token: devchain.Token, MinWithdraw: chain.NewAmount(1)},
 			},
@@ -197,7 +197,7 @@ func (w *world) Withdrawals(_ context.Context, name string, q api.WithdrawalQuer
 	var out api.Withdrawals
 	for i := range open {
 		x := api.Withdrawal{ID: open[i].ID}
-		if order, ok := w.st.PaymentOrder(b, &open[i], w.processor); ok {
+		if order, ok := w.st.PaymentCall(b, &open[i], w.processor); ok {
 			x.Order = &api.Order{Data: contract.Withdraw(order)}
 		}
 		out.Withdrawals = append(out.Withdrawals, x)

@@ -24,7 +24,7 @@ type listener struct {
 }
 
 func (l *listener) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (pause, error) {
-	if err := l.voter.check("listener", st.BridgeSets(b).Listeners); err != nil {
+	if err := l.voter.check("listener", st.Sets(b).Listeners); err != nil {
 		return pause{}, err
 	}
 	switch err := sameHistory(ctx, l.link, b); {
@@ -46,7 +46,7 @@ func (l *listener) step(ctx context.Context, b *ledger.Bridge, st *ledger.State)
 	if len(events) == batch {
 		next.events = events[batch-1].ID // then those behind may be attested
 	}
-	first := slices.IndexFunc(events, func(e ledger.BridgeEvent) bool { return votes[e.ID] != e })
+	first := slices.IndexFunc(events, func(e ledger.Event) bool { return votes[e.ID] != e })
 	if first < 0 {
 		return next, nil
 	}

@@ -37,7 +37,8 @@ type LookupConfig struct {
 	Providers map[string]evm.Config
 }
 
-// Lookup implements a part of [server.Bridges]. It has its own connections, so clients do not change which provider a role uses.
+// Lookup implements a part of [server.Bridges]. It has its own connections, so clients do not change which provider a
+// role uses.
 type Lookup struct {
 	cfg   LookupConfig
 	limit *rate.Limiter

@@ -10,7 +10,7 @@ import (
 )
 
 // Without the comparison of the histories, a user reads "credited" and has nothing.
-func TestDisplacedDepositIsNotCredited_Negative(t *testing.T) {
+func TestDisplacedDepositIsNotCredited_Mutation(t *testing.T) {
 	w := newWorld(t)
 	w.invent()
 	before := w.balance(w.user, "ETH")

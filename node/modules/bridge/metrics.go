@@ -118,7 +118,7 @@ func collectVotes(ch chan<- prometheus.Metric, st *ledger.State, b *ledger.Bridg
 // countOpen returns how many withdrawals are open and how many of them are ready, up to [paymentsInSight], and the
 // first id, 0 for none.
 func countOpen(st *ledger.State, b *ledger.Bridge) (open, ready int, first uint64, err error) {
-	sets := st.BridgeSets(b)
+	sets := st.Sets(b)
 	list, err := st.Withdrawals(b.Name, 0, paymentsInSight)
 	for i := range list {
 		if approved(&list[i], &sets) {

@@ -36,10 +36,10 @@ func TestLyingListenerIsNamed(t *testing.T) {
 	w.mine()
 	w.settle()
 	liar := w.listeners[0].Address().String()
-	lie := ledger.BridgeEvent{
-		ID: 2, At: 1, Kind: ledger.EventDeposit, Account: chain.PublicKey{9}, Amount: chain.NewAmount(5),
+	lie := ledger.Event{
+		ID: 2, At: 1, Kind: ledger.KindDeposit, Account: chain.PublicKey{9}, Amount: chain.NewAmount(5),
 	}
-	w.must(w.listeners[0], ledger.AttestMessage{Bridge: testBridge, Events: []ledger.BridgeEvent{lie}})
+	w.must(w.listeners[0], ledger.AttestMessage{Bridge: testBridge, Events: []ledger.Event{lie}})
 	if got := w.named("baton_bridge_listener_ahead"); len(got) != 1 || got[liar] != 1 {
 		t.Errorf("ahead: %v", got)
 	}

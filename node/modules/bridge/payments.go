@@ -15,7 +15,8 @@ import (
 // Payments returns the signed calls of the contract for approved withdrawals, by id. The withdrawals are sorted by id,
 // and all of one bridge.
 type Payments interface {
-	Calls(ctx context.Context, st *ledger.State, b *ledger.Bridge, approved []ledger.Withdrawal) (map[uint64][]byte, error)
+	Calls(ctx context.Context, st *ledger.State, b *ledger.Bridge, approved []ledger.Withdrawal) (map[uint64][]byte,
+		error)
 }
 
 // Calls implements Payments.
@@ -27,7 +28,7 @@ func (s *paymentSigner) Calls(
 	}
 	calls := make(map[uint64][]byte, len(approved))
 	for i := range approved {
-		order, ok := st.PaymentOrder(b, &approved[i], s)
+		order, ok := st.PaymentCall(b, &approved[i], s)
 		if !ok {
 			return nil, errors.New("the chain has replaced this processor's key for bridges")
 		}
@@ -40,8 +41,8 @@ func (s *paymentSigner) Calls(
 const rememberedSignatures = 1 << 14
 
 // paymentSigner is the Payments of a processor. Its key may be nil. The result is a pure function of the state, so all
-// processors return the same bytes (PROTOCOL B7). It signs each payment once: clients and submitters read the same calls
-// again and again, and a signature takes long.
+// processors return the same bytes (PROTOCOL B7). It signs each payment once: clients and submitters read the same
+// calls again and again, and a signature takes long.
 type paymentSigner struct {
 	*ethsig.PrivateKey
 

@@ -16,7 +16,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// statementDigest returns what an approver signs for a block that it has executed. Orders for the contract and
+// statementDigest returns what an approver signs for a block that it has executed. Signed calls for the contract and
 // transactions begin with the byte 0x19, so a statement is never one of them.
 func statementDigest(chainID string, h block.Height, hash block.Hash) [32]byte {
 	height := binary.BigEndian.AppendUint64(nil, uint64(h))

@@ -17,7 +17,7 @@ import (
 // The effects of a siege's actions. Many actions are refused, so the test counts what the chains show afterwards.
 const (
 	sawPayment     = "a payment"
-	sawHoard       = "an end of a withdrawal by a hoarded order"
+	sawHoard       = "an end of a withdrawal by a hoarded signed call"
 	sawForgery     = "a withdrawal in a forged state"
 	sawLie         = "an invented event"
 	sawFork        = "a fork of an executed event"
@@ -168,10 +168,10 @@ func (s *siege) act(a action) {
 	case doRestart:
 		delete(s.running, s.pick(s.present().all()))
 	case doPause:
-		s.guard(ledger.GuardPause)
+		s.guard(ledger.EmergencyPause)
 	case doStop:
 		if s.guardState().HeldUntil != 0 || amount%8 == 0 { // an early vote stops the next held payment
-			s.guard(ledger.GuardStop)
+			s.guard(ledger.EmergencyStop)
 		}
 	case doChange:
 		s.changeBridge(amount)
@@ -184,8 +184,8 @@ func (s *siege) withdrawSome(user *ethsig.PrivateKey, amount uint64) {
 	s.attempt(user, ethWithdrawal(user, 1+min(s.number(s.balance(user, "ETH")), amount)/2))
 }
 
-// changeBridge orders new keys, a move or a limit, or takes back what waits. The attacker sends no such order to the
-// contract, so a take-back that the chain accepts reaches the contract in time.
+// changeBridge signed calls new keys, a move or a limit, or takes back what waits. The attacker sends no such signed
+// call to the contract, so a take-back that the chain accepts reaches the contract in time.
 func (s *siege) changeBridge(n uint64) {
 	switch {
 	case s.keysWait():
@@ -197,16 +197,16 @@ func (s *siege) changeBridge(n uint64) {
 	case n%5 < 4:
 		s.move()
 	default:
-		limits := []ledger.BridgeLimit{{Asset: "ETH", Limit: chain.NewAmount(n / 2)}}
-		s.order(s.present(), &ledger.BridgeChange{Bridge: testBridge, Limits: limits})
+		limits := []ledger.Limit{{Asset: "ETH", Limit: chain.NewAmount(n / 2)}}
+		s.order(s.present(), &ledger.Change{Bridge: testBridge, Limits: limits})
 	}
 }
 
 // quiet reports whether the chains agree about events and keys, and neither keys nor a pause wait for their time.
 func (s *siege) quiet() bool {
-	sets := s.st.BridgeSets(s.bridge())
+	sets := s.st.Sets(s.bridge())
 	b, v := s.bridge(), s.look()
-	return !b.Diverged && !s.keysWait() && !s.paused() && v.events == b.Events && v.version == s.st.BridgeVersion() &&
+	return !b.Diverged && !s.keysWait() && !s.paused() && v.events == b.Events && v.version == s.st.KeysVersion() &&
 		v.keys == sets.Hash() && s.audit().Divergence == nil
 }
 

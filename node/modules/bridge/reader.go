@@ -46,7 +46,7 @@ func (r *Reader) Bridges(ctx context.Context, local bool) (api.Bridges, error) {
 	if err != nil {
 		return api.Bridges{}, err
 	}
-	out := api.Bridges{Height: st.Height(), Version: st.BridgeVersion(), Bridges: []api.Bridge{}}
+	out := api.Bridges{Height: st.Height(), Version: st.KeysVersion(), Bridges: []api.Bridge{}}
 	all, err := st.Bridges()
 	for i := 0; i < len(all) && err == nil; i++ {
 		var b api.Bridge
@@ -54,7 +54,7 @@ func (r *Reader) Bridges(ctx context.Context, local bool) (api.Bridges, error) {
 		out.Bridges = append(out.Bridges, b)
 	}
 	if err == nil && len(all) > 0 {
-		out.Keys = new(BridgeKeys(st.BridgeProcessor(), st.Listeners(), st.Approvers()))
+		out.Keys = new(KeysOf(st.PaymentKey(), st.Listeners(), st.Approvers()))
 		out.NewKeys, err = newKeys(st)
 	}
 	return out, r.node.ClientError(st.State, err)
@@ -66,13 +66,13 @@ func newKeys(st *ledger.State) (*api.PendingKeys, error) {
 		return nil, err
 	}
 	return &api.PendingKeys{
-		DueMs: p.Due.UnixMilli(), Keys: BridgeKeys(p.Keys.Processor, p.Keys.Listeners, p.Keys.Approvers),
+		DueMs: p.Due.UnixMilli(), Keys: KeysOf(p.Keys.Processor, p.Keys.Listeners, p.Keys.Approvers),
 		Changes: p.Keys.Change.Describe(),
 	}, nil
 }
 
-// BridgeKeys returns the JSON form of the keys of the three groups.
-func BridgeKeys(processor chain.PublicKey, listeners, approvers chain.SignerSet) api.BridgeKeys {
+// KeysOf returns the JSON form of the keys of the three groups.
+func KeysOf(processor chain.PublicKey, listeners, approvers chain.SignerSet) api.BridgeKeys {
 	group := func(s chain.SignerSet) api.BridgeGroup {
 		g := api.BridgeGroup{Quorum: s.Quorum}
 		for _, k := range s.PublicKeys {
@@ -116,7 +116,7 @@ func describe(st *ledger.State, b *ledger.Bridge) (api.Bridge, error) {
 			MinWithdraw: a.MinWithdraw.String(), Fee: a.Fee.String(), Limit: a.Limit.String(),
 		})
 	}
-	describeTrouble(b, &out)
+	describeDivergence(b, &out)
 	for _, m := range b.Moves {
 		out.Moves = append(out.Moves, api.BridgeMove{Version: m.Version, From: m.From.String(), To: m.To.String()})
 	}
@@ -158,7 +158,7 @@ func eachWithdrawal(st *ledger.State, bridge string, after uint64, fn func(w *le
 	}
 }
 
-// Withdrawals returns open withdrawals of a bridge. Ready withdrawals have their orders.
+// Withdrawals returns open withdrawals of a bridge. Ready withdrawals have their signed calls.
 func (r *Reader) Withdrawals(ctx context.Context, bridge string, q api.WithdrawalQuery, local bool) (api.Withdrawals,
 	error,
 ) {
@@ -180,7 +180,7 @@ func (r *Reader) Withdrawals(ctx context.Context, bridge string, q api.Withdrawa
 	return api.Withdrawals{Height: st.Height(), Withdrawals: out}, err
 }
 
-// Withdrawal returns one withdrawal. An approved one lacks its order if no processor signs it, as after new keys.
+// Withdrawal returns one withdrawal. An approved one lacks its signed call if no processor signs it, as after new keys.
 func (r *Reader) Withdrawal(ctx context.Context, bridge string, id uint64, local bool) (api.Withdrawal, error) {
 	st, b, err := r.bridge(ctx, bridge, local)
 	if err != nil {
@@ -233,12 +233,12 @@ func (r *Reader) bridge(ctx context.Context, name string, local bool) (*ledger.S
 	return st, b, r.node.ClientError(st.State, err)
 }
 
-// withdrawals returns withdrawals as clients see them. If no processor signs, it returns them without orders, and an
-// error.
+// withdrawals returns withdrawals as clients see them. If no processor signs, it returns them without signed calls, and
+// an error.
 func (r *Reader) withdrawals(ctx context.Context, st *ledger.State, b *ledger.Bridge,
 	list []ledger.Withdrawal,
 ) ([]api.Withdrawal, error) {
-	sets := st.BridgeSets(b)
+	sets := st.Sets(b)
 	out := make([]api.Withdrawal, len(list))
 	var approved []ledger.Withdrawal
 	for i := range list {

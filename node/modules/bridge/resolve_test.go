@@ -25,7 +25,7 @@ func TestResolveTakesTheFeeBack(t *testing.T) {
 			w.depositFor(0, w.user, 100)
 			w.settle(w.approvers...)
 			w.must(w.user, ethWithdrawal(w.user, 30))
-			w.lie(ledger.BridgeEvent{Kind: ledger.EventDone, Withdrawal: 1, Paid: true, Payer: payer})
+			w.lie(ledger.Event{Kind: ledger.KindDone, Withdrawal: 1, Paid: true, Payer: payer})
 			w.watch(w.approvers...)
 			w.resolve(testKey(t, 72))
 			w.settle(w.approvers...)
@@ -42,12 +42,12 @@ func TestEventsOfTheFutureAreDisputed(t *testing.T) {
 	w.settle(w.approvers...)
 	l := w.roles("approver", w.approvers[0]).loops[1]
 	lie := func() error {
-		e := ledger.BridgeEvent{
-			ID: w.bridge().Events + 1, At: w.head() + 5000, Kind: ledger.EventDeposit, Account: accountOf(w.user),
+		e := ledger.Event{
+			ID: w.bridge().Events + 1, At: w.head() + 5000, Kind: ledger.KindDeposit, Account: accountOf(w.user),
 			Amount: chain.NewAmount(5),
 		}
 		for _, k := range w.listeners[:quorum] {
-			w.must(k, ledger.AttestMessage{Bridge: testBridge, Events: []ledger.BridgeEvent{e}})
+			w.must(k, ledger.AttestMessage{Bridge: testBridge, Events: []ledger.Event{e}})
 		}
 		return w.step(l)
 	}
@@ -65,12 +65,12 @@ func TestEventsOfTheFutureAreDisputed(t *testing.T) {
 // While a further bridge waits for the delay, the first one credits deposits, and no other change is accepted.
 func TestAddedBridgeDelaysNoOther(t *testing.T) {
 	w := newLimitedWorld(t)
-	base := ledger.BridgeConfig{
+	base := ledger.Config{
 		Name: "base", ChainID: devchain.ChainID, Contract: ethsig.Address{7}, PayGas: 300_000, Delay: 3600,
-		FeeAccount: chain.PublicKey{5}, Assets: []ledger.BridgeAsset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}},
+		FeeAccount: chain.PublicKey{5}, Assets: []ledger.Asset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}},
 	}
-	w.check(w.change(&ledger.BridgeChange{New: base}))
-	if w.change(&ledger.BridgeChange{Bridge: testBridge, Contract: ethsig.Address{8}}) == nil {
+	w.check(w.change(&ledger.Change{New: base}))
+	if w.change(&ledger.Change{Bridge: testBridge, Contract: ethsig.Address{8}}) == nil {
 		t.Error("a move is accepted while another change waits")
 	}
 	w.submit()
@@ -84,7 +84,7 @@ func TestAddedBridgeDelaysNoOther(t *testing.T) {
 	}
 }
 
-// A deep fork removes a move, after which both contracts have a valid order for the same withdrawal.
+// A deep fork removes a move, after which both contracts have a valid signed call for the same withdrawal.
 func TestForkOfAMovePaysOnce(t *testing.T) {
 	w := newWorld(t)
 	w.depositFor(0, w.user, 100)
@@ -96,7 +96,7 @@ func TestForkOfAMovePaysOnce(t *testing.T) {
 		}
 		open, err := w.st.Withdrawal(testBridge, 1)
 		w.check(err)
-		o, ok := w.st.PaymentOrder(w.bridge(), open, w.processor)
+		o, ok := w.st.PaymentCall(w.bridge(), open, w.processor)
 		if !ok {
 			t.Fatal("the withdrawal is not approved")
 		}
@@ -106,7 +106,7 @@ func TestForkOfAMovePaysOnce(t *testing.T) {
 	heir := w.orderMove()
 	w.mine()
 	before := w.head()
-	move, err := w.st.ConfigureOrder(w.bridge())
+	move, err := w.st.ConfigureCall(w.bridge())
 	w.check(err)
 	w.call(devchain.Key(1), &old, 0, contract.Configure(move))
 	w.mine()
@@ -171,7 +171,7 @@ func (w *world) loot(thief *ethsig.PrivateKey) string {
 	open, err := w.st.Withdrawals(testBridge, 0, 1)
 	w.check(err)
 	for i := range open {
-		if order, ok := w.st.PaymentOrder(w.bridge(), &open[i], w.processor); ok {
+		if order, ok := w.st.PaymentCall(w.bridge(), &open[i], w.processor); ok {
 			w.call(devchain.Key(1), &w.bridge().Contract, 0, contract.Withdraw(order))
 		}
 	}
@@ -186,7 +186,7 @@ func TestResolveNeedsTheApprovers(t *testing.T) {
 	}
 	w = newLimitedWorld(t)
 	if got := w.loot(w.burgleWithOwnApprovers()); got != "0" || !w.bridge().Stopped() {
-		t.Errorf("with approvers of the thief: the thief has %s, %+v", got, w.bridge().BridgeTrouble)
+		t.Errorf("with approvers of the thief: the thief has %s, %+v", got, w.bridge().Divergence)
 	}
 }
 
@@ -208,19 +208,19 @@ func TestResolveWithNewKeys(t *testing.T) {
 }
 
 // Lying listeners report that the contract has the keys that wait, and two groups take these back. The resolution must
-// not bring back the order for them.
+// not bring back the signed call for them.
 func TestResolveKeepsATakeBack(t *testing.T) {
 	w := newLimitedWorld(t)
 	w.rotate(testKey(t, 60), testKey(t, 61))
 	w.submit()
-	w.lie(ledger.BridgeEvent{Kind: ledger.EventConfigured, Version: 2})
+	w.lie(ledger.Event{Kind: ledger.KindConfigured, Version: 2})
 	w.rotate(w.approvers...)
 	w.watch(w.approvers...)
 	w.resolve(testKey(t, 72))
 	w.external.Skip(time.Hour)
 	w.mine()
 	w.submit()
-	sets := w.st.BridgeSets(w.bridge())
+	sets := w.st.Sets(w.bridge())
 	if k, err := w.client(nil).Keys(t.Context()); err != nil || k.Version != 2 || k.Hash != sets.Hash() {
 		t.Errorf("the contract has the keys %+v: %v", k, err)
 	}
@@ -234,7 +234,7 @@ func TestResolveHugeWithdrawal(t *testing.T) {
 	thief := testKey(t, 70)
 	half := chain.AmountFromBytes32([32]byte{8: 0x80}) // 2^191
 	for range 2 {
-		w.lie(ledger.BridgeEvent{Kind: ledger.EventDeposit, Account: accountOf(thief), Amount: half})
+		w.lie(ledger.Event{Kind: ledger.KindDeposit, Account: accountOf(thief), Amount: half})
 	}
 	m := ethWithdrawal(thief, 0)
 	m.Amount, _ = half.Add(half)
@@ -248,7 +248,7 @@ func TestResolveHugeWithdrawal(t *testing.T) {
 // An added asset does not exist before its first deposit, and a divergence keeps that deposit out.
 func TestResolveWithAnUnusedToken(t *testing.T) {
 	w := newWorld(t)
-	w.check(w.change(&ledger.BridgeChange{Bridge: testBridge, Assets: []ledger.BridgeAsset{
+	w.check(w.change(&ledger.Change{Bridge: testBridge, Assets: []ledger.Asset{
 		{Asset: "GOLD", Token: ethsig.Address{0x60}, MinWithdraw: chain.NewAmount(1)},
 	}}))
 	w.settle(w.approvers...)

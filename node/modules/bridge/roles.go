@@ -50,17 +50,17 @@ type Sender interface {
 
 // External is the contract of a bridge. Package evm implements it.
 type External interface {
-	Events(ctx context.Context, after, at uint64, limit int) ([]ledger.BridgeEvent, error)
+	Events(ctx context.Context, after, at uint64, limit int) ([]ledger.Event, error)
 	History(ctx context.Context, id, at uint64) ([32]byte, error)
 	PaidAll(ctx context.Context, ids []uint64) (map[uint64]bool, error)
 	Relay(ctx context.Context, id uint64, call []byte) (tx string, err error)
-	Configure(ctx context.Context, o *ledger.ConfigureOrder) (tx string, err error)
+	Configure(ctx context.Context, o *ledger.SignedConfigureCall) (tx string, err error)
 	GuardState(ctx context.Context) (evm.GuardState, error)
 	Waiting(ctx context.Context) (contract.Waiting, error)
 	Keys(ctx context.Context) (evm.Keys, error)
-	Guard(ctx context.Context, o *ledger.GuardOrder) (tx string, err error)
+	Guard(ctx context.Context, o *ledger.SignedEmergencyCall) (tx string, err error)
 	Version(ctx context.Context) (uint64, error)
-	Check(ctx context.Context, b *ledger.Bridge, sets ledger.BridgeSets) error
+	Check(ctx context.Context, b *ledger.Bridge, sets ledger.Sets) error
 	Balance(ctx context.Context, token, owner ethsig.Address) (chain.Amount, error)
 }
 
@@ -251,8 +251,8 @@ func (l *loop) once(ctx context.Context, state *chain.State) (pause, error) {
 	if err := l.follow(ctx, b); err != nil {
 		return pause{}, err
 	}
-	if !l.checked && b.Version == st.BridgeVersion() { // otherwise the contract waits for new keys
-		if err := l.link.External.Check(ctx, b, st.BridgeSets(b)); err != nil {
+	if !l.checked && b.Version == st.KeysVersion() { // otherwise the contract waits for new keys
+		if err := l.link.External.Check(ctx, b, st.Sets(b)); err != nil {
 			return pause{}, fmt.Errorf("check the contract: %w", err)
 		}
 		l.checked = true

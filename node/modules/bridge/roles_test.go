@@ -100,11 +100,11 @@ func TestOneLyingListener(t *testing.T) {
 	if seen := honest.step.(*listener).seen.Load(); seen != 2 { // the first keys and the deposit
 		t.Errorf("the metrics have event %d as the newest, want 2", seen)
 	}
-	lie := ledger.BridgeEvent{
-		ID: next, At: 1, Kind: ledger.EventDeposit, Account: chain.PublicKey{9},
+	lie := ledger.Event{
+		ID: next, At: 1, Kind: ledger.KindDeposit, Account: chain.PublicKey{9},
 		Amount: chain.NewAmount(1_000_000),
 	}
-	w.must(w.listeners[0], ledger.AttestMessage{Bridge: testBridge, Events: []ledger.BridgeEvent{lie}})
+	w.must(w.listeners[0], ledger.AttestMessage{Bridge: testBridge, Events: []ledger.Event{lie}})
 	for _, k := range w.listeners[1:] {
 		w.try(w.role("listener", k))
 	}
@@ -116,21 +116,24 @@ func TestOneLyingListener(t *testing.T) {
 // invent has a quorum of lying listeners credit a deposit that the contract does not have. A withdrawal of it is open
 // then.
 //
-//nolint:unparam,nolintlint // only the negative tests use the result
+//nolint:unparam,nolintlint // only the mutation tests use the result
 func (w *world) invent() (thief ethsig.Address) {
 	w.Helper()
 	w.deposit(ethsig.Address{}, 100)
 	w.settle(w.approvers...)
 	b := w.bridge()
 	key := testKey(w.T, 99)
-	lie := ledger.BridgeEvent{
-		ID: b.Events + 1, At: b.At, Kind: ledger.EventDeposit,
+	lie := ledger.Event{
+		ID: b.Events + 1, At: b.At, Kind: ledger.KindDeposit,
 		Account: chain.EVMAccount(key.Address()), Amount: chain.NewAmount(90),
 	}
 	for _, k := range w.listeners[:quorum] {
-		w.must(k, ledger.AttestMessage{Bridge: testBridge, Events: []ledger.BridgeEvent{lie}})
+		w.must(k, ledger.AttestMessage{Bridge: testBridge, Events: []ledger.Event{lie}})
 	}
-	w.must(key, ledger.WithdrawMessage{Bridge: testBridge, To: key.Address(), Asset: "ETH", Amount: chain.NewAmount(90)})
+	w.must(key, ledger.WithdrawMessage{
+		Bridge: testBridge, To: key.Address(), Asset: "ETH",
+		Amount: chain.NewAmount(90),
+	})
 	return key.Address()
 }
 
@@ -246,7 +249,7 @@ func (w *world) reuseNumber() {
 func (w *world) rotate(approvers ...*ethsig.PrivateKey) {
 	w.Helper()
 	m := ledger.RotateMessage{
-		Version: w.st.BridgeVersion() + 1, Processor: w.genesis.Processor.Bridge,
+		Version: w.st.KeysVersion() + 1, Processor: w.genesis.Processor.Bridge,
 		Listeners: w.genesis.Listeners,
 	}
 	m.Approvers.Quorum = quorum
@@ -279,8 +282,8 @@ func TestRotation(t *testing.T) {
 	if held := w.held(ethsig.Address{}, ethsig.Address{1}); held != "30" {
 		t.Errorf("the receiver has %s", held)
 	}
-	if b := w.bridge(); b.Version != w.st.BridgeVersion() {
-		t.Errorf("the contract has version %d of the keys, the chain %d", b.Version, w.st.BridgeVersion())
+	if b := w.bridge(); b.Version != w.st.KeysVersion() {
+		t.Errorf("the contract has version %d of the keys, the chain %d", b.Version, w.st.KeysVersion())
 	}
 }
 

@@ -20,8 +20,8 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-// siegeDelay is the delay of a siege's contracts. Time passes in steps of tick, so no order comes in the last seconds
-// of a delay, where the clocks of the chains could disagree.
+// siegeDelay is the delay of a siege's contracts. Time passes in steps of tick, so no signed call comes in the last
+// seconds of a delay, where the clocks of the chains could disagree.
 const (
 	siegeDelay = time.Hour
 	tick       = 25 * time.Minute
@@ -178,7 +178,7 @@ func signerSet(keys []*ethsig.PrivateKey) chain.SignerSet {
 
 // adoptKeys gives the roles the proposed keys when the chain has them. The attacker gets those of its places.
 func (s *siege) adoptKeys() {
-	sets := s.st.BridgeSets(s.bridge())
+	sets := s.st.Sets(s.bridge())
 	has := slices.Concat([]ethsig.Address{sets.Processor}, sets.Listeners, sets.Approvers)
 	absent := func(k *ethsig.PrivateKey) bool { return !slices.Contains(has, k.Address()) }
 	if !slices.ContainsFunc(s.proposed.all(), absent) {
@@ -196,12 +196,12 @@ func (s *siege) groups(n int) []*ethsig.PrivateKey {
 }
 
 // order has two groups vote for keys, and for a change if that is not nil.
-func (s *siege) order(next keyring, change *ledger.BridgeChange) {
+func (s *siege) order(next keyring, change *ledger.Change) {
 	m := ledger.RotateMessage{
-		Version: s.st.BridgeVersion() + 1, Processor: accountOf(next.processor), Listeners: signerSet(next.listeners),
+		Version: s.st.KeysVersion() + 1, Processor: accountOf(next.processor), Listeners: signerSet(next.listeners),
 		Approvers: signerSet(next.approvers), Change: change,
 	}
-	digest := m.Digest(testChain, &s.bridge().BridgeConfig)
+	digest := m.Digest(testChain, &s.bridge().Config)
 	for _, k := range s.groups(2) {
 		m.Signatures = []ledger.RotateSignature{{Bridge: testBridge, Signature: k.Sign(digest)}}
 		s.attempt(k, m)
@@ -215,7 +215,7 @@ func (s *siege) keysWait() bool {
 	return pending != nil
 }
 
-// replaceKey orders a new key for one place.
+// replaceKey signed calls a new key for one place.
 func (s *siege) replaceKey() {
 	s.proposed = s.present()
 	switch i := s.rand.IntN(listeners); s.rand.IntN(3) {
@@ -229,22 +229,22 @@ func (s *siege) replaceKey() {
 	s.order(s.proposed, nil)
 }
 
-// move deploys a successor of the newest contract, and orders the move.
+// move deploys a successor of the newest contract, and signed calls the move.
 func (s *siege) move() {
-	sets := s.st.BridgeSets(s.bridge())
-	origin := contract.Origin{Predecessor: s.bridge().ContractAt(s.st.BridgeVersion())}
+	sets := s.st.Sets(s.bridge())
+	origin := contract.Origin{Predecessor: s.bridge().ContractAt(s.st.KeysVersion())}
 	h := heir{s.newKey(), contract.DeployFrom(testChain, origin, &sets)}
 	s.heirs = append(s.heirs, h)
 	s.call(h.key, nil, 0, h.data)
 	s.mine()
-	s.order(s.present(), &ledger.BridgeChange{Bridge: testBridge, Contract: h.address()})
+	s.order(s.present(), &ledger.Change{Bridge: testBridge, Contract: h.address()})
 }
 
 // guard has as many groups vote as the action needs.
-func (s *siege) guard(action ledger.GuardAction) {
+func (s *siege) guard(action ledger.EmergencyAction) {
 	g := s.guardState()
 	for _, k := range s.groups(action.Groups()) {
-		s.attempt(k, s.st.GuardVote(s.bridge(), action, g.Round(action), k))
+		s.attempt(k, s.st.EmergencyVote(s.bridge(), action, g.Round(action), k))
 	}
 }
 
@@ -265,7 +265,7 @@ func (s *siege) repair() {
 		s.work()
 	}
 	if s.paused() {
-		s.guard(ledger.GuardResume)
+		s.guard(ledger.EmergencyResume)
 		s.work()
 	}
 }
@@ -306,7 +306,7 @@ func (s *siege) hoard() {
 		if liar.Address().Compare(honest.Address()) > 0 {
 			slices.Reverse(pair)
 		}
-		order := &ledger.PaymentOrder{Withdrawal: w, Signatures: slices.Concat(own[:], pair[0], pair[1])}
+		order := &ledger.SignedPaymentCall{Withdrawal: w, Signatures: slices.Concat(own[:], pair[0], pair[1])}
 		s.hoarded = append(s.hoarded, hoardedCall{s.bridge().Contract, contract.Withdraw(order)})
 	}
 }
@@ -325,11 +325,11 @@ func (s *siege) spendHoard() {
 // lieAlone uses the attacker's keys of each group, which are too few.
 func (s *siege) lieAlone(thief *ethsig.PrivateKey, amount uint64) {
 	b := s.bridge()
-	e := ledger.BridgeEvent{
-		ID: b.Events + 1, At: b.At, Kind: ledger.EventDeposit, Account: accountOf(thief),
+	e := ledger.Event{
+		ID: b.Events + 1, At: b.At, Kind: ledger.KindDeposit, Account: accountOf(thief),
 		Amount: chain.NewAmount(amount),
 	}
-	s.attempt(s.listeners[0], ledger.AttestMessage{Bridge: testBridge, Events: []ledger.BridgeEvent{e}})
+	s.attempt(s.listeners[0], ledger.AttestMessage{Bridge: testBridge, Events: []ledger.Event{e}})
 	m := ledger.ResolveMessage{
 		Bridge: testBridge, Resolutions: b.Resolutions, History: b.History, LossAccount: accountOf(s.users[0]),
 	}
@@ -345,16 +345,16 @@ func (s *siege) lieAlone(thief *ethsig.PrivateKey, amount uint64) {
 // lieAsQuorum has a quorum of the listeners invent an event, and the thieves withdraw.
 func (s *siege) lieAsQuorum(thief *ethsig.PrivateKey, amount uint64) {
 	b := s.bridge()
-	e := ledger.BridgeEvent{Kind: ledger.EventDeposit, Account: accountOf(thief), Amount: chain.NewAmount(amount)}
-	if amount%4 == 1 && (s.keysWait() || b.Version < s.st.BridgeVersion()) {
-		e = ledger.BridgeEvent{Kind: ledger.EventConfigured, Version: b.Version + 1}
+	e := ledger.Event{Kind: ledger.KindDeposit, Account: accountOf(thief), Amount: chain.NewAmount(amount)}
+	if amount%4 == 1 && (s.keysWait() || b.Version < s.st.KeysVersion()) {
+		e = ledger.Event{Kind: ledger.KindConfigured, Version: b.Version + 1}
 	} else if amount%3 == 0 {
-		e = ledger.BridgeEvent{Kind: ledger.EventDone, Withdrawal: b.NextWithdrawal - 1, Paid: amount%2 == 0}
+		e = ledger.Event{Kind: ledger.KindDone, Withdrawal: b.NextWithdrawal - 1, Paid: amount%2 == 0}
 	}
 	e.ID = b.Events + 1
 	e.At = b.At
 	for _, k := range s.listeners[:quorum] {
-		s.attempt(k, ledger.AttestMessage{Bridge: testBridge, Events: []ledger.BridgeEvent{e}})
+		s.attempt(k, ledger.AttestMessage{Bridge: testBridge, Events: []ledger.Event{e}})
 	}
 	_ = s.transfer(thief, s.pick(s.thieves), 1+amount/2) // it may have nothing
 	for _, k := range s.thieves {

@@ -39,7 +39,7 @@ type submitter struct {
 	maxInFlight int
 	// payments has the ready withdrawals. After a restart the delay of Link.Rank begins again.
 	payments map[uint64]*payment
-	turns    turns
+	turns    fairQueue
 
 	balance atomic.Uint64 // of payer in gwei, at balanceAt
 	// balanceAt is when the balance was last read.
@@ -85,15 +85,15 @@ func (s *submitter) step(ctx context.Context, b *ledger.Bridge, st *ledger.State
 	return pause{poll: true}, s.pay(ctx, due)
 }
 
-// guard sends an order to pause, stop or resume, if the chain has one for the contract's round. It returns true while
-// that is on its way: no payment may overtake it.
+// guard sends a signed call to pause, stop or resume, if the chain has one for the contract's round. It returns true
+// while that is on its way: no payment may overtake it.
 func (s *submitter) guard(ctx context.Context, b *ledger.Bridge, st *ledger.State, g *evm.GuardState) (bool, error) {
-	for _, action := range ledger.GuardActions() {
-		order, err := st.GuardOrder(b.Name, action, g.Round(action))
+	for _, action := range ledger.EmergencyActions() {
+		order, err := st.EmergencyCall(b.Name, action, g.Round(action))
 		if err != nil {
 			return false, err
 		}
-		if order == nil || action == ledger.GuardStop && g.HeldUntil == 0 {
+		if order == nil || action == ledger.EmergencyStop && g.HeldUntil == 0 {
 			continue // a group must not use up the gas with stops of nothing
 		}
 		_, err = s.link.External.Guard(ctx, order)
@@ -101,7 +101,7 @@ func (s *submitter) guard(ctx context.Context, b *ledger.Bridge, st *ledger.Stat
 			continue // it is not the group's turn, the round has passed, or the contract has other keys yet
 		}
 		if err != nil && !waits(err) {
-			return true, fmt.Errorf("send the order to %s: %w", action, err)
+			return true, fmt.Errorf("send the signed call to %s: %w", action, err)
 		}
 		return true, nil
 	}
@@ -111,7 +111,7 @@ func (s *submitter) guard(ctx context.Context, b *ledger.Bridge, st *ledger.Stat
 // configure sends new keys to the contract: once to announce them, and again after the delay. It returns true while
 // payments have to wait, because the chain has keys that the contract does not have in any block.
 func (s *submitter) configure(ctx context.Context, b *ledger.Bridge, st *ledger.State) (bool, error) {
-	if order, err := st.ConfigureOrder(b); err != nil || order == nil {
+	if order, err := st.ConfigureCall(b); err != nil || order == nil {
 		return false, err
 	}
 	version, err := s.link.External.Version(ctx)
@@ -120,7 +120,7 @@ func (s *submitter) configure(ctx context.Context, b *ledger.Bridge, st *ledger.
 	}
 	next := *b
 	next.Version = max(b.Version, version) // the listeners may not have attested it yet
-	order, err := st.ConfigureOrder(&next)
+	order, err := st.ConfigureCall(&next)
 	if err != nil || order == nil {
 		return false, err
 	}
@@ -128,12 +128,12 @@ func (s *submitter) configure(ctx context.Context, b *ledger.Bridge, st *ledger.
 	if _, err := s.link.External.Configure(ctx, order); err != nil && !waits(err) {
 		return true, fmt.Errorf("send new keys to the contract: %w", err)
 	}
-	return order.Version <= st.BridgeVersion(), nil
+	return order.Version <= st.KeysVersion(), nil
 }
 
 // ready returns the open withdrawals that a quorum has approved, by id.
 func (s *submitter) ready(b *ledger.Bridge, st *ledger.State) ([]ledger.Withdrawal, error) {
-	sets := st.BridgeSets(b)
+	sets := st.Sets(b)
 	open, err := st.Withdrawals(b.Name, 0, paymentsInSight)
 	if err != nil {
 		return nil, err

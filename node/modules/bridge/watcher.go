@@ -14,8 +14,8 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-// watcher reports what waits in the contract: a delay helps only if somebody notices it, and a thief sends orders to
-// the contract without the chain. It also lets new keys take effect on the chain when they are due.
+// watcher reports what waits in the contract: a delay helps only if somebody notices it, and a thief sends signed calls
+// to the contract without the chain. It also lets new keys take effect on the chain when they are due.
 type watcher struct {
 	link  *Link
 	chain Chain
@@ -24,13 +24,14 @@ type watcher struct {
 
 	guard      atomic.Pointer[evm.GuardState] // nil before the first answer
 	keysDiffer atomic.Bool
-	foreign    atomic.Int64 // counts the orders in waiting that the chain does not have
+	foreign    atomic.Int64 // counts the signed calls in waiting that the chain does not have
 
 	waiting contract.Waiting
 	readAt  time.Time // of waiting
 }
 
-// rereadWaiting is how often a watcher reads the logs of waiting orders while the contract's guard state is unchanged.
+// rereadWaiting is how often a watcher reads the logs of waiting signed calls while the contract's guard state is
+// unchanged.
 const rereadWaiting = time.Minute
 
 func (w *watcher) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (pause, error) {
@@ -53,19 +54,19 @@ func (w *watcher) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) 
 	if now.HeldUntil != before.HeldUntil || now.KeysAt != before.KeysAt || now.Stops != before.Stops {
 		w.readAt = time.Time{}
 	}
-	if w.chain.Ready() == nil { // an old state lacks honest orders and keys
+	if w.chain.Ready() == nil { // an old state lacks honest signed calls and keys
 		err = errors.Join(w.compareOrders(ctx, b, st), w.compareKeys(ctx, b, st), w.activateKeys(ctx, st))
 	}
 	return pause{poll: true}, err
 }
 
-// compareOrders counts the waiting orders that the chain does not have. Otherwise a thief could hide behind an honest
-// order, whose alarm the operators have seen already.
+// compareOrders counts the waiting signed calls that the chain does not have. Otherwise a thief could hide behind an
+// honest signed call, whose alarm the operators have seen already.
 func (w *watcher) compareOrders(ctx context.Context, b *ledger.Bridge, st *ledger.State) error {
 	if time.Since(w.readAt) > rereadWaiting {
 		waiting, err := w.link.External.Waiting(ctx)
 		if err != nil {
-			return fmt.Errorf("read the orders that wait: %w", err)
+			return fmt.Errorf("read the signed calls that wait: %w", err)
 		}
 		w.waiting = waiting
 		w.readAt = time.Now()
@@ -85,7 +86,7 @@ func (w *watcher) compareOrders(ctx context.Context, b *ledger.Bridge, st *ledge
 	for _, a := range w.waiting.Sets {
 		before := *b
 		before.Version = a.Version - 1
-		order, err := st.ConfigureOrder(&before)
+		order, err := st.ConfigureCall(&before)
 		if err != nil {
 			return err
 		}
@@ -95,7 +96,7 @@ func (w *watcher) compareOrders(ctx context.Context, b *ledger.Bridge, st *ledge
 	}
 	if before := w.foreign.Swap(foreign); foreign > before {
 		w.log.Warn().Int64("orders", foreign).
-			Msg("orders wait in the contract that the chain does not have: bridge waiting lists them")
+			Msg("signed calls wait in the contract that the chain does not have: bridge waiting lists them")
 	}
 	return nil
 }
@@ -103,7 +104,7 @@ func (w *watcher) compareOrders(ctx context.Context, b *ledger.Bridge, st *ledge
 // compareKeys notes if the contract has keys, a version of them or a successor that the chain does not have, or if
 // only the chain has moved. Then payments or the next rotation fail.
 func (w *watcher) compareKeys(ctx context.Context, b *ledger.Bridge, st *ledger.State) error {
-	sets := st.BridgeSets(b)
+	sets := st.Sets(b)
 	keys, err := w.link.External.Keys(ctx)
 	if err != nil {
 		return fmt.Errorf("read the contract's keys: %w", err)
@@ -112,17 +113,17 @@ func (w *watcher) compareKeys(ctx context.Context, b *ledger.Bridge, st *ledger.
 	if err != nil {
 		return err
 	}
-	newest := st.BridgeVersion()
+	newest := st.KeysVersion()
 	if pending != nil && pending.Keys.Change != nil && pending.Keys.Change.Bridge != w.link.Name {
-		// For this contract, the change of another bridge is an order for the present keys, which does not wait.
+		// For this contract, the change of another bridge is a signed call for the present keys, which does not wait.
 		newest++
 	}
-	otherKeys := keys.Version > newest || keys.Version >= st.BridgeVersion() && keys.Hash != sets.Hash()
+	otherKeys := keys.Version > newest || keys.Version >= st.KeysVersion() && keys.Hash != sets.Hash()
 	onlyContractMoved := !keys.Successor.IsZero() && keys.Successor != b.ContractAt(keys.Version)
 	onlyChainMoved := !w.link.contract.IsZero() && w.link.contract != b.Contract
 	differ := otherKeys || onlyContractMoved || onlyChainMoved
 	if before := w.keysDiffer.Swap(differ); differ && !before {
-		w.log.Warn().Uint64("contract", keys.Version).Uint64("chain", st.BridgeVersion()).
+		w.log.Warn().Uint64("contract", keys.Version).Uint64("chain", st.KeysVersion()).
 			Msg("the contract has a version of the keys that the chain does not have: see BRIDGE.md if that lasts")
 	}
 	return nil
@@ -159,7 +160,7 @@ func (w *watcher) collect(gauge func(name, help string, v float64, bridge string
 		waiting(g.HeldUntil), w.link.Name)
 	gauge("bridge_new_keys_seconds", "How long announced keys still wait, at least 1 until they are installed.",
 		waiting(g.KeysAt), w.link.Name)
-	gauge("bridge_foreign_orders", "Orders that wait in the contract, and that the chain does not have.",
+	gauge("bridge_foreign_orders", "Signed calls that wait in the contract, and that the chain does not have.",
 		float64(w.foreign.Load()), w.link.Name)
 	gauge("bridge_keys_differ", "1 while the contract has a version of the keys that the chain does not have.",
 		oneIf(w.keysDiffer.Load()), w.link.Name)

@@ -114,15 +114,15 @@ func isHex(text string) bool { return strings.Trim(text, "0123456789abcdef") == 
 // addEvent adds what an event of the chain itself means for balances and withdrawals.
 func (b *batch) addEvent(e block.Event, height, index int64) error {
 	switch e.Type {
-	case ledger.EventBridgeWithdrawal:
+	case ledger.EventWithdrawal:
 		row, err := withdrawalRow(e, height, "open")
 		b.opened.add(row...)
 		return err
-	case ledger.EventBridgePaid:
+	case ledger.EventPaid:
 		return b.updateWithdrawal(e, height, "paid")
-	case ledger.EventBridgeReturned:
+	case ledger.EventReturned:
 		return b.updateWithdrawal(e, height, "returned")
-	case ledger.EventBridgeReopened:
+	case ledger.EventReopened:
 		return b.updateWithdrawal(e, nil, "open")
 	}
 	if !chain.IsMovement(e.Type) {
@@ -134,7 +134,7 @@ func (b *batch) addEvent(e block.Event, height, index int64) error {
 
 // withdrawalRow returns the row of the withdrawal of an event. Its first two values are the primary key.
 func withdrawalRow(e block.Event, height any, state string) ([]any, error) {
-	var w ledger.BridgeEventFields
+	var w ledger.EventFields
 	if err := json.Unmarshal(e.Fields, &w); err != nil {
 		return nil, err
 	}

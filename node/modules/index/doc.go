@@ -11,7 +11,7 @@
 //
 //   - X1. A batch moves the cursor in the transaction that writes its rows, and only from the height at which the batch
 //     begins. So each block is written exactly once, however many indexers believe that they are the writer.
-//   - X2. The cursor names its writer. Another indexer takes over when it has work and the cursor has stood still for a
+//   - X2. The cursor names its writer. Another indexer takes over when it has work and the cursor has stalled for a
 //     time on its own clock. That only saves work, and needs no lock that a frozen process could keep.
 //   - X3. An index continues only the chain that it has: the genesis hash and the hash at the cursor must be those of
 //     the node. Reads check that, too.

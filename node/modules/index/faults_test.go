@@ -5,7 +5,7 @@ package index
 import "testing"
 
 // Without the fence, a writer that has been replaced leaves rows above the cursor.
-func TestNegativeFence(t *testing.T) {
+func TestMutationFence(t *testing.T) {
 	w := newWorld(t, nil)
 	late := w.lateWriter()
 	late.db.faults = faults{FaultNoFence}

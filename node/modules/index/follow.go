@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// blocksPatience is how long the cursor of the blocks may stand still before another indexer takes over.
+	// blocksPatience is how long the cursor of the blocks may stall before another indexer takes over.
 	blocksPatience = 2 * time.Second
 	// gather is the shortest time between two batches of a writer that has caught up. watchEvery is how often the
 	// others read the cursor while it is behind, and idleEvery how often all do without new blocks.
@@ -39,7 +39,7 @@ type job interface {
 	advance(ctx context.Context, p *position) error
 }
 
-// follower runs a job while this node is its writer, and takes it over when it stands still (X2). It remembers nothing
+// follower runs a job while this node is its writer, and takes it over when it stalls (X2). It remembers nothing
 // about the database, so it needs no repair after an error.
 type follower struct {
 	*Index

@@ -52,7 +52,8 @@ func newBank() bank {
 			return ctx.Burn(ctx.Sender(), m.Asset, m.Amount)
 		}),
 		chain.On("note", func(ctx *chain.Context, m note) error {
-			return errors.Join(ctx.PayFee(ctx.Sender(), chain.Purse("bank", "fees"), "native", chain.NewAmount(1)),
+			return errors.Join(ctx.PayFee(ctx.Sender(), chain.ModuleAccount("bank", "fees"), "native",
+				chain.NewAmount(1)),
 				ctx.Emit("noted", json.RawMessage(m.Text)))
 		}),
 	}}

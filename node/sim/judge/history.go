@@ -11,8 +11,8 @@ import (
 
 // History is what one cluster of a chain did. Each recovery begins another one.
 type History struct {
-	// Founding is nil for the first cluster.
-	Founding *recovery.Founding
+	// Formation is nil for the first cluster.
+	Formation *recovery.Formation
 	// Traces are those of the cluster's nodes.
 	Traces [][]trace.Event
 

@@ -68,7 +68,7 @@ func NewChecker(genesis *block.Block) *Checker {
 	}
 }
 
-// Recovered returns the checker of the cluster that a recovery has founded in a term. It knows the same blocks, and
+// Recovered returns the checker of the cluster that a recovery has formed in a term. It knows the same blocks, and
 // takes those up to final for committed.
 func (c *Checker) Recovered(term core.Term, final replication.Ref) *Checker {
 	next := NewChecker(c.blocks[c.genesis.Hash])

@@ -42,7 +42,7 @@ type modelState struct {
 	take   uint8 // the position at which it took over
 }
 
-// rules are those that a twin switches off.
+// rules are those that a mutant switches off.
 type rules struct {
 	anyLearner  bool // learners are promoted without the code
 	keepVoters  bool // a voter without the code counts as silent only when it is down
@@ -253,8 +253,8 @@ func (m *modelState) String() string {
 	return b.String() + fmt.Sprintf("leader %d", m.leader)
 }
 
-// TestModelOfVotes explores the model of U9. A twin has a rule switched off, and must find a state from which the chain
-// cannot go on.
+// TestModelOfVotes explores the model of U9. A mutant has a rule switched off, and must find a state from which the
+// chain cannot go on.
 func TestModelOfVotes(t *testing.T) {
 	const first, last = 0b000111, 0b111000
 	for _, x := range []struct {
@@ -282,7 +282,7 @@ func TestModelOfVotes(t *testing.T) {
 		},
 	} {
 		if testing.Short() && (x.codes.old&x.codes.new != 0 || x.off.keepVoters || x.off.anyVotes) {
-			continue // the first case and the smallest twin remain
+			continue // the first case and the smallest mutant remain
 		}
 		m := &model{codes: x.codes, off: x.off}
 		states, stuck := m.explore(modelState{voters: first, leader: -1})

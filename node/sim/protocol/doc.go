@@ -1,7 +1,7 @@
 // Package protocol simulates a complete cluster, elections and chain, in one goroutine and in virtual time. Package
 // raftifytest provides the machines: network, disks, clocks and the election. This package adds the chain as their
-// application: the production core of node/consensus/replication, an executor and clients. A checker verifies the invariants of
-// PROTOCOL.md after each step.
+// application: the production core of node/consensus/replication, an executor and clients. A checker verifies the
+// invariants of PROTOCOL.md after each step.
 //
 // # A run
 //
@@ -37,7 +37,7 @@
 //
 // The schedules of PROTOCOL.md that concern the chain are text files in testdata/schedules, in the language of package
 // raftifytest/schedule. Further schedules cover restored disks (36, 41), snapshots (37, 38), followers that reach only
-// other followers (39) and a follower that waits for a snapshot (40). Each has a negative twin under the build tag
+// other followers (39) and a follower that waits for a snapshot (40). Each has a mutation test under the build tag
 // faults: with the rule disabled, the checker must report an invariant by its number. A crash, a timeout or another
 // panic does not count. The schedules that elections alone can show are in raftifytest.
 //

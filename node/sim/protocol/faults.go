@@ -267,7 +267,7 @@ func (s *sim) heal() []*node {
 	}
 	for _, n := range q {
 		n.upgradeAll()
-		n.mend()
+		n.heal()
 	}
 	s.serving = q
 	s.set.snapshotTime = min(s.set.snapshotTime, 20*ms)
@@ -294,7 +294,7 @@ func (s *sim) heal() []*node {
 		case 0:
 			o.stop(0)
 		case 1:
-			o.mend()
+			o.heal()
 			for _, n := range q {
 				s.setCutBoth(o, n, true)
 				if s.rng.IntN(2) == 0 {
@@ -306,8 +306,8 @@ func (s *sim) heal() []*node {
 	return q
 }
 
-// mend repairs a node's disk and executor and starts or resumes its process.
-func (n *node) mend() {
+// heal repairs a node's disk and executor and starts or resumes its process.
+func (n *node) heal() {
 	n.Disk.Rates = diskRates(min(n.s.set.fsync, 2*ms))
 	n.Disk.FailNext = false
 	n.Disk.Hang(false)

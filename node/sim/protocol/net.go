@@ -62,7 +62,7 @@ func (s *sim) setCut(a, b *node, cut bool) {
 	if cut {
 		s.Net.Cut(a.ID, b.ID)
 	} else if !s.Net.Connected(a.ID, b.ID) {
-		s.Net.Mend(a.ID, b.ID)
+		s.Net.HealLink(a.ID, b.ID)
 		if s.rng.Chance(0.5) {
 			s.linkUp(a, b)
 		}

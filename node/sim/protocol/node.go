@@ -34,7 +34,7 @@ type node struct {
 
 	gen   int // incremented by each start and stop; callbacks of an older process are ignored
 	ch    *replication.Chain
-	shown core.Shown // position and term shown to other nodes, as of the last step
+	shown core.HighWaterMark // position and term shown to other nodes, as of the last step
 
 	queued         replication.Position // position after all queued writes
 	beforeTakeover replication.Position // queued position before the takeover's record
@@ -176,16 +176,16 @@ func (n *node) EndTurn() {
 	}
 	n.serveWaits()
 	n.s.chk.CommitOf(n.ID, n.Inc(), n.ch.Commit())
-	n.checkShown()
+	n.checkHighWaterMark()
 }
 
-// checkShown checks that the node's state includes everything that it has shown to others, in this run or an earlier
-// one. Otherwise the others would reject it as a stale copy (R3).
-func (n *node) checkShown() {
+// checkHighWaterMark checks that the node's state includes everything that it has shown to others, in this run or an
+// earlier one. Otherwise the others would reject it as a stale copy (R3).
+func (n *node) checkHighWaterMark() {
 	if n.s.Checker.IsCopy(n.Inc()) {
 		return
 	}
-	shown := n.Core().Shown()
+	shown := n.Core().HighWaterMark()
 	before := n.shown
 	before.Boot, before.Session = 0, 0 // the state must survive restarts
 	if why := shown.Lacks(before); why != "" {

@@ -107,14 +107,14 @@ type submission struct {
 	rivalClient *rivalClient
 	since       time.Duration
 	sent        time.Duration
-	term        core.Term // term of the latest copy sent to a leader
+	term        core.Term // term of the latest forwarding sent to a leader
 	number      uint64
-	open        bool // the message with the latest copy is neither answered nor abandoned
-	// decidedOn is the block on which the latest copy was rejected, or nil.
+	open        bool // the message with the latest forwarding is neither answered nor abandoned
+	// decidedOn is the block on which the latest forwarding was rejected, or nil.
 	decidedOn *replication.Ref
 }
 
-// pooledTx is a transaction in the leader's pool with the copies that were received.
+// pooledTx is a transaction in the leader's pool with the forwardings that were received.
 type pooledTx struct {
 	ledgerTx
 	since  time.Duration
@@ -225,7 +225,7 @@ func (n *node) sendCopies() {
 	}
 	s.send(&packet{from: n, to: leader, name: "Copies", fn: func(core.Instant) {
 		leader.receiveCopies(n, m, copies)
-		s.send(&packet{from: leader, to: n, name: "Copies taken", fn: func(now core.Instant) {
+		s.send(&packet{from: leader, to: n, name: "Forwarded transactions taken", fn: func(now core.Instant) {
 			if gen == n.gen {
 				done(now)
 			}
@@ -240,7 +240,7 @@ func (n *node) receiveCopies(origin *node, m peerapi.Stamp, copies []ledgerTx) {
 	d := &n.submissions
 	n.leadership()
 	if d.leads == 0 || m.Term != d.leads {
-		s.reached("copies for another term")
+		s.reached("forwarded transactions for another term")
 		return
 	}
 	if member, ok := n.Status.Cfg.Member(origin.ID); !ok || member.Inc != m.Inc {
@@ -253,7 +253,7 @@ func (n *node) receiveCopies(origin *node, m peerapi.Stamp, copies []ledgerTx) {
 			d.windows[origin.ID] = w
 		}
 		if !w.Admit(m) && !s.opt.ruleOff(driverAnyMessage) {
-			s.reached("copies of an abandoned message")
+			s.reached("forwarded transactions of an abandoned message")
 			return
 		}
 	}

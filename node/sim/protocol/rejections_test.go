@@ -28,7 +28,8 @@ func TestRejections(t *testing.T) {
 	}
 	for _, name := range []string{
 		"executed", "rejected", "submitted again after a rejection", "submitted again after a restart",
-		"submitted again without an answer", "copies for another term", "copies of an abandoned message",
+		"submitted again without an answer", "forwarded transactions for another term",
+		"forwarded transactions of an abandoned message",
 	} {
 		t.Logf("%s: %d", name, reached[name])
 		if reached[name] == 0 && last-first >= 50 {

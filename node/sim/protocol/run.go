@@ -13,7 +13,7 @@ import (
 type Options struct {
 	// Trace, if not nil, receives one readable line for each event.
 	Trace io.Writer
-	// OnStart is called for each process before its first input. Negative tests disable protocol rules here.
+	// OnStart is called for each process before its first input. Mutation tests disable protocol rules here.
 	OnStart func(id core.NodeID, el *core.Core, ch *replication.Chain)
 	// Panic lets a panic of a core reach the caller, which shows its stack. By default the panic is a violation.
 	Panic bool
@@ -23,7 +23,7 @@ type Options struct {
 	driverFaults map[driverFault]bool
 }
 
-// driverFault names a rule of the driver that a negative test disables.
+// driverFault names a rule of the driver that a mutation test disables.
 type driverFault string
 
 const (

@@ -76,7 +76,7 @@ func (c *chains) Elect(id core.NodeID) {
 	c.leads(rune(id[0]))
 }
 
-func (c *chains) Mend(from, to core.NodeID) { c.setCut(c.byID[from], c.byID[to], false) }
+func (c *chains) HealLink(from, to core.NodeID) { c.setCut(c.byID[from], c.byID[to], false) }
 
 func (*chains) Payloads() []string { return []string{"Prop", "Ack", "Committed", "Blocks", "Offer"} }
 

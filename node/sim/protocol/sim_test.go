@@ -63,7 +63,8 @@ func TestSimulation(t *testing.T) {
 				sum.add(r)
 				mu.Unlock()
 				if r.Violation != "" {
-					t.Errorf("seed %d: %s\n\treplay: go test ./node/sim/protocol -run TestSimulation -seeds %d-%d -v", seed,
+					t.Errorf("seed %d: %s\n\treplay: go test ./node/sim/protocol -run TestSimulation -seeds %d-%d -v",
+						seed,
 						r.Violation, seed, seed)
 				}
 			}

@@ -95,7 +95,8 @@ func (s *summary) text(ctx context.Context) string {
 	}
 	fmt.Fprintf(&b, "# Summary of a simulation run\n\nWritten by the test itself; do not edit.\n\n")
 	fmt.Fprintf(&b,
-		"- command: `go test ./node/sim/protocol -run TestSimulation -seeds %d-%d -summary testdata/SUMMARY.md`\n", s.from,
+		"- command: `go test ./node/sim/protocol -run TestSimulation -seeds %d-%d -summary testdata/SUMMARY.md`\n",
+		s.from,
 		s.to)
 	fmt.Fprintf(&b, "- commit: %s\n- %s %s/%s\n", strings.TrimSpace(string(commit)), runtime.Version(), runtime.GOOS,
 		runtime.GOARCH)

@@ -53,7 +53,7 @@ type Config struct {
 	Limit int
 	// Asymmetric also explores states that differ only in the names of nodes.
 	Asymmetric bool
-	// OnCore is called with each core at each start. Negative tests switch off rules in it. May be nil.
+	// OnCore is called with each core at each start. Mutation tests switch off rules in it. May be nil.
 	OnCore func(*core.Core)
 }
 

@@ -10,14 +10,14 @@ import (
 	"github.com/baton-ha/baton/raftify/raftifytest/explore"
 )
 
-// twin is an exploration with rules switched off, and the invariants of which it must break one.
-type twin struct {
+// mutant is an exploration with rules switched off, and the invariants of which it must break one.
+type mutant struct {
 	config string
 	off    []core.Fault
 	want   []string
 }
 
-var twins = []twin{
+var mutants = []mutant{
 	{"two terms", []core.Fault{core.FaultTwoVotes}, []string{"I1", "I2", "I4"}},
 	{"one term, one crash", []core.Fault{core.FaultNoPersist}, []string{"I2", "I4"}},
 	{"one term, one crash", []core.Fault{core.FaultNoVotePersist}, []string{"I2", "I4"}},
@@ -31,9 +31,9 @@ var twins = []twin{
 	{"leases, a transfer", []core.Fault{core.FaultResumeLease}, []string{"I15"}},
 }
 
-// TestExplore_Negative: with a rule switched off the exploration finds a violation and its trace.
-func TestExplore_Negative(t *testing.T) {
-	for _, w := range twins {
+// TestExplore_Mutation: with a rule switched off the exploration finds a violation and its trace.
+func TestExplore_Mutation(t *testing.T) {
+	for _, w := range mutants {
 		t.Run(string(w.off[0]), func(t *testing.T) {
 			t.Parallel()
 			for _, cfg := range append(explore.Configs(), explore.Deep()...) {

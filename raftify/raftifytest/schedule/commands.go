@@ -14,7 +14,7 @@ func (w *World) execute(args []string) {
 	case "cluster":
 		w.boot(w.Number(args[1]), args[2:])
 	case "without":
-		if rules, _ := clause(args[1:], "breaks"); strings.Join(args, " ") == w.twin {
+		if rules, _ := clause(args[1:], "breaks"); strings.Join(args, " ") == w.mutant {
 			w.sim.(Mutant).Break(rules)
 		}
 	case "elect":

@@ -23,7 +23,7 @@
 //	                     voters=3       only three are members, and the others join
 //	                     promote=5      learners are promoted until there are five voters
 //	                     demote=TIME    silent voters are demoted after that time
-//	                     expect=3       all directories are empty, and three nodes found the cluster
+//	                     expect=3       all directories are empty, and three nodes form the cluster
 //	                     lease=TIME     the length of a lease
 //	                     term=4,9,4,4,4 the term of each node at its start
 //	elect 1              runs until 1 leads
@@ -34,11 +34,11 @@
 //	expect C [else I9]               requires C now
 //	await C [within TIME] [else I9]  runs until C holds, for at most 10minET by default
 //	if C then COMMAND
-//	without RULE... breaks I5 or I9  defines a negative twin; "breaks nothing" means that other rules are enough
+//	without RULE... breaks I5 or I9  defines a mutation test; "breaks nothing" means that other rules are enough
 //
 // A condition that does not hold violates the invariant after "else". Without "else" the schedule has failed to reach
-// its situation, and that never satisfies a twin. [Test] ignores the "without" lines. [TestTwins] plays the schedule
-// once for each of them, and switches its rules off at that line. The rules have their names from
+// its situation, and that never satisfies a mutant. [Test] ignores the "without" lines. [TestMutants] plays the
+// schedule once for each of them, and switches its rules off at that line. The rules have their names from
 // scripts/mutants/tables.
 //
 // A condition is FACT, "not FACT", or a comparison (=, !=, <, >, <=, >=) of a fact with a fact, a number, an id or

@@ -63,7 +63,7 @@ func (w *World) changeLinks(command string, args []string) {
 			named = w.links("*->*")
 		}
 		for _, l := range named {
-			w.sim.Mend(l.from, l.to)
+			w.sim.HealLink(l.from, l.to)
 		}
 	case "cut":
 		for _, l := range named {

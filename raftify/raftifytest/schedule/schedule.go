@@ -22,7 +22,7 @@ type Simulator interface {
 	// Elect runs until the node leads.
 	Elect(id core.NodeID)
 	// Mend repairs a link in one direction.
-	Mend(from, to core.NodeID)
+	HealLink(from, to core.NodeID)
 	// Command executes a command that this package does not have. It reports whether the command exists.
 	Command(w *World, args []string) bool
 	// Fact returns a fact of a node that this package does not have, or of the cluster if id is "". It returns nil if
@@ -50,27 +50,27 @@ func Test(t *testing.T, newSimulator func(t *testing.T) Simulator) {
 	})
 }
 
-// TestTwins plays the negative twins of each schedule. The first violation must be one that the twin names.
-func TestTwins(t *testing.T, newMutant func(t *testing.T) Mutant) {
+// TestMutants plays the mutation tests of each schedule. The first violation must be one that the mutant names.
+func TestMutants(t *testing.T, newMutant func(t *testing.T) Mutant) {
 	t.Helper()
 	transcript.Each(t, files, func(t *testing.T, _, script string) {
 		t.Helper()
-		for _, twin := range commands(script, "without") {
-			out, broken := play(t, script, strings.Join(twin, " "), newMutant)
-			if _, want := clause(twin, "breaks"); !slices.Contains(want, broken) {
-				t.Errorf("%s, but it breaks %s:\n%s", strings.Join(twin, " "), broken, out)
+		for _, mutant := range commands(script, "without") {
+			out, broken := play(t, script, strings.Join(mutant, " "), newMutant)
+			if _, want := clause(mutant, "breaks"); !slices.Contains(want, broken) {
+				t.Errorf("%s, but it breaks %s:\n%s", strings.Join(mutant, " "), broken, out)
 			}
 		}
 	})
 }
 
-// RulesWithTwins returns the rules that the twins of the package under test switch off to cause a violation.
-func RulesWithTwins(t *testing.T) map[string]bool {
+// RulesWithMutants returns the rules that the mutants of the package under test switch off to cause a violation.
+func RulesWithMutants(t *testing.T) map[string]bool {
 	t.Helper()
 	found := map[string]bool{}
 	for _, script := range transcript.Read(t, files) {
-		for _, twin := range commands(script, "without") {
-			rules, want := clause(twin[1:], "breaks")
+		for _, mutant := range commands(script, "without") {
+			rules, want := clause(mutant[1:], "breaks")
 			for _, rule := range rules {
 				found[rule] = found[rule] || !slices.Contains(want, "nothing")
 			}
@@ -80,8 +80,8 @@ func RulesWithTwins(t *testing.T) map[string]bool {
 }
 
 // play plays a script with each of its seeds, until the first violation. It returns the transcript of the last seed and
-// the broken invariant, or "nothing". twin is the "without" line that takes effect, or "".
-func play[S Simulator](t *testing.T, script, twin string, newSimulator func(t *testing.T) S) (out, broken string) {
+// the broken invariant, or "nothing". mutant is the "without" line that takes effect, or "".
+func play[S Simulator](t *testing.T, script, mutant string, newSimulator func(t *testing.T) S) (out, broken string) {
 	t.Helper()
 	var first, last uint64
 	for _, args := range commands(script, "seeds") {
@@ -89,7 +89,7 @@ func play[S Simulator](t *testing.T, script, twin string, newSimulator func(t *t
 		last = uint64((&World{t: t, line: args}).Number(args[1]))
 	}
 	for seed := first; seed <= last; seed++ {
-		w := &World{t: t, sim: newSimulator(t), seed: seed, twin: twin}
+		w := &World{t: t, sim: newSimulator(t), seed: seed, mutant: mutant}
 		out = transcript.Play(w, script)
 		if violations := w.c.Checker.Violations(); len(violations) > 0 {
 			return out, violations[0].Invariant
@@ -118,12 +118,12 @@ func clause(words []string, keyword string) (before, after []string) {
 
 // World is one play of a schedule. Its methods end the test if the schedule has a word that they cannot read.
 type World struct {
-	t    *testing.T
-	sim  Simulator
-	c    *raftifytest.Cluster // nil before the command "cluster"
-	seed uint64
-	twin string
-	line []string // the present command
+	t      *testing.T
+	sim    Simulator
+	c      *raftifytest.Cluster // nil before the command "cluster"
+	seed   uint64
+	mutant string
+	line   []string // the present command
 
 	network
 	accepted bool // the answer to the last "member"

@@ -42,7 +42,7 @@ type newest struct {
 }
 
 var (
-	escrow  = chain.Purse("auction", "escrow")
+	escrow  = chain.ModuleAccount("auction", "escrow")
 	ids     = chain.NewCounter("ids")
 	first   = chain.NewMap[uint64, Auction]("auctions")
 	byPrice = chain.NewIndex("price", func(_ newest, a Auction) chain.Amount { return a.Price })

@@ -208,7 +208,8 @@ func checkLeaks(tb testing.TB) {
 			stacks := make([]byte, 1<<20)
 			stacks = stacks[:runtime.Stack(stacks, true)]
 			for stack := range strings.SplitSeq(string(stacks), "\n\n") {
-				if strings.Contains(stack, "node/internal/transport/peer.") && !strings.Contains(stack, "testing.tRunner(") &&
+				if strings.Contains(stack, "node/internal/transport/peer.") &&
+					!strings.Contains(stack, "testing.tRunner(") &&
 					!strings.Contains(stack, "testing.(*B)") {
 					return false
 				}

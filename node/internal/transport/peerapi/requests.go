@@ -115,13 +115,14 @@ func (c *Client) SendRejection(to string, r Rejection) error {
 	return c.link.Send(to, kindRejection, encodeRejection(r))
 }
 
-// Forward sends copies of at most MaxForwardTxs transactions to the leader. It returns one code for each.
+// Forward forwards at most MaxForwardTxs transactions to the leader. It returns one code for
+// each.
 func (c *Client) Forward(ctx context.Context, leader string, s Stamp, txs []*block.Tx) ([]byte, error) {
 	return c.codes(ctx, leader, kindForward, encodeForward(s, txs), len(txs))
 }
 
-// Held asks the leader of a term which transactions of this node's newest copies are in its pool: 1 for each that is,
-// otherwise 0.
+// Held asks the leader of a term which transactions of this node's newest forwardings are in its pool: 1 for each that
+// is, otherwise 0.
 func (c *Client) Held(ctx context.Context, leader string, term core.Term, hashes []block.Hash) ([]byte, error) {
 	return c.codes(ctx, leader, kindHeld, encodeHeld(term, hashes), len(hashes))
 }

@@ -11,15 +11,15 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// Stamp identifies one message with copies of transactions, which the member that received them from clients, their
+// Stamp identifies one message with forwarded transactions, which the member that received them from clients, their
 // origin, sends to a leader.
 type Stamp struct {
 	// Inc is the incarnation of the origin's data directory.
 	Inc core.Inc
-	// Term is the leadership that the copies are made for.
+	// Term is the leadership that the forwarded transactions are made for.
 	Term core.Term
 	// Number grows with each message of the origin, also across its restarts. Another incarnation has other numbers: a
-	// rejection names a copy by its number alone.
+	// rejection names a forwarded transaction by its number alone.
 	Number uint64
 	// Open lists the earlier messages that the origin still waits for. It has given up all others that were not
 	// answered.
@@ -33,10 +33,10 @@ const (
 	maxOpen       = 64 // messages of an origin that are unanswered at the same time
 )
 
-// Codes with which the leader answers Forward, one for each copy. Never change a number.
+// Codes with which the leader answers Forward, one for each forwarded transaction. Never change a number.
 const (
 	ForwardAccepted   = 1
-	ForwardNotLeader  = 2 // the copy is not in the pool: that node does not lead, or the copy is an old one
+	ForwardNotLeader  = 2 // it is not in the pool: that node does not lead, or the forwarding is an old one
 	ForwardOverloaded = 3
 	// 4 is not used any more.
 	ForwardNoSpace = 5 // the leader has no reserved disk space (PROTOCOL R24)
@@ -105,10 +105,10 @@ func decodeHeld(b []byte) (term core.Term, hashes []block.Hash, err error) {
 	return term, hashes, d.End()
 }
 
-// Rejection is a leader's rejection of one copy of a transaction.
+// Rejection is a leader's rejection of one forwarding of a transaction.
 type Rejection struct {
 	Hash block.Hash
-	// Number identifies the message that carried the copy, see [Stamp].
+	// Number identifies the message that carried the forwarded transaction, see [Stamp].
 	Number uint64
 	Err    chain.TxError
 	// DecidedOn is the block on whose state the leader decided. The rejection counts once that block is final.

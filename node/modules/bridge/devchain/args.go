@@ -53,7 +53,7 @@ func (a *args) bytes(i int) []byte {
 }
 
 // sets reads the struct that begins at word i.
-func (a *args) sets(i int) ledger.BridgeSets {
+func (a *args) sets(i int) ledger.Sets {
 	list := func(field int) (members []ethsig.Address) {
 		at := i + a.offset(i+field)
 		for n := range a.small(at) {
@@ -69,7 +69,7 @@ func (a *args) sets(i int) ledger.BridgeSets {
 	for n := range a.small(at) {
 		limits = append(limits, a.Amount(at+1+n))
 	}
-	return ledger.BridgeSets{
+	return ledger.Sets{
 		Processor: a.Address(i), ListenerQuorum: int(uint16(a.Uint(i + 1))), ApproverQuorum: int(uint16(a.Uint(i + 2))),
 		PayGas:    uint32(a.Uint(i + 3)),
 		Delay:     uint32(a.Uint(i + 4)),

@@ -24,7 +24,7 @@ const (
 type bridge struct {
 	address   ethsig.Address
 	chainHash [32]byte
-	sets      ledger.BridgeSets
+	sets      ledger.Sets
 	setsHash  [32]byte
 	roles     map[ethsig.Address]role
 	version   uint64
@@ -78,7 +78,7 @@ func (b *bridge) call(l *accounting, sender ethsig.Address, value chain.Amount, 
 	case a.is(contract.MoveSignature):
 		apply, err = b.move(l, a.sets(a.offset(0)), a.Address(1), a.bytes(2))
 	case a.is("guard(uint8,bytes)") && a.Uint(0) < 256:
-		apply, err = b.guard(l.now, ledger.GuardAction(a.Uint(0)), a.bytes(1))
+		apply, err = b.guard(l.now, ledger.EmergencyAction(a.Uint(0)), a.bytes(1))
 	default:
 		return nil, errRefused
 	}
@@ -130,7 +130,7 @@ func (b *bridge) deposit(l *accounting, sender ethsig.Address, value chain.Amoun
 		if !asset.IsZero() {
 			l.allowed[allowance{sender, b.address}] = rest
 		}
-		return b.record(ledger.BridgeEvent{Kind: ledger.EventDeposit, Account: account, Token: asset, Amount: amount})
+		return b.record(ledger.Event{Kind: ledger.KindDeposit, Account: account, Token: asset, Amount: amount})
 	}, nil
 }
 
@@ -183,11 +183,11 @@ func (b *bridge) withdraw(l *accounting, sender ethsig.Address, w *ledger.Withdr
 		if paid && !held {
 			b.quotas[w.Token] = after
 		}
-		return b.record(ledger.BridgeEvent{Kind: ledger.EventDone, Withdrawal: w.ID, Paid: paid, Payer: sender})
+		return b.record(ledger.Event{Kind: ledger.KindDone, Withdrawal: w.ID, Paid: paid, Payer: sender})
 	}, nil
 }
 
-func (b *bridge) configure(l *accounting, next ledger.BridgeSets, signatures []byte,
+func (b *bridge) configure(l *accounting, next ledger.Sets, signatures []byte,
 	failed bool,
 ) (func() ethwire.Log, error) {
 	if failed {
@@ -206,7 +206,7 @@ func (b *bridge) configure(l *accounting, next ledger.BridgeSets, signatures []b
 	return b.configureTo(next, false)
 }
 
-func (b *bridge) configureTo(s ledger.BridgeSets, failed bool) (func() ethwire.Log, error) {
+func (b *bridge) configureTo(s ledger.Sets, failed bool) (func() ethwire.Log, error) {
 	if failed || s.Processor.IsZero() || s.PayGas == 0 || s.ListenerQuorum == 0 ||
 		s.ListenerQuorum > len(s.Listeners) ||
 		s.ApproverQuorum == 0 || s.ApproverQuorum > len(s.Approvers) || len(s.Limits) != len(s.Tokens) {
@@ -230,7 +230,7 @@ func (b *bridge) configureTo(s ledger.BridgeSets, failed bool) (func() ethwire.L
 		b.setsHash = s.Hash()
 		b.roles = roles
 		b.keysAt = 0
-		return b.record(ledger.BridgeEvent{Kind: ledger.EventConfigured, Version: b.version, Sets: b.setsHash})
+		return b.record(ledger.Event{Kind: ledger.KindConfigured, Version: b.version, Sets: b.setsHash})
 	}, nil
 }
 
@@ -238,7 +238,7 @@ func (b *bridge) domain() *contract.Domain {
 	return &contract.Domain{ChainID: ChainID, Contract: b.address, ChainHash: b.chainHash}
 }
 
-func (b *bridge) record(e ledger.BridgeEvent) ethwire.Log {
+func (b *bridge) record(e ledger.Event) ethwire.Log {
 	b.events++
 	e.ID = b.events
 	b.history = e.Extend(b.history)

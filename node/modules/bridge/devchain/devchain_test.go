@@ -39,9 +39,9 @@ func client(t *testing.T, url string, contract ethsig.Address, key int) *evm.Cli
 	return c
 }
 
-func sets() ledger.BridgeSets {
+func sets() ledger.Sets {
 	a := func(n int) ethsig.Address { return devchain.Key(n).Address() }
-	return ledger.BridgeSets{
+	return ledger.Sets{
 		Processor: a(9), ListenerQuorum: 1, ApproverQuorum: 1, PayGas: 300_000,
 		Listeners: []ethsig.Address{a(8)}, Approvers: []ethsig.Address{a(7)},
 		Tokens: []ethsig.Address{{}, devchain.Token},

@@ -48,7 +48,7 @@ func (b *bridge) spend(now uint64, token ethsig.Address, amount chain.Amount) (q
 	return q, ok && q.used.Cmp(limit) <= 0
 }
 
-// announce is _hasWaited of Bridge.sol. Both results are nil if the order for sets is due.
+// announce is _hasWaited of Bridge.sol. Both results are nil if the signed call for sets is due.
 func (b *bridge) announce(l *accounting, digest, hash [32]byte, to ethsig.Address) (func() ethwire.Log, error) {
 	waited, announced := b.waits[digest]
 	switch {
@@ -100,28 +100,28 @@ func (b *bridge) groups(digest [32]byte, signatures []byte) (groups []int) {
 	return groups
 }
 
-func (b *bridge) guard(now uint64, action ledger.GuardAction, signatures []byte) (func() ethwire.Log, error) {
+func (b *bridge) guard(now uint64, action ledger.EmergencyAction, signatures []byte) (func() ethwire.Log, error) {
 	round := &b.pauses
-	if action == ledger.GuardStop {
+	if action == ledger.EmergencyStop {
 		round = &b.stops
 	}
 	groups := b.groups(b.domain().Guard(action, *round), signatures)
-	if action < ledger.GuardPause || action > ledger.GuardStop || len(groups) < action.Groups() {
+	if action < ledger.EmergencyPause || action > ledger.EmergencyStop || len(groups) < action.Groups() {
 		return nil, refusal("BadSignatures")
 	}
 	turn := slices.IndexFunc(groups, func(g int) bool { return now >= b.nextPause[g] })
-	if action == ledger.GuardPause && turn < 0 {
+	if action == ledger.EmergencyPause && turn < 0 {
 		return nil, refusal("TooEarly")
 	}
 	return func() ethwire.Log {
 		switch action {
-		case ledger.GuardPause:
+		case ledger.EmergencyPause:
 			length := ledger.PauseSeconds(b.sets.Delay)
 			b.pausedUntil = max(b.pausedUntil, now+length)
 			b.nextPause[groups[turn]] = now + 2*length
-		case ledger.GuardResume:
+		case ledger.EmergencyResume:
 			b.pausedUntil = 0
-		case ledger.GuardStop:
+		case ledger.EmergencyStop:
 			b.holds = 0
 			b.heldUntil = 0
 		}

@@ -14,7 +14,7 @@ func (b *bridge) isPaid(id uint64) bool {
 	return b.paid[id] || b.previous != nil && b.previous.isPaid(id)
 }
 
-func (b *bridge) move(l *accounting, next ledger.BridgeSets, to ethsig.Address, signatures []byte) (func() ethwire.Log,
+func (b *bridge) move(l *accounting, next ledger.Sets, to ethsig.Address, signatures []byte) (func() ethwire.Log,
 	error,
 ) {
 	hash := next.Hash()
@@ -55,6 +55,6 @@ func (b *bridge) move(l *accounting, next ledger.BridgeSets, to ethsig.Address, 
 		b.version++
 		b.setsHash = hash
 		b.keysAt = 0
-		return b.record(ledger.BridgeEvent{Kind: ledger.EventConfigured, Version: b.version, Sets: hash})
+		return b.record(ledger.Event{Kind: ledger.KindConfigured, Version: b.version, Sets: hash})
 	}, nil
 }

@@ -38,7 +38,7 @@ type quiet struct{ after, block uint64 }
 // Events returns final events with the ids after+1, after+2, and so on, at most limit. after is the newest known event,
 // 0 if there is none, and at is its block, or the block of the contract's deployment. There may be no new events, which
 // is no error. Events returns [ErrNoEvent] if the known event is not in its block.
-func (c *Client) Events(ctx context.Context, after, at uint64, limit int) (events []ledger.BridgeEvent, err error) {
+func (c *Client) Events(ctx context.Context, after, at uint64, limit int) (events []ledger.Event, err error) {
 	err = c.try(ctx, func(p *provider) error {
 		events, err = c.events(ctx, p, after, at, limit)
 		return err
@@ -46,7 +46,7 @@ func (c *Client) Events(ctx context.Context, after, at uint64, limit int) (event
 	return events, err
 }
 
-func (c *Client) events(ctx context.Context, p *provider, after, at uint64, limit int) ([]ledger.BridgeEvent, error) {
+func (c *Client) events(ctx context.Context, p *provider, after, at uint64, limit int) ([]ledger.Event, error) {
 	final, err := p.final(ctx, c.finality)
 	if err != nil {
 		return nil, err
@@ -91,7 +91,7 @@ func (c *Client) quietSince(after uint64) uint64 {
 // final or not.
 func (c *Client) search(ctx context.Context, p *provider, s sequence, from, final uint64,
 	limit int,
-) ([]ledger.BridgeEvent, error) {
+) ([]ledger.Event, error) {
 	after := s.last
 	if err := s.read(ctx, p, c.config.Contract, from, final, limit); err != nil {
 		return nil, err
@@ -119,7 +119,7 @@ func (c *Client) search(ctx context.Context, p *provider, s sequence, from, fina
 type sequence struct {
 	last    uint64   // id of the newest event
 	history [32]byte // after it
-	events  []ledger.BridgeEvent
+	events  []ledger.Event
 }
 
 // read adds the events in the blocks from..to. It ends early when the sequence has enough of them.

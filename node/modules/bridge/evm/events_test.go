@@ -22,9 +22,9 @@ import (
 )
 
 // collect follows the events as a listener does, a few at a time.
-func collect(w *world, c *evm.Client, limit int) []ledger.BridgeEvent {
+func collect(w *world, c *evm.Client, limit int) []ledger.Event {
 	w.Helper()
-	var all []ledger.BridgeEvent
+	var all []ledger.Event
 	last, at := uint64(0), w.start
 	for {
 		events, err := c.Events(w.Context(), last, at, limit)
@@ -42,7 +42,7 @@ func collect(w *world, c *evm.Client, limit int) []ledger.BridgeEvent {
 	}
 }
 
-func (w *world) checkEvents(events []ledger.BridgeEvent, want int) {
+func (w *world) checkEvents(events []ledger.Event, want int) {
 	w.Helper()
 	if len(events) != want {
 		w.Fatalf("%d events, want %d", len(events), want)
@@ -88,7 +88,7 @@ func TestEvents(t *testing.T) {
 			c := w.client(evm.Config{URLs: []string{p.url}})
 			events := collect(w, c, limit)
 			w.checkEvents(events, 8)
-			if e := events[1]; e.Kind != ledger.EventDeposit || e.Account != (chain.PublicKey{7}) ||
+			if e := events[1]; e.Kind != ledger.KindDeposit || e.Account != (chain.PublicKey{7}) ||
 				e.Amount != chain.NewAmount(1) {
 				t.Errorf("event 2 is %+v", e)
 			}
@@ -312,7 +312,7 @@ func TestBusyProvider(t *testing.T) {
 	var err error
 	for range 2 {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		var events []ledger.BridgeEvent
+		var events []ledger.Event
 		events, err = c.Events(ctx, 0, w.start, 10)
 		cancel()
 		if err == nil && len(events) == 2 {

@@ -26,8 +26,8 @@ type GuardState struct {
 func (g *GuardState) Paused() bool { return g.Now < g.PausedUntil }
 
 // Round returns the round that a vote for the action has to name.
-func (g *GuardState) Round(action ledger.GuardAction) uint64 {
-	if action == ledger.GuardStop {
+func (g *GuardState) Round(action ledger.EmergencyAction) uint64 {
+	if action == ledger.EmergencyStop {
 		return g.Stops
 	}
 	return g.Pauses
@@ -43,8 +43,8 @@ func (c *Client) GuardState(ctx context.Context) (g GuardState, err error) {
 	return g, err
 }
 
-// Waiting returns the orders that wait in the newest block, final or not. It reads all logs since the last time that
-// none did.
+// Waiting returns the signed calls that wait in the newest block, final or not. It reads all logs since the last time
+// that none did.
 func (c *Client) Waiting(ctx context.Context) (w contract.Waiting, err error) {
 	g, err := c.GuardState(ctx)
 	if err != nil || g.HeldUntil == 0 && g.KeysAt == 0 {
@@ -72,7 +72,7 @@ func (c *Client) Waiting(ctx context.Context) (w contract.Waiting, err error) {
 // Keys describes the sets of a contract.
 type Keys struct {
 	Version uint64
-	// Hash is their [chain.BridgeSets.Hash].
+	// Hash is their [ledger.Sets.Hash].
 	Hash [32]byte
 	// Successor is the contract to which this one has moved with these sets, or zero.
 	Successor ethsig.Address
@@ -88,8 +88,8 @@ func (c *Client) Keys(ctx context.Context) (k Keys, err error) {
 	return k, err
 }
 
-// Guard sends an order to pause, resume or stop. Repeat it as [Client.Pay], until the contract has another round.
-func (c *Client) Guard(ctx context.Context, o *ledger.GuardOrder) (tx string, err error) {
+// Guard sends a signed call to pause, resume or stop. Repeat it as [Client.Pay], until the contract has another round.
+func (c *Client) Guard(ctx context.Context, o *ledger.SignedEmergencyCall) (tx string, err error) {
 	return text(c.post(ctx, task{o.Action.String(), o.Round}, &c.config.Contract, nil, contract.Guard(o)))
 }
 

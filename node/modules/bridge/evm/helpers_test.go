@@ -39,9 +39,9 @@ type world struct {
 	url      string
 }
 
-func sets() ledger.BridgeSets {
+func sets() ledger.Sets {
 	a := func(n int) ethsig.Address { return devchain.Key(n).Address() }
-	return ledger.BridgeSets{
+	return ledger.Sets{
 		Processor: a(processorKey), ListenerQuorum: 1, ApproverQuorum: 2, PayGas: 300_000,
 		Listeners: []ethsig.Address{a(listenerKey)}, Approvers: []ethsig.Address{a(approver1Key), a(approver2Key)},
 		Tokens: []ethsig.Address{{}, devchain.Token},
@@ -126,9 +126,9 @@ func (w *world) deposit(n int) {
 }
 
 // order returns a signed payment of 1 wei.
-func (w *world) order(id uint64, to ethsig.Address) *ledger.PaymentOrder {
+func (w *world) order(id uint64, to ethsig.Address) *ledger.SignedPaymentCall {
 	d := contract.Domain{ChainID: devchain.ChainID, Contract: w.contract, ChainHash: contract.ChainHash("demo")}
-	o := &ledger.PaymentOrder{Withdrawal: ledger.Withdrawal{ID: id, To: to, Amount: chain.NewAmount(1)}}
+	o := &ledger.SignedPaymentCall{Withdrawal: ledger.Withdrawal{ID: id, To: to, Amount: chain.NewAmount(1)}}
 	digest := d.Withdraw(o.ID, o.Token, o.To, o.Amount)
 	signers := []*ethsig.PrivateKey{devchain.Key(approver1Key), devchain.Key(approver2Key)}
 	slices.SortFunc(signers, func(a, b *ethsig.PrivateKey) int {

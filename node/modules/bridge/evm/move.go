@@ -29,7 +29,7 @@ type Deployment struct {
 }
 
 // DeployFrom is [Client.Deploy] for a running chain.
-func (c *Client) DeployFrom(ctx context.Context, origin contract.Origin, sets ledger.BridgeSets) (Deployment, error) {
+func (c *Client) DeployFrom(ctx context.Context, origin contract.Origin, sets ledger.Sets) (Deployment, error) {
 	r, err := c.execute(ctx, nil, nil, contract.DeployFrom(c.config.Chain, origin, &sets))
 	if err != nil {
 		return Deployment{}, err
@@ -43,7 +43,7 @@ func (c *Client) DeployFrom(ctx context.Context, origin contract.Origin, sets le
 // CheckDeployment returns the block of a transaction if that has created the client's contract as [Client.DeployFrom]
 // does. The code alone proves nothing: another constructor could have given roles to other keys.
 func (c *Client) CheckDeployment(ctx context.Context, tx [32]byte, origin contract.Origin,
-	sets ledger.BridgeSets,
+	sets ledger.Sets,
 ) (block uint64, err error) {
 	var r receipt
 	var sent struct {

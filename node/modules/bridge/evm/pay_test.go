@@ -282,7 +282,7 @@ func TestRefusedPayment(t *testing.T) {
 	w := newWorld(t)
 	w.deposit(10)
 	c := w.client(evm.Config{Key: devchain.Key(gasKey)})
-	pay := func(o *ledger.PaymentOrder, reason string) {
+	pay := func(o *ledger.SignedPaymentCall, reason string) {
 		t.Helper()
 		var refused *evm.RefusedError
 		_, err := c.Pay(t.Context(), o)

@@ -97,7 +97,7 @@ func (c *Client) Version(ctx context.Context) (version uint64, err error) {
 // Check returns an error if the contract does not belong to the bridge: if it is of another baton chain, or has other
 // sets. While a rotation is on its way, the contract may have a later version of the sets than b. Then the sets are not
 // compared. The code may be that of another release: see [Client.CheckDeployment].
-func (c *Client) Check(ctx context.Context, b *ledger.Bridge, sets ledger.BridgeSets) error {
+func (c *Client) Check(ctx context.Context, b *ledger.Bridge, sets ledger.Sets) error {
 	return c.try(ctx, func(p *provider) error {
 		var code ethwire.Data
 		if err := p.call(ctx, &code, "eth_getCode", c.config.Contract, latest); err != nil {

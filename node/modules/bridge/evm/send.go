@@ -22,7 +22,7 @@ import (
 // The caller repeats the call until the withdrawal is closed. A repeated call does nothing while the transaction may
 // still get into a block, and otherwise replaces it. Pay returns [ErrEarlierRun] or [ErrFee] if it has to wait, and a
 // [RefusedError] if the contract would refuse the payment, for example because it has paid already.
-func (c *Client) Pay(ctx context.Context, o *ledger.PaymentOrder) (tx string, err error) {
+func (c *Client) Pay(ctx context.Context, o *ledger.SignedPaymentCall) (tx string, err error) {
 	return c.Relay(ctx, o.ID, contract.Withdraw(o))
 }
 
@@ -35,7 +35,7 @@ func (c *Client) Relay(ctx context.Context, id uint64, call []byte) (tx string, 
 }
 
 // Configure sends new sets to the contract. Repeat it as [Client.Pay].
-func (c *Client) Configure(ctx context.Context, o *ledger.ConfigureOrder) (tx string, err error) {
+func (c *Client) Configure(ctx context.Context, o *ledger.SignedConfigureCall) (tx string, err error) {
 	return text(c.post(ctx, task{"configure", o.Version}, &c.config.Contract, nil, contract.Configure(o)))
 }
 
@@ -48,7 +48,7 @@ func text(hash ethwire.Hash, err error) (string, error) {
 
 // Deploy creates a contract with these sets for the baton chain [Config.Chain]. It returns the address and the block,
 // which is the start of the bridge.
-func (c *Client) Deploy(ctx context.Context, sets ledger.BridgeSets) (address ethsig.Address, block uint64, err error) {
+func (c *Client) Deploy(ctx context.Context, sets ledger.Sets) (address ethsig.Address, block uint64, err error) {
 	d, err := c.DeployFrom(ctx, contract.Origin{}, sets)
 	return d.Contract, d.Block, err
 }

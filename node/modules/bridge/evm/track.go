@@ -39,7 +39,7 @@ func depositsIn(b *api.Bridge, logs []ethwire.Log) []api.DepositAmount {
 	amounts := []api.DepositAmount{}
 	for i := range logs {
 		e, _, err := contract.DecodeLog(&logs[i])
-		if err != nil || e.Kind != ledger.EventDeposit || !slices.Contains(b.Contracts(), logs[i].Address.String()) {
+		if err != nil || e.Kind != ledger.KindDeposit || !slices.Contains(b.Contracts(), logs[i].Address.String()) {
 			continue
 		}
 		amount := api.DepositAmount{Event: e.ID, Account: e.Account.String(), Amount: e.Amount.String()}
@@ -106,7 +106,7 @@ func (c *Client) Ending(ctx context.Context, id, from, to uint64) (end Ending, e
 				return err
 			}
 			for i := range logs {
-				if e, _, err := contract.DecodeLog(&logs[i]); err == nil && e.Kind == ledger.EventDone &&
+				if e, _, err := contract.DecodeLog(&logs[i]); err == nil && e.Kind == ledger.KindDone &&
 					e.Withdrawal == id {
 					end = Ending{Tx: logs[i].TransactionHash.String(), Paid: e.Paid}
 					return nil

@@ -80,9 +80,11 @@ func deposits(l *lab) {
 }
 
 func signatures(l *lab) {
-	order := func(keys ...*ethsig.PrivateKey) *ledger.PaymentOrder { return l.order(100, ether, fresh, 5, keys...) }
+	order := func(keys ...*ethsig.PrivateKey) *ledger.SignedPaymentCall {
+		return l.order(100, ether, fresh, 5, keys...)
+	}
 	p, a := processor, approvers
-	for name, o := range map[string]*ledger.PaymentOrder{
+	for name, o := range map[string]*ledger.SignedPaymentCall{
 		"processor alone":           order(p),
 		"one approver":              order(p, a[0]),
 		"the same approver twice":   order(p, a[0], a[0]),
@@ -95,22 +97,22 @@ func signatures(l *lab) {
 		l.refuses(name, "BadSignatures", 0, contract.Withdraw(o))
 	}
 	good := order(p, a[0], a[1])
-	change := func(name string, f func(o *ledger.PaymentOrder)) {
+	change := func(name string, f func(o *ledger.SignedPaymentCall)) {
 		o := *good
 		o.Signatures = slices.Clone(good.Signatures)
 		f(&o)
 		l.refuses(name, "BadSignatures", 0, contract.Withdraw(&o))
 	}
-	change("other id", func(o *ledger.PaymentOrder) { o.ID++ })
-	change("other token", func(o *ledger.PaymentOrder) { o.Token = l.tokens[0] })
-	change("other receiver", func(o *ledger.PaymentOrder) { o.To[3]++ })
-	change("other amount", func(o *ledger.PaymentOrder) { o.Amount = chain.NewAmount(6) })
-	change("zeros", func(o *ledger.PaymentOrder) { clear(o.Signatures) })
-	change("cut off", func(o *ledger.PaymentOrder) { o.Signatures = o.Signatures[:64] })
-	change("by descending address", func(o *ledger.PaymentOrder) {
+	change("other id", func(o *ledger.SignedPaymentCall) { o.ID++ })
+	change("other token", func(o *ledger.SignedPaymentCall) { o.Token = l.tokens[0] })
+	change("other receiver", func(o *ledger.SignedPaymentCall) { o.To[3]++ })
+	change("other amount", func(o *ledger.SignedPaymentCall) { o.Amount = chain.NewAmount(6) })
+	change("zeros", func(o *ledger.SignedPaymentCall) { clear(o.Signatures) })
+	change("cut off", func(o *ledger.SignedPaymentCall) { o.Signatures = o.Signatures[:64] })
+	change("by descending address", func(o *ledger.SignedPaymentCall) {
 		o.Signatures = slices.Concat(o.Signatures[:64], o.Signatures[128:], o.Signatures[64:128])
 	})
-	change("second signature, made by flipping s", func(o *ledger.PaymentOrder) {
+	change("second signature, made by flipping s", func(o *ledger.SignedPaymentCall) {
 		order, _ := new(big.Int).SetString("fffffffffffffffffffffffffffffffebaaedce6af48a03bbfd25e8cd0364141", 16)
 		s := o.Signatures[32:64]
 		parity := s[0] & 0x80
@@ -305,8 +307,8 @@ func tokens(l *lab) {
 	}
 }
 
-func (l *lab) rotation(version uint64, next ledger.BridgeSets, keys ...*ethsig.PrivateKey) *ledger.ConfigureOrder {
-	return &ledger.ConfigureOrder{
+func (l *lab) rotation(version uint64, next ledger.Sets, keys ...*ethsig.PrivateKey) *ledger.SignedConfigureCall {
+	return &ledger.SignedConfigureCall{
 		Version: version, Sets: next,
 		Signatures: sign(l.domain.Configure(version, next.Hash()), sorted(keys...)...),
 	}
@@ -332,16 +334,16 @@ func rotation(l *lab) {
 	}
 	l.refuses("the current version", "BadSignatures", 0, contract.Configure(l.rotation(1, next, p, a[0], a[1])))
 	l.refuses("two versions ahead", "BadSignatures", 0, contract.Configure(l.rotation(3, next, p, a[0], a[1])))
-	for name, change := range map[string]func(*ledger.BridgeSets){
-		"no processor":             func(s *ledger.BridgeSets) { s.Processor = ethsig.Address{} },
-		"no gas":                   func(s *ledger.BridgeSets) { s.PayGas = 0 },
-		"quorum 0":                 func(s *ledger.BridgeSets) { s.ApproverQuorum = 0 },
-		"quorum above the members": func(s *ledger.BridgeSets) { s.ListenerQuorum = 4 },
-		"one member twice":         func(s *ledger.BridgeSets) { s.Approvers = []ethsig.Address{fresh, fresh} },
-		"one key in two groups":    func(s *ledger.BridgeSets) { s.Approvers = s.Listeners },
-		"processor approves":       func(s *ledger.BridgeSets) { s.Approvers = []ethsig.Address{fresh, s.Processor} },
-		"address zero":             func(s *ledger.BridgeSets) { s.Approvers = []ethsig.Address{{}, fresh} },
-		"one token twice":          func(s *ledger.BridgeSets) { s.Tokens = []ethsig.Address{fresh, fresh} },
+	for name, change := range map[string]func(*ledger.Sets){
+		"no processor":             func(s *ledger.Sets) { s.Processor = ethsig.Address{} },
+		"no gas":                   func(s *ledger.Sets) { s.PayGas = 0 },
+		"quorum 0":                 func(s *ledger.Sets) { s.ApproverQuorum = 0 },
+		"quorum above the members": func(s *ledger.Sets) { s.ListenerQuorum = 4 },
+		"one member twice":         func(s *ledger.Sets) { s.Approvers = []ethsig.Address{fresh, fresh} },
+		"one key in two groups":    func(s *ledger.Sets) { s.Approvers = s.Listeners },
+		"processor approves":       func(s *ledger.Sets) { s.Approvers = []ethsig.Address{fresh, s.Processor} },
+		"address zero":             func(s *ledger.Sets) { s.Approvers = []ethsig.Address{{}, fresh} },
+		"one token twice":          func(s *ledger.Sets) { s.Tokens = []ethsig.Address{fresh, fresh} },
 	} {
 		s := next
 		change(&s)

@@ -109,7 +109,7 @@ func TestDevchain(t *testing.T) {
 		return receipts[0].Status == 1
 	}
 
-	sets := ledger.BridgeSets{
+	sets := ledger.Sets{
 		Processor: processor.Address(), ListenerQuorum: 2, ApproverQuorum: 2, PayGas: 300_000,
 		Listeners: addresses(listeners), Approvers: addresses(approvers),
 		Tokens: []ethsig.Address{ether, devchain.Token},
@@ -154,7 +154,7 @@ func TestDevchain(t *testing.T) {
 			l.skip(time.Duration(r.IntN(30_000)) * time.Second)
 			follow()
 		case 9:
-			action := []ledger.GuardAction{1, 2, 2, 2, 3, 4}[r.IntN(6)]
+			action := []ledger.EmergencyAction{1, 2, 2, 2, 3, 4}[r.IntN(6)]
 			count("guard", both("guard", gas, &d.Contract, 0, l.guard(action, signers()...)))
 		case 0, 1, 2:
 			wei := uint64(0)
@@ -202,7 +202,7 @@ func TestDevchain(t *testing.T) {
 				next = announced
 			}
 			announced = next
-			o := &ledger.ConfigureOrder{
+			o := &ledger.SignedConfigureCall{
 				Sets:       next,
 				Signatures: sign(d.Configure(version+1, next.Hash()), sorted(signers()...)...),
 			}

@@ -17,7 +17,7 @@ const (
 )
 
 // limited replaces the lab's contract by one with 1000 wei, which pays 100 of them at once in an hour.
-func (l *lab) limited() ledger.BridgeSets {
+func (l *lab) limited() ledger.Sets {
 	s := l.sets()
 	s.Delay = uint32(delay / time.Second)
 	s.Limits = []chain.Amount{chain.NewAmount(100)}
@@ -45,14 +45,14 @@ func (l *lab) guardState() evm.GuardState {
 }
 
 // guard returns the call for an action in the present round.
-func (l *lab) guard(action ledger.GuardAction, keys ...*ethsig.PrivateKey) []byte {
+func (l *lab) guard(action ledger.EmergencyAction, keys ...*ethsig.PrivateKey) []byte {
 	g := l.guardState()
 	digest := l.domain.Guard(action, g.Round(action))
-	return contract.Guard(&ledger.GuardOrder{Action: action, Signatures: sign(digest, sorted(keys...)...)})
+	return contract.Guard(&ledger.SignedEmergencyCall{Action: action, Signatures: sign(digest, sorted(keys...)...)})
 }
 
 // accepts sends a call that must succeed, and returns its event or nil.
-func (l *lab) accepts(name string, data []byte) *ledger.BridgeEvent {
+func (l *lab) accepts(name string, data []byte) *ledger.Event {
 	l.Helper()
 	r := l.send(gas, &l.domain.Contract, 0, 5_000_000, data)
 	if r.Status != 1 {
@@ -90,8 +90,9 @@ func limits(l *lab) {
 	}
 
 	l.holds("everything", l.good(8, ether, fresh, 799))
-	l.refuses("a stop by less than a group", "BadSignatures", 0, l.guard(ledger.GuardStop, listeners[0], approvers[0]))
-	stop := l.guard(ledger.GuardStop, listeners[:2]...)
+	l.refuses("a stop by less than a group", "BadSignatures", 0,
+		l.guard(ledger.EmergencyStop, listeners[0], approvers[0]))
+	stop := l.guard(ledger.EmergencyStop, listeners[:2]...)
 	l.accepts("stop", stop)
 	l.holds("after the stop", l.good(9, ether, fresh, 200))
 	l.refuses("the same stop again", "BadSignatures", 0, stop)
@@ -115,26 +116,26 @@ func pauses(l *lab) {
 		l.refuses("a deposit "+name, reason, 5, contract.Deposit(account, ether, chain.NewAmount(5)))
 		l.refuses("a payment "+name, reason, 0, l.good(1, ether, fresh, 5))
 	}
-	l.refuses("less than a group", "BadSignatures", 0, l.guard(ledger.GuardPause, listeners[0], approvers[0]))
+	l.refuses("less than a group", "BadSignatures", 0, l.guard(ledger.EmergencyPause, listeners[0], approvers[0]))
 	l.refuses("an unknown action", "BadSignatures", 0, l.guard(4, processor, approvers[0], approvers[1]))
-	l.accepts("pause", l.guard(ledger.GuardPause, processor))
+	l.accepts("pause", l.guard(ledger.EmergencyPause, processor))
 	check("in a pause", "Paused")
-	l.refuses("one group resumes", "BadSignatures", 0, l.guard(ledger.GuardResume, approvers...))
-	resume := l.guard(ledger.GuardResume, append(listeners[:2:2], approvers[:2]...)...)
+	l.refuses("one group resumes", "BadSignatures", 0, l.guard(ledger.EmergencyResume, approvers...))
+	resume := l.guard(ledger.EmergencyResume, append(listeners[:2:2], approvers[:2]...)...)
 	l.accepts("resume", resume)
 	check("after the pause", "")
-	l.refuses("the same group again", "TooEarly", 0, l.guard(ledger.GuardPause, processor))
+	l.refuses("the same group again", "TooEarly", 0, l.guard(ledger.EmergencyPause, processor))
 
-	l.accepts("two groups pause", l.guard(ledger.GuardPause, append(listeners[:2:2], approvers[:2]...)...))
+	l.accepts("two groups pause", l.guard(ledger.EmergencyPause, append(listeners[:2:2], approvers[:2]...)...))
 	l.refuses("the old end of a pause", "BadSignatures", 0, resume)
-	l.refuses("the second of these groups", "", 0, l.guard(ledger.GuardPause, approvers...))
+	l.refuses("the second of these groups", "", 0, l.guard(ledger.EmergencyPause, approvers...))
 	l.skip(pauseLength - time.Hour)
 	check("shortly before the end", "Paused")
 	l.skip(time.Hour)
 	check("after the end", "")
-	l.refuses("the same group after the end", "TooEarly", 0, l.guard(ledger.GuardPause, listeners...))
+	l.refuses("the same group after the end", "TooEarly", 0, l.guard(ledger.EmergencyPause, listeners...))
 	l.skip(pauseLength)
-	l.refuses("the same group much later", "", 0, l.guard(ledger.GuardPause, listeners...))
+	l.refuses("the same group much later", "", 0, l.guard(ledger.EmergencyPause, listeners...))
 }
 
 // B17: a thief has the keys of the processor and of the listeners.
@@ -159,7 +160,7 @@ func delayedKeys(l *lab) {
 	l.refuses("keys that were taken back", "BadSignatures", 0, theft)
 
 	// A pause does not keep a hacked group in office.
-	l.accepts("pause", l.guard(ledger.GuardPause, approvers...))
+	l.accepts("pause", l.guard(ledger.EmergencyPause, approvers...))
 	wanted := contract.Configure(l.rotation(3, next, processor, listeners[0], listeners[1]))
 	l.holds("wanted keys", wanted)
 	l.skip(delay)
@@ -169,7 +170,7 @@ func delayedKeys(l *lab) {
 	l.refuses("new keys in the pause", "Paused", 0, pay)
 }
 
-// Every order that waits can be listed, until it has ended.
+// Every signed call that waits can be listed, until it has ended.
 func waitingOrders(l *lab) {
 	present := l.limited()
 	expect := func(when string, payments []uint64, sets int) contract.Waiting {
@@ -191,7 +192,7 @@ func waitingOrders(l *lab) {
 	next.PayGas++
 	order := l.rotation(2, next, processor, listeners[0], listeners[1])
 	l.holds("keys", contract.Configure(order))
-	w := expect("three orders", []uint64{1, 2}, 1)
+	w := expect("three signed calls", []uint64{1, 2}, 1)
 	order.Version = 2
 	if h := w.Payments[1]; h.To != fresh || h.Amount != chain.NewAmount(300) || !w.Sets[0].Is(order) {
 		l.Errorf("%+v", w)
@@ -199,7 +200,7 @@ func waitingOrders(l *lab) {
 	l.skip(delay)
 	l.pay(1, ether, fresh, 200)
 	expect("one is paid", []uint64{2}, 1)
-	l.accepts("stop", l.guard(ledger.GuardStop, processor))
+	l.accepts("stop", l.guard(ledger.EmergencyStop, processor))
 	expect("stopped", nil, 1)
 	l.holds("a third one", l.good(3, ether, fresh, 400))
 	l.accepts("take back", contract.Configure(l.rotation(2, present, processor, approvers[0], approvers[1])))

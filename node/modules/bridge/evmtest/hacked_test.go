@@ -233,7 +233,7 @@ func (r *raid) wantNoTheft() {
 }
 
 // TestHackedProcessors replaces the program of the processors by one that invents money. The approvers run the honest
-// program, and refuse in whatever way they are restored (B6, B13). The negative twin is the last step, on the same
+// program, and refuse in whatever way they are restored (B6, B13). The mutation test is the last step, on the same
 // chain: with a pin from the processors (against B26) the thief gets as much as the limit allows (B14).
 func TestHackedProcessors(t *testing.T) {
 	if testing.Short() {

@@ -85,7 +85,7 @@ func (l *lab) check(err error) {
 	}
 }
 
-func (l *lab) deploy(chainID string, s *ledger.BridgeSets) ethsig.Address {
+func (l *lab) deploy(chainID string, s *ledger.Sets) ethsig.Address {
 	l.Helper()
 	data := contract.Deploy(chainID, s)
 	if l.code != nil {
@@ -98,8 +98,8 @@ func (l *lab) deploy(chainID string, s *ledger.BridgeSets) ethsig.Address {
 	return ethsig.Address(r.ContractAddress)
 }
 
-func (l *lab) sets() ledger.BridgeSets {
-	return ledger.BridgeSets{
+func (l *lab) sets() ledger.Sets {
+	return ledger.Sets{
 		Processor: processor.Address(), ListenerQuorum: 2, ApproverQuorum: 2, PayGas: 300_000,
 		Listeners: addresses(listeners), Approvers: addresses(approvers),
 		Tokens: append([]ethsig.Address{ether}, l.tokens...),
@@ -192,7 +192,7 @@ func (l *lab) refuses(name, reason string, wei int64, data []byte) {
 	}
 }
 
-func (l *lab) deposit(token ethsig.Address, amount int64) *ledger.BridgeEvent {
+func (l *lab) deposit(token ethsig.Address, amount int64) *ledger.Event {
 	l.Helper()
 	wei := amount
 	if token != ether {
@@ -205,7 +205,7 @@ func (l *lab) deposit(token ethsig.Address, amount int64) *ledger.BridgeEvent {
 }
 
 // event returns the event that a transaction made, nil if it failed.
-func (l *lab) event(r *types.Receipt) *ledger.BridgeEvent {
+func (l *lab) event(r *types.Receipt) *ledger.Event {
 	l.Helper()
 	for _, x := range r.Logs {
 		if ethsig.Address(x.Address) != l.domain.Contract {
@@ -230,14 +230,14 @@ func (l *lab) event(r *types.Receipt) *ledger.BridgeEvent {
 // order returns a payment that the keys have signed: the first one, and the others by ascending address.
 func (l *lab) order(id uint64, token, to ethsig.Address, amount uint64,
 	keys ...*ethsig.PrivateKey,
-) *ledger.PaymentOrder {
+) *ledger.SignedPaymentCall {
 	return signOrder(&l.domain, ledger.Withdrawal{ID: id, Token: token, To: to, Amount: chain.NewAmount(amount)},
 		keys...)
 }
 
-func signOrder(d *contract.Domain, w ledger.Withdrawal, keys ...*ethsig.PrivateKey) *ledger.PaymentOrder {
+func signOrder(d *contract.Domain, w ledger.Withdrawal, keys ...*ethsig.PrivateKey) *ledger.SignedPaymentCall {
 	digest := d.Withdraw(w.ID, w.Token, w.To, w.Amount)
-	return &ledger.PaymentOrder{
+	return &ledger.SignedPaymentCall{
 		Withdrawal: w,
 		Signatures: slices.Concat(sign(digest, keys[0]), sign(digest, sorted(keys[1:]...)...)),
 	}
@@ -267,7 +267,7 @@ func (l *lab) pay(id uint64, token, to ethsig.Address, amount uint64) bool {
 	l.Helper()
 	r := l.send(gas, &l.domain.Contract, 0, 2_000_000, l.good(id, token, to, amount))
 	e := l.event(r)
-	if e == nil || e.Kind != ledger.EventDone || e.Withdrawal != id {
+	if e == nil || e.Kind != ledger.KindDone || e.Withdrawal != id {
 		l.Fatalf("payment %d made the event %+v", id, e)
 	}
 	return e.Paid

@@ -14,7 +14,7 @@ import (
 )
 
 // deployHeir deploys a successor of the lab's contract.
-func (l *lab) deployHeir(sets *ledger.BridgeSets) *types.Receipt {
+func (l *lab) deployHeir(sets *ledger.Sets) *types.Receipt {
 	l.Helper()
 	data := contract.DeployFrom(batonChain, contract.Origin{Predecessor: l.domain.Contract, Code: l.code}, sets)
 	return l.send(gas, nil, 0, 10_000_000, data)
@@ -37,7 +37,7 @@ func attackMove(l *lab) {
 	}
 	move := func(to ethsig.Address, keys ...*ethsig.PrivateKey) []byte {
 		signatures := sign(old.Move(2, sets.Hash(), heir), sorted(keys...)...)
-		return contract.Configure(&ledger.ConfigureOrder{Sets: sets, Successor: to, Signatures: signatures})
+		return contract.Configure(&ledger.SignedConfigureCall{Sets: sets, Successor: to, Signatures: signatures})
 	}
 	deposit := contract.Deposit(account, ether, chain.NewAmount(1))
 	l.refuses("one group", "BadSignatures", 0, move(heir, approvers...))
@@ -59,7 +59,7 @@ func attackMove(l *lab) {
 	l.refuses("a deposit after the move", "Closed", 1, deposit)
 	l.refuses("a payment after the move", "Closed", 0, early)
 	l.domain.Contract = heir
-	l.refuses("an order for the old contract", "BadSignatures", 0, early)
+	l.refuses("a signed call for the old contract", "BadSignatures", 0, early)
 	l.refuses("a withdrawal that the old contract has paid", "AlreadyDone", 0, l.good(9, ether, fresh, 4))
 	if !l.pay(1, ether, fresh, 5) {
 		l.Error("the successor does not pay")
@@ -86,7 +86,7 @@ func attackDelayedMove(l *lab) {
 	heir := ethsig.Address(l.deployHeir(&sets).ContractAddress)
 	move := func() []byte {
 		signatures := sign(l.domain.Move(2, sets.Hash(), heir), sorted(processor, approvers[0], approvers[1])...)
-		return contract.Configure(&ledger.ConfigureOrder{Sets: sets, Successor: heir, Signatures: signatures})
+		return contract.Configure(&ledger.SignedConfigureCall{Sets: sets, Successor: heir, Signatures: signatures})
 	}
 	l.send(gas, &l.domain.Contract, 0, 5_000_000, move())
 	l.refuses("during the delay", "TooEarly", 0, move())
@@ -119,7 +119,7 @@ func TestMoveToOtherCode(t *testing.T) {
 	}
 	signatures := sign(l.domain.Move(2, sets.Hash(), heir), sorted(processor, approvers[0], approvers[1])...)
 	l.send(gas, &l.domain.Contract, 0, 5_000_000,
-		contract.Configure(&ledger.ConfigureOrder{Sets: sets, Successor: heir, Signatures: signatures}))
+		contract.Configure(&ledger.SignedConfigureCall{Sets: sets, Successor: heir, Signatures: signatures}))
 	if err := c.Check(t.Context(), &ledger.Bridge{Version: 2}, sets); err != nil {
 		t.Error(err)
 	}
@@ -127,7 +127,7 @@ func TestMoveToOtherCode(t *testing.T) {
 	if !l.pay(1, ether, fresh, 100) {
 		t.Error("the successor does not pay")
 	}
-	l.accepts("pause", l.guard(ledger.GuardPause, processor))
+	l.accepts("pause", l.guard(ledger.EmergencyPause, processor))
 	if g := l.guardState(); g.PausedUntil-g.Now != 2*24*60*60 {
 		t.Errorf("the correction has no effect: %+v", g)
 	}

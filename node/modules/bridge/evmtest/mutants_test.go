@@ -67,7 +67,7 @@ var mutants = []struct {
 	{"both contracts pay a withdrawal", "if (_endedBefore(id)) revert AlreadyDone();", "", "move"},
 	{"anybody opens a successor", "if (msg.sender != predecessor) revert Closed();", "", "delayed move"},
 	{"a move does not wait", "if (!_hasWaited(digest, hash, to)) return;", "", "delayed move"},
-	{"a later order hides an earlier one", "if (heldUntil == 0 && keysAt == 0) ", "", "waiting"},
+	{"a later signed call hides an earlier one", "if (heldUntil == 0 && keysAt == 0) ", "", "waiting"},
 }
 
 // TestMutants checks that the attacks find faults.

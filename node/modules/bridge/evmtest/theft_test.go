@@ -48,7 +48,7 @@ func newHeist(t *testing.T) *heist {
 		Listeners: set(listeners), Approvers: set(approvers),
 		Modules: []chain.Module{ledger.Module{{
 			Name: "eth", ChainID: devchain.ChainID, PayGas: 300_000, Delay: 3600, FeeAccount: chain.PublicKey{5},
-			Assets: []ledger.BridgeAsset{{Asset: "ETH", MinWithdraw: chain.NewAmount(1), Limit: chain.NewAmount(100)}},
+			Assets: []ledger.Asset{{Asset: "ETH", MinWithdraw: chain.NewAmount(1), Limit: chain.NewAmount(100)}},
 		}}},
 	}
 	sets, _ := ledger.GenesisSets(g, "eth")
@@ -85,7 +85,7 @@ func (h *heist) execute(key *ethsig.PrivateKey, message any) {
 	h.setState(next, nil)
 }
 
-func (h *heist) attest(events ...ledger.BridgeEvent) {
+func (h *heist) attest(events ...ledger.Event) {
 	for _, k := range listeners[:2] {
 		h.execute(k, ledger.AttestMessage{Bridge: "eth", Events: events})
 	}
@@ -191,7 +191,7 @@ func (h *heist) cash() {
 	h.check(err)
 	for i := range open {
 		own := processor.Sign(h.st.WithdrawalDigest(h.bridge(), &open[i]))
-		order := ledger.PaymentOrder{Withdrawal: open[i], Signatures: own[:]}
+		order := ledger.SignedPaymentCall{Withdrawal: open[i], Signatures: own[:]}
 		for _, a := range open[i].Approvals {
 			order.Signatures = slices.Concat(order.Signatures, a.Signature[:])
 		}
@@ -229,8 +229,8 @@ func TestTheft(t *testing.T) {
 			h := newHeist(t)
 			if test.deposit {
 				b := h.bridge()
-				h.attest(ledger.BridgeEvent{
-					ID: b.Events + 1, At: b.At, Kind: ledger.EventDeposit,
+				h.attest(ledger.Event{
+					ID: b.Events + 1, At: b.At, Kind: ledger.KindDeposit,
 					Account: chain.EVMAccount(stranger.Address()), Amount: chain.NewAmount(2000),
 				})
 			}
@@ -252,7 +252,7 @@ func TestTheft(t *testing.T) {
 			}
 			h.cash()
 			if test.stop { // without the chain
-				h.accepts("stop", h.guard(ledger.GuardStop, approvers[1:]...))
+				h.accepts("stop", h.guard(ledger.EmergencyStop, approvers[1:]...))
 			}
 			h.skip(delay)
 			h.cash()

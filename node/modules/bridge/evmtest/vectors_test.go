@@ -29,7 +29,7 @@ func TestVectors(t *testing.T) {
 		Chain    string         `json:"baton_chain"`
 		Contract ethsig.Address `json:"contract"`
 		Sets     struct {
-			Fields ledger.BridgeSets
+			Fields ledger.Sets
 			Hash   block.Hash
 		}
 		Events []struct {
@@ -52,7 +52,7 @@ func TestVectors(t *testing.T) {
 		}
 		Configure struct {
 			Version    uint64
-			Sets       ledger.BridgeSets
+			Sets       ledger.Sets
 			Hash       block.Hash
 			Digest     block.Hash
 			Signatures hexBytes
@@ -89,7 +89,7 @@ func TestVectors(t *testing.T) {
 	check(0, r)
 	for i, e := range v.Events[1:] {
 		switch {
-		case e.Kind == ledger.EventDeposit:
+		case e.Kind == ledger.KindDeposit:
 			wei, err := strconv.ParseInt(e.Amount.String(), 10, 64)
 			if err != nil {
 				t.Fatal(err)
@@ -104,7 +104,7 @@ func TestVectors(t *testing.T) {
 				t.Fatalf("no payment for withdrawal %d", e.Withdrawal)
 			}
 			p := v.Payment
-			o := &ledger.PaymentOrder{
+			o := &ledger.SignedPaymentCall{
 				Withdrawal: ledger.Withdrawal{ID: p.ID, Token: p.Token, To: p.To, Amount: p.Amount},
 				Signatures: p.Signatures,
 			}
@@ -112,12 +112,12 @@ func TestVectors(t *testing.T) {
 				t.Errorf("digest of the payment: %x, want %s", got, p.Digest)
 			}
 			check(i+1, l.send(deployer, &v.Contract, 0, 2_000_000, contract.Withdraw(o)))
-		default: // the vectors have no order for it
+		default: // the vectors have no signed call for it
 			o := l.order(e.Withdrawal, ether, devchain.Refuser, 1, vectorKey(t, 10), vectorKey(t, 30), vectorKey(t, 31))
 			check(i+1, l.send(deployer, &v.Contract, 0, 2_000_000, contract.Withdraw(o)))
 		}
 	}
-	next := &ledger.ConfigureOrder{
+	next := &ledger.SignedConfigureCall{
 		Version: v.Configure.Version, Sets: v.Configure.Sets,
 		Signatures: v.Configure.Signatures,
 	}

@@ -47,7 +47,7 @@ func (m *AttestMessage) Execute(h chain.Host) error {
 }
 
 // vote sets a listener's vote for an event, in place of its earlier one. It returns false if that is the same.
-func (ex *execution) vote(b *BridgeConfig, e BridgeEvent, listener ethsig.Address, listeners *chain.SignerSet) (bool, error) {
+func (ex *execution) vote(b *Config, e Event, listener ethsig.Address, listeners *chain.SignerSet) (bool, error) {
 	key := bridgeItemKey(b.Name, bridgeEvents, e.ID)
 	before, err := ex.variants(key, e.ID)
 	if err != nil {
@@ -91,12 +91,12 @@ func (ex *execution) variants(key []byte, id uint64) ([]eventVariant, error) {
 
 // executeBridgeEvents executes events in the order of their ids, as long as the next one has the votes of a quorum
 // (PROTOCOL B2).
-func (ex *execution) executeBridgeEvents(b *BridgeConfig, now *params) error {
+func (ex *execution) executeBridgeEvents(b *Config, now *params) error {
 	p, err := ex.bridgeProgress(b)
 	if err != nil {
 		return err
 	}
-	if t, err := ex.trouble(b); err != nil || t.Diverged { // the history stands still for those who resolve it
+	if t, err := ex.divergence(b); err != nil || t.Diverged { // the history stays fixed for those who resolve it
 		return err
 	}
 	before := p.events
@@ -137,15 +137,15 @@ func (ex *execution) elected(v *eventVariant, listeners *chain.SignerSet) bool {
 
 // executeBridgeEvent applies an event. Only an error of the store stops it: whatever the event contains, the events
 // behind it must not wait.
-func (ex *execution) executeBridgeEvent(b *BridgeConfig, p *bridgeProgress, e *BridgeEvent) error {
+func (ex *execution) executeBridgeEvent(b *Config, p *bridgeProgress, e *Event) error {
 	switch e.Kind {
-	case EventDeposit:
-		fields := BridgeEventFields{Bridge: b.Name, ID: e.ID, Account: e.Account, Amount: e.Amount}
+	case KindDeposit:
+		fields := EventFields{Bridge: b.Name, ID: e.ID, Account: e.Account, Amount: e.Amount}
 		if asset := b.token(e.Token); asset != nil {
 			fields.Asset = asset.Asset
 		}
-		return ex.credit(b, EventBridgeDeposit, fields, e.Token)
-	case EventDone:
+		return ex.credit(b, EventDeposit, fields, e.Token)
+	case KindDone:
 		w, err := b.withdrawal(ex.Get, e.Withdrawal)
 		if err != nil {
 			return ex.Fail(err)
@@ -163,11 +163,11 @@ func (ex *execution) executeBridgeEvent(b *BridgeConfig, p *bridgeProgress, e *B
 			return err
 		}
 		if e.Paid {
-			ex.Emit(EventBridgePaid, w.eventFields(b))
+			ex.Emit(EventPaid, w.eventFields(b))
 			return nil
 		}
-		return ex.credit(b, EventBridgeReturned, w.eventFields(b), w.Token)
-	case EventConfigured:
+		return ex.credit(b, EventReturned, w.eventFields(b), w.Token)
+	case KindConfigured:
 		// Only an invented event has a lower version. It must not undo a move, which rewrites all open withdrawals.
 		p.version = max(p.version, e.Version)
 		p.sets = e.Sets
@@ -179,18 +179,18 @@ func (ex *execution) executeBridgeEvent(b *BridgeConfig, p *bridgeProgress, e *B
 	panic("ledger: unknown event of a bridge: " + e.Kind)
 }
 
-// maxCreditBits bounds a deposit, so that the sum of all deposits fits an [Amount]. Otherwise lying listeners could
-// invent more than a resolution can count. A withdrawal can be larger, and returns in full.
+// maxCreditBits bounds a deposit, so that the sum of all deposits fits an [chain.Amount]. Otherwise lying listeners
+// could invent more than a resolution can count. A withdrawal can be larger, and returns in full.
 const maxCreditBits = 192
 
 // credit creates an amount in the account of an event, or else in the fee account: anybody can fill an account with
 // other assets, or deposit to a key that is no account. An amount that neither can receive stays in the contract as a
 // surplus.
-func (ex *execution) credit(b *BridgeConfig, typ string, fields BridgeEventFields,
+func (ex *execution) credit(b *Config, typ string, fields EventFields,
 	token ethsig.Address,
 ) error {
 	for _, to := range []chain.PublicKey{fields.Account, b.FeeAccount} {
-		if typ == EventBridgeDeposit && fields.Amount.Big().BitLen() > maxCreditBits {
+		if typ == EventDeposit && fields.Amount.Big().BitLen() > maxCreditBits {
 			break
 		}
 		err := ex.Mint(to, fields.Asset, fields.Amount) // a token that is not of this bridge has no name
@@ -205,6 +205,6 @@ func (ex *execution) credit(b *BridgeConfig, typ string, fields BridgeEventField
 		}
 	}
 	fields.Token = &token
-	ex.Emit(EventBridgeSurplus, fields)
+	ex.Emit(EventSurplus, fields)
 	return nil
 }

@@ -31,8 +31,8 @@ func (w wallet) send(nonce uint64, message string) *block.Tx {
 		fmt.Appendf(nil, `{"chain_id":"test","public_key":"%s","nonce":%d,"messages":[%s]}`, w.pub, nonce, message))
 }
 
-func transferJSON(to chain.PublicKey, asset, amount string) string {
-	return fmt.Sprintf(`{"type":"transfer","to":"%s","asset":"%s","amount":"%s"}`, to, asset, amount)
+func transferJSON(to chain.PublicKey, amount string) string {
+	return fmt.Sprintf(`{"type":"transfer","to":"%s","asset":"native","amount":"%s"}`, to, amount)
 }
 
 // processor signs the blocks of plainGenesis.
@@ -41,7 +41,8 @@ var processor = newWallet(1_000_000)
 // plainGenesis has no bridge. It gives the wallets 0 and 1 1000 native each, and the first one 50 gold.
 func plainGenesis() *chain.Genesis {
 	return &chain.Genesis{
-		ChainID: "test", ChainVersion: chain.LedgerVersion, Created: time.Date(2026, 1, 2, 3, 4, 5, 678_900_000, time.UTC),
+		ChainID: "test", ChainVersion: chain.LedgerVersion,
+		Created:   time.Date(2026, 1, 2, 3, 4, 5, 678_900_000, time.UTC),
 		Processor: chain.Processor{PublicKey: processor.pub},
 		Balances: map[chain.PublicKey]map[string]chain.Amount{
 			newWallet(0).pub: {chain.NativeAsset: chain.NewAmount(1000), "gold": chain.NewAmount(50)},

@@ -15,24 +15,24 @@ import (
 	"github.com/baton-ha/baton/node/internal/codec"
 )
 
-// keyReservedPrefix marks the names of assets that a [BridgeChange] adds. No name of a bridge begins with a slash.
+// keyReservedPrefix marks the names of assets that a [Change] adds. No name of a bridge begins with a slash.
 const keyReservedPrefix = bridgePrefix + "/asset/"
 
-// BridgeChange is the part of a [RotateMessage] that changes the bridges. It needs the same votes and the same delay as
+// Change is the part of a [RotateMessage] that changes the bridges. It needs the same votes and the same delay as
 // new keys (PROTOCOL B23, B24). It has either New, or Bridge with Assets, Limits or Contract. Delay may come with
 // either form, or alone.
-type BridgeChange struct {
-	// Delay replaces the [BridgeConfig.Delay] of all bridges, unless it is zero. The change waits for the old one.
+type Change struct {
+	// Delay replaces the [Config.Delay] of all bridges, unless it is zero. The change waits for the old one.
 	Delay uint32 `json:"delay,omitempty"`
 
 	// New is a further bridge. Its contract was deployed with the version and the keys of the message.
-	New BridgeConfig `json:"new,omitzero"`
+	New Config `json:"new,omitzero"`
 
 	Bridge string `json:"bridge,omitempty"`
 	// Assets are added to the bridge.
-	Assets []BridgeAsset `json:"assets,omitempty"`
+	Assets []Asset `json:"assets,omitempty"`
 	// Limits replace those of assets that the bridge has.
-	Limits []BridgeLimit `json:"limits,omitempty"`
+	Limits []Limit `json:"limits,omitempty"`
 	// Contract takes over the funds and the history. It was deployed as the successor of the present one.
 	Contract ethsig.Address `json:"contract,omitzero"`
 	// MovedAt repairs a move that the contract has made although the chain has taken it back. It is the version of the
@@ -40,23 +40,23 @@ type BridgeChange struct {
 	MovedAt uint64 `json:"moved_at,omitempty"`
 }
 
-// BridgeLimit is a new [BridgeAsset.Limit]. Zero removes the limit.
-type BridgeLimit struct {
+// Limit is a new [Asset.Limit]. Zero removes the limit.
+type Limit struct {
 	Asset string       `json:"asset"`
 	Limit chain.Amount `json:"limit,omitzero"`
 }
 
 // UnmarshalJSON reads a change as strictly as the chain reads its message.
-func (c *BridgeChange) UnmarshalJSON(data []byte) error {
+func (c *Change) UnmarshalJSON(data []byte) error {
 	f, err := chain.ParseFields(data, "the change")
 	if err == nil {
-		*c, err = chain.ReadFields[BridgeChange](f)
+		*c, err = chain.ReadFields[Change](f)
 	}
 	return err
 }
 
 // Describe returns a sentence for each part of the change, none if c is nil.
-func (c *BridgeChange) Describe() (parts []string) {
+func (c *Change) Describe() (parts []string) {
 	if c == nil {
 		return nil
 	}
@@ -85,15 +85,15 @@ func (c *BridgeChange) Describe() (parts []string) {
 	return parts
 }
 
-// BridgeMove is a move of a bridge to another contract, which has the sets of Version and all later ones.
-type BridgeMove struct {
+// Move is a move of a bridge to another contract, which has the sets of Version and all later ones.
+type Move struct {
 	Version uint64         `json:"version"`
 	From    ethsig.Address `json:"from"`
 	To      ethsig.Address `json:"to"`
 }
 
 // ContractAt returns the contract that has, or will have, this version of the sets.
-func (b *BridgeConfig) ContractAt(version uint64) ethsig.Address {
+func (b *Config) ContractAt(version uint64) ethsig.Address {
 	contract := b.Contract
 	for _, m := range b.Moves {
 		if version < m.Version {
@@ -105,7 +105,7 @@ func (b *BridgeConfig) ContractAt(version uint64) ethsig.Address {
 }
 
 // current returns b with the contract of the newest executed event, for which signatures are made.
-func (ex *execution) current(b *BridgeConfig) (*BridgeConfig, error) {
+func (ex *execution) current(b *Config) (*Config, error) {
 	if len(b.Moves) == 0 {
 		return b, nil
 	}
@@ -119,12 +119,12 @@ func (ex *execution) current(b *BridgeConfig) (*BridgeConfig, error) {
 }
 
 // hasContract reports whether an address is, was or will be the contract of the bridge.
-func (b *BridgeConfig) hasContract(a ethsig.Address) bool {
-	return a == b.Contract || slices.ContainsFunc(b.Moves, func(m BridgeMove) bool { return a == m.From || a == m.To })
+func (b *Config) hasContract(a ethsig.Address) bool {
+	return a == b.Contract || slices.ContainsFunc(b.Moves, func(m Move) bool { return a == m.From || a == m.To })
 }
 
 // changed returns a bridge after the message.
-func (m *RotateMessage) changed(b *BridgeConfig) *BridgeConfig {
+func (m *RotateMessage) changed(b *Config) *Config {
 	next := *b
 	next.Contract = b.ContractAt(m.Version - 1)
 	c := m.Change
@@ -143,15 +143,15 @@ func (m *RotateMessage) changed(b *BridgeConfig) *BridgeConfig {
 	}
 	next.Assets = append(next.Assets, c.Assets...)
 	if !c.Contract.IsZero() {
-		next.Moves = append(slices.Clone(b.Moves), BridgeMove{cmp.Or(c.MovedAt, m.Version), next.Contract, c.Contract})
+		next.Moves = append(slices.Clone(b.Moves), Move{cmp.Or(c.MovedAt, m.Version), next.Contract, c.Contract})
 		next.Contract = c.Contract
 	}
 	return &next
 }
 
 // Bridges returns the bridges after the message, each with its newest contract.
-func (m *RotateMessage) Bridges(before []BridgeConfig) []BridgeConfig {
-	var after []BridgeConfig
+func (m *RotateMessage) Bridges(before []Config) []Config {
+	var after []Config
 	for i := range before {
 		after = append(after, *m.changed(&before[i]))
 	}
@@ -161,11 +161,11 @@ func (m *RotateMessage) Bridges(before []BridgeConfig) []BridgeConfig {
 	return after
 }
 
-// Order returns the order for the contract of a bridge, without signatures.
-func (m *RotateMessage) Order(b *BridgeConfig) *ConfigureOrder { return m.order(m.changed(b)) }
+// Call returns the signed call for the contract of a bridge, without signatures.
+func (m *RotateMessage) Call(b *Config) *SignedConfigureCall { return m.call(m.changed(b)) }
 
-func (m *RotateMessage) order(next *BridgeConfig) *ConfigureOrder {
-	o := &ConfigureOrder{Version: m.Version, Sets: next.sets(m.Processor, &m.Listeners, &m.Approvers)}
+func (m *RotateMessage) call(next *Config) *SignedConfigureCall {
+	o := &SignedConfigureCall{Version: m.Version, Sets: next.sets(m.Processor, &m.Listeners, &m.Approvers)}
 	if next.Contract != next.ContractAt(m.Version-1) {
 		o.Successor = next.Contract
 	}
@@ -174,9 +174,9 @@ func (m *RotateMessage) order(next *BridgeConfig) *ConfigureOrder {
 
 // Digest returns the EIP-712 digest that a voter signs for a bridge of the chain with this id. It names the contract
 // that has the version before.
-func (m *RotateMessage) Digest(chainID string, b *BridgeConfig) [32]byte {
+func (m *RotateMessage) Digest(chainID string, b *Config) [32]byte {
 	next := m.changed(b)
-	o := m.order(next)
+	o := m.call(next)
 	next.Contract = next.ContractAt(m.Version - 1)
 	if o.Successor.IsZero() {
 		return next.configureDigest(chainID, o.Version, &o.Sets)
@@ -185,10 +185,10 @@ func (m *RotateMessage) Digest(chainID string, b *BridgeConfig) [32]byte {
 		o.Sets.Hash(), abiAddress(o.Successor))
 }
 
-func (c *BridgeChange) addedAssets() []BridgeAsset { return slices.Concat(c.Assets, c.New.Assets) }
+func (c *Change) addedAssets() []Asset { return slices.Concat(c.Assets, c.New.Assets) }
 
 // CheckChange returns why a chain with these bridges rejects the change of the message, nil if it has none.
-func (m *RotateMessage) CheckChange(bridges []BridgeConfig) error {
+func (m *RotateMessage) CheckChange(bridges []Config) error {
 	c := m.Change
 	if c == nil {
 		return nil
@@ -216,14 +216,17 @@ func (m *RotateMessage) CheckChange(bridges []BridgeConfig) error {
 		chainID = b.ChainID
 		contract = c.Contract
 	}
-	used := func(b BridgeConfig) bool { return b.ChainID == chainID && b.hasContract(contract) }
+	used := func(b Config) bool { return b.ChainID == chainID && b.hasContract(contract) }
 	if slices.ContainsFunc(bridges, used) {
 		return fmt.Errorf("contract %s has been used already", contract)
 	}
 	if len(c.New.Moves) > 0 {
 		return errors.New("moves are set by the chain")
 	}
-	after := &chain.Genesis{Processor: chain.Processor{Bridge: m.Processor}, Listeners: m.Listeners, Approvers: m.Approvers}
+	after := &chain.Genesis{
+		Processor: chain.Processor{Bridge: m.Processor}, Listeners: m.Listeners,
+		Approvers: m.Approvers,
+	}
 	var problems []string
 	validateBridges(after, m.Bridges(bridges), func(format string, args ...any) {
 		problems = append(problems, fmt.Sprintf(format, args...))
@@ -236,7 +239,7 @@ func (m *RotateMessage) CheckChange(bridges []BridgeConfig) error {
 
 // checkAlters checks the limits and the move. A limit must differ from the present one, because a contract installs its
 // present sets without the delay, and its events would then wait for the chain.
-func (m *RotateMessage) checkAlters(b *BridgeConfig) error {
+func (m *RotateMessage) checkAlters(b *Config) error {
 	c := m.Change
 	for i, l := range c.Limits {
 		switch a := b.asset(l.Asset); {
@@ -244,7 +247,7 @@ func (m *RotateMessage) checkAlters(b *BridgeConfig) error {
 			return fmt.Errorf("limits: %s is no asset of bridge %s", codec.Quoted([]byte(l.Asset)), b.Name)
 		case a.Limit == l.Limit:
 			return fmt.Errorf("limits: %s has this limit already", l.Asset)
-		case slices.ContainsFunc(c.Limits[:i], func(o BridgeLimit) bool { return o.Asset == l.Asset }):
+		case slices.ContainsFunc(c.Limits[:i], func(o Limit) bool { return o.Asset == l.Asset }):
 			return fmt.Errorf("limits: %s appears twice", l.Asset)
 		}
 	}
@@ -252,7 +255,7 @@ func (m *RotateMessage) checkAlters(b *BridgeConfig) error {
 		return fmt.Errorf("bridge %s has moved %d times already", b.Name, maxBridgeMoves)
 	}
 	if c.MovedAt != 0 && (c.MovedAt == 1 || c.MovedAt >= m.Version ||
-		slices.ContainsFunc(b.Moves, func(o BridgeMove) bool { return o.Version >= c.MovedAt })) {
+		slices.ContainsFunc(b.Moves, func(o Move) bool { return o.Version >= c.MovedAt })) {
 		return fmt.Errorf("moved_at is %d: want a version after that of the last move, and below %d", c.MovedAt,
 			m.Version)
 	}
@@ -330,8 +333,8 @@ func (ex *execution) applyChange(m *RotateMessage, old *params) error {
 
 // awaitsChange reports whether an event is that of a change which has not taken effect on this chain yet. A deposit of
 // a new token behind it would be lost. Other bridges do not wait: their contracts install the present keys at once.
-func (ex *execution) awaitsChange(b *BridgeConfig, e *BridgeEvent) (bool, error) {
-	if e.Kind != EventConfigured {
+func (ex *execution) awaitsChange(b *Config, e *Event) (bool, error) {
+	if e.Kind != KindConfigured {
 		return false, nil
 	}
 	pending, err := pendingKeys(ex.Get)
@@ -344,9 +347,9 @@ func (ex *execution) awaitsChange(b *BridgeConfig, e *BridgeEvent) (bool, error)
 	return pending.Keys.Change.Bridge == b.Name && pending.Keys.Version == e.Version, nil
 }
 
-// followMove drops all approvals and all votes for a [GuardAction] if two versions of the sets are of different
-// contracts. A signature names one, and the other one refuses the whole order.
-func (ex *execution) followMove(b *BridgeConfig, from, to uint64) error {
+// followMove drops all approvals and all votes for a [EmergencyAction] if two versions of the sets are of different
+// contracts. A signature names one, and the other one refuses the whole signed call.
+func (ex *execution) followMove(b *Config, from, to uint64) error {
 	if b.ContractAt(from) == b.ContractAt(to) {
 		return nil
 	}
@@ -355,7 +358,7 @@ func (ex *execution) followMove(b *BridgeConfig, from, to uint64) error {
 		w.Approvals = nil
 		err = errors.Join(err, ex.setWithdrawal(b, w))
 	}
-	return errors.Join(err, ex.deleteAll(bridgeKey(b.Name+bridgeGuardVotes)))
+	return errors.Join(err, ex.deleteAll(bridgeKey(b.Name+bridgeEmergencyVotes)))
 }
 
 // deleteAll deletes the entries whose keys have a prefix.
@@ -365,7 +368,7 @@ func (ex *execution) deleteAll(prefix []byte) error {
 }
 
 // openWithdrawals returns all open withdrawals of a bridge, the newest first.
-func (ex *execution) openWithdrawals(b *BridgeConfig) (open []*Withdrawal, err error) {
+func (ex *execution) openWithdrawals(b *Config) (open []*Withdrawal, err error) {
 	from := bridgeKey(b.Name + bridgeWithdrawals)
 	err = ex.WalkBack(from, func(key string, value []byte) bool {
 		w, ok := b.decodeWithdrawal(binary.BigEndian.Uint64([]byte(key[len(from):])), value)

@@ -12,13 +12,13 @@ import (
 func addGold(b *bridgeTest) string {
 	b.Helper()
 	g := bridgeGenesis()
-	gold := BridgeAsset{Asset: "GOLD", Token: ethsig.Address{0x60}, MinWithdraw: chain.NewAmount(1)}
+	gold := Asset{Asset: "GOLD", Token: ethsig.Address{0x60}, MinWithdraw: chain.NewAmount(1)}
 	for _, by := range append(newEVMWallets(20, 2), newEVMWallet(10)) {
 		m := RotateMessage{
 			Version: 2, Processor: g.Processor.Bridge, Listeners: g.Listeners, Approvers: g.Approvers,
-			Change: &BridgeChange{Bridge: "eth", Assets: []BridgeAsset{gold}},
+			Change: &Change{Bridge: "eth", Assets: []Asset{gold}},
 		}
-		m.Signatures = []RotateSignature{{"eth", by.key.Sign(m.Digest("test", &b.bridge().BridgeConfig))}}
+		m.Signatures = []RotateSignature{{"eth", by.key.Sign(m.Digest("test", &b.bridge().Config))}}
 		if refused := b.try(by, m); refused != "" {
 			return refused
 		}
@@ -49,7 +49,7 @@ func TestAddedAssetIsBacked(t *testing.T) {
 	if refused := addGold(b) + mintGold(b); refused != ErrBridgedAsset.Error() {
 		t.Errorf("during the delay: %q", refused)
 	}
-	b.attest(BridgeEvent{ID: 1, Kind: EventConfigured, Version: 2}, deposit(2, feeAccount, ethsig.Address{0x60}, 5))
+	b.attest(Event{ID: 1, Kind: KindConfigured, Version: 2}, deposit(2, feeAccount, ethsig.Address{0x60}, 5))
 	if n := b.bridge().Events; n != 0 {
 		t.Errorf("%d events are executed before the chain has the token", n)
 	}
@@ -60,7 +60,7 @@ func TestMovesAreBounded(t *testing.T) {
 	g := bridgeGenesis()
 	m := RotateMessage{Version: 2, Processor: g.Processor.Bridge, Listeners: g.Listeners, Approvers: g.Approvers}
 	for n := range maxBridgeMoves + 1 {
-		m.Change = &BridgeChange{Bridge: "eth", Contract: ethsig.Address{1, byte(n)}}
+		m.Change = &Change{Bridge: "eth", Contract: ethsig.Address{1, byte(n)}}
 		if err := m.CheckChange(Bridges(g)); (err == nil) != (n < maxBridgeMoves) {
 			t.Fatalf("after %d moves: %v", n, err)
 		}

@@ -10,21 +10,24 @@ import (
 // bridgeDebts is the key of the debts, behind the name of a bridge.
 const bridgeDebts = "/d/"
 
-func debtKey(b *BridgeConfig, account chain.PublicKey, asset string) []byte {
+func debtKey(b *Config, account chain.PublicKey, asset string) []byte {
 	return slices.Concat(bridgeKey(b.Name+bridgeDebts), account[:], []byte(asset))
 }
 
 // debt returns the part of its wrong credits that an account has not repaid, and the account that has covered it.
-func (ex *execution) debt(b *BridgeConfig, account chain.PublicKey, asset string) (debt chain.Amount, creditor chain.PublicKey, err error) {
+func (ex *execution) debt(
+	b *Config, account chain.PublicKey, asset string,
+) (debt chain.Amount, creditor chain.PublicKey, err error) {
 	data, ok, err := ex.Get(debtKey(b, account, asset))
 	if !ok {
 		return debt, creditor, err
 	}
-	invariant(len(data) == 1+chain.AmountBytes+len(creditor) && data[0] == bridgeLayout, "malformed debt of %s", account)
+	invariant(len(data) == 1+chain.AmountBytes+len(creditor) &&
+		data[0] == bridgeLayout, "malformed debt of %s", account)
 	return chain.AmountFromBytes32([chain.AmountBytes]byte(data[1:])), chain.PublicKey(data[1+chain.AmountBytes:]), nil
 }
 
-func (ex *execution) setDebt(b *BridgeConfig, c claim, creditor chain.PublicKey) error {
+func (ex *execution) setDebt(b *Config, c claim, creditor chain.PublicKey) error {
 	var value []byte
 	if amount := c.amount.Bytes32(); !c.amount.IsZero() {
 		value = slices.Concat([]byte{bridgeLayout}, amount[:], creditor[:])
@@ -32,7 +35,7 @@ func (ex *execution) setDebt(b *BridgeConfig, c claim, creditor chain.PublicKey)
 	return ex.Set(debtKey(b, c.account, c.asset), value)
 }
 
-func (t *BridgeTrouble) addMissing(asset string, amount chain.Amount) {
+func (t *Divergence) addMissing(asset string, amount chain.Amount) {
 	if t.Missing == nil {
 		t.Missing = map[string]chain.Amount{}
 	}
@@ -40,7 +43,7 @@ func (t *BridgeTrouble) addMissing(asset string, amount chain.Amount) {
 }
 
 // cover burns up to the amount of a claim, as far as the account has it and it is missing. It returns how much.
-func (ex *execution) cover(t *BridgeTrouble, of claim) (chain.Amount, error) {
+func (ex *execution) cover(t *Divergence, of claim) (chain.Amount, error) {
 	held, err := ex.Balance(of.account, of.asset)
 	if err != nil {
 		return chain.Amount{}, err
@@ -59,8 +62,8 @@ func (ex *execution) cover(t *BridgeTrouble, of claim) (chain.Amount, error) {
 
 // repay uses a new credit for the debt of its account, and for what is missing if that is the loss account. So a
 // deposit that a fork has only moved is not credited twice (PROTOCOL B22).
-func (ex *execution) repay(b *BridgeConfig, credit claim) error {
-	t, err := ex.trouble(b)
+func (ex *execution) repay(b *Config, credit claim) error {
+	t, err := ex.divergence(b)
 	if err != nil || t.Resolutions == 0 {
 		return err
 	}
@@ -81,7 +84,7 @@ func (ex *execution) repay(b *BridgeConfig, credit claim) error {
 		// If the creditor's account is full, the amount stays where it is.
 		_ = ex.Transfer(chain.EventTransfer, credit.account, creditor, credit.asset, refund)
 	}
-	return errors.Join(ex.setDebt(b, claim{credit.account, credit.asset, left}, creditor), ex.setTrouble(b, t))
+	return errors.Join(ex.setDebt(b, claim{credit.account, credit.asset, left}, creditor), ex.setDivergence(b, t))
 }
 
 func least(a, b chain.Amount) chain.Amount {

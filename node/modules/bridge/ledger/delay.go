@@ -15,8 +15,8 @@ const (
 	keyPendingKeys   = bridgePrefix + "/keys" // no name of a bridge begins with a slash
 )
 
-// EventBridgeAnnounced reports that two groups have agreed on new keys, which wait for the delay.
-const EventBridgeAnnounced = "bridge.announced"
+// EventAnnounced reports that two groups have agreed on new keys, which wait for the delay.
+const EventAnnounced = "bridge.announced"
 
 type announcedFields struct {
 	Version uint64 `json:"version"`
@@ -88,7 +88,7 @@ func (ex *execution) checkPendingKeys(keys []byte, takesBack bool) error {
 
 func (ex *execution) announceKeys(m *RotateMessage, delay uint32) error {
 	due := ex.TimeMs() + 1000*int64(delay)
-	ex.Emit(EventBridgeAnnounced, announcedFields{m.Version, due})
+	ex.Emit(EventAnnounced, announcedFields{m.Version, due})
 	buf := binary.BigEndian.AppendUint64([]byte{bridgeLayout}, uint64(due))
 	buf = binary.BigEndian.AppendUint64(buf, m.Version)
 	return ex.Set([]byte(keyPendingKeys), append(buf, m.encodeKeys()...))

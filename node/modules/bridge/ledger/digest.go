@@ -10,7 +10,7 @@ import (
 
 // digest returns the EIP-712 digest of a struct for the contract of the bridge. Its domain has the external chain, the
 // contract and this chain, so a signature is valid for nothing else (PROTOCOL B5).
-func (b *BridgeConfig) digest(chainID, structType string, words ...[32]byte) [32]byte {
+func (b *Config) digest(chainID, structType string, words ...[32]byte) [32]byte {
 	keccak := func(text string) [32]byte { return ethsig.Keccak256([]byte(text)) }
 	domain := ethsig.Keccak256(abiWords(
 		keccak("EIP712Domain(string name,string version,uint256 chainId,address verifyingContract,bytes32 salt)"),
@@ -20,13 +20,13 @@ func (b *BridgeConfig) digest(chainID, structType string, words ...[32]byte) [32
 	return ethsig.Keccak256([]byte{0x19, 0x01}, domain[:], content[:])
 }
 
-func (b *BridgeConfig) withdrawalDigest(chainID string, w *Withdrawal) [32]byte {
+func (b *Config) withdrawalDigest(chainID string, w *Withdrawal) [32]byte {
 	w = w.payment(b)
 	return b.digest(chainID, "Withdraw(uint64 id,address token,address to,uint256 amount)",
 		abiUint(w.ID), abiAddress(w.Token), abiAddress(w.To), w.Amount.Bytes32())
 }
 
-func (b *BridgeConfig) configureDigest(chainID string, version uint64, sets *BridgeSets) [32]byte {
+func (b *Config) configureDigest(chainID string, version uint64, sets *Sets) [32]byte {
 	return b.digest(chainID, "Configure(uint64 version,bytes32 sets)", abiUint(version), sets.Hash())
 }
 
@@ -41,10 +41,10 @@ type PaymentSigner interface {
 	Sign(digest [32]byte) [ethsig.SignatureBytes]byte
 }
 
-// PaymentOrder returns the signed order to pay a withdrawal. It returns false if fewer approvers than the quorum have
-// approved it, or if processor is not the current key. The order is a pure function of the arguments, so all processors
-// return the same bytes.
-func (s *State) PaymentOrder(b *Bridge, w *Withdrawal, processor PaymentSigner) (*PaymentOrder, bool) {
+// PaymentCall returns the signed call to pay a withdrawal. It returns false if fewer approvers than the quorum have
+// approved it, or if processor is not the current key. The signed call is a pure function of the arguments, so all
+// processors return the same bytes.
+func (s *State) PaymentCall(b *Bridge, w *Withdrawal, processor PaymentSigner) (*SignedPaymentCall, bool) {
 	if chain.EVMAccount(processor.Address()) != s.params.bridgeProcessor {
 		return nil, false
 	}
@@ -62,5 +62,5 @@ func (s *State) PaymentOrder(b *Bridge, w *Withdrawal, processor PaymentSigner) 
 	}
 	own := processor.Sign(s.WithdrawalDigest(b, w))
 	copy(signatures, own[:])
-	return &PaymentOrder{Withdrawal: *w.payment(&b.BridgeConfig), Signatures: signatures}, true
+	return &SignedPaymentCall{Withdrawal: *w.payment(&b.Config), Signatures: signatures}, true
 }

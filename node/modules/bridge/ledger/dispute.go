@@ -16,29 +16,29 @@ const disputeType = "dispute"
 
 // Keys behind the name of a bridge.
 const (
-	bridgeTrouble = "/t"
-	// bridgeStopped is present while [BridgeTrouble.Stopped] is true. Each transfer of a bridged asset reads it.
+	bridgeDivergence = "/t"
+	// bridgeStopped is present while [Divergence.Stopped] is true. Each transfer of a bridged asset reads it.
 	bridgeStopped = "/s"
 )
 
 // The types of the events of a divergence.
 const (
-	EventBridgeStopped   = "bridge.stopped"   // the assets of a bridge no longer move
-	EventBridgeContinued = "bridge.continued" // they move again
-	EventBridgeReopened  = "bridge.reopened"  // the end of a withdrawal is undone; with [BridgeEventFields]
-	EventBridgeResolved  = "bridge.resolved"  // two of three groups have decided about a divergence
+	EventStopped   = "bridge.stopped"   // the assets of a bridge no longer move
+	EventContinued = "bridge.continued" // they move again
+	EventReopened  = "bridge.reopened"  // the end of a withdrawal is undone; with [EventFields]
+	EventResolved  = "bridge.resolved"  // two of three groups have decided about a divergence
 )
 
-// bridgeNameFields has the fields of [EventBridgeStopped] and [EventBridgeContinued].
+// bridgeNameFields has the fields of [EventStopped] and [EventContinued].
 type bridgeNameFields struct {
 	Bridge string `json:"bridge"`
 }
 
-// ErrBridgeStopped is returned for a transfer or a withdrawal of an asset while [BridgeTrouble.Stopped] is true.
+// ErrBridgeStopped is returned for a transfer or a withdrawal of an asset while [Divergence.Stopped] is true.
 var ErrBridgeStopped = errors.New("the asset does not move until the divergence of its bridge is resolved")
 
-// BridgeTrouble is the state of the divergences between a bridge and its contract. It is zero if there never was one.
-type BridgeTrouble struct {
+// Divergence is the state of the divergences between a bridge and its contract. It is zero if there never was one.
+type Divergence struct {
 	// Disputes has the listeners and approvers that see another history of events in the contract. Diverged is true
 	// while they are a quorum of one of the two groups.
 	Disputes []ethsig.Address `json:"disputes,omitempty"`
@@ -49,7 +49,7 @@ type BridgeTrouble struct {
 	// Missing is the loss that no account has covered yet, by asset. Deposits to LossAccount cover it.
 	Missing     map[string]chain.Amount `json:"missing,omitempty"`
 	LossAccount chain.PublicKey         `json:"loss_account,omitzero"`
-	// Unconfirmed is the [BridgeSets.Hash] of the keys that have decided the newest resolution, until an event shows
+	// Unconfirmed is the [Sets.Hash] of the keys that have decided the newest resolution, until an event shows
 	// that the contract has them as UnconfirmedVersion or a later one (PROTOCOL B29).
 	Unconfirmed        block.Hash `json:"unconfirmed,omitzero"`
 	UnconfirmedVersion uint64     `json:"unconfirmed_version,omitempty"`
@@ -62,12 +62,12 @@ type ResolveVote struct {
 }
 
 // Stopped reports whether the chain refuses withdrawals and transfers of the bridge's assets (PROTOCOL B20, B22, B29).
-func (t *BridgeTrouble) Stopped() bool {
+func (t *Divergence) Stopped() bool {
 	return t.Diverged || len(t.Missing) > 0 || t.Unconfirmed != block.Hash{}
 }
 
-func readTrouble(get func(key []byte) ([]byte, bool, error), bridge string) (t BridgeTrouble, err error) {
-	data, ok, err := get(bridgeKey(bridge + bridgeTrouble))
+func readDivergence(get func(key []byte) ([]byte, bool, error), bridge string) (t Divergence, err error) {
+	data, ok, err := get(bridgeKey(bridge + bridgeDivergence))
 	if err != nil {
 		return t, fmt.Errorf("read bridge %s: %w", bridge, err)
 	}
@@ -77,19 +77,19 @@ func readTrouble(get func(key []byte) ([]byte, bool, error), bridge string) (t B
 	return t, nil
 }
 
-func (ex *execution) trouble(b *BridgeConfig) (*BridgeTrouble, error) {
-	t, err := readTrouble(ex.Get, b.Name)
+func (ex *execution) divergence(b *Config) (*Divergence, error) {
+	t, err := readDivergence(ex.Get, b.Name)
 	if err != nil {
 		return nil, ex.Fail(err)
 	}
 	return &t, nil
 }
 
-// setTrouble stores t, and stops or continues the bridge.
-func (ex *execution) setTrouble(b *BridgeConfig, t *BridgeTrouble) error {
+// setDivergence stores t, and stops or continues the bridge.
+func (ex *execution) setDivergence(b *Config, t *Divergence) error {
 	data, err := codec.CompactJSON(t)
 	invariant(err == nil, "encode the divergence of bridge %s: %v", b.Name, err)
-	if err := ex.Set(bridgeKey(b.Name+bridgeTrouble), data); err != nil {
+	if err := ex.Set(bridgeKey(b.Name+bridgeDivergence), data); err != nil {
 		return err
 	}
 	key := bridgeKey(b.Name + bridgeStopped)
@@ -98,10 +98,10 @@ func (ex *execution) setTrouble(b *BridgeConfig, t *BridgeTrouble) error {
 		return err
 	}
 	if was {
-		ex.Emit(EventBridgeContinued, bridgeNameFields{b.Name})
+		ex.Emit(EventContinued, bridgeNameFields{b.Name})
 		return ex.Set(key, nil)
 	}
-	ex.Emit(EventBridgeStopped, bridgeNameFields{b.Name})
+	ex.Emit(EventStopped, bridgeNameFields{b.Name})
 	return ex.Set(key, []byte{bridgeLayout})
 }
 
@@ -124,7 +124,7 @@ func (ex *execution) checkMoves(asset string) error {
 // or the same one again.
 type DisputeMessage struct {
 	Bridge string `json:"bridge"`
-	// Resolutions is [BridgeTrouble.Resolutions] of the state that the sender has compared.
+	// Resolutions is [Divergence.Resolutions] of the state that the sender has compared.
 	Resolutions uint64 `json:"resolutions"`
 	Diverged    bool   `json:"diverged"`
 }
@@ -143,10 +143,11 @@ func (m *DisputeMessage) Execute(h chain.Host) error {
 		return err
 	}
 	sender, _ := ex.sender().EVMAddress()
-	if ex.sender() != chain.EVMAccount(sender) || !hasAddress(&now.listeners, sender) && !hasAddress(&now.approvers, sender) {
+	if ex.sender() != chain.EVMAccount(sender) || !hasAddress(&now.listeners, sender) &&
+		!hasAddress(&now.approvers, sender) {
 		return errors.New("neither a listener nor an approver")
 	}
-	t, err := ex.trouble(b)
+	t, err := ex.divergence(b)
 	if err != nil {
 		return err
 	}
@@ -158,14 +159,14 @@ func (m *DisputeMessage) Execute(h chain.Host) error {
 		t.Disputes = append(t.Disputes, sender)
 	}
 	t.countDisputes(now)
-	if err := ex.setTrouble(b, t); err != nil {
+	if err := ex.setDivergence(b, t); err != nil {
 		return err
 	}
 	return ex.executeBridgeEvents(b, now) // a rotation may have given some a quorum meanwhile
 }
 
 // countDisputes drops the disputes of keys that have left, and sets Diverged.
-func (t *BridgeTrouble) countDisputes(now *params) {
+func (t *Divergence) countDisputes(now *params) {
 	t.Disputes = slices.DeleteFunc(t.Disputes, func(a ethsig.Address) bool {
 		return !hasAddress(&now.listeners, a) && !hasAddress(&now.approvers, a)
 	})
@@ -184,11 +185,11 @@ func hasQuorum(s *chain.SignerSet, addresses []ethsig.Address) bool {
 }
 
 // recountDisputes applies new keys to the disputes about a bridge.
-func (ex *execution) recountDisputes(b *BridgeConfig, now *params) error {
-	t, err := ex.trouble(b)
+func (ex *execution) recountDisputes(b *Config, now *params) error {
+	t, err := ex.divergence(b)
 	if err != nil || len(t.Disputes) == 0 {
 		return err
 	}
 	t.countDisputes(now)
-	return ex.setTrouble(b, t)
+	return ex.setDivergence(b, t)
 }

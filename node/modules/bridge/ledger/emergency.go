@@ -14,88 +14,90 @@ import (
 )
 
 const (
-	guardType = "guard"
+	emergencyType = "guard"
 
 	// The keys behind the name of a bridge. FORMAT.md describes the values.
-	bridgePause      = "/pause"
-	bridgeGuardVotes = "/guard/"
+	bridgePause          = "/pause"
+	bridgeEmergencyVotes = "/guard/"
 )
 
-// EventBridgeGuarded reports that enough groups have voted for a [GuardAction].
-const EventBridgeGuarded = "bridge.guarded"
+// EventEmergency reports that enough groups have voted for a [EmergencyAction].
+const EventEmergency = "bridge.guarded"
 
-type guardFields struct {
+type emergencyFields struct {
 	Bridge string `json:"bridge"`
 	Action string `json:"action"`
 }
 
-// GuardAction is a decision of the groups in an emergency. The contract has the same numbers.
-type GuardAction uint8
+// EmergencyAction is a decision of the groups in an emergency. The contract has the same numbers.
+type EmergencyAction uint8
 
 // The actions (PROTOCOL B15, B16).
 const (
-	// GuardPause needs one group. For [PauseSeconds], the chain rejects withdrawals, and the contract deposits and
+	// EmergencyPause needs one group. For [PauseSeconds], the chain rejects withdrawals, and the contract deposits and
 	// payments. The group can pause again after twice that time.
-	GuardPause GuardAction = iota + 1
-	// GuardResume needs two groups, and ends a pause.
-	GuardResume
-	// GuardStop needs one group. All payments that wait for the delay end unpaid, and return to their accounts.
-	GuardStop
+	EmergencyPause EmergencyAction = iota + 1
+	// EmergencyResume needs two groups, and ends a pause.
+	EmergencyResume
+	// EmergencyStop needs one group. All payments that wait for the delay end unpaid, and return to their accounts.
+	EmergencyStop
 )
 
-// GuardActions returns all actions.
-func GuardActions() []GuardAction { return []GuardAction{GuardPause, GuardStop, GuardResume} }
+// EmergencyActions returns all actions.
+func EmergencyActions() []EmergencyAction {
+	return []EmergencyAction{EmergencyPause, EmergencyStop, EmergencyResume}
+}
 
 // String returns the name that messages have.
-func (a GuardAction) String() string {
+func (a EmergencyAction) String() string {
 	switch a {
-	case GuardPause:
+	case EmergencyPause:
 		return "pause"
-	case GuardResume:
+	case EmergencyResume:
 		return "resume"
-	case GuardStop:
+	case EmergencyStop:
 		return "stop"
 	}
 	return fmt.Sprintf("action %d", uint8(a))
 }
 
 // Groups returns how many of the three groups have to agree.
-func (a GuardAction) Groups() int {
-	if a == GuardResume {
+func (a EmergencyAction) Groups() int {
+	if a == EmergencyResume {
 		return 2
 	}
 	return 1
 }
 
-// PauseSeconds returns the length of a pause: a day more than new keys need with this [BridgeConfig.Delay].
+// PauseSeconds returns the length of a pause: a day more than new keys need with this [Config.Delay].
 func PauseSeconds(delay uint32) uint64 { return uint64(delay) + 24*60*60 }
 
-// GuardMessage is a vote for an action, by the processor's bridge key, a listener or an approver. It replaces the
+// EmergencyMessage is a vote for an action, by the processor's bridge key, a listener or an approver. It replaces the
 // sender's earlier vote for this action. Votes count together if they have the same round.
-type GuardMessage struct {
+type EmergencyMessage struct {
 	Bridge string
-	Action GuardAction
+	Action EmergencyAction
 	// Round is the contract's present round for the action. The contract accepts the signature only in that round.
 	Round uint64
-	// Signature is that of [BridgeConfig.GuardDigest].
+	// Signature is that of [Config.EmergencyDigest].
 	Signature block.Signature
 }
 
 // MarshalJSON returns the message.
-func (m GuardMessage) MarshalJSON() ([]byte, error) {
+func (m EmergencyMessage) MarshalJSON() ([]byte, error) {
 	return json.Marshal(struct {
 		Type string `json:"type"`
-		guardFields
+		emergencyFields
 		Round     uint64          `json:"round"`
 		Signature block.Signature `json:"signature"`
-	}{guardType, guardFields{m.Bridge, m.Action.String()}, m.Round, m.Signature})
+	}{emergencyType, emergencyFields{m.Bridge, m.Action.String()}, m.Round, m.Signature})
 }
 
-func decodeGuard(f *chain.Fields) (chain.ModuleMessage, error) {
-	m := &GuardMessage{Bridge: f.String("bridge"), Round: f.Uint64("round")}
+func decodeEmergency(f *chain.Fields) (chain.ModuleMessage, error) {
+	m := &EmergencyMessage{Bridge: f.String("bridge"), Round: f.Uint64("round")}
 	f.Text("signature", &m.Signature)
 	name := f.String("action")
-	for _, a := range GuardActions() {
+	for _, a := range EmergencyActions() {
 		if a.String() == name {
 			m.Action = a
 		}
@@ -106,19 +108,19 @@ func decodeGuard(f *chain.Fields) (chain.ModuleMessage, error) {
 	return m, f.Err()
 }
 
-// GuardDigest returns the EIP-712 digest that a vote signs, on the chain with this id.
-func (b *BridgeConfig) GuardDigest(chainID string, action GuardAction, round uint64) [32]byte {
+// EmergencyDigest returns the EIP-712 digest that a vote signs, on the chain with this id.
+func (b *Config) EmergencyDigest(chainID string, action EmergencyAction, round uint64) [32]byte {
 	return b.digest(chainID, "Guard(uint8 action,uint64 round)", abiUint(uint64(action)), abiUint(round))
 }
 
-// GuardVote returns the signed vote of a key.
-func (s *State) GuardVote(b *Bridge, action GuardAction, round uint64, key PaymentSigner) GuardMessage {
-	return GuardMessage{b.Name, action, round, key.Sign(b.GuardDigest(s.params.chainID, action, round))}
+// EmergencyVote returns the signed vote of a key.
+func (s *State) EmergencyVote(b *Bridge, action EmergencyAction, round uint64, key PaymentSigner) EmergencyMessage {
+	return EmergencyMessage{b.Name, action, round, key.Sign(b.EmergencyDigest(s.params.chainID, action, round))}
 }
 
-// GuardOrder is what the contract needs for an action.
-type GuardOrder struct {
-	Action GuardAction
+// SignedEmergencyCall is what the contract needs for an action.
+type SignedEmergencyCall struct {
+	Action EmergencyAction
 	Round  uint64
 	// Signatures are sorted by the addresses of their signers.
 	Signatures []byte
@@ -126,7 +128,7 @@ type GuardOrder struct {
 
 // Pause is the newest pause of a bridge on this chain. The contract has its own, which begins a little later.
 type Pause struct {
-	// UntilMs is the end in Unix milliseconds, 0 after [GuardResume].
+	// UntilMs is the end in Unix milliseconds, 0 after [EmergencyResume].
 	UntilMs int64
 	// NextMs is when the processor, the listeners and the approvers can pause again.
 	NextMs [3]int64
@@ -160,7 +162,7 @@ func (p *Pause) encode() []byte {
 
 func formatMs(ms int64) string { return time.UnixMilli(ms).UTC().Format(time.RFC3339) }
 
-func (ex *execution) checkNotPaused(b *BridgeConfig) error {
+func (ex *execution) checkNotPaused(b *Config) error {
 	p, err := readPause(ex.Get, b.Name)
 	if err != nil {
 		return ex.Fail(err)
@@ -171,8 +173,8 @@ func (ex *execution) checkNotPaused(b *BridgeConfig) error {
 	return nil
 }
 
-// guardVote stays in the state after it has counted: submitters need its signature.
-type guardVote struct {
+// emergencyVote stays in the state after it has counted: submitters need its signature.
+type emergencyVote struct {
 	voter     chain.PublicKey
 	group     int
 	round     uint64
@@ -180,23 +182,23 @@ type guardVote struct {
 	signature []byte
 }
 
-// guardVotesKey returns the key of the votes for an action, without the voter's account behind it.
-func guardVotesKey(bridge string, action GuardAction) []byte {
-	return append(bridgeKey(bridge+bridgeGuardVotes), byte(action))
+// emergencyVotesKey returns the key of the votes for an action, without the voter's account behind it.
+func emergencyVotesKey(bridge string, action EmergencyAction) []byte {
+	return append(bridgeKey(bridge+bridgeEmergencyVotes), byte(action))
 }
 
-func (v *guardVote) encode() []byte {
+func (v *emergencyVote) encode() []byte {
 	buf := binary.BigEndian.AppendUint64([]byte{bridgeLayout}, v.round)
 	return append(binary.BigEndian.AppendUint64(buf, uint64(v.timeMs)), v.signature...)
 }
 
-// guardVotes returns the votes of the present members for an action in a round.
-func (p *params) guardVotes(get func(key []byte) ([]byte, bool, error), bridge string, action GuardAction,
+// emergencyVotes returns the votes of the present members for an action in a round.
+func (p *params) emergencyVotes(get func(key []byte) ([]byte, bool, error), bridge string, action EmergencyAction,
 	round uint64,
-) (votes []guardVote, err error) {
+) (votes []emergencyVote, err error) {
 	for g, set := range p.groups() {
 		for _, k := range set.PublicKeys {
-			data, err := fixedEntry(get, append(guardVotesKey(bridge, action), k[:]...), 8+8+ethsig.SignatureBytes)
+			data, err := fixedEntry(get, append(emergencyVotesKey(bridge, action), k[:]...), 8+8+ethsig.SignatureBytes)
 			if err != nil {
 				return nil, fmt.Errorf("votes to %s: %w", action, err)
 			}
@@ -204,7 +206,7 @@ func (p *params) guardVotes(get func(key []byte) ([]byte, bool, error), bridge s
 				continue
 			}
 			r := stateReader{data: data}
-			v := guardVote{voter: k, group: g, round: r.u64(), timeMs: int64(r.u64())}
+			v := emergencyVote{voter: k, group: g, round: r.u64(), timeMs: int64(r.u64())}
 			v.signature = r.data
 			if v.round == round {
 				votes = append(votes, v)
@@ -224,7 +226,7 @@ func (p *params) agreeing(voters []ethsig.Address) (groups int) {
 	return groups
 }
 
-func votersOf(votes []guardVote) (voters []ethsig.Address) {
+func votersOf(votes []emergencyVote) (voters []ethsig.Address) {
 	for i := range votes {
 		voter, _ := votes[i].voter.EVMAddress()
 		voters = append(voters, voter)
@@ -238,17 +240,18 @@ func (p *params) groupOf(k chain.PublicKey) int {
 	return slices.IndexFunc(groups[:], func(g *chain.SignerSet) bool { return slices.Contains(g.PublicKeys, k) })
 }
 
-// GuardOrder returns the order for the contract of a bridge, nil if too few have voted for the action in this round.
-func (s *State) GuardOrder(bridge string, action GuardAction, round uint64) (*GuardOrder, error) {
+// EmergencyCall returns the signed call for the contract of a bridge, nil if too few have voted for the action in this
+// round.
+func (s *State) EmergencyCall(bridge string, action EmergencyAction, round uint64) (*SignedEmergencyCall, error) {
 	if _, err := s.bridgeConfig(bridge); err != nil {
 		return nil, err
 	}
-	votes, err := s.params.guardVotes(s.Map().Get, bridge, action, round)
+	votes, err := s.params.emergencyVotes(s.Map().Get, bridge, action, round)
 	if err != nil || s.params.agreeing(votersOf(votes)) < action.Groups() {
 		return nil, err
 	}
-	slices.SortFunc(votes, func(a, b guardVote) int { return a.voter.Compare(b.voter) })
-	order := &GuardOrder{Action: action, Round: round}
+	slices.SortFunc(votes, func(a, b emergencyVote) int { return a.voter.Compare(b.voter) })
+	order := &SignedEmergencyCall{Action: action, Round: round}
 	for i := range votes {
 		order.Signatures = append(order.Signatures, votes[i].signature...)
 	}
@@ -256,66 +259,66 @@ func (s *State) GuardOrder(bridge string, action GuardAction, round uint64) (*Gu
 }
 
 // Execute records a vote, and acts when enough groups agree (PROTOCOL B15, B16).
-func (m *GuardMessage) Execute(h chain.Host) error {
+func (m *EmergencyMessage) Execute(h chain.Host) error {
 	ex := &execution{Host: h}
 	now, b, err := ex.bridge(m.Bridge)
 	if err != nil {
 		return err
 	}
-	own := guardVote{ex.sender(), now.groupOf(ex.sender()), m.Round, ex.TimeMs(), m.Signature[:]}
+	own := emergencyVote{ex.sender(), now.groupOf(ex.sender()), m.Round, ex.TimeMs(), m.Signature[:]}
 	if own.group < 0 {
-		return errors.New("not a validator")
+		return errors.New("not a bridge signer")
 	}
 	pause, err := readPause(ex.Get, b.Name)
 	if err != nil {
 		return ex.Fail(err)
 	}
-	votes, err := now.guardVotes(ex.Get, b.Name, m.Action, m.Round)
+	votes, err := now.emergencyVotes(ex.Get, b.Name, m.Action, m.Round)
 	if err != nil {
 		return ex.Fail(err)
 	}
-	if m.Action == GuardPause {
+	if m.Action == EmergencyPause {
 		next := pause.NextMs[own.group]
 		if ex.TimeMs() < next {
 			return fmt.Errorf("this group cannot pause again before %s", formatMs(next))
 		}
 		// Votes from before have caused the group's last pause.
-		votes = slices.DeleteFunc(votes, func(v guardVote) bool { return v.group != own.group || v.timeMs < next })
+		votes = slices.DeleteFunc(votes, func(v emergencyVote) bool { return v.group != own.group || v.timeMs < next })
 	}
-	if slices.ContainsFunc(votes, func(v guardVote) bool { return v.voter == own.voter }) {
+	if slices.ContainsFunc(votes, func(v emergencyVote) bool { return v.voter == own.voter }) {
 		return errNothingNew
 	}
 	if b, err = ex.current(b); err != nil {
 		return err
 	}
 	ex.Charge(signatureAccesses)
-	by, ok := ethsig.Recover(b.GuardDigest(now.chainID, m.Action, m.Round), m.Signature)
+	by, ok := ethsig.Recover(b.EmergencyDigest(now.chainID, m.Action, m.Round), m.Signature)
 	if !ok || chain.EVMAccount(by) != own.voter {
 		return errors.New("signature is not the sender's")
 	}
-	if err := ex.Set(append(guardVotesKey(b.Name, m.Action), own.voter[:]...), own.encode()); err != nil {
+	if err := ex.Set(append(emergencyVotesKey(b.Name, m.Action), own.voter[:]...), own.encode()); err != nil {
 		return err
 	}
 	if now.agreeing(votersOf(append(votes, own))) < m.Action.Groups() {
 		return nil
 	}
-	ex.Emit(EventBridgeGuarded, guardFields{b.Name, m.Action.String()})
-	opposite := GuardPause
+	ex.Emit(EventEmergency, emergencyFields{b.Name, m.Action.String()})
+	opposite := EmergencyPause
 	switch m.Action {
-	case GuardStop:
+	case EmergencyStop:
 		return nil // the contract reports each stopped payment
-	case GuardResume:
+	case EmergencyResume:
 		if pause.UntilMs == 0 { // otherwise one member could repeat an old resume, and drop each vote for a pause
 			return nil
 		}
 		pause.UntilMs = 0
-	case GuardPause:
+	case EmergencyPause:
 		length := 1000 * int64(PauseSeconds(b.Delay))
 		pause.UntilMs = ex.TimeMs() + length
 		pause.NextMs[own.group] = pause.UntilMs + length
-		opposite = GuardResume
+		opposite = EmergencyResume
 	}
-	if err := ex.deleteAll(guardVotesKey(b.Name, opposite)); err != nil {
+	if err := ex.deleteAll(emergencyVotesKey(b.Name, opposite)); err != nil {
 		return err
 	}
 	return ex.Set(pauseKey(b.Name), pause.encode())

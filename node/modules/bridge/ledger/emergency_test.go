@@ -25,7 +25,7 @@ func newGuarded(tb testing.TB) *guarded {
 		bridgeTest: newBridgeTest(tb, g), processor: newEVMWallet(10), user: newEVMWallet(1),
 		listeners: newEVMWallets(20, 3), approvers: newEVMWallets(30, 3),
 	}
-	b.attest(BridgeEvent{ID: 1, Kind: EventConfigured, Version: 1}, deposit(2, b.user.pub, ethsig.Address{}, 1000))
+	b.attest(Event{ID: 1, Kind: KindConfigured, Version: 1}, deposit(2, b.user.pub, ethsig.Address{}, 1000))
 	return b
 }
 
@@ -54,9 +54,9 @@ func (b *guarded) expect(name, got, want string) {
 	b.that(name+": "+got, strings.Contains(got, want) && (got == "") == (want == ""))
 }
 
-func (b *guarded) vote(action GuardAction, round uint64, by ...evmWallet) (refused string) {
+func (b *guarded) vote(action EmergencyAction, round uint64, by ...evmWallet) (refused string) {
 	for _, w := range by {
-		refused += b.try(w, b.s.GuardVote(b.bridge(), action, round, w.key))
+		refused += b.try(w, b.s.EmergencyVote(b.bridge(), action, round, w.key))
 	}
 	return refused
 }
@@ -65,36 +65,36 @@ func (b *guarded) withdraw() string {
 	return b.try(b.user, withdrawal("eth", ethsig.Address{8}, "ETH", 10))
 }
 
-func (b *guarded) ordered(action GuardAction, round uint64) bool {
-	o, err := b.s.GuardOrder("eth", action, round)
+func (b *guarded) ordered(action EmergencyAction, round uint64) bool {
+	o, err := b.s.EmergencyCall("eth", action, round)
 	return err == nil && o != nil
 }
 
 func (b *guarded) pauses() {
 	const length = 25 * time.Hour
-	b.expect("a user votes", b.vote(GuardPause, 0, b.user), "not a validator")
+	b.expect("a user votes", b.vote(EmergencyPause, 0, b.user), "not a bridge signer")
 	b.expect("a signature of another key",
-		b.try(b.processor, b.s.GuardVote(b.bridge(), GuardPause, 0, b.user.key)), "not the sender's")
-	b.expect("single votes", b.vote(GuardPause, 0, b.listeners[0], b.approvers[0])+
-		b.vote(GuardPause, 7, b.listeners[2])+b.withdraw(), "")
-	b.that("no order without a group", !b.ordered(GuardPause, 0))
-	b.expect("the same vote", b.vote(GuardPause, 0, b.listeners[0]), "nothing new")
-	b.expect("a group", b.vote(GuardPause, 0, b.listeners[1])+b.withdraw(), "is paused until")
-	b.that("an order for the round only", b.ordered(GuardPause, 0) && !b.ordered(GuardPause, 1))
-	b.expect("one group resumes", b.vote(GuardResume, 1, b.processor)+b.withdraw(), "is paused until")
-	b.expect("two groups resume", b.vote(GuardResume, 1, b.approvers[:2]...)+b.withdraw(), "")
-	b.that("only an order to resume", b.ordered(GuardResume, 1) && !b.ordered(GuardPause, 0))
-	b.expect("the same group again", b.vote(GuardPause, 2, b.listeners[0]), "cannot pause again")
-	b.expect("another group", b.vote(GuardPause, 2, b.approvers[:2]...)+b.withdraw(), "is paused until")
-	b.expect("old votes to resume", b.vote(GuardResume, 1, b.listeners[0])+b.withdraw(), "is paused until")
+		b.try(b.processor, b.s.EmergencyVote(b.bridge(), EmergencyPause, 0, b.user.key)), "not the sender's")
+	b.expect("single votes", b.vote(EmergencyPause, 0, b.listeners[0], b.approvers[0])+
+		b.vote(EmergencyPause, 7, b.listeners[2])+b.withdraw(), "")
+	b.that("no signed call without a group", !b.ordered(EmergencyPause, 0))
+	b.expect("the same vote", b.vote(EmergencyPause, 0, b.listeners[0]), "nothing new")
+	b.expect("a group", b.vote(EmergencyPause, 0, b.listeners[1])+b.withdraw(), "is paused until")
+	b.that("a signed call for the round only", b.ordered(EmergencyPause, 0) && !b.ordered(EmergencyPause, 1))
+	b.expect("one group resumes", b.vote(EmergencyResume, 1, b.processor)+b.withdraw(), "is paused until")
+	b.expect("two groups resume", b.vote(EmergencyResume, 1, b.approvers[:2]...)+b.withdraw(), "")
+	b.that("only a signed call to resume", b.ordered(EmergencyResume, 1) && !b.ordered(EmergencyPause, 0))
+	b.expect("the same group again", b.vote(EmergencyPause, 2, b.listeners[0]), "cannot pause again")
+	b.expect("another group", b.vote(EmergencyPause, 2, b.approvers[:2]...)+b.withdraw(), "is paused until")
+	b.expect("old votes to resume", b.vote(EmergencyResume, 1, b.listeners[0])+b.withdraw(), "is paused until")
 	b.skip(length)
 	b.expect("after the pause", b.withdraw(), "")
-	b.expect("the group after its pause", b.vote(GuardPause, 3, b.approvers[0]), "cannot pause again")
+	b.expect("the group after its pause", b.vote(EmergencyPause, 3, b.approvers[0]), "cannot pause again")
 	b.skip(length)
-	b.expect("one member with used votes", b.vote(GuardPause, 2, b.approvers[2])+b.withdraw(), "")
-	b.expect("a stop", b.vote(GuardStop, 0, b.processor)+b.withdraw(), "")
-	b.that("an order to stop", b.ordered(GuardStop, 0))
-	b.expect("the group much later", b.vote(GuardPause, 2, b.approvers[0])+b.withdraw(), "is paused until")
+	b.expect("one member with used votes", b.vote(EmergencyPause, 2, b.approvers[2])+b.withdraw(), "")
+	b.expect("a stop", b.vote(EmergencyStop, 0, b.processor)+b.withdraw(), "")
+	b.that("a signed call to stop", b.ordered(EmergencyStop, 0))
+	b.expect("the group much later", b.vote(EmergencyPause, 2, b.approvers[0])+b.withdraw(), "is paused until")
 }
 
 func (b *guarded) delayedKeys() {
@@ -106,11 +106,11 @@ func (b *guarded) delayedKeys() {
 		return refused
 	}
 	has := func(version uint64, processor byte) bool {
-		sets := b.s.BridgeSets(b.bridge())
-		return b.s.BridgeVersion() == version && sets.Processor == newEVMWallet(processor).key.Address()
+		sets := b.s.Sets(b.bridge())
+		return b.s.KeysVersion() == version && sets.Processor == newEVMWallet(processor).key.Address()
 	}
 	ordered := func(processor byte) bool {
-		o, err := b.s.ConfigureOrder(b.bridge())
+		o, err := b.s.ConfigureCall(b.bridge())
 		return err == nil && o != nil && o.Sets.Processor == newEVMWallet(processor).key.Address()
 	}
 	b.expect("new keys", rotate(2, 60), "")
@@ -133,7 +133,7 @@ func (b *guarded) delayedKeys() {
 
 func (b *guarded) fees() {
 	m := SetFeeMessage{"eth", "ETH", chain.NewAmount(50), chain.NewAmount(7)}
-	b.expect("a user votes", b.try(b.user, m), "not a validator")
+	b.expect("a user votes", b.try(b.user, m), "not a bridge signer")
 	b.expect("a fee above the amount", b.try(b.processor, SetFeeMessage{"eth", "ETH", m.Fee, m.Fee}), "not below")
 	b.expect("one group", b.try(b.processor, m)+b.try(b.listeners[0], m)+b.withdraw(), "")
 	b.expect("another fee",
@@ -145,7 +145,7 @@ func (b *guarded) fees() {
 	bound.MinReceived = chain.NewAmount(43)
 	b.expect("the new fee", b.try(b.user, bound), "")
 	payer := ethsig.Address{9}
-	events := []BridgeEvent{done(3, 1, true), done(4, 3, false)}
+	events := []Event{done(3, 1, true), done(4, 3, false)}
 	events[0].Payer = payer
 	events[1].Payer = payer
 	b.attest(events...)
@@ -170,10 +170,10 @@ func TestBridgeFees(t *testing.T) { newGuarded(t).check((*guarded).fees) }
 // the next pause.
 func TestOldResumePreventsNoPause(t *testing.T) {
 	newGuarded(t).check(func(b *guarded) {
-		b.expect("a pause and its end", b.vote(GuardPause, 0, b.processor)+
-			b.vote(GuardResume, 1, b.processor, b.listeners[0], b.listeners[1]), "")
-		b.expect("a late vote to resume", b.vote(GuardPause, 2, b.approvers[0])+
-			b.vote(GuardResume, 1, b.listeners[2]), "")
-		b.expect("the next pause", b.vote(GuardPause, 2, b.approvers[1])+b.withdraw(), "is paused until")
+		b.expect("a pause and its end", b.vote(EmergencyPause, 0, b.processor)+
+			b.vote(EmergencyResume, 1, b.processor, b.listeners[0], b.listeners[1]), "")
+		b.expect("a late vote to resume", b.vote(EmergencyPause, 2, b.approvers[0])+
+			b.vote(EmergencyResume, 1, b.listeners[2]), "")
+		b.expect("the next pause", b.vote(EmergencyPause, 2, b.approvers[1])+b.withdraw(), "is paused until")
 	})
 }

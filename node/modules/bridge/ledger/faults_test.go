@@ -11,7 +11,7 @@ import (
 )
 
 // Without each rule, the random run of a bridge breaks, and the check names the rule.
-func TestNegativeBridge(t *testing.T) {
+func TestMutationBridge(t *testing.T) {
 	for rule, want := range map[Fault]string{
 		FaultSkipEvents: "B2: ", FaultOneListener: "B3: ", FaultRepeatedVote: "B3: ", FaultReturnPaid: "B4: ",
 		FaultOneGroup: "B5: ",
@@ -27,7 +27,7 @@ func TestNegativeBridge(t *testing.T) {
 	}
 
 	e := newExecutor(t, plainGenesis())
-	raw := newEVMWallet(1).send(t, 0, json.RawMessage(transferJSON(feeAccount, chain.NativeAsset, "1")))
+	raw := newEVMWallet(1).send(t, 0, json.RawMessage(transferJSON(feeAccount, "1")))
 	if _, err := e.Parse(raw); err == nil {
 		t.Errorf("%s: a wallet's signature is valid without a bridge", chain.FaultWallets)
 	}
@@ -37,7 +37,7 @@ func TestNegativeBridge(t *testing.T) {
 	}
 }
 
-func TestNegativeBridgeGuard(t *testing.T) {
+func TestMutationBridgeGuard(t *testing.T) {
 	for _, test := range []struct {
 		rule     Fault
 		scenario func(*guarded)

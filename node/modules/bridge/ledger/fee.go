@@ -16,10 +16,10 @@ const (
 	bridgeFeeVotes = "/fee/" // behind the name of a bridge
 )
 
-// EventBridgeFeeSet reports that an asset has another fee from the next block on.
-const EventBridgeFeeSet = "bridge.fee_set"
+// EventFeeSet reports that an asset has another fee from the next block on.
+const EventFeeSet = "bridge.fee_set"
 
-// SetFeeMessage is a vote for another [BridgeAsset.Fee] and [BridgeAsset.MinWithdraw]. It replaces the sender's earlier
+// SetFeeMessage is a vote for another [Asset.Fee] and [Asset.MinWithdraw]. It replaces the sender's earlier
 // vote for the asset, and takes effect when two of three groups have sent the same amounts.
 type SetFeeMessage struct {
 	Bridge      string       `json:"bridge"`
@@ -55,7 +55,7 @@ func (m *SetFeeMessage) Execute(h chain.Host) error {
 	case m.Fee.Cmp(m.MinWithdraw) >= 0:
 		return errors.New("fee is not below min_withdraw")
 	case now.groupOf(ex.sender()) < 0:
-		return errors.New("not a validator")
+		return errors.New("not a bridge signer")
 	}
 	least, fee := m.MinWithdraw.Bytes32(), m.Fee.Bytes32()
 	own := slices.Concat([]byte{bridgeLayout}, least[:], fee[:])
@@ -93,14 +93,14 @@ func (m *SetFeeMessage) Execute(h chain.Host) error {
 	if err != nil {
 		return fmt.Errorf("encode bridges: %w", err)
 	}
-	ex.Emit(EventBridgeFeeSet, feeFields(*m))
+	ex.Emit(EventFeeSet, feeFields(*m))
 	return ex.SetParam(keyBridges, text)
 }
 
 // forwardFee moves the fee of an ended withdrawal to the account of the address that has paid the gas (PROTOCOL B19).
 // Nothing moves if the fee account has spent the fee, or if the payer cannot receive it: no event may stop those behind
 // it.
-func (ex *execution) forwardFee(b *BridgeConfig, w *Withdrawal, payer ethsig.Address) error {
+func (ex *execution) forwardFee(b *Config, w *Withdrawal, payer ethsig.Address) error {
 	if !w.Fee.IsZero() && !payer.IsZero() {
 		// This has no effect if it fails.
 		ex.feeForwarded = ex.Transfer(chain.EventFee, b.FeeAccount, chain.EVMAccount(payer), w.Asset, w.Fee) == nil

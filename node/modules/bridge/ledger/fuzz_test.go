@@ -23,7 +23,7 @@ func FuzzBridgeEntries(f *testing.F) {
 		{done(1, 2, true), []ethsig.Address{b}},
 	}))
 	f.Add(encodeVariants([]eventVariant{{
-		BridgeEvent{ID: 1, Kind: EventConfigured, Version: 3},
+		Event{ID: 1, Kind: KindConfigured, Version: 3},
 		[]ethsig.Address{a, b},
 	}}))
 	f.Add((&Withdrawal{Asset: "ETH", Amount: chain.NewAmount(5), Approvals: []Approval{{Approver: a}}}).encode())
@@ -60,9 +60,9 @@ func FuzzBridgeMessage(f *testing.F) {
 	}
 	for _, m := range []any{
 		withdrawal("eth", ethsig.Address{1}, "ETH", 20),
-		AttestMessage{"eth", []BridgeEvent{
+		AttestMessage{"eth", []Event{
 			done(3, 1, false),
-			{ID: 4, Kind: EventConfigured, Version: 1},
+			{ID: 4, Kind: KindConfigured, Version: 1},
 			deposit(5, user.pub, testToken, 1),
 		}},
 		ApproveMessage{"eth", []ApprovedWithdrawal{{ID: 1}}},

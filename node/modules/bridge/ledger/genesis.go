@@ -41,7 +41,7 @@ func (Module) Read(file *chain.Fields) (chain.Module, error) {
 func readBridges(file *chain.Fields) (Module, error) {
 	var bridges Module
 	for i, f := range file.Objects(section) {
-		b, err := chain.ReadFields[BridgeConfig](f)
+		b, err := chain.ReadFields[Config](f)
 		if err != nil {
 			return nil, fmt.Errorf("bridges[%d]: %w", i, err)
 		}
@@ -61,7 +61,7 @@ func Bridges(g *chain.Genesis) Module {
 }
 
 // SetBridges replaces the bridges of a genesis file. Without any it removes the section.
-func SetBridges(g *chain.Genesis, bridges ...BridgeConfig) {
+func SetBridges(g *chain.Genesis, bridges ...Config) {
 	g.Modules = slices.DeleteFunc(slices.Clone(g.Modules), func(m chain.Module) bool { return m.Name() == section })
 	if len(bridges) > 0 {
 		g.Modules = append(g.Modules, Module(bridges))
@@ -108,7 +108,7 @@ func (m Module) Validate(g *chain.Genesis, report func(format string, args ...an
 }
 
 // validateBridges checks bridges against each other, and against the keys and the balances of g.
-func validateBridges(g *chain.Genesis, bridges []BridgeConfig, report func(format string, args ...any)) {
+func validateBridges(g *chain.Genesis, bridges []Config, report func(format string, args ...any)) {
 	if len(bridges) > maxBridges {
 		report("bridges: %d, at most %d", len(bridges), maxBridges)
 	}
@@ -127,7 +127,8 @@ func validateBridges(g *chain.Genesis, bridges []BridgeConfig, report func(forma
 		bad := func(format string, args ...any) { report("bridges[%d].%s", i, fmt.Sprintf(format, args...)) }
 		switch {
 		case !validBridgeName.MatchString(b.Name):
-			bad("name: %s is not 1 to 16 of the characters a-z 0-9 -, with a letter first", codec.Quoted([]byte(b.Name)))
+			bad("name: %s is not 1 to 16 of the characters a-z 0-9 -, with a letter first",
+				codec.Quoted([]byte(b.Name)))
 		case findBridge(bridges[:i], b.Name) != nil:
 			bad("name: %s appears twice", b.Name)
 		}
@@ -145,7 +146,7 @@ func validateBridges(g *chain.Genesis, bridges []BridgeConfig, report func(forma
 		if b.PayGas > maxPayGas {
 			bad("pay_gas: %d, at most %d", b.PayGas, maxPayGas)
 		}
-		if slices.ContainsFunc(bridges[:i], func(o BridgeConfig) bool {
+		if slices.ContainsFunc(bridges[:i], func(o Config) bool {
 			return o.ChainID == b.ChainID && o.Contract == b.Contract
 		}) {
 			bad("contract: %s appears twice, and each of its deposits would be credited twice", b.Contract)
@@ -165,7 +166,7 @@ func validateBridges(g *chain.Genesis, bridges []BridgeConfig, report func(forma
 				bad("assets[%d].asset: %s %s", j, a.Asset, taken[a.Asset])
 			}
 			taken[a.Asset] = "appears twice"
-			if slices.ContainsFunc(b.Assets[:j], func(o BridgeAsset) bool { return o.Token == a.Token }) {
+			if slices.ContainsFunc(b.Assets[:j], func(o Asset) bool { return o.Token == a.Token }) {
 				bad("assets[%d].token: %s appears twice", j, a.Token)
 			}
 			if !a.Limit.IsZero() && b.Delay == 0 {
@@ -180,7 +181,7 @@ func validateBridges(g *chain.Genesis, bridges []BridgeConfig, report func(forma
 
 // bridgeKeysProblem describes the first reason why the contracts of the bridges would refuse these keys. It returns ""
 // if there is none.
-func bridgeKeysProblem(processor chain.PublicKey, listeners, approvers *chain.SignerSet, bridges []BridgeConfig) string {
+func bridgeKeysProblem(processor chain.PublicKey, listeners, approvers *chain.SignerSet, bridges []Config) string {
 	if n := len(listeners.PublicKeys) + len(approvers.PublicKeys); n > maxBridgeKeys {
 		return fmt.Sprintf("listeners and approvers: %d keys, a chain with bridges has at most %d", n, maxBridgeKeys)
 	}
@@ -193,7 +194,11 @@ func bridgeKeysProblem(processor chain.PublicKey, listeners, approvers *chain.Si
 	for _, group := range []struct {
 		name string
 		set  *chain.SignerSet
-	}{{"processor.bridge", &chain.SignerSet{1, []chain.PublicKey{processor}}}, {"listeners", listeners}, {"approvers", approvers}} {
+	}{
+		{"processor.bridge", &chain.SignerSet{Quorum: 1, PublicKeys: []chain.PublicKey{processor}}},
+		{"listeners", listeners},
+		{"approvers", approvers},
+	} {
 		if group.set.Quorum == 0 {
 			return group.name + ": a chain with bridges needs a quorum above 0"
 		}
@@ -216,33 +221,33 @@ func bridgeKeysProblem(processor chain.PublicKey, listeners, approvers *chain.Si
 }
 
 // Bridge returns the bridge of this name, or nil.
-func (m Module) Bridge(name string) *BridgeConfig { return findBridge(m, name) }
+func (m Module) Bridge(name string) *Config { return findBridge(m, name) }
 
-func findBridge(bridges []BridgeConfig, name string) *BridgeConfig {
-	if i := slices.IndexFunc(bridges, func(b BridgeConfig) bool { return b.Name == name }); i >= 0 {
+func findBridge(bridges []Config, name string) *Config {
+	if i := slices.IndexFunc(bridges, func(b Config) bool { return b.Name == name }); i >= 0 {
 		return &bridges[i]
 	}
 	return nil
 }
 
 // asset returns an asset of the bridge, nil if there is none of this name.
-func (b *BridgeConfig) asset(name string) *BridgeAsset {
-	if i := slices.IndexFunc(b.Assets, func(a BridgeAsset) bool { return a.Asset == name }); i >= 0 {
+func (b *Config) asset(name string) *Asset {
+	if i := slices.IndexFunc(b.Assets, func(a Asset) bool { return a.Asset == name }); i >= 0 {
 		return &b.Assets[i]
 	}
 	return nil
 }
 
 // token returns the asset of a token, nil if there is none.
-func (b *BridgeConfig) token(token ethsig.Address) *BridgeAsset {
-	if i := slices.IndexFunc(b.Assets, func(a BridgeAsset) bool { return a.Token == token }); i >= 0 {
+func (b *Config) token(token ethsig.Address) *Asset {
+	if i := slices.IndexFunc(b.Assets, func(a Asset) bool { return a.Token == token }); i >= 0 {
 		return &b.Assets[i]
 	}
 	return nil
 }
 
 // sets returns the sets for the contract of the bridge.
-func (b *BridgeConfig) sets(processor chain.PublicKey, listeners, approvers *chain.SignerSet) BridgeSets {
+func (b *Config) sets(processor chain.PublicKey, listeners, approvers *chain.SignerSet) Sets {
 	addresses := func(s *chain.SignerSet) []ethsig.Address {
 		list := make([]ethsig.Address, len(s.PublicKeys))
 		for i, k := range s.Sorted() {
@@ -250,7 +255,7 @@ func (b *BridgeConfig) sets(processor chain.PublicKey, listeners, approvers *cha
 		}
 		return list
 	}
-	s := BridgeSets{
+	s := Sets{
 		ListenerQuorum: listeners.Quorum, ApproverQuorum: approvers.Quorum, PayGas: b.PayGas, Delay: b.Delay,
 		Listeners: addresses(listeners), Approvers: addresses(approvers),
 	}
@@ -262,13 +267,13 @@ func (b *BridgeConfig) sets(processor chain.PublicKey, listeners, approvers *cha
 	return s
 }
 
-// GenesisSets returns the first sets for the contract of a bridge. It needs only the bridge's fields Name, PayGas and Assets,
-// so that the contract can be deployed before its address is in the genesis file. It returns false if there is no such
-// bridge.
-func GenesisSets(g *chain.Genesis, name string) (BridgeSets, bool) {
+// GenesisSets returns the first sets for the contract of a bridge. It needs only the bridge's fields Name, PayGas and
+// Assets, so that the contract can be deployed before its address is in the genesis file. It returns false if there is
+// no such bridge.
+func GenesisSets(g *chain.Genesis, name string) (Sets, bool) {
 	b := Bridges(g).Bridge(name)
 	if b == nil {
-		return BridgeSets{}, false
+		return Sets{}, false
 	}
 	return b.sets(g.Processor.Bridge, &g.Listeners, &g.Approvers), true
 }

@@ -25,116 +25,116 @@ func TestGenesisWithBridges(t *testing.T) {
 	}
 	_, s := newChain(t, g)
 	b, err := s.Bridge("eth")
-	if err != nil || !reflect.DeepEqual(b.BridgeConfig, Bridges(g)[0]) || b.NextWithdrawal != 1 || b.Events != 0 {
+	if err != nil || !reflect.DeepEqual(b.Config, Bridges(g)[0]) || b.NextWithdrawal != 1 || b.Events != 0 {
 		t.Fatalf("bridge %+v, %v", b, err)
 	}
-	sets := s.BridgeSets(b)
+	sets := s.Sets(b)
 	if want, _ := GenesisSets(g, "eth"); !reflect.DeepEqual(sets, want) {
 		t.Errorf("sets %+v, the genesis file has %+v", sets, want)
 	}
-	for want, change := range map[string]func(g *chain.Genesis, b *BridgeConfig){
+	for want, change := range map[string]func(g *chain.Genesis, b *Config){
 		"processor.bridge: is only for a chain with bridges": func(g *chain.Genesis,
-			_ *BridgeConfig,
+			_ *Config,
 		) {
 			g.Modules = nil
 		},
 		"processor.bridge: " + newWallet(1).pub.String() + " is no account": func(g *chain.Genesis,
-			_ *BridgeConfig,
+			_ *Config,
 		) {
 			g.Processor.Bridge = newWallet(1).pub
 		},
 		"processor.bridge: the zero address has no key": func(g *chain.Genesis,
-			_ *BridgeConfig,
+			_ *Config,
 		) {
 			g.Processor.Bridge = chain.PublicKey{}
 		},
 		"listeners: a chain with bridges needs a quorum above 0": func(g *chain.Genesis,
-			_ *BridgeConfig,
+			_ *Config,
 		) {
 			g.Listeners = chain.SignerSet{}
 		},
 		"is among listeners too": func(g *chain.Genesis,
-			_ *BridgeConfig,
+			_ *Config,
 		) {
 			g.Approvers = g.Listeners
 		},
 		"is among the tokens too": func(_ *chain.Genesis,
-			b *BridgeConfig,
+			b *Config,
 		) {
 			b.Assets[1].Token = newEVMWallet(20).key.Address()
 		},
 		`bridges[0].name: "Eth" is not`: func(_ *chain.Genesis,
-			b *BridgeConfig,
+			b *Config,
 		) {
 			b.Name = "Eth"
 		},
 		"bridges[1].name: eth appears twice": func(g *chain.Genesis,
-			b *BridgeConfig,
+			b *Config,
 		) {
 			SetBridges(g, append(Bridges(g), *b)...)
 		},
 		"bridges[1].assets[0].asset: ETH appears twice": func(g *chain.Genesis,
-			b *BridgeConfig,
+			b *Config,
 		) {
 			SetBridges(g, append(Bridges(g), *b)...)
 		},
 		"bridges[0].chain_id: is zero": func(_ *chain.Genesis,
-			b *BridgeConfig,
+			b *Config,
 		) {
 			b.ChainID = 0
 		},
 		"bridges[0].contract: is zero": func(_ *chain.Genesis,
-			b *BridgeConfig,
+			b *Config,
 		) {
 			b.Contract = [20]byte{}
 		},
 		"bridges[1].contract: " + Bridges(g)[0].Contract.String() + " appears twice": func(g *chain.Genesis,
-			b *BridgeConfig,
+			b *Config,
 		) {
 			SetBridges(g, append(Bridges(g), *b)...)
 		},
 		"bridges[0].pay_gas: 10000001, at most": func(_ *chain.Genesis,
-			b *BridgeConfig,
+			b *Config,
 		) {
 			b.PayGas = maxPayGas + 1
 		},
 		"listeners and approvers: 101 keys": func(g *chain.Genesis,
-			_ *BridgeConfig,
+			_ *Config,
 		) {
 			g.Listeners = signerSet(1, newEVMWallets(100, 98)...)
 		},
 		"bridges[0].pay_gas: is zero": func(_ *chain.Genesis,
-			b *BridgeConfig,
+			b *Config,
 		) {
 			b.PayGas = 0
 		},
 		"bridges[0].fee_account: is " + chain.ErrUnsafeKey.Error(): func(_ *chain.Genesis,
-			b *BridgeConfig,
+			b *Config,
 		) {
 			b.FeeAccount = chain.PublicKey{}
 		},
 		"bridges[0].assets: 0, at least 1": func(_ *chain.Genesis,
-			b *BridgeConfig,
+			b *Config,
 		) {
 			b.Assets = nil
 		},
 		"bridges[0].assets[0].asset: native cannot be of a bridge": func(_ *chain.Genesis,
-			b *BridgeConfig,
+			b *Config,
 		) {
 			b.Assets[0].Asset = chain.NativeAsset
 		},
 		"bridges[0].assets[0].asset: gold is in balances": func(_ *chain.Genesis,
-			b *BridgeConfig,
+			b *Config,
 		) {
 			b.Assets[0].Asset = "gold"
 		},
 		"bridges[0].assets[1].token: 0x0000000000000000000000000000000000000000 app": func(_ *chain.Genesis,
-			b *BridgeConfig,
+			b *Config,
 		) {
 			b.Assets[1].Token = [20]byte{}
 		},
 		"bridges[0].assets[0].fee: 10 is not below min_withdraw, 10": func(_ *chain.Genesis,
-			b *BridgeConfig,
+			b *Config,
 		) {
 			b.Assets[0].Fee = chain.NewAmount(10)
 		},

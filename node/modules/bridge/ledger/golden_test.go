@@ -43,7 +43,7 @@ func (r *transcript) note(format string, args ...any) {
 	r.lines = append(r.lines, strings.TrimSpace(fmt.Sprintf(format, args...)))
 }
 
-func (r *transcript) events(events ...BridgeEvent) {
+func (r *transcript) events(events ...Event) {
 	r.send(AttestMessage{"eth", events}, r.listeners[:2]...)
 }
 
@@ -52,13 +52,13 @@ func (r *transcript) twoGroups() []evmWallet {
 	return append([]evmWallet{r.processor}, r.approvers[:2]...)
 }
 
-func (r *transcript) change(version uint64, c BridgeChange) {
+func (r *transcript) change(version uint64, c Change) {
 	m := RotateMessage{
 		Version: version, Processor: r.processor.pub, Change: &c,
 		Listeners: signerSet(2, r.listeners...), Approvers: signerSet(2, r.approvers...),
 	}
 	for _, by := range r.twoGroups() {
-		m.Signatures = []RotateSignature{{"eth", by.key.Sign(m.Digest("test", &r.bridge().BridgeConfig))}}
+		m.Signatures = []RotateSignature{{"eth", by.key.Sign(m.Digest("test", &r.bridge().Config))}}
 		r.send(m, by)
 	}
 }
@@ -75,15 +75,15 @@ func (r *transcript) payments() {
 	}
 	paid := done(3, 1, true)
 	paid.Payer = ethsig.Address{9}
-	r.send(AttestMessage{"eth", []BridgeEvent{done(3, 1, false)}}, r.listeners[2])
+	r.send(AttestMessage{"eth", []Event{done(3, 1, false)}}, r.listeners[2])
 	r.events(paid, done(4, 2, false), deposit(5, r.user.pub, ethsig.Address{0x60}, 7))
 	r.send(SetFeeMessage{"eth", "ETH", chain.NewAmount(20), chain.NewAmount(4)}, r.twoGroups()...)
 }
 
 func (r *transcript) emergency() {
-	for _, action := range []GuardAction{GuardStop, GuardPause, GuardResume} {
+	for _, action := range []EmergencyAction{EmergencyStop, EmergencyPause, EmergencyResume} {
 		for _, by := range r.twoGroups() {
-			r.send(r.s.GuardVote(r.bridge(), action, 0, by.key), by)
+			r.send(r.s.EmergencyVote(r.bridge(), action, 0, by.key), by)
 		}
 		r.send(withdrawal("eth", ethsig.Address{8}, "ETH", 20), r.user)
 	}
@@ -101,22 +101,22 @@ func (r *transcript) divergence() {
 	r.send(ResolveMessage{Bridge: "eth", History: r.bridge().History, Keep: 2, LossAccount: feeAccount},
 		r.twoGroups()...)
 	r.send(DisputeMessage{"eth", 1, false}, r.approvers[:2]...)
-	sets := r.s.BridgeSets(r.bridge())
+	sets := r.s.Sets(r.bridge())
 	r.events(deposit(3, thief.pub, ethsig.Address{}, 1000), deposit(4, feeAccount, ethsig.Address{}, 1000),
-		BridgeEvent{ID: 5, Kind: EventConfigured, Version: 1, Sets: sets.Hash()})
+		Event{ID: 5, Kind: KindConfigured, Version: 1, Sets: sets.Hash()})
 }
 
 func (r *transcript) changes() {
-	gold := BridgeAsset{Asset: "GOLD", Token: ethsig.Address{0x60}, MinWithdraw: chain.NewAmount(1)}
-	r.change(2, BridgeChange{Bridge: "eth", Assets: []BridgeAsset{gold}, Contract: ethsig.Address{0xc0, 2}})
+	gold := Asset{Asset: "GOLD", Token: ethsig.Address{0x60}, MinWithdraw: chain.NewAmount(1)}
+	r.change(2, Change{Bridge: "eth", Assets: []Asset{gold}, Contract: ethsig.Address{0xc0, 2}})
 	r.send(map[string]any{"type": "mint", "asset": "GOLD", "n": 5}, r.user)
-	r.events(BridgeEvent{ID: 6, Kind: EventConfigured, Version: 2}, deposit(7, r.user.pub, gold.Token, 5))
+	r.events(Event{ID: 6, Kind: KindConfigured, Version: 2}, deposit(7, r.user.pub, gold.Token, 5))
 	r.send(ActivateKeysMessage{}, r.user)
 	r.skip(time.Hour)
 	r.send(ActivateKeysMessage{}, r.user)
-	r.change(3, BridgeChange{New: BridgeConfig{
+	r.change(3, Change{New: Config{
 		Name: "base", ChainID: 8453, Contract: testContract, PayGas: 1, Delay: 3600, FeeAccount: feeAccount,
-		Assets: []BridgeAsset{{Asset: "base/ETH", MinWithdraw: chain.NewAmount(1)}},
+		Assets: []Asset{{Asset: "base/ETH", MinWithdraw: chain.NewAmount(1)}},
 	}})
 	r.skip(time.Hour)
 	r.send(ActivateKeysMessage{}, r.user)
@@ -138,13 +138,13 @@ func TestGoldenBlocks(t *testing.T) {
 	}
 	r.note("genesis file %s", file)
 	r.note("genesis source %x, block %s", r.e.GenesisSource(), r.s.BlockHash())
-	r.events(BridgeEvent{ID: 1, Kind: EventConfigured, Version: 1}, deposit(2, r.user.pub, ethsig.Address{}, 1000))
+	r.events(Event{ID: 1, Kind: KindConfigured, Version: 1}, deposit(2, r.user.pub, ethsig.Address{}, 1000))
 	r.payments()
 	r.emergency()
 	r.divergence()
 	r.changes()
 	for _, typ := range []string{
-		withdrawType, attestType, approveType, rotateType, guardType, activateKeysType, setFeeType, disputeType,
+		withdrawType, attestType, approveType, rotateType, emergencyType, activateKeysType, setFeeType, disputeType,
 		resolveType,
 	} {
 		if !r.types[typ] {

@@ -67,9 +67,9 @@ func bridgeGenesis() *chain.Genesis {
 	g := plainGenesis()
 	g.Processor.Bridge = newEVMWallet(10).pub
 	g.Listeners, g.Approvers = signerSet(2, newEVMWallets(20, 3)...), signerSet(2, newEVMWallets(30, 3)...)
-	SetBridges(g, BridgeConfig{
+	SetBridges(g, Config{
 		Name: "eth", ChainID: 1337, Contract: testContract, Start: 5, PayGas: 300_000, FeeAccount: feeAccount,
-		Assets: []BridgeAsset{
+		Assets: []Asset{
 			{Asset: "ETH", MinWithdraw: chain.NewAmount(10), Fee: chain.NewAmount(3)},
 			{Asset: "USDC", Token: testToken, MinWithdraw: chain.NewAmount(1)},
 		},
@@ -144,7 +144,7 @@ func (t *bridgeTest) withdrawal(id uint64) *Withdrawal {
 }
 
 // attest has the first two listeners vote for events.
-func (t *bridgeTest) attest(events ...BridgeEvent) {
+func (t *bridgeTest) attest(events ...Event) {
 	t.Helper()
 	for _, l := range newEVMWallets(20, 2) {
 		t.must(l, AttestMessage{"eth", events})
@@ -175,7 +175,7 @@ func (t *bridgeTest) rotation(by evmWallet, version uint64, processor evmWallet,
 		t.Fatal(err)
 	}
 	for i := range bridges {
-		digest := m.Digest("test", &bridges[i].BridgeConfig)
+		digest := m.Digest("test", &bridges[i].Config)
 		m.Signatures = append(m.Signatures, RotateSignature{bridges[i].Name, by.key.Sign(digest)})
 	}
 	return m
@@ -199,15 +199,15 @@ func (t *bridgeTest) rotateVotes() (votes []*RotateMessage) {
 	return votes
 }
 
-func deposit(id uint64, account chain.PublicKey, token ethsig.Address, amount uint64) BridgeEvent {
-	return BridgeEvent{
-		ID: id, At: 100 + id, Kind: EventDeposit, Account: account, Token: token,
+func deposit(id uint64, account chain.PublicKey, token ethsig.Address, amount uint64) Event {
+	return Event{
+		ID: id, At: 100 + id, Kind: KindDeposit, Account: account, Token: token,
 		Amount: chain.NewAmount(amount),
 	}
 }
 
-func done(id, withdrawal uint64, paid bool) BridgeEvent {
-	return BridgeEvent{ID: id, At: 100 + id, Kind: EventDone, Withdrawal: withdrawal, Paid: paid}
+func done(id, withdrawal uint64, paid bool) Event {
+	return Event{ID: id, At: 100 + id, Kind: KindDone, Withdrawal: withdrawal, Paid: paid}
 }
 
 // eventTypes returns the types of the events of the newest block.

@@ -12,10 +12,10 @@ import (
 // bridgeJournal is the key of the executed events, behind the name of a bridge.
 const bridgeJournal = "/j/"
 
-// BridgeRecord is an event of a contract that the chain has executed. The state keeps all of them, so that a fork of
+// Record is an event of a contract that the chain has executed. The state keeps all of them, so that a fork of
 // any depth can be undone, also on a chain that deletes old blocks (PROTOCOL B21).
-type BridgeRecord struct {
-	Event BridgeEvent `json:"event"`
+type Record struct {
+	Event Event `json:"event"`
 	// Listeners have voted for the event.
 	Listeners []ethsig.Address `json:"listeners"`
 	// Credited is the account that has received an amount, zero if none has.
@@ -23,23 +23,23 @@ type BridgeRecord struct {
 
 	feeForwarded bool // to the payer of the event
 	before       bridgeProgress
-	removed      []byte // the withdrawal or the order for new sets that the event has removed from the state
+	removed      []byte // the withdrawal or the signed call for new sets that the event has removed from the state
 }
 
 // History returns the hash of all events up to this one.
-func (r *BridgeRecord) History() [32]byte { return r.Event.Extend(r.before.history) }
+func (r *Record) History() [32]byte { return r.Event.Extend(r.before.history) }
 
 // Version returns the version of the contract's sets after the event.
-func (r *BridgeRecord) Version() uint64 {
-	if r.Event.Kind == EventConfigured {
+func (r *Record) Version() uint64 {
+	if r.Event.Kind == KindConfigured {
 		return max(r.before.version, r.Event.Version)
 	}
 	return r.before.version
 }
 
 // Withdrawal returns the withdrawal that the event has closed, nil if there is none. b needs only its assets.
-func (r *BridgeRecord) Withdrawal(b *BridgeConfig) *Withdrawal {
-	if r.Event.Kind != EventDone {
+func (r *Record) Withdrawal(b *Config) *Withdrawal {
+	if r.Event.Kind != KindDone {
 		return nil
 	}
 	if w, ok := b.decodeWithdrawal(r.Event.Withdrawal, r.removed); ok {
@@ -49,17 +49,17 @@ func (r *BridgeRecord) Withdrawal(b *BridgeConfig) *Withdrawal {
 }
 
 // removedKey returns the key of the entry that an event removes, nil if it removes none.
-func (e *BridgeEvent) removedKey(bridge string) []byte {
+func (e *Event) removedKey(bridge string) []byte {
 	switch e.Kind {
-	case EventDone:
+	case KindDone:
 		return bridgeItemKey(bridge, bridgeWithdrawals, e.Withdrawal)
-	case EventConfigured:
+	case KindConfigured:
 		return bridgeItemKey(bridge, bridgeRotations, e.Version)
 	}
 	return nil
 }
 
-func (r *BridgeRecord) encode() []byte {
+func (r *Record) encode() []byte {
 	buf := append([]byte{bridgeLayout, boolByte(r.feeForwarded)}, r.Credited[:]...)
 	for _, part := range [][]byte{r.before.encode(), encodeVariants([]eventVariant{{r.Event, r.Listeners}})} {
 		buf = append(binary.BigEndian.AppendUint16(buf, uint16(len(part))), part...)
@@ -67,17 +67,17 @@ func (r *BridgeRecord) encode() []byte {
 	return append(buf, r.removed...)
 }
 
-// BridgeRecordKey returns the state's key for an executed event. [DecodeBridgeRecord] decodes its value.
-func BridgeRecordKey(bridge string, id uint64) []byte {
+// RecordKey returns the state's key for an executed event. [DecodeRecord] decodes its value.
+func RecordKey(bridge string, id uint64) []byte {
 	return bridgeItemKey(bridge, bridgeJournal, id)
 }
 
-// DecodeBridgeRecord decodes the value under [BridgeRecordKey]. It returns [ErrBadState] for anything else.
-func DecodeBridgeRecord(id uint64, value []byte) (*BridgeRecord, error) {
+// DecodeRecord decodes the value under [RecordKey]. It returns [chain.ErrBadState] for anything else.
+func DecodeRecord(id uint64, value []byte) (*Record, error) {
 	in := stateReader{data: value}
 	part := func() []byte { return in.take(int(binary.BigEndian.Uint16(in.take(2)))) }
 	layout := in.take(1)[0]
-	r := &BridgeRecord{feeForwarded: in.take(1)[0] == 1}
+	r := &Record{feeForwarded: in.take(1)[0] == 1}
 	r.Credited = chain.PublicKey(in.take(len(chain.PublicKey{})))
 	before, ok := decodeBridgeProgress(part())
 	variants, valid := decodeVariants(id, part())
@@ -93,22 +93,22 @@ func DecodeBridgeRecord(id uint64, value []byte) (*BridgeRecord, error) {
 	return r, nil
 }
 
-// BridgeRecord returns an executed event, from 1 to [Bridge.Events]. It returns [ErrBadState] for another id.
-func (s *State) BridgeRecord(bridge string, id uint64) (*BridgeRecord, error) {
+// Record returns an executed event, from 1 to [Bridge.Events]. It returns [chain.ErrBadState] for another id.
+func (s *State) Record(bridge string, id uint64) (*Record, error) {
 	return readBridgeRecord(s.Map().Get, bridge, id)
 }
 
-func readBridgeRecord(get func(key []byte) ([]byte, bool, error), bridge string, id uint64) (*BridgeRecord, error) {
-	value, _, err := get(BridgeRecordKey(bridge, id))
+func readBridgeRecord(get func(key []byte) ([]byte, bool, error), bridge string, id uint64) (*Record, error) {
+	value, _, err := get(RecordKey(bridge, id))
 	if err != nil {
 		return nil, fmt.Errorf("read event %d of bridge %s: %w", id, bridge, err)
 	}
-	return DecodeBridgeRecord(id, value)
+	return DecodeRecord(id, value)
 }
 
 // executeAndRecord executes the next event of a bridge, and stores all that is needed to undo it.
-func (ex *execution) executeAndRecord(b *BridgeConfig, p *bridgeProgress, v *eventVariant) (err error) {
-	r := &BridgeRecord{Event: v.event, Listeners: v.voters, before: *p}
+func (ex *execution) executeAndRecord(b *Config, p *bridgeProgress, v *eventVariant) (err error) {
+	r := &Record{Event: v.event, Listeners: v.voters, before: *p}
 	if key := r.Event.removedKey(b.Name); key != nil {
 		if r.removed, _, err = ex.Get(key); err != nil {
 			return err
@@ -127,5 +127,5 @@ func (ex *execution) executeAndRecord(b *BridgeConfig, p *bridgeProgress, v *eve
 	if err := ex.followMove(b, r.before.version, p.version); err != nil {
 		return err
 	}
-	return ex.Set(BridgeRecordKey(b.Name, r.Event.ID), r.encode())
+	return ex.Set(RecordKey(b.Name, r.Event.ID), r.encode())
 }

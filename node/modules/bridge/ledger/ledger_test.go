@@ -21,7 +21,7 @@ import (
 func TestBridge(t *testing.T) {
 	b := newBridgeTest(t, bridgeGenesis())
 	user, to := newEVMWallet(1), ethsig.Address{0xaa}
-	configured := BridgeEvent{ID: 1, At: 90, Kind: EventConfigured, Version: 1, Sets: [32]byte{9}}
+	configured := Event{ID: 1, At: 90, Kind: KindConfigured, Version: 1, Sets: [32]byte{9}}
 	b.attest(configured, deposit(2, user.pub, ethsig.Address{}, 100), deposit(3, user.pub, testToken, 7))
 	if got := b.eventTypes(); got != "mint bridge.deposit mint bridge.deposit " {
 		t.Errorf("events %q", got)
@@ -33,7 +33,8 @@ func TestBridge(t *testing.T) {
 	b.must(user, withdrawal("eth", to, "ETH", 60), withdrawal("eth", to, "USDC", 7))
 	first, second := b.withdrawal(1), b.withdrawal(2)
 	want := &Withdrawal{
-		ID: 1, Account: user.pub, Asset: "ETH", To: to, Amount: chain.NewAmount(57), Fee: chain.NewAmount(3), Tx: first.Tx,
+		ID: 1, Account: user.pub, Asset: "ETH", To: to, Amount: chain.NewAmount(57), Fee: chain.NewAmount(3),
+		Tx:     first.Tx,
 		Height: b.s.Height(),
 	}
 	if !reflect.DeepEqual(first, want) || first.Tx.IsZero() || second.Token != testToken {
@@ -45,16 +46,16 @@ func TestBridge(t *testing.T) {
 
 	processor, approvers := newEVMWallet(10), newEVMWallets(30, 3)
 	for i, a := range approvers {
-		if _, ready := b.s.PaymentOrder(b.bridge(), b.withdrawal(1), processor.key); ready != (i >= 2) {
+		if _, ready := b.s.PaymentCall(b.bridge(), b.withdrawal(1), processor.key); ready != (i >= 2) {
 			t.Errorf("%d approvals: ready %v", i, ready)
 		}
 		if refused := b.approve(a, 1, 2); refused != "" {
 			t.Fatal(refused)
 		}
 	}
-	order, ready := b.s.PaymentOrder(b.bridge(), b.withdrawal(1), processor.key)
+	order, ready := b.s.PaymentCall(b.bridge(), b.withdrawal(1), processor.key)
 	if !ready || len(order.Signatures) != 3*ethsig.SignatureBytes {
-		t.Fatalf("order %+v, %v", order, ready)
+		t.Fatalf("signed call %+v, %v", order, ready)
 	}
 	var last ethsig.Address
 	for i := range 3 {
@@ -65,8 +66,8 @@ func TestBridge(t *testing.T) {
 		}
 		last = a
 	}
-	if _, ready := b.s.PaymentOrder(b.bridge(), b.withdrawal(1), approvers[0].key); ready {
-		t.Error("an order with the signature of another key than the processor's")
+	if _, ready := b.s.PaymentCall(b.bridge(), b.withdrawal(1), approvers[0].key); ready {
+		t.Error("a signed call with the signature of another key than the processor's")
 	}
 
 	b.attest(done(4, 2, false), done(5, 1, true))
@@ -80,7 +81,7 @@ func TestBridge(t *testing.T) {
 		t.Errorf("open: %+v, %v", open, err)
 	}
 	history := configured.Extend([32]byte{})
-	for _, e := range []BridgeEvent{
+	for _, e := range []Event{
 		deposit(2, user.pub, ethsig.Address{}, 100), deposit(3, user.pub, testToken, 7),
 		done(4, 2, false), done(5, 1, true),
 	} {
@@ -99,7 +100,7 @@ func TestBridgeRejections(t *testing.T) {
 	listeners, approvers := newEVMWallets(20, 3), newEVMWallets(30, 3)
 	b.attest(deposit(1, user.pub, ethsig.Address{}, 100))
 	b.must(user, withdrawal("eth", to, "ETH", 50))
-	b.must(listeners[0], AttestMessage{"eth", []BridgeEvent{deposit(2, user.pub, ethsig.Address{}, 1)}})
+	b.must(listeners[0], AttestMessage{"eth", []Event{deposit(2, user.pub, ethsig.Address{}, 1)}})
 	if refused := b.approve(approvers[0], 1); refused != "" {
 		t.Fatal(refused)
 	}
@@ -122,25 +123,25 @@ func TestBridgeRejections(t *testing.T) {
 		{user, withdraw(ethsig.Address{}, "ETH", 10), "to the zero address or the contract"},
 		{user, withdraw(testContract, "ETH", 10), "to the zero address or the contract"},
 		{user, withdraw(to, "ETH", 51), "insufficient funds: the account holds 50 ETH, 51 are needed"},
-		{user, AttestMessage{"eth", []BridgeEvent{deposit(2, user.pub, ethsig.Address{}, 1)}}, "not a listener"},
+		{user, AttestMessage{"eth", []Event{deposit(2, user.pub, ethsig.Address{}, 1)}}, "not a listener"},
 		{
 			approvers[0],
-			AttestMessage{"eth", []BridgeEvent{deposit(2, user.pub, ethsig.Address{}, 1)}},
+			AttestMessage{"eth", []Event{deposit(2, user.pub, ethsig.Address{}, 1)}},
 			"not a listener",
 		},
 		{
 			listeners[0],
-			AttestMessage{"eth", []BridgeEvent{done(259, 1, true)}},
+			AttestMessage{"eth", []Event{done(259, 1, true)}},
 			"more than 256 ahead of the next event",
 		},
 		{
 			listeners[0],
-			AttestMessage{"eth", []BridgeEvent{done(math.MaxUint64, 1, true)}},
+			AttestMessage{"eth", []Event{done(math.MaxUint64, 1, true)}},
 			"more than 256 ahead of the next event",
 		},
 		{
 			listeners[0],
-			AttestMessage{"eth", []BridgeEvent{done(1, 1, true), deposit(2, user.pub, ethsig.Address{}, 1)}},
+			AttestMessage{"eth", []Event{done(1, 1, true), deposit(2, user.pub, ethsig.Address{}, 1)}},
 			"nothing new",
 		},
 		{listeners[0], ApproveMessage{"eth", []ApprovedWithdrawal{{ID: 1}}}, "not an approver"},
@@ -159,7 +160,7 @@ func TestBridgeRejections(t *testing.T) {
 		},
 		{approvers[1], ApproveMessage{"eth", []ApprovedWithdrawal{{ID: 2}}}, "nothing new"},
 		{approvers[0], ApproveMessage{"eth", []ApprovedWithdrawal{{ID: 1}}}, "nothing new"},
-		{user, next, "not a validator"},
+		{user, next, "not a bridge signer"},
 		{
 			approvers[1], b.rotation(approvers[1], 3, newEVMWallet(10), sets(1), signerSet(1, approvers...)),
 			"version is not the next",
@@ -181,7 +182,7 @@ func TestBridgeRejections(t *testing.T) {
 			t.Errorf("%+v: %q, want %q", c.message, got, c.want)
 		}
 	}
-	if got := b.try(listeners[0], AttestMessage{"eth", []BridgeEvent{done(258, 1, true)}}); got != "" {
+	if got := b.try(listeners[0], AttestMessage{"eth", []Event{done(258, 1, true)}}); got != "" {
 		t.Errorf("256 ahead of event 2: %s", got)
 	}
 }
@@ -232,20 +233,21 @@ func TestBridgeDecoding(t *testing.T) {
 		}
 	}
 	two := []any{
-		AttestMessage{"eth", []BridgeEvent{done(1, 1, true)}},
-		json.RawMessage(transferJSON(feeAccount, chain.NativeAsset, "1")),
+		AttestMessage{"eth", []Event{done(1, 1, true)}},
+		json.RawMessage(transferJSON(feeAccount, "1")),
 	}
 	if _, err := b.e.Parse(listener.send(t, 0, two...)); err == nil ||
 		err.Error() != "malformed: message 0: attest must be the only message of its transaction" {
 		t.Error(err)
 	}
 	most, _ := chain.ParseAmount("115792089237316195423570985008687907853269984665640564039457584007913129639935")
-	for i, e := range []BridgeEvent{
-		{Kind: EventDeposit, Account: chain.PublicKey{31: 1}, Token: ethsig.Address{7}, Amount: most}, // an unknown token
+	for i, e := range []Event{
+		{Kind: KindDeposit, Account: chain.PublicKey{31: 1}, Token: ethsig.Address{7}, Amount: most},
+		// an unknown token
 		// a key that anybody can sign for
-		{Kind: EventDeposit, Account: chain.PublicKey{0: 1}, Token: ethsig.Address{}, Amount: chain.Amount{}},
-		{Kind: EventDone, At: math.MaxUint64, Withdrawal: math.MaxUint64},
-		{Kind: EventConfigured, Version: math.MaxUint64},
+		{Kind: KindDeposit, Account: chain.PublicKey{0: 1}, Token: ethsig.Address{}, Amount: chain.Amount{}},
+		{Kind: KindDone, At: math.MaxUint64, Withdrawal: math.MaxUint64},
+		{Kind: KindConfigured, Version: math.MaxUint64},
 	} {
 		e.ID = uint64(i + 1)
 		b.attest(e)
@@ -259,11 +261,11 @@ func TestBridgeDecoding(t *testing.T) {
 func TestLyingListener(t *testing.T) {
 	b := newBridgeTest(t, bridgeGenesis())
 	liar, honest, user := newEVMWallet(20), newEVMWallets(21, 2), newEVMWallet(1)
-	truth := []BridgeEvent{deposit(1, user.pub, ethsig.Address{}, 5), deposit(2, user.pub, ethsig.Address{}, 6)}
+	truth := []Event{deposit(1, user.pub, ethsig.Address{}, 5), deposit(2, user.pub, ethsig.Address{}, 6)}
 	for amount := range uint64(5) {
 		b.must(liar, AttestMessage{
 			"eth",
-			[]BridgeEvent{
+			[]Event{
 				deposit(1, liar.pub, ethsig.Address{}, 1000+amount),
 				deposit(2, liar.pub, ethsig.Address{}, 7),
 			},
@@ -295,7 +297,7 @@ func TestDepositsThatNobodyCanHave(t *testing.T) {
 		t.Errorf("events %q, the fee account has %s", got, balance(t, b.s, feeAccount, "ETH"))
 	}
 	most, _ := chain.ParseAmount("115792089237316195423570985008687907853269984665640564039457584007913129639935")
-	b.attest(BridgeEvent{ID: 3, Kind: EventDeposit, Account: feeAccount, Amount: most},
+	b.attest(Event{ID: 3, Kind: KindDeposit, Account: feeAccount, Amount: most},
 		deposit(4, feeAccount, ethsig.Address{}, 1))
 	if got := b.eventTypes(); got != "bridge.surplus mint bridge.deposit " ||
 		balance(t, b.s, feeAccount, "ETH") != "6" {
@@ -390,7 +392,7 @@ func TestRotate(t *testing.T) {
 		}
 	}
 	second := deposit(2, user.pub, ethsig.Address{}, 1)
-	b.must(listeners[0], AttestMessage{"eth", []BridgeEvent{second}})
+	b.must(listeners[0], AttestMessage{"eth", []Event{second}})
 
 	newListeners, newApprovers := signerSet(1, listeners[0], newEVMWallet(40)),
 		signerSet(2, approvers[0], newEVMWallet(50))
@@ -402,52 +404,52 @@ func TestRotate(t *testing.T) {
 	vote(approvers[0])
 	vote(approvers[1]) // one group
 	if votes := b.rotateVotes(); len(votes) != 3 || votes[0].Processor != newEVMWallet(60).pub ||
-		b.s.BridgeVersion() != 1 {
+		b.s.KeysVersion() != 1 {
 		t.Fatalf("votes %+v", votes)
 	}
 	vote(newEVMWallet(10)) // the processor is the second group
-	if got := b.eventTypes(); b.s.BridgeVersion() != 2 || got != "bridge.rotated mint bridge.deposit " {
-		t.Fatalf("version %d, events %q", b.s.BridgeVersion(), got) // one vote is a quorum of the new listeners
+	if got := b.eventTypes(); b.s.KeysVersion() != 2 || got != "bridge.rotated mint bridge.deposit " {
+		t.Fatalf("version %d, events %q", b.s.KeysVersion(), got) // one vote is a quorum of the new listeners
 	}
 	if votes := b.rotateVotes(); len(votes) != 0 {
 		t.Errorf("votes %+v", votes)
 	}
-	sets := b.s.BridgeSets(b.bridge())
+	sets := b.s.Sets(b.bridge())
 	if sets.Processor != newEVMWallet(60).key.Address() || sets.ListenerQuorum != 1 ||
 		len(sets.Approvers) != 2 || !slices.Equal(sets.Tokens, []ethsig.Address{{}, testToken}) {
 		t.Errorf("sets %+v", sets)
 	}
 
-	if _, ready := b.s.PaymentOrder(b.bridge(), b.withdrawal(1), newEVMWallet(60).key); ready {
+	if _, ready := b.s.PaymentCall(b.bridge(), b.withdrawal(1), newEVMWallet(60).key); ready {
 		t.Error("the approval of a key that has left counts")
 	}
 	if refused := b.approve(newEVMWallet(50), 1); refused != "" {
 		t.Fatal(refused)
 	}
-	if _, ready := b.s.PaymentOrder(b.bridge(), b.withdrawal(1), newEVMWallet(60).key); !ready ||
+	if _, ready := b.s.PaymentCall(b.bridge(), b.withdrawal(1), newEVMWallet(60).key); !ready ||
 		len(b.withdrawal(1).Approvals) != 2 {
 		t.Errorf("not ready: %+v", b.withdrawal(1))
 	}
 	if got := b.try(listeners[1], AttestMessage{
 		"eth",
-		[]BridgeEvent{deposit(3, user.pub, ethsig.Address{}, 1)},
+		[]Event{deposit(3, user.pub, ethsig.Address{}, 1)},
 	}); got != "not a listener" {
 		t.Error(got)
 	}
 
 	// The contract gets the sets with the signatures of both groups, and reports them.
-	b.must(newEVMWallet(40), AttestMessage{"eth", []BridgeEvent{{ID: 3, Kind: EventConfigured, Version: 1}}})
-	order, err := b.s.ConfigureOrder(b.bridge())
+	b.must(newEVMWallet(40), AttestMessage{"eth", []Event{{ID: 3, Kind: KindConfigured, Version: 1}}})
+	order, err := b.s.ConfigureCall(b.bridge())
 	if err != nil || order == nil || order.Version != 2 || !reflect.DeepEqual(order.Sets, sets) ||
 		len(order.Signatures) != 4*ethsig.SignatureBytes {
-		t.Fatalf("order %+v, %v", order, err)
+		t.Fatalf("signed call %+v, %v", order, err)
 	}
 	b.must(newEVMWallet(40), AttestMessage{
 		"eth",
-		[]BridgeEvent{{ID: 4, Kind: EventConfigured, Version: 2, Sets: sets.Hash()}},
+		[]Event{{ID: 4, Kind: KindConfigured, Version: 2, Sets: sets.Hash()}},
 	})
-	if order, err := b.s.ConfigureOrder(b.bridge()); order != nil || err != nil {
-		t.Errorf("order %+v, %v", order, err)
+	if order, err := b.s.ConfigureCall(b.bridge()); order != nil || err != nil {
+		t.Errorf("signed call %+v, %v", order, err)
 	}
 }
 
@@ -476,10 +478,10 @@ func TestRotateVotesStay(t *testing.T) {
 			t.Fatal(refused)
 		}
 	}
-	if sets := b.s.BridgeSets(b.bridge()); b.s.BridgeVersion() != 2 ||
+	if sets := b.s.Sets(b.bridge()); b.s.KeysVersion() != 2 ||
 		sets.Processor != newEVMWallet(61).key.Address() {
 		t.Errorf("version %d, %+v: the contract accepts the keys, and the chain does not have them",
-			b.s.BridgeVersion(), sets)
+			b.s.KeysVersion(), sets)
 	}
 	if votes := b.rotateVotes(); len(votes) != 0 {
 		t.Errorf("votes %+v", votes)
@@ -491,7 +493,7 @@ func TestRotateTwoBridges(t *testing.T) {
 	g := bridgeGenesis()
 	other := Bridges(g)[0]
 	other.Name, other.ChainID, other.Assets = "base", 8453,
-		[]BridgeAsset{{Asset: "ETH.base", MinWithdraw: chain.NewAmount(1)}}
+		[]Asset{{Asset: "ETH.base", MinWithdraw: chain.NewAmount(1)}}
 	SetBridges(g, append(Bridges(g), other)...)
 	b := newBridgeTest(t, g)
 	processor, approvers := newEVMWallet(10), newEVMWallets(30, 2)
@@ -505,15 +507,15 @@ func TestRotateTwoBridges(t *testing.T) {
 	for next := uint64(2); next <= 3; next++ {
 		for _, name := range []string{"eth", "base"} {
 			before := next - 1
-			b.must(listener, AttestMessage{name, []BridgeEvent{{ID: before, Kind: EventConfigured, Version: before}}})
+			b.must(listener, AttestMessage{name, []Event{{ID: before, Kind: KindConfigured, Version: before}}})
 			bridge, err := b.s.Bridge(name)
 			if err != nil {
 				t.Fatal(err)
 			}
-			order, err := b.s.ConfigureOrder(bridge)
+			order, err := b.s.ConfigureCall(bridge)
 			if err != nil || order == nil || order.Version != next ||
 				order.Sets.Listeners[0] != newEVMWallet(byte(40+next)).key.Address() {
-				t.Fatalf("%s: order %+v, %v", name, order, err)
+				t.Fatalf("%s: signed call %+v, %v", name, order, err)
 			}
 			by := signers(bridge.configureDigest("test", next, &order.Sets), order.Signatures)
 			if len(by) != 3 ||
@@ -564,7 +566,7 @@ func TestNoBridge(t *testing.T) {
 		`malformed: message 0: unknown type "approve"`: ApproveMessage{Bridge: "eth"},
 		`malformed: message 0: unknown type "rotate"`:  RotateMessage{},
 		"bad_signature: the signature is not that of public_key over this payload": json.RawMessage(
-			transferJSON(feeAccount, chain.NativeAsset, "1")),
+			transferJSON(feeAccount, "1")),
 	} {
 		if _, err := e.Parse(w.send(t, 0, message)); err == nil || err.Error() != want {
 			t.Errorf("%v, want %s", err, want)

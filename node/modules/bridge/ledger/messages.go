@@ -33,8 +33,8 @@ type WithdrawMessage struct {
 
 // AttestMessage is the vote of a listener for 1 to 256 events whose ids have no gap.
 type AttestMessage struct {
-	Bridge string        `json:"bridge"`
-	Events []BridgeEvent `json:"events"`
+	Bridge string  `json:"bridge"`
+	Events []Event `json:"events"`
 }
 
 // ApproveMessage has an approver's signatures of 1 to 256 withdrawals.
@@ -52,13 +52,13 @@ type ApprovedWithdrawal struct {
 // RotateMessage is a vote to replace the keys of all bridges. It takes effect when two of three groups have sent the
 // same keys: the processor, the quorum of the listeners, the quorum of the approvers.
 type RotateMessage struct {
-	// Version is the one after [State.BridgeVersion].
+	// Version is the one after [State.KeysVersion].
 	Version   uint64          `json:"version"`
 	Processor chain.PublicKey `json:"processor"`
 	Listeners chain.SignerSet `json:"listeners"`
 	Approvers chain.SignerSet `json:"approvers"`
 	// Change is nil if only keys change.
-	Change *BridgeChange `json:"change,omitempty"`
+	Change *Change `json:"change,omitempty"`
 	// Signatures has one for each bridge, in the order of the genesis file.
 	Signatures []RotateSignature `json:"signatures"`
 }
@@ -119,7 +119,7 @@ func decodeAttest(f *chain.Fields) (chain.ModuleMessage, error) {
 	if n := len(events); n < 1 || n > maxBridgeItems {
 		return nil, fmt.Errorf("%d events, at least 1 and at most %d", n, maxBridgeItems)
 	}
-	m.Events = make([]BridgeEvent, len(events))
+	m.Events = make([]Event, len(events))
 	for i, f := range events {
 		e, err := readBridgeEvent(f)
 		if err != nil {
@@ -135,21 +135,21 @@ func decodeAttest(f *chain.Fields) (chain.ModuleMessage, error) {
 
 // readBridgeEvent accepts all values that the contract's events can have: one that no listener can attest would block
 // all events behind it.
-func readBridgeEvent(f *chain.Fields) (BridgeEvent, error) {
-	e := BridgeEvent{ID: f.Uint64("id"), At: f.Uint64("at"), Kind: f.String("kind")}
+func readBridgeEvent(f *chain.Fields) (Event, error) {
+	e := Event{ID: f.Uint64("id"), At: f.Uint64("at"), Kind: f.String("kind")}
 	switch e.Kind {
-	case EventDeposit:
+	case KindDeposit:
 		f.Text("account", &e.Account)
 		f.Text("token", &e.Token)
 		f.Text("amount", &e.Amount)
-	case EventDone:
+	case KindDone:
 		e.Withdrawal, e.Paid = f.Uint64("withdrawal"), f.Bool("paid")
 		f.Text("payer", &e.Payer)
-	case EventConfigured:
+	case KindConfigured:
 		e.Version = f.Uint64("version")
 		f.Text("sets", (*block.Hash)(&e.Sets))
 	default:
-		f.Fail("kind", "is none of "+EventDeposit+", "+EventDone+", "+EventConfigured)
+		f.Fail("kind", "is none of "+KindDeposit+", "+KindDone+", "+KindConfigured)
 	}
 	return e, f.Err()
 }
@@ -166,8 +166,8 @@ func decodeRotate(f *chain.Fields) (chain.ModuleMessage, error) {
 	}
 	err := f.Err()
 	if err == nil && change != nil {
-		m.Change = &BridgeChange{}
-		*m.Change, err = chain.ReadFields[BridgeChange](change)
+		m.Change = &Change{}
+		*m.Change, err = chain.ReadFields[Change](change)
 	}
 	if err == nil {
 		m.Listeners, err = chain.ReadSignerSet(listeners)

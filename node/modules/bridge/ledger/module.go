@@ -13,7 +13,7 @@ const section = "bridges"
 
 // Module is the section "bridges" of a genesis file, and the rules of the chain for it. Pass Module{} to
 // [chain.ParseGenesis].
-type Module []BridgeConfig
+type Module []Config
 
 // ErrBridgedAsset is returned to an App that would create or destroy an amount which a bridge's contract holds.
 var ErrBridgedAsset = errors.New("only deposits and withdrawals change the total of a bridge's asset")
@@ -31,7 +31,7 @@ func (Module) Messages() []chain.ModuleMessageType {
 		{Name: attestType, Alone: true, Decode: decodeAttest},
 		{Name: approveType, Alone: true, Decode: decodeApprove},
 		{Name: rotateType, Alone: true, Decode: decodeRotate},
-		{Name: guardType, Alone: true, Decode: decodeGuard},
+		{Name: emergencyType, Alone: true, Decode: decodeEmergency},
 		{Name: activateKeysType, Alone: true, Decode: decodeFields[ActivateKeysMessage]},
 		{Name: setFeeType, Alone: true, Decode: decodeFields[SetFeeMessage]},
 		{Name: disputeType, Alone: true, Decode: decodeFields[DisputeMessage]},
@@ -50,14 +50,14 @@ func decodeFields[M any, P interface {
 
 // Describe implements [chain.Module].
 func (Module) Describe() ([]chain.MessageType, []chain.EventType) {
-	movement := chain.Emits[BridgeEventFields]
+	movement := chain.Emits[EventFields]
 	return chain.Handlers{chain.On[WithdrawMessage](withdrawType, nil)}.Messages(), []chain.EventType{
-		movement(EventBridgeDeposit), movement(EventBridgeWithdrawal), movement(EventBridgePaid),
-		movement(EventBridgeReturned), movement(EventBridgeSurplus),
-		chain.Emits[rotatedFields](EventBridgeRotated), chain.Emits[announcedFields](EventBridgeAnnounced),
-		chain.Emits[guardFields](EventBridgeGuarded), chain.Emits[feeFields](EventBridgeFeeSet),
-		chain.Emits[bridgeNameFields](EventBridgeStopped), chain.Emits[bridgeNameFields](EventBridgeContinued),
-		movement(EventBridgeReopened), chain.Emits[resolvedFields](EventBridgeResolved),
+		movement(EventDeposit), movement(EventWithdrawal), movement(EventPaid),
+		movement(EventReturned), movement(EventSurplus),
+		chain.Emits[rotatedFields](EventRotated), chain.Emits[announcedFields](EventAnnounced),
+		chain.Emits[emergencyFields](EventEmergency), chain.Emits[feeFields](EventFeeSet),
+		chain.Emits[bridgeNameFields](EventStopped), chain.Emits[bridgeNameFields](EventContinued),
+		movement(EventReopened), chain.Emits[resolvedFields](EventResolved),
 	}
 }
 
@@ -88,7 +88,7 @@ type params struct {
 	chainID         string
 	listeners       chain.SignerSet
 	approvers       chain.SignerSet
-	bridges         []BridgeConfig
+	bridges         []Config
 	bridgeProcessor chain.PublicKey
 	bridgeVersion   uint64 // of bridgeProcessor, listeners and approvers
 }

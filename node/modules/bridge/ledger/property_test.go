@@ -15,21 +15,21 @@ import (
 // naiveContract is a simple contract of a bridge. events has all that it emitted, and held what it held after each of
 // them.
 type naiveContract struct {
-	events  []BridgeEvent
+	events  []Event
 	history [][32]byte
 	held    []map[ethsig.Address]uint64
 	paid    map[uint64]bool // by withdrawal; false if the receiver has refused
-	sets    BridgeSets
+	sets    Sets
 	version uint64
 }
 
-func newNaiveContract(sets BridgeSets) *naiveContract {
+func newNaiveContract(sets Sets) *naiveContract {
 	c := &naiveContract{history: [][32]byte{{}}, held: []map[ethsig.Address]uint64{{}}, paid: map[uint64]bool{}}
 	c.configure(sets)
 	return c
 }
 
-func (c *naiveContract) emit(e BridgeEvent, token ethsig.Address, change int64) {
+func (c *naiveContract) emit(e Event, token ethsig.Address, change int64) {
 	e.ID, e.At = uint64(len(c.events)+1), uint64(len(c.events)/3)
 	c.events = append(c.events, e)
 	c.history = append(c.history, e.Extend(c.history[len(c.history)-1]))
@@ -38,10 +38,10 @@ func (c *naiveContract) emit(e BridgeEvent, token ethsig.Address, change int64) 
 	c.held = append(c.held, held)
 }
 
-func (c *naiveContract) configure(sets BridgeSets) {
+func (c *naiveContract) configure(sets Sets) {
 	c.sets = sets
 	c.version++
-	c.emit(BridgeEvent{Kind: EventConfigured, Version: c.version, Sets: sets.Hash()}, ethsig.Address{}, 0)
+	c.emit(Event{Kind: KindConfigured, Version: c.version, Sets: sets.Hash()}, ethsig.Address{}, 0)
 }
 
 // signers returns the addresses that signed a digest, in the order of the signatures.
@@ -64,7 +64,7 @@ func ascends(list, set []ethsig.Address) bool {
 	return true
 }
 
-func (c *naiveContract) pay(digest [32]byte, o *PaymentOrder, refuse bool) string {
+func (c *naiveContract) pay(digest [32]byte, o *SignedPaymentCall, refuse bool) string {
 	by := signers(digest, o.Signatures)
 	_, again := c.paid[o.ID]
 	switch {
@@ -80,7 +80,7 @@ func (c *naiveContract) pay(digest [32]byte, o *PaymentOrder, refuse bool) strin
 		change = 0
 	}
 	c.paid[o.ID] = !refuse
-	c.emit(BridgeEvent{Kind: EventDone, Withdrawal: o.ID, Paid: !refuse}, o.Token, change)
+	c.emit(Event{Kind: KindDone, Withdrawal: o.ID, Paid: !refuse}, o.Token, change)
 	return ""
 }
 
@@ -90,12 +90,12 @@ type bridgeWorld struct {
 	r        *rand.Rand
 	contract *naiveContract
 	users    []evmWallet
-	keys     map[chain.PublicKey]evmWallet // of all validators, former and future ones too
+	keys     map[chain.PublicKey]evmWallet // of all bridge signers, former and future ones too
 	previous *State
 
-	votes   map[uint64]map[chain.PublicKey]BridgeEvent // the newest vote of each listener
-	wishes  map[chain.PublicKey][]string               // the votes of each validator for new keys
-	ended   map[uint64]string                          // how each withdrawal ended
+	votes   map[uint64]map[chain.PublicKey]Event // the newest vote of each listener
+	wishes  map[chain.PublicKey][]string         // the votes of each bridge signer for new keys
+	ended   map[uint64]string                    // how each withdrawal ended
 	balance map[chain.PublicKey]map[string]uint64
 	open    map[uint64]Withdrawal
 }
@@ -109,7 +109,8 @@ func newBridgeWorld(tb testing.TB, seed uint64, prepare func(e *chain.Executor))
 	w := &bridgeWorld{
 		bridgeTest: newBridgeTest(tb, g), r: rand.New(rand.NewPCG(seed, 3)), users: newEVMWallets(1, 4),
 		keys:  map[chain.PublicKey]evmWallet{},
-		votes: map[uint64]map[chain.PublicKey]BridgeEvent{}, wishes: map[chain.PublicKey][]string{}, ended: map[uint64]string{},
+		votes: map[uint64]map[chain.PublicKey]Event{}, wishes: map[chain.PublicKey][]string{},
+		ended:   map[uint64]string{},
 		balance: map[chain.PublicKey]map[string]uint64{feeAccount: {}}, open: map[uint64]Withdrawal{},
 	}
 	if prepare != nil {
@@ -173,14 +174,14 @@ func (w *bridgeWorld) step() error {
 		if w.r.IntN(10) == 0 {
 			account = chain.PublicKey{0: 1} // the fee account receives this
 		}
-		w.contract.emit(BridgeEvent{Kind: EventDeposit, Account: account, Token: token, Amount: chain.NewAmount(amount)},
+		w.contract.emit(Event{Kind: KindDeposit, Account: account, Token: token, Amount: chain.NewAmount(amount)},
 			token, int64(amount))
 	case 2:
 		to := pick(w.r, w.users)
 		return w.send(user, fmt.Sprintf("B1: transfer %d", amount), w.balance[user.pub][asset] >= amount, func() {
 			w.balance[user.pub][asset] -= amount
 			w.balance[to.pub][asset] += amount
-		}, chain.Transfer{to.pub, asset, chain.NewAmount(amount)})
+		}, chain.Transfer{To: to.pub, Asset: asset, Amount: chain.NewAmount(amount)})
 	case 3, 4:
 		return w.withdraw(user, asset, token, amount)
 	case 5, 6, 7:
@@ -205,13 +206,13 @@ func (w *bridgeWorld) send(by evmWallet, what string, valid bool, accepted func(
 	}
 	before := w.bridge().Events
 	w.previous = w.s
-	version := w.s.BridgeVersion()
+	version := w.s.KeysVersion()
 	if refused := w.try(by, message); (refused == "") != valid {
 		return fmt.Errorf("%s: refused with %q, valid in the model: %v", what, refused, valid)
 	} else if valid {
 		accepted()
 	}
-	if w.s.BridgeVersion() != version {
+	if w.s.KeysVersion() != version {
 		if err := w.rotated(); err != nil {
 			return err
 		}
@@ -234,7 +235,10 @@ func (w *bridgeWorld) withdraw(user evmWallet, asset string, token ethsig.Addres
 		w.balance[user.pub][asset] >= amount, func() {
 		w.balance[user.pub][asset] -= amount
 		w.balance[feeAccount][asset] += fee
-		w.open[id] = Withdrawal{ID: id, Account: user.pub, Asset: asset, Token: token, Amount: chain.NewAmount(amount - fee)}
+		w.open[id] = Withdrawal{
+			ID: id, Account: user.pub, Asset: asset, Token: token,
+			Amount: chain.NewAmount(amount - fee),
+		}
 	}, withdrawal("eth", ethsig.Address{0xaa}, asset, amount))
 }
 
@@ -247,7 +251,7 @@ func (w *bridgeWorld) attest(l evmWallet, mayLie bool) error {
 	if lies || w.r.IntN(3) == 0 {
 		from += w.r.Uint64N(3)
 	}
-	var events []BridgeEvent
+	var events []Event
 	for id := from; id < from+1+w.r.Uint64N(6) && (lies || id <= uint64(len(known))); id++ {
 		if lies {
 			invented := deposit(id, l.pub, ethsig.Address{}, 1000+w.r.Uint64N(3))
@@ -264,11 +268,11 @@ func (w *bridgeWorld) attest(l evmWallet, mayLie bool) error {
 	if err != nil {
 		return err
 	}
-	changes := slices.ContainsFunc(events, func(e BridgeEvent) bool { return votes[e.ID] != e })
+	changes := slices.ContainsFunc(events, func(e Event) bool { return votes[e.ID] != e })
 	return w.send(l, fmt.Sprintf("B3: attest %+v", events), changes, func() {
 		for _, e := range events {
 			if w.votes[e.ID] == nil {
-				w.votes[e.ID] = map[chain.PublicKey]BridgeEvent{}
+				w.votes[e.ID] = map[chain.PublicKey]Event{}
 			}
 			w.votes[e.ID][l.pub] = e
 		}
@@ -277,7 +281,7 @@ func (w *bridgeWorld) attest(l evmWallet, mayLie bool) error {
 
 // executed judges an event that the chain has executed, and applies it to the model.
 func (w *bridgeWorld) executed(id uint64) error {
-	set, counts := w.s.Listeners(), map[BridgeEvent]int{}
+	set, counts := w.s.Listeners(), map[Event]int{}
 	for l, e := range w.votes[id] {
 		if slices.Contains(set.PublicKeys, l) {
 			counts[e]++
@@ -294,7 +298,7 @@ func (w *bridgeWorld) executed(id uint64) error {
 		return fmt.Errorf("B3: event %d was executed with the votes %v", id, counts)
 	}
 	switch e := w.contract.events[id-1]; e.Kind {
-	case EventDeposit:
+	case KindDeposit:
 		account, asset := e.Account, "ETH"
 		if e.Token == testToken {
 			asset = "USDC"
@@ -303,7 +307,7 @@ func (w *bridgeWorld) executed(id uint64) error {
 			account = feeAccount
 		}
 		w.balance[account][asset] += e.Amount.Big().Uint64()
-	case EventDone:
+	case KindDone:
 		o := w.open[e.Withdrawal]
 		if !e.Paid {
 			w.balance[o.Account][o.Asset] += o.Amount.Big().Uint64()
@@ -333,15 +337,15 @@ func (w *bridgeWorld) sign(a evmWallet) error {
 	return w.send(a, "B5: approve", true, func() {}, m)
 }
 
-// pay sends all orders that are ready, if the contract has the newest keys. One of four receivers refuses.
+// pay sends all signed calls that are ready, if the contract has the newest keys. One of four receivers refuses.
 func (w *bridgeWorld) pay() error {
 	list, err := w.s.Withdrawals("eth", 0, 100)
-	if err != nil || w.contract.version != w.s.BridgeVersion() {
+	if err != nil || w.contract.version != w.s.KeysVersion() {
 		return err
 	}
 	processor := w.keys[w.s.params.bridgeProcessor]
 	for i := range list {
-		order, ready := w.s.PaymentOrder(w.bridge(), &list[i], processor.key)
+		order, ready := w.s.PaymentCall(w.bridge(), &list[i], processor.key)
 		if _, sent := w.contract.paid[list[i].ID]; !ready || sent {
 			continue
 		}
@@ -353,12 +357,12 @@ func (w *bridgeWorld) pay() error {
 	return nil
 }
 
-// vote has a validator vote for one of few sets of keys.
+// vote has a bridge signer vote for one of few sets of keys.
 func (w *bridgeWorld) vote() error {
 	p := w.s.params
 	by := w.keys[pick(w.r, slices.Concat([]chain.PublicKey{p.bridgeProcessor}, p.listeners.PublicKeys,
 		p.approvers.PublicKeys))]
-	version := w.s.BridgeVersion() + 1
+	version := w.s.KeysVersion() + 1
 	shift := int(version)%3 + w.r.IntN(2)
 	processor, listeners, approvers := newEVMWallet(byte(10+shift)), signerSet(3, newEVMWallets(20+shift, 5)...),
 		signerSet(2, newEVMWallets(30+shift, 3)...)
@@ -399,7 +403,7 @@ func (w *bridgeWorld) configure() error {
 	if b.Version != w.contract.version {
 		return nil // the chain does not know the newest event yet
 	}
-	order, err := w.s.ConfigureOrder(b)
+	order, err := w.s.ConfigureCall(b)
 	if err != nil || order == nil {
 		return err
 	}
@@ -432,7 +436,7 @@ func (w *bridgeWorld) compare() error {
 	}
 	if events := w.s.Events(); events != nil {
 		for _, e := range events.List {
-			var fields BridgeEventFields
+			var fields EventFields
 			if e.Type != "bridge.paid" && e.Type != "bridge.returned" {
 				continue
 			}
@@ -494,7 +498,7 @@ func (w *bridgeWorld) backed(b *Bridge, open map[string]uint64) error {
 }
 
 // TestRandomBridge lets users, listeners (some of which lie), approvers, submitters and changes of keys run in random
-// order. At every height the chain, a naive model and the contract agree.
+// signed call. At every height the chain, a naive model and the contract agree.
 func TestRandomBridge(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
@@ -508,7 +512,7 @@ func TestRandomBridge(t *testing.T) {
 		for _, end := range w.ended {
 			ends[end]++
 		}
-		rotations += w.s.BridgeVersion() - 1
+		rotations += w.s.KeysVersion() - 1
 	}
 	if ends["bridge.paid"] < 10 || ends["bridge.returned"] < 3 || rotations < 3 {
 		t.Errorf("withdrawals ended with %v, %d rotations: the test tests too little", ends, rotations)

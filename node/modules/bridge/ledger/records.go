@@ -23,7 +23,7 @@ type WithdrawalEnd struct {
 }
 
 // recordEnd keeps the result of the withdrawal that an event ends.
-func (ex *execution) recordEnd(b *BridgeConfig, end *BridgeEvent) error {
+func (ex *execution) recordEnd(b *Config, end *Event) error {
 	value := binary.BigEndian.AppendUint64([]byte{bridgeLayout, boolByte(end.Paid)}, end.At)
 	return ex.Set(bridgeItemKey(b.Name, bridgeEnds, end.Withdrawal), value)
 }
@@ -42,7 +42,7 @@ func outvotedKey(bridge string, listener ethsig.Address) []byte {
 }
 
 // recordOutvoted marks the listeners that have voted for another content than the elected one (PROTOCOL B28).
-func (ex *execution) recordOutvoted(b *BridgeConfig, variants []eventVariant, elected int) error {
+func (ex *execution) recordOutvoted(b *Config, variants []eventVariant, elected int) error {
 	value := binary.BigEndian.AppendUint64([]byte{bridgeLayout}, variants[elected].event.ID)
 	for i := range variants {
 		if i == elected {

@@ -37,7 +37,7 @@ type ResolveMessage struct {
 	LossAccount chain.PublicKey   `json:"loss_account"`
 }
 
-// resolvedFields has the fields of [EventBridgeResolved].
+// resolvedFields has the fields of [EventResolved].
 type resolvedFields struct {
 	Bridge      string          `json:"bridge"`
 	Keep        uint64          `json:"keep"`
@@ -67,13 +67,13 @@ func (m *ResolveMessage) Execute(h chain.Host) error {
 		return err
 	}
 	if now.groupOf(ex.sender()) < 0 {
-		return errors.New("not a validator")
+		return errors.New("not a bridge signer")
 	}
 	p, err := ex.bridgeProgress(b)
 	if err != nil {
 		return err
 	}
-	t, err := ex.trouble(b)
+	t, err := ex.divergence(b)
 	switch {
 	case err != nil:
 		return err
@@ -91,9 +91,9 @@ func (m *ResolveMessage) Execute(h chain.Host) error {
 	}
 	agree := now.agreeing(voters)
 	if agree < 2 || b.Delay > 0 && !hasQuorum(&now.approvers, voters) {
-		return ex.setTrouble(b, t)
+		return ex.setDivergence(b, t)
 	}
-	s := &resolution{ex: ex, bridge: b, trouble: t}
+	s := &resolution{ex: ex, bridge: b, divergence: t}
 	if err := s.run(m, p); err != nil {
 		return err
 	}
@@ -101,31 +101,31 @@ func (m *ResolveMessage) Execute(h chain.Host) error {
 	t.Unconfirmed = sets.Hash()
 	t.UnconfirmedVersion = now.bridgeVersion
 	t.confirm(p)
-	return ex.setTrouble(b, t)
+	return ex.setDivergence(b, t)
 }
 
-// confirm ends [BridgeTrouble.Unconfirmed] if the contract has these keys after its newest executed event. An earlier
+// confirm ends [Divergence.Unconfirmed] if the contract has these keys after its newest executed event. An earlier
 // version does not count: a resolution can return to the time of keys that have been replaced since.
-func (t *BridgeTrouble) confirm(p *bridgeProgress) {
+func (t *Divergence) confirm(p *bridgeProgress) {
 	if t.Unconfirmed == p.sets && p.version >= t.UnconfirmedVersion {
 		t.Unconfirmed = block.Hash{}
 		t.UnconfirmedVersion = 0
 	}
 }
 
-// confirmResolution applies new sets of the contract to [BridgeTrouble.Unconfirmed].
-func (ex *execution) confirmResolution(b *BridgeConfig, p *bridgeProgress) error {
-	t, err := ex.trouble(b)
+// confirmResolution applies new sets of the contract to [Divergence.Unconfirmed].
+func (ex *execution) confirmResolution(b *Config, p *bridgeProgress) error {
+	t, err := ex.divergence(b)
 	if err != nil || t.Resolutions == 0 {
 		return err
 	}
 	t.confirm(p)
-	return ex.setTrouble(b, t)
+	return ex.setDivergence(b, t)
 }
 
 // vote sets the vote of a key in place of its earlier one, and drops those of keys that have left. It returns the keys
 // that have voted for m.
-func (t *BridgeTrouble) vote(voter ethsig.Address, m *ResolveMessage, now *params) ([]ethsig.Address, error) {
+func (t *Divergence) vote(voter ethsig.Address, m *ResolveMessage, now *params) ([]ethsig.Address, error) {
 	text, err := json.Marshal(m)
 	invariant(err == nil, "encode %s: %v", resolveType, err)
 	own := ResolveVote{voter, sha256.Sum256(text)}
@@ -163,18 +163,18 @@ func addClaim(claims []claim, c claim) []claim {
 
 // resolution is the execution of a [ResolveMessage].
 type resolution struct {
-	ex      *execution
-	bridge  *BridgeConfig
-	trouble *BridgeTrouble
-	open    map[chain.PublicKey][]*Withdrawal // by account, the newest first
+	ex         *execution
+	bridge     *Config
+	divergence *Divergence
+	open       map[chain.PublicKey][]*Withdrawal // by account, the newest first
 }
 
 func (s *resolution) run(m *ResolveMessage, p *bridgeProgress) error {
-	t := s.trouble
+	t := s.divergence
 	t.Resolutions++
 	t.Votes = nil
 	t.LossAccount = m.LossAccount
-	s.ex.Emit(EventBridgeResolved, resolvedFields{m.Bridge, m.Keep, p.events - m.Keep, m.LossAccount})
+	s.ex.Emit(EventResolved, resolvedFields{m.Bridge, m.Keep, p.events - m.Keep, m.LossAccount})
 	claims, err := s.undo(p, m.Keep)
 	if err != nil {
 		return err
@@ -214,7 +214,7 @@ func (s *resolution) undo(p *bridgeProgress, keep uint64) (claims []claim, err e
 			if err := ex.Set(bridgeItemKey(b.Name, bridgeEnds, w.ID), nil); err != nil {
 				return nil, err
 			}
-			s.ex.Emit(EventBridgeReopened, w.eventFields(b))
+			s.ex.Emit(EventReopened, w.eventFields(b))
 		} else if a := b.token(r.Event.Token); a != nil {
 			c.asset = a.Asset
 		}
@@ -224,7 +224,7 @@ func (s *resolution) undo(p *bridgeProgress, keep uint64) (claims []claim, err e
 		if r.removed != nil {
 			err = ex.restore(r.Event.removedKey(b.Name), r.removed)
 		}
-		if err := errors.Join(err, ex.Set(BridgeRecordKey(b.Name, p.events), nil)); err != nil {
+		if err := errors.Join(err, ex.Set(RecordKey(b.Name, p.events), nil)); err != nil {
 			return nil, err
 		}
 		if err := ex.followMove(b, p.version, r.before.version); err != nil {
@@ -236,8 +236,8 @@ func (s *resolution) undo(p *bridgeProgress, keep uint64) (claims []claim, err e
 	return claims, ex.Set(bridgeKey(b.Name), p.encode())
 }
 
-// restore sets an entry that an undone event has removed, unless there is a newer one: two groups may have replaced an
-// order for new keys by the order that takes them back.
+// restore sets an entry that an undone event has removed, unless there is a newer one: two groups may have replaced a
+// signed call for new keys by the signed call that takes them back.
 func (ex *execution) restore(key, value []byte) error {
 	if _, newer, err := ex.Get(key); newer || err != nil {
 		return err
@@ -256,7 +256,7 @@ func (s *resolution) readOpen() error {
 
 // book takes the credits of one asset back: from their accounts, then from the holders, then from the loss account.
 func (s *resolution) book(asset string, claims []claim, holders []chain.PublicKey) error {
-	t := s.trouble
+	t := s.divergence
 	rest := t.Missing[asset]      // is neither burnt nor on its way back
 	for account := range s.open { // the order does not change the sum
 		expected, _, err := s.returning(account, asset)
@@ -299,7 +299,7 @@ func (s *resolution) book(asset string, claims []claim, holders []chain.PublicKe
 // takeBack burns up to the amount of a claim, and voids withdrawals of its account for the rest. It returns how much
 // of the claim it has burnt, and how much is in void withdrawals.
 func (s *resolution) takeBack(c claim) (burnt, voided chain.Amount, err error) {
-	if burnt, err = s.ex.cover(s.trouble, c); err != nil {
+	if burnt, err = s.ex.cover(s.divergence, c); err != nil {
 		return burnt, voided, err
 	}
 	rest, _ := c.amount.Sub(burnt)
@@ -344,5 +344,5 @@ func (s *resolution) addDebt(c claim) error {
 		return err
 	}
 	c.amount, _ = c.amount.Add(debt)
-	return s.ex.setDebt(s.bridge, c, s.trouble.LossAccount)
+	return s.ex.setDebt(s.bridge, c, s.divergence.LossAccount)
 }

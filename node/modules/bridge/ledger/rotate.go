@@ -71,16 +71,16 @@ func decodeKeys(data []byte) (*RotateMessage, bool) {
 	return m, !r.bad && bytes.Equal(m.encodeKeys(), data)
 }
 
-// maxRotateVotes is how many different keys a validator can vote for, until one of them takes effect. A vote for
+// maxRotateVotes is how many different keys a bridge signer can vote for, until one of them takes effect. A vote for
 // the present keys is possible besides.
 const maxRotateVotes = 8
 
-// rotateKey returns the key of a validator's vote n, from 0 on.
+// rotateKey returns the key of a bridge signer's vote n, from 0 on.
 func rotateKey(voter chain.PublicKey, n int) []byte {
 	return append(append([]byte(keyRotatePrefix), voter[:]...), byte(n))
 }
 
-// rotateVotes returns the votes of a validator for new keys, from the first one on.
+// rotateVotes returns the votes of a bridge signer for new keys, from the first one on.
 func rotateVotes(get func(key []byte) ([]byte, bool, error), voter chain.PublicKey) (votes []rotation, err error) {
 	for n := range maxRotateVotes + 1 {
 		data, ok, err := get(rotateKey(voter, n))
@@ -101,7 +101,11 @@ func rotateVotes(get func(key []byte) ([]byte, bool, error), voter chain.PublicK
 
 // groups returns the three groups that decide about keys.
 func (p *params) groups() [3]*chain.SignerSet {
-	return [3]*chain.SignerSet{{Quorum: 1, PublicKeys: []chain.PublicKey{p.bridgeProcessor}}, &p.listeners, &p.approvers}
+	return [3]*chain.SignerSet{
+		{Quorum: 1, PublicKeys: []chain.PublicKey{p.bridgeProcessor}},
+		&p.listeners,
+		&p.approvers,
+	}
 }
 
 // Execute records a vote for new keys, and replaces them when two of three groups agree (PROTOCOL B5). A vote for other
@@ -115,7 +119,7 @@ func (m *RotateMessage) Execute(h chain.Host) error {
 	}
 	sender := ex.sender()
 	if now.groupOf(sender) < 0 {
-		return errors.New("not a validator")
+		return errors.New("not a bridge signer")
 	}
 	if m.Version != now.bridgeVersion+1 {
 		return errors.New("version is not the next")
@@ -165,7 +169,7 @@ func (m *RotateMessage) Execute(h chain.Host) error {
 	if err != nil || agree < 2 {
 		return err
 	}
-	if err := errors.Join(ex.orderKeys(m, now, voters), ex.reserveAssets(m)); err != nil {
+	if err := errors.Join(ex.storeConfigureCalls(m, now, voters), ex.reserveAssets(m)); err != nil {
 		return err
 	}
 	if now.bridges[0].Delay > 0 && !takesBack {
@@ -175,7 +179,7 @@ func (m *RotateMessage) Execute(h chain.Host) error {
 }
 
 // problem returns why a genesis file would refuse the keys, "" if it would not.
-func (m *RotateMessage) problem(bridges []BridgeConfig) string {
+func (m *RotateMessage) problem(bridges []Config) string {
 	for _, s := range []*chain.SignerSet{&m.Listeners, &m.Approvers} {
 		if p := s.Problem(); p != "" {
 			return p
@@ -213,16 +217,16 @@ func (ex *execution) rotateVoters(groups [3]*chain.SignerSet, keys []byte) (vote
 	return votes, agree, nil
 }
 
-// orderKeys stores an order for each contract. The state keeps it until the contract has the new sets.
-func (ex *execution) orderKeys(m *RotateMessage, old *params, votes []rotateVote) error {
+// storeConfigureCalls stores a signed call for each contract. The state keeps it until the contract has the new sets.
+func (ex *execution) storeConfigureCalls(m *RotateMessage, old *params, votes []rotateVote) error {
 	for i := range old.bridges {
-		order := m.Order(&old.bridges[i])
+		order := m.Call(&old.bridges[i])
 		for _, v := range votes {
 			order.Signatures = append(order.Signatures,
 				v.signatures[i*ethsig.SignatureBytes:][:ethsig.SignatureBytes]...)
 		}
 		text, err := codec.CompactJSON(order)
-		invariant(err == nil, "encode an order for new keys: %v", err)
+		invariant(err == nil, "encode a signed call for new keys: %v", err)
 		if err := ex.Set(bridgeItemKey(old.bridges[i].Name, bridgeRotations, m.Version), text); err != nil {
 			return err
 		}
@@ -230,7 +234,7 @@ func (ex *execution) orderKeys(m *RotateMessage, old *params, votes []rotateVote
 	return nil
 }
 
-// rotatedFields has the fields of [EventBridgeRotated].
+// rotatedFields has the fields of [EventRotated].
 type rotatedFields struct {
 	Version uint64 `json:"version"`
 }
@@ -246,7 +250,7 @@ func (ex *execution) rotate(m *RotateMessage, old *params) error {
 	); err != nil {
 		return err
 	}
-	ex.Emit(EventBridgeRotated, rotatedFields{m.Version})
+	ex.Emit(EventRotated, rotatedFields{m.Version})
 	now, err := ex.params()
 	if err != nil {
 		return err
@@ -262,15 +266,15 @@ func (ex *execution) rotate(m *RotateMessage, old *params) error {
 	return nil
 }
 
-// BridgeVersion returns the version of the keys of all bridges, 0 on a chain without bridges. Each rotation adds one.
-func (s *State) BridgeVersion() uint64 { return s.params.bridgeVersion }
+// KeysVersion returns the version of the keys of all bridges, 0 on a chain without bridges. Each rotation adds one.
+func (s *State) KeysVersion() uint64 { return s.params.bridgeVersion }
 
-// BridgeProcessor returns the account of the processor's key for bridges, zero on a chain without bridges.
-func (s *State) BridgeProcessor() chain.PublicKey { return s.params.bridgeProcessor }
+// PaymentKey returns the account of the processor's key for bridges, zero on a chain without bridges.
+func (s *State) PaymentKey() chain.PublicKey { return s.params.bridgeProcessor }
 
-// ConfigureOrder returns the order for the sets after those that the contract has, nil if the contract has the newest
-// sets.
-func (s *State) ConfigureOrder(b *Bridge) (*ConfigureOrder, error) {
+// ConfigureCall returns the signed call for the sets after those that the contract has, nil if the contract has the
+// newest sets.
+func (s *State) ConfigureCall(b *Bridge) (*SignedConfigureCall, error) {
 	data, ok, err := s.Map().Get(bridgeItemKey(b.Name, bridgeRotations, b.Version+1))
 	if err != nil {
 		return nil, fmt.Errorf("read new keys of bridge %s: %w", b.Name, err)
@@ -278,7 +282,7 @@ func (s *State) ConfigureOrder(b *Bridge) (*ConfigureOrder, error) {
 	if !ok {
 		return nil, nil
 	}
-	var o ConfigureOrder
+	var o SignedConfigureCall
 	if json.Unmarshal(data, &o) != nil {
 		return nil, fmt.Errorf("%w: new keys of bridge %s", chain.ErrBadState, b.Name)
 	}

@@ -76,15 +76,15 @@ func encodeBridgeProcessor(k chain.PublicKey, version uint64) []byte {
 
 // eventVariant is a version of a pending event, with the listeners that have voted for it.
 type eventVariant struct {
-	event  BridgeEvent
+	event  Event
 	voters []ethsig.Address
 }
 
 // The kinds of events as bytes. The contract has the same numbers.
 const (
-	kindDeposit = iota + 1
-	kindDone
-	kindConfigured
+	codeDeposit = iota + 1
+	codeDone
+	codeConfigured
 )
 
 func encodeVariants(variants []eventVariant) []byte {
@@ -93,14 +93,14 @@ func encodeVariants(variants []eventVariant) []byte {
 		e := &variants[i].event
 		buf = binary.BigEndian.AppendUint64(buf, e.At)
 		switch e.Kind {
-		case EventDeposit:
+		case KindDeposit:
 			amount := e.Amount.Bytes32()
-			buf = slices.Concat(buf, []byte{kindDeposit}, e.Account[:], e.Token[:], amount[:])
-		case EventDone:
-			buf = binary.BigEndian.AppendUint64(append(buf, kindDone), e.Withdrawal)
+			buf = slices.Concat(buf, []byte{codeDeposit}, e.Account[:], e.Token[:], amount[:])
+		case KindDone:
+			buf = binary.BigEndian.AppendUint64(append(buf, codeDone), e.Withdrawal)
 			buf = append(append(buf, boolByte(e.Paid)), e.Payer[:]...)
-		case EventConfigured:
-			buf = binary.BigEndian.AppendUint64(append(buf, kindConfigured), e.Version)
+		case KindConfigured:
+			buf = binary.BigEndian.AppendUint64(append(buf, codeConfigured), e.Version)
 			buf = append(buf, e.Sets[:]...)
 		}
 		buf = binary.BigEndian.AppendUint16(buf, uint16(len(variants[i].voters)))
@@ -126,20 +126,20 @@ func decodeVariants(id uint64, data []byte) ([]eventVariant, bool) {
 	r := stateReader{data: data[1:]}
 	var variants []eventVariant
 	for len(r.data) > 0 {
-		e := BridgeEvent{ID: id, At: r.u64()}
+		e := Event{ID: id, At: r.u64()}
 		switch r.take(1)[0] {
-		case kindDeposit:
-			e.Kind = EventDeposit
+		case codeDeposit:
+			e.Kind = KindDeposit
 			e.Account = chain.PublicKey(r.take(32))
 			e.Token = ethsig.Address(r.take(20))
 			e.Amount = chain.AmountFromBytes32([32]byte(r.take(32)))
-		case kindDone:
-			e.Kind, e.Withdrawal = EventDone, r.u64()
+		case codeDone:
+			e.Kind, e.Withdrawal = KindDone, r.u64()
 			paid := r.take(1)[0]
 			e.Paid, r.bad = paid == 1, r.bad || paid > 1
 			e.Payer = ethsig.Address(r.take(ethsig.AddressBytes))
-		case kindConfigured:
-			e.Kind = EventConfigured
+		case codeConfigured:
+			e.Kind = KindConfigured
 			e.Version = r.u64()
 			e.Sets = [32]byte(r.take(32))
 		default:
@@ -195,7 +195,7 @@ func (w *Withdrawal) encode() []byte {
 	return buf
 }
 
-func (b *BridgeConfig) decodeWithdrawal(id uint64, data []byte) (*Withdrawal, bool) {
+func (b *Config) decodeWithdrawal(id uint64, data []byte) (*Withdrawal, bool) {
 	if len(data) < withdrawalBytes || data[0]&^voidBit != bridgeLayout {
 		return nil, false
 	}
@@ -242,13 +242,13 @@ func (s *State) Bridges() ([]Bridge, error) {
 			return nil, fmt.Errorf("%w: bridge %s", chain.ErrBadState, c.Name)
 		}
 		bridges[i] = Bridge{
-			BridgeConfig: *c, Events: p.events, At: p.at, History: p.history, NextWithdrawal: p.nextWithdrawal,
+			Config: *c, Events: p.events, At: p.at, History: p.history, NextWithdrawal: p.nextWithdrawal,
 			Version: p.version,
 		}
 		bridges[i].Assets = slices.Clone(c.Assets)
 		bridges[i].Moves = slices.Clone(c.Moves)
 		bridges[i].Contract = c.ContractAt(p.version)
-		if bridges[i].BridgeTrouble, err = readTrouble(s.Map().Get, c.Name); err != nil {
+		if bridges[i].Divergence, err = readDivergence(s.Map().Get, c.Name); err != nil {
 			return nil, err
 		}
 	}
@@ -270,32 +270,33 @@ func (s *State) Bridge(name string) (*Bridge, error) {
 // ErrNoBridge is returned for the name of a bridge that the chain does not have.
 var ErrNoBridge = errors.New("no such bridge")
 
-func (s *State) bridgeConfig(name string) (*BridgeConfig, error) {
+func (s *State) bridgeConfig(name string) (*Config, error) {
 	if b := findBridge(s.params.bridges, name); b != nil {
 		return b, nil
 	}
 	return nil, fmt.Errorf("%w: %s", ErrNoBridge, codec.Quoted([]byte(name)))
 }
 
-// BridgeSets returns the newest sets for the contract of a bridge of this state.
-func (s *State) BridgeSets(b *Bridge) BridgeSets {
+// Sets returns the newest sets for the contract of a bridge of this state.
+func (s *State) Sets(b *Bridge) Sets {
 	return b.sets(s.params.bridgeProcessor, &s.params.listeners, &s.params.approvers)
 }
 
 // bridgeItems calls fn for the items of one kind with ids above after, in the order of their ids, until fn returns
-// false for more. It returns [ErrBadState] if fn returns false for ok.
+// false for more. It returns [chain.ErrBadState] if fn returns false for ok.
 func (s *State) bridgeItems(name, kind string, after uint64, fn func(id uint64, value []byte) (more, ok bool)) error {
 	if after+1 == 0 {
 		return nil
 	}
 	prefix := bridgeKey(name + kind)
 	valid := true
-	err := s.Map().Range(bridgeItemKey(name, kind, after+1), codec.PrefixEnd(prefix), func(key, value []byte) (more bool) {
-		if valid = len(key) == len(prefix)+8; valid {
-			more, valid = fn(binary.BigEndian.Uint64(key[len(prefix):]), value)
-		}
-		return more && valid
-	})
+	err := s.Map().Range(bridgeItemKey(name, kind, after+1), codec.PrefixEnd(prefix),
+		func(key, value []byte) (more bool) {
+			if valid = len(key) == len(prefix)+8; valid {
+				more, valid = fn(binary.BigEndian.Uint64(key[len(prefix):]), value)
+			}
+			return more && valid
+		})
 	if err == nil && !valid {
 		err = chain.ErrBadState
 	}
@@ -333,7 +334,7 @@ func (s *State) Withdrawal(bridge string, id uint64) (*Withdrawal, error) {
 	return b.withdrawal(s.Map().Get, id)
 }
 
-func (b *BridgeConfig) withdrawal(get func(key []byte) ([]byte, bool, error), id uint64) (*Withdrawal, error) {
+func (b *Config) withdrawal(get func(key []byte) ([]byte, bool, error), id uint64) (*Withdrawal, error) {
 	data, ok, err := get(bridgeItemKey(b.Name, bridgeWithdrawals, id))
 	if err != nil {
 		return nil, fmt.Errorf("read withdrawal %d: %w", id, err)
@@ -350,11 +351,11 @@ func (b *BridgeConfig) withdrawal(get func(key []byte) ([]byte, bool, error), id
 
 // Votes returns the events that a listener has voted for and that are not executed yet, by id. It returns
 // [ErrNoBridge].
-func (s *State) Votes(bridge string, listener chain.PublicKey) (map[uint64]BridgeEvent, error) {
+func (s *State) Votes(bridge string, listener chain.PublicKey) (map[uint64]Event, error) {
 	if _, err := s.bridgeConfig(bridge); err != nil {
 		return nil, err
 	}
-	votes := map[uint64]BridgeEvent{}
+	votes := map[uint64]Event{}
 	a, _ := listener.EVMAddress()
 	err := s.bridgeItems(bridge, bridgeEvents, 0, func(id uint64, value []byte) (more, ok bool) {
 		variants, ok := decodeVariants(id, value)
@@ -369,7 +370,7 @@ func (s *State) Votes(bridge string, listener chain.PublicKey) (map[uint64]Bridg
 }
 
 // Approvals returns how many of the approvers in the sets have signed a withdrawal.
-func (s *BridgeSets) Approvals(w *Withdrawal) int {
+func (s *Sets) Approvals(w *Withdrawal) int {
 	n := 0
 	for i := range w.Approvals {
 		if slices.Contains(s.Approvers, w.Approvals[i].Approver) {

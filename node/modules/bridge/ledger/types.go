@@ -11,9 +11,9 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// BridgeConfig is an element of the section "bridges" of a genesis file: a contract on an external chain that holds
+// Config is an element of the section "bridges" of a genesis file: a contract on an external chain that holds
 // assets of this chain.
-type BridgeConfig struct {
+type Config struct {
 	// Name has 1 to 16 of the characters a-z 0-9 - and begins with a letter.
 	Name string `json:"name"`
 	// ChainID is the number of the external chain.
@@ -29,13 +29,13 @@ type BridgeConfig struct {
 	// FeeAccount holds the fee of a withdrawal until the payer of the gas gets it. It also receives what the account of
 	// a deposit cannot receive.
 	FeeAccount chain.PublicKey `json:"fee_account"`
-	Assets     []BridgeAsset   `json:"assets"`
+	Assets     []Asset         `json:"assets"`
 	// Moves are those to other contracts. A genesis file has none.
-	Moves []BridgeMove `json:"moves,omitempty"`
+	Moves []Move `json:"moves,omitempty"`
 }
 
-// BridgeAsset is an asset that exists on this chain as far as the contract of a bridge holds it.
-type BridgeAsset struct {
+// Asset is an asset that exists on this chain as far as the contract of a bridge holds it.
+type Asset struct {
 	// Asset is the name on this chain.
 	Asset string `json:"asset"`
 	// Token is the contract of the token on the external chain, zero for ether.
@@ -43,13 +43,13 @@ type BridgeAsset struct {
 	// MinWithdraw is the smallest amount of a withdrawal, and Fee the part of each that goes to the fee account.
 	MinWithdraw chain.Amount `json:"min_withdraw"`
 	Fee         chain.Amount `json:"fee,omitzero"`
-	// Limit is how much the contract pays at once in a period of [BridgeConfig.Delay]. Zero means no limit.
+	// Limit is how much the contract pays at once in a period of [Config.Delay]. Zero means no limit.
 	Limit chain.Amount `json:"limit,omitzero"`
 }
 
 // Bridge is a bridge after a block.
 type Bridge struct {
-	BridgeConfig
+	Config
 	// Events is the id of the newest event of the contract that this chain has executed, At the external block of that
 	// event, and History the contract's hash of all events up to it.
 	Events, At uint64
@@ -58,21 +58,21 @@ type Bridge struct {
 	NextWithdrawal uint64
 	// Version is the version of the contract's sets after the newest executed event.
 	Version uint64
-	BridgeTrouble
+	Divergence
 }
 
-// The kinds of a [BridgeEvent].
+// The kinds of a [Event].
 const (
-	// EventDeposit: the contract has received an amount for an account of this chain.
-	EventDeposit = "deposit"
-	// EventDone: the contract has executed a withdrawal.
-	EventDone = "done"
-	// EventConfigured: the contract has new sets.
-	EventConfigured = "configured"
+	// KindDeposit: the contract has received an amount for an account of this chain.
+	KindDeposit = "deposit"
+	// KindDone: the contract has executed a withdrawal.
+	KindDone = "done"
+	// KindConfigured: the contract has new sets.
+	KindConfigured = "configured"
 )
 
-// BridgeEvent is an event of a bridge's contract. Its JSON is the form that the message "attest" uses.
-type BridgeEvent struct {
+// Event is an event of a bridge's contract. Its JSON is the form that the message "attest" uses.
+type Event struct {
 	// ID numbers the events of the contract without gaps. The first one is 1.
 	ID uint64
 	// At is the number of the external block.
@@ -91,13 +91,13 @@ type BridgeEvent struct {
 	Paid       bool
 	Payer      ethsig.Address
 
-	// Version and Sets are the version and the hash of new sets, see [BridgeSets.Hash].
+	// Version and Sets are the version and the hash of new sets, see [Sets.Hash].
 	Version uint64
 	Sets    [32]byte
 }
 
 // MarshalJSON returns the event as the message "attest" has it.
-func (e BridgeEvent) MarshalJSON() ([]byte, error) {
+func (e Event) MarshalJSON() ([]byte, error) {
 	type head struct {
 		ID   uint64 `json:"id"`
 		At   uint64 `json:"at"`
@@ -105,21 +105,21 @@ func (e BridgeEvent) MarshalJSON() ([]byte, error) {
 	}
 	h := head{e.ID, e.At, e.Kind}
 	switch e.Kind {
-	case EventDeposit:
+	case KindDeposit:
 		return json.Marshal(struct {
 			head
 			Account chain.PublicKey `json:"account"`
 			Token   ethsig.Address  `json:"token"`
 			Amount  chain.Amount    `json:"amount"`
 		}{h, e.Account, e.Token, e.Amount})
-	case EventDone:
+	case KindDone:
 		return json.Marshal(struct {
 			head
 			Withdrawal uint64         `json:"withdrawal"`
 			Paid       bool           `json:"paid"`
 			Payer      ethsig.Address `json:"payer"`
 		}{h, e.Withdrawal, e.Paid, e.Payer})
-	case EventConfigured:
+	case KindConfigured:
 		return json.Marshal(struct {
 			head
 			Version uint64     `json:"version"`
@@ -130,14 +130,14 @@ func (e BridgeEvent) MarshalJSON() ([]byte, error) {
 }
 
 // Extend returns the contract's hash of all events up to this one, from the hash up to the event before.
-func (e *BridgeEvent) Extend(history [32]byte) [32]byte {
+func (e *Event) Extend(history [32]byte) [32]byte {
 	var words []byte
 	switch e.Kind {
-	case EventDeposit:
+	case KindDeposit:
 		words = abiWords(abiUint(1), e.Account, abiAddress(e.Token), e.Amount.Bytes32())
-	case EventDone:
+	case KindDone:
 		words = abiWords(abiUint(2), abiUint(e.Withdrawal), abiUint(uint64(boolByte(e.Paid))), abiAddress(e.Payer))
-	case EventConfigured:
+	case KindConfigured:
 		words = abiWords(abiUint(3), abiUint(e.Version), e.Sets)
 	}
 	return sha256.Sum256(append(abiWords(history, abiUint(e.ID)), words...))
@@ -162,9 +162,9 @@ func abiWords(words ...[32]byte) []byte {
 	return all
 }
 
-// BridgeSets holds the keys and the tokens of a bridge as its contract has them. The keys are sorted. The tokens are
+// Sets holds the keys and the tokens of a bridge as its contract has them. The keys are sorted. The tokens are
 // those of all assets in the order of the genesis file, with the zero address for ether.
-type BridgeSets struct {
+type Sets struct {
 	Processor      ethsig.Address   `json:"processor"`
 	ListenerQuorum int              `json:"listener_quorum"`
 	ApproverQuorum int              `json:"approver_quorum"`
@@ -173,13 +173,13 @@ type BridgeSets struct {
 	Listeners      []ethsig.Address `json:"listeners"`
 	Approvers      []ethsig.Address `json:"approvers"`
 	Tokens         []ethsig.Address `json:"tokens"`
-	// Limits has the [BridgeAsset.Limit] of each token. Missing ones are zero.
+	// Limits has the [Asset.Limit] of each token. Missing ones are zero.
 	Limits []chain.Amount `json:"limits"`
 }
 
 // ABI returns the sets as the contract's functions take them: the bytes of a dynamic tuple, without the offset that
 // leads to it.
-func (s *BridgeSets) ABI() []byte {
+func (s *Sets) ABI() []byte {
 	const head = 9 // words before the lists
 	at := uint64(32 * head)
 	words := [][32]byte{
@@ -208,7 +208,7 @@ func (s *BridgeSets) ABI() []byte {
 }
 
 // Hash returns the hash of the sets that the contract's event Configured has, the one of Solidity's abi.encode(sets).
-func (s *BridgeSets) Hash() [32]byte {
+func (s *Sets) Hash() [32]byte {
 	offset := abiUint(32)
 	return ethsig.Keccak256(offset[:], s.ABI())
 }
@@ -230,13 +230,13 @@ type Withdrawal struct {
 	Height block.Height
 	// Approvals are sorted by approver. Some may be of approvers that have left their set.
 	Approvals []Approval
-	// Void is true if a resolution has revoked the withdrawal. Its order then pays nothing, so that the amount returns.
-	// Only the contract can end it, because somebody may have an earlier order (PROTOCOL B22).
+	// Void is true if a resolution has revoked the withdrawal. Its signed call then pays nothing, so that the amount
+	// returns. Only the contract can end it, because somebody may have an earlier signed call (PROTOCOL B22).
 	Void bool
 }
 
-// payment returns the withdrawal as its order has it. A void one ends unpaid: the contract refuses its own Ether.
-func (w *Withdrawal) payment(b *BridgeConfig) *Withdrawal {
+// payment returns the withdrawal as its signed call has it. A void one ends unpaid: the contract refuses its own Ether.
+func (w *Withdrawal) payment(b *Config) *Withdrawal {
 	if !w.Void {
 		return w
 	}
@@ -249,18 +249,18 @@ type Approval struct {
 	Signature [ethsig.SignatureBytes]byte
 }
 
-// PaymentOrder is what the contract needs to pay a withdrawal.
-type PaymentOrder struct {
+// SignedPaymentCall is what the contract needs to pay a withdrawal.
+type SignedPaymentCall struct {
 	Withdrawal
 	// Signatures are the processor's, then those of exactly as many approvers as the quorum, by ascending address.
 	Signatures []byte
 }
 
-// ConfigureOrder is what the contract needs to replace its sets.
-type ConfigureOrder struct {
+// SignedConfigureCall is what the contract needs to replace its sets.
+type SignedConfigureCall struct {
 	// Version is the version that the sets will have.
-	Version uint64     `json:"version"`
-	Sets    BridgeSets `json:"sets"`
+	Version uint64 `json:"version"`
+	Sets    Sets   `json:"sets"`
 	// Successor is the contract that takes over with these sets, or zero.
 	Successor ethsig.Address `json:"successor,omitzero"`
 	// Signatures are those of two of the three groups of the version before, by ascending address.

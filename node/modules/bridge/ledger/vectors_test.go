@@ -28,8 +28,8 @@ func TestBridgeVectors(t *testing.T) {
 	sets, _ := GenesisSets(g, "eth")
 
 	user := newEVMWallet(2)
-	events := []BridgeEvent{
-		{ID: 1, At: 1, Kind: EventConfigured, Version: 1, Sets: sets.Hash()},
+	events := []Event{
+		{ID: 1, At: 1, Kind: KindConfigured, Version: 1, Sets: sets.Hash()},
 		deposit(2, user.pub, ethsig.Address{}, 1_000_000),
 		deposit(3, newWallet(0).pub, testToken, 7), done(4, 1, true), done(5, 2, false),
 	}
@@ -47,7 +47,7 @@ func TestBridgeVectors(t *testing.T) {
 			t.Fatal(refused)
 		}
 	}
-	order, ready := b.s.PaymentOrder(b.bridge(), b.withdrawal(1), newEVMWallet(10).key)
+	order, ready := b.s.PaymentCall(b.bridge(), b.withdrawal(1), newEVMWallet(10).key)
 	if !ready {
 		t.Fatal("the payment is not ready")
 	}
@@ -57,11 +57,11 @@ func TestBridgeVectors(t *testing.T) {
 			signerSet(2, newEVMWallets(50, 2)...))
 	}
 	message := next(user)
-	rotate := message.Digest(b.s.params.chainID, &b.bridge().BridgeConfig)
+	rotate := message.Digest(b.s.params.chainID, &b.bridge().Config)
 	for _, k := range append(newEVMWallets(30, 2), newEVMWallet(10)) {
 		b.must(k, next(k))
 	}
-	configure, err := b.s.ConfigureOrder(b.bridge())
+	configure, err := b.s.ConfigureCall(b.bridge())
 	if err != nil || configure == nil {
 		t.Fatal(configure, err)
 	}

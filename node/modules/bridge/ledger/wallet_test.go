@@ -13,8 +13,8 @@ import (
 func BenchmarkSignatures(b *testing.B) {
 	w := newEVMWallet(1)
 	for name, raw := range map[string]*block.Tx{
-		"ed25519": newWallet(0).send(0, transferJSON(w.pub, chain.NativeAsset, "1")),
-		"wallet":  w.send(b, 0, json.RawMessage(transferJSON(feeAccount, chain.NativeAsset, "1"))),
+		"ed25519": newWallet(0).send(0, transferJSON(w.pub, "1")),
+		"wallet":  w.send(b, 0, json.RawMessage(transferJSON(feeAccount, "1"))),
 	} {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()
@@ -37,7 +37,7 @@ func TestWalletIsAKeyLikeOthers(t *testing.T) {
 	if refused := b.execute(ann.send(0, add)); refused != "" {
 		t.Fatal(refused)
 	}
-	tx := ann.send(1, transferJSON(feeAccount, chain.NativeAsset, "1"))
+	tx := ann.send(1, transferJSON(feeAccount, "1"))
 	cosigned := func(s block.Signature) *block.Tx {
 		return &block.Tx{
 			Payload: tx.Payload, Signature: tx.Signature,
@@ -58,7 +58,7 @@ func TestWalletSignature(t *testing.T) {
 	w := newEVMWallet(1)
 	g.Balances[w.pub] = map[string]chain.Amount{chain.NativeAsset: chain.NewAmount(10)}
 	b := newBridgeTest(t, g)
-	raw := w.send(t, 0, json.RawMessage(transferJSON(feeAccount, chain.NativeAsset, "4")))
+	raw := w.send(t, 0, json.RawMessage(transferJSON(feeAccount, "4")))
 	for i := range len(raw.Signature) * 8 {
 		other := block.Tx{Payload: raw.Payload, Signature: raw.Signature}
 		other.Signature[i/8] ^= 1 << (i % 8)
@@ -66,12 +66,12 @@ func TestWalletSignature(t *testing.T) {
 			t.Fatalf("valid with another bit %d", i)
 		}
 	}
-	b.must(w, json.RawMessage(transferJSON(feeAccount, chain.NativeAsset, "4")))
+	b.must(w, json.RawMessage(transferJSON(feeAccount, "4")))
 	if got := balance(t, b.s, feeAccount, chain.NativeAsset); got != "4" {
 		t.Error(got)
 	}
 	// Ed25519 accounts work as before.
-	pay := newWallet(0).send(0, transferJSON(w.pub, chain.NativeAsset, "1"))
+	pay := newWallet(0).send(0, transferJSON(w.pub, "1"))
 	if refused := b.execute(pay); refused != "" || balance(t, b.s, w.pub, chain.NativeAsset) != "7" {
 		t.Errorf("not paid: %q", refused)
 	}

@@ -10,19 +10,19 @@ import (
 	"github.com/baton-ha/baton/node/internal/codec"
 )
 
-// The types of the events of bridges. Their fields are those of [BridgeEventFields]. The changes of balances have
-// events of their own, see [Movement].
+// The types of the events of bridges. Their fields are those of [EventFields]. The changes of balances have
+// events of their own, see [chain.Movement].
 const (
-	EventBridgeDeposit    = "bridge.deposit"    // an account has received a deposit
-	EventBridgeWithdrawal = "bridge.withdrawal" // a withdrawal is open
-	EventBridgePaid       = "bridge.paid"       // the contract has paid a withdrawal
-	EventBridgeReturned   = "bridge.returned"   // the receiver has refused, and the account has its amount back
-	EventBridgeSurplus    = "bridge.surplus"    // the contract holds an amount that no account can receive
-	EventBridgeRotated    = "bridge.rotated"    // the bridges have new keys
+	EventDeposit    = "bridge.deposit"    // an account has received a deposit
+	EventWithdrawal = "bridge.withdrawal" // a withdrawal is open
+	EventPaid       = "bridge.paid"       // the contract has paid a withdrawal
+	EventReturned   = "bridge.returned"   // the receiver has refused, and the account has its amount back
+	EventSurplus    = "bridge.surplus"    // the contract holds an amount that no account can receive
+	EventRotated    = "bridge.rotated"    // the bridges have new keys
 )
 
-// BridgeEventFields has the fields of the events of bridges.
-type BridgeEventFields struct {
+// EventFields has the fields of the events of bridges.
+type EventFields struct {
 	Bridge string `json:"bridge"`
 	// of the contract's event for a deposit and a surplus, otherwise of the withdrawal
 	ID      uint64          `json:"id"`
@@ -107,7 +107,10 @@ func (ex *execution) withdraw(from chain.PublicKey, m WithdrawMessage) (uint64, 
 	if !room {
 		fee = chain.Amount{} // others could fill the fee account with assets to stop all withdrawals
 	}
-	w := Withdrawal{ID: p.nextWithdrawal, Account: from, Asset: m.Asset, Token: asset.Token, To: m.To, Height: ex.Height()}
+	w := Withdrawal{
+		ID: p.nextWithdrawal, Account: from, Asset: m.Asset, Token: asset.Token, To: m.To,
+		Height: ex.Height(),
+	}
 	w.Fee = fee
 	w.Amount, _ = m.Amount.Sub(fee) // the fee is below min_withdraw
 	if w.Amount.Cmp(m.MinReceived) < 0 {
@@ -120,7 +123,7 @@ func (ex *execution) withdraw(from chain.PublicKey, m WithdrawMessage) (uint64, 
 		return 0, err
 	}
 	p.nextWithdrawal++
-	ex.Emit(EventBridgeWithdrawal, w.eventFields(b))
+	ex.Emit(EventWithdrawal, w.eventFields(b))
 	return w.ID, errors.Join(
 		ex.Transfer(chain.EventFee, from, b.FeeAccount, m.Asset, fee),
 		ex.Burn(from, m.Asset, w.Amount),
@@ -129,14 +132,14 @@ func (ex *execution) withdraw(from chain.PublicKey, m WithdrawMessage) (uint64, 
 	)
 }
 
-func (w *Withdrawal) eventFields(b *BridgeConfig) BridgeEventFields {
-	return BridgeEventFields{Bridge: b.Name, ID: w.ID, Account: w.Account, Asset: w.Asset, Amount: w.Amount, To: &w.To}
+func (w *Withdrawal) eventFields(b *Config) EventFields {
+	return EventFields{Bridge: b.Name, ID: w.ID, Account: w.Account, Asset: w.Asset, Amount: w.Amount, To: &w.To}
 }
 
 func noBridge(name string) error { return fmt.Errorf("no bridge %s", codec.Quoted([]byte(name))) }
 
 // bridge returns the present parameters, and the bridge among them that a message names.
-func (ex *execution) bridge(name string) (*params, *BridgeConfig, error) {
+func (ex *execution) bridge(name string) (*params, *Config, error) {
 	now, err := ex.params()
 	if err != nil {
 		return nil, nil, err
@@ -148,7 +151,7 @@ func (ex *execution) bridge(name string) (*params, *BridgeConfig, error) {
 	return now, b, nil
 }
 
-func (ex *execution) bridgeProgress(b *BridgeConfig) (*bridgeProgress, error) {
+func (ex *execution) bridgeProgress(b *Config) (*bridgeProgress, error) {
 	data, _, err := ex.Get(bridgeKey(b.Name))
 	if err != nil {
 		return nil, err
@@ -158,7 +161,7 @@ func (ex *execution) bridgeProgress(b *BridgeConfig) (*bridgeProgress, error) {
 	return &p, nil
 }
 
-func (ex *execution) setWithdrawal(b *BridgeConfig, w *Withdrawal) error {
+func (ex *execution) setWithdrawal(b *Config, w *Withdrawal) error {
 	return ex.Set(bridgeItemKey(b.Name, bridgeWithdrawals, w.ID), w.encode())
 }
 

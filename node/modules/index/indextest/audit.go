@@ -18,7 +18,7 @@ import (
 )
 
 // Audit compares every row of a database with the blocks and events that a client returns, and the balances with the
-// state. It shares no code with package index. The index must have all blocks, and the chain must stand still.
+// state. It shares no code with package index. The index must have all blocks, and the chain must not grow.
 func Audit(ctx context.Context, location string, c *client.Client) error {
 	a := &auditor{
 		location: location, client: c, want: map[string][]string{}, balances: map[[2]string]*big.Int{},

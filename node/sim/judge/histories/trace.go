@@ -68,7 +68,7 @@ func CheckTraces(g *chain.Genesis, all []*judge.History, c *judge.Chain, apps ..
 	total := protocol.Coverage{}
 	checker := protocol.NewChecker(genesis)
 	for _, h := range all {
-		if f := h.Founding; f != nil {
+		if f := h.Formation; f != nil {
 			checker = checker.Recovered(f.Term, replication.Ref(f.Final))
 		}
 		checker.Valid = func(b *block.Block) bool { return h.Kept(c, b.Header.Height, b.Hash()) }

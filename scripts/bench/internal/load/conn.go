@@ -63,7 +63,8 @@ func (c *conn) close() { _ = c.Close() }
 
 var contentLength = []byte("Content-Length: ")
 
-// do sends a request and reads the response. The response must have a content length, as those of node/internal/server have.
+// do sends a request and reads the response. The response must have a content length, as those of node/internal/server
+// have.
 func (c *conn) do(req []byte) (status int, body []byte, err error) {
 	if _, err := c.Write(req); err != nil {
 		return 0, nil, err

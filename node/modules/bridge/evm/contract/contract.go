@@ -62,7 +62,7 @@ func Selector(signature string) []byte {
 func ChainHash(chainID string) [32]byte { return sha256.Sum256([]byte(chainID)) }
 
 // Deploy returns the data of the transaction that creates a contract for the baton chain with this id.
-func Deploy(chainID string, sets *ledger.BridgeSets) []byte {
+func Deploy(chainID string, sets *ledger.Sets) []byte {
 	return DeployFrom(chainID, Origin{}, sets)
 }
 
@@ -89,7 +89,7 @@ func ParseArtifact(data []byte) ([]byte, error) {
 }
 
 // DeployFrom is [Deploy] for a running chain.
-func DeployFrom(chainID string, o Origin, sets *ledger.BridgeSets) []byte {
+func DeployFrom(chainID string, o Origin, sets *ledger.Sets) []byte {
 	hash := ChainHash(chainID)
 	if o.Code == nil {
 		o.Code = load().code
@@ -116,8 +116,8 @@ func Deposit(account chain.PublicKey, token ethsig.Address, amount chain.Amount)
 	return join(deposit, account[:], Address(token), Amount(amount))
 }
 
-// Withdraw returns the data of the payment that the order allows.
-func Withdraw(o *ledger.PaymentOrder) []byte {
+// Withdraw returns the data of the payment that the signed call allows.
+func Withdraw(o *ledger.SignedPaymentCall) []byte {
 	return join(withdraw, Uint(o.ID), Address(o.Token), Address(o.To), Amount(o.Amount), Uint(5*32),
 		Uint(uint64(len(o.Signatures))), o.Signatures)
 }
@@ -134,8 +134,9 @@ func IsWithdraw(data []byte, id uint64) bool {
 const MoveSignature = "move((address,uint16,uint16,uint32,uint32,address[],address[],address[],uint256[])," +
 	"address,bytes)"
 
-// Configure returns the data of the call that replaces the sets, and moves the contract if the order has a successor.
-func Configure(o *ledger.ConfigureOrder) []byte {
+// Configure returns the data of the call that replaces the sets, and moves the contract if the signed call has a
+// successor.
+func Configure(o *ledger.SignedConfigureCall) []byte {
 	sets := o.Sets.ABI()
 	if !o.Successor.IsZero() {
 		return join(Selector(MoveSignature), Uint(96), Address(o.Successor), Uint(uint64(96+len(sets))), sets,
@@ -145,7 +146,7 @@ func Configure(o *ledger.ConfigureOrder) []byte {
 }
 
 // Guard returns the data of the call that pauses, resumes or stops.
-func Guard(o *ledger.GuardOrder) []byte {
+func Guard(o *ledger.SignedEmergencyCall) []byte {
 	return join(guard, Uint(uint64(o.Action)), Uint(64), Uint(uint64(len(o.Signatures))), o.Signatures)
 }
 
@@ -220,13 +221,13 @@ func (d *Domain) Withdraw(id uint64, token, to ethsig.Address, amount chain.Amou
 		Address(to), Amount(amount))
 }
 
-// Configure returns what two of the three groups sign for new sets with this [chain.BridgeSets.Hash].
+// Configure returns what two of the three groups sign for new sets with this [ledger.Sets.Hash].
 func (d *Domain) Configure(version uint64, sets [32]byte) [32]byte {
 	return d.Digest("Configure(uint64 version,bytes32 sets)", Uint(version), sets[:])
 }
 
 // Guard returns what groups sign for an action in a round.
-func (d *Domain) Guard(action ledger.GuardAction, round uint64) [32]byte {
+func (d *Domain) Guard(action ledger.EmergencyAction, round uint64) [32]byte {
 	return d.Digest("Guard(uint8 action,uint64 round)", Uint(uint64(action)), Uint(round))
 }
 

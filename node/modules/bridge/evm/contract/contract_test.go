@@ -28,15 +28,15 @@ func TestArtifactIsOfThisSource(t *testing.T) {
 	}
 }
 
-func events() []ledger.BridgeEvent {
-	return []ledger.BridgeEvent{
-		{ID: 1, At: 9, Kind: ledger.EventConfigured, Version: 1, Sets: [32]byte{7}},
+func events() []ledger.Event {
+	return []ledger.Event{
+		{ID: 1, At: 9, Kind: ledger.KindConfigured, Version: 1, Sets: [32]byte{7}},
 		{
-			ID: 2, At: 10, Kind: ledger.EventDeposit, Account: chain.PublicKey{1}, Token: ethsig.Address{2},
+			ID: 2, At: 10, Kind: ledger.KindDeposit, Account: chain.PublicKey{1}, Token: ethsig.Address{2},
 			Amount: chain.NewAmount(300),
 		},
-		{ID: 3, At: 1 << 40, Kind: ledger.EventDone, Withdrawal: 1 << 50, Paid: true},
-		{ID: 4, Kind: ledger.EventDone, Withdrawal: 2},
+		{ID: 3, At: 1 << 40, Kind: ledger.KindDone, Withdrawal: 1 << 50, Paid: true},
+		{ID: 4, Kind: ledger.KindDone, Withdrawal: 2},
 	}
 }
 
@@ -95,8 +95,8 @@ func TestNotices(t *testing.T) {
 	announced := Announced{Version: 6, Sets: ethwire.Hash{7}, Successor: ethsig.Address{8}, Until: 9}
 	var got Waiting
 	for _, l := range []ethwire.Log{
-		held.Log(ethsig.Address{}), GuardedLog(ethsig.Address{}, ledger.GuardStop, 0), held.Log(ethsig.Address{}),
-		announced.Log(ethsig.Address{}), GuardedLog(ethsig.Address{}, ledger.GuardPause, 0),
+		held.Log(ethsig.Address{}), GuardedLog(ethsig.Address{}, ledger.EmergencyStop, 0), held.Log(ethsig.Address{}),
+		announced.Log(ethsig.Address{}), GuardedLog(ethsig.Address{}, ledger.EmergencyPause, 0),
 	} {
 		if err := got.Apply(&l); err != nil {
 			t.Fatal(err)

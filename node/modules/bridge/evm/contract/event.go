@@ -20,21 +20,21 @@ var (
 )
 
 // EncodeLog returns the log of an event, and the history after it.
-func EncodeLog(address ethsig.Address, e *ledger.BridgeEvent, history [32]byte) ethwire.Log {
+func EncodeLog(address ethsig.Address, e *ledger.Event, history [32]byte) ethwire.Log {
 	l := ethwire.Log{Address: address, BlockNumber: ethwire.Quantity(e.At)}
 	id := ethwire.Hash(Uint(e.ID))
 	switch e.Kind {
-	case ledger.EventDeposit:
+	case ledger.KindDeposit:
 		l.Topics = []ethwire.Hash{topicDeposit, id, ethwire.Hash(e.Account), ethwire.Hash(Address(e.Token))}
 		l.Data = join(Amount(e.Amount), history[:])
-	case ledger.EventDone:
+	case ledger.KindDone:
 		paid := uint64(0)
 		if e.Paid {
 			paid = 1
 		}
 		l.Topics = []ethwire.Hash{topicDone, id, ethwire.Hash(Uint(e.Withdrawal)), ethwire.Hash(Address(e.Payer))}
 		l.Data = join(Uint(paid), history[:])
-	case ledger.EventConfigured:
+	case ledger.KindConfigured:
 		l.Topics = []ethwire.Hash{topicConfigured, id, ethwire.Hash(Uint(e.Version))}
 		l.Data = join(e.Sets[:], history[:])
 	}
@@ -43,28 +43,28 @@ func EncodeLog(address ethsig.Address, e *ledger.BridgeEvent, history [32]byte) 
 
 // DecodeLog returns the event of a log, and the contract's history after it. It accepts what [EncodeLog] returns, and
 // [ErrBadLog] names anything else.
-func DecodeLog(l *ethwire.Log) (e ledger.BridgeEvent, history [32]byte, err error) {
+func DecodeLog(l *ethwire.Log) (e ledger.Event, history [32]byte, err error) {
 	if len(l.Topics) == 0 {
 		return e, history, fmt.Errorf("%w: no topics", ErrBadLog)
 	}
 	w := logWords(l, 4, 2)
 	switch l.Topics[0] {
 	case topicDeposit:
-		e = ledger.BridgeEvent{Kind: ledger.EventDeposit, Account: w.Word(2), Token: w.Address(3), Amount: w.Amount(4)}
+		e = ledger.Event{Kind: ledger.KindDeposit, Account: w.Word(2), Token: w.Address(3), Amount: w.Amount(4)}
 	case topicDone:
 		paid := w.Uint(4)
-		e = ledger.BridgeEvent{Kind: ledger.EventDone, Withdrawal: w.Uint(2), Payer: w.Address(3), Paid: paid == 1}
+		e = ledger.Event{Kind: ledger.KindDone, Withdrawal: w.Uint(2), Payer: w.Address(3), Paid: paid == 1}
 		w.Failed = w.Failed || paid > 1
 	case topicConfigured:
 		w = logWords(l, 3, 2)
-		e = ledger.BridgeEvent{Kind: ledger.EventConfigured, Version: w.Uint(2), Sets: w.Word(3)}
+		e = ledger.Event{Kind: ledger.KindConfigured, Version: w.Uint(2), Sets: w.Word(3)}
 	default:
 		return e, history, fmt.Errorf("%w: unknown event", ErrBadLog)
 	}
 	e.ID = w.Uint(1)
 	e.At = uint64(l.BlockNumber)
 	if w.Failed || e.ID == 0 {
-		return ledger.BridgeEvent{}, history, fmt.Errorf("%w: %s", ErrBadLog, e.Kind)
+		return ledger.Event{}, history, fmt.Errorf("%w: %s", ErrBadLog, e.Kind)
 	}
 	return e, [32]byte(l.Data[32:]), nil
 }

@@ -40,10 +40,10 @@ func (h *Held) Log(contract ethsig.Address) ethwire.Log {
 	return notice(contract, topicHeld, h.Withdrawal, Address(h.Token), Address(h.To), Amount(h.Amount), Uint(h.Until))
 }
 
-// Announced is an order for new sets.
+// Announced is a signed call for new sets.
 type Announced struct {
 	Version uint64 `json:"version"`
-	// Sets is their [chain.BridgeSets.Hash].
+	// Sets is their [ledger.Sets.Hash].
 	Sets ethwire.Hash `json:"sets"`
 	// Successor is the contract that gets all assets, or zero.
 	Successor ethsig.Address `json:"successor,omitzero"`
@@ -52,18 +52,18 @@ type Announced struct {
 	Tx    ethwire.Hash `json:"tx"`
 }
 
-// Log returns the notice of the order, without its transaction.
+// Log returns the notice of the signed call, without its transaction.
 func (a *Announced) Log(contract ethsig.Address) ethwire.Log {
 	return notice(contract, topicAnnounced, a.Version, a.Sets[:], Address(a.Successor), Uint(a.Until))
 }
 
-// Is reports whether a is the announcement of an order. The order may be nil.
-func (a *Announced) Is(o *ledger.ConfigureOrder) bool {
+// Is reports whether a is the announcement of a signed call. The signed call may be nil.
+func (a *Announced) Is(o *ledger.SignedConfigureCall) bool {
 	return o != nil && a.Version == o.Version && a.Sets == o.Sets.Hash() && a.Successor == o.Successor
 }
 
 // GuardedLog returns the notice of an action.
-func GuardedLog(contract ethsig.Address, action ledger.GuardAction, round uint64) ethwire.Log {
+func GuardedLog(contract ethsig.Address, action ledger.EmergencyAction, round uint64) ethwire.Log {
 	return notice(contract, topicGuarded, uint64(action), Uint(round))
 }
 
@@ -72,20 +72,21 @@ func notice(contract ethsig.Address, topic ethwire.Hash, subject uint64, words .
 	return ethwire.Log{Address: contract, Topics: topics, Data: join(words...)}
 }
 
-// Waiting has the orders that wait in a contract for the delay, or that are due and not executed, the oldest first.
+// Waiting has the signed calls that wait in a contract for the delay, or that are due and not executed, the oldest
+// first.
 type Waiting struct {
 	Payments []Held      `json:"payments"`
 	Sets     []Announced `json:"sets"`
 }
 
-// Apply adds the orders that a log begins, and removes those that it ends. It returns [ErrBadLog].
+// Apply adds the signed calls that a log begins, and removes those that it ends. It returns [ErrBadLog].
 func (w *Waiting) Apply(l *ethwire.Log) error {
 	if !IsNotice(l) {
 		e, _, err := DecodeLog(l)
 		switch e.Kind {
-		case ledger.EventDone:
+		case ledger.KindDone:
 			w.Payments = slices.DeleteFunc(w.Payments, func(h Held) bool { return h.Withdrawal == e.Withdrawal })
-		case ledger.EventConfigured:
+		case ledger.KindConfigured:
 			w.Sets = nil
 		}
 		return err
@@ -100,7 +101,7 @@ func (w *Waiting) Apply(l *ethwire.Log) error {
 		w.Sets = append(w.Sets, Announced{in.Uint(1), in.Word(2), in.Address(3), in.Uint(4), tx})
 	default: // topicGuarded
 		in = logWords(l, 2, 1)
-		if in.Uint(1) == uint64(ledger.GuardStop) {
+		if in.Uint(1) == uint64(ledger.EmergencyStop) {
 			w.Payments = nil
 		}
 	}

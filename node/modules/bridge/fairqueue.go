@@ -8,12 +8,13 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-// turns chooses the next payments (PROTOCOL B18). Every second one is the oldest, so each has its turn. The others go
-// to the accounts in turn, and among these to the larger amounts, so a flood of small withdrawals delays nobody else.
-type turns struct{ taken int }
+// fairQueue chooses the next payments (PROTOCOL B18). Every second one is the oldest, so each has its turn. The others
+// go to the accounts in turn, and among these to the larger amounts, so a flood of small withdrawals delays nobody
+// else.
+type fairQueue struct{ taken int }
 
 // choose returns the ids of at most n withdrawals. waiting is sorted by id.
-func (t *turns) choose(b *ledger.Bridge, waiting []*ledger.Withdrawal, n int) []uint64 {
+func (t *fairQueue) choose(b *ledger.Bridge, waiting []*ledger.Withdrawal, n int) []uint64 {
 	lists := [2][]*ledger.Withdrawal{waiting, waiting}
 	if len(waiting) > n {
 		lists[0] = fairOrder(b, waiting)

@@ -81,7 +81,7 @@ func TestUndeterministicApplicationIsNamed(t *testing.T) {
 			if r.results[b.Hash()] != consensus.ResultMismatch {
 				t.Fatalf("result %v", r.results)
 			}
-			for deadline := time.Now().Add(patience); e.suspects.refuse() == nil; {
+			for deadline := time.Now().Add(patience); e.poison.refuse() == nil; {
 				if time.Now().After(deadline) {
 					t.Fatalf("the application is not blamed: %s", out)
 				}
@@ -97,7 +97,7 @@ func TestUndeterministicApplicationIsNamed(t *testing.T) {
 			r.propose = func(b *block.Block, _ func(error)) { proposed = b }
 			e.Lead(2)
 			for _, tx := range []*chain.Tx{bad, good} {
-				if err := e.Add(tx, Copy{Node: "node1"}, 0); err != nil {
+				if err := e.Add(tx, Forwarding{Node: "node1"}, 0); err != nil {
 					t.Fatal(err)
 				}
 			}

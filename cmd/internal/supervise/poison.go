@@ -16,9 +16,9 @@ import (
 // hash is the hash of a transaction.
 type hash = [32]byte
 
-// culprits is memory that the supervisor shares with its workers. It outlives them, and nothing is written to a disk.
-// The supervisor adds to list while no worker runs.
-type culprits struct {
+// poison is memory that the supervisor shares with its workers. It outlives them, and nothing is written
+// to a disk. The supervisor adds to list while no worker runs.
+type poison struct {
 	// running is the transaction that the application executes now, and trial the migration that is tried beside it.
 	running, trial sharedHash
 	// dryRun is anyDryRun while the application executes a dry run.
@@ -35,12 +35,12 @@ func anyDryRun() hash { return hash{'d', 'r', 'y'} }
 type sharedHash [4]uint64
 
 // shareMemory makes the memory and maps it into this process. Workers inherit the file.
-func shareMemory() (*os.File, *culprits, error) {
+func shareMemory() (*os.File, *poison, error) {
 	f, err := memoryFile()
 	if err != nil {
 		return nil, nil, fmt.Errorf("memory for the workers: %w", err)
 	}
-	if err := f.Truncate(int64(unsafe.Sizeof(culprits{}))); err != nil {
+	if err := f.Truncate(int64(unsafe.Sizeof(poison{}))); err != nil {
 		return nil, nil, fmt.Errorf("memory for the workers: %w", err)
 	}
 	c, err := mapMemory(f)
@@ -49,10 +49,10 @@ func shareMemory() (*os.File, *culprits, error) {
 
 // inheritMemory maps the memory of the supervisor. It returns nil if an older program is the supervisor: then the
 // descriptor is none, or something else.
-func inheritMemory() (*culprits, error) {
+func inheritMemory() (*poison, error) {
 	var info unix.Stat_t
 	if unix.Fstat(sharedMemory, &info) != nil || info.Mode&unix.S_IFMT != unix.S_IFREG ||
-		info.Size != int64(unsafe.Sizeof(culprits{})) {
+		info.Size != int64(unsafe.Sizeof(poison{})) {
 		return nil, nil
 	}
 	f := os.NewFile(sharedMemory, "shared memory")
@@ -61,12 +61,12 @@ func inheritMemory() (*culprits, error) {
 }
 
 // mapMemory maps the memory until the process ends.
-func mapMemory(f *os.File) (*culprits, error) {
-	b, err := unix.Mmap(int(f.Fd()), 0, int(unsafe.Sizeof(culprits{})), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+func mapMemory(f *os.File) (*poison, error) {
+	b, err := unix.Mmap(int(f.Fd()), 0, int(unsafe.Sizeof(poison{})), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	if err != nil {
 		return nil, fmt.Errorf("map the memory for the workers: %w", err)
 	}
-	return (*culprits)(unsafe.Pointer(&b[0])), nil
+	return (*poison)(unsafe.Pointer(&b[0])), nil
 }
 
 // set costs some nanoseconds.
@@ -86,14 +86,14 @@ func (s *sharedHash) get() (h hash) {
 }
 
 // known returns the hashes whose execution ended a worker.
-func (c *culprits) known() []hash {
+func (c *poison) known() []hash {
 	return append([]hash(nil), c.list[:min(c.count, uint64(len(c.list)))]...)
 }
 
 // blame is called when a worker has died. It returns what counts as the cause: a transaction, a trial, anyDryRun, or
 // nothing. certain means that the program itself has failed. If somebody may have killed the worker instead, or several
 // were running, only the second exit counts.
-func (c *culprits) blame(deaths map[hash]int, certain bool) (found []hash) {
+func (c *poison) blame(deaths map[hash]int, certain bool) (found []hash) {
 	var running []hash
 	for _, s := range []*sharedHash{&c.running, &c.trial, &c.dryRun} {
 		if h := s.get(); h != (hash{}) {
@@ -113,47 +113,47 @@ func (c *culprits) blame(deaths map[hash]int, certain bool) (found []hash) {
 	return found
 }
 
-// Executing records the transaction that the application executes now, zeros for none. If this process dies, Culprits
-// returns it in the next one. Without a supervisor it does nothing.
+// Executing records the transaction that the application executes now, zeros for none. If this process dies, Poison
+// transactions returns it in the next one. Without a supervisor it does nothing.
 func (p *Parent) Executing(tx [32]byte) {
-	if p.culprits != nil {
-		p.culprits.running.set(tx)
+	if p.poison != nil {
+		p.poison.running.set(tx)
 	}
 }
 
 // Trying is Executing for the migration that the application tries now, beside all transactions.
 func (p *Parent) Trying(migration [32]byte) {
-	if p.culprits != nil {
-		p.culprits.trial.set(migration)
+	if p.poison != nil {
+		p.poison.trial.set(migration)
 	}
 }
 
 // DryRunning records whether the application executes a dry run now. Without a supervisor it does nothing.
 func (p *Parent) DryRunning(running bool) {
 	switch {
-	case p.culprits == nil:
+	case p.poison == nil:
 	case running:
-		p.culprits.dryRun.set(anyDryRun())
+		p.poison.dryRun.set(anyDryRun())
 	default:
-		p.culprits.dryRun.set(hash{})
+		p.poison.dryRun.set(hash{})
 	}
 }
 
 // DiedInDryRun reports whether a dry run has ended a worker of this supervisor.
-func (p *Parent) DiedInDryRun() bool { return slices.Contains(p.Culprits(), anyDryRun()) }
+func (p *Parent) DiedInDryRun() bool { return slices.Contains(p.Poison(), anyDryRun()) }
 
-// Culprits returns the transactions and migrations that ended workers of this supervisor.
-func (p *Parent) Culprits() [][32]byte {
-	if p.culprits == nil {
+// Poison transactions returns the transactions and migrations that ended workers of this supervisor.
+func (p *Parent) Poison() [][32]byte {
+	if p.poison == nil {
 		return nil
 	}
-	return p.culprits.known()
+	return p.poison.known()
 }
 
 // EndIfStuck ends this process, with the stacks of all goroutines, when the application executes one transaction for
 // longer than limit. Time in which this process is paused does not count. It returns when ctx ends.
 func (p *Parent) EndIfStuck(ctx context.Context, limit time.Duration) {
-	if p.culprits == nil {
+	if p.poison == nil {
 		return
 	}
 	const steps = 100
@@ -166,7 +166,7 @@ func (p *Parent) EndIfStuck(ctx context.Context, limit time.Duration) {
 		case <-ctx.Done():
 			return
 		}
-		if tx := p.culprits.running.get(); tx != last || tx == (hash{}) {
+		if tx := p.poison.running.get(); tx != last || tx == (hash{}) {
 			last, same = tx, 0
 		} else if same++; same >= steps {
 			_ = syscall.Kill(os.Getpid(), syscall.SIGQUIT) // Go then prints the stacks and exits with status 2

@@ -14,7 +14,7 @@ import (
 )
 
 // With the rules switched off, every flood blocks other clients, and a request with a foreign host name is answered.
-func TestNegativeFloods(t *testing.T) {
+func TestMutationFloods(t *testing.T) {
 	for name, f := range floods() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -22,18 +22,18 @@ type Ref struct {
 
 // Position ranks a chain as an election does (PROTOCOL R6). A chain of a later cluster ranks higher.
 type Position struct {
-	Founded core.Term `json:"founded_term"`
-	Synced  core.Term `json:"synced_term"`
-	Tip     Ref       `json:"tip"`
+	Formed core.Term `json:"founded_term"`
+	Synced core.Term `json:"synced_term"`
+	Tip    Ref       `json:"tip"`
 }
 
 func (p Position) compare(o Position) int {
-	return cmp.Or(cmp.Compare(p.Founded, o.Founded), cmp.Compare(p.Synced, o.Synced),
+	return cmp.Or(cmp.Compare(p.Formed, o.Formed), cmp.Compare(p.Synced, o.Synced),
 		cmp.Compare(p.Tip.Height, o.Tip.Height))
 }
 
-// Survey describes a data directory, and the node that runs on it.
-type Survey struct {
+// NodeStatus describes a data directory, and the node that runs on it.
+type NodeStatus struct {
 	Node
 	// Cluster is zero for a directory that never was in a cluster.
 	Cluster block.Hash `json:"cluster,omitzero"`
@@ -69,7 +69,7 @@ type Survey struct {
 	Waiting string `json:"waiting,omitempty"`
 	// Standby is set if a [Standby] runs on the directory. Its chain does not change while it is halted.
 	Standby bool `json:"standby,omitempty"`
-	// Ready is set on a founder that has the best chain and knows no reason against the founding.
+	// Ready is set on an initial member that has the best chain and knows no reason against the formation.
 	Ready bool `json:"ready,omitempty"`
 	// Root has the newest rotation that the root keys have granted, after the previous rotation if there is one.
 	Root []block.Rotation `json:"root,omitempty"`
@@ -85,9 +85,9 @@ type Seats struct {
 	Version core.ConfigVersion `json:"version"`
 }
 
-// brief returns the part of a survey that is exchanged without a valid processor key.
-func (s *Survey) brief() *Survey {
-	b := &Survey{Node: Node{ID: s.ID, PeerAddr: s.PeerAddr}, Leader: s.Leader, Root: s.Root, unproven: s.unproven}
+// brief returns the part of a status that is exchanged without a valid processor key.
+func (s *NodeStatus) brief() *NodeStatus {
+	b := &NodeStatus{Node: Node{ID: s.ID, PeerAddr: s.PeerAddr}, Leader: s.Leader, Root: s.Root, unproven: s.unproven}
 	if s.inCluster() {
 		b.Cluster = s.Cluster
 	}
@@ -104,15 +104,15 @@ type directory interface {
 	Recovery() []byte
 }
 
-// surveyOf returns the part of a survey that is stored in a directory.
-func surveyOf(f directory) (s *Survey, err error) {
+// statusOf returns the part of a status that is stored in a directory.
+func statusOf(f directory) (s *NodeStatus, err error) {
 	state, _ := f.Checkpoint()
-	s = &Survey{Base: f.Base(), Stored: state.Height}
+	s = &NodeStatus{Base: f.Base(), Stored: state.Height}
 	if s.State, err = decodeState(f.Recovery()); err != nil {
 		return nil, err
 	}
-	if s.Founding != nil {
-		s.Addresses = slices.Clone(s.Founding.Addresses)
+	if s.Formation != nil {
+		s.Addresses = slices.Clone(s.Formation.Addresses)
 	}
 	if err := s.readElection(f.Election()); err != nil {
 		return nil, err
@@ -121,7 +121,7 @@ func surveyOf(f directory) (s *Survey, err error) {
 	return s, nil
 }
 
-func (s *Survey) readElection(raw []byte) error {
+func (s *NodeStatus) readElection(raw []byte) error {
 	if raw == nil {
 		return nil
 	}
@@ -152,7 +152,7 @@ func (s *Survey) readElection(raw []byte) error {
 }
 
 // readChain reads the end of the chain, as far as it is readable.
-func (s *Survey) readChain(f directory) {
+func (s *NodeStatus) readChain(f directory) {
 	if zero, err := f.Block(0); err == nil {
 		s.Genesis = zero.Hash()
 	}
@@ -175,21 +175,21 @@ func (s *Survey) readChain(f directory) {
 	}
 	if last != nil {
 		// The term of the last block stands for the synced term if that is unknown, or covers blocks that are missing.
-		s.Position = Position{FoundedIn(s.Cluster), core.Term(last.Header.Term), Ref{last.Header.Height, last.Hash()}}
+		s.Position = Position{FormedIn(s.Cluster), core.Term(last.Header.Term), Ref{last.Header.Height, last.Hash()}}
 	}
 	switch end := s.Position.Tip; {
 	case end.Height < promised:
 		s.Problems = append(s.Problems, fmt.Sprintf("blocks %d to %d are damaged or missing", end.Height+1, promised))
-	case s.Order == nil:
+	case s.Intent == nil:
 		s.Position.Synced = max(s.Position.Synced, core.Term(synced))
-	case s.Order.Position.Tip == end:
-		s.Position = s.Order.Position
+	case s.Intent.Position.Tip == end:
+		s.Position = s.Intent.Position
 	}
 	s.Term = max(s.Term, s.Position.Synced, core.Term(synced))
 }
 
-// describe adds the settings of this node to a survey.
-func (c *Config) describe(s *Survey) {
+// describe adds the settings of this node to a status.
+func (c *Config) describe(s *NodeStatus) {
 	s.Node = c.self()
 	s.Waiting = s.idle()
 	for _, p := range c.Peer.Peers {
@@ -205,7 +205,7 @@ func union(lists ...[]string) []string {
 }
 
 // has reports whether a block is the newest final one or in the tail.
-func (s *Survey) has(r Ref) bool {
+func (s *NodeStatus) has(r Ref) bool {
 	if r.Height <= s.Final.Height {
 		return r == s.Final
 	}
@@ -214,12 +214,12 @@ func (s *Survey) has(r Ref) bool {
 }
 
 // best returns the newest final block of some chains, and the greatest position among the chains that contain this
-// block (PROTOCOL F2). Of equal chains it returns the one with the most old blocks, which every founder can link to,
-// then the one that is final furthest, and then the first one.
-func best(all []*Survey) (final Ref, chosen *Survey) {
-	final = slices.MaxFunc(all, func(a, b *Survey) int { return cmp.Compare(a.Final.Height, b.Final.Height) }).Final
-	holders := slices.DeleteFunc(slices.Clone(all), func(s *Survey) bool { return !s.has(final) })
-	return final, slices.MaxFunc(holders, func(a, b *Survey) int {
+// block (PROTOCOL F2). Of equal chains it returns the one with the most old blocks, which every initial member can link
+// to, then the one that is final furthest, and then the first one.
+func best(all []*NodeStatus) (final Ref, chosen *NodeStatus) {
+	final = slices.MaxFunc(all, func(a, b *NodeStatus) int { return cmp.Compare(a.Final.Height, b.Final.Height) }).Final
+	holders := slices.DeleteFunc(slices.Clone(all), func(s *NodeStatus) bool { return !s.has(final) })
+	return final, slices.MaxFunc(holders, func(a, b *NodeStatus) int {
 		return cmp.Or(a.Position.compare(b.Position), cmp.Compare(max(b.Base, 1), max(a.Base, 1)),
 			cmp.Compare(a.Final.Height, b.Final.Height))
 	})

@@ -18,9 +18,9 @@ func (p Position) Compare(o Position) int {
 	return cmp.Or(cmp.Compare(p.Synced, o.Synced), cmp.Compare(p.Height, o.Height))
 }
 
-// Shown is what one run of a node has shown to others. A later run of the same directory must begin with at least as
-// much, otherwise the directory is a stale copy (R3).
-type Shown struct {
+// HighWaterMark is what one run of a node has shown to others. A later run of the same directory must begin with at
+// least as much, otherwise the directory is a stale copy (R3).
+type HighWaterMark struct {
 	ID            NodeID
 	Inc           Inc
 	Boot, Session uint64
@@ -31,7 +31,7 @@ type Shown struct {
 
 // Statement is a node's signed description of its own run.
 type Statement struct {
-	Shown
+	HighWaterMark
 	// Sig is made with the node's own key, or nil without a key. The driver removes a statement with a wrong
 	// signature before the core gets the message. Sig is never modified.
 	Sig []byte
@@ -40,12 +40,12 @@ type Statement struct {
 // run identifies one run of a directory.
 type run struct{ boot, session uint64 }
 
-func (s Shown) run() run { return run{s.Boot, s.Session} }
+func (s HighWaterMark) run() run { return run{s.Boot, s.Session} }
 
 // Lacks compares a run that has shown s with what its incarnation has shown before, o. It returns what is missing in
 // s, or "". All checks for stale copies of a directory use it: with the node's own records, with the memory of its
 // peers, and with evidence.
-func (s Shown) Lacks(o Shown) string {
+func (s HighWaterMark) Lacks(o HighWaterMark) string {
 	switch {
 	case s.ID != o.ID || s.Inc != o.Inc || s.run() == o.run():
 		return ""
@@ -66,7 +66,7 @@ func (s Shown) Lacks(o Shown) string {
 }
 
 // with returns o's run with the greater values of both.
-func (s Shown) with(o Shown) Shown {
+func (s HighWaterMark) with(o HighWaterMark) HighWaterMark {
 	o.Term = max(o.Term, s.Term)
 	if o.Cfg.Compare(s.Cfg) < 0 {
 		o.Cfg = s.Cfg
@@ -77,28 +77,28 @@ func (s Shown) with(o Shown) Shown {
 	return o
 }
 
-// Shown returns what this run may have shown to others. All of it is durable.
-func (c *Core) Shown() Shown {
-	return Shown{
+// HighWaterMark returns what this run may have shown to others. All of it is durable.
+func (c *Core) HighWaterMark() HighWaterMark {
+	return HighWaterMark{
 		ID: c.hs.ID, Inc: c.hs.Inc, Boot: c.hs.Boot, Session: c.opt.Session, Term: c.durableTerm,
 		Cfg: c.durableCfg.Version, Pos: c.hook.Position(),
 	}
 }
 
 // signStatement returns a statement, signed if this node has a key.
-func (c *Core) signStatement(s Shown) Statement {
+func (c *Core) signStatement(s HighWaterMark) Statement {
 	if c.opt.Sign == nil {
-		return Statement{Shown: s}
+		return Statement{HighWaterMark: s}
 	}
 	return Statement{s, c.opt.Sign(s)}
 }
 
 // memory is what this node remembers of a member.
 type memory struct {
-	Shown          // the newest run that counts, with the greatest values of all runs so far
-	past    Shown  // the same when that run began
-	ended   [4]run // earlier runs that counted, the newest first; a stale copy never has one of these sessions
-	refused run    // the newest run that does not count
+	HighWaterMark               // the newest run that counts, with the greatest values of all runs so far
+	past          HighWaterMark // the same when that run began
+	ended         [4]run        // earlier runs that counted, the newest first; a stale copy has none of them
+	refused       run           // the newest run that does not count
 	// statement is the newest statement of the member, or zero. It is part of the hard state.
 	statement Statement
 }
@@ -108,14 +108,14 @@ func (c *Core) memoryOf(id NodeID, inc Inc) memory {
 	if m := c.seen[id]; m.Inc == inc {
 		return m
 	}
-	return memory{Shown: Shown{ID: id, Inc: inc}}
+	return memory{HighWaterMark: HighWaterMark{ID: id, Inc: inc}}
 }
 
 // shownBy returns what the header of a message shows of its sender's run. Values that are not in the header are taken
 // from memory.
-func (c *Core) shownBy(h Header) Shown {
+func (c *Core) shownBy(h Header) HighWaterMark {
 	m := c.memoryOf(h.From, h.Inc)
-	s := m.Shown
+	s := m.HighWaterMark
 	if m.run() == (run{h.Boot, h.Session}) {
 		s = m.past
 		s.ID, s.Inc = h.From, h.Inc
@@ -128,9 +128,9 @@ func (c *Core) shownBy(h Header) Shown {
 
 // checkRun decides whether a run counts: it must have shown at least as much as its incarnation had shown before
 // (R3).
-func (c *Core) checkRun(s Shown) error {
+func (c *Core) checkRun(s HighWaterMark) error {
 	m := c.memoryOf(s.ID, s.Inc)
-	before, present := m.Shown, s.run() == m.run()
+	before, present := m.HighWaterMark, s.run() == m.run()
 	if present {
 		before = m.past
 	}
@@ -144,7 +144,7 @@ func (c *Core) checkRun(s Shown) error {
 		return dropped("run %d of %s has ended: %s", s.Boot, s.ID, why)
 	case why != "":
 		if present {
-			m.Shown = m.past
+			m.HighWaterMark = m.past
 		}
 		m.refused = s.run()
 		c.seen[s.ID] = m
@@ -158,12 +158,12 @@ func (c *Core) checkRun(s Shown) error {
 		return dropped("run %d of %s does not count: %s", s.Boot, s.ID, why)
 	}
 	if !present {
-		m.past = m.Shown
+		m.past = m.HighWaterMark
 		copy(m.ended[1:], m.ended[:])
 		m.ended[0] = m.run()
 	}
-	if all := m.with(s); all != m.Shown {
-		m.Shown = all
+	if all := m.with(s); all != m.HighWaterMark {
+		m.HighWaterMark = all
 		c.seen[s.ID] = m
 	}
 	return nil
@@ -191,11 +191,11 @@ func (c *Core) stepStatement(h Header, s Statement) error {
 	if s.ID != h.From || s.Inc != h.Inc || s.run() != (run{h.Boot, h.Session}) {
 		return dropped("%s sends a statement of another run", h.From)
 	}
-	if err := c.checkRun(s.Shown); err != nil {
+	if err := c.checkRun(s.HighWaterMark); err != nil {
 		return err
 	}
 	m := c.seen[s.ID]
-	if old := m.statement.Shown; old.run() != s.run() || old.with(s.Shown) != old {
+	if old := m.statement.HighWaterMark; old.run() != s.run() || old.with(s.HighWaterMark) != old {
 		m.statement = s
 		c.seen[s.ID] = m
 		c.statementsChanged = true
@@ -243,7 +243,7 @@ func (c *Core) tickStatement(now Instant) {
 	}
 	c.statementSent = now
 	c.writeStatements = c.writeStatements || c.statementsChanged && !c.statementOutdated()
-	if s := c.Shown(); s != c.ownStatement.Shown {
+	if s := c.HighWaterMark(); s != c.ownStatement.HighWaterMark {
 		c.ownStatement = c.signStatement(s)
 	}
 	mine := c.ownStatement

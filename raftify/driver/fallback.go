@@ -8,21 +8,22 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// A detour is a stream that carries a second copy of each message while datagrams may be lost. The datagrams are still
-// sent, so their return is noticed. A node takes the detour to a peer
+// A TCP fallback is a stream that carries a second copy of each message while datagrams may be lost. The datagrams are
+// still sent, so their return is noticed. A node takes the TCP fallback to a peer
 //
-//   - when the peer has sent no datagram for two heartbeats after a request to it, or only messages on its own detour;
-//   - when the peer reports the same on its own detour: datagrams may be lost in one direction only.
+//   - when the peer has sent no datagram for two heartbeats after a request to it, or only messages on its own TCP
+//     fallback;
+//   - when the peer reports the same on its own TCP fallback: datagrams may be lost in one direction only.
 //
 // A record is one byte, 1 if its sender misses datagrams, and a message. The sender writes an empty record with each
-// heartbeat, and the receiver answers each record with an empty one. Both end a detour that was silent for an election
-// timeout: after an outage TCP would deliver old messages, and late.
+// heartbeat, and the receiver answers each record with an empty one. Both end a TCP fallback that was silent for an
+// election timeout: after an outage TCP would deliver old messages, and late.
 const (
-	detourQueue = 16
-	detourIdle  = 5 * time.Second // a detour without messages ends
+	fallbackQueue = 16
+	fallbackIdle  = 5 * time.Second // a TCP fallback without messages ends
 	// askedFor is how long a peer's report of missing datagrams counts.
 	askedFor = time.Second
-	// lostAfter is how long messages must arrive only on the detour until the loss is reported.
+	// lostAfter is how long messages must arrive only on the TCP fallback until the loss is reported.
 	lostAfter = 2 * time.Second
 )
 
@@ -30,20 +31,20 @@ const (
 type paths struct {
 	timing core.Timing
 
-	mu      sync.Mutex
-	peers   map[core.NodeID]*path
-	detours map[detourKey]chan []byte
+	mu        sync.Mutex
+	peers     map[core.NodeID]*path
+	fallbacks map[fallbackKey]chan []byte
 }
 
 type path struct {
 	heard      time.Time // the newest datagram of the peer
 	unanswered time.Time // the first request to the peer since then; zero: none
 	asked      time.Time // the peer's newest report that it misses datagrams
-	// The first and the newest message on the peer's detour since its newest datagram; zero: none.
-	firstDetour, lastDetour time.Time
+	// The first and the newest message on the peer's TCP fallback since its newest datagram; zero: none.
+	firstFallback, lastFallback time.Time
 }
 
-type detourKey struct {
+type fallbackKey struct {
 	to   core.NodeID
 	addr netip.AddrPort
 }
@@ -67,18 +68,18 @@ func (p *paths) datagram(from core.NodeID) {
 	*x = path{heard: time.Now(), asked: x.asked}
 }
 
-// detoured records a message on the detour of a peer.
-func (p *paths) detoured(from core.NodeID, asks bool) {
+// noteFallback records a message on the TCP fallback of a peer.
+func (p *paths) noteFallback(from core.NodeID, asks bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	x, now := p.of(from), time.Now()
 	if asks {
 		x.asked = now
 	}
-	if now.Sub(x.lastDetour) > detourIdle {
-		x.firstDetour = now
+	if now.Sub(x.lastFallback) > fallbackIdle {
+		x.firstFallback = now
 	}
-	x.lastDetour = now
+	x.lastFallback = now
 }
 
 // lastDatagram returns when the newest datagram of a node arrived.
@@ -93,7 +94,7 @@ func (g *gossip) DatagramsLost(from core.NodeID) bool {
 	g.paths.mu.Lock()
 	defer g.paths.mu.Unlock()
 	x := g.paths.of(from)
-	return x.lastDetour.Sub(x.firstDetour) > lostAfter && time.Since(x.lastDetour) < detourIdle
+	return x.lastFallback.Sub(x.firstFallback) > lostAfter && time.Since(x.lastFallback) < fallbackIdle
 }
 
 // isRequest reports whether the receiver of a message answers it.
@@ -108,8 +109,8 @@ func isRequest(m *core.Message) bool {
 	}
 }
 
-// detour sends a copy of a message if its datagram may be lost. It does not block.
-func (g *gossip) detour(to detourKey, message []byte, request bool) {
+// fallback sends a copy of a message if its datagram may be lost. It does not block.
+func (g *gossip) fallback(to fallbackKey, message []byte, request bool) {
 	p := &g.paths
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -119,16 +120,16 @@ func (g *gossip) detour(to detourKey, message []byte, request bool) {
 	}
 	record := []byte{0}
 	limit := 2 * p.timing.Heartbeat
-	if !x.unanswered.IsZero() && now.Sub(x.unanswered) >= limit || x.lastDetour.Sub(x.firstDetour) >= limit {
+	if !x.unanswered.IsZero() && now.Sub(x.unanswered) >= limit || x.lastFallback.Sub(x.firstFallback) >= limit {
 		record[0] = 1
 	} else if now.Sub(x.asked) > askedFor {
 		return
 	}
-	queue := p.detours[to]
+	queue := p.fallbacks[to]
 	if queue == nil && g.ctx.Err() == nil {
-		queue = make(chan []byte, detourQueue)
-		p.detours[to] = queue
-		g.wg.Go(func() { g.runDetour(to, queue) })
+		queue = make(chan []byte, fallbackQueue)
+		p.fallbacks[to] = queue
+		g.wg.Go(func() { g.runFallback(to, queue) })
 	}
 	select {
 	case queue <- append(record, message...):
@@ -136,20 +137,20 @@ func (g *gossip) detour(to detourKey, message []byte, request bool) {
 	}
 }
 
-// runDetour runs one connection. After a failure it discards the messages of two heartbeats.
-func (g *gossip) runDetour(to detourKey, queue chan []byte) {
-	if err := g.writeDetour(to, queue); err != nil {
-		g.log.Debug("no detour", "error", err, "peer", string(to.to))
+// runFallback runs one connection. After a failure it discards the messages of two heartbeats.
+func (g *gossip) runFallback(to fallbackKey, queue chan []byte) {
+	if err := g.writeFallback(to, queue); err != nil {
+		g.log.Debug("no TCP fallback", "error", err, "peer", string(to.to))
 		g.sockets.waitOrClosed(2 * g.paths.timing.Heartbeat)
 	}
 	g.paths.mu.Lock()
 	defer g.paths.mu.Unlock()
-	delete(g.paths.detours, to)
+	delete(g.paths.fallbacks, to)
 }
 
-func (g *gossip) writeDetour(to detourKey, queue chan []byte) error {
+func (g *gossip) writeFallback(to fallbackKey, queue chan []byte) error {
 	patience := g.paths.timing.MinElection
-	s, err := g.sockets.dialNode(g.ctx, to.to, to.addr, kindDetour, patience)
+	s, err := g.sockets.dialNode(g.ctx, to.to, to.addr, kindFallback, patience)
 	if err != nil {
 		return err
 	}
@@ -166,7 +167,7 @@ func (g *gossip) writeDetour(to detourKey, queue chan []byte) error {
 	})
 	tick := time.NewTicker(g.paths.timing.Heartbeat)
 	defer tick.Stop()
-	for used := time.Now(); err == nil && time.Since(used) < detourIdle; {
+	for used := time.Now(); err == nil && time.Since(used) < fallbackIdle; {
 		select {
 		case record := <-queue:
 			used = time.Now()
@@ -183,15 +184,15 @@ func (g *gossip) writeDetour(to detourKey, queue chan []byte) error {
 	return err
 }
 
-// readDetour receives the messages on the detour of a peer. It returns nil when the connection ends.
-func (g *gossip) readDetour(s *stream) error {
+// readFallback receives the messages on the TCP fallback of a peer. It returns nil when the connection ends.
+func (g *gossip) readFallback(s *stream) error {
 	for {
 		record, ok := s.nextRecord(g.paths.timing.MinElection)
 		if !ok {
 			return nil
 		}
 		if len(record) > 0 {
-			g.paths.detoured(s.peer, record[0] == 1)
+			g.paths.noteFallback(s.peer, record[0] == 1)
 			g.message(s.peer, s.origin(), record[1:])
 		}
 		if sent := s.writeRecord(nil) == nil; !sent {

@@ -32,8 +32,8 @@ func (c *chains) Break(rules []string) {
 	}
 }
 
-func TestSchedules_Negative(t *testing.T) {
-	schedule.TestTwins(t, func(t *testing.T) schedule.Mutant {
+func TestSchedules_Mutation(t *testing.T) {
+	schedule.TestMutants(t, func(t *testing.T) schedule.Mutant {
 		t.Helper()
 		return &chains{options: traced(t, Options{})}
 	})
@@ -75,36 +75,36 @@ func caughtBySeeds(t *testing.T, opt Options, last uint64, want ...string) {
 }
 
 // Random runs with a restored disk must fail if the nodes do not compare boot numbers.
-func TestRestoredDisk_Negative(t *testing.T) {
+func TestRestoredDisk_Mutation(t *testing.T) {
 	caughtBySeeds(t, without(nil, core.FaultAnyRun), 60, "R3")
 }
 
-func TestNoSync_Negative(t *testing.T) {
+func TestNoSync_Mutation(t *testing.T) {
 	caughtBySeeds(t, chainRule(replication.FaultNoSync), 60, "I5", "I7", "I9", "I4")
 }
 
-func TestOnlyAcksCount_Negative(t *testing.T) {
+func TestOnlyAcksCount_Mutation(t *testing.T) {
 	caughtBySeeds(t, chainRule(replication.FaultCountHolders), 60, "I7", "I4", "I9")
 	caughtBySeeds(t, chainRule(replication.FaultSelfAckEarly), 60, "I10", "I9")
 }
 
-func TestFollowerSigns_Negative(t *testing.T) {
+func TestFollowerSigns_Mutation(t *testing.T) {
 	caughtBySeeds(t, chainRule(replication.FaultFollowerSigns), 3, "I21")
 }
 
-func TestHiddenBlocks_Negative(t *testing.T) {
+func TestHiddenBlocks_Mutation(t *testing.T) {
 	caughtBySeeds(t, chainRule(replication.FaultReconfigureEarly), 600, "I9")
 }
 
-func TestRot_Negative(t *testing.T) {
+func TestRot_Mutation(t *testing.T) {
 	caughtBySeeds(t, driverRule(driverCutRot), 60, "I4", "I9")
 }
 
-func TestReadAfterTakeover_Negative(t *testing.T) {
+func TestReadAfterTakeover_Mutation(t *testing.T) {
 	caughtBySeeds(t, chainRule(replication.FaultReadOldCommit), 300, "I13")
 }
 
-func TestRejections_Negative(t *testing.T) {
+func TestRejections_Mutation(t *testing.T) {
 	// Each range starts shortly before a seed that shows the violation.
 	for rule, first := range map[driverFault]uint64{driverAnyMessage: 370, driverAnyAnswer: 1} {
 		opt := driverRule(rule)
@@ -122,11 +122,15 @@ func TestRejections_Negative(t *testing.T) {
 	}
 }
 
-// TestEverySwitchHasATwin_Negative checks that a test disables each rule of the replication core that can be disabled.
-// Package raftify/raftifytest does the same for the election core, except for four rules that are tested here.
-func TestEverySwitchHasATwin_Negative(t *testing.T) {
+// TestEverySwitchHasAMutant_Mutation checks that a test disables each rule of the replication core that can be
+// disabled. Package raftify/raftifytest does the same for the election core, except for four rules that are tested
+// here.
+func TestEverySwitchHasAMutant_Mutation(t *testing.T) {
 	var tests []byte
-	for _, file := range []string{"negative_test.go", "../../consensus/replication/faults_test.go", "../../signing_faults_test.go"} {
+	for _, file := range []string{
+		"mutation_test.go", "../../consensus/replication/faults_test.go",
+		"../../signing_faults_test.go",
+	} {
 		src, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
@@ -141,22 +145,22 @@ func TestEverySwitchHasATwin_Negative(t *testing.T) {
 	if len(names) < 10 {
 		t.Fatalf("found %d switches only", len(names))
 	}
-	twins := schedule.RulesWithTwins(t)
+	mutants := schedule.RulesWithMutants(t)
 	for _, m := range names {
-		if !twins[m[2]] && !strings.Contains(string(tests), "replication."+m[1]) {
+		if !mutants[m[2]] && !strings.Contains(string(tests), "replication."+m[1]) {
 			t.Errorf("no test breaks %s", m[1])
 		}
 	}
 	for _, rule := range []core.Fault{
 		core.FaultPromoteBehind, core.FaultEarlyReport, core.FaultNoTakeoverLimit, core.FaultNoBackoff,
 	} {
-		if !twins[string(rule)] {
+		if !mutants[string(rule)] {
 			t.Errorf("no schedule breaks %s", rule)
 		}
 	}
 }
 
-func TestVotesFollowCode_Negative(t *testing.T) {
+func TestVotesFollowCode_Mutation(t *testing.T) {
 	mustStall(t, parallelNodes, chainRule(replication.FaultKeepOutdated))
 	mustStall(t, oldLearners, chainRule(replication.FaultVoteWithoutCode, replication.FaultKeepOutdated))
 	mustStall(t, bareMajority, chainRule(replication.FaultEarlyActivate))

@@ -10,7 +10,7 @@ import (
 
 // With a rule off, drawn faults must break its invariant, and the checks must name it. These seeds have found it
 // before, each in at least a third of its runs: the order of goroutines is not the same each time.
-func TestNegativeSimulation(t *testing.T) {
+func TestMutationSimulation(t *testing.T) {
 	const rounds = 15
 	for _, rule := range []struct {
 		name, invariant string
@@ -47,7 +47,7 @@ var oldKeyStories = []struct {
 }
 
 // With a rule of the admission off, the thief gets in, and the checks must report that.
-func TestNegativeThief(t *testing.T) {
+func TestMutationThief(t *testing.T) {
 	for _, rule := range []struct {
 		name, broken string
 		seed         uint64
@@ -64,7 +64,7 @@ func TestNegativeThief(t *testing.T) {
 	}
 }
 
-func TestNegativeRecovery(t *testing.T) {
+func TestMutationRecovery(t *testing.T) {
 	for _, r := range slices.Concat(recoveries, restores, meetings, keyStories, oldKeyStories) {
 		t.Run(r.rule, func(t *testing.T) {
 			if problems := problemsOf(t, r.tell, r.rule); !strings.Contains(problems, r.broken) {
@@ -74,7 +74,7 @@ func TestNegativeRecovery(t *testing.T) {
 	}
 }
 
-func TestNegativeTimeFaults(t *testing.T) {
+func TestMutationTimeFaults(t *testing.T) {
 	for _, f := range timeFaults {
 		if text := violationsOf(t, f.kind, f.rule); !strings.Contains(text, f.broken) {
 			t.Errorf("%s: want %q, got %q", f.kind, f.broken, text)

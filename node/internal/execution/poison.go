@@ -9,28 +9,28 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// suspects are transactions that would stop the cluster: nodes get different results, or die. As a leader this node
+// poisonTxs are transactions that would stop the cluster: nodes get different results, or die. As a leader this node
 // rejects them, as any transaction that it keeps out of its pool (PROTOCOL T3). Migrations are among them, too, see
 // trialHash. Safe for concurrent use.
-type suspects struct {
+type poisonTxs struct {
 	mu     sync.Mutex
 	reason map[block.Hash]string
 }
 
-// maxSuspects bounds the memory. When it is reached, all are forgotten: they are found again.
-const maxSuspects = 1024
+// maxPoison bounds the memory. When it is reached, all are forgotten: they are found again.
+const maxPoison = 1024
 
-func (s *suspects) add(tx block.Hash, reason string) {
+func (s *poisonTxs) add(tx block.Hash, reason string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.reason == nil || len(s.reason) >= maxSuspects {
+	if s.reason == nil || len(s.reason) >= maxPoison {
 		s.reason = map[block.Hash]string{}
 	}
 	s.reason[tx] = reason
 }
 
-// refuse returns the function for [chain.BuildSpec], nil while there are no suspects.
-func (s *suspects) refuse() func(tx block.Hash) string {
+// refuse returns the function for [chain.BuildSpec], nil while there are no poison transactions.
+func (s *poisonTxs) refuse() func(tx block.Hash) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.reason) == 0 {
@@ -40,7 +40,7 @@ func (s *suspects) refuse() func(tx block.Hash) string {
 }
 
 // find returns the reason why something is a suspect, "" if it is none.
-func (s *suspects) find(tx block.Hash) string {
+func (s *poisonTxs) find(tx block.Hash) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.reason[tx]
@@ -70,7 +70,7 @@ func (e *Engine) explain(m *mismatch) {
 	for times, begun := 1, time.Now(); ; times++ {
 		if done := e.compare(m); done || times == explainTimes || time.Since(begun) > explainFor {
 			if !done {
-				e.suspectDueWork(m.block)
+				e.postponeScheduled(m.block)
 				select {
 				case e.unexplained <- m:
 				default: // an earlier one waits already
@@ -91,9 +91,10 @@ func (e *Engine) compare(m *mismatch) bool {
 	if d == nil {
 		return false
 	}
-	// Clients wait behind due work. With one piece for each election, many pieces would stop the chain (PROTOCOL W3).
-	for _, tx := range append(m.first.DifferingWork(second), d.Tx) {
-		e.suspects.add(tx,
+	// Clients wait behind scheduled messages. With one for each election, many would stop the chain
+	// (PROTOCOL W3).
+	for _, tx := range append(m.first.DifferingScheduled(second), d.Tx) {
+		e.poison.add(tx,
 			"the application is not deterministic: nodes would get different results for this transaction")
 	}
 	e.cfg.Logger.Error().Uint64("height", uint64(d.Height)).Stringer("tx", d.Tx).Str("key", d.Key).
