@@ -193,9 +193,8 @@ func ParseGenesis(data []byte, modules ...Module) (*Genesis, error) {
 
 // readModules returns those modules that have content in the fields of a genesis file.
 func readModules(file *Fields, modules []Module) (used []Module, err error) {
-	const bridges = "bridges"
-	if file.Has(bridges) && !slices.ContainsFunc(modules, func(m Module) bool { return m.Name() == bridges }) {
-		return nil, errors.New(bridges + ": this program was built without that module (package cmd/cli/bridge)")
+	if file.Has(bridgeModule) && !hasBridgeModule(modules) && len(file.Objects(bridgeModule)) > 0 {
+		return nil, errors.New(bridgeModule + ": this program was built without that module (package cmd/cli/bridge)")
 	}
 	for _, m := range modules {
 		if !file.Has(m.Name()) {

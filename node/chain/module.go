@@ -89,8 +89,24 @@ type activeModule struct {
 	params any
 }
 
-// activeModules returns the modules of the chain with their parameters in a state.
+// bridgeModule is the name of the bridge, and keyBridges the parameter that a state with bridges has. This package
+// knows them in order to refuse such a chain without the module: an App could mint its assets.
+const (
+	bridgeModule = "bridges"
+	keyBridges   = paramPrefix + bridgeModule
+)
+
+func hasBridgeModule(modules []Module) bool {
+	return slices.ContainsFunc(modules, func(m Module) bool { return m.Name() == bridgeModule })
+}
+
+// activeModules returns the modules of the chain with their parameters in a state. It returns an error unless the state
+// and the genesis have the same modules.
 func (e *Executor) activeModules(s *State) ([]activeModule, error) {
+	if s.params.hasBridges && !hasBridgeModule(e.genesis.Modules) {
+		return nil, fmt.Errorf("%w: the state has bridges, but the genesis file has none, or this program was built "+
+			"without that module (package cmd/cli/bridge)", ErrBadGenesis)
+	}
 	var active []activeModule
 	for _, m := range e.genesis.Modules {
 		p, err := s.ModuleParams(m)
@@ -106,7 +122,7 @@ func (e *Executor) activeModules(s *State) ([]activeModule, error) {
 }
 
 // ModuleParams returns the result of [Module.Params] for this state. It is decoded once for all states that have the
-// same parameters. So a state needs no list of modules, and cannot be loaded with the wrong one.
+// same parameters. So [LoadState] needs no list of modules.
 func (s *State) ModuleParams(m Module) (any, error) { return s.params.module(m, s.tree.Get) }
 
 func (p *params) module(m Module, get func(key []byte) ([]byte, bool, error)) (any, error) {

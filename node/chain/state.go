@@ -43,7 +43,7 @@ const (
 
 	timePrefix         = "t/"
 	keyLastTimer       = timePrefix + "n"
-	keyScheduledPrefix = timePrefix + "w/" // work by its Timer
+	keyScheduledPrefix = timePrefix + "w/" // scheduled messages by Timer
 	keyQueuePrefix     = timePrefix + "q/" // Timers by their time
 	keyRecurringPrefix = timePrefix + "e/" // the Timers of Every
 
@@ -102,10 +102,11 @@ type params struct {
 	proposal     *Proposal      // nil if there is none
 	switchFrom   string         // see State.SwitchFrom
 	earlier      []VersionRange // earlier versions, the oldest first; only in the parameters of a whole state
-	dueMs        int64          // time of the first work in the queue, 0 without any; only for a whole state
+	dueMs        int64          // time of the first message in the queue, 0 without any; only for a whole state
 	migration    *MigrationProgress
 
-	modules *sync.Map // the results of Module.Params by name, as far as they were needed
+	hasBridges bool
+	modules    *sync.Map // the results of Module.Params by name, as far as they were needed
 }
 
 // State is the state of the chain after one block. It is immutable and safe for concurrent use. Methods that read the
@@ -291,6 +292,9 @@ func readParams(get func(key []byte) ([]byte, bool, error)) (*params, error) {
 	}
 	if p.migration, err = readMigration(get); err != nil {
 		return nil, err
+	}
+	if _, p.hasBridges, err = get([]byte(keyBridges)); err != nil {
+		return nil, fmt.Errorf("read %s: %w", keyBridges, err)
 	}
 	return p, nil
 }

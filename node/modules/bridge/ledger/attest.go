@@ -140,7 +140,7 @@ func (ex *execution) elected(v *eventVariant, listeners *chain.SignerSet) bool {
 func (ex *execution) executeBridgeEvent(b *Config, p *bridgeProgress, e *Event) error {
 	switch e.Kind {
 	case KindDeposit:
-		fields := EventFields{Bridge: b.Name, ID: e.ID, Account: e.Account, Amount: e.Amount}
+		fields := BridgeEventFields{Bridge: b.Name, ID: e.ID, Account: e.Account, Amount: e.Amount}
 		if asset := b.token(e.Token); asset != nil {
 			fields.Asset = asset.Asset
 		}
@@ -186,7 +186,7 @@ const maxCreditBits = 192
 // credit creates an amount in the account of an event, or else in the fee account: anybody can fill an account with
 // other assets, or deposit to a key that is no account. An amount that neither can receive stays in the contract as a
 // surplus.
-func (ex *execution) credit(b *Config, typ string, fields EventFields,
+func (ex *execution) credit(b *Config, typ string, fields BridgeEventFields,
 	token ethsig.Address,
 ) error {
 	for _, to := range []chain.PublicKey{fields.Account, b.FeeAccount} {

@@ -25,7 +25,7 @@ const (
 const (
 	EventStopped   = "bridge.stopped"   // the assets of a bridge no longer move
 	EventContinued = "bridge.continued" // they move again
-	EventReopened  = "bridge.reopened"  // the end of a withdrawal is undone; with [EventFields]
+	EventReopened  = "bridge.reopened"  // the end of a withdrawal is undone; with [BridgeEventFields]
 	EventResolved  = "bridge.resolved"  // two of three groups have decided about a divergence
 )
 

@@ -24,7 +24,7 @@ const (
 // EventEmergency reports that enough groups have voted for a [EmergencyAction].
 const EventEmergency = "bridge.guarded"
 
-type emergencyFields struct {
+type guardFields struct {
 	Bridge string `json:"bridge"`
 	Action string `json:"action"`
 }
@@ -87,10 +87,10 @@ type EmergencyMessage struct {
 func (m EmergencyMessage) MarshalJSON() ([]byte, error) {
 	return json.Marshal(struct {
 		Type string `json:"type"`
-		emergencyFields
+		guardFields
 		Round     uint64          `json:"round"`
 		Signature block.Signature `json:"signature"`
-	}{emergencyType, emergencyFields{m.Bridge, m.Action.String()}, m.Round, m.Signature})
+	}{emergencyType, guardFields{m.Bridge, m.Action.String()}, m.Round, m.Signature})
 }
 
 func decodeEmergency(f *chain.Fields) (chain.ModuleMessage, error) {
@@ -302,7 +302,7 @@ func (m *EmergencyMessage) Execute(h chain.Host) error {
 	if now.agreeing(votersOf(append(votes, own))) < m.Action.Groups() {
 		return nil
 	}
-	ex.Emit(EventEmergency, emergencyFields{b.Name, m.Action.String()})
+	ex.Emit(EventEmergency, guardFields{b.Name, m.Action.String()})
 	opposite := EmergencyPause
 	switch m.Action {
 	case EmergencyStop:

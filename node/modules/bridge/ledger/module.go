@@ -50,12 +50,12 @@ func decodeFields[M any, P interface {
 
 // Describe implements [chain.Module].
 func (Module) Describe() ([]chain.MessageType, []chain.EventType) {
-	movement := chain.Emits[EventFields]
+	movement := chain.Emits[BridgeEventFields]
 	return chain.Handlers{chain.On[WithdrawMessage](withdrawType, nil)}.Messages(), []chain.EventType{
 		movement(EventDeposit), movement(EventWithdrawal), movement(EventPaid),
 		movement(EventReturned), movement(EventSurplus),
 		chain.Emits[rotatedFields](EventRotated), chain.Emits[announcedFields](EventAnnounced),
-		chain.Emits[emergencyFields](EventEmergency), chain.Emits[feeFields](EventFeeSet),
+		chain.Emits[guardFields](EventEmergency), chain.Emits[feeFields](EventFeeSet),
 		chain.Emits[bridgeNameFields](EventStopped), chain.Emits[bridgeNameFields](EventContinued),
 		movement(EventReopened), chain.Emits[resolvedFields](EventResolved),
 	}

@@ -436,7 +436,7 @@ func (w *bridgeWorld) compare() error {
 	}
 	if events := w.s.Events(); events != nil {
 		for _, e := range events.List {
-			var fields EventFields
+			var fields BridgeEventFields
 			if e.Type != "bridge.paid" && e.Type != "bridge.returned" {
 				continue
 			}

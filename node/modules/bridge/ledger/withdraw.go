@@ -10,7 +10,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/codec"
 )
 
-// The types of the events of bridges. Their fields are those of [EventFields]. The changes of balances have
+// The types of the events of bridges. Their fields are those of [BridgeEventFields]. The changes of balances have
 // events of their own, see [chain.Movement].
 const (
 	EventDeposit    = "bridge.deposit"    // an account has received a deposit
@@ -21,8 +21,8 @@ const (
 	EventRotated    = "bridge.rotated"    // the bridges have new keys
 )
 
-// EventFields has the fields of the events of bridges.
-type EventFields struct {
+// BridgeEventFields has the fields of the events of bridges.
+type BridgeEventFields struct {
 	Bridge string `json:"bridge"`
 	// of the contract's event for a deposit and a surplus, otherwise of the withdrawal
 	ID      uint64          `json:"id"`
@@ -132,8 +132,8 @@ func (ex *execution) withdraw(from chain.PublicKey, m WithdrawMessage) (uint64, 
 	)
 }
 
-func (w *Withdrawal) eventFields(b *Config) EventFields {
-	return EventFields{Bridge: b.Name, ID: w.ID, Account: w.Account, Asset: w.Asset, Amount: w.Amount, To: &w.To}
+func (w *Withdrawal) eventFields(b *Config) BridgeEventFields {
+	return BridgeEventFields{Bridge: b.Name, ID: w.ID, Account: w.Account, Asset: w.Asset, Amount: w.Amount, To: &w.To}
 }
 
 func noBridge(name string) error { return fmt.Errorf("no bridge %s", codec.Quoted([]byte(name))) }
