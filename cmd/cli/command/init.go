@@ -1,6 +1,7 @@
 package command
 
 import (
+	"errors"
 	"fmt"
 	"path/filepath"
 	"strings"
@@ -37,6 +38,10 @@ func newInitCmd(p *Program) *cobra.Command {
 		Example: "  baton init --nodes 3 --out cluster --fund $(baton key new --out me.json)=1000000",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := errors.Join(p.needModule("--indexers", "index", opts.Indexers > 0),
+				p.needModule("--submitters", "bridge", opts.Submitters > 0)); err != nil {
+				return err
+			}
 			if cmd.Flags().Changed("nodes") && opts.Nodes < 1 {
 				return fmt.Errorf("--nodes is %d: want at least 1", opts.Nodes)
 			}

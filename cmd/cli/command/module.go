@@ -3,6 +3,7 @@ package command
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -73,23 +74,26 @@ func missingModule(what, module string) error {
 	return fmt.Errorf("%s: this program was built without that module (package cmd/cli/%s)", what, module)
 }
 
+// needModule returns an error if a key or flag is used, and the program lacks its module.
+func (p *Program) needModule(what, module string, used bool) error {
+	if used && !slices.ContainsFunc(p.modules, func(m Module) bool { return m.Name() == module }) {
+		return missingModule(what, module)
+	}
+	return nil
+}
+
 // Open is [config.Program.Open]. It also refuses a config with the section of a module that the program lacks.
 func (p *Program) Open(path string) (*config.Node, error) {
 	files, err := p.Program.Open(path)
 	if err != nil {
 		return nil, err
 	}
-	for _, section := range []struct {
-		key, module string
-		used        bool
-	}{
-		{"bridges", "bridge", len(files.Config.Bridges) > 0},
-		{"index.database", "index", files.Database != ""},
-		{"object_store", "s3", files.Config.ObjectStore != config.ObjectStore{}},
-	} {
-		if section.used && !slices.ContainsFunc(p.modules, func(m Module) bool { return m.Name() == section.module }) {
-			return nil, fmt.Errorf("config %s: %w", path, missingModule(section.key, section.module))
-		}
+	if err := errors.Join(
+		p.needModule("bridges", "bridge", len(files.Config.Bridges) > 0),
+		p.needModule("index.database", "index", files.Database != ""),
+		p.needModule("object_store", "s3", files.Config.ObjectStore != config.ObjectStore{}),
+	); err != nil {
+		return nil, fmt.Errorf("config %s: %w", path, err)
 	}
 	return files, nil
 }

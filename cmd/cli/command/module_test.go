@@ -19,6 +19,8 @@ func TestMissingModules(t *testing.T) {
 	}
 	clitest.MustHave(t, clitest.Refused(t, bare, "block", "import", "--config", conf, "--in", "s3://bucket"),
 		"s3://bucket", "cmd/cli/s3")
+	clitest.MustHave(t, clitest.Refused(t, bare, "init", "--out", t.TempDir(), "--indexers", "1"), "cmd/cli/index")
+	clitest.MustHave(t, clitest.Refused(t, bare, "tx", "withdraw", "--api", "x"), `unknown command "withdraw"`)
 	indexer := filepath.Join(dir, "indexer1", "config.json")
 	for _, command := range [][]string{{"config", "check"}, {"run", "--no-supervise", "--allow-debugger"}} {
 		clitest.MustHave(t, clitest.Refused(t, bare, append(command, "--config", indexer)...),

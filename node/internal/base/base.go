@@ -268,12 +268,18 @@ func (b *Base) Go(tasks ...func(context.Context)) {
 	}
 }
 
-// StartTasks starts repair, catch-up, the monitor and the services. Call it before Run.
-func (b *Base) StartTasks() {
+// StartTasks starts repair, catch-up, the monitor and the services. Call it before Run. The services end with ctx
+// already, so that a submitter starts no payment while the node stops.
+func (b *Base) StartTasks(ctx context.Context) {
 	oldEvents := &catchup.OldEvents{Deps: b.CatchupDeps()}
 	b.Go(b.Repairer.Run, b.Scrubber.Run, b.Installer.Run, b.Backfill.Run, oldEvents.Run, b.monitor)
 	for _, s := range b.services {
-		b.Go(s.Run)
+		b.Go(func(task context.Context) {
+			task, cancel := context.WithCancel(task)
+			defer cancel()
+			defer context.AfterFunc(ctx, cancel)()
+			s.Run(task)
+		})
 	}
 }
 

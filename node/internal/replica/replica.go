@@ -149,7 +149,7 @@ func (r *Replica) makeParts() (err error) {
 
 // Run runs the replica until ctx ends, and then returns nil. It returns an error if the replica had to stop.
 func (r *Replica) Run(ctx context.Context) error {
-	r.base.StartTasks()
+	r.base.StartTasks(ctx)
 	r.base.Go(r.follower.chain.Run, r.follower.run, r.follower.source.WatchKeys, r.watchAll, r.disk.Run)
 	err := r.base.Run(ctx)
 	drain, end := context.WithTimeout(context.WithoutCancel(ctx), base.DrainTimeout)

@@ -18,6 +18,8 @@ func Group(use, short string, subs ...*cobra.Command) *cobra.Command {
 	}
 	g := &cobra.Command{
 		Use: use, Short: short,
+		// With a command that this program lacks, its flags are not the problem.
+		FParseErrWhitelist: cobra.FParseErrWhitelist{UnknownFlags: true},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			what := "no command"
 			if len(args) > 0 {
