@@ -1,6 +1,6 @@
 // Package node is one processor of an app-chain. It takes signed transactions and executes them into blocks while it
 // leads. A majority of the processors makes each block durable before it is signed. While another processor leads, this
-// one follows. Embed it with an [chain.App] of your own, or use the built-in ledger.
+// one follows. Embed it with a [chain.App] of your own, or use the built-in ledger.
 //
 // # Promise
 //
@@ -13,15 +13,16 @@
 //
 // Other programs may import these. All other packages of this module may change with every release.
 //
-//	cmd/cli             Main: a whole program for an application, with all modules
-//	cmd/cli/command     Main with a list of modules: cmd/cli/bridge, index, s3 and demo
-//	node/chain          what an application sees
-//	node/apptest        tests for an application
-//	node/modules/bridge/ledger   Withdraw, and the events of bridges
-//	node/client         the client of the HTTP API; node/api has its types and errors
-//	blockstore/block    blocks, transactions and their signatures
-//	node                a processor or a replica inside a program of your own; node/settings has its settings
-//	raftify             the leader election alone
+//	cmd/cli                     Main: a whole program for an application, with all modules
+//	cmd/cli/command             Main with a list of modules: cmd/cli/bridge, index, s3 and demo
+//	node/chain                  what an application sees
+//	node/apptest                tests for an application
+//	node/modules/bridge/ledger  Withdraw, and the events of bridges
+//	node/client                 the client of the HTTP API; node/api has its types and errors
+//	blockstore/block            blocks, transactions and their signatures
+//	node                        a processor or a replica inside a program of your own, with the types of
+//	                            [Config] in node/settings, raftify/driver and raftify/core
+//	raftify                     the leader election alone
 //
 // # Structure
 //

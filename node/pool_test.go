@@ -21,7 +21,7 @@ func TestLeaderBeginsWithAnEmptyPool(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := n.engine.Add(tx, execution.Forwarding{}, 0); err != nil {
+		if err := n.engine.Add(tx, execution.Attempt{}, 0); err != nil {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())

@@ -26,7 +26,7 @@ func TestRejected409StaysOut_Mutation(t *testing.T) {
 func TestRejected422StaysOut_Mutation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if !executedAfter422(t, withAnyCopy) {
-			t.Error("the old forwarding was not executed")
+			t.Error("the old attempt was not executed")
 		}
 	})
 }

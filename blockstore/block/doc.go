@@ -66,7 +66,7 @@
 // The key of the genesis file signs until the first [Rotation]. [Signers] verifies rotations and finds the key of a
 // height. genesis is the hash of block 0.
 //
-//	rotation   = u8 1 || public key (32) || u64 serial || u64 from || u64 formed || list || acceptance (64)
+//	rotation   = u8 1 || public key (32) || u64 serial || u64 from || u64 founded || list || acceptance (64)
 //	list       : signatures over "baton/grant/v1\n" || genesis || public key || u64 serial
 //	acceptance = Ed25519 by the new key over "baton/rotation/v1\n" || genesis || SHA-256(previous rotation) ||
 //	             the rotation without its acceptance

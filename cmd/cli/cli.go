@@ -8,7 +8,7 @@
 // message type has a command. If it is a [Commander], it has commands of its own.
 //
 // That program has all modules: the bridge, the index, the object store and the demo. One that lists its modules links
-// nothing of the others:
+// no library of the others:
 //
 //	func main() { command.Main("shop", []command.Module{index.Module{}}, shop.New()) }
 //

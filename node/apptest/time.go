@@ -21,8 +21,8 @@ func (c *Chain) Wait(d time.Duration) []block.Event {
 }
 
 // WaitUntil sets the chain's clock to a later time. It does not wait itself. Scheduled messages and the steps of a
-// migration are executed at their times, up to and including t. WaitUntil returns their events. Work that fails does
-// not fail the test: it is logged, and has the event [chain.EventDueFailed] or [chain.EventDuePostponed].
+// migration are executed at their times, up to and including t. WaitUntil returns their events. A message that fails
+// does not fail the test: it is logged, and has the event [chain.EventDueFailed] or [chain.EventDuePostponed].
 func (c *Chain) WaitUntil(t time.Time) (events []block.Event) {
 	c.t.Helper()
 	if t.Before(c.Now()) {
@@ -43,7 +43,7 @@ func (c *Chain) WaitUntil(t time.Time) (events []block.Event) {
 	}
 }
 
-// thoroughBlocks is how many blocks of one Wait get all rounds. A year of hourly work would take minutes with them.
+// thoroughBlocks is how many blocks of one Wait get all rounds. A year of hourly messages would take minutes with them.
 const thoroughBlocks = 3
 
 // ownBlock adds a block without a transaction of a client, and returns its events.

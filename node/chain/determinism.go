@@ -146,7 +146,7 @@ func describeKey(key string) string {
 	case strings.HasPrefix(key, keyEvents):
 		return "event " + key[len(keyEvents):]
 	case strings.HasPrefix(key, keyScheduledPrefix), strings.HasPrefix(key, keyQueuePrefix):
-		return fmt.Sprintf("the work of At with the timer %d", timerOfKey(key))
+		return fmt.Sprintf("the scheduled message with the timer %d", timerOfKey(key))
 	case strings.HasPrefix(key, appPrefix):
 		_, own, _ := strings.Cut(key, "\x00")
 		return fmt.Sprintf("the key %q", own)

@@ -29,7 +29,8 @@
 //	typed state, indexes, pages                [Map], [Index], [Value], [Counter]
 //	state as bytes, in byte order              [Context] Get, Set, Delete, Range, RangeBack
 //	assets; an escrow or a treasury            [Context] Balance, Supply, Transfer, Mint, Burn; [ModuleAccount]
-//	scheduled messages                             [Context.At] and [Every], with [OnTime]
+//	payments between users                     [Transfers]
+//	scheduled messages                         [Context.At] and [Every], with [OnTime]
 //	another form of the state in a new version [Migrator]; for many entries [ConvertedMap], [MovedMap], [Migration]
 //	what happened, for clients                 [Context] Emit: receipts, and GET /v1/events?type=…&account=…
 //	settings in the genesis file               [Genesis.AppFields] with [ReadFields]

@@ -23,7 +23,7 @@ const RunDue = "run_due"
 const (
 	// EventDueFailed means that the message had no effect, and is not repeated.
 	EventDueFailed = "due.failed"
-	// EventDuePostponed means that the work is tried again at the time in the field "until".
+	// EventDuePostponed means that the message is tried again at the time in the field "until".
 	EventDuePostponed = "due.postponed"
 )
 
@@ -37,7 +37,7 @@ const (
 const (
 	// maxReasonBytes bounds the reason of a failure in a block.
 	maxReasonBytes = 512
-	// Work is postponed by firstPostponement, and then by twice the time before, up to longestPostponement.
+	// A message is postponed by firstPostponement, and then by twice the time before, up to longestPostponement.
 	firstPostponement   = time.Minute
 	longestPostponement = 1024 * time.Minute
 )
@@ -57,9 +57,9 @@ func timekeeperKey() ed25519.PrivateKey {
 type dueMessage struct {
 	Type  string `json:"type"`
 	Timer Timer  `json:"timer"`
-	// Failed means that the work fails, which every node verifies (PROTOCOL W3).
+	// Failed means that the message fails, which every node verifies (PROTOCOL W3).
 	Failed string `json:"failed,omitempty"`
-	// Postponed means that the leader cannot execute the work, see [BuildSpec.Refuse].
+	// Postponed means that the leader cannot execute the message, see [BuildSpec.Refuse].
 	Postponed string `json:"postponed,omitempty"`
 }
 
@@ -89,8 +89,8 @@ type dueProgress struct {
 	over     bool   // no more is due
 }
 
-// nextDue returns the work that has to be the next transaction, nil if there is none. Work that the block itself
-// schedules is due after the block's time.
+// nextDue returns the scheduled message that has to be the next transaction, nil if there is none. A message that the
+// block itself schedules is due after the block's time.
 func (ex *execution) nextDue() (*scheduledMessage, error) {
 	d, p := &ex.due, ex.parent.params
 	switch {
@@ -163,7 +163,7 @@ func (m *dueMessage) execute(r *execution, ctx *Context) error {
 	return nil
 }
 
-// run executes work, in the transaction of ctx.
+// run executes a message, in the transaction of ctx.
 func (ex *execution) run(ctx *Context, w *scheduledMessage) error {
 	own := *ctx
 	if w.migrates() {
@@ -185,7 +185,7 @@ func (ex *execution) run(ctx *Context, w *scheduledMessage) error {
 	return ex.call(&own, m)
 }
 
-// retire removes work from the queue. Recurring work enters it again.
+// retire removes a message from the queue. A recurring message enters it again.
 func (ex *execution) retire(w scheduledMessage) error {
 	if err := ex.overlay.removeScheduled(&w); err != nil || w.spec == "" {
 		return err
@@ -194,8 +194,8 @@ func (ex *execution) retire(w scheduledMessage) error {
 	return ex.overlay.putScheduled(&w)
 }
 
-// recordFailure verifies that work fails, and leaves only the event of that. It postpones the work if an upgrade may be
-// the reason (PROTOCOL W3).
+// recordFailure verifies that a message fails, and leaves only the event of that. It postpones the message if an
+// upgrade may be the reason (PROTOCOL W3).
 func (ex *execution) recordFailure(ctx *Context, w *scheduledMessage, reason string) error {
 	fault, err := ex.attempt(func() (*TxError, error) { return asFault(ex.run(ctx, w)), ex.overlay.err })
 	if err != nil {
@@ -222,7 +222,7 @@ func (ex *execution) recordFailure(ctx *Context, w *scheduledMessage, reason str
 	return ex.retire(*w)
 }
 
-// postpone moves work to a later time. Nothing is lost, and a corrected program can execute it then.
+// postpone moves a message to a later time. Nothing is lost, and a corrected program can execute it then.
 func (ex *execution) postpone(ctx *Context, w *scheduledMessage, reason string) error {
 	later := *w
 	delay := firstPostponement << w.postponed
@@ -280,7 +280,7 @@ func (ex *execution) duePayload(nonce uint64, m dueMessage) []byte {
 		ex.parent.params.chainID, ex.timekeeper, nonce, text)
 }
 
-// addDue adds a transaction for each work that has to come next.
+// addDue adds a transaction for each message that has to come next.
 func (b *blockBuilder) addDue() error {
 	for {
 		w, err := b.execution.nextDue()
@@ -293,7 +293,7 @@ func (b *blockBuilder) addDue() error {
 	}
 }
 
-// addScheduled adds the transaction that executes work, or else the one with its failure, or else the one that
+// addScheduled adds the transaction that executes a message, or else the one with its failure, or else the one that
 // postpones it.
 func (b *blockBuilder) addScheduled(w *scheduledMessage) error {
 	fault, refused, err := b.tryDue(dueMessage{Timer: w.timer})

@@ -81,7 +81,7 @@ func withApps(g *Genesis, apps []App) (*Executor, error) {
 	return e, nil
 }
 
-// readDeclarations checks the handlers, queries and message types of the App, and reads the work that it declares.
+// readDeclarations checks the handlers, queries and message types of the App, and reads its schedules.
 func (c *appCode) readDeclarations() error {
 	if h, ok := c.app.(interface{ problem() error }); ok {
 		if err := h.problem(); err != nil {

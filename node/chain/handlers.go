@@ -11,7 +11,7 @@ import (
 )
 
 // Handler decodes and executes the messages of one type. Make one with [On] or [OnTime]. [Every] and [Migration] return
-// Handlers without a type, which declare work.
+// Handlers without a type, which declare schedules.
 type Handler struct {
 	typ     string
 	message reflect.Type

@@ -159,7 +159,7 @@ func (ex *execution) beginMigrations() error {
 	return errors.Join(ex.overlay.markMigrations(), ex.scheduleStep(p))
 }
 
-// scheduleStep stores the progress, and replaces the work for the next step.
+// scheduleStep stores the progress, and replaces the message for the next step.
 func (ex *execution) scheduleStep(p *MigrationProgress) error {
 	o := ex.overlay
 	old, err := o.scheduled(p.timer)
@@ -332,7 +332,7 @@ func (t *MigrationTrial) Left(ctx context.Context) (entries int, err error) {
 	return entries, nil
 }
 
-// Stranded counts the waiting work that the version cannot decode, and describes the first. That work would be
+// Stranded counts the waiting messages that the version cannot decode, and describes the first. They would be
 // postponed. It returns an error of ctx or of the node store.
 func (t *MigrationTrial) Stranded(ctx context.Context) (count int, first string, err error) {
 	code, from := t.executor.codeFor(t.State.ChainVersion()), []byte(keyScheduledPrefix)
@@ -350,7 +350,7 @@ func (t *MigrationTrial) Stranded(ctx context.Context) (count int, first string,
 		return ctx.Err() == nil
 	})
 	if err = errors.Join(err, bad, ctx.Err()); err != nil {
-		return 0, "", fmt.Errorf("read the waiting work: %w", err)
+		return 0, "", fmt.Errorf("read the waiting messages: %w", err)
 	}
 	return count, first, nil
 }

@@ -31,7 +31,7 @@ type overlay struct {
 	modules []activeModule // those of the chain, in the order of the genesis; nil if readOnly
 
 	code         *appCode // decodes the messages of [Context.At]; nil if readOnly
-	queueChanged bool     // a transaction may have changed the queue of work
+	queueChanged bool     // a transaction may have changed the queue of messages
 
 	events     []block.Event
 	eventBytes int // of all events

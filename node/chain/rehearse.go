@@ -77,7 +77,7 @@ func (e *Executor) rehearseBlock(ctx context.Context, b *block.Block, out *Rehea
 			RejectedTx{Height: b.Header.Height, Index: i, Hash: b.Txs[i].Hash(), Err: fault})
 		return r.useNonce(b.Txs[i])
 	}
-	// The new code may have other work than the block had.
+	// The new code may have other scheduled messages than the block had.
 	due := blockBuilder{executor: e, execution: r, spec: BuildSpec{DueFailed: func(work string, fault *TxError) {
 		out.Rejected = append(out.Rejected,
 			RejectedTx{Height: b.Header.Height, Err: txErrorf(Rejected, "%s: %s", work, fault.Message)})

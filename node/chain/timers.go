@@ -18,9 +18,9 @@ const maxWorkBytes = 8 << 10
 
 // ErrBadSchedule is returned by [Context.At] for a message that the App cannot decode or that is too large, and for a
 // time after the year 9999.
-var ErrBadSchedule = errors.New("bad work")
+var ErrBadSchedule = errors.New("bad scheduled message")
 
-// Timer names work that [Context.At] has scheduled. No number is used twice, and zero names none.
+// Timer names a message that [Context.At] has scheduled. No number is used twice, and zero names none.
 type Timer uint64
 
 // OnTime is [On] for messages that only [Context.At] and [Every] can send. Clients cannot.
@@ -36,16 +36,17 @@ type recurring struct {
 	message any
 }
 
-// Every declares work that is due again and again. Add it to the App's [Handlers], beside the Handler of the message:
+// Every declares a message that is due again and again. Add it to the App's [Handlers], beside the Handler of the
+// message:
 //
 //	chain.OnTime("interest", payInterest), chain.Every("0 0 * * *", Interest{})
 //
 // spec is a line of crontab in UTC: minute, hour, day of the month, month and day of the week (0 is Sunday). Each is a
 // list of *, N, N-M, */STEP or N-M/STEP. [New] returns [ErrBadApp] for other texts.
 //
-// The work begins after the genesis, or after the switch to the first version that has it. It ends with the switch to
-// a version that lacks it. Each time is executed once, as for [Context.At], also if the cluster was down then or if the
-// time before has failed. [Context.Due] returns that time.
+// The schedule begins after the genesis, or after the switch to the first version that has it. It ends with the switch
+// to a version that lacks it. Each time is executed once, as for [Context.At], also if the cluster was down then or if
+// the time before has failed. [Context.Due] returns that time.
 func Every(spec string, message any) Handler {
 	return Handler{dueOnly: true, recurring: &recurring{spec, message}}
 }
@@ -85,8 +86,8 @@ func (c *Context) At(t time.Time, message any) (Timer, error) {
 	return w.timer, err
 }
 
-// Stop removes work that [Context.At] has scheduled, and reports whether it was still waiting. The App must return an
-// error unchanged, because it comes from the store.
+// Stop removes a message that [Context.At] has scheduled, and reports whether it was still waiting. The App must return
+// an error unchanged, because it comes from the store.
 func (c *Context) Stop(t Timer) (bool, error) {
 	o := c.overlay
 	o.enter()
@@ -99,7 +100,7 @@ func (c *Context) Stop(t Timer) (bool, error) {
 	return waits, err
 }
 
-// Due returns the time for which the running work was scheduled, in UTC. It may be long before [Context.Time], for
+// Due returns the time for which the running message was scheduled, in UTC. It may be long before [Context.Time], for
 // example after the cluster was down. Outside of scheduled messages it is the zero time.
 func (c *Context) Due() time.Time {
 	if c.dueMs == 0 {
@@ -109,7 +110,7 @@ func (c *Context) Due() time.Time {
 }
 
 // NextDue returns the time from which the next block begins with scheduled messages, in Unix milliseconds, and false if
-// no work waits.
+// no message waits.
 func (s *State) NextDue() (timeMs int64, ok bool) { return s.params.dueMs, s.params.dueMs != 0 }
 
 // scheduledMessage is a message that waits for its time, or the next step of the migrations.
@@ -125,7 +126,7 @@ type scheduledMessage struct {
 
 func (w *scheduledMessage) migrates() bool { return len(w.message) == 0 }
 
-// String names the work for people.
+// String names the message for people.
 func (w *scheduledMessage) String() string {
 	if w.migrates() {
 		return "a step of the migration"
@@ -155,7 +156,7 @@ func decodeScheduled(t Timer, data []byte) (*scheduledMessage, error) {
 			}, nil
 		}
 	}
-	return nil, fmt.Errorf("%w: the work of timer %d", ErrBadState, t)
+	return nil, fmt.Errorf("%w: the message of timer %d", ErrBadState, t)
 }
 
 const maxSpecBytes = 255
@@ -164,7 +165,7 @@ func scheduledKey(t Timer) []byte {
 	return binary.BigEndian.AppendUint64([]byte(keyScheduledPrefix), uint64(t))
 }
 
-// queueKey returns the key that orders the work: by time, then by Timer (PROTOCOL W1).
+// queueKey returns the key that orders the queue: by time, then by Timer (PROTOCOL W1).
 func queueKey(timeMs int64, t Timer) []byte {
 	key := binary.BigEndian.AppendUint64([]byte(keyQueuePrefix), uint64(timeMs))
 	return binary.BigEndian.AppendUint64(key, uint64(t))
@@ -173,7 +174,7 @@ func queueKey(timeMs int64, t Timer) []byte {
 // timerOfKey returns the Timer at the end of a workKey or queueKey.
 func timerOfKey(key string) Timer { return Timer(binary.BigEndian.Uint64([]byte(key[len(key)-8:]))) }
 
-// readNextDue returns the time of the first work in the queue, 0 if there is none.
+// readNextDue returns the time of the first message in the queue, 0 if there is none.
 func readNextDue(tree *merkle.Map) (timeMs int64, err error) {
 	from := []byte(keyQueuePrefix)
 	err = tree.Range(from, codec.PrefixEnd(from), func(key, _ []byte) bool {
@@ -181,12 +182,12 @@ func readNextDue(tree *merkle.Map) (timeMs int64, err error) {
 		return false
 	})
 	if err != nil {
-		return 0, fmt.Errorf("read the queue of work: %w", err)
+		return 0, fmt.Errorf("read the queue of messages: %w", err)
 	}
 	return timeMs, nil
 }
 
-// scheduled returns the work of a Timer, nil if there is none.
+// scheduled returns the message of a Timer, nil if there is none.
 func (o *overlay) scheduled(t Timer) (*scheduledMessage, error) {
 	data, ok, err := o.get(scheduledKey(t))
 	if !ok {
@@ -199,7 +200,7 @@ func (o *overlay) scheduled(t Timer) (*scheduledMessage, error) {
 	return w, nil
 }
 
-// addScheduled gives work the next Timer, and queues it.
+// addScheduled gives a message the next Timer, and queues it.
 func (o *overlay) addScheduled(w *scheduledMessage) error {
 	last, ok, err := o.get([]byte(keyLastTimer))
 	if err != nil {
@@ -223,8 +224,8 @@ func (o *overlay) removeScheduled(w *scheduledMessage) error {
 	return errors.Join(o.set(scheduledKey(w.timer), nil), o.set(queueKey(w.queuedMs, w.timer), nil))
 }
 
-// adoptRecurring makes the recurring work in the state that of the code. Work that stays keeps its next time, even if
-// that has passed.
+// adoptRecurring makes the recurring messages in the state those of the code. A message that stays keeps its next time,
+// even if that has passed.
 func (o *overlay) adoptRecurring(nowMs int64) error {
 	stored := map[string]Timer{}
 	from := []byte(keyRecurringPrefix)
@@ -265,7 +266,7 @@ func (w *scheduledMessage) recurringKey() string {
 	return keyRecurringPrefix + string(hash[:])
 }
 
-// recurAfter sets recurring work to its first time after a time.
+// recurAfter sets a recurring message to its first time after a time.
 func (w *scheduledMessage) recurAfter(timeMs int64) {
 	s, err := parseSchedule(w.spec)
 	invariant(err == nil, "schedule %q: %v", w.spec, err)
@@ -277,7 +278,7 @@ func (w *scheduledMessage) recurAfter(timeMs int64) {
 // handlers returns the Handlers that an App embeds.
 func (h Handlers) handlers() Handlers { return h }
 
-// readSchedules finds the work that the App declares, and checks it.
+// readSchedules finds the schedules that the App declares, and checks them.
 func (c *appCode) readSchedules() error {
 	c.dueTypes = slices.Clone(c.types)
 	embeds, ok := c.app.(interface{ handlers() Handlers })

@@ -262,7 +262,7 @@ func newBridgeDirectCmd(p *command.Program) *cobra.Command {
 		Long: "direct is for the day on which the processors are down or hacked. Without --payer it prints the\n" +
 			"signature of --key. The last signer adds those of the others with --signature, and sends the\n" +
 			"signed call with the gas of --payer. rotate with the present keys in --sets takes back announced\n" +
-			"keys. The chain does not learn of the signed call: send the same votes to it when it works again." +
+			"keys. The chain does not learn of the signed call: send the same votes to it when it works again.\n" +
 			groupsLong,
 		RunE: func(cmd *cobra.Command, args []string) error { return d.run(cmd, p, args[0]) },
 	}

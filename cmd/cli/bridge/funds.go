@@ -237,7 +237,7 @@ type withdrawn struct {
 func withdrawalOf(r client.Receipt) (uint64, error) {
 	for _, e := range r.Events.List() {
 		if e.Type == ledger.EventWithdrawal {
-			var fields ledger.EventFields
+			var fields ledger.BridgeEventFields
 			err := json.Unmarshal(e.Fields, &fields)
 			return fields.ID, err
 		}
@@ -262,7 +262,7 @@ func awaitClosed(
 		}
 		for i := range events.Events {
 			e := &events.Events[i]
-			var closed ledger.EventFields
+			var closed ledger.BridgeEventFields
 			if json.Unmarshal(e.Fields, &closed) == nil && closed.Bridge == bridge && closed.ID == id {
 				return results[e.Type], nil
 			}

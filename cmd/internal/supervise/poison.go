@@ -114,7 +114,7 @@ func (c *poison) blame(deaths map[hash]int, certain bool) (found []hash) {
 }
 
 // Executing records the transaction that the application executes now, zeros for none. If this process dies, Poison
-// transactions returns it in the next one. Without a supervisor it does nothing.
+// returns it in the next one. Without a supervisor it does nothing.
 func (p *Parent) Executing(tx [32]byte) {
 	if p.poison != nil {
 		p.poison.running.set(tx)
@@ -142,7 +142,7 @@ func (p *Parent) DryRunning(running bool) {
 // DiedInDryRun reports whether a dry run has ended a worker of this supervisor.
 func (p *Parent) DiedInDryRun() bool { return slices.Contains(p.Poison(), anyDryRun()) }
 
-// Poison transactions returns the transactions and migrations that ended workers of this supervisor.
+// Poison returns the transactions and migrations that ended workers of this supervisor.
 func (p *Parent) Poison() [][32]byte {
 	if p.poison == nil {
 		return nil

@@ -371,3 +371,23 @@ func FuzzDecodeState(f *testing.F) {
 		}
 	})
 }
+
+// A thief with a processor key can neither fill the disk with disputes nor use up the rounds, so that the operator can
+// still keep the cluster.
+func TestInventedDisputesAreBounded(t *testing.T) {
+	own := block.Hash{1}
+	var s State
+	for i := range 2 * maxDisputes {
+		invented := &NodeStatus{Cluster: block.Hash{2, byte(i)}, Leader: "thief"}
+		invented.Disputes = []Dispute{{With: own, Round: math.MaxUint64}}
+		s.learn(own, 0, invented, finding{})
+	}
+	if len(s.Disputes) != maxDisputes || s.idle() == "" {
+		t.Fatalf("%d disputes, idle %q", len(s.Disputes), s.idle())
+	}
+	for _, d := range s.Disputes {
+		if d.Round > maxRoundStep {
+			t.Errorf("round %d", d.Round)
+		}
+	}
+}

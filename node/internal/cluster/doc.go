@@ -11,8 +11,9 @@
 //	FailureDetector  early signs that another node's process has ended
 //	Prober           tests of the network to the members
 //	GenesisCheck     whether peers run the same chain
-//	Marker           a file outside the data directory that shows when the directory is a stale copy
+//	Clocks           the time of new blocks
+//	KeyRotation      replaces the processor key
+//	Upgrades         switches the chain to another code version
 //
-// Each type is independent of the others, except that Membership changes the PeerList. Only the Marker and the
-// PeersFile are durable.
+// Each type is independent of the others, except that Membership changes the PeerList. Only the PeersFile is durable.
 package cluster

@@ -17,19 +17,19 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// Forwarding names one forwarding of a transaction: the node that sent it, and the number of the message that brought
+// Attempt names one attempt of a transaction: the node that sent it, and the number of the message that brought
 // it (PROTOCOL T1).
-type Forwarding struct {
+type Attempt struct {
 	Node   string
 	Number uint64
 }
 
-// Rejection is the leader's rejection of a transaction. It answers the forwardings that were in the pool.
+// Rejection is the leader's rejection of a transaction. It answers the attempts that were in the pool.
 type Rejection struct {
 	Tx        block.Hash
 	Err       chain.TxError
 	DecidedOn replication.Ref // the block on whose state this was decided
-	Copies    []Forwarding
+	Copies    []Attempt
 }
 
 // Uptime is the clock of the pool.
@@ -39,9 +39,9 @@ func (e *Engine) Uptime() time.Duration { return time.Since(e.start) }
 func (e *Engine) Lead(term core.Term) { e.pool.lead(term) }
 
 // Add takes a forwarded transaction into the pool. now is the engine's Uptime. The errors are those of
-// [mempool.Pool.Add], but a second forwarding of a transaction is no error: it replaces an earlier one of the same
+// [mempool.Pool.Add], but a second attempt of a transaction is no error: it replaces an earlier one of the same
 // node.
-func (e *Engine) Add(tx *chain.Tx, c Forwarding, now time.Duration) error {
+func (e *Engine) Add(tx *chain.Tx, c Attempt, now time.Duration) error {
 	return e.pool.add(tx, c, now)
 }
 
@@ -51,29 +51,29 @@ func (e *Engine) Holds(node string, term core.Term, tx block.Hash) bool {
 }
 
 // RejectNonce rejects a transaction that Add refused with [mempool.ErrTooManyAhead], if its nonce is still too high.
-func (e *Engine) RejectNonce(tx *chain.Tx, term core.Term, c Forwarding) {
-	e.rejectNonce(removedTx{tx, term, []Forwarding{c}})
+func (e *Engine) RejectNonce(tx *chain.Tx, term core.Term, c Attempt) {
+	e.rejectNonce(removedTx{tx, term, []Attempt{c}})
 }
 
 // RejectSize rejects a transaction that Add refused with [mempool.ErrChainLimit].
-func (e *Engine) RejectSize(tx *chain.Tx, term core.Term, c Forwarding) {
-	e.rejectSize(removedTx{tx, term, []Forwarding{c}})
+func (e *Engine) RejectSize(tx *chain.Tx, term core.Term, c Attempt) {
+	e.rejectSize(removedTx{tx, term, []Attempt{c}})
 }
 
 // PoolSize returns how many transactions wait for a block, and their bytes.
 func (e *Engine) PoolSize() (txs, bytes int) { return e.pool.txs.Len(), e.pool.txs.Bytes() }
 
-// txPool holds the transactions that wait for a block while this node leads, and the forwardings that brought them. A
-// transaction enters and leaves together with its forwardings, under one lock. So a rejection names exactly the
+// txPool holds the transactions that wait for a block while this node leads, and the attempts that brought them. A
+// transaction enters and leaves together with its attempts, under one lock. So a rejection names exactly the
 // forwarded transactions that can no longer be executed (PROTOCOL T3). Safe for concurrent use.
 type txPool struct {
-	txs    *mempool.Pool // Take and Return leave the forwardings as they are
+	txs    *mempool.Pool // Take and Return leave the attempts as they are
 	limits settings.Limits
 	growth mempool.Growth // nil admits everything
 
 	mu     sync.Mutex
 	term   core.Term // of the leadership whose forwarded transactions are taken, 0 for none
-	copies map[block.Hash][]Forwarding
+	copies map[block.Hash][]Attempt
 	// answers has the data from outside for transactions in the pool, and loading the fetch of each account.
 	answers map[block.Hash][]chain.Answer
 	loading map[chain.PublicKey]*load
@@ -82,22 +82,22 @@ type txPool struct {
 	behind      struct{ txs, bytes int }
 }
 
-// removedTx is a transaction that is not in the pool any more, or never was, with its forwardings for the leadership of
+// removedTx is a transaction that is not in the pool any more, or never was, with its attempts for the leadership of
 // a term.
 type removedTx struct {
 	tx     *chain.Tx
 	term   core.Term
-	copies []Forwarding
+	copies []Attempt
 }
 
 func newTxPool(limits settings.Limits, growth mempool.Growth) *txPool {
 	return &txPool{
-		txs: mempool.New(limits, growth), limits: limits, growth: growth, copies: map[block.Hash][]Forwarding{},
+		txs: mempool.New(limits, growth), limits: limits, growth: growth, copies: map[block.Hash][]Attempt{},
 		answers: map[block.Hash][]chain.Answer{}, loading: map[chain.PublicKey]*load{},
 	}
 }
 
-// forget removes the forwardings and answers of a transaction that has left the pool. The caller holds the lock.
+// forget removes the attempts and answers of a transaction that has left the pool. The caller holds the lock.
 func (p *txPool) forget(tx block.Hash) {
 	delete(p.copies, tx)
 	p.answerBytes -= answersSize(p.answers[tx]...)
@@ -117,21 +117,21 @@ func (p *txPool) lead(term core.Term) {
 	p.term = term
 }
 
-func (p *txPool) add(tx *chain.Tx, c Forwarding, now time.Duration) error {
+func (p *txPool) add(tx *chain.Tx, c Attempt, now time.Duration) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err := p.txs.Add(tx, now); err != nil && !errors.Is(err, mempool.ErrDuplicate) {
 		return err
 	}
 	h := tx.Hash()
-	p.copies[h] = append(slices.DeleteFunc(p.copies[h], func(o Forwarding) bool { return o.Node == c.Node }), c)
+	p.copies[h] = append(slices.DeleteFunc(p.copies[h], func(o Attempt) bool { return o.Node == c.Node }), c)
 	return nil
 }
 
 func (p *txPool) holds(node string, term core.Term, tx block.Hash) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return term == p.term && slices.ContainsFunc(p.copies[tx], func(c Forwarding) bool { return c.Node == node })
+	return term == p.term && slices.ContainsFunc(p.copies[tx], func(c Attempt) bool { return c.Node == node })
 }
 
 // resolve removes what a block, or the attempt to build one, has decided, and returns the rejections. Results of an
@@ -304,18 +304,18 @@ func (e *Engine) rejectNonce(x removedTx) {
 	next, tip, ok := e.nonceAtTip(x)
 	if !ok || next == x.tx.Nonce() {
 		// this node cannot decide, or the missing transaction has just arrived: the origins ask, and send another
-		// forwarding
+		// attempt
 		return
 	}
 	e.reject(x, nonceError(x.tx, next), tip)
 }
 
 // rejectSize rejects a transaction by which the chain may not grow now. An earlier leader may have taken another
-// forwarding of it. So this is decided on a state, as every rejection is (PROTOCOL T3).
+// attempt of it. So this is decided on a state, as every rejection is (PROTOCOL T3).
 func (e *Engine) rejectSize(x removedTx) {
 	next, tip, ok := e.nonceAtTip(x)
 	switch {
-	case !ok: // the origins ask, and send another forwarding
+	case !ok: // the origins ask, and send another attempt
 	case next > x.tx.Nonce(): // this transaction is in the chain, or another one with its nonce
 		e.reject(x, nonceError(x.tx, next), tip)
 	default:

@@ -97,7 +97,7 @@ type Supervisor interface {
 	Executing(tx [32]byte)
 	// Trying is the same for the trials of a migration, which run beside the transactions.
 	Trying(migration [32]byte)
-	// Poison transactions returns the transactions and migrations in which earlier processes ended. A leader rejects
+	// Poison returns the transactions and migrations in which earlier processes ended. A leader rejects
 	// them.
 	Poison() [][32]byte
 }

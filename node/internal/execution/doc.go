@@ -2,8 +2,8 @@
 //
 // # Promise
 //
-// Only the winner of an election signs, and only committed blocks, which are durable on a majority (PROTOCOL R12). The
-// other nodes verify its signatures. Results of an execution that a snapshot install has overtaken never reach the
+// A block is final when it is committed and has its signature from package consensus (raftify/PROTOCOL.md, R12).
+// Results of an execution that a snapshot install has overtaken never reach the
 // replication core, nor does a signature of a replaced block reach the store.
 //
 // # Data flow
@@ -23,9 +23,8 @@
 // # Owners
 //
 //	Engine         the blocks to execute and those in flight, under its lock; one goroutine executes and builds
-//	txPool         the transactions that wait for a block, with their forwardings, under its lock
+//	txPool         the transactions that wait for a block, with their attempts, under its lock
 //	stateCache     the states that can be built on, under its lock
-//	Signatures     the signatures of blocks that are not final yet, under its lock; the signer runs in the owner loop
 //	finalizer      the committed blocks that wait for a signature; one goroutine publishes them in order
 //	FinalChain     the newest final blocks, under its lock; the finalizer adds them
 //	checkpointer   which states are written and pruned; one goroutine writes

@@ -11,8 +11,8 @@ import (
 const longestDueWait = time.Second
 
 // dueDelay returns how long the leader waits before it builds a block for scheduled messages alone (PROTOCOL W1). 0:
-// build it now. Such a block waits for the commit of those in flight, so a long queue of work does not delay the blocks
-// of clients.
+// build it now. Such a block waits for the commit of those in flight, so a long queue of messages does not delay the
+// blocks of clients.
 func (e *Engine) dueDelay(t target, nowMs int64) time.Duration {
 	parent := e.states.get(t.tip.Hash)
 	if parent == nil {
@@ -44,7 +44,7 @@ func sooner(a, b time.Duration) time.Duration {
 	return min(a, b)
 }
 
-// hasScheduled reports whether work waits for its time in a state, which may be nil.
+// hasScheduled reports whether a message waits for its time in a state, which may be nil.
 func hasScheduled(st *chain.State) bool {
 	if st == nil {
 		return false
@@ -54,8 +54,8 @@ func hasScheduled(st *chain.State) bool {
 }
 
 // postponeScheduled has this node postpone the scheduled messages of a block that it cannot reproduce, if they are
-// still next when it leads. Each block would have to begin with it. So work whose result depends on the machine would
-// stop the chain for good (PROTOCOL W3).
+// still next when it leads. Each block would have to begin with it. So a message whose result depends on the machine
+// would stop the chain for good (PROTOCOL W3).
 func (e *Engine) postponeScheduled(b *block.Block) {
 	timekeeper := chain.Timekeeper()
 	for _, raw := range b.Txs {
@@ -64,7 +64,7 @@ func (e *Engine) postponeScheduled(b *block.Block) {
 		case err != nil, !tx.LeaderOnly():
 			return
 		case tx.Sender() == timekeeper:
-			e.poison.add(tx.Hash(), "nodes got different results for a block with this work")
+			e.poison.add(tx.Hash(), "nodes got different results for a block with this message")
 		}
 	}
 }

@@ -157,14 +157,14 @@ func TestWorkOnAStateThatWasPruned(t *testing.T) {
 			blockstore.IsStateUnusable(err) == outdated {
 			t.Errorf("final %d: a block to execute: %v, %v", final, ok, err)
 		}
-		if err := e.Add(waiting, Forwarding{}, 0); err != nil {
+		if err := e.Add(waiting, Attempt{}, 0); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := e.buildOn(t.Context(), target{tip: tip}, 0, false); (err == nil) != outdated || err != nil &&
 			!blockstore.IsStateUnusable(err) || e.pool.txs.Len() != 1 {
 			t.Errorf("final %d: a block to build: %v, %d transactions are left", final, err, e.pool.txs.Len())
 		}
-		e.RejectNonce(waiting, 0, Forwarding{})
+		e.RejectNonce(waiting, 0, Attempt{})
 		if lost := len(r.damaged) > 0; lost == outdated || len(r.failed) > 0 || len(r.rejected) > 0 {
 			t.Errorf("final %d: a nonce to read: damage %v, failures %v, rejections %v", final, r.damaged, r.failed,
 				r.rejected)

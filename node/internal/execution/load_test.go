@@ -17,7 +17,7 @@ import (
 func beginLoad(t *testing.T, p *txPool, txs ...*chain.Tx) {
 	t.Helper()
 	for _, tx := range txs {
-		if err := p.add(tx, Forwarding{"a", 1}, 0); err != nil {
+		if err := p.add(tx, Attempt{"a", 1}, 0); err != nil {
 			t.Fatal(err)
 		}
 	}

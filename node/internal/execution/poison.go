@@ -39,7 +39,7 @@ func (s *poisonTxs) refuse() func(tx block.Hash) string {
 	return s.find
 }
 
-// find returns the reason why something is a suspect, "" if it is none.
+// find returns the reason why a transaction is poison, "" if it is not.
 func (s *poisonTxs) find(tx block.Hash) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

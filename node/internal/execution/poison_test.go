@@ -97,7 +97,7 @@ func TestUndeterministicApplicationIsNamed(t *testing.T) {
 			r.propose = func(b *block.Block, _ func(error)) { proposed = b }
 			e.Lead(2)
 			for _, tx := range []*chain.Tx{bad, good} {
-				if err := e.Add(tx, Forwarding{Node: "node1"}, 0); err != nil {
+				if err := e.Add(tx, Attempt{Node: "node1"}, 0); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -12,17 +12,17 @@ import (
 )
 
 // A rejection names the newest copy of each node that was in the pool, and these leave the pool with it (PROTOCOL T3).
-func TestRejectionNamesTheCopiesThatAreGone(t *testing.T) {
+func TestRejectionNamesTheAttemptsThatAreGone(t *testing.T) {
 	w := newWorld(t)
 	p := newTxPool(settings.Default().Limits, nil)
 	p.lead(3)
 	tx, other := w.tx(0, 0), w.tx(1, 0)
-	for _, c := range []Forwarding{{"a", 1}, {"b", 9}, {"a", 2}} {
+	for _, c := range []Attempt{{"a", 1}, {"b", 9}, {"a", 2}} {
 		if err := p.add(tx, c, 0); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := p.add(other, Forwarding{"b", 9}, 0); err != nil {
+	if err := p.add(other, Attempt{"b", 9}, 0); err != nil {
 		t.Fatal(err)
 	}
 	for _, tt := range []struct {
@@ -47,11 +47,11 @@ func TestRejectionNamesTheCopiesThatAreGone(t *testing.T) {
 			rejected[r.Tx] = r
 		}
 	}
-	if r := rejected[tx.Hash()]; !slices.Equal(r.Copies, []Forwarding{{"b", 9}, {"a", 2}}) || r.DecidedOn != at ||
+	if r := rejected[tx.Hash()]; !slices.Equal(r.Copies, []Attempt{{"b", 9}, {"a", 2}}) || r.DecidedOn != at ||
 		r.Err.Message != "no" {
 		t.Errorf("%+v", r)
 	}
-	if r := rejected[other.Hash()]; !slices.Equal(r.Copies, []Forwarding{{"b", 9}}) {
+	if r := rejected[other.Hash()]; !slices.Equal(r.Copies, []Attempt{{"b", 9}}) {
 		t.Errorf("%+v", r)
 	}
 	if p.holds("a", 3, tx.Hash()) || p.txs.Len() != 0 || len(p.copies) != 0 {
@@ -65,7 +65,7 @@ func TestLeadershipBeginsWithAnEmptyPool(t *testing.T) {
 	p := newTxPool(settings.Default().Limits, nil)
 	p.lead(1)
 	tx := w.tx(0, 0)
-	if err := p.add(tx, Forwarding{"a", 1}, 0); err != nil {
+	if err := p.add(tx, Attempt{"a", 1}, 0); err != nil {
 		t.Fatal(err)
 	}
 	p.lead(2)
@@ -75,13 +75,13 @@ func TestLeadershipBeginsWithAnEmptyPool(t *testing.T) {
 }
 
 // A transaction that has waited too long for an earlier nonce leaves the pool with its copies.
-func TestExpiredTransactionsLeaveWithTheirCopies(t *testing.T) {
+func TestExpiredTransactionsLeaveWithTheirAttempts(t *testing.T) {
 	w := newWorld(t)
 	limits := settings.Default().Limits
 	p := newTxPool(limits, nil)
 	p.lead(1)
 	tx := w.tx(0, 5)
-	if err := p.add(tx, Forwarding{"a", 1}, 0); err != nil {
+	if err := p.add(tx, Attempt{"a", 1}, 0); err != nil {
 		t.Fatal(err)
 	}
 	ahead := []chain.TxResult{{Outcome: chain.OutcomeNonceTooHigh, Err: &chain.TxError{Kind: chain.BadNonce}}}
@@ -93,7 +93,7 @@ func TestExpiredTransactionsLeaveWithTheirCopies(t *testing.T) {
 		t.Errorf("%d transactions expired too early", len(out))
 	}
 	out := p.expire(limits.AheadWait)
-	if len(out) != 1 || out[0].tx != tx || out[0].term != 1 || !slices.Equal(out[0].copies, []Forwarding{{"a", 1}}) ||
+	if len(out) != 1 || out[0].tx != tx || out[0].term != 1 || !slices.Equal(out[0].copies, []Attempt{{"a", 1}}) ||
 		p.holds("a", 1, tx.Hash()) {
 		t.Errorf("%+v", out)
 	}
@@ -117,13 +117,13 @@ func TestRejectionOfANonceNeedsTheTakeover(t *testing.T) {
 		{replication.View{Term: 2, Leading: true, Tip: tip}, 1},
 	} {
 		r.view.Store(&step.v)
-		e.RejectNonce(w.tx(0, 7), 2, Forwarding{"a", 1})
+		e.RejectNonce(w.tx(0, 7), 2, Attempt{"a", 1})
 		if got := len(r.rejected); got != step.want {
 			t.Errorf("%+v: %d rejections, want %d", step.v, got, step.want)
 		}
 	}
 	if x := r.rejected[0]; x.Err.Kind != chain.BadNonce || x.DecidedOn != tip ||
-		!slices.Equal(x.Copies, []Forwarding{{"a", 1}}) {
+		!slices.Equal(x.Copies, []Attempt{{"a", 1}}) {
 		t.Errorf("%+v", x)
 	}
 }
@@ -137,16 +137,16 @@ func TestRejectionOfASizeNeedsTheTip(t *testing.T) {
 	tip := replication.Ref{Hash: blocks[0].Hash()}
 	r.view.Store(&replication.View{Term: 2, Leading: true, Tip: tip})
 	e.resolved.Store(&target{replication.Ref{Height: 1}, 2})
-	if e.RejectSize(w.tx(0, 0), 2, Forwarding{"a", 1}); len(r.rejected) != 0 {
+	if e.RejectSize(w.tx(0, 0), 2, Attempt{"a", 1}); len(r.rejected) != 0 {
 		t.Error("rejected on an older state than that after this leader's newest block")
 	}
 	e.resolved.Store(&target{replication.Ref{Height: 1}, 1})
-	e.RejectSize(w.tx(0, 0), 2, Forwarding{"a", 1})
+	e.RejectSize(w.tx(0, 0), 2, Attempt{"a", 1})
 	if len(r.rejected) != 1 || r.rejected[0].Err.Kind != chain.ChainLimit || r.rejected[0].DecidedOn != tip {
 		t.Fatalf("%d rejections: %+v", len(r.rejected), r.rejected)
 	}
 	r.view.Store(&replication.View{Term: 2, Leading: true, Tip: replication.Ref{Height: 1, Hash: blocks[1].Hash()}})
-	e.RejectSize(w.tx(0, 0), 2, Forwarding{"a", 1})
+	e.RejectSize(w.tx(0, 0), 2, Attempt{"a", 1})
 	if len(r.rejected) != 2 || r.rejected[1].Err.Kind != chain.BadNonce || r.rejected[1].Err.ExpectedNonce != 1 {
 		t.Errorf("a transaction that is in the chain: %+v", r.rejected)
 	}

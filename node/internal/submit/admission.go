@@ -56,7 +56,7 @@ func (t *Tracker) Forward(ctx context.Context, from string, s peerapi.Stamp, raw
 	return t.admit(from, s, txs)
 }
 
-// Held returns 1 for each transaction whose newest forwarding from a member is in the pool, otherwise 0.
+// Held returns 1 for each transaction whose newest attempt from a member is in the pool, otherwise 0.
 func (t *Tracker) Held(from string, term core.Term, hashes []block.Hash) []byte {
 	t.mu.Lock() // between two messages, not while the forwarded transactions of one enter the pool
 	defer t.mu.Unlock()
@@ -86,7 +86,7 @@ func (t *Tracker) admit(from string, s peerapi.Stamp, txs []*chain.Tx) []byte {
 		return slices.Repeat([]byte{code}, len(txs))
 	}
 	term, now := t.leads, t.cfg.Pool.Uptime()
-	c := execution.Forwarding{Node: from, Number: s.Number}
+	c := execution.Attempt{Node: from, Number: s.Number}
 	for i, tx := range txs {
 		codes[i] = peerapi.ForwardOverloaded
 		if tx == nil {

@@ -1,9 +1,10 @@
 // Package submit brings the transactions of this node's clients to the leader, and one final answer to each client: the
-// transaction is final, or it is impossible. That holds across changes of the leader (PROTOCOL, "Transactions", T1 to
-// T3, I18).
+// transaction is final, or it is impossible. That holds across changes of the leader (raftify/PROTOCOL.md, T1 to T4
+// and I18).
 //
 // Each node is the origin of what its own clients submitted. It forwards a transaction to one leader after the
-// other. That does no harm, because a nonce is used once. Many forwarded transactions travel in one message:
+// other; each time is an attempt. That does no harm, because a nonce is used once. Many forwarded transactions travel
+// in one message:
 //
 //	origin                                        leader of term T
 //	Sender.Next(T) -> Stamp ---- message -------> Window.Admit(Stamp): takes all transactions in it, or none
@@ -11,9 +12,9 @@
 //	                    <------- rejection ------ names the number of the message that it answers
 //	finalized block: the answer to everything in it, and to the rejections that were decided on its state
 //
-// A forwarded transaction can be executed only by the leadership that it was made for, and a leader takes no message
-// that the origin had given up when it sent a later one. So once the newest forwarding of a transaction is rejected, no
-// older forwarding can be executed any more.
+// An attempt can be executed only by the leadership that it was made for, and a leader takes no message
+// that the origin had given up when it sent a later one. So once the newest attempt of a transaction is rejected, no
+// older attempt can be executed any more.
 //
 // One [Tracker] plays both parts: the origin for its own clients, and the leader while this node leads. Nothing here is
 // durable, and an accepted transaction costs no further message.

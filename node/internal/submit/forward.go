@@ -226,20 +226,20 @@ func (t *Tracker) onAnswer(f *forward, codes []byte) {
 	}
 }
 
-// retryLater marks p for a new forwarding in the next sweep, and brings that sweep forward. The caller holds the lock.
+// retryLater marks p for a new attempt in the next sweep, and brings that sweep forward. The caller holds the lock.
 func (t *Tracker) retryLater(p *pending) {
 	p.term, t.retrySoon = 0, true
 	t.signal()
 }
 
-// question asks whether the leader still has the newest forwarding of a transaction.
+// question asks whether the leader still has the newest attempt of a transaction.
 type question struct {
 	*pending
 	copy uint64 // the number of its message
 }
 
 // ask finds out which transactions the leader does not have any more although no answer came: its rejection may have
-// been lost, or it had no room. Another forwarding is made only of those. The network may delay a question for any
+// been lost, or it had no room. Another attempt is made only of those. The network may delay a question for any
 // time, which it may not do with a forwarded transaction.
 func (t *Tracker) ask(v *replication.View, silent []question) {
 	for batch := range slices.Chunk(silent, maxForwardTxs) {

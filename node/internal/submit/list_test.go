@@ -85,7 +85,7 @@ func (b *bench) startList(n uint64) (hashes []block.Hash) {
 	return hashes
 }
 
-// A leader keeps only a few transactions that arrive before an earlier nonce. So new forwardings keep the order of a
+// A leader keeps only a few transactions that arrive before an earlier nonce. So new attempts keep the order of a
 // list.
 func TestListIsSentAgainInItsOrder(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -147,7 +147,7 @@ func TestListWithoutRoomHasNoGap(t *testing.T) {
 
 // The sender loads the view and then takes the lock. The owner loop stores the view and then calls LeaderChanged.
 // Either may pause in between.
-func TestCopiesGoToThePresentLeader(t *testing.T) {
+func TestAttemptsGoToThePresentLeader(t *testing.T) {
 	b := newBench(t)
 	b.lead("node2", 1)
 	b.submit(0, 0)

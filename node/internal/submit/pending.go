@@ -20,7 +20,7 @@ import (
 //
 //	queued -> forwarding -> held -> in a final block: answered
 //	   ^          |          | \--> rejection -> its block is final: answered
-//	   +----------+----------+----------+   another leader, a lost forwarding, or a rejection on a lost block
+//	   +----------+----------+----------+   another leader, a lost attempt, or a rejection on a lost block
 //
 // proposed is independent of these steps, and is never reset.
 type pending struct {
@@ -31,17 +31,17 @@ type pending struct {
 	serial   uint64 // position in the order of submission
 	rest     int    // number of the transactions behind this one in its list
 
-	// The newest forwarding went to the leader of this term, in the message with this number. Zero: send a new
-	// forwarding, and ignore rejections of older forwardings.
+	// The newest attempt went to the leader of this term, in the message with this number. Zero: send a new
+	// attempt, and ignore rejections of older attempts.
 	term       core.Term
 	number     uint64
 	queued     bool          // in Tracker.queue
 	forwarding bool          // the message was neither answered nor given up
-	held       bool          // the leader has taken the newest forwarding into its pool
-	confirmed  time.Duration // uptime when the leader last answered for the newest forwarding
+	held       bool          // the leader has taken the newest attempt into its pool
+	confirmed  time.Duration // uptime when the leader last answered for the newest attempt
 	proposed   bool          // some leader may have put a forwarded transaction into a block
 
-	// rejection is a leader's rejection of the newest forwarding. It counts once the block that it was decided on is
+	// rejection is a leader's rejection of the newest attempt. It counts once the block that it was decided on is
 	// final.
 	rejection   *peerapi.Rejection
 	repeatUntil time.Duration // uptime at which the repeats end, see mayRepeat; 0 before the first one
@@ -350,7 +350,7 @@ func (t *Tracker) finish(p *pending, r api.Receipt, err error) {
 		delete(t.nonces, nonce)
 	}
 	if p.forwarding {
-		// The client may submit the same bytes again at once. The message with this forwarding must not count after
+		// The client may submit the same bytes again at once. The message with this attempt must not count after
 		// that.
 		t.sender.Done(p.number)
 	}

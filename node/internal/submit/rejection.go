@@ -11,7 +11,7 @@ import (
 )
 
 // ReceiveRejection records a leader's rejection of a forwarded transaction. The client is answered once the block that
-// it was decided on is final. It counts only for the newest forwarding: then no other forwarding is left, or none can
+// it was decided on is final. It counts only for the newest attempt: then no other attempt is left, or none can
 // ever be executed (PROTOCOL T3).
 func (t *Tracker) ReceiveRejection(r peerapi.Rejection) {
 	t.mu.Lock()
@@ -60,7 +60,7 @@ func (t *Tracker) settle(r *peerapi.Rejection) {
 	case included:
 		t.finish(p, receipt, nil)
 	case overtook && p.mayRepeat(t.cfg.Pool.Uptime()):
-		t.discardRejection(p) // not resubmit: the leader would reject an immediate forwarding again
+		t.discardRejection(p) // not resubmit: the leader would reject an immediate attempt again
 	case hash == r.DecidedOn.Hash && r.Err.Kind == chain.BadNonce && base > p.unusedAt+1:
 		// The transaction itself may have used the nonce, in a block that is not here. Other members are asked, once.
 		delete(t.rejected, r.Hash)
@@ -125,7 +125,7 @@ func (t *Tracker) resubmit(p *pending) {
 	t.enqueue(p)
 }
 
-// discardRejection forgets the newest forwarding and its rejection, so the next sweep queues a new forwarding. The
+// discardRejection forgets the newest attempt and its rejection, so the next sweep queues a new attempt. The
 // caller holds the lock.
 func (t *Tracker) discardRejection(p *pending) {
 	p.rejection = nil

@@ -8,8 +8,8 @@ import (
 	"github.com/baton-ha/baton/node/api"
 )
 
-// Without the rules a client is answered for an old forwarding, while the leader has a newer one in its pool.
-func TestRejectionOfAnOldCopy_Mutation(t *testing.T) {
+// Without the rules a client is answered for an old attempt, while the leader has a newer one in its pool.
+func TestRejectionOfAnOldAttempt_Mutation(t *testing.T) {
 	b := newBench(t)
 	b.Break(FaultAnyCopy)
 	b.want(rejectedOldCopy(b), api.CodeRejected)

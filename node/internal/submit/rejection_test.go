@@ -41,8 +41,8 @@ func (b *bench) answerQuestion() {
 	}
 }
 
-// A rejection answers the client only if it names the newest forwarding (T3, I18).
-func TestRejectionOfAnOldCopy(t *testing.T) {
+// A rejection answers the client only if it names the newest attempt (T3, I18).
+func TestRejectionOfAnOldAttempt(t *testing.T) {
 	b := newBench(t)
 	p := rejectedOldCopy(b)
 	b.wantOpen(p)
@@ -72,7 +72,7 @@ func TestMessageThatWasGivenUp(t *testing.T) {
 }
 
 // A leader takes forwarded transactions for its own leadership only, and from members only (T2).
-func TestCopiesOfOthers(t *testing.T) {
+func TestAttemptsOfOthers(t *testing.T) {
 	b := newBench(t)
 	b.lead("node1", 2)
 	stamp := func(inc core.Inc, term core.Term) peerapi.Stamp { s := NewSender(inc, 1); return s.Next(term) }
@@ -105,7 +105,7 @@ func TestRejectionWaitsForTheTakeover(t *testing.T) {
 	b.Lead(1) // no majority yet
 	x := execution.Rejection{
 		Tx: p.tx.Hash(), Err: chain.TxError{Kind: chain.Rejected, Message: "no"}, DecidedOn: b.rejection(p).DecidedOn,
-		Copies: []execution.Forwarding{{Node: "node1", Number: p.number}, {Node: "node2", Number: 5}},
+		Copies: []execution.Attempt{{Node: "node1", Number: p.number}, {Node: "node2", Number: 5}},
 	}
 	b.Rejected(1, []execution.Rejection{x})
 	b.wantOpen(p)
@@ -115,7 +115,7 @@ func TestRejectionWaitsForTheTakeover(t *testing.T) {
 		t.Errorf("sent to node2: %+v", b.sent)
 	}
 	other := b.submit(1, 0)
-	x.Tx, x.Copies = other.tx.Hash(), []execution.Forwarding{{Node: "node1", Number: other.number}}
+	x.Tx, x.Copies = other.tx.Hash(), []execution.Attempt{{Node: "node1", Number: other.number}}
 	b.Rejected(0, []execution.Rejection{x})
 	b.wantOpen(other) // decided by an earlier leadership
 }
@@ -150,7 +150,7 @@ func TestRejectionOnALostBlock(t *testing.T) {
 }
 
 // A client that is answered while a forwarded transaction is on its way may submit the same bytes again and be
-// rejected. The message with the old forwarding does not count any more then.
+// rejected. The message with the old attempt does not count any more then.
 func TestMessageOfAnAnsweredTransaction(t *testing.T) {
 	b := newBench(t)
 	b.lead("node2", 2)
@@ -249,7 +249,7 @@ func TestReceiptOfAnOldVersion(t *testing.T) {
 }
 
 // A nonce that is too high is the client's answer only if the client has left a gap.
-func TestRejectionOfACopyThatOvertook(t *testing.T) {
+func TestRejectionOfAnAttemptThatOvertook(t *testing.T) {
 	for name, c := range map[string]struct {
 		pending []uint64 // nonces besides 3, which the leader rejects while it expects 0
 		final   uint64   // nonces that are used before the rejection arrives
@@ -296,7 +296,7 @@ func TestRejectionOfACopyThatOvertook(t *testing.T) {
 }
 
 // An earlier nonce that stays pending, and is never used, is a gap after some seconds.
-func TestRepeatsOfACopyThatOvertookEnd(t *testing.T) {
+func TestRepeatsOfAnAttemptThatOvertookEnd(t *testing.T) {
 	b := newBench(t)
 	b.lead("node1", 1)
 	b.submit(0, 0)

@@ -52,10 +52,10 @@ type Config struct {
 type Pool interface {
 	Uptime() time.Duration
 	Lead(term core.Term)
-	Add(tx *chain.Tx, c execution.Forwarding, now time.Duration) error
+	Add(tx *chain.Tx, c execution.Attempt, now time.Duration) error
 	Holds(node string, term core.Term, tx block.Hash) bool
-	RejectNonce(tx *chain.Tx, term core.Term, c execution.Forwarding)
-	RejectSize(tx *chain.Tx, term core.Term, c execution.Forwarding)
+	RejectNonce(tx *chain.Tx, term core.Term, c execution.Attempt)
+	RejectSize(tx *chain.Tx, term core.Term, c execution.Attempt)
 }
 
 // Chain is the final chain, see [execution.FinalChain].

@@ -39,7 +39,7 @@ type bench struct {
 	final  []*block.Block
 	base   block.Height // lowest block that is here
 
-	pool map[block.Hash][]execution.Forwarding // of the leadership poolTerm
+	pool map[block.Hash][]execution.Attempt // of the leadership poolTerm
 	term core.Term
 	full error // returned by Add if not nil
 
@@ -59,7 +59,7 @@ type request struct {
 
 func newBench(t *testing.T) *bench {
 	t.Helper()
-	b := &bench{t: t, pool: map[block.Hash][]execution.Forwarding{}, requests: make(chan request)}
+	b := &bench{t: t, pool: map[block.Hash][]execution.Attempt{}, requests: make(chan request)}
 	g := &chain.Genesis{
 		ChainID: "test", ChainVersion: chain.LedgerVersion, Created: time.Unix(1_700_000_000, 0),
 		Processor: chain.Processor{PublicKey: chain.PublicKey{2}},
@@ -159,7 +159,7 @@ func (b *bench) respond(r request, code byte) {
 	b.wg.Wait()
 }
 
-// rejection is the rejection of the newest forwarding of p, decided on the newest final block.
+// rejection is the rejection of the newest attempt of p, decided on the newest final block.
 func (b *bench) rejection(p *pending) peerapi.Rejection {
 	top := b.final[len(b.final)-1]
 	b.Tracker.mu.Lock()
@@ -264,11 +264,11 @@ type pool struct{ *bench }
 
 func (p pool) Lead(term core.Term) { p.poolLead(term) }
 
-func (p pool) RejectNonce(tx *chain.Tx, term core.Term, c execution.Forwarding) {
+func (p pool) RejectNonce(tx *chain.Tx, term core.Term, c execution.Attempt) {
 	p.reject(chain.BadNonce)(tx, term, c)
 }
 
-func (p pool) RejectSize(tx *chain.Tx, term core.Term, c execution.Forwarding) {
+func (p pool) RejectSize(tx *chain.Tx, term core.Term, c execution.Attempt) {
 	p.reject(chain.ChainLimit)(tx, term, c)
 }
 
@@ -279,7 +279,7 @@ func (b *bench) poolLead(term core.Term) {
 	clear(b.pool)
 }
 
-func (b *bench) Add(tx *chain.Tx, c execution.Forwarding, _ time.Duration) error {
+func (b *bench) Add(tx *chain.Tx, c execution.Attempt, _ time.Duration) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.full != nil {
@@ -293,15 +293,15 @@ func (b *bench) Holds(node string, term core.Term, tx block.Hash) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return term == b.term && slices.ContainsFunc(b.pool[tx],
-		func(c execution.Forwarding) bool { return c.Node == node })
+		func(c execution.Attempt) bool { return c.Node == node })
 }
 
 // reject returns a function of the pool that rejects a transaction for a reason.
-func (b *bench) reject(reason chain.ErrorKind) func(*chain.Tx, core.Term, execution.Forwarding) {
-	return func(tx *chain.Tx, term core.Term, c execution.Forwarding) {
+func (b *bench) reject(reason chain.ErrorKind) func(*chain.Tx, core.Term, execution.Attempt) {
+	return func(tx *chain.Tx, term core.Term, c execution.Attempt) {
 		st := b.State()
 		b.Rejected(term, []execution.Rejection{{
-			Tx: tx.Hash(), Err: chain.TxError{Kind: reason}, Copies: []execution.Forwarding{c},
+			Tx: tx.Hash(), Err: chain.TxError{Kind: reason}, Copies: []execution.Attempt{c},
 			DecidedOn: replication.Ref{Height: st.Height(), Hash: st.BlockHash()},
 		}})
 	}
@@ -435,7 +435,7 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// The answers of a leader that takes no forwarding.
+// The answers of a leader that takes no attempt.
 func TestLeaderWithoutRoom(t *testing.T) {
 	for code, want := range map[byte]api.Code{
 		peerapi.ForwardOverloaded: api.CodeOverloaded, peerapi.ForwardNoSpace: api.CodeNoSpace,
@@ -448,7 +448,7 @@ func TestLeaderWithoutRoom(t *testing.T) {
 	}
 }
 
-// A leader that is silent is asked, and gets another forwarding only of what it does not have (T1).
+// A leader that is silent is asked, and gets another attempt only of what it does not have (T1).
 func TestSilentLeaderIsAsked(t *testing.T) {
 	b := newBench(t)
 	b.lead("node2", 1)
@@ -459,7 +459,7 @@ func TestSilentLeaderIsAsked(t *testing.T) {
 	b.respond(b.next("node2", true), 1)
 	b.sendQueued()
 	if b.Load().Forwards != 0 {
-		t.Error("a second forwarding of what the leader has")
+		t.Error("a second attempt of what the leader has")
 	}
 	b.pass(defaultAskAfter + 1)
 	b.respond(b.next("node2", true), 0)

@@ -134,7 +134,7 @@ func (b *batch) addEvent(e block.Event, height, index int64) error {
 
 // withdrawalRow returns the row of the withdrawal of an event. Its first two values are the primary key.
 func withdrawalRow(e block.Event, height any, state string) ([]any, error) {
-	var w ledger.EventFields
+	var w ledger.BridgeEventFields
 	if err := json.Unmarshal(e.Fields, &w); err != nil {
 		return nil, err
 	}

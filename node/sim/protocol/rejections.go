@@ -107,14 +107,14 @@ type submission struct {
 	rivalClient *rivalClient
 	since       time.Duration
 	sent        time.Duration
-	term        core.Term // term of the latest forwarding sent to a leader
+	term        core.Term // term of the latest attempt sent to a leader
 	number      uint64
-	open        bool // the message with the latest forwarding is neither answered nor abandoned
-	// decidedOn is the block on which the latest forwarding was rejected, or nil.
+	open        bool // the message with the latest attempt is neither answered nor abandoned
+	// decidedOn is the block on which the latest attempt was rejected, or nil.
 	decidedOn *replication.Ref
 }
 
-// pooledTx is a transaction in the leader's pool with the forwardings that were received.
+// pooledTx is a transaction in the leader's pool with the attempts that were received.
 type pooledTx struct {
 	ledgerTx
 	since  time.Duration

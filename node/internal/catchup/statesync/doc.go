@@ -1,7 +1,5 @@
-// Package statesync is the transport of fast sync.
-//
-// It transfers the state of a chain and its final blocks from peers to a node that is new or was away
-// for long.
+// Package statesync is the transport of fast sync. It transfers the state of a chain and its final blocks from peers to
+// a node that is new or was away for long.
 //
 // # Promise
 //
@@ -86,8 +84,7 @@
 //	wrong hash, signature or chain, malformed or too long data   the peer is not used for 10 minutes
 //	connection failed, 500, timeout                              the peer is not used for 250 ms, doubled up to 15 s
 //	404                                                          other peers are used; if none has the data, a newer
-//	                                                             state
-//	                                                             is fetched ([ErrGone])
+//	                                                             state is fetched ([ErrGone])
 //	two signed blocks of one height                              [ErrForked]: nothing is accepted
 //	no progress for ClientConfig.Patience                        [ErrNoPeer]
 //	error of the local store                                     the transfer ends with that error

@@ -121,7 +121,7 @@ func (c *Client) Forward(ctx context.Context, leader string, s Stamp, txs []*blo
 	return c.codes(ctx, leader, kindForward, encodeForward(s, txs), len(txs))
 }
 
-// Held asks the leader of a term which transactions of this node's newest forwardings are in its pool: 1 for each that
+// Held asks the leader of a term which transactions of this node's newest attempts are in its pool: 1 for each that
 // is, otherwise 0.
 func (c *Client) Held(ctx context.Context, leader string, term core.Term, hashes []block.Hash) ([]byte, error) {
 	return c.codes(ctx, leader, kindHeld, encodeHeld(term, hashes), len(hashes))

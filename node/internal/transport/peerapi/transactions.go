@@ -105,7 +105,7 @@ func decodeHeld(b []byte) (term core.Term, hashes []block.Hash, err error) {
 	return term, hashes, d.End()
 }
 
-// Rejection is a leader's rejection of one forwarding of a transaction.
+// Rejection is a leader's rejection of one attempt of a transaction.
 type Rejection struct {
 	Hash block.Hash
 	// Number identifies the message that carried the forwarded transaction, see [Stamp].
