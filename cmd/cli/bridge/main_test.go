@@ -1,6 +1,7 @@
 package bridge
 
 import (
+	"os"
 	"path/filepath"
 	"testing"
 
@@ -8,6 +9,18 @@ import (
 	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
 	"github.com/baton-ha/baton/node/chain"
 )
+
+// TestMain lets the test binary run as baton, for the tests that start nodes.
+func TestMain(m *testing.M) {
+	const asBaton = "TEST_AS_BATON"
+	if os.Getenv(asBaton) != "" {
+		command.Main("baton", []command.Module{Module{}}, chain.Ledger{})
+	}
+	if err := os.Setenv(asBaton, "1"); err != nil {
+		panic(err)
+	}
+	m.Run()
+}
 
 func batonProgram() *command.Program {
 	return command.New("baton", []command.Module{Module{}}, chain.Ledger{})
