@@ -16,22 +16,38 @@ func (r *rig) emptied() *launch.Node {
 	return n
 }
 
+// untilInstalled repeats a scenario with an emptied follower until that has installed a snapshot, and returns it. A
+// node may execute the blocks instead: it fetches them when the leader commits nothing for an election timeout
+// (PROTOCOL R11), which happens on a busy machine.
+func (r *rig) untilInstalled(scenario func(n *launch.Node)) *launch.Node {
+	r.Helper()
+	const tries = 10
+	for range tries {
+		n := r.emptied()
+		before := installs(n)
+		scenario(n)
+		if installs(n) > before {
+			return n
+		}
+	}
+	r.Fatalf("an emptied node executed all blocks, %d times", tries)
+	return nil
+}
+
 // A node whose data directory is deleted under load installs a snapshot. Later it has the whole chain.
 func TestEmptiedNodeInstallsSnapshot(t *testing.T) {
 	long(t)
 	t.Setenv("BATON_STATE_CHECKPOINT_BLOCKS", "20")
 	r := newRig(t, 6)
 	r.awaitHigher(150)
-	n := r.emptied()
-	r.awaitAcks(30)
-	began := time.Now()
-	r.restart(n)
-	r.awaitVoters(3)
-	t.Logf("voted again after %v at height %d", time.Since(began), r.watcher.Height())
-	if installs(n) == 0 {
-		t.Errorf("%s executed all blocks", n.ID)
-	}
-	r.awaitAcks(30)
+	n := r.untilInstalled(func(n *launch.Node) {
+		r.awaitAcks(30)
+		began := time.Now()
+		r.restart(n)
+		r.awaitVoters(3)
+		t.Logf("voted again after %v at height %d", time.Since(began), r.watcher.Height())
+		r.awaitAcks(30)
+	})
 	r.settle()
 	r.awaitMetric(n, "baton_base_height", whole)
 	r.ok(r.stopAll(r.ctx))
@@ -49,30 +65,28 @@ func TestKilledWhileItSyncs(t *testing.T) {
 	t.Setenv("BATON_STATE_CHECKPOINT_BLOCKS", "20")
 	r := newRig(t, 6)
 	r.awaitHigher(150)
-	n := r.emptied()
 	seed := rand.Uint64()
 	rng := rand.New(rand.NewPCG(seed, 1))
 	t.Logf("seed %d", seed)
-	for range 6 {
+	n := r.untilInstalled(func(n *launch.Node) {
+		for range 6 {
+			r.restart(n)
+			alive := time.Duration(rng.IntN(1500)) * time.Millisecond
+			select {
+			case <-time.After(alive): // where it is then is what the test is about
+			case <-r.ctx.Done():
+				r.ok(r.ctx.Err())
+			}
+			n.Kill()
+			if rng.IntN(3) == 0 {
+				r.awaitAcks(30)
+			}
+		}
 		r.restart(n)
-		alive := time.Duration(rng.IntN(1500)) * time.Millisecond
-		select {
-		case <-time.After(alive): // where it is then is what the test is about
-		case <-r.ctx.Done():
-			r.ok(r.ctx.Err())
-		}
-		n.Kill()
-		if rng.IntN(3) == 0 {
-			r.awaitAcks(30)
-		}
-	}
-	r.restart(n)
-	r.awaitVoters(3)
-	r.awaitAcks(30)
+		r.awaitVoters(3)
+		r.awaitAcks(30)
+	})
 	r.settle()
-	if installs(n) == 0 {
-		t.Errorf("%s executed all blocks", n.ID)
-	}
 	r.awaitMetric(n, "baton_base_height", whole)
 	r.ok(r.stopAll(r.ctx))
 	r.ok(r.verifyDirs(r.opts.App))
