@@ -71,21 +71,25 @@ func TestNothingIsLeftAfterSIGKILL(t *testing.T) {
 	if err != nil || !strings.HasPrefix(text, "ready") {
 		t.Fatalf("%q, %v", text, err)
 	}
-	if !runs(t, mark) {
-		t.Fatal("the process of the host does not run")
-	}
+	awaitRuns(t, mark, true) // the kernel shows the arguments of a process a moment after its exec
 	if err := outside.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
 	_ = outside.Wait()
+	awaitRuns(t, mark, false)
+}
+
+// awaitRuns waits until runs returns want.
+func awaitRuns(t *testing.T, mark string, want bool) {
+	t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
 	late := time.After(time.Minute)
-	for runs(t, mark) {
+	for runs(t, mark) != want {
 		select {
 		case <-tick.C:
 		case <-late:
-			t.Fatal("the process of the host outlived the program")
+			t.Fatalf("the process of the host runs: %v, want %v", !want, want)
 		}
 	}
 }
