@@ -16,8 +16,8 @@
 //	              │                              │
 //	              └─ replaced before a Save      └─ retired by a later map: Save lists it, the caller deletes it
 //
-// Only frozen maps can be saved ([Map.Freeze], [WithFreezeEvery]). Memory holds the nodes that are new since the last
-// save ([Map.NewBytes]) and the cache ([WithCacheBytes]). It does not grow with the number of entries.
+// Frozen maps are the cheapest to save ([Map.Freeze], [WithFreezeEvery]). Memory holds the nodes that are new since the
+// last save ([Map.NewBytes]) and the cache ([WithCacheBytes]). It does not grow with the number of entries.
 //
 // # Structure
 //

@@ -8,8 +8,9 @@ import (
 // A checkpoint stores the nodes that are new since the last one. It also lists the stored nodes that the new map no
 // longer has. Only older checkpoints use these, so they can be deleted together with the last of them.
 //
-// Updates collect this list, so nobody has to compare two trees. An epoch is the time between two frozen maps, and only
-// frozen maps are saved. A node that an epoch both makes and replaces is never stored and not listed.
+// Updates collect this list, so nobody has to compare two trees. An epoch is the time between two frozen maps. A node
+// that an epoch both makes and replaces is not listed. That is right as long as only frozen maps are saved. After the
+// save of another map, the next save compares the two trees instead.
 
 // retiredNodes lists the nodes that updates have retired, newest first. A map shares it with its successors. Only the
 // goroutine that saves reads it.
@@ -19,8 +20,8 @@ type retiredNodes struct {
 	links  []*link  // nodes that get an id if a running checkpoint completes
 }
 
-// Freeze returns a copy of this map that may be saved. Update the copy, not the original: updates of the original do
-// not record which nodes of this version they retire.
+// Freeze returns a copy of this map that is meant to be saved. Update the copy, not the original: updates of the
+// original do not record which nodes of this version they retire.
 func (m *Map) Freeze() *Map {
 	if m.frozen {
 		return m
@@ -30,7 +31,7 @@ func (m *Map) Freeze() *Map {
 	return &sealed
 }
 
-// Frozen reports whether the map may be saved, see [WithFreezeEvery] and [Map.Freeze].
+// Frozen reports whether the map is meant to be saved, see [WithFreezeEvery] and [Map.Freeze].
 func (m *Map) Frozen() bool { return m.frozen }
 
 // NewBytes estimates the memory of the nodes that are new since the last frozen map.
@@ -55,14 +56,20 @@ type Saved struct {
 	Retired []NodeID
 }
 
-// Save calls put for each node of a frozen map that is not stored, children first, until put fails. The ids start with
+// Save calls put for each node of the map that is not stored, children first, until put fails. The ids start with
 // next, which is at least 1. put may keep the bytes. When all nodes are durable, call MarkStored on the same map. After
 // an error the map can be saved again from any free id.
 //
-// Only one map of a lineage may be saved at a time, and older maps before newer ones. Maps may be skipped.
+// Only one map of a lineage may be saved at a time, and older maps before newer ones. Maps may be skipped. The save
+// after that of a map which is not frozen takes longer, and may return an error of the store.
 func (m *Map) Save(next NodeID, put func(id NodeID, rec []byte) error) (Saved, error) {
-	invariant(m.frozen && next > 0, "save of a map that is not frozen, or from id %d", next)
-	out := Saved{Next: next}
+	invariant(next > 0, "save from id 0")
+	retired, err := m.retiredSinceSave()
+	if err != nil {
+		return Saved{}, err
+	}
+	slices.Sort(retired)
+	out := Saved{Next: next, Retired: retired}
 	if m.root != nil {
 		s := save{put: put, next: next}
 		if err := s.visit(m.root); err != nil {
@@ -70,16 +77,27 @@ func (m *Map) Save(next NodeID, put func(id NodeID, rec []byte) error) (Saved, e
 		}
 		out.Root, out.Next = m.root.id, s.next
 	}
+	return out, nil
+}
+
+// retiredSinceSave returns the nodes of the last saved map that m does not have.
+func (m *Map) retiredSinceSave() (ids []NodeID, err error) {
+	if last := m.tree.savedUnfrozen; last != nil {
+		err := last.RetiredBy(m, func(id NodeID) error {
+			ids = append(ids, id)
+			return nil
+		})
+		return ids, err
+	}
 	for list := m.retired; list != nil; list = list.before {
-		out.Retired = append(out.Retired, list.ids...)
+		ids = append(ids, list.ids...)
 		for _, l := range list.links {
 			if l.stored.Load() {
-				out.Retired = append(out.Retired, l.id)
+				ids = append(ids, l.id)
 			}
 		}
 	}
-	slices.Sort(out.Retired)
-	return out, nil
+	return ids, nil
 }
 
 type save struct {
@@ -113,6 +131,10 @@ func (m *Map) MarkStored() {
 	}
 	if m.retired != nil {
 		*m.retired = retiredNodes{}
+	}
+	m.tree.savedUnfrozen = nil
+	if !m.frozen {
+		m.tree.savedUnfrozen = m
 	}
 }
 

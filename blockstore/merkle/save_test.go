@@ -35,10 +35,11 @@ type savedMap struct {
 
 // The retired nodes of a checkpoint are exactly those that an earlier checkpoint has and this one does not. Deleting
 // them leaves all later checkpoints complete and no unused node in the store. The random history has abandoned forks,
-// frozen maps that are never saved, updates during a save, empty states and restarts.
+// frozen maps that are never saved, other maps that are saved after they were updated, updates during a save, empty
+// states and restarts.
 func TestRetiredNodesAreExact(t *testing.T) {
 	const keep = 3
-	for seed := range uint64(20) {
+	for seed := range uint64(40) {
 		rng := rand.New(rand.NewPCG(seed, 7))
 		store := newMemStore()
 		opts := []Option{WithCacheBytes([]int64{0, 30000}[seed%2]), WithFreezeEvery(1+rng.IntN(6), 20000)}
@@ -69,22 +70,33 @@ func TestRetiredNodesAreExact(t *testing.T) {
 			if rng.IntN(5) == 0 { // an abandoned fork
 				next, batch = randomStep(t, rng, m, want)
 			}
+			candidate, content, requested := next, batch, seed >= 10 && rng.IntN(6) == 0
+			if requested {
+				candidate, content = m, want
+			}
 			m, want = next, batch
 			if rng.IntN(3) == 0 {
 				finish()
 			}
-			if !m.Frozen() || saving != nil || rng.IntN(4) == 0 {
+			if !requested && !m.Frozen() || saving != nil || rng.IntN(4) == 0 {
 				continue
 			}
-			out, err := m.Save(store.next, func(id NodeID, rec []byte) error { store.nodes[id] = rec; return nil })
+			out, err := candidate.Save(store.next, func(id NodeID, rec []byte) error {
+				store.nodes[id] = rec
+				return nil
+			})
 			if err != nil {
 				t.Fatal(err)
 			}
 			store.next = out.Next
-			saving, pending = m, savedMap{root: m.Root(), id: out.Root, want: maps.Clone(want), stale: out.Retired}
+			saving, pending = candidate, savedMap{
+				root: candidate.Root(), id: out.Root, want: content,
+				stale: out.Retired,
+			}
 			if rng.IntN(8) == 0 { // a restart
 				finish()
-				if m, err = Load(store, m.Root(), out.Root, opts...); err != nil {
+				want = content
+				if m, err = Load(store, candidate.Root(), out.Root, opts...); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -37,6 +37,8 @@ var (
 type tree struct {
 	store NodeStore
 	cache *cache
+	// savedUnfrozen is the last saved map if that is not frozen. Only the goroutine that saves uses it.
+	savedUnfrozen *Map
 
 	freezeUpdates int   // see WithFreezeEvery
 	freezeBytes   int64 //
