@@ -152,7 +152,7 @@ func (c *Core) checkRun(s HighWaterMark) error {
 		c.event(Event{
 			Kind: EventAlarm, Peer: s.ID, Seq: s.Boot,
 			Detail: fmt.Sprintf("%s runs on a stale copy of its data directory: %s. "+
-				"It is ignored. Stop it, empty its data directory and start it again", s.ID, why),
+				"It is ignored. Stop it, move its data directory aside and start it again", s.ID, why),
 		})
 		c.sendEvidence(m)
 		return dropped("run %d of %s does not count: %s", s.Boot, s.ID, why)

@@ -6,7 +6,7 @@ import "errors"
 // the directory has, so it was restored from a backup, or copied. Promises and acknowledgements may be missing in it,
 // so it is never used again. With an empty directory the node joins as a new incarnation (R3).
 var ErrStaleDir = errors.New("the data directory is a stale copy, restored from a backup or copied: " +
-	"empty it and start the node again, and it joins as a new one")
+	"move it aside and start the node again, and it joins as a new one")
 
 // Proves returns what a run lacks according to the evidence that this node has, or "".
 func (c *Core) Proves(s HighWaterMark) string {
@@ -92,6 +92,6 @@ func (c *Core) noteReplaced(old Configuration) {
 	c.event(Event{
 		Kind: EventAlarm, Peer: c.hs.ID, Seq: c.hs.Boot,
 		Detail: "another data directory has replaced this one in the cluster: restored from a backup? If this node " +
-			"does not join again by itself, empty the directory",
+			"does not join again by itself, move the directory aside",
 	})
 }

@@ -174,6 +174,6 @@ func (c *Core) stepObjection(m Message) error {
 	}
 	a.objected = true
 	c.alarm("%s remembers more of this node than its data directory has, so this node does not vote. "+
-		"If the directory was restored or copied: stop the node, empty the directory and start it again", m.From)
+		"If the directory was restored or copied: stop the node, move the directory aside and start it again", m.From)
 	return nil
 }

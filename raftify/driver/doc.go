@@ -17,7 +17,7 @@
 // A Store keeps core.HardState: the node's id and incarnation, boot number, term, vote, configuration, and what other
 // members have shown. FileStore keeps it in one file. Nothing is sent that depends on a write before the write is
 // fsynced. After a failed write the node stops for good and calls Options.Fatal. New returns an error if the file is
-// damaged, because the node may have voted. Empty the directory then: the node joins again as a new member.
+// damaged, because the node may have voted. Move the directory aside then: the node joins again as a new member.
 //
 // # Who may send messages
 //

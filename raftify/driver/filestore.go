@@ -19,7 +19,7 @@ import (
 var ErrLocked = errors.New("directory is in use")
 
 // CorruptionError is returned when the vote file is damaged. A node must not start with it, because it may have
-// voted. Empty the directory: the node joins again as a new member.
+// voted. Move the directory aside: the node joins again as a new member.
 type CorruptionError struct {
 	Path string
 	Err  error

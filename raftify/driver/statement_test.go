@@ -209,7 +209,7 @@ func TestEvidenceOfAnOldDir(t *testing.T) {
 		deliver(m)
 		select {
 		case err := <-fatal:
-			if !errors.Is(err, ErrStaleDir) || !strings.Contains(err.Error(), "empty it") {
+			if !errors.Is(err, ErrStaleDir) || !strings.Contains(err.Error(), "aside") {
 				t.Errorf("%q: %v", name, err)
 			}
 		case <-bounded(t).Done():

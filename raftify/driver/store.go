@@ -67,7 +67,7 @@ func loadState(s Store, id core.NodeID) (core.HardState, error) {
 
 // ErrNewerFormat is returned for durable data of a newer program. Nothing was changed.
 var ErrNewerFormat = errors.New(
-	"written by a newer program: install that one, or empty the directory and the node joins again as a new member")
+	"written by a newer program: install that one, or move the directory aside, and the node joins as a new member")
 
 // checkNewer returns [ErrNewerFormat] if b begins like the text prefix, which ends with a version such as "v1\n", but
 // has another version.
