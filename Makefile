@@ -100,6 +100,7 @@ sim-test: gotest ## the fixed seeds of all simulators, all states of three nodes
 	@$(GOTEST) ./node/sim -seeds 1-40
 	@$(GOTEST) -run '^TestSimulation$$' ./node/sim -operator -seeds 1-40
 	@$(GOTEST) -run '^TestSimulation$$' ./node/sim -thief -seeds 1-20
+	@$(GOTEST) -run '^TestSimulation$$' ./node/sim -dated -seeds 1-20
 
 MODULES = $(filter-out scripts/lint/,$(dir $(wildcard cmd/*/go.mod scripts/*/go.mod node/modules/*/*/go.mod)))
 vet: ## go vet of all other modules

@@ -28,8 +28,9 @@ type Batch struct {
 	Commit *Commit
 	// Signed stores signatures of committed blocks. The highest signed block becomes the signer's record of R12.
 	Signed []Signed
-	// Events stores the events of committed blocks. They are deleted together with the receipts.
-	Events []*block.Events
+	// Results stores the results of blocks of the chain, committed or not. A cut deletes them with their blocks. Events
+	// stay as long as the receipts. A write set stays until there are two checkpoints at or above its block.
+	Results []block.Result
 	// Recovery is the opaque state of package node/admin/recovery.
 	Recovery []byte
 	// Recertify replaces the certificates of all blocks that are committed now by certificates of this term. It is for
@@ -37,7 +38,7 @@ type Batch struct {
 	Recertify uint64
 	// NoSync skips the fdatasync. done is called when the batch is applied, and a crash may lose the batch together
 	// with everything after it. The next synced batch makes it durable. A NoSync batch that has only Commit, Signed and
-	// Events is applied together with the next batch, after 20 ms at the latest; reads do not see it before.
+	// Results is applied together with the next batch, after 20 ms at the latest; reads do not see it before.
 	NoSync bool
 
 	// background holds the changes of checkpoints, pruning and repairs. It applies last.
@@ -77,7 +78,7 @@ type Checkpoint struct {
 }
 
 // canWait reports whether nobody waits for the batch, so that it can be written together with the next one. Such a
-// batch holds only commits, signatures and events.
+// batch holds only commits, signatures and results.
 func (b *Batch) canWait() bool {
 	return b.NoSync && b.Election == nil && b.Cut == nil && len(b.Append) == 0 && b.Install == nil && b.Synced == nil &&
 		b.Nacked == nil && b.Recovery == nil && b.Recertify == 0 && b.background == nil

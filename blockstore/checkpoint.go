@@ -93,7 +93,7 @@ func (s *Store) enqueueBackground(w *backgroundWrite, sync bool) <-chan error {
 	return done
 }
 
-// SaveState writes a checkpoint of the state after a committed block. m must be frozen, descend from the map of the
+// SaveState writes a checkpoint of the state after a committed block. m must descend from the map of the
 // last checkpoint and read its nodes from this store. The caller may continue to use m and to derive maps from it.
 //
 // First it writes the nodes that are new since the last checkpoint, in pieces and without an fsync. Blocks are written

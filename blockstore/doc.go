@@ -37,6 +37,7 @@
 //	p position   -> hash || u64 id range || u64 node || u8 top only: a subtree of an unfinished snapshot
 //	o u64 seq || u32 chunk -> ids of the nodes that checkpoint seq retired, ascending, as differences, uvarints
 //	e height     -> events of the block (package block), if any
+//	w height     -> write set of the block (package chain), only above the checkpoint before the newest
 //	x height     -> time of a pruned block, and the hashes of its transactions
 //	minstalled   -> height of the newest installed snapshot
 //	mtrusted     -> height up to which the operator trusts the chain

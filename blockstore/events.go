@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"math"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -18,9 +17,7 @@ var ErrNoEvents = errors.New("the events of the block are not stored here")
 // Events returns the events of a committed block, nil if it has none. It returns [ErrNoEvents], or [ErrPruned] below
 // [Store.ReceiptBase].
 func (s *Store) Events(h block.Height) (*block.Events, error) {
-	e, err := read(s.db, "read events", heightKey(spaceEvents, h), func(b []byte) (*block.Events, error) {
-		return block.DecodeEvents(h, b)
-	})
+	e, err := readEvents(s.db, h)
 	if !errors.Is(err, ErrNotFound) {
 		return e, atHeight(h, err)
 	}
@@ -36,9 +33,9 @@ func (s *Store) Events(h block.Height) (*block.Events, error) {
 	return nil, nil
 }
 
-// EventsBelow returns the newest stored events below h, nil if there are none.
+// EventsBelow returns the newest events of committed blocks below h, nil if there are none.
 func (s *Store) EventsBelow(h block.Height) (*block.Events, error) {
-	return s.firstEvents(0, h, (*pebble.Iterator).Last)
+	return s.firstEvents(0, min(h, s.Committed().Height+1), (*pebble.Iterator).Last)
 }
 
 // MissingEvents returns the height below which an installed snapshot has skipped events, and the oldest events from
@@ -48,7 +45,7 @@ func (s *Store) MissingEvents() (below block.Height, oldest *block.Events, err e
 	if err != nil || below <= max(s.ReceiptBase(), 1) {
 		return 0, nil, err
 	}
-	oldest, err = s.firstEvents(below, math.MaxUint64, (*pebble.Iterator).First)
+	oldest, err = s.firstEvents(below, s.Committed().Height+1, (*pebble.Iterator).First)
 	return below, oldest, err
 }
 
@@ -100,8 +97,42 @@ func (s *Store) PrependEvents(below block.Height, e *block.Events) error {
 	return s.writeBackground(w, false)
 }
 
-func (g *group) addEvents(e *block.Events) {
-	invariant(e.Height > 0 && e.Height <= g.next.commit.Height, "events of block %d, the commit is at %d", e.Height,
-		g.next.commit.Height)
-	g.setInPlace(heightKey(spaceEvents, e.Height), e.Size(), e.Append)
+// Result returns the stored result of a block of the chain, committed or not. Its WriteSet is nil if the store has
+// none. The caller verifies it with the block's state root.
+func (s *Store) Result(h block.Height) (block.Result, error) { return readResult(s.db, h) }
+
+// Result is [Store.Result].
+func (r *Reader) Result(h block.Height) (block.Result, error) { return readResult(r.db, h) }
+
+func readResult(db database, h block.Height) (r block.Result, err error) {
+	r.Height = h
+	if r.Events, err = readEvents(db, h); err == nil || errors.Is(err, ErrNotFound) {
+		r.WriteSet, err = get(db, "read write set", heightKey(spaceWriteSet, h))
+	}
+	if errors.Is(err, ErrNotFound) {
+		return r, nil
+	}
+	return r, atHeight(h, err)
+}
+
+func readEvents(db database, h block.Height) (*block.Events, error) {
+	return read(db, "read events", heightKey(spaceEvents, h), func(b []byte) (*block.Events, error) {
+		return block.DecodeEvents(h, b)
+	})
+}
+
+func (g *group) addResult(r block.Result) {
+	tip := g.next.position.height
+	invariant(r.Height > 0 && r.Height <= tip, "result of block %d, the tip is at %d", r.Height, tip)
+	if r.WriteSet != nil {
+		g.set(heightKey(spaceWriteSet, r.Height), r.WriteSet)
+	}
+	if e := r.Events; e != nil {
+		g.setInPlace(heightKey(spaceEvents, r.Height), e.Size(), e.Append)
+	}
+}
+
+func (g *group) deleteResult(h block.Height) {
+	g.delete(heightKey(spaceWriteSet, h))
+	g.delete(heightKey(spaceEvents, h))
 }

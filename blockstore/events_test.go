@@ -8,6 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/merkle"
 )
 
 func eventsAt(h block.Height) *block.Events {
@@ -20,7 +21,7 @@ func TestEvents(t *testing.T) {
 	l := newLedger(t, 45)
 	fs := vfs.NewMem()
 	s := mustOpen(t, fs)
-	write(t, s, Batch{Append: l.blocks[:3], Commit: commitTo(l.blocks[2], 1, 1), Events: []*block.Events{eventsAt(2)}})
+	write(t, s, Batch{Append: l.blocks[:3], Commit: commitTo(l.blocks[2], 1, 1), Results: resultsOf(eventsAt(2))})
 	check := func(h block.Height, want *block.Events, err error) {
 		t.Helper()
 		if got, have := s.Events(h); !reflect.DeepEqual(got, want) || !errors.Is(have, err) {
@@ -38,7 +39,7 @@ func TestEvents(t *testing.T) {
 	}
 	write(t, s, Batch{
 		Append: l.blocks[41:43], Commit: commitTo(l.blocks[42], 7, 41),
-		Events: []*block.Events{eventsAt(42)},
+		Results: resultsOf(eventsAt(42)),
 	})
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
@@ -99,7 +100,7 @@ func TestEventsArePrunedWithTheReceipts(t *testing.T) {
 		t.Fatal(err)
 	}
 	kept := max(s.ReceiptBase(), 1)
-	write(t, s, Batch{Events: []*block.Events{eventsAt(kept), eventsAt(kept + 1)}})
+	write(t, s, Batch{Results: resultsOf(eventsAt(kept), eventsAt(kept+1))})
 	for more := true; more; {
 		var err error
 		if more, err = s.PruneBlocks(s.Committed().Height, kept+1); err != nil {
@@ -118,4 +119,41 @@ func TestEventsArePrunedWithTheReceipts(t *testing.T) {
 	if n, err := count(s.db, []byte{spaceEvents}, []byte{spaceEvents + 1}); err != nil || n != 1 {
 		t.Errorf("%d records of events are left, %v", n, err)
 	}
+}
+
+func resultsOf(events ...*block.Events) (results []block.Result) {
+	for _, e := range events {
+		results = append(results, block.Result{Height: e.Height, WriteSet: []byte("changes"), Events: e})
+	}
+	return results
+}
+
+// The result of a block goes with a cut. Its write set also goes with the second checkpoint that covers it. Others get
+// no events of uncommitted blocks.
+func TestResults(t *testing.T) {
+	l := newLedger(t, 4)
+	s := mustOpen(t, vfs.NewMem())
+	write(t, s, Batch{
+		Append: l.blocks, Commit: commitTo(l.blocks[3], 1, 1),
+		Results: resultsOf(eventsAt(1), eventsAt(2), eventsAt(4)),
+	})
+	check := func(h block.Height, writeSet, events bool) {
+		t.Helper()
+		if r, err := s.Result(h); err != nil || (r.WriteSet != nil) != writeSet || (r.Events != nil) != events {
+			t.Errorf("block %d: %+v, %v", h, r, err)
+		}
+	}
+	check(4, true, true)
+	if e, err := s.EventsBelow(5); err != nil || e.Height != 2 {
+		t.Errorf("the newest committed events: %+v, %v", e, err)
+	}
+	write(t, s, Batch{Cut: new(block.Height(3))})
+	check(4, false, false)
+	for h, b := range l.blocks[1:3] {
+		if _, err := s.SaveState(t.Context(), merkle.Empty(s), b.Header.Height, b.Hash()); err != nil {
+			t.Fatal(err)
+		}
+		check(1, h == 0, true)
+	}
+	check(2, true, true)
 }

@@ -119,12 +119,12 @@ func (k formats) check(f dirFormat) error {
 	switch {
 	case f.to > k.newest:
 		return fmt.Errorf(
-			"data directory has format %s, this program knows %s: install the newer program, or empty the "+
-				"directory and the node comes back as a new member", f, known)
+			"data directory has format %s, this program knows %s: install the newer program, or %s", f, known,
+			ReinitHint)
 	case f.from < k.oldest():
 		return fmt.Errorf(
-			"data directory has format %s, this program knows %s: run a program between the two first, or empty the "+
-				"directory and the node comes back as a new member", f, known)
+			"data directory has format %s, this program knows %s: run a program between the two first, or %s", f, known,
+			ReinitHint)
 	}
 	return nil
 }

@@ -10,7 +10,7 @@ import (
 
 // ErrImporting is returned by programs that open a directory with an incomplete import.
 var ErrImporting = errors.New(
-	"the import into this directory is incomplete: run the same import again, or empty the directory")
+	"the import into this directory is incomplete: run the same import again, or import into another directory")
 
 // ImportState says whether the chain of a directory was imported, and how a node may use it.
 type ImportState byte

@@ -58,6 +58,7 @@ func (g *group) install(si *SnapshotInstall) error {
 		{{spaceTx}, {spaceTx + 1}},
 		{{spaceTxs}, {spaceTxs + 1}},
 		{{spaceEvents}, {spaceEvents + 1}},
+		{{spaceWriteSet}, {spaceWriteSet + 1}},
 	} {
 		g.deleteRange(r[0], r[1])
 	}

@@ -119,7 +119,7 @@ func refused(t *testing.T, disk *vfs.MemFS, want string) {
 	_, err := Open(testOptions(disk))
 	var corruption *CorruptionError
 	if !errors.As(err, &corruption) || !strings.Contains(err.Error(), want) ||
-		!strings.Contains(err.Error(), "empty it") {
+		!strings.Contains(err.Error(), ReinitHint) {
 		t.Errorf("Open: %v, want %q", err, want)
 	}
 	rep, err := VerifyDir(disk, testDir, nil, block.Hash{})

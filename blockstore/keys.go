@@ -25,6 +25,7 @@ const (
 	spaceSubtree    = 'p' // position of a subtree of an unfinished snapshot -> where it is stored
 	spaceSignature  = 's' // height -> signature
 	spaceTx         = 't' // transaction hash -> height || u32 index
+	spaceWriteSet   = 'w' // height -> changes of the state by that block
 	spaceTxs        = 'x' // height of a pruned block -> u64 time || hashes of its transactions
 )
 

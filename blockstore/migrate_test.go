@@ -151,8 +151,7 @@ func TestCrashDuringMigration(t *testing.T) {
 func TestNewerFormatIsNotTouched(t *testing.T) {
 	fs, _ := goodDir(t)
 	for text, want := range map[string]string{
-		"6\n": "data directory has format 6, this program knows 4: install the newer program, or empty the " +
-			"directory and the node comes back as a new member",
+		"6\n":   "data directory has format 6, this program knows 4: install the newer program, or " + ReinitHint,
 		"4>5\n": "data directory has format 4>5, this program knows 4: install the newer program",
 		"3\n":   "data directory has format 3, this program knows 4: run a program between the two first",
 		"x\n":   `the file format has "x\n", not a number such as 4`,

@@ -89,11 +89,12 @@ func scan(db pebble.Reader, from, to []byte, each func(key, value []byte)) error
 	return errors.Join(it.Error(), it.Close())
 }
 
-// dropReplaced deletes the index entry of a missing block when another block takes its height.
+// dropReplaced deletes the result of a missing block, and its index entry if another block takes its height.
 func (g *group) dropReplaced(h block.Height, hash block.Hash) {
 	if g.next.missingTail == nil {
 		return
 	}
+	g.deleteResult(h)
 	for _, r := range g.next.missingTail.replacedIndex {
 		if r.height == h && r.hash != hash {
 			g.delete(hashKey(spaceHeight, r.hash))

@@ -186,8 +186,11 @@ func (s *Store) open() error {
 }
 
 // newDirHint is part of each error about a directory that lost acknowledged data.
-const newDirHint = "this directory has lost data that this node acknowledged: empty it, " +
-	"and the node rejoins as a new one and fetches everything from the others"
+const newDirHint = "this directory has lost data that this node acknowledged: " + ReinitHint
+
+// ReinitHint is the advice for a directory with which a node cannot start. That directory may be the last copy of some
+// blocks, so no message advises to empty it.
+const ReinitHint = "run `reinit`, which sets the directory aside only if the other nodes have all blocks"
 
 // openBoth opens Pebble and the journal, and migrates the directory if its format is older.
 func openBoth(popts *pebble.Options, o *Options) (*pebble.DB, *journal, error) {

@@ -64,11 +64,12 @@ func (g *group) delete(key []byte) { checkChange(g.pb.Delete(key, nil)) }
 
 func (g *group) deleteRange(from, to []byte) { checkChange(g.pb.DeleteRange(from, to, nil)) }
 
-// deleteBlock deletes a block and its entries in both indexes.
+// deleteBlock deletes a block, its result and its entries in both indexes.
 func (g *group) deleteBlock(h block.Height, hash block.Hash) {
 	g.delete(heightKey(spaceBlock, h))
 	g.delete(heightKey(spaceHash, h))
 	g.delete(hashKey(spaceHeight, hash))
+	g.deleteResult(h)
 }
 
 // setInPlace is set for a large value, which encode appends directly to the batch. The value must have size bytes.
@@ -167,8 +168,8 @@ func (g *group) addState(b Batch) error {
 			return err
 		}
 	}
-	for _, e := range b.Events {
-		g.addEvents(e)
+	for _, r := range b.Results {
+		g.addResult(r)
 	}
 	g.addRecovery(b)
 	if b.background != nil {
@@ -315,6 +316,9 @@ func (g *group) checkpoint(c Checkpoint) error {
 	g.next.checkpoint, g.next.hasCheckpoint = c, true
 	g.set(seqKey(spaceCheckpoint, c.Seq), c.encode())
 	g.set([]byte(metaCheckpoint), c.encode())
+	if old.Height > 0 { // the later ones stay, because a node with a damaged state goes back to the old checkpoint
+		g.deleteRange([]byte{spaceWriteSet}, heightKey(spaceWriteSet, old.Height+1))
+	}
 	return nil
 }
 

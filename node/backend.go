@@ -150,7 +150,7 @@ func (n *Node) selfStatus() api.NodeReport {
 		API:          n.apiURL(),
 		CodeVersions: s.CodeVersions, ClockMs: n.clocks.OwnMs(), Version: n.cfg.Version, Problems: s.Problems,
 		Empty: s.ConfigVersion == 0, Starting: n.raft.Status().CheckingDir, Stopping: n.stopping.Load(),
-		Backfilling: n.base.Backfill.Missing(),
+		Backfilling: n.base.Backfill.Missing(), Fingerprints: n.base.Fingerprints,
 	}
 	version := n.raft.Status().Cfg.Version
 	r.ConfigTerm, r.ConfigVersion = uint64(version.CTerm), version.Ver

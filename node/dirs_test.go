@@ -37,7 +37,7 @@ func TestRestoredBackupIsRefused(t *testing.T) {
 				_ = n.Close()
 			}
 			if !errors.Is(err, driver.ErrStaleDir) || !strings.Contains(err.Error(), backup) ||
-				!strings.Contains(err.Error(), "empty it") {
+				!strings.Contains(err.Error(), "aside") {
 				t.Fatalf("error %v", err)
 			}
 		}
@@ -100,7 +100,7 @@ func TestCopyOfTheNewestRunIsRefused(t *testing.T) {
 			}
 			for _, part := range []string{
 				c.cfgs[copied].DataDir, c.cfgs[copied].StateDir, "restored from a backup",
-				"empty it",
+				"aside",
 			} {
 				if !errors.Is(err, driver.ErrStaleDir) || !strings.Contains(err.Error(), part) {
 					t.Fatalf("error %v", err)
@@ -195,7 +195,7 @@ func TestRestoredDataAndStateAreFound(t *testing.T) {
 			t.Fatal("the node keeps running with old directories")
 		}
 		for range 3 {
-			for _, part := range []string{c.cfgs[who].DataDir, "restored from a backup", "empty it"} {
+			for _, part := range []string{c.cfgs[who].DataDir, "restored from a backup", "aside"} {
 				if !errors.Is(err, driver.ErrStaleDir) || !strings.Contains(err.Error(), part) {
 					t.Fatalf("error %v", err)
 				}

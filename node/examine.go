@@ -50,6 +50,7 @@ func (n *Node) facts() *health.Facts {
 		OldestWait: n.submit.OldestWait(), Sync: s.Sync, Syncing: s.Syncing, StepDowns: n.uncommitted.Load(),
 		NoBootstrap: n.noBootstrap, NoCode: n.base.MissingCode() != nil, Links: map[string]health.Link{},
 	}
+	f.Backlog, _ = n.finals.State().Backlog() // damage is left to those who need the data
 	f.InitialMembers = n.cfg.InitialMembers()
 	if other := n.agent.Stranger(); other != nil {
 		f.Stranger = health.Name(other.ID, other.PeerAddr)

@@ -9,12 +9,14 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/server"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
@@ -87,6 +89,7 @@ func (c *Config) Settings(gossipKeys [][]byte) api.Settings {
 		Performance: c.Raftify.Performance, ElectionTimeoutMs: c.Raftify.Timings().MinElection.Milliseconds(),
 		KickAfterMs: c.Raftify.DemoteAfter.Milliseconds(), Peers: map[string]string{},
 	}
+	s.AppSection = len(c.AppSection) > 0
 	for _, key := range gossipKeys {
 		sum := sha256.Sum256(append([]byte("baton/gossip-fingerprint/v1\n"), key...))
 		s.GossipKeys = append(s.GossipKeys, hex.EncodeToString(sum[:8]))
@@ -107,7 +110,34 @@ func (n *Node) Pause(ctx context.Context, length time.Duration) (api.Paused, err
 		offset, _ := n.clocks.Offset()
 		p.Until = n.clocks.OwnMs() + (length - offset).Milliseconds()
 	}
-	return p, cluster.Pause(ctx, n.raft, p.Until)
+	return p, cluster.ChangeRegister(ctx, n.raft, func(r *consensus.Register) { r.PausedUntil = p.Until })
+}
+
+// Disable implements server.Operator.
+func (n *Node) Disable(ctx context.Context, req api.DisableRequest) (api.Disabled, error) {
+	// It waits for a leader: the messages may be the reason why leaders do not last.
+	out := api.Disabled{Version: n.finals.State().ChainVersion()}
+	known := n.ex.MessageTypes(out.Version)
+	for _, typ := range slices.Concat(req.Disable, req.Enable) {
+		if !slices.Contains(known, typ) {
+			return out, api.Rejected(fmt.Sprintf("%.64q is no message of the application; version %s has: %s", typ,
+				out.Version, strings.Join(known, ", ")))
+		}
+	}
+	err := cluster.ChangeRegister(ctx, n.raft, func(r *consensus.Register) {
+		out.Types = slices.DeleteFunc(known, func(typ string) bool {
+			wanted := slices.Contains(r.DisabledIn(out.Version), typ) || slices.Contains(req.Disable, typ)
+			return !wanted || slices.Contains(req.Enable, typ)
+		})
+		r.Version = out.Version
+		r.Disabled = out.Types
+	})
+	return out, err
+}
+
+// Disabled implements execution.Cluster.
+func (n *Node) Disabled(version string) []string {
+	return consensus.DecodeRegister(n.raft.Status().Cfg.Register).DisabledIn(version)
 }
 
 // connectTimeout is how long InspectPeers waits for its connections to the peers.

@@ -131,7 +131,7 @@ func (n *Node) collect(ch base.Samples) {
 		base.Desc("fsync_seconds", "How long a group of changes to the block store waited for its fsync."),
 		d.Syncs, d.TotalSync.Seconds(), buckets)
 	if cp, ok := n.store.Checkpoint(); ok {
-		gauge("checkpoint_height", "Height of the newest stored state: a restart executes what came after it.",
+		gauge("checkpoint_height", "Height of the newest stored state: a restart applies the later blocks to it.",
 			float64(cp.Height))
 	}
 	counter("sync_sent_bytes_total", "Bytes of snapshots and blocks sent to nodes that catch up.", n.base.Sync.Sent())

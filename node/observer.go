@@ -1,12 +1,14 @@
 package node
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -99,6 +101,9 @@ func (n *loopObserver) Event(e replication.Event) {
 			Msg("snapshot installed: the own chain begins at a committed block")
 	case replication.EventPruned:
 		n.base.Installer.Pruned(e.Ref.Height, string(e.Peer))
+	case replication.EventNotReproduced:
+		n.base.Installer.NotReproduced(e.Ref,
+			fmt.Errorf("block %d cannot be reproduced; %w", e.Ref.Height, chain.ErrNondeterministic))
 	case replication.EventRepaired:
 		about(n.log.Warn()).Uint64("term", uint64(e.CTerm)).
 			Msg("damaged blocks of the own chain are back, or a later leader's took their place")

@@ -83,7 +83,6 @@ func (n *Node) makeEngine() error {
 	cfg.Keys = n.keys
 	cfg.Cluster = n
 	cfg.MayObserve = !hasVote(n.store)
-	cfg.Supervisor = n.cfg.Supervisor
 	cfg.Backpressure = n.cfg.backpressure
 	cfg.Growth = &n.growth
 	cfg.AppSection = n.cfg.AppSection

@@ -17,7 +17,7 @@ import (
 )
 
 // ErrStateDamaged is returned by Run when stored state cannot be read any more (PROTOCOL R25). The node has transferred
-// its leadership first. The next New goes back to an older state, and executes the blocks after it again.
+// its leadership first. The next New goes back to an older state, and restores the later ones.
 var ErrStateDamaged = execution.ErrStateDamaged
 
 // ErrWrongChain is returned by New when the data directory holds another chain than the genesis file.

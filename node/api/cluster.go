@@ -34,6 +34,8 @@ type Cluster struct {
 	// formed the cluster. Both are in Unix milliseconds, and 0 if there is none.
 	PausedUntil int64 `json:"paused_until,omitempty"`
 	RecoveredAt int64 `json:"recovered_at,omitempty"`
+	// Disabled has the types of the messages that operators have disabled.
+	Disabled []string `json:"disabled,omitempty"`
 }
 
 // ClusterMember is one node of a [Cluster].
@@ -73,6 +75,8 @@ type NodeReport struct {
 	API string `json:"api"`
 	// CodeVersions are those of [Status].
 	CodeVersions []string `json:"code_versions,omitempty"`
+	// Fingerprints has a hash of the messages of each of these versions.
+	Fingerprints map[string]string `json:"fingerprints,omitempty"`
 	// Version is that of the node's program.
 	Version string `json:"version,omitempty"`
 	// Problems are the parts of Health.

@@ -67,6 +67,10 @@ type Error struct {
 	Message string
 	// ExpectedNonce is the account's next nonce. It is set only for [CodeBadNonce].
 	ExpectedNonce *uint64
+	// AppCode is the application's own code of a rejection, if it has one. Retryable marks a rejection after which the
+	// same request may succeed later. Both are set only for [CodeRejected].
+	AppCode   string
+	Retryable bool
 	// RetryAfter is how long the client should wait before it tries again, or 0. It is sent as the Retry-After header,
 	// rounded up to seconds.
 	RetryAfter time.Duration
@@ -77,12 +81,21 @@ func (e *Error) Error() string {
 	if e.ExpectedNonce != nil {
 		return fmt.Sprintf("%s (%s, status %d, expected nonce %d)", e.Message, e.Code, e.Status, *e.ExpectedNonce)
 	}
-	return fmt.Sprintf("%s (%s, status %d)", e.Message, e.Code, e.Status)
+	kind := string(e.Code)
+	if e.AppCode != "" {
+		kind += ": " + e.AppCode
+	}
+	if e.Retryable {
+		kind += ", worth repeating later"
+	}
+	return fmt.Sprintf("%s (%s, status %d)", e.Message, kind, e.Status)
 }
 
 // Body returns the JSON form of e.
 func (e *Error) Body() ErrorBody {
-	return ErrorBody{Error: ErrorDetail{Code: e.Code, Message: e.Message, ExpectedNonce: e.ExpectedNonce}}
+	return ErrorBody{Error: ErrorDetail{
+		Code: e.Code, Message: e.Message, ExpectedNonce: e.ExpectedNonce, AppCode: e.AppCode, Retryable: e.Retryable,
+	}}
 }
 
 // ListBody returns the JSON form of e as an element of a list, which has no status and no headers of its own.
@@ -114,6 +127,10 @@ type ErrorDetail struct {
 	Code          Code    `json:"code"`
 	Message       string  `json:"message"`
 	ExpectedNonce *uint64 `json:"expected_nonce,omitempty"`
+	// AppCode is the application's own code of a rejection, if it has one.
+	AppCode string `json:"app_code,omitempty"`
+	// Retryable marks a rejection after which the same request may succeed later.
+	Retryable bool `json:"retryable,omitempty"`
 	// Status and RetryAfter (in seconds) are set only in a list. They stand for the HTTP status and the header.
 	Status     int `json:"status,omitempty"`
 	RetryAfter int `json:"retry_after,omitempty"`

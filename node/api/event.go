@@ -78,6 +78,8 @@ type TxFailedEvent struct {
 	Hash    block.Hash `json:"hash"`
 	Code    Code       `json:"code"`
 	Message string     `json:"message"`
+	// AppCode is the application's own code of the rejection, if it has one.
+	AppCode string `json:"app_code,omitempty"`
 }
 
 // MemberEvent describes a change of a member.

@@ -12,34 +12,41 @@ type Reason string
 
 // Reasons of problems. node/docs/MONITORING.md explains them.
 const (
-	ReasonFrozen       Reason = "frozen"
-	ReasonRemoved      Reason = "removed"
-	ReasonNoCluster    Reason = "no_cluster"
-	ReasonNoMajority   Reason = "no_majority"
-	ReasonNoLeader     Reason = "no_leader"
-	ReasonCutOff       Reason = "cut_off"
-	ReasonLargePackets Reason = "large_packets"
-	ReasonNoCommit     Reason = "no_commit"
-	ReasonStalled      Reason = "stalled"
-	ReasonStuck        Reason = "stuck"
-	ReasonBehind       Reason = "behind"
-	ReasonPeerLink     Reason = "peer_link"
-	ReasonUDPLost      Reason = "udp_lost"
-	ReasonOtherChain   Reason = "other_chain"
-	ReasonOtherCluster Reason = "other_cluster"
-	ReasonCodeMissing  Reason = "code_missing"
-	ReasonProcessorKey Reason = "processor_key"
-	ReasonDiskFull     Reason = "disk_full"
-	ReasonDiskLow      Reason = "disk_low"
-	ReasonDiskFailing  Reason = "disk_failing"
-	ReasonDamaged      Reason = "damaged"
-	ReasonClock        Reason = "clock"
-	ReasonChainTime    Reason = "chain_time"
-	ReasonApplication  Reason = "application"
-	ReasonIndex        Reason = "index"
-	ReasonIndexBehind  Reason = "index_behind"
-	ReasonWebhook      Reason = "webhook"
-	ReasonCertificate  Reason = "certificate"
+	ReasonFrozen         Reason = "frozen"
+	ReasonRemoved        Reason = "removed"
+	ReasonNoCluster      Reason = "no_cluster"
+	ReasonNoMajority     Reason = "no_majority"
+	ReasonNoLeader       Reason = "no_leader"
+	ReasonCutOff         Reason = "cut_off"
+	ReasonLargePackets   Reason = "large_packets"
+	ReasonNoCommit       Reason = "no_commit"
+	ReasonStalled        Reason = "stalled"
+	ReasonStuck          Reason = "stuck"
+	ReasonBehind         Reason = "behind"
+	ReasonPeerLink       Reason = "peer_link"
+	ReasonUDPLost        Reason = "udp_lost"
+	ReasonOtherChain     Reason = "other_chain"
+	ReasonOtherCluster   Reason = "other_cluster"
+	ReasonCodeMissing    Reason = "code_missing"
+	ReasonProcessorKey   Reason = "processor_key"
+	ReasonDiskFull       Reason = "disk_full"
+	ReasonDiskLow        Reason = "disk_low"
+	ReasonDiskFailing    Reason = "disk_failing"
+	ReasonDamaged        Reason = "damaged"
+	ReasonClock          Reason = "clock"
+	ReasonChainTime      Reason = "chain_time"
+	ReasonApplication    Reason = "application"
+	ReasonNondeterminism Reason = "nondeterminism"
+	ReasonOtherProgram   Reason = "other_program"
+	ReasonHandler        Reason = "handler"
+	ReasonQuery          Reason = "query"
+	ReasonScheduled      Reason = "scheduled"
+	ReasonLoads          Reason = "loads"
+	ReasonReplica        Reason = "replica"
+	ReasonIndex          Reason = "index"
+	ReasonIndexBehind    Reason = "index_behind"
+	ReasonWebhook        Reason = "webhook"
+	ReasonCertificate    Reason = "certificate"
 )
 
 // Problem is something that is wrong on one node, or that the node waits for.
@@ -152,6 +159,8 @@ type Settings struct {
 	Performance       int        `json:"performance"`
 	ElectionTimeoutMs int64      `json:"election_timeout_ms"`
 	KickAfterMs       int64      `json:"kick_after_ms"`
+	// AppSection is true if the config has the section app.
+	AppSection bool `json:"app_section,omitempty"`
 	// GossipKeys are fingerprints. The first key encrypts.
 	GossipKeys []string `json:"gossip_keys"`
 	// Peers are the nodes that may connect, with their public keys in hex.
@@ -171,4 +180,16 @@ type PauseRequest struct {
 type Paused struct {
 	// Until is the end of the pause in Unix milliseconds, 0 without one.
 	Until int64 `json:"until"`
+}
+
+// DisableRequest is the body of POST /disabled on the admin socket. It has types of the application's messages.
+type DisableRequest struct {
+	Disable []string `json:"disable,omitempty"`
+	Enable  []string `json:"enable,omitempty"`
+}
+
+// Disabled is the answer to POST /disabled: the messages that no leader executes while the chain runs a version.
+type Disabled struct {
+	Version string   `json:"version"`
+	Types   []string `json:"types"`
 }

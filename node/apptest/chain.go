@@ -30,6 +30,7 @@ type Chain struct {
 
 	genesis  *chain.Genesis
 	versions []chain.App // the newest first
+	indexer  indexer
 }
 
 // New returns a chain after its genesis block.
@@ -56,6 +57,8 @@ func New(tb testing.TB, app chain.App, o Options) *Chain {
 		tb.Fatal(err)
 	}
 	c.state, c.nowMs = state, state.TimeMs()
+	c.indexer = indexer{dir: tb.TempDir(), genesis: first, first: state}
+	tb.Cleanup(c.indexer.close)
 	c.again(func() error {
 		if b, _, err := ex.Genesis(nil); err != nil || b.Hash() != first.Hash() {
 			return fmt.Errorf(
@@ -101,11 +104,17 @@ func (c *Chain) Send(from string, messages ...any) api.Receipt {
 // Refused executes messages of an account as one transaction, which must be rejected. It returns the reason.
 func (c *Chain) Refused(from string, messages ...any) string {
 	c.t.Helper()
+	return c.Rejection(from, messages...).Message
+}
+
+// Rejection is Refused with the code of [chain.Reject].
+func (c *Chain) Rejection(from string, messages ...any) chain.Rejection {
+	c.t.Helper()
 	_, refused := c.execute(from, messages)
 	if refused == nil {
 		c.t.Fatalf("%s sends %+v, which is accepted", from, messages)
 	}
-	return refused.Message
+	return chain.Rejection{Code: refused.AppCode, Message: refused.Message, Retryable: refused.Retryable}
 }
 
 func (c *Chain) execute(from string, messages []any) (api.Receipt, *chain.TxError) {
@@ -154,11 +163,14 @@ func (c *Chain) execute(from string, messages []any) (api.Receipt, *chain.TxErro
 	}, nil
 }
 
-// accept checks a block and its events, and makes next the state of the chain.
+// accept checks a block and its events, indexes it, and makes next the state of the chain.
 func (c *Chain) accept(b *block.Block, next *chain.State) {
 	c.t.Helper()
 	c.check(b)
 	if err := checkEventTypes(c.app, next.Events()); err != nil {
+		c.t.Fatal(err)
+	}
+	if err := c.indexer.add(c.t.Context(), b, next.Events(), c.versions); err != nil {
 		c.t.Fatal(err)
 	}
 	c.state = next

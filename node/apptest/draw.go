@@ -85,7 +85,9 @@ func (d *drawer) fresh(name string, typ reflect.Type, depth int) any {
 		return pick(d.rng, []string{"a", "b", "c"})
 	case kind == reflect.Bool:
 		return d.rng.IntN(2) == 0
-	case kind >= reflect.Int && kind <= reflect.Uint64:
+	case kind >= reflect.Int && kind <= reflect.Int64:
+		return number * pick(d.rng, []int{1, 1, -1})
+	case kind >= reflect.Uint && kind <= reflect.Uint64:
 		return number
 	case kind == reflect.Slice:
 		list := []any{}

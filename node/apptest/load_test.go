@@ -51,7 +51,7 @@ func (oracle) Name() string                                 { return "oracle" }
 func (oracle) CodeVersion() string                          { return "oracle-1" }
 func (oracle) Genesis(*chain.Context, *chain.Genesis) error { return nil }
 
-func (o oracle) Fetch(_ context.Context, section json.RawMessage, request string) ([]byte, error) {
+func (o oracle) Fetch(ctx context.Context, section json.RawMessage, request string) ([]byte, error) {
 	n := o.fetches.Add(1)
 	switch request {
 	case "error":
@@ -62,6 +62,8 @@ func (o oracle) Fetch(_ context.Context, section json.RawMessage, request string
 		<-o.end
 	case "lie":
 		return []byte("lie"), nil
+	case "date":
+		return fmt.Append(nil, "quote of ", Now(ctx).UTC().Format(time.DateOnly)), nil
 	}
 	d, err := time.ParseDuration(request)
 	<-time.After(d)
@@ -87,6 +89,11 @@ func TestLoadAlone(t *testing.T) {
 	}
 	if reason := c.Refused("ann", quote{"lie"}); !strings.Contains(reason, "it is no quote") {
 		t.Error(reason)
+	}
+	c.Wait(24 * time.Hour)
+	c.Send("ann", quote{"date"})
+	if got, _, err := c.Reader().Get([]byte("quote")); string(got) != "quote of 2026-01-02" {
+		t.Errorf("%q: %v", got, err)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
@@ -57,7 +58,7 @@ func (c *Chain) buildWithAnswers(
 		if err != nil || results[0].Outcome != chain.OutcomeLoading {
 			return b, next, results, err
 		}
-		ctx, cancel := context.WithTimeout(c.t.Context(), chain.FetchTimeout)
+		ctx, cancel := context.WithTimeout(context.WithValue(c.t.Context(), nowKey{}, c.Now()), chain.FetchTimeout)
 		a, err := c.ex.Fetch(ctx, c.state.ChainVersion(), c.section, results[0].Request)
 		cancel()
 		if err != nil {
@@ -65,4 +66,15 @@ func (c *Chain) buildWithAnswers(
 		}
 		spec.Answers[tx.Hash()] = append(spec.Answers[tx.Hash()], a)
 	}
+}
+
+type nowKey struct{}
+
+// Now returns the time of the chain to the Fetch of a test, which passes its ctx. With it that Fetch can date its
+// answers. Outside of a [Chain] it is the present time.
+func Now(ctx context.Context) time.Time {
+	if now, ok := ctx.Value(nowKey{}).(time.Time); ok {
+		return now
+	}
+	return time.Now()
 }

@@ -30,6 +30,7 @@ const (
 	brokenRule       = "the rule is broken"
 	appPanics        = "the application panics"
 	notDeterministic = "the application is not deterministic"
+	indexFails       = "the application's index fails"
 	clusterFails     = "the cluster fails"
 	wrongAnswer      = "a client got a wrong answer"
 	badSimulation    = "the simulation cannot run"
@@ -53,6 +54,7 @@ type simRun struct {
 	cluster *sim.AppRun
 	client  *client.Client
 	ex      *chain.Executor
+	indexer indexer            // of the goroutine that follows the chain
 	worker  string             // the public key of the worker
 	end     context.CancelFunc // ends the steps and the clients
 	clients sync.WaitGroup
@@ -63,6 +65,7 @@ type simRun struct {
 	mu      sync.Mutex
 	failure *failure
 	state   *chain.State
+	blocks  []*block.Block             // that lead to state
 	places  map[block.Hash]api.Receipt // of all transactions in the chain
 	seen    seenValues
 	work    []*step // the transactions of the application's worker, at the time when the run saw them
@@ -118,6 +121,7 @@ func (r *simRun) execute(t *testing.T) {
 	t.Helper()
 	ctx, end := context.WithCancel(t.Context())
 	r.end = end
+	r.indexer.dir = t.TempDir()
 	defer end()
 	g := r.genesis(t, r.versions[0])
 	wait.Sleep(ctx, time.Until(g.Created)) // virtual time begins in 2000
@@ -157,9 +161,10 @@ func (r *simRun) start(g *chain.Genesis) (err error) {
 	if r.ex, err = chain.New(g, r.versions...); err != nil {
 		return err
 	}
-	if _, r.state, err = r.ex.Genesis(nil); err != nil {
+	if r.indexer.genesis, r.state, err = r.ex.Genesis(nil); err != nil {
 		return err
 	}
+	r.indexer.first = r.state
 	r.cluster, err = sim.StartApp(sim.Options{
 		Seed: r.seed, Plan: r.plan,
 		App: &sim.Application{Genesis: g, Processor: Key(processor), Versions: r.versions},
@@ -358,27 +363,29 @@ func (r *simRun) follow(ctx context.Context) {
 		nodes = append(nodes, c)
 	}
 	r.checkRule(r.newestState())
+	defer r.indexer.close()
 	for i := 0; wait.Sleep(ctx, followEvery); i++ {
 		asking, cancel := context.WithTimeout(ctx, followEvery)
 		blocks, _ := nodes[i%len(nodes)].Blocks(asking, r.newestState().Height()+1, 100) // the node may be down
 		cancel()
 		for _, b := range blocks {
 			if ctx.Err() == nil {
-				r.apply(b.Raw())
+				r.apply(context.WithoutCancel(ctx), b.Raw())
 			}
 		}
 	}
 }
 
-func (r *simRun) apply(b *block.Block) {
+func (r *simRun) apply(ctx context.Context, b *block.Block) {
 	parent := r.newestState()
 	next, err := r.ex.Apply(parent, b)
 	if err != nil {
-		r.fail(notDeterministic, "%v", r.explain(parent, b, err))
+		r.fail(notDeterministic, "%v", r.ex.Diagnose(parent, b, block.Result{}))
 		return
 	}
 	r.mu.Lock()
 	r.state = next
+	r.blocks = append(r.blocks, b)
 	for i, tx := range b.Txs {
 		r.places[tx.Hash()] = api.Receipt{BlockHash: b.Hash(), Index: uint32(i)}
 		var payload struct {
@@ -410,18 +417,26 @@ func (r *simRun) apply(b *block.Block) {
 		}
 	}
 	r.checkRule(next)
+	newestFirst := slices.Clone(r.versions)
+	slices.Reverse(newestFirst)
+	if err := r.indexer.add(ctx, b, next.Events(), newestFirst); err != nil {
+		r.fail(indexFails, "%v", err)
+	}
 }
 
-// explain names the key in which two executions of a block differ. It returns err if none do.
-func (r *simRun) explain(parent *chain.State, b *block.Block, err error) error {
-	first, failed := r.ex.Record(parent, b)
-	for i := 0; i < rounds && failed == nil; i++ {
-		var second *chain.Recording
-		if second, failed = r.ex.Record(parent, b); failed == nil && first.Compare(second) != nil {
-			return first.Compare(second)
+// replay executes the blocks of a run once more.
+func (r *simRun) replay() {
+	st := r.indexer.first
+	for i := 0; i < len(r.blocks) && r.failure == nil; i++ {
+		next, err := r.ex.Replay(st, r.blocks[i])
+		if err != nil {
+			r.failure = &failure{
+				notDeterministic,
+				fmt.Sprint("at another date: ", r.ex.Diagnose(st, r.blocks[i], block.Result{})),
+			}
 		}
+		st = next
 	}
-	return err
 }
 
 func (r *simRun) checkRule(st *chain.State) {

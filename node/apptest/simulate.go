@@ -182,6 +182,7 @@ func (s *simulator) plan(seed uint64, only []int) *sim.Plan {
 // run runs a plan in a bubble of its own.
 func (s *simulator) run(seed uint64, plan *sim.Plan) (r *simRun) {
 	r = &simRun{simulator: s, seed: seed, plan: plan}
+	defer atOtherDate(s.t, r.replay)
 	ended := false
 	defer func() {
 		if ended {

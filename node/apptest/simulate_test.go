@@ -2,6 +2,7 @@ package apptest
 
 import (
 	"context"
+	"database/sql"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
@@ -36,9 +38,11 @@ func newTickets(version, flaw string) tickets {
 			case n > 0 && flaw == "panics":
 				panic("taken")
 			case n > 0 && flaw != "sells twice":
-				return errors.New("taken")
+				return chain.RejectForNow("seat_taken", "taken")
 			case flaw == "throws dice":
 				return ctx.Set([]byte("dice"), fmt.Append(nil, rand.Int64()))
+			case flaw == "reads the date":
+				return ctx.Set([]byte("year"), fmt.Append(nil, time.Now().Year()))
 			}
 			return ctx.Set([]byte(m.Seat), strconv.AppendInt(nil, int64(n+1), 10))
 		}),
@@ -63,6 +67,46 @@ func soldOnce(r chain.Reader) error {
 		}
 	}
 	return nil
+}
+
+// bookings has an index that takes each message once.
+type bookings struct{ tickets }
+
+func (bookings) IndexSchema() []string { return []string{`CREATE TABLE bookings (fields TEXT UNIQUE)`} }
+
+func (bookings) Index(ctx context.Context, tx *sql.Tx, b *chain.FinalBlock) error {
+	for _, t := range b.Transactions {
+		if _, err := tx.ExecContext(ctx, `INSERT INTO bookings VALUES ($1)`, string(t.Messages[0].Fields)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func TestRejection(t *testing.T) {
+	c := New(t, newTickets("1", ""), Options{})
+	c.Send("ann", seat{"a"})
+	if got := c.Rejection("bob", seat{"a"}); got.Code != "seat_taken" || !got.Retryable {
+		t.Errorf("%+v", got)
+	}
+}
+
+// A version that has the first Index also gets the earlier blocks. An error of Index fails the test.
+func TestIndexOfAChain(t *testing.T) {
+	var rows int
+	text := failureOf(t, newTickets("1", ""), Options{}, func(c *Chain) {
+		c.Send("ann", seat{"a\x00"})
+		c.Upgrade(bookings{newTickets("2", "sells twice")})
+		c.Send("ann", seat{"b"})
+		const query = `SELECT count(*) FROM bookings WHERE fields LIKE '%ufffd%' OR fields LIKE '%"b"%'`
+		if err := c.Index().QueryRowContext(t.Context(), query).Scan(&rows); err != nil {
+			t.Error(err)
+		}
+		c.Send("ann", seat{"b"})
+	})
+	if rows != 2 || !strings.Contains(text, "UNIQUE") {
+		t.Errorf("%d rows, and the failure %q", rows, text)
+	}
 }
 
 // The answers from outside survive all faults.
@@ -139,6 +183,8 @@ func TestSimulateShortens(t *testing.T) {
 		},
 		"panic": {newTickets("1", "panics"), Simulation{}, 2, []string{appPanics, "taken"}},
 		"dice":  {newTickets("1", "throws dice"), Simulation{}, 1, []string{notDeterministic}},
+		"date":  {newTickets("1", "reads the date"), Simulation{}, 1, []string{notDeterministic, "another date"}},
+		"index": {bookings{newTickets("1", "")}, Simulation{Next: pays}, 2, []string{indexFails, "UNIQUE"}},
 		"migration": {
 			newTickets("1", ""),
 			Simulation{Next: booksA, Upgrades: []chain.App{newTickets("2", "migrates badly")}},

@@ -1,6 +1,8 @@
 package apptest
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"sync"
 	"testing"
@@ -22,14 +24,15 @@ func (c *Chain) Wait(d time.Duration) []block.Event {
 
 // WaitUntil sets the chain's clock to a later time. It does not wait itself. Scheduled messages and the steps of a
 // migration are executed at their times, up to and including t. WaitUntil returns their events. A message that fails
-// does not fail the test: it is logged, and has the event [chain.EventDueFailed] or [chain.EventDuePostponed].
+// does not fail the test: it is logged, and has the event [chain.EventDueFailed] or [chain.EventDuePostponed]. One that
+// schedules itself again and again without a pause does.
 func (c *Chain) WaitUntil(t time.Time) (events []block.Event) {
 	c.t.Helper()
 	if t.Before(c.Now()) {
 		c.t.Fatalf("the clock of the chain is at %v, and cannot go back to %v", c.Now(), t)
 	}
 	defer func() { c.rounds = rounds }()
-	for blocks := 0; ; blocks++ {
+	for blocks, unpaused := 0, 0; ; blocks++ {
 		dueMs, waits := c.state.NextDue()
 		if !waits || dueMs > t.UnixMilli() {
 			c.nowMs = t.UnixMilli()
@@ -38,10 +41,21 @@ func (c *Chain) WaitUntil(t time.Time) (events []block.Event) {
 		if blocks == thoroughBlocks {
 			c.rounds = 1
 		}
+		typ, err := c.state.Backlog()
+		if unpaused++; typ == "" {
+			unpaused = 0
+		}
+		if err != nil || unpaused > runawayBlocks {
+			c.t.Fatalf("the scheduled message %s runs away: it has been due at once for %d blocks (%v)", typ,
+				runawayBlocks, cmp.Or(err, errors.New("does it schedule itself without a pause?")))
+		}
 		c.nowMs = max(c.nowMs, dueMs)
 		events = append(events, c.ownBlock()...)
 	}
 }
+
+// runawayBlocks is how many blocks of scheduled messages may follow each other without a pause.
+const runawayBlocks = 500
 
 // thoroughBlocks is how many blocks of one Wait get all rounds. A year of hourly messages would take minutes with them.
 const thoroughBlocks = 3
@@ -50,8 +64,10 @@ const thoroughBlocks = 3
 func (c *Chain) ownBlock(txs ...*chain.Tx) []block.Event {
 	c.t.Helper()
 	spec := chain.BuildSpec{Proposer: "apptest", Term: 1, NowMs: c.nowMs}
-	spec.DueFailed = func(work string, fault *chain.TxError) {
-		c.t.Logf("%s fails at %v: %s\n%s", work, c.Now(), fault.Message, fault.Stack)
+	spec.OnScheduled = func(s chain.Scheduled) {
+		if s.Fault != nil {
+			c.t.Logf("%s fails at %v: %s\n%s", s.Name, c.Now(), s.Fault.Message, s.Fault.Stack)
+		}
 	}
 	b, next, results, err := c.ex.Build(c.state, spec, txs)
 	if err != nil {
@@ -91,10 +107,13 @@ func (c *Chain) Upgrade(next chain.App) {
 // Migrating reports whether a [chain.Migration] has not ended.
 func (c *Chain) Migrating() bool { return c.state.Migration() != nil }
 
-// atOtherDate calls fn in the year 2000.
+// atOtherDate calls fn on 28 July 2000, at 07:07:11 UTC.
 func atOtherDate(t *testing.T, fn func()) {
 	t.Helper()
-	synctest.Test(t, func(*testing.T) { fn() })
+	synctest.Test(t, func(*testing.T) {
+		<-time.After(time.Until(time.Date(2000, time.July, 28, 7, 7, 11, 0, time.UTC)))
+		fn()
+	})
 }
 
 // zones belongs to the process, as time.Local does. At any time, one of the two has another date than UTC. They are

@@ -161,6 +161,23 @@ func TestFaultsOfScheduledAreNamed(t *testing.T) {
 	}
 }
 
+func TestRunawayTimerIsNamed(t *testing.T) {
+	type again struct{}
+	schedule := func(ctx *chain.Context, _ again) error {
+		_, err := ctx.At(ctx.Time(), again{})
+		return err
+	}
+	app := newBank("1", chain.OnTime("again", schedule),
+		chain.On("begin", func(ctx *chain.Context, _ seat) error { return schedule(ctx, again{}) }))
+	text := failureOf(t, app, Options{}, func(c *Chain) {
+		c.Send("ann", seat{})
+		c.Wait(time.Hour)
+	})
+	if !strings.Contains(text, "again runs away") {
+		t.Errorf("the failure is %q", text)
+	}
+}
+
 // Recurring work needs no client. It is executed once for each time, also for those at which no node ran.
 func TestRecurringWorkOnACluster(t *testing.T) {
 	if testing.Short() {

@@ -1,7 +1,6 @@
 package chain
 
 import (
-	"errors"
 	"math/big"
 
 	"github.com/holiman/uint256"
@@ -9,10 +8,6 @@ import (
 
 // AmountBytes is the longest binary form of an [Amount].
 const AmountBytes = 32
-
-// ErrBadAmount is returned when a text is not a plain decimal integer below 2^256. Signs, spaces, leading zeros,
-// exponents and the empty text are refused.
-var ErrBadAmount = errors.New("not a plain decimal integer below 2^256")
 
 // Amount is an unsigned 256-bit quantity of an asset, in the asset's smallest unit. It is a plain comparable value. The
 // zero value is zero.

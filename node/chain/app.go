@@ -2,6 +2,7 @@ package chain
 
 import (
 	"bytes"
+	"slices"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -17,12 +18,10 @@ import (
 // Methods may be called from several goroutines at once, each with its own [Context].
 //
 // A panic in Decode or Execute rejects the transaction, with the panic's text as the reason. So does an Execute that
-// ends its goroutine, and a transaction that accesses the state too often, see [Genesis.TxAccesses]. Some faults of
-// Execute end the leader's process: a stack overflow, lack of memory, concurrent use of a Go map, a panic on a
-// goroutine that the App started, and an endless loop that does not access the state. With the supervisor of the
-// command line, each node then rejects the transaction after its first such death. The same faults of Decode end every
-// process that receives the transaction. A node that has died in a dry run refuses all dry runs until its supervisor is
-// started again. An endless loop in a dry run holds up the later dry runs of that node, and nothing else.
+// ends its goroutine, and a transaction that accesses the state too often, see [Genesis.TxAccesses]. With the
+// supervisor of the command line, the leader also rejects a transaction that runs for 2 s, or that has ended its
+// process. A Decode that does either stops every node that receives the transaction. node/docs/MISTAKES.md has the
+// details.
 //
 // An App that consists of functions embeds [Handlers], which implement three of the methods. An App may also implement
 // [Querier] and [Migrator].
@@ -39,7 +38,7 @@ type App interface {
 	// Genesis writes the App's initial state. The chain parameters and all balances are set already.
 	Genesis(ctx *Context, g *Genesis) error
 	// Execute applies one message. After an error the whole transaction has no effect, and the sender receives the
-	// error's text. The text must be the same on every node.
+	// error's text. [Reject] adds a code for programs.
 	Execute(ctx *Context, m Message) error
 }
 
@@ -99,6 +98,18 @@ func (c *Context) Sender() PublicKey {
 	return c.tx.sender
 }
 
+// Signers returns the keys that have signed the transaction. They are keys of the Sender, and enough of them. Only the
+// transaction of a client has any.
+func (c *Context) Signers() []PublicKey {
+	switch {
+	case c.tx == nil || c.tx.raw == nil:
+		return nil
+	case c.tx.signers == nil:
+		return []PublicKey{c.tx.sender}
+	}
+	return slices.Clone(c.tx.signers)
+}
+
 // TxHash returns the hash of the transaction, for example as the name of what it creates. In Genesis and Migrate it is
 // zero.
 func (c *Context) TxHash() block.Hash {
@@ -124,7 +135,7 @@ func (c *Context) Time() time.Time { return time.UnixMilli(c.timeMs).UTC() }
 func (c *Context) Get(key []byte) ([]byte, bool, error) {
 	c.overlay.enter()
 	v, ok, err := c.overlay.get(appKey(c.app, key))
-	c.overlay.inContextCall = false
+	c.overlay.leave()
 	return bytes.Clone(v), ok, err
 }
 
@@ -153,14 +164,14 @@ func (c *Context) walk(from, to []byte, back bool, fn func(key, value []byte) bo
 	}
 	o.enter()
 	err := walk(appKey(c.app, from), end, func(key string, value []byte) bool {
-		o.inContextCall = false // fn is the App's
+		o.leave() // fn is the App's
 		o.access()
 		more := fn([]byte(key[prefix:]), append(make([]byte, 0, len(value)), value...))
 		o.endIfCanceled() // before the walk reads on
-		o.inContextCall = true
+		o.setInContextCall(true)
 		return more
 	})
-	o.inContextCall = false
+	o.leave()
 	return err
 }
 
@@ -181,7 +192,7 @@ func (c *Context) Delete(key []byte) error { return c.set(appKey(c.app, key), ni
 func (c *Context) set(key, value []byte) error {
 	c.overlay.enter()
 	err := c.overlay.set(key, value)
-	c.overlay.inContextCall = false
+	c.overlay.leave()
 	return err
 }
 

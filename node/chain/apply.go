@@ -17,7 +17,8 @@ func (e *Executor) Apply(parent *State, b *block.Block) (*State, error) {
 }
 
 // Replay is Apply for a committed block from this node's own store. It does not verify the signatures again: the block
-// hash covers them, and they were verified before the block was stored.
+// hash covers them, and they were verified before the block was stored. A caller that needs only the state uses
+// [Executor.Restore].
 func (e *Executor) Replay(parent *State, b *block.Block) (*State, error) {
 	return e.apply(parent, b, verifyNone)
 }

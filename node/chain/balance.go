@@ -20,7 +20,7 @@ const maxHoldings = (merkle.MaxValueBytes - 1 - 8 - 2 - (1 + 4 + 32*MaxAccountKe
 func (c *Context) Balance(of PublicKey, asset string) (Amount, error) {
 	c.overlay.enter()
 	cell, err := c.overlay.account(of)
-	c.overlay.inContextCall = false
+	c.overlay.leave()
 	if err != nil {
 		return Amount{}, err
 	}
@@ -32,7 +32,7 @@ func (c *Context) Balance(of PublicKey, asset string) (Amount, error) {
 func (c *Context) Supply(asset string) (total Amount, exists bool, err error) {
 	c.overlay.enter()
 	cell, err := c.overlay.supply(asset)
-	c.overlay.inContextCall = false
+	c.overlay.leave()
 	if err != nil {
 		return Amount{}, false, err
 	}
@@ -68,7 +68,7 @@ func (c *Context) pay(event string, from, to PublicKey, asset string, amount Amo
 	if err == nil {
 		err = c.transfer(event, from, to, asset, amount)
 	}
-	c.overlay.inContextCall = false
+	c.overlay.leave()
 	return err
 }
 
@@ -85,7 +85,7 @@ func (c *Context) Mint(to PublicKey, asset string, amount Amount) error {
 	if err == nil {
 		err = c.mint(to, asset, amount)
 	}
-	c.overlay.inContextCall = false
+	c.overlay.leave()
 	return err
 }
 
@@ -101,13 +101,13 @@ func (c *Context) Burn(from PublicKey, asset string, amount Amount) error {
 	if err == nil {
 		err = c.burn(from, asset, amount)
 	}
-	c.overlay.inContextCall = false
+	c.overlay.leave()
 	return err
 }
 
-// ModuleAccount returns an account that nobody can sign for, because its key is no point of the curve. Only the App
-// moves what it holds. Use one for an escrow, fees or a treasury. The same names always give the same account, and
-// others another one.
+// ModuleAccount returns an account that nobody can sign for, because its key is no point of the curve. Anybody can pay
+// into it, and only the App can take from it. Use one for an escrow, fees or a treasury. The same names always give the
+// same account, and others another one.
 func ModuleAccount(app, name string) PublicKey {
 	const domain = "baton/purse/v1\n"
 	text := append([]byte(domain), app...)

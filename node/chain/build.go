@@ -1,8 +1,12 @@
 package chain
 
 import (
+	"cmp"
+	"context"
 	"crypto/ed25519"
 	"fmt"
+	"slices"
+	"sync/atomic"
 
 	"github.com/baton-ha/baton/blockstore/block"
 )
@@ -21,14 +25,46 @@ type BuildSpec struct {
 	// Refuse, if not nil, returns why the proposer keeps a transaction out of its blocks, "" if it does not. The
 	// transaction is rejected without being executed.
 	Refuse func(tx block.Hash) string
-	// Executing, if not nil, is called before the App executes a transaction.
-	Executing func(tx block.Hash)
+	// Disabled has the types of the App's messages that the proposer does not execute. It rejects transactions that
+	// have one, and postpones scheduled messages (PROTOCOL A4).
+	Disabled []string
+	// Watch, if not nil, follows the App's work.
+	Watch *Watch
 	// Answers has the data from outside that was fetched for the candidates, see [OutcomeLoading]. Key is the processor
 	// key, which signs the [LoadAnswers] of the block. Without it, a transaction that calls Load is rejected.
 	Answers map[block.Hash][]Answer
 	Key     ed25519.PrivateKey
-	// DueFailed, if not nil, is called for a scheduled message that fails or is postponed. work names it for people.
-	DueFailed func(work string, fault *TxError)
+	// OnScheduled, if not nil, is called for each scheduled message of the block.
+	OnScheduled func(Scheduled)
+}
+
+// Watch lets another goroutine follow the App's work in [Executor.Build], and give it up.
+type Watch struct {
+	// Context ends Build with an error, when the App next accesses the state or returns.
+	Context context.Context
+	// Executing is called before each transaction, and with nil after the last one.
+	Executing func(w *Work)
+	// InApp is true while a handler runs, except while it accesses the state, which may wait for the disk.
+	InApp atomic.Bool
+	// Enough closes the block after the running transaction of a client, or after the first one.
+	Enough atomic.Bool
+}
+
+// Work is a transaction that [Executor.Build] executes.
+type Work struct {
+	Tx block.Hash
+	// Type has the types of its messages, or that of its scheduled message. It is empty for a step of a migration.
+	Type string
+}
+
+// Scheduled is the outcome of a scheduled message in [Executor.Build].
+type Scheduled struct {
+	// Type is empty for a step of a migration.
+	Type string
+	// Name describes the message for people.
+	Name fmt.Stringer
+	// Fault is why it failed or was postponed, nil if it had its effect.
+	Fault *TxError
 }
 
 // TxOutcome is the outcome of a candidate. Zero is invalid.
@@ -89,6 +125,10 @@ func (e *Executor) Build(
 		return nil, nil, nil, fmt.Errorf("build block %d: %w", header.Height, err)
 	}
 	r.genesis = header.Genesis
+	if w := spec.Watch; w != nil {
+		r.overlay.ctx = w.Context
+		r.overlay.inApp = &w.InApp
+	}
 	a := &blockBuilder{executor: e, execution: r, spec: spec, left: limitsFor(spec, header)}
 	a.format = limitsFor(BuildSpec{}, header)
 	r.overlay.reserve(len(candidates))
@@ -103,7 +143,7 @@ func (e *Executor) Build(
 	if err == nil && len(candidates) == 0 {
 		err = a.addDue()
 	}
-	if err != nil {
+	if err = cmp.Or(err, a.announce(nil, nil)); err != nil {
 		return nil, nil, nil, fmt.Errorf("build block %d: %w", header.Height, err)
 	}
 	if len(a.txs) == 0 {
@@ -169,18 +209,24 @@ func (b *blockBuilder) add(tx *Tx) (TxResult, error) {
 	}
 	if b.spec.Refuse != nil {
 		if reason := b.spec.Refuse(tx.hash); reason != "" {
+			b.closeIfWatched()
 			return TxResult{Outcome: OutcomeRejected, Err: txErrorf(Rejected, "%s", reason)}, nil
 		}
+	}
+	if fault := tx.checkEnabled(b.spec.Disabled); fault != nil {
+		//nolint:nilerr // the fault is the result, not a failure to build
+		return TxResult{Outcome: OutcomeRejected, Err: fault}, nil
 	}
 	if tx.Size() > b.left.bytes || b.left.txs == 0 {
 		return b.noRoom(), nil
 	}
-	if b.spec.Executing != nil {
-		b.spec.Executing(tx.hash)
+	if err := b.announce(tx, tx.Types); err != nil {
+		return TxResult{}, err
 	}
 	loads := &b.execution.loads
 	*loads = txLoads{fetched: b.spec.Answers[tx.hash]}
 	fault, err = b.execution.execute(tx)
+	b.closed = b.spec.Watch != nil && b.spec.Watch.Enough.Load()
 	if err != nil {
 		return TxResult{}, err
 	}
@@ -195,6 +241,41 @@ func (b *blockBuilder) add(tx *Tx) (TxResult, error) {
 		return b.appendWithAnswers(tx)
 	}
 	return b.append(tx.raw), nil
+}
+
+// announce passes the next transaction to the Watch, nil after the last one. It returns an error if the Watch has given
+// up.
+func (b *blockBuilder) announce(tx *Tx, typ func() string) error {
+	w := b.spec.Watch
+	switch {
+	case w == nil:
+		return nil
+	case tx == nil || w.Context.Err() != nil:
+		w.Executing(nil)
+	default:
+		w.Executing(&Work{Tx: tx.hash, Type: typ()})
+	}
+	return w.Context.Err()
+}
+
+// closeIfWatched closes the block after a refusal. The next transaction may end the process or loop as well, and then
+// the next leader would have to find both.
+func (b *blockBuilder) closeIfWatched() { b.closed = b.closed || b.spec.Watch != nil }
+
+// checkEnabled returns a rejection if the transaction has a message of the App with one of some types.
+func (t *Tx) checkEnabled(disabled []string) *TxError {
+	for _, m := range t.messages {
+		if m.own == nil && slices.Contains(disabled, m.Type) {
+			return disabledFault(m.Type)
+		}
+	}
+	return nil
+}
+
+func disabledFault(typ string) *TxError {
+	fault := txErrorf(Rejected, "the operators have disabled the messages %q: try again later", typ)
+	fault.Retryable = true
+	return fault
 }
 
 // append adds a transaction that was executed.

@@ -1,8 +1,13 @@
 package chain
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
 	"reflect"
 	"slices"
+	"strings"
+	"time"
 )
 
 // Description has the Go types of all that the clients of an App send and receive. The OpenAPI document and the
@@ -77,6 +82,58 @@ func (e *Executor) Describe(s *State) Description {
 		return Describe(code.app, e.genesis.Modules...)
 	}
 	return Describe(e.apps[0].app, e.genesis.Modules...)
+}
+
+// Fingerprints returns a short hash of the messages of each code version: their types, the names and kinds of their
+// fields, and the schedules. Two programs whose fingerprints of a version differ do not execute the same blocks.
+func (e *Executor) Fingerprints() map[string]string {
+	all := map[string]string{}
+	for _, c := range e.apps {
+		lines := slices.Clone(c.dueTypes)
+		if h, ok := c.app.(interface{ handlers() Handlers }); ok {
+			for _, x := range h.handlers() {
+				if x.handle != nil {
+					lines = append(lines, fmt.Sprintf("%q %v %s", x.typ, x.dueOnly, shapeOf(x.message)))
+				}
+			}
+		}
+		for _, w := range c.recurring {
+			lines = append(lines, w.recurringKey())
+		}
+		slices.Sort(lines)
+		sum := sha256.Sum256([]byte(strings.Join(lines, "\n")))
+		all[c.app.CodeVersion()] = hex.EncodeToString(sum[:4])
+	}
+	return all
+}
+
+// shapeOf describes the JSON that the type of a message, or of one of its fields, takes. Go's names are no part of it.
+func shapeOf(t reflect.Type) string {
+	switch {
+	case t == reflect.TypeFor[PublicKey](), t == reflect.TypeFor[Amount](), t == reflect.TypeFor[time.Time]():
+		return t.Name()
+	case isText(t):
+		return "text"
+	case t.Kind() == reflect.Slice:
+		return "[]" + shapeOf(t.Elem())
+	case t.Kind() != reflect.Struct:
+		return t.Kind().String()
+	}
+	layout, _ := layoutAt(t, 1) // New has checked it
+	fields := make([]string, len(layout))
+	for i, f := range layout {
+		fields[i] = fmt.Sprintf("%q %v %s", f.Name, f.Optional, shapeOf(f.Type))
+	}
+	slices.Sort(fields)
+	return "{" + strings.Join(fields, ",") + "}"
+}
+
+// MessageTypes returns the types of the App's messages in a code version, with those of [OnTime].
+func (e *Executor) MessageTypes(version string) []string {
+	if c := e.codeFor(version); c != nil {
+		return slices.Clone(c.dueTypes)
+	}
+	return nil
 }
 
 // userMessages describes the messages of the chain itself that any account may send.

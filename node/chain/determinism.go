@@ -2,6 +2,7 @@ package chain
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -20,7 +21,7 @@ type Recording struct {
 
 type recordedTx struct {
 	hash    block.Hash
-	due     bool
+	types   string // see Tx.Types
 	fault   string // why the transaction was refused, "" if it was not
 	changes map[string][]byte
 }
@@ -38,7 +39,7 @@ func (e *Executor) Record(parent *State, b *block.Block) (*Recording, error) {
 		tx, fault := e.decode(raw)
 		recorded := recordedTx{hash: raw.Hash(), changes: map[string][]byte{}}
 		if fault == nil {
-			recorded.due = tx.runsDue()
+			recorded.types = tx.Types()
 			if fault, err = r.attempt(func() (*TxError, error) { return r.checkAndExecute(tx) }); err != nil {
 				return nil, fmt.Errorf("record block %d: %w", b.Header.Height, err)
 			}
@@ -65,8 +66,14 @@ func (o *overlay) changes(to map[string][]byte) {
 		}
 	}
 	for i, e := range o.events[o.eventsBefore:] {
-		to[fmt.Sprintf("%s%d", keyEvents, i)] = fmt.Appendf(nil, "%s %s", e.Type, e.Fields)
+		key, value := recordedEvent(i, e)
+		to[key] = value
 	}
+}
+
+// recordedEvent returns the entry of a recording for an event, which has this position in its transaction.
+func recordedEvent(i int, e block.Event) (key string, value []byte) {
+	return fmt.Sprintf("%s%d", keyEvents, i), fmt.Appendf(nil, "%s %s", e.Type, e.Fields)
 }
 
 // NondeterminismError describes the first difference between two executions of a block.
@@ -75,6 +82,8 @@ type NondeterminismError struct {
 	// Tx is the transaction, and Index its position in the block.
 	Tx    block.Hash
 	Index int
+	// Type has the types of its messages.
+	Type string
 	// Key names the entry of the state, or the event. It is empty if only one execution refused the transaction.
 	Key string
 	// First and Second are the two values.
@@ -97,7 +106,7 @@ func (e *NondeterminismError) Error() string {
 func (r *Recording) Compare(other *Recording) *NondeterminismError {
 	for i := range min(len(r.txs), len(other.txs)) {
 		a, b := &r.txs[i], &other.txs[i]
-		d := &NondeterminismError{Height: r.height, Tx: a.hash, Index: i}
+		d := &NondeterminismError{Height: r.height, Tx: a.hash, Index: i, Type: a.types}
 		if a.fault != b.fault {
 			d.First, d.Second = outcomeText(a.fault), outcomeText(b.fault)
 			return d
@@ -107,7 +116,7 @@ func (r *Recording) Compare(other *Recording) *NondeterminismError {
 		for _, key := range slices.Sorted(maps.Keys(either)) {
 			x, inA := a.changes[key]
 			y, inB := b.changes[key]
-			if inA != inB || (x == nil) != (y == nil) || !bytes.Equal(x, y) {
+			if inA != inB || !sameValue(x, y) {
 				d.Key = describeKey(key)
 				d.First = describeValue(x, inA)
 				d.Second = describeValue(y, inB)
@@ -118,15 +127,118 @@ func (r *Recording) Compare(other *Recording) *NondeterminismError {
 	return nil
 }
 
-// DifferingScheduled returns all transactions of scheduled messages that have other changes in another recording of the
-// same block.
-func (r *Recording) DifferingScheduled(other *Recording) (txs []block.Hash) {
+// Differing returns the scheduled messages, and the transactions with messages of a type, that have other results in
+// another recording of the same block. Transactions of other types may differ only as a consequence.
+func (r *Recording) Differing(other *Recording, typ string) (txs []block.Hash) {
 	for i := range min(len(r.txs), len(other.txs)) {
-		if a := &r.txs[i]; a.due && !maps.EqualFunc(a.changes, other.txs[i].changes, bytes.Equal) {
+		a, b := &r.txs[i], &other.txs[i]
+		if (a.types == RunDue || a.types == typ) &&
+			(a.fault != b.fault || !maps.EqualFunc(a.changes, b.changes, sameValue)) {
 			txs = append(txs, a.hash)
 		}
 	}
 	return txs
+}
+
+// sameValue reports whether two values of an entry are equal. Nil stands for none.
+func sameValue(x, y []byte) bool { return (x == nil) == (y == nil) && bytes.Equal(x, y) }
+
+// diagnoseRounds is how often Diagnose executes a block again. A Go map of two entries has its rarer order in every
+// eighth round.
+const diagnoseRounds = 32
+
+// Diagnose explains why [Executor.Apply] has refused a block that the chain has accepted. The error matches
+// [ErrNondeterministic] and names the height. It names the transaction and the key if stored, the result that the block
+// once had, shows them, or if further executions differ. stored may be incomplete or zero.
+func (e *Executor) Diagnose(parent *State, b *block.Block, stored block.Result) error {
+	return fmt.Errorf("block %d cannot be reproduced: %s; %w", b.Header.Height, e.difference(parent, b, stored),
+		ErrNondeterministic)
+}
+
+func (e *Executor) difference(parent *State, b *block.Block, stored block.Result) string {
+	const unknown = "it gives another state"
+	now, err := e.Record(parent, b)
+	if err != nil || len(now.txs) == 0 {
+		return unknown
+	}
+	if last := len(now.txs) - 1; now.txs[last].fault != "" {
+		return fmt.Sprintf("%s is now %s", now.name(last), outcomeText(now.txs[last].fault))
+	}
+	if text := cmp.Or(now.otherWrite(parent, stored.WriteSet), now.otherEvent(stored.Events)); text != "" {
+		return text
+	}
+	for range diagnoseRounds {
+		again, err := e.Record(parent, b)
+		if err != nil {
+			break
+		}
+		if d := now.Compare(again); d != nil {
+			return fmt.Sprintf("in two executions of %s, %s is %s and %s", now.name(d.Index),
+				cmp.Or(d.Key, "its result"), d.First, d.Second)
+		}
+	}
+	if len(now.txs) == 1 {
+		return now.name(0) + " gives another state"
+	}
+	return unknown
+}
+
+func (r *Recording) name(i int) string {
+	return fmt.Sprintf("transaction %s (index %d)", r.txs[i].hash, i)
+}
+
+// otherWrite describes the first entry that a write set leaves with another value, "" if there is none.
+func (r *Recording) otherWrite(parent *State, writeSet []byte) string {
+	changes, _, err := decodeWriteSet(writeSet)
+	if err != nil {
+		return ""
+	}
+	then, writer := map[string][]byte{}, map[string]int{}
+	for _, c := range changes {
+		then[string(c.Key)] = c.Value
+	}
+	for i := range r.txs {
+		for key := range r.txs[i].changes {
+			writer[key] = i
+		}
+	}
+	for _, key := range slices.Concat(slices.Sorted(maps.Keys(writer)), slices.Sorted(maps.Keys(then))) {
+		before, _, err := parent.tree.Get([]byte(key))
+		if err != nil || strings.HasPrefix(key, keyEvents) {
+			continue
+		}
+		old, wrote := then[key]
+		if !wrote {
+			old = before
+		}
+		switch i, writes := writer[key]; {
+		case writes && !bytes.Equal(r.txs[i].changes[key], old):
+			return fmt.Sprintf("after %s, %s is %s, and on the chain %s", r.name(i), describeKey(key),
+				describeValue(r.txs[i].changes[key], true), describeValue(old, wrote))
+		case !writes && !bytes.Equal(before, old):
+			return fmt.Sprintf("%s is unchanged, and on the chain %s", describeKey(key), describeValue(old, true))
+		}
+	}
+	return ""
+}
+
+// otherEvent describes the first of some events that the recording does not have, "" if there is none.
+func (r *Recording) otherEvent(events *block.Events) string {
+	counts := map[uint32]int{}
+	for i := 0; events != nil && i < len(events.List) && int(events.List[i].Tx) < len(r.txs); i++ {
+		e := events.List[i]
+		key, then := recordedEvent(counts[e.Tx], e)
+		if now, emitted := r.txs[e.Tx].changes[key]; !bytes.Equal(now, then) {
+			text := "missing"
+			if emitted {
+				text = describeValue(now, true)
+			}
+			return fmt.Sprintf("in %s, %s is %s, and on the chain %s", r.name(int(e.Tx)), describeKey(key), text,
+				describeValue(then, true))
+		}
+		counts[e.Tx]++
+	}
+	return ""
 }
 
 func outcomeText(fault string) string {

@@ -29,6 +29,7 @@
 //	typed state, indexes, pages                [Map], [Index], [Value], [Counter]
 //	state as bytes, in byte order              [Context] Get, Set, Delete, Range, RangeBack
 //	assets; an escrow or a treasury            [Context] Balance, Supply, Transfer, Mint, Burn; [ModuleAccount]
+//	an error with a code for programs          [Reject], [RejectForNow]
 //	payments between users                     [Transfers]
 //	scheduled messages                         [Context.At] and [Every], with [OnTime]
 //	another form of the state in a new version [Migrator]; for many entries [ConvertedMap], [MovedMap], [Migration]
@@ -41,7 +42,7 @@
 //	work beside the chain, on the leader       node.Worker
 //	tests, alone and on a cluster              package node/apptest
 //
-// An App must be deterministic, see [App]. If it is not, the nodes log the transaction and the key that differ.
+// An App must be deterministic, see [App]. node/docs/MISTAKES.md describes what happens if it is not.
 // cmd/example has a whole application and its guide. FORMAT.md has the payloads, the messages of the chain itself and
 // the bytes of the state. PROTOCOL.md has the rules of upgrades, data from outside and timers.
 package chain

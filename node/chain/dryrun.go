@@ -32,13 +32,19 @@ type BalanceChange struct {
 // [ErrNoCode], those of ctx and those of the node store. When ctx ends, DryRun ends with the next access to the state.
 //
 // Scheduled messages are not executed first, and a transaction that calls [Context.Load] is rejected.
-func (e *Executor) DryRun(ctx context.Context, s *State, raw *block.Tx, nowMs int64) (*DryRun, error) {
+// So is one with a message of a disabled type.
+func (e *Executor) DryRun(
+	ctx context.Context, s *State, raw *block.Tx, nowMs int64, disabled ...string,
+) (*DryRun, error) {
 	tx, err := e.parseForDryRun(s, raw)
 	if err != nil {
 		return nil, err
 	}
 	if tx.LeaderOnly() {
 		return nil, txErrorf(Rejected, "only the leader sends %s", tx.messages[0].Type)
+	}
+	if fault := tx.checkEnabled(disabled); fault != nil {
+		return nil, fault
 	}
 	ex, err := e.start(s, max(nowMs, s.timeMs))
 	if err != nil {

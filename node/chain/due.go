@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -282,7 +283,7 @@ func (ex *execution) duePayload(nonce uint64, m dueMessage) []byte {
 
 // addDue adds a transaction for each message that has to come next.
 func (b *blockBuilder) addDue() error {
-	for {
+	for !b.closed {
 		w, err := b.execution.nextDue()
 		if w == nil {
 			return err
@@ -291,25 +292,27 @@ func (b *blockBuilder) addDue() error {
 			return err
 		}
 	}
+	return nil
 }
 
 // addScheduled adds the transaction that executes a message, or else the one with its failure, or else the one that
 // postpones it.
 func (b *blockBuilder) addScheduled(w *scheduledMessage) error {
-	fault, refused, err := b.tryDue(dueMessage{Timer: w.timer})
+	typ := w.messageType()
+	fault, refused, err := b.tryDue(typ, dueMessage{Timer: w.timer})
+	if b.spec.OnScheduled != nil && err == nil {
+		b.spec.OnScheduled(Scheduled{Type: typ, Name: w, Fault: fault})
+	}
 	if fault == nil || err != nil {
 		return err
 	}
-	if b.spec.DueFailed != nil {
-		b.spec.DueFailed(w.String(), fault)
-	}
 	if !refused {
-		fault, _, err = b.tryDue(dueMessage{Timer: w.timer, Failed: shortReason(fault.Message)})
+		fault, _, err = b.tryDue(typ, dueMessage{Timer: w.timer, Failed: shortReason(fault.Message)})
 		if fault == nil || err != nil {
 			return err
 		}
 	}
-	fault, _, err = b.tryDue(dueMessage{Timer: w.timer, Postponed: shortReason(fault.Message)})
+	fault, _, err = b.tryDue(typ, dueMessage{Timer: w.timer, Postponed: shortReason(fault.Message)})
 	invariant(fault == nil || err != nil, "%s cannot be postponed: %v", w, fault)
 	return err
 }
@@ -318,8 +321,9 @@ func shortReason(text string) string {
 	return cmp.Or(strings.ToValidUTF8(text[:min(len(text), maxReasonBytes)], ""), "an error without a text")
 }
 
-// tryDue adds a transaction with a message, unless there is a fault. refused means that it was not executed.
-func (b *blockBuilder) tryDue(m dueMessage) (fault *TxError, refused bool, err error) {
+// tryDue adds a transaction for a scheduled message of a type, unless there is a fault. refused means that it was not
+// executed.
+func (b *blockBuilder) tryDue(typ string, m dueMessage) (fault *TxError, refused bool, err error) {
 	ex := b.execution
 	cell, err := ex.overlay.account(ex.timekeeper)
 	if err != nil {
@@ -329,16 +333,20 @@ func (b *blockBuilder) tryDue(m dueMessage) (fault *TxError, refused bool, err e
 	invariant(fault == nil, "decode %s: %v", RunDue, fault)
 	if b.spec.Refuse != nil && m.Postponed == "" {
 		if reason := b.spec.Refuse(tx.hash); reason != "" {
+			b.closeIfWatched()
 			return txErrorf(Rejected, "%s", reason), true, nil
 		}
 	}
-	if b.spec.Executing != nil {
-		b.spec.Executing(tx.hash)
+	if m.Postponed == "" && slices.Contains(b.spec.Disabled, typ) {
+		return disabledFault(typ), true, nil
+	}
+	if err := b.announce(tx, func() string { return typ }); err != nil {
+		return nil, false, err
 	}
 	before := ex.overlay.accesses
 	fault, err = ex.attempt(func() (*TxError, error) { return ex.execute(tx) })
 	ex.overlay.accesses = before
-	if fault != nil || err != nil {
+	if err = cmp.Or(err, b.announce(nil, nil)); fault != nil || err != nil {
 		return fault, false, err
 	}
 	b.txs = append(b.txs, tx.raw)

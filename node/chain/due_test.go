@@ -310,7 +310,11 @@ func TestFailureOfScheduledIsAnEvent(t *testing.T) {
 	} {
 		l := newTimeline(t, newDiary("a"))
 		var logged []string
-		l.spec.DueFailed = func(work string, _ *TxError) { logged = append(logged, work) }
+		l.spec.OnScheduled = func(s Scheduled) {
+			if s.Fault != nil {
+				logged = append(logged, s.Name.String())
+			}
+		}
 		l.send(plan{In: 1, Text: "a"}, plan{In: 1, Text: text}, plan{In: 1, Text: "b"})
 		l.after(time.Second, l.tx(stop{0}))
 		events := l.events()

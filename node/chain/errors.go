@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 var (
@@ -15,6 +16,9 @@ var (
 	// ErrRootMismatch is returned by [Executor.Apply] when execution gives another state root than the header has. The
 	// error is a [*RootMismatchError].
 	ErrRootMismatch = errors.New("state root mismatch")
+	// ErrNondeterministic is returned by [Executor.Diagnose].
+	ErrNondeterministic = errors.New("this is nondeterminism of the application, not damage: a result depends on " +
+		"the time, the machine or chance, or another program has made the block")
 	// ErrNoCode is returned when no [App] of the executor has the chain's code version.
 	ErrNoCode = errors.New("no code for the chain version")
 	// ErrBadApp is returned by [New] for an App with an invalid name, an invalid or repeated code version, or with no,
@@ -45,7 +49,27 @@ var (
 	ErrBadName = errors.New("not 1 to 64 characters of A-Z a-z 0-9 . _ : / -")
 	// ErrBadEvent is returned to an App for an event whose fields are no JSON object, or too large.
 	ErrBadEvent = errors.New("bad event")
+	// ErrQueryArgs is returned by [Queries.Query] for a parameter that is unknown, missing, repeated or invalid.
+	ErrQueryArgs = errors.New("parameter")
+	// ErrBadSchedule is returned by [Context.At] for a message that the App cannot decode or that is too large, and for
+	// a time after the year 9999.
+	ErrBadSchedule = errors.New("bad scheduled message")
+	// ErrLoad is returned by [Context.Load] when there is no valid answer. The transaction has no effect then, whatever
+	// the App returns.
+	ErrLoad = errors.New("cannot load")
+	// ErrBadField is returned by [Fields.Err] for a missing, an unknown or an invalid field.
+	ErrBadField = errors.New("bad field")
+	// ErrBadAmount is returned when a text is not a plain decimal integer below 2^256. Signs, spaces, leading zeros,
+	// exponents and the empty text are refused.
+	ErrBadAmount = errors.New("not a plain decimal integer below 2^256")
+	// ErrBadPublicKey is returned when a text is not 64 hex digits.
+	ErrBadPublicKey = errors.New("not a public key of 64 hex digits")
 )
+
+// IsRefusal reports whether an error of [Executor.Apply] is about the block, and not about the node.
+func IsRefusal(err error) bool {
+	return errors.Is(err, ErrRootMismatch) || errors.Is(err, ErrInvalidBlock)
+}
 
 // RootMismatchError is the error behind [ErrRootMismatch].
 type RootMismatchError struct {
@@ -112,6 +136,9 @@ type TxError struct {
 	Message string
 	// ExpectedNonce is the account's next nonce. Only [BadNonce] sets it.
 	ExpectedNonce uint64
+	// AppCode and Retryable are those of the App's [Rejection]. Only [Rejected] sets them.
+	AppCode   string
+	Retryable bool
 	// Stack shows where the App panicked or reached the limit of accesses, for its developer. It differs between nodes,
 	// and is nil for other errors.
 	Stack []byte
@@ -119,6 +146,48 @@ type TxError struct {
 
 // Error returns the code and the message.
 func (e *TxError) Error() string { return e.Kind.String() + ": " + e.Message }
+
+// Rejection is an error of an App that programs can act on. Clients receive its fields beside the code "rejected". A
+// handler or a query returns it, wrapped or not.
+type Rejection struct {
+	// Code is the field app_code, and may be empty.
+	Code string
+	// Message is for people.
+	Message string
+	// Retryable means that the same request may succeed later.
+	Retryable bool
+}
+
+// Error returns the message.
+func (r *Rejection) Error() string { return r.Message }
+
+// Reject returns a [*Rejection] with a code, such as "odds_fell", and a message as by fmt.Sprintf. The code has 1 to 64
+// characters of A-Z a-z 0-9 . _ : / -. Reject panics for another one, which rejects the transaction without a code.
+func Reject(code, format string, args ...any) error { return newRejection(code, false, format, args) }
+
+// RejectForNow is [Reject] for a request that is worth repeating later.
+func RejectForNow(code, format string, args ...any) error {
+	return newRejection(code, true, format, args)
+}
+
+func newRejection(code string, retryable bool, format string, args []any) error {
+	if !codec.ValidName(code) {
+		panic(fmt.Sprintf("chain: the code %.80q of a rejection is %v", code, ErrBadName))
+	}
+	return &Rejection{Code: code, Message: fmt.Sprintf(format, args...), Retryable: retryable}
+}
+
+// RejectionOf returns the code and the mark of the [*Rejection] in an App's error, and zero values without one.
+func RejectionOf(err error) (code string, retryable bool) {
+	r, _ := errors.AsType[*Rejection](err)
+	if r == nil {
+		return "", false
+	}
+	if codec.ValidName(r.Code) {
+		code = r.Code
+	}
+	return code, r.Retryable
+}
 
 // maxMessage bounds the length of TxError.Message, because an App may repeat a whole transaction in its error.
 const maxMessage = 4096

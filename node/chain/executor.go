@@ -217,7 +217,7 @@ func (e *Executor) Genesis(store merkle.NodeStore, opts ...merkle.Option) (*bloc
 	if o.err != nil {
 		return nil, nil, fmt.Errorf("genesis of app %s: %w", app.Name(), o.err)
 	}
-	tree, err := o.commit()
+	tree, _, err := o.commit()
 	if err != nil {
 		return nil, nil, err
 	}
@@ -439,6 +439,7 @@ func (ex *execution) execute(tx *Tx) (*TxError, error) {
 			if len(messages) > 1 {
 				fault = txErrorf(Rejected, "message %d: %v", i, err)
 			}
+			fault.AppCode, fault.Retryable = RejectionOf(err)
 			if p, ok := errors.AsType[*panicError](err); ok {
 				fault.Stack = p.stack
 			}
@@ -463,7 +464,7 @@ func (ex *execution) finish() (*State, error) {
 	if err != nil {
 		return nil, err
 	}
-	tree, err := ex.overlay.commit()
+	tree, changes, err := ex.overlay.commit()
 	if err != nil {
 		return nil, err
 	}
@@ -486,5 +487,8 @@ func (ex *execution) finish() (*State, error) {
 			return nil, err
 		}
 	}
-	return &State{height: ex.height, timeMs: ex.timeMs, tree: tree, params: p, events: events}, nil
+	return &State{
+		height: ex.height, timeMs: ex.timeMs, tree: tree, params: p, events: events,
+		writeSet: encodeWriteSet(changes, ex.upgrade),
+	}, nil
 }

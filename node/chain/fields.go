@@ -2,7 +2,6 @@ package chain
 
 import (
 	"encoding"
-	"errors"
 	"fmt"
 	"strconv"
 
@@ -12,9 +11,6 @@ import (
 
 // maxFields bounds the number of fields of an object.
 const maxFields = 64
-
-// ErrBadField is returned by [Fields.Err] for a missing, an unknown or an invalid field.
-var ErrBadField = errors.New("bad field")
 
 // Fields reads the fields of a JSON object by name. After the first error every method returns a zero value, so a
 // decoder reads all fields and then calls [Fields.Err] once. Err also reports fields that were not read. A Fields is
@@ -79,7 +75,7 @@ func (f *Fields) take(name string, kind valueKind) (value, bool) {
 		}
 		f.used |= 1 << i
 		v := f.list[i].value
-		if v.kind != kind {
+		if !v.is(kind) {
 			f.Fail(name, fmt.Sprintf("is %s, expected %s", v.kind, kind))
 			return value{}, false
 		}
@@ -87,6 +83,11 @@ func (f *Fields) take(name string, kind valueKind) (value, bool) {
 	}
 	f.Fail(name, "is missing")
 	return value{}, false
+}
+
+// is reports whether a value has a kind. Null is an empty list, because encoding/json writes a nil slice that way.
+func (v *value) is(kind valueKind) bool {
+	return v.kind == kind || v.kind == kindNull && kind == kindArray
 }
 
 // Fail records a problem of a field, such as "is too long", unless f has an error already.

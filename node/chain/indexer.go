@@ -1,11 +1,15 @@
 package chain
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
 	"fmt"
+	"strconv"
+	"unicode/utf16"
+	"unicode/utf8"
 
 	"github.com/baton-ha/baton/blockstore/block"
 )
@@ -23,7 +27,8 @@ type Indexer interface {
 	Index(ctx context.Context, tx *sql.Tx, b *FinalBlock) error
 }
 
-// FinalBlock is a final block, decoded without the code of an App.
+// FinalBlock is a final block, decoded without the code of an App. In the fields of its messages and events, U+FFFD
+// replaces what an SQL database may refuse: U+0000, and anything that is not Unicode.
 type FinalBlock struct {
 	Header       block.Header
 	Hash         block.Hash
@@ -39,7 +44,7 @@ type FinalTx struct {
 	Events   []block.Event
 }
 
-// RawMessage is a message as it was signed.
+// RawMessage is a message as it was signed, except for the replacements of [FinalBlock].
 type RawMessage struct {
 	Type string
 	// Fields is the JSON object of the message, with its "type".
@@ -59,6 +64,7 @@ func NewFinalBlock(b *block.Block, events *block.Events) (*FinalBlock, error) {
 		if int(e.Tx) >= len(b.Txs) {
 			return nil, fmt.Errorf("block %d has no transaction %d for event %d", b.Header.Height, e.Tx, i)
 		}
+		e.Fields = cleanJSON(e.Fields)
 		f.Transactions[e.Tx].Events = append(f.Transactions[e.Tx].Events, e)
 	}
 	return f, nil
@@ -76,6 +82,7 @@ func (t *FinalTx) decode(tx *block.Tx) error {
 	}
 	*t = FinalTx{Hash: tx.Hash(), Sender: *cmp.Or(payload.Account, &payload.Key), Nonce: payload.Nonce}
 	for _, text := range payload.Messages {
+		text = cleanJSON(text)
 		m := RawMessage{Fields: text}
 		var fields map[string]json.RawMessage // a struct would take a field "TYPE" as well
 		if err := json.Unmarshal(text, &fields); err != nil {
@@ -87,4 +94,31 @@ func (t *FinalTx) decode(tx *block.Tx) error {
 		t.Messages = append(t.Messages, m)
 	}
 	return nil
+}
+
+// cleanJSON returns valid JSON with the replacements of FinalBlock. It does not modify text.
+func cleanJSON(text []byte) []byte {
+	if utf8.Valid(text) && !bytes.Contains(text, []byte(`\u`)) {
+		return text
+	}
+	text = bytes.ToValidUTF8(text, []byte("\ufffd")) // a copy
+	// escaped returns the UTF-16 unit of the escape \uXXXX at i, -1 if there is none.
+	escaped := func(i int) rune {
+		if i+6 > len(text) || text[i] != '\\' || text[i+1] != 'u' {
+			return -1
+		}
+		unit, _ := strconv.ParseUint(string(text[i+2:i+6]), 16, 16)
+		return rune(unit)
+	}
+	for i := 0; i < len(text); i++ {
+		switch unit := escaped(i); {
+		case utf16.DecodeRune(unit, escaped(i+6)) != utf8.RuneError:
+			i += 11
+		case unit == 0, utf16.IsSurrogate(unit):
+			copy(text[i:], `\ufffd`)
+		case text[i] == '\\':
+			i++ // the next byte may be a backslash
+		}
+	}
+	return text
 }

@@ -44,10 +44,6 @@ const (
 // the one that has used them. Only the leader makes it. The processor key signs it, and it uses no nonce.
 const LoadAnswers = "load_answers"
 
-// ErrLoad is returned by [Context.Load] when there is no valid answer. The transaction has no effect then, whatever the
-// App returns.
-var ErrLoad = errors.New("cannot load")
-
 // Answer is the answer to a request.
 type Answer struct {
 	Request string `json:"request"`
@@ -125,7 +121,7 @@ func (l *txLoads) load(r Reader, index uint32, request string) ([]byte, error) {
 	}
 	a := l.fetched[i]
 	if a.Failed {
-		return nil, errors.New("the leader got no answer, see its log")
+		return nil, &Rejection{Message: "the leader got no answer, see its log", Retryable: true}
 	}
 	if err := loader.CheckAnswer(r, request, bytes.Clone(a.Data)); err != nil {
 		return nil, fmt.Errorf("the answer is refused: %w", err)

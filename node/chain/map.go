@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/baton-ha/baton/blockstore/merkle"
 	"github.com/baton-ha/baton/node/internal/codec"
@@ -17,13 +18,16 @@ import (
 
 var (
 	// ErrMapChanged is returned by the methods of a [Map] whose name was used with another type of key or with other
-	// indexes. The new version needs a [MovedMap].
+	// indexes, and for a stored value that does not fit the type of the values. The new version needs a [MovedMap] or a
+	// [ConvertedMap].
 	ErrMapChanged = errors.New("the map is stored in another form")
 	// ErrBadSpan is returned for a [Span] whose values do not fit the fields of the key, and for a cursor that no page
 	// has returned.
 	ErrBadSpan = errors.New("bad span")
 	// ErrMoving is returned by Range and Page of a [MovedMap] and of its indexes, while the order is not known yet.
-	ErrMoving = errors.New("the entries are being migrated, and have no order yet: try again later")
+	ErrMoving error = &Rejection{
+		Message: "the entries are being migrated, and have no order yet: try again later", Retryable: true,
+	}
 )
 
 // Map is a part of an App's state with typed keys and values, in the order of the keys. It holds no data itself, so it
@@ -37,6 +41,7 @@ var (
 // K is a string, a bool, an integer, an array of bytes such as [PublicKey], an [Amount], a time.Time, or a struct of
 // these. Structs are ordered field by field, and the tag `order:"desc"` turns a field's order around. A key and the
 // key of an index have at most about 400 bytes together. V is stored as JSON, so a later version can add fields to it.
+// It cannot rename or remove one: a stored field that V lacks is an error.
 //
 // The methods return [ErrEntrySize], [ErrMapChanged], or an error of encoding/json. The App must return any other error
 // unchanged, because it comes from the store. The entries of a Map are those of the App that begin with its name and a
@@ -173,8 +178,11 @@ func (m *Map[K, V]) load(r Reader, stored []byte) (value V, found bool, err erro
 }
 
 func (m *Map[K, V]) decodeValue(text []byte) (value V, err error) {
-	if err := json.Unmarshal(text, &value); err != nil {
-		return value, fmt.Errorf("read a value of %s: %w", m.name, err)
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.DisallowUnknownFields() // a renamed field would read as zero, and the next Set would lose its value
+	if err := decoder.Decode(&value); err != nil {
+		return value, fmt.Errorf("%w: a value of %s does not fit %T (%w): keep the field, or use ConvertedMap",
+			ErrMapChanged, m.name, value, err)
 	}
 	return value, nil
 }
@@ -189,10 +197,43 @@ func (m *Map[K, V]) decodeKey(stored []byte) (key K, err error) {
 // encodeValue returns the JSON of a value. The pointer lets JSON find methods with a pointer receiver.
 func (m *Map[K, V]) encodeValue(value *V) ([]byte, error) {
 	text, err := codec.CompactJSON(value)
+	if err == nil && losesBytes(value, text) {
+		err = errNotUTF8
+	}
 	if err != nil {
 		return nil, fmt.Errorf("write a value of %s: %w", m.name, err)
 	}
 	return text, nil
+}
+
+var errNotUTF8 = errors.New("it has a string that is not UTF-8, which JSON would change: cut strings between runes")
+
+// losesBytes reports whether text, the JSON of a value, has replaced bytes of a string that are not UTF-8.
+func losesBytes(value any, text []byte) bool {
+	return bytes.Contains(text, []byte(`\ufffd`)) && hasBadString(reflect.ValueOf(value))
+}
+
+func hasBadString(v reflect.Value) bool {
+	switch v.Kind() {
+	case reflect.String:
+		return !utf8.ValidString(v.String())
+	case reflect.Pointer, reflect.Interface:
+		return hasBadString(v.Elem())
+	case reflect.Struct:
+		for f, field := range v.Fields() {
+			if f.Tag.Get("json") != "-" && !encodesItself(v.Type()) && hasBadString(field) {
+				return true
+			}
+		}
+	case reflect.Slice, reflect.Array, reflect.Map:
+		for key, element := range v.Seq2() {
+			if hasBadString(key) || hasBadString(element) {
+				return true
+			}
+		}
+	default:
+	}
+	return false
 }
 
 // Set stores the value of a key, and updates the indexes. After [ErrEntrySize] nothing has changed.

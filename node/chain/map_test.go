@@ -3,6 +3,7 @@ package chain
 import (
 	"bytes"
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
@@ -22,7 +23,7 @@ func newContext() *Context { return &Context{overlay: newOverlay(merkle.Empty(ni
 // nextBlock moves the changes of a Context into its base.
 func nextBlock(t *testing.T, ctx *Context) {
 	t.Helper()
-	tree, err := ctx.overlay.commit()
+	tree, _, err := ctx.overlay.commit()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -290,13 +291,26 @@ func TestKeptOrdersAreKnownAtAnySize(t *testing.T) {
 	}
 }
 
-// JSON changes a string that is no UTF-8. The index must not keep the key of the string before that.
-func TestIndexOfAValueThatJSONChanges(t *testing.T) {
-	m, ctx := newItemMaps(), newContext()
-	must(t, m.items.Set(ctx, itemKey{}, item{Group: "\xff"}))
-	must(t, m.items.Delete(ctx, itemKey{}))
-	if p, err := m.byRank.Page(ctx, All(), "", 0); err != nil || len(p.Entries) > 0 {
-		t.Errorf("%v, %v", p, err)
+// A value is stored as it is, or not at all. It is read as it was stored, or not at all.
+func TestValuesKeepTheirMeaning(t *testing.T) {
+	type user struct{ Name, Note string }
+	ctx, users := newContext(), NewMap[uint8, user]("users")
+	if err := users.Set(ctx, 1, user{Name: "Müller"[:2]}); !errors.Is(err, errNotUTF8) {
+		t.Errorf("a cut string: %v", err)
+	}
+	must(t, NewMap[uint8, json.RawMessage]("raw").Set(ctx, 1, json.RawMessage(`"\ufffd"`)))
+	deep := map[string][]*user{"a": {nil, {Note: "\xff"}}}
+	if err := NewValue[map[string][]*user]("deep").Set(ctx, deep); err == nil {
+		t.Error("a string deep inside is changed")
+	}
+	ann := user{"ann", "\ufffd and \\ufffd"}
+	must(t, users.Set(ctx, 1, ann))
+	if got, _, err := NewMap[uint8, struct{ Name, Note, Added string }]("users").Get(ctx, 1); got.Note != ann.Note {
+		t.Errorf("with a new field: %+v, %v", got, err)
+	}
+	_, found, err := NewMap[uint8, struct{ Name, Remark string }]("users").Get(ctx, 1)
+	if found || !errors.Is(err, ErrMapChanged) || !strings.Contains(err.Error(), `"Note"`) {
+		t.Errorf("with a renamed field: %v, %v", found, err)
 	}
 }
 

@@ -22,7 +22,7 @@ type Entry[K, V any] struct {
 // Page is a part of a long list, for the answer to a query.
 type Page[K, V any] struct {
 	// Entries is not nil.
-	Entries []Entry[K, V] `json:"entries"`
+	Entries []Entry[K, V] `json:"entries" null:"never"`
 	// Next is the cursor of the next page, "" if this is the last. It needs no escapes in a URL.
 	Next string `json:"next,omitempty"`
 }

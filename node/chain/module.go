@@ -69,7 +69,7 @@ func (c *Context) Call(module string, request any) (answer any, err error) {
 	if i := slices.IndexFunc(c.overlay.modules, func(m activeModule) bool { return m.Name() == module }); i >= 0 {
 		answer, err = c.overlay.modules[i].Call(Host{ctx: c, module: i}, request)
 	}
-	c.overlay.inContextCall = false
+	c.overlay.leave()
 	return answer, err
 }
 

@@ -1,11 +1,14 @@
 package chain
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"math"
 	"runtime"
 	"runtime/debug"
+	"slices"
+	"sync/atomic"
 
 	"github.com/google/btree"
 
@@ -43,7 +46,7 @@ type overlay struct {
 	accessLimit int    // of a transaction
 	accessEnd   int    // the number of accesses that ends the current transaction
 	exhausted   []byte // the stack where the App exceeded accessEnd, nil if it did not
-	// ctx ends a query. It is nil during an execution, which must end the same way on every node.
+	// ctx ends a query, or an execution whose result nobody waits for any more. It may be nil.
 	ctx context.Context
 
 	// err is the first error of the store. It survives a rollback, because the block cannot be executed, whatever an
@@ -51,6 +54,9 @@ type overlay struct {
 	err error
 	// inContextCall is set during a call of the Context, where a panic is not the App's.
 	inContextCall bool
+	// inHandler is set while a handler runs. inApp, if not nil, is inHandler without the calls of the Context.
+	inHandler bool
+	inApp     *atomic.Bool
 }
 
 type accountCell struct {
@@ -116,10 +122,25 @@ func (o *overlay) full() bool {
 	return o.accesses >= max(DefaultTxAccesses, o.accessLimit) || o.eventBytes >= maxBlockEventBytes
 }
 
-// enter begins a call of the Context by the App. Until inContextCall is reset, a panic is not the App's.
+// enter begins a call of the Context by the App. Until leave, a panic is not the App's.
 func (o *overlay) enter() {
 	o.access()
-	o.inContextCall = true
+	o.setInContextCall(true)
+}
+
+// leave ends a call of the Context.
+func (o *overlay) leave() { o.setInContextCall(false) }
+
+func (o *overlay) setInContextCall(on bool) {
+	o.inContextCall = on
+	o.setInHandler(o.inHandler)
+}
+
+func (o *overlay) setInHandler(on bool) {
+	o.inHandler = on
+	if o.inApp != nil {
+		o.inApp.Store(on && !o.inContextCall)
+	}
 }
 
 // access counts an access to the state by the App. Beyond the limit it ends the goroutine, because an App could recover
@@ -352,8 +373,8 @@ func (o *overlay) supply(asset string) (*entryCell, error) {
 	return c, nil
 }
 
-// commit returns the map with all changes, which it applies in one update.
-func (o *overlay) commit() (*merkle.Map, error) {
+// commit returns the map with all changes, which it applies in one update, and the changes in the order of their keys.
+func (o *overlay) commit() (*merkle.Map, []merkle.Change, error) {
 	invariant(o.err == nil, "commit of a block that could not read its state: %v", o.err)
 	changes := make([]merkle.Change, 0, len(o.accounts)+len(o.entries))
 	const usualBytes = 64 // of the key and the value of an account with one asset
@@ -372,9 +393,10 @@ func (o *overlay) commit() (*merkle.Map, error) {
 			changes = append(changes, merkle.Change{Key: []byte(k), Value: c.value, Delete: c.value == nil})
 		}
 	}
-	tree, err := o.base.Update(changes) // Update accepts the changes in any order
+	slices.SortFunc(changes, func(a, b merkle.Change) int { return bytes.Compare(a.Key, b.Key) })
+	tree, err := o.base.Update(changes)
 	if err != nil {
-		return nil, fmt.Errorf("update state: %w", err)
+		return nil, nil, fmt.Errorf("update state: %w", err)
 	}
-	return tree, nil
+	return tree, changes, nil
 }

@@ -83,6 +83,8 @@ func (ex *execution) call(ctx *Context, m Message) error {
 // callApp calls a method of the App that has a Context.
 func (ex *execution) callApp(method func() error) error {
 	returned := false
+	defer ex.overlay.setInHandler(ex.overlay.inHandler)
+	ex.overlay.setInHandler(true)
 	defer func() { ex.appExited = !returned && !ex.overlay.inContextCall }()
 	err := protect(ex.overlay, method)
 	returned = true

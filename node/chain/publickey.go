@@ -4,11 +4,7 @@ import (
 	"bytes"
 	"crypto/ed25519"
 	"encoding/hex"
-	"errors"
 )
-
-// ErrBadPublicKey is returned when a text is not 64 hex digits.
-var ErrBadPublicKey = errors.New("not a public key of 64 hex digits")
 
 // PublicKey is an Ed25519 public key. It identifies the account that it controls.
 type PublicKey [ed25519.PublicKeySize]byte

@@ -13,9 +13,6 @@ import (
 	"github.com/baton-ha/baton/node/internal/codec"
 )
 
-// ErrQueryArgs is returned by [Queries.Query] for a parameter that is unknown, missing, repeated or invalid.
-var ErrQueryArgs = errors.New("parameter")
-
 // QueryHandler answers the queries of one path. Make one with [OnQuery].
 type QueryHandler struct {
 	typ    QueryType
@@ -162,6 +159,8 @@ func readArg(text string, into reflect.Value) (problem string) {
 			return "is neither true nor false"
 		}
 		into.SetBool(on)
+	case into.CanInt():
+		return readInt(value{text: []byte(text)}, into)
 	default:
 		return readUint(value{text: []byte(text)}, into)
 	}

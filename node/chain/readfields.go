@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -14,11 +15,11 @@ import (
 // ReadFields reads all fields of an object into a struct, as strictly as the methods of [Fields]. json tags name the
 // fields. A field with omitzero or omitempty may be absent, and then has its zero value. The types are
 //
-//	string, bool, uint8, uint16, uint32, uint64, uint    as in JSON
+//	string, bool, signed and unsigned integers           as in JSON; a time.Duration is a number of nanoseconds
 //	PublicKey, Amount                                    as [Fields.PublicKey] and [Fields.Amount]; an optional Amount
 //	                                                     may be 0
 //	types with UnmarshalText, such as block.Hash         a string; a time.Time is read as RFC 3339, and turned to UTC
-//	structs and slices of these types
+//	structs and slices of these types                    null is an empty slice
 //
 // It returns [ErrBadField] for the fields, and another error for a type that is not among these.
 func ReadFields[M any](f *Fields) (m M, err error) {
@@ -111,7 +112,7 @@ func layoutAt(t reflect.Type, depth int) ([]fieldLayout, error) {
 }
 
 var errUnsupported = errors.New(
-	"is not supported: use string, bool, an unsigned integer, PublicKey, Amount, a type with UnmarshalText, or a " +
+	"is not supported: use string, bool, an integer, PublicKey, Amount, a type with UnmarshalText, or a " +
 		"struct or slice of these")
 
 func decoderOf(t reflect.Type, zero bool, depth int) (decoder, error) {
@@ -144,6 +145,8 @@ func decoderOf(t reflect.Type, zero bool, depth int) (decoder, error) {
 		}}, nil
 	case reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
 		return decoder{kindNumber, readUint}, nil
+	case reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64:
+		return decoder{kindNumber, readInt}, nil
 	case reflect.Struct:
 		layout, err := layoutAt(t, depth+1)
 		return decoder{kindObject, func(v value, into reflect.Value) string {
@@ -188,11 +191,20 @@ func readUint(v value, into reflect.Value) string {
 	return ""
 }
 
+func readInt(v value, into reflect.Value) string {
+	n, err := strconv.ParseInt(string(v.text), 10, into.Type().Bits())
+	if err != nil || strconv.FormatInt(n, 10) != string(v.text) {
+		return fmt.Sprintf("is not a plain integer from -2^%d to 2^%[1]d-1", into.Type().Bits()-1)
+	}
+	into.SetInt(n)
+	return ""
+}
+
 func readSlice(v value, into reflect.Value, element decoder) string {
 	into.Set(reflect.MakeSlice(into.Type(), len(v.list), len(v.list)))
 	for i := range v.list {
 		e := v.list[i].value
-		if e.kind != element.kind {
+		if !e.is(element.kind) {
 			return fmt.Sprintf("has %s at %d, expected %s", e.kind, i, element.kind)
 		}
 		if problem := element.read(e, into.Index(i)); problem != "" {

@@ -78,9 +78,11 @@ func (e *Executor) rehearseBlock(ctx context.Context, b *block.Block, out *Rehea
 		return r.useNonce(b.Txs[i])
 	}
 	// The new code may have other scheduled messages than the block had.
-	due := blockBuilder{executor: e, execution: r, spec: BuildSpec{DueFailed: func(work string, fault *TxError) {
-		out.Rejected = append(out.Rejected,
-			RejectedTx{Height: b.Header.Height, Err: txErrorf(Rejected, "%s: %s", work, fault.Message)})
+	due := blockBuilder{executor: e, execution: r, spec: BuildSpec{OnScheduled: func(s Scheduled) {
+		if s.Fault != nil {
+			out.Rejected = append(out.Rejected,
+				RejectedTx{Height: b.Header.Height, Err: txErrorf(Rejected, "%s: %s", s.Name, s.Fault.Message)})
+		}
 	}}}
 	if err := due.addDue(); err != nil {
 		return err

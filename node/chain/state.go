@@ -118,6 +118,7 @@ type State struct {
 	tree      *merkle.Map
 	params    *params
 	events    *block.Events
+	writeSet  []byte // of the block; nil for a loaded state
 }
 
 // LoadState loads the state after a block from its root hash and the id of its root node. It returns an error of the

@@ -16,10 +16,6 @@ import (
 // maxWorkBytes bounds the JSON of a message that is executed later.
 const maxWorkBytes = 8 << 10
 
-// ErrBadSchedule is returned by [Context.At] for a message that the App cannot decode or that is too large, and for a
-// time after the year 9999.
-var ErrBadSchedule = errors.New("bad scheduled message")
-
 // Timer names a message that [Context.At] has scheduled. No number is used twice, and zero names none.
 type Timer uint64
 
@@ -82,7 +78,7 @@ func (c *Context) At(t time.Time, message any) (Timer, error) {
 	w := scheduledMessage{dueMs: dueMs, queuedMs: dueMs, sender: c.Sender(), message: text}
 	o.enter()
 	err = o.addScheduled(&w)
-	o.inContextCall = false
+	o.leave()
 	return w.timer, err
 }
 
@@ -96,7 +92,7 @@ func (c *Context) Stop(t Timer) (bool, error) {
 	if waits {
 		err = o.removeScheduled(w)
 	}
-	o.inContextCall = false
+	o.leave()
 	return waits, err
 }
 
@@ -113,6 +109,30 @@ func (c *Context) Due() time.Time {
 // no message waits.
 func (s *State) NextDue() (timeMs int64, ok bool) { return s.params.dueMs, s.params.dueMs != 0 }
 
+// immediateMs is the longest time between two blocks of scheduled messages that still counts as no pause.
+const immediateMs = 10
+
+// Backlog returns the type of the next scheduled message if that is due at once after this block, otherwise "". If that
+// holds for block after block, a message schedules itself without a pause, or very many were due together.
+func (s *State) Backlog() (typ string, err error) {
+	if dueMs, waits := s.NextDue(); !waits || dueMs > s.timeMs+immediateMs {
+		return "", nil
+	}
+	var first Timer
+	from := []byte(keyQueuePrefix)
+	if err := s.tree.Range(from, codec.PrefixEnd(from), func(key, _ []byte) bool {
+		first = timerOfKey(string(key))
+		return false
+	}); err != nil {
+		return "", fmt.Errorf("read the queue of messages: %w", err)
+	}
+	w, err := newOverlay(s.tree).scheduled(first)
+	if w == nil {
+		return "", err
+	}
+	return w.messageType(), nil
+}
+
 // scheduledMessage is a message that waits for its time, or the next step of the migrations.
 type scheduledMessage struct {
 	timer     Timer
@@ -125,6 +145,15 @@ type scheduledMessage struct {
 }
 
 func (w *scheduledMessage) migrates() bool { return len(w.message) == 0 }
+
+// messageType returns the type of the message, "" for a step of the migrations.
+func (w *scheduledMessage) messageType() string {
+	f, err := ParseFields(w.message, "the message")
+	if err != nil {
+		return ""
+	}
+	return f.String("type")
+}
 
 // String names the message for people.
 func (w *scheduledMessage) String() string {
@@ -334,11 +363,16 @@ func (c *appCode) encodeScheduled(message any) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBadSchedule, err)
 	}
+	if losesBytes(message, text) {
+		return nil, fmt.Errorf("%w: message %T: %w", ErrBadSchedule, message, errNotUTF8)
+	}
 	if len(text) > maxWorkBytes {
 		return nil, fmt.Errorf("%w: message %T has %d bytes, at most %d", ErrBadSchedule, message, len(text),
 			maxWorkBytes)
 	}
-	if _, err := c.decodeScheduled(text); err != nil {
+	if _, err := c.decodeScheduled(text); err != nil && (&scheduledMessage{message: text}).messageType() == "" {
+		return nil, fmt.Errorf("%w: no Handler takes a %T: add one with OnTime", ErrBadSchedule, message)
+	} else if err != nil {
 		return nil, fmt.Errorf("%w: the App cannot decode message %T: %w", ErrBadSchedule, message, err)
 	}
 	return text, nil

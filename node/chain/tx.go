@@ -3,6 +3,7 @@ package chain
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -67,6 +68,19 @@ func (t *Tx) NamesGenesis() bool { return t.namesGenesis }
 
 // Messages returns the decoded messages. The caller must not modify the slice.
 func (t *Tx) Messages() []Message { return t.messages }
+
+// Types returns the types of the messages for people, each once.
+func (t *Tx) Types() string {
+	if len(t.messages) == 1 {
+		return t.messages[0].Type
+	}
+	types := make([]string, len(t.messages))
+	for i, m := range t.messages {
+		types[i] = m.Type
+	}
+	slices.Sort(types)
+	return strings.Join(slices.Compact(types), ", ")
+}
 
 // Size returns the size of the transaction in an encoded block.
 func (t *Tx) Size() int { return t.raw.Size() }

@@ -420,7 +420,7 @@ func (e *Executor) TryMigrate(ctx context.Context, s *State, version string) (bl
 	if _, err := r.tryStep(); err != nil {
 		return block.Hash{}, err
 	}
-	tree, err := r.overlay.commit()
+	tree, _, err := r.overlay.commit()
 	if err != nil {
 		return block.Hash{}, err
 	}

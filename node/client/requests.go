@@ -221,6 +221,7 @@ func apiError(resp *http.Response, data []byte) *APIError {
 func errorOf(status int, d *api.ErrorDetail) *APIError {
 	return &APIError{
 		Status: status, Code: d.Code, Message: d.Message, ExpectedNonce: d.ExpectedNonce,
+		AppCode: d.AppCode, Retryable: d.Retryable,
 		RetryAfter: time.Duration(min(d.RetryAfter, math.MaxUint16)) * time.Second,
 	}
 }

@@ -65,6 +65,9 @@ func (l *Loop) afterStep(now core.Instant, c *core.Core) {
 // write queues one atomic change of the chain. The core learns in a later step that it is durable.
 func (l *Loop) write(w replication.Write) {
 	b := blockstore.Batch{Append: w.Append, Cut: w.Cut, NoSync: w.NoSync}
+	for _, appended := range w.Append { // in one batch with the block, so that no start has to execute it
+		b.Results = append(b.Results, l.cfg.Executor.Result(appended.Hash()))
+	}
 	var snapshot Snapshot
 	if w.Install != nil {
 		snapshot = w.Snapshot.(Snapshot)

@@ -44,6 +44,8 @@ type Executor interface {
 	TryExecuteInline(b *block.Block) bool
 	// HasState reports whether the state after a block is there.
 	HasState(b block.Hash) bool
+	// Result returns the result of a block that was built or reproduced here, and is about to be appended.
+	Result(b block.Hash) block.Result
 	// CodeAfter returns whether this program has the code of the block after this one (PROTOCOL U2).
 	CodeAfter(b block.Hash) replication.NextCode
 	// BuildOn lets the leader of a term build on its tip, until StopBuilding.
@@ -100,7 +102,7 @@ func (l *Loop) NewElection(o driver.Options) (*driver.Node, error) {
 	o.Hook = l.hook()
 	o.AfterStep = l.afterStep
 	o.OnReady = l.traceElection()
-	o.ChangeRegister = changePause
+	o.ChangeRegister = changeRegister
 	election, err := driver.New(o)
 	if err != nil {
 		return nil, fmt.Errorf("election: %w", err)

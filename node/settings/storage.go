@@ -20,8 +20,8 @@ type State struct {
 	Keep int `json:"keep"`
 	// Archive keeps all stored states.
 	Archive bool `json:"archive"`
-	// CheckpointBlocks is the number of blocks after which the state is stored. A restart executes at most so many
-	// blocks, and those that came while the state was written.
+	// CheckpointBlocks is the number of blocks after which the state is stored. A restart applies the results of at
+	// most so many blocks, and of those that came while the state was written.
 	CheckpointBlocks int `json:"checkpoint_blocks"`
 	// CheckpointBytes is the amount of new state in memory after which the state is stored. A slow disk can make the
 	// node hold a few times as much.

@@ -192,5 +192,9 @@ func (c *cluster) version(upgrades int) chain.App {
 	if c.app != nil {
 		return c.app.Versions[upgrades]
 	}
-	return newApp(fmt.Sprintf("sim-%d", upgrades+1))
+	a := newApp(fmt.Sprintf("sim-%d", upgrades+1))
+	if c.plan.Dated {
+		return datedApp{a, &c.calendar}
+	}
+	return a
 }

@@ -53,6 +53,7 @@ type cluster struct {
 	replicas  []*machine
 	retired   []*machine // processors that other machines have replaced
 	intruder  intruder
+	calendar  calendar
 	nodeKeys  int          // that operators have made
 	index     Indexer      // of the first replica, or nil
 	external  *external    // nil without a bridge
@@ -94,6 +95,7 @@ func newCluster(o Options, fund map[string]uint64) (*cluster, error) {
 		plan: o.Plan, net: simulated.NewNetwork(rand.New(rand.NewPCG(o.Seed, 2))), log: o.Log, began: time.Now(),
 		seed: o.Seed, breaks: o.Break, fund: fund, history: &judge.History{}, app: o.App,
 	}
+	c.calendar.built = map[string]int{}
 	c.histories = append(c.histories, c.history)
 	users := c.net.NewHost(clientName, netip.MustParseAddr("10.0.1.1"))
 	c.http = &http.Client{

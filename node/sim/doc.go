@@ -34,6 +34,8 @@
 // newer processor key, and `recover keep` must end each halt that he causes. A copy is given up only if a recovery has
 // no survivor that knows of its revocation, and an initial member has its key.
 //
+// With -dated the application stores the date, which changes while nodes are down ([DrawDatedPlan]).
+//
 // Package apptest runs the application of a user on the same machines, with clients and checks of its own ([StartApp]).
 //
 // # Checks

@@ -69,12 +69,7 @@ var faultKinds = []faultKind{
 			m.kill(true)
 		})
 	}},
-	{"power-all", []int{0, 0, 5}, 0, 0, func(c *cluster, f *Fault, _, _ *machine) {
-		for i, m := range c.all() {
-			m.kill(true)
-			c.after(50*time.Millisecond+f.of(c.plan.Away)*time.Duration(i+1)/time.Duration(len(c.all())), m.start)
-		}
-	}},
+	{"power-all", []int{0, 0, 5}, 0, 0, (*cluster).cutAllPower},
 	{"clock-jump", []int{0, 5}, 0, 0, func(_ *cluster, f *Fault, m, _ *machine) {
 		m.clock.Jump(f.of(2*time.Hour) - time.Hour)
 	}},
@@ -154,7 +149,7 @@ var operatorKinds = []string{"emptied-disk", restoredDisk, "remove", "transfer",
 
 func allKinds() []faultKind {
 	return append(slices.Concat(faultKinds, bridgeKinds, recoveryKinds, keyKinds, revocationKinds, backupKinds,
-		disasterKinds, thiefKinds), timePasses)
+		disasterKinds, thiefKinds), timePasses, midnight)
 }
 
 // of returns the part of d that the force of the fault gives.
@@ -248,6 +243,14 @@ func (c *cluster) allVote() bool {
 		}
 	}
 	return true
+}
+
+// cutAllPower cuts the power of all machines. They start again one after the other.
+func (c *cluster) cutAllPower(f *Fault, _, _ *machine) {
+	for i, m := range c.all() {
+		m.kill(true)
+		c.after(50*time.Millisecond+f.of(c.plan.Away)*time.Duration(i+1)/time.Duration(len(c.all())), m.start)
+	}
 }
 
 // takeDown ends a node and starts it again later, unless too many are down.

@@ -81,3 +81,11 @@ func TestMutationTimeFaults(t *testing.T) {
 		}
 	}
 }
+
+// Without the stored results, no node of an application that reads the date starts on the next day.
+func TestMutationDated(t *testing.T) {
+	text, _ := run{seed: 1, rules: "A1-results", dated: true}.output(t.Context())
+	if !strings.Contains(text, "cannot be reproduced") {
+		t.Errorf("all nodes start: %s", text)
+	}
+}

@@ -16,6 +16,7 @@ type Plan struct {
 	Replicas int
 	Bridge   bool          // there is an external chain, and the replicas move funds
 	Thief    bool          // the operator keeps backups, and a thief copies the files of revoked nodes
+	Dated    bool          // the results of the application depend on the date
 	Distance time.Duration // delay between the machines: one rack, or several places
 	Drift    int64         // largest error of a clock, in millionths
 	Away     time.Duration // longest time that a node is down
@@ -178,6 +179,9 @@ func (p *Plan) String() string {
 	var b strings.Builder
 	if p.Bridge {
 		b.WriteString("a bridge, ")
+	}
+	if p.Dated {
+		b.WriteString("an application that reads the date, ")
 	}
 	fmt.Fprintf(&b,
 		"%d nodes, %d replicas, %v apart, clocks within %d ppm, up to %d down for %v, fsyncs up to %v, %v operations "+

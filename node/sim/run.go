@@ -119,6 +119,7 @@ func Run(o Options) (*Report, error) {
 		recovered.Fail("I14: the nodes did not reach the same height within %v after the last fault: %s", recoveryLimit,
 			c.heights())
 	}
+	c.calendar.judge()
 	r.Verdicts = append([]*judge.Verdict{recovered, sums, c.checkTime(), c.checkIndex(ctx, r)}, c.judge(ctx, r)...)
 	for _, text := range c.problems {
 		recovered.Fail("%s", text)

@@ -30,6 +30,7 @@ var (
 	patched  = flag.Bool("patched", false, "the program was built with the runtime of scripts/virtual")
 	operator = flag.Bool("operator", false, "draw what people do by hand: the plans of DrawOperatorPlan")
 	theft    = flag.Bool("thief", false, "draw revocations, restores and recoveries with a thief: DrawThiefPlan")
+	dated    = flag.Bool("dated", false, "draw an application that reads the date: DrawDatedPlan")
 	one      = flag.Uint64("seed", 0, "run only this seed, in this process")
 )
 
@@ -54,7 +55,7 @@ func TestSimulation(t *testing.T) {
 	for range runtime.GOMAXPROCS(0) {
 		workers.Go(func() {
 			for seed := next.Add(1); seed <= to; seed = next.Add(1) {
-				r := run{seed: seed, rules: *rules, only: *only, operator: *operator, thief: *theft}
+				r := run{seed: seed, rules: *rules, only: *only, operator: *operator, thief: *theft, dated: *dated}
 				text, failed := r.output(t.Context())
 				if failed == "" {
 					t.Log(text)
@@ -74,6 +75,7 @@ type run struct {
 	only     string // numbers of faults; "" means all, and "0" none
 	operator bool
 	thief    bool
+	dated    bool
 }
 
 // plan returns the plan of the run.
@@ -87,6 +89,9 @@ func (r run) plan() *Plan {
 	}
 	if r.thief {
 		plan = DrawThiefPlan(r.seed)
+	}
+	if r.dated {
+		plan = DrawDatedPlan(r.seed)
 	}
 	plan.keep(r.only)
 	return plan
@@ -103,6 +108,9 @@ func (r run) String() string {
 	}
 	if r.thief {
 		flags += " -thief"
+	}
+	if r.dated {
+		flags += " -dated"
 	}
 	if r.rules != "" {
 		flags += " -break " + r.rules
@@ -125,7 +133,7 @@ func (r run) output(ctx context.Context) (text, failed string) {
 	cmd := exec.CommandContext(ctx, os.Args[0], "-test.run=^TestSimulation$", "-test.timeout=0",
 		fmt.Sprintf("-seed=%d", r.seed), fmt.Sprintf("-for=%v", *virtual),
 		fmt.Sprintf("-log=%t", *verbose), "-break="+r.rules, "-only="+r.only, fmt.Sprintf("-operator=%t", r.operator),
-		fmt.Sprintf("-thief=%t", r.thief))
+		fmt.Sprintf("-thief=%t", r.thief), fmt.Sprintf("-dated=%t", r.dated))
 	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(syscall.SIGQUIT) }, 10*time.Second
 	// Nothing but the seed may determine the order of goroutines, as far as that is possible. See scripts/virtual.
 	cmd.Env = append(os.Environ(), fmt.Sprintf("BATON_SEED=%d", r.seed), "GOMAXPROCS=1", gcSetting, "GOMEMLIMIT=3GiB",
@@ -213,7 +221,7 @@ func runSeed(t *testing.T, seed uint64) {
 		if *verbose {
 			log = os.Stderr
 		}
-		plan := run{seed: seed, rules: *rules, only: *only, operator: *operator, thief: *theft}.plan()
+		plan := run{seed: seed, rules: *rules, only: *only, operator: *operator, thief: *theft, dated: *dated}.plan()
 		o := Options{Seed: seed, Plan: plan, Log: log}
 		if withIndex {
 			o.Index = sqliteIndex("sqlite:" + directory + "/index.sqlite")

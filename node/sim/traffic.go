@@ -30,6 +30,7 @@ func newTraffic(o Options) (all []*traffic, fund map[string]uint64) {
 	for i := range uint64(count) {
 		l := load.New(load.Config{
 			Groups: groups, Members: members, Readers: 2, Bursts: members, Rate: o.Plan.Rate, Seed: o.Seed + i<<40,
+			Nondeterministic: o.Plan.Dated,
 		})
 		maps.Copy(fund, l.Fund())
 		all = append(all, &traffic{Load: l})

@@ -132,7 +132,7 @@ async function main() {
       await waitForText(page, 'leader', leader);
       await waitForText(page, 'link-text', 'Live');
       await waitForText(page, 'lease-left', /^\d+ of \d+ ms left$/);
-      await waitForText(page, 'quorum-note', 'all alive');
+      await waitForText(page, 'quorum', '3 of 3');
       assert.deepEqual(await page.locator('.member h3').allTextContents(), ['node1', 'node2', 'node3']);
       assert.equal(await page.locator('.member[data-kind=leader]').count(), 1);
       assert.equal(await text(page, 'chain'), 'conference');
@@ -277,7 +277,7 @@ async function main() {
       await cluster.kill(cluster.node(old));
       await until('the new leader is shown', async () => (await text(page, 'leader')) === await cluster.leader(old), timeoutMs);
       await until('the killed node is shown as dead', async () => (await page.locator('.member[data-kind=dead] h3').allTextContents()).includes(old), timeoutMs);
-      await waitForText(page, 'quorum-note', '2 of 3 alive');
+      await waitForText(page, 'quorum', '2 of 3');
       const list = await until('both leaders are in the timeline', async () => {
         const list = await rows(page, 'changes');
         return list[0]?.[1] !== old && list[0]?.[1] !== 'nobody' && list.some((r) => r[1] === old) && list;
@@ -302,7 +302,7 @@ async function main() {
       await cluster.kill(other);
       await waitForText(page, 'leader', 'Nobody');
       await waitForText(page, 'lease-left', 'no lease');
-      await waitForText(page, 'quorum-note', '1 of 3 alive');
+      await waitForText(page, 'quorum', '1 of 3');
       await waitForText(page, 'verdict-text', /^NO LEADER for .*: 1 of 3 voters answers, 2 are needed/);
       await waitForText(page, 'verdict-next', /baton recover/);
       await checkAccessibility(page, 'nobody leads');
@@ -314,7 +314,7 @@ async function main() {
     await step('the page shows all nodes again after their restart', async () => {
       for (const node of cluster.nodes.filter((n) => !n.process)) await cluster.start(node);
       await waitForText(page, 'leader', await cluster.leader());
-      await waitForText(page, 'quorum-note', 'all alive');
+      await waitForText(page, 'quorum', '3 of 3');
     });
 
     await step('after a lost connection the page links to other nodes and reconnects', async () => {

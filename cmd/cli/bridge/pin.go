@@ -54,7 +54,7 @@ func newBridgePinCmd() *cobra.Command {
 			if asJSON {
 				return output.JSON(cmd, pin)
 			}
-			return output.Text(cmd, "%d of %d approvers have executed block %d; start with an empty data_dir and\n"+
+			return output.Text(cmd, "%d of %d approvers have executed block %d; start with a new data_dir and\n"+
 				`  "sync": {"mode": "from:%[3]d", "pin": {"height": %[3]d, "hash": "%s"}}`+"\n",
 				len(pin.Approvers), len(approvers.PublicKeys), pin.Height, pin.Hash)
 		},

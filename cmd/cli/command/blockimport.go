@@ -119,9 +119,12 @@ func (p *Program) importFrom(
 		return s, err
 	}
 	im.TrustGenesis(genesis)
-	if err := read(im); err != nil {
+	if err := read(im); errors.Is(err, chain.ErrNondeterministic) {
+		return s, fmt.Errorf("%w: make one with `block export --state` on a running node", err)
+	} else if err != nil {
 		if im.Height() > 0 {
-			return s, fmt.Errorf("%w; %s has blocks up to %d: import a complete file of the same chain, or empty it",
+			return s, fmt.Errorf("%w; %s has blocks up to %d: import a complete file of the same chain, "+
+				"or choose another directory",
 				err, dataDir, im.Height())
 		}
 		return s, err

@@ -225,6 +225,7 @@ func differences(self string, own, other *api.Settings, fatal map[string]bool) (
 		"the election timeout is %d ms, here %d ms", other.ElectionTimeoutMs, own.ElectionTimeoutMs)
 	add(own.KickAfterMs != other.KickAfterMs, false, "raftify.kick_after is %d s, here %d s", other.KickAfterMs/1000,
 		own.KickAfterMs/1000)
+	add(other.AppSection && !own.AppSection, false, "the config has the section app, and here it has none")
 	accepts := func(a, b *api.Settings) bool {
 		return len(b.GossipKeys) == 0 || slices.Contains(a.GossipKeys, b.GossipKeys[0])
 	}

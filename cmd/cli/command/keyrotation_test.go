@@ -65,7 +65,7 @@ func TestKeyChangesDoNotLockOut(t *testing.T) {
 		if safe {
 			clitest.MustHave(t, good(t, args...), "final")
 		} else {
-			clitest.MustHave(t, refused(t, args...), "sign with keys that stay")
+			clitest.MustHave(t, refused(t, args...), "could lock you out")
 		}
 	}
 }

@@ -25,8 +25,12 @@ func RunTests(m *testing.M, modules []Module) {
 	allModules = modules
 	switch os.Getenv(asBaton) {
 	case "":
-	case "mortal":
-		Main("baton", modules, mortal{})
+	case "oops":
+		Main("baton", modules, newOops("oops-1"))
+	case "oops, changed":
+		Main("baton", modules, changedOops())
+	case "oops, next":
+		Main("baton", modules, newOops("oops-2"), newOops("oops-1"))
 	default:
 		Main("baton", modules, chain.Ledger{})
 	}

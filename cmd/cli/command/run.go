@@ -81,6 +81,7 @@ func newRunCmd(p *Program) *cobra.Command {
 					return err
 				}
 			}
+			defer parent.Exiting() //nolint:errcheck // a supervisor that is gone restarts nothing
 			n, err := p.openNode(file)
 			if err != nil {
 				return err
@@ -195,9 +196,9 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 		_ = held.release() // the log of a long start is written at once
 		_ = parent.Status(text)
 	}
-	if slices.ContainsFunc(p.Apps, func(a chain.App) bool { _, builtIn := a.(chain.Ledger); return !builtIn }) {
+	ownApp := func(a chain.App) bool { _, builtIn := a.(chain.Ledger); return !builtIn }
+	if parent.PID() > 0 && slices.ContainsFunc(p.Apps, ownApp) {
 		cfg.Supervisor = parent // no transaction ends or blocks the built-in ledger
-		cfg.DryRunGuard = parent
 	}
 	if !files.Config.Replica() {
 		if err := os.MkdirAll(cfg.StateDir, 0o700); err != nil {
@@ -257,15 +258,19 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	var reports sync.WaitGroup
 	defer reports.Wait()
 	reports.Go(func() { report(ctx, parent, n) })
-	reports.Go(func() { parent.EndIfStuck(ctx, stuckAfter) })
 	reports.Go(func() { reload.onSignal(ctx, hangups) })
 	err = n.Run(ctx)
 	ended(err)
-	if errors.Is(err, node.ErrStateDamaged) && parent.PID() > 0 {
+	if restarts(parent, err) {
 		cfg.Logger.Error().Err(err).Msg("restarting")
-		return exitError(statusRestart)
+		return exitError(supervise.StatusRestart)
 	}
 	return err
+}
+
+// restarts reports whether the supervisor should start a new worker after the node has ended with err.
+func restarts(parent *supervise.Parent, err error) bool {
+	return parent.Restarting() || errors.Is(err, node.ErrStateDamaged) && parent.PID() > 0
 }
 
 // standBy runs in the place of a node until that may run again, and returns the node's files.
@@ -292,13 +297,6 @@ func (p *Program) standBy(cmd *cobra.Command, file string, parent *supervise.Par
 		}
 	}
 }
-
-// stuckAfter is how long an application may execute one transaction. Its accesses to the state are limited, so it can
-// only be in an endless loop of its own.
-const stuckAfter = 30 * time.Second
-
-// statusRestart is the exit status of a worker that requests a restart.
-const statusRestart = 3
 
 // dirTimeout is how long a worker waits for a data directory that is in use. After its supervisor was killed, the
 // previous worker transfers leadership before it ends.
@@ -349,7 +347,8 @@ func report(ctx context.Context, parent *supervise.Parent, s Node) {
 				_ = parent.Watchdog()
 			}
 		case <-ctx.Done():
-			if !errors.Is(context.Cause(ctx), recovery.ErrStandby) { // then the process goes on
+			// In these cases the service goes on.
+			if cause := context.Cause(ctx); !errors.Is(cause, recovery.ErrStandby) && !restarts(parent, cause) {
 				_ = parent.Stopping()
 			}
 			return

@@ -125,8 +125,8 @@ func (f *fieldFlag) isText() bool {
 		reflect.PointerTo(f.typ).Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
 }
 
-func (f *fieldFlag) isUint() bool {
-	return f.typ.Kind() >= reflect.Uint && f.typ.Kind() <= reflect.Uint64
+func (f *fieldFlag) isInteger() bool {
+	return f.typ.Kind() >= reflect.Int && f.typ.Kind() <= reflect.Uint64
 }
 
 // Set implements [pflag.Value].
@@ -150,7 +150,9 @@ func (f *fieldFlag) Set(text string) error {
 	switch {
 	case err != nil && f.isText():
 		return err
-	case err != nil && f.isUint():
+	case err != nil && f.isInteger() && f.typ.Kind() < reflect.Uint:
+		return fmt.Errorf("want a whole number from -2^%d to 2^%[1]d-1", f.typ.Bits()-1)
+	case err != nil && f.isInteger():
 		return fmt.Errorf("want a whole number below 2^%d", f.typ.Bits())
 	case err != nil:
 		return fmt.Errorf("want %s", strictjson.TypeName(f.typ))
@@ -167,7 +169,7 @@ func (f *fieldFlag) Type() string {
 	switch {
 	case f.typ == reflect.TypeFor[chain.PublicKey]():
 		return "PUBKEYHEX"
-	case f.typ == reflect.TypeFor[chain.Amount](), f.isUint():
+	case f.typ == reflect.TypeFor[chain.Amount](), f.isInteger():
 		return "N"
 	case f.isText():
 		return "TEXT"

@@ -91,8 +91,9 @@ func (f *TxFlags) checkKeysThatStay(m *chain.KeyMessage) error {
 		}
 	}
 	if needed := cmp.Or(m.Threshold, len(keys.Keys)); staying < needed {
-		return fmt.Errorf("afterwards the account may need %d keys, and %d that stay would sign this change: sign "+
-			"with keys that stay (--key, --cosigner), which proves that they work, or use --force", needed, staying)
+		return fmt.Errorf("this change could lock you out: after it the account needs %d keys, and only %d of its "+
+			"keys sign the change; add the others with --cosigner to prove that they work, or use --force",
+			needed, staying)
 	}
 	return nil
 }

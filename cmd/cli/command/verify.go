@@ -253,9 +253,15 @@ func (p *Program) executeDir(ctx context.Context, dataDir string, g *chain.Genes
 		if err != nil {
 			return err
 		}
-		if st, err = executor.Apply(st, b); err != nil {
+		next, err := executor.Apply(st, b)
+		if chain.IsRefusal(err) {
+			stored, _ := r.Result(h) // without it the diagnosis has less detail
+			return executor.Diagnose(st, b, stored)
+		}
+		if err != nil {
 			return fmt.Errorf("execute: %w", err)
 		}
+		st = next
 	}
 	return nil
 }
@@ -282,6 +288,10 @@ func printReport(cmd *cobra.Command, dir string, r *blockstore.Report, asJSON, e
 	if err := output.Result(cmd, asJSON, v, ""); err != nil {
 		return err
 	}
+	if errors.Is(r.Problems[0], chain.ErrNondeterministic) {
+		return fmt.Errorf("%w; %s is intact, and its node starts without executing this block: keep it, and fix the "+
+			"application in a new version (MISTAKES.md)", r.Problems[0], dir)
+	}
 	more := ""
 	if n := len(r.Problems) - 1; n > 0 {
 		more = fmt.Sprintf(" (and %d more; --json lists them)", n)
@@ -291,4 +301,4 @@ func printReport(cmd *cobra.Command, dir string, r *blockstore.Report, asJSON, e
 
 // repairHint returns the advice for a damaged directory.
 const repairHint = "start the node: it fetches the damaged data from other nodes, " +
-	"or logs why it cannot; if it does not start, empty the directory, and it joins as a new node"
+	"or logs why it cannot; if it does not start, " + blockstore.ReinitHint

@@ -9,16 +9,16 @@
 //   - The supervisor sends an exit notice only for its own child, after that child has exited, and only the notice that
 //     the child itself has sent through a pipe.
 //
-//   - The supervisor restarts a worker that crashed within 5 seconds. It does not restart a worker that exits with
-//     status 0 or 1, or that fails before its node is created.
+//   - The supervisor restarts a worker that crashed within 5 seconds. An exit that the worker has not announced is a
+//     crash, whatever its status. It does not restart a worker that fails before its node is created.
 //
 //   - A worker does not outlive its supervisor. It detects the end of a pipe, transfers leadership and exits. Linux's
 //     parent-death signal is not used: it may come once for each thread of the supervisor, and a second signal would
 //     end the worker immediately.
 //
-//   - When a worker dies while the application executes a transaction, the next workers get the transaction and reject
-//     it as leaders (PROTOCOL.md T3). So a transaction that exhausts the stack or never ends stops each node at most
-//     once. Where somebody may have killed the worker, only the second exit in the same transaction counts.
+//   - When a worker dies while the application executes a transaction, a query or other work, the next workers refuse
+//     that work (node/chain/PROTOCOL.md A3). Where somebody may have killed the worker, only the second exit in the
+//     same work counts.
 //
 // # Pipes and memory
 //
@@ -28,6 +28,7 @@
 //	worker -> supervisor   one JSON object a line, at most 64 KiB:
 //	  hello     once, when the node is created: its signed exit notice and its log settings
 //	  targets   the gossip addresses of all other nodes, again after a change
+//	  exiting   before an exit by its own decision
 //	  ready, stopping, turned, reloading     for the service manager
 //	supervisor -> worker   "reload\n" or "stop\n"; the end of the pipe means that the supervisor is gone
 //

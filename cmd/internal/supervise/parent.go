@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/coreos/go-systemd/v22/daemon"
@@ -17,12 +18,15 @@ import (
 
 // Parent receives the state of this process: a supervisor, or else the service manager. It is safe for concurrent use.
 type Parent struct {
-	pid    int
-	quit   func()  // ends the process immediately
-	poison *poison // nil without a supervisor
+	pid        int
+	quit       func()   // ends the process immediately
+	poison     *poison  // nil without a supervisor
+	slots      chan int // the free indexes of poison.running
+	restarting atomic.Bool
 
 	mu      sync.Mutex
-	out     io.Writer // nil without a supervisor
+	out     io.Writer          // nil without a supervisor
+	stop    context.CancelFunc // of Context
 	targets []string
 	in      io.ReadCloser
 	reloads chan struct{}
@@ -48,9 +52,20 @@ func Attach(quit func()) (*Parent, error) {
 		return nil, err
 	}
 	return &Parent{
-		pid: os.Getppid(), quit: quit, poison: poison, out: out, in: in,
+		pid: os.Getppid(), quit: quit, poison: poison, slots: freeSlots(poison), out: out, in: in,
 		reloads: make(chan struct{}, 1),
 	}, nil
+}
+
+func freeSlots(c *poison) chan int {
+	if c == nil {
+		return nil
+	}
+	slots := make(chan int, len(c.running))
+	for i := range c.running {
+		slots <- i
+	}
+	return slots
 }
 
 // PID returns the supervisor's process id, or 0 without one.
@@ -62,6 +77,9 @@ func (p *Parent) Context(ctx context.Context) context.Context {
 		return ctx
 	}
 	ctx, stop := context.WithCancel(ctx)
+	p.mu.Lock()
+	p.stop = stop
+	p.mu.Unlock()
 	go func() {
 		lines := bufio.NewReader(p.in)
 		line, err := lines.ReadString('\n')
@@ -122,6 +140,10 @@ func (p *Parent) Status(text string) error { return p.send(message{Status: text}
 
 // Stopping reports that the node transfers leadership and closes.
 func (p *Parent) Stopping() error { return p.send(message{Stopping: true}) }
+
+// Exiting reports that the worker is about to exit by its own decision. Without it, the supervisor takes any exit of a
+// node for a crash: an application may call os.Exit, too.
+func (p *Parent) Exiting() error { return p.send(message{Exiting: true}) }
 
 // Watchdog reports that the node's owner loop runs.
 func (p *Parent) Watchdog() error { return p.send(message{Turned: true}) }

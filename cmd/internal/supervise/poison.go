@@ -1,38 +1,45 @@
 package supervise
 
 import (
-	"context"
 	"fmt"
 	"os"
-	"slices"
-	"sync/atomic"
-	"syscall"
-	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
 
-// hash is the hash of a transaction.
+// hash identifies a piece of the application's work, such as a transaction.
 type hash = [32]byte
 
-// poison is memory that the supervisor shares with its workers. It outlives them, and nothing is written
-// to a disk. The supervisor adds to list while no worker runs.
-type poison struct {
-	// running is the transaction that the application executes now, and trial the migration that is tried beside it.
-	running, trial sharedHash
-	// dryRun is anyDryRun while the application executes a dry run.
-	dryRun sharedHash
-	// count is the number of hashes in list whose execution ended a worker. The newest replace the oldest.
-	count uint64
-	list  [1023]hash
+// maxRunning is the most pieces of work that are recorded at a time. A leader has up to 256 fetches.
+const maxRunning = 512
+
+// work is a piece of the application's work. It contains no pointer, because two processes share it.
+type work struct {
+	id       hash
+	name     [93]byte // for people
+	length   uint8    // of name
+	used     bool     // false in a free slot
+	frequent bool     // see Parent.Begin
 }
 
-// anyDryRun stands for all dry runs. They need no signature, so a client could repeat a deadly one with another hash.
-func anyDryRun() hash { return hash{'d', 'r', 'y'} }
+func newWork(id hash, name string, frequent bool) work {
+	w := work{id: id, used: true, frequent: frequent}
+	w.length = uint8(copy(w.name[:], name))
+	return w
+}
 
-// sharedHash is a hash that another process may read. Zeros stand for none.
-type sharedHash [4]uint64
+func (w *work) String() string { return string(w.name[:w.length]) }
+
+// poison is memory that the supervisor shares with its workers. It outlives them, and nothing is written to a disk. The
+// supervisor uses it only while no worker runs.
+type poison struct {
+	// running has the work that the application executes now.
+	running [maxRunning]work
+	// count is the number of entries of list, the work that has ended a worker. The newest replace the oldest.
+	count uint64
+	list  [1024]work
+}
 
 // shareMemory makes the memory and maps it into this process. Workers inherit the file.
 func shareMemory() (*os.File, *poison, error) {
@@ -69,108 +76,80 @@ func mapMemory(f *os.File) (*poison, error) {
 	return (*poison)(unsafe.Pointer(&b[0])), nil
 }
 
-// set costs some nanoseconds.
-func (s *sharedHash) set(h hash) {
-	words := (*[4]uint64)(unsafe.Pointer(&h)) // in the byte order of this machine
-	for i := range words {
-		atomic.StoreUint64(&s[i], words[i])
-	}
+func (c *poison) add(w work) {
+	c.list[c.count%uint64(len(c.list))] = w
+	c.count++
 }
 
-func (s *sharedHash) get() (h hash) {
-	words := (*[4]uint64)(unsafe.Pointer(&h))
-	for i := range words {
-		words[i] = atomic.LoadUint64(&s[i])
-	}
-	return h
-}
-
-// known returns the hashes whose execution ended a worker.
-func (c *poison) known() []hash {
-	return append([]hash(nil), c.list[:min(c.count, uint64(len(c.list)))]...)
-}
-
-// blame is called when a worker has died. It returns what counts as the cause: a transaction, a trial, anyDryRun, or
-// nothing. certain means that the program itself has failed. If somebody may have killed the worker instead, or several
-// were running, only the second exit counts.
-func (c *poison) blame(deaths map[hash]int, certain bool) (found []hash) {
-	var running []hash
-	for _, s := range []*sharedHash{&c.running, &c.trial, &c.dryRun} {
-		if h := s.get(); h != (hash{}) {
-			running = append(running, h)
+// blame is called when a worker has died. It returns the work that counts as the cause, which may be none. certain
+// means that the program itself has failed, and nobody has killed it. deaths counts the earlier suspicions.
+func (c *poison) blame(deaths map[hash]int, certain bool) (found []work) {
+	running := map[hash]work{}
+	hasTx := false
+	for _, w := range &c.running {
+		if w.used {
+			running[w.id] = w
+			hasTx = hasTx || !w.frequent
 		}
-		s.set(hash{})
 	}
-	certain = certain && len(running) == 1
-	for _, h := range running {
-		if deaths[h]++; deaths[h] < 2 && !certain {
+	for _, w := range running {
+		if w.frequent && (hasTx || !certain) {
 			continue
 		}
-		c.list[c.count%uint64(len(c.list))] = h
-		c.count++
-		found = append(found, h)
+		if deaths[w.id]++; deaths[w.id] >= 2 || !w.frequent && certain && len(running) == 1 {
+			c.add(w)
+			found = append(found, w)
+		}
 	}
 	return found
 }
 
-// Executing records the transaction that the application executes now, zeros for none. If this process dies, Poison
-// returns it in the next one. Without a supervisor it does nothing.
-func (p *Parent) Executing(tx [32]byte) {
-	if p.poison != nil {
-		p.poison.running.set(tx)
-	}
-}
-
-// Trying is Executing for the migration that the application tries now, beside all transactions.
-func (p *Parent) Trying(migration [32]byte) {
-	if p.poison != nil {
-		p.poison.trial.set(migration)
-	}
-}
-
-// DryRunning records whether the application executes a dry run now. Without a supervisor it does nothing.
-func (p *Parent) DryRunning(running bool) {
-	switch {
-	case p.poison == nil:
-	case running:
-		p.poison.dryRun.set(anyDryRun())
+// Begin records that the application begins a piece of work, and returns the argument for End. If this process ends in
+// between, the work counts as the cause: at once if it ran alone and the process was not killed, otherwise the second
+// time. Frequent work, such as a query, is often running when something else ends the process. So it always needs two
+// deaths, without a kill and without other suspects. Without a supervisor Begin does nothing.
+func (p *Parent) Begin(id [32]byte, name string, frequent bool) (slot int) {
+	select {
+	case slot = <-p.slots:
+		p.poison.running[slot] = newWork(id, name, frequent)
+		return slot
 	default:
-		p.poison.dryRun.set(hash{})
+		return -1
 	}
 }
 
-// DiedInDryRun reports whether a dry run has ended a worker of this supervisor.
-func (p *Parent) DiedInDryRun() bool { return slices.Contains(p.Poison(), anyDryRun()) }
-
-// Poison returns the transactions and migrations that ended workers of this supervisor.
-func (p *Parent) Poison() [][32]byte {
-	if p.poison == nil {
-		return nil
-	}
-	return p.poison.known()
-}
-
-// EndIfStuck ends this process, with the stacks of all goroutines, when the application executes one transaction for
-// longer than limit. Time in which this process is paused does not count. It returns when ctx ends.
-func (p *Parent) EndIfStuck(ctx context.Context, limit time.Duration) {
-	if p.poison == nil {
-		return
-	}
-	const steps = 100
-	tick := time.NewTicker(limit / steps)
-	defer tick.Stop()
-	last, same := hash{}, 0
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-		if tx := p.poison.running.get(); tx != last || tx == (hash{}) {
-			last, same = tx, 0
-		} else if same++; same >= steps {
-			_ = syscall.Kill(os.Getpid(), syscall.SIGQUIT) // Go then prints the stacks and exits with status 2
-			return
-		}
+// End records the end of the work that Begin has recorded.
+func (p *Parent) End(slot int) {
+	if slot >= 0 {
+		p.poison.running[slot].used = false
+		p.slots <- slot
 	}
 }
+
+// Poison returns the names of the work that has ended workers of this supervisor, by id.
+func (p *Parent) Poison() map[[32]byte]string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	known := map[hash]string{}
+	for i := 0; p.poison != nil && i < int(min(p.poison.count, uint64(len(p.poison.list)))); i++ {
+		known[p.poison.list[i].id] = p.poison.list[i].String()
+	}
+	return known
+}
+
+// Restart adds work that does not end to Poison, and ends the context of this worker: only a new process gets rid of
+// that work. Restarting is true from then on.
+func (p *Parent) Restart(id [32]byte, name string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.poison != nil {
+		p.poison.add(newWork(id, name, false))
+	}
+	if p.stop != nil {
+		p.restarting.Store(true)
+		p.stop()
+	}
+}
+
+// Restarting reports whether Restart was called. The worker should then exit with [StatusRestart].
+func (p *Parent) Restarting() bool { return p.restarting.Load() }

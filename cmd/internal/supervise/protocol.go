@@ -39,6 +39,7 @@ type message struct {
 	Targets  []string `json:"targets,omitempty"`
 	Ready    bool     `json:"ready,omitempty"`
 	Stopping bool     `json:"stopping,omitempty"`
+	Exiting  bool     `json:"exiting,omitempty"`
 	Turned   bool     `json:"turned,omitempty"`
 	// Reloading is the time when the worker started to reload its config, in microseconds of the monotonic clock. Ready
 	// ends the reload.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -29,13 +30,13 @@ const patience = 2 * time.Minute
 
 func TestMain(m *testing.M) {
 	if acts := os.Getenv(script); acts != "" {
-		os.Exit(work(strings.Split(acts, ",")))
+		os.Exit(runWorker(strings.Split(acts, ",")))
 	}
 	m.Run()
 }
 
-// work runs a test worker.
-func work(acts []string) int {
+// runWorker runs a test worker.
+func runWorker(acts []string) int {
 	f, err := os.OpenFile(os.Getenv(counter), os.O_CREATE|os.O_APPEND|os.O_RDWR, 0o600)
 	if err != nil {
 		return 90
@@ -51,6 +52,7 @@ func work(acts []string) int {
 	if err != nil {
 		return 94
 	}
+	slot := -1
 	for act := range strings.SplitSeq(acts[len(before)], "+") {
 		err := error(nil)
 		switch {
@@ -65,31 +67,40 @@ func work(acts []string) int {
 			<-p.Context(context.Background()).Done()
 			err = p.Stopping()
 		case strings.HasPrefix(act, "executing:"):
-			p.Executing(named(act[len("executing:"):]))
-		case strings.HasPrefix(act, "knows:"):
-			var known []string
-			for _, tx := range p.Poison() {
-				known = append(known, string(tx[:1]))
+			p.End(slot)
+			slot = -1
+			if name := act[len("executing:"):]; name != "" {
+				slot = p.Begin(named(name), name, false)
 			}
+		case strings.HasPrefix(act, "knows:"):
+			known := slices.Sorted(maps.Values(p.Poison()))
 			if got := strings.Join(known, ""); got != act[len("knows:"):] {
 				err = errors.New("knows " + got)
 			}
-		case act == "stuck":
-			p.EndIfStuck(context.Background(), 200*time.Millisecond)
-			select {} // the signal ends this process
+		case strings.HasPrefix(act, "loops:"):
+			ctx := p.Context(context.Background())
+			p.Restart(named(act[len("loops:"):]), act[len("loops:"):])
+			<-ctx.Done()
+			_ = p.Exiting()
+			return StatusRestart
+		case strings.HasPrefix(act, "exit:"): // as an application does
+			return int(act[len("exit:")] - '0')
 		case act == "nonsense":
 			_, err = p.out.Write([]byte("nonsense\n"))
 		case act == "killed":
 			_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 		case act == "fails":
+			_ = p.Exiting()
 			return 1
 		case act == "panics":
 			return 2
 		}
 		if err != nil {
+			_ = p.Exiting()
 			return 95
 		}
 	}
+	_ = p.Exiting()
 	return 0
 }
 
@@ -319,59 +330,65 @@ func TestLinesAreBounded(t *testing.T) {
 	}
 }
 
-// A transaction in which the program fails or does not end counts at once. One in which the worker is killed counts the
-// second time, since anybody may have killed it.
+// Work in which the program ends, with any status, or that does not end, counts at once. Work in which the worker is
+// killed counts the second time, since anybody may have killed it.
 func TestNextWorkersKnowThePoison(t *testing.T) {
 	r := start(t,
 		"hello:1+executing:x+executing:a+panics",
 		"hello:2+knows:a+executing:b+killed",
 		"hello:3+knows:a+executing:b+killed",
-		"hello:4+knows:ab+executing:c+stuck",
-		"hello:5+knows:abc+executing:d+executing:+panics", // not during an execution
-		"hello:6+knows:abc",
+		"hello:4+knows:ab+executing:y+loops:c",
+		"hello:5+knows:abc+executing:z+executing:+exit:0", // not during an execution
+		"hello:6+knows:abc+executing:d+exit:0",
+		"hello:7+knows:abcd+executing:e+exit:1",
+		"hello:8+knows:abcde",
 	)
-	r.end(0, 6)
+	r.end(0, 8)
 }
 
-// The trial of a migration counts as a transaction does. If both were running, only the second death counts.
-func TestTrialsArePoison(t *testing.T) {
-	f, c, err := shareMemory()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close() //nolint:errcheck // a test's memory
+// Capital letters are frequent work.
+func TestBlame(t *testing.T) {
 	deaths := map[hash]int{}
 	for _, x := range []struct {
-		tx, trial, found string
-	}{{"", "a", "a"}, {"b", "c", ""}, {"d", "c", "c"}, {"d", "", "d"}, {"", "", ""}} {
-		p := &Parent{poison: c}
-		p.Executing(named(x.tx))
-		p.Trying(named(x.trial))
+		running string
+		killed  bool
+		found   string
+	}{
+		{"a", false, "a"},
+		{"bc", false, ""},
+		{"dc", false, "c"},
+		{"ee", false, "e"},
+		{"", false, ""},
+		{"Q", true, ""},
+		{"Q", true, ""},
+		{"Qf", false, ""},
+		{"Qf", false, "f"},
+		{"Q", false, ""},
+		{"Q", false, "Q"},
+	} {
+		c := &poison{}
+		p := &Parent{poison: c, slots: freeSlots(c)}
+		for _, letter := range x.running {
+			p.Begin(named(string(letter)), string(letter), letter < 'a')
+		}
 		found := ""
-		for _, h := range c.blame(deaths, true) {
-			found += string(h[:1])
+		for _, w := range c.blame(deaths, !x.killed) {
+			found += w.String()
 		}
 		if found != x.found {
-			t.Errorf("transaction %q, trial %q: the cause is %q, want %q", x.tx, x.trial, found, x.found)
+			t.Errorf("running %q: the cause is %q, want %q", x.running, found, x.found)
 		}
 	}
 }
 
-func TestOldPoisonAreForgotten(t *testing.T) {
-	f, c, err := shareMemory()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close() //nolint:errcheck // a test's memory
-	n := len(c.list)
+func TestOldPoisonIsForgotten(t *testing.T) {
+	p := &Parent{poison: &poison{}}
+	id := func(i int) hash { return hash{byte(i), byte(i >> 8)} }
+	n := len(p.poison.list)
 	for i := range n + 2 {
-		c.running.set(hash{byte(i), byte(i >> 8), 1})
-		if len(c.blame(map[hash]int{}, true)) != 1 {
-			t.Fatalf("poison transaction %d is not found", i)
-		}
+		p.poison.add(newWork(id(i), "x", false))
 	}
-	known := c.known()
-	if len(known) != n || known[1] != (hash{byte(n + 1), byte((n + 1) >> 8), 1}) || known[2] != (hash{2, 0, 1}) {
-		t.Errorf("%d poison transactions, the first are %x", len(known), known[:3])
+	if known := p.Poison(); len(known) != n || known[id(1)] != "" || known[id(2)] == "" || known[id(n+1)] == "" {
+		t.Errorf("%d are known", len(known))
 	}
 }

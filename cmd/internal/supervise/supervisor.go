@@ -19,6 +19,8 @@ const (
 	maxBackoff = 4 * time.Second // a dead worker is restarted within 5 s
 	// stableAfter is the run time after which the wait before a restart starts at minBackoff again.
 	stableAfter = 30 * time.Second
+	// forgetAfter is the run time after which earlier deaths no longer count against any work.
+	forgetAfter = 10 * time.Minute
 	// finalNoticeTime is how long a supervisor continues to send the exit notice before it ends.
 	finalNoticeTime = 50 * time.Millisecond
 	// lookupTime is how long an exit notice waits for running name lookups.
@@ -53,7 +55,8 @@ func Run(ctx context.Context, opt Options) (status int, err error) {
 	deaths := map[hash]int{}
 	wait := time.Duration(0)
 	for {
-		begun := time.Now()
+		begun, known := time.Now(), s.poison.count
+		clear(s.poison.running[:])
 		end, err := s.runWorker(ctx)
 		if err != nil {
 			return 1, err
@@ -64,19 +67,16 @@ func Run(ctx context.Context, opt Options) (status int, err error) {
 			cancel()
 			return end.status(), nil
 		}
-		_, killed := end.signal()
-		for _, h := range s.poison.blame(deaths, !killed && end.state.ExitCode() == statusFatal) {
-			if h == anyDryRun() {
-				s.log.Error().Msg("the worker died while the application executed a dry run: this node refuses dry " +
-					"runs until its supervisor is started again")
-				continue
-			}
-			s.log.Error().Hex("hash", h[:]).
-				Msg(
-					"the worker died while the application executed a transaction, or tried a migration: this node " +
-						"does not execute it again")
+		if time.Since(begun) >= forgetAfter {
+			clear(deaths)
 		}
-		if time.Since(begun) >= stableAfter {
+		if _, killed := end.signal(); !end.decided() {
+			for _, w := range s.poison.blame(deaths, !killed) {
+				s.log.Error().Hex("hash", w.id[:]).Msgf("the worker died while the application executed %s: this node "+
+					"refuses that until its service is restarted", &w)
+			}
+		}
+		if time.Since(begun) >= stableAfter || s.poison.count > known { // the next worker avoids the cause
 			wait = 0
 		}
 		wait = min(max(2*wait, minBackoff), maxBackoff)
@@ -89,6 +89,9 @@ func Run(ctx context.Context, opt Options) (status int, err error) {
 		}
 	}
 }
+
+// StatusRestart is the exit status of a worker that requests a restart.
+const StatusRestart = 3
 
 // statusFatal is the exit status of a Go program after a panic or a fatal error.
 const statusFatal = 2
@@ -105,6 +108,7 @@ type exitStatus struct {
 	pid      int
 	state    *os.ProcessState
 	wasNode  bool // its node was created
+	exiting  bool // it has announced its exit
 	notified func(ctx context.Context)
 }
 
@@ -113,12 +117,15 @@ func (e *exitStatus) signal() (syscall.Signal, bool) {
 	return ws.Signal(), ok && ws.Signaled()
 }
 
-// final reports whether the worker must not be restarted. An error in the config would occur again, and exit status 1
-// means that the worker must not continue.
+// decided reports whether the worker has exited by its own decision.
+func (e *exitStatus) decided() bool {
+	return e.exiting && e.state.Exited() && e.state.ExitCode() != statusFatal
+}
+
+// final reports whether the worker must not be restarted. An error in the config would occur again.
 func (e *exitStatus) final(ctx context.Context) bool {
 	_, killed := e.signal()
-	code := e.state.ExitCode()
-	return ctx.Err() != nil || code == 0 || code == 1 || !e.wasNode && !killed
+	return ctx.Err() != nil || e.decided() && e.state.ExitCode() != StatusRestart || !e.wasNode && !killed
 }
 
 // status returns the exit status in the convention of shells.
@@ -154,7 +161,7 @@ func (s *supervisor) runWorker(ctx context.Context) (*exitStatus, error) {
 	}
 
 	w := &exitNotifier{conns: map[string]net.Conn{}}
-	wasNode := false
+	end := &exitStatus{pid: cmd.Process.Pid}
 	readerDone := make(chan struct{})
 	lookups, endLookups := context.WithCancel(ctx)
 	defer endLookups()
@@ -162,10 +169,11 @@ func (s *supervisor) runWorker(ctx context.Context) (*exitStatus, error) {
 		defer close(readerDone)
 		err := readMessages(fromWorker, func(m message) {
 			if m.Hello != nil {
-				wasNode = true
+				end.wasNode = true
 				s.log = s.opt.Logger(m.Hello.LogLevel, m.Hello.LogFormat)
 				w.notice = m.Hello.Notice
 			}
+			end.exiting = end.exiting || m.Exiting
 			s.relay(lookups, w, m)
 		})
 		if err != nil {
@@ -196,13 +204,14 @@ func (s *supervisor) runWorker(ctx context.Context) (*exitStatus, error) {
 	late := time.AfterFunc(lookupTime, endLookups)
 	<-readerDone
 	late.Stop()
-	notified := w.publish()
+	end.notified = w.publish()
 	close(exited)
 	<-stopped
 	if cmd.ProcessState == nil {
 		return nil, fmt.Errorf("wait for the worker: %w", err)
 	}
-	return &exitStatus{pid: cmd.Process.Pid, state: cmd.ProcessState, wasNode: wasNode, notified: notified}, nil
+	end.state = cmd.ProcessState
+	return end, nil
 }
 
 // relay handles a message of the worker.

@@ -20,7 +20,7 @@ var (
 	// not signed by the processor or do not link, a state root is wrong, or the directory has another chain.
 	ErrRefused = errors.New("refused")
 	// ErrNotEmpty is returned by [NewImporter] for a directory in which a node has run.
-	ErrNotEmpty = errors.New("the directory is not empty: empty it or choose another one")
+	ErrNotEmpty = errors.New("the directory is not empty: choose another one")
 )
 
 const (
@@ -47,7 +47,7 @@ type Importer struct {
 	saved      block.Height // height of the newest checkpoint
 	blocks     []*block.Block
 	signatures []blockstore.Signed
-	events     []*block.Events
+	results    []block.Result
 	bytes      int
 	sum        Summary
 }
@@ -173,7 +173,7 @@ func (im *Importer) resume(ctx context.Context, commit block.Height) error {
 		if err != nil {
 			return err
 		}
-		if im.st, err = im.ex.Replay(im.st, b); err != nil {
+		if im.st, _, err = im.ex.Restore(im.st, b, im.store); err != nil {
 			return err
 		}
 	}
@@ -385,8 +385,9 @@ func (im *Importer) execute(ctx context.Context, e Entry) error {
 		return im.checkStored(b)
 	}
 	st, err := im.ex.Apply(im.st, b)
-	if errors.Is(err, chain.ErrRootMismatch) || errors.Is(err, chain.ErrInvalidBlock) {
-		return fmt.Errorf("%w: %w", ErrRefused, err)
+	if chain.IsRefusal(err) {
+		return fmt.Errorf("%w: %w; only a new directory that begins with a later state can pass it",
+			ErrRefused, im.ex.Diagnose(im.st, b, block.Result{}))
 	}
 	if errors.Is(err, chain.ErrNoCode) {
 		return fmt.Errorf("%w: use a program that has this version, or an archive that starts with a later state", err)
@@ -398,11 +399,11 @@ func (im *Importer) execute(ctx context.Context, e Entry) error {
 	im.blocks = append(im.blocks, b)
 	im.signatures = append(im.signatures,
 		blockstore.Signed{Height: b.Header.Height, Hash: b.Hash(), Signature: e.Signature})
+	im.results = append(im.results, st.Result())
 	if e := st.Events(); e != nil {
-		im.events = append(im.events, e)
-		im.bytes += len(e.Encode())
+		im.bytes += e.Size()
 	}
-	im.bytes += b.Size()
+	im.bytes += b.Size() + len(st.Result().WriteSet)
 	im.sum.Blocks++
 	im.sum.Transactions += uint64(len(b.Txs))
 	if im.bytes < batchBytes && len(im.blocks) < batchCount && !st.Map().Frozen() {
@@ -422,13 +423,13 @@ func (im *Importer) flush(ctx context.Context) error {
 		}
 		batch.Commit = &blockstore.Commit{Height: last.Height, Hash: last.Hash}
 		batch.Signed = im.signatures
-		batch.Events = im.events
+		batch.Results = im.results
 		if err := im.store.Write(batch); err != nil {
 			return err
 		}
 		im.blocks = nil
 		im.signatures = nil
-		im.events = nil
+		im.results = nil
 		im.bytes = 0
 	}
 	if im.st.Map().Frozen() && im.st.Height() > im.saved {

@@ -14,6 +14,9 @@ import (
 // stepDownsAlarm is how many leaderships in a row must end without a commit until that is a problem.
 const stepDownsAlarm = 2
 
+// backlogAlarm is how long scheduled messages may follow each other without a pause until that is a problem.
+const backlogAlarm = 5 * time.Second
+
 // Facts are the state of a processor at one moment.
 type Facts struct {
 	// Cluster has the processor's own report among the members, unless it was removed.
@@ -30,6 +33,8 @@ type Facts struct {
 	Syncing bool
 	// NoCode is true while it cannot execute the next block, which is a problem of its own.
 	NoCode bool
+	// Backlog is that of its newest final state, see chain.State.Backlog.
+	Backlog string
 	// StepDowns counts the leaderships that it has given up for lack of a commit since its start.
 	StepDowns uint64
 	// InitialMembers are the ids of the nodes that form the cluster. NoBootstrap is why this node forms none, or "".
@@ -93,6 +98,11 @@ func (e *Examiner) Examine(f *Facts, now time.Time) []api.Problem {
 		return []api.Problem{p}
 	}
 	problems := e.network(f, now)
+	if e.held("backlog", f.Backlog != "" && f.Cluster.Leader == f.Cluster.Node, backlogAlarm, now) {
+		problems = append(problems, NewProblem(api.ReasonScheduled,
+			"scheduled messages %s are due without a pause: one schedules itself at once, or very many were due",
+			f.Backlog))
+	}
 	if p, waits := e.wait(f, now); waits {
 		problems = append(problems, p)
 	}
@@ -124,6 +134,22 @@ func (e *Examiner) wait(f *Facts, now time.Time) (api.Problem, bool) {
 	p := leaderless(c)
 	p.Text = "no contact with a leader: " + p.Text
 	return p, true
+}
+
+// OtherProgram returns a problem if the node c.Node, which has these fingerprints, differs from at least as many
+// members in a version as share its fingerprint.
+func OtherProgram(c *api.Cluster, own map[string]string) []api.Problem {
+	for _, version := range slices.Sorted(maps.Keys(own)) {
+		have := those(c, func(m api.ClusterMember) bool { return Fresh(m) && m.Fingerprints[version] != "" })
+		differ := slices.DeleteFunc(slices.Clone(have), func(m api.ClusterMember) bool {
+			return m.Fingerprints[version] == own[version]
+		})
+		if 2*len(differ) > len(have) {
+			return []api.Problem{NewProblem(api.ReasonOtherProgram,
+				"this node's program has other messages under the version name %s than %s", version, names(differ))}
+		}
+	}
+	return nil
 }
 
 // those returns the other members for which a condition holds.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -64,6 +65,10 @@ var kinds = []kind{
 		"Start a node that has the block. If only a signature is lost, let the damaged node lead: it signs again. " +
 			"Use `baton reinit` only if another node has all of its blocks.",
 	},
+	{api.ReasonOtherProgram, true, 0, "Install the same program everywhere. Changed messages need a new version name."},
+	{api.ReasonNondeterminism, true, 0, "Keep all data directories, and fix the application. See MISTAKES.md."},
+	{api.ReasonHandler, true, 0, "Fix the application. If a message is the cause, see `baton message disable`."},
+	{api.ReasonQuery, true, 0, "Fix the application, and restart the node's service."},
 	{api.ReasonClock, true, 0, "Check `timedatectl` on all machines."},
 	{api.ReasonChainTime, true, 0, "Check `timedatectl` on all machines."},
 	{api.ReasonUDPLost, true, 0, "Open the gossip port for UDP between these machines."},
@@ -71,6 +76,9 @@ var kinds = []kind{
 	{api.ReasonWebhook, true, patience, "Check the receiver. It gets all events when it works again."},
 	{api.ReasonIndexBehind, false, 0, "If the distance grows, check the load and the disk of the database."},
 	{api.ReasonApplication, false, 0, "Fix what the application needs on that machine."},
+	{api.ReasonLoads, false, 0, "Read the log of that node, and check the section app of its config."},
+	{api.ReasonScheduled, false, 0, "Check the application. `baton message disable` postpones the messages of a type."},
+	{api.ReasonReplica, false, 0, "Run `baton status` on that machine."},
 	{api.ReasonDiskLow, false, 0, "Free space on that disk, or set retention.blocks."},
 	{api.ReasonCertificate, false, 0, "Renew api.tls_cert, and run `baton reload`."},
 	{api.ReasonBehind, false, patience, "Wait until the node has caught up."},
@@ -115,6 +123,19 @@ type Monitor struct {
 	wake     chan struct{}
 	problems atomic.Pointer[[]api.Problem]
 	lasting  map[api.Reason]*episode // of Run
+
+	mu    sync.Mutex
+	notes map[api.Reason][]note // the oldest first
+}
+
+// maxNotes is how many problems of one reason a Monitor keeps from Note.
+const maxNotes = 8
+
+// note is a problem that a part has reported with Note.
+type note struct {
+	key     string
+	problem api.Problem
+	until   time.Time
 }
 
 // episode is a problem from its beginning to its end.
@@ -126,6 +147,7 @@ type episode struct {
 // NewMonitor returns a Monitor without problems, and registers its metrics.
 func NewMonitor(log zerolog.Logger, metrics prometheus.Registerer) *Monitor {
 	m := &Monitor{log: log, wake: make(chan struct{}, 1), lasting: map[api.Reason]*episode{}}
+	m.notes = map[api.Reason][]note{}
 	m.alarms = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "baton_alarms_total",
 		Help: "Events and problems of this node that need an operator, by kind. Each has an error in the log.",
@@ -151,6 +173,29 @@ func NewMonitor(log zerolog.Logger, metrics prometheus.Registerer) *Monitor {
 // Alarm counts an event that the caller logs.
 func (m *Monitor) Alarm(kind string) { m.alarms.WithLabelValues(kind).Inc() }
 
+// Note reports an event that counts as a problem for some time. It replaces an earlier one of the same reason and key,
+// so a time of 0 ends that problem.
+func (m *Monitor) Note(key string, p api.Problem, lasts time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	notes := slices.DeleteFunc(m.notes[p.Reason], func(n note) bool { return n.key == key })
+	m.notes[p.Reason] = append(notes[max(0, len(notes)+1-maxNotes):], note{key, p, time.Now().Add(lasts)})
+}
+
+// noted returns the problems of Note that still last.
+func (m *Monitor) noted(now time.Time) (problems []api.Problem) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, notes := range m.notes {
+		for _, n := range notes {
+			if n.until.After(now) {
+				problems = append(problems, n.problem)
+			}
+		}
+	}
+	return problems
+}
+
 // Problems returns the problems, the most important one first. They are at most half a second old. The caller must not
 // change the list.
 func (m *Monitor) Problems() []api.Problem { return *m.problems.Load() }
@@ -163,7 +208,7 @@ func (m *Monitor) CheckNow() {
 // Run examines the node until ctx ends.
 func (m *Monitor) Run(ctx context.Context, source Source) {
 	for now := range wait.Ticks(ctx, examineEvery, m.wake) {
-		m.update(source.Examine(now), now)
+		m.update(append(source.Examine(now), m.noted(time.Now())...), now)
 	}
 }
 

@@ -206,6 +206,10 @@ func review(c *api.Cluster) (notes []string, problems []api.Problem) {
 	if c.PausedUntil > 0 {
 		facts = append(facts, "automatic changes of the members are paused until "+Date(c.PausedUntil))
 	}
+	if len(c.Disabled) > 0 {
+		facts = append(facts, "these messages are disabled until `baton message enable` or the next version: "+
+			strings.Join(c.Disabled, ", "))
+	}
 	if c.RecoveredAt > 0 && c.Time-c.RecoveredAt < recoveryLasts.Milliseconds() {
 		facts = append(facts, "a recovery formed this cluster at "+Date(c.RecoveredAt)+
 			"; `baton history` shows which blocks it kept")

@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/core"
@@ -196,7 +197,7 @@ func (a *Agent) refusal(initialMembers []string, replies []Reply, force bool) er
 	return nil
 }
 
-// explainDamage replaces the usual advice for a damaged directory, which is to empty it.
+// explainDamage replaces the usual advice for a damaged directory, which is `reinit`.
 func (c *Config) explainDamage(err error) error {
 	if damage, ok := errors.AsType[*blockstore.CorruptionError](err); ok {
 		return fmt.Errorf("data directory %s: %w; move the directory away, and name its new place with --from",
@@ -276,6 +277,14 @@ func (a *Agent) execute(force bool) (block.Height, error) {
 	}
 	if err != nil {
 		return 0, a.cfg.explainDamage(fmt.Errorf("data directory %s: %w", a.cfg.DataDir, err))
+	}
+	// New members begin with this state, so they need not reproduce the blocks before it.
+	final := restored.Final.State()
+	if stored, _ := a.store.Checkpoint(); stored.Height < final.Height() {
+		if _, err := a.store.SaveState(context.Background(), final.Map(), final.Height(),
+			final.BlockHash()); err != nil {
+			return 0, err
+		}
 	}
 	commit := a.store.Committed().Height
 	for h := commit + 1; h <= end; h++ {
@@ -377,7 +386,11 @@ func (a *Agent) adoptFinal(ctx context.Context, own, other *NodeStatus, from cha
 		if own.Final.Height == 0 && (other.Base > 1 || other.Stored > 0 && a.cfg.Sync.Mode == settings.ModeState) {
 			return from.export(ctx, archive.Range{State: true}, im)
 		}
-		return from.export(ctx, archive.Range{From: own.Final.Height + 1}, im)
+		err := from.export(ctx, archive.Range{From: own.Final.Height + 1}, im)
+		if errors.Is(err, chain.ErrNondeterministic) {
+			return fmt.Errorf("%w: move this directory away, keep it, and run `recover start` again", err)
+		}
+		return err
 	})
 }
 

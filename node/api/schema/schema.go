@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
@@ -99,6 +100,9 @@ func (s *Set) Define(name string, schema *Schema) *Schema {
 	return &Schema{Ref: refPrefix + free}
 }
 
+// Taken reports whether Define would add a number to a name.
+func (s *Set) Taken(name string) bool { return s.Named[identifier(name)] != nil }
+
 // identifier returns the words of a name as one word with capitals. It omits the packages of type arguments.
 func identifier(name string) string {
 	if base, args, generic := strings.Cut(name, "["); generic {
@@ -172,6 +176,8 @@ func (s *Set) Of(t reflect.Type) *Schema {
 		return s.Of(reflect.TypeFor[[]api.AppEvent]())
 	case kind == reflect.Pointer:
 		return s.Of(t.Elem())
+	case t == reflect.TypeFor[time.Time]():
+		return &Schema{Type: "string", Format: "date-time", Examples: []any{"2026-01-02T15:04:05Z"}}
 	case t == reflect.TypeFor[json.Number]():
 		return &Schema{Type: "number"}
 	case implements[json.Marshaler](t):
@@ -243,7 +249,7 @@ func (s *Set) field(f jsonField) *Schema {
 	switch {
 	case f.quoted:
 		out = &Schema{Type: "string"}
-	case f.omitted:
+	case f.omitted, f.Tag.Get("null") == "never":
 		out = s.Of(f.Type)
 	default:
 		out = s.OrNull(f.Type)
@@ -256,7 +262,7 @@ func (s *Set) field(f jsonField) *Schema {
 // and its objects have no unknown fields.
 func (s *Set) Input(t reflect.Type) *Schema {
 	switch {
-	case textForm(t) != nil:
+	case textForm(t) != nil, t == reflect.TypeFor[time.Time]():
 		return s.Of(t)
 	case implements[encoding.TextUnmarshaler](t), t.Kind() == reflect.String:
 		return &Schema{Type: "string"}

@@ -254,12 +254,17 @@ func (c *Chain) onNotReproducible(j *syncJob, b *block.Block) bool {
 		c.job = nil
 		return true
 	case jobSync:
-		if !c.lacksCode(b) {
+		// A Nack would keep this node from acknowledging after its snapshot, and no leader may cut a committed block.
+		certified := slices.ContainsFunc(c.certs, func(k certificate) bool { return k.Ref.Height >= ref.Height })
+		if !c.lacksCode(b) && !certified {
 			c.nack(ref)
 		}
 	case jobCommit:
 		// The block is committed, so the fault is here. The job is tried again after a while.
 		c.certFailed, c.certFailedAt = true, c.now
+		if !c.lacksCode(b) {
+			c.event(Event{Kind: EventNotReproduced, Ref: ref})
+		}
 	case jobRepair:
 		// Some node has executed the block before. The job is tried again after a while.
 		c.repairFailed, c.repairFailedAt = true, c.now

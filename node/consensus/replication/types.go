@@ -152,6 +152,8 @@ const (
 	// the takeover continues without Ref, a voter's tip, because its blocks do not arrive
 	EventVoterChainSkipped
 	EventPruned // Peer has pruned the blocks below Ref.Height, which this node lacks
+	// Ref is committed, and this node cannot reproduce it: only a snapshot lets it go on
+	EventNotReproduced
 )
 
 // String returns the name of the event in logs.
@@ -162,6 +164,7 @@ func (k EventKind) String() string {
 		EventRepaired:          "repaired",
 		EventSnapshotInstalled: "snapshot_installed",
 		EventVoterChainSkipped: "voter_chain_skipped", EventPruned: "pruned",
+		EventNotReproduced: "not_reproduced",
 	}
 	if k > 0 && int(k) < len(names) {
 		return names[k]

@@ -279,7 +279,7 @@ func (n *testNode) chainEvent(e replication.Event) {
 		w.say("%s completes the takeover of term %d at %s", n.id, e.CTerm, w.name(e.Ref.Hash))
 	// the write shows it
 	case replication.EventAppended, replication.EventCut, replication.EventSynced, replication.EventNacked,
-		replication.EventSnapshotInstalled:
+		replication.EventSnapshotInstalled, replication.EventNotReproduced:
 	}
 }
 

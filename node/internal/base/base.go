@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -53,6 +54,8 @@ type Base struct {
 	Leaders  *cluster.LeaderHistory
 	Metrics  *prometheus.Registry
 	Monitor  *health.Monitor
+	// Fingerprints are those of the Executor.
+	Fingerprints map[string]string
 
 	// Connect sets these.
 	Final     *execution.FinalChain
@@ -118,6 +121,7 @@ func Open(cfg *Config, files Files, genesis execution.GenesisSource) (_ *Base, e
 	if b.Executor, err = cfg.NewExecutor(); err != nil {
 		return nil, err
 	}
+	b.Fingerprints = b.Executor.Fingerprints()
 	b.Store, err = blockstore.Open(blockstore.Options{
 		Dir: cfg.DataDir, FS: cfg.Machine.Disk, CacheBytes: int64(cfg.Limits.StoreCacheBytes), OpenFiles: files.Store,
 		Fatal: b.Fail, Status: cfg.Status, Logger: cfg.Logger,
@@ -156,7 +160,8 @@ func (b *Base) ExecutionConfig(o execution.Observer) execution.Config {
 	return execution.Config{
 		ID: b.cfg.ID, Sections: b.cfg.Sections, Trusted: statesync.Pinned(b.cfg.Sync.Pin), MayObserve: true,
 		Store: b.Store, Executor: b.Executor, Repairer: b.Repairer, Genesis: b.genesis, Owner: b, Observer: o,
-		Stopping: b.ctx.Done(), Logger: b.cfg.Logger,
+		Supervisor: b.cfg.Supervisor, Monitor: b.Monitor, Metrics: b.Metrics, Stopping: b.ctx.Done(),
+		Logger: b.cfg.Logger,
 	}
 }
 
@@ -188,7 +193,7 @@ func (b *Base) Connect(final *execution.FinalChain, head Role) (err error) {
 	b.Backfill = catchup.NewBackfill(b.CatchupDeps())
 	b.Backend.Reader = reads.New(reads.Config{
 		Store: b.Store, Final: final, History: b.History, Executor: b.Executor, Repairer: b.Repairer,
-		Leader: head.Others, Guard: cfg.DryRunGuard, Logger: cfg.Logger,
+		Leader: head.Others, Node: head.Node, Supervisor: cfg.Supervisor, Logger: cfg.Logger,
 	})
 	b.Sync = statesync.NewServer(statesync.ServerConfig{
 		Store: b.Store, Chain: final, Signers: final, Cluster: b, Repairer: b.Repairer,
@@ -206,7 +211,7 @@ func (b *Base) Connect(final *execution.FinalChain, head Role) (err error) {
 func (b *Base) CatchupDeps() catchup.Deps {
 	h := &b.role
 	return catchup.Deps{
-		Store: b.Store, Chain: b.Final, Executor: b.Executor, Repairer: b.Repairer, Owner: b,
+		Store: b.Store, Chain: b.Final, Executor: b.Executor, Repairer: b.Repairer, Owner: b, Monitor: b.Monitor,
 		Follower: h.Follower, Election: h.Election, Members: h.Members, States: h.States, Archive: h.Others,
 		CheckpointEvery: block.Height(b.cfg.State.CheckpointBlocks), Retention: b.cfg.Retention,
 		Logger: b.cfg.Logger,
@@ -325,8 +330,11 @@ func (b *Base) serveReaders(ctx context.Context) error {
 	}
 	listening := ln.Addr()
 	b.readersAddr.Store(&listening)
+	mux := http.NewServeMux()
+	mux.Handle("/", b.Sync)
+	mux.HandleFunc("POST "+ReportPath, b.receiveReport)
 	readers := statesync.Readers{
-		Handler: server.CheckHosts(b.cfg.apiConfig(), b.Sync), MaxConns: b.files.Readers,
+		Handler: server.CheckHosts(b.cfg.apiConfig(), mux), MaxConns: b.files.Readers,
 		Certificate: b.cfg.API.Certificate, Logger: b.cfg.Logger,
 	}
 	b.Go(func(ctx context.Context) {

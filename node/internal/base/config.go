@@ -15,7 +15,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/internal/reads"
+	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/server"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/driver"
@@ -40,10 +40,10 @@ type Config struct {
 	Version string
 	// SupervisorPID is the process that restarts this one, 0 for none. It is part of the status.
 	SupervisorPID int
-	// DryRunGuard remembers that a dry run has ended an earlier process. It may be nil.
-	DryRunGuard reads.DryRunGuard
-	Logger      zerolog.Logger
-	Machine     Machine
+	// Supervisor remembers the work of the application that has ended earlier processes. It may be nil.
+	Supervisor execution.Supervisor
+	Logger     zerolog.Logger
+	Machine    Machine
 	// Machines are those of the cluster. New of a processor and of a replica set them.
 	Machines reachable.Hosts
 }

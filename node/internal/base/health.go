@@ -2,7 +2,12 @@ package base
 
 import (
 	"context"
+	"encoding/json"
+	"io"
+	"net"
+	"net/http"
 	"runtime"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -10,6 +15,7 @@ import (
 
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 // certificateWarning is how long before its expiry a certificate is a problem.
@@ -17,7 +23,9 @@ const certificateWarning = 14 * 24 * time.Hour
 
 // Examine implements health.Source: it adds the problems that every node can have to those of the head.
 func (b *Base) Examine(now time.Time) []api.Problem {
-	problems := b.role.Health.Examine(now)
+	c := b.role.Node.Cluster()
+	problems := slices.Concat(b.role.Health.Examine(now), b.Backend.Examine(now),
+		health.OtherProgram(&c, b.Fingerprints))
 	if err := b.MissingCode(); err != nil {
 		problems = append(problems, health.NewProblem(api.ReasonCodeMissing, "%v", err))
 	}
@@ -34,6 +42,48 @@ func (b *Base) Examine(now time.Time) []api.Problem {
 			"the certificate of the API is valid only until %s", health.Date(end.UnixMilli())))
 	}
 	return problems
+}
+
+// ReportPath is where a replica posts a Report, on the read-only listener of a processor. The status of the cluster
+// would not show its problems otherwise.
+const ReportPath = "/sync/v1/report"
+
+// ReportEvery is how often a replica with problems posts them.
+const ReportEvery = 2 * time.Second
+
+// Report has the problems of a replica. Nothing proves who has sent it, so it has no free text.
+type Report struct {
+	ID      string       `json:"id"`
+	Reasons []api.Reason `json:"reasons"`
+}
+
+// ReportText returns the words for a problem of a replica, "" if it is not reported.
+func ReportText(r api.Reason) string {
+	return map[api.Reason]string{
+		api.ReasonCodeMissing:    "it lacks the chain's version of the application",
+		api.ReasonOtherProgram:   "its program differs under the same version name",
+		api.ReasonIndex:          "the database of its index, or the application's Index, fails",
+		api.ReasonNondeterminism: "it could not reproduce a block",
+		api.ReasonHandler:        "the application has ended its process",
+		api.ReasonQuery:          "a query does not return",
+	}[r]
+}
+
+func (b *Base) receiveReport(w http.ResponseWriter, r *http.Request) {
+	const maxBytes = 1 << 10
+	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(ReportEvery))
+	var report Report
+	if json.NewDecoder(io.LimitReader(r.Body, maxBytes)).Decode(&report) != nil || !codec.ValidName(report.ID) {
+		http.Error(w, "malformed report", http.StatusBadRequest)
+		return
+	}
+	host, _, _ := net.SplitHostPort(r.RemoteAddr)
+	for _, reason := range report.Reasons {
+		if text := ReportText(reason); text != "" {
+			p := health.NewProblem(api.ReasonReplica, "the replica %s at %s reports: %s", report.ID, host, text)
+			b.Monitor.Note(p.Text, p, 3*ReportEvery)
+		}
+	}
 }
 
 func (b *Base) monitor(ctx context.Context) { b.Monitor.Run(ctx, b) }

@@ -28,6 +28,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/catchup/repair"
@@ -45,13 +46,14 @@ type Deps struct {
 	Executor *chain.Executor
 	Repairer *repair.Repairer
 	Owner    execution.Owner
+	Monitor  *health.Monitor
 	Follower Follower
 	// Election and Members are nil on a replica: without a vote the commit certificate of a block has no use.
 	Election Election
 	Members  Members
 	States   States
 	Archive  Archive
-	// CheckpointEvery is how many blocks a restart executes at most. A node that is further behind installs a snapshot.
+	// CheckpointEvery is the distance between two checkpoints. A node that is further behind installs a snapshot.
 	CheckpointEvery block.Height
 	Retention       settings.Retention
 	Logger          zerolog.Logger
@@ -97,6 +99,7 @@ type Members interface {
 type States interface {
 	Newest(ctx context.Context) (statesync.Offer, error)
 	At(ctx context.Context, h block.Height) (statesync.Offer, error)
+	AtLeast(ctx context.Context, h block.Height) (statesync.Offer, error)
 	Transfer(ctx context.Context, into *blockstore.Store, o statesync.Offer) (*blockstore.SnapshotWriter,
 		*blockstore.SnapshotInstall, error)
 	Progress() statesync.Progress

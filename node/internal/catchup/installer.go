@@ -9,6 +9,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/catchup/statesync"
 	"github.com/baton-ha/baton/node/settings"
@@ -30,6 +32,9 @@ const (
 	progressEvery = 2 * time.Second // between log lines
 	warnEvery     = time.Minute
 
+	// nondeterminismLasts is how long the status shows a block that could not be reproduced.
+	nondeterminismLasts = time.Hour
+
 	commitTermRetry   = 200 * time.Millisecond
 	commitTermTimeout = 5 * time.Second
 )
@@ -41,17 +46,25 @@ var (
 	errBlocksAreBetter = errors.New("blocks are the better way")
 )
 
-// Installer installs a snapshot when blocks would take too long, or when nobody has them any more. Make one with
-// NewInstaller. Its methods are safe for concurrent use, but only one Install may run at a time.
+// Installer installs a snapshot when blocks would take too long, when nobody has them any more, or when this node
+// cannot reproduce one. Make one with NewInstaller. Its methods are safe for concurrent use, but only one Install may
+// run at a time.
 type Installer struct {
 	cfg    settings.Sync
 	deps   Deps
-	signal chan struct{} // prunedBelow has changed
+	signal chan struct{} // prunedBelow or refused has changed
 
 	mu          sync.Mutex
 	prunedBelow block.Height // another node has no blocks below this height, and this node needs some of them
+	refused     refusal
 	busy        bool
 	warned      time.Time // when the operator was warned last that blocks do not suffice
+}
+
+// refusal is a committed block that this node cannot reproduce.
+type refusal struct {
+	replication.Ref
+	cause error
 }
 
 // NewInstaller returns an Installer. It does nothing before Run.
@@ -86,6 +99,40 @@ func (i *Installer) Pruned(base block.Height, peer string) {
 	wait.Wake(i.signal)
 }
 
+// NotReproduced reports that this node cannot reproduce a committed block. The node raises an alarm, and installs a
+// snapshot at or above that block, or else stops (PROTOCOL A2). It does not block.
+func (i *Installer) NotReproduced(ref replication.Ref, cause error) {
+	i.mu.Lock()
+	known := i.refused.Ref == ref
+	i.refused = refusal{ref, cause}
+	i.mu.Unlock()
+	i.deps.Monitor.Note("", health.NewProblem(api.ReasonNondeterminism, "%v", cause), nondeterminismLasts)
+	if !known {
+		wait.Wake(i.signal)
+	}
+}
+
+// obstacle returns the block that keeps this node from going on, the zero value if there is none.
+func (i *Installer) obstacle() refusal {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.refused.Height <= i.deps.Store.Committed().Height {
+		return refusal{}
+	}
+	return i.refused
+}
+
+// mayPass reports whether this node may install a snapshot in place of a block that it cannot reproduce. A processor
+// may, because the cluster needs its acknowledgements. For any other node the block may be the work of a stolen key, so
+// its operator has to trust the block first.
+func (i *Installer) mayPass(h block.Height) bool {
+	trusted := block.Height(i.cfg.Pin.Height) >= h
+	if i.cfg.Mode.From() > 0 {
+		return trusted
+	}
+	return i.cfg.Mode == settings.ModeState && (trusted || i.deps.Election != nil)
+}
+
 // mayInstall reports whether the mode allows a snapshot at the present height.
 func (i *Installer) mayInstall() bool {
 	return i.cfg.Mode == settings.ModeState || i.cfg.Mode.From() > 0 && i.deps.Chain.Height() == 0
@@ -106,6 +153,12 @@ func (i *Installer) Run(ctx context.Context) {
 		case <-timer.C:
 		case <-i.signal:
 		case <-ctx.Done():
+			return
+		}
+		if r := i.obstacle(); r.cause != nil && !i.mayPass(r.Height) {
+			i.deps.Owner.Fail(fmt.Errorf(`%w; keep the data directory; to go on from a later state, which this node `+
+				`cannot verify, add {"mode": "state", "pin": {"height": %d, "hash": "%s"}} to the section sync; `+
+				"an approver needs `bridge pin` instead", r.cause, r.Height, r.Hash))
 			return
 		}
 		pause, wanted := checkEvery, i.wanted()
@@ -131,6 +184,7 @@ func (i *Installer) Run(ctx context.Context) {
 			case errors.Is(err, statesync.ErrUntrusted), errors.Is(err, blockstore.ErrFailed):
 				i.deps.Owner.Fail(err)
 				return
+			case errors.Is(err, statesync.ErrNotStoredYet): // the peers are storing it
 			case errors.Is(err, ErrElected):
 				i.deps.Logger.Info().Err(err).Msg("sync: the transfer of a state has ended")
 			default:
@@ -149,12 +203,15 @@ func (i *Installer) observes() bool {
 	return i.deps.Executor != nil && i.deps.Executor.Observes(i.deps.Chain.State())
 }
 
-// wanted reports whether a snapshot may be better than blocks: this node follows others, and lacks more blocks than a
-// restart executes, or some that another node has pruned.
+// wanted reports whether a snapshot may be better than blocks: this node follows others, and lacks more blocks than lie
+// between two checkpoints, or some that another node has pruned, or one that it cannot reproduce.
 func (i *Installer) wanted() bool {
 	v := i.deps.Follower.View()
 	if i.observes() {
 		return v.Members > 1 && i.deps.Follower.HighestPeer() > i.deps.Chain.Height()
+	}
+	if i.obstacle().cause != nil {
+		return v.Role != core.RoleLeader
 	}
 	if v.Role == core.RoleLeader || v.Members < 2 || !i.mayInstall() {
 		return false
@@ -193,6 +250,9 @@ func (i *Installer) tryInstall(ctx context.Context) error {
 }
 
 func (i *Installer) offer(ctx context.Context) (statesync.Offer, error) {
+	if r := i.obstacle(); r.cause != nil {
+		return i.deps.States.AtLeast(ctx, r.Height)
+	}
 	if i.cfg.Mode.From() > 0 {
 		return i.deps.States.At(ctx, i.cfg.Mode.From())
 	}
@@ -201,17 +261,17 @@ func (i *Installer) offer(ctx context.Context) (statesync.Offer, error) {
 
 // checkWorth returns errBlocksAreBetter if the state of a height is not worth its transfer.
 //
-// The rule counts blocks. Up to the distance between two checkpoints, which a restart executes too, a node executes the
+// The rule counts blocks. Up to the distance between two checkpoints a node executes the
 // missing blocks. Beyond that it installs the state: only the difference to its own state is sent, a few nodes of the
 // tree for each missed transaction, without bodies and signatures. That is less than the blocks, except after a large
 // genesis, which is a checkpoint itself.
 func (i *Installer) checkWorth(h block.Height) error {
-	own := i.deps.Chain.Height()
+	own, blocked := i.deps.Chain.Height(), i.obstacle().Height > 0
 	switch {
 	case h <= i.deps.Store.Committed().Height:
 		return fmt.Errorf("%w: the newest state that is offered is that of block %d, this node is at %d",
 			errBlocksAreBetter, h, own)
-	case i.observes() || i.lacksPruned(own) || i.cfg.Mode.From() > 0 || h > own+i.deps.CheckpointEvery:
+	case i.observes(), i.lacksPruned(own), blocked, i.cfg.Mode.From() > 0, h > own+i.deps.CheckpointEvery:
 		return nil
 	}
 	return errBlocksAreBetter

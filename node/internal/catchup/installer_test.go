@@ -33,6 +33,10 @@ func (o *others) Newest(context.Context) (statesync.Offer, error) { return o.off
 
 func (o *others) At(context.Context, block.Height) (statesync.Offer, error) { return o.offer(), nil }
 
+func (o *others) AtLeast(context.Context, block.Height) (statesync.Offer, error) {
+	return o.offer(), nil
+}
+
 func (o *others) Progress() statesync.Progress { return statesync.Progress{} }
 
 func (o *others) Transfer(ctx context.Context, into *blockstore.Store,

@@ -233,6 +233,7 @@ func (p *PeerStatus) Cluster() api.Cluster {
 	if until := consensus.PausedUntil(p.cfg.Election.Status().Cfg); until > self.ClockMs {
 		out.PausedUntil = until
 	}
+	out.Disabled = consensus.DecodeRegister(p.cfg.Election.Status().Cfg.Register).DisabledIn(s.ChainVersion)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	// Each lag is computed at the instant of an answer, when the heights of both nodes are known. Otherwise a peer that

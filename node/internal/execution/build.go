@@ -190,6 +190,10 @@ func (e *Engine) buildOn(ctx context.Context, t target, nowMs int64, due bool) (
 	if len(txs) == 0 && !due {
 		return false, nil
 	}
+	if n := e.poison.together(txs); n < len(txs) {
+		e.pool.txs.Return(txs[n:])
+		txs = txs[:n]
+	}
 	generation := e.states.currentGeneration()
 	parent := e.states.get(t.tip.Hash)
 	if parent == nil {
@@ -202,19 +206,19 @@ func (e *Engine) buildOn(ctx context.Context, t target, nowMs int64, due bool) (
 	}
 	spec := chain.BuildSpec{
 		Proposer: e.cfg.ID, Term: uint64(t.term), NowMs: nowMs,
-		MaxBytes: limits.BlockBytes, MaxTxs: limits.BlockTxs, Refuse: e.poison.refuse(), DueFailed: e.logDueFailure,
-		Answers: e.pool.answersOf(txs), Key: e.cfg.Keys.Key(parent.Signers().Newest().PublicKey),
+		MaxBytes: limits.BlockBytes, MaxTxs: limits.BlockTxs, Refuse: e.poison.refuse(),
+		OnScheduled: e.report.scheduled,
+		Answers:     e.pool.answersOf(txs), Key: e.cfg.Keys.Key(parent.Signers().Newest().PublicKey),
 	}
-	supervisor := e.cfg.Supervisor
-	if supervisor != nil {
-		spec.Executing = func(tx block.Hash) { supervisor.Executing(tx) }
+	if e.cfg.Cluster != nil {
+		spec.Disabled = e.cfg.Cluster.Disabled(parent.ChainVersion())
 	}
-	b, next, results, err := e.cfg.Executor.Build(parent, spec, txs)
-	if supervisor != nil {
-		supervisor.Executing(block.Hash{})
-	}
+	b, next, results, err := e.build(ctx, parent, spec, txs)
 	if err != nil {
 		e.pool.txs.Return(txs)
+		if errors.Is(err, errAbandoned) {
+			return ctx.Err() == nil, nil
+		}
 		if e.final.Outdated(parent, err) { // other nodes have led since
 			e.clearTarget(t)
 			return true, nil
@@ -283,6 +287,7 @@ func (e *Engine) resolve(p proposal) {
 		e.cfg.Growth.Grown(time.Now(), time.UnixMilli(b.Header.TimeMs), b.Size())
 		e.resolved.Store(&target{tip: decidedOn, term: p.on.term})
 	}
+	e.report.decided(p.txs, p.results)
 	for _, r := range p.results {
 		if r.Err == nil || r.Err.Stack == nil {
 			continue

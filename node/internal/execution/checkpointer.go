@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
@@ -12,7 +13,8 @@ import (
 )
 
 // checkpointer writes the state to the store from time to time, concurrently with all other work, and then removes what
-// retention does not keep. The chain is the log: a restart executes only the blocks after the newest checkpoint.
+// retention does not keep. The chain is the log: a restart applies the results of the blocks after the newest
+// checkpoint.
 type checkpointer struct {
 	cfg     *Config
 	final   *FinalChain
@@ -26,6 +28,9 @@ func newCheckpointer(cfg *Config, final *FinalChain) *checkpointer {
 
 // maxCheckpointQueue is the most states that wait for being written. Only those of upgrades wait for others.
 const maxCheckpointQueue = 4
+
+// requestedEvery is the shortest time between two checkpoints that other nodes have requested.
+const requestedEvery = 2 * time.Second
 
 // offer takes the state after each final block. While other states are being written it skips this one, whose new parts
 // are written with a later state. When too much new state is only in memory, offer waits. The states around a switch to
@@ -66,20 +71,34 @@ func (c *checkpointer) run(ctx context.Context) {
 		c.cfg.Owner.Fail(err)
 		return
 	}
+	var requested time.Time
 	for {
+		var st *chain.State
 		select {
-		case st := <-c.todo:
-			if err := c.write(ctx, st); err != nil && ctx.Err() == nil {
-				c.cfg.Owner.Fail(err)
-				return
+		case st = <-c.todo:
+		case <-c.final.stateWanted:
+			if time.Since(requested) < requestedEvery {
+				continue // the other node asks again
 			}
+			st = c.final.State()
+			requested = time.Now()
 		case <-ctx.Done():
+			return
+		}
+		if err := c.write(ctx, st); blockstore.IsStateUnusable(err) {
+			c.cfg.Repairer.StateDamaged(err)
+			return
+		} else if err != nil && ctx.Err() == nil {
+			c.cfg.Owner.Fail(err)
 			return
 		}
 	}
 }
 
 func (c *checkpointer) write(ctx context.Context, st *chain.State) error {
+	if last, _ := c.cfg.Store.Checkpoint(); st.Height() <= last.Height {
+		return nil
+	}
 	cp, err := c.cfg.Store.SaveState(ctx, st.Map(), st.Height(), st.BlockHash())
 	if errors.Is(err, blockstore.ErrSuperseded) {
 		return nil

@@ -5,10 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/consensus/keyring"
@@ -36,6 +38,9 @@ type Config struct {
 	AppSection json.RawMessage
 	// Supervisor is nil without one.
 	Supervisor Supervisor
+	// Monitor receives the troubles of the application, and Metrics its counters.
+	Monitor *health.Monitor
+	Metrics prometheus.Registerer
 
 	// MayObserve means that this node has no vote, so its program may lack the code of the present blocks (PROTOCOL
 	// U4). Genesis asks the other nodes for block 0, which such a program cannot make.
@@ -61,7 +66,7 @@ type Config struct {
 	Repairer Repairer
 	Loop     Loop
 	Clock    Clock
-	// Cluster may be nil in the first cluster of a chain.
+	// Cluster may be nil in tests.
 	Cluster Cluster
 	// Disk may be nil if there is always room.
 	Disk Disk
@@ -77,6 +82,8 @@ type Disk interface {
 type Cluster interface {
 	// Formed returns the term in which a recovery has formed it, 0 for the first cluster of a chain.
 	Formed() uint64
+	// Disabled returns the types of messages that the operators have disabled for a version of the application.
+	Disabled(version string) []string
 }
 
 // Owner is the node that runs the engine: *base.Base.
@@ -90,16 +97,27 @@ type GenesisSource interface {
 	AskGenesis() (*block.Block, error)
 }
 
-// Supervisor outlives the process of a node, and remembers the work in which earlier processes ended.
+// Supervisor outlives the process of a node, and remembers the work of the application in which earlier processes
+// ended (PROTOCOL A3). Its methods are called concurrently.
 type Supervisor interface {
-	// Executing is called with each transaction of a block that this node builds, before the application executes it,
-	// and with zeros after the last one.
-	Executing(tx [32]byte)
-	// Trying is the same for the trials of a migration, which run beside the transactions.
-	Trying(migration [32]byte)
-	// Poison returns the transactions and migrations in which earlier processes ended. A leader rejects
-	// them.
-	Poison() [][32]byte
+	// Begin is called before the application executes a piece of work, and End with its result afterwards. id is the
+	// same for the same work, and name is for people. frequent means that the work is likely to be running when
+	// something else ends the process.
+	Begin(id [32]byte, name string, frequent bool) (slot int)
+	End(slot int)
+	// Poison returns the names of the poison work, by id.
+	Poison() map[[32]byte]string
+	// Restart declares work poison that does not end. It stops the node in good order, and starts a new process.
+	Restart(id [32]byte, name string)
+}
+
+// Supervise records a piece of work with a supervisor, which may be nil, until end is called.
+func Supervise(s Supervisor, id block.Hash, name string, frequent bool) (end func()) {
+	if s == nil {
+		return func() {}
+	}
+	slot := s.Begin(id, name, frequent)
+	return func() { s.End(slot) }
 }
 
 // Clock gives new blocks their time.

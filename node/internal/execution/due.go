@@ -3,7 +3,6 @@ package execution
 import (
 	"time"
 
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -51,30 +50,4 @@ func hasScheduled(st *chain.State) bool {
 	}
 	_, waits := st.NextDue()
 	return waits
-}
-
-// postponeScheduled has this node postpone the scheduled messages of a block that it cannot reproduce, if they are
-// still next when it leads. Each block would have to begin with it. So a message whose result depends on the machine
-// would stop the chain for good (PROTOCOL W3).
-func (e *Engine) postponeScheduled(b *block.Block) {
-	timekeeper := chain.Timekeeper()
-	for _, raw := range b.Txs {
-		tx, err := e.cfg.Executor.Parse(raw)
-		switch {
-		case err != nil, !tx.LeaderOnly():
-			return
-		case tx.Sender() == timekeeper:
-			e.poison.add(tx.Hash(), "nodes got different results for a block with this message")
-		}
-	}
-}
-
-// logDueFailure logs a scheduled message that has failed or was postponed in a block of this leader.
-func (e *Engine) logDueFailure(work string, fault *chain.TxError) {
-	if time.Since(e.dueLogged) < logPanicEvery {
-		return
-	}
-	e.dueLogged = time.Now()
-	e.cfg.Logger.Warn().Str("work", work).Str("reason", fault.Message).Bytes("stack", fault.Stack).
-		Msg("a scheduled message of the application has failed: the events due.failed and due.postponed list all of it")
 }

@@ -2,6 +2,7 @@ package execution
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -34,10 +35,10 @@ type Engine struct {
 
 	queuedFinal block.Height // the newest height that was handed to the finalizer; of the owner loop
 	refused     *mismatch    // the block that reproduce has just refused, nil if none; of the engine's goroutine
-	poison      poisonTxs
+	poison      *poisonTxs
 	unexplained chan *mismatch
 	panicLogged time.Time // when a panic of the application was last logged; of the engine's goroutine
-	dueLogged   time.Time // the same for a failure of scheduled messages
+	report      *appReport
 
 	workWaits atomic.Bool // the state of the newest target has work that waits for its time
 
@@ -98,11 +99,8 @@ func New(cfg Config, r *Restored) *Engine {
 		unexplained: make(chan *mismatch, 1), trial: make(chan struct{}, 1), start: time.Now(),
 		fetches: make(chan struct{}, maxFetches), fetchLog: cfg.Logger.Sample(fetchLogSampler()),
 	}
-	if cfg.Supervisor != nil {
-		for _, tx := range cfg.Supervisor.Poison() {
-			e.poison.add(tx, "this node died or did not finish when it executed this transaction")
-		}
-	}
+	e.poison = loadPoison(&cfg)
+	e.report = newAppReport(&cfg)
 	e.pool = newTxPool(cfg.Limits, growthNow{cfg.Growth})
 	e.checkpointer = newCheckpointer(&e.cfg, e.final)
 	e.finalizer = newFinalizer(&e.cfg, e.states, e.final, e.checkpointer)
@@ -320,6 +318,15 @@ func (e *Engine) tasksUpTo(h block.Height, term core.Term) (tasks []finalTask) {
 
 // HasState reports whether the state after a block is in memory, so that its state root was reproduced.
 func (e *Engine) HasState(b block.Hash) bool { return e.states.get(b) != nil }
+
+// Result returns the result of a block that the replication core appends. Owner loop.
+func (e *Engine) Result(b block.Hash) block.Result {
+	st := e.states.get(b)
+	if st == nil { // the core appends only blocks that were executed in this generation, above the commit
+		panic(fmt.Sprintf("execution: invariant broken: R8: block %v is appended without its state", b))
+	}
+	return st.Result()
+}
 
 // inflightBlocks are the blocks that this node proposed as the leader and that are not committed yet, and what its
 // clients will probably do after the last commit. The Engine's lock protects them.

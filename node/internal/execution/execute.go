@@ -38,7 +38,7 @@ func (e *Engine) TryExecuteInline(b *block.Block) bool {
 	if parent == nil {
 		return false
 	}
-	st, err := e.cfg.Executor.Apply(parent, b)
+	st, err := e.poison.apply(&e.cfg, parent, b)
 	if err != nil {
 		return false
 	}
@@ -84,13 +84,14 @@ func (e *Engine) reproduce(ctx context.Context, b *block.Block, generation uint6
 	var st *chain.State
 	parent, err := e.parentState(ctx, b, generation)
 	if err == nil {
-		st, err = e.cfg.Executor.Apply(parent, b)
+		st, err = e.poison.apply(&e.cfg, parent, b)
 	}
 	switch {
-	case isRefusal(err): // of b, or of a block below it that a damaged executor left in the own chain, see Restore
+	// The refusal is of b, or of a block below it that has no result in the own chain, see restoreStates.
+	case chain.IsRefusal(err), errors.Is(err, errDeadly):
 		e.cfg.Logger.Error().Err(err).Uint64("height", uint64(b.Header.Height)).Stringer("hash", b.Hash()).
 			Str("proposer", b.Header.Proposer).Msg("this node cannot reproduce a block")
-		if parent != nil {
+		if parent != nil && chain.IsRefusal(err) {
 			e.refused = &mismatch{parent: parent, block: b}
 		}
 		return false, nil
@@ -105,15 +106,10 @@ func (e *Engine) reproduce(ctx context.Context, b *block.Block, generation uint6
 	return true, nil
 }
 
-// isRefusal reports whether an executor's error is about the block, and not about this node.
-func isRefusal(err error) bool {
-	return errors.Is(err, chain.ErrRootMismatch) || errors.Is(err, chain.ErrInvalidBlock)
-}
-
-// maxRebuild bounds how many stored blocks parentState executes again.
+// maxRebuild bounds how many stored blocks parentState restores.
 const maxRebuild = 64
 
-// parentState returns the state that b is executed on. If that is not in memory, it executes stored blocks again.
+// parentState returns the state that b is executed on. If that is not in memory, it restores it from stored blocks.
 //
 // The request to execute b may have waited for long. Meanwhile b may have been executed inline and become final, or
 // another block of its height. Then the states below are evicted, and parentState returns errOvertaken.
@@ -145,15 +141,15 @@ func (e *Engine) parentState(ctx context.Context, b *block.Block, generation uin
 	}
 }
 
-// rebuild executes blocks, the newest of which comes first, on st. It returns the last state.
+// rebuild restores the states after blocks, the newest of which comes first, from st. It returns the last state.
 func (e *Engine) rebuild(st *chain.State, blocks []*block.Block, generation uint64) (*chain.State, error) {
 	for _, b := range slices.Backward(blocks) {
-		next, err := e.cfg.Executor.Apply(st, b)
+		next, _, err := e.cfg.Executor.Restore(st, b, e.cfg.Store)
 		if e.final.Outdated(st, err) {
 			return nil, errOvertaken
 		}
 		if err != nil {
-			return nil, fmt.Errorf("execute stored block %d again: %w", b.Header.Height, err)
+			return nil, fmt.Errorf("restore stored block %d: %w", b.Header.Height, err)
 		}
 		if st = e.states.put(next, generation); st == nil {
 			return nil, errOvertaken

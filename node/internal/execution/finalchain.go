@@ -12,16 +12,18 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // FinalChain is the chain that leaves the node: committed and signed blocks, and the state after the newest one. Recent
 // blocks are in memory, at least until the store can serve them. Only the finalizer adds blocks. Safe for concurrent
 // use.
 type FinalChain struct {
-	store   *blockstore.Store
-	genesis *block.Block
-	holds   atomic.Int64                 // readers of stored states
-	needed  atomic.Pointer[block.Height] // see KeepBlocksAbove
+	store       *blockstore.Store
+	genesis     *block.Block
+	holds       atomic.Int64                 // readers of stored states
+	needed      atomic.Pointer[block.Height] // see KeepBlocksAbove
+	stateWanted chan struct{}                // holds one element while a checkpoint is requested
 
 	mu     sync.RWMutex
 	tip    *chain.State // after the newest final block
@@ -62,6 +64,7 @@ func NewFinalChain(store *blockstore.Store, genesis *block.Block, tip *chain.Sta
 		store: store, genesis: genesis, tip: tip, recent: map[block.Height]block.Final{},
 		lowest: tip.Height() + 1, places: map[block.Hash]place{}, placed: tip.Height() + 1,
 		events: map[block.Height]*block.Events{}, stored: tip.Height(), changed: make(chan struct{}),
+		stateWanted: make(chan struct{}, 1),
 	}
 }
 
@@ -301,6 +304,10 @@ func (f *FinalChain) HoldStates() (release func()) {
 	f.holds.Add(1)
 	return sync.OnceFunc(func() { f.holds.Add(-1) })
 }
+
+// StoreState requests a checkpoint of the newest final state, for a node that cannot reproduce a block (PROTOCOL A2).
+// It does not wait.
+func (f *FinalChain) StoreState() { wait.Wake(f.stateWanted) }
 
 // KeepBlocksAbove keeps the blocks above a height and their events from being pruned, until the next call.
 func (f *FinalChain) KeepBlocksAbove(h block.Height) { f.needed.Store(&h) }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/raftify/core"
@@ -111,7 +112,7 @@ func (f *finalizer) publish(ctx context.Context, t finalTask) error {
 	t.ref.Hash = b.Hash()
 	st := f.states.get(t.ref.Hash)
 	if st == nil {
-		return errors.New("state of a committed block is not in memory")
+		return fmt.Errorf("the start could not reproduce it; %w; %s", chain.ErrNondeterministic, blockstore.ReinitHint)
 	}
 	if err := f.cfg.Trusted.Check(t.ref.Height, t.ref.Hash); err != nil {
 		return err
@@ -121,7 +122,7 @@ func (f *finalizer) publish(ctx context.Context, t finalTask) error {
 	}
 	replaced := func() bool { return f.states.replaced(t.generation) }
 	signature, err := f.signatures.Await(ctx, t.ref, st.Signers(), replaced)
-	if err != nil || !f.store(t, signature, st.Events()) {
+	if err != nil || !f.store(t, signature) {
 		return err
 	}
 	f.final.add(block.Final{Block: b, Signature: signature, CTerm: uint64(t.commitTerm)}, st)
@@ -154,15 +155,12 @@ func (f *finalizer) read(ctx context.Context, t finalTask) (*block.Block, error)
 	return b, nil
 }
 
-// store queues the signature and the events of a block, which may be nil, for writing. It returns false if a snapshot
+// store queues the signature of a block for writing. It returns false if a snapshot
 // install has replaced the block. An install starts a new generation before it is queued, so no signature of a replaced
 // block is queued behind it.
-func (f *finalizer) store(t finalTask, signature block.Signature, events *block.Events) bool {
+func (f *finalizer) store(t finalTask, signature block.Signature) bool {
 	batch := blockstore.Batch{
 		Signed: []blockstore.Signed{{Height: t.ref.Height, Hash: t.ref.Hash, Signature: signature}}, NoSync: true,
-	}
-	if events != nil {
-		batch.Events = []*block.Events{events}
 	}
 	return f.states.during(t.generation, func() {
 		f.cfg.Store.Enqueue(batch, func(err error) {

@@ -9,11 +9,13 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/storetest"
+	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/consensus"
@@ -147,7 +149,7 @@ func (w *world) sign(b *block.Block) {
 func (w *world) config(r *recorder) Config {
 	return Config{
 		ID: "node1", Keys: keyring.Of(w.key), Store: w.store, Executor: w.ex, Sections: settings.Default(),
-		Logger: zerolog.Nop(),
+		Logger: zerolog.Nop(), Monitor: health.NewMonitor(zerolog.Nop(), prometheus.NewRegistry()),
 		Growth: &mempool.Limiter{}, View: &r.view, Owner: r, Observer: r, Repairer: r, Loop: r, Clock: r,
 	}
 }

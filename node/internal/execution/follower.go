@@ -11,10 +11,6 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// ErrNotReproduced is returned by Follower.Add when this node does not get the result that the processors have signed.
-var ErrNotReproduced = errors.New(
-	"this node cannot reproduce a signed block: compare its program with that of the processors, and check its memory")
-
 // ErrOtherHistory is returned when the processors have signed a block that contradicts the final chain of this node.
 var ErrOtherHistory = errors.New("the processors have another history, as after a recovery without this node's " +
 	"newest blocks: keep its data directory, which may be their last copy, and see RECOVERY.md")
@@ -25,6 +21,7 @@ type Follower struct {
 	cfg          Config
 	final        *FinalChain
 	checkpointer *checkpointer
+	poison       *poisonTxs
 	unwritten    int // bytes of blocks since Add has last waited for the store
 }
 
@@ -50,7 +47,7 @@ func NewFollower(cfg Config) (*Follower, error) {
 	if st == nil {
 		return nil, fmt.Errorf("no state of the newest block %d", tip)
 	}
-	f := &Follower{cfg: cfg, final: NewFinalChain(cfg.Store, genesis, st)}
+	f := &Follower{cfg: cfg, final: NewFinalChain(cfg.Store, genesis, st), poison: loadPoison(&cfg)}
 	f.checkpointer = newCheckpointer(&f.cfg, f.final)
 	return f, nil
 }
@@ -66,9 +63,9 @@ func (f *Follower) Run(ctx context.Context) {
 	parts.Wait()
 }
 
-// Add executes the next block, whose signature the caller has verified, and publishes it. It returns ErrNotReproduced
-// if the block's state root is another one here, and chain.ErrNoCode if this program is too old for the block. The
-// block has no fsync of its own: after a crash it is fetched again.
+// Add executes the next block, whose signature the caller has verified, and publishes it. It returns
+// chain.ErrNondeterministic if the block has another result here, and chain.ErrNoCode if this program is too old for
+// the block. The block has no fsync of its own: after a crash it is fetched again.
 func (f *Follower) Add(ctx context.Context, b block.Final) error {
 	h, hash := b.Block.Header.Height, b.Block.Hash()
 	if err := f.cfg.Trusted.Check(h, hash); err != nil {
@@ -77,22 +74,20 @@ func (f *Follower) Add(ctx context.Context, b block.Final) error {
 	if own := f.final.State(); h == own.Height()+1 && b.Block.Header.Parent != own.BlockHash() {
 		return fmt.Errorf("block %d: %w", h-1, ErrOtherHistory)
 	}
-	st, err := f.cfg.Executor.Apply(f.final.State(), b.Block)
+	st, err := f.poison.apply(&f.cfg, f.final.State(), b.Block)
 	if errors.Is(err, chain.ErrNoCode) {
 		return tooOld(f.cfg.Executor, h, b.Block.Header.ChainVersion)
 	}
-	if isRefusal(err) {
-		return fmt.Errorf("%w: %w", ErrNotReproduced, err)
+	if chain.IsRefusal(err) {
+		return f.cfg.Executor.Diagnose(f.final.State(), b.Block, block.Result{})
 	}
 	if err != nil {
 		return fmt.Errorf("execute block %d: %w", h, err)
 	}
 	batch := blockstore.Batch{
 		Append: []*block.Block{b.Block}, Commit: &blockstore.Commit{Height: h, Hash: hash},
-		Signed: []blockstore.Signed{{Height: h, Hash: hash, Signature: b.Signature}}, NoSync: true,
-	}
-	if e := st.Events(); e != nil {
-		batch.Events = []*block.Events{e}
+		Signed:  []blockstore.Signed{{Height: h, Hash: hash, Signature: b.Signature}},
+		Results: []block.Result{st.Result()}, NoSync: true,
 	}
 	written := make(chan error, 1)
 	f.cfg.Store.Enqueue(batch, func(err error) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/storetest"
+	"github.com/baton-ha/baton/node/chain"
 )
 
 // signed returns a block with the signature of the processors.
@@ -33,7 +34,7 @@ func TestFollower(t *testing.T) {
 		"wrong state root": child(blocks[3], 1), "gap": blocks[5],
 		"old block": blocks[3],
 	} {
-		if err := f.Add(t.Context(), w.signed(b)); !errors.Is(err, ErrNotReproduced) {
+		if err := f.Add(t.Context(), w.signed(b)); !errors.Is(err, chain.ErrNondeterministic) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

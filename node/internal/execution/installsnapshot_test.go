@@ -169,7 +169,7 @@ func TestFinalizerMeetsAnInstall(t *testing.T) {
 	if err != nil {
 		t.Errorf("the node would stop with: %v", err)
 	}
-	if f.store(task, block.Signature{}, nil) {
+	if f.store(task, block.Signature{}) {
 		t.Error("a signature of a replaced block was queued")
 	}
 }

@@ -136,10 +136,11 @@ func fetchLogSampler() zerolog.Sampler {
 // load fetches an answer for the leadership of term, and returns the transactions to the pool.
 func (e *Engine) load(ctx context.Context, term core.Term, version string, l load) {
 	tx := l.txs[0]
-	a, err := e.fetch(ctx, version, l.request)
+	a, err := e.fetch(ctx, version, tx, l.request)
 	if ctx.Err() != nil {
 		return // the node stops
 	}
+	e.report.loaded(err)
 	if err != nil {
 		a = chain.Answer{Request: l.request, Failed: true}
 	}
@@ -150,7 +151,7 @@ func (e *Engine) load(ctx context.Context, term core.Term, version string, l loa
 }
 
 // fetch returns after [chain.FetchTimeout] at the latest. A Fetch that does not end keeps its place among maxFetches.
-func (e *Engine) fetch(ctx context.Context, version, request string) (chain.Answer, error) {
+func (e *Engine) fetch(ctx context.Context, version string, tx *chain.Tx, request string) (chain.Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, chain.FetchTimeout)
 	defer cancel()
 	type result struct {
@@ -164,6 +165,7 @@ func (e *Engine) fetch(ctx context.Context, version, request string) (chain.Answ
 			place = nil
 			go func() {
 				defer func() { <-e.fetches }()
+				defer Supervise(e.cfg.Supervisor, tx.Hash(), "a fetch for a message "+tx.Types(), false)()
 				a, err := e.cfg.Executor.Fetch(ctx, version, e.cfg.AppSection, request)
 				done <- result{a, err}
 			}()

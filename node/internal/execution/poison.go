@@ -2,23 +2,62 @@ package execution
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"sync"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
 // poisonTxs are transactions that would stop the cluster: nodes get different results, or die. As a leader this node
 // rejects them, as any transaction that it keeps out of its pool (PROTOCOL T3). Migrations are among them, too, see
-// trialHash. Safe for concurrent use.
+// trialHash, and blocks in which this node has died. Safe for concurrent use.
 type poisonTxs struct {
 	mu     sync.Mutex
 	reason map[block.Hash]string
+	// suspects has the transactions of blocks that this node could not reproduce for no visible reason, each with the
+	// first such block. As a leader it builds them alone.
+	suspects map[block.Hash]block.Hash
 }
 
 // maxPoison bounds the memory. When it is reached, all are forgotten: they are found again.
 const maxPoison = 1024
+
+// poisonReason is the rejection of work that the supervisor knows.
+const poisonReason = "this node died or did not finish when it executed this transaction"
+
+// loadPoison returns the work in which earlier processes have ended, and reports it.
+func loadPoison(cfg *Config) *poisonTxs {
+	s := &poisonTxs{}
+	if cfg.Supervisor == nil {
+		return s
+	}
+	for id, name := range cfg.Supervisor.Poison() {
+		s.add(id, poisonReason)
+		cfg.Monitor.Note(name, health.NewProblem(api.ReasonHandler,
+			"the application has ended a process of this node, or did not return, in %s", name), troubleLasts)
+	}
+	return s
+}
+
+// errDeadly is returned for a block in which earlier processes have ended.
+var errDeadly = errors.New("the application ends the process when it executes this block")
+
+// apply is [chain.Executor.Apply] under the supervisor. The proposer has survived the block, so two deaths are needed.
+func (s *poisonTxs) apply(cfg *Config, parent *chain.State, b *block.Block) (*chain.State, error) {
+	if cfg.Supervisor != nil {
+		if s.find(b.Hash()) != "" {
+			return nil, fmt.Errorf("block %d cannot be reproduced: %w; %w", b.Header.Height, errDeadly,
+				chain.ErrNondeterministic)
+		}
+		defer Supervise(cfg.Supervisor, b.Hash(), fmt.Sprint("block ", b.Header.Height), true)()
+	}
+	return cfg.Executor.Apply(parent, b)
+}
 
 func (s *poisonTxs) add(tx block.Hash, reason string) {
 	s.mu.Lock()
@@ -46,6 +85,39 @@ func (s *poisonTxs) find(tx block.Hash) string {
 	return s.reason[tx]
 }
 
+// maxSuspects is maxPoison for suspects.
+const maxSuspects = 1 << 15
+
+// suspect records the transactions of a block that this node cannot reproduce. It returns true if the block has only
+// one, which was in another such block before. Once may be the fault of a machine.
+func (s *poisonTxs) suspect(b block.Hash, txs []*chain.Tx) (convicted bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.suspects == nil || len(s.suspects) >= maxSuspects {
+		s.suspects = map[block.Hash]block.Hash{}
+	}
+	for _, tx := range txs {
+		first, known := s.suspects[tx.Hash()]
+		if !known {
+			s.suspects[tx.Hash()] = b
+		}
+		convicted = known && first != b && len(txs) == 1
+	}
+	return convicted
+}
+
+// together returns how many of the first candidates may be in one block.
+func (s *poisonTxs) together(txs []*chain.Tx) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i := 0; i < len(txs) && len(s.suspects) > 0; i++ {
+		if _, suspect := s.suspects[txs[i].Hash()]; suspect {
+			return max(i, 1)
+		}
+	}
+	return len(txs)
+}
+
 // mismatch is a block that this node cannot reproduce.
 type mismatch struct {
 	parent *chain.State
@@ -70,7 +142,7 @@ func (e *Engine) explain(m *mismatch) {
 	for times, begun := 1, time.Now(); ; times++ {
 		if done := e.compare(m); done || times == explainTimes || time.Since(begun) > explainFor {
 			if !done {
-				e.postponeScheduled(m.block)
+				e.suspect(m.block)
 				select {
 				case e.unexplained <- m:
 				default: // an earlier one waits already
@@ -79,6 +151,37 @@ func (e *Engine) explain(m *mismatch) {
 			return
 		}
 	}
+}
+
+// suspect handles a block whose result depends on the machine, or on the hour. The next leader builds the transactions
+// of clients one by one, until the poison transaction is alone in a block (PROTOCOL A6). It postpones the scheduled
+// messages at once, because each block would have to begin with them (PROTOCOL W3).
+func (e *Engine) suspect(b *block.Block) {
+	var ofClients []*chain.Tx
+	scheduled := false
+	for _, raw := range b.Txs {
+		switch tx, err := e.cfg.Executor.Parse(raw); {
+		case err != nil:
+			return
+		case !tx.LeaderOnly():
+			ofClients = append(ofClients, tx)
+		case tx.Sender() == chain.Timekeeper():
+			scheduled = true
+			e.poison.add(tx.Hash(), "nodes got different results for a block with this message")
+		}
+	}
+	if e.poison.suspect(b.Hash(), ofClients) && !scheduled {
+		e.convict(ofClients[0].Types(), ofClients[0].Hash())
+	}
+}
+
+// convict makes transactions poison whose results differ, and reports the type of their messages.
+func (e *Engine) convict(typ string, txs ...block.Hash) {
+	for _, tx := range txs {
+		e.poison.add(tx, "the application is not deterministic: nodes would get different results for this transaction")
+	}
+	e.cfg.Monitor.Note(typ, health.NewProblem(api.ReasonNondeterminism,
+		"the application is not deterministic: a message %s has different results", typ), troubleLasts)
 }
 
 // compare executes a block again. It returns true if the result is another one, or if there is none.
@@ -91,15 +194,10 @@ func (e *Engine) compare(m *mismatch) bool {
 	if d == nil {
 		return false
 	}
-	// Clients wait behind scheduled messages. With one for each election, many would stop the chain
-	// (PROTOCOL W3).
-	for _, tx := range append(m.first.DifferingScheduled(second), d.Tx) {
-		e.poison.add(tx,
-			"the application is not deterministic: nodes would get different results for this transaction")
-	}
 	e.cfg.Logger.Error().Uint64("height", uint64(d.Height)).Stringer("tx", d.Tx).Str("key", d.Key).
 		Str("first", d.First).Str("second", d.Second).
 		Msg("the application is not deterministic: two executions of a transaction on this node differ")
+	e.convict(d.Type, m.first.Differing(second, d.Type)...) // with one for each election, many would stall the chain
 	return true
 }
 

@@ -102,8 +102,10 @@ func TestUndeterministicApplicationIsNamed(t *testing.T) {
 				}
 			}
 			on := target{tip: replication.Ref{Hash: st.BlockHash()}, term: 2}
-			if _, err := e.buildOn(t.Context(), on, 0, false); err != nil {
-				t.Fatal(err)
+			for again := true; again && proposed == nil; { // a suspect is built alone
+				if again, err = e.buildOn(t.Context(), on, 0, false); err != nil {
+					t.Fatal(err)
+				}
 			}
 			if proposed == nil || len(proposed.Txs) != 1 || proposed.Txs[0].Hash() != good.Hash() {
 				t.Errorf("this node proposes %+v", proposed)

@@ -85,9 +85,9 @@ func checkSignerRecord(store *blockstore.Store) error {
 }
 
 // restoreStates returns the states after the stored blocks, and block 0. It starts from the newest checkpoint, or from
-// genesis, and executes the blocks since.
+// genesis, and applies the stored results of the blocks since (PROTOCOL A1).
 //
-// A damaged executor may have left an uncommitted block that cannot be reproduced. It does not keep the node from
+// An uncommitted block without a result may not be reproducible. It does not keep the node from
 // starting: the node builds on nothing above it, and the next leader cuts it (PROTOCOL R7, R13).
 func restoreStates(cfg *Config) (*stateCache, *block.Block, error) {
 	store, opts := cfg.Store, cfg.MapOptions()
@@ -117,12 +117,8 @@ func restoreStates(cfg *Config) (*stateCache, *block.Block, error) {
 		if err != nil {
 			return nil, nil, fmt.Errorf("read block %d: %w", h, err)
 		}
-		apply := cfg.Executor.Apply
-		if h <= committed {
-			apply = cfg.Executor.Replay
-		}
-		next, err := apply(st, b)
-		if h > committed && isRefusal(err) {
+		next, executed, err := cfg.Executor.Restore(st, b, store)
+		if h > committed && chain.IsRefusal(err) {
 			cfg.Logger.Error().Err(err).Uint64("height", uint64(h)).
 				Msg("an uncommitted block of the own chain cannot be reproduced")
 			break
@@ -130,18 +126,21 @@ func restoreStates(cfg *Config) (*stateCache, *block.Block, error) {
 		if errors.Is(err, chain.ErrNoCode) {
 			return nil, nil, wrongProgram(cfg.Executor, st, h, st.ChainVersion())
 		}
+		if chain.IsRefusal(err) {
+			stored, _ := store.Result(h) // a part of it may show the difference
+			return nil, nil, fmt.Errorf("%w; this directory has no result of that block: start with the program that "+
+				"made it, or %s", cfg.Executor.Diagnose(st, b, stored), blockstore.ReinitHint)
+		}
+		if err == nil && executed {
+			err = store.Write(blockstore.Batch{Results: []block.Result{next.Result()}, NoSync: true})
+		}
 		if err != nil {
-			return nil, nil, fmt.Errorf("execute stored block %d: %w", h, err)
+			return nil, nil, fmt.Errorf("restore block %d: %w", h, err)
 		}
 		st = next
-		if e := st.Events(); e != nil && h <= final {
-			if err := restoreEvents(store, e); err != nil {
-				return nil, nil, fmt.Errorf("events of block %d: %w", h, err)
-			}
-		}
 		states.put(st, 0)
 		states.evictBelow(min(h, final), b.Size())
-		// A usual restart has less to execute. Around a switch, nodes that observe wait for the stored state (PROTOCOL
+		// A usual restart has less to restore. Around a switch, nodes that observe wait for the stored state (PROTOCOL
 		// U4).
 		observed := h <= final && (st.Proposal() != nil || st.SwitchFrom() != "" || afterRotation(st))
 		if m := st.Map(); m.Frozen() && (observed || h+block.Height(cfg.State.CheckpointBlocks) < final) {
@@ -177,9 +176,8 @@ func wrongProgram(ex *chain.Executor, st *chain.State, h block.Height, version s
 		return tooOld(ex, h, version)
 	}
 	return fmt.Errorf(
-		"%w: block %d has version %s, this program has only %s: install one that has %s too, or empty the directory, "+
-			"and the node comes back as a new member when the chain has switched", chain.ErrNoCode, h, version,
-		strings.Join(ex.CodeVersions(), ", "), version)
+		"%w: block %d has version %s, this program has only %s: install one that has %s too, or %s",
+		chain.ErrNoCode, h, version, strings.Join(ex.CodeVersions(), ", "), version, blockstore.ReinitHint)
 }
 
 // tooOld returns the error of a program that is older than the chain.
@@ -189,19 +187,10 @@ func tooOld(ex *chain.Executor, h block.Height, version string) error {
 		strings.Join(ex.CodeVersions(), ", "))
 }
 
-// restoreEvents stores the events of a final block again if a crash has lost them: like signatures, they have no
-// fsync of their own. The state that covers them is stored later.
-func restoreEvents(store *blockstore.Store, e *block.Events) error {
-	if have, err := store.Events(e.Height); err == nil && have != nil {
-		return nil
-	}
-	return store.Write(blockstore.Batch{Events: []*block.Events{e}, NoSync: true})
-}
-
-// restoreGenesis returns block 0, which it makes durable in an empty store, and the state after it. Where there is a
-// checkpoint it returns no state, since the state of a genesis with many accounts takes long to build. For that, a
-// directory with a checkpoint records which content its block 0 was made of, and a large genesis is stored as the first
-// checkpoint. It returns [ErrWrongChain] if the store has another block 0.
+// restoreGenesis returns block 0, which it makes durable in an empty store, and the state after it. That state is the
+// first checkpoint, and the directory records which content its block 0 was made of. So later starts neither build the
+// state nor call the application, and get no state from here. It returns [ErrWrongChain] if the store has another
+// block 0.
 func restoreGenesis(cfg *Config, opts []merkle.Option) (*block.Block, *chain.State, error) {
 	store, ex := cfg.Store, cfg.Executor
 	_, stored := store.Checkpoint()
@@ -216,7 +205,8 @@ func restoreGenesis(cfg *Config, opts []merkle.Option) (*block.Block, *chain.Sta
 		}
 	}
 	genesis, st, err := ex.Genesis(store, opts...)
-	if errors.Is(err, chain.ErrNoCode) {
+	adopted := errors.Is(err, chain.ErrNoCode)
+	if adopted {
 		genesis, st, err = adoptGenesis(cfg)
 	}
 	if err != nil {
@@ -235,8 +225,8 @@ func restoreGenesis(cfg *Config, opts []merkle.Option) (*block.Block, *chain.Sta
 		return nil, nil, fmt.Errorf("%w: its genesis is %v, the genesis file's is %v", ErrWrongChain, have,
 			genesis.Hash())
 	}
-	if m := st.Map(); m.Frozen() && !stored {
-		if _, err := store.SaveState(context.Background(), m, 0, genesis.Hash()); err != nil {
+	if !stored && !adopted {
+		if _, err := store.SaveState(context.Background(), st.Map(), 0, genesis.Hash()); err != nil {
 			return nil, nil, fmt.Errorf("store state of genesis: %w", err)
 		}
 	}
@@ -270,8 +260,8 @@ func adoptGenesis(cfg *Config) (*block.Block, *chain.State, error) {
 // older one.
 var ErrStateDamaged = errors.New("stored state is damaged: the next start rebuilds it")
 
-// RollBackState makes the newest intact state the current one, or genesis if all blocks are stored. Restore then
-// executes the blocks after it.
+// RollBackState makes the newest intact state the current one, or genesis if all blocks are stored. Restore then goes
+// through the blocks after it.
 func RollBackState(store *blockstore.Store, log zerolog.Logger, cause error) error {
 	all, err := store.Checkpoints()
 	if err != nil {
@@ -290,10 +280,8 @@ func RollBackState(store *blockstore.Store, log zerolog.Logger, cause error) err
 		return store.ResetState(&cp)
 	}
 	if store.Base() > 1 {
-		return fmt.Errorf(
-			"no stored state is intact, and the blocks below %d are gone: this directory cannot be repaired, "+
-				"empty it, and the node comes back as a new member: %w", store.Base(),
-			errors.Join(ErrStateDamaged, cause))
+		return fmt.Errorf("no stored state is intact, and the blocks below %d are gone: %s: %w", store.Base(),
+			blockstore.ReinitHint, errors.Join(ErrStateDamaged, cause))
 	}
 	log.Warn().AnErr("cause", cause).Msg("damaged state dropped: all blocks are executed again")
 	return store.ResetState(nil)

@@ -1,6 +1,7 @@
 package execution
 
 import (
+	"bytes"
 	"errors"
 	"maps"
 	"sync/atomic"
@@ -47,8 +48,8 @@ func (w *world) restart(cfg *Config) (*chain.State, error) {
 	return all.get(hash), nil
 }
 
-// A restart executes the blocks since the newest checkpoint, each once, and no older ones.
-func TestRestoreExecutesOnlyWhatCameAfterTheCheckpoint(t *testing.T) {
+// A restart calls the application only for a block whose result is missing or wrong, and only once.
+func TestRestoreExecutesNothing(t *testing.T) {
 	w := newWorld(t)
 	app := countingApp{executed: &atomic.Int64{}, made: &atomic.Int64{}}
 	w.ex = w.executor(w.genesis, app)
@@ -64,6 +65,19 @@ func TestRestoreExecutesOnlyWhatCameAfterTheCheckpoint(t *testing.T) {
 		var b *block.Block
 		b, st = w.build(st, w.tx(0, uint64(h)-1))
 		w.commit(b)
+		result, want := st.Result(), int64(1)
+		switch h {
+		case 3:
+			result = block.Result{Height: h}
+		case 6:
+			result.Events = nil
+		case 9:
+			result.WriteSet = bytes.Clone(result.WriteSet)
+			result.WriteSet[len(result.WriteSet)-1]++
+		default:
+			want = 0
+		}
+		storetest.Write(t, w.store, blockstore.Batch{Results: []block.Result{result}})
 		if st.Map().Frozen() {
 			checkpoints++
 			if _, err := w.store.SaveState(t.Context(), st.Map(), h, b.Hash()); err != nil {
@@ -80,7 +94,10 @@ func TestRestoreExecutesOnlyWhatCameAfterTheCheckpoint(t *testing.T) {
 		if st, err = w.restart(&cfg); err != nil || st.Root() != root {
 			t.Fatalf("restart at %d: another state, %v", h, err)
 		}
-		if got, want := app.executed.Load(), int64(h-cp.Height); got != want || want >= 7 {
+		if events, err := w.store.Events(h); events == nil {
+			t.Errorf("restart at %d: no events, %v", h, err)
+		}
+		if got := app.executed.Load(); got != want {
 			t.Fatalf("restart at %d, checkpoint at %d: %d blocks were executed", h, cp.Height, got)
 		}
 	}
@@ -97,7 +114,6 @@ func TestRestoreExecutesOnlyWhatCameAfterTheCheckpoint(t *testing.T) {
 func TestRestoreKnowsItsGenesis(t *testing.T) {
 	w := newWorld(t)
 	cfg := w.config(newRecorder())
-	cfg.State.CheckpointBytes = 1 // even a small genesis is a checkpoint
 	start := func(g *chain.Genesis, app chain.App) error {
 		t.Helper()
 		cfg.Executor = w.executor(g, app)
@@ -166,7 +182,7 @@ func TestRestoreWithABlockThatCannotBeReproduced(t *testing.T) {
 	}
 	storetest.Write(t, w.store,
 		blockstore.Batch{Commit: &blockstore.Commit{Height: 1, Hash: bad.Hash(), CTerm: 1, From: 1}})
-	if _, _, err := restoreStates(&cfg); !isRefusal(err) {
+	if _, _, err := restoreStates(&cfg); !errors.Is(err, chain.ErrNondeterministic) {
 		t.Errorf("committed: %v", err)
 	}
 }

@@ -214,10 +214,7 @@ func (e *Engine) TryMigrate(ctx context.Context, on replication.Ref, version str
 	done := make(chan result, 1)
 	go func() {
 		defer func() { <-e.trial }()
-		if e.cfg.Supervisor != nil {
-			e.cfg.Supervisor.Trying(id)
-			defer e.cfg.Supervisor.Trying(block.Hash{})
-		}
+		defer Supervise(e.cfg.Supervisor, id, "the trial of the migration to "+version, false)()
 		trial, err := e.tryMigrate(ctx, on, version)
 		done <- result{trial, err}
 	}()

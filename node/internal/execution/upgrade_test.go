@@ -212,11 +212,10 @@ func TestDeadlyMigrationIsNotTriedAgain(t *testing.T) {
 		t.Error(err)
 	}
 	e.trial <- struct{}{} // the trial has ended
-	trying := s.tried
-	if len(trying) != 2 || trying[0].IsZero() || !trying[1].IsZero() {
-		t.Fatalf("tried %v", trying)
+	if len(s.begun) != 1 || s.ended != 1 {
+		t.Fatalf("begun %v, %d ended", s.begun, s.ended)
 	}
-	s.poison = [][32]byte{trying[0]}
+	s.poison = map[[32]byte]string{s.begun[0]: "the trial"}
 	if _, err := w.engineWith(cfg, st, st).TryMigrate(t.Context(), on, "next"); err == nil ||
 		!strings.Contains(err.Error(), "ended in an earlier trial") {
 		t.Error(err)
@@ -225,13 +224,3 @@ func TestDeadlyMigrationIsNotTriedAgain(t *testing.T) {
 		t.Errorf("%d trials", *migrations)
 	}
 }
-
-// supervisor records the trials of migrations.
-type supervisor struct {
-	tried  []block.Hash
-	poison [][32]byte
-}
-
-func (*supervisor) Executing([32]byte)   {}
-func (s *supervisor) Trying(h [32]byte)  { s.tried = append(s.tried, h) }
-func (s *supervisor) Poison() [][32]byte { return s.poison }

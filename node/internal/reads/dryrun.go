@@ -5,39 +5,25 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// DryRunGuard records running dry runs outside of the node's process, because a fault of the application can end that
-// process.
-type DryRunGuard interface {
-	// DryRunning is called with true before a dry run, and with false after it.
-	DryRunning(running bool)
-	// DiedInDryRun reports whether a dry run has ended an earlier process.
-	DiedInDryRun() bool
-}
+// dryRun is the name of all dry runs for runApp.
+const dryRun = "a dry run"
 
 // Try executes a transaction at the time now on a state that includes everything that was final before the call, and
 // keeps nothing. It has the bounds of a query. A refusal is a [*chain.TxError].
 //
-// One dry run executes at a time, so an endless loop holds up no query. After a dry run has ended a process of this
-// node, Try returns the API's 503.
+// One dry run executes at a time, so an endless loop holds up no query. Try returns the API's 503 while an earlier dry
+// run does not return, and after two have ended a process of this node: a dry run needs no signature, so a client could
+// repeat a deadly one with another hash.
 func (r *Reader) Try(ctx context.Context, tx *block.Tx, now time.Time) (*chain.DryRun, error) {
-	guard := r.cfg.Guard
-	if guard != nil && guard.DiedInDryRun() {
-		return nil, api.Unavailable("this node refuses dry runs until it is restarted, because it died in one")
-	}
 	st, err := r.ConsistentState(ctx)
 	if err != nil {
 		return nil, err
 	}
-	result, err := runApp(ctx, r, r.dryRunSlot, "dry run", func(ctx context.Context) (*chain.DryRun, error) {
-		if guard != nil {
-			guard.DryRunning(true)
-			defer guard.DryRunning(false)
-		}
-		return r.cfg.Executor.DryRun(ctx, st, tx, now.UnixMilli())
+	result, err := runApp(ctx, r, r.dryRunSlot, dryRun, func(ctx context.Context) (*chain.DryRun, error) {
+		return r.cfg.Executor.DryRun(ctx, st, tx, now.UnixMilli(), r.cfg.Node.Cluster().Disabled...)
 	})
 	return result, r.ClientError(st, err)
 }

@@ -2,14 +2,18 @@ package reads
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/execution"
@@ -25,7 +29,7 @@ func (r *Reader) QueryAt(
 	if err != nil {
 		return nil, 0, err
 	}
-	answer, err := runApp(ctx, r, r.querySlots, path, func(ctx context.Context) ([]byte, error) {
+	answer, err := runApp(ctx, r, r.querySlots, r.queryName(st, path), func(ctx context.Context) ([]byte, error) {
 		return r.cfg.Executor.Query(ctx, st, path, args)
 	})
 	return answer, st.Height(), r.queryError(st, path, err)
@@ -47,35 +51,135 @@ func (r *Reader) stateAt(ctx context.Context, at api.ReadAt) (*chain.State, erro
 	return st, nil
 }
 
+// queryName returns the name under which a query is refused. The path of an App without typed queries may go on with
+// arguments, so only its first part counts.
+func (r *Reader) queryName(st *chain.State, path string) string {
+	first, _, hasMore := strings.Cut(path, "/")
+	declared := func(q chain.QueryType) bool { return q.Path == path }
+	if hasMore && !slices.ContainsFunc(r.cfg.Executor.Describe(st).Queries, declared) {
+		path = first
+	}
+	return fmt.Sprintf("the query %.64q", path)
+}
+
+const (
+	// stuckAfter is how long code of the application may go on after its request has ended, until its name is refused.
+	// Usually it ends with its next access to the state.
+	stuckAfter = 2 * time.Second
+	// maxStuck bounds the names that are refused. Further code that does not return keeps its slot.
+	maxStuck = 8
+)
+
+// refusals has the names of the queries that the node does not run. Safe for concurrent use.
+type refusals struct {
+	deadly map[[32]byte]string // the supervisor's poison
+
+	mu    sync.Mutex
+	stuck map[string]int // by name, the calls that do not return
+}
+
+func workID(name string) block.Hash { return sha256.Sum256([]byte("baton/read/" + name)) }
+
+// check returns the API's 503 for a name that is refused.
+func (f *refusals) check(name string) error {
+	if len(f.deadly) > 0 && f.deadly[workID(name)] != "" {
+		return api.Unavailable(fmt.Sprintf("this node refuses %s until it is restarted, because it died in one", name))
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.stuck[name] > 0 {
+		return api.Unavailable(fmt.Sprintf("this node refuses %s, because an earlier one has not returned", name))
+	}
+	return nil
+}
+
+// count adds to the calls of a name that do not return, and returns the number of such names.
+func (f *refusals) count(name string, n int) int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.stuck == nil {
+		f.stuck = map[string]int{}
+	}
+	if f.stuck[name] += n; f.stuck[name] == 0 {
+		delete(f.stuck, name)
+	}
+	return len(f.stuck)
+}
+
+// Examine implements health.Source.
+func (r *Reader) Examine(time.Time) (problems []api.Problem) {
+	r.refusals.mu.Lock()
+	defer r.refusals.mu.Unlock()
+	for name := range r.refusals.stuck {
+		problems = append(problems, health.NewProblem(api.ReasonQuery,
+			"the application does not return from %s, which this node refuses now", name))
+	}
+	for id, name := range r.refusals.deadly {
+		if id == workID(name) {
+			problems = append(problems, health.NewProblem(api.ReasonQuery,
+				"this node refuses %s, which has ended its process", name))
+		}
+	}
+	slices.SortFunc(problems, func(a, b api.Problem) int { return strings.Compare(a.Text, b.Text) })
+	return problems
+}
+
 // runApp runs code of the application for a client, on a goroutine of its own and in one of the slots. It returns when
-// ctx ends, even if run does not. path is for the log.
+// ctx ends, even if run does not. Then the slot goes to others, and name is refused until run returns (PROTOCOL A5).
 func runApp[T any](
-	ctx context.Context, r *Reader, slots chan struct{}, path string, run func(context.Context) (T, error),
+	ctx context.Context, r *Reader, slots chan struct{}, name string, run func(context.Context) (T, error),
 ) (T, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(r.running, cancel)() //nolint:contextcheck // a query also ends with the node
 	var answer, none T
+	if err := r.refusals.check(name); err != nil {
+		return none, err
+	}
 	select {
 	case slots <- struct{}{}:
 	case <-ctx.Done():
 		return none, fmt.Errorf("wait for other queries: %w", ctx.Err())
 	}
-	done := make(chan error, 1)
+	if err := r.refusals.check(name); err != nil { // the call before may have been the one
+		<-slots
+		return none, err
+	}
+	end := execution.Supervise(r.cfg.Supervisor, workID(name), name, true)
+	done := make(chan struct{})
+	var err error
 	go func() {
-		defer func() { <-slots }()
-		var err error
+		defer close(done)
 		answer, err = run(ctx)
-		done <- err
 	}()
 	select {
-	case err := <-done:
+	case <-done:
+		end()
+		<-slots
 		return answer, err
 	case <-ctx.Done():
-		r.cfg.Logger.Warn().Str("path", path).
-			Msg("a query of the application took too long: it ends when it next reads the state")
+		go r.awaitEnd(name, done, slots, end)
 		return none, ctx.Err()
 	}
+}
+
+// awaitEnd waits for code of the application whose request has ended. It calls end, and frees the slot.
+func (r *Reader) awaitEnd(name string, done <-chan struct{}, slots chan struct{}, end func()) {
+	select {
+	case <-done:
+		end()
+		<-slots
+		return
+	case <-time.After(stuckAfter):
+		end()
+	}
+	defer r.refusals.count(name, -1)
+	if r.refusals.count(name, 1) <= maxStuck {
+		<-slots
+	} else {
+		defer func() { <-slots }()
+	}
+	<-done
 }
 
 // queryEnd is how long EndQueries waits.
@@ -113,7 +217,9 @@ func (r *Reader) queryError(st *chain.State, path string, err error) error {
 	case errors.Is(err, chain.ErrQueryArgs):
 		return api.Malformed(err.Error())
 	case errors.Is(err, chain.ErrQuery), errors.Is(err, chain.ErrQueryTooLarge):
-		return api.Rejected(err.Error())
+		e := api.Rejected(err.Error())
+		e.AppCode, e.Retryable = chain.RejectionOf(err)
+		return e
 	}
 	return r.ClientError(st, err)
 }

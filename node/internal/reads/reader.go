@@ -32,14 +32,15 @@ const (
 
 // Config has the settings and dependencies of a Reader.
 type Config struct {
-	Store    *blockstore.Store
-	Final    *execution.FinalChain
-	History  *repair.History
-	Executor *chain.Executor
-	Repairer *repair.Repairer
-	Leader   Leader
-	Guard    DryRunGuard // nil without a supervisor
-	Logger   zerolog.Logger
+	Store      *blockstore.Store
+	Final      *execution.FinalChain
+	History    *repair.History
+	Executor   *chain.Executor
+	Repairer   *repair.Repairer
+	Leader     Leader
+	Node       interface{ Cluster() api.Cluster } // has the disabled messages
+	Supervisor execution.Supervisor               // nil without one
+	Logger     zerolog.Logger
 }
 
 // Leader is the way to the leader, which may be this node.
@@ -56,13 +57,17 @@ type Reader struct {
 	running    context.Context // of all queries
 	endQueries context.CancelFunc
 	replaySlot chan struct{} // holds one element during a replay
-	nextReplay time.Time     // earliest start of the next replay; guarded by replaySlot
+	refusals   refusals
+	nextReplay time.Time // earliest start of the next replay; guarded by replaySlot
 }
 
 // New returns a Reader. One core stays free for the chain, because nothing stops a query that loops without reading the
 // state.
 func New(cfg Config) *Reader {
 	r := &Reader{cfg: cfg, querySlots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)-1))}
+	if cfg.Supervisor != nil {
+		r.refusals.deadly = cfg.Supervisor.Poison()
+	}
 	r.dryRunSlot = make(chan struct{}, 1)
 	r.replaySlot = make(chan struct{}, 1)
 	r.running, r.endQueries = context.WithCancel(context.Background())

@@ -78,7 +78,7 @@ func (r *Reader) replay(ctx context.Context, of api.Receipt) (api.Replay, error)
 	var parent block.Final
 	for h := st.Height(); h < of.Height; h++ {
 		if parent, err = r.Final(ctx, h); err == nil && h > st.Height() {
-			st, err = r.cfg.Executor.Replay(st, parent.Block)
+			st, _, err = r.cfg.Executor.Restore(st, parent.Block, r.cfg.Store)
 		}
 		if err = errors.Join(err, ctx.Err()); err != nil {
 			return api.Replay{}, err

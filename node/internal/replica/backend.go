@@ -1,9 +1,13 @@
 package replica
 
 import (
+	"bytes"
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -11,9 +15,11 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/base"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/server"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 var _ server.Backend = (*Replica)(nil)
@@ -48,7 +54,8 @@ func (x *examination) Examine(time.Time) []api.Problem {
 	r := (*Replica)(x)
 	problems, v := slices.Clone(r.disk.Problems()), r.upstream.view()
 	switch err := r.Ready(); {
-	case err == nil, time.Since(v.at) <= readyAge && v.Leader == "": // the processors report the latter
+	// The processors report that they have no leader, and the base that the code is missing.
+	case err == nil, time.Since(v.at) <= readyAge && (v.Leader == "" || r.base.MissingCode() != nil):
 		return problems
 	case time.Since(v.at) > readyAge:
 		return append(problems, health.NewProblem(api.ReasonCutOff, "no processor answers at %s",
@@ -60,6 +67,41 @@ func (x *examination) Examine(time.Time) []api.Problem {
 	default:
 		return append(problems, health.NewProblem(api.ReasonBehind, "%v", err))
 	}
+}
+
+// report posts the problems of the application to the first processor that answers, until ctx ends.
+func (r *Replica) report(ctx context.Context) {
+	processors := cmp.Or(r.cfg.Machine.HTTP(), client.DefaultHTTP())
+	defer processors.CloseIdleConnections()
+	for wait.Sleep(ctx, base.ReportEvery) {
+		report := base.Report{ID: r.cfg.ID}
+		for _, p := range r.base.Monitor.Problems() {
+			// A program that observes has the version of the future.
+			observes := p.Reason == api.ReasonCodeMissing && r.base.Executor.Observes(r.State())
+			if base.ReportText(p.Reason) != "" && !observes {
+				report.Reasons = append(report.Reasons, p.Reason)
+			}
+		}
+		body, _ := json.Marshal(report) // strings always encode
+		for _, source := range r.cfg.Sync.Sources {
+			if len(report.Reasons) == 0 || post(ctx, processors, strings.TrimSuffix(source, "/")+base.ReportPath,
+				body) {
+				break
+			}
+		}
+	}
+}
+
+// post reports whether a server has accepted a request.
+func post(ctx context.Context, c *http.Client, url string, body []byte) bool {
+	ctx, cancel := context.WithTimeout(ctx, base.ReportEvery/2)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
+	if err != nil {
+		return false
+	}
+	resp, err := c.Do(req)
+	return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK
 }
 
 // Status returns the status of this replica, and the members as a processor has reported them.

@@ -41,6 +41,7 @@ type follower struct {
 	mu              sync.Mutex
 	wanted          block.Height
 	snapshotPending bool
+	refused         block.Height // of a block that this node cannot reproduce
 
 	extending sync.Mutex // held while the chain is extended or replaced
 }
@@ -69,7 +70,7 @@ func (f *follower) next() (from, to block.Height, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	own := f.chain.Final().Height()
-	return own + 1, f.wanted, f.wanted > own && !f.snapshotPending && f.outdated() == nil
+	return own + 1, f.wanted, f.wanted > own && !f.snapshotPending && f.refused != own+1 && f.outdated() == nil
 }
 
 // run extends the chain until ctx ends.
@@ -90,9 +91,8 @@ func (f *follower) run(ctx context.Context) {
 				continue
 			case ctx.Err() != nil:
 				return
-			case errors.Is(err, execution.ErrNotReproduced), errors.Is(err, statesync.ErrUntrusted),
-				errors.Is(err, execution.ErrOtherHistory), errors.Is(err, blockstore.ErrFailed),
-				blockstore.IsStateUnusable(err):
+			case errors.Is(err, statesync.ErrUntrusted), errors.Is(err, execution.ErrOtherHistory),
+				errors.Is(err, blockstore.ErrFailed), blockstore.IsStateUnusable(err):
 				f.base.Fail(err)
 				return
 			}
@@ -132,7 +132,15 @@ func (f *follower) extend(ctx context.Context, b block.Final) (more bool, err er
 	if _, _, ok := f.next(); !ok || b.Block.Header.Height != f.chain.Final().Height()+1 {
 		return false, nil
 	}
-	return true, f.chain.Add(ctx, b)
+	err = f.chain.Add(ctx, b)
+	if errors.Is(err, chain.ErrNondeterministic) {
+		f.mu.Lock()
+		f.refused = b.Block.Header.Height
+		f.mu.Unlock()
+		f.base.Installer.NotReproduced(replication.Ref{Height: b.Block.Header.Height, Hash: b.Block.Hash()}, err)
+		return false, nil
+	}
+	return true, err
 }
 
 // ReplaceChain replaces the chain by a snapshot that is stored.

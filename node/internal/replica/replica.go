@@ -70,7 +70,7 @@ type Replica struct {
 	watchers pubsub.Topic[*api.Cluster]
 }
 
-// New opens the data directory, executes the blocks since the newest checkpoint, and makes all parts. Nothing runs
+// New opens the data directory, restores the newest state, and makes all parts. Nothing runs
 // before Run. It returns blockstore.ErrInUse, ErrNotReplica, execution.ErrWrongChain, or an error about damaged data.
 func New(cfg Config) (*Replica, error) {
 	if err := cfg.Validate(); err != nil {
@@ -126,7 +126,7 @@ func (r *Replica) makeParts() (err error) {
 	}
 	f := &follower{base: b, log: r.log, signal: make(chan struct{}, 1)}
 	if f.chain, err = execution.NewFollower(b.ExecutionConfig(f)); err != nil {
-		return fmt.Errorf("%w; a replica can begin again with an empty directory", b.DirError(err))
+		return b.DirError(err)
 	}
 	identity := client.Chain{ID: cfg.Genesis.ChainID, Genesis: f.chain.Final().Genesis().Hash()}
 	if r.upstream, err = newUpstream(cfg.Upstream, identity, cfg.Machine.HTTP()); err != nil {
@@ -150,7 +150,7 @@ func (r *Replica) makeParts() (err error) {
 // Run runs the replica until ctx ends, and then returns nil. It returns an error if the replica had to stop.
 func (r *Replica) Run(ctx context.Context) error {
 	r.base.StartTasks(ctx)
-	r.base.Go(r.follower.chain.Run, r.follower.run, r.follower.source.WatchKeys, r.watchAll, r.disk.Run)
+	r.base.Go(r.follower.chain.Run, r.follower.run, r.follower.source.WatchKeys, r.watchAll, r.disk.Run, r.report)
 	err := r.base.Run(ctx)
 	drain, end := context.WithTimeout(context.WithoutCancel(ctx), base.DrainTimeout)
 	defer end()

@@ -16,6 +16,8 @@ type Operator interface {
 	// Pause stops the automatic changes of the members for a time; 0 resumes them. It may be called on any node, and
 	// returns when a majority has the change. An [*api.Error] names the reason of a refusal.
 	Pause(ctx context.Context, length time.Duration) (api.Paused, error)
+	// Disable changes the list of the disabled messages, in the same way as Pause.
+	Disable(ctx context.Context, req api.DisableRequest) (api.Disabled, error)
 	// Bootstrap permits the first start of the chain. It may be called on any node. An [*api.Error] names the reason of
 	// a refusal.
 	Bootstrap(ctx context.Context) error
@@ -55,6 +57,22 @@ func (a *Admin) postPause(w http.ResponseWriter, r *http.Request) error {
 	defer cancel()
 	paused, err := o.Pause(ctx, time.Duration(req.ForMs)*time.Millisecond)
 	return a.router.reply(w, paused, err)
+}
+
+// postDisabled answers POST /disabled.
+func (a *Admin) postDisabled(w http.ResponseWriter, r *http.Request) error {
+	o, err := a.operator()
+	if err != nil {
+		return err
+	}
+	var req api.DisableRequest
+	if err := a.readJSON(w, r, &req); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTime)
+	defer cancel()
+	disabled, err := o.Disable(ctx, req)
+	return a.router.reply(w, disabled, err)
 }
 
 // postBootstrap answers POST /bootstrap.

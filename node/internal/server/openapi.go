@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 
@@ -39,8 +40,12 @@ func (s *Server) openAPI() (json.RawMessage, error) {
 	if err != nil {
 		return nil, err
 	}
+	routes := slices.DeleteFunc(slices.Clone(c.routes), func(r route) bool {
+		return !s.cfg.HasModules && (strings.HasPrefix(r.path, "/v1/bridges") ||
+			strings.HasPrefix(r.path, "/v1/approver"))
+	})
 	d := &document{set: schema.NewSet(comments), paths: map[string]object{}}
-	all, err := d.build(c.routes, app, s.backend.Status())
+	all, err := d.build(routes, app, s.backend.Status())
 	if err != nil {
 		return nil, err
 	}
@@ -141,7 +146,11 @@ func (d *document) events(app chain.Description) (refs []*schema.Schema) {
 		event := &schema.Schema{Type: "object"}
 		event.Add("type", &schema.Schema{Type: "string", Const: e.Name}, true)
 		event.Add("fields", d.set.Of(e.Fields), true)
-		refs = append(refs, d.set.Define(e.Name+" event", event))
+		name := e.Name + " event"
+		if d.set.Taken(name) { // by the Go type of its fields
+			name += " envelope"
+		}
+		refs = append(refs, d.set.Define(name, event))
 	}
 	return refs
 }

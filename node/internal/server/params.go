@@ -27,7 +27,7 @@ type valueSchema map[string]any
 var (
 	valueText    = valueSchema{"type": "string"}
 	valueNumber  = valueSchema{"type": "integer", "minimum": 0}
-	valueSwitch  = choice("0", "1", "false", "true")
+	valueSwitch  = valueSchema{"type": "boolean"}
 	valueHex32   = matching("^[0-9a-fA-F]{64}$")
 	valueAccount = matching("^([0-9a-fA-F]{64}|0x[0-9a-fA-F]{40})$")
 )

@@ -365,6 +365,7 @@ func (t *Tracker) publishFailure(hash block.Hash, err error) {
 	e := api.TxFailedEvent{Hash: hash, Code: api.CodeInternal, Message: err.Error()}
 	if refused, ok := errors.AsType[*api.Error](err); ok {
 		e.Code, e.Message = refused.Code, refused.Message
+		e.AppCode = refused.AppCode
 	}
 	e.Message = e.Message[:min(len(e.Message), peerapi.MaxMessageBytes)] // bounds the memory for slow subscribers
 	t.cfg.Events.Publish(api.Event{TxFailed: &e})
@@ -386,7 +387,10 @@ func ClientError(err error) error {
 	case chain.BadNonce:
 		return api.BadNonce(te.ExpectedNonce)
 	case chain.Rejected:
-		return api.Rejected(te.Message)
+		e := api.Rejected(te.Message)
+		e.AppCode = te.AppCode
+		e.Retryable = te.Retryable
+		return e
 	case chain.TooLarge:
 		return api.TooLarge(block.MaxPayloadBytes)
 	case chain.ChainLimit:

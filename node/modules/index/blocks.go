@@ -200,16 +200,21 @@ func (j *blockJob) writeApp(ctx context.Context, tx *writeTx, from cursor, block
 	}
 	for _, b := range blocks {
 		if err := j.callApp(ctx, tx.Tx, b); err != nil {
-			return fmt.Errorf("the application's Index of block %d: %w", b.Header.Height, err)
+			return err
 		}
 	}
 	return nil
 }
 
 func (j *blockJob) callApp(ctx context.Context, tx *sql.Tx, b *chain.FinalBlock) (err error) {
+	j.call.Store(&appCall{b.Header.Height, time.Now()})
 	defer func() {
+		j.call.Store(nil)
 		if fault := recover(); fault != nil {
 			err = fmt.Errorf("panic: %v", fault)
+		}
+		if err != nil {
+			err = fmt.Errorf("the application's Index of block %d: %w", b.Header.Height, err)
 		}
 	}()
 	return j.app.Index(ctx, tx, b)

@@ -22,7 +22,6 @@ import (
 
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/apptest"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/modules/index/indextest"
@@ -67,7 +66,7 @@ func (w *world) lateWriter() *Index {
 	db, err := openDatabase(w.db, "test", true)
 	w.must(err)
 	w.t.Cleanup(func() { w.must(db.close()) })
-	return &Index{node: x.Replica, chain: x.FinalChain(), db: db}
+	return &Index{node: x.Replica, chain: x.FinalChain(), genesis: x.FinalChain().Genesis(), db: db}
 }
 
 // writeAfter lets an index write a batch, with a statement of somebody else after it has read the cursor.
@@ -357,7 +356,7 @@ func TestWebhook(t *testing.T) {
 			}
 		}))
 		defer receiver.Close()
-		bob := apptest.Account("bob")
+		bob := AccountNamed("bob")
 		hook := func(x *indexer) {
 			x.index.Webhooks = []Webhook{{
 				Name: "shop", URL: receiver.URL, Secret: secret, Account: &bob, Types: []string{"transfer", "mint"},
@@ -368,7 +367,7 @@ func TestWebhook(t *testing.T) {
 		var want []string
 		pay := func(amount uint64) {
 			r := w.Send("ann", chain.Transfer{To: bob, Asset: "native", Amount: chain.NewAmount(amount)},
-				chain.Transfer{To: apptest.Account("carol"), Asset: "native", Amount: chain.NewAmount(1)})
+				chain.Transfer{To: AccountNamed("carol"), Asset: "native", Amount: chain.NewAmount(1)})
 			want = append(want, fmt.Sprint(r.Height, " ", r.Hash, " ", amount))
 			w.Send("bob", note{`{}`})
 		}

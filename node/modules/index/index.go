@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -50,10 +51,13 @@ type Index struct {
 	cfg       Config
 	node      Node
 	chain     *execution.FinalChain
+	genesis   *block.Block
 	db        *database
 	app       chain.Indexer // nil if there is none
 	appSchema []string
 	http      *http.Client // of the webhooks
+
+	call atomic.Pointer[appCall] // nil unless the application's Index runs
 
 	mu       sync.Mutex
 	failures map[string]error // the present error of each job, by the name of its cursor
@@ -61,6 +65,12 @@ type Index struct {
 	// When the index reaches target, caughtUp becomes the present time, and target the height of the node.
 	target   block.Height
 	caughtUp time.Time
+}
+
+// appCall is a call of the application's Index.
+type appCall struct {
+	height block.Height
+	begun  time.Time
 }
 
 var _ interface {
@@ -74,7 +84,7 @@ var _ interface {
 func Attach(node Node, cfg Config) error {
 	x := &Index{
 		cfg: cfg, node: node, chain: node.FinalChain(), failures: map[string]error{}, seen: &position{},
-		caughtUp: time.Now(), http: client.DefaultHTTP(),
+		caughtUp: time.Now(), http: client.DefaultHTTP(), genesis: node.FinalChain().Genesis(),
 	}
 	for _, app := range cfg.Apps {
 		if indexer, ok := app.(chain.Indexer); ok && x.app == nil {
@@ -83,7 +93,7 @@ func Attach(node Node, cfg Config) error {
 		}
 	}
 	var err error
-	if x.db, err = openDatabase(cfg.Database, sessionName(x.chain.Genesis()), x.writes()); err != nil {
+	if x.db, err = openDatabase(cfg.Database, sessionName(x.genesis), x.writes()); err != nil {
 		return fmt.Errorf("index.database: %w", err)
 	}
 	if x.writes() {
@@ -144,6 +154,10 @@ func (x *Index) Examine(now time.Time) (problems []api.Problem) {
 	defer x.mu.Unlock()
 	if err := x.failures[cursorBlocks]; err != nil {
 		return []api.Problem{health.NewProblem(api.ReasonIndex, "the index database %s: %s", x.db.name, oneLine(err))}
+	}
+	if c := x.call.Load(); c != nil && now.Sub(c.begun) > behindAfter {
+		return []api.Problem{health.NewProblem(api.ReasonIndex,
+			"the application's Index of block %d does not return, or waits for the database %s", c.height, x.db.name)}
 	}
 	if now.Sub(x.caughtUp) > behindAfter {
 		problems = append(problems, health.NewProblem(api.ReasonIndexBehind,

@@ -176,7 +176,7 @@ func (x *Index) readInfo(ctx context.Context, q querier) (*position, error) {
 	err := q.QueryRowContext(ctx,
 		`SELECT chain_id, genesis, first_height, schema_version, app_schema_version FROM index_info`).
 		Scan(&p.chainID, &p.genesis, &p.first, &p.schema, &p.appSchema)
-	switch genesis := x.chain.Genesis(); {
+	switch genesis := x.genesis; {
 	case err != nil:
 		return nil, err
 	case p.genesis != genesis.Hash().String():
@@ -222,7 +222,7 @@ func (x *Index) migrate(ctx context.Context) error {
 		if _, err := tx.ExecContext(ctx, createInfo); err != nil {
 			return err
 		}
-		genesis := x.chain.Genesis()
+		genesis := x.genesis
 		p, err := x.readInfo(ctx, tx)
 		if errors.Is(err, sql.ErrNoRows) {
 			p = &position{}

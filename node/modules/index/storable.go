@@ -6,12 +6,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
-	"unicode/utf8"
 )
 
-// Anybody can put JSON into a block that PostgreSQL refuses: \u0000, half of a surrogate pair, a number of a million
-// digits. SQLite's JSON functions fail on deep nesting. Stored as it is, one such transaction would stop the index for
-// ever, or break every query over the column.
+// Anybody can put JSON into a block that PostgreSQL refuses, such as a number of a million digits. SQLite's JSON
+// functions fail on deep nesting. Stored as it is, one such transaction would stop the index for ever, or break every
+// query over the column.
 const (
 	maxNesting  = 100
 	maxDigits   = 1000
@@ -23,23 +22,14 @@ func storableText(text string) string {
 	return strings.ReplaceAll(strings.ToValidUTF8(text, "\ufffd"), "\x00", "\ufffd")
 }
 
-// storableJSON returns a valid JSON object in a form that both databases take. Characters are replaced as by
-// storableText. An object with too deep nesting or too large numbers becomes {"unreadable":"ITS TEXT"}.
+// storableJSON returns a JSON object of a chain.FinalBlock in a form that both databases take. An object with too deep
+// nesting or too large numbers becomes {"unreadable":"ITS TEXT"}.
 func storableJSON(object []byte) string {
 	if !withinBounds(object) {
 		wrapped, _ := json.Marshal(map[string]string{"unreadable": string(object)}) // strings always encode
 		return string(wrapped)
 	}
-	if utf8.Valid(object) && !bytes.Contains(object, []byte(`\u`)) {
-		return string(object)
-	}
-	var value any
-	decoder := json.NewDecoder(bytes.NewReader(object))
-	decoder.UseNumber()
-	_ = decoder.Decode(&value) // it is valid; the decoder replaces invalid UTF-8 and halves of pairs
-	text, _ := json.Marshal(value)
-	// The first pair skips escaped backslashes, so that the text \\u0000 stays as it is.
-	return strings.NewReplacer(`\\`, `\\`, `\u0000`, `\ufffd`).Replace(string(text))
+	return string(object)
 }
 
 // withinBounds reports whether the nesting and the numbers of valid JSON are within the bounds.

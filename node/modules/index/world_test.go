@@ -2,11 +2,13 @@ package index
 
 import (
 	"context"
+	"crypto/ed25519"
 	"database/sql"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -19,7 +21,6 @@ import (
 
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/apptest"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/replica"
@@ -85,9 +86,24 @@ func (c counting) Index(ctx context.Context, tx *sql.Tx, b *chain.FinalBlock) er
 	return err
 }
 
+// Cluster is the part of apptest.Cluster that these tests use. Package apptest imports this one, so the external tests
+// set the variables.
+type Cluster interface {
+	Client() *client.Client
+	HTTP() *http.Client
+	URL(i int) string
+	Send(from string, messages ...any) api.Receipt
+}
+
+var (
+	NewCluster   func(t *testing.T, app chain.App, tune func(*node.Config)) Cluster
+	AccountNamed func(name string) chain.PublicKey
+	KeyNamed     func(name string) ed25519.PrivateKey
+)
+
 // world is a processor with a database, and with the replicas that a test starts.
 type world struct {
-	*apptest.Cluster
+	Cluster
 	t        *testing.T
 	db       string
 	postgres *indextest.Postgres // nil for SQLite
@@ -120,16 +136,13 @@ func newWorld(t *testing.T, postgres *indextest.Postgres, tune ...func(*node.Con
 	t.Helper()
 	w := &world{t: t, postgres: postgres}
 	w.db = w.newDatabase()
-	w.Cluster = apptest.NewCluster(t, 1, newBank(), apptest.Options{
-		Balances: apptest.Balances{"ann": {"native": 10_000}, "bob": {"native": 50, "gold": 7}},
-		Node: func(cfg *node.Config) {
-			cfg.Sync.Listen = w.freeAddr(cfg.API.Listen)
-			cfg.State.CheckpointBlocks = 10
-			for _, change := range tune {
-				change(cfg)
-			}
-			w.first = *cfg
-		},
+	w.Cluster = NewCluster(t, newBank(), func(cfg *node.Config) {
+		cfg.Sync.Listen = w.freeAddr(cfg.API.Listen)
+		cfg.State.CheckpointBlocks = 10
+		for _, change := range tune {
+			change(cfg)
+		}
+		w.first = *cfg
 	})
 	return w
 }
@@ -237,7 +250,7 @@ func (w *world) until(what string, ok func() bool) {
 
 func (w *world) pay(from, to string, amount uint64) api.Receipt {
 	w.t.Helper()
-	return w.Send(from, chain.Transfer{To: apptest.Account(to), Asset: "native", Amount: chain.NewAmount(amount)})
+	return w.Send(from, chain.Transfer{To: AccountNamed(to), Asset: "native", Amount: chain.NewAmount(amount)})
 }
 
 // payOften makes blocks.

@@ -13,6 +13,7 @@ import (
 	"net"
 	"net/http"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -34,6 +35,8 @@ type Config struct {
 	Seed uint64
 	// Balance replaces StartBalance, unless it is 0.
 	Balance uint64
+	// Nondeterministic means that a leader may reject a payment because the application has given two results for it.
+	Nondeterministic bool
 }
 
 // StartBalance is the balance of every account at genesis.
@@ -382,7 +385,8 @@ func (l *Load) pay(ctx context.Context, cl *client.Client, chain client.Chain, o
 					"I16: transaction %s with nonce %d of account %d is rejected, although all earlier ones were "+
 						"acknowledged: %v",
 					op.Hash, op.Nonce, op.Account, err)
-			} else if op.Amount <= maxAmount {
+			} else if op.Amount <= maxAmount &&
+				(!l.cfg.Nondeterministic || !strings.Contains(answer.Message, "determin")) {
 				l.reportViolation("I16: payment %s of %d is rejected, although account %d has enough money: %v",
 					op.Hash, op.Amount, op.Account, err)
 			}

@@ -330,7 +330,8 @@ func (n *node) chainEvent(now core.Instant, e replication.Event) {
 	case replication.EventAlarm:
 		s.reached("alarm")
 		s.chk.alarm(n.ID, e.Detail)
-	case replication.EventAppended, replication.EventCut, replication.EventSynced, replication.EventNacked:
+	case replication.EventAppended, replication.EventCut, replication.EventSynced, replication.EventNacked,
+		replication.EventNotReproduced:
 	}
 }
 

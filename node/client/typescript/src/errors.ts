@@ -9,12 +9,17 @@ export class ApiError extends Error {
    */
   earlierAttempt = false;
 
-  /** `code` is empty if the answer did not come from a node. `retryAfterMs` is 0 without that header. */
+  /**
+   * `code` is empty if the answer did not come from a node. `retryAfterMs` is 0 without that header. `appCode` is the
+   * application's own code of a rejection, or empty. `retryable` marks a rejection that is worth repeating later.
+   */
   constructor(
     readonly status: number,
     readonly code: string,
     message: string,
     readonly retryAfterMs = 0,
+    readonly appCode = '',
+    readonly retryable = false,
   ) {
     super(message);
   }

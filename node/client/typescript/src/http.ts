@@ -88,6 +88,8 @@ export async function request(url: string, signal: AbortSignal, body?: string): 
     String(error?.code ?? ''),
     String(error?.message ?? `status ${response.status}`),
     1000 * seconds,
+    String(error?.app_code ?? ''),
+    error?.retryable === true,
   );
 }
 

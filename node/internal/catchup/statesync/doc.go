@@ -25,6 +25,10 @@
 //	    header (package block) || signature || u64 term of the certificate
 //	    The newest states. With a height: the newest states up to that height and the first one above it.
 //
+//	POST /sync/v1/states, with a height in decimal
+//	    Asks the server to store its newest state, unless it has one at or above that height. It does not wait.
+//	    Of the requests of clients that are no members, one a minute counts.
+//
 //	GET /sync/v1/state/{hash}?root=HASH&pos=NIBBLES&from=NIBBLES
 //	    (u32 length || node (package merkle))..., in pre-order
 //	    The subtree whose top node has this hash, from a position on, about 1 MiB. If nodes are left, the header

@@ -16,7 +16,7 @@ func TestEventsBelow(t *testing.T) {
 		w.add(accounts(1, 1, 1))
 	}
 	want := &block.Events{Height: 2, List: []block.Event{{Type: "sold", Fields: []byte(`{"n":1}`)}}}
-	storetest.Write(t, w.nodes[0].store, blockstore.Batch{Events: []*block.Events{want}})
+	storetest.Write(t, w.nodes[0].store, blockstore.Batch{Results: []block.Result{{Height: want.Height, Events: want}}})
 	web := httptest.NewServer(w.server(0))
 	defer web.Close()
 	c := NewClient(ClientConfig{ChainID: testChain, Signers: fixedSigners(signers), Peers: Sources([]string{web.URL})})

@@ -62,6 +62,18 @@ func (s *Server) serveStates(r *http.Request, _ http.Header, buf []byte) (reply,
 	return reply{body: append(buf, out.encode()...)}, nil
 }
 
+// storeState requests a checkpoint, unless there is one at or above the height in the body.
+func (s *Server) storeState(r *http.Request, _ http.Header, buf []byte) (reply, error) {
+	var least block.Height
+	if _, err := fmt.Fscan(r.Body, &least); err != nil {
+		return reply{}, statusErrorf(http.StatusBadRequest, "the body is not a height")
+	}
+	if cp, _ := s.cfg.Store.Checkpoint(); cp.Height < least {
+		s.cfg.Chain.StoreState()
+	}
+	return reply{body: buf}, nil
+}
+
 // addState adds a stored state if its block is final.
 func (s *Server) addState(out *stateList, cp blockstore.Checkpoint) (bool, error) {
 	f, err := s.cfg.Store.Final(cp.Height)

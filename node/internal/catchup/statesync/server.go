@@ -54,12 +54,16 @@ type Chain interface {
 	Final(h block.Height) (block.Final, error)
 	// HoldStates is called when a client starts to fetch a state.
 	HoldStates() (release func())
+	// StoreState requests a checkpoint of the newest final state. It does not wait.
+	StoreState()
 }
 
 // storedChain is the Chain of a store without a node.
 type storedChain struct{ *blockstore.Store }
 
 func (storedChain) HoldStates() (release func()) { return func() {} }
+
+func (storedChain) StoreState() {}
 
 const (
 	// A client must read an answer with at least minRate bytes a second, after grace for the first bytes.
@@ -68,6 +72,8 @@ const (
 	// holdIdle is how long after the last request states may be pruned, and holdMax bounds the whole time. After
 	// holdMax the server holds no states for holdIdle, so that old states can be pruned.
 	holdIdle, holdMax = time.Minute, time.Hour
+	// storeEvery is how often clients that are no members may request a checkpoint. Each one displaces an older state.
+	storeEvery = time.Minute
 )
 
 // Server serves the states, final blocks and headers of one store. It is read-only, safe for concurrent use and does
@@ -92,11 +98,12 @@ type Server struct {
 	reading sync.RWMutex // shared by the requests that read the store
 	closed  bool
 
-	conns *connListener
-	http  *http.Server
-	start sync.Once
-	sent  atomic.Uint64
-	wg    sync.WaitGroup
+	conns  *connListener
+	http   *http.Server
+	start  sync.Once
+	sent   atomic.Uint64
+	stored atomic.Pointer[time.Time] // when a client that is no member has last requested a checkpoint
+	wg     sync.WaitGroup
 }
 
 // NewServer returns a server. The caller must close it.
@@ -117,6 +124,13 @@ func NewServer(cfg ServerConfig) *Server {
 		bodies:      sync.Pool{New: func() any { return new([]byte) }},
 	}
 	s.mux.HandleFunc("GET "+pathStates, s.answer(s.serveStates))
+	store := s.answer(s.storeState)
+	s.mux.HandleFunc("POST "+pathStates, func(w http.ResponseWriter, r *http.Request) {
+		if now, last := time.Now(), s.stored.Load(); (last == nil || now.Sub(*last) >= storeEvery) &&
+			s.stored.CompareAndSwap(last, &now) {
+			store(w, r)
+		}
+	})
 	s.mux.HandleFunc("GET "+pathState+"{hash}", s.answer(s.serveSubtree))
 	s.mux.HandleFunc("POST "+pathNodes, s.answer(s.serveNodes))
 	s.mux.HandleFunc("GET "+pathBlocks, s.answer(s.serveBlocks))
@@ -130,6 +144,10 @@ func NewServer(cfg ServerConfig) *Server {
 		}
 		if r.URL.Path == pathRepair {
 			handle(repair, w, r)
+			return
+		}
+		if r.URL.Path == pathStates && r.Method == http.MethodPost {
+			handle(store, w, r)
 			return
 		}
 		// The pool counts all members as one client, so that no member displaces another.

@@ -86,7 +86,8 @@ func TestBadRequests(t *testing.T) {
 		want               int
 	}{
 		{"GET", "/", "", 404},
-		{"POST", pathStates, "", 405},
+		{"PUT", pathStates, "", 405},
+		{"POST", pathStates, "x", 400},
 		{"DELETE", pathState + root, "", 405},
 		{"GET", pathStates + "?at=x", "", 400},
 		{"GET", pathState + "xyz?root=" + root, "", 400},
@@ -439,3 +440,5 @@ func (d damageCounter) Report(err error) bool {
 	}
 	return ok
 }
+
+func (heldChain) StoreState() {}

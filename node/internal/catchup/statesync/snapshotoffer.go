@@ -41,17 +41,39 @@ type candidate struct {
 
 // Newest returns the newest state that peers have. It prefers a slightly older state if several peers have that one. It
 // returns ErrNoPeer, ErrUntrusted, ErrForked, or ctx's error.
-func (c *Client) Newest(ctx context.Context) (Offer, error) { return c.offer(ctx, 0) }
+func (c *Client) Newest(ctx context.Context) (Offer, error) { return c.offer(ctx, 0, 0) }
 
 // At returns the state after the block at height, if a peer has it. Otherwise it returns the newest state below it,
 // from which blocks lead to height, or else the first state above it. With a trusted block it returns no state
 // that is above both: the blocks between would be neither executed nor trusted. The errors are those of Newest.
 func (c *Client) At(ctx context.Context, height block.Height) (Offer, error) {
-	return c.offer(ctx, max(height, 1))
+	return c.offer(ctx, max(height, 1), 0)
 }
 
-func (c *Client) offer(ctx context.Context, at block.Height) (Offer, error) {
-	o, err := c.findOffer(ctx, at)
+// ErrNotStoredYet is returned by AtLeast when the peers have only older states.
+var ErrNotStoredYet = errors.New("no peer has stored a state that is new enough yet")
+
+// AtLeast is Newest for a state at or above a height. If the peers have none, it asks them to store one, and returns
+// ErrNotStoredYet.
+func (c *Client) AtLeast(ctx context.Context, height block.Height) (Offer, error) {
+	o, err := c.offer(ctx, 0, height)
+	if !errors.Is(err, ErrNotStoredYet) {
+		return o, err
+	}
+	var requests sync.WaitGroup
+	for _, s := range c.currentSources() {
+		requests.Go(func() { // a peer that fails is asked again with the next call
+			if a, err := s.request(ctx, pathStates, nil, fmt.Sprint(uint64(height)), 0); err == nil {
+				a.Close()
+			}
+		})
+	}
+	requests.Wait()
+	return Offer{}, err
+}
+
+func (c *Client) offer(ctx context.Context, at, least block.Height) (Offer, error) {
+	o, err := c.findOffer(ctx, at, least)
 	if err != nil {
 		return Offer{}, fmt.Errorf("find a state: %w", err)
 	}
@@ -59,10 +81,14 @@ func (c *Client) offer(ctx context.Context, at block.Height) (Offer, error) {
 	return o, nil
 }
 
-func (c *Client) findOffer(ctx context.Context, at block.Height) (Offer, error) {
+func (c *Client) findOffer(ctx context.Context, at, least block.Height) (Offer, error) {
 	all, tip, err := c.candidates(ctx, at)
 	if err != nil {
 		return Offer{}, err
+	}
+	all = slices.DeleteFunc(all, func(cand *candidate) bool { return cand.Height < least })
+	if len(all) == 0 && least > 0 && tip >= least {
+		return Offer{}, ErrNotStoredYet
 	}
 	if limit := max(at, c.cfg.Trusted.Height); at > 0 && c.cfg.Trusted.Height > 0 && len(all) > 0 {
 		oldest := all[len(all)-1].Height

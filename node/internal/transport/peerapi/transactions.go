@@ -118,13 +118,19 @@ type Rejection struct {
 // MaxMessageBytes bounds the text of an error that is sent to another member.
 const MaxMessageBytes = 4096
 
+const maxAppCodeBytes = 64
+
 func encodeRejection(r Rejection) []byte {
+	retryable := uint64(0)
+	if r.Err.Retryable {
+		retryable = 1
+	}
 	return encode(r.Hash[:], r.Number, uint64(r.Err.Kind), shorten(r.Err.Message, MaxMessageBytes), r.Err.ExpectedNonce,
-		uint64(r.DecidedOn.Height), r.DecidedOn.Hash[:])
+		uint64(r.DecidedOn.Height), r.DecidedOn.Hash[:], []byte(r.Err.AppCode), retryable)
 }
 
 func decodeRejection(b []byte) (Rejection, error) {
-	d := newReader(b, 7)
+	d := newReader(b, 9)
 	var r Rejection
 	d.Fixed(r.Hash[:])
 	r.Number = d.Uint()
@@ -133,8 +139,11 @@ func decodeRejection(b []byte) (Rejection, error) {
 	r.Err.ExpectedNonce = d.Uint()
 	r.DecidedOn.Height = block.Height(d.Uint())
 	d.Fixed(r.DecidedOn.Hash[:])
-	if r.Err.Kind < chain.Malformed || r.Err.Kind > chain.ChainLimit {
-		d.Fail("kind %d", r.Err.Kind)
+	r.Err.AppCode = string(d.Bytes(maxAppCodeBytes))
+	retryable := d.Uint()
+	r.Err.Retryable = retryable == 1
+	if r.Err.Kind < chain.Malformed || r.Err.Kind > chain.ChainLimit || retryable > 1 {
+		d.Fail("kind %d, retryable %d", r.Err.Kind, retryable)
 	}
 	return r, d.End()
 }

@@ -20,7 +20,6 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/catchup"
-	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/modules/bridge"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 	"github.com/baton-ha/baton/node/settings"
@@ -249,7 +248,7 @@ func TestHackedProcessors(t *testing.T) {
 		t.Log("the processors have all blocks")
 		r.restore(second, settings.ModeBlock, settings.Pin{})
 		r.restore(third, settings.ModeBlock, settings.Pin{})
-		r.wantRefusal(execution.ErrNotReproduced.Error(), running, second, third)
+		r.wantRefusal(chain.ErrNondeterministic.Error(), running, second, third)
 
 		t.Log("the processors offer only a snapshot")
 		r.deleteBlocks()

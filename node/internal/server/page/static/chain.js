@@ -19,19 +19,36 @@ let timer = 0;
 let drawing = false;
 let counts = []; // [performance.now(), transactions]
 
+// ownMessages has the words for the messages of the chain itself.
+const ownMessages = new Map(Object.entries({
+  run_due: (m) => `scheduled message ${m.timer ?? ''}${m.failed ? ` failed: ${m.failed}` : m.postponed ? ` postponed: ${m.postponed}` : ' ran'}`,
+  load_answers: () => 'data from outside for the transaction before',
+  propose_upgrade: (m) => `version ${m.version} proposed`,
+  confirm_upgrade: (m) => `version ${m.version} confirmed`,
+  cancel_upgrade: () => 'proposed version cancelled',
+  initiate_upgrade: (m) => `last block before version ${m.version}`,
+  activate_upgrade: (m) => `version ${m.version} begins`,
+  rotate_processor: () => 'processor key replaced',
+  add_key: () => 'key added to an account',
+  remove_key: () => 'key removed from an account',
+  set_threshold: (m) => `an account now needs ${m.threshold} keys`,
+}));
+
 // summary returns a short description of a payload, or the payload itself if its format is unknown.
 export function summary(payload) {
   let messages;
   try {
     messages = JSON.parse(payload).messages;
-  } catch {
-    return payload;
+  } catch { // the node has shortened it
+    const type = /"type":"([^"\\]+)"/.exec(payload)?.[1];
+    if (type === 'load_answers' || type === 'rotate_processor') return ownMessages.get(type)();
+    return type ?? payload;
   }
   if (!Array.isArray(messages) || messages.length === 0) return payload;
   const first = messages[0] ?? {};
   const more = messages.length > 1 ? ` +${messages.length - 1}` : '';
   if (first.type === 'transfer') return `${first.amount} ${first.asset ?? ''} → ${short(String(first.to))}${more}`;
-  return `${String(first.type ?? 'message')}${more}`;
+  return `${ownMessages.get(first.type)?.(first) ?? String(first.type ?? 'message')}${more}`;
 }
 
 function draw() {

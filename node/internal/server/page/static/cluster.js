@@ -115,7 +115,7 @@ function showVerdict({ level, text, next, notes }) {
 export function showCluster(c) {
   const leader = c.members.find((m) => m.id === c.leader);
   showVerdict(c.verdict);
-  put(byId('chain'), c.chain_id);
+  put(byId('chain'), `${c.chain_id} · ${c.chain_version}`);
   put(byId('node'), c.node);
   put(byId('server'), c.node);
   put(byId('leader'), c.leader || 'Nobody');
@@ -126,8 +126,8 @@ export function showCluster(c) {
   byId('tip').title = c.tip_hash;
   const voters = c.members.filter((m) => m.voter);
   const up = voters.filter((m) => m.alive).length;
-  put(byId('quorum'), `${c.quorum} of ${voters.length}`);
-  put(byId('quorum-note'), up === voters.length ? 'all alive' : `${up} of ${voters.length} alive`);
+  put(byId('quorum'), `${up} of ${voters.length}`);
+  put(byId('quorum-note'), `${c.quorum} needed`);
   byId('quorum-note').classList.toggle('ill', up < c.quorum);
   byId('quorum-note').classList.toggle('warn', up >= c.quorum && up < voters.length);
 

@@ -11,11 +11,13 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// Pause sets the end of the pause, in Unix milliseconds; 0 ends it. It returns when a majority has the change. An error
-// for the operator is a *api.Error.
-func Pause(ctx context.Context, election *driver.Node, until int64) error {
+// ChangeRegister applies change to the newest register. It returns when a majority has the result. An error for the
+// operator is a *api.Error.
+func ChangeRegister(ctx context.Context, election *driver.Node, change func(*consensus.Register)) error {
 	value, err := election.UpdateRegister(ctx, nil)
-	request := consensus.NextPause(value, until)
+	register := consensus.DecodeRegister(value)
+	change(&register)
+	request := register.Request()
 	if err == nil {
 		value, err = election.UpdateRegister(ctx, request)
 	}
@@ -23,9 +25,9 @@ func Pause(ctx context.Context, election *driver.Node, until int64) error {
 	case errors.Is(err, context.DeadlineExceeded):
 		return unavailable("no majority has acknowledged the change; it may still come about")
 	case err != nil:
-		return fmt.Errorf("pause: %w", err)
+		return fmt.Errorf("change the register: %w", err)
 	case !bytes.Equal(value, request):
-		return api.Rejected("another operator has paused or resumed at the same moment: look at the status")
+		return api.Rejected("another operator has made a change at the same moment: look at the status")
 	}
 	return nil
 }

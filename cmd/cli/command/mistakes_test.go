@@ -1,0 +1,403 @@
+package command
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
+	"github.com/baton-ha/baton/cmd/launch"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/apptest"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/modules/index/indextest"
+)
+
+// oopsCluster is three supervised processors of oops, and replicas that do not run yet. Ann makes the mistakes, and
+// Bob pays.
+type oopsCluster struct {
+	*testing.T
+	*launch.Cluster
+	program    *Program
+	processors []*launch.Node
+	client     *client.Client
+	ann, bob   *client.Sender
+	date       string // the file
+}
+
+func newOopsCluster(t *testing.T, replicas, indexers int) *oopsCluster {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	c := &oopsCluster{
+		T: t, Cluster: launch.NewCluster(), program: New("baton", allModules, newOops("oops-1")),
+		date: filepath.Join(t.TempDir(), "date"),
+	}
+	dir := filepath.Join(t.TempDir(), "cluster")
+	t.Cleanup(c.Close)
+	t.Setenv(asBaton, "oops")
+	t.Setenv(dateFile, c.date)
+	t.Setenv("BATON_RAFTIFY_PERFORMANCE", "3")
+	c.setDate("Monday")
+	base, err := launch.FindPorts(t.Context(), 3+replicas+indexers)
+	c.ok(err)
+	c.ok(c.Init(c.program.Program, []string{os.Args[0]}, config.InitOptions{
+		Out: dir, Nodes: 3, BasePort: base, Replicas: replicas, Indexers: indexers,
+		ChainVersion: "oops-1",
+		Fund:         map[string]map[string]string{apptest.Account("bob").String(): {"native": "1000"}},
+	}))
+	c.processors = c.Nodes[:3]
+	c.ok(launch.Start(c.processors...))
+	c.client, err = client.New(c.URLs()[:3], client.Options{HTTP: c.HTTP})
+	c.ok(err)
+	t.Cleanup(c.client.Close)
+	c.ann = c.client.NewSender(apptest.Key("ann"))
+	c.bob = c.client.NewSender(apptest.Key("bob"))
+	c.pays()
+	c.allHave(1)
+	return c
+}
+
+func (c *oopsCluster) ok(err error) {
+	c.Helper()
+	if err != nil {
+		for _, n := range slices.Concat(c.Nodes, c.Roles) {
+			c.Logf("%s:\n%s", n.ID, launch.Tail(n.Log, 30))
+		}
+		c.Fatal(err)
+	}
+}
+
+func (c *oopsCluster) setDate(date string) { c.ok(os.WriteFile(c.date, []byte(date), 0o600)) }
+
+func (c *oopsCluster) send(from *client.Sender, m any) (client.Receipt, error) {
+	text, err := chain.EncodeMessage(newOops(""), m)
+	c.ok(err)
+	ctx, cancel := context.WithTimeout(c.Context(), patience)
+	defer cancel()
+	return from.Send(ctx, text)
+}
+
+// do sends a mistake that becomes final.
+func (c *oopsCluster) do(what string) client.Receipt {
+	c.Helper()
+	r, err := c.send(c.ann, mistake{what})
+	c.ok(err)
+	return r
+}
+
+// rejects sends a mistake that is rejected with a text.
+func (c *oopsCluster) rejects(what, text string) api.Error {
+	c.Helper()
+	_, err := c.send(c.ann, mistake{what})
+	refusal, _ := errors.AsType[*api.Error](err)
+	if refusal == nil || refusal.Code != api.CodeRejected || !strings.Contains(refusal.Message, text) {
+		c.ok(fmt.Errorf("the answer to %q is %w, want a rejection with %q", what, err, text))
+	}
+	return *refusal
+}
+
+// pays has Bob make a payment, and returns its height.
+func (c *oopsCluster) pays() block.Height {
+	c.Helper()
+	r, err := c.send(c.bob, chain.Transfer{To: apptest.Account("cy"), Asset: "native", Amount: chain.NewAmount(1)})
+	c.ok(err)
+	return r.Height
+}
+
+func (c *oopsCluster) await(what string, holds func() (bool, error)) {
+	c.Helper()
+	c.ok(launch.Await(c.Context(), patience, what, holds))
+}
+
+// allHave waits until some nodes, by default the processors, are ready and have a block.
+func (c *oopsCluster) allHave(h block.Height, nodes ...*launch.Node) {
+	c.Helper()
+	if nodes == nil {
+		nodes = c.processors
+	}
+	for _, n := range nodes {
+		c.await(fmt.Sprint("block ", h, " on ", n.ID), func() (bool, error) {
+			var s api.Status
+			_, notReady := n.Get(c.Context(), "/readyz")
+			err := errors.Join(notReady, n.GetJSON(c.Context(), patience, "/v1/status", &s))
+			return s.Height >= h, err
+		})
+	}
+}
+
+// shows waits until the output of status matches an expression.
+func (c *oopsCluster) shows(pattern string) {
+	c.Helper()
+	c.await("the status "+pattern, func() (bool, error) {
+		var out bytes.Buffer
+		c.program.Execute(c.Context(), []string{"status", "--api", strings.Join(c.URLs()[:3], ",")}, &out, &out)
+		if !regexp.MustCompile(pattern).Match(out.Bytes()) {
+			return false, errors.New(out.String())
+		}
+		return true, nil
+	})
+}
+
+// logged counts a text in the logs of some nodes.
+func (c *oopsCluster) logged(text string, nodes ...*launch.Node) (count int) {
+	for _, n := range nodes {
+		log, _ := os.ReadFile(n.Log)
+		count += bytes.Count(log, []byte(text))
+	}
+	return count
+}
+
+// command runs a command for a node until it succeeds: it may meet an election.
+func (c *oopsCluster) command(n *launch.Node, args ...string) {
+	c.Helper()
+	c.await(strings.Join(args, " "), func() (bool, error) {
+		if code, _, stderr := clitest.Run(c.T, c.program, append(args, "--config", n.Config)...); code != 0 {
+			return false, errors.New(stderr)
+		}
+		return true, nil
+	})
+}
+
+// A handler stores the date. On the next day all nodes start, and the one that has missed the block installs a snapshot
+// from the only other one that runs. A new replica stops until its operator trusts the block. A backup and a recovery
+// work.
+func TestMistakeDate(t *testing.T) {
+	c := newOopsCluster(t, 1, 0)
+	first, second, late, replica := c.Nodes[0], c.Nodes[1], c.Nodes[2], c.Nodes[3]
+	late.Kill()
+	dated := c.do("date")
+	c.allHave(dated.Height, first, second)
+	launch.Kill(first)
+	_, err := second.Terminate(t.Context(), patience)
+	c.ok(err)
+	c.setDate("Tuesday")
+
+	verdict := clitest.Refused(t, c.program, "block", "verify", "--execute", "--config", second.Config)
+	clitest.MustHave(t, verdict, fmt.Sprint("block ", dated.Height), dated.Hash.String(), `notes\x00vdate`,
+		"Monday", "Tuesday", "nondeterminism", "is intact")
+
+	c.ok(launch.Start(second, late))
+	c.pays()
+	c.shows(`node3.*cannot be reproduced.*nondeterminism`)
+	c.ok(first.Start())
+	c.allHave(c.pays())
+	for _, n := range c.processors {
+		c.await("the events on "+n.ID, func() (bool, error) {
+			body, err := n.Get(t.Context(), "/v1/transactions/"+dated.Hash.String())
+			return bytes.Contains(body, []byte(`"dated"`)), err
+		})
+	}
+
+	replica.AllowExit(true)
+	c.ok(errors.Join(replica.Configure("sync", "mode", "block"), replica.Start()))
+	c.await("the end of the replica", func() (bool, error) { return !replica.Running(), nil })
+	advice := launch.Tail(replica.Log, 1)
+	clitest.MustHave(t, advice, dated.Hash.String(), "nondeterminism", "keep the data directory")
+	var keys map[string]any
+	c.ok(json.Unmarshal([]byte(regexp.MustCompile(`\{"mode.*\}\}`).FindString(advice)), &keys))
+	c.ok(errors.Join(replica.Configure("sync", "mode", keys["mode"]), replica.Configure("sync", "pin", keys["pin"]),
+		replica.Start()))
+	c.allHave(c.pays(), replica)
+
+	c.setDate("Wednesday")
+	c.allHave(c.do("date").Height)
+	c.setDate("Thursday")
+	backup, copied := filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "data")
+	c.command(first, "block", "export", "--state", "--out", backup)
+	clitest.Good(t, c.program, "block", "import", "--in", backup, "--data-dir", copied, "--genesis",
+		filepath.Join(first.Dir, "..", "genesis.json"))
+
+	c.allHave(c.do("date").Height)
+	c.allHave(c.pays())
+	launch.Kill(c.Nodes...)
+	c.setDate("Friday")
+	c.ok(errors.Join(os.RemoveAll(second.Data), os.RemoveAll(late.Data)))
+	for _, n := range c.processors {
+		c.command(n, "recover", "start", "--nodes", "node1,node2,node3", "--chain-id", c.Genesis.ChainID)
+	}
+	c.ok(launch.Start(c.processors...))
+	c.allHave(c.pays())
+}
+
+// Transactions whose results differ at once are rejected, also many together, and also if each node agrees with itself.
+func TestMistakeNondeterminism(t *testing.T) {
+	c := newOopsCluster(t, 0, 0)
+	for _, what := range []string{"now", "machine"} {
+		var senders sync.WaitGroup
+		for i := range 3 {
+			senders.Go(func() {
+				_, err := c.send(c.client.NewSender(apptest.Key(fmt.Sprint(what, i))), mistake{what})
+				if !client.IsCode(err, api.CodeRejected) || !strings.Contains(err.Error(), "not deterministic") {
+					t.Errorf("%s: %v", what, err)
+				}
+			})
+		}
+		c.pays()
+		senders.Wait()
+	}
+	c.shows(`not deterministic: a message do has different results`)
+	c.pays()
+}
+
+// A message or a scheduled message that ends the process does so once on each node. An operator can keep its type out.
+func TestMistakeExit(t *testing.T) {
+	c := newOopsCluster(t, 0, 0)
+	for i, what := range []string{"exit", "fatal", "panic beside"} {
+		c.rejects(what, "died")
+		c.allHave(c.pays())
+		if deaths := c.logged("the worker died: ", c.processors...); deaths <= i || deaths > 3*(i+1) {
+			t.Fatalf("%d deaths after %q", deaths, what)
+		}
+	}
+	c.do("later fatal")
+	c.shows(`ended a process of this node, or did not return, in a message later`)
+	c.shows(`a scheduled message later has failed or was postponed`)
+	c.allHave(c.pays())
+
+	first := c.processors[0]
+	clitest.MustHave(t, clitest.Refused(t, c.program, "message", "disable", chain.AddKey, "--config", first.Config),
+		"no message of the application", "do, later")
+	c.command(first, "message", "disable", "later")
+	c.shows(`disabled.*: later`)
+	c.do("later exit")
+	c.shows(`postponed.*have disabled`)
+	c.command(first, "message", "disable", "do")
+	launch.Kill(c.processors...)
+	c.ok(launch.Start(c.processors...))
+	if refusal := c.rejects("exit", "have disabled"); !refusal.Retryable {
+		t.Errorf("%+v", refusal)
+	}
+	c.pays()
+	c.command(first, "message", "enable", "do")
+	c.await("the message do", func() (bool, error) { _, err := c.send(c.ann, mistake{"nothing"}); return true, err })
+}
+
+// An endless loop holds up one leader, which rejects the transaction and restarts.
+func TestMistakeLoop(t *testing.T) {
+	c := newOopsCluster(t, 0, 0)
+	c.rejects("loop", "does not return from a message do")
+	c.pays()
+	c.await("the restart", func() (bool, error) { return c.logged("restarting it", c.processors...) > 0, nil })
+	c.allHave(c.pays())
+	c.shows(`did not return, in a message do`)
+	if c.logged("makeMistake", c.processors...) == 0 {
+		t.Error("no log has the stack of the handler")
+	}
+	c.do("later loop")
+	c.shows(`a scheduled message later has failed or was postponed`)
+	c.pays()
+}
+
+// A query that never returns, or that ends the process, is refused by its name. So are dry runs.
+func TestMistakeQuery(t *testing.T) {
+	c := newOopsCluster(t, 0, 0)
+	n := c.processors[0]
+	request := func(method, path, body string, status int, text string) {
+		t.Helper()
+		c.await(fmt.Sprint(status, " for ", path), func() (bool, error) {
+			ctx, cancel := context.WithTimeout(t.Context(), reportInterval)
+			defer cancel()
+			req, _ := http.NewRequestWithContext(ctx, method, n.URL+path, strings.NewReader(body))
+			resp, err := c.HTTP.Do(req)
+			if err != nil {
+				return false, err
+			}
+			defer resp.Body.Close() //nolint:errcheck // only read from
+			var answer bytes.Buffer
+			_, err = answer.ReadFrom(resp.Body)
+			return resp.StatusCode == status && strings.Contains(answer.String(), text), err
+		})
+	}
+	request("GET", "/v1/app/ask?what=loop", "", 503, "has not returned")
+	request("GET", "/v1/app/other?what=nothing", "", 200, "fine")
+	request("GET", "/v1/app/other?what=odds", "", 422, `"app_code":"odds_fell","retryable":true`)
+	c.shows(`node1.*does not return from the query "ask"`)
+	c.pays()
+
+	request("GET", "/v1/app/other?what=fatal", "", 503, "died")
+	body, _ := json.Marshal(map[string]string{"payload": fmt.Sprintf(
+		`{"chain_id":%q,"public_key":"%x","nonce":0,"messages":[{"type":"do","what":"exit"}]}`,
+		c.Genesis.ChainID, apptest.Key("ann").Public().(ed25519.PublicKey))})
+	request("POST", "/v1/transactions?dry_run=1", string(body), 503, "died")
+	request("GET", "/v1/app/ask?what=nothing", "", 200, "fine")
+	if deaths := c.logged("the worker died: ", n); deaths != 4 {
+		t.Errorf("%d deaths, want two by the query and two by the dry run", deaths)
+	}
+	c.pays()
+}
+
+// A program that has changed under the same version name is named, and does not read a renamed field as zero.
+func TestMistakeChangedProgram(t *testing.T) {
+	c := newOopsCluster(t, 0, 0)
+	c.allHave(c.do("credit").Height)
+	for i, n := range c.processors {
+		n.Kill()
+		n.Env = []string{asBaton + "=oops, changed"}
+		c.ok(n.Start())
+		c.allHave(c.pays())
+		if i == 0 {
+			c.shows(`node1.*other messages under the version name oops-1 than node2.*node3`)
+		}
+	}
+	c.rejects("credit", `unknown field "Credits"`)
+	c.pays()
+}
+
+// The status of the cluster has the troubles of the application, also those of an indexer.
+func TestMistakesInTheStatus(t *testing.T) {
+	c := newOopsCluster(t, 0, 1)
+	postgres := indextest.NeedPostgres(t)
+	indexer := c.Roles[0]
+	database, err := postgres.NewDatabase(t.Context())
+	c.ok(errors.Join(err, indexer.Configure("index", "database", database), indexer.Start()))
+	said := c.do("a\x00b")
+	c.await("the index", func() (bool, error) {
+		h, err := indexer.Metric(t.Context(), "index_height")
+		return h >= int(said.Height), err
+	})
+	c.do("taboo")
+	c.shows(`the replica indexer1 .* the application's Index, fails`)
+
+	if refusal := c.rejects("odds", "the odds are 2 now"); refusal.AppCode != "odds_fell" || !refusal.Retryable {
+		t.Errorf("%+v", refusal)
+	}
+	c.rejects("load", "got no answer")
+	c.shows(`gets no data from outside`)
+	var metrics []byte
+	for _, n := range c.processors {
+		text, err := n.Get(t.Context(), "/metrics")
+		c.ok(err)
+		metrics = append(metrics, text...)
+	}
+	clitest.MustHave(t, string(metrics), `baton_messages_total{result="rejected",type="do"}`,
+		`baton_messages_total{result="included",type="transfer"}`, `baton_loads_total{result="failed"}`)
+
+	for _, n := range c.processors {
+		n.Kill()
+		n.Env = []string{asBaton + "=oops, next"}
+		c.ok(n.Start())
+		c.allHave(c.pays())
+	}
+	c.command(c.processors[0], "upgrade", "propose", "--to", "oops-2")
+	c.shows(`the replica indexer1 .* lacks the chain's version`)
+
+	c.do("again")
+	c.shows(`scheduled messages later are due without a pause`)
+	c.pays()
+}

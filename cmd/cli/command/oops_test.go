@@ -1,0 +1,125 @@
+package command
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"log"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// oops is an application with the mistakes of node/docs/MISTAKES.md.
+type oops struct {
+	chain.Handlers
+	chain.Queries
+	version string
+}
+
+// dateFile is the environment variable with a file that stands for the wall clock.
+const dateFile = "TEST_DATE_FILE"
+
+type (
+	// mistake is the message "do". With "later " before it, it happens in a scheduled message.
+	mistake struct {
+		What string `json:"what"`
+	}
+	laterMistake mistake
+)
+
+var oopsNotes = chain.NewMap[string, string]("notes")
+
+func newOops(version string) oops {
+	later := func(ctx *chain.Context, m laterMistake) error { return makeMistake(ctx, mistake(m)) }
+	ask := func(_ chain.Reader, q mistake) (string, error) { return "fine", makeMistake(nil, q) }
+	return oops{
+		chain.Handlers{chain.Transfers(), chain.On("do", makeMistake), chain.OnTime("later", later)},
+		chain.Queries{chain.OnQuery("ask", ask), chain.OnQuery("other", ask)},
+		version,
+	}
+}
+
+// changedOops has other messages under the same version name, and has renamed a stored field.
+func changedOops() oops {
+	type user struct {
+		Credits uint64 `json:"balance"`
+	}
+	a := newOops("oops-1")
+	a.Handlers[1] = chain.On("do", func(ctx *chain.Context, _ struct {
+		What string `json:"what"`
+		Text string `json:"text,omitempty"`
+	},
+	) error {
+		_, err := chain.NewValue[user]("user").Get(ctx)
+		return err
+	})
+	return a
+}
+
+func (oops) Name() string                                 { return "oops" }
+func (a oops) CodeVersion() string                        { return a.version }
+func (oops) Genesis(*chain.Context, *chain.Genesis) error { return nil }
+
+func makeMistake(ctx *chain.Context, m mistake) (err error) {
+	if what, ok := strings.CutPrefix(m.What, "later "); ok {
+		_, err := ctx.At(ctx.Time(), laterMistake{what})
+		return err
+	}
+	switch m.What {
+	case "nothing":
+	case "date":
+		date, _ := os.ReadFile(os.Getenv(dateFile))
+		return errors.Join(oopsNotes.Set(ctx, "date", string(date)), ctx.Emit("dated", nil))
+	case "now":
+		return oopsNotes.Set(ctx, ctx.Sender().String(), time.Now().String())
+	case "machine":
+		return oopsNotes.Set(ctx, ctx.Sender().String(), strconv.Itoa(os.Getpid()))
+	case "exit":
+		os.Exit(0)
+	case "fatal":
+		log.Fatal("cannot happen")
+	case "panic beside":
+		go panic("as asked")
+		select {}
+	case "loop":
+		for time.Now().Year() > 0 { //nolint:revive // that is the mistake
+		}
+	case "again":
+		_, err = ctx.At(ctx.Time(), laterMistake(m))
+	case "credit":
+		return chain.NewValue[struct{ Credits uint64 }]("user").Set(ctx, struct{ Credits uint64 }{4})
+	case "load":
+		_, err = ctx.Load("price")
+	case "odds":
+		return chain.RejectForNow("odds_fell", "the odds are %d now", 2)
+	default:
+		return ctx.Emit("said", m)
+	}
+	return err
+}
+
+func (oops) Fetch(context.Context, json.RawMessage, string) ([]byte, error) {
+	return nil, errors.New("the config has no feed")
+}
+
+func (oops) CheckAnswer(chain.Reader, string, []byte) error { return nil }
+
+func (oops) IndexSchema() []string {
+	return []string{`CREATE TABLE said (what TEXT CHECK (what <> 'taboo'))`}
+}
+
+func (oops) Index(ctx context.Context, db *sql.Tx, b *chain.FinalBlock) (err error) {
+	for _, tx := range b.Transactions {
+		for _, e := range tx.Events {
+			if m := (mistake{}); e.Type == "said" && json.Unmarshal(e.Fields, &m) == nil && err == nil {
+				_, err = db.ExecContext(ctx, `INSERT INTO said VALUES ($1)`, m.What)
+			}
+		}
+	}
+	return err
+}

@@ -1,0 +1,191 @@
+package chain
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+	"unicode/utf8"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/merkle"
+)
+
+func TestCleanJSON(t *testing.T) {
+	for text, want := range map[string]string{
+		`"a\u0000b"`:            `"a\ufffdb"`,
+		`"\\u0000 \\\u0000"`:    `"\\u0000 \\\ufffd"`,
+		`"\ud83d\ude00 \u00e4"`: `"\ud83d\ude00 \u00e4"`,
+		`"\ud83d \ude00\ud83d"`: `"\ufffd \ufffd\ufffd"`,
+		"\"a\xffb\"":            "\"a\ufffdb\"",
+	} {
+		in := []byte(text)
+		if got := cleanJSON(in); string(got) != want || string(in) != text {
+			t.Errorf("%s: %s, want %s; the argument is now %s", text, got, want, in)
+		}
+	}
+}
+
+// Cleaning changes the meaning of JSON only by replacing NUL.
+func FuzzCleanJSON(f *testing.F) {
+	f.Add([]byte(`"\u0000\\u0000\ud800\ud83d\ude00"`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		var before, after string
+		if !utf8.Valid(text) || json.Unmarshal(text, &before) != nil {
+			return
+		}
+		clean := cleanJSON(text)
+		if err := json.Unmarshal(clean, &after); err != nil || after != strings.ReplaceAll(before, "\x00", "\ufffd") {
+			t.Fatalf("%q becomes %q: %v", text, clean, err)
+		}
+	})
+}
+
+func TestSignedIntegersAndNull(t *testing.T) {
+	type message struct {
+		N    int8       `json:"n"`
+		List [][]string `json:"list"`
+	}
+	for text, want := range map[string]string{
+		`{"n":-128,"list":null}`: "{-128 []}", `{"n":127,"list":[null,["a"]]}`: "{127 [[] [a]]}",
+		`{"n":128,"list":[]}`: "", `{"n":-0,"list":[]}`: "", `{"n":1.0,"list":[]}`: "", `{"n":null,"list":[]}`: "",
+	} {
+		f, err := ParseFields([]byte(text), "it")
+		must(t, err)
+		if m, err := ReadFields[message](f); (err == nil) != (want != "") || err == nil && fmt.Sprint(m) != want {
+			t.Errorf("%s: %v, %v", text, m, err)
+		}
+	}
+}
+
+// handled is an App of any Handlers.
+type handled struct{ Handlers }
+
+func (handled) Name() string                     { return "handled" }
+func (handled) CodeVersion() string              { return LedgerVersion }
+func (handled) Genesis(*Context, *Genesis) error { return nil }
+
+func TestFingerprints(t *testing.T) {
+	type (
+		bet struct {
+			Stake uint64 `json:"stake"`
+			Note  string `json:"note"`
+		}
+		inGo struct {
+			Text   string `json:"note" help:"new"`
+			Amount uint64 `json:"stake"`
+		}
+		signed struct {
+			Stake int64  `json:"stake"`
+			Note  string `json:"note"`
+		}
+	)
+	of := func(h ...Handler) string {
+		e, err := withApps(&Genesis{}, []App{handled{append(h, Transfers())}})
+		must(t, err)
+		return e.Fingerprints()[LedgerVersion]
+	}
+	first := of(On[bet]("bet", nil))
+	if of(On[inGo]("bet", nil)) != first {
+		t.Error("Go's names or the order of the fields change the fingerprint")
+	}
+	all := []string{
+		first, of(), of(On[bet]("wager", nil)), of(On[signed]("bet", nil)), of(OnTime[bet]("bet", nil)),
+		of(On[bet]("bet", nil), Every("* * * * *", bet{})),
+	}
+	if len(slices.Compact(slices.Sorted(slices.Values(all)))) != len(all) {
+		t.Errorf("different messages have the same fingerprint: %v", all)
+	}
+}
+
+// do builds a block in which a handler runs.
+func do(t *testing.T, handler func(ctx *Context) error) (*Executor, *State, *block.Block, *State, TxResult) {
+	t.Helper()
+	ws := newWallets(1)
+	e, s := newChain(t, testGenesis(ws), handled{Handlers{
+		On("do", func(ctx *Context, _ struct{}) error { return handler(ctx) }),
+	}})
+	tx, err := e.Parse(ws[0].messages(0, 0, `{"type":"do"}`))
+	must(t, err)
+	b, next, results, err := e.Build(s, BuildSpec{}, []*Tx{tx})
+	must(t, err)
+	return e, s, b, next, results[0]
+}
+
+func TestRejectionsAndSigners(t *testing.T) {
+	for want, handler := range map[string]func(*Context) error{
+		"odds_fell false bet: odds 2": func(*Context) error {
+			return fmt.Errorf("bet: %w", Reject("odds_fell", "odds %d", 2))
+		},
+		"closed true":                      func(*Context) error { return RejectForNow("closed", "") },
+		" true the entries":                func(*Context) error { return ErrMoving },
+		" false the application panicked:": func(*Context) error { return Reject("no code", "") },
+		" false signed: true": func(ctx *Context) error {
+			return fmt.Errorf("signed: %v", slices.Equal(ctx.Signers(), []PublicKey{ctx.Sender()}))
+		},
+		" false bad scheduled message: no Handler takes a chain.Transfer": func(ctx *Context) error {
+			_, err := ctx.At(time.Time{}, Transfer{})
+			return err
+		},
+	} {
+		_, _, _, _, r := do(t, handler)
+		if got := fmt.Sprintf("%s %v %s", r.Err.AppCode, r.Err.Retryable, r.Err.Message); !strings.HasPrefix(got,
+			want) {
+			t.Errorf("%q, want %q", got, want)
+		}
+	}
+}
+
+// Diagnose names what the stored result, or else a further execution, shows.
+func TestDiagnose(t *testing.T) {
+	for _, tt := range []struct {
+		stored  bool
+		handler func(ctx *Context, call int) error
+		want    string
+	}{
+		{true, func(ctx *Context, call int) error {
+			return ctx.Set([]byte("day"), fmt.Append(nil, min(call, 2)))
+		}, `the key "day" is "2", and on the chain "1"`},
+		{true, func(ctx *Context, call int) error {
+			return ctx.Emit(fmt.Sprint("day", min(call, 2)), nil)
+		}, `event 0 is "day2 {}", and on the chain "day1 {}"`},
+		{false, func(ctx *Context, call int) error {
+			return ctx.Set([]byte("calls"), fmt.Append(nil, call))
+		}, `(index 0), the key "calls" is "2" and "3"`},
+		{false, func(_ *Context, call int) error {
+			return []error{nil, errors.New("too late")}[min(call, 2)-1]
+		}, "(index 0) is now refused (rejected: too late)"},
+	} {
+		calls := 0
+		e, parent, b, next, _ := do(t, func(ctx *Context) error { calls++; return tt.handler(ctx, calls) })
+		var stored block.Result
+		if tt.stored {
+			stored = next.Result()
+		}
+		if err := e.Diagnose(parent, b, stored); !errors.Is(err, ErrNondeterministic) ||
+			!strings.Contains(err.Error(), tt.want) || !strings.Contains(err.Error(), b.Txs[0].Hash().String()) {
+			t.Errorf("%v, want %s", err, tt.want)
+		}
+	}
+}
+
+func FuzzWriteSet(f *testing.F) {
+	f.Add(encodeWriteSet([]merkle.Change{
+		{Key: []byte("a"), Delete: true}, {Key: []byte("b")}, {Key: []byte("c"), Value: []byte("value")},
+	}, true))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		changes, freeze, err := decodeWriteSet(data)
+		if err != nil {
+			return
+		}
+		encoded := encodeWriteSet(changes, freeze)
+		again, frozen, err := decodeWriteSet(encoded)
+		if err != nil || len(again) != len(changes) || !bytes.Equal(encodeWriteSet(again, frozen), encoded) {
+			t.Errorf("%x: %v", data, err)
+		}
+	})
+}

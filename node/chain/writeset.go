@@ -1,0 +1,118 @@
+package chain
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/merkle"
+)
+
+// writeSetVersion begins a write set. FORMAT.md has the layout.
+const writeSetVersion = 1
+
+var errWriteSet = errors.New("the stored result does not lead to the state of its block")
+
+// encodeWriteSet encodes the changes of a block. freeze means that the state after the block is stored at once.
+func encodeWriteSet(changes []merkle.Change, freeze bool) []byte {
+	size := 2
+	for _, c := range changes {
+		size += 2 + len(c.Key) + 3 + len(c.Value)
+	}
+	buf := append(make([]byte, 0, size), writeSetVersion, 0)
+	if freeze {
+		buf[1] = 1
+	}
+	for _, c := range changes {
+		buf = append(binary.AppendUvarint(buf, uint64(len(c.Key))), c.Key...)
+		if c.Delete {
+			buf = append(buf, 0)
+		} else {
+			buf = append(binary.AppendUvarint(buf, uint64(len(c.Value))+1), c.Value...)
+		}
+	}
+	return buf
+}
+
+// decodeWriteSet decodes the output of encodeWriteSet. The changes share memory with data.
+func decodeWriteSet(data []byte) (changes []merkle.Change, freeze bool, err error) {
+	if len(data) < 2 || data[0] != writeSetVersion || data[1] > 1 {
+		return nil, false, errWriteSet
+	}
+	freeze = data[1] == 1
+	for data = data[2:]; len(data) > 0; {
+		var c merkle.Change
+		size, n := binary.Uvarint(data)
+		if n <= 0 || size == 0 || size > uint64(min(len(data)-n, merkle.MaxKeyBytes)) {
+			return nil, false, errWriteSet
+		}
+		c.Key, data = data[n:][:size], data[n:][size:]
+		size, n = binary.Uvarint(data)
+		if n <= 0 || size > uint64(min(len(data)-n, merkle.MaxValueBytes))+1 {
+			return nil, false, errWriteSet
+		}
+		data = data[n:]
+		if c.Delete = size == 0; !c.Delete {
+			c.Value, data = data[:size-1], data[size-1:]
+		}
+		changes = append(changes, c)
+	}
+	return changes, freeze, nil
+}
+
+// Result returns the write set and the events of the block, for [Executor.Restore]. A loaded state has neither.
+func (s *State) Result() block.Result {
+	return block.Result{Height: s.height, WriteSet: s.writeSet, Events: s.events}
+}
+
+// resultStore has the results of recent blocks: a *blockstore.Store.
+type resultStore interface {
+	Result(h block.Height) (block.Result, error)
+}
+
+// Restore returns the state after a block of this node's own store. It applies the stored result of the block, and
+// calls no App (PROTOCOL A1). Only if the result is missing or damaged it executes the block, as [Executor.Apply] does,
+// and reports that. The errors are those of Apply.
+func (e *Executor) Restore(parent *State, b *block.Block, store resultStore) (next *State, executed bool, err error) {
+	if !e.HasCode(parent.ChainVersion()) { // PROTOCOL U3, U4
+		return nil, false, fmt.Errorf("restore block %d: %w: %q", b.Header.Height, ErrNoCode, parent.ChainVersion())
+	}
+	if r, err := store.Result(b.Header.Height); err == nil {
+		if next, err := parent.withResult(b, r); err == nil {
+			return next, false, nil
+		}
+	}
+	next, err = e.Apply(parent, b) // it also reports a damaged state
+	return next, true, err
+}
+
+// withResult returns the state after the next block, if r is the result of that block.
+func (s *State) withResult(b *block.Block, r block.Result) (*State, error) {
+	changes, freeze, err := decodeWriteSet(r.WriteSet)
+	if err != nil {
+		return nil, err
+	}
+	tree, err := s.tree.Update(changes)
+	if err != nil {
+		return nil, err
+	}
+	h := &b.Header
+	if h.Parent != s.blockHash || tree.Root() != h.StateRoot {
+		return nil, errWriteSet
+	}
+	if freeze {
+		tree = tree.Freeze()
+	}
+	next := &State{
+		height: h.Height, blockHash: b.Hash(), timeMs: h.TimeMs, tree: tree, events: r.Events, writeSet: r.WriteSet,
+	}
+	switch newest, hash, err := next.NewestEvents(); {
+	case err != nil:
+		return nil, err
+	case (newest == h.Height) != (r.Events != nil), r.Events != nil && r.Events.Hash() != hash:
+		return nil, errWriteSet
+	}
+	next.params, err = readTreeParams(tree)
+	return next, err
+}

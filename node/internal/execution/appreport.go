@@ -1,0 +1,105 @@
+package execution
+
+import (
+	"cmp"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+const (
+	// troubleLasts is how long the status shows a trouble of the application.
+	troubleLasts = 10 * time.Minute
+	// failedLoads is how many loads in a row must fail until that is a trouble, unless none has ever succeeded.
+	failedLoads = 3
+)
+
+// appReport counts the work that the application does on a leader, and reports its troubles. Safe for concurrent use.
+type appReport struct {
+	monitor                        *health.Monitor
+	log                            zerolog.Logger
+	messages, scheduledBy, loadsBy *prometheus.CounterVec
+
+	mu        sync.Mutex
+	failed    int // loads since the last one that succeeded
+	hasLoaded bool
+}
+
+func newAppReport(cfg *Config) *appReport {
+	counter := func(name, help string, labels ...string) *prometheus.CounterVec {
+		return promauto.With(cfg.Metrics).NewCounterVec(
+			prometheus.CounterOpts{Namespace: "baton", Name: name, Help: help}, labels)
+	}
+	return &appReport{
+		monitor: cfg.Monitor, log: cfg.Logger.Sample(&zerolog.BurstSampler{Burst: 1, Period: logPanicEvery}),
+		messages: counter("messages_total",
+			"Messages of clients that this node has included or rejected as the leader.", "type", "result"),
+		scheduledBy: counter("scheduled_messages_total",
+			"Scheduled messages that this node has executed as the leader. Postponed ones count as failed.",
+			"type", "result"),
+		loadsBy: counter("loads_total", "Fetches of data from outside by this node.", "result"),
+	}
+}
+
+func resultLabel(ok bool) string {
+	if ok {
+		return "ok"
+	}
+	return "failed"
+}
+
+// decided counts the messages of the candidates of a block.
+func (r *appReport) decided(txs []*chain.Tx, results []chain.TxResult) {
+	counts := map[[2]string]int{}
+	for i, result := range results {
+		label := "included"
+		if result.Outcome == chain.OutcomeRejected {
+			label = "rejected"
+		} else if result.Outcome != chain.OutcomeIncluded {
+			continue
+		}
+		for _, m := range txs[i].Messages() {
+			counts[[2]string{m.Type, label}]++
+		}
+	}
+	for labels, n := range counts {
+		r.messages.WithLabelValues(labels[:]...).Add(float64(n))
+	}
+}
+
+// scheduled is [chain.BuildSpec.OnScheduled].
+func (r *appReport) scheduled(s chain.Scheduled) {
+	typ := cmp.Or(s.Type, "migration")
+	r.scheduledBy.WithLabelValues(typ, resultLabel(s.Fault == nil)).Inc()
+	if s.Fault == nil {
+		return
+	}
+	r.monitor.Note(typ, health.NewProblem(api.ReasonScheduled,
+		"a scheduled message %s has failed or was postponed: %.200q", typ, s.Fault.Message), troubleLasts)
+	r.log.Warn().Stringer("work", s.Name).Str("reason", s.Fault.Message).Bytes("stack", s.Fault.Stack).
+		Msg("a scheduled message of the application has failed: the events due.failed and due.postponed list all of it")
+}
+
+// loaded counts a fetch. Its error stays out of the status, because it may contain a secret.
+func (r *appReport) loaded(err error) {
+	r.loadsBy.WithLabelValues(resultLabel(err == nil)).Inc()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.failed++; err == nil {
+		r.failed = 0
+		r.hasLoaded = true
+	}
+	var lasts time.Duration
+	if r.failed >= failedLoads || !r.hasLoaded {
+		lasts = troubleLasts
+	}
+	r.monitor.Note("", health.NewProblem(api.ReasonLoads,
+		"the application gets no data from outside on this node; fetches that failed in a row: %d", r.failed), lasts)
+}

@@ -1,0 +1,131 @@
+package execution
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus"
+)
+
+// supervisor records the work of the application.
+type supervisor struct {
+	poison    map[[32]byte]string
+	restarted chan string
+
+	mu    sync.Mutex
+	begun []block.Hash
+	ended int
+}
+
+func (s *supervisor) Begin(id [32]byte, _ string, _ bool) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.begun = append(s.begun, id)
+	return 0
+}
+
+func (s *supervisor) End(int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.ended++
+}
+
+func (s *supervisor) Poison() map[[32]byte]string     { return s.poison }
+func (s *supervisor) Restart(_ [32]byte, name string) { s.restarted <- name }
+
+// slowNodes is a store whose reads first call a function.
+type slowNodes struct {
+	merkle.NodeStore
+	before func()
+}
+
+func (s *slowNodes) Node(id merkle.NodeID) ([]byte, error) {
+	s.before()
+	return s.NodeStore.Node(id)
+}
+
+// A handler that waits for ever is given up. One that waits for the disk is not, however long the watchdog has run.
+func TestWatchdog(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	w := newWorld(t)
+	release, waits, reads := make(chan struct{}), true, false
+	defer close(release)
+	w.ex = w.executor(w.genesis, moodyApp{mood: func() string {
+		if reads = true; waits {
+			<-release
+		}
+		return "fine"
+	}})
+	s := &supervisor{restarted: make(chan string, 1)}
+	cfg := w.config(newRecorder())
+	cfg.Supervisor = s
+	if _, err := Restore(cfg); err != nil {
+		t.Fatal(err)
+	}
+	cp, _ := w.store.Checkpoint()
+	disk := &slowNodes{w.store, func() {}}
+	st, err := chain.LoadState(disk, cp.Root, cp.RootNode, 0, cp.Hash, 0, merkle.WithCacheBytes(0))
+	if err != nil {
+		t.Fatal(err)
+	}
+	e := w.engineWith(cfg, st, st)
+
+	waits = false
+	var once sync.Once
+	disk.before = func() {
+		if reads { // takes twice the watchdog's limit, by the watchdog's own measure
+			once.Do(func() {
+				twin := &watchdog{Watch: chain.Watch{Context: context.Background()}}
+				twin.InApp.Store(true)
+				twin.loops(nil)
+				twin.loops(nil)
+			})
+		}
+	}
+	if b, _, _, err := e.build(t.Context(), st, chain.BuildSpec{}, []*chain.Tx{w.tx(0, 0)}); b == nil || err != nil {
+		t.Fatalf("with a slow disk: %v, %v", b, err)
+	}
+
+	waits = true
+	tx := w.tx(1, 0)
+	if _, _, _, err := e.build(t.Context(), st, chain.BuildSpec{}, []*chain.Tx{tx}); !errors.Is(err, errAbandoned) {
+		t.Fatal(err)
+	}
+	if reason := e.poison.find(tx.Hash()); !strings.Contains(reason, "does not return from a message transfer") {
+		t.Errorf("the reason is %q", reason)
+	}
+	select {
+	case <-s.restarted:
+	case <-time.After(patience):
+		t.Error("the node does not restart")
+	}
+}
+
+// A block in which earlier processes have ended is refused without the application.
+func TestDeadlyBlockIsNotExecutedAgain(t *testing.T) {
+	w := newWorld(t)
+	states, blocks := w.chained(1)
+	r := newRecorder()
+	cfg := w.config(r)
+	s := &supervisor{poison: map[[32]byte]string{blocks[1].Hash(): "block 1"}}
+	cfg.Supervisor = s
+	e := w.engineWith(cfg, states[0], states[0])
+	if e.TryExecuteInline(blocks[1]) {
+		t.Error("the block is executed inline")
+	}
+	if err := e.execute(t.Context(), request{blocks[1], 0}); err != nil {
+		t.Fatal(err)
+	}
+	if r.results[blocks[1].Hash()] != consensus.ResultMismatch || len(s.begun) > 0 {
+		t.Errorf("result %v, executed %v", r.results, s.begun)
+	}
+}

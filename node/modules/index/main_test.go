@@ -1,0 +1,22 @@
+package index_test
+
+import (
+	"testing"
+
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/apptest"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/index"
+)
+
+// TestMain gives the internal tests what they need of package apptest, which they cannot import.
+func TestMain(m *testing.M) {
+	index.AccountNamed = apptest.Account
+	index.KeyNamed = apptest.Key
+	index.NewCluster = func(t *testing.T, app chain.App, tune func(*node.Config)) index.Cluster {
+		t.Helper()
+		balances := apptest.Balances{"ann": {"native": 10_000}, "bob": {"native": 50, "gold": 7}}
+		return apptest.NewCluster(t, 1, app, apptest.Options{Balances: balances, Node: tune})
+	}
+	m.Run()
+}

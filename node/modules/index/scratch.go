@@ -1,0 +1,66 @@
+package index
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// Scratch is an index in SQLite without a node, for the tests of applications. It is for one goroutine.
+type Scratch struct{ job blockJob }
+
+// NewScratch makes an index in a new file. It begins with block 0 and the state after it. The caller closes it.
+func NewScratch(ctx context.Context, file string, genesis *block.Block, st *chain.State) (*Scratch, error) {
+	db, err := openSQLite(file, true)
+	if err != nil {
+		return nil, err
+	}
+	s := &Scratch{blockJob{Index: &Index{db: db, genesis: genesis}}}
+	if err = s.job.migrate(ctx); err == nil {
+		err = db.write(ctx, func(tx *writeTx) error {
+			b := newBatch()
+			b.addHeader(genesis.Header, genesis.Hash())
+			return writeOpening(ctx, tx, b, st, 0, changes{})
+		})
+	}
+	if err != nil {
+		return nil, errors.Join(err, db.close())
+	}
+	return s, nil
+}
+
+// Add writes the next block as an indexer does. Before that it runs the new statements of the application's schema. app
+// and events may be nil.
+func (s *Scratch) Add(ctx context.Context, app chain.Indexer, b *block.Block, events *block.Events) error {
+	j := &s.job
+	if j.app = app; app != nil && len(app.IndexSchema()) > len(j.appSchema) {
+		j.appSchema = app.IndexSchema()
+		if err := j.migrate(ctx); err != nil {
+			return err
+		}
+	}
+	final, err := chain.NewFinalBlock(b, events)
+	if err != nil {
+		return err
+	}
+	rows := newBatch()
+	if err := rows.addBlock(final); err != nil {
+		return fmt.Errorf("block %d: %w", b.Header.Height, err)
+	}
+	return j.db.write(ctx, func(tx *writeTx) error {
+		if err := rows.write(ctx, tx); err != nil || app == nil {
+			return err
+		}
+		return j.callApp(ctx, tx.Tx, final)
+	})
+}
+
+// DB returns the database, for reading.
+func (s *Scratch) DB() *sql.DB { return s.job.db.reader }
+
+// Close closes the database.
+func (s *Scratch) Close() error { return s.job.db.close() }

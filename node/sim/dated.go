@@ -1,0 +1,115 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// midnight changes the date on all machines, for half of the forces while all of them are without power. Blocks from
+// before cannot be reproduced any more.
+var midnight = faultKind{"midnight", []int{1}, 0, 0, (*cluster).changeDate}
+
+// changeDate waits for a commit before and after the change. Uncommitted blocks of two leaders, which nobody else can
+// reproduce, may stall the chain until a recovery (node/chain/PROTOCOL.md A2).
+func (c *cluster) changeDate(f *Fault, _, _ *machine) {
+	c.awaitCommit()
+	if f.Force >= 0.5 {
+		c.cutAllPower(f, nil, nil)
+	}
+	c.calendar.mu.Lock()
+	c.calendar.today++
+	c.calendar.mu.Unlock()
+	c.awaitCommit()
+}
+
+// awaitCommit waits until a block that a leader has proposed since the call is final.
+func (c *cluster) awaitCommit() {
+	since := time.Now().UnixMilli()
+	c.until(recoveryLimit, func() bool {
+		l := c.leader()
+		if l == nil {
+			return false
+		}
+		n := l.node()
+		if n == nil { // it has just been killed
+			return false
+		}
+		f, err := n.Final(context.Background(), l.height())
+		return err == nil && f.Block.Header.TimeMs > since && f.Block.Header.Term == n.Status().Term
+	})
+}
+
+// DrawDatedPlan returns a short plan for an application that stores the date (node/chain/PROTOCOL.md A1, A2). The date
+// changes while nodes are down or cut off, and all nodes lose power at least once after a change. At the end a node may
+// lose its disk. It has no replicas, which would stop.
+func DrawDatedPlan(seed uint64) *Plan {
+	rng := rand.New(rand.NewPCG(seed, 7))
+	p := &Plan{
+		Nodes: oneOf(rng, 3, 3, 3, 5), Distance: between(rng, 0, 20*time.Millisecond), Dated: true,
+		Away: 2 * time.Second, Sync: 200 * time.Millisecond, Down: 1, Rate: oneOf(rng, 5.0, 20, 60),
+	}
+	ordinary := kindsNamed("kill", "stop", "power", "isolate", "freeze", "slow-disk", "transfer")
+	var kinds []faultKind
+	for range 2 + rng.IntN(2) {
+		kinds = append(kinds, oneOf(rng, ordinary...), midnight)
+	}
+	kinds = append(kinds, kindsNamed("power-all", "emptied-disk")...)
+	for i := range kinds {
+		if p.For += between(rng, 0, time.Second); kinds[i].name == "emptied-disk" {
+			p.For += 5 * time.Second // all nodes have to run
+		}
+		p.add(rng, &kinds[i], p.For)
+	}
+	p.For += 2 * time.Second
+	return p
+}
+
+// calendar is the date of all machines. Safe for concurrent use.
+type calendar struct {
+	mu    sync.Mutex
+	today int
+	// built has the date on which each transaction of a block was executed first. The judge reads these dates, because
+	// it has to reproduce all blocks.
+	built  map[string]int
+	judged bool
+}
+
+// date returns the date for a transaction.
+func (c *calendar) date(ctx *chain.Context) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	key := fmt.Sprint(ctx.Height(), ctx.TimeMs(), ctx.TxHash())
+	first, known := c.built[key]
+	if !known {
+		c.built[key] = c.today
+	} else if c.judged {
+		return first
+	}
+	return c.today
+}
+
+// judge makes the application deterministic.
+func (c *calendar) judge() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.judged = true
+}
+
+// datedApp is an app that stores the date with each message.
+type datedApp struct {
+	app
+	calendar *calendar
+}
+
+// Execute implements chain.App.
+func (a datedApp) Execute(ctx *chain.Context, m chain.Message) error {
+	if err := ctx.Set([]byte("date"), fmt.Append(nil, a.calendar.date(ctx))); err != nil {
+		return err
+	}
+	return a.app.Execute(ctx, m)
+}
