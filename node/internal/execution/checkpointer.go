@@ -77,10 +77,10 @@ func (c *checkpointer) run(ctx context.Context) {
 		select {
 		case st = <-c.todo:
 		case <-c.final.stateWanted:
-			if time.Since(requested) < requestedEvery {
+			// An older state that waits comes first: it may be that of an upgrade.
+			if st = c.final.State(); len(c.todo) > 0 || time.Since(requested) < requestedEvery {
 				continue // the other node asks again
 			}
-			st = c.final.State()
 			requested = time.Now()
 		case <-ctx.Done():
 			return

@@ -155,9 +155,8 @@ func (f *finalizer) read(ctx context.Context, t finalTask) (*block.Block, error)
 	return b, nil
 }
 
-// store queues the signature of a block for writing. It returns false if a snapshot
-// install has replaced the block. An install starts a new generation before it is queued, so no signature of a replaced
-// block is queued behind it.
+// store queues the signature of a block for writing. It returns false if a snapshot install has replaced the block. An
+// install starts a new generation before it is queued, so no signature of a replaced block is queued behind it.
 func (f *finalizer) store(t finalTask, signature block.Signature) bool {
 	batch := blockstore.Batch{
 		Signed: []blockstore.Signed{{Height: t.ref.Height, Hash: t.ref.Hash, Signature: signature}}, NoSync: true,

@@ -70,8 +70,8 @@ type Replica struct {
 	watchers pubsub.Topic[*api.Cluster]
 }
 
-// New opens the data directory, restores the newest state, and makes all parts. Nothing runs
-// before Run. It returns blockstore.ErrInUse, ErrNotReplica, execution.ErrWrongChain, or an error about damaged data.
+// New opens the data directory, restores the newest state, and makes all parts. Nothing runs before Run. It returns
+// blockstore.ErrInUse, ErrNotReplica, execution.ErrWrongChain, or an error about damaged data.
 func New(cfg Config) (*Replica, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
