@@ -58,7 +58,6 @@ func TestImportedNodeJoins(t *testing.T) {
 			who := (c.leader() + 1) % 3
 			old := c.nodes[who].raft.Status().Inc
 			c.until("it has caught up", func() bool { return c.nodes[who].finals.Height() >= 25 })
-			c.until("a state is stored", func() bool { _, ok := c.nodes[who].store.Checkpoint(); return ok })
 			file := c.export(who, state)
 			if err := c.nodes[who].Export(t.Context(), io.Discard, 1<<40, 0, state); err == nil {
 				t.Error("blocks of the future were exported")

@@ -28,9 +28,9 @@ func TestMutationLeaderGoesOnWithItsTransfer(t *testing.T) {
 		n := c.nodes[0]
 		c.pay(0, 10)
 		c.until("states wait to be written", func() bool { return n.engine.CheckpointWaits() })
-		_, stored := n.store.Checkpoint()
-		if _, awaits := n.awaiting(); stored || len(ended) > 0 || !awaits {
-			t.Errorf("checkpoint %t, %d transfers ended, fetches nothing: %t", stored, len(ended), awaits)
+		last, _ := n.store.Checkpoint()
+		if _, awaits := n.awaiting(); last.Height > 0 || len(ended) > 0 || !awaits {
+			t.Errorf("checkpoint %d, %d transfers ended, fetches nothing: %t", last.Height, len(ended), awaits)
 		}
 	})
 }

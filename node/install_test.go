@@ -83,7 +83,7 @@ func TestElectedDuringTransfer(t *testing.T) {
 			return role == core.RoleLeader
 		})
 		c.pay(i, 5)
-		c.until("the leader writes a checkpoint", func() bool { _, ok := n.store.Checkpoint(); return ok })
+		c.until("the leader writes a checkpoint", func() bool { cp, _ := n.store.Checkpoint(); return cp.Height > 0 })
 		c.stop((i + 1) % 3)
 		c.stop((i + 2) % 3)
 		c.until("the node campaigns", func() bool {

@@ -3,11 +3,13 @@ package execution
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/replication"
@@ -197,6 +199,37 @@ func TestStateOfASwitchIsStored(t *testing.T) {
 	}
 	if cp, _ := w.store.Checkpoint(); cp.Height != st.Height() {
 		t.Errorf("the newest stored state after a crash is that of block %d, want %d", cp.Height, st.Height())
+	}
+}
+
+// A checkpoint that another node requests does not supersede an older state that waits: it may be that of a switch.
+func TestRequestedCheckpointWaitsForOlderOnes(t *testing.T) {
+	for range 10 { // select chooses at random
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t)
+			cfg := w.config(newRecorder())
+			cfg.State.Archive = true
+			st, err := w.restart(&cfg)
+			if err != nil {
+				t.Fatal(err)
+			}
+			var states []*chain.State
+			for nonce := range uint64(2) {
+				var b *block.Block
+				b, st = w.build(st, w.tx(0, nonce))
+				w.commit(b)
+				states = append(states, st)
+			}
+			c := newCheckpointer(&cfg, NewFinalChain(w.store, nil, st))
+			c.todo <- states[0]
+			c.final.StoreState()
+			go c.run(t.Context())
+			synctest.Wait()
+			stored, err := w.store.Checkpoints()
+			if !slices.ContainsFunc(stored, func(cp blockstore.Checkpoint) bool { return cp.Height == 1 }) {
+				t.Fatalf("checkpoints %v, %v", stored, err)
+			}
+		})
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
@@ -182,6 +183,39 @@ func TestApplicationTables(t *testing.T) {
 		x.stop()
 		w.awaitProblem(w.restart(x, with(app)), api.ReasonIndex, "install the newer program")
 	})
+}
+
+// hanging is an application whose Index returns only when its context ends.
+type hanging struct {
+	counting
+	called chan struct{}
+}
+
+func (h hanging) Index(ctx context.Context, _ *sql.Tx, _ *chain.FinalBlock) error {
+	close(h.called)
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+// An Index that does not return is named with its block, and not taken for a slow database.
+func TestHangingIndexIsNamed(t *testing.T) {
+	app := hanging{called: make(chan struct{})}
+	x := &Index{app: app, db: &database{}, seen: &position{}, caughtUp: time.Now()}
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error)
+	go func() {
+		ended <- (&blockJob{Index: x}).callApp(ctx, nil, &chain.FinalBlock{Header: block.Header{Height: 8}})
+	}()
+	<-app.called
+	problems := x.Examine(time.Now().Add(2 * behindAfter))
+	if len(problems) != 1 || !strings.Contains(problems[0].Text, "Index of block 8 does not return") {
+		t.Errorf("problems: %v", problems)
+	}
+	cancel()
+	<-ended
+	if problems := x.Examine(x.caughtUp); x.call.Load() != nil || len(problems) > 0 {
+		t.Errorf("after the call: %v", problems)
+	}
 }
 
 // X3: a database that does not fit is neither written nor served, and the index goes on when it is fixed.

@@ -111,6 +111,15 @@ test('answers', async (t) => {
   }
 });
 
+test("a rejection carries the application's code", async (t) => {
+  const error = { code: 'rejected', message: 'm', app_code: 'sold_out', retryable: true };
+  const server = createServer((_, response) => response.writeHead(422).end(JSON.stringify({ error })));
+  await new Promise((resolve) => server.listen(0, '127.0.0.1', resolve));
+  t.after(() => server.close());
+  const client = new Client({ nodes: [`http://127.0.0.1:${server.address().port}`], witnesses: 1 });
+  await assert.rejects(client.submit(vectors.transactions[0].request), { appCode: 'sold_out', retryable: true });
+});
+
 test('a proof by a replaced key is refused, although it comes first and shows no rotation', async (t) => {
   const answer = (name) => JSON.stringify(vectors.accounts.find((v) => v.name === name).answer);
   const honest = answer('a rotated key');
