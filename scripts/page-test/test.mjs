@@ -135,7 +135,7 @@ async function main() {
       await waitForText(page, 'quorum', '3 of 3');
       assert.deepEqual(await page.locator('.member h3').allTextContents(), ['node1', 'node2', 'node3']);
       assert.equal(await page.locator('.member[data-kind=leader]').count(), 1);
-      assert.equal(await text(page, 'chain'), 'conference');
+      assert.equal(await text(page, 'chain'), 'conference · 1');
     });
 
     await step('new blocks and transactions appear without a reload', async () => {

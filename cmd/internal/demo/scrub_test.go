@@ -24,6 +24,7 @@ func (r *rig) awaitMetric(n *launch.Node, name string, ok func(int) bool) {
 func TestDamagedDiskIsRepairedUnderLoad(t *testing.T) {
 	long(t)
 	t.Setenv("BATON_SCRUB_INTERVAL", "1s")
+	t.Setenv("BATON_SYNC_MODE", "block") // a snapshot would replace the damaged blocks before they are found
 	r := newRig(t, 4)
 	r.awaitAcks(60)
 	n := r.killed(1, false)[0]

@@ -181,7 +181,7 @@ func TestFaultyProviders(t *testing.T) {
 			return true
 		},
 		"slow": func(http.ResponseWriter, string, []byte) bool {
-			<-time.After(300 * time.Millisecond)
+			<-t.Context().Done()
 			return true
 		},
 		"other chain": on("eth_chainId", answer(`"0x1"`)),
@@ -212,15 +212,19 @@ func TestFaultyProviders(t *testing.T) {
 	}
 	for name, fault := range faults {
 		t.Run(name, func(t *testing.T) {
+			timeout := time.Minute
+			if name == "slow" {
+				timeout = 2 * time.Second // it is the limit of the good provider, too
+			}
 			bad, good := w.provider(fault), w.provider(nil)
-			alone := w.client(evm.Config{URLs: []string{bad.url + "/secret"}, Timeout: 100 * time.Millisecond})
+			alone := w.client(evm.Config{URLs: []string{bad.url + "/secret"}, Timeout: timeout / 20})
 			events, err := alone.Events(t.Context(), 0, w.start, 100)
 			if err == nil {
 				t.Errorf("events %v", events)
 			} else if strings.Contains(err.Error(), "secret") || len(err.Error()) > 1000 {
 				t.Errorf("the error has the URL, or is too long: %v", err)
 			}
-			both := w.client(evm.Config{URLs: []string{bad.url, good.url}, Timeout: 100 * time.Millisecond})
+			both := w.client(evm.Config{URLs: []string{bad.url, good.url}, Timeout: timeout})
 			w.checkEvents(collect(w, both, 100), 7)
 			if before := bad.count("eth_getLogs") + bad.count("eth_chainId"); before > 0 {
 				collect(w, both, 100)
