@@ -252,6 +252,7 @@ func TestMistakeNondeterminism(t *testing.T) {
 		senders.Wait()
 	}
 	c.shows(`not deterministic: a message do has different results`)
+	c.shows(`got another result than the leader`)
 	c.pays()
 }
 

@@ -2,6 +2,7 @@ package supervise
 
 import (
 	"fmt"
+	"math"
 	"os"
 	"unsafe"
 
@@ -16,15 +17,15 @@ const maxRunning = 512
 
 // work is a piece of the application's work. It contains no pointer, because two processes share it.
 type work struct {
-	id       hash
-	name     [93]byte // for people
-	length   uint8    // of name
-	used     bool     // false in a free slot
-	frequent bool     // see Parent.Begin
+	id     hash
+	name   [93]byte // for people
+	length uint8    // of name
+	used   bool     // false in a free slot
+	rank   uint8    // see Parent.Begin
 }
 
-func newWork(id hash, name string, frequent bool) work {
-	w := work{id: id, used: true, frequent: frequent}
+func newWork(id hash, name string, rank uint8) work {
+	w := work{id: id, used: true, rank: rank}
 	w.length = uint8(copy(w.name[:], name))
 	return w
 }
@@ -85,18 +86,18 @@ func (c *poison) add(w work) {
 // means that the program itself has failed, and nobody has killed it. deaths counts the earlier suspicions.
 func (c *poison) blame(deaths map[hash]int, certain bool) (found []work) {
 	running := map[hash]work{}
-	hasTx := false
+	first := uint8(math.MaxUint8)
 	for _, w := range &c.running {
 		if w.used {
 			running[w.id] = w
-			hasTx = hasTx || !w.frequent
+			first = min(first, w.rank)
 		}
 	}
 	for _, w := range running {
-		if w.frequent && (hasTx || !certain) {
+		if w.rank > first || w.rank > 0 && !certain {
 			continue
 		}
-		if deaths[w.id]++; deaths[w.id] >= 2 || !w.frequent && certain && len(running) == 1 {
+		if deaths[w.id]++; deaths[w.id] >= 2 || w.rank == 0 && certain && len(running) == 1 {
 			c.add(w)
 			found = append(found, w)
 		}
@@ -106,12 +107,12 @@ func (c *poison) blame(deaths map[hash]int, certain bool) (found []work) {
 
 // Begin records that the application begins a piece of work, and returns the argument for End. If this process ends in
 // between, the work counts as the cause: at once if it ran alone and the process was not killed, otherwise the second
-// time. Frequent work, such as a query, is often running when something else ends the process. So it always needs two
-// deaths, without a kill and without other suspects. Without a supervisor Begin does nothing.
-func (p *Parent) Begin(id [32]byte, name string, frequent bool) (slot int) {
+// time. Only the running work of the lowest rank is suspected. A rank above 0 always needs two deaths without a kill.
+// Without a supervisor Begin does nothing.
+func (p *Parent) Begin(id [32]byte, name string, rank uint8) (slot int) {
 	select {
 	case slot = <-p.slots:
-		p.poison.running[slot] = newWork(id, name, frequent)
+		p.poison.running[slot] = newWork(id, name, rank)
 		return slot
 	default:
 		return -1
@@ -143,7 +144,7 @@ func (p *Parent) Restart(id [32]byte, name string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.poison != nil {
-		p.poison.add(newWork(id, name, false))
+		p.poison.add(newWork(id, name, 0))
 	}
 	if p.stop != nil {
 		p.restarting.Store(true)

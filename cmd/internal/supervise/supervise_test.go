@@ -70,7 +70,7 @@ func runWorker(acts []string) int {
 			p.End(slot)
 			slot = -1
 			if name := act[len("executing:"):]; name != "" {
-				slot = p.Begin(named(name), name, false)
+				slot = p.Begin(named(name), name, 0)
 			}
 		case strings.HasPrefix(act, "knows:"):
 			known := slices.Sorted(maps.Values(p.Poison()))
@@ -346,7 +346,7 @@ func TestNextWorkersKnowThePoison(t *testing.T) {
 	r.end(0, 8)
 }
 
-// Capital letters are frequent work.
+// Q and R are queries, and B is a block.
 func TestBlame(t *testing.T) {
 	deaths := map[hash]int{}
 	for _, x := range []struct {
@@ -365,11 +365,15 @@ func TestBlame(t *testing.T) {
 		{"Qf", false, "f"},
 		{"Q", false, ""},
 		{"Q", false, "Q"},
+		{"BR", false, ""},
+		{"BR", false, "R"},
+		{"B", false, ""},
+		{"B", false, "B"},
 	} {
 		c := &poison{}
 		p := &Parent{poison: c, slots: freeSlots(c)}
 		for _, letter := range x.running {
-			p.Begin(named(string(letter)), string(letter), letter < 'a')
+			p.Begin(named(string(letter)), string(letter), map[rune]uint8{'Q': 1, 'R': 1, 'B': 2}[letter])
 		}
 		found := ""
 		for _, w := range c.blame(deaths, !x.killed) {
@@ -386,7 +390,7 @@ func TestOldPoisonIsForgotten(t *testing.T) {
 	id := func(i int) hash { return hash{byte(i), byte(i >> 8)} }
 	n := len(p.poison.list)
 	for i := range n + 2 {
-		p.poison.add(newWork(id(i), "x", false))
+		p.poison.add(newWork(id(i), "x", 0))
 	}
 	if known := p.Poison(); len(known) != n || known[id(1)] != "" || known[id(2)] == "" || known[id(n+1)] == "" {
 		t.Errorf("%d are known", len(known))

@@ -99,7 +99,7 @@ type Members interface {
 type States interface {
 	Newest(ctx context.Context) (statesync.Offer, error)
 	At(ctx context.Context, h block.Height) (statesync.Offer, error)
-	AtLeast(ctx context.Context, h block.Height) (statesync.Offer, error)
+	AtLeast(ctx context.Context, h, at block.Height) (statesync.Offer, error)
 	Transfer(ctx context.Context, into *blockstore.Store, o statesync.Offer) (*blockstore.SnapshotWriter,
 		*blockstore.SnapshotInstall, error)
 	Progress() statesync.Progress

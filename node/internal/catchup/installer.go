@@ -184,7 +184,7 @@ func (i *Installer) Run(ctx context.Context) {
 			case errors.Is(err, statesync.ErrUntrusted), errors.Is(err, blockstore.ErrFailed):
 				i.deps.Owner.Fail(err)
 				return
-			case errors.Is(err, statesync.ErrNotStoredYet): // the peers are storing it
+			case errors.Is(err, statesync.ErrNotStoredYet) && i.deps.Members != nil: // the peers are storing it
 			case errors.Is(err, ErrElected):
 				i.deps.Logger.Info().Err(err).Msg("sync: the transfer of a state has ended")
 			default:
@@ -250,11 +250,13 @@ func (i *Installer) tryInstall(ctx context.Context) error {
 }
 
 func (i *Installer) offer(ctx context.Context) (statesync.Offer, error) {
-	if r := i.obstacle(); r.cause != nil {
-		return i.deps.States.AtLeast(ctx, r.Height)
-	}
-	if i.cfg.Mode.From() > 0 {
-		return i.deps.States.At(ctx, i.cfg.Mode.From())
+	switch r, from := i.obstacle(), i.cfg.Mode.From(); {
+	case r.cause != nil && from > 0:
+		return i.deps.States.AtLeast(ctx, r.Height, max(from, block.Height(i.cfg.Pin.Height)))
+	case r.cause != nil:
+		return i.deps.States.AtLeast(ctx, r.Height, 0)
+	case from > 0:
+		return i.deps.States.At(ctx, from)
 	}
 	return i.deps.States.Newest(ctx)
 }

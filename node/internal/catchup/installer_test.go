@@ -33,7 +33,7 @@ func (o *others) Newest(context.Context) (statesync.Offer, error) { return o.off
 
 func (o *others) At(context.Context, block.Height) (statesync.Offer, error) { return o.offer(), nil }
 
-func (o *others) AtLeast(context.Context, block.Height) (statesync.Offer, error) {
+func (o *others) AtLeast(context.Context, block.Height, block.Height) (statesync.Offer, error) {
 	return o.offer(), nil
 }
 

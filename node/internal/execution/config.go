@@ -101,9 +101,9 @@ type GenesisSource interface {
 // ended (PROTOCOL A3). Its methods are called concurrently.
 type Supervisor interface {
 	// Begin is called before the application executes a piece of work, and End with its result afterwards. id is the
-	// same for the same work, and name is for people. frequent means that the work is likely to be running when
-	// something else ends the process.
-	Begin(id [32]byte, name string, frequent bool) (slot int)
+	// same for the same work, and name is for people. Of the work that runs when the process ends, that of the lowest
+	// rank is suspected. Only rank 0 can be poison after one death.
+	Begin(id [32]byte, name string, rank uint8) (slot int)
 	End(slot int)
 	// Poison returns the names of the poison work, by id.
 	Poison() map[[32]byte]string
@@ -111,12 +111,19 @@ type Supervisor interface {
 	Restart(id [32]byte, name string)
 }
 
+// The ranks of work, see Supervisor.Begin.
+const (
+	rankNew   uint8 = iota // the work of a leader, which no node has survived yet
+	RankQuery              // a query or a dry run, which is often running when something else ends the process
+	rankBlock              // the block of another node, which has survived it
+)
+
 // Supervise records a piece of work with a supervisor, which may be nil, until end is called.
-func Supervise(s Supervisor, id block.Hash, name string, frequent bool) (end func()) {
+func Supervise(s Supervisor, id block.Hash, name string, rank uint8) (end func()) {
 	if s == nil {
 		return func() {}
 	}
-	slot := s.Begin(id, name, frequent)
+	slot := s.Begin(id, name, rank)
 	return func() { s.End(slot) }
 }
 

@@ -165,7 +165,7 @@ func (e *Engine) fetch(ctx context.Context, version string, tx *chain.Tx, reques
 			place = nil
 			go func() {
 				defer func() { <-e.fetches }()
-				defer Supervise(e.cfg.Supervisor, tx.Hash(), "a fetch for a message "+tx.Types(), false)()
+				defer Supervise(e.cfg.Supervisor, tx.Hash(), "a fetch for a message "+tx.Types(), rankNew)()
 				a, err := e.cfg.Executor.Fetch(ctx, version, e.cfg.AppSection, request)
 				done <- result{a, err}
 			}()

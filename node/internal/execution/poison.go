@@ -54,7 +54,7 @@ func (s *poisonTxs) apply(cfg *Config, parent *chain.State, b *block.Block) (*ch
 			return nil, fmt.Errorf("block %d cannot be reproduced: %w; %w", b.Header.Height, errDeadly,
 				chain.ErrNondeterministic)
 		}
-		defer Supervise(cfg.Supervisor, b.Hash(), fmt.Sprint("block ", b.Header.Height), true)()
+		defer Supervise(cfg.Supervisor, b.Hash(), fmt.Sprint("block ", b.Header.Height), rankBlock)()
 	}
 	return cfg.Executor.Apply(parent, b)
 }

@@ -214,7 +214,7 @@ func (e *Engine) TryMigrate(ctx context.Context, on replication.Ref, version str
 	done := make(chan result, 1)
 	go func() {
 		defer func() { <-e.trial }()
-		defer Supervise(e.cfg.Supervisor, id, "the trial of the migration to "+version, false)()
+		defer Supervise(e.cfg.Supervisor, id, "the trial of the migration to "+version, rankNew)()
 		trial, err := e.tryMigrate(ctx, on, version)
 		done <- result{trial, err}
 	}()

@@ -60,7 +60,7 @@ func (w *watchdog) executing(work *chain.Work) {
 		w.supervisor.End(w.slot)
 	}
 	if work != nil {
-		w.slot = w.supervisor.Begin(work.Tx, workName(work), false)
+		w.slot = w.supervisor.Begin(work.Tx, workName(work), rankNew)
 	}
 }
 

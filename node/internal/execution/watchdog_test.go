@@ -24,7 +24,7 @@ type supervisor struct {
 	ended int
 }
 
-func (s *supervisor) Begin(id [32]byte, _ string, _ bool) int {
+func (s *supervisor) Begin(id [32]byte, _ string, _ uint8) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.begun = append(s.begun, id)

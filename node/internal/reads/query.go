@@ -145,7 +145,7 @@ func runApp[T any](
 		<-slots
 		return none, err
 	}
-	end := execution.Supervise(r.cfg.Supervisor, workID(name), name, true)
+	end := execution.Supervise(r.cfg.Supervisor, workID(name), name, execution.RankQuery)
 	done := make(chan struct{})
 	var err error
 	go func() {

@@ -27,7 +27,7 @@
 //
 //	POST /sync/v1/states, with a height in decimal
 //	    Asks the server to store its newest state, unless it has one at or above that height. It does not wait.
-//	    Of the requests of clients that are no members, one a minute counts.
+//	    Only for members, because each new state displaces an older one.
 //
 //	GET /sync/v1/state/{hash}?root=HASH&pos=NIBBLES&from=NIBBLES
 //	    (u32 length || node (package merkle))..., in pre-order

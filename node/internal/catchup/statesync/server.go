@@ -72,8 +72,6 @@ const (
 	// holdIdle is how long after the last request states may be pruned, and holdMax bounds the whole time. After
 	// holdMax the server holds no states for holdIdle, so that old states can be pruned.
 	holdIdle, holdMax = time.Minute, time.Hour
-	// storeEvery is how often clients that are no members may request a checkpoint. Each one displaces an older state.
-	storeEvery = time.Minute
 )
 
 // Server serves the states, final blocks and headers of one store. It is read-only, safe for concurrent use and does
@@ -98,12 +96,11 @@ type Server struct {
 	reading sync.RWMutex // shared by the requests that read the store
 	closed  bool
 
-	conns  *connListener
-	http   *http.Server
-	start  sync.Once
-	sent   atomic.Uint64
-	stored atomic.Pointer[time.Time] // when a client that is no member has last requested a checkpoint
-	wg     sync.WaitGroup
+	conns *connListener
+	http  *http.Server
+	start sync.Once
+	sent  atomic.Uint64
+	wg    sync.WaitGroup
 }
 
 // NewServer returns a server. The caller must close it.
@@ -124,20 +121,13 @@ func NewServer(cfg ServerConfig) *Server {
 		bodies:      sync.Pool{New: func() any { return new([]byte) }},
 	}
 	s.mux.HandleFunc("GET "+pathStates, s.answer(s.serveStates))
-	store := s.answer(s.storeState)
-	s.mux.HandleFunc("POST "+pathStates, func(w http.ResponseWriter, r *http.Request) {
-		if now, last := time.Now(), s.stored.Load(); (last == nil || now.Sub(*last) >= storeEvery) &&
-			s.stored.CompareAndSwap(last, &now) {
-			store(w, r)
-		}
-	})
 	s.mux.HandleFunc("GET "+pathState+"{hash}", s.answer(s.serveSubtree))
 	s.mux.HandleFunc("POST "+pathNodes, s.answer(s.serveNodes))
 	s.mux.HandleFunc("GET "+pathBlocks, s.answer(s.serveBlocks))
 	s.mux.HandleFunc("GET "+pathHeaders, s.answer(s.serveHeaders))
 	s.mux.HandleFunc("GET "+pathEvents, s.answer(s.serveEvents))
 	s.mux.HandleFunc("GET "+pathKeys, s.answer(s.serveKeys))
-	repair := s.answer(s.serveRepair)
+	repair, store := s.answer(s.serveRepair), s.answer(s.storeState)
 	fromMember := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if cfg.Cluster != nil {
 			w.Header().Set(headerCluster, cfg.Cluster.ClusterName())

@@ -87,7 +87,7 @@ func TestBadRequests(t *testing.T) {
 	}{
 		{"GET", "/", "", 404},
 		{"PUT", pathStates, "", 405},
-		{"POST", pathStates, "x", 400},
+		{"POST", pathStates, "5", 405}, // only for members
 		{"DELETE", pathState + root, "", 405},
 		{"GET", pathStates + "?at=x", "", 400},
 		{"GET", pathState + "xyz?root=" + root, "", 400},

@@ -51,17 +51,21 @@ func (c *Client) At(ctx context.Context, height block.Height) (Offer, error) {
 }
 
 // ErrNotStoredYet is returned by AtLeast when the peers have only older states.
-var ErrNotStoredYet = errors.New("no peer has stored a state that is new enough yet")
+var ErrNotStoredYet = errors.New("no peer has stored a state that is new enough yet: " +
+	"`block export --state` on a running processor stores one")
 
-// AtLeast is Newest for a state at or above a height. If the peers have none, it asks them to store one, and returns
-// ErrNotStoredYet.
-func (c *Client) AtLeast(ctx context.Context, height block.Height) (Offer, error) {
-	o, err := c.offer(ctx, 0, height)
+// AtLeast is At, or Newest if at is 0, for a state that is not below height. If the peers have none, it returns
+// ErrNotStoredYet and asks the members among them to store one.
+func (c *Client) AtLeast(ctx context.Context, height, at block.Height) (Offer, error) {
+	o, err := c.offer(ctx, at, height)
 	if !errors.Is(err, ErrNotStoredYet) {
 		return o, err
 	}
 	var requests sync.WaitGroup
 	for _, s := range c.currentSources() {
+		if !s.Member {
+			continue
+		}
 		requests.Go(func() { // a peer that fails is asked again with the next call
 			if a, err := s.request(ctx, pathStates, nil, fmt.Sprint(uint64(height)), 0); err == nil {
 				a.Close()

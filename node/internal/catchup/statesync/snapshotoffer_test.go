@@ -122,6 +122,23 @@ func TestTrustedBlock(t *testing.T) {
 	}
 }
 
+// A node that has to pass a block takes no state above its trusted block, unless it asks for the newest one.
+func TestAtLeast(t *testing.T) {
+	w := newWorld(t, 1)
+	for i := range 6 {
+		w.add(accounts(10, 1, uint64(i)), 0)
+	}
+	cfg := w.config(w.peer("a", w.server(0)))
+	cfg.Trusted = TrustedBlock{4, w.blocks[4].Hash()}
+	for _, x := range []struct{ least, at, want block.Height }{{3, 0, 6}, {3, 4, 4}, {5, 4, 0}} {
+		o, err := NewClient(cfg).AtLeast(t.Context(), x.least, x.at)
+		if x.want == 0 && !errors.Is(err, ErrNoPeer) ||
+			x.want > 0 && (err != nil || o.Final.Block.Header.Height != x.want) {
+			t.Errorf("%+v: %+v, %v", x, o, err)
+		}
+	}
+}
+
 // Two signed chains without a trusted block are an error.
 func TestForked(t *testing.T) {
 	w, other := newWorld(t, 1), fork(t, 3)
