@@ -212,7 +212,15 @@ func TestReadTrace(t *testing.T) {
 	if err != nil || len(events) != 2 || events[1].Node != "node1" || events[1].Seq != 7 || events[1].Boot != 3 {
 		t.Fatalf("%+v, %v", events, err)
 	}
+	for cut := range len(whole) {
+		events, err := trace.Read(strings.NewReader(whole[:cut] + whole))
+		if want := strings.Count(whole[:cut], "\n") + 2; err != nil || len(events) != want ||
+			events[want-2].Kind != trace.KindStart {
+			t.Fatalf("a run that was killed after %d bytes: %+v, %v", cut, events, err)
+		}
+	}
 	for _, bad := range []string{
+		whole + whole[:20] + `{"at":1,"k":"durable","seq":1}` + "\n",
 		"{}\n", "x\n", whole + `{"at":1,"k":"durable","sequence":1}` + "\n",
 		`{"at":1,"k":"start"}` + "\n",
 	} {

@@ -14,8 +14,8 @@ import (
 // maxLineBytes bounds a line, which may hold a block in base64.
 const maxLineBytes = 16 << 20
 
-// Read reads the trace of one node with all its runs, in order. It ignores an incomplete last line, which a power cut
-// can leave. It returns [ErrMalformed] for anything else that is not a trace.
+// Read reads the trace of one node with all its runs, in order. It ignores an incomplete last line of a run, which a
+// kill or a power cut can leave. It returns [ErrMalformed] for anything else that is not a trace.
 func Read(r io.Reader) ([]Event, error) {
 	var out []Event
 	var start *Event
@@ -30,6 +30,9 @@ func Read(r io.Reader) ([]Event, error) {
 		}
 		if len(line) > maxLineBytes {
 			return out, fmt.Errorf("line %d: %w: %d bytes", n, ErrMalformed, len(line))
+		}
+		if i := bytes.LastIndex(line, []byte(`{"at":`)); i > 0 && bytes.Contains(line[i:], []byte(`"k":"start"`)) {
+			line = line[i:] // the run has appended to an incomplete line
 		}
 		var e Event
 		d := json.NewDecoder(bytes.NewReader(line))
