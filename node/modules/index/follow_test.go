@@ -212,7 +212,9 @@ func TestHangingIndexIsNamed(t *testing.T) {
 		t.Errorf("problems: %v", problems)
 	}
 	cancel()
-	<-ended
+	if err := <-ended; !errors.Is(err, context.Canceled) {
+		t.Errorf("the call ended with %v", err)
+	}
 	if problems := x.Examine(x.caughtUp); x.call.Load() != nil || len(problems) > 0 {
 		t.Errorf("after the call: %v", problems)
 	}
