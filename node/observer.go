@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -71,9 +72,6 @@ func (n *loopObserver) recordLeader(v *replication.View) {
 	n.peerStatus.Poll()
 }
 
-// refusalLasts is how long the status shows that this node has refused a block.
-const refusalLasts = 10 * time.Minute
-
 // Event counts or logs an event of the replication core.
 func (n *loopObserver) Event(e replication.Event) {
 	about := func(line *zerolog.Event) *zerolog.Event {
@@ -100,7 +98,7 @@ func (n *loopObserver) Event(e replication.Event) {
 		about(n.log.Error()).Str("leader", string(e.Peer)).
 			Msg("this node cannot reproduce the leader's block: it acknowledges nothing more in this term")
 		n.base.Monitor.Note("refused", health.NewProblem(api.ReasonNondeterminism,
-			"it got another result than the leader %s for block %d", e.Peer, e.Ref.Height), refusalLasts)
+			"it got another result than the leader %s for block %d", e.Peer, e.Ref.Height), execution.TroubleLasts)
 	case replication.EventSnapshotInstalled:
 		about(n.log.Info()).Uint64("term", uint64(e.CTerm)).
 			Msg("snapshot installed: the own chain begins at a committed block")

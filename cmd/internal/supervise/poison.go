@@ -86,15 +86,15 @@ func (c *poison) add(w work) {
 // means that the program itself has failed, and nobody has killed it. deaths counts the earlier suspicions.
 func (c *poison) blame(deaths map[hash]int, certain bool) (found []work) {
 	running := map[hash]work{}
-	first := uint8(math.MaxUint8)
+	lowest := uint8(math.MaxUint8)
 	for _, w := range &c.running {
 		if w.used {
 			running[w.id] = w
-			first = min(first, w.rank)
+			lowest = min(lowest, w.rank)
 		}
 	}
 	for _, w := range running {
-		if w.rank > first || w.rank > 0 && !certain {
+		if w.rank > lowest || w.rank > 0 && !certain {
 			continue
 		}
 		if deaths[w.id]++; deaths[w.id] >= 2 || w.rank == 0 && certain && len(running) == 1 {

@@ -20,9 +20,10 @@ import (
 
 // others are the other nodes. They offer the state of the last block.
 type others struct {
-	blocks []*block.Block
-	fetch  func(ctx context.Context) error // called by Transfer
-	terms  map[string]core.Term            // of certificates, by member
+	blocks    []*block.Block
+	fetch     func(ctx context.Context) error // called by Transfer
+	terms     map[string]core.Term            // of certificates, by member
+	least, at block.Height                    // of the last call of AtLeast
 }
 
 func (o *others) offer() statesync.Offer {
@@ -33,7 +34,8 @@ func (o *others) Newest(context.Context) (statesync.Offer, error) { return o.off
 
 func (o *others) At(context.Context, block.Height) (statesync.Offer, error) { return o.offer(), nil }
 
-func (o *others) AtLeast(context.Context, block.Height, block.Height) (statesync.Offer, error) {
+func (o *others) AtLeast(_ context.Context, least, at block.Height) (statesync.Offer, error) {
+	o.least, o.at = least, at
 	return o.offer(), nil
 }
 
@@ -119,6 +121,22 @@ func (n *node) ReplaceChain(_ context.Context, s *blockstore.SnapshotInstall) er
 		return replication.ErrLeaderOrCandidate // a candidate
 	}
 	return nil
+}
+
+// A node that cannot reproduce a block asks for a state above it, and in the mode from: for none above its pin.
+func TestOfferAboveARefusedBlock(t *testing.T) {
+	for mode, want := range map[settings.Mode]block.Height{
+		settings.ModeState: 0, settings.ModeFrom(2): 5, settings.ModeFrom(7): 7,
+	} {
+		cfg := settings.Sync{Mode: mode}
+		cfg.Pin.Height = 5
+		o := &others{blocks: storetest.Chain(20)}
+		i, _ := newInstaller(t, cfg, o)
+		i.refused = refusal{replication.Ref{Height: 3}, errors.New("another state")}
+		if _, err := i.offer(t.Context()); err != nil || o.least != 3 || o.at != want {
+			t.Errorf("mode %s: asked for at least %d and at most %d, want 3 and %d; %v", mode, o.least, o.at, want, err)
+		}
+	}
 }
 
 func TestWanted(t *testing.T) {

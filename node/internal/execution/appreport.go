@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// troubleLasts is how long the status shows a trouble of the application.
-	troubleLasts = 10 * time.Minute
+	// TroubleLasts is how long the status shows a trouble of the application.
+	TroubleLasts = 10 * time.Minute
 	// failedLoads is how many loads in a row must fail until that is a trouble, unless none has ever succeeded.
 	failedLoads = 3
 )
@@ -82,7 +82,7 @@ func (r *appReport) scheduled(s chain.Scheduled) {
 		return
 	}
 	r.monitor.Note(typ, health.NewProblem(api.ReasonScheduled,
-		"a scheduled message %s has failed or was postponed: %.200q", typ, s.Fault.Message), troubleLasts)
+		"a scheduled message %s has failed or was postponed: %.200q", typ, s.Fault.Message), TroubleLasts)
 	r.log.Warn().Stringer("work", s.Name).Str("reason", s.Fault.Message).Bytes("stack", s.Fault.Stack).
 		Msg("a scheduled message of the application has failed: the events due.failed and due.postponed list all of it")
 }
@@ -98,7 +98,7 @@ func (r *appReport) loaded(err error) {
 	}
 	var lasts time.Duration
 	if r.failed >= failedLoads || !r.hasLoaded {
-		lasts = troubleLasts
+		lasts = TroubleLasts
 	}
 	r.monitor.Note("", health.NewProblem(api.ReasonLoads,
 		"the application gets no data from outside on this node; fetches that failed in a row: %d", r.failed), lasts)

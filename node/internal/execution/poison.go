@@ -39,7 +39,7 @@ func loadPoison(cfg *Config) *poisonTxs {
 	for id, name := range cfg.Supervisor.Poison() {
 		s.add(id, poisonReason)
 		cfg.Monitor.Note(name, health.NewProblem(api.ReasonHandler,
-			"the application has ended a process of this node, or did not return, in %s", name), troubleLasts)
+			"the application has ended a process of this node, or did not return, in %s", name), TroubleLasts)
 	}
 	return s
 }
@@ -181,7 +181,7 @@ func (e *Engine) convict(typ string, txs ...block.Hash) {
 		e.poison.add(tx, "the application is not deterministic: nodes would get different results for this transaction")
 	}
 	e.cfg.Monitor.Note(typ, health.NewProblem(api.ReasonNondeterminism,
-		"the application is not deterministic: a message %s has different results", typ), troubleLasts)
+		"the application is not deterministic: a message %s has different results", typ), TroubleLasts)
 }
 
 // compare executes a block again. It returns true if the result is another one, or if there is none.

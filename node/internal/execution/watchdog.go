@@ -146,7 +146,7 @@ func (e *Engine) abandon(work *chain.Work, done <-chan built) {
 	name := workName(work)
 	e.poison.add(work.Tx, "the application does not return from "+name)
 	e.cfg.Monitor.Note(name, health.NewProblem(api.ReasonHandler, "the application did not return from %s", name),
-		troubleLasts)
+		TroubleLasts)
 	e.cfg.Logger.Error().Stringer("tx", work.Tx).Str("stack", handlerStacks()).
 		Msgf("the application does not return from %s: this leader goes on without it, and then restarts", name)
 	time.AfterFunc(restartAfter, func() {

@@ -115,6 +115,12 @@ func TestBadRequests(t *testing.T) {
 			t.Errorf("%s %s: %d %s, want %d", c.method, c.path, got.Code, got.Body, c.want)
 		}
 	}
+	ofMember := httptest.NewRecorder()
+	s.http.Handler.ServeHTTP(ofMember, httptest.NewRequestWithContext(t.Context(), http.MethodPost, pathStates,
+		strings.NewReader("x")))
+	if ofMember.Code != http.StatusBadRequest {
+		t.Errorf("a member's request for a state without a height: %d %s", ofMember.Code, ofMember.Body)
+	}
 }
 
 // Requests beyond the limit are answered 503.
