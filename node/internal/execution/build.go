@@ -190,7 +190,7 @@ func (e *Engine) buildOn(ctx context.Context, t target, nowMs int64, due bool) (
 	if len(txs) == 0 && !due {
 		return false, nil
 	}
-	if n := e.poison.together(txs); n < len(txs) {
+	if n := e.poison.together(e.cfg.ID, txs); n < len(txs) {
 		e.pool.txs.Return(txs[n:])
 		txs = txs[:n]
 	}

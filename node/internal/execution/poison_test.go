@@ -113,3 +113,22 @@ func TestUndeterministicApplicationIsNamed(t *testing.T) {
 		})
 	}
 }
+
+// One machine may compute wrong results, in any number of blocks. Only a second proposer shows that the transaction is
+// the cause. With two running nodes the second one is this node.
+func TestOneProposerConvictsNothing(t *testing.T) {
+	w := newWorld(t)
+	first, second := []*chain.Tx{w.tx(0, 0)}, []*chain.Tx{w.tx(1, 0)}
+	var s poisonTxs
+	for range 3 {
+		if s.suspect("node3", first) || s.suspect("node3", second) {
+			t.Fatal("the blocks of one node have convicted a transaction")
+		}
+	}
+	if !s.suspect("node2", first) {
+		t.Error("the block of a second node has not convicted the transaction")
+	}
+	if s.together("node1", second); !s.suspect("node3", second) {
+		t.Error("a transaction is not convicted after this node has proposed it, too")
+	}
+}
