@@ -120,11 +120,18 @@ func (c *Config) join(opts JoinOptions, peerAddr, gossipAddr string) (*JoinResul
 	if _, port, err := net.SplitHostPort(c.Sync.Listen); err == nil {
 		next.Sync.Listen = net.JoinHostPort(opts.Host, port)
 	}
-	for name, path := range map[string]*string{bridgeKeyFile: &next.Keys.Bridge, "keys/app.json": &next.Keys.App} {
+	for name, path := range map[string]*string{
+		bridgeKeyFile: &next.Keys.Bridge, "keys/app.json": &next.Keys.App, "keys/token": &next.Keys.Token,
+	} {
 		if _, err := os.Stat(c.Resolve(*path)); err == nil && *path != "" {
 			copies[c.Resolve(*path)] = filepath.Join(opts.Out, name)
 			*path = name
 		}
+	}
+	public := map[string]string{c.Paths().Genesis: genesisName}
+	if c.API.Tokens != "" {
+		next.API.Tokens = "tokens"
+		public[c.Resolve(c.API.Tokens)] = next.API.Tokens
 	}
 	if err := next.Validate(); err != nil {
 		return nil, err
@@ -140,11 +147,14 @@ func (c *Config) join(opts JoinOptions, peerAddr, gossipAddr string) (*JoinResul
 		}
 		errs = append(errs, err)
 	}
-	genesis, err := readBounded(c.Paths().Genesis, maxGenesisBytes)
-	if err == nil {
-		err = writeNew(filepath.Join(opts.Out, genesisName), genesis, 0o644)
+	for from, name := range public {
+		data, err := readBounded(from, maxGenesisBytes)
+		if err == nil {
+			err = writeNew(filepath.Join(opts.Out, name), data, 0o644)
+		}
+		errs = append(errs, err)
 	}
-	errs = append(errs, err, WriteKey(filepath.Join(keys, "node.json"), key), writeJSON(res.Config, &next))
+	errs = append(errs, WriteKey(filepath.Join(keys, "node.json"), key), writeJSON(res.Config, &next))
 	return res, errors.Join(errs...)
 }
 
@@ -178,8 +188,10 @@ func writeReplica(out string, cfg *Config) (string, error) {
 func (c *Config) replicaFile() shortFile {
 	return shortFile{
 		ID: c.ID, Roles: c.Roles, Upstream: c.Upstream, DataDir: c.DataDir, GenesisFile: c.GenesisFile,
-		Keys:    fileKeys{Listener: c.Keys.Listener, Approver: c.Keys.Approver, Submitter: c.Keys.Submitter},
-		API:     fileAPI{c.API.Listen, c.API.Indexers},
+		Keys: fileKeys{
+			Listener: c.Keys.Listener, Approver: c.Keys.Approver, Submitter: c.Keys.Submitter, Token: c.Keys.Token,
+		},
+		API:     c.fileAPI(),
 		Sync:    fileSync{Mode: string(c.Sync.Mode), Sources: c.Sync.Sources},
 		Bridges: c.Bridges, Log: c.Log,
 	}

@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/baton-ha/baton/node/settings"
 )
 
 // The files of a joining node pass Open. They have the cluster's secrets, a new node key and all peers.
@@ -18,6 +20,11 @@ func TestJoin(t *testing.T) {
 		t.Fatal(err)
 	}
 	like := filepath.Join(dir, "cluster", "node2", "config.json")
+	token, _, _ := settings.NewToken("shop", settings.ScopeRead)
+	t.Setenv("BATON_API_TOKENS", filepath.Join(dir, "tokens"))
+	if err := os.WriteFile(filepath.Join(dir, "tokens"), []byte(token.String()), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	opts := JoinOptions{Like: like, ID: "node4", Host: "10.0.0.4", Out: filepath.Join(dir, "node4")}
 	res, err := baton.Join(opts)
 	if err != nil {
@@ -26,6 +33,7 @@ func TestJoin(t *testing.T) {
 	if res.Gossip != "10.0.0.4:7000" || res.Peer != "10.0.0.4:7001" {
 		t.Errorf("%+v", res)
 	}
+	t.Setenv("BATON_API_TOKENS", "")
 	old, err := baton.Open(like)
 	if err != nil {
 		t.Fatal(err)
@@ -35,6 +43,9 @@ func TestJoin(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := n.Config
+	if n.Tokens[token.Hash] != token || c.API.Tokens != "tokens" {
+		t.Errorf("the new node has the tokens %v in %q", n.Tokens, c.API.Tokens)
+	}
 	if self, ok := c.Self(); !ok || c.ID != "node4" || self.PublicKey != res.PublicKey || len(c.Peer.Peers) != 4 ||
 		c.API.Listen != "10.0.0.4:7002" {
 		t.Errorf("config %+v", c)

@@ -100,6 +100,9 @@ type Keys struct {
 	Listener  string `json:"listener"`
 	Approver  string `json:"approver"`
 	Submitter string `json:"submitter"`
+	// Token is the file of the bearer token that the node sends to upstream, sync.sources and api.indexers. It may be
+	// empty.
+	Token string `json:"token"`
 	// Passphrase is the source of the passphrase for encrypted key files, including the gossip key's.
 	Passphrase Passphrase `json:"passphrase"`
 }
@@ -285,7 +288,7 @@ func (c *Config) Files() (paths []string) {
 	k := &c.Keys
 	names := []string{
 		c.GenesisFile, k.Node, k.Processor, k.App, k.Bridge, k.Listener, k.Approver, k.Submitter, c.API.TLSCert,
-		c.API.TLSKey,
+		c.API.TLSKey, c.API.Tokens, k.Token,
 	}
 	secrets := []string{c.Raftify.Encrypt, string(k.Passphrase), c.Index.Database}
 	for _, w := range c.Index.Webhooks {

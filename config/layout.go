@@ -236,10 +236,14 @@ type (
 		Listener  string `json:"listener,omitempty"`
 		Approver  string `json:"approver,omitempty"`
 		Submitter string `json:"submitter,omitempty"`
+		Token     string `json:"token,omitempty"`
 	}
 	fileAPI struct {
 		Listen   string   `json:"listen"`
 		Indexers []string `json:"indexers,omitempty"`
+		Tokens   string   `json:"tokens,omitempty"`
+		TLSCert  string   `json:"tls_cert,omitempty"`
+		TLSKey   string   `json:"tls_key,omitempty"`
 	}
 	fileSync struct {
 		Mode    string   `json:"mode,omitempty"`
@@ -248,13 +252,18 @@ type (
 	}
 )
 
+// fileAPI keeps the protection of the API when a file is written again.
+func (c *Config) fileAPI() fileAPI {
+	return fileAPI{c.API.Listen, c.API.Indexers, c.API.Tokens, c.API.TLSCert, c.API.TLSKey}
+}
+
 // file returns c without the sections that a new operator does not need.
 func (c *Config) file() shortFile {
 	return shortFile{
 		ID: c.ID, Roles: c.Roles, DataDir: c.DataDir, StateDir: &c.StateDir, GenesisFile: c.GenesisFile,
-		Keys:    fileKeys{Node: c.Keys.Node, Processor: c.Keys.Processor},
+		Keys:    fileKeys{Node: c.Keys.Node, Processor: c.Keys.Processor, Token: c.Keys.Token},
 		Raftify: c.Raftify, Peer: c.Peer,
-		API:  fileAPI{c.API.Listen, c.API.Indexers},
+		API:  c.fileAPI(),
 		Sync: fileSync{Listen: c.Sync.Listen},
 		Log:  c.Log,
 	}

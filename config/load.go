@@ -109,6 +109,9 @@ func (p Program) Parse(data []byte, dir string, getenv func(string) string) (*Co
 		return nil, err
 	}
 	cfg.dir = dir
+	if cfg.API.Tokens == "" {
+		cfg.API.Tokens, cfg.API.Auth = cfg.API.Auth, ""
+	}
 	cfg.Raftify.ID = cmp.Or(cfg.Raftify.ID, cfg.ID)
 	for i := range cfg.Bridges {
 		cfg.Bridges[i] = cfg.Bridges[i].withDefaults()

@@ -32,6 +32,9 @@ type Node struct {
 	// ListenerKey, ApproverKey and SubmitterKey are nil without the role.
 	ListenerKey, ApproverKey, SubmitterKey *ethsig.PrivateKey
 	TLS                                    *tls.Certificate // of the API; nil for plain HTTP
+	// Tokens are those that clients need, nil without api.tokens. Token is the secret in keys.token, or empty.
+	Tokens settings.Tokens
+	Token  string
 	// the first encrypts, the others are accepted; nil if gossip is not encrypted
 	GossipKeys [][]byte
 	// Database is that of the index, with an absolute path for SQLite, or empty for none. WebhookSecrets has a secret
@@ -66,6 +69,13 @@ func (p Program) Open(path string) (*Node, error) {
 	check(checkDir("state_dir", paths.StateDir))
 	n.TLS, err = certificate(secrets, paths)
 	check(err)
+	n.Tokens, err = cfg.tokens()
+	check(err)
+	if cfg.Keys.Token != "" {
+		if n.Token, err = cfg.token(secrets, cfg.Keys.Token); err != nil {
+			check(fmt.Errorf("keys.token: %w", err))
+		}
+	}
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}

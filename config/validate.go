@@ -33,6 +33,11 @@ func (c *Config) Validate() error {
 	if !c.Keys.Passphrase.valid() {
 		p.Add("keys.passphrase", string(c.Keys.Passphrase), "nothing, file:PATH, env:NAME or credential:NAME")
 	}
+	for key, path := range map[string]string{"keys.token": c.Keys.Token, "api.tokens": c.API.Tokens} {
+		if settings.HasSecret(path) {
+			p.Add(key, "a token", "the path of a file")
+		}
+	}
 	if c.Replica() {
 		c.validateReplica(&p)
 	} else {

@@ -76,6 +76,7 @@ func (n *Node) settings() api.Settings {
 	s := n.cfg.Settings(n.gossipKeys)
 	n.reload.Unlock()
 	s.Genesis = n.finals.Genesis().Hash()
+	s.Tokens = n.Tokens().Fingerprint()
 	clear(s.Peers)
 	for _, p := range n.peers.Allowed() {
 		s.Peers[p.ID] = hex.EncodeToString(p.PublicKey)
@@ -90,6 +91,7 @@ func (c *Config) Settings(gossipKeys [][]byte) api.Settings {
 		KickAfterMs: c.Raftify.DemoteAfter.Milliseconds(), Peers: map[string]string{},
 	}
 	s.AppSection = len(c.AppSection) > 0
+	s.Tokens = c.API.ValidTokens.Fingerprint()
 	for _, key := range gossipKeys {
 		sum := sha256.Sum256(append([]byte("baton/gossip-fingerprint/v1\n"), key...))
 		s.GossipKeys = append(s.GossipKeys, hex.EncodeToString(sum[:8]))

@@ -60,7 +60,7 @@ func (n *Node) makeParts() (err error) {
 	run := n.raft.Status()
 	n.submit = submit.New(submit.Config{
 		ID: cfg.ID, Inc: run.Inc, Boot: run.Boot, RequireGenesis: cfg.API.RequireGenesis, Logger: n.log,
-		MaxPending: cfg.Limits.PendingTxs, MaxPendingBytes: int64(cfg.Limits.PendingBytes),
+		MaxPending: cfg.Limits.PendingTxs, MaxPendingBytes: cfg.Limits.PendingBytes,
 		PendingFor: cfg.Limits.PendingFor, AskAfter: cfg.askAfter,
 		View: &n.view, Events: &b.Events, Executor: n.ex, Election: n.raft, Health: n.health,
 		Peers: n.client, Pool: n.engine, Chain: n.finals, History: b.History, Reader: n.Reader,

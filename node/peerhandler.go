@@ -48,7 +48,8 @@ func (p *peerHandler) ReceiveRejection(r peerapi.Rejection) {
 
 func (p *peerHandler) ClusterID() core.ClusterID { return p.raft.Status().ClusterID }
 
-func (p *peerHandler) Forward(ctx context.Context, from string, s peerapi.Stamp, txs []*block.Tx) ([]byte, error) {
+func (p *peerHandler) Forward(ctx context.Context, from string, s peerapi.Stamp, txs []peerapi.Forwarded,
+) ([]byte, error) {
 	return p.submit.Forward(ctx, from, s, txs), nil
 }
 

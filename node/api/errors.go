@@ -2,6 +2,7 @@ package api
 
 import (
 	"fmt"
+	"net/http"
 	"time"
 )
 
@@ -16,6 +17,10 @@ const (
 	CodeWrongChain Code = "wrong_chain"
 	// CodeBadSignature (401): the transaction's signature is invalid.
 	CodeBadSignature Code = "bad_signature"
+	// CodeBadToken (401): the node needs a bearer token, and the request has none that is valid.
+	CodeBadToken Code = "bad_token"
+	// CodeMissingScope (403): the token lacks the scope for this request.
+	CodeMissingScope Code = "missing_scope"
 	// CodeWrongOrigin (403): the origin of a web page is not in api.origins.
 	CodeWrongOrigin Code = "wrong_origin"
 	// CodeNotFound (404): the transaction, block or path does not exist, or not yet.
@@ -134,4 +139,11 @@ type ErrorDetail struct {
 	// Status and RetryAfter (in seconds) are set only in a list. They stand for the HTTP status and the header.
 	Status     int `json:"status,omitempty"`
 	RetryAfter int `json:"retry_after,omitempty"`
+}
+
+// SetToken adds a bearer token to the header of a request, unless the token is empty.
+func SetToken(h http.Header, token string) {
+	if token != "" {
+		h.Set("Authorization", "Bearer "+token)
+	}
 }

@@ -163,6 +163,8 @@ type Settings struct {
 	AppSection bool `json:"app_section,omitempty"`
 	// GossipKeys are fingerprints. The first key encrypts.
 	GossipKeys []string `json:"gossip_keys"`
+	// Tokens is a fingerprint of the tokens that the node has loaded, empty if it needs none.
+	Tokens string `json:"tokens,omitempty"`
 	// Peers are the nodes that may connect, with their public keys in hex.
 	Peers map[string]string `json:"peers"`
 }

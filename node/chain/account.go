@@ -32,8 +32,7 @@ type holding struct {
 	amount Amount
 }
 
-// account is the decoded value of an account. Its holdings are sorted by asset. Several values may share the slice, so
-// it is never modified in place.
+// account is the decoded value of an account. Its holdings are sorted by asset.
 type account struct {
 	nonce    uint64
 	holdings []holding
@@ -54,17 +53,16 @@ func (a *account) balance(asset string) Amount {
 	return Amount{}
 }
 
-// set sets the balance of an asset, in a new slice.
+// set sets the balance of an asset, in place.
 func (a *account) set(asset string, amount Amount) {
 	i, ok := a.find(asset)
 	switch {
 	case ok && amount.IsZero():
-		a.holdings = slices.Concat(a.holdings[:i], a.holdings[i+1:])
+		a.holdings = slices.Delete(a.holdings, i, i+1)
 	case ok:
-		a.holdings = slices.Clone(a.holdings)
 		a.holdings[i].amount = amount
 	case !amount.IsZero():
-		a.holdings = slices.Concat(a.holdings[:i], []holding{{asset, amount}}, a.holdings[i:])
+		a.holdings = slices.Insert(a.holdings, i, holding{asset, amount})
 	}
 }
 
@@ -96,7 +94,11 @@ func (a *account) append(buf []byte) []byte {
 }
 
 // decodeAccount decodes the output of encode. It returns [ErrBadState] for anything else.
-func decodeAccount(data []byte) (account, error) {
+func decodeAccount(data []byte) (account, error) { return decodeAccountParts(data, true) }
+
+// decodeAccountParts is decodeAccount. Without withHoldings the result has only the nonce and the keys, and the cost
+// hardly depends on the number of assets.
+func decodeAccountParts(data []byte, withHoldings bool) (account, error) {
 	bad := func(problem string) (account, error) {
 		return account{}, fmt.Errorf("%w: account: %s", ErrBadState, problem)
 	}
@@ -111,10 +113,13 @@ func decodeAccount(data []byte) (account, error) {
 	if count > len(data)/smallest {
 		return bad("more holdings than fit its bytes")
 	}
-	if count > 0 {
+	if !withHoldings && !withKeys {
+		return a, nil
+	}
+	if withHoldings && count > 0 {
 		a.holdings = make([]holding, count)
 	}
-	for i := range a.holdings {
+	for i := range count {
 		asset, rest, ok := codec.TakeShort(data, codec.MaxNameBytes)
 		if !ok || len(asset) == 0 {
 			return bad("asset name truncated or of invalid length")
@@ -122,6 +127,9 @@ func decodeAccount(data []byte) (account, error) {
 		number, rest, ok := codec.TakeShort(rest, AmountBytes)
 		if !ok {
 			return bad("amount truncated or too long")
+		}
+		if data = rest; !withHoldings {
+			continue
 		}
 		amount, ok := AmountFromBytes(number)
 		if !ok || amount.IsZero() {
@@ -131,7 +139,6 @@ func decodeAccount(data []byte) (account, error) {
 		if i > 0 && a.holdings[i-1].asset >= a.holdings[i].asset {
 			return bad("assets out of order")
 		}
-		data = rest
 	}
 	if withKeys {
 		keys, ok := DecodeSignerSet(data)

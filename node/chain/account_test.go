@@ -61,12 +61,7 @@ func TestAccountSet(t *testing.T) {
 	model := map[string]Amount{}
 	for range 2000 {
 		asset, amount := string(rune('a'+r.IntN(8))), NewAmount(r.Uint64N(3))
-		before := a
-		beforeBytes := a.encode()
 		a.set(asset, amount)
-		if !bytes.Equal(before.encode(), beforeBytes) {
-			t.Fatal("set changed a copy")
-		}
 		model[asset] = amount
 		for asset, want := range model {
 			if a.balance(asset) != want {

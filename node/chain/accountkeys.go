@@ -174,7 +174,7 @@ func (a *account) authorizes(tx *Tx) *TxError {
 // CheckSender returns the next nonce of a transaction's account. If the transaction's nonce is not used yet, it also
 // returns why its keys may not act for the account, nil if they may.
 func (s *State) CheckSender(tx *Tx) (next uint64, fault *TxError, err error) {
-	a, err := readAccount(s.tree, tx.sender)
+	a, err := readAccountParts(s.tree, tx.sender, false)
 	if err != nil || tx.nonce < a.nonce {
 		return a.nonce, nil, err
 	}

@@ -24,7 +24,7 @@ import (
 // details.
 //
 // An App that consists of functions embeds [Handlers], which implement three of the methods. An App may also implement
-// [Querier] and [Migrator].
+// [Admitter], [Querier] and [Migrator].
 type App interface {
 	// Name returns the name of the App's part of the state. All code versions of an App share it.
 	Name() string
@@ -204,8 +204,10 @@ type otherVersion struct {
 
 func (o otherVersion) CodeVersion() string { return o.version }
 
+func (o otherVersion) Admit(ctx *Context, tx TxInfo) error { return admitBy(o.App, ctx, tx) }
+
 // Renamed returns an App under several versions, in the given order. So demonstrations and tests can switch a chain to
-// another version without a second program. The results have only the methods of [App].
+// another version without a second program. The results have only the methods of [App] and [Admitter].
 func Renamed(a App, versions []string) []App {
 	out := make([]App, len(versions))
 	for i, v := range versions {

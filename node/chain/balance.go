@@ -153,8 +153,8 @@ func (c *Context) transfer(event string, from, to PublicKey, asset string, amoun
 	if err != nil {
 		return err
 	}
-	o.change(payer).set(asset, left)
-	o.change(payee).set(asset, sum)
+	o.setBalance(payer, asset, left)
+	o.setBalance(payee, asset, sum)
 	c.emitMovement(event, Movement{From: &from, To: &to, Asset: asset, Amount: amount})
 	return nil
 }
@@ -188,7 +188,7 @@ func (c *Context) mint(to PublicKey, asset string, amount Amount) error {
 	}
 	o.write(supply, total.AppendShort(nil))
 	if !amount.IsZero() {
-		o.change(payee).set(asset, sum)
+		o.setBalance(payee, asset, sum)
 	}
 	return nil
 }
@@ -213,7 +213,7 @@ func (c *Context) burn(from PublicKey, asset string, amount Amount) error {
 	total, ok := decodeSupply(supply.value).Sub(amount)
 	invariant(ok, "an account holds more %s than was issued", asset)
 	o.write(supply, total.AppendShort(nil))
-	o.change(payer).set(asset, left)
+	o.setBalance(payer, asset, left)
 	c.emitMovement(EventBurn, Movement{From: &from, Asset: asset, Amount: amount})
 	return nil
 }

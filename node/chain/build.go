@@ -28,6 +28,8 @@ type BuildSpec struct {
 	// Disabled has the types of the App's messages that the proposer does not execute. It rejects transactions that
 	// have one, and postpones scheduled messages (PROTOCOL A4).
 	Disabled []string
+	// Meter, if not nil, bounds the work for the candidates.
+	Meter Meter
 	// Watch, if not nil, follows the App's work.
 	Watch *Watch
 	// Answers has the data from outside that was fetched for the candidates, see [OutcomeLoading]. Key is the processor
@@ -38,6 +40,15 @@ type BuildSpec struct {
 	OnScheduled func(Scheduled)
 }
 
+// Meter measures the work of [Executor.Build] for each candidate, whether it is included or not. The bound is the
+// proposer's choice, and no rule of a valid block.
+type Meter interface {
+	// Begin is called before the work for a candidate.
+	Begin()
+	// End is called after it, with its index. True closes the block.
+	End(candidate int) (enough bool)
+}
+
 // Watch lets another goroutine follow the App's work in [Executor.Build], and give it up.
 type Watch struct {
 	// Context ends Build with an error, when the App next accesses the state or returns.
@@ -46,8 +57,6 @@ type Watch struct {
 	Executing func(w *Work)
 	// InApp is true while a handler runs, except while it accesses the state, which may wait for the disk.
 	InApp atomic.Bool
-	// Enough closes the block after the running transaction of a client, or after the first one.
-	Enough atomic.Bool
 }
 
 // Work is a transaction that [Executor.Build] executes.
@@ -134,7 +143,7 @@ func (e *Executor) Build(
 	r.overlay.reserve(len(candidates))
 	results := make([]TxResult, len(candidates))
 	err = r.forEach(len(candidates), func(i int) (err error) {
-		results[i], err = a.add(candidates[i])
+		results[i], err = a.add(i, candidates[i])
 		return err
 	}, func(i int, fault *TxError) error {
 		results[i] = TxResult{Outcome: OutcomeRejected, Err: fault}
@@ -185,7 +194,7 @@ type blockBuilder struct {
 	closed    bool
 }
 
-func (b *blockBuilder) add(tx *Tx) (TxResult, error) {
+func (b *blockBuilder) add(index int, tx *Tx) (TxResult, error) {
 	if tx.runsDue() {
 		return TxResult{Outcome: OutcomeRejected, Err: txErrorf(Rejected, "only the leader sends %s", RunDue)}, nil
 	}
@@ -196,6 +205,10 @@ func (b *blockBuilder) add(tx *Tx) (TxResult, error) {
 	}
 	if b.closed || b.execution.overlay.full() {
 		return TxResult{Outcome: OutcomeBlockFull}, nil
+	}
+	if m := b.spec.Meter; m != nil {
+		m.Begin()
+		defer func() { b.closed = m.End(index) || b.closed }() // also if the App ends the goroutine
 	}
 	kind, fault, err := b.execution.check(tx)
 	if err != nil {
@@ -214,7 +227,6 @@ func (b *blockBuilder) add(tx *Tx) (TxResult, error) {
 		}
 	}
 	if fault := tx.checkEnabled(b.spec.Disabled); fault != nil {
-		//nolint:nilerr // the fault is the result, not a failure to build
 		return TxResult{Outcome: OutcomeRejected, Err: fault}, nil
 	}
 	if tx.Size() > b.left.bytes || b.left.txs == 0 {
@@ -226,7 +238,6 @@ func (b *blockBuilder) add(tx *Tx) (TxResult, error) {
 	loads := &b.execution.loads
 	*loads = txLoads{fetched: b.spec.Answers[tx.hash]}
 	fault, err = b.execution.execute(tx)
-	b.closed = b.spec.Watch != nil && b.spec.Watch.Enough.Load()
 	if err != nil {
 		return TxResult{}, err
 	}
@@ -234,7 +245,6 @@ func (b *blockBuilder) add(tx *Tx) (TxResult, error) {
 		return b.needsAnswer(), nil
 	}
 	if fault != nil {
-		//nolint:nilerr // the fault is the result, not a failure to build
 		return TxResult{Outcome: OutcomeRejected, Err: fault}, nil
 	}
 	if len(loads.used) > 0 {

@@ -1,10 +1,9 @@
-// Package chain executes transactions. It parses and checks what clients send, builds blocks on top of a state, and
-// executes the blocks of other nodes to reach the same state.
+// Package chain parses and executes transactions, builds blocks, and executes the blocks of other nodes.
 //
 // The package is pure: it has no clock and no memory of the chain, and its only I/O is reading state nodes. Equal
 // arguments give equal results on every node. An application needs [App] and [Context]; the node calls [Executor].
 //
-// An App is a list of functions, one for each type of message. Everything else is optional:
+// An App has a function for each type of message. Everything else is optional:
 //
 //	type App struct{ chain.Handlers }
 //
@@ -28,9 +27,9 @@
 //	wanted                                     use
 //	typed state, indexes, pages                [Map], [Index], [Value], [Counter]
 //	state as bytes, in byte order              [Context] Get, Set, Delete, Range, RangeBack
-//	assets; an escrow or a treasury            [Context] Balance, Supply, Transfer, Mint, Burn; [ModuleAccount]
+//	assets; an escrow; payments of users       [Context] Transfer, Mint, Burn; [ModuleAccount]; [Transfers]
 //	an error with a code for programs          [Reject], [RejectForNow]
-//	payments between users                     [Transfers]
+//	a fee, a list of accounts, a pause         [Admitter]
 //	scheduled messages                         [Context.At] and [Every], with [OnTime]
 //	another form of the state in a new version [Migrator]; for many entries [ConvertedMap], [MovedMap], [Migration]
 //	what happened, for clients                 [Context] Emit: receipts, and GET /v1/events?type=…&account=…
@@ -39,10 +38,8 @@
 //	types for clients in other languages       [Handlers], [Queries] and [Emitter]
 //	data from outside, such as a price         [Context.Load] with [Loader]
 //	a withdrawal to Ethereum                   package node/modules/bridge/ledger
-//	work beside the chain, on the leader       node.Worker
-//	tests, alone and on a cluster              package node/apptest
+//	work beside the chain; tests               node.Worker; package node/apptest
 //
-// An App must be deterministic, see [App]. node/docs/MISTAKES.md describes what happens if it is not.
-// cmd/example has a whole application and its guide. FORMAT.md has the payloads, the messages of the chain itself and
-// the bytes of the state. PROTOCOL.md has the rules of upgrades, data from outside and timers.
+// An [App] must be deterministic: see node/docs/MISTAKES.md. cmd/example has a whole application. FORMAT.md has the
+// payloads, the chain's own messages and the bytes of the state, and PROTOCOL.md the rules.
 package chain

@@ -106,6 +106,9 @@ const (
 	// ChainLimit: the leader takes no transaction of this size now, so that the chain does not grow too fast. It is no
 	// rule of the chain: the Executor never returns it.
 	ChainLimit
+	// Displaced means that the leader's pool was full, and that a client which held less of it needed the room. The
+	// Executor never returns it.
+	Displaced
 )
 
 // String returns the error code of the HTTP answer.
@@ -123,7 +126,7 @@ func (k ErrorKind) String() string {
 		return "rejected"
 	case TooLarge:
 		return "too_large"
-	case ChainLimit:
+	case ChainLimit, Displaced:
 		return "overloaded"
 	}
 	return fmt.Sprintf("ErrorKind(%d)", uint8(k))

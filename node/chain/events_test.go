@@ -14,7 +14,7 @@ import (
 func holdingsOf(tb testing.TB, s *State) map[string]string {
 	tb.Helper()
 	all := map[string]string{}
-	if err := s.Balances(func(of PublicKey, asset string, amount Amount) bool {
+	if err := s.Balances(tb.Context(), func(of PublicKey, asset string, amount Amount) bool {
 		all[of.String()+" "+asset] = amount.String()
 		return true
 	}); err != nil {

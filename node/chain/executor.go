@@ -425,29 +425,38 @@ func (ex *execution) execute(tx *Tx) (*TxError, error) {
 		height: ex.height, timeMs: ex.timeMs,
 	}
 	ctx.loads = ex.beginLoads(tx)
+	if fault, err := ex.conclude(ex.admit(&ctx, messages)); fault != nil || err != nil {
+		return fault, err
+	}
 	for i, m := range messages {
-		err := ex.call(&ctx, m)
-		if ex.loads.err != nil { // the App cannot ignore it (PROTOCOL L1)
-			err = ex.loads.err
+		fault, err := ex.conclude(ex.call(&ctx, m))
+		if fault != nil && len(messages) > 1 {
+			fault.Message = txErrorf(Rejected, "message %d: %s", i, fault.Message).Message
 		}
-		if ex.overlay.err != nil { // the store failed, which decides nothing about the transaction
-			return nil, ex.overlay.err
-		}
-		if err != nil {
-			ex.overlay.rollback()
-			fault := txErrorf(Rejected, "%v", err)
-			if len(messages) > 1 {
-				fault = txErrorf(Rejected, "message %d: %v", i, err)
-			}
-			fault.AppCode, fault.Retryable = RejectionOf(err)
-			if p, ok := errors.AsType[*panicError](err); ok {
-				fault.Stack = p.stack
-			}
-			return fault, nil
+		if fault != nil || err != nil {
+			return fault, err
 		}
 	}
 	ex.included++
 	return nil, nil
+}
+
+// conclude takes the result of one call in a transaction. If the call has failed, it undoes the transaction and returns
+// the fault. The error is that of the store.
+func (ex *execution) conclude(err error) (*TxError, error) {
+	if ex.loads.err != nil { // the App cannot ignore it (PROTOCOL L1)
+		err = ex.loads.err
+	}
+	if err == nil || ex.overlay.err != nil { // a store that fails decides nothing about the transaction
+		return nil, ex.overlay.err
+	}
+	ex.overlay.rollback()
+	fault := txErrorf(Rejected, "%v", err)
+	fault.AppCode, fault.Retryable = RejectionOf(err)
+	if p, ok := errors.AsType[*panicError](err); ok {
+		fault.Stack = p.stack
+	}
+	return fault, nil
 }
 
 // checkAndExecute executes a transaction if check allows it. It returns the fault of either.

@@ -167,3 +167,11 @@ func TestMutationIndex(t *testing.T) {
 		t.Errorf("%s: the index is right without the rule: %v, %v", FaultStaleIndex, p, err)
 	}
 }
+
+func TestUpgradesBypassAdmit_Mutation(t *testing.T) {
+	e, s, txs := brokenAdmitChain(t)
+	e.Break(FaultAdmitRoles)
+	if b, _, _ := mustBuild(t, e, s, txs...); b != nil {
+		t.Error("without the rule a broken Admit must prevent the upgrade")
+	}
+}

@@ -130,8 +130,9 @@ func TestListOfSignatures(t *testing.T) {
 }
 
 func TestAccountsWithRolesKeepTheirKeys(t *testing.T) {
-	e, s := newChain(t, testGenesis(nil))
-	for _, w := range []wallet{newWallet(1_000_000), newWallet(1_000_001)} {
+	ws := []wallet{newWallet(1_000_000), newWallet(1_000_001)}
+	e, s := newChain(t, testGenesis(ws))
+	for _, w := range ws {
 		_, refusal := try(t, e, s, w.messages(0, 0, keyJSON(AddKey, newWallet(1).pub, 0)))
 		if !strings.Contains(refusal, "has a role") {
 			t.Errorf("%s: %q", w.pub, refusal)

@@ -43,8 +43,9 @@ type Module interface {
 // ModuleMessageType is a type of message of a [Module].
 type ModuleMessageType struct {
 	Name string
-	// Alone means that the message must be the only one of its transaction.
-	Alone  bool
+	// OfRole means that the module itself checks who may send the message. It must be the only one of its transaction,
+	// and no [Admitter] sees it.
+	OfRole bool
 	Decode func(f *Fields) (ModuleMessage, error)
 }
 
@@ -163,7 +164,7 @@ func moduleTypes(modules []Module) (types []moduleType) {
 }
 
 func (t *moduleType) decode(f *Fields, alone bool) (Message, error) {
-	if t.Alone && !alone {
+	if t.OfRole && !alone {
 		return Message{}, notAlone(t.Name)
 	}
 	m, err := t.Decode(f)
@@ -173,5 +174,5 @@ func (t *moduleType) decode(f *Fields, alone bool) (Message, error) {
 	if err != nil {
 		return Message{}, err
 	}
-	return Message{Type: t.Name, Value: m, own: moduleMessage{m, t.module}}, nil
+	return Message{Type: t.Name, Value: m, own: moduleMessage{m, t.module}, ofRole: t.OfRole}, nil
 }

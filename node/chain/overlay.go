@@ -28,6 +28,9 @@ type overlay struct {
 
 	tx   uint64 // number of the current transaction; cells record in which one they were saved
 	undo []savedCell
+	// undoBalances has the balances that the transaction has replaced. A copy of their accounts would cost as much as
+	// these have assets, and anybody can pay into an account.
+	undoBalances []savedBalance
 	// readOnly means that nothing is kept of what is read: a query may read the whole state.
 	readOnly bool
 
@@ -78,7 +81,13 @@ type entryContent struct {
 	savedBy uint64
 }
 
-// savedCell is the old content of a changed cell.
+// savedBalance is the old balance of an asset.
+type savedBalance struct {
+	account *account
+	old     holding
+}
+
+// savedCell is the old content of a changed cell, without the holdings of an account.
 type savedCell struct {
 	account    *accountCell
 	oldAccount accountCell
@@ -106,6 +115,7 @@ func (o *overlay) reserve(txs int) {
 func (o *overlay) begin() {
 	o.tx++
 	o.undo = o.undo[:0]
+	o.undoBalances = o.undoBalances[:0]
 	o.eventsBefore, o.eventBytesBefore = len(o.events), o.eventBytes
 	o.appEventBytes = 0
 	if o.accessEnd = math.MaxInt; o.accessLimit < math.MaxInt {
@@ -162,9 +172,13 @@ func (o *overlay) endIfCanceled() {
 }
 
 func (o *overlay) rollback() {
+	for _, u := range slices.Backward(o.undoBalances) {
+		u.account.set(u.old.asset, u.old.amount)
+	}
 	for i := range o.undo {
 		u := &o.undo[i]
 		if u.account != nil {
+			u.oldAccount.account.holdings = u.account.account.holdings
 			*u.account = u.oldAccount
 		} else {
 			u.entry.entryContent = u.oldEntry
@@ -197,13 +211,20 @@ func (o *overlay) account(k PublicKey) (*accountCell, error) {
 	return c, nil
 }
 
-// change saves a cell for rollback and returns its account for writing.
+// change saves a cell for rollback and returns its account for writing. For balances use setBalance.
 func (o *overlay) change(c *accountCell) *account {
 	if c.savedBy != o.tx {
 		o.undo = append(o.undo, savedCell{account: c, oldAccount: *c})
 		c.savedBy, c.changed = o.tx, true
 	}
 	return &c.account
+}
+
+// setBalance sets an account's balance of an asset.
+func (o *overlay) setBalance(c *accountCell, asset string, amount Amount) {
+	a := o.change(c)
+	o.undoBalances = append(o.undoBalances, savedBalance{a, holding{asset, a.balance(asset)}})
+	a.set(asset, amount)
 }
 
 func (o *overlay) entry(key []byte) (*entryCell, error) {

@@ -17,8 +17,8 @@ type ownMessage interface {
 // ownType is a type of message of the chain itself. No App may have one of its name.
 type ownType string
 
-// alone reports whether the message must be the only one of its transaction.
-func (t ownType) alone() bool {
+// ofRole reports whether the chain checks the sender of the message, see [Message].
+func (t ownType) ofRole() bool {
 	return !slices.Contains([]ownType{AddKey, RemoveKey, SetThreshold}, t)
 }
 

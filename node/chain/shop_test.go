@@ -305,9 +305,9 @@ func TestGenesisSectionOfTheApp(t *testing.T) {
 		}
 	}
 	g := testGenesis(ws)
-	g.App = []byte(`{"fee":3}`)
+	g.App = []byte(`{"tax":3}`)
 	if _, _, err := newExecutor(t, g).Genesis(nil); err == nil ||
-		!strings.Contains(err.Error(), `unknown field "fee"`) {
+		!strings.Contains(err.Error(), `unknown field "tax"`) {
 		t.Errorf("a section that the App does not read: %v", err)
 	}
 	g.App = []byte(`[]`)

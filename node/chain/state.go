@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"context"
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
@@ -186,9 +187,19 @@ func (s *State) Account(pub PublicKey) (Account, error) {
 	return a.public(), nil
 }
 
-// Balances calls fn for each balance above zero, in the order of the accounts, until fn returns false.
-func (s *State) Balances(fn func(of PublicKey, asset string, amount Amount) bool) error {
+// Nonce returns the nonce of an account's next transaction. Unlike [State.Account] it decodes no balances.
+func (s *State) Nonce(pub PublicKey) (uint64, error) {
+	a, err := readAccountParts(s.tree, pub, false)
+	return a.nonce, err
+}
+
+// Balances calls fn for each balance above zero, in the order of the accounts, until fn returns false. It also returns
+// the error of ctx, which it checks at each account.
+func (s *State) Balances(ctx context.Context, fn func(of PublicKey, asset string, amount Amount) bool) error {
 	return s.rangePrefix(accountPrefix, func(name, value []byte) (bool, error) {
+		if err := ctx.Err(); err != nil {
+			return false, err
+		}
 		a, err := decodeAccount(value)
 		for _, h := range a.holdings {
 			if !fn(PublicKey(name), h.asset, h.amount) {
@@ -223,6 +234,11 @@ func (s *State) rangePrefix(prefix string, fn func(name, value []byte) (more boo
 }
 
 func readAccount(tree *merkle.Map, pub PublicKey) (account, error) {
+	return readAccountParts(tree, pub, true)
+}
+
+// readAccountParts reads an account, see decodeAccountParts.
+func readAccountParts(tree *merkle.Map, pub PublicKey, withHoldings bool) (account, error) {
 	data, ok, err := tree.Get(AccountKey(pub))
 	if err != nil {
 		return account{}, fmt.Errorf("read account %s: %w", pub, err)
@@ -230,7 +246,7 @@ func readAccount(tree *merkle.Map, pub PublicKey) (account, error) {
 	if !ok {
 		return account{}, nil
 	}
-	a, err := decodeAccount(data)
+	a, err := decodeAccountParts(data, withHoldings)
 	if err != nil {
 		return account{}, fmt.Errorf("read account %s: %w", pub, err)
 	}

@@ -30,6 +30,9 @@ type Message struct {
 	Value any
 
 	own ownMessage // the same value for a message of the chain itself, nil for one of the App
+	// ofRole means that only the leader, or a key with a role in the chain, can send it. It is alone in its
+	// transaction.
+	ofRole bool
 }
 
 // Tx is a transaction that [Executor.Parse] has accepted: it is well-formed, for this chain and has a valid signature.
@@ -256,7 +259,7 @@ func (c *appCode) decodeMessage(v value, alone bool) (Message, error) {
 	switch {
 	case !slices.Contains(c.own, own):
 		return Message{}, fmt.Errorf("unknown type %s", codec.Quoted(typ.text))
-	case own.alone() && !alone:
+	case own.ofRole() && !alone:
 		return Message{}, notAlone(string(own))
 	}
 	m, err := own.decode(f)
@@ -266,5 +269,5 @@ func (c *appCode) decodeMessage(v value, alone bool) (Message, error) {
 	if err != nil {
 		return Message{}, err
 	}
-	return Message{Type: string(own), Value: m, own: m}, nil
+	return Message{Type: string(own), Value: m, own: m, ofRole: own.ofRole()}, nil
 }

@@ -251,11 +251,18 @@ func (ex *execution) waits(tx *Tx) string {
 }
 
 func (m *UpgradeMessage) execute(r *execution, ctx *Context) error {
+	if err := m.apply(r, ctx); err != nil {
+		return err
+	}
+	r.upgrade = true // no rollback undoes this
+	return nil
+}
+
+func (m *UpgradeMessage) apply(r *execution, ctx *Context) error {
 	now, err := r.params()
 	if err != nil {
 		return err
 	}
-	r.upgrade = true
 	open := now.proposal
 	if m.Type != ConfirmUpgrade && ctx.tx.sender != now.processor {
 		return errors.New("not signed by the processor's key")

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -139,10 +140,14 @@ func (c *call[T]) finalError(err error) error {
 
 // markEarlierAttempt joins ErrEarlierAttempt to a rejection that depends on the state or on the node's program, if
 // another node may still have the transaction. A transaction that is malformed for one version of the application may
-// be valid for the next version.
+// be valid for the next version. A refusal of the token says nothing about the other attempt, whose outcome stays
+// unknown.
 func markEarlierAttempt(err error, elsewhere bool) error {
 	if !elsewhere {
 		return err
+	}
+	if RefusesToken(err) && !errors.Is(err, ErrUnknownOutcome) {
+		return fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
 	}
 	if IsCode(err, api.CodeRejected) || IsCode(err, api.CodeBadNonce) || IsCode(err, api.CodeMalformed) ||
 		IsCode(err, api.CodeBadSignature) || // the keys of an account can change

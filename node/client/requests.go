@@ -192,6 +192,7 @@ func (c *Client) request(ctx context.Context, method, url string, body []byte, h
 		return nil, fmt.Errorf("%w: %w", errNotSent, err)
 	}
 	maps.Copy(req.Header, header)
+	api.SetToken(req.Header, c.opts.Token)
 	if body != nil {
 		req.Header.Set("Content-Type", "application/json")
 	}
@@ -212,6 +213,9 @@ func apiError(resp *http.Response, data []byte) *APIError {
 	if e.Message == "" {
 		e.Message = http.StatusText(resp.StatusCode)
 	}
+	if RefusesToken(e) && resp.Request != nil { // each node has its own tokens
+		e.Message = resp.Request.URL.Host + ": " + e.Message
+	}
 	if seconds, err := strconv.ParseUint(resp.Header.Get("Retry-After"), 10, 16); err == nil {
 		e.RetryAfter = time.Duration(seconds) * time.Second
 	}
@@ -230,6 +234,12 @@ func errorOf(status int, d *api.ErrorDetail) *APIError {
 func IsCode(err error, code api.Code) bool {
 	answer, ok := errors.AsType[*APIError](err)
 	return ok && answer.Code == code
+}
+
+// RefusesToken reports whether err contains a node's refusal of the token: it is missing, is not valid, or lacks a
+// scope. A transaction may have been executed only if err is also [ErrUnknownOutcome].
+func RefusesToken(err error) bool {
+	return IsCode(err, api.CodeBadToken) || IsCode(err, api.CodeMissingScope)
 }
 
 // encode returns the JSON of v without HTML escapes.

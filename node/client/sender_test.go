@@ -295,3 +295,19 @@ func TestSenderReportsEarlierAttempt(t *testing.T) {
 	_, err = s.Transfer(t.Context(), pay("1"))
 	rejected("the same payment with the next nonce", err, false)
 }
+
+// A node that refuses the token knows nothing of an earlier attempt, which may have been executed.
+func TestRefusedTokenDecidesNothing(t *testing.T) {
+	l, s, _ := newSender(t, nil)
+	if _, err := s.Transfer(l.doubt(t, true), pay("1")); !errors.Is(err, client.ErrUnknownOutcome) {
+		t.Fatal(err)
+	}
+	l.set(func() { l.mute = refuse(401, api.CodeBadToken) })
+	if _, err := s.Resolve(t.Context()); !errors.Is(err, client.ErrUnknownOutcome) || !client.RefusesToken(err) {
+		t.Errorf("with a revoked token: %v", err)
+	}
+	l.set(func() { l.mute = nil })
+	if receipt, err := s.Resolve(t.Context()); err != nil || receipt.Height != 1 || l.count() != 1 {
+		t.Errorf("%+v %v, %d executed", receipt, err, l.count())
+	}
+}

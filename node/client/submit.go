@@ -180,7 +180,7 @@ func (c *Client) post(ctx context.Context, url string, requests []txRequest) []O
 		out[0].Err = c.do(ctx, http.MethodPost, url, requests[0].body, receiptAnswerBytes, &out[0].Receipt)
 	default:
 		err := c.postList(ctx, url, requests, out)
-		if err != nil && classify(err) == final {
+		if err != nil && classify(err) == final && !RefusesToken(err) {
 			// The node refuses the list as a whole, most likely for its size. That says nothing about a transaction.
 			return c.postHalves(ctx, url, requests)
 		}

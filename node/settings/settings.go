@@ -53,6 +53,7 @@ func Default() Sections {
 			MempoolBytes: 64 << 20,
 			BlockTxs:     4096,
 			BlockBytes:   2 << 20,
+			BlockWork:    Duration(10 * time.Millisecond),
 			ChainBytes:   DefaultChainBytes,
 			ChainBurst:   DefaultChainBurst,
 			PeerQueue:    4096,
@@ -91,6 +92,7 @@ func (s *Sections) Validate() error {
 const (
 	maxBodyBytes  = block.MaxPayloadBytes
 	maxBlockBytes = block.MaxBlockBytes
+	maxBlockWork  = 250 * time.Millisecond // the followers need as long, and the leader waits about a second for them
 	maxQueue      = 1 << 24
 	minCacheBytes = 1 << 20
 	minRetention  = 1000           // blocks; nodes need them after a short absence
@@ -109,7 +111,11 @@ type API struct {
 	// TLSCert and TLSKey are the PEM files of the certificate chain and its key. Without them the API uses plain HTTP.
 	TLSCert string `json:"tls_cert"`
 	TLSKey  string `json:"tls_key"`
-	// RateLimit is how many requests a second one client address may make; 0 means no limit. Further requests are
+	// Tokens is the file of the bearer tokens that clients need, here and at sync.listen. Without it nobody needs one.
+	Tokens string `json:"tokens"`
+	// Auth is a second key for Tokens. Package config moves its value there.
+	Auth string `json:"auth,omitempty"`
+	// RateLimit is how many requests a second one client may make; 0 means no limit. Further requests are
 	// answered 429. Each transaction of a list counts. Health checks, metrics and the files of the page do not.
 	RateLimit int `json:"rate_limit"`
 	// RateBurst is how many requests a client may make at once after a pause. 0 means RateLimit.
@@ -120,14 +126,16 @@ type API struct {
 	// Origins are the web pages that may use the API from a browser, such as https://shop.example.com. The port may be
 	// *, as in http://localhost:*, and * alone allows all pages. By default only the node's own page may.
 	Origins []string `json:"origins"`
-	// Proxies are the load balancers in front of the node, as IP addresses or networks such as 10.0.0.0/24. The node
-	// identifies clients behind them by X-Forwarded-For.
+	// Proxies are the load balancers and replicas in front of the node, as IP addresses or networks such as
+	// 10.0.0.0/24. The node identifies clients behind them by X-Forwarded-For.
 	Proxies []string `json:"proxies"`
 	// Indexers are the URLs of the APIs of nodes with an index. A node without one passes requests for it on to them.
 	Indexers []string `json:"indexers"`
 
 	// Certificate enables HTTPS. Package config reads it from TLSCert and TLSKey. It may be nil.
 	Certificate *tls.Certificate `json:"-"`
+	// ValidTokens is the content of Tokens, which package config reads. Nil means that nobody needs a token.
+	ValidTokens Tokens `json:"-"`
 	// HeaderTimeout is the time for sending the header of a request.
 	HeaderTimeout time.Duration `json:"-"`
 	// BodyTimeout is the time for sending a request, header and body. After it the answer is 408.
@@ -153,6 +161,9 @@ func (a *API) Check(p *Problems) {
 	}
 	if (a.TLSCert == "") != (a.TLSKey == "") {
 		p.Add("api.tls_cert", a.TLSCert, "both api.tls_cert and api.tls_key, or neither")
+	}
+	if a.Auth != "" {
+		p.Add("api.auth", a.Auth, "nothing beside api.tokens, which means the same")
 	}
 	p.InRange("api.rate_limit", a.RateLimit, 0, maxQueue)
 	p.InRange("api.rate_burst", a.RateBurst, 0, maxQueue)
@@ -191,7 +202,7 @@ type Limits struct {
 	// BodyBytes is the largest request body in bytes. Larger ones are answered 413.
 	BodyBytes int `json:"body_bytes"`
 	// Connections bounds the open API connections. When this limit or one of the next three is reached, the client
-	// address that holds the most gives way to one that holds less, or is itself answered 429.
+	// that holds the most gives way to one that holds less, or is itself answered 429.
 	Connections int `json:"connections"`
 	// OpenRequests bounds the transactions that clients wait for.
 	OpenRequests int `json:"open_requests"`
@@ -207,6 +218,9 @@ type Limits struct {
 	BlockTxs int `json:"block_txs"`
 	// BlockBytes is the largest size of the transactions in a block.
 	BlockBytes int `json:"block_bytes"`
+	// BlockWork is the time after which the leader executes no further transaction for a block. Rejected ones count,
+	// too. A client that keeps the leader busy delays the others by a few times as much.
+	BlockWork Duration `json:"block_work"`
 	// ChainBytes bounds the average growth of the chain in bytes a second, and ChainBurst the growth at once after a
 	// pause. Near the limit, transactions are answered 429, large ones first. ChainBytes 0 means no limit. See
 	// the Limiter of node/internal/execution/mempool.
@@ -250,6 +264,9 @@ func (l *Limits) Check(p *Problems) {
 	p.InRange("limits.mempool_bytes", l.MempoolBytes, maxBodyBytes, 1<<31-1)
 	p.InRange("limits.block_txs", l.BlockTxs, 1, block.MaxTxs)
 	p.InRange("limits.block_bytes", l.BlockBytes, maxBodyBytes, maxBlockBytes)
+	if l.BlockWork.Std() < time.Millisecond || l.BlockWork.Std() > maxBlockWork {
+		p.Add("limits.block_work", l.BlockWork.Std(), "1ms to %v", maxBlockWork)
+	}
 	p.InRange("limits.chain_bytes", l.ChainBytes, 0, 1<<40)
 	p.InRange("limits.chain_burst", l.ChainBurst, 2*maxBlockBytes, 1<<50)
 	p.InRange("limits.peer_queue", l.PeerQueue, 16, maxQueue)

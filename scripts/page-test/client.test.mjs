@@ -143,6 +143,25 @@ test('only the pages of api.origins can use a node', { timeout }, async () => {
   assert.deepEqual(await read(await open(origin.replace('127.0.0.1', 'localhost'))), ['refused', 'refused']);
 });
 
+test('a page sends its token', { timeout }, async (t) => {
+  const token = await cluster.requireToken(cluster.nodes[0], 'submit,read');
+  t.after(() => cluster.requireToken(cluster.nodes[0]));
+  const pay = (options) =>
+    page.evaluate(
+      async ([options, file]) => {
+        const { Client, keyFromFile } = await import('/baton.js');
+        const client = new Client(options);
+        const me = client.sender(await keyFromFile(file));
+        const { height } = await me.tx.offer({ asset: 'gold', count: 1, price: 1_000_000 });
+        for await (const event of client.events({ from: height })) return event.height - height;
+      },
+      [{ nodes: urls().slice(0, 1), ...options }, keyFile],
+    );
+  const keyFile = await readFile(cluster.key.file, 'utf8');
+  await assert.rejects(pay({}), /needs a token/);
+  assert.equal(await pay({ token }), 0);
+});
+
 test('OpenAPI', { timeout }, async () => {
   await until('the index answers', async () => (await fetch(`${urls()[0]}/v1/assets`)).ok);
   await checkOpenAPI(urls()[0], bank);

@@ -71,6 +71,19 @@ export class Cluster {
     return this.nodes.find((n) => n.id === id);
   }
 
+  // requireToken makes a new token the only one of a running node, and returns it. Without scopes the node needs none.
+  async requireToken(node, scopes) {
+    const file = path.join(this.dir, 'tokens');
+    const made = scopes && await run(this.binary, ['token', 'new', '--name', 'test', '--scopes', scopes, '--json']);
+    const { token, line } = made ? JSON.parse(made.stdout) : {};
+    const config = JSON.parse(await readFile(node.config, 'utf8'));
+    config.api.tokens = made ? file : '';
+    await writeFile(file, line ?? '');
+    await writeFile(node.config, JSON.stringify(config));
+    await run(this.binary, ['reload', '--config', node.config]);
+    return token;
+  }
+
   async start(node) {
     const log = await open(node.log, 'a');
     node.process = spawn(this.binary, ['run', '--config', node.config], { stdio: ['ignore', 'pipe', log.fd] });

@@ -340,6 +340,23 @@ async function main() {
       await checkPage(page, 'at the end');
     });
 
+    await step('the page asks for a token, and stops when that is revoked', async () => {
+      const token = await cluster.requireToken(here, 'read,monitor');
+      expected.push(/401/);
+      await page.locator('#token').waitFor();
+      await waitForText(page, 'link-text', 'Needs a token');
+      await checkAccessibility(page, 'without a token');
+      await page.locator('#token').fill(token);
+      await page.keyboard.press('Enter');
+      await waitForText(page, 'link-text', 'Live');
+      assert.match(await search(page, receipt.hash, 'Transaction'), /"amount"/);
+      await cluster.requireToken(here, 'read');
+      await waitForText(page, 'link-text', 'Needs a token');
+      await cluster.requireToken(here);
+      await page.reload();
+      await waitForText(page, 'link-text', 'Live');
+    });
+
     await step('the page works over HTTPS, and other nodes show the new address', async () => {
       const guarded = cluster.nodes.find((n) => n !== here);
       await cluster.kill(guarded);

@@ -26,7 +26,7 @@ import (
 func newBridgeCmd(p *command.Program) *cobra.Command {
 	return withChanged(flagset.Group("bridge", "Move assets between the chain and an external one",
 		newBridgeDeployCmd(p), newBridgeStatusCmd(p), newBridgeAuditCmd(p), newBridgeDepositCmd(p),
-		newBridgeShowCmd(p), newBridgePinCmd(), newBridgeResolveCmd(p), newBridgeWaitingCmd(),
+		newBridgeShowCmd(p), newBridgePinCmd(p), newBridgeResolveCmd(p), newBridgeWaitingCmd(),
 		newBridgeRelayCmd(p), newBridgeRotateCmd(p),
 		newBridgeGuardCmd(p, ledger.EmergencyPause), newBridgeGuardCmd(p, ledger.EmergencyResume),
 		newBridgeGuardCmd(p, ledger.EmergencyStop), newBridgeDirectCmd(p), newBridgeFeeCmd(p), newBridgeChangeCmd(p)))

@@ -6,14 +6,16 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/baton-ha/baton/cmd/cli/command"
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/modules/bridge"
 )
 
-func newBridgePinCmd() *cobra.Command {
+func newBridgePinCmd(p *command.Program) *cobra.Command {
 	var (
+		token         command.TokenFlag
 		urls          []string
 		genesis, sets string
 		asJSON        bool
@@ -39,9 +41,13 @@ func newBridgePinCmd() *cobra.Command {
 				}
 				approvers = f.Approvers
 			}
+			secret, err := token.Secret()
+			if err != nil {
+				return err
+			}
 			var witnesses []bridge.Witness
 			for _, url := range urls {
-				c, err := client.New([]string{url}, client.Options{})
+				c, err := client.New([]string{url}, client.Options{Token: secret})
 				if err != nil {
 					return fmt.Errorf("--api: %w", err)
 				}
@@ -64,6 +70,7 @@ func newBridgePinCmd() *cobra.Command {
 	f.StringVar(&genesis, "genesis", "", "genesis.json of the chain (required)")
 	f.StringVar(&sets, "sets", "", "file with the present keys, as for bridge rotate")
 	f.Bool("first-keys", false, "the approvers still have the keys of the genesis file")
+	token.Add(cmd, p)
 	flagset.AddJSON(cmd, &asJSON)
 	cmd.MarkFlagsOneRequired("sets", "first-keys")
 	cmd.MarkFlagsMutuallyExclusive("sets", "first-keys")

@@ -29,6 +29,7 @@ type APIFlags struct {
 	program *Program
 	urls    []string
 	config  string
+	token   TokenFlag
 	timeout time.Duration
 	chain   client.Chain  // known parts of the chain's identity
 	signers block.Signers // for commands that verify
@@ -39,6 +40,7 @@ func (f *APIFlags) Add(cmd *cobra.Command, p *Program, withConfig bool, timeout 
 	f.program = p
 	cmd.Flags().StringSliceVar(&f.urls, "api", nil, "API addresses of one or more nodes: http://host:port[,...]")
 	cmd.Flags().DurationVar(&f.timeout, "timeout", timeout, "how long to retry")
+	f.token.Add(cmd, p)
 	if withConfig {
 		addConfig(cmd, &f.config)
 		cmd.MarkFlagsMutuallyExclusive("api", "config")
@@ -54,13 +56,19 @@ func (f *APIFlags) Open(parent context.Context) (ctx context.Context, c *client.
 		return nil, nil, nil, fmt.Errorf("--timeout is %v: want more than 0s", f.timeout)
 	}
 	urls, opts := f.urls, client.Options{Chain: f.chain, Signers: f.signers}
+	if opts.Token, err = f.token.Secret(); err != nil {
+		return nil, nil, nil, err
+	}
 	if f.config != "" {
 		cfg, err := f.program.Load(f.config)
 		if err != nil {
 			return nil, nil, nil, err
 		}
 		urls = []string{localURL(cfg.API.Listen)}
-		if path := cfg.Paths().TLSCert; path != "" {
+		if cfg.API.Tokens != "" && opts.Token == "" { // the operator needs no token at the admin socket
+			urls[0] = "http://admin"
+			opts.HTTP = admin.Client(cfg.Paths().DataDir)
+		} else if path := cfg.Paths().TLSCert; path != "" {
 			if opts.HTTP, err = nodeHTTPClient(path); err != nil {
 				return nil, nil, nil, err
 			}

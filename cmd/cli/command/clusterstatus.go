@@ -120,7 +120,7 @@ func exitWith(level api.Level) error {
 // readStatus returns the view of the first node that has a leader, or else of the first that answers. It asks each node
 // once, because `status` should not wait for a cluster that is down.
 func readStatus(ctx context.Context, c *client.Client, timeout time.Duration) statusReport {
-	var leaderless, standby []statusReport
+	var leaderless, refusing []statusReport
 	var errs []error
 	for _, url := range c.URLs() {
 		limit, cancel := context.WithTimeout(ctx, timeout)
@@ -137,13 +137,16 @@ func readStatus(ctx context.Context, c *client.Client, timeout time.Duration) st
 		case err == nil:
 			leaderless = append(leaderless, r)
 		case refused && refusal.Status == http.StatusServiceUnavailable:
-			standby = append(standby, criticalStatus("STANDBY: "+refusal.Message,
+			refusing = append(refusing, criticalStatus("STANDBY: "+refusal.Message,
 				"`baton recover show` has the details."))
+		case client.RefusesToken(err):
+			refusing = append(refusing, criticalStatus("REFUSED: "+oneLine(err),
+				"Give a token with the scope monitor in --token, or use --config on the node's machine."))
 		default:
 			errs = append(errs, err)
 		}
 	}
-	return slices.Concat(leaderless, standby, []statusReport{criticalStatus(
+	return slices.Concat(leaderless, refusing, []statusReport{criticalStatus(
 		"NO ANSWER: "+oneLine(cmp.Or(errors.Join(errs...), ctx.Err(), os.ErrInvalid)),
 		"Check that the node is running, or ask another one with --api.")})[0]
 }

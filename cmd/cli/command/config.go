@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -35,7 +36,7 @@ func newConfigCheckCmd(p *Program) *cobra.Command {
 			"whether they fit together and to this program's application.\n\n" +
 			"It then tries the files and directories as the user of the service, and compares members, keys and\n" +
 			"timings with the other nodes that run. It prints the differences, and fails for those with which\n" +
-			"the node could not work.",
+			"the node could not work. It warns of a listener beyond loopback without tokens or without TLS.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			file := admin.config
 			n, err := p.openNode(file)
@@ -62,23 +63,22 @@ func newConfigCheckCmd(p *Program) *cobra.Command {
 				return fmt.Errorf("%s does not fit the running cluster: %w", file, err)
 			}
 			result := struct {
-				OK      bool           `json:"ok"`
-				ChainID string         `json:"chain_id"`
-				Config  *config.Config `json:"config"`
+				OK       bool           `json:"ok"`
+				ChainID  string         `json:"chain_id"`
+				Config   *config.Config `json:"config"`
+				Warnings []string       `json:"warnings"`
 				comparison
-			}{true, n.Genesis.ChainID, n.Config, others}
-			if n.Config.Replica() {
-				return output.Result(cmd, admin.asJSON, result, "%s is good: replica %s of chain %s\n", file,
-					n.Config.ID,
-					n.Genesis.ChainID)
-			}
+			}{true, n.Genesis.ChainID, n.Config, append([]string{}, n.AccessWarnings()...), others}
 			text := fmt.Sprintf("%s is good: %s of %d nodes, chain %s\n", file, n.Config.ID, len(n.Config.Peer.Peers),
 				n.Genesis.ChainID)
+			if n.Config.Replica() {
+				text = fmt.Sprintf("%s is good: replica %s of chain %s\n", file, n.Config.ID, n.Genesis.ChainID)
+			}
 			if len(others.Compared) > 0 {
 				text += "compared with " + strings.Join(others.Compared, ", ") + "\n"
 			}
 			return output.Result(cmd, admin.asJSON, result, "%s",
-				p.withName(text+output.Lines("warning: ", others.Differences)))
+				p.withName(text+output.Lines("warning: ", slices.Concat(others.Differences, result.Warnings))))
 		},
 	}
 	admin.add(cmd, p)
@@ -182,6 +182,8 @@ func nodeConfig(files *config.Node) node.Config {
 	cfg.AppSection, cfg.AppKey = json.RawMessage(c.App), files.AppKey
 	cfg.Sections = c.Sections()
 	cfg.API.Certificate = files.TLS
+	cfg.API.ValidTokens = files.Tokens
+	cfg.Token = files.Token
 
 	r := &cfg.Raftify
 	r.ID = core.NodeID(c.ID)

@@ -57,6 +57,7 @@ type Node interface {
 	Started() <-chan struct{}
 	AddMetrics(c prometheus.Collector) error
 	SetRateLimit(perSecond, burst int)
+	SetTokens(tokens settings.Tokens)
 	SetCertificate(cert tls.Certificate) error
 }
 

@@ -31,8 +31,8 @@ func newReloadCmd(p *Program) *cobra.Command {
 		Use: "reload --config FILE", Short: "Make a running node reload its config", Args: cobra.NoArgs,
 		Long: "reload applies the settings that can change while the node runs: log.level, the addresses of the\n" +
 			"peers, the gossip keys (raftify.encrypt), api.rate_limit and api.rate_burst, limits.chain_bytes\n" +
-			"and limits.chain_burst, sync.rate, upgrade.to, and the API's certificate. It prints the changed\n" +
-			"settings and those that need a restart. An invalid config changes nothing.\n\n" +
+			"and limits.chain_burst, sync.rate, upgrade.to, api.tokens, and the API's certificate. It prints the\n" +
+			"changed settings and those that need a restart. An invalid config changes nothing.\n\n" +
 			"SIGHUP does the same and logs the result. This command also sends the gossip keys that it reads\n" +
 			"itself, because a systemd service may only see its key files as they were when it started.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -81,7 +81,7 @@ type reloader struct {
 	mu         sync.Mutex
 	server     Node
 	values     map[string]any // by key; those that need a restart keep their old values
-	files      config.Node    // as at the start, except for GossipKeys and TLS
+	files      config.Node    // as at the start, except for GossipKeys, Tokens and TLS
 	gossipKeys [][]byte       // current gossip keys, from the files or from a request
 }
 
@@ -135,6 +135,10 @@ func (r *reloader) apply(req api.ReloadRequest) (api.Reloaded, error) {
 	}
 	if d.take("api.rate_limit", "api.rate_burst") {
 		r.server.SetRateLimit(c.API.RateLimit, c.API.RateBurst)
+	}
+	if d.take("api.tokens") {
+		r.server.SetTokens(next.Tokens)
+		r.files.Tokens = next.Tokens
 	}
 	if next.TLS != nil && r.files.TLS != nil && !reflect.DeepEqual(next.TLS.Certificate, r.files.TLS.Certificate) {
 		if err := r.server.SetCertificate(*next.TLS); err != nil {
@@ -193,6 +197,8 @@ func (r *reloader) compare(next *config.Node) *difference {
 		"keys.node":      !bytes.Equal(next.NodeKey, r.files.NodeKey),
 		"keys.app":       !bytes.Equal(next.AppKey, r.files.AppKey),
 		"keys.processor": !bytes.Equal(next.ProcessorKey, r.files.ProcessorKey),
+		"keys.token":     next.Token != r.files.Token,
+		"api.tokens":     !reflect.DeepEqual(next.Tokens, r.files.Tokens),
 		"genesis_file":   !reflect.DeepEqual(next.Genesis, r.files.Genesis),
 	}}
 	for key, value := range d.next {

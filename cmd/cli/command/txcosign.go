@@ -76,6 +76,7 @@ func newTxCosignCmd(p *Program) *cobra.Command {
 	}
 	flagset.AddKey(cmd, &tx.Key)
 	cmd.Flags().StringSliceVar(&tx.API.urls, "api", nil, "API addresses of one or more nodes: http://host:port[,...]")
+	tx.API.token.Add(cmd, p)
 	cmd.Flags().DurationVar(&tx.API.timeout, "timeout", time.Minute, "how long to retry")
 	cmd.Flags().BoolVar(&yes, "yes", false, "sign without asking")
 	tx.addDryRun(cmd)

@@ -1,7 +1,11 @@
 // Package shop is a market. Accounts offer assets at a price, and others buy the cheapest offers.
 package shop
 
-import "github.com/baton-ha/baton/node/chain"
+import (
+	"cmp"
+
+	"github.com/baton-ha/baton/node/chain"
+)
 
 // App is the application.
 type App struct {
@@ -33,6 +37,8 @@ func (App) CodeVersion() string { return "shop-1" }
 type Settings struct {
 	// FeePercent is the part of each payment that goes to the market.
 	FeePercent uint64 `json:"fee_percent,omitempty"`
+	// TxFee is what each transaction pays to the market for each KiB, in the native asset.
+	TxFee uint64 `json:"tx_fee,omitempty"`
 }
 
 // Genesis stores the settings.
@@ -42,6 +48,16 @@ func (App) Genesis(ctx *chain.Context, g *chain.Genesis) error {
 		return err
 	}
 	return settings.Set(ctx, s)
+}
+
+// Admit runs before the messages of each transaction, and charges its fee.
+func (App) Admit(ctx *chain.Context, tx chain.TxInfo) error {
+	s, err := settings.Get(ctx)
+	if err != nil || s.TxFee == 0 {
+		return cmp.Or(err, chain.AdmitDefault(ctx, tx))
+	}
+	fee, _ := chain.NewAmount(s.TxFee).MulDiv(uint64(1+tx.Bytes/1024), 1) // it always fits
+	return ctx.PayFee(ctx.Sender(), fees(), chain.NativeAsset, fee)
 }
 
 // rank orders the lots of each asset, the cheapest first.

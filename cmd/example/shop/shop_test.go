@@ -73,6 +73,18 @@ func TestBuyIsAllOrNothing(t *testing.T) {
 	c.Refused("ann", Offer{Asset: "gold", Count: 91, Price: 1})
 }
 
+func TestEachTransactionPaysItsFee(t *testing.T) {
+	o := options()
+	o.App = Settings{TxFee: 3}
+	c := apptest.New(t, New(), o)
+	c.Send("bob", Offer{Asset: "native", Count: 10, Price: 1})
+	c.Refused("bob", Cancel{ID: "none"})
+	if reason := c.Refused("ann", Offer{Asset: "gold", Count: 1, Price: 1}); !strings.Contains(reason, "funds") ||
+		c.Balance("bob", "native") != "987" {
+		t.Errorf("ann: %s; bob has %s", reason, c.Balance("bob", "native"))
+	}
+}
+
 func TestCancel(t *testing.T) {
 	c := apptest.New(t, New(), options())
 	c.Send("ann", Offer{Asset: "gold", Count: 10, Price: 20})

@@ -28,6 +28,9 @@ var errNothing = errors.New("count is 0")
 // escrow holds the offered assets. Nobody can sign for it.
 func escrow() chain.PublicKey { return chain.ModuleAccount("shop", "escrow") }
 
+// fees holds what the market has earned.
+func fees() chain.PublicKey { return chain.ModuleAccount("shop", "fees") }
+
 func offer(ctx *chain.Context, m Offer) error {
 	if m.Count == 0 {
 		return errNothing
@@ -89,7 +92,7 @@ func take(ctx *chain.Context, id string, lot Lot, count uint64) error {
 	if err := ctx.Transfer(ctx.Sender(), lot.Seller, chain.NativeAsset, rest); err != nil {
 		return err
 	}
-	if err := ctx.PayFee(ctx.Sender(), chain.ModuleAccount("shop", "fees"), chain.NativeAsset, fee); err != nil {
+	if err := ctx.PayFee(ctx.Sender(), fees(), chain.NativeAsset, fee); err != nil {
 		return err
 	}
 	if err := ctx.Transfer(escrow(), ctx.Sender(), lot.Asset, chain.NewAmount(count)); err != nil {

@@ -1,8 +1,9 @@
 """Pays and follows the payment, as node/docs/API.md describes it: pay.py KEYFILE RECEIVER AMOUNT URL..."""
-import hashlib, http.client, itertools, json, sys, time, urllib.error, urllib.request
+import hashlib, http.client, itertools, json, os, sys, time, urllib.error, urllib.request
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 key_file, receiver, amount, *nodes = sys.argv[1:]
+headers = {"Authorization": "Bearer " + os.environ["BATON_TOKEN"]} if "BATON_TOKEN" in os.environ else {}
 
 
 def ask(path, body=None, read=json.load):
@@ -10,7 +11,7 @@ def ask(path, body=None, read=json.load):
     warning = ""
     for node in itertools.cycle(nodes):
         try:
-            with urllib.request.urlopen(node + path, body, timeout=40) as answer:
+            with urllib.request.urlopen(urllib.request.Request(node + path, body, headers), timeout=40) as answer:
                 return read(answer)
         except urllib.error.HTTPError as error:
             if error.code < 500 and error.code not in (408, 429):

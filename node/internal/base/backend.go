@@ -24,13 +24,15 @@ import (
 	"github.com/baton-ha/baton/node/internal/sender"
 	"github.com/baton-ha/baton/node/internal/server"
 	"github.com/baton-ha/baton/node/internal/submit"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 const (
 	// ReadyLag is how many blocks a ready node may be behind the leader.
 	ReadyLag = 50
-	// subscriberBuffer is how many events a subscriber may fall behind. Then its channel is closed.
-	subscriberBuffer = 256
+	// subscriberBuffer is how many events a subscriber may fall behind. Then its channel is closed. It misses
+	// the events of failed transactions earlier, but has room for those of one list.
+	subscriberBuffer = 2 * api.MaxList
 )
 
 // Backend has the public methods that a processor and a replica share. Both embed it.
@@ -133,8 +135,14 @@ func (b *Backend) DryRun(ctx context.Context, tx *block.Tx) (api.DryRun, error) 
 	return out, nil
 }
 
-// SetRateLimit changes how many requests a second the API accepts from one address, see server.Config.
+// SetRateLimit changes how many requests a second the API accepts from one client, see server.Config.
 func (b *Backend) SetRateLimit(perSecond, burst int) { b.base.server.SetRateLimit(perSecond, burst) }
+
+// SetTokens replaces the valid tokens of the API and of sync.listen, and ends the streams of those that are gone.
+func (b *Backend) SetTokens(tokens settings.Tokens) { b.base.server.SetTokens(tokens) }
+
+// Tokens returns the valid tokens, nil if requests need none.
+func (b *Backend) Tokens() settings.Tokens { return b.base.server.Tokens() }
 
 // SetCertificate replaces the API's certificate; server.ErrNoTLS when it was started without one.
 func (b *Backend) SetCertificate(cert tls.Certificate) error {

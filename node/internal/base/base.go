@@ -169,7 +169,7 @@ func (b *Base) ExecutionConfig(o execution.Observer) execution.Config {
 func (b *Base) NewSyncClient(genesis block.Hash, peers statesync.PeerList) *statesync.Client {
 	return statesync.NewClient(statesync.ClientConfig{
 		ChainID: b.cfg.Genesis.ChainID, Genesis: genesis, Signers: b, Trusted: statesync.Pinned(b.cfg.Sync.Pin),
-		Cluster: b, Peers: peers, Net: b.cfg.Machine.Net, Logger: b.Logger("sync"),
+		Cluster: b, Peers: peers, Net: b.cfg.Machine.Net, Token: b.cfg.Token, Logger: b.Logger("sync"),
 	})
 }
 
@@ -204,6 +204,7 @@ func (b *Base) Connect(final *execution.FinalChain, head Role) (err error) {
 		return fmt.Errorf("api: %w", err)
 	}
 	b.admin = server.NewAdmin(cfg.DataDir, head.Node, b.Logger("admin"))
+	b.admin.ServeAPI(b.server)
 	return nil
 }
 
@@ -331,10 +332,10 @@ func (b *Base) serveReaders(ctx context.Context) error {
 	listening := ln.Addr()
 	b.readersAddr.Store(&listening)
 	mux := http.NewServeMux()
-	mux.Handle("/", b.Sync)
-	mux.HandleFunc("POST "+ReportPath, b.receiveReport)
+	mux.Handle("/", b.server.Protect(settings.ScopeRead, b.Sync))
+	mux.Handle("POST "+ReportPath, b.server.Protect(settings.ScopeMonitor, http.HandlerFunc(b.receiveReport)))
 	readers := statesync.Readers{
-		Handler: server.CheckHosts(b.cfg.apiConfig(), mux), MaxConns: b.files.Readers,
+		Handler: mux, MaxConns: b.files.Readers,
 		Certificate: b.cfg.API.Certificate, Logger: b.cfg.Logger,
 	}
 	b.Go(func(ctx context.Context) {

@@ -17,6 +17,7 @@ import (
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/server"
+	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/driver"
 	"github.com/baton-ha/baton/raftify/reachable"
@@ -30,6 +31,8 @@ type Config struct {
 	// Apps are the code versions that this node can execute. None stands for the built-in ledger.
 	Apps []chain.App
 	settings.Sections
+	// Token is the secret that this node sends to the API and to sync.listen of other nodes, "" for none.
+	Token string
 	// Reload, if not nil, reads the config files again for the admin socket, and applies the changes with the Set
 	// methods of the node. It may be called concurrently.
 	Reload func(ctx context.Context, req api.ReloadRequest) (api.Reloaded, error)
@@ -67,9 +70,30 @@ func (c *Config) Validate() error {
 
 func (c *Config) apiConfig() server.Config {
 	return server.Config{
-		API: c.API, Limits: c.Limits, Net: c.Machine.Net, Machines: c.Machines, HTTP: c.Machine.HTTP(),
+		API: c.API, Limits: c.Limits, Net: c.Machine.Net, Machines: c.Machines, HTTP: c.HTTP(),
 		HasModules: len(c.Genesis.Modules) > 0,
 	}
+}
+
+// HTTP returns a new client for requests to the API of other nodes. They have this node's token, and name the client of
+// their context (PROTOCOL S2).
+func (c *Config) HTTP() *http.Client {
+	h := c.Machine.HTTP()
+	h.Transport = nodeTransport{h.Transport.(*http.Transport), c.Token}
+	return h
+}
+
+type nodeTransport struct {
+	*http.Transport
+	token string
+}
+
+func (t nodeTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	ctx := r.Context()
+	r = r.Clone(ctx)
+	api.SetToken(r.Header, t.token)
+	fairshare.PassOn(ctx, r.Header)
+	return t.Transport.RoundTrip(r)
 }
 
 // NewExecutor returns an executor of the genesis with the code of Apps.

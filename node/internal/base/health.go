@@ -51,7 +51,7 @@ const ReportPath = "/sync/v1/report"
 // ReportEvery is how often a replica with problems posts them.
 const ReportEvery = 2 * time.Second
 
-// Report has the problems of a replica. Nothing proves who has sent it, so it has no free text.
+// Report has the problems of a replica. At most a token proves who has sent it, so it has no free text.
 type Report struct {
 	ID      string       `json:"id"`
 	Reasons []api.Reason `json:"reasons"`

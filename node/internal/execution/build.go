@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution/mempool"
+	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -22,6 +23,8 @@ import (
 type Attempt struct {
 	Node   string
 	Number uint64
+	// Client has sent the transaction to that node.
+	Client fairshare.Client
 }
 
 // Rejection is the leader's rejection of a transaction. It answers the attempts that were in the pool.
@@ -38,9 +41,9 @@ func (e *Engine) Uptime() time.Duration { return time.Since(e.start) }
 // Lead empties the pool. From then on it takes forwarded transactions for the leadership of term, 0 for none.
 func (e *Engine) Lead(term core.Term) { e.pool.lead(term) }
 
-// Add takes a forwarded transaction into the pool. now is the engine's Uptime. The errors are those of
-// [mempool.Pool.Add], but a second attempt of a transaction is no error: it replaces an earlier one of the same
-// node.
+// Add takes a forwarded transaction into the pool. now is the engine's Uptime. A second attempt of a transaction
+// replaces an earlier one of the same node. The only error is [mempool.ErrFull]. Add may also keep the transaction out
+// for another reason, or displace others: call [Engine.RejectRemoved] afterwards.
 func (e *Engine) Add(tx *chain.Tx, c Attempt, now time.Duration) error {
 	return e.pool.add(tx, c, now)
 }
@@ -50,14 +53,23 @@ func (e *Engine) Holds(node string, term core.Term, tx block.Hash) bool {
 	return e.pool.holds(node, term, tx)
 }
 
-// RejectNonce rejects a transaction that Add refused with [mempool.ErrTooManyAhead], if its nonce is still too high.
-func (e *Engine) RejectNonce(tx *chain.Tx, term core.Term, c Attempt) {
-	e.rejectNonce(removedTx{tx, term, []Attempt{c}})
-}
-
-// RejectSize rejects a transaction that Add refused with [mempool.ErrChainLimit].
-func (e *Engine) RejectSize(tx *chain.Tx, term core.Term, c Attempt) {
-	e.rejectSize(removedTx{tx, term, []Attempt{c}})
+// RejectRemoved rejects the transactions that Add has kept out of the pool or displaced, and those that have waited too
+// long for an earlier nonce. It calls the Observer.
+func (e *Engine) RejectRemoved() {
+	for _, x := range e.pool.takeRemoved(e.Uptime()) {
+		// An earlier leader may have taken another attempt. So this is decided on a state, as every rejection is
+		// (PROTOCOL T3).
+		next, tip, ok := e.nonceAtTip(x)
+		reason := chain.TxError{Kind: x.reason, Message: x.reason.String()}
+		switch {
+		case !ok, x.reason == chain.BadNonce && next == x.tx.Nonce():
+			// This node cannot decide, or the missing nonce has just arrived. The origins ask, and send it again.
+			continue
+		case x.reason == chain.BadNonce, next > x.tx.Nonce(): // the second: it is in the chain, or a rival is
+			reason = nonceError(x.tx, next)
+		}
+		e.cfg.Observer.Rejected(x.term, []Rejection{{Tx: x.tx.Hash(), Err: reason, DecidedOn: tip, Copies: x.copies}})
+	}
 }
 
 // PoolSize returns how many transactions wait for a block, and their bytes.
@@ -74,12 +86,16 @@ type txPool struct {
 	mu     sync.Mutex
 	term   core.Term // of the leadership whose forwarded transactions are taken, 0 for none
 	copies map[block.Hash][]Attempt
+	// removed has the transactions that wait for their rejection.
+	removed []removedTx
 	// answers has the data from outside for transactions in the pool, and loading the fetch of each account.
 	answers map[block.Hash][]chain.Answer
 	loading map[chain.PublicKey]*load
-	// answerBytes is the size of all answers. behind counts the transactions that wait for the load of an earlier one.
+	// answerBytes is the size of all answers. aside has the weight of each client's transactions in loading, and
+	// allAside their sum.
 	answerBytes int
-	behind      struct{ txs, bytes int }
+	aside       map[fairshare.Client]int
+	allAside    int
 }
 
 // removedTx is a transaction that is not in the pool any more, or never was, with its attempts for the leadership of
@@ -88,12 +104,14 @@ type removedTx struct {
 	tx     *chain.Tx
 	term   core.Term
 	copies []Attempt
+	reason chain.ErrorKind
 }
 
 func newTxPool(limits settings.Limits, growth mempool.Growth) *txPool {
 	return &txPool{
 		txs: mempool.New(limits, growth), limits: limits, growth: growth, copies: map[block.Hash][]Attempt{},
 		answers: map[block.Hash][]chain.Answer{}, loading: map[chain.PublicKey]*load{},
+		aside: map[fairshare.Client]int{},
 	}
 }
 
@@ -112,20 +130,35 @@ func (p *txPool) lead(term core.Term) {
 	clear(p.answers)
 	clear(p.loading)
 	p.answerBytes = 0
-	p.behind.txs = 0
-	p.behind.bytes = 0
+	clear(p.aside)
+	p.allAside = 0
 	p.term = term
 }
 
 func (p *txPool) add(tx *chain.Tx, c Attempt, now time.Duration) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if err := p.txs.Add(tx, now); err != nil && !errors.Is(err, mempool.ErrDuplicate) {
+	displaced, err := p.txs.Add(tx, c.Client, now)
+	p.remove(displaced, chain.Displaced)
+	switch h := tx.Hash(); {
+	case errors.Is(err, mempool.ErrTooManyAhead):
+		p.removed = append(p.removed, removedTx{tx, p.term, []Attempt{c}, chain.BadNonce})
+	case errors.Is(err, mempool.ErrChainLimit):
+		p.removed = append(p.removed, removedTx{tx, p.term, []Attempt{c}, chain.ChainLimit})
+	case err == nil, errors.Is(err, mempool.ErrDuplicate):
+		p.copies[h] = append(slices.DeleteFunc(p.copies[h], func(o Attempt) bool { return o.Node == c.Node }), c)
+	default:
 		return err
 	}
-	h := tx.Hash()
-	p.copies[h] = append(slices.DeleteFunc(p.copies[h], func(o Attempt) bool { return o.Node == c.Node }), c)
 	return nil
+}
+
+// remove queues transactions that have left the pool for their rejection. The caller holds the lock.
+func (p *txPool) remove(txs []*chain.Tx, reason chain.ErrorKind) {
+	for _, tx := range txs {
+		p.removed = append(p.removed, removedTx{tx, p.term, p.copies[tx.Hash()], reason})
+		p.forget(tx.Hash())
+	}
 }
 
 func (p *txPool) holds(node string, term core.Term, tx block.Hash) bool {
@@ -164,17 +197,34 @@ func (p *txPool) resolve(term core.Term, txs []*chain.Tx, results []chain.TxResu
 	return out
 }
 
-// expire removes and returns the transactions that have waited too long for an earlier nonce.
-func (p *txPool) expire(now time.Duration) []removedTx {
+// takeRemoved returns the transactions that wait for their rejection. It first removes those that have waited too long
+// for an earlier nonce.
+func (p *txPool) takeRemoved(now time.Duration) []removedTx {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	var out []removedTx
-	for _, tx := range p.txs.Expire(now) {
-		h := tx.Hash()
-		out = append(out, removedTx{tx, p.term, p.copies[h]})
-		p.forget(h)
-	}
-	return out
+	p.remove(p.txs.Expire(now), chain.BadNonce)
+	removed := p.removed
+	p.removed = nil
+	return removed
+}
+
+// workMeter measures the candidates of one block by the wall clock, which includes waits for the disk. It closes the
+// block when they have taken Limits.BlockWork (PROTOCOL S3).
+type workMeter struct {
+	left  time.Duration
+	begun time.Time
+	work  []time.Duration // of each candidate up to the last one that was tried
+}
+
+// Begin implements [chain.Meter].
+func (m *workMeter) Begin() { m.begun = time.Now() }
+
+// End implements [chain.Meter].
+func (m *workMeter) End(candidate int) (enough bool) {
+	took := time.Since(m.begun)
+	m.work = append(append(m.work, make([]time.Duration, candidate-len(m.work))...), took)
+	m.left -= took
+	return m.left <= 0
 }
 
 // growthNow applies the growth limit at the present time. The pool itself has no clock.
@@ -204,11 +254,12 @@ func (e *Engine) buildOn(ctx context.Context, t target, nowMs int64, due bool) (
 		e.cfg.Logger.Error().Stringer("tip", t.tip).Msg("no state of the tip to build on")
 		return false, nil
 	}
+	meter := &workMeter{left: limits.BlockWork.Std()}
 	spec := chain.BuildSpec{
 		Proposer: e.cfg.ID, Term: uint64(t.term), NowMs: nowMs,
 		MaxBytes: limits.BlockBytes, MaxTxs: limits.BlockTxs, Refuse: e.poison.refuse(),
-		OnScheduled: e.report.scheduled,
-		Answers:     e.pool.answersOf(txs), Key: e.cfg.Keys.Key(parent.Signers().Newest().PublicKey),
+		OnScheduled: e.report.scheduled, Meter: meter,
+		Answers: e.pool.answersOf(txs), Key: e.cfg.Keys.Key(parent.Signers().Newest().PublicKey),
 	}
 	if e.cfg.Cluster != nil {
 		spec.Disabled = e.cfg.Cluster.Disabled(parent.ChainVersion())
@@ -225,6 +276,7 @@ func (e *Engine) buildOn(ctx context.Context, t target, nowMs int64, due bool) (
 		}
 		return false, fmt.Errorf("build on %v: %w", t.tip, err)
 	}
+	e.pool.txs.Charge(txs, meter.work)
 	p := proposal{on: t, block: b, txs: txs, results: results}
 	for _, l := range e.pool.setAside(&p) {
 		go e.load(ctx, t.term, parent.ChainVersion(), l)
@@ -304,34 +356,6 @@ func (e *Engine) resolve(p proposal) {
 	}
 }
 
-// rejectNonce rejects a transaction whose nonce is not its account's next one.
-func (e *Engine) rejectNonce(x removedTx) {
-	next, tip, ok := e.nonceAtTip(x)
-	if !ok || next == x.tx.Nonce() {
-		// this node cannot decide, or the missing transaction has just arrived: the origins ask, and send another
-		// attempt
-		return
-	}
-	e.reject(x, nonceError(x.tx, next), tip)
-}
-
-// rejectSize rejects a transaction by which the chain may not grow now. An earlier leader may have taken another
-// attempt of it. So this is decided on a state, as every rejection is (PROTOCOL T3).
-func (e *Engine) rejectSize(x removedTx) {
-	next, tip, ok := e.nonceAtTip(x)
-	switch {
-	case !ok: // the origins ask, and send another attempt
-	case next > x.tx.Nonce(): // this transaction is in the chain, or another one with its nonce
-		e.reject(x, nonceError(x.tx, next), tip)
-	default:
-		e.reject(x, chain.TxError{Kind: chain.ChainLimit, Message: mempool.ErrChainLimit.Error()}, tip)
-	}
-}
-
-func (e *Engine) reject(x removedTx, reason chain.TxError, decidedOn replication.Ref) {
-	e.cfg.Observer.Rejected(x.term, []Rejection{{Tx: x.tx.Hash(), Err: reason, DecidedOn: decidedOn, Copies: x.copies}})
-}
-
 func nonceError(tx *chain.Tx, next uint64) chain.TxError {
 	return chain.TxError{
 		Kind: chain.BadNonce, ExpectedNonce: next, Message: fmt.Sprintf("nonce is %d, expected %d", tx.Nonce(), next),
@@ -353,10 +377,10 @@ func (e *Engine) nonceAtTip(x removedTx) (next uint64, tip replication.Ref, ok b
 	if st == nil {
 		return 0, tip, false
 	}
-	acc, err := st.Account(x.tx.Sender())
+	next, err := st.Nonce(x.tx.Sender())
 	switch {
 	case err == nil:
-		return acc.Nonce, replication.Ref{Height: st.Height(), Hash: st.BlockHash()}, true
+		return next, replication.Ref{Height: st.Height(), Hash: st.BlockHash()}, true
 	case e.final.Outdated(st, err):
 	case blockstore.IsStateUnusable(err):
 		e.cfg.Repairer.StateDamaged(err)

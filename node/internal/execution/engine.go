@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/wait"
 )
@@ -42,8 +43,9 @@ type Engine struct {
 
 	workWaits atomic.Bool // the state of the newest target has work that waits for its time
 
-	fetches  chan struct{} // holds a value for each Fetch of the application that runs
-	fetchLog zerolog.Logger
+	fetches   chan struct{} // holds a value for each Fetch of the application that runs
+	fetchGate *fairshare.Gate
+	fetchLog  zerolog.Logger
 
 	// resolved is the newest block built here whose transactions have left the pool, and the term of that leadership.
 	resolved atomic.Pointer[target]
@@ -97,7 +99,8 @@ func New(cfg Config, r *Restored) *Engine {
 	e := &Engine{
 		cfg: cfg, states: r.states, final: r.Final, wake: make(chan struct{}, 1), queuedFinal: r.Final.Height(),
 		unexplained: make(chan *mismatch, 1), trial: make(chan struct{}, 1), start: time.Now(),
-		fetches: make(chan struct{}, maxFetches), fetchLog: cfg.Logger.Sample(fetchLogSampler()),
+		fetches: make(chan struct{}, maxFetches), fetchGate: fairshare.NewGate(maxClientFetches),
+		fetchLog: cfg.Logger.Sample(fetchLogSampler()),
 	}
 	e.poison = loadPoison(&cfg)
 	e.report = newAppReport(&cfg)
@@ -138,9 +141,6 @@ func (e *Engine) run(ctx context.Context) {
 			}
 			return
 		}
-		for _, x := range e.pool.expire(e.Uptime()) {
-			e.rejectNonce(x)
-		}
 		// Only resolve lets a transaction wait that is to expire before all others, and this goroutine calls it.
 		if at, waits := e.pool.txs.NextExpiry(); waits {
 			late.Reset(at - e.Uptime())
@@ -178,6 +178,7 @@ func (e *Engine) runPending(ctx context.Context) (delay time.Duration, err error
 		for _, p := range built {
 			e.resolve(p)
 		}
+		e.RejectRemoved()
 		for _, r := range requests {
 			if !e.waitForFinalizer(ctx, r.block.Header.Height) {
 				return 0, nil // the node stops

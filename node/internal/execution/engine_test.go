@@ -48,7 +48,7 @@ func TestEngineAlone(t *testing.T) {
 	}()
 	const txs = 30
 	for nonce := range uint64(txs) {
-		if err := e.Add(w.tx(0, nonce), Attempt{"node1", nonce}, 0); err != nil {
+		if err := e.Add(w.tx(0, nonce), Attempt{Node: "node1", Number: nonce}, 0); err != nil {
 			t.Fatal(err)
 		}
 		// One block for each transaction.
@@ -110,7 +110,7 @@ func buildAcrossCommit(
 	}
 	run := func(txs ...*chain.Tx) {
 		for _, tx := range txs {
-			if err := e.Add(tx, Attempt{"a", 1}, 0); err != nil {
+			if err := e.Add(tx, Attempt{Node: "a", Number: 1}, 0); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -164,7 +164,7 @@ func TestWorkOnAStateThatWasPruned(t *testing.T) {
 			!blockstore.IsStateUnusable(err) || e.pool.txs.Len() != 1 {
 			t.Errorf("final %d: a block to build: %v, %d transactions are left", final, err, e.pool.txs.Len())
 		}
-		e.RejectNonce(waiting, 0, Attempt{})
+		keepOut(e, waiting, 0, chain.BadNonce)
 		if lost := len(r.damaged) > 0; lost == outdated || len(r.failed) > 0 || len(r.rejected) > 0 {
 			t.Errorf("final %d: a nonce to read: damage %v, failures %v, rejections %v", final, r.damaged, r.failed,
 				r.rejected)

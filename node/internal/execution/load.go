@@ -13,16 +13,22 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/execution/mempool"
+	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// maxFetches bounds the calls of the application's Fetch that run at the same time.
-const maxFetches = 256
+// maxFetches bounds the calls of the application's Fetch that run at the same time, and maxClientFetches those for one
+// client.
+const (
+	maxFetches       = 256
+	maxClientFetches = maxFetches * 3 / 4
+)
 
 // load is the fetch of one answer. Its transactions stay taken from the pool until the fetch ends, so that no block
 // waits for them (PROTOCOL L3).
 type load struct {
 	request string
+	client  fairshare.Client
 	// txs has the transaction that needs the answer, and then later ones of its account. In the pool those would
 	// expire while they wait for its nonce.
 	txs []*chain.Tx
@@ -57,11 +63,16 @@ func (p *txPool) setAside(from *proposal) (begin []load) {
 		r := from.results[i]
 		switch l := p.loading[tx.Sender()]; {
 		case l != nil && (r.Outcome == chain.OutcomeLoading || r.Outcome == chain.OutcomeNonceTooHigh):
-			p.putBehind(l, tx)
+			p.wait(l, tx)
 		case r.Outcome == chain.OutcomeLoading:
-			l = &load{request: r.Request, txs: []*chain.Tx{tx}}
-			p.loading[tx.Sender()] = l
-			begin = append(begin, *l)
+			l = &load{request: r.Request}
+			if attempts := p.copies[tx.Hash()]; len(attempts) > 0 {
+				l.client = attempts[0].Client
+			}
+			if p.wait(l, tx) {
+				p.loading[tx.Sender()] = l
+				begin = append(begin, *l)
+			}
 		default:
 			from.txs[kept] = tx
 			from.results[kept] = r
@@ -73,19 +84,27 @@ func (p *txPool) setAside(from *proposal) (begin []load) {
 	return begin
 }
 
-// putBehind lets a transaction wait for the load of its account, or drops it: the origins ask, and send it again. Each
-// answer returns all that wait to the pool, and the next of them may load, too. So without limits one account could
-// keep the pool full for hours. The caller holds the lock.
-func (p *txPool) putBehind(l *load, tx *chain.Tx) {
-	if tx.Nonce() == l.txs[0].Nonce() || len(l.txs) > p.limits.BlockTxs ||
-		p.behind.txs >= p.limits.MempoolTxs/2 || p.behind.bytes+tx.Size() > p.limits.MempoolBytes/2 {
+// wait lets a transaction wait for the load of its account, or drops it and returns false: the origins ask, and send it
+// again. A waiting transaction is taken, so it cannot give way. Each answer returns all that wait to the pool, and the
+// next of them may load, too. So one client may use half of the pool for them, and all together three quarters. The
+// caller holds the lock.
+func (p *txPool) wait(l *load, tx *chain.Tx) bool {
+	weight, room := p.weight(tx), p.limits.MempoolBytes
+	if len(l.txs) > 0 && tx.Nonce() == l.txs[0].Nonce() || len(l.txs) > p.limits.BlockTxs ||
+		p.allAside > 0 && (p.aside[l.client]+weight > room/2 || p.allAside+weight > room/4*3) {
 		p.txs.Drop(tx.Hash())
 		p.forget(tx.Hash())
-		return
+		return false
 	}
 	l.txs = append(l.txs, tx)
-	p.behind.txs++
-	p.behind.bytes += tx.Size()
+	p.aside[l.client] += weight
+	p.allAside += weight
+	return true
+}
+
+// weight returns the bytes that a transaction counts as in the pool, see [fairshare.NewBacklog].
+func (p *txPool) weight(tx *chain.Tx) int {
+	return max(tx.Size(), p.limits.MempoolBytes/p.limits.MempoolTxs)
 }
 
 // answersSize returns about how many bytes answers take in a block.
@@ -111,7 +130,7 @@ func (p *txPool) answered(term core.Term, tx *chain.Tx, a chain.Answer) (err err
 	case a.Failed:
 	case p.answerBytes+size > p.limits.MempoolBytes:
 		err = mempool.ErrFull
-	case p.growth != nil && !p.growth.Admits(own+size, p.txs.Bytes()+p.answerBytes-own):
+	case p.growth != nil && !p.growth.Admits(own+size, p.txs.BytesOf(l.client)+p.answerBytes-own):
 		err = mempool.ErrChainLimit
 	}
 	if err != nil {
@@ -120,9 +139,12 @@ func (p *txPool) answered(term core.Term, tx *chain.Tx, a chain.Answer) (err err
 	p.answers[tx.Hash()] = append(earlier, a)
 	p.answerBytes += answersSize(a)
 	delete(p.loading, tx.Sender())
-	for _, later := range l.txs[1:] {
-		p.behind.txs--
-		p.behind.bytes -= later.Size()
+	for _, waiting := range l.txs {
+		p.aside[l.client] -= p.weight(waiting)
+		p.allAside -= p.weight(waiting)
+	}
+	if p.aside[l.client] == 0 {
+		delete(p.aside, l.client)
 	}
 	p.txs.Return(l.txs)
 	return err
@@ -136,7 +158,7 @@ func fetchLogSampler() zerolog.Sampler {
 // load fetches an answer for the leadership of term, and returns the transactions to the pool.
 func (e *Engine) load(ctx context.Context, term core.Term, version string, l load) {
 	tx := l.txs[0]
-	a, err := e.fetch(ctx, version, tx, l.request)
+	a, err := e.fetch(fairshare.WithClient(ctx, l.client), version, tx, l.request)
 	if ctx.Err() != nil {
 		return // the node stops
 	}
@@ -154,6 +176,11 @@ func (e *Engine) load(ctx context.Context, term core.Term, version string, l loa
 func (e *Engine) fetch(ctx context.Context, version string, tx *chain.Tx, request string) (chain.Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, chain.FetchTimeout)
 	defer cancel()
+	leave, err := e.fetchGate.Enter(ctx, 1)
+	if err != nil {
+		return chain.Answer{}, fmt.Errorf("no answer within %v: the client has too many fetches", chain.FetchTimeout)
+	}
+	defer leave()
 	type result struct {
 		answer chain.Answer
 		err    error

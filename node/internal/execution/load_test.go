@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution/mempool"
+	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/settings"
 )
 
@@ -17,7 +18,7 @@ import (
 func beginLoad(t *testing.T, p *txPool, txs ...*chain.Tx) {
 	t.Helper()
 	for _, tx := range txs {
-		if err := p.add(tx, Attempt{"a", 1}, 0); err != nil {
+		if err := p.add(tx, Attempt{Node: "a", Number: 1}, 0); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -38,13 +39,13 @@ func beginLoad(t *testing.T, p *txPool, txs ...*chain.Tx) {
 func TestLoadsDoNotFillThePool(t *testing.T) {
 	w := newWorld(t)
 	limits := settings.Default().Limits
-	limits.MempoolTxs = 12
+	limits.MempoolTxs = 14
 	limits.BlockTxs = 4
 	p := newTxPool(limits, nil)
 	p.lead(1)
 	for range 2 { // the answers free all places
 		var first []*chain.Tx
-		for user, want := range []int{1 + limits.BlockTxs, 1 + limits.MempoolTxs/2 - limits.BlockTxs} {
+		for user, want := range []int{1 + limits.BlockTxs, limits.MempoolTxs/2 - (1 + limits.BlockTxs)} {
 			var txs []*chain.Tx
 			for nonce := range uint64(7) {
 				txs = append(txs, w.tx(user, nonce))
@@ -117,5 +118,30 @@ func TestAnswersHaveLimits(t *testing.T) {
 		if p.answerBytes != 0 {
 			t.Errorf("%d bytes of answers are left", p.answerBytes)
 		}
+	}
+}
+
+// The first transactions of many accounts do not fill the pool either. Other clients can still pay, and load.
+func TestLoadsOfOneClientLeaveRoom(t *testing.T) {
+	w := newWorld(t)
+	limits := settings.Default().Limits
+	limits.MempoolTxs = 4
+	p := newTxPool(limits, nil)
+	p.lead(1)
+	begun := 0
+	for user, client := range []fairshare.Client{"heavy", "heavy", "heavy", "light"} {
+		tx := w.tx(user, 0)
+		if err := p.add(tx, Attempt{Node: "a", Client: client}, 0); err != nil {
+			t.Fatal(err)
+		}
+		begun += len(p.setAside(&proposal{
+			on: target{term: 1}, txs: p.txs.Take(1, 1<<20), results: []chain.TxResult{{Outcome: chain.OutcomeLoading}},
+		}))
+		if p.holds("a", 1, tx.Hash()) != (user != 2) {
+			t.Errorf("the load of user %d: %v", user, p.aside)
+		}
+	}
+	if begun != 3 {
+		t.Errorf("%d loads", begun)
 	}
 }

@@ -1,6 +1,7 @@
 package execution
 
 import (
+	"errors"
 	"slices"
 	"testing"
 
@@ -17,12 +18,12 @@ func TestRejectionNamesTheAttemptsThatAreGone(t *testing.T) {
 	p := newTxPool(settings.Default().Limits, nil)
 	p.lead(3)
 	tx, other := w.tx(0, 0), w.tx(1, 0)
-	for _, c := range []Attempt{{"a", 1}, {"b", 9}, {"a", 2}} {
+	for _, c := range []Attempt{{Node: "a", Number: 1}, {Node: "b", Number: 9}, {Node: "a", Number: 2}} {
 		if err := p.add(tx, c, 0); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := p.add(other, Attempt{"b", 9}, 0); err != nil {
+	if err := p.add(other, Attempt{Node: "b", Number: 9}, 0); err != nil {
 		t.Fatal(err)
 	}
 	for _, tt := range []struct {
@@ -47,11 +48,12 @@ func TestRejectionNamesTheAttemptsThatAreGone(t *testing.T) {
 			rejected[r.Tx] = r
 		}
 	}
-	if r := rejected[tx.Hash()]; !slices.Equal(r.Copies, []Attempt{{"b", 9}, {"a", 2}}) || r.DecidedOn != at ||
+	if r := rejected[tx.Hash()]; !slices.Equal(r.Copies, []Attempt{{Node: "b", Number: 9}, {Node: "a", Number: 2}}) ||
+		r.DecidedOn != at ||
 		r.Err.Message != "no" {
 		t.Errorf("%+v", r)
 	}
-	if r := rejected[other.Hash()]; !slices.Equal(r.Copies, []Attempt{{"b", 9}}) {
+	if r := rejected[other.Hash()]; !slices.Equal(r.Copies, []Attempt{{Node: "b", Number: 9}}) {
 		t.Errorf("%+v", r)
 	}
 	if p.holds("a", 3, tx.Hash()) || p.txs.Len() != 0 || len(p.copies) != 0 {
@@ -65,7 +67,7 @@ func TestLeadershipBeginsWithAnEmptyPool(t *testing.T) {
 	p := newTxPool(settings.Default().Limits, nil)
 	p.lead(1)
 	tx := w.tx(0, 0)
-	if err := p.add(tx, Attempt{"a", 1}, 0); err != nil {
+	if err := p.add(tx, Attempt{Node: "a", Number: 1}, 0); err != nil {
 		t.Fatal(err)
 	}
 	p.lead(2)
@@ -81,7 +83,7 @@ func TestExpiredTransactionsLeaveWithTheirAttempts(t *testing.T) {
 	p := newTxPool(limits, nil)
 	p.lead(1)
 	tx := w.tx(0, 5)
-	if err := p.add(tx, Attempt{"a", 1}, 0); err != nil {
+	if err := p.add(tx, Attempt{Node: "a", Number: 1}, 0); err != nil {
 		t.Fatal(err)
 	}
 	ahead := []chain.TxResult{{Outcome: chain.OutcomeNonceTooHigh, Err: &chain.TxError{Kind: chain.BadNonce}}}
@@ -89,11 +91,12 @@ func TestExpiredTransactionsLeaveWithTheirAttempts(t *testing.T) {
 		tx.Hash()) {
 		t.Errorf("a transaction with a nonce that is too high does not wait: %+v", out)
 	}
-	if out := p.expire(limits.AheadWait - 1); len(out) > 0 {
+	if out := p.takeRemoved(limits.AheadWait - 1); len(out) > 0 {
 		t.Errorf("%d transactions expired too early", len(out))
 	}
-	out := p.expire(limits.AheadWait)
-	if len(out) != 1 || out[0].tx != tx || out[0].term != 1 || !slices.Equal(out[0].copies, []Attempt{{"a", 1}}) ||
+	out := p.takeRemoved(limits.AheadWait)
+	if len(out) != 1 || out[0].tx != tx || out[0].term != 1 ||
+		!slices.Equal(out[0].copies, []Attempt{{Node: "a", Number: 1}}) ||
 		p.holds("a", 1, tx.Hash()) {
 		t.Errorf("%+v", out)
 	}
@@ -117,13 +120,13 @@ func TestRejectionOfANonceNeedsTheTakeover(t *testing.T) {
 		{replication.View{Term: 2, Leading: true, Tip: tip}, 1},
 	} {
 		r.view.Store(&step.v)
-		e.RejectNonce(w.tx(0, 7), 2, Attempt{"a", 1})
+		keepOut(e, w.tx(0, 7), 2, chain.BadNonce)
 		if got := len(r.rejected); got != step.want {
 			t.Errorf("%+v: %d rejections, want %d", step.v, got, step.want)
 		}
 	}
 	if x := r.rejected[0]; x.Err.Kind != chain.BadNonce || x.DecidedOn != tip ||
-		!slices.Equal(x.Copies, []Attempt{{"a", 1}}) {
+		!slices.Equal(x.Copies, []Attempt{{Node: "a", Number: 1}}) {
 		t.Errorf("%+v", x)
 	}
 }
@@ -137,16 +140,16 @@ func TestRejectionOfASizeNeedsTheTip(t *testing.T) {
 	tip := replication.Ref{Hash: blocks[0].Hash()}
 	r.view.Store(&replication.View{Term: 2, Leading: true, Tip: tip})
 	e.resolved.Store(&target{replication.Ref{Height: 1}, 2})
-	if e.RejectSize(w.tx(0, 0), 2, Attempt{"a", 1}); len(r.rejected) != 0 {
+	if keepOut(e, w.tx(0, 0), 2, chain.ChainLimit); len(r.rejected) != 0 {
 		t.Error("rejected on an older state than that after this leader's newest block")
 	}
 	e.resolved.Store(&target{replication.Ref{Height: 1}, 1})
-	e.RejectSize(w.tx(0, 0), 2, Attempt{"a", 1})
+	keepOut(e, w.tx(0, 0), 2, chain.ChainLimit)
 	if len(r.rejected) != 1 || r.rejected[0].Err.Kind != chain.ChainLimit || r.rejected[0].DecidedOn != tip {
 		t.Fatalf("%d rejections: %+v", len(r.rejected), r.rejected)
 	}
 	r.view.Store(&replication.View{Term: 2, Leading: true, Tip: replication.Ref{Height: 1, Hash: blocks[1].Hash()}})
-	e.RejectSize(w.tx(0, 0), 2, Attempt{"a", 1})
+	keepOut(e, w.tx(0, 0), 2, chain.ChainLimit)
 	if len(r.rejected) != 2 || r.rejected[1].Err.Kind != chain.BadNonce || r.rejected[1].Err.ExpectedNonce != 1 {
 		t.Errorf("a transaction that is in the chain: %+v", r.rejected)
 	}
@@ -166,5 +169,37 @@ func TestRejectionsHaveNoStacks(t *testing.T) {
 	}})
 	if len(r.rejected) != 1 || r.rejected[0].Err.Message != "no" || r.rejected[0].Err.Stack != nil {
 		t.Errorf("%d rejections: %+v", len(r.rejected), r.rejected)
+	}
+}
+
+// keepOut has the engine reject the first attempt of the node a, which the pool has not taken.
+func keepOut(e *Engine, tx *chain.Tx, term core.Term, reason chain.ErrorKind) {
+	e.pool.removed = append(e.pool.removed, removedTx{tx, term, []Attempt{{Node: "a", Number: 1}}, reason})
+	e.RejectRemoved()
+}
+
+// A displaced transaction is rejected with all of its attempts, and the leader holds none of them any more (S2, T3).
+func TestDisplacedTransactionIsRejected(t *testing.T) {
+	w, r := newWorld(t), newRecorder()
+	states, blocks := w.chained(0)
+	cfg := w.config(r)
+	cfg.Limits.MempoolTxs = 2
+	e := w.engineWith(cfg, states[0], states[0])
+	tip := replication.Ref{Hash: blocks[0].Hash()}
+	r.view.Store(&replication.View{Term: 2, Leading: true, Tip: tip})
+	e.Lead(2)
+	newest := w.tx(0, 1)
+	attempts := []Attempt{{Node: "a", Number: 1, Client: "heavy"}, {Node: "b", Number: 7, Client: "heavy"}}
+	if err := errors.Join(e.Add(w.tx(0, 0), attempts[0], 0), e.Add(newest, attempts[0], 0),
+		e.Add(newest, attempts[1], 0), e.Add(w.tx(1, 0), Attempt{Node: "a", Client: "light"}, 0)); err != nil {
+		t.Fatal(err)
+	}
+	e.RejectRemoved()
+	if len(r.rejected) != 1 {
+		t.Fatalf("rejected: %+v", r.rejected)
+	}
+	if x := r.rejected[0]; x.Tx != newest.Hash() || x.Err.Kind != chain.Displaced || x.DecidedOn != tip ||
+		!slices.Equal(x.Copies, attempts) || e.Holds("a", 2, x.Tx) || e.Holds("b", 2, x.Tx) {
+		t.Errorf("%+v", x)
 	}
 }

@@ -17,8 +17,7 @@ import (
 )
 
 const (
-	// watchEvery is how often the leader looks at the work of the application. The first look closes the block, because
-	// the followers need as long for it.
+	// watchEvery is how often the leader looks at the work of the application.
 	watchEvery = 100 * time.Millisecond
 	// loopAfter is the CPU time in which a handler has to return, see watchdog.loops. A step of a migration has
 	// migrationTicks of watchEvery instead.
@@ -124,7 +123,7 @@ func (e *Engine) build(
 			return r.block, r.next, r.results, r.err
 		case <-tick.C:
 		}
-		if w.Enough.Store(true); w.InApp.Load() {
+		if w.InApp.Load() {
 			ticks++
 		}
 		switch work := w.current.Load(); {

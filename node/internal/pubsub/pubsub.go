@@ -58,6 +58,18 @@ func (t *Topic[T]) Publish(v T) {
 	}
 }
 
+// Offer sends v to the subscribers whose buffer is less than three quarters full. It is for values that anybody can
+// cause in any number: these must not end the subscriptions of others.
+func (t *Topic[T]) Offer(v T) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for ch := range t.subs {
+		if 4*len(ch) < 3*cap(ch) {
+			ch <- v // the buffer has room: only the holder of the lock sends
+		}
+	}
+}
+
 // PublishLatest sends v to all subscribers, for values of which only the newest counts. If the buffer of a subscriber
 // is full, v replaces the oldest value in it.
 func (t *Topic[T]) PublishLatest(v T) {

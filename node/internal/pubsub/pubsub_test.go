@@ -60,3 +60,16 @@ func TestSubscriptionEnds(t *testing.T) {
 	topic.Close()
 	received(topic.Subscribe(t.Context(), 1))
 }
+
+func TestOfferLeavesRoom(t *testing.T) {
+	var topic Topic[int]
+	ch := topic.Subscribe(t.Context(), 4)
+	for i := range 100 {
+		topic.Offer(i)
+	}
+	topic.Publish(-1)
+	topic.Close()
+	if got := received(ch); !slices.Equal(got, []int{0, 1, 2, -1}) {
+		t.Errorf("received %v", got)
+	}
+}

@@ -17,6 +17,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 )
 
 // QueryAt returns the application's answer to a query from a final state, and the height of that state. With a zero at,
@@ -127,7 +128,7 @@ func (r *Reader) Examine(time.Time) (problems []api.Problem) {
 // runApp runs code of the application for a client, on a goroutine of its own and in one of the slots. It returns when
 // ctx ends, even if run does not. Then the slot goes to others, and name is refused until run returns (PROTOCOL A5).
 func runApp[T any](
-	ctx context.Context, r *Reader, slots chan struct{}, name string, run func(context.Context) (T, error),
+	ctx context.Context, r *Reader, slots *fairshare.Slots, name string, run func(context.Context) (T, error),
 ) (T, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -136,18 +137,16 @@ func runApp[T any](
 	if err := r.refusals.check(name); err != nil {
 		return none, err
 	}
-	select {
-	case slots <- struct{}{}:
-	case <-ctx.Done():
-		return none, fmt.Errorf("wait for other queries: %w", ctx.Err())
+	free, err := slots.Take(ctx)
+	if err != nil {
+		return none, fmt.Errorf("wait for other queries: %w", err)
 	}
 	if err := r.refusals.check(name); err != nil { // the call before may have been the one
-		<-slots
+		free()
 		return none, err
 	}
 	end := execution.Supervise(r.cfg.Supervisor, workID(name), name, execution.RankQuery)
 	done := make(chan struct{})
-	var err error
 	go func() {
 		defer close(done)
 		answer, err = run(ctx)
@@ -155,29 +154,29 @@ func runApp[T any](
 	select {
 	case <-done:
 		end()
-		<-slots
+		free()
 		return answer, err
 	case <-ctx.Done():
-		go r.awaitEnd(name, done, slots, end)
+		go r.awaitEnd(name, done, free, end)
 		return none, ctx.Err()
 	}
 }
 
 // awaitEnd waits for code of the application whose request has ended. It calls end, and frees the slot.
-func (r *Reader) awaitEnd(name string, done <-chan struct{}, slots chan struct{}, end func()) {
+func (r *Reader) awaitEnd(name string, done <-chan struct{}, free, end func()) {
 	select {
 	case <-done:
 		end()
-		<-slots
+		free()
 		return
 	case <-time.After(stuckAfter):
 		end()
 	}
 	defer r.refusals.count(name, -1)
 	if r.refusals.count(name, 1) <= maxStuck {
-		<-slots
+		free()
 	} else {
-		defer func() { <-slots }()
+		defer free()
 	}
 	<-done
 }
@@ -187,17 +186,20 @@ const queryEnd = time.Second
 
 // EndQueries ends all queries, dry runs and replays, and later ones at once. After it the store may be
 // closed: a query that is still running does not read the state, and ends when it tries to.
+//
+//nolint:contextcheck,nolintlint // the node's context has ended; contextcheck reads this line for the callers
 func (r *Reader) EndQueries() {
 	r.endQueries()
-	late := time.After(queryEnd)
-	queries := slices.Repeat([]chan struct{}{r.querySlots}, cap(r.querySlots))
-	for _, slots := range append(queries, r.replaySlot, r.dryRunSlot) {
-		select {
-		case slots <- struct{}{}:
-		case <-late:
-			r.cfg.Logger.Error().Msg("a query of the application does not end: it neither returns nor reads the state")
-			return
-		}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.running), queryEnd)
+	defer cancel()
+	err := errors.Join(r.querySlots.Close(ctx), r.dryRunSlot.Close(ctx))
+	select {
+	case r.replaySlot <- struct{}{}:
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	if err != nil {
+		r.cfg.Logger.Error().Msg("a query of the application does not end: it neither returns nor reads the state")
 	}
 }
 

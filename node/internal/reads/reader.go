@@ -20,6 +20,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/catchup/repair"
 	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -52,8 +53,8 @@ type Leader interface {
 // Reader answers reads. Make one with New. It is safe for concurrent use.
 type Reader struct {
 	cfg        Config
-	querySlots chan struct{}
-	dryRunSlot chan struct{}   // holds one element during a dry run
+	querySlots *fairshare.Slots
+	dryRunSlot *fairshare.Slots
 	running    context.Context // of all queries
 	endQueries context.CancelFunc
 	replaySlot chan struct{} // holds one element during a replay
@@ -64,11 +65,11 @@ type Reader struct {
 // New returns a Reader. One core stays free for the chain, because nothing stops a query that loops without reading the
 // state.
 func New(cfg Config) *Reader {
-	r := &Reader{cfg: cfg, querySlots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)-1))}
+	r := &Reader{cfg: cfg, querySlots: fairshare.NewSlots(max(1, runtime.GOMAXPROCS(0)-1))}
 	if cfg.Supervisor != nil {
 		r.refusals.deadly = cfg.Supervisor.Poison()
 	}
-	r.dryRunSlot = make(chan struct{}, 1)
+	r.dryRunSlot = fairshare.NewSlots(1)
 	r.replaySlot = make(chan struct{}, 1)
 	r.running, r.endQueries = context.WithCancel(context.Background())
 	return r

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,7 +14,6 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/base"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/server"
@@ -53,10 +51,18 @@ type examination Replica
 func (x *examination) Examine(time.Time) []api.Problem {
 	r := (*Replica)(x)
 	problems, v := slices.Clone(r.disk.Problems()), r.upstream.view()
+	refusal := r.upstream.refusal.Load()
 	switch err := r.Ready(); {
 	// The processors report that they have no leader, and the base that the code is missing.
 	case err == nil, time.Since(v.at) <= readyAge && (v.Leader == "" || r.base.MissingCode() != nil):
 		return problems
+	case time.Since(v.at) > readyAge && refusal != nil:
+		p := health.NewProblem(api.ReasonCutOff, "the processors refuse this replica: %s", refusal.Message)
+		if r.cfg.Token == "" {
+			p = health.NewProblem(api.ReasonCutOff, "the processors need a token, and this replica has none")
+		}
+		p.Next = "Give it a token with the scopes submit, read and monitor in keys.token. See ACCESS.md."
+		return append(problems, p)
 	case time.Since(v.at) > readyAge:
 		return append(problems, health.NewProblem(api.ReasonCutOff, "no processor answers at %s",
 			strings.Join(r.cfg.Upstream, ", ")))
@@ -71,7 +77,7 @@ func (x *examination) Examine(time.Time) []api.Problem {
 
 // report posts the problems of the application to the first processor that answers, until ctx ends.
 func (r *Replica) report(ctx context.Context) {
-	processors := cmp.Or(r.cfg.Machine.HTTP(), client.DefaultHTTP())
+	processors := r.cfg.HTTP()
 	defer processors.CloseIdleConnections()
 	for wait.Sleep(ctx, base.ReportEvery) {
 		report := base.Report{ID: r.cfg.ID}

@@ -36,7 +36,7 @@ const askGenesisFor = 30 * time.Second
 // AskGenesis asks the processors for block 0, which a program without the code of the chain's first version cannot
 // make. It is trusted only with a signed block or state above it.
 func (p *processors) AskGenesis() (*block.Block, error) {
-	c, err := client.New(p.cfg.Upstream, client.Options{HTTP: p.cfg.Machine.HTTP()})
+	c, err := client.New(p.cfg.Upstream, client.Options{HTTP: p.cfg.HTTP()})
 	if err != nil {
 		return nil, err
 	}

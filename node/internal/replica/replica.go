@@ -129,7 +129,7 @@ func (r *Replica) makeParts() (err error) {
 		return b.DirError(err)
 	}
 	identity := client.Chain{ID: cfg.Genesis.ChainID, Genesis: f.chain.Final().Genesis().Hash()}
-	if r.upstream, err = newUpstream(cfg.Upstream, identity, cfg.Machine.HTTP()); err != nil {
+	if r.upstream, err = newUpstream(cfg.Upstream, identity, cfg.HTTP()); err != nil {
 		return err
 	}
 	f.upstream = r.upstream

@@ -86,6 +86,10 @@ func submitError(err error) error {
 			return answer
 		}
 		return api.NoLeader(0)
+	case client.RefusesToken(err): // the client's own token is not the reason
+		refused := api.NoLeader(0)
+		refused.Message = "the processors refuse the token of this replica: " + answer.Message
+		return refused
 	case answered:
 		return answer
 	case errors.Is(err, client.ErrBadMessage):

@@ -2,9 +2,11 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -37,10 +39,11 @@ type upstream struct {
 	reads *client.Client            // of all; it begins with the leader
 	txs   *client.Client            // of all
 
-	newest pubsub.Value[view]
+	newest  pubsub.Value[view]
+	refusal atomic.Pointer[api.Error] // of this replica's token; nil since the last view
 }
 
-// newUpstream returns clients of the processors at urls. Their requests are sent by http, nil for the default.
+// newUpstream returns clients of the processors at urls. Their requests are sent by http.
 func newUpstream(urls []string, chain client.Chain, http *http.Client) (*upstream, error) {
 	u := &upstream{each: map[string]*client.Client{}}
 	quick := client.Options{
@@ -101,6 +104,10 @@ func (r *Replica) watch(ctx context.Context, url string) (useful bool) {
 	patience := time.AfterFunc(viewPatience, cancel)
 	defer patience.Stop()
 	for e, err := range r.upstream.each[url].ClusterEvents(ctx) {
+		if refusal, _ := errors.AsType[*api.Error](err); client.RefusesToken(err) {
+			r.upstream.refusal.Store(refusal) // the monitor reports it
+			return false
+		}
 		if err != nil {
 			r.log.Warn().Err(err).Str("upstream", url).Msg("a processor gives no events")
 			return false
@@ -132,8 +139,11 @@ func (r *Replica) receive(e api.Event) {
 			}
 		}
 		r.upstream.newest.Store(v)
+		r.upstream.refusal.Store(nil)
 		r.viewed(v)
 		r.follower.want(v.highest)
+	case e.TxFailed != nil:
+		r.base.Events.Offer(e)
 	default:
 		r.base.Events.Publish(e)
 	}

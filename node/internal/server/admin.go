@@ -71,6 +71,13 @@ func NewAdmin(dataDir string, backend AdminBackend, log zerolog.Logger) *Admin {
 	return a
 }
 
+// ServeAPI also serves the routes /v1/ of the API on the socket, without tokens. Call it before Start.
+func (a *Admin) ServeAPI(s *Server) {
+	a.router.mux.HandleFunc("/v1/", func(w http.ResponseWriter, r *http.Request) {
+		s.router.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), operatorKey{}, true)))
+	})
+}
+
 // Start listens and serves in the background. ctx bounds only the call itself. It removes the socket of a dead process,
 // and returns [admin.ErrInUse] if another process serves the socket.
 func (a *Admin) Start(ctx context.Context) error {

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
@@ -14,6 +15,8 @@ const (
 	// defaultWithdrawals is the number of withdrawals without a limit in the query, and maxWithdrawals the largest one.
 	defaultWithdrawals = 100
 	maxWithdrawals     = 1000
+	// countPause is the time without a count after one, as a multiple of its duration.
+	countPause = 3
 )
 
 // Bridges answers the requests about bridges. *bridge.Service implements it. An [*api.Error] names the reason of a
@@ -62,9 +65,15 @@ func (s *Server) getBridges(w http.ResponseWriter, r *http.Request) error {
 	})
 }
 
-// getBridgeCount answers GET /v1/bridges/{name}/count.
+// getBridgeCount answers GET /v1/bridges/{name}/count. A count reads all accounts. So one runs at a time, and
+// counts take at most a quarter of one core.
 func (s *Server) getBridgeCount(w http.ResponseWriter, r *http.Request) error {
 	return answerRead(s, w, r, func(ctx context.Context, local bool) (api.BridgeCount, error) {
+		free, err := s.counts.Take(ctx)
+		if err != nil {
+			return api.BridgeCount{}, err
+		}
+		defer func(begun time.Time) { time.AfterFunc(countPause*time.Since(begun), free) }(time.Now())
 		return s.bridges.BridgeCount(ctx, r.PathValue("name"), local)
 	})
 }

@@ -1,9 +1,16 @@
 package server_test
 
 import (
+	"context"
 	"encoding/json"
+	"io"
 	"net/http"
+	"net/http/httptest"
+	"slices"
+	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
@@ -66,4 +73,36 @@ func TestWithoutTheBridgeModule(t *testing.T) {
 			t.Errorf("modules %v: %+v", hasModules, got)
 		}
 	}
+}
+
+// slowCount is a bridge whose count takes a second.
+type slowCount struct{ *backend }
+
+func (slowCount) BridgeCount(context.Context, string, bool) (api.BridgeCount, error) {
+	<-time.After(time.Second)
+	return api.BridgeCount{}, nil
+}
+
+// Counts run one at a time, for a quarter of the time, and another client does not wait for all of the first one's.
+func TestCountsAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := withTokens(t, io.Discard, nil)
+		s.SetBridges(slowCount{newBackend(0)})
+		begun := time.Now()
+		ended := make([]time.Duration, 3)
+		var requests sync.WaitGroup
+		for i, from := range []string{"192.0.2.1:1", "192.0.2.1:2", "192.0.2.2:1"} {
+			r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/v1/bridges/eth/count", nil)
+			r.RemoteAddr = from
+			requests.Go(func() {
+				s.Handler().ServeHTTP(httptest.NewRecorder(), r)
+				ended[i] = time.Since(begun)
+			})
+			synctest.Wait()
+		}
+		requests.Wait()
+		if want := []time.Duration{time.Second, 9 * time.Second, 5 * time.Second}; !slices.Equal(ended, want) {
+			t.Errorf("the counts have ended after %v, want %v", ended, want)
+		}
+	})
 }

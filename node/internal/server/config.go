@@ -42,6 +42,9 @@ func (c *Config) Validate() error {
 	var p settings.Problems
 	p.NotEmpty("api.listen", c.Listen, "an address")
 	c.API.Check(&p)
+	if c.Tokens != "" && c.ValidTokens == nil { // the API would be open
+		p.Add("api.tokens", c.Tokens, "a file that was loaded: set API.ValidTokens")
+	}
 	c.Limits.Check(&p)
 	return errors.Join(p...)
 }
@@ -75,7 +78,7 @@ func (c *Config) timeouts() httpserver.Timeouts {
 // could read the node's answers, but the browser sends the page's host name in Host. A request to a loopback address
 // must therefore name a loopback address, localhost or one of also (see [Config.hosts]). A request without Host is
 // accepted, because browsers always send one.
-func checkHost(r *http.Request, also []string) error {
+func checkHost(r *http.Request, also []string) *api.Error {
 	local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 	if local == nil || !fairshare.ParseAddr(local.String()).Addr().IsLoopback() || r.Host == "" {
 		return nil
@@ -112,16 +115,4 @@ func (c Config) hosts() []string {
 		names = append(names, name)
 	}
 	return names
-}
-
-// CheckHosts returns a handler that applies the check of [Config.Hosts] to the requests of another listener.
-func CheckHosts(c Config, next http.Handler) http.Handler {
-	also := c.hosts()
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if err := checkHost(r, also); err != nil {
-			http.Error(w, err.Error(), http.StatusMisdirectedRequest)
-			return
-		}
-		next.ServeHTTP(w, r)
-	})
 }

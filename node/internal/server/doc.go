@@ -26,8 +26,14 @@
 //   - A running request is answered 429, a waiting transaction 504. An answer that has started is cut off.
 //   - If the client that holds the most makes the new request, that request is answered 429 with Retry-After.
 //
-// [Config.RateLimit] also bounds the rate of requests of each client address. Health checks are not bounded, so they
+// [Config.RateLimit] also bounds the rate of requests of each client. Health checks are not bounded, so they
 // work on an overloaded node. An address that sends bad signatures does not delay those of others ([ParseRequest]).
+//
+// # Tokens
+//
+// With [Config.ValidTokens] each route needs a bearer token with its scope, unless the table of routes marks it as
+// open. The router answers 401 or 403 before it counts or reads anything of the request. The token is then the client
+// for all bounds. [Server.Protect] does the same for another listener.
 //
 // # Host names
 //
@@ -78,7 +84,8 @@
 // # Admin socket
 //
 // data_dir/admin.sock has mode 0600, so the file system decides who may administer the node. No admin request is served
-// over the network. The path of the data directory may be longer than the 107 bytes that a socket's path may have.
+// over the network. The socket also serves the API, without tokens. The path of the data directory may be longer than
+// the 107 bytes that a socket's path may have.
 //
 // # Concurrency
 //

@@ -159,6 +159,8 @@ func (st *stream) replay(ctx context.Context, to block.Height) error {
 		select {
 		case <-st.s.closing:
 			return errStreamEnd
+		case <-ctx.Done():
+			return ctx.Err()
 		default:
 		}
 		e, err := st.eventOf(ctx, st.last+1)

@@ -3,7 +3,10 @@ package server_test
 import (
 	"context"
 	"net/http/httptest"
+	"runtime"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -67,5 +70,43 @@ func TestForgersShareNoBatch(t *testing.T) {
 				t.Errorf("step %d, %+v: status %d, shared: %v", i, step, w.Code, parser.shared)
 			}
 		}
+	})
+}
+
+// Large requests of one client are verified one at a time, and hold up no other client.
+func TestClientsAreVerifiedSideBySide(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var verifying atomic.Int32
+		verified := make(chan struct{})
+		b := newBackend(0)
+		b.submit = func(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
+			verifying.Add(1)
+			<-verified
+			server.ParseRequest(ctx, &batchParser{}, []*block.Tx{tx})
+			<-time.After(time.Second) // for the block
+			return api.Receipt{}, nil
+		}
+		cfg := defaultConfig()
+		cfg.Listen = "127.0.0.1:0"
+		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+		s, err := server.New(cfg, b, zerolog.Nop())
+		if err != nil {
+			t.Fatal(err)
+		}
+		body := `{"payload":"` + strings.Repeat("x", 100<<10) + `","signature":"` + strings.Repeat("0", 128) + `"}`
+		var requests sync.WaitGroup
+		for _, from := range []string{"192.0.2.1:1", "192.0.2.1:2", "192.0.2.1:3", "192.0.2.2:1"} {
+			r := httptest.NewRequestWithContext(t.Context(), "POST", "/v1/transactions", strings.NewReader(body))
+			r.RemoteAddr = from
+			requests.Go(func() { s.Handler().ServeHTTP(httptest.NewRecorder(), r) })
+		}
+		synctest.Wait()
+		first := verifying.Load()
+		close(verified)
+		synctest.Wait()
+		if first != 2 || verifying.Load() != 4 {
+			t.Errorf("%d requests were verified at once, and %d before the first answer", first, verifying.Load())
+		}
+		requests.Wait()
 	})
 }

@@ -226,7 +226,10 @@ func answerIndexed[T any](s *Server, w http.ResponseWriter, r *http.Request,
 	count, first := len(s.cfg.Indexers), int(s.indexer.Load())
 	for i := range count {
 		at := (first + i) % count
-		status, body, err := s.askIndexer(ctx, s.cfg.Indexers[at], r, requestOf(w).Client.Addr().String())
+		status, body, err := s.askIndexer(ctx, s.cfg.Indexers[at], r)
+		if status == http.StatusUnauthorized || status == http.StatusForbidden { // that is not about the client's token
+			return api.Unavailable("a node of api.indexers refuses the token of this node, keys.token")
+		}
 		if err == nil && (status < http.StatusInternalServerError || i == count-1) {
 			s.router.writeBytes(w, status, body)
 			return nil
@@ -248,7 +251,7 @@ const (
 )
 
 // askIndexer sends a request of a client to another node.
-func (s *Server) askIndexer(ctx context.Context, base string, r *http.Request, client string) (
+func (s *Server) askIndexer(ctx context.Context, base string, r *http.Request) (
 	status int, body *bytes.Buffer, err error,
 ) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
@@ -258,7 +261,6 @@ func (s *Server) askIndexer(ctx context.Context, base string, r *http.Request, c
 		return 0, nil, err
 	}
 	req.Header.Set(headerPassedOn, s.backend.Status().Genesis.String())
-	req.Header.Set("X-Forwarded-For", client)
 	resp, err := s.cfg.HTTP.Do(req)
 	if err != nil {
 		return 0, nil, err

@@ -118,7 +118,10 @@ func (d *document) build(routes []route, app chain.Description, status api.Statu
 	request.Examples = []any{object{"payload": string(text)}}
 	d.addExamples()
 	return object{
-		"openapi": "3.1.0", "paths": d.paths, "components": object{"schemas": d.set.Named},
+		"openapi": "3.1.0", "paths": d.paths,
+		"components": object{
+			"schemas": d.set.Named, "securitySchemes": object{"token": object{"type": "http", "scheme": "bearer"}},
+		},
 		"info": object{"title": app.Name, "version": app.Version, "description": introduction},
 	}, err
 }
@@ -198,6 +201,13 @@ func (d *document) add(r route, tag string) object {
 	}
 	op := object{
 		"operationId": r.name, "summary": r.summary, "tags": []string{tag}, "parameters": params, "responses": answers,
+	}
+	for _, scopes := range r.needs(nil) {
+		security := []object{{}} // a node without api.tokens needs none
+		for _, name := range scopes.Names() {
+			security = append(security, object{"token": []string{name}})
+		}
+		op["security"] = security
 	}
 	if r.request != nil {
 		op["requestBody"] = object{"required": true, "content": d.content(r.request)}

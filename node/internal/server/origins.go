@@ -21,7 +21,7 @@ func (o origins) allow(origin string) bool {
 }
 
 // share adds the headers with which a browser shows the answer to a page of another origin. It never allows cookies:
-// the API has no login.
+// a page sends its token itself.
 func (o origins) share(h http.Header, r *http.Request) {
 	if len(o) == 0 {
 		return
@@ -48,7 +48,7 @@ func (o origins) answerPreflight(w http.ResponseWriter, r *http.Request) error {
 	}
 	h := w.Header()
 	h.Set("Access-Control-Allow-Methods", "GET, HEAD, POST")
-	h.Set("Access-Control-Allow-Headers", "Content-Type, Last-Event-ID")
+	h.Set("Access-Control-Allow-Headers", "Authorization, Content-Type, Last-Event-ID")
 	h.Set("Access-Control-Allow-Private-Network", "true")
 	h.Set("Access-Control-Max-Age", "600")
 	w.WriteHeader(http.StatusNoContent)

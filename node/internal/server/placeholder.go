@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/internal/transport/httpserver"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 // Waiter is a process that cannot run its node yet.
@@ -41,6 +42,8 @@ func StartPlaceholder(ctx context.Context, cfg Config, waiter Waiter, log zerolo
 	}
 	rt := newRouter(log, nil, cfg.WriteTimeout, nil)
 	rt.origins = cfg.Origins
+	rt.hosts = cfg.hosts()
+	rt.guard = newGuard(cfg.ValidTokens)
 	answer := func(w http.ResponseWriter, r *http.Request) error {
 		switch r.URL.Path {
 		case pathHealth:
@@ -51,14 +54,24 @@ func StartPlaceholder(ctx context.Context, cfg Config, waiter Waiter, log zerolo
 			_, err := io.WriteString(w, standbyMetric)
 			return err
 		}
-		e := api.Unavailable(waiter.Waiting())
+		e := api.Unavailable("the node is in standby")
+		if _, refusal := rt.guard.check(r, need{anyScope}); refusal == nil {
+			e.Message = waiter.Waiting()
+		}
 		if code, ok := codes[r.URL.Path]; ok {
 			e.Code = code
 		}
 		return e
 	}
-	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { rt.serve(w, r, "other", answer) })
-	p := &Placeholder{httpserver.New(CheckHosts(cfg, handler), cfg.timeouts(), cfg.HeaderBytes, log)}
+	needs := map[string]need{pathHealth: nil, pathReady: nil, pathLeader: nil, pathMetrics: {settings.ScopeMonitor}}
+	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		n, special := needs[r.URL.Path]
+		if !special {
+			n = need{anyScope}
+		}
+		rt.serve(w, r, "other", n, answer)
+	})
+	p := &Placeholder{httpserver.New(handler, cfg.timeouts(), cfg.HeaderBytes, log)}
 	var cert certificate
 	cert.p.Store(cfg.Certificate)
 	p.http.Start(&fairshare.Listener{Listener: l, Pool: fairshare.NewPool(placeholderConns)}, cert.config())

@@ -1,26 +1,27 @@
 package server
 
 import (
-	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 )
 
-// maxTracked bounds the number of client addresses in each of the two generations.
+// maxTracked bounds the number of clients in each of the two generations.
 const maxTracked = 32 << 10
 
-// limiter limits the rate of requests of each client address. It is safe for concurrent use.
+// limiter limits the rate of requests of each client. It is safe for concurrent use.
 //
-// For each address it stores only one instant: the time at which the address has used nothing of its limit again. An
-// address without an entry has used nothing. When a generation is full, the limiter drops the previous one, which can
+// For each client it stores only one instant: the time at which the client has used nothing of its limit again. A
+// client without an entry has used nothing. When a generation is full, the limiter drops the previous one, which can
 // only give clients more requests.
 type limiter struct {
 	mu       sync.Mutex
 	cost     time.Duration // time that one request uses up; 0 means no limit
 	burst    time.Duration // how far the stored instant may be ahead of now
 	max      int
-	current  map[netip.Addr]time.Time
-	previous map[netip.Addr]time.Time
+	current  map[fairshare.Client]time.Time
+	previous map[fairshare.Client]time.Time
 }
 
 func newLimiter(perSecond, burst int) *limiter {
@@ -34,7 +35,7 @@ func newLimiter(perSecond, burst int) *limiter {
 func (l *limiter) set(perSecond, burst int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.current, l.previous = map[netip.Addr]time.Time{}, nil
+	l.current, l.previous = map[fairshare.Client]time.Time{}, nil
 	l.cost, l.burst = 0, 0
 	if perSecond <= 0 {
 		return
@@ -47,15 +48,15 @@ func (l *limiter) set(perSecond, burst int) {
 }
 
 // allow counts one request of a client. If ok is false, the client may try again after wait.
-func (l *limiter) allow(now time.Time, addr netip.Addr) (wait time.Duration, ok bool) {
+func (l *limiter) allow(now time.Time, client fairshare.Client) (wait time.Duration, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.cost == 0 {
 		return 0, true
 	}
-	due, known := l.current[addr]
+	due, known := l.current[client]
 	if !known {
-		due, known = l.previous[addr]
+		due, known = l.previous[client]
 	}
 	if !known || due.Before(now) {
 		due = now
@@ -65,15 +66,15 @@ func (l *limiter) allow(now time.Time, addr netip.Addr) (wait time.Duration, ok 
 		return ahead - l.burst, false
 	}
 	if len(l.current) >= l.max {
-		l.previous, l.current = l.current, make(map[netip.Addr]time.Time)
+		l.previous, l.current = l.current, make(map[fairshare.Client]time.Time)
 	}
-	l.current[addr] = due
+	l.current[client] = due
 	return 0, true
 }
 
 // inUse reports whether a client has used any of its limit.
-func (l *limiter) inUse(now time.Time, addr netip.Addr) bool {
+func (l *limiter) inUse(now time.Time, client fairshare.Client) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.current[addr].After(now) || l.previous[addr].After(now)
+	return l.current[client].After(now) || l.previous[client].After(now)
 }

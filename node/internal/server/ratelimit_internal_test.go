@@ -32,7 +32,7 @@ func TestLimiterIsABucket(t *testing.T) {
 		}
 		b.tokens = min(burst, b.tokens+perSecond*now.Sub(b.at).Seconds())
 		b.at = now
-		wait, ok := l.allow(now, fairshare.ParseClient(client).Addr())
+		wait, ok := l.allow(now, fairshare.ParseClient(client))
 		if ok != (b.tokens > 1-1e-6) {
 			t.Fatalf("at %v: taken %v with %f tokens", now, ok, b.tokens)
 		}
@@ -52,7 +52,7 @@ func TestLimiterIsABucket(t *testing.T) {
 	}
 	l.set(0, 0)
 	for range 1000 {
-		if _, ok := l.allow(now, fairshare.ParseClient("10.0.0.1:1").Addr()); !ok {
+		if _, ok := l.allow(now, fairshare.ParseClient("10.0.0.1:1")); !ok {
 			t.Fatal("refused without a limit")
 		}
 	}
@@ -64,18 +64,18 @@ func TestLimiterIsBounded(t *testing.T) {
 	l := newLimiter(1, 1)
 	l.max = 100
 	for i := range 10_000 {
-		l.allow(now, fairshare.ParseClient(fmt.Sprintf("10.%d.%d.%d:1", i>>16, i>>8&255, i&255)).Addr())
+		l.allow(now, fairshare.ParseClient(fmt.Sprintf("10.%d.%d.%d:1", i>>16, i>>8&255, i&255)))
 		if n := len(l.current) + len(l.previous); n > 2*l.max {
 			t.Fatalf("%d addresses are remembered", n)
 		}
 	}
-	if _, ok := l.allow(now, fairshare.ParseClient("192.0.2.1:1").Addr()); !ok {
+	if _, ok := l.allow(now, fairshare.ParseClient("192.0.2.1:1")); !ok {
 		t.Fatal("the first request is refused")
 	}
 	for i := range l.max - 1 {
-		l.allow(now, fairshare.ParseClient(fmt.Sprintf("10.9.%d.%d:1", i>>8, i&255)).Addr())
+		l.allow(now, fairshare.ParseClient(fmt.Sprintf("10.9.%d.%d:1", i>>8, i&255)))
 	}
-	if _, ok := l.allow(now, fairshare.ParseClient("192.0.2.1:2").Addr()); ok {
+	if _, ok := l.allow(now, fairshare.ParseClient("192.0.2.1:2")); ok {
 		t.Error("a debt is forgotten though there is room")
 	}
 }

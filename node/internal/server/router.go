@@ -27,11 +27,14 @@ type handler func(w http.ResponseWriter, r *http.Request) error
 // unless it is a broken invariant.
 type router struct {
 	log          zerolog.Logger
+	routes       []route
 	mux          *http.ServeMux
 	metrics      *metrics // may be nil
 	writeTimeout time.Duration
 	proxies      fairshare.Proxies
 	origins      origins
+	hosts        []string // accepted in the Host header, see checkHost
+	guard        *guard   // may be nil
 	// memory bounds the size of all answers that are being sent. It may be nil.
 	memory *fairshare.Pool
 	// server decides whether a request is handled, see Server.admit. With nil all are.
@@ -40,7 +43,7 @@ type router struct {
 
 // newRouter returns a router for the routes. GET routes also serve HEAD.
 func newRouter(log zerolog.Logger, m *metrics, writeTimeout time.Duration, routes []route) *router {
-	rt := &router{log: log, mux: http.NewServeMux(), metrics: m, writeTimeout: writeTimeout}
+	rt := &router{log: log, routes: routes, mux: http.NewServeMux(), metrics: m, writeTimeout: writeTimeout}
 	byPath := make(map[string]map[string]route)
 	for _, r := range routes {
 		if byPath[r.path] == nil {
@@ -63,8 +66,12 @@ func newRouter(log zerolog.Logger, m *metrics, writeTimeout time.Duration, route
 			if method == http.MethodHead {
 				method = http.MethodGet
 			}
-			rt.serve(w, r, path, func(w http.ResponseWriter, r *http.Request) error {
-				found, ok := methods[method]
+			found, ok := methods[method]
+			needs := need{anyScope}
+			if ok && rt.guard != nil {
+				needs = found.needs(r)
+			}
+			rt.serve(w, r, path, needs, func(w http.ResponseWriter, r *http.Request) error {
 				if !ok {
 					w.Header().Set("Allow", allow)
 					return methodNotAllowed(r.Method, allow)
@@ -82,12 +89,17 @@ func newRouter(log zerolog.Logger, m *metrics, writeTimeout time.Duration, route
 						w.(*answerWriter).reading = place
 					}
 				}
+				if found.media == eventStream {
+					var stop func()
+					r, stop = rt.guard.watch(w, r, needs)
+					defer stop()
+				}
 				return found.handle(w, r)
 			})
 		})
 	}
 	rt.mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-		rt.serve(w, r, "other", func(http.ResponseWriter, *http.Request) error {
+		rt.serve(w, r, "other", need{anyScope}, func(http.ResponseWriter, *http.Request) error {
 			return api.NotFound("there is nothing at " + quote(r.URL.Path))
 		})
 	})
@@ -97,10 +109,23 @@ func newRouter(log zerolog.Logger, m *metrics, writeTimeout time.Duration, route
 // ServeHTTP implements [http.Handler].
 func (rt *router) ServeHTTP(w http.ResponseWriter, r *http.Request) { rt.mux.ServeHTTP(w, r) }
 
+// authorize checks the host name and the token of a request. It returns the name of the token, "" if it needs none.
+func (rt *router) authorize(r *http.Request, needs need) (token string, refusal *api.Error) {
+	if refusal := checkHost(r, rt.hosts); refusal != nil {
+		return "", refusal
+	}
+	return rt.guard.check(r, needs)
+}
+
 // serve runs one handler, writes its error as the answer, and logs and counts the request.
-func (rt *router) serve(w http.ResponseWriter, r *http.Request, path string, h handler) {
+func (rt *router) serve(w http.ResponseWriter, r *http.Request, path string, needs need, h handler) {
 	begun := time.Now()
-	req := fairshare.NewRequest(w, r, rt.proxies.Client(r))
+	if isPreflight(r) { // a browser sends it without the token
+		h = rt.origins.answerPreflight
+		needs = nil
+	}
+	token, refusal := rt.authorize(r, needs)
+	req := fairshare.NewRequest(w, r, rt.proxies.Client(r, token))
 	defer req.End()
 	t := &answerWriter{
 		ResponseWriter: w, control: http.NewResponseController(w), request: req,
@@ -109,9 +134,6 @@ func (rt *router) serve(w http.ResponseWriter, r *http.Request, path string, h h
 	t.Header().Set("Cache-Control", "no-store")
 	t.Header().Set("X-Content-Type-Options", "nosniff")
 	rt.origins.share(t.Header(), r)
-	if isPreflight(r) {
-		h = rt.origins.answerPreflight
-	}
 	defer func() {
 		fault := recover()
 		//nolint:errorlint // a panic's value, compared as net/http does
@@ -140,7 +162,9 @@ func (rt *router) serve(w http.ResponseWriter, r *http.Request, path string, h h
 		rt.readDeadline(t, time.Time{})
 	}
 	var err error
-	if rt.server != nil {
+	if refusal != nil {
+		err = refusal
+	} else if rt.server != nil {
 		err = rt.server.admit(begun, req, path)
 	}
 	if err == nil {
@@ -175,6 +199,9 @@ func (rt *router) serve(w http.ResponseWriter, r *http.Request, path string, h h
 func (rt *router) writeError(w http.ResponseWriter, e *api.Error) {
 	if e.RetryAfter > 0 {
 		w.Header().Set("Retry-After", strconv.Itoa(e.RetrySeconds()))
+	}
+	if e.Code == api.CodeBadToken {
+		w.Header().Set("WWW-Authenticate", "Bearer")
 	}
 	rt.writeJSON(w, e.Status, e.Body())
 }
@@ -258,7 +285,7 @@ func listTooLong() *api.Error {
 // tooManyRequests is the answer to a client that exceeds its rate limit: 429.
 func tooManyRequests(wait time.Duration) *api.Error {
 	e := api.Overloaded(wait)
-	e.Message = "too many requests from this address, try again later"
+	e.Message = "too many requests from this client, try again later"
 	return e
 }
 

@@ -1,11 +1,13 @@
 package server
 
 import (
+	"cmp"
 	"encoding/json"
 	"net/http"
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 // Paths of the API that other code names.
@@ -23,6 +25,9 @@ type route struct {
 	method, path string
 	pool         *fairshare.Pool // bounds the running requests, unless it is nil
 	handle       handler
+	// scopes are those of which a token needs one. The default is read. An open route needs no token.
+	scopes settings.Scope
+	open   bool
 
 	// name is the name of the operation in generated clients, and summary one sentence for their users.
 	name, summary string
@@ -35,6 +40,29 @@ type route struct {
 	request, answer, accepted any
 	// media is the content type of an answer that is not JSON.
 	media string
+}
+
+// eventStream is the media of a route whose answer does not end.
+const eventStream = "text/event-stream"
+
+// needs returns what a request for the route needs of its token. r may be nil, for one without parameters.
+func (ro *route) needs(r *http.Request) need {
+	switchedOn := func(name string) bool {
+		if r == nil || r.URL.RawQuery == "" {
+			return false
+		}
+		on, _ := parseSwitch(r.URL.Query(), name) // the handler refuses other values
+		return on
+	}
+	switch {
+	case ro.open:
+		return nil
+	case ro.path == pathTransactions && switchedOn("dry_run"):
+		return need{settings.ScopeRead}
+	case ro.path == pathEvents && switchedOn("cluster"):
+		return need{settings.ScopeRead, settings.ScopeMonitor}
+	}
+	return need{cmp.Or(ro.scopes, settings.ScopeRead)}
 }
 
 // oneOf is a body that has one of several types.
@@ -54,9 +82,11 @@ var (
 // routes returns all routes but those of the index and of pages. scrape serves the metrics.
 func (s *Server) routes(scrape http.Handler) []route {
 	const get = http.MethodGet
+	const readOrMonitor = settings.ScopeRead | settings.ScopeMonitor
 	return []route{{
 		method: http.MethodPost, path: pathTransactions, pool: s.submits, handle: s.postTransaction,
-		name: "submit", summary: "Sends a transaction, or a list of them. Sending the same bytes again is safe.",
+		scopes: settings.ScopeSubmit,
+		name:   "submit", summary: "Sends a transaction, or a list of them. Sending the same bytes again is safe.",
 		params: []param{
 			{name: "wait", value: choice("final", "accepted"), doc: "With accepted the answer promises nothing."},
 			{name: "dry_run", value: valueSwitch, doc: "Only shows what one transaction would do. It may be unsigned."},
@@ -112,7 +142,7 @@ func (s *Server) routes(scrape http.Handler) []route {
 		},
 		moreParams: true,
 	}, {
-		method: get, path: pathEvents, pool: s.streams, handle: s.getEvents, media: "text/event-stream",
+		method: get, path: pathEvents, pool: s.streams, handle: s.getEvents, media: eventStream,
 		name: "getEvents", summary: "Streams events. Last-Event-ID or from resumes the stream on any node.",
 		params: []param{
 			{name: "from", value: valueNumber, doc: "The first height. The default is the next block."},
@@ -168,32 +198,32 @@ func (s *Server) routes(scrape http.Handler) []route {
 			{name: "transactions", value: valueNumber, doc: "How many transactions: 20 by default, at most 50."},
 		},
 	}, {
-		method: get, path: "/v1/status", handle: s.getStatus,
+		method: get, path: "/v1/status", handle: s.getStatus, scopes: readOrMonitor,
 		name: "getStatus", summary: "Returns the state of this node.", answer: api.Status{},
 	}, {
-		method: get, path: "/v1/cluster", handle: s.getCluster,
+		method: get, path: "/v1/cluster", handle: s.getCluster, scopes: settings.ScopeMonitor,
 		name: "getCluster", summary: "Returns this node's view of all members.", answer: api.Cluster{},
 	}, {
-		method: get, path: "/v1/leaders", handle: s.getLeaders,
+		method: get, path: "/v1/leaders", handle: s.getLeaders, scopes: settings.ScopeMonitor,
 		name: "getLeaders", summary: "Returns the leaders since this node started.", answer: api.Leaders{},
 	}, {
-		method: get, path: "/v1/upgrade", pool: s.reads, handle: s.getUpgrade,
+		method: get, path: "/v1/upgrade", pool: s.reads, handle: s.getUpgrade, scopes: readOrMonitor,
 		name: "getUpgrade", summary: "Returns the code versions and the open proposal.", answer: api.Upgrade{},
 	}, {
 		method: get, path: "/v1/openapi.json", pool: s.reads, handle: s.getOpenAPI,
 		name: "getOpenAPI", summary: "Returns this document. /docs shows it.", answer: map[string]any{},
 	}, {
-		method: get, path: pathHealth, handle: s.getHealth,
+		method: get, path: pathHealth, handle: s.getHealth, open: true,
 		name: "getHealth", summary: "Answers 200 while the process serves requests.", answer: api.Health{},
 	}, {
-		method: get, path: pathReady, handle: s.getReady,
+		method: get, path: pathReady, handle: s.getReady, open: true,
 		name: "getReady", summary: "Answers 200 while the node is caught up and has a leader.", answer: api.Health{},
 	}, {
-		method: get, path: pathLeader, handle: s.getLeader,
+		method: get, path: pathLeader, handle: s.getLeader, open: true,
 		name: "getLeader", summary: "Answers 200 only on the leader.", answer: api.Leader{},
 	}, {
 		method: get, path: pathMetrics, pool: s.scrapes, handle: plainHandler(scrape), media: "text/plain",
-		name: "getMetrics", summary: "Returns the metrics for Prometheus.",
+		name: "getMetrics", summary: "Returns the metrics for Prometheus.", scopes: settings.ScopeMonitor,
 	}}
 }
 

@@ -31,16 +31,18 @@ type Server struct {
 	http    *httpserver.Server
 
 	conns                            fairshare.Listener
-	submits, reads, streams, scrapes *fairshare.Pool // bound the running requests
-	memory                           *fairshare.Pool // bounds the bytes of bodies and answers
-	blockSlots                       chan struct{}   // one element for each block in use
-	rangeSlots                       chan struct{}   // see openNext
+	submits, reads, streams, scrapes *fairshare.Pool  // bound the running requests
+	memory                           *fairshare.Pool  // bounds the bytes of bodies and answers
+	parsing                          *fairshare.Gate  // see parseBytes
+	counts                           *fairshare.Slots // see getBridgeCount
+	blockSlots                       chan struct{}    // one element for each block in use
+	rangeSlots                       chan struct{}    // see openNext
 	large                            *largeBlocks
-	hosts                            []string // accepted in the Host header
 	uncounted                        []string // paths outside of the rate limit
 	document                         openAPICache
 	rates                            *limiter
 	forgers                          *limiter // see ParseRequest
+	guard                            *guard
 	cert                             certificate
 	senders                          atomic.Pointer[senders] // of the block that an event stream asked for last
 
@@ -50,6 +52,7 @@ type Server struct {
 
 	closing   chan struct{} // closed when the streams must end
 	closeOnce sync.Once
+	unlisted  sync.Once // of the warning about a replica
 }
 
 // New returns a server that does not listen yet. The error lists all problems of cfg.
@@ -64,12 +67,15 @@ func New(cfg Config, backend Backend, log zerolog.Logger) (*Server, error) {
 		streams:    fairshare.NewPool(int64(cfg.EventStreams)),
 		scrapes:    fairshare.NewPool(4), // collecting metrics is expensive and rarely needed
 		memory:     fairshare.NewPool(int64(cfg.HeldBytes)),
+		parsing:    fairshare.NewGate(parseBytes * runtime.GOMAXPROCS(0)),
+		counts:     fairshare.NewSlots(1),
 		blockSlots: make(chan struct{}, maxBlocksInUse),
 		large:      newLargeBlocks(cfg.HeldBytes),
 		rangeSlots: make(chan struct{}, max(min(runtime.GOMAXPROCS(0), maxBlocksInUse)/2, 1)),
 		closing:    make(chan struct{}),
 		rates:      newLimiter(cfg.RateLimit, cfg.RateBurst),
 		forgers:    newForgers(),
+		guard:      newGuard(cfg.ValidTokens),
 	}
 	s.conns = fairshare.Listener{
 		Pool: fairshare.NewPool(int64(cfg.Connections)), Proxies: cfg.proxies(),
@@ -97,21 +103,25 @@ func New(cfg Config, backend Backend, log zerolog.Logger) (*Server, error) {
 	s.router.proxies = cfg.proxies()
 	s.router.origins = cfg.Origins
 	s.router.memory = s.memory
-	s.hosts = cfg.hosts()
+	s.router.hosts = cfg.hosts()
+	s.router.guard = s.guard
 	s.router.server = s
 	s.http = httpserver.New(s.router, cfg.timeouts(), cfg.HeaderBytes, log)
 	return s, nil
 }
 
-// admit returns the answer for a request with a wrong Host header or above the rate limit, and nil for all others.
+// admit returns the answer for a request above the rate limit, and nil for all others.
 func (s *Server) admit(now time.Time, r *fairshare.Request, path string) error {
-	if err := checkHost(r.Request, s.hosts); err != nil {
-		return err
-	}
 	if slices.Contains(s.uncounted, path) {
 		return nil
 	}
-	if wait, ok := s.rates.allow(now, r.Client.Addr()); !ok {
+	if len(s.cfg.Proxies) == 0 && fairshare.NamesClient(r.Header) {
+		s.unlisted.Do(func() {
+			s.log.Warn().Str("from", r.RemoteAddr).
+				Msg("all clients of a replica count as one here: if that is a replica of yours, list it in api.proxies")
+		})
+	}
+	if wait, ok := s.rates.allow(now, r.Client); !ok {
 		return tooManyRequests(wait)
 	}
 	return nil
@@ -166,8 +176,9 @@ func (s *Server) pageRoutes() ([]route, error) {
 	var routes []route
 	for _, f := range files {
 		// Other sites add parameters to links, for example for tracking. The pages ignore them.
+		// The files have no data of the chain, and a browser cannot send a token for them.
 		routes = append(routes, route{
-			method: http.MethodGet, path: f.Path, pool: s.reads, handle: plainHandler(f), moreParams: true,
+			method: http.MethodGet, path: f.Path, pool: s.reads, handle: plainHandler(f), moreParams: true, open: true,
 		})
 	}
 	return routes, nil

@@ -20,6 +20,9 @@ const (
 	// reads can then receive the error.
 	drainTimeout = 2 * time.Second
 	drainBytes   = 16 << 20
+	// parseBytes is how many bytes of one client's transactions are decoded and verified at a time, for each core. That
+	// takes about 10 ms, and every other goroutine of the node may have to wait as long.
+	parseBytes = 128 << 10
 )
 
 // postTransaction answers POST /v1/transactions.
@@ -47,7 +50,12 @@ func (s *Server) postTransaction(w http.ResponseWriter, r *http.Request) error {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.SubmitTimeout)
 	defer cancel()
-	ctx = context.WithValue(ctx, submitterKey{}, submitter{addr: requestOf(w).Client.Addr(), forgers: s.forgers})
+	leave, err := s.parsing.Enter(ctx, len(body))
+	if err != nil {
+		return api.Overloaded(0)
+	}
+	defer leave()
+	ctx = context.WithValue(ctx, submitterKey{}, submitter{requestOf(w).Client, s.forgers, leave})
 	if isList(body) {
 		return s.submitList(ctx, w, r, body, wait)
 	}
@@ -156,7 +164,7 @@ func (s *Server) admitList(r *fairshare.Request, list []listItem) *fairshare.Pla
 	var refusal *api.Error
 	now := time.Now()
 	take := func(n int) *api.Error {
-		if wait, ok := s.rates.allow(now, r.Client.Addr()); !ok {
+		if wait, ok := s.rates.allow(now, r.Client); !ok {
 			return tooManyRequests(wait)
 		}
 		if n == 1 {

@@ -2,14 +2,13 @@ package submit
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution"
-	"github.com/baton-ha/baton/node/internal/execution/mempool"
+	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -42,16 +41,20 @@ func (t *Tracker) TakeoverAcked() {
 }
 
 // Forward takes the forwarded transactions in a message of another member, and returns a code for each.
-func (t *Tracker) Forward(ctx context.Context, from string, s peerapi.Stamp, raw []*block.Tx) []byte {
+func (t *Tracker) Forward(ctx context.Context, from string, s peerapi.Stamp, list []peerapi.Forwarded) []byte {
 	// Other members learn of an election before the takeover is done.
 	t.cfg.View.Wait(ctx, func(v *replication.View) bool { return v.Leading || v.Role != core.RoleLeader })
-	txs := make([]*chain.Tx, len(raw))
+	raw := make([]*block.Tx, len(list))
+	for i, f := range list {
+		raw[i] = f.Tx
+	}
+	txs := make([]candidate, len(raw))
 	for i, p := range t.cfg.Executor.ParseAll(raw) {
 		if err := Refusal(t.cfg.Executor, t.cfg.Chain, p); err != nil {
 			t.cfg.Logger.Warn().Err(err).Str("peer", from).Msg("a peer forwarded a transaction that does not parse")
 			continue
 		}
-		txs[i] = p.Tx
+		txs[i] = candidate{p.Tx, list[i].Client}
 	}
 	return t.admit(from, s, txs)
 }
@@ -69,50 +72,34 @@ func (t *Tracker) Held(from string, term core.Term, hashes []block.Hash) []byte 
 	return held
 }
 
-// admit takes the forwarded transactions of one message into the pool, all or none, and returns a code for each. A
-// transaction that did not parse is nil.
-func (t *Tracker) admit(from string, s peerapi.Stamp, txs []*chain.Tx) []byte {
-	codes := make([]byte, len(txs))
-	var tooFar, tooLarge []*chain.Tx
+// candidate is a forwarded transaction and its client. tx is nil if it did not parse.
+type candidate struct {
+	tx     *chain.Tx
+	client fairshare.Client
+}
+
+// admit takes the forwarded transactions of one message into the pool, all or none, and returns a code for each.
+func (t *Tracker) admit(from string, s peerapi.Stamp, txs []candidate) []byte {
+	defer t.cfg.Pool.RejectRemoved() // without the lock, which Rejected takes
 	t.mu.Lock()
-	code := byte(0)
+	defer t.mu.Unlock()
 	if !t.admits(from, s) {
-		code = peerapi.ForwardNotLeader
-	} else if t.cfg.Health.NoSpace() {
-		code = peerapi.ForwardNoSpace
+		return slices.Repeat([]byte{peerapi.ForwardNotLeader}, len(txs))
 	}
-	if code != 0 {
-		t.mu.Unlock()
-		return slices.Repeat([]byte{code}, len(txs))
+	if t.cfg.Health.NoSpace() {
+		return slices.Repeat([]byte{peerapi.ForwardNoSpace}, len(txs))
 	}
-	term, now := t.leads, t.cfg.Pool.Uptime()
-	c := execution.Attempt{Node: from, Number: s.Number}
-	for i, tx := range txs {
-		codes[i] = peerapi.ForwardOverloaded
-		if tx == nil {
+	codes := slices.Repeat([]byte{peerapi.ForwardOverloaded}, len(txs))
+	now := t.cfg.Pool.Uptime()
+	for i, c := range txs {
+		if c.tx == nil {
 			continue // its origin accepts what this node does not: it backs off
 		}
-		if p := t.pending[tx.Hash()]; from == t.cfg.ID && (p == nil || p.number != s.Number) {
+		if p := t.pending[c.tx.Hash()]; from == t.cfg.ID && (p == nil || p.number != s.Number) {
 			codes[i] = peerapi.ForwardNotLeader // the client was answered before this call got here
-			continue
-		}
-		switch err := t.cfg.Pool.Add(tx, c, now); {
-		case err == nil:
-			codes[i] = peerapi.ForwardAccepted
-		case errors.Is(err, mempool.ErrTooManyAhead):
-			tooFar = append(tooFar, tx)
-			codes[i] = peerapi.ForwardAccepted
-		case errors.Is(err, mempool.ErrChainLimit):
-			tooLarge = append(tooLarge, tx)
+		} else if t.cfg.Pool.Add(c.tx, execution.Attempt{Node: from, Number: s.Number, Client: c.client}, now) == nil {
 			codes[i] = peerapi.ForwardAccepted
 		}
-	}
-	t.mu.Unlock()
-	for _, tx := range tooFar {
-		t.cfg.Pool.RejectNonce(tx, term, c)
-	}
-	for _, tx := range tooLarge {
-		t.cfg.Pool.RejectSize(tx, term, c)
 	}
 	return codes
 }

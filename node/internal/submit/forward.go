@@ -1,7 +1,6 @@
 package submit
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"slices"
@@ -9,7 +8,6 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
@@ -95,7 +93,7 @@ func (t *Tracker) nextForward(v *replication.View) *forward {
 	}
 	if t.unsorted {
 		// The nonces of an account must arrive in order: a leader keeps only a few that wait for an earlier one.
-		slices.SortFunc(t.queue, func(a, b *pending) int { return cmp.Compare(a.serial, b.serial) })
+		slices.SortFunc(t.queue, compareTurns)
 		t.unsorted = false
 	}
 	var batch []*pending
@@ -106,6 +104,7 @@ func (t *Tracker) nextForward(v *replication.View) *forward {
 			break // a list travels in one message, because two messages may overtake each other
 		}
 		p.queued = false
+		t.served = max(t.served, p.turn)
 		if t.pending[p.tx.Hash()] != p || p.forwarding || p.rejection != nil {
 			continue
 		}
@@ -143,9 +142,9 @@ func (t *Tracker) newForward(v *replication.View, batch []*pending) *forward {
 // send brings a message to the leader. To this node that is a call. It does not wait for the answer of another node.
 func (t *Tracker) send(f *forward) {
 	if f.leader == t.cfg.ID {
-		txs := make([]*chain.Tx, len(f.batch))
+		txs := make([]candidate, len(f.batch))
 		for i, p := range f.batch {
-			txs[i] = p.tx
+			txs[i] = candidate{p.tx, p.client}
 		}
 		t.onAnswer(f, t.admit(t.cfg.ID, f.stamp, txs))
 		return
@@ -164,9 +163,9 @@ func (t *Tracker) send(f *forward) {
 }
 
 func (t *Tracker) request(f *forward) []byte {
-	raw := make([]*block.Tx, len(f.batch))
+	raw := make([]peerapi.Forwarded, len(f.batch))
 	for i, p := range f.batch {
-		raw[i] = p.tx.Raw()
+		raw[i] = peerapi.Forwarded{Tx: p.tx.Raw(), Client: p.client}
 	}
 	ctx, cancel := t.untilReplaced(f.leader)
 	defer cancel()

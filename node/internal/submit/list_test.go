@@ -9,6 +9,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -136,7 +137,7 @@ func TestListWithoutRoomHasNoGap(t *testing.T) {
 	b := newBench(t)
 	raw := []*block.Tx{b.raw(0, 0), b.raw(0, 1), b.raw(0, 2)}
 	raw[1] = block.SignTx(b.keys[0], append(raw[1].Payload, ' '))
-	b.cfg.MaxPendingBytes = int64(raw[0].Size() + raw[2].Size())
+	b.room = fairshare.NewBacklog(100, raw[0].Size()+raw[2].Size())
 	for i, got := range b.Submit(t.Context(), raw, api.WaitAccepted) {
 		refusal, _ := errors.AsType[*api.Error](got.Err)
 		if overloaded := refusal != nil && refusal.Code == api.CodeOverloaded; overloaded != (i > 0) {

@@ -1,6 +1,7 @@
 package submit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/catchup/repair"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/server"
+	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -24,11 +26,14 @@ import (
 //
 // proposed is independent of these steps, and is never reset.
 type pending struct {
-	tx    *chain.Tx
-	since time.Duration // uptime at the submission
+	tx     *chain.Tx
+	client fairshare.Client
+	place  *fairshare.Place
+	since  time.Duration // uptime at the submission
 	// unusedAt is a final height at which the nonce was unused. The transaction can only be in a later block.
 	unusedAt block.Height
 	serial   uint64 // position in the order of submission
+	turn     uint64 // of its list, see share
 	rest     int    // number of the transactions behind this one in its list
 
 	// The newest attempt went to the leader of this term, in the message with this number. Zero: send a new
@@ -49,6 +54,18 @@ type pending struct {
 	done    chan struct{} // closed when there is an answer: receipt or err
 	receipt api.Receipt
 	err     error
+}
+
+// share is a client with pending transactions. Lists go to the leader in the order of their turns. A list has the turn
+// that is being forwarded, or the one after the earlier transactions of its client. So the backlog of a client delays
+// only that client (PROTOCOL S2).
+type share struct {
+	pending  int
+	nextTurn uint64
+}
+
+func compareTurns(a, b *pending) int {
+	return cmp.Or(cmp.Compare(a.turn, b.turn), cmp.Compare(a.serial, b.serial))
 }
 
 func (p *pending) mayBeProposed() bool { return p.proposed || p.forwarding }
@@ -130,7 +147,7 @@ func (t *Tracker) start(ctx context.Context, raw []*block.Tx) []started {
 			s.p = &pending{tx: result.Tx, since: now, unusedAt: before.Height(), done: make(chan struct{})}
 		}
 	}
-	added := t.add(list)
+	added := t.add(fairshare.ClientFrom(ctx), list)
 	// A transaction may have become final after its nonce was looked up and before it was pending.
 	if st := t.cfg.Chain.State(); st != first {
 		for _, p := range added {
@@ -180,10 +197,10 @@ func (t *Tracker) unparsed(raw *block.Tx, refusal error) (api.Receipt, error) {
 	return r, nil
 }
 
-// add makes the records in a list pending, queues them for the leader and returns them. It replaces a record by the
-// earlier one if its transaction is pending already, and by an answer if there is no room. Then the rest of the list
-// gets no room either, so that the nonces of an account have no gap.
-func (t *Tracker) add(list []started) []*pending {
+// add makes the records in a client's list pending, queues them for the leader and returns them. It replaces a record
+// by the earlier one if its transaction is pending already, and by an answer if there is no room. Then the rest of the
+// list gets no room either, so that the nonces of an account have no gap.
+func (t *Tracker) add(client fairshare.Client, list []started) []*pending {
 	added := make([]*pending, 0, len(list))
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -194,34 +211,58 @@ func (t *Tracker) add(list []started) []*pending {
 		if p == nil {
 			continue
 		}
-		size := int64(p.tx.Size())
+		p.client = client
 		switch known := t.pending[p.tx.Hash()]; {
 		case known != nil:
 			list[i].p = known
-		case full || len(t.pending) >= t.cfg.MaxPending || t.bytes+size > t.cfg.MaxPendingBytes:
-			full = true
-			list[i] = started{answer: api.Outcome{Err: api.Overloaded(0)}}
 		case t.stopped:
 			list[i] = started{answer: api.Outcome{Err: api.NoLeader(0)}}
 		case !t.canAnswer(p.tx, st):
 			list[i] = started{answer: api.Outcome{Err: execution.AskOtherNode(t.cfg.Executor, st)}}
+		case full || !t.makeRoom(p):
+			full = true
+			list[i] = started{answer: api.Outcome{Err: api.Overloaded(0)}}
 		default:
 			t.serial++
 			p.serial = t.serial
 			t.pending[p.tx.Hash()] = p
 			t.nonces[accountNonce{p.tx.Sender(), p.tx.Nonce()}]++
-			t.bytes += size
-			t.enqueue(p)
+			t.bytes += int64(p.tx.Size())
 			added = append(added, p)
 		}
 	}
+	if len(added) == 0 {
+		return nil
+	}
+	s := t.clients[client]
+	if s == nil {
+		s = &share{}
+		t.clients[client] = s
+	}
+	turn := max(t.served, s.nextTurn)
+	s.nextTurn = turn + uint64(len(added))
+	s.pending += len(added)
 	for i, p := range added {
+		p.turn = turn
 		p.rest = len(added) - 1 - i
+		t.enqueue(p)
 	}
-	if len(added) > 0 {
-		t.signal()
-	}
+	t.signal()
 	return added
+}
+
+// makeRoom takes a place for p. If there is none, it gives up the newest transactions of a client that holds more. The
+// caller holds the lock.
+func (t *Tracker) makeRoom(p *pending) bool {
+	p.place = t.room.Add(p.client, p.tx.Size(), func() bool {
+		t.displaced = append(t.displaced, p)
+		return true
+	})
+	for _, other := range t.displaced {
+		t.giveUp(other, api.Overloaded(0))
+	}
+	t.displaced = nil
+	return p.place != nil
 }
 
 // enqueue queues p for the leader. The queue holds each transaction once. Without a leader nothing leaves the queue, so
@@ -237,7 +278,7 @@ func (t *Tracker) enqueue(p *pending) {
 			return answered
 		})
 	}
-	if n := len(t.queue); n > 0 && t.queue[n-1].serial > p.serial {
+	if n := len(t.queue); n > 0 && compareTurns(t.queue[n-1], p) > 0 {
 		t.unsorted = true
 	}
 	p.queued = true
@@ -301,7 +342,7 @@ func (t *Tracker) leaveToOthers() {
 	defer t.mu.Unlock()
 	for _, p := range t.pending {
 		if !t.canAnswer(p.tx, st) {
-			t.giveUp(p)
+			t.giveUp(p, api.NoLeader(0))
 		}
 	}
 }
@@ -328,12 +369,13 @@ func (t *Tracker) answer(b *block.Block) []*peerapi.Rejection {
 	return decided
 }
 
-// giveUp answers a client without knowing the end of the transaction. The caller holds the lock.
-func (t *Tracker) giveUp(p *pending) {
+// giveUp answers a client without knowing the end of the transaction: with notProposed if no leader can have it. The
+// caller holds the lock.
+func (t *Tracker) giveUp(p *pending, notProposed *api.Error) {
 	if p.mayBeProposed() {
 		t.finish(p, api.Receipt{}, api.UnknownOutcome())
 	} else {
-		t.finish(p, api.Receipt{}, api.NoLeader(0))
+		t.finish(p, api.Receipt{}, notProposed)
 	}
 }
 
@@ -355,6 +397,10 @@ func (t *Tracker) finish(p *pending, r api.Receipt, err error) {
 		t.sender.Done(p.number)
 	}
 	t.bytes -= int64(p.tx.Size())
+	p.place.Release()
+	if t.clients[p.client].pending--; t.clients[p.client].pending == 0 {
+		delete(t.clients, p.client)
+	}
 	p.resolve(r, err)
 	if err != nil {
 		t.publishFailure(h, err)
@@ -368,7 +414,7 @@ func (t *Tracker) publishFailure(hash block.Hash, err error) {
 		e.AppCode = refused.AppCode
 	}
 	e.Message = e.Message[:min(len(e.Message), peerapi.MaxMessageBytes)] // bounds the memory for slow subscribers
-	t.cfg.Events.Publish(api.Event{TxFailed: &e})
+	t.cfg.Events.Offer(api.Event{TxFailed: &e})
 }
 
 // ClientError returns what a client is answered for an error of the executor.
@@ -395,6 +441,8 @@ func ClientError(err error) error {
 		return api.TooLarge(block.MaxPayloadBytes)
 	case chain.ChainLimit:
 		return api.ChainLimit(0)
+	case chain.Displaced:
+		return api.Overloaded(0)
 	}
 	return err
 }

@@ -92,12 +92,12 @@ func (t *Tracker) overtook(r *peerapi.Rejection) bool {
 	sender, nonce := p.tx.Sender(), p.tx.Nonce()
 	for {
 		st := t.cfg.Chain.State()
-		account, err := st.Account(sender)
-		if err != nil || account.Nonce >= nonce {
+		next, err := st.Nonce(sender)
+		if err != nil || next >= nonce {
 			return true // the leader judges again
 		}
 		t.mu.Lock()
-		coming := t.nonces[accountNonce{sender, account.Nonce}] > 0 && t.nonces[accountNonce{sender, nonce - 1}] > 0
+		coming := t.nonces[accountNonce{sender, next}] > 0 && t.nonces[accountNonce{sender, nonce - 1}] > 0
 		t.mu.Unlock()
 		if coming || t.cfg.Chain.State() == st { // a newer block may have taken them out of pending
 			return coming

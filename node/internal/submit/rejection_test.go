@@ -10,7 +10,6 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution"
-	"github.com/baton-ha/baton/node/internal/execution/mempool"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -58,10 +57,11 @@ func copiesAfterGivingUp(b *bench) bool {
 	old := origin.Next(1)
 	origin.Done(old.Number)
 	next := origin.Next(1)
-	if got := b.Forward(b.t.Context(), "node2", next, []*block.Tx{b.raw(0, 0)}); got[0] != peerapi.ForwardAccepted {
+	got := b.Forward(b.t.Context(), "node2", next, []peerapi.Forwarded{{Tx: b.raw(0, 0)}})
+	if got[0] != peerapi.ForwardAccepted {
 		b.t.Fatalf("the later message is answered %d", got)
 	}
-	return b.Forward(b.t.Context(), "node2", old, []*block.Tx{b.raw(1, 0)})[0] == peerapi.ForwardAccepted
+	return b.Forward(b.t.Context(), "node2", old, []peerapi.Forwarded{{Tx: b.raw(1, 0)}})[0] == peerapi.ForwardAccepted
 }
 
 // A leader takes no message that the origin had given up when it sent another one (T2).
@@ -85,13 +85,13 @@ func TestAttemptsOfOthers(t *testing.T) {
 		{"no member", "node9", stamp(core.Inc{2}, 2)},
 	} {
 		if got := b.Forward(t.Context(), x.from, x.stamp,
-			[]*block.Tx{b.raw(0, 0)}); got[0] != peerapi.ForwardNotLeader {
+			[]peerapi.Forwarded{{Tx: b.raw(0, 0)}}); got[0] != peerapi.ForwardNotLeader {
 			t.Errorf("%s: answered %d", x.name, got)
 		}
 	}
 	b.lead("node2", 3)
 	if got := b.Forward(t.Context(), "node2", stamp(core.Inc{2}, 3),
-		[]*block.Tx{b.raw(0, 0)}); got[0] != peerapi.ForwardNotLeader {
+		[]peerapi.Forwarded{{Tx: b.raw(0, 0)}}); got[0] != peerapi.ForwardNotLeader {
 		t.Errorf("while another node leads: answered %d", got)
 	}
 }
@@ -157,7 +157,7 @@ func TestMessageOfAnAnsweredTransaction(t *testing.T) {
 	p := b.submit(0, 0)
 	r := b.next("node2", false)
 	b.Tracker.mu.Lock()
-	b.giveUp(p)
+	b.giveUp(p, api.NoLeader(0))
 	next := b.sender.Next(2)
 	b.Tracker.mu.Unlock()
 	if len(next.Open) > 0 {
@@ -192,14 +192,6 @@ func TestOthersAreAskedOnce(t *testing.T) {
 	}
 	close(answer)
 	b.want(p, api.CodeBadNonce)
-}
-
-// Too many transactions of an account that wait for an earlier nonce are rejected at once, with the account's nonce.
-func TestTooManyAhead(t *testing.T) {
-	b := newBench(t)
-	b.lead("node1", 1)
-	b.full = mempool.ErrTooManyAhead
-	b.want(b.submit(0, 7), api.CodeBadNonce)
 }
 
 // Where old receipts are gone, a rejection for the nonce stays bad_nonce only if the transaction cannot be among them.

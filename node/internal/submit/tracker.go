@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/pubsub"
+	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -23,10 +24,10 @@ type Config struct {
 	ID   string
 	Inc  core.Inc
 	Boot uint64
-	// MaxPending and MaxPendingBytes bound the transactions that wait for their answer. Above them a client is answered
-	// 429.
+	// MaxPending and MaxPendingBytes bound the transactions that wait for their answer. Above them the client that
+	// holds the most gives way: 429, or 504 for a transaction that a leader may have.
 	MaxPending      int
-	MaxPendingBytes int64
+	MaxPendingBytes int
 	// PendingFor is how long a transaction may wait for its answer.
 	PendingFor time.Duration
 	// AskAfter is how long the leader may be silent about a transaction before it is asked whether it still has it. The
@@ -54,8 +55,7 @@ type Pool interface {
 	Lead(term core.Term)
 	Add(tx *chain.Tx, c execution.Attempt, now time.Duration) error
 	Holds(node string, term core.Term, tx block.Hash) bool
-	RejectNonce(tx *chain.Tx, term core.Term, c execution.Attempt)
-	RejectSize(tx *chain.Tx, term core.Term, c execution.Attempt)
+	RejectRemoved()
 }
 
 // Chain is the final chain, see [execution.FinalChain].
@@ -78,7 +78,7 @@ type Reader interface {
 
 // Peers sends to other members. *peerapi.Client implements it.
 type Peers interface {
-	Forward(ctx context.Context, leader string, s peerapi.Stamp, txs []*block.Tx) ([]byte, error)
+	Forward(ctx context.Context, leader string, s peerapi.Stamp, txs []peerapi.Forwarded) ([]byte, error)
 	Held(ctx context.Context, leader string, term core.Term, hashes []block.Hash) ([]byte, error)
 	SendRejection(to string, r peerapi.Rejection) error
 }
@@ -99,9 +99,14 @@ type Tracker struct {
 	bytes    int64                   // of all in pending
 	rejected map[block.Hash]*pending // rejected on a state that is not final yet
 	queue    []*pending              // to be sent to a leader
-	unsorted bool                    // queue is not in the order of submission
+	unsorted bool                    // queue is not in the order of compareTurns
 	serial   uint64                  // of the newest pending record
 	stopped  bool                    // nothing is pending any more, and nothing new is taken
+
+	room      *fairshare.Backlog
+	displaced []*pending                  // during add, those that have given way
+	clients   map[fairshare.Client]*share // with pending transactions
+	served    uint64                      // the highest turn that was forwarded
 
 	sender    Sender
 	forwards  int           // messages that another member has not answered
@@ -143,7 +148,8 @@ func New(cfg Config) *Tracker {
 	t := &Tracker{
 		cfg: cfg, wake: make(chan struct{}, 1), sender: NewSender(cfg.Inc, cfg.Boot), retry: retryAfter,
 		pending: map[block.Hash]*pending{}, rejected: map[block.Hash]*pending{}, windows: map[string]*Window{},
-		nonces: map[accountNonce]int{},
+		nonces: map[accountNonce]int{}, room: fairshare.NewBacklog(cfg.MaxPending, cfg.MaxPendingBytes),
+		clients: map[fairshare.Client]*share{},
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	return t
@@ -155,7 +161,7 @@ func (t *Tracker) Stop() {
 	defer t.mu.Unlock()
 	t.stopped = true
 	for _, p := range t.pending {
-		t.giveUp(p)
+		t.giveUp(p, api.NoLeader(0))
 	}
 }
 
@@ -227,7 +233,7 @@ func (t *Tracker) sweep() bool {
 		age := now - p.since
 		switch {
 		case age > t.cfg.PendingFor, age > noLeaderAfter && v.Leader == "" && !p.mayBeProposed():
-			t.giveUp(p)
+			t.giveUp(p, api.NoLeader(0))
 		case p.forwarding || p.rejection != nil || v.Leader == "":
 		case p.term != v.Term:
 			t.enqueue(p)

@@ -19,6 +19,7 @@ import (
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/pubsub"
+	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
@@ -41,7 +42,6 @@ type bench struct {
 
 	pool map[block.Hash][]execution.Attempt // of the leadership poolTerm
 	term core.Term
-	full error // returned by Add if not nil
 
 	requests chan request // Forward and Held to other nodes
 	sent     []peerapi.Rejection
@@ -232,7 +232,7 @@ func (p peers) ask(ctx context.Context, r request) ([]byte, error) {
 	}
 }
 
-func (p peers) Forward(ctx context.Context, leader string, s peerapi.Stamp, txs []*block.Tx) ([]byte, error) {
+func (p peers) Forward(ctx context.Context, leader string, s peerapi.Stamp, txs []peerapi.Forwarded) ([]byte, error) {
 	hashes := make([]block.Hash, len(txs))
 	for i, tx := range txs {
 		hashes[i] = tx.Hash()
@@ -264,13 +264,7 @@ type pool struct{ *bench }
 
 func (p pool) Lead(term core.Term) { p.poolLead(term) }
 
-func (p pool) RejectNonce(tx *chain.Tx, term core.Term, c execution.Attempt) {
-	p.reject(chain.BadNonce)(tx, term, c)
-}
-
-func (p pool) RejectSize(tx *chain.Tx, term core.Term, c execution.Attempt) {
-	p.reject(chain.ChainLimit)(tx, term, c)
-}
+func (pool) RejectRemoved() {}
 
 func (b *bench) poolLead(term core.Term) {
 	b.mu.Lock()
@@ -282,9 +276,6 @@ func (b *bench) poolLead(term core.Term) {
 func (b *bench) Add(tx *chain.Tx, c execution.Attempt, _ time.Duration) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.full != nil {
-		return b.full
-	}
 	b.pool[tx.Hash()] = append(b.pool[tx.Hash()], c)
 	return nil
 }
@@ -294,17 +285,6 @@ func (b *bench) Holds(node string, term core.Term, tx block.Hash) bool {
 	defer b.mu.Unlock()
 	return term == b.term && slices.ContainsFunc(b.pool[tx],
 		func(c execution.Attempt) bool { return c.Node == node })
-}
-
-// reject returns a function of the pool that rejects a transaction for a reason.
-func (b *bench) reject(reason chain.ErrorKind) func(*chain.Tx, core.Term, execution.Attempt) {
-	return func(tx *chain.Tx, term core.Term, c execution.Attempt) {
-		st := b.State()
-		b.Rejected(term, []execution.Rejection{{
-			Tx: tx.Hash(), Err: chain.TxError{Kind: reason}, Copies: []execution.Attempt{c},
-			DecidedOn: replication.Ref{Height: st.Height(), Hash: st.BlockHash()},
-		}})
-	}
 }
 
 func (b *bench) ConsistentState(context.Context) (*chain.State, error) { return b.State(), nil }
@@ -379,7 +359,7 @@ func TestQueueIsBounded(t *testing.T) {
 	for nonce := range uint64(3 * maxForwardTxs) {
 		p := b.submit(0, nonce)
 		b.Tracker.mu.Lock()
-		b.giveUp(p)
+		b.giveUp(p, api.NoLeader(0))
 		b.Tracker.mu.Unlock()
 	}
 	if len(b.queue) > maxForwardTxs+1 {
@@ -425,13 +405,53 @@ func TestGivingUp(t *testing.T) {
 	}
 }
 
-func TestLimits(t *testing.T) {
+// submitAs starts a list of a client.
+func (b *bench) submitAs(client fairshare.Client, user int, from, count uint64) []started {
+	var raw []*block.Tx
+	for nonce := from; nonce < from+count; nonce++ {
+		raw = append(raw, b.raw(user, nonce))
+	}
+	return b.start(fairshare.WithClient(b.t.Context(), client), raw)
+}
+
+// The client that holds the most loses its newest transactions. It gets 429 only if no leader can have them (S2).
+func TestHeaviestClientGivesWayAtTheOrigin(t *testing.T) {
 	b := newBench(t)
-	b.cfg.MaxPending = 1
-	b.submit(0, 0)
-	_, err := b.startOne(b.raw(0, 1))
-	if ae, ok := errors.AsType[*api.Error](err); !ok || ae.Status != 429 {
-		t.Errorf("one more than may be pending: %v", err)
+	b.room = fairshare.NewBacklog(4, 1<<20)
+	b.lead("node2", 1)
+	sent := b.submitAs("heavy", 0, 0, 3)
+	b.sendQueued()
+	b.respond(b.next("node2", false), peerapi.ForwardAccepted)
+	queued := b.submitAs("heavy", 0, 3, 2)
+	if refusal, _ := errors.AsType[*api.Error](queued[1].answer.Err); refusal == nil || refusal.Status != 429 {
+		t.Errorf("one more than may be pending: %v", queued[1].answer.Err)
+	}
+	for _, s := range b.submitAs("light", 1, 0, 2) {
+		b.wantOpen(s.p)
+	}
+	b.want(queued[0].p, api.CodeOverloaded)
+	b.want(sent[2].p, api.CodeUnknownOutcome)
+	b.wantOpen(sent[1].p)
+	if b.Stop(); len(b.clients) != 0 {
+		t.Errorf("clients without transactions: %v", b.clients)
+	}
+}
+
+// A list overtakes the backlog of another client on its way to the leader, but no list of its own client (S2).
+func TestBacklogDelaysOnlyItsClient(t *testing.T) {
+	b := newBench(t)
+	var want []block.Hash
+	for _, list := range [][]started{
+		b.submitAs("heavy", 0, 0, 2), b.submitAs("heavy", 0, 2, 2), b.submitAs("light", 1, 0, 1),
+	} {
+		for _, s := range list {
+			want = append(want, s.p.tx.Hash())
+		}
+	}
+	want = slices.Concat(want[:2], want[4:], want[2:4])
+	b.lead("node2", 1)
+	if got := b.next("node2", false).hashes; !slices.Equal(got, want) {
+		t.Errorf("forwarded %v, want %v", got, want)
 	}
 }
 

@@ -47,11 +47,11 @@ func CountBridge(ctx context.Context, st *ledger.State, b *ledger.Bridge) (out a
 	for _, a := range b.Assets {
 		sums[a.Asset] = new(big.Int)
 	}
-	failed := st.Balances(func(_ chain.PublicKey, asset string, amount chain.Amount) bool {
+	failed := st.Balances(ctx, func(_ chain.PublicKey, asset string, amount chain.Amount) bool {
 		if sum := sums[asset]; sum != nil {
 			sum.Add(sum, amount.Big())
 		}
-		return ctx.Err() == nil
+		return true
 	})
 	if err := ctx.Err(); err != nil {
 		return api.BridgeCount{}, err

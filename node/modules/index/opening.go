@@ -155,7 +155,7 @@ func writeOpening(ctx context.Context, tx *writeTx, b *batch, st *chain.State, f
 		}
 		return failed == nil
 	}
-	err = st.Balances(func(of chain.PublicKey, asset string, amount chain.Amount) bool {
+	err = st.Balances(ctx, func(of chain.PublicKey, asset string, amount chain.Amount) bool {
 		return add(holding{of, asset}, amount.Big())
 	})
 	for h := range since.balances { // these are zero in the state

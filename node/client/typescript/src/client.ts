@@ -2,7 +2,7 @@ import { accountOf } from './accounts.js';
 import { digest, utf8 } from './bytes.js';
 import { UnavailableError, UnknownOutcomeError, check, hasCode, verifying } from './errors.js';
 import { type EventOptions, EventStream } from './events.js';
-import { pause, request, textOf, within } from './http.js';
+import { pause, textOf, within } from './http.js';
 import { parse, stringify } from './json.js';
 import type { Signer } from './keys.js';
 import { type NodeOptions, Nodes, backoffMs } from './nodes.js';
@@ -22,7 +22,7 @@ import type {
   Trust,
   Untyped,
 } from './types.js';
-import { Verifier, getJSON } from './verifier.js';
+import { Verifier } from './verifier.js';
 
 export interface Options extends NodeOptions {
   /** The chain, from a source that you trust. The default is what the witnesses agree on at the first call. */
@@ -141,14 +141,15 @@ export class Client<A extends Application = Untyped> {
    * Only the payload is sent, because a node could submit a signed transaction.
    */
   dryRun({ payload }: { payload: string }, options?: CallOptions): Promise<DryRun<A>> {
+    const body = JSON.stringify({ payload });
     return this.#believe(options, async (node, signal) =>
-      parse(await textOf(await request(`${node}/v1/transactions?dry_run=1`, signal, JSON.stringify({ payload })))),
+      parse(await textOf(await this.#nodes.request(`${node}/v1/transactions?dry_run=1`, signal, body))),
     );
   }
 
   /** Returns the JSON of any path of the API, such as "/v1/status". This is the word of one node, and not verified. */
   unverified<T = unknown>(path: string, options?: CallOptions): Promise<T> {
-    return this.#believe(options, (node, signal) => getJSON(node + path, signal));
+    return this.#believe(options, (node, signal) => this.#nodes.getJSON(node + path, signal));
   }
 
   #call<T>(options: CallOptions | undefined, run: (signal: AbortSignal) => Promise<T>): Promise<T> {
@@ -166,8 +167,9 @@ export class Client<A extends Application = Untyped> {
     const [text] = await this.#nodes.agree<string>(
       {
         transaction,
-        async ask(node, signal) {
-          const text = await textOf(await request(`${node}/v1/transactions${body ? '' : `/${hash}`}`, signal, body));
+        ask: async (node, signal) => {
+          const url = `${node}/v1/transactions${body ? '' : `/${hash}`}`;
+          const text = await textOf(await this.#nodes.request(url, signal, body));
           await verifying(node, () => check(parse(text).hash === hash, 'the receipt is for another transaction'));
           return text;
         },
@@ -205,8 +207,8 @@ export class Client<A extends Application = Untyped> {
       this.#nodes.agree<{ text: string; height: string | null }>(
         {
           once: true,
-          async ask(node, signal) {
-            const response = await request(`${node}/v1/app/${path}?${query}`, signal);
+          ask: async (node, signal) => {
+            const response = await this.#nodes.request(`${node}/v1/app/${path}?${query}`, signal);
             return { text: await textOf(response), height: response.headers.get('Baton-Height') };
           },
           key: ({ text }) => digest([text]),

@@ -70,6 +70,9 @@ export async function verifying<T>(node: string, checks: () => T | Promise<T>): 
 export const hasCode = (e: unknown, ...codes: string[]): e is ApiError =>
   e instanceof ApiError && codes.includes(e.code);
 
+/** Reports whether a node has refused the token. That says nothing about an earlier attempt of a transaction. */
+export const refusesToken = (e: unknown): boolean => hasCode(e, 'bad_token', 'missing_scope');
+
 /** Returns what the failure of one attempt means. "final" is an answer about the request itself. */
 export function outcomeOf(e: unknown): 'final' | 'no_effect' | 'unknown' {
   if (!(e instanceof ApiError)) return 'unknown'; // fetch does not show whether the request has left

@@ -3,7 +3,7 @@
 import { accountOf } from './accounts.js';
 import { zeroHash } from './bytes.js';
 import { UnavailableError, check, outcomeOf, verifying } from './errors.js';
-import { child, frames, pause, within } from './http.js';
+import { child, pause, within } from './http.js';
 import { parseKeepingSource, sourceOf } from './json.js';
 import { type Nodes, backoffMs } from './nodes.js';
 import { type BlockEvents, eventsHash } from './proofs.js';
@@ -43,8 +43,13 @@ const deadStreamMs = 30_000;
 const stepMs = 60_000;
 
 /** Yields the events of each block that has any, from a height on. */
-async function* blocksOf(node: string, from: number, signal: AbortSignal): AsyncGenerator<BlockEvents, void> {
-  for await (const { event, data } of frames(`${node}/v1/events?app=1&from=${from}`, signal)) {
+async function* blocksOf(
+  nodes: Nodes,
+  node: string,
+  from: number,
+  signal: AbortSignal,
+): AsyncGenerator<BlockEvents, void> {
+  for await (const { event, data } of nodes.frames(`${node}/v1/events?app=1&from=${from}`, signal)) {
     if (event === 'app') yield await verifying(node, () => parseKeepingSource(data!));
   }
 }
@@ -104,7 +109,7 @@ export class EventStream {
       return { height: Math.min(newest.at, (from ?? Infinity) - 1), hash: newest.hash };
     const [hash] = await this.nodes.agree<string>(
       {
-        ask: async (node, signal) => (await blocksOf(node, from, signal).next()).value!.previous_hash,
+        ask: async (node, signal) => (await blocksOf(this.nodes, node, from, signal).next()).value!.previous_hash,
         key: JSON.stringify,
         refuted: () => true,
       },
@@ -124,7 +129,7 @@ export class EventStream {
   }
 
   async *#verified(node: string, signal: AbortSignal): AsyncGenerator<Event> {
-    const blocks = blocksOf(node, this.#position!.height + 1, signal);
+    const blocks = blocksOf(this.nodes, node, this.#position!.height + 1, signal);
     const readAhead = () => {
       const read = blocks.next();
       read.catch(() => {}); // it is awaited later, or never
@@ -184,7 +189,7 @@ export class EventStream {
       ...types.map((t) => ['type', t]),
     ]);
     if (account) query.set('account', account);
-    const stream = frames(`${node}/v1/events?${query}`, signal);
+    const stream = this.nodes.frames(`${node}/v1/events?${query}`, signal);
     for (let next = stream.next(); await pause(signal, deadStreamMs, next); next = stream.next()) {
       const { id, event, data } = (await next).value;
       const height = Number(id);

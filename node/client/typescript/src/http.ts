@@ -1,4 +1,4 @@
-// One request to one node. Requests have no headers of their own, so a browser sends them without a preflight.
+// One request to one node. Only a token needs a header, so a browser sends other requests without a preflight.
 import { ApiError, check } from './errors.js';
 
 const maxAnswerChars = 16 << 20;
@@ -68,10 +68,11 @@ export async function textOf(response: Response, maxChars = maxAnswerChars): Pro
 }
 
 /** Sends a GET, or a POST with a body. It throws an ApiError for an error answer. */
-export async function request(url: string, signal: AbortSignal, body?: string): Promise<Response> {
+export async function request(url: string, signal: AbortSignal, token?: string, body?: string): Promise<Response> {
   const method = body === undefined ? 'GET' : 'POST';
   const response = await fetch(url, {
     method,
+    headers: token ? { Authorization: `Bearer ${token}` } : {},
     body,
     signal,
     redirect: 'error',
@@ -101,10 +102,10 @@ export interface Frame {
 }
 
 /** Yields the entries of a stream. It throws when the stream ends, and drops an incomplete entry. */
-export async function* frames(url: string, signal: AbortSignal): AsyncGenerator<Frame, never> {
+export async function* frames(url: string, signal: AbortSignal, token?: string): AsyncGenerator<Frame, never> {
   let frame: Frame = {};
   let rest = '';
-  for await (const piece of pieces(await request(url, signal))) {
+  for await (const piece of pieces(await request(url, signal, token))) {
     const lines = piece.split('\n');
     lines[0] = rest + lines[0];
     rest = lines.pop()!;

@@ -7,8 +7,10 @@ import {
   check,
   hasCode,
   outcomeOf,
+  refusesToken,
 } from './errors.js';
-import { child, pause, within } from './http.js';
+import { type Frame, child, frames, pause, request, textOf, within } from './http.js';
+import { parse } from './json.js';
 import type { Transaction } from './types.js';
 
 export interface NodeOptions {
@@ -19,6 +21,8 @@ export interface NodeOptions {
    * together. The default is 2, or 1 if there is only one node.
    */
   witnesses?: number;
+  /** The bearer token for nodes with api.tokens. All nodes receive it, and the visitors of a page can read it. */
+  token?: string;
   /** Receives each false or old answer that the client has refused. The default is console.warn. */
   onLie?(lie: VerificationError): void;
   /** The time without an answer after which the next node is asked too. The default is 3000. */
@@ -65,6 +69,7 @@ export class Nodes {
   order: string[];
   readonly witnesses: number;
   readonly hedgeMs: number;
+  readonly #token: string | undefined;
   readonly #onLie: (lie: VerificationError) => void;
 
   constructor(options: NodeOptions) {
@@ -81,6 +86,21 @@ export class Nodes {
     check(this.witnesses >= 1 && this.witnesses <= this.order.length, 'there must be a node, and one for each witness');
     this.hedgeMs = options.hedgeMs ?? 3000;
     this.#onLie = options.onLie ?? console.warn;
+    this.#token = options.token;
+    check(!this.#token || /^[!-~]+$/.test(this.#token), 'a token is one word of ASCII characters');
+  }
+
+  /** Sends one request with the token: a GET, or a POST with a body. */
+  request(url: string, signal: AbortSignal, body?: string): Promise<Response> {
+    return request(url, signal, this.#token, body);
+  }
+
+  async getJSON(url: string, signal: AbortSignal, maxChars?: number): Promise<any> {
+    return parse(await textOf(await this.request(url, signal), maxChars));
+  }
+
+  frames(url: string, signal: AbortSignal): AsyncGenerator<Frame, never> {
+    return frames(url, signal, this.#token);
   }
 
   /** Passes a failure to onLie if it is a lie. An exception there does not end the call. */
@@ -158,11 +178,11 @@ export class Nodes {
     this.order = [...agreed, ...others].map((t) => t.node);
     const { refusal } = agreed[0].answer!;
     if (refusal) {
+      const elsewhere = !!q.transaction && targets.some((t) => mayHaveTransaction(t) || t.answer?.value);
+      if (elsewhere && refusesToken(refusal)) throw new UnknownOutcomeError(q.transaction!, refusal);
       // These refusals depend on the state or on the node, so another copy may succeed.
       refusal.earlierAttempt =
-        !!q.transaction &&
-        others.concat(agreed).some((t) => mayHaveTransaction(t) || t.answer?.value) &&
-        hasCode(refusal, 'rejected', 'bad_nonce', 'malformed', 'bad_signature', 'wrong_chain');
+        elsewhere && hasCode(refusal, 'rejected', 'bad_nonce', 'malformed', 'bad_signature', 'wrong_chain');
       throw refusal;
     }
     const values = agreed.map((t) => t.answer!.value!);

@@ -1,8 +1,6 @@
 // The reads that have a proof, and what the client has learned from them: the keys, and a height that the chain has.
 import { Reader, hex, utf8, zeroHash } from './bytes.js';
 import { check, verifying } from './errors.js';
-import { request, textOf } from './http.js';
-import { parse } from './json.js';
 import type { Nodes } from './nodes.js';
 import { accountKey, checkAccount, decodeAccount, verifyBlock, verifyProof } from './proofs.js';
 import { type Rotation, Signers } from './signers.js';
@@ -11,10 +9,6 @@ import type { Account, Block, StateEntry, Trust } from './types.js';
 /** The age from which the list of keys is read again before a block is verified. */
 const keysEveryMs = 60_000;
 const maxBlockChars = 128 << 20;
-
-export async function getJSON(url: string, signal: AbortSignal, maxChars?: number): Promise<any> {
-  return parse(await textOf(await request(url, signal), maxChars));
-}
 
 export class Verifier {
   readonly #nodes: Nodes;
@@ -32,10 +26,10 @@ export class Verifier {
     if (!this.#signers) {
       const [trust] = await this.#nodes.agree<Trust>(
         {
-          async ask(node, signal) {
+          ask: async (node, signal) => {
             const [status, keys] = await Promise.all([
-              getJSON(`${node}/v1/status`, signal),
-              getJSON(`${node}/v1/keys`, signal),
+              this.#nodes.getJSON(`${node}/v1/status`, signal),
+              this.#nodes.getJSON(`${node}/v1/keys`, signal),
             ]);
             const root = { quorum: keys.root.quorum, public_keys: keys.root.public_keys ?? [] };
             return { chain_id: status.chain_id, genesis: keys.genesis, processor: keys.keys[0].public_key, root };
@@ -86,7 +80,7 @@ export class Verifier {
         {
           ask: async (node, signal) => {
             const known = this.#height;
-            const shown = await getJSON(`${node}${path}?proof=1`, signal);
+            const shown = await this.#nodes.getJSON(`${node}${path}?proof=1`, signal);
             return verifying(node, async () => {
               const signers = await this.#learn(shown.proof.rotations ?? []);
               const entry = await verifyProof(key, shown.proof, signers);
@@ -128,7 +122,7 @@ export class Verifier {
       {
         single: true,
         ask: async (node, signal) => {
-          const shown: Block = await getJSON(`${node}/v1/blocks/${height}`, signal, maxBlockChars);
+          const shown: Block = await this.#nodes.getJSON(`${node}/v1/blocks/${height}`, signal, maxBlockChars);
           if (height > 0 && shown?.signer !== this.#signers!.at(height)) await this.newestEvents(signal); // a new key?
           await verifying(node, () => {
             check(shown.height === height, 'it shows another block');

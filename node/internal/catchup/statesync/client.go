@@ -84,6 +84,8 @@ type ClientConfig struct {
 	// Net opens the connections to peers without a client. Nil means connections of this machine, through the
 	// configured proxy.
 	Net Dialer
+	// Token is the bearer token for peers without a client, "" for none.
+	Token string
 	// Streams is the number of concurrent requests to one peer. The default is 4.
 	Streams int
 	// Patience is how long the client continues without progress. The default is 30 seconds.
@@ -169,6 +171,9 @@ func (c *Client) currentSources() []*source {
 			client := *p.Client
 			client.CheckRedirect = noRedirects
 			s = &source{Peer: p, client: &client, cluster: c.cfg.Cluster, log: c.cfg.Logger}
+			if p.Client == c.defaultClient {
+				s.token = c.cfg.Token
+			}
 			c.sources[p.Name] = s
 		}
 		out = append(out, s)

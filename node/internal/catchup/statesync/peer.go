@@ -15,6 +15,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
 )
 
 const (
@@ -47,6 +48,7 @@ func protocolViolation(format string, args ...any) error {
 type source struct {
 	Peer
 	client  *http.Client
+	token   string
 	cluster Cluster
 	log     zerolog.Logger
 
@@ -159,6 +161,7 @@ func (s *source) roundTrip(ctx context.Context, path string, q url.Values, body 
 		return nil, fmt.Errorf("request to %s: %w", s.Name, err)
 	}
 	req.Header.Set("Accept-Encoding", "zstd")
+	api.SetToken(req.Header, s.token)
 	begun := time.Now()
 	resp, err := s.client.Do(req)
 	if err != nil {

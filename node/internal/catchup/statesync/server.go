@@ -9,7 +9,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/netip"
 	"slices"
 	"strconv"
 	"sync"
@@ -141,7 +140,7 @@ func NewServer(cfg ServerConfig) *Server {
 			return
 		}
 		// The pool counts all members as one client, so that no member displaces another.
-		s.serve(w, r, s.members, netip.AddrPort{})
+		s.serve(w, r, s.members, "")
 	})
 	s.http = &http.Server{
 		Handler: fromMember, ConnState: s.conns.state, ReadHeaderTimeout: grace, IdleTimeout: 2 * time.Minute,
@@ -162,7 +161,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.serve(w, r, s.others, fairshare.ParseClient(r.RemoteAddr))
 }
 
-func (s *Server) serve(w http.ResponseWriter, r *http.Request, pool *fairshare.Pool, client netip.AddrPort) {
+func (s *Server) serve(w http.ResponseWriter, r *http.Request, pool *fairshare.Pool, client fairshare.Client) {
 	req := fairshare.NewRequest(w, r, client)
 	defer req.End()
 	place := req.Hold(pool, 1)

@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"net/netip"
 	"runtime"
 	"strings"
 	"sync"
@@ -227,7 +226,7 @@ func TestRepairsAreNotLimited(t *testing.T) {
 		Logger: zerolog.Nop(),
 	})
 	defer s.Close() //nolint:errcheck // nothing is open
-	defer s.members.Take(netip.AddrPort{}, 1, func() {}).Release()
+	defer s.members.Take("", 1, func() {}).Release()
 	if got := get(t, s.http.Handler, http.MethodGet, pathBlocks+"?from=1&to=1",
 		""); got.Code != http.StatusServiceUnavailable {
 		t.Errorf("all places are taken, and a member is answered %d", got.Code)

@@ -12,10 +12,11 @@ import (
 // account holds the transactions of an account that are not taken, in two lists sorted by nonce, then by arrival. No
 // nonce in ready is above one in waiting.
 type account struct {
-	sender            chain.PublicKey
-	ready             []*entry
-	waiting           []*entry
-	roundRobinElement *list.Element // in Pool.roundRobin while ready is not empty
+	sender  chain.PublicKey
+	ready   []*entry
+	waiting []*entry
+	client  *client       // of the first ready transaction, nil without one
+	element *list.Element // in the accounts of client
 }
 
 // mustWait reports whether a transaction with this nonce would follow a waiting one.
@@ -55,7 +56,8 @@ func (p *Pool) accountOf(sender chain.PublicKey) *account {
 	return a
 }
 
-// enqueue adds an entry to the ready or the waiting list of its account. With first, the account gets the next turn.
+// enqueue adds an entry to the ready or the waiting list of its account. With first, the account is the next of its
+// client.
 func (p *Pool) enqueue(e *entry, first bool) {
 	a := p.accountOf(e.tx.Sender())
 	if a.mustWait(e.tx.Nonce()) {
@@ -64,12 +66,12 @@ func (p *Pool) enqueue(e *entry, first bool) {
 	}
 	p.putReady(a, e)
 	if first {
-		p.roundRobin.MoveToFront(a.roundRobinElement)
+		a.client.accounts.MoveToFront(a.element)
 	}
 	p.promote(a, e.tx.Nonce()+1)
 }
 
-// requeue makes taken entries ready again, before all others and in their old order.
+// requeue makes taken entries ready again, before all others of their clients and in their old order.
 func (p *Pool) requeue(entries []*entry) {
 	for _, e := range slices.Backward(entries) {
 		p.clearTaken(e)
@@ -128,18 +130,13 @@ func (p *Pool) promote(a *account, next uint64) {
 func (p *Pool) putReady(a *account, e *entry) {
 	e.status = statusReady
 	a.ready = insert(a.ready, e)
-	if a.roundRobinElement == nil {
-		a.roundRobinElement = p.roundRobin.PushBack(a)
-	}
+	p.schedule(a)
 }
 
 func (p *Pool) removeReady(a *account, e *entry) {
 	a.ready = without(a.ready, e)
 	e.status = 0
-	if len(a.ready) == 0 {
-		p.roundRobin.Remove(a.roundRobinElement)
-		a.roundRobinElement = nil
-	}
+	p.schedule(a)
 }
 
 func (p *Pool) putWaiting(a *account, e *entry) {
@@ -166,20 +163,4 @@ func (p *Pool) remove(e *entry) {
 	if len(a.ready) == 0 && len(a.waiting) == 0 {
 		delete(p.accounts, a.sender)
 	}
-}
-
-// byArrival returns the transactions that are not taken, in the order of arrival.
-func (p *Pool) byArrival() []*chain.Tx {
-	var entries []*entry
-	for _, e := range p.entries {
-		if e.status != statusTaken {
-			entries = append(entries, e)
-		}
-	}
-	slices.SortFunc(entries, func(a, b *entry) int { return cmp.Compare(a.arrival, b.arrival) })
-	txs := make([]*chain.Tx, len(entries))
-	for i, e := range entries {
-		txs[i] = e.tx
-	}
-	return txs
 }

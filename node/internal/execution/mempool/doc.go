@@ -4,17 +4,18 @@
 // # Use
 //
 //	p := mempool.New(settings.Default().Limits, nil)
-//	err := p.Add(tx, now)                        // from any goroutine; ErrFull, ErrDuplicate, ErrTooManyAhead,
-//	                                             // ErrChainLimit
+//	displaced, err := p.Add(tx, client, now)     // from any goroutine
 //
 //	<-p.Ready()                                  // the goroutine that builds blocks
 //	txs := p.Take(maxTxs, maxBytes)
 //	b, next, results, err := executor.Build(state, spec, txs)
+//	p.Charge(txs, work)
 //	over := p.Resolve(txs, results)              // or p.Return(txs) if no block was built
 //
 //	late := p.Expire(now)                        // at p.NextExpiry
 //
-// The caller answers the senders: according to the results, and with an error for the transactions in over and late.
+// The caller answers the senders: according to the results, and with an error for the transactions in displaced, over
+// and late.
 //
 // # States of a transaction
 //
@@ -32,11 +33,13 @@
 //
 // # Order
 //
-// Accounts take turns with one transaction each. The transactions of an account are ordered by nonce. Transactions that
-// did not fit a block come first in the next one.
+// Accounts are free, so the shares go by client (PROTOCOL S2). The client that has caused the least work comes next.
+// Its accounts alternate with one transaction each, and the transactions of an account are ordered by nonce. Among
+// those of a client, transactions that did not fit a block come first in the next one.
 //
 // # Limits
 //
-// MempoolTxs and MempoolBytes cover all three states. An account can have at most AheadTxs waiting transactions,
-// those with the lowest nonces, and each waits at most AheadWait. [Growth] applies the growth limit of the chain.
+// MempoolTxs and MempoolBytes cover all three states. In a full pool the client that holds the most gives way. An
+// account can have at most AheadTxs waiting transactions, those with the lowest nonces, and each waits at most
+// AheadWait. [Growth] applies the growth limit of the chain.
 package mempool

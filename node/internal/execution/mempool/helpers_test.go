@@ -92,7 +92,7 @@ func (b *blockMaker) build(p *Pool, maxTxs int) (taken []*chain.Tx, results []ch
 func add(tb testing.TB, p *Pool, now time.Duration, txs ...*chain.Tx) {
 	tb.Helper()
 	for _, tx := range txs {
-		if err := p.Add(tx, now); err != nil {
+		if _, err := p.Add(tx, "", now); err != nil {
 			tb.Fatalf("add nonce %d: %v", tx.Nonce(), err)
 		}
 	}
@@ -135,10 +135,10 @@ func check(tb testing.TB, p *Pool) {
 		if a.sender != k || len(a.ready)+len(a.waiting) == 0 {
 			tb.Fatal("account under another key, or empty")
 		}
-		if (a.roundRobinElement != nil) != (len(a.ready) > 0) {
-			tb.Fatal("turn without ready transactions, or the other way round")
+		if (a.client != nil) != (len(a.ready) > 0) || a.client != nil && a.client != a.ready[0].client {
+			tb.Fatal("the account is not with the client of its next transaction")
 		}
-		if a.roundRobinElement != nil {
+		if a.client != nil {
 			turns++
 		}
 		if n := len(a.ready); n > 0 && len(a.waiting) > 0 && a.ready[n-1].tx.Nonce() > a.waiting[0].tx.Nonce() {
@@ -163,11 +163,21 @@ func check(tb testing.TB, p *Pool) {
 		placed += len(a.ready) + len(a.waiting)
 		waiting += len(a.waiting)
 	}
-	if size != p.bytes || taken != p.taken || takenSize != p.takenBytes || placed+taken != len(p.entries) ||
-		waiting != len(p.waiting) || turns != p.roundRobin.Len() {
+	queued, entries := 0, 0
+	for i, c := range p.queue {
+		if c.heapIndex != i || c.accounts.Len() == 0 || c.planned != 0 || i > 0 && p.queue.Less(i, (i-1)/2) {
+			tb.Fatal("the queue of clients is out of order")
+		}
+		queued += c.accounts.Len()
+	}
+	for _, c := range p.clients {
+		entries += c.entries
+	}
+	if entries != len(p.entries) || size != p.bytes || taken != p.taken || takenSize != p.takenBytes ||
+		placed+taken != len(p.entries) || waiting != len(p.waiting) || turns != queued {
 		tb.Fatalf("counts: bytes %d/%d, taken %d/%d, %d/%d, placed %d of %d, waiting %d/%d, turns %d/%d", size, p.bytes,
 			taken, p.taken, takenSize, p.takenBytes, placed, len(p.entries), waiting, len(p.waiting), turns,
-			p.roundRobin.Len())
+			queued)
 	}
 	if len(p.entries) > p.limits.MempoolTxs || size > p.limits.MempoolBytes {
 		tb.Fatal("over the limits")
@@ -179,7 +189,7 @@ func checkSignalled(tb testing.TB, p *Pool) {
 	tb.Helper()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.roundRobin.Len() > 0 && len(p.signal) == 0 {
+	if len(p.queue) > 0 && len(p.signal) == 0 {
 		tb.Fatal("a transaction is ready without a signal")
 	}
 }

@@ -2,7 +2,6 @@ package mempool
 
 import (
 	"container/heap"
-	"container/list"
 	"errors"
 	"fmt"
 	"sync"
@@ -10,12 +9,14 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
 var (
-	// ErrFull is returned when the pool has reached its limits.
+	// ErrFull is returned when the pool has reached its limits, and no client holds more of it than that of the
+	// transaction.
 	ErrFull = errors.New("mempool is full")
 	// ErrChainLimit is returned when [Growth] does not admit the transaction.
 	ErrChainLimit = errors.New("the growth limit of the chain does not allow a transaction of this size now")
@@ -29,7 +30,8 @@ var (
 // Growth bounds the growth of the chain.
 type Growth interface {
 	// Admits reports whether the chain may grow by a transaction of this size, in addition to the bytes that the pool
-	// holds. It is called with the pool locked.
+	// holds for its client. Those of others do not count, because they may never be executed. It is called with the
+	// pool locked.
 	Admits(bytes, held int) bool
 }
 
@@ -48,9 +50,14 @@ type Pool struct {
 	taken      int                   // number of taken entries
 	takenBytes int                   // size of the taken entries
 	accounts   map[chain.PublicKey]*account
-	roundRobin list.List // of *account, those with ready transactions
-	waiting    waitHeap  // all waiting transactions
+	waiting    waitHeap // all waiting transactions
 	arrivals   uint64
+
+	room      *fairshare.Backlog
+	displaced []*entry // during Add, those that have given way
+	clients   map[fairshare.Client]*client
+	queue     clientHeap    // the clients with ready transactions
+	served    time.Duration // the most work that a client had caused when a transaction of it began
 }
 
 type status uint8
@@ -64,6 +71,8 @@ const (
 // entry is one transaction.
 type entry struct {
 	tx        *chain.Tx
+	client    *client
+	place     *fairshare.Place
 	arrived   time.Duration
 	arrival   uint64 // order of arrival
 	status    status
@@ -75,6 +84,7 @@ func New(limits settings.Limits, growth Growth) *Pool {
 	return &Pool{
 		limits: limits, growth: growth, signal: make(chan struct{}, 1),
 		entries: map[block.Hash]*entry{}, accounts: map[chain.PublicKey]*account{},
+		room: fairshare.NewBacklog(limits.MempoolTxs, limits.MempoolBytes), clients: map[fairshare.Client]*client{},
 	}
 }
 
@@ -103,35 +113,51 @@ func (p *Pool) Bytes() int {
 	return p.bytes - p.takenBytes
 }
 
-// Add adds a transaction that arrived now. It returns [ErrDuplicate], [ErrFull], [ErrTooManyAhead] or [ErrChainLimit].
-func (p *Pool) Add(tx *chain.Tx, now time.Duration) error {
+// Add adds a transaction of a client that arrived now. It returns [ErrDuplicate], [ErrFull], [ErrTooManyAhead] or
+// [ErrChainLimit]. In a full pool the client that holds the most loses its newest transactions that are not taken. Add
+// deletes and returns them, also with ErrFull.
+func (p *Pool) Add(tx *chain.Tx, from fairshare.Client, now time.Duration) (displaced []*chain.Tx, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	hash := tx.Hash()
 	if _, ok := p.entries[hash]; ok {
-		return ErrDuplicate
-	}
-	if len(p.entries) >= p.limits.MempoolTxs || p.bytes+tx.Size() > p.limits.MempoolBytes {
-		return ErrFull
+		return nil, ErrDuplicate
 	}
 	if a := p.accounts[tx.Sender()]; a != nil && a.mustWait(tx.Nonce()) &&
 		len(a.waiting) >= p.limits.AheadTxs {
-		return ErrTooManyAhead
+		return nil, ErrTooManyAhead
 	}
-	if p.growth != nil && !p.growth.Admits(tx.Size(), p.bytes) {
-		return ErrChainLimit
+	if p.growth != nil && !p.growth.Admits(tx.Size(), p.bytesOf(from)) {
+		return nil, ErrChainLimit
 	}
 	p.arrivals++
 	e := &entry{tx: tx, arrived: now, arrival: p.arrivals}
+	e.place = p.room.Add(from, tx.Size(), func() bool {
+		if e.status != statusTaken { // a taken one may be in a block
+			p.displaced = append(p.displaced, e)
+		}
+		return e.status != statusTaken
+	})
+	for _, other := range p.displaced {
+		p.remove(other)
+		p.deleteEntry(other)
+		displaced = append(displaced, other.tx)
+	}
+	if p.displaced = nil; e.place == nil {
+		return displaced, ErrFull
+	}
+	e.client = p.clientOf(from)
+	e.client.entries++
+	e.client.bytes += tx.Size()
 	p.entries[hash] = e
 	p.bytes += tx.Size()
 	p.enqueue(e, false)
 	p.notify()
-	return nil
+	return displaced, nil
 }
 
-// Take returns up to maxTxs ready transactions with a total size of up to maxBytes. Accounts take turns, and each
-// account's transactions are in the order of their nonces. The first one is returned whatever its size, so that the
+// Take returns up to maxTxs ready transactions with a total size of up to maxBytes, which will probably take at most
+// BlockWork. The package's documentation has their order. The first one is returned whatever its size, so that the
 // caller can reject it.
 //
 // The caller must pass each taken transaction to [Pool.Resolve], [Pool.Return] or [Pool.Drop]. Until then it counts
@@ -140,22 +166,34 @@ func (p *Pool) Take(maxTxs, maxBytes int) []*chain.Tx {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var txs []*chain.Tx
-	for front := p.roundRobin.Front(); front != nil && len(txs) < maxTxs; front = p.roundRobin.Front() {
-		a := front.Value.(*account)
+	var planned []*client
+	for work := p.limits.BlockWork.Std(); len(p.queue) > 0 && len(txs) < maxTxs; {
+		c := p.queue[0]
+		a := c.accounts.Front().Value.(*account)
 		e := a.ready[0]
 		size := e.tx.Size()
-		if size > maxBytes && len(txs) > 0 {
+		if (size > maxBytes || c.estimate > work) && len(txs) > 0 {
 			break
 		}
 		maxBytes -= size
+		work -= c.estimate
 		p.remove(e)
 		e.status = statusTaken
 		p.taken++
 		p.takenBytes += size
-		if a.roundRobinElement != nil {
-			p.roundRobin.MoveToBack(a.roundRobinElement)
+		if a.client == c {
+			c.accounts.MoveToBack(a.element)
 		}
+		if c.planned == 0 {
+			planned = append(planned, c)
+		}
+		c.planned += c.estimate + sizeWork(e.tx)
+		p.reorder(c)
 		txs = append(txs, e.tx)
+	}
+	for _, c := range planned {
+		c.planned = 0
+		p.reorder(c)
 	}
 	p.notify()
 	return txs
@@ -209,7 +247,7 @@ func (p *Pool) Resolve(txs []*chain.Tx, results []chain.TxResult) []*chain.Tx {
 	return over
 }
 
-// Return makes taken transactions ready again, before all others, when no block was built.
+// Return makes taken transactions ready again, before all others of their clients, when no block was built.
 func (p *Pool) Return(txs []*chain.Tx) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -266,25 +304,24 @@ func (p *Pool) drop(hash block.Hash) bool {
 	return true
 }
 
-// Clear deletes all transactions and returns those that were not taken, in the order of arrival. Taken ones may be in a
-// block.
-func (p *Pool) Clear() []*chain.Tx {
+// Clear deletes all transactions.
+func (p *Pool) Clear() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	held := p.byArrival()
 	clear(p.entries)
 	clear(p.accounts)
+	clear(p.clients)
+	p.room = fairshare.NewBacklog(p.limits.MempoolTxs, p.limits.MempoolBytes)
 	p.bytes = 0
 	p.taken = 0
 	p.takenBytes = 0
 	p.waiting = nil
-	p.roundRobin.Init()
-	return held
+	p.queue = nil
 }
 
 // notify signals Ready if a transaction is ready.
 func (p *Pool) notify() {
-	if p.roundRobin.Len() == 0 {
+	if len(p.queue) == 0 {
 		return
 	}
 	wait.Wake(p.signal)
@@ -312,6 +349,9 @@ func (p *Pool) deleteEntry(e *entry) {
 	}
 	delete(p.entries, e.tx.Hash())
 	p.bytes -= e.tx.Size()
+	e.client.entries--
+	e.client.bytes -= e.tx.Size()
+	e.place.Release()
 }
 
 // waitHeap is a heap of the waiting entries, ordered by arrival.

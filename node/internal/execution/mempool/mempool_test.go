@@ -44,17 +44,17 @@ func TestAddRefuses(t *testing.T) {
 	p := New(limits, nil)
 	txs := []*chain.Tx{b.pay(0, 0), b.pay(0, 1), b.pay(0, 2), b.pay(1, 0)}
 	add(t, p, 0, txs[:3]...)
-	if err := p.Add(txs[1], 0); !errors.Is(err, ErrDuplicate) {
+	if _, err := p.Add(txs[1], "", 0); !errors.Is(err, ErrDuplicate) {
 		t.Errorf("again: %v", err)
 	}
-	if err := p.Add(txs[3], 0); !errors.Is(err, ErrFull) {
+	if _, err := p.Add(txs[3], "", 0); !errors.Is(err, ErrFull) {
 		t.Errorf("one more: %v", err)
 	}
 	taken := p.Take(2, 1<<20)
-	if err := p.Add(taken[0], 0); !errors.Is(err, ErrDuplicate) {
+	if _, err := p.Add(taken[0], "", 0); !errors.Is(err, ErrDuplicate) {
 		t.Errorf("what is taken: %v", err)
 	}
-	if err := p.Add(txs[3], 0); !errors.Is(err, ErrFull) {
+	if _, err := p.Add(txs[3], "", 0); !errors.Is(err, ErrFull) {
 		t.Errorf("what is taken must count: %v", err)
 	}
 	if !p.Drop(taken[0].Hash()) || p.Drop(taken[0].Hash()) {
@@ -66,7 +66,7 @@ func TestAddRefuses(t *testing.T) {
 	limits.MempoolBytes = txs[0].Size() + txs[1].Size()
 	p = New(limits, nil)
 	add(t, p, 0, txs[0], txs[1])
-	if err := p.Add(txs[2], 0); !errors.Is(err, ErrFull) {
+	if _, err := p.Add(txs[2], "", 0); !errors.Is(err, ErrFull) {
 		t.Errorf("too many bytes: %v", err)
 	}
 }
@@ -229,7 +229,7 @@ func TestTooManyAhead(t *testing.T) {
 	if len(over) != 2 || !slices.Contains(over, n[5]) || !slices.Contains(over, n[6]) {
 		t.Fatalf("over %s", describe(over))
 	}
-	if err := p.Add(n[7], 0); !errors.Is(err, ErrTooManyAhead) {
+	if _, err := p.Add(n[7], "", 0); !errors.Is(err, ErrTooManyAhead) {
 		t.Errorf("a fourth: %v", err)
 	}
 	add(t, p, 0, n[0])
@@ -315,7 +315,7 @@ func TestClear(t *testing.T) {
 	b.build(p, 0)
 	add(t, p, 0, a0, b0, c0)
 	taken := p.Take(1, 1<<20)
-	wantTxs(t, "held", p.Clear(), ahead, b0, c0)
+	p.Clear()
 	check(t, p)
 	if p.Len() != 0 || p.Bytes() != 0 {
 		t.Errorf("%d, %d bytes left", p.Len(), p.Bytes())
@@ -372,7 +372,7 @@ func TestReadyLen(t *testing.T) {
 	}
 	want(0)
 	for _, tx := range []*chain.Tx{b.pay(0, 0), b.pay(0, 1), b.pay(1, 5)} {
-		if err := p.Add(tx, 0); err != nil {
+		if _, err := p.Add(tx, "", 0); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -382,7 +382,7 @@ func TestReadyLen(t *testing.T) {
 	if p.Len() != 1 {
 		t.Errorf("%d are held, want the one that waits", p.Len())
 	}
-	if err := p.Add(b.pay(0, 2), 0); err != nil {
+	if _, err := p.Add(b.pay(0, 2), "", 0); err != nil {
 		t.Fatal(err)
 	}
 	want(1)

@@ -9,18 +9,22 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/settings"
 )
 
 // TestRandom simulates a leader and senders that send out of order, twice and with gaps. Each transaction must end as
-// included, rejected, expired or dropped as excess.
+// included, rejected, displaced, expired or dropped as excess.
 func TestRandom(t *testing.T) {
 	for seed := range uint64(10) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 7))
 			const accounts, nonces = 5, 40
 			b := newBench(t, accounts)
-			limits := settings.Limits{MempoolTxs: 60, MempoolBytes: 30_000, AheadTxs: 6, AheadWait: 40}
+			limits := settings.Limits{
+				MempoolTxs: 20, MempoolBytes: 10_000, AheadTxs: 6, AheadWait: 40,
+				BlockWork: settings.Duration(time.Millisecond),
+			}
 			p := New(limits, nil)
 			var todo []*chain.Tx
 			for a := range accounts {
@@ -53,7 +57,9 @@ func TestRandom(t *testing.T) {
 					}
 					tx := todo[0]
 					todo = todo[1:]
-					switch err := p.Add(tx, now); {
+					displaced, err := p.Add(tx, fairshare.Client(fmt.Sprint(r.IntN(1+r.IntN(4)))), now)
+					gone("displaced", displaced...)
+					switch todo = append(todo, displaced...); {
 					case err == nil:
 						if in[tx] && out[tx] == "" {
 							t.Fatal("held twice")
@@ -90,6 +96,11 @@ func TestRandom(t *testing.T) {
 					case chain.OutcomeNonceTooHigh, chain.OutcomeBlockFull, chain.OutcomeLoading:
 					}
 				}
+				work := make([]time.Duration, r.IntN(len(taken)+1))
+				for i := range work {
+					work[i] = time.Duration(r.IntN(300)) * time.Microsecond
+				}
+				p.Charge(taken, work)
 				over := p.Resolve(taken, results)
 				check(t, p)
 				gone("over", over...)
@@ -158,7 +169,7 @@ func TestConcurrentSenders(t *testing.T) {
 		}
 		senders.Go(func() {
 			for _, tx := range txs {
-				if err := p.Add(tx, 0); err != nil {
+				if _, err := p.Add(tx, "", 0); err != nil {
 					t.Error(err)
 				}
 			}
@@ -224,7 +235,7 @@ func BenchmarkAddTakeSettle(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		for _, tx := range txs {
-			if err := p.Add(tx, 0); err != nil {
+			if _, err := p.Add(tx, "", 0); err != nil {
 				b.Fatal(err)
 			}
 		}

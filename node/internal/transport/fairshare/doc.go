@@ -10,8 +10,9 @@
 //	  the largest holder has more than the requester?  -> its oldest place is closed
 //	  otherwise                                        -> refused
 //
-// [Listener] applies this to the connections of a listener, and [Request.Hold] to HTTP requests.
+// [Listener] applies this to the connections of a listener, [Request.Hold] to HTTP requests, and [Backlog] to waiting
+// transactions. [Gate] and [Slots] do the same for work that cannot give way once it runs.
 //
-// A client is an IPv4 address or the /64 network of an IPv6 address, see [ClientOf]. An attacker with many addresses
-// gets as many shares.
+// A [Client] is an IPv4 address, the /64 network of an IPv6 address, or a token. An attacker with many addresses gets
+// as many shares.
 package fairshare

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"net"
 	"net/http"
-	"net/netip"
 )
 
 // Listener limits the connections of a listener by a [Pool], one unit each. It closes connections that give way and new
@@ -81,26 +80,3 @@ type temporaryError struct{ error }
 func (e temporaryError) Unwrap() error { return e.error }
 func (temporaryError) Timeout() bool   { return false }
 func (temporaryError) Temporary() bool { return true }
-
-// ClientOf returns the client of an address: the IPv4 address, or the /64 network of an IPv6 address, because one host
-// usually has the whole network. All clients of a Unix socket count as one.
-func ClientOf(remote net.Addr) netip.AddrPort {
-	if remote == nil {
-		return netip.AddrPort{}
-	}
-	return ParseClient(remote.String())
-}
-
-// ParseClient is [ClientOf] for an address as text, with or without a port.
-func ParseClient(remote string) netip.AddrPort {
-	addr := ParseAddr(remote).Addr()
-	if !addr.IsValid() {
-		return netip.AddrPort{}
-	}
-	if addr.Is6() {
-		if network, err := addr.Prefix(64); err == nil {
-			addr = network.Addr()
-		}
-	}
-	return netip.AddrPortFrom(addr, 0)
-}

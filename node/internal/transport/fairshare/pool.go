@@ -4,24 +4,24 @@ import (
 	"container/heap"
 	"container/list"
 	"fmt"
-	"net/netip"
 	"sync"
 )
 
 // Pool divides a number of units among clients. It is safe for concurrent use.
 type Pool struct {
-	max int64
+	max         int64
+	newestFirst bool // of a Backlog
 
 	mu      sync.Mutex
 	used    int64
 	serial  uint64 // serial number of the newest place
-	clients map[netip.AddrPort]*client
+	clients map[Client]*client
 	order   holderHeap
 }
 
 // client is a holder of places.
 type client struct {
-	id         netip.AddrPort
+	id         Client
 	held       int64
 	index      int       // in Pool.order
 	idle, busy list.List // of *Place, oldest first
@@ -33,14 +33,14 @@ type Place struct {
 	owner   *client
 	size    int64
 	serial  uint64
-	giveWay func()
+	giveWay func() bool
 	list    *list.List    // the owner's list with this place
 	element *list.Element // nil after the place was released or has given way
 }
 
 // NewPool returns a pool with this number of units.
 func NewPool(units int64) *Pool {
-	return &Pool{max: units, clients: map[netip.AddrPort]*client{}}
+	return &Pool{max: units, clients: map[Client]*client{}}
 }
 
 // Take returns a place of size units (at least 1), or nil if there is no room and no other client holds more. The
@@ -48,7 +48,12 @@ func NewPool(units int64) *Pool {
 //
 // The pool calls giveWay when it needs the units for a client that holds less: at most once and never after Release.
 // The units count as free from then on. The pool is locked during the call, so giveWay must not block or call the pool.
-func (p *Pool) Take(id netip.AddrPort, size int64, giveWay func()) *Place {
+func (p *Pool) Take(id Client, size int64, giveWay func()) *Place {
+	return p.take(id, size, func() bool { giveWay(); return true })
+}
+
+// take is Take with a giveWay that may refuse.
+func (p *Pool) take(id Client, size int64, giveWay func() bool) *Place {
 	invariant(size > 0, "a place of %d units", size)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -80,16 +85,33 @@ func (p *Pool) Used() int64 {
 func (p *Pool) reserve(c *client, n int64) bool {
 	p.add(c, n)
 	for p.used > p.max {
-		most := p.order[0]
-		place := most.first()
-		if place == nil || place.list == &most.busy && most.held <= c.held {
+		place := p.displace(p.order[0], c)
+		if place == nil {
 			p.add(c, -n)
 			return false
 		}
 		place.remove()
-		place.giveWay()
 	}
 	return true
+}
+
+// displace returns the place of the client most that has given way to the client c, nil if none has.
+func (p *Pool) displace(most, c *client) *Place {
+	if most.idle.Len() == 0 && most.held <= c.held {
+		return nil
+	}
+	if !p.newestFirst {
+		if place := most.first(); place != nil && place.giveWay() {
+			return place
+		}
+		return nil
+	}
+	for element := most.busy.Back(); element != nil; element = element.Prev() {
+		if place := element.Value.(*Place); place.giveWay() {
+			return place
+		}
+	}
+	return nil
 }
 
 func (p *Pool) add(c *client, n int64) {
@@ -162,6 +184,27 @@ func (pl *Place) remove() {
 	pl.element = nil
 	pl.pool.add(pl.owner, -pl.size)
 	pl.pool.forget(pl.owner)
+}
+
+// Backlog is a [Pool] for work that waits in an order, such as transactions. It bounds the number of items and their
+// bytes. The newest item of a client gives way first, because the later ones of a sequence are useless without the
+// earlier ones. It is safe for concurrent use.
+type Backlog struct {
+	pool         *Pool
+	items, bytes int64
+}
+
+// NewBacklog returns a Backlog for so many items and bytes. An item counts as at least bytes/items bytes.
+func NewBacklog(items, bytes int) *Backlog {
+	b := &Backlog{pool: NewPool(int64(items) * int64(bytes)), items: int64(items), bytes: int64(bytes)}
+	b.pool.newestFirst = true
+	return b
+}
+
+// Add is [Pool.Take] for an item of size bytes. giveWay may return false: then the item stays, and is asked again when
+// the next one needs room.
+func (b *Backlog) Add(id Client, size int, giveWay func() bool) *Place {
+	return b.pool.take(id, max(int64(size)*b.items, b.bytes), giveWay)
 }
 
 // holderHeap is a heap of clients. The client that gives way first is on top.

@@ -1,8 +1,8 @@
 package fairshare
 
 import (
+	"fmt"
 	"math/rand/v2"
-	"net/netip"
 	"slices"
 	"testing"
 )
@@ -143,8 +143,8 @@ func TestPoolFollowsTheModel(t *testing.T) {
 	}
 }
 
-func clientOf(i int) netip.AddrPort {
-	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}), 0)
+func clientOf(i int) Client {
+	return Client(fmt.Sprint("10.0.0.", i))
 }
 
 // A client that holds less than its share is served during any flood.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"net/netip"
 	"sync/atomic"
 	"time"
 )
@@ -17,16 +16,16 @@ var ErrGaveWay = errors.New("the request gave way to another client")
 type Request struct {
 	*http.Request
 	// Client is the holder of the request's places.
-	Client netip.AddrPort
+	Client Client
 
 	cancel  context.CancelCauseFunc
 	control *http.ResponseController
 	gaveWay atomic.Bool
 }
 
-// NewRequest wraps a request of a client. Call End after the answer.
-func NewRequest(w http.ResponseWriter, r *http.Request, client netip.AddrPort) *Request {
-	ctx, cancel := context.WithCancelCause(r.Context())
+// NewRequest wraps a request of a client. Its context has the client, see [ClientFrom]. Call End after the answer.
+func NewRequest(w http.ResponseWriter, r *http.Request, client Client) *Request {
+	ctx, cancel := context.WithCancelCause(WithClient(r.Context(), client))
 	return &Request{Request: r.WithContext(ctx), Client: client, cancel: cancel, control: http.NewResponseController(w)}
 }
 

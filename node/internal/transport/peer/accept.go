@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -226,7 +225,7 @@ func (l *connLimiter) admit(pending *fairshare.Place) *fairshare.Place {
 	if !pending.Release() {
 		return nil
 	}
-	return l.authenticated.Take(netip.AddrPort{}, 1, func() {})
+	return l.authenticated.Take("", 1, func() {})
 }
 
 func (l *connLimiter) size() int64 { return l.pending.Used() + l.authenticated.Used() }

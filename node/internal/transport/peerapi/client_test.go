@@ -80,7 +80,7 @@ func (m *fakeMember) RotateForPeer(context.Context, block.Grant) error { return 
 
 func (m *fakeMember) ClusterID() core.ClusterID { return testCluster }
 
-func (m *fakeMember) Forward(_ context.Context, from string, s Stamp, txs []*block.Tx) ([]byte, error) {
+func (m *fakeMember) Forward(_ context.Context, from string, s Stamp, txs []Forwarded) ([]byte, error) {
 	m.record(from, s, txs)
 	return make([]byte, len(txs)), nil
 }
@@ -167,7 +167,7 @@ func (m *fakeMember) ReceiveRejection(r Rejection)         { m.record(r) }
 // Each request arrives as it was sent, and its answer too.
 func TestRequests(t *testing.T) {
 	stamp := Stamp{Inc: core.Inc{1}, Term: 2, Number: 9, Open: []uint64{7}}
-	txs := []*block.Tx{block.SignTx(testKey(1), []byte("{}"))}
+	txs := []Forwarded{{block.SignTx(testKey(1), []byte("{}")), "192.0.2.1"}}
 	q := replication.Fetch{From: 2, To: testRef}
 	member := api.MemberRequest{Op: api.MemberRemove, ID: "node3", Force: true}
 	hashes := []block.Hash{{1}}

@@ -42,7 +42,7 @@ func FuzzCodec(f *testing.F) {
 	}
 	type copies struct {
 		stamp Stamp
-		txs   []*block.Tx
+		txs   []Forwarded
 	}
 	type held struct {
 		term   core.Term
@@ -51,7 +51,9 @@ func FuzzCodec(f *testing.F) {
 	ref := replication.Ref{Height: 3, Hash: block.Hash{2}}
 	f.Add(encodeForward(Stamp{}, nil))
 	f.Add(encodeForward(Stamp{Inc: core.Inc{1}, Term: 2, Number: 1 << 41, Open: []uint64{5, 6}},
-		[]*block.Tx{block.SignTx(testKey(1), []byte("{}")), block.SignTx(testKey(2), []byte(`{"a":1}`))}))
+		[]Forwarded{
+			{block.SignTx(testKey(1), []byte("{}")), "192.0.2.1"}, {block.SignTx(testKey(2), []byte(`{"a":1}`)), ""},
+		}))
 	f.Add(encodeHeld(7, []block.Hash{{1}, {2}}))
 	f.Add(encodeRejection(Rejection{
 		Hash: block.Hash{1}, Number: 9, Err: chain.TxError{Kind: chain.BadNonce, Message: "nonce", ExpectedNonce: 7},

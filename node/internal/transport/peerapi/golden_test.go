@@ -40,7 +40,9 @@ func TestGoldenMessages(t *testing.T) {
 	var all []golden.Entry
 	c := NewClient(recorder{loopback{&fakeMember{}}, &all}, inCluster(core.ClusterID{4}), counter(func() {}))
 	ref := replication.Ref{Height: 3, Hash: block.Hash{2}}
-	txs := []*block.Tx{block.SignTx(testKey(1), []byte("{}")), block.SignTx(testKey(2), []byte(`{"a":1}`))}
+	txs := []Forwarded{
+		{block.SignTx(testKey(1), []byte("{}")), "192.0.2.1"}, {block.SignTx(testKey(2), []byte(`{"a":1}`)), ""},
+	}
 	ctx := t.Context()
 	_, _ = c.Forward(ctx, "node2", Stamp{Inc: core.Inc{1}, Term: 2, Number: 1 << 41, Open: []uint64{5, 6}}, txs)
 	_, _ = c.Held(ctx, "node2", 7, []block.Hash{{1}, {2}})

@@ -117,7 +117,7 @@ func (c *Client) SendRejection(to string, r Rejection) error {
 
 // Forward forwards at most MaxForwardTxs transactions to the leader. It returns one code for
 // each.
-func (c *Client) Forward(ctx context.Context, leader string, s Stamp, txs []*block.Tx) ([]byte, error) {
+func (c *Client) Forward(ctx context.Context, leader string, s Stamp, txs []Forwarded) ([]byte, error) {
 	return c.codes(ctx, leader, kindForward, encodeForward(s, txs), len(txs))
 }
 
@@ -268,7 +268,7 @@ func request[T any](ctx context.Context, c *Client, id string, kind byte, payloa
 type Service interface {
 	Cluster
 
-	Forward(ctx context.Context, from string, s Stamp, txs []*block.Tx) ([]byte, error)
+	Forward(ctx context.Context, from string, s Stamp, txs []Forwarded) ([]byte, error)
 	Held(from string, term core.Term, hashes []block.Hash) []byte
 	Fetch(q replication.Fetch) ([]replication.Certified, error)
 	Signatures(ctx context.Context, from block.Height) consensus.SignatureList

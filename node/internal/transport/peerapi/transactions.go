@@ -8,6 +8,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -30,6 +31,7 @@ const (
 	// MaxForwardTxs is how many transactions one message to the leader may carry.
 	MaxForwardTxs = 512
 	forwardFields = 4  // before the transactions
+	txFields      = 3  // of each transaction
 	maxOpen       = 64 // messages of an origin that are unanswered at the same time
 )
 
@@ -42,26 +44,32 @@ const (
 	ForwardNoSpace = 5 // the leader has no reserved disk space (PROTOCOL R24)
 )
 
-func encodeForward(s Stamp, txs []*block.Tx) []byte {
+// Forwarded is a forwarded transaction, and the client from which the origin has received it.
+type Forwarded struct {
+	*block.Tx
+	Client fairshare.Client
+}
+
+func encodeForward(s Stamp, txs []Forwarded) []byte {
 	open := make([]byte, 0, 8*len(s.Open))
 	for _, n := range s.Open {
 		open = binary.BigEndian.AppendUint64(open, n)
 	}
-	values := make([]any, 0, forwardFields+2*len(txs))
+	values := make([]any, 0, forwardFields+txFields*len(txs))
 	values = append(values, s.Inc[:], uint64(s.Term), s.Number, open)
 	for _, t := range txs {
 		signatures := t.Signature[:]
 		if len(t.Signatures) > 0 {
 			signatures = t.AppendSignatures(nil)
 		}
-		values = append(values, t.Payload, signatures)
+		values = append(values, t.Payload, signatures, []byte(t.Client))
 	}
 	return encode(values...)
 }
 
-func decodeForward(b []byte) (s Stamp, txs []*block.Tx, err error) {
+func decodeForward(b []byte) (s Stamp, txs []Forwarded, err error) {
 	d, fields := newListReader(b, forwardFields)
-	if fields%2 != 0 || fields > forwardFields+2*MaxForwardTxs {
+	if (fields-forwardFields)%txFields != 0 || fields > forwardFields+txFields*MaxForwardTxs {
 		d.Fail("%d fields", fields)
 	}
 	d.Fixed(s.Inc[:])
@@ -73,12 +81,12 @@ func decodeForward(b []byte) (s Stamp, txs []*block.Tx, err error) {
 	for ; len(open) > 0; open = open[8:] {
 		s.Open = append(s.Open, binary.BigEndian.Uint64(open))
 	}
-	for i := 0; i < (fields-forwardFields)/2 && d.Err() == nil; i++ {
+	for i := 0; i < (fields-forwardFields)/txFields && d.Err() == nil; i++ {
 		t := &block.Tx{Payload: d.Bytes(block.MaxPayloadBytes)}
 		if err := t.DecodeSignatures(d.Bytes(block.MaxSignaturesBytes)); err != nil {
 			d.Fail("%v", err)
 		}
-		txs = append(txs, t)
+		txs = append(txs, Forwarded{t, fairshare.Client(d.Bytes(fairshare.MaxClientBytes))})
 	}
 	return s, txs, d.End()
 }
@@ -142,7 +150,7 @@ func decodeRejection(b []byte) (Rejection, error) {
 	r.Err.AppCode = string(d.Bytes(maxAppCodeBytes))
 	retryable := d.Uint()
 	r.Err.Retryable = retryable == 1
-	if r.Err.Kind < chain.Malformed || r.Err.Kind > chain.ChainLimit || retryable > 1 {
+	if r.Err.Kind < chain.Malformed || r.Err.Kind > chain.Displaced || retryable > 1 {
 		d.Fail("kind %d, retryable %d", r.Err.Kind, retryable)
 	}
 	return r, d.End()

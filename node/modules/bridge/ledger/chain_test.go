@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"context"
 	"crypto/ed25519"
 	"crypto/sha256"
 	"encoding/json"
@@ -101,7 +102,7 @@ func mustBuild(tb testing.TB, e *chain.Executor, s *State, txs ...*chain.Tx) (*b
 func holdings(tb testing.TB, s *State, events *block.Events) map[string]chain.Amount {
 	tb.Helper()
 	all := map[string]chain.Amount{}
-	if err := s.Balances(func(of chain.PublicKey, asset string, amount chain.Amount) bool {
+	if err := s.Balances(context.Background(), func(of chain.PublicKey, asset string, amount chain.Amount) bool {
 		all[of.String()+asset] = amount
 		return true
 	}); err != nil {

@@ -28,14 +28,14 @@ func (Module) Wallets() bool { return true }
 func (Module) Messages() []chain.ModuleMessageType {
 	return []chain.ModuleMessageType{
 		{Name: withdrawType, Decode: decodeFields[WithdrawMessage]},
-		{Name: attestType, Alone: true, Decode: decodeAttest},
-		{Name: approveType, Alone: true, Decode: decodeApprove},
-		{Name: rotateType, Alone: true, Decode: decodeRotate},
-		{Name: emergencyType, Alone: true, Decode: decodeEmergency},
-		{Name: activateKeysType, Alone: true, Decode: decodeFields[ActivateKeysMessage]},
-		{Name: setFeeType, Alone: true, Decode: decodeFields[SetFeeMessage]},
-		{Name: disputeType, Alone: true, Decode: decodeFields[DisputeMessage]},
-		{Name: resolveType, Alone: true, Decode: decodeResolve},
+		{Name: attestType, OfRole: true, Decode: decodeAttest},
+		{Name: approveType, OfRole: true, Decode: decodeApprove},
+		{Name: rotateType, OfRole: true, Decode: decodeRotate},
+		{Name: emergencyType, OfRole: true, Decode: decodeEmergency},
+		{Name: activateKeysType, OfRole: true, Decode: decodeFields[ActivateKeysMessage]},
+		{Name: setFeeType, OfRole: true, Decode: decodeFields[SetFeeMessage]},
+		{Name: disputeType, OfRole: true, Decode: decodeFields[DisputeMessage]},
+		{Name: resolveType, OfRole: true, Decode: decodeResolve},
 	}
 }
 

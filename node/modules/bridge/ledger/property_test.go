@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -475,7 +476,7 @@ func (w *bridgeWorld) compare() error {
 // last executed event.
 func (w *bridgeWorld) backed(b *Bridge, open map[string]uint64) error {
 	accounts := map[string]uint64{}
-	err := w.s.Balances(func(_ chain.PublicKey, asset string, amount chain.Amount) bool {
+	err := w.s.Balances(context.Background(), func(_ chain.PublicKey, asset string, amount chain.Amount) bool {
 		accounts[asset] += amount.Big().Uint64()
 		return true
 	})

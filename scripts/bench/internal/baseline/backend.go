@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/server"
 )
 
 // backend implements the methods of server.Backend that need blocks. The peers have none.
@@ -101,6 +102,7 @@ type submitter interface {
 // submitEach submits all transactions at the same time. It does not keep their order, so they must be of different
 // accounts.
 func submitEach(ctx context.Context, s submitter, txs []*block.Tx, wait api.Wait) []api.Outcome {
+	server.Parsed(ctx) // the server must not hold up a peer that verifies in its own way
 	out := make([]api.Outcome, len(txs))
 	var wg sync.WaitGroup
 	for i, tx := range txs {

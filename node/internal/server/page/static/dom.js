@@ -111,17 +111,36 @@ export const date = (ms) => {
   return Number.isNaN(t.getTime()) ? '–' : `${t.toISOString().slice(0, 10)} ${t.toISOString().slice(11, 23)} UTC`;
 };
 
-export async function getJSON(path) {
-  const answer = await fetch(path, { headers: { Accept: 'application/json' }, credentials: 'omit' });
-  let body = null;
-  try {
-    body = await answer.json();
-  } catch {
-    // the answer is handled below like one without a body
+// request sends a GET with the token that the visitor has entered in this tab. If the node refuses the token, the page
+// asks for another one.
+export async function request(path, accept, signal) {
+  const token = sessionStorage.getItem('token');
+  const headers = { Accept: accept, ...(token && { Authorization: `Bearer ${token}` }) };
+  const answer = await fetch(path, { headers, signal, credentials: 'omit' });
+  if (answer.ok) return answer;
+  const error = (await answer.json().catch(() => null))?.error;
+  if (error?.code === 'bad_token' || error?.code === 'missing_scope') {
+    askForToken(token ? `The node refuses: ${error.message}.` : 'This node needs a token.');
   }
-  if (answer.ok && body !== null) return body;
-  const failure = new Error(body?.error?.message ?? `the node answered ${answer.status}`);
+  const failure = new Error(error?.message ?? `the node answered ${answer.status}`);
   failure.status = answer.status;
-  failure.code = body?.error?.code ?? '';
+  failure.code = error?.code ?? '';
   throw failure;
+}
+
+export const getJSON = async (path) => (await request(path, 'application/json')).json();
+
+function askForToken(reason) {
+  if (byId('token')) return;
+  const input = el('input', { id: 'token', type: 'password', autocomplete: 'off', required: '', pattern: ' *[!-~]+ *' });
+  const form = el('form', { class: 'panel token' },
+    el('label', { for: 'token' }, `${reason} Enter one with the scopes read and monitor.`),
+    input, el('button', { type: 'submit' }, 'Show'));
+  form.addEventListener('submit', (event) => {
+    event.preventDefault();
+    sessionStorage.setItem('token', input.value.trim());
+    location.reload();
+  });
+  document.querySelector('main').prepend(form);
+  input.focus();
 }

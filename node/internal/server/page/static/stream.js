@@ -1,8 +1,9 @@
 // The event stream, and how the page reconnects.
-import { byId, clean, el, put } from './dom.js';
+import { byId, clean, el, put, request } from './dom.js';
 
 const silence = 4000; // ms without an event after which the connection counts as dead; several events a second are due
 const hiddenFor = 15000; // ms after which a hidden page closes its stream
+const types = ['block', 'leader', 'tx_failed', 'member', 'cluster'];
 const waits = [500, 1000, 2000, 4000, 8000];
 
 export class Stream {
@@ -23,7 +24,7 @@ export class Stream {
     addEventListener('online', () => this.#source || this.connect());
     document.addEventListener('visibilitychange', () => {
       clearTimeout(this.#hide);
-      if (document.hidden) this.#hide = setTimeout(() => this.#pause(), hiddenFor);
+      if (document.hidden) this.#hide = setTimeout(() => this.#pause('Paused'), hiddenFor);
       else if (!this.#source) this.connect();
     });
   }
@@ -32,23 +33,33 @@ export class Stream {
   // blocks in short form.
   connect() {
     this.#end();
-    const source = new EventSource('/v1/events?cluster=1');
+    const source = new AbortController();
     this.#source = source;
-    source.onopen = () => {
-      if (this.#source === source) this.#resetWatchdog();
-    };
-    source.onerror = () => {
-      if (this.#source === source) this.#lost();
-    };
-    for (const type of ['block', 'leader', 'tx_failed', 'member', 'cluster']) {
-      source.addEventListener(type, (message) => {
-        if (this.#source !== source) return;
+    this.#resetWatchdog();
+    this.#read(source).catch((failure) => {
+      if (this.#source !== source) return;
+      if (failure.status === 401 || failure.status === 403) this.#pause('Needs a token');
+      else this.#lost();
+    });
+  }
+
+  // read passes the events to the handlers, and fails when the stream ends. An EventSource could not send a token.
+  async #read(source) {
+    const answer = await request('/v1/events?cluster=1', 'text/event-stream', source.signal);
+    const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
+    for (let rest = ''; ;) {
+      const { value, done } = await reader.read();
+      if (done || this.#source !== source) throw new Error('the stream has ended');
+      const entries = (rest + value).split('\n\n');
+      rest = entries.pop();
+      for (const entry of entries) {
+        const [, type, data] = /^event: (\w+)\ndata: ([^\n]*)/m.exec(entry) ?? [];
+        if (!types.includes(type)) continue;
         this.#resetWatchdog();
         if (type === 'cluster' && this.#tries >= 0) this.#onLive();
-        this.#handlers[type](JSON.parse(message.data));
-      });
+        this.#handlers[type](JSON.parse(data));
+      }
     }
-    this.#resetWatchdog();
   }
 
   // setOtherNodes stores the addresses of the other nodes' pages.
@@ -109,18 +120,19 @@ export class Stream {
     byId('lost-others').hidden = links.length === 0;
   }
 
-  #pause() {
+  #pause(text) {
     this.#end();
     this.#tries = 0;
     byId('link').dataset.state = 'connecting';
-    put(byId('link-text'), 'Paused');
+    put(byId('link-text'), text);
+    document.body.classList.add('stale');
   }
 
   #end() {
     clearTimeout(this.#watchdog);
     clearTimeout(this.#retry);
     clearInterval(this.#tick);
-    if (this.#source) this.#source.close();
+    if (this.#source) this.#source.abort();
     this.#source = null;
   }
 }

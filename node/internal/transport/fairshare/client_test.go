@@ -4,6 +4,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"strings"
 	"testing"
 )
 
@@ -33,7 +34,7 @@ func TestProxies(t *testing.T) {
 		{"127.0.0.4:80", []string{"192.0.2.9"}, "127.0.0.4"},
 	} {
 		r := &http.Request{RemoteAddr: c.from, Header: http.Header{"X-Forwarded-For": c.forwarded}}
-		if got := p.Client(r); got != ParseClient(c.client) {
+		if got := p.Client(r, ""); got != ParseClient(c.client) {
 			t.Errorf("%s for %q is %v, want %s", c.from, c.forwarded, got, c.client)
 		}
 	}
@@ -45,5 +46,31 @@ func TestProxies(t *testing.T) {
 	one.IP, other.IP = net.IPv4(127, 0, 0, 4), net.IPv4(127, 0, 0, 4)
 	if p.holder(one) != p.holder(other) {
 		t.Error("two connections of a client are two clients")
+	}
+}
+
+// A token is the client of its requests, unless a trusted replica names another one.
+func TestTokensAndPassedOnClients(t *testing.T) {
+	p := Proxies{netip.MustParsePrefix("10.1.0.0/16")}
+	passed := http.Header{}
+	PassOn(WithClient(t.Context(), TokenClient("shop")), passed)
+	shop := passed.Get("X-Forwarded-For")
+	for _, c := range []struct {
+		from, forwarded string
+		want            Client
+	}{
+		{"192.0.2.1:80", "", "token:own"},
+		{"10.1.0.1:80", "192.0.2.1", "token:own"},
+		{"10.1.0.1:80", shop, "token:shop"},
+		{"10.1.0.1:80", shop + ", 10.1.0.2", "token:shop"}, // a replica behind a load balancer
+		{"192.0.2.1:80", shop, "token:own"},
+		{"10.1.0.1:80", shop + ", 192.0.2.1", "token:own"}, // a stranger behind a load balancer
+		{"10.1.0.1:80", "_", "token:own"},
+		{"10.1.0.1:80", "_" + strings.Repeat("x", MaxClientBytes+1), "token:own"},
+	} {
+		r := &http.Request{RemoteAddr: c.from, Header: http.Header{"X-Forwarded-For": {c.forwarded}}}
+		if got := p.Client(r, "own"); got != c.want {
+			t.Errorf("%s for %q is %v, want %s", c.from, c.forwarded, got, c.want)
+		}
 	}
 }

@@ -1,0 +1,84 @@
+package command
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
+	"github.com/baton-ha/baton/cmd/cli/internal/output"
+	"github.com/baton-ha/baton/node/settings"
+)
+
+func newTokenNewCmd() *cobra.Command {
+	var (
+		name, scopes, out string
+		asJSON            bool
+	)
+	cmd := &cobra.Command{
+		Use: "new --name NAME --scopes LIST [--out FILE]", Aliases: []string{"issue"},
+		Short: "Create a token for the API", Args: cobra.NoArgs,
+		Long: "new creates a bearer token and prints its line for the file api.tokens, which has only the hash.\n" +
+			"With --out it writes the token to a new file of mode 0600. Without --out it prints the token, too.\n" +
+			"Add the line to that file on each node, and reload the node. Remove the line to revoke the token.\n\n" +
+			"submit permits to send transactions, read to read all blocks and accounts, and monitor to read the\n" +
+			"metrics and the state of the members. `baton tx` needs submit and read, a replica all three.",
+		Example: "  baton token new --name shop --scopes submit,read --out shop.token >> /etc/baton/tokens",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			scope, err := settings.ParseScope(scopes)
+			if err != nil {
+				return fmt.Errorf("--scopes: %w", err)
+			}
+			token, secret, err := settings.NewToken(name, scope)
+			if err != nil {
+				return fmt.Errorf("--name: %w", err)
+			}
+			result := struct {
+				Token string `json:"token,omitempty"`
+				File  string `json:"file,omitempty"`
+				Line  string `json:"line"`
+			}{File: out, Line: token.String()}
+			if out == "" {
+				result.Token = secret
+				return output.Result(cmd, asJSON, result, "token: %s\nline:  %s\n", secret, token)
+			}
+			if err := createSecret(out, []byte(secret+"\n")); err != nil {
+				return err
+			}
+			return output.Result(cmd, asJSON, result, "%s\n", token)
+		},
+	}
+	flagset.RequireString(cmd, &name, "name", "name of the client (required)")
+	flagset.RequireString(cmd, &scopes, "scopes", "any of submit,read,monitor (required)")
+	cmd.Flags().StringVar(&out, "out", "", "file to write the token to")
+	flagset.AddJSON(cmd, &asJSON)
+	return cmd
+}
+
+// TokenFlag is the flag --token.
+type TokenFlag struct {
+	program *Program
+	text    string
+}
+
+// Add adds the flag.
+func (f *TokenFlag) Add(cmd *cobra.Command, p *Program) {
+	f.program = p
+	cmd.Flags().StringVar(&f.text, "token", "",
+		"token for the API, or file:PATH, which other users cannot see (default $"+p.EnvName("token")+")")
+}
+
+// Secret returns the token, "" for none.
+func (f *TokenFlag) Secret() (string, error) {
+	text := cmp.Or(f.text, os.Getenv(f.program.EnvName("token")))
+	if text == "" {
+		return "", nil
+	}
+	secret, err := f.program.Token(text)
+	if err != nil {
+		return "", fmt.Errorf("--token: %w", err)
+	}
+	return secret, nil
+}

@@ -1,0 +1,83 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+
+	"github.com/baton-ha/baton/node/settings"
+)
+
+// maxTokensBytes bounds the file api.tokens: some 100,000 tokens.
+const maxTokensBytes = 16 << 20
+
+// tokens reads the file api.tokens. It returns nil if the config names none.
+func (c *Config) tokens() (settings.Tokens, error) {
+	if c.API.Tokens == "" {
+		return nil, nil //nolint:nilnil // nil means that nobody needs a token
+	}
+	path := c.Resolve(c.API.Tokens)
+	data, err := readBounded(path, maxTokensBytes)
+	if err != nil {
+		return nil, fmt.Errorf("api.tokens: %w; `token new` prints its lines", err)
+	}
+	tokens, err := settings.ParseTokens(string(data))
+	if err != nil {
+		return nil, fmt.Errorf("api.tokens %s: %w", path, err)
+	}
+	return tokens, nil
+}
+
+// token reads the secret of a token from the first line of a file.
+func (c *Config) token(s *secrets, file string) (string, error) {
+	secret, err := c.firstLine(s, file)
+	if err != nil {
+		return "", err
+	}
+	return secret, settings.CheckSecret(secret)
+}
+
+// Token returns the secret of a token: text itself, or the first line of the file if text is "file:PATH". Only its
+// owner may read that file. The error contains no secret.
+func (p Program) Token(text string) (string, error) {
+	if isFile(text) {
+		return new(Config).token(p.secrets(), text)
+	}
+	if _, err := os.Stat(text); err == nil && !settings.HasSecret(text) {
+		return "", errors.New("that is the name of a file: write file: before it")
+	}
+	return text, settings.CheckSecret(text)
+}
+
+// AccessWarnings returns a warning for each listener that other machines can reach without a token, or without TLS, and
+// for settings of tokens that do not fit together.
+func (n *Node) AccessWarnings() (warnings []string) {
+	c := n.Config
+	switch asksOthers := len(c.Upstream)+len(c.Sync.Sources)+len(c.API.Indexers) > 0; {
+	case n.Tokens == nil && n.Token != "":
+		warnings = append(warnings, "this node uses keys.token for all of its clients, who need none: set api.tokens")
+	case n.Tokens != nil && n.Token == "" && asksOthers:
+		warnings = append(warnings, "no token is sent to upstream, sync.sources or api.indexers: set keys.token")
+	case n.Tokens != nil && len(n.Tokens) == 0:
+		warnings = append(warnings, "api.tokens is empty, so no client is admitted")
+	}
+	for _, l := range []struct{ key, addr, may string }{
+		{"api.listen", c.API.Listen, "reads all accounts and sends transactions"},
+		{"sync.listen", c.Sync.Listen, "reads all accounts"},
+	} {
+		host, _, err := net.SplitHostPort(l.addr)
+		if ip, _ := netip.ParseAddr(host); err != nil || host == "localhost" || ip.Unmap().IsLoopback() {
+			continue
+		}
+		if c.API.Tokens == "" {
+			warnings = append(warnings, fmt.Sprintf("whoever reaches %s %s %s: set api.tokens", l.key, l.addr, l.may))
+		}
+		if c.API.TLSCert == "" {
+			warnings = append(warnings,
+				fmt.Sprintf("%s %s sends data and tokens unencrypted: set api.tls_cert", l.key, l.addr))
+		}
+	}
+	return warnings
+}

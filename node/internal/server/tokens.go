@@ -1,0 +1,104 @@
+package server
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/pubsub"
+	"github.com/baton-ha/baton/node/settings"
+)
+
+// need is what a request needs of its token: for each element, one of its scopes. An empty one needs no token.
+type need []settings.Scope
+
+const anyScope = settings.ScopeSubmit | settings.ScopeRead | settings.ScopeMonitor
+
+// guard checks the bearer tokens of requests (PROTOCOL S4). It is safe for concurrent use. Nil admits all.
+type guard struct {
+	tokens pubsub.Value[settings.Tokens]
+}
+
+func newGuard(tokens settings.Tokens) *guard {
+	g := &guard{}
+	g.tokens.Store(&tokens)
+	return g
+}
+
+// SetTokens replaces Config.ValidTokens. It ends the streams whose tokens do not permit them any more.
+func (s *Server) SetTokens(tokens settings.Tokens) { s.guard.tokens.Store(&tokens) }
+
+// Tokens returns the valid tokens.
+func (s *Server) Tokens() settings.Tokens { return *s.guard.tokens.Load() }
+
+// operatorKey marks the context of a request that came through the admin socket. The file system has admitted it.
+type operatorKey struct{}
+
+// on reports whether a request has to be checked.
+func (g *guard) on(r *http.Request) bool {
+	return g != nil && *g.tokens.Load() != nil && r.Context().Value(operatorKey{}) == nil
+}
+
+// check returns the name of a request's token, "" if it needs none. A refusal is 401 or 403.
+func (g *guard) check(r *http.Request, n need) (name string, refusal *api.Error) {
+	if len(n) == 0 || !g.on(r) {
+		return "", nil
+	}
+	scheme, secret, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	if secret = strings.TrimLeft(secret, " "); secret == "" || !strings.EqualFold(scheme, "Bearer") {
+		return "", badToken("this node needs a token: send the header Authorization: Bearer TOKEN, or use --token")
+	}
+	// The time of the look-up reveals at most a part of a hash, which is no secret.
+	token, valid := (*g.tokens.Load())[settings.HashToken(secret)]
+	if !valid {
+		return "", badToken("the token is not in api.tokens of this node, or the node was not reloaded since")
+	}
+	for _, scopes := range n {
+		if token.Scope&scopes == 0 {
+			return "", &api.Error{
+				Status: http.StatusForbidden, Code: api.CodeMissingScope,
+				Message: "the token lacks the scope " + strings.Join(scopes.Names(), " or "),
+			}
+		}
+	}
+	return token.Name, nil
+}
+
+func badToken(message string) *api.Error {
+	return &api.Error{Status: http.StatusUnauthorized, Code: api.CodeBadToken, Message: message}
+}
+
+// watch returns r with a context that ends when check would refuse it. Writes fail from then on. The handler must call
+// stop before it returns.
+func (g *guard) watch(w http.ResponseWriter, r *http.Request, n need) (_ *http.Request, stop func()) {
+	ctx, cancel := context.WithCancel(r.Context())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		refused := func(*settings.Tokens) bool { _, refusal := g.check(r, n); return refusal != nil }
+		if g.tokens.Wait(ctx, refused) {
+			cancel()
+			_ = http.NewResponseController(w).SetWriteDeadline(time.Unix(1, 0))
+		}
+	}()
+	return r.WithContext(ctx), func() {
+		cancel()
+		<-done
+	}
+}
+
+// Protect returns a handler for another listener. It applies the check of [Config.Hosts], and requires a token with one
+// of the scopes for as long as a request runs.
+func (s *Server) Protect(scopes settings.Scope, next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, refusal := s.router.authorize(r, need{scopes}); refusal != nil {
+			s.router.serve(w, r, "other", nil, func(http.ResponseWriter, *http.Request) error { return refusal })
+			return
+		}
+		r, stop := s.guard.watch(w, r, need{scopes})
+		defer stop()
+		next.ServeHTTP(w, r)
+	})
+}

@@ -1,0 +1,199 @@
+package server_test
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/server"
+	"github.com/baton-ha/baton/node/settings"
+)
+
+// tokensOf returns a token for each list of scopes. The list is also its secret.
+func tokensOf(t *testing.T, lists ...string) settings.Tokens {
+	t.Helper()
+	tokens := settings.Tokens{}
+	for _, list := range lists {
+		scope, err := settings.ParseScope(list)
+		if err != nil {
+			t.Fatal(err)
+		}
+		hash := settings.HashToken(list)
+		tokens[hash] = settings.Token{Name: strings.ReplaceAll(list, ",", "-"), Hash: hash, Scope: scope}
+	}
+	return tokens
+}
+
+func withTokens(t *testing.T, log io.Writer, tokens settings.Tokens) *server.Server {
+	t.Helper()
+	cfg := defaultConfig()
+	cfg.Listen = "127.0.0.1:0"
+	cfg.ValidTokens = tokens
+	s, err := server.New(cfg, newBackend(2), zerolog.New(log).Level(zerolog.TraceLevel))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// unread is the body of a request that must be refused before any work.
+type unread struct{ read bool }
+
+func (u *unread) Read([]byte) (int, error) {
+	u.read = true
+	return 0, io.EOF
+}
+
+// Each route of the router is asked with each kind of token. A route that this test does not name must need read.
+func TestTokensOnAllRoutes(t *testing.T) {
+	const both = "read,monitor"
+	kinds := []string{"submit", "read", "monitor", both}
+	admitted := map[string][]string{
+		"/v1/transactions":              {"submit"},
+		"/v1/transactions?dry_run=0":    {"submit"},
+		"/v1/transactions?dry_run=1":    {"read", both},
+		"/v1/transactions?dry_run=true": {"read", both},
+		"/v1/transactions?dry%5Frun=1":  {"read", both},
+		"/v1/events?cluster=1":          {both},
+		"/v1/status":                    {"read", "monitor", both},
+		"/v1/upgrade":                   {"read", "monitor", both},
+		"/v1/cluster":                   {"monitor", both},
+		"/v1/leaders":                   {"monitor", both},
+		"/metrics":                      {"monitor", both},
+		"/nothing":                      kinds,
+	}
+	open := regexp.MustCompile(`^/(healthz|readyz|leader|docs|page/\w+\.(js|css|svg)|)$`)
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		s := withTokens(t, zerolog.SyncWriter(&log), tokensOf(t, append(kinds, "monitor,read,submit")...))
+		s.SetTokens(tokensOf(t, kinds...))
+		routes := append(s.Routes(), [2]string{"GET", "/nothing"})
+		for path := range admitted {
+			if strings.Contains(path, "dry") {
+				routes = append(routes, [2]string{"POST", path})
+			}
+		}
+		for _, route := range append(routes, [2]string{"GET", "/v1/events?cluster=1"}) {
+			path := regexp.MustCompile(`\{\w.*?\}`).ReplaceAllString(strings.TrimSuffix(route[1], "{$}"), "1")
+			want := map[string]api.Code{
+				"": api.CodeBadToken, "Bearer": api.CodeBadToken, "Bearer wrong-secret": api.CodeBadToken,
+				"Basic read": api.CodeBadToken, "Bearer monitor,read,submit": api.CodeBadToken, // it is revoked
+				"Bearer read" + strings.Repeat("d", 15<<10): api.CodeBadToken,
+			}
+			for _, kind := range kinds {
+				want["bearer "+kind] = api.CodeMissingScope
+				list, named := admitted[path]
+				if slices.Contains(list, kind) || !named && strings.Contains(kind, "read") {
+					want["bearer "+kind] = ""
+				}
+			}
+			for header, code := range want {
+				if open.MatchString(path) {
+					code = ""
+				}
+				for _, method := range []string{route[0], strings.Replace(route[0], "GET", "HEAD", 1)} {
+					checkAccess(t, s.Handler(), method, path, header, code)
+				}
+			}
+		}
+		if len(routes) < 40 || strings.Contains(log.String(), "wrong-secret") {
+			t.Errorf("%d routes, or the log has a token", len(routes))
+		}
+	})
+}
+
+// checkAccess sends a request, which must be refused with a code, or not for its token if the code is empty.
+func checkAccess(t *testing.T, h http.Handler, method, path, authorization string, code api.Code) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second) // ends a stream
+	defer cancel()
+	body, w := &unread{}, httptest.NewRecorder()
+	r := httptest.NewRequestWithContext(ctx, method, path, body)
+	r.Header.Set("Authorization", authorization)
+	func() {
+		defer func() { _ = recover() }() // a stream aborts its connection
+		h.ServeHTTP(w, r)
+	}()
+	status := map[api.Code]int{api.CodeBadToken: 401, api.CodeMissingScope: 403}[code]
+	refused := w.Code == 401 || w.Code == 403
+	if refused != (code != "") || refused && (w.Code != status || body.read ||
+		!strings.Contains(w.Body.String(), `"code":"`+string(code)) ||
+		(w.Header().Get("WWW-Authenticate") != "") != (status == 401)) {
+		t.Errorf("%s %s with %.30q: %d %.100s, want %q", method, path, authorization, w.Code, w.Body, code)
+	}
+}
+
+func TestNoTokensAdmitNobody(t *testing.T) {
+	checkAccess(t, withTokens(t, io.Discard, settings.Tokens{}).Handler(), "GET", "/v1/status", "", api.CodeBadToken)
+	checkAccess(t, withTokens(t, io.Discard, nil).Handler(), "GET", "/v1/status", "Bearer any", "")
+	cfg := defaultConfig()
+	cfg.Listen = "127.0.0.1:0"
+	cfg.Tokens = "a file that nobody has read"
+	if cfg.Validate() == nil {
+		t.Error("the API would be open")
+	}
+}
+
+// A stream ends when its token is revoked, and when tokens are switched on. Other streams go on.
+func TestRevocationEndsStreams(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := withTokens(t, io.Discard, nil)
+		endless := s.Protect(settings.ScopeRead, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			<-r.Context().Done()
+		}))
+		ended := make(chan string, 6)
+		for _, h := range []http.Handler{s.Handler(), endless} {
+			for _, token := range []string{"", "read", "read,submit"} {
+				r := httptest.NewRequestWithContext(t.Context(), "GET", "/v1/events", nil)
+				api.SetToken(r.Header, token)
+				go func() {
+					defer func() { _ = recover(); ended <- token }() // the stream aborts its connection
+					h.ServeHTTP(httptest.NewRecorder(), r)
+				}()
+			}
+		}
+		for _, step := range []struct {
+			tokens settings.Tokens
+			ends   string
+		}{{tokensOf(t, "read", "read,submit"), ""}, {tokensOf(t, "read,submit"), "read"}} {
+			synctest.Wait()
+			s.SetTokens(step.tokens)
+			synctest.Wait()
+			if len(ended) != 2 || <-ended != step.ends || <-ended != step.ends {
+				t.Fatalf("not exactly the streams of %q have ended", step.ends)
+			}
+		}
+		checkAccess(t, endless, "GET", "/sync/v1/states", "Bearer read", api.CodeBadToken)
+	})
+}
+
+type waiting string
+
+func (w waiting) Waiting() string { return string(w) }
+
+func TestPlaceholderNeedsTokens(t *testing.T) {
+	free, _ := start(t, newBackend(0), nil)
+	cfg := defaultConfig()
+	cfg.Listen = strings.Replace(free.Addr().String(), "127.0.0.1", "127.0.0.9", 1)
+	cfg.ValidTokens = tokensOf(t, "read")
+	p, err := server.StartPlaceholder(t.Context(), cfg, waiting("for node2"), zerolog.Nop())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close(t.Context())
+	for path, want := range map[string]int{"/healthz": 200, "/readyz": 503, "/metrics": 401, "/v1/status": 401} {
+		if a := do(t, "GET", "http://"+cfg.Listen+path, ""); a.status != want || strings.Contains(a.body, "node2") {
+			t.Errorf("%s: %d %s", path, a.status, a.body)
+		}
+	}
+}
