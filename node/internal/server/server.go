@@ -42,7 +42,6 @@ type Server struct {
 	document                         openAPICache
 	rates                            *limiter
 	forgers                          *limiter // see ParseRequest
-	guard                            *guard
 	cert                             certificate
 	senders                          atomic.Pointer[senders] // of the block that an event stream asked for last
 
@@ -75,7 +74,6 @@ func New(cfg Config, backend Backend, log zerolog.Logger) (*Server, error) {
 		closing:    make(chan struct{}),
 		rates:      newLimiter(cfg.RateLimit, cfg.RateBurst),
 		forgers:    newForgers(),
-		guard:      newGuard(cfg.ValidTokens),
 	}
 	s.conns = fairshare.Listener{
 		Pool: fairshare.NewPool(int64(cfg.Connections)), Proxies: cfg.proxies(),
@@ -104,7 +102,7 @@ func New(cfg Config, backend Backend, log zerolog.Logger) (*Server, error) {
 	s.router.origins = cfg.Origins
 	s.router.memory = s.memory
 	s.router.hosts = cfg.hosts()
-	s.router.guard = s.guard
+	s.router.guard = newGuard(cfg.ValidTokens)
 	s.router.server = s
 	s.http = httpserver.New(s.router, cfg.timeouts(), cfg.HeaderBytes, log)
 	return s, nil

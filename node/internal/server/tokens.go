@@ -28,22 +28,21 @@ func newGuard(tokens settings.Tokens) *guard {
 }
 
 // SetTokens replaces Config.ValidTokens. It ends the streams whose tokens do not permit them any more.
-func (s *Server) SetTokens(tokens settings.Tokens) { s.guard.tokens.Store(&tokens) }
+func (s *Server) SetTokens(tokens settings.Tokens) { s.router.guard.tokens.Store(&tokens) }
 
 // Tokens returns the valid tokens.
-func (s *Server) Tokens() settings.Tokens { return *s.guard.tokens.Load() }
+func (s *Server) Tokens() settings.Tokens { return *s.router.guard.tokens.Load() }
 
 // operatorKey marks the context of a request that came through the admin socket. The file system has admitted it.
 type operatorKey struct{}
 
-// on reports whether a request has to be checked.
-func (g *guard) on(r *http.Request) bool {
-	return g != nil && *g.tokens.Load() != nil && r.Context().Value(operatorKey{}) == nil
-}
-
 // check returns the name of a request's token, "" if it needs none. A refusal is 401 or 403.
 func (g *guard) check(r *http.Request, n need) (name string, refusal *api.Error) {
-	if len(n) == 0 || !g.on(r) {
+	if g == nil || len(n) == 0 {
+		return "", nil
+	}
+	tokens := *g.tokens.Load()
+	if tokens == nil || r.Context().Value(operatorKey{}) != nil {
 		return "", nil
 	}
 	scheme, secret, _ := strings.Cut(r.Header.Get("Authorization"), " ")
@@ -51,7 +50,7 @@ func (g *guard) check(r *http.Request, n need) (name string, refusal *api.Error)
 		return "", badToken("this node needs a token: send the header Authorization: Bearer TOKEN, or use --token")
 	}
 	// The time of the look-up reveals at most a part of a hash, which is no secret.
-	token, valid := (*g.tokens.Load())[settings.HashToken(secret)]
+	token, valid := tokens[settings.HashToken(secret)]
 	if !valid {
 		return "", badToken("the token is not in api.tokens of this node, or the node was not reloaded since")
 	}
@@ -97,7 +96,7 @@ func (s *Server) Protect(scopes settings.Scope, next http.Handler) http.Handler 
 			s.router.serve(w, r, "other", nil, func(http.ResponseWriter, *http.Request) error { return refusal })
 			return
 		}
-		r, stop := s.guard.watch(w, r, need{scopes})
+		r, stop := s.router.guard.watch(w, r, need{scopes})
 		defer stop()
 		next.ServeHTTP(w, r)
 	})
