@@ -93,7 +93,7 @@ func (t *Tracker) nextForward(v *replication.View) *forward {
 	}
 	if t.unsorted {
 		// The nonces of an account must arrive in order: a leader keeps only a few that wait for an earlier one.
-		slices.SortFunc(t.queue, compareTurns)
+		slices.SortFunc(t.queue, compareTags)
 		t.unsorted = false
 	}
 	var batch []*pending
@@ -104,7 +104,7 @@ func (t *Tracker) nextForward(v *replication.View) *forward {
 			break // a list travels in one message, because two messages may overtake each other
 		}
 		p.queued = false
-		t.served = max(t.served, p.turn)
+		t.served = max(t.served, p.startTag)
 		if t.pending[p.tx.Hash()] != p || p.forwarding || p.rejection != nil {
 			continue
 		}

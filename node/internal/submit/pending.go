@@ -33,7 +33,7 @@ type pending struct {
 	// unusedAt is a final height at which the nonce was unused. The transaction can only be in a later block.
 	unusedAt block.Height
 	serial   uint64 // position in the order of submission
-	turn     uint64 // of its list, see share
+	startTag uint64 // of its list, see share
 	rest     int    // number of the transactions behind this one in its list
 
 	// The newest attempt went to the leader of this term, in the message with this number. Zero: send a new
@@ -56,16 +56,16 @@ type pending struct {
 	err     error
 }
 
-// share is a client with pending transactions. Lists go to the leader in the order of their turns. A list has the turn
-// that is being forwarded, or the one after the earlier transactions of its client. So the backlog of a client delays
-// only that client (PROTOCOL S2).
+// share is a client with pending transactions. The queue to the leader is a start-time fair queue (PROTOCOL S2): lists
+// leave it in the order of their start tags. A list starts where the earlier transactions of its client end, or at the
+// tag that is being forwarded if that is later. So the backlog of a client delays only that client.
 type share struct {
-	pending  int
-	nextTurn uint64
+	pending   int
+	finishTag uint64
 }
 
-func compareTurns(a, b *pending) int {
-	return cmp.Or(cmp.Compare(a.turn, b.turn), cmp.Compare(a.serial, b.serial))
+func compareTags(a, b *pending) int {
+	return cmp.Or(cmp.Compare(a.startTag, b.startTag), cmp.Compare(a.serial, b.serial))
 }
 
 func (p *pending) mayBeProposed() bool { return p.proposed || p.forwarding }
@@ -239,11 +239,11 @@ func (t *Tracker) add(client fairshare.Client, list []started) []*pending {
 		s = &share{}
 		t.clients[client] = s
 	}
-	turn := max(t.served, s.nextTurn)
-	s.nextTurn = turn + uint64(len(added))
+	startTag := max(t.served, s.finishTag)
+	s.finishTag = startTag + uint64(len(added))
 	s.pending += len(added)
 	for i, p := range added {
-		p.turn = turn
+		p.startTag = startTag
 		p.rest = len(added) - 1 - i
 		t.enqueue(p)
 	}
@@ -278,7 +278,7 @@ func (t *Tracker) enqueue(p *pending) {
 			return answered
 		})
 	}
-	if n := len(t.queue); n > 0 && compareTurns(t.queue[n-1], p) > 0 {
+	if n := len(t.queue); n > 0 && compareTags(t.queue[n-1], p) > 0 {
 		t.unsorted = true
 	}
 	p.queued = true

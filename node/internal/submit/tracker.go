@@ -99,14 +99,14 @@ type Tracker struct {
 	bytes    int64                   // of all in pending
 	rejected map[block.Hash]*pending // rejected on a state that is not final yet
 	queue    []*pending              // to be sent to a leader
-	unsorted bool                    // queue is not in the order of compareTurns
+	unsorted bool                    // queue is not in the order of compareTags
 	serial   uint64                  // of the newest pending record
 	stopped  bool                    // nothing is pending any more, and nothing new is taken
 
 	room      *fairshare.Backlog
 	displaced []*pending                  // during add, those that have given way
 	clients   map[fairshare.Client]*share // with pending transactions
-	served    uint64                      // the highest turn that was forwarded
+	served    uint64                      // the highest start tag that was forwarded
 
 	sender    Sender
 	forwards  int           // messages that another member has not answered
