@@ -49,3 +49,21 @@ func TestProcess(t *testing.T) {
 		t.Errorf("a process that ignores SIGTERM: %v, running %v", err, p.Running())
 	}
 }
+
+// Ports stay reserved although nobody listens on them. Without that these ranges would overlap almost certainly.
+func TestFindPortsReserves(t *testing.T) {
+	const nodes = 5
+	taken := map[int]bool{}
+	for range 60 {
+		base, err := launch.FindPorts(t.Context(), nodes)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for port := base; port < base+nodes*launch.PortStep; port += launch.PortStep {
+			if taken[port] {
+				t.Fatalf("port %d was returned twice", port)
+			}
+			taken[port] = true
+		}
+	}
+}

@@ -18,16 +18,43 @@ const (
 	lastPort  = 32000
 )
 
-// FindPorts returns a base port for which all ports of n nodes are free.
+// FindPorts returns a base port for which all ports of n nodes are free. Until ctx ends, no other call in any process
+// returns them, even while their nodes are down.
 func FindPorts(ctx context.Context, n int) (int, error) {
 	var err error
 	for range 100 {
 		base := firstPort + rand.IntN((lastPort-firstPort)/PortStep-n)*PortStep
-		if err = CheckPorts(ctx, base, n); err == nil {
+		if err = reservePorts(ctx, base, n); err == nil {
 			return base, nil
 		}
 	}
 	return 0, fmt.Errorf("no free ports between %d and %d: %w", firstPort, lastPort, err)
+}
+
+// reservePorts binds the last UDP port of each of n nodes, which no node uses, as a lock on the others.
+func reservePorts(ctx context.Context, base, n int) (err error) {
+	var locks []net.PacketConn
+	release := func() {
+		for _, lock := range locks {
+			_ = lock.Close()
+		}
+	}
+	for i := 1; i <= n && err == nil; i++ {
+		var lock net.PacketConn
+		addr := net.JoinHostPort(loopback, strconv.Itoa(base+PortStep*i-1))
+		if lock, err = new(net.ListenConfig).ListenPacket(ctx, "udp", addr); err == nil {
+			locks = append(locks, lock)
+		}
+	}
+	if err == nil { // the check binds the ports, so only their holder may make it
+		err = CheckPorts(ctx, base, n)
+	}
+	if err != nil {
+		release()
+		return err
+	}
+	context.AfterFunc(ctx, release)
+	return nil
 }
 
 // CheckPorts returns an error if one of the ports of n nodes is in use: gossip (TCP and UDP), peer, API and the
