@@ -13,39 +13,42 @@ import (
 	"github.com/baton-ha/baton/node/internal/server"
 )
 
-// With the rules switched off, every flood blocks other clients, and a request with a foreign host name is answered.
+// serveBroken starts a small server whose rules are switched off, and returns its URL.
+func serveBroken(t *testing.T) string {
+	t.Helper()
+	cfg := defaultConfig()
+	cfg.Listen = "127.0.0.1:0"
+	small(&cfg)
+	s, err := server.New(cfg, large(1<<20), zerolog.Nop())
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.Break()
+	if err := s.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = s.Shutdown(t.Context()) }) // that context has ended: what a flood began does not end
+	return "http://" + s.Addr().String()
+}
+
+// Without the rule, a request with a foreign host name is answered.
+func TestMutationForeignHost(t *testing.T) {
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, serveBroken(t)+"/healthz", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	req.Host = "evil.example"
+	if got := send(t, req).status; got != http.StatusOK {
+		t.Errorf("a foreign host is answered %d", got)
+	}
+}
+
+// Without the rule, every flood blocks other clients.
 func TestMutationFloods(t *testing.T) {
 	for name, f := range floods() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			cfg := defaultConfig()
-			cfg.Listen = "127.0.0.1:0"
-			small(&cfg)
-			s, err := server.New(cfg, large(1<<20), zerolog.Nop())
-			if err != nil {
-				t.Fatal(err)
-			}
-			s.Break()
-			if err := s.Start(t.Context()); err != nil {
-				t.Fatal(err)
-			}
-			defer func() {
-				ctx, cancel := context.WithCancel(context.Background())
-				cancel() // what the flood began does not end
-				_ = s.Shutdown(ctx)
-			}()
-			base := "http://" + s.Addr().String()
-			foreign := func() int {
-				req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, base+"/healthz", nil)
-				if err != nil {
-					t.Fatal(err)
-				}
-				req.Host = "evil.example"
-				return send(t, req).status
-			}
-			if got := foreign(); got != http.StatusOK {
-				t.Errorf("a foreign host is answered %d", got)
-			}
+			base := serveBroken(t)
 			f.begin(t, base)
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			defer cancel()
