@@ -52,6 +52,9 @@ func openDatabase(location, session string, writes bool) (*database, error) {
 	cfg.RuntimeParams["application_name"] = session
 	d.writer = stdlib.OpenDB(*cfg)
 	d.limitReaders()
+	// A server that has lost its address in a failover may go on answering with old rows, and without an error.
+	d.reader.SetConnMaxLifetime(time.Minute)
+	d.writer.SetConnMaxLifetime(time.Minute)
 	return d, nil
 }
 
@@ -88,6 +91,24 @@ func (d *database) limitReaders() {
 	d.reader.SetMaxIdleConns(readers)
 }
 
+// reconnect closes the idle connections to PostgreSQL. After a failover they lead to a standby, or nowhere.
+func (d *database) reconnect() {
+	if d.postgres {
+		for _, pool := range []*sql.DB{d.writer, d.reader} {
+			pool.SetMaxIdleConns(0)
+			pool.SetMaxIdleConns(readers)
+		}
+	}
+}
+
+// briefly returns the context for a statement that has little work. In SQLite it may have to wait for a batch.
+func (d *database) briefly(ctx context.Context) (context.Context, context.CancelFunc) {
+	if d.postgres {
+		return context.WithTimeout(ctx, answerTimeout)
+	}
+	return context.WithTimeout(ctx, statementTimeout)
+}
+
 func (d *database) close() error { return errors.Join(d.reader.Close(), d.writer.Close()) }
 
 // read runs fn in a transaction that sees one state of the database.
@@ -110,6 +131,8 @@ func (d *database) endStalled(ctx context.Context, patience time.Duration) error
 	if !d.postgres {
 		return nil
 	}
+	ctx, cancel := d.briefly(ctx)
+	defer cancel()
 	_, err := d.writer.ExecContext(ctx, `SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 		WHERE application_name = current_setting('application_name') AND datname = current_database()
 		AND usename = current_user AND xact_start IS NOT NULL AND wait_event = 'ClientRead'

@@ -20,8 +20,9 @@ const (
 	// The pause after an error doubles from firstRetry to longestRetry.
 	firstRetry   = 50 * time.Millisecond
 	longestRetry = 2 * time.Second
-	// statementTimeout bounds the work on one batch, and the reading of the position.
+	// statementTimeout bounds the work on one batch, and answerTimeout the reading of the position from PostgreSQL.
 	statementTimeout = time.Minute
+	answerTimeout    = 5 * time.Second
 )
 
 // errFenced is returned by a transaction of an indexer that is not the writer any more.
@@ -71,6 +72,11 @@ func (x *Index) follow(ctx context.Context, j job, patience time.Duration) {
 			retry = firstRetry
 			continue
 		}
+		if _, ok := errors.AsType[receiverError](err); ok {
+			x.http.CloseIdleConnections() // a balancer may choose another receiver for a new one
+		} else {
+			x.db.reconnect()
+		}
 		wait.Sleep(ctx, retry)
 		retry = min(2*retry, longestRetry)
 	}
@@ -81,7 +87,9 @@ func (f *follower) turn(ctx context.Context) error {
 	begun := time.Now()
 	reading, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
-	p, err := f.readPosition(reading, f.db.writer)
+	brief, cancelBrief := f.db.briefly(ctx)
+	defer cancelBrief()
+	p, err := f.readPosition(brief, f.db.writer)
 	if err != nil {
 		return err
 	}

@@ -370,6 +370,7 @@ func TestWebhook(t *testing.T) {
 		var mu sync.Mutex
 		var got []string
 		var down atomic.Bool
+		var refused sync.Map // the connections that got an error
 		receiver := httptest.NewServer(http.HandlerFunc(func(answer http.ResponseWriter, r *http.Request) {
 			body, _ := io.ReadAll(r.Body)
 			id, mac := r.Header.Get("webhook-id"), hmac.New(sha256.New, secret)
@@ -380,6 +381,9 @@ func TestWebhook(t *testing.T) {
 				w.t.Errorf("request %v %s", r.Header, body)
 			}
 			if down.Load() {
+				if _, again := refused.LoadOrStore(r.RemoteAddr, true); again {
+					w.t.Error("the retry uses the connection that has failed")
+				}
 				http.Error(answer, "later", http.StatusBadGateway)
 				return
 			}

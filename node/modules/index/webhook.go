@@ -148,8 +148,14 @@ func (j *webhookJob) send(ctx context.Context, h block.Height) error {
 	if err != nil {
 		return err
 	}
-	return j.post(ctx, strconv.FormatUint(uint64(h), 10), body)
+	if err := j.post(ctx, strconv.FormatUint(uint64(h), 10), body); err != nil {
+		return receiverError{err}
+	}
+	return nil
 }
+
+// receiverError is a failure of a webhook's receiver, not of the database.
+type receiverError struct{ error }
 
 func (j *webhookJob) post(ctx context.Context, id string, body []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, webhookTimeout)
