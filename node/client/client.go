@@ -211,16 +211,21 @@ func classify(err error) outcome {
 }
 
 // backoff returns the wait before a node is used for the n-th time again, from 0. It is never shorter than the node's
-// Retry-After.
+// Retry-After. After many failures it also closes the idle connections: they may all be dead, or lead through a
+// balancer to a node that is cut off.
 func (c *Client) backoff(n int, err error) time.Duration {
+	const reconnectAfter = 5
+	answer, answered := errors.AsType[*APIError](err)
+	if n >= reconnectAfter && (!answered || answer.Code != api.CodeOverloaded) {
+		c.Close()
+	}
 	wait := c.opts.BackoffMax
 	if n < 16 { // the doubling exceeds every bound before
 		wait = min(c.opts.BackoffMin<<n, c.opts.BackoffMax)
 	}
 	half := int64(wait / 2)
 	wait = time.Duration(half + rand.Int64N(half+1))
-	var answer *APIError
-	if errors.As(err, &answer) && answer.RetryAfter > wait {
+	if answered && answer.RetryAfter > wait {
 		// A random addition spreads the clients that got the same Retry-After.
 		wait = answer.RetryAfter + time.Duration(rand.Int64N(int64(c.opts.BackoffMin)+1))
 	}

@@ -182,6 +182,22 @@ func TestSubmitEarlierAttempt(t *testing.T) {
 	}
 }
 
+// A balancer has led the first connection to a node that is cut off.
+func TestSubmitReconnects(t *testing.T) {
+	var first atomic.Value
+	n := newNode(t, func(w http.ResponseWriter, r *http.Request) {
+		if first.CompareAndSwap(nil, r.RemoteAddr); first.Load() == r.RemoteAddr {
+			refuse(503, api.CodeNoLeader)(w, r)
+			return
+		}
+		accept(w, r)
+	})
+	c := newClient(t, nil, n.url)
+	if _, err := c.Submit(within(t, 10*time.Second), block.SignTx(key(1), []byte("{}"))); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // Submit succeeds after a time without a leader.
 func TestSubmitWaitsForLeader(t *testing.T) {
 	n := newNode(t, refuse(503, api.CodeNoLeader))

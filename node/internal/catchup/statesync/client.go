@@ -137,6 +137,8 @@ func NewClient(cfg ClientConfig) *Client {
 	t := &http.Transport{
 		ForceAttemptHTTP2: true, DisableCompression: true, MaxIdleConnsPerHost: cfg.Streams,
 		IdleConnTimeout: time.Minute,
+		// HTTP/2 keeps a silent connection after a request has timed out.
+		HTTP2: &http.HTTP2Config{SendPingTimeout: 10 * time.Second, PingTimeout: 10 * time.Second},
 	}
 	if cfg.Net == nil {
 		t.Proxy = http.ProxyFromEnvironment

@@ -341,6 +341,24 @@ func TestSilentPeer(t *testing.T) {
 	}
 }
 
+// A balancer has led the first connection to a server that fails.
+func TestPeerReconnects(t *testing.T) {
+	w := newWorld(t, 1)
+	w.add(accounts(30, 1, 0))
+	good := w.server(0)
+	var first atomic.Value
+	c := NewClient(w.config(w.peer("a", http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
+		if first.CompareAndSwap(nil, r.RemoteAddr); first.Load() == r.RemoteAddr {
+			out.WriteHeader(http.StatusBadGateway)
+			return
+		}
+		good.ServeHTTP(out, r)
+	}))))
+	if _, err := c.Block(t.Context(), 1); err != nil {
+		t.Error(err)
+	}
+}
+
 // A transfer ends immediately with its context, whatever the peers do.
 func TestCancel(t *testing.T) {
 	w := newWorld(t, 1)

@@ -110,6 +110,7 @@ func (s *source) onFailure(err error, now time.Time) {
 		}
 		wait := min(longestPause, firstPause<<min(s.faults, 10))
 		s.faults++
+		s.client.CloseIdleConnections() // a balancer may choose another server for a new connection
 		s.pausedUntil = now.Add(wait)
 		s.log.Warn().Err(err).Str("peer", s.Name).Dur("pause", wait).
 			Msg("sync: peer failed and is not used for a while")

@@ -109,6 +109,8 @@ func New(config Config) (*Client, error) {
 	c.finality, _ = parseFinality(config.Finality)
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.MaxIdleConnsPerHost = 32 // payments are sent concurrently
+	// HTTP/2 keeps a silent connection after a request has timed out.
+	transport.HTTP2 = &http.HTTP2Config{SendPingTimeout: config.Timeout, PingTimeout: config.Timeout}
 	if config.Dial != nil {
 		transport.DialContext, transport.Proxy = config.Dial, nil
 	}
@@ -146,6 +148,7 @@ func (c *Client) try(ctx context.Context, operation func(*provider) error) error
 			c.use(n + 1)
 			return err
 		}
+		c.Close() // the provider's balancer may choose another server for a new connection
 		problems = append(problems, fmt.Errorf("provider %d: %w", n+1, err))
 		if ctx.Err() != nil { // this provider may have used all the time, so the next operation begins with another one
 			c.use(n + 1)

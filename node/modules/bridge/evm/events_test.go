@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -324,4 +325,23 @@ func TestBusyProvider(t *testing.T) {
 		}
 	}
 	t.Errorf("no events: %v", err)
+}
+
+// The provider's balancer has led the first connection to a server that fails.
+func TestProviderReconnects(t *testing.T) {
+	w := newWorld(t)
+	var first atomic.Value
+	server := httptest.NewServer(http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
+		if first.CompareAndSwap(nil, r.RemoteAddr); first.Load() == r.RemoteAddr {
+			out.WriteHeader(http.StatusBadGateway)
+			return
+		}
+		w.chain.ServeHTTP(out, r)
+	}))
+	defer server.Close()
+	c := w.client(evm.Config{URLs: []string{server.URL}})
+	_, before := c.Version(t.Context())
+	if _, err := c.Version(t.Context()); before == nil || err != nil {
+		t.Errorf("first %v, then %v", before, err)
+	}
 }
