@@ -78,10 +78,7 @@ func openReader(fs vfs.FS, dir string) (_ *Reader, err error) {
 	opts.ReadOnly = true
 	opts.ErrorIfNotExists = true
 	opts.Lock = lock
-	if r.files, err = pebble.Open(dir, opts); err != nil {
-		if pebble.IsCorruptionError(err) {
-			err = &CorruptionError{Op: "open", Err: err}
-		}
+	if r.files, err = openPebble(dir, opts); err != nil {
 		return nil, err
 	}
 	r.db = r.files.NewIndexedBatch()

@@ -2,8 +2,10 @@ package blockstore
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -81,5 +83,45 @@ func TestInUseOnlyIfInUse(t *testing.T) {
 	}
 	if _, err := Lock(dir); err == nil || errors.Is(err, ErrInUse) {
 		t.Errorf("a lock file that cannot be opened: %v", err)
+	}
+}
+
+// A cut or missing file of the database is damage with a next step, unless the file has no data.
+func TestOpenWithCutOrMissingFiles(t *testing.T) {
+	cut := func(path string) error { return os.Truncate(path, 300) }
+	for _, test := range []struct {
+		files  string
+		spoil  func(string) error
+		damage bool
+	}{
+		{"*.sst", cut, true},
+		{"*.sst", os.Remove, true},
+		{"MANIFEST-*", os.Remove, true},
+		{"marker.format-version.*", os.Remove, true},
+		{"OPTIONS-*", cut, false},
+	} {
+		o := testOptions(Disk())
+		o.Dir = t.TempDir()
+		s := mustOpenWith(t, o)
+		write(t, s, script()...)
+		err := errors.Join(s.db.Flush(), s.Close())
+		files, _ := filepath.Glob(filepath.Join(o.Dir, test.files))
+		for _, file := range files {
+			err = errors.Join(err, test.spoil(file))
+		}
+		if err != nil || len(files) == 0 {
+			t.Fatal(files, err)
+		}
+		r, readErr := OpenReader(nil, o.Dir)
+		if readErr == nil {
+			readErr = r.Close()
+		}
+		if s, err = Open(o); err == nil {
+			err = s.Close()
+		}
+		named := strings.Contains(fmt.Sprint(err), ReinitHint) && IsDamage(readErr)
+		if named != test.damage || !named && errors.Join(err, readErr) != nil || errors.Is(readErr, os.ErrNotExist) {
+			t.Errorf("%s: Open: %v; OpenReader: %v", test.files, err, readErr)
+		}
 	}
 }

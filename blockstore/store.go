@@ -169,7 +169,7 @@ func (s *Store) open() error {
 	select {
 	case r := <-opened:
 		if r.err != nil {
-			if pebble.IsCorruptionError(r.err) {
+			if pebble.IsCorruptionError(r.err) && !IsDamage(r.err) {
 				r.err = &CorruptionError{Op: "open", Err: r.err}
 			}
 			return errors.Join(r.err, s.lock.Close())
@@ -202,7 +202,7 @@ func openBoth(popts *pebble.Options, o *Options) (*pebble.DB, *journal, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	db, err := pebble.Open(dir, popts)
+	db, err := openPebble(dir, popts)
 	if err != nil {
 		return nil, nil, err
 	}
