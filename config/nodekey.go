@@ -38,7 +38,7 @@ func (c *Config) NextNodeKey() (key ed25519.PrivateKey, resumed bool, err error)
 	if err != nil {
 		return nil, false, err
 	}
-	return key, false, errors.Join(writeNew(path+nextSuffix, data, 0o600), syncDir(filepath.Dir(path)))
+	return key, false, replaceFile(path+nextSuffix, data, 0o600) // an incomplete file would stop all later calls
 }
 
 // DropNextNodeKey removes the file of [Config.NextNodeKey].
@@ -104,7 +104,6 @@ func rewriteFile(path string, data []byte) error {
 	if err != nil {
 		return err
 	}
-	_ = os.Remove(path + ".new") // an interrupted call may have left it
 	if err := replaceFile(path, data, info.Mode().Perm()); err != nil {
 		return err
 	}

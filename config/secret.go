@@ -272,12 +272,13 @@ func writeNew(path string, data []byte, mode fs.FileMode) (err error) {
 	return syncDir(filepath.Dir(path))
 }
 
-// replaceFile replaces the file path, or the target of that link, in one step. It does not overwrite a file path.new.
+// replaceFile replaces the file path, or the target of that link, in one step.
 func replaceFile(path string, data []byte, mode fs.FileMode) error {
 	if target, err := filepath.EvalSymlinks(path); err == nil {
 		path = target
 	}
-	next := path + ".new"
+	next := path + ".baton-part" // a name that no file of an operator has
+	_ = os.Remove(next)          // an interrupted call may have left it
 	if err := writeNew(next, data, mode); err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -172,5 +173,15 @@ func TestReplaceSecretFollowsLink(t *testing.T) {
 		ReplaceSecretFile(file+".link", []byte("new")))
 	if got, _ := os.ReadFile(file); err != nil || string(got) != "new" {
 		t.Errorf("the file has %q: %v", got, err)
+	}
+}
+
+// A killed `key encrypt` has left its temporary file, and the operator has a file with a similar name.
+func TestReplaceSecretAfterInterruption(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "key")
+	err := errors.Join(os.WriteFile(file+".baton-part", nil, 0o600), os.WriteFile(file+".new", nil, 0o600),
+		ReplaceSecretFile(file, []byte("new")))
+	if left, _ := filepath.Glob(file + ".*"); err != nil || !slices.Equal(left, []string{file + ".new"}) {
+		t.Errorf("%v are left: %v", left, err)
 	}
 }
