@@ -44,6 +44,11 @@ func TestBuyTakesTheCheapestOffers(t *testing.T) {
 	if offers := offersOf(t, c); len(offers) != 1 || offers[0].Count != 5 || offers[0].Price != 30 {
 		t.Errorf("left: %+v", offers)
 	}
+	const today = `SELECT sold FROM daily_prices WHERE day = (SELECT date(max(time)) FROM blocks)`
+	var sold int
+	if err := c.Index().QueryRowContext(t.Context(), today).Scan(&sold); err != nil || sold != 15 {
+		t.Errorf("sold today: %d, %v", sold, err)
+	}
 }
 
 func offersOf(t *testing.T, c *apptest.Chain) (list []Listing) {
