@@ -184,6 +184,7 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	logs := cmd.ErrOrStderr().(*logqueue.Queue)
 	held := &holdingWriter{to: logs}
 	log, gate := newGatedLogger(held, files.Config.Log)
+	log = log.Hook(&repeatLimit{})
 	logs.ReportTo(log)
 	metrics := []prometheus.Collector{logs.Metric("baton_log_lines_lost_total",
 		"Log lines that were dropped because the reader of the log was too slow or had ended.")}
