@@ -109,6 +109,19 @@ func (d *database) briefly(ctx context.Context) (context.Context, context.Cancel
 	return context.WithTimeout(ctx, statementTimeout)
 }
 
+// checkpoint copies SQLite's write-ahead log into the database. It returns an error if more than most pages are left.
+// SQLite's own checkpoints report nothing, and the log grows without limit while they fail.
+func (d *database) checkpoint(ctx context.Context, most int) error {
+	var busy, pages, copied int
+	if err := d.writer.QueryRowContext(ctx, `PRAGMA wal_checkpoint(PASSIVE)`).Scan(&busy, &pages, &copied); err != nil {
+		return fmt.Errorf("checkpoint: %w", err)
+	}
+	if pages-copied > most {
+		return errors.New("its file -wal grows, because another program keeps a transaction open: end that")
+	}
+	return nil
+}
+
 func (d *database) close() error { return errors.Join(d.reader.Close(), d.writer.Close()) }
 
 // read runs fn in a transaction that sees one state of the database.

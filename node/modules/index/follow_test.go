@@ -13,6 +13,7 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -22,6 +23,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
@@ -200,7 +202,8 @@ func (h hanging) Index(ctx context.Context, _ *sql.Tx, _ *chain.FinalBlock) erro
 // An Index that does not return is named with its block, and not taken for a slow database.
 func TestHangingIndexIsNamed(t *testing.T) {
 	app := hanging{called: make(chan struct{})}
-	x := &Index{app: app, db: &database{}, seen: &position{}, caughtUp: time.Now()}
+	x := &Index{app: app, db: &database{}, seen: &position{}}
+	x.lags = map[string]*lag{cursorBlocks: {caughtUp: time.Now()}}
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error)
 	go func() {
@@ -215,7 +218,7 @@ func TestHangingIndexIsNamed(t *testing.T) {
 	if err := <-ended; !errors.Is(err, context.Canceled) {
 		t.Errorf("the call ended with %v", err)
 	}
-	if problems := x.Examine(x.caughtUp); x.call.Load() != nil || len(problems) > 0 {
+	if problems := x.Examine(x.lags[cursorBlocks].caughtUp); x.call.Load() != nil || len(problems) > 0 {
 		t.Errorf("after the call: %v", problems)
 	}
 }
@@ -502,4 +505,41 @@ func TestWebhookWithSlowDatabase(t *testing.T) {
 		CREATE TRIGGER slow BEFORE UPDATE ON cursors FOR EACH ROW EXECUTE FUNCTION slow()`)
 	w.payOften(1)
 	w.caughtUp()
+}
+
+// A receiver that answers, and cannot keep up, is a problem.
+func TestSlowWebhook(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, nil)
+	x := &Index{
+		cfg: Config{Webhooks: []Webhook{{Name: "shop"}}}, chain: w.start("indexer").FinalChain(), db: &database{},
+		lags: map[string]*lag{cursorBlocks: {}, "webhook shop": {}},
+	}
+	for done, want := range map[block.Height]bool{4: true, 5: false} {
+		x.observe(&position{cursors: map[string]cursor{cursorBlocks: {height: 5}, "webhook shop": {height: done}}})
+		problems := x.Examine(time.Now().Add(2 * webhookBehindAfter))
+		if _, found := health.Find(problems, api.ReasonWebhook); found != want {
+			t.Errorf("at block %d of 5: %v", done, problems)
+		}
+	}
+}
+
+func TestOpenTransactionBlocksCheckpoint(t *testing.T) {
+	db, err := openSQLite(filepath.Join(t.TempDir(), "index.sqlite"), true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.close() //nolint:errcheck // the test is over
+	ctx := t.Context()
+	var blocked error
+	_, created := db.writer.ExecContext(ctx, `CREATE TABLE t (x)`)
+	err = db.read(ctx, func(tx *sql.Tx) error {
+		reading := tx.QueryRowContext(ctx, `SELECT count(*) FROM t`).Scan(new(int))
+		_, writing := db.writer.ExecContext(ctx, `INSERT INTO t VALUES (zeroblob(100000))`)
+		blocked = db.checkpoint(ctx, 10)
+		return errors.Join(reading, writing)
+	})
+	if err := errors.Join(created, err, db.checkpoint(ctx, 10)); err != nil || blocked == nil {
+		t.Errorf("during the transaction %v, after it %v", blocked, err)
+	}
 }

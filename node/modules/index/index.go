@@ -20,6 +20,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/base"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/server"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // Config configures an Index.
@@ -62,9 +63,21 @@ type Index struct {
 	mu       sync.Mutex
 	failures map[string]error // the present error of each job, by the name of its cursor
 	seen     *position        // the position that a job has read last
-	// When the index reaches target, caughtUp becomes the present time, and target the height of the node.
+	lags     map[string]*lag  // by the name of the cursor
+}
+
+// lag measures how far a cursor is behind. When the cursor reaches target, caughtUp becomes the present time, and
+// target the newest height.
+type lag struct {
 	target   block.Height
 	caughtUp time.Time
+}
+
+func (l *lag) observe(done, possible block.Height) {
+	if done >= l.target {
+		l.target = possible
+		l.caughtUp = time.Now()
+	}
 }
 
 // appCall is a call of the application's Index.
@@ -84,7 +97,11 @@ var _ interface {
 func Attach(node Node, cfg Config) error {
 	x := &Index{
 		cfg: cfg, node: node, chain: node.FinalChain(), failures: map[string]error{}, seen: &position{},
-		caughtUp: time.Now(), http: client.DefaultHTTP(), genesis: node.FinalChain().Genesis(),
+		lags: map[string]*lag{cursorBlocks: {caughtUp: time.Now()}}, http: client.DefaultHTTP(),
+		genesis: node.FinalChain().Genesis(),
+	}
+	for i := range cfg.Webhooks {
+		x.lags[cfg.Webhooks[i].cursor()] = &lag{caughtUp: time.Now()}
 	}
 	for _, app := range cfg.Apps {
 		if indexer, ok := app.(chain.Indexer); ok && x.app == nil {
@@ -107,6 +124,13 @@ func sessionName(genesis *block.Block) string { return "indexer of " + genesis.H
 
 func (x *Index) writes() bool { return x.cfg.Writer != "" }
 
+const (
+	// jobCheckpoint is the key in failures for the checkpoints of SQLite.
+	jobCheckpoint   = "checkpoint"
+	checkpointEvery = time.Minute
+	maxLogPages     = 1 << 16 // 256 MiB
+)
+
 // Run follows the chain until ctx ends. It retries after all errors, and reports them through Examine.
 func (x *Index) Run(ctx context.Context) {
 	var jobs sync.WaitGroup
@@ -115,6 +139,13 @@ func (x *Index) Run(ctx context.Context) {
 	select {
 	case <-blocks.ready:
 	case <-ctx.Done():
+	}
+	if x.writes() && !x.db.postgres {
+		jobs.Go(func() {
+			for wait.Sleep(ctx, checkpointEvery) {
+				x.setFailure(jobCheckpoint, x.db.checkpoint(ctx, maxLogPages))
+			}
+		})
 	}
 	for i := range x.cfg.Webhooks {
 		jobs.Go(func() { x.follow(ctx, &webhookJob{x, &x.cfg.Webhooks[i]}, webhookPatience) })
@@ -133,9 +164,10 @@ func (x *Index) observe(p *position) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.seen = p
-	if p.height() >= x.target {
-		x.target = x.chain.Height()
-		x.caughtUp = time.Now()
+	x.lags[cursorBlocks].observe(p.height(), x.chain.Height())
+	for i := range x.cfg.Webhooks {
+		name := x.cfg.Webhooks[i].cursor()
+		x.lags[name].observe(p.cursors[name].height, p.height())
 	}
 }
 
@@ -145,8 +177,12 @@ func (x *Index) setFailure(job string, err error) {
 	x.failures[job] = err
 }
 
-// behindAfter is how long a block may be missing in the index before that is a problem.
-const behindAfter = 10 * time.Second
+const (
+	// behindAfter is how long a block may be missing in the index before that is a problem.
+	behindAfter = 10 * time.Second
+	// webhookBehindAfter is how long the events of a block may wait for a receiver that answers.
+	webhookBehindAfter = time.Minute
+)
 
 // Examine implements health.Source.
 func (x *Index) Examine(now time.Time) (problems []api.Problem) {
@@ -159,7 +195,7 @@ func (x *Index) Examine(now time.Time) (problems []api.Problem) {
 		return []api.Problem{health.NewProblem(api.ReasonIndex,
 			"the application's Index of block %d does not return, or waits for the database %s", c.height, x.db.name)}
 	}
-	if now.Sub(x.caughtUp) > behindAfter {
+	if now.Sub(x.lags[cursorBlocks].caughtUp) > behindAfter {
 		problems = append(problems, health.NewProblem(api.ReasonIndexBehind,
 			"the index database %s is slow or being filled: it has block %d of %d", x.db.name, x.seen.height(),
 			x.chain.Height()))
@@ -168,7 +204,14 @@ func (x *Index) Examine(now time.Time) (problems []api.Problem) {
 		name := x.cfg.Webhooks[i].cursor()
 		if err := x.failures[name]; err != nil {
 			problems = append(problems, health.NewProblem(api.ReasonWebhook, "%s: %s", name, oneLine(err)))
+		} else if c, ok := x.seen.cursors[name]; ok && c.height < x.seen.height() &&
+			now.Sub(x.lags[name].caughtUp) > webhookBehindAfter {
+			problems = append(problems, health.NewProblem(api.ReasonWebhook, "%s is slow: it has block %d of %d", name,
+				c.height, x.seen.height()))
 		}
+	}
+	if err := x.failures[jobCheckpoint]; err != nil {
+		problems = append(problems, health.NewProblem(api.ReasonIndex, "the index database %s: %v", x.db.name, err))
 	}
 	return problems
 }
