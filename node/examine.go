@@ -25,6 +25,11 @@ func (x *examination) Examine(now time.Time) []api.Problem {
 	if err := n.agent.Check(); err != nil {
 		problems = append(problems, health.NewProblem(api.ReasonOtherCluster, "%v", err))
 	}
+	if err := n.marker.Failure(); err != nil {
+		p := health.NewProblem(api.ReasonDiskFailing, "state_dir: %v", err)
+		p.Next = "Make state_dir writable. Until then a stale copy of the data directory may not be noticed."
+		problems = append(problems, p)
+	}
 	for _, m := range f.Cluster.Members {
 		if m.Alive && m.ID != n.cfg.ID && f.Links[m.ID].Failure != "" && !f.Links[m.ID].Connected {
 			n.prober.Suspect() // a handshake has large packets

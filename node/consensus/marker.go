@@ -7,9 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"time"
-
-	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/raftify/core"
@@ -18,12 +17,13 @@ import (
 
 // Marker owns a file outside the data directory. The file records that the node was once a member of a cluster
 // (PROTOCOL R26), and what its runs have shown to other nodes (R3). A data directory with less than that is a stale
-// copy. For one goroutine at a time.
+// copy. For one goroutine at a time, except for Failure.
 type Marker struct {
 	disk    blockstore.FS
-	path    string             // "" if there is no file: then nothing is recorded and nothing is checked
-	text    string             // the first line of the file, for operators
-	written core.HighWaterMark // the content of the file, as far as this run wrote it
+	path    string                // "" if there is no file: then nothing is recorded and nothing is checked
+	text    string                // the first line of the file, for operators
+	written core.HighWaterMark    // the content of the file, as far as this run wrote it
+	failure atomic.Pointer[error] // the result of the newest write of Run
 }
 
 // markerEvery is how often the marker is written while the node acknowledges new blocks.
@@ -121,20 +121,23 @@ type MarkerSource interface {
 
 // Run writes the file about once a second, and a last time when the election stops. No acknowledgement waits for the
 // file. A stale copy that lacks less than a second of work is found by the other nodes.
-func (m *Marker) Run(election MarkerSource, log zerolog.Logger) {
+func (m *Marker) Run(election MarkerSource) {
 	tick := time.NewTicker(markerEvery)
 	defer tick.Stop()
-	failed := false
 	for running := true; running; {
 		select {
 		case <-tick.C:
 		case <-election.Stopped():
 			running = false
 		}
-		err := m.Write(election.HighWaterMark())
-		if err != nil && !failed {
-			log.Error().Err(err).Msg("a stale copy of the data directory may not be noticed")
-		}
-		failed = err != nil
+		m.failure.Store(new(m.Write(election.HighWaterMark())))
 	}
+}
+
+// Failure returns the error of the newest write of Run, or nil.
+func (m *Marker) Failure() error {
+	if err := m.failure.Load(); err != nil {
+		return *err
+	}
+	return nil
 }

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/rs/zerolog"
-
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
@@ -36,7 +34,7 @@ func TestMarker(t *testing.T) {
 		t.Fatalf("a node that is no member has a marker (%v)", err)
 	}
 	shown.Cfg = oneMember().Version
-	m.Run(stoppedElection(shown), zerolog.Nop())
+	m.Run(stoppedElection(shown))
 
 	m = NewMarker(blockstore.Disk(), dir, "node1", "test") // the next run
 	if !m.Exists() {
