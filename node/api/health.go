@@ -46,6 +46,7 @@ const (
 	ReasonIndex          Reason = "index"
 	ReasonIndexBehind    Reason = "index_behind"
 	ReasonWebhook        Reason = "webhook"
+	ReasonBridge         Reason = "bridge"
 	ReasonCertificate    Reason = "certificate"
 )
 

@@ -74,6 +74,7 @@ var kinds = []kind{
 	{api.ReasonUDPLost, true, 0, "Open the gossip port for UDP between these machines."},
 	{api.ReasonIndex, true, 0, "The chain goes on, and the index catches up when that is fixed."},
 	{api.ReasonWebhook, true, patience, "Check the receiver. It gets all events when it works again."},
+	{api.ReasonBridge, false, 0, "Check the providers of that node, and run `baton bridge status`. See BRIDGE.md."},
 	{api.ReasonIndexBehind, false, 0, "If the distance grows, check the load and the disk of the database."},
 	{api.ReasonApplication, false, 0, "Fix what the application needs on that machine."},
 	{api.ReasonLoads, false, 0, "Read the log of that node, and check the section app of its config."},

@@ -331,6 +331,21 @@ func TestNoFloodOfFailures(t *testing.T) {
 	})
 }
 
+func TestFailingRoleIsAProblem(t *testing.T) {
+	l := &loop{link: &Link{counts: &counts{}}, log: zerolog.Nop()}
+	s := &Service{roles: &Roles{loops: []*loop{l}}}
+	for _, test := range []struct {
+		err   error
+		after time.Duration
+		want  int
+	}{{errors.New("down"), 0, 0}, {errors.New("down"), calm, 1}, {nil, calm, 0}, {ErrDiverged, 0, 1}} {
+		l.result(test.err)
+		if got := s.Examine(time.Now().Add(test.after)); len(got) != test.want {
+			t.Errorf("%v for %v: %v", test.err, test.after, got)
+		}
+	}
+}
+
 // One listener votes for the first round of the successor while the chain has the old contract. The successor would
 // refuse each signed call with that signature, and so stay in this round.
 func TestVoteBeforeAMoveSpoilsNoPause(t *testing.T) {

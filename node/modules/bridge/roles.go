@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
@@ -167,6 +169,19 @@ func (r *Roles) Run(ctx context.Context) {
 	wg.Wait()
 }
 
+// problems returns the roles that have not worked for some time, and those that see a divergence.
+func (r *Roles) problems(now time.Time) (problems []api.Problem) {
+	for _, l := range r.loops {
+		l.mu.Lock()
+		if l.diverged || l.failing != "" && now.Sub(l.since) >= calm {
+			problems = append(problems, health.NewProblem(api.ReasonBridge, "the %s of the bridge %s fails: %.300s",
+				l.role, l.link.Name, strings.ReplaceAll(l.failing, "\n", "; ")))
+		}
+		l.mu.Unlock()
+	}
+	return problems
+}
+
 // stepper does the next thing that is missing, if there is one.
 type stepper interface {
 	step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (pause, error)
@@ -198,7 +213,8 @@ type loop struct {
 	client  *evm.Client // made of Link.Providers
 
 	mu       sync.Mutex
-	failing  string // text of the last error, "" after a success
+	failing  string    // text of the last error, "" after a success
+	since    time.Time // of the first error after a success
 	diverged bool
 	// logged is the error in the log until "works again" follows it.
 	logged             string
@@ -374,6 +390,9 @@ func (l *loop) result(err error) {
 		l.link.counts.refused.Add(1)
 	} else if !l.diverged {
 		l.link.counts.failed.Add(1)
+	}
+	if l.failing == "" {
+		l.since = time.Now()
 	}
 	l.failing = err.Error()
 	l.failedAt = time.Now()

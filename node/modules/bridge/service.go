@@ -2,11 +2,14 @@ package bridge
 
 import (
 	"context"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/base"
 	"github.com/baton-ha/baton/node/internal/sender"
@@ -49,6 +52,7 @@ type Service struct {
 var _ interface {
 	base.Service
 	server.Bridges
+	health.Source
 } = (*Service)(nil)
 
 // Attach gives a node the bridge's service. Call it before the node runs. Every node of a chain with bridges needs it.
@@ -90,6 +94,14 @@ func (s *Service) Run(ctx context.Context) {
 		s.roles.Run(ctx)
 	case <-ctx.Done():
 	}
+}
+
+// Examine implements health.Source.
+func (s *Service) Examine(now time.Time) []api.Problem {
+	if s.roles == nil {
+		return nil
+	}
+	return s.roles.problems(now)
 }
 
 // Close does nothing: the roles close their connections when Run ends.
