@@ -66,6 +66,17 @@ func ReportText(r api.Reason) string {
 		api.ReasonNondeterminism: "it could not reproduce a block",
 		api.ReasonHandler:        "the application has ended its process",
 		api.ReasonQuery:          "a query does not return",
+		api.ReasonDiskLow:        "its disk has little free space",
+		api.ReasonDiskFull:       "its disk is full",
+		api.ReasonDiskFailing:    "its disk fails",
+		api.ReasonDamaged:        "its data directory is damaged",
+		api.ReasonOtherChain:     "it has another history of the chain",
+		api.ReasonStuck:          "it gets no further blocks",
+		api.ReasonBehind:         "it has been behind for more than a minute",
+		api.ReasonIndexBehind:    "its index is behind",
+		api.ReasonWebhook:        "a webhook fails or is behind",
+		api.ReasonBridge:         "a role of a bridge fails",
+		api.ReasonCertificate:    "its certificate expires",
 	}[r]
 }
 

@@ -47,12 +47,33 @@ func (r *Replica) Ready() error {
 // examination is the Replica as its monitor sees it.
 type examination Replica
 
+// stuckAfter is how long a replica may wait for a block that the processors have.
+const stuckAfter = 10 * time.Second
+
+// stuck reports whether the next block has been missing for stuckAfter. Only the monitor calls it.
+func (r *Replica) stuck(now time.Time) bool {
+	next, _, wanted := r.follower.next()
+	if _, installing := r.base.Installer.Progress(); !wanted || installing {
+		next = 0
+	}
+	if next != r.awaited {
+		r.awaited = next
+		r.awaitedSince = now
+	}
+	return next > 0 && now.Sub(r.awaitedSince) > stuckAfter
+}
+
 // Examine implements health.Source.
-func (x *examination) Examine(time.Time) []api.Problem {
+func (x *examination) Examine(now time.Time) []api.Problem {
 	r := (*Replica)(x)
 	problems, v := slices.Clone(r.disk.Problems()), r.upstream.view()
 	refusal := r.upstream.refusal.Load()
 	switch err := r.Ready(); {
+	case r.stuck(now) && time.Since(v.at) <= readyAge && !r.contradicted():
+		p := health.NewProblem(api.ReasonStuck, "block %d does not arrive from %s", r.awaited,
+			strings.Join(r.cfg.Sync.Sources, ", "))
+		p.Next = "Read the log of that node, and check sync.sources."
+		return append(problems, p)
 	// The processors report that they have no leader, and the base that the code is missing.
 	case err == nil, time.Since(v.at) <= readyAge && (v.Leader == "" || r.base.MissingCode() != nil):
 		return problems
@@ -75,13 +96,23 @@ func (x *examination) Examine(time.Time) []api.Problem {
 	}
 }
 
-// report posts the problems of the application to the first processor that answers, until ctx ends.
+// reportBehindAfter is how long a replica may catch up before it reports that.
+const reportBehindAfter = time.Minute
+
+// report posts the problems of this replica to the first processor that answers, until ctx ends.
 func (r *Replica) report(ctx context.Context) {
 	processors := r.cfg.HTTP()
 	defer processors.CloseIdleConnections()
-	for wait.Sleep(ctx, base.ReportEvery) {
+	for caughtUp := time.Now(); wait.Sleep(ctx, base.ReportEvery); {
 		report := base.Report{ID: r.cfg.ID}
-		for _, p := range r.base.Monitor.Problems() {
+		problems := r.base.Monitor.Problems()
+		if _, behind := health.Find(problems, api.ReasonBehind); !behind {
+			caughtUp = time.Now()
+		}
+		for _, p := range problems {
+			if p.Reason == api.ReasonBehind && time.Since(caughtUp) < reportBehindAfter {
+				continue
+			}
 			// A program that observes has the version of the future.
 			observes := p.Reason == api.ReasonCodeMissing && r.base.Executor.Observes(r.State())
 			if base.ReportText(p.Reason) != "" && !observes {

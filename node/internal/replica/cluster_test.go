@@ -22,6 +22,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/apptest"
 	"github.com/baton-ha/baton/node/chain"
@@ -372,6 +373,35 @@ func TestList(t *testing.T) {
 				t.Fatalf("transaction %d: %+v, again %+v", i, first[i], again[i])
 			}
 		}
+	})
+}
+
+// A replica that reaches the API of a processor, and none of its sources, is not healthy.
+func TestStuck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		cfg := w.config("replica1")
+		cfg.Sync.Sources = []string{w.serve(http.NotFound)}
+		r := w.start(cfg)
+		w.pay()
+		w.until("the problem", func() bool {
+			_, found := health.Find(r.Status().Problems, api.ReasonStuck)
+			return found
+		})
+	})
+}
+
+func TestProcessorsShowAFullDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		cfg := w.config("replica1")
+		cfg.Limits.FreeBytes = 1 << 50
+		w.start(cfg)
+		w.until("the problem", func() bool {
+			s, _ := w.Client().Status(t.Context())
+			p, _ := health.Find(s.Problems, api.ReasonReplica)
+			return strings.Contains(p.Text, "its disk is full")
+		})
 	})
 }
 

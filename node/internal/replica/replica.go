@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/base"
@@ -68,6 +70,9 @@ type Replica struct {
 	index    readIndex
 	disk     *cluster.Health
 	watchers pubsub.Topic[*api.Cluster]
+
+	awaited      block.Height // the next block while it is missing, otherwise 0; see stuck
+	awaitedSince time.Time
 }
 
 // New opens the data directory, restores the newest state, and makes all parts. Nothing runs before Run. It returns
