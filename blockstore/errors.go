@@ -26,8 +26,11 @@ var (
 	ErrClosed = errors.New("store is closed")
 )
 
-// OpReadNode is the Op of a [CorruptionError] about a stored state node.
-const OpReadNode = "read state node"
+// Values of [CorruptionError.Op].
+const (
+	OpReadNode   = "read state node"   // the damage is in a stored state node
+	OpCheckFiles = "check table files" // a file stays damaged, even if its content is repaired
+)
 
 // CorruptionError is returned when stored data differs from what was written, or contradicts itself. The store has not
 // changed the data.

@@ -214,3 +214,10 @@ func fingerprints(tb testing.TB) []string {
 	}
 	return out
 }
+
+func must(tb testing.TB, err error) {
+	tb.Helper()
+	if err != nil {
+		tb.Fatal(err)
+	}
+}

@@ -15,6 +15,12 @@ import (
 // memTableBytes bounds the log that Open replays. Pebble writes a batch of more than half of it on a slower path.
 const memTableBytes = 32 << 20
 
+// newCache returns a block cache that holds so many bytes. Pebble subtracts its memory tables from the cache: the one
+// that it fills, and one that it flushes or keeps for reuse.
+func newCache(bytes int64, memTable uint64) *pebble.Cache {
+	return pebble.NewCache(bytes + 2*int64(memTable))
+}
+
 // pebbleOptions returns the options for a directory. Errors for which Pebble would end the process go to fatal.
 func pebbleOptions(fs vfs.FS, cache *pebble.Cache, log zerolog.Logger, fatal func(error)) *pebble.Options {
 	opts := &pebble.Options{
@@ -28,14 +34,8 @@ func pebbleOptions(fs vfs.FS, cache *pebble.Cache, log zerolog.Logger, fatal fun
 		L0CompactionThreshold:       4,
 		L0StopWritesThreshold:       1000, // a stalled commit would look like a stuck disk
 		Logger:                      pebbleLogger{log: log, fatal: fatal},
-		EventListener: &pebble.EventListener{
-			// failStopFS reports failed writes. The remaining background errors are failed reads.
-			BackgroundError: func(err error) { log.Error().Err(err).Msg("store: background error") },
-			DataCorruption: func(info pebble.DataCorruptionInfo) {
-				log.Error().Err(info.Details).Str("file", info.Path).Msg("store: corrupt file")
-			},
-			DiskSlow: func(info pebble.DiskSlowInfo) { log.Warn().Stringer("info", info).Msg("store: slow disk") },
-		},
+		// The default for corruption ends the process. Nothing else needs an event: the reader gets an error.
+		EventListener: &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}},
 	}
 	last := len(opts.Levels) - 1
 	for i := range last {

@@ -20,10 +20,12 @@ var _ merkle.NodeStore = (*Reader)(nil)
 // Reader reads a data directory that no node has open. It sees what [Open] would see, including the writes that a crash
 // has left only in the journal, but it changes nothing. It is not safe for concurrent use.
 type Reader struct {
-	files *pebble.DB
-	db    *pebble.Batch // files with the writes of the journal on top; it is never committed
-	lock  *pebble.Lock
-	state *summary
+	dir     string
+	options *pebble.Options
+	files   *pebble.DB
+	db      *pebble.Batch // files with the writes of the journal on top; it is never committed
+	lock    *pebble.Lock
+	state   *summary
 
 	journalDamage []error // damaged records, which a start survives
 	unusable      error   // why Open would refuse the directory
@@ -66,18 +68,20 @@ func openReader(fs vfs.FS, dir string) (_ *Reader, err error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Reader{lock: lock}
+	r := &Reader{dir: dir, lock: lock}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, r.Close())
 		}
 	}()
-	cache := pebble.NewCache(defaultCacheBytes)
+	cache := newCache(defaultCacheBytes, memTableBytes)
 	defer cache.Unref()
 	opts := pebbleOptions(fs, cache, zerolog.Nop(), func(error) {})
 	opts.ReadOnly = true
 	opts.ErrorIfNotExists = true
 	opts.Lock = lock
+	opts.EnsureDefaults()
+	r.options = opts
 	if r.files, err = openPebble(dir, opts); err != nil {
 		return nil, err
 	}

@@ -20,6 +20,8 @@ type Stats struct {
 	SyncBuckets []uint64
 	// Queued is the number of batches that wait for the writer now.
 	Queued int
+	// CacheHits and CacheMisses count the reads from the block cache of the database.
+	CacheHits, CacheMisses uint64
 }
 
 // SyncBounds returns the upper bounds of Stats.SyncBuckets: from 128 µs, doubling, to about 8 s.
@@ -68,6 +70,8 @@ func (s *Store) Stats() Stats {
 	copy(out.SyncBuckets, s.stats.counts.SyncBuckets)
 	s.stats.mu.Unlock()
 	out.LogSyncs = s.wal.syncCount()
+	cache := s.db.Metrics().BlockCache
+	out.CacheHits, out.CacheMisses = uint64(cache.Hits), uint64(cache.Misses)
 	s.mu.Lock()
 	out.Queued = len(s.queue)
 	s.mu.Unlock()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -55,7 +56,9 @@ type Store struct {
 	journal *journal
 	wal     *walSyncer
 	lock    *pebble.Lock
-	cache   *pebble.Cache
+
+	background  *background
+	journalInfo os.FileInfo // nil on another file system than the disk
 
 	summary atomic.Pointer[summary]
 	recent  *recentBlocks
@@ -149,10 +152,11 @@ func Open(o Options) (*Store, error) {
 // open opens the locked directory. After an error it closes and unlocks the directory. A failed write is the exception:
 // Pebble then never returns, and the directory stays locked.
 func (s *Store) open() error {
-	s.cache = pebble.NewCache(s.opts.CacheBytes - s.opts.CacheBytes/2)
-	defer s.cache.Unref()
+	cache := newCache(s.opts.CacheBytes/2, s.opts.memTableBytes)
+	defer cache.Unref()
 	fs := &failStopFS{FS: s.opts.FS, report: s.fail, failed: s.failed}
-	popts := pebbleOptions(fs, s.cache, s.opts.Logger, s.fail)
+	popts := pebbleOptions(fs, cache, s.opts.Logger, s.fail)
+	s.background = watchBackground(popts)
 	popts.Lock = s.lock
 	popts.MaxOpenFiles = s.opts.OpenFiles
 	popts.MemTableSize = s.opts.memTableBytes
@@ -180,6 +184,9 @@ func (s *Store) open() error {
 	}
 	if err := s.load(); err != nil {
 		return errors.Join(err, s.closeDir())
+	}
+	if s.opts.FS == Disk() {
+		s.journalInfo, _ = os.Stat(filepath.Join(s.opts.Dir, journalName)) // Check reports a missing file
 	}
 	s.wal = newWALSyncer(s.db, s.opts.walSyncDelay, s.summary.Load().seq, s.fail, s.failed)
 	return s.failure()

@@ -1,11 +1,14 @@
 package blockstore
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -74,7 +77,41 @@ func VerifyDir(fs vfs.FS, dir string, signers *block.Signers, genesisHash block.
 		rep.problem(&CorruptionError{Op: "verify journal", Err: err})
 	}
 	v := verifier{db: r.db, signers: signers, genesis: genesisHash, rep: &rep}
-	return rep, v.run(r.state)
+	if err := v.run(r.state); err != nil {
+		return rep, err
+	}
+	return rep, r.checkTables(&rep)
+}
+
+// checkTables reads the table files themselves. A look-up misses the damage in values that a repair has replaced.
+func (r *Reader) checkTables(rep *Report) error {
+	levels, err := r.files.SSTables()
+	if err != nil {
+		return err
+	}
+	for _, table := range slices.Concat(levels...) {
+		name := tableName(table)
+		if err := checkTable(r.options, r.options.FS.PathJoin(r.dir, name)); err != nil {
+			rep.problem(&CorruptionError{Op: OpCheckFiles, Err: fmt.Errorf("the table file %s: %w", name, err)})
+		}
+	}
+	return nil
+}
+
+func checkTable(opts *pebble.Options, path string) error {
+	file, err := opts.FS.Open(path)
+	if err != nil {
+		return err
+	}
+	readable, err := sstable.NewSimpleReadable(file)
+	if err != nil {
+		return errors.Join(err, file.Close())
+	}
+	table, err := sstable.NewReader(context.Background(), readable, opts.MakeReaderOptions())
+	if err != nil {
+		return errors.Join(err, readable.Close())
+	}
+	return errors.Join(table.ValidateBlockChecksums(), table.Close())
 }
 
 // verifier is the state of one VerifyDir.

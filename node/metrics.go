@@ -117,6 +117,8 @@ func (n *Node) collect(ch base.Samples) {
 	d := n.store.Stats()
 	counter("store_batches_total", "Atomic changes written to the block store.", d.Batches)
 	counter("store_bytes_total", "Bytes of changes written to the block store.", d.Bytes)
+	counter("store_cache_hits_total", "Reads from table files that the cache has answered.", d.CacheHits)
+	counter("store_cache_misses_total", "Reads from table files that were not in the cache.", d.CacheMisses)
 	w := n.store.Written()
 	counter("disk_log_bytes_total", "Bytes written to the block store's write-ahead log.", w.Log)
 	counter("disk_journal_bytes_total", "Bytes written to the block store's journal.", w.Journal)

@@ -138,15 +138,7 @@ func (m *Map) MarkStored() {
 	}
 }
 
-// EachNode calls fn with the id of each stored node of the map, in no particular order, until fn fails. It reads and
-// verifies all nodes.
-func (m *Map) EachNode(fn func(id NodeID) error) error {
-	if m.root == nil {
-		return nil
-	}
-	return m.tree.eachNode(ref{link: m.root}, 0, fn)
-}
-
+// eachNode calls fn with the id of each stored node below r until fn fails. It reads and verifies all of them.
 func (t *tree) eachNode(r ref, depth int, fn func(id NodeID) error) error {
 	n, err := t.read(r, depth, skipCache) // the walk would evict everything else
 	if err != nil {

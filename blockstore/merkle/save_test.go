@@ -225,3 +225,11 @@ func TestFreezePolicy(t *testing.T) {
 		t.Errorf("%d new bytes for one path", m.NewBytes())
 	}
 }
+
+// EachNode calls fn with the id of each stored node of the map.
+func (m *Map) EachNode(fn func(id NodeID) error) error {
+	if m.root == nil {
+		return nil
+	}
+	return m.tree.eachNode(ref{link: m.root}, 0, fn)
+}

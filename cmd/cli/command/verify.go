@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -296,7 +297,14 @@ func printReport(cmd *cobra.Command, dir string, r *blockstore.Report, asJSON, e
 	if n := len(r.Problems) - 1; n > 0 {
 		more = fmt.Sprintf(" (and %d more; --json lists them)", n)
 	}
-	return fmt.Errorf("%s is damaged: %w%s; %s", dir, r.Problems[0], more, repairHint)
+	hint := repairHint
+	if slices.ContainsFunc(r.Problems, func(err error) bool {
+		damage, ok := errors.AsType[*blockstore.CorruptionError](err)
+		return ok && damage.Op == blockstore.OpCheckFiles
+	}) {
+		hint = "no repair removes a damaged table file: " + blockstore.ReinitHint
+	}
+	return fmt.Errorf("%s is damaged: %w%s; %s", dir, r.Problems[0], more, hint)
 }
 
 // repairHint returns the advice for a damaged directory.

@@ -67,7 +67,7 @@ func run(ctx context.Context, o options) error {
 type result struct {
 	FillSeconds, PeakMB, StoreMB, CacheMB                    float64
 	DiskPerTx, LogPerTx, MarkPerTx, FlushPerTx, CompactPerTx float64
-	ProofBytes, ProveMicros, CheckMicros                     float64
+	ProofBytes, ProveMicros, CheckMicros, ReadsPerTx         float64
 }
 
 func secondsSince(t time.Time) float64 { return time.Since(t).Seconds() }

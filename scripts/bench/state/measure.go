@@ -288,6 +288,7 @@ type measurement struct {
 	to       func() chain.PublicKey
 	txs      int
 	disk     int64 // bytes written before the first slice
+	reads    int64 // read calls before it
 	parts    blockstore.Written
 	started  bool
 	inFlight chan struct{} // blocks without their fsync
@@ -311,6 +312,9 @@ func (m *measurement) slice(ctx context.Context, txs, blockTxs int) (s slice, er
 		m.started = true
 		m.parts = m.w.store.Written()
 		if m.disk, err = written(); err != nil {
+			return s, err
+		}
+		if m.reads, err = readCalls(); err != nil {
 			return s, err
 		}
 	}
@@ -386,6 +390,11 @@ func (m *measurement) report(r *result) (err error) {
 	if err != nil {
 		return err
 	}
+	reads, err := readCalls()
+	if err != nil {
+		return err
+	}
+	r.ReadsPerTx = float64(reads-m.reads) / float64(m.txs)
 	u, err := m.w.store.DiskUsage()
 	if err != nil {
 		return err
@@ -450,6 +459,9 @@ func profile(name string, n int) (stop func() error, err error) {
 
 // written returns the number of bytes that this process has written to disks.
 func written() (int64, error) { return procField("/proc/self/io", "write_bytes:") }
+
+// readCalls returns the number of this process's system calls that read.
+func readCalls() (int64, error) { return procField("/proc/self/io", "syscr:") }
 
 // resetPeak restarts the kernel's measurement of this process's peak memory.
 func resetPeak() error { return os.WriteFile("/proc/self/clear_refs", []byte("5"), 0) }

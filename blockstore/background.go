@@ -1,0 +1,139 @@
+package blockstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// backgroundPause is the time after which Pebble may repeat background work that has failed.
+const backgroundPause = 30 * time.Second
+
+// background watches the work that Pebble does by itself. Pebble repeats a failed compaction, or a failed read of the
+// statistics of a table, at once and for ever. background records the error for [Store.Check], and adds a pause. For
+// that it is Pebble's scheduler, and lets one compaction run at a time.
+type background struct {
+	db    pebble.DBForCompaction
+	open  context.Context // ends at Unregister
+	close context.CancelFunc
+	// scheduling is held while Done starts a compaction, which must not happen after Unregister.
+	scheduling sync.Mutex
+
+	mu            sync.Mutex
+	running       bool  // a compaction, or the pause after it
+	refused       bool  // another one waits
+	compactionErr error // of the newest compaction
+	failure       error // of any background work
+	failedAt      time.Time
+	damaged       map[string]bool // paths of table files
+	log, manifest string          // names of the files that Pebble writes to
+}
+
+// watchBackground connects a new background to the options of a database.
+func watchBackground(opts *pebble.Options) *background {
+	b := &background{damaged: map[string]bool{}}
+	b.open, b.close = context.WithCancel(context.Background())
+	opts.Experimental.CompactionScheduler = b
+	on := opts.EventListener
+	on.BackgroundError = b.onError
+	on.CompactionEnd = func(i pebble.CompactionInfo) { b.locked(func() { b.compactionErr = i.Err }) }
+	on.DataCorruption = func(i pebble.DataCorruptionInfo) { b.locked(func() { b.damaged[i.Path] = true }) }
+	on.WALCreated = func(i pebble.WALCreateInfo) { b.locked(func() { b.log = filepath.Base(i.Path) }) }
+	on.ManifestCreated = func(i pebble.ManifestCreateInfo) { b.locked(func() { b.manifest = filepath.Base(i.Path) }) }
+	return b
+}
+
+func (b *background) locked(f func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	f()
+}
+
+// onError records a failed read; failStopFS reports failed writes. Pebble holds its lock while it reports a compaction,
+// so that one pauses in Done.
+func (b *background) onError(err error) {
+	b.mu.Lock()
+	b.failure, b.failedAt = err, time.Now() //nolint:forbidigo // for operators
+	compaction := errors.Is(err, b.compactionErr)
+	b.mu.Unlock()
+	if !compaction {
+		b.pause()
+	}
+}
+
+func (b *background) pause() {
+	select {
+	case <-time.After(backgroundPause):
+	case <-b.open.Done():
+	}
+}
+
+// check returns an error while a damaged table file exists, or background work fails.
+func (b *background) check(fs FS) error {
+	b.mu.Lock()
+	paths := slices.Sorted(maps.Keys(b.damaged))
+	failure, since := b.failure, time.Since(b.failedAt)
+	b.mu.Unlock()
+	for _, path := range paths {
+		if _, err := fs.Stat(path); !errors.Is(err, os.ErrNotExist) { // pruning or a snapshot may drop a whole file
+			return corrupt(OpCheckFiles, 0, "the table file %s is damaged", filepath.Base(path))
+		}
+	}
+	if failure != nil && since < 2*backgroundPause {
+		return fmt.Errorf("the store cannot compact its files: %w", failure)
+	}
+	return nil
+}
+
+// Register implements [pebble.CompactionScheduler].
+func (b *background) Register(_ int, db pebble.DBForCompaction) { b.db = db }
+
+// Unregister implements [pebble.CompactionScheduler].
+func (b *background) Unregister() {
+	b.scheduling.Lock()
+	defer b.scheduling.Unlock()
+	b.close()
+}
+
+// TrySchedule implements [pebble.CompactionScheduler].
+func (b *background) TrySchedule() (bool, pebble.CompactionGrantHandle) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.refused = b.running || b.open.Err() != nil; b.refused {
+		return false, nil
+	}
+	b.running = true
+	return true, b
+}
+
+// Done implements [pebble.CompactionGrantHandle]. It starts the compaction that waits, after a failure only later.
+func (b *background) Done() {
+	b.mu.Lock()
+	failed := b.compactionErr != nil && errors.Is(b.failure, b.compactionErr)
+	b.mu.Unlock()
+	if failed {
+		b.pause()
+	}
+	b.scheduling.Lock()
+	defer b.scheduling.Unlock()
+	for again := true; again && b.open.Err() == nil && !b.db.Schedule(b); {
+		b.mu.Lock()
+		again = b.refused // one may have come after Schedule
+		b.running, b.refused = again, false
+		b.mu.Unlock()
+	}
+}
+
+// The other methods of these two interfaces have nothing to do.
+func (*background) UpdateGetAllowedWithoutPermission()                {}
+func (*background) Started()                                          {}
+func (*background) MeasureCPU(pebble.CompactionGoroutineKind)         {}
+func (*background) CumulativeStats(pebble.CompactionGrantHandleStats) {}

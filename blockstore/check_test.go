@@ -1,0 +1,113 @@
+package blockstore
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/baton-ha/baton/blockstore/block"
+)
+
+// The cache holds data even when Pebble's memory tables have their full size.
+func TestCacheHolds(t *testing.T) {
+	o := testOptions(vfs.NewMem())
+	o.memTableBytes, o.CacheBytes = 1<<20, 2<<20
+	s := mustOpenWith(t, o)
+	for i := range uint64(5000) {
+		must(t, s.db.Set(seqKey(spaceNode, i), make([]byte, 1000), pebble.NoSync))
+	}
+	must(t, s.db.Compact(t.Context(), nil, []byte{0xff}, false))
+	before := s.Stats()
+	for range 1000 {
+		_, err := s.Node(7)
+		must(t, err)
+	}
+	if after := s.Stats(); after.CacheMisses-before.CacheMisses > 100 || after.CacheHits-before.CacheHits < 900 {
+		t.Errorf("%d misses, %d hits", after.CacheMisses-before.CacheMisses, after.CacheHits-before.CacheHits)
+	}
+}
+
+// A flipped bit anywhere in a table file is reported, and Pebble repeats its failed work only after a pause. Without
+// the pause virtual time would stand still.
+func TestDamagedTableIsReported(t *testing.T) {
+	for name, place := range map[string]func(size int) int{
+		"data":       func(size int) int { return size / 2 },
+		"properties": func(size int) int { return size - 200 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				fs := vfs.NewMem()
+				s := mustOpen(t, fs)
+				fill := func() {
+					for i := range uint64(2000) {
+						must(t, s.db.Set(seqKey(spaceNode, i), []byte(strings.Repeat("v", 100)), pebble.NoSync))
+					}
+					must(t, s.db.Flush())
+				}
+				must(t, s.db.Flush()) // the records that a start needs are in another file
+				fill()
+				must(t, errors.Join(s.Check(), s.Close()))
+				table := ""
+				for _, name := range files(t, fs) {
+					if strings.HasSuffix(name, ".sst") {
+						table = max(table, name)
+					}
+				}
+				flipByte(t, fs, table, place(len(readFile(t, fs, table))))
+
+				s = mustOpen(t, fs)
+				for range 5 { // replaces all values of the damaged file, and makes a compaction due
+					fill()
+				}
+				time.Sleep(10 * time.Minute)
+				if err := s.Check(); !IsDamage(err) || !strings.Contains(err.Error(), filepath.Base(table)) {
+					t.Errorf("check: %v", err)
+				}
+				if tries := s.db.Metrics().Compact.FailedCount; tries == 0 || tries > 21 {
+					t.Errorf("%d compactions have failed", tries)
+				}
+				must(t, s.Close())
+				rep, err := VerifyDir(fs, testDir, nil, block.Hash{})
+				if err != nil || len(rep.Problems) != 1 {
+					t.Errorf("verify: %v %v", err, rep.Problems)
+				}
+			})
+		})
+	}
+}
+
+// Each file that the store needs is missed when another program deletes it, and none that the store deletes itself.
+func TestDeletedFilesAreReported(t *testing.T) {
+	for _, pattern := range []string{"*.log", "*.sst", "MANIFEST-*", "marker.manifest.*", journalName, formatName, ""} {
+		o := testOptions(Disk())
+		o.Dir, o.memTableBytes = filepath.Join(t.TempDir(), "data"), 256<<10
+		s := mustOpenWith(t, o)
+		for i := range uint64(3000) {
+			must(t, s.db.Set(seqKey(spaceNode, i%500), make([]byte, 1000), pebble.NoSync))
+			if i%50 == 0 {
+				must(t, s.Check())
+			}
+		}
+		must(t, errors.Join(s.db.Compact(t.Context(), nil, []byte{0xff}, false), s.Close()))
+		s = mustOpenWith(t, o)
+		must(t, s.Check())
+		if pattern == "" { // a copy takes the place of the directory
+			must(t, errors.Join(os.Rename(o.Dir, o.Dir+".old"), os.CopyFS(o.Dir, os.DirFS(o.Dir+".old"))))
+		} else {
+			paths, _ := filepath.Glob(filepath.Join(o.Dir, pattern))
+			for _, path := range paths {
+				_ = os.Remove(path) // Pebble may have removed an old one
+			}
+		}
+		if err := s.Check(); !errors.Is(err, ErrFilesLost) {
+			t.Errorf("without %q: %v", pattern, err)
+		}
+	}
+}
