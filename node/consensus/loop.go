@@ -40,6 +40,9 @@ type Loop struct {
 func (l *Loop) afterStep(now core.Instant, c *core.Core) {
 	c.SetPaused(PausedUntil(c.Status().Cfg) > now.Real/int64(time.Millisecond))
 	l.pauseFetching(now, c)
+	if l.view.Role != core.RoleLeader && l.cfg.Peers.MessageArriving(l.view.Leader) {
+		l.chain.ProposalArriving(now)
+	}
 	for l.chain.HasReady() {
 		r := l.chain.Ready()
 		l.traceChain(c, &r)
@@ -125,8 +128,7 @@ func (l *Loop) send(c *core.Core, ms []replication.Message) {
 // fetch asks a member for blocks on a goroutine of its own. The core gets the answer, or an error, in any case.
 func (l *Loop) fetch(q replication.Fetch) {
 	l.cfg.Tasks.Go(func(ctx context.Context) {
-		ctx, cancel := context.WithTimeout(ctx, max(time.Second, q.Within))
-		defer cancel()
+		q.Within = max(time.Second, q.Within)
 		blocks, err := l.cfg.Peers.Fetch(ctx, string(q.Peer), q)
 		if err != nil {
 			l.cfg.Logger.Debug().Err(err).Str("peer", string(q.Peer)).Uint64("from", uint64(q.From)).Msg("fetch blocks")

@@ -59,6 +59,8 @@ type Executor interface {
 type Peers interface {
 	// SendChain queues a message without waiting. After an error it is lost, and the protocol repeats it.
 	SendChain(m *replication.Message) error
+	// MessageArriving reports without waiting whether a long message of a member is partly here.
+	MessageArriving(id string) bool
 	Fetch(ctx context.Context, id string, q replication.Fetch) ([]replication.Certified, error)
 }
 

@@ -138,11 +138,12 @@ type Core struct {
 	exitedRuns       map[NodeID]exitedRun
 
 	// Pre-candidates.
-	grants     map[NodeID]bool
-	roundSeq   uint64 // number of the current pre-vote round
-	roundStart Instant
-	yieldTimer timer // this node lets a smaller id campaign first
-	yielded    bool  // it did so already as this pre-candidate
+	preCampaignAt Instant
+	grants        map[NodeID]bool
+	roundSeq      uint64 // number of the current pre-vote round
+	roundStart    Instant
+	yieldTimer    timer // this node lets a smaller id campaign first
+	yielded       bool  // it did so already as this pre-candidate
 
 	// Candidates.
 	resend         Instant // when pre-votes or votes were requested last
@@ -254,6 +255,14 @@ func (c *Core) randTimeout() time.Duration {
 
 func (c *Core) resetTimer(now Instant) {
 	c.timer = timer{now, c.randTimeout()}
+	c.clearStallGrace()
+}
+
+// awaitHeartbeat starts the election timeout after a heartbeat. If the leader is silent, the voters campaign in their
+// order, the first one as soon as nobody is sticky any more (R4).
+func (c *Core) awaitHeartbeat(now Instant) {
+	turn := time.Duration(c.campaignOrder(c.leader)) * c.timing.Heartbeat
+	c.timer = timer{now, c.timing.MinElection + c.timing.Epsilon + turn}
 	c.clearStallGrace()
 }
 

@@ -111,12 +111,13 @@ func (c *Core) campaignAfterExit(now Instant, id NodeID, direct bool) {
 	c.campaignIfDue(now)
 }
 
-// campaignOrder returns this node's place among the voters that campaign after a leader's exit. They campaign in the
-// order of their ids, so that they do not split the votes. CampaignDelay puts nodes that are behind after the others.
-func (c *Core) campaignOrder(exited NodeID) int {
+// campaignOrder returns this node's place among the voters that campaign after the loss of a leader. They campaign in
+// the order of their ids, so that they do not split the votes. CampaignDelay puts nodes that are behind after the
+// others.
+func (c *Core) campaignOrder(lost NodeID) int {
 	n := 0
 	for _, id := range c.hs.Cfg.Voters() {
-		if id < c.hs.ID && id != exited {
+		if id < c.hs.ID && id != lost {
 			n++
 		}
 	}
@@ -134,10 +135,11 @@ func (c *Core) campaignIfDue(now Instant) {
 		c.fitness == Unable {
 		return
 	}
-	wait := c.timer.after
-	if c.hook.CampaignDelay() > 0 || c.fitness != Fit {
-		wait += c.campaignStagger() * time.Duration(len(c.hs.Cfg.Members))
+	turns := int(c.fitness)
+	if c.hook.CampaignDelay() > 0 {
+		turns = max(turns, 1)
 	}
+	wait := c.timer.after + c.campaignStagger()*time.Duration(turns*len(c.hs.Cfg.Members))
 	if now.SinceMin(c.timer.start) >= wait {
 		c.preCampaign(now)
 	}

@@ -14,9 +14,11 @@ type Fitness uint8
 
 // The degrees of fitness, best first.
 const (
-	Fit   Fitness = iota // may lead
-	Unfit                // transfers leadership to a fit voter, and campaigns late
-	// has no reserved disk space: transfers leadership to a fit or unfit voter, and campaigns last (R24)
+	Fit Fitness = iota // may lead
+	// is healthy, but small or far away: transfers leadership to a fit voter, and campaigns after those
+	LastResort
+	Unfit // transfers leadership to a fitter voter, and campaigns late
+	// has no reserved disk space: transfers leadership to a fitter voter, and campaigns last (R24)
 	Unable
 	Leaving // is about to stop: never campaigns
 )
@@ -26,6 +28,8 @@ func (f Fitness) String() string {
 	switch f {
 	case Fit:
 		return "fit"
+	case LastResort:
+		return "last resort"
 	case Unfit:
 		return "unfit"
 	case Unable:
@@ -55,7 +59,7 @@ func (c *Core) SetFitness(now Instant, f Fitness) {
 	if f == c.fitness {
 		return
 	}
-	if f == Fit || c.fitness == Fit {
+	if min(f, c.fitness) <= LastResort {
 		c.transferTries = transferBackoff{}
 	}
 	c.fitness = f
@@ -73,8 +77,10 @@ func (c *Core) SetFitness(now Instant, f Fitness) {
 // Fitness is never a reason to refuse a vote (R4).
 func (c *Core) fitnessDelay() time.Duration {
 	switch c.fitness {
-	case Unfit:
+	case LastResort:
 		return c.timing.MinElection
+	case Unfit:
+		return 3 * c.timing.MinElection / 2
 	case Unable:
 		return 3 * c.timing.MinElection
 	case Fit, Leaving:
@@ -89,7 +95,8 @@ func (c *Core) mayCampaign() bool {
 	return (c.fitness != Leaving || c.hs.Term == 0) && !c.startupCheck.on && c.hook.CanCampaign()
 }
 
-// transferIfUnfit transfers leadership to a voter that answers and is fitter than this leader.
+// transferIfUnfit transfers leadership to a voter that answers and is fitter than this leader. It waits until that
+// voter has caught up, because each attempt stops the proposals.
 func (c *Core) transferIfUnfit(now Instant) {
 	if c.fitness == Fit || c.role != RoleLeader || c.takingOver || c.transfer != nil {
 		return
@@ -101,7 +108,8 @@ func (c *Core) transferIfUnfit(now Instant) {
 		}
 	}
 	to := c.bestTarget(now)
-	if to == "" || c.acks[to].fitness >= c.fitness || c.hook.AwaitsVoters() && !c.hook.TransferReady(to) {
+	if to == "" || c.acks[to].fitness >= c.fitness ||
+		(c.hook.AwaitsVoters() || !c.hook.CaughtUp(to)) && !c.hook.TransferReady(to) {
 		return
 	}
 	c.transferTries = transferBackoff{now, c.transferTries.tries + 1}

@@ -291,7 +291,7 @@ func (c *Core) stepHB(now Instant, m Message) error {
 		return dropped("this node does not follow %s in term %d", m.From, m.Term)
 	}
 	c.noteLeaderContact(now, m.Header)
-	c.resetTimer(now)
+	c.awaitHeartbeat(now)
 	c.hook.LeaderHeartbeat(now, m.From, m.Term, m.Attachment)
 	if m.Term != c.hs.Term {
 		return nil // the hook has raised the term

@@ -8,7 +8,7 @@ import (
 // preCampaign starts a pre-vote (R4). It raises no term.
 func (c *Core) preCampaign(now Instant) {
 	c.role = RolePreCandidate
-	c.yielded = false
+	c.yielded, c.preCampaignAt = false, now
 	if c.leader != "" {
 		c.leader = ""
 		c.event(Event{Kind: EventLeader})
@@ -51,10 +51,10 @@ func (c *Core) sendPreVotes(now Instant) {
 	c.countGrants(now)
 }
 
-// preVoteInterval returns how long to wait before the pre-votes are repeated. After a refused connection all voters
+// preVoteInterval returns how long to wait before the pre-votes are repeated. After the loss of a leader all voters
 // stop being sticky at about the same time, some a moment after this node.
 func (c *Core) preVoteInterval(now Instant) time.Duration {
-	if c.unreachable && now.SinceMin(c.roundStart) < c.timing.Heartbeat {
+	if now.SinceMin(c.preCampaignAt) < c.timing.Heartbeat {
 		return c.campaignStagger()
 	}
 	return c.timing.Heartbeat

@@ -79,7 +79,7 @@ func (s *subscribers) close() {
 func (n *Node) publishEvents(events []core.Event) {
 	for _, e := range events {
 		if e.Kind == core.EventRound {
-			n.rounds.onAnswered(e.Term, e.Seq)
+			n.rounds.onAnswered(n.clock.Now(), e.Term, e.Seq)
 		}
 		if e.Kind == core.EventStale {
 			n.Fail(fmt.Errorf("%w (%s)", ErrStaleDir, e.Detail))

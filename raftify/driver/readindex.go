@@ -1,8 +1,10 @@
 package driver
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -13,14 +15,33 @@ type readWaiter struct {
 	ch   chan error
 }
 
-// readRounds groups reads. One heartbeat round is in flight at a time, and all reads that arrive meanwhile share the
-// next one. Only the owner loop uses it.
+// readRound is a heartbeat round in flight, with the reads that wait for it.
+type readRound struct {
+	seq   uint64
+	began core.Instant
+	reads []*readWaiter
+}
+
+// readRounds groups reads: all that arrive while a round is in flight share the next one. That begins after the answer,
+// or earlier if the voters are far away, see Pace. Only the owner loop uses it.
 type readRounds struct {
 	waiting  []*readWaiter
-	inFlight []*readWaiter // wait for round seq of term
+	inFlight []readRound // of term, the oldest first
 	term     core.Term
-	seq      uint64
-	active   bool
+	// roundTrip is that of the newest round. It at most doubles, so one late answer does not change the pace.
+	roundTrip time.Duration
+}
+
+// FarAway is the round trip from which on work does not wait for the answer to earlier work.
+const FarAway = 8 * time.Millisecond
+
+// Pace returns how long after one message the next one should leave on a network with this round trip: an eighth of it.
+// It returns 0 below FarAway. There it is faster to wait for the answer, and to send more at once.
+func Pace(roundTrip time.Duration) time.Duration {
+	if roundTrip < FarAway {
+		return 0
+	}
+	return roundTrip / 8
 }
 
 // ReadRound proves that this node leads at some moment after the call (R20). It calls note, if not nil, in the owner
@@ -52,47 +73,58 @@ func (n *Node) Round(ctx context.Context) error { return n.ReadRound(ctx, nil) }
 // advance ends reads that cannot succeed any more, and starts the next round.
 func (r *readRounds) advance(now core.Instant, c *core.Core, s *core.Status) {
 	leads := s.Role == core.RoleLeader && !s.TakingOver
-	if r.active && (!leads || s.Term != r.term) {
-		answer(r.inFlight, ErrLeadershipLost)
-		r.inFlight, r.active = nil, false
+	if !leads || s.Term != r.term {
+		r.failInFlight(ErrLeadershipLost)
 	}
-	if r.active || len(r.waiting) == 0 {
+	if len(r.waiting) == 0 {
 		return
 	}
+	if n := len(r.inFlight); n > 0 {
+		if pace := Pace(r.roundTrip); pace == 0 || now.SinceMin(r.inFlight[n-1].began) < pace {
+			return
+		}
+	}
+	reads := r.waiting
+	r.waiting = nil
 	if !leads {
-		answer(r.waiting, ErrNotLeader)
-		r.waiting = nil
+		answer(reads, ErrNotLeader)
 		return
 	}
-	for _, w := range r.waiting {
+	for _, w := range reads {
 		if w.note != nil {
 			w.note(now, c)
 		}
 	}
 	seq, err := c.RequestRound(now)
 	if err != nil {
-		answer(r.waiting, err)
-	} else {
-		r.inFlight = r.waiting
-		r.term = s.Term
-		r.seq = seq
-		r.active = true
+		answer(reads, err)
+		return
 	}
-	r.waiting = nil
+	r.inFlight, r.term = append(r.inFlight, readRound{seq, now, reads}), s.Term
 }
 
-// onAnswered handles the answers of a majority to round seq.
-func (r *readRounds) onAnswered(term core.Term, seq uint64) {
-	if r.active && term == r.term && seq >= r.seq {
-		answer(r.inFlight, nil)
-		r.inFlight, r.active = nil, false
+// onAnswered handles the answers of a majority to round seq. They count for no read that came after that round began.
+func (r *readRounds) onAnswered(now core.Instant, term core.Term, seq uint64) {
+	for len(r.inFlight) > 0 && term == r.term && r.inFlight[0].seq <= seq {
+		round := r.inFlight[0]
+		answer(round.reads, nil)
+		took := now.SinceMin(round.began)
+		r.roundTrip = min(took, cmp.Or(2*r.roundTrip, took))
+		r.inFlight = r.inFlight[1:]
 	}
+}
+
+func (r *readRounds) failInFlight(err error) {
+	for _, round := range r.inFlight {
+		answer(round.reads, err)
+	}
+	r.inFlight = nil
 }
 
 func (r *readRounds) fail(err error) {
-	answer(r.inFlight, err)
+	r.failInFlight(err)
 	answer(r.waiting, err)
-	*r = readRounds{}
+	r.waiting = nil
 }
 
 func answer(ws []*readWaiter, err error) {

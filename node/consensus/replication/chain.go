@@ -78,9 +78,12 @@ type followerProgress struct {
 	inc    core.Inc
 	match  Ref
 	next   block.Height
-	at     core.Instant // last acknowledgement or resend
+	at     core.Instant // last acknowledgement or probe
 	synced bool
 	noCode bool // it has no code for the block after match
+	// The newest repetition of the blocks above match: when it was sent, and how long it may take to arrive.
+	resentAt  core.Instant
+	resentFor time.Duration
 }
 
 // Limits of memory and time.
@@ -291,19 +294,8 @@ func (c *Chain) Tip() Ref { return c.tip }
 // Commit returns the newest commit in the own chain.
 func (c *Chain) Commit() Ref { return c.commit }
 
-// DurablePosition returns the position of the durable chain.
-func (c *Chain) DurablePosition() Position { return c.durable }
-
 // Leading reports whether this node leads and has completed its takeover.
 func (c *Chain) Leading() bool { return c.leading }
-
-// TakeoverBlock returns the takeover block of the current term, if this node knows it.
-func (c *Chain) TakeoverBlock() (Ref, bool) {
-	if c.takeoverBlock == nil {
-		return Ref{}, false
-	}
-	return *c.takeoverBlock, true
-}
 
 // LeaderHeight returns the leader's newest committed height that this node knows.
 func (c *Chain) LeaderHeight() block.Height {

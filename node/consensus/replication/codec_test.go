@@ -26,6 +26,7 @@ func sampleMessages() []Message {
 		{Type: MsgProp, Header: hdr, Ref: Ref{9, b.Hash()}, Block: b, Commit: Ref{8, block.Hash{4}}},
 		{Type: MsgAck, Header: hdr, Ref: Ref{9, b.Hash()}, Resend: true},
 		{Type: MsgNack, Header: hdr, Ref: Ref{9, b.Hash()}},
+		{Type: MsgProbe, Header: hdr, Ref: Ref{9, b.Hash()}},
 		{Type: MsgCommitted, Header: hdr, Ref: Ref{9, b.Hash()}, CTerm: 3, Signatures: []block.Signature{{8}, {9}}},
 	}
 }

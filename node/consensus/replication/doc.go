@@ -31,6 +31,7 @@
 //	Prop       leader -> all       a block that extends the leader's chain, and the leader's newest commit
 //	Ack        follower -> leader  everything up to this block is durable here, in this term
 //	Nack       follower -> leader  the state root of this block cannot be reproduced here (R13)
+//	Probe      leader -> follower  the blocks up to this one were sent; the follower asks for those it lacks (R8)
 //	Committed  any -> any          a certificate and the new signatures; with Resend the sender asks for later ones
 //	Fetch      any -> any          a request for blocks, which the driver answers from its store
 //

@@ -15,6 +15,14 @@ func (c *Chain) Step(now core.Instant, m Message) {
 		c.stepAck(m)
 	case MsgNack:
 		c.stepNack(m)
+	case MsgProbe:
+		switch {
+		case m.Ref.Height <= c.execTip().Height || c.atEndOfCode():
+		case c.nacked == c.status.Term && !c.refusing(): // it has restarted, and needs the block to refuse it again
+			c.send(m.From, Message{Type: MsgNack, Resend: true})
+		default:
+			c.askResend(m.From)
+		}
 	case MsgCommitted:
 	case msgEnd:
 	}
@@ -73,17 +81,24 @@ func (c *Chain) stepProp(m Message) {
 		c.requestExecution(b)
 		c.advance()
 	case ref.Height > tip.Height+1:
-		if c.durable.SyncedTerm == c.status.Term && c.nacked != c.status.Term && c.promised == nil && !c.installing() &&
-			!c.status.CheckingDir && c.now.SinceMin(c.resendAskedAt) >= c.opt.MinElection/8 {
-			c.resendAskedAt = c.now
-			c.send(m.From, Message{
-				Type: MsgAck, Ref: c.durable.Tip, NoCode: c.endsAt(c.durable.Tip.Hash),
-				Resend: true,
-			})
-		}
+		c.askResend(m.From)
 	}
 	c.scheduleSync()
 }
+
+// askResend asks the leader for the blocks above the durable chain, because some are lost. A running fetch may
+// bring them, so the request waits for the next gap or probe.
+func (c *Chain) askResend(leader core.NodeID) {
+	if c.durable.SyncedTerm == c.status.Term && c.nacked != c.status.Term && c.promised == nil && !c.installing() &&
+		!c.status.CheckingDir && c.fetching == 0 && c.now.SinceMin(c.resendAskedAt) >= c.opt.MinElection/8 {
+		c.resendAskedAt = c.now
+		c.send(leader, Message{Type: MsgAck, Ref: c.durable.Tip, NoCode: c.endsAt(c.durable.Tip.Hash), Resend: true})
+	}
+}
+
+// ProposalArriving reports that a long message of the leader has begun to arrive. A heartbeat may overtake it with the
+// commit of its block, which is no reason to fetch that block.
+func (c *Chain) ProposalArriving(now core.Instant) { c.lastProposalAt = now }
 
 // Executed reports whether the executor reproduced the state root of a block. A block that failed is executed again if
 // the leader has changed since the request.

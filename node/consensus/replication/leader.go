@@ -54,18 +54,15 @@ func (c *Chain) sendBlocksToAll() {
 	}
 }
 
-func (c *Chain) sendBlocks(id core.NodeID, p *followerProgress) {
+// sendBlocks returns the size of the blocks that it has sent.
+func (c *Chain) sendBlocks(id core.NodeID, p *followerProgress) (size int) {
 	if !p.synced || p.noCode {
-		return
+		return 0
 	}
-	size := 0
 	for p.next <= c.tip.Height && p.next <= p.match.Height+sendWindow && size < sendWindowLen {
-		if p.next <= c.base {
-			return
-		}
-		b := c.recent[p.next-c.base-1].blk
-		if b == nil {
-			return
+		b, ok := c.BlockAt(p.next)
+		if !ok {
+			break
 		}
 		if p.next == p.match.Height+1 {
 			p.at = c.now
@@ -78,14 +75,28 @@ func (c *Chain) sendBlocks(id core.NodeID, p *followerProgress) {
 		c.send(id, m)
 		p.next++
 	}
+	return size
 }
 
-// PeerUp reports a new connection to a peer. Messages on the old one may be lost, so blocks are sent again.
+// PeerUp reports a new connection to a peer. Messages on the old one may be lost.
 func (c *Chain) PeerUp(now core.Instant, id core.NodeID) {
 	c.now = now
 	if p := c.peers[id]; p != nil {
-		p.next = p.match.Height + 1
-		c.sendBlocks(id, p)
+		p.resentFor = 0
+		c.probe(id, p)
+	} else if id == c.status.Leader {
+		c.ackDue = true
+		c.ack()
+	}
+}
+
+// probe tells a follower which blocks were sent to it, if some are not acknowledged. Only the follower can tell lost
+// blocks from slow ones: the probe arrives after them (PROTOCOL R8).
+func (c *Chain) probe(id core.NodeID, p *followerProgress) {
+	if p.synced && p.next > p.match.Height+1 {
+		p.at = c.now
+		hash, _ := c.hashAt(p.next - 1)
+		c.send(id, Message{Type: MsgProbe, Ref: Ref{p.next - 1, hash}})
 	}
 }
 
@@ -116,14 +127,22 @@ func (c *Chain) stepAck(m Message) {
 	if !p.synced || m.Ref.Height > p.match.Height {
 		p.match = m.Ref
 		p.synced = true
-		p.at = c.now
+		p.at, p.resentFor = c.now, 0
 	}
 	p.next = max(p.next, p.match.Height+1)
-	if m.Resend {
-		p.next = p.match.Height + 1
-	}
 	c.tryCommit()
+	if m.Resend {
+		c.resend(m.From, p)
+	}
 	c.sendBlocks(m.From, p)
+}
+
+// resend sends the blocks that a follower has not acknowledged again, unless the last copy may still be on its way.
+func (c *Chain) resend(id core.NodeID, p *followerProgress) {
+	if p != nil && c.now.SinceMin(p.resentAt) >= p.resentFor {
+		p.next = p.match.Height + 1
+		p.resentAt, p.resentFor = c.now, TransferTime(c.sendBlocks(id, p))
+	}
 }
 
 // tryCommit implements R10: it commits a height at or above the takeover block that a majority of the current
@@ -205,6 +224,9 @@ func (c *Chain) BlockAt(h block.Height) (*block.Block, bool) {
 // stepNack implements R13: if so many voters refuse a block that it can never be committed, the leader drops it and
 // steps down.
 func (c *Chain) stepNack(m Message) {
+	if m.Resend {
+		c.resend(m.From, c.peers[m.From])
+	}
 	if !c.leading || !c.has(m.Ref) {
 		return
 	}
@@ -273,7 +295,11 @@ const NoCommitInTime = "no commit in time"
 func (c *Chain) tickLeader() {
 	limit := c.backedOff(4 * c.opt.MinElection)
 	stuck := ""
-	if c.tip.Height > c.commit.Height && c.now.SinceMax(c.lastCommit) > limit {
+	var transfer time.Duration
+	if b, ok := c.BlockAt(c.commit.Height + 1); ok {
+		transfer = TransferTime(b.Size())
+	}
+	if c.tip.Height > c.commit.Height && c.now.SinceMax(c.lastCommit) > limit+transfer {
 		stuck = NoCommitInTime
 	}
 	if len(c.writes) > 0 && c.now.SinceMax(c.writes[0].at) > limit {
@@ -284,10 +310,8 @@ func (c *Chain) tickLeader() {
 		return
 	}
 	for _, m := range c.status.Cfg.Members {
-		if p := c.peers[m.ID]; p != nil && p.synced && p.next > p.match.Height+1 &&
-			c.now.SinceMin(p.at) >= c.opt.MinElection {
-			p.next, p.at = p.match.Height+1, c.now
-			c.sendBlocks(m.ID, p)
+		if p := c.peers[m.ID]; p != nil && c.now.SinceMin(p.at) >= c.opt.MinElection {
+			c.probe(m.ID, p)
 		}
 	}
 }

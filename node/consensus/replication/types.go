@@ -39,8 +39,9 @@ type MessageType uint8
 const (
 	MsgProp      MessageType = iota + 1 // leader -> all: Block, Commit
 	MsgAck                              // follower -> leader: everything up to Ref is durable here; Resend
-	MsgNack                             // follower -> leader: the block Ref cannot be reproduced here
+	MsgNack                             // follower -> leader: the block Ref cannot be reproduced here; or only Resend
 	MsgCommitted                        // any -> any: the leader of CTerm committed Ref
+	MsgProbe                            // leader -> follower: the blocks up to Ref were sent before this message
 	msgEnd
 )
 
@@ -55,6 +56,8 @@ func (t MessageType) String() string {
 		return "Nack"
 	case MsgCommitted:
 		return "Committed"
+	case MsgProbe:
+		return "Probe"
 	case msgEnd:
 	}
 	return fmt.Sprintf("MessageType(%d)", uint8(t))
@@ -66,7 +69,7 @@ type Message struct {
 	core.Header
 	Ref    Ref
 	CTerm  core.Term    // Committed
-	Resend bool         // Ack, Committed: the sender asks for what follows Ref
+	Resend bool         // Ack, Nack, Committed: the sender asks for what it lacks
 	NoCode bool         // Ack: the sender's program has no code for the block after Ref
 	Block  *block.Block // Prop
 	Commit Ref          // Prop: newest commit counted in this term, zero for none
@@ -81,7 +84,7 @@ type Message struct {
 const MaxSignatures = 256
 
 // FromLeader reports whether the sender claims to lead the message's term.
-func (m Message) FromLeader() bool { return m.Type == MsgProp }
+func (m Message) FromLeader() bool { return m.Type == MsgProp || m.Type == MsgProbe }
 
 // CommitRecord is a commit with its certificate: the leader of CTerm committed Ref. The certificate is stored for every
 // height in [From, Ref.Height], all at or above the term's takeover block. From > Ref.Height means for none.
@@ -120,8 +123,7 @@ type Fetch struct {
 	Peer core.NodeID
 	From block.Height
 	To   Ref
-	// Within limits the time for the answer. It doubles after each failure, because blocks may be large for a slow
-	// connection.
+	// Within limits the time until the answer begins to arrive. It doubles after each failed election.
 	Within time.Duration
 }
 
@@ -211,3 +213,10 @@ type View struct {
 	// Members is the number of members in the configuration.
 	Members int
 }
+
+// minBandwidth is the slowest link between two members for which the time limits are made, in bytes a second.
+const minBandwidth = 256 << 10
+
+// TransferTime returns how long so many bytes may take to reach another member. Every time limit for data of any size
+// includes it.
+func TransferTime(bytes int) time.Duration { return time.Duration(bytes) * time.Second / minBandwidth }

@@ -81,6 +81,8 @@ func (l *testLink) Request(ctx context.Context, to string, kind byte, payload []
 
 func (l *testLink) Send(string, byte, []byte) error { return peer.ErrNotConnected }
 
+func (*testLink) Arriving(string) (message, answer bool) { return false, false }
+
 func (l *testLink) Connected() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()

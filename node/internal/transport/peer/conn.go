@@ -7,6 +7,7 @@ import (
 	"errors"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -42,12 +43,15 @@ type idleReader struct {
 	conn     net.Conn
 	idle     time.Duration
 	deadline time.Time
+	asked    atomic.Int64 // Unix nanoseconds of the newest call; inside a frame, when the last bytes came
 }
 
 func (r *idleReader) Read(p []byte) (int, error) {
 	if r.idle > 0 {
+		now := time.Now()
+		r.asked.Store(now.UnixNano())
 		// Setting a deadline is expensive, so it is set less often than data arrives.
-		if now := time.Now(); now.Add(r.idle).After(r.deadline) {
+		if now.Add(r.idle).After(r.deadline) {
 			r.deadline = now.Add(r.idle + r.idle/4)
 			if err := r.conn.SetReadDeadline(r.deadline); err != nil {
 				return 0, err
@@ -93,6 +97,11 @@ func (fc *frameConn) next() (class, []byte, error) {
 	fc.count.framesIn.Add(1)
 	fc.count.bytesIn.Add(uint64(lengthBytes + 1 + len(body)))
 	return c, body, nil
+}
+
+// arriving reports whether a long frame is partly read, and has grown within a second. fc may be nil.
+func (fc *frameConn) arriving() bool {
+	return fc != nil && fc.in.inLong.Load() && time.Since(time.Unix(0, fc.limit.asked.Load())).Abs() < time.Second
 }
 
 func (fc *frameConn) countWritten(f *frame) {

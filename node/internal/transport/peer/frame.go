@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync/atomic"
 )
 
 // class is the first byte of every frame and determines its content. 0 is invalid.
@@ -91,6 +92,8 @@ type frameReader struct {
 	r    *bufio.Reader
 	max  int // longest frame with its length field
 	head [lengthBytes]byte
+	// inLong is set while the body of a frame of more than maxInlineBytes is read.
+	inLong atomic.Bool
 }
 
 func newFrameReader(r io.Reader, maxBytes int) *frameReader {
@@ -115,6 +118,8 @@ func (r *frameReader) next() (class, []byte, error) {
 	if err != nil {
 		return 0, nil, noEOF(err)
 	}
+	r.inLong.Store(length > maxInlineBytes)
+	defer r.inLong.Store(false)
 	body, err := readBody(r.r, int(length)-1)
 	if err != nil {
 		return 0, nil, noEOF(err)

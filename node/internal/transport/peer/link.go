@@ -215,6 +215,18 @@ func (l *Link) Send(to string, kind byte, payload []byte) error {
 	return nil
 }
 
+// Arriving reports whether a long message, and a long answer, of a peer is partly here and making progress. So a caller
+// can tell a narrow link from a lost frame.
+func (l *Link) Arriving(from string) (message, answer bool) {
+	r, err := l.remote(from, nil)
+	if err != nil {
+		return false, false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.incoming[roleStream].arriving(), r.rpc != nil && r.rpc.w.arriving()
+}
+
 // Connected returns the sorted ids of the peers with a working outgoing stream.
 func (l *Link) Connected() []string {
 	l.mu.RLock()

@@ -37,6 +37,8 @@ func (l loopback) Send(_ string, kind byte, payload []byte) error {
 	return Receive(l.member, "node1", kind, payload)
 }
 
+func (loopback) Arriving(string) (message, answer bool) { return false, false }
+
 func (l loopback) Connected() []string { return []string{"node2"} }
 
 var (

@@ -118,3 +118,5 @@ func TestUnknownKinds(t *testing.T) {
 			fields, err)
 	}
 }
+
+func (recorder) Arriving(string) (message, answer bool) { return false, false }

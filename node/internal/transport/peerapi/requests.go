@@ -25,6 +25,7 @@ import (
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // Kinds of one-way messages.
@@ -66,6 +67,8 @@ type Link interface {
 	Send(to string, kind byte, payload []byte) error
 	// Connected returns the peers that can be reached at present, sorted.
 	Connected() []string
+	// Arriving reports whether a message, and an answer, of a peer is partly here and making progress.
+	Arriving(from string) (message, answer bool)
 }
 
 // Client sends requests and messages to other members. Make one with NewClient. Its methods are safe for concurrent
@@ -100,6 +103,12 @@ func NotSent(err error) bool {
 
 // Connected returns the members that can be reached at present, sorted.
 func (c *Client) Connected() []string { return c.link.Connected() }
+
+// MessageArriving reports whether a long message of a member is partly here.
+func (c *Client) MessageArriving(id string) bool {
+	message, _ := c.link.Arriving(id)
+	return message
+}
 
 // SendChain queues a message of the replication protocol for the member m.To.
 func (c *Client) SendChain(m *replication.Message) error {
@@ -138,8 +147,20 @@ func (c *Client) codes(ctx context.Context, to string, kind byte, payload []byte
 }
 
 // Fetch asks for blocks, see ReadChain. The error is a *replication.PrunedError if the member's chain begins above
-// q.From.
+// q.From. With q.Within it gives up when after that time no answer is arriving: its size is unknown, and a second
+// request would only add a second copy.
 func (c *Client) Fetch(ctx context.Context, id string, q replication.Fetch) ([]replication.Certified, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if q.Within > 0 {
+		go func() {
+			defer cancel()
+			for arriving := true; arriving && wait.Sleep(ctx, q.Within); {
+				message, answer := c.link.Arriving(id)
+				arriving = message || answer // the answer may wait behind the message
+			}
+		}()
+	}
 	return request(ctx, c, id, kindFetch, encodeFetch(q, c.cluster.ClusterID()), replication.DecodeCertified)
 }
 
