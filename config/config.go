@@ -31,6 +31,9 @@ type Config struct {
 	Keys Keys `json:"keys"`
 	// Raftify configures the leader election. It has the keys of a raftify.json.
 	Raftify Raftify `json:"raftify"`
+	// Lead is "last" on a small or far machine: it votes, and leads only while no healthy node can. The default is
+	// "any".
+	Lead string `json:"lead"`
 	// Peer configures the connections between members.
 	Peer PeerLink `json:"peer"`
 	// API configures the HTTP API.
@@ -163,6 +166,12 @@ type Log struct {
 	Format string `json:"format"`
 }
 
+// The values of Config.Lead.
+const (
+	LeadAny  = "any"
+	LeadLast = "last"
+)
+
 // Upgrade is the upgrade section.
 type Upgrade struct {
 	// To is the version of the application that the leader proposes by itself, if the chain does not run it. It may be
@@ -214,6 +223,7 @@ func DefaultConfig() Config {
 			BindPort:    7000,
 			KickAfter:   settings.Duration(10 * time.Minute),
 		},
+		Lead:      LeadAny,
 		Peer:      PeerLink{Listen: "127.0.0.1:7001"},
 		API:       s.API,
 		Log:       Log{Level: "info", Format: "console"},

@@ -63,6 +63,7 @@ func (c *Config) validateProcessor(p *settings.Problems) {
 	if len(c.Upstream) > 0 {
 		p.Add("upstream", c.Upstream, "nothing: only a node without the role %q has processors above it", RoleProcessor)
 	}
+	p.OneOf("lead", c.Lead, LeadAny, LeadLast)
 	c.validateRaftify(p)
 	c.validatePeers(p)
 	c.validateListeners(p)

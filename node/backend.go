@@ -152,6 +152,10 @@ func (n *Node) selfStatus() api.NodeReport {
 		Empty: s.ConfigVersion == 0, Starting: n.raft.Status().CheckingDir, Stopping: n.stopping.Load(),
 		Backfilling: n.base.Backfill.Missing(), Fingerprints: n.base.Fingerprints,
 	}
+	r.LeadsLast = n.cfg.LeadLast
+	if r.Speed, r.YieldedMs = n.speed.Report(); n.health.Impaired() {
+		r.Speed = api.Speed{}
+	}
 	version := n.raft.Status().Cfg.Version
 	r.ConfigTerm, r.ConfigVersion = uint64(version.CTerm), version.Ver
 	if leader, reason, _ := n.base.Leaders.Present(); leader == n.cfg.ID {

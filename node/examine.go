@@ -9,6 +9,7 @@ import (
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/base"
+	"github.com/baton-ha/baton/raftify/core"
 )
 
 // examination is the Node as its monitor sees it.
@@ -56,6 +57,9 @@ func (n *Node) facts() *health.Facts {
 		NoBootstrap: n.noBootstrap, NoCode: n.base.MissingCode() != nil, Links: map[string]health.Link{},
 	}
 	f.Backlog, _ = n.finals.State().Backlog() // damage is left to those who need the data
+	election := n.raft.Status()
+	own, isMember := election.Cfg.Member(core.NodeID(n.cfg.ID))
+	f.Replaced = isMember && own.Inc != election.Inc
 	f.InitialMembers = n.cfg.InitialMembers()
 	if other := n.agent.Stranger(); other != nil {
 		f.Stranger = health.Name(other.ID, other.PeerAddr)
@@ -86,8 +90,8 @@ func (n *Node) Ready() error {
 		return errors.New(p.Text)
 	}
 	if v.Leader == "" || v.Leader == n.cfg.ID && !v.Leading {
-		if p, found := health.Find(problems, api.ReasonRemoved, api.ReasonNoCluster, api.ReasonNoMajority,
-			api.ReasonNoLeader); found {
+		if p, found := health.Find(problems, api.ReasonRemoved, api.ReasonReplaced, api.ReasonNoCluster,
+			api.ReasonNoMajority, api.ReasonNoLeader); found {
 			return fmt.Errorf("%s. %s", p.Text, p.Next)
 		}
 		return errors.New("no contact with a leader")

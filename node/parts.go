@@ -63,7 +63,7 @@ func (n *Node) makeParts() (err error) {
 		MaxPending: cfg.Limits.PendingTxs, MaxPendingBytes: cfg.Limits.PendingBytes,
 		PendingFor: cfg.Limits.PendingFor, AskAfter: cfg.askAfter,
 		View: &n.view, Events: &b.Events, Executor: n.ex, Election: n.raft, Health: n.health,
-		Peers: n.client, Pool: n.engine, Chain: n.finals, History: b.History, Reader: n.Reader,
+		Network: &n.speed, Peers: n.client, Pool: n.engine, Chain: n.finals, History: b.History, Reader: n.Reader,
 	})
 	b.Metrics.MustRegister(base.Collector(n.collect))
 	return b.SetElection(n.raft)
@@ -91,6 +91,7 @@ func (n *Node) makeEngine() error {
 	cfg.Loop = &n.loop
 	cfg.Clock = (*nodeClock)(n)
 	cfg.Disk = (*nodeDisk)(n)
+	cfg.Speed = &n.speed
 	restored, err := n.restoreOrRepair(cfg)
 	if err != nil {
 		return err
@@ -181,9 +182,12 @@ func (n *Node) makeClusterParts() {
 		ID: cfg.ID, Ring: n.keys, Election: n.raft, Cluster: n, View: view, Chain: n.finals, Engine: n.engine,
 		Client: n.client,
 	})
+	n.speed.Connect(cluster.SpeedConfig{
+		ID: cfg.ID, LeadLast: cfg.LeadLast, Election: n.raft, Link: n.link, Client: n.client, Peers: n.peerStatus,
+	})
 	n.health = cluster.NewHealth(cluster.HealthConfig{
 		Disk: cfg.Machine.Disk, DataDir: cfg.DataDir, FreeBytes: uint64(cfg.Limits.FreeBytes), Code: n.base,
-		Clock: n.clocks, Keys: n.rotation, App: cfg.Health,
+		Clock: n.clocks, Keys: n.rotation, App: cfg.Health, Store: n.store, Speed: &n.speed, LeadLast: cfg.LeadLast,
 	}, n.raft)
 	upgrade := cluster.UpgradeConfig{
 		ID: cfg.ID, Election: n.raft, View: view, Chain: n.finals, Engine: n.engine, Client: n.client, Proposer: n,
@@ -201,7 +205,8 @@ func (n *Node) makeClusterParts() {
 		n.log.Warn().Err(err).Msg("the history begins again")
 	}
 	n.recorder = history.NewRecorder(history.Config{
-		ID: cfg.ID, Journal: n.journal, Election: n.raft, Leaders: n.base.Leaders, Peers: n.peerStatus, Logger: n.log,
+		ID: cfg.ID, Journal: n.journal, Election: n.raft, Leaders: n.base.Leaders, Peers: n.peerStatus,
+		Health: n.health, Logger: n.log,
 	})
 }
 

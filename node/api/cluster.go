@@ -96,6 +96,22 @@ type NodeReport struct {
 	Stopping bool `json:"stopping,omitempty"`
 	// Backfilling is true while the node fetches the blocks below a snapshot, or their events.
 	Backfilling bool `json:"backfilling,omitempty"`
+	// Speed is zero while the node should not lead for another reason.
+	Speed Speed `json:"speed,omitzero"`
+	// YieldedMs is how long ago the node gave up the leadership because it was slow, 0 for never.
+	YieldedMs int64 `json:"yielded_ms,omitempty"`
+	// LeadsLast is true if the node leads only while no healthy one can.
+	LeadsLast bool `json:"leads_last,omitempty"`
+}
+
+// Speed has the recent measurements of a node, in microseconds. 0 means unknown.
+type Speed struct {
+	// MinRTT is the shortest round trip in which it has reached a majority.
+	MinRTT int64 `json:"min_rtt_us,omitempty"`
+	// Jitter is how much longer the 90th percentile is, at most 200 ms. It is unknown under heavy load.
+	Jitter int64 `json:"jitter_us,omitempty"`
+	// Execution is the median time for a transaction in the newest blocks.
+	Execution int64 `json:"execution_us,omitempty"`
 }
 
 // Leaders is the history of leaders since the answering node started: the answer to GET /v1/leaders.

@@ -14,6 +14,7 @@ type Reason string
 const (
 	ReasonFrozen         Reason = "frozen"
 	ReasonRemoved        Reason = "removed"
+	ReasonReplaced       Reason = "replaced"
 	ReasonNoCluster      Reason = "no_cluster"
 	ReasonNoMajority     Reason = "no_majority"
 	ReasonNoLeader       Reason = "no_leader"
@@ -33,6 +34,7 @@ const (
 	ReasonDiskLow        Reason = "disk_low"
 	ReasonDiskFailing    Reason = "disk_failing"
 	ReasonDamaged        Reason = "damaged"
+	ReasonSlow           Reason = "slow"
 	ReasonClock          Reason = "clock"
 	ReasonChainTime      Reason = "chain_time"
 	ReasonApplication    Reason = "application"

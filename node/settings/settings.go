@@ -64,7 +64,7 @@ func Default() Sections {
 
 			HeldBytes:    128 << 20,
 			HeaderBytes:  16 << 10,
-			Inflight:     4,
+			Inflight:     16,
 			PendingTxs:   16384,
 			PendingBytes: 64 << 20,
 			PendingFor:   30 * time.Second,
@@ -95,6 +95,7 @@ const (
 	maxBlockWork  = 250 * time.Millisecond // the followers need as long, and the leader waits about a second for them
 	maxQueue      = 1 << 24
 	minCacheBytes = 1 << 20
+	maxCacheBytes = min(1<<40, math.MaxInt)
 	minRetention  = 1000           // blocks; nodes need them after a short absence
 	minReceipts   = 24 * time.Hour // a client that was offline for a night still gets its answer
 )
@@ -241,7 +242,7 @@ type Limits struct {
 	HeldBytes int `json:"-"`
 	// HeaderBytes bounds the header of a request.
 	HeaderBytes int `json:"-"`
-	// Inflight is how many blocks may be proposed and not yet committed.
+	// Inflight is how many blocks may be proposed and not yet committed. If the majority is near, 4 are the most.
 	Inflight int `json:"-"`
 	// PendingTxs and PendingBytes bound the transactions that this node took from clients and that are not final yet.
 	// PendingFor is how long such a transaction may wait for its answer.
@@ -271,8 +272,8 @@ func (l *Limits) Check(p *Problems) {
 	p.InRange("limits.chain_burst", l.ChainBurst, 2*maxBlockBytes, 1<<50)
 	p.InRange("limits.peer_queue", l.PeerQueue, 16, maxQueue)
 	p.InRange("limits.free_bytes", l.FreeBytes, 1, 1<<50)
-	p.InRange("limits.store_cache_bytes", l.StoreCacheBytes, minCacheBytes, math.MaxInt32)
-	p.InRange("limits.state_cache_bytes", l.StateCacheBytes, minCacheBytes, math.MaxInt32)
+	p.InRange("limits.store_cache_bytes", l.StoreCacheBytes, minCacheBytes, maxCacheBytes)
+	p.InRange("limits.state_cache_bytes", l.StateCacheBytes, minCacheBytes, maxCacheBytes)
 	if l.BodyBytes > l.BlockBytes && l.BlockBytes >= maxBodyBytes {
 		p.Add("limits.body_bytes", l.BodyBytes, "at most limits.block_bytes (%d)", l.BlockBytes)
 	}

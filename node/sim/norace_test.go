@@ -9,3 +9,5 @@ const defaultSeeds = "1-8"
 const gcSetting = "GOGC=off"
 
 const withIndex = true
+
+const raceEnabled = false

@@ -9,3 +9,5 @@ const gcSetting = "GOGC=100"
 
 // withIndex is false: the race detector makes SQLite too slow.
 const withIndex = false
+
+const raceEnabled = true

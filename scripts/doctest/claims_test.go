@@ -69,7 +69,7 @@ func TestReadmeFigures(t *testing.T) {
 		mustHaveFigures(t, readme, row, measured(`\| `+row+` \| (\S+) ms \| (\S+) ms`)...)
 	}
 	mustHaveFigures(t, readme, "etcd's election timeout", measured(`timeout\sof\s(\d+)\sms`)...)
-	mustHaveFigures(t, readme, "the election timeout", measured(`timeout\s\((\d+) to (\d+) ms`)...)
+	mustHaveFigures(t, readme, "the election timeout", measured(`timeout\s\((\d+) ms`)...)
 	many := measured(`\| 512 \| x(\S+) \((\S+)\)`)
 	mustHaveFigures(t, readme, "the throughput of 512 clients", many[1], many[0])
 	one := measured(`\| 1 \|[^|]*\| x(\S+) \((\S+) ms\)`)

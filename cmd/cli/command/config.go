@@ -179,6 +179,7 @@ func nodeConfig(files *config.Node) node.Config {
 	cfg.ProcessorKey = files.ProcessorKey
 	cfg.ProcessorKeyFrom = files.ProcessorKeyFrom
 	cfg.UpgradeTo = c.Upgrade.To
+	cfg.LeadLast = c.Lead == config.LeadLast
 	cfg.AppSection, cfg.AppKey = json.RawMessage(c.App), files.AppKey
 	cfg.Sections = c.Sections()
 	cfg.API.Certificate = files.TLS

@@ -31,6 +31,8 @@ type Facts struct {
 	Sync *api.SyncStatus
 	// Syncing is true while it is far behind its leader.
 	Syncing bool
+	// Replaced is true if the cluster has another data directory under its id.
+	Replaced bool
 	// NoCode is true while it cannot execute the next block, which is a problem of its own.
 	NoCode bool
 	// Backlog is that of its newest final state, see chain.State.Backlog.
@@ -122,6 +124,9 @@ func (e *Examiner) wait(f *Facts, now time.Time) (api.Problem, bool) {
 	switch {
 	case slices.Contains(c.Removed, c.Node):
 		return NewProblem(api.ReasonRemoved, "this node was removed from the cluster"), true
+	case f.Replaced:
+		return NewProblem(api.ReasonReplaced, "this node has no vote: it has joined with another data directory "+
+			"since it last used this one"), true
 	case f.RemovedBy != "":
 		return NewProblem(api.ReasonRemoved, "this node was removed from the cluster of %s, or a recovery has left "+
 			"it out", f.RemovedBy), true

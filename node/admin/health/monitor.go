@@ -39,6 +39,7 @@ var kinds = []kind{
 		api.ReasonRemoved, true, 0,
 		"Stop this node. Only if its key has never leaked, run `baton member add` with that key on a member.",
 	},
+	{api.ReasonReplaced, true, patience, "Stop that node, run `baton reinit`, and start it."},
 	{api.ReasonNoCluster, false, patience, "Start the missing nodes, and open the ports between the machines."},
 	{
 		api.ReasonNoMajority, true, 0,
@@ -76,6 +77,10 @@ var kinds = []kind{
 	{api.ReasonWebhook, true, patience, "Check the receiver. It gets all events when it works again."},
 	{api.ReasonBridge, false, 0, "Check the providers of that node, and run `baton bridge status`. See BRIDGE.md."},
 	{api.ReasonIndexBehind, false, 0, "If the distance grows, check the load and the disk of the database."},
+	{
+		api.ReasonSlow, false, 0,
+		`Check the network and the load of that machine. If it is small or far on purpose, set "lead": "last" there.`,
+	},
 	{api.ReasonApplication, false, 0, "Fix what the application needs on that machine."},
 	{api.ReasonLoads, false, 0, "Read the log of that node, and check the section app of its config."},
 	{api.ReasonScheduled, false, 0, "Check the application. `baton message disable` postpones the messages of a type."},

@@ -27,6 +27,8 @@ type Voters struct {
 	All, Quorum int
 	// Silent do not answer. Empty answer, but have lost their data directories, and with those their votes.
 	Silent, Empty []api.ClusterMember
+	// Impaired answer, but report a problem for which they cannot be counted on.
+	Impaired []api.ClusterMember
 }
 
 // CountVoters counts the voters of c.
@@ -41,17 +43,36 @@ func CountVoters(c *api.Cluster) Voters {
 			v.Empty = append(v.Empty, m)
 		case !m.Alive:
 			v.Silent = append(v.Silent, m)
+		case Fresh(m) && impaired(c, m):
+			v.Impaired = append(v.Impaired, m)
 		}
 		v.All++
 	}
 	return v
 }
 
+// disabling returns a problem for which a voter cannot be counted on for the next block.
+func disabling(m api.ClusterMember) (api.Problem, bool) {
+	return Find(m.Problems, api.ReasonFrozen, api.ReasonRemoved, api.ReasonReplaced, api.ReasonCodeMissing,
+		api.ReasonDiskFull, api.ReasonDiskFailing, api.ReasonStuck, api.ReasonLargePackets, api.ReasonDamaged,
+		api.ReasonProcessorKey)
+}
+
+// impaired reports whether a member has such a problem, or does not find the leader.
+func impaired(c *api.Cluster, m api.ClusterMember) bool {
+	_, disabled := disabling(m)
+	_, waits := Find(m.Problems, api.ReasonNoLeader, api.ReasonNoMajority)
+	return disabled || waits && c.Leader != "" && m.Leader == ""
+}
+
 // Alive returns the number of voters that answer and can vote.
 func (v Voters) Alive() int { return v.All - len(v.Silent) - len(v.Empty) }
 
-// Spare returns how many more voters may fail. It is negative without a majority.
-func (v Voters) Spare() int { return v.Alive() - v.Quorum }
+// Spare returns how many more voters may fail. It is negative if no majority answers.
+func (v Voters) Spare() int {
+	spare := v.Alive() - v.Quorum
+	return max(spare-len(v.Impaired), min(spare, 0))
+}
 
 // String returns the count in words: "4 of 5 voters, 1 more may fail".
 func (v Voters) String() string {
@@ -61,9 +82,9 @@ func (v Voters) String() string {
 	case spare < 0:
 		return fmt.Sprintf("%d of %d voters answer, %d are needed", v.Alive(), v.All, v.Quorum)
 	case spare == 0:
-		return fmt.Sprintf("%d of %d voters, no more may fail", v.Alive(), v.All)
+		return fmt.Sprintf("%d of %d voters, no more may fail", v.Alive()-len(v.Impaired), v.All)
 	default:
-		return fmt.Sprintf("%d of %d voters, %d more may fail", v.Alive(), v.All, spare)
+		return fmt.Sprintf("%d of %d voters, %d more may fail", v.Alive()-len(v.Impaired), v.All, spare)
 	}
 }
 
@@ -74,6 +95,9 @@ func (v Voters) missing() (text string) {
 	}
 	if len(v.Empty) > 0 {
 		text += ". With an empty data directory: " + names(v.Empty)
+	}
+	if len(v.Impaired) > 0 {
+		text += ". Not counted: " + names(v.Impaired)
 	}
 	return text
 }
@@ -127,11 +151,12 @@ func Judge(c *api.Cluster) api.Verdict {
 // outage returns why no transaction becomes final through the node c.Node. problems are those of all members.
 func outage(c *api.Cluster, problems []api.Problem) (head string, p api.Problem, found bool) {
 	heads := map[api.Reason]string{
-		api.ReasonFrozen: "FROZEN", api.ReasonRemoved: "REMOVED", api.ReasonCutOff: "CUT OFF",
+		api.ReasonFrozen: "FROZEN", api.ReasonRemoved: "REMOVED", api.ReasonReplaced: "REPLACED",
+		api.ReasonCutOff:    "CUT OFF",
 		api.ReasonNoCluster: "NO CLUSTER", api.ReasonDiskFull: "NO SPACE", api.ReasonCodeMissing: "NO CODE",
 		api.ReasonNoCommit: "STALLED", api.ReasonStalled: "STALLED", api.ReasonLargePackets: "STALLED",
 	}
-	if p, found = Find(c.Problems, api.ReasonFrozen, api.ReasonRemoved, api.ReasonCutOff); found {
+	if p, found = Find(c.Problems, api.ReasonFrozen, api.ReasonRemoved, api.ReasonReplaced, api.ReasonCutOff); found {
 		return heads[p.Reason], p, true
 	}
 	if c.ConfigVersion == 0 {
@@ -178,6 +203,8 @@ func review(c *api.Cluster) (notes []string, problems []api.Problem) {
 	for _, m := range all {
 		name := Name(m.ID, m.Addr)
 		switch {
+		case m.LeadsLast && m.ID == c.Leader:
+			facts = append(facts, name+` has "lead": "last", and leads until a healthy node can`)
 		case m.Voter || c.ConfigVersion == 0:
 		case m.Held:
 			facts = append(facts, name+" has left, and has no vote until `baton member promote`")
@@ -269,9 +296,7 @@ func unfit(m api.ClusterMember) string {
 	if !m.Alive || !Fresh(m) {
 		return "does not answer"
 	}
-	if p, found := Find(m.Problems, api.ReasonFrozen, api.ReasonCodeMissing, api.ReasonDiskFull,
-		api.ReasonDiskFailing, api.ReasonStuck, api.ReasonLargePackets, api.ReasonDamaged,
-		api.ReasonProcessorKey); found {
+	if p, found := disabling(m); found {
 		return "reports: " + p.Text
 	}
 	switch {

@@ -30,6 +30,7 @@ type Config struct {
 	Election *driver.Node
 	Leaders  *cluster.LeaderHistory
 	Peers    *cluster.PeerStatus
+	Health   *cluster.Health
 	Logger   zerolog.Logger
 }
 
@@ -162,9 +163,9 @@ func (r *Recorder) Event(e core.Event) {
 		r.leader = e.Peer
 		r.cause = ""
 	case e.Kind == core.EventTransfer && e.Peer != "" && e.Role == core.RoleLeader:
-		why := ""
-		if f := r.cfg.Election.Status().Fitness; f != core.Fit {
-			why = ", because it is " + f.String() + " to lead"
+		why := r.cfg.Health.WhyUnfit()
+		if why != "" {
+			why = ", because " + why
 		}
 		r.record(zerolog.InfoLevel, api.HistoryEntry{Kind: kindTransfer, Member: r.cfg.ID},
 			"%s transfers the leadership to %s%s", r.name(self), r.name(e.Peer), why)

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,6 +37,8 @@ type HealthConfig struct {
 	DataDir string
 	// Disk is the file system of that directory.
 	Disk blockstore.FS
+	// Store checks the files in that directory, see [blockstore.Store.Check]. It is nil for no check.
+	Store interface{ Check() error }
 	// FreeBytes is how much free space that disk should have; 0 is not checked.
 	FreeBytes uint64
 	// Code returns why this program cannot execute the next block, nil if it can. It is nil for no check.
@@ -46,6 +49,9 @@ type HealthConfig struct {
 	Keys interface{ Check() error }
 	// App is the application's own check, nil for none.
 	App func(ctx context.Context) error
+	// Speed is nil for no check. LeadLast has this node lead only while no healthy one can.
+	Speed    *Speed
+	LeadLast bool
 }
 
 // FitnessSetter is the part of driver.Node that Health needs.
@@ -63,6 +69,8 @@ type Health struct {
 	wake     chan struct{} // holds one element while a check is due at once
 	stopping atomic.Bool   // this node must not be elected again, even if all checks pass
 	noSpace  atomic.Bool
+	impaired atomic.Bool // a check besides that of the speed has failed
+	why      atomic.Pointer[string]
 
 	mu       sync.Mutex
 	reported core.Fitness // the newest that the election has received
@@ -79,7 +87,8 @@ func (h *Health) CheckNow() {
 	wait.Wake(h.wake)
 }
 
-// Problems returns the problems of the disk and of the application. The caller must not change the list.
+// Problems returns the problems of the disk, the store, the application and the speed. The caller must not change the
+// list.
 func (h *Health) Problems() []api.Problem {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -90,6 +99,17 @@ func (h *Health) Problems() []api.Problem {
 // then (PROTOCOL R24).
 func (h *Health) NoSpace() bool { return h.noSpace.Load() }
 
+// Impaired reports whether this node should not lead, for another reason than its speed.
+func (h *Health) Impaired() bool { return h.impaired.Load() || h.Stopping() }
+
+// WhyUnfit returns why this node leaves the leadership to others, "" if it does not. It never waits.
+func (h *Health) WhyUnfit() string {
+	if h.Stopping() {
+		return "it is about to stop"
+	}
+	return *cmp.Or(h.why.Load(), new(""))
+}
+
 // Stopping reports whether RefuseLeadership was called.
 func (h *Health) Stopping() bool { return h.stopping.Load() }
 
@@ -98,7 +118,12 @@ func (h *Health) Run(ctx context.Context) {
 	disk := asyncCheck{every: probeEvery, fn: func(context.Context) error {
 		return probeDisk(h.cfg.Disk, h.cfg.DataDir)
 	}}
+	store := asyncCheck{every: probeEvery}
+	if h.cfg.Store != nil {
+		store.fn = func(context.Context) error { return h.cfg.Store.Check() }
+	}
 	app := asyncCheck{fn: h.cfg.App}
+	defer store.finish()
 	defer app.finish()
 	defer disk.finish()
 	for range wait.Ticks(ctx, healthEvery, h.wake) {
@@ -113,7 +138,11 @@ func (h *Health) Run(ctx context.Context) {
 		if h.cfg.Code != nil {
 			code = h.cfg.Code.MissingCode()
 		}
-		h.set(errors.Join(space, disk.poll(ctx)), app.poll(ctx), errors.Join(code, clock, keys))
+		writes := disk.poll(ctx)
+		if writes != nil {
+			writes = fmt.Errorf("a test write to the disk of the data directory: %w", writes)
+		}
+		h.set(errors.Join(space, writes), store.poll(ctx), app.poll(ctx), errors.Join(code, clock, keys))
 	}
 }
 
@@ -127,21 +156,35 @@ func (h *Health) RefuseLeadership(ctx context.Context) {
 }
 
 // set stores the result of all checks. Other parts report the problem in other.
-func (h *Health) set(disk, app, other error) {
-	err, fitness := errors.Join(disk, app, other), core.Fit
-	if errors.Is(err, ErrNoSpace) {
-		fitness = core.Unable
-	} else if err != nil {
-		fitness = core.Unfit
-	}
-	h.noSpace.Store(fitness == core.Unable)
+func (h *Health) set(disk, store, app, other error) {
 	var problems []api.Problem
 	if disk != nil {
 		problems = append(problems, problemOf(disk, api.ReasonDiskFailing))
 	}
+	if store != nil {
+		problems = append(problems, storeProblem(store))
+	}
 	if app != nil {
 		problems = append(problems, problemOf(app, api.ReasonApplication))
 	}
+	slow, yields := h.cfg.Speed.Slow()
+	if slow != "" {
+		problems = append(problems, health.NewProblem(api.ReasonSlow, "%s", slow))
+	}
+	err, fitness, why := errors.Join(disk, store, app, other), core.Fit, ""
+	switch {
+	case errors.Is(err, ErrNoSpace):
+		fitness, why = core.Unable, oneLine(err)
+	case err != nil:
+		fitness, why = core.Unfit, oneLine(err)
+	case yields:
+		fitness, why = core.Unfit, slow
+	case h.cfg.LeadLast:
+		fitness, why = core.LastResort, `it has "lead": "last"`
+	}
+	h.noSpace.Store(fitness == core.Unable)
+	h.impaired.Store(err != nil)
+	h.why.Store(&why)
 	h.mu.Lock()
 	h.problems = problems
 	h.mu.Unlock()
@@ -155,7 +198,26 @@ func problemOf(err error, reason api.Reason) api.Problem {
 	} else if errors.Is(err, errLowSpace) {
 		reason = api.ReasonDiskLow
 	}
-	return health.NewProblem(reason, "%.500s", strings.ReplaceAll(err.Error(), "\n", "; "))
+	return health.NewProblem(reason, "%s", oneLine(err))
+}
+
+func oneLine(err error) string {
+	return fmt.Sprintf("%.500s", strings.ReplaceAll(err.Error(), "\n", "; "))
+}
+
+// storeProblem returns the problem for an error of the check of the store.
+func storeProblem(err error) api.Problem {
+	p := problemOf(err, api.ReasonDamaged)
+	if damage, ok := errors.AsType[*blockstore.CorruptionError](err); ok {
+		p.Text = damage.Err.Error() + ", so the store cannot compact its files"
+		p.Next = "Check that disk. Then stop the node, run `baton reinit`, and start it."
+	} else if errors.Is(err, blockstore.ErrFilesLost) {
+		p.Next = "Do not stop the node yet: it may have the last copy. Run `baton block export --state` there, " +
+			"and find what deletes files. Then stop one node at a time, run `baton reinit`, and start it."
+	} else {
+		p = problemOf(err, api.ReasonDiskFailing)
+	}
+	return p
 }
 
 // report passes a change of the fitness to the election.
@@ -244,9 +306,6 @@ func checkFreeSpace(disk blockstore.FS, dir string, want uint64) error {
 // probeDisk writes and syncs a small file. Without it, a leader that has no traffic notices a lost disk only at its
 // next block.
 func probeDisk(disk blockstore.FS, dir string) error {
-	if err := blockstore.WriteFile(disk, filepath.Join(dir, probeFile),
-		"this file shows that the directory takes writes\n"); err != nil {
-		return fmt.Errorf("data directory: %w", err)
-	}
-	return nil
+	return blockstore.WriteFile(disk, filepath.Join(dir, probeFile),
+		"this file shows that the directory takes writes\n")
 }

@@ -32,22 +32,22 @@ func (l *fitnessLog) AwaitLoop(context.Context) error { return nil }
 func TestHealthReportsFitness(t *testing.T) {
 	var log fitnessLog
 	h := NewHealth(HealthConfig{Disk: blockstore.Disk()}, &log)
-	h.set(nil, errors.New("the licence server does not answer"), nil)
-	h.set(nil, errors.New("the licence server does not answer"), nil)
+	h.set(nil, nil, errors.New("the licence server does not answer"), nil)
+	h.set(nil, nil, errors.New("the licence server does not answer"), nil)
 	if got := health.Summary(h.Problems()); !strings.Contains(got, "licence server") || h.NoSpace() {
 		t.Errorf("status %q", got)
 	}
-	h.set(errors.Join(errLowSpace, ErrNoSpace), nil, nil)
+	h.set(errors.Join(errLowSpace, ErrNoSpace), nil, nil, nil)
 	if !h.NoSpace() {
 		t.Error("a node without free space must refuse transactions")
 	}
-	h.set(nil, nil, nil)
+	h.set(nil, nil, nil, nil)
 	if got := health.Summary(h.Problems()); got != "ok" || h.NoSpace() {
 		t.Errorf("status %q after all checks passed", got)
 	}
 	h.RefuseLeadership(t.Context())
-	h.set(nil, nil, nil)
-	h.set(errLowSpace, nil, nil)
+	h.set(nil, nil, nil, nil)
+	h.set(errLowSpace, nil, nil, nil)
 	if want := (fitnessLog{core.Unfit, core.Unable, core.Fit, core.Leaving}); !slices.Equal(log, want) {
 		t.Errorf("the election was told %v, want %v", log, want)
 	}

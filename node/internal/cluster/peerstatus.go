@@ -194,6 +194,19 @@ func (p *PeerStatus) Report(id string) api.NodeReport {
 	return p.answers[id].status
 }
 
+// fresh returns the reports that are not older than a request may take, by member.
+func (p *PeerStatus) fresh() map[string]api.NodeReport {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	reports := map[string]api.NodeReport{}
+	for id, a := range p.answers {
+		if time.Since(a.at) < pollTimeout {
+			reports[id] = a.status
+		}
+	}
+	return reports
+}
+
 // Watch returns the status of the cluster several times a second. The channel is closed when ctx or Run ends. A slow
 // reader receives only the newest status.
 func (p *PeerStatus) Watch(ctx context.Context) <-chan *api.Cluster {

@@ -264,7 +264,9 @@ func (e *Engine) buildOn(ctx context.Context, t target, nowMs int64, due bool) (
 	if e.cfg.Cluster != nil {
 		spec.Disabled = e.cfg.Cluster.Disabled(parent.ChainVersion())
 	}
+	begun := time.Now()
 	b, next, results, err := e.build(ctx, parent, spec, txs)
+	took := time.Since(begun)
 	if err != nil {
 		e.pool.txs.Return(txs)
 		if errors.Is(err, errAbandoned) {
@@ -285,6 +287,12 @@ func (e *Engine) buildOn(ctx context.Context, t target, nowMs int64, due bool) (
 		e.resolve(p)
 		return true, nil
 	}
+	for i, work := range meter.work {
+		if results[i].Outcome != chain.OutcomeIncluded {
+			took -= work // the followers never see it
+		}
+	}
+	e.executed(b, took)
 	e.propose(p, next, generation)
 	return true, nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
@@ -70,6 +71,16 @@ type Config struct {
 	Cluster Cluster
 	// Disk may be nil if there is always room.
 	Disk Disk
+	// Speed may be nil if all members are near.
+	Speed Speed
+}
+
+// Speed has the measurements of this node and its network: *cluster.Speed.
+type Speed interface {
+	// Pace returns the time between two blocks if the majority is far away, otherwise 0.
+	Pace() time.Duration
+	// Executed records the time for a block with this number of transactions.
+	Executed(took time.Duration, txs int)
 }
 
 // Disk is the disk of this node's data directory.

@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -174,6 +175,7 @@ func (e *Engine) runPending(ctx context.Context) (delay time.Duration, err error
 		requests, built := e.requests, e.built
 		e.requests, e.built = nil, nil
 		t, proposing := e.target, e.proposing
+		full := len(e.inflight.blocks) >= nearInflight && e.pace() == 0
 		e.mu.Unlock()
 		for _, p := range built {
 			e.resolve(p)
@@ -190,7 +192,7 @@ func (e *Engine) runPending(ctx context.Context) (delay time.Duration, err error
 		if len(requests)+len(built) > 0 {
 			continue
 		}
-		if t == nil || proposing || !e.waitForFinalizer(ctx, t.tip.Height+1) {
+		if t == nil || proposing || full || !e.waitForFinalizer(ctx, t.tip.Height+1) {
 			return 0, nil
 		}
 		nowMs, known := e.cfg.Clock.BlockTimeMs()
@@ -375,11 +377,10 @@ const (
 	fewTxs = 8
 	// With up to fewClients clients, no block waits for the clients that were just answered.
 	fewClients = 3
-	// If a round trip takes farAway or longer, the next block does not wait for more clients: waiting would cost more
-	// than an additional block.
-	farAway = 8 * time.Millisecond
+	// nearInflight is the most blocks in flight while the majority is near. More would only delay the next client.
+	nearInflight = 4
 	// maxBuildDelay limits how long a block waits for the clients that were just answered.
-	maxBuildDelay = farAway / 4
+	maxBuildDelay = driver.FarAway / 4
 	// untilSignal is the delay of a block that waits for a commit or for more transactions, however long.
 	untilSignal time.Duration = -1
 )
@@ -394,8 +395,11 @@ const (
 // for all of them is faster than several that overtake each other. So the next block then waits for the commit, and
 // after it, for a moment, for three quarters of the expected transactions. A client that stays away is not expected
 // again.
-func (i *inflightBlocks) buildDelay(ready, maxTxs int, now time.Time) time.Duration {
-	together := i.expected > fewClients && i.roundTrip < farAway
+//
+// If the majority is far away, waiting for a commit would cost more than an additional block. Then pace is the time
+// between two blocks. It follows the network alone: a busy machine or a slow disk keeps its large blocks.
+func (i *inflightBlocks) buildDelay(ready, maxTxs int, pace time.Duration, now time.Time) time.Duration {
+	together := i.expected > fewClients && i.roundTrip < driver.FarAway
 	want := i.txs
 	if want > fewTxs || together {
 		want *= 2
@@ -405,6 +409,8 @@ func (i *inflightBlocks) buildDelay(ready, maxTxs int, now time.Time) time.Durat
 		return untilSignal
 	case ready >= maxTxs:
 		return 0
+	case pace > 0 && len(i.blocks) > 0:
+		return max(0, pace-now.Sub(i.blocks[len(i.blocks)-1].proposed))
 	case ready < want || together && want > 0 && ready <= fewTxs:
 		return untilSignal
 	case !together || want > 0 || ready >= i.expected-i.expected/4:
@@ -419,5 +425,19 @@ func (e *Engine) buildDelay() time.Duration {
 	ready := e.pool.txs.ReadyLen()
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.inflight.buildDelay(ready, e.cfg.Limits.BlockTxs, time.Now())
+	return e.inflight.buildDelay(ready, e.cfg.Limits.BlockTxs, e.pace(), time.Now())
+}
+
+func (e *Engine) pace() time.Duration {
+	if e.cfg.Speed == nil {
+		return 0
+	}
+	return e.cfg.Speed.Pace()
+}
+
+// executed reports the time that this node has needed for the transactions of a block.
+func (e *Engine) executed(b *block.Block, took time.Duration) {
+	if e.cfg.Speed != nil && len(b.Txs) > 0 {
+		e.cfg.Speed.Executed(took, len(b.Txs))
+	}
 }

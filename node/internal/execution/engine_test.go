@@ -12,6 +12,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // An engine alone, whose blocks are committed at once, builds, signs and publishes them. A restart finds all of it.
@@ -41,7 +42,8 @@ func TestEngineAlone(t *testing.T) {
 	e.Lead(1)
 	e.BuildOn(replication.Ref{Hash: e.final.Genesis().Hash()}, 1)
 	// The first block waits for nine clients that stay away. No signal ends that.
-	e.inflight = inflightBlocks{expected: 10, roundTrip: farAway - 1, committed: time.Now().Add(50 * time.Millisecond)}
+	e.inflight = inflightBlocks{expected: 10, roundTrip: driver.FarAway - 1,
+		committed: time.Now().Add(50 * time.Millisecond)}
 	go func() {
 		defer close(ended)
 		e.Run(ctx)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
@@ -38,11 +39,21 @@ func (e *Engine) TryExecuteInline(b *block.Block) bool {
 	if parent == nil {
 		return false
 	}
-	st, err := e.poison.apply(&e.cfg, parent, b)
+	st, err := e.apply(parent, b)
 	if err != nil {
 		return false
 	}
 	return e.states.put(st, generation) != nil
+}
+
+// apply executes a block of another node, and measures that.
+func (e *Engine) apply(parent *chain.State, b *block.Block) (*chain.State, error) {
+	begun := time.Now()
+	st, err := e.poison.apply(&e.cfg, parent, b)
+	if err == nil {
+		e.executed(b, time.Since(begun))
+	}
+	return st, err
 }
 
 // execute executes a block and reports the result to the replication core.
@@ -84,7 +95,7 @@ func (e *Engine) reproduce(ctx context.Context, b *block.Block, generation uint6
 	var st *chain.State
 	parent, err := e.parentState(ctx, b, generation)
 	if err == nil {
-		st, err = e.poison.apply(&e.cfg, parent, b)
+		st, err = e.apply(parent, b)
 	}
 	switch {
 	// The refusal is of b, or of a block below it that has no result in the own chain, see restoreStates.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 func blockOf(h block.Height, txs int) *block.Block {
@@ -22,7 +23,7 @@ func TestBuildDelay(t *testing.T) {
 	var f inflightBlocks
 	want := func(when string, ready int, delay time.Duration) {
 		t.Helper()
-		if got := f.buildDelay(ready, 100, now); got != delay {
+		if got := f.buildDelay(ready, 100, 0, now); got != delay {
 			t.Errorf("%s, %d ready: delay %v, want %v", when, ready, got, delay)
 		}
 	}
@@ -64,7 +65,7 @@ func TestBuildDelay(t *testing.T) {
 
 	now = now.Add(time.Second)
 	commit(4, 20)
-	if f.roundTrip < farAway || f.expected != 30 {
+	if f.roundTrip < driver.FarAway || f.expected != 30 {
 		t.Errorf("after a slow commit: %+v", f)
 	}
 	want("far away, seven in flight", 7, 0)

@@ -16,11 +16,13 @@ import (
 
 const (
 	maxForwardTxs   = peerapi.MaxForwardTxs
-	maxForwardBytes = 4 << 20 // a message ends with the transaction that exceeds this
-	forwardTimeout  = 2 * time.Second
+	maxForwardBytes = 4 << 20         // a message ends with the transaction that exceeds this
+	forwardTimeout  = 2 * time.Second // besides the time for the bytes
 	// maxForwards is how many messages may be on their way to the leader at once. Transactions that come in the
 	// meantime share the next one: the busier a node, the fewer messages a transaction costs.
 	maxForwards = 2
+	// maxPacedForwards is the limit for a leader that is far away. Further messages leave at the pace of the network.
+	maxPacedForwards = 16
 )
 
 // codeUnanswered stands for the code of a forwarded transaction when no answer came: it may be
@@ -32,6 +34,9 @@ type forward struct {
 	leader string
 	stamp  peerapi.Stamp
 	batch  []*pending
+	bytes  int // of the batch
+	// timeout includes the time for the messages before this one.
+	timeout time.Duration
 }
 
 // Run sends queued transactions to the leader, and checks pending ones while there are any, until ctx ends.
@@ -39,6 +44,7 @@ func (t *Tracker) Run(ctx context.Context) {
 	defer t.cancel()
 	sweep := time.NewTimer(sweepEvery)
 	defer sweep.Stop()
+	defer t.paced.Stop()
 	for {
 		t.sendQueued() //nolint:contextcheck // requests end with the Tracker, or with the leader's time
 		select {
@@ -46,6 +52,7 @@ func (t *Tracker) Run(ctx context.Context) {
 			if wait := t.nextSweep(); wait > 0 {
 				sweep.Reset(wait)
 			}
+		case <-t.paced.C:
 		case <-sweep.C:
 			if t.sweep() { //nolint:contextcheck // the same
 				sweep.Reset(sweepEvery)
@@ -85,7 +92,7 @@ func (t *Tracker) nextForward(v *replication.View) *forward {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.stopped || v.Leader != t.cfg.ID && t.forwards >= maxForwards {
+	if t.stopped || v.Leader != t.cfg.ID && !t.mayForward(v.Leader) {
 		return nil
 	}
 	if v.Leader != t.session.leader || v.Term != t.term {
@@ -120,6 +127,24 @@ func (t *Tracker) nextForward(v *replication.View) *forward {
 	return t.newForward(v, batch)
 }
 
+// mayForward reports whether another message may leave for the leader now. If only the pace holds it back, Run tries
+// again in time. The caller holds the lock.
+func (t *Tracker) mayForward(leader string) bool {
+	if t.forwards < maxForwards {
+		return true
+	}
+	if len(t.queue) == 0 || t.forwards >= maxPacedForwards || t.forwardBytes >= maxForwardBytes ||
+		t.cfg.Network == nil {
+		return false
+	}
+	pace := t.cfg.Network.PaceTo(leader)
+	if left := pace - time.Since(t.forwardedAt); pace > 0 && left > 0 {
+		t.paced.Reset(left)
+		return false
+	}
+	return pace > 0
+}
+
 // newForward makes the message that carries a batch to the leader. It must be sent. The caller holds the lock, under
 // which the Tracker was not stopped yet, so that Close waits for the answer.
 func (t *Tracker) newForward(v *replication.View, batch []*pending) *forward {
@@ -127,7 +152,12 @@ func (t *Tracker) newForward(v *replication.View, batch []*pending) *forward {
 	if v.Leader == t.cfg.ID {
 		t.sender.Done(f.stamp.Number)
 	} else {
+		for _, p := range batch {
+			f.bytes += p.tx.Size()
+		}
 		t.forwards++
+		t.forwardBytes += f.bytes
+		t.forwardedAt, f.timeout = time.Now(), forwardTimeout+replication.TransferTime(t.forwardBytes)
 		t.wg.Add(1)
 	}
 	for _, p := range batch {
@@ -154,6 +184,7 @@ func (t *Tracker) send(f *forward) {
 		t.onAnswer(f, t.request(f))
 		t.mu.Lock()
 		t.forwards--
+		t.forwardBytes -= f.bytes
 		more := len(t.queue) > 0
 		t.mu.Unlock()
 		if more {
@@ -167,7 +198,7 @@ func (t *Tracker) request(f *forward) []byte {
 	for i, p := range f.batch {
 		raw[i] = peerapi.Forwarded{Tx: p.tx.Raw(), Client: p.client}
 	}
-	ctx, cancel := t.untilReplaced(f.leader)
+	ctx, cancel := t.untilReplaced(f.leader, f.timeout)
 	defer cancel()
 	codes, err := t.cfg.Peers.Forward(ctx, f.leader, f.stamp, raw)
 	if err == nil {
@@ -180,11 +211,11 @@ func (t *Tracker) request(f *forward) []byte {
 	return slices.Repeat([]byte{code}, len(f.batch))
 }
 
-// untilReplaced returns a context for a request to a leader. It ends when another node leads, or after forwardTimeout.
-func (t *Tracker) untilReplaced(leader string) (context.Context, context.CancelFunc) {
+// untilReplaced returns a context for a request to a leader. It ends when another node leads, or after timeout.
+func (t *Tracker) untilReplaced(leader string, timeout time.Duration) (context.Context, context.CancelFunc) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	ctx, cancel := context.WithTimeout(t.session.ctx, forwardTimeout)
+	ctx, cancel := context.WithTimeout(t.session.ctx, timeout)
 	if t.session.leader != leader {
 		cancel()
 	}
@@ -250,7 +281,7 @@ func (t *Tracker) ask(v *replication.View, silent []question) {
 		if v.Leader == t.cfg.ID {
 			held = t.Held(t.cfg.ID, v.Term, hashes)
 		} else {
-			ctx, cancel := t.untilReplaced(v.Leader)
+			ctx, cancel := t.untilReplaced(v.Leader, forwardTimeout)
 			answer, err := t.cfg.Peers.Held(ctx, v.Leader, v.Term, hashes)
 			cancel()
 			if err != nil {

@@ -163,7 +163,7 @@ func TestAttemptsGoToThePresentLeader(t *testing.T) {
 		b.wg.Done()
 		t.Fatal("forwarded transactions go to the replaced leader")
 	}
-	ctx, cancel := b.untilReplaced("node2")
+	ctx, cancel := b.untilReplaced("node2", forwardTimeout)
 	defer cancel()
 	if ctx.Err() == nil {
 		t.Error("a request to the replaced leader waits for its timeout")

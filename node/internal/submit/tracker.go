@@ -40,8 +40,9 @@ type Config struct {
 	View     *pubsub.Value[replication.View] // of the owner loop
 	Events   *pubsub.Topic[api.Event]        // receives the transactions that are answered with an error
 	Executor *chain.Executor
-	Election interface{ Status() core.Status } // *driver.Node
-	Health   interface{ NoSpace() bool }       // *cluster.Health
+	Election interface{ Status() core.Status }            // *driver.Node
+	Health   interface{ NoSpace() bool }                  // *cluster.Health
+	Network  interface{ PaceTo(id string) time.Duration } // *cluster.Speed; nil if all members are near
 	Peers    Peers
 	Pool     Pool
 	Chain    Chain
@@ -108,8 +109,12 @@ type Tracker struct {
 	clients   map[fairshare.Client]*share // with pending transactions
 	served    uint64                      // the highest start tag that was forwarded
 
-	sender    Sender
-	forwards  int           // messages that another member has not answered
+	sender       Sender
+	forwards     int         // messages that another member has not answered
+	forwardBytes int         // their size
+	forwardedAt  time.Time   // of the newest one
+	paced        *time.Timer // see mayForward
+
 	asking    bool          // the leader is being asked what it still has
 	sweeping  bool          // the timer of the sweeps runs, or is about to
 	retrySoon bool          // the next sweep comes after retry, not after sweepEvery
@@ -149,8 +154,9 @@ func New(cfg Config) *Tracker {
 		cfg: cfg, wake: make(chan struct{}, 1), sender: NewSender(cfg.Inc, cfg.Boot), retry: retryAfter,
 		pending: map[block.Hash]*pending{}, rejected: map[block.Hash]*pending{}, windows: map[string]*Window{},
 		nonces: map[accountNonce]int{}, room: fairshare.NewBacklog(cfg.MaxPending, cfg.MaxPendingBytes),
-		clients: map[fairshare.Client]*share{},
+		clients: map[fairshare.Client]*share{}, paced: time.NewTimer(time.Hour),
 	}
+	t.paced.Stop()
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	return t
 }

@@ -44,6 +44,9 @@ type segment struct {
 	end bool
 }
 
+// retransmitAfter is the shortest timeout of TCP on Linux.
+const retransmitAfter = 200 * time.Millisecond
+
 // windowBytes is the most that a stream holds.
 const windowBytes = 1 << 20
 
@@ -66,7 +69,19 @@ func newConns(a *Host, aAddr netip.AddrPort, b *Host, bAddr netip.AddrPort) (x, 
 }
 
 func (s *stream) send(b []byte, end bool) {
-	at := time.Now().Add(s.n.delay(s.n.route(s.way)))
+	route, at := s.n.route(s.way), time.Now()
+	route.Sent += len(b)
+	if route.Bandwidth > 0 {
+		if route.free.After(at) {
+			at = route.free
+		}
+		at = at.Add(time.Duration(len(b)) * time.Second / time.Duration(route.Bandwidth))
+		route.free = at
+	}
+	for route.Retransmit > 0 && s.n.rng.Float64() < route.Retransmit {
+		at = at.Add(retransmitAfter)
+	}
+	at = at.Add(s.n.delay(route))
 	if at.Before(s.last) {
 		at = s.last
 	}

@@ -34,6 +34,14 @@ type Route struct {
 	Cut           bool
 	NoDatagrams   bool // all datagrams are lost, and streams work
 	MTU           int  // if set, a stream hangs for ever at its first write of more bytes
+	// Retransmit is the share of the writes to streams that are lost, and repeated as TCP does.
+	Retransmit float64
+	// Bandwidth limits all streams together, in bytes a second, with one queue. 0 is no limit.
+	Bandwidth int
+	// Sent counts the bytes of all streams.
+	Sent int
+
+	free time.Time // when the queue of Bandwidth is empty
 }
 
 // DefaultDelay is the delay of each route until Change sets another one.
