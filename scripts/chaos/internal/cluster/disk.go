@@ -95,22 +95,47 @@ func (n *Node) FlipBits(rng *rand.Rand) (string, error) {
 	text := ""
 	for range 1 + rng.IntN(3) {
 		at := files[rng.IntN(len(files))]
-		f, err := os.OpenFile(at.path, os.O_RDWR, 0)
+		where, err := n.flipBit(rng, at.path, at.size)
 		if err != nil {
 			return "", err
 		}
-		off := rng.Int64N(at.size)
-		b := make([]byte, 1)
-		_, err = f.ReadAt(b, off)
-		b[0] ^= 1 << rng.IntN(8)
-		if err == nil {
-			_, err = f.WriteAt(b, off)
-		}
-		if err = errors.Join(err, f.Close()); err != nil {
-			return "", fmt.Errorf("flip a bit: %w", err)
-		}
-		name, _ := filepath.Rel(n.disk, at.path)
-		text += fmt.Sprintf(" %s@%d", name, off)
+		text += " " + where
 	}
 	return "bits flipped in" + text, nil
+}
+
+// FlipTableBit flips a bit in the first half of the largest table file, where its data is, and returns the position.
+// The node must not run.
+func (n *Node) FlipTableBit(rng *rand.Rand) (string, error) {
+	paths, _ := filepath.Glob(filepath.Join(n.Data, "*.sst")) // the pattern is valid
+	largest, size := "", int64(0)
+	for _, path := range paths {
+		if info, err := os.Stat(path); err == nil && info.Size() > size {
+			largest, size = path, info.Size()
+		}
+	}
+	if largest == "" {
+		return "", fmt.Errorf("table files of %s: %w", n.ID, fs.ErrNotExist)
+	}
+	return n.flipBit(rng, largest, size/2)
+}
+
+// flipBit flips a bit of a file below an offset, and returns the position.
+func (n *Node) flipBit(rng *rand.Rand, path string, below int64) (string, error) {
+	f, err := os.OpenFile(path, os.O_RDWR, 0)
+	if err != nil {
+		return "", err
+	}
+	off := rng.Int64N(below)
+	b := make([]byte, 1)
+	_, err = f.ReadAt(b, off)
+	b[0] ^= 1 << rng.IntN(8)
+	if err == nil {
+		_, err = f.WriteAt(b, off)
+	}
+	if err = errors.Join(err, f.Close()); err != nil {
+		return "", fmt.Errorf("flip a bit: %w", err)
+	}
+	name, _ := filepath.Rel(n.disk, path)
+	return fmt.Sprintf("%s@%d", name, off), nil
 }

@@ -36,7 +36,11 @@ type Rule struct {
 	Delay, Jitter time.Duration
 	// MaxBytes is the size of the largest packet that is delivered. 0 means no limit.
 	MaxBytes int
+	// Bandwidth is in bytes a second, 0 for no limit. All such links from one device share a queue of 20 ms.
+	Bandwidth int
 }
+
+const longestQueue = 20 * time.Millisecond
 
 // Stats counts packets.
 type Stats struct {
@@ -62,6 +66,7 @@ type port struct {
 	i      int
 	device *sandbox.Device
 	rng    *rand.Rand // used only by read
+	free   time.Time  // when the queue of Rule.Bandwidth is empty; used only by read
 
 	mu     sync.Mutex
 	queue  delayQueue
@@ -158,13 +163,22 @@ func (p *port) forward(packet []byte, to *port) {
 		f.dropped.Add(1)
 		return
 	}
+	var queued time.Duration
+	if r.Bandwidth > 0 {
+		if queued = max(0, time.Until(p.free)); queued > longestQueue {
+			f.dropped.Add(1)
+			return
+		}
+		queued += time.Duration(len(packet)) * time.Second / time.Duration(r.Bandwidth)
+		p.free = time.Now().Add(queued)
+	}
 	copies := 1
 	if r.Repeat > 0 && p.rng.Float64() < r.Repeat {
 		copies = 2
 		f.repeated.Add(1)
 	}
 	for range copies {
-		delay := r.Delay + f.minDelay[p.i*len(f.ports)+to.i]
+		delay := queued + r.Delay + f.minDelay[p.i*len(f.ports)+to.i]
 		if r.Jitter > 0 {
 			delay += time.Duration(p.rng.Int64N(int64(r.Jitter)))
 		}

@@ -28,7 +28,12 @@ func diskKinds() []Kind {
 		},
 		{
 			Name: "bit-rot", Class: Disk, MinNodes: 3, Exclusive: true,
-			Text: "a follower starts with flipped bits in its files; later it gets an empty disk", inject: flipBits,
+			Text:   "a follower starts with flipped bits in its files; later it gets an empty disk",
+			inject: flipBits(false),
+		},
+		{
+			Name: "table-rot", Class: Disk, MinNodes: 3, Exclusive: true, inject: flipBits(true),
+			Text: "the same in a table file; status must name the node once it has read the damage",
 		},
 	}
 }
@@ -119,38 +124,55 @@ func wipe(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
 	return w.restartOnHeal("the data directory of "+n.ID+" is deleted", i), nil
 }
 
-func flipBits(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
-	i, err := w.reserveReplaceable(ctx, rng)
-	if err != nil {
-		return nil, err
-	}
-	n := w.Cluster.Nodes[i]
-	n.Kill()
-	n.AllowExit(true)
-	where, err := n.FlipBits(rng)
-	if err == nil {
-		err = w.start(i)
-	}
-	if err != nil {
-		n.AllowExit(false)
-		w.release(i)
-		return nil, err
-	}
-	return &Active{Targets: []string{n.ID}, Detail: where, Heal: func(context.Context) error {
-		defer w.release(i)
-		end := "the node kept running"
-		if !n.Running() {
-			end = "the node exited"
+// flipBits damages any files of a follower, or a table file.
+func flipBits(table bool) injector {
+	return func(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
+		i, err := w.reserveReplaceable(ctx, rng)
+		if err != nil {
+			return nil, err
 		}
+		n := w.Cluster.Nodes[i]
+		flip := n.FlipBits
 		n.Kill()
-		n.AllowExit(false)
-		w.Log("          %s: %s; it gets an empty disk", n.ID, end)
-		if err := n.WipeData(); err != nil {
-			return fmt.Errorf("replace the disk: %w", err)
+		if table {
+			flip, err = n.FlipTableBit, w.writeTable(ctx, i)
 		}
-		if err := w.start(i); err != nil {
-			return err
+		n.AllowExit(true)
+		where := ""
+		if err == nil {
+			where, err = flip(rng)
 		}
-		return nil
-	}}, nil
+		if err = errors.Join(err, w.start(i)); err != nil {
+			n.AllowExit(false)
+			w.release(i)
+			return nil, err
+		}
+		return &Active{Targets: []string{n.ID}, Detail: where, Heal: func(ctx context.Context) error {
+			defer w.release(i)
+			if table {
+				w.expectDamage(ctx, i)
+			}
+			end := "the node kept running"
+			if !n.Running() {
+				end = "the node exited"
+			}
+			n.Kill()
+			n.AllowExit(false)
+			w.Log("          %s: %s; it gets an empty disk", n.ID, end)
+			if err := n.WipeData(); err != nil {
+				return fmt.Errorf("replace the disk: %w", err)
+			}
+			return w.start(i)
+		}}, nil
+	}
+}
+
+// writeTable starts and kills a stopped node. A start writes the log of the store into a table file.
+func (w *World) writeTable(ctx context.Context, i int) error {
+	n := w.Cluster.Nodes[i]
+	defer n.Kill()
+	if err := w.start(i); err != nil {
+		return err
+	}
+	return w.until(ctx, noticeLimit, func() bool { _, err := n.Get(ctx, "/v1/status"); return err == nil })
 }

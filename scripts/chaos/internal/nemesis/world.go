@@ -1,6 +1,7 @@
 package nemesis
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -109,6 +110,7 @@ func merge(a, b fabric.Rule) fabric.Rule {
 	m := fabric.Rule{
 		Cut: a.Cut, Loss: max(a.Loss, b.Loss), Repeat: max(a.Repeat, b.Repeat),
 		Delay: a.Delay + b.Delay, Jitter: max(a.Jitter, b.Jitter), MaxBytes: a.MaxBytes,
+		Bandwidth: cmp.Or(a.Bandwidth, b.Bandwidth),
 	}
 	if m.Cut == fabric.Connected || b.Cut == fabric.Drop {
 		m.Cut = b.Cut

@@ -1,0 +1,134 @@
+package nemesis
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/scripts/chaos/internal/fabric"
+)
+
+// noticeLimit is how long status may take to name a slow or damaged node. It is three times the promise, because other
+// programs may keep the machine busy.
+const noticeLimit = 45 * time.Second
+
+// degradedKinds are the faults with which a node works, but badly. Those that check status last until it names the
+// node, so short runs leave them out.
+func degradedKinds() []Kind {
+	return []Kind{
+		{
+			Name: "narrow-links", Class: Network, MinNodes: 3, Short: true,
+			Text: "each node can send only 10 to 20 Mbit/s to the others", inject: narrowLinks,
+		},
+		{
+			Name: "far-leader", Class: Network, MinNodes: 3, Exclusive: true,
+			Text:   "the leader's links take 50 ms more in each direction; status must name it",
+			inject: slowLeaderLinks(fabric.Rule{Delay: 50 * time.Millisecond}),
+		},
+		{
+			Name: "lossy-leader", Class: Network, MinNodes: 3, Exclusive: true,
+			Text:   "the leader's links lose a quarter of the packets; status must name it",
+			inject: slowLeaderLinks(fabric.Rule{Loss: 0.25}),
+		},
+		{
+			Name: "starved-leader", Class: Process, MinNodes: 3, Exclusive: true,
+			Text: "the leader runs for only 5 ms in each 100 ms; status must name it", inject: starve,
+		},
+	}
+}
+
+func narrowLinks(_ context.Context, w *World, rng *rand.Rand) (*Active, error) {
+	mbit, all := 10+rng.IntN(11), w.nodes()
+	return w.linkFault(fmt.Sprintf("%d Mbit/s", mbit), all, oneWay(all, all, fabric.Rule{Bandwidth: mbit * 1e6 / 8})),
+		nil
+}
+
+func slowLeaderLinks(rule fabric.Rule) injector {
+	return func(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
+		w.awaitFast(ctx)
+		lead, err := w.leader(ctx)
+		if err != nil {
+			return nil, err
+		}
+		a := w.linkFault("the links of "+w.name(lead), []int{lead}, bothWays([]int{lead}, w.others(rng, lead), rule))
+		w.expectProblem(ctx, lead, api.ReasonSlow)
+		return a, nil
+	}
+}
+
+// starve stops and continues the leader, as a quota of CPU time does.
+func starve(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
+	w.awaitFast(ctx)
+	i, err := w.reserveVictim(ctx, rng, true)
+	if err != nil {
+		return nil, err
+	}
+	n, end, done := w.Cluster.Nodes[i], make(chan struct{}), make(chan error, 1)
+	go func() {
+		var err error
+		for err == nil && !pause(end, 5*time.Millisecond) {
+			err = n.Signal(syscall.SIGSTOP)
+			pause(end, 95*time.Millisecond)
+			err = errors.Join(err, n.Signal(syscall.SIGCONT))
+		}
+		done <- err
+	}()
+	w.expectProblem(ctx, i, api.ReasonSlow)
+	return &Active{Targets: []string{n.ID}, Detail: "5 % of the time", Heal: func(context.Context) error {
+		defer w.release(i)
+		close(end)
+		return <-done
+	}}, nil
+}
+
+// hasProblem reports whether the status of another node names node i with a problem, and returns that status.
+func (w *World) hasProblem(ctx context.Context, i int, reason api.Reason) (c api.Cluster, has bool) {
+	other := w.Cluster.Nodes[(i+1)%len(w.Cluster.Nodes)]
+	_ = other.GetJSON(ctx, time.Second, "/v1/cluster", &c) // without an answer nobody is named
+	return c, slices.ContainsFunc(c.Members, func(m api.ClusterMember) bool {
+		return m.ID == w.label(i) &&
+			slices.ContainsFunc(m.Problems, func(p api.Problem) bool { return p.Reason == reason })
+	})
+}
+
+// awaitFast waits until no node is slow any more from an earlier fault.
+func (w *World) awaitFast(ctx context.Context) {
+	for _, i := range w.nodes() {
+		_ = w.until(ctx, noticeLimit, func() bool { _, slow := w.hasProblem(ctx, i, api.ReasonSlow); return !slow })
+	}
+}
+
+// expectProblem waits until status names node i with a problem, unless that node has ended.
+func (w *World) expectProblem(ctx context.Context, i int, reason api.Reason) {
+	n, began := w.Cluster.Nodes[i], time.Now()
+	var c api.Cluster
+	err := w.until(ctx, noticeLimit, func() (named bool) {
+		c, named = w.hasProblem(ctx, i, reason)
+		return named || !n.Running()
+	})
+	if err != nil && ctx.Err() == nil {
+		w.reportViolation("status does not call %s %s within %v: %+v", n.ID, reason, noticeLimit, c.Verdict)
+	} else if err == nil && n.Running() {
+		w.Log("          status calls %s %s after %.1f s; %s leads", n.ID, reason,
+			time.Since(began).Seconds(), c.Leader)
+	}
+}
+
+// expectDamage reads blocks of node i for some seconds. If the node has met the damage, status must name it.
+func (w *World) expectDamage(ctx context.Context, i int) {
+	n := w.Cluster.Nodes[i]
+	_ = w.until(ctx, noticeLimit, func() bool { return !n.Running() || w.Watcher.Status(i).Up })
+	reading, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	for h := w.Watcher.Status(i).Height; h > 0 && reading.Err() == nil; h -= min(h, 4) { // they share sectors
+		_, _ = n.Get(reading, fmt.Sprint("/v1/blocks/", h)) // the metric shows damage
+	}
+	if found, err := n.Metric(ctx, "baton_damaged_total"); err == nil && found > 0 {
+		w.expectProblem(ctx, i, api.ReasonDamaged)
+	}
+}
