@@ -13,16 +13,6 @@ import (
 	simload "github.com/baton-ha/baton/node/sim/load"
 )
 
-// Targets that the report compares the results with.
-const (
-	aimLatency = 1.0 // largest ratio to the peer's p50 with one client
-	aimSleeps  = 25  // largest number of thread sleeps for each transaction with one client
-	aimLists   = 3.0 // smallest ratio of the throughput with lists to the peer's best with single requests
-)
-
-// aimAhead is the smallest ratio to the peer's throughput, by shape.
-var aimAhead = map[string]float64{"64": 1.4, "512": 1.5}
-
 // values returns one figure of each round.
 func values(results []*load.Result, f func(*load.Result) float64) []float64 {
 	var out []float64
@@ -127,8 +117,8 @@ func (r *report) printListGain(out io.Writer, lists load.Shape, shapes []load.Sh
 	})
 	tps, each := ratios(r.runs("baton", lists), r.runs(peerRaft, best), perSecond)
 	cpu, _ := ratios(r.runs("baton", lists), r.runs(peerRaft, best), usPerTx)
-	fmt.Fprintf(out, "  %5v clients / %s with single requests of %v clients: tx/s x%.2f %s, CPU per tx x%.2f"+
-		"   (aim: tx/s at least x%.1f)\n", lists, peerRaft, best, tps, formatList(each), cpu, aimLists)
+	fmt.Fprintf(out, "  %5v clients / %s with single requests of %v clients: tx/s x%.2f %s, CPU per tx x%.2f\n",
+		lists, peerRaft, best, tps, formatList(each), cpu)
 }
 
 func (r *report) printRatios(out io.Writer, other string, n load.Shape) {
@@ -139,15 +129,8 @@ func (r *report) printRatios(out io.Writer, other string, n load.Shape) {
 	lat, eachLat := ratio(p50)
 	cpu, _ := ratio(usPerTx)
 	sleeps, _ := ratio(sleepsPerTx)
-	fmt.Fprintf(out, "  %5v clients / %s: p50 x%.2f %s, tx/s x%.2f %s, CPU per tx x%.2f, thread sleeps per tx x%.2f",
+	fmt.Fprintf(out, "  %5v clients / %s: p50 x%.2f %s, tx/s x%.2f %s, CPU per tx x%.2f, thread sleeps per tx x%.2f\n",
 		n, other, lat, formatList(eachLat), tps, formatList(each), cpu, sleeps)
-	if aim, ok := aimAhead[n.String()]; ok && other == peerRaft {
-		fmt.Fprintf(out, "   (aim: tx/s at least x%.1f)", aim)
-	}
-	if n.String() == "1" && other == peerRaft {
-		fmt.Fprintf(out, "   (aim: p50 at most x%.1f, and %d thread sleeps per tx)", aimLatency, aimSleeps)
-	}
-	fmt.Fprintln(out)
 }
 
 func formatList(v []float64) string {
