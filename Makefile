@@ -82,7 +82,7 @@ ifneq ($(SWITCHES),)
 endif
 	$(CHAOS) --baton bin/baton$(if $(SWITCHES),-faults) --duration $(DURATION) $(CHAOSFLAGS)
 
-bench: bench-build ## throughput and latency, compared with a ledger on hashicorp/raft (BENCHFLAGS='--rounds 10')
+bench: bench-build ## throughput and latency, compared with hashicorp/raft and CometBFT (BENCHFLAGS='--rounds 10')
 	bin/bench --baton bin/baton $(BENCHFLAGS)
 
 deb: ## the Debian package, in dist/; NAME and MAIN (a main package) select another program

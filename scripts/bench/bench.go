@@ -12,6 +12,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -25,6 +26,7 @@ type options struct {
 	rounds        int
 	warm, measure time.Duration
 	profile       time.Duration
+	fsyncs        bool
 }
 
 // report has all measurements of a run.
@@ -36,10 +38,12 @@ type report struct {
 	SignUs   float64       `json:"sign_us"`
 	FsyncMs  float64       `json:"fsync_ms"`
 	Systems  []string      `json:"systems"`
-	// IdleCores is the number of cores that the three nodes of each system use without any requests.
+	// IdleCores is the number of cores that the nodes of each system use without any requests.
 	IdleCores map[string]float64 `json:"idle_cores"`
 	// Runs has the results by system, shape of the load and round.
 	Runs map[string]map[string][]*load.Result `json:"runs"`
+	// FsyncsPerTx has the fsyncs of all nodes for each transaction, by system and shape of the load.
+	FsyncsPerTx map[string]map[string]float64 `json:"fsyncs_per_tx"`
 	// Profiles has the use of baton's CPU time, for each shape with many clients.
 	Profiles []*cpuProfile `json:"profiles"`
 	// Problems lists errors, lost transactions and nodes that exited. It is nil if there were none.
@@ -58,7 +62,7 @@ func bench(ctx context.Context, bed *testbed, o options) error {
 	if o.rounds < 1 || o.measure <= 0 {
 		return errors.New("--rounds and --measure must be above 0")
 	}
-	if err := bed.startAll(ctx, peerRaft); err != nil {
+	if err := bed.startAll(ctx, peerRaft, peerComet); err != nil {
 		return err
 	}
 	systems := bed.systems
@@ -82,8 +86,14 @@ func bench(ctx context.Context, bed *testbed, o options) error {
 		return err
 	}
 	for _, s := range systems {
+		s.signalComet(syscall.SIGCONT)
 		if err := s.check(ctx, s.nonces); err != nil {
 			r.Problems = append(r.Problems, err.Error())
+		}
+	}
+	if o.fsyncs {
+		if err := r.countFsyncs(ctx, o, bed, shapes); err != nil {
+			r.Problems = append(r.Problems, "count fsyncs: "+err.Error())
 		}
 	}
 	r.print(os.Stdout, shapes)
@@ -134,9 +144,6 @@ func (r *report) measure(ctx context.Context, o options, dir string, systems []*
 					return err
 				}
 				r.Runs[s.name][n.String()] = append(r.runs(s.name, n), res)
-				for _, e := range res.Errors {
-					r.Problems = append(r.Problems, fmt.Sprintf("%s, %v clients: %s", s.name, n, e))
-				}
 			}
 		}
 		slices.Reverse(order)
@@ -148,6 +155,37 @@ func (r *report) measure(ctx context.Context, o options, dir string, systems []*
 	return nil
 }
 
+// countFsyncs replaces the clusters and runs one more round. The counting slows the nodes down, and cannot be switched
+// on in a process that runs.
+func (r *report) countFsyncs(ctx context.Context, o options, bed *testbed, shapes []load.Shape) error {
+	bed.stopSystems()
+	bed.countFsyncs = true
+	if err := bed.startAll(ctx, peerRaft, peerComet); err != nil {
+		return err
+	}
+	gen, err := startLoad(bed.launcher)
+	if err != nil {
+		return err
+	}
+	defer gen.close()
+	for _, s := range bed.systems {
+		s.signalComet(syscall.SIGSTOP)
+	}
+	r.FsyncsPerTx = map[string]map[string]float64{}
+	for _, s := range bed.systems {
+		r.FsyncsPerTx[s.name] = map[string]float64{}
+		for _, n := range shapes {
+			fsyncs := s.fsyncs.Count()
+			txs := sum(s.nonces)
+			if _, err := r.window(ctx, o, s, n, gen); err != nil {
+				return err
+			}
+			r.FsyncsPerTx[s.name][n.String()] = float64(s.fsyncs.Count()-fsyncs) / float64(sum(s.nonces)-txs)
+		}
+	}
+	return nil
+}
+
 // settle puts load on all systems, one after the other, until their processes reuse memory. While a process that has
 // just started gets new memory from the kernel, a transaction of a single client takes about 5 % more CPU time.
 func settle(systems []*system, gen *generator) error {
@@ -155,12 +193,14 @@ func settle(systems []*system, gen *generator) error {
 	const duration = 4 * time.Second
 	for _, s := range systems {
 		fmt.Fprintf(os.Stderr, "\r%s, load before the first round        ", s.name)
+		s.signalComet(syscall.SIGCONT)
 		if _, err := gen.run(s, load.Window{
 			System: s.name, ChainID: chainID, Addrs: s.addrs(), Shape: load.Shape{Clients: clients, List: 1},
 			Measure: duration,
 		}); err != nil {
 			return err
 		}
+		s.signalComet(syscall.SIGSTOP)
 	}
 	return nil
 }
@@ -184,8 +224,10 @@ func (r *report) idle(ctx context.Context, o options, systems []*system) error {
 	if err != nil {
 		return err
 	}
-	for i, cores := range after.Since(before).PIDs {
-		r.IdleCores[systems[i/nodes].name] += cores
+	cores := after.Since(before).PIDs
+	for _, s := range systems {
+		r.IdleCores[s.name] = sum(cores[:len(s.Nodes)])
+		cores = cores[len(s.Nodes):]
 	}
 	return nil
 }
@@ -196,6 +238,8 @@ func (r *report) runs(system string, shape load.Shape) []*load.Result {
 }
 
 func (r *report) window(ctx context.Context, o options, s *system, n load.Shape, gen *generator) (*load.Result, error) {
+	s.signalComet(syscall.SIGCONT)
+	defer s.signalComet(syscall.SIGSTOP)
 	first, err := s.await(ctx, false)
 	if err != nil {
 		return nil, err
@@ -218,6 +262,9 @@ func (r *report) window(ctx context.Context, o options, s *system, n load.Shape,
 	if !slices.Equal(first.pids, last.pids) {
 		return nil, fmt.Errorf("%s: a node was restarted: its processes are %v, but were %v", s.name,
 			last.pids, first.pids)
+	}
+	for _, e := range res.Errors {
+		r.Problems = append(r.Problems, fmt.Sprintf("%s, %v clients: %s", s.name, n, e))
 	}
 	res.Elections = int(last.term - first.term)
 	if last.height > first.height {

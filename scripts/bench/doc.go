@@ -1,14 +1,20 @@
-// Command bench measures baton and a peer system in the same run and reports ratios.
+// Command bench measures baton and peer systems in the same run and reports ratios.
 //
-// Each system has three real processes on loopback, with data directories on the same disk and real fsyncs. Both have
+// Each system has real processes on loopback, with data directories on the same disk and real fsyncs. All have
 // the HTTP API of package node/internal/server and receive the same signed transactions. The peer is a small ledger on
 // hashicorp/raft with raft-wal (package baseline). Each of its nodes verifies each signature once, by itself and with
 // the same library as baton, and applies the transfer. But it hashes no state, signs no block and does not encrypt the
 // traffic between its nodes. The ratios include this extra work of baton, and the gain of its batches of signatures.
 //
+// The second peer is the same ledger as the application of four CometBFT validators, with the same HTTP API. They are
+// stopped with SIGSTOP while another system is measured, because idle validators use CPU time.
+//
+// The fsyncs of a transaction are the calls of fsync and fdatasync of all nodes. Counting makes these calls slower, so
+// it has a round of its own, with new clusters.
+//
 // The load generator is a process of its own, so that its CPU time is separate from that of the nodes. It measures one
 // system after the other. The order alternates between rounds (A B, B A, ...), so that other load on the machine
-// affects both systems alike. The report has the medians of all rounds.
+// affects all systems alike. The report has the medians of all rounds.
 //
 // Clients send single transactions, or lists in which each transaction is of another account. The report compares
 // baton's lists with the peer's lists and with its single requests. It also has the thread sleeps for each transaction,

@@ -50,6 +50,8 @@ func run(ctx context.Context, bed *testbed, args []string) error {
 			return runSync(ctx, bed, args[1:])
 		case peerRaft:
 			return runPeer(ctx, baseline.Run, args[1:])
+		case peerComet:
+			return runPeer(ctx, baseline.RunComet, args[1:])
 		case peerEtcd:
 			return runPeer(ctx, baseline.RunEtcd, args[1:])
 		}
@@ -64,6 +66,7 @@ func run(ctx context.Context, bed *testbed, args []string) error {
 		"numbers of clients, separated by commas; 24x64 means 24 clients that send lists of 64 transactions")
 	fs.DurationVar(&o.profile, "profile", 5*time.Second,
 		"duration of a CPU profile of baton for each load of 512 transactions or more, in whole seconds; 0 for none")
+	fs.BoolVar(&o.fsyncs, "fsyncs", true, "count fsyncs in one more round, with new clusters")
 	if err := bed.open(fs, args); err != nil {
 		return err
 	}
@@ -72,8 +75,9 @@ func run(ctx context.Context, bed *testbed, args []string) error {
 
 // Names of the peers. They are also the arguments with which this binary starts a node of a peer.
 const (
-	peerRaft = "peer" // a ledger on hashicorp/raft
-	peerEtcd = "etcd" // an embedded etcd
+	peerRaft  = "peer"     // a ledger on hashicorp/raft
+	peerEtcd  = "etcd"     // an embedded etcd
+	peerComet = "cometbft" // the same ledger on CometBFT
 )
 
 func runPeer(ctx context.Context, run func(context.Context, baseline.Config) error, args []string) error {

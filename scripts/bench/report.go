@@ -29,29 +29,32 @@ func sleepsPerTx(r *load.Result) float64 { return r.SleepsPerTx }
 func atLeader(r *load.Result) float64    { return r.NodeP50[0] }
 func atFollowers(r *load.Result) float64 { return (r.NodeP50[1] + r.NodeP50[2]) / 2 }
 func leaderUs(r *load.Result) float64    { return r.PIDCores[0] / r.PerSecond * 1e6 }
-func followerUs(r *load.Result) float64  { return (usPerTx(r) - leaderUs(r)) / (nodes - 1) }
+
+func followerUs(r *load.Result) float64 {
+	return (usPerTx(r) - leaderUs(r)) / float64(len(r.PIDCores)-1)
+}
 
 func (r *report) print(out io.Writer, shapes []load.Shape) {
 	fmt.Fprintf(out,
 		"\n%d cores, %d rounds of %v; Ed25519 verify %.1f us, sign %.1f us of CPU; append + fsync of a file %.2f ms\n",
 		r.Cores, r.Rounds, r.Measure, r.VerifyUs, r.SignUs, r.FsyncMs)
 	for _, s := range r.Systems {
-		fmt.Fprintf(out, "the three idle nodes of %s use %.3f cores\n", s, r.IdleCores[s])
+		fmt.Fprintf(out, "the idle nodes of %s use %.3f cores\n", s, r.IdleCores[s])
 	}
 	fmt.Fprintf(out, "medians over the rounds; noise is (largest - smallest) / median\n\n")
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(w,
 		"clients\tsystem\ttx/s\tnoise\tp50 ms\tp99 ms\tCPU us/tx\tleader\tfollower\tsleeps/tx\t"+
-			"nodes' cores\tload's\tothers'\ttx/block\tretries\telections\t")
+			"fsyncs/tx\tnodes' cores\tload's\tothers'\ttx/block\tretries\telections\t")
 	for _, n := range shapes {
 		for _, s := range r.Systems {
 			x := r.runs(s, n)
 			m := func(f func(*load.Result) float64) float64 { return median(values(x, f)) }
 			fmt.Fprintf(w,
-				"%v\t%s\t%.0f\t%.0f%%\t%.2f\t%.2f\t%.0f\t%.0f\t%.0f\t%.1f\t%.2f\t%.2f\t%.2f\t%.1f\t%.0f\t%.0f\t\n",
+				"%v\t%s\t%.0f\t%.0f%%\t%.2f\t%.2f\t%.0f\t%.0f\t%.0f\t%.1f\t%s\t%.2f\t%.2f\t%.2f\t%.1f\t%.0f\t%.0f\t\n",
 				n, s, m(perSecond), 100*noise(values(x, perSecond)),
 				m(p50), m(func(r *load.Result) float64 { return r.P99 }), m(usPerTx), m(leaderUs), m(followerUs),
-				m(sleepsPerTx),
+				m(sleepsPerTx), r.fsyncs(s, n),
 				m(func(r *load.Result) float64 { return r.ServerCores }), m(func(r *load.Result) float64 {
 					return r.LoadCores
 				}),
@@ -81,14 +84,28 @@ func (r *report) print(out io.Writer, shapes []load.Shape) {
 	if slices.Contains(r.Systems, peerRaft) {
 		fmt.Fprintln(out, "the peer verifies each signature by itself, with the same library; baton verifies batches")
 	}
+	if slices.Contains(r.Systems, peerComet) {
+		fmt.Fprintln(out, "cometbft has four validators that propose in turn; its column \"leader\" is the first one")
+	}
 	printProfiles(out, r.Profiles)
 	for _, problem := range r.Problems {
 		fmt.Fprintln(out, "ERROR:", problem)
 	}
 }
 
+// fsyncs formats the fsyncs of a transaction.
+func (r *report) fsyncs(system string, n load.Shape) string {
+	if count, ok := r.FsyncsPerTx[system][n.String()]; ok {
+		return fmt.Sprintf("%.3f", count)
+	}
+	return "-"
+}
+
 func (r *report) printOneClient(out io.Writer, n load.Shape) {
 	for _, s := range r.Systems {
+		if s == peerComet { // has no leader
+			continue
+		}
 		x := r.runs(s, n)
 		fmt.Fprintf(out, "\none client of %s, p50: %.2f ms at the leader, %.2f ms at a follower", s,
 			median(values(x, atLeader)), median(values(x, atFollowers)))

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/baton-ha/baton/cmd/launch"
@@ -22,6 +23,7 @@ import (
 
 const (
 	nodes        = 3
+	validators   = 4 // CometBFT needs four nodes to survive the loss of one
 	chainID      = "bench"
 	startBalance = 1_000_000_000
 	// startTimeout is how long a cluster may take to elect a leader.
@@ -29,11 +31,23 @@ const (
 	requestTimeout = 5 * time.Second
 )
 
-// system is a cluster of three nodes. Nothing polls it in the background, because that would cost CPU time.
+// system is a cluster of nodes. Nothing polls it in the background, because that would cost CPU time.
 type system struct {
 	*launch.Cluster
 	name   string
-	nonces []uint64 // the load generator's acknowledged transactions, by account
+	nonces []uint64    // the load generator's acknowledged transactions, by account
+	fsyncs proc.Fsyncs // counts only with testbed.countFsyncs
+}
+
+// signalComet sends SIGSTOP or SIGCONT to the nodes if they are CometBFT's. Its validators poll their peers even when
+// they are idle, which would take CPU time from the system that is measured.
+func (s *system) signalComet(sig syscall.Signal) {
+	if s.name != peerComet {
+		return
+	}
+	for _, n := range s.Nodes {
+		_ = n.Signal(sig) // check reports a node that has exited
+	}
 }
 
 // addrs returns the host and port of each node's API.

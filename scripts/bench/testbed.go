@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/baton-ha/baton/cmd/launch"
@@ -26,6 +27,7 @@ type testbed struct {
 	baton, before, dir string
 	noPeer, keep       bool
 	basePort           int
+	countFsyncs        bool
 
 	launcher  *launch.Launcher
 	systems   []*system
@@ -46,7 +48,7 @@ func (t *testbed) comparisonFlags(name string, basePort int) *flag.FlagSet {
 	fs := t.flags(name, basePort)
 	fs.StringVar(&t.baton, "baton", "bin/baton", "baton binary to measure")
 	fs.StringVar(&t.before, "before", "", "second baton binary, measured in the same rounds")
-	fs.BoolVar(&t.noPeer, "no-peer", false, "do not measure the peer")
+	fs.BoolVar(&t.noPeer, "no-peer", false, "do not measure the peers")
 	return fs
 }
 
@@ -77,6 +79,7 @@ func (t *testbed) close(failed bool) error {
 
 func (t *testbed) stopSystems() {
 	for _, s := range t.systems {
+		s.signalComet(syscall.SIGCONT)
 		var wg sync.WaitGroup
 		for _, n := range slices.Concat(s.Nodes, s.Roles) {
 			if n.Running() {
@@ -106,7 +109,7 @@ func publicHex(i int) string { return hex.EncodeToString(config.PublicKey(load.K
 func (t *testbed) add(name string) (*system, int) {
 	s := &system{Cluster: launch.NewCluster(), name: name}
 	t.systems = append(t.systems, s)
-	return s, t.basePort + (len(t.systems)-1)*nodes*launch.PortStep
+	return s, t.basePort + (len(t.systems)-1)*validators*launch.PortStep
 }
 
 // addBaton writes the files of a cluster. binary may be a whole command, such as "nice -n 5 baton".
@@ -117,22 +120,41 @@ func (t *testbed) addBaton(name, binary string, files config.InitOptions) (s *sy
 	return s, s.Init(config.Program{Name: "baton"}, strings.Fields(binary), files)
 }
 
+// path returns the directory of a cluster.
+func (t *testbed) path(name string) string {
+	if t.countFsyncs {
+		name += "-fsyncs"
+	}
+	return filepath.Join(t.dir, name)
+}
+
 func (t *testbed) startBaton(ctx context.Context, name, binary, directory string) error {
-	s, err := t.addBaton(name, binary, config.InitOptions{Out: filepath.Join(t.dir, directory), Fund: funds()})
+	s, err := t.addBaton(name, binary, config.InitOptions{Out: t.path(directory), Fund: funds()})
 	if err != nil {
 		return err
+	}
+	return t.start(ctx, s)
+}
+
+func (t *testbed) start(ctx context.Context, s *system) error {
+	if t.countFsyncs {
+		for _, n := range s.Nodes {
+			n.Host = &s.fsyncs
+		}
 	}
 	return s.start(ctx)
 }
 
-// startAll starts baton, and then the systems that it is compared with. peer is peerRaft or peerEtcd.
-func (t *testbed) startAll(ctx context.Context, peer string) error {
+// startAll starts baton, and then the systems that it is compared with.
+func (t *testbed) startAll(ctx context.Context, peers ...string) error {
 	err := t.startBaton(ctx, "baton", t.baton, "baton")
 	if err == nil && t.before != "" {
 		err = t.startBaton(ctx, "before", t.before, "before")
 	}
-	if err == nil && !t.noPeer {
-		err = t.startPeer(ctx, peer)
+	for _, peer := range peers {
+		if err == nil && !t.noPeer {
+			err = t.startPeer(ctx, peer)
+		}
 	}
 	return err
 }
@@ -145,19 +167,23 @@ func (t *testbed) startPeer(ctx context.Context, name string) error {
 	}
 	s, port := t.add(name)
 	var members []baseline.Member
-	for i := range nodes {
+	size := nodes
+	if name == peerComet {
+		size = validators
+	}
+	for i := range size {
 		addr := func(k int) string { return fmt.Sprintf("127.0.0.1:%d", port+launch.PortStep*i+k) }
 		m := baseline.Member{ID: fmt.Sprint("node", i+1), Raft: addr(0), Forward: addr(1), API: addr(2)}
 		members = append(members, m)
-		file := filepath.Join(t.dir, name, m.ID, "config.json")
+		file := filepath.Join(t.path(name), m.ID, "config.json")
 		s.Add(file, "http://"+m.API, self, name, file)
 	}
-	genesis := filepath.Join(t.dir, "baton", "genesis.json")
+	genesis := filepath.Join(t.path("baton"), "genesis.json")
 	for _, n := range s.Nodes {
 		text, err := json.Marshal(baseline.Config{ID: n.ID, DataDir: n.Data, Genesis: genesis, Members: members})
 		if err := errors.Join(err, os.MkdirAll(n.Data, 0o700), os.WriteFile(n.Config, text, 0o600)); err != nil {
 			return err
 		}
 	}
-	return s.start(ctx)
+	return t.start(ctx, s)
 }

@@ -7,6 +7,8 @@
 // to the leader over one connection, which carries many transactions at a time. The client gets its answer after the
 // leader has applied the transaction.
 //
-// [Etcd] is a second system, used only to measure failovers and leadership transfers. It is an embedded etcd with its
+// [Comet] is the same ledger as the application of a CometBFT validator.
+//
+// [Etcd] is a third system, used only to measure failovers and leadership transfers. It is an embedded etcd with its
 // shortest timeouts and the same HTTP API.
 package baseline

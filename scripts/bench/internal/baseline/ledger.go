@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -149,10 +150,14 @@ func (l *ledger) pay(tx *chain.Tx, o *outcome) {
 	}
 }
 
-func (l *ledger) account(key chain.PublicKey) (account, uint64) {
+func (l *ledger) account(key chain.PublicKey) api.Account {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	return l.accounts[key], l.applied
+	a := l.accounts[key]
+	return api.Account{
+		PublicKey: key.String(), Nonce: a.Nonce, Height: block.Height(l.applied),
+		Balances: map[string]string{chain.NativeAsset: strconv.FormatUint(a.Balance, 10)},
+	}
 }
 
 // Snapshot implements raft.FSM.

@@ -10,7 +10,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"strconv"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -252,11 +251,7 @@ func (n *Node) Latest(context.Context) block.Height { return block.Height(n.raft
 
 // Account implements server.Backend. It reads the state of this node, which may be behind the leader's.
 func (n *Node) Account(_ context.Context, pub [32]byte, _ bool) (api.Account, error) {
-	h, applied := n.ledger.account(pub)
-	return api.Account{
-		PublicKey: chain.PublicKey(pub).String(), Nonce: h.Nonce, Height: block.Height(applied),
-		Balances: map[string]string{chain.NativeAsset: strconv.FormatUint(h.Balance, 10)},
-	}, nil
+	return n.ledger.account(pub), nil
 }
 
 // Status implements server.Backend.

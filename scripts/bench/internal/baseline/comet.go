@@ -1,0 +1,222 @@
+package baseline
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	abci "github.com/cometbft/cometbft/abci/types"
+	cmtconfig "github.com/cometbft/cometbft/config"
+	"github.com/cometbft/cometbft/crypto/ed25519"
+	cmtlog "github.com/cometbft/cometbft/libs/log"
+	"github.com/cometbft/cometbft/mempool"
+	cmtnode "github.com/cometbft/cometbft/node"
+	"github.com/cometbft/cometbft/p2p"
+	"github.com/cometbft/cometbft/privval"
+	"github.com/cometbft/cometbft/proxy"
+	"github.com/cometbft/cometbft/types"
+	"github.com/hashicorp/raft"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/server"
+)
+
+// Comet is a CometBFT validator whose application is the ledger of [Node], in the same process.
+type Comet struct {
+	app   *cometApp
+	node  *cmtnode.Node
+	first string // ID of the first member
+	backend
+}
+
+var _ server.Backend = (*Comet)(nil)
+
+// RunComet runs a validator until ctx ends. The data directory must be empty.
+func RunComet(ctx context.Context, cfg Config) error {
+	ex, g, err := loadGenesis(cfg.Genesis)
+	if err != nil {
+		return err
+	}
+	c := &Comet{app: &cometApp{}, first: cfg.Members[0].ID, backend: backend{cfg.ID, prometheus.NewRegistry()}}
+	if c.app.ledger, err = newLedger(g, ex); err != nil {
+		return err
+	}
+	conf := cometConfig().SetRoot(cfg.DataDir)
+	cmtconfig.EnsureRoot(cfg.DataDir)
+	genesis := &types.GenesisDoc{ChainID: "bench", GenesisTime: time.Unix(1, 0)}
+	var self Member
+	var peers []string
+	for _, m := range cfg.Members {
+		public := cometKey(m.ID).PubKey()
+		genesis.Validators = append(genesis.Validators, types.GenesisValidator{PubKey: public, Power: 1})
+		if m.ID == cfg.ID {
+			self = m
+		} else {
+			peers = append(peers, p2p.IDAddressString(p2p.PubKeyToID(public), m.Raft))
+		}
+	}
+	conf.P2P.ListenAddress = "tcp://" + self.Raft
+	conf.P2P.PersistentPeers = strings.Join(peers, ",")
+	key := cometKey(cfg.ID)
+	c.node, err = cmtnode.NewNodeWithContext(ctx, conf,
+		privval.NewFilePV(key, conf.PrivValidatorKeyFile(), conf.PrivValidatorStateFile()),
+		&p2p.NodeKey{PrivKey: key},
+		proxy.NewConnSyncLocalClientCreator(c.app), // CheckTx does not wait for the execution of a block
+		func() (*types.GenesisDoc, error) { return genesis, genesis.ValidateAndComplete() },
+		cmtconfig.DefaultDBProvider,
+		cmtnode.DefaultMetricsProvider(conf.Instrumentation),
+		cmtlog.NewFilter(cmtlog.NewTMLogger(os.Stderr), cmtlog.AllowError()))
+	if err == nil {
+		err = c.node.Start()
+	}
+	if err != nil {
+		return fmt.Errorf("cometbft: %w", err)
+	}
+	err = serve(ctx, self.API, c, zerolog.New(os.Stderr).Level(zerolog.InfoLevel), nil)
+	return errors.Join(err, c.node.Stop())
+}
+
+// cometKey derives the key of a validator from its ID, so that the validators need no shared file.
+func cometKey(id string) ed25519.PrivKey { return ed25519.GenPrivKeyFromSecret([]byte(id)) }
+
+// cometConfig returns settings for speed. All fsyncs stay. PERFORMANCE.md lists the settings.
+func cometConfig() *cmtconfig.Config {
+	c := cmtconfig.DefaultConfig()
+	c.Consensus.TimeoutCommit = 0
+	c.Consensus.SkipTimeoutCommit = true
+	c.Consensus.CreateEmptyBlocks = false
+	c.Consensus.PeerGossipSleepDuration = 5 * time.Millisecond
+	c.P2P.FlushThrottleTimeout = time.Millisecond
+	c.P2P.SendRate = 1 << 30
+	c.P2P.RecvRate = 1 << 30
+	c.P2P.MaxPacketMsgPayloadSize = 64 << 10
+	c.P2P.PexReactor = false
+	c.P2P.AllowDuplicateIP = true
+	c.Mempool.Recheck = false
+	c.Mempool.Size = 50_000
+	c.Mempool.CacheSize = 100_000
+	c.TxIndex.Indexer = "null"
+	c.Storage.DiscardABCIResponses = true
+	c.RPC.ListenAddress = ""
+	return c
+}
+
+// cometApp is the ABCI application. It returns no hash of its state, so CometBFT needs no second, empty block to
+// publish that hash.
+type cometApp struct {
+	abci.BaseApplication
+	ledger  *ledger
+	height  atomic.Int64
+	waiting sync.Map // types.TxKey to chan outcome, for the clients of this node
+}
+
+// CheckTx implements abci.Application. It accepts any nonce, because this node may be a block behind the client.
+func (a *cometApp) CheckTx(_ context.Context, r *abci.RequestCheckTx) (*abci.ResponseCheckTx, error) {
+	raw, err := decodeTx(r.Tx)
+	if err == nil {
+		_, err = a.ledger.ex.Parse(raw)
+	}
+	return &abci.ResponseCheckTx{Code: abciCode(err == nil)}, nil
+}
+
+// FinalizeBlock implements abci.Application. It answers the clients before Commit, because the block is already final
+// and on the disk.
+func (a *cometApp) FinalizeBlock(_ context.Context, r *abci.RequestFinalizeBlock) (*abci.ResponseFinalizeBlock, error) {
+	entries := make([]*raft.Log, len(r.Txs))
+	for i, tx := range r.Txs {
+		entries[i] = &raft.Log{Type: raft.LogCommand, Index: uint64(r.Height), Data: tx}
+	}
+	results := make([]*abci.ExecTxResult, len(r.Txs))
+	for i, result := range a.ledger.ApplyBatch(entries) {
+		o := result.(outcome)
+		results[i] = &abci.ExecTxResult{Code: abciCode(o.err == nil && !o.wrong)}
+		if done, ok := a.waiting.LoadAndDelete(types.Tx(r.Txs[i]).Key()); ok {
+			done.(chan outcome) <- o
+		}
+	}
+	a.height.Store(r.Height)
+	return &abci.ResponseFinalizeBlock{TxResults: results}, nil
+}
+
+func abciCode(ok bool) uint32 {
+	if ok {
+		return abci.CodeTypeOK
+	}
+	return 1
+}
+
+// submit returns when this node has executed a transaction. It does not recognise a repeated transaction.
+func (c *Comet) submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
+	// The calls of CheckTx are serial. This verification is not, and the executor remembers its result.
+	if _, err := c.app.ledger.ex.Parse(tx); err != nil {
+		return api.Receipt{}, api.Malformed(err.Error())
+	}
+	data := types.Tx(encodeTx(tx))
+	key := data.Key()
+	done := make(chan outcome, 1)
+	c.app.waiting.Store(key, done)
+	defer c.app.waiting.Delete(key)
+	if err := c.node.Mempool().CheckTx(data, nil, mempool.TxInfo{}); err != nil {
+		return api.Receipt{}, api.Rejected(err.Error())
+	}
+	select {
+	case <-ctx.Done():
+		return api.Receipt{}, api.UnknownOutcome()
+	case o := <-done:
+		switch {
+		case o.wrong:
+			return api.Receipt{}, api.BadNonce(o.expected)
+		case o.err != nil:
+			return api.Receipt{}, api.Rejected(o.err.Error())
+		}
+		return api.Receipt{Hash: tx.Hash(), Height: block.Height(o.index)}, nil
+	}
+}
+
+// SubmitAll implements server.Backend.
+func (c *Comet) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) []api.Outcome {
+	return submitEach(ctx, c, txs, wait)
+}
+
+// Latest implements server.Backend.
+func (c *Comet) Latest(context.Context) block.Height { return block.Height(c.app.height.Load()) }
+
+// Account implements server.Backend. It reads the state of this node.
+func (c *Comet) Account(_ context.Context, pub [32]byte, _ bool) (api.Account, error) {
+	return c.app.ledger.account(pub), nil
+}
+
+// Status implements server.Backend. The proposer changes with each block, so a ready node reports the first member as
+// the leader.
+func (c *Comet) Status() api.Status {
+	s := api.Status{
+		ID: c.id, State: api.StateFollower, Height: block.Height(c.app.height.Load()), PID: os.Getpid(),
+		Members: []api.Member{},
+	}
+	if c.Ready() == nil {
+		s.Leader = c.first
+	}
+	if s.Leader == c.id {
+		s.State = api.StateLeader
+	}
+	return s
+}
+
+// Ready implements server.Backend. CometBFT makes the first block without a transaction.
+func (c *Comet) Ready() error {
+	if c.app.height.Load() == 0 || c.node.ConsensusReactor().WaitSync() {
+		return errors.New("consensus has not started")
+	}
+	return nil
+}
+
+// HoldsLease implements server.Backend.
+func (c *Comet) HoldsLease(context.Context) bool { return false }
