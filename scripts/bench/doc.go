@@ -36,8 +36,8 @@
 //
 // `bench failover` kills the leader repeatedly. It reports the time until another node acknowledges a transaction that
 // was sent to it after the kill. --how selects the kind of kill: only the worker process, all processes, a freeze of
-// all processes as if the host were cut off, or an orderly stop. An embedded etcd with its shortest timeouts runs in
-// the same rounds.
+// all processes as if the host had lost power, or an orderly stop. An embedded etcd runs in the same rounds, by default
+// with short timeouts. --timing and --etcd-timing set the heartbeat and the election timeout of each system.
 //
 // `bench busy` runs clusters next to programs that never sleep. It kills nothing. It reports how often each cluster
 // changed its leader and how long transactions took. --baton can be repeated and accepts whole commands, such as 'nice

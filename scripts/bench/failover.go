@@ -23,7 +23,7 @@ type failoverOptions struct {
 const (
 	killWorker = "worker" // only the worker process; the supervisor informs the other nodes
 	killAll    = "all"    // worker and supervisor at the same time, so nothing informs the other nodes
-	killFreeze = "freeze" // SIGSTOP to both; like a host that is cut off, the node neither answers nor rejects anything
+	killFreeze = "freeze" // SIGSTOP to both; as after a power loss, the node neither answers nor rejects anything
 	killStop   = "stop"   // SIGTERM to the supervisor; the node transfers the leadership
 )
 
@@ -34,6 +34,8 @@ func runFailover(ctx context.Context, bed *testbed, args []string) error {
 	fs := bed.comparisonFlags("bench failover", 17600)
 	fs.StringVar(&o.how, "how", killAll, "kind of kill: worker, all, freeze or stop")
 	fs.IntVar(&o.kills, "kills", 20, "number of kills for each cluster")
+	fs.Var(&bed.timing, "timing", "baton's heartbeat and election timeout, such as 10ms/100ms")
+	fs.Var(&bed.etcdTiming, "etcd-timing", "etcd's heartbeat and election timeout; etcd's own default is 100ms/1s")
 	if err := bed.open(fs, args); err != nil {
 		return err
 	}
@@ -66,6 +68,7 @@ func runFailover(ctx context.Context, bed *testbed, args []string) error {
 			return err
 		}
 	}
+	fmt.Printf("heartbeat/election timeout: baton %v, etcd %v\n", &bed.timing, &bed.etcdTiming)
 	fmt.Printf(
 		"leader killed (%s) %d times; time until another node acknowledged a transaction that was sent after the "+
 			"kill:\n", o.how, o.kills)

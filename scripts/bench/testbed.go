@@ -28,6 +28,7 @@ type testbed struct {
 	noPeer, keep       bool
 	basePort           int
 	countFsyncs        bool
+	timing, etcdTiming baseline.Timing // a zero timing leaves baton's defaults
 
 	launcher  *launch.Launcher
 	systems   []*system
@@ -49,6 +50,7 @@ func (t *testbed) comparisonFlags(name string, basePort int) *flag.FlagSet {
 	fs.StringVar(&t.baton, "baton", "bin/baton", "baton binary to measure")
 	fs.StringVar(&t.before, "before", "", "second baton binary, measured in the same rounds")
 	fs.BoolVar(&t.noPeer, "no-peer", false, "do not measure the peers")
+	t.etcdTiming = baseline.Timing{Heartbeat: 10 * time.Millisecond, Election: 100 * time.Millisecond}
 	return fs
 }
 
@@ -133,6 +135,16 @@ func (t *testbed) startBaton(ctx context.Context, name, binary, directory string
 	if err != nil {
 		return err
 	}
+	if t.timing != (baseline.Timing{}) {
+		timing := map[string]string{
+			"heartbeat": t.timing.Heartbeat.String(), "election_timeout": t.timing.Election.String(),
+		}
+		for _, n := range s.Nodes {
+			if err := n.Configure("", "timing", timing); err != nil {
+				return err
+			}
+		}
+	}
 	return t.start(ctx, s)
 }
 
@@ -180,7 +192,9 @@ func (t *testbed) startPeer(ctx context.Context, name string) error {
 	}
 	genesis := filepath.Join(t.path("baton"), "genesis.json")
 	for _, n := range s.Nodes {
-		text, err := json.Marshal(baseline.Config{ID: n.ID, DataDir: n.Data, Genesis: genesis, Members: members})
+		text, err := json.Marshal(baseline.Config{
+			ID: n.ID, DataDir: n.Data, Genesis: genesis, Members: members, Timing: t.etcdTiming,
+		})
 		if err := errors.Join(err, os.MkdirAll(n.Data, 0o700), os.WriteFile(n.Config, text, 0o600)); err != nil {
 			return err
 		}

@@ -23,13 +23,6 @@ import (
 	"github.com/baton-ha/baton/node/internal/server"
 )
 
-// Timeouts of the etcd peer. etcd requires an election timeout of at least ten heartbeat
-// intervals.
-const (
-	etcdHeartbeatMs = 10
-	etcdElectionMs  = 100
-)
-
 // Etcd is a node of a peer that embeds etcd. The value of a key is the nonce of an account, so a transaction is one
 // put.
 type Etcd struct {
@@ -54,8 +47,8 @@ func RunEtcd(ctx context.Context, cfg Config) error {
 	ecfg := embed.NewConfig()
 	ecfg.Name = cfg.ID
 	ecfg.Dir = filepath.Join(cfg.DataDir, "etcd")
-	ecfg.TickMs = etcdHeartbeatMs
-	ecfg.ElectionMs = etcdElectionMs
+	ecfg.TickMs = uint(cfg.Timing.Heartbeat.Milliseconds())
+	ecfg.ElectionMs = uint(cfg.Timing.Election.Milliseconds())
 	ecfg.LogLevel = "warn"
 	ecfg.LogOutputs = []string{"stderr"}
 	var cluster []string

@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -39,6 +40,27 @@ type Config struct {
 	DataDir string   `json:"data_dir"`
 	Genesis string   `json:"genesis"`
 	Members []Member `json:"members"`
+	Timing  Timing   `json:"timing"` // only for [Etcd]
+}
+
+// Timing has the timeouts of an election. It is a [flag.Value].
+type Timing struct{ Heartbeat, Election time.Duration }
+
+// Set parses a text such as "10ms/100ms".
+func (t *Timing) Set(text string) error {
+	heartbeat, election, _ := strings.Cut(text, "/")
+	var errs [2]error
+	t.Heartbeat, errs[0] = time.ParseDuration(heartbeat)
+	t.Election, errs[1] = time.ParseDuration(election)
+	return errors.Join(errs[:]...)
+}
+
+// String returns the text that Set reads, or "default" for the zero value.
+func (t *Timing) String() string {
+	if *t == (Timing{}) {
+		return "default"
+	}
+	return fmt.Sprintf("%v/%v", t.Heartbeat, t.Election)
 }
 
 // Node is a node of the ledger on hashicorp/raft.
