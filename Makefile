@@ -224,6 +224,7 @@ part-evm: gotest
 part-validator: gotest
 	@scripts/setup.sh systemd
 	@cd cmd/validator && $(GOTEST) -count=1 ./...
+	@cd scripts/bench && $(GOTEST) -count=1 .
 
 part-browser: build market-build
 	scripts/page-test/run.sh
