@@ -74,6 +74,9 @@ func TestReadmeFigures(t *testing.T) {
 	mustHaveFigures(t, readme, "the throughput of 512 clients", many[1], many[0])
 	one := measured(`\| 1 \|[^|]*\| x(\S+) \((\S+) ms\)`)
 	mustHaveFigures(t, readme, "the latency of one client", one[1], one[0])
+	mustHaveFigures(t, readme, "the throughput beside CometBFT", measured(`(\S+)\stimes the throughput of CometBFT`)...)
+	mustHaveFigures(t, readme, "the latency beside CometBFT",
+		measured(`\| 1 \| baton \|[^|]*\| (\S+) ms.*\n.*\n\| \| CometBFT \|[^|]*\| (\S+) ms`)...)
 	mustHaveFigures(t, "node/docs/OPERATING.md", "the bytes of a block", measured(`(\d+)\sbytes\sa\sblock`)...)
 }
 
