@@ -12,6 +12,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
@@ -89,12 +90,19 @@ type worker struct {
 // workNode is the Node of a worker.
 type workNode interface {
 	appVersion() string
+	workFailed(err error)
 	awaitLease(ctx context.Context) (context.Context, error)
 	ConsistentState(ctx context.Context) (*chain.State, error)
 }
 
 // appVersion returns the code version of the application's state.
 func (n *Node) appVersion() string { return n.finals.State().AppVersion() }
+
+// workFailed reports a problem that lasts while the work fails again and again.
+func (n *Node) workFailed(err error) {
+	n.base.Monitor.Note("work", health.NewProblem(api.ReasonApplication, "the application's work fails: %.300v", err),
+		10*workRetry)
+}
 
 // awaitLease waits for a lease. The result ends with the lease.
 func (n *Node) awaitLease(ctx context.Context) (context.Context, error) {
@@ -160,6 +168,7 @@ func (w *worker) work(lease context.Context) {
 		return
 	}
 	w.log.Error().Err(err).Msg("the application's work failed: it starts again soon")
+	w.node.workFailed(err)
 	wait.Sleep(ctx, w.retry)
 }
 

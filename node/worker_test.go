@@ -73,8 +73,8 @@ func TestWorkerRunsWithTheLease(t *testing.T) {
 	<-calls
 	stop()
 	<-done
-	if attempts != 4 || len(calls) != 0 {
-		t.Errorf("%d calls", attempts)
+	if attempts != 4 || len(calls) != 0 || n.failures != 2 {
+		t.Errorf("%d calls, %d failures", attempts, n.failures)
 	}
 }
 
@@ -107,10 +107,13 @@ func TestWorkerFollowsTheVersion(t *testing.T) {
 
 // leaseGiver is a node whose leases and version a test sets.
 type leaseGiver struct {
-	leases  chan context.Context
-	version atomic.Value
+	leases   chan context.Context
+	version  atomic.Value
+	failures int
 	workNode
 }
+
+func (l *leaseGiver) workFailed(error) { l.failures++ }
 
 func (l *leaseGiver) appVersion() string { return l.version.Load().(string) }
 

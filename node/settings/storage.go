@@ -73,7 +73,8 @@ func (r *Retention) LowestBlock(final block.Height) block.Height {
 
 // Scrub is the scrub section.
 type Scrub struct {
-	// Interval is the time between two passes over all blocks and the newest stored state. "off" disables them.
+	// Interval is the time between two passes over all blocks and the newest stored state. "off" disables them. The
+	// first one begins at most an hour after the start.
 	Interval Duration `json:"interval"`
 	// BytesPerSecond bounds how much a pass reads.
 	BytesPerSecond int `json:"bytes_per_second"`

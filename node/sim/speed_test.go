@@ -16,7 +16,7 @@ import (
 func TestDistance(t *testing.T) {
 	for _, c := range []struct{ roundTrip, atLeader, atFollower time.Duration }{
 		{ms, 10 * ms, 12 * ms}, {10 * ms, 18 * ms, 30 * ms}, {40 * ms, 50 * ms, 100 * ms},
-			{150 * ms, 175 * ms, 345 * ms},
+		{150 * ms, 175 * ms, 345 * ms},
 	} {
 		t.Run(c.roundTrip.String(), func(t *testing.T) {
 			inLab(t, c.roundTrip, nil, func(l *lab) {

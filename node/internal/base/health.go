@@ -32,6 +32,9 @@ func (b *Base) Examine(now time.Time) []api.Problem {
 	if err := b.Repairer.Failure(); err != nil {
 		problems = append(problems, health.NewProblem(api.ReasonDamaged, "%v", err))
 	}
+	if err := b.Scrubber.Failure(); err != nil {
+		problems = append(problems, health.NewProblem(api.ReasonDiskFailing, "stored data cannot be read: %.300v", err))
+	}
 	for _, s := range b.services {
 		if source, ok := s.(health.Source); ok {
 			problems = append(problems, source.Examine(now)...)

@@ -1,9 +1,11 @@
 package repair
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/time/rate"
 
@@ -32,9 +34,11 @@ type Scrubber struct {
 	genesis  block.Hash
 
 	passes, bytes atomic.Uint64
+	failure       atomic.Pointer[error]
 
 	rate   *rate.Limiter // of bytes
 	unpaid int           // bytes that were read and not yet passed to rate; of Run alone
+	unread error         // of the present pass
 }
 
 // NewScrubber returns a Scrubber of the store of r. genesis is the hash of block 0.
@@ -51,13 +55,20 @@ func (s *Scrubber) Passes() uint64 { return s.passes.Load() }
 // Bytes returns about how much was read.
 func (s *Scrubber) Bytes() uint64 { return s.bytes.Load() }
 
+// Failure returns why the last pass could not read everything, or nil. Damage is left to [Repairer.Failure].
+func (s *Scrubber) Failure() error { return *cmp.Or(s.failure.Load(), new(error)) }
+
+// soon is the longest time before the first pass, so that a node that restarts every day has one, and before the pass
+// after a failure.
+const soon = time.Hour
+
 // Run makes a pass every cfg.Interval until ctx ends.
 func (s *Scrubber) Run(ctx context.Context) {
 	if s.cfg.Interval == 0 {
 		return
 	}
 	log := s.repairer.cfg.Logger
-	for wait.Sleep(ctx, s.cfg.Interval.Std()) {
+	for pause := soon; wait.Sleep(ctx, min(pause, s.cfg.Interval.Std())); {
 		err := s.Pass(ctx)
 		if ctx.Err() != nil {
 			return
@@ -67,6 +78,11 @@ func (s *Scrubber) Run(ctx context.Context) {
 		} else {
 			log.Debug().Msg("scrub: everything that is stored is intact")
 		}
+		if pause = soon; s.unread == nil {
+			pause = s.cfg.Interval.Std()
+		}
+		s.failure.Store(new(s.unread))
+		s.unread = nil
 		s.passes.Add(1)
 	}
 }
@@ -91,7 +107,7 @@ func (s *Scrubber) scrubBlocks(ctx context.Context) error {
 			continue
 		case err != nil:
 			failed = err
-			s.repairer.Report(err) // Run tries again long before the next pass
+			s.report(err) // the Repairer tries again long before the next pass
 		}
 		if h == 0 || ctx.Err() != nil {
 			return errors.Join(failed, ctx.Err())
@@ -123,8 +139,15 @@ func (s *Scrubber) scrubState(ctx context.Context) error {
 	err := merkle.Walk(store, cp.Root, cp.RootNode, func(merkle.NodeID, merkle.Hash) (bool, error) {
 		return true, s.spend(ctx, nodeCost)
 	})
-	s.repairer.Report(err)
+	s.report(err)
 	return err
+}
+
+// report passes damage to the Repairer, and notes other errors. Blocks may be gone because of a snapshot.
+func (s *Scrubber) report(err error) {
+	if err != nil && !s.repairer.Report(err) && !errors.Is(err, blockstore.ErrNotFound) {
+		s.unread = err
+	}
 }
 
 // spend counts bytes that were read. It waits until the rate allows them. State nodes are small, so it waits for many

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/storetest"
@@ -65,6 +67,32 @@ func TestScrubRate(t *testing.T) {
 			if took := spend(size, 32<<20); took < 31*time.Second || took > 33*time.Second {
 				t.Errorf("32 MiB in parts of %d bytes took %v at a MiB a second", size, took)
 			}
+		}
+	})
+}
+
+// A read error that is no damage is a failure until a pass succeeds. That pass, and the first one, begin within an
+// hour.
+func TestScrubFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		blocks, disk := storetest.Chain(300), vfs.NewMem()
+		s := storetest.Open(t, disk)
+		storetest.WriteChain(t, s, blocks)
+		if err := s.Close(); err != nil {
+			t.Fatal(err)
+		}
+		reads := &errorfs.Toggle{Injector: errorfs.ErrInjected.If(errorfs.Reads)}
+		s = storetest.Open(t, errorfs.Wrap(disk, reads))
+		scrubber := NewScrubber(settings.Default().Scrub, newWorld(s, blocks).repairer(), blocks[0].Hash())
+		go scrubber.Run(t.Context())
+		synctest.Wait()
+		reads.On()
+		if time.Sleep(soon + time.Minute); scrubber.Failure() == nil {
+			t.Errorf("with failing reads: %v", scrubber.Failure())
+		}
+		reads.Off()
+		if time.Sleep(5 * soon); scrubber.Failure() != nil || scrubber.Passes() != 2 {
+			t.Errorf("after %d passes: %v", scrubber.Passes(), scrubber.Failure())
 		}
 	})
 }
