@@ -24,7 +24,7 @@ type background struct {
 	db    pebble.DBForCompaction
 	open  context.Context // ends at Unregister
 	close context.CancelFunc
-	// scheduling is held while Done starts a compaction, which must not happen after Unregister.
+	// scheduling is held while next starts a compaction, which must not happen after Unregister.
 	scheduling sync.Mutex
 
 	mu            sync.Mutex
@@ -120,15 +120,17 @@ func (b *background) Done() {
 	failed := b.compactionErr != nil && errors.Is(b.failure, b.compactionErr)
 	b.mu.Unlock()
 	if failed {
-		b.pause()
+		go func() { b.pause(); b.next() }() // Pebble wakes its waiters, such as Open, only after Done
+	} else {
+		b.next()
 	}
+}
+
+func (b *background) next() {
 	b.scheduling.Lock()
 	defer b.scheduling.Unlock()
 	for again := true; again && b.open.Err() == nil && !b.db.Schedule(b); {
-		b.mu.Lock()
-		again = b.refused // one may have come after Schedule
-		b.running, b.refused = again, false
-		b.mu.Unlock()
+		b.locked(func() { again, b.running, b.refused = b.refused, b.refused, false }) // one may have come since
 	}
 }
 

@@ -17,9 +17,8 @@ import (
 // store goes on with the files that it has open, and loses their content when it is closed.
 var ErrFilesLost = errors.New("files of the running node were deleted or replaced")
 
-// Check looks for trouble that no read or write has to report. It returns [ErrFilesLost], a [*CorruptionError] from the
-// first read of a damaged table file on, or another error while background work fails. A repair does not remove such a
-// file, and compactions cannot pass it. Check blocks while the disk does.
+// Check returns [ErrFilesLost], a [*CorruptionError] from the first read of a damaged table file on, which no repair
+// removes and no compaction passes, or another error while background work fails. It blocks while the disk does.
 func (s *Store) Check() (err error) {
 	defer recoverTo(&err, OpCheckFiles) // the store may be closed while the disk blocks
 	return cmp.Or(s.checkFiles(), s.background.check(s.opts.FS))
@@ -38,10 +37,9 @@ func (s *Store) checkFiles() error {
 		}
 		delete(missing, name)
 	}
-	if s.journalInfo != nil {
-		if now, err := os.Stat(filepath.Join(s.opts.Dir, journalName)); err == nil && !os.SameFile(now, s.journalInfo) {
-			missing[journalName] = true
-		}
+	now, err := os.Stat(filepath.Join(s.opts.Dir, journalName))
+	if s.journalInfo != nil && err == nil && !os.SameFile(now, s.journalInfo) {
+		missing[journalName] = true
 	}
 	needed := s.neededFiles() // Pebble may have removed some meanwhile
 	if maps.DeleteFunc(missing, func(name string, _ bool) bool { return !needed[name] }); len(missing) > 0 {
@@ -50,8 +48,7 @@ func (s *Store) checkFiles() error {
 	return nil
 }
 
-// manifestMarker begins the name of the file that points to Pebble's manifest.
-const manifestMarker = "marker.manifest."
+const manifestMarker = "marker.manifest" // begins the name of the file that points to Pebble's manifest
 
 // neededFiles returns the names of the files without which the store would not open again.
 func (s *Store) neededFiles() map[string]bool {
@@ -60,9 +57,7 @@ func (s *Store) neededFiles() map[string]bool {
 	for _, table := range slices.Concat(levels...) {
 		names[tableName(table)] = true
 	}
-	s.background.mu.Lock()
-	defer s.background.mu.Unlock()
-	names[s.background.log], names[s.background.manifest] = true, true
+	s.background.locked(func() { names[s.background.log], names[s.background.manifest] = true, true })
 	return names
 }
 

@@ -74,6 +74,10 @@ func TestDamagedTableIsReported(t *testing.T) {
 					t.Errorf("%d compactions have failed", tries)
 				}
 				must(t, s.Close())
+				began := time.Now()
+				if must(t, mustOpen(t, fs).Close()); time.Since(began) > 0 {
+					t.Errorf("a start waits %v for the pause", time.Since(began))
+				}
 				rep, err := VerifyDir(fs, testDir, nil, block.Hash{})
 				if err != nil || len(rep.Problems) != 1 {
 					t.Errorf("verify: %v %v", err, rep.Problems)

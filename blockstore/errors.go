@@ -3,6 +3,7 @@ package blockstore
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
@@ -45,7 +46,8 @@ type CorruptionError struct {
 
 // Error returns the operation, the height and the description.
 func (e *CorruptionError) Error() string {
-	return fmt.Sprintf("%s (height %d): corrupt: %v", e.Op, e.Height, e.Err)
+	text, _, _ := strings.Cut(fmt.Sprint(e.Err), "\n<corruption detail carrier>") // Pebble's, without content
+	return fmt.Sprintf("%s (height %d): corrupt: %s", e.Op, e.Height, text)
 }
 
 // Unwrap returns Err.

@@ -74,6 +74,14 @@ func (f *failStopFS) Rename(oldname, newname string) error {
 	return nil
 }
 
+// GetDiskUsage hides an error from Pebble, which needs no answer and would report it with its lock held.
+func (f *failStopFS) GetDiskUsage(path string) (vfs.DiskUsage, error) {
+	if usage, err := f.FS.GetDiskUsage(path); err == nil {
+		return usage, nil
+	}
+	return vfs.DiskUsage{}, vfs.ErrUnsupported
+}
+
 // Unwrap is for Pebble's diagnostics.
 func (f *failStopFS) Unwrap() vfs.FS { return f.FS }
 

@@ -20,7 +20,6 @@ var _ merkle.NodeStore = (*Reader)(nil)
 // Reader reads a data directory that no node has open. It sees what [Open] would see, including the writes that a crash
 // has left only in the journal, but it changes nothing. It is not safe for concurrent use.
 type Reader struct {
-	dir     string
 	options *pebble.Options
 	files   *pebble.DB
 	db      *pebble.Batch // files with the writes of the journal on top; it is never committed
@@ -68,7 +67,7 @@ func openReader(fs vfs.FS, dir string) (_ *Reader, err error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Reader{dir: dir, lock: lock}
+	r := &Reader{lock: lock}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, r.Close())

@@ -77,21 +77,23 @@ func VerifyDir(fs vfs.FS, dir string, signers *block.Signers, genesisHash block.
 		rep.problem(&CorruptionError{Op: "verify journal", Err: err})
 	}
 	v := verifier{db: r.db, signers: signers, genesis: genesisHash, rep: &rep}
-	if err := v.run(r.state); err != nil {
+	if err := v.run(r.state); pebble.IsCorruptionError(err) {
+		rep.problem(readError("verify", err))
+	} else if err != nil {
 		return rep, err
 	}
-	return rep, r.checkTables(&rep)
+	return rep, r.checkTables(dir, &rep)
 }
 
 // checkTables reads the table files themselves. A look-up misses the damage in values that a repair has replaced.
-func (r *Reader) checkTables(rep *Report) error {
+func (r *Reader) checkTables(dir string, rep *Report) error {
 	levels, err := r.files.SSTables()
 	if err != nil {
 		return err
 	}
 	for _, table := range slices.Concat(levels...) {
 		name := tableName(table)
-		if err := checkTable(r.options, r.options.FS.PathJoin(r.dir, name)); err != nil {
+		if err := checkTable(r.options, r.options.FS.PathJoin(dir, name)); err != nil {
 			rep.problem(&CorruptionError{Op: OpCheckFiles, Err: fmt.Errorf("the table file %s: %w", name, err)})
 		}
 	}
