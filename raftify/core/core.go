@@ -261,10 +261,13 @@ func (c *Core) resetTimer(now Instant) {
 // awaitHeartbeat starts the election timeout after a heartbeat. If the leader is silent, the voters campaign in their
 // order, the first one as soon as nobody is sticky any more (R4).
 func (c *Core) awaitHeartbeat(now Instant) {
-	turn := time.Duration(c.campaignOrder(c.leader)) * c.timing.Heartbeat
+	turn := time.Duration(c.campaignOrder(c.leader)) * c.campaignTurn()
 	c.timer = timer{now, c.timing.MinElection + c.timing.Epsilon + turn}
 	c.clearStallGrace()
 }
+
+// campaignTurn is the time that one voter has for its pre-vote: more than a round trip, or the votes would be split.
+func (c *Core) campaignTurn() time.Duration { return max(c.timing.Heartbeat, c.timing.MinElection/6) }
 
 func (c *Core) event(e Event) {
 	if e.Term == 0 {

@@ -74,7 +74,7 @@ func (c *Core) yieldToSmallerID(now Instant, other NodeID) {
 		return
 	}
 	c.yielded = c.role == RolePreCandidate
-	c.yieldTimer = timer{now, 2 * c.timing.Heartbeat}
+	c.yieldTimer = timer{now, 2 * c.campaignTurn()}
 }
 
 func (c *Core) stepPreVote(now Instant, m Message) error {

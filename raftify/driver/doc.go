@@ -40,7 +40,7 @@
 //	raft.State, Leader, Stats           Node.State, Leader, Members, Status, Stats
 //	raft.RegisterObserver               Node.Events
 //	raft.LeadershipTransfer             Node.Transfer
-//	raft.AddVoter, DemoteVoter,         Node.InviteMember, PromoteMember, DemoteMember, RemoveMember; peers join
+//	raft.AddVoter, DemoteVoter,         Node.InviteMember, PromoteMember, LeaveMember, RemoveMember; peers join
 //	RemoveServer                        and are promoted automatically
 //	raft.Shutdown                       Node.Shutdown, which transfers leadership first
 //	raft.StableStore                    Store

@@ -36,12 +36,6 @@ func (n *Node) RemoveMember(ctx context.Context, id core.NodeID, checks ...Check
 	return n.reconfigure(ctx, core.Change{Kind: core.ChangeRemove, Member: core.Member{ID: id}}, checks...)
 }
 
-// DemoteMember makes a voter a learner. If the node answers, it is promoted again automatically while there are fewer
-// voters than Config.MaxNodes. For errors see RemoveMember.
-func (n *Node) DemoteMember(ctx context.Context, id core.NodeID) error {
-	return n.reconfigure(ctx, core.Change{Kind: core.ChangeDemote, Member: core.Member{ID: id}})
-}
-
 // LeaveMember makes a voter a learner that is not promoted automatically. PromoteMember and InviteMember undo that.
 // For errors see RemoveMember.
 func (n *Node) LeaveMember(ctx context.Context, id core.NodeID, checks ...Check) error {

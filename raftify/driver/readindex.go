@@ -85,8 +85,7 @@ func (r *readRounds) advance(now core.Instant, c *core.Core, s *core.Status) {
 		}
 	}
 	reads := r.waiting
-	r.waiting = nil
-	if !leads {
+	if r.waiting = nil; !leads {
 		answer(reads, ErrNotLeader)
 		return
 	}

@@ -91,7 +91,7 @@ func (c *Chain) stepProp(m Message) {
 func (c *Chain) askResend(leader core.NodeID) {
 	if c.durable.SyncedTerm == c.status.Term && c.nacked != c.status.Term && c.promised == nil && !c.installing() &&
 		!c.status.CheckingDir && c.fetching == 0 && c.now.SinceMin(c.resendAskedAt) >= c.opt.MinElection/8 {
-		c.resendAskedAt = c.now
+		c.resendAskedAt, c.lastProposalAt = c.now, c.now // no fetch competes with the answer
 		c.send(leader, Message{Type: MsgAck, Ref: c.durable.Tip, NoCode: c.endsAt(c.durable.Tip.Hash), Resend: true})
 	}
 }
