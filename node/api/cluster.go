@@ -108,7 +108,7 @@ type NodeReport struct {
 type Speed struct {
 	// MinRTT is the shortest round trip in which it has reached a majority.
 	MinRTT int64 `json:"min_rtt_us,omitempty"`
-	// Jitter is how much longer the 90th percentile is, at most 200 ms. It is unknown under heavy load.
+	// Jitter is how much longer the 90th percentile is, at most 200 ms.
 	Jitter int64 `json:"jitter_us,omitempty"`
 	// Execution is the median time for a transaction in the newest blocks.
 	Execution int64 `json:"execution_us,omitempty"`

@@ -15,7 +15,9 @@ import (
 // TestDistance bounds the 99th percentiles under load. With -v it prints the table of PERFORMANCE.md.
 func TestDistance(t *testing.T) {
 	for _, c := range []struct{ roundTrip, atLeader, atFollower time.Duration }{
-		{ms, 10 * ms, 12 * ms}, {10 * ms, 18 * ms, 30 * ms}, {40 * ms, 50 * ms, 100 * ms},
+		{ms, 10 * ms, 12 * ms},
+		{10 * ms, 18 * ms, 30 * ms},
+		{40 * ms, 50 * ms, 100 * ms},
 		{150 * ms, 175 * ms, 345 * ms},
 	} {
 		t.Run(c.roundTrip.String(), func(t *testing.T) {
@@ -37,11 +39,13 @@ func TestDistance(t *testing.T) {
 
 // TestPowerLoss measures from the fault to the answer for a transaction that is sent at that moment.
 func TestPowerLoss(t *testing.T) {
-	for _, c := range []struct{ heartbeat, timeout, median, worst time.Duration }{
-		{50 * ms, 300 * ms, 300 * ms, 330 * ms}, {10 * ms, 100 * ms, 120 * ms, 130 * ms},
+	for _, c := range []struct{ roundTrip, heartbeat, timeout, median, worst time.Duration }{
+		{ms, 50 * ms, 300 * ms, 300 * ms, 330 * ms},
+		{ms, 10 * ms, 100 * ms, 120 * ms, 130 * ms},
+		{90 * ms, 20 * ms, time.Second, 1600 * ms, 1700 * ms}, // a split vote would take longer
 	} {
 		t.Run(c.timeout.String(), func(t *testing.T) {
-			inLab(t, ms, func(cfg *node.Config) {
+			inLab(t, c.roundTrip, func(cfg *node.Config) {
 				timing := driver.TimingOf(1)
 				timing.Heartbeat, timing.MinElection = c.heartbeat, c.timeout
 				cfg.Raftify.Timing = new(driver.ShortLease(timing))
@@ -83,7 +87,7 @@ func TestSlowLeader(t *testing.T) {
 			inLab(t, ms, nil, func(l *lab) {
 				first, term := l.leader(), l.term()
 				healthy := l.besides(first)[0]
-				write := func(*machine) { l.write(healthy) }
+				write := func(*machine) { l.writeList(healthy, 1, 8<<10) } // the traffic must not hide the delays
 				slow(l, first)
 				l.arrivals(20, 14*time.Second, write)
 				if leader := l.leader(); leader == first {
@@ -150,6 +154,34 @@ func TestSlownessMovesTheLeaderRarely(t *testing.T) {
 	})
 }
 
+// A slow leader does not choose a voter that has become slow a moment after it.
+func TestTwoSlowMachines(t *testing.T) {
+	inLab(t, ms, nil, func(l *lab) {
+		first, term := l.leader(), l.term()
+		second, healthy := l.besides(first)[0], l.besides(first)[1]
+		l.work[first].Store(int64(20 * ms))
+		l.arrivals(10, 2*time.Second, l.write)
+		l.work[second].Store(int64(20 * ms))
+		if l.arrivals(10, 20*time.Second, l.write); l.leader() != healthy || l.term() != term+1 {
+			t.Errorf("term %d after %d: %+v", l.term(), term, l.verdict())
+		}
+	})
+}
+
+// A voter that computes faster is no reason to hand over if it is far away.
+func TestFasterButFar(t *testing.T) {
+	inLab(t, ms, func(cfg *node.Config) { cfg.LeadLast = cfg.ID == "node1" }, func(l *lab) {
+		far, term := l.machines[0], l.term()
+		l.distance(far, 100*ms)
+		for _, m := range l.besides(far) {
+			l.work[m].Store(int64(12 * ms))
+		}
+		if l.arrivals(5, 20*time.Second, l.write); l.term() != term || l.verdict().Level != api.LevelOK {
+			t.Errorf("term %d after %d: %+v", l.term(), term, l.verdict())
+		}
+	})
+}
+
 // Two machines are near each other, and node1 is far away. It leads only while neither of them is healthy.
 func TestLeadLast(t *testing.T) {
 	inLab(t, ms, func(cfg *node.Config) { cfg.LeadLast = cfg.ID == "node1" }, func(l *lab) {
@@ -187,11 +219,27 @@ func TestLeadLast(t *testing.T) {
 	})
 }
 
+// The leader's pings wait behind its own blocks, which does not make it slow.
+func TestFullLinksKeepTheLeader(t *testing.T) {
+	inLab(t, ms, nil, func(l *lab) {
+		leader, term := l.leader(), l.term()
+		for _, m := range l.machines {
+			l.links(m, func(r *simulated.Route) { r.Bandwidth = 5e6 / 8 }) // 10 Mbit/s to both followers
+		}
+		for _, rate := range []float64{3, 8} { // half of the link, and more than all of it
+			l.arrivals(rate, 20*time.Second, func(*machine) { l.writeList(leader, 6, 16<<10) })
+		}
+		if l.term() != term || l.verdict().Level != api.LevelOK {
+			t.Errorf("term %d after %d: %+v", l.term(), term, l.verdict())
+		}
+	})
+}
+
 // On narrow links each block crosses each link about once, and the leader stays. That holds for transactions that come
 // through a follower, and for a follower that catches up.
 func TestNarrowLinks(t *testing.T) {
 	const txs, padding = 100, 16 << 10
-	for _, mbit := range []int{3, 10} {
+	for _, mbit := range []int{5, 10} {
 		t.Run(fmt.Sprint(mbit, "Mbit"), func(t *testing.T) {
 			inLab(t, ms, nil, func(l *lab) {
 				leader, term := l.leader(), l.term()

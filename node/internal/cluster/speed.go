@@ -34,9 +34,9 @@ const (
 	slowFactor = 3
 	// yieldEvery is the shortest time between two changes of the leader because of its speed.
 	yieldEvery = 10 * time.Minute
-	// With busyBytes in a second on the peer link, pings wait behind the work of the node, and their delay says nothing
-	// about the machine.
-	busyBytes = 512 << 10
+	// narrowestLink is that of the guide, in bytes a second. A ping may wait behind the node's own traffic as long as
+	// it would there. That part of its delay says nothing about the machine.
+	narrowestLink = 10e6 / 8
 	// The time for a transaction is the median of the newest blocks, which are the same on all nodes.
 	minBlocks, maxBlocks = 5, 15
 	blockWindow          = time.Minute
@@ -54,8 +54,8 @@ type Speed struct {
 	blocks []sample            // the time for one transaction
 
 	// Of Run.
-	traffic   []uint64 // bytes of the peer link at the newest ticks
-	busyAt    time.Time
+	traffic   uint64    // bytes of the peer link at the last tick
+	queued    []sample  // at each tick, how long that traffic would still occupy narrowestLink
 	behind    int       // ticks in which this node was behind, less those in which it was not; 0 to slowAfter
 	yielding  bool      // it leads, and asks to be replaced
 	lastYield time.Time // of any member
@@ -80,10 +80,12 @@ type sample struct {
 // speedResult is the result of one tick. It is never changed.
 type speedResult struct {
 	figures api.Speed
-	minRTT  map[string]time.Duration // by member
-	slow    string                   // why this node is slow, "" if it is not
-	yields  bool                     // so it should not lead
-	yielded time.Time                // when that last ended its leadership
+	// unexplained is figures.Jitter without the waits behind this node's own traffic.
+	unexplained int64
+	minRTT      map[string]time.Duration // by member
+	slow        string                   // why this node is slow, "" if it is not
+	yields      bool                     // so it should not lead
+	yielded     time.Time                // when that last ended its leadership
 }
 
 // Connect sets the dependencies. Call it before Run.
@@ -159,15 +161,17 @@ func (s *Speed) ping(ctx context.Context, id string, due time.Time) {
 
 // measure returns the figures of this node.
 func (s *Speed) measure(cfg core.Configuration, link peer.Stats, now time.Time) *speedResult {
-	const ticksInSecond = int(time.Second / pingEvery)
-	s.traffic = append(s.traffic[max(0, len(s.traffic)-ticksInSecond):], link.BytesIn+link.BytesOut)
-	if s.traffic[len(s.traffic)-1]-s.traffic[0] >= busyBytes {
-		s.busyAt = now
+	traffic, queued := link.BytesIn+link.BytesOut, time.Duration(0)
+	if s.queued = since(s.queued, now.Add(-pingWindow)); len(s.queued) > 0 {
+		last := s.queued[len(s.queued)-1]
+		queued = max(0, last.took-now.Sub(last.at))
 	}
+	queued += time.Duration(float64(traffic-s.traffic) / narrowestLink * float64(time.Second))
+	s.traffic, s.queued = traffic, append(s.queued, sample{now, min(queued, pingWindow)})
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := &speedResult{minRTT: map[string]time.Duration{}}
-	var shortest, jitters []time.Duration // to the other voters
+	var shortest, jitters, unexplained []time.Duration // to the other voters
 	for id, pings := range s.pings {
 		if s.pings[id] = since(pings, now.Add(-pingWindow)); len(s.pings[id]) == 0 {
 			delete(s.pings, id)
@@ -176,20 +180,36 @@ func (s *Speed) measure(cfg core.Configuration, link peer.Stats, now time.Time) 
 		times := sortedTimes(s.pings[id])
 		r.minRTT[id] = times[0]
 		if cfg.IsVoter(core.NodeID(id)) {
-			shortest, jitters = append(shortest, times[0]),
-				append(jitters, min(times[len(times)*9/10]-times[0], maxJitter))
+			shortest, jitters = append(shortest, times[0]), append(jitters, jitter(times, times[0]))
+			unexplained = append(unexplained, jitter(sortedTimes(s.withoutQueue(s.pings[id])), times[0]))
 		}
 	}
 	if others := cfg.Majority() - 1; others > 0 && len(shortest) >= others {
-		r.figures.MinRTT = nth(shortest, others-1)
-		if now.Sub(s.busyAt) > pingWindow {
-			r.figures.Jitter = nth(jitters, others-1)
-		}
+		r.figures.MinRTT, r.figures.Jitter = nth(shortest, others-1), nth(jitters, others-1)
+		r.unexplained = nth(unexplained, others-1)
 	}
 	if s.blocks = since(s.blocks, now.Add(-blockWindow)); len(s.blocks) >= minBlocks {
 		r.figures.Execution = nth(sortedTimes(s.blocks), len(s.blocks)/2)
 	}
 	return r
+}
+
+// jitter returns how far the 90th percentile of sorted times is above the shortest round trip.
+func jitter(times []time.Duration, shortest time.Duration) time.Duration {
+	return min(times[len(times)*9/10]-shortest, maxJitter)
+}
+
+// withoutQueue returns the pings without the time that they may have waited behind this node's own traffic.
+func (s *Speed) withoutQueue(pings []sample) []sample {
+	rest := slices.Clone(pings)
+	for i, p := range pings {
+		for _, q := range s.queued {
+			if !q.at.Before(p.at) && q.at.Sub(p.at) < 2*pingEvery { // bytes are counted at the tick after them
+				rest[i].took = min(rest[i].took, p.took-q.took)
+			}
+		}
+	}
+	return rest
 }
 
 // since removes the samples from before a time.
@@ -218,30 +238,46 @@ func micros(n int64) time.Duration { return time.Duration(n) * time.Microsecond 
 func (s *Speed) judge(r *speedResult, status *core.Status, reports map[string]api.NodeReport, now time.Time) {
 	old := s.newest()
 	r.slow, r.yielded = old.slow, old.yielded
-	why := ""
+	own := r.figures
+	own.Jitter = r.unexplained
+	leads := status.Role == core.RoleLeader
+	if leads && !slices.ContainsFunc(s.queued, func(q sample) bool { return q.took < pingEvery }) {
+		own.MinRTT = 0 // its blocks may have filled the link all the time
+	}
+	why, answering, able := "", false, false // of the other voters
 	for _, id := range slices.Sorted(maps.Keys(reports)) {
 		other := reports[id]
-		if at := now.Add(-time.Duration(other.YieldedMs) * time.Millisecond); other.YieldedMs > 0 &&
-			at.After(s.lastYield) {
+		at := now.Add(-time.Duration(other.YieldedMs) * time.Millisecond)
+		if other.YieldedMs > 0 && at.After(s.lastYield) {
 			s.lastYield = at
 		}
-		if why == "" && status.Cfg.IsVoter(core.NodeID(id)) && other.Ready {
-			why = slower(r.figures, other.Speed, id)
+		if !status.Cfg.IsVoter(core.NodeID(id)) {
+			continue
+		}
+		answering, able = true, able || other.Speed != api.Speed{}
+		if why == "" && other.Ready && slower(other.Speed, r.figures, "") == "" { // it must not be worse in another way
+			why = slower(own, other.Speed, id)
 		}
 	}
-	if why != "" && !s.cfg.LeadLast && status.Cfg.IsVoter(core.NodeID(s.cfg.ID)) {
-		if s.behind = min(s.behind+1, slowAfter); s.behind == slowAfter && r.slow == "" {
-			r.slow = why
-		}
-	} else if s.behind = max(s.behind-1, 0); s.behind == 0 {
+	switch {
+	case answering && !able, s.cfg.LeadLast, !status.Cfg.IsVoter(core.NodeID(s.cfg.ID)):
+		s.behind = 0
+	case why != "":
+		s.behind = min(s.behind+1, slowAfter)
+	default:
+		s.behind = max(s.behind-1, 0)
+	}
+	if s.behind == 0 {
 		r.slow = ""
+	} else if s.behind == slowAfter && r.slow == "" {
+		r.slow = why
 	}
-	leads := status.Role == core.RoleLeader
 	if s.yielding && !leads {
 		r.yielded, s.lastYield = now, now
 	}
 	stays := now.Sub(s.lastYield) < yieldEvery || consensus.PausedUntil(status.Cfg) > now.UnixMilli()
-	r.yields = r.slow != "" && (!leads || !stays)
+	// A follower declines earlier, so that a slow leader does not choose one that is about to be slow.
+	r.yields = r.slow != "" && (!leads || !stays) || !leads && s.behind > slowAfter/2
 	s.yielding = r.yields && leads
 	s.result.Store(r)
 }
@@ -255,8 +291,10 @@ func slower(own, other api.Speed, id string) string {
 	}{
 		{own.MinRTT, other.MinRTT, 10 * time.Millisecond, "it needs %s to reach a majority"},
 		{own.Execution, other.Execution, 10 * time.Millisecond, "it needs %s for a transaction"},
-		{own.Jitter, other.Jitter, 50 * time.Millisecond,
-			"lost packets or a lack of CPU time often delay it by %s or more"},
+		{
+			own.Jitter, other.Jitter, 50 * time.Millisecond,
+			"lost packets or a lack of CPU time often delay it by %s or more",
+		},
 	} {
 		if f.other > 0 && micros(f.own) > slowFactor*micros(f.other)+f.margin {
 			return fmt.Sprintf("it is slow: "+f.text+" (%s: %s)", health.Length(micros(f.own)), id,
