@@ -9,8 +9,9 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"sync/atomic"
+	"sync"
 	"syscall"
+	"time"
 )
 
 const (
@@ -29,7 +30,8 @@ var (
 )
 
 // Listen listens on the admin socket of a data directory, whose path may be longer than a socket's. It replaces the
-// socket of a dead process, and returns [ErrInUse] if another process serves it. Close removes the socket.
+// socket of a dead process, and returns [ErrInUse] if another process serves it. Close removes the socket. If
+// another program deletes it, Accept makes a new one: an export may be the only way to save the chain then.
 func Listen(ctx context.Context, dataDir string) (net.Listener, error) {
 	dir, err := openDir(dataDir)
 	if err != nil {
@@ -39,26 +41,60 @@ func Listen(ctx context.Context, dataDir string) (net.Listener, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("admin socket in %s: %w", dataDir, err), dir.Close())
 	}
-	return &listener{Listener: l, dir: dir}, nil
+	return &listener{socket: l, dir: dir}, nil
 }
+
+// restoreEvery is how often a listener looks for its socket.
+const restoreEvery = 2 * time.Second
 
 // listener keeps the short path of its socket valid until the socket is removed.
 type listener struct {
-	net.Listener
-	dir    *socketDir
-	closed atomic.Bool
+	dir *socketDir
+
+	mu     sync.Mutex
+	socket *net.UnixListener
+	closed bool
 }
 
+// current returns the socket, a new one if its file is gone.
+func (l *listener) current() *net.UnixListener {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if _, err := os.Lstat(l.dir.socket); !l.closed && errors.Is(err, fs.ErrNotExist) {
+		if next, err := listenAdmin(context.Background(), l.dir); err == nil { // otherwise the next call tries again
+			l.socket.SetUnlinkOnClose(false)
+			_ = l.socket.Close()
+			l.socket = next
+		}
+	}
+	return l.socket
+}
+
+func (l *listener) Accept() (net.Conn, error) {
+	for {
+		socket := l.current()
+		_ = socket.SetDeadline(time.Now().Add(restoreEvery)) // Accept reports a closed socket
+		if conn, err := socket.Accept(); !errors.Is(err, os.ErrDeadlineExceeded) {
+			return conn, err
+		}
+	}
+}
+
+func (l *listener) Addr() net.Addr { return &net.UnixAddr{Net: "unix", Name: l.dir.socket} }
+
 func (l *listener) Close() error {
-	if l.closed.Swap(true) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.closed {
 		return net.ErrClosed
 	}
-	return errors.Join(l.Listener.Close(), l.dir.Close())
+	l.closed = true
+	return errors.Join(l.socket.Close(), l.dir.Close())
 }
 
 // listenAdmin listens on the socket in dir. The socket has its final mode before it accepts connections. Package net
 // has no step between bind and listen for that.
-func listenAdmin(ctx context.Context, dir *socketDir) (net.Listener, error) {
+func listenAdmin(ctx context.Context, dir *socketDir) (*net.UnixListener, error) {
 	syscall.ForkLock.RLock()
 	fd, err := syscall.Socket(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
 	if err == nil {
@@ -98,8 +134,9 @@ func listenAdmin(ctx context.Context, dir *socketDir) (net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.(*net.UnixListener).SetUnlinkOnClose(true)
-	return l, nil
+	socket := l.(*net.UnixListener)
+	socket.SetUnlinkOnClose(true)
+	return socket, nil
 }
 
 // removeStale removes the socket of a dead process. It returns an error for anything else.

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 )
 
 // TestAdminSocketWithoutProc runs the code for macOS and FreeBSD, with a short and a long path.
@@ -36,5 +37,28 @@ func TestAdminSocketWithoutProc(t *testing.T) {
 		if _, err := os.Lstat(dir.temp); err == nil {
 			t.Errorf("%s was not removed", dir.temp)
 		}
+	}
+}
+
+// A socket that another program deletes comes back.
+func TestDeletedSocketReturns(t *testing.T) {
+	data := t.TempDir()
+	l, err := Listen(t.Context(), data)
+	if err != nil {
+		t.Fatal(err)
+	}
+	go l.Accept() //nolint:errcheck // Dial shows the result
+	if err := os.Remove(filepath.Join(data, SocketName)); err != nil {
+		t.Fatal(err)
+	}
+	conn, err := Dial(t.Context(), data)
+	for end := time.Now().Add(time.Minute); err != nil && time.Now().Before(end); <-time.After(20 * time.Millisecond) {
+		conn, err = Dial(t.Context(), data)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(conn.Close(), l.Close()); err != nil {
+		t.Error(err)
 	}
 }

@@ -146,11 +146,28 @@ func checkReplaceable(out string, newer io.ReaderAt) error {
 	return nil
 }
 
+// checkStopped returns blockstore.ErrInUse if a node serves the admin socket of a data directory. The lock does not
+// show that node if its file was deleted.
+func checkStopped(ctx context.Context, dataDir string) error {
+	if conn, err := admin.Dial(ctx, dataDir); err == nil {
+		return errors.Join(blockstore.ErrInUse, conn.Close())
+	}
+	return nil
+}
+
+// openStopped is blockstore.OpenReader after checkStopped.
+func openStopped(ctx context.Context, dataDir string) (*blockstore.Reader, error) {
+	if err := checkStopped(ctx, dataDir); err != nil {
+		return nil, err
+	}
+	return blockstore.OpenReader(nil, dataDir)
+}
+
 // export writes an archive of a data directory. If the directory is in use, the running node writes the archive.
 func (p *Program) export(ctx context.Context, f *os.File, dataDir string, g *chain.Genesis,
 	r archive.Range,
 ) (s archive.Summary, err error) {
-	reader, err := blockstore.OpenReader(nil, dataDir)
+	reader, err := openStopped(ctx, dataDir)
 	if errors.Is(err, blockstore.ErrInUse) {
 		return exportRunning(ctx, f, dataDir, r)
 	}
@@ -221,7 +238,7 @@ func (p *Program) exportSet(
 ) (s archive.Summary, err error) {
 	signers, open := g.Signers(), openRunning(dataDir)
 	var hash block.Hash
-	reader, err := blockstore.OpenReader(nil, dataDir)
+	reader, err := openStopped(ctx, dataDir)
 	switch {
 	case errors.Is(err, blockstore.ErrInUse):
 		if hash, err = p.genesisHash(g); errors.Is(err, chain.ErrNoCode) {

@@ -222,7 +222,7 @@ func (p *Program) warnUnsignedOf(cmd *cobra.Command, s *api.Status) {
 
 // warnUnsignedIn is warnUnsigned for a data directory, which may be in use.
 func (p *Program) warnUnsignedIn(cmd *cobra.Command, dir string) error {
-	r, err := blockstore.OpenReader(nil, dir)
+	r, err := openStopped(cmd.Context(), dir)
 	if errors.Is(err, blockstore.ErrInUse) {
 		s, err := runningStatus(cmd.Context(), dir)
 		if errors.Is(err, admin.ErrNoNode) {

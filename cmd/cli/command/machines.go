@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net"
 	"net/http"
@@ -209,7 +210,10 @@ func newReinitCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("data_dir: %w; without that directory the node begins again by itself", err)
 			}
-			lock, err := blockstore.Lock(dir)
+			var lock io.Closer
+			if err = checkStopped(cmd.Context(), dir); err == nil {
+				lock, err = blockstore.Lock(dir)
+			}
 			if errors.Is(err, blockstore.ErrInUse) {
 				return fmt.Errorf("%s: %w: stop the node first", dir, blockstore.ErrInUse)
 			} else if err != nil {

@@ -402,3 +402,37 @@ func TestMistakesInTheStatus(t *testing.T) {
 	c.shows(`scheduled messages later are due without a pause`)
 	c.pays()
 }
+
+// A clean-up job empties the data directories of all running nodes. The advice of status saves the chain.
+func TestMistakeDeletedFiles(t *testing.T) {
+	c := newOopsCluster(t, 0, 0)
+	height := c.pays()
+	c.allHave(height)
+	for _, n := range c.processors {
+		files, err := filepath.Glob(filepath.Join(n.Data, "*"))
+		for _, file := range files {
+			err = errors.Join(err, os.RemoveAll(file))
+		}
+		c.ok(err)
+	}
+	c.shows(`(?s)(deleted or replaced.*){3}block export.*reinit`)
+	c.command(c.processors[0], "block", "export", "--out", filepath.Join(t.TempDir(), "backup"))
+	clitest.MustHave(t, clitest.Refused(t, c.program, "reinit", "--force", "--config", c.processors[0].Config),
+		"in use")
+	for _, n := range c.processors {
+		for _, other := range c.processors { // reinit asks any of them
+			c.await(other.ID+" knows of the damage", func() (bool, error) {
+				body, err := other.Get(t.Context(), "/v1/cluster")
+				return regexp.MustCompile(n.ID + ` \(\S+\): files of`).Match(body), err
+			})
+		}
+		c.command(n, "check", "--stop", n.ID)
+		_, err := n.Terminate(t.Context(), patience)
+		c.ok(err)
+		c.command(n, "reinit")
+		c.ok(n.Start())
+		c.allHave(height, n)
+	}
+	c.shows(`OK: 3 of 3`)
+	c.allHave(c.pays())
+}

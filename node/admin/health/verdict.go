@@ -81,6 +81,8 @@ func (v Voters) String() string {
 		return fmt.Sprintf("1 of %d voters answers, %d are needed", v.All, v.Quorum)
 	case spare < 0:
 		return fmt.Sprintf("%d of %d voters answer, %d are needed", v.Alive(), v.All, v.Quorum)
+	case v.Alive()-len(v.Impaired) < v.Quorum:
+		return fmt.Sprintf("%d of %d voters answer, but no majority is healthy", v.Alive(), v.All)
 	case spare == 0:
 		return fmt.Sprintf("%d of %d voters, no more may fail", v.Alive()-len(v.Impaired), v.All)
 	default:
@@ -203,8 +205,8 @@ func review(c *api.Cluster) (notes []string, problems []api.Problem) {
 	for _, m := range all {
 		name := Name(m.ID, m.Addr)
 		switch {
-		case m.LeadsLast && m.ID == c.Leader:
-			facts = append(facts, name+` has "lead": "last", and leads until a healthy node can`)
+		case m.LeadsLast && m.Voter:
+			facts = append(facts, name+` has "lead": "last": it leads only while no healthy node can`)
 		case m.Voter || c.ConfigVersion == 0:
 		case m.Held:
 			facts = append(facts, name+" has left, and has no vote until `baton member promote`")
@@ -263,10 +265,17 @@ func mayLose(c *api.Cluster, id string, quorum int) error {
 	case c.Leader == "":
 		return fmt.Errorf("the cluster has no leader: %s", leaderless(c).Text)
 	}
+	// If several nodes are damaged, each has to begin again while the others work.
+	_, damaged := Find(c.Members[i].Problems, api.ReasonDamaged)
 	working, missing := 0, ""
 	for _, m := range c.Members {
 		if !m.Voter || m.ID == id {
 			continue
+		}
+		if damaged {
+			m.Problems = slices.DeleteFunc(slices.Clone(m.Problems), func(p api.Problem) bool {
+				return p.Reason == api.ReasonDamaged
+			})
 		}
 		if why := cmp.Or(unfit(m), unlinked(c, m, id)); why != "" {
 			missing += "; " + Name(m.ID, m.Addr) + " " + why

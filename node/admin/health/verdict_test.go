@@ -55,7 +55,13 @@ func TestJudge(t *testing.T) {
 		{func(c *api.Cluster) { kill(c, 4); c.Members[4].Voter = false }, 1, "WARNING: 4 of 4", "replace"},
 		{func(c *api.Cluster) { c.Members[4] = api.ClusterMember{ID: "n5", Held: true} }, 0, "OK: 4 of 4", ""},
 		{func(c *api.Cluster) { c.Members[2].Empty = true }, 1, "With an empty data directory: n3 (h3)", ""},
-		{func(c *api.Cluster) { ail(c, 2, api.ReasonDiskFull) }, 1, "WARNING: 5 of 5", "Free space"},
+		{func(c *api.Cluster) { ail(c, 2, api.ReasonDiskFull) }, 1, "WARNING: 4 of 5", "Free space"},
+		{func(c *api.Cluster) { ail(c, 2, api.ReasonReplaced) }, 1, "1 more may fail. Not counted: n3 (h3)", "reinit"},
+		{func(c *api.Cluster) { ail(c, 2, api.ReasonSlow) }, 1, "WARNING: 5 of 5 voters, 2 more", `"lead": "last"`},
+		{
+			func(c *api.Cluster) { ail(c, 2, api.ReasonNoLeader); c.Members[2].Leader = "" },
+			1, "4 of 5 voters, 1 more may fail", "",
+		},
 		{func(c *api.Cluster) { ail(c, 0, api.ReasonDiskFull) }, 2, "NO SPACE: n1 (h1): disk_full!", "Free space"},
 		{func(c *api.Cluster) { ail(c, 2, api.ReasonNoLeader) }, 0, "OK", ""}, // an old report
 		{func(c *api.Cluster) { ail(c, 4, api.ReasonStalled); kill(c, 4) }, 1, "WARNING", "replace"},
@@ -141,5 +147,19 @@ func TestProgress(t *testing.T) {
 		if text := Summary(got); want == api.ReasonNoCommit && !strings.Contains(text, "reached n1 (h1), n3") {
 			t.Errorf("the peers are not named: %s", text)
 		}
+	}
+}
+
+// If all nodes are damaged, each may begin again. A healthy node may not stop beside damaged ones.
+func TestMayStopDamaged(t *testing.T) {
+	c := five()
+	for i := range 4 {
+		ail(c, i, api.ReasonDamaged)
+	}
+	if damaged, healthy := MayStop(c, "n1"), MayStop(c, "n5"); damaged != nil || healthy == nil {
+		t.Errorf("a damaged node: %v; the healthy one: %v", damaged, healthy)
+	}
+	if text := Judge(c).Text; !strings.Contains(text, "no majority is healthy") {
+		t.Error(text)
 	}
 }

@@ -178,7 +178,7 @@ func (h *Health) set(disk, store, app, other error) {
 	case err != nil:
 		fitness, why = core.Unfit, oneLine(err)
 	case yields:
-		fitness, why = core.Unfit, slow
+		fitness, why = core.Unfit, cmp.Or(slow, "it seems slow")
 	case h.cfg.LeadLast:
 		fitness, why = core.LastResort, `it has "lead": "last"`
 	}
@@ -212,8 +212,10 @@ func storeProblem(err error) api.Problem {
 		p.Text = damage.Err.Error() + ", so the store cannot compact its files"
 		p.Next = "Check that disk. Then stop the node, run `baton reinit`, and start it."
 	} else if errors.Is(err, blockstore.ErrFilesLost) {
-		p.Next = "Do not stop the node yet: it may have the last copy. Run `baton block export --state` there, " +
-			"and find what deletes files. Then stop one node at a time, run `baton reinit`, and start it."
+		p.Text += ". Never stop two such nodes at once: each loses its chain when it stops"
+		p.Next = "Find what deletes files. Save the chain with `baton block export` on a running node, with --state " +
+			"if it prunes blocks. Then on one node at a time, when `baton check --stop NODE` allows it: stop it, " +
+			"run `baton reinit`, and start it."
 	} else {
 		p = problemOf(err, api.ReasonDiskFailing)
 	}

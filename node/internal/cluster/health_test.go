@@ -14,6 +14,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -130,4 +131,18 @@ func TestCheckThatHangs(t *testing.T) {
 		}
 		c.finish()
 	})
+}
+
+// A node with a damaged store does not lead. One that leads last returns to that rank.
+func TestHealthOfStore(t *testing.T) {
+	var log fitnessLog
+	h := NewHealth(HealthConfig{LeadLast: true}, &log)
+	h.set(nil, &blockstore.CorruptionError{Op: blockstore.OpCheckFiles, Err: errors.New("7.sst")}, nil, nil)
+	if p := h.Problems(); len(p) != 1 || p[0].Reason != api.ReasonDamaged || !strings.Contains(p[0].Next, "reinit") {
+		t.Errorf("problems %v", p)
+	}
+	h.set(nil, nil, nil, nil)
+	if want := (fitnessLog{core.Unfit, core.LastResort}); !slices.Equal(log, want) {
+		t.Errorf("the election was told %v, want %v", log, want)
+	}
 }

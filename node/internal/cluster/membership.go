@@ -316,7 +316,7 @@ func (m *Membership) TransferLeadership(ctx context.Context, to string) error {
 		return api.Rejected(fmt.Sprintf("%q is not another voter of the cluster; the voters are %s", to,
 			join(m.cfg.Election.Status().Cfg.Voters())))
 	case errors.Is(err, core.ErrUnfit):
-		return api.Rejected(fmt.Sprintf("%q says that it is not fit to lead: see its status", to))
+		return api.Rejected(fmt.Sprintf(`%q has "lead": "last", or is not fit to lead: see status`, to))
 	case errors.Is(err, core.ErrUnreachable):
 		return unavailable(fmt.Sprintf("%q does not answer the leader", to))
 	case errors.Is(err, core.ErrTransferring), errors.Is(err, core.ErrNotLeader),

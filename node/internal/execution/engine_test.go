@@ -42,8 +42,10 @@ func TestEngineAlone(t *testing.T) {
 	e.Lead(1)
 	e.BuildOn(replication.Ref{Hash: e.final.Genesis().Hash()}, 1)
 	// The first block waits for nine clients that stay away. No signal ends that.
-	e.inflight = inflightBlocks{expected: 10, roundTrip: driver.FarAway - 1,
-		committed: time.Now().Add(50 * time.Millisecond)}
+	e.inflight = inflightBlocks{
+		expected: 10, roundTrip: driver.FarAway - 1,
+		committed: time.Now().Add(50 * time.Millisecond),
+	}
 	go func() {
 		defer close(ended)
 		e.Run(ctx)
