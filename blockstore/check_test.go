@@ -66,7 +66,7 @@ func TestDamagedTableIsReported(t *testing.T) {
 				for range 5 { // replaces all values of the damaged file, and makes a compaction due
 					fill()
 				}
-				time.Sleep(10 * time.Minute)
+				<-time.After(10 * time.Minute)
 				if err := s.Check(); !IsDamage(err) || !strings.Contains(err.Error(), filepath.Base(table)) {
 					t.Errorf("check: %v", err)
 				}

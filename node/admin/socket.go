@@ -73,7 +73,7 @@ func (l *listener) current() *net.UnixListener {
 func (l *listener) Accept() (net.Conn, error) {
 	for {
 		socket := l.current()
-		_ = socket.SetDeadline(time.Now().Add(restoreEvery)) // Accept reports a closed socket
+		_ = socket.SetDeadline(time.Now().Add(restoreEvery)) //nolint:forbidigo // a real socket
 		if conn, err := socket.Accept(); !errors.Is(err, os.ErrDeadlineExceeded) {
 			return conn, err
 		}

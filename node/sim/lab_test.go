@@ -61,7 +61,7 @@ func (d timedDisk) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.
 type timedFile struct{ vfs.File }
 
 func (f timedFile) SyncData() error {
-	time.Sleep(labFsync)
+	<-time.After(labFsync)
 	return f.File.SyncData()
 }
 
@@ -111,7 +111,7 @@ func (l *lab) install(m *machine) {
 	a := newApp(firstVersion)
 	a.Handlers = append(a.Handlers, chain.On("work", func(*chain.Context, work) error {
 		if d := took.Load(); d > 0 {
-			time.Sleep(time.Duration(d))
+			<-time.After(time.Duration(d))
 		}
 		return nil
 	}))
@@ -128,7 +128,7 @@ func (l *lab) close() {
 		l.work[m].Store(0)
 		m.kill(false)
 	}
-	time.Sleep(5 * time.Minute) // for all goroutines to end
+	<-time.After(5 * time.Minute) // for all goroutines to end
 }
 
 func (l *lab) await(limit time.Duration, what string, holds func() bool) {
@@ -240,7 +240,7 @@ func (l *lab) arrivals(rate float64, length time.Duration, op func(*machine)) (l
 	first := l.leader()
 	var all sync.WaitGroup
 	for end := time.Now().Add(length); time.Now().Before(end); {
-		time.Sleep(time.Duration(l.rng.ExpFloat64() / rate * float64(time.Second)))
+		<-time.After(time.Duration(l.rng.ExpFloat64() / rate * float64(time.Second)))
 		m, times := l.machines[l.rng.IntN(len(l.machines))], followers
 		if m == first {
 			times = leader

@@ -54,12 +54,12 @@ func TestPowerLoss(t *testing.T) {
 				for range 21 {
 					leader := l.leader()
 					l.write(leader)
-					time.Sleep(100*ms + time.Duration(l.rng.Int64N(int64(100*ms))))
+					<-time.After(100*ms + time.Duration(l.rng.Int64N(int64(100*ms))))
 					leader.kill(true)
 					times.add(l.write, l.besides(leader)[l.rng.IntN(2)])
-					time.Sleep(time.Second)
+					<-time.After(time.Second)
 					leader.start()
-					time.Sleep(3 * time.Second)
+					<-time.After(3 * time.Second)
 				}
 				l.atMost("median", times.percentile(50), c.median)
 				l.atMost("worst", times.percentile(100), c.worst)
@@ -146,7 +146,7 @@ func TestSlownessMovesTheLeaderRarely(t *testing.T) {
 		l.await(15*time.Second, "the first change", func() bool { return l.leader() != first && l.leader() != nil })
 		l.heal(first)
 		l.distance(l.leader(), 40*ms)
-		time.Sleep(10*time.Minute - time.Second)
+		<-time.After(10*time.Minute - time.Second)
 		if l.term() != term+1 || l.verdict().Level != api.LevelWarning {
 			t.Errorf("term %d after %d: %+v", l.term(), term, l.verdict())
 		}
@@ -193,9 +193,9 @@ func TestLeadLast(t *testing.T) {
 				t.Fatalf("%s leads in round %d", last.id, round)
 			}
 			leader.kill(round%2 == 0)
-			time.Sleep(time.Second)
+			<-time.After(time.Second)
 			leader.start()
-			time.Sleep(20 * time.Second)
+			<-time.After(20 * time.Second)
 			if v := l.verdict(); v.Level != api.LevelOK || l.term() != term+1 {
 				t.Errorf("term %d after %d: %+v", l.term(), term, v)
 			}

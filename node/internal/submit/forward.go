@@ -138,7 +138,7 @@ func (t *Tracker) mayForward(leader string) bool {
 		return false
 	}
 	pace := t.cfg.Network.PaceTo(leader)
-	if left := pace - time.Since(t.forwardedAt); pace > 0 && left > 0 {
+	if left := t.forwardedAt + pace - t.cfg.Pool.Uptime(); pace > 0 && left > 0 {
 		t.paced.Reset(left)
 		return false
 	}
@@ -157,7 +157,7 @@ func (t *Tracker) newForward(v *replication.View, batch []*pending) *forward {
 		}
 		t.forwards++
 		t.forwardBytes += f.bytes
-		t.forwardedAt, f.timeout = time.Now(), forwardTimeout+replication.TransferTime(t.forwardBytes)
+		t.forwardedAt, f.timeout = t.cfg.Pool.Uptime(), forwardTimeout+replication.TransferTime(t.forwardBytes)
 		t.wg.Add(1)
 	}
 	for _, p := range batch {

@@ -110,10 +110,10 @@ type Tracker struct {
 	served    uint64                      // the highest start tag that was forwarded
 
 	sender       Sender
-	forwards     int         // messages that another member has not answered
-	forwardBytes int         // their size
-	forwardedAt  time.Time   // of the newest one
-	paced        *time.Timer // see mayForward
+	forwards     int           // messages that another member has not answered
+	forwardBytes int           // their size
+	forwardedAt  time.Duration // of the newest one
+	paced        *time.Timer   // see mayForward
 
 	asking    bool          // the leader is being asked what it still has
 	sweeping  bool          // the timer of the sweeps runs, or is about to

@@ -87,11 +87,11 @@ func TestScrubFailure(t *testing.T) {
 		go scrubber.Run(t.Context())
 		synctest.Wait()
 		reads.On()
-		if time.Sleep(soon + time.Minute); scrubber.Failure() == nil {
+		if <-time.After(soon + time.Minute); scrubber.Failure() == nil {
 			t.Errorf("with failing reads: %v", scrubber.Failure())
 		}
 		reads.Off()
-		if time.Sleep(5 * soon); scrubber.Failure() != nil || scrubber.Passes() != 2 {
+		if <-time.After(5 * soon); scrubber.Failure() != nil || scrubber.Passes() != 2 {
 			t.Errorf("after %d passes: %v", scrubber.Passes(), scrubber.Failure())
 		}
 	})
