@@ -1,6 +1,7 @@
 package blockstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,7 +31,7 @@ type background struct {
 	mu            sync.Mutex
 	running       bool  // a compaction, or the pause after it
 	refused       bool  // another one waits
-	compactionErr error // of the newest compaction
+	lastErr       error // of a compaction, until its Done
 	failure       error // of any background work
 	failedAt      time.Time
 	damaged       map[string]bool // paths of table files
@@ -44,7 +45,7 @@ func watchBackground(opts *pebble.Options) *background {
 	opts.Experimental.CompactionScheduler = b
 	on := opts.EventListener
 	on.BackgroundError = b.onError
-	on.CompactionEnd = func(i pebble.CompactionInfo) { b.locked(func() { b.compactionErr = i.Err }) }
+	on.CompactionEnd = func(i pebble.CompactionInfo) { b.locked(func() { b.lastErr = cmp.Or(i.Err, b.lastErr) }) }
 	on.DataCorruption = func(i pebble.DataCorruptionInfo) { b.locked(func() { b.damaged[i.Path] = true }) }
 	on.WALCreated = func(i pebble.WALCreateInfo) { b.locked(func() { b.log = filepath.Base(i.Path) }) }
 	on.ManifestCreated = func(i pebble.ManifestCreateInfo) { b.locked(func() { b.manifest = filepath.Base(i.Path) }) }
@@ -62,7 +63,7 @@ func (b *background) locked(f func()) {
 func (b *background) onError(err error) {
 	b.mu.Lock()
 	b.failure, b.failedAt = err, time.Now() //nolint:forbidigo // for operators
-	compaction := errors.Is(err, b.compactionErr)
+	compaction := errors.Is(err, b.lastErr)
 	b.mu.Unlock()
 	if !compaction {
 		b.pause()
@@ -116,9 +117,8 @@ func (b *background) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 
 // Done implements [pebble.CompactionGrantHandle]. It starts the compaction that waits, after a failure only later.
 func (b *background) Done() {
-	b.mu.Lock()
-	failed := b.compactionErr != nil && errors.Is(b.failure, b.compactionErr)
-	b.mu.Unlock()
+	var failed bool
+	b.locked(func() { failed, b.lastErr = b.lastErr != nil && errors.Is(b.failure, b.lastErr), nil })
 	if failed {
 		go func() { b.pause(); b.next() }() // Pebble wakes its waiters, such as Open, only after Done
 	} else {
