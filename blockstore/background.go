@@ -117,9 +117,9 @@ func (b *background) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 
 // Done implements [pebble.CompactionGrantHandle]. It starts the compaction that waits, after a failure only later.
 func (b *background) Done() {
-	var failed bool
-	b.locked(func() { failed, b.lastErr = b.lastErr != nil && errors.Is(b.failure, b.lastErr), nil })
-	if failed {
+	var err error
+	b.locked(func() { err, b.lastErr = b.lastErr, nil })
+	if err != nil && !errors.Is(err, pebble.ErrCancelledCompaction) {
 		go func() { b.pause(); b.next() }() // Pebble wakes its waiters, such as Open, only after Done
 	} else {
 		b.next()

@@ -202,9 +202,10 @@ func TestRealPrometheus(t *testing.T) {
 	must(t, launch.Start(c.Nodes...))
 	p := startPrometheus(t, base+3*launch.PortStep, c.URLs())
 	firing := func(alert string) string { return `ALERTS{alertstate="firing",alertname=` + alert + `}` }
-	p.await(t, `count(baton_failures_tolerated == 1) == 3`)
+	p.await(t, `count(baton_voters_alive == 3) == 3`)
+	p.await(t, firing(`"BatonNoReserve"`)) // a voter without disk space does not count
 	p.await(t, firing(`"BatonNodeFault",reason="disk_full",instance="`+c.Nodes[2].URL[len("http://"):]+`"`))
-	p.await(t, `count(ALERTS{alertname!~"BatonDiskFillsUp|BatonLeaderFlapping"}) == 1`)
+	p.await(t, `count(ALERTS{alertname!~"BatonDiskFillsUp|BatonLeaderFlapping"}) == 2`)
 
 	metrics, err := c.Nodes[0].Get(t.Context(), "/metrics")
 	must(t, err)
@@ -230,7 +231,6 @@ func TestRealPrometheus(t *testing.T) {
 	c.Nodes[2].Kill()
 	p.await(t, firing(`"BatonNodeDown"`))
 	p.await(t, firing(`"BatonVoterSilent"`))
-	p.await(t, firing(`"BatonNoReserve"`))
 	c.Nodes[1].Kill()
 	p.await(t, firing(`"BatonNoLeader"`))
 	p.await(t, firing(`"BatonNodeFault",reason="no_majority"`))
