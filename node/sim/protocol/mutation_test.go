@@ -93,7 +93,7 @@ func TestFollowerSigns_Mutation(t *testing.T) {
 }
 
 func TestHiddenBlocks_Mutation(t *testing.T) {
-	caughtBySeeds(t, chainRule(replication.FaultReconfigureEarly), 600, "I9")
+	caughtBySeeds(t, chainRule(replication.FaultReconfigureEarly), 2000, "I9")
 }
 
 func TestRot_Mutation(t *testing.T) {

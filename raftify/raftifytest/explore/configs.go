@@ -26,6 +26,13 @@ func leasesFor(steps int) *Timed {
 	return t
 }
 
+// leasesAlike is leases with exact clocks. The first follower campaigns at the sixth step.
+func leasesAlike() *Timed {
+	t := leases(1, 1, 1)
+	t.Steps = 6
+	return t
+}
+
 // refused is leases that end at the third step, with refused connections at any time.
 func refused(steps int, rates ...float64) *Timed {
 	t := leases(rates...)
@@ -43,11 +50,11 @@ func Configs() []Config {
 		{Name: "one term, a voter removed", Nodes: 3, MaxTerm: 1, Reconfigs: 1, Changes: removals("1", "2", "3")},
 		{Name: "second term, a transfer", Nodes: 3, MaxTerm: 2, Elected: true, Transfers: 1},
 		{Name: "leases", Nodes: 3, MaxTerm: 2, Elected: true, Timed: leases(0.75, 1.25, 1.25)},
-		{Name: "leases, clocks alike", Nodes: 3, MaxTerm: 2, Elected: true, Timed: leases(1, 1, 1)},
+		{Name: "leases, clocks alike", Nodes: 3, MaxTerm: 2, Elected: true, Timed: leasesAlike()},
 		{Name: "leases, connections refused", Nodes: 3, MaxTerm: 2, Elected: true, Timed: refused(4, 0.75, 1.25, 1.25)},
 		{
 			Name: "leases, a crash of a follower", Nodes: 3, MaxTerm: 2, Elected: true, Crashes: 1, CrashOnly: "2",
-			InFlight: 1, Timed: leasesFor(4),
+			InFlight: 1, Timed: leasesFor(5),
 		},
 		{Name: "leases, a transfer", Nodes: 3, MaxTerm: 2, Elected: true, Transfers: 1, Timed: leasesFor(2)},
 		{Name: "second term, a crash of the leader", Nodes: 3, MaxTerm: 2, Elected: true, Crashes: 1, CrashOnly: "1"},

@@ -47,6 +47,7 @@ func rules(t core.Timing) map[string]rule {
 		"Core.dirtySeq":      {write: true},
 		"Core.lastContact":   {maxAge: t.MinElection},
 		"Core.roundStart":    {maxAge: t.MinElection, during: preCandidate},
+		"Core.preCampaignAt": {maxAge: t.Heartbeat, during: preCandidate},
 		"Core.resend":        {maxAge: t.Heartbeat, during: preCandidate | candidate | leader},
 		"startupCheck.start": {maxAge: t.MinElection, during: checkingDir},
 		"startupCheck.last":  {maxAge: t.Heartbeat, during: checkingDir},
