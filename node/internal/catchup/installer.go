@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
@@ -59,6 +60,10 @@ type Installer struct {
 	refused     refusal
 	busy        bool
 	warned      time.Time // when the operator was warned last that blocks do not suffice
+
+	// uncertified is the newest state that could not be installed, because its block has no certificate: a takeover has
+	// committed it with a later one. The peers would offer it for ever while the chain waits for this node.
+	uncertified atomic.Uint64
 }
 
 // refusal is a committed block that this node cannot reproduce.
@@ -254,7 +259,7 @@ func (i *Installer) offer(ctx context.Context) (statesync.Offer, error) {
 	case r.cause != nil && from > 0:
 		return i.deps.States.AtLeast(ctx, r.Height, max(from, block.Height(i.cfg.Pin.Height)))
 	case r.cause != nil:
-		return i.deps.States.AtLeast(ctx, r.Height, 0)
+		return i.deps.States.AtLeast(ctx, max(r.Height, block.Height(i.uncertified.Load()+1)), 0)
 	case from > 0:
 		return i.deps.States.At(ctx, from)
 	}
@@ -380,6 +385,7 @@ func (i *Installer) commitTerm(ctx context.Context, ref replication.Ref) (core.T
 			return best, nil
 		}
 		if !wait.Sleep(ctx, commitTermRetry) {
+			i.uncertified.Store(uint64(ref.Height))
 			return 0, fmt.Errorf("no member has a certificate of block %v", ref)
 		}
 	}
