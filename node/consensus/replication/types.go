@@ -217,6 +217,6 @@ type View struct {
 // minBandwidth is the slowest link between two members for which the time limits are made, in bytes a second.
 const minBandwidth = 256 << 10
 
-// TransferTime returns how long so many bytes may take to reach another member. Every time limit for data of any size
-// includes it.
+// TransferTime returns how long so many bytes may take to reach another member. The time limits of the watchdog, of
+// resending and of forwarding include it.
 func TransferTime(bytes int) time.Duration { return time.Duration(bytes) * time.Second / minBandwidth }
