@@ -1,0 +1,219 @@
+#!/usr/bin/env bash
+# Debian machines with a real systemd, sshd and journald, made of namespaces. Run it as root.
+#
+#   lab.sh boot MACHINE...      switch machines on, and wait for their boot; a new machine gets a new disk
+#   lab.sh on MACHINE [SCRIPT]  open a root shell on a machine, or run a script there
+#   lab.sh cut MACHINE...       cut the power; the page cache survives
+#   lab.sh wipe MACHINE...      cut the power, and lose the disk
+#   lab.sh unplug MACHINE...    pull the network cable; `plug` puts it back
+#   lab.sh down                 wipe all machines, and remove their network
+#
+# The machines are node1 to node8 (10.0.0.1 to 10.0.0.8), and the operator's own computer admin (10.0.0.9). They reach
+# each other and nothing else. Only admin can log in to the others. They share the kernel with this computer, so they
+# are no protection against programs that you do not trust.
+#
+# LAB is the directory of the disks (/var/lib/baton-lab). A new machine gets the files of $LAB/home in /root. SUITE is
+# the Debian release of new machines (bookworm). Its image is made once, in /var/cache/baton-lab.
+set -euo pipefail
+umask 022
+LAB=$(realpath -m "${LAB:-/var/lib/baton-lab}")
+export LAB
+self=$(realpath "$0")
+name=baton-lab-$(cksum <<<"$LAB" | cut -d' ' -f1) # of the network namespace of the switch, and of the cgroup
+cgroup=$(findmnt -fnt cgroup2 -o TARGET || true)/$name
+packages=systemd,systemd-sysv,dbus,openssh-server,openssl,curl,iproute2,procps,passwd,less,nano
+
+die() {
+	echo "lab: $*" >&2
+	exit 1
+}
+
+# await COMMAND... repeats a command until it succeeds, for two minutes at most.
+await() {
+	local end=$((SECONDS + 120))
+	until "$@"; do
+		((SECONDS < end)) || return 1
+		sleep 0.1
+	done
+}
+
+# number MACHINE prints the last part of the machine's address.
+number() {
+	case $1 in
+	node[1-8]) echo "${1#node}" ;;
+	admin) echo 9 ;;
+	*) die "there is no machine $1: want node1 to node8, or admin" ;;
+	esac
+}
+
+# init_pid MACHINE prints the process id of the machine's systemd. It fails while the machine is off.
+init_pid() {
+	local pid
+	for pid in $(cat "$cgroup/$1/init.scope/cgroup.procs" 2>/dev/null); do
+		if grep -qsP '^NSpid:.*\t1$' "/proc/$pid/status"; then
+			echo "$pid"
+			return
+		fi
+	done
+	return 1
+}
+
+is_off() { [[ ! -d $LAB/$1 ]] || flock -n "$LAB/$1" true; }
+has_booted() { [[ $( (on "$1" 'systemctl is-system-running --wait') 2>/dev/null </dev/null) =~ running|degraded ]]; }
+remove_cgroup() { [[ ! -d $1 ]] || find "$1" -depth -type d -delete 2>/dev/null; }
+
+# make_image DIRECTORY makes the root file system that all machines share, unless it exists.
+make_image() (
+	mkdir -p "${1%/*}"
+	exec 9<"${1%/*}"
+	flock 9
+	[[ ! -d $1 ]] || exit 0
+	echo "lab: making the image $1" >&2
+	rm -rf --one-file-system "$1.part"
+	unshare --mount mmdebstrap --quiet --mode=root --variant=apt --format=directory --dpkgopt=force-unsafe-io \
+		--include=$packages "${SUITE:-bookworm}" "$1.part"
+	chroot "$1.part" systemctl -q --root / enable systemd-networkd
+	chroot "$1.part" systemctl -q --root / mask getty.target apt-daily.timer apt-daily-upgrade.timer fstrim.timer
+	: >"$1.part/etc/resolv.conf"
+	mv "$1.part" "$1"
+)
+
+make_switch() {
+	[[ -e $LAB/ssh ]] || ssh-keygen -q -t ed25519 -N '' -C admin -f "$LAB/ssh"
+	[[ ! -e /run/netns/$name ]] || return 0
+	ip netns add "$name"
+	ip -n "$name" link add switch up type bridge
+}
+
+# make_disk MACHINE writes the files in which a new machine differs from the image.
+make_disk() {
+	local disk=$LAB/$1/disk image
+	image=/var/cache/baton-lab/${SUITE:-bookworm}-$(cksum <<<$packages | cut -d' ' -f1)
+	make_image "$image"
+	mkdir -p "$LAB/$1"/{work,root} "$disk/etc/systemd/network"
+	ln -s "$image" "$LAB/$1/image"
+	echo "$1" >"$disk/etc/hostname"
+	tr -d - </proc/sys/kernel/random/uuid >"$disk/etc/machine-id"
+	printf '127.0.0.1 localhost\n127.0.1.1 %s\n' "$1" >"$disk/etc/hosts"
+	printf '[Match]\nName=eth0\n[Network]\nAddress=10.0.0.%s/24\nLinkLocalAddressing=no\nIPv6AcceptRA=no\n' \
+		"$(number "$1")" >"$disk/etc/systemd/network/eth0.network"
+	install -d -m 700 "$disk/root" "$disk/root/.ssh"
+	cp -R "$LAB/home/." "$disk/root"
+	cp "$LAB/ssh.pub" "$disk/root/.ssh/authorized_keys"
+	if [[ $1 == admin ]]; then
+		cp "$LAB/ssh" "$disk/root/.ssh/id_ed25519"
+		printf 'StrictHostKeyChecking no\nUserKnownHostsFile /dev/null\nLogLevel error\n' >"$disk/root/.ssh/config"
+	fi
+}
+
+boot() {
+	[[ $cgroup != "/$name" ]] || die "the machines need cgroup2"
+	[[ -d $LAB ]] || install -d -m 700 "$LAB"
+	mkdir -p "$LAB/home"
+	make_switch
+	for machine; do
+		[[ -d $LAB/$machine ]] || make_disk "$machine"
+		if is_off "$machine"; then
+			setsid -f flock -o "$LAB/$machine" "$self" power "$machine" &>>"$LAB/$machine/log" </dev/null
+		fi
+	done
+	for machine; do
+		await has_booted "$machine" || die "$machine has not booted: $(tail "$LAB/$machine/log")"
+	done
+}
+
+# power MACHINE runs a machine until it is off. At a reboot the kernel ends its systemd with SIGHUP.
+power() {
+	local status=129
+	while ((status == 129)); do
+		status=0
+		mkdir -p "$cgroup/$1"
+		(
+			echo $BASHPID >"$cgroup/$1/cgroup.procs"
+			exec unshare --net --mount --pid --uts --ipc --cgroup --fork --kill-child "$self" init "$1"
+		) || status=$?
+		ip -n "$name" link del dev "$1" 2>/dev/null || true
+		await remove_cgroup "$cgroup/$1"
+	done
+}
+
+# init MACHINE is the first process of a machine. The settings of the kernel are read-only, except for its network.
+init() {
+	cd "$LAB/$1"
+	ip link add eth0 address "02:00:00:00:00:0$(number "$1")" type veth peer name "$1" netns "$name"
+	ip -n "$name" link set dev "$1" master switch up
+	mount -t overlay -o lowerdir=image/,upperdir=disk,workdir=work overlay root
+	cd root
+	mount -t proc proc proc
+	mount --bind proc/sys/net proc/sys/net
+	mount --rbind proc/sys proc/sys
+	mount -o remount,bind,ro proc/sys
+	[[ ! -e proc/sysrq-trigger ]] || mount --bind -o ro proc/sysrq-trigger proc/sysrq-trigger
+	mount -t sysfs -o ro sysfs sys
+	mount -t cgroup2 cgroup2 sys/fs/cgroup
+	mount -t tmpfs -o mode=755 tmpfs dev
+	cp -a /dev/{null,zero,full,random,urandom,tty} dev
+	mkdir dev/pts dev/shm
+	mount -t devpts -o newinstance,ptmxmode=666,mode=620,gid=5 devpts dev/pts
+	ln -s pts/ptmx dev/ptmx
+	cat /proc/sys/kernel/random/uuid >dev/.boot_id
+	mount --bind dev/.boot_id proc/sys/kernel/random/boot_id
+	pivot_root . mnt
+	hash -r
+	umount --lazy /mnt
+	mount --make-rshared / # otherwise a unit does not get its credentials
+	exec env -i container=other "${confined[@]}" /lib/systemd/systemd
+}
+
+# A machine must not set the clock of this computer, or change its kernel.
+confined=(/usr/bin/setpriv --bounding-set
+	'-sys_time,-sys_module,-sys_rawio,-syslog,-wake_alarm,-audit_control,-audit_read,-mac_admin,-mac_override')
+
+on() {
+	local pid shell=(bash --login)
+	pid=$(init_pid "$1") || die "$1 is off"
+	(($# == 1)) || shell=(bash -c "${*:2}")
+	exec nsenter --target "$pid" --mount --uts --ipc --net --pid --root env -i -C /root HOME=/root LC_ALL=C.UTF-8 \
+		TERM="${TERM:-dumb}" PATH=/usr/sbin:/usr/bin:/sbin:/bin "${confined[@]}" "${shell[@]}"
+}
+
+plug() { ip -n "$name" link set dev "$1" master switch; }
+unplug() { ip -n "$name" link set dev "$1" nomaster; }
+
+# switch_off MACHINE kills all processes of a machine, and succeeds when it is off.
+switch_off() {
+	unplug "$1" || true # first, so that no connection is closed
+	echo 1 >"$cgroup/$1/cgroup.kill" || true
+	is_off "$1"
+} 2>/dev/null
+
+cut_power() {
+	for machine; do switch_off "$machine" || true; done
+	for machine; do await switch_off "$machine" || die "$machine is still on"; done
+}
+
+wipe() {
+	cut_power "$@"
+	for machine; do rm -rf "${LAB:?}/$machine"; done
+}
+
+down() {
+	wipe node{1..8} admin
+	[[ ! -e /run/netns/$name ]] || ip netns del "$name"
+	remove_cgroup "$cgroup"
+}
+
+command=${1:-}
+case $command:$# in
+down:1) ;;
+*:[01]) command=help ;;
+on:*) number "$2" >/dev/null ;;
+*) for machine in "${@:2}"; do number "$machine" >/dev/null; done ;;
+esac
+[[ $command == help ]] || ((EUID == 0)) || die "the machines need root"
+case $command in
+boot | on | wipe | down | power | init) "$@" ;;
+cut) cut_power "${@:2}" ;;
+plug | unplug) for machine in "${@:2}"; do "$command" "$machine"; done ;;
+*) awk 'NR > 1 {if (!sub(/^# ?/, "")) exit 1; print}' "$self" ;;
+esac
