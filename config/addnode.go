@@ -24,6 +24,8 @@ type JoinOptions struct {
 	Out string
 	// Replace allows an id that Like has among its peers. The new node takes the place of that peer.
 	Replace bool
+	// ReuseAddress allows an address that another peer has. The new config lacks that peer.
+	ReuseAddress bool
 	// ProcessorKey is the content of the file with the processor key. The default is that of Like's node.
 	ProcessorKey []byte
 	// Peers and PeerList, if not nil, are the nodes that the cluster admits now, and their gossip addresses. They
@@ -39,6 +41,8 @@ type JoinResult struct {
 	PublicKey string `json:"public_key"`
 	Gossip    string `json:"gossip_addr"`
 	Peer      string `json:"peer_addr"`
+	// Needs has the files and the passphrase that the config names, and that are not in the new directory.
+	Needs []string `json:"needs,omitempty"`
 }
 
 // Join writes the files of a node that joins an existing cluster: a copy of Like's config with the new node among the
@@ -49,6 +53,10 @@ func (p Program) Join(opts JoinOptions) (*JoinResult, error) {
 	if err != nil {
 		return nil, err
 	}
+	file, err := p.read(opts.Like)
+	if err != nil {
+		return nil, err
+	}
 	self, _ := like.Self()
 	gossip := like.Raftify.Gossip()
 	if opts.Peers != nil {
@@ -56,8 +64,7 @@ func (p Program) Join(opts JoinOptions) (*JoinResult, error) {
 	}
 	if i := slices.IndexFunc(like.Peer.Peers, func(p Peer) bool { return p.ID == opts.ID }); i >= 0 && opts.Replace &&
 		opts.ID != like.ID {
-		like.Peer.Peers = slices.Delete(like.Peer.Peers, i, i+1)
-		like.Raftify.PeerList = slices.Delete(like.Raftify.PeerList, i, i+1)
+		like.dropPeer(i)
 	} else if i >= 0 || opts.ID == like.ID {
 		return nil, &settings.FieldError{
 			Field: "id", Value: opts.ID, Want: "an id that no peer of " + opts.Like + " has",
@@ -66,18 +73,29 @@ func (p Program) Join(opts JoinOptions) (*JoinResult, error) {
 	if err := checkHost("host", opts.Host); err != nil {
 		return nil, err
 	}
+	_, port, _ := net.SplitHostPort(gossip) // Load has checked it
+	if i := slices.Index(like.Raftify.PeerList, net.JoinHostPort(opts.Host, port)); i >= 0 && opts.ReuseAddress &&
+		like.Peer.Peers[i].ID != like.ID {
+		like.dropPeer(i)
+	}
 	if err := prepareOut(opts.Out); err != nil {
 		return nil, err
 	}
-	res, err := like.join(opts, self.Addr, gossip)
+	res, err := like.join(file, opts, self.Addr, gossip)
 	if err != nil {
 		return nil, errors.Join(err, clearOut(opts.Out))
 	}
 	return res, nil
 }
 
-// join writes the files. The new node gets the ports of peerAddr and gossipAddr.
-func (c *Config) join(opts JoinOptions, peerAddr, gossipAddr string) (*JoinResult, error) {
+func (c *Config) dropPeer(i int) {
+	c.Peer.Peers = slices.Delete(c.Peer.Peers, i, i+1)
+	c.Raftify.PeerList = slices.Delete(c.Raftify.PeerList, i, i+1)
+}
+
+// join writes the files. next is c without the environment, which belongs to this machine or to this command. The new
+// node gets the ports of peerAddr and gossipAddr.
+func (c *Config) join(next *Config, opts JoinOptions, peerAddr, gossipAddr string) (*JoinResult, error) {
 	_, peerPort, errPeer := net.SplitHostPort(peerAddr)
 	_, apiPort, errAPI := net.SplitHostPort(c.API.Listen)
 	_, gossipPort, errGossip := net.SplitHostPort(gossipAddr)
@@ -89,10 +107,8 @@ func (c *Config) join(opts JoinOptions, peerAddr, gossipAddr string) (*JoinResul
 		Config: filepath.Join(opts.Out, "config.json"), ID: opts.ID, PublicKey: publicHex(key),
 		Gossip: net.JoinHostPort(opts.Host, gossipPort), Peer: net.JoinHostPort(opts.Host, peerPort),
 	}
-	next := *c
 	next.ID = opts.ID
 	next.Raftify.ID = opts.ID
-	next.dir = ""
 	next.Raftify.BindAddr = opts.Host
 	next.Raftify.AdvertiseAddr = ""
 	next.Peer.Advertise = ""
@@ -120,6 +136,9 @@ func (c *Config) join(opts JoinOptions, peerAddr, gossipAddr string) (*JoinResul
 	if _, port, err := net.SplitHostPort(c.Sync.Listen); err == nil {
 		next.Sync.Listen = net.JoinHostPort(opts.Host, port)
 	}
+	next.Keys.Bridge = c.Keys.Bridge
+	next.Keys.App = c.Keys.App
+	next.Keys.Token = c.Keys.Token
 	for name, path := range map[string]*string{
 		bridgeKeyFile: &next.Keys.Bridge, "keys/app.json": &next.Keys.App, "keys/token": &next.Keys.Token,
 	} {
@@ -131,14 +150,16 @@ func (c *Config) join(opts JoinOptions, peerAddr, gossipAddr string) (*JoinResul
 	public := map[string]string{c.Paths().Genesis: genesisName}
 	if c.API.Tokens != "" {
 		next.API.Tokens = "tokens"
+		next.API.Auth = ""
 		public[c.Resolve(c.API.Tokens)] = next.API.Tokens
 	}
-	if err := next.Validate(); err != nil {
+	text := next.Encode()
+	if _, err := (Program{}).Parse(text, "", nil); err != nil {
 		return nil, err
 	}
 	var errs []error
 	for from, to := range copies {
-		data, err := readSecret(from)
+		data, err := c.readSecret(from)
 		if from == c.Paths().ProcessorKey && opts.ProcessorKey != nil {
 			data = opts.ProcessorKey
 		}
@@ -154,8 +175,21 @@ func (c *Config) join(opts JoinOptions, peerAddr, gossipAddr string) (*JoinResul
 		}
 		errs = append(errs, err)
 	}
-	errs = append(errs, WriteKey(filepath.Join(keys, "node.json"), key), writeJSON(res.Config, &next))
+	own, err := c.ProtectLike(c.Paths().NodeKey, EncodeKey(key))
+	errs = append(errs, err, writeNew(filepath.Join(keys, "node.json"), own, 0o600), writeNew(res.Config, text, 0o644))
+	res.Needs = next.needs()
 	return res, errors.Join(errs...)
+}
+
+// needs returns the settings for which a new machine needs more than its directory.
+func (c *Config) needs() (needs []string) {
+	values := c.Values()
+	for _, key := range []string{"keys.passphrase", "api.tls_cert", "api.tls_key", "object_store.secret_key"} {
+		if values[key] != `""` {
+			needs = append(needs, key+" "+values[key])
+		}
+	}
+	return needs
 }
 
 // replicaConfig returns the config of a node that is no processor. Its ports begin at basePort on this machine.
@@ -181,20 +215,7 @@ func writeReplica(out string, cfg *Config) (string, error) {
 		return "", err
 	}
 	path := filepath.Join(dir, "config.json")
-	return path, writeJSON(path, cfg.replicaFile())
-}
-
-// replicaFile returns c without the sections that a new operator of a replica does not need.
-func (c *Config) replicaFile() shortFile {
-	return shortFile{
-		ID: c.ID, Roles: c.Roles, Upstream: c.Upstream, DataDir: c.DataDir, GenesisFile: c.GenesisFile,
-		Keys: fileKeys{
-			Listener: c.Keys.Listener, Approver: c.Keys.Approver, Submitter: c.Keys.Submitter, Token: c.Keys.Token,
-		},
-		API:     c.fileAPI(),
-		Sync:    fileSync{Mode: string(c.Sync.Mode), Sources: c.Sync.Sources},
-		Bridges: c.Bridges, Log: c.Log,
-	}
+	return path, writeNew(path, cfg.Encode(), 0o644)
 }
 
 // writeSubmitters writes the keys of the submitters, so that their operators can send gas to them.

@@ -63,7 +63,9 @@ type Config struct {
 	// Index configures the SQL database of the chain.
 	Index Index `json:"index"`
 
-	dir string // absolute directory of config.json, or "" if the config does not come from a file
+	dir     string // absolute directory of config.json, or "" if the config does not come from a file
+	program string // the name of the program that has read the file
+	service Service
 }
 
 // The roles of a node. A node without the role processor is a replica: it follows the chain and serves the API, without
@@ -248,6 +250,9 @@ func (c *Config) Sections() settings.Sections {
 
 // Dir returns the absolute directory of config.json, or "" if c does not come from a file.
 func (c *Config) Dir() string { return c.dir }
+
+// Service returns the unit that runs the config file.
+func (c *Config) Service() Service { return c.service }
 
 // Resolve returns the absolute form of a path in c. Relative paths are relative to the directory of config.json.
 func (c *Config) Resolve(path string) string { return resolve(c.dir, path) }

@@ -7,7 +7,7 @@
 //   - Key files, one Ed25519 key each: [Program.LoadKey] and [WriteKey]. Gossip keys: [Config.GossipKeys].
 //
 // [Program.Open] reads all files of one node and checks them against each other. `baton run` and `baton config check`
-// both use it.
+// both use it. [Config.Encode] is the one form in which a config.json is written, and [Program.Edit] changes a file.
 //
 // # Validation
 //
@@ -19,7 +19,8 @@
 //
 // The name of the program and the full key in capitals, joined by underscores, override a key: BATON_ID,
 // BATON_API_LISTEN, BATON_RAFTIFY_BIND_PORT. Lists of texts are separated by commas; peer.peers is JSON. Empty and
-// unknown variables are ignored.
+// unknown variables are ignored; [Program.Variables] lists them. For a file in /etc/NAME the variables of its systemd
+// unit count, too ([Service]).
 //
 // # Paths
 //
@@ -28,7 +29,7 @@
 //
 // # Secrets
 //
-// Private keys are in files of mode 0600. A file that group or others may read is an error. Each file may be encrypted
+// Private keys are in files of mode 0600. A file that other users may read is an error. Each file may be encrypted
 // with a passphrase ([EncryptSecret]); keys.passphrase names the source of the passphrase ([Passphrase]). This package
 // logs nothing, and its errors contain no secrets.
 package config

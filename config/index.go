@@ -33,7 +33,7 @@ type Webhook struct {
 	Secret string `json:"secret"`
 	// Account and Types select events, as in GET /v1/events. Empty ones select all.
 	Account string   `json:"account"`
-	Types   []string `json:"types"`
+	Types   []string `json:"types,omitempty"`
 }
 
 const (

@@ -40,7 +40,7 @@ type InitOptions struct {
 	Hosts []string
 	// Systemd writes the directories for the systemd units of the package. nodeI is the content of [Program.ConfigDir]
 	// on its host, or of its directory nodeI without Hosts. It has its own genesis.json, and all data is under
-	// [Program.StateDir].
+	// [Program.StateDir]. A replica or an indexer always has a directory of its own there.
 	Systemd bool
 	// BasePort is the first port. The default is 7000.
 	BasePort int

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
@@ -31,7 +32,8 @@ const (
 )
 
 var (
-	// ErrKeyReadable is returned when group or others may read a file with a secret.
+	// ErrKeyReadable is returned when other users may read a file with a secret. Mode 0440 is accepted if the file's
+	// group is one of this process, or of the node's [Service].
 	ErrKeyReadable = errors.New("key file may be read by others")
 	// ErrKeyMismatch is returned when the two keys of a key file do not belong together.
 	ErrKeyMismatch = errors.New("public_key does not belong to private_key")
@@ -144,20 +146,20 @@ func PublicKey(key ed25519.PrivateKey) ed25519.PublicKey {
 	return ed25519.PublicKey(key[ed25519.PrivateKeySize-ed25519.PublicKeySize:])
 }
 
-// LoadKey reads the key file at path. It returns [ErrKeyReadable] if group or others may read the file. The environment
-// variable of keys.passphrase names the passphrase of an encrypted file.
+// LoadKey reads the key file at path. It returns [ErrKeyReadable] if other users may read the file. An encrypted file
+// in the directory keys of a node has that node's passphrase. The environment variable of keys.passphrase overrides it.
 func (p Program) LoadKey(path string) (ed25519.PrivateKey, error) {
-	return p.secrets().key(path)
+	return p.secrets(path).key(path)
 }
 
 // LoadAccountKey is [Program.LoadKey] for a key file of either type.
 func (p Program) LoadAccountKey(path string) (client.PrivateKey, error) {
-	return readKey(p.secrets(), path, DecodeAccountKey)
+	return readKey(p.secrets(path), path, DecodeAccountKey)
 }
 
 // LoadWalletKey is [Program.LoadKey] for a key file of type [KeyTypeWallet].
 func (p Program) LoadWalletKey(path string) (*ethsig.PrivateKey, error) {
-	return p.secrets().walletKey(path)
+	return p.secrets(path).walletKey(path)
 }
 
 // WriteKey creates the file path of mode 0600 with key in it and syncs it. It never overwrites a file: the error then
@@ -166,20 +168,25 @@ func WriteKey(path string, key ed25519.PrivateKey) error {
 	return writeNew(path, EncodeKey(key), 0o600)
 }
 
-// forbidden returns the permission bits that a file with a secret must not have. systemd gives a service access to its
-// credentials by an access control list, whose mask appears as group bits. Only the service can enter the directory of
-// the credentials.
-func forbidden(path string) os.FileMode {
-	if dir := os.Getenv(credentialsDir); dir != "" && filepath.Dir(path) == filepath.Clean(dir) {
-		return 0o037
+// private reports whether only the node can read a file. Mode 0440 is the way of secret managers to give a file to the
+// node's group. systemd uses an access control list for credentials, whose mask appears as the same mode.
+func (s Service) private(path string, info os.FileInfo) bool {
+	if mode := info.Mode().Perm(); mode != 0o440 {
+		return mode&0o077 == 0
 	}
-	return 0o077
+	if dir := os.Getenv(credentialsDir); dir != "" && filepath.Dir(path) == filepath.Clean(dir) {
+		return true
+	}
+	owner, ok := info.Sys().(*syscall.Stat_t)
+	return ok && s.hasGroup(int(owner.Gid))
 }
 
-// readSecret reads a small file that only its owner may read.
-func readSecret(path string) ([]byte, error) { return readPrivate(path, maxKeyBytes) }
+// readSecret reads a small file that only the node may read, without decrypting it.
+func (c *Config) readSecret(path string) ([]byte, error) {
+	return c.service.readPrivate(path, maxKeyBytes)
+}
 
-func readPrivate(path string, limit int64) ([]byte, error) {
+func (s Service) readPrivate(path string, limit int64) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, fmt.Errorf("key file: %w", err)
@@ -192,7 +199,7 @@ func readPrivate(path string, limit int64) ([]byte, error) {
 	if !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("key file %s: not a regular file", path)
 	}
-	if mode := info.Mode().Perm(); mode&forbidden(path) != 0 {
+	if mode := info.Mode().Perm(); !s.private(path, info) {
 		return nil, fmt.Errorf("%w: %s has mode %04o; run chmod 600 %s", ErrKeyReadable, path, mode, path)
 	}
 	return readAll(f, path, limit)
@@ -244,4 +251,4 @@ func parseGossipKeys(text string) ([][]byte, error) {
 }
 
 // secrets returns the reader for the secrets that c names.
-func (c *Config) secrets() *secrets { return &secrets{from: c.Keys.Passphrase, dir: c.dir} }
+func (c *Config) secrets() *secrets { return &secrets{config: c} }

@@ -7,7 +7,9 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
+	"testing/fstest"
 )
 
 var testSeed = bytes.Repeat([]byte{7}, ed25519.SeedSize)
@@ -113,34 +115,27 @@ func TestGossipKey(t *testing.T) {
 	}
 }
 
-// systemd grants access to credentials by an access control list, which appears as a group bit. For other files that
-// bit is an error.
-func TestLoadKeyFromCredentials(t *testing.T) {
-	dir := t.TempDir()
-	path := filepath.Join(dir, "node.json")
-	key := NewKey()
-	if err := WriteKey(path, key); err != nil {
-		t.Fatal(err)
-	}
-	load := func(mode os.FileMode, credentials string) error {
-		t.Helper()
-		t.Setenv("CREDENTIALS_DIRECTORY", credentials)
-		if err := os.Chmod(path, mode); err != nil {
-			t.Fatal(err)
-		}
-		_, err := baton.LoadKey(path)
-		return err
-	}
-	if err := load(0o440, dir+"/"); err != nil {
-		t.Errorf("a credential: %v", err)
-	}
-	for name, err := range map[string]error{
-		"credential that others may read": load(0o444, dir),
-		"no credential":                   load(0o440, ""),
-		"credentials elsewhere":           load(0o440, filepath.Dir(dir)),
+// Mode 0440 is accepted for a group of the process, and for a credential of systemd, whose group is root.
+func TestKeyModes(t *testing.T) {
+	t.Setenv("CREDENTIALS_DIRECTORY", "/credentials/")
+	own, other := uint32(os.Getegid()), uint32(54321)
+	for _, c := range []struct {
+		path string
+		mode os.FileMode
+		gid  uint32
+		want bool
+	}{
+		{"/key", 0o600, other, true},
+		{"/key", 0o440, own, true},
+		{"/key", 0o440, other, false},
+		{"/key", 0o460, own, false},
+		{"/key", 0o444, own, false},
+		{"/credentials/key", 0o440, other, true},
+		{"/credentials/key", 0o444, other, false},
 	} {
-		if !errors.Is(err, ErrKeyReadable) {
-			t.Errorf("%s: %v", name, err)
+		info, err := fstest.MapFS{"key": {Mode: c.mode, Sys: &syscall.Stat_t{Gid: c.gid}}}.Stat("key")
+		if err != nil || (Service{}).private(c.path, info) != c.want {
+			t.Errorf("%+v: %v", c, err)
 		}
 	}
 }

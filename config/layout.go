@@ -69,7 +69,13 @@ func (l *layout) write() (*InitResult, error) {
 			cfg.ID = numbered(RoleIndexer, i-l.Replicas)
 			cfg.Roles = []string{RoleIndexer}
 		}
+		if l.Systemd {
+			cfg.useStateDir(filepath.Join(l.program.StateDir(), cfg.ID))
+		}
 		path, err := writeReplica(l.Out, cfg)
+		if err == nil && l.Systemd {
+			err = writeJSON(filepath.Join(l.Out, cfg.ID, genesisName), genesis)
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -194,9 +200,7 @@ func (l *layout) writeNode(i int) (string, error) {
 		if len(l.Hosts) == 0 {
 			state = filepath.Join(state, nodeName(i))
 		}
-		cfg.GenesisFile = genesisName
-		cfg.StateDir = state
-		cfg.DataDir = filepath.Join(state, defaultDataDir)
+		cfg.useStateDir(state)
 	}
 	if err := cfg.Validate(); err != nil {
 		return "", err
@@ -207,66 +211,15 @@ func (l *layout) writeNode(i int) (string, error) {
 		WriteKey(filepath.Join(keys, "node.json"), l.nodes[i]),
 		WriteKey(filepath.Join(keys, "processor.json"), l.processor),
 		writeNew(filepath.Join(keys, "gossip.key"), []byte(l.gossip), 0o600),
-		writeJSON(path, cfg.file()),
+		writeNew(path, cfg.Encode(), 0o644),
 	)
 }
 
-// shortFile is a config.json without the sections and keys that a new operator does not need.
-type shortFile struct {
-	ID          string   `json:"id"`
-	Roles       []string `json:"roles"`
-	Upstream    []string `json:"upstream,omitempty"`
-	DataDir     string   `json:"data_dir"`
-	StateDir    *string  `json:"state_dir,omitempty"`
-	GenesisFile string   `json:"genesis_file"`
-	Keys        fileKeys `json:"keys,omitzero"`
-	Raftify     Raftify  `json:"raftify,omitzero"`
-	Peer        PeerLink `json:"peer,omitzero"`
-	API         fileAPI  `json:"api"`
-	Sync        fileSync `json:"sync,omitzero"`
-	Bridges     []Bridge `json:"bridges,omitempty"`
-	Log         Log      `json:"log"`
-}
-
-// The sections of a shortFile.
-type (
-	fileKeys struct {
-		Node      string `json:"node,omitempty"`
-		Processor string `json:"processor,omitempty"`
-		Listener  string `json:"listener,omitempty"`
-		Approver  string `json:"approver,omitempty"`
-		Submitter string `json:"submitter,omitempty"`
-		Token     string `json:"token,omitempty"`
-	}
-	fileAPI struct {
-		Listen   string   `json:"listen"`
-		Indexers []string `json:"indexers,omitempty"`
-		Tokens   string   `json:"tokens,omitempty"`
-		TLSCert  string   `json:"tls_cert,omitempty"`
-		TLSKey   string   `json:"tls_key,omitempty"`
-	}
-	fileSync struct {
-		Mode    string   `json:"mode,omitempty"`
-		Listen  string   `json:"listen,omitempty"`
-		Sources []string `json:"sources,omitempty"`
-	}
-)
-
-// fileAPI keeps the protection of the API when a file is written again.
-func (c *Config) fileAPI() fileAPI {
-	return fileAPI{c.API.Listen, c.API.Indexers, c.API.Tokens, c.API.TLSCert, c.API.TLSKey}
-}
-
-// file returns c without the sections that a new operator does not need.
-func (c *Config) file() shortFile {
-	return shortFile{
-		ID: c.ID, Roles: c.Roles, DataDir: c.DataDir, StateDir: &c.StateDir, GenesisFile: c.GenesisFile,
-		Keys:    fileKeys{Node: c.Keys.Node, Processor: c.Keys.Processor, Token: c.Keys.Token},
-		Raftify: c.Raftify, Peer: c.Peer,
-		API:  c.fileAPI(),
-		Sync: fileSync{Listen: c.Sync.Listen},
-		Log:  c.Log,
-	}
+// useStateDir gives c the paths of a unit with that StateDirectory.
+func (c *Config) useStateDir(dir string) {
+	c.GenesisFile = genesisName
+	c.StateDir = dir
+	c.DataDir = filepath.Join(dir, defaultDataDir)
 }
 
 // writeQuorum writes the keys of one quorum to their own directory, such as listeners/listener1.json.

@@ -3,21 +3,24 @@ package config
 import (
 	"bytes"
 	"cmp"
+	"encoding"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"reflect"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 
 	"github.com/go-viper/mapstructure/v2"
 	"github.com/spf13/viper"
 
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
 
@@ -52,15 +55,44 @@ func (p Program) EnvName(key string) string {
 // ConfigDir returns the directory in which the packaged service has its config: /etc/NAME.
 func (p Program) ConfigDir() string { return filepath.Join("/etc", p.Name) }
 
+// ConfigFile returns the config file of the packaged service: /etc/NAME/config.json.
+func (p Program) ConfigFile() string { return filepath.Join(p.ConfigDir(), "config.json") }
+
 // StateDir returns the StateDirectory of the packaged service: /var/lib/NAME.
 func (p Program) StateDir() string { return filepath.Join("/var/lib", p.Name) }
 
 // maxConfigBytes bounds the size of config.json.
 const maxConfigBytes = 1 << 20
 
-// Load reads the config.json at path, applies the environment variables and validates the result. The error names the
-// file and joins all problems.
+// Load reads the config.json at path, applies the environment variables of this process and of the file's [Service],
+// and validates the result. The error names the file and joins all problems.
 func (p Program) Load(path string) (*Config, error) {
+	cfg, err := p.read(path)
+	if err != nil {
+		return nil, err
+	}
+	if err := p.complete(cfg, cfg.service.getenv); err != nil {
+		return nil, fmt.Errorf("config %s: %w", path, err)
+	}
+	return cfg, nil
+}
+
+// Parse is like [Program.Load] for the content of a config.json in the directory dir, an absolute path. getenv returns
+// environment variables; nil means an empty environment.
+func (p Program) Parse(data []byte, dir string, getenv func(string) string) (*Config, error) {
+	cfg, err := decode(data)
+	if err != nil {
+		return nil, err
+	}
+	cfg.dir = dir
+	if err := p.complete(cfg, getenv); err != nil {
+		return nil, err
+	}
+	return cfg, nil
+}
+
+// read returns the values of a file, without the environment. They need not be valid.
+func (p Program) read(path string) (*Config, error) {
 	data, err := readBounded(path, maxConfigBytes)
 	if err != nil {
 		if errors.Is(err, os.ErrNotExist) {
@@ -72,16 +104,17 @@ func (p Program) Load(path string) (*Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("config %s: %w", path, err)
 	}
-	cfg, err := p.Parse(data, filepath.Dir(abs), os.Getenv)
+	cfg, err := decode(data)
 	if err != nil {
 		return nil, fmt.Errorf("config %s: %w", path, err)
 	}
+	cfg.dir = filepath.Dir(abs)
+	cfg.program = p.Name
+	cfg.service = p.serviceOf(abs)
 	return cfg, nil
 }
 
-// Parse is like [Program.Load] for the content of a config.json in the directory dir, an absolute path. getenv returns
-// environment variables; nil means an empty environment.
-func (p Program) Parse(data []byte, dir string, getenv func(string) string) (*Config, error) {
+func decode(data []byte) (*Config, error) {
 	cfg := DefaultConfig()
 	if err := strictjson.Check(data, reflect.TypeFor[Config]()); err != nil {
 		return nil, err
@@ -100,15 +133,16 @@ func (p Program) Parse(data []byte, dir string, getenv func(string) string) (*Co
 	if section.App != nil {
 		v.Set("app", string(*section.App)) // viper changes the case of keys
 	}
+	return &cfg, v.Unmarshal(&cfg, decodeOptions)
+}
+
+// complete applies the environment and the defaults that depend on other keys, and validates the result.
+func (p Program) complete(cfg *Config, getenv func(string) string) error {
 	if getenv != nil {
-		if err := p.override(v, reflect.TypeFor[Config](), "", getenv); err != nil {
-			return nil, err
+		if err := p.override(cfg, getenv); err != nil {
+			return err
 		}
 	}
-	if err := v.Unmarshal(&cfg, decodeOptions); err != nil {
-		return nil, err
-	}
-	cfg.dir = dir
 	if cfg.API.Tokens == "" {
 		cfg.API.Tokens, cfg.API.Auth = cfg.API.Auth, ""
 	}
@@ -116,10 +150,7 @@ func (p Program) Parse(data []byte, dir string, getenv func(string) string) (*Co
 	for i := range cfg.Bridges {
 		cfg.Bridges[i] = cfg.Bridges[i].withDefaults()
 	}
-	if err := cfg.Validate(); err != nil {
-		return nil, err
-	}
-	return &cfg, nil
+	return cfg.Validate()
 }
 
 func decodeOptions(dc *mapstructure.DecoderConfig) {
@@ -129,75 +160,99 @@ func decodeOptions(dc *mapstructure.DecoderConfig) {
 	dc.DecodeHook = mapstructure.TextUnmarshallerHookFunc()
 }
 
-// override sets the keys of typ for which there is an environment variable.
-func (p Program) override(v *viper.Viper, typ reflect.Type, path string, getenv func(string) string) error {
+// override sets the keys for which there is an environment variable.
+func (p Program) override(cfg *Config, getenv func(string) string) error {
 	var problems []error
-	for f := range typ.Fields() {
-		if !strictjson.HasKey(f) {
-			continue
+	fields := cfg.fields()
+	for _, key := range slices.Sorted(maps.Keys(fields)) {
+		if text := getenv(p.EnvName(key)); text != "" && fields[key].Kind() != reflect.Struct {
+			if err := setValue(fields[key], text); err != nil {
+				problems = append(problems, fmt.Errorf("environment variable %s (%s): %w", p.EnvName(key), key, err))
+			}
 		}
-		key := strictjson.KeyOf(f)
-		if path != "" {
-			key = path + "." + key
-		}
-		if f.Type.Kind() == reflect.Struct {
-			problems = append(problems, p.override(v, f.Type, key, getenv))
-			continue
-		}
-		text := getenv(p.EnvName(key))
-		if text == "" {
-			continue
-		}
-		value, err := parseEnv(f.Type, text)
-		if err != nil {
-			problems = append(problems, fmt.Errorf("environment variable %s (%s): %w", p.EnvName(key), key, err))
-			continue
-		}
-		v.Set(key, value)
 	}
 	return errors.Join(problems...)
 }
 
-// parseEnv parses an environment variable as a value of type typ.
-func parseEnv(typ reflect.Type, text string) (any, error) {
-	if typ == reflect.TypeFor[Section]() {
-		return text, new(Section).UnmarshalText([]byte(text))
+// Variable is an environment variable whose name begins with that of the program.
+type Variable struct {
+	Name string `json:"name"`
+	// Key is the key that it overrides, or "" if it matches none.
+	Key string `json:"key"`
+	// Unit is the unit that sets it, or "" if it comes from the environment of this process.
+	Unit string `json:"unit"`
+}
+
+// String describes the effect of the variable, without its value.
+func (v Variable) String() string {
+	name := "the environment variable " + v.Name
+	if v.Unit != "" {
+		name += " of " + v.Unit
 	}
-	switch typ.Kind() {
-	case reflect.Int:
-		n, err := strconv.ParseInt(text, 10, strconv.IntSize)
-		if err != nil {
-			return nil, fmt.Errorf("want %s, got %q", strictjson.TypeName(typ), text)
-		}
-		return int(n), nil
-	case reflect.Bool:
-		b, err := strconv.ParseBool(text)
-		if err != nil {
-			return nil, fmt.Errorf("want true or false, got %q", text)
-		}
-		return b, nil
-	case reflect.Slice:
-		if typ.Elem().Kind() == reflect.String {
-			list := strings.Split(text, ",")
-			for i := range list {
-				list[i] = strings.TrimSpace(list[i])
-			}
-			return list, nil
-		}
-		if err := strictjson.Check([]byte(text), typ); err != nil {
-			return nil, fmt.Errorf("want JSON: %w", err)
-		}
-		var list []any
-		err := json.Unmarshal([]byte(text), &list)
-		return list, err
-	default:
-		if typ == reflect.TypeFor[settings.Duration]() {
-			if err := new(settings.Duration).UnmarshalText([]byte(text)); err != nil {
-				return nil, err
-			}
-		}
-		return text, nil
+	if v.Key == "" {
+		return name + " matches no key, and is ignored"
 	}
+	return name + " overrides " + v.Key
+}
+
+// Variables returns the variables that [Program.Load] has applied to c or has ignored, sorted by name.
+func (p Program) Variables(c *Config) []Variable {
+	keys := map[string]string{}
+	for key := range c.Values() {
+		keys[p.EnvName(key)] = key
+	}
+	units := map[string]string{}
+	for name := range c.service.env {
+		units[name] = c.service.Unit
+	}
+	for _, entry := range os.Environ() {
+		if name, value, _ := strings.Cut(entry, "="); value != "" && value != c.service.env[name] {
+			units[name] = ""
+		}
+	}
+	delete(units, p.EnvName("token")) // the default of --token
+	delete(units, strings.TrimPrefix(string(c.Keys.Passphrase), envPrefixRef))
+	found := []Variable{}
+	for _, name := range slices.Sorted(maps.Keys(units)) {
+		if strings.HasPrefix(name, p.EnvName("")) && c.service.getenv(name) != "" {
+			found = append(found, Variable{Name: name, Key: keys[name], Unit: units[name]})
+		}
+	}
+	return found
+}
+
+// setValue parses text as [Config.Set] describes it.
+func setValue(v reflect.Value, text string) (err error) {
+	switch to := v.Addr().Interface().(type) {
+	case encoding.TextUnmarshaler:
+		return to.UnmarshalText([]byte(text))
+	case *int:
+		if *to, err = strconv.Atoi(text); err != nil {
+			return fmt.Errorf("want %s, got %q", strictjson.TypeName(v.Type()), text)
+		}
+		return nil
+	case *bool:
+		if *to, err = strconv.ParseBool(text); err != nil {
+			return fmt.Errorf("want true or false, got %q", text)
+		}
+		return nil
+	case *[]string:
+		if !strings.HasPrefix(text, "[") || !json.Valid([]byte(text)) { // an IPv6 address begins like a list
+			*to = strings.FieldsFunc(text, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
+			return nil
+		}
+	}
+	if v.Kind() == reflect.String {
+		v.SetString(text)
+		return nil
+	}
+	if v.Kind() == reflect.Slice {
+		v.SetZero() // otherwise a new element would keep fields of the old one
+	}
+	if err := strictjson.Decode([]byte(text), v.Addr().Interface()); err != nil {
+		return fmt.Errorf("want JSON: %w", err)
+	}
+	return nil
 }
 
 // Section is a section whose keys the application defines, as JSON. The zero value is the empty section.

@@ -53,6 +53,11 @@ func (p Program) Open(path string) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
+	return p.OpenFiles(cfg)
+}
+
+// OpenFiles is [Program.Open] for a config that is loaded already.
+func (p Program) OpenFiles(cfg *Config) (_ *Node, err error) {
 	n := &Node{Config: cfg}
 	paths := cfg.Paths()
 	var errs []error
@@ -148,6 +153,9 @@ func (c *Config) HasData() bool {
 func checkDir(field, path string) error {
 	info, err := os.Stat(path)
 	if errors.Is(err, os.ErrNotExist) {
+		if target, err := os.Readlink(path); err == nil {
+			return fmt.Errorf("%s: %s is a link to %s, which does not exist: mount its volume", field, path, target)
+		}
 		return nil
 	}
 	if err != nil {

@@ -1,13 +1,11 @@
 package config
 
 import (
-	"bytes"
 	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
-	"regexp"
+	"slices"
 )
 
 // nextSuffix ends the name of the file with a node's next key.
@@ -15,11 +13,11 @@ const nextSuffix = ".next"
 
 // ProtectLike returns plain as it is, or encrypted with the node's passphrase if the file at path is encrypted.
 func (c *Config) ProtectLike(path string, plain []byte) ([]byte, error) {
-	model, err := readSecret(path)
+	model, err := c.readSecret(path)
 	if err != nil || !Encrypted(model) {
 		return plain, err
 	}
-	phrase, err := c.Keys.Passphrase.read(c.dir)
+	phrase, err := c.passphrase()
 	if err != nil {
 		return nil, err
 	}
@@ -44,8 +42,7 @@ func (c *Config) NextNodeKey() (key ed25519.PrivateKey, resumed bool, err error)
 // DropNextNodeKey removes the file of [Config.NextNodeKey].
 func (c *Config) DropNextNodeKey() error { return os.Remove(c.Paths().NodeKey + nextSuffix) }
 
-// SetNodeKey replaces the key file of a node, and then its public key in the config file at path. Nothing else in that
-// file changes.
+// SetNodeKey replaces the key file of a node, and then its public key in the config file at path.
 func (p Program) SetNodeKey(path string, key ed25519.PrivateKey) error {
 	c, err := p.Load(path)
 	if err != nil {
@@ -58,7 +55,7 @@ func (p Program) SetNodeKey(path string, key ed25519.PrivateKey) error {
 	if err != nil {
 		return err
 	}
-	return c.writeOwnKey(path, key)
+	return p.writeOwnKey(path, c.ID, key)
 }
 
 // FinishNodeKey completes a [Program.SetNodeKey] that was interrupted between its two files. Otherwise it does nothing.
@@ -74,39 +71,17 @@ func (p Program) FinishNodeKey(path string) error {
 	if err != nil {
 		return err
 	}
-	return c.writeOwnKey(path, key)
+	return p.writeOwnKey(path, c.ID, key)
 }
 
-// writeOwnKey replaces the node's own public key in the text of its config file.
-func (c *Config) writeOwnKey(path string, key ed25519.PrivateKey) error {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return err
-	}
-	self, _ := c.Self()
-	old := regexp.MustCompile("(?i)" + regexp.QuoteMeta(self.PublicKey))
-	if len(old.FindAll(text, 2)) != 1 {
-		return fmt.Errorf("%s must have the key %s exactly once", path, self.PublicKey)
-	}
-	if next := old.ReplaceAllLiteral(text, []byte(publicHex(key))); !bytes.Equal(next, text) {
-		return rewriteFile(path, next)
-	}
-	return nil
-}
-
-// rewriteFile replaces the content of a file in one step. The file keeps its mode and its owner.
-func rewriteFile(path string, data []byte) error {
-	path, err := filepath.EvalSymlinks(path)
-	if err != nil {
-		return err
-	}
-	info, err := os.Stat(path)
-	if err != nil {
-		return err
-	}
-	if err := replaceFile(path, data, info.Mode().Perm()); err != nil {
-		return err
-	}
-	// The umask may have removed bits of the mode.
-	return errors.Join(os.Chmod(path, info.Mode().Perm()), KeepOwner(path, info))
+// writeOwnKey replaces the public key of the node id in its config file.
+func (p Program) writeOwnKey(path, id string, key ed25519.PrivateKey) error {
+	return p.Edit(path, func(c *Config) error {
+		i := slices.IndexFunc(c.Peer.Peers, func(p Peer) bool { return p.ID == id })
+		if i < 0 {
+			return fmt.Errorf("peer.peers in %s lacks %s", path, id)
+		}
+		c.Peer.Peers[i].PublicKey = publicHex(key)
+		return nil
+	}, nil)
 }

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 
 	"filippo.io/age"
 	"filippo.io/age/armor"
@@ -43,7 +44,7 @@ var (
 )
 
 // Passphrase is the source of a passphrase: file:PATH (the first line of a file that only its owner may read), env:NAME
-// (an environment variable) or credential:NAME (a systemd credential of this service). Empty means none.
+// (an environment variable) or credential:NAME (a systemd credential of the [Service]). Empty means none.
 type Passphrase string
 
 // valid reports whether p is empty or a valid source.
@@ -58,30 +59,35 @@ func (p Passphrase) valid() bool {
 
 // Read returns the passphrase. A relative path is relative to the working directory. The error never contains the
 // passphrase.
-func (p Passphrase) Read() (string, error) { return p.read("") }
+func (p Passphrase) Read() (string, error) { return (&Config{Keys: Keys{Passphrase: p}}).passphrase() }
 
-// read is Read with paths that are relative to the directory dir.
-func (p Passphrase) read(dir string) (string, error) {
+// passphrase returns the passphrase that keys.passphrase names.
+func (c *Config) passphrase() (string, error) {
+	p := c.Keys.Passphrase
 	if p == "" || !p.valid() {
 		return "", fmt.Errorf("passphrase from %q: want file:PATH, env:NAME or credential:NAME", string(p))
 	}
-	kind, name, _ := strings.Cut(string(p), ":")
-	if kind+":" == credentialPrefixRef {
-		if dir = os.Getenv(credentialsDir); dir == "" {
-			return "", fmt.Errorf("passphrase from %s: $%s is not set", p, credentialsDir)
-		}
+	service := c.service
+	if program := (Program{Name: c.program}); service.Unit == "" && c.program != "" {
+		service = program.serviceOf(program.ConfigFile()) // for the files of a new node that were written here
 	}
-	var text string
-	if kind+":" == envPrefixRef {
-		text = os.Getenv(name)
-	} else {
-		data, err := readSecret(resolve(dir, name))
-		if err != nil {
-			return "", fmt.Errorf("passphrase: %w", err)
+	var data []byte
+	var err error
+	switch kind, name, _ := strings.Cut(string(p), ":"); kind + ":" {
+	case envPrefixRef:
+		data = []byte(service.getenv(name))
+	case credentialPrefixRef:
+		if data, err = service.credential(name); err != nil && c.program != "" {
+			err = fmt.Errorf("%w; %s=file:PATH gives one command another source", err,
+				Program{Name: c.program}.EnvName("keys.passphrase"))
 		}
-		text = string(data)
+	default:
+		data, err = c.readSecret(c.Resolve(name))
 	}
-	text, _, _ = strings.Cut(text, "\n")
+	if err != nil {
+		return "", fmt.Errorf("passphrase from %s: %w", p, err)
+	}
+	text, _, _ := strings.Cut(string(data), "\n")
 	text = strings.TrimSuffix(text, "\r")
 	if text == "" || len(text) > maxPassphraseBytes {
 		return "", fmt.Errorf("passphrase from %s: its first line has %d bytes, want 1 to %d", p, len(text),
@@ -92,27 +98,36 @@ func (p Passphrase) read(dir string) (string, error) {
 
 // secrets reads files with secrets. It decrypts encrypted files.
 type secrets struct {
-	from   Passphrase
-	dir    string // relative paths begin here
+	config *Config
 	phrase string // empty until it is needed
 }
 
-// secrets returns the secrets for a command without a config.
-func (p Program) secrets() *secrets {
-	return &secrets{from: Passphrase(os.Getenv(p.EnvName("keys.passphrase")))}
+// secrets returns the reader of a file for a command without a config.
+func (p Program) secrets(path string) *secrets {
+	c := &Config{program: p.Name}
+	if dir, _ := filepath.Abs(filepath.Dir(path)); filepath.Base(dir) == "keys" {
+		if node, err := p.Load(filepath.Join(filepath.Dir(dir), "config.json")); err == nil {
+			c = node
+		}
+	}
+	if from := os.Getenv(p.EnvName("keys.passphrase")); from != "" {
+		c.Keys.Passphrase = Passphrase(from)
+		c.dir = ""
+	}
+	return c.secrets()
 }
 
 // read returns the decrypted content of a file.
 func (s *secrets) read(path string) ([]byte, error) {
-	data, err := readSecret(path)
+	data, err := s.config.readSecret(path)
 	if err != nil || !Encrypted(data) {
 		return data, err
 	}
-	if s.from == "" {
+	if s.config.Keys.Passphrase == "" {
 		return nil, fmt.Errorf("%w (%s)", ErrEncrypted, path)
 	}
 	if s.phrase == "" {
-		if s.phrase, err = s.from.read(s.dir); err != nil {
+		if s.phrase, err = s.config.passphrase(); err != nil {
 			return nil, err
 		}
 	}
@@ -209,7 +224,9 @@ func DecryptSecret(data []byte, passphrase string) ([]byte, error) {
 
 // ReadSecretFile reads the file of a key, of a gossip key or of an archive of keys, without decrypting it. It returns
 // ErrKeyReadable if group or others may read the file.
-func ReadSecretFile(path string) ([]byte, error) { return readPrivate(path, maxSecretBytes) }
+func (p Program) ReadSecretFile(path string) ([]byte, error) {
+	return p.secrets(path).config.service.readPrivate(path, maxSecretBytes)
+}
 
 // ReadSecrets reads an archive of keys to its end, for example from a pipe.
 func ReadSecrets(r io.Reader) ([]byte, error) { return readAll(r, "the archive", maxSecretBytes) }
@@ -228,8 +245,9 @@ func CheckSecret(plain []byte) error {
 // WriteSecretFile creates a file of mode 0600 with data in it and syncs it. It never overwrites a file.
 func WriteSecretFile(path string, data []byte) error { return writeNew(path, data, 0o600) }
 
-// ReplaceSecretFile replaces the file at path atomically by one with data, of mode 0600, and syncs it.
-func ReplaceSecretFile(path string, data []byte) error { return replaceFile(path, data, 0o600) }
+// ReplaceSecretFile replaces the file at path atomically by one with data, and syncs it. Mode and owner stay; a new
+// file gets mode 0600.
+func ReplaceSecretFile(path string, data []byte) error { return rewriteFile(path, data) }
 
 // ErrTooLarge is returned when a file is larger than its kind may be.
 var ErrTooLarge = errors.New("file is too large")
@@ -264,6 +282,7 @@ func writeNew(path string, data []byte, mode fs.FileMode) (err error) {
 	}
 	_, err = f.Write(data)
 	if err == nil {
+		_ = f.Chmod(mode) // the umask must not hide a config from the service; some file systems have no modes
 		err = f.Sync()
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
@@ -272,7 +291,7 @@ func writeNew(path string, data []byte, mode fs.FileMode) (err error) {
 	return syncDir(filepath.Dir(path))
 }
 
-// replaceFile replaces the file path, or the target of that link, in one step.
+// replaceFile replaces the file path, or the target of that link, in one step. The file keeps its owner.
 func replaceFile(path string, data []byte, mode fs.FileMode) error {
 	if target, err := filepath.EvalSymlinks(path); err == nil {
 		path = target
@@ -282,10 +301,32 @@ func replaceFile(path string, data []byte, mode fs.FileMode) error {
 	if err := writeNew(next, data, mode); err != nil {
 		return err
 	}
+	if old, err := os.Stat(path); err == nil {
+		if err := KeepOwner(next, old); err != nil {
+			return errors.Join(err, os.Remove(next))
+		}
+	}
 	if err := os.Rename(next, path); err != nil {
 		return errors.Join(err, os.Remove(next))
 	}
 	return syncDir(filepath.Dir(path))
+}
+
+// rewriteFile is replaceFile with the mode of the old file, or else 0600.
+func rewriteFile(path string, data []byte) error {
+	mode := fs.FileMode(0o600)
+	if info, err := os.Stat(path); err == nil {
+		mode = info.Mode().Perm()
+	}
+	return replaceFile(path, data, mode)
+}
+
+// KeepOwner gives path the owner and the group of the file that it replaces, if this process runs as root.
+func KeepOwner(path string, old fs.FileInfo) error {
+	if s, ok := old.Sys().(*syscall.Stat_t); ok && os.Geteuid() == 0 {
+		return os.Lchown(path, int(s.Uid), int(s.Gid))
+	}
+	return nil
 }
 
 func syncDir(path string) error {

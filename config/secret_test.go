@@ -45,7 +45,7 @@ func TestEncryptedKeys(t *testing.T) {
 	}
 	for _, name := range []string{"node.json", "processor.json", "gossip.key"} {
 		path := filepath.Join(dir, "node1", "keys", name)
-		plain, err := ReadSecretFile(path)
+		plain, err := baton.ReadSecretFile(path)
 		if err != nil {
 			t.Fatal(err)
 		}

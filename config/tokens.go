@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"strings"
 
 	"github.com/baton-ha/baton/node/settings"
 )
@@ -43,7 +44,7 @@ func (c *Config) token(s *secrets, file string) (string, error) {
 // owner may read that file. The error contains no secret.
 func (p Program) Token(text string) (string, error) {
 	if isFile(text) {
-		return new(Config).token(p.secrets(), text)
+		return new(Config).token(p.secrets(strings.TrimPrefix(text, filePrefix)), text)
 	}
 	if _, err := os.Stat(text); err == nil && !settings.HasSecret(text) {
 		return "", errors.New("that is the name of a file: write file: before it")

@@ -327,7 +327,7 @@ func checkAddr(addr string, reachable bool) error {
 
 // checkHost returns an error unless other nodes could reach host.
 func checkHost(field, host string) error {
-	if settings.ValidHost(host) && !isWildcard(host) {
+	if settings.ValidHost(host) && !isWildcard(host) && !strings.Contains(host, "%") { // an IPv6 zone is local
 		return nil
 	}
 	return &settings.FieldError{

@@ -32,7 +32,8 @@ func main() {
 		if v, ok := errors.AsType[*verdictError](err); ok {
 			status = int(v.verdict)
 		}
-		_, _ = fmt.Fprintln(logs, "baton-validator:", terminal.Printable(strings.ReplaceAll(err.Error(), "\n", "; ")))
+		_, _ = fmt.Fprintln(logs, terminal.ErrorPrefix()+"baton-validator:",
+			terminal.Printable(strings.ReplaceAll(err.Error(), "\n", "; ")))
 	}
 	stop()
 	logs.Close()
@@ -69,12 +70,9 @@ func runCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "run", Short: "sign for the CometBFT nodes of this machine", Args: cobra.NoArgs,
 		RunE: withConfig(func(cmd *cobra.Command, cfg *config) error {
-			out := zerolog.ConsoleWriter{
-				Out: cmd.ErrOrStderr(), NoColor: true, TimeFormat: time.RFC3339,
-				TimeLocation: time.UTC, FormatMessage: terminal.LogMessage,
-			}
+			out := terminal.NewLogWriter(cmd.ErrOrStderr(), true, time.RFC3339)
 			log := zerolog.New(out).With().Timestamp().Logger()
-			logs, ok := out.Out.(*logqueue.Queue)
+			logs, ok := cmd.ErrOrStderr().(*logqueue.Queue)
 			if !ok {
 				return run(cmd.Context(), cfg, log)
 			}

@@ -108,7 +108,7 @@ func TestPackageOfAnotherProgram(t *testing.T) {
 		build(t, "v1.0.0", "NAME=shop", "MAIN=../../cmd/example", "MAINTAINER=Ann <ann@example.com>"), dir)
 	for file, want := range map[string]string{
 		"usr/lib/systemd/system/shop.service":        "ExecStart=/usr/bin/shop run --config /etc/shop/config.json",
-		"usr/lib/systemd/system/shop@.service":       "SHOP_KEYS_NODE=%d/node.json",
+		"usr/lib/systemd/system/shop@.service":       "--create shop.conf",
 		"usr/lib/sysusers.d/shop.conf":               "/var/lib/shop",
 		"usr/lib/tmpfiles.d/shop.conf":               "/etc/shop/keys",
 		"usr/share/bash-completion/completions/shop": "shop",

@@ -6,11 +6,11 @@
 #   lab.sh cut MACHINE...       cut the power; the page cache survives
 #   lab.sh wipe MACHINE...      cut the power, and lose the disk
 #   lab.sh unplug MACHINE...    pull the network cable; `plug` puts it back
-#   lab.sh down                 wipe all machines, and remove their network
+#   lab.sh down                 wipe all machines, and remove their network and their volume
 #
 # The machines are node1 to node8 (10.0.0.1 to 10.0.0.8), and the operator's own computer admin (10.0.0.9). They reach
-# each other and nothing else. Only admin can log in to the others. They share the kernel with this computer, so they
-# are no protection against programs that you do not trust.
+# each other and nothing else. Only admin can log in to the others. All mount one volume at /mnt/backup. They share
+# the kernel with this computer, so they are no protection against programs that you do not trust.
 #
 # LAB is the directory of the disks (/var/lib/baton-lab). A new machine gets the files of $LAB/home in /root. SUITE is
 # the Debian release of new machines (bookworm). Its image is made once, in /var/cache/baton-lab.
@@ -109,7 +109,7 @@ make_disk() {
 boot() {
 	[[ $cgroup != "/$name" ]] || die "the machines need cgroup2"
 	[[ -d $LAB ]] || install -d -m 700 "$LAB"
-	mkdir -p "$LAB/home"
+	mkdir -p "$LAB/home" "$LAB/backup-volume"
 	make_switch
 	for machine; do
 		[[ -d $LAB/$machine ]] || make_disk "$machine"
@@ -158,9 +158,11 @@ init() {
 	ln -s pts/ptmx dev/ptmx
 	cat /proc/sys/kernel/random/uuid >dev/.boot_id
 	mount --bind dev/.boot_id proc/sys/kernel/random/boot_id
-	pivot_root . mnt
+	mkdir -p mnt/backup
+	mount --bind "$LAB/backup-volume" mnt/backup
+	pivot_root . media
 	hash -r
-	umount --lazy /mnt
+	umount --lazy /media
 	mount --make-rshared / # otherwise a unit does not get its credentials
 	exec env -i container=other "${confined[@]}" /lib/systemd/systemd
 }
@@ -194,11 +196,12 @@ cut_power() {
 
 wipe() {
 	cut_power "$@"
-	for machine; do rm -rf "${LAB:?}/$machine"; done
+	for machine; do [[ ! -L $LAB/$machine/image ]] || rm -rf "${LAB:?}/$machine"; done
 }
 
 down() {
 	wipe node{1..8} admin
+	rm -rf "$LAB/backup-volume"
 	[[ ! -e /run/netns/$name ]] || ip netns del "$name"
 	remove_cgroup "$cgroup"
 }

@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"encoding/json"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -44,7 +45,6 @@ func (f *APIFlags) Add(cmd *cobra.Command, p *Program, withConfig bool, timeout 
 	if withConfig {
 		addConfig(cmd, &f.config)
 		cmd.MarkFlagsMutuallyExclusive("api", "config")
-		cmd.MarkFlagsOneRequired("api", "config")
 	} else {
 		cobra.CheckErr(cmd.MarkFlagRequired("api"))
 	}
@@ -137,7 +137,7 @@ type adminFlags struct {
 
 func (f *adminFlags) add(cmd *cobra.Command, p *Program) {
 	f.program = p
-	requireConfig(cmd, &f.config)
+	addConfig(cmd, &f.config)
 	cmd.Flags().DurationVar(&f.timeout, "timeout", 40*time.Second, "how long to wait for the answer")
 	flagset.AddJSON(cmd, &f.asJSON)
 }
@@ -216,6 +216,12 @@ type nodeRefusal struct {
 
 func (r *nodeRefusal) Error() string {
 	return fmt.Sprintf("%s refused: %s (%s)", r.id, r.message, r.code)
+}
+
+// rejected reports whether err is the answer to a request that has certainly had no effect.
+func rejected(err error) bool {
+	refused, ok := errors.AsType[*nodeRefusal](err)
+	return ok && refused.code == api.CodeRejected
 }
 
 // Bridges returns the bridges of the chain.

@@ -13,7 +13,7 @@ import (
 
 // asUser calls f with the rights of a user to files, so that the kernel decides, access control lists included. f must
 // not start goroutines. Only root can take the rights of another user.
-func asUser(u *user.User, f func() error) error {
+func asUser(u *user.User, groupIDs []string, f func() error) error {
 	uid, errUser := strconv.Atoi(u.Uid)
 	gid, errGroup := strconv.Atoi(u.Gid)
 	if err := errors.Join(errUser, errGroup); err != nil {
@@ -23,8 +23,7 @@ func asUser(u *user.User, f func() error) error {
 		return f()
 	}
 	var groups []int
-	names, _ := u.GroupIds() // without them the main group counts
-	for _, name := range names {
+	for _, name := range groupIDs {
 		if id, err := strconv.Atoi(name); err == nil {
 			groups = append(groups, id)
 		}

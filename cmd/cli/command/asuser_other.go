@@ -10,7 +10,7 @@ import (
 )
 
 // asUser calls f if this process runs as the user. Only Linux gives one thread the rights of another user.
-func asUser(u *user.User, f func() error) error {
+func asUser(u *user.User, _ []string, f func() error) error {
 	if u.Uid != strconv.Itoa(os.Geteuid()) {
 		return errors.New("run the command as that user")
 	}

@@ -39,7 +39,7 @@ func newBlockExportCmd(p *Program) *cobra.Command {
 		asJSON    bool
 	)
 	cmd := &cobra.Command{
-		Use: "export --out FILE|s3://BUCKET/PREFIX --config FILE | --data-dir DIR --genesis FILE", Args: cobra.NoArgs,
+		Use: "export --out FILE|s3://BUCKET/PREFIX [--data-dir DIR --genesis FILE]", Args: cobra.NoArgs,
 		Short: "Export the chain to a file or an object store",
 		Long: "export writes the final blocks with their signatures to a file for `baton block import`. The\n" +
 			"node may run: the command then uses its admin socket. With --state the file starts at a stored\n" +

@@ -34,7 +34,7 @@ func newBlockImportCmd(p *Program) *cobra.Command {
 		state, asJSON   bool
 	)
 	cmd := &cobra.Command{
-		Use: "import --in FILE|s3://BUCKET/PREFIX --config FILE | --data-dir DIR --genesis FILE", Args: cobra.NoArgs,
+		Use: "import --in FILE|s3://BUCKET/PREFIX [--data-dir DIR --genesis FILE]", Args: cobra.NoArgs,
 		Short: "Create a data directory from an export",
 		Long: "import fills an empty data directory. It verifies chain, signatures, links and state roots. The\n" +
 			"node then starts with that chain, joins its cluster as a new node and becomes a voter when it\n" +

@@ -24,7 +24,7 @@ const bootstrapWait = 10 * time.Second
 func newBootstrapCmd(p *Program) *cobra.Command {
 	var admin adminFlags
 	cmd := &cobra.Command{
-		Use: "bootstrap --config FILE", Short: "Let a new chain begin", Args: cobra.NoArgs,
+		Use: "bootstrap", Short: "Let a new chain begin", Args: cobra.NoArgs,
 		Long: "bootstrap permits the first start of a chain. Start the nodes, and run it once, on one machine.\n" +
 			"On the node with the smallest id it also works before the start. The permission is used up when the\n" +
 			"cluster is formed. Without --systemd, `baton init` has given it already.\n\n" +

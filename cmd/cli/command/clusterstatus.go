@@ -46,7 +46,7 @@ func newStatusCmd(p *Program) *cobra.Command {
 		limit         time.Duration
 	)
 	cmd := &cobra.Command{
-		Use: "status --config FILE | --api URL", Short: "Show the state of the cluster", Args: cobra.NoArgs,
+		Use: "status [--config FILE | --api URL]", Short: "Show the state of the cluster", Args: cobra.NoArgs,
 		Long: "status prints a verdict, the next step, and one line for each node, as one node sees the cluster.\n" +
 			"A star marks the leader. LAG is the number of blocks that a node is behind the leader, HEARD the\n" +
 			"age of its last report, and RTT the round trip of that report.\n\n" +
@@ -188,6 +188,9 @@ func (p *Program) printStatus(cmd *cobra.Command, r *statusReport, asJSON, watch
 		for _, m := range r.Nodes {
 			rows = append(rows, memberRow(&r.cluster, m))
 		}
+		if r.State == api.StateReplica {
+			rows = append(rows, replicaRow(r))
+		}
 		text += "\n" + table(rows)
 	}
 	return output.Text(cmd, "%s", p.withName(text))
@@ -228,11 +231,7 @@ func memberRow(c *api.Cluster, m api.ClusterMember) []string {
 	age := time.Duration(m.HeardMs) * time.Millisecond
 	heard, rtt := health.Length(age)+" ago", health.Length(micros(m.RTTMicros))
 	lag, since := fmt.Sprint(m.Lag), health.Date(c.Time-m.HeardMs-m.UptimeMs)
-	var reasons []string
-	for _, p := range m.Problems {
-		reasons = append(reasons, string(p.Reason))
-	}
-	state := cmp.Or(strings.Join(slices.Compact(reasons), ","), "ok")
+	state := reasons(m.Problems)
 	if m.ID == c.Node {
 		heard, rtt = "self", "-"
 	} else if !health.Fresh(m) || !m.Alive && !m.Empty {
@@ -243,4 +242,24 @@ func memberRow(c *api.Cluster, m api.ClusterMember) []string {
 	return []string{
 		mark + m.ID, m.Addr, role, fmt.Sprint(m.Height), lag, fmt.Sprint(m.Term), state, heard, rtt, m.Version, since,
 	}
+}
+
+// replicaRow returns the line of the replica that has answered. It is no member.
+func replicaRow(r *statusReport) []string {
+	c := &r.cluster
+	lag := "-"
+	if leader, ok := memberOf(c, c.Leader); ok {
+		lag = fmt.Sprint(max(leader.Height, c.Height) - c.Height)
+	}
+	return []string{
+		"  " + c.Node, "-", "replica", fmt.Sprint(c.Height), lag, "-", reasons(c.Problems), "self", "-", "-", "-",
+	}
+}
+
+func reasons(problems []api.Problem) string {
+	var words []string
+	for _, p := range problems {
+		words = append(words, string(p.Reason))
+	}
+	return cmp.Or(strings.Join(slices.Compact(words), ","), "ok")
 }

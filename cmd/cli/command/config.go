@@ -30,13 +30,15 @@ func newConfigCheckCmd(p *Program) *cobra.Command {
 		local bool
 	)
 	cmd := &cobra.Command{
-		Use: "check --config FILE", Short: "Check a config file and the files that it names", Args: cobra.NoArgs,
+		Use: "check", Short: "Check a config file and the files that it names", Args: cobra.NoArgs,
 		Long: "check validates a node's config like `baton run`, including environment variables, but starts\n" +
 			"nothing. It reads the config, the genesis file and the key files, and checks their modes and\n" +
 			"whether they fit together and to this program's application.\n\n" +
-			"It then tries the files and directories as the user of the service, and compares members, keys and\n" +
-			"timings with the other nodes that run. It prints the differences, and fails for those with which\n" +
-			"the node could not work. It warns of a listener beyond loopback without tokens or without TLS.",
+			"It gives the key files to the user of the service, as each start does. Then it tries the files and\n" +
+			"directories as that user, and prints a drop-in if the sandbox of the unit forbids a path or a port.\n\n" +
+			"It compares members, keys and timings with the other nodes that run, and fails for a difference\n" +
+			"with which the node could not work. It warns of environment variables that override the file or\n" +
+			"match no key, and of a listener beyond loopback without tokens or without TLS.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			file := admin.config
 			n, err := p.openNode(file)
@@ -52,7 +54,7 @@ func newConfigCheckCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("genesis %s: %w", n.Config.Paths().Genesis, err)
 			}
-			if _, err := p.checkAccess(file, n.Config, as); err != nil {
+			if _, err := p.checkAccess(cmd.Context(), file, n.Config, as); err != nil {
 				return err
 			}
 			var others comparison
@@ -68,7 +70,7 @@ func newConfigCheckCmd(p *Program) *cobra.Command {
 				Config   *config.Config `json:"config"`
 				Warnings []string       `json:"warnings"`
 				comparison
-			}{true, n.Genesis.ChainID, n.Config, append([]string{}, n.AccessWarnings()...), others}
+			}{true, n.Genesis.ChainID, n.Config, p.configWarnings(n), others}
 			text := fmt.Sprintf("%s is good: %s of %d nodes, chain %s\n", file, n.Config.ID, len(n.Config.Peer.Peers),
 				n.Genesis.ChainID)
 			if n.Config.Replica() {
@@ -84,6 +86,104 @@ func newConfigCheckCmd(p *Program) *cobra.Command {
 	admin.add(cmd, p)
 	addUser(cmd, &as)
 	cmd.Flags().BoolVar(&local, "local", false, "do not ask the other nodes")
+	return cmd
+}
+
+// configWarnings returns the settings of a node that are valid, and may not be what the operator wants.
+func (p *Program) configWarnings(n *config.Node) []string {
+	warnings := append([]string{}, n.AccessWarnings()...)
+	for _, v := range p.Variables(n.Config) {
+		warnings = append(warnings, v.String())
+	}
+	for _, path := range n.Config.Files() {
+		if s := n.Config.Service(); s.Unit != "" && below(path, s.CredentialsDir()) {
+			warnings = append(warnings, fmt.Sprintf("%s is a copy from the start of the unit, which no reload renews: "+
+				"put the file into %s", path, n.Config.Resolve("keys")))
+		}
+	}
+	return warnings
+}
+
+func newConfigGetCmd(p *Program) *cobra.Command {
+	var (
+		file   string
+		asJSON bool
+	)
+	cmd := &cobra.Command{
+		Use: "get [KEY]", Short: "Print a setting, or all settings", Args: cobra.MaximumNArgs(1),
+		Long: "get prints the value that the node would use at its next start: that of an environment variable,\n" +
+			"of the file, or the default. A text has no quotes. Lists and sections are JSON.",
+		Example: "  baton config get api.listen",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, err := p.Load(file)
+			if err != nil {
+				return err
+			}
+			if len(args) == 0 {
+				return output.JSON(cmd, c)
+			}
+			value, err := c.Get(args[0])
+			if err != nil {
+				return p.explainKey(err)
+			}
+			var text string
+			if asJSON || json.Unmarshal(value, &text) != nil {
+				return output.JSON(cmd, value)
+			}
+			return output.Text(cmd, "%s\n", text)
+		},
+	}
+	addConfig(cmd, &file)
+	flagset.AddJSON(cmd, &asJSON)
+	return cmd
+}
+
+func (p *Program) explainKey(err error) error {
+	if errors.Is(err, config.ErrUnknownKey) {
+		return fmt.Errorf("%w: `%s config get` prints all keys; a list and the section app are one value", err, p.Name)
+	}
+	return err
+}
+
+func newConfigSetCmd(p *Program) *cobra.Command {
+	var file string
+	cmd := &cobra.Command{
+		Use: "set KEY VALUE [KEY VALUE]...", Short: "Change settings in a config file",
+		Long: "set changes all the keys or none. It refuses a result that is not valid, or that names a file which\n" +
+			"the node could not load. Texts and durations need no quotes, a list of texts may be separated by\n" +
+			"commas, and all other values are JSON. A running node uses the file after `baton reload`.",
+		Example: "  baton config set retention.blocks 100000 retention.receipts 168h",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 || len(args)%2 != 0 {
+				return errors.New("want a key and its value, such as log.level debug, or several such pairs")
+			}
+			var next *config.Config
+			if err := p.Edit(file, func(c *config.Config) (err error) {
+				for pair := range slices.Chunk(args, 2) {
+					err = errors.Join(err, c.Set(pair[0], pair[1]))
+				}
+				return p.explainKey(err)
+			}, func(c *config.Config) error {
+				next = c
+				_, err := p.openFiles(file, c)
+				return err
+			}); err != nil {
+				return fmt.Errorf("%s is not changed: %w", file, err)
+			}
+			var warnings []string
+			for _, v := range p.Variables(next) {
+				if v.Key != "" && slices.Contains(args, v.Key) {
+					warnings = append(warnings, v.String())
+				}
+			}
+			if _, err := p.checkAccess(cmd.Context(), file, next, ""); err != nil {
+				warnings = append(warnings, "the node would not start: "+oneLine(err))
+			}
+			return output.Text(cmd, "%s is changed; `%s reload` applies that, or asks for a restart\n%s", file, p.Name,
+				output.Lines("warning: ", warnings))
+		},
+	}
+	addConfig(cmd, &file)
 	return cmd
 }
 

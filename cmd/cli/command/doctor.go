@@ -64,7 +64,7 @@ func newDoctorCmd(p *Program) *cobra.Command {
 		as    string
 	)
 	cmd := &cobra.Command{
-		Use: "doctor --config FILE", Short: "Test the machines and the network between them", Args: cobra.NoArgs,
+		Use: "doctor", Short: "Test the machines and the network between them", Args: cobra.NoArgs,
 		Long: "doctor checks the permissions of this node's files. Then every node that runs measures its fsync\n" +
 			"and its clock, and tests its way to every other node: both ports, TCP and UDP, the round trip, and\n" +
 			"packets of full size. The nodes need no leader for that. At the end doctor recommends a value for\n" +
@@ -76,7 +76,7 @@ func newDoctorCmd(p *Program) *cobra.Command {
 				return err
 			}
 			var d diagnosis
-			d.checkFiles(p, admin.config, files.Config, as)
+			d.checkFiles(cmd.Context(), p, admin.config, files.Config, as)
 			if files.Config.Replica() {
 				d.checkOwnDisk(files.Config)
 			} else {
@@ -107,9 +107,9 @@ func (d *diagnosis) String() string {
 	return table(rows)
 }
 
-func (d *diagnosis) checkFiles(p *Program, file string, c *config.Config, name string) {
+func (d *diagnosis) checkFiles(ctx context.Context, p *Program, file string, c *config.Config, name string) {
 	const subject = "permissions"
-	if as, err := p.checkAccess(file, c, name); err != nil {
+	if as, err := p.checkAccess(ctx, file, c, name); err != nil {
 		d.add(api.LevelCritical, subject, "%s", oneLine(err))
 	} else {
 		d.add(api.LevelOK, subject, "%s can read the files and write to the directories; the keys are private",

@@ -152,12 +152,11 @@ func initText(program config.Program, opts config.InitOptions, res *config.InitR
 		fmt.Fprintf(&b, "  %s    # %s\n", startCommand(program, opts, i, path), res.APIURLs[i])
 	}
 	if opts.Systemd {
-		file := filepath.Join(program.ConfigDir(), "config.json")
+		flag := ""
 		if len(opts.Hosts) == 0 {
-			file = filepath.Join(program.ConfigDir(), "node1", "config.json")
+			flag = " --config " + filepath.Join(program.ConfigDir(), "node1", "config.json")
 		}
-		fmt.Fprintf(&b, "then let the chain begin, once and on one machine:\n  %s bootstrap --config %s\n", program,
-			file)
+		fmt.Fprintf(&b, "then let the chain begin, once and on one machine:\n  %s bootstrap%s\n", program, flag)
 	}
 	if res.Roots != "" {
 		fmt.Fprintf(&b, "move %s to a safe place offline: no node needs it, and it replaces a leaked key\n", res.Roots)
@@ -169,9 +168,9 @@ func initText(program config.Program, opts config.InitOptions, res *config.InitR
 func startCommand(program config.Program, opts config.InitOptions, i int, path string) string {
 	directory, etc := filepath.Dir(path), program.ConfigDir()
 	switch {
-	case !opts.Systemd || i >= opts.Nodes: // a replica has no directory for the units
+	case !opts.Systemd:
 		return fmt.Sprintf("%s run --config %s", program, path)
-	case len(opts.Hosts) == 0:
+	case i >= len(opts.Hosts):
 		return fmt.Sprintf("cp -a %s %s/ && systemctl enable --now %s@%s", directory, etc, program,
 			filepath.Base(directory))
 	default:

@@ -140,7 +140,7 @@ func newKeyEncryptCmd(p *Program) *cobra.Command {
 			"old file: encrypt keys before you use them, or create new ones.\n\n" +
 			"With --key - it encrypts data from a pipe, such as an archive of the directory with all keys.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			data, err := f.read(cmd)
+			data, err := f.read(cmd, p)
 			if err != nil {
 				return err
 			}
@@ -160,14 +160,14 @@ func newKeyEncryptCmd(p *Program) *cobra.Command {
 }
 
 // read returns the data to encrypt: a key file, or any data from a pipe.
-func (f *secretFlags) read(cmd *cobra.Command) ([]byte, error) {
+func (f *secretFlags) read(cmd *cobra.Command, p *Program) ([]byte, error) {
 	if f.file == pipe {
 		if f.out == "" {
 			return nil, errors.New("--out is missing: data from a pipe has no file to replace")
 		}
 		return config.ReadSecrets(cmd.InOrStdin())
 	}
-	data, err := config.ReadSecretFile(f.file)
+	data, err := p.ReadSecretFile(f.file)
 	if err != nil {
 		return nil, err
 	}
@@ -185,7 +185,7 @@ func newKeyDecryptCmd(p *Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "decrypt --key FILE [--out FILE]", Short: "Decrypt a key file or an archive of keys", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			data, err := config.ReadSecretFile(f.file)
+			data, err := p.ReadSecretFile(f.file)
 			if err != nil {
 				return err
 			}

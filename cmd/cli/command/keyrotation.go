@@ -39,7 +39,7 @@ type rotateFlags struct {
 func newKeyRotateCmd(p *Program) *cobra.Command {
 	var f rotateFlags
 	cmd := &cobra.Command{
-		Use:   "rotate-processor --config FILE [--root FILE]... | --request FILE | --grant FILE",
+		Use:   "rotate-processor [--root FILE]... | --request FILE | --grant FILE",
 		Short: "Replace the key that signs blocks", Args: cobra.NoArgs,
 		Long: "rotate-processor makes a new processor key on a running node, sends it to all members over the\n" +
 			"peer link, and switches to it with one block. Clients notice no pause. The nodes keep the key in\n" +
@@ -202,7 +202,7 @@ func newKeyGrantCmd(p *Program) *cobra.Command {
 func newKeyExportCmd(p *Program) *cobra.Command {
 	var file, out string
 	cmd := &cobra.Command{
-		Use: "export-processor --config FILE --out FILE", Short: "Write the present processor key to a file",
+		Use: "export-processor --out FILE", Short: "Write the present processor key to a file",
 		Args: cobra.NoArgs,
 		Long: "export-processor writes the newest processor key that a node has signed with. The node may run or\n" +
 			"not. Put the file in the place of keys/processor.json in the backup of each node's files. After the\n" +
@@ -220,7 +220,7 @@ func newKeyExportCmd(p *Program) *cobra.Command {
 			return output.Text(cmd, "%s\n", key)
 		},
 	}
-	requireConfig(cmd, &file)
+	addConfig(cmd, &file)
 	flagset.RequireString(cmd, &out, "out", "file to write (required)")
 	return cmd
 }

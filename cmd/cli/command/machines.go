@@ -69,7 +69,7 @@ func newMemberReplaceCmd(p *Program) *cobra.Command {
 		force  bool
 	)
 	cmd := &cobra.Command{
-		Use: "replace --config FILE --id ID --host HOST --out DIR", Short: "Replace the machine of a member",
+		Use: "replace --id ID --host HOST --out DIR", Short: "Replace the machine of a member",
 		Args: cobra.NoArgs,
 		Long: "replace checks that the cluster works without the member ID, writes the directory DIR for a new\n" +
 			"machine with the same id and a new node key, and locks the old machine out. Run it on another member.\n" +
@@ -109,8 +109,8 @@ func newMemberReplaceCmd(p *Program) *cobra.Command {
 				return fmt.Errorf("%w; run the command again with an empty --out", err)
 			}
 			return output.Result(cmd, socket.asJSON, res,
-				"the old machine of %s is locked out. Copy %s to %s on %s, and start the node there\n",
-				res.ID, opts.Out, p.ConfigDir(), opts.Host)
+				"the old machine of %s is locked out. Copy %s to %s on %s, and start the node there\n%s",
+				res.ID, opts.Out, p.ConfigDir(), opts.Host, needsText(res))
 		},
 	}
 	socket.add(cmd, p)
@@ -129,7 +129,7 @@ func newMemberMoveCmd(p *Program) *cobra.Command {
 		force  bool
 	)
 	cmd := &cobra.Command{
-		Use: "move --config FILE --host HOST", Short: "Give this node another address", Args: cobra.NoArgs,
+		Use: "move --host HOST", Short: "Give this node another address", Args: cobra.NoArgs,
 		Long: "move is for a node that keeps its data directory and its keys, and gets another address. It checks\n" +
 			"that the node may stop, gives the new address to all members, and writes it into the config file.\n" +
 			"Then stop the node, and start it at the new address. The other nodes need no change.\n\n" +
@@ -196,7 +196,7 @@ func newReinitCmd(p *Program) *cobra.Command {
 		force, remove bool
 	)
 	cmd := &cobra.Command{
-		Use: "reinit --config FILE", Short: "Let a stopped node begin again with an empty data directory",
+		Use: "reinit", Short: "Let a stopped node begin again with an empty data directory",
 		Args: cobra.NoArgs,
 		Long: "reinit is for a node whose data directory is damaged, or a stale copy. It asks the other members\n" +
 			"whether they have a leader, a working majority and all blocks without this node. Then it moves\n" +

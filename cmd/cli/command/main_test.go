@@ -215,7 +215,7 @@ func TestInitPrintsStartCommands(t *testing.T) {
 		},
 		"replica with units": {
 			[]string{"--systemd", "--hosts", "10.0.0.1,10.0.0.2,10.0.0.3", "--replicas", "1"},
-			"  baton run --config DIR/replica1/config.json    # http://127.0.0.1:7032",
+			"  cp -a DIR/replica1 /etc/baton/ && systemctl enable --now baton@replica1    # http://127.0.0.1:7032",
 		},
 		"units of one host": {
 			[]string{"--systemd"},

@@ -24,7 +24,7 @@ import (
 func newMemberListCmd(p *Program) *cobra.Command {
 	var admin adminFlags
 	cmd := &cobra.Command{
-		Use: "list --config FILE", Short: "List the members of the cluster, with their node keys", Args: cobra.NoArgs,
+		Use: "list", Short: "List the members of the cluster, with their node keys", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var status api.Status
 			if err := admin.call(cmd.Context(), http.MethodGet, "/status", nil, &status); err != nil {
@@ -101,20 +101,48 @@ func (c *memberChange) run(cmd *cobra.Command) error {
 	if f := cmd.Flags().Lookup("id"); f != nil && c.req.ID == "" {
 		return errors.New("--id is empty: name the member")
 	}
-	if err := c.checkLoss(cmd.Context()); err != nil {
+	var own api.Status
+	if err := c.admin.call(cmd.Context(), http.MethodGet, "/status", nil, &own); err != nil {
+		return err
+	}
+	if err := c.checkLoss(cmd.Context(), cmp.Or(c.req.ID, own.ID)); err != nil {
 		return err
 	}
 	var members api.Members
-	if err := c.admin.call(cmd.Context(), http.MethodPost, "/members", c.req, &members); err != nil {
+	err := c.admin.call(cmd.Context(), http.MethodPost, "/members", c.req, &members)
+	if c.req.Op == api.MemberRemove && c.req.ID == own.ID && own.Leader != "" &&
+		(err == nil || !rejected(err) && c.lockedOut(cmd.Context())) {
+		// A removed node receives no further configuration, so it has no list of the members.
+		return output.Result(cmd, c.admin.asJSON, map[string][]string{"removed": {own.ID}},
+			"%s is removed: stop this node, and disable its unit\n", own.ID)
+	}
+	if err != nil {
 		return err
 	}
 	if c.wait > 0 {
-		var err error
 		if members, err = c.await(cmd.Context()); err != nil {
 			return err
 		}
 	}
 	return output.Result(cmd, c.admin.asJSON, members, "%s\n", c.outcome(members))
+}
+
+// lockoutTime is how long a removed node may take to notice its removal.
+const lockoutTime = 15 * time.Second
+
+// lockedOut waits until the node reports that it is removed. The leader closes the connection to a removed node, so
+// that node may get no answer to its own request.
+func (c *memberChange) lockedOut(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, lockoutTime)
+	defer cancel()
+	for range wait.Ticks(ctx, waitEvery, nil) {
+		var own api.Status
+		_ = c.admin.call(ctx, http.MethodGet, "/status", nil, &own) // the next tick retries
+		if _, removed := health.Find(own.Problems, api.ReasonRemoved); removed {
+			return true
+		}
+	}
+	return false
 }
 
 // outcome describes the members after the change.
@@ -143,15 +171,10 @@ func silent(m api.Members, id string) bool {
 }
 
 // checkLoss refuses to take a vote away if the other voters could not go on. The leader also checks that they answer.
-func (c *memberChange) checkLoss(ctx context.Context) error {
+func (c *memberChange) checkLoss(ctx context.Context, id string) error {
 	if c.req.Force || c.req.Op != api.MemberRemove && c.req.Op != api.MemberLeave {
 		return nil
 	}
-	var own api.Status
-	if err := c.admin.call(ctx, http.MethodGet, "/status", nil, &own); err != nil {
-		return err
-	}
-	id := cmp.Or(c.req.ID, own.ID)
 	_, err := c.admin.awaitSafe(ctx, settleTime, func(view *api.Cluster) error {
 		if _, member := memberOf(view, id); !member || health.CountVoters(view).All <= 2 {
 			return nil // the leader explains these cases
@@ -278,7 +301,7 @@ func newMemberLayoutCmd(p *Program) *cobra.Command {
 		asJSON bool
 	)
 	cmd := &cobra.Command{
-		Use: "layout --config FILE --id ID --host HOST --out DIR", Short: "Write the files of a new node",
+		Use: "layout --id ID --host HOST --out DIR", Short: "Write the files of a new node",
 		Args: cobra.NoArgs,
 		Long: "layout writes the directory DIR for a new node from the files of an existing one: a config, a new\n" +
 			"node key, and copies of genesis, processor key and gossip key. It does not change the cluster;\n" +
@@ -292,14 +315,19 @@ func newMemberLayoutCmd(p *Program) *cobra.Command {
 			}
 			return output.Result(cmd, asJSON, res,
 				"wrote %s; add the node to the cluster with\n  %s member add --config %s --id %s --key %s --addr %s "+
-					"--peer-addr %s\n",
-				res.Config, p.Program, opts.Like, res.ID, res.PublicKey, res.Gossip, res.Peer)
+					"--peer-addr %s\n%s",
+				res.Config, p.Program, opts.Like, res.ID, res.PublicKey, res.Gossip, res.Peer, needsText(res))
 		},
 	}
-	requireConfig(cmd, &opts.Like)
+	addConfig(cmd, &opts.Like)
 	flagset.RequireString(cmd, &opts.ID, "id", "id of the new node (required)")
 	flagset.RequireString(cmd, &opts.Host, "host", "address or host name of the new node (required)")
 	flagset.RequireString(cmd, &opts.Out, "out", "directory to write, which must be empty or new (required)")
+	cmd.Flags().BoolVar(&opts.ReuseAddress, "reuse-address", false, "for a recovery: HOST may be that of a lost member")
 	flagset.AddJSON(cmd, &asJSON)
 	return cmd
+}
+
+func needsText(res *config.JoinResult) string {
+	return output.Lines("the new machine also needs ", res.Needs)
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/settings"
 )
@@ -55,6 +56,7 @@ type Node interface {
 	Run(ctx context.Context) error
 	Close() error
 	Started() <-chan struct{}
+	Cluster() api.Cluster
 	AddMetrics(c prometheus.Collector) error
 	SetRateLimit(perSecond, burst int)
 	SetTokens(tokens settings.Tokens)
@@ -85,7 +87,16 @@ func (p *Program) needModule(what, module string, used bool) error {
 
 // Open is [config.Program.Open]. It also refuses a config with the section of a module that the program lacks.
 func (p *Program) Open(path string) (*config.Node, error) {
-	files, err := p.Program.Open(path)
+	cfg, err := p.Load(path)
+	if err != nil {
+		return nil, err
+	}
+	return p.openFiles(path, cfg)
+}
+
+// openFiles is Open for a config that is loaded already.
+func (p *Program) openFiles(path string, cfg *config.Config) (*config.Node, error) {
+	files, err := p.OpenFiles(cfg)
 	if err != nil {
 		return nil, err
 	}

@@ -25,7 +25,7 @@ func newHistoryCmd(p *Program) *cobra.Command {
 		since time.Duration
 	)
 	cmd := &cobra.Command{
-		Use: "history --config FILE", Short: "Show what has happened in the cluster", Args: cobra.NoArgs,
+		Use: "history", Short: "Show what has happened in the cluster", Args: cobra.NoArgs,
 		Long: "history prints one timeline of all nodes that answer: leaders with the gap and the reason, members\n" +
 			"that came, went, fell silent and returned, starts with their versions, pauses and recoveries. Each\n" +
 			"node keeps the newest 300 events of each kind in state_dir. Times are those of the nodes' clocks.\n" +
@@ -90,7 +90,7 @@ func newCheckCmd(p *Program) *cobra.Command {
 		wait  time.Duration
 	)
 	cmd := &cobra.Command{
-		Use: "check --config FILE --stop ID", Short: "Check whether a node may be stopped now", Args: cobra.NoArgs,
+		Use: "check --stop ID", Short: "Check whether a node may be stopped now", Args: cobra.NoArgs,
 		Long: "check asks all members, and succeeds if the chain goes on without the node ID: there is a leader,\n" +
 			"and a majority of the voters besides ID answers, has caught up and can store blocks. It changes\n" +
 			"nothing, so two operators who check at the same time may both get a yes.",
@@ -129,7 +129,7 @@ func newPauseCmd(p *Program) *cobra.Command {
 		length time.Duration
 	)
 	cmd := &cobra.Command{
-		Use: "pause --config FILE [--for 1h]", Short: "Pause the automatic changes of the members", Args: cobra.NoArgs,
+		Use: "pause [--for 1h]", Short: "Pause the automatic changes of the members", Args: cobra.NoArgs,
 		Long: "pause keeps the members as they are during planned work: a silent voter keeps its vote, no node\n" +
 			"joins, and no learner is promoted automatically. Elections and the chain go on. The pause outlives\n" +
 			"restarts and changes of the leader, and ends by itself. A second pause replaces the first.",
@@ -148,7 +148,7 @@ func newPauseCmd(p *Program) *cobra.Command {
 func newResumeCmd(p *Program) *cobra.Command {
 	var admin adminFlags
 	cmd := &cobra.Command{
-		Use: "resume --config FILE", Short: "End a pause", Args: cobra.NoArgs,
+		Use: "resume", Short: "End a pause", Args: cobra.NoArgs,
 		Long: "resume ends a pause. A voter that has been silent for raftify.kick_after may lose its vote at once.",
 		RunE: func(cmd *cobra.Command, _ []string) error { return admin.setPause(cmd, 0) },
 	}
@@ -173,7 +173,7 @@ func (f *adminFlags) setPause(cmd *cobra.Command, length time.Duration) error {
 func newMessageDisableCmd(p *Program) *cobra.Command {
 	var admin adminFlags
 	cmd := &cobra.Command{
-		Use: "disable TYPE... --config FILE", Short: "Reject the messages of some types", Args: cobra.MinimumNArgs(1),
+		Use: "disable TYPE...", Short: "Reject the messages of some types", Args: cobra.MinimumNArgs(1),
 		Long: "disable is for a handler that crashes or never returns. From now on each leader rejects the\n" +
 			"transactions with a message of these types, and postpones such scheduled messages. That outlives\n" +
 			"restarts, and ends with `message enable` or when the chain switches to another version. The\n" +
@@ -189,7 +189,7 @@ func newMessageDisableCmd(p *Program) *cobra.Command {
 func newMessageEnableCmd(p *Program) *cobra.Command {
 	var admin adminFlags
 	cmd := &cobra.Command{
-		Use: "enable TYPE... --config FILE", Short: "Accept disabled messages again", Args: cobra.MinimumNArgs(1),
+		Use: "enable TYPE...", Short: "Accept disabled messages again", Args: cobra.MinimumNArgs(1),
 		Long: "enable undoes `message disable`. A postponed message runs at the time in its event due.postponed.",
 		RunE: func(cmd *cobra.Command, types []string) error {
 			return admin.setDisabled(cmd, api.DisableRequest{Enable: types})

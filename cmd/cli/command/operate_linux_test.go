@@ -247,22 +247,6 @@ func TestDifferences(t *testing.T) {
 	}
 }
 
-func TestParseUnit(t *testing.T) {
-	unit, err := os.ReadFile("../../../scripts/systemd/baton.service")
-	if err != nil {
-		t.Fatal(err)
-	}
-	s := parseUnit(string(unit))
-	if s.user != "baton" || s.stateDir != "/var/lib/baton" ||
-		!slices.Contains(s.credentials, "/etc/baton/keys/node.json") {
-		t.Errorf("%+v", s)
-	}
-	s = parseUnit(string(unit) + "LoadCredential=\nLoadCredential=a:/b\n")
-	if !slices.Equal(s.credentials, []string{"/b"}) {
-		t.Errorf("after a drop-in: %+v", s)
-	}
-}
-
 func TestDoctorsJudgement(t *testing.T) {
 	good := api.Path{To: "b", RTTMicros: 200, Large: true, DatagramsBack: true}
 	for want, change := range map[string]func(*api.Path){

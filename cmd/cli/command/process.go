@@ -47,12 +47,7 @@ func newLogger(to io.Writer, c config.Log) zerolog.Logger {
 func newGatedLogger(to io.Writer, c config.Log) (zerolog.Logger, *logGate) {
 	gate := &logGate{}
 	gate.set(c.Level)
-	if c.Format == "console" {
-		to = zerolog.ConsoleWriter{
-			Out: to, NoColor: true, TimeFormat: logTime, TimeLocation: time.UTC,
-			FormatMessage: terminal.LogMessage,
-		}
-	}
+	to = terminal.NewLogWriter(to, c.Format == "console", logTime)
 	// The timestamp of zerolog has whole seconds unless a global variable is changed.
 	stamp := zerolog.HookFunc(func(e *zerolog.Event, _ zerolog.Level, _ string) {
 		e.Str(zerolog.TimestampFieldName, time.Now().UTC().Format(logTime))

@@ -39,7 +39,7 @@ func newProofVerifyCmd(p *Program) *cobra.Command {
 		asJSON                               bool
 	)
 	cmd := &cobra.Command{
-		Use:   "verify FILE|- --genesis FILE | --config FILE | --processor-key HEX",
+		Use:   "verify FILE|- [--genesis FILE | --config FILE | --processor-key HEX]",
 		Short: "Verify a proof of the state offline",
 		Long: "verify reads an answer of GET /v1/state/{key}?proof=1 or GET /v1/accounts/{pubkey}?proof=1 from\n" +
 			"a file or, with -, from stdin. It verifies that the key had that value, or none, after a block\n" +
@@ -75,7 +75,6 @@ func newProofVerifyCmd(p *Program) *cobra.Command {
 	addGenesisHash(cmd, &hash)
 	addConfig(cmd, &configFile)
 	keys.add(cmd)
-	cmd.MarkFlagsOneRequired("genesis", "config", "processor-key")
 	cmd.MarkFlagsMutuallyExclusive("genesis", "config", "processor-key")
 	flagset.AddJSON(cmd, &asJSON)
 	return cmd

@@ -45,7 +45,7 @@ func (p *Program) openRecovery(file string) (*config.Node, recovery.Config, erro
 type decisionFlags struct{ config, chainID string }
 
 func (f *decisionFlags) add(cmd *cobra.Command) {
-	requireConfig(cmd, &f.config)
+	addConfig(cmd, &f.config)
 	flagset.RequireString(cmd, &f.chainID, "chain-id", "id of the chain, as a confirmation (required)")
 }
 
@@ -68,7 +68,7 @@ func newRecoverShowCmd(p *Program) *cobra.Command {
 		asJSON bool
 	)
 	cmd := &cobra.Command{
-		Use: "show --config FILE", Short: "Show what a node has left", Args: cobra.NoArgs,
+		Use: "show", Short: "Show what a node has left", Args: cobra.NoArgs,
 		Long: "show prints the newest final height, the newest durable height and the term of a node or replica,\n" +
 			"and whether its data directory can be trusted. The node may run or not; nothing is changed. A\n" +
 			"processor also asks all addresses that it knows. If nodes of another cluster of the chain answer,\n" +
@@ -90,7 +90,7 @@ func newRecoverShowCmd(p *Program) *cobra.Command {
 			return output.Result(cmd, asJSON, o, "%s", overviewText(o))
 		},
 	}
-	requireConfig(cmd, &file)
+	addConfig(cmd, &file)
 	flagset.AddJSON(cmd, &asJSON)
 	return cmd
 }
@@ -189,7 +189,7 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 		asJSON      bool
 	)
 	cmd := &cobra.Command{
-		Use: "start --config FILE --nodes ID,... --chain-id ID [--from SOURCE]...", Args: cobra.NoArgs,
+		Use: "start --nodes ID,... --chain-id ID [--from SOURCE]...", Args: cobra.NoArgs,
 		Short: "Found a new cluster from the best of all that is left",
 		Long: "start makes a stopped node an initial member of a new cluster. Run it with the same --nodes on\n" +
 			"each of these nodes, then start them. They compare their chains, all adopt the best one, and go on\n" +
@@ -272,7 +272,7 @@ func openSource(
 func newRecoverKeepCmd(p *Program) *cobra.Command {
 	var decision decisionFlags
 	cmd := &cobra.Command{
-		Use: "keep --config FILE --chain-id ID", Short: "Decide which of two histories stays", Args: cobra.NoArgs,
+		Use: "keep --chain-id ID", Short: "Decide which of two histories stays", Args: cobra.NoArgs,
 		Long: "A cluster halts when it meets another cluster of its chain that may have replaced it, or that may\n" +
 			"have blocks of its own. Compare them with `baton recover show`. Then run keep on one running node of\n" +
 			"the cluster that stays. That cluster goes on, whatever the other one has reported, and the other\n" +

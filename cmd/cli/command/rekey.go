@@ -31,7 +31,7 @@ type rekey struct {
 func newMemberRekeyCmd(p *Program) *cobra.Command {
 	var r rekey
 	cmd := &cobra.Command{
-		Use: "rekey --config FILE", Short: "Replace the own key of this node", Args: cobra.NoArgs,
+		Use: "rekey", Short: "Replace the own key of this node", Args: cobra.NoArgs,
 		Long: "rekey gives the running node of the config file a new node key. The cluster admits that key, and\n" +
 			"refuses the old one from then on. rekey replaces the key file and the node's entry in its config\n" +
 			"file, and restarts the node. The files of the other machines stay as they are. If the node does not\n" +
@@ -130,7 +130,7 @@ func (r *rekey) admit(ctx context.Context, key block.Key) error {
 		req.Op = api.MemberAdd // the leader does not count the other voters again
 	}
 	err = r.admin.call(ctx, http.MethodPost, "/members", req, &struct{}{})
-	if refused, ok := errors.AsType[*nodeRefusal](err); ok && refused.code == api.CodeRejected {
+	if rejected(err) {
 		return err
 	}
 	return nil

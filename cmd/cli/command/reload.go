@@ -3,10 +3,7 @@ package command
 import (
 	"bytes"
 	"context"
-	"encoding/hex"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"maps"
 	"net/http"
 	"os"
@@ -28,28 +25,20 @@ import (
 func newReloadCmd(p *Program) *cobra.Command {
 	var admin adminFlags
 	cmd := &cobra.Command{
-		Use: "reload --config FILE", Short: "Make a running node reload its config", Args: cobra.NoArgs,
+		Use: "reload", Short: "Make a running node reload its config", Args: cobra.NoArgs,
 		Long: "reload applies the settings that can change while the node runs: log.level, the addresses of the\n" +
 			"peers, the gossip keys (raftify.encrypt), api.rate_limit and api.rate_burst, limits.chain_bytes\n" +
 			"and limits.chain_burst, sync.rate, upgrade.to, api.tokens, and the API's certificate. It prints the\n" +
 			"changed settings and those that need a restart. An invalid config changes nothing.\n\n" +
-			"SIGHUP does the same and logs the result. This command also sends the gossip keys that it reads\n" +
-			"itself, because a systemd service may only see its key files as they were when it started.",
+			"SIGHUP and `systemctl reload` do the same, and only log the result.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, err := p.Load(admin.config)
 			if err != nil {
 				return err
 			}
-			keys, err := cfg.GossipKeys()
-			if err != nil {
-				return fmt.Errorf("%w (with SIGHUP the node reads them itself)", err)
-			}
-			var req api.ReloadRequest
-			for _, k := range keys {
-				req.GossipKeys = append(req.GossipKeys, hex.EncodeToString(k))
-			}
+			p.shareKeys(cmd.Context(), cfg.Service())
 			var done api.Reloaded
-			if err := admin.call(cmd.Context(), http.MethodPost, "/reload", req, &done); err != nil {
+			if err := admin.call(cmd.Context(), http.MethodPost, "/reload", nil, &done); err != nil {
 				return err
 			}
 			return output.Result(cmd, admin.asJSON, done, "%s\n", reloadText(done))
@@ -67,6 +56,9 @@ func reloadText(r api.Reloaded) string {
 	if len(r.Restart) > 0 {
 		text += "; needs a restart: " + strings.Join(r.Restart, ", ")
 	}
+	if len(r.Overridden) > 0 {
+		text += "; the node's environment overrides the file: " + strings.Join(r.Overridden, ", ")
+	}
 	return text
 }
 
@@ -78,15 +70,14 @@ type reloader struct {
 	log     zerolog.Logger
 	parent  *supervise.Parent
 
-	mu         sync.Mutex
-	server     Node
-	values     map[string]any // by key; those that need a restart keep their old values
-	files      config.Node    // as at the start, except for GossipKeys, Tokens and TLS
-	gossipKeys [][]byte       // current gossip keys, from the files or from a request
+	mu     sync.Mutex
+	server Node
+	values map[string]string // by key; those that need a restart keep their old values
+	files  config.Node       // as at the start, except for GossipKeys, Tokens and TLS
 }
 
 // reload reads the files again, applies the settings that can change, and logs and returns the changed keys.
-func (r *reloader) reload(_ context.Context, req api.ReloadRequest) (api.Reloaded, error) {
+func (r *reloader) reload(context.Context) (api.Reloaded, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	select {
@@ -95,7 +86,7 @@ func (r *reloader) reload(_ context.Context, req api.ReloadRequest) (api.Reloade
 		defer func() { _ = r.parent.Ready() }()
 	default: // a node that is not ready must not report that it is
 	}
-	done, err := r.apply(req)
+	done, err := r.apply()
 	if err != nil {
 		r.log.Error().Str("why", oneLine(err)).Msg("config not reloaded, nothing has changed")
 		return done, api.Rejected(oneLine(err))
@@ -105,20 +96,11 @@ func (r *reloader) reload(_ context.Context, req api.ReloadRequest) (api.Reloade
 	return done, nil
 }
 
-func (r *reloader) apply(req api.ReloadRequest) (api.Reloaded, error) {
+func (r *reloader) apply() (api.Reloaded, error) {
 	none := api.Reloaded{Changed: []string{}, Restart: []string{}}
 	next, err := r.program.Open(r.file)
 	if err != nil {
 		return none, err
-	}
-	gossipKeys := r.gossipKeys
-	if !reflect.DeepEqual(next.GossipKeys, r.files.GossipKeys) {
-		gossipKeys = next.GossipKeys
-	}
-	if req.GossipKeys != nil {
-		if gossipKeys, err = decodeGossipKeys(req.GossipKeys); err != nil {
-			return none, err
-		}
 	}
 
 	// From here on, invalid files cause no more errors. Settings that cannot change now need a restart.
@@ -129,7 +111,7 @@ func (r *reloader) apply(req api.ReloadRequest) (api.Reloaded, error) {
 		_ = r.parent.Level(c.Log.Level, r.files.Config.Log.Format)
 	}
 	if n, ok := r.server.(*node.Node); ok {
-		if err := r.applyToProcessor(n, d, next, gossipKeys); err != nil {
+		if err := r.applyToProcessor(n, d, next); err != nil {
 			return none, err
 		}
 	}
@@ -149,11 +131,17 @@ func (r *reloader) apply(req api.ReloadRequest) (api.Reloaded, error) {
 		d.take("api.tls_cert", "api.tls_key")
 	}
 	slices.Sort(d.taken)
-	return api.Reloaded{Changed: d.taken, Restart: append([]string{}, slices.Sorted(maps.Keys(d.open))...)}, nil
+	done := api.Reloaded{Changed: d.taken, Restart: append([]string{}, slices.Sorted(maps.Keys(d.open))...)}
+	for _, v := range r.program.Variables(c) {
+		if v.Key != "" {
+			done.Overridden = append(done.Overridden, v.Name)
+		}
+	}
+	return done, nil
 }
 
 // applyToProcessor applies the settings that only a processor can change.
-func (r *reloader) applyToProcessor(n *node.Node, d *difference, next *config.Node, gossipKeys [][]byte) error {
+func (r *reloader) applyToProcessor(n *node.Node, d *difference, next *config.Node) error {
 	cfg := nodeConfig(next)
 	if d.open["peer.peers"] || d.open["raftify.peer_list"] {
 		if err := n.SetPeers(cfg.Peer.Peers, cfg.Raftify.Peers); err == nil {
@@ -163,16 +151,12 @@ func (r *reloader) applyToProcessor(n *node.Node, d *difference, next *config.No
 		}
 	}
 	const encrypt = "raftify.encrypt"
-	if !reflect.DeepEqual(gossipKeys, r.gossipKeys) {
-		d.open[encrypt] = true
-		if len(gossipKeys) > 0 && n.SetGossipKeys(gossipKeys) == nil {
-			r.gossipKeys = gossipKeys
-			d.take(encrypt)
-		}
-	} else if reflect.DeepEqual(next.GossipKeys, r.files.GossipKeys) || reflect.DeepEqual(next.GossipKeys, gossipKeys) {
-		delete(d.open, encrypt) // the same keys in another form
+	if reflect.DeepEqual(next.GossipKeys, r.files.GossipKeys) {
+		delete(d.open, encrypt) // the same keys, maybe in another form
+	} else if d.open[encrypt] = true; len(next.GossipKeys) > 0 && n.SetGossipKeys(next.GossipKeys) == nil {
+		r.files.GossipKeys = next.GossipKeys
+		d.take(encrypt)
 	}
-	r.files.GossipKeys = next.GossipKeys
 	if d.take("limits.chain_bytes", "limits.chain_burst") {
 		n.SetChainLimit(cfg.Limits.ChainBytes, cfg.Limits.ChainBurst)
 	}
@@ -187,13 +171,13 @@ func (r *reloader) applyToProcessor(n *node.Node, d *difference, next *config.No
 
 // difference has the keys in which the files differ from the running node.
 type difference struct {
-	current, next map[string]any
+	current, next map[string]string
 	open          map[string]bool // not applied
 	taken         []string
 }
 
 func (r *reloader) compare(next *config.Node) *difference {
-	d := &difference{current: r.values, next: valuesOf(next.Config), taken: []string{}, open: map[string]bool{
+	d := &difference{current: r.values, next: next.Config.Values(), taken: []string{}, open: map[string]bool{
 		"keys.node":      !bytes.Equal(next.NodeKey, r.files.NodeKey),
 		"keys.app":       !bytes.Equal(next.AppKey, r.files.AppKey),
 		"keys.processor": !bytes.Equal(next.ProcessorKey, r.files.ProcessorKey),
@@ -202,7 +186,7 @@ func (r *reloader) compare(next *config.Node) *difference {
 		"genesis_file":   !reflect.DeepEqual(next.Genesis, r.files.Genesis),
 	}}
 	for key, value := range d.next {
-		d.open[key] = d.open[key] || !reflect.DeepEqual(d.current[key], value)
+		d.open[key] = d.open[key] || d.current[key] != value
 	}
 	maps.DeleteFunc(d.open, func(_ string, differs bool) bool { return !differs })
 	return d
@@ -230,50 +214,6 @@ func (r *reloader) onSignal(ctx context.Context, hangups <-chan os.Signal) {
 		case <-ctx.Done():
 			return
 		}
-		_, _ = r.reload(ctx, api.ReloadRequest{})
+		_, _ = r.reload(ctx)
 	}
-}
-
-func decodeGossipKeys(texts []string) ([][]byte, error) {
-	var gossipKeys [][]byte
-	for _, text := range texts {
-		key, err := hex.DecodeString(text)
-		if err != nil {
-			return nil, errors.New("gossip keys: not hex digits")
-		}
-		gossipKeys = append(gossipKeys, key)
-	}
-	if err := config.CheckSecret([]byte(strings.Join(texts, ","))); err != nil {
-		return nil, fmt.Errorf("gossip keys: %w", err)
-	}
-	return gossipKeys, nil
-}
-
-// valuesOf returns the values of a config by full key. A list is one value.
-func valuesOf(c *config.Config) map[string]any {
-	flat := map[string]any{}
-	var walk func(prefix string, v any)
-	walk = func(prefix string, v any) {
-		section, ok := v.(map[string]any)
-		if !ok {
-			flat[prefix] = v
-			return
-		}
-		for key, v := range section {
-			if prefix != "" {
-				key = prefix + "." + key
-			}
-			walk(key, v)
-		}
-	}
-	var tree map[string]any
-	data, err := json.Marshal(c)
-	if err == nil {
-		err = json.Unmarshal(data, &tree)
-	}
-	if err != nil {
-		panic(fmt.Sprintf("baton: invariant broken: a config cannot be encoded as JSON: %v", err))
-	}
-	walk("", tree)
-	return flat
 }

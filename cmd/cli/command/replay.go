@@ -25,7 +25,7 @@ func newReplayCmd(p *Program) *cobra.Command {
 		dir, apps, genesis string
 	)
 	cmd := &cobra.Command{
-		Use:   "replay TX --config FILE | --api URL[,URL..] [--genesis FILE] [--dir DIR] [--app EXPR]",
+		Use:   "replay TX [--config FILE | --api URL,..] [--genesis FILE] [--dir DIR] [--app EXPR]",
 		Short: "Write a Go test that executes a transaction of the chain again", Args: cobra.ExactArgs(1),
 		Long: "replay fetches the block of a final transaction, and the part of the state that it has read, with\n" +
 			"proofs. It writes them to DIR/testdata, and a Go test to DIR that executes the transaction with\n" +

@@ -9,6 +9,7 @@ import (
 	"os/signal"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -52,7 +53,7 @@ func (p *Program) printError(stderr io.Writer, err error) int {
 	if status, ok := errors.AsType[exitError](err); ok || err == nil {
 		return int(status)
 	}
-	fmt.Fprintln(stderr, p.Name+": "+oneLine(err)) //nolint:errcheck // nothing can be done about it
+	_, _ = fmt.Fprintln(stderr, terminal.ErrorPrefix()+p.Name+": "+oneLine(err))
 	return 1
 }
 
@@ -66,6 +67,8 @@ func newRoot(p *Program) *cobra.Command {
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+
+		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error { return p.useDefaultConfig(cmd) },
 	}
 	docs := flagset.Group("docs", "Write the documentation for packages of baton", newDocsManCmd(p),
 		newDocsConfigCmd(p))
@@ -74,7 +77,8 @@ func newRoot(p *Program) *cobra.Command {
 		newInitCmd(p), newRunCmd(p), docs, newStatusCmd(p), newReloadCmd(p),
 		newVersionCmd(p), newHistoryCmd(p), newCheckCmd(p), newPauseCmd(p), newResumeCmd(p), newDoctorCmd(p),
 		newBootstrapCmd(p), newReinitCmd(p), newReplayCmd(p),
-		flagset.Group("config", "Check config files", newConfigCheckCmd(p)),
+		flagset.Group("config", "Check, read and change a config file", newConfigCheckCmd(p), newConfigGetCmd(p),
+			newConfigSetCmd(p)),
 		flagset.Group("key", "Create, encrypt and replace keys", newKeyNewCmd(p), newKeyShowCmd(p), newKeyGossipCmd(),
 			newKeyEncryptCmd(p), newKeyDecryptCmd(p), newKeyRotateCmd(p), newKeyGrantCmd(p), newKeyExportCmd(p)),
 		flagset.Group("token", "Create tokens for the API", newTokenNewCmd()),
@@ -148,13 +152,30 @@ func newVersionCmd(p *Program) *cobra.Command {
 	return cmd
 }
 
+// hasDefault is the annotation of the flags of addConfig. A command of the application may have another flag --config.
+const hasDefault = "default-config"
+
+// addConfig adds the flag --config. The file is "" only if another flag selects the node or the chain.
 func addConfig(cmd *cobra.Command, file *string) {
-	cmd.Flags().StringVar(file, "config", "", "the node's config.json")
+	cmd.Flags().StringVar(file, "config", "", "the node's config `FILE` (default /etc/baton/config.json)")
+	cobra.CheckErr(cmd.Flags().SetAnnotation("config", hasDefault, []string{}))
 }
 
-func requireConfig(cmd *cobra.Command, file *string) {
-	addConfig(cmd, file)
-	cobra.CheckErr(cmd.MarkFlagRequired("config"))
+// useDefaultConfig sets --config to the file of the packaged service, unless a flag selects the node or the chain.
+func (p *Program) useDefaultConfig(cmd *cobra.Command) error {
+	flags := cmd.Flags()
+	if f := flags.Lookup("config"); f == nil || f.Annotations[hasDefault] == nil {
+		return nil
+	}
+	selectors := slices.DeleteFunc([]string{"config", "api", "data-dir", "genesis", "processor-key"},
+		func(name string) bool { return flags.Lookup(name) == nil })
+	if slices.ContainsFunc(selectors, flags.Changed) {
+		return nil
+	}
+	if _, err := os.Stat(p.ConfigFile()); errors.Is(err, os.ErrNotExist) {
+		return fmt.Errorf("%s does not exist: use --%s", p.ConfigFile(), strings.Join(selectors, " or --"))
+	}
+	return flags.Set("config", p.ConfigFile())
 }
 
 // addPassphrase adds the flag for the source of a passphrase. The passphrase itself is no flag, because other users

@@ -36,7 +36,7 @@ func newRunCmd(p *Program) *cobra.Command {
 		versions            []string
 	)
 	cmd := &cobra.Command{
-		Use: "run --config FILE", Short: "Run a node", Args: cobra.NoArgs,
+		Use: "run", Short: "Run a node", Args: cobra.NoArgs,
 		Long: "run runs one node until SIGTERM or SIGINT. The node then transfers leadership, closes and exits\n" +
 			"with status 0. A second signal ends it immediately. Logs go to stderr; if their reader is\n" +
 			"too slow, lines are dropped and counted.\n\n" +
@@ -68,11 +68,6 @@ func newRunCmd(p *Program) *cobra.Command {
 				demonstrated.Apps = chain.Renamed(p.Apps[0], versions)
 				p = &demonstrated
 			}
-			if !debugger {
-				if err := forbidDumps(); err != nil {
-					return err
-				}
-			}
 			hangups, done := hangups()
 			defer done()
 			parent := supervise.Alone()
@@ -82,7 +77,15 @@ func newRunCmd(p *Program) *cobra.Command {
 				}
 			}
 			defer parent.Exiting() //nolint:errcheck // a supervisor that is gone restarts nothing
+			if !debugger {
+				if err := forbidDumps(); err != nil {
+					return err
+				}
+			}
 			n, err := p.openNode(file)
+			if err == nil {
+				err = refuseRoot(n.Config)
+			}
 			if err != nil {
 				return err
 			}
@@ -92,16 +95,13 @@ func newRunCmd(p *Program) *cobra.Command {
 				case errors.Is(err, recovery.ErrStandby):
 					n, err = p.standBy(cmd, file, parent)
 				case errors.Is(err, node.ErrNewNodeKey):
-					// A unit of systemd has a copy of the old key. It ends here, and its restart brings the new one.
-					if n, err = p.openNode(file); err != nil {
-						err = fmt.Errorf("%w, and needs a new process for that: %w", node.ErrNewNodeKey, err)
-					}
+					n, err = p.openNode(file)
 				}
 			}
 			return err
 		},
 	}
-	requireConfig(cmd, &file)
+	addConfig(cmd, &file)
 	cmd.Flags().StringVar(&traceFile, "trace", "",
 		"append the node's messages, writes and decisions to this file as JSON lines, for a checker")
 	cmd.Flags().BoolVar(&noSupervise, "no-supervise", false,
@@ -186,6 +186,9 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	log, gate := newGatedLogger(held, files.Config.Log)
 	log = log.Hook(&repeatLimit{})
 	logs.ReportTo(log)
+	for _, v := range p.Variables(files.Config) {
+		log.Info().Msg(v.String())
+	}
 	metrics := []prometheus.Collector{logs.Metric("baton_log_lines_lost_total",
 		"Log lines that were dropped because the reader of the log was too slow or had ended.")}
 	cfg := nodeConfig(files)
@@ -228,7 +231,7 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	}
 	reload := &reloader{
 		program: p, file: file, gate: gate, log: log, parent: parent, files: *files,
-		values: valuesOf(files.Config), gossipKeys: files.GossipKeys,
+		values: files.Config.Values(),
 	}
 	cfg.Reload = reload.reload
 	n, err := openServer(cmd.Context(), files, cfg)
@@ -258,7 +261,7 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	ctx, ended := context.WithCancelCause(cmd.Context())
 	var reports sync.WaitGroup
 	defer reports.Wait()
-	reports.Go(func() { report(ctx, parent, n) })
+	reports.Go(func() { p.report(ctx, parent, n) })
 	reports.Go(func() { reload.onSignal(ctx, hangups) })
 	err = n.Run(ctx)
 	ended(err)
@@ -289,7 +292,7 @@ func (p *Program) standBy(cmd *cobra.Command, file string, parent *supervise.Par
 	go func() { ended <- s.Run(cmd.Context()) }()
 	_ = parent.Ready() // a missing supervisor ends the context
 	for {
-		_ = errors.Join(parent.Status(s.Waiting()), parent.Watchdog())
+		_ = errors.Join(parent.Status("STANDBY: "+s.Waiting()), parent.Watchdog())
 		select {
 		case <-time.After(reportInterval):
 		case err := <-ended:
@@ -332,7 +335,7 @@ const reportInterval = time.Second
 
 // report sends the state of a node to the supervisor and the service manager until ctx ends. It ignores errors:
 // a missing supervisor is detected elsewhere.
-func report(ctx context.Context, parent *supervise.Parent, s Node) {
+func (p *Program) report(ctx context.Context, parent *supervise.Parent, s Node) {
 	started := s.Started()
 	tick := time.NewTicker(reportInterval)
 	defer tick.Stop()
@@ -347,9 +350,14 @@ func report(ctx context.Context, parent *supervise.Parent, s Node) {
 			} else {
 				_ = parent.Watchdog()
 			}
+			if started == nil {
+				_ = parent.Status(p.withName(s.Cluster().Verdict.Text))
+			}
 		case <-ctx.Done():
 			// In these cases the service goes on.
-			if cause := context.Cause(ctx); !errors.Is(cause, recovery.ErrStandby) && !restarts(parent, cause) {
+			cause := context.Cause(ctx)
+			if !errors.Is(cause, recovery.ErrStandby) && !errors.Is(cause, node.ErrNewNodeKey) &&
+				!restarts(parent, cause) {
 				_ = parent.Stopping()
 			}
 			return

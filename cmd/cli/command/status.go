@@ -21,7 +21,7 @@ import (
 func newLeaderShowCmd(p *Program) *cobra.Command {
 	var admin adminFlags
 	cmd := &cobra.Command{
-		Use: "show --config FILE", Short: "Show the leader that this node knows", Args: cobra.NoArgs,
+		Use: "show", Short: "Show the leader that this node knows", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return admin.askLeader(cmd, http.MethodGet, "/leader", nil)
 		},
@@ -48,7 +48,7 @@ func newLeaderTransferCmd(p *Program) *cobra.Command {
 		to    string
 	)
 	cmd := &cobra.Command{
-		Use: "transfer --config FILE [--to ID]", Short: "Transfer leadership to another node", Args: cobra.NoArgs,
+		Use: "transfer [--to ID]", Short: "Transfer leadership to another node", Args: cobra.NoArgs,
 		Long: "transfer makes another node that has all blocks the leader, without waiting for an election\n" +
 			"timeout. Without --to the leader chooses the node. The command fails if there is no such node.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -69,7 +69,7 @@ func newDebugPprofCmd(p *Program) *cobra.Command {
 		seconds   int
 	)
 	cmd := &cobra.Command{
-		Use: "pprof NAME --config FILE --out FILE", Short: "Write a profile of a running node",
+		Use: "pprof NAME --out FILE", Short: "Write a profile of a running node",
 		Args: cobra.ExactArgs(1),
 		Long: "pprof writes a profile for `go tool pprof`: profile is the CPU time over --seconds; heap,\n" +
 			"allocs, goroutine, mutex, block and threadcreate are current values. trace is for `go tool\n" +
@@ -84,7 +84,7 @@ func newDebugPprofCmd(p *Program) *cobra.Command {
 			return writeProfile(ctx, cfg, args[0], seconds, out)
 		},
 	}
-	requireConfig(cmd, &file)
+	addConfig(cmd, &file)
 	flagset.RequireString(cmd, &out, "out", "file to write (required)")
 	cmd.Flags().IntVar(&seconds, "seconds", 10, "duration of profile and trace, 1 to 300")
 	return cmd

@@ -158,7 +158,7 @@ type adminNode struct {
 
 func (n adminNode) Status() api.Status { return testStatus }
 
-func (n adminNode) Reload(context.Context, api.ReloadRequest) (api.Reloaded, error) {
+func (n adminNode) Reload(context.Context) (api.Reloaded, error) {
 	return api.Reloaded{}, nil
 }
 

@@ -33,7 +33,7 @@ func newUpgradeStatusCmd(p *Program) *cobra.Command {
 		asJSON bool
 	)
 	cmd := &cobra.Command{
-		Use: "status --config FILE | --api URL[,URL..]", Short: "Show the versions of the chain, and the proposed one",
+		Use: "status [--config FILE | --api URL,..]", Short: "Show the versions of the chain, and the proposed one",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			u, err := api.upgrade(cmd.Context())
@@ -55,7 +55,7 @@ func newUpgradeProposeCmd(p *Program) *cobra.Command {
 		wait  time.Duration
 	)
 	cmd := &cobra.Command{
-		Use:   "propose --config FILE --to VERSION [--wait 1m] [--force]",
+		Use:   "propose --to VERSION [--wait 1m] [--force]",
 		Short: "Propose another version of the application", Args: cobra.NoArgs,
 		Long: "propose proposes that the chain switches to another version of the application. It switches\n" +
 			"while all nodes run, as soon as each voter has a program with this version, and the listeners or\n" +
@@ -88,7 +88,7 @@ func newUpgradeProposeCmd(p *Program) *cobra.Command {
 func newUpgradeCancelCmd(p *Program) *cobra.Command {
 	var admin adminFlags
 	cmd := &cobra.Command{
-		Use: "cancel --config FILE", Short: "Withdraw the proposed version", Args: cobra.NoArgs,
+		Use: "cancel", Short: "Withdraw the proposed version", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			u, err := admin.upgrade(cmd.Context(), http.MethodPost, api.UpgradeRequest{Op: api.UpgradeCancel})
 			if err != nil {
@@ -263,7 +263,7 @@ func newUpgradeRehearseCmd(p *Program) *cobra.Command {
 		req   api.RehearsalRequest
 	)
 	cmd := &cobra.Command{
-		Use:   "rehearse --config FILE --to VERSION [--blocks 1000] [--force]",
+		Use:   "rehearse --to VERSION [--blocks 1000] [--force]",
 		Short: "Execute the last blocks with another version, and show what differs",
 		Args:  cobra.NoArgs,
 		Long: "rehearse has a running node migrate a stored state to another version of the application, and\n" +

@@ -28,7 +28,7 @@ func newBlockShowCmd(p *Program) *cobra.Command {
 		asJSON  bool
 	)
 	cmd := &cobra.Command{
-		Use: "show HEIGHT|latest --config FILE | --api URL", Short: "Show a final block", Args: cobra.ExactArgs(1),
+		Use: "show HEIGHT|latest [--config FILE | --api URL]", Short: "Show a final block", Args: cobra.ExactArgs(1),
 		Long: "show prints a block and verifies its hash. With --config or --genesis it also verifies the\n" +
 			"signature by the processor key of its height, and that the block is of that file's chain.",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -149,7 +149,7 @@ func newBlockVerifyCmd(p *Program) *cobra.Command {
 		asJSON, execute bool
 	)
 	cmd := &cobra.Command{
-		Use:   "verify --data-dir DIR --genesis FILE | --config FILE",
+		Use:   "verify [--data-dir DIR --genesis FILE]",
 		Short: "Verify the data directory of a stopped node",
 		Long: "verify reads a whole data directory without changing it. It checks hashes, transactions and links\n" +
 			"of all blocks, signatures by the key of each height, certificates, indexes, the\n" +

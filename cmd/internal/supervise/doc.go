@@ -12,6 +12,8 @@
 //   - The supervisor restarts a worker that crashed within 5 seconds. An exit that the worker has not announced is a
 //     crash, whatever its status. It does not restart a worker that fails before its node is created.
 //
+//   - On Linux each worker runs the same program as its supervisor, also after an upgrade has replaced the file.
+//
 //   - A worker does not outlive its supervisor. It detects the end of a pipe, transfers leadership and exits. Linux's
 //     parent-death signal is not used: it may come once for each thread of the supervisor, and a second signal would
 //     end the worker immediately.

@@ -7,13 +7,17 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 
 	"github.com/coreos/go-systemd/v22/daemon"
 	"golang.org/x/sys/unix"
+
+	"github.com/baton-ha/baton/cmd/internal/terminal"
 )
 
 // Parent receives the state of this process: a supervisor, or else the service manager. It is safe for concurrent use.
@@ -44,6 +48,8 @@ func Attach(quit func()) (*Parent, error) {
 				fromSupervisor)
 		}
 	}
+	// Linux has named this process "exe", after runningProgram. Other systems lack the file.
+	_ = os.WriteFile("/proc/self/comm", []byte(filepath.Base(os.Args[0])), 0)
 	// Child processes must not keep the pipes open, because the end of a pipe reports the end of this process.
 	syscall.CloseOnExec(toSupervisor)
 	syscall.CloseOnExec(fromSupervisor)
@@ -135,8 +141,14 @@ func (p *Parent) Targets(addrs []string) error {
 // Ready reports that the node serves requests.
 func (p *Parent) Ready() error { return p.send(message{Ready: true}) }
 
-// Status describes what the node does during a long start, for people who look at the service.
-func (p *Parent) Status(text string) error { return p.send(message{Status: text}) }
+// Status sets the line that `systemctl status` shows. The text may come from other machines.
+func (p *Parent) Status(text string) error {
+	line := strings.ReplaceAll(terminal.Printable(text), "\n", " ") // a second line would be a command for systemd
+	return p.send(message{Status: fmt.Sprintf("%.*s", maxStatus, line)})
+}
+
+// maxStatus bounds the characters of a status. systemd ignores a message of more than 4096 bytes.
+const maxStatus = 1000
 
 // Stopping reports that the node transfers leadership and closes.
 func (p *Parent) Stopping() error { return p.send(message{Stopping: true}) }

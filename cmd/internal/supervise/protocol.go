@@ -44,7 +44,7 @@ type message struct {
 	// Reloading is the time when the worker started to reload its config, in microseconds of the monotonic clock. Ready
 	// ends the reload.
 	Reloading int64 `json:"reloading,omitempty"`
-	// Status describes a long start for the service manager. It may come before the Hello.
+	// Status is a line of text for the service manager. It may come before the Hello.
 	Status string `json:"status,omitempty"`
 	// Level is the new log level.
 	Level *Level `json:"level,omitempty"`

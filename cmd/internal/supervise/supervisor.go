@@ -25,11 +25,13 @@ const (
 	finalNoticeTime = 50 * time.Millisecond
 	// lookupTime is how long an exit notice waits for running name lookups.
 	lookupTime = 20 * time.Millisecond
+	// runningProgram is Linux's name for the program of this process, also after its file was replaced or deleted.
+	runningProgram = "/proc/self/exe"
 )
 
 // Options configure a supervisor.
 type Options struct {
-	// Command is the worker's program with its arguments. The program must call Attach.
+	// Command is the path of this program, and the arguments with which it calls Attach.
 	Command []string
 	// Env is added to the worker's environment.
 	Env []string
@@ -151,6 +153,9 @@ func (s *supervisor) runWorker(ctx context.Context) (*exitStatus, error) {
 	defer toWorker.Close()
 	//nolint:noctx // the worker is stopped by a message, so that it can transfer leadership
 	cmd := exec.Command(s.opt.Command[0], s.opt.Command[1:]...)
+	if _, err := os.Stat(runningProgram); err == nil {
+		cmd.Path = runningProgram
+	}
 	cmd.Stdout, cmd.Stderr = s.opt.Stdout, s.opt.Stderr
 	cmd.Env = append(cmd.Environ(), s.opt.Env...)
 	cmd.ExtraFiles = []*os.File{workerOut, workerIn, s.memory}

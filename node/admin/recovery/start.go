@@ -86,6 +86,10 @@ func (r *Report) String() string {
 		text += fmt.Sprintf("WARNING: the old cluster has another node key for %s than --nodes, or has removed the "+
 			"node.\nIf the named key is the older one, this undoes its revocation.\n", strings.Join(r.Overridden, ", "))
 	}
+	if len(r.Nodes) > 1 && r.Tip.Height == 0 {
+		return text + "This node has no blocks. It fetches the best chain of the other initial members, and their " +
+			"reports name the loss.\n"
+	}
 	if len(r.Nodes) > 1 {
 		text += "This is the worst case so far. The other initial members may have more, and the " +
 			"formation corrects it:\n"

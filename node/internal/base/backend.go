@@ -107,11 +107,11 @@ func (b *Backend) FinalChain() *execution.FinalChain { return b.base.Final }
 func (b *Backend) Leaders() api.Leaders { return b.base.Leaders.Leaders(b.base.cfg.ID, time.Now()) }
 
 // Reload implements server.AdminBackend with Config.Reload.
-func (b *Backend) Reload(ctx context.Context, req api.ReloadRequest) (api.Reloaded, error) {
+func (b *Backend) Reload(ctx context.Context) (api.Reloaded, error) {
 	if b.base.cfg.Reload == nil {
 		return api.Reloaded{}, api.Rejected("this node has no configuration to read again")
 	}
-	return b.base.cfg.Reload(ctx, req)
+	return b.base.cfg.Reload(ctx)
 }
 
 // DryRun implements server.Backend. A replica and a processor both execute the transaction themselves.

@@ -35,7 +35,7 @@ type Config struct {
 	Token string
 	// Reload, if not nil, reads the config files again for the admin socket, and applies the changes with the Set
 	// methods of the node. It may be called concurrently.
-	Reload func(ctx context.Context, req api.ReloadRequest) (api.Reloaded, error)
+	Reload func(ctx context.Context) (api.Reloaded, error)
 	// Status receives a text about the progress every two seconds while an older data directory is migrated. It may be
 	// nil.
 	Status func(string)

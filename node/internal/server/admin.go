@@ -199,13 +199,9 @@ func (a *Admin) postTransfer(w http.ResponseWriter, r *http.Request) error {
 	return a.getLeader(w, r)
 }
 
-// postReload answers POST /reload with the changed keys. The body may be empty.
+// postReload answers POST /reload with the changed keys.
 func (a *Admin) postReload(w http.ResponseWriter, r *http.Request) error {
-	var req api.ReloadRequest
-	if err := a.readOptionalJSON(w, r, &req); err != nil {
-		return err
-	}
-	done, err := a.backend.Reload(r.Context(), req)
+	done, err := a.backend.Reload(r.Context())
 	return a.router.reply(w, done, err)
 }
 

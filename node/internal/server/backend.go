@@ -113,7 +113,7 @@ type AdminBackend interface {
 	UseNodeKey(wanted block.Key) (api.NodeKey, error)
 	// Reload reads the node's config again and applies the changes that need no restart. After an error nothing has
 	// changed; an [*api.Error] names the reason.
-	Reload(ctx context.Context, req api.ReloadRequest) (api.Reloaded, error)
+	Reload(ctx context.Context) (api.Reloaded, error)
 	// Export writes an archive of final blocks (see package archive), with the state if state is true. From 0 means the
 	// first stored block, to 0 the newest final one. It returns an [*api.Error] only before it writes anything. After a
 	// later error the archive is incomplete.

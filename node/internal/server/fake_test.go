@@ -49,7 +49,7 @@ type backend struct {
 	leading     bool
 	changes     []api.MemberRequest
 	transfer    func(context.Context, string) error
-	reload      func(context.Context, api.ReloadRequest) (api.Reloaded, error)
+	reload      func(context.Context) (api.Reloaded, error)
 
 	mu       sync.Mutex
 	status   api.Status
@@ -297,8 +297,8 @@ func (b *backend) Gatherer() prometheus.Gatherer {
 	return r
 }
 
-func (b *backend) Reload(ctx context.Context, req api.ReloadRequest) (api.Reloaded, error) {
-	return b.reload(ctx, req)
+func (b *backend) Reload(ctx context.Context) (api.Reloaded, error) {
+	return b.reload(ctx)
 }
 
 func (b *backend) Export(_ context.Context, w io.Writer, from, to block.Height, state bool) error {

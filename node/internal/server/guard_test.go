@@ -136,25 +136,15 @@ func TestProfilesAreOnTheAdminSocketAlone(t *testing.T) {
 
 func TestAdminReload(t *testing.T) {
 	b := newBackend(1)
-	var got api.ReloadRequest
 	var give error
-	b.reload = func(_ context.Context, req api.ReloadRequest) (api.Reloaded, error) {
-		got = req
+	b.reload = func(_ context.Context) (api.Reloaded, error) {
 		return api.Reloaded{Changed: []string{"log.level"}, Restart: []string{}}, give
 	}
 	dir := t.TempDir()
 	startAdmin(t, dir, b)
-	for _, body := range []string{"", "{}", `{"gossip_keys":["ab"]}`} {
-		if a := askAdmin(t, dir, "POST", "/reload", body); a.status != 200 ||
-			a.body != `{"changed":["log.level"],"restart":[]}`+"\n" {
-			t.Errorf("%s: %d %s", body, a.status, a.body)
-		}
-	}
-	if len(got.GossipKeys) != 1 {
-		t.Errorf("asked with %+v", got)
-	}
-	for _, bad := range []string{`{"x":1}`, `{} {}`, `[]`} {
-		wantError(t, bad, askAdmin(t, dir, "POST", "/reload", bad), 400, "malformed")
+	if a := askAdmin(t, dir, "POST", "/reload", ""); a.status != 200 ||
+		a.body != `{"changed":["log.level"],"restart":[]}`+"\n" {
+		t.Errorf("%d %s", a.status, a.body)
 	}
 	give = api.Rejected("log.level is odd")
 	if e := wantError(t, "broken", askAdmin(t, dir, "POST", "/reload", ""), 422,

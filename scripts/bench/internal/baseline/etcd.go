@@ -219,7 +219,7 @@ func (e *Etcd) RehearseUpgrade(context.Context, api.RehearsalRequest) (api.Rehea
 }
 
 // Reload implements server.AdminBackend.
-func (e *Etcd) Reload(context.Context, api.ReloadRequest) (api.Reloaded, error) {
+func (e *Etcd) Reload(context.Context) (api.Reloaded, error) {
 	return api.Reloaded{}, errNotOffered
 }
 

@@ -1,0 +1,38 @@
+package command
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
+)
+
+func TestConfigGetAndSet(t *testing.T) {
+	_, conf := cluster(t)
+	config := func(args ...string) []string { return append([]string{"config", "--config=" + conf}, args...) }
+	good(t, config("set", "log.level", "debug", "api.hosts", "a, b")...)
+	clitest.MustHave(t, refused(t, config("set", "log.level", "warn", "api.tokens", "absent")...), "is not changed",
+		"absent")
+	clitest.MustHave(t, refused(t, config("set", "log.level")...), "a key and its value")
+	clitest.MustHave(t, refused(t, config("get", "log.colour")...), "log.colour: unknown key")
+	for key, want := range map[string]string{"log.level": "debug", "api.hosts": `[ "a", "b" ]`, "api.page": "true"} {
+		if got := words(good(t, config("get", key)...)); got != want {
+			t.Errorf("%s is %q", key, got)
+		}
+	}
+
+	t.Setenv("BATON_LOG_LEVEL", "error")
+	t.Setenv("BATON_LOGLEVEL", "error")
+	clitest.MustHave(t, good(t, config("set", "log.level", "warn")...), "BATON_LOG_LEVEL overrides log.level")
+	clitest.MustHave(t, good(t, config("check", "--local")...), "BATON_LOG_LEVEL overrides log.level",
+		"BATON_LOGLEVEL matches no key")
+}
+
+func TestLinkToMissingVolume(t *testing.T) {
+	_, conf := cluster(t)
+	if err := os.Symlink("volume/data", filepath.Join(filepath.Dir(conf), "link")); err != nil {
+		t.Fatal(err)
+	}
+	clitest.MustHave(t, refused(t, "config", "set", "--config", conf, "data_dir", "link"), "mount its volume")
+}

@@ -1,0 +1,231 @@
+package command
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"os/exec"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"github.com/baton-ha/baton/config"
+)
+
+// shareKeys gives the key files to the user of a unit, as each start of the unit does. So root may just copy a key into
+// the directory. If that fails, the attempt to read a key reports the reason.
+func (p *Program) shareKeys(ctx context.Context, s config.Service) {
+	if s.Unit != "" && os.Geteuid() == 0 {
+		_ = exec.CommandContext(ctx, "systemd-tmpfiles", "--create", p.Name+".conf").Run()
+	}
+}
+
+// refuseRoot returns an error if root is about to run the node of a unit that has a user of its own.
+func refuseRoot(c *config.Config) error {
+	s := c.Service()
+	info, err := os.Stat(existingDir(c.Paths().DataDir))
+	if name := s.Value("User"); name != "" && name != "root" && os.Geteuid() == 0 && err == nil &&
+		info.Sys().(*syscall.Stat_t).Uid != 0 {
+		return fmt.Errorf("root would leave files that the user %s cannot open: run `systemctl start %s`", name, s.Unit)
+	}
+	return nil
+}
+
+// usedPaths returns the existing files that a node reads, and the directories to which it writes.
+func usedPaths(file string, c *config.Config) (read, write []string) {
+	for _, path := range append([]string{file}, c.Files()...) {
+		if _, err := os.Stat(path); err == nil {
+			read = append(read, path)
+		}
+	}
+	write = []string{c.Paths().DataDir}
+	if !c.Replica() {
+		write = append(write, c.Paths().StateDir)
+	}
+	if index, err := c.SQLiteFile(); err == nil && index != "" {
+		write = append(write, filepath.Dir(index))
+	}
+	return read, write
+}
+
+// checkAccess returns an error if the unit of a node could not read its files, write to its directories or open its
+// ports. name replaces the user of the unit. It returns the user as whom it has checked, "" for the caller.
+func (p *Program) checkAccess(ctx context.Context, file string, c *config.Config, name string) (as string, err error) {
+	p.shareKeys(ctx, c.Service())
+	read, write := usedPaths(file, c)
+	sandbox := checkSandbox(c, read, write)
+	as, err = checkUser(c, name, read, write)
+	return as, errors.Join(err, sandbox)
+}
+
+func checkUser(c *config.Config, name string, read, write []string) (as string, err error) {
+	s := c.Service()
+	dataDir := c.Paths().DataDir
+	if as = cmp.Or(name, s.Value("User")); as == "" {
+		return "", tryAccess(read, write, dataDir)
+	}
+	u, err := user.Lookup(as)
+	if err != nil {
+		return "", fmt.Errorf("the user of the service: %w", err)
+	}
+	if euid := os.Geteuid(); name == "" && euid != 0 && fmt.Sprint(euid) != u.Uid {
+		return "", tryAccess(read, nil, "") // only root can check for the service
+	}
+	for _, state := range stateDirs(s) { // systemd creates them, and gives those of another owner to the user
+		if info, err := os.Stat(state); err != nil || fmt.Sprint(info.Sys().(*syscall.Stat_t).Uid) != u.Uid {
+			write = slices.DeleteFunc(write, func(dir string) bool { return below(dir, state) })
+		}
+	}
+	groups, _ := u.GroupIds() // without them the main group counts
+	for _, name := range s.Words("SupplementaryGroups") {
+		if g, err := user.LookupGroup(name); err == nil {
+			groups = append(groups, g.Gid)
+		}
+	}
+	if err := asUser(u, groups, func() error { return tryAccess(read, write, dataDir) }); err != nil {
+		return "", fmt.Errorf("as the user %s: %w; use chown or chmod", as, err)
+	}
+	return as, nil
+}
+
+func stateDirs(s config.Service) []string {
+	dirs := s.Words("StateDirectory")
+	for i := range dirs {
+		dirs[i] = filepath.Join("/var/lib", dirs[i])
+	}
+	return dirs
+}
+
+// checkSandbox returns an error if the sandbox of the unit forbids a path or a port. The error has the drop-in.
+func checkSandbox(c *config.Config, read, write []string) error {
+	s := c.Service()
+	enabled := func(key string) bool {
+		return !slices.Contains([]string{"", "no", "false", "off", "0", "read-only"}, s.Value(key))
+	}
+	var errs []error
+	bound := append(s.Words("BindPaths"), s.Words("BindReadOnlyPaths")...)
+	for _, path := range slices.Concat(read, write) {
+		if (enabled("ProtectHome") && below(path, "/home", "/root", "/run/user") ||
+			enabled("PrivateTmp") && below(path, "/tmp", "/var/tmp")) && !below(path, bound...) {
+			errs = append(errs, fmt.Errorf("%s sees no home or temporary directory: move %s", s.Unit, realPath(path)))
+		}
+	}
+	if len(errs) > 0 || s.Unit == "" {
+		return errors.Join(errs...)
+	}
+	var forbidden, lines []string
+	writable := slices.Concat(stateDirs(s), s.Words("ReadWritePaths"), s.Words("BindPaths"))
+	for _, dir := range write {
+		if s.Value("ProtectSystem") != "strict" || below(dir, writable...) {
+			continue
+		}
+		dir = realPath(dir)
+		if _, err := os.Stat(dir); err != nil {
+			errs = append(errs, fmt.Errorf("%s does not exist: run `install -d -o %s %[1]s`", dir, s.Value("User")))
+		}
+		writable = append(writable, dir)
+		forbidden = append(forbidden, "write to "+dir)
+		lines = append(lines, "ReadWritePaths="+dir)
+	}
+	const bind = "CAP_NET_BIND_SERVICE" // it has no effect in a user namespace
+	mayBind := slices.Contains(s.Words("AmbientCapabilities"), bind) && !enabled("PrivateUsers") &&
+		slices.Contains(s.Words("CapabilityBoundingSet"), bind)
+	if port := privilegedPort(c); port > 0 && !mayBind && s.Value("User") != "" {
+		forbidden = append(forbidden, fmt.Sprint("listen on port ", port))
+		lines = append(lines, "AmbientCapabilities="+bind, "CapabilityBoundingSet="+bind, "PrivateUsers=no")
+	}
+	if len(lines) == 0 {
+		return nil
+	}
+	return errors.Join(append(errs, fmt.Errorf(`%s may not %s; add this drop-in: mkdir -p %s && `+
+		`printf '[Service]\n%s\n' >>%[3]s/sandbox.conf && systemctl daemon-reload`, s.Unit,
+		strings.Join(forbidden, " or "), "/etc/systemd/system/"+s.Unit+".d", strings.Join(lines, `\n`)))...)
+}
+
+// privilegedPort returns a port of the node for which a process needs a capability, or 0.
+func privilegedPort(c *config.Config) int {
+	free := 1024
+	if text, err := os.ReadFile("/proc/sys/net/ipv4/ip_unprivileged_port_start"); err == nil {
+		free, _ = strconv.Atoi(strings.TrimSpace(string(text)))
+	}
+	for _, addr := range []string{c.API.Listen, c.Sync.Listen, c.Peer.Listen, fmt.Sprint(":", c.Raftify.BindPort)} {
+		_, text, _ := net.SplitHostPort(addr)
+		if port, _ := strconv.Atoi(text); 0 < port && port < free {
+			return port
+		}
+	}
+	return 0
+}
+
+// below reports whether path is one of dirs, or inside one. dirs may have the prefixes of systemd's lists of paths.
+func below(path string, dirs ...string) bool {
+	return slices.ContainsFunc(dirs, func(dir string) bool {
+		rest, err := filepath.Rel(realPath(strings.TrimLeft(dir, "-+")), realPath(path))
+		return err == nil && filepath.IsLocal(rest)
+	})
+}
+
+// realPath returns the absolute form of a path, without links. The path need not exist.
+func realPath(path string) string {
+	path, _ = filepath.Abs(path)
+	existing := existingDir(path)
+	resolved, _ := filepath.EvalSymlinks(existing)
+	return filepath.Join(cmp.Or(resolved, existing), strings.TrimPrefix(path, existing))
+}
+
+// tryAccess opens files, and makes a file in each directory, or in the nearest one above it that exists. If dataDir is
+// among the directories, its files must be writable.
+func tryAccess(files, directories []string, dataDir string) error {
+	if !slices.Contains(directories, dataDir) {
+		dataDir = ""
+	}
+	var errs []error
+	try := func(path string, flag int) bool {
+		f, err := os.OpenFile(path, flag, 0)
+		if err == nil {
+			err = f.Close()
+		}
+		if errors.Is(err, fs.ErrPermission) {
+			errs = append(errs, err)
+		}
+		return !errors.Is(err, fs.ErrPermission)
+	}
+	for _, path := range files {
+		try(path, os.O_RDONLY)
+	}
+	entries, _ := os.ReadDir(dataDir) // the attempt to write reports the reason
+	for _, e := range entries {
+		// To close the lock file would release the lock of a node in this process.
+		if e.Type().IsRegular() && e.Name() != "LOCK" && !try(filepath.Join(dataDir, e.Name()), os.O_RDWR) {
+			break // one example is enough
+		}
+	}
+	for _, dir := range directories {
+		f, err := os.CreateTemp(existingDir(dir), ".probe-*")
+		if err == nil {
+			err = errors.Join(f.Close(), os.Remove(f.Name()))
+		}
+		if failed, ok := errors.AsType[*fs.PathError](err); ok {
+			errs = append(errs, fmt.Errorf("write to %s: %w", existingDir(dir), failed.Err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// existingDir returns dir, or the nearest directory above it that exists.
+func existingDir(dir string) string {
+	for dir != filepath.Dir(dir) {
+		if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
+			break
+		}
+		dir = filepath.Dir(dir)
+	}
+	return dir
+}

@@ -1,0 +1,154 @@
+package config
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+)
+
+// configFile returns the config of the first node of a new cluster.
+func configFile(t *testing.T) string {
+	t.Helper()
+	res, err := baton.Init(InitOptions{Out: t.TempDir(), Hosts: []string{"a", "b", "c"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return res.Configs[0]
+}
+
+func contentOf(t *testing.T, path string) []byte {
+	t.Helper()
+	data, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return data
+}
+
+func setKey(path, key, value string) error {
+	return baton.Edit(path, func(c *Config) error { return c.Set(key, value) }, nil)
+}
+
+// Each key can be set, and the short form loses no value.
+func TestEncodeKeepsEveryKey(t *testing.T) {
+	defaults := DefaultConfig()
+	for key, old := range defaults.Values() {
+		c := DefaultConfig()
+		texts := []string{"7", "7h", "true", "false", `{"Key":1}`, `[{"rpc":["x"]}]`, "[{}]"}
+		if !slices.ContainsFunc(texts, func(text string) bool {
+			return c.Set(key, text) == nil && c.Values()[key] != old
+		}) {
+			t.Errorf("%s cannot be set", key)
+		}
+		c.Raftify.PeerList = append(c.Raftify.PeerList, "a:1")
+		c.Peer.Peers = append(c.Peer.Peers, Peer{})
+		if back, err := decode(c.Encode()); err != nil || !maps.Equal(back.Values(), c.Values()) {
+			t.Errorf("%s: %v\n%s", key, err, c.Encode())
+		}
+	}
+}
+
+func TestEdit(t *testing.T) {
+	path := configFile(t)
+	first := contentOf(t, path)
+	t.Setenv("BATON_API_RATE_LIMIT", "7")
+	for _, bad := range [][2]string{
+		{"log.level", "loud"}, {"log.colour", "x"}, {"raftify.expect", "x"}, {"peer.peers", "[1]"}, {"id", "nobody"},
+	} {
+		if err := setKey(path, bad[0], bad[1]); err == nil || !strings.Contains(err.Error(), bad[0]) {
+			t.Errorf("%v: %v", bad, err)
+		}
+	}
+	if err := errors.Join(setKey(path, "sync.listen", "a:7003"), setKey(path, "sync.listen", "")); err != nil {
+		t.Fatal(err)
+	}
+	if now := contentOf(t, path); !bytes.Equal(now, first) {
+		t.Errorf("the file has another form, or a value of the environment:\n%s", now)
+	}
+
+	if err := os.WriteFile(path, bytes.Replace(first, []byte(`"info"`), []byte(`"loud"`), 1), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := setKey(path, "log.level", "info"); err != nil {
+		t.Errorf("a bad value cannot be corrected: %v", err)
+	}
+}
+
+func TestConcurrentEdits(t *testing.T) {
+	path := configFile(t)
+	var edits sync.WaitGroup
+	for range 8 {
+		edits.Go(func() {
+			if err := baton.Edit(path, func(c *Config) error { c.Raftify.MaxNodes++; return nil }, nil); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	edits.Wait()
+	if c, err := baton.Load(path); err != nil || c.Raftify.MaxNodes != 3+8 {
+		t.Errorf("%+v, %v", c, err)
+	}
+}
+
+// A new node has the short form, whatever the umask and the environment of the command are.
+func TestJoinWritesTheShortForm(t *testing.T) {
+	path := configFile(t)
+	defer syscall.Umask(syscall.Umask(0o077))
+	t.Setenv("BATON_KEYS_PASSPHRASE", "file:/root/passphrase")
+	res, err := baton.Join(JoinOptions{Like: path, ID: "node3", Host: "d", Replace: true, Out: t.TempDir()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	lines := func(path string) int { return bytes.Count(contentOf(t, path), []byte("\n")) }
+	if info, err := os.Stat(res.Config); err != nil || info.Mode() != 0o644 || lines(res.Config) != lines(path) {
+		t.Errorf("%v, %v\n%s", info, err, contentOf(t, res.Config))
+	}
+}
+
+// Drop-ins apply in the order of their names. Their variables and credentials count outside of the unit, too.
+func TestService(t *testing.T) {
+	dir := t.TempDir()
+	for name, text := range map[string]string{
+		"lib/baton@.service":             string(contentOf(t, "../scripts/systemd/baton@.service")),
+		"lib/baton@.service.d/1.conf":    "User=replaced",
+		"etc/baton@.service.d/1.conf":    "ReadWritePaths=/gone\nEnvironment=\"BATON_ID=a b\" \\\n BATON_LOGLEVEL=x",
+		"lib/baton@one.service.d/2.conf": "ReadWritePaths=\nReadWritePaths = /srv/%i '/a b'\n#User=nobody",
+		"etc/baton@one.service.d/3.conf": fmt.Sprintf("EnvironmentFile=-%s/env\nLoadCredential=p:%[1]s/p", dir),
+		"env":                            "BATON_PHRASE=\"two words\"\nBATON_LEAD=last",
+		"p":                              "two words\n",
+	} {
+		path := filepath.Join(dir, name)
+		err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600))
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	s := readService([]string{dir + "/lib", dir + "/etc"}, "baton", "one")
+	if s.Value("User") != "baton" || s.getenv("BATON_ID") != "a b" ||
+		!slices.Equal(s.Words("ReadWritePaths"), []string{"/srv/one", "/a b"}) {
+		t.Errorf("%+v", s)
+	}
+	c := Config{service: s}
+	for _, c.Keys.Passphrase = range []Passphrase{"credential:p", "env:BATON_PHRASE"} {
+		if got, err := c.passphrase(); got != "two words" {
+			t.Errorf("%s: %q, %v", c.Keys.Passphrase, got, err)
+		}
+	}
+	for _, v := range baton.Variables(&Config{}) {
+		t.Setenv(v.Name, "") // those of the developer
+	}
+	t.Setenv("BATON_LEAD", "any")
+	want := []Variable{{"BATON_ID", "id", s.Unit}, {"BATON_LEAD", "lead", ""}, {"BATON_LOGLEVEL", "", s.Unit}}
+	if got := baton.Variables(&c); !reflect.DeepEqual(got, want) {
+		t.Errorf("%+v", got)
+	}
+}

@@ -1,0 +1,181 @@
+package config
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"os/user"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Service is the systemd unit that runs a config file, with its drop-ins. A command uses the unit's environment and
+// credentials, so that it sees the same config and the same keys as the node. The zero value stands for no unit.
+type Service struct {
+	// Unit is a name such as "baton.service".
+	Unit string
+
+	settings map[string][]string // all values since the last empty one
+	env      map[string]string
+}
+
+// serviceOf returns the packaged unit that runs the config file at an absolute path.
+func (p Program) serviceOf(path string) Service {
+	dirs := []string{"/lib/systemd/system", "/usr/lib/systemd/system", "/run/systemd/system", "/etc/systemd/system"}
+	switch dir := filepath.Dir(path); {
+	case dir == p.ConfigDir():
+		return readService(dirs, p.Name, "")
+	case filepath.Dir(dir) == p.ConfigDir():
+		return readService(dirs, p.Name, filepath.Base(dir))
+	}
+	return Service{}
+}
+
+// readService reads a unit and its drop-ins. A file in a later directory replaces one of the same name
+// (systemd.unit(5)). It reads the files itself, because commands also run in a rescue system.
+func readService(dirs []string, name, instance string) Service {
+	units := []string{name + ".service"}
+	if instance != "" {
+		units = []string{name + "@.service", name + "@" + instance + ".service"}
+	}
+	texts := map[string]string{} // by the name of the drop-in, "" for the unit
+	for _, unit := range units {
+		for _, dir := range dirs {
+			if text, _ := os.ReadFile(filepath.Join(dir, unit)); len(text) > 0 { // a masked unit is empty
+				texts[""] = string(text)
+			}
+			dropIns, _ := filepath.Glob(filepath.Join(dir, unit+".d", "*.conf"))
+			for _, path := range dropIns {
+				text, _ := os.ReadFile(path) // an unreadable file has no settings
+				texts[filepath.Base(path)] = string(text)
+			}
+		}
+	}
+	if texts[""] == "" {
+		return Service{}
+	}
+	s := Service{Unit: units[len(units)-1], settings: map[string][]string{}, env: map[string]string{}}
+	expand := strings.NewReplacer("\\\n", " ", "%%", "%", "%i", instance, "%d", s.CredentialsDir(), "%S", "/var/lib",
+		"%E", "/etc")
+	for _, file := range slices.Sorted(maps.Keys(texts)) {
+		for line := range strings.Lines(expand.Replace(texts[file])) {
+			if key, value := cutAssignment(line); value == "" {
+				delete(s.settings, key)
+			} else {
+				s.settings[key] = append(s.settings[key], value)
+			}
+		}
+	}
+	s.readEnvironment()
+	return s
+}
+
+func cutAssignment(line string) (key, value string) {
+	key, value, _ = strings.Cut(line, "=")
+	return strings.TrimSpace(key), strings.TrimSpace(value)
+}
+
+func (s Service) readEnvironment() {
+	for _, word := range s.Words("Environment") {
+		name, value, _ := strings.Cut(word, "=")
+		s.env[name] = value
+	}
+	for _, path := range s.settings["EnvironmentFile"] {
+		text, _ := os.ReadFile(strings.TrimPrefix(path, "-")) // often only root can read it
+		for line := range strings.Lines(string(text)) {
+			name, value := cutAssignment(line)
+			if strings.IndexAny(value, `"'`) == 0 {
+				value = unquote(value)
+			}
+			s.env[name] = value
+		}
+	}
+}
+
+// The quoted parts and the words of a value in a unit (systemd.syntax(7)).
+var (
+	unitQuote = regexp.MustCompile(`"(?:\\.|[^"\\])*"|'[^']*'`)
+	unitWord  = regexp.MustCompile(`(?:` + unitQuote.String() + `|\S)+`)
+)
+
+func unquote(word string) string {
+	return unitQuote.ReplaceAllStringFunc(word, func(part string) string {
+		if part[0] == '"' {
+			part = strings.NewReplacer(`\"`, `"`, `\\`, `\`).Replace(part)
+		}
+		return part[1 : len(part)-1]
+	})
+}
+
+// Words returns the entries of a setting that is a list, such as ReadWritePaths.
+func (s Service) Words(key string) []string {
+	words := unitWord.FindAllString(strings.Join(s.settings[key], " "), -1)
+	for i := range words {
+		words[i] = unquote(words[i])
+	}
+	return words
+}
+
+// Value returns a setting that has one value, such as User, or "" if the unit lacks it.
+func (s Service) Value(key string) string {
+	if values := s.settings[key]; len(values) > 0 {
+		return values[len(values)-1]
+	}
+	return ""
+}
+
+// CredentialsDir returns the directory into which systemd copies the credentials when the unit starts.
+func (s Service) CredentialsDir() string { return filepath.Join("/run/credentials", s.Unit) }
+
+// getenv returns a variable of this process, or else of the unit.
+func (s Service) getenv(name string) string { return cmp.Or(os.Getenv(name), s.env[name]) }
+
+// hasGroup reports whether this process or the unit has a group.
+func (s Service) hasGroup(gid int) bool {
+	groups, _ := os.Getgroups() // without them the main group counts
+	if gid == os.Getegid() || slices.Contains(groups, gid) {
+		return true
+	}
+	g, err := user.LookupGroupId(fmt.Sprint(gid))
+	return err == nil && (g.Name == s.Value("Group") || slices.Contains(s.Words("SupplementaryGroups"), g.Name))
+}
+
+// credential returns a credential of this process, or else the one that the unit gets at its next start.
+func (s Service) credential(name string) ([]byte, error) {
+	missing := errors.New("neither this process nor the node's unit has that credential")
+	if dir := os.Getenv(credentialsDir); dir != "" {
+		data, err := s.readPrivate(filepath.Join(dir, name), maxKeyBytes)
+		if !errors.Is(err, os.ErrNotExist) {
+			return data, err
+		}
+		missing = err
+	}
+	if path, ok := s.credentialSource("LoadCredential", name); ok {
+		return readBounded(resolve("/etc/credstore", path), maxKeyBytes)
+	}
+	path, ok := s.credentialSource("LoadCredentialEncrypted", name)
+	if !ok {
+		return nil, missing
+	}
+	path = resolve("/etc/credstore.encrypted", path)
+	data, err := exec.CommandContext(context.Background(), "systemd-creds", "decrypt", "--name", name, path).Output()
+	if failed, ok := errors.AsType[*exec.ExitError](err); ok {
+		return nil, fmt.Errorf("systemd-creds decrypt %s: %s", path, failed.Stderr)
+	}
+	return data, err
+}
+
+func (s Service) credentialSource(setting, name string) (path string, ok bool) {
+	for _, value := range slices.Backward(s.settings[setting]) {
+		if id, from, _ := strings.Cut(value, ":"); id == name {
+			return cmp.Or(from, name), true
+		}
+	}
+	return "", false
+}
