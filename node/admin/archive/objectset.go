@@ -26,6 +26,8 @@ type Objects interface {
 	// Open returns a reader of an object, which the caller must close. The reader returns [ErrChanged] if the object is
 	// replaced or deleted while it is read.
 	Open(ctx context.Context, name string) (io.ReadCloser, error)
+	// Delete removes an object.
+	Delete(ctx context.Context, name string) error
 }
 
 var (

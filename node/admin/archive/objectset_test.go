@@ -43,6 +43,8 @@ func (b *bucket) List(_ context.Context, prefix string, each func(string) error)
 
 var errStore = errors.New("the store is away")
 
+func (*bucket) Delete(context.Context, string) error { panic("a set must not delete an object") }
+
 func (b *bucket) Put(_ context.Context, name string, r io.Reader) (int64, error) {
 	data, err := io.ReadAll(r)
 	if err != nil {

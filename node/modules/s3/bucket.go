@@ -82,6 +82,11 @@ func (b *Bucket) Put(ctx context.Context, name string, r io.Reader) (int64, erro
 	return info.Size, err
 }
 
+// Delete implements [archive.Objects].
+func (b *Bucket) Delete(ctx context.Context, name string) error {
+	return b.api.RemoveObject(ctx, b.bucket, b.prefix+name, minio.RemoveObjectOptions{})
+}
+
 // source wraps every error of a reader except io.EOF. PutObject treats a plain io.ErrUnexpectedEOF as the end of the
 // object and would store half of it.
 type source struct{ io.Reader }
