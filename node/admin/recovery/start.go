@@ -2,6 +2,7 @@ package recovery
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -34,6 +35,8 @@ type Options struct {
 	// Genesis is the hash of block 0. Only a program without the chain's first version needs it, for an empty
 	// directory.
 	Genesis block.Hash
+	// Origin is set if all initial members are new machines, restored from a backup. Nodes then names all keys.
+	Origin *Origin
 	// Force ignores addresses that accept a connection and give no status, and drops durable blocks above the commit
 	// that this program cannot reproduce, or this node cannot sign.
 	Force bool
@@ -67,10 +70,16 @@ type Report struct {
 	UnknownKeys []string `json:"unknown_keys"`
 	// Overridden are the initial members whose named key is not the one that the old cluster has left them with.
 	Overridden []string `json:"overridden_keys,omitempty"`
+	// Restored is set after a restore. All node keys are new then, so no revocation is lost.
+	Restored bool `json:"restored,omitempty"`
 }
 
 // String returns the report in several lines.
 func (r *Report) String() string {
+	if r.Restored {
+		return fmt.Sprintf("%s has read the backup of chain %s. No old node answers.\n%s", r.ID, r.ChainID,
+			lossText(r.Final, r.Tip))
+	}
 	text := fmt.Sprintf("%s has left its old cluster, to recover chain %s with %s.\n", r.ID, r.ChainID,
 		strings.Join(r.Nodes, ", "))
 	if len(r.Silent) > 0 {
@@ -122,7 +131,12 @@ func Start(ctx context.Context, cfg Config, o Options) (_ *Report, err error) {
 	if err != nil {
 		return nil, err
 	}
+	origin := cmp.Or(o.Origin, &Origin{})
+	own.Addresses = union(own.Addresses, origin.Addresses)
 	replies := a.awaitStepDown(ctx, own)
+	if err := refuseOldNodes(keys, replies); err != nil && o.Origin != nil {
+		return nil, err
+	}
 	if err := errors.Join(ctx.Err(), a.refusal(nodes, replies, o.Force)); err != nil {
 		return nil, err
 	}
@@ -130,7 +144,13 @@ func Start(ctx context.Context, cfg Config, o Options) (_ *Report, err error) {
 	if err != nil {
 		return nil, err
 	}
-	order := Intent{Nodes: nodes, Position: own.Position, Keys: keys, Known: known}
+	order := Intent{
+		Nodes: nodes, Position: own.Position, Keys: keys, Known: newestKeys(known, origin.Members),
+		Addresses: origin.Addresses,
+	}
+	if own.Intent != nil {
+		order.Addresses = union(order.Addresses, own.Intent.Addresses)
+	}
 	newest := cfg.knownKeys(&order, replies)
 	if err := cfg.checkKey(own.Node, &order, newest); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrRefused, err)
@@ -142,9 +162,11 @@ func Start(ctx context.Context, cfg Config, o Options) (_ *Report, err error) {
 		return nil, err
 	}
 	r := &Report{ID: cfg.ID, ChainID: cfg.ChainID, Nodes: nodes, Silent: []string{}, ConfigVersion: newest.Version.Ver}
+	r.Restored = o.Origin != nil
 	r.UnknownKeys = cfg.unknownInitialMembers(&order)
 	for _, id := range nodes {
-		if last, stored := newest.Find(id); stored && keys[id] != (block.Key{}) && keys[id] != last.Key {
+		last, stored := newest.Find(id)
+		if o.Origin == nil && stored && keys[id] != (block.Key{}) && keys[id] != last.Key {
 			r.Overridden = append(r.Overridden, id)
 		}
 	}

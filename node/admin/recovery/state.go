@@ -53,6 +53,8 @@ type Intent struct {
 	Keys map[string]block.Key `json:"keys,omitempty"`
 	// Known has the node keys of the old cluster, as far as this node and its sources have stored them.
 	Known cluster.StoredPeers `json:"known"`
+	// Addresses are those of an [Origin].
+	Addresses []string `json:"addresses,omitempty"`
 }
 
 // Node is a processor with its addresses, each host:port, and its node key.

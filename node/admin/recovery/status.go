@@ -114,6 +114,9 @@ func statusOf(f directory) (s *NodeStatus, err error) {
 	if s.Formation != nil {
 		s.Addresses = slices.Clone(s.Formation.Addresses)
 	}
+	if s.Intent != nil {
+		s.Addresses = union(s.Addresses, s.Intent.Addresses)
+	}
 	if err := s.readElection(f.Election()); err != nil {
 		return nil, err
 	}
