@@ -50,8 +50,10 @@ type Config struct {
 	Scrub settings.Scrub `json:"scrub"`
 	// Sync configures how the node fetches data from others and serves it.
 	Sync settings.Sync `json:"sync"`
-	// ObjectStore is the store for s3:// URLs of `baton block export` and `import`. The node itself does not use it.
+	// ObjectStore is the store for the s3:// URLs of exports and backups. The node itself does not use it.
 	ObjectStore ObjectStore `json:"object_store"`
+	// Backup configures `baton backup`.
+	Backup Backup `json:"backup"`
 	// Timing overrides the durations that follow from Raftify.Performance.
 	Timing Timing `json:"timing"`
 	// Upgrade configures the switch to another version of the application.
@@ -234,6 +236,7 @@ func DefaultConfig() Config {
 		Retention: s.Retention,
 		Scrub:     s.Scrub,
 		Sync:      s.Sync,
+		Backup:    Backup{Keep: 12},
 		Bridges:   []Bridge{},
 		Index:     Index{Webhooks: []Webhook{}},
 	}

@@ -236,6 +236,9 @@ func CheckSecret(plain []byte) error {
 	if _, err := DecodeAccountKey(plain); err == nil {
 		return nil
 	}
+	if _, err := decodeBackupKey(plain); err == nil {
+		return nil
+	}
 	if _, err := parseGossipKeys(string(plain)); err == nil {
 		return nil
 	}

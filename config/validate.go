@@ -50,6 +50,7 @@ func (c *Config) Validate() error {
 	sections := c.Sections()
 	p = append(p, sections.Validate())
 	c.ObjectStore.validate(&p)
+	c.Backup.validate(&p)
 	if c.Upgrade.To != "" && chain.CheckVersion(c.Upgrade.To) != nil {
 		p.Add("upgrade.to", c.Upgrade.To,
 			"nothing, or the version of the application: 1 to 64 characters of A-Z a-z 0-9 . _ : / -")

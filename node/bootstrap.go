@@ -90,7 +90,7 @@ func (c *Config) whyNoBootstrap(imported blockstore.ImportState) string {
 	case consensus.NewMarker(c.disk(), c.StateDir, c.ID, "").Exists():
 		return c.ID + ".member in state_dir records that it was a member"
 	case c.ProcessorKeyFrom > 0:
-		return "its processor key is that of a rotation"
+		return "its processor key is from a rotation or a backup"
 	}
 	return ""
 }

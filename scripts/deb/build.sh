@@ -46,6 +46,9 @@ build() { # build FILE
 CGO_ENABLED=0 GOFLAGS= build "$usr/bin/$DEB_NAME"
 put_renamed 644 scripts/systemd/baton.service "lib/systemd/system/$DEB_NAME.service"
 put_renamed 644 scripts/systemd/baton@.service "lib/systemd/system/$DEB_NAME@.service"
+for unit in service timer; do
+	put_renamed 644 scripts/systemd/baton-backup.$unit "lib/systemd/system/$DEB_NAME-backup.$unit"
+done
 put_renamed 644 scripts/systemd/baton.sysusers "lib/sysusers.d/$DEB_NAME.conf"
 put_renamed 644 scripts/systemd/baton.tmpfiles "lib/tmpfiles.d/$DEB_NAME.conf"
 for script in postinst prerm postrm; do

@@ -111,3 +111,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has lost log lines"
           description: "The reader of its log is too slow, or has ended."
+      - alert: BatonBackupOld
+        expr: time() - max by (job) (baton_backup_timestamp_seconds) > 13 * 3600
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has no good backup of the last 13 hours"
+          description: "Read `journalctl -u baton-backup`, or set up backups: see BACKUP.md."

@@ -205,7 +205,8 @@ func TestRealPrometheus(t *testing.T) {
 	p.await(t, `count(baton_voters_alive == 3) == 3`)
 	p.await(t, firing(`"BatonNoReserve"`)) // a voter without disk space does not count
 	p.await(t, firing(`"BatonNodeFault",reason="disk_full",instance="`+c.Nodes[2].URL[len("http://"):]+`"`))
-	p.await(t, `count(ALERTS{alertname!~"BatonDiskFillsUp|BatonLeaderFlapping"}) == 2`)
+	p.await(t, firing(`"BatonBackupOld"`))
+	p.await(t, `count(ALERTS{alertname!~"BatonDiskFillsUp|BatonLeaderFlapping"}) == 3`)
 
 	metrics, err := c.Nodes[0].Get(t.Context(), "/metrics")
 	must(t, err)

@@ -122,8 +122,7 @@ func (f *rotateFlags) printRotation(cmd *cobra.Command, keys api.Keys, key block
 	}
 	p, now := f.admin.program, keys.Keys[len(keys.Keys)-1]
 	return output.Result(cmd, f.admin.asJSON, keys, "%s signs from block %d on, granted by the %s key\n"+
-		"A backup of %s has the old key only: see `%s key export-processor --help`.\n",
-		key, now.From, now.GrantedBy, p.ConfigDir(), p.Program)
+		"Earlier backups lack this key: run `%s backup` now.\n", key, now.From, now.GrantedBy, p.Program)
 }
 
 func (p *Program) loadKeys(files []string) (keys []ed25519.PrivateKey, err error) {

@@ -103,6 +103,7 @@ func (p *Program) openFiles(path string, cfg *config.Config) (*config.Node, erro
 	if err := errors.Join(
 		p.needModule("bridges", "bridge", len(files.Config.Bridges) > 0),
 		p.needModule("index.database", "index", files.Database != ""),
+		p.needModule("backup.to", "s3", settings.IsBucketURL(files.Config.Backup.To)),
 		p.needModule("object_store", "s3", files.Config.ObjectStore != config.ObjectStore{}),
 	); err != nil {
 		return nil, fmt.Errorf("config %s: %w", path, err)

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -186,6 +187,7 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 		o           recovery.Options
 		from        []string
 		genesisHash string
+		restored    string
 		asJSON      bool
 	)
 	cmd := &cobra.Command{
@@ -204,6 +206,8 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 			"removed. A revocation that only the lost machines had stored is lost. ID=KEY in --nodes names the\n" +
 			"public node key of an initial member, which `baton key show` prints. Give it for each new machine:\n" +
 			"otherwise only its id is checked.\n\n" +
+			"--restored takes the initial members, the chain, and the old members with their addresses from\n" +
+			"the directory that `baton restore` has written. It refuses while any old node answers.\n\n" +
 			"--from adds the blocks of another source: the data directory of a stopped node or replica, a file\n" +
 			"of `baton block export`, or s3://BUCKET/PREFIX. One initial member is enough for that. " + bucketHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -213,6 +217,16 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 			}
 			if err != nil {
 				return err
+			}
+			if restored != "" {
+				plan, err := readRestorePlan(restored)
+				if err != nil {
+					return fmt.Errorf("--restored: %w", err)
+				}
+				o.Nodes = plan.Nodes
+				o.Origin = &plan.Origin
+				o.Genesis = plan.Origin.Genesis
+				from = append([]string{filepath.Join(restored, restoredChain)}, from...)
 			}
 			for _, name := range from {
 				source, closer, err := openSource(cmd, name, &bucket, decision.config)
@@ -238,8 +252,10 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 	decision.add(cmd)
 	bucket.add(cmd, p)
 	cmd.Flags().StringSliceVar(&o.Nodes, "nodes", nil,
-		"all initial members, with this node, as ID or ID=KEY (required)")
-	cobra.CheckErr(cmd.MarkFlagRequired("nodes"))
+		"all initial members, with this node, as ID or ID=KEY")
+	cmd.Flags().StringVar(&restored, "restored", "", "directory of baton restore, in the place of --nodes")
+	cmd.MarkFlagsOneRequired("nodes", "restored")
+	cmd.MarkFlagsMutuallyExclusive("nodes", "restored")
 	cmd.Flags().StringArrayVar(&from, "from", nil,
 		"data directory, exported file or s3://BUCKET/PREFIX; may be repeated")
 	cmd.Flags().StringVar(&genesisHash, "genesis-hash", "",

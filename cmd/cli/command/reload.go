@@ -115,6 +115,7 @@ func (r *reloader) apply() (api.Reloaded, error) {
 			return none, err
 		}
 	}
+	d.take("backup.to", "backup.recipient", "backup.keep") // each backup reads the file
 	if d.take("api.rate_limit", "api.rate_burst") {
 		r.server.SetRateLimit(c.API.RateLimit, c.API.RateBurst)
 	}

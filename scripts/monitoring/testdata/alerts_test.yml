@@ -188,3 +188,17 @@ tests:
             exp_annotations:
               summary: "a has lost log lines"
               description: "The reader of its log is too slow, or has ended."
+  - interval: 1m
+    input_series:
+      - {series: 'baton_backup_timestamp_seconds{job="baton", instance="a"}', values: '0x1000'}
+      - {series: 'baton_backup_timestamp_seconds{job="baton", instance="b"}', values: '3600x930 55800x70'}
+    alert_rule_test:
+      - {alertname: BatonBackupOld, eval_time: 14h}
+      - alertname: BatonBackupOld
+        eval_time: 15h
+        exp_alerts:
+          - exp_labels: {job: baton, severity: warning}
+            exp_annotations:
+              summary: "baton has no good backup of the last 13 hours"
+              description: "Read `journalctl -u baton-backup`, or set up backups: see BACKUP.md."
+      - {alertname: BatonBackupOld, eval_time: 16h}

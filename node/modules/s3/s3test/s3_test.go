@@ -360,3 +360,29 @@ func TestManyObjects(t *testing.T) {
 		t.Errorf("%d objects", len(seen))
 	}
 }
+
+func TestBackupAndRestore(t *testing.T) {
+	w := newTestCluster(t)
+	key := w.path("backup.key")
+	recipient := strings.TrimSpace(w.must("key", "backup", "--out", key))
+	w.must("config", "set", "--config", w.config(), "backup.to", chainURL, "backup.recipient", recipient,
+		"backup.keep", "2")
+	w.startNode()
+	for range 3 {
+		w.grow(1)
+		w.must("backup", "--config", w.config())
+	}
+	kept := w.store.objects(t, ".backup")
+	if len(kept) != 2 || len(w.store.objects(t, "_block-1_")) > 0 {
+		t.Fatalf("the store has %q, want the two newest archives", kept)
+	}
+	w.must("backup", "verify", "--key", key, "--from", chainURL+"/"+filepath.Base(kept[0]))
+	w.stopNode(syscall.SIGKILL)
+	must(t, os.RemoveAll(w.path("cluster")))
+
+	w.must("restore", "--key", key, "--from", chainURL, "--hosts", "127.0.0.1", "--out", w.path("cluster"))
+	w.must("recover", "start", "--config", w.config(), "--chain-id", "shared", "--restored", w.path("cluster/restored"))
+	w.startNode()
+	w.height++ // the rotation of the recovery
+	w.grow(1)
+}

@@ -1,0 +1,313 @@
+package command
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/cmd/cli/internal/backup"
+	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
+	"github.com/baton-ha/baton/cmd/cli/internal/output"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/admin/recovery"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/settings"
+)
+
+// The directory that `restore` writes for `recover start --restored`, and its files.
+const (
+	restoredDir   = "restored"
+	restoredPlan  = "plan.json"
+	restoredChain = "chain.export"
+)
+
+// restorePlan is the content of restoredPlan.
+type restorePlan struct {
+	Nodes  []string        `json:"nodes"` // ID=KEY
+	Origin recovery.Origin `json:"origin"`
+}
+
+func readRestorePlan(dir string) (plan restorePlan, err error) {
+	data, err := os.ReadFile(filepath.Join(dir, restoredPlan))
+	if err == nil {
+		err = json.Unmarshal(data, &plan)
+	}
+	return plan, err
+}
+
+// archiveFlags select an archive of `backup`.
+type archiveFlags struct {
+	program   *Program
+	bucket    bucketFlags
+	rotations keysFlag
+	from, key string
+	asJSON    bool
+}
+
+const archiveHelp = "--from names an archive, or the directory or s3://BUCKET/PREFIX whose newest archive is meant.\n" +
+	"The standard AWS environment variables configure an object store."
+
+func (f *archiveFlags) add(cmd *cobra.Command, p *Program) {
+	f.program = p
+	f.bucket.add(cmd, p)
+	f.rotations.add(cmd)
+	flagset.RequireString(cmd, &f.from, "from", "archive, directory or s3://BUCKET/PREFIX (required)")
+	flagset.RequireString(cmd, &f.key, "key", "file of the backup key (required)")
+	flagset.AddJSON(cmd, &f.asJSON)
+}
+
+// openedArchive is an archive whose manifest has been read. The caller closes it.
+type openedArchive struct {
+	io.Closer
+	*backup.Manifest
+	name   string
+	export io.Reader
+}
+
+func (f *archiveFlags) open(cmd *cobra.Command) (*openedArchive, error) {
+	keys, err := f.program.LoadBackupKey(f.key)
+	if err != nil {
+		return nil, err
+	}
+	place, name := f.from, ""
+	if info, err := os.Stat(place); err == nil && !info.IsDir() || err != nil && path.Ext(place) == backup.Suffix {
+		place, name = path.Split(place)
+	}
+	var store archive.Objects = backup.Dir(place)
+	if settings.IsBucketURL(place) {
+		if store, err = f.bucket.open(cmd, place, ""); err != nil {
+			return nil, err
+		}
+	}
+	if name == "" {
+		if name, err = backup.Newest(cmd.Context(), store); err != nil {
+			return nil, fmt.Errorf("%s: %w", place, err)
+		}
+	}
+	r, err := store.Open(cmd.Context(), name)
+	if err != nil {
+		return nil, err
+	}
+	m, export, err := backup.Read(r, keys)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("%s: %w", name, err), r.Close())
+	}
+	return &openedArchive{Closer: r, Manifest: m, name: name, export: export}, nil
+}
+
+// verifiedArchive is the JSON output of `backup verify`.
+type verifiedArchive struct {
+	Archive string       `json:"archive"`
+	Time    time.Time    `json:"time"`
+	ChainID string       `json:"chain_id"`
+	From    block.Height `json:"from"`
+	To      block.Height `json:"to"`
+	recovery.Origin
+}
+
+func (v *verifiedArchive) String() string {
+	text := fmt.Sprintf("%s is good: blocks %d to %d of %s\ngenesis  %s\nmade     %s, %v ago\n", v.Archive, v.From, v.To,
+		v.ChainID, v.Genesis, v.Time.UTC().Format(time.RFC3339), time.Since(v.Time).Round(time.Second))
+	for _, x := range v.Members.Peers {
+		if x.Removed {
+			text += fmt.Sprintf("removed  %s\n", x.ID)
+		} else {
+			text += fmt.Sprintf("member   %s at %s, key %.16s\n", x.ID, x.Peer, x.Key)
+		}
+	}
+	return text
+}
+
+// verify imports an archive into a temporary directory below scratch, and checks its config and its processor key.
+func (f *archiveFlags) verify(ctx context.Context, a *openedArchive, scratch string) (_ *verifiedArchive, err error) {
+	p := f.program
+	dir, err := os.MkdirTemp(scratch, "verify-")
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err = errors.Join(err, os.RemoveAll(dir)); err != nil {
+			err = fmt.Errorf("%s: %w", a.name, err)
+		}
+	}()
+	known, errKeys := f.rotations.read()
+	g, errGenesis := chain.ParseGenesis(a.Bundle.Genesis, p.Modules...)
+	_, errConfig := p.Parse(a.Bundle.Config, "", nil)
+	if err := errors.Join(errKeys, errGenesis, errConfig); err != nil {
+		return nil, err
+	}
+	var errRead error // lacks the advice that importFrom adds about its directory
+	s, err := p.importFrom(ctx, dir, g, a.Origin.Genesis, func(im *archive.Importer) error {
+		im.TrustRotations(known)
+		errRead = im.Read(ctx, a.export)
+		return errRead
+	})
+	if err != nil {
+		return nil, cmp.Or(errRead, err)
+	}
+	imported, err := blockstore.OpenReader(nil, dir)
+	if err != nil {
+		return nil, err
+	}
+	last, err := imported.Final(s.To)
+	if err := errors.Join(err, imported.Close()); err != nil {
+		return nil, err
+	}
+	if s.Genesis != a.Origin.Genesis || !a.Signed(last.Block, last.Signature) {
+		return nil, errors.New("forged: its genesis or its processor key is not that of its blocks")
+	}
+	return &verifiedArchive{a.name, a.Time, s.ChainID, s.From, s.To, a.Origin}, nil
+}
+
+func newBackupVerifyCmd(p *Program) *cobra.Command {
+	var f archiveFlags
+	cmd := &cobra.Command{
+		Use: "verify --from ARCHIVE --key FILE", Short: "Check that an archive can be restored", Args: cobra.NoArgs,
+		Long: "verify decrypts an archive, verifies and executes its blocks, and checks that its processor key\n" +
+			"has signed the last one. It needs no node, but room for the chain in $TMPDIR.\n\n" + archiveHelp,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			a, err := f.open(cmd)
+			if err != nil {
+				return err
+			}
+			defer a.Close() //nolint:errcheck // only read from
+			v, err := f.verify(cmd.Context(), a, "")
+			if err != nil {
+				return err
+			}
+			return output.Result(cmd, f.asJSON, v, "%s", v)
+		},
+	}
+	f.add(cmd, p)
+	return cmd
+}
+
+// restoreFlags are the flags of `restore`.
+type restoreFlags struct {
+	archiveFlags
+	hosts []string
+	out   string
+	force bool
+}
+
+func newRestoreCmd(p *Program) *cobra.Command {
+	var f restoreFlags
+	cmd := &cobra.Command{
+		Use: "restore --from ARCHIVE --key FILE --hosts a,b,c --out DIR", Args: cobra.NoArgs,
+		Short: "Write the files of new machines after all old ones are lost",
+		Long: "restore verifies an archive of `baton backup`. It writes DIR/nodeI, the config directory of each\n" +
+			"host, with new node keys and a new gossip key, and DIR/restored with the chain. These files alone\n" +
+			"form no cluster: run `baton recover start --restored` on each machine, as BACKUP.md shows.\n\n" +
+			"Both commands refuse while an old node answers. They cannot see machines behind a cut network:\n" +
+			"switch those off first. All that happened after the backup is lost.\n\n" + archiveHelp,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if len(f.hosts) == 0 {
+				return errors.New("--hosts is empty: name the address of each new machine")
+			}
+			a, err := f.open(cmd)
+			if err != nil {
+				return err
+			}
+			defer a.Close() //nolint:errcheck // only read from
+			if addr := firstListening(cmd.Context(), a.Origin.Addresses); addr != "" && !f.force {
+				return fmt.Errorf("an old node answers at %s: recover from its disk, see RECOVERY.md, or stop it for "+
+					"good; use --force if another program has that address now", addr)
+			}
+			if err := os.Mkdir(f.out, 0o700); err != nil {
+				return fmt.Errorf("--out: %w; name a new directory", err)
+			}
+			res, err := f.write(cmd.Context(), a)
+			if err != nil {
+				return errors.Join(err, os.RemoveAll(f.out))
+			}
+			return output.Result(cmd, f.asJSON, res, "%s", f.text(res))
+		},
+	}
+	f.add(cmd, p)
+	cmd.Flags().StringSliceVar(&f.hosts, "hosts", nil, "addresses of the new machines, for node1, node2 ... (required)")
+	flagset.RequireString(cmd, &f.out, "out", "directory to create (required)")
+	cmd.Flags().BoolVar(&f.force, "force", false, "ignore old addresses at which another program listens")
+	return cmd
+}
+
+// firstListening returns the first address that accepts a connection, or "".
+func firstListening(ctx context.Context, addrs []string) string {
+	dialer, found := net.Dialer{Timeout: 3 * time.Second}, make([]string, len(addrs))
+	var dials sync.WaitGroup
+	for i, addr := range addrs {
+		dials.Go(func() {
+			if conn, err := dialer.DialContext(ctx, "tcp", addr); err == nil {
+				found[i] = addr
+				_ = conn.Close()
+			}
+		})
+	}
+	dials.Wait()
+	return cmp.Or(found...)
+}
+
+// restoreResult is the JSON output of `restore`.
+type restoreResult struct {
+	Backup *verifiedArchive `json:"backup"`
+	*config.Restored
+}
+
+// write fills the directory out. The plan comes last, so an interrupted run leaves nothing to recover from.
+func (f *restoreFlags) write(ctx context.Context, a *openedArchive) (res restoreResult, err error) {
+	if res.Restored, err = f.program.Restore(&a.Bundle, f.hosts, f.out); err != nil {
+		return res, err
+	}
+	dir := filepath.Join(f.out, restoredDir)
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return res, err
+	}
+	file, err := os.Create(filepath.Join(dir, restoredChain))
+	if err != nil {
+		return res, err
+	}
+	a.export = io.TeeReader(a.export, file)
+	res.Backup, err = f.verify(ctx, a, f.out)
+	if err := errors.Join(err, file.Close()); err != nil {
+		return res, err
+	}
+	plan := restorePlan{Origin: a.Origin}
+	for _, x := range res.Peers {
+		plan.Nodes = append(plan.Nodes, x.ID+"="+x.PublicKey)
+	}
+	return res, writeJSONFile(filepath.Join(dir, restoredPlan), plan)
+}
+
+func (f *restoreFlags) text(res restoreResult) string {
+	var b strings.Builder
+	p, v := f.program, res.Backup
+	fmt.Fprintf(&b, "%s\nLost: all blocks from height %d on, and all changes of keys, tokens and config after the "+
+		"backup.\n", v, v.To+1)
+	if v.From > 1 {
+		fmt.Fprintf(&b, "Lost: the blocks below %d and their receipts. The state has their effects.\n", v.From)
+	}
+	fmt.Fprintf(&b, "A rotation of the processor key after the backup needs the root key: clients refuse the new "+
+		"cluster\nuntil you run `%s key rotate-processor --root FILE` there.\n%s\n"+
+		"Install the package on the new machines, and copy their files:\n", p.Name, output.Lines("Note: ", res.Notes))
+	for i, host := range f.hosts {
+		fmt.Fprintf(&b, "  scp -pr %s/. root@%s:%s/ && scp -pr %s root@%[2]s:\n", filepath.Join(f.out, res.Peers[i].ID),
+			host, p.ConfigDir(), filepath.Join(f.out, restoredDir))
+	}
+	fmt.Fprintf(&b, "Then run on each of them:\n  %s recover start --chain-id %s --restored %s &&\n"+
+		"    systemctl enable --now %[1]s %[1]s-backup.timer && rm -r %[3]s\n", p.Name, v.ChainID, restoredDir)
+	return b.String()
+}
