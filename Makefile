@@ -85,8 +85,13 @@ endif
 bench: bench-build ## throughput and latency, compared with hashicorp/raft and CometBFT (BENCHFLAGS='--rounds 10')
 	bin/bench --baton bin/baton $(BENCHFLAGS)
 
+DIST ?= dist
 deb: ## the Debian package, in dist/; NAME and MAIN (a main package) select another program
-	@GO="$(GO)" scripts/deb/build.sh dist
+	@GO="$(GO)" scripts/deb/build.sh '$(DIST)'
+
+lab: ## three machines with systemd and a running cluster, to rehearse a bad day, as root
+	@scripts/setup.sh lab
+	@deb=$$(GO="$(GO)" scripts/deb/build.sh '$(DIST)') && $(GO) -C scripts/lab run . "$$deb"
 
 ##@ Further parts of .ci/run
 
@@ -142,9 +147,9 @@ validator: ## bin/baton-validator, a module of its own
 	CGO_ENABLED=0 $(GO) -C cmd/validator build -ldflags '-s -w -X main.version=$(VERSION)' -o ../../bin/baton-validator .
 
 validator-deb: validator ## its Debian package, in dist/
-	mkdir -p dist
+	mkdir -p '$(DIST)'
 	DEB_ARCH=$$($(GO) env GOARCH) DEB_VERSION='$(subst -,+,$(if $(filter v%,$(VERSION)),$(VERSION:v%=%),0~$(VERSION)))' \
-		$(GO) tool -modfile=scripts/deb/go.mod nfpm package --config cmd/validator/nfpm.yaml --packager deb --target dist
+		$(GO) tool -modfile=scripts/deb/go.mod nfpm package --config cmd/validator/nfpm.yaml --packager deb --target '$(DIST)'
 
 validator-test: ## a validator on three machines of a real CometBFT testnet, with faults (TESTFLAGS=-gaia, -horcrux)
 	$(GO) -C cmd/validator test -timeout 60m -count=1 -v ./testnet $(TESTFLAGS)
@@ -200,6 +205,7 @@ LONGPKGS = $(filter-out $(shell $(GO) list -f '{{.Dir}}' $(SIMPKGS) ./node/sim),
 part-long: gotest
 	@scripts/setup.sh tools
 	@$(GOTEST) -count=1 $(LONGPKGS)
+	@cd scripts/lab && $(GOTEST) -count=1 -short .
 
 part-short-chaos:
 	$(MAKE) chaos CHAOS=scripts/chaos/run.sh DURATION=3m CHAOSFLAGS=--short
@@ -207,11 +213,10 @@ part-short-chaos:
 # The parts of test-release. Their tests build programs whose sources the test cache does not watch, hence -count=1.
 
 part-guides: gotest
-	@scripts/setup.sh race guides
-	@cd scripts/chaos && $(GOTEST) -count=1 -race ./guide
+	@scripts/setup.sh lab
+	@cd scripts/lab && $(GOTEST) -count=1 -timeout 60m .
 
 part-deb: gotest
-	@scripts/setup.sh systemd
 	@cd scripts/deb && $(GOTEST) -count=1 ./...
 
 part-s3: gotest

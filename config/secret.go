@@ -117,6 +117,14 @@ func (p Program) secrets(path string) *secrets {
 	return c.secrets()
 }
 
+// PassphraseFor returns the passphrase with which [Program.LoadKey] would decrypt a file, or "" if none is named.
+func (p Program) PassphraseFor(path string) (string, error) {
+	if c := p.secrets(path).config; c.Keys.Passphrase != "" {
+		return c.passphrase()
+	}
+	return "", nil
+}
+
 // read returns the decrypted content of a file.
 func (s *secrets) read(path string) ([]byte, error) {
 	data, err := s.config.readSecret(path)

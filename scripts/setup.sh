@@ -23,8 +23,10 @@ for group; do
 		need systemd-analyze systemd
 		compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || missing+=(postgresql)
 		;;
-	guides)
-		for program in curl jq openssl; do need $program; done
+	lab)
+		need mmdebstrap
+		need ssh-keygen openssh-client
+		[[ -e /usr/share/keyrings/debian-archive-keyring.gpg ]] || missing+=(debian-archive-keyring)
 		need ip iproute2
 		;;
 	systemd) need systemd-analyze systemd ;;

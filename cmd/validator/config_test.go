@@ -41,7 +41,7 @@ func keyJSON(t *testing.T, private crypto.PrivKey, public crypto.PubKey) string 
 // initAsInGuide runs the guide's init command in a new working directory, with further arguments.
 func initAsInGuide(t *testing.T, key crypto.PrivKey, more ...string) error {
 	t.Helper()
-	line := regexp.MustCompile(`\n    baton-validator (init .*)\\\n(.*)`).FindStringSubmatch(guide)
+	line := regexp.MustCompile(`\nbaton-validator (init .*)\\\n(.*)`).FindStringSubmatch(guide)
 	if line == nil {
 		t.Fatal("the guide has no init command")
 	}

@@ -9,6 +9,5 @@
 // files. Upgrade, removal and purge change neither them nor the data. An upgrade does not restart a node, because
 // operators choose when to restart each node of a cluster.
 //
-// The tests install, upgrade, remove and purge the package in a mount namespace. Its root is this machine's own, or the
-// debootstrap tree in BATON_DEB_ROOT, under an overlay in memory. The tests change nothing on the machine.
+// The tests here check the contents of the package. Those of scripts/lab install, upgrade and purge it.
 package deb

@@ -78,8 +78,8 @@ make() { command make --no-print-directory --old-file=build "$@"; }`
 	for _, c := range []struct{ name, document, prepare, findTools string }{
 		{"readme", "README.md", clone, "hash curl make"},
 		{"api", "node/docs/API.md", clone, "hash curl jq && openssl version | grep '^OpenSSL [3-9]'"},
-		{"access", "node/docs/ACCESS.md", clone, "hash curl sed"},
-		{"example", "cmd/example/README.md", "cd cmd/example", "hash curl sed"},
+		{"access", "node/docs/ACCESS.md", clone, "hash curl"},
+		{"example", "cmd/example/README.md", "cd cmd/example", "hash curl"},
 		{"index", "node/docs/INDEX.md", "cd cmd/example", "hash curl jq sqlite3 python3 openssl psql"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

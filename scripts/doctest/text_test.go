@@ -1,5 +1,5 @@
 // Package doctest tests the documents of the whole repository: their links, names, figures and commands. The commands
-// for operators need several machines, and are tested in scripts/chaos/guide.
+// for operators need several machines, and are tested in scripts/lab.
 package doctest
 
 import (

@@ -40,7 +40,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No node of {{ $labels.job }} has the height that the chain had before"
-          description: "Stop the clients. Start the nodes that have their data, or see All disks are lost in RECOVERY.md."
+          description: "Stop the clients. Start the nodes that have their data, or see RECOVERY.md."
 
       # A node needs an operator.
       - alert: BatonNodeFault

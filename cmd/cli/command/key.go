@@ -33,7 +33,7 @@ func newKeyNewCmd(p *Program) *cobra.Command {
 				return err
 			}
 			if encrypt {
-				if data, err = encryptWith(p, from, data); err != nil {
+				if data, err = encryptWith(p, from, out, data); err != nil {
 					return err
 				}
 			}
@@ -144,7 +144,7 @@ func newKeyEncryptCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			sealed, err := encryptWith(p, f.from, data)
+			sealed, err := encryptWith(p, f.from, f.file, data)
 			if err != nil {
 				return err
 			}
@@ -152,7 +152,7 @@ func newKeyEncryptCmd(p *Program) *cobra.Command {
 				return f.write(cmd, sealed, "%s is written")
 			}
 			return f.write(cmd, sealed,
-				"%s is encrypted; set keys.passphrase in config.json to the source of its passphrase")
+				"%s is encrypted; a node decrypts it with the passphrase that keys.passphrase names")
 		},
 	}
 	f.add(cmd, p)
@@ -192,7 +192,7 @@ func newKeyDecryptCmd(p *Program) *cobra.Command {
 			if !config.Encrypted(data) {
 				return fmt.Errorf("%s is not encrypted", f.file)
 			}
-			phrase, err := passphrase(p, f.from)
+			phrase, err := passphrase(p, f.from, f.file)
 			if err != nil {
 				return err
 			}
@@ -218,17 +218,21 @@ func (f *secretFlags) add(cmd *cobra.Command, p *Program) {
 	addPassphrase(cmd, p, &f.from)
 }
 
-func passphrase(p *Program, from string) (string, error) {
-	from = cmp.Or(from, os.Getenv(p.EnvName("keys.passphrase")))
-	if from == "" {
-		return "", errors.New("no passphrase: use --passphrase-from file:PATH, env:NAME or credential:NAME")
+// passphrase returns the passphrase of --passphrase-from, or else the one for a key file.
+func passphrase(p *Program, from, file string) (string, error) {
+	if from != "" {
+		return config.Passphrase(from).Read()
 	}
-	return config.Passphrase(from).Read()
+	phrase, err := p.PassphraseFor(file)
+	if phrase == "" && err == nil {
+		err = errors.New("no passphrase: use --passphrase-from file:PATH, env:NAME or credential:NAME")
+	}
+	return phrase, err
 }
 
-// encryptWith encrypts data with the passphrase of --passphrase-from.
-func encryptWith(p *Program, from string, data []byte) ([]byte, error) {
-	phrase, err := passphrase(p, from)
+// encryptWith encrypts the data of a file with its passphrase.
+func encryptWith(p *Program, from, file string, data []byte) ([]byte, error) {
+	phrase, err := passphrase(p, from, file)
 	if err != nil {
 		return nil, err
 	}

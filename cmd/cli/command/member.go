@@ -314,8 +314,8 @@ func newMemberLayoutCmd(p *Program) *cobra.Command {
 				return fmt.Errorf("layout: %w", err)
 			}
 			return output.Result(cmd, asJSON, res,
-				"wrote %s; add the node to the cluster with\n  %s member add --config %s --id %s --key %s --addr %s "+
-					"--peer-addr %s\n%s",
+				"wrote %s; unless it is for a recovery, add the node to the cluster with\n"+
+					"  %s member add --config %s --id %s --key %s --addr %s --peer-addr %s\n%s",
 				res.Config, p.Program, opts.Like, res.ID, res.PublicKey, res.Gossip, res.Peer, needsText(res))
 		},
 	}

@@ -48,8 +48,8 @@ func newMemberRekeyCmd(p *Program) *cobra.Command {
 				note = "An interrupted run had made this key. Repeat the command if the files may have leaked since.\n"
 			}
 			return output.Result(cmd, r.admin.asJSON, result,
-				"%s has the node key %s, and follows its leader; back up %s and %s again\n%s",
-				r.files.Config.ID, key, file, r.admin.config, note)
+				"%s has the node key %s, and follows its leader; make a new backup\n%s",
+				r.files.Config.ID, key, note)
 		},
 	}
 	r.admin.add(cmd, p)

@@ -183,7 +183,8 @@ func (p *Program) useDefaultConfig(cmd *cobra.Command) error {
 // could see it in the list of processes.
 func addPassphrase(cmd *cobra.Command, p *Program, from *string) {
 	cmd.Flags().StringVar(from, "passphrase-from", "",
-		"source of the passphrase: file:PATH, env:NAME or credential:NAME (default: $"+p.EnvName("keys.passphrase")+")")
+		"source of the passphrase: file:PATH, env:NAME or credential:NAME (default: $"+p.EnvName("keys.passphrase")+
+			", or that of the node whose key it is)")
 }
 
 // oneLine returns err's text on one line. It separates the parts of joined errors by semicolons.

@@ -48,10 +48,10 @@ func TestGaia(t *testing.T) {
 	}
 	t.Parallel()
 	n := newTestnet(t, "gaia", build(t, signer))
-	g := n.moveIn(t)
+	n.moveIn(t)
 	leader, _ := n.roles(t)
 	leader.both(func(s *service) { s.end(syscall.SIGKILL) })
 	n.signs(t, "after the leader's machine has died")
 	leader.both(func(s *service) { s.start(t) })
-	n.moveOut(t, g)
+	n.moveOut(t)
 }

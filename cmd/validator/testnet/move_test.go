@@ -13,53 +13,72 @@ import (
 	"testing"
 )
 
+const (
+	stateFile    = "priv_validator_state.json"
+	validatorKey = "priv_validator_key.json"
+)
+
+func copyFile(t *testing.T, from, to string) {
+	t.Helper()
+	data, err := os.ReadFile(from)
+	if err == nil {
+		err = os.WriteFile(to, data, 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 // importNew imports the state of a validator that has never signed, before the start of its chain.
 func (n *testnet) importNew(t *testing.T) {
 	t.Helper()
 	n.machines[0].command(t, "import", "--force", "--state", filepath.Join(n.home(validators-1), "data", stateFile))
 }
 
-// moveIn starts the chain and moves the validator from one machine to three, as the guide says.
-func (n *testnet) moveIn(t *testing.T) *guide {
+// moveIn starts the chain and moves the validator from one machine to three.
+func (n *testnet) moveIn(t *testing.T) {
 	t.Helper()
 	for _, s := range n.others {
 		s.start(t)
 	}
 	n.alone.start(t)
-	g := readGuide(t, n)
 	n.allRefuse(t, "before the import", func() {
-		g.next(t) // start three machines
+		for _, m := range n.machines {
+			m.signer.start(t)
+		}
+		for _, m := range n.machines {
+			m.node.start(t)
+		}
 		n.signs(t, "on one machine")
 	})
 	if early := n.witness.all(); len(early) > 0 {
 		t.Fatalf("%d signatures before the import", len(early))
 	}
-	n.caughtUp(t, g.validator)
-	g.next(t) // stop the old one
-	g.next(t) // import its state
+	m := n.machines[0]
+	n.caughtUp(t, m)
+	n.alone.end(syscall.SIGTERM)
+	m.command(t, "import", "--state", n.oldState())
 	n.signs(t, "after the import")
-	t.Log(g.validator.command(t, "status", "--wait", patience.String()))
-	g.next(t) // delete the key on the old one
-	return g
+	t.Log(m.command(t, "status", "--wait", patience.String()))
 }
 
 // moveOut moves the validator back to one machine, and judges all signatures.
-func (n *testnet) moveOut(t *testing.T, g *guide) {
+func (n *testnet) moveOut(t *testing.T) {
 	t.Helper()
 	n.allVote(t)
-	g.validator, _ = n.roles(t)
-	g.next(t) // transfer
-	if now, _ := n.roles(t); now == g.validator {
+	m, _ := n.roles(t)
+	m.command(t, "transfer")
+	if now, _ := n.roles(t); now == m {
 		t.Errorf("%s still leads after the transfer", now.id)
 	}
-	g.next(t) // restart a node
-	g.next(t) // export
-	last := readState(t, filepath.Join(n.home(validators-1), "data", stateFile))
-	g.next(t) // start the old one
+	m.node.restart(t)
+	m.command(t, "export", "--out", "exported")
+	exported := filepath.Join(m.dir, "exported")
+	copyFile(t, filepath.Join(exported, stateFile), n.oldState())
+	copyFile(t, filepath.Join(exported, validatorKey), filepath.Join(n.home(validators-1), "config", validatorKey))
+	last := readState(t, n.oldState())
+	n.alone.start(t)
 	n.signs(t, "on one machine again")
-	if left := len(g.blocks); left > 0 {
-		t.Errorf("%d blocks of the guide were not run", left)
-	}
 	n.judge(t, last)
 }
 
@@ -68,7 +87,7 @@ func (n *testnet) moveOut(t *testing.T, g *guide) {
 func TestValidator(t *testing.T) {
 	t.Parallel()
 	n := newTestnet(t, "extender", build(t, signer))
-	g := n.moveIn(t)
+	n.moveIn(t)
 	_, standby := n.roles(t)
 	restored := standby[0]
 	vote := filepath.Join(restored.data(), "vote")
@@ -130,7 +149,7 @@ func TestValidator(t *testing.T) {
 	n.latencies(t)
 	n.restoreTwo(t)
 	n.loseAllDirs(t)
-	n.moveOut(t, g)
+	n.moveOut(t)
 	if !slices.ContainsFunc(slices.Collect(maps.Values(n.witness.extensions)), func(e map[string]bool) bool {
 		return len(e) > 1
 	}) {

@@ -51,7 +51,7 @@ tests:
           - exp_labels: {job: baton, severity: critical}
             exp_annotations:
               summary: "No node of baton has the height that the chain had before"
-              description: "Stop the clients. Start the nodes that have their data, or see All disks are lost in RECOVERY.md."
+              description: "Stop the clients. Start the nodes that have their data, or see RECOVERY.md."
   - interval: 1m
     input_series:
       - {series: 'baton_standby{job="baton", instance="a"}', values: '_x10 1x20'}

@@ -1,0 +1,75 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// guideDir is the directory in which the paths of guides begin.
+const guideDir = "../../node/docs"
+
+// block is a script for some machines.
+type block struct {
+	place   string // file and line
+	heading string
+	on      []string
+	script  string
+	want    string // lines that each machine must print
+}
+
+// guidePart matches a heading, or a fenced block with the block of the kind text that may follow it.
+var guidePart = regexp.MustCompile("(?ms)^#+ ([^\n]*)|^ *```([^\n]*)\n(.*?)^ *```\n(?: *```text\n(.*?)^ *```\n)?")
+
+// readGuide returns the blocks of the kind sh in a guide. It returns an error if one of them names no machine.
+func readGuide(file string) ([]block, error) {
+	data, err := os.ReadFile(filepath.Join(guideDir, file))
+	if err != nil {
+		return nil, err
+	}
+	text := string(data)
+	var blocks []block
+	heading := ""
+	for _, at := range guidePart.FindAllStringIndex(text, -1) {
+		m := guidePart.FindStringSubmatch(text[at[0]:at[1]])
+		if heading = cmp.Or(m[1], heading); !strings.HasPrefix(m[2], "sh") {
+			continue
+		}
+		place := fmt.Sprint(file, ":", strings.Count(text[:at[0]], "\n")+1)
+		first, script, _ := strings.Cut(m[3], "\n")
+		on, ok := strings.CutPrefix(strings.TrimSpace(first), "# on ")
+		if !ok {
+			return nil, fmt.Errorf(`%s: the block does not begin with "# on MACHINE"`, place)
+		}
+		blocks = append(blocks, block{place, heading, strings.Split(on, ", "), script, m[4]})
+	}
+	return blocks, nil
+}
+
+// chapter returns the blocks below one heading of a guide. There must be at least one.
+func chapter(file, heading string) ([]block, error) {
+	blocks, err := readGuide(file)
+	blocks = slices.DeleteFunc(blocks, func(b block) bool { return b.heading != heading })
+	if err == nil && len(blocks) == 0 {
+		err = fmt.Errorf("%s has no commands below %q", file, heading)
+	}
+	return blocks, err
+}
+
+// missing returns the first line of want that got lacks, or has in another order. It returns "" if there is none.
+func missing(want, got string) string {
+	for line := range strings.Lines(want) {
+		line = strings.TrimSpace(line)
+		pattern := `(?m)^\s*` + strings.ReplaceAll(regexp.QuoteMeta(line), "…", ".*") + ` *$`
+		at := regexp.MustCompile(pattern).FindStringIndex(got)
+		if at == nil {
+			return line
+		}
+		got = got[at[1]:]
+	}
+	return ""
+}

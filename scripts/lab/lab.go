@@ -1,0 +1,85 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// commandTime bounds one call of lab.sh. The first one downloads Debian.
+const commandTime = 10 * time.Minute
+
+// lab is one set of machines.
+type lab struct {
+	dir string
+	log io.Writer
+}
+
+// sh runs lab.sh, and returns its output.
+func (l *lab) sh(ctx context.Context, args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, commandTime)
+	defer cancel()
+	var out strings.Builder
+	cmd := exec.CommandContext(ctx, "./lab.sh", args...)
+	cmd.Env = append(cmd.Environ(), "LAB="+l.dir)
+	cmd.Stdout = io.MultiWriter(&out, l.log)
+	cmd.Stderr = cmd.Stdout
+	cmd.WaitDelay = 10 * time.Second
+	err := cmd.Run()
+	return out.String(), err
+}
+
+// provide puts a file into the home directory of all new machines.
+func (l *lab) provide(name, from string) error {
+	data, err := os.ReadFile(from)
+	if err := errors.Join(err, os.MkdirAll(filepath.Join(l.dir, "home"), 0o700)); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(l.dir, "home", name), data, 0o644)
+}
+
+// exists reports whether a machine has a disk.
+func (l *lab) exists(machine string) bool {
+	_, err := os.Stat(filepath.Join(l.dir, machine))
+	return err == nil
+}
+
+// run runs a block on its machines, one after the other. It boots those that do not exist yet.
+func (l *lab) run(ctx context.Context, b block) error {
+	if fresh := slices.DeleteFunc(slices.Clone(b.on), l.exists); len(fresh) > 0 {
+		if _, err := l.sh(ctx, append([]string{"boot"}, fresh...)...); err != nil {
+			return fmt.Errorf("%s: boot: %w", b.place, err)
+		}
+	}
+	for _, machine := range b.on {
+		_, _ = fmt.Fprintf(l.log, "\n== %s, %s on %s\n%s", time.Now().Format(time.TimeOnly), b.place, machine, b.script)
+		out, err := l.sh(ctx, "on", machine, strict(b.script))
+		if err != nil {
+			return fmt.Errorf("%s on %s: %w", b.place, machine, err)
+		}
+		if line := missing(b.want, out); line != "" {
+			return fmt.Errorf("%s on %s: the output lacks %q", b.place, machine, line)
+		}
+	}
+	return nil
+}
+
+// prelude begins each script. `eventually COMMAND` repeats a command until it succeeds, and `refused COMMAND` succeeds
+// if the command fails.
+const prelude = `set -eu
+eventually() { local end=$((SECONDS + 120)); until eval "$*"; do ((SECONDS < end)) || return 1; sleep 0.2; done; }
+refused() { ! "$@"; }
+`
+
+// strict returns a script that ends at its first error. set -e alone ignores the failure of a command before &&.
+func strict(script string) string {
+	return prelude + regexp.MustCompile(`(?m)(&&\s.*[^&\\\n])$`).ReplaceAllString(script, "$1 || exit")
+}
