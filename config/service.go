@@ -1,6 +1,7 @@
 package config
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -166,7 +167,7 @@ func (s Service) credential(name string) ([]byte, error) {
 	path = resolve("/etc/credstore.encrypted", path)
 	data, err := exec.CommandContext(context.Background(), "systemd-creds", "decrypt", "--name", name, path).Output()
 	if failed, ok := errors.AsType[*exec.ExitError](err); ok {
-		return nil, fmt.Errorf("systemd-creds decrypt %s: %s", path, failed.Stderr)
+		return nil, fmt.Errorf("systemd-creds decrypt %s: %s", path, bytes.TrimSpace(failed.Stderr))
 	}
 	return data, err
 }

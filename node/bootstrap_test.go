@@ -52,7 +52,7 @@ func TestAllDisksAreLost(t *testing.T) {
 			for i, n := range c.nodes {
 				c.problem(i, api.ReasonNoCluster, "no permission to begin a chain")
 				if err := n.Ready(); err == nil || !strings.Contains(err.Error(), "`baton bootstrap`") ||
-					!strings.Contains(err.Error(), "`baton recover start --from") {
+					!strings.Contains(err.Error(), "`baton restore`") {
 					t.Errorf("node%d says %v", i+1, err)
 				}
 			}

@@ -31,7 +31,7 @@ func newBootstrapCmd(p *Program) *cobra.Command {
 			"Never run it for a chain that has run before, and never from a script that runs at each start. It\n" +
 			"refuses if a node shows that the chain has begun. After the loss of all disks no node can show that:\n" +
 			"the chain would begin again at block 0, and spent money could be spent again. Use\n" +
-			"`baton recover start --from BACKUP` then.",
+			"`baton restore` then.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			files, err := p.Open(admin.config)
 			if err != nil {

@@ -95,6 +95,16 @@ func (p *Program) configWarnings(n *config.Node) []string {
 	for _, v := range p.Variables(n.Config) {
 		warnings = append(warnings, v.String())
 	}
+	if c := n.Config; c.Keys.Passphrase != "" && !c.Replica() {
+		for _, path := range []string{c.Paths().NodeKey, c.Paths().ProcessorKey} {
+			if data, err := os.ReadFile(path); err == nil && !config.Encrypted(data) {
+				warnings = append(warnings, "keys.passphrase is set, but "+path+" is not encrypted")
+			}
+		}
+	}
+	if b := n.Config.Backup; (b.To == "") != (b.Recipient == "") {
+		warnings = append(warnings, "no backup is made without both backup.to and backup.recipient")
+	}
 	for _, path := range n.Config.Files() {
 		if s := n.Config.Service(); s.Unit != "" && below(path, s.CredentialsDir()) {
 			warnings = append(warnings, fmt.Sprintf("%s is a copy from the start of the unit, which no reload renews: "+
@@ -179,7 +189,7 @@ func newConfigSetCmd(p *Program) *cobra.Command {
 			if _, err := p.checkAccess(cmd.Context(), file, next, ""); err != nil {
 				warnings = append(warnings, "the node would not start: "+oneLine(err))
 			}
-			return output.Text(cmd, "%s is changed; `%s reload` applies that, or asks for a restart\n%s", file, p.Name,
+			return output.Text(cmd, "%s is changed; a running node reads it at `%s reload`\n%s", file, p.Name,
 				output.Lines("warning: ", warnings))
 		},
 	}

@@ -249,7 +249,8 @@ func newReinitCmd(p *Program) *cobra.Command {
 			case kept == "":
 				return output.Text(cmd, "%s is empty: start the node\n", dir)
 			}
-			return output.Text(cmd, "%s is empty: start the node, and delete %s when it has caught up\n", dir, kept)
+			return output.Text(cmd, "%s is empty: start the node. Delete %s when it has caught up, unless that has "+
+				"blocks that a recovery has lost\n", dir, kept)
 		},
 	}
 	socket.add(cmd, p)

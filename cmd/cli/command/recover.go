@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -122,7 +123,8 @@ func overviewText(o *recovery.Overview) string {
 		fmt.Fprintf(&b, "stands by       %s\n", o.Waiting)
 	}
 	if o.Formation != nil {
-		fmt.Fprintf(&b, "\n%s", o.Formation)
+		formed := time.Unix(int64(recovery.FormedIn(o.Formation.Cluster)), 0)
+		fmt.Fprintf(&b, "\nThe last recovery was at %s.\n%s", formed.UTC().Format(time.RFC3339), o.Formation)
 	}
 	if len(o.Others) > 0 {
 		b.WriteString("\n")
@@ -192,7 +194,7 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use: "start --nodes ID,... --chain-id ID [--from SOURCE]...", Args: cobra.NoArgs,
-		Short: "Found a new cluster from the best of all that is left",
+		Short: "Form a new cluster from the best of all that is left",
 		Long: "start makes a stopped node an initial member of a new cluster. Run it with the same --nodes on\n" +
 			"each of these nodes, then start them. They compare their chains, all adopt the best one, and go on\n" +
 			"from there. An initial member's data directory may be that of a processor or a replica, a stale\n" +
@@ -287,6 +289,7 @@ func openSource(
 
 func newRecoverKeepCmd(p *Program) *cobra.Command {
 	var decision decisionFlags
+	var force bool
 	cmd := &cobra.Command{
 		Use: "keep --chain-id ID", Short: "Decide which of two histories stays", Args: cobra.NoArgs,
 		Long: "A cluster halts when it meets another cluster of its chain that may have replaced it, or that may\n" +
@@ -298,23 +301,28 @@ func newRecoverKeepCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			dropped := otherBranches(cmd.Context(), cfg)
+			dropped, replaced := otherBranches(cmd.Context(), cfg)
+			if replaced && !force {
+				return errors.New("the other cluster works, and this one has no majority, so keep would leave none " +
+					"that works: retire this node (RECOVERY.md), or use --force if the other cluster is a thief's")
+			}
 			if err := recovery.Keep(cmd.Context(), cfg); err != nil {
 				return err
 			}
 			awaitRestart(cmd.Context(), cfg.DataDir)
 			return output.Text(cmd, "the history of %s stays; the nodes of the other cluster are refused\n%s"+
-				"If the old cluster stays, run `%s key rotate-processor --root FILE --force`: clients that have seen "+
-				"the new one refuse it until then.\n", cfg.ID, dropped, p.Program)
+				"If the old cluster stays, replace its processor key with the root key (KEYS.md): clients that have "+
+				"seen the new cluster refuse it until then.\n", cfg.ID, dropped)
 		},
 	}
 	decision.add(cmd)
+	cmd.Flags().BoolVar(&force, "force", false, "also if this cluster has no majority, and the other one works")
 	return cmd
 }
 
 // otherBranches describes the blocks that only other clusters have. It returns "" if they do not tell in time: they
-// must not be able to prevent a decision.
-func otherBranches(ctx context.Context, cfg recovery.Config) string {
+// must not be able to prevent a decision. replaced is the result of isReplaced.
+func otherBranches(ctx context.Context, cfg recovery.Config) (text string, replaced bool) {
 	ctx, cancel := context.WithTimeout(ctx, restartWait)
 	defer cancel()
 	var b strings.Builder
@@ -322,8 +330,23 @@ func otherBranches(ctx context.Context, cfg recovery.Config) string {
 		for _, f := range o.Forks {
 			writeBranch(&b, "The other cluster", f.Common, &f.Other)
 		}
+		replaced = isReplaced(o)
 	}
-	return b.String()
+	return b.String(), replaced
+}
+
+// isReplaced reports whether another cluster has a leader, while too few voters of the node's own cluster answer.
+func isReplaced(o *recovery.Overview) bool {
+	silent := slices.DeleteFunc(slices.Clone(o.Voters), func(id string) bool { return id == o.ID })
+	otherLeads := false
+	for _, r := range o.Others {
+		if s := r.Status; s != nil && s.Cluster == o.Cluster {
+			silent = slices.DeleteFunc(silent, func(id string) bool { return id == s.ID })
+		} else if s != nil && s.Leader != "" {
+			otherLeads = true
+		}
+	}
+	return otherLeads && 2*len(silent) >= len(o.Voters)
 }
 
 // restartWait is how long `recover keep` waits for the cluster, so that the operator's next command finds it.

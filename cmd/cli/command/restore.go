@@ -301,8 +301,8 @@ func (f *restoreFlags) text(res restoreResult) string {
 		fmt.Fprintf(&b, "Lost: the blocks below %d and their receipts. The state has their effects.\n", v.From)
 	}
 	fmt.Fprintf(&b, "A rotation of the processor key after the backup needs the root key: clients refuse the new "+
-		"cluster\nuntil you run `%s key rotate-processor --root FILE` there.\n%s\n"+
-		"Install the package on the new machines, and copy their files:\n", p.Name, output.Lines("Note: ", res.Notes))
+		"cluster\nuntil the root key has replaced its processor key (KEYS.md).\n%s\n"+
+		"Install the package on the new machines, and copy their files:\n", output.Lines("Note: ", res.Notes))
 	for i, host := range f.hosts {
 		fmt.Fprintf(&b, "  scp -pr %s/. root@%s:%s/ && scp -pr %s root@%[2]s:\n", filepath.Join(f.out, res.Peers[i].ID),
 			host, p.ConfigDir(), filepath.Join(f.out, restoredDir))

@@ -174,7 +174,8 @@ func (p *Program) useDefaultConfig(cmd *cobra.Command) error {
 		return nil
 	}
 	if _, err := os.Stat(p.ConfigFile()); errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("%s does not exist: use --%s", p.ConfigFile(), strings.Join(selectors, " or --"))
+		return fmt.Errorf("%s does not exist: run this on a machine with the files of a node, or use --%s",
+			p.ConfigFile(), strings.Join(selectors, " or --"))
 	}
 	return flags.Set("config", p.ConfigFile())
 }

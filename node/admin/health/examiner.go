@@ -206,11 +206,12 @@ func noCluster(f *Facts) api.Problem {
 	p := NewProblem(api.ReasonNoCluster, "%s", text)
 	switch {
 	case lost:
-		p.Next = "Start the nodes that still have their data. If the majority is lost for good: `baton recover start`."
+		p.Next = "Start the nodes that still have their data. If the majority is lost for good, or after a " +
+			"restore: stop this node, and run `baton recover start`."
 	case !permitted:
 		p.Next = "For a new chain start all nodes; if they still wait, run `baton bootstrap` on one machine. " +
 			"Never do that for a chain that has run before: mount its data and restart, or if all disks are lost run " +
-			"`baton recover start --from BACKUP`."
+			"`baton restore`."
 	}
 	return p
 }

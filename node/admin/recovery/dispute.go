@@ -41,8 +41,9 @@ func (d Dispute) newer(o Dispute) bool {
 // String returns the reason of a halt. It gives no advice to give up the directory: the other cluster may be a thief's.
 func (d Dispute) String() string {
 	return fmt.Sprintf("all requests are refused, because this chain may have two histories: cluster %v runs it too, "+
-		"after a recovery or with a stolen key; compare them with `recover show`, then run `recover keep` on a node "+
-		"of the cluster that stays, and see RECOVERY.md; keep this data directory: it may be the last copy",
+		"after a recovery or with a stolen key; compare them with `recover show`; if the right cluster works, "+
+		"retire this node, or else run `recover keep` on a node of the right cluster (RECOVERY.md); keep this data "+
+		"directory: it may be the last copy",
 		core.ClusterID(d.With))
 }
 

@@ -80,7 +80,7 @@ func (r *Report) String() string {
 		return fmt.Sprintf("%s has read the backup of chain %s. No old node answers.\n%s", r.ID, r.ChainID,
 			lossText(r.Final, r.Tip))
 	}
-	text := fmt.Sprintf("%s has left its old cluster, to recover chain %s with %s.\n", r.ID, r.ChainID,
+	text := fmt.Sprintf("%s is ready to recover chain %s with %s.\n", r.ID, r.ChainID,
 		strings.Join(r.Nodes, ", "))
 	if len(r.Silent) > 0 {
 		text += fmt.Sprintf("No answer from %s.\n", strings.Join(r.Silent, ", "))
