@@ -64,6 +64,8 @@ type Bundle struct {
 	Processor []byte          `json:"processor"` // the key file
 	// Files has the other files that the config names, by their path in a restored directory.
 	Files map[string][]byte `json:"files"`
+	// Notes are those of [Restored].
+	Notes []string `json:"notes"`
 }
 
 // bundledFile is a setting that may name a file of a [Bundle].
@@ -112,6 +114,16 @@ func (n *Node) Bundle(key ed25519.PrivateKey, from block.Height) (b Bundle, err 
 		}
 	}
 	c.Raftify.Encrypt = filePrefix + "keys/gossip.key"
+	b.Notes = c.restoreNotes(Program{Name: c.program}.StateDir())
+	// All users can read a restored config, so it gets no secret that the operator has kept out of the file.
+	defaults := DefaultConfig()
+	for _, v := range (Program{Name: c.program}).Variables(n.Config) {
+		if slices.Contains([]string{"app", "index.database", "bridges"}, v.Key) {
+			c.fields()[v.Key].Set(defaults.fields()[v.Key])
+			b.Notes = append(b.Notes, c.ID+" had the variable "+v.Name+", which is in no backup")
+		}
+	}
+	c.Roles = []string{RoleProcessor}
 	b.Config = c.Encode()
 	return b, nil
 }
@@ -130,7 +142,7 @@ func (p Program) Restore(b *Bundle, hosts []string, out string) (*Restored, erro
 	if err != nil {
 		return nil, fmt.Errorf("the config in the backup: %w", err)
 	}
-	res := &Restored{Notes: c.restoreNotes(p.StateDir())}
+	res := &Restored{Notes: b.Notes}
 	_, peerPort, _ := net.SplitHostPort(c.Peer.Listen) // Parse has checked it
 	var keys []ed25519.PrivateKey
 	c.Raftify.PeerList = nil
@@ -147,7 +159,6 @@ func (p Program) Restore(b *Bundle, hosts []string, out string) (*Restored, erro
 	c.Raftify.AdvertiseAddr = ""
 	c.Raftify.Expect = len(hosts)
 	c.Raftify.MaxNodes = max(c.Raftify.MaxNodes, len(hosts))
-	c.Roles = []string{RoleProcessor}
 	c.Lead = LeadAny
 	c.GenesisFile = genesisName
 	c.Keys = DefaultConfig().Keys

@@ -129,6 +129,7 @@ func TestFailuresAreNoticed(t *testing.T) {
 	for script, good := range map[string]bool{
 		"false": false, "false && true": false, "false &&\n  true": false, "true &&\n  false && true": false,
 		"refused true": false, "true &&\n  true": true, "refused false": true,
+		"for c in false true; do $c && true; done": false,
 	} {
 		if err := exec.CommandContext(t.Context(), "bash", "-c", strict(script+"\ntrue")).Run(); (err == nil) != good {
 			t.Errorf("%q: %v", script, err)

@@ -81,5 +81,6 @@ refused() { ! "$@"; }
 
 // strict returns a script that ends at its first error. set -e alone ignores the failure of a command before &&.
 func strict(script string) string {
+	script = strings.ReplaceAll(script, "; done", " || exit; done")
 	return prelude + regexp.MustCompile(`(?m)(&&\s.*[^&\\\n])$`).ReplaceAllString(script, "$1 || exit")
 }

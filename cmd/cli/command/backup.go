@@ -63,6 +63,7 @@ func newBackupCmd(p *Program) *cobra.Command {
 	}
 	job.admin.add(cmd, p)
 	job.bucket.add(cmd, p)
+	cmd.Flags().BoolVar(&job.state, "state", false, "start at the newest state, if an old block cannot be reproduced")
 	cmd.AddCommand(newBackupVerifyCmd(p))
 	return cmd
 }
@@ -77,6 +78,7 @@ type backupJob struct {
 	files  *config.Node
 	node   recovery.Config
 	store  archive.Objects
+	state  bool
 
 	start   time.Time
 	height  block.Height // greatest final height of the members at the start
@@ -114,22 +116,29 @@ func (j *backupJob) run(cmd *cobra.Command) (err error) {
 		return fmt.Errorf("no backup to %s: %w", c.Backup.To, err)
 	}
 	res.Removed, err = backup.Prune(ctx, j.store, res.Archive, c.Backup.Keep)
-	if err := errors.Join(err, recordBackup(c, res.Archive, j.start)); err != nil {
+	if err := errors.Join(err, recordBackup(c, j.start)); err != nil {
 		return fmt.Errorf("%s is written, but: %w", res.Archive, err)
 	}
 	return output.Result(cmd, j.admin.asJSON, res, "backed up blocks %d to %d of %s to %s/%s\n%s", res.From, res.To,
 		j.node.ChainID, c.Backup.To, res.Archive, output.Lines("removed ", res.Removed))
 }
 
-// writeWhenCurrent waits until the node has caught up, and writes an archive. The archive has all blocks if this
-// program could import them.
+// writeWhenCurrent waits until the node has caught up, and writes an archive. The archive starts at block 1,
+// or else at the oldest stored state, or else at the newest one: only its blocks have receipts after a restore.
 func (j *backupJob) writeWhenCurrent(ctx context.Context) (backupResult, error) {
 	j.start = time.Now()
-	for r := (archive.Range{State: !j.node.Executor.HasCode(j.files.Genesis.ChainVersion)}); ; {
-		res, err := j.write(ctx, r)
+	ranges := []archive.Range{{}, {State: true, From: 1}, {State: true}}
+	if j.state {
+		ranges = ranges[2:]
+	} else if !j.node.Executor.HasCode(j.files.Genesis.ChainVersion) {
+		ranges = ranges[1:]
+	}
+	for {
+		res, err := j.write(ctx, ranges[0])
 		switch {
-		case !r.State && (errors.Is(err, blockstore.ErrPruned) || errors.Is(err, chain.ErrNoCode)):
-			r.State = true
+		case len(ranges) > 1 && (errors.Is(err, blockstore.ErrPruned) || errors.Is(err, chain.ErrNoCode)),
+			ranges[0].From > 0 && err != nil && !errors.Is(err, errNotCurrent): // the pruning may overtake that export
+			ranges = ranges[1:]
 		case !errors.Is(err, errNotCurrent) || time.Since(j.start) > j.admin.timeout || !wait.Sleep(ctx, waitEvery):
 			return res, err
 		}
@@ -182,7 +191,7 @@ func (j *backupJob) write(ctx context.Context, r archive.Range) (res backupResul
 	if err != nil {
 		return res, err
 	}
-	res = backupResult{Archive: m.Name(head.To), From: head.From, To: head.To}
+	res = backupResult{Archive: m.Name(head.From, head.To), From: head.From, To: head.To}
 	from, to := io.Pipe()
 	stored := make(chan error)
 	go func() {
@@ -257,15 +266,17 @@ func backupRecord(c *config.Config) string {
 	return filepath.Join(c.Paths().StateDir, c.ID+".last-backup")
 }
 
-func recordBackup(c *config.Config, name string, start time.Time) error {
+func recordBackup(c *config.Config, start time.Time) error {
 	dir, err := os.OpenRoot(c.Paths().StateDir) // root must not follow a link of the service's user
 	if err != nil {
 		return err
 	}
 	defer dir.Close() //nolint:errcheck // only a handle
 	file := filepath.Base(backupRecord(c))
-	return errors.Join(dir.WriteFile(file, []byte(name+"\n"), 0o600), dir.Chtimes(file, start, start),
-		restoreOwner(backupRecord(c)))
+	if f, err := dir.OpenFile(file, os.O_CREATE|os.O_EXCL, 0o644); err == nil { // Chtimes reports a missing file
+		_ = f.Close()
+	}
+	return dir.Chtimes(file, start, start)
 }
 
 func backupMetric(c *config.Config) prometheus.Collector {

@@ -180,6 +180,10 @@ func TestRestoreAfterChangesOfKeys(t *testing.T) {
 		}
 	}
 
+	// An archive of the old cluster does not hide the new one.
+	_, again := old.successor(1)
+	clitest.MustHave(t, refused(t, append(again, "--from", filepath.Join(old.store, last.Archive))...), "answers at")
+
 	// The old machines have no address of the new ones. The new cluster finds and halts them.
 	old.start()
 	for _, host := range old.hosts {
@@ -201,7 +205,12 @@ func TestRestoredFilesHaveSecretsAndBeginNoChain(t *testing.T) {
 		"keys.passphrase", "file:phrase", "keys.app", "app")
 	old.start()
 	old.pay()
+	t.Setenv("BATON_INDEX_DATABASE", "postgres://me:password@host/db")
 	m, _ := old.readArchive(old.backUp(p, 0).Archive)
+	t.Setenv("BATON_INDEX_DATABASE", "")
+	if bytes.Contains(m.Bundle.Config, []byte("password")) {
+		t.Error("a secret of the environment is in the config")
+	}
 	old.stop()
 	if bytes.Contains(m.Bundle.Config, []byte(gossip)) || len(m.Bundle.Files) != 2 {
 		t.Errorf("the archive has the gossip key, or not two further files: %d", len(m.Bundle.Files))
@@ -314,10 +323,13 @@ func TestRestoreOfPrunedChain(t *testing.T) {
 	for ; old.status("the node answers", func(api.Status) bool { return true }).Base <= 1; paid++ {
 		old.pay()
 	}
-	old.backUp(p, 0)
+	res := old.backUp(p, 0)
+	if res.From >= res.To {
+		t.Errorf("the archive does not start at the oldest state: %+v", res)
+	}
 	old.stop()
 	next, restore := old.successor(3)
-	clitest.MustHave(t, good(t, restore...), fmt.Sprint("Lost: the blocks below ", paid))
+	clitest.MustHave(t, good(t, restore...), fmt.Sprint("Lost: the blocks below ", res.From))
 	next.recoverAll(p)
 	next.start()
 	next.pay()

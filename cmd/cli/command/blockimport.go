@@ -5,11 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net/http"
 	"os"
-	"path/filepath"
-	"syscall"
 
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
@@ -162,46 +159,6 @@ func (f *dirFlags) open() (dir string, g *chain.Genesis, err error) {
 		return "", nil, err
 	}
 	return cfg.Paths().DataDir, g, nil
-}
-
-// restoreOwner gives a file or directory that root has written to the user of the node, who could not open it
-// otherwise. That user is the owner of the path itself, or else of the directory above it.
-func restoreOwner(path string) error {
-	if os.Geteuid() != 0 {
-		return nil
-	}
-	for _, model := range []string{path, filepath.Dir(path)} {
-		info, err := os.Stat(model)
-		if err != nil {
-			return nil //nolint:nilerr // nothing was written
-		}
-		if owner := info.Sys().(*syscall.Stat_t); owner.Uid != 0 {
-			return chownAll(model, path, int(owner.Uid), int(owner.Gid))
-		}
-	}
-	return nil
-}
-
-// chownAll changes the owner of path and all that is in it. It follows no link out of the directory within.
-func chownAll(within, path string, uid, gid int) error {
-	if info, err := os.Stat(within); err != nil || !info.IsDir() {
-		return err // the file has this owner already
-	}
-	root, err := os.OpenRoot(within)
-	if err != nil {
-		return err
-	}
-	defer root.Close() //nolint:errcheck // only a handle
-	top, err := filepath.Rel(within, path)
-	if err != nil {
-		return err
-	}
-	return fs.WalkDir(root.FS(), top, func(name string, _ fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		return root.Lchown(name, uid, gid)
-	})
 }
 
 // warnUnsigned names the durable blocks above the final ones on stderr. A client may have got a receipt for them.

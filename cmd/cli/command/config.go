@@ -1,6 +1,7 @@
 package command
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -20,6 +21,7 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -104,6 +106,8 @@ func (p *Program) configWarnings(n *config.Node) []string {
 	}
 	if b := n.Config.Backup; (b.To == "") != (b.Recipient == "") {
 		warnings = append(warnings, "no backup is made without both backup.to and backup.recipient")
+	} else if _, err := os.Stat(n.Config.Resolve(b.To)); err != nil && !settings.IsBucketURL(b.To) {
+		warnings = append(warnings, "backup.to: "+err.Error())
 	}
 	for _, path := range n.Config.Files() {
 		if s := n.Config.Service(); s.Unit != "" && below(path, s.CredentialsDir()) {
@@ -157,26 +161,29 @@ func (p *Program) explainKey(err error) error {
 
 func newConfigSetCmd(p *Program) *cobra.Command {
 	var file string
+	var force bool
 	cmd := &cobra.Command{
 		Use: "set KEY VALUE [KEY VALUE]...", Short: "Change settings in a config file",
-		Long: "set changes all the keys or none. It refuses a result that is not valid, or that names a file which\n" +
-			"the node could not load. Texts and durations need no quotes, a list of texts may be separated by\n" +
-			"commas, and all other values are JSON. A running node uses the file after `baton reload`.",
+		Long: "set changes all the keys or none. It refuses a result that is not valid, or with which the node\n" +
+			"could not start or would miss its data. Texts and durations need no quotes, a list of texts may be\n" +
+			"separated by commas, and all other values are JSON.",
 		Example: "  baton config set retention.blocks 100000 retention.receipts 168h",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 || len(args)%2 != 0 {
 				return errors.New("want a key and its value, such as log.level debug, or several such pairs")
 			}
 			var next *config.Config
+			old, _ := p.Load(file) // nil for a file that is to be corrected
 			if err := p.Edit(file, func(c *config.Config) (err error) {
 				for pair := range slices.Chunk(args, 2) {
 					err = errors.Join(err, c.Set(pair[0], pair[1]))
 				}
 				return p.explainKey(err)
 			}, func(c *config.Config) error {
-				next = c
-				_, err := p.openFiles(file, c)
-				return err
+				if next = c; force {
+					return nil
+				}
+				return p.checkChange(cmd.Context(), file, old, c)
 			}); err != nil {
 				return fmt.Errorf("%s is not changed: %w", file, err)
 			}
@@ -186,15 +193,38 @@ func newConfigSetCmd(p *Program) *cobra.Command {
 					warnings = append(warnings, v.String())
 				}
 			}
-			if _, err := p.checkAccess(cmd.Context(), file, next, ""); err != nil {
-				warnings = append(warnings, "the node would not start: "+oneLine(err))
-			}
 			return output.Text(cmd, "%s is changed; a running node reads it at `%s reload`\n%s", file, p.Name,
 				output.Lines("warning: ", warnings))
 		},
 	}
 	addConfig(cmd, &file)
+	cmd.Flags().BoolVar(&force, "force", false, "check only the values, because the machine is not prepared yet")
 	return cmd
+}
+
+// checkChange returns an error if the node could not start with the config next, or would leave its files behind. old
+// may be nil.
+func (p *Program) checkChange(ctx context.Context, file string, old, next *config.Config) error {
+	if _, err := p.openFiles(file, next); err != nil {
+		return err
+	}
+	var errs []error
+	if next.Service().Unit != "" { // other files may be for another machine
+		_, err := p.checkAccess(ctx, file, next, "")
+		errs = append(errs, err)
+	}
+	hasState := func(c *config.Config) bool {
+		files, _ := filepath.Glob(filepath.Join(c.Paths().StateDir, old.ID+".*"))
+		return len(files) > 0
+	}
+	if old != nil && old.HasData() && !next.HasData() {
+		errs = append(errs, fmt.Errorf("the data is in %s: stop the node, and move it first", old.Paths().DataDir))
+	}
+	if old != nil && hasState(old) && !hasState(next) {
+		errs = append(errs, fmt.Errorf("the node needs its files %s/%s.*: stop it, and move them first",
+			old.Paths().StateDir, old.ID))
+	}
+	return errors.Join(errs...)
 }
 
 // openNode loads a config with its files and validates all of them. If the node has no chain yet, the processor key

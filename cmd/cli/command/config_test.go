@@ -36,3 +36,14 @@ func TestLinkToMissingVolume(t *testing.T) {
 	}
 	clitest.MustHave(t, refused(t, "config", "set", "--config", conf, "data_dir", "link"), "mount its volume")
 }
+
+func TestConfigSetLeavesNoFilesBehind(t *testing.T) {
+	_, conf := cluster(t)
+	for key, file := range map[string]string{"state_dir": "node1.member", "data_dir": "data/000001.sst"} {
+		if err := os.WriteFile(filepath.Join(filepath.Dir(conf), file), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		clitest.MustHave(t, refused(t, "config", "set", "--config", conf, key, "new-"+key), "move")
+		good(t, "config", "set", "--force", "--config", conf, key, "new-"+key)
+	}
+}

@@ -11,10 +11,12 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"filippo.io/age"
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/blockstore"
@@ -77,6 +79,8 @@ type openedArchive struct {
 	*backup.Manifest
 	name   string
 	export io.Reader
+	store  archive.Objects
+	keys   []age.Identity
 }
 
 func (f *archiveFlags) open(cmd *cobra.Command) (*openedArchive, error) {
@@ -88,7 +92,7 @@ func (f *archiveFlags) open(cmd *cobra.Command) (*openedArchive, error) {
 	if info, err := os.Stat(place); err == nil && !info.IsDir() || err != nil && path.Ext(place) == backup.Suffix {
 		place, name = path.Split(place)
 	}
-	var store archive.Objects = backup.Dir(place)
+	var store archive.Objects = backup.Dir(cmp.Or(place, "."))
 	if settings.IsBucketURL(place) {
 		if store, err = f.bucket.open(cmd, place, ""); err != nil {
 			return nil, err
@@ -99,7 +103,11 @@ func (f *archiveFlags) open(cmd *cobra.Command) (*openedArchive, error) {
 			return nil, fmt.Errorf("%s: %w", place, err)
 		}
 	}
-	r, err := store.Open(cmd.Context(), name)
+	return openArchive(cmd.Context(), store, name, keys)
+}
+
+func openArchive(ctx context.Context, store archive.Objects, name string, keys []age.Identity) (*openedArchive, error) {
+	r, err := store.Open(ctx, name)
 	if err != nil {
 		return nil, err
 	}
@@ -107,7 +115,26 @@ func (f *archiveFlags) open(cmd *cobra.Command) (*openedArchive, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w", name, err), r.Close())
 	}
-	return &openedArchive{Closer: r, Manifest: m, name: name, export: export}, nil
+	return &openedArchive{Closer: r, Manifest: m, name: name, export: export, store: store, keys: keys}, nil
+}
+
+// addLaterAddresses adds the addresses in later archives of the chain to the origin. Members may have moved since, or
+// an earlier restore may run.
+func (a *openedArchive) addLaterAddresses(ctx context.Context) error {
+	names, err := backup.Later(ctx, a.store, a.Manifest)
+	for _, name := range names {
+		later, err := openArchive(ctx, a.store, name, a.keys)
+		if err != nil {
+			continue // damage is the usual reason to name an older archive
+		}
+		_ = later.Close()
+		if later.Origin.Genesis == a.Origin.Genesis {
+			a.Origin.Addresses = append(a.Origin.Addresses, later.Origin.Addresses...)
+		}
+	}
+	slices.Sort(a.Origin.Addresses)
+	a.Origin.Addresses = slices.Compact(a.Origin.Addresses)
+	return err
 }
 
 // verifiedArchive is the JSON output of `backup verify`.
@@ -123,6 +150,9 @@ type verifiedArchive struct {
 func (v *verifiedArchive) String() string {
 	text := fmt.Sprintf("%s is good: blocks %d to %d of %s\ngenesis  %s\nmade     %s, %v ago\n", v.Archive, v.From, v.To,
 		v.ChainID, v.Genesis, v.Time.UTC().Format(time.RFC3339), time.Since(v.Time).Round(time.Second))
+	if v.From > 1 {
+		text += "lacks    the earlier blocks and their receipts; an archive of another node may have them\n"
+	}
 	for _, x := range v.Members.Peers {
 		if x.Removed {
 			text += fmt.Sprintf("removed  %s\n", x.ID)
@@ -224,6 +254,9 @@ func newRestoreCmd(p *Program) *cobra.Command {
 				return err
 			}
 			defer a.Close() //nolint:errcheck // only read from
+			if err := a.addLaterAddresses(cmd.Context()); err != nil {
+				return err
+			}
 			if addr := firstListening(cmd.Context(), a.Origin.Addresses); addr != "" && !f.force {
 				return fmt.Errorf("an old node answers at %s: recover from its disk, see RECOVERY.md, or stop it for "+
 					"good; use --force if another program has that address now", addr)

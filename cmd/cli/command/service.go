@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"os/user"
@@ -19,8 +20,8 @@ import (
 	"github.com/baton-ha/baton/config"
 )
 
-// shareKeys gives the key files to the user of a unit, as each start of the unit does. So root may just copy a key into
-// the directory. If that fails, the attempt to read a key reports the reason.
+// shareKeys gives the key files to the user of a unit, as each start of the unit does. So root may just copy a key
+// into the directory. If that fails, the attempt to read a key reports the reason.
 func (p *Program) shareKeys(ctx context.Context, s config.Service) {
 	if s.Unit != "" && os.Geteuid() == 0 {
 		_ = exec.CommandContext(ctx, "systemd-tmpfiles", "--create", p.Name+".conf").Run()
@@ -62,7 +63,33 @@ func (p *Program) checkAccess(ctx context.Context, file string, c *config.Config
 	read, write := usedPaths(file, c)
 	sandbox := checkSandbox(c, read, write)
 	as, err = checkUser(c, name, read, write)
-	return as, errors.Join(err, sandbox)
+	return as, errors.Join(err, sandbox, checkAddresses(ctx, c))
+}
+
+// listeners returns the addresses on which a node listens. Some may be empty.
+func listeners(c *config.Config) []string {
+	addrs := []string{c.API.Listen, c.Sync.Listen}
+	if c.Replica() {
+		return addrs
+	}
+	return append(addrs, c.Peer.Listen, net.JoinHostPort(c.Raftify.BindAddr, strconv.Itoa(c.Raftify.BindPort)))
+}
+
+// checkAddresses returns an error if the unit should listen on an IP address that this machine lacks. Files without a
+// unit may be for another machine.
+func checkAddresses(ctx context.Context, c *config.Config) error {
+	for _, text := range listeners(c) {
+		addr, err := netip.ParseAddrPort(text)
+		if err != nil || c.Service().Unit == "" {
+			continue
+		}
+		l, err := new(net.ListenConfig).Listen(ctx, "tcp", netip.AddrPortFrom(addr.Addr(), 0).String())
+		if err != nil {
+			return fmt.Errorf("this machine lacks the address of %s: %w", text, err)
+		}
+		_ = l.Close()
+	}
+	return nil
 }
 
 func checkUser(c *config.Config, name string, read, write []string) (as string, err error) {
@@ -121,31 +148,36 @@ func checkSandbox(c *config.Config, read, write []string) error {
 		return errors.Join(errs...)
 	}
 	var forbidden, lines []string
+	mustExist := s.Words("ReadWritePaths")
 	writable := slices.Concat(stateDirs(s), s.Words("ReadWritePaths"), s.Words("BindPaths"))
 	for _, dir := range write {
 		if s.Value("ProtectSystem") != "strict" || below(dir, writable...) {
 			continue
 		}
 		dir = realPath(dir)
-		if _, err := os.Stat(dir); err != nil {
-			errs = append(errs, fmt.Errorf("%s does not exist: run `install -d -o %s %[1]s`", dir, s.Value("User")))
-		}
+		mustExist = append(mustExist, dir)
 		writable = append(writable, dir)
 		forbidden = append(forbidden, "write to "+dir)
-		lines = append(lines, "ReadWritePaths="+dir)
+		lines = append(lines, "[Unit]", "RequiresMountsFor="+dir, "[Service]", "ReadWritePaths="+dir)
+	}
+	for _, dir := range mustExist {
+		if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) && filepath.IsAbs(dir) {
+			errs = append(errs, fmt.Errorf("%s does not exist: mount it, or run `install -d -o %s %[1]s`", dir,
+				s.Value("User")))
+		}
 	}
 	const bind = "CAP_NET_BIND_SERVICE" // it has no effect in a user namespace
 	mayBind := slices.Contains(s.Words("AmbientCapabilities"), bind) && !enabled("PrivateUsers") &&
 		slices.Contains(s.Words("CapabilityBoundingSet"), bind)
 	if port := privilegedPort(c); port > 0 && !mayBind && s.Value("User") != "" {
 		forbidden = append(forbidden, fmt.Sprint("listen on port ", port))
-		lines = append(lines, "AmbientCapabilities="+bind, "CapabilityBoundingSet="+bind, "PrivateUsers=no")
+		lines = append(lines, "[Service]", "AmbientCapabilities="+bind, "CapabilityBoundingSet="+bind, "PrivateUsers=no")
 	}
 	if len(lines) == 0 {
-		return nil
+		return errors.Join(errs...)
 	}
 	return errors.Join(append(errs, fmt.Errorf(`%s may not %s; add this drop-in: mkdir -p %s && `+
-		`printf '[Service]\n%s\n' >>%[3]s/sandbox.conf && systemctl daemon-reload`, s.Unit,
+		`printf '%s\n' >>%[3]s/sandbox.conf && systemctl daemon-reload`, s.Unit,
 		strings.Join(forbidden, " or "), "/etc/systemd/system/"+s.Unit+".d", strings.Join(lines, `\n`)))...)
 }
 
@@ -155,7 +187,7 @@ func privilegedPort(c *config.Config) int {
 	if text, err := os.ReadFile("/proc/sys/net/ipv4/ip_unprivileged_port_start"); err == nil {
 		free, _ = strconv.Atoi(strings.TrimSpace(string(text)))
 	}
-	for _, addr := range []string{c.API.Listen, c.Sync.Listen, c.Peer.Listen, fmt.Sprint(":", c.Raftify.BindPort)} {
+	for _, addr := range listeners(c) {
 		_, text, _ := net.SplitHostPort(addr)
 		if port, _ := strconv.Atoi(text); 0 < port && port < free {
 			return port
@@ -228,4 +260,38 @@ func existingDir(dir string) string {
 		dir = filepath.Dir(dir)
 	}
 	return dir
+}
+
+// restoreOwner gives a file or directory that root has written to the user of the node, who could not open it
+// otherwise. That user is the owner of the directory at path, or else of the directory above it.
+func restoreOwner(path string) error {
+	if _, err := os.Lstat(path); err != nil || os.Geteuid() != 0 {
+		return nil //nolint:nilerr // nothing was written
+	}
+	done, err := giveToOwner(path, ".")
+	if !done {
+		_, err = giveToOwner(filepath.Dir(path), filepath.Base(path))
+	}
+	return err
+}
+
+// giveToOwner gives name and all that is in it to the owner of the directory dir, unless that is root. That user may
+// replace dir by a link meanwhile, so one handle serves for the owner and for the changes.
+func giveToOwner(dir, name string) (done bool, err error) {
+	root, err := os.OpenRoot(dir + "/") // with the slash a named pipe fails, instead of blocking
+	if err != nil {
+		return false, err
+	}
+	defer root.Close() //nolint:errcheck // only a handle
+	info, err := root.Stat(".")
+	if err != nil || info.Sys().(*syscall.Stat_t).Uid == 0 {
+		return false, err
+	}
+	owner := info.Sys().(*syscall.Stat_t)
+	return true, fs.WalkDir(root.FS(), name, func(name string, _ fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		return root.Lchown(name, int(owner.Uid), int(owner.Gid))
+	})
 }

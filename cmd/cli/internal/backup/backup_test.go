@@ -15,7 +15,7 @@ import (
 const first, begunAgain, recovered = "0-aaaaaaaa", "0-bbbbbbbb", "1800000000-cccccccc"
 
 func name(day int, node string, height int, cluster string) string {
-	return fmt.Sprintf("202701%02dT000000.000Z_%s_block-%d_cluster-%s.backup", day, node, height, cluster)
+	return fmt.Sprintf("202701%02dT000000.000Z_%s_blocks-1-%d_cluster-%s.backup", day, node, height, cluster)
 }
 
 func dirWith(t *testing.T, names ...string) Dir {

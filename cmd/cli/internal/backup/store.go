@@ -25,19 +25,21 @@ const (
 	// Suffix ends the name of each archive.
 	Suffix = ".backup"
 
+	nameTime   = "20060102T150405.000Z"
 	partSuffix = ".part"
 	// abandonedAfter is the time without a write after which an incomplete file is removed.
 	abandonedAfter = 24 * time.Hour
 )
 
-// Name returns the name of an archive that ends at a height. Nodes have no backup key, so the name has all that
+// Name returns the name of an archive with a range of blocks. Nodes have no backup key, so the name has all that
 // [Prune] needs.
-func (m *Manifest) Name(height block.Height) string {
-	return fmt.Sprintf("%s_%s_block-%d_cluster-%d-%x%s", m.Time.UTC().Format("20060102T150405.000Z"), m.Node, height,
-		recovery.FormedIn(m.Origin.Cluster), m.Origin.Cluster[:4], Suffix)
+func (m *Manifest) Name(from, to block.Height) string {
+	return fmt.Sprintf("%s_%s_blocks-%d-%d_cluster-%d-%x%s", m.Time.UTC().Format(nameTime), m.Node,
+		from, to, recovery.FormedIn(m.Origin.Cluster), m.Origin.Cluster[:4], Suffix)
 }
 
-var namePattern = regexp.MustCompile(`^[0-9T.]{19}Z_([^/]+)_block-(\d{1,19})_cluster-((\d{1,19})-[0-9a-f]{8})\.backup$`)
+var namePattern = regexp.MustCompile(
+	`^[0-9T.]{19}Z_([^/]+)_blocks-\d+-(\d{1,19})_cluster-((\d{1,19})-[0-9a-f]{8})\.backup$`)
 
 // entry is a parsed name.
 type entry struct {
@@ -71,10 +73,22 @@ func Newest(ctx context.Context, store archive.Objects) (string, error) {
 	best := all[0]
 	for _, e := range all {
 		if e.cluster != best.cluster && (e.formed == best.formed || e.name > best.name) {
-			return "", fmt.Errorf("two clusters have written archives, %s and %s: name one archive", best.name, e.name)
+			return "", fmt.Errorf("two clusters have written archives, %s and %s: name one archive, or move those "+
+				"of the abandoned cluster away", best.name, e.name)
 		}
 	}
 	return best.name, nil
+}
+
+// Later returns the names of the archives that were begun after an archive.
+func Later(ctx context.Context, store archive.Objects, m *Manifest) (names []string, err error) {
+	all, err := list(ctx, store)
+	for _, e := range all {
+		if e.name > m.Time.Add(time.Millisecond).UTC().Format(nameTime) {
+			names = append(names, e.name)
+		}
+	}
+	return names, err
 }
 
 // Put stores an archive, and reads it back. It removes an archive that differs then.

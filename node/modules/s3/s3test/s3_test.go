@@ -373,7 +373,7 @@ func TestBackupAndRestore(t *testing.T) {
 		w.must("backup", "--config", w.config())
 	}
 	kept := w.store.objects(t, ".backup")
-	if len(kept) != 2 || len(w.store.objects(t, "_block-1_")) > 0 {
+	if len(kept) != 2 || len(w.store.objects(t, "_blocks-1-1_")) > 0 {
 		t.Fatalf("the store has %q, want the two newest archives", kept)
 	}
 	w.must("backup", "verify", "--key", key, "--from", chainURL+"/"+filepath.Base(kept[0]))
