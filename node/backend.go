@@ -152,6 +152,7 @@ func (n *Node) selfStatus() api.NodeReport {
 		Empty: s.ConfigVersion == 0, Starting: n.raft.Status().CheckingDir, Stopping: n.stopping.Load(),
 		Backfilling: n.base.Backfill.Missing(), Fingerprints: n.base.Fingerprints,
 	}
+	r.FreeBytes = n.health.FreeBytes()
 	r.LeadsLast = n.cfg.LeadLast
 	if r.Speed, r.YieldedMs = n.speed.Report(); n.health.Impaired() {
 		r.Speed = api.Speed{}
@@ -166,6 +167,13 @@ func (n *Node) selfStatus() api.NodeReport {
 		r.Permitted = n.permitted.Load()
 	}
 	return r
+}
+
+// Leaders implements server.Backend. It adds the leaders that only the journal still has.
+func (n *Node) Leaders() api.Leaders {
+	l := n.base.Leaders.Leaders(n.cfg.ID, time.Now())
+	l.Earlier = n.journal.LeadersBefore(l.Spans[0].From)
+	return l
 }
 
 // apiURL returns the URL of this node's API for other hosts, "" before the API listens. If it listens on all addresses,

@@ -79,6 +79,8 @@ type NodeReport struct {
 	Fingerprints map[string]string `json:"fingerprints,omitempty"`
 	// Version is that of the node's program.
 	Version string `json:"version,omitempty"`
+	// FreeBytes is the free space on the disk of the data directory.
+	FreeBytes uint64 `json:"free_bytes,omitempty"`
 	// Problems are the parts of Health.
 	Problems []Problem `json:"problems,omitempty"`
 	// LeaderReason is why the node was elected, while it leads.
@@ -114,16 +116,18 @@ type Speed struct {
 	Execution int64 `json:"execution_us,omitempty"`
 }
 
-// Leaders is the history of leaders since the answering node started: the answer to GET /v1/leaders.
+// Leaders is the history of leaders as the answering node has seen it: the answer to GET /v1/leaders.
 type Leaders struct {
 	// Node is the id of the answering node.
 	Node string `json:"node"`
 	// Time is the node's clock in Unix milliseconds.
 	Time int64 `json:"time"`
-	// Spans are the periods from the oldest to the current one, without gaps.
+	// Spans are the periods since the start of the node, the oldest first, without gaps.
 	Spans []LeaderSpan `json:"spans"`
 	// Dropped is the number of older spans that were removed.
 	Dropped uint64 `json:"dropped"`
+	// Earlier are the leaders that a processor has recorded before Spans, the oldest first. They have no duration.
+	Earlier []LeaderSpan `json:"earlier,omitempty"`
 }
 
 // LeaderSpan is a period with one leader and one term, or without a leader.

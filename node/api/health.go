@@ -121,6 +121,9 @@ type HistoryEntry struct {
 	// Member is the node that the event is about, if any.
 	Member string `json:"member,omitempty"`
 	Text   string `json:"text"`
+	// Term and Reason are those of the election, for the kind leader.
+	Term   uint64 `json:"term,omitempty"`
+	Reason string `json:"reason,omitempty"`
 	// Key is the same on all nodes that record the event. It is empty if they cannot know one.
 	Key string `json:"key,omitempty"`
 	// SeenBy are the nodes that recorded the event.

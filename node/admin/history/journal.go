@@ -84,6 +84,16 @@ func (j *Journal) Entries() []api.HistoryEntry {
 	return append([]api.HistoryEntry{}, j.entries...)
 }
 
+// LeadersBefore returns the leaders that were recorded before a time in Unix milliseconds, the oldest first.
+func (j *Journal) LeadersBefore(ms int64) (leaders []api.LeaderSpan) {
+	for _, e := range j.Entries() {
+		if e.Kind == kindLeader && e.Time < ms {
+			leaders = append(leaders, api.LeaderSpan{Leader: e.Member, Term: e.Term, From: e.Time, Reason: e.Reason})
+		}
+	}
+	return leaders
+}
+
 // add adds an entry, and returns false if one with its key is there already. It does not wait for the disk.
 func (j *Journal) add(e api.HistoryEntry) bool {
 	j.mu.Lock()

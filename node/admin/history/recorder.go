@@ -252,7 +252,10 @@ func (r *Recorder) lookAtLeaders() {
 		if s.Reason != "" {
 			text += ": " + s.Reason
 		}
-		e := api.HistoryEntry{Time: s.From, Kind: kindLeader, Member: s.Leader, Key: r.key("leads", s.Term)}
+		e := api.HistoryEntry{
+			Time: s.From, Kind: kindLeader, Member: s.Leader, Term: s.Term, Reason: s.Reason,
+			Key: r.key("leads", s.Term),
+		}
 		r.record(zerolog.InfoLevel, e, "%s leads in term %d%s", r.name(core.NodeID(s.Leader)), s.Term, text)
 	}
 }

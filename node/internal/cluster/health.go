@@ -69,6 +69,7 @@ type Health struct {
 	wake     chan struct{} // holds one element while a check is due at once
 	stopping atomic.Bool   // this node must not be elected again, even if all checks pass
 	noSpace  atomic.Bool
+	free     atomic.Uint64
 	impaired atomic.Bool // a check besides that of the speed has failed
 	why      atomic.Pointer[string]
 
@@ -127,7 +128,8 @@ func (h *Health) Run(ctx context.Context) {
 	defer app.finish()
 	defer disk.finish()
 	for range wait.Ticks(ctx, healthEvery, h.wake) {
-		space := checkFreeSpace(h.cfg.Disk, h.cfg.DataDir, h.cfg.FreeBytes)
+		free, space := checkFreeSpace(h.cfg.Disk, h.cfg.DataDir, h.cfg.FreeBytes)
+		h.free.Store(free)
 		var code, clock, keys error
 		if h.cfg.Keys != nil {
 			keys = h.cfg.Keys.Check()
@@ -285,24 +287,23 @@ func (c *asyncCheck) finish() {
 	}
 }
 
-// checkFreeSpace compares the free space on the disk of a directory with the bytes wanted.
-func checkFreeSpace(disk blockstore.FS, dir string, want uint64) error {
-	if want == 0 {
-		return nil
-	}
+// FreeBytes returns the free space on the disk of the data directory at the last check.
+func (h *Health) FreeBytes() uint64 { return h.free.Load() }
+
+// checkFreeSpace returns the free space on the disk of a directory, and an error if that is less than wanted.
+func checkFreeSpace(disk blockstore.FS, dir string, want uint64) (free uint64, _ error) {
 	usage, err := disk.GetDiskUsage(dir)
-	if err != nil {
-		return fmt.Errorf("data directory: %w", err)
-	}
 	const mib = 1 << 20
-	switch free := usage.AvailBytes; {
+	switch free = usage.AvailBytes; {
+	case err != nil && want > 0:
+		return 0, fmt.Errorf("data directory: %w", err)
 	case free < want/reserveShare:
-		return fmt.Errorf("data directory: %w: %d MiB are free, %d MiB are wanted", ErrNoSpace, free/mib,
+		return free, fmt.Errorf("data directory: %w: %d MiB are free, %d MiB are wanted", ErrNoSpace, free/mib,
 			want/reserveShare/mib)
 	case free < want:
-		return fmt.Errorf("data directory: %w: %d MiB, %d MiB are wanted", errLowSpace, free/mib, want/mib)
+		return free, fmt.Errorf("data directory: %w: %d MiB, %d MiB are wanted", errLowSpace, free/mib, want/mib)
 	}
-	return nil
+	return free, nil
 }
 
 // probeDisk writes and syncs a small file. Without it, a leader that has no traffic notices a lost disk only at its

@@ -81,13 +81,13 @@ func TestHealthRun(t *testing.T) {
 
 func TestCheckFreeSpace(t *testing.T) {
 	dir := t.TempDir()
-	if err := checkFreeSpace(blockstore.Disk(), dir, 1); err != nil {
+	if _, err := checkFreeSpace(blockstore.Disk(), dir, 1); err != nil {
 		t.Error(err)
 	}
-	if err := checkFreeSpace(blockstore.Disk(), dir, 1<<62); !errors.Is(err, ErrNoSpace) {
+	if _, err := checkFreeSpace(blockstore.Disk(), dir, 1<<62); !errors.Is(err, ErrNoSpace) {
 		t.Errorf("4 EiB are wanted: %v", err)
 	}
-	if err := checkFreeSpace(blockstore.Disk(), filepath.Join(dir, "none"), 1); !errors.Is(err, os.ErrNotExist) {
+	if _, err := checkFreeSpace(blockstore.Disk(), filepath.Join(dir, "none"), 1); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a directory that does not exist: %v", err)
 	}
 }
