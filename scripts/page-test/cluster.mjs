@@ -117,6 +117,16 @@ export class Cluster {
     node.process = null;
   }
 
+  // recover forms a new cluster of all nodes. Its terms have ten digits.
+  async recover() {
+    await Promise.all(this.nodes.map((node) => this.kill(node)));
+    const ids = this.nodes.map((node) => node.id).join();
+    for (const { config } of this.nodes) {
+      await run(this.binary, ['recover', 'start', '--config', config, '--nodes', ids, '--chain-id', 'conference']);
+    }
+    for (const node of this.nodes) await this.start(node);
+  }
+
   async status(node) {
     const answer = await fetch(`${node.url}/v1/status`, { signal: AbortSignal.timeout(5000) });
     return answer.json();

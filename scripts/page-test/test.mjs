@@ -109,6 +109,17 @@ async function checkAccessibility(page, name) {
   assert.deepEqual(violations.map((v) => `${v.id}: ${v.nodes.map((n) => n.target.join(' ')).join(', ')}: ${v.nodes[0].failureSummary}`), [], name);
 }
 
+// waitForColours waits until the elements of a selector have the colours of these CSS variables, in any order.
+const waitForColours = (page, selector, ...want) => until(`${selector} has the colours ${want}`, async () => {
+  const got = await page.locator(selector).evaluateAll((nodes) => nodes.map((node) => {
+    const style = getComputedStyle(node);
+    const hex = style.color.match(/\d+/g).map((n) => Number(n).toString(16).padStart(2, '0')).join('');
+    return ['ink', 'accent', 'past', 'warn', 'ill'].find((name) => style.getPropertyValue(`--${name}`) === `#${hex}`);
+  }));
+  assert.deepEqual(got.sort(), want.sort());
+  return true;
+}, timeoutMs);
+
 const shot = (page, name, fullPage = true) => page.screenshot({ path: path.join(shots, `${name}.png`), fullPage });
 
 async function main() {
@@ -136,6 +147,9 @@ async function main() {
       assert.deepEqual(await page.locator('.member h3').allTextContents(), ['node1', 'node2', 'node3']);
       assert.equal(await page.locator('.member[data-kind=leader]').count(), 1);
       assert.equal(await text(page, 'chain'), 'conference · 1');
+      await waitForColours(page, '#quorum', 'ink');
+      await waitForColours(page, '.member progress', 'accent', 'past', 'past');
+      await waitForText(page, 'members', /(Address127\.0\.0\.1:\d+Version[^–]+?Free disk[\d\s.]+ [MGT]iB.*){3}/);
     });
 
     await step('new blocks and transactions appear without a reload', async () => {
@@ -278,6 +292,8 @@ async function main() {
       await until('the new leader is shown', async () => (await text(page, 'leader')) === await cluster.leader(old), timeoutMs);
       await until('the killed node is shown as dead', async () => (await page.locator('.member[data-kind=dead] h3').allTextContents()).includes(old), timeoutMs);
       await waitForText(page, 'quorum', '2 of 3');
+      await waitForColours(page, '#quorum', 'warn');
+      await waitForColours(page, '.member progress', 'accent', 'past', 'ill');
       const list = await until('both leaders are in the timeline', async () => {
         const list = await rows(page, 'changes');
         return list[0]?.[1] !== old && list[0]?.[1] !== 'nobody' && list.some((r) => r[1] === old) && list;
@@ -304,7 +320,15 @@ async function main() {
       await waitForText(page, 'lease-left', 'no lease');
       await waitForText(page, 'quorum', '1 of 3');
       await waitForText(page, 'verdict-text', /^NO LEADER for .*: 1 of 3 voters answers, 2 are needed/);
-      await waitForText(page, 'verdict-next', /baton recover/);
+      await waitForText(page, 'verdict-next', /^[^`]*baton recover[^`]*$/);
+      assert.match(await page.locator('#verdict-next code').last().textContent(), /^baton recover/);
+      await waitForColours(page, '#quorum', 'ill');
+      await waitForColours(page, '.member progress', 'warn', 'ill', 'ill');
+      const nextFrame = () => new Promise((done) => {
+        requestAnimationFrame(() => done(document.getElementById('lease-fill').style.transform));
+      });
+      for (let i = 0; i < 20; i++) assert.equal(await page.evaluate(nextFrame), 'scaleX(0)');
+      assert.deepEqual(await page.locator('.member .lag').allTextContents(), ['–', '–', '–']);
       await checkAccessibility(page, 'nobody leads');
       await shot(page, 'nobody');
       assert.match(await search(page, cluster.key.publicKey, 'Account'), /has no leader/);
@@ -355,6 +379,24 @@ async function main() {
       await cluster.requireToken(here);
       await page.reload();
       await waitForText(page, 'link-text', 'Live');
+    });
+
+    await step('after a recovery the terms are whole, and the history has the earlier leaders', async () => {
+      expected.push(/status of 503/);
+      await cluster.recover();
+      await cluster.leader();
+      await until('both tables have the new term', async () =>
+        (await rows(page, 'changes'))[0][2].length > 10 && (await rows(page, 'blocks'))[0][4].length > 10, timeoutMs);
+      await page.locator('#windows input[value=all]').check();
+      assert.ok(await page.locator('.elected:visible').count() > 0, 'no election from before the start is marked');
+      assert.ok((await rows(page, 'changes')).some((row) => Number(row[2]) < 1000), 'no earlier leader is listed');
+      for (const width of [360, 800, 1280]) {
+        await resize(page, width, 900);
+        const cut = await page.locator('#changes td:nth-child(3), #blocks td:nth-child(5), .member .term')
+          .evaluateAll((cells) => cells.filter((c) => c.scrollWidth > c.clientWidth).map((c) => c.textContent));
+        assert.deepEqual(cut, [], `terms are cut at ${width} px`);
+      }
+      await shot(page, 'recovered');
     });
 
     await step('the page works over HTTPS, and other nodes show the new address', async () => {

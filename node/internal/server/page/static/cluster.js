@@ -1,22 +1,23 @@
 // The leader with its lease, and the state of every member.
-import { byId, el, length, number, put, short } from './dom.js';
+import { byId, el, length, number, put, putMessage, short, size } from './dom.js';
 
 const still = matchMedia('(prefers-reduced-motion: reduce)');
 
 // ---- the lease
 
-let lease = { left: 0, full: 0, at: 0, known: false };
+let lease = { left: 0, full: 0, at: 0, known: false, led: false };
 let drawn = 0;
 let last = 0;
 let textAt = -1000;
 
-// remaining returns the rest of the last reported lease. The lease may have been renewed since.
-const remaining = (now) => Math.max(0, lease.left - (now - lease.at));
+// remaining returns the rest of the last reported lease. The lease may have been renewed since. The time of a
+// frame can be earlier than the report.
+const remaining = (now) => Math.max(0, lease.left - Math.max(0, now - lease.at));
 
 function draw(now) {
   const fill = byId('lease-fill');
   const target = lease.full > 0 ? Math.min(1, remaining(now) / lease.full) : 0;
-  if (still.matches) {
+  if (still.matches || !lease.led) {
     drawn = target > 0 ? 1 : 0;
   } else {
     // The lease is renewed many times a second. The bar follows smoothly and still runs out without renewals.
@@ -50,18 +51,19 @@ export function forgetLease() {
 const words = {
   leader: 'leader', follower: 'follower', pre_candidate: 'pre-candidate', candidate: 'candidate', learner: 'learner', '': 'unknown',
 };
+const labels = {
+  height: 'Height', lag: 'Behind', term: 'Term', rtt: 'Ping', addr: 'Address', version: 'Version', disk: 'Free disk',
+};
 const cards = new Map();
 
 function card(id) {
-  const part = (name) => el('dd', { class: name });
-  const parts = { height: part('num'), lag: part('num'), term: part('num'), rtt: part('num') };
+  const parts = Object.fromEntries(Object.keys(labels).map((key) => [key, el('dd', { class: key })]));
   const name = el('h3', {}, id);
   const state = el('p', { class: 'state' });
   const health = el('p', { class: 'health' });
   const progress = el('progress', { max: 1, 'aria-label': `progress of ${id}` });
   const node = el('li', { class: 'member' }, el('div', { class: 'head' }, name, state), progress,
-    el('dl', {}, ...[['Height', parts.height], ['Behind', parts.lag], ['Term', parts.term], ['Ping', parts.rtt]]
-      .map(([label, value]) => el('div', {}, el('dt', {}, label), value))), health);
+    el('dl', {}, ...Object.keys(labels).map((key) => el('div', {}, el('dt', {}, labels[key]), parts[key]))), health);
   return { node, state, health, progress, ...parts };
 }
 
@@ -70,10 +72,15 @@ function showMember(m, cluster) {
   if (!c) cards.set(m.id, (c = card(m.id)));
   const known = m.heard_ms >= 0;
   const leads = m.id === cluster.leader;
-  const stale = known && m.heard_ms > 3000;
+  const stale = known && (!m.alive || m.heard_ms > 3000);
   const kind = !m.alive ? 'dead' : leads ? 'leader' : m.syncing ? 'syncing' : m.voter ? 'voter' : 'learner';
   if (c.node.dataset.kind !== kind) c.node.dataset.kind = kind;
-  c.node.title = m.addr;
+  c.addr.title = put(c.addr, m.addr).textContent;
+  c.version.title = put(c.version, m.version || '–').textContent;
+  const has = (reason) => Boolean(m.problems?.some((p) => p.reason === reason));
+  put(c.disk, m.free_bytes || has('disk_full') ? size(m.free_bytes ?? 0) : '–');
+  c.disk.classList.toggle('warn', has('disk_low'));
+  c.disk.classList.toggle('ill', has('disk_full'));
   let state = leads ? words.leader : words[m.state] ?? m.state;
   if (!m.alive) state = 'unreachable';
   else if (m.syncing) state = 'syncing';
@@ -82,17 +89,18 @@ function showMember(m, cluster) {
   else if (!m.voter && m.held) state = 'left';
   put(c.state, state);
   put(c.height, known ? number(m.height) : '–');
-  put(c.lag, known && m.alive ? (m.lag > 0 ? `${number(m.lag)} blocks` : 'caught up') : '–');
+  put(c.lag, known && m.alive && cluster.leader ? (m.lag > 0 ? `${number(m.lag)} blocks` : 'caught up') : '–');
   put(c.term, known ? number(m.term) : '–');
   put(c.rtt, m.id === cluster.node ? 'self' : m.rtt_us > 0 && m.alive ? length(m.rtt_us / 1000).replace('<1 ms', `${(m.rtt_us / 1000).toFixed(1)} ms`) : '–');
   const total = m.height + m.lag;
   const done = known && total > 0 ? m.height / total : 0;
   if (Math.abs(c.progress.value - done) > 0.0005 || c.progress.value === 0) c.progress.value = done;
-  put(c.health, !known ? 'No report since this node started'
+  putMessage(c.health, !known ? 'No report since this node started'
     : stale ? `Last report ${length(m.heard_ms)} ago`
     : m.health !== 'ok' ? m.health
     : !m.ready ? (m.syncing ? `${number(Math.floor(done * 1000) / 10)} % of the blocks` : 'Not ready')
     : `Up for ${length(m.uptime_ms)}`);
+  c.health.title = c.health.textContent;
   c.health.classList.toggle('ill', known && (stale || m.health !== 'ok' || !m.ready));
   return c.node;
 }
@@ -103,12 +111,12 @@ function same(list, nodes) {
 
 function showVerdict({ level, text, next, notes }) {
   if (byId('verdict').dataset.level !== level) byId('verdict').dataset.level = level;
-  put(byId('verdict-text'), text);
-  put(byId('verdict-next'), next ? `Next: ${next}` : '');
+  putMessage(byId('verdict-text'), text);
+  putMessage(byId('verdict-next'), next ? `Next: ${next}` : '');
   const list = byId('verdict-notes');
   const lines = notes ?? [];
   while (list.children.length > lines.length) list.lastChild.remove();
-  lines.forEach((line, i) => put(list.children[i] ?? list.appendChild(el('li')), line));
+  lines.forEach((line, i) => putMessage(list.children[i] ?? list.appendChild(el('li')), line));
 }
 
 // showCluster shows a cluster event.
@@ -119,7 +127,7 @@ export function showCluster(c) {
   put(byId('node'), c.node);
   put(byId('server'), c.node);
   put(byId('leader'), c.leader || 'Nobody');
-  byId('leader').closest('.hero').dataset.led = String(Boolean(c.leader));
+  byId('main').dataset.led = String(Boolean(c.leader));
   put(byId('term'), number(c.term));
   put(byId('height'), number(c.height));
   put(byId('tip'), short(c.tip_hash));
@@ -128,12 +136,12 @@ export function showCluster(c) {
   const up = voters.filter((m) => m.alive).length;
   put(byId('quorum'), `${up} of ${voters.length}`);
   put(byId('quorum-note'), `${c.quorum} needed`);
-  byId('quorum-note').classList.toggle('ill', up < c.quorum);
-  byId('quorum-note').classList.toggle('warn', up >= c.quorum && up < voters.length);
+  byId('quorum').classList.toggle('ill', up < c.quorum);
+  byId('quorum').classList.toggle('warn', up >= c.quorum && up < voters.length);
 
   // The lease of another node was reported heard_ms ago.
   const left = leader ? Math.max(0, leader.lease_ms - Math.max(0, leader.heard_ms)) : 0;
-  lease = { left, full: c.lease_full_ms, at: performance.now(), known: true };
+  lease = { left, full: c.lease_full_ms, at: performance.now(), known: true, led: Boolean(leader) };
 
   const nodes = c.members.map((m) => showMember(m, c));
   const list = byId('members');

@@ -18,6 +18,13 @@ export function put(node, value) {
   return node;
 }
 
+// putMessage is put for a message of a node. Commands in it stand between backticks, and are shown as code.
+export function putMessage(node, value) {
+  const parts = clean(value).split(/`([^`]+)`/);
+  if (node.textContent === parts.join('')) return;
+  node.replaceChildren(...parts.map((part, i) => (i % 2 ? el('code', {}, part) : part)));
+}
+
 // el returns a new element. Strings among its children become text nodes.
 export function el(tag, attributes = {}, ...children) {
   const node = document.createElement(tag);
@@ -76,6 +83,12 @@ const grouped = new Intl.NumberFormat('en', { useGrouping: true, maximumFraction
 export const number = (n) => (Number.isFinite(n) ? grouped.format(n).replaceAll(',', '\u202f') : '–');
 
 export const short = (hash) => (hash ? `${hash.slice(0, 10)}…` : '');
+
+// size formats a number of bytes.
+export function size(bytes) {
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(bytes, 1)) / 10));
+  return `${number(bytes / 1024 ** power)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][power]}`;
+}
 
 // length formats a duration in milliseconds.
 export function length(ms) {

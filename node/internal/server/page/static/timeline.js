@@ -1,8 +1,9 @@
 // The history of leaders, as the node that serves this page recorded it.
 import { byId, clock, date, day, el, getJSON, length, number, put, table } from './dom.js';
 
-const rows = 4;
-let data = null; // {spans, at}: at is performance.now() when the answer arrived
+const rows = 6;
+const letterPixels = 9; // upper bound for a letter in a bar
+let data = null; // {earlier, spans, at}: at is performance.now() when the answer arrived
 let ids = []; // ids of the lanes
 let lanes = [];
 let gapPool = null;
@@ -23,7 +24,7 @@ export async function refresh() {
   }
   fetching = getJSON('/v1/leaders')
     .then((leaders) => {
-      data = { ...leaders, at: performance.now() };
+      data = { earlier: [], ...leaders, at: performance.now() };
       render();
       // The reason arrives with the leader's next report.
       const now = leaders.spans.at(-1);
@@ -42,7 +43,7 @@ export async function refresh() {
 
 // setMembers creates a lane for each member and for each former leader.
 export function setMembers(members) {
-  const led = data ? data.spans.map((s) => s.leader).filter(Boolean) : [];
+  const led = data ? [...data.earlier, ...data.spans].map((s) => s.leader).filter(Boolean) : [];
   const now = [...new Set([...members, ...led])].sort();
   if (now.length === ids.length && now.every((id, i) => id === ids[i])) return;
   ids = now;
@@ -51,7 +52,8 @@ export function setMembers(members) {
   unknown = pool(over, 'before');
   lanes = ids.map((id) => {
     const track = el('div', { class: 'track' });
-    return { id, node: el('div', { class: 'lane' }, el('span', { class: 'name' }, id), track), segments: pool(track, 'span') };
+    const node = el('div', { class: 'lane' }, el('span', { class: 'name' }, id), track);
+    return { id, node, segments: pool(track, 'span'), elections: pool(track, 'elected') };
   });
   byId('lanes').replaceChildren(...lanes.map((l) => l.node), over);
   render();
@@ -96,17 +98,23 @@ export function render() {
   if (!data || document.hidden || document.body.classList.contains('stale')) return;
   const all = spans();
   const since = all.length > 0 ? all[0].begin : 0;
-  if (!periodChosen) fit(since);
+  const earlier = data.earlier.map((s) => ({ ...s, begin: since + all[0].from - s.from }));
+  const oldest = earlier[0]?.begin ?? since;
+  if (!periodChosen) fit(oldest);
   const chosen = byId('windows').querySelector('input:checked').value;
-  const span = chosen === 'all' ? Math.max(since, 10_000) : Number(chosen) * 1000;
+  const span = chosen === 'all' ? Math.max(oldest, 10_000) : Number(chosen) * 1000;
   const at = (age) => 100 * (1 - Math.min(age, span) / span);
   const seen = all.filter((s) => s.end < span);
+  const trackPixels = byId('lanes').lastElementChild?.clientWidth;
   for (const lane of lanes) {
     lane.segments.place(seen.filter((s) => s.leader === lane.id).map((s) => {
       const left = at(s.begin);
       const width = at(s.end) - left;
-      return { left, width, now: s.end === 0, label: width > 8 ? `term ${number(s.term)}` : '' };
+      const label = `term ${number(s.term)}`;
+      return { left, width, now: s.end === 0, label: width / 100 * trackPixels > label.length * letterPixels ? label : '' };
     }));
+    lane.elections.place(earlier.filter((s) => s.leader === lane.id && s.begin <= span)
+      .map((s) => ({ left: at(s.begin), width: 0 })));
   }
   const first = data.dropped === 0 ? all[0] : null; // the node was only starting before it knew its first leader
   gapPool?.place(seen.filter((s) => s.leader === '' && (s !== first || s.end === 0))
@@ -116,7 +124,7 @@ export function render() {
   put(byId('axis-mid'), `${length(span / 2)} ago`);
 
   const list = changes(all);
-  for (let i = 0; i < rows; i++) show(i, list[i]?.cells);
+  for (let i = 0; i < rows; i++) show(i, list[i]);
   const now = all.at(-1);
   put(byId('since'), now ? (now.leader ? `for ${length(now.ms)}` : `nobody for ${length(now.ms)}`) : '–');
   const gap = all.findLast((s, i) => s.leader === '' && i > 0);
@@ -127,19 +135,18 @@ export function render() {
 
 // changes returns the rows of the table, newest first.
 function changes(all) {
-  const out = [];
+  const row = (s, gap, led) => [
+    { text: `${day(s.from)} ${clock(s.from, true)}`, title: date(s.from) }, s.leader || 'nobody',
+    s.term ? number(s.term) : '–', gap, led, { text: s.reason, title: s.reason },
+  ];
+  const out = data.earlier.slice(-rows).map((s) => row(s, '–', '–')).reverse();
   all.forEach((s, i) => {
     if (s.leader === '' && i !== all.length - 1) return;
     const before = all[i - 1];
     let gap = 'none';
     if (s.leader === '' || !before) gap = '–';
     else if (before.leader === '') gap = i === 1 && data.dropped === 0 ? 'start' : length(before.ms);
-    out.unshift({
-      cells: [
-        { text: `${day(s.from)} ${clock(s.from, true)}`, title: date(s.from) }, s.leader || 'nobody', number(s.term), gap,
-        s.leader ? length(s.ms) : '–', { text: s.reason, title: s.reason },
-      ],
-    });
+    out.unshift(row(s, gap, s.leader ? length(s.ms) : '–'));
   });
   return out;
 }
