@@ -175,7 +175,8 @@ func (s *server) objects(t *testing.T, text string) (out []string) {
 	t.Helper()
 	must(t, filepath.WalkDir(filepath.Join(s.dir, "objects", bucket),
 		func(path string, d os.DirEntry, err error) error {
-			if err == nil && !d.IsDir() && strings.HasSuffix(path, ".baton") && strings.Contains(path, text) {
+			whole := strings.HasSuffix(path, ".baton") || strings.HasSuffix(path, ".backup")
+			if err == nil && !d.IsDir() && whole && strings.Contains(path, text) {
 				out = append(out, path)
 			}
 			return err
