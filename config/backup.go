@@ -203,7 +203,7 @@ func listenerOn(host, addr string) string {
 func (c *Config) restoreNotes(stateDir string) []string {
 	notes := []string{}
 	if filepath.IsAbs(c.DataDir) && !strings.HasPrefix(c.DataDir, stateDir+"/") {
-		notes = append(notes, "data_dir is "+c.DataDir+": mount its disk, and run `config check` before `recover start`")
+		notes = append(notes, "data_dir is "+c.DataDir+": mount its disk, and run `config check` before the start")
 	}
 	if c.Keys.Passphrase != "" {
 		notes = append(notes, "the keys of "+c.ID+" had a passphrase, and the new key files have none")

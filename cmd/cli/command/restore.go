@@ -148,19 +148,20 @@ type verifiedArchive struct {
 }
 
 func (v *verifiedArchive) String() string {
-	text := fmt.Sprintf("%s is good: blocks %d to %d of %s\ngenesis  %s\nmade     %s, %v ago\n", v.Archive, v.From, v.To,
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s is good: blocks %d to %d of %s\ngenesis  %s\nmade     %s, %v ago\n", v.Archive, v.From, v.To,
 		v.ChainID, v.Genesis, v.Time.UTC().Format(time.RFC3339), time.Since(v.Time).Round(time.Second))
 	if v.From > 1 {
-		text += "lacks    the earlier blocks and their receipts; an archive of another node may have them\n"
+		b.WriteString("lacks    the earlier blocks and their receipts; an archive of another node may have them\n")
 	}
 	for _, x := range v.Members.Peers {
 		if x.Removed {
-			text += fmt.Sprintf("removed  %s\n", x.ID)
+			fmt.Fprintf(&b, "removed  %s\n", x.ID)
 		} else {
-			text += fmt.Sprintf("member   %s at %s, key %.16s\n", x.ID, x.Peer, x.Key)
+			fmt.Fprintf(&b, "member   %s at %s, key %.16s\n", x.ID, x.Peer, x.Key)
 		}
 	}
-	return text
+	return b.String()
 }
 
 // verify imports an archive into a temporary directory below scratch, and checks its config and its processor key.
