@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -86,6 +87,18 @@ type Service interface {
 	Run(ctx context.Context)
 	// Close is called when the node closes, also if Run was not.
 	Close() error
+}
+
+// Watcher is a Service that may watch something outside of the chain. Its replica then stays up after it has refused a
+// block: otherwise hacked processors could end the watch with one block.
+type Watcher interface{ Watches() bool }
+
+// Watches reports whether a service of the node is a Watcher that watches.
+func (b *Base) Watches() bool {
+	return slices.ContainsFunc(b.services, func(s Service) bool {
+		w, ok := s.(Watcher)
+		return ok && w.Watches()
+	})
 }
 
 // AddService gives the node a service, which it runs, serves and closes. Call it before Run.

@@ -306,6 +306,11 @@ func (b *Base) Run(ctx context.Context) error {
 	close(b.up)
 	b.cfg.Logger.Info().Str("api", b.Backend.APIAddr()).Uint64("height", uint64(b.Final.Height())).
 		Str("version", b.cfg.Version).Msg("node started")
+	return b.Wait(ctx)
+}
+
+// Wait is the rest of Run after the start. A node that outlasts an error calls it again.
+func (b *Base) Wait(ctx context.Context) error {
 	var err error
 	select {
 	case <-ctx.Done():

@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/base"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/server"
@@ -27,6 +28,9 @@ const readyAge = 3 * time.Second
 
 // Ready returns nil if this replica has caught up with a cluster that has a leader.
 func (r *Replica) Ready() error {
+	if err := r.halted.Load(); err != nil {
+		return *err
+	}
 	if err := r.follower.outdated(); err != nil {
 		return err
 	}
@@ -69,6 +73,10 @@ func (x *examination) Examine(now time.Time) []api.Problem {
 	problems, v := slices.Clone(r.disk.Problems()), r.upstream.view()
 	refusal := r.upstream.refusal.Load()
 	switch err := r.Ready(); {
+	case errors.Is(err, chain.ErrNondeterministic):
+		return append(problems, health.NewProblem(api.ReasonNondeterminism, "%v", err))
+	case r.halted.Load() != nil:
+		return append(problems, health.NewProblem(api.ReasonOtherChain, "%v", err))
 	case r.stuck(now) && time.Since(v.at) <= readyAge && !r.contradicted():
 		p := health.NewProblem(api.ReasonStuck, "block %d does not arrive from %s", r.awaited,
 			strings.Join(r.cfg.Sync.Sources, ", "))

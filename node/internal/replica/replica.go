@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -13,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/base"
 	"github.com/baton-ha/baton/node/internal/catchup"
@@ -70,6 +72,7 @@ type Replica struct {
 	index    readIndex
 	disk     *cluster.Health
 	watchers pubsub.Topic[*api.Cluster]
+	halted   atomic.Pointer[error] // why the replica follows the chain no further, see base.Watcher
 
 	awaited      block.Height // the next block while it is missing, otherwise 0; see stuck
 	awaitedSince time.Time
@@ -157,6 +160,11 @@ func (r *Replica) Run(ctx context.Context) error {
 	r.base.StartTasks(ctx)
 	r.base.Go(r.follower.chain.Run, r.follower.run, r.follower.source.WatchKeys, r.watchAll, r.disk.Run, r.report)
 	err := r.base.Run(ctx)
+	for isRefusal(err) && r.base.Watches() {
+		r.halted.Store(new(err))
+		r.log.Error().Err(err).Msg("this replica follows the chain no further, and stays up for its alarms")
+		err = r.base.Wait(ctx)
+	}
 	drain, end := context.WithTimeout(context.WithoutCancel(ctx), base.DrainTimeout)
 	defer end()
 	if errors.Is(err, ErrKilled) {
@@ -165,6 +173,12 @@ func (r *Replica) Run(ctx context.Context) error {
 	r.base.Events.Close()
 	r.watchers.Close()
 	return errors.Join(err, r.base.Drain(drain), r.Close())
+}
+
+// isRefusal reports whether err is about a block of the processors, and not about this machine.
+func isRefusal(err error) bool {
+	return errors.Is(err, chain.ErrNondeterministic) || errors.Is(err, execution.ErrOtherHistory) ||
+		errors.Is(err, statesync.ErrUntrusted)
 }
 
 // Close closes a replica that was never run.
